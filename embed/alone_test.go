@@ -63,7 +63,7 @@ func TestSocketWithoutQuorum(t *testing.T) {
 			return err
 		},
 	} {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		if err := read(ctx); err != nil {
 			t.Errorf("%s: %v", what, err)
 		}

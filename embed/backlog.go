@@ -8,19 +8,18 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A member stores each entry that the leader sends, however far it is behind with applying them, and
-// keeps the entries in memory until then. The door of another member does not notice that. So a
-// member that has too much to apply stops listening for a while. It later gets the entries that it
-// has missed, or a copy of the data.
+// A member stores each entry that the leader sends, however far it is behind with applying them, and keeps the entries
+// in memory until then. The admission control of another member does not notice that. So a member that has too much to
+// apply stops listening for a while. It later gets the entries that it has missed, or a copy of the data.
 //
-// A voter that stops listening is lost to the majority. So it needs the leader's leave, and asks for it again
-// each second. A voter that must go on listening is spared in another way: see judgeVoters.
+// A voter that stops listening is lost to the majority. So it needs the leader's permission, and asks for it again each
+// second. A voter that must go on listening is spared in another way: see judgeVoters.
 
 // backlogMost is how many bytes of entries may wait to be applied.
 const backlogMost = 64 << 20
 
-// spare reports whether the voters that listen are a majority without that member. If so, the member counts as
-// deaf from now on, so no other one gets the same leave.
+// spare reports whether the voters that listen are a majority without that member. If so, the member counts as deaf
+// from now on, so no other one gets the same permission.
 func (m *Member) spare(id uint64) bool {
 	m.notices.judging.Lock()
 	defer m.notices.judging.Unlock()
@@ -30,8 +29,8 @@ func (m *Member) spare(id uint64) bool {
 	return spared
 }
 
-// mayStop reads the answers to the notice of a voter that is behind. A leader of an older version gives no
-// leave, so the voter then judges by what the others have told it.
+// mayStop reads the answers to the notice of a voter that is behind. A leader of an older version gives no permission,
+// so the voter then judges by what the others have told it.
 func (m *Member) mayStop(answers []*http.Response) bool {
 	if i := slices.IndexFunc(answers, func(r *http.Response) bool { return r.Header.Get(stopHeader) != "" }); i >= 0 {
 		return answers[i].Header.Get(stopHeader) == "true"

@@ -11,11 +11,10 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// raft commits what a majority has stored, and the door waits only until this member has applied it.
-// Members that lag let the leader serve their processes, so their own doors hold nothing back. A leader
-// that is faster than the others would leave them ever further behind, and its death would stop the
-// cluster until one of them has caught up. So the leader slows its writes while no majority keeps up.
-// A minority that lags slows nobody.
+// raft commits what a majority has stored, and admission control waits only until this member has applied it. Members
+// that lag let the leader serve their processes, so their own admission control holds nothing back. A leader that is
+// faster than the others would leave them ever further behind, and its death would stop the cluster until one of them
+// has caught up. So the leader slows its writes while no majority keeps up. A minority that lags slows nobody.
 
 // fewEntries is how many entries in an election timeout are not worth a look. The strongest brake lets
 // about that many pass.
@@ -47,7 +46,7 @@ func nextBrake(brake, election time.Duration, others []pace) time.Duration {
 	return brake / 2
 }
 
-// brakeForMajority sets the door's brake while this member leads, until the member ends.
+// brakeForMajority sets the brake of admission control while this member leads, until the member ends.
 func (m *Member) brakeForMajority() {
 	if m.private.Raft == nil {
 		return
@@ -66,7 +65,7 @@ func (m *Member) brakeForMajority() {
 		} else {
 			brake = 0
 		}
-		m.gates.Quota.Door.Brake(brake)
+		m.gates.Quota.Admission.Brake(brake)
 	}
 }
 

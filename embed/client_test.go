@@ -260,7 +260,7 @@ const slowStop = 7 * time.Second
 
 func dial(t *testing.T, socket string) *clientv3.Client {
 	t.Helper()
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + socket}, DialTimeout: patience, Logger: zap.NewNop()})
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + socket}, DialTimeout: testTimeout, Logger: zap.NewNop()})
 	if err != nil {
 		t.Fatal(err)
 	}

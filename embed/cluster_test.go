@@ -63,7 +63,7 @@ func TestStopHandsOver(t *testing.T) {
 	old := leader(t, ms)
 	rest := without(ms, old)
 	changed := rest[0].LeaderChanged()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	reads := make(chan error)
 	go func() {
@@ -132,7 +132,7 @@ func TestRemovedMember(t *testing.T) {
 	if err := gone.Err(); !errors.Is(err, embed.ErrRemoved) {
 		t.Errorf("Err is %v, want ErrRemoved", err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	if err := gone.Stop(ctx); !errors.Is(err, embed.ErrRemoved) {
 		t.Errorf("Stop returned %v, want ErrRemoved", err)

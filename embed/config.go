@@ -72,8 +72,8 @@ type Config struct {
 	// SocketMode is the mode of Socket. If zero, 0600.
 	SocketMode fs.FileMode
 
-	// Meanwhile is a slot that serves the requests on Socket while a [clientslot.Uplink] is in it.
-	// Otherwise, or if Meanwhile is nil, the member serves them, and they wait for its first quorum.
+	// Meanwhile is a router that serves the requests on Socket while its target is a [clientslot.Uplink]. Otherwise, or
+	// if Meanwhile is nil, the member serves them, and they wait for its first quorum.
 	Meanwhile *clientslot.Slot
 
 	// Tick is the interval of raft's clock and heartbeats. Election is the time without

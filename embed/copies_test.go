@@ -79,7 +79,7 @@ func TestRewriteWhileSnapshotIsRead(t *testing.T) {
 			if err != nil {
 				t.Errorf("%s: %v", who, err)
 			}
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Fatalf("%s: a reader that takes nothing holds the file for ever", who)
 		}
 		if _, err := io.Copy(io.Discard, r); err == nil || !strings.Contains(err.Error(), "its reader stalled") {
@@ -122,7 +122,7 @@ func TestRewriteWhileMemberIsSentCopy(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("the file is not rewritten after the copy")
 	}
 	eventually(t, "the late member has the data", func() bool {

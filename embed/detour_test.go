@@ -35,7 +35,7 @@ func TestLeaseAfterMove(t *testing.T) {
 		}
 	}
 	follower := without(ms, leader(t, ms))[0]
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	l, err := follower.Client().Grant(ctx, 60)
 	if err != nil {
@@ -58,7 +58,7 @@ func TestLeaseAfterReturn(t *testing.T) {
 	ms := startCluster(t, 3, func(c *embed.Config) { urls[c.Name] = c.PeerURL })
 	lead := leader(t, ms)
 	follower := without(ms, lead)[0]
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	l, err := follower.Client().Grant(ctx, 60)
 	if err != nil {

@@ -27,7 +27,7 @@ func errorsWithoutEffect(t *testing.T) {
 	c := fast(t)
 	c.Socket = shortDir(t) + "/s"
 	m := startReady(t, c)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	revision := func() int64 { return m.Server().KV().Rev() }
 	for range 3 {

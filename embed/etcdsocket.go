@@ -69,8 +69,8 @@ func (d *etcdSocket) hangUp() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.calls != nil {
-		defer d.endConns()                                   // gRPC does not know the connections that have sent nothing
-		t := time.AfterFunc(inprocess.DeadPatience, func() { // a client is silent, or never reads its answer
+		defer d.endConns()                                  // gRPC does not know the connections that have sent nothing
+		t := time.AfterFunc(inprocess.DeadTimeout, func() { // a client is silent, or never reads its answer
 			d.endConns()
 			d.calls.Stop()
 		})

@@ -36,7 +36,7 @@ func TestSocketIsServedAgain(t *testing.T) {
 	defer client.Close()
 	put := func() {
 		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		if _, err := client.Put(ctx, "k", "v"); err != nil {
 			t.Fatal(err)

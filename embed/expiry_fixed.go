@@ -137,8 +137,8 @@ func (a ages) encode(now time.Time) []byte {
 	return value
 }
 
-// merge adds the stored ages. It ignores a value that names a revision after its own: somebody has copied
-// that from another cluster.
+// merge adds the stored ages. It ignores a value that names a revision after its own: somebody has copied that value
+// from another cluster.
 func (a *ages) merge(kv *mvccpb.KeyValue, now time.Time) {
 	var s storedAges
 	if json.Unmarshal(kv.Value, &s) != nil || s.Version != 1 || slices.ContainsFunc(s.Ages, func(r [2]int64) bool { return r[0] >= kv.ModRevision }) {

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// For each sequence of five notes, ages says the most that the notes prove, and no more.
+// For each sequence of five notes, ages says the most that the notes imply, and no more.
 func TestAgesOfAllOrders(t *testing.T) {
 	const revisions, times, notes = 3, 3, 5
 	now := time.Now()

@@ -89,20 +89,20 @@ func (m *Member) BreakPort() error {
 	return broken
 }
 
-// HadGuests reports whether a stopped member has ever started its server for guests.
-func (m *Member) HadGuests() bool { return !m.guests.steps.began.IsZero() }
+// HadRemoteClients reports whether a stopped member has ever started its server for remote clients.
+func (m *Member) HadRemoteClients() bool { return !m.remoteClients.stalls.began.IsZero() }
 
-// TakeGuests has the member take only that many connections of guests.
-func (m *Member) TakeGuests(most int64) { m.guests.most.Store(most) }
+// LimitRemoteClients limits the member's connections of remote clients.
+func (m *Member) LimitRemoteClients(most int64) { m.remoteClients.most.Store(most) }
 
 // StoodStill has the member believe from now on that its process was paused a moment ago.
-func (m *Member) StoodStill() { m.guests.steps.doubt.Store(math.MaxInt64) }
+func (m *Member) StoodStill() { m.remoteClients.stalls.doubt.Store(math.MaxInt64) }
 
 // BoundBacklog looks once at what the member has to apply, with that limit instead of 64 MiB.
 func (m *Member) BoundBacklog(stopped bool, most int) bool { return m.boundBacklog(stopped, most) }
 
-// TakeTurn takes the cluster's turn to rewrite a database file.
-func (m *Member) TakeTurn() (end func(), err error) { return m.takeTurn() }
+// LockRewrite takes the cluster's mutex for rewriting a database file.
+func (m *Member) LockRewrite() (end func(), err error) { return m.lockRewrite() }
 
 // Stall keeps the member from applying its log until the result is called.
 func (m *Member) Stall() (resume func()) {

@@ -26,12 +26,10 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// When a process dies and its machine lives on, the kernel immediately closes the
-// connections of that process and refuses new ones. A member that sees both happen to its
-// raft leader does not wait for an election timeout. It forgets the leader, and asks for
-// votes when its turn comes (failoverRule). It asks for pre-votes first. Members that
-// still hear from the leader refuse pre-votes, so a member that wrongly suspects the
-// leader cannot depose it.
+// When a process dies and its machine lives on, the kernel immediately closes the connections of that process and
+// refuses new ones. A member that sees both happen to its raft leader does not wait for an election timeout. It forgets
+// the leader, and asks for votes in the order of its rank (failoverRule). It asks for pre-votes first. Members that
+// still hear from the leader refuse pre-votes, so a member that wrongly suspects the leader cannot depose it.
 type failover struct {
 	off  bool
 	kept uint64 // how many applied log entries stay in memory
@@ -129,7 +127,7 @@ func (m *Member) isGone(id uint64) bool {
 		for _, u := range members[i].PeerURLs {
 			answers = append(answers, m.knock(u))
 		}
-		if gone, unsure := proof(answers); !unsure {
+		if gone, unsure := judgeDials(answers); !unsure {
 			return gone
 		}
 		if !wait.Sleep(m.life, m.cfg.Election/1000<<try) || !m.failover.lost(id) {
@@ -139,9 +137,9 @@ func (m *Member) isGone(id uint64) bool {
 	return false
 }
 
-// proof judges the results of connecting to all addresses of a member. For a moment, a
-// live process and a process that is closing its files may look alike.
-func proof(answers []error) (gone, unsure bool) {
+// judgeDials judges the results of connecting to all addresses of a member. For a moment, a live process and a process
+// that is closing its files may look alike.
+func judgeDials(answers []error) (gone, unsure bool) {
 	gone = true
 	for _, err := range answers {
 		switch {
@@ -176,7 +174,7 @@ func (m *Member) knock(peerURL string) error {
 // inherit forgets the dead leader and starts an election.
 func (m *Member) inherit(dead uint64) {
 	self := uint64(m.srv.MemberID())
-	s := failoverRule{dead: dead, turn: turnOf(self, dead, m.Members()), election: m.cfg.Election}
+	s := failoverRule{dead: dead, rank: rankOf(self, dead, m.Members()), election: m.cfg.Election}
 	var handed, settled uint64 // see ask
 	doom := sync.OnceFunc(func() { m.gates.Leaderships.Doom(dead) })
 	select {

@@ -23,8 +23,8 @@ import (
 )
 
 // moves plays a succession in which a leader is known as leaders says.
-func moves(turn int, election time.Duration, luck float64, leader func(at time.Duration) uint64) (asks, looks []time.Duration, end time.Duration) {
-	s := failoverRule{dead: 1, turn: turn, election: election}
+func moves(rank int, election time.Duration, luck float64, leader func(at time.Duration) uint64) (asks, looks []time.Duration, end time.Duration) {
+	s := failoverRule{dead: 1, rank: rank, election: election}
 	for at := time.Duration(0); ; {
 		do := s.next(at, leader(at), luck)
 		if do.over {
@@ -43,33 +43,33 @@ func nobody(time.Duration) uint64 { return 0 }
 func TestSuccession(t *testing.T) {
 	const election = time.Second
 	for _, luck := range []float64{0, 0.5, 0.999} {
-		for turn := -1; turn < 8; turn++ {
-			asks, looks, end := moves(turn, election, luck, nobody)
+		for rank := -1; rank < 8; rank++ {
+			asks, looks, end := moves(rank, election, luck, nobody)
 			if end < election || end > election+election/10 {
-				t.Errorf("turn %d ends after %v, not when raft's own clock takes over", turn, end)
+				t.Errorf("turn %d ends after %v, not when raft's own clock takes over", rank, end)
 			}
 			if len(looks) > 1000 {
-				t.Errorf("turn %d looks %d times", turn, len(looks))
+				t.Errorf("turn %d looks %d times", rank, len(looks))
 			}
-			if turn < 0 {
+			if rank < 0 {
 				if len(asks) > 0 {
 					t.Errorf("a learner stands after %v", asks[0])
 				}
 				continue
 			}
 			// Each one has an eighth of the time for itself.
-			first := election/400 + time.Duration(turn)*election/8
+			first := election/400 + time.Duration(rank)*election/8
 			if first < election && (len(asks) == 0 || asks[0] < first || asks[0] > first+election/100) {
-				t.Errorf("turn %d asks after %v, not %v", turn, asks, first)
+				t.Errorf("turn %d asks after %v, not %v", rank, asks, first)
 			}
 			// All times follow the election timeout.
-			slow, _, _ := moves(turn, 10*election, luck, nobody)
+			slow, _, _ := moves(rank, 10*election, luck, nobody)
 			if len(slow) != len(asks) {
-				t.Fatalf("with ten times the timeout turn %d asks %d times, not %d", turn, len(slow), len(asks))
+				t.Fatalf("with ten times the timeout turn %d asks %d times, not %d", rank, len(slow), len(asks))
 			}
 			for i := range slow {
 				if d := slow[i] - 10*asks[i]; d.Abs() > time.Microsecond {
-					t.Errorf("with ten times the timeout turn %d asks after %v, not 10 × %v", turn, slow[i], asks[i])
+					t.Errorf("with ten times the timeout turn %d asks after %v, not 10 × %v", rank, slow[i], asks[i])
 				}
 			}
 		}
@@ -110,7 +110,7 @@ func TestSuccessionEnds(t *testing.T) {
 	}
 }
 
-// Only a port that refuses proves that the process has ended.
+// Only a port that refuses shows that the process has ended.
 func TestProof(t *testing.T) {
 	dial := func(err error) error { return &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", err)} }
 	refused, reset := dial(syscall.ECONNREFUSED), dial(syscall.ECONNRESET)
@@ -130,7 +130,7 @@ func TestProof(t *testing.T) {
 		{[]error{dial(syscall.EMFILE)}, false, false}, // of our own
 		{[]error{errName}, false, false},
 	} {
-		if gone, unsure := proof(c.answers); gone != c.gone || unsure != c.unsure {
+		if gone, unsure := judgeDials(c.answers); gone != c.gone || unsure != c.unsure {
 			t.Errorf("%v: gone %t, unsure %t", c.answers, gone, unsure)
 		}
 	}
@@ -192,7 +192,7 @@ func TestSuccessionUnable(t *testing.T) {
 	}
 }
 
-// Who refuses another its vote has the better log, and does not wait for its turn.
+// A member that refuses another its vote has the better log, and asks at once, whatever its rank.
 func TestBetterLogStandsAtOnce(t *testing.T) {
 	h := newFailover()
 	message := func(kind raftpb.MessageType, reject bool) []byte {
@@ -212,12 +212,12 @@ func TestBetterLogStandsAtOnce(t *testing.T) {
 	if len(h.refused) != 1 {
 		t.Error("it has refused a vote, and does not know")
 	}
-	for turn, asks := range map[int]bool{3: true, 0: true, -1: false} {
-		s := failoverRule{dead: 1, turn: turn, election: time.Second}
+	for rank, asks := range map[int]bool{3: true, 0: true, -1: false} {
+		s := failoverRule{dead: 1, rank: rank, election: time.Second}
 		s.next(0, 1, 0)
 		s.prefer()
 		if do := s.next(10*time.Millisecond, 0, 0); do.ask != asks {
-			t.Errorf("turn %d asks: %t", turn, do.ask)
+			t.Errorf("turn %d asks: %t", rank, do.ask)
 		}
 	}
 }
@@ -238,7 +238,7 @@ func TestTurnOf(t *testing.T) {
 	members := []MemberInfo{{ID: 9}, {ID: 3}, {ID: 5, Learner: true}, {ID: 7}}
 	var got []int
 	for _, self := range []uint64{3, 5, 7, 9} {
-		got = append(got, turnOf(self, 7, members))
+		got = append(got, rankOf(self, 7, members))
 	}
 	if want := []int{0, -1, -1, 1}; !slices.Equal(got, want) {
 		t.Errorf("the turns are %v, not %v", got, want)

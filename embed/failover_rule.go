@@ -11,7 +11,7 @@ import (
 // in the same term again and again.
 type failoverRule struct {
 	dead     uint64
-	turn     int // place in the order of asking for votes: 0 is first; negative means never ask
+	rank     int // position in the order of asking for votes: 0 is first; negative means never ask
 	election time.Duration
 
 	forgotten bool
@@ -38,10 +38,10 @@ func (s *failoverRule) next(at time.Duration, leader uint64, luck float64) move 
 	case s.forgotten && at > s.election/25:
 		return move{over: true} // the leader is alive; earlier, a delayed message could have made it seem so
 	}
-	first := s.election/400 + time.Duration(s.turn)*s.election/8
-	if s.turn < 0 || at < first {
+	first := s.election/400 + time.Duration(s.rank)*s.election/8
+	if s.rank < 0 || at < first {
 		wait := s.election / 200
-		if s.turn >= 0 {
+		if s.rank >= 0 {
 			wait = min(wait, first-at)
 		}
 		return move{wait: wait}
@@ -57,13 +57,13 @@ func (s *failoverRule) unable() (wait time.Duration) {
 	return s.election / 200
 }
 
-// prefer is called when this member has refused a pre-vote. This member's log is then
-// more up to date than the candidate's, so this member need not wait for its turn.
-func (s *failoverRule) prefer() { s.turn = min(s.turn, 0) }
+// prefer is called when this member has refused a pre-vote. This member's log is then more up to date than the
+// candidate's, so this member may ask first.
+func (s *failoverRule) prefer() { s.rank = min(s.rank, 0) }
 
-// turnOf returns a member's place in the order of asking for votes. All voters except
-// the dead leader ask, in the order of their IDs.
-func turnOf(self, dead uint64, members []MemberInfo) int {
+// rankOf returns a member's position in the order of asking for votes. All voters except the dead leader ask, in the
+// order of their IDs.
+func rankOf(self, dead uint64, members []MemberInfo) int {
 	var ids []uint64
 	for _, m := range members {
 		if !m.Learner && m.ID != dead {

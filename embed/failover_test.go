@@ -31,7 +31,7 @@ func TestNextLeaderAtOnce(t *testing.T) {
 			c.Tick, c.Election = slowElection/100, slowElection
 		}
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	old := ms[0]
 	if l := leader(t, ms); l != old {
@@ -160,7 +160,7 @@ func TestStandWhileTheLogIsRead(t *testing.T) {
 			}
 			return lead != "" && other != ""
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		var writers sync.WaitGroup
 		client := members[other].Client()
 		for w := range 16 {

@@ -9,9 +9,8 @@ import (
 	"github.com/quorate/quorate/embed/internal/etcdpatch"
 )
 
-// lastWord is what etcd's logger calls after a Fatal or Panic entry, in place of
-// os.Exit or panic. It records the first such entry and then holds (blocks) the
-// calling goroutine for ever. For the exception, see etcdpatch.Outlasts.
+// fatalHook is what etcd's logger calls after a Fatal or Panic entry, in place of os.Exit or panic. It records the
+// first such entry and then holds (blocks) the calling goroutine for ever. For the exception, see etcdpatch.Outlasts.
 //
 // Holding is safe. To every other goroutine a held goroutine is just slow, which etcd
 // must tolerate anyway. A held goroutine releases no lock and runs no deferred call.
@@ -21,7 +20,7 @@ import (
 //
 // A held goroutine is never freed. That is why a member that died cannot be started
 // again in this process.
-type lastWord struct {
+type fatalHook struct {
 	once sync.Once
 	dir  string        // the directory of the write-ahead log
 	said chan struct{} // closed once err is set
@@ -31,12 +30,12 @@ type lastWord struct {
 	hold   func() // never returns
 }
 
-func newLastWord() *lastWord {
-	return &lastWord{said: make(chan struct{}), hold: func() { select {} }}
+func newLastWord() *fatalHook {
+	return &fatalHook{said: make(chan struct{}), hold: func() { select {} }}
 }
 
 // OnWrite implements zapcore.CheckWriteHook.
-func (w *lastWord) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
+func (w *fatalHook) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
 	if etcdpatch.Outlasts(ce.Message, etcdpatch.ErrorField(fields)) {
 		return
 	}
@@ -55,7 +54,7 @@ func (w *lastWord) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
 	w.hold()
 }
 
-func (w *lastWord) say(err error) {
+func (w *fatalHook) say(err error) {
 	w.once.Do(func() {
 		w.err = err
 		close(w.said)

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-const patience = time.Minute
+const testTimeout = time.Minute
 
 // freeURL is a peer URL on a port that nobody else gets.
 func freeURL(t testing.TB) string {
@@ -66,7 +66,7 @@ func startReady(t testing.TB, c embed.Config) *embed.Member {
 
 func stop(t testing.TB, m *embed.Member) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	if err := m.Stop(ctx); err != nil {
 		t.Error("stop:", err)
@@ -77,7 +77,7 @@ func waitFor(t testing.TB, what string, c <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-c:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("timed out waiting for", what)
 	}
 }
@@ -85,7 +85,7 @@ func waitFor(t testing.TB, what string, c <-chan struct{}) {
 // eventually polls, for what no channel tells of.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("timed out waiting until", what)
 		}

@@ -58,10 +58,10 @@ func (m *Member) sameMembers(from, to uint64) bool {
 	return err == nil && !slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
 }
 
-// stored returns an index up to which the log in memory has committed entries, or 0. The applied index alone is
-// not enough: etcd applies entries while it stores them, and the log may still have those that they replace. An
-// entry with the term of an applied one is the right one. etcd publishes that term a moment after the index, so
-// the newest entry counts only at the second look.
+// stored returns an index up to which the log in memory has committed entries, or 0. The applied index alone is not
+// enough: etcd applies entries while it stores them, and the log may still have those that they replace. An entry is
+// the right one if it has the term of an applied entry. etcd publishes that term a moment after the index, so the
+// newest entry counts only at the second look.
 func (m *Member) stored() uint64 {
 	applied := m.srv.AppliedIndex()
 	index := applied

@@ -11,14 +11,14 @@ import (
 	"github.com/quorate/quorate/embed/clientslot"
 )
 
-// A guest (a node that the members of other nodes serve) may later get its own member. The new
-// member has to copy the data first, which may take minutes. Until then, calls on the socket are
-// still relayed to the other members. Otherwise the socket's clients would lose their locks.
+// A served node may later get its own member. The new member has to copy the data first, which may take minutes. Until
+// then, calls on the socket are still relayed to the other members. Otherwise the socket's clients would lose their
+// locks.
 
 // The same holds whenever the members of other nodes serve the process because this member is cut off,
 // lags or has no space. Only questions about the member itself stay here then.
 
-// meanwhile returns the slot that answers the method on the socket, or nil if this member answers.
+// meanwhile returns the router that answers the method on the socket, or nil if this member answers.
 func (m *Member) meanwhile(method string) *clientslot.Slot {
 	s := m.cfg.Meanwhile
 	if s == nil || !s.Remote() || m.hadQuorum() && !aboutData(method) {

@@ -15,7 +15,7 @@ import (
 // their leases, until that one has had a quorum.
 func TestSocketMeanwhile(t *testing.T) {
 	t.Parallel()
-	u, err := clientslot.NewUplink(&one{dial: doorOf(t, startReady(t, fast(t)))})
+	u, err := clientslot.NewUplink(&one{dial: remoteSocketOf(t, startReady(t, fast(t)))})
 	if err != nil {
 		t.Fatal(err)
 	}

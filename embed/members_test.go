@@ -47,8 +47,8 @@ func urls(t *testing.T, m *embed.Member) map[string]string {
 	return out
 }
 
-// A machine that lost its disk takes its own place again, at the same address, though
-// its old member is dead; and the data comes with it.
+// A machine that lost its disk becomes a member again, at the same address, though its old member is dead; and the data
+// comes with it.
 func TestEnter(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -62,7 +62,7 @@ func TestEnter(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 
 	var url string
@@ -127,7 +127,7 @@ func serves(t *testing.T, m *embed.Member) {
 	t.Helper()
 	eventually(t, "it says that it is a learner", func() bool { return m.Status().Learner })
 	c := dial(t, strings.TrimPrefix(m.Client().Endpoints()[0], "unix://"))
-	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(t.Context()), patience)
+	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(t.Context()), testTimeout)
 	defer cancel()
 	w := c.Watch(ctx, "learner", clientv3.WithPrefix())
 	s, err := concurrency.NewSession(c, concurrency.WithContext(ctx))
@@ -224,7 +224,7 @@ func TestGoverned(t *testing.T) {
 	seat.Put(m)
 	for name, cl := range map[string]*clientv3.Client{"in process": m.Client(), "on the socket": outside, "in the seat": seat.Client()} {
 		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()
 			for what, change := range map[string]func() error{
 				"add":     func() error { _, err := cl.MemberAdd(ctx, []string{"http://127.0.0.1:9"}); return err },
@@ -266,7 +266,7 @@ func TestChangeWithoutAnswer(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3, governed)
 	m := without(ms, leader(t, ms))[0]
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	x := embed.MemberInfo{ID: 77, Name: "new", PeerURLs: []string{freeURL(t)}}
 	if err := m.Admit(ctx, x); err != nil {

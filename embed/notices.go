@@ -124,7 +124,7 @@ func (m *Member) judgeVoters() {
 		low = &lowVoters{ids, len(m.voterIDs()) == 1}
 	}
 	m.guard.voters.Store(low)
-	m.gates.Quota.Door.Shut(m.majorityLacks(behind) != nil)
+	m.gates.Quota.Admission.Shut(m.majorityLacks(behind) != nil)
 }
 
 // noticePath takes a notice on the raft port. Its parameters are the sender's ID, and true or false for some

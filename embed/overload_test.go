@@ -183,16 +183,16 @@ func awaitStart(t *testing.T, m *embed.Member) {
 	})
 }
 
-// What the door refuses is never stored, in process and on the socket.
+// A write that admission control rejects is never stored, in process and on the socket.
 func TestDoorRefusesWithoutEffect(t *testing.T) {
 	t.Parallel()
 	cfg := fast(t)
 	cfg.Socket = shortDir(t) + "/s"
 	m := startReady(t, cfg)
-	slot := clientslot.New()
-	defer slot.Close()
-	slot.Put(m)
-	for name, c := range map[string]*clientv3.Client{"in process": m.Client(), "slot": slot.Client(), "socket": dial(t, cfg.Socket)} {
+	router := clientslot.New()
+	defer router.Close()
+	router.Put(m)
+	for name, c := range map[string]*clientv3.Client{"in process": m.Client(), "slot": router.Client(), "socket": dial(t, cfg.Socket)} {
 		if _, err := c.Put(t.Context(), "k", ""); err != nil {
 			t.Fatal(err)
 		}
@@ -244,16 +244,16 @@ func TestYield(t *testing.T) {
 		t.Error("the leadership went back to a member that had handed on")
 	}
 
-	// Members rewrite their files in turns.
-	end, err := last.TakeTurn()
+	// Members rewrite their files one at a time.
+	end, err := last.LockRewrite()
 	if end == nil {
 		t.Fatal(err)
 	}
-	if other, err := yielded[0].TakeTurn(); other != nil || err != nil {
+	if other, err := yielded[0].LockRewrite(); other != nil || err != nil {
 		t.Errorf("two members have the turn: %v", err)
 	}
 	end()
-	if other, err := yielded[0].TakeTurn(); other == nil {
+	if other, err := yielded[0].LockRewrite(); other == nil {
 		t.Errorf("the turn is not free again: %v", err)
 	}
 }

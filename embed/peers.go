@@ -15,7 +15,7 @@ import (
 func (m *Member) peerHandler() http.Handler {
 	h := m.gates.Store.WhileOpen(raftport.Comparable(etcdhttp.NewPeerHandler(m.etcd.GetLogger(), m.srv), m.srv.KV))
 	h = m.answerNotice(m.answerApplied(m.answerFit(m.beforeCopies(h))))
-	sent := func(message []byte) { m.failover.sent(message); m.prover.sent(message) }
+	sent := func(message []byte) { m.failover.sent(message); m.quorumChecker.sent(message) }
 	h = raftport.KeepLeases(h, m.gates.Revocations.IsAsked, sent, m.log)
 	return raftport.OmitRepeats(raftport.AfterData(m.failover.watch(h)), m.cfg.Election)
 }

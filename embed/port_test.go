@@ -51,7 +51,7 @@ func TestRaftPort(t *testing.T) {
 				return &cert, nil
 			}
 		}
-		client := &http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}, Timeout: patience}
+		client := &http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}, Timeout: testTimeout}
 		resp, err := client.Get(c.PeerURL + "/members")
 		if err == nil {
 			resp.Body.Close()
@@ -59,11 +59,11 @@ func TestRaftPort(t *testing.T) {
 		if got := err == nil; got != tt.ok {
 			t.Errorf("%s is let in: %v (%v)", tt.who, got, err)
 		}
-		for range 70 { // who has proven that takes no stranger's place, of which there are 64
+		for range 70 { // an authenticated caller takes none of the 64 permits for strangers
 			if !tt.ok {
 				break
 			}
-			client := &http.Client{Transport: &http.Transport{TLSClientConfig: config}, Timeout: patience}
+			client := &http.Client{Transport: &http.Transport{TLSClientConfig: config}, Timeout: testTimeout}
 			defer client.CloseIdleConnections()
 			resp, err := client.Get(c.PeerURL + "/members")
 			if err != nil {

@@ -12,11 +12,10 @@ import (
 	"github.com/quorate/quorate/internal/majority"
 )
 
-// A prover keeps a member's proof of a majority. While heartbeats pass and the log is applied, they
-// are the proof, and cost nothing more. Otherwise the prover makes a linearizable read. That takes the
-// way of a write: to the leader, to a majority, and through this member's log. The member's own writes
-// keep the proof new in between.
-type prover struct {
+// A quorumChecker keeps the record of a member's quorum. While heartbeats pass and the log is applied, they confirm the
+// quorum at no further cost. Otherwise the checker makes a linearizable read. That read takes the path of a write: to
+// the leader, to a majority, and through this member's log. The member's own writes confirm the quorum in between.
+type quorumChecker struct {
 	record majority.Record
 	beat   atomic.Bool               // a heartbeat was sent or answered since the last look
 	beaten atomic.Pointer[time.Time] // when that last happened
@@ -24,16 +23,16 @@ type prover struct {
 	voted  atomic.Pointer[time.Time] // see Voted
 }
 
-// lateness sums up the late reads of one slow spell. A member that answers each read after two seconds
-// keeps its proof, and most calls of its process fail all the same.
+// lateness sums up the late reads of one slow period. A member that answers each read after two seconds keeps its
+// quorum confirmed, and most calls of its process fail all the same.
 type lateness struct {
 	sum  time.Duration
 	last time.Time // when the last of them ended
 }
 
 const (
-	lateAfter = time.Second      // a read that takes so long is late
-	lateSpell = 10 * time.Second // a spell ends after this time without a late read
+	lateAfter  = time.Second      // a read that takes so long is late
+	latePeriod = 10 * time.Second // a slow period ends after this time without a late read
 )
 
 // after returns the lateness after a read that took so long. l may be nil.
@@ -41,29 +40,29 @@ func (l *lateness) after(took time.Duration, now time.Time) *lateness {
 	switch {
 	case took < lateAfter:
 		return l
-	case l == nil || now.Sub(l.last) >= lateSpell+took:
+	case l == nil || now.Sub(l.last) >= latePeriod+took:
 		return &lateness{took, now}
 	}
 	return &lateness{l.sum + took, now}
 }
 
 func (l *lateness) slow(now time.Time) bool {
-	return l != nil && l.sum >= majority.Timeout && now.Sub(l.last) < lateSpell
+	return l != nil && l.sum >= majority.Timeout && now.Sub(l.last) < latePeriod
 }
 
 // Slow reports whether the member has lately answered reads late, although its leader stayed the same.
 // It never blocks.
-func (m *Member) Slow() bool { return m.prover.late.Load().slow(time.Now()) }
+func (m *Member) Slow() bool { return m.quorumChecker.late.Load().slow(time.Now()) }
 
 const (
-	proofLookLeast = 250 * time.Millisecond // the shortest time between two looks
-	// proofReadEvery is the longest time between two reads. A member may answer heartbeats on a connection
-	// that delivers nothing.
-	proofReadEvery = 5 * time.Second
+	checkEveryLeast = 250 * time.Millisecond // the shortest time between two looks
+	// quorumReadEvery is the longest time between two reads. A member may answer heartbeats on a connection that
+	// delivers nothing.
+	quorumReadEvery = 5 * time.Second
 )
 
 // sent is called with each raft message that this member sends on a stream.
-func (p *prover) sent(message []byte) {
+func (p *quorumChecker) sent(message []byte) {
 	switch kind, _ := raftport.MessageType(message); kind {
 	case raftpb.MsgHeartbeat, raftpb.MsgHeartbeatResp:
 		p.beat.Store(true)
@@ -76,15 +75,15 @@ func (p *prover) sent(message []byte) {
 // Voted returns when the member last took part in a vote; zero if it never did. A vote begins only after
 // a majority has answered the pre-vote, so raft's messages passed then. It never blocks.
 func (m *Member) Voted() time.Time {
-	if at := m.prover.voted.Load(); at != nil {
+	if at := m.quorumChecker.voted.Load(); at != nil {
 		return *at
 	}
 	return time.Time{}
 }
 
 // run looks twice in an election timeout, for as long as the member lives.
-func (p *prover) run(m *Member) {
-	t := time.NewTicker(max(m.cfg.Election/2, proofLookLeast))
+func (p *quorumChecker) run(m *Member) {
+	t := time.NewTicker(max(m.cfg.Election/2, checkEveryLeast))
 	defer t.Stop()
 	var committed uint64 // at the look before
 	var read time.Time
@@ -95,7 +94,7 @@ func (p *prover) run(m *Member) {
 		switch {
 		case m.srv.Leader() == 0:
 			p.record.Asked()
-		case keepsUp && p.record.Sure() && !m.Slow() && time.Since(read) < proofReadEvery:
+		case keepsUp && p.record.Sure() && !m.Slow() && time.Since(read) < quorumReadEvery:
 			// A leader steps down at most two election timeouts after it last heard a majority.
 			p.record.Overheard(time.Now().Add(-2 * m.cfg.Election))
 		default:
@@ -114,7 +113,7 @@ func (p *prover) run(m *Member) {
 }
 
 // read makes one linearizable read.
-func (p *prover) read(m *Member) {
+func (p *quorumChecker) read(m *Member) {
 	p.record.Asked()
 	ctx, cancel := context.WithTimeout(m.life, majority.Timeout)
 	defer cancel()

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// One hiccup is no slow spell, and one quick answer does not end a spell.
+// One hiccup is no slow period, and one quick answer does not end such a period.
 func TestLateness(t *testing.T) {
 	var l *lateness
 	now := time.Now()
@@ -17,7 +17,7 @@ func TestLateness(t *testing.T) {
 		{time.Minute, 2 * time.Second, false},
 		{time.Second, 2 * time.Second, true},
 		{time.Second, time.Millisecond, true},
-		{lateSpell, time.Millisecond, false},
+		{latePeriod, time.Millisecond, false},
 	} {
 		now = now.Add(step.pause + step.took)
 		if l = l.after(step.took, now); l.slow(now) != step.slow {

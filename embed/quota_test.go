@@ -117,7 +117,7 @@ const smallQuota = 8 << 20
 // writeUntilFull writes from many goroutines until each has been refused.
 func writeUntilFull(t *testing.T, c *clientv3.Client) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	value := strings.Repeat("x", 1<<10)
 	var writers sync.WaitGroup
@@ -129,7 +129,7 @@ func writeUntilFull(t *testing.T, c *clientv3.Client) {
 				if _, err := c.Put(ctx, key, value); errors.Is(err, rpctypes.ErrNoSpace) {
 					refused[w] = key
 					return
-				} else if err != nil { // the door refuses at once, and virtual time stands still while a writer spins
+				} else if err != nil { // admission control rejects at once, and virtual time stands still while a writer spins
 					time.Sleep(10 * time.Millisecond)
 				}
 			}

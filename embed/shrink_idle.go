@@ -9,23 +9,24 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// The database's file never shrinks by itself. After much was deleted it takes disk space, and each
-// snapshot and each new member copies its free pages too. So a member rewrites a file that is
-// mostly empty. A rewrite blocks the member, so the members take turns, and a leader hands on first.
+// The database's file never shrinks by itself. After much was deleted it takes disk space, and each snapshot and each
+// new member copies its free pages too. So a member rewrites a file that is mostly empty. A rewrite blocks the member,
+// so only one member rewrites at a time, and a leader first transfers leadership.
 
 const (
 	shrinkGain  = 64 << 20       // a rewrite must free at least so many bytes, and half of the file
 	shrinkEvery = 24 * time.Hour // a file that grows again is needed at that size
 	briefBytes  = 8 << 20        // rewriting so many bytes in use blocks a member for far less than a TTL
 
-	// A file must have been mostly empty for this long. The leader waits longer, so that it hands
-	// on to a member that has had its turn.
+	// A file must have been mostly empty for this long. The leader waits longer, so that it transfers leadership to a
+	// member that has already rewritten its file.
 	followerCalm = 10 * time.Second
 	leaderCalm   = time.Minute
 
-	// turnKey exists while a member rewrites its file. Its lease ends if that member dies.
-	turnKey = "/quorate/v1/sys/shrink"
-	turnTTL = 600 // seconds
+	// rewriteLockKey is the cluster's mutex for rewrites. It exists while a member rewrites its file. Its lease ends if
+	// that member dies.
+	rewriteLockKey = "/quorate/v1/sys/shrink"
+	rewriteLockTTL = 600 // seconds
 )
 
 // A fileLook is one sample of the member, for the shrinker.
@@ -43,7 +44,7 @@ type shrinkStep int
 const (
 	keepFile shrinkStep = iota
 	rewriteNow
-	rewriteInTurn
+	rewriteLocked
 	handOnFirst
 )
 
@@ -72,7 +73,7 @@ func (s *shrinker) decide(l fileLook) shrinkStep {
 	case l.leader && calm >= leaderCalm:
 		return handOnFirst
 	case !l.leader && calm >= followerCalm:
-		return rewriteInTurn
+		return rewriteLocked
 	}
 	return keepFile
 }
@@ -90,8 +91,8 @@ func (m *Member) shrinkIfIdle(s *shrinker, first bool) error {
 	case handOnFirst:
 		m.Yield("it is going to shrink its database file")
 		return nil
-	case rewriteInTurn:
-		end, err := m.takeTurn()
+	case rewriteLocked:
+		end, err := m.lockRewrite()
 		if end == nil {
 			return err
 		}
@@ -109,14 +110,14 @@ func (m *Member) shrinkIfIdle(s *shrinker, first bool) error {
 	return nil
 }
 
-// takeTurn takes the cluster's turn to rewrite a file. end is nil if another member has it.
-func (m *Member) takeTurn() (end func(), err error) {
+// lockRewrite takes the cluster's mutex for rewriting a file. end is nil if another member holds it.
+func (m *Member) lockRewrite() (end func(), err error) {
 	ctx, cancel := context.WithTimeout(m.life, 5*m.cfg.Election)
 	defer cancel()
-	if has, err := m.client.Get(ctx, turnKey); err != nil || has.Count > 0 {
+	if has, err := m.client.Get(ctx, rewriteLockKey); err != nil || has.Count > 0 {
 		return nil, err
 	}
-	lease, err := m.client.Grant(ctx, turnTTL)
+	lease, err := m.client.Grant(ctx, rewriteLockTTL)
 	if err != nil {
 		return nil, fmt.Errorf("take the turn: %w", err)
 	}
@@ -125,8 +126,8 @@ func (m *Member) takeTurn() (end func(), err error) {
 		defer cancel()
 		m.client.Revoke(ctx, lease.ID) // or it expires
 	}
-	got, err := m.client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(turnKey), "=", 0)).
-		Then(clientv3.OpPut(turnKey, m.cfg.Name, clientv3.WithLease(lease.ID))).Commit()
+	got, err := m.client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(rewriteLockKey), "=", 0)).
+		Then(clientv3.OpPut(rewriteLockKey, m.cfg.Name, clientv3.WithLease(lease.ID))).Commit()
 	if err != nil || !got.Succeeded {
 		end()
 		return nil, err

@@ -57,9 +57,9 @@ func TestVirtualQuota(t *testing.T) {
 	})
 }
 
-// A leader's copy of the data takes the place of a member's file if that was away for
-// long. It waits until the file is rewritten, as all do who ask the server for its
-// database: a file that is renamed later would be the old one again, at the next start.
+// A leader's copy of the data replaces the file of a member that was away for long. The copy waits until the file is
+// rewritten, like every caller that asks the server for its database. A file that is renamed later would be the old one
+// again at the next start.
 func TestShrinkKeepsCopiesOut(t *testing.T) {
 	t.Parallel()
 	cfg := fast(t)

@@ -92,9 +92,9 @@ type Load = inprocess.Load
 
 // Load returns how busy the member is. It never blocks.
 func (m *Member) Load() Load {
-	l := m.gates.Quota.Door.Load()
+	l := m.gates.Quota.Admission.Load()
 	// A follower names a leader that has gone for a while. Writes then wait for that leader, and not for load.
-	if heard := m.prover.beaten.Load(); heard != nil && m.srv.Leader() != m.srv.MemberID() && time.Since(*heard) > 2*m.cfg.Election {
+	if heard := m.quorumChecker.beaten.Load(); heard != nil && m.srv.Leader() != m.srv.MemberID() && time.Since(*heard) > 2*m.cfg.Election {
 		l.Overloaded = false
 	}
 	return l

@@ -79,7 +79,7 @@ func (m *Member) fail(err error) {
 	}
 }
 
-// die ends a member after a fatal error, when lastWord holds one of etcd's goroutines.
+// die ends a member after a fatal error, when fatalHook holds one of etcd's goroutines.
 func (m *Member) die(err error) {
 	m.markDead(err)
 	m.finish(err)
@@ -177,7 +177,7 @@ func (m *Member) Stop(ctx context.Context) error {
 	m.end(ErrStopped)
 	go m.closeAll()
 
-	var patience <-chan time.Time
+	var timeout <-chan time.Time
 	said := m.last.said
 	for {
 		select {
@@ -185,10 +185,10 @@ func (m *Member) Stop(ctx context.Context) error {
 			return m.Err()
 		case <-said:
 			said = nil
-			t := time.NewTimer(inprocess.DeadPatience)
+			t := time.NewTimer(inprocess.DeadTimeout)
 			defer t.Stop()
-			patience = t.C
-		case <-patience:
+			timeout = t.C
+		case <-timeout:
 			return m.Err()
 		case <-ctx.Done():
 			return fmt.Errorf("stop member %s: %w", m.cfg.Name, context.Cause(ctx))
@@ -222,6 +222,5 @@ func (m *Member) closeAll() {
 
 func (m *Member) isStopping() bool { return isClosed(m.stopping) }
 
-// isDead reports whether etcd had a fatal error, so that lastWord holds one of its
-// goroutines.
+// isDead reports whether etcd had a fatal error, so that fatalHook holds one of its goroutines.
 func (m *Member) isDead() bool { return isClosed(m.last.said) }

@@ -56,7 +56,7 @@ func stopsDespite(t *testing.T, c net.Conn, stop func()) {
 func TestStopWithSilentGuest(t *testing.T) {
 	t.Parallel()
 	m := startReady(t, fast(t))
-	c, err := doorOf(t, m)(t.Context())
+	c, err := remoteSocketOf(t, m)(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,9 +74,9 @@ func TestStopWithSilentSocket(t *testing.T) {
 
 func TestStopWithSilentRelay(t *testing.T) {
 	t.Parallel()
-	slot, l := clientslot.New(), listenUnix(t)
-	defer slot.Close()
-	stopsDespite(t, connectUnix(t, l.Addr().String()), slot.Serve(l))
+	router, l := clientslot.New(), listenUnix(t)
+	defer router.Close()
+	stopsDespite(t, connectUnix(t, l.Addr().String()), router.Serve(l))
 }
 
 func TestStopWithSilentApplication(t *testing.T) {

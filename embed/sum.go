@@ -17,8 +17,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// etcd's own hash covers the history too, so it depends on when a member has compacted. It also blocks all writes
-// while it reads. Sum covers the keys and values at one revision, and reads them in short stints.
+// etcd's own hash covers the history too, so it depends on when a member has compacted. It also blocks all writes while
+// it reads. Sum covers the keys and values at one revision, and reads them in short bursts.
 const (
 	sumKeys  = 1000
 	sumBytes = 4 << 20
@@ -26,7 +26,7 @@ const (
 	sumShort = 1 // the sum of data that lacks the revision
 )
 
-// witness orders the copies from the leader and the note that the data is none; see [memberdir.Dir.Witness].
+// witness orders the copies from the leader with the writes of the witness file; see [memberdir.Dir.Witness].
 type witness struct {
 	mu      sync.Mutex
 	changes uint64 // how often a copy has begun or ended
@@ -125,7 +125,7 @@ func (m *Member) readSome(ctx context.Context, revision int64, from []byte, h ha
 	return nil, nil
 }
 
-// Agreed says that all members have the data of which Sum was last called. The member is then a witness, unless it
+// Agreed says that all members have the data that the last call of Sum covered. The member is then a witness, unless it
 // has got a copy since.
 func (m *Member) Agreed() {
 	w := &m.witness

@@ -52,7 +52,7 @@ func config(dir string) embed.Config {
 }
 
 func launch(c embed.Config) *member {
-	ctx, cancel := context.WithTimeout(context.Background(), rowPatience-time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), rowTimeout-time.Second)
 	m := &member{fatal: make(chan error, 1), ctx: ctx, cancel: cancel}
 	if c.OnFatal == nil {
 		c.OnFatal = func(err error) { m.fatal <- err }
@@ -90,7 +90,7 @@ func stopped(dir string) { must(begin(config(dir)).write(1000).stop()) }
 
 // refused starts a member that must not start.
 func refused(c embed.Config) error {
-	ctx, cancel := context.WithTimeout(context.Background(), rowPatience-time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), rowTimeout-time.Second)
 	defer cancel()
 	_, err := embed.Start(ctx, c)
 	if err == nil {

@@ -61,8 +61,7 @@ func read(dir string) error {
 	return refused(config(dir))
 }
 
-// busySocket has a living process in the place of the socket, which has not answered yet
-// those who called.
+// busySocket has a living process listen on the socket's path. That process has not yet answered its callers.
 func busySocket(dir string) error {
 	c := config(dir)
 	c.Socket = filepath.Join(dir, "s")

@@ -22,8 +22,8 @@ const (
 	childEnv = "QUORATE_EMBED_ROW" // which row this process is to play
 	dirEnv   = "QUORATE_EMBED_DIR" // an empty directory of the row's own
 
-	rowLimit    = 10 * time.Second // what a person waits for an answer
-	rowPatience = 40 * time.Second // what a busy machine gets
+	rowLimit   = 10 * time.Second // what a person waits for an answer
+	rowTimeout = 40 * time.Second // what a busy machine gets
 )
 
 // required are the rows there must be. A row that is lost from the table fails
@@ -114,7 +114,7 @@ func TestTable(t *testing.T) {
 }
 
 func checkRow(t *testing.T, name string, r row) {
-	ctx, cancel := context.WithTimeout(t.Context(), rowPatience)
+	ctx, cancel := context.WithTimeout(t.Context(), rowTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Args[0])
 	cmd.Env = append(os.Environ(), childEnv+"="+name, dirEnv+"="+shortDir(t))
@@ -122,7 +122,7 @@ func checkRow(t *testing.T, name string, r row) {
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	err := cmd.Run()
 	if ctx.Err() != nil {
-		t.Fatalf("took more than %v\n%s", rowPatience, tail(stderr.String()))
+		t.Fatalf("took more than %v\n%s", rowTimeout, tail(stderr.String()))
 	}
 	if code := cmd.ProcessState.ExitCode(); code != r.exit {
 		t.Errorf("exit code %d (%v), want %d\n%s", code, err, r.exit, tail(stderr.String()))

@@ -21,7 +21,7 @@ func TestRequireLeader(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 2, func(c *embed.Config) { c.Socket = shortDir(t) + "/s" })
 	m := without(ms, leader(t, ms))[0]
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	led := clientv3.WithRequireLeader(ctx)
 	clients := map[string]*clientv3.Client{"in process": m.Client(), "on the socket": dial(t, m.Client().Endpoints()[0][len("unix://"):])}

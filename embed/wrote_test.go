@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// In a flood, calls run out of time beside writes that succeed. They ask the proof whether there was a
-// majority since they began, and heartbeats prove only that there was one some time ago.
+// In a flood, calls run out of time beside writes that succeed. They ask the quorum record whether there was a majority
+// since they began. Heartbeats confirm only that there was one some time ago.
 func TestWriteKeepsTheProofNew(t *testing.T) {
 	t.Parallel()
 	m := startReady(t, fast(t))
 	m.Proof().Proved()
-	for range 3 { // the prover's own read may fall into one round
+	for range 3 { // the quorumChecker's own read may fall into one round
 		began := time.Now()
 		if _, err := m.Client().Put(t.Context(), "k", ""); err != nil {
 			t.Fatal(err)

@@ -13,13 +13,12 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// While a leader waits for its disk it sends nothing, so each read and write of the cluster waits
-// too. raft elects another leader only if one sync takes longer than an election timeout. A leader
-// with a full disk refuses the writes of all served machines. So an unfit leader hands on, to a
-// member that says that it is fit.
+// While a leader waits for its disk it sends nothing, so each read and write of the cluster waits too. raft elects
+// another leader only if one sync takes longer than an election timeout. A leader with a full disk refuses the writes
+// of all served machines. So an unfit leader transfers leadership to a member that reports itself fit.
 
-// Yield asks the member to hand on raft's leadership, if it leads and another voter is fit to lead.
-// why is for the log. Yield does not wait.
+// Yield asks the member to transfer raft's leadership, if it leads and another voter is fit to lead. why is for the
+// log. Yield does not wait.
 func (m *Member) Yield(why string) {
 	select {
 	case m.yields <- why:
@@ -27,8 +26,8 @@ func (m *Member) Yield(why string) {
 	}
 }
 
-// slowLooks is by how many the looks that find the leader behind must outnumber the others. There
-// are ten looks in an election timeout.
+// slowLooks is by how many the samples in which the leader is behind must outnumber the other samples. There are ten
+// samples in an election timeout.
 const slowLooks = 10
 
 // slowness finds out from raft's progress whether the leader's disk is the slow one. It is then
@@ -58,21 +57,21 @@ func (s *slowness) look(st raft.Status) bool {
 	return s.score >= slowLooks
 }
 
-// Each new leader gives all leases their whole TTL again. If stalls wandered from one member to the
-// next, and each handed on at once, a dead holder's lock would never end. So a member that has
-// handed on takes the leadership by a hand-over only after a pause, which doubles each time.
+// Each new leader gives all leases their whole TTL again. If stalls wandered from one member to the next, and each
+// transferred leadership at once, a dead holder's lock would never end. So a member that has yielded accepts a transfer
+// of leadership only after a pause, which doubles each time.
 const (
 	firstPause = 30 // election timeouts: three default TTLs
 	mostPause  = 32 * firstPause
 )
 
-// pauses says how long a member that has handed on stays unfit.
+// pauses says how long a member that has yielded stays unfit.
 type pauses struct {
 	until time.Time
 	last  time.Duration
 }
 
-// after returns the pauses of a member that hands on now. A long calm time resets the doubling.
+// after returns the pauses of a member that yields now. A long calm time resets the doubling.
 func (p pauses) after(now time.Time, election time.Duration) pauses {
 	next := firstPause * election
 	if now.Sub(p.until) < mostPause*election {
@@ -81,13 +80,13 @@ func (p pauses) after(now time.Time, election time.Duration) pauses {
 	return pauses{until: now.Add(next), last: next}
 }
 
-// resting reports whether this member has handed on lately.
+// resting reports whether this member has yielded lately.
 func (m *Member) resting() bool {
 	p := m.pauses.Load()
 	return p != nil && time.Now().Before(p.until)
 }
 
-// yieldWhenUnfit hands on the leadership while this member is unfit to lead, until the member ends.
+// yieldWhenUnfit transfers leadership while this member is unfit to lead, until the member ends.
 func (m *Member) yieldWhenUnfit() {
 	if m.private.Raft == nil {
 		return
@@ -183,8 +182,8 @@ func (m *Member) askFit(id uint64) (fit, spaceLow, answered bool) {
 	return resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotFound, resp.Header.Get(spaceHeader) != "", true
 }
 
-// answerFit serves fitPath, and passes other requests to next. A fit member has space, has not handed
-// on lately, and soon applies all that it knows to be committed.
+// answerFit serves fitPath, and passes other requests to next. A fit member has space, has not yielded lately, and soon
+// applies all that it knows to be committed.
 func (m *Member) answerFit(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != fitPath {

@@ -65,8 +65,8 @@ func TestShrinker(t *testing.T) {
 		step  shrinkStep
 		after time.Duration
 	}{
-		"a follower":                    {fileLook{size: 200 * mib, inUse: 100 * mib, voters: 3, connected: true}, rewriteInTurn, followerCalm},
-		"the copy of a pair":            {fileLook{size: 200 * mib, inUse: 100 * mib, voters: 1, connected: true}, rewriteInTurn, followerCalm},
+		"a follower":                    {fileLook{size: 200 * mib, inUse: 100 * mib, voters: 3, connected: true}, rewriteLocked, followerCalm},
+		"the copy of a pair":            {fileLook{size: 200 * mib, inUse: 100 * mib, voters: 1, connected: true}, rewriteLocked, followerCalm},
 		"the leader":                    {fileLook{size: 200 * mib, inUse: mib, voters: 3, connected: true, leader: true, first: true}, handOnFirst, leaderCalm},
 		"a voter is missing":            {fileLook{size: 200 * mib, inUse: mib, voters: 3}, keepFile, 0},
 		"less than half is free":        {fileLook{size: 400 * mib, inUse: 201 * mib, voters: 3, connected: true}, keepFile, 0},

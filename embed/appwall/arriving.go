@@ -14,14 +14,14 @@ import (
 // gRPC collects a request before any interceptor sees it, and its flow control bounds only each stream. So the
 // frames are counted as they pass the connection.
 const (
-	// mostArriving is the bytes of requests that have arrived in part. Past it, each connection that adds to them
-	// is closed, unless it holds little itself.
+	// mostArriving limits the bytes of partly received requests. Above the limit, each connection that adds to them is
+	// closed, unless it holds little itself.
 	mostArriving = 256 << 20
 	fewArriving  = 64 << 10
 	streamBytes  = 4 << 10 // what a stream counts until its first request is whole
 
-	// mostUnread is the bytes of JSON answers that their callers have not read. Past it, the connection of a
-	// further large answer is closed.
+	// mostUnread limits the bytes of JSON answers that their callers have not read. Above the limit, the connection of
+	// a further large answer is closed.
 	mostUnread = 256 << 20
 )
 
@@ -86,7 +86,7 @@ const (
 	flagEndStream, flagPadded           = 1, 8
 )
 
-// scan passes b. It tells of each stream that opens or ends, and of the data between.
+// scan parses the frames in b. It reports each stream that opens or ends, and the data in between.
 func (f *frames) scan(b []byte, opens, ends func(uint32), data func(uint32, []byte)) {
 	for len(b) > 0 {
 		n := min(len(b), f.left)

@@ -11,7 +11,7 @@ import (
 
 // header returns the header for an answer that this package builds itself.
 func (w *World) header(ctx context.Context) (*pb.ResponseHeader, error) {
-	a, err := w.kv.Range(ctx, &pb.RangeRequest{Key: w.wall.prefix, CountOnly: true, Serializable: true})
+	a, err := w.kv.Range(ctx, &pb.RangeRequest{Key: w.namespace.prefix, CountOnly: true, Serializable: true})
 	if err != nil {
 		return nil, err
 	}
@@ -19,8 +19,8 @@ func (w *World) header(ctx context.Context) (*pb.ResponseHeader, error) {
 	return a.Header, nil
 }
 
-// memberID is the ID of this node's port. A node without a member must not take that of the member which
-// serves it, or a list would have one ID twice.
+// memberID is the ID of this node's port. A node without a member must not use the ID of the member that serves it, or
+// a member list would have one ID twice.
 func (w *World) memberID() uint64 { return cmp.Or(w.cfg.MemberID(), standIn(w.cfg.NodeID)) }
 
 func standIn(node string) uint64 {
@@ -34,8 +34,8 @@ type clusterService struct {
 	*World
 }
 
-// MemberList lists only addresses that the caller can reach, since some clients connect to them next.
-// It lists the caller's own endpoint and, for a caller on the network, the like ports of the other nodes.
+// MemberList lists only addresses that the caller can reach, since some clients connect to them next. It lists the
+// caller's own endpoint and, for a caller on the network, the matching ports of the other nodes.
 func (s clusterService) MemberList(ctx context.Context, _ *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	header, err := s.header(ctx)
 	if err != nil {

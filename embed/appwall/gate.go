@@ -113,7 +113,7 @@ func (g *Gate) Shut() (shut bool, lasts time.Duration) {
 	return false, 0
 }
 
-// Opened returns a channel that is closed when the gate opens. That of a nil Gate is nil.
+// Opened returns a channel that is closed when the gate opens. For a nil Gate it returns nil.
 func (g *Gate) Opened() <-chan struct{} {
 	if g == nil {
 		return nil

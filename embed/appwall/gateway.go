@@ -23,8 +23,8 @@ import (
 // Config.MaxRequest.
 const maxJSON = 4 << 20
 
-// RouteJSON adds etcd's JSON API to mux: /v3/ and /version. The handler is etcd's own gateway,
-// which calls the world's gRPC server. The mux must be behind [World.AdmitHTTP].
+// RouteJSON adds etcd's JSON API to mux: /v3/ and /version. The handler is etcd's own gateway, which calls the World's
+// gRPC server. The mux must be behind [World.AdmitHTTP].
 func (w *World) RouteJSON(mux *http.ServeMux) error {
 	gateway := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
 		MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},

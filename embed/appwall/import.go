@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/internal/bounds"
 )
 
-// A Survey says what an etcd's data comes to as an application.
+// A Survey describes an etcd's data as it would count for an application.
 type Survey struct {
 	Usage
 	Revision int64         // the last one of that etcd
@@ -25,17 +25,17 @@ type Survey struct {
 	*Oversized      // set by Measure; a pointer, so that surveys can be compared
 }
 
-// Oversized names what an application with the usual limits could not write again.
+// Oversized names the data that an application with the usual limits could not write again.
 type Oversized struct {
 	Large map[string]int64 // the keys that a request of the usual size cannot put, with the bytes that they need
 }
 
 // Measure adds up the data of an etcd, as it would count for the named application.
 func Measure(ctx context.Context, name string, from *etcdfile.Data) (s Survey, err error) {
-	wall, costs := newWall(name, nil), map[string]int64{}
+	ns, costs := newNamespace(name, nil), map[string]int64{}
 	s.Oversized = &Oversized{Large: map[string]int64{}}
 	err = from.Changes(ctx, func(c etcdfile.Change) error {
-		cost := keyCost(c.KV.Key, c.KV.Value) + int64(len(wall.prefix))
+		cost := keyCost(c.KV.Key, c.KV.Value) + int64(len(ns.prefix))
 		s.Revision, s.Stored = c.Revision, s.Stored+cost
 		if costs[string(c.KV.Key)] = cost; c.Deleted || len(c.KV.Key) == 0 {
 			delete(costs, string(c.KV.Key))
@@ -66,7 +66,7 @@ func Measure(ctx context.Context, name string, from *etcdfile.Data) (s Survey, e
 // has all that the etcd had: the keys with their revisions and history, and the leases with their IDs. The record
 // of the import and the marks of the leases take one more revision. Members, users and alarms stay behind. Import returns the size of the file.
 func Import(ctx context.Context, name string, from *etcdfile.Data, dir string) (size int64, err error) {
-	path, wall, part := memberdir.Dir{Data: dir}.DB(), newWall(name, nil), Part{name: name}
+	path, ns, part := memberdir.Dir{Data: dir}.DB(), newNamespace(name, nil), Part{name: name}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return 0, err
 	}
@@ -80,7 +80,7 @@ func Import(ctx context.Context, name string, from *etcdfile.Data, dir string) (
 		w.Compacted(last, finished)
 		err := from.Changes(ctx, func(c etcdfile.Change) error {
 			if len(c.KV.Key) > 0 { // etcdutl's --bump-revision leaves an entry without a key
-				c.KV.Key = wall.inside(c.KV.Key)
+				c.KV.Key = ns.inside(c.KV.Key)
 			}
 			last = max(last, c.Revision)
 			return w.Change(c)

@@ -70,7 +70,7 @@ func TestImportDamaged(t *testing.T) {
 				return err
 			})
 		}
-		if version == "3.5" { // the places and lengths of the keys of one leaf
+		if version == "3.5" { // the offsets and lengths of the keys of one leaf
 			for _, at := range []int{16456, 16459, 16462, 16474, 16475, 16478} {
 				if err := flip(at, 1); err == nil || !strings.Contains(err.Error(), "in a wrong place") {
 					t.Fatalf("byte %d: %v", at, err)

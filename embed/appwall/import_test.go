@@ -218,7 +218,7 @@ func TestReadOlderEtcds(t *testing.T) {
 	}
 }
 
-// What could lose writes, leave two stores or open a door is refused, and leaves no data behind.
+// What could lose writes, leave two stores or let strangers in is refused, and leaves no data behind.
 func TestImportRefused(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

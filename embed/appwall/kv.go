@@ -20,16 +20,16 @@ type kvService struct {
 }
 
 func (s kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if err := s.wall.span(&r.Key, &r.RangeEnd); err != nil {
+	if err := s.namespace.span(&r.Key, &r.RangeEnd); err != nil {
 		return nil, err
 	}
 	a, err := s.kv.Range(ctx, r)
-	s.wall.strip(a.GetKvs()...)
+	s.namespace.strip(a.GetKvs()...)
 	return a, err
 }
 
 func (s kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServer[pb.RangeStreamResponse]) error {
-	if err := s.wall.span(&r.Key, &r.RangeEnd); err != nil {
+	if err := s.namespace.span(&r.Key, &r.RangeEnd); err != nil {
 		return err
 	}
 	ctx := passed(out.Context())
@@ -47,7 +47,7 @@ func (s kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServe
 	}
 	defer free()
 	return stream(ctx, s.kv, r, func(a *pb.RangeStreamResponse) error {
-		s.wall.strip(a.GetRangeResponse().GetKvs()...)
+		s.namespace.strip(a.GetRangeResponse().GetKvs()...)
 		return out.Send(a)
 	})
 }
@@ -70,7 +70,7 @@ func stream(ctx context.Context, kv pb.KVClient, r *pb.RangeRequest, each func(*
 }
 
 func (s kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
-	if err := s.wall.put(r); err != nil {
+	if err := s.namespace.put(r); err != nil {
 		return nil, err
 	}
 	cost, err := s.admit(ctx, r)
@@ -84,22 +84,22 @@ func (s kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, 
 	if etcderr.NoEffect(err) {
 		s.quota.refund(cost)
 	}
-	s.wall.strip(a.GetPrevKv())
+	s.namespace.strip(a.GetPrevKv())
 	return a, err
 }
 
 func (s kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	if err := s.wall.span(&r.Key, &r.RangeEnd); err != nil {
+	if err := s.namespace.span(&r.Key, &r.RangeEnd); err != nil {
 		return nil, err
 	}
 	a, err := s.kv.DeleteRange(ctx, r)
-	s.wall.strip(a.GetPrevKvs()...)
+	s.namespace.strip(a.GetPrevKvs()...)
 	return a, err
 }
 
 func (s kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
 	var puts []*pb.PutRequest
-	err := s.wall.txn(r, s.cfg.MaxTxnOps, &puts)
+	err := s.namespace.txn(r, s.cfg.MaxTxnOps, &puts)
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ func (s kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	} else if etcderr.NoEffect(err) {
 		s.quota.refund(most)
 	}
-	s.wall.stripTxn(a)
+	s.namespace.stripTxn(a)
 	return a, err
 }
 
@@ -181,7 +181,7 @@ func txnCost(r *pb.TxnRequest, a *pb.TxnResponse, costs map[*pb.PutRequest]int64
 
 // Compact does nothing: the whole cluster shares one history, and the node compacts it automatically.
 func (s kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
-	a, err := s.kv.Range(ctx, &pb.RangeRequest{Key: s.wall.prefix, CountOnly: true})
+	a, err := s.kv.Range(ctx, &pb.RangeRequest{Key: s.namespace.prefix, CountOnly: true})
 	if err == nil && r.Revision > a.Header.Revision {
 		err = rpctypes.ErrGRPCFutureRev
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// noSuchLease stands in for a lease that is not the application's. etcd gives out positive IDs only, so
-// it treats this ID exactly like a lease that has ended.
+// noSuchLease replaces a lease that is not the application's. etcd gives out positive IDs only, so it treats this ID
+// exactly like a lease that has ended.
 const noSuchLease = math.MinInt64 + 1
 
 // mostKnown bounds how many leases are remembered.
@@ -79,7 +79,7 @@ func (l *leases) own(ctx context.Context, id int64) (int64, error) {
 	if known {
 		return id, nil
 	}
-	for _, local := range []bool{true, false} { // only a linearizable read proves that there is no mark
+	for _, local := range []bool{true, false} { // only a linearizable read confirms that there is no mark
 		a, err := l.part.kv.Range(ctx, &pb.RangeRequest{Key: l.part.mark(id), CountOnly: true, Serializable: local})
 		if err != nil {
 			return noSuchLease, err
@@ -205,7 +205,7 @@ func (s leaseService) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLive
 	}
 	var keys [][]byte
 	for _, key := range a.Keys {
-		if key, ok := bytes.CutPrefix(key, s.wall.prefix); ok { // the mark lacks the prefix, so it is left out
+		if key, ok := bytes.CutPrefix(key, s.namespace.prefix); ok { // the mark lacks the prefix, so it is left out
 			keys = append(keys, key)
 		}
 	}

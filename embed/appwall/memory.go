@@ -23,9 +23,9 @@ const (
 	mostCalls       = 16_384   // under way; past it a call gets "too many requests"
 	callBytes       = 16 << 10 // of a request that count as one more call
 
-	// mostAnswers is the bytes of answers that are being read, and again of those that wait for their
-	// callers. Past it a call waits. One answer counts as a quarter at most, so that any answer can pass, and
-	// one stuck caller stops no other.
+	// mostAnswers limits the bytes of answers that are being read, and separately of answers that wait for their
+	// callers. Above the limit a call waits. One answer counts as a quarter at most, so any answer can pass, and one
+	// stuck caller stops no other.
 	mostAnswers = 128 << 20
 	smallAnswer = 16 << 10 // is not counted, since mostCalls bounds these
 )
@@ -39,7 +39,7 @@ type memory struct {
 
 	arriving, unread atomic.Int64 // see mostArriving and mostUnread
 
-	// Reads that need no majority must not wait behind those that do, and none behind a slow caller.
+	// Reads that need no majority must not wait behind reads that need one. No read may wait behind a slow caller.
 	local, agreed, streamed, json bounds.Budget
 }
 
@@ -120,7 +120,7 @@ func (w *World) mayRead(reads ...*pb.RangeRequest) (size int64) {
 	return size
 }
 
-// An unsent is a large answer that has its place in memory.unsent, until gRPC has written it.
+// An unsent is a large answer that counts against memory.unsent until gRPC has written it.
 type unsent struct {
 	answer proto.Message
 	free   func()
@@ -142,7 +142,7 @@ func (w *World) unsent(ctx context.Context, answer any) (any, error) {
 	return u, nil
 }
 
-// Get and Put make u the pool of its own buffer. So gRPC tells when it has written that.
+// Get and Put make u the pool of its own buffer. So gRPC calls Put when it has written the buffer.
 func (u *unsent) Get(n int) *[]byte { return new(make([]byte, n)) }
 func (u *unsent) Put(*[]byte)       { u.free() }
 

@@ -50,8 +50,8 @@ func (w *World) Import() ImportState {
 	return ImportState(w.arrival.state.Load())
 }
 
-// followImport reads the record until the world is closed. It goes on once the record is there, since a served
-// machine may later follow a cluster that was built anew.
+// followImport reads the record until the World is closed. It goes on once the record is there, since a served machine
+// may later follow a cluster that was built anew.
 func (w *World) followImport() {
 	for {
 		pause := gateEvery

@@ -68,7 +68,7 @@ type Usage struct {
 
 // Usage adds up the application's keys and leases, from the local copy of the serving member.
 func (p Part) Usage(ctx context.Context) (u Usage, err error) {
-	w := newWall(p.name, nil)
+	w := newNamespace(p.name, nil)
 	err = stream(ctx, p.kv, &pb.RangeRequest{Key: w.prefix, RangeEnd: w.end, Serializable: true}, func(a *pb.RangeStreamResponse) error {
 		for _, kv := range a.GetRangeResponse().GetKvs() {
 			u.Keys++
@@ -119,7 +119,7 @@ func (p Part) revoke(ctx context.Context, id int64) error {
 // a client may hold a lock, so Remove does nothing. With force it revokes the leases too. The count of
 // certificate revocations is kept; otherwise revoked certificates would become valid again.
 func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
-	w, marks := newWall(p.name, nil), p.note("lease/")
+	w, marks := newNamespace(p.name, nil), p.note("lease/")
 	remove := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: w.prefix, RangeEnd: w.end}}}}}
 	if force {
 		all, err := p.leases(ctx)

@@ -91,7 +91,7 @@ func (p Part) Ports(ctx context.Context) ([]Port, error) {
 // time than that.
 const portTTL = time.Minute
 
-// Announce publishes this node's port to the other nodes, and reads theirs, until the world is closed.
+// Announce publishes this node's port to the other nodes, and reads theirs, until the World is closed.
 func (w *World) Announce() {
 	w.work.Go(func() {
 		var lease int64

@@ -56,10 +56,10 @@ type quota struct {
 	wrote    time.Time // when the last write was charged
 	size     int64     // bytes without history, at the last count
 	past     int64     // upper bound for the bytes of history, at the last count
-	drops    []drop    // what past is made of, oldest first
+	drops    []drop    // the parts of past, oldest first
 	written  int64     // bytes written since the last count
 
-	// What writes that free space have taken beyond the quota.
+	// The bytes that space-freeing writes have taken beyond the quota.
 	borrowed int64 // since the last count
 	kept     int64 // before that, as far as it is still stored
 
@@ -89,9 +89,9 @@ type count struct {
 	err  error // valid once done is closed
 }
 
-// reserve returns the bytes that writes which free space may take beyond the quota between two counts. A
-// worker writes about as much to drain a queue as the queue has, and all that is history at first. It does
-// not depend on what is stored: that may be far above a quota that was lowered.
+// reserve returns the bytes that space-freeing writes may take beyond the quota between two counts. To drain a queue, a
+// worker writes about as much as the queue holds, and all that is history at first. The reserve does not depend on the
+// stored bytes: they may be far above a quota that was lowered.
 func (q *quota) reserve() int64 { return max(leastReserve, 2*min(q.most, mostReserve/2)) }
 
 // take charges a write to the quota, or refuses it with an error that wraps etcd's own.
@@ -111,7 +111,8 @@ func (q *quota) take(ctx context.Context, cost int64) error {
 	case q.bounded && cost > q.room:
 		short = StoreFull
 	}
-	// The caller sets the mark, so it proves nothing. The reserve closes once as much has stayed of such writes.
+	// The caller sets the mark, so it cannot be trusted. The reserve closes once such writes have left that many bytes
+	// stored.
 	if short != NoShortage && space.MayUseReserve(ctx) && q.borrowed+cost <= q.reserve() && q.kept <= q.reserve() {
 		q.borrowed += cost
 		short = NoShortage

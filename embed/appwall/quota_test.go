@@ -100,7 +100,7 @@ func TestCountInBackground(t *testing.T) {
 // A wrong password holds up the tries from its address, also right ones, and also if its caller has left.
 func TestTriesWaitInLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		line, ctx := tries{lines: map[netip.Prefix]*tryLine{}}, t.Context()
+		line, ctx := tries{queues: map[netip.Prefix]*tryQueue{}}, t.Context()
 		guesser, other := netip.MustParsePrefix("192.0.2.1/32"), netip.MustParsePrefix("192.0.2.2/32")
 		began := time.Now()
 		left, leave := context.WithCancel(ctx)
@@ -121,8 +121,8 @@ func TestTriesWaitInLine(t *testing.T) {
 		if err := line.try(ctx, ctx, guesser, true); err != rpctypes.ErrGRPCRequestTooManyRequests {
 			t.Errorf("past the limit: %v", err)
 		}
-		if all.Wait(); len(line.lines) > 0 {
-			t.Errorf("%d lines are left", len(line.lines))
+		if all.Wait(); len(line.queues) > 0 {
+			t.Errorf("%d lines are left", len(line.queues))
 		}
 	})
 }

@@ -22,7 +22,7 @@ import (
 const (
 	snapshotPart   = 256 << 10
 	snapshotTries  = 3           // a compaction may take the revision away while it is read
-	snapshotUnread = time.Minute // then a caller that reads nothing loses its turn
+	snapshotUnread = time.Minute // then a caller that reads nothing loses the mutex of snapshots
 )
 
 // Snapshot sends a snapshot that holds the application's data alone. A stock etcd can restore it.
@@ -123,9 +123,9 @@ func (w *World) exportTo(ctx context.Context, to *etcdfile.Writer, leases *pb.Le
 	to.OfApp(w.cfg.Name)
 	to.Compacted(at, at)
 	var sub int64
-	err := stream(ctx, w.kv, &pb.RangeRequest{Key: w.wall.prefix, RangeEnd: w.wall.end, Revision: at}, func(a *pb.RangeStreamResponse) (err error) {
+	err := stream(ctx, w.kv, &pb.RangeRequest{Key: w.namespace.prefix, RangeEnd: w.namespace.end, Revision: at}, func(a *pb.RangeStreamResponse) (err error) {
 		for _, kv := range a.GetRangeResponse().GetKvs() {
-			w.wall.strip(kv)
+			w.namespace.strip(kv)
 			err = to.Change(etcdfile.Change{Revision: kv.ModRevision, Sub: sub, KV: kv})
 			sub++
 		}

@@ -51,7 +51,7 @@ func (s *watchService) Watch(out pb.Watch_WatchServer) error {
 			return rpctypes.ErrGRPCNoLeader
 		}
 		for _, e := range a.Events {
-			s.wall.strip(e.Kv, e.PrevKv)
+			s.namespace.strip(e.Kv, e.PrevKv)
 		}
 		for fragments.Load() {
 			n := fitting(a.Events)
@@ -89,7 +89,7 @@ func (s *watchService) ask(from pb.Watch_WatchServer, to pb.Watch_WatchClient, f
 		switch r := r.RequestUnion.(type) {
 		case *pb.WatchRequest_CreateRequest:
 			fragments.CompareAndSwap(false, r.CreateRequest.Fragment)
-			err = s.wall.watch(r.CreateRequest)
+			err = s.namespace.watch(r.CreateRequest)
 		case *pb.WatchRequest_CancelRequest, *pb.WatchRequest_ProgressRequest:
 		default:
 			continue // as etcd does

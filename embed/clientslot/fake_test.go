@@ -122,17 +122,17 @@ type fakeCluster struct {
 	serving, leads atomic.Int64 // which of the members
 	returns        atomic.Int64 // how often the first choice was found to serve
 	opinions       atomic.Int64
-	slot           *Slot
+	router         *Slot
 
 	mu          sync.Mutex
 	read, write net.Conn
 }
 
-// withCluster runs test in virtual time, with a slot that the cluster serves.
+// withCluster runs test in virtual time, with a router that the cluster serves.
 func withCluster(t *testing.T, test func(*testing.T, *fakeCluster, *clientv3.Client)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &fakeCluster{slot: New()}
-		defer c.slot.Close()
+		c := &fakeCluster{router: New()}
+		defer c.router.Close()
 		for i := range c.members {
 			m, s := &fakeMember{l: bufconn.Listen(1 << 16), majority: &c.revision}, grpc.NewServer()
 			pb.RegisterClusterServer(s, m)
@@ -148,8 +148,8 @@ func withCluster(t *testing.T, test func(*testing.T, *fakeCluster, *clientv3.Cli
 			t.Fatal(err)
 		}
 		defer u.Close()
-		c.slot.PutUplink(u)
-		test(t, c, c.slot.Client())
+		c.router.PutUplink(u)
+		test(t, c, c.router.Client())
 	})
 }
 

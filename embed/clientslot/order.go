@@ -8,25 +8,24 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// A serializable read is answered from one member's copy. On a single member such reads never go back in
-// time. Here the next call may reach another member, which may be behind. So the slot remembers the
-// highest revision that it has seen. If an answer is older, the slot makes a linearizable read, so that
-// the member catches up, and then retries.
+// A serializable read is answered from one member's copy. On a single member such reads never go back in time. Here the
+// next call may reach another member, which may be behind. So the router remembers the highest revision that it has
+// seen. If an answer is older, the router makes a linearizable read, so that the member catches up, and then retries.
 type revisions struct {
-	all atomic.Int64 // from any occupant
-	far atomic.Int64 // the highest revision from members of other processes
+	all    atomic.Int64 // from any target
+	remote atomic.Int64 // the highest revision from members of other processes
 }
 
 type answer interface{ GetHeader() *pb.ResponseHeader }
 
 // RemoteRevision returns the highest revision that a member of another process has returned, or 0.
-func (s *Slot) RemoteRevision() int64 { return s.seen.far.Load() }
+func (s *Slot) RemoteRevision() int64 { return s.seen.remote.Load() }
 
-// note records a revision that an occupant has returned.
-func (r *revisions) note(by *occupant, rev int64) {
+// note records a revision that a target has returned.
+func (r *revisions) note(by *target, rev int64) {
 	raise(&r.all, rev)
-	if by.far {
-		raise(&r.far, rev)
+	if by.isRemote {
+		raise(&r.remote, rev)
 	}
 }
 
@@ -36,19 +35,18 @@ func raise(to *atomic.Int64, rev int64) {
 	}
 }
 
-// floor returns the lowest acceptable revision for an answer from the given occupant. For the
-// local member, only revisions from remote members count, because the local member must
-// answer from its copy even without a majority.
-func (r *revisions) floor(by *occupant) int64 {
-	if by.far {
+// floor returns the lowest acceptable revision for an answer from the given target. For the local member, only
+// revisions from remote members count, because the local member must answer from its copy even without a majority.
+func (r *revisions) floor(by *target) int64 {
+	if by.isRemote {
 		return r.all.Load()
 	}
-	return r.far.Load()
+	return r.remote.Load()
 }
 
-// noted makes one call on the slot's occupant, and records the revision of the answer.
-func noted[T answer](ctx context.Context, s *Slot, f func(*occupant) (T, error)) (T, error) {
-	return on(ctx, s, func(by *occupant) (T, error) {
+// noted makes one call on the router's target, and records the revision of the answer.
+func noted[T answer](ctx context.Context, s *Slot, f func(*target) (T, error)) (T, error) {
+	return on(ctx, s, func(by *target) (T, error) {
 		v, err := f(by)
 		s.seen.note(by, v.GetHeader().GetRevision())
 		return v, err
@@ -56,8 +54,8 @@ func noted[T answer](ctx context.Context, s *Slot, f func(*occupant) (T, error))
 }
 
 // forward is like noted, for a serializable read. Its answer is never older than an earlier answer.
-func forward[T answer](ctx context.Context, s *Slot, read func(*occupant) (T, error)) (T, error) {
-	return noted(ctx, s, func(by *occupant) (T, error) {
+func forward[T answer](ctx context.Context, s *Slot, read func(*target) (T, error)) (T, error) {
+	return noted(ctx, s, func(by *target) (T, error) {
 		for probed := false; ; probed = true {
 			floor := s.seen.floor(by)
 			v, err := read(by)
@@ -66,14 +64,14 @@ func forward[T answer](ctx context.Context, s *Slot, read func(*occupant) (T, er
 				return v, err
 			}
 			// This read is linearizable, so the member answers it only after it has caught up.
-			r, err := by.calls.KV.Range(ctx, &pb.RangeRequest{Key: proofKey, CountOnly: true})
+			r, err := by.calls.KV.Range(ctx, &pb.RangeRequest{Key: quorumCheckKey, CountOnly: true})
 			if err != nil {
 				var zero T
 				return zero, err
 			}
 			if rev := r.GetHeader().GetRevision(); rev < floor { // the majority has a lower revision: the cluster was recreated
 				s.seen.all.Store(rev)
-				s.seen.far.Store(0)
+				s.seen.remote.Store(0)
 			}
 		}
 	})

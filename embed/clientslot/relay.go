@@ -22,9 +22,9 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// Serve answers etcd's protocol on l until the returned function is called. Each call is routed
-// like a call of the slot's client, with the same rules. So other processes of this machine need
-// neither a local member nor their own connection to a remote member.
+// Serve answers etcd's protocol on l until the returned function is called. Each call is routed like a call of the
+// router's client, with the same rules. So other processes of this machine need neither a local member nor their own
+// connection to a remote member.
 func (s *Slot) Serve(l net.Listener) (stop func()) {
 	srv := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, from grpc.ServerStream) error { return s.Relay(from) }), grpc.MaxRecvMsgSize(math.MaxInt32))
 	open, hangUp := context.WithCancel(context.Background())
@@ -40,8 +40,8 @@ func (s *Slot) Serve(l net.Listener) (stop func()) {
 	}
 }
 
-// RelayCall forwards another process's unary call through the slot. It is for a gRPC server that
-// has already decoded req.
+// RelayCall forwards another process's unary call through the router. It is for a gRPC server that has already decoded
+// req.
 func (s *Slot) RelayCall(ctx context.Context, name string, req any) (any, error) {
 	method := methodOf(name)
 	if method == nil {
@@ -52,15 +52,14 @@ func (s *Slot) RelayCall(ctx context.Context, name string, req any) (any, error)
 		return nil, status.Error(codes.Unimplemented, err.Error())
 	}
 	resp := out()
-	if err := (slotConn{s}).Invoke(passed(ctx), name, req, resp); err != nil {
+	if err := (routerConn{s}).Invoke(passed(ctx), name, req, resp); err != nil {
 		return nil, coded(err)
 	}
 	return resp, nil
 }
 
-// Relay forwards another process's call through the slot, and passes on all messages in both
-// directions.
-func (s *Slot) Relay(from grpc.ServerStream) error { return relay(from, slotConn{s}) }
+// Relay forwards another process's call through the router, and passes on all messages in both directions.
+func (s *Slot) Relay(from grpc.ServerStream) error { return relay(from, routerConn{s}) }
 
 func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 	name, _ := grpc.MethodFromServerStream(from)

@@ -18,9 +18,9 @@ const (
 		"or move its static pod's file out of /etc/kubernetes/manifests"
 )
 
-// stopped refuses while a member takes connections. With a second one it would go on taking writes, and its
-// clients would have two stores. Only the ports for peers count: nodes may have the clients' ports by now.
-// stopped returns the addresses of which it could not tell.
+// stopped returns an error while a member accepts connections. With a second member it would go on taking writes, and
+// its clients would have two stores. Only the ports for peers count: nodes may have the clients' ports by now. stopped
+// also returns the addresses whose state it could not find out.
 func stopped(ctx context.Context, members []member) (unreached []string, refusal error) {
 	var mu sync.Mutex
 	var dials sync.WaitGroup

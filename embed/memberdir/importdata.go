@@ -44,8 +44,8 @@ func (k Kept) Size() (int64, error) {
 	return fi.Size(), nil
 }
 
-// HasLog reports whether the log exists at the place that k names. It also returns true if that place
-// cannot be read.
+// HasLog reports whether the log exists at the location that k names. It also returns true if that location cannot be
+// read.
 func (k Kept) HasLog() bool {
 	there, err := isLog(cmp.Or(k.Log, Dir{Data: k.Dir}.WAL()))
 	return there || err != nil

@@ -80,7 +80,7 @@ func CheckVersion(version string) error { return (&dbFacts{cluster: version}).ch
 // database file does not count: a process was killed just after it created the file.
 func present(at Dir) (hasLog, hasDB bool, err error) {
 	if hasLog, err = isLog(at.WAL()); err == nil && !hasLog {
-		err = checkLogPlace(at)
+		err = checkLogLocation(at)
 	}
 	if err != nil {
 		return false, false, err
@@ -100,10 +100,9 @@ func isLog(dir string) (bool, error) {
 	return slices.ContainsFunc(names, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), ".wal") }), nil
 }
 
-// checkLogPlace refuses a WALDir that was set after the member first started
-// without one. Otherwise the log would seem lost and the data damaged, and an
-// operator might empty an intact directory.
-func checkLogPlace(at Dir) error {
+// checkLogLocation refuses a WALDir that was set after the member first started without one. Otherwise the log would
+// seem lost and the data damaged, and an operator might empty an intact directory.
+func checkLogLocation(at Dir) error {
 	inside := Dir{Data: at.Data}.WAL()
 	if at.Log == "" {
 		return nil

@@ -23,7 +23,7 @@ type throttle struct {
 }
 
 const (
-	shortStint = 100 * time.Microsecond // no pause follows a shorter burst of work
+	shortBurst = 100 * time.Microsecond // no pause follows a shorter burst of work
 	restFactor = 16
 	longRest   = 100 * time.Millisecond // the longest pause, which bounds the delay on a slow disk
 	quietAfter = time.Second
@@ -46,7 +46,7 @@ func (p *throttle) rest() error {
 	}
 	now := time.Now()
 	worked := now.Sub(p.since)
-	if worked < shortStint {
+	if worked < shortBurst {
 		return nil
 	}
 	if w := p.writes(); w != p.seen {

@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// witnessName is an empty file beside data that is no copy of another member's, or on which all members have
-// agreed since it was copied. Data without it may share a fault with its source.
+// witnessName is an empty file that marks data as independent: it is no copy of another member's, or all members have
+// agreed on it since it was copied. Data without the file may share a fault with its source.
 const witnessName = "witness"
 
 // Witness reports whether that file is there.

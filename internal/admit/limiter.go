@@ -15,39 +15,39 @@ var ErrHopeless = errors.New("too many calls wait")
 type Limiter struct {
 	mu    sync.Mutex
 	bound Bound
-	line  WaitQueue
+	queue WaitQueue
 }
 
-// Enter waits for a place until ctx ends. The caller calls leave once.
+// Enter waits for a permit until ctx ends. The caller calls leave once.
 //
-// If patience is not 0, and the wait would take much of it, Enter returns ErrHopeless at once.
-func (e *Limiter) Enter(ctx context.Context, patience time.Duration) (leave func(), err error) {
-	if patience != 0 && e.line.WasHopeless(patience) {
+// If maxWait is not 0, and the wait would take much of it, Enter returns ErrHopeless at once.
+func (e *Limiter) Enter(ctx context.Context, maxWait time.Duration) (leave func(), err error) {
+	if maxWait != 0 && e.queue.WasHopeless(maxWait) {
 		return nil, ErrHopeless
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.bound.Scale = time.Second
-	p, ok := e.line.Take(&e.bound, 1)
+	p, ok := e.queue.Take(&e.bound, 1)
 	if !ok {
-		if patience != 0 && e.line.Hopeless(&e.bound, patience) {
+		if maxWait != 0 && e.queue.Hopeless(&e.bound, maxWait) {
 			return nil, ErrHopeless
 		}
-		t := e.line.Join(1)
+		t := e.queue.Join(1)
 		e.mu.Unlock()
 		select {
 		case <-t.In:
 		case <-ctx.Done():
 		}
 		e.mu.Lock()
-		if p, ok = e.line.Redeem(&e.bound, t); !ok {
+		if p, ok = e.queue.Redeem(&e.bound, t); !ok {
 			return nil, ctx.Err()
 		}
 	}
 	return func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		e.line.Leave(&e.bound, p, true)
+		e.queue.Leave(&e.bound, p, true)
 	}, nil
 }
 
@@ -55,18 +55,18 @@ func (e *Limiter) Enter(ctx context.Context, patience time.Duration) (leave func
 func (e *Limiter) Moves() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.line.Still() < time.Second
+	return e.queue.Still() < time.Second
 }
 
-type entranceKey struct{}
+type limiterKey struct{}
 
-// WithLimiter adds a new Limiter to the context of an etcd client. All who use that client find it there.
+// WithLimiter adds a new Limiter to the context of an etcd client. All users of that client find it there.
 func WithLimiter(ctx context.Context) context.Context {
-	return context.WithValue(ctx, entranceKey{}, new(Limiter))
+	return context.WithValue(ctx, limiterKey{}, new(Limiter))
 }
 
 // LimiterOf returns the Limiter of WithLimiter, or nil.
 func LimiterOf(ctx context.Context) *Limiter {
-	e, _ := ctx.Value(entranceKey{}).(*Limiter)
+	e, _ := ctx.Value(limiterKey{}).(*Limiter)
 	return e
 }

@@ -6,70 +6,69 @@ import (
 	"time"
 )
 
-// A WaitQueue holds the places of one kind of calls, and the calls that wait for them, oldest first. It
-// has no lock: its owner guards it together with the Bound.
+// A WaitQueue holds the permits of one kind of calls, and the calls that wait for them, oldest first. It has no lock:
+// its owner guards it together with the Bound.
 type WaitQueue struct {
 	taken   int
 	waiting list.List     // of *Ticket
-	ahead   int           // the places that the waiting calls need
+	ahead   int           // the permits that the waiting calls need
 	took    time.Duration // the average time of a call
-	moved   time.Time     // when a call last left the line, or entered the empty line
+	moved   time.Time     // when a call last left the queue, or entered the empty queue
 	pace    Pace
 	wait    atomic.Int64 // a time.Duration; see estimate
 }
 
-// A burst gets the benefit of the doubt: its first calls are quick, and the places may double. A long line
-// is judged by how fast it has really moved, since each call in it takes memory and time from the others.
-const longLine = 2 * Most // places
+// A burst gets the benefit of the doubt: its first calls are quick, and the permits may double. A long queue is judged
+// by how fast it has really moved, since each call in it takes memory and time from the others.
+const longQueue = 2 * Most // permits
 
-// A Pass holds the places of one call.
+// A Pass holds the permits of one call.
 type Pass struct {
-	places int
-	began  time.Time
-	alone  bool
+	permits int
+	began   time.Time
+	alone   bool
 }
 
 // A Ticket stands for a call that waits.
 type Ticket struct {
-	In   chan struct{} // is closed when the call has its places
+	In   chan struct{} // is closed when the call has its permits
 	pass Pass
 	at   *list.Element
 }
 
-// Take takes places if they are free and no call waits. A call that is larger than the bound passes
-// alone.
-func (l *WaitQueue) Take(b *Bound, places int) (p Pass, ok bool) {
-	if l.waiting.Len() > 0 || !l.fits(b, places) {
+// Take takes permits if they are free and no call waits. A call that is larger than the bound passes alone.
+func (l *WaitQueue) Take(b *Bound, permits int) (p Pass, ok bool) {
+	if l.waiting.Len() > 0 || !l.fits(b, permits) {
 		return Pass{}, false
 	}
-	return l.take(b, places), true
+	return l.take(b, permits), true
 }
 
-func (l *WaitQueue) fits(b *Bound, places int) bool {
-	return l.taken == 0 || l.taken+places <= b.Permits()
+func (l *WaitQueue) fits(b *Bound, permits int) bool {
+	return l.taken == 0 || l.taken+permits <= b.Permits()
 }
 
-func (l *WaitQueue) take(b *Bound, places int) Pass {
+func (l *WaitQueue) take(b *Bound, permits int) Pass {
 	now := time.Now()
 	if l.taken == 0 {
 		l.moved = now
 	}
-	l.taken += places
-	b.taken += places
-	return Pass{places, now, b.taken <= Least}
+	l.taken += permits
+	b.taken += permits
+	return Pass{permits, now, b.taken <= Least}
 }
 
-// Hopeless reports whether a new call would wait for more than half of its patience.
-func (l *WaitQueue) Hopeless(b *Bound, patience time.Duration) bool {
+// Hopeless reports whether a new call would wait for more than half of maxWait.
+func (l *WaitQueue) Hopeless(b *Bound, maxWait time.Duration) bool {
 	l.estimate(b)
-	return l.WasHopeless(patience)
+	return l.WasHopeless(maxWait)
 }
 
-// WasHopeless is Hopeless as of the line's last move, or the last Hopeless. It is the only method that needs
-// no lock. Otherwise the calls that free their places would wait for that lock behind a flood of refusals.
-func (l *WaitQueue) WasHopeless(patience time.Duration) bool {
+// WasHopeless is Hopeless as of the queue's last move, or the last Hopeless. It is the only method that needs no lock.
+// Otherwise the calls that free their permits would wait for that lock behind a flood of refusals.
+func (l *WaitQueue) WasHopeless(maxWait time.Duration) bool {
 	wait := time.Duration(l.wait.Load())
-	return wait > 0 && wait > patience/2
+	return wait > 0 && wait > maxWait/2
 }
 
 // estimate notes how long a new call would wait.
@@ -78,24 +77,24 @@ func (l *WaitQueue) estimate(b *Bound) {
 	if l.ahead > 0 {
 		wait = b.wait(l.ahead, max(l.took, l.Still()))
 	}
-	if l.ahead > longLine {
+	if l.ahead > longQueue {
 		wait = max(wait, l.pace.Wait(l.ahead))
 	}
 	l.wait.Store(int64(wait))
 }
 
-// Join puts a call at the end of the line. The caller must call Redeem when it has stopped waiting.
-func (l *WaitQueue) Join(places int) *Ticket {
-	t := &Ticket{In: make(chan struct{}), pass: Pass{places: places}}
+// Join puts a call at the end of the queue. The caller must call Redeem when it has stopped waiting.
+func (l *WaitQueue) Join(permits int) *Ticket {
+	t := &Ticket{In: make(chan struct{}), pass: Pass{permits: permits}}
 	if l.ahead == 0 {
 		l.pace = NewPace()
 	}
 	t.at = l.waiting.PushBack(t)
-	l.ahead += places
+	l.ahead += permits
 	return t
 }
 
-// Redeem returns the ticket's places if it has got them, and otherwise takes it out of the line.
+// Redeem returns the ticket's permits if it has got them, and otherwise takes it out of the queue.
 func (l *WaitQueue) Redeem(b *Bound, t *Ticket) (p Pass, ok bool) {
 	if t.at == nil {
 		return t.pass, true
@@ -107,7 +106,7 @@ func (l *WaitQueue) Redeem(b *Bound, t *Ticket) (p Pass, ok bool) {
 
 func (l *WaitQueue) dequeue(t *Ticket) {
 	l.waiting.Remove(t.at)
-	l.ahead -= t.pass.places
+	l.ahead -= t.pass.permits
 	t.at = nil
 }
 
@@ -115,29 +114,29 @@ func (l *WaitQueue) letIn(b *Bound) {
 	defer l.estimate(b)
 	for at := l.waiting.Front(); at != nil; at = l.waiting.Front() {
 		t := at.Value.(*Ticket)
-		if !l.fits(b, t.pass.places) {
+		if !l.fits(b, t.pass.permits) {
 			return
 		}
 		l.dequeue(t)
-		t.pass = l.take(b, t.pass.places)
-		l.pace.Note(t.pass.places)
+		t.pass = l.take(b, t.pass.permits)
+		l.pace.Note(t.pass.permits)
 		close(t.In)
 	}
 }
 
-// Leave frees the places of a call. timed says that its time shows how much work there is.
+// Leave frees the permits of a call. timed says that its time shows how much work there is.
 func (l *WaitQueue) Leave(b *Bound, p Pass, timed bool) {
 	l.moved = time.Now()
 	if timed {
 		l.took += (l.moved.Sub(p.began) - l.took) / 8
 		b.note(p, l.moved, l.waiting.Len() > 0)
 	}
-	l.taken -= p.places
-	b.taken -= p.places
+	l.taken -= p.permits
+	b.taken -= p.permits
 	l.letIn(b)
 }
 
-// Taken returns how many places are taken.
+// Taken returns how many permits are taken.
 func (l *WaitQueue) Taken() int { return l.taken }
 
 // Waiting returns how many calls wait.

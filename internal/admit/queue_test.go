@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A burst may wait, however long its line is. A flood is refused once the line has shown its pace, although
-// each call that got in was quick.
+// A burst may wait, however long its queue is. A flood is refused once the queue has shown its pace, although each call
+// that got in was quick.
 func TestLongLine(t *testing.T) {
 	for _, c := range []struct {
 		name     string
@@ -15,7 +15,7 @@ func TestLongLine(t *testing.T) {
 		hopeless bool
 	}{{"a quick line", 10 * time.Microsecond, false}, {"a slow line", time.Millisecond, true}} {
 		synctest.Test(t, func(t *testing.T) {
-			const patience = time.Second
+			const maxWait = time.Second
 			b, l := &Bound{Scale: time.Second}, new(WaitQueue)
 			var in []Pass
 			for p, ok := l.Take(b, 1); ok; p, ok = l.Take(b, 1) {
@@ -25,7 +25,7 @@ func TestLongLine(t *testing.T) {
 			for range 20_000 {
 				waiting = append(waiting, l.Join(1))
 			}
-			if l.Hopeless(b, patience) {
+			if l.Hopeless(b, maxWait) {
 				t.Errorf("%s is hopeless before it has moved", c.name)
 			}
 			for began := time.Now(); time.Since(began) <= paceKnown; in, waiting = in[1:], waiting[1:] {
@@ -34,7 +34,7 @@ func TestLongLine(t *testing.T) {
 				p, _ := l.Redeem(b, waiting[0])
 				in = append(in, p)
 			}
-			if got := l.Hopeless(b, patience); got != c.hopeless {
+			if got := l.Hopeless(b, maxWait); got != c.hopeless {
 				t.Errorf("%s is hopeless: %v", c.name, got)
 			}
 		})

@@ -1,6 +1,6 @@
-// Package bounds limits the memory that the callers of one way in can make a node hold: the port and
-// sockets of an application, the member's socket, or the member's guests. A small request can have a
-// large answer, and a watch or a stream costs memory for as long as it is open.
+// Package bounds limits the memory that the callers of one endpoint can make a node hold: the port and sockets of an
+// application, the member's socket, or the member's remote clients. A small request can have a large answer, and a
+// watch or a stream costs memory for as long as it is open.
 package bounds
 
 import (
@@ -10,12 +10,12 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A Budget is a number of places or bytes. Its zero value has none taken.
+// A Budget is a number of permits or bytes. Its zero value has none taken.
 type Budget struct {
 	mu    sync.Mutex
 	used  int64
 	freed wait.News
-	head  chan struct{} // held by the first who waits, so the others wait in order
+	head  chan struct{} // held by the first waiter, so the others wait in order
 }
 
 // Try takes n, unless more than most would then be taken.

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// The bounds of a member's socket, and those of all its guests together.
+// The bounds of a member's socket, and those of all its remote clients together.
 const (
 	MemberStreams = 65_536
 	MemberWatches = 500_000
@@ -21,7 +21,7 @@ const (
 	mostAsking = 256     // requests for watches that one stream has not answered yet
 )
 
-// Streams bounds the open streams and watches of one way in.
+// Streams bounds the open streams and watches of one endpoint.
 type Streams struct {
 	Who                      string // for people, such as "application shop"
 	MostStreams, MostWatches int64
@@ -69,7 +69,7 @@ func (w *watchStream) RecvMsg(m any) error {
 	}
 	weight := 1 + int64(len(r.Key)+len(r.RangeEnd))/watchKey
 	if !w.take(weight) {
-		// Clients match answers to requests by their order. So the server must refuse this one, in its turn.
+		// Clients match answers to requests by their order. So the server must refuse this one, in that order.
 		r.Reset()
 		r.Key, r.RangeEnd, weight = []byte("b"), []byte("a"), 0
 	}
@@ -109,7 +109,7 @@ func (w *watchStream) take(weight int64) bool {
 	return true
 }
 
-// note counts a watch that has begun, or frees the place of one that was refused or has ended.
+// note counts a watch that has begun, or frees the permit of one that was refused or has ended.
 func (w *watchStream) note(a *pb.WatchResponse, weight int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -30,7 +30,7 @@ type Version struct {
 	At     time.Time `json:"at,omitzero"`
 }
 
-// Version returns the record for programs, with its place on this machine.
+// Version returns the record for programs, with its location on this machine.
 func (r Record) Version(dir string) Version {
 	return Version{Number: r.Number, Dir: dir, Size: r.Size, Files: r.Files, By: r.By, At: r.At}
 }

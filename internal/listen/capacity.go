@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Capacity bound how many connections strangers have open at one port, in all and from one address.
+// Capacity limits how many connections unauthenticated callers have open at one port, in all and from one address.
 type Capacity struct {
 	Total   int // connections at a time
 	PerHost int // of them from one address, so that one stranger cannot take all
@@ -16,8 +16,8 @@ type Capacity struct {
 	hosts map[netip.Addr]int
 }
 
-// Take gives c a place until leave is called, which may be called again. Who gets
-// none is to be closed at once.
+// Take gives c a permit until leave is called, which may be called again. If c gets no permit, the caller closes it at
+// once.
 func (p *Capacity) Take(c net.Conn) (leave func(), ok bool) {
 	host := hostOf(c)
 	p.mu.Lock()

@@ -31,7 +31,7 @@ func TestPlaces(t *testing.T) {
 	take(2, true)
 	take(3, false) // all are taken
 	leave()
-	leave() // frees no second place
+	leave() // frees no second permit
 	take(1, true)
 	take(3, false)
 }

@@ -8,27 +8,27 @@ import (
 // Limit returns a listener that has at most n connections open. Further ones wait in the kernel's
 // backlog, so that a flood costs no memory here. Accept stops waiting when done is closed.
 func Limit(l net.Listener, n int, done <-chan struct{}) net.Listener {
-	return &limitListener{Listener: l, slots: make(chan struct{}, n), done: done}
+	return &limitListener{Listener: l, permits: make(chan struct{}, n), done: done}
 }
 
 type limitListener struct {
 	net.Listener
-	slots chan struct{}
-	done  <-chan struct{}
+	permits chan struct{}
+	done    <-chan struct{}
 }
 
 func (l *limitListener) Accept() (net.Conn, error) {
 	select {
-	case l.slots <- struct{}{}:
+	case l.permits <- struct{}{}:
 	case <-l.done:
 		return nil, net.ErrClosed
 	}
 	c, err := l.Listener.Accept()
 	if err != nil {
-		<-l.slots
+		<-l.permits
 		return nil, err
 	}
-	return &limitConn{Conn: c, release: sync.OnceFunc(func() { <-l.slots })}, nil
+	return &limitConn{Conn: c, release: sync.OnceFunc(func() { <-l.permits })}, nil
 }
 
 type limitConn struct {

@@ -1,5 +1,5 @@
-// Package listen has what all listeners of a node share: Unix sockets whose file may be removed or
-// left behind, limits on connections, and patience with failures that pass.
+// Package listen has what all listeners of a node share: Unix sockets whose file may be removed or left behind, limits
+// on connections, and retries after temporary failures.
 package listen
 
 import (

@@ -7,16 +7,15 @@ import (
 	"time"
 )
 
-// A Steady listener accepts until it is closed. No other failure is the last word: the
-// process may open no more files, or the kernel has no memory, for a moment, and a
-// node that gave up then would be deaf from then on.
+// A Steady listener accepts until it is closed. It retries after every other failure: the process may be out of files,
+// or the kernel out of memory, for a moment. A node that gave up then would stay unreachable.
 type Steady struct {
 	net.Listener
 	Log  *slog.Logger
-	Says string // what it means that nobody gets in, for people
+	Says string // for people: the consequence if no connection is accepted
 }
 
-// Again is how soon it is said again that nobody gets in: that may last for days.
+// Again is the interval at which the failure to accept is logged again, since it may last for days.
 const Again = time.Minute
 
 // Accept is net.Listener's. Its only error is net.ErrClosed.

@@ -1,9 +1,9 @@
-// Package majority records when a process last had proof that it reaches a majority of the voters.
-// A member, a connection to the members of other nodes, and a client of the recipes each keep a
-// [Record]. All that says whether a node is current reads the [Fact] that follows from it.
+// Package majority records when a process last confirmed that it reaches a majority of the voters. A member, a
+// connection to the members of other nodes, and a client of the recipes each keep a [Record]. All code that says
+// whether a node is current reads the [Fact] that follows from it.
 //
-// Age alone never takes the proof away, since an idle process asks seldom. The proof is lost when
-// the process has asked, and has had no answer for [Timeout].
+// Age alone never loses the quorum, since an idle process checks seldom. The quorum is lost when the process has asked,
+// and has had no answer for [Timeout].
 package majority
 
 import (
@@ -14,11 +14,10 @@ import (
 	"time"
 )
 
-// Timeout is how long a process may wait for an answer before its proof is lost. It is longer than
-// an election.
+// Timeout is how long a process may wait for an answer before its quorum is lost. It is longer than an election.
 const Timeout = 3 * time.Second
 
-// The causes of a lost proof.
+// The causes of a lost quorum.
 var (
 	ErrSilent   = errors.New("no majority of the members answers")
 	ErrNoMember = errors.New("no member serves this process")
@@ -27,12 +26,12 @@ var (
 
 // A Fact says whether a process is current.
 type Fact struct {
-	Proven time.Time // when it last had proof; zero if it never had
-	Lost   error     // one of the causes; nil while the proof stands
-	Wrote  time.Time // when a write last succeeded, in a process whose writes take another way than its reads
+	Proven time.Time // when the quorum was last confirmed; zero if it never was
+	Lost   error     // one of the causes; nil while the quorum is confirmed
+	Wrote  time.Time // when a write last succeeded, in a process whose writes take another path than its reads
 }
 
-// AnsweredWithin reports whether the proof stands, and a majority has answered in that time.
+// AnsweredWithin reports whether the quorum is confirmed, and a majority has answered in that time.
 func (f Fact) AnsweredWithin(d time.Duration) bool {
 	return f.Lost == nil && (time.Since(f.Proven) < d || time.Since(f.Wrote) < d)
 }
@@ -41,7 +40,7 @@ func (f Fact) AnsweredWithin(d time.Duration) bool {
 type Source interface {
 	// Majority returns the fact, and a channel that is closed when Lost may have changed.
 	Majority() (Fact, <-chan struct{})
-	// Refresh asks for a new proof in the background, if the last one is older than Timeout.
+	// Refresh starts a quorum check in the background, if the last confirmation is older than Timeout.
 	Refresh()
 	// OnOtherData makes the source call f before the process uses a cluster with other data.
 	OnOtherData(f func()) (stop func())
@@ -49,7 +48,7 @@ type Source interface {
 
 type sourceKey struct{}
 
-// WithSource adds s to the context of a node's etcd client, for all who use that client.
+// WithSource adds s to the context of a node's etcd client, for all users of that client.
 func WithSource(ctx context.Context, s Source) context.Context {
 	return context.WithValue(ctx, sourceKey{}, s)
 }
@@ -60,10 +59,10 @@ func SourceOf(ctx context.Context) Source {
 	return s
 }
 
-// A Record notes requests that need a majority, and their answers. Whoever calls Asked must go on
-// asking until it can call Proved. The zero value is ready to use.
+// A Record notes requests that need a majority, and their answers. A caller of Asked must go on asking until it can
+// call Proved. The zero value is ready to use.
 type Record struct {
-	sure atomic.Bool // there was a proof, and no request waits
+	sure atomic.Bool // the quorum was confirmed, and no request waits
 
 	mu      sync.Mutex
 	state   State
@@ -95,8 +94,8 @@ func (s State) Fact() Fact {
 	return Fact{Proven: s.Proven}
 }
 
-// OnChange makes r call f after its first proof, and whenever the proof is lost or regained. No lock
-// of r is held then.
+// OnChange makes r call f after its first confirmation, and whenever the quorum is lost or regained. No lock of r is
+// held then.
 func (r *Record) OnChange(f func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -110,7 +109,7 @@ func (r *Record) Look() State {
 	return r.state
 }
 
-// Sure reports whether there was a proof and no request waits. It takes no lock.
+// Sure reports whether the quorum was confirmed and no request waits. It takes no lock.
 func (r *Record) Sure() bool { return r.sure.Load() }
 
 // Asked notes a request that waits for its answer.
@@ -163,8 +162,8 @@ func (r *Record) Overheard(at time.Time) {
 	}
 }
 
-// Wrote notes that a write has succeeded. If the proof stands, Wrote sets its time to now. So a call that
-// waits beside such writes does not blame the majority. A write answers no request of Asked: the proof
+// Wrote notes that a write has succeeded. If the quorum is confirmed, Wrote sets the time of the confirmation to now.
+// So a call that waits beside such writes does not blame the majority. A write answers no request of Asked: the quorum
 // can still be lost, and only Proved brings it back.
 func (r *Record) Wrote() {
 	r.mu.Lock()

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Only an unanswered request takes the proof away, and only an answer brings it back.
+// Only an unanswered request loses the quorum, and only an answer brings it back.
 func TestRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Record

@@ -32,7 +32,7 @@ func TestMint(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	none, guest, err := k.Mint(pki.RoleClient, time.Hour, now)
+	none, nonVoter, err := k.Mint(pki.RoleClient, time.Hour, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestMint(t *testing.T) {
 	}{
 		{"voter's server", server, "voter", []string{"peer.acme"}, x509.ExtKeyUsageServerAuth, end},
 		{"voter's client", client, "voter", nil, x509.ExtKeyUsageClientAuth, end},
-		{"client", guest, "client", nil, x509.ExtKeyUsageClientAuth, now.Add(time.Hour).Truncate(time.Second)},
+		{"client", nonVoter, "client", nil, x509.ExtKeyUsageClientAuth, now.Add(time.Hour).Truncate(time.Second)},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			c := parse(t, tt.leaf.CertPEM)

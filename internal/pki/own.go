@@ -21,7 +21,7 @@ var ErrOwn = errors.New("unusable certificate")
 // Own names the files of a user's own CA and certificates, all in PEM. It does not hold the CA's
 // key.
 type Own struct {
-	CAFile string // one or more CA certificates; whom they signed is trusted
+	CAFile string // one or more CA certificates; certificates that they signed are trusted
 
 	CertFile, KeyFile string // for listening; intermediates follow the certificate
 

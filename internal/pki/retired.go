@@ -94,7 +94,7 @@ func (all Notices) Signed(leaf *x509.Certificate) bool {
 	})
 }
 
-// Covers reports whether k trusts every secret that was trusts.
+// Covers reports whether k trusts every secret that the parameter was trusts.
 func (k *Keys) Covers(was *Keys) bool {
 	trusts := func(o *Keys) bool { return o == nil || o.ca.Equal(k.ca) || k.also != nil && o.ca.Equal(k.also.ca) }
 	return trusts(was) && trusts(was.also)

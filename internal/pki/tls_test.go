@@ -101,8 +101,8 @@ func write(t testing.TB, k *pki.Keys, lifetime time.Duration) pki.Files {
 	return f
 }
 
-// guest writes what a client, not a voter, holds, and dials with.
-func guest(t testing.TB, k *pki.Keys, like pki.Files) pki.Files {
+// nonVoter writes the files with which a client that is no voter dials.
+func nonVoter(t testing.TB, k *pki.Keys, like pki.Files) pki.Files {
 	t.Helper()
 	_, leaf, err := k.Mint(pki.RoleClient, 0, now)
 	if err != nil {
@@ -141,11 +141,11 @@ func TestHandshakes(t *testing.T) {
 		{"with a lifetime, clocks of 1970", hour, two, time.Unix(0, 0), true},
 		{"server's lifetime is over", hour, two, now.Add(time.Hour + time.Second), false},
 		{"client's lifetime is over", one, hour, now.Add(time.Hour + time.Second), false},
-		{"a client speaks raft", one, guest(t, acme, two), now, false},
+		{"a client speaks raft", one, nonVoter(t, acme, two), now, false},
 		// The control: it is the role and nothing else that is refused.
-		{"a client where every role is allowed", change(one, func(f *pki.Files) { f.AllowedCNs = nil }), guest(t, acme, two), now, true},
+		{"a client where every role is allowed", change(one, func(f *pki.Files) { f.AllowedCNs = nil }), nonVoter(t, acme, two), now, true},
 		{"a client poses as server", change(one, func(f *pki.Files) {
-			g := guest(t, acme, two)
+			g := nonVoter(t, acme, two)
 			f.CertFile, f.KeyFile = g.ClientCertFile, g.ClientKeyFile
 		}), two, now, false},
 		{"a voter's client leaf serves", change(one, func(f *pki.Files) { f.CertFile, f.KeyFile = f.ClientCertFile, f.ClientKeyFile }), two, now, false},
@@ -234,7 +234,7 @@ func TestEtcdListener(t *testing.T) {
 		ok     bool
 	}{
 		{"voter", two, true},
-		{"client", guest(t, k, two), false},
+		{"client", nonVoter(t, k, two), false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			info := etcdInfo(one)

@@ -93,6 +93,6 @@ func (r *Run) groupOver() bool {
 	if !errors.Is(err, syscall.ESRCH) && (err != nil || !onlyZombies(r.Group)) {
 		return false
 	}
-	r.Group = 0 // what left the group may live for days, and the number is another's then
+	r.Group = 0 // processes that left the group may live for days, and its ID may be reused by then
 	return true
 }

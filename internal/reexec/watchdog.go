@@ -45,8 +45,8 @@ func (w *Watchdog) start() error {
 		return err
 	}
 	defer in.Close()
-	// In a session of its own it gets no signals from the terminal. It has no mark, so that the end of
-	// an enclosing run does not reach it: it ends the inner run then.
+	// In a session of its own the watchdog gets no signals from the terminal. It has no mark, so the end of an
+	// enclosing run does not kill it. It ends the inner run then.
 	cmd.Stdin, cmd.SysProcAttr = in, &syscall.SysProcAttr{Setsid: true}
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, markVariable+"=") })
 	if err := cmd.Start(); err != nil {
@@ -69,7 +69,7 @@ func (w *Watchdog) Tell(group int, term, kill time.Time) {
 	if w.cmd == nil {
 		return
 	}
-	w.orders.SetWriteDeadline(time.Now().Add(time.Millisecond)) // one that is stopped reads nothing
+	w.orders.SetWriteDeadline(time.Now().Add(time.Millisecond)) // a stopped watchdog reads nothing
 	if _, err := io.WriteString(w.orders, order{w.run, instant(term), instant(kill)}.String()); errors.Is(err, syscall.EPIPE) {
 		w.end() // somebody has killed it
 	}

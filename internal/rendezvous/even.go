@@ -15,7 +15,7 @@ import (
 // Processes of different versions share work by it, so its results never change.
 func Even(keys, candidates []uint64, room []int) []int {
 	to := make([]int, len(keys))
-	refused := make([]uint64, len(keys)) // how well the last candidate suits that each key has asked
+	refused := make([]uint64, len(keys)) // for each key, the weight of the last candidate that it has asked
 	has := make([][]int, len(candidates))
 	for i := range keys {
 		to[i], refused[i] = -1, math.MaxUint64
@@ -55,7 +55,7 @@ func next(key uint64, candidates []uint64, below uint64) (at int, suits uint64) 
 	return at, suits
 }
 
-// weakest returns where the key stands that suits a candidate least.
+// weakest returns the index of the key that suits a candidate least.
 func weakest(keys []uint64, has []int, candidate uint64) (at int) {
 	least := uint64(math.MaxUint64)
 	for i, key := range has {

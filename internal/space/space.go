@@ -1,8 +1,8 @@
 // Package space holds the one rule for a full disk, database or quota: writes that add are refused
 // first, and a bounded reserve stays for the writes that free space.
 //
-// A delete needs no reserve, and always passes. But a worker also needs a lease, a claim and a
-// take before it can acknowledge an item. The caller marks such writes with [Reserve].
+// A delete needs no reserve, and always passes. But a worker also needs a lease, a claim and a delivery before it can
+// acknowledge an item. The caller marks such writes with [Reserve].
 package space
 
 import (

@@ -6,14 +6,14 @@ import (
 	"go.uber.org/goleak"
 )
 
-// This file looks for goroutines that a test has left behind. On a busy machine a goroutine
-// may need a while to end, so the package waits. Only a goroutine that stays is a leak.
+// This file looks for goroutines that a test has left behind. On a busy machine a goroutine may need a while to end, so
+// the search waits. Only a goroutine that stays is a leak.
 
-const patience = time.Minute
+const leakTimeout = time.Minute
 
 // FindLeaks returns an error that shows the goroutines which do not end, except those that known allows.
 func FindLeaks(known ...goleak.Option) error {
-	for end := time.Now().Add(patience); ; {
+	for end := time.Now().Add(leakTimeout); ; {
 		err := goleak.Find(known...) // which tries for half a second
 		if err == nil || time.Now().After(end) {
 			return err

@@ -4,9 +4,8 @@ import "flag"
 
 // This file runs more tests at a time in packages whose tests mostly wait.
 
-// Parallel wraps the tests of a package that mostly wait for timers and other processes. Eight
-// parallel tests run at a time, unless -parallel says otherwise. It stands in for the [testing.M]
-// of a TestMain.
+// Parallel wraps the tests of a package that mostly wait for timers and other processes. Eight parallel tests run at a
+// time, unless -parallel says otherwise. It replaces the [testing.M] of a TestMain.
 type Parallel struct {
 	M interface{ Run() int }
 }

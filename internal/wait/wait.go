@@ -105,7 +105,7 @@ type Mutex chan struct{}
 // NewMutex returns a Mutex that is free.
 func NewMutex() Mutex { return make(Mutex, 1) }
 
-// Lock waits for the mutex. other says, for the error, who else takes it.
+// Lock waits for the mutex. other names its other users, for the error.
 func (m Mutex) Lock(ctx context.Context, other string) (unlock func(), err error) {
 	select {
 	case m <- struct{}{}:

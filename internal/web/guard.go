@@ -12,12 +12,11 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Guard passes on what comes from no foreign web page. Browsers send requests to every
-// address that their machine reaches, for every page that asks.
+// Guard rejects requests that come from a foreign web page. Browsers send requests to every address that their machine
+// reaches, for every page that asks.
 //
-// The host is checked first, since a page whose name leads here (DNS rebinding) is of
-// the same origin in all that the browser says. hosts are allowed beside the server's
-// own address and localhost.
+// The host is checked first: if a page's name resolves to this server (DNS rebinding), the browser treats it as the
+// same origin. hosts are allowed beside the server's own address and localhost.
 func Guard(hosts []string, next http.Handler) http.Handler {
 	allowed := make([]string, len(hosts))
 	for i, h := range hosts {
@@ -41,7 +40,7 @@ func Guard(hosts []string, next http.Handler) http.Handler {
 	})
 }
 
-// ReadOnly passes on what changes nothing.
+// ReadOnly passes on only the requests that change nothing.
 func ReadOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !slices.Contains([]string{http.MethodGet, http.MethodHead, http.MethodOptions}, r.Method) {

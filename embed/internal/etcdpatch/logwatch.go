@@ -39,7 +39,7 @@ func (e *logWatch) Check(x zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.Che
 	case "applySnapshot: opened snapshot backend":
 		e.renamed()
 	case "failed to publish local member to cluster through raft":
-		time.Sleep(10 * time.Millisecond) // etcd retries at once, and a leader that hands on refuses at once
+		time.Sleep(10 * time.Millisecond) // etcd retries at once, and a leader that transfers leadership refuses at once
 	case "restored lease store":
 		e.copied()
 	case "lost TCP streaming connection with remote peer":

@@ -37,11 +37,11 @@ func Damaged(why string, cause error) error {
 	return DamagedSo(why, cause, "check the disk (dmesg, smartctl -a); "+Replace)
 }
 
-// Replace is the advice for data that is lost. Package node puts its own commands in its place.
+// Replace is the advice for data that is lost. Package node puts its own commands there instead.
 const Replace = "if the data is lost, restore a snapshot, or let this node join as a new member"
 
-// DamagedSo is like Damaged, but takes the advice as an argument. Neither calls a lack of space, files, memory or
-// rights damage: people and nodes give damaged data up.
+// DamagedSo is like Damaged, but takes the advice as an argument. Neither reports a lack of space, files, memory or
+// rights as damage, because people and nodes discard damaged data.
 func DamagedSo(why string, cause error, do string) error {
 	if err := lacking(why, cause); err != nil {
 		return err

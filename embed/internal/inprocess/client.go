@@ -48,7 +48,7 @@ type Gates struct {
 func NewGates(life context.Context) *Gates {
 	g := &Gates{Leaderships: newLeaderships(life)}
 	g.Absences.next(life)
-	g.Quota.Door.leaderships, g.Quota.Door.abandoned = g.Leaderships, make(chan struct{}, 1)
+	g.Quota.Admission.leaderships, g.Quota.Admission.abandoned = g.Leaderships, make(chan struct{}, 1)
 	return g
 }
 
@@ -122,8 +122,8 @@ type Calls struct {
 	Life        context.Context
 	Endpoint    string // the endpoint that clients report
 
-	// RefusesPut reports whether the door has refused a put without options. It is nil if the door is in
-	// another process.
+	// RefusesPut reports whether admission control has rejected a put without options. It is nil if admission control
+	// is in another process.
 	RefusesPut func(ctx context.Context, key string) bool
 }
 
@@ -147,7 +147,7 @@ func (v *Server) calls(seam Seam) *Calls {
 		Life:     v.Life,
 		Health:   v.health,
 		Endpoint: v.endpoint,
-		KV:       &retryKV{KVClient: kv, Caller: v.Caller, door: &v.Quota.Door},
+		KV:       &retryKV{KVClient: kv, Caller: v.Caller, admission: &v.Quota.Admission},
 		Lease:    &retryLease{LeaseClient: lease, Caller: v.Caller, absences: &v.Absences},
 		Cluster:  cluster,
 		Maintenance: &maintenance{
@@ -155,7 +155,7 @@ func (v *Server) calls(seam Seam) *Calls {
 			Caller:            v.Caller, store: &v.Store, s: v.s, rewrites: &v.Rewrites, quota: &v.Quota, server: m,
 		},
 		Auth:       service{v.Caller, &v.Store, v.s, &pb.Auth_ServiceDesc, v3rpc.NewAuthServer(v.s)},
-		RefusesPut: v.Quota.Door.refusesPut,
+		RefusesPut: v.Quota.Admission.refusesPut,
 	}
 	w := newWatcher(v.s, v.Life.Done(), v.election)
 	w.virtual = v.virtual

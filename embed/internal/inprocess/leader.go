@@ -15,8 +15,8 @@ import (
 // its member knows no raft leader. etcd's server does that for calls on the socket. This
 // file applies the server's rules and clientv3's rules to in-process calls.
 
-// leaderPatience is how long clientv3 retries a refused call that is safe to retry.
-const leaderPatience = 2500 * time.Millisecond
+// leaderMaxWait is how long clientv3 retries a refused call that is safe to retry.
+const leaderMaxWait = 2500 * time.Millisecond
 
 // RequiresLeader reports whether ctx comes from clientv3.WithRequireLeader.
 func RequiresLeader(ctx context.Context) bool {
@@ -36,9 +36,9 @@ func (c Caller) leader(ctx context.Context) error {
 	return rpctypes.ErrGRPCNoLeader
 }
 
-// awaitLeader is like leader, but first waits up to leaderPatience for a leader.
+// awaitLeader is like leader, but first waits up to leaderMaxWait for a leader.
 func (c Caller) awaitLeader(ctx context.Context) error {
-	for end := time.Now().Add(leaderPatience); ; {
+	for end := time.Now().Add(leaderMaxWait); ; {
 		err := c.leader(ctx)
 		if err == nil || time.Now().After(end) {
 			return err

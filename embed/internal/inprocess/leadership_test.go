@@ -29,7 +29,7 @@ func TestWriteEndsWithItsReign(t *testing.T) {
 	c := Caller{Life: t.Context(), Leaderships: newLeaderships(t.Context())}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	kv := &retryKV{KVClient: deposed{Caller: c}, Caller: c, door: &door{}}
+	kv := &retryKV{KVClient: deposed{Caller: c}, Caller: c, admission: &admission{}}
 	if _, err := kv.Put(ctx, &pb.PutRequest{}); !errors.Is(err, rpctypes.ErrGRPCTimeoutDueToLeaderFail) {
 		t.Errorf("it ended with %v", err)
 	}

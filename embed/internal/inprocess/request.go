@@ -20,8 +20,8 @@ type Request struct {
 	// may, so that a machine can be replaced while the database is full.
 	Reserve bool
 
-	lane     laneID
-	places   int    // that it takes at the door; a read takes none
+	class    classID
+	permits  int    // that it needs for admission; a read needs none
 	firstKey []byte // nil if it names no key
 }
 
@@ -30,9 +30,9 @@ func Describe(ctx context.Context, req any) Request {
 	var w contents
 	switch m := req.(type) {
 	case *pb.LeaseGrantRequest:
-		return Request{Message: req, Writes: true, TakesSpace: true, Reserve: space.MayUseReserve(ctx), lane: laneGrants, places: 1}
+		return Request{Message: req, Writes: true, TakesSpace: true, Reserve: space.MayUseReserve(ctx), class: classGrants, permits: 1}
 	case *pb.LeaseRevokeRequest:
-		return Request{Message: req, Writes: true, lane: laneReleases, places: 1}
+		return Request{Message: req, Writes: true, class: classReleases, permits: 1}
 	case *pb.PutRequest:
 		w.put(m)
 	case *pb.DeleteRangeRequest:
@@ -51,8 +51,8 @@ func Describe(ctx context.Context, req any) Request {
 		size = proto.Size(req.(proto.Message))
 	}
 	marked := space.MayUseReserve(ctx)
-	r.lane, r.places = laneOf(w, size, marked)
-	r.Reserve = marked || r.lane == laneCluster
+	r.class, r.permits = classOf(w, size, marked)
+	r.Reserve = marked || r.class == classCluster
 	return r
 }
 

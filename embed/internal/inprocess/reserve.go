@@ -43,7 +43,7 @@ type ledger struct {
 	inUse   int64     // the sizes have not changed since they showed this
 	since   time.Time // when inUse was noted
 	unseen  int64     // bytes admitted since then
-	refused int64     // the cost of the last refused write that adds; a smaller one that passes does not end that
+	refused int64     // the cost of the last refused write that adds; a smaller write that passes does not reset it
 }
 
 // admit reports whether a write of that cost has room, and counts it if so. If the answer depends on

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// service stands in for a connection to an etcd service other than keys, leases and
-// watches. Each call is made once, and ends with the member.
+// service replaces a connection to an etcd service other than keys, leases and watches. Each call is made once, and
+// ends with the member.
 type service struct {
 	Caller
 	store  *store

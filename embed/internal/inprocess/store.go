@@ -52,17 +52,16 @@ func Reading[T any](s *store, f func() (T, error)) (T, error) {
 	return f()
 }
 
-// Keep makes the server wait for the readers before it closes its store. The wait is
-// short: readers end when the member ends, and by then the member has ended or is about
-// to. A reader that sends to a stalled client does not end, so it is cut off after
-// DeadPatience.
+// Keep makes the server wait for the readers before it closes its store. The wait is short: readers end when the member
+// ends, and by then the member has ended or is about to. A reader that sends to a stalled client does not end, so it is
+// cut off after DeadTimeout.
 func (s *store) Keep(e *etcdserver.EtcdServer) {
 	wait := sync.OnceFunc(func() {
 		<-e.StoppingNotify()
 		s.mu.Lock()
 		s.closing = true
 		s.mu.Unlock()
-		t := time.AfterFunc(DeadPatience, s.cut)
+		t := time.AfterFunc(DeadTimeout, s.cut)
 		defer t.Stop()
 		s.readers.Wait()
 	})
@@ -104,6 +103,6 @@ func (s *store) WhileOpen(h http.Handler) http.Handler {
 	})
 }
 
-// DeadPatience is how long Stop waits for a member that died. A goroutine that
-// has not ended by then most likely never will.
-const DeadPatience = time.Second
+// DeadTimeout is how long Stop waits for a member that died. A goroutine that has not ended by then most likely never
+// will.
+const DeadTimeout = time.Second

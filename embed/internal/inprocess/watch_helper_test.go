@@ -29,7 +29,7 @@ import (
 const (
 	watchTick     = 10 * time.Millisecond
 	watchElection = 10 * watchTick
-	watchPatience = time.Minute // a test that waits longer has failed
+	watchTimeout  = time.Minute // a test that waits longer has failed
 )
 
 // watchMember is a bare etcd server: no listeners unless it has peers, nothing
@@ -128,17 +128,17 @@ func waitClosed(t testing.TB, what string, c <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-c:
-	case <-time.After(watchPatience):
-		t.Fatalf("%s did not come in %v", what, watchPatience)
+	case <-time.After(watchTimeout):
+		t.Fatalf("%s did not come in %v", what, watchTimeout)
 	}
 }
 
 // until polls, for what nobody announces.
 func until(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(watchPatience); !ok(); {
+	for end := time.Now().Add(watchTimeout); !ok(); {
 		if time.Now().After(end) {
-			t.Fatalf("%s did not happen in %v", what, watchPatience)
+			t.Fatalf("%s did not happen in %v", what, watchTimeout)
 		}
 		time.Sleep(time.Millisecond)
 	}
@@ -147,7 +147,7 @@ func until(t testing.TB, what string, ok func() bool) {
 // next receives one response; ok is false when the channel is closed.
 func next(t testing.TB, ch clientv3.WatchChan) (r clientv3.WatchResponse, ok bool) {
 	t.Helper()
-	return nextWithin(t, ch, watchPatience)
+	return nextWithin(t, ch, watchTimeout)
 }
 
 func nextWithin(t testing.TB, ch clientv3.WatchChan, d time.Duration) (r clientv3.WatchResponse, ok bool) {

@@ -16,7 +16,7 @@ import (
 // events before it must be below it.
 func wantProgress(t testing.TB, ch clientv3.WatchChan) (rev int64, events int) {
 	t.Helper()
-	return wantProgressWithin(t, ch, watchPatience)
+	return wantProgressWithin(t, ch, watchTimeout)
 }
 
 func wantProgressWithin(t testing.TB, ch clientv3.WatchChan, d time.Duration) (rev int64, events int) {
@@ -71,8 +71,8 @@ func TestWatchRequestProgress(t *testing.T) {
 	}
 }
 
-// The store drops a request whose watch has no free slot; the consumer gets its
-// answer all the same, after everything before it.
+// The store drops a request whose watch has a full buffer; the consumer gets its answer all the same, after everything
+// before it.
 func TestWatchRequestProgressOfSlow(t *testing.T) {
 	for name, events := range map[string]int{"slots full": 130, "behind": 400} {
 		t.Run(name, func(t *testing.T) {

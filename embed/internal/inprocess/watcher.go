@@ -173,12 +173,12 @@ func (w *watcher) Close() error {
 		return nil
 	case <-w.life:
 	}
-	patience := time.NewTimer(DeadPatience)
-	defer patience.Stop()
+	timeout := time.NewTimer(DeadTimeout)
+	defer timeout.Stop()
 	select {
 	case <-joined:
 		return nil
-	case <-patience.C:
+	case <-timeout.C:
 		return errors.New("close watcher: watches are left behind in a server that died")
 	}
 }

@@ -9,14 +9,14 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// A member that lags or is cut off hands its process's watches to other members. The watch keeps its
-// channel, and its heir writes to that channel from then on. So a watch that never moves pays nothing.
+// A member that lags or is cut off hands its process's watches to other members. The watch keeps its channel, and its
+// heir (a callback) writes to that channel from then on. So a watch that never moves pays nothing.
 
 // An heir goes on with a watch at revision next, and closes out in the end. It must not block.
 type heir = func(out chan clientv3.WatchResponse, next int64)
 
-// movePatience is how long a quiet watch waits for the store to say how far it has come.
-const movePatience = time.Second
+// moveTimeout is how long a quiet watch waits for the store to say how far it has come.
+const moveTimeout = time.Second
 
 // WatchMovable is like Watch, for a watch that Move hands to its heir.
 func (w *watcher) WatchMovable(ctx context.Context, key string, opts []clientv3.OpOption, to heir) clientv3.WatchChan {
@@ -63,7 +63,7 @@ func (h *watch) move() {
 }
 
 func (h *watch) awaitProgress() {
-	t := time.NewTimer(movePatience)
+	t := time.NewTimer(moveTimeout)
 	defer t.Stop()
 	select {
 	case r := <-h.stream.Chan():

@@ -67,13 +67,12 @@ func (f *founding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.member.ServeHTTP(w, r)
 }
 
-// handshakeWait is how long a caller may take to authenticate. unproven limits the
-// callers that have not done so yet, and unprovenPerHost limits them for each
-// address.
+// handshakeWait is how long a caller may take to authenticate. unauthenticated limits the callers that have not done so
+// yet, and unauthenticatedPerHost limits them for each address.
 const (
-	handshakeWait   = 10 * time.Second
-	unproven        = 256
-	unprovenPerHost = 64
+	handshakeWait          = 10 * time.Second
+	unauthenticated        = 256
+	unauthenticatedPerHost = 64
 )
 
 // Open listens on the peer URLs of ec, and removes them from ec. Incoming requests
@@ -102,7 +101,7 @@ func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds
 			p.Close()
 			return nil, err
 		}
-		l = &raftListener{Listener: l, log: log, places: listen.Capacity{Total: unproven, PerHost: unprovenPerHost}}
+		l = &raftListener{Listener: l, log: log, permits: listen.Capacity{Total: unauthenticated, PerHost: unauthenticatedPerHost}}
 		p.listeners = append(p.listeners, l)
 		if u.Scheme != "https" {
 			continue
@@ -186,9 +185,9 @@ func (p *Port) Close() {
 // does not read.
 type raftListener struct {
 	net.Listener
-	log    *slog.Logger
-	said   time.Time // the time of the last warning; owned by the goroutine that accepts
-	places listen.Capacity
+	log     *slog.Logger
+	said    time.Time // the time of the last warning; owned by the goroutine that accepts
+	permits listen.Capacity
 }
 
 func (l *raftListener) Accept() (net.Conn, error) {
@@ -206,7 +205,7 @@ func (l *raftListener) Accept() (net.Conn, error) {
 			}
 			return nil, err
 		}
-		if leave, ok := l.places.Take(c); ok {
+		if leave, ok := l.permits.Take(c); ok {
 			return &raftConn{c, leave}, nil
 		}
 		c.Close()
@@ -223,7 +222,7 @@ func (r refusal) Unwrap() error { return r.error }
 
 type raftConn struct {
 	net.Conn
-	leave func() // frees the connection's place among the unauthenticated callers
+	leave func() // frees the connection's permit among the unauthenticated callers
 }
 
 func (c *raftConn) Write(b []byte) (int, error) {

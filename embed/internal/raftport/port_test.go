@@ -42,7 +42,7 @@ func TestRaftPortGoesOn(t *testing.T) {
 	}
 	log := slog.New(slog.DiscardHandler)
 	p := &Port{log: log, srv: &http.Server{}, Failed: make(chan error, 1)}
-	p.listeners = []net.Listener{&raftListener{Listener: &short{Listener: inner}, log: log, places: listen.Capacity{Total: 9, PerHost: 9}}}
+	p.listeners = []net.Listener{&raftListener{Listener: &short{Listener: inner}, log: log, permits: listen.Capacity{Total: 9, PerHost: 9}}}
 	p.Serve(http.NotFoundHandler())
 	defer p.Close()
 	answered := make(chan error, 1)
@@ -129,13 +129,13 @@ func foundingPort(t *testing.T) *Port {
 	return p
 }
 
-// Strangers take only so many places; who has proven who it is leaves its own.
+// Unauthenticated callers get only so many permits. A caller frees its permit once it has authenticated.
 func TestRaftListener(t *testing.T) {
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &raftListener{Listener: inner, log: slog.New(slog.DiscardHandler), places: listen.Capacity{Total: 9, PerHost: 2}}
+	l := &raftListener{Listener: inner, log: slog.New(slog.DiscardHandler), permits: listen.Capacity{Total: 9, PerHost: 2}}
 	let := make(chan net.Conn)
 	go func() {
 		defer close(let)
@@ -164,7 +164,7 @@ func TestRaftListener(t *testing.T) {
 	in[0].(*raftConn).leave()
 	call()
 	in = append(in, <-let)
-	in[0].Close() // its place is free already
+	in[0].Close() // its permit is free already
 	if _, err := io.ReadAll(call()); err != nil {
 		t.Error(err)
 	}

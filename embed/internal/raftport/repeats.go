@@ -76,9 +76,9 @@ type probes struct {
 	left    uint64 // fields of the nextFrame
 	head    []byte // the kind and the size of the wholeFrame, which wait for its message
 
-	place   []byte    // where in the log the last frame began, if that was a wholeFrame
-	sent    time.Time // when that frame had been written
-	omitted []byte    // the last frame, if it was omitted
+	position []byte    // where in the log the last frame began, if that was a wholeFrame
+	sent     time.Time // when that frame had been written
+	omitted  []byte    // the last frame, if it was omitted
 }
 
 func (p *probes) write(field []byte) error {
@@ -117,8 +117,8 @@ func (p *probes) write(field []byte) error {
 
 // writeWhole writes or omits a wholeFrame. Such a frame does not depend on the one before.
 func (p *probes) writeWhole(message []byte) error {
-	place := placeOf(message)
-	if len(message) >= smallProbe && place != nil && bytes.Equal(place, p.place) && time.Since(p.sent) < p.pause {
+	position := positionOf(message)
+	if len(message) >= smallProbe && position != nil && bytes.Equal(position, p.position) && time.Since(p.sent) < p.pause {
 		p.omitted, p.head = append(append(p.omitted[:0], p.head...), message...), p.head[:0]
 		return nil
 	}
@@ -127,14 +127,14 @@ func (p *probes) writeWhole(message []byte) error {
 		return err
 	}
 	_, err := p.to.Write(message)
-	p.place, p.sent = bytes.Clone(place), time.Now()
+	p.position, p.sent = bytes.Clone(position), time.Now()
 	return err
 }
 
 // release writes all that was held back.
 func (p *probes) release() error {
 	held := append(p.omitted, p.head...)
-	p.place, p.omitted, p.head = nil, nil, p.head[:0]
+	p.position, p.omitted, p.head = nil, nil, p.head[:0]
 	if len(held) == 0 {
 		return nil
 	}
@@ -145,8 +145,8 @@ func (p *probes) release() error {
 // entriesField is the number of the entries in a raft message. The term and the index come before them.
 const entriesField = 7
 
-// placeOf returns the fields of a raft message before its entries, or nil if it has no entries.
-func placeOf(message []byte) []byte {
+// positionOf returns the fields of a raft message before its entries, or nil if it has no entries.
+func positionOf(message []byte) []byte {
 	for at := 0; at < len(message); {
 		number, _, n := protowire.ConsumeField(message[at:])
 		if n < 0 {

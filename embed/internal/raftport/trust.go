@@ -28,7 +28,7 @@ import (
 // the database, and for all other requests.
 const etcdClients = 3
 
-// trust is the port's part in that.
+// trust is the port's state for changing the trusted CAs.
 type trust struct {
 	info transport.TLSInfo // written before the port opens
 

@@ -40,11 +40,11 @@ func (f frozen) Range(ctx context.Context, _ *pb.RangeRequest, _ ...grpc.CallOpt
 
 // A read that waits for a frozen member is answered by others as soon as they serve the process.
 func TestReadsLeaveFrozenMember(t *testing.T) {
-	for key, m := range map[string]frozen{"k": {}, string(proofKey): {locked: true}} {
+	for key, m := range map[string]frozen{"k": {}, string(quorumCheckKey): {locked: true}} {
 		withCluster(t, func(t *testing.T, c *fakeCluster, client *clientv3.Client) {
-			others := c.slot.now().uplink
-			c.slot.Put(m)
-			time.AfterFunc(time.Second, func() { c.slot.PutUplink(others); c.slot.Dismiss(m) })
+			others := c.router.now().remote
+			c.router.Put(m)
+			time.AfterFunc(time.Second, func() { c.router.PutUplink(others); c.router.Dismiss(m) })
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			defer cancel()
 			if _, err := client.Get(ctx, key); err != nil {
@@ -61,7 +61,7 @@ func TestStreamsAwaitFirstLeader(t *testing.T) {
 		defer s.Close()
 		open := func(ctx context.Context) (time.Duration, error) {
 			began := time.Now()
-			_, err := slotConn{s}.NewStream(ctx, nil, pb.Watch_Watch_FullMethodName)
+			_, err := routerConn{s}.NewStream(ctx, nil, pb.Watch_Watch_FullMethodName)
 			return time.Since(began), err
 		}
 		led := clientv3.WithRequireLeader(t.Context())

@@ -18,55 +18,54 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// guests are the nodes without a member that this member serves, on connections which the caller
-// has accepted. Guests get a separate gRPC server: the server on the socket is etcd's, and etcd
-// may run a second server that requires certificates which guests lack.
-type guests struct {
-	conns chan net.Conn // to serveGuests
-	count atomic.Int64
-	most  atomic.Int64 // see guestPlaces
-	steps steps
+// remoteClients are the nodes without a member that this member serves, on connections which the caller has accepted.
+// They get a separate gRPC server: the server on the socket is etcd's, and etcd may run a second server that requires
+// certificates which remote clients lack.
+type remoteClients struct {
+	conns  chan net.Conn // to serveRemoteClients
+	count  atomic.Int64
+	most   atomic.Int64 // see remotePermits
+	stalls stallDetector
 }
 
-// guestsMost is the maximum number of guest connections on a member. A refused guest tries the next
+// remoteClientsMost is the maximum number of remote clients' connections on a member. A refused client tries the next
 // member.
-const guestsMost = 2048
+const remoteClientsMost = 2048
 
-// guestPlaces is guestsMost, or less in a process with a low limit of open files. Half of the
-// files stay free: a member that cannot open its next log file dies.
-func guestPlaces(files uint64) int64 { return int64(min(files/2, guestsMost)) }
+// remotePermits is remoteClientsMost, or less in a process with a low limit of open files. Half of the files stay free:
+// a member that cannot open its next log file dies.
+func remotePermits(files uint64) int64 { return int64(min(files/2, remoteClientsMost)) }
 
 // ServeGuest serves etcd's protocol on one connection of another node, until the connection or the
 // member ends. The caller closes c.
 //
-// ServeGuest returns without sending anything if the member has had no quorum yet, or finds no leader
-// within half an election timeout. Otherwise it first calls greet, with full set if the member has
-// too many guests. It then returns at once if full was set or if greet fails.
+// ServeGuest returns without sending anything if the member has had no quorum yet, or finds no leader within half an
+// election timeout. Otherwise it first calls greet, with full set if the member has too many remote clients. It then
+// returns at once if full was set or if greet fails.
 func (m *Member) ServeGuest(c net.Conn, greet func(full bool) error) {
 	if m.life.Err() != nil || !m.hadQuorum() || !m.knowsLeader(m.cfg.Election/2) {
 		return
 	}
-	if !m.guests.enter() {
+	if !m.remoteClients.enter() {
 		greet(true)
 		return
 	}
-	defer m.guests.count.Add(-1)
+	defer m.remoteClients.count.Add(-1)
 	if greet(false) != nil {
 		return
 	}
 	h := &handed{Conn: c, closed: make(chan struct{})}
 	select {
-	case m.guests.conns <- h:
+	case m.remoteClients.conns <- h:
 		<-h.closed
 	case <-m.life.Done():
 	}
 }
 
-// knowsLeader reports whether a leader is known, and waits up to patience for one. The guests of a
-// dead leader reconnect during the election. If they were refused, each would need another
-// handshake.
-func (m *Member) knowsLeader(patience time.Duration) bool {
-	t := time.NewTimer(patience)
+// knowsLeader reports whether a leader is known, and waits up to maxWait for one. The remote clients of a dead leader
+// reconnect during the election. If they were refused, each would need another handshake.
+func (m *Member) knowsLeader(maxWait time.Duration) bool {
+	t := time.NewTimer(maxWait)
 	defer t.Stop()
 	for {
 		changed := m.srv.LeaderChangedNotify()
@@ -84,7 +83,7 @@ func (m *Member) knowsLeader(patience time.Duration) bool {
 }
 
 // enter counts one more connection, or returns false if the limit is reached.
-func (g *guests) enter() bool {
+func (g *remoteClients) enter() bool {
 	if g.count.Add(1) <= g.most.Load() {
 		return true
 	}
@@ -92,10 +91,10 @@ func (g *guests) enter() bool {
 	return false
 }
 
-// serveGuests runs the server for guests, from the first guest until the member ends. A guest may
-// arrive during Stop, which already waits for the member's tasks. So only this task starts others.
-func (m *Member) serveGuests() {
-	g := &m.guests
+// serveRemoteClients runs the server for remote clients, from the first remote client until the member ends. A remote
+// client may arrive during Stop, which already waits for the member's tasks. So only this task starts others.
+func (m *Member) serveRemoteClients() {
+	g := &m.remoteClients
 	l := &handedListener{conns: g.conns, life: m.life}
 	first, err := l.Accept()
 	if err != nil {
@@ -103,34 +102,33 @@ func (m *Member) serveGuests() {
 	}
 	defer first.Close() // a server that is stopped at once accepts nothing
 	l.first = first
-	s := v3rpc.Server(m.srv, nil, nil, append(m.chained(), grpc.UnaryInterceptor(m.fromGuest), grpc.StreamInterceptor(m.guestStream),
+	s := v3rpc.Server(m.srv, nil, nil, append(m.chained(), grpc.UnaryInterceptor(m.remoteUnary), grpc.StreamInterceptor(m.remoteStream),
 		grpc.StaticStreamWindowSize(clientslot.Window), grpc.StaticConnWindowSize(clientslot.Window))...)
 	defer s.Stop()
 	v3lockpb.RegisterLockServer(s, m.calls.Locks)
 	v3electionpb.RegisterElectionServer(s, m.calls.Elections)
-	g.steps.began = time.Now().Add(-time.Minute) // so stood returns true until walk has run
-	g.steps.most = min(stoodFor, m.cfg.Election/3)
+	g.stalls.began = time.Now().Add(-time.Minute) // so stalled returns true until run has begun
+	g.stalls.most = min(stallLeast, m.cfg.Election/3)
 	m.tasks.Go(func() { s.Serve(listen.Until(m.life, l)) })
-	g.steps.walk(m.life)
+	g.stalls.run(m.life)
 }
 
-// fromGuest refuses a guest's write if this member is not the leader.
-func (m *Member) fromGuest(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+// remoteUnary refuses a remote client's write if this member is not the leader.
+func (m *Member) remoteUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if inprocess.Describe(ctx, req).Writes {
-		// After a stall, a member believes for a moment that it still leads. raft would forward
-		// the guest's writes to the new leader, where they would be applied after newer writes of
-		// other nodes. Only a majority can confirm the leader.
-		if m.guests.steps.stood() && m.srv.LinearizableReadNotify(ctx) != nil || m.srv.Leader() != m.srv.MemberID() {
+		// After a stall, a member believes for a moment that it still leads. raft would forward the remote client's
+		// writes to the new leader, where they would be applied after newer writes of other nodes. Only a majority can
+		// confirm the leader.
+		if m.remoteClients.stalls.stalled() && m.srv.LinearizableReadNotify(ctx) != nil || m.srv.Leader() != m.srv.MemberID() {
 			return nil, clientslot.ErrNotLeading
 		}
 	}
 	return m.learnerUnary(ctx, req, info, next)
 }
 
-// guestStream refuses lease renewals if this member is not the leader. A follower would have to
-// forward each renewal to the leader by HTTP, and the guest would never learn that it should connect
-// to the leader.
-func (m *Member) guestStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
+// remoteStream refuses lease renewals if this member is not the leader. A follower would have to forward each renewal
+// to the leader by HTTP, and the client would never learn that it should connect to the leader.
+func (m *Member) remoteStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
 		ss = whileLeading{ss, m}
 	}
@@ -188,27 +186,27 @@ func (c *handed) Close() error {
 	return c.Conn.Close()
 }
 
-// steps detects that this process has stalled: it was paused, or got no CPU time.
-type steps struct {
+// stallDetector detects that this process has stalled: it was paused, or got no CPU time.
+type stallDetector struct {
 	began       time.Time     // began and most are set before any method is called
 	most        time.Duration // longer stalls are detected; shorter ones are too short for an election
 	last, doubt atomic.Int64  // nanoseconds since began
 }
 
 const (
-	stoodFor = 300 * time.Millisecond
-	stepsIn  = 6 // ticks of walk in each period of steps.most
-	doubtFor = time.Second
+	stallLeast = 300 * time.Millisecond
+	stallTicks = 6 // ticks of run in each period of stallDetector.most
+	doubtFor   = time.Second
 )
 
-// stood reports whether the process stalled a moment ago, or may have.
-func (s *steps) stood() bool {
+// stalled reports whether the process stalled a moment ago, or may have.
+func (s *stallDetector) stalled() bool {
 	now := int64(time.Since(s.began))
 	return now-s.last.Load() > int64(s.most) || now < s.doubt.Load()
 }
 
-func (s *steps) walk(life context.Context) {
-	t := time.NewTicker(max(s.most/stepsIn, time.Millisecond))
+func (s *stallDetector) run(life context.Context) {
+	t := time.NewTicker(max(s.most/stallTicks, time.Millisecond))
 	defer t.Stop()
 	for life.Err() == nil {
 		now := int64(time.Since(s.began))

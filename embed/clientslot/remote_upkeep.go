@@ -27,7 +27,7 @@ func (u *Uplink) tend() {
 // nodes do not all move at once.
 func (u *Uplink) goBack() {
 	for wait.Sleep(u.life, returnEvery/2+rand.N(returnEvery)) {
-		ctx, cancel := context.WithTimeout(u.life, dialPatience)
+		ctx, cancel := context.WithTimeout(u.life, dialTimeout)
 		u.to.Return(ctx, func(c net.Conn) bool { return answers(ctx, c) })
 		cancel()
 	}

@@ -17,12 +17,12 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// All members must apply what is in the log, even if its caller has given up. Each linearizable read
-// waits for that, and so does each proof of a lease. So a long log takes the locks of all programs
-// away. Writes therefore wait before the log, at a door. There waiting costs others nothing, and a
-// refusal is certain to have no effect. Reads and renewals never wait at the door.
+// All members must apply what is in the log, even if its caller has given up. Each linearizable read waits for that,
+// and so does each quorum check of a lease. So a long log takes the locks of all programs away. Writes therefore wait
+// for admission before they enter the log. That wait costs others nothing, and a rejected write is certain to have no
+// effect. Reads and renewals never wait for admission.
 
-// A Log is what the door needs to know about the member.
+// A Log is what admission control needs to know about the member.
 type Log struct {
 	Election time.Duration
 	Timeout  time.Duration // how long etcd lets a write take
@@ -32,12 +32,12 @@ type Log struct {
 	Barrier func(context.Context) error
 }
 
-// door bounds the writes that this member has proposed and not yet applied.
-type door struct {
+// admission bounds the writes that this member has proposed and not yet applied.
+type admission struct {
 	log         atomic.Pointer[Log] // nil until the member runs; all writes pass until then
 	leaderships *leaderships
-	abandoned   chan struct{} // signals that a lane has orphans
-	crowd       atomic.Int64  // writes that wait, in all lanes
+	abandoned   chan struct{} // signals that a class has orphans
+	waiters     atomic.Int64  // writes that wait, in all classes
 	brake       atomic.Int64  // a time.Duration; see Brake
 	shut        atomic.Bool   // see Shut
 	opened      time.Time     // is set before log
@@ -45,34 +45,34 @@ type door struct {
 
 	mu      sync.Mutex
 	bound   admit.Bound
-	lanes   [laneCount]lane
+	classes [classCount]class
 	orphans []orphan
-	applied time.Time // when the last write of any lane succeeded
+	applied time.Time // when the last write of any class succeeded
 }
 
-type lane struct {
+type class struct {
 	admit.WaitQueue
 	refused atomic.Uint64
 }
 
 // An orphan is a write that may be in the log, and whose caller has given up.
 type orphan struct {
-	lane *lane
-	pass admit.Pass
-	led  context.Context // the leadership in which it was proposed
+	class *class
+	pass  admit.Pass
+	led   context.Context // the leadership in which it was proposed
 }
 
-// Open makes writes pass the door from now on.
-func (d *door) Open(l Log) {
+// Open starts admission control for writes.
+func (d *admission) Open(l Log) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.bound.Scale, d.opened = l.Election, time.Now()
 	d.log.Store(&l)
 }
 
-// Brake slows the writes down: each lane keeps its fewest places, and each write waits that long in its
-// place before it is proposed. Releases do not wait. 0 ends the braking.
-func (d *door) Brake(each time.Duration) {
+// Brake slows the writes down: each class keeps its fewest permits, and each admitted write waits that long before it
+// is proposed. Releases do not wait. 0 ends the braking.
+func (d *admission) Brake(each time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.bound.Hold(each > 0)
@@ -81,19 +81,19 @@ func (d *door) Brake(each time.Duration) {
 
 // Shut refuses the writes that could fill the memory of other members, while shut is true. Small writes of
 // leases, claims and draining go on.
-func (d *door) Shut(shut bool) { d.shut.Store(shut) }
+func (d *admission) Shut(shut bool) { d.shut.Store(shut) }
 
-// through makes a call. A write that gets no place is refused with etcd's "too many requests".
-func through[T any](ctx context.Context, d *door, l laneID, places int, next func(context.Context) (T, error)) (v T, err error) {
+// through makes a call. A write that gets no permit is refused with etcd's "too many requests".
+func through[T any](ctx context.Context, d *admission, l classID, permits int, next func(context.Context) (T, error)) (v T, err error) {
 	log := d.log.Load()
-	if places == 0 || log == nil {
+	if permits == 0 || log == nil {
 		return next(ctx)
 	}
-	p, err := d.enter(ctx, log, l, places)
+	p, err := d.enter(ctx, log, l, permits)
 	if err != nil {
 		return v, err
 	}
-	if brake := time.Duration(d.brake.Load()); brake > 0 && !l.patient() {
+	if brake := time.Duration(d.brake.Load()); brake > 0 && !l.neverRejected() {
 		wait.Sleep(ctx, min(brake, admit.MaxWait(ctx, log.Timeout)))
 	}
 	led := d.leaderships.now.Load()
@@ -102,11 +102,11 @@ func through[T any](ctx context.Context, d *door, l laneID, places int, next fun
 		defer d.mu.Unlock()
 		// A leadership ends only when the member has applied all that the old leader left.
 		if unanswered(ctx, err) && led.ctx.Err() == nil {
-			d.orphans = append(d.orphans, orphan{&d.lanes[l], p, led.ctx})
+			d.orphans = append(d.orphans, orphan{&d.classes[l], p, led.ctx})
 			wait.Poke(d.abandoned)
 			return
 		}
-		if d.lanes[l].Leave(&d.bound, p, err == nil); err == nil {
+		if d.classes[l].Leave(&d.bound, p, err == nil); err == nil {
 			d.applied = time.Now()
 		}
 	}()
@@ -124,29 +124,29 @@ func unanswered(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) || etcderr.Transient(err)
 }
 
-// enter waits for the places of a write.
-func (d *door) enter(ctx context.Context, log *Log, id laneID, places int) (p admit.Pass, err error) {
+// enter waits for the permits of a write.
+func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int) (p admit.Pass, err error) {
 	if err := ctx.Err(); err != nil {
 		return p, err
 	}
-	l := &d.lanes[id]
-	if d.shut.Load() && mayRefuse(log, id) && (id == laneData || places > 1) {
+	l := &d.classes[id]
+	if d.shut.Load() && mayRefuse(log, id) && (id == classData || permits > 1) {
 		return p, d.refuse(l)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	p, ok := l.Take(&d.bound, places)
+	p, ok := l.Take(&d.bound, permits)
 	switch {
 	case ok:
 		return p, nil
 	case mayRefuse(log, id) && l.Hopeless(&d.bound, admit.MaxWait(ctx, log.Timeout)):
 		return p, d.refuse(l)
 	}
-	t := l.Join(places)
+	t := l.Join(permits)
 	d.mu.Unlock()
-	d.crowd.Add(1)
+	d.waiters.Add(1)
 	err = await(ctx, log, id, t)
-	d.crowd.Add(-1)
+	d.waiters.Add(-1)
 	d.mu.Lock()
 
 	switch p, ok = l.Redeem(&d.bound, t); {
@@ -161,9 +161,9 @@ func (d *door) enter(ctx context.Context, log *Log, id laneID, places int) (p ad
 	return p, err
 }
 
-// await waits until the ticket has its places, or returns why it waits no longer. Without a leader the
-// cause is no overload, so the write then times out as it would in etcd.
-func await(ctx context.Context, log *Log, id laneID, t *admit.Ticket) error {
+// await waits until the ticket has its permits, or returns why it waits no longer. Without a leader the cause is no
+// overload, so the write then times out as it would in etcd.
+func await(ctx context.Context, log *Log, id classID, t *admit.Ticket) error {
 	first := admit.MaxWait(ctx, log.Timeout)
 	timer := time.NewTimer(first)
 	defer timer.Stop()
@@ -176,7 +176,7 @@ func await(ctx context.Context, log *Log, id laneID, t *admit.Ticket) error {
 		case <-timer.C:
 		}
 		switch led := log.Led(); {
-		case led && !id.patient():
+		case led && !id.neverRejected():
 			return rpctypes.ErrGRPCRequestTooManyRequests
 		case !led && again:
 			return rpctypes.ErrGRPCTimeout
@@ -185,44 +185,43 @@ func await(ctx context.Context, log *Log, id laneID, t *admit.Ticket) error {
 	}
 }
 
-// mayRefuse reports whether a long line is a reason to refuse a write of that lane.
-func mayRefuse(log *Log, id laneID) bool { return !id.patient() && log.Led() }
+// mayRefuse reports whether a long wait queue is a reason to refuse a write of that class.
+func mayRefuse(log *Log, id classID) bool { return !id.neverRejected() && log.Led() }
 
-// TurnsAway refuses a write that enter would refuse at once. In a flood most writes end here, before
-// anything is allocated for them. It takes no lock.
-func (d *door) TurnsAway(ctx context.Context, req any) error {
-	if d.crowd.Load() == 0 {
+// RejectEarly rejects a write that enter would reject at once. In a flood most writes end here, before anything is
+// allocated for them. It takes no lock.
+func (d *admission) RejectEarly(ctx context.Context, req any) error {
+	if d.waiters.Load() == 0 {
 		return nil
 	}
-	if r := Describe(ctx, req); r.places > 0 {
-		return d.turnsAway(ctx, r.lane)
+	if r := Describe(ctx, req); r.permits > 0 {
+		return d.rejectEarly(ctx, r.class)
 	}
 	return nil
 }
 
-// refusesPut is TurnsAway for a put without options, before there is a request. It leaves the puts of
-// other lanes to TurnsAway.
-func (d *door) refusesPut(ctx context.Context, key string) bool {
-	return d.crowd.Load() > 0 && !strings.HasPrefix(key, ownPrefix) && !space.MayUseReserve(ctx) && d.turnsAway(ctx, laneData) != nil
+// refusesPut is RejectEarly for a put without options, before there is a request. It leaves the puts of other classes
+// to RejectEarly.
+func (d *admission) refusesPut(ctx context.Context, key string) bool {
+	return d.waiters.Load() > 0 && !strings.HasPrefix(key, ownPrefix) && !space.MayUseReserve(ctx) && d.rejectEarly(ctx, classData) != nil
 }
 
-func (d *door) turnsAway(ctx context.Context, id laneID) error {
-	if log, l := d.log.Load(), &d.lanes[id]; mayRefuse(log, id) && l.WasHopeless(admit.MaxWait(ctx, log.Timeout)) {
+func (d *admission) rejectEarly(ctx context.Context, id classID) error {
+	if log, l := d.log.Load(), &d.classes[id]; mayRefuse(log, id) && l.WasHopeless(admit.MaxWait(ctx, log.Timeout)) {
 		return d.refuse(l)
 	}
 	return nil
 }
 
-func (d *door) refuse(l *lane) error {
+func (d *admission) refuse(l *class) error {
 	l.refused.Add(1)
 	d.calmAt.Store(int64(time.Since(d.opened) + overloadedFor))
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// Follow frees the places of writes whose callers have given up, until life ends. Such a write may
-// still be in the log. A member's proposals keep their order, so the write is applied or lost once
-// a later proposal is applied.
-func (d *door) Follow(life context.Context) {
+// Follow frees the permits of writes whose callers have given up, until life ends. Such a write may still be in the
+// log. A member's proposals keep their order, so the write is applied or lost once a later proposal is applied.
+func (d *admission) Follow(life context.Context) {
 	for {
 		select {
 		case <-d.abandoned:
@@ -236,7 +235,7 @@ func (d *door) Follow(life context.Context) {
 		applied := slices.ContainsFunc(orphans, func(o orphan) bool { return o.led.Err() == nil }) && d.catchUp(d.leaderships.now.Load().ctx)
 		d.mu.Lock()
 		for _, o := range orphans {
-			o.lane.Leave(&d.bound, o.pass, applied)
+			o.class.Leave(&d.bound, o.pass, applied)
 		}
 		d.mu.Unlock()
 	}
@@ -244,7 +243,7 @@ func (d *door) Follow(life context.Context) {
 
 // catchUp waits until the member has applied all that it has proposed so far. It returns false if
 // the leadership ends first. The first tries are short, because a proposal can get lost.
-func (d *door) catchUp(led context.Context) bool {
+func (d *admission) catchUp(led context.Context) bool {
 	log := d.log.Load()
 	for most := log.Election; ; most = min(2*most, log.Timeout) {
 		ctx, cancel := context.WithTimeout(led, most)
@@ -256,20 +255,20 @@ func (d *door) catchUp(led context.Context) bool {
 	}
 }
 
-// Load says how busy the door is.
+// Load says how busy admission control is.
 type Load struct {
-	Places int           // of each lane
+	Places int           // permits of each class
 	Brake  time.Duration // how long each write waits for the sake of members that lag
 	Lanes  []LaneLoad
-	// Overloaded: a leader is known, and writes were refused in the last 10 s, or writes wait for places
-	// and none has had an answer for three election timeouts.
+	// Overloaded: a leader is known, and writes were refused in the last 10 s, or writes wait for permits and none has
+	// had an answer for three election timeouts.
 	Overloaded bool
 }
 
-// LaneLoad describes one kind of writes.
+// LaneLoad describes one priority class of writes.
 type LaneLoad struct {
 	Name    string
-	Taken   int    // places of writes that are proposed and not yet applied
+	Taken   int    // permits of writes that are proposed and not yet applied
 	Waiting int    // writes
 	Refused uint64 // writes, since the member's start
 }
@@ -277,20 +276,20 @@ type LaneLoad struct {
 // overloadedFor is how long a refusal counts as a sign of overload.
 const overloadedFor = 10 * time.Second
 
-// Load returns the door's present state.
-func (d *door) Load() Load {
+// Load returns the present state of admission control.
+func (d *admission) Load() Load {
 	log := d.log.Load()
 	if log == nil {
 		return Load{}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	out := Load{Places: d.bound.Permits(), Brake: time.Duration(d.brake.Load()), Lanes: make([]LaneLoad, laneCount), Overloaded: time.Since(d.opened) < time.Duration(d.calmAt.Load())}
-	for i := range laneCount {
-		l := &d.lanes[i]
+	out := Load{Places: d.bound.Permits(), Brake: time.Duration(d.brake.Load()), Lanes: make([]LaneLoad, classCount), Overloaded: time.Since(d.opened) < time.Duration(d.calmAt.Load())}
+	for i := range classCount {
+		l := &d.classes[i]
 		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: l.Taken(), Waiting: l.Waiting(), Refused: l.refused.Load()}
-		// If writes of other lanes pass meanwhile, these were lost on their way to the leader. So
-		// were a few that nobody waits behind: that happens when a member has just started.
+		// If writes of other classes pass meanwhile, this class's writes were lost on their way to the leader. Stalled
+		// writes that no other write waits behind were lost too: that happens when a member has just started.
 		out.Overloaded = out.Overloaded || l.Waiting() > 0 && min(l.Still(), time.Since(d.applied)) > 3*log.Election
 	}
 	out.Overloaded = out.Overloaded && log.Led()

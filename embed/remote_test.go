@@ -20,8 +20,8 @@ import (
 	"github.com/quorate/quorate/embed/clientslot"
 )
 
-// doorOf serves a member's guests at a socket, and returns how to connect to it.
-func doorOf(t *testing.T, m *embed.Member) func(context.Context) (net.Conn, error) {
+// remoteSocketOf serves a member's remote clients at a socket, and returns how to connect to it.
+func remoteSocketOf(t *testing.T, m *embed.Member) func(context.Context) (net.Conn, error) {
 	t.Helper()
 	path := filepath.Join(shortDir(t), "g")
 	l, err := net.Listen("unix", path)
@@ -131,7 +131,7 @@ func TestUplinkRenewal(t *testing.T) {
 
 func renewalNoticesHang(ctx context.Context, t *testing.T) {
 	m := startReady(t, fast(t))
-	way := &hanging{one: one{dial: doorOf(t, m)}, looked: make(chan struct{}, 1)}
+	way := &hanging{one: one{dial: remoteSocketOf(t, m)}, looked: make(chan struct{}, 1)}
 	u, err := clientslot.NewUplink(way)
 	if err != nil {
 		t.Fatal(err)
@@ -166,7 +166,7 @@ func renewalNoticesHang(ctx context.Context, t *testing.T) {
 // member breaks, and when the process gets a member of its own.
 func TestUplinkWatch(t *testing.T) {
 	m := startReady(t, fast(t))
-	way := &one{dial: doorOf(t, m)}
+	way := &one{dial: remoteSocketOf(t, m)}
 	u, err := clientslot.NewUplink(way)
 	if err != nil {
 		t.Fatal(err)
@@ -231,7 +231,7 @@ func TestGuestWrites(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for i, m := range ms {
-		kv, key := pb.NewKVClient(guestOf(t, m)), fmt.Sprint("w", i)
+		kv, key := pb.NewKVClient(remoteClientOf(t, m)), fmt.Sprint("w", i)
 		_, err := kv.Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte("v")})
 		r, rerr := kv.Range(ctx, &pb.RangeRequest{Key: []byte(key)})
 		if rerr != nil {
@@ -281,7 +281,7 @@ func TestUplinkRefusal(t *testing.T) {
 	leader(t, ms)
 	var doors []func(context.Context) (net.Conn, error)
 	for _, m := range ms {
-		doors = append(doors, doorOf(t, m))
+		doors = append(doors, remoteSocketOf(t, m))
 	}
 	to := func(leads bool) func(context.Context) (net.Conn, error) {
 		return func(ctx context.Context) (net.Conn, error) {
@@ -333,12 +333,12 @@ func TestUplinkConnects(t *testing.T) {
 	}
 }
 
-// When a process has its own member again, its watches do not wait for the uplink to be closed. The member
+// When a process has its own member again, its watches do not wait for the remote connection to be closed. The member
 // behind that may die meanwhile.
 func TestWatchReturnsToOwnMember(t *testing.T) {
 	t.Parallel()
-	other, own := startReady(t, fast(t)), startReady(t, fast(t)) // two clusters, so the uplink never hears of the write
-	u, err := clientslot.NewUplink(&one{dial: doorOf(t, other)})
+	other, own := startReady(t, fast(t)), startReady(t, fast(t)) // two clusters, so the remote connection never hears of the write
+	u, err := clientslot.NewUplink(&one{dial: remoteSocketOf(t, other)})
 	if err != nil {
 		t.Fatal(err)
 	}

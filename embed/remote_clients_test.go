@@ -15,10 +15,10 @@ import (
 	"github.com/quorate/quorate/embed/clientslot"
 )
 
-// guestOf is a plain gRPC connection to a member's server for guests.
-func guestOf(t *testing.T, m *embed.Member) *grpc.ClientConn {
+// remoteClientOf is a plain gRPC connection to a member's server for remote clients.
+func remoteClientOf(t *testing.T, m *embed.Member) *grpc.ClientConn {
 	t.Helper()
-	dial := doorOf(t, m)
+	dial := remoteSocketOf(t, m)
 	c, err := grpc.NewClient("passthrough:///m", grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }))
 	if err != nil {
@@ -38,11 +38,11 @@ func greeting(m *embed.Member) string {
 	return said
 }
 
-// A full member says so, and takes guests again when one has gone.
+// A full member says so, and takes remote clients again when one has gone.
 func TestFullMember(t *testing.T) {
 	m := startReady(t, fast(t))
-	m.TakeGuests(1)
-	c := guestOf(t, m)
+	m.LimitRemoteClients(1)
+	c := remoteClientOf(t, m)
 	if _, err := pb.NewKVClient(c).Range(t.Context(), &pb.RangeRequest{Key: []byte("k")}); err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func TestFullMember(t *testing.T) {
 	eventually(t, "it takes a guest again", func() bool { return greeting(m) == "serves" })
 }
 
-// A guest that is greeted while the member stops starts no server, since Stop would not wait for it.
+// A remote client that is greeted while the member stops starts no server, since Stop would not wait for it.
 func TestFirstGuestDuringStop(t *testing.T) {
 	t.Parallel()
 	m := startReady(t, fast(t))
@@ -67,18 +67,18 @@ func TestFirstGuestDuringStop(t *testing.T) {
 	if stopped != nil {
 		t.Fatal(stopped)
 	}
-	if m.HadGuests() {
+	if m.HadRemoteClients() {
 		t.Error("the member has started a server after its stop")
 	}
 }
 
-// A leader that was paused may have been replaced without knowing it. It takes no write of a guest
-// before a majority has confirmed it. Once it knows that it has no majority, it speaks to no new guest.
+// A leader that was paused may have been replaced without knowing it. It takes no write of a remote client before a
+// majority has confirmed it. Once it knows that it has no majority, it speaks to no new remote client.
 func TestGuestOfDeposedLeader(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3)
 	m := leader(t, ms)
-	kv := pb.NewKVClient(guestOf(t, m))
+	kv := pb.NewKVClient(remoteClientOf(t, m))
 	if _, err := kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Serializable: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,7 @@ func TestGuestOfDeposedLeader(t *testing.T) {
 	}
 }
 
-// Only the leader renews the leases of guests. The others send them there.
+// Only the leader renews the leases of remote clients. The others send them there.
 func TestGuestRenewals(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3)
@@ -111,7 +111,7 @@ func TestGuestRenewals(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for _, m := range ms {
-		leases := pb.NewLeaseClient(guestOf(t, m))
+		leases := pb.NewLeaseClient(remoteClientOf(t, m))
 		eventually(t, "the leader answers, and a follower refuses", func() bool { // a busy machine may elect meanwhile
 			s, err := leases.LeaseKeepAlive(ctx)
 			if err != nil {

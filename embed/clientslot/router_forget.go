@@ -11,7 +11,7 @@ import (
 // set back. Leases, revisions and fences of the old data mean nothing then. clientv3 would resume each
 // watch at its old revision and say nothing.
 
-// era is the time for which a slot has used the same data.
+// era is the time for which a router has used the same data.
 type era struct {
 	mu   sync.Mutex
 	ctx  context.Context // ends at the next Forget
@@ -28,7 +28,7 @@ func (e *era) now() context.Context {
 	return e.ctx
 }
 
-// OnOtherData makes Forget call f, until stop is called. f must not wait for a call through the slot.
+// OnOtherData makes Forget call f, until stop is called. f must not wait for a call through the router.
 func (s *Slot) OnOtherData(f func()) (stop func()) {
 	e := &s.era
 	e.mu.Lock()
@@ -44,9 +44,8 @@ func (s *Slot) OnOtherData(f func()) (stop func()) {
 	}
 }
 
-// Forget ends all that rests on the data that the slot has used so far. Call it before an [Uplink]
-// connects to another cluster. Watches on an uplink end as if their history were compacted, so their
-// owners read again.
+// Forget ends everything that depends on the data which the router has used so far. Call it before an [Uplink] connects
+// to another cluster. Remote watches end as if their history were compacted, so their owners read again.
 func (s *Slot) Forget() {
 	e := &s.era
 	e.mu.Lock()
@@ -57,9 +56,9 @@ func (s *Slot) Forget() {
 	told := slices.Collect(maps.Keys(e.told))
 	e.mu.Unlock()
 	s.seen.all.Store(0)
-	s.seen.far.Store(0)
-	if o := s.now(); o != nil && o.far {
-		o.uplink.revision.Store(0)
+	s.seen.remote.Store(0)
+	if o := s.now(); o != nil && o.isRemote {
+		o.remote.revision.Store(0)
 	}
 	for _, f := range told {
 		(*f)()
@@ -76,7 +75,7 @@ func linearizable[T answer](ctx context.Context, u *Uplink, read func(context.Co
 	}
 	rev := r.GetHeader().GetRevision()
 	if now := u.revision.Load(); rev < before && rev < now && u.revision.CompareAndSwap(now, 0) { // else another read has seen it
-		if s := u.slot.Load(); s != nil {
+		if s := u.router.Load(); s != nil {
 			s.Forget()
 		}
 	}

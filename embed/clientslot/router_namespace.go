@@ -9,11 +9,10 @@ import (
 	"github.com/quorate/quorate/embed/internal/etcdpatch"
 )
 
-// Close on a clientv3/namespace watcher closes the underlying watcher and waits for its watches to
-// end. Each of these watches checks for the Close whenever it gets a response. All users of a slot
-// share one watcher, which cannot tell which namespace called Close. So after a Close, every
-// namespace watch gets a few empty responses. The watches of the closed namespace end when they get
-// such a response. Other watches must accept such a response at any time anyway.
+// Close on a clientv3/namespace watcher closes the underlying watcher and waits for its watches to end. Each of these
+// watches checks for the Close whenever it gets a response. All users of a router share one watcher, which cannot tell
+// which namespace called Close. So after a Close, every namespace watch gets a few empty responses. The watches of the
+// closed namespace end when they get such a response. Other watches must accept such a response at any time anyway.
 
 // Watch implements clientv3.Watcher.
 func (w keptWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
@@ -22,17 +21,17 @@ func (w keptWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpO
 		return from
 	}
 	out := make(chan clientv3.WatchResponse)
-	go w.slot.pass(ctx, from, out, w.slot.whenNamespaceCloses())
+	go w.router.pass(ctx, from, out, w.router.whenNamespaceCloses())
 	return out
 }
 
 // Close leaves the watches of other users open. It lets a closed namespace end its own watches.
 func (w keptWatcher) Close() error {
 	if etcdpatch.OfNamespace("Close") {
-		w.slot.mu.Lock()
-		defer w.slot.mu.Unlock()
-		close(w.slot.namespaceClosed)
-		w.slot.namespaceClosed = make(chan struct{})
+		w.router.mu.Lock()
+		defer w.router.mu.Unlock()
+		close(w.router.namespaceClosed)
+		w.router.namespaceClosed = make(chan struct{})
 	}
 	return nil
 }

@@ -14,12 +14,11 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// slotWatcher opens each watch on the slot's current occupant. If the slot is empty, the
-// watch is registered once there is an occupant. A watch on the local member ends with
-// that member, unless [Slot.Dismiss] has moved it. A watch on an [Uplink] resumes on the next occupant, after its last
-// delivered event.
-type slotWatcher struct {
-	slot     *Slot
+// routerWatcher opens each watch on the router's current target. If the router has no target, the watch is registered
+// once there is one. A watch on the local member ends with that member, unless [Slot.Dismiss] has moved it. A watch on
+// an [Uplink] resumes on the next target, after its last delivered event.
+type routerWatcher struct {
+	router   *Slot
 	closing  chan struct{}
 	mu       sync.Mutex     // orders the start of goroutines and Close
 	waiting  sync.WaitGroup // goroutines of watches that are not on this process's own member
@@ -35,12 +34,12 @@ type mover interface {
 }
 
 // Watch implements clientv3.Watcher.
-func (w *slotWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+func (w *routerWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
 	if w.isClosing() {
 		return closedWatch()
 	}
-	o := w.slot.now()
-	if o != nil && !o.far {
+	o := w.router.now()
+	if o != nil && !o.isRemote {
 		return w.watchLocal(ctx, o, key, opts)
 	}
 	op := clientv3.OpWatch(key, opts...)
@@ -54,7 +53,7 @@ func (w *slotWatcher) Watch(ctx context.Context, key string, opts ...clientv3.Op
 }
 
 // watchLocal opens a watch on this process's member. Until Dismiss, no goroutine stands in between.
-func (w *slotWatcher) watchLocal(ctx context.Context, o *occupant, key string, opts []clientv3.OpOption) clientv3.WatchChan {
+func (w *routerWatcher) watchLocal(ctx context.Context, o *target, key string, opts []clientv3.OpOption) clientv3.WatchChan {
 	m, ok := o.calls.Watcher.(mover)
 	if !ok {
 		return o.calls.Watcher.Watch(ctx, key, opts...)
@@ -66,7 +65,7 @@ func (w *slotWatcher) watchLocal(ctx context.Context, o *occupant, key string, o
 	})
 }
 
-func (w *slotWatcher) isClosing() bool {
+func (w *routerWatcher) isClosing() bool {
 	select {
 	case <-w.closing:
 		return true
@@ -75,9 +74,9 @@ func (w *slotWatcher) isClosing() bool {
 	}
 }
 
-// following is a watch that may resume on another occupant.
+// following is a watch that may resume on another target.
 type following struct {
-	w        *slotWatcher
+	w        *routerWatcher
 	key      string
 	opts     []clientv3.OpOption
 	out      chan clientv3.WatchResponse
@@ -85,21 +84,21 @@ type following struct {
 	created  bool  // the caller still waits for the created response
 	progress bool  // the caller wants progress responses
 
-	era context.Context // ends with the data that next refers to; nil before the first uplink
+	era context.Context // ends with the data that next refers to; nil before the first remote target
 }
 
-// A leg is the part of a watch's life on one occupant.
+// A leg is the part of a watch's life on one target.
 type leg struct {
-	by  *occupant
+	by  *target
 	in  clientv3.WatchChan
-	ctx context.Context // also ends with the era, and with the uplink's proof if the watch requires a leader
+	ctx context.Context // also ends with the era, and with the remote quorum if the watch requires a leader
 	end func()
 
 	moved chan int64 // gets the next revision when the local member has let the watch go
 }
 
-// open opens the watch on an occupant, after its last delivered event.
-func (f *following) open(ctx context.Context, o *occupant) *leg {
+// open opens the watch on a target, after its last delivered event.
+func (f *following) open(ctx context.Context, o *target) *leg {
 	l := &leg{by: o, ctx: ctx, end: func() {}}
 	opts := append(slices.Clip(f.opts), clientv3.WithCreatedNotify(), clientv3.WithRev(f.next))
 	if m, ok := o.calls.Watcher.(mover); ok {
@@ -110,13 +109,13 @@ func (f *following) open(ctx context.Context, o *occupant) *leg {
 		})
 		return l
 	}
-	if o.far {
+	if o.isRemote {
 		if f.era == nil {
-			f.era = f.w.slot.era.now()
+			f.era = f.w.router.era.now()
 		}
 		current, end := ctx, l.end
 		if inprocess.RequiresLeader(ctx) {
-			current, end = o.uplink.whileCurrent(ctx)
+			current, end = o.remote.whileCurrent(ctx)
 		}
 		both, endBoth := wait.Either(current, f.era)
 		l.ctx, l.end = both, func() { endBoth(); end() }
@@ -125,8 +124,7 @@ func (f *following) open(ctx context.Context, o *occupant) *leg {
 	return l
 }
 
-// start delivers the watch's responses from one occupant after the other, beginning with l unless that
-// is nil.
+// start delivers the watch's responses from one target after the other, beginning with l unless that is nil.
 func (f *following) start(ctx context.Context, l *leg) {
 	f.w.mu.Lock()
 	defer f.w.mu.Unlock()
@@ -138,7 +136,7 @@ func (f *following) start(ctx context.Context, l *leg) {
 		defer close(f.out)
 		for ; ; l = nil {
 			if l == nil {
-				o, err := f.w.slot.wait(ctx)
+				o, err := f.w.router.wait(ctx)
 				if err != nil || f.w.isClosing() {
 					return
 				}
@@ -152,14 +150,13 @@ func (f *following) start(ctx context.Context, l *leg) {
 	})
 }
 
-// follow delivers the responses from one occupant until they end, and reports whether the watch
-// resumes on the next one.
+// follow delivers the responses from one target until they end, and reports whether the watch resumes on the next one.
 func (f *following) follow(ctx context.Context, l *leg) bool {
 	for {
 		var r clientv3.WatchResponse
 		var open bool
-		// The member behind an uplink that is not in use may die unnoticed. So the watch comes back at once,
-		// if it knows where to go on.
+		// The member behind an unused remote connection may die unnoticed. So the watch comes back at once, if it knows
+		// where to resume.
 		var returned <-chan struct{}
 		if f.next != 0 {
 			returned = l.by.returned
@@ -177,9 +174,9 @@ func (f *following) follow(ctx context.Context, l *leg) bool {
 		case f.era != nil && f.era.Err() != nil:
 			r = clientv3.WatchResponse{Header: &pb.ResponseHeader{}, Canceled: true, CompactRevision: 1}
 		case !ended:
-		case l.by.far && l.by.calls.Life.Err() != nil: // the uplink was closed
+		case l.by.isRemote && l.by.calls.Life.Err() != nil: // the remote connection was closed
 			return true
-		case l.ctx.Err() != nil && f.w.slot.now() != l.by: // the uplink has left the slot, so its proof does not count
+		case l.ctx.Err() != nil && f.w.router.now() != l.by: // the quorum of a former target does not count
 			return true
 		case l.ctx.Err() != nil:
 			r = clientv3.WatchResponse{Header: &pb.ResponseHeader{}, Canceled: true, CancelReason: rpctypes.ErrNoLeader.Error()}
@@ -189,7 +186,7 @@ func (f *following) follow(ctx context.Context, l *leg) bool {
 		case !open:
 			return false
 		}
-		f.w.slot.seen.note(l.by, r.Header.GetRevision())
+		f.w.router.seen.note(l.by, r.Header.GetRevision())
 		if !f.wanted(&r) {
 			continue
 		}
@@ -232,10 +229,9 @@ func (f *following) wanted(r *clientv3.WatchResponse) bool {
 	return f.progress || f.w.progress.Load()
 }
 
-// RequestProgress implements clientv3.Watcher. If the slot is empty, it waits for
-// an occupant.
-func (w *slotWatcher) RequestProgress(ctx context.Context) error {
-	o, err := w.slot.wait(ctx)
+// RequestProgress implements clientv3.Watcher. If the router has no target, it waits for one.
+func (w *routerWatcher) RequestProgress(ctx context.Context) error {
+	o, err := w.router.wait(ctx)
 	if err != nil {
 		return err
 	}
@@ -245,7 +241,7 @@ func (w *slotWatcher) RequestProgress(ctx context.Context) error {
 
 // Close waits for the watches that are not on the local member. The member ends
 // its own watches, so it must stop first.
-func (w *slotWatcher) Close() error {
+func (w *routerWatcher) Close() error {
 	w.mu.Lock()
 	if !w.isClosing() {
 		close(w.closing)

@@ -27,9 +27,9 @@ func newStay() *stay {
 	return &stay{ctx, end}
 }
 
-// TryLocal makes a call on the member m. If req is a linearizable read, [Slot.Dismiss] ends the call, and moved
-// is true: the caller then repeats it through the slot. Otherwise the renewal of a lease would wait for its own
-// timeout, although another member serves.
+// TryLocal makes a call on the member m. If req is a linearizable read, [Slot.Dismiss] ends the call, and moved is
+// true: the caller then repeats it through the router. Otherwise the renewal of a lease would wait for its own timeout,
+// although another member serves.
 func TryLocal[T any](ctx context.Context, s *Slot, m LocalMember, req any, call func(context.Context) (T, error)) (v T, moved bool, err error) {
 	read, _ := req.(*pb.RangeRequest)
 	txn, _ := req.(*pb.TxnRequest)
@@ -39,9 +39,9 @@ func TryLocal[T any](ctx context.Context, s *Slot, m LocalMember, req any, call 
 	}
 	here, cancel := wait.Either(ctx, s.stay.Load().ctx)
 	defer cancel()
-	// A read that waits for the database ignores its context. So the read of a proof first waits for one that
-	// runs on another goroutine. That would make all other reads slower.
-	if a, ok := m.(interface{ Answers(context.Context) error }); ok && bytes.Equal(read.GetKey(), proofKey) {
+	// A read that waits for the database ignores its context. So a quorum check first waits for a read that runs on
+	// another goroutine. Doing that for all reads would slow them down.
+	if a, ok := m.(interface{ Answers(context.Context) error }); ok && bytes.Equal(read.GetKey(), quorumCheckKey) {
 		_ = a.Answers(here) // the call itself reports a member that has ended
 	}
 	if err = here.Err(); err == nil {
@@ -50,12 +50,12 @@ func TryLocal[T any](ctx context.Context, s *Slot, m LocalMember, req any, call 
 	return v, err != nil && here.Err() != nil && ctx.Err() == nil, err
 }
 
-// movable makes a read on the slot's occupant, and on its successor if it is dismissed meanwhile.
-func movable[T any](ctx context.Context, s *Slot, req any, read func(context.Context, *occupant) (T, error)) (v T, err error) {
+// movable makes a read on the router's target, and on its successor if it is dismissed meanwhile.
+func movable[T any](ctx context.Context, s *Slot, req any, read func(context.Context, *target) (T, error)) (v T, err error) {
 	for moved := true; moved; {
 		moved = false
-		v, err = on(ctx, s, func(by *occupant) (v T, err error) {
-			if by.far {
+		v, err = on(ctx, s, func(by *target) (v T, err error) {
+			if by.isRemote {
 				return read(ctx, by)
 			}
 			v, moved, err = TryLocal(ctx, s, by.member, req, func(ctx context.Context) (T, error) { return read(ctx, by) })
@@ -71,14 +71,14 @@ const firstLeaderWait = 5 * time.Second
 // errStarting has a code after which clients open their stream again, perhaps at another machine.
 var errStarting = status.Error(codes.Unavailable, "quorate: this machine has found no majority since its start; see peer status")
 
-// awaitStart holds back a stream that requires a leader until the occupant has had one. etcd accepts no
-// connection before that. Its clients give up a watch for good at "no leader", so no restart may cause that error.
+// awaitStart holds back a stream that requires a leader until the target has had one. etcd accepts no connection before
+// that. Its clients give up a watch for good at "no leader", so no restart may cause that error.
 func (s *Slot) awaitStart(ctx context.Context) error {
 	if !inprocess.RequiresLeader(ctx) {
 		return nil
 	}
-	patience := time.NewTimer(firstLeaderWait)
-	defer patience.Stop()
+	timeout := time.NewTimer(firstLeaderWait)
+	defer timeout.Stop()
 	for {
 		s.mu.Lock()
 		o, changed := s.now(), s.news.Next()
@@ -97,7 +97,7 @@ func (s *Slot) awaitStart(ctx context.Context) error {
 		case <-s.life.Done():
 			return nil // the stream reports that
 		case <-changed:
-		case <-patience.C:
+		case <-timeout.C:
 			return errStarting
 		case <-ctx.Done():
 			return status.FromContextError(ctx.Err()).Err()

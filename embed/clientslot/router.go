@@ -22,14 +22,13 @@ import (
 // member to take the slot.
 var ErrNoMember = errors.New("embed: no member yet")
 
-// A Slot holds the member of this process. It has a client from the start, even
-// while the node still looks for its cluster. Calls wait for a member until
-// their context ends. The member may be replaced, for example when a new
-// cluster is abandoned before its first quorum.
+// A Slot routes the etcd calls of this process. It has a client from the start, even while the node still looks for its
+// cluster. Calls wait for a member until their context ends. The member may be replaced, for example when a new cluster
+// is abandoned before its first quorum.
 //
 // mu guards the fields below it.
 type Slot struct {
-	watcher *slotWatcher
+	watcher *routerWatcher
 	lease   clientv3.Lease
 	life    context.Context
 	end     context.CancelCauseFunc
@@ -37,67 +36,65 @@ type Slot struct {
 	era     era
 	stay    atomic.Pointer[stay]
 
-	mu     sync.Mutex
-	client *clientv3.Client
-	served atomic.Pointer[occupant] // calls read it without mu
-	taken  chan struct{}            // closed while the slot has an occupant
-	proven time.Time                // the last proof of a majority that an earlier occupant had
-	news   wait.News                // of that proof
+	mu        sync.Mutex
+	client    *clientv3.Client
+	served    atomic.Pointer[target] // calls read it without mu
+	taken     chan struct{}          // closed while the router has a target
+	confirmed time.Time              // the last quorum confirmation of an earlier target
+	news      wait.News              // of changes in the quorum's state
 
 	namespaceClosed chan struct{} // closed at the next Close of a namespace's watcher
 	returned        wait.News     // of each Put
 }
 
-// An occupant serves the calls of a slot: the member of this process, or an [Uplink].
-type occupant struct {
-	calls *inprocess.Calls
-	far   bool // the occupant is an Uplink, whose watches resume on the next occupant
+// A target serves the calls of a router: the member of this process, or an [Uplink].
+type target struct {
+	calls    *inprocess.Calls
+	isRemote bool // the target is an Uplink, whose watches resume on the next target
 
-	uplink *Uplink          // if far
-	proof  *majority.Record // if not far
-	member LocalMember      // if not far
+	remote *Uplink          // if isRemote
+	quorum *majority.Record // if not isRemote
+	member LocalMember      // if not isRemote
 
-	returned <-chan struct{} // if far: closed when this process's member takes the slot
+	returned <-chan struct{} // if isRemote: closed when this process's member becomes the target
 }
 
-// New returns an empty slot. The caller closes it.
+// New returns a router without a target. The caller closes it.
 func New() *Slot {
 	s := &Slot{taken: make(chan struct{}), namespaceClosed: make(chan struct{})}
 	s.stay.Store(newStay())
 	s.life, s.end = context.WithCancelCause(context.Background())
-	s.watcher = &slotWatcher{slot: s, closing: make(chan struct{})}
+	s.watcher = &routerWatcher{router: s, closing: make(chan struct{})}
 	s.client = s.newClient()
-	s.lease = clientv3.NewLeaseFromLeaseClient(&slotLease{s}, s.client, inprocess.FirstKeepAlive)
+	s.lease = clientv3.NewLeaseFromLeaseClient(&routerLease{s}, s.client, inprocess.FirstKeepAlive)
 	s.client.Lease = kept{s.lease}
 	return s
 }
 
 func (s *Slot) newClient() *clientv3.Client {
-	c := inprocess.Connected(majority.WithSource(s.life, s), zap.NewNop(), slotConn{s})
-	c.KV = refusingKV{clientv3.NewKVFromKVClient(&slotKV{s}, c), s}
+	c := inprocess.Connected(majority.WithSource(s.life, s), zap.NewNop(), routerConn{s})
+	c.KV = refusingKV{clientv3.NewKVFromKVClient(&routerKV{s}, c), s}
 	c.Lease = kept{s.lease}
 	c.Watcher = keptWatcher{s.watcher, s}
-	c.Cluster = clientv3.NewClusterFromClusterClient(pb.NewClusterClient(slotConn{s}), c)
-	c.Maintenance = clientv3.NewMaintenanceFromMaintenanceClient(pb.NewMaintenanceClient(slotConn{s}), c)
-	c.Auth = clientv3.NewAuthFromAuthClient(inprocess.NoAuth{AuthClient: pb.NewAuthClient(slotConn{s})}, c)
+	c.Cluster = clientv3.NewClusterFromClusterClient(pb.NewClusterClient(routerConn{s}), c)
+	c.Maintenance = clientv3.NewMaintenanceFromMaintenanceClient(pb.NewMaintenanceClient(routerConn{s}), c)
+	c.Auth = clientv3.NewAuthFromAuthClient(inprocess.NoAuth{AuthClient: pb.NewAuthClient(routerConn{s})}, c)
 	return c
 }
 
-// kept and keptWatcher are shared by all users of the slot's client. Users often
-// close a client out of habit; that must not end the leases and watches of other
-// users.
+// kept and keptWatcher are shared by all users of the router's client. Users often close a client out of habit; that
+// must not end the leases and watches of other users.
 type kept struct{ clientv3.Lease }
 
 func (kept) Close() error { return nil }
 
 type keptWatcher struct {
 	clientv3.Watcher
-	slot *Slot
+	router *Slot
 }
 
-// Client returns the slot's client, which works until [Slot.Close]. If a user has
-// closed that client, Client returns a new one: some helpers of clientv3 refuse a
-// closed client.
+// Client returns the router's client, which works until [Slot.Close]. If a user has closed that client, Client returns
+// a new one: some helpers of clientv3 refuse a closed client.
 func (s *Slot) Client() *clientv3.Client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -118,40 +115,39 @@ func (s *Slot) tell() {
 // A LocalMember is the member of this process: an *embed.Member.
 type LocalMember interface{ Calls() *inprocess.Calls }
 
-// Put makes m the slot's occupant. Waiting calls then proceed.
+// Put makes m the router's target. Waiting calls then proceed.
 func (s *Slot) Put(m LocalMember) {
-	o := &occupant{calls: m.Calls(), member: m, proof: new(majority.Record)}
+	o := &target{calls: m.Calls(), member: m, quorum: new(majority.Record)}
 	if p, ok := m.(interface{ Proof() *majority.Record }); ok {
-		o.proof = p.Proof()
+		o.quorum = p.Proof()
 	}
-	o.proof.OnChange(s.factChanged)
+	o.quorum.OnChange(s.factChanged)
 	s.put(o)
 }
 
-func (s *Slot) put(o *occupant) {
+func (s *Slot) put(o *target) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.now() == nil {
 		close(s.taken)
 	}
-	s.proven = s.factLocked().Proven
-	if o.far {
+	s.confirmed = s.factLocked().Proven
+	if o.isRemote {
 		o.returned = s.returned.Next()
 	}
-	if s.served.Store(o); !o.far {
+	if s.served.Store(o); !o.isRemote {
 		s.returned.Tell()
 	}
 	s.news.Tell()
 	s.tell()
 }
 
-// Clear empties the slot: calls wait again. Calls in flight end when the member
-// that serves them ends.
+// Clear removes the target: calls wait again. Calls in flight end when the member that serves them ends.
 func (s *Slot) Clear() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.now() != nil {
-		s.proven = s.factLocked().Proven
+		s.confirmed = s.factLocked().Proven
 		s.served.Store(nil)
 		s.taken = make(chan struct{})
 		s.news.Tell()
@@ -169,11 +165,11 @@ func (s *Slot) Close() {
 	s.client.Close()
 }
 
-// now returns the slot's occupant, or nil.
-func (s *Slot) now() *occupant { return s.served.Load() }
+// now returns the router's target, or nil.
+func (s *Slot) now() *target { return s.served.Load() }
 
-// wait returns the slot's occupant as soon as there is one.
-func (s *Slot) wait(ctx context.Context) (*occupant, error) {
+// wait returns the router's target as soon as there is one.
+func (s *Slot) wait(ctx context.Context) (*target, error) {
 	if m := s.now(); m != nil {
 		return m, nil
 	}
@@ -194,8 +190,8 @@ func (s *Slot) wait(ctx context.Context) (*occupant, error) {
 	}
 }
 
-// on makes one call on the slot's occupant.
-func on[T any](ctx context.Context, s *Slot, f func(m *occupant) (T, error)) (T, error) {
+// on makes one call on the router's target.
+func on[T any](ctx context.Context, s *Slot, f func(m *target) (T, error)) (T, error) {
 	m, err := s.wait(ctx)
 	if err != nil {
 		var zero T
@@ -204,14 +200,14 @@ func on[T any](ctx context.Context, s *Slot, f func(m *occupant) (T, error)) (T,
 	return f(m)
 }
 
-// Remote reports whether an [Uplink] is in the slot.
+// Remote reports whether the router's target is an [Uplink].
 func (s *Slot) Remote() bool {
 	o := s.now()
-	return o != nil && o.far
+	return o != nil && o.isRemote
 }
 
-// Dismiss makes the watches and reads that are open on the member m go on at the slot's occupant. Call it when
-// an [Uplink] has taken the slot because m does not hear of new writes in time.
+// Dismiss makes the watches and reads that are open on the member m go on at the router's target. Call it when an
+// [Uplink] has become the target because m does not hear of new writes in time.
 func (s *Slot) Dismiss(m LocalMember) {
 	s.stay.Swap(newStay()).end()
 	if w, ok := m.Calls().Watcher.(mover); ok {

@@ -31,7 +31,7 @@ func (a answering) Txn(context.Context, *pb.TxnRequest, ...grpc.CallOption) (*pb
 	return &pb.TxnResponse{}, a.err
 }
 
-// A read goes on with the next occupant. A write may have taken effect, so it is not repeated.
+// A read goes on with the next target. A write may have taken effect, so it is not repeated.
 func TestReadsOutliveRemovedMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New()

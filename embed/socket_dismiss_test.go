@@ -15,14 +15,14 @@ import (
 // A read on the socket that waits for the member is answered by others as soon as they serve the machine.
 func TestSocketReadsMove(t *testing.T) {
 	t.Parallel()
-	u, err := clientslot.NewUplink(&one{dial: doorOf(t, startReady(t, fast(t)))})
+	u, err := clientslot.NewUplink(&one{dial: remoteSocketOf(t, startReady(t, fast(t)))})
 	if err != nil {
 		t.Fatal(err)
 	}
-	slot := clientslot.New()
-	t.Cleanup(func() { slot.Close(); u.Close() })
+	router := clientslot.New()
+	t.Cleanup(func() { router.Close(); u.Close() })
 	own := fast(t)
-	own.Socket, own.Meanwhile = filepath.Join(shortDir(t), "s"), slot
+	own.Socket, own.Meanwhile = filepath.Join(shortDir(t), "s"), router
 	own.InitialCluster = map[string]string{own.Name: own.PeerURL, "b": freeURL(t)} // that one never comes
 	m := start(t, own)
 	c := dial(t, own.Socket)
@@ -41,8 +41,8 @@ func TestSocketReadsMove(t *testing.T) {
 			}
 			return
 		case <-time.After(100 * time.Millisecond):
-			slot.PutUplink(u)
-			slot.Dismiss(m)
+			router.PutUplink(u)
+			router.Dismiss(m)
 		}
 	}
 }

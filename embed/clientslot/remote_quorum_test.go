@@ -16,7 +16,7 @@ import (
 
 func (c *fakeCluster) lost() error {
 	synctest.Wait()
-	f, _ := c.slot.Majority()
+	f, _ := c.router.Majority()
 	return f.Lost
 }
 
@@ -43,7 +43,7 @@ func ended(w clientv3.WatchChan) error {
 // An idle process notices that nobody answers, and so does a watch that requires a leader.
 func TestIdleUplinkLosesProof(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
-		c.slot.now().calls.Watcher = quietWatcher{}
+		c.router.now().calls.Watcher = quietWatcher{}
 		plain, led := etcd.Watch(t.Context(), "k"), etcd.Watch(clientv3.WithRequireLeader(t.Context()), "k")
 		if time.Sleep(time.Minute + askEvery/2); c.lost() != nil || c.members[0].reads.Load() != 6 {
 			t.Fatalf("after an idle minute with %d reads: %v", c.members[0].reads.Load(), c.lost())
@@ -60,7 +60,7 @@ func TestIdleUplinkLosesProof(t *testing.T) {
 		for _, m := range c.members {
 			m.hangs.Store(false)
 		}
-		if time.Sleep(dialPatience + 2*provePause); c.lost() != nil {
+		if time.Sleep(dialTimeout + 2*checkPause); c.lost() != nil {
 			t.Errorf("all answer again: %v", c.lost())
 		}
 	})
@@ -70,7 +70,7 @@ func TestIdleUplinkLosesProof(t *testing.T) {
 func TestProofTakesWayOfWrites(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		c.leads.Store(1)
-		if err := c.slot.Prove(t.Context()); err != nil || c.lost() != nil {
+		if err := c.router.Prove(t.Context()); err != nil || c.lost() != nil {
 			t.Fatal(err, c.lost())
 		}
 		c.members[1].slow.Store(int64(time.Hour))
@@ -85,11 +85,11 @@ func TestProofTakesWayOfWrites(t *testing.T) {
 		}
 		short, cancel = context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := c.slot.Prove(short); !errors.Is(err, majority.ErrNoWay) {
+		if err := c.router.Prove(short); !errors.Is(err, majority.ErrNoWay) {
 			t.Errorf("Prove: %v", err)
 		}
 		c.members[1].slow.Store(0)
-		if time.Sleep(dialPatience + 2*provePause); c.lost() != nil {
+		if time.Sleep(dialTimeout + 2*checkPause); c.lost() != nil {
 			t.Errorf("the leader answers again, and nobody writes: %v", c.lost())
 		}
 	})
@@ -99,8 +99,8 @@ func TestProofTakesWayOfWrites(t *testing.T) {
 // needs no majority, so it shows none.
 func TestWriteShowsMajority(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
-		answered := func() bool { f, _ := c.slot.Majority(); return f.AnsweredWithin(time.Second) }
-		if err := c.slot.Prove(t.Context()); err != nil {
+		answered := func() bool { f, _ := c.router.Majority(); return f.AnsweredWithin(time.Second) }
+		if err := c.router.Prove(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)
@@ -110,7 +110,7 @@ func TestWriteShowsMajority(t *testing.T) {
 		if _, err := etcd.Put(t.Context(), "k", ""); err != nil || !answered() {
 			t.Errorf("a write does not show the majority: %v", err)
 		}
-		if f, _ := c.slot.Majority(); time.Since(f.Proven) < 2*time.Second {
+		if f, _ := c.router.Majority(); time.Since(f.Proven) < 2*time.Second {
 			t.Error("a write has renewed the proof of the member that serves reads")
 		}
 	})
@@ -119,9 +119,9 @@ func TestWriteShowsMajority(t *testing.T) {
 // When the data was set back, watches end and the process is told, before the read that shows it returns.
 func TestOtherDataEndsWatches(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
-		c.slot.now().calls.Watcher = quietWatcher{}
+		c.router.now().calls.Watcher = quietWatcher{}
 		var told atomic.Int64
-		defer c.slot.OnOtherData(func() { told.Add(1) })()
+		defer c.router.OnOtherData(func() { told.Add(1) })()
 		old := etcd.Watch(t.Context(), "k")
 		for _, step := range []struct{ revision, told int64 }{{100, 0}, {100, 0}, {5, 1}, {6, 1}} {
 			c.revision.Store(step.revision)

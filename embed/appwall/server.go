@@ -91,19 +91,19 @@ type Config struct {
 	Guard            Guard           // of the port
 }
 
-// A World is the store as one application sees it.
+// A World is the namespace of one application: the store as that application sees it.
 type World struct {
-	cfg     Config
-	wall    wall
-	part    Part
-	leases  leases
-	quota   quota
-	memory  memory
-	calls   calls
-	tries   tries
-	arrival arrival
+	cfg       Config
+	namespace namespace
+	part      Part
+	leases    leases
+	quota     quota
+	memory    memory
+	calls     calls
+	tries     tries
+	arrival   arrival
 
-	exporting chan struct{}          // the turn to take a snapshot
+	exporting chan struct{}          // a mutex: one snapshot at a time
 	unlike    atomic.Pointer[[]Port] // see Unlike
 
 	kv          pb.KVClient
@@ -121,19 +121,19 @@ type World struct {
 	work sync.WaitGroup
 }
 
-// New returns a world that serves nobody yet. The caller closes it.
+// New returns a World that serves nobody yet. The caller closes it.
 func New(cfg Config) (*World, error) {
 	cfg.MaxRequest, cfg.MaxTxnOps = cmp.Or(cfg.MaxRequest, bounds.UsualRequest), cmp.Or(cfg.MaxTxnOps, bounds.UsualTxnOps)
 	if one := cfg.PortURL; one != nil && cfg.PortURLs == nil {
 		cfg.PortURLs = func() []string { return []string{one()} }
 	}
 	w := &World{
-		cfg: cfg, wall: newWall(cfg.Name, cfg.Log), part: PartOf(cfg.Store, cfg.Name), pipe: bufconn.Listen(64 << 10),
+		cfg: cfg, namespace: newNamespace(cfg.Name, cfg.Log), part: PartOf(cfg.Store, cfg.Name), pipe: bufconn.Listen(64 << 10),
 		kv: pb.NewKVClient(cfg.Store), watch: pb.NewWatchClient(cfg.Store), lease: pb.NewLeaseClient(cfg.Store), maintenance: pb.NewMaintenanceClient(cfg.Store),
 	}
 	w.leases.part = w.part
 	w.quota = quota{most: cfg.Quota, request: cfg.MaxRequest, count: w.count, fill: w.fill, now: time.Now, often: cfg.CountOften, apart: w.apart}
-	w.tries.lines, w.exporting = map[netip.Prefix]*tryLine{}, make(chan struct{}, 1)
+	w.tries.queues, w.exporting = map[netip.Prefix]*tryQueue{}, make(chan struct{}, 1)
 	w.memory.streams = bounds.Streams{Who: "application " + cfg.Name, MostStreams: mostOpenStreams, MostWatches: mostWatches}
 	w.calls = newCalls()
 	dial := []grpc.DialOption{
@@ -173,12 +173,12 @@ func New(cfg Config) (*World, error) {
 	return w, nil
 }
 
-// Serve answers gRPC on l, until l or the world is closed.
+// Serve answers gRPC on l, until l or the World is closed.
 func (w *World) Serve(l net.Listener) {
 	w.work.Go(func() { w.server.Serve(countingListener{listen.Until(w.life, l), &w.memory.arriving}) })
 }
 
-// Client returns an etcd client that sees only the application's keys. It ends when the world is closed.
+// Client returns an etcd client that sees only the application's keys. It ends when the World is closed.
 func (w *World) Client() *clientv3.Client { return w.own }
 
 // Close ends all calls and connections, and waits for them.
@@ -259,7 +259,7 @@ func (w *World) enter(ctx context.Context, method string) error {
 	return nil
 }
 
-// apart runs do on a goroutine of its own, which ends with the world.
+// apart runs do on a goroutine of its own, which ends with the World.
 func (w *World) apart(do func(context.Context)) { w.work.Go(func() { do(w.life) }) }
 
 // passed returns the context for a call to the store. Of the caller's metadata it keeps only the require-leader

@@ -27,9 +27,8 @@ import (
 	"github.com/quorate/quorate/internal/majority"
 )
 
-// Members is how an [Uplink] reaches the members of other processes. Each returned connection
-// has already received a first message from its member, which proves that the member serves
-// requests.
+// Members is how an [Uplink] reaches the members of other processes. Each returned connection has already received a
+// first message from its member, which confirms that the member serves requests.
 type Members interface {
 	Dial(context.Context) (net.Conn, error)  // connects to the member that serves reads and watches from now on
 	Other(context.Context) (net.Conn, error) // connects to a member other than Dial's, for a test read
@@ -48,32 +47,31 @@ type Members interface {
 	Look(ctx context.Context, anew bool)
 }
 
-// An Uplink is for a process that has no member. It sends the calls of that process to the members
-// of other processes. Reads and watches go to one member, and are retried on another member if the
-// first one fails. Writes go to the member that leads raft, and are sent once. A follower would
-// forward writes to the leader. After a stall or a partition, the follower might do so long after
-// the sender has made newer writes.
+// An Uplink is the remote connection of a process that has no member. It sends the calls of that process to the members
+// of other processes. Reads and watches go to one member, and are retried on another member if the first one fails.
+// Writes go to the member that leads raft, and are sent once. A follower would forward writes to the leader. After a
+// stall or a partition, the follower might do so long after the sender has made newer writes.
 type Uplink struct {
-	to    Members
-	life  context.Context
-	end   context.CancelCauseFunc
-	calls *inprocess.Calls
-	far   *clientv3.Client // reads and watches, on one connection
-	lead  *grpc.ClientConn // writes
-	tasks sync.WaitGroup
+	to     Members
+	life   context.Context
+	end    context.CancelCauseFunc
+	calls  *inprocess.Calls
+	client *clientv3.Client // reads and watches, on one connection
+	lead   *grpc.ClientConn // writes
+	tasks  sync.WaitGroup
 
 	watches  *countingWatcher
 	renewer  renewer
-	leases   *farLease
+	leases   *remoteLease
 	refusals refusals
 
-	reads, writes majority.Record           // see uplink_proof.go
-	wrote         atomic.Pointer[time.Time] // see written
-	current       current
-	late, wayLate chan struct{} // a read is late; the leader is
-	wanted        chan struct{} // somebody wants a new proof
+	reads, writes    majority.Record           // see remote_quorum.go
+	wrote            atomic.Pointer[time.Time] // see written
+	current          current
+	late, leaderLate chan struct{} // signal that a read is late, and that the leader is late
+	wanted           chan struct{} // somebody wants a new quorum check
 
-	slot     atomic.Pointer[Slot] // nil before PutUplink
+	router   atomic.Pointer[Slot] // nil before PutUplink
 	revision atomic.Int64         // of the newest linearizable read
 
 	dialed  atomic.Int64 // how often the leader was dialed
@@ -82,14 +80,14 @@ type Uplink struct {
 }
 
 const (
-	anyMember    = "http://members" // the endpoint's name; the connection is made by Members
-	redialFirst  = 10 * time.Millisecond
-	redialMost   = 500 * time.Millisecond
-	dialPatience = 5 * time.Second
-	leadIdle     = time.Minute      // idle time after which the connection to the leader is closed
-	leadMissing  = 7 * time.Second  // how long a write waits for a leader; the same as on a member
-	askEvery     = 10 * time.Second // interval of the reads that detect a hung member while watches are quiet
-	returnEvery  = 5 * time.Minute  // average interval of attempts to return to the preferred member
+	anyMember   = "http://members" // the endpoint's name; the connection is made by Members
+	redialFirst = 10 * time.Millisecond
+	redialMost  = 500 * time.Millisecond
+	dialTimeout = 5 * time.Second
+	leadIdle    = time.Minute      // idle time after which the connection to the leader is closed
+	leadMissing = 7 * time.Second  // how long a write waits for a leader; the same as on a member
+	askEvery    = 10 * time.Second // interval of the reads that detect a hung member while watches are quiet
+	returnEvery = 5 * time.Minute  // average interval of attempts to return to the preferred member
 )
 
 // Window is gRPC's flow-control window: how many bytes may be in flight between a member and another
@@ -99,13 +97,13 @@ const Window = 4 << 20
 
 // NewUplink returns an Uplink to these members. The caller closes it.
 func NewUplink(to Members) (*Uplink, error) {
-	u := &Uplink{to: to, late: make(chan struct{}, 1), wayLate: make(chan struct{}, 1), wanted: make(chan struct{}, 1)}
+	u := &Uplink{to: to, late: make(chan struct{}, 1), leaderLate: make(chan struct{}, 1), wanted: make(chan struct{}, 1)}
 	u.life, u.end = context.WithCancelCause(context.Background())
 	u.current.ctx, u.current.end = context.WithCancel(u.life)
 	u.reads.OnChange(u.factChanged)
 	u.writes.OnChange(u.factChanged)
 	options := []grpc.DialOption{
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: redialFirst, Multiplier: 1.6, Jitter: 0.2, MaxDelay: redialMost}, MinConnectTimeout: dialPatience}),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: redialFirst, Multiplier: 1.6, Jitter: 0.2, MaxDelay: redialMost}, MinConnectTimeout: dialTimeout}),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithStaticStreamWindowSize(Window), grpc.WithStaticConnWindowSize(Window),
 		grpc.WithStatsHandler(retryPause{}),
@@ -114,7 +112,7 @@ func NewUplink(to Members) (*Uplink, error) {
 		return append(options[:len(options):len(options)], grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }))
 	}
 	var err error
-	if u.far, err = clientv3.New(clientv3.Config{Context: u.life, Endpoints: []string{anyMember}, Logger: zap.NewNop(), DialOptions: by(to.Dial)}); err != nil {
+	if u.client, err = clientv3.New(clientv3.Config{Context: u.life, Endpoints: []string{anyMember}, Logger: zap.NewNop(), DialOptions: by(to.Dial)}); err != nil {
 		return nil, err
 	}
 	lead := func(ctx context.Context) (net.Conn, error) {
@@ -123,21 +121,21 @@ func NewUplink(to Members) (*Uplink, error) {
 	}
 	u.lead, err = grpc.NewClient("passthrough:///leader", append(by(lead), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leadIdle))...)
 	if err != nil {
-		return nil, errors.Join(err, u.far.Close())
+		return nil, errors.Join(err, u.client.Close())
 	}
-	conn := u.far.ActiveConnection()
+	conn := u.client.ActiveConnection()
 	conn.Connect() // even an idle process needs to know whether a member serves it
-	u.watches = &countingWatcher{Watcher: u.far.Watcher}
-	u.leases = &farLease{pb.NewLeaseClient(conn), pb.NewLeaseClient(u.lead), u}
+	u.watches = &countingWatcher{Watcher: u.client.Watcher}
+	u.leases = &remoteLease{pb.NewLeaseClient(conn), pb.NewLeaseClient(u.lead), u}
 	u.calls = &inprocess.Calls{
 		Endpoint: anyMember, Life: u.life, Health: health.NewServer(), Watcher: u.watches, Auth: conn,
-		Cluster: pb.NewClusterClient(farConn{conn, u}), Maintenance: pb.NewMaintenanceClient(farConn{conn, u}),
-		KV: &farKV{pb.NewKVClient(conn), pb.NewKVClient(u.lead), u}, Lease: u.leases,
+		Cluster: pb.NewClusterClient(remoteConn{conn, u}), Maintenance: pb.NewMaintenanceClient(remoteConn{conn, u}),
+		KV: &remoteKV{pb.NewKVClient(conn), pb.NewKVClient(u.lead), u}, Lease: u.leases,
 	}
 	u.calls.Client(zap.NewNop()) // for etcd's lock and election services
 	u.tasks.Go(u.tend)
-	u.tasks.Go(u.proveMajority)
-	u.tasks.Go(u.proveWay)
+	u.tasks.Go(u.checkQuorum)
+	u.tasks.Go(u.checkWritePath)
 	u.tasks.Go(u.goBack)
 	return u, nil
 }
@@ -145,7 +143,7 @@ func NewUplink(to Members) (*Uplink, error) {
 // Close ends the calls under way, with embed.ErrStopped, and closes the connections.
 func (u *Uplink) Close() error {
 	u.end(failure.ErrStopped)
-	err := errors.Join(u.far.Close(), u.lead.Close())
+	err := errors.Join(u.client.Close(), u.lead.Close())
 	u.tasks.Wait()
 	if errors.Is(err, context.Canceled) {
 		return nil
@@ -153,11 +151,11 @@ func (u *Uplink) Close() error {
 	return err
 }
 
-// PutUplink sends calls through u until another occupant takes the slot. Once u is closed,
-// watches resume on the next occupant.
+// PutUplink sends calls through u until the router gets another target. Once u is closed, watches resume on the next
+// target.
 func (s *Slot) PutUplink(u *Uplink) {
-	u.slot.Store(s)
-	s.put(&occupant{calls: u.calls, far: true, uplink: u})
+	u.router.Store(s)
+	s.put(&target{calls: u.calls, isRemote: true, remote: u})
 }
 
 // repeated makes one read. After a broken connection or a temporary error, it retries until ctx ends.
@@ -222,7 +220,7 @@ func (u *Uplink) leaveFollower(ctx context.Context) {
 // leader.
 func (u *Uplink) Leader(ctx context.Context) (uint64, error) {
 	defer u.whenLate(u.compare)() // the serving member may itself be a hung leader
-	s, err := pb.NewMaintenanceClient(u.far.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
+	s, err := pb.NewMaintenanceClient(u.client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
 	return s.GetLeader(), err
 }
 

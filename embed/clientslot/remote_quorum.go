@@ -13,24 +13,24 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// An uplink has two ways, and keeps a record for each. Answers to linearizable reads prove the
-// majority. Answers of the leader prove the way that writes take. The process's own calls supply both.
-// The uplink adds requests only while a call is late, or when none was made for long.
+// An Uplink has a read path and a write path, and keeps a record for each. Answers to linearizable reads confirm the
+// quorum. Answers of the leader confirm the write path. The process's own calls supply both. The Uplink adds requests
+// only while a call is late, or when none was made for long.
 
-// proofKey is the key for test reads. It is never written: a linearizable read needs a majority even
-// if the key is absent.
-var proofKey = []byte("/quorate/v1/sys/proof")
+// quorumCheckKey is the key for test reads. It is never written: a linearizable read needs a majority even if the key
+// is absent.
+var quorumCheckKey = []byte("/quorate/v1/sys/proof")
 
 const (
-	// provePause is how long a late call may still supply the proof itself. It is also the pause between
-	// two test requests.
-	provePause = time.Second
-	// idleSlack lets a read that the process makes every askEvery come before the uplink's own.
+	// checkPause is how long a late call may still confirm the quorum itself. It is also the pause between two test
+	// requests.
+	checkPause = time.Second
+	// idleSlack lets a read that the process makes every askEvery come before the Uplink's own.
 	idleSlack = 250 * time.Millisecond
 )
 
-// A Reacher is a [Members] that can reach the leader's node without a new connection. So machines that
-// never write take no place at the leader.
+// A Reacher is a [Members] that can reach the leader's node without a new connection. So machines that never write need
+// no permit for a connection at the leader.
 type Reacher interface {
 	// Reach returns nil if the node whose member leads answers. ask is as for Lead.
 	Reach(ctx context.Context, ask func(context.Context) (uint64, error)) error
@@ -38,14 +38,14 @@ type Reacher interface {
 
 // Fact says whether the process is current while u serves it.
 func (u *Uplink) Fact() majority.Fact {
-	f := factOf(u.reads.Look(), u.writes.Look(), u.far.ActiveConnection().GetState() == connectivity.Ready, time.Now())
+	f := factOf(u.reads.Look(), u.writes.Look(), u.client.ActiveConnection().GetState() == connectivity.Ready, time.Now())
 	if at := u.wrote.Load(); at != nil {
 		f.Wrote = *at
 	}
 	return f
 }
 
-// factOf joins the records of both ways. connected says that there is a connection for reads.
+// factOf joins the records of both paths. connected says that there is a connection for reads.
 func factOf(reads, writes majority.State, connected bool, now time.Time) majority.Fact {
 	f := reads.Fact()
 	if writes.Lost && writes.Asked.Before(f.Proven) {
@@ -55,7 +55,7 @@ func factOf(reads, writes majority.State, connected bool, now time.Time) majorit
 	case f.Lost != nil && !connected:
 		f.Lost = majority.ErrNoMember
 	case f.Lost != nil || !writes.Lost:
-	case now.Sub(reads.Regained) < majority.Timeout: // the majority is just back, and the way may be open
+	case now.Sub(reads.Regained) < majority.Timeout: // the majority is just back, and the write path may be open
 		f.Lost = majority.ErrSilent
 	default:
 		f.Lost = majority.ErrNoWay
@@ -63,10 +63,10 @@ func factOf(reads, writes majority.State, connected bool, now time.Time) majorit
 	return f
 }
 
-// current is the time for which an uplink has not lost its proof.
+// current is the period in which an Uplink's quorum stays confirmed.
 type current struct {
 	mu  sync.Mutex
-	ctx context.Context // has ended while the proof is lost
+	ctx context.Context // has ended while the quorum is lost
 	end context.CancelFunc
 }
 
@@ -79,13 +79,13 @@ func (u *Uplink) factChanged() {
 		c.ctx, c.end = context.WithCancel(u.life)
 	}
 	c.mu.Unlock()
-	if s := u.slot.Load(); s != nil {
+	if s := u.router.Load(); s != nil {
 		s.factChanged()
 	}
 }
 
-// whileCurrent returns a context that also ends when the proof is lost. A member ends the watches that
-// require a leader when it has none. If no member is reached, the uplink has to do that.
+// whileCurrent returns a context that also ends when the quorum is lost. A member ends the watches that require a
+// leader when it has none. If no member is reached, the Uplink has to do that.
 func (u *Uplink) whileCurrent(ctx context.Context) (context.Context, func()) {
 	u.current.mu.Lock()
 	defer u.current.mu.Unlock()
@@ -96,18 +96,18 @@ func (u *Uplink) whileCurrent(ctx context.Context) (context.Context, func()) {
 	return ctx, end
 }
 
-// Refresh asks for a new proof in the background, if the last one is older than majority.Timeout.
+// Refresh starts a quorum check in the background, if the last confirmation is older than majority.Timeout.
 func (u *Uplink) Refresh() {
 	if s := u.reads.Look(); s.Asked.IsZero() && time.Since(s.Proven) >= majority.Timeout {
 		wait.Poke(u.wanted)
 	}
 }
 
-// DoubtWay says that the leader may be out of reach. The uplink then asks until it answers.
+// DoubtWay says that the leader may be out of reach. The Uplink then asks until it answers.
 func (u *Uplink) DoubtWay() {
 	u.writes.Asked()
-	wait.Poke(u.wayLate)
-	u.doubtReads() // without a majority there is no leader, and the way is not to blame
+	wait.Poke(u.leaderLate)
+	u.doubtReads() // without a majority there is no leader, and the write path is not to blame
 }
 
 func (u *Uplink) doubtReads() {
@@ -117,13 +117,13 @@ func (u *Uplink) doubtReads() {
 
 // Read makes one linearizable read.
 func (u *Uplink) Read(ctx context.Context) error {
-	_, err := u.calls.KV.Range(ctx, &pb.RangeRequest{Key: proofKey, CountOnly: true})
+	_, err := u.calls.KV.Range(ctx, &pb.RangeRequest{Key: quorumCheckKey, CountOnly: true})
 	return err
 }
 
 // ProveWay returns nil if the leader answers, or has just done so. Its error wraps majority.ErrNoWay.
 func (u *Uplink) ProveWay(ctx context.Context) (err error) {
-	if s := u.writes.Look(); s.Asked.IsZero() && time.Since(s.Proven) < provePause {
+	if s := u.writes.Look(); s.Asked.IsZero() && time.Since(s.Proven) < checkPause {
 		return nil
 	}
 	if r, ok := u.to.(Reacher); ok && u.lead.GetState() == connectivity.Idle {
@@ -144,9 +144,9 @@ func (u *Uplink) ProveWay(ctx context.Context) (err error) {
 	return nil
 }
 
-// proveMajority reads for as long as its record waits for an answer. It also reads when no read was
-// answered for askEvery. Otherwise a process that only watches would not notice that its member hangs.
-func (u *Uplink) proveMajority() {
+// checkQuorum reads for as long as its record waits for an answer. It also reads when no read was answered for
+// askEvery. Otherwise a process that only watches would not notice that its member hangs.
+func (u *Uplink) checkQuorum() {
 	idle := time.NewTimer(askEvery)
 	defer idle.Stop()
 	for {
@@ -154,7 +154,7 @@ func (u *Uplink) proveMajority() {
 		case <-u.life.Done():
 			return
 		case <-u.late:
-			wait.Sleep(u.life, provePause)
+			wait.Sleep(u.life, checkPause)
 		case <-u.wanted:
 			u.reads.Asked()
 		case <-idle.C:
@@ -171,23 +171,23 @@ func (u *Uplink) proveMajority() {
 	}
 }
 
-// proveWay asks the leader for as long as its record waits for an answer.
-func (u *Uplink) proveWay() {
+// checkWritePath asks the leader for as long as its record waits for an answer.
+func (u *Uplink) checkWritePath() {
 	for {
 		select {
 		case <-u.life.Done():
 			return
-		case <-u.wayLate:
+		case <-u.leaderLate:
 		}
-		if wait.Sleep(u.life, provePause) {
-			u.askIfWaiting(&u.writes, u.ProveWay) // a failure signals wayLate
+		if wait.Sleep(u.life, checkPause) {
+			u.askIfWaiting(&u.writes, u.ProveWay) // a failure signals leaderLate
 		}
 	}
 }
 
 func (u *Uplink) askIfWaiting(r *majority.Record, ask func(context.Context) error) {
 	if !r.Look().Asked.IsZero() {
-		ctx, cancel := context.WithTimeout(u.life, dialPatience)
+		ctx, cancel := context.WithTimeout(u.life, dialTimeout)
 		defer cancel()
 		ask(ctx) // the record has the outcome
 	}

@@ -36,17 +36,16 @@ func (r *refusals) note(err error) {
 	}
 }
 
-// Refusals returns what the leader has refused lately, if an [Uplink] is in the slot. A member knows
-// that by itself.
+// Refusals returns what the leader has refused lately, if the target is an [Uplink]. A member knows that by itself.
 func (s *Slot) Refusals() Refusals {
 	o := s.now()
-	if o == nil || !o.far {
+	if o == nil || !o.isRemote {
 		return Refusals{}
 	}
 	lately := func(at *atomic.Pointer[time.Time]) bool {
 		t := at.Load()
 		return t != nil && time.Since(*t) < refusalLasts
 	}
-	r := &o.uplink.refusals
+	r := &o.remote.refusals
 	return Refusals{Busy: lately(&r.busy), DatabaseFull: lately(&r.database), DiskFull: lately(&r.disk), VotersFull: lately(&r.voters)}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-func (l *farLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
+func (l *remoteLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
 	if l.u.life.Err() != nil {
 		return nil, context.Cause(l.u.life)
 	}
@@ -74,13 +74,12 @@ func (s *leadStream) answered() {
 	}
 }
 
-// renewals is a caller's keep-alive stream that opens no new stream on the leader. Send queues the
-// lease, and Recv renews it. Each KeepAliveOnce creates a renewals stream, and so does each proof of a
-// session.
+// renewals is a caller's keep-alive stream that opens no new stream on the leader. Send queues the lease, and Recv
+// renews it. Each KeepAliveOnce creates a renewals stream, and so does each quorum check of a session.
 type renewals struct {
 	grpc.ClientStream // only for the methods that nobody calls
 	ctx               context.Context
-	l                 *farLease
+	l                 *remoteLease
 	due               chan int64
 	closeSend         sync.Once
 }
@@ -122,7 +121,7 @@ func (r *renewals) Trailer() metadata.MD         { return nil }
 
 // renew renews one lease. It uses the idle stream if there is one, and otherwise a new stream. It
 // is safe to retry a renewal.
-func (l *farLease) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+func (l *remoteLease) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
 	if s := l.u.renewer.take(); s != nil {
 		if r, err := l.renewOn(ctx, s, id); err == nil || ctx.Err() != nil || isNotLeading(err) {
 			return r, err
@@ -145,7 +144,7 @@ func (l *farLease) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveRespo
 // renewOn uses s exclusively, and keeps it for reuse only after the answer has come. So no caller
 // ever gets the answer to an earlier request. With such a stale answer, the caller would trust its
 // lease for longer than the lease lives.
-func (l *farLease) renewOn(ctx context.Context, s *keptStream, id int64) (r *pb.LeaseKeepAliveResponse, err error) {
+func (l *remoteLease) renewOn(ctx context.Context, s *keptStream, id int64) (r *pb.LeaseKeepAliveResponse, err error) {
 	stop := context.AfterFunc(ctx, s.end)
 	if err = s.Send(&pb.LeaseKeepAliveRequest{ID: id}); err == nil || err == io.EOF { // after EOF, Recv returns the error
 		r, err = s.Recv()

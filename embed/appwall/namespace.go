@@ -18,16 +18,16 @@ const (
 	removedKey = notesRoot + "removed" // put when an application is removed; the members then compact its history
 )
 
-// A wall translates between the keys that an application names and those of the store.
-type wall struct {
+// A namespace translates between the keys that an application names and the keys of the store.
+type namespace struct {
 	prefix []byte
 	end    []byte // the first key after all keys that begin with prefix
 	log    *slog.Logger
 }
 
-func newWall(name string, log *slog.Logger) wall {
+func newNamespace(name string, log *slog.Logger) namespace {
 	prefix := []byte(keysRoot + name + "/")
-	return wall{prefix: prefix, end: after(prefix), log: log}
+	return namespace{prefix: prefix, end: after(prefix), log: log}
 }
 
 // after returns the first key after all keys that begin with prefix. The last byte of prefix must not
@@ -40,7 +40,7 @@ func after(prefix []byte) []byte {
 
 // key translates one key in place. It refuses an empty key as etcd does, because with the prefix etcd
 // would accept it.
-func (w wall) key(key *[]byte) error {
+func (w namespace) key(key *[]byte) error {
 	if len(*key) == 0 {
 		return rpctypes.ErrGRPCEmptyKey
 	}
@@ -50,7 +50,7 @@ func (w wall) key(key *[]byte) error {
 
 // put translates a put in place. A mark of package leasemark stays where the raft leader looks for it. It
 // concerns only the lease that it is attached to, and kvService.admit accepts only the application's own.
-func (w wall) put(r *pb.PutRequest) error {
+func (w namespace) put(r *pb.PutRequest) error {
 	if _, ok := leasemark.Parse(r.Key, r.Value, r.Lease); ok {
 		r.PrevKv = false
 		return nil
@@ -59,7 +59,7 @@ func (w wall) put(r *pb.PutRequest) error {
 }
 
 // span translates a range in place.
-func (w wall) span(key, end *[]byte) error {
+func (w namespace) span(key, end *[]byte) error {
 	switch {
 	case len(*end) == 0: // one key
 	case string(*end) == "\x00": // key and all later keys
@@ -70,13 +70,13 @@ func (w wall) span(key, end *[]byte) error {
 	return w.key(key)
 }
 
-func (w wall) inside(key []byte) []byte {
+func (w namespace) inside(key []byte) []byte {
 	return append(append(make([]byte, 0, len(w.prefix)+len(key)), w.prefix...), key...)
 }
 
 // txn translates a transaction in place, and appends its put requests to the slice puts. Each of its parts may
 // have that many operations. As in etcd, a nested transaction gets what is left of them.
-func (w wall) txn(r *pb.TxnRequest, ops int, puts *[]*pb.PutRequest) error {
+func (w namespace) txn(r *pb.TxnRequest, ops int, puts *[]*pb.PutRequest) error {
 	left := ops - max(len(r.Compare), len(r.Success), len(r.Failure))
 	if left < 0 {
 		return rpctypes.ErrGRPCTooManyOps
@@ -96,7 +96,7 @@ func (w wall) txn(r *pb.TxnRequest, ops int, puts *[]*pb.PutRequest) error {
 	return nil
 }
 
-func (w wall) op(op *pb.RequestOp, ops int, puts *[]*pb.PutRequest) error {
+func (w namespace) op(op *pb.RequestOp, ops int, puts *[]*pb.PutRequest) error {
 	switch op := op.Request.(type) {
 	case *pb.RequestOp_RequestRange:
 		return w.span(&op.RequestRange.Key, &op.RequestRange.RangeEnd)
@@ -112,7 +112,7 @@ func (w wall) op(op *pb.RequestOp, ops int, puts *[]*pb.PutRequest) error {
 }
 
 // watch translates the range of a watch in place. In a watch, an empty key means the smallest key.
-func (w wall) watch(r *pb.WatchCreateRequest) error {
+func (w namespace) watch(r *pb.WatchCreateRequest) error {
 	if len(r.Key) == 0 {
 		r.Key = []byte{0}
 	}
@@ -121,7 +121,7 @@ func (w wall) watch(r *pb.WatchCreateRequest) error {
 
 // strip cuts the prefix off the keys of an answer. A key without the prefix is a bug in this package;
 // strip then clears that key and its value.
-func (w wall) strip(kvs ...*mvccpb.KeyValue) {
+func (w namespace) strip(kvs ...*mvccpb.KeyValue) {
 	for _, kv := range kvs {
 		if kv == nil {
 			continue
@@ -136,7 +136,7 @@ func (w wall) strip(kvs ...*mvccpb.KeyValue) {
 	}
 }
 
-func (w wall) stripTxn(r *pb.TxnResponse) {
+func (w namespace) stripTxn(r *pb.TxnResponse) {
 	for _, op := range r.GetResponses() {
 		w.strip(op.GetResponseRange().GetKvs()...)
 		w.strip(op.GetResponsePut().GetPrevKv())

@@ -10,29 +10,29 @@ import (
 // A process that stood still knows it for a second after it goes on.
 func TestSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := steps{began: time.Now().Add(-time.Minute), most: stoodFor}
-		if !s.stood() {
+		s := stallDetector{began: time.Now().Add(-time.Minute), most: stallLeast}
+		if !s.stalled() {
 			t.Error("nothing is known, and it claims that the process went on")
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		go s.walk(ctx)
+		go s.run(ctx)
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		if s.stood() {
+		if s.stalled() {
 			t.Error("the process went on, and it claims that it stood still")
 		}
 		s.last.Add(-int64(time.Second)) // as after a pause of a second
-		if !s.stood() {
+		if !s.stalled() {
 			t.Error("it misses the pause at the first instruction")
 		}
-		time.Sleep(stoodFor/stepsIn + doubtFor/2)
+		time.Sleep(stallLeast/stallTicks + doubtFor/2)
 		synctest.Wait()
-		if !s.stood() {
+		if !s.stalled() {
 			t.Error("it forgets the pause at the first step")
 		}
 		time.Sleep(doubtFor)
 		synctest.Wait()
-		if s.stood() {
+		if s.stalled() {
 			t.Error("the doubt never ends")
 		}
 		cancel()
@@ -42,12 +42,12 @@ func TestSteps(t *testing.T) {
 
 // However often a full member refuses connections, it takes others once there is room.
 func TestGuestPlaces(t *testing.T) {
-	var g guests
-	if few, many := guestPlaces(1024), guestPlaces(1<<20); few != 512 || many != guestsMost {
+	var g remoteClients
+	if few, many := remotePermits(1024), remotePermits(1<<20); few != 512 || many != remoteClientsMost {
 		t.Errorf("with 1,024 files it takes %d guests, with a million %d", few, many)
 	}
-	g.most.Store(guestsMost)
-	g.count.Store(guestsMost)
+	g.most.Store(remoteClientsMost)
+	g.count.Store(remoteClientsMost)
 	for range 3 {
 		if g.enter() {
 			t.Fatal("it takes more than it can")

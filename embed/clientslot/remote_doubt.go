@@ -13,9 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// The uplink leaves a member that has not answered at all for the duration noAnswer. It
-// waits longer, noService, for a member that answers but cannot serve reads, because the
-// cause may be only an election.
+// The Uplink leaves a member that has not answered at all for the duration noAnswer. It waits longer, noService, for a
+// member that answers but cannot serve reads, because the cause may be only an election.
 const (
 	overdue   = 250 * time.Millisecond // an unanswered call starts a check after this time
 	noAnswer  = 150 * time.Millisecond
@@ -54,13 +53,13 @@ func (u *Uplink) compare(since time.Time) {
 	defer u.doubted.Store(false)
 	// Only linearizable reads count: a member that is cut off still answers from its own copy.
 	served := func() bool { return u.reads.Look().Proven.After(since) }
-	far := u.far.ActiveConnection()
+	reads := u.client.ActiveConnection()
 	for {
-		if far.GetState() != connectivity.Ready {
+		if reads.GetState() != connectivity.Ready {
 			return // no member serves yet, and Dial is already trying all of them
 		}
 		ctx, cancel := context.WithTimeout(u.life, noAnswer)
-		_, err := pb.NewMaintenanceClient(far).Status(ctx, &pb.StatusRequest{})
+		_, err := pb.NewMaintenanceClient(reads).Status(ctx, &pb.StatusRequest{})
 		if err == nil && !served() {
 			u.Read(ctx) // the late call may only be large, and would take as long on another member
 		}
@@ -76,7 +75,7 @@ func (u *Uplink) compare(since time.Time) {
 	if time.Until(u.excused) > (falseAlarms-1)*falseAlarmFor {
 		return
 	}
-	ctx, cancel := context.WithTimeout(u.life, dialPatience)
+	ctx, cancel := context.WithTimeout(u.life, dialTimeout)
 	defer cancel()
 	conn, err := u.to.Other(ctx)
 	switch better := err == nil && answers(ctx, conn); {
@@ -104,6 +103,6 @@ func answers(ctx context.Context, conn net.Conn) bool {
 		return false
 	}
 	defer c.Close()
-	_, err = pb.NewKVClient(c).Range(ctx, &pb.RangeRequest{Key: proofKey, CountOnly: true})
+	_, err = pb.NewKVClient(c).Range(ctx, &pb.RangeRequest{Key: quorumCheckKey, CountOnly: true})
 	return err == nil
 }

@@ -32,14 +32,14 @@ type slowLog struct {
 	proposed int
 }
 
-func withDoor(t *testing.T, each, fixed time.Duration, f func(t *testing.T, l *slowLog)) {
+func withAdmission(t *testing.T, each, fixed time.Duration, f func(t *testing.T, l *slowLog)) {
 	// On several processors, the race detector of Go 1.26 can crash on the timers of a bubble.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
 		life, end := context.WithCancel(t.Context())
 		defer end()
 		l := &slowLog{t: t, gates: NewGates(life), each: each, fixed: fixed}
-		d := &l.gates.Quota.Door
+		d := &l.gates.Quota.Admission
 		d.Open(Log{Election: time.Second, Timeout: 7 * time.Second, Led: func() bool { return !l.leaderless.Load() },
 			Barrier: func(ctx context.Context) error { return l.propose(ctx, 0) }})
 		go d.Follow(life)
@@ -74,7 +74,7 @@ func (l *slowLog) seen() (longest time.Duration, proposed int) {
 func (l *slowLog) write(req any, within time.Duration) error {
 	ctx, cancel := context.WithTimeout(l.t.Context(), within)
 	defer cancel()
-	if err := l.gates.Quota.Door.TurnsAway(ctx, req); err != nil {
+	if err := l.gates.Quota.Admission.RejectEarly(ctx, req); err != nil {
 		return err
 	}
 	_, err := Spend(ctx, &l.gates.Quota, Describe(ctx, req), func(ctx context.Context) (any, error) { return nil, l.propose(ctx, 1) })
@@ -106,7 +106,7 @@ func (l *slowLog) flood(rate int, lasts, within time.Duration) *outcomes {
 
 func TestDoorKeepsTheCapacityInAFlood(t *testing.T) {
 	for _, times := range []int{2, 10} {
-		withDoor(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
+		withAdmission(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 			o := l.flood(100*times, 10*time.Second, 2*time.Second)
 			longest, proposed := l.seen()
 			if o.good.Load() < 950 || o.late.Load() > 0 || longest > time.Second {
@@ -115,11 +115,11 @@ func TestDoorKeepsTheCapacityInAFlood(t *testing.T) {
 			if int64(proposed) != o.good.Load() {
 				t.Errorf("%d writes were proposed, and %d were not refused", proposed, o.good.Load())
 			}
-			if load := l.gates.Quota.Door.Load(); !load.Overloaded || load.Lanes[laneData].Refused != uint64(o.refused.Load()) {
+			if load := l.gates.Quota.Admission.Load(); !load.Overloaded || load.Lanes[classData].Refused != uint64(o.refused.Load()) {
 				t.Errorf("after %d refusals: %+v", o.refused.Load(), load)
 			}
 			time.Sleep(overloadedFor)
-			if load := l.gates.Quota.Door.Load(); load.Overloaded || load.Lanes[laneData].Taken != 0 {
+			if load := l.gates.Quota.Admission.Load(); load.Overloaded || load.Lanes[classData].Taken != 0 {
 				t.Errorf("after the flood: %+v", load)
 			}
 		})
@@ -127,20 +127,20 @@ func TestDoorKeepsTheCapacityInAFlood(t *testing.T) {
 }
 
 func TestDoorCountsAbandonedWrites(t *testing.T) {
-	withDoor(t, 100*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
+	withAdmission(t, 100*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		l.flood(200, 5*time.Second, time.Millisecond)
 		if longest, _ := l.seen(); longest > (admit.Least+1)*l.each {
 			t.Errorf("callers that give up made the log lag by %v", longest)
 		}
 		time.Sleep(10 * time.Second)
-		if taken := l.gates.Quota.Door.Load().Lanes[laneData].Taken; taken != 0 {
+		if taken := l.gates.Quota.Admission.Load().Lanes[classData].Taken; taken != 0 {
 			t.Errorf("%d places are never freed", taken)
 		}
 	})
 }
 
 func TestDoorLanesPassAFlood(t *testing.T) {
-	withDoor(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
+	withAdmission(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		var flood sync.WaitGroup
 		defer flood.Wait()
 		flood.Go(func() { l.flood(1000, 10*time.Second, 7*time.Second) })
@@ -170,7 +170,7 @@ func (l *slowLog) burst(n int, req any) map[error]int {
 }
 
 func TestDoorNeverRefusesARelease(t *testing.T) {
-	withDoor(t, 100*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
+	withAdmission(t, 100*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		if got := l.burst(200, &pb.DeleteRangeRequest{Key: []byte("k")}); got[nil] != 200 {
 			t.Error(got)
 		}
@@ -178,7 +178,7 @@ func TestDoorNeverRefusesARelease(t *testing.T) {
 }
 
 func TestDoorLetsABurstThrough(t *testing.T) {
-	withDoor(t, 50*time.Microsecond, 5*time.Millisecond, func(t *testing.T, l *slowLog) {
+	withAdmission(t, 50*time.Microsecond, 5*time.Millisecond, func(t *testing.T, l *slowLog) {
 		l.flood(10, 2*time.Second, time.Second)
 		if got := l.burst(10000, &pb.PutRequest{}); got[nil] != 10000 {
 			t.Error(got)
@@ -187,7 +187,7 @@ func TestDoorLetsABurstThrough(t *testing.T) {
 }
 
 func TestDoorOpensWideForASlowDisk(t *testing.T) {
-	withDoor(t, 50*time.Microsecond, 300*time.Millisecond, func(t *testing.T, l *slowLog) {
+	withAdmission(t, 50*time.Microsecond, 300*time.Millisecond, func(t *testing.T, l *slowLog) {
 		l.flood(500, 5*time.Second, 7*time.Second)
 		if o := l.flood(500, 2*time.Second, 7*time.Second); o.good.Load() != 1000 {
 			t.Errorf("%d of 1000 writes passed a member that has room for all", o.good.Load())
@@ -196,15 +196,15 @@ func TestDoorOpensWideForASlowDisk(t *testing.T) {
 }
 
 func TestDoorBlamesNoOverloadWithoutALeader(t *testing.T) {
-	withDoor(t, 0, time.Hour, func(t *testing.T, l *slowLog) {
+	withAdmission(t, 0, time.Hour, func(t *testing.T, l *slowLog) {
 		l.leaderless.Store(true)
 		got := l.burst(100, &pb.PutRequest{})
-		if got[rpctypes.ErrGRPCTimeout] != 100-admit.Least || l.gates.Quota.Door.Load().Overloaded {
+		if got[rpctypes.ErrGRPCTimeout] != 100-admit.Least || l.gates.Quota.Admission.Load().Overloaded {
 			t.Error(got)
 		}
 		l.gates.Leaderships.next(t.Context()).end(errors.New("a new leader has taken over"))
 		synctest.Wait()
-		if taken := l.gates.Quota.Door.Load().Lanes[laneData].Taken; taken > 0 {
+		if taken := l.gates.Quota.Admission.Load().Lanes[classData].Taken; taken > 0 {
 			t.Errorf("the writes that were lost with the old leader keep %d places", taken)
 		}
 	})
@@ -219,38 +219,38 @@ func TestClassify(t *testing.T) {
 	}
 	txn := func(ops ...*pb.RequestOp) *pb.TxnRequest { return &pb.TxnRequest{Success: ops} }
 	nested := &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Failure: []*pb.RequestOp{put("k", "v", 0)}}}}
-	if lane := Describe(space.Reserve(t.Context()), txn(put("k", "v", 0))).lane; lane != laneDraining {
-		t.Errorf("a take is in the lane %v", lane)
+	if class := Describe(space.Reserve(t.Context()), txn(put("k", "v", 0))).class; class != classDraining {
+		t.Errorf("a take is in the lane %v", class)
 	}
 	for name, c := range map[string]struct {
-		req    any
-		lane   laneID
-		places int
+		req     any
+		class   classID
+		permits int
 	}{
-		"a read":                    {&pb.RangeRequest{}, laneData, 0},
-		"a transaction that reads":  {txn(), laneData, 0},
-		"a large value":             {txn(put("k", strings.Repeat("x", 64<<10), 0)), laneData, 9},
-		"a claim":                   {txn(put("k", "v", 1)), laneClaims, 1},
-		"an item with an ID":        {txn(put("i", "v", 0), put("id", "v", 1)), laneData, 1},
-		"a withdrawal":              {txn(del("k", ""), put("/quorate/v1/sys/void/1.1", "", 1)), laneReleases, 1},
-		"a delete with a put":       {txn(del("k", ""), put("l", "v", 0)), laneData, 1},
-		"a delete with a deep put":  {txn(del("k", ""), nested), laneData, 1},
-		"a delete of a range":       {txn(del("a", "z")), laneData, 1},
-		"a mark of a lease":         {txn(put("/quorate/v1/app/a/lease/1", "", 1)), laneCluster, 1},
-		"an own key beside another": {txn(put("/quorate/v1/sys/x", "", 0), put("k", "", 0)), laneData, 1},
-		"a large own key":           {txn(put("/quorate/v1/sys/x", strings.Repeat("x", 8<<10), 0)), laneData, 2},
-		"an application's own keys": {txn(put("/quorate/app/a//quorate/v1/sys/x", "", 0)), laneData, 1},
+		"a read":                    {&pb.RangeRequest{}, classData, 0},
+		"a transaction that reads":  {txn(), classData, 0},
+		"a large value":             {txn(put("k", strings.Repeat("x", 64<<10), 0)), classData, 9},
+		"a claim":                   {txn(put("k", "v", 1)), classClaims, 1},
+		"an item with an ID":        {txn(put("i", "v", 0), put("id", "v", 1)), classData, 1},
+		"a withdrawal":              {txn(del("k", ""), put("/quorate/v1/sys/void/1.1", "", 1)), classReleases, 1},
+		"a delete with a put":       {txn(del("k", ""), put("l", "v", 0)), classData, 1},
+		"a delete with a deep put":  {txn(del("k", ""), nested), classData, 1},
+		"a delete of a range":       {txn(del("a", "z")), classData, 1},
+		"a mark of a lease":         {txn(put("/quorate/v1/app/a/lease/1", "", 1)), classCluster, 1},
+		"an own key beside another": {txn(put("/quorate/v1/sys/x", "", 0), put("k", "", 0)), classData, 1},
+		"a large own key":           {txn(put("/quorate/v1/sys/x", strings.Repeat("x", 8<<10), 0)), classData, 2},
+		"an application's own keys": {txn(put("/quorate/app/a//quorate/v1/sys/x", "", 0)), classData, 1},
 	} {
-		if r := Describe(t.Context(), c.req); r.lane != c.lane || r.places != c.places {
-			t.Errorf("%s: %d places in the lane %v, want %d in %v", name, r.places, r.lane, c.places, c.lane)
+		if r := Describe(t.Context(), c.req); r.class != c.class || r.permits != c.permits {
+			t.Errorf("%s: %d places in the lane %v, want %d in %v", name, r.permits, r.class, c.permits, c.class)
 		}
 	}
 }
 
 // A member that answers at once passes few writes while it brakes, and refuses the rest in time.
 func TestDoorBrakes(t *testing.T) {
-	withDoor(t, 0, time.Millisecond, func(t *testing.T, l *slowLog) {
-		d := &l.gates.Quota.Door
+	withAdmission(t, 0, time.Millisecond, func(t *testing.T, l *slowLog) {
+		d := &l.gates.Quota.Admission
 		d.Brake(99 * time.Millisecond)
 		o := l.flood(1000, 10*time.Second, 2*time.Second)
 		if good, most := o.good.Load(), int64(admit.Least*10*11); good < most*3/4 || good > most || o.late.Load() > 0 {
@@ -270,17 +270,18 @@ func TestDoorBrakes(t *testing.T) {
 	})
 }
 
-// The refusals of a flood do not wait for the door's lock, spare the other lanes, and end with the flood.
+// The refusals of a flood do not wait for the lock of admission control, spare the other classes, and end with the
+// flood.
 func TestDoorTurnsAwayWithoutItsLock(t *testing.T) {
-	withDoor(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
-		d := &l.gates.Quota.Door
+	withAdmission(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
+		d := &l.gates.Quota.Admission
 		var flood sync.WaitGroup
 		flood.Go(func() { l.flood(1000, 2*time.Second, 2*time.Second) })
 		time.Sleep(time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		d.mu.Lock()
-		if !d.refusesPut(ctx, "k") || d.TurnsAway(ctx, &pb.PutRequest{Key: []byte("k")}) == nil {
+		if !d.refusesPut(ctx, "k") || d.RejectEarly(ctx, &pb.PutRequest{Key: []byte("k")}) == nil {
 			t.Error("a put with little time may join the flood's line")
 		}
 		if d.refusesPut(ctx, ownPrefix+"members/voters") || d.refusesPut(space.Reserve(ctx), "k") {
@@ -290,7 +291,7 @@ func TestDoorTurnsAwayWithoutItsLock(t *testing.T) {
 			t.Error("a put that has the time to wait is refused")
 		}
 		d.mu.Unlock()
-		if flood.Wait(); d.lanes[laneData].WasHopeless(0) {
+		if flood.Wait(); d.classes[classData].WasHopeless(0) {
 			t.Error("the empty line is still hopeless")
 		}
 	})

@@ -271,20 +271,20 @@ func TestRelayKeepsReserve(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, _ *clientv3.Client) {
 		c.members[0].full.Store(true)
 		marks, _ := metadata.FromOutgoingContext(space.Reserve(t.Context()))
-		if _, err := c.slot.RelayCall(metadata.NewIncomingContext(t.Context(), marks), pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("k")}); err != nil {
+		if _, err := c.router.RelayCall(metadata.NewIncomingContext(t.Context(), marks), pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("k")}); err != nil {
 			t.Errorf("a write with the mark: %v", err)
 		}
-		if _, err := c.slot.RelayCall(t.Context(), pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("k")}); space.Cause(err) == nil {
+		if _, err := c.router.RelayCall(t.Context(), pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("k")}); space.Cause(err) == nil {
 			t.Errorf("a write without the mark: %v", err)
 		}
 	})
 }
 
-// A node closes its uplink some seconds after its own member has taken over. A read that is still under
-// way there goes on at that member.
+// A node closes its remote connection some seconds after its own member has taken over. A read that is still under way
+// there goes on at that member.
 func TestReadOutlivesItsUplink(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
-		old := c.slot.now().uplink
+		old := c.router.now().remote
 		c.members[0].slow.Store(int64(100 * time.Millisecond))
 		read := make(chan error)
 		go func() { _, err := etcd.Get(t.Context(), "k"); read <- err }()
@@ -294,7 +294,7 @@ func TestReadOutlivesItsUplink(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer next.Close()
-		c.slot.PutUplink(next)
+		c.router.PutUplink(next)
 		old.Close()
 		if err := <-read; err != nil {
 			t.Error(err)
@@ -306,7 +306,7 @@ func TestReadOutlivesItsUplink(t *testing.T) {
 func TestRefusalOfAFollowerStaysInside(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, _ *clientv3.Client) {
 		ctx, cancel := context.WithCancel(t.Context())
-		_, err := led(ctx, c.slot.now().uplink, func(context.Context) (bool, error) { cancel(); return false, ErrNotLeading })
+		_, err := led(ctx, c.router.now().remote, func(context.Context) (bool, error) { cancel(); return false, ErrNotLeading })
 		if !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}

@@ -1,0 +1,46 @@
+package inprocess
+
+// A classID names one priority class of writes. Each class has its own permits, so a flood of one class does not keep
+// out the others.
+type classID int
+
+const (
+	classData     classID = iota // all other writes
+	classDraining                // writes that free space; see space.Reserve
+	classClaims                  // writes of keys on a lease
+	classGrants                  // new leases
+	classReleases                // small deletes of single keys, and revocations
+	classCluster                 // small writes of the cluster's own keys
+	classCount
+)
+
+func (l classID) String() string {
+	return [classCount]string{"data", "draining", "claims", "grants", "releases", "cluster"}[l]
+}
+
+// neverRejected reports whether the class's writes are never rejected, and wait for as long as their caller does.
+// etcd's own lock does not repeat a refused delete, so its key would stay without a holder. An application's lease
+// would stay without the key that says whose it is.
+func (l classID) neverRejected() bool { return l >= classReleases }
+
+const (
+	permitBytes = 8 << 10 // a write takes one permit, and one more for so many bytes
+	permitOps   = 16      // and one more for so many operations
+)
+
+// classOf returns the priority class of a write of keys, and how many permits it takes. size is in bytes.
+func classOf(w contents, size int, marked bool) (l classID, permits int) {
+	writes := w.puts + w.deletes
+	permits = 1 + size/permitBytes + writes/permitOps
+	switch small := size < permitBytes && w.ranges == 0; {
+	case small && w.deletes > 0 && w.voids == w.puts:
+		return classReleases, permits
+	case small && w.own == writes:
+		return classCluster, permits
+	case w.leased > 0 && w.leased == w.puts:
+		return classClaims, permits
+	case marked:
+		return classDraining, permits
+	}
+	return classData, permits
+}
