@@ -87,7 +87,7 @@ var rules = []rule{
 		why: "a program that links a node must not get a command-line library with it"},
 	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: ours("cmd/..."),
 		why: "library first: whatever peer does is an exported call below it"},
-	{from: "...", except: []string{"node/nodetest/...", "examples/...", "internal/testenv", "internal/testenv", "internal/testenv", "node/internal/env/envtest"}, forbid: []string{module + "/node/internal/env/envtest", module + "/internal/testenv", module + "/internal/lan", module + "/internal/testenv", module + "/internal/testenv", module + "/internal/wallclock", "testing", "testing/...", "go.uber.org/goleak/...", "github.com/rogpeppe/go-internal/...", module + "/node/nodetest/..."},
+	{from: "...", except: []string{"node/nodetest/...", "examples/...", "internal/testenv", "node/internal/env/envtest"}, forbid: []string{module + "/node/internal/env/envtest", module + "/internal/testenv", module + "/internal/lan", module + "/internal/wallclock", "testing", "testing/...", "go.uber.org/goleak/...", "github.com/rogpeppe/go-internal/...", module + "/node/nodetest/..."},
 		why: "what serves tests stays out of programs"},
 }
 

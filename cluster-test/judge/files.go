@@ -9,13 +9,15 @@ const (
 	FilesRead = "read files" // a follower has read all of a version; No: it was not whole
 )
 
-// Files judges the versions of one name.
+// Files judges the versions of one name. What a machine reads after a bit of its files has flipped is not judged.
 func Files(h []history.Op) Verdict {
 	v := newVerdict(h)
 	puts, numbered := map[int64]history.Op{}, map[int64]history.Op{}
 	var done, reads []history.Op
+	spoiled := map[string]bool{}
 	for _, o := range h {
-		if o.Kind != FilesPut && o.Kind != FilesRead {
+		spoiled[o.Name] = spoiled[o.Name] || o.Kind == Spoiled
+		if o.Kind != FilesPut && (o.Kind != FilesRead || spoiled[nodeOf(o.Process)]) {
 			continue
 		}
 		v.count(o)

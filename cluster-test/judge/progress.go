@@ -27,8 +27,15 @@ const Needed = "needed"
 //   - Calls go on while faults befall a minority of other machines.
 //   - With full storage, reading, deleting and taking a lock go on.
 //   - No process panics. One ends only for its disk, or for lack of descriptors.
+//
+// A recipe may stop at a flipped bit that nobody can notice: in the database of one box, or in shared files.
 func Progress(h []history.Op) Verdict {
-	v, all := newVerdict(h), causesOf(h)
+	spoiled := choose(h, func(o history.Op) bool { return o.Kind == Spoiled && o.Item == Flip })
+	v, all := newVerdict(choose(h, func(o history.Op) bool {
+		return o.Kind != Unsettled || !slices.ContainsFunc(spoiled, func(s history.Op) bool {
+			return s.Name == nodeOf(o.Process) && (s.Recipe == "" || s.Recipe == o.Recipe)
+		})
+	})), causesOf(h)
 	for _, o := range h {
 		if o.Kind != Exit {
 			continue

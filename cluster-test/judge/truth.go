@@ -60,6 +60,7 @@ var blaming = []struct {
 	{[]string{"space-low"}, []string{DiskLow, DiskFull}},
 	{[]string{"quota-exceeded", "app-space"}, []string{DatabaseFull}},
 	{[]string{"app-quota"}, []string{QuotaFull}},
+	{[]string{"no-descriptors"}, []string{NoFiles}},
 	{slow, []string{SlowDisk, BadLink, DiskLow, DiskFull, DatabaseFull, Down, Cut, NoFiles}},
 	{[]string{"clock-wrong", "cert-expired", "seed-dates", "snapshot-old"}, []string{WrongClock}},
 	{[]string{"secret", "taken-over", "two-clusters", "foreign-cluster", "changes-set-aside"}, []string{Person, Damage}},
@@ -290,7 +291,7 @@ func named(c cause, look history.Op, try string) bool {
 func (t truth) quiet(look history.Op) bool {
 	since := look.Call - int64(ToForget)
 	return !slices.ContainsFunc(t.causes, func(c cause) bool {
-		return c.Call < look.Return && (c.End() > since || c.is(Damage, Person, BrokenDisk) && (c.calm > since || slices.Contains(look.Items, "changes-set-aside")))
+		return c.Call < look.Return && (c.End() > since || c.is(Damage, Person, BrokenDisk) && (c.calm > since || slices.Contains(look.Items, "changes-set-aside") || strings.Contains(look.Error, ": changes-set-aside.")))
 	}) && !slices.ContainsFunc(t.streaks, func(s streak) bool {
 		return s.failed() && s.first.Call < look.Return && s.last.Return > since
 	})

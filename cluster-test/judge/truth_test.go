@@ -114,6 +114,8 @@ func TestProgress(t *testing.T) {
 		{"it ends with its disk", story{cause: BrokenDisk, more: exit()}.history(), ""},
 		{"it ends with a cut", story{cause: Cut, more: exit()}.history(), "a node ends only if its machine leaves it no choice"},
 		{"it panics", story{cause: Damage, more: exit(live)}.history(), "no process panics"},
+		{"one box stops at a flipped value", ops(op("plan", Spoiled, 1, 1, name("n1"), value(Flip)), op("n1.1", Unsettled, 2, 2)), ""},
+		{"another machine stops", ops(op("plan", Spoiled, 1, 1, name("n1"), value(Flip)), op("n2.1", Unsettled, 2, 2)), "with all faults over everything goes on"},
 		{"it stays stuck", story{cause: Cut, more: ops(op("plan", Unsettled, 200_000, 200_000))}.history(), "with all faults over everything goes on"},
 	})
 }

@@ -76,7 +76,7 @@ func withOverlay(ctx context.Context, dir string, changed map[string]string, ver
 // be busy.
 const (
 	mostProcessor = 2 * time.Minute
-	mostMemory    = 4 << 30
+	mostMemory    = 6 << 30
 )
 
 // Endless is the rule that a run breaks if it has no result.

@@ -3,6 +3,7 @@
 package kernel
 
 import (
+	"bytes"
 	"os"
 	"slices"
 	"strconv"
@@ -42,6 +43,7 @@ type Disk struct {
 	names         []*nameChange // that are not synced, the oldest first
 	changes       int           // of names, ever
 	used, ballast int64
+	buffer        []byte
 }
 
 type inode struct {
@@ -58,8 +60,8 @@ type inode struct {
 }
 
 type undo struct {
-	off, n, size int64 // size is that of the file before
-	old          []byte
+	off, n, size int64  // size is that of the file before
+	old          []byte // nil for zeros
 }
 
 func newDisk(m *Machine, dir string) *Disk {
@@ -142,10 +144,12 @@ func (d *Disk) write(fd int, f *openFile, c *call) (uintptr, errno) {
 		d.dirty = append(d.dirty, n)
 	}
 	// The buffer serves the trace first: the caller's may be on its stack.
-	u.old = append([]byte(nil), bytesAt(c, 1)...)
-	d.m.w.note(u.old)
-	got, _ := unix.Pread(n.fd, u.old, u.off)
-	u.old = u.old[:max(0, got)]
+	d.buffer = append(d.buffer[:0], bytesAt(c, 1)...)
+	d.m.w.note(d.buffer)
+	got, _ := unix.Pread(n.fd, d.buffer, u.off)
+	if old := d.buffer[:max(0, got)]; bytes.Count(old, []byte{0}) < len(old) {
+		u.old = slices.Clone(old)
+	}
 	n.undo, n.changed = append(n.undo, u), d.m.wall()
 	return pass(c)
 }
@@ -202,7 +206,8 @@ func (d *Disk) lose(n *inode) {
 		if i == keep && r.IntN(2) == 0 {
 			torn = max(0, (u.off+r.Int64N(u.n+1))/sector*sector-u.off)
 		}
-		unix.Pwrite(n.fd, u.old[min(torn, int64(len(u.old))):], u.off+torn)
+		old := append(u.old, make([]byte, max(0, min(u.n, u.size-u.off)-int64(len(u.old))))...)
+		unix.Pwrite(n.fd, old[min(torn, int64(len(old))):], u.off+torn)
 		if u.off+u.n > u.size {
 			must(unix.Ftruncate(n.fd, max(u.size, u.off+torn)))
 		}

@@ -128,6 +128,11 @@ func flipBit(in *incident) {
 		in.b.damaged, in.b.flipped = true, true
 		in.rec.Call(history.Op{Kind: judge.Loss, Item: judge.Flip, Live: true})
 	}
+	if spoiled := (history.Op{Kind: judge.Spoiled, Name: in.b.Name, Item: judge.Flip}); strings.Contains(path, "/files/") {
+		in.rec.For("files").Note(spoiled)
+	} else if ofMember && len(in.boxes()) == 1 {
+		in.rec.Note(spoiled)
+	}
 	f.WriteAt([]byte{was ^ 1<<in.rand.IntN(8)}, at)
 	time.Sleep(max(in.For, 75*time.Second))
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
-	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/datadir"
 	"github.com/quorate/quorate/node/internal/diagnosis"
@@ -33,8 +32,7 @@ func (n *Backup) Keep(ctx context.Context) {
 	}
 	t := time.NewTicker(n.look())
 	defer t.Stop()
-	began, tried := time.Now(), time.Time{}
-	var lacked int64 // the free bytes when the last try failed for lack of room, plus one; else 0
+	began, next := time.Now(), time.Time{}
 	for {
 		select {
 		case <-ctx.Done():
@@ -59,22 +57,18 @@ func (n *Backup) Keep(ctx context.Context) {
 			n.noteFailure(nil, 0)
 			continue
 		}
-		free, _ := memberdir.FreeBytes(n.Dir.Snapshots())
-		if lacked > 0 && free > lacked+diagnosis.MinFreeBytes/8 { // somebody has made room, so the problem must not stand
-			tried = time.Time{}
-		}
-		if time.Since(began) < min(snapshotFirst, each) || time.Since(tried) < min(snapshotAgain, each) {
+		tried := time.Now()
+		if tried.Sub(began) < min(snapshotFirst, each) || tried.Before(next) {
 			continue
 		}
-		tried = time.Now()
 		if err == nil {
 			_, err = n.take(ctx, false)
 		}
-		if lacked = 0; errors.Is(err, embed.ErrNoSpace) {
-			lacked = max(free, 0) + 1
-		}
+		next = tried.Add(pauseAfter(err, time.Since(tried), each))
 		if err != nil && ctx.Err() == nil && !errors.Is(err, embed.ErrStopped) {
-			n.Log.Warn("take a snapshot", "err", err)
+			if was := n.problems.Load(); was == nil || len(*was) == 0 {
+				n.Log.Warn("take a snapshot", "err", err)
+			}
 			old := time.Duration(0)
 			if age > snapshotOld && len(files) > 0 {
 				old = time.Since(files[0].At)
@@ -82,6 +76,16 @@ func (n *Backup) Keep(ctx context.Context) {
 			n.noteFailure(err, old)
 		}
 	}
+}
+
+// pauseAfter returns the least time from the beginning of one try to the next. A try that fails quickly is
+// repeated at the next check, so that its problem ends with its cause. Failing tries never take more than a
+// twentieth of the time, so that they do not load a bad disk.
+func pauseAfter(err error, took, each time.Duration) time.Duration {
+	if err != nil {
+		return min(20*took, each)
+	}
+	return min(snapshotAgain, each)
 }
 
 // setForeignAside moves the snapshots away that are not of the member's data, and reports whether it has

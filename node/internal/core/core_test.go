@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -14,8 +15,12 @@ import (
 
 // unstarted returns a node with a directory, in which no member has run.
 func unstarted(t *testing.T) *Core {
-	n := New(t.Context(), env.Config{Name: "a", DataDir: t.TempDir()})
+	n := New(t.Context(), env.Config{Name: "a", DataDir: filepath.Join(t.TempDir(), "data")})
 	t.Cleanup(n.Router.Close)
+	if err := n.takeDir(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { n.own.lock.Unlock() })
 	return n
 }
 
@@ -59,10 +64,6 @@ func TestHealthy(t *testing.T) {
 
 func TestRemovedDirectoryIsTold(t *testing.T) {
 	n := unstarted(t)
-	if err := n.takeDir(); err != nil {
-		t.Fatal(err)
-	}
-	defer n.own.lock.Unlock()
 	if p := n.own.lookForData(); p != nil {
 		t.Errorf("while it is there: %v", p)
 	}

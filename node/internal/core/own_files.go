@@ -42,7 +42,7 @@ type ownFiles struct {
 func (n *ownFiles) watch(ctx context.Context) {
 	for wait.Sleep(ctx, filesPeriod) {
 		var ps []problem.Problem
-		for _, p := range []*problem.Problem{n.keepSockets(), n.lookForData(), n.lookForGuard()} {
+		for _, p := range []*problem.Problem{n.keepSockets(), n.lookForData(), n.lookForGuard(), lookForDescriptors()} {
 			if p != nil {
 				ps = append(ps, *p)
 			}
@@ -133,4 +133,16 @@ func (n *ownFiles) lookForGuard() *problem.Problem {
 	return &problem.Problem{Code: "guard-gone", What: "this program is no longer guarded",
 		Why: "its guard has ended; if the program dies, its locks stay held until the TTL is over",
 		Do:  "restart the program under peer guard when it suits you"}
+}
+
+// lookForDescriptors returns a problem if the process can open no more files. Its connections go on, so
+// nothing else would show why files, snapshots and new connections fail.
+func lookForDescriptors() *problem.Problem {
+	f, err := os.Open(os.DevNull)
+	f.Close()
+	if !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) {
+		return nil
+	}
+	return &problem.Problem{Code: "no-descriptors", What: "this process can open no more files or connections", Why: errors.Unwrap(err).Error(),
+		Do: "raise its limit, under systemd with LimitNOFILE=, or find out what it leaves open; the node goes on when descriptors are free"}
 }

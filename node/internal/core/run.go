@@ -34,6 +34,10 @@ func (n *Core) run(ctx context.Context) {
 	for {
 		n.monitor.beat()
 		n.monitor.pulse.wake()
+		if cause := n.Runner.died.Load(); cause != nil {
+			n.memberDied(ctx, *cause)
+			return
+		}
 		m, exchanged := n.Runner.Current()
 		var led, ready, dead, rounds, lost <-chan struct{}
 		if m != nil {
@@ -83,10 +87,7 @@ func (n *Core) run(ctx context.Context) {
 			if n.Cluster() != nil && errors.Is(m.Err(), embed.ErrDamaged) && n.awaitVerdict(ctx, exchanged) {
 				continue
 			}
-			n.owner.End(n.withAdvice(m.Err()))
-			n.monitor.reporter.Report(n.Status())
-			n.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the member ended: %v", n.Err())})
-			n.closeClients(ctx) // otherwise their callers would wait for ever; callbacks may run until Close
+			n.memberDied(ctx, m.Err())
 			return
 		case <-ready:
 		case <-led:
@@ -108,6 +109,14 @@ func (n *Core) run(ctx context.Context) {
 			n.followAddress()
 		}
 	}
+}
+
+// memberDied ends the node, so that its program is restarted.
+func (n *Core) memberDied(ctx context.Context, cause error) {
+	n.owner.End(n.withAdvice(cause))
+	n.monitor.reporter.Report(n.Status())
+	n.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the member ended: %v", n.Err())})
+	n.closeClients(ctx) // otherwise their callers would wait for ever; callbacks may run until Close
 }
 
 // fatal tells the program that the member has died. A removed member is not reported, because its

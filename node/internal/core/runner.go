@@ -31,6 +31,8 @@ type Runner struct {
 	empty   atomic.Bool                      // the most recent member joined a running cluster with an empty directory
 	formed  atomic.Pointer[bootstrap.Roster] // the roster on which the cluster formed; nil if it formed without this node
 
+	died atomic.Pointer[error] // see noteDeath
+
 	// For healing; see runner_heal.go.
 	log     atomic.Pointer[logReader]
 	damage  atomic.Pointer[string]          // what is wrong with the member's files
@@ -115,6 +117,7 @@ func (h *Runner) run(ctx context.Context, c embed.Config) error {
 	m, err := embed.Start(ctx, c)
 	if err != nil {
 		h.noteDamage(err)
+		h.noteDeath(err)
 		h.Socket.Free()
 		return h.n.withAdvice(err)
 	}
@@ -130,6 +133,17 @@ func (h *Runner) run(ctx context.Context, c embed.Config) error {
 	started(m)
 	h.set(m, ready)
 	return nil
+}
+
+// noteDeath has the node end if its member has died while it started, so that no other can start in this process.
+// A damaged or removed member gets another directory, so its node goes on.
+func (h *Runner) noteDeath(err error) {
+	if errors.Is(err, embed.ErrDamaged) || errors.Is(err, embed.ErrRemoved) {
+		return
+	}
+	if _, again := env.LookAt(h.n.Dir); errors.Is(again, embed.ErrRestartProcess) {
+		h.died.Store(&err)
+	}
 }
 
 // Ready is closed once the member has taken part in a quorum. For a member that
@@ -215,6 +229,7 @@ func (h *Runner) reset() {
 	h.letGo()
 	h.removed.Store(false)
 	h.damage.Store(nil)
+	h.died.Store(nil)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.tried, h.first = make(chan struct{}), nil

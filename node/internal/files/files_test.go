@@ -453,3 +453,25 @@ func TestFilesDirLocked(t *testing.T) {
 		t.Errorf("a second node on the directory: %v", err)
 	}
 }
+
+// A follower does not get a version of which a file was cut while the node was off.
+func TestFilesCutAreWithheld(t *testing.T) {
+	cfg := node.Config{DataDir: filepath.Join(t.TempDir(), "data")}
+	n, err := node.Start(bounded(t), cfg)
+	must(t, err)
+	cut := put(t, n, "one")
+	must(t, n.Close())
+	all, _ := filepath.Glob(filepath.Join(cut.Dir, "*"))
+	must(t, errors.Join(os.Chmod(all[0], 0o600), os.Truncate(all[0], 1)))
+	n, err = node.Start(bounded(t), cfg)
+	must(t, err)
+	t.Cleanup(func() { n.Close() })
+	next := follow(t, n)
+	if dir := info(t, n).Dir; dir != "" {
+		t.Errorf("the node offers %s, which says %q", dir, says(dir))
+	}
+	put(t, n, "two")
+	if v := next(nil); says(v.Dir) != "two" {
+		t.Errorf("the follower gets version %d", v.Number)
+	}
+}

@@ -290,10 +290,10 @@ func (k *Keeper) hasKeys(ctx context.Context) bool {
 	return false
 }
 
-// Current implements filekeys.Node.
+// Current implements filekeys.Node. It withholds a version that is known to be damaged, until that is fetched again.
 func (k *Keeper) Current(_ context.Context, name string) (filekeys.Version, error) {
 	r := k.store.Current(name)
-	if r.Number == 0 || !k.takes() {
+	if r.Number == 0 || !k.takes() || !k.store.Whole(name, r.Sum) {
 		return filekeys.Version{}, nil
 	}
 	return r.Version(k.store.Dir(name, r.Sum)), nil

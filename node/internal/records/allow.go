@@ -32,7 +32,7 @@ var ownText = append(strings.Fields(`
 var ownWhy = strings.Fields(`
 	advertise app-moving app-port app-quota app-space app-waits cert-expired cert-file changes-set-aside clock-wrong
 	data-corrupt data-gone data-shared etcd-untested files-gone guard-gone leader-space-low leader-unreachable learner-missing
-	member-dead member-slow no-quorum no-redirect other-secret overloaded quota-exceeded reads-only restore-waits
+	member-dead member-slow no-descriptors no-quorum no-redirect other-secret overloaded quota-exceeded reads-only restore-waits
 	rpc-blocked served-missing snapshot-failed snapshot-old socket-gone space-low ttl-lengthened unserved
 	callback-hung starved voter-no-member voter-stalled learner-no-member learner-cut-off learner-stalled
 	voter-cut-off voter-missing voters-missing voters-even voters-few voters-differ

@@ -44,7 +44,7 @@ func TestRefusals(t *testing.T) {
 			o.Publish(func(s *env.Setup) { s.Config.Client = true })
 		},
 		"take-over-unchecked": func(o env.Owner) { envtest.Join(o, bootstrap.DriverStatus{Asked: time.Now()}).Deaf = true },
-		"take-over-no-data":   func(o env.Owner) { envtest.Join(o, bootstrap.DriverStatus{}) },
+		"take-over-no-copy":   func(o env.Owner) { envtest.Join(o, bootstrap.DriverStatus{}) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			e, owner := envtest.New(t, env.Config{Name: "a"})
