@@ -43,6 +43,7 @@ var (
 	peers       recipes.Peers
 	directories files.Bench
 	services    recipes.Services
+	forming     formation.Bench
 	lifecycle   formation.Lifecycle
 	served      fleet.Bench
 	disks       recipes.Disks
@@ -51,7 +52,7 @@ var (
 
 var benches = []bench{
 	{name: "member", about: "one member in the process: start, close, watches, reads, what it costs", run: member.Run},
-	{name: "formation", about: "three nodes: how they form a cluster, come back after a power cut, read, what they cost", run: formation.Run},
+	{name: "formation", about: "three nodes: how they form a cluster, come back after a power cut, read, what they cost", run: forming.Run, flags: forming.Flags},
 	{name: "lifecycle", about: "machines that come into a cluster that runs, voters up and down under load, new addresses, snapshots", run: lifecycle.Run, flags: lifecycle.Flags},
 	{name: "fleet", about: "nodes without a member: calls beside a stock client, deaths of members, what 100 cost, 1,000 clients", run: served.Run, flags: served.Flags},
 	{name: "http", about: "who leads over HTTP, beside etcd's own gateway; idle streams of events", run: formation.HTTP},

@@ -82,7 +82,7 @@ func lock(c *client, _, dir string) (int, error) {
 	}
 }
 
-func (r run) figures(ctx context.Context, only []string, file string) error {
+func (r run) figures(ctx context.Context, only []string) error {
 	zk, err := r.startZooKeeper(ctx, 3)
 	if err != nil {
 		return err
@@ -150,10 +150,6 @@ func (r run) figures(ctx context.Context, only []string, file string) error {
 	measure("memory of a server after these loads", "MiB", 0, 0, 1, func(e *ensemble, _ int) (float64, error) { return e.memory() })
 	measure("leader killed, until another server's client writes", "ms", 0.2, 0, 3, func(e *ensemble, _ int) (float64, error) { return e.failOver(ctx) })
 	say("the load of the machine is %s", figure.Load())
-	if err == nil && file != "" {
-		var text bytes.Buffer
-		err = errors.Join(figure.JSON(&text, rows), os.WriteFile(file, text.Bytes(), 0o644))
-	}
 	return errors.Join(err, figure.Table(os.Stdout, rows))
 }
 

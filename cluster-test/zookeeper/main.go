@@ -3,7 +3,7 @@
 //	cd cluster-test
 //	go run ./zookeeper compare [--seed N] [--rounds N]
 //	go run ./zookeeper faults [--only kill,pause,cut,power,slow,full] [--on leader,follower,served]
-//	go run ./zookeeper figures [--json FILE] [--sync D]
+//	go run ./zookeeper figures [--sync D]
 //	go run ./zookeeper import
 //
 // compare sends the same random requests to a ZooKeeper and to three nodes, and compares the answers, the events
@@ -61,12 +61,11 @@ func command(ctx context.Context, args []string) (err error) {
 	rounds := flags.Int("rounds", 600, "compare: bursts of requests")
 	only := flags.String("only", "", "faults: the kinds of fault; figures: words of the rows")
 	on := flags.String("on", "leader,follower,served", "faults: the nodes that have them")
-	file := flags.String("json", "", "figures: write them into this file too")
 	flags.DurationVar(&r.sync, "sync", 0, "figures: each sync of both sides takes so long; needs root")
 	commands := map[string]func() error{
 		"compare": func() error { return r.compare(ctx, *seed, *rounds) },
 		"faults":  func() error { return r.faults(ctx, words(*only), words(*on)) },
-		"figures": func() error { return r.figures(ctx, words(*only), *file) },
+		"figures": func() error { return r.figures(ctx, words(*only)) },
 		"import":  func() error { return r.imported(ctx) },
 	}
 	if len(args) == 0 || commands[args[0]] == nil {

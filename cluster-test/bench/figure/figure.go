@@ -3,10 +3,13 @@
 package figure
 
 import (
+	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"math"
+	"os"
 	"slices"
 	"text/tabwriter"
 	"time"
@@ -76,7 +79,19 @@ func target(sign string, limit float64, unit, note string) string {
 	return s
 }
 
-// Table writes the rows for a person.
+// FileVariable names a file in the environment, into which Keep writes.
+const FileVariable = "FIGURES_JSON"
+
+// Keep writes the rows as JSON into the file of FileVariable, if that is set.
+func Keep(rows []Row) error {
+	var text bytes.Buffer
+	if file := os.Getenv(FileVariable); file != "" {
+		return errors.Join(JSON(&text, rows), os.WriteFile(file, text.Bytes(), 0o644))
+	}
+	return nil
+}
+
+// Table writes the rows for a person, and calls Keep.
 func Table(w io.Writer, rows []Row) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, "FIGURE\tVALUE\tBASELINE\tRATIO\tTARGET\tMET")
@@ -96,7 +111,7 @@ func Table(w io.Writer, rows []Row) error {
 		}
 		fmt.Fprintf(tw, "%s\t%s %s\t%s\t%s\t%s\t%s\n", r.Name, short(r.Value), r.Unit, base, ratio, goal, met)
 	}
-	return tw.Flush()
+	return errors.Join(tw.Flush(), Keep(rows))
 }
 
 // JSON writes the rows as an array.

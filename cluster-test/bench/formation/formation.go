@@ -6,17 +6,27 @@ package formation
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/bench/figure"
 	"github.com/quorate/quorate/cluster-test/rig"
 )
 
+// A Bench is this benchmark with its flags.
+type Bench struct{ only regexp.Regexp }
+
+// Flags adds its flags.
+func (b *Bench) Flags(f *flag.FlagSet) {
+	f.TextVar(&b.only, "only", regexp.MustCompile(""), "measure only the parts that match this `regexp`: cold, power, boxes, reads, idle")
+}
+
 // Run measures all figures of three nodes, in a few minutes.
-func Run(ctx context.Context, say func(format string, args ...any)) ([]figure.Row, error) {
+func (b *Bench) Run(ctx context.Context, say func(format string, args ...any)) ([]figure.Row, error) {
 	s, end, err := newSite(ctx, say)
 	if err != nil {
 		return nil, err
@@ -33,6 +43,9 @@ func Run(ctx context.Context, say func(format string, args ...any)) ([]figure.Ro
 		{"linearizable reads", reads},
 		{"an idle node", idle},
 	} {
+		if !b.only.MatchString(part.name) {
+			continue
+		}
 		start, before := time.Now(), figure.Load()
 		got, err := part.run(ctx, s)
 		if err != nil {

@@ -112,7 +112,8 @@ func (s *site) faults() (rows []figure.Row) {
 	signal := func(sig syscall.Signal) func(int) { return func(i int) { check(s.candidates[i].Process.Signal(sig)) } }
 	restart := func(i int) { s.candidates[i].Wait(); s.startCandidate(i, shortTTL) }
 	rows = append(rows, s.moves("the holder stops in order", 50, holder, signal(syscall.SIGTERM), restart)...)
-	rows = append(rows, s.moves("the holder transfers", 50, holder, func(i int) { s.transfer((i + 1) % 3) }, func(int) {})...)
+	ids := []string{s.status(0).ID, s.status(1).ID, s.status(2).ID} // a status asks all nodes, which is no part of a transfer
+	rows = append(rows, s.moves("the holder transfers", 50, holder, func(i int) { s.transfer(ids[(i+1)%3]) }, func(int) {})...)
 	rows = append(rows, s.moves("the holder is killed", 1000, holder, signal(syscall.SIGKILL), restart)...)
 	return append(rows, s.moves("the holder is paused", 1000, holder, signal(syscall.SIGSTOP), signal(syscall.SIGCONT))...)
 }

@@ -100,8 +100,8 @@ func (s *site) election() (info recipes.ElectionInfo) {
 	return info
 }
 
-func (s *site) transfer(to int) {
-	_ = s.client.Election("web").Transfer(context.Background(), s.status(to).ID) // the callers look at the result
+func (s *site) transfer(to string) {
+	_ = s.client.Election("web").Transfer(context.Background(), to) // the callers look at the result
 }
 
 // settle waits until all machines have a quorum and a candidate.
@@ -126,7 +126,7 @@ func (s *site) arrange(toLeader bool) (leader int) {
 			return true
 		}
 		if to := slices.IndexFunc(all, suits); to >= 0 {
-			s.transfer(to)
+			s.transfer(all[to].ID)
 		}
 		return false
 	})

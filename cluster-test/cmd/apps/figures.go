@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -20,7 +19,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/bench/figure"
 )
 
-func (p programs) figures(ctx context.Context, takeovers int, file string) error {
+func (p programs) figures(ctx context.Context, takeovers int) error {
 	var rows []figure.Row
 	for _, measure := range []func(context.Context) ([]figure.Row, error){p.rates, p.flood, p.idle,
 		func(ctx context.Context) ([]figure.Row, error) { return p.takeovers(ctx, takeovers) }} {
@@ -30,12 +29,6 @@ func (p programs) figures(ctx context.Context, takeovers int, file string) error
 		}
 	}
 	say("the load of the machine is %s", figure.Load())
-	if file != "" {
-		var text bytes.Buffer
-		if err := errors.Join(figure.JSON(&text, rows), os.WriteFile(file, text.Bytes(), 0o644)); err != nil {
-			return err
-		}
-	}
 	return figure.Table(os.Stdout, rows)
 }
 

@@ -2,7 +2,7 @@
 //
 //	cd cluster-test
 //	go run ./cmd/apps patroni [--only loopback,network,move]
-//	go run ./cmd/apps figures [--takeovers 10] [--json FILE]
+//	go run ./cmd/apps figures [--takeovers 10]
 //	go run ./cmd/apps kubernetes [--apiserver FILE] [--compare=false]
 //	go run ./cmd/apps large [--mib 2048]
 //
@@ -68,7 +68,6 @@ func run(ctx context.Context, args []string) (err error) {
 	mib := flags.Int("mib", 2048, "large: the size of the data")
 	only := flags.String("only", "loopback,network,move", "patroni: the parts to run")
 	takeovers := flags.Int("takeovers", 10, "figures: how often the machine of Patroni's primary loses power")
-	file := flags.String("json", "", "figures: write them into this file too")
 	flags.Parse(args[1:])
 	if _, err := exec.LookPath(p.apiserver); err != nil && args[0] == "kubernetes" {
 		return fmt.Errorf("%w; get it with micromamba create -p DIR -c conda-forge kubernetes-server, and name it with --apiserver", err)
@@ -89,7 +88,7 @@ func run(ctx context.Context, args []string) (err error) {
 	}
 	switch args[0] {
 	case "figures":
-		return p.figures(ctx, *takeovers, *file)
+		return p.figures(ctx, *takeovers)
 	case "patroni":
 		return p.patroni(ctx, strings.Split(*only, ","))
 	}

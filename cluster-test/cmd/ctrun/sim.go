@@ -19,6 +19,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quorate/quorate/cluster-test/bench/figure"
 	"github.com/quorate/quorate/cluster-test/sim"
 	"github.com/quorate/quorate/cluster-test/sim/plan"
 	"github.com/quorate/quorate/internal/problem"
@@ -230,8 +231,9 @@ func (s *simulation) sum() error {
 		}
 		fmt.Printf("%s: %s\n", []string{"faults", "counts", "known"}[i], cmp.Or(strings.Join(all, ", "), "none"))
 	}
+	rate := 2 * float64(total) / s.took.Hours()
 	fmt.Printf("%d faults in %v of simulated time and %v of a processor: %.0f an hour on two; the longest recovery took %v\n",
-		total, s.lasted.Round(time.Second), s.took.Round(time.Second), 2*float64(total)/s.took.Hours(), s.recovery.Round(time.Second))
+		total, s.lasted.Round(time.Second), s.took.Round(time.Second), rate, s.recovery.Round(time.Second))
 	fmt.Printf("sim: %d passed, %d failed\n", s.runs-s.failed, s.failed)
 	switch {
 	case s.failed > 0:
@@ -239,5 +241,5 @@ func (s *simulation) sum() error {
 	case s.differing > 0:
 		return errDiffers
 	}
-	return nil
+	return figure.Keep([]figure.Row{figure.AtLeast("faults an hour", rate, "", 10_000, "")})
 }

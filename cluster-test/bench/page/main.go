@@ -1,0 +1,135 @@
+// Page measures the figures that page.tmpl names, and writes docs/figures.md and the README's headline figures.
+// It takes an hour on two idle cores, and root:
+//
+//	cd cluster-test && go run ./bench/page [-keep DIR]
+package main
+
+import (
+	"crypto/sha256"
+	_ "embed"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"text/template"
+
+	"github.com/quorate/quorate/cluster-test/bench/figure"
+	"github.com/quorate/quorate/cluster-test/report"
+)
+
+//go:embed page.tmpl
+var text string
+
+const head = "| figure | Quorate | compared with |\n|---|---|---|\n"
+
+// A page collects rows while the template runs.
+type page struct {
+	dir       string
+	measured  []figure.Row // by the last command
+	commands  []string     // since the last table
+	commits   []string
+	rows      []string
+	headlines []string
+}
+
+// Run measures by a command, unless its rows are in the directory already.
+func (p *page) Run(command string) (string, error) {
+	file := filepath.Join(p.dir, fmt.Sprintf("%.6x", sha256.Sum256([]byte(command))))
+	if _, err := os.Stat(file + ".commit"); err != nil {
+		commit, cmd := report.Commit(), exec.Command("sh", "-c", "go run ./"+command)
+		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), figure.FileVariable+"="+file), os.Stdout, os.Stderr
+		if err := cmd.Run(); err != nil {
+			return "", fmt.Errorf("%s: %w; to go on from here: -keep %s", command, err, p.dir)
+		}
+		check(os.WriteFile(file+".commit", []byte(commit[:min(8, len(commit))]), 0o644))
+	}
+	p.commands, p.commits, p.measured = append(p.commands, "go run ./"+command), append(p.commits, string(must(os.ReadFile(file+".commit")))), nil
+	return "", json.Unmarshal(must(os.ReadFile(file)), &p.measured)
+}
+
+// Row adds the first row of the last command whose name and target match. other names its baseline. A second
+// pattern takes the baseline from the value of another row.
+func (p *page) Row(label, pattern string, other ...string) (string, error) {
+	var found []figure.Row
+	for _, pattern := range slices.Concat([]string{pattern}, other[min(1, len(other)):]) {
+		i := slices.IndexFunc(p.measured, func(r figure.Row) bool { return regexp.MustCompile(pattern).MatchString(r.Name + "; " + r.Target) })
+		if i < 0 {
+			return "", fmt.Errorf("%s has no row %q", p.commands[len(p.commands)-1], pattern)
+		}
+		found = append(found, p.measured[i])
+	}
+	r, theirs := found[0], ""
+	if len(found) > 1 {
+		r.Baseline = &found[1].Value
+	}
+	if len(other) > 0 {
+		if r.Baseline == nil {
+			return "", fmt.Errorf("the row %q has no baseline", r.Name)
+		}
+		theirs = other[0] + ": " + quantity(*r.Baseline, r.Unit) + " "
+	}
+	p.rows = append(p.rows, fmt.Sprintf("| %s | %s | %s|\n", label, quantity(r.Value, r.Unit), theirs))
+	return "", nil
+}
+
+// Headline has the README repeat the last row.
+func (p *page) Headline() string {
+	p.headlines = append(p.headlines, p.rows[len(p.rows)-1])
+	return ""
+}
+
+// Table returns the rows since the last table, and their commands.
+func (p *page) Table() string {
+	defer func() { p.rows, p.commands = nil, nil }()
+	return head + strings.Join(p.rows, "") + "\n```sh\n" + strings.Join(p.commands, "\n") + "\n```"
+}
+
+// Where names the commits and the machine.
+func (p *page) Where() string {
+	return fmt.Sprintf("commit %s, on %s", strings.Join(slices.Compact(p.commits), " and "), report.Hardware())
+}
+
+// quantity rounds to two digits: a repetition on a shared machine changes the second one.
+func quantity(v float64, unit string) string {
+	if unit == "ms" && v >= 995 {
+		v, unit = v/1000, "s"
+	}
+	fmt.Sscan(fmt.Sprintf("%.2g", v), &v)
+	number := fmt.Sprint(v)
+	if v >= 1000 {
+		number = fmt.Sprintf("%d,%03d", int(v)/1000, int(v)%1000)
+	}
+	return strings.TrimSpace(strings.Replace(number+" "+unit, " /", "/", 1))
+}
+
+func main() {
+	p := &page{}
+	flag.StringVar(&p.dir, "keep", "", "keep the rows of each command in this `directory`, and measure only those that it lacks")
+	if flag.Parse(); p.dir == "" {
+		p.dir = must(os.MkdirTemp("", "figures"))
+	}
+	p.dir = must(filepath.Abs(p.dir))
+	check(os.MkdirAll(p.dir, 0o755))
+	var out strings.Builder
+	check(template.Must(template.New("").Parse(text)).Execute(&out, p))
+	check(os.WriteFile("../docs/figures.md", []byte(regexp.MustCompile(`\n{3,}`).ReplaceAllString(out.String(), "\n\n")), 0o644))
+	table := regexp.MustCompile(`(?s)(\n## Headline figures\n.*?\n)\|.*?\n\n`)
+	check(os.WriteFile("../README.md", table.ReplaceAll(must(os.ReadFile("../README.md")), []byte("${1}"+head+strings.Join(p.headlines, "")+"\n")), 0o644))
+}
+
+func must[T any](v T, err error) T {
+	check(err)
+	return v
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
