@@ -16,8 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Every problem this package can show, from the facts that cause it. The
-// constant list below fails when a code is added without a row.
+// TestDiagnose shows problems from the facts that cause them. It does not notice a code that has no row.
 func TestDiagnose(t *testing.T) {
 	now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 	good := Facts{Phase: Running, Running: true, Now: now,
