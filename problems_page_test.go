@@ -36,7 +36,7 @@ func TestProblemsPage(t *testing.T) {
 		title string
 		dirs  []string
 	}{
-		{"A node", append(below("node/internal", "address apps backup core datadir diagnosis identity members pairer rekey replace served sockets takeover"), "node")},
+		{"A node", append(below("node/internal", "address apps backup core datadir diagnosis env identity members pairer rekey replace served sockets takeover"), "node")},
 		{"The ZooKeeper port of an application", []string{"zookeeper"}},
 		{"Forming and joining a cluster", []string{"bootstrap", "bootstrap/rules", "bootstrap/gossip"}},
 	} {

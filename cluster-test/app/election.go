@@ -98,7 +98,10 @@ func (e *elections) stand(ctx context.Context, client int, name string) {
 		o.Result, o.Fence = history.OK, l.Fence()
 		e.rec.Return(o)
 		defer e.turn(client, name, l.Held)()
-		e.hold(ctx, name, client, l.Held, upTo(r, e.rest(2*TTL)), r.IntN(2) == 0)
+		late, end := context.WithCancel(ctx) // a callback that went on for longer would be a fault, with a problem of its own
+		defer end()
+		defer context.AfterFunc(mine, func() { sleep(late, 20*time.Second); end() })()
+		e.hold(late, name, client, l.Held, upTo(r, e.rest(2*TTL)), r.IntN(2) == 0)
 		if r.IntN(2) == 0 {
 			if err := l.Transfer(mine, ""); err != nil {
 				if result, text := e.outcome(err); result == history.Wrong {

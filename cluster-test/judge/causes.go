@@ -49,6 +49,9 @@ func causesOf(h []history.Op) causes {
 			for i, c := range all {
 				if c.calm == never && c.End() <= o.Call {
 					all[i].calm = o.Call
+					if c.is(QuotaFull) { // deleted data counts for up to a minute, as the problem says
+						all[i].calm = max(o.Call, c.End()+int64(time.Minute))
+					}
 				}
 			}
 		}

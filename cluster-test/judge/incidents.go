@@ -36,6 +36,7 @@ var (
 		DiskLow:      {"space-low"},
 		DiskFull:     {"space-low"},
 		DatabaseFull: {"quota-exceeded"},
+		NoFiles:      {"no-descriptors"},
 	}
 )
 

@@ -45,6 +45,7 @@ func Progress(h []history.Op) Verdict {
 		case o.Live:
 			v.broken("no process panics", "%v", o)
 		case own.has(Damage, BrokenDisk, DiskFull, NoFiles):
+		case own.has(DiskLow) && own.has(Person): // the new log of a restore takes the room that was left
 		case !own.has(DiskLow):
 			v.broken("a node ends only if its machine leaves it no choice", "%v", o)
 		case o.Item == Needed:

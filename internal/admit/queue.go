@@ -15,6 +15,7 @@ type WaitQueue struct {
 	took    time.Duration // the average time of a call
 	moved   time.Time     // when a call last left the queue, or entered the empty queue
 	pace    Pace
+	epoch   int          // how often Reclaim was called
 	wait    atomic.Int64 // a time.Duration; see estimate
 }
 
@@ -27,6 +28,7 @@ type Pass struct {
 	permits int
 	began   time.Time
 	alone   bool
+	epoch   int
 }
 
 // A Ticket stands for a call that waits.
@@ -55,7 +57,7 @@ func (l *WaitQueue) take(b *Bound, permits int) Pass {
 	}
 	l.taken += permits
 	b.taken += permits
-	return Pass{permits, now, b.taken <= Least}
+	return Pass{permits, now, b.taken <= Least, l.epoch}
 }
 
 // Hopeless reports whether a new call would wait for more than half of maxWait.
@@ -126,6 +128,9 @@ func (l *WaitQueue) letIn(b *Bound) {
 
 // Leave frees the permits of a call. timed says that its time shows how much work there is.
 func (l *WaitQueue) Leave(b *Bound, p Pass, timed bool) {
+	if p.epoch != l.epoch {
+		return
+	}
 	l.moved = time.Now()
 	if timed {
 		l.took += (l.moved.Sub(p.began) - l.took) / 8
@@ -134,6 +139,12 @@ func (l *WaitQueue) Leave(b *Bound, p Pass, timed bool) {
 	l.taken -= p.permits
 	b.taken -= p.permits
 	l.letIn(b)
+}
+
+// Reclaim frees all permits, because their calls are lost. Leave then ignores the passes of those calls.
+func (l *WaitQueue) Reclaim(b *Bound) {
+	l.epoch++
+	l.Leave(b, Pass{permits: l.taken, epoch: l.epoch}, false)
 }
 
 // Taken returns how many permits are taken.

@@ -36,7 +36,7 @@ type Log struct {
 type admission struct {
 	log         atomic.Pointer[Log] // nil until the member runs; all writes pass until then
 	leaderships *leaderships
-	abandoned   chan struct{} // signals that a class has orphans
+	due         chan struct{} // wakes Follow: a class has orphans, or a write has begun to wait
 	waiters     atomic.Int64  // writes that wait, in all classes
 	brake       atomic.Int64  // a time.Duration; see Brake
 	shut        atomic.Bool   // see Shut
@@ -103,7 +103,7 @@ func through[T any](ctx context.Context, d *admission, l classID, permits int, n
 		// A leadership ends only when the member has applied all that the old leader left.
 		if unanswered(ctx, err) && led.ctx.Err() == nil {
 			d.orphans = append(d.orphans, orphan{&d.classes[l], p, led.ctx})
-			wait.Poke(d.abandoned)
+			wait.Poke(d.due)
 			return
 		}
 		if d.classes[l].Leave(&d.bound, p, err == nil); err == nil {
@@ -144,7 +144,9 @@ func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int
 	}
 	t := l.Join(permits)
 	d.mu.Unlock()
-	d.waiters.Add(1)
+	if d.waiters.Add(1) == 1 {
+		wait.Poke(d.due)
+	}
 	err = await(ctx, log, id, t)
 	d.waiters.Add(-1)
 	d.mu.Lock()
@@ -223,8 +225,14 @@ func (d *admission) refuse(l *class) error {
 // log. A member's proposals keep their order, so the write is applied or lost once a later proposal is applied.
 func (d *admission) Follow(life context.Context) {
 	for {
+		var look <-chan time.Time
+		if d.waiters.Load() > 0 {
+			look = time.After(d.log.Load().Election / 4)
+		}
 		select {
-		case <-d.abandoned:
+		case <-d.due:
+		case <-look:
+			d.reclaimLost()
 		case <-life.Done():
 			return
 		}
@@ -238,6 +246,26 @@ func (d *admission) Follow(life context.Context) {
 			o.class.Leave(&d.bound, o.pass, applied)
 		}
 		d.mu.Unlock()
+	}
+}
+
+// reclaimLost frees the permits of writes that were lost on their way to the leader, as happens while a member's
+// connections come up. They would hold up their class until their callers give up. The writes of a class are lost if
+// none has ended for half an election timeout, although a later proposal was applied.
+func (d *admission) reclaimLost() {
+	log, began := d.log.Load(), time.Now()
+	stalled := func(do func(*class)) {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		for i := range d.classes {
+			if l := &d.classes[i]; l.Waiting() > 0 && l.Still() > time.Since(began)+log.Election/2+time.Duration(d.brake.Load()) {
+				do(l)
+			}
+		}
+	}
+	found := false
+	if stalled(func(*class) { found = true }); found && log.Led() && d.catchUp(d.leaderships.now.Load().ctx) {
+		stalled(func(l *class) { l.Reclaim(&d.bound) })
 	}
 }
 

@@ -296,3 +296,27 @@ func TestDoorTurnsAwayWithoutItsLock(t *testing.T) {
 		}
 	})
 }
+
+// Writes that were lost on their way keep their callers waiting, but not the writes after them.
+func TestLostWritesHoldUpNoOthers(t *testing.T) {
+	withAdmission(t, time.Millisecond, 0, func(t *testing.T, l *slowLog) {
+		put := &pb.PutRequest{Key: []byte("k")}
+		ctx, giveUp := context.WithCancel(t.Context())
+		var lost sync.WaitGroup
+		for range admit.Least {
+			lost.Go(func() {
+				Spend(ctx, &l.gates.Quota, Describe(ctx, put), func(ctx context.Context) (any, error) { <-ctx.Done(); return nil, ctx.Err() })
+			})
+		}
+		synctest.Wait()
+		if err := l.write(put, 3*time.Second); err != nil {
+			t.Errorf("the next write: %v", err)
+		}
+		giveUp()
+		lost.Wait()
+		time.Sleep(time.Second)
+		if load := l.gates.Quota.Admission.Load(); load.Lanes[classData].Taken != 0 || load.Overloaded {
+			t.Errorf("in the end: %+v", load)
+		}
+	})
+}

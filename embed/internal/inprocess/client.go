@@ -48,7 +48,7 @@ type Gates struct {
 func NewGates(life context.Context) *Gates {
 	g := &Gates{Leaderships: newLeaderships(life)}
 	g.Absences.next(life)
-	g.Quota.Admission.leaderships, g.Quota.Admission.abandoned = g.Leaderships, make(chan struct{}, 1)
+	g.Quota.Admission.leaderships, g.Quota.Admission.due = g.Leaderships, make(chan struct{}, 1)
 	return g
 }
 

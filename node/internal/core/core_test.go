@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -83,5 +84,19 @@ func TestStateOutlastsTheNode(t *testing.T) {
 	n.state = bootstrap.State{}
 	if err := errors.Join(first, n.loadState()); err != nil || id == "" || n.state.ID != id {
 		t.Errorf("it was %q, and is %q: %v", id, n.state.ID, err)
+	}
+}
+
+func TestLackOfDescriptorsIsTold(t *testing.T) {
+	var was syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &was); err != nil {
+		t.Fatal(err)
+	}
+	for limit, told := range map[uint64]bool{0: true, was.Cur: false} {
+		err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: limit, Max: was.Max})
+		p := lookForDescriptors()
+		if err := errors.Join(err, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &was)); err != nil || (p != nil) != told {
+			t.Errorf("with a limit of %d the problem is %v: %v", limit, p, err)
+		}
 	}
 }

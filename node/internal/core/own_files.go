@@ -25,6 +25,9 @@ import (
 // processes, and its next start, expect them.
 const filesPeriod = time.Second
 
+// repairEvery is the number of such checks between two that read the certificates.
+const repairEvery = 10
+
 // ownFiles are the files that a running node must keep: the lock of its directory, its sockets and its data.
 type ownFiles struct {
 	*env.Env
@@ -40,7 +43,7 @@ type ownFiles struct {
 // again, and reports removed data as a problem. It runs on its own goroutine, since a hung disk
 // would block it.
 func (n *ownFiles) watch(ctx context.Context) {
-	for wait.Sleep(ctx, filesPeriod) {
+	for round := 1; wait.Sleep(ctx, filesPeriod); round++ {
 		var ps []problem.Problem
 		for _, p := range []*problem.Problem{n.keepSockets(), n.lookForData(), n.lookForGuard(), lookForDescriptors()} {
 			if p != nil {
@@ -48,6 +51,9 @@ func (n *ownFiles) watch(ctx context.Context) {
 			}
 		}
 		n.problems.Store(&ps)
+		if round%repairEvery == 0 && n.lookForData() == nil { // a new directory would be in the way of the old one
+			n.Identity.Repair()
+		}
 	}
 }
 

@@ -3,6 +3,7 @@
 package identity
 
 import (
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -60,6 +61,7 @@ type Certificates struct {
 	End      time.Time         // when derived certificates with a lifetime expire; else zero
 	Problems []problem.Problem // what is wrong with the user's own certificates
 	Keys     *pki.Keys         // nil with the user's own certificates
+	written  string            // the result of sumOf for derived files, when they were made
 	checked  time.Time         // when the user's certificates were last checked, or a renewal of derived ones last failed
 }
 
@@ -128,11 +130,37 @@ func (i *Identity) mint(keys *pki.Keys) error {
 		return fmt.Errorf("write certificates: %w", err)
 	}
 	c := &Certificates{Files: files, Keys: keys}
+	c.written, _ = sumOf(files) // after an error Repair writes them once more
 	if i.Lifetime != 0 {
 		c.End = files.NotAfter
 	}
 	i.current.Store(c)
 	return nil
+}
+
+// Repair writes the derived certificates again if their files are damaged or missing. Each handshake reads them, so
+// the node would otherwise accept no new connection until it restarts.
+func (i *Identity) Repair() {
+	i.files.Lock()
+	defer i.files.Unlock()
+	if c := i.Current(); c.Keys != nil {
+		if sum, err := sumOf(c.Files); err == nil && sum != c.written {
+			i.Log.Warn("the files of this node's certificates have changed, and are written again", "dir", i.Dir, "err", i.mint(c.Keys))
+		}
+	}
+}
+
+// sumOf returns a checksum of the files. A missing file counts as empty.
+func sumOf(f pki.Files) (string, error) {
+	sum := sha256.New()
+	for _, path := range []string{f.CAFile, f.CertFile, f.KeyFile, f.ClientCertFile, f.ClientKeyFile} {
+		text, err := os.ReadFile(path)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return "", err
+		}
+		sum.Write(text)
+	}
+	return string(sum.Sum(nil)), nil
 }
 
 // The user's own certificates are checked every ownCheckPeriod. While something is

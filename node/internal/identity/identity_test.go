@@ -2,6 +2,8 @@ package identity
 
 import (
 	"bytes"
+	"crypto/tls"
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -108,6 +110,29 @@ func TestRenewalDue(t *testing.T) {
 	} {
 		if got := renewalDue(tt.end, tt.lifetime, tt.now); got != tt.want {
 			t.Errorf("renewalDue(%v, %v, %v) = %v", tt.end, tt.lifetime, tt.now, got)
+		}
+	}
+}
+
+func TestRepair(t *testing.T) {
+	dir := t.TempDir()
+	i := &Identity{Dir: filepath.Join(dir, "tls"), SecretFile: filepath.Join(dir, "secret"), RetiredFile: filepath.Join(dir, "retired"), Log: slog.New(slog.DiscardHandler)}
+	if err := i.Load(Cluster{Name: "c"}); err != nil {
+		t.Fatal(err)
+	}
+	sound := i.Current()
+	if i.Repair(); i.Current() != sound {
+		t.Error("sound files were written again")
+	}
+	f := sound.Files
+	for name, damage := range map[string]func() error{
+		"a cut key":             func() error { return os.Truncate(f.KeyFile, 20) },
+		"a missing certificate": func() error { return os.Remove(f.CertFile) },
+	} {
+		err := damage()
+		i.Repair()
+		if _, loading := tls.LoadX509KeyPair(f.CertFile, f.KeyFile); errors.Join(err, loading) != nil {
+			t.Errorf("after %s: %v", name, errors.Join(err, loading))
 		}
 	}
 }
