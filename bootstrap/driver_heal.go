@@ -253,14 +253,6 @@ func (d *Driver) leadComparison(found rules.Comparison, alarmed bool) {
 	d.announce()
 }
 
-// Recheck asks for a new comparison of the members' data, for example because this member's data cannot be copied.
-// It withdraws the member's checksum, so the leader's node begins again.
-func (d *Driver) Recheck() {
-	if own := d.checks.own.Load(); own != nil && d.checks.own.CompareAndSwap(own, &rules.Check{ID: own.ID, Revision: own.Revision, Failed: true}) {
-		d.announce()
-	}
-}
-
 // running lists the other members that serve, each with the boot ID of its process.
 func (c *checks) running() (members []string) {
 	for _, a := range c.earlier {

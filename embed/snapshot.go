@@ -3,12 +3,15 @@ package embed
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.uber.org/zap"
 
 	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/embed/memberdir"
@@ -62,10 +65,19 @@ func (m *Member) saveSnapshot(ctx context.Context, path string, writes func() ui
 		return err
 	})
 	p.Hurry = nil
+	if errors.Is(err, ErrDamaged) && m.replaceable() { // a checksum of the current keys may never show it
+		m.srv.GoAttach(func() { m.zap().Fatal(unreadableDB, zap.Error(err)) })
+	}
 	if err != nil {
 		return facts, fmt.Errorf("write snapshot: %w", err)
 	}
 	return memberdir.FinishSnapshot(ctx, path, was, p)
+}
+
+// replaceable reports whether the other voters are a majority without this member.
+func (m *Member) replaceable() bool {
+	voters := slices.DeleteFunc(m.Members(), func(x MemberInfo) bool { return x.Learner })
+	return len(voters) >= 3 || m.Status().Learner
 }
 
 // grown reports whether the database has grown so much during a copy that the copy should end soon.

@@ -9,9 +9,6 @@ import (
 	"os"
 
 	bolt "go.etcd.io/bbolt"
-
-	"github.com/quorate/quorate/embed/internal/failure"
-	"github.com/quorate/quorate/internal/problem"
 )
 
 const (
@@ -177,8 +174,7 @@ func FinishSnapshot(ctx context.Context, path string, was Content, p *throttle) 
 	case err != nil && ctx.Err() != nil:
 		err = fmt.Errorf("check snapshot: %w", context.Cause(ctx))
 	case err == nil && facts.content != was:
-		err = problem.Refuse(failure.ErrSnapshot, "snapshot-damaged", "the new snapshot differs from the database", "what was read back from the disk is not what was written",
-			"look for disk errors with dmesg; if it happens again, the database is damaged: other members compare their data with it, and a node that is alone needs an earlier snapshot: peer snapshot ls")
+		err = badSnapshot(path, "what was read back from the disk is not what was written", nil)
 	}
 	return facts, err
 }

@@ -164,10 +164,15 @@ func readContent(tx interface {
 		if err := note(name, nil, nil); err != nil {
 			return err
 		}
+		var last []byte
 		return b.ForEach(func(k, v []byte) error {
 			if v == nil {
 				return fmt.Errorf("bucket %s has a bucket in it, which etcd never makes", name)
 			}
+			if bytes.Compare(k, last) <= 0 {
+				return failure.Damaged(fmt.Sprintf("the keys in bucket %s are out of order", name), nil)
+			}
+			last = k
 			return note(name, k, v)
 		})
 	})

@@ -74,7 +74,7 @@ func fullQuota(in *incident) {
 // fill is a program that begins after a delay, and stores so many bytes unless that is refused. It goes on
 // trying, since the compaction of history makes room. In the end it calls over, and deletes its keys.
 func (in *incident) fill(b *box, socket string, most int64, delay time.Duration, over func()) {
-	prefix := fmt.Sprint("filling/", in.N, "/")
+	prefix := fmt.Sprint(filling, in.N, "/")
 	end := in.Now() + delay + in.For
 	time.Sleep(delay)
 	b.dial(socket, in.For, func(ctx context.Context, c *clientv3.Client) error {
@@ -98,10 +98,7 @@ func (in *incident) fill(b *box, socket string, most int64, delay time.Duration,
 	go func() {
 		defer close(deleted)
 		for !slices.ContainsFunc(in.boxes(), func(o *box) bool {
-			return o.dial(strings.Replace(socket, b.Dir, o.Dir, 1), 5*time.Second, func(ctx context.Context, c *clientv3.Client) error {
-				_, err := c.Delete(ctx, prefix, clientv3.WithPrefix())
-				return err
-			}) == nil
+			return o.unfill(strings.Replace(socket, b.Dir, o.Dir, 1), prefix) == nil
 		}) {
 			time.Sleep(time.Second)
 		}
@@ -110,6 +107,15 @@ func (in *incident) fill(b *box, socket string, most int64, delay time.Duration,
 	case <-deleted:
 	case <-time.After(judge.ToRecover): // a damaged site may need a person first, who comes only when all faults are over
 	}
+}
+
+const filling = "filling/"
+
+func (b *box) unfill(socket, prefix string) error {
+	return b.dial(socket, 5*time.Second, func(ctx context.Context, c *clientv3.Client) error {
+		_, err := c.Delete(ctx, prefix, clientv3.WithPrefix())
+		return err
+	})
 }
 
 // stock runs a client of etcd's on the machine. Its window stays small, so a stream that it does not read

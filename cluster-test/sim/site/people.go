@@ -226,16 +226,41 @@ func restore(in *incident) {
 	defer in.outsideHolder()()
 	defer in.rec.Return(in.rec.Call(loss))
 	in.mayTrip(in.b)
-	in.b.must("snapshot restore " + name)
+	tooLarge := false
+	in.until("restore on "+in.b.Name, func() error {
+		_, err := in.b.peer("snapshot restore " + name)
+		if tooLarge = err != nil && strings.Contains(err.Error(), "too much differs"); tooLarge {
+			return nil
+		}
+		if err != nil {
+			time.Sleep(2 * time.Second)
+		}
+		return err
+	})
+	if tooLarge { // as the refusal says
+		in.restoreAll(name)
+	}
+	in.makeRoom()
 	in.b.must(waitReady)
+}
+
+// makeRoom deletes the large values that a restore has brought back, as the problem quota-exceeded says.
+func (in *incident) makeRoom() {
+	if in.has(smallDatabase) {
+		in.until("delete large values", func() error { return in.b.unfill(in.b.cfg.Socket, filling) })
+	}
 }
 
 // restoreStopped sets the whole site back to a snapshot.
 func restoreStopped(in *incident) {
 	name, loss := in.save()
-	b, alone := in.b, len(in.boxes()) == 1
 	defer in.outsideHolder()()
 	defer in.rec.Return(in.rec.Call(loss))
+	in.restoreAll(name)
+}
+
+func (in *incident) restoreAll(name string) {
+	b, alone := in.b, len(in.boxes()) == 1
 	var starts []func()
 	for _, o := range append(in.others(b), b) {
 		if o.cfg.StartAlone = !in.paired(); alone && in.rand.IntN(2) == 0 {
@@ -250,6 +275,7 @@ func restoreStopped(in *incident) {
 	b.must("snapshot restore " + name + " --data-dir " + b.cfg.DataDir)
 	starts[len(starts)-1]()
 	b.must(waitReady)
+	in.makeRoom()
 	for i, o := range in.others(b) {
 		starts[i]()
 		o.must(waitReady)

@@ -68,9 +68,6 @@ func (n *Backup) Keep(ctx context.Context) {
 		if err != nil && ctx.Err() == nil && !errors.Is(err, embed.ErrStopped) {
 			if was := n.problems.Load(); was == nil || len(*was) == 0 {
 				n.Log.Warn("take a snapshot", "err", err)
-				if c := n.Cluster(); c != nil && errors.Is(err, embed.ErrSnapshot) { // the database may be damaged
-					c.Member.Recheck()
-				}
 			}
 			old := time.Duration(0)
 			if age > snapshotOld && len(files) > 0 {

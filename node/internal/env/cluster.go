@@ -51,7 +51,6 @@ type MemberDriver interface {
 	State() bootstrap.State
 	Answer() bootstrap.Answer
 	Asked(bootstrap.Caller)
-	Recheck()
 	Leave(ctx context.Context, atOnce bool) error
 	Part(context.Context) error
 	Rejoin(context.Context) error

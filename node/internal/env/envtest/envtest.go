@@ -71,7 +71,6 @@ func (d *Driver) Hurry() {
 	}
 }
 
-func (d *Driver) Recheck()                                     {}
 func (d *Driver) Close()                                       {}
 func (d *Driver) Asked(bootstrap.Caller)                       {}
 func (d *Driver) Answer() bootstrap.Answer                     { return bootstrap.Answer{} }

@@ -1,0 +1,38 @@
+package memberdir
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+)
+
+// A bit that flips in the key of a former revision changes no current value. Only the order shows it.
+func TestKeysOutOfOrderAreDamage(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "db")
+	with := func(use func(*bolt.Tx) error) error {
+		db, err := bolt.Open(path, 0o600, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer db.Close()
+		return db.Update(use)
+	}
+	read := func(tx *bolt.Tx) error { _, err := readContent(tx, nil); return err }
+	err := with(func(tx *bolt.Tx) error {
+		b, err := tx.CreateBucket([]byte("key"))
+		return errors.Join(err, b.Put([]byte("revision 1"), []byte("a")), b.Put([]byte("revision 2"), []byte("b")))
+	})
+	file, reading := os.ReadFile(path)
+	if err := errors.Join(err, reading, with(read), os.WriteFile(path, bytes.ReplaceAll(file, []byte("revision 1"), []byte("revision 3")), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if err := with(read); !errors.Is(err, failure.ErrDamaged) {
+		t.Errorf("got %v", err)
+	}
+}
