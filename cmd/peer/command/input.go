@@ -21,7 +21,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/quorate/quorate/internal/values"
-	jsonvalues "github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -132,7 +131,7 @@ func (p *valueParser) one(word string) (json.RawMessage, error) {
 	}
 	bare := []byte(strings.TrimPrefix(word, "\ufeff"))
 	if begin := bytes.TrimSpace(bare); len(begin) > 0 && (begin[0] == '[' || begin[0] == '{') {
-		if err := jsonvalues.Check(bare, recipes.ErrValue); err != nil { // package json would mistake very deeply nested JSON for text
+		if err := values.Check(bare, recipes.ErrValue); err != nil { // package json would mistake very deeply nested JSON for text
 			return nil, err
 		}
 	}

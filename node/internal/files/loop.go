@@ -55,7 +55,7 @@ type written struct {
 }
 
 func (k *Keeper) loop() {
-	r := round{Keeper: k}
+	r := round{Keeper: k, written: map[string]written{}}
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
 	for {
