@@ -13,6 +13,7 @@ type WaitQueue struct {
 	waiting list.List     // of *Ticket
 	ahead   int           // the permits that the waiting calls need
 	took    time.Duration // the average time of a call
+	tookAt  time.Time     // when a call last counted for took
 	moved   time.Time     // when a call last left the queue, or entered the empty queue
 	pace    Pace
 	epoch   int          // how often Reclaim was called
@@ -54,6 +55,9 @@ func (l *WaitQueue) take(b *Bound, permits int) Pass {
 	now := time.Now()
 	if l.taken == 0 {
 		l.moved = now
+		if now.Sub(l.tookAt) > paceSpan { // calls that were slow in an outage say nothing about the burst after it
+			l.took = 0
+		}
 	}
 	l.taken += permits
 	b.taken += permits
@@ -134,6 +138,7 @@ func (l *WaitQueue) Leave(b *Bound, p Pass, timed bool) {
 	l.moved = time.Now()
 	if timed {
 		l.took += (l.moved.Sub(p.began) - l.took) / 8
+		l.tookAt = l.moved
 		b.note(p, l.moved, l.waiting.Len() > 0)
 	}
 	l.taken -= p.permits

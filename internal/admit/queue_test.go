@@ -40,3 +40,30 @@ func TestLongLine(t *testing.T) {
 		})
 	}
 }
+
+// Slow answers make a queue hopeless only while they are recent. Calls that fail do not keep them recent.
+func TestSlowAnswersAreForgotten(t *testing.T) {
+	for failing, hopeless := range map[time.Duration]bool{0: true, time.Minute: false} {
+		synctest.Test(t, func(t *testing.T) {
+			b, l := &Bound{Scale: time.Second}, new(WaitQueue)
+			call := func(took time.Duration, ok bool) {
+				p, _ := l.Take(b, 1)
+				time.Sleep(took)
+				l.Leave(b, p, ok)
+			}
+			for range 10 {
+				call(5*time.Second, true)
+			}
+			for range failing / time.Second {
+				call(time.Second, false)
+			}
+			for range Least {
+				l.Take(b, 1)
+			}
+			l.Join(4)
+			if got := l.Hopeless(b, time.Second); got != hopeless {
+				t.Errorf("after calls have failed for %v, a burst is hopeless: %v", failing, got)
+			}
+		})
+	}
+}
