@@ -1,5 +1,5 @@
 // Page measures the figures that page.tmpl names, and writes docs/figures.md and the README's headline figures.
-// It takes an hour on two idle cores, and root:
+// It takes 45 minutes on two idle cores, root, and Debian's keepalived, rsync and zookeeper:
 //
 //	cd cluster-test && go run ./bench/page [-keep DIR]
 package main
@@ -92,7 +92,7 @@ func (p *page) Table() string {
 
 // Where names the commits and the machine.
 func (p *page) Where() string {
-	return fmt.Sprintf("commit %s, on %s", strings.Join(slices.Compact(p.commits), " and "), report.Hardware())
+	return fmt.Sprintf("commit %s, on %s", strings.Join(slices.Compact(slices.Sorted(slices.Values(p.commits))), " and "), report.Hardware())
 }
 
 // quantity rounds to two digits: a repetition on a shared machine changes the second one.
