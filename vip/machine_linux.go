@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
@@ -88,6 +89,11 @@ func (m *machine) dial(name string) (err error) {
 func (m *machine) reserve(name string) error {
 	bind := func(id, what string) error {
 		c, err := net.ListenPacket("unixgram", "@"+id)
+		// A child of this process keeps the socket of an earlier call open between its fork and its exec.
+		for pause := time.Millisecond; errors.Is(err, unix.EADDRINUSE) && pause < time.Second/2; pause *= 2 {
+			time.Sleep(pause)
+			c, err = net.ListenPacket("unixgram", "@"+id)
+		}
 		if errors.Is(err, unix.EADDRINUSE) {
 			return problem.Refuse(ErrInUse, "vip-in-use", what+" is in use on this machine", "another process has it, or waits for it",
 				"stop that process; this shows it: ss -xap | grep "+id)
