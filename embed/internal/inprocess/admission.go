@@ -215,9 +215,13 @@ func (d *admission) rejectEarly(ctx context.Context, id classID) error {
 	return nil
 }
 
+// refuse counts a refusal. Right after an election it is no sign of overload: the writes have piled up while
+// there was no leader.
 func (d *admission) refuse(l *class) error {
 	l.refused.Add(1)
-	d.calmAt.Store(int64(time.Since(d.opened) + overloadedFor))
+	if at := d.leaderships.elected.Load(); at == nil || time.Since(*at) > 2*d.log.Load().Election {
+		d.calmAt.Store(int64(time.Since(d.opened) + overloadedFor))
+	}
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 

@@ -24,7 +24,8 @@ import (
 // A write whose leadership ended has an unknown outcome, as after any other error.
 // The write may have taken effect already, or may take effect later.
 type leaderships struct {
-	now atomic.Pointer[leadership]
+	now     atomic.Pointer[leadership]
+	elected atomic.Pointer[time.Time] // when the last election ended; nil under the first leader
 
 	mu       sync.Mutex
 	orphaned []orphaned
@@ -95,6 +96,7 @@ func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, gra
 		if !led {
 			continue // this is the first leader: earlier writes were waiting for it
 		}
+		r.elected.Store(new(time.Now()))
 		old, dead := r.next(life), r.takeOrphaned()
 		// A new leader answers no read before it has committed the entries that it
 		// inherited. A read also waits until this member has applied those entries.
