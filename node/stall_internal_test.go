@@ -63,6 +63,17 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Error("the node does not end")
 	}
+	// The node writes its last event after Done, and then gives up the directory.
+	for end := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
+		again, err := Start(t.Context(), Config{DataDir: dir})
+		if err == nil {
+			again.Close()
+			return
+		}
+		if time.Now().After(end) {
+			t.Fatalf("no node starts in the directory: %v", err)
+		}
+	}
 }
 
 // The longest duration there is, by which one says that Close has all the time it needs, is
