@@ -15,6 +15,16 @@ import (
 // startCluster starts n members that know each other, with a configuration that may be changed.
 func startCluster(t *testing.T, n int, change ...func(*embed.Config)) []*embed.Member {
 	t.Helper()
+	ms := startFounders(t, n, change...)
+	for _, m := range ms {
+		waitFor(t, "ready", m.Ready())
+	}
+	return ms
+}
+
+// startFounders does not wait for a leader.
+func startFounders(t *testing.T, n int, change ...func(*embed.Config)) []*embed.Member {
+	t.Helper()
 	founders := map[string]string{}
 	for i := range n {
 		founders[fmt.Sprint("m", i)] = freeURL(t)
@@ -34,9 +44,6 @@ func startCluster(t *testing.T, n int, change ...func(*embed.Config)) []*embed.M
 		}
 		t.Cleanup(func() { m.Stop(context.Background()) })
 		ms = append(ms, m)
-	}
-	for _, m := range ms {
-		waitFor(t, "ready", m.Ready())
 	}
 	return ms
 }

@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"golang.org/x/sys/unix"
 )
@@ -57,6 +58,19 @@ func (m *Member) AnswerPeer(path string) (status int) {
 
 // TakeForDead has the member do what it does when the process of that one has ended.
 func (m *Member) TakeForDead(id uint64) { m.inherit(id) }
+
+// Stand makes the member a candidate of the term after that one, without pre-votes.
+func (m *Member) Stand(after uint64) error {
+	self, local := uint64(m.srv.MemberID()), uint64(raft.LocalAppendThread)
+	return m.private.Raft.Step(m.life, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), To: &self, From: &local, Term: &after})
+}
+
+// HasStreams says whether that member has opened both of its streams at this one.
+func (m *Member) HasStreams(id uint64) bool {
+	m.failover.mu.Lock()
+	defer m.failover.mu.Unlock()
+	return m.failover.streams[id] >= 2
+}
 
 // IsGone says whether the member would take the process of that one to have ended.
 func (m *Member) IsGone(id uint64) bool { return m.isGone(id) }

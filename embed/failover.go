@@ -38,10 +38,11 @@ type failover struct {
 	streams map[uint64]int // number of open message streams from each member; 0 if all have ended
 	ended   chan struct{}  // signals that all streams of some member have ended
 	refused chan struct{}  // signals that this member refused a pre-vote
+	tied    chan struct{}  // signals that this member refused its vote to a member with a higher ID
 }
 
 func newFailover() *failover {
-	return &failover{streams: map[uint64]int{}, ended: make(chan struct{}, 1), refused: make(chan struct{}, 1)}
+	return &failover{streams: map[uint64]int{}, ended: make(chan struct{}, 1), refused: make(chan struct{}, 1), tied: make(chan struct{}, 1)}
 }
 
 // follow reads the relevant settings from etcd's configuration. The quick failover is
@@ -67,26 +68,23 @@ func (h *failover) count(id uint64, n int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.streams[id] += n; h.streams[id] == 0 {
-		signal(h.ended)
+		wait.Poke(h.ended)
 	}
 }
 
 // sent is called with each raft message that this member sends on a stream. It
-// signals when the message refuses a pre-vote.
+// signals when the message refuses a pre-vote or a vote.
 func (h *failover) sent(message []byte) {
-	if kind, ok := raftport.MessageType(message); !ok || kind != raftpb.MsgPreVoteResp {
+	if kind, ok := raftport.MessageType(message); !ok || kind != raftpb.MsgPreVoteResp && kind != raftpb.MsgVoteResp {
 		return
 	}
 	var m raftpb.Message
-	if proto.Unmarshal(message, &m) == nil && m.GetReject() {
-		signal(h.refused)
-	}
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+	switch {
+	case proto.Unmarshal(message, &m) != nil || !m.GetReject():
+	case m.GetType() == raftpb.MsgPreVoteResp:
+		wait.Poke(h.refused)
+	case m.GetFrom() < m.GetTo():
+		wait.Poke(h.tied)
 	}
 }
 
@@ -110,6 +108,31 @@ func (m *Member) succeed() {
 		if leader != uint64(m.srv.MemberID()) && m.failover.lost(leader) && m.isGone(leader) {
 			m.log.Info("the raft leader's process has ended: looking for the next leader", "leader", types.ID(leader))
 			m.inherit(leader)
+		}
+	}
+}
+
+// breakTies ends split votes, for as long as the member lives. Two candidates of one term refuse each other's vote, and
+// raft then waits another election timeout, which no short lease outlasts. The candidate with the lower ID asks again
+// sooner. It asks for pre-votes, so it deposes no leader that a majority hears. It does so once, because members that
+// are far apart could otherwise collide again and again.
+func (m *Member) breakTies() {
+	for {
+		select {
+		case <-m.failover.tied:
+		case <-m.life.Done():
+			return
+		}
+		if !wait.Sleep(m.life, m.cfg.Election/10) { // a third member's vote may still decide
+			return
+		}
+		if s := m.private.Raft.Status(); s.Lead == raft.None && s.GetVote() == s.ID {
+			_, _ = m.ask(s.GetTerm(), s.Applied) // if it cannot ask, raft's own timer decides
+			wait.Sleep(m.life, m.cfg.Election)
+		}
+		select {
+		case <-m.failover.tied: // drop an old signal
+		default:
 		}
 	}
 }
@@ -239,9 +262,9 @@ func hup(self, term uint64) *raftpb.Message {
 // applied entries but the last failover.kept. So raft must know of nearly all applied
 // entries, and no further entry may be applied before raft has the message. Two facts
 // ensure that:
-//   - raft knows that the entries up to settled are applied. etcd received those
-//     entries before it learned that there is no leader, and raft sends a batch only
-//     when the previous one is done.
+//   - raft knows that the entries up to settled are applied. Either raft has said so, or
+//     etcd received those entries before it learned that there is no leader, and raft
+//     sends a batch only when the previous one is done.
 //   - No entry can change the database while ask holds the database's write lock. That
 //     lock does not stop entries that are replayed after a start, since they change
 //     nothing. So ask does nothing until the member is ready.

@@ -91,6 +91,41 @@ func TestWrongGuess(t *testing.T) {
 	}
 }
 
+// After a split vote there is a leader before raft's own timer could bring one.
+func TestSplitVote(t *testing.T) {
+	t.Parallel()
+	testenv.Long(t)
+	const election = 30 * time.Second
+	ms := startFounders(t, 2, func(c *embed.Config) { c.Tick, c.Election = election/100, election })
+	for _, m := range ms {
+		defer m.Abandon(t.Context()) // Stop would hand on, and could wait for an election
+	}
+	term := uint64(0)
+	for ; ms[0].Status().Leader == 0 && term < 10_000; time.Sleep(100 * time.Millisecond) { // the first election
+		term += 10
+		ms[0].Stand(term)
+	}
+	for i, m := range ms {
+		waitFor(t, "ready", m.Ready())
+		eventually(t, "the streams are open", func() bool { return m.HasStreams(ms[1-i].Status().ID) })
+	}
+	for range 20 { // until both stand before either has the other's request
+		term += 10
+		if err := errors.Join(ms[0].Stand(term), ms[1].Stand(term)); err != nil {
+			t.Fatal(err)
+		}
+		for end := time.Now().Add(election * 9 / 10); ms[0].Status().Term <= term; time.Sleep(10 * time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatal("there is no leader")
+			}
+		}
+		if ms[0].Status().Term == term+2 {
+			return
+		}
+	}
+	t.Error("no vote was split")
+}
+
 // A process that is stopped or busy is not taken for dead: its kernel answers.
 func TestPausedIsNotGone(t *testing.T) {
 	t.Parallel()

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // When a member lags or is cut off, the members of other nodes serve the socket's new calls. Open
@@ -46,7 +47,7 @@ func untilDismissed(dismissed <-chan struct{}, ss grpc.ServerStream, method stri
 		go w.receive() // ends with the stream, which gRPC ends when this call returns
 		bound = w
 	} else {
-		signal(told)
+		wait.Poke(told)
 	}
 	var ending sync.WaitGroup
 	ending.Go(func() {
@@ -122,7 +123,7 @@ func (w *leavingWatches) RecvMsg(to any) error {
 func (w *leavingWatches) SendMsg(m any) error {
 	err := w.ServerStream.SendMsg(m)
 	if r, ok := m.(*pb.WatchResponse); ok && isStreamProgress(r) && isClosed(w.dismissed) {
-		signal(w.told)
+		wait.Poke(w.told)
 	}
 	return err
 }
