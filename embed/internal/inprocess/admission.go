@@ -293,7 +293,7 @@ type Load struct {
 	Brake  time.Duration // how long each write waits for the sake of members that lag
 	Lanes  []LaneLoad
 	// Overloaded: a leader is known, and writes were refused in the last 10 s, or writes wait for permits and none has
-	// had an answer for three election timeouts.
+	// had an answer for three election timeouts. Refusals within two election timeouts after an election do not count.
 	Overloaded bool
 }
 

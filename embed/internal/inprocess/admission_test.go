@@ -126,6 +126,19 @@ func TestDoorKeepsTheCapacityInAFlood(t *testing.T) {
 	}
 }
 
+// Writes pile up while there is no leader. Only a flood that goes on after the election is an overload.
+func TestRefusalsAfterAnElection(t *testing.T) {
+	for lasts, overloaded := range map[time.Duration]bool{time.Second: false, 3 * time.Second: true} {
+		withAdmission(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
+			l.gates.Leaderships.elected.Store(new(time.Now()))
+			o := l.flood(1000, lasts, time.Second)
+			if load := l.gates.Quota.Admission.Load(); o.refused.Load() == 0 || load.Overloaded != overloaded {
+				t.Errorf("after %d refusals in %v: %+v", o.refused.Load(), lasts, load)
+			}
+		})
+	}
+}
+
 func TestDoorCountsAbandonedWrites(t *testing.T) {
 	withAdmission(t, 100*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		l.flood(200, 5*time.Second, time.Millisecond)

@@ -25,7 +25,7 @@ import (
 // The write may have taken effect already, or may take effect later.
 type leaderships struct {
 	now     atomic.Pointer[leadership]
-	elected atomic.Pointer[time.Time] // when the last election ended; nil under the first leader
+	elected atomic.Pointer[time.Time] // when this member last learned of a leader; nil before
 
 	mu       sync.Mutex
 	orphaned []orphaned
@@ -93,10 +93,10 @@ func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, gra
 			return
 		}
 		changed = s.LeaderChangedNotify()
+		r.elected.Store(new(time.Now()))
 		if !led {
 			continue // this is the first leader: earlier writes were waiting for it
 		}
-		r.elected.Store(new(time.Now()))
 		old, dead := r.next(life), r.takeOrphaned()
 		// A new leader answers no read before it has committed the entries that it
 		// inherited. A read also waits until this member has applied those entries.
