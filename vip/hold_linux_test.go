@@ -53,6 +53,16 @@ func TestNeverTwoHolders(t *testing.T) {
 	}
 }
 
+// A child keeps the sockets of its parent from its fork to its exec. That must not look like another holder.
+func TestSocketOfAnEarlierCall(t *testing.T) {
+	s := newSite(t, 1)
+	earlier := must(s.open(0, "web", both, ""))
+	defer time.AfterFunc(50*time.Millisecond, earlier.close).Stop()
+	if _, err := s.open(0, "web", both, ""); err != nil {
+		t.Error(err)
+	}
+}
+
 // hold runs Hold on machine 0, in this process. No other call can use the machine until it has returned.
 func (s *site) hold(ctx context.Context, source recipes.Source, o Options) (err error) {
 	s.Machines[0].Do(func() { err = Hold(ctx, source, "web", o) })
