@@ -172,8 +172,9 @@ func (t truth) blames(o history.Op, code string) {
 	if slices.Contains(firstSigns, code) && slices.ContainsFunc(t.causes, func(c cause) bool { return c.Error == "flip bit" && c.Call < o.Call }) {
 		return // the bit stays until the members are compared, however late that is
 	}
-	if slices.ContainsFunc(felt, func(c cause) bool { return strings.HasPrefix(c.Error, "restore") }) { // the snapshot may be of a full database
-		felt = append(felt, slices.DeleteFunc(slices.Clone(t.causes), func(c cause) bool { return !c.is(DatabaseFull) || c.Call > o.Call })...)
+	if slices.Contains(naming[DatabaseFull].own, code) && slices.ContainsFunc(felt, func(c cause) bool { return strings.HasPrefix(c.Error, "restore") }) &&
+		slices.ContainsFunc(t.causes, func(c cause) bool { return c.is(DatabaseFull) && c.Call < o.Call }) {
+		return // the snapshot may be of a full database
 	}
 	fits := len(felt.harmful()) > 0 || code == Standing
 	for _, b := range blaming {

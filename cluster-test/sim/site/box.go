@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"runtime/pprof"
 	"slices"
 	"strings"
@@ -21,6 +22,9 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/node"
 )
+
+// origin finds the innermost function of etcd or of this project in a stack.
+var origin = regexp.MustCompile(`(?m)^(go\.etcd\.io|github\.com/quorate)/[^(\n]*`)
 
 // A box is a machine whose program has a node inside. A service manager starts that again when it ends.
 type box struct {
@@ -128,7 +132,7 @@ func (b *box) start() {
 		<-p.Ended
 		b.s.rec.Note(history.Op{Kind: judge.Fault, Item: "kill", Name: name, Result: history.OK})
 		if p.Crash != "" {
-			exit = errors.New(p.Crash)
+			exit = fmt.Errorf("%s, in %s", p.Crash, origin.FindString(p.Stack[strings.LastIndex(p.Stack, "\npanic(")+1:]))
 		}
 		if exit == nil {
 			return
