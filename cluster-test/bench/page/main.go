@@ -1,7 +1,7 @@
 // Page measures the figures that page.tmpl names, and writes docs/figures.md and the README's headline figures.
 // It takes 45 minutes on two idle cores, root, and Debian's keepalived, rsync and zookeeper:
 //
-//	cd cluster-test && go run ./bench/page [-keep DIR]
+//	cd cluster-test && go run ./bench/page [-keep DIR] [-only REGEXP]
 package main
 
 import (
@@ -31,6 +31,8 @@ const head = "| figure | Quorate | compared with |\n|---|---|---|\n"
 // A page collects rows while the template runs.
 type page struct {
 	dir       string
+	only      string       // the commands to run; the rows of the others are those of the former page
+	former    string       // the page as it was
 	measured  []figure.Row // by the last command
 	commands  []string     // since the last table
 	commits   []string
@@ -40,6 +42,11 @@ type page struct {
 
 // Run measures by a command, unless its rows are in the directory already.
 func (p *page) Run(command string) (string, error) {
+	if p.commands, p.measured = append(p.commands, "go run ./"+command), nil; !must(regexp.MatchString(p.only, command)) {
+		_, where, _ := strings.Cut(p.former, "\nMeasured at ")
+		p.commits = append(p.commits, regexp.MustCompile(`\b[0-9a-f]{8}\b`).FindAllString(where, -1)...)
+		return "", nil
+	}
 	file := filepath.Join(p.dir, fmt.Sprintf("%.6x", sha256.Sum256([]byte(command))))
 	if _, err := os.Stat(file + ".commit"); err != nil {
 		commit, cmd := report.Commit(), exec.Command("sh", "-c", "go run ./"+command)
@@ -49,13 +56,17 @@ func (p *page) Run(command string) (string, error) {
 		}
 		check(os.WriteFile(file+".commit", []byte(commit[:min(8, len(commit))]), 0o644))
 	}
-	p.commands, p.commits, p.measured = append(p.commands, "go run ./"+command), append(p.commits, string(must(os.ReadFile(file+".commit")))), nil
+	p.commits = append(p.commits, string(must(os.ReadFile(file+".commit"))))
 	return "", json.Unmarshal(must(os.ReadFile(file)), &p.measured)
 }
 
 // Row adds the first row of the last command whose name and target match. other names its baseline. A second
 // pattern takes the baseline from the value of another row.
 func (p *page) Row(label, pattern string, other ...string) (string, error) {
+	if row := regexp.MustCompile(`(?m)^\| ` + regexp.QuoteMeta(label) + ` \|.*\n`).FindString(p.former); p.measured == nil && row != "" {
+		p.rows = append(p.rows, row)
+		return "", nil
+	}
 	var found []figure.Row
 	for _, pattern := range slices.Concat([]string{pattern}, other[min(1, len(other)):]) {
 		i := slices.IndexFunc(p.measured, func(r figure.Row) bool { return regexp.MustCompile(pattern).MatchString(r.Name + "; " + r.Target) })
@@ -109,7 +120,8 @@ func quantity(v float64, unit string) string {
 }
 
 func main() {
-	p := &page{}
+	p := &page{former: string(must(os.ReadFile("../docs/figures.md")))}
+	flag.StringVar(&p.only, "only", "", "measure by the commands that match, and keep the other rows of the page")
 	flag.StringVar(&p.dir, "keep", "", "keep the rows of each command in this `directory`, and measure only those that it lacks")
 	if flag.Parse(); p.dir == "" {
 		p.dir = must(os.MkdirTemp("", "figures"))
