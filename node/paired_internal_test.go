@@ -13,7 +13,7 @@ import (
 )
 
 // Accept and Unpair are cut off after each of their renames. The next start finishes them, and in the
-// end the node has the data that it began with. cluster-test/pairing does this with SIGKILL.
+// end the node has the data that it began with. The simulation does this with power cuts.
 func TestAcceptInterrupted(t *testing.T) {
 	t.Parallel()
 	b := newBox(t, "b")

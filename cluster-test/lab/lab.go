@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -38,7 +37,6 @@ type machine struct {
 	ns, dir string
 	host    string // its host name
 	hosts   string // lines of its /etc/hosts
-	program string
 	env     []string
 	addr    netip.Addr
 	daemon  *exec.Cmd
@@ -73,7 +71,7 @@ func newLab(ctx context.Context, dir string) (*lab, error) {
 	l := &lab{ctx: ctx, dir: dir, last: netip.MustParseAddr(gateway)}
 	return l, try(func() {
 		must(os.MkdirAll("/run/netns", 0o755))
-		must(syscall.Mount("names", "/run/netns", "tmpfs", 0, ""))
+		must(syscall.Mount("lab", "/run/netns", "tmpfs", 0, ""))
 		ip("", "link set lo up", "link add sw type bridge", "addr add "+gateway+"/16 dev sw", "link set sw address 02:00:00:00:00:01 up")
 		for i := range machines {
 			m := &machine{lab: l, ns: fmt.Sprint("m", i)}
@@ -117,18 +115,22 @@ func (l *lab) play(scene func(*lab)) error {
 	return err
 }
 
-// site returns machines with these host names, empty disks and new addresses, of which DNS knows none.
-func (l *lab) site(env []string, hosts ...string) []*machine {
+// blank returns machines with these host names, empty disks and no addresses, of which DNS knows none.
+func (l *lab) blank(hosts ...string) []*machine {
 	end(syscall.SIGKILL, l.all...)
 	l.dns.reset(0)
+	for _, m := range l.all {
+		m.unplug()
+	}
 	for i, host := range hosts {
 		m := l.all[i]
-		m.host, m.hosts, m.program, m.env = host, "", *peer, slices.Clone(env)
+		m.host, m.hosts, m.env = host, "", nil
 		m.wipe()
-		m.move()
 	}
 	return l.all[:len(hosts)]
 }
+
+func (m *machine) unplug() { ip(m.ns, "addr flush dev e0 scope global") }
 
 func (m *machine) wipe() {
 	must(os.RemoveAll(m.dir))
@@ -139,14 +141,7 @@ func (m *machine) wipe() {
 func (m *machine) move() {
 	m.lab.last = m.lab.last.Next()
 	m.addr = m.lab.last
-	ip(m.ns, "addr flush dev e0", "addr add "+m.addr.String()+"/16 brd + dev e0", "route add default via "+gateway)
-}
-
-// publish writes the machines into DNS, each by its host name and the suffix.
-func publish(suffix string, ms ...*machine) {
-	for _, m := range ms {
-		m.lab.dns.set(m.host+suffix, m.addr)
-	}
+	ip(m.ns, "addr flush dev e0 scope global", "addr add "+m.addr.String()+"/16 brd + dev e0", "route replace default via "+gateway)
 }
 
 func (m *machine) socket() string { return filepath.Join(m.dir, "peer.sock") }
@@ -158,9 +153,8 @@ func start(ms ...*machine) {
 		log, err := os.OpenFile(filepath.Join(m.dir, "log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 		must(err)
 		const boot = `mount --bind "$1" /etc/hosts && mount --bind "$2" /etc/resolv.conf && hostname "$3" && exec "$4" run`
-		cmd := exec.Command("ip", "netns", "exec", m.ns, "unshare", "--uts", "--mount", "sh", "-c", boot, "-", hosts, filepath.Join(m.lab.dir, "resolv.conf"), m.host, m.program)
-		cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "PEER_CLUSTER=acme", "PEER_SECRET_FILE=" + filepath.Join(m.lab.dir, "secret"),
-			"PEER_DATA_DIR=" + filepath.Join(m.dir, "data"), "PEER_SOCKET=" + m.socket()}, m.env...)
+		cmd := exec.Command("ip", "netns", "exec", m.ns, "unshare", "--uts", "--mount", "sh", "-c", boot, "-", hosts, filepath.Join(m.lab.dir, "resolv.conf"), m.host, *peer)
+		cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "PEER_DATA_DIR=" + filepath.Join(m.dir, "data"), "PEER_SOCKET=" + m.socket()}, m.env...)
 		cmd.Stdout, cmd.Stderr = log, log
 		err = cmd.Start()
 		log.Close()
@@ -184,14 +178,24 @@ func end(sig syscall.Signal, ms ...*machine) {
 	}
 }
 
-// run runs a command of peer for the machine's daemon.
+// run runs a command of peer for the machine's daemon, and returns its output. The error has its messages.
 func (m *machine) run(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(m.lab.ctx, 10*time.Second)
+	ctx, cancel := context.WithTimeout(m.lab.ctx, patience/2)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, m.program, args...)
-	cmd.Env = []string{"PEER_SOCKET=" + m.socket()}
-	out, err := cmd.CombinedOutput()
+	var said strings.Builder
+	cmd := exec.CommandContext(ctx, *peer, args...)
+	cmd.Env, cmd.Stderr = []string{"PEER_SOCKET=" + m.socket()}, &said
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("%s: peer %s: %w: %s", m.host, args[0], err, said.String())
+	}
 	return strings.TrimSpace(string(out)), err
+}
+
+func (m *machine) must(args ...string) string {
+	out, err := m.run(args...)
+	must(err)
+	return out
 }
 
 // until repeats f until it returns nil.
@@ -207,10 +211,10 @@ func (l *lab) until(what string, f func(context.Context) error) {
 	}
 }
 
-// says repeats a command until it ends well and prints text.
+// says repeats a command until it ends well, and prints text unless that is empty.
 func (m *machine) says(text string, args ...string) {
 	m.lab.until(fmt.Sprint(m.host, ": ", args), func(context.Context) error {
-		if out, err := m.run(args...); err != nil || !strings.Contains(out, text) {
+		if out, err := m.run(args...); err != nil || text != "" && out != text {
 			return fmt.Errorf("%q, %v", out, err)
 		}
 		return nil
@@ -220,17 +224,10 @@ func (m *machine) says(text string, args ...string) {
 // write returns once the machine has written the value.
 func (m *machine) write(value string) {
 	m.lab.until(m.host+" is ready", func(ctx context.Context) error { return node.Remote{Socket: m.socket()}.WaitReady(ctx, true) })
-	m.says("", "kv", "put", "k", value)
+	m.says("", "kv", "put", "k", value, "--timeout", "2s")
 }
 
-func (m *machine) reads(value string) { m.says(value, "kv", "get", "k") }
-
-// settled waits as the readiness probe of Kubernetes does.
-func settled(ms ...*machine) {
-	for _, m := range ms {
-		m.says("", "wait-ready", "--quorum", "--timeout", "8s")
-	}
-}
+func (m *machine) reads(value string) { m.says(value, "kv", "get", "k", "--timeout", "2s") }
 
 // status waits until the machine's status is one that ok accepts.
 func (m *machine) status(what string, ok func(node.Status) bool) {
@@ -240,27 +237,6 @@ func (m *machine) status(what string, ok func(node.Status) bool) {
 			err = fmt.Errorf("members %+v, problems %v", s.Members, s.Problems)
 		}
 		return err
-	})
-}
-
-// vote waits until exactly these machines vote, each at its present address.
-func vote(ms ...*machine) {
-	ms[0].status("the voters", func(s node.Status) bool {
-		voters := slices.DeleteFunc(s.Members, func(x node.MemberStatus) bool { return x.Role != "voter" })
-		return len(voters) == len(ms) && !slices.ContainsFunc(ms, func(m *machine) bool {
-			return !slices.ContainsFunc(voters, func(x node.MemberStatus) bool { return strings.Contains(x.PeerURL, "/"+m.addr.String()+":") })
-		})
-	})
-}
-
-// shows waits for a problem, and prints it.
-func (m *machine) shows(code string) {
-	m.status(code, func(s node.Status) bool {
-		at := slices.IndexFunc(s.Problems, func(p node.Problem) bool { return p.Code == code })
-		if at >= 0 {
-			fmt.Printf("   %s: %s\n", m.host, s.Problems[at])
-		}
-		return at >= 0
 	})
 }
 

@@ -1,10 +1,10 @@
 //go:build linux
 
-// Names runs real daemons on machines that know each other by name, and measures them. Each machine
-// has a network, a host name and an /etc/hosts of its own; DNS is a server in this process. It needs
-// root, ip and unshare. No packet leaves the namespaces that it makes.
+// Lab runs real daemons on machines that find each other by name, or by the code of a pairing, and measures
+// them. Each machine has a network, a host name and an /etc/hosts of its own; DNS is a server in this process.
+// It needs root, ip and unshare. No packet leaves the namespaces that it makes.
 //
-//	go run ./names [-run REGEXP] [-rounds N] [-peer FILE] [-former FILE]
+//	go run ./lab [-run REGEXP] [-rounds N] [-peer FILE]
 package main
 
 import (
@@ -25,9 +25,18 @@ var (
 	only   = flag.String("run", "", "run only the scenes that match")
 	rounds = flag.Int("rounds", 15, "how often each figure is measured")
 	peer   = flag.String("peer", "", "the program; if not set, it is built")
-	former = flag.String("former", "", "the program of a version without names, for the scene upgrade")
 	inside = flag.String("inside", "", "set by this command itself: its directory, once it is in its namespaces")
 )
+
+var scenes = []struct {
+	name string
+	play func(*lab)
+}{
+	{"names/figures", figures}, {"names/hosts", hostsOnly}, {"names/mistakes", mistakes},
+	{"names/statefulset", statefulSet}, {"names/deployment", deployment}, {"names/command", command},
+	{"pairing/figure", firstWrite}, {"pairing/three", three}, {"pairing/burnt", burnt}, {"pairing/addresses", addresses},
+	{"pairing/no-cable", noCable}, {"pairing/two-networks", twoNetworks}, {"pairing/ipv6", ipv6}, {"pairing/link", link},
+}
 
 func main() {
 	flag.Parse()
@@ -39,7 +48,7 @@ func main() {
 	err := run(ctx)
 	stop()
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "names:", err)
+		fmt.Fprintln(os.Stderr, "lab:", err)
 		os.Exit(1)
 	}
 }

@@ -16,20 +16,52 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-var scenes = []struct {
-	name string
-	play func(*lab)
-}{
-	{"figures", figures},
-	{"hosts", hostsOnly},
-	{"mistakes", mistakes},
-	{"statefulset", statefulSet},
-	{"deployment", deployment},
-	{"command", command},
-	{"upgrade", upgrade},
+var byName = []string{"PEER_JOIN=n1,n2,n3"}
+
+// site returns machines of one cluster, with these host names and new addresses.
+func (l *lab) site(env []string, hosts ...string) []*machine {
+	ms := l.blank(hosts...)
+	for _, m := range ms {
+		m.env = slices.Concat([]string{"PEER_CLUSTER=acme", "PEER_SECRET_FILE=" + filepath.Join(l.dir, "secret")}, env)
+		m.move()
+	}
+	return ms
 }
 
-var byName = []string{"PEER_JOIN=n1,n2,n3"}
+// publish writes the machines into DNS, each by its host name and the suffix.
+func publish(suffix string, ms ...*machine) {
+	for _, m := range ms {
+		m.lab.dns.set(m.host+suffix, m.addr)
+	}
+}
+
+// settled waits as the readiness probe of Kubernetes does.
+func settled(ms ...*machine) {
+	for _, m := range ms {
+		m.says("", "wait-ready", "--quorum", "--timeout", "8s")
+	}
+}
+
+// vote waits until exactly these machines vote, each at its present address.
+func vote(ms ...*machine) {
+	ms[0].status("the voters", func(s node.Status) bool {
+		voters := slices.DeleteFunc(s.Members, func(x node.MemberStatus) bool { return x.Role != "voter" })
+		return len(voters) == len(ms) && !slices.ContainsFunc(ms, func(m *machine) bool {
+			return !slices.ContainsFunc(voters, func(x node.MemberStatus) bool { return strings.Contains(x.PeerURL, "/"+m.addr.String()+":") })
+		})
+	})
+}
+
+// shows waits for a problem, and prints it.
+func (m *machine) shows(code string) {
+	m.status(code, func(s node.Status) bool {
+		at := slices.IndexFunc(s.Problems, func(p node.Problem) bool { return p.Code == code })
+		if at >= 0 {
+			fmt.Printf("   %s: %s\n", m.host, s.Problems[at])
+		}
+		return at >= 0
+	})
+}
 
 // byAddress gives the machines a join list of their addresses.
 func byAddress(ms []*machine) {
@@ -38,7 +70,7 @@ func byAddress(ms []*machine) {
 		join = append(join, m.addr.String())
 	}
 	for _, m := range ms {
-		m.env = []string{"PEER_JOIN=" + strings.Join(join, ",")}
+		m.env = append(m.env, "PEER_JOIN="+strings.Join(join, ","))
 	}
 }
 
@@ -221,41 +253,4 @@ func command(l *lab) {
 	must(os.WriteFile(list, fmt.Appendf(nil, "%s running\n%s:4780\n%s\n", ms[0].addr, ms[1].addr, ms[2].host), 0o600))
 	timed("first write", func() { ms[0].write("first") })
 	vote(ms...)
-}
-
-// upgrade takes a cluster of the former version to names, node by node, and back.
-func upgrade(l *lab) {
-	if *former == "" {
-		fmt.Println("   left out: it needs -former")
-		return
-	}
-	ms := l.site(nil, "n1", "n2", "n3")
-	publish("", ms...)
-	byAddress(ms)
-	addresses := ms[0].env
-	for _, m := range ms {
-		m.program = *former
-	}
-	start(ms...)
-	ms[0].write("former")
-	settled(ms...)
-	value := "former"
-	for _, to := range []struct {
-		program string
-		env     []string
-	}{{*peer, byName}, {*former, addresses}} {
-		for _, m := range ms {
-			end(syscall.SIGTERM, m)
-			m.program, m.env = to.program, to.env
-			timed(m.host+" with "+to.env[0], func() {
-				start(m)
-				m.reads(value)
-				value += "+"
-				m.write(value)
-			})
-		}
-		for _, m := range ms {
-			m.status("all is well", func(s node.Status) bool { return s.Quorum && len(s.Problems) == 0 })
-		}
-	}
 }

@@ -5,35 +5,68 @@ package main
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/quorate/quorate/node"
 )
 
-var scenes = []struct {
-	name string
-	play func(*lab)
-}{
-	{"figure", figure},
-	{"three", three},
-	{"burnt", burnt},
-	{"addresses", addresses},
-	{"no-cable", noCable},
-	{"two-networks", twoNetworks},
-	{"ipv6", ipv6},
-	{"link", link},
+const subnet = "10.9.0.%d/24 brd +"
+
+// boxes returns three machines without any configuration, on a network without a router.
+func (l *lab) boxes() (a, b, c *machine) {
+	ms := l.blank("box1", "box2", "box3")
+	for _, m := range ms {
+		m.plug(subnet)
+	}
+	return ms[0], ms[1], ms[2]
+}
+
+// plug gives the box a new address of that form in place of its own.
+func (m *machine) plug(form string) {
+	m.lab.last = m.lab.last.Next()
+	addr := fmt.Sprintf(form, m.lab.last.As4()[3]%250+2)
+	m.addr = netip.MustParsePrefix(strings.Fields(addr)[0]).Addr()
+	ip(m.ns, "addr flush dev e0 scope global", "addr add "+addr+" dev e0")
+}
+
+// on switches the boxes on, and waits until their daemons have started.
+func on(all ...*machine) {
+	start(all...)
+	for _, m := range all {
+		m.status("its start", func(s node.Status) bool { return s.Phase != node.Starting })
+	}
+}
+
+// inOrder waits until exactly these boxes are members, each at its present address, and none has a problem.
+func inOrder(all ...*machine) {
+	for _, b := range all {
+		b.status("all are members", func(s node.Status) bool {
+			roles := map[string]int{}
+			for _, m := range s.Members {
+				if !slices.ContainsFunc(all, func(x *machine) bool {
+					return m.Name == x.host && strings.Contains(strings.ReplaceAll(m.PeerURL, "]", ""), x.addr.String()+":")
+				}) {
+					return false
+				}
+				roles[m.Role]++
+			}
+			return s.Quorum && len(s.Problems) == 0 && (roles["voter"] == len(all) || len(all) == 2 && roles["voter"] == 1 && roles["learner"] == 1)
+		})
+	}
 }
 
 // pair makes b join a, and waits until b has written.
-func pair(a, b *box) {
+func pair(a, b *machine) {
 	b.must("accept", a.must("invite"), "--give-up-data")
-	b.write("of " + b.name)
+	b.write("of " + b.host)
 }
 
-// figure measures from typing the code to the first write on the second box.
-func figure(l *lab) {
+// firstWrite measures from typing the code to the first write on the second box.
+func firstWrite(l *lab) {
 	var took []time.Duration
 	for range max(*rounds, 1) {
 		a, b, _ := l.boxes()
@@ -41,14 +74,12 @@ func figure(l *lab) {
 		a.write("of a")
 		b.write("of b")
 		code := a.must("invite")
-		a.read() // a person needs longer to carry the code over
+		a.reads("of a") // a person needs longer to carry the code over
 		begin := time.Now()
 		b.must("accept", code, "--give-up-data")
 		b.write("of both")
 		took = append(took, time.Since(begin))
-		if got := a.read(); got != "of both" {
-			fail("box1 reads %q", got)
-		}
+		a.reads("of both")
 	}
 	slices.Sort(took)
 	fmt.Printf("   from the code to the first write on the second box, %d rounds: p50 %.2f s, most %.2f s; target 2 s\n", len(took), took[len(took)/2].Seconds(), took[len(took)-1].Seconds())
@@ -61,7 +92,7 @@ func three(l *lab) {
 	pair(a, b)
 	inOrder(a, b)
 	timed("three votes", func() { pair(b, c); inOrder(a, b, c) })
-	off(c)
+	end(syscall.SIGKILL, c)
 	c.wipe()
 	on(c)
 	timed("a box with a new image has its place", func() { pair(a, c); inOrder(a, b, c) })
@@ -73,16 +104,14 @@ func burnt(l *lab) {
 	on(a, b, c)
 	pair(a, b)
 	inOrder(a, b)
-	off(a)
+	end(syscall.SIGKILL, a)
 	l.until("box2 takes over", func(context.Context) error {
-		_, err := b.run("take-over", "--lost", a.name)
+		_, err := b.run("take-over", "--lost", a.host)
 		return err
 	})
 	b.write("alone")
 	b.must("unpair")
-	if got := b.read(); got != "alone" {
-		fail("after unpair box2 reads %q", got)
-	}
+	b.reads("alone")
 	pair(b, c)
 	inOrder(b, c)
 }
@@ -93,10 +122,10 @@ func addresses(l *lab) {
 	on(a, b, c)
 	pair(a, b)
 	inOrder(a, b)
-	moved := func(what string, all []*box, which ...*box) {
+	moved := func(what string, all []*machine, which ...*machine) {
 		timed(what, func() {
 			for _, x := range which {
-				x.move("10.9.0.%d/24 brd +")
+				x.plug(subnet)
 			}
 			for _, x := range all {
 				x.write(what)
@@ -104,15 +133,15 @@ func addresses(l *lab) {
 		})
 		inOrder(all...)
 	}
-	moved("the copy has a new address, all have written", []*box{a, b}, b)
-	moved("the voter has a new address, all have written", []*box{a, b}, a)
+	moved("the copy has a new address, all have written", []*machine{a, b}, b)
+	moved("the voter has a new address, all have written", []*machine{a, b}, a)
 	pair(a, c)
 	inOrder(a, b, c)
-	moved("one of three has a new address, all have written", l.all, a)
-	moved("three have new addresses, all have written", l.all, a, b, c)
-	off(a, b, c)
-	for _, x := range l.all {
-		x.move("10.8.0.%d/24 brd +")
+	moved("one of three has a new address, all have written", []*machine{a, b, c}, a)
+	moved("three have new addresses, all have written", []*machine{a, b, c}, a, b, c)
+	end(syscall.SIGKILL, a, b, c)
+	for _, x := range []*machine{a, b, c} {
+		x.plug("10.8.0.%d/24 brd +")
 	}
 	timed("three start on another network, one has written", func() { on(a, b, c); a.write("moved") })
 	inOrder(a, b, c)
@@ -125,24 +154,24 @@ func noCable(l *lab) {
 	on(a, b)
 	code := a.must("invite")
 	a.write("unplugged")
-	a.move("10.9.0.%d/24 brd +")
-	a.status("its address", func(s node.Status) bool { return s.Quorum && strings.Contains(s.Members[0].PeerURL, a.addr) })
+	a.plug(subnet)
+	a.status("its address", func(s node.Status) bool { return s.Quorum && strings.Contains(s.Members[0].PeerURL, a.addr.String()) })
 	b.must("accept", code)
 	inOrder(a, b)
-	off(b)
+	end(syscall.SIGKILL, b)
 	b.unplug()
 	on(b)
-	b.move("10.9.0.%d/24 brd +")
+	b.plug(subnet)
 	inOrder(a, b)
 
 	// Without its cable, the box has only the address of a bridge for containers.
-	ip(b.name, "link add containers type bridge", "link set containers up", "addr add 172.17.0.1/16 dev containers")
-	defer ip(b.name, "link del containers")
+	ip(b.ns, "link add containers type bridge", "link set containers up", "addr add 172.17.0.1/16 dev containers")
+	defer ip(b.ns, "link del containers")
 	b.unplug()
 	b.status("the bridge's address", func(s node.Status) bool {
 		return slices.ContainsFunc(s.Members, func(m node.MemberStatus) bool { return m.Self && strings.HasPrefix(m.Address, "172.") })
 	})
-	b.move("10.9.0.%d/24 brd +")
+	b.plug(subnet)
 	timed("the cable is back, the box has written", func() { b.write("again") })
 	inOrder(a, b)
 }
@@ -150,20 +179,20 @@ func noCable(l *lab) {
 // twoNetworks has an inviter whose default route leads to a network that the other box is not on.
 func twoNetworks(l *lab) {
 	a, b, _ := l.boxes()
-	ip(a.name, "link add wan type veth peer name wan1", "link set wan up", "link set wan1 up", "addr add 10.7.0.2/24 brd + dev wan", "route add default via 10.7.0.1")
-	defer ip(a.name, "link del wan")
+	ip(a.ns, "link add wan type veth peer name wan1", "link set wan up", "link set wan1 up", "addr add 10.7.0.2/24 brd + dev wan", "route add default via 10.7.0.1")
+	defer ip(a.ns, "link del wan")
 	on(a, b)
 	timed("paired", func() { pair(a, b) })
 	inOrder(a, b)
-	off(a, b)
+	end(syscall.SIGKILL, a, b)
 	on(a, b)
 	inOrder(a, b)
 }
 
 func ipv6(l *lab) {
 	a, b, _ := l.boxes()
-	for _, x := range []*box{a, b} {
-		x.move("fd09::%d/64 nodad")
+	for _, x := range []*machine{a, b} {
+		x.plug("fd09::%d/64 nodad")
 	}
 	on(a, b)
 	timed("paired", func() { pair(a, b) })
@@ -173,23 +202,21 @@ func ipv6(l *lab) {
 // link pairs boxes that no broadcast joins. Then the inviter dies, and the other box gets its data back.
 func link(l *lab) {
 	a, b, _ := l.boxes()
-	a.move("10.9.0.%d/32")
-	b.move("10.8.0.%d/32")
-	ip(a.name, "route add "+b.addr+" dev e0", "addr flush dev e0 scope link")
-	ip(b.name, "route add "+a.addr+" dev e0", "addr flush dev e0 scope link")
+	a.plug("10.9.0.%d/32")
+	b.plug("10.8.0.%d/32")
+	ip(a.ns, "route add "+b.addr.String()+" dev e0", "addr flush dev e0 scope link")
+	ip(b.ns, "route add "+a.addr.String()+" dev e0", "addr flush dev e0 scope link")
 	on(a, b)
 	b.write("of b")
-	i, err := a.remote().Invite(l.ctx)
+	i, err := node.Remote{Socket: a.socket()}.Invite(l.ctx)
 	must(err)
 	if _, err := b.run("accept", i.Code, "--give-up-data"); err == nil || !strings.Contains(err.Error(), "use its link") {
 		fail("with the code alone: %v", err)
 	}
 	b.must("accept", i.Link, "--give-up-data")
 	b.write("of both")
-	off(a)
+	end(syscall.SIGKILL, a)
 	b.status("no leader", func(s node.Status) bool { return !s.Quorum })
 	b.must("unpair")
-	if got := b.read(); got != "of b" {
-		fail("after unpair box2 reads %q", got)
-	}
+	b.reads("of b")
 }

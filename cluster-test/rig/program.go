@@ -106,8 +106,5 @@ func (p Program) Runs() bool { return p.Started() && p.runs() }
 // Pid is the ID of its process.
 func (p Program) Pid() int { return p.cmd.Process.Pid }
 
-// ExitCode is the exit code of a program that has ended; -1 if a signal ended it.
-func (p Program) ExitCode() int { return p.state.ExitCode() }
-
 // Explain adds the program's last output to err.
 func (p Program) Explain(err error) error { return p.explain(err) }
