@@ -169,22 +169,3 @@ func read(t *testing.T, path string) string {
 	}
 	return string(b)
 }
-
-// With a budget the mutants of what has just changed come first.
-func TestNewestFirst(t *testing.T) {
-	age := ages(strings.NewReader("\x00\n\nb.go\n\x00\n\na.go\nb.go\n"))
-	ms := []mutant{
-		{Entry: Entry{Name: "unknown", Hunks: []hunk{{File: "c.go"}}}},
-		{Entry: Entry{Name: "old", Hunks: []hunk{{File: "a.go"}}}},
-		{Entry: Entry{Name: "both", Hunks: []hunk{{File: "a.go"}, {File: "b.go"}}}},
-		{Entry: Entry{Name: "new", Hunks: []hunk{{File: "b.go"}}}},
-	}
-	newestFirst(ms, age)
-	var got []string
-	for _, m := range ms {
-		got = append(got, m.Name)
-	}
-	if want := "both new old unknown"; strings.Join(got, " ") != want {
-		t.Errorf("order %v, want %s", got, want)
-	}
-}

@@ -27,7 +27,6 @@ type Options struct {
 	Parallel int           // mutants at once
 	Limit    time.Duration // longest time for one test; one that hangs counts as red
 	Budget   time.Duration // begin no further mutant after this time; 0 = run all
-	Newest   bool          // begin with those of the files that git saw change last
 	Progress *log.Logger   // gets a line for each mutant as it ends; may be nil
 }
 
@@ -47,9 +46,6 @@ func Run(ctx context.Context, o Options, w io.Writer) (Sum, error) {
 	chosen, err := choose(root, o.Match)
 	if err != nil {
 		return Sum{}, err
-	}
-	if o.Newest {
-		newestFirst(chosen, changed(ctx, root))
 	}
 	tmp, err := os.MkdirTemp("", "mutants")
 	if err != nil {

@@ -1,6 +1,6 @@
 // Mutants makes each change of the lists called mutants.txt and runs the test that must notice:
 //
-//	cd cluster-test && go run ./mutants [-run REGEXP] [-j N] [-budget D] [-newest] [-list] [-v]
+//	cd cluster-test && go run ./mutants [-run REGEXP] [-j N] [-budget D] [-list] [-v]
 //
 // It exits 0 only if every mutant it ran turned its test red, and the same test
 // is green without it. Nothing in the module is written: changes go in by
@@ -26,7 +26,6 @@ func main() {
 	flag.StringVar(&o.Root, "root", "..", "root of the module to change")
 	flag.StringVar(&o.Match, "run", "", "only mutants whose name matches this `regexp`")
 	flag.IntVar(&o.Parallel, "j", 2, "mutants at once")
-	flag.BoolVar(&o.Newest, "newest", false, "begin with the mutants of the files that changed last, by git")
 	list := flag.Bool("list", false, "list the promises and change nothing")
 	flag.DurationVar(&o.Budget, "budget", 0, "begin no further mutant after this time, in the order of the list; 0 = run all")
 	flag.DurationVar(&o.Limit, "limit", time.Minute, "longest time for one test; one that hangs counts as red")

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -14,6 +12,7 @@ import (
 
 	"github.com/quorate/quorate/cluster-test/bench/figure"
 	"github.com/quorate/quorate/cluster-test/rig"
+	"github.com/quorate/quorate/cluster-test/writer"
 	"github.com/quorate/quorate/node"
 )
 
@@ -124,7 +123,12 @@ func setBacks(ctx context.Context, s *site) ([]figure.Row, error) {
 		return nil, err
 	}
 	var times []time.Duration
-	stop := writeSteadily(ctx, c)
+	first, writes := time.Now(), writer.Start(writer.Config{Every: time.Second / setBackRate, Put: func(ctx context.Context, n int) error {
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		_, err := c.Put(ctx, fmt.Sprint("busy/", n%20), fmt.Sprint(n))
+		return err
+	}})
 	err = s.each(ctx, "restore beside writes", setBackRuns, func(int) (string, error) {
 		if err := errors.Join(fillKeys(ctx, c, "bad"), pause(ctx, time.Second)); err != nil {
 			return "", err
@@ -137,15 +141,16 @@ func setBacks(ctx context.Context, s *site) ([]figure.Row, error) {
 		}
 		return ms(times[len(times)-1]), err
 	})
-	rate, failed := stop()
+	all := writes.Stop(patience)
+	good := len(all.Acked())
 	if err != nil {
 		return nil, err
 	}
 	return []figure.Row{
 		figure.AtMost(fmt.Sprintf("restore of %d keys beside %d writes a second", setBackKeys, setBackRate), figure.Milliseconds(figure.Quantile(times, 0.5)), "ms", 1000, "p50"),
 		figure.Print("the longest of these restores", figure.Milliseconds(slices.Max(times)), "ms"),
-		figure.AtMost("writes that failed meanwhile", float64(failed), "writes", 0, ""),
-		figure.Print("writes that succeeded meanwhile", rate, "/s"),
+		figure.AtMost("writes that failed meanwhile", float64(len(all)-good), "writes", 0, ""),
+		figure.Print("writes that succeeded meanwhile", float64(good)/time.Since(first).Seconds(), "/s"),
 	}, nil
 }
 
@@ -160,30 +165,4 @@ func fillKeys(ctx context.Context, c *clientv3.Client, value string) error {
 		}
 	}
 	return nil
-}
-
-// writeSteadily begins setBackRate writes a second, whether or not the earlier ones are answered.
-func writeSteadily(ctx context.Context, c *clientv3.Client) (stop func() (rate float64, failed int64)) {
-	var good, bad atomic.Int64
-	var wg sync.WaitGroup
-	writing, cancel := context.WithCancel(ctx)
-	began := time.Now()
-	wg.Go(func() {
-		for i := 0; pause(writing, time.Until(began.Add(time.Duration(i)*time.Second/setBackRate))) == nil && writing.Err() == nil; i++ {
-			wg.Go(func() {
-				ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-				defer cancel()
-				if _, err := c.Put(ctx, fmt.Sprint("busy/", i%20), fmt.Sprint(i)); err != nil {
-					bad.Add(1)
-				} else {
-					good.Add(1)
-				}
-			})
-		}
-	})
-	return func() (float64, int64) {
-		cancel()
-		wg.Wait()
-		return float64(good.Load()) / time.Since(began).Seconds(), bad.Load()
-	}
 }

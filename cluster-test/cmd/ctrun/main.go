@@ -42,7 +42,6 @@ var commands = []command{
 	{"advice", "provoke problems on real machines, run the commands that they print, and see them go", runAdvice},
 	{"canary", "let the judges find builds that are known to be bad, and the tests the mutants", runCanary},
 	{"figures", "measure how long leader changes, crashes and partitions are felt, and what strangers and a busy host do", runFigures},
-	{"fuzz", "run each fuzz target of the module for a while", runFuzz},
 	{"systemd", "install peer on three hosts by the guide for administrators, and restart, upgrade and break them", runSystemd},
 	{"upgrade", "have nodes and commands of older versions and this one in a cluster, and open old data", runUpgrade},
 }
