@@ -43,8 +43,6 @@ type page struct {
 // Run measures by a command, unless its rows are in the directory already.
 func (p *page) Run(command string) (string, error) {
 	if p.commands, p.measured = append(p.commands, "go run ./"+command), nil; !must(regexp.MatchString(p.only, command)) {
-		_, where, _ := strings.Cut(p.former, "\nMeasured at ")
-		p.commits = append(p.commits, regexp.MustCompile(`\b[0-9a-f]{8}\b`).FindAllString(where, -1)...)
 		return "", nil
 	}
 	file := filepath.Join(p.dir, fmt.Sprintf("%.6x", sha256.Sum256([]byte(command))))
@@ -103,7 +101,11 @@ func (p *page) Table() string {
 
 // Where names the commits and the machine.
 func (p *page) Where() string {
-	return fmt.Sprintf("commit %s, on %s", strings.Join(slices.Compact(slices.Sorted(slices.Values(p.commits))), " and "), report.Hardware())
+	here := fmt.Sprintf("commit %s, on %s", strings.Join(slices.Compact(slices.Sorted(slices.Values(p.commits))), " and "), report.Hardware())
+	if _, former, ok := strings.Cut(p.former, "\nMeasured at "); ok && p.only != "" {
+		return fmt.Sprintf("%sThe commands that match `%s` ran at %s", former, p.only, here)
+	}
+	return here
 }
 
 // quantity rounds to two digits: a repetition on a shared machine changes the second one.
