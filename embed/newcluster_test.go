@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
@@ -181,20 +182,36 @@ func TestTakeKept(t *testing.T) {
 	}
 }
 
-// A log may end exactly at a raft snapshot. Here every second entry makes one.
+// A log may end exactly at a raft snapshot. Here every second entry makes one. The data is of one of two voters: a
+// single one would elect itself, and apply further entries.
 func TestTakeKeptAtSnapshot(t *testing.T) {
 	t.Parallel()
 	for puts := range 2 {
-		c := fast(t)
-		c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.SnapshotCatchUpEntries = 1, 1 }
-		m := startReady(t, c)
-		for range 5 + puts {
-			if _, err := m.Client().Put(t.Context(), "k", "v"); err != nil {
+		var dir string
+		ms := startCluster(t, 2, func(c *embed.Config) {
+			dir, c.EtcdConfig = c.Dir, func(e *embed.EtcdConfig) { e.SnapshotCount = 1 }
+		})
+		put := func() {
+			if _, err := ms[1].Client().Put(t.Context(), "k", "v"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		stop(t, m)
-		if err := embed.TakeKept(t.Context(), filepath.Join(t.TempDir(), "next"), memberdir.Kept{Dir: c.Dir}); err != nil {
+		for range 20 { // until the last entry has made a snapshot
+			put()
+			time.Sleep(20 * time.Millisecond)
+			if made, _ := filepath.Glob(filepath.Join(dir, "member", "snap", fmt.Sprintf("*-%016x.snap", ms[1].Status().Applied))); made != nil {
+				break
+			}
+		}
+		for range puts {
+			put()
+		}
+		for _, m := range slices.Backward(ms) { // Stop would hand on, which adds an entry
+			if err := m.Abandon(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := embed.TakeKept(t.Context(), filepath.Join(t.TempDir(), "next"), memberdir.Kept{Dir: dir}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"math"
 	"os"
 	"testing"
@@ -49,9 +50,8 @@ func TestCloseWhileDiskStalls(t *testing.T) {
 	go func() { closed <- n.Close() }()
 	select {
 	case err := <-closed:
-		t.Logf("Close returned %v", err)
-		if err == nil {
-			t.Error("Close does not say that the member has not ended")
+		if e := (*Error)(nil); !errors.As(err, &e) || e.Code != "not-closed" { // the member's own bound is longer
+			t.Errorf("Close does not end at its bound, or does not say that the node has not ended: %v", err)
 		}
 	case <-time.After(time.Minute):
 		t.Error("Close does not return")
