@@ -149,7 +149,7 @@ func (s service) pages() {
 				s.v.broken("who was closed never comes back", "%s: %s is back in %v", s.name, id, o)
 			}
 			newer, own := registrant(registered[id], latest[id]), [2]string{id, registrant(registered[id], n)}
-			uncovered := newer != own[1] && n >= latestOf[own] && s.troubled([]string{newer}, where[id].Call, o.Return)
+			uncovered := own[1] != "" && newer != own[1] && n >= latestOf[own] && s.troubled([]string{newer}, where[id].Call, o.Return)
 			if n < latest[id] && !uncovered {
 				s.v.broken("an old version never comes back", "%s: %s in %v, after %v", s.name, id, o, where[id])
 				continue

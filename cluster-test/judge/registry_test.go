@@ -58,6 +58,7 @@ func TestRegistry(t *testing.T) {
 		{"an old version comes back after it was gone", concat(both, ops(declare("b", Update, "b", 12, 2), sees("a", 20, 7, "a@1", "b@2"), trouble("b", "pause", 21, 29),
 			sees("a", 30, 8, "a@1"), sees("a", 40, 9, "a@1", "b@1"))), "an old version never comes back"},
 		{"an older registration shows when the newer one dies", concat(succeeded, ops(trouble("c", "kill", 21, 29), sees("a", 30, 9, "a@1", "b@2"))), ""},
+		{"a version from before the first registration", concat(both, ops(trouble("b", "pause", 21, 29), sees("a", 40, 9, "a@1", "b@0"))), "an old version never comes back"},
 		{"an older registration shows without a cause", concat(succeeded, ops(sees("a", 30, 9, "a@1", "b@2"))), "an old version never comes back"},
 		{"an older registration shows with an old version", concat(succeeded, ops(trouble("c", "kill", 21, 29), sees("a", 30, 9, "a@1", "b@1"))), "an old version never comes back"},
 		{"a dead one is gone in time", concat(both, ops(trouble("b", "kill", 20, 9000), sees("a", 4000, 7, "a@1", "b@1"), sees("a", 5000, 8, "a@1"))), ""},
