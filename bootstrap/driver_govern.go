@@ -13,10 +13,11 @@ import (
 )
 
 const (
-	changeWait      = 5 * time.Second // timeout of one step of Govern, including the read of the member list
-	learnerCooldown = time.Hour       // how long a node must wait to rejoin after its learner obstructed the cluster
-	lonelyAfter     = 120             // rounds without a known leader, after which View.Lonely is set
-	idBits          = 44              // size of the random step between a node's raft IDs: room for 2²⁰ IDs
+	changeWait      = 5 * time.Second  // timeout of one step of Govern, including the read of the member list
+	learnerCooldown = time.Hour        // how long a node must wait to rejoin after its learner obstructed the cluster
+	firstCopyPause  = 15 * time.Second // see copyPause
+	lonelyAfter     = 120              // rounds without a known leader, after which View.Lonely is set
+	idBits          = 44               // size of the random step between a node's raft IDs: room for 2²⁰ IDs
 )
 
 // leadership is what the Driver knows of each member during one term as raft leader. A
@@ -70,7 +71,7 @@ func (d *Driver) govern(heard []rules.Seen) {
 	v := d.view
 	v.Nodes = heard
 	d.leadership.count(d.state, v, r, &l)
-	l.Resting = d.restingNodes()
+	l.Resting, l.Outgrown = d.restingNodes(), time.Now().Before(d.copyPause.until)
 	if all := rules.Databases(d.state, v, l); all != l.Databases { // a failure must not delay membership changes, which may fix it
 		if err := d.changing.Change(ctx, Step{Kind: StepDatabases, Databases: all}); err != nil && d.ctx.Err() == nil {
 			d.log.Warn("publish the sizes of the members' databases", "err", err)
@@ -178,7 +179,11 @@ func (d *Driver) change(ctx context.Context, s Step) {
 		}
 		return // the next round tries again
 	}
-	if s.Kind == StepRemove && slices.Contains([]string{"corrupt", "copy-too-big", "late"}, s.Why) {
+	switch {
+	case s.Kind != StepRemove:
+	case s.Why == "copy-too-big":
+		d.copyPause.begin(time.Now())
+	case s.Why == "corrupt", s.Why == "late":
 		d.resting[s.Node] = time.Now().Add(learnerCooldown)
 	}
 	d.log.Info("changed the members", "step", s.Kind, "node", s.Node, "why", s.Why)
@@ -232,6 +237,22 @@ func (d *Driver) restingNodes() []string {
 		}
 	}
 	return l
+}
+
+// A copyPause is the time in which the leader admits nobody, after it has removed a learner because its database was
+// nearly full. The first pause is short, since other writes may have filled the database. Each further one is twice as
+// long, since the copy itself may fill it each time.
+type copyPause struct {
+	length time.Duration
+	until  time.Time
+}
+
+func (p *copyPause) begin(now time.Time) {
+	if now.Sub(p.until) > learnerCooldown {
+		p.length = 0
+	}
+	p.length = min(max(2*p.length, firstCopyPause), learnerCooldown)
+	p.until = now.Add(p.length)
 }
 
 // enter starts a new member under the plan's raft ID, or restarts a member that was

@@ -79,7 +79,7 @@ func (g *governing) choose() Step {
 	}
 	for _, a := range g.waiting {
 		if !slices.ContainsFunc(g.l.List, func(e ListEntry) bool { return g.succeeds(a, e) }) {
-			if g.full() {
+			if g.full() || g.l.Outgrown {
 				g.why = append(g.why, Reason{Code: "copy-too-big", Nodes: []NodeRef{g.ref(a.ID)}})
 				break
 			}

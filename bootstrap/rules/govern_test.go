@@ -76,6 +76,7 @@ func TestGovern(t *testing.T) {
 		{"two apply: who never was in comes first", func(c *council) { c.applies('d').RaftID = 5; c.applies('e') }, "admit e"},
 		{"it must rest", func(c *council) { c.applies('d'); c.l.Resting = []string{nodeID('d')} }, ""},
 		{"the file is nearly full", func(c *council) { c.applies('d'); c.l.Used, c.l.Quota = 90, 100 }, ""},
+		{"it was nearly full a moment ago", func(c *council) { c.applies('d'); c.l.Outgrown = true }, ""},
 		{"no number is in etcd yet", func(c *council) { c.applies('d'); c.l.Voters = 0 }, "voters 3"},
 		{"all say five", func(c *council) { c.v.Voters = 5; c.v.Nodes[0].Answer.Voters = 5; c.v.Nodes[1].Answer.Voters = 5 }, "voters 5"},
 		{"only the leader says three still", func(c *council) { c.v.Nodes[0].Answer.Voters = 5; c.v.Nodes[1].Answer.Voters = 5 }, ""},

@@ -61,6 +61,10 @@ type Leading struct {
 	Resting []string    // filled in by the Driver: node IDs that must wait, because their learners obstructed the cluster
 
 	Databases string // the value of /quorate/v1/members/database; see [Databases]
+
+	// Outgrown is filled in by the Driver. It says that a learner was lately removed because the database was nearly
+	// full. Nobody is admitted meanwhile.
+	Outgrown bool
 }
 
 // StepKind is what a [Step] does.
