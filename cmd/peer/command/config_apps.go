@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 
@@ -63,6 +64,9 @@ func (k key) setApps(s *settings, origin string, all *yaml.Node, at func(*yaml.N
 // setAppsText reads the applications from a variable or a flag. The text is like "patroni port=2379
 // group=postgres,shop", or is the file's YAML in one line.
 func (k key) setAppsText(s *settings, origin, text string) error {
+	if !utf8.ValidString(text) {
+		return k.fault(origin, "is "+shown(text), "it is not UTF-8; convert it with iconv")
+	}
 	if strings.HasPrefix(text, "{") {
 		var doc yaml.Node
 		if err := yaml.Unmarshal([]byte(text), &doc); err != nil || len(doc.Content) != 1 {

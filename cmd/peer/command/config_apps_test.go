@@ -65,6 +65,7 @@ func TestAppsKey(t *testing.T) {
 func FuzzAppsKey(f *testing.F) {
 	f.Add("patroni port=2379 group=postgres,shop quota=65537 listen=[::1]")
 	f.Add(`{"a b": {group: "x,y"}, 1: ~}`)
+	f.Add("\x80")
 	f.Fuzz(func(t *testing.T, text string) {
 		s, again := fresh(), fresh()
 		if err := s.readEnv([]string{"PEER_APPS=" + text}); err != nil {
