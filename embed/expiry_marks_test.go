@@ -59,6 +59,24 @@ func TestMarkedLease(t *testing.T) {
 	})
 }
 
+// Elections are hurried only while a lease exists that needs it.
+func TestUrgentLeases(t *testing.T) {
+	virtually(t, func(t *testing.T, m *embed.Member) {
+		c := m.Client()
+		marked(t, c, leasemark.Mark{TTL: 4 * time.Second})
+		marked(t, c, leasemark.Mark{TTL: time.Second, Fixed: true})
+		marked(t, c, leasemark.Mark{TTL: 3 * time.Second})
+		marked(t, c, leasemark.Mark{TTL: time.Second})
+		time.Sleep(time.Second / 2)
+		for second, want := range []int64{2, 1, 1, 0} {
+			if n := m.UrgentLeases(); n != want {
+				t.Errorf("%d urgent leases in second %d, want %d", n, second, want)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
+
 // terms runs f with a function that starts a virtual member on the same data each time, and stops the
 // one before. So each call begins a raft term.
 func terms(t *testing.T, f func(t *testing.T, next func() *clientv3.Client)) {

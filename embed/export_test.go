@@ -139,3 +139,6 @@ func (m *Member) HasInLog(text string) bool {
 	entries, _ := log.Entries(first, last+1, math.MaxUint64)
 	return slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return bytes.Contains(e.GetData(), []byte(text)) })
 }
+
+// UrgentLeases returns the number of leases for which the member hurries an election.
+func (m *Member) UrgentLeases() int64 { return m.failover.silence.leases.Load() }

@@ -34,6 +34,8 @@ type failover struct {
 	off  bool
 	kept uint64 // how many applied log entries stay in memory
 
+	silence silence
+
 	mu      sync.Mutex
 	streams map[uint64]int // number of open message streams from each member; 0 if all have ended
 	ended   chan struct{}  // signals that all streams of some member have ended
@@ -42,7 +44,7 @@ type failover struct {
 }
 
 func newFailover() *failover {
-	return &failover{streams: map[uint64]int{}, ended: make(chan struct{}, 1), refused: make(chan struct{}, 1), tied: make(chan struct{}, 1)}
+	return &failover{silence: silence{began: time.Now()}, streams: map[uint64]int{}, ended: make(chan struct{}, 1), refused: make(chan struct{}, 1), tied: make(chan struct{}, 1)}
 }
 
 // follow reads the relevant settings from etcd's configuration. The quick failover is
@@ -75,7 +77,11 @@ func (h *failover) count(id uint64, n int) {
 // sent is called with each raft message that this member sends on a stream. It
 // signals when the message refuses a pre-vote or a vote.
 func (h *failover) sent(message []byte) {
-	if kind, ok := raftport.MessageType(message); !ok || kind != raftpb.MsgPreVoteResp && kind != raftpb.MsgVoteResp {
+	kind, ok := raftport.MessageType(message)
+	if ok && (kind == raftpb.MsgHeartbeatResp || kind == raftpb.MsgAppResp) {
+		h.silence.noteAnswer()
+	}
+	if !ok || kind != raftpb.MsgPreVoteResp && kind != raftpb.MsgVoteResp {
 		return
 	}
 	var m raftpb.Message
