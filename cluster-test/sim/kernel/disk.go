@@ -29,7 +29,7 @@ type Disk struct {
 	Dir string
 
 	SyncTime  time.Duration
-	FailSyncs bool // with EIO; the writes that such a sync was for may be lost
+	FailSyncs bool // with EIO; the writes that such a sync was for may be lost, or stranded
 	// Before is called before each write, each change of a name and each sync. It may end the process.
 	Before func(what, path string)
 	// Undid, if set, hears of each change of a name that a power cut undoes.
@@ -40,6 +40,7 @@ type Disk struct {
 	m             *Machine
 	inodes        map[uint64]*inode
 	dirty         []*inode
+	stranded      map[*inode]*strandedPages
 	names         []*nameChange // that are not synced, the oldest first
 	changes       int           // of names, ever
 	used, ballast int64
@@ -67,7 +68,7 @@ type undo struct {
 func newDisk(m *Machine, dir string) *Disk {
 	must(os.MkdirAll(dir, 0o700))
 	must(os.Mkdir(dir+hiddenSuffix, 0o700))
-	return &Disk{Dir: dir, SyncTime: GoodSync, m: m, inodes: map[uint64]*inode{}}
+	return &Disk{Dir: dir, SyncTime: GoodSync, m: m, inodes: map[uint64]*inode{}, stranded: map[*inode]*strandedPages{}}
 }
 
 func (d *Disk) has(path string) bool { return path == d.Dir || strings.HasPrefix(path, d.Dir+"/") }
@@ -119,6 +120,7 @@ func (d *Disk) allocate(n *inode, end int64) bool {
 // truncate lasts at once, and so do the writes before it.
 func (d *Disk) truncate(n *inode, size int64) {
 	d.settle(n, n.synced+len(n.undo))
+	d.unstrand(n, size, diskSize, false)
 	less := max(0, n.allocated-(size+block-1)/block*block)
 	if n.allocated -= less; !n.removed {
 		d.used -= less
@@ -143,6 +145,7 @@ func (d *Disk) write(fd int, f *openFile, c *call) (uintptr, errno) {
 		}
 		d.dirty = append(d.dirty, n)
 	}
+	d.unstrand(n, u.off, u.off+u.n, false)
 	// The buffer serves the trace first: the caller's may be on its stack.
 	d.buffer = append(d.buffer[:0], bytesAt(c, 1)...)
 	d.m.w.note(d.buffer)
@@ -170,8 +173,11 @@ func (d *Disk) sync(p *Process, n *inode, whole bool) errno {
 		took += step
 	}
 	if d.FailSyncs {
-		if d.m.w.rand.IntN(2) == 0 {
+		switch d.m.w.rand.IntN(3) {
+		case 0:
 			d.lose(n)
+		case 1:
+			d.strand(n)
 		}
 		return unix.EIO
 	}
@@ -219,6 +225,9 @@ func (d *Disk) lose(n *inode) {
 func (d *Disk) powerCut() {
 	for _, n := range slices.Clone(d.dirty) {
 		d.lose(n)
+	}
+	for n := range d.stranded {
+		d.unstrand(n, 0, diskSize, true)
 	}
 	d.loseNames()
 	d.Recount()

@@ -3,6 +3,7 @@
 package kernel
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -77,6 +78,10 @@ func (p *Process) fileCall(c *call) (uintptr, errno) {
 		}
 		p.before("sync", f.node.name)
 		return 0, d.sync(p, f.node, c.Trap == unix.SYS_SYNCFS)
+	case unix.SYS_FADVISE64:
+		if onDisk && c.A[3] == unix.FADV_DONTNEED {
+			d.unstrand(f.node, int64(c.A[1]), int64(c.A[1]+cmp.Or(c.A[2], diskSize)), true)
+		}
 	case unix.SYS_FCNTL, unix.SYS_FLOCK:
 		return p.lock(c)
 	case unix.SYS_MMAP:

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // A process has one world, so all is one test.
@@ -28,6 +30,7 @@ func TestWorld(t *testing.T) {
 		a, b := w.Add("a", netip.MustParseAddr("10.0.0.1"), dir+"/a"), w.Add("b", netip.MustParseAddr("10.0.0.2"), dir+"/b")
 		powerCuts(t, a)
 		troubledDisk(t, a)
+		failedSyncs(t, a)
 		connections(t, w, a, b)
 		w.Halt(func() { close(over) })
 	})
@@ -92,6 +95,37 @@ func troubledDisk(t *testing.T, m *Machine) {
 	m.Disk.Replace(image)
 	if _, err := os.Stat(file); err == nil || m.Disk.Free() != diskSize-block {
 		t.Errorf("after it was set back, %d bytes are used: %v", diskSize-m.Disk.Free(), err)
+	}
+}
+
+// The cache may show a write whose sync has failed, although no later sync makes it last. It does not once it is dropped.
+func failedSyncs(t *testing.T, m *Machine) {
+	file := m.Disk.Dir + "/failed"
+	for _, drop := range []bool{false, true} {
+		deceived := false
+		for range 50 {
+			var shown []byte
+			m.Disk.FailSyncs = true
+			err := on(m, func() error {
+				synced(file, os.WriteFile(file, []byte("new"), 0o600))
+				m.Disk.FailSyncs = false
+				f, _ := os.Open(file)
+				defer f.Close()
+				if drop {
+					unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
+				}
+				shown, _ = io.ReadAll(f)
+				return f.Sync()
+			})
+			m.PowerCut()
+			kept, rerr := os.ReadFile(file)
+			if deceived = deceived || string(kept) != string(shown); err != nil || rerr != nil {
+				t.Error(err, rerr)
+			}
+		}
+		if deceived == drop {
+			t.Errorf("the cache was dropped: %t; it showed what the disk lacked: %t", drop, deceived)
+		}
 	}
 }
 
