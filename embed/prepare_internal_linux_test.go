@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestLogIsReadFromTheDisk: the cache may hold a write that the disk has refused. cluster-test's
-// TestStartAfterFailedWrite shows what a member loses that believes the cache.
+// TestLogIsReadFromTheDisk: the cache may hold a write that the disk has refused. The canary
+// builds-on-the-cache shows what a member loses that believes the cache.
 func TestLogIsReadFromTheDisk(t *testing.T) {
 	c := Config{Dir: t.TempDir(), MinFreeBytes: -1}.withDefaults()
 	if err := os.Mkdir(filepath.Dir(c.dir().WAL()), 0o700); err != nil {

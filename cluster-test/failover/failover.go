@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/app"
-	"github.com/quorate/quorate/cluster-test/faultfs"
 	"github.com/quorate/quorate/cluster-test/rig"
+	"github.com/quorate/quorate/cluster-test/slowsync"
 	"github.com/quorate/quorate/cluster-test/wire"
 	"github.com/quorate/quorate/cluster-test/writer"
 	"github.com/quorate/quorate/internal/pki"
@@ -178,12 +178,12 @@ func (c *cluster) loseHolder(ctx context.Context, i int) (time.Duration, error) 
 
 type cluster struct {
 	members  []*process
-	machines *rig.Machines // nil: all are on loopback
-	disks    []*faultfs.Disk
+	machines *rig.Machines  // nil: all are on loopback
+	disk     *slowsync.Disk // nil: the machine's
 }
 
 func form(ctx context.Context, site *rig.Site, l Loss, k kind) (c *cluster, err error) {
-	c = &cluster{}
+	c = &cluster{disk: slowsync.Taking(l.Sync)}
 	dir, err := os.MkdirTemp(site.Dir, "f")
 	if err != nil {
 		return c, err
@@ -207,7 +207,7 @@ func form(ctx context.Context, site *rig.Site, l Loss, k kind) (c *cluster, err 
 	}
 	var join, founders []string
 	for i, a := range addrs {
-		m := &process{site: site, args: []string{k.program, Arg}}
+		m := &process{site: site, disk: c.disk, args: []string{k.program, Arg}}
 		m.Name, m.Dir, m.Address, m.Port = fmt.Sprint("n", i), filepath.Join(dir, fmt.Sprint("n", i)), a.Addr().String(), int(a.Port())
 		if k.guarded {
 			m.args = append([]string{k.program, app.PeerArg, "guard", "--data-dir", m.Dir, "--"}, m.args...)
@@ -217,7 +217,7 @@ func form(ctx context.Context, site *rig.Site, l Loss, k kind) (c *cluster, err 
 		}
 		at := fmt.Sprint(m.Address, ":", m.Port)
 		join, founders = append(join, at), append(founders, m.Name+"=https://"+at)
-		if err := c.disk(m, l.Sync); err != nil {
+		if err := errors.Join(os.Mkdir(m.Dir, 0o700), os.Mkdir(m.Dir+".run", 0o700)); err != nil {
 			return c, err
 		}
 		if k.stock {
@@ -242,27 +242,6 @@ func form(ctx context.Context, site *rig.Site, l Loss, k kind) (c *cluster, err 
 	}
 	c.delay(l.Delay)
 	return c, nil
-}
-
-// disk gives a member a directory, on a disk of its own if that is to be slow.
-func (c *cluster) disk(m *process, slow time.Duration) error {
-	if err := errors.Join(os.Mkdir(m.Dir, 0o700), os.Mkdir(m.Dir+".run", 0o700)); err != nil || slow == 0 {
-		return err
-	}
-	if os.Getuid() != 0 {
-		return fmt.Errorf("%w: disks take root", rig.ErrNoNetwork)
-	}
-	store := m.Dir + ".store"
-	if err := os.Mkdir(store, 0o700); err != nil {
-		return err
-	}
-	d, err := faultfs.Mount(store, m.Dir, 1)
-	if err != nil {
-		return err
-	}
-	d.Set(faultfs.Trouble{Delay: slow})
-	c.disks = append(c.disks, d)
-	return nil
 }
 
 func (c *cluster) delay(d time.Duration) {
@@ -365,9 +344,7 @@ func (c *cluster) close() (err error) {
 	for _, m := range c.members {
 		m.Off()
 	}
-	for _, d := range c.disks {
-		err = errors.Join(err, d.Close())
-	}
+	c.disk.Close()
 	if c.machines != nil {
 		err = errors.Join(err, c.machines.Close())
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/rig"
+	"github.com/quorate/quorate/cluster-test/slowsync"
 	"github.com/quorate/quorate/cluster-test/writer"
 )
 
@@ -15,11 +16,12 @@ type process struct {
 	config
 	rig.Program
 	site *rig.Site
+	disk *slowsync.Disk
 	args []string
 }
 
 func (m *process) start() (err error) {
-	if m.Program, err = m.site.Start(m.Dir+".log", m.args...); err != nil {
+	if m.Program, err = m.site.Launch(rig.Launch{Args: m.args, Log: m.Dir + ".log", Disk: m.disk}); err != nil {
 		return err
 	}
 	return m.Send(m.config)

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/app"
-	"github.com/quorate/quorate/cluster-test/faultfs"
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
 	"github.com/quorate/quorate/cluster-test/resource"
@@ -25,7 +24,7 @@ type Plan struct {
 	Recipes []string // that its nodes use from the start
 	Program string   // that has the application; "" = this one
 
-	SharedNetwork, SharedDisk bool // the nodes use those of this machine, although they could have their own
+	SharedNetwork bool // the nodes use that of this machine, although they could have their own
 }
 
 // A Cluster is nodes inside the application, each a process, and the resource that their
@@ -34,7 +33,6 @@ type Cluster struct {
 	Nodes     []*Node
 	Histories string // the directory
 	NoNetwork error  // why the nodes share this machine's loopback; nil if each has a network of its own
-	NoDisk    error  // why they share its disk; nil if each has one of its own
 
 	site     *Site
 	loopback []netip.AddrPort // of gossip, by machine; nil if each has a network
@@ -51,8 +49,7 @@ type Node struct {
 	cfg app.Config
 	bin string // has the application
 	*process
-	disk   *faultfs.Disk // nil if it is the machine's
-	client func()        // ends the flood on its socket, while there is one
+	client func() // ends the flood on its socket, while there is one
 }
 
 // Voters is how many nodes of a cluster vote.
@@ -83,7 +80,7 @@ func (s *Site) Form(ctx context.Context, p Plan) (c *Cluster, err error) {
 	if err != nil {
 		return nil, err
 	}
-	c = &Cluster{site: s, Histories: filepath.Join(dir, "histories"), NoNetwork: errShared, NoDisk: errShared}
+	c = &Cluster{site: s, Histories: filepath.Join(dir, "histories"), NoNetwork: errShared}
 	if err := os.Mkdir(c.Histories, 0o700); err != nil {
 		return nil, err
 	}
@@ -111,9 +108,6 @@ func (s *Site) Form(ctx context.Context, p Plan) (c *Cluster, err error) {
 			return nil, err
 		}
 	}
-	if !p.SharedDisk {
-		c.NoDisk = noDisk()
-	}
 	secret, err := NewSecret(dir)
 	if err != nil {
 		return nil, err
@@ -127,11 +121,6 @@ func (s *Site) Form(ctx context.Context, p Plan) (c *Cluster, err error) {
 		c.Nodes = append(c.Nodes, n)
 		if err := os.Mkdir(n.cfg.Dir, 0o700); err != nil {
 			return nil, err
-		}
-		if c.NoDisk == nil {
-			if err := n.mount(); err != nil {
-				return nil, err
-			}
 		}
 	}
 	for _, n := range c.Nodes {
@@ -331,11 +320,6 @@ func (c *Cluster) Close() error {
 		}
 		return n.end(ctx)
 	})
-	for _, n := range c.Nodes {
-		if n.disk != nil {
-			all = errors.Join(all, n.disk.Close())
-		}
-	}
 	if c.net != nil {
 		c.net.wire.Close()
 	}

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/quorate/quorate/cluster-test/slowsync"
 	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/node"
 )
@@ -23,6 +24,7 @@ type Daemon struct {
 	Dir     string            // has the configuration, the data, the sockets and the log
 	Config  map[string]string // the keys of the file and their values in YAML, as of the next start
 	Machine []string          // what its command line begins with, see [Machines.On]; nil: it runs here
+	Disk    *slowsync.Disk    // answers its syncs; nil: the machine's disk does
 	Program                   // the process that runs, or ran last
 
 	site *Site
@@ -121,7 +123,7 @@ func (d *Daemon) Configure() (file string, err error) {
 func (d *Daemon) Start(peer ...string) error {
 	file, err := d.Configure()
 	if err == nil {
-		d.Program, err = d.site.Launch(Launch{Args: slices.Concat(d.Machine, peer, []string{"run", "--config", file}), Log: d.Log(), Mute: true})
+		d.Program, err = d.site.Launch(Launch{Args: slices.Concat(d.Machine, peer, []string{"run", "--config", file}), Log: d.Log(), Mute: true, Disk: d.Disk})
 	}
 	return err
 }

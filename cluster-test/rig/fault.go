@@ -23,7 +23,6 @@ type Fault struct {
 	also     func(*Node) []*Node // whom else it may cost a lease
 	end      func(*Node) error
 	network  bool // it needs a network for each node
-	disk     bool // it needs a disk for each node
 	guard    bool // it needs a program under peer guard
 	daemon   bool // it needs the program that goes into the background under its guard
 	command  bool // it needs commands that run programs
@@ -49,8 +48,6 @@ var Faults = []Fault{
 	{Kind: "pause leader", Leader: true, From: 2 * time.Second, To: 5 * time.Second, begin: (*Node).pause, end: (*Node).resume},
 	// All nodes share the processors that a flood takes. bench overload counts the leases that it costs.
 	{Kind: "flood", Long: true, From: 5 * time.Second, To: 10 * time.Second, begin: (*Node).flood, also: (*Node).others, end: (*Node).dismiss},
-	{Kind: "power cut", All: true, From: 0, To: 2 * time.Second, begin: (*Node).blackout, also: (*Node).others, end: (*Node).start, disk: true},
-	{Kind: "power cut of one", From: 0, To: 5 * time.Second, begin: (*Node).blackout, end: (*Node).start, disk: true},
 	{Kind: "isolate", From: time.Second, To: 6 * time.Second, begin: (*Node).isolate, end: (*Node).heal, network: true},
 	{Kind: "isolate leader", Leader: true, From: 2 * time.Second, To: 6 * time.Second, begin: (*Node).isolate, end: (*Node).heal, network: true},
 }
@@ -62,10 +59,6 @@ func (c *Cluster) Possible() (possible []Fault, skipped map[string]error) {
 	for _, f := range Faults {
 		if f.network && c.net == nil {
 			skipped[f.Kind] = c.NoNetwork
-			continue
-		}
-		if f.disk && c.NoDisk != nil {
-			skipped[f.Kind] = c.NoDisk
 			continue
 		}
 		if f.guard && !c.site.Guarded {

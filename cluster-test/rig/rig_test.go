@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/app"
-	"github.com/quorate/quorate/cluster-test/faultfs"
 )
 
 // crashArg makes the test binary a run that is killed in the middle.
@@ -76,15 +75,7 @@ func crash() {
 		os.Exit(1)
 	}
 	newNetwork(s.ID, 1)
-	store, at := filepath.Join(s.Dir, "store"), filepath.Join(s.Dir, "data")
-	os.Mkdir(store, 0o700)
-	os.Mkdir(at, 0o700)
-	if noDisk() == nil {
-		if _, err := faultfs.Mount(store, at, 1); err != nil {
-			fmt.Println(err)
-			os.Exit(1)
-		}
-	}
+	Volume(filepath.Join(s.Dir, "data")).Mount()
 	p, err := s.Start(filepath.Join(s.Dir, "log"), "sh", "-c", "trap '' HUP; echo; exec sleep 1000")
 	if err != nil {
 		fmt.Println(err)

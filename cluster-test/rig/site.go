@@ -18,8 +18,6 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-
-	"github.com/quorate/quorate/cluster-test/faultfs"
 )
 
 // A Site is where one run has its files, processes, disks and networks. All of them
@@ -164,7 +162,7 @@ func unmountAll(id string) error {
 	for line := range strings.Lines(string(mounts)) {
 		at := strings.ReplaceAll(strings.Fields(line)[4], `\040`, " ")
 		if strings.Contains(at, "/"+prefix+id+"/") {
-			err = errors.Join(err, faultfs.Unmount(at))
+			err = errors.Join(err, os.NewSyscallError("unmount "+at, syscall.Unmount(at, syscall.MNT_DETACH)))
 		}
 	}
 	return err

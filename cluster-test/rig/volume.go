@@ -8,8 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Volume is a file system in memory that can be made full. It costs far less processor time than a
-// disk of package faultfs, but a power cut takes nothing from it. It is mounted below a site's directory,
+// A Volume is a file system in memory that can be made full. It is mounted below a site's directory,
 // and ends with the site.
 type Volume string
 

@@ -1,7 +1,7 @@
 // Package slowsync gives a program a disk whose syncs take a set time, the same on every machine.
 //
 // The kernel stops each fsync and fdatasync of the program, and this process answers it when the time
-// is over. Nothing is synced. Reads and writes keep their speed, so unlike package faultfs it is fit for
+// is over. Nothing is synced. Reads and writes keep their speed, so it is fit for
 // benchmarks. The program need not know of it, and its load does not delay the answers. It takes no root.
 package slowsync
 
@@ -27,6 +27,15 @@ type Disk struct {
 	serving sync.WaitGroup
 }
 
+// Taking returns a disk whose syncs take so long, or nil for no time.
+func Taking(takes time.Duration) (d *Disk) {
+	if takes > 0 {
+		d = &Disk{}
+		d.Set(takes)
+	}
+	return d
+}
+
 // Set says how long each sync takes from now on.
 func (d *Disk) Set(takes time.Duration) { d.takes.Store(int64(takes)) }
 
@@ -38,8 +47,10 @@ func (d *Disk) Syncs() int64 { return d.syncs.Load() }
 
 // Close ends the answers. The programs must have ended: their syncs would fail.
 func (d *Disk) Close() {
-	d.closed.Store(true)
-	d.serving.Wait()
+	if d != nil {
+		d.closed.Store(true)
+		d.serving.Wait()
+	}
 }
 
 // Start starts cmd. The syncs of its process, and of that one's children, go to the disk.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/rig"
+	"github.com/quorate/quorate/cluster-test/slowsync"
 	"github.com/quorate/quorate/cluster-test/wire"
 )
 
@@ -40,9 +41,12 @@ func (r run) faults(ctx context.Context, kinds, victims []string) error {
 	if err != nil {
 		return err
 	}
-	nodes, disks, err := r.startMachines(ctx, machines)
+	nodes, err := r.startMachines(ctx, machines)
 	if err != nil {
 		return err
+	}
+	for _, d := range nodes {
+		defer func() { d.Off(); d.Disk.Close() }()
 	}
 	port := func(i int) string { return netip.AddrPortFrom(machines.Address(i), 2181).String() }
 	pinned := []int{0, 1, 2, served}
@@ -73,9 +77,8 @@ func (r run) faults(ctx context.Context, kinds, victims []string) error {
 		{"kill", "takeover", func(i int) error { return nodes[i].Kill() }, func(i int) error { return nodes[i].Start(r.peer) }},
 		{"pause", "takeover", func(i int) error { nodes[i].Signal(syscall.SIGSTOP); return nil }, func(i int) error { nodes[i].Signal(syscall.SIGCONT); return nil }},
 		{"cut", "takeover", func(i int) error { return cut(i, true) }, func(i int) error { return cut(i, false) }},
-		{"power", "takeover", func(i int) error { return disks[i].cutPower(nodes[i]) }, func(i int) error { return nodes[i].Start(r.peer) }},
-		{"slow", "keep", func(i int) error { return disks[i].slow() }, func(i int) error { return disks[i].mend() }},
-		{"full", "keep", func(i int) error { return disks[i].fill() }, func(i int) error { return disks[i].mend() }},
+		{"slow", "keep", func(i int) error { nodes[i].Disk.Set(100 * time.Millisecond); return nil }, func(i int) error { nodes[i].Disk.Set(0); return nil }},
+		{"full", "keep", func(i int) error { return rig.Volume(nodes[i].Data()).Fill(110 << 20) }, func(i int) error { return rig.Volume(nodes[i].Data()).Free() }},
 	} {
 		for _, role := range victims {
 			if len(kinds) > 0 && !slices.Contains(kinds, f.kind) {
@@ -104,26 +107,26 @@ func (r run) faults(ctx context.Context, kinds, victims []string) error {
 	return java.ask(ctx, "judge")
 }
 
-func (r run) startMachines(ctx context.Context, machines *rig.Machines) ([]*rig.Daemon, []disk, error) {
+func (r run) startMachines(ctx context.Context, machines *rig.Machines) ([]*rig.Daemon, error) {
 	var addresses []netip.AddrPort
 	for i := range javaHost {
 		addresses = append(addresses, netip.AddrPortFrom(machines.Address(i), 7946))
 	}
 	nodes, err := r.NewDaemons(r.Dir, "zoo", addresses, rig.Voters)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	nodes[clientNode].Config["client"] = "true"
 	delete(nodes[clientNode].Config, "base_port")
-	disks := make([]disk, len(nodes))
 	for i, d := range nodes {
-		if disks[i], err = mount(d.Data()); err != nil {
-			return nil, nil, err
+		d.Disk = &slowsync.Disk{}
+		if err := rig.Volume(d.Data()).Mount(); err != nil {
+			return nil, err
 		}
 		// The small quota makes for many checkpoints.
 		d.Machine, d.Config["apps"] = machines.On(i), fmt.Sprintf("{shop: {zookeeper: 2181, listen: 0.0.0.0, plain: %s/32, quota: 8MiB}}", machines.Address(javaHost))
 		if err := d.Start(r.peer); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		if i < rig.Voters-1 {
 			continue
@@ -136,10 +139,10 @@ func (r run) startMachines(ctx context.Context, machines *rig.Machines) ([]*rig.
 			}
 			return err
 		})); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	}
-	return nodes, disks, nil
+	return nodes, nil
 }
 
 // cast returns a node that has the role now.

@@ -2,13 +2,13 @@
 //
 //	cd cluster-test
 //	go run ./zookeeper compare [--seed N] [--rounds N]
-//	go run ./zookeeper faults [--only kill,pause,cut,power,slow,full] [--on leader,follower,served]
+//	go run ./zookeeper faults [--only kill,pause,cut,slow,full] [--on leader,follower,served]
 //	go run ./zookeeper figures [--sync D]
 //	go run ./zookeeper import
 //
 // compare sends the same random requests to a ZooKeeper and to three nodes, and compares the answers, the events
 // and their order. Then it imports that ZooKeeper, and compares the copy. faults runs Curator's lock, leader latch
-// and cache while nodes are killed, paused and cut off, lose power, and have slow and full disks; it needs root.
+// and cache while nodes are killed, paused and cut off, and have slow and full disks; it needs root.
 // figures measures three nodes beside three ZooKeeper servers, and import their memory after an import.
 //
 // It ends with 1 if the port is wrong, and with 2 if it could not be run. Missing packages are installed from Debian.
@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/rig"
+	"github.com/quorate/quorate/cluster-test/slowsync"
 )
 
 var errWrong = errors.New("wrong")
@@ -36,7 +37,7 @@ var errWrong = errors.New("wrong")
 type run struct {
 	*rig.Site
 	peer string
-	sync time.Duration // if set, each sync of a server takes so long
+	disk *slowsync.Disk // of all servers; nil: the machine's
 }
 
 func main() {
@@ -61,7 +62,7 @@ func command(ctx context.Context, args []string) (err error) {
 	rounds := flags.Int("rounds", 600, "compare: bursts of requests")
 	only := flags.String("only", "", "faults: the kinds of fault; figures: words of the rows")
 	on := flags.String("on", "leader,follower,served", "faults: the nodes that have them")
-	flags.DurationVar(&r.sync, "sync", 0, "figures: each sync of both sides takes so long; needs root")
+	syncs := flags.Duration("sync", 0, "figures: each sync of both sides takes so long")
 	commands := map[string]func() error{
 		"compare": func() error { return r.compare(ctx, *seed, *rounds) },
 		"faults":  func() error { return r.faults(ctx, words(*only), words(*on)) },
@@ -75,6 +76,8 @@ func command(ctx context.Context, args []string) (err error) {
 	if err := install(ctx); err != nil {
 		return err
 	}
+	r.disk = slowsync.Taking(*syncs)
+	defer r.disk.Close()
 	if r.Site, _, err = rig.NewSite(); err != nil {
 		return err
 	}

@@ -71,11 +71,11 @@ func (r run) startZooKeeper(ctx context.Context, n int) (*ensemble, error) {
 	e.start = func(i int) (rig.Program, error) {
 		dir := filepath.Join(r.Dir, fmt.Sprint("zookeeper", i+1))
 		config := filepath.Join(dir, "zoo.cfg")
-		if err := errors.Join(r.delaySyncs(dir), os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, "myid"), fmt.Append(nil, i+1), 0o600),
+		if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, "myid"), fmt.Append(nil, i+1), 0o600),
 			os.WriteFile(config, fmt.Appendf(nil, "%sdataDir=%s\nclientPort=%d\n", common, dir, ports[i].Port()), 0o600)); err != nil {
 			return rig.Program{}, err
 		}
-		return r.Launch(rig.Launch{Log: filepath.Join(dir, "log"), Mute: true, Args: []string{
+		return r.Launch(rig.Launch{Log: filepath.Join(dir, "log"), Mute: true, Disk: r.disk, Args: []string{
 			"java", "-Xmx256m", "-Dzookeeper.extendedTypesEnabled=true", "-Dznode.container.checkIntervalMs=3600000",
 			"-cp", jars("zookeeper", "slf4j-nop"), "org.apache.zookeeper.server.quorum.QuorumPeerMain", config,
 		}})
@@ -101,7 +101,8 @@ func (r run) startNodes(ctx context.Context, quota string) (*ensemble, []*rig.Da
 	e.start = func(i int) (rig.Program, error) {
 		port := ports[3+i].Port()
 		nodes[i].Config["apps"] = fmt.Sprintf("{shop: {zookeeper: %d, quota: %s}, copy: {zookeeper: %d}}", port, quota, port+1)
-		err := errors.Join(r.delaySyncs(nodes[i].Data()), nodes[i].Start(r.peer))
+		nodes[i].Disk = r.disk
+		err := nodes[i].Start(r.peer)
 		return nodes[i].Program, err
 	}
 	e.leads = func(ctx context.Context, i int) bool { return leads(ctx, nodes[i]) }
