@@ -88,11 +88,21 @@ func (s *site) cuts(what string, limit float64, timing string, flags ...string) 
 	return s.moves("the holder leads raft and is cut off, "+what, limit, func() int { return s.arrange(true) }, s.cut(true), s.cut(false))
 }
 
+// others cuts off raft leaders that do not hold. Every third cut has a new cluster: a machine that is cut off again and
+// again lets others serve it for minutes, and arrange would wait for that.
 func (s *site) others() []figure.Row {
+	moved := 0.0
+	for left := *times; left > 0; left -= 3 {
+		moved += newSite(must(os.MkdirTemp(s.dir, ""))).needlessMoves(min(left, 3))
+	}
+	return []figure.Row{figure.AtMost(fmt.Sprintf("needless moves in %d cuts of a raft leader that does not hold", *times), moved, "", float64(*times)/20, "")}
+}
+
+func (s *site) needlessMoves(cuts int) (moved float64) {
+	defer s.close()
 	s.startNodes(fastTiming)
 	s.startCandidates(shortTTL)
-	moved := 0.0
-	for range *times {
+	for range cuts {
 		leader := s.arrange(false)
 		fence := s.election().Leader.Fence
 		s.cut(true)(leader)
@@ -102,7 +112,7 @@ func (s *site) others() []figure.Row {
 			moved++
 		}
 	}
-	return []figure.Row{figure.AtMost(fmt.Sprintf("needless moves in %d cuts of a raft leader that does not hold", *times), moved, "", float64(*times)/20, "")}
+	return moved
 }
 
 func (s *site) faults() (rows []figure.Row) {
