@@ -192,6 +192,7 @@ func TestDoorRefusesWithoutEffect(t *testing.T) {
 	router := clientslot.New()
 	defer router.Close()
 	router.Put(m)
+	time.Sleep(3 * cfg.Election) // refusals right after an election are no overload
 	for name, c := range map[string]*clientv3.Client{"in process": m.Client(), "slot": router.Client(), "socket": dial(t, cfg.Socket)} {
 		if _, err := c.Put(t.Context(), "k", ""); err != nil {
 			t.Fatal(err)
