@@ -205,7 +205,7 @@ func (d *admission) RejectEarly(ctx context.Context, req any) error {
 // refusesPut is RejectEarly for a put without options, before there is a request. It leaves the puts of other classes
 // to RejectEarly.
 func (d *admission) refusesPut(ctx context.Context, key string) bool {
-	return d.waiters.Load() > 0 && !strings.HasPrefix(key, ownPrefix) && !space.MayUseReserve(ctx) && d.rejectEarly(ctx, classData) != nil
+	return d.waiters.Load() > 0 && key != "" && !strings.HasPrefix(key, ownPrefix) && !space.MayUseReserve(ctx) && d.rejectEarly(ctx, classData) != nil
 }
 
 func (d *admission) rejectEarly(ctx context.Context, id classID) error {

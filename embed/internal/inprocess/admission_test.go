@@ -193,7 +193,7 @@ func TestDoorNeverRefusesARelease(t *testing.T) {
 func TestDoorLetsABurstThrough(t *testing.T) {
 	withAdmission(t, 50*time.Microsecond, 5*time.Millisecond, func(t *testing.T, l *slowLog) {
 		l.flood(10, 2*time.Second, time.Second)
-		if got := l.burst(10000, &pb.PutRequest{}); got[nil] != 10000 {
+		if got := l.burst(10000, &pb.PutRequest{Key: []byte("k")}); got[nil] != 10000 {
 			t.Error(got)
 		}
 	})
@@ -211,7 +211,7 @@ func TestDoorOpensWideForASlowDisk(t *testing.T) {
 func TestDoorBlamesNoOverloadWithoutALeader(t *testing.T) {
 	withAdmission(t, 0, time.Hour, func(t *testing.T, l *slowLog) {
 		l.leaderless.Store(true)
-		got := l.burst(100, &pb.PutRequest{})
+		got := l.burst(100, &pb.PutRequest{Key: []byte("k")})
 		if got[rpctypes.ErrGRPCTimeout] != 100-admit.Least || l.gates.Quota.Admission.Load().Overloaded {
 			t.Error(got)
 		}
@@ -299,6 +299,9 @@ func TestDoorTurnsAwayWithoutItsLock(t *testing.T) {
 		}
 		if d.refusesPut(ctx, ownPrefix+"members/voters") || d.refusesPut(space.Reserve(ctx), "k") {
 			t.Error("a put of another lane is refused")
+		}
+		if probe := (&pb.PutRequest{}); d.refusesPut(ctx, "") || d.RejectEarly(ctx, probe) != nil || Describe(ctx, probe).permits != 0 {
+			t.Error("a probe of the disk counts as load")
 		}
 		if d.refusesPut(t.Context(), "k") {
 			t.Error("a put that has the time to wait is refused")

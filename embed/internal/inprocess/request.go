@@ -53,6 +53,9 @@ func Describe(ctx context.Context, req any) Request {
 	marked := space.MayUseReserve(ctx)
 	r.class, r.permits = classOf(w, size, marked)
 	r.Reserve = marked || r.class == classCluster
+	if put, ok := req.(*pb.PutRequest); ok && len(put.GetKey()) == 0 {
+		r.permits = 0 // recipes probe the disk with it. etcd refuses it before the log, so it is no load.
+	}
 	return r
 }
 
