@@ -16,10 +16,6 @@ import (
 const (
 	snapshotEvery = 10 * time.Second // that the node takes by itself
 	savedMost     = 2                // of those that stay until they are removed
-
-	// checkedPerSecond is how many bytes of snapshots a process checks in a second. Computing takes no simulated
-	// time. Without this pace, hashing a large database again and again would take all of a run's processor time.
-	checkedPerSecond = 16 << 20
 )
 
 // snapshots: each process takes one now and then, beside those that its node takes by
@@ -30,9 +26,7 @@ func newSnapshots(a *app) use { return snapshots{a} }
 
 func (s snapshots) work(ctx context.Context) {
 	for r := rand.New(rand.NewPCG(s.Seed, uint64(s.Life))); ctx.Err() == nil; sleep(ctx, upTo(r, 5*s.rest(snapshotEvery/5))) {
-		if seconds := s.open() / checkedPerSecond; seconds > 0 {
-			sleep(ctx, time.Duration(seconds)*time.Second)
-		}
+		s.open()
 		s.save(ctx)
 	}
 }
@@ -71,11 +65,11 @@ func (s snapshots) save(ctx context.Context) error {
 	return err
 }
 
-// open reads the snapshots that there are, and removes old ones. It returns their size.
-func (s snapshots) open() (size int64) {
+// open reads the snapshots that there are, and removes old ones.
+func (s snapshots) open() {
 	all, err := s.node.Snapshots()
 	if err != nil {
-		return 0 // the disk is broken; in the end one is taken, and read
+		return // the disk is broken; in the end one is taken, and read
 	}
 	saved := 0
 	for _, in := range all {
@@ -88,12 +82,10 @@ func (s snapshots) open() (size int64) {
 			o.Result, o.Error = history.No, err.Error()
 		}
 		s.rec.Return(o)
-		size += in.Size
 		if in.Saved {
 			if saved++; saved > savedMost {
 				s.node.RemoveSnapshot(context.Background(), in.Name)
 			}
 		}
 	}
-	return size
 }
