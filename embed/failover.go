@@ -74,8 +74,8 @@ func (h *failover) count(id uint64, n int) {
 	}
 }
 
-// sent is called with each raft message that this member sends on a stream. It
-// signals when the message refuses a pre-vote or a vote.
+// sent is called with each raft message that this member sends on a stream. It notes answers
+// to a leader, and signals when the message refuses a pre-vote or a vote.
 func (h *failover) sent(message []byte) {
 	kind, ok := raftport.MessageType(message)
 	if ok && (kind == raftpb.MsgHeartbeatResp || kind == raftpb.MsgAppResp) {
