@@ -83,17 +83,7 @@ const (
 const Endless = "the run comes to its end"
 
 // Run plays a plan, and says how much processor time that took. An error says that it could not be tried.
-//
-// With the overlay, Go's collector can crash, rarely. That does not depend on the seed, so such a run
-// is played once more. A crash that the product causes repeats.
 func (p Program) Run(ctx context.Context, what plan.Plan) (r plan.Result, took time.Duration, err error) {
-	if r, took, err = p.runOnce(ctx, what); err == nil && strings.Contains(r.Log, "fatal error: non in-use span found") {
-		return p.runOnce(ctx, what)
-	}
-	return r, took, err
-}
-
-func (p Program) runOnce(ctx context.Context, what plan.Plan) (r plan.Result, took time.Duration, err error) {
 	var out, said bytes.Buffer
 	in, _ := json.Marshal(what)
 	cmd := exec.CommandContext(ctx, p.Path, p.Args...)

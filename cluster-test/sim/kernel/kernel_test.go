@@ -8,9 +8,12 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"runtime"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -32,6 +35,7 @@ func TestWorld(t *testing.T) {
 		troubledDisk(t, a)
 		failedSyncs(t, a)
 		connections(t, w, a, b)
+		deadKeys(t)
 		w.Halt(func() { close(over) })
 	})
 	<-over
@@ -170,4 +174,33 @@ func connections(t *testing.T, w *World, a, b *Machine) {
 	if err := echo(b.PowerCut); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("after a power cut: %v", err)
 	}
+}
+
+// A map may be asked for the address of an object that the collector is just freeing.
+func deadKeys(t *testing.T) {
+	keys := map[uintptr]bool{}
+	for i := range uintptr(100) { // a small map does not hash
+		keys[i] = true
+	}
+	for range 20 {
+		var dead []uintptr
+		for i := range 64 {
+			dead = append(dead, uintptr(unsafe.Pointer(&make([]byte, 1<<16+i)[0])))
+		}
+		for before := collections(); collections() == before; {
+			garbage = make([]byte, 1<<10)
+		}
+		if slices.ContainsFunc(dead, func(address uintptr) bool { return keys[address] }) {
+			t.Error("the map has a key that nobody put")
+		}
+		runtime.GC()
+	}
+}
+
+var garbage []byte
+
+func collections() uint32 {
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return m.NumGC
 }
