@@ -72,13 +72,6 @@ func withOverlay(ctx context.Context, dir string, changed map[string]string, ver
 	return nil
 }
 
-// A run that takes more than this does not come to its end. Wall time counts for nothing: the machine may
-// be busy.
-const (
-	mostProcessor = 2 * time.Minute
-	mostMemory    = 6 << 30
-)
-
 // Endless is the rule that a run breaks if it has no result.
 const Endless = "the run comes to its end"
 
@@ -93,12 +86,19 @@ func (p Program) Run(ctx context.Context, what plan.Plan) (r plan.Result, took t
 		a.Cloneflags = syscall.CLONE_NEWUSER
 		a.UidMappings, a.GidMappings = []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}}, []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}}
 	}
+	pulses, err := os.CreateTemp(filepath.Dir(p.Path), "pulses")
+	if err != nil {
+		return r, 0, err
+	}
+	defer pulses.Close()
+	defer os.Remove(pulses.Name())
+	cmd.ExtraFiles = []*os.File{pulses}
 	runtime.LockOSThread() // the child dies with the thread that has started it
 	defer runtime.UnlockOSThread()
 	if err := cmd.Start(); err != nil {
 		return r, 0, fmt.Errorf("start the simulation in namespaces of its own; that takes root, or user namespaces (sysctl user.max_user_namespaces): %w", err)
 	}
-	err = wait(cmd)
+	err = wait(cmd, pulses)
 	took = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	lines := json.NewDecoder(&out)
 	switch {
@@ -113,25 +113,4 @@ func (p Program) Run(ctx context.Context, what plan.Plan) (r plan.Result, took t
 		r.Violations = []plan.Violation{{Recipe: "progress", Rule: Endless, Text: fmt.Sprint(err, ": ", first)}}
 	}
 	return r, took, nil
-}
-
-// wait has the process print its goroutines and end, if it takes too much.
-func wait(cmd *exec.Cmd) error {
-	ended := make(chan error)
-	go func() { ended <- cmd.Wait() }()
-	for {
-		select {
-		case err := <-ended:
-			return err
-		case <-time.After(time.Second):
-		}
-		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", cmd.Process.Pid))
-		var user, system, pages int64
-		if f := strings.Fields(string(stat)); len(f) > 23 {
-			fmt.Sscan(f[13]+" "+f[14]+" "+f[23], &user, &system, &pages)
-		}
-		if time.Duration(user+system)*10*time.Millisecond > mostProcessor || pages*int64(os.Getpagesize()) > mostMemory {
-			cmd.Process.Signal(syscall.SIGQUIT)
-		}
-	}
 }

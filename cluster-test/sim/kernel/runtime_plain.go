@@ -25,3 +25,4 @@ func setPID(int)                  {}
 func freeze(int, bool)            {}
 func bury(int)                    {}
 func setWall(int, int64)          {}
+func pulse(uintptr)               {}

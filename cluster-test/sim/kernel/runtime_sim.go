@@ -24,3 +24,4 @@ func setPID(p int)                  { runtime.SimSetProc(p) }
 func freeze(p int, frozen bool)     { runtime.SimFreeze(p, frozen) }
 func bury(p int)                    { runtime.SimBury(p) }
 func setWall(p int, ahead int64)    { runtime.SimWall(p, ahead) }
+func pulse(fd uintptr)              { runtime.SimPulse(fd) }

@@ -41,6 +41,10 @@ func Run(seed uint64, main func(*World)) {
 	})
 }
 
+// Pulse has one byte written to the descriptor after every 10,000 turns of goroutines. So another process
+// can measure the work of a world, and gets the same figure on each machine. Call it before Run.
+func Pulse(fd uintptr) { pulse(fd) }
+
 // Now is the age of the world. Each call returns a later time.
 func (w *World) Now() time.Duration { return time.Since(w.began) }
 
