@@ -26,7 +26,8 @@ type control struct{ *Node }
 //	GET /v1/events            server-sent events; Last-Event-ID or ?after=ID
 //	                          resumes, ?follow=false ends after the backlog
 //	GET /livez                200 while Node.Healthy returns nil
-//	GET /readyz               200 if a linearizable read succeeds within 2 s;
+//	GET /readyz               200 if a linearizable read succeeds within 2 s, or
+//	                          while a member that reads slowly keeps its quorum;
 //	                          ?settled=true: if Node.Settled returns nil by then
 //	GET /v1/elections, …      see package api
 //	POST /v1/locks/NAME, …    see api.Holds
@@ -102,7 +103,7 @@ func (n control) serveLive(w http.ResponseWriter, r *http.Request) {
 func (n control) serveReady(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), api.ReadyTimeout)
 	defer cancel()
-	ready := n.Ready
+	ready := n.core.Probe
 	if r.URL.Query().Get("settled") == "true" {
 		ready = n.Settled
 	}

@@ -83,7 +83,7 @@ func (s *app) waits() *problem.Problem {
 		Do: "start the other machines, without data of their own; if they are gone for good, take them out of join and restart this node"}
 }
 
-// ready is Ready, for the callers of the application.
+// ready is Probe, for the callers of the application.
 func (s *app) ready(ctx context.Context) error {
 	if shut, _ := s.n.gate.Shut(); shut {
 		return errors.New("too few machines have joined the restored data")
@@ -91,5 +91,5 @@ func (s *app) ready(ctx context.Context) error {
 	if s.namespace.Import() != appwall.ImportThere {
 		return errors.New("the cluster does not have the import")
 	}
-	return s.n.Ready(ctx)
+	return s.n.Probe(ctx)
 }

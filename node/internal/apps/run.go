@@ -38,7 +38,7 @@ type Node interface {
 	Machines() int
 	Member() *embed.Member
 	Etcd() *clientv3.Client
-	Ready(context.Context) error
+	Probe(context.Context) error
 	Settled(context.Context) error
 	Healthy(context.Context) error
 	API(streams api.Capacity) api.API

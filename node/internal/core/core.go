@@ -144,6 +144,18 @@ func (n *Core) Ready(ctx context.Context) error {
 	}
 }
 
+// Probe is Ready for a caller that waits only a short time, which a read of a slow member may outlast.
+// Such a member passes while it keeps its quorum. That is safe, since it then confirms the quorum by
+// reads, one after the other, and loses it if one has no answer for three seconds.
+func (n *Core) Probe(ctx context.Context) error {
+	if m := n.Member(); m != nil && m.Slow() {
+		if fact, _ := n.Router.Majority(); fact.Lost == nil {
+			return nil
+		}
+	}
+	return n.Ready(ctx)
+}
+
 // AwaitService waits until the new member serves: scripts ask for the status right after a restore.
 // A member that is alone elects itself in milliseconds. If its disk hangs, the status says so.
 func (n *Core) AwaitService() {
