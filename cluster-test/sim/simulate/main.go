@@ -39,7 +39,7 @@ func main() {
 	must(out.Encode(p))
 	must(syscall.Mount("none", root, "tmpfs", 0, "size=8g"))
 
-	kernel.Pulse(3) // the first descriptor after the standard ones
+	kernel.Pulse(3)                // the first descriptor after the standard ones
 	over := make(chan plan.Result) // made outside the simulation, like the goroutine of the profile
 	go kernel.Run(p.Seed, func(w *kernel.World) {
 		play := site.Play
