@@ -64,43 +64,8 @@ func spoil(t *testing.T, c *nodetest.Machines, i int, change func([]byte) []byte
 }
 
 func flipPrice(db []byte) []byte { return bytes.ReplaceAll(db, []byte(price), []byte("@"+price[1:])) }
-func cutShort(db []byte) []byte  { return db[:len(db)/8] }
 
 func follower(c *nodetest.Machines) int { return (c.Leader() + 1) % len(c.Nodes()) }
-
-// One of three heals and keeps its old data. The second damage of the day waits for a person, while other members
-// serve the node.
-func TestDamagedMemberHeals(t *testing.T) {
-	c, ctx := priced(t, 3, node.Config{})
-	i := follower(c)
-	was := c.Node(i).Status().Etcd.MemberID
-	votesAnew := func(n *node.Node) {
-		eventually(t, "it votes under a new ID", n, func() bool {
-			s := n.Status()
-			return s.Etcd.MemberID != "" && s.Etcd.MemberID != was && roles(n)[s.Name] == "voter" && s.ServedBy == "" && len(s.Problems) == 0
-		})
-		if was = n.Status().Etcd.MemberID; priceOn(ctx, n) != price {
-			t.Errorf("it reads %q", priceOn(ctx, n))
-		}
-		put(t, ctx, n)
-	}
-	n := spoil(t, c, i, flipPrice)
-	votesAnew(n)
-	healed, _ := filepath.Glob(filepath.Join(c.Config(i).DataDir, "kept-*"))
-	if len(healed) != 1 || n.Status().Healed == nil {
-		t.Fatalf("kept: %q, healed at %v", healed, n.Status().Healed)
-	}
-
-	n = spoil(t, c, i, cutShort)
-	shows(t, n, "data-damaged", "less than a day ago", "peer join --give-up-data")
-	put(t, ctx, n)
-	eventually(t, "the command works", n, func() bool { return n.GiveUpData(ctx) == nil })
-	votesAnew(n)
-	eventually(t, "only the data of the healing stays", n, func() bool {
-		kept, _ := filepath.Glob(filepath.Join(c.Config(i).DataDir, "kept-*"))
-		return len(kept) == 1 && kept[0] == healed[0]
-	})
-}
 
 // A member that may not heal makes the cluster refuse writes, until a person gives its data up.
 func TestDamagedMemberWaitsForPerson(t *testing.T) {

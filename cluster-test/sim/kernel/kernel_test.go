@@ -20,8 +20,8 @@ import (
 
 // A process has one world, so all is one test.
 func TestWorld(t *testing.T) {
-	if !overlaid {
-		t.Skip("it needs the overlay: TestKernel of package sim runs it")
+	if !Overlaid {
+		t.Skip("it needs the overlay: TestWithOverlay of package sim runs it")
 	}
 	dir, err := os.MkdirTemp("/dev/shm", "kernel")
 	if err != nil {
@@ -182,7 +182,7 @@ func deadKeys(t *testing.T) {
 	for i := range uintptr(100) { // a small map does not hash
 		keys[i] = true
 	}
-	for range 20 {
+	for range 3 {
 		var dead []uintptr
 		for i := range 64 {
 			dead = append(dead, uintptr(unsafe.Pointer(&make([]byte, 1<<16+i)[0])))

@@ -6,7 +6,8 @@ import "unsafe"
 
 // Without the overlay the package only compiles, so that vet and the linter can read it.
 
-const overlaid = false
+// Overlaid says whether this build has the overlay, which Run needs.
+const Overlaid = false
 
 type call struct {
 	Trap  uintptr

@@ -9,7 +9,8 @@ import (
 
 // The names that the overlay adds to the standard library.
 
-const overlaid = true
+// Overlaid says whether this build has the overlay, which Run needs.
+const Overlaid = true
 
 type call = syscall.SimCall
 

@@ -62,6 +62,16 @@ func TestKeep(t *testing.T) {
 	wants(t, "what is of another cluster, or was put aside by a person, stays", list(), other...)
 }
 
+// The data of the last healing outlasts the rejoin.
+func TestHealedDataStays(t *testing.T) {
+	const healed = "kept-ab-20261222T090000Z/" + healedName
+	dir, list := tree(t, healed, "kept-ab-20261223T090000Z/member/snap/db")
+	if err := (Dir{Path: dir}).ForgetKept(0xab); err != nil {
+		t.Fatal(err)
+	}
+	wants(t, "kept", list(), healed)
+}
+
 // Reset moves what is the node's, and goes on where it was cut short.
 func TestReset(t *testing.T) {
 	dir, list := tree(t, "data/etcd/member/snap/db", "data/leases.json", "data/state.json", "data/lock", "data/snapshots/1.db", "data/notes", "fast/wal/0.wal")

@@ -1,0 +1,64 @@
+//go:build linux && amd64
+
+package scenes
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/quorate/quorate/node"
+)
+
+// One of three heals and keeps its old data. The second damage of the day waits for a person, while other members
+// serve the node.
+func damagedMemberHeals(s *site) {
+	const price = "AMOUNT-1000"
+	s.three(node.Config{})
+	m := s.first(false)
+	put := func(ctx context.Context) error { _, err := m.Etcd().Put(ctx, "other", "v"); return err }
+	s.on(m, func(ctx context.Context) error { _, err := m.Etcd().Put(ctx, "price", price); return err })
+	was := m.Status().Etcd.MemberID
+	spoil := func(change func([]byte) []byte) {
+		s.on(m, func(context.Context) error {
+			path, closed := m.cfg.DataDir+"/etcd/member/snap/db", m.Close()
+			db, err := os.ReadFile(path)
+			return errors.Join(closed, err, os.WriteFile(path, change(db), 0o600))
+		})
+		m.proc.Kill()
+		s.start(m)
+	}
+	votesAnew := func() (kept []string) {
+		s.within(time.Minute, "it has a new ID", func() bool { return !slices.Contains([]string{"", was}, m.Status().Etcd.MemberID) })
+		s.inOrder()
+		was = m.Status().Etcd.MemberID
+		s.on(m, func(ctx context.Context) error {
+			r, err := m.Etcd().Get(ctx, "price")
+			s.want(err == nil && len(r.Kvs) == 1 && string(r.Kvs[0].Value) == price, "it reads %v: %v", r, err)
+			return put(ctx)
+		})
+		time.Sleep(30 * time.Second) // it deletes the data that it no longer needs
+		kept, _ = filepath.Glob(m.cfg.DataDir + "/kept-*")
+		return kept
+	}
+
+	spoil(func(db []byte) []byte { return bytes.ReplaceAll(db, []byte(price), []byte("@"+price[1:])) })
+	healed := votesAnew()
+	s.want(len(healed) == 1 && m.Status().Healed != nil, "kept: %q, healed at %v", healed, m.Status().Healed)
+
+	spoil(func(db []byte) []byte { return db[:3584] })
+	s.within(30*time.Second, "it asks for a person", func() bool {
+		return slices.ContainsFunc(m.Status().Problems, func(p node.Problem) bool {
+			return p.Code == "data-damaged" && strings.Contains(p.What+p.Why+p.Do, "less than a day ago") && strings.Contains(p.Do, "peer join --give-up-data")
+		})
+	})
+	s.on(m, put)
+	s.on(m, m.GiveUpData)
+	kept := votesAnew()
+	s.want(slices.Equal(kept, healed), "kept: %q; only %q should stay", kept, healed)
+}
