@@ -249,7 +249,7 @@ func (w *World) Shortage() Shortage {
 	q := &w.quota
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.now().Sub(q.shortAt) >= history || q.short == OverQuota && !q.over(q.refused) {
+	if q.now().Sub(q.shortAt) >= history || q.short == OverQuota && !q.over(q.refused) || q.short == StoreFull && q.refused <= q.room {
 		return NoShortage
 	}
 	return q.short

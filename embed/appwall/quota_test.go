@@ -63,6 +63,24 @@ func TestQuotaIsFreedInTime(t *testing.T) {
 	}
 }
 
+// The shortage of a full database ends when a later write finds room for the refused one.
+func TestFullStoreIsFreed(t *testing.T) {
+	now, inUse := time.Unix(1, 0), int64(0)
+	w := &World{quota: quota{most: 1000, apart: inBackground, now: func() time.Time { return now },
+		count: func(context.Context) (int64, error) { return 0, nil },
+		fill:  func(context.Context) (int64, int64, error) { return inUse, 400, nil }}}
+	for _, step := range []struct {
+		inUse, cost int64
+		fits        bool
+		want        Shortage
+	}{{290, 50, false, StoreFull}, {290, 1, true, StoreFull}, {100, 1, true, NoShortage}} {
+		now, inUse = now.Add(time.Second), step.inUse
+		if err := w.quota.take(t.Context(), step.cost); (err == nil) != step.fits || w.Shortage() != step.want {
+			t.Errorf("%+v: %v, and the shortage is %d", step, err, w.Shortage())
+		}
+	}
+}
+
 func inBackground(do func(context.Context)) { go do(context.Background()) }
 
 // In a large store no write that fits waits for a count, and counts are rare until the quota gets near.
