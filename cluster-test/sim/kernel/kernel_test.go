@@ -182,7 +182,7 @@ func deadKeys(t *testing.T) {
 	for i := range uintptr(100) { // a small map does not hash
 		keys[i] = true
 	}
-	for range 3 {
+	for range 20 {
 		var dead []uintptr
 		for i := range 64 {
 			dead = append(dead, uintptr(unsafe.Pointer(&make([]byte, 1<<16+i)[0])))
