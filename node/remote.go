@@ -169,7 +169,7 @@ func (r Remote) runs(ctx context.Context) error {
 	return nil
 }
 
-// ready returns nil if the remote node is [Node.Ready].
+// ready returns nil if the remote node has its quorum, as /readyz tells.
 func (r Remote) ready(ctx context.Context) error {
 	if err := r.runs(ctx); err != nil {
 		return err
