@@ -45,7 +45,8 @@ func TestLostBoxAfterNewSecret(t *testing.T) {
 	boxes := pairedBoxes(t, 2, nil)
 	a, b, ctx := boxes[0], boxes[1], patient(t)
 	a.put(t, "k", "shared")
-	b.await(t, "the note of its last write", func() bool { _, at := b.core.Dir.LastWrite(); return !at.IsZero() })
+	shared := a.core.Member().Revision() // the voter does not wait for its copy
+	b.await(t, "the note of that write", func() bool { noted, _ := b.core.Dir.LastWrite(); return noted >= shared })
 	b.Close()
 	_, stored := b.core.Dir.LastWrite()
 	a.put(t, "k", "only on a")
