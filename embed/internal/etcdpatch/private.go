@@ -37,7 +37,7 @@ type Private struct {
 }
 
 // Tested is the version of etcd that has all these fields.
-const Tested = "3.7.3"
+const Tested = "3.7.5"
 
 // GuardsLeases reports whether the member can keep a paused leader from ending leases early.
 func (p Private) GuardsLeases() bool { return p.Raft != nil && p.Lessor != nil && p.Expired != nil }
