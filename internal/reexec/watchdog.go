@@ -3,8 +3,8 @@
 package reexec
 
 import (
-	"errors"
-	"io"
+	"cmp"
+	"fmt"
 	"os"
 	"os/exec"
 	"slices"
@@ -20,8 +20,9 @@ type Watchdog struct {
 	cmd     *exec.Cmd // nil if there is none
 	orders  *os.File
 	started time.Time
-	again   int  // how often it may still be replaced
-	acted   bool // one of them has sent signals
+	again   int   // how often it may still be replaced
+	absent  error // why there is none
+	acted   bool  // one of them has sent signals
 }
 
 // endMost is how long a watchdog may take to end. One that somebody has stopped never ends, and the lock
@@ -31,7 +32,8 @@ const endMost = 5 * time.Second
 // Watch starts the watchdog of a run. That may happen before the run has any process.
 func Watch(r Run) (*Watchdog, error) {
 	w := &Watchdog{run: r, again: 10}
-	return w, w.start()
+	w.absent = w.start()
+	return w, w.absent
 }
 
 func (w *Watchdog) start() error {
@@ -54,34 +56,51 @@ func (w *Watchdog) start() error {
 		return err
 	}
 	w.cmd, w.orders = cmd, out
-	io.WriteString(out, order{run: w.run}.String()) // the mark, in case this process dies before it knows the group
-	return nil
+	return w.send(order{run: w.run}.String()) // the mark, in case this process dies before it knows the group
 }
 
 // Tell says what the watchdog must do if no further order comes: TERM at the time term, and KILL at
 // the time kill. The zero time stands for never. If this process ends, the run is killed at once.
-func (w *Watchdog) Tell(group int, term, kill time.Time) {
-	if w.cmd == nil && w.again > 0 && time.Since(w.started) > time.Second {
-		w.again--
-		w.start()
-	}
+//
+// A watchdog that takes no orders is replaced, at most once a second. An error says that no watchdog has the order.
+func (w *Watchdog) Tell(group int, term, kill time.Time) error {
 	w.run.Group = group
-	if w.cmd == nil {
-		return
+	line := order{w.run, instant(term), instant(kill)}.String()
+	if w.cmd != nil {
+		w.absent = w.send(line)
 	}
-	w.orders.SetWriteDeadline(time.Now().Add(time.Millisecond)) // a stopped watchdog reads nothing
-	if _, err := io.WriteString(w.orders, order{w.run, instant(term), instant(kill)}.String()); errors.Is(err, syscall.EPIPE) {
-		w.end() // somebody has killed it
+	mayReplace := w.again > 0 && time.Since(w.started) > time.Second
+	if w.cmd == nil && mayReplace {
+		w.again--
+		w.absent = w.start()
+		if w.absent == nil {
+			w.absent = w.send(line)
+		}
 	}
+	return w.absent
+}
+
+// send gives the watchdog a line. If that fails, somebody has killed or stopped the watchdog, and send ends it.
+//
+// The write has no time limit, which a pause of this process could use up. It needs none: the pipe does not block,
+// and takes a short line whole or not at all.
+func (w *Watchdog) send(line string) error {
+	var refused error
+	pipe, err := w.orders.SyscallConn()
+	if err == nil {
+		err = pipe.Control(func(fd uintptr) { _, refused = syscall.Write(int(fd), []byte(line)) })
+	}
+	if err := cmp.Or(err, refused); err != nil {
+		w.cmd.Process.Kill() // first, since a watchdog whose pipe is closed kills the run
+		w.end()
+		return fmt.Errorf("the watchdog was killed or stopped, and takes no orders: %w", err)
+	}
+	return nil
 }
 
 // Stop ends the watchdog when the run is over, and tells whether it had sent signals.
 func (w *Watchdog) Stop() (acted bool) {
-	if w.cmd != nil {
-		w.orders.SetWriteDeadline(time.Now().Add(time.Second))
-		if _, err := io.WriteString(w.orders, over); err != nil {
-			w.cmd.Process.Kill()
-		}
+	if w.cmd != nil && w.send(over) == nil {
 		w.end()
 	}
 	return w.acted

@@ -3,6 +3,8 @@
 package reexec
 
 import (
+	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -82,6 +84,8 @@ func wrapped(how string) int {
 func TestMain(m *testing.M) {
 	switch how := os.Getenv("WRAPPED"); how {
 	case "":
+	case "orders":
+		os.Exit(giveOrders())
 	case "first":
 		os.Exit(first())
 	default:
@@ -200,4 +204,74 @@ func TestNestedMarks(t *testing.T) {
 	if want := "QUORATE_RUN=" + outer.Mark + ":" + inner.Mark; env[len(env)-1] != want {
 		t.Errorf("%q does not end with %s", env, want)
 	}
+}
+
+// giveOrders is a process that gives orders and reads them back, until its input ends or an order is missing.
+func giveOrders() int {
+	in, out, err := os.Pipe()
+	if err != nil {
+		panic(err)
+	}
+	go func() {
+		io.Copy(io.Discard, os.Stdin)
+		os.Exit(0)
+	}()
+	fmt.Println()
+	w := &Watchdog{cmd: new(exec.Cmd), orders: out}
+	for line := make([]byte, 100); ; {
+		w.Tell(1, time.Time{}, time.Time{})
+		syscall.Write(descriptor(out), []byte{0}) // so that the read never waits
+		if n, _ := in.Read(line); n < 2 {
+			return 1
+		}
+	}
+}
+
+// descriptor is File.Fd, but leaves the file non-blocking.
+func descriptor(f *os.File) (n int) {
+	raw, _ := f.SyscallConn()
+	raw.Control(func(fd uintptr) { n = int(fd) })
+	return n
+}
+
+// No order is lost, wherever the process that gives it is paused.
+func TestOrdersOfAPausedProcess(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	c := exec.Command(os.Args[0])
+	c.Env = append(os.Environ(), "WRAPPED=orders")
+	in, _ := c.StdinPipe()
+	out, _ := c.StdoutPipe()
+	if err := c.Start(); err != nil {
+		t.Fatal(err)
+	}
+	out.Read(make([]byte, 1))
+	for range 500 {
+		c.Process.Signal(syscall.SIGSTOP)
+		time.Sleep(3 * time.Millisecond)
+		c.Process.Signal(syscall.SIGCONT)
+		time.Sleep(200 * time.Microsecond)
+	}
+	in.Close()
+	if err := c.Wait(); err != nil {
+		t.Errorf("an order was not sent: %v", err)
+	}
+}
+
+// A watchdog that reads nothing does not block the caller, who hears that the run is unwatched.
+func TestOrderThatIsNotTaken(t *testing.T) {
+	run, _ := NewRun(nil)
+	w, err := Watch(run)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Stop()
+	w.again = 0
+	w.cmd.Process.Signal(syscall.SIGSTOP)
+	for range 1 << 20 {
+		if w.Tell(0, time.Time{}, time.Time{}) != nil {
+			return
+		}
+	}
+	t.Error("no order has failed")
 }

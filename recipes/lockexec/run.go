@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"sync"
 	"syscall"
 	"time"
 
@@ -33,7 +34,7 @@ type Options struct {
 	Signals <-chan os.Signal
 
 	// Unwatched, if not nil, is told why there is no watchdog: then some of what cmd starts goes on
-	// if this process is killed.
+	// if this process is killed. It is called once at most, also if the watchdog is lost while cmd runs.
 	Unwatched func(error)
 
 	background bool // what outlives the command is left alone
@@ -129,13 +130,15 @@ func execute(ctx context.Context, h hold, cmd *exec.Cmd, o Options) (exit int, d
 	if !time.Now().Before(deadline) {
 		return -1, false, fmt.Errorf("run %s: no time is left: the lease has ended, or its deadline is not known, because the disk does not answer or refuses writes: %w", cmd.Path, recipes.ErrLost)
 	}
-	g := group{grace: o.Grace, stopGrace: o.StopGrace, background: o.background}
+	g := group{grace: o.Grace, stopGrace: o.StopGrace, background: o.background, unwatched: o.Unwatched}
 	g.Run, cmd.Env = reexec.NewRun(environment(cmd))
 	ownGroup(cmd)
 	g.dog, err = reexec.Watch(g.Run)
 	if err != nil && o.Unwatched != nil {
+		g.unwatched = nil
 		o.Unwatched(err)
 	}
+	defer g.reporting.Wait()
 	defer g.dog.Stop()
 	// This process may be paused as soon as the command runs. The watchdog then finds it by its mark.
 	g.tell(situation{deadline: deadline})
@@ -214,11 +217,13 @@ func start(cmd *exec.Cmd) (<-chan error, error) {
 type group struct {
 	reexec.Run
 	dog        *reexec.Watchdog
+	unwatched  func(error) // Options.Unwatched, until it has been called
 	grace      time.Duration
-	stopGrace  time.Duration // 0: grace
-	background bool          // what outlives the command is left alone
-	cancelled  bool          // ctx ended before the group did
-	doubted    bool          // the group was ended because its lease was in doubt
+	reporting  sync.WaitGroup // the call of unwatched
+	stopGrace  time.Duration  // 0: grace
+	background bool           // what outlives the command is left alone
+	cancelled  bool           // ctx ended before the group did
+	doubted    bool           // the group was ended because its lease was in doubt
 }
 
 // watch does what decide says until no process of the group is left. It returns the result of
@@ -290,7 +295,18 @@ func (g *group) tell(s situation) {
 	if s.termed.IsZero() {
 		term = s.deadline.Add(-g.grace / 2)
 	}
-	g.dog.Tell(g.Group, term, s.deadline)
+	if err := g.dog.Tell(g.Group, term, s.deadline); err != nil {
+		g.report(err)
+	}
+}
+
+// report tells the caller once that there is no watchdog. The caller's function may block, as a write to a full
+// pipe does. So it runs apart from the loop that ends the command in time.
+func (g *group) report(err error) {
+	if unwatched := g.unwatched; unwatched != nil {
+		g.unwatched = nil
+		g.reporting.Go(func() { unwatched(err) })
+	}
 }
 
 // pass forwards a signal from the caller. A signal that ends the command also goes to its other
