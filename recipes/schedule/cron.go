@@ -222,7 +222,7 @@ const horizon = 45 * 366 * 24 * time.Hour
 func (c cron) Next(t time.Time) time.Time {
 	end := t.Add(horizon)
 	for from := t.Add(1).In(c.zone); from.Before(end); {
-		start, change := from.ZoneBounds()
+		start, change := zoneBounds(from)
 		until := change
 		if change.IsZero() || change.After(end) {
 			until = end
@@ -233,6 +233,18 @@ func (c cron) Next(t time.Time) time.Time {
 		from = until
 	}
 	return time.Time{}
+}
+
+// zoneBounds is t.ZoneBounds with an end that is after t, or zero. Where a zone's changes follow from a rule, Go ends
+// each year after 365 days. So on the last day of a leap year it reports an end that is past, though the offset holds
+// until midnight in UTC.
+func zoneBounds(t time.Time) (start, end time.Time) {
+	const day = 24 * time.Hour
+	start, end = t.ZoneBounds()
+	if !end.IsZero() && !end.After(t) {
+		end = t.Truncate(day).Add(day)
+	}
+	return start, end
 }
 
 // between returns the first time in [from, until), where no clock is changed since start.
