@@ -6,6 +6,7 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -28,33 +29,100 @@ What ` + "`peer status`, `Status().Problems`" + ` and the log show, by its code.
 running node knows: names, addresses, numbers. This page is made from the source.
 `
 
-// TestProblemsPage holds that the page has every problem that a node can show.
+// The parts of the page, in their order.
+const (
+	ofNode      = "A node"
+	ofSite      = "The program and the site"
+	ofZooKeeper = "The ZooKeeper port of an application"
+	ofForming   = "Forming and joining a cluster"
+)
+
+// A wording is one text of a code in the source.
+type wording struct {
+	dir, code, what, do string
+	refused             bool // it is an argument of problem.Refuse
+}
+
+// onlyErrors are the packages of a node whose problems are answers to requests.
+var onlyErrors = []string{"node/internal/api", "node/internal/appport", "node/internal/files", "node/internal/records"}
+
+// needsRow reports whether the wording stands where the problems of a status are written.
+func (w wording) needsRow() bool {
+	top, _, _ := strings.Cut(w.dir, "/")
+	return slices.Contains([]string{"node", "bootstrap", "zookeeper"}, top) && !slices.Contains(onlyErrors, w.dir) && !w.refused
+}
+
+func (w wording) part() string {
+	switch {
+	case problem.Is(w.code, problem.Advisory):
+		return ofSite
+	case strings.HasPrefix(w.dir, "zookeeper"):
+		return ofZooKeeper
+	case strings.HasPrefix(w.dir, "bootstrap"):
+		return ofForming
+	}
+	return ofNode
+}
+
+// wordingsOfTable returns the texts of all codes in the table. It fails the test for a code without a row, and
+// for a row without a text.
+func wordingsOfTable(t *testing.T) (all []wording) {
+	codes := problem.Codes()
+	elsewhere := map[string][]wording{}
+	err := filepath.WalkDir(".", func(dir string, d fs.DirEntry, err error) error {
+		if err != nil || !d.IsDir() {
+			return err
+		}
+		if slices.Contains([]string{".git", "cluster-test", "cmd", "examples", "testdata"}, d.Name()) {
+			return filepath.SkipDir
+		}
+		found, err := problemsOf(dir)
+		for _, w := range found {
+			switch {
+			case !w.needsRow():
+				elsewhere[w.code] = append(elsewhere[w.code], w)
+			case slices.Contains(codes, w.code):
+				all = append(all, w)
+			default:
+				t.Errorf("%s: the code %s has no row in internal/problem/table.go", dir, w.code)
+			}
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, code := range codes {
+		if slices.ContainsFunc(all, func(w wording) bool { return w.code == code }) {
+			continue
+		}
+		if elsewhere[code] == nil {
+			t.Errorf("the code %s has a row in internal/problem/table.go, and no text in the source", code)
+		}
+		all = append(all, elsewhere[code]...)
+	}
+	return all
+}
+
+// TestProblemsPage holds that the table and the page have every problem that a node can show.
 func TestProblemsPage(t *testing.T) {
+	rows := map[string][]string{}
+	for _, w := range wordingsOfTable(t) {
+		if blank(w.do) {
+			t.Errorf("%s: the page would have no advice for %s; give Do a text that the source knows", w.dir, w.code)
+		}
+		rows[w.part()] = append(rows[w.part()], fmt.Sprintf("| `%s` | %s | %s |\n", w.code, cell(w.what), cell(commands(w.do))))
+	}
 	var page strings.Builder
 	page.WriteString(problemsHead)
-	for _, part := range []struct {
-		title string
-		dirs  []string
-	}{
-		{"A node", append(below("node/internal", "address apps backup core datadir diagnosis env identity members pairer rekey replace served sockets takeover"), "node")},
-		{"The ZooKeeper port of an application", []string{"zookeeper"}},
-		{"Forming and joining a cluster", []string{"bootstrap", "bootstrap/rules", "bootstrap/gossip"}},
-	} {
-		fmt.Fprintf(&page, "\n## %s\n\n| code | what is wrong | what to do |\n|---|---|---|\n", part.title)
-		var rows []string
-		for _, dir := range part.dirs {
-			found, err := problemsOf(dir)
-			if err != nil {
-				t.Fatal(err)
-			}
-			rows = append(rows, found...)
+	for _, part := range []string{ofNode, ofSite, ofZooKeeper, ofForming} {
+		fmt.Fprintf(&page, "\n## %s\n\n", part)
+		if part == ofSite {
+			page.WriteString("The node works in spite of these, so `Health().Well` stays true, and no probe fails.\n\n")
 		}
-		slices.Sort(rows)
-		rows = slices.Compact(rows)
-		if len(rows) < 5 {
-			t.Errorf("only %d problems in %s", len(rows), part.dirs)
-		}
-		page.WriteString(strings.Join(rows, ""))
+		page.WriteString("| code | what is wrong | what to do |\n|---|---|---|\n")
+		slices.Sort(rows[part])
+		page.WriteString(strings.Join(slices.Compact(rows[part]), ""))
 	}
 	if *update {
 		if err := os.WriteFile(problemsPage, []byte(page.String()), 0o644); err != nil {
@@ -71,16 +139,9 @@ func TestProblemsPage(t *testing.T) {
 	}
 }
 
-func below(dir, names string) (dirs []string) {
-	for name := range strings.FieldsSeq(names) {
-		dirs = append(dirs, dir+"/"+name)
-	}
-	return dirs
-}
-
-// problemsOf are the rows of one package: each composite literal that has a What,
+// problemsOf are the wordings of one package: each call of problem.Refuse, and each composite literal that has a What,
 // with the Code beside it or the key of the map in which it stands.
-func problemsOf(dir string) ([]string, error) {
+func problemsOf(dir string) ([]wording, error) {
 	paths, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
 		return nil, err
@@ -95,7 +156,7 @@ func problemsOf(dir string) ([]string, error) {
 	if err := texts.read(filepath.Join(dir, "*.go"), ""); err != nil {
 		return nil, err
 	}
-	var rows []string
+	var rows []wording
 	for _, path := range paths {
 		if strings.HasSuffix(path, "_test.go") {
 			continue
@@ -113,10 +174,7 @@ func problemsOf(dir string) ([]string, error) {
 				if blank(do) {
 					do = texts.advice(l["Do"], enclosing(file, l["What"]))
 				}
-				if blank(do) {
-					return nil, fmt.Errorf("%s: the page would have no advice for %s; give Do a text that the source knows", path, code)
-				}
-				rows = append(rows, fmt.Sprintf("| `%s` | %s | %s |\n", code, cell(what), cell(commands(do))))
+				rows = append(rows, wording{dir: dir, code: code, what: what, do: do, refused: l["Err"] != nil})
 			}
 		}
 	}
@@ -148,6 +206,11 @@ func literals(file *ast.File) map[string][]map[string]ast.Expr {
 					text, _ := strconv.Unquote(key.Value)
 					visit(n.Value, text)
 					return false
+				}
+			case *ast.CallExpr:
+				if types.ExprString(n.Fun) == "problem.Refuse" {
+					own := constants{}.say(n.Args[1])
+					found[own] = append(found[own], map[string]ast.Expr{"Err": n.Args[0], "What": n.Args[2], "Do": n.Args[4]})
 				}
 			case *ast.CompositeLit:
 				fields := map[string]ast.Expr{}
@@ -182,6 +245,9 @@ func (c constants) read(pattern, prefix string) error {
 		return err
 	}
 	for _, path := range paths {
+		if strings.HasSuffix(path, "_test.go") {
+			continue
+		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 		if err != nil {
 			return err

@@ -1,6 +1,10 @@
 package node
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/quorate/quorate/internal/problem"
+)
 
 // Health is the summary of a Status. The status page, peer status and systemd's status line all
 // use it, so they never disagree.
@@ -9,7 +13,8 @@ type Health struct {
 	// "blocked" or "not running". It speaks of the whole site: a problem of another machine needs
 	// attention too.
 	Text string
-	// Well says that this node needs no action. Other machines may: see Elsewhere.
+	// Well says that this node needs no action. Other machines may: see Elsewhere. It stays true beside
+	// problems of the program or the site, such as a refused setting; docs/problems.md lists them.
 	Well bool
 	// Doubt says that raft still knows a leader, but too few voters answer. A leader without a
 	// majority steps down within an election time-out.
@@ -37,6 +42,7 @@ func (s Status) Health() Health {
 	has := func(code string) bool {
 		return slices.ContainsFunc(s.Problems, func(p Problem) bool { return p.Code == code })
 	}
+	unwell := slices.ContainsFunc(s.Problems, func(p Problem) bool { return !problem.Is(p.Code, problem.Advisory) })
 	h.Doubt = s.Quorum && has("no-quorum") && s.ServedBy == ""
 	switch {
 	case s.Phase == Waiting && has("unserved"): // the cluster exists, but this node has no member that could report a lack of quorum
@@ -47,9 +53,9 @@ func (s Status) Health() Health {
 		h.Text = "not running"
 	case !s.Quorum:
 		h.Text = "no quorum"
-	case len(s.Problems) > 0 || len(h.Missing) > 0: // a node of an older version reports a missing member only after ten seconds
+	case unwell || len(h.Missing) > 0: // a node of an older version reports a missing member only after ten seconds
 		h.Text = "needs attention"
-	case len(h.Elsewhere) > 0:
+	case len(s.Problems) > 0 || len(h.Elsewhere) > 0:
 		h.Text, h.Well = "needs attention", true
 	default:
 		h.Text, h.Well = "in order", true

@@ -64,7 +64,7 @@ func verdict(s Status) (text string, well, silent bool) {
 	case s.Phase != Running && s.Phase != Blocked:
 		return "Not in a cluster yet", false, false
 	}
-	return strings.ToUpper(h.Text[:1]) + h.Text[1:], h.Well && len(h.Elsewhere) == 0, false
+	return strings.ToUpper(h.Text[:1]) + h.Text[1:], h.Text == "in order", false
 }
 
 func memberCells(m MemberStatus, its MachineProblems, now time.Time) []page.Cell {

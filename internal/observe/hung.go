@@ -11,13 +11,15 @@ import (
 	"sync"
 	"time"
 	"unicode"
+
+	"github.com/quorate/quorate/internal/problem"
 )
 
 const (
-	// hangRow is the sort of the row by which a process tells its node of its hangs. Older nodes ignore it.
+	// hangRow is the sort of the row by which a process tells its node of its hangs and alerts.
 	hangRow = "hung"
-	// A process repeats that row while anything hangs. A process that was killed cannot say that its
-	// hangs are over, so the node forgets a row that is not repeated.
+	// A process repeats that row while it has any. A process that was killed cannot say that
+	// they are over, so the node forgets a row that is not repeated.
 	hangRepeat = 5 * time.Second
 	hangKept   = 3 * hangRepeat
 
@@ -38,15 +40,20 @@ type Hang struct {
 // Tidy returns the hang with texts that are bounded and safe to print.
 func (h Hang) Tidy() Hang {
 	for _, text := range []*string{&h.Kind, &h.Name, &h.Owner} {
-		*text = strings.Map(func(r rune) rune {
-			if !unicode.IsPrint(r) {
-				return unicode.ReplacementChar
-			}
-			return r
-		}, strings.ToValidUTF8((*text)[:min(len(*text), longestName)], ""))
+		*text = printable(*text, longestName)
 	}
 	h.Count, h.Age = max(h.Count, 1), max(h.Age, 0)
 	return h
+}
+
+// printable returns the first most bytes of a text, without control characters.
+func printable(text string, most int) string {
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return unicode.ReplacementChar
+		}
+		return r
+	}, strings.ToValidUTF8(text[:min(len(text), most)], ""))
 }
 
 // Watch observes a callback that is about to get ctx. It hangs if it still runs more than ttl after ctx has
@@ -108,33 +115,46 @@ func (c *callback) end() {
 	}
 }
 
-// hangs is the part of a Meter that knows which callbacks hang.
-type hangs struct {
+// troubles is the part of a Meter that knows which callbacks hang, and which alerts are set.
+type troubles struct {
 	mu     sync.Mutex
 	own    map[*callback]bool
-	untold bool                  // the next Take has a row
-	id     string                // names that row, since two clients may have one owner
-	others map[string]heardHangs // by the name of the row
+	alerts map[*Alert][]problem.Problem
+	untold bool                // the next Take has a row
+	id     string              // names that row, since two clients may have one owner
+	others map[string]heardRow // by the name of the row
 }
 
-type heardHangs struct {
-	list []Hang
-	at   time.Time
+type heardRow struct {
+	list   []Hang
+	alerts []problem.Problem
+	at     time.Time
 }
 
 func (m *Meter) noteHang(c *callback, hangs bool) {
 	if m == nil {
 		return
 	}
-	h := &m.hangs
-	h.mu.Lock()
-	if h.own == nil {
-		h.own, h.id = map[*callback]bool{}, rand.Text()
+	m.note(func(t *troubles) {
+		delete(t.own, c)
+		if hangs {
+			t.own[c] = true
+		}
+	})
+}
+
+// note changes the troubles of this process, and makes their row due.
+func (m *Meter) note(change func(*troubles)) {
+	t := &m.troubles
+	t.mu.Lock()
+	if t.own == nil {
+		t.id = rand.Text()
+		t.own = map[*callback]bool{}
+		t.alerts = map[*Alert][]problem.Problem{}
 	}
-	if h.own[c], h.untold = true, true; !hangs {
-		delete(h.own, c)
-	}
-	h.mu.Unlock()
+	change(t)
+	t.untold = true
+	t.mu.Unlock()
 	m.move()
 }
 
@@ -143,12 +163,12 @@ func (m *Meter) Hangs() []Hang {
 	if m == nil {
 		return nil
 	}
-	m.hangs.mu.Lock()
-	defer m.hangs.mu.Unlock()
-	return m.hangs.listLocked()
+	m.troubles.mu.Lock()
+	defer m.troubles.mu.Unlock()
+	return m.troubles.listLocked()
 }
 
-func (h *hangs) listLocked() []Hang {
+func (h *troubles) listLocked() []Hang {
 	if h.forgetLocked(); len(h.own)+len(h.others) == 0 {
 		return nil
 	}
@@ -173,36 +193,41 @@ func (h *hangs) listLocked() []Hang {
 	return all[:min(len(all), MostHangs)]
 }
 
-func (h *hangs) forgetLocked() {
-	maps.DeleteFunc(h.others, func(_ string, heard heardHangs) bool { return time.Since(heard.at) > hangKept })
+func (h *troubles) forgetLocked() {
+	maps.DeleteFunc(h.others, func(_ string, heard heardRow) bool { return time.Since(heard.at) > hangKept })
 }
 
 // take returns the row for the node, if one is due. The row has the whole list, so a lost one does no harm.
-func (h *hangs) take() []Row {
+func (h *troubles) take() []Row {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !h.untold {
 		return nil
 	}
 	h.untold = false
-	return []Row{{What: hangRow, Name: h.id, Hung: new(append([]Hang{}, h.listLocked()...))}}
+	return []Row{{What: hangRow, Name: h.id, Hung: new(append([]Hang{}, h.listLocked()...)), Alerts: new(h.alertsLocked())}}
 }
 
 // add takes such a row of another process.
-func (h *hangs) add(r Row) {
+func (h *troubles) add(r Row) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.forgetLocked()
 	delete(h.others, r.Name)
-	if r.Hung == nil || len(*r.Hung) == 0 || len(h.others) >= mostProcesses {
+	heard := heardRow{at: time.Now()}
+	if r.Hung != nil {
+		for _, one := range (*r.Hung)[:min(len(*r.Hung), MostHangs)] {
+			heard.list = append(heard.list, one.Tidy())
+		}
+	}
+	if r.Alerts != nil {
+		heard.alerts = accepted(*r.Alerts)
+	}
+	if len(heard.list)+len(heard.alerts) == 0 || len(h.others) >= mostProcesses {
 		return
 	}
-	heard := heardHangs{at: time.Now()}
-	for _, one := range (*r.Hung)[:min(len(*r.Hung), MostHangs)] {
-		heard.list = append(heard.list, one.Tidy())
-	}
 	if h.others == nil {
-		h.others = map[string]heardHangs{}
+		h.others = map[string]heardRow{}
 	}
 	h.others[r.Name] = heard
 }

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 	"unicode/utf8"
+
+	"github.com/quorate/quorate/internal/problem"
 )
 
 // What a series measures.
@@ -43,11 +45,11 @@ type Meter struct {
 	// Moved, if set, is called at the first change after Take. It must not block.
 	Moved func()
 
-	moved  atomic.Bool
-	mu     sync.RWMutex
-	series map[about]*Series
-	names  map[string]int // how many series each sort has
-	hangs  hangs
+	moved    atomic.Bool
+	mu       sync.RWMutex
+	series   map[about]*Series
+	names    map[string]int // how many series each sort has
+	troubles troubles
 }
 
 // A Series has the figures of one name. A nil Series measures nothing.
@@ -66,7 +68,8 @@ type Row struct {
 	Buckets [len(Bounds) + 1]uint64 `json:"buckets"` // each time is in one bucket
 	Micros  uint64                  `json:"micros"`  // the sum of the times
 
-	Hung *[]Hang `json:"hung,omitempty"` // only in a row about hangs, which has no figures
+	Hung   *[]Hang            `json:"hung,omitempty"`   // only in a row about hangs, which has no figures
+	Alerts *[]problem.Problem `json:"alerts,omitempty"` // likewise
 }
 
 // Label returns a name as valid UTF-8, which the labels of metrics and the names of spans must be.
@@ -136,7 +139,7 @@ func (m *Meter) Rows() []Row { return m.rows((*atomic.Uint64).Load) }
 func (m *Meter) Take() []Row {
 	m.moved.Store(false) // first, so that no change is left without a call of Moved
 	all := m.rows(func(n *atomic.Uint64) uint64 { return n.Swap(0) })
-	return slices.DeleteFunc(append(all, m.hangs.take()...), func(r Row) bool { return r == Row{What: r.What, Name: r.Name} })
+	return slices.DeleteFunc(append(all, m.troubles.take()...), func(r Row) bool { return r == Row{What: r.What, Name: r.Name} })
 }
 
 func (m *Meter) rows(read func(*atomic.Uint64) uint64) (all []Row) {
@@ -158,7 +161,7 @@ func (m *Meter) rows(read func(*atomic.Uint64) uint64) (all []Row) {
 // Add adds what another process has measured. It ignores a sort of series that it does not know.
 func (m *Meter) Add(r Row) {
 	if r.What == hangRow {
-		m.hangs.add(r)
+		m.troubles.add(r)
 	}
 	if !slices.Contains([]string{Items, Messages, Waits, Holds}, r.What) {
 		return

@@ -47,6 +47,7 @@ func (n *Core) Facts() diagnosis.Facts {
 	}
 	f.TTL, f.LeastTTL = n.cfg.TTL, diagnosis.LeastTTL(s.Config.Timing.Tick, s.Config.Timing.Election)
 	f.Address, f.Hung = n.address.Problem(), n.cfg.Meter.Hangs()
+	f.Alerts = n.cfg.Meter.Alerts()
 	n.monitor.addTo(&f)
 	if ps := n.own.problems.Load(); ps != nil {
 		f.Urgent = slices.Clone(*ps)

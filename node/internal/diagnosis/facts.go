@@ -65,6 +65,7 @@ type Facts struct {
 
 	// Of the work on this machine:
 	Hung       []observe.Hang
+	Alerts     []problem.Problem // what the running recipes report
 	Starvation Starvation
 
 	// Of the certificates:

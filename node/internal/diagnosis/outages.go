@@ -153,20 +153,12 @@ func (f Facts) outages() (ps []problem.Problem) {
 	return ps
 }
 
-// doomed has the problems of a member that still runs, but on which the cluster must not count.
-var doomed = map[string]string{
-	"space-low":   "its disk is nearly full",
-	"data-gone":   "its data is gone",
-	"data-shared": "another process uses its data",
-	"member-dead": "it has ended",
-}
-
 // broken returns, by node ID, why members do not work. The leader may still count them as up to date.
 func (f Facts) broken(s Status) map[string]string {
 	why := map[string]string{}
 	note := func(id string, ps []problem.Problem) {
 		for _, p := range ps {
-			why[id] = cmp.Or(why[id], doomed[p.Code])
+			why[id] = cmp.Or(why[id], problem.RowOf(p.Code).Unfit)
 		}
 	}
 	for i := range f.Driver.Nodes {

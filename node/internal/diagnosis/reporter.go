@@ -132,7 +132,7 @@ func (s youngProblems) lasting(ps []problem.Problem, transient func(code string)
 // transient reports whether the problem concerns other nodes, and this node is not blocked. Damage
 // does not pass, even if it is mended within a second.
 func (f Facts) transient(code string) bool {
-	if slices.Contains(damage, code) {
+	if problem.Is(code, problem.Damage) {
 		return false
 	}
 	return f.Driver != nil && f.Phase != Blocked && slices.ContainsFunc(f.Driver.Problems, func(p problem.Problem) bool { return p.Code == code })

@@ -3,7 +3,6 @@ package diagnosis
 import (
 	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/quorate/quorate/internal/problem"
@@ -45,8 +44,9 @@ func (r *Reporter) tell(f Facts, now Status) {
 			continue
 		}
 		about := now.namedIn(shown)
-		// If the missing voters have changed, the cluster may survive no further failure.
-		if o.shown != nil && incident.OfOthers(o.code) && (!slices.Equal(about, o.about) || strings.HasPrefix(o.code, "voter-") && first.What != o.shown[0].What) {
+		otherMachines := problem.Is(o.code, problem.OfOthers) && !slices.Equal(about, o.about)
+		otherCount := problem.Is(o.code, problem.CountsVoters) && o.shown != nil && first.What != o.shown[0].What
+		if otherMachines || otherCount {
 			o.gists = nil
 		}
 		o.shown, o.about = shown, about
@@ -120,39 +120,23 @@ func (r *Reporter) solve(f Facts, now Status, blind bool) {
 
 // local reports whether the node can judge the problem without the cluster.
 func (o *openProblem) local(f Facts) bool {
-	return o.ofPart || o.code == "space-low" && f.Running || slices.Contains([]string{"clock-wrong", "cert-expired", "advertise", "state-write", "callback-hung", "starved"}, o.code)
+	measured := o.code == "space-low" && f.Running // only a member looks at the disk
+	return o.ofPart || measured || problem.Is(o.code, problem.Local)
 }
-
-// worsening has rows of codes. In the status a later code hides an earlier one, whose cause stays.
-var worsening = [][]string{
-	{"cert-expires-soon", "cert-expired", "cert-file"},
-	{"app-cert-expires-soon", "app-cert-expired"},
-	{"app-quota", "app-space"},
-	{"app-port", "app-waits", "app-moving"},
-	{"files-behind", "files-gone"},
-	{"member-slow", "starved"},
-	{"no-quorum", "rpc-blocked"},
-	damage,
-}
-
-// damage has the codes for data that cannot be trusted.
-var damage = []string{"data-corrupt", "data-differs", "data-damaged", "disk-old", "disk-copied", "history-lost-there", "history-lost", "history-differs-there", "history-differs", "healing"}
 
 // replaced reports whether a worse problem hides this one. later are the open problems that
 // began after it.
 func (o *openProblem) replaced(now Status, later []*openProblem) bool {
-	for _, row := range worsening {
-		if at := slices.Index(row, o.code); at >= 0 && slices.ContainsFunc(now.Problems, func(p problem.Problem) bool { return slices.Contains(row[at+1:], p.Code) }) {
-			return true
-		}
+	if slices.ContainsFunc(now.Problems, func(p problem.Problem) bool { return problem.Hides(p.Code, o.code) }) {
+		return true
 	}
-	if !incident.OfOthers(o.code) {
+	if !problem.Is(o.code, problem.OfOthers) {
 		return false
 	}
 	// A machine that was hard to reach is not well once it is silent, or has another such problem.
 	named := func(name string) bool { return slices.Contains(o.about, name) }
 	return slices.ContainsFunc(now.Members, func(m Member) bool { return m.Silent && m.Role != "" && named(Called(m)) }) ||
 		slices.ContainsFunc(later, func(l *openProblem) bool {
-			return incident.OfOthers(l.code) && slices.ContainsFunc(l.about, named) && slices.ContainsFunc(now.Problems, withCode(l.code))
+			return problem.Is(l.code, problem.OfOthers) && slices.ContainsFunc(l.about, named) && slices.ContainsFunc(now.Problems, withCode(l.code))
 		})
 }

@@ -85,7 +85,7 @@ func (s *Samples) Add(x Sample) {
 func (s *Samples) Starvation() Starvation { return Starvation(s.starvation.Load()) }
 
 // BlamesDisk reports whether the problem names disks as its cause, unless the process is starved.
-func BlamesDisk(p problem.Problem) bool { return p.Code == "member-slow" || p.Code == "overloaded" }
+func BlamesDisk(p problem.Problem) bool { return problem.Is(p.Code, problem.BlamesDisk) }
 
 // blameProcessors puts the lack of processor time first, and takes the blame off the disks. The codes of
 // the other problems stay, since programs and alerts rely on them.

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/events"
 )
 
@@ -127,8 +128,8 @@ func (g *group) follows(outage *group) bool {
 	if !outage.outage || first.on == g.periods[0].on || g.periods[0].from.Sub(first.from).Abs() > near || g.to.Sub(outage.to) > near {
 		return false
 	}
-	waited := func(s period) bool { return s.by == g.periods[0].on && !OfOthers(s.code) }
-	return !slices.ContainsFunc(g.periods, func(s period) bool { return slices.Contains(doubtful, s.code) && s.to.Sub(s.from) > election }) ||
+	waited := func(s period) bool { return s.by == g.periods[0].on && !problem.Is(s.code, problem.OfOthers) }
+	return !slices.ContainsFunc(g.periods, func(s period) bool { return problem.Is(s.code, problem.MayFollow) && s.to.Sub(s.from) > election }) ||
 		slices.ContainsFunc(outage.periods, waited)
 }
 
@@ -147,7 +148,7 @@ func fold(all []*group) (left []*group) {
 }
 
 func (s *period) mayFollow() bool {
-	return slices.Contains(following, s.code) || slices.Contains(doubtful, s.code)
+	return problem.Is(s.code, problem.Follows|problem.MayFollow)
 }
 
 // join makes one incident of the periods of one machine and family that meet.

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/events"
 )
 
@@ -101,7 +102,7 @@ func (r *reader) problem(e events.Event) {
 		c.Text = strings.TrimSuffix(p.What+": "+p.Why, ": ")
 	}
 	machines := []string{r.machine}
-	if OfOthers(e.Name) && len(e.About) > 0 {
+	if problem.Is(e.Name, problem.OfOthers) && len(e.About) > 0 {
 		machines = e.About
 	}
 	open := slices.DeleteFunc(r.open[e.Name], func(s *period) bool {

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// An archive leaves the site. These lists say what may go into it, so a text that a later version adds stays
+// An archive leaves the site. ownText and problem.OwnWhy say what may go into it, so a new text stays
 // out until somebody has looked at it. Names may go in: those of machines, users, processes, applications,
 // locks, queues and the like, and paths and addresses.
 
@@ -26,21 +26,6 @@ var ownText = append(strings.Fields(`
 	leadership_acquired leadership_released leadership_lost session_lost consumer_lost ttl_short
 	item_failed item_dead item_stuck item_broken item_timed_out message_failed message_rejected message_stuck
 	callback_hung run_failed setting_refused setting_failed`), events.OfHolds("_lost")...)
-
-// ownWhy has the codes of problems whose Why is in our own words, or in the system's. Others may quote
-// a command's output or an error of the program.
-var ownWhy = strings.Fields(`
-	advertise app-moving app-port app-quota app-space app-waits cert-expired cert-file changes-set-aside clock-wrong
-	data-corrupt data-gone data-shared etcd-untested files-gone guard-gone leader-space-low leader-unreachable learner-missing
-	member-dead member-slow no-descriptors no-quorum no-redirect other-secret overloaded quota-exceeded reads-only restore-waits
-	rpc-blocked served-missing snapshot-failed snapshot-old socket-gone space-low ttl-lengthened unserved
-	callback-hung starved voter-no-member voter-stalled learner-no-member learner-cut-off learner-stalled
-	voter-cut-off voter-missing voters-missing voters-even voters-few voters-differ
-	cluster-lost cluster-replaced data-lost data-other disk-copied disk-old gossip-conflict gossip-dead gossip-udp
-	id-twice node-twice quorum-missing seed-dates seed-other-secret seed-silent seed-version state-damaged
-	state-write taken-over two-clusters
-	healing data-damaged data-differs history-lost history-lost-there history-differs history-differs-there snapshot-same-disk
-	app-cert-expired app-cert-expires-soon app-cert-not-yet-valid`)
 
 // errnos are the system's texts for its errors, the longest first.
 var errnos = sync.OnceValue(func() (all []string) {
@@ -71,7 +56,7 @@ func Problems(all []problem.Problem) []problem.Problem {
 	allowed := []problem.Problem{}
 	for _, p := range all {
 		a := problem.Problem{Code: p.Code, What: p.What, Why: errnosIn(p.Why)}
-		if slices.Contains(ownWhy, p.Code) {
+		if problem.Is(p.Code, problem.OwnWhy) {
 			a.Why = p.Why
 		}
 		allowed = append(allowed, a)

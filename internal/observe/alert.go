@@ -1,0 +1,102 @@
+package observe
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+const (
+	mostAlerts  = 32  // problems in one list
+	longestText = 800 // bytes of each text of a problem
+)
+
+// An Alert has the present problems of one running recipe, which its node shows in the status. They travel in
+// the same row as the hangs of the process. An Alert without problems needs no timer and sends nothing.
+type Alert struct {
+	meter *Meter
+
+	mu     sync.Mutex
+	shown  []problem.Problem
+	repeat *time.Timer // runs while a node in another process must be reminded
+}
+
+// Alert returns an alert without problems. Its owner must clear it before the recipe ends.
+func (o *Observer) Alert() *Alert { return &Alert{meter: o.Meter} }
+
+// Set replaces the problems; without arguments it clears them. It does not block. The node shows only codes
+// that have the trait problem.FromRecipe.
+func (a *Alert) Set(ps ...problem.Problem) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.meter != nil && !slices.Equal(ps, a.shown) {
+		a.shown = slices.Clone(ps)
+		a.tellLocked()
+	}
+}
+
+func (a *Alert) remind() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(a.shown) > 0 {
+		a.tellLocked()
+	}
+}
+
+func (a *Alert) tellLocked() {
+	a.meter.note(func(t *troubles) {
+		delete(t.alerts, a)
+		if len(a.shown) > 0 {
+			t.alerts[a] = accepted(a.shown)
+		}
+	})
+	if a.repeat != nil {
+		a.repeat.Stop()
+	}
+	if len(a.shown) > 0 && a.meter.Moved != nil {
+		a.repeat = time.AfterFunc(hangRepeat, a.remind)
+	}
+}
+
+// accepted returns the problems that a recipe may report, with texts that are bounded and safe to print.
+func accepted(ps []problem.Problem) (kept []problem.Problem) {
+	for _, p := range ps {
+		if !problem.Is(p.Code, problem.FromRecipe) || len(kept) == mostAlerts {
+			continue
+		}
+		for _, text := range []*string{&p.What, &p.Why, &p.Do} {
+			*text = printable(strings.ReplaceAll(*text, "\n", "; "), longestText) // errors.Join makes lines
+		}
+		kept = append(kept, p)
+	}
+	return kept
+}
+
+// Alerts returns the present problems of the recipes, in this process and in those that report to it.
+func (m *Meter) Alerts() []problem.Problem {
+	if m == nil {
+		return nil
+	}
+	m.troubles.mu.Lock()
+	defer m.troubles.mu.Unlock()
+	return m.troubles.alertsLocked()
+}
+
+func (h *troubles) alertsLocked() (all []problem.Problem) {
+	h.forgetLocked()
+	for _, ps := range h.alerts {
+		all = append(all, ps...)
+	}
+	for _, heard := range h.others {
+		all = append(all, heard.alerts...)
+	}
+	slices.SortFunc(all, func(a, b problem.Problem) int {
+		return cmp.Or(cmp.Compare(a.Code, b.Code), cmp.Compare(a.String(), b.String()))
+	})
+	all = slices.Compact(all)
+	return all[:min(len(all), mostAlerts)]
+}

@@ -1,0 +1,45 @@
+package recipes
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+
+	"github.com/quorate/quorate/internal/observe"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/settingform"
+)
+
+// Alert returns the means by which a running recipe shows problems in the status of its node, also from another
+// process. It is for the packages of this module, such as vip.
+func (c *Client) Alert() *observe.Alert { return c.observer.Alert() }
+
+// alertRefusal shows a problem while the refused version is the newest, until stop is called or the client is
+// closed. It watches the setting itself, since the program may not read the next version for days.
+func (c *Client) alertRefusal(name string, refused Applied) (stop func()) {
+	ctx, stop := context.WithCancel(c.engine.Open)
+	c.engine.Go(func() {
+		alert := c.Alert()
+		defer alert.Set()
+		prefix := settingform.NowRoot + url.PathEscape(name) + "/"
+		keys := c.Keys(prefix)
+		for range keys.Watch(ctx) {
+			value, _ := keys.Get(prefix + "now")
+			newest, _, _ := settingform.Decode(value) // each format has the version and the write
+			rewritten := refused.Write != "" && newest.Write != refused.Write
+			if newest.Version != refused.Version || rewritten {
+				alert.Set()
+				continue
+			}
+			why := refused.Error
+			if _, secret := keys.Get(settingform.Mark(prefix + "now")); secret != 0 {
+				why = settingform.Withheld
+			}
+			alert.Set(problem.Problem{Code: "setting-refused",
+				What: fmt.Sprintf("a program has refused version %d of the setting %q, so the old value is still in force", refused.Version, name),
+				Why:  "the process " + c.opt.Owner + " cannot use it: " + why,
+				Do:   "set a value that the program can use, with --text if digits are meant as text; to see the former values: peer setting history " + problem.Name(name)})
+		}
+	})
+	return stop
+}
