@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"text/tabwriter"
@@ -28,6 +29,16 @@ type Options struct {
 	Limit    time.Duration // longest time for one test; one that hangs counts as red
 	Budget   time.Duration // begin no further mutant after this time; 0 = run all
 	Progress *log.Logger   // gets a line for each mutant as it ends; may be nil
+
+	// Simulation, if set, runs the tests. Mutants whose test it does not have are left out.
+	Simulation Simulation
+}
+
+// A Simulation builds tests and runs them in simulated time, with limits of its own.
+type Simulation interface {
+	Has(pkg, test string) bool
+	Build(ctx context.Context, pkg string, changed map[string]string, bin string) error
+	Run(ctx context.Context, pkg, bin, pattern string) (passed bool, output string, err error)
 }
 
 // A Sum counts the mutants of a run by their results.
@@ -47,12 +58,15 @@ func Run(ctx context.Context, o Options, w io.Writer) (Sum, error) {
 	if err != nil {
 		return Sum{}, err
 	}
+	if o.Simulation != nil {
+		chosen = slices.DeleteFunc(chosen, func(m mutant) bool { return !o.Simulation.Has(m.Package, m.Test) })
+	}
 	tmp, err := os.MkdirTemp("", "mutants")
 	if err != nil {
 		return Sum{}, fmt.Errorf("make a directory for the changes: %w", err)
 	}
 	defer os.RemoveAll(tmp)
-	r := runner{root: root, tmp: tmp, limit: o.Limit, progress: o.Progress}
+	r := runner{root: root, tmp: tmp, limit: o.Limit, progress: o.Progress, simulation: o.Simulation}
 	begin := ctx
 	if o.Budget > 0 {
 		var cancel context.CancelFunc

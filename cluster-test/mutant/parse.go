@@ -200,3 +200,27 @@ func writeOverlay(dir, name string, changed map[string]string) (list string, err
 	}
 	return path, nil
 }
+
+// readOverlay returns the changed files of a list that writeOverlay has written, and none for "".
+func readOverlay(list string) (map[string]string, error) {
+	if list == "" {
+		return nil, nil
+	}
+	text, err := os.ReadFile(list)
+	if err != nil {
+		return nil, err
+	}
+	var overlay struct{ Replace map[string]string }
+	if err := json.Unmarshal(text, &overlay); err != nil {
+		return nil, err
+	}
+	changed := map[string]string{}
+	for path, other := range overlay.Replace {
+		src, err := os.ReadFile(other)
+		if err != nil {
+			return nil, err
+		}
+		changed[path] = string(src)
+	}
+	return changed, nil
+}

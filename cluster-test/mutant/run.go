@@ -1,7 +1,6 @@
 package mutant
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -47,7 +46,8 @@ type runner struct {
 	tmp   string        // for overlays and test binaries
 	limit time.Duration // of one test run
 
-	progress *log.Logger // may be nil
+	progress   *log.Logger // may be nil
+	simulation Simulation  // may be nil
 }
 
 func (r runner) goCommand(ctx context.Context, args ...string) (output string, err error) {
@@ -60,6 +60,13 @@ func (r runner) goCommand(ctx context.Context, args ...string) (output string, e
 
 // build compiles the tests of pkg with the overlay ("" = the source as it is).
 func (r runner) build(ctx context.Context, pkg, overlay, bin string) error {
+	if r.simulation != nil {
+		changed, err := readOverlay(overlay)
+		if err != nil {
+			return err
+		}
+		return r.simulation.Build(ctx, pkg, changed, bin)
+	}
 	// Without debug information, since linking is most of the time.
 	args := []string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", bin}
 	if overlay != "" {
@@ -79,6 +86,23 @@ func (r runner) build(ctx context.Context, pkg, overlay, bin string) error {
 // says that the test never started, so that there is no verdict.
 func (r runner) run(ctx context.Context, m mutant, bin string, limit time.Duration) (passed bool, output string, err error) {
 	pattern := "^" + strings.ReplaceAll(m.Test, "/", "$/^") + "$"
+	if r.simulation != nil {
+		passed, output, err = r.simulation.Run(ctx, m.Package, bin, pattern)
+	} else {
+		passed, output, err = r.runInRealTime(ctx, m, bin, pattern, limit)
+	}
+	switch {
+	case err != nil:
+		return false, "", err
+	case !strings.Contains(output, "=== RUN   "+m.Test+"\n"):
+		return false, "", fmt.Errorf("%s has no test %s", m.Package, m.Test)
+	case strings.Contains(output, "--- SKIP: "+m.Test+" "):
+		return false, "", fmt.Errorf("%s was skipped", m.Test)
+	}
+	return passed, output, nil
+}
+
+func (r runner) runInRealTime(ctx context.Context, m mutant, bin, pattern string, limit time.Duration) (passed bool, output string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, limit+10*time.Second)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, bin, "-test.v", "-test.count=1", "-test.failfast", "-test.run", pattern, "-test.timeout", limit.String())
@@ -93,12 +117,6 @@ func (r runner) run(ctx context.Context, m mutant, bin string, limit time.Durati
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) && ctx.Err() == nil {
 		return false, "", fmt.Errorf("run %s: %w", m.Test, err)
-	}
-	if !bytes.Contains(out, []byte("=== RUN   "+m.Test+"\n")) {
-		return false, "", fmt.Errorf("%s has no test %s", m.Package, m.Test)
-	}
-	if bytes.Contains(out, []byte("--- SKIP: "+m.Test+" ")) {
-		return false, "", fmt.Errorf("%s was skipped", m.Test)
 	}
 	return err == nil, string(out), nil
 }

@@ -1,6 +1,6 @@
 // Mutants makes each change of the lists called mutants.txt and runs the test that must notice:
 //
-//	cd cluster-test && go run ./mutants [-run REGEXP] [-j N] [-budget D] [-list] [-v]
+//	cd cluster-test && go run ./mutants [-run REGEXP] [-j N] [-budget D] [-simulated] [-list] [-v]
 //
 // It exits 0 only if every mutant it ran turned its test red, and the same test
 // is green without it. Nothing in the module is written: changes go in by
@@ -15,10 +15,12 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/mutant"
+	"github.com/quorate/quorate/cluster-test/sim"
 )
 
 func main() {
@@ -30,7 +32,15 @@ func main() {
 	flag.DurationVar(&o.Budget, "budget", 0, "begin no further mutant after this time, in the order of the list; 0 = run all")
 	flag.DurationVar(&o.Limit, "limit", time.Minute, "longest time for one test; one that hangs counts as red")
 	verbose := flag.Bool("v", false, "name each mutant as it ends")
+	simulated := flag.Bool("simulated", false, "only mutants whose test ctrun tests runs, and in simulated time as there")
 	flag.Parse()
+	if *simulated {
+		root, err := filepath.Abs(o.Root)
+		if err != nil {
+			log.Fatal(err)
+		}
+		o.Simulation = sim.Tests{Root: root, Seed: 1, Extent: "all"}
+	}
 	if *verbose {
 		o.Progress = log.New(os.Stderr, "", log.Ltime)
 	}

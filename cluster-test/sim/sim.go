@@ -80,25 +80,11 @@ func (p Program) Run(ctx context.Context, what plan.Plan) (r plan.Result, took t
 	var out, said bytes.Buffer
 	in, _ := json.Marshal(what)
 	cmd := exec.CommandContext(ctx, p.Path, p.Args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Env = bytes.NewReader(in), &out, &said, []string{"GOMAXPROCS=1", "TZ=UTC", "GODEBUG=tlsmlkem=0"}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
-	if a := cmd.SysProcAttr; os.Getuid() != 0 {
-		a.Cloneflags = syscall.CLONE_NEWUSER
-		a.UidMappings, a.GidMappings = []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}}, []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}}
-	}
-	pulses, err := os.CreateTemp(filepath.Dir(p.Path), "pulses")
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(in), &out, &said
+	ended, err := isolated(cmd)
 	if err != nil {
 		return r, 0, err
 	}
-	defer pulses.Close()
-	defer os.Remove(pulses.Name())
-	cmd.ExtraFiles = []*os.File{pulses}
-	runtime.LockOSThread() // the child dies with the thread that has started it
-	defer runtime.UnlockOSThread()
-	if err := cmd.Start(); err != nil {
-		return r, 0, fmt.Errorf("start the simulation in namespaces of its own; that takes root, or user namespaces (sysctl user.max_user_namespaces): %w", err)
-	}
-	err = wait(cmd, pulses)
 	took = cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	lines := json.NewDecoder(&out)
 	switch {
@@ -110,7 +96,31 @@ func (p Program) Run(ctx context.Context, what plan.Plan) (r plan.Result, took t
 		first, _, _ := strings.Cut(said.String(), "\n")
 		head, _ := io.ReadAll(io.LimitReader(&said, 1<<20))
 		r.Log = string(head)
-		r.Violations = []plan.Violation{{Recipe: "progress", Rule: Endless, Text: fmt.Sprint(err, ": ", first)}}
+		r.Violations = []plan.Violation{{Recipe: "progress", Rule: Endless, Text: fmt.Sprint(ended, ": ", first)}}
 	}
 	return r, took, nil
+}
+
+// isolated runs a build with the overlay in namespaces of its own, and within the budget. ended is what cmd.Wait has
+// returned, and err says that cmd could not be started.
+func isolated(cmd *exec.Cmd) (ended, err error) {
+	cmd.Env = append(cmd.Env, "GOMAXPROCS=1", "TZ=UTC", "GODEBUG=tlsmlkem=0")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
+	if a := cmd.SysProcAttr; os.Getuid() != 0 {
+		a.Cloneflags = syscall.CLONE_NEWUSER
+		a.UidMappings, a.GidMappings = []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}}, []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}}
+	}
+	pulses, err := os.CreateTemp(filepath.Dir(cmd.Path), "pulses")
+	if err != nil {
+		return nil, err
+	}
+	defer pulses.Close()
+	defer os.Remove(pulses.Name())
+	cmd.ExtraFiles = []*os.File{pulses}
+	runtime.LockOSThread() // the child dies with the thread that has started it
+	defer runtime.UnlockOSThread()
+	if err := cmd.Start(); err != nil {
+		return nil, fmt.Errorf("start the simulation in namespaces of its own; that takes root, or user namespaces (sysctl user.max_user_namespaces): %w", err)
+	}
+	return wait(cmd, pulses), nil
 }

@@ -14,7 +14,7 @@ const leakTimeout = time.Minute
 // FindLeaks returns an error that shows the goroutines which do not end, except those that known allows.
 func FindLeaks(known ...goleak.Option) error {
 	for end := time.Now().Add(leakTimeout); ; {
-		err := goleak.Find(known...) // which tries for half a second
+		err := goleak.Find(withForeign(known)...) // which tries for half a second
 		if err == nil || time.Now().After(end) {
 			return err
 		}
@@ -24,7 +24,7 @@ func FindLeaks(known ...goleak.Option) error {
 // Main is the body of a TestMain: it runs the tests, and fails if they pass and
 // leave a goroutine behind.
 func Main(m goleak.TestingM, known ...goleak.Option) {
-	goleak.VerifyTestMain(tidied{m, known}, known...)
+	inWorld(func() { goleak.VerifyTestMain(tidied{m, known}, withForeign(known)...) })
 }
 
 // tidied makes Run wait for goroutines that are about to end.

@@ -1,9 +1,10 @@
 // Package testenv says how much of the tests runs. `go test ./...` has to be quick enough to be typed
-// after each change, so the variable QUORATE_TESTS chooses between three extents:
+// after each change, so the variable QUORATE_TESTS chooses between these extents:
 //
-//	unset  the short tests, and long ones that -run names; each with a part of its cases
-//	each   each test, with a part of its cases; .ci/run does this
-//	all    each test, with all its cases; .ci/long and the mutants do this
+//	unset        the short tests, and long ones that -run names; each with a part of its cases
+//	each         each test, with a part of its cases
+//	unsimulated  the same without the long tests that `ctrun tests` runs in simulated time; .ci/run runs both
+//	all          each test, with all its cases; .ci/long and the mutants do this
 package testenv
 
 import (
@@ -37,5 +38,8 @@ func Long(t testing.TB) {
 	t.Helper()
 	if Quick() {
 		t.Skip("a long test: " + variable + "=each runs it, and so does -run")
+	}
+	if os.Getenv(variable) == "unsimulated" && Simulated(".", t.Name()) {
+		t.Skip("a long test that `ctrun tests` runs in simulated time")
 	}
 }

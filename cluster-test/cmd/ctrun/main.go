@@ -38,6 +38,7 @@ type command struct {
 
 var commands = []command{
 	{"sim", "play random plans of faults on whole clusters in simulated time, and judge what happened", runSim},
+	{"tests", "run the tests of node and embed, unchanged, in simulated time", runTests},
 	{"smoke", "use all recipes in real processes while a few faults befall them, with the same judges", runSmoke},
 	{"advice", "provoke problems on real machines, run the commands that they print, and see them go", runAdvice},
 	{"canary", "let the judges find builds that are known to be bad, and the tests the mutants", runCanary},

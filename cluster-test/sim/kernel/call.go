@@ -53,6 +53,8 @@ func (w *World) call(c call) (uintptr, errno) {
 		return 0, 0
 	case unix.SYS_SENDFILE, unix.SYS_SPLICE, unix.SYS_COPY_FILE_RANGE:
 		return 0, unix.EINVAL // Go then reads and writes
+	case unix.SYS_PIPE2, unix.SYS_PIDFD_OPEN:
+		return 0, unix.ENOSYS // so no child process starts
 	case unix.SYS_KILL:
 		return 0, unix.EPERM
 	}

@@ -198,6 +198,8 @@ func (p *Process) openProc(path string) (uintptr, errno) {
 		text = fmt.Sprintf("%.2f 0.00\n", p.m.uptime().Seconds())
 	case "/proc/sys/kernel/random/boot_id":
 		text = fmt.Sprintf("%04x%04x-0000-4000-8000-000000000000\n", slices.Index(p.m.w.machines, p.m), p.m.boots)
+	case "/etc/hosts":
+		text = "127.0.0.1 localhost\n"
 	case "/proc/self/fd":
 		f.listing = new([]byte)
 		for _, fd := range p.fds {

@@ -138,12 +138,15 @@ func (p *Process) Kill() {
 	close(p.Ended)
 }
 
+// Exited is the Crash of a process that has called os.Exit.
+func Exited(code int) string { return fmt.Sprint("os.Exit with ", code) }
+
 // exit is called by the runtime, in a process that panics or exits.
 func (w *World) exit(why any) {
 	p := w.procs[pid()-firstPID]
 	p.Crash, p.Stack = fmt.Sprint("panic: ", why), string(debug.Stack())
 	if code, ok := why.(int); ok {
-		p.Crash = fmt.Sprint("os.Exit with ", code)
+		p.Crash = Exited(code)
 	}
 	p.Kill()
 	select {}

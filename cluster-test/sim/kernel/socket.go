@@ -16,10 +16,33 @@ import (
 // firstFD is the first descriptor of a socket. The overlay has the same number.
 const firstFD = 1 << 20
 
-// A port is a number of TCP or UDP, or the inode of a Unix socket.
+// A port is what a socket is bound to.
 type port struct {
 	domain, typ int
-	n           uint64
+	n           uint64     // a number of TCP or UDP, or the inode of a Unix socket
+	addr        netip.Addr // set only for 127.0.0.2 and above, where tests have several nodes with the same number
+	name        string     // of an abstract Unix socket
+}
+
+var localhost = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+
+// portAt returns the port that s has if it is bound to that address.
+func (s *sock) portAt(a netip.AddrPort) port {
+	p := port{domain: s.domain, typ: s.typ, n: uint64(a.Port())}
+	if a.Addr().IsLoopback() && a.Addr() != localhost {
+		p.addr = a.Addr()
+	}
+	return p
+}
+
+// receiver returns the socket of m that gets what s sends to that address, or nil.
+func (s *sock) receiver(m *Machine, to netip.AddrPort) *sock {
+	for _, bound := range []netip.Addr{to.Addr(), netip.IPv4Unspecified()} {
+		if r := m.ports[s.portAt(netip.AddrPortFrom(bound, to.Port()))]; r != nil && r.local.Addr() == bound {
+			return r
+		}
+	}
+	return nil
 }
 
 type datagram struct {
@@ -193,20 +216,33 @@ func putAddr(c *call, i int, s *sock, a netip.AddrPort) {
 }
 
 func unixPath(c *call) string {
-	path, _, _ := strings.Cut(string(bytesAt(c, 1)[2:]), "\x00")
+	path := string(bytesAt(c, 1)[2:])
+	if !abstract(path) {
+		path, _, _ = strings.Cut(path, "\x00")
+	}
 	return path
 }
 
+// abstract reports whether path is the name of a Unix socket that has no file.
+func abstract(path string) bool { return strings.HasPrefix(path, "\x00") }
+
 func unixPort(path string) (port, errno) {
+	if abstract(path) {
+		return port{domain: unix.AF_UNIX, name: path}, 0
+	}
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); err != nil {
 		return port{}, err.(errno)
 	}
-	return port{unix.AF_UNIX, unix.SOCK_STREAM, st.Ino}, 0
+	return port{domain: unix.AF_UNIX, n: st.Ino}, 0
 }
 
 func (s *sock) bindPath(path string) errno {
-	if err := unix.Mknod(path, unix.S_IFSOCK|0o755, 0); err == unix.EEXIST {
+	if abstract(path) {
+		if at, _ := unixPort(path); s.m.ports[at] != nil {
+			return unix.EADDRINUSE
+		}
+	} else if err := unix.Mknod(path, unix.S_IFSOCK|0o755, 0); err == unix.EEXIST {
 		return unix.EADDRINUSE
 	} else if err != nil {
 		return err.(errno)
@@ -232,11 +268,11 @@ func (s *sock) bind(a netip.AddrPort) errno {
 		return unix.EADDRNOTAVAIL
 	}
 	n := a.Port()
-	for n == 0 || a.Port() == 0 && s.m.ports[port{s.domain, s.typ, uint64(n)}] != nil {
+	for n == 0 || a.Port() == 0 && s.m.ports[s.portAt(netip.AddrPortFrom(a.Addr(), n))] != nil {
 		s.m.nextPort = max(s.m.nextPort+1, 32768)
 		n = s.m.nextPort
 	}
-	at := port{s.domain, s.typ, uint64(n)}
+	at := s.portAt(netip.AddrPortFrom(a.Addr(), n))
 	if s.m.ports[at] != nil {
 		return unix.EADDRINUSE
 	}
@@ -260,15 +296,13 @@ func (s *sock) connect(to netip.AddrPort) errno {
 }
 
 func (s *sock) source(to netip.Addr) netip.Addr {
-	if to.IsLoopback() {
-		return to
+	switch bound := s.local.Addr(); {
+	case bound.IsLoopback():
+		return bound
+	case to.IsLoopback():
+		return localhost
 	}
 	return s.m.Addr
-}
-
-// takes reports whether there is a socket, and it gets what is sent to that address.
-func (s *sock) takes(to netip.Addr) bool {
-	return s != nil && (s.local.Addr().IsUnspecified() || s.local.Addr() == to)
 }
 
 func (s *sock) sendTo(to netip.AddrPort, b []byte) (int, errno) {
@@ -281,7 +315,7 @@ func (s *sock) sendTo(to netip.AddrPort, b []byte) (int, errno) {
 			continue
 		}
 		w.send(path{s.m, m, [2]uint16{from.Port(), to.Port()}}, len(data), 0, func() {
-			if r := m.ports[port{s.domain, s.typ, uint64(to.Port())}]; r.takes(to.Addr()) && len(r.datagrams) < 256 {
+			if r := s.receiver(m, to); r != nil && len(r.datagrams) < 256 {
 				r.datagrams = append(r.datagrams, datagram{from, data})
 				r.tell(readable)
 			}

@@ -61,8 +61,8 @@ func (s *sock) syn(pause time.Duration) {
 	w.at(w.Now()+pause, func() { s.syn(2 * pause) })
 	there := path{s.m, w.machineAt(s.m, s.remote.Addr()), [2]uint16{s.local.Port(), s.remote.Port()}}
 	w.send(there, 0, 0, func() {
-		l := there.to.ports[port{s.domain, s.typ, uint64(s.remote.Port())}]
-		refused := !l.takes(s.remote.Addr()) || !l.listening
+		l := s.receiver(there.to, s.remote)
+		refused := l == nil || !l.listening
 		w.send(there.back(), 0, 0, func() {
 			switch {
 			case !s.connecting || s.gone:
