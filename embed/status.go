@@ -66,7 +66,9 @@ func (m *Member) Status() Status {
 	if at := m.samples.last.Load(); at != nil {
 		s.DBSize, s.DBInUse, s.Learner, s.Alarms = at.dbSize, at.dbInUse, at.learner, slices.Clone(at.alarms)
 		full := pb.AlarmType_NOSPACE.String()
-		if !slices.Contains(s.Alarms, full) && m.gates.Quota.Full(inprocess.Sizes{File: s.DBSize, InUse: s.DBInUse, Quota: s.Quota}) {
+		if !at.ready {
+			s.Alarms = slices.DeleteFunc(s.Alarms, func(alarm string) bool { return alarm == full })
+		} else if !slices.Contains(s.Alarms, full) && m.gates.Quota.Full(inprocess.Sizes{File: s.DBSize, InUse: s.DBInUse, Quota: s.Quota}) {
 			s.Alarms = append(s.Alarms, full)
 		}
 	}
@@ -159,6 +161,7 @@ type sampler struct {
 }
 
 type sampled struct {
+	ready           bool // the member had caught up; else the sizes and alarms are those of its old data
 	dbSize, dbInUse int64
 	learner         bool
 	alarms          []string
@@ -183,15 +186,11 @@ func newSampler(s *etcdserver.EtcdServer) *sampler {
 }
 
 func (p *sampler) look() {
+	ready := isClosed(p.s.ReadyNotify())
 	be := p.s.Backend()
-	at := &sampled{dbSize: be.Size(), dbInUse: be.SizeInUse(), alarms: p.last.Load().alarms, applied: p.s.AppliedIndex()}
-	select {
-	case <-p.s.ReadyNotify():
+	at := &sampled{ready: ready, dbSize: be.Size(), dbInUse: be.SizeInUse(), alarms: p.last.Load().alarms, applied: p.s.AppliedIndex()}
+	if ready { // before that, the member replays alarms that may have been lifted long ago
 		at.alarms = p.alarms()
-	default:
-		// A new member is sent all the data before it is ready, and etcd then replaces its
-		// alarm store without a lock. So the alarms are not read until the member is
-		// ready; no alarm changes before then.
 	}
 	at.members = infos(p.s.Cluster().Members())
 	if self := entry(at.members, uint64(p.s.MemberID())); self != nil {
