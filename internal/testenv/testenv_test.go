@@ -1,6 +1,7 @@
 package testenv
 
 import (
+	"bytes"
 	"flag"
 	"os"
 	"regexp"
@@ -41,6 +42,9 @@ func TestCISkipsNoTest(t *testing.T) {
 	for _, s := range settings {
 		if len(s[1]) == 0 {
 			t.Errorf(".ci/run has %q, which skips the long tests", s[0])
+		}
+		if string(s[1]) == "unsimulated" && !bytes.Contains(script, []byte("ctrun tests;")) {
+			t.Errorf(".ci/run has %q, and does not run the simulated tests", s[0])
 		}
 	}
 }

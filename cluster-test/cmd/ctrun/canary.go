@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -23,7 +22,6 @@ import (
 
 const (
 	canaryList = "canaries.txt"
-	mutantsToo = "mutants" // what --only calls them
 
 	toFind    = 2 * time.Minute // of a processor, for a canary in the simulation
 	realSeeds = 20              // for one on real processes
@@ -33,8 +31,7 @@ const (
 // breaks a promise.
 func runCanary(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("canary", flag.ExitOnError)
-	only := flags.String("only", "", "only canaries whose name matches this `regexp`; the mutants are called "+mutantsToo)
-	budget := flags.Duration("budget", 0, "begin no further mutant after this time, in the order of the list; 0 = run all")
+	only := flags.String("only", "", "only canaries whose name matches this `regexp`")
 	atOnce := flags.Int("at-once", runtime.NumCPU(), "how many canaries are simulated at a time")
 	flags.Parse(args)
 	match, err := regexp.Compile(*only)
@@ -102,16 +99,14 @@ func runCanary(ctx context.Context, args []string) error {
 			}
 		}
 	}
-	if match.MatchString(mutantsToo) {
-		fmt.Println("the mutants:")
-		_, err = mutant.Run(ctx, mutant.Options{Root: "..", Parallel: 2, Limit: time.Minute, Budget: *budget}, os.Stdout)
-	} else if tried.Load() == 0 {
+	if tried.Load() == 0 {
 		return fmt.Errorf("there is no canary %q", *only)
 	}
-	if fmt.Printf("canaries: %d passed, %d failed\n", tried.Load()-missed.Load(), missed.Load()); missed.Load() > 0 || errors.Is(err, mutant.ErrNotAllRed) {
+	fmt.Printf("canaries: %d passed, %d failed\n", tried.Load()-missed.Load(), missed.Load())
+	if missed.Load() > 0 {
 		return errBroken
 	}
-	return err
+	return nil
 }
 
 // findSimulated plays random plans until the canary's promise is broken. Its line is SHAPE RECIPE FAULT, FAULT.

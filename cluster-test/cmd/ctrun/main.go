@@ -41,7 +41,7 @@ var commands = []command{
 	{"tests", "run the tests of node and embed, unchanged, in simulated time", runTests},
 	{"smoke", "use all recipes in real processes while a few faults befall them, with the same judges", runSmoke},
 	{"advice", "provoke problems on real machines, run the commands that they print, and see them go", runAdvice},
-	{"canary", "let the judges find builds that are known to be bad, and the tests the mutants", runCanary},
+	{"canary", "let the judges find builds that are known to be bad", runCanary},
 	{"figures", "measure how long leader changes, crashes and partitions are felt, and what strangers and a busy host do", runFigures},
 	{"systemd", "install peer on three hosts by the guide for administrators, and restart, upgrade and break them", runSystemd},
 	{"upgrade", "have nodes and commands of older versions and this one in a cluster, and open old data", runUpgrade},

@@ -1,0 +1,58 @@
+# The three checks of CONTRIBUTING.md. They run as root, since they make networks and mounts of their own.
+name: checks
+
+on:
+  pull_request:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  # Each change gets .ci/run, and main also .ci/more. A tag or a start by hand adds each step of .ci/long.
+  choose:
+    runs-on: ubuntu-24.04
+    outputs:
+      checks: ${{ steps.list.outputs.checks }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: list
+        run: |
+          checks() {
+            echo .ci/run
+            [ "$GITHUB_EVENT_NAME" = pull_request ] || echo .ci/more
+            if [ "$GITHUB_EVENT_NAME" = workflow_dispatch ] || [ "$GITHUB_REF_TYPE" = tag ]; then
+              .ci/long --list | sed '/^prepare$/d; s,^,.ci/long prepare ,'
+            fi
+          }
+          echo "checks=$(checks | jq -cRn '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  check:
+    needs: choose
+    name: ${{ matrix.check }}
+    runs-on: ubuntu-24.04
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --init
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        check: ${{ fromJSON(needs.choose.outputs.checks) }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # older versions are built from the history
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /go/pkg/mod
+            ~/.cache
+          key: ${{ matrix.check }}-${{ hashFiles('**/go.sum') }}
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: bash -c "$CHECK"
+        env:
+          CHECK: ${{ matrix.check }}
