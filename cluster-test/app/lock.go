@@ -24,11 +24,15 @@ const (
 
 // locks: in each process two clients hold for long, so that a fault always meets
 // a holder and those who wait for it; the other clients hold for a moment.
-type locks struct{ *app }
+type locks struct {
+	*app
+	prefix string // the resource tells by it which load a write belongs to
+	mutex  func(string, ...recipes.LockOptions) *recipes.Mutex
+}
 
-func newLocks(a *app) use { return locks{a} }
+func newLocks(a *app) use { return locks{a, "lock/", a.node.Mutex} }
 
-func lockName(i int) string { return fmt.Sprint("lock/", i) }
+func (l locks) name(i int) string { return fmt.Sprint(l.prefix, i) }
 
 func (l locks) work(ctx context.Context) {
 	var clients sync.WaitGroup
@@ -38,9 +42,9 @@ func (l locks) work(ctx context.Context) {
 			r := rand.New(rand.NewPCG(l.Seed, uint64(l.Life*lockClients+i)))
 			for ctx.Err() == nil {
 				if i < l.some(longClients) {
-					l.once(ctx, i, lockName(l.some(lockNames)+r.IntN(l.some(longNames))), upTo(r, 2*TTL), r)
+					l.once(ctx, i, l.name(l.some(lockNames)+r.IntN(l.some(longNames))), upTo(r, 2*TTL), r)
 				} else {
-					l.once(ctx, i, lockName(r.IntN(l.some(lockNames))), 0, r)
+					l.once(ctx, i, l.name(r.IntN(l.some(lockNames))), 0, r)
 				}
 				sleep(ctx, upTo(r, l.Pace))
 			}
@@ -56,7 +60,7 @@ func (l locks) once(ctx context.Context, client int, name string, keep time.Dura
 	if l.Short {
 		ttl = shortTTL(client)
 	}
-	m := l.node.Mutex(name, recipes.LockOptions{TTL: ttl})
+	m := l.mutex(name, recipes.LockOptions{TTL: ttl})
 	lock := m.Lock
 	if r.IntN(4) == 0 {
 		lock = m.TryLock
@@ -79,7 +83,7 @@ func (l locks) once(ctx context.Context, client int, name string, keep time.Dura
 // afterFaults checks that every lock can be had by every process.
 func (l locks) afterFaults(ctx context.Context) error {
 	for i := range l.some(lockNames) + l.some(longNames) {
-		if err := taken(ctx, func() (*recipes.Held, error) { return l.node.Mutex(lockName(i)).Lock(ctx) }); err != nil {
+		if err := taken(ctx, func() (*recipes.Held, error) { return l.mutex(l.name(i)).Lock(ctx) }); err != nil {
 			return err
 		}
 	}

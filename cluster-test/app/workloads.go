@@ -36,13 +36,20 @@ var Workloads = []Workload{
 	{Name: "http-queue", start: newHTTPQueues, Judge: judge.Queue},
 }
 
+// Optional are the workloads that only some plans of the simulation have. The locks need [WithPorts].
+var Optional = []Workload{
+	{Name: "cron", start: newCrons, Judge: judge.Cron},
+	{Name: "port-lock", start: newPortLocks, Judge: judge.Locks},
+	{Name: "zookeeper-lock", start: newZooLocks, Judge: judge.Locks},
+}
+
 // Members watches the members of the cluster. It runs beside the other workloads.
 var Members = Workload{Name: "members", start: newMembers, Judge: judge.Members}
 
 // Find returns the workload of that name.
 func Find(name string) (Workload, bool) {
 	steady := Workload{Name: "steady", start: newSteady} // for figures
-	for _, w := range slices.Concat(Workloads, []Workload{steady, Members, Witness}) {
+	for _, w := range slices.Concat(Workloads, Optional, []Workload{steady, Members, Witness}) {
 		if w.Name == name {
 			return w, true
 		}

@@ -108,6 +108,9 @@ func (p *Process) fileCall(c *call) (uintptr, errno) {
 	case unix.SYS_NEWFSTATAT:
 		r, err := pass(c)
 		d.stat((*unix.Stat_t)(ptr(c, 2)))
+		if share := p.m.w.Share; share != "" && stringAt(c, 1) == share {
+			(*unix.Stat_t)(ptr(c, 2)).Dev++
+		}
 		return r, err
 	case unix.SYS_UTIMENSAT:
 		if n := d.inodeAt(pathAt(c, 0)); n != nil && c.A[2] != 0 {

@@ -14,6 +14,9 @@ import (
 
 // A World has machines and the network between them.
 type World struct {
+	// Share is a directory that all machines see as the mount of a file server. No fault befalls it.
+	Share string
+
 	rand     *rand.Rand
 	began    time.Time
 	machines []*Machine
@@ -27,7 +30,7 @@ type World struct {
 	log      strings.Builder
 }
 
-// Epoch is the right time at the beginning of each world.
+// Epoch is the right time at the beginning of the world. Change it only before Run.
 var Epoch = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // Run calls main in a new world. A real process has one world, and main must end that process: the

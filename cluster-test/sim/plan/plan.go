@@ -14,9 +14,11 @@ import (
 type Plan struct {
 	Seed    uint64
 	Shape   string
-	With    []string // options of the site
-	Recipes []string // that are at work; none = all
-	Focus   []string // those of them that are busy
+	Date    time.Time // at which the run begins; if zero, the first day of 2027
+	Zone    string    // of all machines; if empty, UTC
+	With    []string  // options of the site
+	Recipes []string  // that are at work; none = all
+	Focus   []string  // those of them that are busy
 	Steps   []Step
 
 	// Draw asks for a random plan from Seed. Shape and Recipes stay if they are set, and the steps are of
@@ -39,6 +41,12 @@ func (s Step) String() string {
 
 func (p Plan) String() string {
 	text := fmt.Sprintf("seed %d\nshape %s\n", p.Seed, p.Shape)
+	if !p.Date.IsZero() {
+		text += "date " + p.Date.Format(time.RFC3339) + "\n"
+	}
+	if p.Zone != "" {
+		text += "zone " + p.Zone + "\n"
+	}
 	for i, list := range [][]string{p.With, p.Recipes, p.Focus} {
 		if len(list) > 0 {
 			text += []string{"with ", "recipes ", "focus "}[i] + strings.Join(list, " ") + "\n"
@@ -62,6 +70,11 @@ func Parse(text string) (p Plan, err error) {
 			p.Seed, err = strconv.ParseUint(words[1], 10, 64)
 		case words[0] == "shape" && len(words) == 2:
 			p.Shape = words[1]
+		case words[0] == "date" && len(words) == 2:
+			p.Date, err = time.Parse(time.RFC3339, words[1])
+			p.Date = p.Date.Truncate(time.Second)
+		case words[0] == "zone" && len(words) == 2:
+			p.Zone = words[1]
 		case words[0] == "with":
 			p.With = append(p.With, words[1:]...)
 		case words[0] == "recipes":
@@ -78,7 +91,7 @@ func Parse(text string) (p Plan, err error) {
 			}
 			p.Steps = append(p.Steps, s)
 		default:
-			err = fmt.Errorf("%q is neither seed, shape, with, recipes nor focus, and no step such as %q", line, Step{time.Second, 5 * time.Second, "kill", "leader", 1})
+			err = fmt.Errorf("%q is neither seed, shape, date, zone, with, recipes nor focus, and no step such as %q", line, Step{time.Second, 5 * time.Second, "kill", "leader", 1})
 		}
 		if err != nil {
 			return Plan{}, fmt.Errorf("line %d: %w", i+1, err)

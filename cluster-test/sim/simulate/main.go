@@ -11,6 +11,7 @@ import (
 	"os"
 	"runtime/pprof"
 	"syscall"
+	"time"
 
 	"github.com/quorate/quorate/cluster-test/sim/boots"
 	"github.com/quorate/quorate/cluster-test/sim/kernel"
@@ -33,8 +34,14 @@ func main() {
 	}
 	var p plan.Plan
 	must(json.NewDecoder(os.Stdin).Decode(&p))
+	hideZoneFiles()
 	p, err := site.Complete(p)
 	must(err)
+	time.Local, err = site.Zone(p)
+	must(err)
+	if !p.Date.IsZero() {
+		kernel.Epoch = p.Date
+	}
 	out := json.NewEncoder(os.Stdout)
 	must(out.Encode(p))
 	must(syscall.Mount("none", root, "tmpfs", 0, "size=8g"))
@@ -53,6 +60,16 @@ func main() {
 	r := <-over
 	pprof.StopCPUProfile()
 	must(out.Encode(r))
+}
+
+// hideZoneFiles leaves this process only Go's own zone files, which are the same on each host. They also give the
+// coming years by a rule, where those of Debian list them.
+func hideZoneFiles() {
+	for _, dir := range []string{"/usr/share/zoneinfo", "/usr/share/lib/zoneinfo", "/usr/lib/locale/TZ", "/etc/zoneinfo"} {
+		if _, err := os.Stat(dir); err == nil {
+			must(syscall.Mount("none", dir, "tmpfs", 0, ""))
+		}
+	}
 }
 
 func must(err error) {

@@ -165,7 +165,7 @@ func (s *site) told(rec *history.Recorder, err error) {
 // run is the program. It returns an error if its node ends by itself.
 func (b *box) run() error {
 	pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("process", b.process())))
-	n, err := node.Start(context.Background(), b.cfg)
+	n, err := node.Start(context.Background(), b.nodeConfig())
 	if err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func (b *box) workloads() app.Config {
 	}
 	scale := time.Duration(n * min(n, b.s.voters()+1))
 	return app.Config{
-		Node: b.Name, Life: b.life, Dir: b.Dir, Voters: b.s.voters(), Seed: b.s.plan.Seed, Light: true, Short: b.s.has(shortLeases),
+		Node: b.Name, Life: b.life, Dir: b.Dir, Voters: b.s.voters(), Seed: b.s.plan.Seed, Zone: b.s.plan.Zone, Light: true, Short: b.s.has(shortLeases),
 		Recipes: b.s.recipes(), Pace: 4*time.Second*scale + 10*time.Second, Focus: b.s.plan.Focus, FocusPace: 250 * time.Millisecond * scale,
 	}
 }
@@ -228,7 +228,7 @@ func (s *site) recipes() []string {
 			names = append(names, w.Name)
 		}
 	}
-	return names
+	return append(names, s.optionalRecipes()...)
 }
 
 // within runs f in the program's process, and reports whether it has returned in that time.

@@ -46,7 +46,7 @@ func Complete(p plan.Plan) (plan.Plan, error) {
 	for _, k := range kinds {
 		names = append(names, k.name)
 	}
-	for _, w := range app.Workloads {
+	for _, w := range slices.Concat(app.Workloads, app.Optional) {
 		if !w.Real {
 			recipes = append(recipes, w.Name)
 		}
@@ -55,13 +55,15 @@ func Complete(p plan.Plan) (plan.Plan, error) {
 	for _, s := range p.Steps {
 		wanted = append(wanted, s.Kind)
 	}
-	judges := []string{app.Witness.Name, app.Members.Name, "progress", "advice", "data", "incidents"} // as the only recipe, they mean none
+	judges := []string{app.Witness.Name, app.Members.Name, "progress", "advice", "data", "incidents", "backups"} // as the only recipe, they mean none
 	if err := cmp.Or(among("fault", wanted, names), among("recipe", slices.Concat(p.Recipes, p.Focus), slices.Concat(recipes, judges)), among("option", p.With, options)); err != nil || !p.Draw {
 		return p, err
 	}
 	if p.Focus = p.Recipes; len(p.Focus) == 0 {
 		p.Focus = []string{pick(r, recipes...)}
 	}
+	drawDate(&p)
+	drawOptional(&p)
 	return draw(r, p, sh), nil
 }
 

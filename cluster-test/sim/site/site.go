@@ -50,7 +50,7 @@ const (
 	debugLog      = "debug-log"      // the nodes log all; that changes the run
 )
 
-var options = []string{cold, copies, apps, smallDatabase, walDir, shortLeases, quickRaft, debugLog}
+var options = []string{cold, copies, apps, smallDatabase, walDir, shortLeases, quickRaft, debugLog, cron, ports, backups}
 
 type site struct {
 	*kernel.World

@@ -32,6 +32,9 @@ func (s *site) verdict() plan.Result {
 	if s.voters() >= 3 && len(s.boxes()) == s.shape.machines { // with fewer machines no clock can outvote a wrong one
 		s.rec.Note(history.Op{Kind: judge.Clock, Call: 1, N: kernel.Epoch.UnixNano()})
 	}
+	if s.has(backups) {
+		s.readShare()
+	}
 	h := s.log.Until(1 << 62)
 	add := func(recipe string, v judge.Verdict) {
 		r.Counts["operations"] += v.Operations
@@ -57,6 +60,7 @@ func (s *site) verdict() plan.Result {
 	add("progress", judge.Progress(h))
 	add("advice", judge.Advice(h))
 	add("data", judge.Data(h))
+	add("backups", judge.Backups(h))
 	incidents := judge.Incidents(h)
 	add("incidents", incidents)
 	maps.Copy(r.Counts, incidents.Counts)
