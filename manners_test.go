@@ -48,9 +48,9 @@ func TestHostManners(t *testing.T) {
 			}
 			return nil
 		}
-		// The binaries are in cmd/peer and cmd/peer/share; cmd/peer/command is linked by products.
+		// The binaries are in cmd/notices, cmd/peer and cmd/peer/share; cmd/peer/command is linked by products.
 		// internal/reexec ends and shields processes of its own, never the host's.
-		binary := slices.Contains([]string{filepath.Join("cmd", "peer"), filepath.Join("cmd", "peer", "share"), filepath.Join("internal", "reexec")}, filepath.Dir(path))
+		binary := slices.Contains([]string{"cmd/notices", "cmd/peer", "cmd/peer/share", "internal/reexec"}, filepath.ToSlash(filepath.Dir(path)))
 		if !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || binary {
 			return nil
 		}

@@ -178,7 +178,7 @@ func (e *engine) build() {
 			e.t.Fatal(err)
 		}
 	}
-	files := map[string]string{peer: "peer"}
+	files := map[string]string{peer: "peer", "../LICENSE": "doc/LICENSE"}
 	libraries, _ := e.run("ldd", peer) // fails for a static one
 	for _, word := range strings.Fields(libraries) {
 		if filepath.IsAbs(word) {

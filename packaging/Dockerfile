@@ -4,11 +4,13 @@ WORKDIR /src
 COPY . .
 ARG TARGETARCH
 RUN --mount=type=cache,target=/go/pkg/mod --mount=type=cache,target=/root/.cache/go-build \
-    mkdir -p /own/var/lib/peer /own/run/peer && \
+    mkdir -p /own/var/lib/peer /own/run/peer /doc && \
+    cp LICENSE /doc/ && go run ./cmd/notices ./cmd/peer >/doc/NOTICES && \
     CGO_ENABLED=0 GOARCH=$TARGETARCH go build -trimpath -ldflags='-s -w' -o /peer ./cmd/peer
 
 FROM scratch
 COPY --from=build /peer /usr/bin/peer
+COPY --from=build /doc/ /usr/share/doc/peer/
 COPY --from=build --chown=10001:10001 /own/ /
 USER 10001:10001
 # In a directory of its own: a volume may belong to root, and be open to a group.
