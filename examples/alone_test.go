@@ -78,6 +78,13 @@ func service(t *testing.T, s *site.Site) func(*testing.T) {
 	return nil
 }
 
+func hello(t *testing.T, s *site.Site) func(*testing.T) {
+	if out := s.Run(t, 0, "hello"); !strings.HasSuffix(out, "I hold the lock\n") {
+		t.Errorf("it said %s", out)
+	}
+	return nil
+}
+
 // The first of several programs migrates the schema.
 func migrate(t *testing.T, s *site.Site) func(*testing.T) {
 	if out := s.Run(t, 0, "migrate"); !strings.Contains(out, "the schema has version 3") {

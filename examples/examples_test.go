@@ -28,6 +28,7 @@ var useCases = []useCase{
 	{"workqueue", workqueue},
 	{"build", buildGraph},
 	{"service", service},
+	{"hello", hello},
 	{"migrate", migrate},
 	{"discovery", discovery},
 	{"admin-page", adminPage},

@@ -6,6 +6,25 @@
 // with a [Problem] for each thing that a person may have to fix; its [Event]s say what happened.
 // Other processes of the same machine reach it through its sockets, by [Dial] and [Remote].
 //
+// # Where to begin
+//
+// [Start] returns a node, and [Node.Close] stops it. In between:
+//
+//   - Let one process at a time do something: [Node.Mutex], [Node.RWMutex], [Node.Semaphore].
+//   - Choose a leader: [Node.Election].
+//   - Give each piece of work to one process: [recipes.NewQueue].
+//   - Send each message to all subscribers: [recipes.NewTopic].
+//   - Offer a service, and find its instances: [Node.Register], [Node.Service].
+//   - Share configuration: [github.com/quorate/quorate/recipes/setting].
+//   - Run a job at set times, on one machine: [github.com/quorate/quorate/recipes/schedule].
+//   - Keep an IP address on one machine: [github.com/quorate/quorate/vip].
+//   - Give all machines a directory: [Node.Files].
+//   - Read, write and watch keys: [Node.Etcd], [Node.Keys].
+//   - Add a machine by a code: [Node.Invite], [Node.Accept].
+//   - Back up and restore: [Node.Snapshot], [Node.Restore].
+//   - See what is wrong: [Node.Status], the page of [Node.Handler], [Node.Report].
+//   - Test a program: [github.com/quorate/quorate/node/nodetest].
+//
 // The smallest program:
 //
 //	n, err := node.Start(ctx, node.Config{})
