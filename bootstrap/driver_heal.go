@@ -44,9 +44,12 @@ type CheckedMember interface {
 	Unsound(damage string, heals bool)
 }
 
+// compareEvery is so short that damage is noticed within an hour, even if one comparison fails. It is a variable only
+// for the simulation, which shortens it by linkname.
+var compareEvery = 30 * time.Minute
+
 const (
-	compareEvery = 30 * time.Minute // damage is noticed within an hour, even if one comparison fails
-	compareAgain = 5 * time.Second  // the first pause after a comparison without agreement; it doubles
+	compareAgain = 5 * time.Second // the first pause after a comparison without agreement; it doubles
 	sumWait      = 5 * time.Minute
 	aloneAfter   = 3 * time.Second // a second process with this node's ID is noticed within this time
 	toldMost     = 16

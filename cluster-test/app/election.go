@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -89,11 +90,12 @@ func (e *elections) proclaim(ctx context.Context, l *recipes.Leadership, value s
 func (e *elections) stand(ctx context.Context, client int, name string) {
 	r := rand.New(rand.NewPCG(e.Seed, uint64(e.Life*100+client)))
 	value := e.value()
-	o := e.rec.Call(history.Op{Client: client, Kind: judge.Acquire, Name: name, Item: value})
 	var options recipes.ElectionOptions
 	if e.Short {
 		options.TTL = shortTTL(0)
 	}
+	campaign := history.Op{Client: client, Kind: judge.Acquire, Name: name, Item: value, N: int64(cmp.Or(options.TTL, TTL))}
+	o := e.rec.Call(campaign)
 	err := e.node.Election(name, options).Run(ctx, value, func(mine context.Context, l *recipes.Leadership) error {
 		o.Result, o.Fence = history.OK, l.Fence()
 		e.rec.Return(o)
@@ -109,7 +111,7 @@ func (e *elections) stand(ctx context.Context, client int, name string) {
 				}
 			}
 		}
-		o = e.rec.Call(history.Op{Client: client, Kind: judge.Acquire, Name: name, Item: value})
+		o = e.rec.Call(campaign)
 		return nil
 	})
 	o.Result, o.Error = e.outcome(err)

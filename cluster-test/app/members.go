@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"strconv"
 	"time"
@@ -78,5 +79,18 @@ func (m *members) afterFaults(ctx context.Context) error {
 		return err
 	}
 	m.rec.Note(history.Op{Kind: judge.Hash, Name: id(sum.Header.MemberId), Item: fmt.Sprint(sum.Hash), N: at, Fence: sum.CompactRevision, Result: history.OK})
+	if !m.Light { // at full load the data is too large for one answer
+		return nil
+	}
+	all, err := m.etcd.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(at))
+	if err != nil {
+		return err
+	}
+	contents := crc32.NewIEEE()
+	for _, kv := range all.Kvs {
+		contents.Write(kv.Key)
+		contents.Write(kv.Value)
+	}
+	m.rec.Note(history.Op{Kind: judge.Contents, Item: fmt.Sprint(contents.Sum32()), N: at, Result: history.OK})
 	return nil
 }

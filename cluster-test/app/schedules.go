@@ -19,9 +19,10 @@ import (
 )
 
 const (
-	scheduleEvery   = time.Second // the shortest there is
-	scheduleBacklog = 20          // runs that wait, from which on none is triggered
-	scheduleEnds    = "ended/"    // the keys that runs leave
+	scheduleEvery   = time.Second      // the shortest there is
+	scheduleLong    = 25 * time.Second // at most, for a run that makes the schedule miss its times
+	scheduleBacklog = 20               // runs that wait, from which on none is triggered
+	scheduleEnds    = "ended/"         // the keys that runs leave
 )
 
 // schedules: all processes run the same two schedules. A run leaves a key with its end,
@@ -36,7 +37,7 @@ func (s schedules) work(ctx context.Context) {
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	for _, name := range scheduleNames {
-		clients.Go(func() { s.run(ctx, name) })
+		clients.Go(func() { s.run(ctx, name, s.Light) })
 	}
 	clients.Go(func() {
 		r := rand.New(rand.NewPCG(s.Seed, uint64(s.Life)))
@@ -51,11 +52,18 @@ func (s schedules) work(ctx context.Context) {
 }
 
 // run begins jobs of a schedule until ctx ends.
-func (s schedules) run(ctx context.Context, name string) {
+func (s schedules) run(ctx context.Context, name string, someLong bool) {
 	for ctx.Err() == nil {
 		err := schedule.Run(ctx, s.node, name, schedule.Every(min(s.rest(scheduleEvery), 15*time.Second).Round(time.Second)), func(ctx context.Context, j *schedule.Job) error {
 			slot := judge.Slot(j.Slot)
-			o := s.rec.Call(history.Op{Kind: judge.Ran, Name: name, Item: slot, N: int64(j.Attempt), Fence: j.Fence(), Live: j.Triggered})
+			o := history.Op{Kind: judge.Ran, Name: name, Item: slot, N: int64(j.Attempt), Fence: j.Fence(), Live: j.Triggered}
+			if s.Light { // a real host may be late with a run for any time
+				o.Items = []string{judge.Slot(time.Now())}
+			}
+			o = s.rec.Call(o)
+			if someLong && rand.N(50) == 0 {
+				sleep(ctx, rand.N(scheduleLong))
+			}
 			sleep(ctx, rand.N(scheduleEvery/2))
 			if o.Result = history.OK; ctx.Err() != nil {
 				o.Result = history.Unknown
@@ -90,7 +98,7 @@ func (s schedules) afterFaults(ctx context.Context) error {
 	defer running.Wait()
 	defer stop()
 	for _, name := range scheduleNames {
-		running.Go(func() { s.run(runs, name) })
+		running.Go(func() { s.run(runs, name, false) })
 	}
 	err := s.trigger(ctx, scheduleNames[0])
 	for errors.Is(err, schedule.ErrNotFound) && ctx.Err() == nil { // a restore has taken it away

@@ -104,7 +104,7 @@ func (p *Program) Failing(since int64) string {
 func (w *witness) write(ctx context.Context) error {
 	w.writes++
 	o := history.Op{Kind: judge.Wrote, Item: fmt.Sprint(w.Process(), "/", w.writes), Call: history.Now(), Result: history.OK}
-	answer, err := w.node.Etcd().Put(ctx, witnessKeys+o.Item, "x")
+	answer, err := w.node.Etcd().Put(ctx, witnessKeys+o.Item, judge.ValueOf(o.Item))
 	if err == nil {
 		o.N = answer.Header.Revision
 		w.rec.Note(o)
@@ -112,15 +112,15 @@ func (w *witness) write(ctx context.Context) error {
 	return err
 }
 
-// afterFaults records which of those keys are there.
+// afterFaults records which of those keys are there, and their values.
 func (w *witness) afterFaults(ctx context.Context) error {
-	all, err := w.node.Etcd().Get(ctx, witnessKeys, clientv3.WithPrefix(), clientv3.WithKeysOnly())
+	all, err := w.node.Etcd().Get(ctx, witnessKeys, clientv3.WithPrefix())
 	if err != nil {
 		return err
 	}
 	o := history.Op{Kind: judge.Stock, Result: history.OK}
 	for _, kv := range all.Kvs {
-		o.Items = append(o.Items, string(kv.Key[len(witnessKeys):]))
+		o.Items = append(o.Items, strings.TrimPrefix(string(kv.Key), witnessKeys)+"="+string(kv.Value))
 	}
 	w.rec.Note(o)
 	return nil

@@ -4,7 +4,7 @@ import "github.com/quorate/quorate/cluster-test/history"
 
 // The kinds of steps of a person who follows advice. Name is the problem's code.
 const (
-	Advised  = "advised"  // the problem was shown; Item is what it says to do
+	Advised  = "advised"  // the problem was shown; Item is what it says to do; Live: the site was not whole
 	Followed = "followed" // Item is a command of that advice; No: it is missing or did not work
 	Cured    = "cured"    // whether the problem went afterwards
 )

@@ -8,7 +8,7 @@ import (
 )
 
 // Cause is the kind for a fault of a plan, while it is in effect. Item is one of the causes below, Error the
-// fault's own name, and Name its victim. Items are the nodes whose calls it may make fail.
+// fault's own name, and Name its victim. Items are the nodes whose calls it may make fail. Live: the victim may lead raft.
 const Cause = "cause"
 
 // The causes.
@@ -39,7 +39,6 @@ type causes []cause
 
 // causesOf begins with the first boot, which is a time in which machines are missing.
 func causesOf(h []history.Op) causes {
-	const never = 1 << 62
 	all := causes{{history.Op{Item: Person, Error: "first boot", Return: 1}, never}}
 	for _, o := range h {
 		switch o.Kind {

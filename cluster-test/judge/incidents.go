@@ -12,6 +12,7 @@ import (
 const (
 	Reported = "reported" // the journals of all machines were read, after all faults
 	Incident = "incident" // one of them: Name is its machine, Items are the codes of its causes, and Error their texts
+	Forgot   = "forgot"   // the journal of the machine Name may have lost its events from Call to Return
 )
 
 // ToReport is how long a fault must last to be owed an incident. The promise is a minute. The judge asks for more,
@@ -68,11 +69,20 @@ func Incidents(h []history.Op) Verdict {
 		}
 	}
 	for _, c := range all {
-		// Damage and the work of people may take a journal away, and that of the first boot may not exist yet.
-		lost := slices.ContainsFunc(all, func(o cause) bool { return o.is(Damage, Person, BrokenDisk) && o.calm > c.Call })
-		if lost || c.Return-c.Call < int64(ToReport) {
+		// Amid damage or the work of people a node may not run, or have no journal yet.
+		if c.Return-c.Call < int64(ToReport) || all.felt(c.Call, c.Return, 0).has(Damage, Person, BrokenDisk) {
 			continue
 		}
+		forgot := map[string]bool{}
+		for _, o := range h {
+			if o.Kind == Forgot && o.Call < c.calm && o.Return > c.Call {
+				forgot[o.Name] = true
+			}
+		}
+		if forgot[c.Name] {
+			continue
+		}
+		h := choose(h, func(o history.Op) bool { return !forgot[nodeOf(o.Process)] })
 		alone := !slices.ContainsFunc(all.harmful(), func(o cause) bool { return o.ID != c.ID && o.Call < c.Return && o.End() > c.Call })
 		plain := alone && !slices.Contains(unsteady, c.Error)
 		// Another fault may hold up a stop for most of its time. And a status shows what is too short for an event.

@@ -27,7 +27,8 @@ func TestIncidents(t *testing.T) {
 		"only on another":  {ops(incident("n1", 165, 172, "voter-missing")), "a long fault is one incident of its machine"},
 		"without a fault":  {ops(right, incident("n3", 300, 310, "no-quorum")), "an incident has a fault of the plan"},
 		"a made-up crash":  {ops(right, incident("n3", 169, 171, "crashed")), "an incident has a fault of the plan"},
-		"after lost disks": {ops(op("plan", Cause, 200_000, 201_000, value(Damage))), ""},
+		"its disk is lost": {ops(op("plan", Forgot, 1, 200_000, name("n2"))), ""},
+		"another's is":     {ops(op("plan", Cause, 200_000, 201_000, value(Damage)), op("plan", Forgot, 1, 200_000, name("n3"))), "a long fault is in the report, with a true cause"},
 	} {
 		h := slices.Concat(ops(op("plan", Calm, 1, 1), fault, op("plan", Fault, 100_000, 100_000, value("kill"), name("n2.1")), op("plan", Calm, 175_000, 175_000)),
 			tt.told, ops(op("plan", Reported, 400_000, 400_000)))

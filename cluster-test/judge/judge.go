@@ -28,6 +28,8 @@ type Violation struct {
 	Rule string // in the words of the documentation
 	Text string
 	Op   history.Op // the first that Text names
+
+	ops []history.Op // all that it names
 }
 
 func (v Violation) String() string { return v.Rule + ": " + v.Text }
@@ -51,8 +53,16 @@ func newVerdict(h []history.Op) *Verdict {
 
 func (v *Verdict) broken(rule, format string, args ...any) {
 	b := Violation{Rule: rule, Text: fmt.Sprintf(format, args...)}
-	if i := slices.IndexFunc(args, func(a any) bool { _, ok := a.(history.Op); return ok }); i >= 0 {
-		b.Op = args[i].(history.Op)
+	for _, arg := range args {
+		switch o := arg.(type) {
+		case history.Op:
+			b.ops = append(b.ops, o)
+		case []history.Op:
+			b.ops = append(b.ops, o...)
+		}
+	}
+	if len(b.ops) > 0 {
+		b.Op = b.ops[0]
 	}
 	v.Violations = append(v.Violations, b)
 }

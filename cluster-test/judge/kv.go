@@ -38,12 +38,52 @@ func KV(h []history.Op) Verdict {
 		case Get, Put, Delete, Swap, Txn:
 			v.count(o)
 			ops = append(ops, o)
+		case cameBack:
+			ops = append(ops, o)
 		}
 	}
 	p := v.watches(h)
 	v.remembered(ops, p)
 	v.linearizable(ops, p)
+	v.inherited(ops, choose(h, func(o history.Op) bool { return o.Kind == Whole }))
 	return *v
+}
+
+// inherited: after a loss, a key has a value that it can have had in the state that came back, or a later one.
+func (v *Verdict) inherited(ops, wholes []history.Op) {
+	const rule = "a key comes back with the value that it had"
+	values := map[string][]string{}
+	for _, o := range ops {
+		if o.Kind == cameBack {
+			values[o.Name] = slices.Clone(o.Items)
+		}
+	}
+	for _, o := range ops {
+		for _, key := range append([]string{o.Name}, also(o)...) {
+			if fates[o.Kind].write && values[key] != nil {
+				values[key] = append(values[key], o.Item)
+			}
+		}
+	}
+	for _, o := range ops {
+		read := o.Kind == Get && o.Result == history.OK
+		if read && values[o.Name] != nil && !slices.Contains(values[o.Name], o.Item) {
+			v.broken(rule, "%v, not one of %q", o, values[o.Name])
+		}
+	}
+	for _, o := range wholes {
+		found := map[string]string{}
+		for _, e := range o.Items {
+			_, key, value := parseEvent(e)
+			found[key] = value
+		}
+		o.Items = nil
+		for _, key := range slices.Sorted(maps.Keys(values)) {
+			if !slices.Contains(values[key], found[key]) {
+				v.broken(rule, "%s is %q in %v, not one of %q", key, found[key], o, values[key])
+			}
+		}
+	}
 }
 
 // linearizable: each key behaves as if one thing were done to it at a time, each
@@ -109,11 +149,33 @@ type cell struct {
 	rev   int64  // the store had reached it
 }
 
+// unread is the value of a key that has come back, until an operation shows or changes it.
+const unread = "?"
+
+// assume returns the value that an unread key must have had for the answer of o.
+func assume(o history.Op) string {
+	switch {
+	case o.Kind == Get:
+		return o.Item
+	case o.Kind == Delete && !o.Live:
+		return ""
+	case o.Kind == Swap && o.Live:
+		return o.Items[0]
+	}
+	return unread
+}
+
 // register is one key. An operation without a revision is one without an answer.
 var register = porcupine.Model{
 	Init: func() any { return cell{} },
 	Step: func(state, input, _ any) (bool, any) {
 		c, o := state.(cell), input.(history.Op)
+		if o.Kind == cameBack {
+			return true, cell{value: unread}
+		}
+		if c.value == unread {
+			c.value = assume(o)
+		}
 		known := o.N != 0
 		if known && o.N < c.rev {
 			return false, c

@@ -1,6 +1,8 @@
 package judge
 
 import (
+	"slices"
+
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
@@ -27,13 +29,14 @@ const lateness = int64(1e6)
 //   - A holder's context ends before another process holds, unless the holder's process was
 //     stalled.
 //   - No update of the counter is lost.
+//   - In a plan, no lock is lost without a fault, and a dead holder's lock ends in its time.
 func Locks(h []history.Op) Verdict {
 	v := newVerdict(h)
 	names, ops := byName(h, func(o history.Op) bool {
 		if o.Kind == Acquire || o.Kind == Release {
 			v.count(o)
 		}
-		return o.Kind == Acquire || o.Kind == Release || o.Kind == Look || o.Kind == Write
+		return slices.Contains([]string{Acquire, Release, Look, Write, cameBack}, o.Kind)
 	})
 	stalls := stallsOf(h)
 	for _, name := range names {
@@ -43,6 +46,7 @@ func Locks(h []history.Op) Verdict {
 		v.contexts(name, ops, stalls)
 		v.resource(name, ops)
 	}
+	v.leases(h)
 	return *v
 }
 
@@ -136,6 +140,9 @@ func (v *Verdict) resource(name string, ops []history.Op) {
 	}
 	last := history.Op{}
 	for _, o := range ops {
+		if o.Kind == cameBack {
+			last = o
+		}
 		if o.Kind != Write {
 			continue
 		}

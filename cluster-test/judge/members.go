@@ -81,7 +81,7 @@ func Members(h []history.Op) Verdict {
 			v.broken("no change of members stops the cluster", "nobody found a majority between %v and %v", from, to)
 		}
 	})
-	v.sameData(h, "all members have the same data")
+	v.sameData(h)
 	return *v
 }
 
@@ -122,26 +122,4 @@ func (v *Verdict) identities(h []history.Op) map[string]*member {
 		}
 	}
 	return members
-}
-
-// sameData: in the end all members have the same data. Sums of data that was compacted at
-// another revision say nothing.
-func (v *Verdict) sameData(h []history.Op, rule string) {
-	type state struct{ at, compacted int64 }
-	first := map[state]history.Op{}
-	for _, o := range h {
-		if o.Kind != Hash {
-			continue
-		}
-		s := state{o.N, o.Fence}
-		was, ok := first[s]
-		switch {
-		case !ok:
-			first[s] = o
-		case was.Item != o.Item:
-			v.broken(rule, "%v and %v", was, o)
-		default:
-			v.Counts["equal checksums"]++
-		}
-	}
 }

@@ -26,25 +26,27 @@ const Needed = "needed"
 //   - Once the faults end, all works again within [ToRecover]. The run records it if not.
 //   - Calls go on while faults befall a minority of other machines.
 //   - With full storage, reading, deleting and taking a lock go on.
-//   - No process panics. One ends only for its disk, or for lack of descriptors.
+//   - No process panics. One ends only for its own disk, or for lack of descriptors.
 //
-// A recipe may stop at a flipped bit that nobody can notice: in the database of one box, or in shared files.
+// A recipe may fail on a machine that reads a flipped bit of that recipe's keys or files.
 func Progress(h []history.Op) Verdict {
+	v, all, flips := newVerdict(h), causesOf(h), flipsOf(h)
 	spoiled := choose(h, func(o history.Op) bool { return o.Kind == Spoiled && o.Item == Flip })
-	v, all := newVerdict(choose(h, func(o history.Op) bool {
-		return o.Kind != Unsettled || !slices.ContainsFunc(spoiled, func(s history.Op) bool {
-			return s.Name == nodeOf(o.Process) && (s.Recipe == "" || s.Recipe == o.Recipe)
+	v.Violations = slices.DeleteFunc(v.Violations, func(b Violation) bool {
+		return flips.explain(b, b.Op.Recipe) || slices.ContainsFunc(spoiled, func(s history.Op) bool {
+			return s.Name == nodeOf(b.Op.Process) && s.Recipe == b.Op.Recipe
 		})
-	})), causesOf(h)
+	})
 	for _, o := range h {
 		if o.Kind != Exit {
 			continue
 		}
-		own := slices.DeleteFunc(all.felt(o.Call, o.Call, 0), func(c cause) bool { return !c.is(Damage) && c.Name != nodeOf(o.Process) })
+		own := slices.DeleteFunc(all.felt(o.Call, o.Call, 0), func(c cause) bool { return c.Name != nodeOf(o.Process) })
 		switch {
 		case o.Live:
 			v.broken("no process panics", "%v", o)
 		case own.has(Damage, BrokenDisk, DiskFull, NoFiles):
+		case slices.ContainsFunc(flips, func(f flip) bool { return f.reaches(o) }):
 		case own.has(DiskLow) && own.has(Person): // the new log of a restore takes the room that was left
 		case !own.has(DiskLow):
 			v.broken("a node ends only if its machine leaves it no choice", "%v", o)

@@ -11,7 +11,7 @@ import (
 
 // The kinds of operations on schedules. Item is the slot, as Slot writes it.
 const (
-	Ran     = "ran"     // from the first line of the job to its last; Live: somebody had triggered it
+	Ran     = "ran"     // from the first line of the job to its last; Live: somebody had triggered it; Items: its clock then, as a slot
 	Trigger = "trigger" // asks for a run; it has no Item
 	Acked   = "acked"   // the end of the run Fence is in the store, and N times that of its slot
 	Drained = "drained" // what was triggered by then was run
@@ -34,6 +34,7 @@ const (
 // It demands:
 //   - Each slot is begun, or a later one in its place. No slot ends twice.
 //   - One run is over before the next begins. With Once, no slot is begun again.
+//   - After an outage or a long run, only the newest slot is made up for.
 //   - A triggered job is run.
 //   - One wrong clock moves no job.
 func Schedules(h []history.Op) Verdict {
@@ -59,6 +60,7 @@ func Schedules(h []history.Op) Verdict {
 			continue
 		}
 		v.slots(name, runs)
+		v.madeUp(name, runs, all)
 		v.regular(h, name, runs, "each slot is begun, or a later one")
 		if clock >= 0 {
 			v.due(name, runs, h[clock].N-h[clock].Call)
@@ -112,6 +114,26 @@ func (v *Verdict) slots(name string, runs []history.Op) {
 			}
 		}
 		last = r
+	}
+}
+
+// madeUp: no slot is begun for the first time while a later one, which is run too, is overdue. After a fault one such
+// slot may be begun, since no process may have been able to add the later one yet.
+func (v *Verdict) madeUp(name string, runs []history.Op, all causes) {
+	runs = choose(runs, func(r history.Op) bool { return !r.Live && r.N == 1 && len(r.Items) > 0 })
+	for i, r := range runs {
+		felt := all.felt(r.Call, r.Call, ToNotice)
+		later := i + 1
+		if len(felt.harmful()) > 0 {
+			later++
+		}
+		began, err := time.Parse(time.RFC3339Nano, r.Items[0])
+		if err != nil || later >= len(runs) || felt.has(WrongClock) {
+			continue
+		}
+		if runs[later].Item < Slot(began.Add(-early)) {
+			v.broken("only the newest slot is made up for", "%s: %v, before %v", name, r, runs[later])
+		}
 	}
 }
 

@@ -43,7 +43,7 @@ func Topics(h []history.Op) Verdict {
 		if o.Kind == Publish {
 			v.count(o)
 		}
-		return slices.Contains([]string{Publish, Hear, Effect, NoRoom, AllHeard}, o.Kind)
+		return slices.Contains([]string{Publish, Hear, heardBefore, Effect, NoRoom, AllHeard}, o.Kind)
 	})
 	for _, name := range names {
 		t := topicOf(ops[name])
@@ -61,6 +61,7 @@ func Topics(h []history.Op) Verdict {
 type topicRun struct {
 	published map[string]history.Op
 	heard     []history.Op
+	earlier   []history.Op           // heard before a loss
 	terms     map[int][][]history.Op // of each subscriber, by fence
 	effects   map[string]history.Op
 	named     int   // subscribers that had all in the end
@@ -84,6 +85,8 @@ func topicOf(ops []history.Op) *topicRun {
 		case Hear:
 			k := term{o.Client, o.Fence, o.Process}
 			t.heard, terms[k] = append(t.heard, o), append(terms[k], o)
+		case heardBefore:
+			t.earlier = append(t.earlier, o)
 		case Effect:
 			t.effects[o.Item] = o
 		case NoRoom:
@@ -197,8 +200,8 @@ func (v *Verdict) nothingLost(t *topicRun) {
 	}
 	for client := 1; client <= t.named; client++ {
 		had := map[string]bool{}
-		for _, o := range slices.Concat(t.terms[client]...) {
-			had[o.Item] = true
+		for _, o := range slices.Concat(t.heard, t.earlier) {
+			had[o.Item] = had[o.Item] || o.Client == client
 		}
 		for _, p := range t.published {
 			switch {

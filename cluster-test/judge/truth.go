@@ -18,6 +18,8 @@ const (
 	// between, and N is the last entry that the node's own member has applied.
 	Said = "said"
 	Told = "told" // an event or an error had the problem with the code Name and the text Error
+	// LastWord is the status of the machine Name after [ToRest]. Items are all that it shows to be wrong, on any machine.
+	LastWord = "last word"
 
 	TryRead   = "read"  // through a majority
 	TryWrite  = "write" // of one key
@@ -51,25 +53,13 @@ var naming = map[string]struct{ own, others []string }{
 	QuotaFull:    {[]string{"app-quota"}, []string{"app-quota"}},
 }
 
-// blaming has the causes that a problem blames, by a part of its code. Other problems fit any harmful cause.
-var blaming = []struct {
-	codes, causes []string
-}{
-	{[]string{"damaged", "corrupt", "data-lost", "data-other", "data-unknown", "data-gone", "disk-old", "disk-copied", "id-twice", "data-differs", "history-", "healing"},
-		[]string{Damage, BrokenDisk}},
-	{[]string{"space-low"}, []string{DiskLow, DiskFull}},
-	{[]string{"quota-exceeded", "app-space"}, []string{DatabaseFull}},
-	{[]string{"app-quota"}, []string{QuotaFull}},
-	{[]string{"no-descriptors"}, []string{NoFiles}},
-	{slow, []string{SlowDisk, BadLink, DiskLow, DiskFull, DatabaseFull, Down, Cut, NoFiles}},
-	{[]string{"clock-wrong", "cert-expired", "seed-dates", "snapshot-old"}, []string{WrongClock}},
-	{[]string{"secret", "taken-over", "two-clusters", "foreign-cluster", "changes-set-aside"}, []string{Person, Damage}},
-}
-
 const (
 	ToNotice = 10 * time.Second // that calls may fail of one cause before the node must name it
 	ToAdmit  = 30 * time.Second // that a node may say "in order" while anything is amiss
 	ToForget = 30 * time.Second // that all calls may work while a problem is left
+	ToRest   = 40 * time.Second // without a fault, at the end of each run
+
+	outlasts = "no problem outlasts its fault"
 
 	// lies is how many looks must break a rule. A look and a call are not at the same instant, so
 	// a single one may fall between the end of a cause and the first call that works.
@@ -82,14 +72,14 @@ const (
 //   - No node is in order for more than 30 s while its calls of one kind fail, or a voter applies nothing.
 //   - No machine calls the site in order for more than 30 s while another machine of its cluster has a problem, or
 //     that machine's calls of one kind fail.
-//   - Each problem names a cause that the plan has.
+//   - Each problem names a cause that the plan has, and the machine that has it.
 //   - If calls have failed for ten seconds of a single cause, the node has a problem that names that cause.
 //   - If writes have failed for as long without a majority, nothing that the node serves passes for current.
 //   - A node that is busy or full is ready while it can read.
 //   - If all calls on all nodes have worked for 30 seconds without a fault, no problem is left, and none is shown
-//     of another machine.
+//     of another machine. The same holds at the end of the run.
 func Truth(h []history.Op) Verdict {
-	t := truth{v: &Verdict{Counts: map[string]int{}}, causes: causesOf(h), streaks: streaks(h), applied: map[string][]history.Op{}}
+	t := truth{v: &Verdict{Counts: map[string]int{}}, causes: causesOf(h), flips: flipsOf(h), streaks: streaks(h), applied: map[string][]history.Op{}}
 	looks := map[string][]history.Op{}
 	for _, o := range h {
 		switch o.Kind {
@@ -97,6 +87,10 @@ func Truth(h []history.Op) Verdict {
 			t.v.count(o)
 		case Told:
 			t.blames(o, o.Name)
+		case LastWord:
+			if len(o.Items) > 0 {
+				t.v.broken(outlasts, "%v", o)
+			}
 		case Said:
 			looks[o.Process] = append(looks[o.Process], o)
 			if own := t.applied[nodeOf(o.Process)]; o.N != 0 && (own == nil || own[len(own)-1].N != o.N) {
@@ -116,6 +110,7 @@ func Truth(h []history.Op) Verdict {
 type truth struct {
 	v       *Verdict
 	causes  causes
+	flips   flips
 	streaks []streak
 	applied map[string][]history.Op // by node: the looks at which its member had applied more
 
@@ -166,28 +161,6 @@ func claims(look history.Op, what string) bool {
 	return slices.Contains(strings.Split(look.Item, ","), what)
 }
 
-// blames checks that the problem with that code names a cause that the plan has.
-func (t truth) blames(o history.Op, code string) {
-	felt := t.causes.felt(o.Call, o.Return, ToForget)
-	if slices.Contains(firstSigns, code) && slices.ContainsFunc(t.causes, func(c cause) bool { return c.Error == "flip bit" && c.Call < o.Call }) {
-		return // the bit stays until the members are compared, however late that is
-	}
-	if slices.Contains(naming[DatabaseFull].own, code) && slices.ContainsFunc(felt, func(c cause) bool { return strings.HasPrefix(c.Error, "restore") }) &&
-		slices.ContainsFunc(t.causes, func(c cause) bool { return c.is(DatabaseFull) && c.Call < o.Call }) {
-		return // the snapshot may be of a full database
-	}
-	fits := len(felt.harmful()) > 0 || code == Standing
-	for _, b := range blaming {
-		if slices.ContainsFunc(b.codes, func(part string) bool { return strings.Contains(code, part) }) {
-			fits = felt.has(b.causes...)
-			break
-		}
-	}
-	if !fits || o.Kind == Told && strings.Contains(o.Error, "is damaged") && !felt.has(Damage, BrokenDisk) {
-		t.v.broken("a problem names a cause that the plan has", "%s in %v", code, o)
-	}
-}
-
 func (t truth) process(looks []history.Op) {
 	found := map[string][][2]history.Op{} // by rule: looks, each with what shows the lie
 	var well, siteWell int64              // since when it has been in order, and has called the site so
@@ -215,7 +188,7 @@ func (t truth) process(looks []history.Op) {
 			}
 		}
 		if !(look.Live && claims(look, Readyz) && claims(look, SiteWell)) && t.quiet(look) {
-			wrong["no problem outlasts its fault"] = look
+			wrong[outlasts] = look
 		}
 		for rule, o := range wrong {
 			found[rule] = append(found[rule], [2]history.Op{look, o})

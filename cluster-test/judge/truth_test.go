@@ -50,9 +50,13 @@ func (s story) history() []history.Op {
 
 func TestTruth(t *testing.T) {
 	const (
-		names  = "a node whose calls fail names the cause"
-		blames = "a problem names a cause that the plan has"
+		names   = "a node whose calls fail names the cause"
+		blames  = "a problem names a cause that the plan has"
+		machine = "a problem names the machine that has its cause"
 	)
+	missing := func(who string) []history.Op {
+		return ops(op("n1.1", Told, 80_000, 80_000, name("voter-missing"), text(who+" does not answer")))
+	}
 	both, writes := []string{TryRead, TryWrite}, []string{TryWrite}
 	table(t, Truth, []row{
 		{"cut off", story{cause: Cut, fails: both, until: 45, code: "no-quorum"}.history(), ""},
@@ -62,6 +66,13 @@ func TestTruth(t *testing.T) {
 		{"another cause", story{cause: DiskLow, fails: writes, until: 45, code: "no-quorum", current: Readyz}.history(), names},
 		{"a cause that the plan lacks", story{cause: Cut, until: 45, code: "data-corrupt"}.history(), blames},
 		{"a command blames damage", story{cause: DiskFull, more: ops(op("plan", Told, 80_000, 80_000, name("damaged")))}.history(), blames},
+		{"a cut is no overload", story{cause: Cut, until: 45, code: "overloaded"}.history(), blames},
+		{"slow after another's cut", story{cause: Cut, victim: "n2", until: 45, code: "member-slow"}.history(), blames},
+		{"a code without a row", story{cause: Cut, until: 45, code: "name-twice"}.history(), blames},
+		{"another's damage", story{cause: Damage, victim: "n2", until: 45, code: "data-damaged"}.history(), machine},
+		{"the right one is missed", story{cause: Down, victim: "n2", more: missing("n2")}.history(), ""},
+		{"the wrong one is missed", story{cause: Down, victim: "n2", more: missing("n3")}.history(), machine},
+		{"left at the end", ops(op("plan", LastWord, 1, 1, items("no-quorum"))), outlasts},
 		{"DNS without mark", story{cause: Cut, fails: writes, until: 45, code: "no-quorum", current: "DNS"}.history(), "without a majority nothing passes for current"},
 		{"unready", story{cause: DiskLow, fails: writes, until: 45, code: "space-low"}.history(), "busy or full does not make a node unready"},
 		{"for ever", story{cause: DiskLow, fails: writes, until: 99, code: "space-low", current: Readyz}.history(), "no problem outlasts its fault"},
@@ -97,7 +108,7 @@ func TestTruthOfTheSite(t *testing.T) {
 		{"another's queue stands still", with(silent, served("n1 n2", "", true)), calls},
 		{"both are shown", with(shown, served("n1 n2", "callback-hung", true)), ""},
 		{"it is of another cluster", with(silent, served("n2", "callback-hung", true)), ""},
-		{"it has left", with(silent, served("n1 n2", "left", true)), ""},
+		{"it has left", with(story{cause: Person, victim: "n3"}, served("n1 n2", "left", true)), ""},
 		{"it is shown for ever", with(stale, served("n1 n2", "callback-hung", false)), "no problem outlasts its fault"},
 	})
 }
@@ -113,26 +124,11 @@ func TestProgress(t *testing.T) {
 		{"full, and no locks", story{cause: DiskLow, fails: []string{TryLock}}.history(), "with full storage, deletes and locks go on"},
 		{"it ends with its disk", story{cause: BrokenDisk, more: exit()}.history(), ""},
 		{"it ends with a cut", story{cause: Cut, more: exit()}.history(), "a node ends only if its machine leaves it no choice"},
+		{"it ends with another's damage", story{cause: Damage, victim: "n2", more: exit()}.history(), "a node ends only if its machine leaves it no choice"},
 		{"it panics", story{cause: Damage, more: exit(live)}.history(), "no process panics"},
-		{"one box stops at a flipped value", ops(op("plan", Spoiled, 1, 1, name("n1"), value(Flip)), op("n1.1", Unsettled, 2, 2)), ""},
-		{"another machine stops", ops(op("plan", Spoiled, 1, 1, name("n1"), value(Flip)), op("n2.1", Unsettled, 2, 2)), "with all faults over everything goes on"},
+		{"one box stops at a flipped value", ops(op("plan", Flipped, 1, 0, name("n1"), live), op("n1.1", Unsettled, 2, 2)), ""},
+		{"another machine stops", ops(op("plan", Flipped, 1, 0, name("n1"), live), op("n2.1", Unsettled, 2, 2)), "with all faults over everything goes on"},
 		{"it stays stuck", story{cause: Cut, more: ops(op("plan", Unsettled, 200_000, 200_000))}.history(), "with all faults over everything goes on"},
-	})
-}
-
-func TestData(t *testing.T) {
-	lost := ops(op("a", Wrote, 1, 2, value("a/1"), n(5)), op("a", Wrote, 3, 4, value("a/2"), n(6)), op("a", Stock, 90, 90, items("a/1")))
-	differ := ops(op("a", Hash, 90, 90, value("x")), op("b", Hash, 90, 90, value("y")))
-	flip := op("plan", Loss, 5, 5, value(Flip))
-	table(t, Data, []row{
-		{"all is there", concat(lost[:2], ops(op("a", Stock, 90, 90, items("a/1", "a/2")))), ""},
-		{"one is lost", slices.Clone(lost), "what is acknowledged is there for good"},
-		{"one is lost that was written after a restore", concat(lost, ops(op("plan", Loss, 1, 2))), "what is acknowledged is there for good"},
-		{"one is newer than the snapshot", concat(lost, ops(op("plan", Loss, 5, 6, n(5)))), ""},
-		{"a machine still had it", concat(lost, ops(op("plan", Loss, 5, 6, n(6)))), "advice loses nothing that a machine still had, unless it says so"},
-		{"members differ", differ, "all members have the same data"},
-		{"a bit has flipped unnoticed", concat(differ, ops(flip)), ""},
-		{"it was noticed, and is called solved", concat(differ, ops(flip, op("a", Told, 9, 9, name("data-corrupt")))), "a problem ends only when its cause is gone"},
 	})
 }
 

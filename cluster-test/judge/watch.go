@@ -167,14 +167,16 @@ func (v *Verdict) end(p past, revisions []int64, o history.Op) {
 			}
 		}
 	}
-	for _, e := range o.Items {
+	there := o.Items
+	o.Items = nil // too many to print
+	for _, e := range there {
 		if rev, key, _ := parseEvent(e); rev >= p.since && want[key] != e {
-			v.broken("in the end there is what was seen to happen", "%q is there, and was seen as %q, at revision %d of %s", e, want[key], o.N, o.Process)
+			v.broken("in the end there is what was seen to happen", "%q is there, and was seen as %q, in %v", e, want[key], o)
 		} else {
 			delete(want, key)
 		}
 	}
 	for _, e := range want {
-		v.broken("in the end there is what was seen to happen", "%q is not there at revision %d of %s", e, o.N, o.Process)
+		v.broken("in the end there is what was seen to happen", "%q is not there in %v", e, o)
 	}
 }

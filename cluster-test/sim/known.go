@@ -12,10 +12,24 @@ import (
 //go:embed known.txt
 var known string
 
-// Known returns the name of the known fault that explains the first violation of r, or "".
+// Known returns the names of the known faults that explain the violations of r, or "" if one is not explained.
 func Known(r plan.Result) string { return knownIn(known, r) }
 
 func knownIn(list string, r plan.Result) string {
+	var names []string
+	for _, v := range r.Violations {
+		name := explains(list, r, v)
+		if name == "" {
+			return ""
+		}
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return strings.Join(names, " and ")
+}
+
+func explains(list string, r plan.Result, v plan.Violation) string {
 	for line := range strings.Lines(list) {
 		f := strings.Split(strings.TrimSpace(line), " | ")
 		if len(f) != 4 || f[0][0] == '#' {
@@ -23,7 +37,7 @@ func knownIn(list string, r plan.Result) string {
 		}
 		name, shapes, text := f[0], strings.Fields(f[1]), regexp.MustCompile(f[3])
 		had := regexp.MustCompile("FAULT (" + strings.ReplaceAll(f[2], ", ", "|") + ")").MatchString(r.Log)
-		if had && (shapes[0] == "any" || slices.Contains(shapes, r.Plan.Shape)) && text.MatchString(r.Violations[0].String()) {
+		if had && (shapes[0] == "any" || slices.Contains(shapes, r.Plan.Shape)) && text.MatchString(v.String()) {
 			return name
 		}
 	}

@@ -36,6 +36,7 @@ type simulation struct {
 	runs, failed, differing int
 	faults, counts, known   map[string]int
 	took, lasted, recovery  time.Duration
+	worked, judged          time.Duration
 }
 
 // runSim plays random plans, or those in files.
@@ -176,6 +177,8 @@ func (s *simulation) play(ctx context.Context, p plan.Plan) error {
 		s.differing++
 		outcome += "; IT DID NOT REPEAT ITSELF"
 	}
+	s.worked += r.Worked
+	s.judged += r.Judged
 	if s.logs {
 		fmt.Print(r.Log)
 	}
@@ -234,6 +237,9 @@ func (s *simulation) sum() error {
 	rate := 2 * float64(total) / s.took.Hours()
 	fmt.Printf("%d faults in %v of simulated time and %v of a processor: %.0f an hour on two; the longest recovery took %v\n",
 		total, s.lasted.Round(time.Second), s.took.Round(time.Second), rate, s.recovery.Round(time.Second))
+	if s.worked > 0 {
+		fmt.Printf("the recipes were judged for %.1f %% of the time in which they worked\n", 100*s.judged.Seconds()/s.worked.Seconds())
+	}
 	fmt.Printf("sim: %d passed, %d failed\n", s.runs-s.failed, s.failed)
 	switch {
 	case s.failed > 0:

@@ -111,6 +111,8 @@ type Result struct {
 	Counts     map[string]int // of what else happened
 	Lasted     time.Duration  // in simulated time
 	Recovery   time.Duration  // from the last fault or advice until all worked
+	Worked     time.Duration  // the sum of the times in which each recipe was at work
+	Judged     time.Duration  // the part of Worked in which no excuse applied
 	Hash       uint64         // of the history, and of all bytes that were sent or written
 	Log        string         // of all machines and of the plan, in one order
 }

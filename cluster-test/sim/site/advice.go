@@ -4,9 +4,11 @@ package site
 
 import (
 	"errors"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
@@ -92,26 +94,24 @@ func (s *site) followRefusal(p node.Problem, refused action, err error) {
 func (s *site) carryOut(p node.Problem, a action) (err error) {
 	b := a.on
 	s.say("ADVICE %s: %s", p.Code, p)
-	s.rec.Note(history.Op{Kind: judge.Advised, Name: p.Code, Item: p.Do, Result: history.OK})
+	s.rec.Note(history.Op{Kind: judge.Advised, Name: p.Code, Item: p.Do, Result: history.OK, Live: s.lacks() != nil || p.Code == "data-corrupt"})
 	in := &incident{site: s, Step: plan.Step{Kind: "advice"}, b: b}
 	in.work()
 	defer in.over()
-	if alone := len(s.boxes()) == 1; alone || strings.HasPrefix(a.command, "take-over") || strings.HasPrefix(a.command, "snapshot restore") {
-		loss := history.Op{Kind: judge.Loss, Item: a.command}
-		for _, o := range s.boxes() {
-			if !o.damaged && !a.namesLoss {
-				loss.N = max(loss.N, o.revision)
-			}
-		}
-		loss.Live = alone && !strings.HasPrefix(a.command, "snapshot") // an empty store knows no earlier fence
+	if loss, loses := s.lossBy(a); loses {
 		defer s.rec.Return(s.rec.Call(loss))
 	}
 	if strings.Contains(a.command, "--data-dir") {
 		defer b.switchOff()()
 	}
-	out, err := b.peer(a.command)
-	if _, next, ok := strings.Cut(out, "\n  peer "); ok && err == nil { // a preview ends with the line to type
-		_, err = b.peer(strings.ReplaceAll(next, " --socket "+b.cfg.Socket, ""))
+	err = b.confirm(a.command)
+	if err != nil && strings.Contains(err.Error(), "set start_alone: true") {
+		for _, o := range s.boxes() {
+			o.cfg.StartAlone = true
+			o.switchOff()()
+		}
+		time.Sleep(15 * time.Second)
+		err = b.confirm(a.command)
 	}
 	if err == nil && a.then != "" {
 		_, err = b.peer(a.then)
@@ -121,4 +121,51 @@ func (s *site) carryOut(p node.Problem, a action) (err error) {
 		s.giveUp(errors.New("a command of the advice is not understood"))
 	}
 	return err
+}
+
+// confirm runs a command. If that is a preview, it ends with the line to type, and confirm runs that too.
+func (b *box) confirm(command string) error {
+	out, err := b.peer(command)
+	if _, next, ok := strings.Cut(out, "\n  peer "); ok && err == nil {
+		_, err = b.peer(strings.ReplaceAll(next, " --socket "+b.cfg.Socket, ""))
+	}
+	return err
+}
+
+// lossBy returns what the action may lose: nothing that an undamaged machine has, unless the advice says so.
+func (s *site) lossBy(a action) (loss history.Op, loses bool) {
+	loss = history.Op{Kind: judge.Loss, Item: a.command}
+	for _, b := range s.boxes() {
+		if !b.damaged {
+			loss.N = max(loss.N, b.revision)
+		}
+	}
+	var common int64 // to all machines, if they have gone on apart
+	if len(s.forks) > 0 {
+		common = slices.Min(s.forks)
+	}
+	switch words := strings.Fields(a.command); {
+	case strings.HasPrefix(a.command, "snapshot restore"):
+		info, _ := node.CheckSnapshot(filepath.Join(a.on.cfg.DataDir, "snapshots", filepath.Base(words[2]))) // else it has no revision
+		loss.N = max(loss.N, info.Revision)
+		if a.namesLoss {
+			loss.N = info.Revision
+		}
+	case words[0] == "take-over":
+		if a.namesLoss || len(s.forks) > 0 {
+			loss.N = common
+		}
+	case words[0] == "snapshot":
+		return loss, false
+	case len(s.boxes()) == 1: // an empty store knows no earlier fence
+		loss.Live = true
+		if a.namesLoss {
+			loss.N = 0
+		}
+	case a.namesLoss && len(s.forks) > 0: // the fences of the side that is given up may come again
+		loss.N, loss.Live = common, true
+	default:
+		return loss, false
+	}
+	return loss, true
 }

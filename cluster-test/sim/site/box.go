@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"regexp"
 	"runtime/pprof"
@@ -46,13 +47,26 @@ type box struct {
 
 	status        node.Status
 	statusAt      time.Duration
-	appliedBefore uint64 // two looks ago
-	revision      int64  // that its own member was seen to have
+	appliedBefore uint64  // two looks ago
+	revision      int64   // that its own member was seen to have
+	revisions     []int64 // the same at each look
+	cluster       uint64  // etcd's ID of that data
+	setAside      []int64 // the times at which it has renamed data to kept-…
 
 	damaged, flipped bool // the files of its member
 	cutAfter         int  // changes of its disk until the power goes; 0 = never
 	cutAfterCopy     int  // the same, from when a copy replaces its database
+
+	changes   int           // of its disk, ever
+	leastFree int64         // bytes on its disk at any change
+	copiedAt  time.Duration // when a copy last replaced its database
+
+	kept        []promise
+	healings    []int64       // the times that its status has shown
+	damagedDirs []fs.FileInfo // what the next healing must keep
 }
+
+const copiesMade = "copies of the database"
 
 const lookEvery = time.Second
 
@@ -92,9 +106,15 @@ func (s *site) newBox(m *kernel.Machine, cfg node.Config) *box {
 }
 
 func (b *box) beforeChange(what, path string) {
-	if what != "write" && what != "sync" && strings.HasSuffix(path, ".snap.db"+b.cfg.DataDir+"/etcd/member/snap/db") {
-		b.s.result.Counts["copies of the database"]++
+	b.changes++
+	b.leastFree = min(b.leastFree, b.Disk.Free())
+	if what != "write" && what != "sync" && strings.HasSuffix(path, ".snap.db"+b.database()) {
+		b.s.result.Counts[copiesMade]++
+		b.copiedAt = b.s.Now()
 		b.cutAfter = max(b.cutAfter, b.cutAfterCopy)
+	}
+	if strings.Contains(path, "/etcd"+b.cfg.DataDir+"/kept-") {
+		b.setAside = append(b.setAside, history.Now())
 	}
 	if b.cutAfter > 0 {
 		if b.cutAfter--; b.cutAfter == 0 {
@@ -180,6 +200,7 @@ func (b *box) run() error {
 		if b.status, b.statusAt = n.Status(), b.s.Now(); b.statusAt-began > 10*time.Second {
 			b.exit = nil
 		}
+		b.noteHealing()
 		go b.readRevision(n)
 		select {
 		case <-time.After(lookEvery):
@@ -202,7 +223,11 @@ func (b *box) readRevision(n *node.Node) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookEvery)
 	defer cancel()
 	if answer, err := n.Etcd().Get(ctx, "revision", clientv3.WithSerializable()); err == nil && strings.TrimLeft(n.Status().Etcd.MemberID, "0") == fmt.Sprintf("%x", answer.Header.MemberId) {
-		b.revision = answer.Header.Revision
+		b.revision, b.cluster = answer.Header.Revision, answer.Header.ClusterId
+		if b.status.Leader != "" {
+			b.s.served[b.cluster] = history.Now()
+		}
+		b.revisions = append(b.revisions, b.revision)
 	}
 }
 
@@ -285,6 +310,8 @@ func (b *box) role() string {
 	}
 	return "copy"
 }
+
+func (b *box) hasMember() bool { return b.role() != "served" }
 
 func (b *box) votes() bool { return b.role() == "leader" || b.role() == "follower" }
 

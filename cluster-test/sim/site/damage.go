@@ -15,25 +15,51 @@ import (
 	"github.com/quorate/quorate/cluster-test/sim/kernel"
 )
 
-// damage switches the machine off, changes its disk, and switches it on again. If that befalls its member,
-// the node may not notice that data is missing.
-func (in *incident) damage(what string, ofMember bool, change func()) {
-	b := in.b
-	in.begin(judge.Damage, itsVictim, ": %s", what)
+// A harm describes the damage of one disk.
+type harm struct {
+	what     string
+	ofMember bool
+	heals    bool  // the manual promises that this needs no person; for a member, only if it may heal
+	plain    bool  // the node cannot overlook it
+	keeps    int64 // the revision that the member still has if it does overlook it
+}
+
+// damage switches the machine off, changes its disk, and switches it on again.
+func (in *incident) damage(h harm, change func()) {
+	b, began := in.b, history.Now()
+	mayVote := b.votes() || !in.whole
+	in.begin(judge.Damage, itsVictim, ": %s", h.what)
+	if h.heals && (!h.ofMember || b.mayHeal()) {
+		in.rec.Note(history.Op{Kind: judge.Heals, Name: b.Name, Call: began})
+	}
 	release := b.hold()
 	b.PowerCut()
 	change()
 	b.Disk.Recount()
+	in.hurt = b
+	if h.ofMember {
+		b.damaged, b.damagedDirs = true, b.memberDirs()
+	}
 	time.Sleep(in.upTo(3 * time.Second))
-	if b.damaged, in.hurt = b.damaged || ofMember, b; ofMember {
-		in.unseen(release)
+	if h.ofMember && !h.plain && mayVote {
+		in.unseen(h.keeps, release)
 	} else {
 		release()
 	}
 }
 
+// mayHeal reports whether the other voters are a majority, and the machine has not healed today.
+func (b *box) mayHeal() bool {
+	b.noteHealing()
+	return b.hasMember() && (b.s.voters() >= 3 || b.role() == "copy") && len(b.healings) == 0
+}
+
 func loseDisk(in *incident) {
+	began := history.Now()
 	in.begin(judge.Damage, itsVictim, "")
+	if in.voters() >= 3 {
+		in.rec.Note(history.Op{Kind: judge.Heals, Name: in.b.Name, Call: began})
+	}
 	defer in.b.hold()()
 	in.b.wipe()
 	in.last()
@@ -41,15 +67,7 @@ func loseDisk(in *incident) {
 
 func (b *box) wipe() {
 	b.PowerCut()
-	b.Disk.Replace(nil)
-	b.revision = 0
-}
-
-// setBack is a virtual machine that is set back to a snapshot.
-func setBack(in *incident) {
-	image := in.b.Disk.Image()
-	in.last()
-	in.damage("the whole disk", true, func() { in.b.Disk.Replace(image) })
+	b.putBack(image{})
 }
 
 // file picks a file or directory of the node. The log, the database, the state file and all others together
@@ -72,6 +90,16 @@ func (in *incident) file(directory bool) (path string, ofMember bool) {
 	}
 	if path = pick(in.rand, pick(in.rand, some...)...); strings.Contains(path, "/snapshots/") {
 		in.rec.For("snapshot").Note(history.Op{Kind: judge.Spoiled, Name: in.b.Name, Item: filepath.Base(path)})
+	}
+	if strings.Contains(path, "/journal") {
+		in.b.forget(0)
+	}
+	if strings.Contains(path, "/kept-") {
+		in.b.auditKept()
+		return path, false
+	}
+	if path == in.b.cfg.WALDir { // it has the logs of kept data too
+		in.b.auditKept()
 	}
 	return path, strings.HasPrefix(path, in.b.cfg.DataDir+"/etcd") || !strings.HasPrefix(path, in.b.cfg.DataDir)
 }
@@ -99,40 +127,13 @@ func cutFile(in *incident) {
 	}
 	size, _ := in.written(path)
 	size = pick(in.rand, 0, max(size, 0))
-	in.damage(path, ofMember, func() { in.say("it has %d bytes left: %v", size, os.Truncate(path, size)) })
+	rewritten := strings.HasSuffix(path, "/state.json") || strings.Contains(path, "/tls/")
+	h := harm{what: path, ofMember: ofMember, heals: ofMember || rewritten, plain: filepath.Ext(path) != ".wal", keeps: in.b.inDatabase()}
+	in.damage(h, func() { in.say("it has %d bytes left: %v", size, os.Truncate(path, size)) })
 }
 
 func loseDirectory(in *incident) {
 	if path, ofMember := in.file(true); path != "" {
-		in.damage(path, ofMember, func() { os.RemoveAll(path) })
+		in.damage(harm{what: path, ofMember: ofMember, heals: strings.HasSuffix(path, "/tls"), plain: true}, func() { os.RemoveAll(path) })
 	}
-}
-
-// flipBit turns a bit while the machine runs. It lasts until the members have been compared.
-func flipBit(in *incident) {
-	path, ofMember := in.file(false)
-	if db := in.b.cfg.DataDir + "/etcd/member/snap/db"; in.b.role() != "served" && in.rand.IntN(2) == 0 { // most bytes that last are there
-		path, ofMember = db, true
-	}
-	f, err := os.OpenFile(path, os.O_WRONLY, 0)
-	if err != nil {
-		return
-	}
-	defer f.Close()
-	at, was := in.written(path)
-	if at < 0 {
-		return
-	}
-	in.begin(judge.Damage, everybody, ": byte %d of %s", at, path)
-	if in.hurt = in.b; ofMember {
-		in.b.damaged, in.b.flipped = true, true
-		in.rec.Call(history.Op{Kind: judge.Loss, Item: judge.Flip, Live: true})
-	}
-	if spoiled := (history.Op{Kind: judge.Spoiled, Name: in.b.Name, Item: judge.Flip}); strings.Contains(path, "/files/") {
-		in.rec.For("files").Note(spoiled)
-	} else if ofMember && len(in.boxes()) == 1 {
-		in.rec.Note(spoiled)
-	}
-	f.WriteAt([]byte{was ^ 1<<in.rand.IntN(8)}, at)
-	time.Sleep(max(in.For, 75*time.Second))
 }

@@ -55,7 +55,7 @@ func Complete(p plan.Plan) (plan.Plan, error) {
 	for _, s := range p.Steps {
 		wanted = append(wanted, s.Kind)
 	}
-	judges := []string{app.Witness.Name, app.Members.Name, "progress", "advice", "data", "incidents", "backups"} // as the only recipe, they mean none
+	judges := []string{app.Witness.Name, app.Members.Name, "progress", "advice", "data", "healing", "incidents", "backups"} // as the only recipe, they mean none
 	if err := cmp.Or(among("fault", wanted, names), among("recipe", slices.Concat(p.Recipes, p.Focus), slices.Concat(recipes, judges)), among("option", p.With, options)); err != nil || !p.Draw {
 		return p, err
 	}
@@ -103,6 +103,9 @@ func draw(r *rand.Rand, p plan.Plan, sh shape) plan.Plan {
 		if is {
 			p.With = append(p.With, options[option])
 		}
+	}
+	if r.IntN(4) == 0 {
+		p.With = append(p.With, compares)
 	}
 	p.Draw, p.Kinds = false, nil
 	return p

@@ -22,10 +22,10 @@ type kind struct {
 	do    func(*incident)
 }
 
-func anyShape(shape) bool    { return true }
-func several(s shape) bool   { return s.machines > 1 }
-func unlisted(s shape) bool  { return s.listed == 0 }
-func takesOver(s shape) bool { return s.machines == 2 || s.machines == 3 }
+func anyShape(shape) bool     { return true }
+func several(s shape) bool    { return s.machines > 1 }
+func unlisted(s shape) bool   { return s.listed == 0 }
+func twoOrThree(s shape) bool { return s.machines == 2 || s.machines == 3 }
 
 var kinds = []kind{
 	{"isolate", 2, false, several, cut(true, true)},
@@ -63,6 +63,11 @@ var kinds = []kind{
 	{"failing syncs", 1, false, anyShape, failSyncs},
 	{"lost disk", 1, true, func(s shape) bool { return !unlisted(s) }, loseDisk},
 	{"set back", 2, true, anyShape, setBack},
+	{"set back several", 1, true, several, setBackSeveral},
+	{"set back all", 1, true, several, setBackAll},
+	{"torn logs", 1, true, anyShape, tearLogs},
+	{"second fault", 1, true, several, secondFault},
+	{"damage with little room", 1, true, twoOrThree, damageWithLittleRoom},
 	{judge.Flip, 2, true, anyShape, flipBit},
 	{"cut file", 1, true, anyShape, cutFile},
 	{"lost directory", 1, true, anyShape, loseDirectory},
@@ -80,7 +85,7 @@ var kinds = []kind{
 	{"restore", 1, true, anyShape, restore},
 	{"restore stopped", 1, true, anyShape, restoreStopped},
 	{"pair", 2, true, unlisted, pairAnother},
-	{"take over", 3, true, takesOver, takeOver},
+	{"take over", 3, true, twoOrThree, takeOver},
 	{"change secret", 1, true, several, changeSecret},
 }
 

@@ -11,7 +11,6 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
 	"github.com/quorate/quorate/cluster-test/sim/plan"
-	"github.com/quorate/quorate/node"
 )
 
 // An incident is one step of the plan as it happens.
@@ -47,8 +46,8 @@ func (s *site) inflictAll() {
 	}
 }
 
-// reserve waits for a while until the site is whole, and nobody else has reserved it. The promises hold only
-// if one disk is lost at a time, and if people finish one procedure before the next.
+// reserve waits for a while until the site is whole, and nobody else has reserved it. So no chain of steps
+// destroys all data, and people finish one procedure before the next. For damage amid a recovery, see secondFault.
 func (s *site) reserve() bool {
 	for end := s.Now() + 20*time.Second; s.Now() < end; time.Sleep(100 * time.Millisecond) {
 		risky := slices.ContainsFunc(s.unsettled, func(in *incident) bool { return in.cause == judge.Damage || in.cause == judge.Person })
@@ -97,7 +96,7 @@ func (in *incident) begin(cause string, harms int, format string, args ...any) {
 	if harms != nobody {
 		in.fault = s.rec.Call(history.Op{Kind: judge.Fault, Item: in.Kind, Name: b.Name, Items: harmed, Live: leads || harmed != nil, Result: history.OK})
 	}
-	o := s.rec.Call(history.Op{Kind: judge.Cause, Item: cause, Error: in.Kind, Name: b.Name, Items: append(harmed, b.Name)})
+	o := s.rec.Call(history.Op{Kind: judge.Cause, Item: cause, Error: in.Kind, Name: b.Name, Items: append(harmed, b.Name), Live: leads})
 	in.cause, s.whole, s.inEffect, s.unsettled = cause, false, append(s.inEffect, in), append(s.unsettled, in)
 	in.over = func() {
 		s.say("over: %s on %s", in.Kind, b.Name)
@@ -119,24 +118,3 @@ func (in *incident) upTo(d time.Duration) time.Duration {
 }
 
 func pick[T any](r *rand.Rand, of ...T) T { return of[r.IntN(len(of))] }
-
-// unseen is for a machine that comes back with old data. Only others can tell it so. If there are none, or
-// another fault may keep them from answering, it records that nothing is promised.
-func (in *incident) unseen(comeBack func()) {
-	loss := history.Op{Kind: judge.Loss, Item: in.Kind, Live: true, Call: history.Now()}
-	comeBack()
-	decided := func(b *box) bool {
-		return b.exit != nil || b.answers() && (b.status.Quorum || b.status.Phase == node.Blocked)
-	}
-	for end := in.Now() + 40*time.Second; in.Now() < end; time.Sleep(100 * time.Millisecond) { // a start asks for 30 s at most
-		if len(in.boxes()) == 1 || slices.ContainsFunc(in.unsettled, func(o *incident) bool { return o != in && o.fault.Kind != "" }) {
-			loss.Return = 1 << 61
-			in.say("nobody can vouch for the old data")
-			in.rec.Note(loss)
-			return
-		}
-		if !slices.ContainsFunc(in.boxes(), func(b *box) bool { return !decided(b) }) {
-			return
-		}
-	}
-}

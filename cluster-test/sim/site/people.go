@@ -30,6 +30,10 @@ func (b *box) peer(line string) (string, error) {
 	if !strings.Contains(line, "--data-dir") {
 		args = append(args, "--socket", b.cfg.Socket)
 	}
+	if strings.HasPrefix(line, "snapshot rm kept-") {
+		b.auditKept()
+	}
+	data := b.memberDirs()
 	err := b.Run(func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 		defer cancel()
@@ -41,6 +45,10 @@ func (b *box) peer(line string) (string, error) {
 		return nil
 	})
 	b.s.say("%s$ peer %s: %v", b.Name, line, cmp.Or(err, errors.New("done")))
+	saysKept := namesKept.MatchString(out.String()+said.String()) && !strings.HasPrefix(line, "snapshot rm")
+	if err == nil && (saysKept || keepsData.MatchString(line)) {
+		b.kept = append(b.kept, promise{"peer " + line, data})
+	}
 	if err != nil && strings.Contains(err.Error(), "damaged") {
 		b.s.rec.Note(history.Op{Kind: judge.Told, Name: "damaged", Error: err.Error()})
 	}
@@ -198,11 +206,13 @@ func snapshot(in *incident) {
 
 // save takes a snapshot on a machine with a member, and lets the site work on. It returns the loss that the
 // person accepts by restoring it.
-func (in *incident) save() (name string, loss history.Op) {
+func (in *incident) save() (name string, loss history.Op, p *probe) {
 	if in.b.role() == "served" {
 		in.b = in.boxes()[slices.IndexFunc(in.boxes(), (*box).votes)]
 	}
 	in.work()
+	p = &probe{b: in.b, name: fmt.Sprint("probe/", in.N)}
+	p.beforeSnapshot()
 	var info node.SnapshotInfo
 	name = in.b.Dir + "/backup.db" // the program removes the node's own snapshots, and a fault may too
 	in.until("save a snapshot", func() error {
@@ -215,19 +225,27 @@ func (in *incident) save() (name string, loss history.Op) {
 			return err
 		})
 	})
+	p.afterSnapshot()
 	in.last()
-	// Fences are above all earlier ones only if the clock is right.
-	clock := slices.ContainsFunc(in.plan.Steps, func(s plan.Step) bool { return s.Kind == "wrong clock" })
-	return name, history.Op{Kind: judge.Loss, Item: in.Kind, N: info.Revision, Live: clock}
+	return name, history.Op{Kind: judge.Loss, Item: in.Kind, N: info.Revision}, p
+}
+
+// replaced ends the loss of a restore that has replaced all data. Fences are above all earlier ones only if the
+// machine's clock was right.
+func (in *incident) replaced(loss history.Op) {
+	loss.Live = slices.ContainsFunc(in.unsettled, func(o *incident) bool { return o.cause == judge.WrongClock && o.b == in.b })
+	loss.Name, loss.Result = "", history.OK
+	in.rec.Return(loss)
 }
 
 func restore(in *incident) {
-	name, loss := in.save()
+	name, loss, probe := in.save()
 	defer in.outsideHolder()()
-	defer in.rec.Return(in.rec.Call(loss))
+	running := in.rec.Call(loss)
 	in.mayTrip(in.b)
-	tooLarge := false
+	tooLarge, tries := false, 0
 	in.until("restore on "+in.b.Name, func() error {
+		tries++
 		_, err := in.b.peer("snapshot restore " + name)
 		if tooLarge = err != nil && strings.Contains(err.Error(), "too much differs"); tooLarge {
 			return nil
@@ -237,11 +255,25 @@ func restore(in *incident) {
 		}
 		return err
 	})
-	if tooLarge { // as the refusal says
-		in.restoreAll(name)
+	running.Name = judge.ByTransaction
+	replacedAt, replaced := in.b.replacedSince(running.Call)
+	switch {
+	case tooLarge: // as the refusal says
+		in.rec.Return(running)
+		in.restoreAll(name, loss)
+	case replaced && len(in.boxes()) == 1:
+		if tries > 1 { // another try may have restored by a transaction
+			in.rec.Note(running)
+		}
+		running.Call = replacedAt
+		in.replaced(running)
+	default:
+		running.Result = history.OK
+		in.rec.Return(running)
 	}
 	in.makeRoom()
 	in.b.must(waitReady)
+	probe.afterRestore()
 }
 
 // makeRoom deletes the large values that a restore has brought back, as the problem quota-exceeded says.
@@ -253,13 +285,13 @@ func (in *incident) makeRoom() {
 
 // restoreStopped sets the whole site back to a snapshot.
 func restoreStopped(in *incident) {
-	name, loss := in.save()
+	name, loss, probe := in.save()
 	defer in.outsideHolder()()
-	defer in.rec.Return(in.rec.Call(loss))
-	in.restoreAll(name)
+	in.restoreAll(name, loss)
+	probe.afterRestore()
 }
 
-func (in *incident) restoreAll(name string) {
+func (in *incident) restoreAll(name string, loss history.Op) {
 	b, alone := in.b, len(in.boxes()) == 1
 	var starts []func()
 	for _, o := range append(in.others(b), b) {
@@ -273,6 +305,7 @@ func (in *incident) restoreAll(name string) {
 	}
 	in.mayTrip(b)
 	b.must("snapshot restore " + name + " --data-dir " + b.cfg.DataDir)
+	in.replaced(in.rec.Call(loss)) // no node runs
 	starts[len(starts)-1]()
 	b.must(waitReady)
 	in.makeRoom()
@@ -350,6 +383,7 @@ func takeOver(in *incident) {
 		b.switchOff()()
 	}
 	loss := in.rec.Call(history.Op{Kind: judge.Loss, Item: in.Kind, N: b.revision})
+	cluster := b.cluster
 	time.AfterFunc(10*time.Second, func() { in.mayTrip(b) }) // for so long it waits for the lost ones
 	in.until("take over on "+b.Name, func() error {
 		_, err := b.peer("take-over --lost " + strings.Join(lost, ","))
@@ -360,13 +394,16 @@ func takeOver(in *incident) {
 		return err
 	})
 	b.must(waitReady)
+	loss.Call, _ = b.replacedSince(loss.Call)
 	in.rec.Return(loss)
 	in.last()
-	in.unseen(func() {
-		for _, release := range releases {
-			release()
-		}
-	})
+	back := history.Now()
+	for _, release := range releases {
+		release()
+	}
+	if in.awaitOneSide() && in.served[cluster] > back { // they could not ask b, and went on with the old data
+		in.lostSince(back, loss.N)
+	}
 }
 
 func changeSecret(in *incident) {

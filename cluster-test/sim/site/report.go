@@ -4,6 +4,7 @@ package site
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/history"
@@ -33,4 +34,24 @@ func (s *site) report() {
 		s.rec.Note(o)
 	}
 	s.rec.Note(history.Op{Kind: judge.Reported})
+}
+
+// lastWords records all that each machine still shows to be wrong.
+func (s *site) lastWords() {
+	for _, b := range s.boxes() {
+		o := history.Op{Kind: judge.LastWord, Name: b.Name}
+		problems := b.status.SiteProblems()
+		for _, p := range problems {
+			if p.Problem.Code != judge.Standing {
+				o.Items = append(o.Items, fmt.Sprint(p.Problem.Code, " ", p))
+			}
+		}
+		if headline := b.status.Health().Text; len(problems) == 0 && headline != "in order" {
+			o.Items = append(o.Items, headline)
+		}
+		if !b.answers() {
+			o.Items = append(o.Items, "its program does not run")
+		}
+		s.rec.Note(o)
+	}
 }

@@ -47,10 +47,11 @@ const (
 	walDir        = "wal-dir"        // raft's log has a directory of its own
 	shortLeases   = "short-leases"   // of locks and elections
 	quickRaft     = "quick-raft"     // the timing that is advised for them
+	compares      = "compares"       // the members compare their data often; a plan with a flipped bit always has that
 	debugLog      = "debug-log"      // the nodes log all; that changes the run
 )
 
-var options = []string{cold, copies, apps, smallDatabase, walDir, shortLeases, quickRaft, debugLog, cron, ports, backups}
+var options = []string{cold, copies, apps, smallDatabase, walDir, shortLeases, quickRaft, debugLog, compares, cron, ports, backups}
 
 type site struct {
 	*kernel.World
@@ -68,18 +69,24 @@ type site struct {
 	unsettled  []*incident // that began since the site was last whole
 	lastChange time.Duration
 	whole      bool
-	formed     bool // it has been whole once
-	reserved   bool // data is at risk, or a person is at work: see reserve
-	stored     bool // large values; once is enough, for it takes long
-	hurt       *box // the last one whose files were damaged
+	formed     bool             // it has been whole once
+	reserved   bool             // data is at risk, or a person is at work: see reserve
+	stored     bool             // large values; once is enough, for it takes long
+	hurt       *box             // the last one whose files were damaged
+	forks      []int64          // the revisions from which machines may have gone on apart, since the site was last whole
+	served     map[uint64]int64 // when each cluster was last seen with a leader, by etcd's ID
 }
 
 // Play plays the plan, with the machines' files below dir. The result lacks what the world knows.
 func Play(w *kernel.World, p plan.Plan, dir string, debug bool) plan.Result {
 	history.Now = func() int64 { return int64(w.Now()) }
 	s := &site{World: w, plan: p, debug: debug, stuck: make(chan struct{}), result: plan.Result{Faults: map[string]int{}, Counts: map[string]int{}}}
+	s.served = map[uint64]int64{}
 	s.shape, _ = shapeOf(p.Shape)
 	s.rec, s.counters = s.log.Begin("plan"), resource.NewTable(s.log.Begin("resource"))
+	if s.has(compares) || slices.ContainsFunc(p.Steps, func(s plan.Step) bool { return s.Kind == judge.Flip }) {
+		compareEvery = shortCompare
+	}
 	cfg := node.Config{}
 	if s.shape.listed > 0 {
 		cfg.Cluster, cfg.Secret = "sim", node.SecretText(node.NewSecret())
@@ -98,8 +105,11 @@ func Play(w *kernel.World, p plan.Plan, dir string, debug bool) plan.Result {
 		s.boot()
 		s.inflictAll()
 		s.recover()
+		quiet := time.After(judge.ToRest)
 		s.report()
 		s.settle()
+		<-quiet
+		s.lastWords()
 	}()
 	select {
 	case <-done:
@@ -203,6 +213,9 @@ func (s *site) watch() {
 		calm := history.Op{Kind: judge.Calm}
 		for _, b := range s.boxes() {
 			calm.Items, b.damaged = append(calm.Items, judge.MemberOf(b.Name, b.status.Etcd.MemberID)), b.damaged && b.flipped
+			if !b.damaged {
+				b.damagedDirs = nil
+			}
 		}
 		for _, in := range s.unsettled {
 			in.settled()
@@ -210,6 +223,7 @@ func (s *site) watch() {
 		s.say("the site is whole")
 		s.rec.Note(calm)
 		s.whole, s.formed, s.unsettled = true, true, nil
+		s.forks = nil
 	}
 }
 

@@ -17,8 +17,11 @@ import (
 	"github.com/quorate/quorate/cluster-test/sim/plan"
 )
 
-// ofHolders are the recipes whose promises hold across a loss of data.
-var ofHolders = []string{"lock", "election", "http-lock"}
+// ofSite are the judges that read the history of all recipes.
+var ofSite = []struct {
+	name  string
+	judge func([]history.Op) judge.Verdict
+}{{"progress", judge.Progress}, {"data", judge.Data}, {"healing", judge.Healing}, {"incidents", judge.Incidents}, {"backups", judge.Backups}}
 
 // verdict ends all programs, and has the history judged.
 func (s *site) verdict() plan.Result {
@@ -26,6 +29,7 @@ func (s *site) verdict() plan.Result {
 	for _, b := range s.all {
 		b.holds++
 		b.proc.Pause(true)
+		b.auditKept()
 		r.Counts["writes that a power cut undid"] += b.Disk.Undone.Writes
 		r.Counts["names that a power cut undid"] += b.Disk.Undone.Names
 	}
@@ -39,31 +43,29 @@ func (s *site) verdict() plan.Result {
 	add := func(recipe string, v judge.Verdict) {
 		r.Counts["operations"] += v.Operations
 		for _, b := range v.Violations {
-			if !slices.ContainsFunc(r.Violations, func(o plan.Violation) bool { return o.Rule == b.Rule }) {
+			// One example of a rule is enough. But a known panic must not hide another one.
+			if !slices.ContainsFunc(r.Violations, func(o plan.Violation) bool { return o.Rule == b.Rule && b.Op.Kind != judge.Exit }) {
 				r.Violations = append(r.Violations, plan.Violation{At: cmp.Or(time.Duration(b.Op.Return), time.Duration(b.Op.Call), s.Now()), Recipe: cmp.Or(b.Op.Recipe, recipe), Rule: b.Rule, Text: b.Text})
 			}
 		}
 	}
-	trusted := map[int64][]history.Op{1 << 62: h}
 	for _, name := range s.recipes() {
-		until := judge.Trusted(h, slices.Contains(ofHolders, name))
-		if name == app.Witness.Name {
-			until = 1 << 62
-		}
-		if trusted[until] == nil {
-			trusted[until] = s.log.Until(until)
-		}
 		w, _ := app.Find(name)
-		own := history.Of(trusted[until], name)
-		add(name, w.Judge(slices.DeleteFunc(own, func(o history.Op) bool { return o.Kind == judge.Unsettled || o.Result == history.Wrong }))) // Progress has these
+		if name == app.Witness.Name { // no loss concerns it
+			add(name, w.Judge(history.Of(h, name)))
+			continue
+		}
+		v, judged, worked := judge.Across(h, name, w.Judge)
+		add(name, v)
+		r.Judged += judged
+		r.Worked += worked
 	}
-	add("progress", judge.Progress(h))
-	add("advice", judge.Advice(h))
-	add("data", judge.Data(h))
-	add("backups", judge.Backups(h))
-	incidents := judge.Incidents(h)
-	add("incidents", incidents)
-	maps.Copy(r.Counts, incidents.Counts)
+	add("advice", judge.Advice(history.Of(h, "")))
+	for _, j := range ofSite {
+		v := j.judge(h)
+		add(j.name, v)
+		maps.Copy(r.Counts, v.Counts)
+	}
 	slices.SortStableFunc(r.Violations, func(a, b plan.Violation) int { return cmp.Compare(a.At, b.At) })
 
 	sum := fnv.New64a()

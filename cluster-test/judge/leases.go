@@ -1,0 +1,99 @@
+package judge
+
+import (
+	"slices"
+	"time"
+
+	"github.com/quorate/quorate/cluster-test/history"
+)
+
+// The times of docs/recipes.md that a waiter bears beside a dead holder's TTL.
+const (
+	toExpire = 500 * time.Millisecond // etcd looks so often for leases from two seconds on
+	toElect  = 5 * time.Second        // an election with a split vote, and the timeout that etcd adds to each lease
+	toGrant  = 300 * time.Millisecond // a free lock takes some round trips
+)
+
+type holder struct {
+	name  string
+	fence int64
+}
+
+func holderOf(o history.Op) holder { return holder{o.Name, o.Fence} }
+
+// leases judges when the locks end whose Acquire has their TTL. That takes the exact times of a plan.
+func (v *Verdict) leases(h []history.Op) {
+	all := causesOf(h)
+	if len(all) == 1 {
+		return
+	}
+	acquires := choose(h, func(o history.Op) bool { return o.Kind == Acquire && o.N > 0 })
+	faults := troubles(h)
+	got := map[holder]history.Op{}
+	for _, o := range acquires {
+		got[holderOf(o)] = o
+	}
+	holds := map[holder]span{} // in which each may have held
+	lost := map[holder]bool{}
+	for _, o := range h {
+		who := holderOf(o)
+		if o.Fence == 0 || !slices.Contains([]string{Acquire, Look, Lead, Release}, o.Kind) {
+			continue
+		}
+		acquire, known := got[who]
+		holds[who] = span{acquire.Return, max(holds[who].to, o.Return)}
+		if o.Kind != Look || o.Result != history.No || lost[who] {
+			continue
+		}
+		lost[who] = true
+		since := o.Call - 2*acquire.N
+		booting := since < all[0].calm
+		if known && !booting && !slices.ContainsFunc(faults, func(f history.Op) bool { return mayCost(f, o, since) }) {
+			v.broken("no lock is lost without a fault", "%v, after %v", o, acquire)
+		}
+	}
+	for _, c := range all {
+		silences := slices.Contains([]string{"kill", "guarded kill", "power cut", "pause", "isolate"}, c.Error)
+		if silences && len(c.Items) == 1 { // the others have a majority
+			v.freed(c, all, acquires, holds, got)
+		}
+	}
+}
+
+// mayCost reports whether the fault may have cost the process of the look a lease since that time.
+func mayCost(f, look history.Op, since int64) bool {
+	node := nodeOf(look.Process)
+	reaches := f.Live || nodeOf(f.Name) == node || slices.Contains(f.Items, node)
+	return reaches && f.Call <= look.Call && since <= f.End()
+}
+
+// freed demands that nobody waits for a lock which only the victim of c can have, once its lease must have ended.
+func (v *Verdict) freed(c cause, all causes, acquires []history.Op, holds map[holder]span, got map[holder]history.Op) {
+	end := c.End() // or when the next fault comes
+	for _, next := range all.harmful() {
+		if next.ID != c.ID && next.calm > c.Call {
+			end = min(end, next.Call)
+		}
+	}
+	for _, waiter := range acquires {
+		free := c.Call + waiter.N
+		if waiter.N >= int64(2*time.Second) {
+			free += int64(toExpire)
+		}
+		if c.Live {
+			free += int64(toElect)
+		}
+		waited := span{max(free, waiter.Call), min(end, waiter.End())}
+		if nodeOf(waiter.Process) == c.Name || waited.to-waited.from < int64(toGrant) {
+			continue
+		}
+		taken := false
+		for who, held := range holds {
+			living := who.name == waiter.Name && nodeOf(got[who].Process) != c.Name
+			taken = taken || (living && held.from < waited.from+int64(toGrant) && held.to > waited.from-int64(toGrant))
+		}
+		if !taken {
+			v.broken("a dead holder's lock ends in its time", "%v still waited %v after %v", waiter, time.Duration(waited.to-c.Call), c.Op)
+		}
+	}
+}

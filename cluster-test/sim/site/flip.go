@@ -1,0 +1,180 @@
+//go:build linux && amd64
+
+package site
+
+import (
+	"bytes"
+	"encoding/binary"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	_ "unsafe" // for linkname
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/quorate/quorate/cluster-test/history"
+	"github.com/quorate/quorate/cluster-test/judge"
+)
+
+// compareEvery is the half hour between two comparisons of the members. No program can set it.
+//
+//go:linkname compareEvery github.com/quorate/quorate/bootstrap.compareEvery
+var compareEvery time.Duration
+
+// shortCompare is that time in a plan with a flipped bit, or with the option compares.
+const shortCompare = 40 * time.Second
+
+// flipBit turns a bit while the machine runs. It lasts until the members have been compared.
+func flipBit(in *incident) {
+	b := in.b
+	path, ofMember := in.file(false)
+	if b.hasMember() && in.rand.IntN(2) == 0 { // most bytes that last are there
+		path, ofMember = b.database(), true
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return
+	}
+	defer f.Close()
+	at, was := in.written(path)
+	if at < 0 {
+		return
+	}
+	began, copied := history.Now(), in.result.Counts[copiesMade]
+	heals := in.whole && in.voters() >= 3 && b.mayHeal()
+	in.begin(judge.Damage, everybody, ": byte %d of %s", at, path)
+	promise := history.Op{Kind: judge.Heals, Name: b.Name, Call: began, Return: history.Now()}
+	in.hurt = b
+	if ofMember {
+		b.damaged, b.flipped = true, true
+		b.damagedDirs = b.memberDirs()
+	}
+	if strings.Contains(path, "/files/") {
+		in.rec.For("files").Note(history.Op{Kind: judge.Spoiled, Name: b.Name, Item: judge.Flip})
+	}
+	if path == b.database() {
+		db, _ := os.ReadFile(path)
+		go in.followFlip(in.keysAt(db, int(at)))
+	}
+	f.WriteAt([]byte{was ^ 1<<in.rand.IntN(8)}, at)
+	time.Sleep(max(in.For, shortCompare+10*time.Second))
+	if heals && ofMember && in.result.Counts[copiesMade] == copied { // a copy is no witness
+		in.rec.Note(promise)
+	}
+}
+
+// followFlip records which machines may read the bit: its own, those that it serves, and those that copy its database.
+// That ends when they have new members, or when the members were compared and the site is whole. One box compares nothing.
+func (in *incident) followFlip(hit history.Op) {
+	in.say("the bit may be read by %v, or by all: %t", hit.Items, hit.Live)
+	members := map[*box]string{in.b: in.b.status.Etcd.MemberID} // that have the bit
+	readers := map[*box]history.Op{}
+	has := func(b *box) bool {
+		id, had := members[b]
+		return had && (b.status.Etcd.MemberID == id || b.status.Etcd.MemberID == "")
+	}
+	began := in.Now()
+	for len(in.boxes()) == 1 || (!in.whole && slices.ContainsFunc(in.all, has)) {
+		for _, b := range in.boxes() {
+			if b != in.b && b.copiedAt > began && has(in.b) {
+				members[b] = b.status.Etcd.MemberID
+			}
+			served := !b.hasMember() || b.status.ServedBy == in.b.Name
+			if _, known := readers[b]; !known && (has(b) || served) {
+				hit.Name = b.Name
+				readers[b] = in.rec.Call(hit)
+			}
+		}
+		time.Sleep(lookEvery / 4)
+	}
+	for _, b := range in.all {
+		if o, known := readers[b]; known {
+			in.rec.Return(o)
+		}
+	}
+}
+
+// owners has the recipes that use a key. The first row that fits counts, and any recipe may use other keys.
+var owners = []struct {
+	keys    *regexp.Regexp
+	recipes []string
+}{
+	{regexp.MustCompile(`^(written|members|saved|filling|probe)/|^ballast|witness`), nil},
+	{regexp.MustCompile(`^kv/`), []string{"kv"}},
+	{regexp.MustCompile(`^topics/`), []string{"keys"}},
+	{regexp.MustCompile(`topic`), []string{"topic"}},
+	{regexp.MustCompile(`^ended/|sched`), []string{"schedule"}},
+	{regexp.MustCompile(`assigned`), []string{"assigned"}},
+	{regexp.MustCompile(`/(lock|election)/http`), []string{"http-lock"}},
+	{regexp.MustCompile(`/(sem/|lock/rw)`), []string{"semaphore"}},
+	{regexp.MustCompile(`^/quorate/v1/lock/lock`), []string{"lock"}},
+	{regexp.MustCompile(`/election/`), []string{"election"}},
+	{regexp.MustCompile(`/(queue|cond)/`), []string{"queue", "http-queue"}},
+	{regexp.MustCompile(`/svc/`), []string{"registry"}},
+	{regexp.MustCompile(`^/quorate/v1/set`), []string{"setting"}},
+	{regexp.MustCompile(`/files/`), []string{"files"}},
+}
+
+// keysAt says what a change of that byte of a database can falsify.
+func (s *site) keysAt(db []byte, at int) history.Op {
+	records, anyKey := recordsAt(db, at)
+	o := history.Op{Kind: judge.Flipped, Live: anyKey}
+	for _, kv := range records {
+		o.Error += string(kv.Key) + "=" + string(kv.Value[:min(len(kv.Value), 1000)]) + " "
+		users := s.recipes()
+		for _, owner := range owners {
+			if owner.keys.Match(kv.Key) {
+				users = owner.recipes
+				break
+			}
+		}
+		o.Items = append(o.Items, users...)
+	}
+	slices.Sort(o.Items)
+	o.Items = slices.Compact(o.Items)
+	return o
+}
+
+// recordsAt reads the page of bbolt that has that byte. It returns the record with the byte, or all records of the page
+// if the byte is in the page's index or in a revision. A page that leads to other pages may hide any key.
+func recordsAt(db []byte, at int) (records []*mvccpb.KeyValue, anyKey bool) {
+	const (
+		pageSize, headerSize, elementSize = 4096, 16, 16
+		branch, leaf                      = 1, 2
+	)
+	order := binary.LittleEndian
+	id := at / pageSize
+	for id > 0 && order.Uint64(db[id*pageSize:]) != uint64(id) { // a large page goes on without a header
+		id--
+	}
+	page := db[id*pageSize:]
+	at -= id * pageSize
+	if flags := order.Uint16(page[8:]); flags != leaf {
+		return nil, flags == branch
+	}
+	for i := range int(order.Uint16(page[10:])) {
+		element := headerSize + i*elementSize
+		key := element + int(order.Uint32(page[element+4:]))
+		value := key + int(order.Uint32(page[element+8:]))
+		end := value + int(order.Uint32(page[element+12:]))
+		if end > len(page) {
+			break
+		}
+		if bytes.Equal(page[key:value], []byte("key")) && key <= at && at < end { // the root of all keys
+			return nil, true
+		}
+		kv := &mvccpb.KeyValue{}
+		isRevision := value-key >= 17 && page[key+8] == '_'
+		if !isRevision || proto.Unmarshal(page[value:end], kv) != nil {
+			continue
+		}
+		if value <= at && at < end {
+			return []*mvccpb.KeyValue{kv}, false
+		}
+		records = append(records, kv)
+	}
+	return records, false
+}
