@@ -80,7 +80,7 @@ func (d *Directory) copy(job Job, s replace.Snapshot) error {
 		return err
 	}
 	if d.keep > 0 && job.Cluster != 0 && !s.Saved {
-		if err := d.prune(filepath.Join(d.path, fmt.Sprintf(".quorate-%016x", job.Cluster)), s.Name); err != nil {
+		if err := d.prune(filepath.Join(d.path, fmt.Sprintf(".quorate-%016x", job.Cluster)), s.Name, job.Node); err != nil {
 			job.Log.Warn("delete old copies of snapshots", "dir", d.path, "err", err)
 		}
 	}
@@ -150,9 +150,13 @@ func receiptOf(path string) ([]byte, error) {
 	return fmt.Appendf(nil, "1 %d %x\n", fi.Size(), sum), err
 }
 
-// prune writes the receipt of the copy that is whole. Then it deletes the copies beyond d.keep that are older
-// than that one. A copy that is gone or was replaced does not count.
-func (d *Directory) prune(receipts, whole string) error {
+// prune writes the receipt of the copy that is whole. Then it deletes the surplus copies; see copy_order.go.
+// A copy that is gone or was replaced does not count.
+func (d *Directory) prune(receipts, whole, node string) error {
+	made, ok := datadir.ParseSnapshot(whole)
+	if !ok { // the program has given the copy a name of its own
+		return nil
+	}
 	receipt, err := receiptOf(filepath.Join(d.path, whole))
 	if err != nil {
 		return err
@@ -164,23 +168,28 @@ func (d *Directory) prune(receipts, whole string) error {
 		return err
 	}
 	all, err := datadir.ListSnapshots(receipts)
-	kept, older := 0, false
+	var own []datadir.Snapshot
 	for _, s := range all {
 		path, receiptPath := filepath.Join(d.path, s.Name()), filepath.Join(receipts, s.Name())
 		want, noReceipt := os.ReadFile(receiptPath)
 		found, noCopy := receiptOf(path)
 		switch {
 		case errors.Is(noCopy, fs.ErrNotExist):
+			os.Remove(receiptPath + orderEnd)
 			os.Remove(receiptPath)
 		case noReceipt != nil || noCopy != nil:
 			err = errors.Join(err, noReceipt, noCopy)
 		case !bytes.Equal(found, want):
-		case kept < d.keep || !older:
-			kept++
 		default:
-			err = errors.Join(err, os.Remove(path)) // the next round removes its receipt
+			own = append(own, s)
 		}
-		older = older || s.Name() == whole
+	}
+	ordered, noOrder := updateOrder(receipts, own, made, node)
+	if noOrder != nil {
+		return errors.Join(err, noOrder)
+	}
+	for _, c := range ordered.surplus(d.keep) {
+		err = errors.Join(err, os.Remove(filepath.Join(d.path, c.Name()))) // the next round removes its receipt
 	}
 	return err
 }

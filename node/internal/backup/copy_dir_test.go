@@ -34,10 +34,15 @@ func TestKeepCopies(t *testing.T) {
 		{"", 1, 5, "1 2 3 4 5"},
 		{"damaged", 1, 6, "1 2 3 4 5"},
 		{"", 1, 7, "1 2 3 5 7"},
-		{"of a member that lags", 1, 4, "1 2 3 4 5 7"},
-		{"the other cluster takes that name", 2, 5, "1 2 3 4 5 7"},
-		{"", 1, 8, "1 2 3 5 7 8"},
-		{"after a person has deleted the newest", 1, 9, "1 2 3 5 7 9"},
+		{"of a member that lags", 1, 4, "1 2 3 4 7"},
+		{"the other cluster takes that name", 2, 4, "1 2 3 4 7"},
+		{"", 1, 8, "1 2 3 4 7 8"},
+		{"after a person has deleted the newest", 1, 9, "1 2 3 4 7 9"},
+		{"", 1, 20, "1 2 3 4 9 20"},
+		{"after a set-back", 1, 10, "1 2 3 4 10 20"},
+		{"", 1, 11, "1 2 3 4 10 11 20"},
+		{"", 1, 21, "1 2 3 4 11 20 21"},
+		{"", 1, 22, "1 2 3 4 20 21 22"},
 	} {
 		s := replace.Snapshot{Saved: step.what == "saved"}
 		s.Name = name(step.revision, s.Saved)
@@ -54,6 +59,9 @@ func TestKeepCopies(t *testing.T) {
 			t.Fatal(err)
 		}
 		job := Job{Cluster: step.cluster, Log: slog.New(slog.DiscardHandler)}
+		if strings.Contains(step.what, "lags") {
+			job.Node = "other"
+		}
 		err := into(job.With(t.Context()), s)
 		files, _ := datadir.ListSnapshots(vault)
 		got := ""
