@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"strconv"
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"google.golang.org/grpc"
@@ -53,8 +54,9 @@ func (s *copyStream) SendMsg(m any) error {
 
 // memberCopies wraps the HTTP client by which etcd sends to other members.
 type memberCopies struct {
-	of  *inprocess.Rewrites
-	via http.RoundTripper
+	of   *inprocess.Rewrites
+	via  http.RoundTripper
+	size func() int64 // of the database
 }
 
 // watchCopies registers the copies for other members with Rewrites. That needs etcd's private HTTP
@@ -62,7 +64,7 @@ type memberCopies struct {
 // all calls until the copies end.
 func (m *Member) watchCopies() {
 	if t := m.private.Pipeline; t != nil {
-		c := &memberCopies{&m.gates.Rewrites, t}
+		c := &memberCopies{&m.gates.Rewrites, t, func() int64 { return m.srv.Backend().Size() }}
 		m.port.Route(t, c)
 		t.RegisterProtocol("http", c)
 	}
@@ -89,6 +91,7 @@ func (c *memberCopies) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	defer of.End()
 	there := req.Clone(ctx)
+	there.Header.Set(copySizeHeader, strconv.FormatInt(c.size(), 10))
 	there.Body = takenBody{req.Body, of}
 	resp, err := c.via.RoundTrip(there)
 	if err != nil {

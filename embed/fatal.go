@@ -51,6 +51,10 @@ func (w *fatalHook) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
 		panic(ce.Message)
 	}
 	w.say(err)
+	if etcdpatch.InCallersRead() {
+		// The goroutine may be the program's, which must get its error. The deferred calls of a read write nothing.
+		panic(ce.Message)
+	}
 	w.hold()
 }
 

@@ -42,7 +42,7 @@ func (m *Member) quota() int64 { return m.gates.Quota.Bound(m.cfg.QuotaBytes) }
 func (m *Member) followQuotas() {
 	for ok := true; ok; ok = wait.Sleep(m.life, lookEvery) {
 		_ = m.attached(func() error { // after an error the last value stands
-			r, err := m.srv.KV().Range(m.life, []byte(QuotasKey), nil, mvcc.RangeOptions{})
+			r, err := m.readStore([]byte(QuotasKey), nil, mvcc.RangeOptions{})
 			if err != nil || r.Rev <= 1 { // a new member has no copy yet
 				return err
 			}

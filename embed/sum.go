@@ -15,6 +15,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.uber.org/zap"
+
+	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
 // etcd's own hash covers the history too, so it depends on when a member has compacted. It also blocks all writes while
@@ -32,6 +34,20 @@ type witness struct {
 	changes uint64 // how often a copy has begun or ended
 	copying int
 	summed  uint64 // changes when Sum last began, plus one; 0 if Agreed has nothing to do
+
+	copied   int64  // the first revision that the member was seen to have since its start, or since its last copy
+	copiedAt uint64 // changes at that time, plus one
+}
+
+// A Checked is what [Member.Check] has found.
+type Checked struct {
+	Sum     uint64 // see [Member.Sum]; 0 if it has failed
+	Witness bool   // the data was not copied from another member since [Member.Agreed]
+	Copied  int64  // the highest revision that may have come with such a copy; 0 for a witness
+
+	// The data had Revision at some index of the log between From and To, both included.
+	Revision int64
+	From, To uint64
 }
 
 // Sum returns a checksum of all keys and values at a revision that some member has reached. Members with the same
@@ -40,14 +56,49 @@ type witness struct {
 //
 // witness says that the data was not copied from another member since [Member.Agreed].
 func (m *Member) Sum(ctx context.Context, revision int64) (sum uint64, witness bool, err error) {
+	c, err := m.Check(ctx, revision)
+	if err != nil {
+		return 0, false, err
+	}
+	return c.Sum, c.Witness, nil
+}
+
+// Check is like [Member.Sum], and also says how far the data has got. If the member catches up and only the checksum
+// fails, Check returns the rest along with the error.
+func (m *Member) Check(ctx context.Context, revision int64) (c Checked, err error) {
 	if err := m.srv.LinearizableReadNotify(ctx); err != nil {
-		return 0, false, fmt.Errorf("catch up for a checksum: %w", err)
+		return c, fmt.Errorf("catch up for a checksum: %w", err)
 	}
 	w := &m.witness
 	w.mu.Lock()
 	began := w.changes
 	w.summed = 0
 	w.mu.Unlock()
+
+	// etcd counts an entry as committed before it changes the data, and as applied afterwards.
+	c.From = m.srv.AppliedIndex()
+	c.Revision = m.Revision()
+	c.To = max(m.srv.CommittedIndex(), m.srv.AppliedIndex())
+	c.Sum, err = m.sum(ctx, revision)
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.copiedAt != began+1 {
+		w.copiedAt = began + 1
+		w.copied = c.Revision
+	}
+	c.Witness = m.cfg.dir().Witness()
+	if !c.Witness {
+		c.Copied = w.copied
+	}
+	coversCopy := w.copying == 0 && revision >= c.Copied
+	if err == nil && coversCopy {
+		w.summed = began + 1
+	}
+	return c, err
+}
+
+func (m *Member) sum(ctx context.Context, revision int64) (_ uint64, err error) {
 	m.cfg.dir().ReadAhead(ctx, nil)
 
 	// The reader has its own goroutine, since etcd holds that for ever if it finds damage.
@@ -57,20 +108,15 @@ func (m *Member) Sum(ctx context.Context, revision int64) (sum uint64, witness b
 	select {
 	case err = <-result:
 	case <-m.life.Done():
-		return 0, false, context.Cause(m.life)
+		return 0, context.Cause(m.life)
 	}
-	switch sum = 1<<32 | uint64(h.Sum32()); {
+	switch {
 	case errors.Is(err, mvcc.ErrFutureRev): // it has applied the same entries, with another result
-		sum = sumShort
+		return sumShort, nil
 	case err != nil:
-		return 0, false, fmt.Errorf("read the data at revision %d: %w", revision, err)
+		return 0, fmt.Errorf("read the data at revision %d: %w", revision, err)
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.copying == 0 {
-		w.summed = began + 1
-	}
-	return sum, m.cfg.dir().Witness(), nil
+	return 1<<32 | uint64(h.Sum32()), nil
 }
 
 func (m *Member) readAll(ctx context.Context, revision int64, h hash.Hash) (err error) {
@@ -93,6 +139,18 @@ func (m *Member) readAll(ctx context.Context, revision int64, h hash.Hash) (err 
 
 // unreadableDB is the message with which a member dies if a page of its database is damaged.
 const unreadableDB = "failed to read the database"
+
+// diesOfPanic ends the member after a call has panicked in the store.
+func (m *Member) diesOfPanic(p any) {
+	m.last.say(classify(unreadableDB, fmt.Errorf("%v", p), m.last.dir))
+}
+
+// readStore reads keys for one of the member's own goroutines. A damaged page ends the member, as in a caller's read.
+func (m *Member) readStore(key, end []byte, o mvcc.RangeOptions) (*mvcc.RangeResult, error) {
+	return inprocess.Call(m.life, m.caller(), func(ctx context.Context) (*mvcc.RangeResult, error) {
+		return m.srv.KV().Range(ctx, key, end, o)
+	})
+}
 
 // readSome adds the keys that begin at from to h. It returns the next key, or nil after the last.
 func (m *Member) readSome(ctx context.Context, revision int64, from []byte, h hash.Hash) ([]byte, error) {
@@ -126,7 +184,7 @@ func (m *Member) readSome(ctx context.Context, revision int64, from []byte, h ha
 }
 
 // Agreed says that all members have the data that the last call of Sum covered. The member is then a witness, unless it
-// has got a copy since.
+// has got a copy since, or its copy has later revisions than that call covered.
 func (m *Member) Agreed() {
 	w := &m.witness
 	w.mu.Lock()
@@ -156,6 +214,9 @@ func (m *Member) beforeCopies(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(out http.ResponseWriter, q *http.Request) {
 		if q.URL.Path != rafthttp.RaftSnapshotPrefix {
 			h.ServeHTTP(out, q)
+			return
+		}
+		if m.refusesCopy(out, q) {
 			return
 		}
 		if m.cfg.BeforeCopy != nil && m.srv.AppliedIndex() > 0 {

@@ -23,13 +23,4 @@ func TestCallSurvivesPanic(t *testing.T) {
 	if _, err := m.client.Put(t.Context(), "k", "v"); err != nil {
 		t.Error(err)
 	}
-	defer func() {
-		if recover() == nil {
-			t.Error("a panic in the store was survived, whose locks may be held")
-		}
-	}()
-	inprocess.Call(t.Context(), m.caller(), func(context.Context) (int, error) {
-		m.srv.Backend().ReadTx().UnsafeRange(nil, nil, nil, 0)
-		return 0, nil
-	})
 }

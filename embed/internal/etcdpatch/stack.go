@@ -14,6 +14,12 @@ func Panicking() bool { return onStack("runtime.gopanic") }
 // functions through which a panic has passed.
 func InStore() bool { return onStack("go.etcd.io/bbolt", "go.etcd.io/etcd/server/v3/storage") }
 
+// InCallersRead reports whether this goroutine reads keys for inprocess.Call, which recovers a panic.
+func InCallersRead() bool {
+	readsKeys := onStack("go.etcd.io/etcd/server/v3/storage/mvcc.(*storeTxnCommon).rangeKeys")
+	return readsKeys && onStack("github.com/quorate/quorate/embed/internal/inprocess.Call[")
+}
+
 // onStack reports whether the name of a function on this goroutine's stack has one of the prefixes.
 func onStack(prefixes ...string) bool {
 	pcs := make([]uintptr, 256)

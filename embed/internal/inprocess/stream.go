@@ -3,6 +3,7 @@ package inprocess
 import (
 	"context"
 	"io"
+	"runtime/debug"
 
 	"google.golang.org/grpc"
 )
@@ -21,7 +22,8 @@ func stream[T any](ctx context.Context, life context.Context, store *store, serv
 		defer cancel()
 		defer forget()
 		_, err := Reading(store, func() (_ any, err error) {
-			defer Caller{}.Survive(&err)
+			debug.SetPanicOnFault(true) // see Call
+			defer Caller{Life: life}.Survive(&err)
 			return nil, serve(&sender[T]{ctx: ctx, parts: f.parts})
 		})
 		switch {

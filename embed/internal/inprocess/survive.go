@@ -1,6 +1,7 @@
 package inprocess
 
 import (
+	"context"
 	"runtime/debug"
 
 	"google.golang.org/grpc/codes"
@@ -9,19 +10,34 @@ import (
 	"github.com/quorate/quorate/embed/internal/etcdpatch"
 )
 
+type damageKey struct{}
+
+// OnDamage returns the parent for a member's life. Survive calls die with a panic inside that member's store. die must
+// make the life end soon.
+func OnDamage(ctx context.Context, die func(p any)) context.Context {
+	return context.WithValue(ctx, damageKey{}, die)
+}
+
 // Survive is deferred by each call into etcd that a client asked for. etcd panics at some requests,
 // which would end the process and all that runs in it.
 //
 // It is safe to recover and continue, since the goroutine of such a call changes none of etcd's
 // state. That goroutine only proposes changes, which another goroutine applies. A panic inside the
-// store is not recovered: the goroutine may hold locks, and the data may be damaged.
+// store ends the member: the goroutine may have left locks held, and the data is most likely damaged.
 func (c Caller) Survive(err *error) {
 	p := recover()
 	if p == nil {
 		return
 	}
 	if etcdpatch.InStore() {
-		panic(p)
+		die, ok := c.Life.Value(damageKey{}).(func(any))
+		if !ok {
+			panic(p)
+		}
+		die(p)
+		<-c.Life.Done()
+		*err = context.Cause(c.Life)
+		return
 	}
 	if c.Log != nil {
 		c.Log.Error("etcd panicked at a client's request, which is refused", "panic", p, "stack", string(debug.Stack()))
