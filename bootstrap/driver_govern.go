@@ -208,6 +208,7 @@ func (d *Driver) nameOf(node string) string {
 // stepWhy has the text for operators about each reason to remove a member.
 var stepWhy = map[string]string{
 	"surplus": "the cluster has more voters than it should have", "makes-room": "it is gone, and another node takes its place", "leaves": "a person is removing it",
+	"no-room": "its disk has no room for a copy of the data",
 	"corrupt": "its copy of the data is damaged", "copy-too-big": "copying the data to it would stop all writes", "late": "it does not catch up, and other nodes are waiting to join",
 	"heals": "its data is damaged or old, and it gets a fresh copy", "silent": "it is silent", "id-spent": "its first start was interrupted; it will be admitted again",
 }

@@ -2,8 +2,6 @@ package bootstrap
 
 import (
 	"context"
-	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -30,7 +28,8 @@ type CheckedMember interface {
 	// Sum returns a checksum of the data at that revision, which is never 0, and [rules.Check.Witness].
 	Sum(ctx context.Context, revision int64) (sum uint64, witness bool, err error)
 
-	// Agreed tells the member that all members have reported the checksum that Sum last returned.
+	// Agreed tells the member that all members have reported the checksum that Sum last returned; see
+	// [rules.Comparison.Confirms].
 	Agreed()
 
 	// Alarmed reports whether writes are refused because members differ.
@@ -74,6 +73,9 @@ type checks struct {
 	alarmed bool // the present comparison began during an alarm
 	odd     bool
 	differ  *rules.Reason
+
+	failures int    // comparisons in a row that were [rules.Comparison.Unchecked]
+	failedIn RaftID // the last of them
 }
 
 // attest adds the facts about the node's data to an answer.
@@ -164,129 +166,8 @@ func (d *Driver) announce() {
 // disk is not served, because the programs on both machines would act as the same node.
 func (d *Driver) servedWhileDamaged() bool {
 	if d.plan.Kind == Join {
-		return d.state.Healed.Within(time.Minute, time.Now())
+		return d.noRoom.Load() || d.state.Healed.Within(time.Minute, time.Now())
 	}
 	_, leader := d.members()
 	return d.plan.Damage != "" && d.plan.Damage != rules.DamageMissing && leader != 0 && !d.cfg.Own.Manual && d.state.Yields == nil && !d.plan.Overtaken && (d.plan.Damage != rules.DamageOld || d.view.Alone)
-}
-
-// compare takes part in the comparison that the leader's node has started, and acts on the result.
-func (d *Driver) compare(heard []rules.Seen) {
-	c := &d.checks
-	if c.member == nil {
-		return
-	}
-	if c.earlier == nil && d.state.Member { // voters need two rounds to learn that they are behind, and must not elect a leader before that
-		d.wake()
-	}
-	c.earlier = []*Answer{}
-	for _, n := range heard {
-		if n.Fresh && n.Answer != nil && n.ID != d.state.ID {
-			c.earlier = append(c.earlier, n.Answer)
-		}
-	}
-	if !d.running || !d.state.Member {
-		d.beginCheck(nil)
-		c.differ = nil
-		return
-	}
-	r, leads := d.leads()
-	v := d.view
-	v.Nodes, v.Check = heard, c.own.Load()
-	found, alarmed := rules.Compare(d.state, v, r.List), c.member.Alarmed()
-	d.conclude(found, r.ID, alarmed)
-	if leads {
-		d.leadComparison(found, alarmed)
-		return
-	}
-	for _, a := range c.earlier {
-		if a.Member == d.state.MemberOf() && a.Runs != 0 && a.Runs == r.Leader && a.Check != nil && (v.Check == nil || v.Check.ID != a.Check.ID) {
-			d.beginCheck(&rules.Check{ID: a.Check.ID, Revision: a.Check.Revision})
-			return
-		}
-	}
-}
-
-func (d *Driver) conclude(found rules.Comparison, self RaftID, alarmed bool) {
-	c := &d.checks
-	if c.odd = slices.Contains(found.Odd, self); c.odd && !d.cfg.Own.Manual {
-		d.wake()
-	}
-	if found.All {
-		c.member.Agreed()
-	}
-	was := c.differ
-	switch {
-	case found.Alarm:
-		c.differ = found.Differ
-	case found.Agree || found.Done && !alarmed:
-		c.differ = nil
-	}
-	if (was == nil) != (c.differ == nil) {
-		d.show()
-	}
-}
-
-// leadComparison runs on the leader's node. It raises or clears etcd's alarm to match the result, and starts the next
-// comparison when one is due.
-func (d *Driver) leadComparison(found rules.Comparison, alarmed bool) {
-	c := &d.checks
-	// Only a comparison that began during the alarm may lift it: the damage may be newer than an earlier one.
-	if raise := found.Alarm && !alarmed; raise || found.Agree && alarmed && c.alarmed {
-		ctx, cancel := context.WithTimeout(d.ctx, changeWait)
-		defer cancel()
-		if err := c.member.Alarm(ctx, raise, found.Odd); err != nil && d.ctx.Err() == nil {
-			d.log.Warn("change the alarm for damaged data", "raise", raise, "err", err)
-		}
-		c.alarmed = false
-		return
-	}
-	own, age := c.own.Load(), time.Since(c.began)
-	failed := own != nil && (own.Failed || slices.ContainsFunc(c.earlier, func(a *Answer) bool { return a.Check != nil && a.Check.ID == own.ID && a.Check.Failed }))
-	started := slices.ContainsFunc(c.running(), func(m string) bool { return !slices.Contains(c.covered, m) })
-	switch {
-	case own == nil, age >= compareEvery, alarmed && !c.alarmed, started && found.Done:
-		c.pause = compareAgain
-	case (failed || alarmed) && found.Done && age >= c.pause:
-		c.pause = min(max(2*c.pause, compareAgain), compareEvery)
-	default:
-		return
-	}
-	d.beginCheck(&rules.Check{ID: RaftID(rand.Uint64()), Revision: c.member.Revision()})
-	d.announce()
-}
-
-// running lists the other members that serve, each with the boot ID of its process.
-func (c *checks) running() (members []string) {
-	for _, a := range c.earlier {
-		if a.Runs != 0 && a.Leader != 0 && a.Member != (Hash{}) && a.History != nil {
-			members = append(members, fmt.Sprint(a.Boot, a.Runs))
-		}
-	}
-	return members
-}
-
-// beginCheck makes next this member's current check, and computes its checksum. If next is nil, the current check ends.
-func (d *Driver) beginCheck(next *rules.Check) {
-	c := &d.checks
-	if c.cancel != nil {
-		c.cancel()
-	}
-	c.cancel, c.odd = nil, false
-	if c.own.Store(next); next == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(d.ctx, sumWait)
-	c.cancel, c.began, c.alarmed, c.covered = cancel, time.Now(), c.member.Alarmed(), c.running()
-	d.wg.Go(func() {
-		done := *next
-		var err error
-		if done.Sum, done.Witness, err = c.member.Sum(ctx, next.Revision); err != nil {
-			d.log.Debug("compute the checksum of the data", "revision", next.Revision, "err", err)
-			done.Sum, done.Failed = 0, true
-		}
-		if c.own.CompareAndSwap(next, &done) {
-			d.announce()
-		}
-	})
 }

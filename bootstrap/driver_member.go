@@ -29,7 +29,7 @@ type ChangingMember interface {
 	//
 	// Ready is closed once the member has completed a linearizable read. The member then has all writes that were
 	// acknowledged before. In a running cluster, etcd's ready signal comes seconds later and guarantees less. After
-	// Ready, the directories that Expel set aside for the same etcd cluster may be deleted.
+	// Ready, [rules.Expired] says which of the directories that Expel set aside may be deleted.
 	Enter(ctx context.Context, list []ListEntry, id RaftID) error
 
 	// Expel stops the member if it runs, and renames its directory and log to

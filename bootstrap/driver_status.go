@@ -145,8 +145,10 @@ func (d *Driver) show() {
 			s.Problems = append(s.Problems, p)
 		}
 	}
-	if r := d.checks.differ; r != nil && d.running {
-		s.Problems = append(s.Problems, r.Problem())
+	if d.running {
+		for _, r := range d.checks.reasons() {
+			s.Problems = append(s.Problems, r.Problem())
+		}
 	}
 	for i := range s.Problems {
 		s.Problems[i].Do = strings.ReplaceAll(s.Problems[i].Do, rules.Reset, cmp.Or(d.cfg.Reset, rules.Reset))

@@ -27,7 +27,8 @@ type Erased struct {
 // the node has recorded. The error wraps [ErrInUse] if a node runs there.
 //
 // Erase deletes only names that a node makes, so the program's own files in these directories stay. It
-// refuses a directory in which no node has run. If it is interrupted, call it again before you start the node.
+// refuses a directory in which no node has run, and a log or files that a node in another existing directory has used
+// last. If it is interrupted, call it again before you start the node.
 // It does not overwrite the disk's blocks, and does not touch copies of snapshots.
 //
 // The other machines are not told: call [Node.Leave] before, or [Node.Remove] on another machine afterwards.

@@ -102,6 +102,9 @@ type Answer struct {
 	// Database is the size limit of its database in bytes, if that is above [DefaultDatabase].
 	Database int64 `json:"database,omitempty"`
 
+	Size   int64 `json:"size,omitempty"`    // of its running member's database file, in bytes
+	NoRoom bool  `json:"no_room,omitempty"` // it applies, but a copy of the data does not fit on its disk
+
 	// What its member knows now; see [Raft].
 	Runs    RaftID      `json:"runs,omitempty"`
 	Leader  RaftID      `json:"leader,omitempty"`

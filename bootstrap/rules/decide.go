@@ -11,6 +11,7 @@ func Decide(s State, v View) Plan {
 	kind, reasons := d.choose()
 	d.plan.Kind, d.plan.Waiting = kind, append(reasons, d.plan.Waiting...)
 	d.plan.took = d.inherit()
+	d.plan.Keep = d.keep()
 	return d.plan
 }
 

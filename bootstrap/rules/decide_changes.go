@@ -51,7 +51,7 @@ func (d *decision) joinHome() (Kind, []Reason) {
 	if s.Started { // etcd's first start failed before it sent anything: the same ID can be used again
 		least = s.RaftID
 	}
-	if a := d.listed(least); a != nil {
+	if a := d.listed(least); a != nil && !d.lacksRoom() {
 		e, _ := a.entry(s.ID)
 		d.plan.ID, d.plan.List = e.ID, a.List
 		return Enter, nil
@@ -234,7 +234,11 @@ func (d *decision) joining() []Reason {
 	case lead == nil: // the leader is briefly silent, or this node cannot reach it
 		return []Reason{{Code: "leader-silent", Roster: home, Nodes: members}}
 	}
-	return []Reason{d.notAdmitted(lead)}
+	r := d.notAdmitted(lead)
+	if needsMember := r.Code != "copy-taken"; needsMember && d.lacksRoom() {
+		r = Reason{Code: "copy-no-room", Theirs: d.v.NoRoom, Cure: d.v.MakeRoom}
+	}
+	return []Reason{r}
 }
 
 // notAdmitted returns why the leader has not admitted this node yet, judging by the leader's member list.

@@ -95,6 +95,9 @@ func (g *governing) choose() Step {
 		if g.dead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return g.succeeds(a, e) }) {
 			return g.remove(e, "makes-room")
 		}
+		if g.dead(e) && g.waitsForRoom(e) { // an alarm about its former data ends only with its removal
+			return g.remove(e, "no-room")
+		}
 		if g.atOnce(e) && len(g.waiting) == 0 {
 			return g.remove(e, "leaves")
 		}
@@ -187,6 +190,8 @@ func (g *governing) useless(e ListEntry, needed bool) string {
 		return "leaves"
 	case e.Near:
 		return ""
+	case g.waitsForRoom(e):
+		return "no-room"
 	case g.full() && (!e.WasNear || e.Late >= briefLag): // sending it a snapshot makes the leader's file grow, until nobody can write
 		return "copy-too-big"
 	case !g.alive(e) && a != nil && a.Applies && (a.RaftID >= e.ID || a.Advertise.PeerURL != e.URL): // the IDs tell a wiped node from one that was just admitted
@@ -311,6 +316,9 @@ func (g *governing) applicants() []*Answer {
 		a := g.fresh(i)
 		if a == nil || !g.v.Nodes[i].Stable || !a.Applies || a.Home != g.home || slices.Contains(g.l.Resting, a.ID) ||
 			slices.ContainsFunc(g.learners, func(e ListEntry) bool { return e.Node == a.ID }) {
+			continue
+		}
+		if a.NoRoom { // that node shows the problem
 			continue
 		}
 		if g.small(a) {

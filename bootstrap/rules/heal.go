@@ -7,7 +7,8 @@ import (
 )
 
 // A member whose data cannot be trusted stops. If the other voters alone have all committed writes, it heals: they
-// remove it, it moves its data aside, and it joins again. DESIGN.md says why each condition is needed.
+// remove it, it moves its data aside, and it joins again. The conditions here are those of "Healing" in docs/disks.md.
+// DESIGN.md says why each is needed.
 
 // The kinds of damage, in [Answer.Damage] and [Healing].
 const (
@@ -42,14 +43,18 @@ func oldDisk(why []Reason) bool {
 // damage returns the kind of damage, and the reason that describes it. why is the result of blocked.
 func (d *decision) damage(why []Reason) (string, Reason) {
 	s, v := d.s, d.v
+	canHeal := v.Checked && s.Cluster() != (Hash{})
+	directoryMissing := why != nil && (why[0].Code == "data-lost" || why[0].Code == "data-other")
+	blockedOtherwise := why != nil
+	outvotedNow := v.Odd && !v.Manual
 	switch {
-	case !v.Checked || s.Cluster() == (Hash{}):
+	case !canHeal:
 	case oldDisk(why):
 		return DamageOld, why[0]
-	case why != nil && (why[0].Code == "data-lost" || why[0].Code == "data-other"):
+	case directoryMissing:
 		return DamageMissing, why[0]
-	case why != nil || !s.Started:
-	case s.Differs || v.Odd && !v.Manual:
+	case blockedOtherwise, !s.Started:
+	case s.Differs, outvotedNow:
 		return DamageDiffers, Reason{Code: "data-differs"}
 	case v.Damaged != "":
 		return DamageFiles, Reason{Code: "data-damaged", Theirs: v.Damaged}
@@ -60,7 +65,8 @@ func (d *decision) damage(why []Reason) (string, Reason) {
 // heal decides for a node with that damage.
 func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 	if damage == DamageMissing {
-		if d.majority() == nil && slices.ContainsFunc(d.v.Nodes, func(n Seen) bool { return n.Fresh }) {
+		someoneAnswers := slices.ContainsFunc(d.v.Nodes, func(n Seen) bool { return n.Fresh })
+		if someoneAnswers && d.majority() == nil {
 			r.Cure = d.cureWithoutMajority(damage)
 		}
 		return Blocked, []Reason{r}
@@ -71,35 +77,55 @@ func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 		return Blocked, []Reason{r}
 	}
 	healing := []Reason{{Code: "healing", Theirs: r.Problem().What + ": " + r.Problem().Why}}
-	if _, listed := lead.entry(d.s.ID); listed || d.v.Runs { // the log of a running member may still grow
+	_, awaitsRemoval := lead.entry(d.s.ID)
+	if awaitsRemoval || d.v.Runs { // the log of a running member may still grow
 		d.plan.Heals = !d.v.Runs
 		return Blocked, healing
 	}
-	d.plan.Home, d.plan.Healed = d.s.Cluster(), &Healing{At: d.v.Now.Unix(), Damage: damage}
+	d.plan.Home = d.s.Cluster()
+	d.plan.Healed = &Healing{At: d.v.Now.Unix(), Damage: damage}
 	return Expel, healing
 }
 
 // mayHeal returns the leader's answer, and the obstacle that keeps this node from healing, if there is one.
 func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 	s, v := d.s, d.v
-	lead, others := d.leader(), d.majority()
+	lead = d.leader()
+	others := d.majority()
 	switch {
 	case v.Manual:
 		return lead, "healing is switched off"
 	case others == nil:
 		return lead, "the other voters that work are no majority"
-	case slices.ContainsFunc(others, func(a *Answer) bool { return a.History == nil || a.Version != Tidy(v.Version, maxVersion) }), lead.History == nil:
+	}
+	otherVersion := func(a *Answer) bool { return !a.compares() || a.Version != Tidy(v.Version, maxVersion) }
+	versionsDiffer := !lead.compares() || slices.ContainsFunc(others, otherVersion)
+	otherCluster := lead.compares() && s.EtcdCluster != 0 && uint64(lead.History.Cluster) != s.EtcdCluster
+	mayRunTwice := damage == DamageOld && !v.Alone
+	switch {
+	case versionsDiffer:
 		return lead, "the machines have different versions"
-	case s.EtcdCluster != 0 && uint64(lead.History.Cluster) != s.EtcdCluster:
+	case otherCluster:
 		return lead, "the other machines have the data of another cluster"
-	case v.Log != nil && (v.Log.Committed > lead.History.End || v.Log.divergesAt(lead.History) != 0):
+	case d.hasWritesBeyond(lead.History):
 		return lead, "this machine has writes that the others lack"
-	case damage == DamageOld && !v.Alone:
+	case mayRunTwice:
 		return lead, "a copy of this disk may run elsewhere"
 	case d.healedLately():
 		return lead, "this machine has healed less than a day ago, so its disk may be dying"
 	}
 	return lead, ""
+}
+
+// hasWritesBeyond reports whether this member is known to have committed writes that the other log lacks.
+func (d *decision) hasWritesBeyond(other *History) bool {
+	own := d.v.Log
+	if own == nil {
+		return false
+	}
+	longer := own.Committed > other.End
+	contradicts := own.divergesAt(other) != 0
+	return longer || contradicts
 }
 
 // majority returns the answers of the other voters that work, if they alone are a quorum and follow one leader.
@@ -115,7 +141,9 @@ func (d *decision) majority() (well []*Answer) {
 			continue
 		}
 		voters++
-		if a := g.of(e.Node); a != nil && a.Runs == e.ID && a.Leader == lead.Runs && a.Damage == "" {
+		a := g.of(e.Node)
+		works := a != nil && a.Runs == e.ID && a.Damage == ""
+		if works && a.Leader == lead.Runs {
 			well = append(well, a)
 		}
 	}
@@ -128,10 +156,11 @@ func (d *decision) majority() (well []*Answer) {
 // healedLately reports whether this node has healed recently. It also uses the records of other nodes, since this
 // node's own record is lost when its disk is set back.
 func (d *decision) healedLately() bool {
+	recallsHealing := func(k Counter) bool {
+		return k.ID == d.s.ID && k.Healed != 0 && (&Healing{At: k.Healed}).Within(HealsEvery, d.v.Now)
+	}
 	for i := range d.v.Nodes {
-		if a := d.answer(i); a != nil && slices.ContainsFunc(a.Known, func(k Counter) bool {
-			return k.ID == d.s.ID && k.Healed != 0 && (&Healing{At: k.Healed}).Within(HealsEvery, d.v.Now)
-		}) {
+		if a := d.answer(i); a != nil && slices.ContainsFunc(a.Known, recallsHealing) {
 			return true
 		}
 	}
@@ -182,7 +211,9 @@ func (s State) renew() State {
 func (g *governing) removeForHealing() Step {
 	var asks []ListEntry
 	for i := range g.v.Nodes {
-		if a := g.fresh(i); a != nil && a.Heals && a.Runs == 0 && cmp.Or(a.Home, a.Member) == g.home {
+		a := g.fresh(i)
+		stoppedToHeal := a != nil && a.Heals && a.Runs == 0
+		if stoppedToHeal && cmp.Or(a.Home, a.Member) == g.home {
 			e, listed := onList(g.l.List, a.ID)
 			if !listed { // it was removed a moment ago
 				return Step{}
@@ -193,25 +224,42 @@ func (g *governing) removeForHealing() Step {
 	if asks == nil {
 		return Step{}
 	}
-	e, well := asks[0], 0
+	e := asks[0]
 	if at := slices.IndexFunc(asks, func(x ListEntry) bool { return x.Learner }); at >= 0 { // etcd allows only one learner, and the healed node must rejoin as one
 		e = asks[at]
 	}
-	for _, o := range g.voters {
-		if o.Node == g.s.ID || o.ID != e.ID && o.Near && g.alive(o) {
-			well++
-		}
-	}
-	n := len(g.voters)
-	copying := len(g.learners) == 0 && len(g.waiting) > 0 || slices.ContainsFunc(g.learners, func(l ListEntry) bool {
-		a := g.of(l.Node)
-		return !l.Near && a != nil && a.Damage == ""
-	})
-	if well < Quorum(n) || !e.Learner && (copying || n%2 == 0 && n < g.want) {
+	waitsItsTurn := !e.Learner && (g.someoneCopies() || g.lacksVoter())
+	if waitsItsTurn || !g.majorityWithout(e) {
 		return Step{}
 	}
 	return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: "heals"}
 }
+
+// majorityWithout reports whether the voters that are up to date are a majority without the member e.
+func (g *governing) majorityWithout(e ListEntry) bool {
+	well := 0
+	for _, o := range g.voters {
+		leads := o.Node == g.s.ID
+		follows := o.ID != e.ID && o.Near && g.alive(o)
+		if leads || follows {
+			well++
+		}
+	}
+	return well >= Quorum(len(g.voters))
+}
+
+// someoneCopies reports whether a node gets its copy of the data, or is about to be admitted for one.
+func (g *governing) someoneCopies() bool {
+	awaitsAdmission := len(g.learners) == 0 && len(g.waiting) > 0
+	catchesUp := func(l ListEntry) bool {
+		a := g.of(l.Node)
+		return !l.Near && a != nil && a.Damage == ""
+	}
+	return awaitsAdmission || slices.ContainsFunc(g.learners, catchesUp)
+}
+
+// lacksVoter reports whether a voter was removed and is not replaced yet. That leaves an even number of them.
+func (g *governing) lacksVoter() bool { return len(g.voters)%2 == 0 && len(g.voters) < g.want }
 
 // unreadable reports whether a node with that damage has no data to go on with.
 func unreadable(damage string) bool { return damage == DamageFiles || damage == DamageMissing }

@@ -19,6 +19,7 @@ type box struct {
 	member          bool // it has data
 	differs, asks   bool
 	healed          bool
+	full            bool // a copy does not fit on its disk
 }
 
 type site struct {
@@ -27,6 +28,7 @@ type site struct {
 	leader  int
 	flips   int
 	copies  int
+	fills   int
 }
 
 var searchNow = time.Unix(1_800_000_000, 0)
@@ -76,6 +78,7 @@ func (w site) view(i int) View {
 		own.Voters = w.want
 		a := Attest(w.state(j), own)
 		a.Changes, a.History, a.Heals = true, log(j), b.asks
+		a.NoRoom = b.full
 		if b.differs {
 			a.Damage = DamageDiffers
 		}
@@ -89,6 +92,16 @@ func (w site) view(i int) View {
 			v.Nodes = append(v.Nodes, heard(&a)...)
 		}
 	}
+	return v
+}
+
+// viewBeforeFaults is like view, for a comparison at a revision before all flipped values and all copies.
+func (w site) viewBeforeFaults(i int) View {
+	for j := range w.boxes {
+		w.boxes[j].data = 0
+	}
+	v := w.view(i)
+	v.Check.Standing.Copied = v.Check.Revision + 1
 	return v
 }
 
@@ -106,13 +119,16 @@ func (w site) next(visit func(site)) string {
 		if b.runs && votes(b) {
 			with(i, func(w *site, _ *box) { w.leader = i })
 		}
-		if b.listed && !b.differs && w.led() && i != w.leader && (!b.member || w.copies < 2) {
+		if b.listed && !b.full && !b.differs && w.led() && i != w.leader && (!b.member || w.copies < 2) {
 			with(i, func(w *site, b *box) {
 				if b.member {
 					w.copies++
 				}
 				b.data, b.witness, b.member, b.runs = w.boxes[w.leader].data, false, true, true
 			})
+		}
+		if !b.member && (b.full || w.fills == 0) {
+			with(i, func(w *site, b *box) { w.fills = 1; b.full = !b.full })
 		}
 		if !b.member {
 			continue
@@ -126,7 +142,10 @@ func (w site) next(visit func(site)) string {
 			if found.Differ != nil && !found.Alarm && found.Odd == nil {
 				return "members differ, and nothing happens"
 			}
-			if found.All {
+			if !b.witness && Compare(w.state(i), w.viewBeforeFaults(i), w.list()).Confirms {
+				return "a copy becomes a witness for values that were not compared"
+			}
+			if found.Confirms {
 				with(i, func(w *site, _ *box) {
 					for j := range w.boxes[:w.n] {
 						w.boxes[j].witness = w.boxes[j].runs
@@ -143,6 +162,8 @@ func (w site) next(visit func(site)) string {
 			return "data is set aside before its member is removed"
 		case p.Kind == Expel && b.healed:
 			return "a machine heals twice in a day"
+		case p.Kind == Expel && p.Keep != KeepHealed:
+			return "the data of a healing is not kept as such"
 		case p.Kind == Expel:
 			with(i, func(_ *site, b *box) { *b = box{healed: p.Healed != nil} })
 		case p.Kind == Blocked:
@@ -156,6 +177,9 @@ func (w site) next(visit func(site)) string {
 	i := slices.IndexFunc([]int{0, 1, 2, 3, 4, 5}, func(i int) bool { return healID(i) == step.Node })
 	switch step.Kind {
 	case StepAdmit:
+		if w.boxes[i].full {
+			return "a node without room is admitted"
+		}
 		with(i, func(_ *site, b *box) { b.listed, b.learner = true, true })
 	case StepPromote:
 		with(i, func(_ *site, b *box) { b.learner = false })
@@ -163,7 +187,10 @@ func (w site) next(visit func(site)) string {
 		if step.Why == "heals" && !w.boxes[i].learner && w.count(func(b box) bool { return b.asks && !b.listed || !b.member && b.listed })+w.want-w.count(votes) > 0 {
 			return "two voters heal at once"
 		}
-		if step.Why == "heals" {
+		if step.Why == "no-room" && w.boxes[i].member {
+			return "a member with data is removed for lack of room"
+		}
+		if step.Why == "heals" || step.Why == "no-room" {
 			with(i, func(_ *site, b *box) { b.listed, b.learner = false, false })
 		}
 	}
@@ -187,6 +214,9 @@ func TestSearchHealing(t *testing.T) {
 			}
 			if first.n > 4 || first.n > 3 && !testenv.All() { // no copies but those of a healing
 				first.copies = 2
+			}
+			if first.n > 3 && !testenv.All() { // no full disks
+				first.fills = 1
 			}
 			seen, todo, whole := map[site]bool{first: true}, []site{first}, false
 			for ; len(todo) > 0; todo = todo[1:] {

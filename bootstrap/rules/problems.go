@@ -227,6 +227,15 @@ var texts = map[string]func(Reason) problem.Problem{
 	"removal-waits": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.who() + " will be removed, but must stay for now", Why: fmt.Sprintf("without it %d voters run and are up to date, and %d are needed", r.Have, r.Want), Do: startThem}
 	},
+	"copy-no-room": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this machine has no room for a copy of the data", Why: r.Theirs,
+			Do: r.cure("free space on its disk; the copy then begins by itself")}
+	},
+	"data-unchecked": func(r Reason) problem.Problem {
+		return problem.Problem{What: "this machine's data cannot be compared with that of the others",
+			Why: "its checksum keeps failing, so a flipped bit would go unnoticed; its disk may be slow or damaged",
+			Do:  "look for disk errors: dmesg; the node's log has the cause, and the comparison is repeated by itself"}
+	},
 	"copy-too-big": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.who() + " is not let in", Why: "the database is near its limit, and copying it makes the file grow: all writes would stop", Do: "delete keys that nobody needs, or raise the limit"}
 	},

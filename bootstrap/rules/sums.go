@@ -1,9 +1,13 @@
 package rules
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // A flipped bit in a database is in no log, so the members compare their data too. The leader's node names a
-// revision, and each member reports a checksum of its keys and values at that revision.
+// revision, and each member reports a checksum of its keys and values at that revision. The conditions here are those
+// of "A flipped bit" in docs/disks.md.
 
 // A Check is one member's part in such a comparison.
 type Check struct {
@@ -15,15 +19,51 @@ type Check struct {
 	// Witness says that the member has received no copy of another member's database since all members last agreed. A
 	// copy has the faults of its source, so it is no independent evidence.
 	Witness bool `json:"witness,omitempty"`
+
+	// Standing is zero while it is not known, and if the member could not catch up.
+	Standing Standing `json:"standing,omitzero"`
 }
+
+// A Standing says how far a member's data has got. Unlike a checksum, it needs no read of the database.
+type Standing struct {
+	// The data had Revision at some index of the log between From and To, both included.
+	Revision int64  `json:"revision"`
+	From     uint64 `json:"from"`
+	To       uint64 `json:"to"`
+
+	// Copied is the highest revision that may have come with a copy of another member's database; 0 for a witness.
+	Copied int64 `json:"copied,omitempty"`
+}
+
+func (s Standing) known() bool { return s.To != 0 }
+
+// outruns reports whether s has a higher revision than o can have at the same index of the log. An entry raises the
+// revision by at most one, and never lowers it.
+func (s Standing) outruns(o Standing) bool {
+	entriesAhead := s.To - min(s.To, o.From)
+	return s.Revision > o.Revision && uint64(s.Revision-o.Revision) > entriesAhead
+}
+
+// coversCopy reports whether the checksum is of data that is at least as new as the member's copy. A checksum at an
+// earlier revision says nothing about the later values in that copy.
+func (c Check) coversCopy() bool { return c.Revision >= c.Standing.Copied }
+
+func (c Check) summed() bool { return c.Sum != 0 }
 
 // A Comparison is the result of one comparison, as far as a node knows it.
 type Comparison struct {
-	Done  bool // each member that runs has reported, or has failed to
-	Agree bool // all members have the same data, except those that have stopped for damage
+	Done bool // each member that runs has reported, or has failed to
+
+	// Agree says that all members have the same data. Those that have stopped for damage do not count. With three
+	// or more voters, neither does a learner that is off.
+	Agree bool
 	All   bool // Agree, without such an exception
 
-	Odd    []RaftID // the members that a majority contradicts; see odd
+	Confirms  bool // All, and about all that this member has copied: it is a witness again
+	Early     bool // All, but at a revision before some member's copy: another comparison is due
+	Unchecked bool // this member has caught up, but has no checksum, while another member has one
+
+	Odd    []RaftID // the members that a majority contradicts; see outvoted
 	Stops  bool     // all members that differ are Odd, and their nodes stop them
 	Differ *Reason  // set if running members have different data
 
@@ -31,109 +71,188 @@ type Comparison struct {
 	Alarm bool
 }
 
-// sum is the report of a member on the list.
-type sum struct {
-	ListEntry
-	Sum     uint64
-	Witness bool
+// A report is what a member on the list has found. Its checksum may have failed.
+type report struct {
+	Check
+	member  ListEntry
 	version string
 	manual  bool
 }
 
+// A tally sorts the members by their part in a comparison.
+type tally struct {
+	reports     []report
+	voters      int
+	summed      int // reports with a checksum
+	pending     int // members that will report
+	stopped     int // members that have stopped for damage
+	learnersOff int
+}
+
+func (g *governing) tally(list []ListEntry) (t tally) {
+	v := g.v
+	for _, e := range list {
+		if !e.Learner {
+			t.voters++
+		}
+		a := g.of(e.Node)
+		if e.Node == g.s.ID {
+			a = &Answer{Runs: e.ID, Check: v.Check, History: v.Log, Version: Tidy(v.Version, maxVersion), Manual: v.Manual}
+		}
+		stoppedForDamage := a != nil && a.Damage != "" && a.Runs == 0
+		off := a == nil || a.Runs != e.ID
+		switch {
+		case stoppedForDamage:
+			t.stopped++
+		case off && e.Learner:
+			t.learnersOff++
+		case off, !a.compares():
+		case !a.hasReported(v.Check.ID):
+			t.pending++
+		default:
+			t.reports = append(t.reports, report{*a.Check, e, a.Version, a.Manual})
+			if a.Check.summed() {
+				t.summed++
+			}
+		}
+	}
+	return t
+}
+
+// compares reports whether the node takes part in comparisons of logs and data. Older builds do not.
+func (a *Answer) compares() bool { return a.History != nil }
+
+func (a *Answer) hasReported(comparison RaftID) bool {
+	takesPart := a.Check != nil && a.Check.ID == comparison
+	return takesPart && (a.Check.summed() || a.Check.Failed)
+}
+
 // Compare returns the result of the comparison that v.Check belongs to. list is the member list. It is pure.
 func Compare(s State, v View, list []ListEntry) (c Comparison) {
-	g := governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}
 	if v.Check == nil {
 		return c
 	}
-	var sums []sum
-	voters, stopped := 0, 0
-	c.Done = true
-	for _, e := range list {
-		if !e.Learner {
-			voters++
+	g := governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}
+	t := g.tally(list)
+	c.Done = t.pending == 0
+	failedAfterCatchingUp := v.Check.Failed && v.Check.Standing.known()
+	c.Unchecked = failedAfterCatchingUp && t.summed > 0
+	if !anyDiffer(t.reports) {
+		excused := t.stopped
+		if t.voters >= 3 { // they can outvote the learner when it returns
+			excused += t.learnersOff
 		}
-		a := g.of(e.Node)
-		if e.Node == s.ID {
-			a = &Answer{Runs: e.ID, Check: v.Check, History: v.Log, Version: Tidy(v.Version, maxVersion), Manual: v.Manual}
-		}
-		switch {
-		case a != nil && a.Damage != "" && a.Runs == 0:
-			stopped++
-		case a == nil || a.Runs != e.ID || a.History == nil: // it is silent, or has an older build
-		case a.Check == nil || a.Check.ID != v.Check.ID || a.Check.Sum == 0 && !a.Check.Failed:
-			c.Done = false
-		case a.Check.Sum != 0:
-			sums = append(sums, sum{e, a.Check.Sum, a.Check.Witness, a.Version, a.Manual})
-		}
-	}
-	if !slices.ContainsFunc(sums, func(x sum) bool { return x.Sum != sums[0].Sum }) {
-		c.Agree, c.All = len(sums) > 0 && len(sums)+stopped == len(list), len(sums) > 0 && len(sums) == len(list)
+		_, listed := onList(list, s.ID)
+		c.Agree = t.summed > 0 && t.summed+excused == len(list)
+		c.All = c.Agree && excused == 0
+		c.Confirms = c.All && listed && v.Check.coversCopy()
+		c.Early = c.All && slices.ContainsFunc(t.reports, func(x report) bool { return !x.coversCopy() })
 		return c
 	}
-	var rest []sum
-	c.Stops = true
-	for _, x := range sums {
-		if odd(x, sums, voters) {
-			c.Odd, c.Stops = append(c.Odd, x.ID), c.Stops && !x.manual
+	var goOn []report
+	oddStayRunning := false
+	for _, x := range t.reports {
+		if t.outvoted(x, bySum) || t.outvoted(x, byRevision) {
+			c.Odd = append(c.Odd, x.member.ID)
+			oddStayRunning = oddStayRunning || x.manual
 		} else {
-			rest = append(rest, x)
+			goOn = append(goOn, x)
 		}
 	}
-	c.Stops = c.Stops && !slices.ContainsFunc(rest, func(x sum) bool { return x.Sum != rest[0].Sum })
-	c.Differ, c.Alarm = g.differing(sums, voters), c.Done && !c.Stops
+	c.Stops = !oddStayRunning && !anyDiffer(goOn)
+	c.Differ = g.differing(t)
+	c.Alarm = c.Done && !c.Stops
 	return c
 }
 
-// odd reports whether the other members show that x has the damaged data. The members that agree with each other must
-// be a quorum of the voters, and must run the same version as x. They must also include at least two witnesses, and
-// more witnesses than agree with x. The reason: two disks do not develop the same fault, but a copy inherits the fault
-// of its source.
-func odd(x sum, sums []sum, voters int) bool {
-	count := func(of uint64) (votes, witnesses int) {
-		for _, o := range sums {
-			if o.Sum == of && o.version == x.version && !o.Learner {
-				votes++
-			}
-			if o.Sum == of && o.version == x.version && o.Witness {
-				witnesses++
-			}
-		}
-		return votes, witnesses
+// A likeness is what one kind of evidence says about the data of two members.
+type likeness int
+
+const (
+	noEvidence likeness = iota
+	alike
+	unlike
+)
+
+func bySum(a, b report) likeness {
+	switch {
+	case !a.summed() || !b.summed():
+		return noEvidence
+	case a.Sum == b.Sum:
+		return alike
 	}
-	_, own := count(x.Sum)
-	return slices.ContainsFunc(sums, func(o sum) bool {
-		votes, witnesses := count(o.Sum)
-		return o.Sum != x.Sum && votes >= Quorum(voters) && witnesses >= 2 && witnesses > own
+	return unlike
+}
+
+// byRevision is the evidence that is left if a checksum fails. The failure itself is none: the member may only be slow.
+func byRevision(a, b report) likeness {
+	switch {
+	case bySum(a, b) == alike:
+		return alike
+	case !a.Standing.known() || !b.Standing.known():
+		return noEvidence
+	case a.Standing.outruns(b.Standing) || b.Standing.outruns(a.Standing):
+		return unlike
+	}
+	return alike
+}
+
+func (x report) differsFrom(o report) bool {
+	return bySum(x, o) == unlike || byRevision(x, o) == unlike
+}
+
+func anyDiffer(reports []report) bool {
+	return slices.ContainsFunc(reports, func(x report) bool { return slices.ContainsFunc(reports, x.differsFrom) })
+}
+
+// outvoted reports whether the other members show by that evidence that x has the damaged data. Witnesses decide,
+// because two disks do not develop the same fault, but a copy inherits the fault of its source.
+func (t tally) outvoted(x report, by func(a, b report) likeness) bool {
+	sameVersion := reportsWhere(t.reports, func(o report) bool { return o.version == x.version })
+	with := reportsWhere(sameVersion, func(o report) bool { return by(o, x) == alike })
+	against := reportsWhere(sameVersion, func(o report) bool { return by(o, x) == unlike })
+	return slices.ContainsFunc(against, func(first report) bool {
+		side := reportsWhere(against, func(o report) bool { return by(o, first) == alike && !o.differsFrom(first) })
+		majorityAgrees := votesOf(side) >= Quorum(t.voters) && !anyDiffer(side)
+		twoWitnesses := witnessesOf(side) >= 2
+		moreWitnesses := witnessesOf(side) > witnessesOf(with)
+		return majorityAgrees && twoWitnesses && moreWitnesses
 	})
+}
+
+func reportsWhere(all []report, is func(report) bool) []report {
+	return slices.DeleteFunc(slices.Clone(all), func(x report) bool { return !is(x) })
+}
+
+func votesOf(side []report) int {
+	return len(reportsWhere(side, func(x report) bool { return !x.member.Learner }))
+}
+
+func witnessesOf(side []report) int {
+	return len(reportsWhere(side, func(x report) bool { return x.Witness }))
 }
 
 // differing describes the two sides of a failed comparison. The reason's Nodes is from the side that an operator should
 // suspect first: the smaller side, or else the side with fewer votes. It names a single machine, since only one machine
 // at a time may give up its data.
-func (g *governing) differing(sums []sum, voters int) *Reason {
-	weight := func(x sum) (n int) {
-		for _, o := range sums {
-			if o.Sum == x.Sum && o.Learner {
-				n += 8
-			} else if o.Sum == x.Sum {
-				n += 9
-			}
-		}
-		return n
-	}
-	doubted := slices.MinFunc(sums, func(a, b sum) int { return weight(a) - weight(b) })
+func (g *governing) differing(t tally) *Reason {
+	doubted := slices.MaxFunc(t.reports, func(a, b report) int {
+		againstA := reportsWhere(t.reports, a.differsFrom)
+		againstB := reportsWhere(t.reports, b.differsFrom)
+		return cmp.Or(len(againstA)-len(againstB), votesOf(againstA)-votesOf(againstB))
+	})
+	against := reportsWhere(t.reports, doubted.differsFrom)
 	var others Reason
-	var other sum
-	for _, x := range sums {
-		if x.Sum != doubted.Sum {
-			other, others.Nodes = x, append(others.Nodes, g.known(x.Node))
-		}
+	for _, x := range against {
+		others.Nodes = append(others.Nodes, g.known(x.member.Node))
 	}
-	r := &Reason{Code: "data-corrupt", Nodes: []NodeRef{g.known(doubted.Node)}, Theirs: others.names()}
-	r.Cure = "to keep the data of " + r.Theirs + ", on " + r.names() + ": " + giveUp(doubted.ListEntry, voters)
-	if len(others.Nodes) == 1 {
-		r.Cure += "; to keep the data of " + r.names() + " instead, on " + r.Theirs + ": " + giveUp(other.ListEntry, voters)
+	r := &Reason{Code: "data-corrupt", Nodes: []NodeRef{g.known(doubted.member.Node)}, Theirs: others.names()}
+	r.Cure = "to keep the data of " + r.Theirs + ", on " + r.names() + ": " + giveUp(doubted.member, t.voters)
+	if len(against) == 1 {
+		r.Cure += "; to keep the data of " + r.names() + " instead, on " + r.Theirs + ": " + giveUp(against[0].member, t.voters)
+	} else if witnessesOf(against) < 2 {
+		r.Cure = "compare the values that you know first, since " + r.Theirs + " may have copied one fault from each other; " + r.Cure +
+			"; to keep the data of " + r.names() + ` instead, switch the others off and go on as "Most machines are lost for good" in docs/operations.md says`
 	}
 	return r
 }
@@ -141,8 +260,9 @@ func (g *governing) differing(sums []sum, voters int) *Reason {
 // giveUp returns the commands by which a running member gets the data of the others. A voter that the quorum needs
 // must hand its vote on first.
 func giveUp(e ListEntry, voters int) string {
+	othersAreMajority := e.Learner || voters > 2
 	switch {
-	case e.Learner || voters > 2:
+	case othersAreMajority:
 		return "peer join --give-up-data"
 	case voters == 2:
 		return "peer leave --force, then peer join"

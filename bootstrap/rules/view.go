@@ -58,6 +58,10 @@ type View struct {
 	Alone   bool      // its disk has been in doubt for some seconds, and no other process with its ID was noticed
 	Now     time.Time // the wall clock, only for [HealsEvery]
 
+	// NoRoom says why a copy of [CopySize] bytes does not fit on this node's disk, and MakeRoom what to do about it.
+	// Both are empty if it fits.
+	NoRoom, MakeRoom string
+
 	Seeds []Seed // the machines of the join list, each once
 	Nodes []Seen // other nodes, and this one if another process answers with its ID
 }
@@ -185,6 +189,7 @@ type Plan struct {
 	Damage string   // why the member must not run on its data: DamageFiles and the like
 	Heals  bool     // Blocked: the node asks the leader to remove its member
 	Healed *Healing // Expel: the node gives up its data in order to heal
+	Keep   Keep     // Expel: for how long the data stays; empty if an earlier plan has said that
 
 	took     []TookOver // the take-overs of the node's cluster after this plan; nil if no answer has them
 	yields   *Yield     // Blocked

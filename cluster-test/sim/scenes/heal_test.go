@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/quorate/quorate/node"
 )
 
@@ -58,7 +60,35 @@ func damagedMemberHeals(s *site) {
 		})
 	})
 	s.on(m, put)
+	free := m.Disk.Fill(10 << 20)
 	s.on(m, m.GiveUpData)
+	s.within(30*time.Second, "it says what it lacks, and what could go", func() bool {
+		return slices.ContainsFunc(m.Status().Problems, func(p node.Problem) bool {
+			return p.Code == "copy-no-room" && strings.Contains(p.Why, "it lacks") && strings.Contains(p.Do, "peer snapshot rm kept-")
+		})
+	})
+	s.on(m, put)
+	free()
 	kept := votesAnew()
-	s.want(slices.Equal(kept, healed), "kept: %q; only %q should stay", kept, healed)
+	s.want(len(kept) == 2 && len(m.Status().Kept) == 2, "kept: %q, shown: %v; the data that was given up should stay too", kept, m.Status().Kept)
+}
+
+// A member whose checksum fails heals, since its revision is not that of the others.
+func wrongRevisionHeals(s *site) {
+	s.three(node.Config{})
+	m := s.first(false)
+	s.on(m, func(ctx context.Context) error {
+		r, err := m.Etcd().Put(ctx, "k", "v")
+		if err == nil {
+			_, err = m.Etcd().Compact(ctx, r.Header.Revision, clientv3.WithCompactPhysical())
+		}
+		path, closed := m.cfg.DataDir+"/etcd/member/snap/db", m.Close()
+		db, unread := os.ReadFile(path)
+		const key = "finishedCompactRev\x00\x00\x00\x00"
+		return errors.Join(err, closed, unread, os.WriteFile(path, bytes.ReplaceAll(db, []byte(key+"\x00"), []byte(key+"\x01")), 0o600))
+	})
+	m.proc.Kill()
+	s.start(m)
+	s.within(30*time.Second, "it heals", func() bool { return m.Status().Healed != nil })
+	s.inOrder()
 }

@@ -64,6 +64,12 @@ func statusTable(s node.Status, now time.Time) string {
 	if s.Healed != nil {
 		fmt.Fprintf(&b, "\nthis machine healed itself with a fresh copy of the data %v ago; check its disk: dmesg\n", now.Sub(*s.Healed).Abs().Round(time.Second))
 	}
+	if len(s.Kept) > 0 {
+		b.WriteString("\nold data is kept; to delete what nobody needs: peer snapshot rm NAME\n")
+	}
+	for _, k := range s.Kept {
+		fmt.Fprintf(&b, "  %s  %s\n", plain(k.Name), mib(k.Bytes))
+	}
 	if a := s.Certificates.Authority; a != "" {
 		fmt.Fprintf(&b, "\ncertificates of authority %s, %s\n", a, ending(s.Certificates.Ends, now))
 	} else if s.Certificates.Ends != nil {

@@ -30,6 +30,8 @@ func (n *Backup) WatchData(ctx context.Context) {
 			seen = m
 			n.findUnshared()
 		}
+		n.kept.refresh(n.Dir)
+		n.findNoRoom(m)
 		var ready <-chan struct{}
 		switch {
 		case m == nil || wait.Closed(m.Done()): // a dead member may never answer

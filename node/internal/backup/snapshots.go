@@ -63,8 +63,10 @@ type Backup struct {
 	marked   atomic.Int64 // the revision at which copiedKey was last put
 	problems atomic.Pointer[[]problem.Problem]
 	unshared atomic.Pointer[problem.Problem] // about kept data; see findUnshared
-	reads    atomic.Pointer[string]          // the name of the snapshot that a restore is reading
-	holders  atomic.Pointer[time.Time]       // until when a restore waits for old leases; nil if no restore waits
+	noRoom   atomic.Pointer[problem.Problem]
+	kept     keptList
+	reads    atomic.Pointer[string]    // the name of the snapshot that a restore is reading
+	holders  atomic.Pointer[time.Time] // until when a restore waits for old leases; nil if no restore waits
 }
 
 // Save takes a snapshot that stays until it is removed.
@@ -237,6 +239,7 @@ func (n *Backup) Remove(ctx context.Context, name string) error {
 	if datadir.IsKept(name) {
 		err = n.Dir.RemoveKept(name)
 		n.findUnshared()
+		n.kept.refresh(n.Dir)
 	} else if _, ok := datadir.ParseSnapshot(name); ok {
 		err = os.Remove(n.Dir.FindSnapshot(name))
 	} else {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/clientslot"
 	"github.com/quorate/quorate/internal/wait"
@@ -129,6 +130,8 @@ func (h *Runner) run(ctx context.Context, c embed.Config) error {
 	if c.RaftID != 0 {
 		ready = h.serving(m)
 	}
+	h.n.markOwn()
+	h.Keep(rules.KeepForPerson) // data that is in use again loses the note by which it could be deleted
 	h.removed.Store(false)
 	started(m)
 	h.set(m, ready)

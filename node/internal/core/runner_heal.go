@@ -216,15 +216,9 @@ func lift(ctx context.Context, m *embed.Member, ends func(id uint64) bool) (left
 }
 
 // Unsound implements [bootstrap.CheckedMember].
-func (h *Runner) Unsound(damage string, heals bool) {
+func (h *Runner) Unsound(damage string, _ bool) {
 	if damage == rules.DamageOld {
 		h.oldDisk.Store(true)
-	}
-	if !heals {
-		return
-	}
-	if err := h.n.Dir.NoteHealed(); err != nil {
-		h.n.Log.Warn("note that the old data is to be kept", "err", err)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed/memberdir"
@@ -27,7 +26,8 @@ var (
 	certShape    = regexp.MustCompile(`^(ca|server|client)(-key)?\.pem(\.tmp)?$`)
 	scratchShape = regexp.MustCompile(`^(new|sent\d+|app-\d+)\.tmp$`)
 	versionShape = regexp.MustCompile(`^(\.?[0-9a-f]{64}(\.(list|now)(\.\d+)?)?|\.(put|gone)-[A-Z2-7]+.*)$`) // see package store
-	memberShape  = regexp.MustCompile(`^([0-9a-f]{16}-[0-9a-f]{16}\.(wal|snap).*|\d+\.tmp|db|last-write|unshared|quota|restored(\.json)?)$`)
+	memberShape  = regexp.MustCompile(`^([0-9a-f]{16}-[0-9a-f]{16}\.(wal|snap).*|\d+\.tmp|db|last-write|unshared|witness|healed|removed|empty|disputed|quota|restored(\.json)?)$`)
+	listShape    = regexp.MustCompile(`^[0-9a-f]{64}\.list$`)
 	halfWritten  = regexp.MustCompile(`^\.(.+)\.\d+$`) // by package durable
 )
 
@@ -36,13 +36,18 @@ type Erasure struct {
 	Paths []string // in the order of deletion; each goes with all that is in it
 	Left  []string // what else is in the data directory and the directory for files
 
-	dir Dir
-	err error // the first directory that could not be read
+	dir     Dir
+	err     error    // the first directory that could not be read
+	foreign error    // the first directory that is marked as another node's
+	marks   []string // of the directories that lose something
 }
 
 // PlanErasure finds all that the node has stored. It changes nothing. d.WAL may be empty if the node has recorded it.
 func (d Dir) PlanErasure() (*Erasure, error) {
 	e := &Erasure{dir: d}
+	if err := d.checkBelow(); err != nil {
+		return nil, err
+	}
 	if err := e.findLog(); err != nil {
 		return nil, err
 	}
@@ -76,19 +81,21 @@ func (d Dir) PlanErasure() (*Erasure, error) {
 		}
 	}
 	if d.FilesAt != "" && !sameDir(d.FilesAt, d.Files()) {
-		own, left := e.sifted(d.FilesAt, shelves)
-		e.Paths, e.Left = append(e.Paths, own...), append(e.Left, left...)
+		e.filesApart(d.FilesAt)
 	}
 	// A member without its state file keeps the node from starting, so it goes after all else. The files
 	// that prove whose directory this is go last, so that an interrupted erasure can be repeated.
 	if s, _ := stateAt(d.Path); e.dir.WAL != "" && (s.WALDir != "" || d.HasMember()) { // else nothing says that the log is this node's
+		e.claim(e.dir.WAL)
 		for _, name := range []string{logName, logName + discardedEnd, logName + ".tmp", nextLog} {
 			e.data(filepath.Join(e.dir.WAL, name), false)
 		}
 	}
 	e.data(d.Member(), false)
-	e.Paths = append(e.Paths, last...)
+	e.Paths = slices.Concat(e.Paths, e.marks, last)
 	switch {
+	case e.foreign != nil:
+		return nil, e.foreign
 	case e.err != nil:
 		return nil, Refuse("the node's data cannot be listed, so nothing was erased", e.err.Error(), "run this as root, or as the node's user", e.err)
 	case len(e.Paths) > 0 && !d.belongsToNode():
@@ -96,6 +103,36 @@ func (d Dir) PlanErasure() (*Erasure, error) {
 			"name the directory of the node, as its configuration has it", nil)
 	}
 	return e, nil
+}
+
+// claim checks the mark of a directory, and reports whether there is one. Marks are deleted after all that they mark.
+func (e *Erasure) claim(dir string) (marked bool) {
+	if e.foreign == nil {
+		e.foreign = e.dir.checkOwner(dir)
+	}
+	mark := filepath.Join(dir, ownerName)
+	marked = there(mark)
+	if marked && !slices.Contains(e.marks, mark) {
+		e.marks = append(e.marks, mark)
+	}
+	return marked
+}
+
+// filesApart adds what is in a configured directory for files. The node does not record that directory, so a person may
+// name the wrong one. It needs a sign that it is a node's: the mark, or the list of a version.
+func (e *Erasure) filesApart(dir string) {
+	own, left := e.sifted(dir, shelves)
+	e.Left = append(e.Left, left...)
+	marked := e.claim(dir)
+	sign := slices.IndexFunc(own, hasFileList)
+	switch {
+	case marked:
+		e.Paths = append(e.Paths, own...)
+	case sign >= 0: // the sign goes last, so that an interrupted erasure can be repeated
+		e.Paths = slices.Concat(e.Paths, own[sign+1:], own[:sign+1])
+	default:
+		e.Left = append(e.Left, own...)
+	}
 }
 
 // stateAt reads a state file, also one that an interrupted erasure has renamed.
@@ -144,7 +181,8 @@ func (e *Erasure) keptLog(name string) {
 	}
 	slices.Sort(dirs)
 	for _, dir := range slices.Compact(dirs) {
-		if filepath.IsAbs(dir) {
+		if filepath.IsAbs(dir) && there(filepath.Join(dir, name)) {
+			e.claim(dir)
 			e.data(filepath.Join(dir, name), false)
 		}
 	}
@@ -161,6 +199,7 @@ func (e *Erasure) data(path string, covered bool) {
 		}
 	}
 	if apart {
+		e.claim(path)
 		own, _ := e.sifted(path, shaped(memberShape))
 		e.Paths = append(e.Paths, own...)
 	} else if !covered {
@@ -215,6 +254,8 @@ func (e *Erasure) sift(dir string, s sieve) {
 	own, left := e.sifted(dir, s)
 	if len(own) > 0 && len(left) == 0 && !isApart(dir) {
 		own = []string{dir}
+	} else {
+		e.claim(dir)
 	}
 	e.Paths, e.Left = append(e.Paths, own...), append(e.Left, left...)
 }
@@ -222,6 +263,9 @@ func (e *Erasure) sift(dir string, s sieve) {
 // sifted follows no link below dir. A directory counts as the node's if it has something, and nothing else.
 func (e *Erasure) sifted(dir string, s sieve) (own, left []string) {
 	for _, f := range e.read(dir) {
+		if f.Name() == ownerName { // see claim
+			continue
+		}
 		path := filepath.Join(dir, f.Name())
 		is, below := s(path)
 		var inner, others []string
@@ -242,7 +286,7 @@ func (e *Erasure) sifted(dir string, s sieve) (own, left []string) {
 
 func (e *Erasure) read(dir string) []fs.DirEntry {
 	entries, err := os.ReadDir(dir)
-	if err != nil && e.err == nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
+	if err != nil && e.err == nil && !isAbsent(err) {
 		e.err = err
 	}
 	return entries

@@ -57,6 +57,11 @@ func plantState(t *testing.T, d Dir, wal string) {
 
 // All that is the node's goes, and nothing else. That holds wherever a first try has stopped.
 func TestErase(t *testing.T) {
+	t.Run("marked", func(t *testing.T) { testErase(t, Dir.MarkOwn) })
+	t.Run("unmarked", func(t *testing.T) { testErase(t, func(Dir) error { return nil }) })
+}
+
+func testErase(t *testing.T, mark func(Dir) error) {
 	const kept, snapshot, segment = "kept-1f-20260101T000000Z", "0000000000000005-20260101T0000.db", "0000000000000000-0000000000000000.wal"
 	own := []string{
 		"d/paired.json", "d/.paired.json.123", "d/cluster.secret", "d/retired.pem", "d/journal", "d/journal.repeats", "d/leases.json", "d/alive",
@@ -76,6 +81,9 @@ func TestErase(t *testing.T) {
 		d := Dir{Path: root + "/d", FilesAt: root + "/f"}
 		plantState(t, d, root+"/w")
 		scatter(t, root, slices.Concat(own, others)...)
+		if err := mark(Dir{Path: d.Path, WAL: root + "/w", FilesAt: d.FilesAt}); err != nil {
+			t.Fatal(err)
+		}
 		before := scattered(root)
 		e, err := d.PlanErasure()
 		if err != nil || !slices.Equal(scattered(root), before) || !slices.Contains(e.Left, root+"/d/product.db") {
@@ -103,6 +111,55 @@ func TestEraseRefuses(t *testing.T) {
 	for _, d := range []Dir{{Path: root + "/lib"}, {Path: root + "/inside", WAL: root + "/other"}, {Path: root + "/apart", WAL: root + "/other"}} {
 		if e, err := d.PlanErasure(); !errors.Is(err, ErrRefused) {
 			t.Errorf("%+v: %+v, %v", d, e, err)
+		}
+	}
+}
+
+// A copy of a data directory erases nothing of the original. A directory that was moved erases all.
+func TestEraseOfACopy(t *testing.T) {
+	const kept = "kept-1f-20260101T000000Z"
+	for _, tt := range []struct{ inside, wal, files, shared string }{
+		{"etcd/member/snap/db", "out", "", "out/wal/a"},
+		{kept + "/member/snap/db", "out", "", "out/" + kept + "/a"},
+		{"journal", "", "out", "out/site/SUM/a"},
+		{"etcd>../out", "", "", "out/member/snap/db"},
+		{"snapshots>../out", "", "", "out/0000000000000005-20260101T0000.db"},
+	} {
+		root := t.TempDir()
+		at := map[string]string{"out": root + "/out"}
+		original := Dir{Path: root + "/d", WAL: at[tt.wal], FilesAt: at[tt.files]}
+		copied := Dir{Path: root + "/copy", FilesAt: original.FilesAt}
+		scatter(t, root, "d/"+tt.inside, "copy/"+tt.inside, tt.shared)
+		plantState(t, original, original.WAL)
+		plantState(t, copied, original.WAL)
+		if err := original.MarkOwn(); err != nil {
+			t.Fatal(err)
+		}
+		if e, err := copied.PlanErasure(); !errors.Is(err, ErrRefused) {
+			t.Errorf("%s: the copy: %+v, %v", tt.shared, e, err)
+		}
+		os.RemoveAll(original.Path)
+		e, err := copied.PlanErasure()
+		if err != nil || e.Do() != nil || scattered(at["out"]) != nil {
+			t.Errorf("%s: after a move: %v, left %q", tt.shared, err, scattered(at["out"]))
+		}
+	}
+}
+
+func TestEraseOfWrongDirectories(t *testing.T) {
+	root := t.TempDir()
+	d := Dir{Path: root + "/d", FilesAt: root + "/blobs"}
+	scatter(t, root, "blobs/sha256/SUM")
+	plantState(t, d, "")
+	plantState(t, Dir{Path: d.join("backup")}, "")
+	if _, err := (Dir{Path: root}).PlanErasure(); err == nil || !strings.Contains(err.Error(), d.Path) {
+		t.Errorf("the directory above: %v", err)
+	}
+	lock, _ := d.Lock()
+	lock.Unlock()
+	for range 2 {
+		if e, err := d.PlanErasure(); err != nil || e.Do() != nil || scattered(d.FilesAt) == nil {
+			t.Fatalf("%+v, %v", e, err)
 		}
 	}
 }

@@ -50,6 +50,7 @@ var fates = []struct {
 	{lockName, ofMachine},
 	{aliveName, ofMachine},
 	{guardName, ofMachine},
+	{ownerName, ofMachine}, // if the directory of the log is the data directory itself
 }
 
 // namesOf returns the names that have one of these fates, in the order of the table.

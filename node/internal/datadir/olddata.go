@@ -15,8 +15,7 @@ import (
 )
 
 // keptPrefix is the prefix of directories with data that a node no longer uses: kept-<etcd's cluster
-// ID>-<UTC time>. The node deletes such data only if it belonged to a removed member, and only once
-// the node has a full copy again; see ForgetKept.
+// ID>-<UTC time>. kept.go says which of them the node deletes.
 const keptPrefix = "kept-"
 
 // keptTime is the format of the time in such a name.
@@ -86,26 +85,6 @@ func moveTo(from, to string) error {
 		return fmt.Errorf("keep the member's data: %w", err)
 	}
 	return disk.SyncDir(filepath.Dir(to))
-}
-
-// ForgetKept deletes the data that was kept on this machine when its member was removed from
-// this cluster. The member that runs now has a copy of all that was ever acknowledged. The data of the last
-// healing stays, since no person has looked at it.
-func (d Dir) ForgetKept(cluster uint64) error {
-	var errs []error
-	healed := d.Healed()
-	for _, dir := range []string{d.Path, d.WAL} {
-		if dir == "" {
-			continue
-		}
-		for _, name := range named(dir, keptOf(cluster)) {
-			if name == healed || there(d.join(name, stateName)) {
-				continue // only a person may delete what Reset has kept
-			}
-			errs = append(errs, os.RemoveAll(filepath.Join(dir, name)))
-		}
-	}
-	return errors.Join(errs...)
 }
 
 // RemoveKept removes kept data, with its files, and its log if that is elsewhere. The error is

@@ -1,11 +1,15 @@
 package datadir
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
 )
 
 // tree makes these files, and returns how to list all that is there.
@@ -56,20 +60,43 @@ func TestKeep(t *testing.T) {
 		}
 		wants(t, "kept", list(), append([]string{"data/" + name + "/member/snap/db", "fast/" + name + "/0.wal"}, other...)...)
 	}
+	plant(t, "1 1\n", d.join(name, "empty"), d.join("kept-cd-20200101T000000Z", "empty"))
+	other = append(other, "data/kept-cd-20200101T000000Z/empty")
 	if err := d.ForgetKept(0xab); err != nil {
 		t.Fatal(err)
 	}
 	wants(t, "what is of another cluster, or was put aside by a person, stays", list(), other...)
 }
 
-// The data of the last healing outlasts the rejoin.
-func TestHealedDataStays(t *testing.T) {
-	const healed = "kept-ab-20261222T090000Z/" + healedName
-	dir, list := tree(t, healed, "kept-ab-20261223T090000Z/member/snap/db")
-	if err := (Dir{Path: dir}).ForgetKept(0xab); err != nil {
-		t.Fatal(err)
+// The notes decide what stays, also while the clock runs backwards.
+func TestWhatStaysKept(t *testing.T) {
+	d, now := Dir{Path: t.TempDir()}, time.Date(2026, 12, 22, 9, 0, 0, 0, time.UTC)
+	plant(t, "1\n", d.join("kept-ab-20300101T000000Z", "healed")) // of an older version
+	var want []KeptData
+	for _, step := range []struct {
+		keep            rules.Keep
+		disputed, stays bool
+	}{
+		{rules.KeepForPerson, false, true}, {rules.KeepRemoved, true, true}, {rules.KeepHealed, false, false}, {rules.KeepRemoved, false, false},
+		{rules.KeepHealed, false, true}, {rules.KeepRemoved, false, true}, {rules.KeepEmpty, false, false}, {rules.KeepForPerson, false, true},
+	} {
+		now = now.Add(-time.Hour)
+		plant(t, strings.Repeat("x", 1000), d.join(memberName, "member", "snap", "db"))
+		unsaved := d.NoteKeep(rules.KeepEmpty) // of a plan that was never carried out
+		if err := errors.Join(unsaved, d.NoteDisputed(step.disputed), d.NoteKeep(step.keep), d.Keep(0xab, now)); err != nil {
+			t.Fatal(err)
+		}
+		name := keptName(0xab, now)
+		os.Chtimes(d.join(name, string(step.keep)), now, now)
+		if step.stays {
+			want = slices.Insert(want, 0, KeptData{name, 1000})
+		}
 	}
-	wants(t, "kept", list(), healed)
+	err := d.ForgetKept(0xab)
+	same := func(a, b KeptData) bool { return a.Name == b.Name && a.Bytes/100 == b.Bytes/100 }
+	if got := d.ListKept(); err != nil || !slices.EqualFunc(got, want, same) {
+		t.Errorf("%v\ngot  %v\nwant %v", err, got, want)
+	}
 }
 
 // Reset moves what is the node's, and goes on where it was cut short.

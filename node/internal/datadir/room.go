@@ -1,9 +1,11 @@
 package datadir
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/disk"
@@ -21,9 +23,15 @@ const needFiles = 32
 
 // Lacks says why a procedure does not fit, and what to do. Both are empty if it fits, or if that is not known.
 func (d Dir) Lacks(n Need) (why, do string) {
+	_, why, do = d.shortage(n)
+	return why, do
+}
+
+// shortage is Lacks, and also returns how many bytes are lacking.
+func (d Dir) shortage(n Need) (bytes int64, why, do string) {
 	data, err := disk.Look(d.Path)
 	if err != nil {
-		return "", ""
+		return 0, "", ""
 	}
 	log, err := disk.Look(d.WAL)
 	if err != nil { // there is no such directory, so the log is beside the data
@@ -34,15 +42,39 @@ func (d Dir) Lacks(n Need) (why, do string) {
 		own = max(own, n.Data+n.Log)
 	}
 	if why, do = lacks(d.Path, data, own); why != "" {
-		return why, do
+		return own - data.Bytes, why, do
 	}
-	return lacks(d.WAL, log, n.Log)
+	why, do = lacks(d.WAL, log, n.Log)
+	return n.Log - log.Bytes, why, do
 }
+
+// LacksForCopy is Lacks for a copy from the leader. Its advice also names what a person could delete.
+func (d Dir) LacksForCopy(n Need) (why, do string) {
+	lacking, why, do := d.shortage(n)
+	if why == "" {
+		return "", ""
+	}
+	if lacking > 0 {
+		why = fmt.Sprintf("it lacks %d MiB: %s", wholeMiB(lacking), why)
+	}
+	do += ", and the copy begins by itself"
+	if kept := d.ListKept(); kept != nil {
+		largest := slices.MaxFunc(kept, func(a, b KeptData) int { return cmp.Compare(a.Bytes, b.Bytes) })
+		do += fmt.Sprintf("; old data takes %d MiB, and can go if nobody needs it: peer snapshot rm %s", wholeMiB(largest.Bytes), largest.Name)
+	}
+	if bytes := bytesIn(d.Snapshots()); bytes > 0 {
+		do += fmt.Sprintf("; snapshots take %d MiB: peer snapshot ls", wholeMiB(bytes))
+	}
+	return why, do
+}
+
+// wholeMiB rounds up.
+func wholeMiB(bytes int64) int64 { return (bytes + 1<<20 - 1) >> 20 }
 
 func lacks(dir string, free disk.Free, bytes int64) (why, do string) {
 	switch {
 	case free.Bytes < bytes:
-		why = fmt.Sprintf("%d MiB are free, and it needs %d MiB", free.Bytes>>20, (bytes+1<<20-1)>>20)
+		why = fmt.Sprintf("%d MiB are free, and it needs %d MiB", free.Bytes>>20, wholeMiB(bytes))
 	case free.Files < needFiles:
 		why = fmt.Sprintf("only %d more files can be made, and it needs %d", free.Files, needFiles)
 	default:

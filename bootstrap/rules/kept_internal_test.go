@@ -1,0 +1,99 @@
+package rules
+
+import (
+	"slices"
+	"testing"
+)
+
+// twoOfThree has two voters that run, and a third machine.
+func twoOfThree(third box) site {
+	voter := box{runs: true, listed: true, member: true}
+	return site{n: 3, want: 3, boxes: [6]box{voter, voter, third}}
+}
+
+// TestSearchKeep tries each mix of the causes for which a node sets its data aside.
+func TestSearchKeep(t *testing.T) {
+	const givenUp, removed, damaged, longer, differs, newcomer, empty, alone = 1, 2, 4, 8, 16, 32, 64, 128
+	seen := map[Keep]bool{}
+	for causes := range 256 {
+		is := func(cause int) bool { return causes&cause != 0 }
+		w := twoOfThree(box{member: true})
+		s, v := w.state(2), w.view(2)
+		s.Member, v.Removed = !is(newcomer), is(removed)
+		lead := v.Nodes[0].Answer.History
+		lead.End, lead.Marks = 5, []Mark{{Index: 5, Term: 2}}
+		if !is(empty) {
+			v.Log.End, v.Log.Committed = 5, 5
+		}
+		if is(differs) {
+			v.Log.End, v.Log.Marks = 5, []Mark{{Index: 5, Term: 3}}
+		}
+		if is(longer) {
+			v.Log.End, v.Log.Committed = 6, 6
+		}
+		if is(givenUp) {
+			v.GiveUp = healHome
+		}
+		if is(damaged) {
+			v.Damaged = "a page is unreadable"
+		}
+		if is(alone) {
+			v.Nodes = nil
+		}
+		p := Decide(s, v)
+		if p.Kind != Expel {
+			continue
+		}
+		seen[p.Keep] = true
+		forPerson := is(givenUp) || (is(longer|differs) && !is(alone))
+		if forPerson != (p.Keep == KeepForPerson) || (p.Keep == KeepEmpty && v.Log.End > 0) {
+			t.Fatalf("causes %08b: %q", causes, p.Keep)
+		}
+		v.GiveUp = Hash{}
+		if again := Decide(Apply(s, p), v); again.Keep != "" {
+			t.Fatalf("causes %08b: after a crash, %q becomes %q", causes, p.Keep, again.Keep)
+		}
+	}
+	if len(seen) != 4 {
+		t.Errorf("only %v", seen)
+	}
+}
+
+// TestSearchExpired tries each sequence of up to six directories.
+func TestSearchExpired(t *testing.T) {
+	var grow func(kept []Keep)
+	grow = func(kept []Keep) {
+		stays := map[Keep]bool{KeepEmpty: true} // that a newer one of its kind stays, or none needs to
+		for i, k := range slices.Backward(kept) {
+			if want := k != KeepForPerson && stays[k]; Expired(kept, i) != want {
+				t.Fatalf("%v: want %t for %d", kept, want, i)
+			}
+			stays[k] = true
+		}
+		for _, k := range []Keep{KeepForPerson, KeepHealed, KeepRemoved, KeepEmpty} {
+			if len(kept) < 6 {
+				grow(append(kept, k))
+			}
+		}
+	}
+	grow(nil)
+}
+
+// A node without room starts no member, even if it was admitted, and keeps no place on the list.
+func TestNoRoom(t *testing.T) {
+	for _, learner := range []bool{true, false} {
+		w := twoOfThree(box{listed: true, learner: learner, full: true})
+		s, v := w.state(2), w.view(2)
+		s.RaftID, v.Data = 0, DataNone
+		if p := Decide(s, v); (p.Kind == Enter) != learner {
+			t.Fatalf("with room: %+v", p)
+		}
+		v.NoRoom = "it lacks 5 MiB"
+		if p := Decide(s, v); p.Kind != Join || p.Waiting[0].Code != "copy-no-room" {
+			t.Errorf("without room: %+v", p)
+		}
+		if step, _ := Govern(w.state(0), w.view(0), Leading{List: w.list(), Voters: 3}); step.Why != "no-room" {
+			t.Errorf("the leader: %+v", step)
+		}
+	}
+}

@@ -1,0 +1,28 @@
+package rules
+
+// No copy of the data begins that cannot fit. A node that lacks the room starts no member, and the leader gives the
+// learner's place to another node.
+
+// CopySize returns the size in bytes of the copy that this node would get from its cluster, or 0 if no member says it.
+// That is the size of the leader's database. While the leader does not say it, the largest one counts.
+func CopySize(s State, v View) (size int64) {
+	d := decision{s: &s, v: &v, h: s.Pledged()}
+	if lead := d.leader(); lead != nil && lead.Size > 0 {
+		return lead.Size
+	}
+	for i := range v.Nodes {
+		if a := d.fresh(i); a != nil && a.Member == d.home() {
+			size = max(size, a.Size)
+		}
+	}
+	return size
+}
+
+// lacksRoom reports whether this node must wait for room. Once it has entered, a part of that room is already in use.
+func (d *decision) lacksRoom() bool { return d.v.NoRoom != "" && !d.s.Started }
+
+// waitsForRoom reports whether the node of the member e has no data, and no room for a copy.
+func (g *governing) waitsForRoom(e ListEntry) bool {
+	a := g.of(e.Node)
+	return a != nil && a.Applies && a.NoRoom
+}

@@ -1,0 +1,60 @@
+package core
+
+import (
+	"context"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/node/internal/datadir"
+)
+
+var _ bootstrap.KeepingMember = (*Runner)(nil)
+
+// Check implements [bootstrap.KeepingMember].
+func (h *Runner) Check(ctx context.Context, c rules.Check) (rules.Check, error) {
+	m, _ := h.Current()
+	if m == nil || c.Revision == 0 {
+		return c, errNoMember
+	}
+	found, err := m.Check(ctx, c.Revision)
+	c.Sum = found.Sum
+	c.Witness = found.Witness
+	c.Standing = rules.Standing{Revision: found.Revision, From: found.From, To: found.To, Copied: found.Copied}
+	return c, err
+}
+
+// Size implements [bootstrap.KeepingMember].
+func (h *Runner) Size() int64 {
+	if m, _ := h.Current(); m != nil {
+		return m.Status().DBSize
+	}
+	return 0
+}
+
+// Room implements [bootstrap.KeepingMember].
+func (h *Runner) Room(size int64) (why, do string) {
+	const growth = 16 << 20 // bbolt extends its file by so many bytes at a time
+	return h.n.Dir.LacksForCopy(datadir.Need{Data: size + growth, Log: memberdir.NewLogRoom()})
+}
+
+// Keep implements [bootstrap.KeepingMember].
+func (h *Runner) Keep(k rules.Keep) {
+	if err := h.n.Dir.NoteKeep(k); err != nil {
+		h.n.Log.Warn("note for how long the old data stays", "err", err)
+	}
+}
+
+// Disputed implements [bootstrap.KeepingMember].
+func (h *Runner) Disputed(is bool) {
+	if err := h.n.Dir.NoteDisputed(is); err != nil {
+		h.n.Log.Warn("note whether the data differs from another member's", "err", err)
+	}
+}
+
+// markOwn marks the directories outside the data directory, so that erasing a copy of it spares them.
+func (n *Core) markOwn() {
+	if err := n.Dir.MarkOwn(); err != nil {
+		n.Log.Warn("mark the directories of the log and the files as this node's", "err", err)
+	}
+}

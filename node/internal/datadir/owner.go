@@ -1,0 +1,120 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/disk"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A copy of a data directory names the same log and files as the original, and has the same links. So each directory
+// outside the data directory has a mark that says whose it is. The mark has one line: 1 "PATH".
+const (
+	ownerName   = ".quorate-owner"
+	ownerFormat = "1 %q\n"
+)
+
+// MarkOwn marks the directories of the log and the files, and those to which links in the data directory lead. The
+// caller has started the node, so no other node uses them. MarkOwn writes only marks that change.
+func (d Dir) MarkOwn() error {
+	own, err := filepath.Abs(d.Path)
+	if err != nil {
+		return err
+	}
+	dirs := []string{d.WAL, d.FilesAt}
+	member := memberdir.Dir{Data: d.Member()}
+	for _, path := range []string{d.Member(), d.join(memberName, "member"), member.WAL(), filepath.Dir(member.DB()), d.Snapshots(), d.Files(), d.TLS()} {
+		if _, err := os.Readlink(path); err == nil {
+			dirs = append(dirs, path)
+		}
+	}
+	var errs []error
+	for _, dir := range dirs {
+		if !there(dir) {
+			continue
+		}
+		if owner, _ := ownerOf(dir); owner != own {
+			errs = append(errs, disk.WriteOwned(filepath.Join(dir, ownerName), fmt.Appendf(nil, ownerFormat, own), 0o600))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// ownerOf returns the data directory that the mark in dir names, or "" if there is no mark.
+func ownerOf(dir string) (owner string, err error) {
+	text, err := os.ReadFile(filepath.Join(dir, ownerName))
+	if isAbsent(err) {
+		return "", nil
+	}
+	if err == nil {
+		_, err = fmt.Sscanf(string(text), ownerFormat, &owner)
+	}
+	return owner, err
+}
+
+func isAbsent(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+}
+
+// checkOwner refuses the erasure of dir if its mark names another data directory that exists. If that one does not
+// exist, it was moved here.
+func (d Dir) checkOwner(dir string) error {
+	if d.contains(dir) { // the mark may have been copied along
+		return nil
+	}
+	unmark := "rm " + problem.Word(filepath.Join(dir, ownerName))
+	owner, err := ownerOf(dir)
+	if err != nil {
+		return Refuse("it is not known whose "+dir+" is, so nothing was erased", "its mark cannot be read: "+err.Error(),
+			"run this as the node's user; if the mark is damaged and no other node uses that directory, erase again after: "+unmark, err)
+	}
+	if _, err := os.Stat(owner); isAbsent(err) || sameDir(owner, d.Path) {
+		return nil
+	}
+	return Refuse(dir+" belongs to the node in "+owner+", so nothing was erased", "that node was the last to start with it; "+d.Path+" may be a copy of its directory",
+		"delete a mere copy like any other directory; if the node has moved here and "+owner+" is no longer used, erase again after: "+unmark, nil)
+}
+
+// contains reports whether dir is the data directory or lies in it, after all links are followed.
+func (d Dir) contains(dir string) bool {
+	outer, outerErr := filepath.EvalSymlinks(d.Path)
+	inner, innerErr := filepath.EvalSymlinks(dir)
+	return errors.Join(outerErr, innerErr) == nil && strings.HasPrefix(inner+"/", outer+"/")
+}
+
+// checkBelow refuses the erasure of a directory that is no node's, if a node's lies directly below it. A success would
+// make a person believe that this node is erased.
+func (d Dir) checkBelow() error {
+	lock, err := os.Lstat(d.LockFile())
+	erasedBefore := err == nil && lock.Mode() == 0o600 && lock.Size() == 0 // an erasure leaves just such a file
+	if erasedBefore || d.belongsToNode() {
+		return nil
+	}
+	for _, name := range named(d.Path, "") {
+		if below := (Dir{Path: d.join(name)}); below.belongsToNode() {
+			return Refuse(d.Path+" is not a node's data directory, so nothing was erased", "a node's directory lies below it: "+below.Path,
+				"name that one: peer reset --erase --data-dir "+problem.Word(below.Path), nil)
+		}
+	}
+	return nil
+}
+
+// hasFileList reports whether path is or has the list of a version of files. Other programs name files by their
+// checksums too, but only a node writes SUM.list.
+func hasFileList(path string) (found bool) {
+	filepath.WalkDir(path, func(path string, _ fs.DirEntry, _ error) error {
+		found = listShape.MatchString(filepath.Base(path))
+		if found {
+			return fs.SkipAll
+		}
+		return nil
+	})
+	return found
+}
