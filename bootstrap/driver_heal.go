@@ -63,6 +63,10 @@ type checks struct {
 	plan  atomic.Pointer[rules.Plan]
 	marks atomic.Pointer[[]rules.Mark] // this log's marks at the indexes where another log differs
 
+	proofs    proofs
+	salvage   atomic.Bool // see [rules.View]
+	takesOver atomic.Bool // see [rules.Answer]
+
 	// Owned by the Driver's goroutine.
 	earlier []*Answer
 	damaged time.Time // since when the plan has had a Damage
@@ -86,11 +90,17 @@ func (c *checks) attest(a *Answer) {
 	if a.History = c.member.History(nil); a.History != nil && c.marks.Load() != nil {
 		a.History.Marks = append(a.History.Marks, *c.marks.Load()...)
 	}
+	if a.History != nil {
+		a.History.Found = c.proofs.marks()
+	}
+	a.Salvage = c.salvage.Load()
+	a.TakesOver = new(c.takesOver.Load())
 	if a.Runs != 0 {
 		a.Check = c.own.Load()
 	}
 	if p := c.plan.Load(); p != nil {
 		a.Damage, a.Heals = p.Damage, p.Heals
+		a.CatchUp = p.CatchUp
 	}
 }
 
@@ -122,6 +132,11 @@ func (d *Driver) observeData() {
 		}
 	}
 	c.marks.Store(&differ)
+	v.CatchUp = d.plan.CatchUp
+	v.Salvage = d.data.Salvage && !d.running
+	c.salvage.Store(v.Salvage)
+	v.Word = d.word()
+	d.observeProofs()
 }
 
 // duplicateSeen reports whether gossip has lately seen this node's ID at two addresses.
@@ -150,6 +165,9 @@ func (d *Driver) showDamage(p rules.Plan) {
 	}
 	if was.Damage == "" && p.Damage != "" {
 		d.checks.damaged = time.Now()
+	}
+	if p.Soon && !was.Soon {
+		d.wake()
 	}
 	if was.Damage != p.Damage || was.Heals != p.Heals {
 		d.announce()

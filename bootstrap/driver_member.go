@@ -100,4 +100,7 @@ type MemberData struct {
 
 	End  rules.Position // the position of that entry
 	List []ListEntry    // the member list in its database
+
+	// Salvage says that the log is damaged and the database is whole. End is then the last entry that is left.
+	Salvage bool
 }

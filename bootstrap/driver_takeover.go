@@ -42,7 +42,7 @@ func (d *Driver) askFirst() bool {
 		return true
 	}
 	most := askFirstFor
-	if m, ok := d.cfg.Member.(YieldingMember); ok && m.JustBooted() {
+	if d.justBooted() {
 		most = askBootedFor
 	}
 	for began := time.Now(); ; {
@@ -65,6 +65,11 @@ func (d *Driver) askFirst() bool {
 		d.sleep(min(pause, most-waited))
 		d.recordLate()
 	}
+}
+
+func (d *Driver) justBooted() bool {
+	m, ok := d.cfg.Member.(YieldingMember)
+	return ok && m.JustBooted()
 }
 
 // slowPeer reports whether a member is alive in gossip but has not answered in this round. That member may
@@ -134,6 +139,29 @@ func (d *Driver) lastRound() lastRound {
 		r.list, r.leader = raft.List, raft.Leader
 	}
 	return r
+}
+
+// word returns the request of a person who only asks what a take-over would do.
+func (d *Driver) word() rules.Word {
+	r := d.lastRound()
+	w := rules.Word{After: rules.LostAfter, List: r.list, Leader: r.leader}
+	for _, p := range d.peers() {
+		if p.Alive {
+			w.Gossip = append(w.Gossip, p.ID)
+		}
+	}
+	return w
+}
+
+// showVerdict publishes in this node's answers whether it would accept a take-over.
+func (d *Driver) showVerdict() {
+	if d.checks.member == nil {
+		return
+	}
+	accepts := rules.MayTakeOver(d.state, d.lastRound().view, d.view.Word).Accepted()
+	if was := d.checks.takesOver.Swap(accepts); was != accepts {
+		d.announce()
+	}
 }
 
 // MayTakeOver calls [rules.MayTakeOver] with the answers of the last round. It uses only the fields Lost,

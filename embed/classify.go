@@ -76,7 +76,7 @@ func classifyStart(err error, c Config) error {
 		return failure.NotWritable(c.Dir, err)
 	case strings.Contains(msg, "version") && strings.Contains(msg, "is not supported"):
 		return failure.NewerVersion(msg, err)
-	case strings.Contains(msg, "database file"), strings.Contains(msg, "wal: "), strings.Contains(msg, "snap: "):
+	case strings.Contains(msg, "database file"), strings.Contains(msg, "wal: "), strings.Contains(msg, "walpb: "), strings.Contains(msg, "snap: "):
 		return failure.Damaged(msg, err)
 	}
 	return problem.RefuseCause(ErrConfig, err, "start-refused", "etcd refused to start the member", msg, "correct the configuration and start again")

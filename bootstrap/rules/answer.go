@@ -99,6 +99,10 @@ type Answer struct {
 	Healed  int64    `json:"healed,omitempty"` // the time of its last healing
 	Manual  bool     `json:"manual,omitempty"` // see [Own]
 
+	CatchUp   uint64 `json:"catch_up,omitempty"`   // see [Plan]
+	Salvage   bool   `json:"salvage,omitempty"`    // see [View]
+	TakesOver *bool  `json:"takes_over,omitempty"` // whether it would accept a take-over now; only for advice
+
 	// Database is the size limit of its database in bytes, if that is above [DefaultDatabase].
 	Database int64 `json:"database,omitempty"`
 
@@ -216,7 +220,7 @@ func (a Answer) check() error {
 	case a.Advertise.ID != a.ID:
 		return fmt.Errorf("it comes from %s and advertises %.32q", a.ID, a.Advertise.ID)
 	case len(a.Aborted) > maxAborted || len(a.Known) > MaxKnown || len(a.Join) > MaxKnown || len(a.List) > MaxKnown || len(a.TookOver) > MaxKnown,
-		a.History != nil && (len(a.History.Marks) > maxMarks || len(a.History.Voters) > MaxKnown):
+		a.History != nil && (max(len(a.History.Marks), len(a.History.Found)) > maxMarks || len(a.History.Voters) > MaxKnown):
 		return errors.New("a list in it is too long")
 	case a.Started && a.Pledge == nil && a.Member == (Hash{}): // a member has no roster if its cluster began as a single node
 		return errors.New("it is marked as started but has no roster")

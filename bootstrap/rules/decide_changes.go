@@ -228,7 +228,7 @@ func (d *decision) joining() []Reason {
 	case members == nil:
 		return append([]Reason{{Code: "members-silent", Roster: home}}, d.seedsMissing()...)
 	case !led:
-		return []Reason{{Code: "leader-missing", Roster: home, Nodes: members}}
+		return []Reason{{Code: "leader-missing", Roster: home, Nodes: d.mostWritesFirst(members)}}
 	case lead == nil && len(old) > 0:
 		return []Reason{{Code: "leader-old", Roster: home, Nodes: old}}
 	case lead == nil: // the leader is briefly silent, or this node cannot reach it

@@ -19,14 +19,16 @@ func (d *decision) overtaken() (Kind, []Reason) {
 	case out && s.Yields == nil:
 		d.plan.Overtaken = true
 		return Blocked, []Reason{{Code: "taken-over-secret", Nodes: []NodeRef{by}}}
+	case s.Yields != nil && s.Yields.Member != 0 && winner == nil: // see history
+		return "", nil
 	case s.Yields != nil && winner == nil && d.released():
 		d.plan.released = true
 		return "", nil
-	case s.Yields != nil && (s.Yields.Member == 0 || winner == nil): // a take-over ends any dispute about the logs
+	case s.Yields != nil && s.Yields.Member == 0: // a take-over ends any dispute about the logs
 		return d.yield(s.Yields)
 	case winner == nil:
 		return "", nil
-	case !s.Member || d.covered(winner) && (s.Yields == nil || s.Yields.Ours == 0):
+	case !s.Member || d.covered(winner):
 		d.plan.Home, d.plan.Overtaken = winner.Member, true
 		d.plan.Unshared = d.unshared(winner)
 		return Expel, []Reason{{Code: "replaced", Nodes: []NodeRef{d.ref(winner.ID)}}}
@@ -54,12 +56,36 @@ func (d *decision) shutOut() (by NodeRef, ok bool) {
 // unshared counts the entries of this node's log that the cluster of the answer a never had. Entries of
 // an earlier term than the take-over's were never committed.
 func (d *decision) unshared(a *Answer) uint64 {
-	x := d.side(a.Member)
-	at := x.record(d.home())
-	if !d.s.Member || at < 0 || d.v.End.Term < x.took[at].Term {
+	t, ok := d.takeOverBy(a)
+	if !d.s.Member || !ok || d.v.End.Term < t.Term {
 		return 0
 	}
-	return d.v.End.Index - min(d.v.End.Index, x.took[at].Index)
+	return d.v.End.Index - min(d.v.End.Index, t.Index)
+}
+
+// takeOverBy returns the record of how the cluster of the answer a took over from this node's. If a person chose between
+// two logs, that record overrules only the other side.
+func (d *decision) takeOverBy(a *Answer) (TookOver, bool) {
+	x := d.side(a.Member)
+	at := x.record(d.home())
+	switch {
+	case at < 0:
+		return TookOver{}, false
+	case at > 0 && d.onChosenSide(x.took[at-1]):
+		return x.took[at-1], true
+	}
+	return x.took[at], true
+}
+
+// onChosenSide reports whether this node has stopped for the same member as the node that took over. Writes that this
+// node has and that member lacks must be of the term in which the chosen log ends.
+func (d *decision) onChosenSide(t TookOver) bool {
+	y := d.s.Yields
+	if y == nil || y.Member == 0 {
+		return false
+	}
+	sameStop := t.Home == y.Home && t.Against == y.Member
+	return sameStop && (y.Ours == 0 || d.v.End.Term == t.Term)
 }
 
 func (d *decision) yield(y *Yield) (Kind, []Reason) {
@@ -154,17 +180,17 @@ func (d *decision) follows(a *Answer, weStay bool) bool {
 // the last few entries of this node's log, which the operator gave up with the take-over. If this
 // node's cluster still has a leader, it has kept running, so an operator must decide.
 func (d *decision) covered(a *Answer) bool {
-	x := d.side(a.Member)
-	at := x.record(d.home())
-	return at >= 0 && !d.v.Leads && d.leader() == nil && x.took[at].covers(d.s.EtcdCluster, d.v.End, d.v.Runs)
+	t, ok := d.takeOverBy(a)
+	hasOtherWrites := d.s.Yields != nil && d.s.Yields.Ours > 0 && !d.onChosenSide(t)
+	if !ok || hasOtherWrites {
+		return false
+	}
+	return !d.hasLeader() && t.covers(d.s.EtcdCluster, d.v.End, d.v.Runs)
 }
 
 // released reports whether this node yielded to a node that has since given way to this node's
 // cluster. If both nodes yielded at the same moment, the contest releases only one of them.
 func (d *decision) released() bool {
-	if d.s.Yields.Member != 0 {
-		return d.withdrawn(d.s.Yields)
-	}
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.ID == d.s.Yields.By {
 			_, weStay := d.rival(a)

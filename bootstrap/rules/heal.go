@@ -67,13 +67,13 @@ func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 	if damage == DamageMissing {
 		someoneAnswers := slices.ContainsFunc(d.v.Nodes, func(n Seen) bool { return n.Fresh })
 		if someoneAnswers && d.majority() == nil {
-			r.Cure = d.cureWithoutMajority(damage)
+			r.Cure = d.cureWithoutMajority()
 		}
 		return Blocked, []Reason{r}
 	}
 	lead, obstacle := d.mayHeal(damage)
 	if obstacle != "" {
-		r.Cure = d.cure(damage, obstacle)
+		r.Cure = d.cure(obstacle)
 		return Blocked, []Reason{r}
 	}
 	healing := []Reason{{Code: "healing", Theirs: r.Problem().What + ": " + r.Problem().Why}}
@@ -165,32 +165,6 @@ func (d *decision) healedLately() bool {
 		}
 	}
 	return d.s.Healed.Within(HealsEvery, d.v.Now)
-}
-
-// cure returns the advice for an operator whose node cannot heal. The advice never loses a write that a reachable
-// machine still has.
-func (d *decision) cure(damage, obstacle string) string {
-	if d.majority() != nil {
-		return "check the disk: dmesg; it does not heal now, as " + obstacle + "; to get a fresh copy of the data all the same: peer join --give-up-data"
-	}
-	return "start the machines that are missing, and it heals by itself if the other voters are a majority; otherwise " + d.cureWithoutMajority(damage)
-}
-
-// cureWithoutMajority returns the advice for the case that the other voters are not a majority.
-func (d *decision) cureWithoutMajority(damage string) string {
-	var best *Answer
-	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil && a.Member == d.s.Cluster() && a.Damage == "" && (best == nil || a.end() > best.end()) {
-			best = a
-		}
-	}
-	switch {
-	case best != nil:
-		return "go on with the data that is left: peer take-over on " + cmp.Or(best.Name, best.ID)
-	case unreadable(damage):
-		return "see which machine has data: peer status there; if none has, restore a snapshot as \"All machines are lost\" in docs/operations.md says"
-	}
-	return "see which machine has data: peer status there; if all others are lost for good, go on with this data: peer take-over"
 }
 
 // renew raises the state's start counter and raft ID above any value that a later state of this disk can have had. The

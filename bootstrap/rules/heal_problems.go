@@ -26,18 +26,17 @@ var healTexts = map[string]func(Reason) problem.Problem{
 	"history-lost": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine has stopped, because it lacks writes that " + r.names() + " has",
 			Why: "its disk was set back to an earlier state, or has lost the end of its log; it lacks " + writes(r.Want),
-			Do:  "to lose nothing: peer take-over on " + r.names() + "; if that machine is lost for good, go on with this one, and these writes will no longer be used: peer take-over"}
+			Do:  r.cure(lostCure)}
 	},
 	"history-lost-there": func(r Reason) problem.Problem {
 		return problem.Problem{What: r.names() + " has stopped, because it lacks writes that this machine has",
 			Why: "its disk was set back to an earlier state, or has lost the end of its log; it lacks " + writes(r.Have),
-			Do:  "go on with the data of this machine, which loses nothing: peer take-over"}
+			Do:  r.cure(lostCure)}
 	},
 	"history-differs": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine has stopped, because its history contradicts that of " + r.names(),
 			Why: "a disk was set back to an earlier state, and work went on from there; since then each side has made changes that the other lacks",
-			Do: "choose whose data to use; to use that of " + r.names() + ", so that the last " + writes(r.Have) + " of this machine will no longer be used: peer join --give-up-data" +
-				"; to use this machine's, so that the last " + writes(r.Want) + " of the other will no longer be used: peer take-over"}
+			Do:  r.cure("choose whose data to use, and on a machine that has it: peer take-over")}
 	},
 	"history-differs-there": func(r Reason) problem.Problem {
 		return problem.Problem{What: "the history of " + r.names() + " contradicts that of this machine",
@@ -45,6 +44,8 @@ var healTexts = map[string]func(Reason) problem.Problem{
 			Do:  "go to " + r.names() + " and choose there whose data to use: peer status there"}
 	},
 }
+
+const lostCure = "nothing, if the machines catch up by themselves; otherwise, on the machine with the most writes: peer take-over"
 
 const generalCure = "if the other voters are a majority, it heals by itself, or with peer join --give-up-data; otherwise, on a machine with data: peer take-over"
 

@@ -6,51 +6,48 @@ import (
 )
 
 // raft assumes that a disk keeps what it has synced. A disk that is set back breaks that assumption, and raft
-// cannot notice it. So the members compare their logs themselves.
+// cannot notice it. So the members compare their logs themselves. The numbered rules are those of "A disk that is set
+// back" in docs/disks.md.
 
-// maxMarks bounds the marks in a received answer. A correct node sends far fewer.
-const maxMarks = 128
-
-// A Mark names a committed entry of a raft log.
-type Mark struct {
-	Index uint64 `json:"i"`
-	Term  uint64 `json:"t"`
-	Sum   uint32 `json:"s,omitempty"` // a checksum of its content; 0 if the log no longer has the entry
-}
-
-// A History describes a member's log, even if the member is stopped.
-type History struct {
-	Cluster RaftID `json:"cluster"` // etcd's cluster ID. Logs with different IDs cannot be compared
-	Member  RaftID `json:"member"`
-	End     uint64 `json:"end"` // the last entry on its disk, committed or not
-
-	// The entries up to Committed are committed. Voters are those at that entry, or at a later committed one.
-	Committed uint64   `json:"committed,omitempty"`
-	Voters    []RaftID `json:"voters,omitempty"`
-
-	// Marks has the first known entry of each recent term, the last committed entry, and the entries that differ from
-	// another member's marks.
-	Marks []Mark `json:"marks,omitempty"`
-}
-
-// Contradicts reports whether the two entries cannot be in the same log. Within one log, terms never decrease.
-func (m Mark) Contradicts(o Mark) bool {
-	if m.Index == o.Index {
-		return m.Term != o.Term || m.Sum != o.Sum && m.Sum != 0 && o.Sum != 0
+// history stops a member whose log must not be served. It returns an empty Kind if the member may go on.
+func (d *decision) history() (Kind, []Reason) {
+	stop := d.s.Yields
+	if d.plan.released || (stop != nil && d.withdrawn(stop)) {
+		d.plan.released = true
+		stop = nil
 	}
-	return m.Index < o.Index && m.Term > o.Term || m.Index > o.Index && m.Term < o.Term
+	hasLog := d.s.Member && d.v.Log != nil && d.plan.Damage != DamageMissing
+	awaitsChoice := stop != nil && stop.Ours > 0
+	if hasLog && !awaitsChoice {
+		stop = d.compareLogs(stop)
+	}
+	if stop != nil {
+		return d.yield(stop)
+	}
+	return "", nil
 }
 
-// divergesAt returns the lowest index at which the two members are known to have committed different entries, or 0.
-func (h *History) divergesAt(o *History) (at uint64) {
-	for _, a := range h.Marks {
-		for _, b := range o.Marks {
-			if i := min(a.Index, b.Index); a.Contradicts(b) && (at == 0 || i < at) {
-				at = i
-			}
+// compareLogs returns why the member must be stopped, or nil. stop is its present stop for lost writes, if it has one.
+func (d *decision) compareLogs(stop *Yield) *Yield {
+	if y := d.contradicted(); y != nil {
+		return y
+	}
+	d.plan.Soon = stop != nil || d.lagsWithoutLeader()
+	if stop != nil {
+		if !d.resumes(stop) {
+			return stop
 		}
+		d.plan.released = true
+		return nil
 	}
-	return at
+	if y := d.behind(); y != nil {
+		return y
+	}
+	if d.catchesUp() {
+		d.plan.CatchUp = d.v.CatchUp
+	}
+	d.noticeStopped()
+	return nil
 }
 
 // logs returns this round's answers of the members whose logs can be compared with this node's.
@@ -63,34 +60,212 @@ func (d *decision) logs() (all []*Answer) {
 	return all
 }
 
+// logOf returns the one of logs that belongs to that member, or nil.
+func (d *decision) logOf(member RaftID) *Answer {
+	for _, a := range d.logs() {
+		if a.History.Member == member {
+			return a
+		}
+	}
+	return nil
+}
+
 func (d *decision) comparable(a *Answer) bool {
-	return d.v.Log != nil && a.History != nil && a.History.Cluster == d.v.Log.Cluster && a.History.Member != d.v.Log.Member
+	if d.v.Log == nil || a.History == nil {
+		return false
+	}
+	return a.History.Cluster == d.v.Log.Cluster && a.History.Member != d.v.Log.Member
 }
 
-// history stops a member whose log must not be served. It returns an empty Kind if the member may go on.
-func (d *decision) history() (Kind, []Reason) {
-	if !d.s.Member || d.v.Log == nil || d.plan.Damage == DamageMissing {
-		return "", nil
+func (d *decision) hasLeader() bool { return d.v.Leads || d.leader() != nil }
+
+// committed returns the last entry that a member knows to be committed; the term is a lower bound. The database beside
+// a torn log counts only while there is no leader. Its index has no checksum, and a flipped bit in it must not stop a
+// cluster that works.
+func (d *decision) committed(h *History) Position {
+	if h.torn() && !d.hasLeader() {
+		return Position{Index: h.Applied.Index, Term: h.Applied.Term}
 	}
-	if y := cmp.Or(d.contradicted(), d.behind()); y != nil {
-		return d.yield(y)
-	}
-	return "", nil
+	return Position{Index: h.Committed, Term: h.lastCommitted().Term}
 }
 
-// contradicted returns why this member must stop, if another member has committed different entries. This member keeps
-// running, with a notice, if the voters that do not contradict it are a quorum and no contradicting log is longer. With
-// a shorter log it would reissue fences that the other member has already issued.
+// lagsWithoutLeader reports whether the next round may show lost writes in time to prevent an election.
+func (d *decision) lagsWithoutLeader() bool {
+	hasMore := func(a *Answer) bool { return d.v.Log.lacks(d.committed(a.History)) }
+	return !d.hasLeader() && slices.ContainsFunc(d.logs(), hasMore)
+}
+
+// behind is rule 1: voters stop if a majority of them lack a write that another member knows to be committed. Every
+// quorum once had a voter with that entry, so a disk has lost it. These voters could elect a leader and go on without it.
+//
+// A log's end counts only if it was read after the entry was known to be committed; otherwise it shows mere lag.
+// This node's end is read after the round. The ends of other voters are compared with the round before.
+func (d *decision) behind() *Yield {
+	logs := d.logs()
+	for _, a := range logs {
+		if d.quorumLacks(a.History, nil) {
+			return d.stopForLost(a)
+		}
+	}
+	for _, a := range d.v.Earlier {
+		if !d.comparable(a) || !d.quorumLacks(a.History, logs) {
+			continue
+		}
+		hasItsTurn := d.catchesUp() && d.fewRun(d.source(a, d.committed(a.History).Index), d.v.CatchUp, noClaim)
+		if !hasItsTurn {
+			return d.stopForLost(a)
+		}
+	}
+	return nil
+}
+
+// quorumLacks reports whether this member and some of the others could form a quorum without the last committed entry
+// of the log has.
+func (d *decision) quorumLacks(has *History, others []*Answer) bool {
+	entry := d.committed(has)
+	votesWithout := func(h *History) bool { return has.hasVoter(h.Member) && !h.torn() && h.lacks(entry) }
+	lacking := 1
+	for _, a := range others {
+		if votesWithout(a.History) {
+			lacking++
+		}
+	}
+	return votesWithout(d.v.Log) && lacking >= has.quorum()
+}
+
+func (d *decision) stopForLost(a *Answer) *Yield {
+	index := d.committed(a.History).Index
+	y := d.yieldTo(a, 0, index-min(d.v.Log.End, index-1))
+	y.Index = index
+	return y
+}
+
+// resumes is rule 2: a stopped voter starts again once a running voter has the lost writes, and its own log is proven
+// to be a prefix of that voter's. It then waits for its turn, by rule 3.
+//
+// Two stopped voters may each see the other one stopped. So a voter first publishes a claim, and starts only after a
+// later round. Of two that claim at once, at least one sees the other's claim. The one with the higher ID withdraws.
+func (d *decision) resumes(y *Yield) bool {
+	own, need := d.v.Log, d.needed(y)
+	source := d.source(d.logOf(y.Member), need)
+	switch {
+	case own.torn(): // the damage keeps it stopped
+		return true
+	case source == nil:
+		return false
+	case d.plan.Damage != "": // it goes on to heal, and does not start
+		return d.majority() != nil
+	case !own.prefixOf(source.History):
+		return false
+	}
+	lowerClaim := func(a *Answer) bool { return anyClaim(a) && a.History.Member < own.Member }
+	if d.fewRun(source, need, lowerClaim) {
+		d.plan.CatchUp = need
+	}
+	claimedBefore := d.v.CatchUp != 0
+	return claimedBefore && d.fewRun(source, need, anyClaim)
+}
+
+func anyClaim(a *Answer) bool { return a.CatchUp != 0 }
+
+func noClaim(*Answer) bool { return false }
+
+// catchesUp reports whether the member has resumed, and does not have the lost writes yet.
+func (d *decision) catchesUp() bool { return d.plan.Damage == "" && d.v.Log.Committed < d.v.CatchUp }
+
+// needed returns the index up to which the next leader must have the log.
+func (d *decision) needed(y *Yield) uint64 {
+	need := d.lostUpTo(y)
+	for _, a := range d.v.Earlier {
+		if d.comparable(a) {
+			need = max(need, d.committed(a.History).Index)
+		}
+	}
+	return need
+}
+
+// lostUpTo returns the index of the entry for which the member has stopped. An older build has saved only the distance.
+func (d *decision) lostUpTo(y *Yield) uint64 { return cmp.Or(y.Index, d.v.End.Index+y.Theirs) }
+
+// source returns a running voter that has the log of by up to the index need, or nil. It prefers one that proves this
+// node's log to be a prefix. by is nil if that member is silent.
+func (d *decision) source(by *Answer, need uint64) (found *Answer) {
+	if by == nil {
+		return nil
+	}
+	for _, a := range d.logs() {
+		h := a.History
+		works := a.Runs != 0 && a.goesOn() && a.Damage == ""
+		hasWrites := h.Committed >= need && !h.contradicts(by.History) // an entry that is not committed may be another one
+		if !works || !hasWrites || !h.hasVoter(h.Member) {
+			continue
+		}
+		if found == nil || d.v.Log.prefixOf(h) {
+			found = a
+		}
+	}
+	return found
+}
+
+// fewRun is rule 3: until they have caught up, fewer than a majority of the shorter logs run, this one included. Each
+// quorum then has a voter with the lost writes, which votes for no shorter log. A voter counts as running unless it
+// says otherwise, so silence ends no stop. A stopped voter also counts if claims is true of it.
+func (d *decision) fewRun(source *Answer, need uint64, claims func(*Answer) bool) bool {
+	if source == nil {
+		return false
+	}
+	long, mayRun := source.History, 0
+	for _, id := range long.Voters {
+		a := d.logOf(id)
+		if a == nil {
+			if !d.answersWithoutLog(source.List, id) {
+				mayRun++
+			}
+			continue
+		}
+		caughtUp := a.History.Committed >= need && !a.History.contradicts(long)
+		staysStopped := a.Yields != (Hash{}) && a.Runs == 0 && !claims(a)
+		if !caughtUp && !staysStopped && !a.History.torn() {
+			mayRun++
+		}
+	}
+	return mayRun < long.quorum()
+}
+
+// answersWithoutLog reports whether the node of that member says that it has no log to run on.
+func (d *decision) answersWithoutLog(list []ListEntry, member RaftID) bool {
+	return slices.ContainsFunc(list, func(e ListEntry) bool {
+		a := d.answerOf(e.Node)
+		if e.ID != member || a == nil {
+			return false
+		}
+		return a.Applies || unreadable(a.Damage)
+	})
+}
+
+// answerOf returns this round's answer of the node with that ID, or nil.
+func (d *decision) answerOf(id string) *Answer {
+	for i := range d.v.Nodes {
+		if a := d.fresh(i); a != nil && a.ID == id {
+			return a
+		}
+	}
+	return nil
+}
+
+// contradicted is rule 4: a member stops if another one has committed different entries, unless its side is a majority
+// and its log is not the shorter one. With a shorter log it would reissue fences that the other member has issued.
 func (d *decision) contradicted() *Yield {
 	own := d.v.Log
 	var longest *Yield
-	agree, shorter := len(own.Voters), false
+	agree := len(own.Voters)
+	shorter := false
 	for _, a := range d.logs() {
 		at := own.divergesAt(a.History)
 		if at == 0 {
 			continue
 		}
-		if slices.Contains(own.Voters, a.History.Member) {
+		if own.hasVoter(a.History.Member) {
 			agree--
 		}
 		shorter = shorter || own.End < a.History.Committed
@@ -99,7 +274,8 @@ func (d *decision) contradicted() *Yield {
 			longest = y
 		}
 	}
-	if longest != nil && !shorter && agree >= Quorum(len(own.Voters)) {
+	hasMajority := agree >= own.quorum()
+	if longest != nil && hasMajority && !shorter {
 		r := d.yielded(longest)
 		r.Code = "history-differs-there"
 		d.plan.Notices = append(d.plan.Notices, r)
@@ -111,52 +287,32 @@ func (d *decision) contradicted() *Yield {
 // since counts the committed entries from that index on.
 func since(h *History, at uint64) uint64 { return max(h.Committed, at) - at + 1 }
 
-// behind returns why this member must stop, if a quorum of voters, including this member, lacks an entry that another
-// member knows to be committed. Every quorum once had a voter with that entry, so a disk has lost it. These voters
-// could elect a leader and continue without the entry. If a running voter has the entry, the lagging voters with the
-// lowest IDs keep running, as long as they are fewer than a quorum. They can then elect only that voter, and catch up.
-//
-// A log's end counts only if it was read after the entry was known to be committed; otherwise it shows mere lag.
-// This node's end is read after the round. The ends of other voters are compared with the round before.
-func (d *decision) behind() *Yield {
+// withdrawn is rule 5: a stop ends when the other machine has given up its data. Silence is not enough. Nor is an
+// answer without a log, since the log may only be unreadable.
+func (d *decision) withdrawn(y *Yield) bool {
+	a := d.answerOf(y.By)
+	if a == nil {
+		return false
+	}
+	gaveUpItsData := a.Applies && a.Home == y.Home
+	hasNewMember := d.comparable(a) && a.History.Member != y.Member
+	return gaveUpItsData || hasNewMember
+}
+
+// noticeStopped adds a notice if the cluster is down, and another member has stopped for writes that this one has.
+func (d *decision) noticeStopped() {
 	own := d.v.Log
-	lacks := func(has *History, others []*Answer) bool {
-		lacking, before, held := 1, 0, false
-		for _, a := range others {
-			switch {
-			case !slices.Contains(has.Voters, a.History.Member):
-			case a.History.End >= has.Committed:
-				held = held || a.Runs != 0
-			case a.Runs != 0 && a.History.Member < own.Member:
-				before++
-				fallthrough
-			default:
-				lacking++
-			}
-		}
-		if held {
-			lacking = before + 1
-		}
-		return slices.Contains(has.Voters, own.Member) && own.End < has.Committed && lacking >= Quorum(len(has.Voters))
+	if d.hasLeader() || d.plan.Damage != "" {
+		return
 	}
-	logs := d.logs()
-	for _, a := range logs {
-		if lacks(a.History, nil) {
-			return d.yieldTo(a, 0, a.History.Committed-own.End)
+	for _, a := range d.logs() {
+		lacksOurWrites := a.History.End < own.Committed && !own.contradicts(a.History)
+		if a.Yields == d.home() && lacksOurWrites {
+			d.plan.Notices = append(d.plan.Notices, Reason{Code: "history-lost-there", Nodes: []NodeRef{d.ref(a.ID)},
+				Have: int(own.Committed - a.History.End), Cure: d.cureLost()})
+			return
 		}
 	}
-	for _, a := range d.v.Earlier {
-		if d.comparable(a) && lacks(a.History, logs) {
-			return d.yieldTo(a, 0, a.History.Committed-own.End)
-		}
-	}
-	for _, a := range logs {
-		if a.Yields == d.home() && own.divergesAt(a.History) == 0 && a.History.End < own.Committed && d.leader() == nil && !d.v.Leads {
-			d.plan.Notices = append(d.plan.Notices, Reason{Code: "history-lost-there", Nodes: []NodeRef{d.ref(a.ID)}, Have: int(own.Committed - a.History.End)})
-			break
-		}
-	}
-	return nil
 }
 
 func (d *decision) yieldTo(a *Answer, ours, theirs uint64) *Yield {
@@ -171,45 +327,17 @@ func (d *decision) yielded(y *Yield) Reason {
 	switch {
 	case y.Member != 0 && y.Ours == 0:
 		r.Code = "history-lost"
+		r.Cure = d.cureLost()
 	case y.Member != 0:
 		r.Code = "history-differs"
+		r.Cure = d.cureDiffers(y, r)
 	}
 	return r
-}
-
-// withdrawn reports whether the reason for the stop y is gone. Either the other node has given up the log for which
-// this node stopped, or every quorum again has a voter with the lost entries. Silence is not enough. Nor is an answer
-// without a log, since the log may only be unreadable.
-func (d *decision) withdrawn(y *Yield) bool {
-	if y.Ours == 0 && d.recovered(y) {
-		return true
-	}
-	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil && a.ID == y.By {
-			return a.Applies && a.Home == y.Home || d.comparable(a) && a.History.Member != y.Member
-		}
-	}
-	return false
-}
-
-func (d *decision) recovered(y *Yield) bool {
-	logs := d.logs()
-	by := slices.IndexFunc(logs, func(a *Answer) bool { return a.History.Member == y.Member })
-	if by < 0 {
-		return false
-	}
-	has, have := logs[by].History, 0
-	for _, a := range logs {
-		if slices.Contains(has.Voters, a.History.Member) && a.History.Committed >= d.v.Log.End+y.Theirs && has.divergesAt(a.History) == 0 {
-			have++
-		}
-	}
-	return have > len(has.Voters)-Quorum(len(has.Voters))
 }
 
 // Disputed reports whether this node has stopped for the log of another member, and that member's node answers
 // with its log. A person may then give up this node's data, although the cluster has no leader.
 func Disputed(s State, v View) bool {
 	d := decision{s: &s, v: &v}
-	return s.Yields != nil && s.Yields.Member != 0 && slices.ContainsFunc(d.logs(), func(a *Answer) bool { return a.History.Member == s.Yields.Member })
+	return s.Yields != nil && s.Yields.Member != 0 && d.logOf(s.Yields.Member) != nil
 }

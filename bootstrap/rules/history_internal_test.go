@@ -3,6 +3,7 @@ package rules
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -174,30 +175,84 @@ func TestShorterMajorityStops(t *testing.T) {
 	}
 }
 
-// Two of three lack what the third has, and all run. One of them goes on, so that only the third can be elected.
-// The other follows once the first has caught up.
-func TestOneOfTwoBehindGoesOn(t *testing.T) {
-	voter := func(i int, end uint64) *Answer {
-		a := withLog(i, &History{Cluster: 9, Member: RaftID(i + 1), End: end, Committed: end, Voters: []RaftID{1, 2, 3}})
-		a.Runs = RaftID(i + 1)
-		return a
+// Four of five voters have stopped for writes that only the fifth has. Two start again, and the others follow once these
+// have caught up.
+func TestTwoOfFourBehindGoOn(t *testing.T) {
+	last := Mark{5, 2, 7}
+	var states [4]State
+	var answers [5]*Answer
+	for i := range answers {
+		answers[i] = withLog(i, &History{Cluster: 9, Member: RaftID(i + 1), End: 5, Committed: 5, Last: last, Voters: []RaftID{1, 2, 3, 4, 5}})
 	}
-	decide := func(s State, i int, others ...*Answer) Plan {
-		v := healView(i)
-		v.Log, v.Nodes, v.Earlier = voter(i, 5).History, heard(others...), others
-		return Decide(s, v)
+	catchUp := func(a *Answer) {
+		a.Runs = a.History.Member
+		a.History.End, a.History.Committed = 9, 9
 	}
-	first, second := decide(healState(0), 0, voter(1, 5), voter(2, 9)), decide(healState(1), 1, voter(0, 5), voter(2, 9))
-	if first.Kind != Restart || second.Kind != Blocked {
-		t.Fatalf("%+v\n%+v", first, second)
+	catchUp(answers[4])
+	for i := range states {
+		states[i] = healState(i)
 	}
-	stopped := Apply(healState(1), second)
-	for end, want := range map[uint64]Kind{8: Blocked, 9: Restart} {
-		if p := decide(stopped, 1, voter(0, end), voter(2, 9)); p.Kind != want {
-			t.Errorf("the first has %d entries: %+v", end, p)
+	running := func() (n int) {
+		for turn := range 5 * len(states) {
+			i := turn % len(states)
+			a, v := answers[i], healView(i)
+			v.Earlier = slices.Delete(slices.Clone(answers[:]), i, i+1)
+			v.Log, v.Nodes, v.CatchUp = a.History, heard(v.Earlier...), a.CatchUp
+			p := Decide(states[i], v)
+			states[i] = Apply(states[i], p)
+			a.Yields, a.CatchUp = Attest(states[i], v.Own).Yields, p.CatchUp
+		}
+		return len(slices.DeleteFunc(slices.Clone(states[:]), func(s State) bool { return s.Yields != nil }))
+	}
+	if n := running(); n != 0 {
+		t.Fatalf("%d run without a proof", n)
+	}
+	answers[4].History.Found = []Mark{last}
+	if n := running(); n != 2 {
+		t.Fatalf("%d run with a proof", n)
+	}
+	catchUp(answers[0])
+	catchUp(answers[1])
+	if n := running(); n != 4 {
+		t.Errorf("%d run after two have caught up", n)
+	}
+}
+
+// The voter of a pair has a torn log. Both machines accept and advise the take-over only where the most writes are.
+func TestTornVoterOfPair(t *testing.T) {
+	word := Word{After: LostAfter, List: []ListEntry{{ID: 1, Node: healID(0)}, {ID: 2, Node: healID(1), Learner: true}}}
+	for copied, want := range map[uint64]string{8: "n1", 9: "n2", 10: "n2"} {
+		voter := withLog(0, &History{Cluster: 9, Member: 1, End: 5, Committed: 5, Applied: Mark{Index: 9}, Voters: []RaftID{1}})
+		voter.End, voter.Damage, voter.Salvage = 9, DamageFiles, true
+		learner := withLog(1, &History{Cluster: 9, Member: 2, End: copied, Committed: copied, Voters: []RaftID{1}})
+		learner.Runs = 2
+		views := []View{healView(0), healView(1)}
+		views[0].Damaged, views[0].Salvage = "entries are lost", true
+		for i, a := range []*Answer{voter, learner} {
+			views[i].Log, views[i].End.Index, views[i].Word = a.History, a.End, word
+			views[1-i].Nodes = heard(a)
+		}
+		for i, v := range views {
+			if got := MayTakeOver(healState(i), v, word); got.Accepted() != (v.Name == want) {
+				t.Errorf("the copy has %d entries, and %s says %+v", copied, v.Name, got)
+			}
+		}
+		if do := Decide(healState(0), views[0]).Problems()[0].Do; !strings.HasSuffix(do, "peer take-over on "+want) {
+			t.Errorf("the copy has %d entries: %s", copied, do)
 		}
 	}
-	if p := decide(stopped, 1, voter(2, 9)); p.Kind != Blocked {
-		t.Errorf("the first is silent: %+v", p)
+}
+
+// A flipped bit in a database's index looks like a torn log with very many writes.
+func TestTornLogStopsNoLeader(t *testing.T) {
+	log := func(i int) *History {
+		return &History{Cluster: 9, Member: RaftID(i + 1), End: 9, Committed: 9, Voters: []RaftID{1, 2, 3}}
+	}
+	v := healView(0)
+	v.Earlier = []*Answer{withLog(1, log(1)), withLog(2, log(2))}
+	v.Earlier[1].History.Applied.Index = 9 + 1<<40
+	v.Log, v.Nodes, v.Leads = log(0), heard(v.Earlier...), true
+	if p := Decide(healState(0), v); p.Kind != Restart {
+		t.Errorf("%+v", p)
 	}
 }

@@ -28,7 +28,11 @@ type Verdict struct {
 
 	Lost      []LostNode // the nodes that the person must name
 	Overruled []Hash     // for [TakenOver]: the clusters that must yield instead, if this node has yielded
+	Salvage   bool       // see [View]
 }
+
+// Accepted reports whether the node takes over if the person names the nodes in Lost.
+func (v Verdict) Accepted() bool { return v.Refusal == nil && len(v.Lost) > 0 }
 
 // A LostNode is a node that a take-over gives up.
 type LostNode struct {
@@ -45,6 +49,7 @@ type LostNode struct {
 // refuse whenever there is a sign that the operator is wrong, or that there is a better way.
 func MayTakeOver(s State, v View, w Word) Verdict {
 	t := takeOverCheck{governing: governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}, w: &w}
+	t.Salvage = v.Salvage
 	checks := []func() *Reason{t.hasCopy, t.majorityGone, t.namesKnown, t.allSilent, t.longestLog, t.returnIsSafe, t.leaderGone, t.allNamed}
 	switch {
 	case s.Yields != nil && s.Yields.Member != 0: // an operator chooses between two logs, regardless of which is longer or has a leader
@@ -67,6 +72,8 @@ type takeOverCheck struct {
 	w       *Word
 	named   []string // the node IDs for the entries of w.Lost
 	damaged string   // the kind of this node's damage
+
+	stranded string // the ID of a lost node that may run, since it can do nothing without this one
 }
 
 func (t *takeOverCheck) about(code string, ids ...string) *Reason {
@@ -129,7 +136,7 @@ func (t *takeOverCheck) hasCopy() *Reason {
 	blocked := t.blocked()
 	t.damaged, _ = t.damage(blocked)
 	switch {
-	case !t.s.Member || t.v.Data != DataWhole || unreadable(t.damaged):
+	case !t.s.Member || t.v.Data != DataWhole || !usable(t.damaged, t.v.Salvage):
 		r := t.about("take-over-no-copy")
 		if a := t.longest(); a != nil {
 			r = t.about("take-over-no-copy", a.ID)
@@ -141,11 +148,21 @@ func (t *takeOverCheck) hasCopy() *Reason {
 	return nil
 }
 
+// usable reports whether a take-over can go on with data that has this damage.
+func usable(damage string, salvage bool) bool {
+	return !unreadable(damage) || (damage == DamageFiles && salvage)
+}
+
+// offersData reports whether the answer is that of a member of this cluster with data to go on with.
+func (d *decision) offersData(a *Answer) bool {
+	isMember := a.Member != (Hash{}) && a.Member == d.s.Cluster()
+	return isMember && usable(a.Damage, a.Salvage) && a.Damage != DamageDiffers
+}
+
 // longest returns the other member of this cluster with the longest log, or nil.
 func (t *takeOverCheck) longest() (best *Answer) {
 	for i := range t.v.Nodes {
-		if a := t.fresh(i); a != nil && a.Member != (Hash{}) && a.Member == t.s.Cluster() && !unreadable(a.Damage) && a.Damage != DamageDiffers &&
-			(best == nil || a.end() > best.end()) {
+		if a := t.fresh(i); a != nil && t.offersData(a) && (best == nil || a.end() > best.end()) {
 			best = a
 		}
 	}
@@ -185,8 +202,19 @@ func (t *takeOverCheck) majorityGone() *Reason {
 		t.Lost = nil
 		return t.about("take-over-needless", here...)
 	}
-	if a := t.longest(); t.damaged != "" && a != nil && a.Runs != 0 && (t.Lost == nil || t.damaged == DamageDiffers) {
+	return t.betterCopyRuns()
+}
+
+// betterCopyRuns refuses on a damaged node if the take-over belongs on a member that runs.
+func (t *takeOverCheck) betterCopyRuns() *Reason {
+	a := t.longest()
+	switch {
+	case t.damaged == "" || a == nil || a.Runs == 0:
+	case t.damaged == DamageDiffers, t.Lost == nil && a.end() >= t.v.End.Index:
 		return t.about("take-over-no-copy", a.ID)
+	case t.Lost == nil: // that member has fewer writes, and no majority without this one
+		t.lose(a.ID)
+		t.stranded = a.ID
 	}
 	return nil
 }
@@ -253,7 +281,12 @@ func (t *takeOverCheck) lostIDs() (ids []string) {
 // resigned reports whether the node says that its member of this cluster has stopped permanently.
 func (t *takeOverCheck) resigned(id string) bool {
 	a := t.of(id)
-	return a != nil && (a.Applies || a.Damage != "" && a.Runs == 0 || a.Yields != (Hash{}) || a.Home != (Hash{}) && a.Home != t.home)
+	if a == nil {
+		return false
+	}
+	stopped := a.Yields != (Hash{}) || (a.Damage != "" && a.Runs == 0)
+	left := a.Applies || (a.Home != (Hash{}) && a.Home != t.home)
+	return stopped || left || id == t.stranded
 }
 
 // allSilent refuses if a lost or named node shows any sign of life, or showed one a moment ago.

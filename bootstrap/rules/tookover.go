@@ -28,6 +28,9 @@ type TookOver struct {
 	// Overruled says that the node did not have the data of the cluster Home. The node had yielded to
 	// Home, and an operator then chose the node's data instead. An overruled cluster always yields.
 	Overruled bool `json:"overruled,omitempty"`
+
+	// Against is the member of Home for whose log the node had stopped, if any.
+	Against RaftID `json:"against,omitempty"`
 }
 
 // Yield records why a node stays stopped. Either it met a cluster that has written more since a take-over, or it met a
@@ -41,6 +44,7 @@ type Yield struct {
 	Member RaftID `json:"member,omitempty"` // the member of that node
 	Ours   uint64 `json:"ours,omitempty"`   // committed entries that only this node has, at least
 	Theirs uint64 `json:"theirs,omitempty"` // likewise, entries that only that node has
+	Index  uint64 `json:"index,omitempty"`  // if Ours is 0: the committed entry that this node lacks
 }
 
 // covers reports whether the node that took over had the whole log that ends at end, or all but its
@@ -121,6 +125,9 @@ func oldStays(old, taker side) (stays, related bool) {
 // returned would mistake the node for its old member.
 func TakenOver(s State, id string, end Position, overruled []Hash) State {
 	took := append(slices.Clone(s.TookOver), TookOver{Home: s.Cluster(), Etcd: RaftID(s.EtcdCluster), Index: end.Index, Term: end.Term})
+	if s.Yields != nil {
+		took[len(took)-1].Against = s.Yields.Member
+	}
 	for _, home := range overruled {
 		took = append(took, TookOver{Home: home, Overruled: true})
 	}

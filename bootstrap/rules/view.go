@@ -62,6 +62,10 @@ type View struct {
 	// Both are empty if it fits.
 	NoRoom, MakeRoom string
 
+	CatchUp uint64 // that of the plan which this node's answers have shown since before the round
+	Salvage bool   // its log is damaged, but its database is whole. End is then the last entry that a take-over brings back
+	Word    Word   // the facts for [MayTakeOver], so that the advice can ask it
+
 	Seeds []Seed // the machines of the join list, each once
 	Nodes []Seen // other nodes, and this one if another process answers with its ID
 }
@@ -190,6 +194,12 @@ type Plan struct {
 	Heals  bool     // Blocked: the node asks the leader to remove its member
 	Healed *Healing // Expel: the node gives up its data in order to heal
 	Keep   Keep     // Expel: for how long the data stays; empty if an earlier plan has said that
+
+	// CatchUp is not 0 if a voter that has stopped for lost writes claims its turn to start, or has started. It is the
+	// index up to which the voter must catch up.
+	CatchUp uint64
+	// Soon says that the next round may stop or start the member, and should not be put off.
+	Soon bool
 
 	took     []TookOver // the take-overs of the node's cluster after this plan; nil if no answer has them
 	yields   *Yield     // Blocked

@@ -33,7 +33,12 @@ func ImportSnapshot(ctx context.Context, dir, file string) error {
 type Kept struct {
 	Dir string // as Config.Dir was
 	Log string // the directory of the log's files; if empty, the log is in Dir
+
+	// Remains, if set, is imported in place of the log. It is the result of [Kept.Salvage].
+	Remains *Remains
 }
+
+func (k Kept) log() string { return cmp.Or(k.Log, Dir{Data: k.Dir}.WAL()) }
 
 // Size returns the size of the database file, in bytes.
 func (k Kept) Size() (int64, error) {
@@ -47,7 +52,7 @@ func (k Kept) Size() (int64, error) {
 // HasLog reports whether the log exists at the location that k names. It also returns true if that location cannot be
 // read.
 func (k Kept) HasLog() bool {
-	there, err := isLog(cmp.Or(k.Log, Dir{Data: k.Dir}.WAL()))
+	there, err := isLog(k.log())
 	return there || err != nil
 }
 
@@ -56,11 +61,11 @@ func (k Kept) HasLog() bool {
 // are not changed. play must start a member on dir with the given quota, and make that member apply
 // the log up to the index end.
 func ImportKept(ctx context.Context, dir string, kept Kept, play func(quota int64, end uint64) error) error {
-	log := cmp.Or(kept.Log, Dir{Data: kept.Dir}.WAL())
-	for from, to := range map[string]string{filepath.Dir(Dir{Data: kept.Dir}.DB()): "snap", log: "wal"} {
-		if err := copyDir(ctx, from, filepath.Join(dir, "member", to)); err != nil {
-			return fmt.Errorf("copy %s: %w", from, err)
-		}
+	if err := kept.copyTo(ctx, dir); err != nil {
+		return err
+	}
+	if kept.Remains != nil && len(kept.Remains.entries) == 0 { // the database has all that is left
+		return nil
 	}
 	room, err := playRoom(dir)
 	if err != nil {
@@ -72,7 +77,7 @@ func ImportKept(ctx context.Context, dir string, kept Kept, play func(quota int6
 	}
 	end, err := commitAll(at.WAL())
 	if err != nil {
-		return unreadable("the log in", log, err)
+		return unreadable("the log in", kept.log(), err)
 	}
 	if err := at.AwaitLog(); err != nil {
 		return err
@@ -88,6 +93,19 @@ func ImportKept(ctx context.Context, dir string, kept Kept, play func(quota int6
 	for _, path := range append(left, at.WAL()) {
 		if err := os.RemoveAll(path); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// copyTo copies the database and the log into the new directory dir.
+func (k Kept) copyTo(ctx context.Context, dir string) error {
+	if k.Remains != nil {
+		return k.Remains.copyTo(ctx, k, Dir{Data: dir})
+	}
+	for from, to := range map[string]string{filepath.Dir(Dir{Data: k.Dir}.DB()): "snap", k.log(): "wal"} {
+		if err := copyDir(ctx, from, filepath.Join(dir, "member", to)); err != nil {
+			return fmt.Errorf("copy %s: %w", from, err)
 		}
 	}
 	return nil

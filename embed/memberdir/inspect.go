@@ -173,6 +173,9 @@ type Directory struct {
 	// The entries up to Committed are committed, and Members is no older than that entry.
 	Committed uint64
 	Marks     Marks // committed entries: the last ones, and those of [Marks.Brief]
+
+	Last    Mark // the log's last entry, committed or not; zero if it cannot be read
+	Applied Mark // the last entry in the database, without a Sum; above LastIndex if the log has lost its end
 }
 
 // Listed is one entry of the member list.
@@ -204,6 +207,9 @@ func Look(at Dir) (Directory, error) {
 	}
 	d := Directory{Log: true, ClusterID: uint64(log.cluster), MemberID: uint64(log.member), LastIndex: log.last, LastTerm: log.term}
 	d.Marks = log.marks.committed(log.commit)
+	if n := len(log.marks); n > 0 {
+		d.Last = log.marks[n-1]
+	}
 	if !hasDB {
 		d.Unborn = log.unborn()
 		return d, nil
@@ -213,10 +219,14 @@ func Look(at Dir) (Directory, error) {
 		return d, unreadable("the database", at.DB(), err)
 	}
 	d.Unborn, d.Members = unborn(db, log), db.members
+	d.Applied = Mark{Index: db.applied, Term: db.term}
 	d.Committed = min(max(log.commit, db.applied), log.last)
 	d.Marks = log.marks.committed(d.Committed)
 	if log.changed > db.applied {
 		d.Committed = min(d.Committed, db.applied)
+	}
+	if log.broken != nil {
+		return d, unreadable("the log in", at.WAL(), log.broken)
 	}
 	return d, nil
 }

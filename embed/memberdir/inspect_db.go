@@ -29,6 +29,7 @@ type dbFacts struct {
 	removed          map[string]bool   // IDs of members that were taken off the list
 	members          []Listed          // the member list
 	applied          uint64            // index of the last log entry that was applied to the database
+	term             uint64            // the term of that entry
 }
 
 func (d *dbFacts) checkVersion() error {
@@ -190,6 +191,7 @@ func (d *dbFacts) read(tx *bolt.Tx) error {
 		d.storage = string(b.Get(schema.MetaStorageVersionName))
 	}
 	d.applied = appliedIndex(tx)
+	d.term = appliedTerm(tx)
 	if b := tx.Bucket(schema.Cluster.Name()); b != nil {
 		d.cluster = string(b.Get(schema.ClusterClusterVersionKeyName))
 	}

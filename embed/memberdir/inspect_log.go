@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -25,10 +26,12 @@ type logFacts struct {
 	term    uint64   // the term of that entry; 0 if it is not known
 	voted   bool     // the log has a term, and perhaps a vote
 	clean   bool     // the log could be read to its end
+	broken  error    // a record fails its checksum, and is no torn write that etcd would repair
 
 	marks   Marks  // of the entries in the last segment
 	commit  uint64 // the last entry that is known to be committed
 	changed uint64 // the last entry that changes the members
+	copied  uint64 // the entry up to which a copy from the leader has replaced the log
 }
 
 // readLog reads the last segment of the log. A torn write can only be there, and
@@ -44,9 +47,42 @@ func readLog(dir string) (*logFacts, error) {
 	if err == nil && facts.term == 0 && len(names) > 1 { // a new segment: the last entry is in the previous one
 		if before, err := readSegment(dir, names[len(names)-2]); err == nil && before.last == facts.last {
 			facts.term = before.term
+			facts.marks = before.marks
 		}
 	}
 	return facts, err
+}
+
+// FindMarks returns the entries that the log in dir has at these ascending indexes, committed or not. Its member may
+// be running.
+func FindMarks(dir string, indexes []uint64) (found Marks, err error) {
+	names, err := segments(dir)
+	if err != nil {
+		return nil, err
+	}
+	indexes = slices.DeleteFunc(slices.Clone(indexes), func(i uint64) bool { return i < max(1, firstIndex(names[0])) })
+	for i, name := range names {
+		isLast := i == len(names)-1
+		if len(indexes) == 0 || (!isLast && firstIndex(names[i+1]) <= indexes[0]) {
+			continue
+		}
+		log, err := readSegment(dir, name)
+		if err != nil {
+			return nil, err
+		}
+		// A later segment may replace entries of an earlier one.
+		if log.copied > 0 {
+			found = nil
+			log.marks = log.marks[1:] // the first mark stands for the copy, and has no content
+		} else if len(log.marks) > 0 {
+			found = found.before(log.marks[0].Index)
+		}
+		found = append(found, log.marks.At(indexes)...)
+		if !log.clean && !isLast { // so may the part that cannot be read
+			found = nil
+		}
+	}
+	return found, nil
 }
 
 func readSegment(dir, name string) (*logFacts, error) {
@@ -64,6 +100,9 @@ func readSegment(dir, name string) (*logFacts, error) {
 		var rec walpb.Record
 		if err := dec.Decode(&rec); err != nil {
 			facts.clean = errors.Is(err, io.EOF)
+			if errors.Is(err, walpb.ErrCRCMismatch) {
+				facts.broken = err
+			}
 			break
 		}
 		if err := facts.note(&rec, dec); err != nil {
@@ -109,6 +148,7 @@ func (l *logFacts) note(rec *walpb.Record, dec wal.Decoder) error {
 		// A copy from the leader replaces the log, whose entries may never have been committed.
 		if at, ok := l.marks.find(s.GetIndex()); s.GetIndex() > l.last || ok && l.marks[at].Term != s.GetTerm() {
 			l.marks, l.changed = Marks{{Index: s.GetIndex(), Term: s.GetTerm()}}, s.GetIndex()
+			l.copied = s.GetIndex()
 		}
 		if s.GetIndex() > l.last {
 			l.last, l.term = s.GetIndex(), s.GetTerm()

@@ -81,6 +81,9 @@ func (h *Runner) Look() (bootstrap.MemberData, error) {
 	if h.noteDamage(err) || h.damage.Load() != nil {
 		data.Data, err = bootstrap.DataWhole, nil
 	}
+	if h.damage.Load() != nil || d.Applied.Index > d.LastIndex {
+		h.salvage(&data)
+	}
 	return data, err
 }
 

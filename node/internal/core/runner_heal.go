@@ -17,10 +17,14 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // This file lets the driver compare the member's log and data with the others', and heal it.
-var _ bootstrap.CheckedMember = (*Runner)(nil)
+var (
+	_ bootstrap.CheckedMember = (*Runner)(nil)
+	_ bootstrap.ProvingMember = (*Runner)(nil)
+)
 
 // A logReader describes a log, as [embed.Member.History] does.
 type logReader func(at []uint64) (memberdir.Directory, bool)
@@ -37,7 +41,11 @@ func (h *Runner) startLog() (started func(*embed.Member)) {
 	if read := h.log.Load(); read != nil {
 		before, known = (*read)(nil)
 	}
-	before.LastIndex = math.MaxUint64
+	if torn := before.Applied.Index > before.LastIndex; !torn { // no member starts on a torn log
+		before.LastIndex = math.MaxUint64
+		before.Last = memberdir.Mark{}
+		before.Applied = memberdir.Mark{}
+	}
 	h.readLog(func([]uint64) (memberdir.Directory, bool) { return before, known })
 	return func(m *embed.Member) {
 		h.readLog(func(at []uint64) (memberdir.Directory, bool) {
@@ -70,7 +78,8 @@ func (h *Runner) History(at []uint64) *rules.History {
 	if !ok {
 		return nil
 	}
-	log := &rules.History{Cluster: rules.RaftID(d.ClusterID), Member: rules.RaftID(d.MemberID), End: d.LastIndex, Committed: d.Committed}
+	log := &rules.History{Cluster: rules.RaftID(d.ClusterID), Member: rules.RaftID(d.MemberID), End: d.LastIndex, Committed: d.Committed,
+		Last: rules.Mark(d.Last), Applied: rules.Mark(d.Applied)}
 	for _, m := range d.Members {
 		if !m.Learner {
 			log.Voters = append(log.Voters, rules.RaftID(m.ID))
@@ -80,6 +89,28 @@ func (h *Runner) History(at []uint64) *rules.History {
 		log.Marks = append(log.Marks, rules.Mark(m))
 	}
 	return log
+}
+
+// Find implements [bootstrap.ProvingMember].
+func (h *Runner) Find(indexes []uint64) (found []rules.Mark, err error) {
+	marks, err := memberdir.FindMarks(memberdir.Dir{Data: h.n.Dir.Member(), Log: h.n.Dir.WAL}.WAL(), indexes)
+	for _, m := range marks {
+		found = append(found, rules.Mark(m))
+	}
+	return found, err
+}
+
+// salvage corrects the data of a damaged member, if its database has survived its log.
+func (h *Runner) salvage(data *bootstrap.MemberData) {
+	left, err := memberdir.Kept{Dir: h.n.Dir.Member(), Log: h.n.Dir.Log()}.Salvage()
+	if left == nil {
+		h.n.Log.Debug("the damage is not one of the log alone", "err", err)
+		return
+	}
+	whole := env.MemberData(memberdir.Directory{LastIndex: left.Index, LastTerm: left.Term, Members: left.Members})
+	data.Salvage = true
+	data.End = whole.End
+	data.List = whole.List
 }
 
 // standsAside reports whether the node outlives that error of its member, so that it can heal, or say which

@@ -1,6 +1,7 @@
 package diagnosis
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -74,8 +75,21 @@ func (f Facts) orTakeOver(do string) string {
 		case lost.RPCFault != bootstrap.FaultSilent && lost.RPCFault != rules.FaultNone:
 			return do // it runs
 		case slices.ContainsFunc(f.Driver.Nodes, func(x bootstrap.NodeStatus) bool { return x.RPC && x.Founder.RPC == lost.RPCAddr }):
-			return calledNode(*lost) + " runs without its data, as after a new disk; start the other voters, if there are any; else go on with this machine's data: peer take-over"
+			return calledNode(*lost) + " runs without its data, as after a new disk; start the other voters, if there are any; else " + f.takeOver()
 		}
 	}
-	return do + "; if they are lost for good, go on with this machine's data: peer take-over"
+	return do + "; if they are lost for good, " + f.takeOver()
+}
+
+// takeOver returns the take-over that is accepted once the silent machines count as lost.
+func (f Facts) takeOver() string {
+	const here = "go on with this machine's data: peer take-over"
+	switch r := f.Driver.MayTakeOver(rules.Word{}).Refusal; {
+	case r == nil:
+	case r.Code == "take-over-behind":
+		return "go on with the newest data: peer take-over on " + cmp.Or(r.Nodes[0].Name, r.Nodes[0].ID)
+	case r.Code == "take-over-start-alone":
+		return "set start_alone: true here and on each of them, restart this node, and " + here
+	}
+	return here
 }

@@ -153,7 +153,7 @@ func (t *takingOver) change(ctx context.Context) error {
 	if (was.Yields != nil) != (t.verdict.Overruled != nil) || !was.Member {
 		return refused("take-over-unchecked", "this machine cannot go on alone now", "another machine has just come back", "look again: peer status")
 	}
-	data, err := env.LookAt(n.Dir)
+	end, err := t.lastEntry()
 	if err != nil {
 		return err
 	}
@@ -173,10 +173,27 @@ func (t *takingOver) change(ctx context.Context) error {
 			return &problem.Error{Problem: rules.Reason{Code: "take-over-answers", Nodes: []rules.NodeRef{t.silent[at].node}}.Problem(), Err: env.ErrMembers}
 		}
 	}
-	now := rules.TakenOver(was, bootstrap.NewState().ID, data.End, t.verdict.Overruled)
+	now := rules.TakenOver(was, bootstrap.NewState().ID, end, t.verdict.Overruled)
 	t.id = now.ID
 	t.kept, err = r.Order(&now, known, time.Now())
 	return err
+}
+
+// lastEntry returns the last entry of the stopped member that the new cluster will have. If the log is damaged, it
+// makes the take-over use what is left.
+func (t *takingOver) lastEntry() (rules.Position, error) {
+	if t.verdict.Salvage {
+		left, err := t.data.Kept.Salvage()
+		if err != nil {
+			return rules.Position{}, err
+		}
+		if left != nil {
+			t.data.Kept.Remains = left
+			return rules.Position{Index: left.Index, Term: left.Term}, nil
+		}
+	}
+	data, err := env.LookAt(t.n.Dir)
+	return data.End, err
 }
 
 func refused(code, what, why, do string) error {

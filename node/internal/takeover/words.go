@@ -2,6 +2,7 @@ package takeover
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,6 +29,13 @@ func nameOfLost(x rules.LostNode) string {
 	return x.Name
 }
 
+const salvaged = "A file on this machine is damaged. Everything that can still be read is used, but the very last entries may be lost."
+
+// salvagesSite reports whether this machine's log is damaged, and all lost machines answer. No plug must be pulled then.
+func (t *takingOver) salvagesSite() bool {
+	return t.verdict.Salvage && !slices.ContainsFunc(t.verdict.Lost, func(x rules.LostNode) bool { return x.Silent > 0 })
+}
+
 // preview says what the take-over would do.
 func (t *takingOver) preview() Report {
 	words, lost := t.lost()
@@ -41,6 +49,14 @@ func (t *takingOver) preview() Report {
 			"If you are not sure, press nothing and ask for help. Waiting deletes nothing, but new entries on " + lost + " add to what you would give up.",
 		}
 		r.Confirm = "I give up the changes that were made on " + lost + "."
+		return r
+	}
+	if t.salvagesSite() {
+		r.Text = []string{
+			"No machine can go on by itself, and " + self + " has the most data. " + salvaged,
+			"Leave " + lost + " switched on, to get the data from this machine.",
+		}
+		r.Confirm = "I accept that the very last entries may be lost."
 		return r
 	}
 	for _, x := range t.verdict.Lost {
@@ -71,6 +87,10 @@ func (t *takingOver) report() Report {
 		r.Text = append(r.Text, "To work together again, go to "+lost+" and choose there to use the data of "+t.n.Config().Name+".")
 		return r
 	}
+	if t.salvagesSite() {
+		r.Text = append(r.Text, salvaged, "Leave "+lost+" switched on, to get the data from this machine.")
+		return r
+	}
 	r.Text = append(r.Text, t.aboutLoss(lost, time.Now()), "To bring "+lost+" back after a repair, connect the network cable first, and then the power. Leave "+t.n.Config().Name+" switched on meanwhile. A machine that comes back in this way gets the current data automatically. If it has many changes that this machine lacks, one of the two stops, and asks whose data to use.")
 	r.Text = append(r.Text, t.aboutOldBuilds()...)
 	return r
@@ -85,6 +105,9 @@ func (t *takingOver) aboutLoss(lost string, now time.Time) string {
 			stored += ", " + plainTime(ago) + " ago"
 		}
 		stored += "."
+	}
+	if t.verdict.Salvage {
+		stored = salvaged + " " + stored
 	}
 	if !t.heard {
 		return "The data on this machine may be old: it has not worked together with " + lost + " since it was started. " + stored +

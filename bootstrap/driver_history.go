@@ -1,0 +1,133 @@
+package bootstrap
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// How long one of several voters waits for a silent member before it starts; see [Driver.meetMembers].
+const (
+	meetBootedFor = 2 * time.Second
+	meetFor       = time.Second // a container that was set back cannot tell that from the uptime
+)
+
+// A ProvingMember is a [CheckedMember] that can search the files of its log. Only beside such a member do voters whose
+// disks were set back start again by themselves.
+type ProvingMember interface {
+	// Find returns the entries at these ascending indexes, committed or not, as far as the log still has them. The
+	// member may be running. All calls come from the Driver's goroutine.
+	Find(indexes []uint64) ([]rules.Mark, error)
+}
+
+// proofs holds the result of the last search of the log, and what that result depends on.
+type proofs struct {
+	found atomic.Pointer[[]rules.Mark] // read when the node answers a request
+
+	indexes   []uint64
+	member    RaftID
+	committed uint64 // entries above this one may have changed since
+}
+
+func (p *proofs) marks() []rules.Mark {
+	if found := p.found.Load(); found != nil {
+		return *found
+	}
+	return nil
+}
+
+// observeProofs adds the entries that stopped members seek to the view, and to this node's answers.
+func (d *Driver) observeProofs() {
+	p, log := &d.checks.proofs, d.view.Log
+	m, ok := d.cfg.Member.(ProvingMember)
+	indexes := rules.Sought(d.state, d.view)
+	if !ok || len(indexes) == 0 {
+		p.found.Store(nil)
+		p.indexes = nil
+		return
+	}
+	committed := min(log.Committed, slices.Max(indexes))
+	if current := slices.Equal(indexes, p.indexes) && log.Member == p.member && committed == p.committed; !current {
+		found, err := m.Find(indexes)
+		p.found.Store(&found)
+		if err != nil {
+			d.log.Debug("search the log for the last entries of stopped members", "err", err)
+			p.indexes = nil
+			return
+		}
+		p.indexes = indexes
+		p.member = log.Member
+		p.committed = committed
+		if len(found) > 0 {
+			d.announce()
+		}
+	}
+	log.Found = p.marks()
+}
+
+// meetMembers lets one of several voters compare the logs before its member starts. If the whole site was set back,
+// the shorter logs could otherwise elect a leader before they hear of the longest one. A cluster on loopback has no
+// other machines to wait for.
+func (d *Driver) meetMembers() {
+	if !d.oneOfSeveralVoters() || d.cfg.Own.Advertise.RPC.Addr().IsLoopback() {
+		return
+	}
+	most, booted := meetFor, d.justBooted()
+	if booted {
+		most = meetBootedFor
+	}
+	tookOver := func(a *Answer) bool {
+		return a.Member != (Hash{}) && a.Member != d.state.MemberOf() && len(a.TookOver) > 0
+	}
+	for d.ctx.Err() == nil {
+		if slices.ContainsFunc(d.freshAnswers(d.view.Nodes), tookOver) {
+			return // the first decision must see that answer, which a further round could miss
+		}
+		d.checks.earlier = d.freshAnswers(d.view.Nodes)
+		heardAllBefore := rules.Unheard(d.state, d.view, d.data.List) == nil
+		d.askWaiting(roundGrace)
+		d.heardLast = slices.Clone(d.view.Nodes)
+		heardAll := rules.Unheard(d.state, d.view, d.data.List) == nil
+		switch {
+		case heardAllBefore && heardAll, d.siteRuns(booted):
+			return
+		case heardAll: // it takes two rounds to tell loss from lag
+			continue
+		case time.Since(d.began) >= most:
+			return
+		}
+		d.sleep(roundGap)
+		d.recordLate()
+	}
+}
+
+// oneOfSeveralVoters reports whether this node is about to start a member that could elect a leader with others.
+func (d *Driver) oneOfSeveralVoters() bool {
+	voters := slices.DeleteFunc(slices.Clone(d.data.List), func(e ListEntry) bool { return e.Learner })
+	votes := slices.ContainsFunc(voters, func(e ListEntry) bool { return e.Node == d.state.ID })
+	starts := d.checks.member != nil && d.state.Member && d.state.Yields == nil
+	return starts && votes && len(voters) > 1
+}
+
+// siteRuns reports whether the last round shows that not the whole site is starting. After a boot only a leader shows
+// that, since an older build starts its member at once.
+func (d *Driver) siteRuns(booted bool) bool {
+	return slices.ContainsFunc(d.freshAnswers(d.view.Nodes), func(a *Answer) bool {
+		runs := a.Member == d.state.MemberOf() && a.Runs != 0
+		votes := a.History == nil || slices.Contains(a.History.Voters, a.Runs)
+		onlyWeRestart := !booted && votes && rules.Unheard(d.state, d.view, d.data.List) != nil
+		return runs && (a.Leader == a.Runs || onlyWeRestart)
+	})
+}
+
+// freshAnswers returns the answers that other nodes have given in a round.
+func (d *Driver) freshAnswers(round []rules.Seen) (all []*Answer) {
+	for _, n := range round {
+		if n.Fresh && n.Answer != nil && n.ID != d.state.ID {
+			all = append(all, n.Answer)
+		}
+	}
+	return all
+}

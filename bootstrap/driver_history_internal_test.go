@@ -1,0 +1,78 @@
+package bootstrap
+
+import (
+	"context"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+)
+
+// shortVoter is the first of three voters. Its log has 9 entries.
+type shortVoter struct {
+	*soleVoter
+	CheckedMember
+}
+
+func logOfVoter(id RaftID, end uint64) *rules.History {
+	return &rules.History{Cluster: 9, Member: id, End: end, Committed: end, Voters: []RaftID{1, 2, 3}}
+}
+
+func (shortVoter) History([]uint64) *rules.History { return logOfVoter(1, 9) }
+func (shortVoter) Damage() string                  { return "" }
+func (shortVoter) Alarmed() bool                   { return false }
+func (shortVoter) Agreed()                         {}
+
+// The second voter answers at once, and has the same log. Only the third has later writes.
+func TestVoterMeetsTheOthers(t *testing.T) {
+	ids := []string{"aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb", "cccccccccccccccc"}
+	second, third := netip.MustParseAddrPort("10.0.0.2:4781"), netip.MustParseAddrPort("10.0.0.3:4781")
+	const never = time.Minute
+	for _, tt := range []struct {
+		name             string
+		booted           bool
+		runs, leader     RaftID // of the second
+		thirdUp, started time.Duration
+	}{
+		{"all boot at once", true, 0, 0, 0, never},
+		{"the third boots later", true, 0, 0, 1500 * time.Millisecond, never},
+		{"the second has not waited", true, 2, 0, time.Second, never},
+		{"the third stays off", true, 0, 0, never, meetBootedFor},
+		{"two processes start", false, 0, 0, never, meetFor},
+		{"only this process starts", false, 2, 0, never, 0},
+		{"there is a leader", true, 2, 2, never, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			list := []ListEntry{{ID: 1, Node: ids[0]}, {ID: 2, Node: ids[1]}, {ID: 3, Node: ids[2]}}
+			m := shortVoter{soleVoter: &soleVoter{booted: tt.booted, started: make(chan time.Time, 1), list: list}}
+			s := rules.Grow(State{ID: ids[0], Started: true, Member: true, Peers: []KnownNode{{ID: ids[1], RPC: second}, {ID: ids[2], RPC: third}}})
+			ask := func(_ context.Context, at netip.AddrPort, _ Caller) (Answer, error) {
+				a := Answer{ID: ids[1], Runs: tt.runs, Leader: tt.leader, History: logOfVoter(2, 9)}
+				if at == third {
+					if time.Since(began) < tt.thirdUp {
+						return Answer{}, ErrUnreachable
+					}
+					a = Answer{ID: ids[2], History: logOfVoter(3, 20)}
+				}
+				a.Boot, a.Cluster, a.Member, a.Advertise = "b", "acme", s.Home, Founder{ID: a.ID, RPC: at}
+				return a, nil
+			}
+			d, err := StartDriver(DriverConfig{State: s, Save: func(State) error { return nil }, Member: m, Ask: ask,
+				Own: Own{Cluster: "acme", Voters: 3, Advertise: Founder{ID: ids[0]}}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer d.Close()
+			select {
+			case <-m.started:
+			case <-time.After(never):
+			}
+			if took := time.Since(began); took != tt.started {
+				t.Errorf("%s: it starts after %v, want %v", tt.name, took, tt.started)
+			}
+		})
+	}
+}

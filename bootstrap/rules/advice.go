@@ -1,0 +1,220 @@
+package rules
+
+import (
+	"cmp"
+	"slices"
+)
+
+// The advice for damaged and old data has no rule of its own for a take-over. It asks MayTakeOver about this node, and
+// each other node attests what MayTakeOver says there. So it names only a take-over that would be accepted.
+
+// A survivor is a machine with whose data the site could go on.
+type survivor struct {
+	id, name string
+	end      uint64
+	log      *History
+	accepts  bool // it would accept a take-over now
+	sound    bool // it has no damage
+}
+
+func survivorOf(a *Answer) survivor {
+	c := survivor{id: a.ID, name: cmp.Or(a.Name, a.ID), end: a.end(), log: a.History, sound: a.Damage == ""}
+	c.accepts = c.sound // an older build attests nothing
+	if a.TakesOver != nil {
+		c.accepts = *a.TakesOver
+	}
+	return c
+}
+
+// better orders the survivors in the same way on all machines.
+func (c survivor) better(o survivor) bool {
+	switch {
+	case c.end != o.end:
+		return c.end > o.end
+	case c.accepts != o.accepts:
+		return c.accepts
+	case c.sound != o.sound:
+		return c.sound
+	}
+	return c.id < o.id
+}
+
+// verdict returns what a take-over on this node would meet, once the plan is saved.
+func (d *decision) verdict() Verdict {
+	s := *d.s
+	s.Yields = d.plan.yields
+	return MayTakeOver(s, *d.v, d.v.Word)
+}
+
+// mostWrites returns the survivor with the most writes among this node and those that answer.
+func (d *decision) mostWrites() (best survivor, ok bool) {
+	for i := range d.v.Nodes {
+		if a := d.fresh(i); a != nil && d.offersData(a) {
+			if c := survivorOf(a); !ok || c.better(best) {
+				best, ok = c, true
+			}
+		}
+	}
+	lastResort := d.plan.Damage == DamageDiffers
+	if !d.s.Member || !usable(d.plan.Damage, d.v.Salvage) || (ok && lastResort) {
+		return best, ok
+	}
+	own := survivor{id: d.s.ID, name: cmp.Or(d.v.Name, d.s.ID), end: d.v.End.Index, log: d.v.Log,
+		accepts: d.verdict().Accepted(), sound: d.plan.Damage == ""}
+	if !ok || own.better(best) {
+		return own, true
+	}
+	return best, true
+}
+
+// mostWritesFirst moves the machine on which a take-over belongs to the front.
+func (d *decision) mostWritesFirst(members []NodeRef) []NodeRef {
+	best, _ := d.mostWrites()
+	if at := slices.IndexFunc(members, func(n NodeRef) bool { return n.ID == best.id }); at > 0 {
+		members[0], members[at] = members[at], members[0]
+	}
+	return members
+}
+
+// missing returns the other members that have not answered in this round.
+func (d *decision) missing() (silent []NodeRef) {
+	g := governing{decision: *d}
+	for _, e := range d.v.Word.List {
+		if e.Node != d.s.ID && d.answerOf(e.Node) == nil {
+			silent = append(silent, g.known(e.Node))
+		}
+	}
+	return silent
+}
+
+// losesWrites reports whether another member is known to have committed writes that c lacks.
+func (d *decision) losesWrites(c survivor) bool {
+	if y := d.plan.yields; y != nil && c.end < d.lostUpTo(y) {
+		return true
+	}
+	differs := func(h *History) bool { return h != nil && c.log != nil && h.contradicts(c.log) }
+	for i := range d.v.Nodes {
+		if a := d.fresh(i); a != nil && a.Member == d.s.Cluster() && differs(a.History) {
+			return true
+		}
+	}
+	return differs(d.v.Log)
+}
+
+// losesNothing reports whether c is sound, and the log of each other member is proven to be a prefix of its log.
+func (d *decision) losesNothing(c survivor) bool {
+	if !c.sound || c.log == nil {
+		return false
+	}
+	listed := func(id RaftID) bool {
+		return slices.ContainsFunc(d.v.Word.List, func(e ListEntry) bool { return e.ID == id })
+	}
+	if slices.ContainsFunc(c.log.Voters, func(id RaftID) bool { return !listed(id) }) {
+		return false // this node's list is out of date
+	}
+	for _, e := range d.v.Word.List {
+		var log *History
+		if e.Node == d.s.ID {
+			log = d.v.Log
+		} else if a := d.logOf(e.ID); a != nil {
+			log = a.History
+		}
+		proven := log != nil && !log.torn() && log.prefixOf(c.log)
+		if e.Node != c.id && !proven {
+			return false
+		}
+	}
+	return true
+}
+
+// cureWithoutMajority returns the advice for the case that the voters that work are not a majority.
+func (d *decision) cureWithoutMajority() string {
+	best, ok := d.mostWrites()
+	if !ok {
+		return "see which machine has data: peer status there; if none has, restore a snapshot as \"All machines are lost\" in docs/operations.md says"
+	}
+	if !best.accepts {
+		if r := d.verdict().Refusal; best.id == d.s.ID && r != nil {
+			p := r.Problem()
+			if r.Code == "take-over-answers" { // that machine may only be starting
+				p.Do = "see what it needs: peer status there"
+			}
+			return "this machine has the most writes, but " + p.What + "; " + p.Do
+		}
+		return best.name + " has the most writes, but cannot go on alone now; see why: peer status there"
+	}
+	cost := "which has the most writes that are left"
+	if d.losesWrites(best) {
+		cost = "so that the writes which it lacks will no longer be used"
+	} else if d.losesNothing(best) {
+		cost = "which loses nothing"
+	}
+	return "go on with the data of " + best.name + ", " + cost + ": peer take-over on " + best.name
+}
+
+// startMissing returns the first step of an advice, if a member is silent.
+func (d *decision) startMissing() string {
+	if silent := d.missing(); silent != nil {
+		return "start " + Reason{Nodes: silent}.names() + ", and look again; if that is not possible, "
+	}
+	listUnreadable := len(d.v.Word.List) == 0
+	if listUnreadable && slices.ContainsFunc(d.v.Nodes, func(n Seen) bool { return !n.Fresh }) {
+		return "start the machines that are missing, and look again; if that is not possible, "
+	}
+	return ""
+}
+
+// cure returns the advice for an operator whose node cannot heal. The advice never loses a write that a reachable
+// machine still has.
+func (d *decision) cure(obstacle string) string {
+	if d.majority() != nil {
+		return "check the disk: dmesg; it does not heal now, as " + obstacle + "; to get a fresh copy of the data all the same: peer join --give-up-data"
+	}
+	return d.startMissing() + d.cureWithoutMajority()
+}
+
+// cureLost returns the advice while this voter or another one has stopped for lost writes.
+func (d *decision) cureLost() string {
+	underWay := d.plan.CatchUp != 0 || slices.ContainsFunc(d.logs(), anyClaim)
+	switch {
+	case underWay && d.missing() == nil:
+		return "nothing: the machines catch up by themselves, one after the other"
+	case d.majority() != nil:
+		return "if this lasts, get a fresh copy of the data, so that any write that only this machine has will no longer be used: peer join --give-up-data"
+	}
+	return d.startMissing() + d.cureWithoutMajority()
+}
+
+// cureDiffers returns the choice between two histories. After either command the chosen side works.
+func (d *decision) cureDiffers(y *Yield, r Reason) string {
+	theirs := "to use that of " + r.names() + ", so that the last " + writes(r.Have) + " of this machine will no longer be used: "
+	switch by := d.logOf(y.Member); {
+	case by != nil && d.worksWithoutUs(by.History):
+		theirs += "peer join --give-up-data"
+	case by != nil && survivorOf(by).accepts:
+		theirs += "peer take-over on " + survivorOf(by).name
+	default:
+		theirs = "to use that of " + r.names() + ", start it and see what it needs: peer status there"
+	}
+	if !d.verdict().Accepted() {
+		return theirs
+	}
+	return "choose whose data to use; " + theirs + "; to use this machine's, so that the last " + writes(r.Want) + " of the other will no longer be used: peer take-over"
+}
+
+// worksWithoutUs reports whether the side with the log theirs has a majority once this node has given up its data.
+func (d *decision) worksWithoutUs(theirs *History) bool {
+	logs := d.logs()
+	onlyRival := !slices.ContainsFunc(logs, func(a *Answer) bool { return a.History.contradicts(theirs) })
+	voters := 0
+	for _, a := range logs {
+		h := a.History
+		onThatSide := theirs.hasVoter(h.Member) && !h.contradicts(theirs)
+		stoppedForUs := onlyRival && h.contradicts(d.v.Log)
+		willRun := a.Damage == "" && !h.torn() && (a.goesOn() || stoppedForUs)
+		if onThatSide && willRun {
+			voters++
+		}
+	}
+	return voters >= theirs.quorum()
+}

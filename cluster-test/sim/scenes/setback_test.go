@@ -1,0 +1,166 @@
+//go:build linux && amd64
+
+package scenes
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/node"
+)
+
+// Three machines are restored from snapshots of different moments. If they boot within a second, they go on with the
+// latest one. If that one is late, a person chooses, and one command is enough.
+func siteIsSetBack(s *site) {
+	s.three(node.Config{})
+	var restores [4][]func() // an image can be used only once
+	for i, m := range s.machines {
+		s.writeOrders(m, 40*i, 40*(i+1))
+		time.Sleep(time.Second)
+		for use := range restores {
+			image := m.Disk.Image()
+			restores[use] = append(restores[use], func() { m.PowerCut(); m.Disk.Replace(image) })
+		}
+	}
+	used := 0
+	setBack := func(delays ...time.Duration) {
+		for _, restore := range restores[used] {
+			restore()
+		}
+		used++
+		s.bootAfter(delays...)
+	}
+	for _, delays := range [][]time.Duration{{0, 0, 0}, {0, 0, time.Second}, {time.Second, 0, 0}} {
+		began := s.Now()
+		setBack(delays...)
+		s.allRead("order-119")
+		s.want(s.Now()-began < 15*time.Second, "after boots at %v the site took %v", delays, s.Now()-began)
+		s.inOrder()
+	}
+
+	setBack(0, 0, 10*time.Second)
+	first, late := s.machines[0], s.machines[2]
+	s.want(s.advisedTakeOver(first, "history-differs") == late, "the advice does not name the late machine")
+	s.takeOver(first)
+	s.readsOrder(s.machines[1], "order-079")
+}
+
+// All logs lose their end, or have a damaged entry. The advised take-over brings all writes back.
+func siteIsTorn(s *site) {
+	s.three(node.Config{})
+	for round, spoil := range []func(f *os.File, at int64) error{
+		(*os.File).Truncate,
+		func(f *os.File, at int64) error { _, err := f.WriteAt([]byte("?"), at); return err },
+	} {
+		from := 20 * round
+		before := s.writeOrders(s.machines[0], from, from+20)
+		time.Sleep(15 * time.Second) // the databases have them
+		damaged := from + 5
+		if round == 1 { // only the logs have the damaged entries
+			damaged = from + 25
+			s.writeOrders(s.machines[0], from+20, from+30)
+		}
+		for i, m := range s.machines {
+			m.PowerCut()
+			segments, _ := filepath.Glob(m.cfg.DataDir + "/etcd/member/wal/*.wal")
+			f, err := os.OpenFile(segments[len(segments)-1], os.O_RDWR, 0)
+			s.want(err == nil, "open the log: %v", err)
+			log := make([]byte, 1<<18)
+			n, _ := f.Read(log)
+			err = errors.Join(spoil(f, int64(bytes.Index(log[:n], fmt.Appendf(nil, "order-%03d", damaged+i)))), f.Close())
+			s.want(err == nil, "spoil the log: %v", err)
+			m.Disk.Recount()
+		}
+		s.bootAfter(0, 0, 0)
+		best := s.advisedTakeOver(s.machines[0], "data-damaged", "history-lost")
+		began := s.Now()
+		s.takeOver(best)
+		s.want(s.Now()-began >= time.Minute, "it has waited only %v for locks", s.Now()-began)
+		s.allRead(fmt.Sprintf("order-%03d", max(from+19, damaged+1)))
+		s.want(s.writeOrders(best, 0, 1) > before+1<<20, "the fences are not raised")
+		s.within(time.Minute, "all vote again", func() bool {
+			return len(slices.DeleteFunc(best.Status().Members, func(m node.MemberStatus) bool { return m.Role != "voter" })) == 3
+		})
+	}
+}
+
+// writeOrders writes these numbers to one key, and returns the last revision.
+func (s *site) writeOrders(m *machine, from, to int) (revision int64) {
+	s.on(m, func(ctx context.Context) error {
+		for i := from; i < to; i++ {
+			r, err := m.Etcd().Put(ctx, "last", fmt.Sprintf("order-%03d", i))
+			if err != nil {
+				return err
+			}
+			revision = r.Header.Revision
+		}
+		return nil
+	})
+	return revision
+}
+
+// readsOrder waits until m reads that order or a later one.
+func (s *site) readsOrder(m *machine, order string) {
+	s.within(20*time.Second, m.cfg.Name+" reads "+order, func() (ok bool) {
+		s.on(m, func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			r, err := m.Etcd().Get(ctx, "last")
+			ok = err == nil && len(r.Kvs) == 1 && string(r.Kvs[0].Value) >= order
+			return nil
+		})
+		return ok
+	})
+}
+
+func (s *site) allRead(order string) {
+	for _, m := range s.machines {
+		s.readsOrder(m, order)
+	}
+}
+
+// bootAfter starts each machine after its delay.
+func (s *site) bootAfter(delays ...time.Duration) {
+	var wg sync.WaitGroup
+	for i, m := range s.machines {
+		wg.Go(func() {
+			time.Sleep(delays[i])
+			s.start(m)
+		})
+	}
+	wg.Wait()
+}
+
+// advisedTakeOver returns the machine on which a problem of m with one of these codes advises a take-over.
+func (s *site) advisedTakeOver(m *machine, codes ...string) *machine {
+	time.Sleep(10 * time.Second)
+	for _, p := range m.Status().Problems {
+		if on := regexp.MustCompile(`peer take-over on n(\d)`).FindStringSubmatch(p.Do); on != nil && slices.Contains(codes, p.Code) {
+			s.want(!strings.Contains(p.Do, "loses nothing"), "it promises too much: %v", p)
+			return s.machines[on[1][0]-'1']
+		}
+	}
+	s.want(false, "%s advises no take-over: %v", m.cfg.Name, m.Status().Problems)
+	return nil
+}
+
+func (s *site) takeOver(m *machine) {
+	s.on(m, func(context.Context) error {
+		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+		defer cancel()
+		preview, err := m.TakeOver(ctx, node.TakeOverOptions{})
+		if err == nil {
+			_, err = m.TakeOver(ctx, node.TakeOverOptions{Lost: preview.Lost})
+		}
+		return err
+	})
+}
