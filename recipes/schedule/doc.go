@@ -2,7 +2,8 @@
 //
 // Each process puts every due time ([Job].Slot) into the queue "schedule/<name>". The due time is the item's ID, so the
 // queue has it once, and gives it to one process. Nobody leads. So nothing has to fail over if a process dies between
-// two due times. `peer queue pause schedule/<name>` stops a schedule, and resume goes on with it.
+// two due times. `peer queue pause schedule/<name>` stops a schedule, and resume goes on with it. A paused
+// schedule keeps only its newest due time and its triggered runs.
 //
 // # Guarantees
 //

@@ -41,6 +41,9 @@ func (r *runner) feed(ctx context.Context) (over bool) {
 		}
 		due := r.newest(seen, now)
 		if ok, err := r.agreed(ctx, now, due); ok && err == nil && r.enqueue(ctx, due) {
+			if err := r.prune(ctx); err != nil {
+				r.opt.Logger.Debug("older due times stay in the queue until the next one", "schedule", r.name, "error", err)
+			}
 			seen, pause = due, firstPause
 			continue
 		}

@@ -1,0 +1,39 @@
+package schedule
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/quorate/quorate/recipes"
+)
+
+const mostPruned = 1000 // items that one call of prune looks at
+
+// prune removes the waiting due times but the newest, while the schedule is paused or a run is under way. At other
+// times a process is about to take the oldest, and a slow process would lose each of them to prune.
+func (r *runner) prune(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	q := r.queue(recipes.QueueOptions{})
+	waiting, err := q.Peek(ctx, mostPruned)
+	waiting = slices.DeleteFunc(waiting, func(it recipes.Item[task]) bool { return it.Value.Triggered })
+	if len(waiting) < 2 {
+		return err
+	}
+	info, err := q.Info(ctx)
+	if heldBack := info.Paused || info.Taken > 0; !heldBack {
+		return err
+	}
+	slices.SortFunc(waiting, func(a, b recipes.Item[task]) int { return a.Value.Slot.Compare(b.Value.Slot) })
+	newest := waiting[len(waiting)-1]
+	for _, it := range waiting {
+		if it.ID == newest.ID { // two items have one ID if a clock was set back by days
+			continue
+		}
+		if err := q.Remove(ctx, it.ID); err != nil && !errors.Is(err, recipes.ErrNoItem) {
+			return err
+		}
+	}
+	return nil
+}
