@@ -15,17 +15,21 @@ import (
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
-// QueueOptions are options for NewQueue. The zero value is ready to use. Consumers use
-// MaxAttempts, Backoff, TTL, AtOnce, PerSecond and TimeLimit; enqueues use the other fields. All
+// QueueOptions are options for NewQueue. The zero value is ready to use. Enqueues use
+// Strict, Bound and Window; consumers use the other fields. All
 // processes should give a queue the same options.
 type QueueOptions struct {
 	// MaxAttempts is how often an item is handled before it goes to the dead letters. If zero,
 	// 10; if negative, there is no limit. If a process dies while it has an item, that counts
 	// as an attempt, even if no handler had begun.
+	//
+	// An item whose consumers have died twice may be what kills them. So, unless MaxAttempts is 1 or 2, a
+	// consumer first settles all that it has, then takes that item, and takes no other beside it.
 	MaxAttempts int
 
 	// Backoff is the pause after an item's first failure. It doubles with each failure, up to
-	// 10 minutes. If zero, one second.
+	// 10 minutes. Up to a quarter may be added at random, so that items which failed together do not
+	// come back together. If zero, one second.
 	Backoff time.Duration
 
 	// TTL of the consumer's lease: how long a crashed process keeps the items that it had
@@ -68,6 +72,18 @@ type QueueOptions struct {
 	// TimeLimit is how long a handler, or a caller of Receive, may have an item. Then the item is
 	// taken from it as by Queue.Break, and comes again after the Backoff. If zero, there is no limit.
 	TimeLimit time.Duration
+
+	// RecoverPanics turns a panic in a handler of Consume into that handler's error, and logs its stack.
+	// If false, the panic ends the program. A panic on another goroutine always does.
+	RecoverPanics bool
+
+	// RetryUndecodable lets an item whose value is not a T fail like any other, with Backoff and MaxAttempts, so
+	// that a newer build can get it. Later items of its key wait. If false, it is a dead letter at once.
+	RetryUndecodable bool
+
+	// MaxDead is how many dead letters are kept. A consumer drops older ones within seconds, as by Drop, and
+	// QueueInfo.Dropped counts them. One that other items wait for stays. If zero, all are kept.
+	MaxDead int
 }
 
 const (
@@ -135,6 +151,9 @@ func newQueue(c *Client, kind *session.Kind, name string, opts ...QueueOptions) 
 	}
 	if q.err == nil && o.TimeLimit < 0 {
 		q.err = optionError(fmt.Sprintf("queue %q: a time limit of %v", name, o.TimeLimit), "a time cannot be negative", "leave it out for none")
+	}
+	if q.err == nil && o.MaxDead < 0 {
+		q.err = optionError(fmt.Sprintf("queue %q: a bound of %d dead letters", name, o.MaxDead), "a count cannot be negative", "leave it out to keep all")
 	}
 	if q.err == nil {
 		q.err = QueueLimits{AtOnce: o.AtOnce, PerSecond: o.PerSecond}.check(name)

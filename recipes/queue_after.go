@@ -174,27 +174,32 @@ func (q *queue) allDone(ids []string) (ifs []clientv3.Cmp) {
 // followers returns a backlog that has all followers of the queue. Their IDs have the mark of
 // delayed items, so it need not read the values of the others.
 func (q *queue) followers(ctx context.Context) (b *backlog.Backlog, err error) {
-	err = q.ask(ctx, func(ctx context.Context) error {
-		kvs, rev, err := q.c.engine.Snapshot(ctx, q.itemKey(""), clientv3.WithKeysOnly())
-		if err != nil {
-			return err
-		}
-		var keys []string
-		for _, kv := range kvs {
-			id, _ := q.idOf(kv)
-			if o, _ := backlog.OrderOf(id); o.Delayed {
-				keys = append(keys, string(kv.Key))
-			}
-		}
-		if len(keys) > mostSingly {
-			kvs, _, err = q.c.engine.Snapshot(ctx, q.itemKey(""))
-		} else {
-			kvs, err = q.c.engine.Values(ctx, keys, rev)
-		}
-		b = q.backlogOf(kvs)
+	err = q.ask(ctx, func(ctx context.Context) (err error) {
+		b, err = q.readFollowers(ctx)
 		return err
 	})
 	return b, err
+}
+
+// readFollowers is one try of followers.
+func (q *queue) readFollowers(ctx context.Context) (*backlog.Backlog, error) {
+	kvs, rev, err := q.c.engine.Snapshot(ctx, q.itemKey(""), clientv3.WithKeysOnly())
+	if err != nil {
+		return nil, err
+	}
+	var keys []string
+	for _, kv := range kvs {
+		id, _ := q.idOf(kv)
+		if o, _ := backlog.OrderOf(id); o.Delayed {
+			keys = append(keys, string(kv.Key))
+		}
+	}
+	if len(keys) > mostSingly {
+		kvs, _, err = q.c.engine.Snapshot(ctx, q.itemKey(""))
+	} else {
+		kvs, err = q.c.engine.Values(ctx, keys, rev)
+	}
+	return q.backlogOf(kvs), err
 }
 
 // dependents returns the edits that remove all items that wait for the item id, in a safe order.

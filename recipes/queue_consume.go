@@ -341,7 +341,8 @@ type Delivery[T any] struct {
 // may get the item then. A result after that settles the item only if it is nil or a Reject,
 // and in time. Any other error gives the item back, and the attempt does not count. Consume returns
 // when all calls of handle have returned; Client.Close waits for them. A panic in handle ends the
-// program, as on any goroutine.
+// program, unless QueueOptions.RecoverPanics is set. An item whose value is not a T goes to the dead
+// letters, unless QueueOptions.RetryUndecodable is set.
 //
 // Break and QueueOptions.TimeLimit end the context too. No result counts after that. Options.Drain
 // lets running handlers finish after ctx has ended.
@@ -349,7 +350,10 @@ type Delivery[T any] struct {
 // A single process with n = 1 gets the items in order: by priority, then by commit. With more,
 // they begin in about that order.
 func (q *Queue[T]) Consume(ctx context.Context, n int, handle func(ctx context.Context, d *Delivery[T]) error) error {
-	return q.q.consume(ctx, n, func(ctx context.Context, t *delivery) ([]clientv3.Op, error) {
+	return q.q.consume(ctx, n, func(ctx context.Context, t *delivery) (_ []clientv3.Op, err error) {
+		if q.q.opt.RecoverPanics {
+			defer q.q.c.Recover("queue", q.q.shown(), &err)
+		}
 		d, err := typedDelivery[T](t)
 		if err != nil {
 			return nil, err
@@ -369,7 +373,8 @@ func Reject(reason string) error { return backlog.Never(reason) }
 
 // Receive waits for items and returns up to n of them. Settle each by Delivery.Settle. An item
 // that is never settled stays with this process while that lives. An item that cannot be
-// decoded as T goes to the dead letters.
+// decoded as T goes to the dead letters, unless QueueOptions.RetryUndecodable is set. Do not keep
+// items while you wait for more: some items are given out only alone; see QueueOptions.MaxAttempts.
 func (q *Queue[T]) Receive(ctx context.Context, n int) ([]*Delivery[T], error) {
 	var ds []*Delivery[T]
 	err := q.q.receive(ctx, n, func(t *delivery) error {
@@ -384,6 +389,9 @@ func (q *Queue[T]) Receive(ctx context.Context, n int) ([]*Delivery[T], error) {
 
 func typedDelivery[T any](t *delivery) (*Delivery[T], error) {
 	it, err := itemOf[T](t.id, t.state, t.label, t.payload)
+	if err != nil && t.k.of.opt.RetryUndecodable {
+		return nil, err
+	}
 	if err != nil {
 		return nil, Reject(err.Error())
 	}

@@ -45,6 +45,7 @@ type consumer struct {
 	settling sync.WaitGroup // verdicts under way
 
 	delivering sync.WaitGroup // calls of Receive that may have items to give back
+	trimDue    chan struct{}  // signals that there may be too many dead letters; nil without MaxDead
 
 	// guarded by q.mu
 	limiter backlog.Limiter
@@ -52,6 +53,8 @@ type consumer struct {
 	ahead   int             // items to take beyond what callers wait for
 	idle    session.Instant // since when items wait for a caller; 0 if none do
 	over    bool            // nothing is taken or handed out any more
+
+	lastFailure time.Time // when an item last got a back-off; guarded by q.mu
 }
 
 // A caller waits for items.
@@ -69,6 +72,7 @@ func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
 	}
 	k := &consumer{c: q.c, of: q, q: q.c.openQueue(q.kind, q.name), held: h}
 	k.share = backlog.NewShare(h.Key()[len(k.q.waitQueue.Root):])
+	k.share.Isolates = q.opt.MaxAttempts < 0 || q.opt.MaxAttempts > backlog.SuspectDeaths
 	k.seen = q.c.observer.Handlers(observe.Items, q.shown(), q.opt.TTL)
 	k.limiter = backlog.NewLimiter(backlog.Limits{PerSecond: q.opt.PerSecond, AtOnce: q.opt.AtOnce}, q.c.engine.Clock.Now())
 	k.ctx, k.stop = context.WithCancel(h.ctx)
@@ -76,6 +80,11 @@ func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
 	k.q.consumers[k.share.ID] = k
 	k.q.backlog.Shares[k.share.ID] = k.share
 	k.q.mu.Unlock()
+	if q.opt.MaxDead > 0 {
+		k.trimDue = make(chan struct{}, 1)
+		wait.Poke(k.trimDue)
+		k.taking.Go(k.boundDead)
+	}
 	k.taking.Go(k.take)
 	return k, nil
 }
@@ -113,6 +122,7 @@ func (k *consumer) leave() {
 	k.awaitAsked()
 	k.giveBack()
 	k.settling.Wait()
+	k.lastTrim()
 	k.seen.Close()
 	k.q.mu.Lock()
 	delete(k.q.consumers, k.share.ID)
@@ -235,6 +245,7 @@ func (k *consumer) askFor(it *backlog.Item) ask {
 	key := k.of.itemBytes(it.ID)
 	was, _, _ := it.Read()
 	s := backlog.State{Version: backlog.Version, Owner: k.share.ID, Attempt: was.Attempt + 1, Taken: time.Now().UnixMilli(), Slot: was.Slot, Why: was.Why}
+	s.Deaths = it.Deaths()
 	after, rested := k.of.allDone(it.After()), []byte(nil)
 	if after != nil {
 		s.Why, rested = "", backlog.Restated(it.Value, was.Rested())

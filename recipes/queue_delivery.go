@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -103,6 +104,7 @@ func (t *delivery) ops(v backlog.Verdict) []clientv3.Op {
 	}
 	if v.Fate == backlog.Back {
 		s.Slot = t.state.Slot
+		s.Deaths = t.state.Deaths
 		s.Lasting(v.Delay)
 		return []clientv3.Op{clientv3.OpPut(t.k.of.itemKey(t.id), backlog.WithState(t.value, s))}
 	}
@@ -135,6 +137,9 @@ func (t *delivery) end(v backlog.Verdict, more []clientv3.Op, done func(error)) 
 	k.q.mu.Lock()
 	first, broken := !t.asked, t.broken
 	t.asked = broken == nil
+	if v.BacksOff() && k.failsWithOthersLocked() {
+		v.Delay = backlog.Spread(v.Delay, rand.Float64())
+	}
 	k.q.mu.Unlock()
 	k.seen.End(&t.work, cmp.Or(broken, failureOf(v)))
 	if broken != nil {
@@ -170,6 +175,14 @@ func (t *delivery) end(v backlog.Verdict, more []clientv3.Op, done func(error)) 
 	}
 }
 
+// failsWithOthersLocked notes a failure. It reports whether another item may have failed in the last second, at
+// this consumer or at another.
+func (k *consumer) failsWithOthersLocked() bool {
+	recent := time.Since(k.lastFailure) < time.Second
+	k.lastFailure = time.Now()
+	return recent || len(k.q.backlog.Consumers) > 1
+}
+
 // tell counts a verdict that was stored, and tells of a failure. After an error that does not end the delivery, the
 // verdict is sent again and told then.
 func (t *delivery) tell(v backlog.Verdict, err error) {
@@ -180,6 +193,7 @@ func (t *delivery) tell(v backlog.Verdict, err error) {
 	switch {
 	case result == observe.Dead && err == nil:
 		t.k.c.observer.Warn(seen.Event(&t.work, "dead", "is given up", v.Why))
+		wait.Poke(t.k.trimDue)
 	case failureOf(v) != nil && !t.quiet && (err == nil || errors.Is(err, ErrLost)):
 		t.k.c.observer.Warn(seen.Event(&t.work, "failed", "has failed", v.Why))
 	}
@@ -215,7 +229,7 @@ func (k *consumer) carryOut(t *delivery, v backlog.Verdict, more []clientv3.Op) 
 		switch try++; {
 		case err == nil, errors.Is(err, errBroken), errors.Is(err, errOverTime): // takeBack tells of these
 		case errors.Is(err, ErrLost), errors.Is(err, ErrUnknownOutcome) && !session.Refused(err), errors.Is(err, ErrClosed):
-			k.c.engine.Log.Warn("an item may be delivered again", "queue", k.of.name, "item", t.id, "error", err)
+			k.warnUnsettled(t, v, err)
 		case len(more) > 0 && !session.NoSpace(err):
 			v, more = backlog.Judge(err, t.state.Attempt, false, k.of.retries()), nil
 			t.end(v, nil, done)
@@ -224,6 +238,7 @@ func (k *consumer) carryOut(t *delivery, v backlog.Verdict, more []clientv3.Op) 
 			if wait.Pause(k.ctx, try) {
 				t.end(v, more, done)
 			} else {
+				k.warnUnsettled(t, v, err)
 				k.settling.Done() // the presence goes, and the delivery with it
 			}
 		}):
@@ -232,6 +247,16 @@ func (k *consumer) carryOut(t *delivery, v backlog.Verdict, more []clientv3.Op) 
 		k.settling.Done()
 	}
 	t.end(v, more, done)
+}
+
+// warnUnsettled logs that a verdict may not be stored.
+func (k *consumer) warnUnsettled(t *delivery, v backlog.Verdict, err error) {
+	attrs := []any{"queue", k.of.name, "item", t.id, "error", err}
+	if v.Fate == backlog.Done && k.c.engine.LostMajority() {
+		attrs = append(attrs, "why", "its handler has finished, but no majority was there to store that, as when all machines are stopped at once",
+			"do", "before you stop all machines, pause the queue, and wait until no item is taken")
+	}
+	k.c.engine.Log.Warn("an item may be delivered again", attrs...)
 }
 
 func (q *queue) retries() backlog.Retries {

@@ -20,6 +20,9 @@ import (
 // enqueued with that ItemOptions.ID. The error wraps ErrNoItem if there is none, and ErrTaken
 // if a consumer has one.
 //
+// The ID stays taken for the rest of its QueueOptions.Window: an enqueue with the same ID returns no
+// error, but Receipt.Duplicate, and adds no item. Give a replacement another ID, as the example does.
+//
 // Remove also removes all items that wait for it, directly or through others (ItemOptions.After).
 // Those go first. So if it fails half way, some of them are gone, and the rest still wait. An item
 // that is enqueued meanwhile treats a removed item as done; for later ones see ItemOptions.After.

@@ -26,7 +26,7 @@ func ExampleQueue_Enqueue() {
 }
 
 func ExampleQueue_Consume() {
-	mails := recipes.NewQueue[Mail](client, "mails")
+	mails := recipes.NewQueue[Mail](client, "mails", recipes.QueueOptions{RecoverPanics: true, RetryUndecodable: true, MaxDead: 1000})
 	err := mails.Consume(context.Background(), 4, func(ctx context.Context, d *recipes.Delivery[Mail]) error {
 		switch {
 		case d.Value.To == "":
@@ -39,6 +39,20 @@ func ExampleQueue_Consume() {
 	})
 	if !errors.Is(err, recipes.ErrClosed) {
 		log.Print(err)
+	}
+}
+
+// A reminder moves with its booking. A removed ID stays taken, so the ID has the booking's version in it. The new
+// reminder comes first: a crash in between then loses none, and both steps may be repeated.
+func ExampleQueue_Remove() {
+	ctx := context.Background()
+	reminders := recipes.NewQueue[Mail](client, "reminders")
+	_, err := reminders.Enqueue(ctx, Mail{"a@example.org", "see you at nine"}, recipes.ItemOptions{ID: "booking-7/v2", Delay: time.Hour})
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := reminders.Remove(ctx, "booking-7/v1"); err != nil && !errors.Is(err, recipes.ErrNoItem) {
+		log.Print("the old reminder may be sent too: ", err)
 	}
 }
 

@@ -35,6 +35,7 @@ type QueueInfo struct {
 	Oldest    time.Time       `json:"oldest,omitzero"`   // when the longest-waiting ready item became ready, by its producer's clock; zero if there is none
 	Consumers []QueueConsumer `json:"consumers"`         // longest present first
 	Working   []TakenItem     `json:"working,omitempty"` // the items that consumers have, the longest taken first; up to 100
+	Dropped   int64           `json:"dropped,omitempty"` // dead letters that QueueOptions.MaxDead has dropped, until Queue.Delete
 }
 
 // A TakenItem is an item that a consumer has.
@@ -292,7 +293,13 @@ func (q *queue) fill(ctx context.Context, i QueueInfo) (_ QueueInfo, err error) 
 			return i, err
 		}
 	}
-	i.Dead, err = q.count(ctx, deadPart)
+	if i.Dead, err = q.count(ctx, deadPart); err != nil {
+		return i, err
+	}
+	err = q.ask(ctx, session.Bounded(func(ctx context.Context) (err error) {
+		i.Dropped, _, err = q.dropped(ctx)
+		return err
+	}))
 	return i, err
 }
 

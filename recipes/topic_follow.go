@@ -36,6 +36,15 @@ type SubscribeOptions struct {
 	// LockOptions.
 	TTL   time.Duration
 	Owner string
+
+	// RecoverPanics turns a panic in the handler of Subscribe into that handler's error, and logs its stack.
+	// If false, the panic ends the program. A panic on another goroutine always does.
+	RecoverPanics bool
+
+	// RetryUndecodable makes Subscribe give its name up at a value that is not a T, and queue again, so that a newer
+	// build can take over. Later messages wait, until that one is handled or the topic's limits drop it; see
+	// TopicOptions.Keep. If false, the message is skipped for good.
+	RetryUndecodable bool
 }
 
 // A Message is a value that was published in a topic.

@@ -28,12 +28,14 @@ const (
 type queues struct {
 	*app
 	jobs, strict, graph *recipes.Queue[string]
+	oldJobs             *recipes.Queue[oldPayload] // jobs, as the old build sees it
 	items               atomic.Int64
 }
 
 func newQueues(a *app) use {
-	o := recipes.QueueOptions{MaxAttempts: -1, Backoff: 50 * time.Millisecond, TTL: TTL}
+	o := recipes.QueueOptions{MaxAttempts: -1, Backoff: 50 * time.Millisecond, TTL: TTL, RecoverPanics: true, RetryUndecodable: true}
 	q := &queues{app: a, jobs: recipes.NewQueue[string](a.node, "jobs", o)}
+	q.oldJobs = recipes.NewQueue[oldPayload](a.node, "jobs", o)
 	limited := o
 	limited.AtOnce = 2 * handlers
 	q.graph = recipes.NewQueue[string](a.node, graphQueue, limited)
@@ -143,14 +145,15 @@ func (q *queues) receive(ctx context.Context, queue *recipes.Queue[string], name
 }
 
 // consume handles items, and does not learn whether they were settled in time. One in ten fails,
-// and comes again.
+// and comes again. It is of the old build, and panics at some items.
 func (q *queues) consume(ctx context.Context) {
-	err := q.jobs.Consume(ctx, handlers, func(ctx context.Context, d *recipes.Delivery[string]) error {
-		q.delivered("jobs", d)
+	err := q.oldJobs.Consume(ctx, handlers, func(ctx context.Context, d *recipes.Delivery[oldPayload]) error {
+		q.rec.Note(deliveryOf("jobs", d))
+		panicAtSome(string(d.Value), d.Attempt)
 		if rand.N(10) == 0 {
 			return errors.New("not this time")
 		}
-		q.rec.Note(history.Op{Kind: judge.Settle, Name: lane("jobs", d.Key), Item: d.Value, Fence: d.Fence(), Result: history.Unknown})
+		q.rec.Note(history.Op{Kind: judge.Settle, Name: lane("jobs", d.Key), Item: string(d.Value), Fence: d.Fence(), Result: history.Unknown})
 		return nil
 	})
 	if result, text := q.outcome(err); result == history.Wrong {
@@ -159,7 +162,11 @@ func (q *queues) consume(ctx context.Context) {
 }
 
 func (q *queues) delivered(name string, d *recipes.Delivery[string]) {
-	q.rec.Note(history.Op{Kind: judge.Deliver, Name: lane(name, d.Key), Item: d.Value, Fence: d.Fence(), N: int64(d.Attempt), Result: history.OK})
+	q.rec.Note(deliveryOf(name, d))
+}
+
+func deliveryOf[T ~string](name string, d *recipes.Delivery[T]) history.Op {
+	return history.Op{Kind: judge.Deliver, Name: lane(name, d.Key), Item: string(d.Value), Fence: d.Fence(), N: int64(d.Attempt), Result: history.OK}
 }
 
 // afterFaults empties all queues.

@@ -48,6 +48,7 @@ func (ts *topics) work(ctx context.Context) {
 	defer clients.Wait()
 	for _, t := range ts.all {
 		clients.Go(func() { ts.subscribe(ctx, t, true) })
+		clients.Go(func() { ts.subscribeOld(ctx, t) })
 		clients.Go(func() { ts.follow(ctx, t) })
 		clients.Go(func() {
 			r := rand.New(rand.NewPCG(ts.Seed, uint64(ts.Life)<<20+uint64(t.bound)))
@@ -94,8 +95,8 @@ func (ts *topics) publish(ctx context.Context, t topic, withID, effect bool) {
 	}
 }
 
-func (ts *topics) heard(t topic, client int, m *recipes.Message[string]) {
-	ts.rec.Note(history.Op{Kind: judge.Hear, Name: t.name, Client: client, Item: m.Value, Items: []string{m.ID, fmt.Sprint(m.Missed)}, N: m.Number, Fence: m.Fence(), Result: history.OK})
+func heard[T ~string](ts *topics, t topic, client int, m *recipes.Message[T]) {
+	ts.rec.Note(history.Op{Kind: judge.Hear, Name: t.name, Client: client, Item: string(m.Value), Items: []string{m.ID, fmt.Sprint(m.Missed)}, N: m.Number, Fence: m.Fence(), Result: history.OK})
 }
 
 // ended records an error that no fault explains.
@@ -111,7 +112,7 @@ func (ts *topics) follow(ctx context.Context, t topic) {
 			ts.ended(t, err)
 			return
 		}
-		ts.heard(t, 0, m)
+		heard(ts, t, 0, m)
 	}
 }
 
@@ -122,14 +123,17 @@ func (ts *topics) subscribe(ctx context.Context, t topic, slowly bool) {
 	var subscribers sync.WaitGroup
 	defer subscribers.Wait()
 	for client := 1; client <= topicSubscribers; client++ {
-		var o recipes.SubscribeOptions
+		o := recipes.SubscribeOptions{RecoverPanics: true}
 		if client == judge.TopicEffects {
 			o.Only = effectPath
 		}
 		subscribers.Go(func() {
 			ts.ended(t, t.Subscribe(ctx, fmt.Sprint("s", client), func(ctx context.Context, m *recipes.Message[string]) error {
 				if m.Attempt == 1 { // a full database refuses the effect
-					ts.heard(t, client, m)
+					heard(ts, t, client, m)
+				}
+				if slowly && client == judge.TopicEffects { // the effect shows that the message came again
+					panicAtSome(m.Value, m.Attempt)
 				}
 				if client == judge.TopicEffects {
 					m.OnAck(clientv3.OpPut(effectsOf(t)+m.Value, ""))
@@ -141,6 +145,16 @@ func (ts *topics) subscribe(ctx context.Context, t topic, slowly bool) {
 			}, o))
 		})
 	}
+}
+
+// subscribeOld stands in line for the last subscriber's name, as the old build.
+func (ts *topics) subscribeOld(ctx context.Context, t topic) {
+	const client = topicSubscribers
+	old := recipes.NewTopic[oldPayload](ts.node, t.name)
+	ts.ended(t, old.Subscribe(ctx, fmt.Sprint("s", client), func(_ context.Context, m *recipes.Message[oldPayload]) error {
+		heard(ts, t, client, m)
+		return nil
+	}, recipes.SubscribeOptions{RetryUndecodable: true}))
 }
 
 // afterFaults has all subscribers handle all messages, and reads the effects.

@@ -97,7 +97,7 @@ func run(ctx context.Context, builds []string) error {
 	}
 	defer c.Close(context.WithoutCancel(ctx))
 	// However many workers there are, four tasks run at the same time at most.
-	tasks := recipes.NewQueue[Task](c, "builds", recipes.QueueOptions{AtOnce: 4, TTL: 3 * time.Second})
+	tasks := recipes.NewQueue[Task](c, "builds", recipes.QueueOptions{AtOnce: 4, TTL: 3 * time.Second, RecoverPanics: true, RetryUndecodable: true, MaxDead: 1000})
 	for _, build := range builds {
 		if err := add(ctx, tasks, build); err != nil {
 			return err

@@ -37,7 +37,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer c.Close(context.Background())
-	return schedule.Run(ctx, c, "report", schedule.Every(5*time.Second), report)
+	return schedule.Run(ctx, c, "report", schedule.Every(5*time.Second), report, schedule.Options{RecoverPanics: true})
 }
 
 // report may be called again for a slot if its machine failed in the middle of it.

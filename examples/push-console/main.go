@@ -118,7 +118,7 @@ func work(ctx context.Context, c *recipes.Client, topic *recipes.Topic[string], 
 	if err != nil {
 		return err
 	}
-	o := recipes.SubscribeOptions{TTL: ttl, Since: time.Now().Add(-time.Minute)} // a new worker needs no old news
+	o := recipes.SubscribeOptions{TTL: ttl, RecoverPanics: true, RetryUndecodable: true, Since: time.Now().Add(-time.Minute)} // a new worker needs no old news
 	return topic.Subscribe(ctx, name, func(ctx context.Context, m *recipes.Message[string]) error {
 		log.Printf("message %d: %s", m.Number, m.Value)
 		for i := range devices {

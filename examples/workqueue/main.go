@@ -42,7 +42,7 @@ func add(ctx context.Context, s recipes.Source, urls ...string) error {
 // for a page whose worker died, or lost its lease. Its result is stored by the
 // transaction that takes the page out of the queue: once, whatever happens.
 func work(ctx context.Context, s recipes.Source, index func(context.Context, Page) (string, error)) error {
-	pages := recipes.NewQueue[Page](s, "pages")
+	pages := recipes.NewQueue[Page](s, "pages", recipes.QueueOptions{RecoverPanics: true, RetryUndecodable: true, MaxDead: 1000})
 	return pages.Consume(ctx, 4, func(ctx context.Context, d *recipes.Delivery[Page]) error {
 		words, err := index(ctx, d.Value)
 		if err != nil {

@@ -20,7 +20,7 @@ func ExampleRun() {
 	// In each process of the program. A schedule of a cron library can stand for Every.
 	err = schedule.Run(ctx, n, "report", schedule.Every(24*time.Hour), func(ctx context.Context, job *schedule.Job) error {
 		return report(ctx, job.Slot, job.Fence()) // for the slot, not for the time now
-	})
+	}, schedule.Options{RecoverPanics: true})
 	log.Print(err)
 }
 

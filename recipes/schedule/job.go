@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"math"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -15,8 +16,8 @@ import (
 func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 	due, triggered := d.Value.Slot, d.Value.Triggered
 	if !triggered {
-		if r.leftOut(ctx, due) {
-			return nil
+		if left, err := r.leftOut(ctx, due); left || err != nil {
+			return err
 		}
 		if over, err := r.overtaken(ctx, due); over || err != nil {
 			return err
@@ -25,7 +26,7 @@ func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 	last := lastRun{Version: 1, Slot: due, Triggered: triggered, By: r.c.Owner(), Began: r.now()}
 	r.tellBegin(ctx, d, last)
 	job := &Job{Slot: due, Attempt: d.Attempt, Triggered: triggered, d: d}
-	err := r.do(ctx, job)
+	err := r.call(ctx, job)
 	if err != nil && ctx.Err() != nil && !r.opt.Once {
 		return err
 	}
@@ -57,6 +58,13 @@ func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 	}
 	d.OnAck(notes()...)
 	return nil
+}
+
+func (r *runner) call(ctx context.Context, job *Job) (err error) {
+	if r.opt.RecoverPanics {
+		defer r.c.Recover("schedule", r.name, &err)
+	}
+	return r.do(ctx, job)
 }
 
 // tellBegin notes for List that a run is under way. The run does not depend on it.
@@ -96,30 +104,55 @@ func (r *runner) lastDue(ctx context.Context) (time.Time, error) {
 // leftOut reports whether a due time must be skipped: it is too late, or a later one waits in the queue. It asks the
 // queue for that, because a clock may be wrong. If due times come as fast as they are skipped, a later one always
 // waits. So the process runs the due time that was the newest when it began to skip.
-func (r *runner) leftOut(ctx context.Context, due time.Time) bool {
-	if r.opt.Late > 0 && r.now().Sub(due) > r.opt.Late {
-		return true
+// That choice ends with any run, since the run may have been long.
+//
+// leftOut asks until it has an answer, and returns an error only if ctx ends first.
+func (r *runner) leftOut(ctx context.Context, due time.Time) (bool, error) {
+	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
+		if r.opt.Late > 0 && r.now().Sub(due) > r.opt.Late {
+			return true, nil
+		}
+		if left, err := r.replaced(ctx, due); err == nil {
+			return left, nil
+		}
 	}
+	return false, context.Cause(ctx)
+}
+
+// replaced reports whether a later due time is run in the place of this one.
+func (r *runner) replaced(ctx context.Context, due time.Time) (bool, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.instead.IsZero() && time.Since(r.since) < near { // else another process has run it long ago
-		left := due.Before(r.instead)
-		if !left {
-			r.instead = time.Time{}
+		if due.Before(r.instead) {
+			return true, nil
 		}
-		return left
+		r.instead = time.Time{}
+		if lastRun, err := r.lastRevision(ctx); err != nil || lastRun == r.lastRun {
+			return false, err
+		}
 	}
 	r.instead, r.since = time.Time{}, time.Now()
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	its, err := r.queue(recipes.QueueOptions{}).Peek(ctx, 10)
-	if err != nil {
-		return false
-	}
+	its, err := r.queue(recipes.QueueOptions{}).Peek(ctx, math.MaxInt)
 	for _, it := range its {
 		if !it.Value.Triggered && it.Value.Slot.After(due) && it.Value.Slot.After(r.instead) {
 			r.instead = it.Value.Slot
 		}
 	}
-	return !r.instead.IsZero()
+	if r.instead.IsZero() {
+		return false, err
+	}
+	r.lastRun, err = r.lastRevision(ctx)
+	return true, err
+}
+
+// lastRevision returns a number that changes whenever a run begins or ends.
+func (r *runner) lastRevision(ctx context.Context) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	got, err := r.c.Etcd().Get(ctx, lastKey(r.name))
+	if err != nil || len(got.Kvs) == 0 {
+		return 0, err
+	}
+	return got.Kvs[0].ModRevision, nil
 }

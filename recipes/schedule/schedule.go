@@ -48,6 +48,10 @@ type Options struct {
 	// Logger is told of each run that failed, beside the logger of the node or client. It may be nil.
 	Logger *slog.Logger
 
+	// RecoverPanics turns a panic in the job into the job's error. The logger of the node or client gets its
+	// stack. If false, the panic ends the program. A panic on another goroutine always does.
+	RecoverPanics bool
+
 	now func() time.Time
 }
 
@@ -139,6 +143,7 @@ type runner struct {
 	mu      sync.Mutex
 	instead time.Time // the due time for which earlier ones are left out, or zero
 	since   time.Time // when that was decided
+	lastRun int64     // the revision of the key last at that time
 }
 
 func newRunner(c *recipes.Client, name string, when When, opts []Options) (*runner, error) {

@@ -350,6 +350,9 @@ func queueText(q recipes.QueueInfo, now time.Time) string {
 		fmt.Fprintf(&b, "%d waiting, ", q.Waiting)
 	}
 	fmt.Fprintf(&b, "%d taken, %d dead", q.Taken, q.Dead)
+	if q.Dropped > 0 {
+		fmt.Fprintf(&b, " (%d older ones dropped)", q.Dropped)
+	}
 	if q.Paused {
 		b.WriteString(", paused")
 	}

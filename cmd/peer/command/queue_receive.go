@@ -40,6 +40,7 @@ func receiveCommand(o Options) *cli.Command {
 			&cli.IntFlag{Name: "at-once", Usage: "let all consumers together work on at most `N` items at a time", DefaultText: "no limit"},
 			&cli.Float64Flag{Name: "per-second", Usage: "let all consumers together begin at most `N` items per second", DefaultText: "no limit"},
 			&cli.DurationFlag{Name: "time-limit", Usage: "stop CMD after `D`, and count the item as failed", DefaultText: "no limit"},
+			&cli.IntFlag{Name: "max-dead", Usage: "keep the latest `N` dead letters, and those that items wait for", DefaultText: "all"},
 			exactFlag(),
 			timeoutFlag("exit with 3 after waiting for `D`; 0 means no limit", 0),
 			ttlFlag("if this process dies, another consumer gets the item after `D` (at least 2s)"),
@@ -53,7 +54,7 @@ func runReceive(c *call) error {
 	if err != nil {
 		return err
 	}
-	o := recipes.QueueOptions{TTL: ttl, AtOnce: c.flags.Int("at-once"), PerSecond: c.flags.Float64("per-second"), TimeLimit: c.flags.Duration("time-limit")}
+	o := recipes.QueueOptions{TTL: ttl, AtOnce: c.flags.Int("at-once"), PerSecond: c.flags.Float64("per-second"), TimeLimit: c.flags.Duration("time-limit"), MaxDead: c.flags.Int("max-dead")}
 	if o.PerSecond > 0 && o.PerSecond < 1 && !c.flags.Bool("loop") {
 		return c.usage("--per-second below 1 needs --loop", "a new process does not know when work on the previous item began")
 	}

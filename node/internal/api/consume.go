@@ -96,13 +96,19 @@ func (hs *Holds) serveConsumer(w http.ResponseWriter, r *http.Request) {
 	most, o := 1, recipes.QueueOptions{Owner: hs.Caller(r)}
 	read := readLimits(&o.AtOnce, &o.PerSecond)
 	read["time_limit"] = func(v string) (err error) { o.TimeLimit, err = notNegative(v); return err }
+	read["max_dead"] = func(v string) (err error) {
+		if o.MaxDead, err = strconv.Atoi(v); err == nil && o.MaxDead < 0 {
+			err = errors.New("a count cannot be negative")
+		}
+		return err
+	}
 	read["max"] = func(v string) (err error) {
 		if most, err = strconv.Atoi(v); err == nil && (most < 1 || most > mostItems) {
 			err = fmt.Errorf("a caller may hold from 1 to %d items at a time", mostItems)
 		}
 		return err
 	}
-	err := parameters(r, "?max=5&at_once=10&per_second=2.5&time_limit=10m", read)
+	err := parameters(r, "?max=5&at_once=10&per_second=2.5&time_limit=10m&max_dead=1000", read)
 	if err != nil {
 		refuse(w, err)
 		return

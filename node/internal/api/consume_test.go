@@ -223,3 +223,26 @@ func TestItemsThroughFaults(t *testing.T) {
 		}
 	})
 }
+
+func TestMaxDead(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		h := serve(t, v.Recipes, 10)
+		defer h.stop()
+		q := recipes.NewQueue[int](v, "jobs")
+		if _, err := q.EnqueueAll(t.Context(), []int{1, 2, 3}); err != nil {
+			t.Fatal(err)
+		}
+		if code, text := h.ask("POST", "/v1/queues/jobs/consumers?max_dead=-1"); code != 400 {
+			t.Errorf("a negative bound: %d %s", code, text)
+		}
+		c := h.take("/v1/queues/jobs/consumers?max_dead=1")
+		for range 3 {
+			h.ask("POST", "/v1/holds/"+c.until("item").Hold+"/rejected?why=no")
+		}
+		time.Sleep(time.Second)
+		if i, err := q.Info(t.Context()); i.Dead != 1 || i.Dropped != 2 {
+			t.Errorf("%+v, %v", i, err)
+		}
+	})
+}

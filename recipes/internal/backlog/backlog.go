@@ -56,6 +56,7 @@ type Item struct {
 	seen   session.Instant // when it was enqueued, as far as this process knows
 	Due    session.Instant // cannot be taken before
 	Status status
+	deaths uint8           // see State.Deaths
 	Broken bool            // see State.Broken; it is not handed out
 	Sure   bool            // Choose found that it suits the consumer best
 	share  *Share          // of our consumer that asked for the item or has it; else nil
@@ -92,10 +93,11 @@ const (
 
 // A Presence is a living consumer of any process.
 type Presence struct {
-	id    string
-	Taken int // items that it has
-	Claim session.Entry
-	Lease clientv3.LeaseID
+	id       string
+	Taken    int // items that it has
+	suspects int // among those
+	Claim    session.Entry
+	Lease    clientv3.LeaseID
 }
 
 // A Share is what one consumer of this process has of the backlog.
@@ -105,6 +107,9 @@ type Share struct {
 	Idle  *btree.BTreeG[*Item] // taken and not handed out, in the order of delivery
 	Asked int                  // items that it has asked for
 	Out   int                  // items handed out and not settled
+
+	Isolates bool // it holds no other item beside a suspect
+	suspects int  // among the items that it has asked for
 }
 
 func NewShare(id string) *Share {
@@ -179,6 +184,7 @@ func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now session.Instant, since
 	b.lift(it)
 	it.Mod, it.Value, it.Owner, it.Due = kv.ModRevision, kv.Value, s.Owner, now+session.Instant(s.rest(since(s.At)))
 	it.since, it.Broken = max(l.Since, s.At+s.Delay), s.Broken
+	it.deaths = uint8(min(max(s.Deaths, 0), SuspectDeaths))
 	b.follow(it, s, l)
 	if p := b.Consumers[s.Owner]; p != nil {
 		it.Owner = p.id // one text for all that it has
@@ -291,6 +297,7 @@ func (b *Backlog) statusOf(it *Item, now session.Instant) status {
 func (b *Backlog) lay(it *Item, now session.Instant) {
 	it.Status = b.statusOf(it, now)
 	b.Count[it.Status]++
+	b.countSuspect(it, 1)
 	switch it.Status {
 	case Ready:
 		b.ready.ReplaceOrInsert(it)
@@ -313,6 +320,7 @@ func (b *Backlog) lay(it *Item, now session.Instant) {
 func (b *Backlog) lift(it *Item) {
 	if it.Status != nowhere {
 		b.Count[it.Status]--
+		b.countSuspect(it, -1)
 	}
 	switch it.Status {
 	case Ready:

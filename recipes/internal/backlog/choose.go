@@ -28,6 +28,9 @@ func (b *Backlog) Choose(s *Share, n int, now session.Instant, leave time.Durati
 	if b.Paused || n <= 0 {
 		return nil, 0
 	}
+	if b.holdsSuspect(s) {
+		return nil, 0
+	}
 	var left []*Item // left to others for long enough
 	looked := 0
 	if first, ok := b.Delayed.Min(); ok {
@@ -39,6 +42,7 @@ func (b *Backlog) Choose(s *Share, n int, now session.Instant, leave time.Durati
 			it.left = max(now, 1)
 		}
 		switch since := time.Duration(now - it.left); {
+		case !suits && b.leavesSuspect(s, it, since):
 		case suits || since >= leave*longer:
 			it.Sure = suits
 			its = append(its, it)
@@ -52,6 +56,7 @@ func (b *Backlog) Choose(s *Share, n int, now session.Instant, leave time.Durati
 		return len(its) < n && looked < mostLooked
 	})
 	its = append(its, left[:min(n-len(its), len(left))]...)
+	its = b.isolate(s, its)
 	for _, it := range its {
 		b.lift(it)
 		it.share = s

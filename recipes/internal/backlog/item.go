@@ -29,6 +29,7 @@ type State struct {
 	Why     string `json:"why,omitempty"`     // why it came back or died
 	Broken  bool   `json:"broken,omitempty"`  // its owner has taken it from the handler, and waits for that to let go
 	Rests   int    `json:"rests,omitempty"`   // of a follower: how often in a row its delivery was refused
+	Deaths  int    `json:"deaths,omitempty"`  // how many of its earlier owners vanished while they had it, up to SuspectDeaths
 }
 
 // Label is the part of an item that never changes.

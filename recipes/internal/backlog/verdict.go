@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/quorate/quorate/recipes/internal/session"
 )
 
 // A Verdict says what happens to an item after its handler has returned.
@@ -62,6 +64,17 @@ func backoff(attempt int, o Retries) time.Duration {
 		d *= 2
 	}
 	return min(d, most)
+}
+
+// BacksOff reports whether the delay is the pause after a failure, and not one that the handler has asked for.
+func (v Verdict) BacksOff() bool { return v.Fate == Back && !v.Uncounted }
+
+// Spread lengthens a back-off by up to a quarter, according to chance, which is from 0 to 1.
+func Spread(pause time.Duration, chance float64) time.Duration {
+	if pause >= session.Longest {
+		return pause
+	}
+	return pause + time.Duration(chance*float64(pause/4))
 }
 
 func shorten(s string) string { return strings.ToValidUTF8(s[:min(len(s), mostWhy)], "") }

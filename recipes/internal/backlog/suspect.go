@@ -1,0 +1,71 @@
+package backlog
+
+import (
+	"slices"
+	"time"
+)
+
+// A suspect is an item that may kill the process that handles it. Each death costs all items of that process an
+// attempt. So a consumer holds a suspect alone, and the items that were only beside it get through.
+const (
+	SuspectDeaths = 2 // deaths of its consumers that make an item a suspect
+
+	suspectCourtesy = time.Minute // how long a busy consumer leaves a suspect to the consumer that it suits best
+)
+
+// Deaths returns how many consumers vanished while they had the item, up to SuspectDeaths.
+func (it *Item) Deaths() int {
+	if ownerVanished := it.Owner != "" && it.Status != Taken; ownerVanished {
+		return min(int(it.deaths)+1, SuspectDeaths)
+	}
+	return int(it.deaths)
+}
+
+func (it *Item) suspect() bool { return it.Deaths() >= SuspectDeaths }
+
+// countSuspect adds n to the suspects of the consumer that has the item, or has asked for it.
+func (b *Backlog) countSuspect(it *Item, n int) {
+	switch {
+	case !it.suspect():
+	case it.Status == Asked:
+		it.share.suspects += n
+	case it.Status == Taken:
+		b.Consumers[it.Owner].suspects += n
+	}
+}
+
+// holds returns how many items s has or has asked for, and how many of those are suspects.
+func (b *Backlog) holds(s *Share) (items, suspects int) {
+	if p := b.Consumers[s.ID]; p != nil {
+		return s.Asked + p.Taken, s.suspects + p.suspects
+	}
+	return s.Asked, s.suspects
+}
+
+func (b *Backlog) holdsSuspect(s *Share) bool {
+	_, suspects := b.holds(s)
+	return s.Isolates && suspects > 0
+}
+
+// leavesSuspect reports whether s passes over an item that suits another consumer, and that has waited for that
+// long. So at first only one consumer stops its work for a suspect.
+func (b *Backlog) leavesSuspect(s *Share, it *Item, waited time.Duration) bool {
+	if !s.Isolates || !it.suspect() {
+		return false
+	}
+	held, _ := b.holds(s)
+	return held > 0 && waited < suspectCourtesy
+}
+
+// isolate returns those of the chosen items that s may ask for. It takes nothing from behind a suspect, since a
+// consumer that is never empty could never take the suspect.
+func (b *Backlog) isolate(s *Share, chosen []*Item) []*Item {
+	first := slices.IndexFunc(chosen, (*Item).suspect)
+	if !s.Isolates || first < 0 {
+		return chosen
+	}
+	if held, _ := b.holds(s); first == 0 && held == 0 {
+		return chosen[:1]
+	}
+	return chosen[:first]
+}

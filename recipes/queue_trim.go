@@ -1,0 +1,127 @@
+package recipes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/recipes/internal/session"
+)
+
+const (
+	droppedPart = "dropped" // the key that counts the dead letters which MaxDead has dropped, in decimal
+
+	mostDropped   = 50                     // dead letters of one transaction; each has up to two keys
+	deadTrimPause = 250 * time.Millisecond // between two trims, since each reads all keys of the queue
+)
+
+var errDeadMoved = errors.New("another process has changed the dead letters")
+
+// boundDead keeps QueueOptions.MaxDead while the consumer takes items.
+func (k *consumer) boundDead() {
+	for {
+		select {
+		case <-k.trimDue:
+		case <-k.ctx.Done():
+			return
+		}
+		k.trim(k.ctx, session.TryTimeout)
+		if !wait.Sleep(k.ctx, deadTrimPause) {
+			return
+		}
+	}
+}
+
+// lastTrim is for programs that end right after they have made a dead letter. It also works while the client closes.
+func (k *consumer) lastTrim() {
+	if len(k.trimDue) > 0 {
+		k.trim(k.held.s.Gone, lastAnswers)
+	}
+}
+
+// trim tries trimDead once. After a failure another trim is due.
+func (k *consumer) trim(ctx context.Context, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if err := k.of.trimDead(ctx); err != nil {
+		k.c.engine.Log.Debug("old dead letters are not dropped yet", "queue", k.of.name, "error", err)
+		wait.Poke(k.trimDue)
+	}
+}
+
+// trimDead drops all dead letters but the latest MaxDead, and those that items wait for. It repeats no request, so
+// that it never acts on an old list of the waiting items.
+func (q *queue) trimDead(ctx context.Context) error {
+	dead, _, err := q.c.engine.Snapshot(ctx, q.deadKey(""), clientv3.WithKeysOnly())
+	if err != nil || len(dead) <= q.opt.MaxDead {
+		return err
+	}
+	waiting, err := q.readFollowers(ctx)
+	if err != nil {
+		return err
+	}
+	slices.SortStableFunc(dead, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.ModRevision, b.ModRevision) })
+	old := slices.DeleteFunc(dead[:len(dead)-q.opt.MaxDead], func(kv *mvccpb.KeyValue) bool {
+		return waiting.Awaited(string(kv.Key[len(q.deadKey("")):]))
+	})
+	for some := range slices.Chunk(old, mostDropped) {
+		if err := q.dropCounted(ctx, some); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// dropCounted deletes the dead letters with these keys, and counts them in the same transaction.
+func (q *queue) dropCounted(ctx context.Context, dead []*mvccpb.KeyValue) error {
+	count, mod, err := q.dropped(ctx)
+	if err != nil {
+		return err
+	}
+	ifs := []clientv3.Cmp{unchanged([]byte(q.prefix+droppedPart), mod)}
+	var keys []string
+	for _, kv := range dead {
+		keys = append(keys, string(kv.Key))
+		ifs = append(ifs, unchanged(kv.Key, kv.ModRevision)) // a requeued item needs its payload
+	}
+	whole, err := q.c.engine.Values(ctx, keys, 0)
+	var ops []clientv3.Op
+	var gone []edit
+	for _, kv := range whole {
+		if it := q.deadItem(kv); it != nil {
+			ops = append(ops, q.deadDeletion(kv, it)...)
+			gone = append(gone, edit{item: it})
+		}
+	}
+	if err != nil || len(gone) == 0 {
+		return err
+	}
+	ops = append(ops, clientv3.OpPut(q.prefix+droppedPart, strconv.FormatInt(count+int64(len(gone)), 10)))
+	r, err := q.c.engine.Etcd.Txn(space.Reserve(ctx)).If(ifs...).Then(ops...).Commit()
+	if err != nil {
+		return err
+	}
+	if !r.Succeeded {
+		return errDeadMoved
+	}
+	q.noteRemoved(ctx, gone)
+	return nil
+}
+
+// dropped reads the count of dropped dead letters, and the revision of its key.
+func (q *queue) dropped(ctx context.Context) (count, mod int64, err error) {
+	r, err := q.c.engine.Etcd.Get(ctx, q.prefix+droppedPart)
+	if err != nil || len(r.Kvs) == 0 {
+		return 0, 0, err
+	}
+	count, _ = strconv.ParseInt(string(r.Kvs[0].Value), 10, 64) // any other value counts as 0
+	return count, r.Kvs[0].ModRevision, nil
+}
