@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/quorate/quorate/internal/bounds"
 )
 
 // gRPC collects a request before any interceptor sees it, and its flow control bounds only each stream. So the
@@ -43,7 +45,8 @@ func (s *share) free() { s.add(-s.own, 0) }
 
 type countingListener struct {
 	net.Listener
-	total *atomic.Int64
+	total     *atomic.Int64
+	announced *bounds.Budget // see mostAnnounced
 }
 
 func (l countingListener) Accept() (net.Conn, error) {
@@ -52,12 +55,13 @@ func (l countingListener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	const preface = 24 // bytes before a client's first frame
-	return &countingConn{Conn: c, held: share{total: l.total}, in: frames{left: preface}, streams: map[uint32]*request{}}, nil
+	return &countingConn{Conn: c, announced: l.announced, held: share{total: l.total}, in: frames{left: preface}, streams: map[uint32]*request{}}, nil
 }
 
 // A countingConn follows the HTTP/2 frames of a connection, and counts the requests that have arrived in part.
 type countingConn struct {
 	net.Conn
+	announced *bounds.Budget
 
 	mu      sync.Mutex
 	in, out frames
@@ -70,6 +74,9 @@ type request struct {
 	head  []byte // a flag and the length, in five bytes
 	left  int    // bytes of it that have not come
 	bytes int64  // what is counted for it
+
+	announced int64  // what it has of mostAnnounced
+	overwrite []byte // the rest of the stub that replaces it
 }
 
 // frames cuts one direction of a connection into frames.
@@ -151,7 +158,9 @@ func (c *countingConn) Write(b []byte) (int, error) {
 
 func (c *countingConn) Close() error {
 	c.mu.Lock()
-	c.held.free()
+	for _, r := range c.streams {
+		c.release(r)
+	}
 	c.streams = nil
 	c.mu.Unlock()
 	return c.Conn.Close()
@@ -171,7 +180,7 @@ func (c *countingConn) opens(stream uint32) {
 
 func (c *countingConn) ends(stream uint32) {
 	if r := c.streams[stream]; r != nil {
-		c.count(r, -r.bytes)
+		c.release(r)
 		delete(c.streams, stream)
 	}
 }
@@ -180,15 +189,20 @@ func (c *countingConn) data(stream uint32, b []byte) {
 	for r := c.streams[stream]; r != nil && len(b) > 0; {
 		n := min(len(b), r.left)
 		if r.left -= n; len(r.head) < 5 {
-			n = min(len(b), 5-len(r.head))
-			if r.head = append(r.head, b[:n]...); len(r.head) == 5 {
+			n = 1
+			r.head = append(r.head, b[0])
+			switch len(r.head) {
+			case sizeByte + 1:
+				c.announce(r)
+			case 5:
 				r.left = int(min(binary.BigEndian.Uint32(r.head[1:]), 1<<30))
 			}
 		}
+		r.overwrite = r.overwrite[copy(b[:n], r.overwrite):]
 		c.count(r, int64(n))
 		if b = b[n:]; len(r.head) == 5 && r.left == 0 { // the other bounds apply from here on
 			r.head = r.head[:0]
-			c.count(r, -r.bytes)
+			c.release(r)
 		}
 	}
 }

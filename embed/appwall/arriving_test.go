@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/iotest"
+
+	"github.com/quorate/quorate/internal/bounds"
 )
 
 // wire is a connection that has received some bytes, and its listener.
@@ -27,7 +29,7 @@ func (w wire) Accept() (net.Conn, error)   { return w, nil }
 func (w wire) Addr() net.Addr              { return nil }
 
 func received(total *atomic.Int64, in io.Reader) (net.Conn, error) {
-	c, _ := countingListener{wire{Reader: io.MultiReader(bytes.NewReader(make([]byte, 24)), in)}, total}.Accept()
+	c, _ := countingListener{wire{Reader: io.MultiReader(bytes.NewReader(make([]byte, 24)), in)}, total, new(bounds.Budget)}.Accept()
 	_, err := io.Copy(io.Discard, c)
 	return c, err
 }

@@ -37,7 +37,8 @@ type memory struct {
 	calls   bounds.Budget
 	unsent  bounds.Budget
 
-	arriving, unread atomic.Int64 // see mostArriving and mostUnread
+	arriving, unread atomic.Int64  // see mostArriving and mostUnread
+	announced        bounds.Budget // see mostAnnounced
 
 	// Reads that need no majority must not wait behind reads that need one. No read may wait behind a slow caller.
 	local, agreed, streamed, json bounds.Budget
@@ -163,6 +164,14 @@ func (c knownFields) Marshal(v any) (mem.BufferSlice, error) {
 type boundedStream struct {
 	grpc.ServerStream
 	w *World
+}
+
+func (s boundedStream) RecvMsg(m any) error {
+	err := s.ServerStream.RecvMsg(m)
+	if wasCrowdedOut(m) {
+		return rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	return err
 }
 
 func (s boundedStream) SendMsg(m any) error {

@@ -175,7 +175,9 @@ func New(cfg Config) (*World, error) {
 
 // Serve answers gRPC on l, until l or the World is closed.
 func (w *World) Serve(l net.Listener) {
-	w.work.Go(func() { w.server.Serve(countingListener{listen.Until(w.life, l), &w.memory.arriving}) })
+	w.work.Go(func() {
+		w.server.Serve(countingListener{listen.Until(w.life, l), &w.memory.arriving, &w.memory.announced})
+	})
 }
 
 // Client returns an etcd client that sees only the application's keys. It ends when the World is closed.
@@ -200,6 +202,10 @@ func (c knownFields) Unmarshal(data mem.BufferSlice, v any) error {
 	}
 	buf := data.MaterializeToBuffer(mem.DefaultBufferPool())
 	defer buf.Free()
+	if isStub(buf) {
+		m.ProtoReflect().SetUnknown(refusalMark)
+		return nil
+	}
 	return proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(buf.ReadOnlyData(), m)
 }
 
@@ -208,6 +214,9 @@ func (c knownFields) Unmarshal(data mem.BufferSlice, v any) error {
 func (w *World) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (_ any, err error) {
 	ended := w.calls.begin("unary", info.FullMethod)
 	defer func() { ended(err) }()
+	if wasCrowdedOut(req) {
+		return nil, rpctypes.ErrGRPCRequestTooManyRequests
+	}
 	if err := w.enter(ctx, info.FullMethod); err != nil {
 		return nil, err
 	}

@@ -82,7 +82,7 @@ var limits = []limit{
 	{"embed/appwall mostCalls", plainNumber, "application: calls in progress on one node", "`ErrBusy`", nil},
 	{"embed/appwall mostLeases", plainNumber, "application: leases", "a grant is refused", nil},
 	{"embed/appwall mostAnswers", inBytes, "application: answers that are being read, and again those not sent yet", "further calls wait", nil},
-	{"embed/appwall mostArriving", inBytes, "application: requests that have arrived in part", "a connection that adds much is closed", nil},
+	{"embed/appwall mostArriving", inBytes, "application: requests that have arrived in part", "large gRPC requests get `ErrBusy` before that; a connection that still adds much is closed", nil},
 	{"embed/appwall mostUnread", inBytes, "application: JSON answers that are not read", "the connection of a further large one is closed", nil},
 	{"embed/appwall mostTries", plainNumber, "application: passwords from one address that wait", "etcd's \"too many requests\"", nil},
 	{"node/internal/appport maxConns", plainNumber, "application: connections to its port", "a further one is refused", nil},

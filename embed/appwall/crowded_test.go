@@ -1,0 +1,86 @@
+package appwall
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"slices"
+	"testing"
+	"testing/iotest"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/listen"
+)
+
+// The stub replaces a request wherever frames and reads cut it, and a closed connection frees its room.
+func TestStub(t *testing.T) {
+	var m memory
+	m.announced.Try(mostAnnounced-3<<16, mostAnnounced)
+	first := slices.Concat(make([]byte, 24), frame(frameHeaders, 0, 1), frame(frameData, 0, 1, 0, 0, 1, 2, 3, 4), frame(frameHeaders, 0, 3))
+	sent := slices.Concat(first, frame(frameData, 0, 3, 0, 0, 1, 2), frame(frameData, 0, 3, 3, 4, 5))
+	want := slices.Concat(first, frame(frameData, 0, 3, 0, 0, 0, 0), frame(frameData, 0, 3, 1, 0, 5))
+	for _, in := range []io.Reader{bytes.NewReader(sent), iotest.OneByteReader(bytes.NewReader(sent))} {
+		c, _ := countingListener{wire{Reader: in}, &m.arriving, &m.announced}.Accept()
+		if got, err := io.ReadAll(c); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%v, %v", got, err)
+		}
+		c.Close()
+	}
+}
+
+// A large request without room is refused alone: it has no effect, and its connection goes on.
+func TestCrowdedOut(t *testing.T) {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx := t.Context()
+	port, release, err := listen.ReservePorts(1)
+	check(err)
+	defer release()
+	m, err := embed.Start(ctx, embed.Config{Name: "a", Dir: t.TempDir(), PeerURL: fmt.Sprint("http://127.0.0.1:", port), NoFsync: true, MinFreeBytes: -1})
+	check(err)
+	defer m.Stop(context.Background())
+	<-m.Ready()
+	w, err := New(Config{Name: "a", Quota: 64 << 20, Store: m.Client().ActiveConnection(), Log: slog.New(slog.DiscardHandler)})
+	check(err)
+	defer w.Close()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	check(err)
+	w.Serve(l)
+	conn, err := grpc.NewClient(l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
+	check(err)
+	defer conn.Close()
+	watch, err := pb.NewWatchClient(conn).Watch(ctx)
+	check(err)
+	check(watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}))
+	_, err = watch.Recv()
+	check(err)
+	put := func(size int) error {
+		op := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)}}}
+		_, err := pb.NewKVClient(conn).Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op}})
+		return err
+	}
+	w.memory.announced.Try(mostAnnounced-512<<10, mostAnnounced)
+	if err := put(1 << 20); !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
+		t.Errorf("a request without room: %v", err)
+	}
+	check(put(400 << 10))
+	check(put(400 << 10))
+	r, err := watch.Recv()
+	check(err)
+	if n := len(r.Events[0].Kv.Value); n != 400<<10 {
+		t.Errorf("the first value has %d bytes", n)
+	}
+}
