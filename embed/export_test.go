@@ -125,6 +125,13 @@ func (m *Member) Stall() (resume func()) {
 	return sync.OnceFunc(tx.Unlock)
 }
 
+// HangInCommit holds the lock that a commit holds while it waits for the disk, until the result is called.
+func (m *Member) HangInCommit() (resume func()) {
+	tx := m.srv.Backend().ReadTx().(sync.Locker)
+	tx.Lock()
+	return sync.OnceFunc(tx.Unlock)
+}
+
 // HasSnapshot reports whether raft's log in memory has a snapshot.
 func (m *Member) HasSnapshot() bool {
 	s, err := m.private.Log.Snapshot()

@@ -102,6 +102,9 @@ func (m *Member) Load() Load {
 	return l
 }
 
+// HeldUp reports whether calls are stuck inside this member beyond their deadlines, as on a disk that hangs. It never blocks.
+func (m *Member) HeldUp() bool { return m.gates.Workers.HeldUp() }
+
 // LeaderChanged is closed when this member next learns of a new leader.
 func (m *Member) LeaderChanged() <-chan struct{} { return m.srv.LeaderChangedNotify() }
 

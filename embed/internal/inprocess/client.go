@@ -42,11 +42,12 @@ type Gates struct {
 	Revocations revocations
 	Absences    absences
 	Leaderships *leaderships
+	Workers     *workers
 }
 
 // NewGates makes the gates of a member. The context life ends when the member ends.
 func NewGates(life context.Context) *Gates {
-	g := &Gates{Leaderships: newLeaderships(life)}
+	g := &Gates{Leaderships: newLeaderships(life), Workers: &workers{life: life, calls: make(chan func())}}
 	g.Absences.next(life)
 	g.Quota.Admission.leaderships, g.Quota.Admission.due = g.Leaderships, make(chan struct{}, 1)
 	return g
@@ -85,12 +86,16 @@ type Server struct {
 // NewServer builds what all in-process clients of a member share.
 func NewServer(c ServerConfig) *Server {
 	kv, g := v3rpc.NewKVServer(c.Etcd), c.Gates
+	workers := g.Workers
+	if c.Virtual { // no disk hangs in virtual time, and a seam must be able to hold its caller
+		workers = nil
+	}
 	v := &Server{
-		s: c.Etcd, Caller: Caller{Life: c.Life, Leaderships: g.Leaderships, Log: c.Log, server: c.Etcd}, Gates: g,
+		s: c.Etcd, Caller: Caller{Life: c.Life, Leaderships: g.Leaderships, Log: c.Log, server: c.Etcd, workers: workers}, Gates: g,
 		election: c.Election, endpoint: inProcess, virtual: c.Virtual, cluster: c.Cluster, health: health.NewServer(),
 		kv: &guardKV{KVClient: copyAnswers{adapter.KvServerToKvClient(kv), kv, c.Life, &g.Store}, space: c.Space, quota: &g.Quota, store: &g.Store},
 		lease: &directLease{LeaseClient: adapter.LeaseServerToLeaseClient(v3rpc.NewLeaseServer(c.Etcd)), s: c.Etcd, space: c.Space, quota: &g.Quota,
-			revocations: &g.Revocations},
+			revocations: &g.Revocations, workers: workers},
 	}
 	v.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
 	if c.Socket != "" {
@@ -159,6 +164,7 @@ func (v *Server) calls(seam Seam) *Calls {
 	}
 	w := newWatcher(v.s, v.Life.Done(), v.election)
 	w.virtual = v.virtual
+	w.workers = v.workers
 	r.Watcher = w
 	if seam.Watcher != nil {
 		r.Watcher = seam.Watcher(w)

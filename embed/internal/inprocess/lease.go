@@ -88,14 +88,15 @@ func (s *LivingStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 	return resp, err
 }
 
-// directLease is the lease service without gRPC. A renewal is a direct call on
-// the goroutine that waits for its answer. etcd's own adapter starts two
+// directLease is the lease service without gRPC. A renewal is a direct call
+// of the server. etcd's own adapter starts two
 // goroutines and four channels for each KeepAliveOnce.
 type directLease struct {
 	pb.LeaseClient
-	s     *etcdserver.EtcdServer
-	space func(Request) error
-	quota *quotaGate
+	s       *etcdserver.EtcdServer
+	space   func(Request) error
+	quota   *quotaGate
+	workers *workers
 	*revocations
 }
 
@@ -110,16 +111,17 @@ func (l *directLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, 
 }
 
 func (l *directLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
-	return &renewals{ctx: ctx, s: l.s, wake: make(chan struct{}, 1)}, nil
+	return &renewals{ctx: ctx, s: l.s, workers: l.workers, wake: make(chan struct{}, 1)}, nil
 }
 
-// renewals is a keep-alive stream without goroutines: Send notes the lease,
+// renewals is a keep-alive stream without goroutines of its own: Send notes the lease,
 // Recv renews it. Send never blocks. clientv3 sends each of its leases at most
 // twice a second, so the number of its leases bounds the queue.
 type renewals struct {
 	grpc.ClientStream // supplies the methods that no in-process caller uses
 	ctx               context.Context
 	s                 *etcdserver.EtcdServer
+	workers           *workers
 	wake              chan struct{}
 
 	mu     sync.Mutex
@@ -164,7 +166,7 @@ func (r *renewals) Recv() (*pb.LeaseKeepAliveResponse, error) {
 		id, ok, closed := r.next()
 		switch {
 		case ok:
-			return r.renew(id)
+			return inTime(r.ctx, r.workers, func() (*pb.LeaseKeepAliveResponse, error) { return r.renew(id) })
 		case closed:
 			return nil, io.EOF
 		}

@@ -32,16 +32,15 @@ func (s service) Invoke(ctx context.Context, method string, in, out any, _ ...gr
 		if err := Deadly(s.s, in); err != nil {
 			return err
 		}
-		_, err := Once(ctx, s.Caller, func(ctx context.Context) (any, error) {
-			r, err := Reading(s.store, func() (any, error) {
+		r, err := Once(ctx, s.Caller, func(ctx context.Context) (any, error) {
+			return Reading(s.store, func() (any, error) {
 				return m.Handler(s.server, ctx, func(req any) error { return Hand(req, in) }, nil)
 			})
-			if err != nil {
-				return nil, err
-			}
-			return nil, Hand(out, r)
 		})
-		return err
+		if err != nil {
+			return err
+		}
+		return Hand(out, r)
 	}
 	return status.Error(codes.Unimplemented, method)
 }

@@ -1,9 +1,11 @@
 package inprocess
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"runtime/debug"
+	"time"
 
 	"google.golang.org/grpc"
 )
@@ -16,7 +18,7 @@ func stream[T any](ctx context.Context, life context.Context, store *store, serv
 		return nil, context.Cause(life)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	f := &taker[T]{local: local{ctx: ctx}, parts: make(chan *T)}
+	f := &taker[T]{local: local{ctx: ctx}, life: life, parts: make(chan *T)}
 	forget := context.AfterFunc(life, cancel)
 	go func() {
 		defer cancel()
@@ -41,15 +43,27 @@ func stream[T any](ctx context.Context, life context.Context, store *store, serv
 // taker is the caller's end of the stream.
 type taker[T any] struct {
 	local
+	life  context.Context
 	parts chan *T
 	err   error // why the stream ended; written before parts is closed
 }
 
 func (f *taker[T]) Recv() (*T, error) {
-	if p, ok := <-f.parts; ok {
-		return p, nil
+	var stuck <-chan time.Time
+	for ended := f.ctx.Done(); ; {
+		select {
+		case p, ok := <-f.parts:
+			if !ok {
+				return nil, f.err
+			}
+			return p, nil
+		case <-ended:
+			ended = nil
+			stuck = time.After(stuckAfter)
+		case <-stuck:
+			return nil, cmp.Or(context.Cause(f.life), heldUpError(f.ctx))
+		}
 	}
-	return nil, f.err
 }
 
 func (f *taker[T]) SendMsg(any) error { return nil }

@@ -34,6 +34,7 @@ type watcher struct {
 	leader   func() uint64   // 0 = none
 	progress time.Duration   // the interval of WithProgressNotify; 0 means etcd's own interval
 	virtual  bool            // see queued
+	workers  *workers        // open the watches; may be nil
 
 	closing    chan struct{} // closed by Close
 	supervised chan struct{} // closed when supervise has returned
@@ -92,8 +93,17 @@ func (w *watcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOpti
 	return w.watch(ctx, key, opts, nil)
 }
 
+// watch opens a watch, which takes the locks of the store. A watch that opens after ctx has ended closes by itself.
 func (w *watcher) watch(ctx context.Context, key string, opts []clientv3.OpOption, to heir) clientv3.WatchChan {
 	op := clientv3.OpWatch(key, opts...)
+	out, err := inTime(ctx, w.workers, func() (clientv3.WatchChan, error) { return w.open(ctx, op, to), nil })
+	if err != nil {
+		return refused(nil)
+	}
+	return out
+}
+
+func (w *watcher) open(ctx context.Context, op clientv3.Op, to heir) clientv3.WatchChan {
 	if ctx.Err() != nil {
 		return refused(nil)
 	}

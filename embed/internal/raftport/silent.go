@@ -4,9 +4,9 @@ import "time"
 
 // A cut network may drop packets silently. TCP then retries with growing pauses:
 // after an outage of one minute, the next retry may take most of another minute.
-// etcd intends to end a stream after five seconds of silence, but sets that limit
-// on a dialer that is never used. So this package tells the kernel to give up
-// sooner, and the members reconnect.
+// etcd ends a stream after five seconds of silence, but sets no limit on its other
+// connections. So this package tells the kernel to give up sooner, and the members
+// reconnect.
 const (
 	// probeEvery is how often the other end of a quiet connection gets a
 	// keep-alive probe. The remote kernel answers, however busy the remote process

@@ -1,0 +1,77 @@
+package embed_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// Each call ends with its context while a commit hangs.
+func TestDeadlinesWhileTheDiskHangs(t *testing.T) {
+	m := startReady(t, fast(t))
+	c := m.Client()
+	lease, err := c.Grant(t.Context(), 600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	resume := m.HangInCommit()
+	defer resume()
+	ends := func(name string, call func(context.Context) (any, error)) (err error) {
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		returned := make(chan struct{})
+		go func() {
+			defer close(returned)
+			_, err = call(ctx)
+		}()
+		waitFor(t, name, returned)
+		if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, rpctypes.ErrTimeout) {
+			t.Errorf("%s: %v", name, err)
+		}
+		return err
+	}
+	err = ends("a local read", func(ctx context.Context) (any, error) { return c.Get(ctx, "k", clientv3.WithSerializable()) })
+	if !strings.Contains(err.Error(), "in this process") || !m.HeldUp() {
+		t.Errorf("the cause is not named: %v", err)
+	}
+	ends("Get", func(ctx context.Context) (any, error) { return c.Get(ctx, "k") })
+	ends("Txn", func(ctx context.Context) (any, error) { return c.Txn(ctx).Then(clientv3.OpGet("k")).Commit() })
+	ends("KeepAliveOnce", func(ctx context.Context) (any, error) { return c.KeepAliveOnce(ctx, lease.ID) })
+	ends("Status", func(ctx context.Context) (any, error) { return c.Status(ctx, "") })
+	ends("Watch", func(ctx context.Context) (any, error) {
+		return c.Watch(ctx, "k", clientv3.WithCreatedNotify()), ctx.Err()
+	})
+	ends("Put", func(ctx context.Context) (any, error) { return c.Put(ctx, "k", "v") })
+	ends("Grant", func(ctx context.Context) (any, error) { return c.Grant(ctx, 600) })
+	resume()
+	eventually(t, "the stuck calls end", func() bool { return !m.HeldUp() })
+}
+
+// An empty end of a range means one key, as it does on the network.
+func TestEmptyRangeEnd(t *testing.T) {
+	c := startReady(t, fast(t)).Client()
+	if _, err := c.Put(t.Context(), "b", ""); err != nil {
+		t.Fatal(err)
+	}
+	if r, err := c.Get(t.Context(), "a", clientv3.WithRange("")); err != nil || r.Count != 0 {
+		t.Errorf("%v, %v", r, err)
+	}
+}
+
+func BenchmarkGet(b *testing.B) {
+	c := startReady(b, fast(b)).Client()
+	for name, ctx := range map[string]context.Context{"on its caller": context.Background(), "on a worker": b.Context()} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				if _, err := c.Get(ctx, "k"); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}

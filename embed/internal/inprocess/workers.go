@@ -1,0 +1,104 @@
+package inprocess
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+const (
+	mostIdle  = 8    // workers that wait for another call
+	mostStuck = 1024 // calls that have outlasted their callers; further calls wait outside etcd
+
+	// stuckAfter is how long a call may take to notice the end of its context.
+	stuckAfter = 100 * time.Millisecond
+)
+
+// workers make the calls that take the locks of etcd's store. A commit holds those locks for as long as the disk
+// hangs, and no context ends that wait. Workers are used again, since a new goroutine would have to grow its stack.
+//
+// Workers end with the member. The server waits for those that read its store; see store.
+type workers struct {
+	life  context.Context
+	calls chan func() // to an idle worker
+	idle  atomic.Int32
+	stuck atomic.Int32
+}
+
+// HeldUp reports whether a call is still inside etcd, although its caller has given up.
+func (w *workers) HeldUp() bool { return w.stuck.Load() > 0 }
+
+func (w *workers) start(call func()) {
+	select {
+	case w.calls <- call:
+	default:
+		go w.work(call)
+	}
+}
+
+func (w *workers) work(call func()) {
+	for ; call != nil; call = w.next() {
+		call()
+	}
+}
+
+// next waits for a call. It returns nil if this worker is not needed any more.
+func (w *workers) next() func() {
+	defer w.idle.Add(-1)
+	if w.idle.Add(1) > mostIdle {
+		return nil
+	}
+	select {
+	case call := <-w.calls:
+		return call
+	case <-w.life.Done():
+		return nil
+	}
+}
+
+// inTime returns the result of call, or an error soon after ctx has ended. The call may then still run, so it must
+// not write to its caller's memory. With nil workers, or a ctx that cannot end, the caller's goroutine makes the call.
+func inTime[T any](ctx context.Context, w *workers, call func() (T, error)) (none T, _ error) {
+	if w == nil || ctx.Done() == nil {
+		return call()
+	}
+	for w.stuck.Load() >= mostStuck && w.life.Err() == nil {
+		if !wait.Sleep(ctx, stuckAfter) {
+			return none, heldUpError(ctx)
+		}
+	}
+	var result struct {
+		v       T
+		err     error
+		decided atomic.Bool // set by whoever is first: the call that returns, or its caller that gives up
+	}
+	done := make(chan struct{})
+	w.start(func() {
+		result.v, result.err = call()
+		if result.decided.Swap(true) {
+			w.stuck.Add(-1)
+		}
+		close(done)
+	})
+	select {
+	case <-done:
+		return result.v, result.err
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+	case <-time.After(stuckAfter):
+	}
+	if result.decided.Swap(true) {
+		return result.v, result.err
+	}
+	w.stuck.Add(1)
+	return none, heldUpError(ctx)
+}
+
+func heldUpError(ctx context.Context) error {
+	return fmt.Errorf("%w: the member in this process waits for this machine's disk or processors; see peer status", ctx.Err())
+}
