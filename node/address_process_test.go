@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/recipes"
 )
 
 // A machine gets another address while its node runs. The node tells the new one by itself.
@@ -38,8 +39,22 @@ func TestNewAddressWithoutRestart(t *testing.T) {
 		}
 	}
 	remotely(t, "it serves", r, func(s node.Status) bool { return s.Phase == node.Running && at("10.98.7.1:")(s) })
+	client, err := node.Dial(t.Context(), r.Socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close(t.Context())
+	me, err := client.Register(t.Context(), recipes.Instance{Service: "web", Addr: "8080"})
+	if err != nil || me.Instance().Addr != "10.98.7.1:8080" {
+		t.Fatalf("an instance that gives only its port: %v", err)
+	}
 	fmt.Fprintln(pipe)
 	remotely(t, "it has the new address", r, at("10.98.7.2:"))
+	remotely(t, "its instance has followed", r, func(node.Status) bool {
+		all, _ := client.Service("web").List()
+		return len(all) == 1 && all[0].Addr == "10.98.7.2:8080"
+	})
+	client.Close(t.Context())
 	if err := stop(); err != nil {
 		t.Error(err)
 	}

@@ -197,9 +197,15 @@ func TestAppSockets(t *testing.T) {
 	}
 	eventually(t, "the sockets are back", n, right)
 	sure(node.Remote{Socket: n.AppSocket("a")}.Status(within(t, time.Minute)))
+	mounted := sure(os.OpenRoot(filepath.Join(run, "apps", "a"))) // as a container has it
+	defer mounted.Close()
 	n.Close()
-	if _, err := os.Stat(filepath.Join(run, "apps")); err == nil {
-		t.Error("the directory of the sockets is left")
+	start(t, node.Config{Socket: filepath.Join(run, "peer.sock"), Apps: []node.App{{Name: "a"}}})
+	if _, err := mounted.Stat("peer.sock"); err != nil {
+		t.Errorf("after a restart: %v", err)
+	}
+	if _, err := os.Stat(filepath.Join(run, "apps", "b")); err == nil {
+		t.Error("the directory of a former application is left")
 	}
 }
 

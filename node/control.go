@@ -32,6 +32,7 @@ type control struct{ *Node }
 //	GET /v1/elections, …      see package api
 //	POST /v1/locks/NAME, …    see api.Holds
 //	POST /v1/events           what a client on the etcd socket holds; see reports.go
+//	GET /v1/address           the node's IP address, for instances that give only a port
 //	GET /v1/journal           Journal as JSON; POST is Remote.RecordChange
 //	GET /v1/report            the file of Node.Report
 //	POST /v1/members/…        see routeMembers
@@ -44,6 +45,7 @@ func (n control) routes() http.Handler {
 	n.core.API(nil).RouteWrites(mux)
 	n.routeOwn(mux)
 	mux.HandleFunc("POST "+reportsPath, n.serveReport)
+	mux.Handle("GET "+api.AddressPath, api.Address(n.core.Address))
 	n.routeMembers(mux)
 	n.routeSnapshots(mux)
 	n.routeRestore(mux)

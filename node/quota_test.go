@@ -40,6 +40,9 @@ func TestQuotaAdvice(t *testing.T) {
 		_, err = n.Etcd().Txn(ctx).Then(puts...).Commit()
 	}
 	shows(t, n, "quota-exceeded", "quota of 16 MiB", "delete what is not needed", "less than 12 MiB are in use", "by themselves")
+	eventually(t, "the largest user is named", n, func() bool {
+		return strings.Contains(fmt.Sprint(n.Status().Problems), "its largest users: plain keys (")
+	})
 	for {
 		_, err := n.Etcd().Delete(ctx, "k", clientv3.WithPrefix())
 		if err == nil {

@@ -391,12 +391,15 @@ func (c *Client) explainSilence(ctx context.Context, began session.Instant, p *p
 	case ctx.Err() == nil || c.engine.Clock.Now()-began < session.Instant(session.Silence):
 		return err
 	case !c.queueing.writes.answering(began) && !c.engine.Slow(began):
-		p.Why += "; no majority of the members answers" + c.engine.WhoIsMissing()
+		cause, _ := c.engine.NoMajority()
+		p.Why += "; " + cause
 		return errors.Join(err, ErrNoQuorum)
 	}
-	if p.Why += "; " + session.SlowToAnswer; errors.Is(err, ErrUnknownOutcome) {
+	cause, advice := c.engine.Slowness()
+	p.Why += "; " + cause
+	if errors.Is(err, ErrUnknownOutcome) {
 		return err
 	}
-	p.Do = session.TryLater
+	p.Do = advice
 	return errors.Join(err, ErrBusy)
 }

@@ -17,7 +17,7 @@ func ExampleClient_Register() {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	r, err := client.Register(ctx, recipes.Instance{
-		Service: "mail", Addr: "10.0.0.7:8025", Zone: "rack-7",
+		Service: "mail", Addr: "8025", Zone: "rack-7", // at the node's present address
 		Metadata: map[string]string{"version": "2.1"},
 	}, recipes.RegisterOptions{
 		Check: &recipes.Check{Probe: recipes.ProbeHTTP("http://127.0.0.1:8025/health")},
@@ -26,12 +26,12 @@ func ExampleClient_Register() {
 		log.Fatal(err)
 	}
 	defer r.Close(context.Background())
-	log.Fatal(http.ListenAndServe("10.0.0.7:8025", nil))
+	log.Fatal(http.ListenAndServe(":8025", nil))
 }
 
 // A client of that service reaches whoever serves.
 func ExampleService_RoundTripper() {
-	web := &http.Client{Transport: client.Service("mail").RoundTripper()}
+	web := &http.Client{Transport: client.Service("mail").RoundTripper(recipes.TransportOptions{UnlistedTimeout: 10 * time.Second})}
 	resp, err := web.Get("http://mail/inbox/ann")
 	if err != nil {
 		log.Fatal(err)

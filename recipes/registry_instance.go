@@ -29,6 +29,10 @@ type Instance struct {
 
 	// Addr is the host:port at which others reach it. The host must mean the same to all of
 	// them. NoAddr if nobody calls it. Register also reads a URL without a path.
+	//
+	// A port alone, such as "8080", stands for that port at the node's address, and follows that address within
+	// seconds. Listen on all addresses then. A single node has the address 127.0.0.1, and one with
+	// node.Config.Client has none.
 	Addr string `json:"addr"`
 
 	// Zone is its location, such as a rack or a site; see ServiceOptions.Zone.
@@ -250,7 +254,7 @@ func splitAddress(addr, usual string) (host, port string, err error) {
 // caller.
 func checkHost(host, port string) error {
 	if host == "" || host == "*" {
-		return badAddress("it has no host: it is an address to listen on", "write the name or address of this machine before it, such as 10.0.0.1:%s", port)
+		return badAddress("it has no host: it is an address to listen on", "write the name or address of this machine before it, such as 10.0.0.1:%s, or %[1]s alone for the node's address", port)
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		switch {
@@ -335,6 +339,11 @@ var (
 	// Why: no instance is registered, or no registered instance serves.
 	// Do: list the instances with `peer registry show NAME`.
 	ErrNoInstance = errors.New("no instance")
+
+	// ErrUnlisted: a request was given up, because its instance had left the list and did not answer.
+	// Why: its machine is dead or cut off; see TransportOptions.UnlistedTimeout.
+	// Do: send it again if that is safe: the instance may have carried it out.
+	ErrUnlisted = errors.New("instance no longer listed")
 )
 
 func instanceError(what, why, do string) error {
@@ -354,7 +363,8 @@ func (c *Client) notRegistered(ctx context.Context, r *Registration, began sessi
 	if c.overloaded(r.k, began) {
 		why, do = "the cluster is overloaded: "+session.Overloaded, session.TryLater
 	} else if s, _ := r.k.Look(); (s == nil || !s.IsLive()) && !c.engine.Slow(began) && c.engine.Clock.Now()-began >= session.Instant(session.Silence) {
-		err, why, do = errors.Join(err, ErrNoQuorum), "no majority of the members answers"+c.engine.WhoIsMissing(), "see who is missing: peer status"
+		err = errors.Join(err, ErrNoQuorum)
+		why, do = c.engine.NoMajority()
 	}
 	return &problem.Error{Problem: problem.Problem{
 		Code: "not-registered",

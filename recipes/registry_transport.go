@@ -37,6 +37,11 @@ type TransportOptions struct {
 	// each instance. For https, set a TLSClientConfig.ServerName of your own, since instances
 	// are reached by address.
 	Base http.RoundTripper
+
+	// UnlistedTimeout gives up a request that has no response header yet, once its instance has not been listed
+	// at that address for this long. The request is repeated if that is safe; otherwise the error wraps ErrUnlisted.
+	// Give more than an instance needs to finish its requests after it has left the list. If zero or less, requests wait.
+	UnlistedTimeout time.Duration
 }
 
 // RoundTripper returns a transport that sends requests to the instances of the service. An
@@ -47,10 +52,14 @@ type TransportOptions struct {
 // instance is passed over for 3 s. A request that may have been sent is repeated once, at
 // another instance, and only if net/http considers that safe: GET, HEAD, OPTIONS, TRACE, or
 // with an Idempotency-Key, and with a body that can be read again.
+//
+// A machine that loses its power closes no connection, so a request to it may wait for ever. Set
+// TransportOptions.UnlistedTimeout. Only the request's own deadline limits the reading of a body.
 func (s *Service) RoundTripper(opts ...TransportOptions) http.RoundTripper {
 	t := &transport{s: s}
 	if len(opts) > 0 {
 		t.policy, t.base = opts[0].Policy, opts[0].Base
+		t.unlisted = opts[0].UnlistedTimeout
 	}
 	if t.base == nil {
 		d, ok := http.DefaultTransport.(*http.Transport)
@@ -66,9 +75,10 @@ func (s *Service) RoundTripper(opts ...TransportOptions) http.RoundTripper {
 }
 
 type transport struct {
-	s      *Service
-	policy Policy
-	base   http.RoundTripper
+	s        *Service
+	policy   Policy
+	base     http.RoundTripper
+	unlisted time.Duration // TransportOptions.UnlistedTimeout
 }
 
 // CloseIdleConnections is called by http.Client.CloseIdleConnections.
@@ -137,7 +147,7 @@ func (t *transport) send(req *http.Request, body *retryBody, r *record) (resp *h
 		out.Body = body
 	}
 	r.use.load.Add(1)
-	resp, err = t.base.RoundTrip(out)
+	resp, err = t.whileListed(out, r)
 	if err != nil {
 		r.use.load.Add(-1)
 		return nil, conn.Load() != dialing, err

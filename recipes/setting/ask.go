@@ -1,6 +1,7 @@
 package setting
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/majority"
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -51,8 +53,12 @@ func unanswered(ctx context.Context, src recipes.Source, began time.Time, last e
 	case etcderr.Busy(last): // that is an answer
 		return fmt.Errorf("%w: %w", ctx.Err(), last)
 	}
+	own := src.Recipes().OwnFault()
 	if factOf(src.Recipes()).AnsweredWithin(min(time.Since(began), majority.Timeout)) {
-		return fmt.Errorf("the cluster has a majority, but is slow to answer: %w", ctx.Err())
+		return fmt.Errorf("%s: %w", cmp.Or(own, "the cluster has a majority, but is slow to answer"), ctx.Err())
+	}
+	if own != "" {
+		return problem.Refuse(errors.Join(recipes.ErrNoQuorum, ctx.Err(), last), "no-answer", ctx.Err().Error(), own, "see the cause on this machine: peer status")
 	}
 	return fmt.Errorf("%w: %w: %w", recipes.ErrNoQuorum, ctx.Err(), last)
 }

@@ -40,6 +40,7 @@ func (s *app) routes(remote bool) http.Handler {
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
 		web.Answer(w, http.StatusOK, n.status(s.sockets.Etcd, s.ownProblems()))
 	})
+	mux.Handle("GET "+api.AddressPath, api.Address(n.Address))
 	mux.HandleFunc("GET /livez", probe(n.Healthy, "the node does not work"))
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Get("settled") == "true" {

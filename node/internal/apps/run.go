@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,6 +37,7 @@ import (
 type Node interface {
 	Status() diagnosis.Status
 	Machines() int
+	Address(context.Context) (string, error)
 	Member() *embed.Member
 	Etcd() *clientv3.Client
 	Probe(context.Context) error
@@ -109,6 +111,9 @@ func (n *Apps) Socket(name string) string { return socketOf(n.Sockets.Control, n
 // Open opens the sockets and ports of all applications. If it fails, it leaves none of them open.
 func (n *Apps) Open() error {
 	n.startGate()
+	if len(n.all) > 0 { // otherwise a directory of that name may be the program's own
+		n.removeFormer()
+	}
 	for _, s := range n.all {
 		if err := s.start(); err != nil {
 			for _, s := range n.all {
@@ -161,7 +166,7 @@ func (s *app) start() (err error) {
 	}
 	s.callers, err = recipes.New(s.namespace.Client(), recipes.Options{
 		TTL: max(n.Config().TTL, env.CallersTTL), Owner: n.Config().Name, CurrentNode: n.ID, Machines: n.Machines, Majority: n.Majority, Logger: n.Log.With("app", s.Name), Files: s.files,
-		TracerProvider: n.Config().TracerProvider,
+		TracerProvider: n.Config().TracerProvider, Address: n.Address,
 	})
 	if err != nil {
 		return fmt.Errorf("start recipes for application %s: %w", s.Name, err)
@@ -326,6 +331,19 @@ func (s *app) keep() (problems []problem.Problem) {
 	return problems
 }
 
+// removeFormer removes the empty directories of applications that are no longer configured. The commands take such
+// a directory for a sign that the node serves the application.
+func (n *Apps) removeFormer() {
+	all := filepath.Join(filepath.Dir(n.Sockets.Control), Dir)
+	found, _ := os.ReadDir(all)
+	for _, d := range found {
+		configured := slices.ContainsFunc(n.all, func(s *app) bool { return s.Name == d.Name() })
+		if d.IsDir() && !configured {
+			os.Remove(filepath.Join(all, d.Name()))
+		}
+	}
+}
+
 // Stop closes the sockets and ports of all applications. Leases that applications took themselves stay:
 // their programs keep running, and renew the leases at another node or after a restart.
 func (n *Apps) Stop() {
@@ -336,12 +354,10 @@ func (n *Apps) Stop() {
 		stopped.Go(s.stop)
 	}
 	stopped.Wait()
-	if len(n.all) > 0 {
-		os.Remove(filepath.Join(filepath.Dir(n.Sockets.Control), Dir)) // this removes only an empty directory
-	}
 }
 
-// stop undoes start, even a start that failed halfway.
+// stop undoes start, even a start that failed halfway. The directory of the sockets stays: a container that has
+// mounted it would not see a new one.
 func (s *app) stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -362,8 +378,5 @@ func (s *app) stop() {
 		if l != nil {
 			l.Close()
 		}
-	}
-	if s.etcd != nil {
-		os.Remove(filepath.Dir(s.sockets.Etcd)) // this removes only an empty directory
 	}
 }

@@ -30,6 +30,7 @@ import (
 	"github.com/quorate/quorate/node/internal/diagnosis"
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/events"
+	"github.com/quorate/quorate/node/internal/usage"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -61,6 +62,7 @@ type Core struct {
 	loop      sync.WaitGroup     // the state loop and what it started
 	monitor   monitor
 	address   address.Own
+	usage     usage.Survey
 	settled   atomic.Pointer[embed.Member] // the member for which isSettled was true
 	closeOnce sync.Once
 }
@@ -134,6 +136,10 @@ func (n *Core) Ready(ctx context.Context) error {
 		case <-ctx.Done(): // ctx is also cancelled when the node ends
 			if n.Life.Err() != nil {
 				return context.Cause(n.Life)
+			}
+			if own := n.ownFault(); own != "" {
+				return problem.Refuse(errors.Join(recipes.ErrNoQuorum, context.Cause(ctx)), "no-answer",
+					fmt.Sprintf("wait for quorum: %v", context.Cause(ctx)), own, "see the cause on this machine: peer status")
 			}
 			if noRoute {
 				return fmt.Errorf("wait for quorum: %w: %w: %w", recipes.ErrNoQuorum, majority.ErrNoWay, context.Cause(ctx))

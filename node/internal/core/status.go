@@ -2,10 +2,12 @@ package core
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"time"
 
+	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/diagnosis"
 )
 
@@ -49,6 +51,7 @@ func (n *Core) Facts() diagnosis.Facts {
 	f.Address, f.Hung = n.address.Problem(), n.cfg.Meter.Hangs()
 	f.Alerts = n.cfg.Meter.Alerts()
 	n.monitor.addTo(&f)
+	f.Largest = n.usage.Largest()
 	if ps := n.own.problems.Load(); ps != nil {
 		f.Urgent = slices.Clone(*ps)
 	}
@@ -102,4 +105,22 @@ func (n *Core) Refresh(ctx context.Context) {
 	defer cancel()
 	n.AskOthers(ctx, time.Now().Add(-refreshAfter), refreshWait)
 	n.awaitPages(ctx)
+}
+
+// Address returns the IP address that this node advertises now.
+func (n *Core) Address(context.Context) (string, error) {
+	s := n.Setup()
+	switch {
+	case s.Cluster != nil && s.Cluster.Own.Gossip.Addr().IsValid():
+		return s.Cluster.Own.Gossip.Addr().String(), nil
+	case len(s.Config.Join) == 0 && !s.Paired:
+		return address.Loopback, nil
+	}
+	return "", errors.New("it advertises none, since it is a client, or is restarting")
+}
+
+// ownFault names what keeps this process itself from getting answers, for errors.
+func (n *Core) ownFault() string {
+	m := n.Member()
+	return n.Facts().OwnFault(m != nil && m.HeldUp())
 }

@@ -67,6 +67,7 @@ type Facts struct {
 	Hung       []observe.Hang
 	Alerts     []problem.Problem // what the running recipes report
 	Starvation Starvation
+	Largest    string // the largest users of a full database, as the end of a sentence; empty if not known
 
 	// Of the certificates:
 	Keys    *pki.Keys // derived from the secrets; nil if there is no secret

@@ -52,13 +52,15 @@ const SlowToAnswer = "the cluster has a majority, but is slow to answer"
 // silentError says that the cluster did not answer before ctx ended.
 func (e *Engine) silentError(ctx context.Context, what string, began Instant) error {
 	if e.Slow(began) {
-		return problem.Refuse(ctx.Err(), "busy", fmt.Sprintf("%s: no answer before the caller's context ended (%v)", what, ctx.Err()), SlowToAnswer, TryLater)
+		why, do := e.Slowness()
+		return problem.Refuse(ctx.Err(), "busy", fmt.Sprintf("%s: no answer before the caller's context ended (%v)", what, ctx.Err()), why, do)
 	}
+	why, do := e.NoMajority()
 	return &problem.Error{Problem: problem.Problem{
 		Code: "no-quorum",
 		What: fmt.Sprintf("%s: no answer before the caller's context ended (%v)", what, ctx.Err()),
-		Why:  "no majority of the members answers" + e.WhoIsMissing(),
-		Do:   "see who is missing: peer status",
+		Why:  why,
+		Do:   do,
 	}, Err: errors.Join(ctx.Err(), ErrNoQuorum)}
 }
 

@@ -221,9 +221,10 @@ func (c *Copy[T]) await(ctx context.Context) *Shown[T] {
 		return nil
 	case <-e.Context.Done():
 	case <-t.C:
+		cause, do := e.NoMajority()
 		why = &problem.Error{Problem: problem.Problem{
 			Code: "no-quorum", What: fmt.Sprintf("%s could not be read in %v", c.what, firstReadTimeout),
-			Why: "no majority of the members answers" + e.WhoIsMissing(), Do: "see who is missing: peer status",
+			Why: cause, Do: do,
 		}, Err: ErrNoQuorum}
 	}
 	c.mu.Lock()

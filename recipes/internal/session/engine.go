@@ -56,11 +56,12 @@ type Engine struct {
 
 // Hooks connect an engine with its client.
 type Hooks struct {
-	Log     *slog.Logger
-	Record  func(leases []int64) error // stores the leases that the next start may revoke; nil if nobody does
-	Missing func() string              // Options.Missing, or nil
-	Lost    func(why error)            // called when a session is lost
-	Source  majority.Source            // Options.Majority, or nil
+	Log      *slog.Logger
+	Record   func(leases []int64) error // stores the leases that the next start may revoke; nil if nobody does
+	Missing  func() string              // Options.Missing, or nil
+	Lost     func(why error)            // called when a session is lost
+	OwnFault func() string              // Options.OwnFault, or nil
+	Source   majority.Source            // Options.Majority, or nil
 
 	Election time.Duration     // Options.ElectionTimeout
 	TooShort func(text string) // warns of a TTL that the cluster may not keep

@@ -186,14 +186,3 @@ func Bounded(request func(context.Context) error) func(context.Context) error {
 		return request(ctx)
 	}
 }
-
-// WhoIsMissing names the members that do not answer, as the end of a sentence, if anybody knows
-// them.
-func (e *Engine) WhoIsMissing() string {
-	if e.Missing != nil {
-		if m := e.Missing(); m != "" {
-			return "; missing: " + m
-		}
-	}
-	return ""
-}

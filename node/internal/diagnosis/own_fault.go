@@ -1,0 +1,23 @@
+package diagnosis
+
+import "slices"
+
+// OwnFault says, for errors, what keeps this process itself from getting answers. It returns "" if the cause may lie
+// elsewhere. heldUp says that calls are stuck inside the member of this process.
+func (f Facts) OwnFault(heldUp bool) string {
+	if at := slices.IndexFunc(f.Urgent, withCode("no-descriptors")); at >= 0 {
+		return f.Urgent[at].What
+	}
+	if f.Starvation == Starved {
+		return "this process gets too little processor time"
+	}
+	servesItself := f.Running && f.Phase == Running && !f.Served.Is
+	if !servesItself {
+		return ""
+	}
+	onlyVoter := f.Member.Leader != 0 && f.Member.Leader == f.Member.ID && f.votersPresent().voters == 1
+	if heldUp || onlyVoter {
+		return "the member in this process is slow to answer: it waits for this machine's disk or processors"
+	}
+	return ""
+}

@@ -1,0 +1,92 @@
+// Package usage finds out who has filled the database.
+package usage
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/wait"
+)
+
+const (
+	lookEvery  = 2 * time.Second  // whether the database is full
+	countEvery = 10 * time.Minute // while it stays full, and about as large
+
+	keysAtOnce   = 10_000
+	valuesAtOnce = 16 // few, since each may have megabytes
+)
+
+// A Survey knows the largest users of a full database. The zero value is ready to use.
+type Survey struct {
+	largest atomic.Value // a string
+}
+
+// Largest names the largest users, as the end of a sentence. It returns "" if no recent count exists.
+func (s *Survey) Largest() string {
+	text, _ := s.largest.Load().(string)
+	return text
+}
+
+// Run counts the data of the node's own member, until ctx ends. A count reads all of it. So Run counts only while the
+// database is full, and for a tenth of the time at most.
+func (s *Survey) Run(ctx context.Context, member func() *embed.Member, log *slog.Logger) {
+	var counted time.Time
+	var size int64 // the bytes in use at that time
+	for wait.Sleep(ctx, lookEvery) {
+		m := member()
+		if m == nil {
+			continue
+		}
+		now := m.Status()
+		change := max(now.DBInUse-size, size-now.DBInUse)
+		if time.Since(counted) < countEvery && change < size/8 {
+			continue
+		}
+		if !slices.Contains(now.Alarms, "NOSPACE") {
+			s.largest.Store("")
+			counted = time.Time{}
+			continue
+		}
+		began := time.Now()
+		if all, err := count(ctx, m.Client()); err != nil {
+			log.Debug("the users of the database were not counted", "err", err)
+		} else {
+			s.largest.Store(all.largest())
+			log.Warn("the database is full" + s.Largest())
+			counted = began
+			size = now.DBInUse
+		}
+		wait.Sleep(ctx, min(9*time.Since(began), countEvery))
+	}
+}
+
+// count reads all keys. It keeps to no revision, since a full database is compacted every few seconds.
+func count(ctx context.Context, kv clientv3.KV) (tally, error) {
+	all := tally{}
+	for from := "\x00"; ; {
+		page, err := kv.Get(ctx, from, clientv3.WithFromKey(), clientv3.WithLimit(keysAtOnce), clientv3.WithKeysOnly(), clientv3.WithSerializable())
+		if err != nil {
+			return nil, err
+		}
+		for keys := range slices.Chunk(page.Kvs, valuesAtOnce) {
+			end := string(keys[len(keys)-1].Key) + "\x00"
+			some, err := kv.Get(ctx, from, clientv3.WithRange(end), clientv3.WithLimit(valuesAtOnce), clientv3.WithSerializable())
+			if err != nil {
+				return nil, err
+			}
+			for _, pair := range some.Kvs {
+				all.add(string(pair.Key), len(pair.Value))
+			}
+			from = end
+		}
+		if !page.More {
+			return all, nil
+		}
+	}
+}

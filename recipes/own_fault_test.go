@@ -1,0 +1,39 @@
+package recipes_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/recipes/setting"
+)
+
+func TestOwnFaultIsNamed(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		names := func(cause string, call func(context.Context) (any, error)) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(w.ctx, 4*time.Second)
+			defer cancel()
+			_, err := call(ctx)
+			if text := fmt.Sprint(err); !strings.Contains(text, cause) || strings.Contains(text, "majority") {
+				t.Error(text)
+			}
+		}
+		const own = "its disk hangs"
+		c, f := w.process(recipes.Options{OwnFault: func() string { return own }})
+		f.set(func(f *faults) { f.cut = true })
+		q := recipes.NewQueue[int](c, "a")
+		names(own, func(ctx context.Context) (any, error) { return c.Mutex("a").Lock(ctx) })
+		names(own, func(ctx context.Context) (any, error) { return q.Len(ctx) })
+		names(own, func(ctx context.Context) (any, error) { return q.Enqueue(ctx, 1) })
+		names(own, func(ctx context.Context) (any, error) { return setting.New(c, "a", 0).Set(ctx, 1) })
+		names(own, func(ctx context.Context) (any, error) {
+			return c.Register(ctx, recipes.Instance{Service: "a", Addr: recipes.NoAddr})
+		})
+		w.any.Rest(w.ctx)
+		names("this process rests", func(ctx context.Context) (any, error) { return w.any.Mutex("a").Lock(ctx) })
+	})
+}

@@ -1,0 +1,79 @@
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/recipes"
+)
+
+func TestInstanceFollowsItsNode(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		var host atomic.Value
+		host.Store("10.0.0.1")
+		c, _ := w.process(recipes.Options{Address: func(context.Context) (string, error) { return host.Load().(string), nil }})
+		for addr, c := range map[string]*recipes.Client{"80": w.any, "0": c, "70000": c} {
+			if _, err := c.Register(w.ctx, recipes.Instance{Service: "web", Addr: addr}); !errors.Is(err, recipes.ErrInstance) {
+				t.Errorf("%s: %v", addr, err)
+			}
+		}
+		me := must(c.Register(w.ctx, recipes.Instance{Service: "web", Addr: " 80\n"}))
+		move := func(to, want string) {
+			t.Helper()
+			host.Store(to)
+			time.Sleep(3 * time.Second)
+			if got := must(w.any.Service("web").Info(w.ctx)).Instances; len(got) != 1 || got[0].Addr != want {
+				t.Errorf("%+v, want %s", got, want)
+			}
+		}
+		me.SetServing(false)
+		move("2001:db8::2", "[2001:db8::2]:80")
+		me.Update(w.ctx, func(in *recipes.Instance) { in.Addr = "web1:80" })
+		move("10.0.0.3", "web1:80")
+		me.Update(w.ctx, func(in *recipes.Instance) { in.Addr = "81" })
+		move("10.0.0.4", "10.0.0.4:81")
+	})
+}
+
+// deadAt is a network in which one address never answers. Virtual time has no real connections.
+type deadAt string
+
+func (d deadAt) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Host == string(d) {
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+	return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody, Request: r}, nil
+}
+
+func TestRequestToAnUnlistedInstance(t *testing.T) {
+	for method, want := range map[string]error{"GET": nil, "POST": recipes.ErrUnlisted} {
+		virtually(t, func(t *testing.T, w *world) {
+			dead := must(w.any.Register(w.ctx, recipes.Instance{Service: "web", Addr: "dead:80"}))
+			var other atomic.Pointer[recipes.Registration]
+			time.AfterFunc(10*time.Second, func() {
+				other.Store(must(w.any.Register(w.ctx, recipes.Instance{Service: "web", Addr: "well:80"})))
+				dead.Close(w.ctx)
+			})
+			web := w.any.Service("web").RoundTripper(recipes.TransportOptions{Base: deadAt("dead:80"), UnlistedTimeout: 3 * time.Second})
+			began := time.Now()
+			resp, err := web.RoundTrip(must(http.NewRequest(method, "http://web/", nil)))
+			if took := time.Since(began); !errors.Is(err, want) || took < 13*time.Second || took > 14*time.Second {
+				t.Fatalf("%s after %v: %v", method, took, err)
+			}
+			if err != nil {
+				return
+			}
+			defer resp.Body.Close()
+			other.Load().Close(w.ctx)
+			time.Sleep(5 * time.Second)
+			if err := resp.Request.Context().Err(); err != nil {
+				t.Errorf("a response that had begun was cut off: %v", err)
+			}
+		})
+	}
+}
