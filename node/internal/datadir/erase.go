@@ -62,6 +62,7 @@ func (d Dir) PlanErasure() (*Erasure, error) {
 		}
 		switch {
 		case name == lockName || name == guardName || strings.HasSuffix(name, ".sock"): // they hold nothing, and may be in use
+		case name == "apps" && entry.IsDir(): // the directories of applications' sockets, which containers may have mounted
 		case name == pairedName || name == memberName:
 		case name == aliveName || name == stateName || name == stateName+damagedEnd:
 			last = append(last, path)
