@@ -121,6 +121,7 @@ func (m *Member) rewrite() error {
 	if free := m.guard.free.Load(); free >= 0 && free < m.srv.Backend().SizeInUse()+max(0, m.guard.min) {
 		return m.guard.tooLittle()
 	}
+	m.cfg.dir().ReadAhead(m.life, nil)
 	end, err := m.gates.Rewrites.Begin(m.life)
 	if err != nil {
 		return err

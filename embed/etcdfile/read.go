@@ -31,6 +31,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quorate/quorate/embed/internal/boltfile"
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/problem"
@@ -121,7 +122,7 @@ func Read(ctx context.Context, s Source, use func(*Data) error) error {
 func (d *Data) view(path string, look func() error) error {
 	var looked error
 	err := memberdir.ViewDB(path, func(tx *bolt.Tx) error {
-		if err := checkPages(tx); err != nil {
+		if err := boltfile.Check(tx); err != nil {
 			return err
 		}
 		if tx.Bucket(schema.Key.Name()) == nil || tx.Bucket(schema.Meta.Name()) == nil {

@@ -1,10 +1,8 @@
 package memberdir
 
 import (
-	"bytes"
 	"encoding/binary"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -18,6 +16,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"golang.org/x/sys/unix"
 
+	"github.com/quorate/quorate/embed/internal/boltfile"
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -101,7 +100,7 @@ func readDB(path string) (*dbFacts, error) {
 	err := viewDB(path, func(tx *bolt.Tx) error {
 		// etcd walks over all pages when it opens the file, but on a goroutine where a
 		// panic cannot be recovered.
-		if err := tx.ForEach(func(_ []byte, b *bolt.Bucket) error { b.Stats(); return checkOrder(b) }); err != nil {
+		if err := boltfile.Check(tx); err != nil {
 			return err
 		}
 		return facts.read(tx)
@@ -110,20 +109,6 @@ func readDB(path string) (*dbFacts, error) {
 		return nil, err
 	}
 	return facts, nil
-}
-
-// checkOrder refuses a bucket whose keys are out of order, or cannot be found by a search. bolt checks the same when
-// etcd opens the file, and ends the process.
-func checkOrder(b *bolt.Bucket) error {
-	var last []byte
-	search := b.Cursor()
-	return b.ForEach(func(k, _ []byte) error {
-		if found, _ := search.Seek(k); bytes.Compare(last, k) >= 0 || !bytes.Equal(found, k) {
-			return errors.New("its keys are out of order")
-		}
-		last = k
-		return nil
-	})
 }
 
 // ViewDB calls look with a database that no member has open. It changes nothing, and damage becomes an error.
@@ -152,8 +137,9 @@ func viewDB(path string, look func(*bolt.Tx) error) (err error) {
 		return fmt.Errorf("read database: %w", err)
 	}
 	db, err := bolt.Open(path, 0o600, &bolt.Options{
-		ReadOnly: true,
-		Timeout:  time.Second, // a member that died in this process never releases its lock
+		ReadOnly:  true,
+		MmapFlags: boltfile.Populate,
+		Timeout:   time.Second, // a member that died in this process never releases its lock
 		OpenFile: func(name string, flag int, mode os.FileMode) (*os.File, error) {
 			f, err := os.OpenFile(name, flag, mode)
 			file = f

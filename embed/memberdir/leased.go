@@ -22,7 +22,7 @@ type AtRest struct {
 }
 
 // ReadAtRest reads the data of a stopped member: the database, and the newer entries of the log.
-// After a kill, the writes of the last 100 ms are only in the log. The parameter asked is a
+// After a kill, the writes of the last ten seconds may be only in the log. The parameter asked is a
 // function that selects the keys whose leases count for AtRest.Held.
 //
 // If a part cannot be read, ReadAtRest returns the facts from the rest, and an error. The

@@ -24,6 +24,7 @@ import (
 	"go.uber.org/zap/zapcore"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quorate/quorate/embed/internal/boltfile"
 	"github.com/quorate/quorate/internal/disk"
 )
 
@@ -67,7 +68,7 @@ func NewCluster(data string, f Founder, log string, at int64) (clusterID, member
 	if err != nil {
 		return 0, 0, err
 	}
-	db, err := bolt.Open(path, 0o600, &bolt.Options{Timeout: time.Second, NoFreelistSync: true})
+	db, err := bolt.Open(path, 0o600, &bolt.Options{Timeout: time.Second, NoFreelistSync: true, MmapFlags: boltfile.Populate})
 	if err != nil {
 		return 0, 0, fmt.Errorf("open database: %w", err)
 	}

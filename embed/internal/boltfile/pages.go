@@ -1,4 +1,4 @@
-package etcdfile
+package boltfile
 
 import (
 	"bytes"
@@ -24,11 +24,12 @@ const (
 
 	branchPage, leafPage, freelistPage = 0x01, 0x02, 0x10
 	mostDepth                          = 64
+	usualElements                      = 32 // a page with no more is checked without an allocation
 )
 
-// checkPages returns an error unless bbolt can read and write the database of tx. It must run below
+// Check returns an error unless bbolt can read and write the database of tx. It must run below
 // memberdir.ViewDB, which turns a bad sector into an error.
-func checkPages(tx *bolt.Tx) error {
+func Check(tx *bolt.Tx) error {
 	f, err := os.Open(tx.DB().Path())
 	if err != nil {
 		return err
@@ -107,7 +108,9 @@ func (p *pages) elements(id uint64, page, low, high []byte, depth int) error {
 	if kind != leafPage && (kind != branchPage || count == 0) || pageHead+count*elementSize > uint64(len(page)) {
 		return damaged("has a wrong header")
 	}
-	keys, values, next := make([][]byte, count), make([][]byte, count), pageHead+count*elementSize
+	keys := make([][]byte, 0, usualElements)
+	values := make([][]byte, 0, usualElements)
+	next := pageHead + count*elementSize
 	for i := range count {
 		at := pageHead + i*elementSize
 		offset, keySize, valueSize := u32(page[at:]), u32(page[at+4:]), uint64(0)
@@ -117,7 +120,8 @@ func (p *pages) elements(id uint64, page, low, high []byte, depth int) error {
 		if at+offset != next || keySize == 0 || next+keySize+valueSize > uint64(len(page)) { // bbolt leaves no gaps
 			return damaged("has a key or value in a wrong place")
 		}
-		keys[i], values[i] = page[next:][:keySize], page[next+keySize:][:valueSize]
+		keys = append(keys, page[next:][:keySize])
+		values = append(values, page[next+keySize:][:valueSize])
 		next += keySize + valueSize
 		if bytes.Compare(keys[i], low) < 0 || high != nil && bytes.Compare(keys[i], high) >= 0 || i > 0 && bytes.Compare(keys[i], keys[i-1]) <= 0 {
 			return damaged("has keys out of order")
