@@ -30,6 +30,14 @@ const (
 	longEvery     = time.Hour // so deleted data goes, and the members' hashes are compared
 )
 
+// A compaction costs each member a write and several commits, however little it frees. So while space is ample and no
+// application has keys, a little history stays for longer.
+const (
+	littleRevisions = 2000
+	littleBytes     = 1 << 20
+	littleEvery     = 9 * time.Minute // with keepHistory, a deleted value stays for less than ten minutes
+)
+
 const (
 	lookEvery      = time.Second
 	compactEvery   = 10 * time.Second
@@ -48,8 +56,9 @@ type compactor struct {
 	asked int64        // the revision of that compaction
 	live  int64        // the live data: the fewest bytes in use since the last compaction of any member
 
-	first   int64     // look.first of the previous look
-	firstAt time.Time // since when it has been that
+	first     int64     // look.first of the previous look
+	firstAt   time.Time // since when it has been that
+	witnessed bool      // this member saw that compaction happen, so it knows the age of the history
 }
 
 type revisionAt struct {
@@ -66,6 +75,7 @@ type look struct {
 	first        int64 // the revision of the last compaction, whichever member began it
 	apps         bool  // an application has keys
 	removed      int64 // the revision at which an application was last removed
+	roomyDisks   bool  // the member has a real disk, and no member's disk is nearly full
 }
 
 // decide returns the revision to compact at, or 0.
@@ -76,6 +86,7 @@ type look struct {
 func (c *compactor) decide(l look) int64 {
 	c.note(l)
 	if l.first != c.first { // else a new leader would take all data for history
+		c.witnessed = !c.firstAt.IsZero()
 		c.first, c.firstAt, c.live = l.first, l.at, l.inUse
 	} else if c.firstAt.IsZero() {
 		c.firstAt = l.at
@@ -92,6 +103,9 @@ func (c *compactor) decide(l look) int64 {
 	if !l.leader || l.at.Sub(c.last) < every {
 		return 0
 	}
+	if keep == keepHistory && c.mayWait(l) {
+		return 0
+	}
 	target := c.before(l.at.Add(-keep))
 	if l.apps && (l.quota <= 0 || l.inUse <= l.quota/2) {
 		target = min(c.before(l.at.Add(-keepHistory)), c.long(l, keep != keepHistory))
@@ -101,6 +115,17 @@ func (c *compactor) decide(l look) int64 {
 	}
 	c.last, c.asked, c.live = l.at, target, l.inUse
 	return target
+}
+
+// mayWait reports whether a compaction would free too little to be worth its writes.
+func (c *compactor) mayWait(l look) bool {
+	if l.apps || l.removed > l.first { // applications have their own rule
+		return false
+	}
+	ample := l.roomyDisks && (l.quota <= 0 || l.inUse <= l.quota/2)
+	little := l.rev-l.first < littleRevisions && l.inUse-c.live < littleBytes
+	young := c.witnessed && l.at.Sub(c.firstAt) < littleEvery
+	return ample && little && young
 }
 
 // long returns the newest revision to compact at while history is kept long, or 0.
@@ -177,6 +202,10 @@ func (m *Member) compact() {
 		}
 		if l.leader {
 			l.apps, l.removed = m.applications()
+		}
+		if m.port != nil { // a virtual member wears no disk
+			l.roomyDisks = !m.notices.anyHas(lowDisk)
+			m.LastChange() // it must see each revision before a compaction does
 		}
 		at := c.decide(l)
 		// Followers compact when the leader does, without warning, so they load the database

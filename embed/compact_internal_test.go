@@ -228,3 +228,36 @@ func TestCompactorKeepsHistoryForApplications(t *testing.T) {
 		}
 	}
 }
+
+// A little history waits for minutes, unless there is a reason to hurry.
+func TestCompactorSparesLittleHistory(t *testing.T) {
+	const soon, late = 30 * time.Second, 9 * time.Minute
+	for _, tt := range []struct {
+		name   string
+		change func(*look)
+		want   time.Duration
+	}{
+		{"little", func(*look) {}, late},
+		{"no quota", func(l *look) { l.quota = -1 }, late},
+		{"many revisions", func(l *look) { l.rev += littleRevisions }, soon},
+		{"many bytes", func(l *look) { l.inUse += l.rev * littleBytes / 16 }, soon},
+		{"over half of the quota", func(l *look) { l.inUse = 257 << 20 }, soon},
+		{"a full disk", func(l *look) { l.roomyDisks = false }, soon},
+		{"a removed application", func(l *look) { l.removed = 3 }, soon},
+		{"history from before the start", func(l *look) { l.first = 2 }, soon},
+	} {
+		var c compactor
+		var after time.Duration
+		for s := int64(0); s < 700 && after == 0; s++ {
+			l := look{at: at(time.Duration(s) * time.Second), rev: 5 + s, inUse: 1 << 20, quota: 512 << 20, leader: true, roomyDisks: true}
+			l.first = min(s+1, 2) // a compaction ends in the first second
+			tt.change(&l)
+			if c.decide(l) != 0 {
+				after = l.at.Sub(epoch)
+			}
+		}
+		if after < tt.want || after > tt.want+time.Second {
+			t.Errorf("%s: compacted after %v, want %v", tt.name, after, tt.want)
+		}
+	}
+}

@@ -63,6 +63,18 @@ func (n *notices) has(member uint64, of lack) bool {
 	return time.Now().Before(n.until[notice{member, of}])
 }
 
+// anyHas reports whether any member has that lack.
+func (n *notices) anyHas(of lack) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for x, until := range n.until {
+		if x.of == of && time.Now().Before(until) {
+			return true
+		}
+	}
+	return false
+}
+
 // majorityLacks returns the voters that lack something, if the other connected voters are no majority.
 func (m *Member) majorityLacks(of lack) (short []uint64) {
 	var voters []space.Voter

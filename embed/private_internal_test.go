@@ -30,7 +30,7 @@ func TestPrivateFields(t *testing.T) {
 	for _, name := range missing {
 		t.Errorf("etcd %s has no %s; see internal/etcdpatch/private.go for what needs it", version.Version, name)
 	}
-	if p, missing := etcdpatch.Read(&etcdserver.EtcdServer{}); len(missing) != reflect.TypeOf(p).NumField() { // the counter is no pointer, and pendingDeletes is no field
+	if p, missing := etcdpatch.Read(&etcdserver.EtcdServer{}); len(missing) != reflect.TypeOf(p).NumField()+1 { // the counter is no pointer; pendingDeletes and applyHook are no fields
 		t.Errorf("a server whose fields are empty lacks only %q", missing)
 	}
 }

@@ -34,6 +34,7 @@ type Private struct {
 	Lessor    lease.Lessor         // for batchRevocations
 	Expired   *ExpiredLeases       // for expireLeases
 	Segments  *SegmentSupply       // for supplySegments
+	SyncLog   func() error         // writes what the log has buffered to the disk; for commit
 }
 
 // Tested is the version of etcd that has all these fields.
@@ -96,10 +97,35 @@ func Read(srv *etcdserver.EtcdServer) (p Private, missing []string) {
 		p.Expired = &e
 	}
 	lacks("lessor.expiredC, a chan []*lease.Lease under the sync.RWMutex mu", p.Expired == nil)
-	p.Segments = supplyOf(valueOf[*wal.WAL](reflect.Indirect(reflect.ValueOf(valueOf[storage.Storage](node, "storage"))), "w"))
+	onDisk := reflect.Indirect(reflect.ValueOf(valueOf[storage.Storage](node, "storage")))
+	p.SyncLog = syncOf(onDisk)
+	lacks("EtcdServer.r.storage.w, a *wal.WAL under the sync.RWMutex mux", p.SyncLog == nil)
+	p.Segments = supplyOf(valueOf[*wal.WAL](onDisk, "w"))
 	lacks("EtcdServer.r.storage.w.fp, the filePipeline of a *wal.WAL", p.Segments == nil)
 	lacks("batchTxBuffered.pendingDeleteOperations, an int", PendingDeletes(srv.Backend()) == nil)
+	lacks("backend.txPostLockInsideApplyHook, a func()", applyHook(srv.Backend()) == nil)
 	return p, missing
+}
+
+// syncOf returns a function that syncs the log of etcd's storage, or nil. The storage's own Sync must not run beside
+// a write.
+func syncOf(onDisk reflect.Value) func() error {
+	mu := fieldOf[sync.RWMutex](onDisk, "mux")
+	log := fieldOf[*wal.WAL](onDisk, "w")
+	if mu == nil || log == nil {
+		return nil
+	}
+	return func() error {
+		mu.Lock()
+		defer mu.Unlock()
+		return (*log).Sync()
+	}
+}
+
+// applyHook returns the function that a database calls before each write of a log entry, or nil. The database's write
+// lock guards it.
+func applyHook(be backend.Backend) *func() {
+	return fieldOf[func()](reflect.Indirect(reflect.ValueOf(be)), "txPostLockInsideApplyHook")
 }
 
 // supplyOf returns what prepares the segments of a log, or nil.

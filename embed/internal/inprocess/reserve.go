@@ -29,8 +29,8 @@ func (s Sizes) Room(reserve bool) int64 {
 	return min(s.Quota-kept-s.InUse, max(s.Quota-kept/2-s.File, free-2*kept))
 }
 
-// commitLag is how long a write may be missing from the sizes. A member commits every 500 ms, and a
-// virtual member every second.
+// commitLag is how long a write may be missing from the sizes. Near its quota or under load, a member
+// commits every 500 ms. A virtual member commits every second.
 const commitLag = 1500 * time.Millisecond
 
 // ampleRoom is more than is written between two commits, in bytes.

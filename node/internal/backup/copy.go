@@ -129,7 +129,7 @@ func (n *Backup) CopyOut(ctx context.Context) {
 		if status.Leader == 0 || n.Every < 0 || n.Temporary { // it would not hear of a copy, or none is due
 			c.backlog = nil
 		} else {
-			c.backlog = c.backlog.note(n.withoutMark(m.Revision()), max(c.revision, c.mark.covers()), time.Now(), c.each)
+			c.backlog = c.backlog.note(m.LastChange(), max(c.revision, c.mark.covers()), time.Now(), c.each)
 		}
 		n.noteCopies(c)
 	}
@@ -154,7 +154,6 @@ func (n *Backup) updateRole(ctx context.Context, c *copier, able bool) copierAct
 			c.mark = markOf(kv)
 		}
 	}
-	n.marked.Store(c.mark.at)
 	now := time.Now()
 	if c.backlog = c.backlog.note(0, c.mark.covers(), now, c.each); rev != c.role.revision {
 		c.role = observation{rev, now}

@@ -14,8 +14,8 @@ import (
 // the copier does nothing, also those that it cannot see itself.
 //
 // copiedKey has the revision of the newest snapshot that a node has copied. To put it is a write too, and an idle
-// cluster must come to rest. So a mark that directly follows its snapshot counts as copied, and makes no
-// snapshot due.
+// cluster must come to rest. So a mark that directly follows its snapshot counts as copied. No mark makes a
+// snapshot due: see embed.Member.LastChange.
 const copiedKey = "/quorate/v1/sys/copied"
 
 // A mark is copiedKey as it was read. It is zero if there is none.
@@ -41,18 +41,7 @@ func (m mark) covers() int64 {
 func (n *Backup) putMark(ctx context.Context, was mark, copied int64) {
 	ctx, cancel := context.WithTimeout(ctx, othersWait)
 	defer cancel()
-	done, err := n.Etcd().Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(copiedKey), "=", was.at)).Then(clientv3.OpPut(copiedKey, strconv.FormatInt(copied, 10))).Commit()
-	if err == nil && done.Succeeded {
-		n.marked.Store(done.Header.Revision)
-	}
-}
-
-// withoutMark returns the revision of the last write, or of the one before if the last is the mark.
-func (n *Backup) withoutMark(revision int64) int64 {
-	if revision == n.marked.Load() {
-		return revision - 1
-	}
-	return revision
+	_, _ = n.Etcd().Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(copiedKey), "=", was.at)).Then(clientv3.OpPut(copiedKey, strconv.FormatInt(copied, 10))).Commit()
 }
 
 // A backlog has the times at which this node saw revisions that are not copied yet, oldest first. Its times

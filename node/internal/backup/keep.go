@@ -52,7 +52,7 @@ func (n *Backup) Keep(ctx context.Context) {
 			continue
 		}
 		each := datadir.SnapshotEach(n.Every, status.DBInUse)
-		moved, age := datadir.SnapshotAge(files, n.withoutMark(m.Revision()), time.Now(), each)
+		moved, age := datadir.SnapshotAge(files, m.LastChange(), time.Now(), each)
 		if err == nil && (!moved || age < 1) {
 			n.noteFailure(nil, 0)
 			continue

@@ -60,7 +60,6 @@ type Backup struct {
 
 	copies   atomic.Pointer[copier]
 	saves    atomic.Int64 // how often a person has saved a snapshot
-	marked   atomic.Int64 // the revision at which copiedKey was last put
 	problems atomic.Pointer[[]problem.Problem]
 	unshared atomic.Pointer[problem.Problem] // about kept data; see findUnshared
 	noRoom   atomic.Pointer[problem.Problem]

@@ -1,0 +1,180 @@
+package embed
+
+import (
+	"bytes"
+	"context"
+	"math"
+	"runtime/debug"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/quorate/quorate/embed/internal/etcdpatch"
+	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// A commit of the database writes some eight pages and syncs twice, however little has changed. No write depends on it:
+// the log has each write before it is acknowledged, and a start applies what the database lacks. So etcd's timer
+// commits seldom, and the member commits sooner by the amount of work.
+const (
+	commitEvery   = 10 * time.Second       // etcd's timer; a start cannot notice that the log has lost less than this
+	commitLook    = 500 * time.Millisecond // between two decisions; commitLag in package inprocess relies on it
+	commitEntries = 512                    // a read after a write copies the list of uncommitted writes
+	commitBytes   = 256 << 10              // the database's sizes show only committed writes
+	commitRoom    = 64 << 20               // with less room below the quota, the reserve needs exact sizes
+
+	// raft writes its commit index to the disk only with the next entry, and a member that starts without a majority
+	// applies its log only up to that index. So the log is synced after this many looks without a write.
+	quietLooks = 4
+
+	// A start loads all entries after the last raft snapshot into memory, and the disk must keep them. etcd saves a
+	// snapshot every 10,000 entries, whatever their size. The member asks for one after this many bytes.
+	snapshotBytes = 32 << 20
+
+	replayWait = time.Second // see awaitReplay
+)
+
+// work describes applied entries of the log.
+type work struct {
+	entries, bytes int
+	urgent         bool // the database must have them soon, however few they are
+}
+
+func (w work) needsCommit() bool {
+	return w.urgent || w.entries >= commitEntries || w.bytes >= commitBytes
+}
+
+// flushes says what a member writes to its disk after a look.
+type flushes struct{ database, log, snapshot bool }
+
+// committer decides on the flushes. It reads no clock and has no side effects. It does not see etcd's own commits and
+// snapshots, so it may ask for one early, but never late.
+type committer struct {
+	uncommitted   work
+	sinceSnapshot int // bytes
+	quiet         int // looks since the last one that found work
+}
+
+// decide takes the work since the last look.
+func (c *committer) decide(w work) (f flushes) {
+	if w.entries == 0 {
+		c.quiet++
+		return flushes{log: c.quiet == quietLooks && c.uncommitted.entries > 0}
+	}
+	c.quiet = 0
+	c.uncommitted.entries += w.entries
+	c.uncommitted.bytes += w.bytes
+	c.sinceSnapshot += w.bytes
+	if w.urgent || c.uncommitted.needsCommit() {
+		f.database = true
+		c.uncommitted = work{}
+	}
+	if c.sinceSnapshot >= snapshotBytes {
+		f.snapshot = true
+		c.sinceSnapshot = 0
+	}
+	return f
+}
+
+// commit carries out what the committer decides, until the member ends.
+func (m *Member) commit() {
+	var c committer
+	var seen uint64
+	for wait.Sleep(m.life, commitLook) {
+		var w work
+		w, seen = m.workAfter(seen)
+		if f := c.decide(w); f != (flushes{}) {
+			_ = m.attached(func() error { m.flush(f); return nil }) // it fails only if the member has ended
+		}
+	}
+}
+
+func (m *Member) flush(f flushes) {
+	// A commit panics at a damaged page. The database's write lock then stays held, so nothing more is committed.
+	defer func() {
+		if p := recover(); p != nil {
+			m.diesOfPanic(p)
+		}
+	}()
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	if f.snapshot {
+		etcdpatch.SnapshotSoon(m.srv)
+	}
+	if f.database && !etcdpatch.Commit(m.srv.Backend()) {
+		m.srv.KV().Commit()
+	}
+	if f.log {
+		if err := m.private.SyncLog(); err != nil {
+			m.zap().Fatal("failed to sync the log", zap.Error(err))
+		}
+	}
+}
+
+// workAfter describes the entries that were applied after that index, and returns the index of the last one. Entries
+// that it cannot read are urgent.
+func (m *Member) workAfter(seen uint64) (w work, last uint64) {
+	last = m.srv.AppliedIndex()
+	log := m.private.Log
+	if log == nil || m.private.SyncLog == nil {
+		return work{entries: int(last - seen), urgent: true}, last
+	}
+	stored, _ := log.LastIndex()
+	last = min(last, stored) // etcd may apply an entry before its log in memory has it
+	if last <= seen {
+		return work{}, seen
+	}
+	first, _ := log.FirstIndex()
+	var entries []*raftpb.Entry
+	if first <= last {
+		entries, _ = log.Entries(max(first, seen+1), last+1, math.MaxUint64) // none if they were dropped meanwhile
+	}
+	w.entries = int(last - seen)
+	for _, e := range entries {
+		w.bytes += len(e.GetData())
+	}
+	w.urgent = len(entries) < w.entries || m.nearQuota()
+	for i := 0; i < len(entries) && !w.needsCommit(); i++ {
+		w.urgent = describesCluster(entries[i])
+	}
+	return w, last
+}
+
+func (m *Member) nearQuota() bool {
+	be := m.srv.Backend()
+	sizes := inprocess.Sizes{File: be.Size(), InUse: be.SizeInUse(), Quota: m.quota()}
+	return sizes.Quota > 0 && sizes.Room(false) < commitRoom
+}
+
+// describesCluster reports whether an entry changes the members, their names, their version or their own keys. Starts
+// and repairs read these from the database of a stopped member, without its log.
+func describesCluster(e *raftpb.Entry) bool {
+	var r pb.InternalRaftRequest
+	if e.GetType() != raftpb.EntryNormal || proto.Unmarshal(e.GetData(), &r) != nil {
+		return true
+	}
+	namesMembersKey := bytes.Contains(e.GetData(), []byte("/quorate/v1/members/"))
+	return namesMembersKey || r.ClusterMemberAttrSet != nil || r.ClusterVersionSet != nil
+}
+
+// awaitReplay waits until a member that has just started has applied the committed entries of its log. Until then,
+// local reads show the database as of its last commit. A member with a large backlog starts without that.
+func (m *Member) awaitReplay(ctx context.Context) {
+	if m.fresh || m.private.Raft == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, replayWait)
+	defer cancel()
+	_ = m.attached(func() error { // it fails only if the member has ended, and Done reports that
+		status := m.private.Raft.Status()
+		for m.srv.AppliedIndex() < status.GetCommit() {
+			if !wait.Sleep(ctx, time.Millisecond) {
+				break
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,40 @@
+package embed
+
+import (
+	"testing"
+	"time"
+)
+
+// In each sequence of looks, little work stays uncommitted, little work alone is never committed, and the last write
+// is followed by exactly one flush within three seconds.
+func TestCommitterInAllSequences(t *testing.T) {
+	kinds := []work{{}, {entries: 1, bytes: 100}, {entries: 300}, {entries: 1, bytes: 200 << 10}, {entries: 1, urgent: true}}
+	var search func(c committer, waiting work, unflushed time.Duration, path []work)
+	search = func(c committer, waiting work, unflushed time.Duration, path []work) {
+		w := path[len(path)-1]
+		f := c.decide(w)
+		waiting.entries += w.entries
+		waiting.bytes += w.bytes
+		if much := w.urgent || waiting.entries >= 512 || waiting.bytes >= 256<<10; f.database != much {
+			t.Fatalf("%v: commits: %t", path, f.database)
+		}
+		if w.entries > 0 {
+			unflushed = commitLook
+		} else if unflushed > 0 {
+			unflushed += commitLook
+		}
+		if needless := f.log && unflushed < 2*time.Second; needless || unflushed >= 3*time.Second {
+			t.Fatalf("%v: syncs the log: %t, %v after a write", path, f.log, unflushed)
+		}
+		if f.database {
+			waiting = work{}
+		}
+		if f.database || f.log {
+			unflushed = 0
+		}
+		for i := 0; i < len(kinds) && len(path) < 9; i++ {
+			search(c, waiting, unflushed, append(path, kinds[i]))
+		}
+	}
+	search(committer{}, work{}, 0, make([]work, 1, 9))
+}
