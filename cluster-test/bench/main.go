@@ -45,6 +45,7 @@ var (
 	services    recipes.Services
 	forming     formation.Bench
 	lifecycle   formation.Lifecycle
+	cost        formation.Cost
 	served      fleet.Bench
 	disks       recipes.Disks
 	overloaded  overload.Bench
@@ -54,6 +55,7 @@ var benches = []bench{
 	{name: "member", about: "one member in the process: start, close, watches, reads, what it costs", run: member.Run},
 	{name: "formation", about: "three nodes: how they form a cluster, come back after a power cut, read, what they cost", run: forming.Run, flags: forming.Flags},
 	{name: "lifecycle", about: "machines that come into a cluster that runs, voters up and down under load, new addresses, snapshots", run: lifecycle.Run, flags: lifecycle.Flags},
+	{name: "cost", about: "a small box: reads at a boot, writes to the flash and memory, beside stock etcd", run: cost.Run, flags: cost.Flags},
 	{name: "fleet", about: "nodes without a member: calls beside a stock client, deaths of members, what 100 cost, 1,000 clients", run: served.Run, flags: served.Flags},
 	{name: "http", about: "who leads over HTTP, beside etcd's own gateway; idle streams of events", run: formation.HTTP},
 	{name: "holds", about: "locks that programs hold over HTTP: a free one, a killed holder, memory, 500 at once", run: holds.Run},
@@ -70,8 +72,8 @@ var benches = []bench{
 // children are this program as the child of a bench.
 var children = map[string]func(stdin io.Reader) error{
 	member.IdleArg: member.Idle, formation.BareArg: formation.Bare, formation.ReaderArg: formation.Reader, formation.AloneArg: formation.Alone,
-	holds.HolderArg: holds.Holder,
-	fleet.ChildArg:  fleet.Child, overload.ChildArg: overload.Child,
+	holds.HolderArg: holds.Holder, formation.BoxArg: formation.Box,
+	fleet.ChildArg: fleet.Child, overload.ChildArg: overload.Child,
 	recipes.DiskArg: func(stdin io.Reader) error {
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
