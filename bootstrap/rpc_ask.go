@@ -15,6 +15,7 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/quorate/quorate/bootstrap/gossip"
 	"github.com/quorate/quorate/bootstrap/rules"
@@ -92,39 +93,50 @@ func (a *Asker) Close() {
 // [ErrOtherSecret], [ErrCertDates], [ErrStranger] and [ErrVersion], wrapped with details.
 func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answer, error) {
 	nonce := rand.Text()
-	status, b, err := a.post(ctx, addr, rpcPath, request{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Nonce: nonce, From: from}, rpcBody+1)
+	sent := time.Now()
+	resp, b, err := a.exchange(ctx, addr, rpcPath, request{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Nonce: nonce, From: from}, rpcBody+1)
 	if err != nil {
 		return Answer{}, fmt.Errorf("ask %s: %w", addr, err)
 	}
-	ans, err := readResponse(status, b, a.cfg.Cluster, nonce)
+	ans, err := readResponse(resp.StatusCode, b, a.cfg.Cluster, nonce)
 	if err != nil {
 		return Answer{}, fmt.Errorf("ask %s: %w", addr, err)
 	}
+	ans.ClockAhead = clockAhead(resp.Header.Get("Date"), sent, time.Now())
 	return ans, nil
 }
 
 // post sends v as JSON, and returns the answer's status and up to most bytes of its body. If only
 // the body is lost, the status comes with the error.
 func (a *Asker) post(ctx context.Context, addr netip.AddrPort, path string, v any, most int64) (int, []byte, error) {
+	resp, b, err := a.exchange(ctx, addr, path, v, most)
+	if resp == nil {
+		return 0, nil, err
+	}
+	return resp.StatusCode, b, err
+}
+
+// exchange is post for a caller that needs the headers. The body of the response is closed.
+func (a *Asker) exchange(ctx context.Context, addr netip.AddrPort, path string, v any, most int64) (*http.Response, []byte, error) {
 	body, err := json.Marshal(v)
 	if err != nil {
-		return 0, nil, err
+		return nil, nil, err
 	}
 	q, err := http.NewRequestWithContext(ctx, http.MethodPost, "https://"+addr.String()+path, bytes.NewReader(body))
 	if err != nil {
-		return 0, nil, err
+		return nil, nil, err
 	}
 	q.Header.Set("Content-Type", "application/json")
 	resp, err := a.t.RoundTrip(q)
 	if err != nil {
-		return 0, nil, a.failure(addr.String(), err)
+		return nil, nil, a.failure(addr.String(), err)
 	}
 	defer resp.Body.Close()
 	b, err := io.ReadAll(io.LimitReader(resp.Body, most))
 	if err != nil {
 		err = classify(err)
 	}
-	return resp.StatusCode, b, err
+	return resp, b, err
 }
 
 // readResponse parses the response to Ask. It does not use the network.

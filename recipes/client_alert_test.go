@@ -1,11 +1,16 @@
 package recipes_test
 
 import (
+	"context"
+	"errors"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/quorate/quorate/internal/observe"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
 )
@@ -50,4 +55,109 @@ func TestAlertOfRefusedSetting(t *testing.T) {
 		c.Close(w.ctx)
 		alertsAfter(t, m, 0, "after Close", "")
 	})
+}
+
+func TestAlertOfStandingQueue(t *testing.T) {
+	type queue = *recipes.Queue[time.Duration]
+	const forEver = 1000 * time.Hour
+	for name, tt := range map[string]struct {
+		options recipes.QueueOptions
+		fewer   int           // than 20 items come before
+		longest time.Duration // of those
+		then    func(w *world, q queue, consume func())
+		after   time.Duration // it stands; 0 if it never does
+	}{
+		"a handler hangs":  {after: time.Minute},
+		"after a long job": {longest: 12 * time.Second, after: 2 * time.Minute},
+		"too few before":   {fewer: 1},
+		"a time limit":     {options: recipes.QueueOptions{TimeLimit: time.Hour}},
+		"limited":          {options: recipes.QueueOptions{AtOnce: 1}},
+		"paused":           {then: func(w *world, q queue, _ func()) { q.Pause(w.ctx) }},
+		"another process works": {then: func(w *world, q queue, consume func()) {
+			for range 9 {
+				must(q.Enqueue(w.ctx, 40*time.Second))
+			}
+			consume()
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtually(t, func(t *testing.T, w *world) {
+				m := new(observe.Meter)
+				ctx, cancel := context.WithCancel(w.ctx)
+				var consumers sync.WaitGroup
+				defer consumers.Wait()
+				defer cancel()
+				mended := make(chan struct{})
+				consume := func() queue {
+					c, _ := w.process(recipes.Options{Meter: m})
+					q := recipes.NewQueue[time.Duration](c, "readings", tt.options)
+					consumers.Go(func() {
+						q.Consume(ctx, 1, func(ctx context.Context, d *recipes.Delivery[time.Duration]) error {
+							select {
+							case <-time.After(d.Value):
+							case <-mended:
+							case <-ctx.Done():
+							}
+							return nil
+						})
+					})
+					return q
+				}
+				q := consume()
+				must(q.Enqueue(ctx, tt.longest))
+				for range 19 - tt.fewer {
+					must(q.Enqueue(ctx, time.Second/10))
+				}
+				alertsAfter(t, m, 90*time.Second, "while it is idle", "")
+				must(q.Enqueue(ctx, forEver))
+				must(q.Enqueue(ctx, 0))
+				time.Sleep(time.Second)
+				if tt.then != nil {
+					tt.then(w, q, func() { consume() })
+				}
+				if tt.after == 0 {
+					alertsAfter(t, m, 110*time.Second, "after a long time", "")
+					return
+				}
+				alertsAfter(t, m, tt.after-3*time.Second, "just before", "")
+				alertsAfter(t, m, 6*time.Second, "just after", "queue-stands")
+				close(mended)
+				alertsAfter(t, m, time.Second, "once it goes on", "")
+			})
+		})
+	}
+}
+
+func TestAlertOfFlappingLeader(t *testing.T) {
+	for _, result := range []error{nil, errors.New("the port is taken")} {
+		virtually(t, func(t *testing.T, w *world) {
+			m := new(observe.Meter)
+			ctx, cancel := context.WithCancel(w.ctx)
+			var candidates sync.WaitGroup
+			defer candidates.Wait()
+			defer cancel()
+			stand := func(term time.Duration) *atomic.Int64 {
+				c, _ := w.process(recipes.Options{Meter: m})
+				var lasts atomic.Int64
+				lasts.Store(int64(term))
+				candidates.Go(func() {
+					c.Election("web").Run(ctx, "", func(ctx context.Context, _ *recipes.Leadership) error {
+						wait.Sleep(ctx, time.Duration(lasts.Load()))
+						return result
+					})
+				})
+				return &lasts
+			}
+			const short = 900 * time.Millisecond
+			lasts := stand(short)
+			alertsAfter(t, m, 29*time.Second, "at first", "")
+			alertsAfter(t, m, 35*time.Second, "after short terms", "leader-flaps")
+			lasts.Store(int64(1100 * time.Millisecond))
+			alertsAfter(t, m, 35*time.Second, "after a longer term", "")
+			lasts.Store(int64(short))
+			alertsAfter(t, m, 100*time.Second, "after short terms again", "leader-flaps")
+			stand(time.Hour)
+			alertsAfter(t, m, 45*time.Second, "while another leads", "")
+		})
+	}
 }

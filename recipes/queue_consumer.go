@@ -162,6 +162,8 @@ func (k *consumer) awaitAsked() {
 
 // take asks for items while some are needed.
 func (k *consumer) take() {
+	still := standstill{alert: k.c.Alert()}
+	defer still.alert.Set()
 	for k.ctx.Err() == nil {
 		k.q.mu.Lock()
 		now := k.c.engine.Clock.Now()
@@ -177,6 +179,7 @@ func (k *consumer) take() {
 		if k.idle != 0 {
 			again = backlog.Sooner(again, k.idle+session.Instant(idleForLong))
 		}
+		again = backlog.Sooner(again, still.judgeLocked(k, now))
 		moved := k.q.moved.Next()
 		k.q.mu.Unlock()
 		if open != nil {

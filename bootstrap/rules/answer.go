@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 )
 
 // AnswerFormat is the format version of an [Answer]. A build reads all versions and
@@ -125,6 +126,10 @@ type Answer struct {
 	// display. Older builds leave them out.
 	Problems string `json:"problems,omitempty"`
 	Relays   string `json:"relays,omitempty"`
+
+	// ClockAhead is by how much its clock is at least ahead of the asker's; negative if it is behind. The asker
+	// measures it, for display.
+	ClockAhead time.Duration `json:"-"`
 }
 
 // Own is what a node knows about itself apart from its [State]: its configuration and

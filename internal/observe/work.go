@@ -115,6 +115,13 @@ func (h *Handlers) End(w *Work, failure error) {
 	w.span.End(failure)
 }
 
+// Running reports whether a handler runs.
+func (h *Handlers) Running() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.running.next != &h.running
+}
+
 // Event returns an event about the work, such as item_failed.
 func (h *Handlers) Event(w *Work, ending, text, why string) Event {
 	return Event{Type: h.what + "_" + ending, Name: h.name, Fence: w.Fence, Error: why,

@@ -29,6 +29,7 @@ var table = map[string]Row{
 	"client-early":           {},
 	"client-listed":          {},
 	"client-refused":         {},
+	"clock-apart":            {Is: OwnWhy | Advisory | Lasting},
 	"clock-wrong":            {Is: OwnWhy | Lasting | Local},
 	"cluster-lost":           {Is: OwnWhy},
 	"cluster-replaced":       {Is: OwnWhy},
@@ -37,6 +38,7 @@ var table = map[string]Row{
 	"copy-taken":             {},
 	"copy-too-big":           {},
 	"copying":                {Is: Follows},
+	"crash-loop":             {Is: OwnWhy | Advisory | Lasting | Local, Unfit: "keeps crashing"},
 	"data-corrupt":           {Is: OwnWhy | Damage, Worse: "data-differs"},
 	"data-damaged":           {Is: OwnWhy | Damage, Worse: "disk-old"},
 	"data-differs":           {Is: OwnWhy | Damage, Worse: "data-damaged"},
@@ -165,6 +167,8 @@ var table = map[string]Row{
 	"zookeeper-quotas":       {Is: Lasting},
 
 	// The recipes of a running program report these.
+	"leader-flaps":    {Is: ofProgram},
+	"queue-stands":    {Is: ofProgram | OwnWhy},
 	"setting-refused": {Is: ofProgram},
 
 	// These are errors of calls and commands.

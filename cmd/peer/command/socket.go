@@ -324,7 +324,9 @@ func (c *call) awaitCluster(n *node.Node) error {
 		if err == nil || c.ctx.Err() != nil {
 			return err
 		}
-		problems := slices.DeleteFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "client-listed" })
+		problems := slices.DeleteFunc(n.Status().Problems, func(p node.Problem) bool {
+			return p.Code == "client-listed" || problem.Is(p.Code, problem.Advisory)
+		})
 		switch late := time.Now().After(end); {
 		case diagnoses && (late || len(problems) > 0):
 			return nil

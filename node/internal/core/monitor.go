@@ -22,6 +22,9 @@ type monitor struct {
 	led        diagnosis.Since          // since when a raft leader has been known
 	leaderless diagnosis.Since          // since when the member has known no leader
 	ran        atomic.Int64             // when the state loop last ran, in nanoseconds since processStart
+
+	crashLoop  atomic.Pointer[diagnosis.CrashLoop] // that the journal showed at the start
+	clockApart atomic.Bool                         // the last status had that problem
 }
 
 var processStart = time.Now()
@@ -44,6 +47,8 @@ func (o *monitor) watchLeader(m *embed.Member) {
 // addTo adds what the monitor knows to the facts.
 func (o *monitor) addTo(f *diagnosis.Facts) {
 	f.Led, f.Leaderless = o.led.For(), o.leaderless.For()
+	f.CrashLoop = o.crashLoop.Load()
+	f.ClockWasApart = o.clockApart.Load()
 	f.Missed, f.OutagePeriods, f.Pages, f.Starvation = o.served.Problems(f.Now), o.outages.All(), o.board.Pages(), o.pulse.Starvation()
 }
 
@@ -54,6 +59,7 @@ const fetchWait = 5 * time.Second
 // Only the state loop calls it. The status has the facts f.
 func (n *Core) share(ctx context.Context, f diagnosis.Facts, s diagnosis.Status) {
 	n.monitor.outages.Note(f)
+	n.monitor.clockApart.Store(s.ClockApart())
 	c := n.Cluster()
 	if c == nil {
 		return

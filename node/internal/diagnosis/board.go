@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -43,13 +44,15 @@ type fetch struct {
 func (b *Board) Post(f Facts, s Status) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(s.Problems) == 0 {
+	// No election causes a problem of the program or the site. And a process that keeps crashing has no time to wait.
+	mayPass := func(p problem.Problem) bool { return !problem.Is(p.Code, problem.Advisory) }
+	if !slices.ContainsFunc(s.Problems, mayPass) {
 		b.ailing = time.Time{}
 	} else if b.ailing.IsZero() {
 		b.ailing = f.Now
 	}
 	if f.Now.Sub(b.ailing) < tellAfter {
-		s.Problems = nil
+		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), mayPass)
 	}
 	was, now := b.own.Own, newSheet(f.ID, s.Problems, f.Hung, f.Now)
 	if now.ID != was.ID || Mark(now.Digest) != Mark(was.Digest) || now.Digest != was.Digest && f.Now.Sub(was.at) >= retellAfter {

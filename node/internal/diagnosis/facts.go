@@ -62,12 +62,14 @@ type Facts struct {
 	Missed        []problem.Problem       // served machines that are gone
 	OutagePeriods map[string]OutagePeriod // of members that do not work, by node ID
 	Pages         map[string]Page         // what this node has read of their problems, by node ID
+	ClockWasApart bool                    // the last status had the problem clock-apart
 
 	// Of the work on this machine:
 	Hung       []observe.Hang
 	Alerts     []problem.Problem // what the running recipes report
 	Starvation Starvation
-	Largest    string // the largest users of a full database, as the end of a sentence; empty if not known
+	Largest    string     // the largest users of a full database, as the end of a sentence; empty if not known
+	CrashLoop  *CrashLoop // nil unless the process has crashed again and again before this start
 
 	// Of the certificates:
 	Keys    *pki.Keys // derived from the secrets; nil if there is no secret

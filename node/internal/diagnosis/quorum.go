@@ -175,26 +175,30 @@ func (f Facts) votesFail() bool {
 	return f.Leaderless >= LeaderlessGrace && !f.Voted.IsZero() && f.Now.Sub(f.Voted) < min(f.Leaderless+time.Second, MissingGrace)
 }
 
+const (
+	checkDisk        = "see what keeps the disk and the processors busy, and whether the kernel reports errors of the disk: dmesg"
+	checkCableOrDisk = "if this ends within half a minute and comes back, check the network cable; if it lasts, " + checkDisk
+)
+
 // memberSlow returns the problem of a member that answers late or not at all, although it is not cut off.
 func (f Facts) memberSlow() (problem.Problem, bool) {
 	if !f.Running || f.Phase != Running || f.Member.Leader == 0 && !f.votesFail() {
 		return problem.Problem{}, false
 	}
-	const do = "see what keeps the disk and the processors busy, and whether the kernel reports errors of the disk: dmesg"
 	if f.Member.Leader == 0 {
 		return problem.Problem{Code: "member-slow", What: "the voters are too slow to elect a leader",
-			Why: "each vote must be on disk within timing.election, and the disks or processors take longer", Do: do}, true
+			Why: "each vote must be on disk within timing.election, and the disks or processors take longer", Do: checkDisk}, true
 	}
 	if f.Unfit == fallback.Slow {
 		return problem.Problem{Code: "member-slow", What: "this node's member lags, so other members serve its programs",
-			Why: "it answers reads much later than another member; it serves again when it has kept up for a while", Do: do}, true
+			Why: "it has answered reads much later than another member: the network to it was cut or loses packets, or its disk or processors are slow", Do: checkCableOrDisk}, true
 	}
 	late := f.Slow || f.unanswered() && !f.newLeader()
 	if t := f.votersPresent(); !late || f.Served.Is || f.leaderStopped() || !t.majority() && len(t.absent) > 0 {
 		return problem.Problem{}, false
 	}
 	return problem.Problem{Code: "member-slow", What: "this node's member answers reads late or not at all, although a raft leader is known",
-		Why: "the disk or the processors of this machine or of the leader are too slow, or raft's messages are lost on the way", Do: do}, true
+		Why: "the disk or the processors of this machine or of the leader are too slow, or raft's messages are lost on the way", Do: checkCableOrDisk}, true
 }
 
 // inDoubt returns the problem that too few voters answer while raft still knows a leader. A leader

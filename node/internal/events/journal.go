@@ -83,12 +83,12 @@ func OpenJournal(log *Log, cfg JournalConfig) *Journal {
 // crash says how the node ended that wrote the last record, or returns "" if it stopped in order. An idle
 // node writes nothing, so the time is only a lower bound.
 func crash(last record, now JournalConfig) string {
-	how := "its process was killed, or has crashed"
+	how := killed + ", or has crashed"
 	switch {
 	case last.Type == "stopped" || last.Boot == "":
 		return ""
 	case now.Boot == "" || now.Boot == UnknownBoot:
-		how = "its process was killed, or its machine lost power"
+		how = killed + ", or its machine lost power"
 	case last.Boot != now.Boot:
 		how = "its machine lost power, or was reset"
 	}
@@ -98,7 +98,13 @@ func crash(last record, now JournalConfig) string {
 	return "the node did not stop in order: " + how + stillRan + last.Time.Format(time.RFC3339)
 }
 
-const stillRan = "; it still ran at "
+const (
+	killed   = "its process was killed"
+	stillRan = "; it still ran at "
+)
+
+// ProcessCrashed reports whether the event tells of a crash that is not known to be one of the whole machine.
+func (e Event) ProcessCrashed() bool { return e.Type == "crashed" && strings.Contains(e.Text, killed) }
 
 // LastAlive returns when the node last surely ran before the event "crashed". Of other events it returns the time.
 func (e Event) LastAlive() time.Time {

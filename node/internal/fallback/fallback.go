@@ -10,10 +10,11 @@ type Cause uint8
 
 // The causes, and their absence.
 const (
-	None   Cause = iota
-	CutOff       // it knows no leader
-	Slow         // it answers reads much later than another member
-	Full         // it refuses writes for lack of disk space
+	None      Cause = iota
+	CutOff          // it knows no leader
+	Slow            // it answers reads much later than another member
+	Full            // it refuses writes for lack of disk space
+	Recovered       // it was slow and keeps up again; it serves when its stay is over
 )
 
 const (
@@ -30,6 +31,8 @@ const (
 	// stayMost, since a member with a slow disk answers quickly as long as nobody writes.
 	stayFirst = 10 * time.Second
 	stayMost  = 5 * time.Minute
+	// recoveredAfter is how long a member that stays away must keep up, until it no longer counts as slow.
+	recoveredAfter = 15 * time.Second
 
 	// A try costs another member a handshake, so the pause doubles after each try that moved nothing.
 	pauseFirst = time.Second
@@ -95,6 +98,7 @@ type Judge struct {
 
 	stay   time.Duration // the last stay of a slow member
 	until  time.Time     // the end of that stay
+	lagged time.Time     // when the member last lost a race
 	pause  time.Duration // after the last try
 	next   time.Time     // no try before
 	leader uint64        // under which that pause began
@@ -135,10 +139,11 @@ func (j *Judge) Leaves(c Cause, now time.Time) {
 	}
 	j.stay = min(max(2*j.stay, stayFirst), stayMost)
 	j.until = now.Add(j.stay)
+	j.lagged = now
 }
 
 // Returns reports whether the own member serves the process again. It calls race only if the answer
-// depends on it.
+// or the cause depends on it.
 func (j *Judge) Returns(s Signs, others Others, race func() Race, now time.Time) bool {
 	c := s.cause()
 	switch {
@@ -149,10 +154,15 @@ func (j *Judge) Returns(s Signs, others Others, race func() Race, now time.Time)
 		return true
 	case c == CutOff || c == Full:
 		j.cause, j.passed = c, 0
-	case s.Leaderless > 0 || s.DiskLow > 0 && c == None || now.Before(j.until):
+	case s.Leaderless > 0, s.DiskLow > 0 && c == None:
 		j.passed = 0
 	case !race().keepsUp():
 		j.cause, j.passed = Slow, 0
+		j.lagged = now
+	case now.Before(j.until):
+		if now.Sub(j.lagged) >= recoveredAfter {
+			j.cause = Recovered
+		}
 	case s.DiskLow == 0:
 		j.passed++
 	}

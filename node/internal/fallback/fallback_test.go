@@ -111,3 +111,25 @@ func TestNeedlessTries(t *testing.T) {
 		t.Error("a slow member that has handed on waits before it tries the others")
 	}
 }
+
+// A member counts as slow only while it lags, however long it stays away.
+func TestSlownessEndsWithItsCause(t *testing.T) {
+	var j Judge
+	now := time.Now()
+	for range 6 { // a loose cable
+		j.Leaves(Slow, now)
+	}
+	after := func(d time.Duration, r Race, want Cause) {
+		t.Helper()
+		for end := now.Add(d); now.Before(end); now = now.Add(500 * ms) {
+			j.Returns(Signs{}, Serve, func() Race { return r }, now)
+		}
+		if j.Cause() != want {
+			t.Errorf("after %v of %+v the cause is %d, want %d", d, r, j.Cause(), want)
+		}
+	}
+	after(20*time.Second, Race{ms, ms}, Recovered)
+	after(time.Minute, Race{RaceLimit, ms}, Slow)
+	after(10*time.Second, Race{ms, ms}, Slow)
+	after(10*time.Second, Race{ms, ms}, Recovered)
+}

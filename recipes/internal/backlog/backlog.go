@@ -26,6 +26,7 @@ type Backlog struct {
 	Paused    bool
 	Limits    Limits // that are stored
 	Breaks    []Break
+	Progress  Progress
 
 	ready   *btree.BTreeG[*Item] // in the order of delivery
 	Delayed *btree.BTreeG[*Item] // the next due first
@@ -188,6 +189,7 @@ func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now session.Instant, since
 	b.follow(it, s, l)
 	if p := b.Consumers[s.Owner]; p != nil {
 		it.Owner = p.id // one text for all that it has
+		b.Progress.Moved = now
 	}
 	b.loose = append(b.loose, it)
 }

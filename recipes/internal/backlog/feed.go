@@ -72,6 +72,7 @@ func (b *Backlog) Apply(events []*clientv3.Event, skip int, now session.Instant)
 	for _, e := range events {
 		gone := e.Type == mvccpb.Event_DELETE
 		if id, ok := bytes.CutPrefix(e.Kv.Key[skip:], []byte(ItemPart)); ok {
+			b.noteChange(b.Items[string(id)], gone, now)
 			if gone {
 				b.remove(id)
 			} else {
