@@ -40,6 +40,7 @@ const (
 // A wording is one text of a code in the source.
 type wording struct {
 	dir, code, what, do string
+	quotesError         bool // What has the text of an error
 	refused             bool // it is an argument of problem.Refuse
 }
 
@@ -139,6 +140,26 @@ func TestProblemsPage(t *testing.T) {
 	}
 }
 
+var (
+	raftWords = regexp.MustCompile(`(?i)\b(raft|quorum|voters?|learners?|leaders?|followers?)\b`)
+	errorText = regexp.MustCompile(`\berr\b|\.Error\(\)`)
+)
+
+// A product's customer reads the first sentence of a problem, and types the commands of its advice.
+func TestProblemsSpeakToTheCustomer(t *testing.T) {
+	for _, w := range wordingsOfTable(t) {
+		if problem.Is(w.code, problem.Refusal) {
+			continue
+		}
+		if raftWords.MatchString(w.what) || w.quotesError {
+			t.Errorf("%s: %q has a word from raft or the text of an error; those belong in Why", w.code, w.what)
+		}
+		if do := problem.TextFor("acme", w.do); slices.Contains(strings.Fields(strings.ReplaceAll(do, "`", " ")), "peer") {
+			t.Errorf("%s: a product would advise %q; put a colon before the command", w.code, do)
+		}
+	}
+}
+
 // problemsOf are the wordings of one package: each call of problem.Refuse, and each composite literal that has a What,
 // with the Code beside it or the key of the map in which it stands.
 func problemsOf(dir string) ([]wording, error) {
@@ -174,7 +195,7 @@ func problemsOf(dir string) ([]wording, error) {
 				if blank(do) {
 					do = texts.advice(l["Do"], enclosing(file, l["What"]))
 				}
-				rows = append(rows, wording{dir: dir, code: code, what: what, do: do, refused: l["Err"] != nil})
+				rows = append(rows, wording{dir: dir, code: code, what: what, do: do, refused: l["Err"] != nil, quotesError: errorText.MatchString(types.ExprString(l["What"]))})
 			}
 		}
 	}

@@ -119,7 +119,7 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 	why := strings.Join(whys, "; ")
 	switch {
 	case len(members) > 0:
-		return append(ps, problem.Problem{Code: "no-quorum", What: "no quorum: this client reaches members, but no leader",
+		return append(ps, problem.Problem{Code: "no-quorum", What: "no majority: this client reaches machines that cannot serve it",
 			Why: strings.TrimSuffix("it reaches "+strings.Join(members, ", ")+"; "+why, "; "), Do: "see on " + members[0] + " which members are missing: peer status"})
 	case len(waiting) > 0:
 		return append(ps, problem.Problem{Code: "client-early", What: "cluster " + c.cfg.Cluster + " has not formed yet",

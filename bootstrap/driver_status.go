@@ -141,6 +141,9 @@ func (d *Driver) show() {
 		if !n.Gossip && n.GossipSince.IsZero() && len(s.Nodes) < nodesMax { // with more nodes, gossip may have had no room for it
 			n.GossipSince = d.expectedInGossip(n)
 		}
+		if m := d.addrs[n.RPCAddr]; m != nil && now.Sub(m.back) < udpSilence {
+			continue // all traffic was cut until just now, and gossip is slower to notice the end
+		}
 		if p, ok := n.gossipProblem(now, silence); ok {
 			s.Problems = append(s.Problems, p)
 		}

@@ -41,7 +41,7 @@ func TestWholeClusterPowerCut(t *testing.T) {
 	if err != nil || len(r.Kvs) != 1 || string(r.Kvs[0].Value) != "v" {
 		t.Fatalf("read from the disk: %v, %v", r, err)
 	}
-	shows(t, n, "no-quorum", "1 of 3 voters", "n1 ("+c.Config(0).Join[0]+")", "n2 ("+c.Config(0).Join[1]+")")
+	shows(t, n, "no-quorum", "1 of 3 machines", "n1 ("+c.Config(0).Join[0]+")", "n2 ("+c.Config(0).Join[1]+")")
 	short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
 	err = n.Ready(short)
 	cancel()
@@ -90,7 +90,7 @@ func TestWipedDisks(t *testing.T) {
 			t.Errorf("%s: %+v", s.Name, s)
 		}
 	}
-	shows(t, c.Node(0), "no-quorum", "1 of 3 voters")
+	shows(t, c.Node(0), "no-quorum", "1 of 3 machines")
 	if s := c.Node(0).Status(); s.Etcd.ClusterID != id || s.Quorum {
 		t.Errorf("what is left of the cluster: %+v", s)
 	}

@@ -18,8 +18,8 @@ type Incident struct {
 	// Unseen says that no machine saw it begin. Start is then the last time at which the node surely ran.
 	Unseen bool `json:"unseen,omitempty"`
 
-	// Causes has each cause that was seen, up to 32. The first is what the machine itself has said for the longest
-	// time, or else what another has. The others follow by time.
+	// Causes has each cause that was seen, up to 32. The first is damage to its data, or else what the machine has
+	// said of itself for the longest time, or else what another has. The others follow by time.
 	Causes []IncidentCause `json:"causes"`
 }
 

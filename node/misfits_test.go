@@ -104,6 +104,6 @@ func TestEvenVoters(t *testing.T) {
 		if err := n.Ready(ctx); err != nil {
 			t.Fatal(err)
 		}
-		shows(t, n, "voters-even", "2 voters survive no more failures than 1")
+		shows(t, n, "voters-even", "2 machines survive no more failures than 1")
 	}
 }

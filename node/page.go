@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/kinds/page"
 	"github.com/quorate/quorate/node/internal/events"
@@ -28,9 +29,11 @@ func (n control) routePage(mux *http.ServeMux, shown []kinds.Kind) {
 // onPage returns this node as the page shows it.
 func (n control) onPage(ctx context.Context) page.Node {
 	n.core.Refresh(ctx)
-	s, now := n.Status(), time.Now()
+	f := n.core.Facts()
+	s, now := n.statusOf(f), f.Now
 	p := page.Node{
-		Name: s.Name, Cluster: s.Cluster, Problems: s.Problems, Healed: s.Healed, AlsoOn: map[Problem]string{},
+		Command: n.core.Config().Command,
+		Name:    s.Name, Cluster: s.Cluster, Problems: s.Problems, Healed: s.Healed, AlsoOn: map[Problem]string{},
 		Members: page.Section{ID: "members", Title: "Members", Heads: []string{"Name", "State", "Role", "Safe to stop", "Address"}},
 	}
 	p.Verdict, p.Well, p.Outdated = verdict(s)
@@ -44,9 +47,12 @@ func (n control) onPage(ctx context.Context) page.Node {
 	others := map[string]MachineProblems{}
 	for _, m := range s.Others {
 		others[m.ID] = m
+		if m.Healed != nil {
+			p.HealedElsewhere = append(p.HealedElsewhere, page.Healing{Machine: m.Name, At: *m.Healed})
+		}
 	}
 	for _, m := range s.Members {
-		p.Members.Rows = append(p.Members.Rows, memberCells(m, others[m.ID], now))
+		p.Members.Rows = append(p.Members.Rows, memberCells(m, others[m.ID], f.SilentFor(m.ID), now))
 	}
 	p.Events, p.LastEvent = n.eventsOnPage(now)
 	return p
@@ -67,13 +73,15 @@ func verdict(s Status) (text string, well, silent bool) {
 	return strings.ToUpper(h.Text[:1]) + h.Text[1:], h.Text == "in order", false
 }
 
-func memberCells(m MemberStatus, its MachineProblems, now time.Time) []page.Cell {
+// memberCells returns the row of a member, which has not answered this node for the time silent.
+func memberCells(m MemberStatus, its MachineProblems, silent time.Duration, now time.Time) []page.Cell {
 	name, state := page.Text(cmp.Or(m.Name, m.ID), m.ID), page.Text(m.State).BadIf(m.Silent)
 	if m.Self {
 		name.More = append(name.More, "this node")
 	}
 	if m.Gossip == "dead" && m.Since != nil {
-		gone := page.Moment(*m.Since, now)
+		// Behind a firewall that drops one direction, gossip finds a machine and loses it again and again.
+		gone := page.Moment(now.Add(-max(now.Sub(*m.Since), silent)), now)
 		state.More = []string{"gone since " + gone.Main[0], gone.More[0]}
 	}
 	switch n := len(its.Problems) + its.More; {
@@ -109,16 +117,17 @@ func (n control) eventsOnPage(now time.Time) (s page.Section, last string) {
 	}
 	shown := n.core.Journal.Recent()
 	slices.Reverse(shown)
+	command := n.core.Config().Command
 	for _, e := range shown[:min(len(shown), eventsShown)] {
-		text := page.Text(e.Text)
+		text := page.Text(problem.TextFor(command, e.Text))
 		if e.Problem != nil { // the advice is shown above while the problem lasts
-			text = page.Text(e.Problem.What, e.Problem.Why)
+			text = page.Text(e.Problem.What, problem.TextFor(command, e.Problem.Why))
 		}
 		if e.Name != "" && !strings.Contains(e.Text, e.Name) {
 			text.More = append(text.More, e.Name)
 		}
 		if !strings.HasSuffix(e.Text, e.Error) {
-			text.More = append(text.More, e.Error)
+			text.More = append(text.More, problem.TextFor(command, e.Error))
 		}
 		if e.By != "" {
 			text.More = append(text.More, "by "+e.By)

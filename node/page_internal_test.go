@@ -23,6 +23,7 @@ func TestVerdict(t *testing.T) {
 		{Status{Phase: Running, Quorum: true, Others: []MachineProblems{{Known: true, Problems: small}}}, "Needs attention", false, false},
 		{Status{Phase: Running, Quorum: true, Others: []MachineProblems{{}}}, "In order", true, false},
 		{Status{Phase: Running, Quorum: true, Problems: silent}, "No majority", false, true}, // raft has yet to notice
+		{Status{Phase: Running, Quorum: true, Problems: []Problem{{Code: "setting-refused"}}}, "Needs attention", false, false},
 		{Status{Phase: Running}, "No majority", false, true},
 		{Status{Phase: Waiting, Problems: []Problem{{Code: "unserved"}}}, "No majority", false, true},
 		{Status{Phase: Forming, Problems: small}, "Not in a cluster yet", false, false},
@@ -47,5 +48,15 @@ func TestEventsOnPage(t *testing.T) {
 	s, last := n.eventsOnPage(time.Now())
 	if len(s.Rows) != 2 || s.Rows[0][1].Main[0] != "leader_changed" || strings.Join(s.Rows[1][2].More, " ") != "vip fence 7" || !strings.HasSuffix(last, "-2050") {
 		t.Errorf("%s: %+v", last, s.Rows)
+	}
+}
+
+func TestPatternsLeaveTheNodeWell(t *testing.T) {
+	t.Parallel()
+	for _, code := range []string{"crash-loop", "queue-stands", "leader-flaps", "setting-refused", "clock-apart"} {
+		s := Status{Phase: Running, Quorum: true, Problems: []Problem{{Code: code}}}
+		if h := s.Health(); !h.Well || h.Text != "needs attention" {
+			t.Errorf("%s: %+v", code, h)
+		}
 	}
 }

@@ -20,6 +20,9 @@ type MachineProblems struct {
 	Known    bool      `json:"known"`
 	Problems []Problem `json:"problems"`       // up to eight; their advice is for that machine. Never nil
 	More     int       `json:"more,omitempty"` // how many were left out
+
+	// Healed is that machine's Status.Healed.
+	Healed *time.Time `json:"healed,omitempty"`
 }
 
 // A HungCallback stands for the callbacks of one recipe in one process that still run more than a TTL after
@@ -78,8 +81,13 @@ func (s *Status) addSite(f diagnosis.Facts, others []diagnosis.Machine) {
 	if d := f.Driver; d != nil && d.State.Healed.Within(rules.HealsEvery, f.Now) {
 		s.Healed = new(time.Unix(d.State.Healed.At, 0).UTC())
 	}
+	healings := f.Healings()
 	for _, m := range others {
-		s.Others = append(s.Others, MachineProblems{ID: m.ID, Name: m.Name, Known: m.Digest != "", Problems: append([]Problem{}, m.Problems...), More: m.More})
+		other := MachineProblems{ID: m.ID, Name: m.Name, Known: m.Digest != "", Problems: append([]Problem{}, m.Problems...), More: m.More}
+		if at, ok := healings[m.ID]; ok {
+			other.Healed = &at
+		}
+		s.Others = append(s.Others, other)
 		hung(m.Name, m.Hung)
 	}
 }

@@ -60,6 +60,11 @@ type Imported struct {
 
 	Replaced  int `json:"replaced,omitempty"`  // znodes whose ACLs were changed by ImportOptions.ReplaceACLs
 	Oversized int `json:"oversized,omitempty"` // znodes that cannot be written again; see ImportOptions.Oversized
+
+	// Restricted counts the znodes whose ACLs do not give all rights to everybody, and FirstRestricted is the path of
+	// one. The port enforces these ACLs. A ZooKeeper with skipACL=yes has only stored them, and does not tell so.
+	Restricted      int    `json:"restricted,omitempty"`
+	FirstRestricted string `json:"first_restricted,omitempty"`
 }
 
 // importer is the name under which an import cuts the log.
@@ -205,7 +210,12 @@ func (c *copier) adopt(path string, n sourceZnode) error {
 			return errProtected(path)
 		}
 	}
-	if !c.tree.Adopt(path, n.data, c.replace(path, n.grants), n.stat) {
+	grants := c.replace(path, n.grants)
+	if restricts(grants) {
+		c.Restricted++
+		c.FirstRestricted = cmp.Or(c.FirstRestricted, path)
+	}
+	if !c.tree.Adopt(path, n.data, grants, n.stat) {
 		return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be kept", path), "its name has a character that ZooKeeper's paths may not have", "delete it in the ZooKeeper, and import again")
 	}
 	c.Znodes++

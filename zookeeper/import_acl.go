@@ -105,3 +105,14 @@ func errLacking(lacking map[string]string) error {
 	return refuse(ErrSource, "some ACLs cannot be kept", "the port offers only world, digest and ip, and they name "+strings.Join(named, ", "),
 		"add --replace-acl "+problem.Word(names[0]+"=digest:USER:PASSWORD")+" for each, and let the clients log in as that user; a scheme alone before the = stands for all its names, and ip:NETWORK or world:anyone after it need no login")
 }
+
+// restricts reports whether an ACL denies any right to a client without a login.
+func restricts(grants []wire.Grant) bool {
+	var open wire.Rights
+	for _, g := range grants {
+		if g.Scheme == "world" {
+			open |= g.Rights
+		}
+	}
+	return open&wire.MayAll != wire.MayAll
+}

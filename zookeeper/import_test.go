@@ -99,6 +99,9 @@ func TestImport(t *testing.T) {
 	if err != nil || done.Znodes != batch+6 || done.Ephemerals != 1 {
 		t.Fatalf("%+v, %v", done, err)
 	}
+	if done.Restricted != 1 || done.FirstRestricted != "/secret" {
+		t.Errorf("the ACL that the port now enforces is not told: %+v", done)
+	}
 	c = to.connect("/secret")
 	if got := c.describe(paths); !slices.Equal(got, want) {
 		t.Errorf("the copy differs:\n%.300s\n%.300s", got, want)

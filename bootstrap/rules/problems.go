@@ -138,7 +138,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: "nothing: they start the cluster, or leave the roster once enough of its nodes have aborted it"}
 	},
 	"settling": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.who() + " has just started", Why: "a node counts only after the same process has answered twice", Do: "nothing; if this lasts, find out on that machine why the process restarts: journalctl -u peer"}
+		return problem.Problem{What: r.who() + " has just started", Why: "a node counts only after the same process has answered twice", Do: "nothing; if this lasts, find out on that machine why the process restarts: peer events --since 1h"}
 	},
 	"node-twice": func(r Reason) problem.Problem {
 		return problem.Problem{What: "two nodes call " + r.Addr.String() + " their own, or have one ID", Why: "one is " + r.who(),
@@ -158,7 +158,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			return problem.Problem{What: "started, the members are finding each other",
 				Why: fmt.Sprintf("%d have started and a quorum is %d, but they have not elected a leader yet", r.Have, r.Want), Do: "wait; if it lasts, check that the nodes can reach each other's raft port"}
 		}
-		return problem.Problem{What: fmt.Sprintf("started, waiting for a quorum: %d of %d", r.Have, r.Want),
+		return problem.Problem{What: fmt.Sprintf("started, waiting for a majority: %d of %d", r.Have, r.Want),
 			Why: "not running: " + r.who(), Do: startThem}
 	},
 	"no-cluster": func(r Reason) problem.Problem {
@@ -177,7 +177,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: "start that machine; if it is lost for good: peer member remove " + r.names()}
 	},
 	"cluster-replaced": func(r Reason) problem.Problem {
-		return problem.Problem{What: "this node's cluster has no leader, and another one with its name and secret answers: " + r.Roster.Short() + " at " + r.who(),
+		return problem.Problem{What: "this node's cluster has no majority, and another one with its name and secret answers: " + r.Roster.Short() + " at " + r.who(),
 			Why: "the cluster was built anew; this node has no data, so it follows within a minute once the new one has a leader", Do: "nothing, if the old cluster is gone for good; otherwise start its voters"}
 	},
 	"copy-taken": func(r Reason) problem.Problem {
@@ -196,13 +196,13 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: "waiting for a member of cluster " + r.Roster.Short(), Why: "this node wants to join that cluster, and none of its members answers", Do: startThem}
 	},
 	"leader-missing": func(r Reason) problem.Problem {
-		return problem.Problem{What: "cluster " + r.Roster.Short() + " has no leader, so it lets nobody in", Why: "too few of its voters run or reach each other; these members answer: " + r.who(), Do: startThem + orTakeOver(r)}
+		return problem.Problem{What: "cluster " + r.Roster.Short() + " has no majority, so it lets nobody in", Why: "too few of its voters run or reach each other; these members answer: " + r.who(), Do: startThem + orTakeOver(r)}
 	},
 	"leader-old": func(r Reason) problem.Problem {
 		return problem.Problem{What: "cluster " + r.Roster.Short() + " lets nobody in while an older version leads it", Why: "the older version runs on " + r.who(), Do: "update that node, or restart it, so that another one leads"}
 	},
 	"leader-silent": func(r Reason) problem.Problem {
-		return problem.Problem{What: "the leader of cluster " + r.Roster.Short() + " does not answer this node", Why: "only a leader admits nodes; these members answer: " + r.who(),
+		return problem.Problem{What: "the machine in charge of cluster " + r.Roster.Short() + " does not answer this node", Why: "only a leader admits nodes; these members answer: " + r.who(),
 			Do: "wait a moment; if this lasts, open the gossip, cluster RPC and raft ports between this node and all others"}
 	},
 	"cluster-lost": func(r Reason) problem.Problem {
@@ -211,7 +211,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			do += "on " + r.who() + ", then "
 		}
 		do += "here"
-		return problem.Problem{What: "cluster " + r.Roster.Short() + " has had no leader for 10 minutes", Why: "this node wants to join it, and forms no other cluster while any node remembers that one", Do: do}
+		return problem.Problem{What: "cluster " + r.Roster.Short() + " has had no majority for 10 minutes", Why: "this node wants to join it, and forms no other cluster while any node remembers that one", Do: do}
 	},
 	"removed": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this node was removed from cluster " + r.Roster.Short(), Why: "it did not answer for a long time, another node replaced it, or a person removed it",
@@ -249,7 +249,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: fmt.Sprintf("set database to %dMiB on that node and restart it; update it if it does not know that key", r.Want)}
 	},
 	"voters-differ": func(r Reason) problem.Problem {
-		return problem.Problem{What: fmt.Sprintf("voters differs: %d here, %d at %s", r.Have, r.Want, r.who()), Why: "a cluster needs one number on all nodes",
+		return problem.Problem{What: fmt.Sprintf("the configured size of the cluster differs: %d here, %d at %s", r.Have, r.Want, r.who()), Why: "voters must be one number on all nodes",
 			Do: "set the same voters on all nodes and restart them"}
 	},
 	"join-differs": func(r Reason) problem.Problem {
@@ -257,11 +257,11 @@ var texts = map[string]func(Reason) problem.Problem{
 			Why: "if the lists differ, a second cluster could form", Do: "set the same join list on all nodes and restart them"}
 	},
 	"voters-few": func(r Reason) problem.Problem {
-		return problem.Problem{What: fmt.Sprintf("even the maximum of %d voters is not a majority of the join list", r.Have),
+		return problem.Problem{What: fmt.Sprintf("even the maximum of %d machines is not a majority of the join list", r.Have),
 			Why: fmt.Sprintf("%d nodes would have to form the cluster, or else two clusters could form from one list", r.Want), Do: "shorten the join list on all nodes; machines that are not on it find the cluster through the listed machines"}
 	},
 	"voters-range": func(r Reason) problem.Problem {
-		return problem.Problem{What: fmt.Sprintf("voters is %d", r.Have), Why: fmt.Sprintf("the number must be from 1 to %d", r.Want), Do: "set voters to 3 or 5; the voters serve all other nodes"}
+		return problem.Problem{What: fmt.Sprintf("the configured size of the cluster is %d", r.Have), Why: fmt.Sprintf("voters must be from 1 to %d", r.Want), Do: "set voters to 3 or 5; the voters serve all other nodes"}
 	},
 	"voters-even": func(r Reason) problem.Problem {
 		do := fmt.Sprintf("set voters to %d or %d on all nodes", r.Have-1, r.Have+1)
@@ -273,7 +273,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		case r.Roster != (Hash{}):
 			do += " and restart them one by one"
 		}
-		return problem.Problem{What: fmt.Sprintf("%d voters survive no more failures than %d", r.Have, r.Have-1), Why: "an even number of voters needs one more vote for a majority", Do: do}
+		return problem.Problem{What: fmt.Sprintf("%d machines survive no more failures than %d", r.Have, r.Have-1), Why: "an even number of voters needs one more vote for a majority", Do: do}
 	},
 	"name-twice": func(r Reason) problem.Problem {
 		return problem.Problem{What: "two nodes have the name " + r.Ours, Why: "the other one is " + r.who(), Do: "give one of them another name: set name in its configuration"}
@@ -342,7 +342,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: "looking for the other machines", Why: "join names no machine, and none has been found yet", Do: "nothing; if this lasts, see the problem discover"}
 	},
 	"nodes-many": func(r Reason) problem.Problem {
-		return problem.Problem{What: fmt.Sprintf("%d nodes were heard, too many to form a cluster of %d voters", r.Have, r.Want), Why: "join names no machine, so two groups of them could each form a cluster",
+		return problem.Problem{What: fmt.Sprintf("%d nodes were heard, too many to form a cluster of %d", r.Have, r.Want), Why: "join names no machine, so two groups of them could each form a cluster",
 			Do: fmt.Sprintf("stop all nodes, start %d of them, and start the others once the cluster has formed; or write the names of %d machines into join", r.Want, r.Want)}
 	},
 	// The roster cannot become a cluster.

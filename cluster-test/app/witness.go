@@ -256,11 +256,13 @@ func (w *witness) look(outer context.Context, thorough bool) {
 	s := w.node.Status()
 	o := history.Op{Kind: judge.Said, Call: history.Now(), Result: history.OK, N: int64(s.Etcd.Applied), Live: true}
 	for _, p := range s.Problems {
-		if p.Code != judge.Standing {
+		if !judge.Aside(p.Code) {
 			o.Items, o.Error, o.Live = append(o.Items, p.Code), o.Error+p.What+": "+p.Why+". ", false
 		}
 	}
+	w.notePatterns(s.Name, s.Problems)
 	for _, m := range s.Others {
+		w.notePatterns(m.Name, m.Problems)
 		for _, p := range m.Problems {
 			o.Error += "On " + m.Name + ": " + p.Code + ". "
 		}
@@ -291,10 +293,19 @@ func (w *witness) look(outer context.Context, thorough bool) {
 	}
 }
 
-// onlyStanding reports whether the site has problems, and all of them are that of the configuration.
+// notePatterns records those problems of a machine that describe the program or the site.
+func (w *witness) notePatterns(machine string, ps []node.Problem) {
+	for _, p := range ps {
+		if judge.IsPattern(p.Code) {
+			w.rec.Note(history.Op{Kind: judge.Pattern, Name: p.Code, Item: machine, Error: p.What})
+		}
+	}
+}
+
+// onlyStanding reports whether the site has problems, and all of them are of the configuration or patterns.
 func onlyStanding(s node.Status) bool {
 	all := s.SiteProblems()
-	return all != nil && !slices.ContainsFunc(all, func(p node.SiteProblem) bool { return p.Problem.Code != judge.Standing })
+	return all != nil && !slices.ContainsFunc(all, func(p node.SiteProblem) bool { return !judge.Aside(p.Problem.Code) })
 }
 
 func fresh(f recipes.Freshness) bool { return f.Err == nil && f.StaleSince.IsZero() }

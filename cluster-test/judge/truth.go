@@ -78,6 +78,7 @@ const (
 //   - A node that is busy or full is ready while it can read.
 //   - If all calls on all nodes have worked for 30 seconds without a fault, no problem is left, and none is shown
 //     of another machine. The same holds at the end of the run.
+//   - All machines show a crash loop, a wrong clock and a program that does not work. A long job is no such problem.
 func Truth(h []history.Op) Verdict {
 	t := truth{v: &Verdict{Counts: map[string]int{}}, causes: causesOf(h), flips: flipsOf(h), streaks: streaks(h), applied: map[string][]history.Op{}}
 	looks := map[string][]history.Op{}
@@ -104,6 +105,7 @@ func Truth(h []history.Op) Verdict {
 	for _, p := range slices.Sorted(maps.Keys(looks)) {
 		t.process(looks[p])
 	}
+	judgePatterns(t.v, h)
 	return *t.v
 }
 

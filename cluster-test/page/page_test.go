@@ -128,7 +128,7 @@ func TestPage(t *testing.T) {
 
 	// One that dies is missed at once, in the page's first words too.
 	c.Kill(2)
-	b.await(`document.querySelector(".problem h2")?.textContent == "1 of 3 voters does not answer: ` + c.Config(2).Name + `"`)
+	b.await(`document.querySelector(".problem h2")?.textContent == "1 of 3 machines does not answer: ` + c.Config(2).Name + `"`)
 	if verdict := eval[string](b, `document.querySelector("h1").textContent`); verdict != "Needs attention" {
 		t.Errorf("one has died, and the page says %q", verdict)
 	}

@@ -79,10 +79,10 @@ func badRows() []badRow {
 			code: "seed-other-secret", what: "{a} has another cluster secret or cluster name", why: "not from our secret", do: "and cluster in the configuration of both nodes",
 			also: sayToo("seed-other-secret", "{b} has another"), mend: set("cluster", "acme")},
 		{name: "voters differ", boxes: 2, exit: 4, spoil: set("voters", "3"),
-			code: "voters-differ", what: "voters differs: 3 here, 2 at a (127.0.0.1)", why: "one number on all nodes", do: "the same voters on all nodes",
-			also: sayToo("voters-differ", "voters differs: 2 here, 3 at b"), mend: set("voters", "2")},
+			code: "voters-differ", what: "size of the cluster differs: 3 here, 2 at a (127.0.0.1)", why: "one number on all nodes", do: "the same voters on all nodes",
+			also: sayToo("voters-differ", "size of the cluster differs: 2 here, 3 at b"), mend: set("voters", "2")},
 		{name: "even voters", boxes: 2, exit: 0, spoil: func(*scene) {},
-			code: "voters-even", what: "2 voters survive no more failures than 1", why: "an even number of voters", do: "start another machine with the same file, then set voters to 3"},
+			code: "voters-even", what: "2 machines survive no more failures than 1", why: "an even number of voters", do: "start another machine with the same file, then set voters to 3"},
 		{name: "too many voters", exit: 78, spoil: set("voters", "8"), what: "voters is 8", why: "1 to 7 … voters is set in … peer.yaml:", do: "set voters to 3, or 5"},
 		{name: "join lists differ", boxes: 2, exit: 4, spoil: func(s *scene) {
 			a, b := s.boxes[0], s.boxes[1]

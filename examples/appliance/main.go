@@ -41,7 +41,7 @@ func main() {
 func serve(c *cli.Context) error {
 	ctx, cancel := context.WithCancel(c.Context)
 	defer cancel()
-	n, err := node.Start(ctx, node.Config{DataDir: dataDir, Logger: slog.Default()})
+	n, err := node.Start(ctx, node.Config{DataDir: dataDir, Command: "acme", Logger: slog.Default()})
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ var (
 	//go:embed page.js
 	js string
 
-	tmpl   = template.Must(template.New("page").Funcs(template.FuncMap{"plain": bidiEscaper.Replace, "pieces": problem.Pieces}).Parse(html))
+	tmpl   = template.Must(template.New("page").Funcs(template.FuncMap{"plain": bidiEscaper.Replace}).Parse(html))
 	policy = "default-src 'none'; connect-src 'self'; script-src '" + hash(js) + "'; style-src '" + hash(css) +
 		"'; base-uri 'none'; form-action 'none'; frame-ancestors 'self'"
 )
@@ -59,6 +59,15 @@ type Node struct {
 	Members       Section
 	Events        Section
 	LastEvent     string // the ID of the newest one, behind which the script listens
+
+	HealedElsewhere []Healing
+	Command         string // stands for peer in advice; see node.Config
+}
+
+// A Healing says when another machine gave up damaged or old data for a fresh copy.
+type Healing struct {
+	Machine string
+	At      time.Time
 }
 
 // Elsewhere is a problem that only other machines have.
@@ -77,6 +86,9 @@ type view struct {
 	Unused   []string // titles of those that have nothing to show
 	Trouble  *problem.Problem
 }
+
+// Advice splits a text into prose and the commands of this product.
+func (v view) Advice(text string) []problem.Piece { return problem.PiecesFor(v.Command, text) }
 
 // Handler serves the page of a node. look and etcd are called for each request; etcd is
 // the client of the member that serves the node, nil while there is none. The page has a list

@@ -164,7 +164,7 @@ func (c *cluster) leader(ctx context.Context, members []*process) (leader *proce
 		leader = nil
 		for _, m := range members {
 			r, err := m.ask(ctx, order{Do: "status"})
-			if s := r.Status; err != nil || !s.Quorum || s.ServedBy != "" || s.Etcd.MemberID == "" || len(s.Problems) > 0 {
+			if s := r.Status; err != nil || !s.Health().Well || s.ServedBy != "" || s.Etcd.MemberID == "" {
 				return false, err
 			}
 			if named = append(named, r.Status.Leader); r.Status.Leader == r.Status.ID {

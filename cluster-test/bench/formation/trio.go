@@ -110,7 +110,7 @@ func (t *trio) awaitLeader(ctx context.Context) (leader *rig.Daemon, others []*r
 		var names []string
 		for _, b := range t.nodes {
 			s, err := b.Remote().Status(ctx)
-			if err != nil || !s.Quorum || len(s.Problems) > 0 {
+			if err != nil || !s.Health().Well {
 				continue
 			}
 			names = append(names, s.Leader)

@@ -47,6 +47,7 @@ var kinds = []kind{
 	{"new address", 1, true, several, newAddress},
 
 	{"kill", 2, false, anyShape, down(func(b *box) { b.proc.Kill() })},
+	{judge.CrashLoop, 1, false, anyShape, crashLoop},
 	{"guarded kill", 1, false, several, down(killGuarded)},
 	{"stop", 1, false, anyShape, down((*box).stop)},
 	{"pause", 2, false, anyShape, pause},
@@ -75,6 +76,7 @@ var kinds = []kind{
 	{"compactions", 1, false, anyShape, compactions},
 	{"slow reader", 1, false, anyShape, slowReader},
 	{"odd requests", 1, false, anyShape, oddRequests},
+	{judge.OddProgram, 1, false, anyShape, oddProgram},
 	{"full database", 1, false, anyShape, fullDatabase},
 	{"full quota", 1, false, anyShape, fullQuota},
 

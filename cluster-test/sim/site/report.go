@@ -42,7 +42,8 @@ func (s *site) lastWords() {
 		o := history.Op{Kind: judge.LastWord, Name: b.Name}
 		problems := b.status.SiteProblems()
 		for _, p := range problems {
-			if p.Problem.Code != judge.Standing {
+			// A slow crash loop is not known to be over so soon. The judge of patterns bounds it.
+			if p.Problem.Code != judge.Standing && p.Problem.Code != "crash-loop" {
 				o.Items = append(o.Items, fmt.Sprint(p.Problem.Code, " ", p))
 			}
 		}

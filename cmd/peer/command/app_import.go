@@ -67,6 +67,7 @@ func runAppImport(c *call) error {
 	if err != nil {
 		return err
 	}
+	c.warnOfMove(s)
 	o := node.RestoreOptions{App: name, EtcdWALDir: c.path("wal-dir"), WithoutUsers: c.flags.Bool("without-users"), NoWait: c.flags.Bool("no-wait"), DryRun: c.flags.Bool("dry-run")}
 	if fi, err := os.Stat(from); err == nil && !fi.IsDir() && !o.DryRun && !o.NoWait {
 		dry := o
@@ -207,6 +208,10 @@ func (c *call) importZooKeeper(name string) error {
 		return err
 	}); err != nil {
 		return err
+	}
+	if done.Restricted > 0 {
+		c.note("znodes whose ACLs do not let everybody do everything: %d, such as %q; the port enforces ACLs, so if that ZooKeeper has skipACL=yes or a super user, see that its clients have the logins that the ACLs name",
+			done.Restricted, done.FirstRestricted)
 	}
 	if done.Replaced > 0 {
 		c.note("znodes whose ACLs were replaced: %d", done.Replaced)

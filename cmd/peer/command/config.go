@@ -97,6 +97,7 @@ func runConfigCheck(c *call) error {
 		return err
 	}
 	c.notes(s)
+	c.warnOfMove(s)
 	if len(s.Join) == 0 {
 		return c.printf("in order: %s, a node alone\n", plain(s.Name))
 	}

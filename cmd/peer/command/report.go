@@ -200,7 +200,7 @@ func printReport(w io.Writer, r node.Report) {
 	width := max(machineWidth(r.Events), 1)
 	section(w, "Incidents", r.Incidents, func(in node.Incident) string { return incidentLine(in, zone, width) })
 	section(w, "Problems now", now, strings.Clone)
-	section(w, "Problems before", failures(r.Events), func(f repeated) string {
+	section(w, "Other failures", failures(r.Events), func(f repeated) string {
 		line := journalLine(*f.last, zone, width)
 		if f.times > 1 {
 			line += fmt.Sprintf(" [%d times since %s]", f.times, f.since.In(zone).Format(time.DateTime))
@@ -208,6 +208,7 @@ func printReport(w io.Writer, r node.Report) {
 		return line
 	})
 	section(w, "Machines", machines, strings.Clone)
+	section(w, "Left out", leftOut(r, zone), strings.Clone)
 	section(w, "Timeline", r.Events, func(e node.Event) string { return journalLine(e, zone, width) })
 }
 
@@ -259,12 +260,32 @@ type repeated struct {
 	since time.Time
 }
 
-// failures returns each kind of failure on each machine, ordered by its last occurrence.
+// inIncidents are the types of events that the incidents tell. Those know which machine had the fault, and an event
+// knows only which one saw it.
+var inIncidents = []string{"problem", "crashed", "stopped", "blocked", "quorum_lost"}
+
+// leftOut says what the report does not have.
+func leftOut(r node.Report, zone *time.Location) []string {
+	lines := []string{
+		"secrets, stored values, and the advice of problems",
+		"texts that may quote a program or a command; the status page and the journal at the site have them",
+	}
+	seen := map[string]bool{}
+	for _, e := range r.Events {
+		if !seen[e.Machine] {
+			seen[e.Machine] = true
+			lines = append(lines, fmt.Sprintf("%s: all before %s, where its journal begins", plain(e.Machine), e.Time.In(zone).Format(time.DateTime)))
+		}
+	}
+	return lines
+}
+
+// failures returns each other kind of failure on each machine, ordered by its last occurrence.
 func failures(all []node.Event) (found []repeated) {
 	kind := func(e node.Event) [3]string { return [3]string{e.Machine, e.Type, e.Name} }
 	seen := map[[3]string][]int{}
 	for i, e := range all {
-		if e.Failure() {
+		if e.Failure() && !slices.Contains(inIncidents, e.Type) {
 			seen[kind(e)] = append(seen[kind(e)], i)
 		}
 	}

@@ -56,7 +56,7 @@ func settingCommand(o Options) *cli.Command {
 				"before 1.0.0 keep the mark, but ignore it.",
 			Flags: askFlags(o, &cli.BoolFlag{Name: "clear", Usage: "take the mark away", DisableDefaultText: true}),
 		}, func(c *call) error {
-			return c.changeSetting("mark", func(ctx context.Context, s *anySetting, _ setting.SetOptions) (int64, error) {
+			return c.changeSetting("mark", func(ctx context.Context, _ *recipes.Client, s *anySetting, _ setting.SetOptions) (int64, error) {
 				return 0, s.MarkSecret(ctx, !c.flags.Bool("clear"))
 			})
 		}),
@@ -69,7 +69,7 @@ func settingCommand(o Options) *cli.Command {
 				"if they should use their default.",
 			Flags: askFlags(o, ifVersion, &cli.BoolFlag{Name: "purge", Usage: "remove all versions, as if it had never been set", DisableDefaultText: true}),
 		}, func(c *call) error {
-			return c.changeSetting("delete", func(ctx context.Context, s *anySetting, o setting.SetOptions) (int64, error) {
+			return c.changeSetting("delete", func(ctx context.Context, _ *recipes.Client, s *anySetting, o setting.SetOptions) (int64, error) {
 				if c.flags.Bool("purge") {
 					return 0, s.Purge(ctx, o)
 				}
@@ -92,7 +92,7 @@ type anySetting = setting.Setting[json.RawMessage]
 
 // changeSetting calls the function do on the setting that the command names, and prints the new
 // version.
-func (c *call) changeSetting(verb string, do func(context.Context, *anySetting, setting.SetOptions) (int64, error)) error {
+func (c *call) changeSetting(verb string, do func(context.Context, *recipes.Client, *anySetting, setting.SetOptions) (int64, error)) error {
 	name, err := c.name()
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func (c *call) changeSetting(verb string, do func(context.Context, *anySetting, 
 				return failure(codeFalse, "setting "+quote(name)+" was never set", "", c.self("setting ls")+" lists the existing ones")
 			}
 		}
-		n, err := do(ctx, setting.New[json.RawMessage](client, name, nil), o)
+		n, err := do(ctx, client, setting.New[json.RawMessage](client, name, nil), o)
 		if errors.Is(err, setting.ErrChanged) {
 			return failure(codeFalse, "setting "+quote(name)+" was left as it is", err.Error(), "see "+c.self("setting history "+problem.Name(name)))
 		}
@@ -125,17 +125,43 @@ func (c *call) changeSetting(verb string, do func(context.Context, *anySetting, 
 }
 
 func runSettingSet(c *call) error {
-	if _, err := c.name(); err != nil {
+	name, err := c.name()
+	if err != nil {
 		return err
 	}
 	value, err := c.settingValue()
 	if err != nil {
 		return err
 	}
-	return c.changeSetting("set", func(ctx context.Context, s *anySetting, o setting.SetOptions) (int64, error) {
+	return c.changeSetting("set", func(ctx context.Context, client *recipes.Client, s *anySetting, o setting.SetOptions) (int64, error) {
 		o.Secret = c.flags.Bool("secret")
-		return s.Set(ctx, value, o)
+		n, err := s.Set(ctx, value, o)
+		if doubt := doubtAboutSecret(value); n > 0 && doubt != "" && (o.Secret || isSecret(ctx, client, name)) {
+			c.note("warning: %s", doubt)
+		}
+		return n, err
 	})
+}
+
+func isSecret(ctx context.Context, client *recipes.Client, name string) bool {
+	now, err := setting.Get(ctx, client, name)
+	return err == nil && now.Secret
+}
+
+// doubtAboutSecret says why the value will hardly be what was meant, if it is a secret. It never quotes the value.
+func doubtAboutSecret(value json.RawMessage) string {
+	switch value[0] {
+	case '{', '[':
+		return ""
+	case '"':
+		text := contentOf(value)
+		bare := strings.TrimSpace(strings.TrimPrefix(text, "\uFEFF"))
+		if bare == text || strings.Contains(bare, "\n") { // a key in PEM has several lines, and ends with a line break
+			return ""
+		}
+		return "the secret begins or ends with a line break or a space, which is stored with it; if that is not meant, set it again without, as by printf %s in the place of echo"
+	}
+	return "the secret is stored as a number, true, false or null, so a program that expects text keeps its old one; if text is meant, run the same command with --text"
 }
 
 func runSettingHistory(c *call) error {
@@ -167,7 +193,7 @@ func runSettingRollback(c *call) error {
 	if err != nil || version < 1 {
 		return c.usage("VERSION is "+quote(c.arg(1)), "it must be a number that "+c.self("setting history "+problem.Name(c.arg(0)))+" prints")
 	}
-	return c.changeSetting("roll back", func(ctx context.Context, s *anySetting, o setting.SetOptions) (int64, error) {
+	return c.changeSetting("roll back", func(ctx context.Context, _ *recipes.Client, s *anySetting, o setting.SetOptions) (int64, error) {
 		return s.Rollback(ctx, version, o)
 	})
 }

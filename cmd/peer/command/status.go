@@ -70,6 +70,11 @@ func statusTable(s node.Status, now time.Time) string {
 	for _, k := range s.Kept {
 		fmt.Fprintf(&b, "  %s  %s\n", plain(k.Name), mib(k.Bytes))
 	}
+	for _, m := range s.Others {
+		if m.Healed != nil {
+			fmt.Fprintf(&b, "\n%s healed itself with a fresh copy of the data %v ago; check its disk: dmesg there\n", plain(m.Name), now.Sub(*m.Healed).Abs().Round(time.Second))
+		}
+	}
 	if a := s.Certificates.Authority; a != "" {
 		fmt.Fprintf(&b, "\ncertificates of authority %s, %s\n", a, ending(s.Certificates.Ends, now))
 	} else if s.Certificates.Ends != nil {

@@ -95,12 +95,18 @@ func (f Facts) outageOf(n *bootstrap.NodeStatus) outage {
 	return ""
 }
 
-// out returns the voters, or learners, that have this outage, as in "1 of 3 voters: box2"; "" if there is none.
+// What a problem calls voters and learners in its first sentence, which customers read.
+const (
+	ofVoters   = "machines"
+	ofLearners = "standby machines"
+)
+
+// out returns the voters, or learners, that have this outage, as in "1 of 3 machines: box2"; "" if there is none.
 func (f Facts) out(why outage, role string) string {
 	var names []string
 	of := 0
 	for _, m := range f.List {
-		if m.Learner != (role == "learners") {
+		if m.Learner != (role == ofLearners) {
 			continue
 		}
 		if of++; m.ID != f.Member.ID && f.outageOf(f.node(m)) == why {
@@ -132,22 +138,22 @@ func (f Facts) outages() (ps []problem.Problem) {
 		noVote     = "; the cluster works: a learner has no vote"
 	)
 	works := "; the cluster works, and survives " + f.votersPresent().more()
-	if who := f.out(noMember, "voters"); who != "" {
+	if who := f.out(noMember, ofVoters); who != "" {
 		ps = append(ps, problem.Problem{Code: "voter-no-member", What: "no member runs on " + who, Why: without + works, Do: lookThere})
 	}
-	if who := f.out(unreached, "voters"); who != "" {
-		ps = append(ps, problem.Problem{Code: "voter-cut-off", What: "raft does not reach " + who, Why: leaderless + works, Do: openRaft})
+	if who := f.out(unreached, ofVoters); who != "" {
+		ps = append(ps, problem.Problem{Code: "voter-cut-off", What: "the cluster's data does not reach " + who, Why: leaderless + works, Do: openRaft})
 	}
-	if who := f.out(stalled, "voters"); who != "" {
+	if who := f.out(stalled, ofVoters); who != "" {
 		ps = append(ps, problem.Problem{Code: "voter-stalled", What: "no write arrives on " + who, Why: behind + works, Do: checkWay})
 	}
-	if who := f.out(noMember, "learners"); who != "" {
+	if who := f.out(noMember, ofLearners); who != "" {
 		ps = append(ps, problem.Problem{Code: "learner-no-member", What: "no member runs on " + who, Why: without + noVote, Do: lookThere})
 	}
-	if who := f.out(unreached, "learners"); who != "" {
-		ps = append(ps, problem.Problem{Code: "learner-cut-off", What: "raft does not reach " + who, Why: leaderless + noVote, Do: openRaft})
+	if who := f.out(unreached, ofLearners); who != "" {
+		ps = append(ps, problem.Problem{Code: "learner-cut-off", What: "the cluster's data does not reach " + who, Why: leaderless + noVote, Do: openRaft})
 	}
-	if who := f.out(stalled, "learners"); who != "" {
+	if who := f.out(stalled, ofLearners); who != "" {
 		ps = append(ps, problem.Problem{Code: "learner-stalled", What: "no write arrives on " + who, Why: behind + noVote, Do: checkWay})
 	}
 	return ps

@@ -23,14 +23,14 @@ func TestOutages(t *testing.T) {
 		want    string
 		safe    bool // another voter may be stopped
 	}{
-		{"a voter has no member", false, 2, stopped, "voter-no-member: no member runs on 1 of 3 voters: b", false},
+		{"a voter has no member", false, 2, stopped, "voter-no-member: no member runs on 1 of 3 machines: b", false},
 		{"it may be starting", false, 1, stopped, "", false},
 		{"an older version does not say", false, 3, func(_ int, n *bootstrap.NodeStatus) { *n.Answer = bootstrap.Answer{} }, "", true},
-		{"a copy has no member", true, 2, stopped, "learner-no-member: no member runs on 1 of 1 learners: b", false},
-		{"raft does not reach a voter", false, 3, leaderless, "voter-cut-off: raft does not reach 1 of 3 voters: b", false},
-		{"raft does not reach a copy", true, 3, leaderless, "learner-cut-off: raft does not reach 1 of 1 learners: b", false},
-		{"a voter gets only heartbeats", false, 3, still, "voter-stalled: no write arrives on 1 of 3 voters: b", false},
-		{"a copy gets only heartbeats", true, 3, still, "learner-stalled: no write arrives on 1 of 1 learners: b", false},
+		{"a copy has no member", true, 2, stopped, "learner-no-member: no member runs on 1 of 1 standby machines: b", false},
+		{"raft does not reach a voter", false, 3, leaderless, "voter-cut-off: the cluster's data does not reach 1 of 3 machines: b", false},
+		{"raft does not reach a copy", true, 3, leaderless, "learner-cut-off: the cluster's data does not reach 1 of 1 standby machines: b", false},
+		{"a voter gets only heartbeats", false, 3, still, "voter-stalled: no write arrives on 1 of 3 machines: b", false},
+		{"a copy gets only heartbeats", true, 3, still, "learner-stalled: no write arrives on 1 of 1 standby machines: b", false},
 		{"it was asked just before a write", false, 2, still, "", true},
 		{"it lags, and moves", false, 9, func(round int, n *bootstrap.NodeStatus) { n.Answer.Applied = uint64(1 + round) }, "", true},
 		{"nobody writes", false, 9, func(int, *bootstrap.NodeStatus) {}, "", true},

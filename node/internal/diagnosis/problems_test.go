@@ -217,7 +217,7 @@ func TestProxied(t *testing.T) {
 		{name: "no proxy", urls: peers, proxy: through(), noProblem: true},
 		{name: "no peers", proxy: through("10.0.0.2"), noProblem: true},
 		{name: "all", urls: peers, proxy: through("10.0.0.2", "10.0.0.10", "fd00::3"), what: "10.0.0.2, 10.0.0.10, fd00::3 would go through the proxy proxy.corp:3128", do: "add 10.0.0.2,10.0.0.10,fd00::3 to NO_PROXY"},
-		{name: "one", urls: peers, proxy: through("fd00::3"), what: "raft to fd00::3 would", do: "add fd00::3 to NO_PROXY"},
+		{name: "one", urls: peers, proxy: through("fd00::3"), what: "for fd00::3 would", do: "add fd00::3 to NO_PROXY"},
 		{name: "a setting that cannot be read", urls: peers, proxy: func(*http.Request) (*url.URL, error) { return nil, errors.New("parse http://user:hunter2@") }, what: "because of a proxy setting", do: "NO_PROXY"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -126,22 +126,22 @@ func (f Facts) noQuorum() (problem.Problem, bool) {
 	case f.Member.Leader != 0 && !f.lostMajority():
 		return f.inDoubt(t)
 	case f.unanswered() && f.leaderStopped() && !f.Served.Is:
-		return problem.Problem{Code: "no-quorum", What: "no quorum: the raft leader's member has stopped",
+		return problem.Problem{Code: "no-quorum", What: "no majority: the machine in charge of the cluster has stopped working",
 			Why: "no member runs on " + strings.Join(t.idle, ", ") + "; writes need a majority", Do: lookThere}, true
 	case f.Member.Leader != 0 && (t.majority() || len(t.absent) == 0):
 		if f.unanswered() && f.newLeader() && !f.Served.Is {
-			return problem.Problem{Code: "no-quorum", What: "a raft leader was just elected, and has not answered yet",
-				Why: "it first commits what the last leader has left", Do: "wait a second and look again with peer status"}, true
+			return problem.Problem{Code: "no-quorum", What: "a machine has just taken charge of the cluster, and has not answered yet",
+				Why: "a new raft leader first commits what the last leader has left", Do: "wait a second and look again with peer status"}, true
 		}
 		return problem.Problem{}, false // see memberSlow
 	case f.Member.Leader == 0 && f.Unfit == fallback.CutOff && f.Majority.Lost == nil:
-		return problem.Problem{Code: "no-quorum", What: "no raft leader is known to this member, so other members serve this node",
-			Why: "they answer the cluster RPC and know a leader, so raft's port is blocked; the cluster lacks this member", Do: "open the raft port (4782 by default) for TCP between the nodes"}, true
+		return problem.Problem{Code: "no-quorum", What: "this machine gets none of the cluster's data, so others serve its programs",
+			Why: "its member knows no raft leader, and they answer the cluster RPC and know one, so raft's port is blocked; the cluster lacks this member", Do: "open the raft port (4782 by default) for TCP between the nodes"}, true
 	case !t.majority() && len(t.absent) > 0 && (f.lostMajority() || f.Leaderless >= absentGrace || f.askedSince(f.Leaderless)):
-		return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("no quorum: %d of %d voters can be reached", t.present, t.voters),
+		return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("no majority: %d of %d machines can be reached", t.present, t.voters),
 			Why: strings.Join(t.absent, ", ") + " not answering; writes need a majority", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
 	case f.Leaderless >= LeaderlessGrace:
-		p := problem.Problem{Code: "no-quorum", What: "no raft leader is known to this member", Why: "a majority of the voters cannot be reached, or an election is going on",
+		p := problem.Problem{Code: "no-quorum", What: "this machine finds no majority that works", Why: "no raft leader is known: a majority of the voters cannot be reached, or an election is going on",
 			Do: "wait a second and look again with peer status; then see which members are down"}
 		if f.votesFail() {
 			p.Why, p.Do = "raft's messages pass, but each election takes longer than timing.election", "see the problem member-slow"
@@ -186,19 +186,19 @@ func (f Facts) memberSlow() (problem.Problem, bool) {
 		return problem.Problem{}, false
 	}
 	if f.Member.Leader == 0 {
-		return problem.Problem{Code: "member-slow", What: "the voters are too slow to elect a leader",
+		return problem.Problem{Code: "member-slow", What: "the machines are too slow to agree which one is in charge",
 			Why: "each vote must be on disk within timing.election, and the disks or processors take longer", Do: checkDisk}, true
 	}
 	if f.Unfit == fallback.Slow {
-		return problem.Problem{Code: "member-slow", What: "this node's member lags, so other members serve its programs",
+		return problem.Problem{Code: "member-slow", What: "this machine lags, so others serve its programs",
 			Why: "it has answered reads much later than another member: the network to it was cut or loses packets, or its disk or processors are slow", Do: checkCableOrDisk}, true
 	}
 	late := f.Slow || f.unanswered() && !f.newLeader()
 	if t := f.votersPresent(); !late || f.Served.Is || f.leaderStopped() || !t.majority() && len(t.absent) > 0 {
 		return problem.Problem{}, false
 	}
-	return problem.Problem{Code: "member-slow", What: "this node's member answers reads late or not at all, although a raft leader is known",
-		Why: "the disk or the processors of this machine or of the leader are too slow, or raft's messages are lost on the way", Do: checkCableOrDisk}, true
+	return problem.Problem{Code: "member-slow", What: "this machine answers late or not at all",
+		Why: "a raft leader is known, so the disk or the processors of this machine or of the leader are too slow, or raft's messages are lost on the way", Do: checkCableOrDisk}, true
 }
 
 // inDoubt returns the problem that too few voters answer while raft still knows a leader. A leader
@@ -209,10 +209,10 @@ func (f Facts) inDoubt(t votersPresent) (problem.Problem, bool) {
 		return problem.Problem{}, false
 	}
 	if f.Led >= MissingGrace && f.silence() >= MissingGrace {
-		return problem.Problem{Code: "rpc-blocked", What: fmt.Sprintf("%d of %d voters do not answer the cluster RPC: %s", len(t.absent), t.voters, strings.Join(t.absent, ", ")),
+		return problem.Problem{Code: "rpc-blocked", What: fmt.Sprintf("%d of %d machines do not answer the cluster RPC: %s", len(t.absent), t.voters, strings.Join(t.absent, ", ")),
 			Why: "raft still reaches a majority", Do: "open the cluster RPC port (4781 by default) for TCP between the nodes"}, true
 	}
-	return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("quorum is in doubt: %d of %d voters answer", t.present, t.voters),
+	return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("the majority is in doubt: %d of %d machines answer", t.present, t.voters),
 		Why: strings.Join(t.absent, ", ") + " not answering; writes need a majority", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
 }
 
@@ -244,11 +244,11 @@ func (f Facts) missingMembers() (ps []problem.Problem) {
 		return "do"
 	}
 	if names, why, of := f.silent(false); len(names) > 0 {
-		ps = append(ps, problem.Problem{Code: "voter-missing", What: fmt.Sprintf("%d of %d voters %s not answer: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
+		ps = append(ps, problem.Problem{Code: "voter-missing", What: fmt.Sprintf("%d of %d machines %s not answer: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
 			Why: why + "; the cluster works, and survives " + t.more(), Do: "start what is missing, or look for the cause on that machine: peer status"})
 	}
 	if names, why, of := f.silent(true); len(names) > 0 {
-		ps = append(ps, problem.Problem{Code: "learner-missing", What: fmt.Sprintf("%d of %d learners %s not answer: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
+		ps = append(ps, problem.Problem{Code: "learner-missing", What: fmt.Sprintf("%d of %d standby machines %s not answer: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
 			Why: why + "; the cluster works: a learner has no vote", Do: "start what is missing, or look for the cause on that machine: peer status"})
 	}
 	return ps

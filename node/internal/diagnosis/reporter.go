@@ -12,8 +12,9 @@ import (
 
 // A Reporter turns changes of the status into events and lines of the log. One goroutine owns it.
 type Reporter struct {
-	Log    *slog.Logger
-	Events *events.Log
+	Log     *slog.Logger
+	Events  *events.Log
+	Command string // stands for peer in the log; see problem.TextFor
 
 	was       Status // the zero value at first, so the first round reports everything
 	hadQuorum bool

@@ -64,7 +64,7 @@ func (f Facts) servedProblems() []problem.Problem {
 			Why: fmt.Sprintf("the member of %s answers its reads, and %s does not answer", f.nameAt(g.By), f.leaderName()),
 			Do:  "open the cluster RPC port (4781 by default) of all members for this machine, and check the network between it and the leader"}}
 	case f.lostMajority() && !f.Running && !slices.ContainsFunc(f.Driver.Problems, func(p problem.Problem) bool { return p.Code == "no-quorum" }):
-		return []problem.Problem{{Code: "no-quorum", What: "no quorum: the member that serves this node gets no answer from a majority",
+		return []problem.Problem{{Code: "no-quorum", What: "no majority answers the machine that serves this one",
 			Why: "reads through the member of " + f.nameAt(g.By) + " are not answered", Do: "see on " + f.nameAt(g.By) + " which members are missing: peer status"}}
 	}
 	return nil

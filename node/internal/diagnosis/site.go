@@ -3,9 +3,11 @@ package diagnosis
 import (
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -158,4 +160,36 @@ func (f Facts) relay(others []Machine) (sheets []Sheet, sum string) {
 		return nil, ""
 	}
 	return sheets, digest(digests)
+}
+
+// SilentFor returns for how long the node with that ID has not answered this node; 0 if it answers, or is not asked.
+func (f Facts) SilentFor(id string) time.Duration {
+	if n := f.node(embed.MemberInfo{Name: id}); n != nil && !n.RPC {
+		return n.RPCFor
+	}
+	return 0
+}
+
+// Healings returns when the other nodes have healed themselves, by node ID, if that was within the last day. A
+// served node asks only the leader's node, so it takes what that node knows of the rest.
+func (f Facts) Healings() map[string]time.Time {
+	if f.Driver == nil {
+		return nil
+	}
+	all := map[string]time.Time{}
+	note := func(id string, at int64) {
+		if at != 0 && (&rules.Healing{At: at}).Within(rules.HealsEvery, f.Now) {
+			all[id] = time.Unix(max(at, all[id].Unix()), 0).UTC()
+		}
+	}
+	for _, n := range f.Driver.Nodes {
+		if n.Answer == nil {
+			continue
+		}
+		note(n.ID, n.Answer.Healed)
+		for _, known := range n.Answer.Known {
+			note(known.ID, known.Healed)
+		}
+	}
+	return all
 }

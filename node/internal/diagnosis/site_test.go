@@ -12,6 +12,7 @@ import (
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/gossip"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/problem"
@@ -256,5 +257,15 @@ func TestSafeToStopCountsWorkingMembers(t *testing.T) {
 				t.Errorf("%s on %s:\ngot  %s\nwant %s", code, id, text, want)
 			}
 		}
+	}
+}
+
+// A served node learns of a healing from the leader's node.
+func TestHealings(t *testing.T) {
+	now := time.Now()
+	leader := &bootstrap.Answer{Healed: now.Add(-48 * time.Hour).Unix(), Known: []rules.Counter{{ID: "b", Healed: now.Unix()}, {ID: "c"}}}
+	f := Facts{Now: now, Driver: &bootstrap.DriverStatus{Nodes: []bootstrap.NodeStatus{{ID: "a", Answer: leader}, {ID: "b"}}}}
+	if got := f.Healings(); len(got) != 1 || got["b"].Unix() != now.Unix() {
+		t.Errorf("healed are %v, want only b", got)
 	}
 }

@@ -24,6 +24,7 @@ import (
 // Config is a node.Config that has been checked. Package node documents the fields.
 type Config struct {
 	Name, Cluster      string
+	Command            string
 	Join               []string
 	Discover           func(context.Context) ([]string, error)
 	StartAlone, Client bool

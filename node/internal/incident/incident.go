@@ -190,7 +190,7 @@ func join(all []period) []Incident {
 	return found
 }
 
-// causesOf returns each cause once. The first is what the machine itself has said for the longest time: the
+// causesOf returns each cause once. The first is what the machine has said of itself for the longest time: the
 // first text of a problem is often a guess.
 func causesOf(periods []period) []Cause {
 	var all []cause
@@ -198,10 +198,15 @@ func causesOf(periods []period) []Cause {
 		all = append(all, s.causes...)
 	}
 	rank := func(c cause) int {
-		if c.SeenBy == periods[0].on {
+		switch {
+		case c.SeenBy != periods[0].on:
 			return 1
+		case problem.Is(c.Code, problem.OfOthers): // the machine with the fault has blamed others
+			return 0
+		case problem.Is(c.Code, problem.Damage): // it may be mended in a second, and its disk is bad all the same
+			return 3
 		}
-		return 0
+		return 2
 	}
 	main := slices.MaxFunc(all, func(a, b cause) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.stood, b.stood)) })
 	slices.SortStableFunc(all, func(a, b cause) int { return a.Time.Compare(b.Time) })

@@ -51,11 +51,23 @@ func errnosIn(text string) string {
 	return strings.Join(found, ", ")
 }
 
+// leftOut marks the place of a text that stays at the site. Without it, a reader would think that no cause was known.
+const leftOut = "[text left out]"
+
+// inPlaceOf returns what an archive has in the place of a text that may quote a program.
+func inPlaceOf(text string) string {
+	kept := errnosIn(text)
+	if strings.EqualFold(kept, text) {
+		return kept
+	}
+	return strings.TrimSpace(kept + " " + leftOut)
+}
+
 // Problems returns what an archive may say of the problems. The advice stays out: docs/problems.md has it.
 func Problems(all []problem.Problem) []problem.Problem {
 	allowed := []problem.Problem{}
 	for _, p := range all {
-		a := problem.Problem{Code: p.Code, What: p.What, Why: errnosIn(p.Why)}
+		a := problem.Problem{Code: p.Code, What: p.What, Why: inPlaceOf(p.Why)}
 		if problem.Is(p.Code, problem.OwnWhy) {
 			a.Why = p.Why
 		}
@@ -66,7 +78,7 @@ func Problems(all []problem.Problem) []problem.Problem {
 
 // allowed returns what an archive may say of an event.
 func allowed(e events.Event) events.Event {
-	a := events.Event{ID: e.ID, Time: e.Time, Type: e.Type, Name: e.Name, Fence: e.Fence, By: e.By, About: e.About, Error: errnosIn(e.Error)}
+	a := events.Event{ID: e.ID, Time: e.Time, Type: e.Type, Name: e.Name, Fence: e.Fence, By: e.By, About: e.About, Error: inPlaceOf(e.Error)}
 	switch {
 	case e.Problem != nil:
 		a.Text = Problems([]problem.Problem{*e.Problem})[0].String()
@@ -74,7 +86,7 @@ func allowed(e events.Event) events.Event {
 		a.Text = e.Text
 	}
 	if a.Text == "" && a.Error == "" {
-		a.Error = errnosIn(e.Text)
+		a.Error = inPlaceOf(e.Text)
 	}
 	return a
 }

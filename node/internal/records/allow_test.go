@@ -10,11 +10,11 @@ import (
 func TestErrnoIsKept(t *testing.T) {
 	const said = "cp --token hunter2: No space left on device"
 	for want, e := range map[string]events.Event{
-		"copy: no space left on device|": {Type: "problem", Problem: &problem.Problem{Code: "snapshot-copy-failed", What: "copy", Why: said}},
-		"failed|no space left on device": {Type: "item_failed", Text: "failed", Error: said},
-		"|no space left on device":       {Type: "check_failed", Text: said},
-		"|":                              {Type: "check_failed", Text: "hunter2", Error: "hunter2"},
-		"|too many open files in system": {Type: "check_failed", Error: "hunter2: too many open files in system"},
+		"copy: no space left on device [text left out]|": {Type: "problem", Problem: &problem.Problem{Code: "snapshot-copy-failed", What: "copy", Why: said}},
+		"failed|no space left on device [text left out]": {Type: "item_failed", Text: "failed", Error: said},
+		"|no space left on device [text left out]":       {Type: "check_failed", Text: said},
+		"|[text left out]": {Type: "check_failed", Text: "hunter2", Error: "hunter2"},
+		"|too many open files in system [text left out]": {Type: "check_failed", Error: "hunter2: too many open files in system"},
 	} {
 		if a := allowed(e); a.Text+"|"+a.Error != want {
 			t.Errorf("%+v, want %s", a, want)

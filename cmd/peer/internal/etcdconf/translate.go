@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/bounds"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -30,6 +31,9 @@ var unenforced = map[string]string{
 	"tls-min-version":              "the port takes TLS 1.2 and 1.3",
 }
 
+// otherPorts are the settings by which etcd serves a part of its clients on ports of their own.
+var otherPorts = []string{"listen-metrics-urls", "listen-client-http-urls"}
+
 // meaningless says why settings are not needed, by the beginnings of their names. The first match counts.
 var meaningless = []struct{ prefixes, why string }{
 	{"peer- listen-peer-urls", "the nodes use ports 4780 to 4782, with TLS from the cluster's secret"},
@@ -38,7 +42,7 @@ var meaningless = []struct{ prefixes, why string }{
 	{"auto-compaction- snapshot-c max-snapshots max-wals backend- compaction-", "the node compacts and tidies its data itself"},
 	{"enable-v2 proxy v2-", "the v2 API is not served"},
 	{"auth- bcrypt-cost", "there are no users or roles; password_file sets one password"},
-	{"listen-metrics-urls metrics listen-client-http-urls enable-grpc-gateway", "the application's port serves gRPC, JSON and /metrics"},
+	{"metrics enable-grpc-gateway", "the application's port serves gRPC, JSON and /metrics"},
 	{"auto-tls", "without cert_file the port has the cluster's certificates"},
 	{"log debug enable-log", "the node logs to standard error"},
 	{"", "there is no such setting"},
@@ -172,8 +176,8 @@ func (t *translation) cluster() {
 			members = append(members, e)
 		}
 	}
-	name := t.value("name")
-	if name != "" && name != "default" {
+	own := t.ownMember(members)
+	if name := t.nodeName(members, own); name != "" && name != "default" {
 		t.add("name: %s", scalar(name))
 	}
 	switch {
@@ -191,7 +195,6 @@ func (t *translation) cluster() {
 		hosts[m.host] = true
 	}
 	var join []string
-	own := slices.IndexFunc(members, func(m endpoint) bool { return m.name == name })
 	for i, m := range members {
 		if m.host == "localhost" {
 			m.host = "127.0.0.1"
@@ -206,6 +209,8 @@ func (t *translation) cluster() {
 	if len(hosts) < len(members) {
 		t.add("base_port: %d", basePort+max(own, 0)*portsEachNode)
 		t.warn("several members share a host: give each node a data_dir and a socket of its own")
+	} else {
+		t.warn("the nodes do not use etcd's port for peers: open TCP 4780 to 4782 and UDP 4780 between the hosts")
 	}
 	for _, e := range t.endpoints("initial-advertise-peer-urls") {
 		if ip, err := netip.ParseAddr(e.host); err == nil && !ip.IsUnspecified() && !e.loopback() && !hosts[e.host] {
@@ -213,6 +218,45 @@ func (t *translation) cluster() {
 			break
 		}
 	}
+}
+
+// ownMember returns the index of this etcd among the members, or -1.
+func (t *translation) ownMember(members []endpoint) int {
+	name := cmp.Or(t.value("name"), "default")
+	return slices.IndexFunc(members, func(m endpoint) bool { return m.name == name })
+}
+
+// nodeName returns etcd's name, unless the node would not find itself in join by it. A node counts for a host name
+// in join only if it has that name, whereas etcd's members may have DNS names of their own.
+func (t *translation) nodeName(members []endpoint, own int) string {
+	name := t.value("name")
+	var list bootstrap.JoinList
+	for _, m := range members {
+		if m.dnsName().Host != "" {
+			list.Names = append(list.Names, m.dnsName())
+		}
+	}
+	if len(members) < 2 || len(list.Names) == 0 {
+		return name
+	}
+	if own < 0 {
+		t.warn("it is not known which member this host is: set name to its entry in join, unless that is its host name or an address")
+		return name
+	}
+	entry := members[own].dnsName()
+	if entry.Host == "" || list.Is(basePort, name) == entry.String() {
+		return name
+	}
+	t.warn("name is %s, and not etcd's name for this member: a node must have the name that stands for it in join", entry.Host)
+	return entry.Host
+}
+
+// dnsName returns the host as an entry of a join list. The result is empty unless the host is a name in DNS.
+func (e endpoint) dnsName() bootstrap.Name {
+	if _, err := netip.ParseAddr(e.host); err == nil || e.loopback() {
+		return bootstrap.Name{}
+	}
+	return bootstrap.Name{Host: strings.TrimSuffix(strings.ToLower(e.host), "."), Port: basePort}
 }
 
 func (t *translation) timing() {
@@ -313,6 +357,8 @@ func (t *translation) port(app string) {
 		if t.file("ca_file", ca); ca == "" {
 			password = "    password_file: /etc/peer/" + app + ".password"
 			t.warn("etcd had no CA for its clients' certificates, so the port needs a password: write it into /etc/peer/%s.password, or set ca_file", app)
+		} else if demanded, _ := strconv.ParseBool(t.get("client-cert-auth").Value); !demanded {
+			t.warn("client-cert-auth is off, and ca_file demands a certificate of each client: if some have none, set password_file in its place")
 		}
 	case main.tls:
 		t.warn("etcd had no cert-file with a key-file: the port has the cluster's certificates, and clients need those of peer app cert NAME DIR")
@@ -346,6 +392,10 @@ func (t *translation) rest() {
 		}
 		if why := unenforced[s.Name]; why != "" {
 			t.warn("%s is not enforced here: %s", s.Name, why)
+			continue
+		}
+		if slices.Contains(otherPorts, s.Name) {
+			t.warn("the ports of %s are not opened: their clients and probes must use the application's port", s.Name)
 			continue
 		}
 		if first {
