@@ -256,7 +256,7 @@ func (w *witness) look(outer context.Context, thorough bool) {
 	s := w.node.Status()
 	o := history.Op{Kind: judge.Said, Call: history.Now(), Result: history.OK, N: int64(s.Etcd.Applied), Live: true}
 	for _, p := range s.Problems {
-		if !judge.Aside(p.Code) {
+		if !judge.Tolerated(p.Code) {
 			o.Items, o.Error, o.Live = append(o.Items, p.Code), o.Error+p.What+": "+p.Why+". ", false
 		}
 	}
@@ -305,7 +305,7 @@ func (w *witness) notePatterns(machine string, ps []node.Problem) {
 // onlyStanding reports whether the site has problems, and all of them are of the configuration or patterns.
 func onlyStanding(s node.Status) bool {
 	all := s.SiteProblems()
-	return all != nil && !slices.ContainsFunc(all, func(p node.SiteProblem) bool { return !judge.Aside(p.Problem.Code) })
+	return all != nil && !slices.ContainsFunc(all, func(p node.SiteProblem) bool { return !judge.Tolerated(p.Problem.Code) })
 }
 
 func fresh(f recipes.Freshness) bool { return f.Err == nil && f.StaleSince.IsZero() }

@@ -50,7 +50,7 @@ var machineName = regexp.MustCompile(`\bn\d+\b`)
 
 // blames checks that the problem with that code names a cause that the plan has, on the right machine.
 func (t truth) blames(o history.Op, code string) {
-	if Aside(code) || (code == "member-slow" && t.catchesUp(o)) {
+	if Tolerated(code) || (code == "member-slow" && t.catchesUp(o)) {
 		return
 	}
 	felt := t.causes.felt(o.Call, o.Return, ToForget)

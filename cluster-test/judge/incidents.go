@@ -56,7 +56,7 @@ func Incidents(h []history.Op) Verdict {
 	}
 	var told []history.Op
 	for _, in := range h {
-		if in.Kind != Incident || !slices.ContainsFunc(in.Items, func(code string) bool { return !Aside(code) }) {
+		if in.Kind != Incident || !slices.ContainsFunc(in.Items, func(code string) bool { return !Tolerated(code) }) {
 			continue
 		}
 		told = append(told, in)

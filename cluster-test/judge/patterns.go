@@ -36,8 +36,8 @@ func IsPattern(code string) bool {
 	return code == "crash-loop" || code == "clock-apart" || slices.Contains(ofPrograms, code)
 }
 
-// Aside reports whether a node that has only such problems counts as in order.
-func Aside(code string) bool { return code == Standing || IsPattern(code) }
+// Tolerated reports whether a node that has only such problems counts as in order.
+func Tolerated(code string) bool { return code == Standing || IsPattern(code) }
 
 // patterns is the part of Truth that judges those problems.
 type patterns struct {

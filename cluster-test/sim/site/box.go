@@ -322,5 +322,5 @@ func (b *box) problems() []node.Problem {
 	} else if !b.answers() {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(b.status.Problems), func(p node.Problem) bool { return judge.Aside(p.Code) })
+	return slices.DeleteFunc(slices.Clone(b.status.Problems), func(p node.Problem) bool { return judge.Tolerated(p.Code) })
 }

@@ -177,7 +177,7 @@ func (f Facts) votesFail() bool {
 
 const (
 	checkDisk        = "see what keeps the disk and the processors busy, and whether the kernel reports errors of the disk: dmesg"
-	checkCableOrDisk = "if this ends within half a minute and comes back, check the network cable; if it lasts, " + checkDisk
+	checkCableOrDisk = "if this comes and goes, or other machines miss this one, check its network cable and its firewall; otherwise " + checkDisk
 )
 
 // memberSlow returns the problem of a member that answers late or not at all, although it is not cut off.
