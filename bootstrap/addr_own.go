@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/internal/hostaddr"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -29,7 +30,7 @@ type OwnAddr struct {
 
 // hostNet is what a machine knows of its network.
 type hostNet struct {
-	addrs func() ([]netip.Addr, error)                // of its interfaces
+	addrs func() ([]netip.Addr, error)                // of its interfaces, without virtual IPs
 	route func(to netip.AddrPort) (netip.Addr, error) // the source address of packets to that destination
 }
 
@@ -43,7 +44,7 @@ type hostNet struct {
 // [ErrJoin].
 func (o OwnAddr) Find() (own netip.Addr, self netip.AddrPort, err error) {
 	if o.host.addrs == nil {
-		o.host = hostNet{interfaceAddrs, routeTo}
+		o.host = hostNet{hostaddr.Own, routeTo}
 	}
 	mine, err := o.mine()
 	if err != nil {
@@ -192,7 +193,7 @@ func (o OwnAddr) only() netip.Addr {
 // holds this node's host name on the join list.
 func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownNode) OwnAddr {
 	if o.host.addrs == nil {
-		o.host = hostNet{interfaceAddrs, routeTo}
+		o.host = hostNet{hostaddr.Own, routeTo}
 	}
 	o.Unlisted = len(s.Names)+len(s.Pools) > 0 || s.Discover != nil
 	if given, err := o.given(); !o.Unlisted || err != nil || given.IsValid() || len(o.Seeds) > 0 || o.only().IsValid() {
@@ -212,32 +213,19 @@ func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownN
 	return o
 }
 
-// interfaceAddrs returns this machine's addresses.
-func interfaceAddrs() ([]netip.Addr, error) {
-	all, err := net.InterfaceAddrs()
-	if err != nil {
-		return nil, err
-	}
-	var addrs []netip.Addr
-	for _, a := range all {
-		if n, ok := a.(*net.IPNet); ok {
-			if ip, ok := netip.AddrFromSlice(n.IP); ok {
-				addrs = append(addrs, ip.Unmap())
-			}
-		}
-	}
-	return addrs, nil
-}
-
 // routeTo connects a UDP socket, which sends nothing but binds the socket to the
-// address that the routing table chooses.
+// address that the routing table chooses. It refuses a virtual IP, which may move to another machine.
 func routeTo(to netip.AddrPort) (netip.Addr, error) {
 	c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))
 	if err != nil {
 		return netip.Addr{}, err
 	}
 	defer c.Close()
-	return c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nil
+	source := c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+	if !source.IsLoopback() && !hostaddr.IsOwn(source.WithZone("")) {
+		return netip.Addr{}, fmt.Errorf("packets would leave from %s, which is a virtual IP or about to expire", source)
+	}
+	return source, nil
 }
 
 func advertiseError(what, why, do string) error {

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/hostaddr"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -84,12 +85,9 @@ func (a *Own) now() (netip.Addr, error) {
 	if err == nil || !a.any {
 		return addr, err
 	}
-	addrs, _ := net.InterfaceAddrs()
-	for _, x := range addrs {
-		if n, ok := x.(*net.IPNet); ok && n.IP.IsGlobalUnicast() {
-			addr, _ = netip.AddrFromSlice(n.IP)
-			return addr.Unmap(), nil
-		}
+	addrs, _ := hostaddr.Own()
+	if i := slices.IndexFunc(addrs, netip.Addr.IsGlobalUnicast); i >= 0 {
+		return addrs[i], nil
 	}
 	return addr, err
 }
@@ -131,11 +129,8 @@ func (a *Own) Moved() (moved bool) {
 // stays reports whether the machine still has the advertised address, although it would now choose
 // a different one.
 func (a *Own) stays() bool {
-	addrs, err := net.InterfaceAddrs()
-	return err != nil || slices.ContainsFunc(addrs, func(x net.Addr) bool {
-		n, ok := x.(*net.IPNet)
-		return ok && n.IP.Equal(a.mine.AsSlice())
-	})
+	addrs, err := hostaddr.Own()
+	return err != nil || slices.Contains(addrs, a.mine)
 }
 
 // Loopback is the address of a single node.
