@@ -3,6 +3,7 @@ package vip
 import (
 	"encoding/binary"
 	"net/netip"
+	"os"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -11,22 +12,34 @@ import (
 // announce tells the neighbours that the addresses are at this device. Otherwise they would send to the former
 // holder for up to a minute. It reports no error: the gate drops a late packet, and another one follows soon.
 func (m *machine) announce(on link) {
-	raw, err := m.packets.SyscallConn()
+	for _, a := range m.addresses {
+		if a.Is4() {
+			sendFrame(m.packets, on.index, [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}, unix.ETH_P_ARP, gratuitousARP(a, on.mac))
+		} else {
+			sendFrame(m.packets, on.index, [8]byte{0x33, 0x33, 0, 0, 0, 1}, unix.ETH_P_IPV6, neighbourAdvertisement(a, on.mac, on.router))
+		}
+	}
+}
+
+// sendFrame sends a packet to a MAC address, through a packet socket and the device with that index.
+func sendFrame(socket *os.File, index uint32, to [8]byte, protocol uint16, packet []byte) {
+	raw, err := socket.SyscallConn()
 	if err != nil {
 		return
 	}
-	for _, a := range m.addresses {
-		protocol, to, packet := uint16(unix.ETH_P_ARP), [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}, []byte(nil)
-		if a.Is4() {
-			packet = gratuitousARP(a, on.mac)
-		} else {
-			protocol, to = unix.ETH_P_IPV6, [8]byte{0x33, 0x33, 0, 0, 0, 1}
-			packet = neighbourAdvertisement(a, on.mac, ipv6Setting(m.device, "forwarding") == "1")
-		}
-		raw.Control(func(fd uintptr) {
-			_ = unix.Sendto(int(fd), packet, 0, &unix.SockaddrLinklayer{Protocol: binary.NativeEndian.Uint16(bigEndian(protocol)), Ifindex: int(on.index), Halen: 6, Addr: to})
-		})
+	raw.Control(func(fd uintptr) {
+		_ = unix.Sendto(int(fd), packet, unix.MSG_DONTWAIT, &unix.SockaddrLinklayer{Protocol: binary.NativeEndian.Uint16(bigEndian(protocol)), Ifindex: int(index), Halen: 6, Addr: to})
+	})
+}
+
+// checksum returns the internet's checksum of an even number of bytes.
+func checksum(b []byte) uint16 {
+	var sum uint32
+	for word := range slices.Chunk(b, 2) {
+		sum += uint32(binary.BigEndian.Uint16(word))
 	}
+	sum = sum>>16 + sum&0xffff
+	return ^uint16(sum + sum>>16)
 }
 
 func bigEndian(n uint16) []byte { return binary.BigEndian.AppendUint16(nil, n) }
@@ -48,11 +61,6 @@ func neighbourAdvertisement(a netip.Addr, mac [6]byte, router bool) []byte {
 	}
 	ends := slices.Concat(a.AsSlice(), netip.IPv6LinkLocalAllNodes().AsSlice())
 	body := slices.Concat([]byte{advertisement, 0, 0, 0, flags, 0, 0, 0}, a.AsSlice(), []byte{targetMAC, 1}, mac[:])
-	sum := uint32(len(body) + unix.IPPROTO_ICMPV6)
-	for word := range slices.Chunk(slices.Concat(ends, body), 2) {
-		sum += uint32(binary.BigEndian.Uint16(word))
-	}
-	sum = sum>>16 + sum&0xffff
-	binary.BigEndian.PutUint16(body[2:], ^uint16(sum+sum>>16))
+	binary.BigEndian.PutUint16(body[2:], checksum(slices.Concat(ends, bigEndian(uint16(len(body))), bigEndian(unix.IPPROTO_ICMPV6), body)))
 	return slices.Concat([]byte{6 << 4, 0, 0, 0}, bigEndian(uint16(len(body))), []byte{unix.IPPROTO_ICMPV6, hops}, ends, body)
 }

@@ -4,14 +4,17 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/quorate/quorate/internal/hostaddr"
 )
+
+const loopback = "lo"
 
 // A link is the state of a device. It differs from an earlier one if neighbours may have forgotten the machine.
 type link struct {
@@ -20,16 +23,18 @@ type link struct {
 	mac      [6]byte
 	up       bool
 	changes  uint32 // of the carrier
+	ipv6     bool   // IPv6 is on
+	router   bool   // the device forwards IPv6
 }
 
 // link returns the state of the device, and an error unless it can send. It asks by name, since a network
 // manager may make the device anew.
-func (m *machine) link() (l link, err error) {
-	answer, err := m.ask(unix.RTM_GETLINK, 0, make([]byte, unix.SizeofIfInfomsg), text(unix.IFLA_IFNAME, m.device))
+func (m *machine) link(device string) (l link, err error) {
+	answer, err := m.ask(unix.RTM_GETLINK, 0, make([]byte, unix.SizeofIfInfomsg), text(unix.IFLA_IFNAME, device))
 	if errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ERANGE) {
-		return l, fmt.Errorf("this machine has no device %s", m.device)
+		return l, fmt.Errorf("this machine has no device %s", device)
 	} else if err != nil {
-		return l, fmt.Errorf("look at %s: %w", m.device, err)
+		return l, fmt.Errorf("look at %s: %w", device, err)
 	}
 	head, all := answer[0].Data, attributes(answer[0].Data[unix.SizeofIfInfomsg:])
 	l.ethernet, l.index = binary.NativeEndian.Uint16(head[2:]) == unix.ARPHRD_ETHER, binary.NativeEndian.Uint32(head[4:])
@@ -37,11 +42,39 @@ func (m *machine) link() (l link, err error) {
 	if changes := all[unix.IFLA_CARRIER_CHANGES]; len(changes) == 4 {
 		l.changes = binary.NativeEndian.Uint32(changes)
 	}
+	const forwarding, disableIPv6 = 0, 26 // DEVCONF_*: places in a list of numbers
+	if settings := attributes(attributes(all[unix.IFLA_AF_SPEC])[unix.AF_INET6])[unix.IFLA_INET6_CONF]; len(settings) > 4*disableIPv6 {
+		l.ipv6 = binary.NativeEndian.Uint32(settings[4*disableIPv6:]) == 0
+		l.router = binary.NativeEndian.Uint32(settings[4*forwarding:]) != 0
+	}
 	const usable = unix.IFF_RUNNING | unix.IFF_LOWER_UP
 	if l.up = binary.NativeEndian.Uint32(head[8:])&usable == usable; !l.up {
-		return l, fmt.Errorf("%s has no link", m.device)
+		return l, fmt.Errorf("%s has no link", device)
 	}
 	return l, nil
+}
+
+// linkHeader begins a request about the device with that index. A change sets these flags, and leaves the others.
+func linkHeader(index, flags uint32) []byte {
+	return slices.Concat(make([]byte, 4), hostOrder(index), hostOrder(flags), hostOrder(flags))
+}
+
+// nameOf returns the name of the device with that index.
+func (m *machine) nameOf(index uint32) string {
+	answer, err := m.ask(unix.RTM_GETLINK, 0, linkHeader(index, 0))
+	if err != nil {
+		return fmt.Sprint("if", index)
+	}
+	return unix.ByteSliceToString(attributes(answer[0].Data[unix.SizeofIfInfomsg:])[unix.IFLA_IFNAME])
+}
+
+// raiseLoopback sets the loopback device up, which carries the renewals of the gate. In a new network namespace it
+// is down.
+func (m *machine) raiseLoopback() error {
+	if _, err := m.ask(unix.RTM_SETLINK, netlink.Acknowledge, linkHeader(loopbackIndex, unix.IFF_UP)); err != nil {
+		return fmt.Errorf("set %s up: %w", loopback, err)
+	}
+	return nil
 }
 
 // assigned is an address on a device.
@@ -53,23 +86,36 @@ type assigned struct {
 
 // isVirtual reports whether this package may have put the address there. Those of a network's configuration
 // last much longer, also if they come from DHCP.
-func (a assigned) isVirtual() bool { return a.lifetime <= lifetimeMost }
+func (a assigned) isVirtual() bool { return a.lifetime <= hostaddr.VirtualLifetime }
 
-func (a assigned) device() string {
-	if d, err := net.InterfaceByIndex(int(a.index)); err == nil {
-		return d.Name
+// assigned returns the addresses of all devices. With an error, the list may lack some.
+//
+// The kernel sends a long list in parts, and skips an address if an earlier one is removed between two parts. It
+// flags such a list, but not if the skipped address was the last of its family. So two lists in a row must agree.
+func (m *machine) assigned() ([]assigned, error) {
+	const tries = 20
+	same := func(a, b assigned) bool { return a.Prefix == b.Prefix && a.index == b.index }
+	var before []assigned
+	for try := range tries {
+		list, interrupted, err := m.listAddresses()
+		if err != nil {
+			return before, fmt.Errorf("list the addresses: %w", err)
+		}
+		confirmed := try > 0 && slices.EqualFunc(list, before, same)
+		if confirmed && !interrupted {
+			return list, nil
+		}
+		before = list
 	}
-	return fmt.Sprint("if", a.index)
+	return before, errUnsteady
 }
 
-// assigned returns the addresses of all devices.
-func (m *machine) assigned() ([]assigned, error) {
+var errUnsteady = errors.New("the addresses of this machine change faster than they can be listed")
+
+func (m *machine) listAddresses() (list []assigned, interrupted bool, err error) {
 	answer, err := m.ask(unix.RTM_GETADDR, netlink.Dump, make([]byte, unix.SizeofIfAddrmsg))
-	if err != nil {
-		return nil, fmt.Errorf("list the addresses: %w", err)
-	}
-	var list []assigned
 	for _, msg := range answer {
+		interrupted = interrupted || msg.Header.Flags&netlink.DumpInterrupted != 0
 		all := attributes(msg.Data[unix.SizeofIfAddrmsg:])
 		local := all[unix.IFA_LOCAL]
 		if local == nil {
@@ -80,38 +126,75 @@ func (m *machine) assigned() ([]assigned, error) {
 			list = append(list, assigned{netip.PrefixFrom(a, int(msg.Data[1])), binary.NativeEndian.Uint32(msg.Data[4:]), time.Duration(seconds) * time.Second})
 		}
 	}
-	return list, nil
+	return list, interrupted, err
 }
 
 // put puts the addresses on the device, and reports whether one was missing. Those that are there keep their
 // lifetime, unless prolong is set.
-func (m *machine) put(on link, lifetime time.Duration, prolong bool) (added bool, err error) {
-	for _, p := range m.prefixes {
+func (m *machine) put(at placement, on link, lifetime time.Duration, prolong bool) (added bool, err error) {
+	for _, p := range at.prefixes {
 		a := assigned{p, on.index, lifetime}
 		err := m.change(unix.RTM_NEWADDR, netlink.Create|netlink.Excl, a)
-		added = added || err == nil
-		if errors.Is(err, unix.EEXIST) {
+		if err == nil {
+			added = true
+			err = m.keepSecondaries(a)
+		} else if errors.Is(err, unix.EEXIST) {
 			if err = nil; prolong {
 				err = m.change(unix.RTM_NEWADDR, netlink.Create|netlink.Replace, a)
 			}
 		}
 		if err != nil {
-			return added, fmt.Errorf("put %v on %s: %w", p, m.device, err)
+			return added, fmt.Errorf("put %v on %s: %w", p, at.device, err)
 		}
 	}
 	return added, nil
 }
 
-// remove takes these virtual addresses off all devices.
+// keepSecondaries sets promote_secondaries on the device, if a is an IPv4 address with a subnet. An own address that
+// the device gets later in that subnet is a secondary of a. Without the setting the kernel would remove it with a,
+// also when a expires after this process was killed.
+func (m *machine) keepSecondaries(a assigned) error {
+	if a.Addr().Is6() || a.IsSingleIP() {
+		return nil
+	}
+	const promoteSecondaries = 20 // IPV4_DEVCONF_PROMOTE_SECONDARIES
+	_, err := m.ask(unix.RTM_SETLINK, netlink.Acknowledge, linkHeader(a.index, 0),
+		nested(unix.IFLA_AF_SPEC, nested(unix.AF_INET, nested(unix.IFLA_INET_CONF, attr(promoteSecondaries, hostOrder(1))))))
+	return err
+}
+
+// narrow replaces an address that has a subnet by the address alone. IPv4 lets a device have both for a moment, so
+// no packet is lost. With IPv6 the next put adds the new one.
+func (m *machine) narrow(wide assigned) error {
+	if wide.Addr().Is4() {
+		if err := m.change(unix.RTM_NEWADDR, netlink.Create|netlink.Replace, assigned{alone(wide.Addr()), wide.index, wide.lifetime}); err != nil {
+			return fmt.Errorf("replace %v: %w", wide.Prefix, err)
+		}
+	}
+	return m.takeOff(wide)
+}
+
+// takeOff removes one address, unless it is gone already.
+func (m *machine) takeOff(a assigned) error {
+	err := m.keepSecondaries(a) // somebody may have changed the setting since put
+	if err == nil {
+		err = m.change(unix.RTM_DELADDR, 0, a)
+	}
+	gone := errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.ENODEV)
+	if err != nil && !gone {
+		return fmt.Errorf("remove %v: %w", a.Prefix, err)
+	}
+	return nil
+}
+
+// remove takes these virtual addresses off all devices. It returns nil only if they are known to be gone.
 func (m *machine) remove(addresses []netip.Addr) error {
 	all, err := m.assigned()
 	for _, a := range all {
 		if !a.isVirtual() || !slices.Contains(addresses, a.Addr()) {
 			continue
 		}
-		if e := m.change(unix.RTM_DELADDR, 0, a); e != nil && !errors.Is(e, unix.EADDRNOTAVAIL) && !errors.Is(e, unix.ENODEV) {
-			err = errors.Join(err, fmt.Errorf("remove %v: %w", a.Prefix, e))
-		}
+		err = errors.Join(err, m.takeOff(a))
 	}
 	return err
 }
@@ -127,7 +210,7 @@ func (m *machine) change(request netlink.HeaderType, flags netlink.HeaderFlags, 
 	times := make([]byte, unix.SizeofIfaCacheinfo)
 	binary.NativeEndian.PutUint32(times, preferred)
 	binary.NativeEndian.PutUint32(times[4:], valid)
-	_, err := m.ask(request, flags|netlink.Acknowledge, head, attr(unix.IFA_LOCAL, a.Addr().AsSlice()), attr(unix.IFA_CACHEINFO, times))
+	_, err := m.ask(request, flags|netlink.Acknowledge, head, attr(unix.IFA_LOCAL, a.Addr().AsSlice()), attr(unix.IFA_ADDRESS, a.Addr().AsSlice()), attr(unix.IFA_CACHEINFO, times))
 	return err
 }
 

@@ -11,10 +11,12 @@
 //
 // One holder is not promised in these cases:
 //
+//   - One address is held under two names. Each name then has a holder, and the status shows the problem vip-two-names.
 //   - A virtual machine is paused, and its clocks do not count the pause.
 //   - The cluster is taken over while the former holder runs on behind a broken cable.
 //   - Somebody deletes or breaks the holder's claim, or revokes its lease. The next holder then begins at once, while
 //     the former one may answer until its deadline.
 //   - Somebody removes the gate, as `nft flush ruleset` does, and the process dies or stops before its next renewal.
 //     Then only the address's own lifetime ends it, some seconds later.
+//   - The process has died or stopped, the clock is set back, and the machine also sleeps or loads a saved firewall.
 package vip

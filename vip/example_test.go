@@ -20,7 +20,8 @@ func ExampleHold() {
 	defer client.Close(ctx)
 
 	err = vip.Hold(ctx, client, "web", vip.Options{
-		Addresses: []netip.Prefix{netip.MustParsePrefix("10.0.0.100/24"), netip.MustParsePrefix("fd00::100/64")},
+		Addresses:     []netip.Prefix{netip.MustParsePrefix("10.0.0.100/24"), netip.MustParsePrefix("fd00::100/64")},
+		WaitForDevice: true, // at boot the network may come later
 		While: func(ctx context.Context, _ vip.Term) error {
 			server := &http.Server{Addr: "10.0.0.100:80"}
 			defer context.AfterFunc(ctx, func() { server.Close() })()

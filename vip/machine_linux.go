@@ -1,46 +1,53 @@
 package vip
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"os"
-	"slices"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/quorate/quorate/internal/hostaddr"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/recipes"
 )
 
 // A machine is what one call of Hold uses of the kernel.
 type machine struct {
-	device    string
 	addresses []netip.Addr
-	prefixes  []netip.Prefix // as they are put on the device
+	wanted    []netip.Prefix // the addresses with the prefixes that the caller gave
+	named     string         // the device that they must be on; if empty, the one in their subnet
 	gate      *gate
 	route     *netlink.Conn
-	packets   *os.File // for announcements
+	sockets   *netlink.Conn // for ending connections; nil if the kernel cannot list them
+	packets   *os.File      // for announcements
 	opened    []io.Closer
+
+	mu     sync.Mutex // the health check and a term run at the same time
+	placed placement
 }
 
 // openMachine checks that this process can hold the addresses, and removes what a killed one has left.
-func openMachine(name string, wanted []netip.Prefix, device string) (_ *machine, err error) {
-	m := &machine{device: device}
+func openMachine(name string, o Options) (_ *machine, err error) {
+	m := &machine{wanted: o.Addresses, named: o.Device}
 	defer func() {
 		if err != nil {
 			m.close()
 		}
 	}()
-	for _, p := range wanted {
+	for _, p := range o.Addresses {
 		m.addresses = append(m.addresses, p.Addr())
 	}
-	if err := m.dial(name); err != nil {
-		return nil, err
+	if err := m.dial(name, o.TTL); err != nil {
+		return nil, kernelError(err)
 	}
 	if err := m.reserve(name); err != nil {
 		return nil, err
@@ -48,10 +55,16 @@ func openMachine(name string, wanted []netip.Prefix, device string) (_ *machine,
 	if err := m.removeLeftovers(); err != nil {
 		return nil, err
 	}
-	if err := m.chooseDevice(wanted); err != nil {
+	err = m.survey()
+	networkNotReady := errors.Is(err, ErrDevice) || errors.Is(err, errNoIPv6)
+	waits := o.WaitForDevice && networkNotReady
+	if err != nil && !waits {
 		return nil, err
 	}
-	m.gate.device = m.device
+	if !o.WaitForDevice {
+		m.named = m.placed.device
+	}
+	m.gate.device = cmp.Or(m.placed.device, loopback)
 	if err := m.gate.try(); err != nil {
 		return nil, kernelError(err)
 	}
@@ -64,24 +77,59 @@ func (m *machine) close() {
 	}
 }
 
-func (m *machine) dial(name string) (err error) {
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0) // it receives nothing
+func (m *machine) dial(name string, ttl time.Duration) (err error) {
+	m.gate = &gate{table: tableOf(name), addresses: m.addresses, mark: rand.Uint32()>>1 | 1}
+	m.gate.span = span(min(max(ttl, recipes.MinLockTTL), hostaddr.VirtualLifetime))
+	if m.packets, err = m.dialPackets(0); err != nil {
+		return err
+	}
+	frames, err := m.dialPackets(m.gate.mark)
 	if err != nil {
-		return kernelError(fmt.Errorf("open a packet socket: %w", err))
+		return err
 	}
-	m.packets = os.NewFile(uintptr(fd), "packets")
-	m.opened = append(m.opened, m.packets)
-	if m.route, err = netlink.Dial(unix.NETLINK_ROUTE, nil); err != nil {
-		return kernelError(err)
+	m.gate.send = func(family byte, frame []byte) {
+		sendFrame(frames, loopbackIndex, [8]byte{}, carriers[family].protocol, frame)
 	}
-	m.opened = append(m.opened, m.route)
-	filter, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+	if m.route, err = m.dialNetlink(unix.NETLINK_ROUTE); err != nil {
+		return err
+	}
+	if m.gate.conn, err = m.dialNetlink(unix.NETLINK_NETFILTER); err != nil {
+		return err
+	}
+	if m.gate.lookups, err = m.dialQuiet(unix.AF_NETLINK, unix.NETLINK_NETFILTER); err != nil {
+		return err
+	}
+	m.sockets, _ = m.dialNetlink(unix.NETLINK_SOCK_DIAG) // resetOwnConnections says if it is missing
+	return m.gate.conn.SetWriteBuffer(1 << 20)           // the whole gate is one transaction
+}
+
+// dialPackets opens a packet socket that receives nothing, and whose frames have that mark.
+func (m *machine) dialPackets(mark uint32) (*os.File, error) {
+	socket, err := m.dialQuiet(unix.AF_PACKET, 0)
 	if err != nil {
-		return kernelError(err)
+		return nil, fmt.Errorf("open a packet socket: %w", err)
 	}
-	m.opened = append(m.opened, filter)
-	m.gate = &gate{conn: filter, table: tableOf(name), addresses: m.addresses}
-	return nil
+	return socket, os.NewSyscallError("mark a packet socket", unix.SetsockoptInt(int(socket.Fd()), unix.SOL_SOCKET, unix.SO_MARK, int(mark)))
+}
+
+// dialQuiet opens a socket that Go does not poll. Each use of a polled socket wakes another thread. On a busy
+// machine that can cost this thread its processor for longer than a ticket lives.
+func (m *machine) dialQuiet(domain, protocol int) (*os.File, error) {
+	fd, err := unix.Socket(domain, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, protocol)
+	if err != nil {
+		return nil, err
+	}
+	socket := os.NewFile(uintptr(fd), "socket")
+	m.opened = append(m.opened, socket)
+	return socket, nil
+}
+
+func (m *machine) dialNetlink(family int) (*netlink.Conn, error) {
+	c, err := netlink.Dial(family, nil)
+	if err == nil {
+		m.opened = append(m.opened, c)
+	}
+	return c, err
 }
 
 // reserve keeps other calls on this machine from the table and the addresses. An abstract socket belongs to
@@ -121,88 +169,17 @@ func (m *machine) removeLeftovers() error {
 	if err := m.remove(append(former, m.addresses...)); err != nil {
 		return kernelError(err)
 	}
+	if len(former) > 0 {
+		_ = m.resetOwnConnections(former) // the end of a term warns of a kernel that cannot
+	}
 	return kernelError(m.gate.remove())
-}
-
-// chooseDevice chooses the device, and the prefixes for it.
-func (m *machine) chooseDevice(wanted []netip.Prefix) error {
-	own, err := m.assigned()
-	if err != nil {
-		return kernelError(err)
-	}
-	own = slices.DeleteFunc(own, assigned.isVirtual)
-	for _, a := range own {
-		if slices.Contains(m.addresses, a.Addr()) {
-			return problem.Refuse(ErrInUse, "vip-in-use", fmt.Sprintf("%v is an address of this machine already", a.Addr()), "the network's configuration or another program, such as keepalived, has put it on "+a.device(),
-				fmt.Sprintf("choose a free address; or stop that program, and then: ip address del %v dev %s", a.Prefix, a.device()))
-		}
-	}
-	if m.device == "" {
-		if m.device, err = deviceOf(m.addresses, own); err != nil {
-			return err
-		}
-	}
-	on, err := m.link()
-	if !on.ethernet {
-		why := "it is no Ethernet device, so neighbours cannot be told of a move"
-		if on.index == 0 {
-			why = err.Error()
-		}
-		return deviceError(fmt.Sprintf("the device %q cannot have the addresses", m.device), why)
-	}
-	for _, p := range wanted {
-		// An address with the subnet's prefix could become the primary one, when a network manager renews the
-		// machine's own. It would then be the source of connections, and take the other with it when it goes.
-		if i := slices.IndexFunc(own, func(a assigned) bool { return a.index == on.index && a.Contains(p.Addr()) }); i >= 0 {
-			if err := checkHost(p.Addr(), own[i].Prefix); err != nil {
-				return err
-			}
-			p = netip.PrefixFrom(p.Addr(), p.Addr().BitLen())
-		}
-		if p.Addr().Is6() && ipv6Setting(m.device, "disable_ipv6") != "0" {
-			return problem.Refuse(ErrUnsupported, "vip-unsupported", fmt.Sprintf("%s cannot have %v", m.device, p.Addr()), "IPv6 is off there, or /proc/sys is hidden",
-				"turn it on: sysctl "+problem.Word("net/ipv6/conf/"+m.device+"/disable_ipv6=0"))
-		}
-		m.prefixes = append(m.prefixes, p)
-	}
-	return nil
-}
-
-// deviceOf returns the one device whose own addresses are in the subnets of all these.
-func deviceOf(addresses []netip.Addr, own []assigned) (string, error) {
-	var devices []string
-	for _, want := range addresses {
-		found := false
-		for _, a := range own {
-			if a.Contains(want) {
-				devices, found = append(devices, a.device()), true
-			}
-		}
-		if !found {
-			return "", deviceError(fmt.Sprintf("no device is known for %v", want), "this machine has no address of its own in that subnet")
-		}
-	}
-	slices.Sort(devices)
-	if devices = slices.Compact(devices); len(devices) > 1 {
-		return "", deviceError("the addresses fit several devices: "+strings.Join(devices, ", "), "all addresses of one name are on one device")
-	}
-	return devices[0], nil
-}
-
-func ipv6Setting(device, name string) string {
-	value, _ := os.ReadFile("/proc/sys/net/ipv6/conf/" + device + "/" + name) // missing without IPv6
-	return strings.TrimSpace(string(value))
-}
-
-func deviceError(what, why string) error {
-	return problem.Refuse(ErrDevice, "vip-device", what, why, "name a device that this shows: ip -brief address")
 }
 
 // kernelError explains a refusal of the kernel at the start.
 func kernelError(err error) error {
 	switch {
-	case err == nil:
-		return nil
+	case err == nil, errors.Is(err, errUnsteady): // the next start may succeed
+		return err
 	case errors.Is(err, os.ErrPermission):
 		return problem.Refuse(errors.Join(ErrUnsupported, err), "vip-unsupported", "this process may not hold a virtual IP", "it lacks the capability CAP_NET_ADMIN or CAP_NET_RAW ("+err.Error()+")",
 			"run it as root, or give its unit AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW; a container needs --cap-add NET_ADMIN --cap-add NET_RAW")

@@ -2,6 +2,7 @@ package vip
 
 import (
 	"encoding/binary"
+	"os"
 	"slices"
 
 	"github.com/mdlayher/netlink"
@@ -10,6 +11,22 @@ import (
 
 func message(request netlink.HeaderType, flags netlink.HeaderFlags, parts ...[]byte) netlink.Message {
 	return netlink.Message{Header: netlink.Header{Type: request, Flags: netlink.Request | flags}, Data: slices.Concat(parts...)}
+}
+
+// succeeds sends a request that has one answer, and reports whether that is no error. The kernel has written the
+// answer before the send returns.
+func succeeds(socket *os.File, request netlink.Message) bool {
+	request.Header.Length = uint32(unix.SizeofNlMsghdr + len(request.Data))
+	b, err := request.MarshalBinary()
+	if err == nil {
+		_, err = socket.Write(b)
+	}
+	if err != nil {
+		return false
+	}
+	var head [unix.SizeofNlMsghdr]byte // the kernel discards the rest
+	_, _, err = unix.Recvfrom(int(socket.Fd()), head[:], unix.MSG_DONTWAIT)
+	return err == nil && binary.NativeEndian.Uint16(head[4:]) != unix.NLMSG_ERROR
 }
 
 // attr encodes an attribute of a netlink message.
@@ -33,12 +50,14 @@ func number(kind uint16, n int32) []byte {
 	return attr(kind, binary.BigEndian.AppendUint32(nil, uint32(n)))
 }
 
+func hostOrder(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil, n) }
+
 // attributes decodes an answer of the kernel. What cannot be read is missing.
 func attributes(b []byte) map[uint16][]byte {
 	list, _ := netlink.UnmarshalAttributes(b)
 	all := make(map[uint16][]byte, len(list))
 	for _, a := range list {
-		all[a.Type] = a.Data
+		all[a.Type&^unix.NLA_F_NESTED] = a.Data
 	}
 	return all
 }

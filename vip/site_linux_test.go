@@ -114,7 +114,7 @@ func (s *site) has(machine int) bool {
 
 // open returns the kernel's side of Hold on a machine. Its sockets stay in the machine's namespace.
 func (s *site) open(at int, name string, addresses []netip.Prefix, device string) (m *machine, err error) {
-	if s.Machines[at].Do(func() { m, err = openMachine(name, addresses, device) }); err == nil {
+	if s.Machines[at].Do(func() { m, err = openMachine(name, Options{Addresses: addresses, Device: device, TTL: time.Hour}) }); err == nil {
 		s.t.Cleanup(m.close)
 	}
 	return m, err

@@ -19,7 +19,7 @@ import (
 // DefaultTTL outlasts an election of raft with the default timing.
 const DefaultTTL = 3 * time.Second
 
-// mostAddresses keeps the gate's transaction within the kernel's default buffer of a socket.
+// mostAddresses keeps the gate's transaction within the buffer of a socket.
 const mostAddresses = 64
 
 var (
@@ -30,7 +30,7 @@ var (
 
 	// ErrDevice: there is no network device for the addresses.
 	// Why: the device is missing or is no Ethernet device, or none is named and no single one is in the addresses' subnet.
-	// Do: name one of the devices that `ip address` shows.
+	// Do: name one of the devices that `ip address` shows; or set Options.WaitForDevice, if the network may come up later.
 	ErrDevice = errors.New("no such network device")
 
 	// ErrInUse: the name or an address is in use on this machine.
@@ -48,12 +48,18 @@ var (
 type Options struct {
 	// Addresses move together; IPv4 and IPv6, at most 64. The length of a prefix matters only if the device
 	// has no address of its own in that subnet: the holder then gets a route to it. Otherwise the address is
-	// never the source of this machine's own connections.
+	// never the source of connections to other machines. Once the device has such an address, the length is
+	// dropped for good.
 	Addresses []netip.Prefix
 
 	// Device is the name of the Ethernet device that gets the addresses. If empty, it is the one that has
 	// an address of its own in their subnet.
 	Device string
+
+	// WaitForDevice makes Hold wait for the network instead of returning ErrDevice: until the device is there, has an
+	// address in the subnet unless it is named, and has IPv6 if that is needed. Without Device, the addresses also
+	// follow their subnet to another device. Set it in a program that starts at boot, when DHCP may not have answered.
+	WaitForDevice bool
 
 	// TTL is how long the addresses are unreachable after their holder has died. If that machine led raft
 	// too, an election comes on top. If zero, DefaultTTL. It is kept to the millisecond, and must be at least
@@ -86,7 +92,11 @@ type Term interface {
 
 // Hold stands for the election of that name, and has the addresses on this machine whenever it leads. It
 // announces them to the neighbours, and puts them back if another program removes them. While the device
-// has no link, this machine is no candidate. Observers of the election see the addresses as its value.
+// has no link, or another member of the cluster is listed with one of the addresses, this machine is no candidate.
+// Observers of the election see the addresses as its value.
+//
+// Hold reports two problems to its node: vip-no-holder when the election has had no leader for 20 s, and
+// vip-two-names when one of the addresses is also held under another name.
 //
 // Hold first removes what a killed call with that name has left on this machine. It returns as
 // recipes.Election.Run does: when ctx ends, or the client is closed. The addresses and the gate are gone by

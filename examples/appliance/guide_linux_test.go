@@ -119,7 +119,7 @@ var (
 	pairingCode = regexp.MustCompile(`\b\w{4}-\w{4}-\w{4}\b`)
 	gap         = regexp.MustCompile(` ?… ?`)
 	// A person repeats these until they show what has just been ordered.
-	looks = regexp.MustCompile(`^(curl|acme (status|member ls|events))\b`)
+	looks = regexp.MustCompile(`^(curl|ip|acme (status|member ls|events))\b`)
 )
 
 func (s *site) typeIn(box int, line, shown string) {

@@ -8,10 +8,8 @@ package main
 import (
 	"context"
 	"crypto/subtle"
-	"encoding/json"
 	"log/slog"
 	"net/http"
-	"net/netip"
 	"os"
 	"os/signal"
 	"sync"
@@ -22,7 +20,6 @@ import (
 	"github.com/quorate/quorate/cmd/peer/command"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes/setting"
-	"github.com/quorate/quorate/vip"
 )
 
 const dataDir = "/var/lib/acme/quorate"
@@ -62,36 +59,6 @@ func serve(c *cli.Context) error {
 		return err
 	case <-n.Done(): // the service manager starts the product again
 		return n.Err()
-	}
-}
-
-// holdAddress competes for the address in the setting "address". Follow also says when a box has other
-// data, as after unpair; the box then gives the address up.
-func holdAddress(ctx context.Context, n *node.Node) {
-	var held netip.Prefix
-	release := func() {}
-	defer func() { release() }()
-	for s := range setting.Follow(ctx, n, "address") {
-		var address netip.Prefix
-		if err := json.Unmarshal(s.Value, &address); err != nil && s.Value != nil {
-			slog.Warn("the setting address is not like 10.0.0.100/24", "error", err)
-			continue
-		}
-		if address == held {
-			continue
-		}
-		release()
-		if held = address; !address.IsValid() {
-			continue
-		}
-		holding, stop := context.WithCancel(ctx)
-		done := make(chan struct{})
-		release = func() { stop(); <-done }
-		go func() {
-			defer close(done)
-			err := vip.Hold(holding, n, "web", vip.Options{Addresses: []netip.Prefix{address}})
-			slog.Info("this box no longer competes for the address", "why", err)
-		}()
 	}
 }
 

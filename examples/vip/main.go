@@ -39,7 +39,7 @@ func main() {
 	err := run(ctx, node.Config{
 		Cluster: *cluster, DataDir: *data, Join: strings.Split(*join, ","),
 		Secret: node.SecretFile(*secret), Logger: slog.Default(),
-	}, vip.Options{Addresses: []netip.Prefix{address}, Device: *device, Logger: slog.Default()})
+	}, vip.Options{Addresses: []netip.Prefix{address}, Device: *device, WaitForDevice: true, Logger: slog.Default()})
 	if err != nil && ctx.Err() == nil {
 		log.Fatal(err)
 	}

@@ -119,6 +119,23 @@ func Twice(answers []Answer) (n int) {
 	return n
 }
 
+// Lost counts the pings that nobody has answered, between the first and the last one that somebody has. The answers
+// must be for one address.
+func Lost(answers []Answer) (lost, sent int) {
+	var rounds []uint32
+	for _, a := range answers {
+		if a.Kind == Ping {
+			rounds = append(rounds, a.round)
+		}
+	}
+	if len(rounds) == 0 {
+		return 0, 0
+	}
+	slices.Sort(rounds)
+	sent = int(rounds[len(rounds)-1]-rounds[0]) + 1
+	return sent - len(slices.Compact(rounds)), sent
+}
+
 func (w *Watch) ask(raw syscall.RawConn, a netip.Addr, round uint32) {
 	echo := func(request byte, kind Kind) []byte {
 		return binary.BigEndian.AppendUint32([]byte{request, 0, 0, 0, 0, byte(kind), 0, 0}, round)
@@ -130,8 +147,13 @@ func (w *Watch) ask(raw syscall.RawConn, a netip.Addr, round uint32) {
 		}
 	}
 	ping := func(c net.PacketConn, packet []byte) {
-		c.SetWriteDeadline(time.Now().Add(time.Millisecond)) // the socket fills up while no machine is known
-		c.WriteTo(packet, &net.IPAddr{IP: a.AsSlice()})
+		var to unix.Sockaddr = &unix.SockaddrInet6{Addr: a.As16()}
+		if a.Is4() {
+			to = &unix.SockaddrInet4{Addr: a.As4()}
+		}
+		if socket, err := c.(syscall.Conn).SyscallConn(); err == nil { // it must not wait: it fills up while no machine is known
+			socket.Control(func(fd uintptr) { _ = unix.Sendto(int(fd), packet, unix.MSG_DONTWAIT, to) })
+		}
 	}
 	if a.Is4() {
 		from := netip.MustParseAddr(clientIPv4).AsSlice()

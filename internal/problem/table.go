@@ -170,6 +170,8 @@ var table = map[string]Row{
 	"leader-flaps":    {Is: ofProgram},
 	"queue-stands":    {Is: ofProgram | OwnWhy},
 	"setting-refused": {Is: ofProgram},
+	"vip-no-holder":   {Is: ofProgram},
+	"vip-two-names":   {Is: ofProgram | OwnWhy},
 
 	// These are errors of calls and commands.
 	"app-cert":              {Is: Refusal},

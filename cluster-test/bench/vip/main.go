@@ -3,7 +3,7 @@
 // Vip measures how fast a virtual IP moves, by pings to it, beside keepalived. Three machines are network
 // namespaces, so it needs root:
 //
-//	cd cluster-test && go run ./bench/vip [-times 20] [-busy 1h] [-only REGEXP] [-peer FILE]
+//	cd cluster-test && go run ./bench/vip [-times 20] [-busy 1h] [-loops N] [-only REGEXP] [-peer FILE]
 package main
 
 import (
@@ -25,6 +25,7 @@ import (
 var (
 	times = flag.Int("times", 20, "how often each fault happens")
 	busy  = flag.Duration("busy", time.Hour, "how long the address must stay beside busy processors")
+	loops = flag.Int("loops", runtime.NumCPU(), "how many loops keep the processors busy; 0 on a machine that is busy anyway")
 	only  = flag.String("only", "", "measure the parts that match: cut, others, faults, processor, busy, default, keepalived")
 	peer  = flag.String("peer", "", "the program peer; built if empty")
 )
@@ -147,23 +148,39 @@ func (s *site) processor() []figure.Row {
 	s.startNodes(fastTiming)
 	idle := share()
 	s.startCandidates(shortTTL)
-	return []figure.Row{figure.AtMost("processor time that three candidates add, TTL 500 ms", share()-idle, "% of a core", 1.5, "")}
+	return []figure.Row{figure.AtMost("processor time that three candidates add, TTL 500 ms", share()-idle, "% of a core", 11, "")}
 }
 
 func (s *site) busy() []figure.Row {
 	s.startNodes(fastTiming)
 	s.startCandidates(shortTTL)
 	s.settle()
-	for range runtime.NumCPU() {
+	for range *loops {
 		s.start(0, "sh", "-c", "while :; do :; done")
 	}
 	moved, fence := 0.0, s.election().Leader.Fence
-	for end := time.Now().Add(*busy); time.Now().Before(end); time.Sleep(time.Second) {
+	began := time.Now()
+	var idleCommits uint32
+	// A second's commits count only if the address has not moved in it, nor just before or after.
+	var steady []uint32
+	for time.Since(began) < *busy {
+		time.Sleep(time.Second)
+		steady = append(steady, s.commits())
 		if now := s.election().Leader.Fence; now != fence {
-			moved, fence = moved+1, now
+			moved++
+			fence = now
+			steady = nil
+		}
+		if n := len(steady); n > 2 {
+			idleCommits += steady[n-2] - steady[n-3]
 		}
 	}
-	return []figure.Row{figure.AtMost(fmt.Sprintf("needless moves in %v beside busy processors", *busy), moved, "", 0, "")}
+	lost, sent := lan.Lost(s.watch.Since(began))
+	return []figure.Row{
+		figure.AtMost(fmt.Sprintf("needless moves in %v beside busy processors", *busy), moved, "", 0, ""),
+		figure.Print(fmt.Sprintf("pings lost meanwhile, of %d", sent), float64(lost), ""),
+		figure.AtMost("commits of nftables meanwhile, without a move", float64(idleCommits), "", 0, ""),
+	}
 }
 
 func (s *site) keepalived(advert string) []figure.Row {

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
@@ -13,6 +14,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/quorate/quorate/internal/lan"
 	"github.com/quorate/quorate/node"
@@ -146,6 +149,24 @@ func (s *site) answer(since time.Time, not int) (first lan.Answer) {
 		return false
 	})
 	return first
+}
+
+// commits returns the sum of the machines' generations of nftables, which grows by one with each commit.
+func (s *site) commits() (sum uint32) {
+	const headers = unix.SizeofNlMsghdr + 4 // the answer's first attribute follows, and is the generation
+	request := make([]byte, headers)
+	must(binary.Encode(request, binary.NativeEndian, unix.NlMsghdr{Len: headers, Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_GETGEN, Flags: unix.NLM_F_REQUEST}))
+	for _, m := range s.Machines {
+		m.Do(func() {
+			fd := must(unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER))
+			defer unix.Close(fd)
+			must(unix.Write(fd, request))
+			answer := make([]byte, 256)
+			must(unix.Read(fd, answer))
+			sum += binary.BigEndian.Uint32(answer[headers+unix.SizeofNlAttr:])
+		})
+	}
+	return sum
 }
 
 func until(is func() bool) {

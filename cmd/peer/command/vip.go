@@ -33,6 +33,7 @@ func vipCommand(o Options) *cli.Command {
 			"lease. When CMD exits on its own, they move, and this process exits with CMD's code.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "device", Usage: "put the addresses on `DEVICE`; by default the one that is in their subnet"},
+			&cli.BoolFlag{Name: "wait-for-device", Usage: "if there is no such device yet, as before DHCP has answered, wait for it instead of exiting"},
 			&cli.IntFlag{Name: "priority", Usage: "the waiting candidate with the highest `N` has the addresses next"},
 			&cli.StringFlag{Name: "check", Usage: "leave the addresses to others while `URL` does not answer: http://… or tcp://HOST:PORT"},
 			&cli.DurationFlag{Name: "ttl", Usage: "if this process dies, another machine has the addresses after `D` (at least 500ms)", Value: vip.DefaultTTL},
@@ -84,7 +85,7 @@ func runVIP(c *call) error {
 	case errors.Is(err, vip.ErrAddress) && errors.As(err, &p):
 		return c.usage(p.What, p.Why)
 	case errors.Is(err, vip.ErrDevice) && errors.As(err, &p): // the network may still be coming up, so a restart can help
-		return failure(codeError, p.What, p.Why, "give --device one of those that this shows: ip -brief address")
+		return failure(codeError, p.What, p.Why, "add --wait-for-device if the network comes up later, or give --device one of those that this shows: ip -brief address")
 	case errors.Is(err, vip.ErrUnsupported):
 		return &coded{codeConfig, err}
 	default:
@@ -96,7 +97,7 @@ func (c *call) vipOptions() (o vip.Options, err error) {
 	if _, err := parseAddress(c.arg(0)); err == nil {
 		return o, c.usage("NAME is the address "+c.arg(0), "the name of the election comes first, such as web")
 	}
-	o = vip.Options{Device: c.flags.String("device"), Priority: c.flags.Int("priority"), Logger: slog.New(vipNotes{c})}
+	o = vip.Options{Device: c.flags.String("device"), WaitForDevice: c.flags.Bool("wait-for-device"), Priority: c.flags.Int("priority"), Logger: slog.New(vipNotes{c})}
 	for _, word := range c.line.Operands[1:] {
 		p, err := parseAddress(word)
 		if err != nil {

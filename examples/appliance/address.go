@@ -1,0 +1,72 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"sync/atomic"
+
+	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/recipes/setting"
+	"github.com/quorate/quorate/vip"
+)
+
+// holdAddress competes for the address in the setting "address". Follow also says when a box has other
+// data, as after unpair; the box then gives the address up.
+//
+// A value that cannot be a virtual IP is refused: the status says so, and the former address stays. For an
+// address of another subnet the box waits, and the status says that nobody has it.
+func holdAddress(ctx context.Context, n *node.Node) {
+	var held atomic.Value // the netip.Prefix for which this box competes
+	held.Store(netip.Prefix{})
+	release := func() {}
+	defer func() { release() }()
+	var last setting.Info
+	for s := range setting.Follow(ctx, n, "address") {
+		if s.Number == last.Number && string(s.Value) == string(last.Value) {
+			continue
+		}
+		last = s
+		n.Recipes().NoteSetting("address", recipes.Applied{}) // ends the refusal of an earlier version
+		refuse := func(why error) {
+			n.Recipes().NoteSetting("address", recipes.Applied{Version: s.Number, Refused: true, Error: why.Error()})
+		}
+		var address netip.Prefix
+		if err := json.Unmarshal(s.Value, &address); err != nil && s.Value != nil {
+			refuse(fmt.Errorf("%s is not like 10.0.0.100/24", s.Value))
+			continue
+		}
+		if address == held.Load() {
+			continue
+		}
+		release()
+		former := held.Swap(address).(netip.Prefix)
+		holding, stop := context.WithCancel(ctx)
+		done := make(chan struct{})
+		release = func() { stop(); <-done }
+		go func() {
+			defer close(done)
+			if err := compete(holding, n, address); err != nil {
+				refuse(err)
+				held.Store(former)
+				_ = compete(holding, n, former) // the refusal is shown already
+			}
+		}()
+	}
+}
+
+// compete holds the address, if there is one, until ctx ends. It returns an error if this box cannot.
+func compete(ctx context.Context, n *node.Node, address netip.Prefix) error {
+	if !address.IsValid() {
+		return nil
+	}
+	err := vip.Hold(ctx, n, "web", vip.Options{Addresses: []netip.Prefix{address}, WaitForDevice: true, Logger: slog.Default()})
+	if errors.Is(err, context.Canceled) || errors.Is(err, recipes.ErrClosed) {
+		return nil
+	}
+	return err
+}

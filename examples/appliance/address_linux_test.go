@@ -1,0 +1,36 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/quorate/quorate/internal/lan"
+	"github.com/quorate/quorate/internal/testenv"
+)
+
+// A mistyped address does not take the working one away in silence.
+func TestMistypedAddress(t *testing.T) {
+	testenv.Long(t)
+	l, err := lan.New(1)
+	if err != nil {
+		t.Skip(err)
+	}
+	t.Cleanup(l.Close)
+	s := newSite(t, l)
+	s.typeIn(0, "systemctl start acme", "")
+	s.typeIn(0, "acme wait-ready", "")
+	for _, tc := range []struct{ address, status string }{
+		{"10.98.0.100/24", "in order"},
+		{"10.98.0,101/24", "is not like"},
+		{"10.98.0.255/24", "the whole subnet"},
+		{"10.98.0.1/24", "an address of this machine already"},
+		{"10.98.0.100/24", "in order"},
+	} {
+		s.typeIn(0, "acme setting set address "+tc.address, "")
+		s.typeIn(0, "acme status", tc.status)
+		s.typeIn(0, "ip address", "10.98.0.100/32")
+	}
+	if testenv.All() { // it takes 20 s
+		s.typeIn(0, "acme setting set address 10.89.0.100/24", "")
+		s.typeIn(0, "acme status", "no machine has the virtual IP 10.89.0.100 … no address of its own in that subnet")
+	}
+}

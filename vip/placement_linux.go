@@ -1,0 +1,139 @@
+package vip
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A placement says where the addresses go. It is replaced as a whole, and never changed.
+type placement struct {
+	device   string         // empty until one is found
+	prefixes []netip.Prefix // as they are put on the device
+}
+
+// hasSubnet reports whether an address brings a route to its subnet.
+func (p placement) hasSubnet() bool {
+	return slices.ContainsFunc(p.prefixes, func(p netip.Prefix) bool { return !p.IsSingleIP() })
+}
+
+// alone returns the prefix that has only this address: /32 or /128.
+func alone(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+
+var errNoIPv6 = fmt.Errorf("IPv6 is off: %w", ErrUnsupported)
+
+func (m *machine) placement() placement {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.placed
+}
+
+// survey looks at the network as it is now, and brings the placement up to date. An error says why the machine
+// cannot have the addresses; the former placement then stays.
+func (m *machine) survey() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	own, err := m.assigned()
+	if err != nil && !errors.Is(err, errUnsteady) { // the next survey sees an address that this list lacks
+		return kernelError(err)
+	}
+	own = slices.DeleteFunc(own, assigned.isVirtual)
+	for _, a := range own {
+		if slices.Contains(m.addresses, a.Addr()) {
+			device := m.nameOf(a.index)
+			return problem.Refuse(ErrInUse, "vip-in-use", fmt.Sprintf("%v is an address of this machine already", a.Addr()), "the network's configuration or another program, such as keepalived, has put it on "+device,
+				fmt.Sprintf("choose a free address; or stop that program, and then: ip address del %v dev %s", a.Prefix, device))
+		}
+	}
+	device, err := m.chooseDevice(own)
+	if err != nil {
+		return err
+	}
+	prefixes, err := m.choosePrefixes(device, own)
+	if err != nil {
+		return err
+	}
+	m.placed = placement{device, prefixes}
+	return nil
+}
+
+// chooseDevice keeps the former device until the subnet is clearly on another one. A network manager may take the
+// machine's own address away for a moment.
+func (m *machine) chooseDevice(own []assigned) (string, error) {
+	if m.named != "" {
+		return m.named, nil
+	}
+	device, err := m.deviceInSubnet(own)
+	if err != nil && m.placed.device != "" {
+		return m.placed.device, nil
+	}
+	return device, err
+}
+
+// deviceInSubnet returns the one device whose own addresses are in the subnets of all the virtual ones.
+func (m *machine) deviceInSubnet(own []assigned) (string, error) {
+	fitting := map[uint32]bool{}
+	for _, want := range m.addresses {
+		found := false
+		for _, a := range own {
+			if a.Contains(want) {
+				fitting[a.index] = true
+				found = true
+			}
+		}
+		if !found {
+			return "", deviceError(fmt.Sprintf("no device is known for %v", want), "this machine has no address of its own in that subnet")
+		}
+	}
+	var devices []string
+	for index := range fitting {
+		devices = append(devices, m.nameOf(index))
+	}
+	if len(devices) > 1 {
+		slices.Sort(devices)
+		return "", deviceError("the addresses fit several devices: "+strings.Join(devices, ", "), "all addresses of one name are on one device")
+	}
+	return devices[0], nil
+}
+
+// choosePrefixes checks that the device can have the addresses, and returns their prefixes there.
+//
+// Once the device has had an own address in a subnet, a virtual address never has that subnet's prefix again. With
+// the prefix it could become the primary address, when a network manager renews the machine's own. It would then
+// be the source of connections.
+func (m *machine) choosePrefixes(device string, own []assigned) (chosen []netip.Prefix, err error) {
+	on, err := m.link(device)
+	if !on.ethernet {
+		why := "it is no Ethernet device, so neighbours cannot be told of a move"
+		if on.index == 0 {
+			why = err.Error()
+		}
+		return nil, deviceError(fmt.Sprintf("the device %q cannot have the addresses", device), why)
+	}
+	former := m.wanted
+	if m.placed.device != "" {
+		former = m.placed.prefixes
+	}
+	for _, p := range former {
+		if i := slices.IndexFunc(own, func(a assigned) bool { return a.index == on.index && a.Contains(p.Addr()) }); i >= 0 {
+			if err := checkHost(p.Addr(), own[i].Prefix); err != nil {
+				return nil, err
+			}
+			p = alone(p.Addr())
+		}
+		if p.Addr().Is6() && !on.ipv6 {
+			return nil, problem.Refuse(errNoIPv6, "vip-unsupported", fmt.Sprintf("%s cannot have %v", device, p.Addr()), "IPv6 is off there",
+				"turn it on: sysctl "+problem.Word("net/ipv6/conf/"+device+"/disable_ipv6=0"))
+		}
+		chosen = append(chosen, p)
+	}
+	return chosen, nil
+}
+
+func deviceError(what, why string) error {
+	return problem.Refuse(ErrDevice, "vip-device", what, why, "name a device that this shows: ip -brief address")
+}

@@ -1,0 +1,212 @@
+package vip
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/quorate/quorate/internal/lan"
+	"github.com/quorate/quorate/internal/testenv"
+	"github.com/quorate/quorate/node/nodetest"
+)
+
+// A logFile collects the log of a call of Hold.
+type logFile struct{ *os.File }
+
+func (l logFile) has(text string) bool {
+	return strings.Contains(string(must(os.ReadFile(l.Name()))), text)
+}
+
+// The machine boots before its DHCP server. Later its own addresses move to another device.
+func TestWaitForDevice(t *testing.T) {
+	testenv.Long(t)
+	s, n := newSite(t, 1), nodetest.New(t)
+	check(s.Plug(0, 1))
+	s.ip(0, "address flush dev lan0 scope global")
+	dhcp := must(s.open(0, "dhcp", []netip.Prefix{netip.MustParsePrefix("10.96.0.9/32")}, "lan0")) // Hold takes the machine's thread
+	configure := func(request netlink.HeaderType, device string) {
+		on, _ := dhcp.link(device)
+		for _, own := range []string{"10.98.0.1/24", "fd98::1/64"} {
+			check(dhcp.change(request, 0, assigned{netip.MustParsePrefix(own), on.index, time.Hour}))
+		}
+	}
+	log := logFile{must(os.CreateTemp(t.TempDir(), ""))}
+	defer log.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	defer func() { cancel(); t.Log(<-ended) }()
+	go func() {
+		ended <- s.hold(ctx, n, Options{Addresses: both, WaitForDevice: true, Logger: slog.New(slog.NewTextHandler(log, nil))})
+	}()
+	s.until("Hold says that it waits", func() bool { return log.has("waits for a device") || len(ended) > 0 })
+	if len(ended) > 0 {
+		t.Fatal("Hold has returned")
+	}
+	configure(unix.RTM_NEWADDR, "lan0")
+	s.holder(-1, lan.Ping)
+
+	configure(unix.RTM_DELADDR, "lan0")
+	configure(unix.RTM_NEWADDR, "lan1")
+	s.until("the address is on the other device alone", func() bool {
+		devices := ""
+		for _, a := range must(dhcp.assigned()) {
+			if a.Addr() == ipv4 {
+				devices += dhcp.nameOf(a.index)
+			}
+		}
+		return devices == "lan1"
+	})
+}
+
+// The device gets its own addresses while it has the virtual ones. They and their routes survive what follows.
+func TestOwnAddressComesLater(t *testing.T) {
+	for name, then := range map[string]func(*site, *term){
+		"killed": func(s *site, _ *term) { s.ip(0, "address del 10.98.0.100/24 dev lan0") }, // as when it expires
+		"ended":  func(_ *site, term *term) { check(term.end()) },
+		"renewed": func(s *site, term *term) {
+			for _, change := range []string{"", "address flush dev lan0 scope global"} {
+				s.ip(0, change)
+				if change != "" {
+					check(term.survey()) // as the health check does
+				}
+				term.prolonged = time.Time{}
+				check(term.renew(longLease()))
+				all := s.ip(0, "address show lan0")
+				narrow := strings.Contains(all, "0.100/32") && strings.Contains(all, "::100/128")
+				if !narrow || strings.Count(all, "100/") != 2 {
+					s.t.Errorf("after %q the device has:\n%s", change, all)
+				}
+				if change == "" {
+					s.hasOwnAddresses()
+				}
+			}
+			s.giveOwnAddresses()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t, 1)
+			s.ip(0, "address flush dev lan0 scope global")
+			s.Machines[0].Do(func() {
+				for _, device := range []string{"all", "lan0"} {
+					check(os.WriteFile("/proc/sys/net/ipv4/conf/"+device+"/promote_secondaries", []byte("0"), 0))
+				}
+			})
+			term := &term{machine: must(s.open(0, "web", both, "lan0"))}
+			check(term.renew(longLease()))
+			s.giveOwnAddresses()
+			then(s, term)
+			s.hasOwnAddresses()
+		})
+	}
+}
+
+func (s *site) giveOwnAddresses() {
+	s.ip(0, "address add 10.98.0.1/24 dev lan0", "address add fd98::1/64 dev lan0 nodad", "route replace 10.95.0.0/24 via 10.98.0.200 src 10.98.0.1")
+}
+
+func (s *site) hasOwnAddresses() {
+	s.t.Helper()
+	routes, err := s.Machines[0].IP("route get 10.98.0.200", "route get 10.95.0.1", "route get fd98::200", "route get fibmatch fd98::200")
+	own := strings.Count(routes, "src 10.98.0.1 ") == 2 && strings.Contains(routes, "src fd98::1 ")
+	if !own || strings.Contains(routes, "expires") {
+		s.t.Errorf("the machine's own addresses or routes are harmed (%v):\n%s", err, routes)
+	}
+}
+
+// A slowSocket is a real netlink socket. Its process is stopped once, when the kernel has made the first part of
+// an answer.
+type slowSocket struct {
+	netlink.Socket
+	fd        int
+	meanwhile func()
+}
+
+func (s *slowSocket) Send(m netlink.Message) error {
+	err := unix.Send(s.fd, must(m.MarshalBinary()), 0)
+	s.meanwhile()
+	s.meanwhile = func() {}
+	return err
+}
+
+func (s *slowSocket) ReceiveIter() iter.Seq2[netlink.Message, error] {
+	return func(yield func(netlink.Message, error) bool) {
+		part := make([]byte, 1<<16)
+		for _, m := range must(syscall.ParseNetlinkMessage(part[:must(unix.Read(s.fd, part))])) {
+			head := netlink.Header{Type: netlink.HeaderType(m.Header.Type), Flags: netlink.HeaderFlags(m.Header.Flags), Sequence: m.Header.Seq}
+			if !yield(netlink.Message{Header: head, Data: m.Data}, nil) {
+				return
+			}
+		}
+	}
+}
+
+// Another name gives up its addresses while this one lists them, so that the kernel skips some.
+func TestInterruptedList(t *testing.T) {
+	s := newSite(t, 1)
+	var many []netip.Prefix
+	for i := range mostAddresses {
+		many = append(many, netip.MustParsePrefix(fmt.Sprintf("10.98.0.%d/24", 11+i)))
+	}
+	sites, web := &term{machine: must(s.open(0, "sites", many, ""))}, &term{machine: must(s.open(0, "web", both, ""))}
+	check(sites.renew(longLease()))
+	check(web.renew(longLease()))
+	slow := &slowSocket{meanwhile: func() { check(sites.end()) }}
+	s.Machines[0].Do(func() {
+		slow.fd = must(unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_ROUTE))
+	})
+	defer unix.Close(slow.fd)
+	web.route = netlink.NewConn(slow, 0)
+	if err := web.end(); err != nil || s.has(0) {
+		t.Errorf("the end returns %v, and leaves:\n%s", err, s.ip(0, "address show lan0"))
+	}
+}
+
+// The holder's own connections to the addresses get an error when it stops, or starts again after a kill. Its other
+// connections stay.
+func TestOwnConnections(t *testing.T) {
+	testenv.Long(t)
+	s, n := newSite(t, 1), nodetest.New(t)
+	var server net.Listener
+	s.Machines[0].Do(func() { server = must(net.Listen("tcp", ":7000")) })
+	defer server.Close()
+	dial := func(host string) (c net.Conn) {
+		s.Machines[0].Do(func() { c = must(net.Dial("tcp", net.JoinHostPort(host, "7000"))) })
+		t.Cleanup(func() { c.Close() })
+		return c
+	}
+	other := dial("10.98.0.1")
+	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
+		holder := s.start(0, n, 10*time.Second)
+		s.holder(-1, lan.Probe)
+		own := []net.Conn{dial(ipv4.String()), dial(ipv6.String())}
+		check(holder.Process.Signal(signal))
+		holder.Wait()
+		if signal == syscall.SIGKILL {
+			must(s.open(0, "web", both, ""))
+		}
+		for _, c := range own {
+			if _, err := c.Write([]byte("?")); err != nil {
+				continue
+			}
+			if err := must(s.open(0, "look", []netip.Prefix{alone(ipv4.Next())}, "")).resetOwnConnections([]netip.Addr{ipv4, ipv6}); errors.Is(err, errNoReset) {
+				t.Skip(err)
+			}
+			t.Fatalf("%v: the connection to %v has no error", signal, c.RemoteAddr())
+		}
+	}
+	if _, err := other.Write([]byte("?")); err != nil {
+		t.Errorf("a connection to the machine's own address: %v", err)
+	}
+}

@@ -1,0 +1,240 @@
+package vip
+
+import (
+	"encoding/binary"
+	"errors"
+	"math/bits"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// A renewal commits nothing to nftables, because each commit makes all readers of the firewall begin anew. It
+// sends frames over the loopback device instead. Rules of the gate copy what the frames say into sets, and drop them.
+//
+// For each family, the holder takes these steps:
+//
+//  1. It sends an offer: the slices of the wall clock that end before the deadline, and a new ticket.
+//  2. It reads the ticket back. The ticket has now begun its short life.
+//  3. It looks at the clock, and chooses a timeout that ends one ticket's life before the deadline.
+//  4. It sends that choice as a confirmation, which the kernel takes only while the ticket lives.
+//  5. It reads the receipt. Without one it begins again.
+//
+// Slices are dates, so an offer may be late. A confirmation is late by one ticket's life at most, or it is void.
+// So no pause of the process can keep the gate open after the deadline.
+const (
+	setSlices  = "slices"  // the slices of the wall clock in which packets may pass
+	setAlive   = "alive"   // one element, whose timeout ends before the deadline
+	setTickets = "tickets" // tickets are even numbers; the receipt for a ticket is the next number
+
+	rungs          = 32 // a rule's timeout is fixed, so a confirmation chooses from a ladder of rules
+	slicesPerOffer = 26 // older kernels read only the first 256 bytes of a frame
+
+	// Offsets in a frame, after the headers.
+	atRung    = 28 // 0 in an offer
+	atTicket  = 32
+	atReceipt = 36
+	atSlices  = 40
+	frameSize = atSlices + 8*slicesPerOffer
+
+	loopbackIndex = 1
+	ipProtocol    = 253 // reserved for experiments; only a raw socket can send it
+
+	// kernelTick is the longest tick of the kernel's clock, in which it counts timeouts.
+	kernelTick = 10 * time.Millisecond
+
+	// A starved process misses some tickets. So a renewal fails only after that many tries, and when the gate has
+	// been closed for that long.
+	renewTries    = 5
+	renewPatience = 2 * time.Second
+)
+
+// carriers says which kind of frame reaches the table of a family, and at which hook.
+var carriers = map[byte]struct {
+	protocol uint16
+	hook     int32
+}{
+	unix.NFPROTO_NETDEV: {unix.ETH_P_802_EX1, unix.NF_NETDEV_INGRESS},
+	unix.NFPROTO_INET:   {unix.ETH_P_IP, unix.NF_INET_PRE_ROUTING},
+	unix.NFPROTO_ARP:    {unix.ETH_P_ARP, hookARPIn},
+}
+
+var (
+	errDeadline = errors.New("the deadline has passed")
+	errNoFrames = errors.New("the frames that renew the gate do not arrive in time: a filter on the device lo drops them, or this process gets too little processor time")
+)
+
+// A span is the longest time for which one renewal opens the gate. All other times of the gate follow from it.
+type span time.Duration
+
+// slice returns the length of a slice in nanoseconds. It is a power of two, since a rule can only mask the clock.
+func (s span) slice() int64 { return 1 << bits.Len64(uint64(s/slicesPerOffer)) }
+
+// slicesBetween returns the beginnings of the slices from now on that end a tick before the deadline. That tick
+// keeps two slightly different readings of one deadline from looking like a clock that was set back.
+func (s span) slicesBetween(now, deadline time.Time) (all []int64) {
+	limit := deadline.Add(-kernelTick).UnixNano()
+	for at := now.UnixNano() &^ (s.slice() - 1); at+s.slice() <= limit && len(all) < slicesPerOffer; at += s.slice() {
+		all = append(all, at)
+	}
+	return all
+}
+
+func (s span) ticketLife() time.Duration { return max(2*kernelTick, time.Duration(s)/50) }
+
+// timeout returns the timeout of a rung. With the shortest TTL the first rung is still longer than a tick. A
+// shorter timeout could be rounded to zero, which means for ever.
+func (s span) timeout(rung int) time.Duration { return time.Duration(s) * time.Duration(rung) / rungs }
+
+// rungFor returns the highest rung whose timeout ends in time, even if it begins as late as a ticket allows. It
+// returns 0 if there is none.
+func (s span) rungFor(left time.Duration) int {
+	usable := left - s.ticketLife() - kernelTick
+	return int(max(usable, 0) * rungs / time.Duration(s))
+}
+
+// left returns the time, and how long the gate may be open from then on.
+func (s span) left(deadline func() time.Time) (time.Time, time.Duration) {
+	now := time.Now() // before the deadline is read, which moves back if the machine sleeps in between
+	return now, min(max(deadline().Sub(now), 0), time.Duration(s))
+}
+
+// renew lets packets pass until shortly before the deadline. It commits only if the tables are not as it made
+// them, or if the wall clock was set back.
+func (g *gate) renew(deadline func() time.Time) error {
+	giveUp := time.Now().Add(time.Duration(g.span) + renewPatience)
+	pending := slices.Clone(families)
+	for try := 0; try < renewTries || time.Now().Before(giveUp); try++ {
+		now, left := g.span.left(deadline)
+		if left == 0 {
+			return errDeadline
+		}
+		until := now.Add(left)
+		clockSetBack := until.UnixNano() < g.offered // the kernel has slices that are after the deadline now
+		if clockSetBack || !g.intact() {
+			if err := g.mend(clockSetBack); err != nil {
+				return err
+			}
+			pending = slices.Clone(families)
+		}
+		valid := g.span.slicesBetween(now, until)
+		if len(valid) == 0 {
+			return nil
+		}
+		g.offered = max(g.offered, valid[len(valid)-1]+g.span.slice())
+		pending = slices.DeleteFunc(pending, func(family byte) bool { return g.renewFamily(family, valid, deadline) })
+		if len(pending) == 0 {
+			return nil
+		}
+	}
+	return errNoFrames
+}
+
+// renewFamily takes the five steps, and reports whether the kernel has followed.
+func (g *gate) renewFamily(family byte, valid []int64, deadline func() time.Time) bool {
+	g.ticket += 2
+	g.send(family, frame(family, 0, g.ticket, valid))
+	if !g.arrived(family, g.ticket) {
+		return false
+	}
+	_, left := g.span.left(deadline)
+	rung := g.span.rungFor(left)
+	if rung == 0 { // the former timeout stands
+		return true
+	}
+	g.send(family, frame(family, rung, g.ticket, valid))
+	return g.arrived(family, g.ticket+1)
+}
+
+// arrived waits a moment for a ticket or a receipt. A busy kernel takes a frame only after the send has returned.
+func (g *gate) arrived(family byte, ticket uint32) bool {
+	get := g.request(family, unix.NFT_MSG_GETSETELEM, text(unix.NFTA_SET_ELEM_LIST_SET, setTickets),
+		nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nested(unix.NFTA_LIST_ELEM, value(unix.NFTA_SET_ELEM_KEY, hostOrder(ticket)))))
+	for began := time.Now(); ; time.Sleep(time.Millisecond) {
+		lastLook := time.Since(began) >= g.span.ticketLife()
+		if found := succeeds(g.lookups, get); found || lastLook {
+			return found
+		}
+	}
+}
+
+// frame returns a confirmation of that rung, or an offer for rung 0. Its header passes the checks that the kernel
+// makes before the family's hook.
+func frame(family byte, rung int, ticket uint32, valid []int64) []byte {
+	b := make([]byte, frameSize)
+	switch family {
+	case unix.NFPROTO_ARP:
+		copy(b, []byte{0, unix.ARPHRD_ETHER, 8, 0, 6, 4})
+	case unix.NFPROTO_INET:
+		copy(b, []byte{0x45, 0, 0, frameSize, 0, 0, 0, 0, 1, ipProtocol, 0, 0, 127, 0, 0, 1, 127, 0, 0, 1})
+		binary.BigEndian.PutUint16(b[10:], checksum(b))
+	}
+	b[atRung] = byte(rung)
+	binary.NativeEndian.PutUint32(b[atTicket:], ticket)
+	binary.NativeEndian.PutUint32(b[atReceipt:], ticket+1)
+	for i := range slicesPerOffer { // the last slice fills the rest
+		binary.NativeEndian.PutUint64(b[atSlices+8*i:], uint64(valid[min(i, len(valid)-1)]))
+	}
+	return b
+}
+
+// ns encodes nanoseconds as a rule reads the clock.
+func ns(n int64) []byte { return binary.NativeEndian.AppendUint64(nil, uint64(n)) }
+
+// isOpen is the condition under which a packet passes.
+//
+// The program nft rounds each time to seconds when it saves a firewall, also the mask of the slices. With such a
+// mask, a moment after the deadline could match a slice. So the condition begins with "1 ns is not 0", which is
+// false once it is rounded: a gate that was loaded is closed until the next renewal mends it.
+func (s span) isOpen() []byte {
+	exact := slices.Concat(meta(metaTime), bitwise(ns(0), ns(1)), compare(unix.NFT_CMP_NEQ, ns(0)))
+	inSlice := slices.Concat(meta(metaTime), bitwise(ns(-s.slice()), ns(0)), isIn(setSlices))
+	alive := slices.Concat(zero(), isIn(setAlive))
+	return slices.Concat(exact, inSlice, alive)
+}
+
+// addRenewals adds the sets, and the chains that fill them from frames.
+func (t *table) addRenewals() {
+	const ladder, renew, frames = "ladder", "renew", "frames"
+	s := t.gate.span
+	rungIs := func(rung int) []byte { return append(load(atRung, 1), equals([]byte{byte(rung)})...) }
+	t.addSet(setSlices, dateKeys())
+	t.addSet(setAlive, markKeys())
+	t.addSet(setTickets, markKeys())
+
+	// A new element begins with the longest timeout, and the same rule shortens it. If the element expired later than
+	// its first timeout allows, the kernel would refuse to load a saved firewall that has it.
+	t.addChain(ladder)
+	for rung := 1; rung < rungs; rung++ {
+		t.addRule(ladder, nil, rungIs(rung),
+			zero(), store(unix.NFT_DYNSET_OP_ADD, setAlive, time.Duration(s)),
+			zero(), store(unix.NFT_DYNSET_OP_UPDATE, setAlive, s.timeout(rung)),
+			load(atReceipt, 4), store(unix.NFT_DYNSET_OP_ADD, setTickets, time.Second))
+	}
+
+	t.addChain(renew)
+	var copies [][]byte
+	for i := range int32(slicesPerOffer) { // their timeout only tidies up
+		copies = append(copies, append(load(atSlices+8*i, 8), store(unix.NFT_DYNSET_OP_UPDATE, setSlices, 2*time.Duration(s))...))
+	}
+	for half := range slices.Chunk(copies, slicesPerOffer/2) { // the kernel lists a rule only if it fits into a page
+		t.addRule(renew, nil, rungIs(0), slices.Concat(half...))
+	}
+	t.addRule(renew, nil, rungIs(0), load(atTicket, 4), store(unix.NFT_DYNSET_OP_ADD, setTickets, s.ticketLife()), verdict(drop, ""))
+	// The ticket goes through the packet's mark, or nft could not load what it has listed.
+	ticketLives := slices.Concat(load(atTicket, 4), setMark(), meta(unix.NFT_META_MARK), isIn(setTickets))
+	t.addRule(renew, nil, ticketLives, verdict(unix.NFT_JUMP, ladder))
+	t.addRule(renew, nil, verdict(drop, ""))
+
+	carrier := carriers[t.family]
+	ours := slices.Concat(
+		metaIs(unix.NFT_META_MARK, hostOrder(t.gate.mark)),
+		metaIs(unix.NFT_META_IIF, hostOrder(loopbackIndex)),
+		metaIs(unix.NFT_META_PROTOCOL, bigEndian(carrier.protocol)))
+	if t.family == unix.NFPROTO_INET { // a firewall may put any mark on any user's packet
+		ours = append(ours, metaIs(unix.NFT_META_L4PROTO, []byte{ipProtocol})...)
+	}
+	t.addHook(frames, carrier.hook, first, loopback)
+	t.addRule(frames, nil, ours, verdict(unix.NFT_GOTO, renew))
+}
