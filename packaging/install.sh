@@ -9,5 +9,12 @@ mkdir -p /etc/peer
 [ -e /etc/peer/peer.yaml ] || cp /usr/share/peer/peer.yaml /etc/peer/
 systemd-sysusers peer.conf
 systemd-tmpfiles --create peer.conf
-[ ! -d /run/systemd/system ] || { systemctl daemon-reload; systemctl try-restart peer 'peer-vip@*.service'; }
+if [ -d /run/systemd/system ]; then
+	systemctl daemon-reload
+	# The virtual IPs go first: a holder needs its node to hand its addresses over.
+	failed=
+	systemctl try-restart 'peer-vip@*.service' || failed=yes
+	systemctl try-restart peer.service
+	[ -z "$failed" ]
+fi
 echo "peer is installed: fill in /etc/peer/peer.yaml, then see /usr/share/doc/peer/systemd/README.md"

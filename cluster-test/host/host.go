@@ -105,7 +105,7 @@ echo $$ >/sys/fs/cgroup/$ID/cgroup.procs
 mount -t tmpfs tmpfs /run/systemd
 mount -t overlay -o "lowerdir=$BASE,upperdir=disk,workdir=work" overlay root
 exec systemd-nspawn --boot --quiet --register=no --keep-unit --machine="$ID" --hostname="$NAME" --directory=root \
-	--network-namespace-path=/run/netns/$ID --capability=CAP_SYS_RESOURCE --bind-ro="$GIVE:$CHECKOUT" --console=pipe --resolv-conf=off --timezone=off --link-journal=no
+	--network-namespace-path=/run/netns/$ID --capability=CAP_SYS_RESOURCE,CAP_NET_ADMIN --bind-ro="$GIVE:$CHECKOUT" --console=pipe --resolv-conf=off --timezone=off --link-journal=no
 `
 
 // On boots the host and waits until its systemd has started all it should.

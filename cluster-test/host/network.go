@@ -42,3 +42,11 @@ func (p plan) build() error {
 	}
 	return nil
 }
+
+// AddAddress gives the host's device a further address, such as 10.96.0.1/24.
+func (h *Host) AddAddress(prefix string) error {
+	if out, err := exec.Command("ip", "-n", h.id, "addr", "add", prefix, "dev", "eth0").CombinedOutput(); err != nil {
+		return fmt.Errorf("give %s the address %s: %w: %s", h.Name, prefix, err, out)
+	}
+	return nil
+}

@@ -52,6 +52,9 @@ var systemdChecks = []check{
 	{"exit code 78 keeps the unit down and says what to mend", (*fleet).mend, "wrong configuration", 1},
 	{"backup.service waits for a majority and runs", (*fleet).backup, "no majority", 1},
 	{"ExecStopPost= frees what a killed product held", (*fleet).product, "kill", 1},
+	{"peer-vip@ waits for the network after a boot, and the status says so", (*fleet).vipBoot, "late network", 3},
+	{"the virtual IP moves when its holder is upgraded, stopped or killed", (*fleet).vipMoves, "end of a holder", 3},
+	{"peer-vip@ starts no node that is down", (*fleet).vipLeavesNode, "", 0},
 	{"all that was acknowledged is there, and no secret in any journal", (*fleet).last, "", 0},
 	{"removing keeps the data, purging says what it deletes", (*fleet).purge, "", 0},
 }
