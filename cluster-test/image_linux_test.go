@@ -173,12 +173,12 @@ func (e *engine) build() {
 	e.t.Helper()
 	peer := program(e.t, "peer")
 	stage := filepath.Join(e.dir, "stage")
-	for _, dir := range []string{"own/var/lib/peer", "own/run/peer"} {
+	for _, dir := range []string{"doc", "own/var/lib/peer", "own/run/peer"} {
 		if err := os.MkdirAll(filepath.Join(stage, dir), 0o755); err != nil {
 			e.t.Fatal(err)
 		}
 	}
-	files := map[string]string{peer: "peer", "../LICENSE": "doc/LICENSE"}
+	files := map[string]string{peer: "peer"}
 	libraries, _ := e.run("ldd", peer) // fails for a static one
 	for _, word := range strings.Fields(libraries) {
 		if filepath.IsAbs(word) {
