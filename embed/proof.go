@@ -16,11 +16,12 @@ import (
 // quorum at no further cost. Otherwise the checker makes a linearizable read. That read takes the path of a write: to
 // the leader, to a majority, and through this member's log. The member's own writes confirm the quorum in between.
 type quorumChecker struct {
-	record majority.Record
-	beat   atomic.Bool               // a heartbeat was sent or answered since the last look
-	beaten atomic.Pointer[time.Time] // when that last happened
-	late   atomic.Pointer[lateness]
-	voted  atomic.Pointer[time.Time] // see Voted
+	record  majority.Record
+	beat    atomic.Bool               // a heartbeat was sent or answered since the last look
+	beaten  atomic.Pointer[time.Time] // when that last happened
+	resumed atomic.Pointer[time.Time] // when heartbeats last came back after an outage
+	late    atomic.Pointer[lateness]
+	voted   atomic.Pointer[time.Time] // see Voted
 }
 
 // lateness sums up the late reads of one slow period. A member that answers each read after two seconds keeps its
@@ -59,6 +60,9 @@ const (
 	// quorumReadEvery is the longest time between two reads. A member may answer heartbeats on a connection that
 	// delivers nothing.
 	quorumReadEvery = 5 * time.Second
+
+	outageAfter = 2 * time.Second  // without a heartbeat
+	outageFelt  = 12 * time.Second // the writes that have piled up are refused at first, and a refusal counts for ten seconds
 )
 
 // sent is called with each raft message that this member sends on a stream.
@@ -66,10 +70,22 @@ func (p *quorumChecker) sent(message []byte) {
 	switch kind, _ := raftport.MessageType(message); kind {
 	case raftpb.MsgHeartbeat, raftpb.MsgHeartbeatResp:
 		p.beat.Store(true)
-		p.beaten.Store(new(time.Now()))
+		now := time.Now()
+		last := p.beaten.Swap(&now)
+		if last != nil && now.Sub(*last) > outageAfter {
+			p.resumed.Store(&now)
+		}
 	case raftpb.MsgVote, raftpb.MsgVoteResp:
 		p.voted.Store(new(time.Now()))
 	}
+}
+
+// feelsOutage reports whether heartbeats are missing, or have come back only lately.
+func (p *quorumChecker) feelsOutage(election time.Duration) bool {
+	heard, resumed := p.beaten.Load(), p.resumed.Load()
+	silent := heard != nil && time.Since(*heard) > 2*election
+	justBack := resumed != nil && time.Since(*resumed) < outageFelt
+	return silent || justBack
 }
 
 // Voted returns when the member last took part in a vote; zero if it never did. A vote begins only after

@@ -96,7 +96,7 @@ type Load = inprocess.Load
 func (m *Member) Load() Load {
 	l := m.gates.Quota.Admission.Load()
 	// A follower names a leader that has gone for a while. Writes then wait for that leader, and not for load.
-	if heard := m.quorumChecker.beaten.Load(); heard != nil && m.srv.Leader() != m.srv.MemberID() && time.Since(*heard) > 2*m.cfg.Election {
+	if m.srv.Leader() != m.srv.MemberID() && m.quorumChecker.feelsOutage(m.cfg.Election) {
 		l.Overloaded = false
 	}
 	return l

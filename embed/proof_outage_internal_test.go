@@ -1,0 +1,32 @@
+package embed
+
+import (
+	"testing"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// The writes that were refused while the leader was silent are no sign of load when it is back.
+func TestOutageIsFeltAfterItsEnd(t *testing.T) {
+	const election = time.Hour // so only the outage counts
+	answer, err := proto.Marshal(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var p quorumChecker
+	p.sent(answer)
+	if p.feelsOutage(election) {
+		t.Error("the first heartbeat counts as the end of an outage")
+	}
+	p.beaten.Store(new(time.Now().Add(-2 * outageAfter)))
+	p.sent(answer)
+	if !p.feelsOutage(election) {
+		t.Error("the outage is forgotten with the next heartbeat")
+	}
+	p.resumed.Store(new(time.Now().Add(-outageFelt)))
+	if p.feelsOutage(election) {
+		t.Error("the outage hides overload for good")
+	}
+}
