@@ -14,6 +14,41 @@ const (
 	toGrant  = 300 * time.Millisecond // a free lock takes some round trips
 )
 
+const (
+	endsInTime = "a dead holder's lock ends in its time"
+	notLost    = "no lock is lost without a fault"
+)
+
+// Outlived says that a holder with the TTL N stood still from Call on, and the next one had its lock at Return.
+const Outlived = "outlived"
+
+// Expiry judges the locks of holders that stood still in a site without faults.
+//
+// It demands:
+//   - Such a lock ends within its TTL, and half a second more for a TTL from two seconds on.
+//   - It lasts for the part of its TTL that is left when it is due to be renewed.
+func Expiry(h []history.Op) Verdict {
+	v := &Verdict{}
+	for _, o := range h {
+		switch waited := o.Return - o.Call; {
+		case o.Kind != Outlived:
+		case o.Result != history.OK, waited > lasts(o.N)+int64(toGrant):
+			v.broken(endsInTime, "%v", o)
+		case waited < o.N*6/10:
+			v.broken(notLost, "%v", o)
+		}
+	}
+	return *v
+}
+
+// lasts returns how long a lease with that TTL may outlast its holder under one leader.
+func lasts(ttl int64) int64 {
+	if ttl >= int64(2*time.Second) {
+		return ttl + int64(toExpire)
+	}
+	return ttl
+}
+
 type holder struct {
 	name  string
 	fence int64
@@ -49,7 +84,7 @@ func (v *Verdict) leases(h []history.Op) {
 		since := o.Call - 2*acquire.N
 		booting := since < all[0].calm
 		if known && !booting && !slices.ContainsFunc(faults, func(f history.Op) bool { return mayCost(f, o, since) }) {
-			v.broken("no lock is lost without a fault", "%v, after %v", o, acquire)
+			v.broken(notLost, "%v, after %v", o, acquire)
 		}
 	}
 	for _, c := range all {
@@ -76,10 +111,7 @@ func (v *Verdict) freed(c cause, all causes, acquires []history.Op, holds map[ho
 		}
 	}
 	for _, waiter := range acquires {
-		free := c.Call + waiter.N
-		if waiter.N >= int64(2*time.Second) {
-			free += int64(toExpire)
-		}
+		free := c.Call + lasts(waiter.N)
 		if c.Live {
 			free += int64(toElect)
 		}
@@ -93,7 +125,7 @@ func (v *Verdict) freed(c cause, all causes, acquires []history.Op, holds map[ho
 			taken = taken || (living && held.from < waited.from+int64(toGrant) && held.to > waited.from-int64(toGrant))
 		}
 		if !taken {
-			v.broken("a dead holder's lock ends in its time", "%v still waited %v after %v", waiter, time.Duration(waited.to-c.Call), c.Op)
+			v.broken(endsInTime, "%v still waited %v after %v", waiter, time.Duration(waited.to-c.Call), c.Op)
 		}
 	}
 }

@@ -149,6 +149,11 @@ func TestLeases(t *testing.T) {
 	})
 }
 
+func TestExpiry(t *testing.T) {
+	after := func(ms int64) []history.Op { return ops(op("plan", Outlived, 1, 1+ms, n(int64(time.Second)))) }
+	table(t, Expiry, []row{{"in time", after(900), ""}, {"late", after(1400), endsInTime}, {"early", after(500), notLost}})
+}
+
 func TestMadeUp(t *testing.T) {
 	run := func(slot, at int64) history.Op {
 		return op("a", Ran, at*1000, at*1000+1, n(1), fence(at), value(Slot(time.Unix(slot, 0))), items(Slot(time.Unix(at, 0))))

@@ -55,7 +55,7 @@ func Complete(p plan.Plan) (plan.Plan, error) {
 	for _, s := range p.Steps {
 		wanted = append(wanted, s.Kind)
 	}
-	judges := []string{app.Witness.Name, app.Members.Name, "progress", "advice", "data", "healing", "incidents", "backups"} // as the only recipe, they mean none
+	judges := []string{app.Witness.Name, app.Members.Name, "progress", "advice", "data", "healing", "expiry", "incidents", "backups"} // as the only recipe, they mean none
 	if err := cmp.Or(among("fault", wanted, names), among("recipe", slices.Concat(p.Recipes, p.Focus), slices.Concat(recipes, judges)), among("option", p.With, options)); err != nil || !p.Draw {
 		return p, err
 	}
@@ -98,7 +98,11 @@ func draw(r *rand.Rand, p plan.Plan, sh shape) plan.Plan {
 			at += s.For + 2*time.Second
 		}
 	}
-	short := r.IntN(4) == 0
+	odds := 4
+	if slices.Contains(p.Focus, "lock") || slices.Contains(p.Focus, "election") {
+		odds = 2
+	}
+	short := r.IntN(odds) == 0
 	for option, is := range []bool{r.IntN(5) == 0, r.IntN(3) == 0 || slices.Contains(chosen, "power cut after a copy"), r.IntN(6) == 0 || slices.Contains(chosen, "full quota"), slices.Contains(chosen, "full database"), r.IntN(6) == 0, short, short && r.IntN(3) == 0} {
 		if is {
 			p.With = append(p.With, options[option])

@@ -84,7 +84,7 @@ var kinds = []kind{
 	{"leave", 1, true, several, leave},
 	{"leave while copying", 1, true, several, leaveWhileCopying},
 	{"snapshot", 1, false, anyShape, snapshot},
-	{"restore", 1, true, anyShape, restore},
+	{"restore", 2, true, anyShape, restore},
 	{"restore stopped", 1, true, anyShape, restoreStopped},
 	{"pair", 2, true, unlisted, pairAnother},
 	{"take over", 3, true, twoOrThree, takeOver},

@@ -4,6 +4,7 @@ package site
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"os"
 	"regexp"
@@ -13,10 +14,12 @@ import (
 	_ "unsafe" // for linkname
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
+	recipekinds "github.com/quorate/quorate/kinds"
 )
 
 // compareEvery is the half hour between two comparisons of the members. No program can set it.
@@ -57,7 +60,7 @@ func flipBit(in *incident) {
 	}
 	if path == b.database() {
 		db, _ := os.ReadFile(path)
-		go in.followFlip(in.keysAt(db, int(at)))
+		go in.followFlip(recordsAt(db, int(at)))
 	}
 	f.WriteAt([]byte{was ^ 1<<in.rand.IntN(8)}, at)
 	time.Sleep(max(in.For, shortCompare+10*time.Second))
@@ -68,7 +71,8 @@ func flipBit(in *incident) {
 
 // followFlip records which machines may read the bit: its own, those that it serves, and those that copy its database.
 // That ends when they have new members, or when the members were compared and the site is whole. One box compares nothing.
-func (in *incident) followFlip(hit history.Op) {
+func (in *incident) followFlip(records []*mvccpb.KeyValue, anyKey bool) {
+	hit := in.falsifiable(records, anyKey)
 	in.say("the bit may be read by %v, or by all: %t", hit.Items, hit.Live)
 	members := map[*box]string{in.b: in.b.status.Etcd.MemberID} // that have the bit
 	readers := map[*box]history.Op{}
@@ -76,6 +80,15 @@ func (in *incident) followFlip(hit history.Op) {
 		id, had := members[b]
 		return had && (b.status.Etcd.MemberID == id || b.status.Etcd.MemberID == "")
 	}
+	end := func() {
+		for _, b := range in.all {
+			if o, known := readers[b]; known {
+				in.rec.Return(o)
+			}
+		}
+		clear(readers)
+	}
+	defer end()
 	began := in.Now()
 	for len(in.boxes()) == 1 || (!in.whole && slices.ContainsFunc(in.all, has)) {
 		for _, b := range in.boxes() {
@@ -88,13 +101,34 @@ func (in *incident) followFlip(hit history.Op) {
 				readers[b] = in.rec.Call(hit)
 			}
 		}
-		time.Sleep(lookEvery / 4)
-	}
-	for _, b := range in.all {
-		if o, known := readers[b]; known {
-			in.rec.Return(o)
+		time.Sleep(lookEvery / 2)
+		if len(hit.Items) > 0 && in.b.claimsAreGone(records) {
+			end()
+			hit.Items = nil // the bit is still in the file
 		}
 	}
+}
+
+// claimsAreGone reports whether all records are claims of locks or the like, and the member has deleted them. Nobody
+// reads the past of such keys.
+func (b *box) claimsAreGone(records []*mvccpb.KeyValue) bool {
+	if !b.answers() {
+		return false
+	}
+	etcd, gone := b.node.Etcd(), 0
+	b.within(lookEvery, func() {
+		ctx, cancel := context.WithTimeout(context.Background(), lookEvery)
+		defer cancel()
+		for _, kv := range records {
+			if !recipekinds.IsClaim(kv.Key) {
+				return
+			}
+			if found, err := etcd.Get(ctx, string(kv.Key), clientv3.WithSerializable(), clientv3.WithCountOnly()); err == nil && found.Count == 0 {
+				gone++
+			}
+		}
+	})
+	return gone == len(records)
 }
 
 // owners has the recipes that use a key. The first row that fits counts, and any recipe may use other keys.
@@ -102,11 +136,12 @@ var owners = []struct {
 	keys    *regexp.Regexp
 	recipes []string
 }{
-	{regexp.MustCompile(`^(written|members|saved|filling|probe)/|^ballast|witness`), nil},
+	{regexp.MustCompile(`^(written|members|saved|filling|probe)/|^ballast|witness|^/quorate/v1/sys/`), nil},
+	{regexp.MustCompile(`^/quorate/app/`), []string{"port-lock", "zookeeper-lock"}},
 	{regexp.MustCompile(`^kv/`), []string{"kv"}},
 	{regexp.MustCompile(`^topics/`), []string{"keys"}},
 	{regexp.MustCompile(`topic`), []string{"topic"}},
-	{regexp.MustCompile(`^ended/|sched`), []string{"schedule"}},
+	{regexp.MustCompile(`^ended/|sched`), []string{"schedule", "cron"}},
 	{regexp.MustCompile(`assigned`), []string{"assigned"}},
 	{regexp.MustCompile(`/(lock|election)/http`), []string{"http-lock"}},
 	{regexp.MustCompile(`/(sem/|lock/rw)`), []string{"semaphore"}},
@@ -118,9 +153,8 @@ var owners = []struct {
 	{regexp.MustCompile(`/files/`), []string{"files"}},
 }
 
-// keysAt says what a change of that byte of a database can falsify.
-func (s *site) keysAt(db []byte, at int) history.Op {
-	records, anyKey := recordsAt(db, at)
+// falsifiable says what a flipped bit in these records can falsify.
+func (s *site) falsifiable(records []*mvccpb.KeyValue, anyKey bool) history.Op {
 	o := history.Op{Kind: judge.Flipped, Live: anyKey}
 	for _, kv := range records {
 		o.Error += string(kv.Key) + "=" + string(kv.Value[:min(len(kv.Value), 1000)]) + " "

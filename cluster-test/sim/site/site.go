@@ -108,6 +108,7 @@ func Play(w *kernel.World, p plan.Plan, dir string, debug bool) plan.Result {
 		quiet := time.After(judge.ToRest)
 		s.report()
 		s.settle()
+		s.outliveHolders()
 		<-quiet
 		s.lastWords()
 	}()

@@ -21,7 +21,7 @@ import (
 var ofSite = []struct {
 	name  string
 	judge func([]history.Op) judge.Verdict
-}{{"progress", judge.Progress}, {"data", judge.Data}, {"healing", judge.Healing}, {"incidents", judge.Incidents}, {"backups", judge.Backups}}
+}{{"progress", judge.Progress}, {"data", judge.Data}, {"expiry", judge.Expiry}, {"healing", judge.Healing}, {"incidents", judge.Incidents}, {"backups", judge.Backups}}
 
 // verdict ends all programs, and has the history judged.
 func (s *site) verdict() plan.Result {
