@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/quorate/quorate/cluster-test/history"
 )
@@ -12,6 +13,7 @@ import (
 const (
 	cameBack    = "came back"    // the key Name has one of the values in Items, where "" is none; or the counter Name has N
 	heardBefore = "heard before" // like Hear, but the subscriber's position may have gone back since
+	heldBefore  = "held before"  // a sign of a holder that has got its lock amid a loss
 )
 
 // inheritKeys replaces the earlier writes of each key by the values that it may have now.
@@ -98,6 +100,8 @@ func withoutEchoes(ops, undone []history.Op) (era []history.Op) {
 			echo = gone[subject{Ran, o.Name, o.Item, o.Fence}]
 		case FilesRead: // a machine keeps its version until it gets another one
 			echo = gone[subject{kind: FilesPut, n: o.N}]
+		case Seen: // a copy keeps the old instances while they register again, and says so
+			echo = !o.Live && strings.Contains(o.Error, "recreated or restored")
 		case Change:
 			if o.Result == history.OK && set[o.Name] == 0 {
 				set[o.Name] = o.Return
@@ -113,8 +117,8 @@ func withoutEchoes(ops, undone []history.Op) (era []history.Op) {
 	return era
 }
 
-// withNewHolders is for an era that begins at that time with older fences and leases. It leaves out the holders whose
-// Acquire is left out, and the instances of processes that have ended. Each counter begins anew.
+// withNewHolders is for an era that begins at that time with older fences and leases. Holders whose Acquire is
+// left out are not judged, nor are the instances of processes that have ended. Each counter begins anew.
 func withNewHolders(ops []history.Op, begin int64) (era []history.Op) {
 	acquired, running := map[holder]bool{}, map[string]bool{}
 	for _, o := range ops {
@@ -131,9 +135,9 @@ func withNewHolders(ops []history.Op, begin int64) (era []history.Op) {
 			if o.Call > begin && !acquired[holderOf(o)] {
 				if o.Kind == Write && o.Result == history.OK {
 					o.Kind = cameBack
-					era = append(era, o)
+				} else {
+					o.Kind = heldBefore
 				}
-				continue
 			}
 		case Register, Update, Deregister:
 			if !running[o.Process] {

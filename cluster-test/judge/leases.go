@@ -72,7 +72,7 @@ func (v *Verdict) leases(h []history.Op) {
 	lost := map[holder]bool{}
 	for _, o := range h {
 		who := holderOf(o)
-		if o.Fence == 0 || !slices.Contains([]string{Acquire, Look, Lead, Release}, o.Kind) {
+		if o.Fence == 0 || !slices.Contains([]string{Acquire, Look, Lead, Release, heldBefore}, o.Kind) {
 			continue
 		}
 		acquire, known := got[who]

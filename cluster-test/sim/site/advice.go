@@ -99,7 +99,13 @@ func (s *site) carryOut(p node.Problem, a action) (err error) {
 	in.work()
 	defer in.over()
 	if loss, loses := s.lossBy(a); loses {
-		defer s.rec.Return(s.rec.Call(loss))
+		loss = s.rec.Call(loss)
+		defer func() {
+			if !loss.Live { // a take-over or a restore first waits for the holders of locks
+				loss.Call, _ = b.replacedSince(loss.Call)
+			}
+			s.rec.Return(loss)
+		}()
 	}
 	if strings.Contains(a.command, "--data-dir") {
 		defer b.switchOff()()
