@@ -67,7 +67,7 @@ func judgePatterns(v *Verdict, h []history.Op) {
 	for _, c := range p.causes {
 		lasted := time.Duration(c.Return - c.Call)
 		switch {
-		case c.Error == CrashLoop:
+		case c.Error == CrashLoop && !p.clockSetDuring(c):
 			p.owed(c, c.Return+int64(2*ToNotice), "crash-loop")
 		case c.Error == OddProgram && lasted >= ToStand:
 			p.owed(c, c.Call+int64(ToStand), ofPrograms...)
@@ -75,6 +75,16 @@ func judgePatterns(v *Verdict, h []history.Op) {
 			p.owed(c, c.Return, "clock-apart")
 		}
 	}
+}
+
+// clockSetDuring reports whether the clock of the victim was set amid the cause. Only that clock tells the time between
+// two processes, so the count of crashes then begins anew.
+func (p patterns) clockSetDuring(c cause) bool {
+	amid := func(at int64) bool { return c.Call <= at && at <= c.Return+int64(time.Second) }
+	return slices.ContainsFunc(p.causes, func(o cause) bool {
+		ownClock := o.is(WrongClock) && o.Name == c.Name
+		return ownClock && (amid(o.Call) || amid(o.Return))
+	})
 }
 
 // caused reports whether the plan has the cause of a problem, on its machine and at its time.
