@@ -138,8 +138,16 @@ func TestNight(t *testing.T) {
 
 	story, _ := cluster(t, "report", "show", file)
 	problems, timeline, _ := strings.Cut(story, "\nTimeline\n")
+	incidents, _, _ := strings.Cut(problems, "\nProblems now\n")
+	asIncident := map[string]string{"problem": "  n2  .*space-low", "crashed": "  n1  .*crashed"}
 	for kind, line := range want {
-		for _, part := range []string{problems, timeline} {
+		parts := []string{timeline}
+		if incident, ok := asIncident[kind]; !ok {
+			parts = append(parts, problems)
+		} else if !regexp.MustCompile(incident).MatchString(incidents) {
+			t.Errorf("no incident is like %q:\n%s", incident, incidents)
+		}
+		for _, part := range parts {
 			found := line.FindStringSubmatch(part)
 			if found == nil {
 				t.Fatalf("no line is like %s:\n%s", line, story)

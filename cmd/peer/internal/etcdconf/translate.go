@@ -209,7 +209,7 @@ func (t *translation) cluster() {
 	if len(hosts) < len(members) {
 		t.add("base_port: %d", basePort+max(own, 0)*portsEachNode)
 		t.warn("several members share a host: give each node a data_dir and a socket of its own")
-	} else {
+	} else if !members[0].loopback() {
 		t.warn("the nodes do not use etcd's port for peers: open TCP 4780 to 4782 and UDP 4780 between the hosts")
 	}
 	for _, e := range t.endpoints("initial-advertise-peer-urls") {
