@@ -127,6 +127,10 @@ func (m *Member) Stall() (resume func()) {
 
 // HangInCommit holds the lock that a commit holds while it waits for the disk, until the result is called.
 func (m *Member) HangInCommit() (resume func()) {
+	// A new member stores the cluster's version under the lock of its member list, which a write that times out reads.
+	for m.srv.ClusterVersion() == nil {
+		time.Sleep(time.Millisecond)
+	}
 	tx := m.srv.Backend().ReadTx().(sync.Locker)
 	tx.Lock()
 	return sync.OnceFunc(tx.Unlock)
