@@ -85,7 +85,7 @@ func TestProxyInTheEnvironment(t *testing.T) {
 		want []string
 	}{
 		{"", []string{"add 192.0.2.2,192.0.2.3 to NO_PROXY", "proxy.corp:3128"}},
-		{"192.0.2.2", []string{"raft to 192.0.2.3 would go", "add 192.0.2.3 to NO_PROXY"}},
+		{"192.0.2.2", []string{"data for 192.0.2.3 would go", "add 192.0.2.3 to NO_PROXY"}},
 		{"192.0.2.0/24", nil},
 	} {
 		t.Run(tt.no, func(t *testing.T) {
