@@ -110,11 +110,14 @@ var rows = map[string]row{
 		what: []string{"damaged"}, why: []string{"no database"}, do: []string{"restore a snapshot"},
 	},
 	// These three kill the process, and nothing in it can prevent that. In the
-	// first, the kernel says that a mapped page is not there, which the runtime
-	// does not let anybody catch; in the other two, etcd panics.
+	// first, the kernel says that a mapped page is not there, on a goroutine
+	// of etcd's, where nobody can catch it; in the other two, etcd panics.
 	"database cut short under a running member": {
 		play: func(dir string) error {
-			m := begin(config(dir)).write(100)
+			c := config(dir)
+			// etcd commits each entry. If the member's own commit came first, only the member would end.
+			c.EtcdConfig = func(e *embed.EtcdConfig) { e.BackendBatchLimit, e.BackendBatchInterval = 1, time.Hour }
+			m := begin(c).write(100)
 			must(os.Truncate(dbFile(dir), 0))
 			m.write(10000)
 			<-m.ctx.Done()
