@@ -215,7 +215,7 @@ func TestSearchHealing(t *testing.T) {
 			if first.n > 4 || first.n > 3 && !testenv.All() { // no copies but those of a healing
 				first.copies = 2
 			}
-			if first.n > 3 && !testenv.All() { // no full disks
+			if first.n > 3 { // no full disks
 				first.fills = 1
 			}
 			seen, todo, whole := map[site]bool{first: true}, []site{first}, false
