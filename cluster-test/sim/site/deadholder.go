@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/history"
@@ -50,4 +51,49 @@ func (b *box) lock(name string, ttl time.Duration) error {
 		_, err = c.Mutex(name, recipes.LockOptions{TTL: ttl}).Lock(ctx)
 	}
 	return err
+}
+
+// contest has the victim's program hold a lock for which another machine waits, right before half of the faults that
+// silence it. The workloads alone seldom have a short lease in that state.
+func (in *incident) contest() {
+	rivals := slices.DeleteFunc(in.others(in.b), func(b *box) bool { return !b.answers() })
+	if in.N%2 == 0 || len(rivals) == 0 || !in.b.answers() {
+		return
+	}
+	ttl := pick(in.rand, 500*time.Millisecond, 500*time.Millisecond, 1200*time.Millisecond, 2*time.Second)
+	name := fmt.Sprint("lock/contested-", in.Now())
+	limit := min(in.For, 10*time.Second) + time.Second
+	in.b.compete(name, ttl, limit, limit)
+	time.Sleep(20 * time.Millisecond)
+	pick(in.rand, rivals...).compete(name, ttl, limit, 0)
+	time.Sleep(20*time.Millisecond + in.upTo(ttl/4))
+}
+
+// compete has the program wait for a lock, and keep it for that time or until it is lost. It returns at once.
+func (b *box) compete(name string, ttl, wait, keep time.Duration) {
+	if !b.answers() {
+		return
+	}
+	n, rec := b.node, b.rec.For("lock")
+	b.proc.Go(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), wait)
+		defer cancel()
+		o := rec.Call(history.Op{Kind: judge.Acquire, Name: name, N: int64(ttl)})
+		h, err := n.Mutex(name, recipes.LockOptions{TTL: ttl}).Lock(ctx)
+		if err != nil {
+			o.Result, o.Error = history.No, err.Error()
+			rec.Return(o)
+			return
+		}
+		defer h.Release(context.Background())
+		o.Result, o.Fence = history.OK, h.Fence()
+		rec.Return(o)
+		for end := b.s.Now() + keep; b.s.Now() < end; time.Sleep(20 * time.Millisecond) {
+			look := history.Op{Kind: judge.Look, Name: name, Fence: h.Fence(), Call: history.Now(), Result: history.OK}
+			if !h.Valid() {
+				return
+			}
+			rec.Note(look)
+		}
+	})
 }

@@ -110,6 +110,7 @@ func cut(inwards, outwards bool) func(*incident) {
 		if inwards != outwards { // a leader that is half cut off steps down late
 			harms = ifLeader
 		}
+		in.contest()
 		in.begin(judge.Cut, harms, "")
 		defer in.Impair(kernel.Link{Cut: true}, in.b.links(inwards, outwards))()
 		in.last()
@@ -183,6 +184,7 @@ func newAddress(in *incident) {
 
 func down(end func(*box)) func(*incident) {
 	return func(in *incident) {
+		in.contest()
 		in.begin(judge.Down, itsVictim, "")
 		defer in.b.hold()()
 		end(in.b)

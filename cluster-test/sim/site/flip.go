@@ -30,6 +30,9 @@ var compareEvery time.Duration
 // shortCompare is that time in a plan with a flipped bit, or with the option compares.
 const shortCompare = 40 * time.Second
 
+// lasting finds the values of the keys that nobody deletes.
+var lasting = regexp.MustCompile(judge.ValueOf(`n\d+\.\d+/`))
+
 // flipBit turns a bit while the machine runs. It lasts until the members have been compared.
 func flipBit(in *incident) {
 	b := in.b
@@ -46,6 +49,14 @@ func flipBit(in *incident) {
 	if at < 0 {
 		return
 	}
+	var db []byte
+	if path == b.database() {
+		db, _ = os.ReadFile(path)
+		if values := lasting.FindAllIndex(db, -1); values != nil && in.rand.IntN(3) == 0 { // most other bytes are never read again
+			at = int64(pick(in.rand, values...)[0])
+			was = db[at]
+		}
+	}
 	began, copied := history.Now(), in.result.Counts[copiesMade]
 	heals := in.whole && in.voters() >= 3 && b.mayHeal()
 	in.begin(judge.Damage, everybody, ": byte %d of %s", at, path)
@@ -58,8 +69,7 @@ func flipBit(in *incident) {
 	if strings.Contains(path, "/files/") {
 		in.rec.For("files").Note(history.Op{Kind: judge.Spoiled, Name: b.Name, Item: judge.Flip})
 	}
-	if path == b.database() {
-		db, _ := os.ReadFile(path)
+	if db != nil {
 		go in.followFlip(recordsAt(db, int(at)))
 	}
 	f.WriteAt([]byte{was ^ 1<<in.rand.IntN(8)}, at)
