@@ -1,6 +1,7 @@
 package vip
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"github.com/quorate/quorate/internal/hostaddr"
 	"github.com/quorate/quorate/internal/lan"
 	"github.com/quorate/quorate/internal/testenv"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -29,17 +31,27 @@ func gated(t *testing.T) (*site, *machine) {
 	return s, m
 }
 
-// opens renews the gate of machine 0 until the machine answers, and returns the last deadline.
+// opens renews the gate of machine 0 until the machine has answered the client and its own programs. It returns the
+// last deadline. On a busy machine the gate may be closed for most of that time.
 func (s *site) opens(g *gate) (deadline time.Time) {
 	s.t.Helper()
-	s.until("the gate opens", func() bool {
-		since := time.Now()
-		deadline = since.Add(200 * time.Millisecond)
-		g.renew(until(deadline).Deadline)
-		s.holder(0, lan.Probe)
-		return lan.Twice(s.watch.Since(since)) > 0 && s.reachesItself(0, ipv4) && s.reachesItself(0, ipv6)
-	})
-	return deadline
+	since := time.Now()
+	defer background(func(ctx context.Context) {
+		for {
+			deadline = time.Now().Add(200 * time.Millisecond)
+			if errors.Is(g.renew(until(deadline).Deadline), errDeadline) {
+				continue // the last renewal must have been in time, or it has mended nothing
+			}
+			if !wait.Sleep(ctx, 20*time.Millisecond) {
+				return
+			}
+		}
+	})()
+	s.until("the gate opens", func() bool { return lan.Twice(s.watch.Since(since)) > 0 })
+	for _, a := range g.addresses {
+		s.until("the machine's programs reach the address", func() bool { return s.reachesItself(0, a) })
+	}
+	return // the deadline is final when the renewals have stopped
 }
 
 // A test must not set the clock. These two functions give the kernel's sets what it would find after such a jump.
