@@ -32,13 +32,16 @@ func (c *Client) alertRefusal(name string, refused Applied) (stop func()) {
 				continue
 			}
 			why := refused.Error
+			do := "set a value that the program can use, with --text if digits are meant as text"
 			if _, secret := keys.Get(settingform.Mark(prefix + "now")); secret != 0 {
 				why = settingform.Withheld
+			} else {
+				do += fmt.Sprintf("; to see the former values: peer setting history %s", problem.Name(name))
 			}
 			alert.Set(problem.Problem{Code: "setting-refused",
 				What: fmt.Sprintf("a program has refused version %d of the setting %q, so the old value is still in force", refused.Version, name),
 				Why:  "the process " + c.opt.Owner + " cannot use it: " + why,
-				Do:   "set a value that the program can use, with --text if digits are meant as text; to see the former values: peer setting history " + problem.Name(name)})
+				Do:   do})
 		}
 	})
 	return stop

@@ -27,9 +27,9 @@ func (s *standstill) judgeLocked(k *consumer, now session.Instant) (again sessio
 		return again
 	}
 	seen := k.q.backlog.Progress
-	do := "wait, if it is a long job; otherwise mend what the handlers wait for, or restart that process"
+	do := "wait, if it is a long job; otherwise mend what the handlers wait for, or restart that process; after a restart check that items move, since a new process shows this only after 20 items"
 	if !k.of.kind.Gated { // no command shows a condition queue
-		do += "; to see their items: peer queue show " + problem.Name(k.of.name)
+		do += fmt.Sprintf("; to see the items: peer queue show %s", problem.Name(k.of.name))
 	}
 	s.alert.Set(problem.Problem{Code: "queue-stands",
 		What: fmt.Sprintf("the queue %q stands: items wait, and none was finished for more than %v", k.of.shown(), seen.Patience().Round(time.Second)),

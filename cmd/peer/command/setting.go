@@ -153,6 +153,8 @@ func doubtAboutSecret(value json.RawMessage) string {
 	switch value[0] {
 	case '{', '[':
 		return ""
+	case 'n':
+		return "the secret is stored as null, which a program reads as an empty value; a failed command may be the cause, so set it again"
 	case '"':
 		text := contentOf(value)
 		bare := strings.TrimSpace(strings.TrimPrefix(text, "\uFEFF"))
@@ -161,7 +163,7 @@ func doubtAboutSecret(value json.RawMessage) string {
 		}
 		return "the secret begins or ends with a line break or a space, which is stored with it; if that is not meant, set it again without, as by printf %s in the place of echo"
 	}
-	return "the secret is stored as a number, true, false or null, so a program that expects text keeps its old one; if text is meant, run the same command with --text"
+	return "the secret is stored as a number, true or false, so a program that expects text keeps its old one; if text is meant, run the same command with --text"
 }
 
 func runSettingHistory(c *call) error {
