@@ -37,6 +37,9 @@ func RestoreStopped(ctx context.Context, dir datadir.Dir, log *slog.Logger, from
 		return did, err
 	}
 	dir.WAL = cmp.Or(dir.WAL, state.WALDir, dir.WALBeforeReset())
+	if err := dir.CheckLog(); err != nil {
+		return did, err
+	}
 	state.WALDir = dir.WAL
 	r := &replace.Data{Dir: dir, Log: log}
 	if err := r.Dir.Install(state); err != nil { // finish a restore that was committed earlier

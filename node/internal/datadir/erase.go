@@ -109,7 +109,7 @@ func (d Dir) PlanErasure() (*Erasure, error) {
 // claim checks the mark of a directory, and reports whether there is one. Marks are deleted after all that they mark.
 func (e *Erasure) claim(dir string) (marked bool) {
 	if e.foreign == nil {
-		e.foreign = e.dir.checkOwner(dir)
+		e.foreign = e.dir.checkMark(dir)
 	}
 	mark := filepath.Join(dir, ownerName)
 	marked = there(mark)

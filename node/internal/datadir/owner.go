@@ -63,23 +63,39 @@ func isAbsent(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-// checkOwner refuses the erasure of dir if its mark names another data directory that exists. If that one does not
+// CheckLog refuses to move or replace the log of a stopped node, if that log is another node's.
+func (d Dir) CheckLog() error {
+	switch {
+	case d.WAL == "":
+		return nil
+	case there(filepath.Join(d.WAL, ownerName)):
+		return d.checkMark(d.WAL)
+	}
+	// An older version writes no mark, but locks its log while it runs.
+	if err := (memberdir.Dir{Data: d.Member(), Log: d.WAL}).AwaitLog(); err != nil {
+		return problem.RefuseCause(ErrInUse, err, "in-use", "the log in "+d.WAL+" is in use, so nothing was changed", err.Error(),
+			"if "+d.Path+" is a copy, leave that log to the original; otherwise stop the node that uses it")
+	}
+	return nil
+}
+
+// checkMark refuses a change of dir if its mark names another data directory that exists. If that one does not
 // exist, it was moved here.
-func (d Dir) checkOwner(dir string) error {
+func (d Dir) checkMark(dir string) error {
 	if d.contains(dir) { // the mark may have been copied along
 		return nil
 	}
 	unmark := "rm " + problem.Word(filepath.Join(dir, ownerName))
 	owner, err := ownerOf(dir)
 	if err != nil {
-		return Refuse("it is not known whose "+dir+" is, so nothing was erased", "its mark cannot be read: "+err.Error(),
-			"run this as the node's user; if the mark is damaged and no other node uses that directory, erase again after: "+unmark, err)
+		return Refuse("it is not known whose "+dir+" is, so nothing was changed", "its mark cannot be read: "+err.Error(),
+			"run this as the node's user; if the mark is damaged and no other node uses that directory, try again after: "+unmark, err)
 	}
 	if _, err := os.Stat(owner); isAbsent(err) || sameDir(owner, d.Path) {
 		return nil
 	}
-	return Refuse(dir+" belongs to the node in "+owner+", so nothing was erased", "that node was the last to start with it; "+d.Path+" may be a copy of its directory",
-		"delete a mere copy like any other directory; if the node has moved here and "+owner+" is no longer used, erase again after: "+unmark, nil)
+	return Refuse(dir+" belongs to the node in "+owner+", so nothing was changed", "that node was the last to start with it; "+d.Path+" may be a copy of its directory",
+		"delete a mere copy like any other directory, and try out a restore in an empty one; if the node has moved here and "+owner+" is no longer used, try again after: "+unmark, nil)
 }
 
 // contains reports whether dir is the data directory or lies in it, after all links are followed.
