@@ -137,7 +137,7 @@ func (w *witness) work(ctx context.Context) {
 		_, err = w.node.Register(ctx, recipes.Instance{Service: "witness", ID: w.Process(), Addr: "10.0.0.1:80"}, recipes.RegisterOptions{NoWait: true})
 	}
 	if err != nil {
-		if ctx.Err() == nil {
+		if ctx.Err() == nil && !errors.Is(err, recipes.ErrClosed) { // the end of a node is judged as an exit
 			w.rec.Note(history.Op{Kind: judge.Unsettled, Error: err.Error()})
 		}
 		return
