@@ -41,9 +41,9 @@ var blaming = []struct {
 	{[]string{"member-slow"}, []string{SlowDisk, BadLink}, harmed},
 	{[]string{"clock-wrong", "cert-expired", "snapshot-old"}, []string{WrongClock}, here},
 	{[]string{"seed-dates"}, []string{WrongClock}, anywhere},
-	{[]string{"snapshot-failed", "snapshot-dir", "state-write", "member-dir", "member-start", "member-dead"}, []string{DiskLow, DiskFull, BrokenDisk, NoFiles, Damage}, here},
+	{[]string{"snapshot-failed", "-write", "-dir", "socket", "port", "unreadable", "disk-", "member-start", "member-dead"}, []string{DiskLow, DiskFull, BrokenDisk, NoFiles, Damage}, here},
 	{missed, silencing, inText},
-	{slices.Concat(apart, []string{"files-", "callback-hung", "snapshot-copy", "problems-unread", "removal-waits", "copy-silent", "settling"}), silencing, anywhere},
+	{slices.Concat(apart, []string{"files-", "callback-hung", "snapshot-copy", "problems-unread", "ttl-lengthened", "zookeeper-", "removal-waits", "copy-silent", "settling"}), silencing, anywhere},
 	{[]string{"applies", "copying"}, silencing, anywhere}, // a served machine asks for the place of a silent copy
 	// All other problems are about forming a cluster, or changing its members.
 	{[]string{""}, []string{Person, Damage, BrokenDisk, DatabaseFull}, anywhere},

@@ -46,17 +46,14 @@ func Across(h []history.Op, recipe string, judge func([]history.Op) Verdict) (v 
 		return o.Kind == Unsettled || o.Result == history.Wrong // Progress has these
 	})
 	all, flips := lossesOf(h), flipsOf(h)
-	own = allowRewrites(own, all)
-	var blind []span
-	for i, l := range all {
-		if s, concerns := l.blinds(own); concerns {
-			blind = append(blind, s)
-			v.Violations = append(v.Violations, judge(inherit(until(own, l), all[:i])).Violations...)
-		}
+	v, blind := byEras(own, all, judge)
+	if len(v.Violations) > 0 && len(flips) > 0 { // a wrong answer on one machine can put a right one elsewhere in the wrong
+		sure, _ := byEras(flips.withoutAnswers(own, recipe), all, judge)
+		v.Violations = slices.DeleteFunc(v.Violations, func(b Violation) bool {
+			stays := slices.ContainsFunc(sure.Violations, func(s Violation) bool { return s.Rule == b.Rule && s.Op.Call == b.Op.Call })
+			return !stays || flips.explain(b, recipe)
+		})
 	}
-	last := judge(inherit(own, all))
-	v.Operations, v.Counts = last.Operations, last.Counts
-	v.Violations = slices.DeleteFunc(append(v.Violations, last.Violations...), func(b Violation) bool { return flips.explain(b, recipe) })
 	for _, f := range flips {
 		if f.concerns(recipe) {
 			blind = append(blind, span{f.Call, f.End()})
@@ -64,6 +61,21 @@ func Across(h []history.Op, recipe string, judge func([]history.Op) Verdict) (v 
 	}
 	end := endOfWork(h)
 	return v, time.Duration(end - covered(blind, end)), time.Duration(end)
+}
+
+// byEras judges each era, and returns the times between them.
+func byEras(ops []history.Op, all losses, judge func([]history.Op) Verdict) (v Verdict, blind []span) {
+	ops = allowRewrites(ops, all)
+	var earlier []Violation
+	for i, l := range all {
+		if s, concerns := l.blinds(ops); concerns {
+			blind = append(blind, s)
+			earlier = append(earlier, judge(inherit(until(ops, l), all[:i])).Violations...)
+		}
+	}
+	v = judge(inherit(ops, all))
+	v.Violations = append(earlier, v.Violations...)
+	return v, blind
 }
 
 type span struct{ from, to int64 }

@@ -90,6 +90,7 @@ func withoutEchoes(ops, undone []history.Op) (era []history.Op) {
 			gone[subject{kind: FilesPut, n: o.N}] = true
 		}
 	}
+	keepsOld := map[string]bool{}
 	set := map[string]int64{} // since when each setting is surely in the store
 	for _, o := range ops {
 		echo := false
@@ -101,7 +102,9 @@ func withoutEchoes(ops, undone []history.Op) (era []history.Op) {
 		case FilesRead: // a machine keeps its version until it gets another one
 			echo = gone[subject{kind: FilesPut, n: o.N}]
 		case Seen: // a copy keeps the old instances while they register again, and says so
-			echo = !o.Live && strings.Contains(o.Error, "recreated or restored")
+			list := o.Process + o.Name
+			echo = !o.Live && (keepsOld[list] || strings.Contains(o.Error, "recreated or restored"))
+			keepsOld[list] = echo
 		case Change:
 			if o.Result == history.OK && set[o.Name] == 0 {
 				set[o.Name] = o.Return
@@ -179,6 +182,11 @@ func allowRewrites(ops []history.Op, all losses) (allowed []history.Op) {
 			if o.Call <= end {
 				earlier[subject] = true
 				o.Live = o.Live && o.Kind == Ran
+			}
+		case Current: // a setting that the snapshot lacks gets a version that deletes it
+			deleted := o.Item == Default && o.N > 0 && o.Return > rewrites[0].Call
+			if deleted && strings.HasPrefix(o.Name, Emptying) {
+				continue
 			}
 		case Effect, Acked:
 			if earlier[subject] {

@@ -94,7 +94,7 @@ func (s *site) followRefusal(p node.Problem, refused action, err error) {
 func (s *site) carryOut(p node.Problem, a action) (err error) {
 	b := a.on
 	s.say("ADVICE %s: %s", p.Code, p)
-	s.rec.Note(history.Op{Kind: judge.Advised, Name: p.Code, Item: p.Do, Result: history.OK, Live: s.lacks() != nil || p.Code == "data-corrupt"})
+	s.rec.Note(history.Op{Kind: judge.Advised, Name: p.Code, Item: p.Do, Result: history.OK, Live: s.lacks() != nil})
 	in := &incident{site: s, Step: plan.Step{Kind: "advice"}, b: b}
 	in.work()
 	defer in.over()

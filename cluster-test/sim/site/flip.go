@@ -50,11 +50,13 @@ func flipBit(in *incident) {
 		return
 	}
 	var db []byte
+	inert := false // no request compares that byte
 	if path == b.database() {
 		db, _ = os.ReadFile(path)
 		if values := lasting.FindAllIndex(db, -1); values != nil && in.rand.IntN(3) == 0 { // most other bytes are never read again
 			at = int64(pick(in.rand, values...)[0])
 			was = db[at]
+			inert = true
 		}
 	}
 	began, copied := history.Now(), in.result.Counts[copiesMade]
@@ -70,7 +72,12 @@ func flipBit(in *incident) {
 		in.rec.For("files").Note(history.Op{Kind: judge.Spoiled, Name: b.Name, Item: judge.Flip})
 	}
 	if db != nil {
-		go in.followFlip(recordsAt(db, int(at)))
+		records, anyKey := recordsAt(db, int(at))
+		hit := in.falsifiable(records, anyKey)
+		if !inert {
+			hit.Result = history.Unknown
+		}
+		go in.followFlip(hit, records)
 	}
 	f.WriteAt([]byte{was ^ 1<<in.rand.IntN(8)}, at)
 	time.Sleep(max(in.For, shortCompare+10*time.Second))
@@ -81,8 +88,7 @@ func flipBit(in *incident) {
 
 // followFlip records which machines may read the bit: its own, those that it serves, and those that copy its database.
 // That ends when they have new members, or when the members were compared and the site is whole. One box compares nothing.
-func (in *incident) followFlip(records []*mvccpb.KeyValue, anyKey bool) {
-	hit := in.falsifiable(records, anyKey)
+func (in *incident) followFlip(hit history.Op, records []*mvccpb.KeyValue) {
 	in.say("the bit may be read by %v, or by all: %t", hit.Items, hit.Live)
 	members := map[*box]string{in.b: in.b.status.Etcd.MemberID} // that have the bit
 	readers := map[*box]history.Op{}

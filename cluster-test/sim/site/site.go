@@ -243,6 +243,8 @@ func (s *site) lacks() error {
 			return fmt.Errorf("%s does not run", b.Name)
 		case st.Phase != node.Running || !st.Quorum || st.Leader != leader.status.ID:
 			return fmt.Errorf("%s is %s, and does not follow %s", b.Name, st.Phase, leader.Name)
+		case slices.ContainsFunc(st.Problems, func(p node.Problem) bool { return p.Code == "data-corrupt" }):
+			return fmt.Errorf("%s refuses writes, since members differ", b.Name)
 		case (st.Etcd.MemberID == "") == (st.ServedBy == ""):
 			return fmt.Errorf("%s has the member %q, and is served by %q", b.Name, st.Etcd.MemberID, st.ServedBy)
 		case st.Etcd.MemberID != "" && st.Etcd.Applied < leader.appliedBefore:
