@@ -61,6 +61,9 @@ const (
 	// delivers nothing.
 	quorumReadEvery = 5 * time.Second
 
+	// etcd keeps a stream open with heartbeats that have only a type. It sends them to a dead leader too.
+	linkHeartbeatSize = 2
+
 	outageAfter = 2 * time.Second  // without a heartbeat
 	outageFelt  = 12 * time.Second // the writes that have piled up are refused at first, and a refusal counts for ten seconds
 )
@@ -70,6 +73,9 @@ func (p *quorumChecker) sent(message []byte) {
 	switch kind, _ := raftport.MessageType(message); kind {
 	case raftpb.MsgHeartbeat, raftpb.MsgHeartbeatResp:
 		p.beat.Store(true)
+		if len(message) <= linkHeartbeatSize {
+			return
+		}
 		now := time.Now()
 		last := p.beaten.Swap(&now)
 		if last != nil && now.Sub(*last) > outageAfter {

@@ -11,7 +11,7 @@ import (
 // The writes that were refused while the leader was silent are no sign of load when it is back.
 func TestOutageIsFeltAfterItsEnd(t *testing.T) {
 	const election = time.Hour // so only the outage counts
-	answer, err := proto.Marshal(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum()})
+	answer, err := proto.Marshal(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(2)), To: new(uint64(1))})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -21,6 +21,11 @@ func TestOutageIsFeltAfterItsEnd(t *testing.T) {
 		t.Error("the first heartbeat counts as the end of an outage")
 	}
 	p.beaten.Store(new(time.Now().Add(-2 * outageAfter)))
+	link, _ := proto.Marshal(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum()})
+	p.sent(link)
+	if p.resumed.Load() != nil {
+		t.Error("a heartbeat of the stream counts as the leader's")
+	}
 	p.sent(answer)
 	if !p.feelsOutage(election) {
 		t.Error("the outage is forgotten with the next heartbeat")
