@@ -256,3 +256,20 @@ func TestTornLogStopsNoLeader(t *testing.T) {
 		t.Errorf("%+v", p)
 	}
 }
+
+// A machine with a torn log comes late, and heals. Its database stays for a person if it has writes that the others lack.
+func TestTornDatabaseWithOtherWritesStays(t *testing.T) {
+	w := site{n: 3, want: 3}
+	for i := range 3 {
+		w.boxes[i] = box{runs: i < 2, listed: i < 2, member: true}
+	}
+	for applied, want := range map[Mark]Keep{{6, 2, 0}: KeepHealed, {8, 2, 0}: KeepForPerson, {10, 3, 0}: KeepForPerson} {
+		v := w.view(2)
+		v.Damaged, v.Log.Applied = "entries are lost", applied
+		lead := v.Nodes[0].Answer.History
+		lead.End, lead.Marks = 9, []Mark{{7, 3, 1}}
+		if p := Decide(w.state(2), v); p.Keep != want {
+			t.Errorf("the database has %v: %+v", applied, p)
+		}
+	}
+}

@@ -68,6 +68,11 @@ func (h *History) quorum() int { return Quorum(len(h.Voters)) }
 // torn reports whether the log has lost entries that the database has. No member ever starts on such a log.
 func (h *History) torn() bool { return h.Applied.Index > h.End }
 
+// appliedBeyond reports whether the database beside this torn log has an entry that the other log lacks.
+func (h *History) appliedBeyond(o *History) bool {
+	return h.torn() && (h.Applied.Index > o.End || slices.ContainsFunc(o.Marks, h.Applied.Contradicts))
+}
+
 // lastCommitted returns the last mark up to Committed, or the zero Mark.
 func (h *History) lastCommitted() (last Mark) {
 	for _, m := range h.Marks {

@@ -17,10 +17,17 @@ type setBackSearch struct {
 	rests map[trio]trio
 }
 
-// TestSearchSetBack sets all three disks back, to one history of several lengths or to two histories. With all cases,
-// any two machines are special in one of the ways of vmKind, or all three in the same way.
+// TestSearchSetBack sets all three disks back, to one history of several lengths or to two histories.
 func TestSearchSetBack(t *testing.T) {
 	testenv.Long(t)
+	t.Run("one", func(t *testing.T) { searchSetBack(t, 1) })
+	if testenv.All() {
+		t.Run("two", func(t *testing.T) { searchSetBack(t, 2) })
+	}
+}
+
+// searchSetBack adds that many further faults: a power cut, a machine of a special vmKind, or three of the same kind.
+func searchSetBack(t *testing.T, faults int) {
 	states, sites := 0, 0
 	for _, logs := range [][3]letters{
 		{"ab", "abc", "abcd"}, {"abcd", "abc", "ab"}, {"ab", "abcd", "ab"}, {"ab", "abc", "abc"}, {"abc", "abc", "abc"},
@@ -35,12 +42,8 @@ func TestSearchSetBack(t *testing.T) {
 			if w.count(func(m vm) bool { return m.kind == w.vms[0].kind }) == 3 {
 				special = min(special, 1)
 			}
-			effort := 1
-			if testenv.All() {
-				effort = 2
-			}
-			if special <= effort {
-				s := setBackSearch{T: t, first: w, cuts: min(1, effort-special), rests: map[trio]trio{}}
+			if special <= faults {
+				s := setBackSearch{T: t, first: w, cuts: min(1, faults-special), rests: map[trio]trio{}}
 				states += s.run()
 				sites++
 			}
@@ -163,13 +166,16 @@ func (s *setBackSearch) rest(w trio, turns int) trio {
 
 // checkReturn demands that one history comes back whole and by itself, if the machines boot together.
 func (s *setBackSearch) checkReturn(w trio) {
-	var longest letters
+	longest := letters("a")
 	for _, m := range s.first.vms {
 		if len(m.committed()) > len(longest) && m.kind != vmUnreadable {
 			longest = m.committed()
 		}
 	}
-	oneHistory := s.first.count(func(m vm) bool { return longest.has(m.committed()) && longest.getsVoteOf(m.log) }) == 3
+	oneHistory := s.first.count(func(m vm) bool {
+		restReplaced := longest.has(m.committed()) && m.log.last().Term < longest.last().Term
+		return longest.has(m.log) || restReplaced
+	}) == 3
 	if !oneHistory || w.cuts > 0 || w.count(func(m vm) bool { return m.phase == vmEmpty || m.kind == vmOldBuild }) > 0 {
 		return
 	}

@@ -43,6 +43,9 @@ func (d *decision) hasOtherWrites() bool {
 	if lead == nil || !d.comparable(lead) {
 		return false
 	}
+	if d.v.Log.appliedBeyond(lead.History) {
+		return true
+	}
 	if _, listed := lead.entry(d.s.ID); listed { // the leader may have sent more entries since it answered
 		return d.v.Log.divergesAt(lead.History) != 0
 	}
