@@ -14,6 +14,9 @@ const (
 	meetFor       = time.Second // a container that was set back cannot tell that from the uptime
 )
 
+// headStart is how much longer a voter waits for the longest log to be elected; see [Driver.givesHeadStart].
+const headStart = 2 * time.Second
+
 // A ProvingMember is a [CheckedMember] that can search the files of its log. Only beside such a member do voters whose
 // disks were set back start again by themselves.
 type ProvingMember interface {
@@ -91,7 +94,10 @@ func (d *Driver) meetMembers() {
 		d.heardLast = slices.Clone(d.view.Nodes)
 		heardAll := rules.Unheard(d.state, d.view, d.data.List) == nil
 		switch {
-		case heardAllBefore && heardAll, d.siteRuns(booted):
+		case d.siteRuns(booted):
+			return
+		case d.givesHeadStart() && time.Since(d.began) < most+headStart:
+		case heardAllBefore && heardAll:
 			return
 		case heardAll: // it takes two rounds to tell loss from lag
 			continue
@@ -101,6 +107,31 @@ func (d *Driver) meetMembers() {
 		d.sleep(roundGap)
 		d.recordLate()
 	}
+}
+
+// givesHeadStart reports whether this voter would complete a quorum of logs that are shorter than another voter's. A
+// disk does not show at once that its last entries are committed, so their loss would go unnoticed. While only the
+// shorter logs with the lowest IDs run, they need the vote of a longest one.
+func (d *Driver) givesHeadStart() bool {
+	own := d.checks.member.History(nil)
+	if own == nil {
+		return false
+	}
+	voters := slices.DeleteFunc(d.freshAnswers(d.view.Nodes), func(a *Answer) bool {
+		votes := a.History != nil && a.History.Cluster == own.Cluster && slices.Contains(own.Voters, a.History.Member)
+		return !votes || a.Damage != "" || a.Yields != (Hash{})
+	})
+	var longest uint64
+	for _, a := range voters {
+		longest = max(longest, a.End)
+	}
+	shorter := 1
+	for _, a := range voters {
+		if a.End < longest && a.History.Member < own.Member {
+			shorter++
+		}
+	}
+	return own.End < longest && shorter >= rules.Quorum(len(own.Voters))
 }
 
 // oneOfSeveralVoters reports whether this node is about to start a member that could elect a leader with others.

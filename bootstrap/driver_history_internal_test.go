@@ -10,17 +10,17 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// shortVoter is the first of three voters. Its log has 9 entries.
+// shortVoter is one of three voters, with the highest ID. Its log has 9 entries.
 type shortVoter struct {
 	*soleVoter
 	CheckedMember
 }
 
 func logOfVoter(id RaftID, end uint64) *rules.History {
-	return &rules.History{Cluster: 9, Member: id, End: end, Committed: end, Voters: []RaftID{1, 2, 3}}
+	return &rules.History{Cluster: 9, Member: id, End: end, Committed: end, Voters: []RaftID{2, 3, 4}}
 }
 
-func (shortVoter) History([]uint64) *rules.History { return logOfVoter(1, 9) }
+func (shortVoter) History([]uint64) *rules.History { return logOfVoter(4, 9) }
 func (shortVoter) Damage() string                  { return "" }
 func (shortVoter) Alarmed() bool                   { return false }
 func (shortVoter) Agreed()                         {}
@@ -30,6 +30,7 @@ func TestVoterMeetsTheOthers(t *testing.T) {
 	ids := []string{"aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb", "cccccccccccccccc"}
 	second, third := netip.MustParseAddrPort("10.0.0.2:4781"), netip.MustParseAddrPort("10.0.0.3:4781")
 	const never = time.Minute
+	const unsure = "the third does not know that its writes are committed"
 	for _, tt := range []struct {
 		name             string
 		booted           bool
@@ -42,11 +43,12 @@ func TestVoterMeetsTheOthers(t *testing.T) {
 		{"the third stays off", true, 0, 0, never, meetBootedFor},
 		{"two processes start", false, 0, 0, never, meetFor},
 		{"only this process starts", false, 2, 0, never, 0},
+		{unsure, true, 0, 0, 0, meetBootedFor + headStart},
 		{"there is a leader", true, 2, 2, never, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
-			list := []ListEntry{{ID: 1, Node: ids[0]}, {ID: 2, Node: ids[1]}, {ID: 3, Node: ids[2]}}
+			list := []ListEntry{{ID: 4, Node: ids[0]}, {ID: 2, Node: ids[1]}, {ID: 3, Node: ids[2]}}
 			m := shortVoter{soleVoter: &soleVoter{booted: tt.booted, started: make(chan time.Time, 1), list: list}}
 			s := rules.Grow(State{ID: ids[0], Started: true, Member: true, Peers: []KnownNode{{ID: ids[1], RPC: second}, {ID: ids[2], RPC: third}}})
 			ask := func(_ context.Context, at netip.AddrPort, _ Caller) (Answer, error) {
@@ -57,6 +59,10 @@ func TestVoterMeetsTheOthers(t *testing.T) {
 					}
 					a = Answer{ID: ids[2], History: logOfVoter(3, 20)}
 				}
+				if tt.name == unsure {
+					a.History.Committed = 9
+				}
+				a.End = a.History.End
 				a.Boot, a.Cluster, a.Member, a.Advertise = "b", "acme", s.Home, Founder{ID: a.ID, RPC: at}
 				return a, nil
 			}

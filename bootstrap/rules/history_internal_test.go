@@ -240,6 +240,10 @@ func TestTornVoterOfPair(t *testing.T) {
 		if do := Decide(healState(0), views[0]).Problems()[0].Do; !strings.HasSuffix(do, "peer take-over on "+want) {
 			t.Errorf("the copy has %d entries: %s", copied, do)
 		}
+		learner.TakesOver = new(false)
+		if do := Decide(healState(0), views[0]).Problems()[0].Do; strings.Contains(do, "peer take-over on n2") {
+			t.Errorf("the copy would refuse: %s", do)
+		}
 	}
 }
 

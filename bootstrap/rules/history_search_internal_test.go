@@ -125,6 +125,10 @@ func (s *setBackSearch) next(w trio, visit func(trio)) {
 // checkStep has the promises about a stop that ends.
 func (s *setBackSearch) checkStep(w, next trio) {
 	for i, m := range w.vms {
+		losesItsTurn := m.phase == vmRunning && m.catchUp != 0 && next.vms[i].stop.Index != 0
+		if losesItsTurn && w.cuts == 0 && s.first.count(func(o vm) bool { return o.kind == vmSound }) == 3 {
+			s.fail(next, "n%d stops again before it has caught up", i+1)
+		}
 		if !m.stopped() || next.vms[i].phase != vmStarting || m.kind == vmOldBuild {
 			continue
 		}

@@ -31,6 +31,10 @@ func nameOfLost(x rules.LostNode) string {
 
 const salvaged = "A file on this machine is damaged. Everything that can still be read is used, but the very last entries may be lost."
 
+func leaveOn(lost string) string {
+	return "Leave " + lost + " switched on, to get the data from this machine. A machine with other changes stops instead, and asks whose data to use."
+}
+
 // salvagesSite reports whether this machine's log is damaged, and all lost machines answer. No plug must be pulled then.
 func (t *takingOver) salvagesSite() bool {
 	return t.verdict.Salvage && !slices.ContainsFunc(t.verdict.Lost, func(x rules.LostNode) bool { return x.Silent > 0 })
@@ -44,7 +48,7 @@ func (t *takingOver) preview() Report {
 	if t.verdict.Overruled != nil {
 		r.Text = []string{
 			"The data on " + lost + " differs from the data on " + self + ". The two cannot be put together.",
-			"If you go on, the data on this machine is used from now on. Work stops on " + lost + " until somebody chooses there to use the data of " + t.n.Config().Name + ".",
+			"If you go on, the data on this machine is used from now on. Work stops on " + lost + " until somebody chooses there to use the data of " + t.n.Config().Name + ". The same holds for each machine with the same data as " + lost + ".",
 			"Everything that was entered or changed on " + lost + " since the machines were separated is no longer used. A copy stays on the disk, but only a technician can get it back.",
 			"If you are not sure, press nothing and ask for help. Waiting deletes nothing, but new entries on " + lost + " add to what you would give up.",
 		}
@@ -54,7 +58,7 @@ func (t *takingOver) preview() Report {
 	if t.salvagesSite() {
 		r.Text = []string{
 			"No machine can go on by itself, and " + self + " has the most data. " + salvaged,
-			"Leave " + lost + " switched on, to get the data from this machine.",
+			leaveOn(lost),
 		}
 		r.Confirm = "I accept that the very last entries may be lost."
 		return r
@@ -88,7 +92,7 @@ func (t *takingOver) report() Report {
 		return r
 	}
 	if t.salvagesSite() {
-		r.Text = append(r.Text, salvaged, "Leave "+lost+" switched on, to get the data from this machine.")
+		r.Text = append(r.Text, salvaged, leaveOn(lost))
 		return r
 	}
 	r.Text = append(r.Text, t.aboutLoss(lost, time.Now()), "To bring "+lost+" back after a repair, connect the network cable first, and then the power. Leave "+t.n.Config().Name+" switched on meanwhile. A machine that comes back in this way gets the current data automatically. If it has many changes that this machine lacks, one of the two stops, and asks whose data to use.")
