@@ -196,7 +196,9 @@ func allowRewrites(ops []history.Op, all losses) (allowed []history.Op) {
 			if !settings[o.Name] {
 				settings[o.Name] = true
 				for _, l := range rewrites {
-					allowed = append(allowed, history.Op{Kind: Change, Name: o.Name, Call: l.Call, Return: l.Return, Result: history.Unknown})
+					for range 1 + l.Fence {
+						allowed = append(allowed, history.Op{Kind: Change, Name: o.Name, Call: l.Call, Return: l.Return, Result: history.Unknown})
+					}
 				}
 			}
 		}

@@ -115,7 +115,7 @@ func (v *Verdict) freed(c cause, all causes, acquires []history.Op, holds map[ho
 		if c.Live {
 			free += int64(toElect)
 		}
-		waited := span{max(free, waiter.Call), min(end, waiter.End())}
+		waited := span{max(free, waiter.Call), min(end, waiter.Return)} // none if its process has died
 		if nodeOf(waiter.Process) == c.Name || waited.to-waited.from < int64(toGrant) {
 			continue
 		}

@@ -12,7 +12,8 @@ const (
 	// back too. OK: it is a restore that has succeeded, so the later writes must be gone.
 	Loss = "loss"
 
-	// ByTransaction is the Name of a [Loss] that has set back only plain keys and settings.
+	// ByTransaction is the Name of a [Loss] that has set back only plain keys and settings. Its Fence is how often
+	// the command was repeated, since each try may have taken effect.
 	ByTransaction = "by one transaction"
 )
 

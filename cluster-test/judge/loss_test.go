@@ -143,6 +143,7 @@ func TestLeases(t *testing.T) {
 		{"late", killed("n1", false, next(12_000)), late},
 		{"it led raft", killed("n1", true, next(14_000)), ""},
 		{"never", killed("n1", true, op("n2.1", Acquire, 20_000, 21_000, ttl, failed)), late},
+		{"the waiter has died", killed("n1", false, op("n2.1", Acquire, 5000, 0, ttl, open)), ""},
 		{"the holder lives", killed("n3", false, op("n1.1", Release, 11_990, 11_991, fence(5)), next(12_000)), ""},
 		{"lost by its own fault", killed("n1", false, op("n1.1", Look, 11_000, 11_000, fence(5), failed)), ""},
 		{"lost by a follower's", killed("n3", false, op("n1.1", Look, 11_000, 11_000, fence(5), failed)), lost},

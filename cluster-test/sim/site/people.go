@@ -256,6 +256,7 @@ func restore(in *incident) {
 		return err
 	})
 	running.Name = judge.ByTransaction
+	running.Fence = int64(tries - 1)
 	replacedAt, replaced := in.b.replacedSince(running.Call)
 	switch {
 	case tooLarge: // as the refusal says
