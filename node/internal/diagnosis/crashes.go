@@ -30,18 +30,23 @@ func CrashLoopIn(journal []events.Event, now time.Time) *CrashLoop {
 	var series []time.Time
 	var how string
 	running := false
+	counted := false // the member has died, so the end of that process is in the series already
 	for _, e := range journal {
 		died := e.Type == "stopped" && running && e.Text != events.Stopped // a node that has failed is also closed
 		switch {
 		case e.Type == "started":
 			running = true
+			counted = false
 			continue
+		case e.ProcessCrashed() && counted: // the program has exited without Close
+			counted = false
 		case e.ProcessCrashed():
 			series = append(series, e.Time)
 			how = "it panics, or is killed, as by the kernel when memory runs out, or by a watchdog"
 		case died:
 			series = append(series, e.Time)
 			how = e.Text
+			counted = true
 		case e.Type == "crashed", e.Type == "stopped" && running:
 			series = nil
 		default:

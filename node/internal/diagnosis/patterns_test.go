@@ -17,6 +17,7 @@ func TestCrashLoop(t *testing.T) {
 		'k': {{Type: "crashed", Text: "its process was killed, or has crashed"}},
 		'p': {{Type: "crashed", Text: "its machine lost power, or was reset"}},
 		'd': {{Type: "stopped", Text: "the member ended: no such device"}, closed},
+		'x': {{Type: "stopped", Text: "the member ended: no such device"}, {Type: "crashed", Text: "its process was killed"}},
 		's': {closed},
 	}
 	for _, tt := range []struct {
@@ -25,6 +26,8 @@ func TestCrashLoop(t *testing.T) {
 	}{
 		{"kkkk", 8 * time.Second, 30 * time.Second},
 		{"skdkd", 5 * time.Minute, 10 * time.Minute},
+		{"xxdk", time.Second, 30 * time.Second},
+		{"xxx", time.Second, 0},
 		{"kkk", time.Second, 0},
 		{"kkkk", time.Hour, 0},
 		{"kkkk", -time.Second, 0},
