@@ -93,3 +93,24 @@ func TestJobThatPanics(t *testing.T) {
 		}
 	})
 }
+
+// Due times come faster than a slow process skips them, and skipping the first ones takes more than a minute.
+func TestBacklogThatGrows(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		s := &site{t: t, v: v}
+		defer s.stop("a")
+		for i := range 500 {
+			if _, err := queueOf(v).Enqueue(t.Context(), dueTime{time.Now()}); err != nil {
+				t.Fatal(err)
+			}
+			if i == 60 {
+				s.start("a", schedule.Every(1000*time.Hour), time.Now).Faults(nodetest.Faults{Delay: 1, MaxDelay: 1500 * time.Millisecond})
+			}
+			if _, runs := s.since(0); runs > 0 {
+				return
+			}
+			time.Sleep(time.Second)
+		}
+		t.Error("no run has begun")
+	})
+}

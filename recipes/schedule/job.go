@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"math"
+	"slices"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -123,7 +124,8 @@ func (r *runner) leftOut(ctx context.Context, due time.Time) (bool, error) {
 func (r *runner) replaced(ctx context.Context, due time.Time) (bool, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.instead.IsZero() && time.Since(r.since) < near { // else another process has run it long ago
+	recent := time.Since(r.since) < near // else another process may have run it long ago
+	if !r.instead.IsZero() && (recent || due.Equal(r.instead)) {
 		if due.Before(r.instead) {
 			return true, nil
 		}
@@ -132,8 +134,13 @@ func (r *runner) replaced(ctx context.Context, due time.Time) (bool, error) {
 			return false, err
 		}
 	}
-	r.instead, r.since = time.Time{}, time.Now()
 	its, err := r.queue(recipes.QueueOptions{}).Peek(ctx, math.MaxInt)
+	r.since = time.Now()
+	chosenWaits := slices.ContainsFunc(its, func(it recipes.Item[task]) bool { return it.Value.Slot.Equal(r.instead) })
+	if chosenWaits && due.Before(r.instead) { // a new choice each minute might never be reached
+		return true, nil
+	}
+	r.instead = time.Time{}
 	for _, it := range its {
 		if !it.Value.Triggered && it.Value.Slot.After(due) && it.Value.Slot.After(r.instead) {
 			r.instead = it.Value.Slot
