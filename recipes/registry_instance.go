@@ -254,7 +254,7 @@ func splitAddress(addr, usual string) (host, port string, err error) {
 // caller.
 func checkHost(host, port string) error {
 	if host == "" || host == "*" {
-		return badAddress("it has no host: it is an address to listen on", "write the name or address of this machine before it, such as 10.0.0.1:%s, or %[1]s alone for the node's address", port)
+		return badAddress("it has no host: it is an address to listen on", "write the name or address of this machine before it, such as 10.0.0.1:%s, or the port's number alone for the node's address", port)
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		switch {

@@ -44,7 +44,9 @@ func Cron(line string) (When, error) {
 	texts := strings.Fields(line)
 	if len(texts) != len(fields) {
 		why := "the minute, the hour, the day of the month, the month and the day of the week, as in 0 3 * * *"
-		if len(texts) == 6 {
+		if strings.Contains(strings.ToUpper(line), "TZ=") {
+			why += "; a zone comes first, as in TZ=Europe/Berlin 0 3 * * *"
+		} else if len(texts) == 6 {
 			why += "; leave out seconds and years"
 		}
 		return nil, fmt.Errorf("it has %d fields, and a cron line has 5: %s", len(texts), why)
