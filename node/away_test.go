@@ -21,7 +21,18 @@ func away(t *testing.T, env ...string) processConfig {
 		c.Join = append(c.Join, fmt.Sprintf("192.0.2.%d:%d", i+1, c.BasePort))
 	}
 	c.Advertise, c.Env = "192.0.2.1", env
+	c.Under = ownNetwork(t, "ip address add 192.0.2.1/32 dev lo") // so no packet leaves this machine
 	return c
+}
+
+// ownNetwork returns a command that runs a program in a network of its own, after the shell command setup.
+func ownNetwork(t *testing.T, setup string) []string {
+	t.Helper()
+	under := []string{"unshare", "-rn", "sh", "-c", "ip link set lo up && " + setup + ` && exec "$0"`}
+	if out, err := exec.Command(under[0], append(under[1:], "true")...).CombinedOutput(); err != nil {
+		t.Skipf("no network can be made: %v: %s", err, out)
+	}
+	return under
 }
 
 // The first node of three is switched on alone. It starts at once and says whom
@@ -49,19 +60,13 @@ func TestStartWithTwoBoxesOff(t *testing.T) {
 // node has data, so it starts, and says what is wrong with the network.
 func TestStartWithoutANetwork(t *testing.T) {
 	t.Parallel()
-	with := func(setup string) []string { // in a network of its own
-		return []string{"unshare", "-rn", "sh", "-c", "ip link set lo up && " + setup + ` && exec "$0"`}
-	}
-	if out, err := exec.Command("unshare", append(with("true")[1:], "true")...).CombinedOutput(); err != nil {
-		t.Skipf("no network can be made: %v: %s", err, out)
-	}
 	c, _ := written(t, machines(t, 1)[0])
 	c.Join = []string{fmt.Sprintf("10.98.7.1:%d", c.BasePort)}
 	for _, tt := range []struct {
 		setup string
 		says  bool
 	}{{"ip address add 10.98.7.1/32 dev lo", false}, {"true", true}} {
-		c.Under = with(tt.setup)
+		c.Under = ownNetwork(t, tt.setup)
 		r, stop := startProcess(t, c)
 		if err := r.WaitReady(within(t, 20*time.Second), true); err != nil {
 			t.Fatal(err)
