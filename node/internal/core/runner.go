@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"sync"
 	"sync/atomic"
 
@@ -125,7 +126,9 @@ func (h *Runner) run(ctx context.Context, c embed.Config) error {
 		h.Socket.Free()
 		return h.n.withAdvice(err)
 	}
-	if err := h.n.Sockets.Protect(h.n.Sockets.Etcd); err != nil {
+	// A member that was removed while it was off may have learned that and closed its socket already. The driver
+	// must see that end, and no failed start.
+	if err := h.n.Sockets.Protect(h.n.Sockets.Etcd); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.Stop(ctx)
 		return err
 	}
