@@ -144,10 +144,23 @@ func (q *queues) receive(ctx context.Context, queue *recipes.Queue[string], name
 	}
 }
 
-// consume handles items, and does not learn whether they were settled in time. One in ten fails,
-// and comes again. It is of the old build, and panics at some items.
+// deployTime is how long a process consumes as the old build. A deploy must end: the back-off of an item that this
+// build cannot decode doubles with each attempt, and would outlast the run.
+const deployTime = time.Minute
+
 func (q *queues) consume(ctx context.Context) {
-	err := q.oldJobs.Consume(ctx, handlers, func(ctx context.Context, d *recipes.Delivery[oldPayload]) error {
+	old, deployed := context.WithTimeout(ctx, deployTime)
+	defer deployed()
+	consumeJobs(old, q, q.oldJobs)
+	if ctx.Err() == nil {
+		consumeJobs(ctx, q, q.jobs)
+	}
+}
+
+// consumeJobs handles items, and does not learn whether they were settled in time. One in ten fails,
+// and comes again. It panics at some items.
+func consumeJobs[T ~string](ctx context.Context, q *queues, jobs *recipes.Queue[T]) {
+	err := jobs.Consume(ctx, handlers, func(ctx context.Context, d *recipes.Delivery[T]) error {
 		q.rec.Note(deliveryOf("jobs", d))
 		panicAtSome(string(d.Value), d.Attempt)
 		if rand.N(10) == 0 {
