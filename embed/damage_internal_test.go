@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
@@ -75,6 +76,10 @@ func TestCopyIsNoWitness(t *testing.T) {
 func TestCopyMustFit(t *testing.T) {
 	t.Parallel()
 	m := withPages(t)
+	// A member that applies an entry needs no copy. So the last put and etcd's own first entries must be applied before.
+	for m.srv.ClusterVersion() == nil || m.srv.AppliedIndex() < m.srv.CommittedIndex() {
+		time.Sleep(time.Millisecond)
+	}
 	for _, size := range []int64{1 << 60, 1 << 10} {
 		q, began := httptest.NewRequest("POST", rafthttp.RaftSnapshotPrefix, nil), false
 		q.Header.Set(copySizeHeader, fmt.Sprint(size))
