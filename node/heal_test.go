@@ -89,8 +89,8 @@ func TestDamagedMemberWaitsForPerson(t *testing.T) {
 				eventually(t, "the problem has gone", on, func() bool { return len(on.Status().Problems) == 0 && priceOn(ctx, on) == price })
 			}
 			put(t, ctx, l)
-			eventually(t, "the data that was given up is shown", n, func() bool { return len(n.Status().Kept) == 1 })
-			if _, err := os.Stat(filepath.Join(n.DataDir(), n.Status().Kept[0].Name, "disputed")); err != nil {
+			eventually(t, "the data that was given up is shown", n, func() bool { return len(n.Status().KeptData) == 1 })
+			if _, err := os.Stat(filepath.Join(n.DataDir(), n.Status().KeptData[0].Name, "disputed")); err != nil {
 				t.Errorf("it would not stay after another command: %v", err)
 			}
 		})

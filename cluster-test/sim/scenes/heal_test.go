@@ -70,7 +70,7 @@ func damagedMemberHeals(s *site) {
 	s.on(m, put)
 	free()
 	kept := votesAnew()
-	s.want(len(kept) == 2 && len(m.Status().Kept) == 2, "kept: %q, shown: %v; the data that was given up should stay too", kept, m.Status().Kept)
+	s.want(len(kept) == 2 && len(m.Status().KeptData) == 2, "kept: %q, shown: %v; the data that was given up should stay too", kept, m.Status().KeptData)
 }
 
 // A member whose checksum fails heals, since its revision is not that of the others.

@@ -64,10 +64,10 @@ func statusTable(s node.Status, now time.Time) string {
 	if s.Healed != nil {
 		fmt.Fprintf(&b, "\nthis machine healed itself with a fresh copy of the data %v ago; check its disk: dmesg\n", now.Sub(*s.Healed).Abs().Round(time.Second))
 	}
-	if len(s.Kept) > 0 {
+	if len(s.KeptData) > 0 {
 		b.WriteString("\nold data is kept; to delete what nobody needs: peer snapshot rm NAME\n")
 	}
-	for _, k := range s.Kept {
+	for _, k := range s.KeptData {
 		fmt.Fprintf(&b, "  %s  %s\n", plain(k.Name), mib(k.Bytes))
 	}
 	for _, m := range s.Others {
