@@ -208,7 +208,14 @@ func snapshot(in *incident) {
 // person accepts by restoring it.
 func (in *incident) save() (name string, loss history.Op, p *probe) {
 	if in.b.role() == "served" {
-		in.b = in.boxes()[slices.IndexFunc(in.boxes(), (*box).votes)]
+		in.until("find a voter", func() error {
+			voter := slices.IndexFunc(in.boxes(), (*box).votes)
+			if voter < 0 { // its program is starting
+				return errors.New("no machine says that it votes")
+			}
+			in.b = in.boxes()[voter]
+			return nil
+		})
 	}
 	in.work()
 	p = &probe{b: in.b, name: fmt.Sprint("probe/", in.N)}
