@@ -80,6 +80,14 @@ func ReadRecord(value []byte) (r Record, ok bool) {
 	return r, true
 }
 
+// Newer reports whether a later release has written the value. Any other value that cannot be read is damaged.
+func Newer(value []byte) bool {
+	var head struct {
+		V int `json:"v"`
+	}
+	return json.Unmarshal(value, &head) == nil && head.V > Format
+}
+
 // A Machine is a node that takes files.
 type Machine struct {
 	V    int    `json:"v"`

@@ -326,6 +326,24 @@ func TestFilesGone(t *testing.T) {
 	eventually(t, "the problem goes", func() bool { return !hasProblem(n, "files-gone") && !hasProblem(n, "files-behind") })
 }
 
+func TestPutReplacesDamagedRecord(t *testing.T) {
+	t.Parallel()
+	n := nodetest.New(t)
+	ctx := bounded(t)
+	put(t, n, "one")
+	before := put(t, n, "two")
+	_, err := n.Etcd().Put(ctx, filekeys.Now("x"), `{"v":1,"number":2;`)
+	must(t, err)
+	if v := put(t, n, "three"); v.Number <= before.Number || says(current(n)) != "three" {
+		t.Errorf("after version %d the put made %+v, and current says %q", before.Number, v, says(current(n)))
+	}
+	_, err = n.Etcd().Put(ctx, filekeys.Now("x"), `{"v":2,"number":"five"}`)
+	must(t, err)
+	if _, err := n.Files("x").Put(ctx, current(n)); !errors.Is(err, filekeys.ErrRefused) {
+		t.Errorf("a put over the record of a later release: %v", err)
+	}
+}
+
 func TestFilesGuard(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
