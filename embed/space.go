@@ -135,8 +135,12 @@ func standsForDelete(req any) bool {
 // member ends.
 func (m *Member) watchDisks() {
 	for g := m.guard; m.life.Err() == nil; wait.Sleep(m.life, sampleEvery) {
-		// A voter of an older version tells nothing. The copy of a pair asks it while writes come or are refused.
-		if at := m.samples.last.Load(); at.learner && at.voters() == 1 && (g.written.Swap(false) || g.voters.Load() != nil) {
+		// A voter of an older version does not announce that its disk is nearly full. So a learner beside a single
+		// voter polls that voter. It polls only while writes arrive, or while it refuses them because of the voter's
+		// disk.
+		at := m.samples.last.Load()
+		learnerOfPair := at.learner && at.voters() == 1
+		if learnerOfPair && (g.written.Swap(false) || g.voters.Load() != nil) {
 			voter := uint64(m.srv.Leader())
 			if _, low, answered := m.askFit(voter); answered {
 				m.notices.set(voter, lowDisk, low)

@@ -13,7 +13,10 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// All returns every kind, in the order of the status page.
+// All returns every kind of recipe, in the order of the status page.
+//
+// A kind's Claims match the leased keys that give their owner a right, such as holding a lock. A restore waits until
+// the leases of those keys have ended.
 func All() []Kind {
 	return []Kind{Elections.Any(), Locks.Any(), Semaphores.Any(), Queues.Any(), Topics.Any(), Services.Any(), Settings.Any(), Schedules.Any(), Files.Any()}
 }
@@ -64,7 +67,7 @@ var Queues = Of[recipes.QueueInfo]{
 	},
 }
 
-// Topics have no claims of their own: a subscriber holds a lock.
+// Topics need no Claims: a subscriber holds an ordinary lock, which Locks covers.
 var Topics = Of[recipes.TopicInfo]{
 	About: About{Name: "topic", Plural: "topics", Command: "topic", Keys: "topic", Beside: "lock/topic%2F"},
 	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.TopicInfo, error) { return c.Topics(ctx) },
@@ -76,7 +79,7 @@ var Topics = Of[recipes.TopicInfo]{
 	},
 }
 
-// Services have no claims: an instance is on a lease, but it keeps nobody else out.
+// Services need no Claims: an instance has a leased key, but that key gives it no exclusive right.
 var Services = Of[recipes.ServiceInfo]{
 	About: About{Name: "service", Plural: "services", Command: "registry", Keys: "svc", Mounted: true},
 	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.ServiceInfo, error) { return c.Services(ctx) },
@@ -86,7 +89,7 @@ var Services = Of[recipes.ServiceInfo]{
 	Watch: func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[recipes.ServiceInfo, error] {
 		return func(yield func(recipes.ServiceInfo, error) bool) {
 			for list, fresh := range c.Service(name).Watch(ctx) {
-				// A copy without a revision was never read from the cluster.
+				// Skip a list with revision 0: it has not been read from the cluster.
 				if fresh.Revision > 0 && !yield(recipes.ServiceInfo{Name: name, Instances: list}, nil) {
 					return
 				}
@@ -106,7 +109,7 @@ var Settings = Of[setting.Info]{
 	},
 }
 
-// Schedules have no claims of their own: a run is an item of a queue.
+// Schedules need no Claims: each run is an item of a queue, which Queues covers.
 var Schedules = Of[schedule.Info]{
 	About: About{Name: "schedule", Plural: "schedules", Command: "schedule", Keys: "sched", Mounted: true},
 	List:  func(ctx context.Context, c *recipes.Client) ([]schedule.Info, error) { return schedule.List(ctx, c) },

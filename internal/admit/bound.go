@@ -1,5 +1,5 @@
 // Package admit decides how much work may be under way at once, so that overload ends in quick
-// refusals and not in a backlog. A member uses it for writes, and a client for claims.
+// refusals and not in a backlog. An etcd member uses it for writes, and a client for requests for locks.
 package admit
 
 import (
@@ -13,50 +13,54 @@ const (
 	Most  = 1024
 )
 
-// A Bound says how many permits each of its wait queues has. Quick answers add permits while others wait, and a late
-// answer halves them.
+// A Bound is an adaptive concurrency limit. A call holds permits while it runs, and the Bound says how many permits
+// each of its wait queues may hand out. A quick answer raises the limit if other calls are waiting. A late answer
+// halves the limit.
 //
-// A fixed number does not work: 128 permits are half a minute of work for a starved member, and hold back a healthy
-// one.
+// A fixed limit does not work: 128 concurrent writes are half a minute of work for a starved member, but too few to
+// keep a healthy member busy.
 type Bound struct {
 	// Scale is the time by which answers are judged, such as an election timeout. An answer is quick
 	// within a quarter of it, and late after half of it.
 	Scale time.Duration
 
 	held   bool          // see Hold
-	taken  int           // permits, in all wait queues
+	taken  int           // permits in use, summed over all wait queues
 	extra  int           // permits beyond Least
-	base   time.Duration // the average time of a call that had few others beside it
-	halved time.Time     // calls that began earlier say nothing about the present bound
+	base   time.Duration // the average latency of calls that ran under light load
+	halved time.Time     // when the limit was last halved; calls that began earlier no longer change the limit
 }
 
 // Permits returns the present number of permits.
 func (b *Bound) Permits() int { return Least + b.extra }
 
-// Hold keeps the permits at Least, until it is called with false. It is for work whose quick answers hide a backlog
-// elsewhere.
+// Hold(true) pins the limit at Least, until Hold(false) is called. Use it when answers are quick although a backlog
+// grows elsewhere, such as on another member.
 func (b *Bound) Hold(held bool) {
-	if b.held = held; held {
+	b.held = held
+	if held {
 		b.extra = 0
 	}
 }
 
-// quick is the time of a call below which there is room for more. On a slow disk each write takes long, however few
-// there are. But the log must never lag by so much that quorum checks of leases fail.
+// quick returns the latency below which the limit may grow. This threshold rises with b.base, because on a slow disk
+// even a lone write takes long. It is capped, so that the backlog never gets long enough to make lease renewals fail.
 func (b *Bound) quick() time.Duration {
 	return min(max(b.Scale/4, b.base*3/2), b.Scale*3/4)
 }
 
-// late is the time of a call above which there is too much work.
+// late returns the latency above which the limit is halved.
 func (b *Bound) late() time.Duration { return max(b.Scale/2, b.quick()*3/2) }
 
-// note adapts the permits to a call that was answered at that time. wanted says that others wait.
+// note adapts the limit to the latency of the call p, which was answered at the given time. wanted is true if other
+// calls are waiting for permits.
 func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	took := at.Sub(p.began)
 	switch {
 	case p.began.Before(b.halved):
 	case took > b.late():
-		b.extra, b.halved = max(0, b.Permits()/2-Least), at
+		b.extra = max(0, b.Permits()/2-Least)
+		b.halved = at
 	case took < b.quick() && wanted && !b.held:
 		b.extra = min(b.extra+p.permits, Most-Least)
 	}
@@ -65,17 +69,18 @@ func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	}
 }
 
-// wait estimates how long a call waits behind so many permits, if each call takes that long.
+// wait estimates how long a new call would wait. ahead is the number of permits that the calls before it need, and each
+// is the latency of one call.
 func (b *Bound) wait(ahead int, each time.Duration) time.Duration {
 	permits := b.Permits()
-	if each < b.quick()/2 && !b.held { // the permits double with each round of answers, so a burst is no flood
+	if each < b.quick()/2 && !b.held { // such quick answers will soon raise the limit, so do not refuse a short burst
 		permits = Most
 	}
 	return each * time.Duration(ahead) / time.Duration(permits)
 }
 
-// MaxWait is how long a call may wait for its permits. It keeps half of its time for the answer. most is its time if
-// ctx has no earlier deadline.
+// MaxWait returns how long a call may wait for its permits: half of its timeout, which leaves the other half for the
+// call itself. The timeout is most, or the time until ctx's deadline if that is shorter.
 func MaxWait(ctx context.Context, most time.Duration) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
 		most = min(most, time.Until(end))

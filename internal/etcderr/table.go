@@ -17,7 +17,7 @@ type meaning uint8
 const (
 	noEffect  meaning = 1 << iota // the write has not happened, and never will
 	final                         // a retry is useless until somebody changes the request, the rights or the space
-	transient                     // it passes by itself, so the same member may soon answer
+	transient                     // the cause goes away by itself, so the same member may soon answer
 
 	unknown meaning = 0 // the write may have happened, or may still happen
 	refused         = noEffect | final
@@ -26,9 +26,9 @@ const (
 // table has the errors of etcd whose gRPC code does not tell their meaning. The key is the text, since
 // etcd sends "too many requests" without its code. The comments name the places in etcd's server.
 var table = map[string]meaning{
-	// processInternalRaftRequestOnce returns it before it proposes. So does our admission control.
+	// processInternalRaftRequestOnce returns this error before it proposes the write. So does our admission control.
 	rpctypes.ErrorDesc(rpctypes.ErrTooManyRequests): noEffect | transient,
-	// Only requests that need the leader itself get it, before they do anything.
+	// Only requests that must run on the leader get this error, and they get it before they do anything.
 	rpctypes.ErrorDesc(rpctypes.ErrNotLeader): noEffect | transient,
 
 	// parseProposeCtxErr: the member has stopped waiting, but the proposal may be in the log.
@@ -49,7 +49,7 @@ var table = map[string]meaning{
 	rpctypes.ErrorDesc(rpctypes.ErrLeaseTTLTooLarge): refused,
 }
 
-// meaningOf looks err up. Whatever it does not know has an unknown outcome.
+// meaningOf returns the meaning of err. An error that is not recognized means that the outcome is unknown.
 func meaningOf(err error) meaning {
 	if err == nil {
 		return unknown
@@ -60,8 +60,9 @@ func meaningOf(err error) meaning {
 	}
 	switch {
 	case space.Cause(err) != nil:
-		// etcd's quotaApplierV3 also says "no space" for the write that reaches the quota, which it has
-		// applied. Our members send an unknown outcome then. On another etcd, no client can tell.
+		// etcd's quotaApplierV3 applies the write that reaches the quota, and still answers "no space". Our members
+		// report an unknown outcome for that write instead, so their "no space" is always a refusal. With a plain etcd
+		// server, a client cannot tell the two cases apart.
 		return refused
 	case strings.HasPrefix(text, answerTooLarge):
 		return unknown | final
@@ -104,7 +105,7 @@ func Final(err error) bool { return meaningOf(err)&final != 0 }
 // Refused reports whether a write has had no effect, and a retry is useless.
 func Refused(err error) bool { return meaningOf(err)&refused == refused }
 
-// Transient reports whether err passes by itself, so that a read may be repeated on the same member.
+// Transient reports whether the cause of err goes away by itself, so that a read may be repeated on the same member.
 func Transient(err error) bool { return meaningOf(err)&transient != 0 }
 
 // Code returns the gRPC code of the answer that err wraps, or codes.Unknown.
@@ -121,10 +122,14 @@ func Busy(err error) bool {
 
 // TooLarge reports whether the server or gRPC refused a request for its size.
 //
-// gRPC has the same words for an answer above the client's limit. etcd's client has no such limit unless
-// a program sets MaxCallRecvMsgSize.
+// gRPC uses the same error text for an answer that exceeds the client's limit, so TooLarge is true then too. That
+// happens only if a program sets MaxCallRecvMsgSize on its etcd client.
 func TooLarge(err error) bool {
+	if err == nil {
+		return false
+	}
 	_, text := answerOf(err)
-	return text == rpctypes.ErrRequestTooLarge.Error() || text == rpctypes.ErrTooManyOps.Error() ||
-		err != nil && strings.Contains(err.Error(), "larger than max") && !strings.Contains(err.Error(), answerTooLarge)
+	refusedByEtcd := text == rpctypes.ErrRequestTooLarge.Error() || text == rpctypes.ErrTooManyOps.Error()
+	refusedByGRPC := strings.Contains(err.Error(), "larger than max") && !strings.Contains(err.Error(), answerTooLarge)
+	return refusedByEtcd || refusedByGRPC
 }

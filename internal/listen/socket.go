@@ -18,8 +18,8 @@ var (
 	ErrInUse     = errors.New("a process listens there")
 )
 
-// Stale reports whether path is a socket on which nobody listens, as a killed process leaves it. It
-// returns false and nil if nothing is there.
+// Stale reports whether path is a socket on which nobody listens, such as one that a killed process has left behind. It
+// returns false and nil if path does not exist.
 func Stale(path string) (bool, error) {
 	fi, err := os.Lstat(path)
 	switch {
@@ -35,9 +35,9 @@ func Stale(path string) (bool, error) {
 	case err == nil:
 		c.Close()
 		return false, ErrInUse
-	case errors.Is(err, syscall.EAGAIN): // its backlog is full
+	case errors.Is(err, syscall.EAGAIN): // a process listens, but its backlog is full
 		return false, ErrInUse
-	case errors.Is(err, fs.ErrNotExist): // its process has just closed it
+	case errors.Is(err, fs.ErrNotExist): // the listening process has just closed the socket
 		return false, nil
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return true, nil
@@ -57,8 +57,8 @@ func Clear(path string) error {
 	return err
 }
 
-// A Socket is a Unix listener that knows its file. It notices when the file is removed, and can go
-// on with a new one.
+// A Socket is a Unix listener that can outlive its socket file. Found detects that the file was removed, and Exchange
+// swaps in a new listener without interrupting Accept.
 type Socket struct {
 	mu   sync.Mutex
 	now  net.Listener
@@ -78,7 +78,7 @@ func (s *Socket) current() net.Listener {
 	return s.now
 }
 
-// Accept is net.Listener's.
+// Accept implements net.Listener. If Exchange replaces the listener meanwhile, Accept continues on the new one.
 func (s *Socket) Accept() (net.Conn, error) {
 	for {
 		l := s.current()
@@ -89,12 +89,13 @@ func (s *Socket) Accept() (net.Conn, error) {
 	}
 }
 
-// Addr is net.Listener's.
+// Addr implements net.Listener.
 func (s *Socket) Addr() net.Addr { return s.current().Addr() }
 
-// Close is net.Listener's. If another process has put its socket at the path, that one stays.
+// Close implements net.Listener. If another process has put its own socket at the path, Close does not remove that
+// file.
 func (s *Socket) Close() error {
-	s.mu.Lock() // several servers may share it, and each closes it
+	s.mu.Lock() // several servers may share the Socket, and each of them calls Close
 	defer s.mu.Unlock()
 	if u, ok := s.now.(*net.UnixListener); ok && !s.found() {
 		u.SetUnlinkOnClose(false)
@@ -102,8 +103,8 @@ func (s *Socket) Close() error {
 	return s.now.Close()
 }
 
-// Found reports whether others find the socket at its path. If the path cannot be examined, the
-// answer is yes.
+// Found reports whether the file at the socket's path is still this socket. It also returns true if the path cannot be
+// examined.
 func (s *Socket) Found() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -118,15 +119,16 @@ func (s *Socket) found() bool {
 	return s.file == nil || os.SameFile(now, s.file)
 }
 
-// Exchange goes on with l, which has the same path.
+// Exchange replaces the listener by l, which must listen on the same path, and closes the old listener.
 func (s *Socket) Exchange(l net.Listener) {
 	next := NewSocket(l)
 	s.mu.Lock()
 	was := s.now
-	s.now, s.file = next.now, next.file
+	s.now = next.now
+	s.file = next.file
 	s.mu.Unlock()
 	if u, ok := was.(*net.UnixListener); ok {
-		u.SetUnlinkOnClose(false) // the path is the new socket's
+		u.SetUnlinkOnClose(false) // the file at the path now belongs to l
 	}
 	was.Close()
 }

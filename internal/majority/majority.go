@@ -1,9 +1,9 @@
 // Package majority records when a process last confirmed that it reaches a majority of the voters. A member, a
-// connection to the members of other nodes, and a client of the recipes each keep a [Record]. All code that says
-// whether a node is current reads the [Fact] that follows from it.
+// connection to the members of other nodes, and a client of the recipes each keep a [Record]. Code that needs to know
+// whether the node has a quorum reads a [Fact], which is derived from such a Record.
 //
-// Age alone never loses the quorum, since an idle process checks seldom. The quorum is lost when the process has asked,
-// and has had no answer for [Timeout].
+// An old confirmation does not mean that the quorum is lost, since an idle process seldom checks. The quorum counts as
+// lost only when a request has had no answer for [Timeout].
 package majority
 
 import (
@@ -24,14 +24,14 @@ var (
 	ErrNoWay    = errors.New("this node does not reach the member that leads, which takes all writes")
 )
 
-// A Fact says whether a process is current.
+// A Fact says whether a process reaches a majority of the voters, and when that was last confirmed.
 type Fact struct {
 	Proven time.Time // when the quorum was last confirmed; zero if it never was
-	Lost   error     // one of the causes; nil while the quorum is confirmed
-	Wrote  time.Time // when a write last succeeded, in a process whose writes take another path than its reads
+	Lost   error     // ErrSilent, ErrNoMember or ErrNoWay; nil while the quorum is confirmed
+	Wrote  time.Time // when a write last succeeded; set only if the process sends writes and reads by different routes
 }
 
-// AnsweredWithin reports whether the quorum is confirmed, and a majority has answered in that time.
+// AnsweredWithin reports whether the quorum is confirmed, and a majority has answered within the last d.
 func (f Fact) AnsweredWithin(d time.Duration) bool {
 	return f.Lost == nil && (time.Since(f.Proven) < d || time.Since(f.Wrote) < d)
 }
@@ -42,7 +42,8 @@ type Source interface {
 	Majority() (Fact, <-chan struct{})
 	// Refresh starts a quorum check in the background, if the last confirmation is older than Timeout.
 	Refresh()
-	// OnOtherData makes the source call f before the process uses a cluster with other data.
+	// OnOtherData registers f to be called before the process switches to a cluster with different data. Calling stop
+	// removes f.
 	OnOtherData(f func()) (stop func())
 }
 
@@ -53,14 +54,15 @@ func WithSource(ctx context.Context, s Source) context.Context {
 	return context.WithValue(ctx, sourceKey{}, s)
 }
 
-// SourceOf returns the Source of WithSource, or nil.
+// SourceOf returns the Source that WithSource has added to ctx, or nil.
 func SourceOf(ctx context.Context) Source {
 	s, _ := ctx.Value(sourceKey{}).(Source)
 	return s
 }
 
-// A Record notes requests that need a majority, and their answers. A caller of Asked must go on asking until it can
-// call Proved. The zero value is ready to use.
+// A Record tracks requests that need a majority, and their answers. After calling Asked, the caller must retry until it
+// gets an answer, and then call Proved. Otherwise the quorum would count as lost for ever. The zero value is ready to
+// use.
 type Record struct {
 	sure atomic.Bool // the quorum was confirmed, and no request waits
 
@@ -72,13 +74,13 @@ type Record struct {
 
 // State is the content of a Record.
 type State struct {
-	Proven   time.Time // of the last answer
-	Asked    time.Time // of the first request since then; zero if there was none
+	Proven   time.Time // when a majority last answered
+	Asked    time.Time // when the oldest unanswered request was made; zero if there is none
 	Lost     bool      // that request has waited for Timeout
 	Regained time.Time // when Lost last became false
 }
 
-// Waiting returns for how long no request was answered, although one was made.
+// Waiting returns how long the oldest unanswered request has waited, or 0 if there is none.
 func (s State) Waiting() time.Duration {
 	if s.Asked.IsZero() {
 		return 0
@@ -86,7 +88,7 @@ func (s State) Waiting() time.Duration {
 	return time.Since(s.Asked)
 }
 
-// Fact returns what the state says if it is all that a process knows.
+// Fact converts the state to a Fact. A quorum that was never confirmed counts as lost.
 func (s State) Fact() Fact {
 	if s.Lost || s.Proven.IsZero() {
 		return Fact{Proven: s.Proven, Lost: ErrSilent}
@@ -136,24 +138,26 @@ func (r *Record) expire() {
 	})
 }
 
-// Proved notes an answer.
+// Proved records that a majority has answered, which confirms the quorum.
 func (r *Record) Proved() {
 	r.update(func(s *State) (news bool) {
 		news = s.Lost || s.Proven.IsZero()
-		if s.Proven = time.Now(); s.Lost {
+		s.Proven = time.Now()
+		if s.Lost {
 			s.Regained = s.Proven
 		}
 		if !s.Asked.IsZero() {
 			r.timer.Stop()
 		}
-		s.Asked, s.Lost = time.Time{}, false
+		s.Asked = time.Time{}
+		s.Lost = false
 		r.sure.Store(true)
 		return news
 	})
 }
 
-// Overheard notes a sign that there was a majority at the given time. Such a sign answers no
-// request, so it counts only while the record is Sure.
+// Overheard records indirect evidence that there was a majority at the given time, such as a leader that has not
+// stepped down. Such evidence cannot replace the answer to a request, so it is ignored unless Sure is true.
 func (r *Record) Overheard(at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -162,9 +166,9 @@ func (r *Record) Overheard(at time.Time) {
 	}
 }
 
-// Wrote notes that a write has succeeded. If the quorum is confirmed, Wrote sets the time of the confirmation to now.
-// So a call that waits beside such writes does not blame the majority. A write answers no request of Asked: the quorum
-// can still be lost, and only Proved brings it back.
+// Wrote records that a write has succeeded. While the quorum is confirmed, Wrote moves the time of the confirmation to
+// now. So a call that times out while other writes succeed does not report a lost quorum. Wrote does not stop the timer
+// that Asked has started, and does not bring a lost quorum back; only Proved does.
 func (r *Record) Wrote() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -175,7 +179,8 @@ func (r *Record) Wrote() {
 
 func (r *Record) update(f func(*State) (news bool)) {
 	r.mu.Lock()
-	news, changed := f(&r.state), r.changed
+	news := f(&r.state)
+	changed := r.changed
 	r.mu.Unlock()
 	if news && changed != nil {
 		changed()

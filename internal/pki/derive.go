@@ -16,8 +16,8 @@ import (
 // ErrCluster is wrapped by the error about a cluster name that cannot be used.
 var ErrCluster = errors.New("unusable cluster name")
 
-// These strings are fixed for good. A change of one of these strings is a new format, because every
-// node of a cluster must come to the same keys.
+// Never change these strings. They are inputs of the key derivation, and all nodes of a cluster must derive the same
+// keys.
 const (
 	format      = "quorate/v1"
 	labelGossip = "gossip"
@@ -31,10 +31,10 @@ type Keys struct {
 	cluster string
 	gossip  hidden
 	token   hidden
-	seed    hidden // of the CA's Ed25519 key
+	seed    hidden // the seed of the CA's Ed25519 key
 	ca      *x509.Certificate
 	secret  string // the fingerprint of the secret
-	also    *Keys  // of a second secret that is trusted too; else nil
+	also    *Keys  // the keys of a second secret that is trusted too, or nil
 }
 
 // CheckCluster refuses a cluster name that is not 1 to 63 of a-z, 0-9 and "-",
@@ -62,11 +62,11 @@ func CheckCluster(name string) error {
 	}, Err: ErrCluster}
 }
 
-// Derive computes the keys of a cluster by HKDF-SHA256 (RFC 5869): the secret
-// is the input keying material, "quorate/v1/" and the cluster name the salt,
-// and each key has a label of its own. It is deterministic, so two clusters
-// with one secret share no key. It returns the errors of [CheckCluster], and
-// [ErrSecret] for the zero Secret.
+// Derive computes the keys of a cluster by HKDF-SHA256 (RFC 5869). The secret is the input keying material, the salt is
+// "quorate/v1/" followed by the cluster name, and each key has its own label. So all nodes of a cluster derive the same
+// keys, and clusters with different names share no key even if they share the secret.
+//
+// Derive returns the errors of [CheckCluster], and [ErrSecret] for the zero Secret.
 func Derive(s Secret, cluster string) (*Keys, error) {
 	if err := CheckCluster(cluster); err != nil {
 		return nil, err
@@ -94,7 +94,8 @@ func Derive(s Secret, cluster string) (*Keys, error) {
 	if err != nil {
 		return nil, broken("derive the serial number of the CA", err)
 	}
-	if k.ca, err = makeCA(cluster, k.seed, serial); err != nil {
+	k.ca, err = makeCA(cluster, k.seed, serial)
+	if err != nil {
 		return nil, broken("make the CA certificate", err)
 	}
 	return k, nil
@@ -118,19 +119,19 @@ func (k *Keys) String() string {
 	return "pki.Keys(" + k.cluster + ", " + k.Fingerprint() + ")"
 }
 
-// GoString is String.
+// GoString returns the same text as String, so that %#v prints no key.
 func (k *Keys) GoString() string { return k.String() }
 
 // Format writes String, whatever the verb.
 func (k *Keys) Format(f fmt.State, _ rune) { io.WriteString(f, k.String()) }
 
-// LogValue is String.
+// LogValue returns the same text as String, so that no key is logged.
 func (k *Keys) LogValue() slog.Value { return slog.StringValue(k.String()) }
 
-// MarshalText is String, for encoders. It cannot be read back.
+// MarshalText returns the same text as String, so that encoders write no key. The text cannot be unmarshalled.
 func (k *Keys) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 
-// broken is for the cryptography's own errors, which no input of ours causes.
+// broken wraps an unexpected error of Go's crypto packages. No secret or cluster name can cause such an error.
 func broken(doing string, err error) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "pki-internal",

@@ -1,8 +1,8 @@
-// Package space holds the one rule for a full disk, database or quota: writes that add are refused
-// first, and a bounded reserve stays for the writes that free space.
+// Package space holds the one rule for a full disk, database or quota: writes that add data are refused first, and a
+// bounded reserve stays for the writes that free space.
 //
-// A delete needs no reserve, and always passes. But a worker also needs a lease, a claim and a delivery before it can
-// acknowledge an item. The caller marks such writes with [Reserve].
+// A delete needs no reserve, and always passes. But some deletes need other writes first: a queue's worker must take a
+// lease and record that it has an item before it can delete the item. The caller marks such writes with [Reserve].
 package space
 
 import (
@@ -26,13 +26,15 @@ var (
 // error, so [Cause] looks for these words. Members of all versions use them.
 const DiskRefusal = "writes are refused because the disk is nearly full"
 
-// VoterDisk follows DiskRefusal when the second machine of a pair refuses for the first one.
+// VoterDisk follows DiskRefusal in the text when a learner refuses a write because the only voter's disk is nearly
+// full.
 const VoterDisk = "it is the disk of the only voter, which stores every write too"
 
-// VotersDisks follows DiskRefusal when a member refuses for the sake of several voters; see [MajorityShort].
+// VotersDisks follows DiskRefusal in the text when too few voters have disk space to form a majority; see
+// [MajorityShort].
 const VotersDisks = "the voters that have room are no majority, and each voter stores every write"
 
-// Cause returns the one of the three refusals that err stands for, or nil.
+// Cause classifies err as ErrDiskFull, ErrQuotaFull or ErrDatabaseFull. It returns nil for any other error.
 func Cause(err error) error {
 	switch {
 	case err == nil:
@@ -50,8 +52,8 @@ func Cause(err error) error {
 // reserveKey is gRPC metadata, so the mark crosses sockets and networks. Older members ignore it.
 const reserveKey = "quorate-reserve"
 
-// Reserve marks the writes that are made with the result: they free space, or a process needs them
-// in order to free space. Such a write must be small, and must not store new data of users.
+// Reserve returns a context whose writes may use the reserve. Use it for writes that free space, or that a process
+// needs in order to free space. Such a write must be small, and must not store new data of users.
 func Reserve(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, reserveKey, "1")
 }

@@ -27,11 +27,12 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	testenv.Main(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")) // see node
+	testenv.Main(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")) // memberlist does not wait for a running probe when it shuts down
 }
 
-// Each archive is what nodes of a former version have left behind: all of it is there for
-// ever. To write one anew is not a fix; `ctrun upgrade --save` adds that of another version.
+// Each archive holds data directories that an earlier version wrote. Every later version must be able to read all of
+// that data. If this test fails, fix the code and never regenerate the archive. `ctrun upgrade --save` adds the archive
+// of a new version.
 func TestDataOfFormerVersions(t *testing.T) {
 	archives, err := filepath.Glob("testdata/*.tar.bz2")
 	if err != nil || len(archives) == 0 {
@@ -56,11 +57,11 @@ func TestDataOfFormerVersions(t *testing.T) {
 	}
 }
 
-// open starts nodes on the data, and demands that all of it is there and of use.
+// open starts a node on each directory, and checks that all stored data is present and usable.
 func open(t *testing.T, dirs []string, cfg node.Config) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	if len(dirs) > 1 { // other ports than before, which may be taken
+	if len(dirs) > 1 { // use new ports, since the ports recorded in the data may be taken
 		first, release, err := listen.ReservePorts(3 * len(dirs))
 		if err != nil {
 			t.Fatal(err)
@@ -80,7 +81,8 @@ func open(t *testing.T, dirs []string, cfg node.Config) {
 		own := cfg
 		own.DataDir = filepath.Join(dir, "data")
 		if len(dirs) > 1 {
-			own.Name, own.BasePort = filepath.Base(dir), cfg.BasePort+3*i
+			own.Name = filepath.Base(dir)
+			own.BasePort = cfg.BasePort + 3*i
 		}
 		if in := node.Inspect(own); in.ID != was.ID || len(in.Problems) > 0 {
 			t.Errorf("before the start peer inspect says %+v", in)
@@ -128,7 +130,7 @@ func open(t *testing.T, dirs []string, cfg node.Config) {
 	}
 }
 
-// same demands that got has all that want has.
+// same checks that got, encoded as JSON, contains everything in want. got may have more fields.
 func same(t *testing.T, want []byte, got any) {
 	t.Helper()
 	text, err := json.Marshal(got)
@@ -167,7 +169,7 @@ func unpack(archive, dir string) error {
 	}
 }
 
-// write leaves out blocks of zeros: etcd fills 64 MiB of log up with them.
+// write copies r to a sparse file. It skips blocks of zeros, because etcd pads each log file to 64 MiB with zeros.
 func write(path string, r io.Reader, info os.FileInfo) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, info.Mode())
 	if err != nil {
@@ -182,7 +184,8 @@ func write(path string, r io.Reader, info os.FileInfo) error {
 				return err
 			}
 		}
-		if at += int64(n); err == io.EOF || err == io.ErrUnexpectedEOF {
+		at += int64(n)
+		if err == io.EOF || err == io.ErrUnexpectedEOF {
 			return errors.Join(f.Truncate(info.Size()), f.Close())
 		}
 		if err != nil {

@@ -21,12 +21,12 @@ const SeedVariable = "QUORATE_SEED"
 // code under test often makes all seeds fail.
 const enough = 3
 
-// Virtual runs fn once for each seed from 1 to seeds, as the subtests seed=1,
-// seed=2 and so on, each on a fresh etcd server in virtual time: fn runs inside
-// a testing/synctest bubble, and must follow the rules of that package. In
-// particular, every goroutine that fn starts must end; those that use v are
-// told to end when fn returns, since v's processes end then (see
-// [Process.Context]). fn may leave locks held.
+// Virtual runs fn once for each seed from 1 to seeds, as the subtests seed=1, seed=2 and so on. Each run gets a fresh
+// etcd server in virtual time.
+//
+// fn runs inside a testing/synctest bubble, and must follow the rules of that package. In particular, every goroutine
+// that fn starts must end. When fn returns, the context of each of v's processes is cancelled; see [Process.Context].
+// fn may leave locks held.
 //
 // Seeds run on all cores at the same time, so fn must synchronize any state
 // that it shares between seeds. Virtual returns when all seeds have ended. A
@@ -125,7 +125,8 @@ func chosenSeeds(text string, n int) ([]int64, error) {
 		}
 		a, errA := strconv.ParseInt(from, 10, 64)
 		b, errB := strconv.ParseInt(to, 10, 64)
-		if errA != nil || errB != nil || b < a || b-a >= maxSeeds {
+		areNumbers := errA == nil && errB == nil
+		if !areNumbers || b < a || b-a >= maxSeeds {
 			return nil, fmt.Errorf("%s=%q names no seeds: write numbers and ranges, such as 17 or 3,17,100-200", SeedVariable, text)
 		}
 		for ; a <= b; a++ {

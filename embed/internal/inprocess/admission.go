@@ -17,14 +17,17 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// All members must apply what is in the log, even if its caller has given up. Each linearizable read waits for that,
-// and so does each quorum check of a lease. So a long log takes the locks of all programs away. Writes therefore wait
-// for admission before they enter the log. That wait costs others nothing, and a rejected write is certain to have no
-// effect. Reads and renewals never wait for admission.
+// Admission control keeps the backlog of the raft log short. Members must apply every entry in the log, even if its
+// caller has given up. Linearizable reads wait for that backlog, and a lock's holder needs such a read to renew its
+// lease. So a long backlog would make all programs lose their locks.
+//
+// A write therefore needs permits before it is proposed, and holds them until it is applied. Each priority class of
+// writes has its own permits. A write that waits for permits adds nothing to the backlog, and a rejected write is
+// certain to have no effect. Reads and lease renewals need no permits.
 
 // A Log is what admission control needs to know about the member.
 type Log struct {
-	Election time.Duration
+	Election time.Duration // raft's election timeout
 	Timeout  time.Duration // how long etcd lets a write take
 	Led      func() bool   // reports whether a leader is known
 	Wrote    func()        // is called after each write that has succeeded; may be nil
@@ -40,8 +43,8 @@ type admission struct {
 	waiters     atomic.Int64  // writes that wait, in all classes
 	brake       atomic.Int64  // a time.Duration; see Brake
 	shut        atomic.Bool   // see Shut
-	opened      time.Time     // is set before log
-	calmAt      atomic.Int64  // overloadedFor after the last refusal, as the time since opened
+	opened      time.Time     // when Open was called; safe to read once log is not nil
+	calmAt      atomic.Int64  // when the last refusal stops counting as overload, as a time.Duration since opened
 
 	mu      sync.Mutex
 	bound   admit.Bound
@@ -59,19 +62,21 @@ type class struct {
 type orphan struct {
 	class *class
 	pass  admit.Pass
-	led   context.Context // the leadership in which it was proposed
+	led   context.Context // ends with the leadership under which the write was proposed
 }
 
 // Open starts admission control for writes.
 func (d *admission) Open(l Log) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.bound.Scale, d.opened = l.Election, time.Now()
+	d.bound.Scale = l.Election
+	d.opened = time.Now()
 	d.log.Store(&l)
 }
 
-// Brake slows the writes down: each class keeps its fewest permits, and each admitted write waits that long before it
-// is proposed. Releases do not wait. 0 ends the braking.
+// Brake slows writes down, so that lagging members can catch up. Every class drops to its minimum of permits, and every
+// admitted write sleeps for the given time before it is proposed. Writes that are never rejected, such as the release
+// of a lock, do not sleep. Brake(0) ends the braking.
 func (d *admission) Brake(each time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -79,11 +84,12 @@ func (d *admission) Brake(each time.Duration) {
 	d.brake.Store(int64(each))
 }
 
-// Shut refuses the writes that could fill the memory of other members, while shut is true. Small writes of
-// leases, claims and draining go on.
+// Shut sets whether to refuse ordinary data and large writes, which could fill the memory of lagging members. Small
+// writes that take a lease or a lock, or that drain a queue, still pass.
 func (d *admission) Shut(shut bool) { d.shut.Store(shut) }
 
-// through makes a call. A write that gets no permit is refused with etcd's "too many requests".
+// through waits for permits of class l, and then calls next to make the write. A write that gets no permits is refused
+// with etcd's "too many requests".
 func through[T any](ctx context.Context, d *admission, l classID, permits int, next func(context.Context) (T, error)) (v T, err error) {
 	log := d.log.Load()
 	if permits == 0 || log == nil {
@@ -100,17 +106,20 @@ func through[T any](ctx context.Context, d *admission, l classID, permits int, n
 	defer func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		// A leadership ends only when the member has applied all that the old leader left.
+		// An unanswered write may still be in the log, so it keeps its permits as an orphan. That is not needed once
+		// led.ctx has ended, because the member has then applied all entries of that leader.
 		if unanswered(ctx, err) && led.ctx.Err() == nil {
 			d.orphans = append(d.orphans, orphan{&d.classes[l], p, led.ctx})
 			wait.Poke(d.due)
 			return
 		}
-		if d.classes[l].Leave(&d.bound, p, err == nil); err == nil {
+		d.classes[l].Leave(&d.bound, p, err == nil)
+		if err == nil {
 			d.applied = time.Now()
 		}
 	}()
-	if v, err = next(ctx); err == nil && log.Wrote != nil {
+	v, err = next(ctx)
+	if err == nil && log.Wrote != nil {
 		log.Wrote()
 	}
 	return v, err
@@ -130,7 +139,8 @@ func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int
 		return p, err
 	}
 	l := &d.classes[id]
-	if d.shut.Load() && mayRefuse(log, id) && (id == classData || permits > 1) {
+	fillsMemory := id == classData || permits > 1
+	if d.shut.Load() && mayRefuse(log, id) && fillsMemory {
 		return p, d.refuse(l)
 	}
 	d.mu.Lock()
@@ -151,7 +161,8 @@ func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int
 	d.waiters.Add(-1)
 	d.mu.Lock()
 
-	switch p, ok = l.Redeem(&d.bound, t); {
+	p, ok = l.Redeem(&d.bound, t)
+	switch {
 	case ok && ctx.Err() != nil:
 		l.Leave(&d.bound, p, false)
 		return p, ctx.Err()
@@ -163,8 +174,9 @@ func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int
 	return p, err
 }
 
-// await waits until the ticket has its permits, or returns why it waits no longer. Without a leader the cause is no
-// overload, so the write then times out as it would in etcd.
+// await waits until the ticket has its permits. A write that waits too long is refused as "too many requests", if its
+// class allows that. But while there is no leader, overload is not the cause, so the write times out as it would in
+// etcd.
 func await(ctx context.Context, log *Log, id classID, t *admit.Ticket) error {
 	first := admit.MaxWait(ctx, log.Timeout)
 	timer := time.NewTimer(first)
@@ -202,21 +214,27 @@ func (d *admission) RejectEarly(ctx context.Context, req any) error {
 	return nil
 }
 
-// refusesPut is RejectEarly for a put without options, before there is a request. It leaves the puts of other classes
-// to RejectEarly.
+// refusesPut is like RejectEarly for a put without options, and runs before the request is allocated. It judges only
+// puts of ordinary data, and returns false for all other classes.
 func (d *admission) refusesPut(ctx context.Context, key string) bool {
-	return d.waiters.Load() > 0 && key != "" && !strings.HasPrefix(key, ownPrefix) && !space.MayUseReserve(ctx) && d.rejectEarly(ctx, classData) != nil
+	if d.waiters.Load() == 0 {
+		return false
+	}
+	isData := key != "" && !strings.HasPrefix(key, ownPrefix) && !space.MayUseReserve(ctx)
+	return isData && d.rejectEarly(ctx, classData) != nil
 }
 
 func (d *admission) rejectEarly(ctx context.Context, id classID) error {
-	if log, l := d.log.Load(), &d.classes[id]; mayRefuse(log, id) && l.WasHopeless(admit.MaxWait(ctx, log.Timeout)) {
+	log := d.log.Load()
+	l := &d.classes[id]
+	if mayRefuse(log, id) && l.WasHopeless(admit.MaxWait(ctx, log.Timeout)) {
 		return d.refuse(l)
 	}
 	return nil
 }
 
-// refuse counts a refusal. Right after an election it is no sign of overload: the writes have piled up while
-// there was no leader.
+// refuse counts a refusal, marks the member as overloaded, and returns the error for the caller. Right after an
+// election the member is not marked, because the writes have only piled up while there was no leader.
 func (d *admission) refuse(l *class) error {
 	l.refused.Add(1)
 	if at := d.leaderships.elected.Load(); at == nil || time.Since(*at) > 2*d.log.Load().Election {
@@ -244,7 +262,8 @@ func (d *admission) Follow(life context.Context) {
 		orphans := d.orphans
 		d.orphans = nil
 		d.mu.Unlock()
-		applied := slices.ContainsFunc(orphans, func(o orphan) bool { return o.led.Err() == nil }) && d.catchUp(d.leaderships.now.Load().ctx)
+		mayBeInLog := slices.ContainsFunc(orphans, func(o orphan) bool { return o.led.Err() == nil })
+		applied := mayBeInLog && d.catchUp(d.leaderships.now.Load().ctx)
 		d.mu.Lock()
 		for _, o := range orphans {
 			o.class.Leave(&d.bound, o.pass, applied)
@@ -257,7 +276,8 @@ func (d *admission) Follow(life context.Context) {
 // connections come up. They would hold up their class until their callers give up. The writes of a class are lost if
 // none has ended for half an election timeout, although a later proposal was applied.
 func (d *admission) reclaimLost() {
-	log, began := d.log.Load(), time.Now()
+	log := d.log.Load()
+	began := time.Now()
 	stalled := func(do func(*class)) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -268,7 +288,11 @@ func (d *admission) reclaimLost() {
 		}
 	}
 	found := false
-	if stalled(func(*class) { found = true }); found && log.Led() && d.catchUp(d.leaderships.now.Load().ctx) {
+	stalled(func(*class) { found = true })
+	if !found || !log.Led() {
+		return
+	}
+	if d.catchUp(d.leaderships.now.Load().ctx) {
 		stalled(func(l *class) { l.Reclaim(&d.bound) })
 	}
 }
@@ -290,10 +314,11 @@ func (d *admission) catchUp(led context.Context) bool {
 // Load says how busy admission control is.
 type Load struct {
 	Places int           // permits of each class
-	Brake  time.Duration // how long each write waits for the sake of members that lag
+	Brake  time.Duration // how long each write is delayed, so that lagging members can catch up
 	Lanes  []LaneLoad
-	// Overloaded: a leader is known, and writes were refused in the last 10 s, or writes wait for permits and none has
-	// had an answer for three election timeouts. Refusals within two election timeouts after an election do not count.
+	// Overloaded is true if a write was refused in the last 10 s. It is also true if writes wait for permits, and no
+	// write has been answered for three election timeouts. It is always false without a leader. Refusals within two
+	// election timeouts after an election do not count.
 	Overloaded bool
 }
 
@@ -301,8 +326,8 @@ type Load struct {
 type LaneLoad struct {
 	Name    string
 	Taken   int    // permits of writes that are proposed and not yet applied
-	Waiting int    // writes
-	Refused uint64 // writes, since the member's start
+	Waiting int    // writes that wait for permits
+	Refused uint64 // writes refused since the member's start
 }
 
 // overloadedFor is how long a refusal counts as a sign of overload.
@@ -320,9 +345,12 @@ func (d *admission) Load() Load {
 	for i := range classCount {
 		l := &d.classes[i]
 		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: l.Taken(), Waiting: l.Waiting(), Refused: l.refused.Load()}
-		// If writes of other classes pass meanwhile, this class's writes were lost on their way to the leader. Stalled
-		// writes that no other write waits behind were lost too: that happens when a member has just started.
-		out.Overloaded = out.Overloaded || l.Waiting() > 0 && min(l.Still(), time.Since(d.applied)) > 3*log.Election
+		// A stalled class means overload only if writes queue up in it, and no other class makes progress either.
+		// Otherwise its writes were just lost on their way to the leader, as happens when a member starts.
+		stalledFor := min(l.Still(), time.Since(d.applied))
+		if l.Waiting() > 0 && stalledFor > 3*log.Election {
+			out.Overloaded = true
+		}
 	}
 	out.Overloaded = out.Overloaded && log.Led()
 	return out

@@ -1,7 +1,7 @@
 // Package api serves the recipes over HTTP, with the same JSON as `peer … ls` and `show -o json`.
 // It also reports the leader in the forms that load balancers expect.
 //
-// Every answer, except in a stream or with ?stale=true, is read from a majority, and not from a copy.
+// Every answer comes from a linearizable read, except in a stream or with ?stale=true.
 // The routes that change something are separate from those that read. Package node mounts both sets.
 package api
 
@@ -25,7 +25,7 @@ const answerTimeout = 10 * time.Second
 
 // An API serves the HTTP requests of one node.
 type API struct {
-	// Client is nil while the node is still starting.
+	// Client returns the node's client, or nil while the node is still starting.
 	Client func() *recipes.Client
 	// ID and Name identify this node. The route /me uses them to decide whether the leader belongs to this node.
 	ID   func() string // may be nil
@@ -38,7 +38,7 @@ type API struct {
 	Ended <-chan struct{}
 	// Streams limits how many streams are served at a time. Other handlers may share this limit.
 	Streams Capacity
-	// Kinds lists the kinds that are served. If it is nil, all kinds are served.
+	// Kinds lists the kinds of recipes, such as locks and queues, that get routes. If it is nil, all kinds do.
 	Kinds []kinds.Kind
 }
 
@@ -59,7 +59,7 @@ type Mux interface {
 	HandleFunc(pattern string, h func(http.ResponseWriter, *http.Request))
 }
 
-// Route adds the routes that read to mux. /v1/openapi.json describes them all.
+// Route adds the read-only routes to mux. /v1/openapi.json describes them all.
 func (a API) Route(mux Mux) {
 	mux.HandleFunc("GET /v1/openapi.json", func(w http.ResponseWriter, _ *http.Request) {
 		doc, err := openapi.Document()
@@ -82,8 +82,7 @@ func (a API) Route(mux Mux) {
 	mux.HandleFunc("OPTIONS /v1/elections/{name}/me", a.serveMe)
 }
 
-// shows reports whether the kind with that plural is served. A kind's additional routes are mounted
-// only if the kind is served.
+// shows reports whether the API serves the kind of recipe with that plural name, such as "topics".
 func (a API) shows(plural string) bool {
 	return slices.ContainsFunc(a.shown(), func(k kinds.Kind) bool { return k.Plural == plural })
 }
@@ -94,15 +93,15 @@ func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do
 	if c == nil {
 		return errStarting
 	}
-	// The server's read timeout would cancel the request, as if the caller had disconnected. A
-	// server that cannot set deadlines has no such timeout.
+	// Clear the server's read deadline, which would cancel the request as if the caller had disconnected. The error is
+	// ignored: a server that does not support deadlines has none to clear.
 	http.NewResponseController(w).SetReadDeadline(time.Time{})
 	ctx, cancel := context.WithTimeout(r.Context(), limit)
 	defer cancel()
 	return do(ctx, c)
 }
 
-// Exact stands before all routes, and sees that a request is read as its sender meant it.
+// Exact is middleware for all routes. It corrects or refuses requests that would otherwise be misread.
 //
 // It refuses a path with an empty segment, which usually comes from an unset variable in a
 // script. A mux would redirect such a path, and load balancers count a redirect as success.
@@ -118,7 +117,8 @@ func Exact(next http.Handler) http.Handler {
 		}
 		parts := strings.Split(strings.TrimPrefix(r.URL.EscapedPath(), "/"), "/")
 		for i, p := range parts {
-			if p == "." || p == ".." || p == "" && i < len(parts)-1 {
+			emptyInside := p == "" && i < len(parts)-1
+			if p == "." || p == ".." || emptyInside {
 				refuse(w, requestError("a name in the path is "+cmp.Or(p, "empty"), "an unset variable may be the cause", "give a name, or write a / in it as %2F"))
 				return
 			}

@@ -1,5 +1,6 @@
-// Package apps serves the applications of a node: their sockets, ports, files and certificates. Package appwall
-// keeps each to its own keys, and package appport has the port.
+// Package apps serves the applications of a node: their sockets, ports, files and certificates. An application is
+// another program that uses the cluster as its etcd. Package appwall confines each application to its own keys, and
+// package appport implements its TCP port.
 package apps
 
 import (

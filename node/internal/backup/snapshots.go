@@ -1,5 +1,5 @@
-// Package backup takes the snapshots of a node, and restores them: by replacing the data of a node that is
-// alone, or by one transaction in a cluster.
+// Package backup takes and restores the snapshots of a node. On a single node, a restore replaces the data on disk. In
+// a cluster, a restore is one etcd transaction.
 package backup
 
 import (

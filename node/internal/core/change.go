@@ -98,8 +98,11 @@ func (n *Core) restartMember(r env.Change) error {
 	disk, err := n.Dir.LoadState()
 	if err == nil {
 		if disk.EtcdCluster != n.state.EtcdCluster { // the new data is committed, even if Apply has failed since
-			// The state loop runs, and reads other fields of the state.
-			n.state.EtcdCluster, n.state.EtcdMember, n.state.Starts, failed = disk.EtcdCluster, disk.EtcdMember, disk.Starts, nil
+			// Set only these fields: the state loop still runs, and reads the others.
+			n.state.EtcdCluster = disk.EtcdCluster
+			n.state.EtcdMember = disk.EtcdMember
+			n.state.Starts = disk.Starts
+			failed = nil
 		}
 		err = n.Dir.Install(n.state)
 	}
@@ -131,13 +134,14 @@ func (n *Core) ChangeLater(r env.Change, done func(error)) {
 	})
 }
 
-// UseData waits until nobody else uses the snapshots and the kept data in the data directory, and no
-// Change runs. Neither begins before end is called.
+// UseData locks the snapshots and the old data that the node keeps in its data directory. It waits for any other user
+// and for a running Change, and keeps both out until the caller calls end.
 func (n *Core) UseData(ctx context.Context) (end func(), err error) {
 	return n.data.Lock(ctx, "another snapshot")
 }
 
-// lockAll waits until Start has returned, no other Change runs, and nobody uses the data.
+// lockAll takes both locks that a Change needs. It waits until Start has returned, no other Change runs, and nobody
+// holds the lock of UseData.
 func (n *Core) lockAll(ctx context.Context) (end func(), err error) {
 	ctx, cancel := n.WhileAlive(ctx)
 	defer cancel()
@@ -163,15 +167,15 @@ func (n *Core) lockAll(ctx context.Context) (end func(), err error) {
 // aside.
 const revokeWait = 200 * time.Millisecond
 
-// endHolds tells all holders that they have lost what they hold.
+// endHolds releases this node's locks, leaderships and other claims, and tells their holders of the loss.
 func (n *Core) endHolds(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, revokeWait)
 	defer cancel()
 	_ = n.Clients.releaseAll(ctx) // an error means only that a lease was not revoked
 }
 
-// suspend ends the state loop, the driver, the member, gossip and the cluster RPC. After an error the
-// member may still write to its directory.
+// suspend stops the state loop, the driver (the membership loop of package bootstrap), the member, gossip and the
+// cluster RPC. After an error the member may still write to its directory.
 func (n *Core) suspend() error {
 	n.cancel()
 	n.loop.Wait()
@@ -186,8 +190,11 @@ func (n *Core) suspend() error {
 			n.state = c.Member.State()
 		}
 	}
-	// A dead member cannot start again in this process. Only one that was removed or is damaged gets other data.
-	if died, err := n.Runner.stop(context.Background()); err != nil && !(died && (errors.Is(err, embed.ErrRemoved) || errors.Is(err, embed.ErrDamaged))) {
+	// A member that has died cannot start again on the same data in this process. The restart can go on only if the
+	// member was removed or damaged, because the node then gets new data.
+	died, err := n.Runner.stop(context.Background())
+	getsNewData := died && (errors.Is(err, embed.ErrRemoved) || errors.Is(err, embed.ErrDamaged))
+	if err != nil && !getsNewData {
 		return err
 	}
 	n.Runner.reset()
@@ -236,7 +243,8 @@ func (n *Core) failRestart(err error) error {
 // If a secret is no longer trusted, every connection with another node ends: each may have been opened
 // with that secret. Leases and the raft leader stay, since the connections are back within milliseconds.
 func (n *Core) rekey() error {
-	c, was := n.Cluster(), n.Identity.Secrets()
+	c := n.Cluster()
+	was := n.Identity.Secrets()
 	if c == nil || c.Member == nil {
 		return errors.New("the node is not in a cluster")
 	}
@@ -256,7 +264,8 @@ func (n *Core) rekey() error {
 	if err := errors.Join(c.RPC.Retrust(server, cut), c.Gossip.Rekey(key[:], n.Identity.GossipSecrets())); err != nil {
 		return err
 	}
-	// The driver saves Started before it starts a member. So without Started, the next member reads the new files.
+	// If no member runs, one may be starting with the old certificates. The driver saves Started before it starts a
+	// member. So if Started is false, no start is under way, and the next member will read the new certificates.
 	if m := n.Member(); m != nil {
 		return m.Retrust(cut)
 	} else if c.Member.State().Started {

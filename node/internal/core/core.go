@@ -1,5 +1,6 @@
-// Package core is one node in a cluster, without its features: the data directory, the certificates, the
-// member, gossip and the cluster RPC, the recipes' clients, and the state loop.
+// Package core is one node in a cluster, without its features. It has the data directory, the certificates, the etcd
+// member, gossip, the RPC between nodes, and the recipes' clients. It also runs the state loop, the goroutine that
+// watches the node's status and turns changes into events.
 //
 // The core knows no feature by name. Package node hands it their handlers, loops and problems as [Parts].
 // A feature that changes a running node does so by [Core.Change]. What the features share with the core is in
@@ -42,7 +43,7 @@ type Core struct {
 	Router    *clientslot.Slot // sends this process's etcd calls to the local member, or to remote ones
 	Clients   *Clients
 	Files     Files
-	SawVoters atomic.Bool // other nodes serve this one, and it has seen all voters running; see Settled
+	SawVoters atomic.Bool // this node uses the members of other nodes, and has seen all voters running; see Settled
 
 	owner   env.Owner
 	cfg     env.Config // as the program gave it; pairing overrides some fields: see Config
@@ -51,8 +52,8 @@ type Core struct {
 	control *api.Server
 
 	changing wait.Mutex     // Start, Change and Close hold it
-	data     wait.Mutex     // see UseData
-	tasks    sync.WaitGroup // see ChangeLater
+	data     wait.Mutex     // guards the snapshots and the data that was moved aside; see UseData
+	tasks    sync.WaitGroup // the goroutines of ChangeLater
 
 	// Start and Change write these while no member runs.
 	state bootstrap.State // the state at the last start
@@ -63,7 +64,7 @@ type Core struct {
 	monitor   monitor
 	address   address.Own
 	usage     usage.Survey
-	settled   atomic.Pointer[embed.Member] // the member for which isSettled was true
+	settled   atomic.Pointer[embed.Member] // the member that is known to have reached its final role; see isSettled
 	closeOnce sync.Once
 }
 
@@ -71,18 +72,20 @@ type Core struct {
 type Parts struct {
 	// Routes returns the routes of the control socket. It is called at the first request.
 	Routes func() http.Handler
-	// Show returns the members as HTTP answers them.
+	// Show converts the list of members to the value that HTTP sends as JSON.
 	Show func([]diagnosis.Member) any
 
-	// These answer other nodes: a connection for this node's member, one for pairing, and a request in
-	// a change of the secret.
+	// Etcd and Pair each handle a connection from another node. Etcd gets the connections that carry calls for this
+	// node's member, and Pair gets those for pairing.
 	Etcd, Pair func(net.Conn)
-	Secret     func(context.Context, bootstrap.SecretRequest) bootstrap.SecretAnswer
+	// Secret answers another node's request during a change of the cluster secret.
+	Secret func(context.Context, bootstrap.SecretRequest) bootstrap.SecretAnswer
 	// Records answers another node that asks for the journal, or for a part of a report.
 	Records func(context.Context, []byte) []byte
 	// Packet gets the packets at the gossip port, and reports whether it has handled one.
 	Packet func(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool
-	// Connect is called whenever a node of a cluster starts or restarts, before its driver starts.
+	// Connect returns the route to the members of other nodes. It is called whenever a node of a cluster starts or
+	// restarts, before the membership loop of package bootstrap starts.
 	Connect func(*bootstrap.Asker) env.Route
 	// Remove is called if a client of etcd wants to remove the member with that raft ID.
 	Remove func(context.Context, uint64) error
@@ -94,12 +97,13 @@ type Parts struct {
 	Open func() error
 	// Loops run from the end of Start until their ctx ends. A restart ends them, and runs them again.
 	Loops []func(context.Context)
-	// Closing is the first step of Close, while all still works. It must limit its own time.
+	// Closing is the first step of Close, while the node still works. It must set its own timeout.
 	Closing func()
 	// Close undoes Open, once the callers have released what they hold. It may be called twice.
 	Close func()
 
-	// Urgent and Minor return problems, without blocking: see [diagnosis.Facts].
+	// Urgent and Minor return the features' problems, and must not block. The status lists the urgent problems near its
+	// top, and the minor ones near its end.
 	Urgent, Minor []func() []problem.Problem
 }
 
@@ -130,7 +134,8 @@ func (n *Core) Ready(ctx context.Context) error {
 		}
 		pause := 20 * time.Millisecond
 		if errors.Is(err, majority.ErrNoWay) {
-			noRoute, pause = true, env.ServedTick // each try may cost the leader a handshake
+			noRoute = true
+			pause = env.ServedTick // retry less often: each try may cost the leader a TLS handshake
 		}
 		select {
 		case <-ctx.Done(): // ctx is also cancelled when the node ends
@@ -150,9 +155,9 @@ func (n *Core) Ready(ctx context.Context) error {
 	}
 }
 
-// Probe is Ready for a caller that waits only a short time, which a read of a slow member may outlast.
-// Such a member passes while it keeps its quorum. That is safe, since it then confirms the quorum by
-// reads, one after the other, and loses it if one has no answer for three seconds.
+// Probe is like Ready, for callers with a short timeout. A slow member might not finish a quorum check in that time, so
+// Probe uses the quorum state that the member has recorded. That state is recent: a slow member makes linearizable
+// reads continuously, and records a loss of quorum if one gets no answer for three seconds.
 func (n *Core) Probe(ctx context.Context) error {
 	if m := n.Member(); m != nil && m.Slow() {
 		if fact, _ := n.Router.Majority(); fact.Lost == nil {
@@ -162,8 +167,9 @@ func (n *Core) Probe(ctx context.Context) error {
 	return n.Ready(ctx)
 }
 
-// AwaitService waits until the new member serves: scripts ask for the status right after a restore.
-// A member that is alone elects itself in milliseconds. If its disk hangs, the status says so.
+// AwaitService waits until the member answers requests after a restore, because scripts ask for the status right
+// afterwards. A single member elects itself in milliseconds. A timeout is only logged, since the status reports a disk
+// that hangs.
 func (n *Core) AwaitService() {
 	ctx, cancel := context.WithTimeout(n.Life, env.StopTimeout)
 	defer cancel()

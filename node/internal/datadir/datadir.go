@@ -2,20 +2,20 @@
 // private, and does every rename in it. No other package builds a path in the directory.
 //
 //	state.json          the node's identity; see package bootstrap
-//	state.copy          the same, in case that state.json is damaged
+//	state.copy          a copy of state.json, used if that file is damaged
 //	etcd/               the member's data; its log is in WAL/wal if the node has a directory for that
 //	etcd.discarded/     data that were never part of a quorum
 //	etcd.next/          data that a restore is about to put in place
 //	kept-…/             data that the node no longer uses
 //	snapshots/          copies of the data
-//	files/              directories that all machines have, unless they are elsewhere
+//	files/              replicated directories, unless they are configured to be elsewhere
 //	tls/                derived certificates
 //	cluster.secret      the secret of a single node
 //	paired.json         the cluster and secret that the node got by pairing
 //	retired.pem         notices about the secrets that the node has had; see package pki
-//	leases.json         leases that the next start may end
+//	leases.json         this process's leases, which the next start may revoke
 //	journal, ….repeats  the events of this machine; see package events
-//	lock, alive, guard  files that are locked by the node, its process, and its guard
+//	lock, alive, guard  lock files, held by the node, its process, and the supervisor `peer guard`
 //	peer.sock           the control socket, unless it is elsewhere
 //
 // names.go says what happens to each name when the node gives up its data.
@@ -63,8 +63,8 @@ type Dir struct {
 	Path string // the data directory
 	WAL  string // the directory for the member's log; empty if the log is in Path
 
-	// FilesAt is the directory for files, if it is configured. Only giving up data, bringing it back and
-	// removing kept data need it.
+	// FilesAt is the configured place of the replicated directories; empty if they are in Path. Only the methods that
+	// move data aside, bring it back or remove it use FilesAt.
 	FilesAt string
 }
 

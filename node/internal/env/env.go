@@ -1,8 +1,8 @@
-// Package env has what all parts of a node share: its configuration, directory, log, events and lifetime, and
-// what its driver knows of the other nodes.
+// Package env has what all parts of a node share: its configuration, directory, log, events and lifetime, and its view
+// of the other nodes.
 //
-// An [Env] runs nothing. A feature embeds one, and names in a small interface what else it needs of the core.
-// So its tests need no member.
+// An [Env] starts no goroutines. Each feature of a node, such as backup, embeds the Env, and declares a small interface
+// for what else it needs of package core. So a feature can be tested without an etcd member.
 package env
 
 import (
@@ -38,8 +38,9 @@ const (
 	StopTimeout = 10 * time.Second
 	// WriteWait is how long one try of a write may take.
 	WriteWait = 2 * time.Second
-	// CallersTTL is the minimum TTL of the leases that a node keeps for callers over HTTP. The node sends each
-	// holder a line of JSON every two seconds, and each line must guarantee that the hold lasts five more seconds.
+	// CallersTTL is the minimum TTL of the leases that a node keeps for programs that hold locks over HTTP. Every two
+	// seconds the node promises such a program that its lock lasts five more seconds. The TTL must be long enough to
+	// cover that promise.
 	CallersTTL = 10 * time.Second
 )
 
@@ -59,13 +60,14 @@ type Env struct {
 	phase      atomic.Value // a diagnosis.Phase
 	restarting atomic.Bool
 
-	cancel   context.CancelCauseFunc // of Life
+	cancel   context.CancelCauseFunc // cancels Life
 	done     chan struct{}
 	doneOnce sync.Once
 	err      error // written before done closes
 }
 
-// New returns the Env of a node that is starting, and the only way to change it. ctx may carry a test's hook.
+// New returns the Env of a node that is starting, and the Owner through which the core changes that Env. ctx may carry
+// a [testhook.Hook].
 func New(ctx context.Context, cfg Config) (*Env, Owner) {
 	n := &Env{Log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), Dir: cfg.Dir(), Temporary: cfg.DataDir == "", Events: events.NewLog(),
 		Hook: testhook.From(ctx), done: make(chan struct{})}
@@ -98,7 +100,7 @@ func (n *Env) Err() error {
 	}
 }
 
-// WhileAlive returns a context that also ends with Life, and then has its cause.
+// WhileAlive returns a child of ctx that is also cancelled when Life ends, with the same cause as Life.
 func (n *Env) WhileAlive(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(n.Life, func() { cancel(context.Cause(n.Life)) })
@@ -139,12 +141,12 @@ func (n *Env) Config() *Config { return &n.Setup().Config }
 // ID returns the node ID. It changes when the node gives up its data to join another cluster.
 func (n *Env) ID() string { return n.Setup().ID }
 
-// Cluster returns nil for a single node. Outside the state loop a restart may change the result at any
-// time, so call it once and keep the result. The methods of a stopped cluster's parts can still be
-// called, and return their last state.
+// Cluster returns the parts that connect this node to others, or nil for a single node. A restart may replace them at
+// any time, unless the caller is the core's state loop. So call Cluster once and keep the result. Parts that were
+// replaced are still safe to call, and return their last state.
 func (n *Env) Cluster() *Cluster { return n.Setup().Cluster }
 
-// An Owner changes an Env. The core has it, and no feature.
+// An Owner has the methods that change an Env. Only the core gets the Owner, so features cannot call them.
 type Owner struct{ n *Env }
 
 // Publish replaces the Setup by a changed copy. No two calls may overlap.
@@ -179,12 +181,12 @@ func StillStarting(sentinel error) error {
 	return problem.Refuse(sentinel, "starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready")
 }
 
-// Alone refuses a change of the members on a single node.
+// Alone returns the error for a membership change that was asked of a single node.
 func Alone(why string) error {
 	return problem.Refuse(ErrMembers, "node-alone", "this node is alone", why, "to make it a node of a cluster, set join in its configuration")
 }
 
-// IsClient is the error for a change that a client cannot make.
+// IsClient returns the error for a change that was asked of a client, a node that never runs an etcd member.
 func IsClient(why string) error {
 	return problem.Refuse(ErrMembers, "node-client", "this node is a client", why, "run the command on the machine that you mean, or drop Client from the configuration of this one")
 }

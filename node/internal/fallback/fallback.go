@@ -1,6 +1,6 @@
-// Package fallback decides when a node falls back from its own member to remote members, and when its own member serves
-// the process again. One rule covers all three causes: the member is cut off, it lags, or its disk is full. The package
-// has no clock and does no I/O.
+// Package fallback decides when a node sends its etcd calls to remote members instead of its local member, and when it
+// switches back. One rule covers all three causes: the local member is cut off, it lags, or its disk is full. The
+// package has no clock and does no I/O.
 package fallback
 
 import "time"
@@ -8,44 +8,46 @@ import "time"
 // A Cause says why a member is unfit to serve its process.
 type Cause uint8
 
-// The causes, and their absence.
+// The values of Cause.
 const (
 	None      Cause = iota
-	CutOff          // it knows no leader
-	Slow            // it answers reads much later than another member
-	Full            // it refuses writes for lack of disk space
-	Recovered       // it was slow and keeps up again; it serves when its stay is over
+	CutOff          // the member knows no leader
+	Slow            // the member answers reads much later than another member
+	Full            // the member refuses writes for lack of disk space
+	Recovered       // the member was slow and keeps up again, but the minimum stay on remote members is not over
 )
 
 const (
 	cutOffAfter = time.Second
 	slowAfter   = 500 * time.Millisecond
-	fullAfter   = 3 * time.Second // a temporary file moves nothing
+	fullAfter   = 3 * time.Second // long enough that a short-lived temporary file causes no fallback
 
-	// RaceLimit is how long a race lasts at most. A read without an answer counts with this time.
+	// RaceLimit is the timeout of the two reads of a [Race]. An unanswered read counts as having taken this long.
 	RaceLimit = time.Second
-	quick     = slowAfter / 2 // a member that answers so soon needs no comparison
-	quickRuns = 3             // races in a row that a member must pass before it serves again
+	quick     = slowAfter / 2 // a member that answers within this time keeps up, however fast the other one is
+	quickRuns = 3             // in how many races in a row the local member must keep up before it is used again
 
-	// A slow member stays away for stayFirst. The time doubles whenever it turns out slow again within
-	// stayMost, since a member with a slow disk answers quickly as long as nobody writes.
+	// After leaving a slow member, the node stays on remote members for at least stayFirst. The stay doubles, up to
+	// stayMost, if the member is slow again within stayMost. That prevents flapping: a member with a slow disk looks
+	// healthy as long as nobody writes.
 	stayFirst = 10 * time.Second
 	stayMost  = 5 * time.Minute
-	// recoveredAfter is how long a member that stays away must keep up, until it no longer counts as slow.
+	// recoveredAfter is how long a slow member must keep up before its Cause changes from Slow to Recovered.
 	recoveredAfter = 15 * time.Second
 
-	// A try costs another member a handshake, so the pause doubles after each try that moved nothing.
+	// The node pauses between attempts to fall back, because each attempt costs a remote member a TLS handshake. The
+	// pause doubles after each attempt that leaves the node on its local member.
 	pauseFirst = time.Second
 	pauseMost  = 4 * time.Second
 )
 
-// Signs are what a node sees of its own member without asking.
+// Signs are what a node observes of its local member, without sending a request.
 type Signs struct {
-	Leaderless time.Duration // for how long it has known no leader
+	Leaderless time.Duration // for how long the member has known no leader
 	Unanswered time.Duration // for how long a linearizable read has waited
-	DiskLow    time.Duration // for how long it has refused writes
-	Leads      bool
-	Leader     uint64 // its raft ID; 0 if none is known
+	DiskLow    time.Duration // for how long the member has refused writes for lack of disk space
+	Leads      bool          // the member is the raft leader
+	Leader     uint64        // the leader's raft ID; 0 if no leader is known
 }
 
 func (s Signs) cause() Cause {
@@ -54,13 +56,14 @@ func (s Signs) cause() Cause {
 		return CutOff
 	case s.Leaderless == 0 && s.Unanswered >= slowAfter:
 		return Slow
-	case s.DiskLow >= fullAfter && !s.Leads: // all writes go to the leader, so that member must hand on first
+	case s.DiskLow >= fullAfter && !s.Leads: // all writes go through the leader, so a full leader must transfer leadership first
 		return Full
 	}
 	return None
 }
 
-// Due returns how soon the member counts as slow if its read stays unanswered; 0 if there is nothing to wait for.
+// Due returns the time left until the pending read makes the member count as slow. It returns 0 if no read is pending,
+// or if that time has passed.
 func (s Signs) Due() time.Duration {
 	if s.Unanswered == 0 {
 		return 0
@@ -68,49 +71,55 @@ func (s Signs) Due() time.Duration {
 	return max(0, slowAfter-s.Unanswered)
 }
 
-// A Race is the times of two linearizable reads that began together: on this node's member, and on
-// another one.
+// A Race holds the latencies of two linearizable reads that began together: Own on the local member, and Other on a
+// remote member.
 type Race struct{ Own, Other time.Duration }
 
-// Lags reports whether the own member is the slow one. If all are slow, a move would only add work.
+// Lags reports whether the local member is slow, and the remote member is at least twice as fast. If both are slow,
+// falling back would only add work.
 func (r Race) Lags() bool { return r.Own >= slowAfter && r.Other <= r.Own/2 }
 
-// Decided returns after what time the own read lags for sure, if the other one has taken so long.
+// Decided returns the local latency from which Lags is true, given the latency of the remote read. The caller need not
+// wait longer than that for the local read.
 func Decided(other time.Duration) time.Duration { return max(slowAfter, 2*other) }
 
-// keepsUp is stricter than the opposite of Lags, so that a member in between stays where it is.
+// keepsUp reports whether the local member is fast enough to be used again. It is stricter than !Lags, so that a
+// borderline member does not make the node switch back and forth.
 func (r Race) keepsUp() bool { return r.Own < quick || r.Own <= r.Other*5/4 }
 
-// Others says how the members of other nodes serve the process.
+// Others says how well the remote members work for this process.
 type Others uint8
 
 // The values of Others.
 const (
-	Serve     Others = iota
-	ReadsOnly        // they answer reads, and the leader is out of reach
-	Fail
+	Serve     Others = iota // the remote members answer reads and writes
+	ReadsOnly               // the remote members answer reads, but the leader is out of reach
+	Fail                    // the remote members cannot be used
 )
 
 // A Judge has the state that prevents flapping between local and remote members. The zero value is ready to use.
 type Judge struct {
-	cause  Cause // why others serve; None while the own member serves
-	passed int   // races in a row
+	cause  Cause // why remote members are in use; None while the local member is in use
+	passed int   // in how many races in a row the local member has kept up
 
-	stay   time.Duration // the last stay of a slow member
+	stay   time.Duration // the length of the latest minimum stay on remote members; see stayFirst
 	until  time.Time     // the end of that stay
-	lagged time.Time     // when the member last lost a race
-	pause  time.Duration // after the last try
-	next   time.Time     // no try before
-	leader uint64        // under which that pause began
+	lagged time.Time     // when the local member last failed to keep up in a race
+	pause  time.Duration // the length of the pause after the latest attempt to fall back
+	next   time.Time     // the end of that pause
+	leader uint64        // the raft leader when that pause began
 }
 
-// Cause returns why others serve the process; None if they do not.
+// Cause returns why the process uses remote members, or None if it uses the local member.
 func (j *Judge) Cause() Cause { return j.cause }
 
 // Suspects returns why the node should try other members now, or None.
 func (j *Judge) Suspects(s Signs, now time.Time) Cause {
-	if s.Leader != j.leader { // behind a slow leader all members are slow, so earlier races say nothing now
-		j.leader, j.pause, j.next = s.Leader, 0, time.Time{}
+	if s.Leader != j.leader {
+		// A slow leader makes all members slow, so earlier races no longer count under a new leader. End the pause.
+		j.leader = s.Leader
+		j.pause = 0
+		j.next = time.Time{}
 	}
 	c := s.cause()
 	if c != CutOff && now.Before(j.next) { // a member without a leader serves nothing, so no pause applies
@@ -119,7 +128,8 @@ func (j *Judge) Suspects(s Signs, now time.Time) Cause {
 	return c
 }
 
-// Stays notes a try after which the own member still serves.
+// Stays records that the node keeps its local member after an attempt to fall back. It starts the pause before the next
+// attempt.
 func (j *Judge) Stays(now time.Time) {
 	if now.Sub(j.next) > pauseMost {
 		j.pause = 0
@@ -128,9 +138,10 @@ func (j *Judge) Stays(now time.Time) {
 	j.next = now.Add(j.pause)
 }
 
-// Leaves notes that others serve the process from now on.
+// Leaves records that the node has fallen back to remote members, because of c.
 func (j *Judge) Leaves(c Cause, now time.Time) {
-	j.cause, j.passed = c, 0
+	j.cause = c
+	j.passed = 0
 	if c != Slow {
 		return
 	}
@@ -142,22 +153,26 @@ func (j *Judge) Leaves(c Cause, now time.Time) {
 	j.lagged = now
 }
 
-// Returns reports whether the own member serves the process again. It calls race only if the answer
-// or the cause depends on it.
+// Returns reports whether the node should switch back to its local member, and updates the Cause. It calls race only if
+// the signs do not settle the question.
 func (j *Judge) Returns(s Signs, others Others, race func() Race, now time.Time) bool {
 	c := s.cause()
+	onlyLocalWrites := others == ReadsOnly && c == None
 	switch {
-	case others == Fail || s.Leads || others == ReadsOnly && c == None:
-		// The own member has at least its copy. And no other member passes writes on to it.
+	case others == Fail || s.Leads || onlyLocalWrites:
+		// Remote members are no help here. If they fail, the local member can at least answer from its own data. If the
+		// local member leads, all writes must go to it anyway.
 		j.Stays(now)
 		j.cause = None
 		return true
 	case c == CutOff || c == Full:
-		j.cause, j.passed = c, 0
+		j.cause = c
+		j.passed = 0
 	case s.Leaderless > 0, s.DiskLow > 0 && c == None:
 		j.passed = 0
 	case !race().keepsUp():
-		j.cause, j.passed = Slow, 0
+		j.cause = Slow
+		j.passed = 0
 		j.lagged = now
 	case now.Before(j.until):
 		if now.Sub(j.lagged) >= recoveredAfter {

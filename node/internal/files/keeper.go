@@ -1,5 +1,5 @@
 // Package files replicates a directory to all machines of a cluster. Each node has a Keeper, which
-// compares the keys (package filekeys) with the disk (package store), and fetches what is missing.
+// compares the keys in etcd (package filekeys) with the disk (package store), and fetches what is missing.
 //
 // A version "counts" once it is the cluster's current version, which the key "now" names. The key "next"
 // names a version that is being put. In its key "has", each machine lists the versions that are on its
@@ -10,7 +10,7 @@
 //   - A machine removes a version from its key "has" before it deletes the files. That write requires
 //     that "now" and "next" have not changed since the machine read them.
 //
-// If another machine takes files or may do so, one copy is not enough, even while that machine is down.
+// By default one copy is enough only if no other machine may store files. Machines that are down count too.
 //
 // Until somebody puts files, a Keeper has one idle watch. It writes nothing and holds no lease.
 package files
@@ -35,7 +35,7 @@ import (
 )
 
 const (
-	tryTimeout = 5 * time.Second // timeout of one request to the store
+	tryTimeout = 5 * time.Second // timeout of one request to etcd
 	// idleRenew is how often an idle Keeper reopens its watch. An old watch would get no events if the
 	// cluster was set up again with lower revisions.
 	idleRenew = 5 * time.Minute
@@ -48,8 +48,8 @@ type Config struct {
 	Dir    string
 	LogDir string // a directory on the disk of raft's log
 	Space  int64  // bytes; 0 for no limit, negative if this machine takes no files
-	Rate   int64  // the most bytes per second written to disk while others write to the store; 0 for no limit
-	Client bool   // the node has no port
+	Rate   int64  // the most bytes per second written to disk while programs write to etcd; 0 for no limit
+	Client bool   // the node is a client: it has no port, so no machine can fetch files from it
 	TTL    time.Duration
 	Log    *slog.Logger
 
@@ -70,7 +70,8 @@ type Cluster struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// Nodes returns the RPC addresses of the other nodes that seem to run, by their IDs.
 	Nodes func() map[string]string
-	// Known returns the names of the other members and of the served nodes by their IDs, also if they are down.
+	// Known returns the names of the other nodes by their IDs. It includes nodes that are down, and nodes without an
+	// etcd member.
 	Known func() map[string]string
 }
 
@@ -89,14 +90,14 @@ type Keeper struct {
 	etcd         *clientv3.Client
 	web          inApp
 	needed       chan struct{} // signals that somebody on this machine uses files
-	due          chan struct{} // wakes the loop for another round
+	due          chan struct{} // wakes the loop that compares the keys with the disk
 	moved        chan struct{} // signals that the lease may belong to another cluster
-	taking       chan struct{} // holds one value for each put that copies files
+	taking       chan struct{} // a semaphore that limits how many puts copy files at once
 	busy         *busy
-	doubt        atomic.Bool                // see confirm
-	settled      atomic.Bool                // see Settled
-	refusedSince atomic.Pointer[time.Time]  // see noteWrite
-	uncopied     atomic.Pointer[refusedPut] // see Uncopied
+	doubt        atomic.Bool                // the node has changed clusters, and view may still show the old one; see confirm
+	settled      atomic.Bool                // this machine has caught up with all files once; see Settled
+	refusedSince atomic.Pointer[time.Time]  // since when a full disk has blocked writes to etcd; see noteWrite
+	uncopied     atomic.Pointer[refusedPut] // the last put, if it found no second machine; see Uncopied
 	lease        atomic.Int64               // 0 while there is none
 
 	mu       sync.Mutex
@@ -104,10 +105,10 @@ type Keeper struct {
 	tenure   *tenure
 	view     view
 	attempts map[version]*attempt
-	stuck    map[string]error // by name: why the link could not be changed
+	stuck    map[string]error // by name: why the link to the current version could not be changed
 	puts     map[string]bool  // the IDs (Record.Put) of the puts in progress
 	follows  map[string]int   // the number of watchers, by name
-	takeNone map[string]bool  // the nodes that have said that they take no files, and have had no machine key since
+	takeNone map[string]bool  // the nodes that said that they store no files, until they register as a machine that does
 	stock    stock
 	news     wait.News // signals a change of these fields, or of a link
 }
@@ -115,7 +116,8 @@ type Keeper struct {
 // New returns a Keeper that ends when the context life ends. It does nothing before Start.
 func New(life context.Context, cfg Config) *Keeper { return newKeeper(life, cfg, nil) }
 
-// newKeeper makes the node's own Keeper if own is nil. Otherwise it makes one that shares the disk with own.
+// newKeeper makes the node's own Keeper if own is nil. Otherwise it makes an application's Keeper, which shares the
+// disk with own.
 func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 	k := &Keeper{
 		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), due: make(chan struct{}, 1), moved: make(chan struct{}, 1), view: newView(),
@@ -127,7 +129,8 @@ func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 	k.busy = &busy{revision: cfg.Revision}
 	var beside *store.Store
 	if own != nil {
-		k.busy, beside = own.busy, own.store
+		k.busy = own.busy
+		beside = own.store
 	}
 	k.store = store.New(store.Config{Beside: beside, Dir: cfg.Dir, LogDir: cfg.LogDir, Space: cfg.Space, Rate: cfg.Rate, Busy: k.busy.now, Damaged: k.poke, Look: cfg.Look, Log: cfg.Log})
 	return k
@@ -139,7 +142,7 @@ func (k *Keeper) poke() { wait.Poke(k.due) }
 func (k *Keeper) Moved() {
 	k.settled.Store(false)
 	k.mu.Lock()
-	k.stock.at = 0 // the revisions of another cluster say nothing
+	k.stock.at = 0 // the node may be in another cluster now, whose revisions are not comparable
 	k.mu.Unlock()
 	k.poke()
 	wait.Poke(k.moved)
@@ -156,7 +159,8 @@ func (k *Keeper) serves() bool { return k.takes() && !k.cfg.Client }
 
 // Start begins to keep the files.
 func (k *Keeper) Start(c Cluster) {
-	k.Cluster, k.etcd = c, c.Recipes.Etcd()
+	k.Cluster = c
+	k.etcd = c.Recipes.Etcd()
 	k.RPC = func() string {
 		if addr := c.RPC(); k.app == "" || addr == "" {
 			return addr
@@ -173,13 +177,15 @@ func (k *Keeper) Start(c Cluster) {
 		DisableCompression: true, MaxIdleConns: 30, MaxIdleConnsPerHost: 2, IdleConnTimeout: peerIdle / 2,
 	}
 	close(k.started)
-	if k.takes() || k.app == "" && !k.cfg.Client { // a node without files still tells which machines may be stopped
+	// A node that stores no files still watches the keys, so that it can report which machines are safe to stop.
+	reportsCopies := k.app == "" && !k.cfg.Client
+	if k.takes() || reportsCopies {
 		k.work.Go(k.run)
 	}
 }
 
-// Close ends all transfers and waits for them. Unless ctx has ended, it then tells the others at once
-// that this machine is gone. Close may be called more than once, and on a nil Keeper.
+// Close ends all transfers and waits for them. Unless ctx has ended, it then revokes the Keeper's lease, so that the
+// other machines see at once that this one is gone. Close may be called more than once, and on a nil Keeper.
 func (k *Keeper) Close(ctx context.Context) {
 	if k == nil {
 		return
@@ -195,14 +201,16 @@ func (k *Keeper) Close(ctx context.Context) {
 	if k.web.Transport != nil {
 		k.web.CloseIdleConnections()
 	}
-	if lease := k.lease.Swap(0); lease != 0 && ctx.Err() == nil {
+	lease := k.lease.Swap(0)
+	if lease != 0 && ctx.Err() == nil {
 		ctx, cancel := context.WithTimeout(ctx, time.Second) // if this fails, the lease expires
 		defer cancel()
 		k.etcd.Revoke(ctx, clientv3.LeaseID(lease))
 	}
 }
 
-// enter admits a call. The returned context ends with the Keeper. Close waits until leave is called.
+// enter registers a call in progress, or fails if the Keeper is not running. The returned context ends with the Keeper.
+// Close waits until leave is called.
 func (k *Keeper) enter(ctx context.Context) (_ context.Context, leave func(), err error) {
 	select {
 	case <-k.started:
@@ -238,7 +246,7 @@ func (k *Keeper) run() {
 	}
 }
 
-// awaitUse waits until the store has a key for files, or somebody uses files on this node. A client node
+// awaitUse waits until etcd has a key for files, or somebody uses files on this node. A client node
 // waits only for local use. awaitUse returns false if the Keeper has ended.
 func (k *Keeper) awaitUse() bool {
 	ctx, cancel := context.WithCancel(k.life)
@@ -299,7 +307,7 @@ func (k *Keeper) Current(_ context.Context, name string) (filekeys.Version, erro
 	return r.Version(k.store.Dir(name, r.Sum)), nil
 }
 
-// Watch implements filekeys.Node. A client fetches a name only while somebody watches it.
+// Watch implements filekeys.Node. A client node fetches the files of a name only while somebody watches that name.
 func (k *Keeper) Watch(ctx context.Context, name string, tell func(filekeys.Version)) error {
 	if !k.takes() {
 		return errTakesNone()
@@ -335,7 +343,8 @@ func errTakesNone() error {
 func (k *Keeper) countFollower(name string, by int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.follows[name] += by; k.follows[name] == 0 {
+	k.follows[name] += by
+	if k.follows[name] == 0 {
 		delete(k.follows, name)
 	}
 	k.poke()

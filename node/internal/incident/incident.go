@@ -1,9 +1,10 @@
-// Package incident finds the incidents in the journals of a cluster's machines. It is pure, and stores nothing:
-// an incident is a reading of the events problem, problem_solved, stopped, crashed and started.
+// Package incident groups the events in the journals of a cluster's machines into incidents, one for each fault. It
+// stores nothing: incidents are computed from the events problem, problem_solved, stopped, crashed and started.
 //
-// One fault leaves many traces. A pulled cable gives its machine several problems, each other machine misses it,
-// and it misses all others. So each trace is first given to the machine that has the fault. Then the traces of
-// one machine are joined where they meet in time. What that fault has done to other machines is added last.
+// One fault leaves many traces in the journals. After a cable is pulled, the unplugged machine reports all others as
+// missing, and all others report the unplugged machine. So the package works in three steps. It first attributes each
+// trace to the machine that has the fault. It then merges the traces of one machine that coincide in time. Finally it
+// adds the fault's effects on other machines.
 package incident
 
 import (

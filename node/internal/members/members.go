@@ -1,5 +1,6 @@
-// Package members removes lost nodes, and lets a node leave, join again, or give up its data. It refuses
-// what would harm the cluster, and records the request. The driver of the leader's node changes the list.
+// Package members removes lost nodes, and lets a node leave, join again, or give up its data. It refuses a request that
+// would harm the cluster, and records any other request. The membership loop on the raft leader's node (the driver of
+// package bootstrap) then changes etcd's member list.
 package members
 
 import (

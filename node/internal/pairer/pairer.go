@@ -1,5 +1,6 @@
-// Package pairer pairs a running node with other machines by a code, and unpairs it. Package pairing has the
-// protocol, and package core reads the result, paired.json, at each start.
+// Package pairer pairs and unpairs a running node. In pairing, one machine shows a code, a person enters the code on
+// another machine, and the two machines then share a cluster and its secret. Package pairing has the protocol. The
+// result is saved in paired.json, which package core reads at each start.
 package pairer
 
 import (

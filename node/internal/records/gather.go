@@ -1,8 +1,8 @@
-// Package records gathers what the machines of a cluster know of their past: their journals, and the archive
-// for a vendor. It asks over the cluster RPC, so it needs no majority.
+// Package records collects the event journals of a cluster's machines, and builds the support archive for a vendor. It
+// asks the other nodes directly, over the cluster RPC, so it works without a quorum.
 //
-// Each machine makes its own part of an archive, and allow.go says what may go into it. What must stay
-// at the site therefore never leaves its machine for an archive.
+// Each machine builds its own part of the archive, and includes only what allow.go permits. Confidential data is
+// therefore filtered out before anything leaves the machine.
 package records
 
 import (

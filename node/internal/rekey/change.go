@@ -1,5 +1,5 @@
-// Package rekey changes the secret of paired machines while they run. Package rotate has the rule for the
-// next step.
+// Package rekey changes the cluster secret of paired machines while they run. The change takes several steps: package
+// rotate decides which step is next, and this package carries it out.
 package rekey
 
 import (

@@ -1,8 +1,9 @@
-// Package served lets the members of other nodes serve a node. The node's router then uses a remote connection, a
-// [clientslot.Uplink], instead of a member.
+// Package served sends a node's etcd calls to the etcd members of other nodes, over a [clientslot.Uplink]. Such a node
+// is called "served".
 //
-// That begins when the leader's node says that the cluster needs no further member, and lasts until the
-// node's own member serves. A node with a member is served in the same way while that member is unfit.
+// A node becomes served when the raft leader's node tells it that the cluster has enough members. It stays served until
+// it has a working member of its own. A node that has a member is also served while that member is cut off, lags, or
+// has a full disk.
 package served
 
 import (

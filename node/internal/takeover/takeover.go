@@ -1,5 +1,5 @@
-// Package takeover lets a node go on alone with its data, after the machines that it needs for a majority
-// are lost. Package rules of bootstrap decides whether it may.
+// Package takeover lets a node go on alone with its data, after the machines that it needs for a majority are lost.
+// Package bootstrap/rules decides whether a take-over is allowed.
 package takeover
 
 import (

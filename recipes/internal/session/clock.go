@@ -31,8 +31,9 @@ type look struct {
 	slept time.Duration
 }
 
-// sampling is the largest error of suspended. It reads two clocks by two system calls, and the
-// thread may be descheduled in between. life.margin covers it.
+// sampling is the largest measuring error of Clock.suspended, which returns how long the machine has slept. That
+// function reads two clocks by two system calls, and the thread may be descheduled in between. The safety margin of a
+// lease (life.margin) covers this error.
 const sampling = 10 * time.Millisecond
 
 // current is how long later readings may reuse a look. It is also the largest error of these

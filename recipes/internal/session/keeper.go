@@ -23,7 +23,8 @@ const (
 	unusedFor          = 5 * time.Minute // how long a lease without claims is kept
 )
 
-// Terms are the conditions of a lease. Its times are whole seconds, unless it is marked.
+// Terms are the settings of a lease. TTL and Delay are whole seconds, unless the lease is marked. A mark is a key on
+// the lease that tells the raft leader to end the lease sooner than etcd would.
 type Terms struct {
 	TTL    time.Duration
 	Delay  time.Duration // LockOptions.Delay
@@ -33,8 +34,8 @@ type Terms struct {
 // seconds is the TTL to ask etcd for.
 func (t Terms) seconds() int64 { return int64((t.TTL + t.Delay + time.Second - 1) / time.Second) }
 
-// usable returns how much of etcd's TTL the owner may rely on. The leader ends a marked lease when the mark
-// says so, however long etcd would keep it.
+// usable returns how long the owner may rely on a lease that etcd has granted for that many seconds. The raft leader
+// ends a marked lease by its mark, so the owner gets at most t.TTL even if etcd granted more.
 func (t Terms) usable(seconds int64) time.Duration {
 	granted := time.Duration(seconds)*time.Second - t.Delay
 	if t.Marked {
@@ -43,16 +44,19 @@ func (t Terms) usable(seconds int64) time.Duration {
 	return granted
 }
 
-// A Keeper keeps one live session for its terms: it takes a lease, confirms it by regular quorum checks, and takes
-// another one after a loss. All claims on the same terms share the lease. After five minutes without claims the keeper
-// gives the lease back, and takes one again when somebody asks: a process may use many different TTLs over time.
+// A Keeper keeps one lease with the given Terms alive; a Session is that lease as its owner sees it. The keeper renews
+// the lease by quorum checks (a linearizable read, then a keep-alive), and takes a new lease after a loss.
+//
+// All claims with the same Terms, such as the keys of locks, share the lease. After five minutes without claims the
+// keeper revokes the lease, and takes a new one on demand. Otherwise a process would keep a lease for every TTL that it
+// has ever used.
 type Keeper struct {
 	e *Engine
 	Terms
 
 	probe  chan struct{} // asks for a quorum check now
 	wanted chan struct{} // somebody waits for a session
-	slow   time.Duration // timeout of the next quorum check, judged by the last one; owned by run
+	slow   time.Duration // twice the duration of the last quorum check, or twice its timeout if it failed; owned by run
 
 	answers   answerTimes
 	admission admit.Limiter
@@ -77,7 +81,8 @@ func (k *Keeper) notify() {
 
 func (k *Keeper) publish(s *Session, trouble error) {
 	k.mu.Lock()
-	k.cur, k.trouble = s, trouble
+	k.cur = s
+	k.trouble = trouble
 	k.published++
 	k.mu.Unlock()
 	k.notify()
@@ -91,10 +96,9 @@ func (k *Keeper) Look() (*Session, <-chan struct{}) {
 	return k.cur, k.moved.Next()
 }
 
-// Session waits for a live session. It returns early if ctx ends, or if the server says that it
-// has no space for a lease, or that the user may not have one. The first refusal after this call
-// may answer an older request, so only the second refusal counts. Other changes, such as that of
-// the session's state, are not counted.
+// Session waits for a live session. It returns an error if ctx ends, or if the server refuses a lease for lack of space
+// or permission. The keeper's next result may belong to a request from before this call. So Session reports a refusal
+// only from the second result on.
 func (k *Keeper) Session(ctx context.Context) (*Session, error) { return k.session(ctx, false) }
 
 // SessionUnlessBusy is like Session, but also returns if the server is too busy for a lease.
@@ -103,15 +107,19 @@ func (k *Keeper) SessionUnlessBusy(ctx context.Context) (*Session, error) {
 }
 
 func (k *Keeper) session(ctx context.Context, unlessBusy bool) (live *Session, err error) {
-	fresh := 0
+	fresh := 0 // the value of k.published from which a refusal is newer than this call
 	err = wait.Until(ctx, func() (bool, <-chan struct{}, error) {
 		k.mu.Lock()
-		s, trouble, told, moved := k.cur, k.trouble, k.published, k.moved.Next()
+		s := k.cur
+		trouble := k.trouble
+		told := k.published
+		moved := k.moved.Next()
 		k.mu.Unlock()
 		if fresh == 0 {
 			fresh = told + 2
 		}
-		if told < fresh || !unlessBusy && Busy(trouble) {
+		waitsOutOverload := !unlessBusy && Busy(trouble)
+		if told < fresh || waitsOutOverload {
 			trouble = nil
 		}
 		if s != nil && s.IsLive() {
@@ -124,7 +132,7 @@ func (k *Keeper) session(ctx context.Context, unlessBusy bool) (live *Session, e
 	return live, err
 }
 
-// Hurry asks for a quorum check now. Callers have a hint that the lease is gone.
+// Hurry asks for a quorum check now. Call it when there is a sign that the lease may be gone.
 func (k *Keeper) Hurry() { wait.Poke(k.probe) }
 
 // NoteBusy reports whether the server refused a request as too busy, and remembers that.
@@ -137,9 +145,9 @@ func (k *Keeper) NoteBusy(err error) bool {
 	return true
 }
 
-// WasBusy reports whether the server was too busy for a lease or a claim after the instant since. A call that got no
-// answer in that time met an overloaded cluster, not one without a majority. The time of one earlier try counts too,
-// because a call may wait for a try that the keeper had already begun.
+// WasBusy reports whether the server has refused a lease or a claim as too busy since the given instant. A call that
+// times out uses WasBusy to tell overload from a lost quorum. Refusals up to TryTimeout earlier count too, because the
+// call may have waited for a request that the keeper had already sent.
 func (k *Keeper) WasBusy(since Instant) bool {
 	at := k.refused.Load()
 	return at != nil && *at >= since-Instant(TryTimeout)
@@ -163,7 +171,7 @@ func (k *Keeper) run(ctx context.Context) {
 				busy++
 			}
 			if !NoSpace(err) && (!Busy(err) || busy < BusyTries) {
-				err = nil // the cause is unknown, or passes soon: a learner takes no requests yet
+				err = nil // do not fail the waiting callers: the error may pass soon, as when the member is still a learner
 			}
 			k.publish(nil, err)
 			wait.Pause(ctx, try)
@@ -175,18 +183,19 @@ func (k *Keeper) run(ctx context.Context) {
 		default:
 		}
 		k.publish(s, nil)
-		if k.e.rests() != nil { // Rest was called during the grant
+		if k.e.rests() != nil { // Engine.Rest, which ends all sessions, was called during the grant
 			s.End(ErrResting)
 		}
 		k.keep(ctx, s)
 		if ctx.Err() != nil {
-			if s.End(ErrClosed); errors.Is(s.why, ErrClosed) {
+			s.End(ErrClosed)
+			if errors.Is(s.why, ErrClosed) {
 				return // Close decides what happens to the lease
 			}
 		}
 		k.publish(nil, nil)
 		if errors.Is(s.why, errUnused) {
-			k.e.Go(func() { k.e.giveBack(s.ID) }) // at once, even with a delay: no key uses the lease
+			k.e.Go(func() { k.e.giveBack(s.ID) }) // no key uses the lease, so there is no need to wait for Terms.Delay
 			select {
 			case <-k.wanted:
 			case <-ctx.Done():
@@ -203,22 +212,24 @@ func (k *Keeper) run(ctx context.Context) {
 	}
 }
 
-// waits returns the timeout for the given try of a repeatable request. A request can get lost with the raft leader or
-// the connection that carried it, and nobody reports that. So the first tries are short: otherwise one outage could
-// swallow the request, and the next outage its retry.
+// waits returns the timeout for the given try of an idempotent request, counting from 1. A request can be lost silently
+// when the raft leader or a connection fails. So the first timeouts are short, and the retry goes out soon after the
+// cluster is back.
 func waits(try int) time.Duration { return min(QuorumCheckTimeout<<min(try-1, 3), TryTimeout) }
 
-// grant takes a lease. The grant counts as a quorum check at the time of sending, since a majority agreed to the lease
-// after that. If an earlier try still creates a lease, that one has no keys and expires by itself.
+// grant takes a new lease. A majority commits the grant after it is sent, so the session's deadline can safely count
+// from the time of sending. If an earlier try that timed out also creates a lease, that lease has no keys and expires
+// by itself.
 func (k *Keeper) grant(ctx context.Context, timeout time.Duration) (*Session, error) {
 	tctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	sent, before := k.e.Clock.Now(), k.e.source.Load()
+	sent := k.e.Clock.Now()
+	before := k.e.source.Load()
 	r, err := k.e.Etcd.Grant(space.Reserve(tctx), k.seconds())
 	if err != nil {
 		return nil, fmt.Errorf("grant a lease: %w", err)
 	}
-	k.e.asking()(nil) // a majority has agreed to the lease
+	k.e.asking()(nil) // record that a majority has answered
 	k.e.heard(before, r.ResponseHeader)
 	k.answered(sent)
 	k.e.remember(r.ID, k.Delay) // before any key can be put under it
@@ -249,7 +260,10 @@ func (k *Keeper) keep(ctx context.Context, s *Session) {
 		case <-ctx.Done():
 		}
 		t.Stop()
-		if ctx.Err() != nil || !s.check() || s.endUnused(k.e.Clock.Now()-Instant(unusedFor)) {
+		if ctx.Err() != nil || !s.check() {
+			return
+		}
+		if s.endUnused(k.e.Clock.Now() - Instant(unusedFor)) {
 			return
 		}
 		if !due {
@@ -259,7 +273,7 @@ func (k *Keeper) keep(ctx context.Context, s *Session) {
 		switch {
 		case Denied(err):
 			k.publish(s, err)
-		case k.trouble != nil: // only this goroutine writes it
+		case k.trouble != nil: // safe without mu: only this goroutine writes k.trouble
 			k.publish(s, nil)
 		}
 		if err != nil && ctx.Err() == nil {
@@ -269,9 +283,9 @@ func (k *Keeper) keep(ctx context.Context, s *Session) {
 	}
 }
 
-// checkTimeout is the timeout of each request of a quorum check. It is short, since a request can get lost with the
-// raft leader. It grows where every answer is slow, or no check would ever succeed. It always leaves time for another
-// try before the deadline.
+// checkTimeout returns the timeout of each request of a quorum check; left is the time until the session's deadline.
+// The timeout is normally short, so that a lost request is retried soon. It grows when answers are slow, because
+// otherwise no check would ever succeed. It grows to at most a third of left, to leave time for another try.
 func (k *Keeper) checkTimeout(left time.Duration) time.Duration {
 	return max(min(QuorumCheckTimeout, k.TTL/2), min(k.slow, left/3, TryTimeout))
 }

@@ -14,14 +14,16 @@ const (
 	lost                 // the server may have ended the lease; this is final
 )
 
-// minMargin is the least time between the deadline here and the earliest end of the lease on
-// the server, for a TTL of 2 s or more. A shorter TTL has an eighth.
+// minMargin is how long, at least, the owner gives up a lease before the server may end it. For a TTL below 2 s, the
+// margin is an eighth of the TTL instead.
 const minMargin = 250 * time.Millisecond
 
-// A quorumCheck is a linearizable read followed by a keep-alive. The keep-alive alone is not enough: a raft leader that
-// was paused and replaced still accepts renewals. The read went through a majority after sent. If the keep-alive was
-// answered in the read's term or a later one, its leader had not been replaced before sent. And every leader elected
-// since gives all leases their whole TTL again.
+// A quorumCheck renews a lease: it is a linearizable read followed by a keep-alive. The keep-alive alone is not enough,
+// because a raft leader that was paused and replaced still accepts renewals.
+//
+// The read goes through a majority, so it shows which raft term was current after the check began. If the keep-alive is
+// answered in that term or a later one, the leader that answered had not been replaced when the check began. Any later
+// leader gives all leases their whole TTL again. So the lease lasts at least until sent + ttl.
 type quorumCheck struct {
 	sent               Instant // before the read was sent
 	ttl                time.Duration
@@ -33,7 +35,7 @@ type quorumCheck struct {
 type life struct {
 	ttl      time.Duration // as granted by the server, without delay
 	delay    time.Duration // how much longer the server keeps the lease
-	brisk    bool          // it is marked (see Terms), and something is held under it
+	brisk    bool          // renew more often: the lease has a short, marked TTL (see Terms), and a lock is held under it
 	sent     Instant       // when the newest valid quorum check was sent
 	failures int           // failed quorum checks since then
 	failedAt Instant       // when the last of them failed
@@ -44,7 +46,7 @@ type life struct {
 // timers, and clocks whose rates differ by less than a tenth.
 func (l life) margin() time.Duration { return max(l.ttl/10, min(minMargin, l.ttl/8)) }
 
-// until is the deadline of all claims under the lease.
+// until returns the deadline: the time at which the owner must treat everything held under the lease as lost.
 func (l life) until() Instant { return l.sent + Instant(l.ttl-l.margin()) }
 
 // expires is when the server may end the lease at the earliest, counted from the sending of the quorum check.
@@ -60,7 +62,7 @@ func (l life) state(now Instant) state {
 	return live
 }
 
-// confirmed records a quorum check that was answered at now. The error says why it does not count.
+// confirmed records a quorum check that was answered at now. It returns an error if the check does not count.
 func (l *life) confirmed(now Instant, p quorumCheck) error {
 	if l.state(now) == lost {
 		l.over = true
@@ -71,7 +73,9 @@ func (l *life) confirmed(now Instant, p quorumCheck) error {
 		return fmt.Errorf("the keep-alive was answered in raft term %d, before term %d of the read", p.keepTerm, p.readTerm)
 	}
 	if p.sent > l.sent {
-		l.sent, l.ttl, l.failures = p.sent, p.ttl, 0
+		l.sent = p.sent
+		l.ttl = p.ttl
+		l.failures = 0
 	}
 	return nil
 }
@@ -88,9 +92,9 @@ func (l *life) failed(now Instant) {
 // ended notes that the lease is gone on the server.
 func (l *life) ended() { l.over = true }
 
-// period is the time between two quorum checks when all goes well. A marked TTL is chosen close to the length of an
-// election, so more of it must be left when one begins. That applies only to holders: a waiter only loses its position,
-// and checks are costly.
+// period is the time between two quorum checks when all goes well. A marked lease has a TTL that is little longer than
+// a raft election. Its holder renews it more often, so that enough of the TTL is left when an election begins. A waiter
+// does not, because checks are costly and a waiter can lose only its place in the queue.
 func (l life) period() time.Duration {
 	if l.brisk {
 		return l.ttl / 5

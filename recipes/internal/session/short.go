@@ -50,16 +50,18 @@ func (k *Keeper) answered(sent Instant) {
 	if !k.Marked {
 		return
 	}
-	took, a := time.Duration(k.e.Clock.Now()-sent), &k.answers
+	took := time.Duration(k.e.Clock.Now() - sent)
+	a := &k.answers
 	a.mu.Lock()
-	took, a.last = min(took, a.last), took
-	enough := ttlForAnswers(took)
+	fasterOfTwo := min(took, a.last)
+	a.last = took
+	enough := ttlForAnswers(fasterOfTwo)
 	news := enough > max(k.TTL, a.advised)
 	a.advised = max(a.advised, enough)
 	a.mu.Unlock()
 	if news {
 		k.e.TooShort(fmt.Sprintf("a TTL of %v may be lost while all machines run: answers take %v, because the disks are slow or the machines are busy; give a TTL of %v or more",
-			k.TTL, took.Round(time.Millisecond), enough))
+			k.TTL, fasterOfTwo.Round(time.Millisecond), enough))
 	}
 }
 

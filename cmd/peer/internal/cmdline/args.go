@@ -73,7 +73,7 @@ func Parse(root Level, args []string) (Line, error) {
 		word := rest[0]
 		rest = rest[1:]
 		at := r.Last()
-		group := len(at.Commands) > 0 && !(shapeOf(at.Takes).cmd && r.isName(word, rest))
+		group := len(at.Commands) > 0 && !(shapeOf(at.Takes).cmd && r.isName(word, rest)) // word stands where a subcommand is expected
 		switch {
 		case word == "--" && group && !at.ours:
 			return Line{Argv: args, Foreign: true}, nil
@@ -86,13 +86,15 @@ func Parse(root Level, args []string) (Line, error) {
 			rest = r.flag(word, rest)
 		case group:
 			c := at.command(word)
+			libraryHelps := at.helps && (word == "help" || word == "h")
 			switch {
 			case c != nil:
 				r.Path = append(r.Path, CommandLevel(c))
-			case !at.ours && (at.acts || at.helps && (word == "help" || word == "h")):
+			case !at.ours && (at.acts || libraryHelps):
 				return Line{Argv: args, Foreign: true}, nil
 			case word == "help" && r.err == nil:
-				r.Help, r.asked = true, true
+				r.Help = true
+				r.asked = true
 			case r.stray() != "": // for dev --node 3, report the unknown flag, not an unknown command 3
 				r.fail(unknownFlag(r.Path, r.stray()))
 				rest = nil
@@ -114,8 +116,9 @@ func Parse(root Level, args []string) (Line, error) {
 // that take both NAME -- CMD and subcommands, such as lock.
 func (r *reader) isName(word string, rest []string) bool {
 	i := slices.Index(rest, "--")
-	cmd := i >= 0 && (i+1 == len(rest) || !IsFlag(rest[i+1]))
-	return word == "--" || cmd || len(r.Operands) > 0 || r.Last().command(word) == nil
+	cmdFollows := i >= 0 && (i+1 == len(rest) || !IsFlag(rest[i+1]))
+	mayBeSubcommand := len(r.Operands) == 0 && r.Last().command(word) != nil
+	return word == "--" || cmdFollows || !mayBeSubcommand
 }
 
 // stray returns the first given flag that is unknown to all commands read so far and to their
@@ -154,8 +157,10 @@ func (r *reader) flag(word string, rest []string) []string {
 	if f == nil {
 		f = r.Last().below(g.name)
 	}
+	namedHelp := g.name == "h" || g.name == "help"
+	definedByCommand := f != nil && f != cli.HelpFlag
 	switch {
-	case (f == nil || f == cli.HelpFlag) && (g.name == "h" || g.name == "help") && !g.has:
+	case namedHelp && !definedByCommand && !g.has:
 		r.Help = true
 		return rest
 	case f == nil || !TakesValue(f): // unknown flags are reported later by finish, which knows the whole command
@@ -168,7 +173,9 @@ func (r *reader) flag(word string, rest []string) []string {
 		r.fail(g.word+" needs a value", "a value that begins with - is written "+g.word+"="+rest[0])
 		return rest
 	default:
-		g.takes, g.has, g.value = true, true, rest[0]
+		g.takes = true
+		g.has = true
+		g.value = rest[0]
 		rest = rest[1:]
 	}
 	r.flags = append(r.flags, g)

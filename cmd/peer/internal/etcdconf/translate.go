@@ -328,7 +328,17 @@ func (t *translation) port(app string) {
 	if len(all) == 0 {
 		all = []endpoint{{host: "localhost", port: 2379}}
 	}
-	rank := func(e endpoint) int { return map[bool]int{false: 2}[e.loopback()] + map[bool]int{true: 1}[e.tls] }
+	// Prefer an endpoint on the network to one on loopback, and then one with TLS to one without.
+	rank := func(e endpoint) int {
+		points := 0
+		if !e.loopback() {
+			points += 2
+		}
+		if e.tls {
+			points++
+		}
+		return points
+	}
 	main := slices.MaxFunc(all, func(a, b endpoint) int { return rank(a) - rank(b) })
 	listen := main.host
 	for _, e := range all {
