@@ -3,7 +3,9 @@ package embed_test
 import (
 	"context"
 	"errors"
+	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -50,6 +52,43 @@ func TestDeadlinesWhileTheDiskHangs(t *testing.T) {
 	ends("Grant", func(ctx context.Context) (any, error) { return c.Grant(ctx, 600) })
 	resume()
 	eventually(t, "the stuck calls end", func() bool { return !m.HeldUp() })
+}
+
+// A write that gives up during a rewrite is not sent later.
+func TestDeadlinesDuringRewrite(t *testing.T) {
+	cfg := fast(t)
+	m := startReady(t, cfg)
+	c := m.Client()
+	resume := sync.OnceValue(m.Server().Backend().Snapshot().Close) // a rewrite waits for this reader
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	defer resume()
+	calls.Go(func() { m.Server().Defragment() })
+	eventually(t, "the file is rewritten", func() bool {
+		temp, _ := filepath.Glob(filepath.Join(cfg.Dir, "member", "snap", "db.tmp.*"))
+		return len(temp) > 0
+	})
+	for name, call := range map[string]func(context.Context) (any, error){
+		"Put":   func(ctx context.Context) (any, error) { return c.Put(ctx, "k", "v") },
+		"Txn":   func(ctx context.Context) (any, error) { return c.Txn(ctx).Then(clientv3.OpPut("k", "v")).Commit() },
+		"Grant": func(ctx context.Context) (any, error) { return c.Grant(ctx, 600) },
+	} {
+		returned := make(chan struct{})
+		calls.Go(func() {
+			defer close(returned)
+			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+			defer cancel()
+			if _, err := call(ctx); !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, rpctypes.ErrTooManyRequests) {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
+		waitFor(t, name, returned)
+	}
+	resume()
+	eventually(t, "writes go on", func() bool { _, err := c.Put(t.Context(), "later", ""); return err == nil })
+	if r, err := c.Get(t.Context(), "k"); err != nil || r.Count != 0 {
+		t.Errorf("after the rewrite: %v, %v", r, err)
+	}
 }
 
 // An empty end of a range means one key, as it does on the network.

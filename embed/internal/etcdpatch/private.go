@@ -104,7 +104,34 @@ func Read(srv *etcdserver.EtcdServer) (p Private, missing []string) {
 	lacks("EtcdServer.r.storage.w.fp, the filePipeline of a *wal.WAL", p.Segments == nil)
 	lacks("batchTxBuffered.pendingDeleteOperations, an int", PendingDeletes(srv.Backend()) == nil)
 	lacks("backend.txPostLockInsideApplyHook, a func()", applyHook(srv.Backend()) == nil)
+	lacks("EtcdServer.be, a backend.Backend under the sync.RWMutex bemu", DatabaseOf(srv) == nil)
 	return p, missing
+}
+
+// Database is where a server keeps its database. etcd locks that place for a whole rewrite of the file, and while it
+// loads a copy from the leader.
+type Database struct {
+	mu *sync.RWMutex
+	be *backend.Backend
+}
+
+// DatabaseOf returns nil if this version of etcd keeps its database elsewhere.
+func DatabaseOf(srv *etcdserver.EtcdServer) *Database {
+	server := reflect.ValueOf(srv).Elem()
+	d := &Database{fieldOf[sync.RWMutex](server, "bemu"), fieldOf[backend.Backend](server, "be")}
+	if d.mu == nil || d.be == nil {
+		return nil
+	}
+	return d
+}
+
+// Try is like the server's Backend, but returns nil where Backend would wait.
+func (d *Database) Try() backend.Backend {
+	if !d.mu.TryRLock() {
+		return nil
+	}
+	defer d.mu.RUnlock()
+	return *d.be
 }
 
 // syncOf returns a function that syncs the log of etcd's storage, or nil. The storage's own Sync must not run beside

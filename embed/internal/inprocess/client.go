@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
+	"github.com/quorate/quorate/embed/internal/etcdpatch"
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -86,6 +87,7 @@ type Server struct {
 // NewServer builds what all in-process clients of a member share.
 func NewServer(c ServerConfig) *Server {
 	kv, g := v3rpc.NewKVServer(c.Etcd), c.Gates
+	g.Quota.database.Store(etcdpatch.DatabaseOf(c.Etcd))
 	workers := g.Workers
 	if c.Virtual { // no disk hangs in virtual time, and a seam must be able to hold its caller
 		workers = nil
