@@ -4,6 +4,6 @@ const findsStrays = true
 
 // lives is false for a process that only waits for its parent.
 func lives(pid int) bool {
-	f := stat(pid)
+	f := new(scan).stat(pid)
 	return len(f) > 0 && f[0][0] != 'Z'
 }

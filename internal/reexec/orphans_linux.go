@@ -10,8 +10,9 @@ import (
 // this process started itself is waited for at once, so it is not seen twice.
 func reapOrphans(before map[int]bool) (dead map[int]bool) {
 	dead = map[int]bool{}
-	for pid := range processes() {
-		f := stat(pid)
+	look := new(scan)
+	for _, pid := range look.processes() {
+		f := look.stat(pid)
 		if len(f) < 2 || f[0][0] != 'Z' || string(f[1]) != strconv.Itoa(os.Getpid()) {
 			continue
 		}

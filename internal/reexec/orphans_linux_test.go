@@ -38,11 +38,11 @@ func first() int {
 		return 1
 	}
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if stat(orphan) == nil {
+		if new(scan).stat(orphan) == nil {
 			return 0
 		}
 	}
-	fmt.Println("the orphan is still there, in state", string(stat(orphan)[0]))
+	fmt.Println("the orphan is still there, in state", string(new(scan).stat(orphan)[0]))
 	return 1
 }
 

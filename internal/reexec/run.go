@@ -37,6 +37,11 @@ func NewRun(env []string) (Run, []string) {
 	return r, append(slices.Clip(env), markVariable+"="+marks)
 }
 
+// A scan is one search among the processes of the machine.
+type scan struct {
+	incomplete bool // it has lacked descriptors or memory, so it may have missed a process
+}
+
 // Signal sends s to the group, and on Linux to the processes that left it.
 func (r *Run) Signal(s syscall.Signal) {
 	r.SignalGroup(s)
@@ -49,7 +54,8 @@ func (r *Run) SignalStrays(s syscall.Signal) { r.signal(s, r.Session) }
 // signal sends only KILL to the processes of a run within this one. The inner run's wrapper
 // forwards other signals itself, and many programs exit at once on a second TERM.
 func (r *Run) signal(s syscall.Signal, session int) {
-	all, _ := r.strays(processes(), session, s != syscall.SIGKILL) // callers repeat KILL until the run is over
+	look := new(scan)
+	all, _ := r.strays(look, look.processes(), session, s != syscall.SIGKILL) // callers repeat KILL until the run is over
 	for _, p := range all {
 		p.Signal(s)
 		p.Release()
@@ -64,6 +70,7 @@ func (r *Run) SignalGroup(s syscall.Signal) {
 }
 
 // Over reports whether no living process is left, neither in the group nor, on Linux, outside it.
+// It returns false while this process lacks the descriptors to find out.
 func (r *Run) Over() bool { return r.groupOver() && r.none(anySession) }
 
 // SessionOver is like Over, but ignores processes with their own session, such as daemons.
@@ -72,15 +79,16 @@ func (r *Run) SessionOver() bool { return r.groupOver() && r.none(r.Session) }
 // none reports whether there is no stray. If it finds none, nothing is left to kill, so it has time to wait
 // for the processes that are in the middle of exec. It waits for about a second at most.
 func (r *Run) none(session int) bool {
-	all, unsure := r.strays(processes(), session, false)
+	look := new(scan)
+	all, unsure := r.strays(look, look.processes(), session, false)
 	for try := 0; len(all) == 0 && len(unsure) > 0 && try < 1000; try++ {
 		time.Sleep(time.Millisecond)
-		all, unsure = r.strays(slices.Values(unsure), session, false)
+		all, unsure = r.strays(look, unsure, session, false)
 	}
 	for _, p := range all {
 		p.Release()
 	}
-	return len(all) == 0
+	return len(all) == 0 && !look.incomplete
 }
 
 // groupOver reports whether no living process is left in the group. One that may not be signalled,

@@ -2,7 +2,7 @@ package reexec
 
 import (
 	"bytes"
-	"iter"
+	"errors"
 	"os"
 	"slices"
 	"strconv"
@@ -18,15 +18,15 @@ import (
 //
 // unsure are the processes, of any run or of none, that are in the middle of exec and show no
 // environment. strays does not wait for them, since a KILL may be due.
-func (r *Run) strays(among iter.Seq[int], session int, own bool) (all []*os.Process, unsure []int) {
+func (r *Run) strays(look *scan, among []int, session int, own bool) (all []*os.Process, unsure []int) {
 	if r.Mark == "" {
 		return nil, nil
 	}
-	for pid := range among {
-		if pid == os.Getpid() || session != anySession && !inSession(pid, session) {
+	for _, pid := range among {
+		if pid == os.Getpid() || session != anySession && !look.inSession(pid, session) {
 			continue
 		}
-		marked, known := r.marked(pid, own)
+		marked, known := r.marked(look, pid, own)
 		if !known {
 			unsure = append(unsure, pid)
 		}
@@ -37,8 +37,8 @@ func (r *Run) strays(among iter.Seq[int], session int, own bool) (all []*os.Proc
 		if err != nil {
 			continue
 		}
-		f := stat(pid)
-		if marked, known = r.marked(pid, own); marked && len(f) > 2 && string(f[2]) != strconv.Itoa(r.Group) {
+		f := look.stat(pid)
+		if marked, known = r.marked(look, pid, own); marked && len(f) > 2 && string(f[2]) != strconv.Itoa(r.Group) {
 			all = append(all, p)
 			continue
 		}
@@ -49,18 +49,19 @@ func (r *Run) strays(among iter.Seq[int], session int, own bool) (all []*os.Proc
 	return all, unsure
 }
 
-func inSession(pid, session int) bool {
-	f := stat(pid)
+func (look *scan) inSession(pid, session int) bool {
+	f := look.stat(pid)
 	return len(f) > 3 && string(f[3]) == strconv.Itoa(session)
 }
 
-func (r *Run) marked(pid int, own bool) (marked, known bool) {
+func (r *Run) marked(look *scan, pid int, own bool) (marked, known bool) {
 	env, err := readAtOnce("/proc/" + strconv.Itoa(pid) + "/environ")
 	if err != nil {
-		return false, true // it has ended, or is another user's
+		look.note(err)
+		return false, true
 	}
 	if len(env) == 0 {
-		return false, lacksEnvironment(pid)
+		return false, look.lacksEnvironment(pid)
 	}
 	for v := range bytes.SplitSeq(env, []byte{0}) {
 		if marks, ok := strings.CutPrefix(string(v), markVariable+"="); ok {
@@ -73,9 +74,9 @@ func (r *Run) marked(pid int, own bool) (marked, known bool) {
 
 // lacksEnvironment reports whether a process that has shown no environment really has none. Zombies and
 // the kernel's threads have no memory. exec enters the address of the code last.
-func lacksEnvironment(pid int) bool {
+func (look *scan) lacksEnvironment(pid int) bool {
 	const memory, code, envStart, envEnd = 20, 23, 47, 48
-	f := stat(pid)
+	f := look.stat(pid)
 	return len(f) <= envEnd || string(f[memory]) == "0" || string(f[code]) != "0" && bytes.Equal(f[envStart], f[envEnd])
 }
 
@@ -98,8 +99,9 @@ func readAtOnce(path string) ([]byte, error) {
 // parent to reap them. In a container without an init they may wait for ever.
 func onlyZombies(group int) bool {
 	seen := false
-	for pid := range processes() {
-		f := stat(pid)
+	look := new(scan)
+	for _, pid := range look.processes() {
+		f := look.stat(pid)
 		if len(f) < 18 || string(f[2]) != strconv.Itoa(group) {
 			continue
 		}
@@ -109,34 +111,40 @@ func onlyZombies(group int) bool {
 		}
 		seen = true
 	}
-	return seen
+	return seen && !look.incomplete
 }
 
 // processes returns the IDs of all processes.
-func processes() iter.Seq[int] {
-	return func(yield func(int) bool) {
-		dir, err := os.Open("/proc")
-		if err != nil {
-			return
+func (look *scan) processes() (pids []int) {
+	dir, err := os.Open("/proc")
+	if err != nil {
+		look.note(err)
+		return nil
+	}
+	defer dir.Close()
+	names, err := dir.Readdirnames(-1)
+	look.note(err)
+	for _, name := range names {
+		if pid, err := strconv.Atoi(name); err == nil {
+			pids = append(pids, pid)
 		}
-		defer dir.Close()
-		names, err := dir.Readdirnames(-1)
-		if err != nil {
-			return
-		}
-		for _, name := range names {
-			if pid, err := strconv.Atoi(name); err == nil && !yield(pid) {
-				return
-			}
-		}
+	}
+	return pids
+}
+
+// note takes the error of a read in /proc. Most errors mean that a process has ended, or is another user's.
+func (look *scan) note(err error) {
+	if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM) {
+		look.incomplete = true
 	}
 }
 
 // stat returns the fields of /proc/PID/stat after the name: state, parent, group, session, …
-func stat(pid int) [][]byte {
+func (look *scan) stat(pid int) [][]byte {
 	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
-		return nil // it has ended meanwhile
+		look.note(err)
+		return nil
 	}
 	return bytes.Fields(text[bytes.LastIndexByte(text, ')')+1:]) // the name may hold anything, parentheses too
 }

@@ -24,7 +24,7 @@ func TestSignalsOfTheOuterRun(t *testing.T) {
 	}
 	wrapper, command := start(env), start(both)
 	for _, cmd := range []*exec.Cmd{wrapper, command} { // in the middle of exec it would miss the signal
-		for _, known := outer.marked(cmd.Process.Pid, false); !known; _, known = outer.marked(cmd.Process.Pid, false) {
+		for _, known := outer.marked(new(scan), cmd.Process.Pid, false); !known; _, known = outer.marked(new(scan), cmd.Process.Pid, false) {
 			time.Sleep(time.Millisecond)
 		}
 	}
@@ -59,5 +59,28 @@ func TestStrayThatChangesItsProgram(t *testing.T) {
 			t.Fatal("a run is over while its process lives")
 		}
 		time.Sleep(50 * time.Microsecond) // on one processor, the shell goes on only now
+	}
+}
+
+// A process that can open no file sees no other process. It must not give its lock back for that.
+func TestStrayWithoutDescriptors(t *testing.T) {
+	run, env := NewRun(os.Environ())
+	cmd := exec.Command("sleep", "600")
+	cmd.Env = env
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer cmd.Wait()
+	defer cmd.Process.Kill()
+	var limit syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+		t.Fatal(err)
+	}
+	defer syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Max: limit.Max}); err != nil {
+		t.Fatal(err)
+	}
+	if run.Over() {
+		t.Error("a run is over while its process lives")
 	}
 }
