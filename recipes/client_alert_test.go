@@ -128,6 +128,37 @@ func TestAlertOfStandingQueue(t *testing.T) {
 	}
 }
 
+// The first process learns the pace. It is stopped, the second one dies, and each hangs at the same item.
+func TestStandingQueueAfterRestart(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		jobs := make([]time.Duration, 20)
+		jobs[0] = 9 * time.Second
+		q := recipes.NewQueue[time.Duration](w.any, "readings")
+		must(q.EnqueueAll(w.ctx, jobs))
+		must(q.EnqueueAll(w.ctx, []time.Duration{time.Hour, time.Hour, time.Hour}, recipes.ItemOptions{Delay: 10 * time.Second}))
+		run := func(dies bool) {
+			m := new(observe.Meter)
+			c, f := w.process(recipes.Options{Meter: m})
+			ctx, cancel := context.WithCancel(w.ctx)
+			var consumer sync.WaitGroup
+			defer consumer.Wait()
+			defer cancel()
+			consumer.Go(func() {
+				recipes.NewQueue[time.Duration](c, "readings").Consume(ctx, 1, func(ctx context.Context, d *recipes.Delivery[time.Duration]) error {
+					wait.Sleep(ctx, d.Value)
+					return ctx.Err()
+				})
+			})
+			alertsAfter(t, m, 85*time.Second, "before ten times the longest job", "")
+			alertsAfter(t, m, 25*time.Second, "after that", "queue-stands")
+			f.set(func(f *faults) { f.cut = dies })
+		}
+		run(false)
+		run(true)
+		run(false)
+	})
+}
+
 func TestAlertOfFlappingLeader(t *testing.T) {
 	for _, result := range []error{nil, errors.New("the port is taken")} {
 		virtually(t, func(t *testing.T, w *world) {

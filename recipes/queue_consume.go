@@ -144,7 +144,7 @@ func (k *consumer) fit(ctx context.Context, t *delivery) bool {
 		k.carryOut(t, backlog.Verdict{Fate: backlog.Back, Uncounted: true}, nil)
 		return false
 	}
-	if k.of.opt.MaxAttempts > 0 && t.state.Attempt > k.of.opt.MaxAttempts {
+	if t.exhausted() {
 		why := t.state.Why
 		if why == "" {
 			why = "its consumer was gone before it was settled"

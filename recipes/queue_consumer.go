@@ -249,6 +249,7 @@ func (k *consumer) askFor(it *backlog.Item) ask {
 	was, _, _ := it.Read()
 	s := backlog.State{Version: backlog.Version, Owner: k.share.ID, Attempt: was.Attempt + 1, Taken: time.Now().UnixMilli(), Slot: was.Slot, Why: was.Why}
 	s.Deaths = it.Deaths()
+	s.Patience = k.q.backlog.Progress.Record()
 	after, rested := k.of.allDone(it.After()), []byte(nil)
 	if after != nil {
 		s.Why, rested = "", backlog.Restated(it.Value, was.Rested())

@@ -51,8 +51,12 @@ type delivery struct {
 
 func newDelivery(k *consumer, it *backlog.Item) *delivery {
 	s, l, payload := it.Read()
-	return &delivery{k: k, id: it.ID, mod: it.Mod, value: it.Value, state: s, label: l, payload: payload,
+	t := &delivery{k: k, id: it.ID, mod: it.Mod, value: it.Value, state: s, label: l, payload: payload,
 		work: observe.Work{ID: it.ID, Attempt: s.Attempt, Fence: it.Mod}}
+	if t.exhausted() {
+		t.work.Attempt-- // as in its dead letter
+	}
+	return t
 }
 
 // guard is the condition that the delivery is not over.
@@ -96,6 +100,12 @@ func (t *delivery) Over() {
 	t.gone, t.ends = true, nil
 }
 
+// exhausted reports whether the item had used up its attempts before this delivery.
+func (t *delivery) exhausted() bool {
+	most := t.k.of.opt.MaxAttempts
+	return most > 0 && t.state.Attempt > most
+}
+
 // ops returns the operations that carry out a verdict.
 func (t *delivery) ops(v backlog.Verdict) []clientv3.Op {
 	s := backlog.State{Version: backlog.Version, Attempt: t.state.Attempt, Why: v.Why}
@@ -105,11 +115,15 @@ func (t *delivery) ops(v backlog.Verdict) []clientv3.Op {
 	if v.Fate == backlog.Back {
 		s.Slot = t.state.Slot
 		s.Deaths = t.state.Deaths
+		s.Patience = t.state.Patience
 		s.Lasting(v.Delay)
 		return []clientv3.Op{clientv3.OpPut(t.k.of.itemKey(t.id), backlog.WithState(t.value, s))}
 	}
 	if v.Fate == backlog.Done {
 		return t.k.of.deletion(t.id, t.state, t.label)
+	}
+	if t.exhausted() {
+		s.Attempt-- // it was taken only to be moved to the dead letters
 	}
 	s.At = time.Now().UnixMilli()
 	l := t.label

@@ -36,8 +36,12 @@ func TestPoisonTakesNoNeighbours(t *testing.T) {
 			})
 			cancel()
 		}
-		if dead := must(q.DeadLetters(w.ctx, 20)); deaths != 3 || len(dead) != 1 || dead[0].Value != 3 {
-			t.Errorf("after %d deaths the dead letters are %+v", deaths, dead)
+		dead := must(q.DeadLetters(w.ctx, 20))
+		if deaths != 3 || len(dead) != 1 || dead[0].Value != 3 {
+			t.Fatalf("after %d deaths the dead letters are %+v", deaths, dead)
+		}
+		if dead[0].Attempt != deaths {
+			t.Errorf("the dead letter shows %d attempts", dead[0].Attempt)
 		}
 	})
 }

@@ -27,14 +27,14 @@ func (s *standstill) judgeLocked(k *consumer, now session.Instant) (again sessio
 		return again
 	}
 	seen := k.q.backlog.Progress
-	do := "wait, if it is a long job; otherwise mend what the handlers wait for, or restart that process; after a restart check that items move, since a new process shows this only after 20 items"
+	do := "wait, if it is a long job; otherwise mend what the handlers wait for, or restart that process"
 	if !k.of.kind.Gated { // no command shows a condition queue
 		do += fmt.Sprintf("; to see the items: peer queue show %s", problem.Name(k.of.name))
 	}
 	s.alert.Set(problem.Problem{Code: "queue-stands",
 		What: fmt.Sprintf("the queue %q stands: items wait, and none was finished for more than %v", k.of.shown(), seen.Patience().Round(time.Second)),
-		Why: fmt.Sprintf("all handlers are busy; those of the process %s may hang, or it may be a long job; the longest of the %d items before took %v",
-			k.c.opt.Owner, seen.Done, seen.Longest.Round(time.Millisecond)),
+		Why: fmt.Sprintf("all handlers are busy; those of the process %s may hang, or it may be a long job; earlier items took a tenth of that time at most",
+			k.c.opt.Owner),
 		Do: do})
 	return again
 }

@@ -186,6 +186,7 @@ func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now session.Instant, since
 	it.Mod, it.Value, it.Owner, it.Due = kv.ModRevision, kv.Value, s.Owner, now+session.Instant(s.rest(since(s.At)))
 	it.since, it.Broken = max(l.Since, s.At+s.Delay), s.Broken
 	it.deaths = uint8(min(max(s.Deaths, 0), SuspectDeaths))
+	b.Progress.inherit(s.Patience)
 	b.follow(it, s, l)
 	if p := b.Consumers[s.Owner]; p != nil {
 		it.Owner = p.id // one text for all that it has

@@ -280,6 +280,8 @@ func TestItemStates(t *testing.T) {
 		`{"v":1,"owner":"1f.1","attempt":1}`, `{"v":1,"owner":"1f.1","attempt":12}`, `{"v":1,"owner":"1f.1","attempt":1,"slot":3}`,
 		`{"v":1,"owner":"a\"b","attempt":1}`, `{"v":1,"owner":"a\u0041","attempt":1}`, `{"v":1,"owner":"1f.1","attempt":1}}`, `{"v":1,"owner":"1f.1","attempt":x}`,
 		`{"v":1,"owner":"1f.1","attempt":1} `, `{"v":1,"owner":"1f.1"}`, `{"v":1}`, `{"v":2,"owner":"1f.1","attempt":1}`, `{"v":1,"owner":"","attempt":}`, `{"v":1,"owner":"x","attempt":1,"attempt":2}`,
+		`{"v":1,"owner":"1f.1","attempt":1,"taken":5,"patience":60}`, `{"v":1,"owner":"1f.1","attempt":1,"taken":5,"slot":3,"patience":60}`,
+		`{"v":1,"owner":"1f.1","attempt":1,"patience":60,"taken":5}`, `{"v":1,"owner":"1f.1","attempt":1,"patience":9999999999}`,
 	} {
 		var want State
 		ok := json.Unmarshal([]byte(line), &want) == nil && want.Version == 1

@@ -30,6 +30,8 @@ type State struct {
 	Broken  bool   `json:"broken,omitempty"`  // its owner has taken it from the handler, and waits for that to let go
 	Rests   int    `json:"rests,omitempty"`   // of a follower: how often in a row its delivery was refused
 	Deaths  int    `json:"deaths,omitempty"`  // how many of its earlier owners vanished while they had it, up to SuspectDeaths
+
+	Patience int32 `json:"patience,omitempty"` // in seconds; see Progress.Record
 }
 
 // Label is the part of an item that never changes.
@@ -70,13 +72,13 @@ func WithState(value []byte, s State) string { return string(Restated(value, s))
 // Restated is WithState with bytes as its result.
 func Restated(value []byte, s State) []byte {
 	rest := value[min(bytes.IndexByte(value, '\n')+1, len(value)):]
-	return append(append(s.appendTo(make([]byte, 0, len(rest)+len(s.Owner)+64)), '\n'), rest...)
+	return append(append(s.appendTo(make([]byte, 0, len(rest)+len(s.Owner)+80)), '\n'), rest...)
 }
 
 // appendTo writes a state as JSON. Every delivery has one, so the usual forms, {"v":1} and
-// {"v":1,"owner":"1f.1","attempt":1,"taken":1766400000000}, have a fast path.
+// {"v":1,"owner":"1f.1","attempt":1,"taken":1766400000000,"patience":60}, have a fast path.
 func (s State) appendTo(b []byte) []byte {
-	switch usual := (State{Version: Version, Owner: s.Owner, Attempt: s.Attempt, Taken: s.Taken}); {
+	switch usual := (State{Version: Version, Owner: s.Owner, Attempt: s.Attempt, Taken: s.Taken, Patience: s.Patience}); {
 	case s == State{Version: Version}:
 		return append(b, unowned...)
 	case s != usual || s.Attempt <= 0 || s.Owner == "" || strings.Trim(s.Owner, "0123456789abcdef.") != "":
@@ -86,15 +88,19 @@ func (s State) appendTo(b []byte) []byte {
 	if s.Taken != 0 {
 		b = strconv.AppendInt(append(b, takenBegins...), s.Taken, 10)
 	}
+	if s.Patience != 0 {
+		b = strconv.AppendInt(append(b, patienceBegins...), int64(s.Patience), 10)
+	}
 	return append(b, '}')
 }
 
 const (
-	unowned       = `{"v":1}`
-	ownerBegins   = `{"v":1,"owner":"`
-	attemptBegins = `","attempt":`
-	takenBegins   = `,"taken":`
-	sinceBegins   = `{"since":`
+	unowned        = `{"v":1}`
+	ownerBegins    = `{"v":1,"owner":"`
+	attemptBegins  = `","attempt":`
+	takenBegins    = `,"taken":`
+	patienceBegins = `,"patience":`
+	sinceBegins    = `{"since":`
 )
 
 // appendTo writes a label as JSON, with a fast path for {"since":1766400000000}.
@@ -134,6 +140,17 @@ func Decode(value []byte) (s State, l Label, payload []byte, ok bool) {
 	return State{}, Label{}, nil, false
 }
 
+// cutLastField takes an integer of that many bits off the end of some fields. If they end otherwise, it returns them
+// unchanged, and 0.
+func cutLastField(fields []byte, begins string, bits int) ([]byte, int64) {
+	if before, text, found := bytes.Cut(fields, []byte(begins)); found {
+		if n, err := strconv.ParseInt(string(text), 10, bits); err == nil {
+			return before, n
+		}
+	}
+	return fields, 0
+}
+
 // readState reads the first line of a value. Every consumer reads one for each item that
 // anybody takes, so the usual forms have a fast path.
 func readState(line []byte) (s State, ok bool) {
@@ -143,15 +160,10 @@ func readState(line []byte) (s State, ok bool) {
 	if rest, ok := bytes.CutPrefix(line, []byte(ownerBegins)); ok {
 		owner, rest, _ := bytes.Cut(rest, []byte(attemptBegins))
 		number, rest, ok := bytes.Cut(rest, []byte("}"))
-		number, when, dated := bytes.Cut(number, []byte(takenBegins))
-		var taken int64
-		if dated {
-			var err error
-			taken, err = strconv.ParseInt(string(when), 10, 64)
-			ok = ok && err == nil
-		}
+		number, patience := cutLastField(number, patienceBegins, 32)
+		number, taken := cutLastField(number, takenBegins, 64)
 		if n, err := strconv.Atoi(string(number)); ok && err == nil && len(rest) == 0 && !bytes.ContainsAny(owner, `"\`) {
-			return State{Version: 1, Owner: string(owner), Attempt: n, Taken: taken}, true
+			return State{Version: 1, Owner: string(owner), Attempt: n, Taken: taken, Patience: int32(patience)}, true
 		}
 	}
 	s, ok = readJSON[State](line)
