@@ -171,7 +171,11 @@ func topics(ctx context.Context, c *recipes.Client, s Section, now time.Time) (S
 			if sub.Missed > 0 {
 				text += fmt.Sprintf(" and %d missed", sub.Missed)
 			}
-			if sub.Owner == "" && sub.Behind > 0 || 2*sub.Behind > t.Limits.Bound {
+			unattended := sub.Owner == "" && sub.Behind > 0
+			if unattended {
+				text += "; it does not run, or cannot decode its next message"
+			}
+			if unattended || 2*sub.Behind > t.Limits.Bound {
 				troubled = append(troubled, text)
 			} else {
 				well = append(well, text)

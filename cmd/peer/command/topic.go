@@ -150,6 +150,7 @@ func topicText(i recipes.TopicInfo, _ time.Time) string {
 	b.WriteString("\n\n")
 	t := newTable(&b)
 	fmt.Fprint(t, "SUBSCRIBER\tPROCESS\tBEHIND\tMISSED\tREJECTED")
+	unattended := false
 	for _, s := range i.Subscribers {
 		who := "nobody"
 		if s.Owner != "" {
@@ -159,8 +160,12 @@ func topicText(i recipes.TopicInfo, _ time.Time) string {
 			who += fmt.Sprintf(" (%d in line)", s.Waiting)
 		}
 		fmt.Fprintf(t, "\n%s\t%s\t%d\t%d\t%d", plain(s.Name), who, s.Behind, s.Missed, s.Rejected)
+		unattended = unattended || (s.Owner == "" && s.Behind > 0)
 	}
 	t.Flush()
+	if unattended {
+		b.WriteString("\n\nnobody: no process runs that subscriber, or none can decode its next message; the program's log says so then")
+	}
 	return b.String()
 }
 
