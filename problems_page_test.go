@@ -32,6 +32,7 @@ running node knows: names, addresses, numbers. This page is made from the source
 // The parts of the page, in their order.
 const (
 	ofNode      = "A node"
+	ofStart     = "A member that does not start"
 	ofSite      = "The program and the site"
 	ofZooKeeper = "The ZooKeeper port of an application"
 	ofForming   = "Forming and joining a cluster"
@@ -39,24 +40,35 @@ const (
 
 // A wording is one text of a code in the source.
 type wording struct {
-	dir, code, what, do string
-	quotesError         bool // What has the text of an error
-	refused             bool // it is an argument of problem.Refuse
+	dir, code, what, why, do string
+	quotesError              bool   // What has the text of an error
+	sentinel                 string // of problem.Refuse; empty if the wording is a literal
 }
 
 // onlyErrors are the packages of a node whose problems are answers to requests.
 var onlyErrors = []string{"node/internal/api", "node/internal/appport", "node/internal/files", "node/internal/records"}
 
+// The status shows why the member does not start. These packages make such errors, with any sentinel but notAtStart.
+var (
+	startsMember = []string{"embed", "embed/internal/failure", "embed/memberdir"}
+	notAtStart   = []string{"ErrSnapshot", "ErrGoverned"}
+)
+
 // needsRow reports whether the wording stands where the problems of a status are written.
 func (w wording) needsRow() bool {
+	if slices.Contains(startsMember, w.dir) {
+		return !slices.Contains(notAtStart, w.sentinel)
+	}
 	top, _, _ := strings.Cut(w.dir, "/")
-	return slices.Contains([]string{"node", "bootstrap", "zookeeper"}, top) && !slices.Contains(onlyErrors, w.dir) && !w.refused
+	return slices.Contains([]string{"node", "bootstrap", "zookeeper"}, top) && !slices.Contains(onlyErrors, w.dir) && w.sentinel == ""
 }
 
 func (w wording) part() string {
 	switch {
 	case problem.Is(w.code, problem.Advisory):
 		return ofSite
+	case slices.Contains(startsMember, w.dir):
+		return ofStart
 	case strings.HasPrefix(w.dir, "zookeeper"):
 		return ofZooKeeper
 	case strings.HasPrefix(w.dir, "bootstrap"):
@@ -105,10 +117,23 @@ func wordingsOfTable(t *testing.T) (all []wording) {
 	return all
 }
 
+// onPage keeps one wording for each error of a start, since those of one code differ little.
+func onPage(all []wording) []wording {
+	shown := slices.DeleteFunc(slices.Clone(all), func(w wording) bool { return w.part() == ofStart })
+	slices.SortFunc(all, func(a, b wording) int { return strings.Compare(a.what+" "+a.do, b.what+" "+b.do) })
+	for _, w := range all {
+		told := slices.ContainsFunc(shown, func(s wording) bool { return s.code == w.code })
+		if !told && !problem.Is(w.code, problem.Refusal) {
+			shown = append(shown, w)
+		}
+	}
+	return shown
+}
+
 // TestProblemsPage holds that the table and the page have every problem that a node can show.
 func TestProblemsPage(t *testing.T) {
 	rows := map[string][]string{}
-	for _, w := range wordingsOfTable(t) {
+	for _, w := range onPage(wordingsOfTable(t)) {
 		if blank(w.do) {
 			t.Errorf("%s: the page would have no advice for %s; give Do a text that the source knows", w.dir, w.code)
 		}
@@ -116,7 +141,7 @@ func TestProblemsPage(t *testing.T) {
 	}
 	var page strings.Builder
 	page.WriteString(problemsHead)
-	for _, part := range []string{ofNode, ofSite, ofZooKeeper, ofForming} {
+	for _, part := range []string{ofNode, ofStart, ofSite, ofZooKeeper, ofForming} {
 		fmt.Fprintf(&page, "\n## %s\n\n", part)
 		if part == ofSite {
 			page.WriteString("The node works in spite of these, so `Health().Well` stays true, and no probe fails.\n\n")
@@ -141,7 +166,7 @@ func TestProblemsPage(t *testing.T) {
 }
 
 var (
-	raftWords = regexp.MustCompile(`(?i)\b(raft|quorum|voters?|learners?|leaders?|followers?)\b`)
+	raftWords = regexp.MustCompile(`(?i)\b(raft|quorum|voters?|learners?|leaders?|followers?|member that leads)\b`)
 	errorText = regexp.MustCompile(`\berr\b|\.Error\(\)`)
 )
 
@@ -154,7 +179,7 @@ func TestProblemsSpeakToTheCustomer(t *testing.T) {
 		if raftWords.MatchString(w.what) || w.quotesError {
 			t.Errorf("%s: %q has a word from raft or the text of an error; those belong in Why", w.code, w.what)
 		}
-		if do := problem.TextFor("acme", w.do); slices.Contains(strings.Fields(strings.ReplaceAll(do, "`", " ")), "peer") {
+		if do := problem.TextFor("acme", w.why+"; "+w.do); slices.Contains(strings.Fields(strings.ReplaceAll(do, "`", " ")), "peer") {
 			t.Errorf("%s: a product would advise %q; put a colon before the command", w.code, do)
 		}
 	}
@@ -195,7 +220,11 @@ func problemsOf(dir string) ([]wording, error) {
 				if blank(do) {
 					do = texts.advice(l["Do"], enclosing(file, l["What"]))
 				}
-				rows = append(rows, wording{dir: dir, code: code, what: what, do: do, refused: l["Err"] != nil, quotesError: errorText.MatchString(types.ExprString(l["What"]))})
+				w := wording{dir: dir, code: code, what: what, why: texts.say(l["Why"]), do: do, quotesError: errorText.MatchString(types.ExprString(l["What"]))}
+				if l["Err"] != nil {
+					w.sentinel = lastName(l["Err"])
+				}
+				rows = append(rows, w)
 			}
 		}
 	}
@@ -229,9 +258,10 @@ func literals(file *ast.File) map[string][]map[string]ast.Expr {
 					return false
 				}
 			case *ast.CallExpr:
-				if types.ExprString(n.Fun) == "problem.Refuse" {
-					own := constants{}.say(n.Args[1])
-					found[own] = append(found[own], map[string]ast.Expr{"Err": n.Args[0], "What": n.Args[2], "Do": n.Args[4]})
+				if name := types.ExprString(n.Fun); name == "problem.Refuse" || name == "problem.RefuseCause" {
+					texts := n.Args[len(n.Args)-4:]
+					own := constants{}.say(texts[0])
+					found[own] = append(found[own], map[string]ast.Expr{"Err": n.Args[0], "What": texts[1], "Why": texts[2], "Do": texts[3]})
 				}
 			case *ast.CompositeLit:
 				fields := map[string]ast.Expr{}

@@ -89,7 +89,7 @@ func askCluster(ctx context.Context, c Config) (types.ID, error) {
 		return 0, fmt.Errorf("ask the cluster for its ID: %w", err)
 	}
 	cause := errors.Join(errs...)
-	return 0, problem.RefuseCause(ErrNoAnswer, cause, "no-member-answers", "no member of the cluster answers on its raft port", cause.Error(),
+	return 0, problem.RefuseCause(ErrNoAnswer, cause, "no-member-answers", "no member of the cluster answers on its port for data", cause.Error(),
 		"open the raft port (4782 by default) for TCP between the nodes; the node will try again")
 }
 

@@ -14,7 +14,7 @@ type Piece struct {
 var (
 	// begins matches the start of a command in advice: at the beginning, after punctuation, or
 	// after a word such as "see".
-	begins = regexp.MustCompile("(?:^|[:;,(] ?|\\b(?:see|with|run|under|or|on|then) )(`|(?:peer|etcdctl|systemctl|journalctl|df|dmesg|ss|ip|date|chmod|chown|mkdir|ls|rm|sudo)(?:[ ;,)]|$))")
+	begins = regexp.MustCompile("(?:^|[:;,(] ?|\\b(?:see|with|run|under|or|on|then|until) )(`|(?:peer|etcdctl|systemctl|journalctl|df|dmesg|ss|ip|date|chmod|chown|mkdir|ls|rm|sudo)(?:[ ;,)]|$))")
 	// prose lists the words that end a command and continue the sentence.
 	prose = strings.Fields("again and both first for here if in it lists needs on once or says shows then there to until when where which who with " +
 		"brings deletes does has keeps makes names prints reads say starts without")

@@ -187,11 +187,12 @@ func (f Facts) memberSlow() (problem.Problem, bool) {
 	}
 	if f.Member.Leader == 0 {
 		return problem.Problem{Code: "member-slow", What: "the machines are too slow to agree which one is in charge",
-			Why: "each vote must be on disk within timing.election, and the disks or processors take longer", Do: checkDisk}, true
+			Why: "each vote must be on disk and arrive within timing.election; most likely the disks or processors take longer, but the network may be the cause too",
+			Do:  checkDisk + "; if they are well, check the network"}, true
 	}
 	if f.Unfit == fallback.Slow {
 		return problem.Problem{Code: "member-slow", What: "this machine lags, so others serve its programs",
-			Why: "it has answered reads much later than another member: the network to it was cut or loses packets, or its disk or processors are slow", Do: checkCableOrDisk}, true
+			Why: "it has answered reads much later than another member; the cause is not known: the network to it was cut or loses packets, or its disk or processors are slow", Do: checkCableOrDisk}, true
 	}
 	late := f.Slow || f.unanswered() && !f.newLeader()
 	if t := f.votersPresent(); !late || f.Served.Is || f.leaderStopped() || !t.majority() && len(t.absent) > 0 {

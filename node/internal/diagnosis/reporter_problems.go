@@ -52,7 +52,7 @@ func (r *Reporter) tell(f Facts, now Status) {
 		o.shown, o.about = shown, about
 		for _, p := range shown {
 			if o.isNew(p) {
-				r.Log.Warn(p.What, "problem", p.Code, "why", p.Why, "do", problem.TextFor(r.Command, p.Do))
+				r.Log.Warn(p.What, "problem", p.Code, "why", problem.TextFor(r.Command, p.Why), "do", problem.TextFor(r.Command, p.Do))
 				r.Events.Add(events.Event{Type: "problem", Name: p.Code, Text: p.String(), Problem: &p, About: about})
 			}
 		}

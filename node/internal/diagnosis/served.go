@@ -60,7 +60,7 @@ func (f Facts) servedProblems() []problem.Problem {
 		return []problem.Problem{{Code: "reads-only", What: "this node reads, and cannot write", Why: fmt.Sprintf("the member that leads, at %s, runs a version that serves no other nodes", g.RefusingLeader),
 			Do: "update the machine of that member; until then locks and all writes wait"}}
 	case errors.Is(f.Majority.Lost, majority.ErrNoWay):
-		return []problem.Problem{{Code: "leader-unreachable", What: "this node does not reach the member that leads, so it cannot write and its locks are lost",
+		return []problem.Problem{{Code: "leader-unreachable", What: "this node does not reach the machine in charge of the cluster, so it cannot write and its locks are lost",
 			Why: fmt.Sprintf("the member of %s answers its reads, and %s does not answer", f.nameAt(g.By), f.leaderName()),
 			Do:  "open the cluster RPC port (4781 by default) of all members for this machine, and check the network between it and the leader"}}
 	case f.lostMajority() && !f.Running && !slices.ContainsFunc(f.Driver.Problems, func(p problem.Problem) bool { return p.Code == "no-quorum" }):
