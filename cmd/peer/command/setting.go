@@ -52,8 +52,7 @@ func settingCommand(o Options) *cli.Command {
 		command(&cli.Command{
 			Name: "secret", Usage: "keep a setting's value off the status page, and out of errors and logs", ArgsUsage: "NAME",
 			Description: "The mark stays through all later versions. It is no protection: commands, programs and\n" +
-				"HTTP still read the value, and snapshots have it. Nodes and programs of versions\n" +
-				"before 1.0.0 keep the mark, but ignore it.",
+				"HTTP still read the value, and snapshots have it.",
 			Flags: askFlags(o, &cli.BoolFlag{Name: "clear", Usage: "take the mark away", DisableDefaultText: true}),
 		}, func(c *call) error {
 			return c.changeSetting("mark", func(ctx context.Context, _ *recipes.Client, s *anySetting, _ setting.SetOptions) (int64, error) {
