@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -25,20 +26,7 @@ func TestQuotaAdvice(t *testing.T) {
 	c := nodetest.Cluster(t, 3, node.Config{EtcdConfig: func(e *embed.EtcdConfig) { e.QuotaBackendBytes = quota }})
 	ctx, value := within(t, time.Minute), strings.Repeat("x", 8<<10) // small, so that the file has no holes
 	n := c.Node((c.Leader() + 1) % 3)
-	// One refusal does not make the database full: the next commit may free some pages. And the node's own
-	// member must refuse: while it lags, another member serves, and the problem then has no figures.
-	full := func() bool { return slices.Contains(n.Status().Etcd.Alarms, "NOSPACE") }
-	var err error
-	for i := 0; !errors.Is(err, rpctypes.ErrNoSpace) || !full(); i++ {
-		if ctx.Err() != nil {
-			t.Fatal(err)
-		}
-		var puts []clientv3.Op
-		for j := range 32 {
-			puts = append(puts, clientv3.OpPut(fmt.Sprintf("k%d/%d", i, j), value))
-		}
-		_, err = n.Etcd().Txn(ctx).Then(puts...).Commit()
-	}
+	fillDatabase(t, ctx, n, value)
 	shows(t, n, "quota-exceeded", "quota of 16 MiB", "delete what is not needed", "less than 12 MiB are in use", "by themselves")
 	eventually(t, "the largest user is named", n, func() bool {
 		return strings.Contains(fmt.Sprint(n.Status().Problems), "its largest users: plain keys (")
@@ -59,4 +47,39 @@ func TestQuotaAdvice(t *testing.T) {
 	for _, n := range c.Nodes() {
 		eventually(t, "the problem is solved", n, func() bool { return len(n.Status().Problems) == 0 })
 	}
+}
+
+// fillDatabase puts the value under new keys until the database is full.
+func fillDatabase(t *testing.T, ctx context.Context, n *node.Node, value string) {
+	// One refusal does not make the database full: the next commit may free some pages. And the node's own
+	// member must refuse: while it lags, another member serves, and the problem then has no figures.
+	full := func() bool { return slices.Contains(n.Status().Etcd.Alarms, "NOSPACE") }
+	var err error
+	for i := 0; !errors.Is(err, rpctypes.ErrNoSpace) || !full(); i++ {
+		if ctx.Err() != nil {
+			t.Fatal(err)
+		}
+		var puts []clientv3.Op
+		for j := range 32 {
+			puts = append(puts, clientv3.OpPut(fmt.Sprintf("k%d/%d", i, j), value))
+		}
+		_, err = n.Etcd().Txn(ctx).Then(puts...).Commit()
+	}
+}
+
+// A member heals although the database is full, and nobody deletes anything.
+func TestFullDatabaseHeals(t *testing.T) {
+	c, ctx := priced(t, 3, node.Config{EtcdConfig: func(e *embed.EtcdConfig) {
+		e.QuotaBackendBytes = 16 << 20
+		e.SnapshotCount = 10 // so the new member gets a copy of the database, and not the log
+		e.SnapshotCatchUpEntries = 5
+	}})
+	fillDatabase(t, ctx, c.Node(c.Leader()), strings.Repeat("x", 8<<10))
+	n := spoil(t, c, follower(c), flipPrice)
+	eventually(t, "it has healed, and votes again", n, func() bool {
+		s := n.Status()
+		votes := slices.ContainsFunc(s.Members, func(m node.MemberStatus) bool { return m.ID == s.ID && m.Role == "voter" })
+		healed := s.Healed != nil && s.ServedBy == ""
+		return healed && votes && priceOn(ctx, n) == price
+	})
 }

@@ -281,9 +281,15 @@ func (g *governing) name(node string) string {
 	return ""
 }
 
-// full reports whether the leader's database file is too close to its quota to send a snapshot. Sending one
-// makes the file grow.
-func (g *governing) full() bool { return g.l.Quota > 0 && g.l.Used > g.l.Quota/8*7 }
+// full reports whether the leader's database is too close to its quota to send a copy. The file grows during a copy,
+// because freed pages are not reused until the copy ends.
+//
+// Writes that add data stop at the last sixteenth of the quota, the reserve. A copy may use half of that reserve, so
+// a database that refuses such writes can still be copied. The other half keeps locks and deletes working.
+func (g *governing) full() bool {
+	reserve := g.l.Quota / 16
+	return g.l.Quota > 0 && g.l.Used > g.l.Quota-reserve/2
+}
 
 // conflictsWith reports whether the member e has the answering node's ID or address.
 func (a *Answer) conflictsWith(e ListEntry) bool {

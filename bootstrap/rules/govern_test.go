@@ -75,7 +75,9 @@ func TestGovern(t *testing.T) {
 		{"it has just begun", func(c *council) { c.applies('d'); c.v.Nodes[2].Stable = false }, ""},
 		{"two apply: who never was in comes first", func(c *council) { c.applies('d').RaftID = 5; c.applies('e') }, "admit e"},
 		{"it must rest", func(c *council) { c.applies('d'); c.l.Resting = []string{nodeID('d')} }, ""},
-		{"the file is nearly full", func(c *council) { c.applies('d'); c.l.Used, c.l.Quota = 90, 100 }, ""},
+		{"the database refuses writes that add", func(c *council) { c.applies('d'); c.l.Used, c.l.Quota = 481, 512 }, "admit d"},
+		{"its copy uses half of the reserve", func(c *council) { c.learner('d', false); c.l.Used, c.l.Quota = 496, 512 }, ""},
+		{"the file is nearly full", func(c *council) { c.applies('d'); c.l.Used, c.l.Quota = 497, 512 }, ""},
 		{"it was nearly full a moment ago", func(c *council) { c.applies('d'); c.l.Outgrown = true }, ""},
 		{"no number is in etcd yet", func(c *council) { c.applies('d'); c.l.Voters = 0 }, "voters 3"},
 		{"all say five", func(c *council) { c.v.Voters = 5; c.v.Nodes[0].Answer.Voters = 5; c.v.Nodes[1].Answer.Voters = 5 }, "voters 5"},
@@ -139,18 +141,18 @@ func TestGovern(t *testing.T) {
 
 		{"a damaged learner", func(c *council) { c.learner('d', true); c.l.Corrupt = []rules.RaftID{7} }, "remove d"},
 		{"a damaged voter", func(c *council) { c.learner('d', true); c.l.Corrupt = []rules.RaftID{'b'} }, ""},
-		{"a copy that fills the leader's file", func(c *council) { c.learner('d', false); c.l.Used, c.l.Quota = 90, 100 }, "remove d"},
+		{"a copy that fills the leader's file", func(c *council) { c.learner('d', false); c.l.Used, c.l.Quota = 497, 512 }, "remove d"},
 		{"a copy that lags for a moment, and a full file", func(c *council) {
 			c.learner('d', false)
 			e := &c.l.List[len(c.l.List)-1]
-			c.l.Used, c.l.Quota, e.WasNear, e.Late = 90, 100, true, 1
+			c.l.Used, c.l.Quota, e.WasNear, e.Late = 497, 512, true, 1
 		}, ""},
 		{"a copy that lags for a minute, and a full file", func(c *council) {
 			c.learner('d', false)
 			e := &c.l.List[len(c.l.List)-1]
-			c.l.Used, c.l.Quota, e.WasNear, e.Late = 90, 100, true, 12
+			c.l.Used, c.l.Quota, e.WasNear, e.Late = 497, 512, true, 12
 		}, "remove d"},
-		{"a copy that is there, and a full file", func(c *council) { c.learner('d', true); c.l.Used, c.l.Quota = 90, 100 }, ""},
+		{"a copy that is there, and a full file", func(c *council) { c.learner('d', true); c.l.Used, c.l.Quota = 497, 512 }, ""},
 		{"a slow learner, and nobody waits", func(c *council) { c.learner('d', false).Late = 10000 }, ""},
 		{"a slow learner, and one waits", func(c *council) { c.learner('d', false).Late = 120; c.applies('e') }, "remove d"},
 		{"a slow learner of 500 MiB", func(c *council) { c.learner('d', false).Late = 219; c.l.Used = 500 << 20; c.applies('e') }, ""},

@@ -17,16 +17,22 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// fullMemory measures the peak of anonymous memory in three nodes, while they fill a default database, boot with it,
-// serve it, and heal one of them by a copy.
+// capped runs a program with at most 512 MiB of anonymous memory. The kernel counts each private writable mapping
+// against that limit, touched or not. So the threads' stacks, which Go hardly uses, are made small.
+var capped = []string{"prlimit", fmt.Sprint("--data=", 512<<20), fmt.Sprint("--stack=", 256<<10)}
+
+// fullMemory measures the peak of anonymous memory in three capped nodes, while they fill a default database, heal one
+// of them by a copy, boot, and serve.
 func fullMemory(ctx context.Context, s *site) (rows []figure.Row, err error) {
-	t, err := s.formed(ctx)
+	t, err := s.newTrio()
 	if err != nil {
 		return nil, err
 	}
 	defer t.end()
+	for _, b := range t.nodes {
+		b.Machine = capped
+	}
 	damaged := t.nodes[2]
-	const healsUpTo = 425 // MiB; a leader whose file has more than 448 admits no new member
 	most := 0.0
 	for _, phase := range []struct {
 		name         string
@@ -34,18 +40,14 @@ func fullMemory(ctx context.Context, s *site) (rows []figure.Row, err error) {
 	}{
 		{
 			"fill",
-			func() error { return nil },
-			func() error { return fillLarge(ctx, etcdSocket(t.nodes[0]), 0, healsUpTo) },
+			func() error { return t.start(t.nodes...) },
+			func() error { return fillLarge(ctx, etcdSocket(t.nodes[0]), 0, 512) },
 		}, {
 			"heal",
 			func() error { return t.restartWithFlip(damaged) },
 			func() error { return awaitHealed(ctx, damaged) },
 		}, {
-			"fill the rest while one is off",
-			func() error { return damaged.Kill() },
-			func() error { return fillLarge(ctx, etcdSocket(t.nodes[0]), healsUpTo, 512) },
-		}, {
-			"boot, send that one a copy, and serve",
+			"boot and serve",
 			func() error { t.kill(); return t.start(t.nodes...) },
 			func() error { return rig.All(t.nodes, func(b *rig.Daemon) error { return readFilled(ctx, b) }) },
 		},
@@ -54,10 +56,17 @@ func fullMemory(ctx context.Context, s *site) (rows []figure.Row, err error) {
 			return nil, err
 		}
 		peak, err := t.peakDuring(ctx, phase.run)
+		if err == nil {
+			err = t.ready(ctx) // no node has died of the cap
+		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", phase.name, err)
 		}
-		s.say("%s: %.0f MiB", phase.name, peak)
+		status, err := damaged.Remote().Status(ctx)
+		if err != nil {
+			return nil, err
+		}
+		s.say("%s: %.0f MiB, with a database of %d MiB", phase.name, peak, status.Etcd.DBSize>>20)
 		most = max(most, peak)
 	}
 	return []figure.Row{figure.AtMost("full database, peak of anonymous memory", most, "MiB", 512, "")}, nil
