@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"math"
-	"runtime/debug"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -23,7 +22,7 @@ import (
 const (
 	commitEvery   = 10 * time.Second       // etcd's timer; a start cannot notice that the log has lost less than this
 	commitLook    = 500 * time.Millisecond // between two decisions; commitLag in package inprocess relies on it
-	commitEntries = 512                    // a read after a write copies the list of uncommitted writes
+	commitEntries = 100                    // a commit then adds less than a tenth to what their log has cost
 	commitBytes   = 256 << 10              // the database's sizes show only committed writes
 	commitRoom    = 64 << 20               // with less room below the quota, the reserve needs exact sizes
 
@@ -94,13 +93,6 @@ func (m *Member) commit() {
 }
 
 func (m *Member) flush(f flushes) {
-	// A commit panics at a damaged page. The database's write lock then stays held, so nothing more is committed.
-	defer func() {
-		if p := recover(); p != nil {
-			m.diesOfPanic(p)
-		}
-	}()
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	if f.snapshot {
 		etcdpatch.SnapshotSoon(m.srv)
 	}

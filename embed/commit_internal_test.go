@@ -8,14 +8,14 @@ import (
 // In each sequence of looks, little work stays uncommitted, little work alone is never committed, and the last write
 // is followed by exactly one flush within three seconds.
 func TestCommitterInAllSequences(t *testing.T) {
-	kinds := []work{{}, {entries: 1, bytes: 100}, {entries: 300}, {entries: 1, bytes: 200 << 10}, {entries: 1, urgent: true}}
+	kinds := []work{{}, {entries: 1, bytes: 100}, {entries: 60}, {entries: 1, bytes: 200 << 10}, {entries: 1, urgent: true}}
 	var search func(c committer, waiting work, unflushed time.Duration, path []work)
 	search = func(c committer, waiting work, unflushed time.Duration, path []work) {
 		w := path[len(path)-1]
 		f := c.decide(w)
 		waiting.entries += w.entries
 		waiting.bytes += w.bytes
-		if much := w.urgent || waiting.entries >= 512 || waiting.bytes >= 256<<10; f.database != much {
+		if much := w.urgent || waiting.entries >= 100 || waiting.bytes >= 256<<10; f.database != much {
 			t.Fatalf("%v: commits: %t", path, f.database)
 		}
 		if w.entries > 0 {

@@ -3,17 +3,21 @@ package embed
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+
+	"github.com/quorate/quorate/embed/memberdir"
 )
 
 // withPages returns a member whose keys fill several pages of its file.
@@ -33,22 +37,81 @@ func withPages(t *testing.T) *Member {
 	return m
 }
 
+// pageFields are offsets in a page of the database.
+var pageFields = map[string]int{"its type": 8, "where its first key is": 16 + 7, "the length of its first value": 16 + 12}
+
+// damagePage flips a bit at that offset, in the page that has key-20.
+func damagePage(t *testing.T, m *Member, offset int) {
+	db, _ := os.ReadFile(m.cfg.dir().DB())
+	f, err := os.OpenFile(m.cfg.dir().DB(), os.O_WRONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	for at, size := 0, os.Getpagesize(); at < len(db); at += size {
+		if bytes.Contains(db[at:at+size], []byte("key-20")) {
+			f.WriteAt([]byte{db[at+offset] ^ 4}, int64(at+offset))
+		}
+	}
+}
+
+// No snapshot is saved of a damaged database, and the process goes on.
+func TestSnapshotMeetsDamagedPage(t *testing.T) {
+	for name, offset := range pageFields {
+		m := withPages(t)
+		damagePage(t, m, offset)
+		if _, err := m.SaveSnapshotNow(t.Context(), t.TempDir()+"/s.db"); !errors.Is(err, ErrDamaged) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// A snapshot that was sent page by page has the damage of its database, under a correct checksum.
+func TestSnapshotOfDamagedDatabase(t *testing.T) {
+	var sent bytes.Buffer
+	if err := withPages(t).SendSnapshot(t.Context(), &sent); err != nil {
+		t.Fatal(err)
+	}
+	whole := sent.Bytes()[:sent.Len()-sha256.Size]
+	overlong := bytes.Clone(whole)
+	for page := range slices.Chunk(overlong, os.Getpagesize()) {
+		if bytes.Contains(page, []byte("key-20")) {
+			page[13] ^= 4 // how many pages continue this one; a mere read ignores that
+		}
+	}
+	for name, db := range map[string][]byte{
+		"nothing":    whole,
+		"a page":     overlong,
+		"a record":   bytes.ReplaceAll(whole, []byte("\x0a\x06key-20"), []byte("\x0e\x06key-20")),
+		"a revision": bytes.ReplaceAll(whole, []byte("\x00\x16_\x00"), []byte("\x00\x16^\x00")),
+	} {
+		path := t.TempDir() + "/s.db"
+		sum := sha256.Sum256(db)
+		if err := os.WriteFile(path, slices.Concat(db, sum[:]), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := memberdir.CheckSnapshot(path); errors.Is(err, ErrSnapshot) == (name == "nothing") {
+			t.Errorf("%s is damaged: %v", name, err)
+		}
+	}
+}
+
+// The member's own work on its database, such as a commit, survives a damaged page as a caller's read does.
+func TestOwnWorkMeetsDamagedPage(t *testing.T) {
+	m := withPages(t)
+	damagePage(t, m, pageFields["its type"])
+	err := m.attached(func() error { _, err := m.srv.Backend().Hash(nil); return err })
+	if !errors.Is(err, ErrDamaged) {
+		t.Error(err)
+	}
+}
+
 // A damaged page that a read meets ends the member. The caller gets an error, and the process goes on.
 func TestReadMeetsDamagedPage(t *testing.T) {
-	for name, offset := range map[string]int{"its type": 8, "where its first key is": 16 + 7, "the length of its first value": 16 + 12} {
+	for name, offset := range pageFields {
 		t.Run(name, func(t *testing.T) {
 			m := withPages(t)
-			db, _ := os.ReadFile(m.cfg.dir().DB())
-			f, err := os.OpenFile(m.cfg.dir().DB(), os.O_WRONLY, 0)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer f.Close()
-			for at, size := 0, os.Getpagesize(); at < len(db); at += size {
-				if bytes.Contains(db[at:at+size], []byte("key-20")) {
-					f.WriteAt([]byte{db[at+offset] ^ 4}, int64(at+offset))
-				}
-			}
+			damagePage(t, m, offset)
 			if _, err := m.client.Get(t.Context(), "key-", clientv3.WithPrefix()); !errors.Is(err, ErrDamaged) {
 				t.Fatalf("the read: %v", err)
 			}

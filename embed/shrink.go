@@ -2,6 +2,7 @@ package embed
 
 import (
 	"context"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -87,16 +88,24 @@ func (m *Member) countFreed(f *freedPages) error {
 }
 
 // attached runs f, and keeps the server from closing the file meanwhile. It returns early if the
-// member ends.
+// member ends. A damaged page that f meets ends the member, and not the process.
 func (m *Member) attached(f func() error) error {
 	done := make(chan error, 1)
-	m.srv.GoAttach(func() { done <- f() })
+	m.srv.GoAttach(func() { done <- m.surviving(f) })
 	select {
 	case err := <-done:
 		return err
 	case <-m.life.Done():
 		return context.Cause(m.life)
 	}
+}
+
+// surviving runs f. If f panics inside the store, the member dies with ErrDamaged. A commit that panics keeps the
+// database's write lock, so nothing more is committed.
+func (m *Member) surviving(f func() error) (err error) {
+	defer m.caller().Survive(&err)
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	return f()
 }
 
 // relieve checks the database once, and lifts the alarm or rewrites the file as

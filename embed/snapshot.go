@@ -160,7 +160,10 @@ func (m *Member) reading(ctx context.Context, cut func(), do func(reader) error)
 	}
 	defer m.gates.Store.Leave()
 	db := m.srv.Backend()
-	snap := db.Snapshot()
+	var snap backend.Snapshot
+	if err := m.surviving(func() error { snap = db.Snapshot(); return nil }); err != nil { // Snapshot commits first
+		return err
+	}
 	defer snap.Close()
 	tx, ok := snap.(memberdir.Tx)
 	if !ok {

@@ -3,7 +3,6 @@ package memberdir
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -26,7 +25,7 @@ func TestSnapshotIsPaced(t *testing.T) {
 			_, noMeta := tx.CreateBucketIfNotExists(schema.Meta.Name())
 			keys, err := tx.CreateBucketIfNotExists(schema.Key.Name())
 			for i := 0; i < 3 && err == nil; i++ {
-				err = keys.Put(fmt.Append(nil, "k", i), []byte(v))
+				err = keys.Put(revisionKey(i), recordOf(v))
 			}
 			return errors.Join(noMeta, err)
 		})

@@ -11,11 +11,16 @@ import (
 	"io/fs"
 	"os"
 	"regexp"
+	"runtime/debug"
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/schema"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/quorate/quorate/embed/internal/boltfile"
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/internal/problem"
 )
@@ -50,6 +55,9 @@ type Content struct {
 // CheckSnapshot reads the whole file path and says what it holds. The error wraps
 // embed.ErrSnapshot if the file is not an etcd snapshot, is damaged or is cut short. It
 // wraps embed.ErrVersion if a newer etcd wrote it.
+//
+// A snapshot of a damaged database has a correct checksum, so its pages and records are checked too. Only a bit that
+// had flipped inside a record, and has left it readable, goes unnoticed.
 func CheckSnapshot(path string) (SnapshotFacts, error) { return checkSnapshot(path, nil) }
 
 func checkSnapshot(path string, p *throttle) (SnapshotFacts, error) {
@@ -61,6 +69,9 @@ func checkSnapshot(path string, p *throttle) (SnapshotFacts, error) {
 	db := &dbFacts{names: map[string]string{}}
 	keys, ours := false, false
 	err = viewDB(path, func(tx *bolt.Tx) error {
+		if err := boltfile.Check(tx); err != nil {
+			return err
+		}
 		if tx.Bucket(schema.Key.Name()) == nil || tx.Bucket(schema.Meta.Name()) == nil {
 			return errors.New("it is not an etcd database")
 		}
@@ -83,6 +94,9 @@ func checkSnapshot(path string, p *throttle) (SnapshotFacts, error) {
 	})
 	if failure.IsScarce(err) {
 		return facts, noSnapshot(path, err)
+	}
+	if damage, ok := errors.AsType[*problem.Error](err); ok && errors.Is(err, failure.ErrDamaged) {
+		return facts, badSnapshot(path, damage.Why, err) // without the advice for a member's directory
 	}
 	if err != nil {
 		return facts, badSnapshot(path, err.Error(), err)
@@ -145,10 +159,16 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // readContent walks over all key-value pairs in order, and passes each to put unless
 // put is nil. Before the pairs of a bucket, it calls put once with the bucket's name
-// and a nil key.
+// and a nil key. The error wraps ErrDamaged if a page or a record cannot be read.
 func readContent(tx interface {
 	ForEach(func(name []byte, b *bolt.Bucket) error) error
 }, put func(bucket, k, v []byte) error) (c Content, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = failure.Damaged(fmt.Sprint("the database cannot be read: ", p), nil)
+		}
+	}()
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	note := func(bucket, k, v []byte) error {
 		for _, part := range [][]byte{k, v} {
 			c.sum = crc32.Update(c.sum, castagnoli, binary.BigEndian.AppendUint32(nil, uint32(len(part))))
@@ -167,16 +187,30 @@ func readContent(tx interface {
 		var last []byte
 		return b.ForEach(func(k, v []byte) error {
 			if v == nil {
-				return fmt.Errorf("bucket %s has a bucket in it, which etcd never makes", name)
+				return failure.Damaged(fmt.Sprintf("bucket %s has a bucket in it, which etcd never makes", name), nil)
 			}
 			if bytes.Compare(k, last) <= 0 {
 				return failure.Damaged(fmt.Sprintf("the keys in bucket %s are out of order", name), nil)
 			}
 			last = k
+			if bytes.Equal(name, schema.Key.Name()) {
+				if err := checkRecord(k, v); err != nil {
+					return err
+				}
+			}
 			return note(name, k, v)
 		})
 	})
 	return c, err
+}
+
+// checkRecord decodes one revision of a key, as etcd does at its start. Like etcd, it panics at a malformed revision.
+func checkRecord(revision, record []byte) error {
+	at := mvcc.BytesToRev(revision)
+	if err := proto.Unmarshal(record, new(mvccpb.KeyValue)); err != nil {
+		return failure.Damaged(fmt.Sprintf("the record of revision %d cannot be read", at.Main), err)
+	}
+	return nil
 }
 
 func badSnapshot(path, why string, cause error) error {

@@ -8,6 +8,9 @@ import (
 	"testing"
 
 	bolt "go.etcd.io/bbolt"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quorate/quorate/embed/internal/failure"
 )
@@ -26,13 +29,22 @@ func TestKeysOutOfOrderAreDamage(t *testing.T) {
 	read := func(tx *bolt.Tx) error { _, err := readContent(tx, nil); return err }
 	err := with(func(tx *bolt.Tx) error {
 		b, err := tx.CreateBucket([]byte("key"))
-		return errors.Join(err, b.Put([]byte("revision 1"), []byte("a")), b.Put([]byte("revision 2"), []byte("b")))
+		return errors.Join(err, b.Put(revisionKey(1), recordOf("a")), b.Put(revisionKey(2), recordOf("b")))
 	})
 	file, reading := os.ReadFile(path)
-	if err := errors.Join(err, reading, with(read), os.WriteFile(path, bytes.ReplaceAll(file, []byte("revision 1"), []byte("revision 3")), 0o600)); err != nil {
+	if err := errors.Join(err, reading, with(read), os.WriteFile(path, bytes.ReplaceAll(file, revisionKey(1), revisionKey(3)), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	if err := with(read); !errors.Is(err, failure.ErrDamaged) {
 		t.Errorf("got %v", err)
 	}
+}
+
+func revisionKey(main int) []byte {
+	return mvcc.RevToBytes(mvcc.Revision{Main: int64(main)}, mvcc.NewRevBytes())
+}
+
+func recordOf(value string) []byte {
+	record, _ := proto.Marshal(&mvccpb.KeyValue{Key: []byte("k"), Value: []byte(value)})
+	return record
 }

@@ -84,21 +84,11 @@ func withLog(command string, dir datadir.Dir) string {
 	return command
 }
 
-// restorable reports whether the snapshot is whole, and each of its records can be read. A snapshot that was taken of
-// a damaged database has a correct checksum, and the damage too.
-func restorable(path string) bool {
-	if _, err := memberdir.CheckSnapshot(path); err != nil {
-		return false
-	}
-	_, err := memberdir.SnapshotKeys(path, 0, func(string) bool { return false })
-	return err == nil
-}
-
 // recoveryOfOne returns the advice for a single node. It names the newest intact snapshot.
 func recoveryOfOne(dir datadir.Dir) string {
 	files, _ := dir.ListSnapshots()
 	for _, f := range files {
-		if restorable(dir.Snapshot(f.Name())) {
+		if _, err := memberdir.CheckSnapshot(dir.Snapshot(f.Name())); err == nil {
 			return fmt.Sprintf("restore the newest snapshot: peer snapshot restore %s --data-dir %s", f.Name(), problem.Word(dir.Path))
 		}
 	}
