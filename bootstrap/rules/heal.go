@@ -6,9 +6,16 @@ import (
 	"time"
 )
 
-// A member whose data cannot be trusted stops. If the other voters alone have all committed writes, it heals: they
-// remove it, it moves its data aside, and it joins again. The conditions here are those of "Healing" in docs/disks.md.
-// DESIGN.md says why each is needed.
+// A member whose data cannot be trusted stops. If the other voters alone have all committed writes, it heals:
+//
+//  1. Its node finds the damage (damage), and asks to heal unless something forbids that (mayHeal).
+//  2. The leader removes the member, one member at a time (removeForHealing).
+//  3. The node sets its data aside (heal), and joins again as a new member.
+//
+// Methods of decision run on the damaged node, and methods of governing on the leader's node. In both, s is the node's
+// saved state, and v is what it sees in this round, with the answers of the other nodes.
+//
+// The conditions are the rows of the table under "Healing" in docs/disks.md.
 
 // The kinds of damage, in [Answer.Damage] and [Healing].
 const (
@@ -34,27 +41,30 @@ func (h *Healing) Within(d time.Duration, now time.Time) bool {
 	return h != nil && now.Sub(time.Unix(h.At, 0)).Abs() < d
 }
 
-// oldDisk reports whether all reasons in why, the result of blocked, say that the disk may have been restored to an
-// earlier state.
+// oldDisk reports whether the node is blocked only because its disk may have been restored to an earlier state. why has
+// the reasons that block it.
 func oldDisk(why []Reason) bool {
 	return why != nil && !slices.ContainsFunc(why, func(r Reason) bool { return r.Code != "disk-old" && r.Code != "disk-copied" })
 }
 
-// damage returns the kind of damage, and the reason that describes it. why is the result of blocked.
+// damage returns the kind of this node's damage, or "", and the reason that describes it. why has the other reasons that
+// keep its member from running, if there are any.
 func (d *decision) damage(why []Reason) (string, Reason) {
 	s, v := d.s, d.v
-	canHeal := v.Checked && s.Cluster() != (Hash{})
+	checkedInCluster := v.Checked && s.Cluster() != (Hash{})
 	directoryMissing := why != nil && (why[0].Code == "data-lost" || why[0].Code == "data-other")
 	blockedOtherwise := why != nil
-	outvotedNow := v.Odd && !v.Manual
+	hasNoData := !s.Started
+	outvotedEarlier := s.Differs
+	outvotedNow := v.Odd && !v.Manual // with healing switched off, the member runs on, and all writes stop instead
 	switch {
-	case !canHeal:
+	case !checkedInCluster:
 	case oldDisk(why):
 		return DamageOld, why[0]
 	case directoryMissing:
 		return DamageMissing, why[0]
-	case blockedOtherwise, !s.Started:
-	case s.Differs, outvotedNow:
+	case blockedOtherwise, hasNoData:
+	case outvotedEarlier, outvotedNow:
 		return DamageDiffers, Reason{Code: "data-differs"}
 	case v.Damaged != "":
 		return DamageFiles, Reason{Code: "data-damaged", Theirs: v.Damaged}
@@ -62,7 +72,9 @@ func (d *decision) damage(why []Reason) (string, Reason) {
 	return "", Reason{}
 }
 
-// heal decides for a node with that damage.
+// heal returns the next step of a node with that damage, which r describes. The node stays Blocked until its member has
+// stopped and the leader has removed it. Only then does Expel set the data aside: a listed member must not forget what
+// it has acknowledged.
 func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 	if damage == DamageMissing {
 		someoneAnswers := slices.ContainsFunc(d.v.Nodes, func(n Seen) bool { return n.Fresh })
@@ -101,7 +113,7 @@ func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 	otherVersion := func(a *Answer) bool { return !a.compares() || a.Version != Tidy(v.Version, maxVersion) }
 	versionsDiffer := !lead.compares() || slices.ContainsFunc(others, otherVersion)
 	otherCluster := lead.compares() && s.EtcdCluster != 0 && uint64(lead.History.Cluster) != s.EtcdCluster
-	mayRunTwice := damage == DamageOld && !v.Alone
+	mayRunTwice := damage == DamageOld && !v.Alone // a second process with this node ID is not ruled out yet
 	switch {
 	case versionsDiffer:
 		return lead, "the machines have different versions"
@@ -128,7 +140,8 @@ func (d *decision) hasWritesBeyond(other *History) bool {
 	return longer || contradicts
 }
 
-// majority returns the answers of the other voters that work, if they alone are a quorum and follow one leader.
+// majority returns the answers of the other voters that run undamaged and follow the leader. It returns nil unless they
+// are a majority of all voters.
 func (d *decision) majority() (well []*Answer) {
 	lead := d.leader()
 	if lead == nil {
@@ -153,7 +166,7 @@ func (d *decision) majority() (well []*Answer) {
 	return well
 }
 
-// healedLately reports whether this node has healed recently. It also uses the records of other nodes, since this
+// healedLately reports whether this node has healed within HealsEvery. It also uses the records of other nodes, since this
 // node's own record is lost when its disk is set back.
 func (d *decision) healedLately() bool {
 	recallsHealing := func(k Counter) bool {
@@ -167,10 +180,12 @@ func (d *decision) healedLately() bool {
 	return d.s.Healed.Within(HealsEvery, d.v.Now)
 }
 
-// renew raises the state's start counter and raft ID above any value that a later state of this disk can have had. The
-// node then no longer counts as an old copy, and never enters under a raft ID that it may have voted with. Each
-// admission raises the start counter, and raises the raft ID by at most 2⁴⁴. The margin covers starts that only a
-// silent node has seen.
+// renew returns the state with which a disk that was set back joins again. That disk has forgotten its later starts, and
+// the raft IDs under which it voted in them. So renew raises both numbers above any that the node can have had. The
+// others then stop taking it for an old disk, and it never votes twice under one raft ID.
+//
+// s.Doubt is the highest start counter that another node has seen. The margin covers starts that only a silent node
+// has seen. Each admission counts as a start, and raises the raft ID by at most 2⁴⁴.
 func (s State) renew() State {
 	const margin = 64
 	lost := max(s.Doubt, s.Starts) - s.Starts + margin
@@ -179,17 +194,20 @@ func (s State) renew() State {
 	return s
 }
 
-// removeForHealing returns the step that removes a member whose node asks to heal. Only one member heals at a time. So
-// no member is removed while the list lacks a voter, or while another node gets or waits for its copy of the data. Each
-// later leader can see that from the list. No write is needed, which matters because etcd's alarm would refuse it.
+// removeForHealing returns the step that removes a member whose node asks to heal, or no step.
+//
+// Only one member heals at a time. So a voter waits while a removed voter is not replaced, or while another node gets
+// its copy. A new leader sees both from the member list and the nodes' answers. A key could not record the turn, since
+// etcd refuses writes while its alarm for damaged data is raised.
 func (g *governing) removeForHealing() Step {
 	var asks []ListEntry
 	for i := range g.v.Nodes {
 		a := g.fresh(i)
 		stoppedToHeal := a != nil && a.Heals && a.Runs == 0
-		if stoppedToHeal && cmp.Or(a.Home, a.Member) == g.home {
+		ofThisCluster := a != nil && cmp.Or(a.Home, a.Member) == g.home
+		if stoppedToHeal && ofThisCluster {
 			e, listed := onList(g.l.List, a.ID)
-			if !listed { // it was removed a moment ago
+			if !listed { // that node was removed a moment ago, so its healing is under way
 				return Step{}
 			}
 			asks = append(asks, e)
@@ -199,7 +217,8 @@ func (g *governing) removeForHealing() Step {
 		return Step{}
 	}
 	e := asks[0]
-	if at := slices.IndexFunc(asks, func(x ListEntry) bool { return x.Learner }); at >= 0 { // etcd allows only one learner, and the healed node must rejoin as one
+	// A damaged learner goes first. etcd allows only one learner, and a healed voter needs that place to join again.
+	if at := slices.IndexFunc(asks, func(x ListEntry) bool { return x.Learner }); at >= 0 {
 		e = asks[at]
 	}
 	waitsItsTurn := !e.Learner && (g.someoneCopies() || g.lacksVoter())
@@ -214,7 +233,8 @@ func (g *governing) majorityWithout(e ListEntry) bool {
 	well := 0
 	for _, o := range g.voters {
 		leads := o.Node == g.s.ID
-		follows := o.ID != e.ID && o.Near && g.alive(o)
+		upToDate := o.Near && g.alive(o)
+		follows := o.ID != e.ID && upToDate
 		if leads || follows {
 			well++
 		}
@@ -232,7 +252,8 @@ func (g *governing) someoneCopies() bool {
 	return awaitsAdmission || slices.ContainsFunc(g.learners, catchesUp)
 }
 
-// lacksVoter reports whether a voter was removed and is not replaced yet. That leaves an even number of them.
+// lacksVoter reports whether a voter was removed and is not replaced yet. The voters are then fewer than wanted, and
+// their number is even: a cluster that only waits for more machines keeps an odd number.
 func (g *governing) lacksVoter() bool { return len(g.voters)%2 == 0 && len(g.voters) < g.want }
 
 // unreadable reports whether a node with that damage has no data to go on with.

@@ -53,6 +53,11 @@ func (w site) count(is func(box) bool) (n int) {
 
 func votes(b box) bool { return b.listed && !b.learner }
 
+// spareVoters returns how many more voters may fail.
+func (w site) spareVoters() int {
+	return w.count(func(b box) bool { return b.runs && votes(b) }) - Quorum(w.count(votes))
+}
+
 func (w site) led() bool {
 	b := w.boxes[w.leader]
 	return b.runs && votes(b) && w.count(func(b box) bool { return b.runs && votes(b) }) >= Quorum(w.count(votes))
@@ -191,7 +196,13 @@ func (w site) next(visit func(site)) string {
 			return "a member with data is removed for lack of room"
 		}
 		if step.Why == "heals" || step.Why == "no-room" {
-			with(i, func(_ *site, b *box) { b.listed, b.learner = false, false })
+			after := w
+			after.boxes[i].listed = false
+			after.boxes[i].learner = false
+			if after.spareVoters() < w.spareVoters() { // the node may never find room to come back
+				return "the cluster survives fewer failures after a removal"
+			}
+			visit(after)
 		}
 	}
 	return ""
@@ -215,7 +226,7 @@ func TestSearchHealing(t *testing.T) {
 			if first.n > 4 || first.n > 3 && !testenv.All() { // no copies but those of a healing
 				first.copies = 2
 			}
-			if first.n > 3 { // no full disks
+			if first.n > 4 { // no full disks
 				first.fills = 1
 			}
 			seen, todo, whole := map[site]bool{first: true}, []site{first}, false

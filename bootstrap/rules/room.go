@@ -2,6 +2,9 @@ package rules
 
 // No copy of the data begins that cannot fit. A node that lacks the room starts no member, and the leader gives the
 // learner's place to another node.
+//
+// A damaged member is removed whether or not its new copy fits. It has stopped, so its removal costs no working vote.
+// The removal lets another machine take its vote, and lets a person delete its old data to make room.
 
 // CopySize returns the size in bytes of the copy that this node would get from its cluster, or 0 if no member says it.
 // That is the size of the leader's database. While the leader does not say it, the largest one counts.

@@ -6,8 +6,14 @@ import (
 )
 
 // A flipped bit in a database is in no log, so the members compare their data too. The leader's node names a
-// revision, and each member reports a checksum of its keys and values at that revision. The conditions here are those
-// of "A flipped bit" in docs/disks.md.
+// revision, and each member reports a checksum of its keys and values at that revision. Each node then calls Compare
+// with the reports that it has heard. There are three outcomes:
+//
+//   - The members agree. That lifts etcd's alarm for damaged data, if it was raised.
+//   - A majority outvotes a member. That member stops and heals, and writes go on.
+//   - Members differ, and nobody can know which side is right. The alarm refuses all writes until a person chooses.
+//
+// The conditions are the sentences under "A flipped bit" in docs/disks.md.
 
 // A Check is one member's part in such a comparison.
 type Check struct {
@@ -20,7 +26,7 @@ type Check struct {
 	// copy has the faults of its source, so it is no independent evidence.
 	Witness bool `json:"witness,omitempty"`
 
-	// Standing is zero while it is not known, and if the member could not catch up.
+	// Standing is zero until the member has caught up with the leader.
 	Standing Standing `json:"standing,omitzero"`
 }
 
@@ -54,17 +60,17 @@ func (c Check) summed() bool { return c.Sum != 0 }
 type Comparison struct {
 	Done bool // each member that runs has reported, or has failed to
 
-	// Agree says that all members have the same data. Those that have stopped for damage do not count. With three
-	// or more voters, neither does a learner that is off.
+	// Agree says that all members have the same data. Members that have stopped for damage are excused. With three
+	// or more voters, so is a learner that is off.
 	Agree bool
-	All   bool // Agree, without such an exception
+	All   bool // the members agree, and none was excused
 
-	Confirms  bool // All, and about all that this member has copied: it is a witness again
-	Early     bool // All, but at a revision before some member's copy: another comparison is due
+	Confirms  bool // all agree at a revision that covers this member's copy, so this member is a witness again
+	Early     bool // all agree, but some member's copy is newer than the revision, so another comparison is due
 	Unchecked bool // this member has caught up, but has no checksum, while another member has one
 
-	Odd    []RaftID // the members that a majority contradicts; see outvoted
-	Stops  bool     // all members that differ are Odd, and their nodes stop them
+	Odd    []RaftID // the members that a majority has outvoted
+	Stops  bool     // the outvoted members stop by themselves, and no others differ
 	Differ *Reason  // set if running members have different data
 
 	// Alarm says that writes must be refused, since members that differ go on running.
@@ -76,7 +82,7 @@ type report struct {
 	Check
 	member  ListEntry
 	version string
-	manual  bool
+	manual  bool // healing is switched off on its node
 }
 
 // A tally sorts the members by their part in a comparison.
@@ -89,6 +95,7 @@ type tally struct {
 	learnersOff int
 }
 
+// tally collects the reports of the listed members, this node's included.
 func (g *governing) tally(list []ListEntry) (t tally) {
 	v := g.v
 	for _, e := range list {
@@ -106,7 +113,7 @@ func (g *governing) tally(list []ListEntry) (t tally) {
 			t.stopped++
 		case off && e.Learner:
 			t.learnersOff++
-		case off, !a.compares():
+		case off, !a.compares(): // no report will come, and the member is not excused
 		case !a.hasReported(v.Check.ID):
 			t.pending++
 		default:
@@ -174,6 +181,7 @@ const (
 	unlike
 )
 
+// bySum compares two members by their checksums.
 func bySum(a, b report) likeness {
 	switch {
 	case !a.summed() || !b.summed():
@@ -184,7 +192,8 @@ func bySum(a, b report) likeness {
 	return unlike
 }
 
-// byRevision is the evidence that is left if a checksum fails. The failure itself is none: the member may only be slow.
+// byRevision compares two members by their revisions at the same index of the log. That works even if a checksum has
+// failed. The failure itself is no evidence, since the member may only be slow.
 func byRevision(a, b report) likeness {
 	switch {
 	case bySum(a, b) == alike:
@@ -206,7 +215,8 @@ func anyDiffer(reports []report) bool {
 }
 
 // outvoted reports whether the other members show by that evidence that x has the damaged data. Witnesses decide,
-// because two disks do not develop the same fault, but a copy inherits the fault of its source.
+// because two disks do not develop the same fault, but a copy inherits the fault of its source. Only members
+// with the version of x count, since another version may store the same writes differently.
 func (t tally) outvoted(x report, by func(a, b report) likeness) bool {
 	sameVersion := reportsWhere(t.reports, func(o report) bool { return o.version == x.version })
 	with := reportsWhere(sameVersion, func(o report) bool { return by(o, x) == alike })
@@ -248,17 +258,19 @@ func (g *governing) differing(t tally) *Reason {
 	}
 	r := &Reason{Code: "data-corrupt", Nodes: []NodeRef{g.known(doubted.member.Node)}, Theirs: others.names()}
 	r.Cure = "to keep the data of " + r.Theirs + ", on " + r.names() + ": " + giveUp(doubted.member, t.voters)
-	if len(against) == 1 {
+	oneAgainstOne := len(against) == 1
+	mayShareFault := witnessesOf(against) < 2
+	if oneAgainstOne {
 		r.Cure += "; to keep the data of " + r.names() + " instead, on " + r.Theirs + ": " + giveUp(against[0].member, t.voters)
-	} else if witnessesOf(against) < 2 {
+	} else if mayShareFault {
 		r.Cure = "compare the values that you know first, since " + r.Theirs + " may have copied one fault from each other; " + r.Cure +
 			"; to keep the data of " + r.names() + ` instead, switch the others off and go on as "Most machines are lost for good" in docs/operations.md says`
 	}
 	return r
 }
 
-// giveUp returns the commands by which a running member gets the data of the others. A voter that the quorum needs
-// must hand its vote on first.
+// giveUp returns the commands by which a running member gets the data of the others. A voter without which the others
+// are no majority must first leave, so that they can go on.
 func giveUp(e ListEntry, voters int) string {
 	othersAreMajority := e.Learner || voters > 2
 	switch {

@@ -1,0 +1,92 @@
+package bootstrap_test
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// summingMember is a raftMember that takes part in comparisons. All such members have the same data.
+type summingMember struct {
+	*raftMember
+	slow atomic.Bool // its checksums do not end in time
+}
+
+func (m *summingMember) Check(ctx context.Context, c rules.Check) (rules.Check, error) {
+	c.Witness = true
+	c.Standing = rules.Standing{Revision: 1, From: 1, To: 1}
+	if m.slow.Load() {
+		<-ctx.Done()
+		return c, ctx.Err()
+	}
+	c.Sum = 7
+	return c, nil
+}
+
+func (m *summingMember) History([]uint64) *rules.History {
+	return &rules.History{Cluster: 1, Member: m.Raft().ID}
+}
+
+func (m *summingMember) Alarm(context.Context, bool, []bootstrap.RaftID) error {
+	m.w.t.Error("writes are stopped")
+	return nil
+}
+
+func (m *summingMember) Unsound(damage string, _ bool) { m.w.t.Error("a member stops:", damage) }
+
+func (*summingMember) Sum(context.Context, int64) (uint64, bool, error) { panic("Check replaces Sum") }
+func (*summingMember) Damage() string                                   { return "" }
+func (*summingMember) Revision() int64                                  { return 1 }
+func (*summingMember) Agreed()                                          {}
+func (*summingMember) Alarmed() bool                                    { return false }
+func (*summingMember) Size() int64                                      { return 0 }
+func (*summingMember) Room(int64) (why, do string)                      { return "", "" }
+func (*summingMember) Keep(rules.Keep)                                  {}
+func (*summingMember) Disputed(bool)                                    {}
+
+// restartSumming restarts the node with a summingMember.
+func restartSumming(t *testing.T, n *vnode) *summingMember {
+	n.stop()
+	m := &summingMember{raftMember: n.raft}
+	d, err := bootstrap.StartDriver(bootstrap.DriverConfig{State: n.state, Boot: n.boot, Save: n.save, Own: n.own, Seeds: n.seeds,
+		Member: m, Ask: n.ask, Gossip: n.gossip})
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.w.mu.Lock()
+	defer n.w.mu.Unlock()
+	n.driver = d
+	return m
+}
+
+// A member that is too slow for its checksums goes on. Only its node shows the problem, until a checksum succeeds.
+func TestSlowChecksumShowsInStatus(t *testing.T) {
+	virtual(t, func(t *testing.T, w *fleet) {
+		three(w)
+		var last *summingMember
+		for _, n := range w.all {
+			last = restartSumming(t, n)
+		}
+		last.slow.Store(true)
+		shows := func(n *vnode) bool {
+			return slices.ContainsFunc(n.driver.Status().Problems, func(p problem.Problem) bool { return p.Code == "data-unchecked" })
+		}
+		time.Sleep(17 * time.Minute) // a checksum may take five
+		for _, n := range w.all {
+			if shows(n) != (n == last.vnode) {
+				t.Errorf("%s has the problems %v", n.own.Name, n.driver.Status().Problems)
+			}
+		}
+		last.slow.Store(false)
+		time.Sleep(6 * time.Minute)
+		if shows(last.vnode) {
+			t.Error("the problem stays")
+		}
+	})
+}
