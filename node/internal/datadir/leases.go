@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 
@@ -133,7 +134,7 @@ func (l *Leases) Freeze() {
 }
 
 // write replaces the list. If that fails, it removes the old list, which may name a
-// lease that must no longer end early. An error means that the old list is still there.
+// lease that must no longer end early. An error means that the old list may still be there.
 func (l *Leases) write() error {
 	if l.frozen {
 		return nil
@@ -148,7 +149,11 @@ func (l *Leases) write() error {
 		return nil
 	}
 	l.log.Warn("the list of leases cannot be written: after a restart, the leases will last for their TTL", "err", err)
-	if gone := os.Remove(l.path); gone != nil && !errors.Is(gone, fs.ErrNotExist) {
+	gone := os.Remove(l.path)
+	if gone == nil { // a power cut must not bring the old list back
+		gone = disk.SyncDir(filepath.Dir(l.path))
+	}
+	if gone != nil && !errors.Is(gone, fs.ErrNotExist) {
 		return errors.Join(err, gone)
 	}
 	return nil
