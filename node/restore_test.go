@@ -331,6 +331,34 @@ func TestRestoreOfKeptWithoutItsLog(t *testing.T) {
 	}
 }
 
+// Kept data can be read in another directory as the manual says, also if its log is apart and its node runs.
+func TestRestoreOfKeptElsewhere(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	ctx := within(t, time.Minute)
+	cfg := node.Config{DataDir: shortDir(t), WALDir: shortDir(t), EtcdConfig: noFsync}
+	n := start(t, cfg)
+	store(t, n, "k", "1")
+	if err := n.Close(); err != nil {
+		t.Fatal(err)
+	}
+	kept, err := node.Reset(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	start(t, cfg)
+	for _, recorded := range []string{"in the kept data", "only in the data directory, as after a healing"} {
+		other := node.Config{DataDir: shortDir(t), EtcdConfig: noFsync}
+		if _, err := node.Restore(ctx, other, kept); err != nil {
+			t.Fatalf("the log is recorded %s: %v", recorded, err)
+		}
+		if got := value(t, start(t, other), "k"); got != "1" {
+			t.Errorf("the log is recorded %s: k is %q", recorded, got)
+		}
+		os.Remove(filepath.Join(kept, "state.json"))
+	}
+}
+
 // A node that began anew with its log in the data directory gets its data back there, wherever the log was
 // before.
 func TestRestoreAfterBeginningWithoutWALDir(t *testing.T) {

@@ -138,5 +138,22 @@ func (d Dir) KeptAt(dir string) memberdir.Kept {
 			kept.Log = log
 		}
 	}
+	if !kept.HasLog() {
+		kept.Log = recordedLog(dir)
+	}
 	return kept
+}
+
+// recordedLog returns the log of the kept data in dir, by the log directory that its own node has recorded, or "". So
+// kept data can be restored into another data directory, which must not use that log directory itself.
+func recordedLog(dir string) string {
+	dir, _ = filepath.Abs(dir)
+	for _, home := range []string{dir, filepath.Dir(dir)} { // only a reset keeps the state file with the data
+		s, _ := stateAt(home)
+		log := filepath.Join(s.WALDir, filepath.Base(dir))
+		if filepath.IsAbs(log) && there(log) {
+			return log
+		}
+	}
+	return ""
 }
