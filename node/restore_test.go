@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -16,6 +17,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
@@ -328,6 +330,32 @@ func TestRestoreOfKeptWithoutItsLog(t *testing.T) {
 	}
 	if got := value(t, start(t, cfg), "k"); got != "1" {
 		t.Errorf("k is %q", got)
+	}
+}
+
+// A held lock does not keep a restore from replacing a damaged database.
+func TestRestoreReplacesDamagedDatabase(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	ctx := within(t, 3*time.Minute)
+	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync})
+	store(t, n, "k", "good")
+	saved := sure(n.SaveSnapshot(ctx))
+	former := sure(n.Etcd().Put(ctx, "k", "bad")).Header.Revision
+	store(t, n, "k", "worse")
+	sure(n.Mutex("m").Lock(ctx))
+	sure(n.SaveSnapshot(ctx)) // commits the database
+
+	f := sure(os.OpenFile(filepath.Join(n.DataDir(), "etcd", "member", "snap", "db"), os.O_WRONLY, 0))
+	defer f.Close()
+	db := sure(os.ReadFile(f.Name()))
+	for at := range db {
+		if bytes.HasPrefix(db[at:], []byte{0, byte(former), '_', 0}) {
+			sure(f.WriteAt([]byte{'^'}, int64(at+2)))
+		}
+	}
+	if did := sure(n.Restore(ctx, saved.Name)); !strings.HasPrefix(did.Kept, "kept-") || value(t, n, "k") != "good" {
+		t.Errorf("%+v: k is %q", did, value(t, n, "k"))
 	}
 }
 

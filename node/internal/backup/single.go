@@ -49,7 +49,10 @@ func (n *Backup) restoreKeepingLocks(ctx context.Context, from string, o Options
 	if at == 0 {
 		did.Spared = "locks, and all other keys on leases"
 	}
-	return did, at != 0 || did.Kept != "" || !errors.Is(err, embed.ErrSnapshot), err
+	// A damaged database yields no snapshot for the undo, and only a replacement mends it.
+	refused := errors.Is(err, embed.ErrSnapshot) || errors.Is(err, embed.ErrDamaged)
+	tookEffect := did.Kept != ""
+	return did, at != 0 || tookEffect || !refused, err
 }
 
 // transactionSuffices reports whether somebody holds something, and the snapshot has the same queues,
