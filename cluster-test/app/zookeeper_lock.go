@@ -17,9 +17,11 @@ import (
 	"github.com/quorate/quorate/cluster-test/judge"
 )
 
+// ZooTimeout is that of the sessions at the ZooKeeper port. It is the shortest there is.
+const ZooTimeout = 4 * time.Second
+
 const (
-	zooTimeout = 4 * time.Second    // of a session; the shortest there is
-	zooSilence = zooTimeout * 2 / 3 // after which ZooKeeper's clients give up their locks
+	zooSilence = ZooTimeout * 2 / 3 // after which ZooKeeper's clients give up their locks
 	zooPath    = "/lock"
 	zooName    = "zookeeper-lock" + zooPath
 )
@@ -32,7 +34,7 @@ func newZooLocks(a *app) use { return zooLocks{a} }
 
 func (l zooLocks) work(ctx context.Context) {
 	for ; ctx.Err() == nil; sleep(ctx, rand.N(l.Pace)) {
-		l.once(ctx, rand.N(3*zooTimeout))
+		l.once(ctx, rand.N(3*ZooTimeout))
 	}
 }
 
@@ -47,8 +49,7 @@ func (l zooLocks) afterFaults(ctx context.Context) error {
 
 // once takes the lock in a new session, and holds it for that long.
 func (l zooLocks) once(ctx context.Context, keep time.Duration) error {
-	conn, _, err := zk.Connect([]string{fmt.Sprint("127.0.0.1:", WithPorts.ZooKeeper)}, zooTimeout,
-		zk.WithLogger(log.New(io.Discard, "", 0)), zk.WithMaxConnBufferSize(4<<10))
+	conn, err := dialZoo()
 	if err != nil {
 		return err
 	}
@@ -70,7 +71,7 @@ func (l zooLocks) once(ctx context.Context, keep time.Duration) error {
 	defer cancel()
 	confirming.Go(func() {
 		for ctx.Err() == nil && h.confirm() == nil {
-			sleep(ctx, zooTimeout/3)
+			sleep(ctx, ZooTimeout/3)
 		}
 	})
 	value, err := l.resource.Do(judge.Read, zooName, h.fence, 0)
@@ -86,6 +87,21 @@ func (l zooLocks) once(ctx context.Context, keep time.Duration) error {
 	return nil
 }
 
+func dialZoo() (*zk.Conn, error) {
+	conn, _, err := zk.Connect([]string{fmt.Sprint("127.0.0.1:", WithPorts.ZooKeeper)}, ZooTimeout,
+		zk.WithLogger(log.New(io.Discard, "", 0)), zk.WithMaxConnBufferSize(4<<10))
+	return conn, err
+}
+
+// KeepZooLock takes the lock of the workload zookeeper-lock, in a session that lasts as long as the process.
+func KeepZooLock(ctx context.Context) error {
+	conn, err := dialZoo()
+	if err != nil {
+		return err
+	}
+	return (&zooHold{conn: conn}).take(ctx)
+}
+
 // A zooHold is what a session knows of its lock.
 type zooHold struct {
 	conn  *zk.Conn
@@ -95,7 +111,7 @@ type zooHold struct {
 
 // take waits for the lock, for some timeouts at most.
 func (h *zooHold) take(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 3*zooTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 3*ZooTimeout)
 	defer cancel()
 	stop := context.AfterFunc(ctx, h.conn.Close) // which ends the calls that wait
 	err := h.create(ctx)

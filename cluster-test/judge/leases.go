@@ -20,19 +20,28 @@ const (
 )
 
 // Outlived says that a holder with the TTL N stood still from Call on, and the next one had its lock at Return.
+// Item is the recipe.
 const Outlived = "outlived"
+
+// ZooKeeper is the Item of [Outlived] for a session at that port. N is then its timeout.
+const ZooKeeper = "zookeeper"
 
 // Expiry judges the locks of holders that stood still in a site without faults.
 //
 // It demands:
 //   - Such a lock ends within its TTL, and half a second more for a TTL from two seconds on.
-//   - It lasts for the part of its TTL that is left when it is due to be renewed.
+//   - A session of ZooKeeper ends within its timeout, an eighth of that, and two seconds.
+//   - Each lasts for the part of its TTL that is left when it is due to be renewed.
 func Expiry(h []history.Op) Verdict {
 	v := &Verdict{}
 	for _, o := range h {
+		limit := lasts(o.N)
+		if o.Item == ZooKeeper {
+			limit = o.N + o.N/8 + int64(2*time.Second)
+		}
 		switch waited := o.Return - o.Call; {
 		case o.Kind != Outlived:
-		case o.Result != history.OK, waited > lasts(o.N)+int64(toGrant):
+		case o.Result != history.OK, waited > limit+int64(toGrant):
 			v.broken(endsInTime, "%v", o)
 		case waited < o.N*6/10:
 			v.broken(notLost, "%v", o)

@@ -153,6 +153,10 @@ func TestLeases(t *testing.T) {
 func TestExpiry(t *testing.T) {
 	after := func(ms int64) []history.Op { return ops(op("plan", Outlived, 1, 1+ms, n(int64(time.Second)))) }
 	table(t, Expiry, []row{{"in time", after(900), ""}, {"late", after(1400), endsInTime}, {"early", after(500), notLost}})
+	session := func(ms int64) []history.Op {
+		return ops(op("plan", Outlived, 1, 1+ms, n(int64(4*time.Second)), value(ZooKeeper)))
+	}
+	table(t, Expiry, []row{{"a session in time", session(6500), ""}, {"a late session", session(7000), endsInTime}})
 }
 
 func TestMadeUp(t *testing.T) {

@@ -177,6 +177,7 @@ func (t truth) process(looks []history.Op) {
 		for _, code := range look.Items {
 			if i == 0 || !slices.Contains(looks[i-1].Items, code) {
 				t.blames(look, code)
+				t.missesTheDead(look, code)
 			}
 		}
 		wrong := t.oneCause(look)

@@ -129,6 +129,9 @@ func cutFile(in *incident) {
 	size = pick(in.rand, 0, max(size, 0))
 	rewritten := strings.HasSuffix(path, "/state.json") || strings.Contains(path, "/tls/")
 	h := harm{what: path, ofMember: ofMember, heals: ofMember || rewritten, plain: filepath.Ext(path) != ".wal", keeps: in.b.inDatabase()}
+	if h.ofMember && h.plain {
+		in.standBy()
+	}
 	in.damage(h, func() { in.say("it has %d bytes left: %v", size, os.Truncate(path, size)) })
 }
 

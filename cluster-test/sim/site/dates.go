@@ -3,13 +3,18 @@
 package site
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"math/rand/v2"
 	"time"
 	_ "time/tzdata" // a run does not see the zone files of the host
 
+	"github.com/quorate/quorate/cluster-test/history"
+	"github.com/quorate/quorate/cluster-test/judge"
+	"github.com/quorate/quorate/cluster-test/sim/kernel"
 	"github.com/quorate/quorate/cluster-test/sim/plan"
+	"github.com/quorate/quorate/recipes/schedule"
 )
 
 const firstYear, lastYear = 2027, 2045
@@ -43,6 +48,24 @@ func nextChange(from time.Time, name string) time.Time {
 		return end
 	}
 	return from
+}
+
+// askCalendar records when daily jobs are due in the days around the plan's date, for each half hour of the day.
+func (s *site) askCalendar() {
+	zone := cmp.Or(s.plan.Zone, "UTC")
+	for minute := 0; minute < 24*60; minute += 30 {
+		due := kernel.Epoch.Add(-30 * time.Hour)
+		o := history.Op{Kind: judge.Daily, Name: zone, N: int64(minute) * int64(time.Minute), Item: judge.Slot(due), Result: history.OK}
+		when, err := schedule.Cron(fmt.Sprintf("TZ=%s %d %d * * *", zone, minute%60, minute/60))
+		if err != nil {
+			o.Result, o.Error = history.No, err.Error()
+		}
+		for err == nil && len(o.Items) < 3 {
+			due = when.Next(due)
+			o.Items = append(o.Items, judge.Slot(due))
+		}
+		s.rec.Note(o)
+	}
 }
 
 // Zone returns the zone of the plan's machines.

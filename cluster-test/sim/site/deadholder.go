@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/quorate/quorate/cluster-test/app"
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
 	"github.com/quorate/quorate/node"
@@ -19,35 +20,56 @@ import (
 // a plan meet a holder and a waiter while nothing else is wrong, so each run does this when it is quiet.
 func (s *site) outliveHolders() {
 	r := rand.New(rand.NewPCG(s.plan.Seed, 5))
-	for _, ttl := range []time.Duration{500 * time.Millisecond, 1200 * time.Millisecond, pick(r, 2*time.Second, 5*time.Second)} {
-		name := fmt.Sprint("outlived/", ttl)
-		first, second := pick(r, s.boxes()...), pick(r, s.boxes()...)
-		got := make(chan error, 1)
-		holder := first.Start(func() {
-			got <- first.lock(name, ttl)
-			select {}
-		})
-		err := <-got
-		time.Sleep(time.Duration(r.Int64N(int64(ttl))))
-		holder.Pause(true)
-		o := history.Op{Kind: judge.Outlived, Name: name, N: int64(ttl), Call: history.Now(), Result: history.OK}
-		if err == nil {
-			err = second.Run(func() error { return second.lock(name, ttl) })
-		}
-		if err != nil {
-			o.Result, o.Error = history.No, err.Error()
-		}
-		s.rec.Note(o)
-		holder.Kill()
+	ttls := []time.Duration{500 * time.Millisecond, 1200 * time.Millisecond, pick(r, 2*time.Second, 5*time.Second)}
+	for _, ttl := range ttls {
+		s.outlive(r, "lock", ttl)
+	}
+	s.outlive(r, pick(r, "election", "semaphore"), pick(r, ttls...))
+	if s.has(ports) && !s.hasFlip() {
+		s.outlive(r, judge.ZooKeeper, app.ZooTimeout)
 	}
 }
 
-// lock takes a lock through the machine's socket, and keeps it for as long as the calling process runs.
-func (b *box) lock(name string, ttl time.Duration) error {
+// outlive pauses a holder of that recipe, and records how long the next one waits.
+func (s *site) outlive(r *rand.Rand, recipe string, ttl time.Duration) {
+	name := fmt.Sprint("outlived/", ttl)
+	first, second := pick(r, s.boxes()...), pick(r, s.boxes()...)
+	got := make(chan error, 1)
+	holder := first.Start(func() {
+		got <- first.take(recipe, name, ttl)
+		select {}
+	})
+	defer holder.Kill()
+	err := <-got
+	time.Sleep(time.Duration(r.Int64N(int64(ttl))))
+	holder.Pause(true)
+	o := history.Op{Kind: judge.Outlived, Name: name, Item: recipe, N: int64(ttl), Call: history.Now(), Result: history.OK}
+	if err == nil {
+		err = second.Run(func() error { return second.take(recipe, name, ttl) })
+	}
+	if err != nil {
+		o.Result, o.Error = history.No, err.Error()
+	}
+	s.rec.Note(o)
+}
+
+// take makes the calling process the holder, through the machine's socket or port, for as long as that process runs.
+func (b *box) take(recipe, name string, ttl time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), ttl+3*time.Second)
 	defer cancel()
+	if recipe == judge.ZooKeeper {
+		return app.KeepZooLock(ctx)
+	}
 	c, err := node.Dial(ctx, b.cfg.Socket)
-	if err == nil {
+	if err != nil {
+		return err
+	}
+	switch recipe {
+	case "election":
+		_, err = c.Election(name, recipes.ElectionOptions{TTL: ttl}).Campaign(ctx, b.Name)
+	case "semaphore":
+		_, err = c.Semaphore(name, 1, recipes.LockOptions{TTL: ttl}).Acquire(ctx, 1)
+	default:
 		_, err = c.Mutex(name, recipes.LockOptions{TTL: ttl}).Lock(ctx)
 	}
 	return err

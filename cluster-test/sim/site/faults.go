@@ -110,6 +110,9 @@ func cut(inwards, outwards bool) func(*incident) {
 		if inwards != outwards { // a leader that is half cut off steps down late
 			harms = ifLeader
 		}
+		if in.N%2 == 0 && in.b.leads() && in.standBy() {
+			time.Sleep(judge.BystanderTTL/3 - 50*time.Millisecond) // so the first renewal meets the election
+		}
 		in.contest()
 		in.begin(judge.Cut, harms, "")
 		defer in.Impair(kernel.Link{Cut: true}, in.b.links(inwards, outwards))()
@@ -184,6 +187,7 @@ func newAddress(in *incident) {
 
 func down(end func(*box)) func(*incident) {
 	return func(in *incident) {
+		in.standBy()
 		in.contest()
 		in.begin(judge.Down, itsVictim, "")
 		defer in.b.hold()()

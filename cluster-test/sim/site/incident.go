@@ -39,7 +39,7 @@ func (s *site) inflictAll() {
 			if k.do(in); in.over != nil {
 				in.over()
 			}
-			if k.risky && !slices.ContainsFunc(s.all, func(b *box) bool { return b.flipped }) {
+			if k.risky && !s.hasFlip() {
 				s.reserved = false
 			}
 		})

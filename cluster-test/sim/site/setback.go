@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 	"github.com/quorate/quorate/cluster-test/judge"
 	"github.com/quorate/quorate/cluster-test/sim/kernel"
+	"github.com/quorate/quorate/cluster-test/sim/plan"
 )
 
 // An image is the snapshot of a virtual machine.
@@ -40,8 +41,19 @@ func (b *box) forget(since int64) {
 // setBack is a virtual machine that is set back to a snapshot.
 func setBack(in *incident) {
 	im := in.b.image()
+	if in.N%2 == 0 && in.whole && in.b.mayHeal() {
+		in.restart()
+	}
 	in.last()
 	in.setBackTo(im)
+}
+
+// restart lets the others see a later start of the victim. They then know an earlier disk by its counter of starts.
+func (in *incident) restart() {
+	kill := &incident{site: in.site, rand: in.rand, b: in.b, Step: plan.Step{Kind: "kill"}}
+	down(func(b *box) { b.proc.Kill() })(kill)
+	kill.over()
+	time.Sleep(5 * time.Second)
 }
 
 func (in *incident) setBackTo(im image) {

@@ -103,11 +103,14 @@ func Play(w *kernel.World, p plan.Plan, dir string, debug bool) plan.Result {
 	go func() {
 		defer close(done)
 		s.boot()
+		s.leaveDormant()
 		s.inflictAll()
 		s.recover()
 		quiet := time.After(judge.ToRest)
 		s.report()
 		s.settle()
+		s.readDormant()
+		s.askCalendar()
 		s.outliveHolders()
 		<-quiet
 		s.lastWords()

@@ -21,7 +21,10 @@ import (
 var ofSite = []struct {
 	name  string
 	judge func([]history.Op) judge.Verdict
-}{{"progress", judge.Progress}, {"data", judge.Data}, {"expiry", judge.Expiry}, {"healing", judge.Healing}, {"incidents", judge.Incidents}, {"backups", judge.Backups}}
+}{
+	{"progress", judge.Progress}, {"data", judge.Data}, {"expiry", judge.Expiry}, {"healing", judge.Healing}, {"incidents", judge.Incidents}, {"backups", judge.Backups},
+	{"data", judge.Untouched}, {"expiry", judge.Bystanders}, {"cron", judge.Calendar},
+}
 
 // verdict ends all programs, and has the history judged.
 func (s *site) verdict() plan.Result {

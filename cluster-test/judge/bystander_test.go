@@ -1,0 +1,18 @@
+package judge
+
+import (
+	"testing"
+
+	"github.com/quorate/quorate/cluster-test/history"
+)
+
+func TestBystanders(t *testing.T) {
+	beside := func(end history.Result, harmed ...string) []history.Op {
+		return ops(op("plan", Calm, 1, 1), op("n1.1", StoodBy, 10, 3000, ends(end)), op("plan", Cause, 20, 5000, value(Down), items(harmed...), live))
+	}
+	table(t, Bystanders, []row{
+		{"kept", beside(history.OK, "n2"), ""},
+		{"lost with the leader", beside(history.No, "n2"), outlastsElection},
+		{"lost with the majority", beside(history.No, "n1", "n2", "n3"), ""},
+	})
+}
