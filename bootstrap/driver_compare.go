@@ -47,7 +47,9 @@ func (d *Driver) compare(heard []rules.Seen) {
 		return
 	}
 	for _, a := range c.earlier {
-		if a.Member == d.state.MemberOf() && a.Runs != 0 && a.Runs == r.Leader && a.Check != nil && (v.Check == nil || v.Check.ID != a.Check.ID) {
+		isLeader := a.Member == d.state.MemberOf() && a.Runs != 0 && a.Runs == r.Leader
+		hasNewCheck := a.Check != nil && (v.Check == nil || v.Check.ID != a.Check.ID)
+		if isLeader && hasNewCheck {
 			d.beginCheck(&rules.Check{ID: a.Check.ID, Revision: a.Check.Revision})
 			return
 		}
@@ -66,7 +68,7 @@ func (d *Driver) conclude(found rules.Comparison, self RaftID, alarmed bool) {
 	switch {
 	case found.Alarm:
 		c.differ = found.Differ
-	case found.Agree || found.Done && !alarmed:
+	case found.Agree, found.Done && !alarmed:
 		c.differ = nil
 	}
 	if (was == nil) != (c.differ == nil) {
@@ -102,7 +104,9 @@ func (c *checks) reasons() []rules.Reason {
 func (d *Driver) leadComparison(found rules.Comparison, alarmed bool) {
 	c := &d.checks
 	// Only a comparison that began during the alarm may lift it: the damage may be newer than an earlier one.
-	if raise := found.Alarm && !alarmed; raise || found.Agree && alarmed && c.alarmed {
+	lift := found.Agree && alarmed && c.alarmed
+	raise := found.Alarm && !alarmed
+	if raise || lift {
 		ctx, cancel := context.WithTimeout(d.ctx, changeWait)
 		defer cancel()
 		if err := c.member.Alarm(ctx, raise, found.Odd); err != nil && d.ctx.Err() == nil {
@@ -112,11 +116,15 @@ func (d *Driver) leadComparison(found rules.Comparison, alarmed bool) {
 		return
 	}
 	own, age := c.own.Load(), time.Since(c.began)
-	failed := own != nil && (own.Failed || slices.ContainsFunc(c.earlier, func(a *Answer) bool { return a.Check != nil && a.Check.ID == own.ID && a.Check.Failed }))
+	failedThere := func(a *Answer) bool { return a.Check != nil && a.Check.ID == own.ID && a.Check.Failed }
+	failed := own != nil && (own.Failed || slices.ContainsFunc(c.earlier, failedThere))
 	unsettled := failed || alarmed || found.Early
 	started := slices.ContainsFunc(c.running(), func(m string) bool { return !slices.Contains(c.covered, m) })
+	due := own == nil || age >= compareEvery
+	alarmIsNew := alarmed && !c.alarmed
+	missedAMember := started && found.Done
 	switch {
-	case own == nil, age >= compareEvery, alarmed && !c.alarmed, started && found.Done:
+	case due, alarmIsNew, missedAMember:
 		c.pause = compareAgain
 	case unsettled && found.Done && age >= c.pause:
 		c.pause = min(max(2*c.pause, compareAgain), compareEvery)
@@ -130,7 +138,8 @@ func (d *Driver) leadComparison(found rules.Comparison, alarmed bool) {
 // running lists the other members that serve, each with the boot ID of its process.
 func (c *checks) running() (members []string) {
 	for _, a := range c.earlier {
-		if a.Runs != 0 && a.Leader != 0 && a.Member != (Hash{}) && a.History != nil {
+		serves := a.Runs != 0 && a.Leader != 0 && a.Member != (Hash{})
+		if serves && a.History != nil {
 			members = append(members, fmt.Sprint(a.Boot, a.Runs))
 		}
 	}

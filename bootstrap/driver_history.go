@@ -112,6 +112,8 @@ func (d *Driver) meetMembers() {
 // givesHeadStart reports whether this voter would complete a quorum of logs that are shorter than another voter's. A
 // disk does not show at once that its last entries are committed, so their loss would go unnoticed. While only the
 // shorter logs with the lowest IDs run, they need the vote of a longest one.
+//
+// The site does not wait with this voter: those shorter logs and the longest one all answer, and they are a quorum.
 func (d *Driver) givesHeadStart() bool {
 	own := d.checks.member.History(nil)
 	if own == nil {

@@ -31,6 +31,7 @@ func TestVoterMeetsTheOthers(t *testing.T) {
 	second, third := netip.MustParseAddrPort("10.0.0.2:4781"), netip.MustParseAddrPort("10.0.0.3:4781")
 	const never = time.Minute
 	const unsure = "the third does not know that its writes are committed"
+	const needed = "the second has a longer log, and needs this vote while the third stays off"
 	for _, tt := range []struct {
 		name             string
 		booted           bool
@@ -44,6 +45,7 @@ func TestVoterMeetsTheOthers(t *testing.T) {
 		{"two processes start", false, 0, 0, never, meetFor},
 		{"only this process starts", false, 2, 0, never, 0},
 		{unsure, true, 0, 0, 0, meetBootedFor + headStart},
+		{needed, true, 0, 0, never, meetBootedFor},
 		{"there is a leader", true, 2, 2, never, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -61,6 +63,9 @@ func TestVoterMeetsTheOthers(t *testing.T) {
 				}
 				if tt.name == unsure {
 					a.History.Committed = 9
+				}
+				if tt.name == needed {
+					a.History.End++
 				}
 				a.End = a.History.End
 				a.Boot, a.Cluster, a.Member, a.Advertise = "b", "acme", s.Home, Founder{ID: a.ID, RPC: at}

@@ -58,6 +58,9 @@ func TestLostBoxAfterNewSecret(t *testing.T) {
 
 	b.start(t)
 	b.await(t, "the way out", func() bool { return strings.Contains(b.problem(t, "no-quorum").Do, "take-over") })
+	if _, err := b.TakeOver(ctx); err != nil {
+		t.Errorf("the advised take-over is refused: %v", err)
+	}
 	for _, r := range []TakeOverReport{b.goOnWithout(t), b.goOnWithout(t, "a")} {
 		if text := strings.Join(r.Text, " "); r.Heard || !r.LastWrite.Equal(stored) || !strings.Contains(text, "may be old") {
 			t.Errorf("a copy that last stored a write at %v says %+v", stored, r)

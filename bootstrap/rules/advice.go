@@ -56,7 +56,8 @@ func (d *decision) mostWrites() (best survivor, ok bool) {
 		}
 	}
 	lastResort := d.plan.Damage == DamageDiffers
-	if !d.s.Member || !usable(d.plan.Damage, d.v.Salvage) || (ok && lastResort) {
+	hasData := d.s.Member && usable(d.plan.Damage, d.v.Salvage)
+	if !hasData || (ok && lastResort) {
 		return best, ok
 	}
 	own := survivor{id: d.s.ID, name: cmp.Or(d.v.Name, d.s.ID), end: d.v.End.Index, log: d.v.Log,
@@ -67,13 +68,30 @@ func (d *decision) mostWrites() (best survivor, ok bool) {
 	return best, true
 }
 
-// mostWritesFirst moves the machine on which a take-over belongs to the front.
-func (d *decision) mostWritesFirst(members []NodeRef) []NodeRef {
-	best, _ := d.mostWrites()
-	if at := slices.IndexFunc(members, func(n NodeRef) bool { return n.ID == best.id }); at > 0 {
-		members[0], members[at] = members[at], members[0]
+// goOnThere returns the advice to go on with the data of c, which is another machine. The advice has the take-over only
+// if that machine would accept it now.
+func (c survivor) goOnThere() string {
+	if !c.accepts {
+		return "see how to go on with the newest data: peer status on " + c.name
 	}
-	return members
+	return "go on with the newest data: peer take-over on " + c.name
+}
+
+// cureLeaderless returns the advice of a node without data, for the case that most voters of its cluster are lost.
+func (d *decision) cureLeaderless() string {
+	if best, ok := d.mostWrites(); ok {
+		return best.goOnThere()
+	}
+	return "start a machine that still has the data, and see how to go on: peer status there"
+}
+
+// cureTakenOver says how to use this node's data, after the node has stopped for a cluster that took over.
+func (d *decision) cureTakenOver() string {
+	refusal := d.verdict().Refusal
+	if refusal == nil {
+		return "peer take-over"
+	}
+	return refusal.cure("that is not possible now, as " + refusal.Problem().Why)
 }
 
 // missing returns the other members that have not answered in this round.
@@ -102,17 +120,17 @@ func (d *decision) losesWrites(c survivor) bool {
 }
 
 // losesNothing reports whether c is sound, and the log of each other member is proven to be a prefix of its log.
-func (d *decision) losesNothing(c survivor) bool {
+func (d *decision) losesNothing(c survivor, members []ListEntry) bool {
 	if !c.sound || c.log == nil {
 		return false
 	}
 	listed := func(id RaftID) bool {
-		return slices.ContainsFunc(d.v.Word.List, func(e ListEntry) bool { return e.ID == id })
+		return slices.ContainsFunc(members, func(e ListEntry) bool { return e.ID == id })
 	}
 	if slices.ContainsFunc(c.log.Voters, func(id RaftID) bool { return !listed(id) }) {
 		return false // this node's list is out of date
 	}
-	for _, e := range d.v.Word.List {
+	for _, e := range members {
 		var log *History
 		if e.Node == d.s.ID {
 			log = d.v.Log
@@ -146,7 +164,7 @@ func (d *decision) cureWithoutMajority() string {
 	cost := "which has the most writes that are left"
 	if d.losesWrites(best) {
 		cost = "so that the writes which it lacks will no longer be used"
-	} else if d.losesNothing(best) {
+	} else if d.losesNothing(best, d.v.Word.List) {
 		cost = "which loses nothing"
 	}
 	return "go on with the data of " + best.name + ", " + cost + ": peer take-over on " + best.name
@@ -211,7 +229,8 @@ func (d *decision) worksWithoutUs(theirs *History) bool {
 		h := a.History
 		onThatSide := theirs.hasVoter(h.Member) && !h.contradicts(theirs)
 		stoppedForUs := onlyRival && h.contradicts(d.v.Log)
-		willRun := a.Damage == "" && !h.torn() && (a.goesOn() || stoppedForUs)
+		sound := a.Damage == "" && !h.torn()
+		willRun := sound && (a.goesOn() || stoppedForUs)
 		if onThatSide && willRun {
 			voters++
 		}

@@ -228,7 +228,7 @@ func (d *decision) joining() []Reason {
 	case members == nil:
 		return append([]Reason{{Code: "members-silent", Roster: home}}, d.seedsMissing()...)
 	case !led:
-		return []Reason{{Code: "leader-missing", Roster: home, Nodes: d.mostWritesFirst(members)}}
+		return []Reason{{Code: "leader-missing", Roster: home, Nodes: members, Cure: d.cureLeaderless()}}
 	case lead == nil && len(old) > 0:
 		return []Reason{{Code: "leader-old", Roster: home, Nodes: old}}
 	case lead == nil: // the leader is briefly silent, or this node cannot reach it
@@ -268,7 +268,7 @@ func (d *decision) notAdmitted(lead *Answer) Reason {
 // gone returns the Reason to report when the cluster has had no leader for a long time. It
 // names the nodes that remember the cluster: while one of them answers, no other cluster forms.
 func (d *decision) gone(home Hash) Reason {
-	r := Reason{Code: "cluster-lost", Roster: home}
+	r := Reason{Code: "cluster-lost", Roster: home, Cure: d.cureLeaderless()}
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && (a.Home == home || a.Evidence != nil && a.Evidence.Roster == home) {
 			r.Nodes = append(r.Nodes, d.ref(a.ID))

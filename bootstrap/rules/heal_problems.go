@@ -35,7 +35,7 @@ var healTexts = map[string]func(Reason) problem.Problem{
 	},
 	"history-differs": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine has stopped, because its history contradicts that of " + r.names(),
-			Why: "a disk was set back to an earlier state, and work went on from there; since then each side has made changes that the other lacks",
+			Why: "a disk was set back to an earlier state, and work went on from there; since then each side has made changes that the other lacks; the machines' own records count as writes, so an idle side has a few too",
 			Do:  r.cure("choose whose data to use, and on a machine that has it: peer take-over")}
 	},
 	"history-differs-there": func(r Reason) problem.Problem {

@@ -331,6 +331,8 @@ func (d *decision) yielded(y *Yield) Reason {
 	case y.Member != 0:
 		r.Code = "history-differs"
 		r.Cure = d.cureDiffers(y, r)
+	default:
+		r.Cure = d.cureTakenOver()
 	}
 	return r
 }

@@ -3,6 +3,7 @@ package rules
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -249,11 +250,15 @@ func (s *setBackSearch) checkTakeOver(w trio, on int, verdict Verdict, do string
 	if !verdict.Accepted() {
 		s.fail(w, "n%d refuses with %+v: %s", on+1, verdict.Refusal, do)
 	}
+	promised := strings.Contains(do, "loses nothing")
+	if promised && !verdict.Lossless {
+		s.fail(w, "the command on n%d does not repeat the promise: %s", on+1, do)
+	}
 	chosen, answers := w.vms[on], w.answers()
 	taker := Attest(TakenOver(chosen.state(on), healID(7), w.view(on, answers).End, verdict.Overruled), trioViews[on].Own)
 	for i, m := range w.vms {
 		kept := chosen.log.has(m.committed())
-		if !kept && strings.Contains(do, "loses nothing") {
+		if !kept && verdict.Lossless {
 			s.fail(w, "it loses writes of n%d: %s", i+1, do)
 		}
 		if i == on || m.phase == vmOff || m.kind == vmUnreadable {
@@ -262,7 +267,11 @@ func (s *setBackSearch) checkTakeOver(w trio, on int, verdict Verdict, do string
 		if len(m.log) > len(chosen.log) && !strings.Contains(do, "choose") {
 			s.fail(w, "n%d has more writes: %s", i+1, do)
 		}
-		if m.history(i).contradicts(chosen.history(on)) && !strings.Contains(do, "no longer be used") {
+		isRival := m.history(i).contradicts(chosen.history(on))
+		if isRival && !slices.ContainsFunc(verdict.Lost, func(n LostNode) bool { return n.ID == trioIDs[i] }) {
+			s.fail(w, "the take-over on n%d does not name n%d", on+1, i+1)
+		}
+		if isRival && !strings.Contains(do, "no longer be used") {
 			s.fail(w, "the writes of n%d are given up without a word: %s", i+1, do)
 		}
 		v := w.view(i, answers)

@@ -112,10 +112,8 @@ const StartThem = startThem
 
 const startThem = "start the missing ones, or see why they cannot be reached: peer status there"
 
-// orTakeOver returns the way out for a cluster without a majority. The reason names its members that answer.
-func orTakeOver(r Reason) string {
-	return "; if they are lost for good, or have new disks, go on with the data that is left: peer take-over on " + Reason{Nodes: r.Nodes[:min(1, len(r.Nodes))]}.names()
-}
+// takeOverThere is the general advice for a cluster that has lost most of its voters.
+const takeOverThere = "go on with the newest data: peer take-over on the machine that has it"
 
 // texts has every reason that Decide gives. A test requires an entry for each code in the source.
 var texts = map[string]func(Reason) problem.Problem{
@@ -196,7 +194,8 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: "waiting for a member of cluster " + r.Roster.Short(), Why: "this node wants to join that cluster, and none of its members answers", Do: startThem}
 	},
 	"leader-missing": func(r Reason) problem.Problem {
-		return problem.Problem{What: "cluster " + r.Roster.Short() + " has no majority, so it lets nobody in", Why: "too few of its voters run or reach each other; these members answer: " + r.who(), Do: startThem + orTakeOver(r)}
+		return problem.Problem{What: "cluster " + r.Roster.Short() + " has no majority, so it lets nobody in", Why: "too few of its voters run or reach each other; these members answer: " + r.who(),
+			Do: startThem + "; if they are lost for good, or have new disks, " + r.cure(takeOverThere)}
 	},
 	"leader-old": func(r Reason) problem.Problem {
 		return problem.Problem{What: "cluster " + r.Roster.Short() + " lets nobody in while an older version leads it", Why: "the older version runs on " + r.who(), Do: "update that node, or restart it, so that another one leads"}
@@ -206,7 +205,7 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: "wait a moment; if this lasts, open the gossip, cluster RPC and raft ports between this node and all others"}
 	},
 	"cluster-lost": func(r Reason) problem.Problem {
-		do := "start its voters; if most of their disks are permanently lost, run peer take-over on a machine that still has the data; if none has it, see \"All machines are lost\" in docs/operations.md, or start over with no data: stop the node and run peer reset --data-dir DIR, "
+		do := "start its voters; if most of their disks are permanently lost, " + r.cure(takeOverThere) + "; if no machine has the data, see \"All machines are lost\" in docs/operations.md, or start over with no data: stop the node and run peer reset --data-dir DIR, "
 		if r.Nodes != nil {
 			do += "on " + r.who() + ", then "
 		}

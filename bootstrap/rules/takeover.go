@@ -28,7 +28,8 @@ type Verdict struct {
 
 	Lost      []LostNode // the nodes that the person must name
 	Overruled []Hash     // for [TakenOver]: the clusters that must yield instead, if this node has yielded
-	Salvage   bool       // see [View]
+	Salvage   bool       // this node's log is damaged, so the take-over uses its database and what can be read of the log
+	Lossless  bool       // the log of each other member is proven to be a prefix of this node's
 }
 
 // Accepted reports whether the node takes over if the person names the nodes in Lost.
@@ -53,7 +54,7 @@ func MayTakeOver(s State, v View, w Word) Verdict {
 	checks := []func() *Reason{t.hasCopy, t.majorityGone, t.namesKnown, t.allSilent, t.longestLog, t.returnIsSafe, t.leaderGone, t.allNamed}
 	switch {
 	case s.Yields != nil && s.Yields.Member != 0: // an operator chooses between two logs, regardless of which is longer or has a leader
-		checks = []func() *Reason{t.hasCopy, t.overrule, t.namesKnown, t.allNamed}
+		checks = []func() *Reason{t.hasCopy, t.overrule, t.namesKnown, t.allNamed, t.addOtherSide}
 	case s.Yields != nil: // the node overrules a running cluster, so no node has to be silent
 		checks = []func() *Reason{t.hasCopy, t.noLeaderAnswers, t.overrule, t.namesKnown, t.longestLog, t.allNamed}
 	}
@@ -61,6 +62,9 @@ func MayTakeOver(s State, v View, w Word) Verdict {
 		if t.Refusal = check(); t.Refusal != nil {
 			break
 		}
+	}
+	if t.Accepted() && s.Yields == nil {
+		t.Lossless = t.losesNothing(survivor{id: s.ID, log: v.Log, sound: t.damaged == ""}, w.List)
 	}
 	return t.Verdict
 }
@@ -102,7 +106,9 @@ func (t *takeOverCheck) lose(id string) {
 	if at, known := Find(t.s.Peers, id); known {
 		n.Old = t.s.Peers[at].Old
 	}
-	if n.Name != "" && n.Name != t.v.Name && !strings.ContainsAny(n.Name, ", ") && len(t.called(n.Name)) == 1 {
+	isOneWord := n.Name != "" && !strings.ContainsAny(n.Name, ", ")
+	isUnique := n.Name != t.v.Name && len(t.called(n.Name)) == 1
+	if isOneWord && isUnique {
 		n.Word = n.Name
 	}
 	t.Lost = append(t.Lost, n)
@@ -118,7 +124,8 @@ func (t *takeOverCheck) called(word string) []string {
 		all = append(all, t.rivals()...)
 	}
 	for _, id := range all {
-		if id != t.s.ID && word != "" && (id == word || t.known(id).Name == word) && !slices.Contains(ids, id) {
+		matches := word != "" && (id == word || t.known(id).Name == word)
+		if matches && id != t.s.ID && !slices.Contains(ids, id) {
 			ids = append(ids, id)
 		}
 	}
@@ -162,7 +169,11 @@ func (d *decision) offersData(a *Answer) bool {
 // longest returns the other member of this cluster with the longest log, or nil.
 func (t *takeOverCheck) longest() (best *Answer) {
 	for i := range t.v.Nodes {
-		if a := t.fresh(i); a != nil && t.offersData(a) && (best == nil || a.end() > best.end()) {
+		a := t.fresh(i)
+		if a == nil || !t.offersData(a) {
+			continue
+		}
+		if best == nil || a.end() > best.end() {
 			best = a
 		}
 	}
@@ -183,16 +194,20 @@ func (t *takeOverCheck) majorityGone() *Reason {
 	voters := 0
 	for _, e := range t.w.List {
 		a := t.of(e.Node)
+		isSelf := e.Node == t.s.ID
+		runs := a != nil && a.Runs == e.ID
 		if e.Learner {
-			if t.damaged != "" && e.Node != t.s.ID && (a == nil || a.Runs != e.ID) { // it may have better data
+			if t.damaged != "" && !isSelf && !runs { // that learner may have better data than this damaged node
 				t.lose(e.Node)
 			}
 			continue
 		}
 		voters++
+		inCluster := a != nil && a.Member == t.home
+		works := inCluster && (runs || !a.Changes) // an older build does not say whether its member runs
 		switch {
-		case e.Node == t.s.ID && t.damaged != "":
-		case e.Node == t.s.ID || a != nil && a.Member == t.home && (!a.Changes || a.Runs == e.ID):
+		case isSelf && t.damaged != "":
+		case isSelf || works:
 			here = append(here, e.Node)
 		default:
 			t.lose(e.Node)
@@ -239,8 +254,21 @@ func (t *takeOverCheck) overrule() *Reason {
 	t.Overruled = []Hash{t.s.Yields.Home}
 	for _, id := range t.rivals() {
 		t.lose(id)
-		if a := t.of(id); a != nil && a.goesOn() && a.Member != t.home && !slices.Contains(t.Overruled, a.Member) {
+		a := t.of(id)
+		inOtherCluster := a != nil && a.goesOn() && a.Member != t.home
+		if inOtherCluster && !slices.Contains(t.Overruled, a.Member) {
 			t.Overruled = append(t.Overruled, a.Member)
+		}
+	}
+	return nil
+}
+
+// addOtherSide adds each member whose log contradicts this node's to the lost nodes, so that the person sees all
+// machines whose writes are given up. It never refuses. It runs after allNamed, since one name is enough to choose a side.
+func (t *takeOverCheck) addOtherSide() *Reason {
+	for _, e := range t.w.List {
+		if a := t.logOf(e.ID); a != nil && a.History.contradicts(t.v.Log) {
+			t.lose(e.Node)
 		}
 	}
 	return nil
@@ -323,7 +351,9 @@ func (t *takeOverCheck) succeeded(id string) bool {
 
 func (t *takeOverCheck) longestLog() *Reason {
 	if a := t.longest(); a != nil && a.end() > t.v.End.Index {
-		return t.about("take-over-behind", a.ID)
+		r := t.about("take-over-behind", a.ID)
+		r.Cure = survivorOf(a).goOnThere()
+		return r
 	}
 	return nil
 }
@@ -342,7 +372,9 @@ func (t *takeOverCheck) returnIsSafe() *Reason {
 func (t *takeOverCheck) leaderGone() *Reason {
 	for _, e := range t.w.List {
 		a := t.of(e.Node)
-		if !e.Learner && (e.Node == t.s.ID && t.w.Leader != 0 || a != nil && a.Member == t.home && a.Led()) {
+		selfKnowsLeader := e.Node == t.s.ID && t.w.Leader != 0
+		otherKnowsLeader := a != nil && a.Member == t.home && a.Led()
+		if !e.Learner && (selfKnowsLeader || otherKnowsLeader) {
 			t.Soon = true
 			return t.about("take-over-needless", e.Node)
 		}

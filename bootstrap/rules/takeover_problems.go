@@ -30,7 +30,7 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 	"taken-over": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine has stopped, because " + r.names() + " works with different data",
 			Why: "one machine was told to go on alone while the other one still ran, so each may have changes that the other lacks; the changes cannot be merged",
-			Do:  "choose whose data to use; what was entered since then on the machine that you do not choose will no longer be used, and only a technician can get it back. To use the data of " + r.names() + ", which is in use now: peer join --give-up-data; to use this machine's instead: peer take-over"}
+			Do:  "choose whose data to use; what was entered since then on the machine that you do not choose will no longer be used, and only a technician can get it back. To use the data of " + r.names() + ", which is in use now: peer join --give-up-data; to use this machine's instead: " + r.cure("peer take-over")}
 	},
 	"taken-over-secret": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine has stopped, because " + r.names() + " went on without it and has a new secret",

@@ -54,6 +54,34 @@ func siteIsSetBack(s *site) {
 	s.readsOrder(s.machines[1], "order-079")
 }
 
+// Two voters restart between their snapshots and that of the third. They may have forgotten votes, so they must not
+// start. The first command that a problem prints brings the site back with all writes.
+func siteIsSetBackAcrossRestart(s *site) {
+	s.three(node.Config{})
+	var restores []func()
+	for i, m := range s.machines {
+		s.writeOrders(m, 10*i, 10*(i+1))
+		image := m.Disk.Image()
+		restores = append(restores, func() { m.PowerCut(); m.Disk.Replace(image) })
+		m.PowerCut()
+		s.start(m)
+		time.Sleep(10 * time.Second) // the others save its start counter
+		s.inOrder()
+	}
+	for _, restore := range restores {
+		restore()
+	}
+	s.bootAfter(0, 0, 0)
+	time.Sleep(15 * time.Second)
+	for _, m := range s.machines {
+		problems := m.Status().Problems
+		advises := func(p node.Problem) bool { return strings.Contains(p.Do, "loses nothing: peer take-over on n3") }
+		s.want(slices.ContainsFunc(problems, advises), "%s says %v", m.cfg.Name, problems)
+	}
+	s.takeOver(s.machines[2])
+	s.allRead("order-029")
+}
+
 // All logs lose their end, or have a damaged entry. The advised take-over brings all writes back.
 func siteIsTorn(s *site) {
 	s.three(node.Config{})

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/recipes"
 )
@@ -48,6 +49,23 @@ func TestChangeWaitsForTheData(t *testing.T) {
 	n.owner.Closing()
 	if err := n.Change(t.Context(), change); !errors.Is(err, recipes.ErrClosed) {
 		t.Errorf("while the node closes: %v", err)
+	}
+}
+
+// A member that was removed while it was off may close its socket before the node has set the socket's mode. The driver
+// must still get that member, to learn why it has ended.
+func TestStartOutlastsTheSocket(t *testing.T) {
+	n := unstarted(t)
+	n.Sockets.Etcd = filepath.Join(t.TempDir(), "closed.sock")
+	if err := n.Runner.run(t.Context(), embed.Config{Name: "a", Dir: n.Dir.Member()}); err != nil {
+		t.Fatal(err)
+	}
+	m, _ := n.Runner.Current()
+	if m == nil {
+		t.Fatal("the driver gets no member")
+	}
+	if err := m.Stop(t.Context()); err != nil {
+		t.Error(err)
 	}
 }
 

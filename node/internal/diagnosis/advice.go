@@ -1,7 +1,6 @@
 package diagnosis
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -81,15 +80,21 @@ func (f Facts) orTakeOver(do string) string {
 	return do + "; if they are lost for good, " + f.takeOver()
 }
 
-// takeOver returns the take-over that is accepted once the silent machines count as lost.
+// takeOver returns the way to go on without the silent machines. It asks the same rule as the command does.
 func (f Facts) takeOver() string {
+	return takeOverAdvice(f.Driver.MayTakeOver(rules.Word{After: rules.LostAfter}).Refusal)
+}
+
+// takeOverAdvice names a take-over only where it would be accepted, or after the step that makes it so.
+func takeOverAdvice(refusal *rules.Reason) string {
 	const here = "go on with this machine's data: peer take-over"
-	switch r := f.Driver.MayTakeOver(rules.Word{}).Refusal; {
-	case r == nil:
-	case r.Code == "take-over-behind":
-		return "go on with the newest data: peer take-over on " + cmp.Or(r.Nodes[0].Name, r.Nodes[0].ID)
-	case r.Code == "take-over-start-alone":
-		return "set start_alone: true here and on each of them, restart this node, and " + here
+	switch {
+	case refusal == nil:
+		return here
+	case refusal.Cure != "":
+		return refusal.Cure
+	case refusal.Code == "take-over-start-alone":
+		return "set start_alone: true here and on each of them, restart this node, wait a minute, and " + here
 	}
-	return here
+	return "switch the lost machines off, wait a minute, and see how to go on: peer status"
 }

@@ -102,3 +102,17 @@ func TestPreviewOfOldData(t *testing.T) {
 		}
 	}
 }
+
+// Nobody is told to unplug a machine that answers. The text promises that nothing is lost only with a proof.
+func TestPreviewIfAllAnswer(t *testing.T) {
+	e, _ := envtest.New(t, env.Config{Name: "a"})
+	for _, proven := range []bool{true, false} {
+		over := &takingOver{n: node{Env: e}, verdict: rules.Verdict{Lossless: proven, Lost: []rules.LostNode{{NodeRef: rules.NodeRef{Name: "b"}, Word: "b"}}}}
+		for _, r := range []Report{over.preview(), over.report()} {
+			text := strings.Join(r.Text, " ") + r.Confirm
+			if strings.Contains(text, "power") || strings.Contains(text, "nothing is lost") != proven {
+				t.Errorf("proven: %t: %s", proven, text)
+			}
+		}
+	}
+}

@@ -35,9 +35,21 @@ func leaveOn(lost string) string {
 	return "Leave " + lost + " switched on, to get the data from this machine. A machine with other changes stops instead, and asks whose data to use."
 }
 
-// salvagesSite reports whether this machine's log is damaged, and all lost machines answer. No plug must be pulled then.
-func (t *takingOver) salvagesSite() bool {
-	return t.verdict.Salvage && !slices.ContainsFunc(t.verdict.Lost, func(x rules.LostNode) bool { return x.Silent > 0 })
+// allAnswer reports whether all lost machines answer, although their members cannot work. No plug must be pulled then.
+func (t *takingOver) allAnswer() bool {
+	return !slices.ContainsFunc(t.verdict.Lost, func(x rules.LostNode) bool { return x.Silent > 0 })
+}
+
+// costIfAllAnswer says what the take-over may lose if all lost machines answer, and what the person must confirm.
+func (t *takingOver) costIfAllAnswer(lost string) (cost, confirm string) {
+	switch {
+	case t.verdict.Lossless:
+		return "This machine has all the data that is on " + lost + ", so nothing is lost.", "I want to go on with this machine's data."
+	case t.verdict.Salvage:
+		return salvaged, "I accept that the very last entries may be lost."
+	}
+	return "This machine may lack changes that were stored only on " + lost + ". " + t.aboutLastWrite(time.Now()),
+		"I give up any changes that were stored only on " + lost + "."
 }
 
 // preview says what the take-over would do.
@@ -55,12 +67,13 @@ func (t *takingOver) preview() Report {
 		r.Confirm = "I give up the changes that were made on " + lost + "."
 		return r
 	}
-	if t.salvagesSite() {
+	if t.allAnswer() {
+		cost, confirm := t.costIfAllAnswer(lost)
 		r.Text = []string{
-			"No machine can go on by itself, and " + self + " has the most data. " + salvaged,
+			"No machine can go on by itself, and " + self + " has the most data that can be used. " + cost,
 			leaveOn(lost),
 		}
-		r.Confirm = "I accept that the very last entries may be lost."
+		r.Confirm = confirm
 		return r
 	}
 	for _, x := range t.verdict.Lost {
@@ -91,8 +104,9 @@ func (t *takingOver) report() Report {
 		r.Text = append(r.Text, "To work together again, go to "+lost+" and choose there to use the data of "+t.n.Config().Name+".")
 		return r
 	}
-	if t.salvagesSite() {
-		r.Text = append(r.Text, salvaged, leaveOn(lost))
+	if t.allAnswer() {
+		cost, _ := t.costIfAllAnswer(lost)
+		r.Text = append(r.Text, cost, leaveOn(lost))
 		return r
 	}
 	r.Text = append(r.Text, t.aboutLoss(lost, time.Now()), "To bring "+lost+" back after a repair, connect the network cable first, and then the power. Leave "+t.n.Config().Name+" switched on meanwhile. A machine that comes back in this way gets the current data automatically. If it has many changes that this machine lacks, one of the two stops, and asks whose data to use.")
@@ -100,16 +114,21 @@ func (t *takingOver) report() Report {
 	return r
 }
 
+// aboutLastWrite says when this machine last stored a change.
+func (t *takingOver) aboutLastWrite(now time.Time) string {
+	if t.lastWrite.IsZero() {
+		return "It is not known when it last stored a change."
+	}
+	stored := "It last stored a change on " + t.lastWrite.Format("2 January 2006 at 15:04 MST")
+	if ago := now.Sub(t.lastWrite); ago >= 2*time.Second { // after a power cut the clock may be behind
+		stored += ", " + plainTime(ago) + " ago"
+	}
+	return stored + "."
+}
+
 // aboutLoss says which changes this machine may lack.
 func (t *takingOver) aboutLoss(lost string, now time.Time) string {
-	stored := "It is not known when it last stored a change."
-	if !t.lastWrite.IsZero() {
-		stored = "It last stored a change on " + t.lastWrite.Format("2 January 2006 at 15:04 MST")
-		if ago := now.Sub(t.lastWrite); ago >= 2*time.Second { // after a power cut the clock may be behind
-			stored += ", " + plainTime(ago) + " ago"
-		}
-		stored += "."
-	}
+	stored := t.aboutLastWrite(now)
 	if t.verdict.Salvage {
 		stored = salvaged + " " + stored
 	}
