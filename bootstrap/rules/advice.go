@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// The advice for damaged and old data has no rule of its own for a take-over. It asks MayTakeOver about this node, and
-// each other node attests what MayTakeOver says there. So it names only a take-over that would be accepted.
+// This file writes the advice, or cure, that a problem gives to the operator of a cluster that cannot work. The advice
+// must name only a take-over that would be accepted. So it calls MayTakeOver for this node, as the command does. Each
+// other node reports the result of its own call in Answer.TakesOver.
 
 // A survivor is a machine with whose data the site could go on.
 type survivor struct {
@@ -19,14 +20,14 @@ type survivor struct {
 
 func survivorOf(a *Answer) survivor {
 	c := survivor{id: a.ID, name: cmp.Or(a.Name, a.ID), end: a.end(), log: a.History, sound: a.Damage == ""}
-	c.accepts = c.sound // an older build attests nothing
+	c.accepts = c.sound // a guess for an older build, which does not send TakesOver
 	if a.TakesOver != nil {
 		c.accepts = *a.TakesOver
 	}
 	return c
 }
 
-// better orders the survivors in the same way on all machines.
+// better reports whether the site should go on with c rather than o. All machines get the same result.
 func (c survivor) better(o survivor) bool {
 	switch {
 	case c.end != o.end:
@@ -39,7 +40,8 @@ func (c survivor) better(o survivor) bool {
 	return c.id < o.id
 }
 
-// verdict returns what a take-over on this node would meet, once the plan is saved.
+// verdict returns whether this node would accept a take-over. It takes into account a stop that this decision has just
+// made and that is not saved yet.
 func (d *decision) verdict() Verdict {
 	s := *d.s
 	s.Yields = d.plan.yields
@@ -119,7 +121,8 @@ func (d *decision) losesWrites(c survivor) bool {
 	return differs(d.v.Log)
 }
 
-// losesNothing reports whether c is sound, and the log of each other member is proven to be a prefix of its log.
+// losesNothing reports whether a take-over on c is proven to lose no write. c must be undamaged, and the log of each
+// other member must be a prefix of c's log.
 func (d *decision) losesNothing(c survivor, members []ListEntry) bool {
 	if !c.sound || c.log == nil {
 		return false
@@ -170,7 +173,8 @@ func (d *decision) cureWithoutMajority() string {
 	return "go on with the data of " + best.name + ", " + cost + ": peer take-over on " + best.name
 }
 
-// startMissing returns the first step of an advice, if a member is silent.
+// startMissing returns the advice to start the silent members first, or "" if all answer. The caller appends what to do
+// if they cannot be started.
 func (d *decision) startMissing() string {
 	if silent := d.missing(); silent != nil {
 		return "start " + Reason{Nodes: silent}.names() + ", and look again; if that is not possible, "
@@ -203,7 +207,8 @@ func (d *decision) cureLost() string {
 	return d.startMissing() + d.cureWithoutMajority()
 }
 
-// cureDiffers returns the choice between two histories. After either command the chosen side works.
+// cureDiffers returns the advice for two logs that contradict each other: one command for each side. After either
+// command the chosen side works.
 func (d *decision) cureDiffers(y *Yield, r Reason) string {
 	theirs := "to use that of " + r.names() + ", so that the last " + writes(r.Have) + " of this machine will no longer be used: "
 	switch by := d.logOf(y.Member); {
@@ -220,7 +225,8 @@ func (d *decision) cureDiffers(y *Yield, r Reason) string {
 	return "choose whose data to use; " + theirs + "; to use this machine's, so that the last " + writes(r.Want) + " of the other will no longer be used: peer take-over"
 }
 
-// worksWithoutUs reports whether the side with the log theirs has a majority once this node has given up its data.
+// worksWithoutUs reports whether the other side of a contradiction would have a majority, once this node has given up
+// its data. theirs is the log of a member on that side.
 func (d *decision) worksWithoutUs(theirs *History) bool {
 	logs := d.logs()
 	onlyRival := !slices.ContainsFunc(logs, func(a *Answer) bool { return a.History.contradicts(theirs) })

@@ -98,10 +98,10 @@ type Answer struct {
 	Damage  string   `json:"damage,omitempty"` // why its member stays stopped; see [Plan]
 	Heals   bool     `json:"heals,omitempty"`  // it asks the leader to remove its member
 	Healed  int64    `json:"healed,omitempty"` // the time of its last healing
-	Manual  bool     `json:"manual,omitempty"` // see [Own]
+	Manual  bool     `json:"manual,omitempty"` // it never heals by itself
 
-	CatchUp   uint64 `json:"catch_up,omitempty"`   // see [Plan]
-	Salvage   bool   `json:"salvage,omitempty"`    // see [View]
+	CatchUp   uint64 `json:"catch_up,omitempty"`   // it lacks writes up to this index, and claims its turn to start or has started
+	Salvage   bool   `json:"salvage,omitempty"`    // its log is damaged, but its database is whole
 	TakesOver *bool  `json:"takes_over,omitempty"` // whether it would accept a take-over now; only for advice
 
 	// Database is the size limit of its database in bytes, if that is above [DefaultDatabase].
@@ -122,13 +122,13 @@ type Answer struct {
 	// which do not send Leader.
 	Leaderless bool `json:"leaderless,omitempty"`
 
-	// Digests of its present problems, and of those of other nodes that it passes on. They are meant for
-	// display. Older builds leave them out.
+	// Problems is a digest of the node's current problems. Relays is a digest of the problems that it passes on for
+	// other nodes. Both are only for display, and older builds leave them out.
 	Problems string `json:"problems,omitempty"`
 	Relays   string `json:"relays,omitempty"`
 
-	// ClockAhead is by how much its clock is at least ahead of the asker's; negative if it is behind. The asker
-	// measures it, for display.
+	// ClockAhead says how far the answering node's clock is ahead of the asking node's, at least. It is negative if
+	// that clock is behind. The asking node measures it, only for display.
 	ClockAhead time.Duration `json:"-"`
 }
 
@@ -141,7 +141,7 @@ type Own struct {
 	Is        string   // the host name in Join that stands for this machine; empty if there is none
 	JoinOnly  bool     // the node never forms a cluster, it only joins one
 	Manual    bool     // the node never heals by itself
-	Database  int64    // see Answer.Database
+	Database  int64    // the size limit of its database in bytes, if that is above DefaultDatabase
 	Name      string   // for people
 	Version   string   // of the program
 	Advertise Founder  // its current addresses, and its node ID

@@ -107,7 +107,7 @@ func (s State) abort(h Hash) State {
 	s.Aborted = append(slices.Clip(slices.Clone(s.Aborted)), h)
 	if own := s.Pledged(); len(s.Aborted) > keepAborted {
 		drop := 0
-		if s.Aborted[0] == own { // Floor does not cover the pledge
+		if s.Aborted[0] == own { // Floor does not apply to the pledged roster, so its abort must stay listed
 			drop = 1
 		}
 		s.Aborted = slices.Delete(s.Aborted, drop, drop+1)

@@ -45,8 +45,8 @@ func Databases(s State, v View, l Leading) string {
 	return strings.Join(lines, "")
 }
 
-// small reports whether the leader's file is too large for that node's size limit. That node's member would stop all
-// writes.
+// small reports whether the leader's database file is too large for the answering node's size limit. As a member, that
+// node would run out of space, and so stop the writes of the whole cluster.
 func (g *governing) small(a *Answer) bool {
 	size := database(a.Database)
 	return size < database(g.v.Database) && g.l.Used > size/8*7

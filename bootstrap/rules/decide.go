@@ -2,14 +2,22 @@ package rules
 
 import "slices"
 
-// Decide returns what a node does next, given its state s and its view v. It is pure:
-// it uses no clock and no I/O, and keeps no state. It is called after every round of
-// requests, even while the member runs. DESIGN.md has the rules and why they are safe.
+// This file has the order of all rules, and the rules by which a cluster forms.
+//
+// A roster is a proposed list of a cluster's first voters, the founders. A node pledges itself to one roster at a time,
+// and saves that pledge before it tells anybody. A founder starts its etcd member once all founders are pledged. If a
+// roster cannot succeed, its founders abort it: they promise not to start it. A pledge is released only after so many
+// aborts that the other founders are too few for a quorum. So no node helps to form two clusters.
+
+// Decide returns what a node does next. s is the state on its disk. v is what it sees now, including the answers of the
+// last round, in which it has asked each other node once. Decide is pure: it uses no clock and no I/O, and keeps no
+// state. It is called after every round, even while the member runs. DESIGN.md says why the rules are safe.
 func Decide(s State, v View) Plan {
 	d := decision{s: &s, v: &v}
 	d.look()
 	kind, reasons := d.choose()
-	d.plan.Kind, d.plan.Waiting = kind, append(reasons, d.plan.Waiting...)
+	d.plan.Kind = kind
+	d.plan.Waiting = append(reasons, d.plan.Waiting...)
 	d.plan.took = d.inherit()
 	d.plan.Keep = d.keep()
 	return d.plan
@@ -19,11 +27,11 @@ func Decide(s State, v View) Plan {
 type decision struct {
 	s    *State
 	v    *View
-	h    Hash // hash of this node's pledge
+	h    Hash // hash of the roster to which this node is pledged; zero if there is none
 	join Hash // hash of this node's join list; see seeds
 	plan Plan
 
-	attempt int // the highest attempt of any roster seen
+	attempt int // the highest attempt number of any roster seen; a new roster gets a higher one
 }
 
 // seeds returns the hash of this node's join list.
@@ -34,8 +42,8 @@ func (d *decision) seeds() Hash {
 	return d.join
 }
 
-// look records the highest attempt and any evidence of a cluster, whatever the decision
-// is. These two facts never become false, so old answers are as good as new ones.
+// look collects what every plan needs: the highest attempt number, any evidence that another cluster exists, and
+// warnings. Attempts and evidence never become false, so answers of earlier rounds count too.
 func (d *decision) look() {
 	d.h = d.s.Pledged()
 	d.attempt = d.s.Attempt
@@ -75,9 +83,8 @@ func (d *decision) fresh(i int) *Answer {
 	return d.answer(i)
 }
 
-// evidence returns the answer's proof, if any, that a cluster exists other than the one
-// that we pledged to found. Answer.Started proves nothing: a started roster may never
-// reach a quorum.
+// evidence returns the answer's proof that a cluster exists, or nil. The cluster of this node's own roster does not
+// count. Answer.Started is no proof, since the members of a started roster may never reach a quorum.
 func (d *decision) evidence(a *Answer) *Evidence {
 	if a.Member != (Hash{}) && a.Member != d.h {
 		return &Evidence{Roster: a.Member, By: a.ID}
@@ -88,6 +95,8 @@ func (d *decision) evidence(a *Answer) *Evidence {
 	return nil
 }
 
+// choose tries the rules in order, and the first one that applies decides. The rules that can stop a member come before
+// all that start one. A rule that does not apply returns an empty Kind.
 func (d *decision) choose() (Kind, []Reason) {
 	blocked := d.blocked()
 	damage, how := d.damage(blocked)
@@ -118,7 +127,8 @@ func (d *decision) choose() (Kind, []Reason) {
 	case s.Member:
 		return Restart, nil
 	case s.Started && v.Ready:
-		d.plan.etcdCluster, d.plan.etcdMember = v.EtcdCluster, v.EtcdMember
+		d.plan.etcdCluster = v.EtcdCluster
+		d.plan.etcdMember = v.EtcdMember
 		return Settle, nil
 	case s.Pledge == nil:
 		return d.unbound()
@@ -173,7 +183,7 @@ func (d *decision) started() (Kind, []Reason) {
 // not heard of another cluster.
 func (d *decision) pledged() (Kind, []Reason) {
 	if d.member() != "" {
-		return Start, nil // even if this node has aborted the roster: see DESIGN.md, "all pledge"
+		return Start, nil // the cluster exists and counts on this voter, so even an abort by this node no longer holds
 	}
 	aborted := d.s.HasAborted(d.h)
 	if aborted {
@@ -203,9 +213,9 @@ func (d *decision) abort(r *Roster, why []Reason) (Kind, []Reason) {
 	return Abort, why
 }
 
-// member returns a founder that reports that it is a member of our roster's cluster, or
-// "". If there is one, all founders had pledged themselves and a quorum has started. So
-// starting is safe, and no founder can leave any more.
+// member returns the ID of a founder that is already a member of our roster's cluster, or "". If there is one, all
+// founders have pledged themselves and a quorum of them has started. Starting is then safe, since too few founders can
+// abort to release any pledge.
 func (d *decision) member() string {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h {
@@ -227,7 +237,9 @@ func (d *decision) holders() []string {
 			continue
 		}
 		for i := range d.v.Nodes {
-			if a := d.fresh(i); a != nil && a.ID == f.ID && a.holds(d.s.Pledge, d.h) && a.Advertise == f {
+			a := d.fresh(i)
+			isFounder := a != nil && a.ID == f.ID
+			if isFounder && a.holds(d.s.Pledge, d.h) && a.Advertise == f {
 				ids = append(ids, f.ID)
 				break
 			}
@@ -246,7 +258,9 @@ func (d *decision) refusal() *Roster {
 		if a == nil || a.Pledge == nil {
 			continue
 		}
-		if d.s.Pledge != nil && a.Pledge.Equal(*d.s.Pledge) || d.s.Pledge == nil && !a.aborted() {
+		isOurRoster := d.s.Pledge != nil && a.Pledge.Equal(*d.s.Pledge)
+		mayBecomeOurs := d.s.Pledge == nil && !a.aborted()
+		if isOurRoster || mayBecomeOurs {
 			continue
 		}
 		if _, on := a.Pledge.Founder(d.s.ID); on && !d.renounced(a.Pledge) {
@@ -256,16 +270,15 @@ func (d *decision) refusal() *Roster {
 	return nil
 }
 
-// renounced tells whether this node must not pledge itself to that roster.
+// renounced reports whether this node has aborted that roster, and so must not pledge itself to it. The state lists
+// only the latest aborts, so each roster with an attempt number up to Floor counts as aborted too.
 func (d *decision) renounced(r *Roster) bool {
-	return r.Attempt <= d.s.Floor || len(d.s.Aborted) > 0 && d.s.HasAborted(r.Hash())
+	return r.Attempt <= d.s.Floor || (len(d.s.Aborted) > 0 && d.s.HasAborted(r.Hash()))
 }
 
-// begun reports whether a founder has started our roster. If so, all founders,
-// including this node, were pledged to it at some time. So if this node has not aborted
-// the roster in the meantime, starting now is as safe as starting at that time. If the
-// other founders have lost their disks, this node may be the only founder left that can
-// start.
+// begun reports whether another founder has started our roster, and the roster still fits this node. That founder has
+// seen the pledges of all founders, so this node need not see them again. Waiting for them could last for ever, since a
+// founder may have lost its disk meanwhile.
 func (d *decision) begun() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Started && a.holds(d.s.Pledge, d.h) {
@@ -275,12 +288,14 @@ func (d *decision) begun() bool {
 	return false
 }
 
-// outdated returns why this node must not start its roster any more.
+// outdated returns a reason if this node's configuration or address has changed since its pledge. The node must not
+// start its roster then.
 func (d *decision) outdated() []Reason {
 	r := d.s.Pledge
 	self, _ := r.Founder(d.s.ID)
+	configChanged := r.Cluster != d.v.Cluster || r.Voters != d.founders() || r.Seeds != d.seeds()
 	switch {
-	case r.Cluster != d.v.Cluster || r.Voters != d.founders() || r.Seeds != d.seeds() || d.v.JoinOnly:
+	case configChanged || d.v.JoinOnly:
 		return []Reason{{Code: "pledge-outdated", Roster: d.h}}
 	case self != d.v.Advertise:
 		return []Reason{{Code: "pledge-moved", Roster: d.h, Ours: self.PeerURL, Theirs: d.v.Advertise.PeerURL}}
@@ -288,8 +303,8 @@ func (d *decision) outdated() []Reason {
 	return nil
 }
 
-// hopeless returns why some founder will never agree to our roster, or why this node
-// must stop waiting for it.
+// hopeless returns why this node should abort its roster, or nil if the roster can still succeed. holders are the
+// founders that are pledged to it now.
 func (d *decision) hopeless(holders []string) []Reason {
 	if r := d.outdated(); r != nil {
 		return r
@@ -333,10 +348,12 @@ func (d *decision) lost(f Founder) (Reason, bool) {
 		if !n.Fresh {
 			continue
 		}
+		moved := a.Advertise != f
+		configDiffers := a.Voters != d.v.Voters || a.Seeds != d.seeds() || a.JoinOnly
 		switch {
 		case a.Pledge != nil && !a.Pledge.Equal(*d.s.Pledge):
 			return Reason{Code: "founder-elsewhere", Nodes: []NodeRef{d.ref(f.ID)}}, true
-		case a.Advertise != f, a.Voters != d.v.Voters, a.Seeds != d.seeds(), a.JoinOnly:
+		case moved || configDiffers:
 			return Reason{Code: "founder-changed", Nodes: []NodeRef{d.ref(f.ID)}, Ours: f.PeerURL, Theirs: a.Advertise.PeerURL}, true
 		}
 	}

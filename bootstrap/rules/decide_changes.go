@@ -128,7 +128,7 @@ func (d *decision) dropped() bool {
 	return lead != nil && len(lead.List) > 0
 }
 
-// removed reports whether a member of our pledge's cluster no longer lists this node.
+// removed reports whether the cluster that this node promised to found has a member that no longer lists this node.
 func (d *decision) removed() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h && len(a.List) > 0 {
@@ -182,8 +182,8 @@ func (d *decision) clusters() (home Hash, by []NodeRef) {
 	return home, by
 }
 
-// votes reports whether a member of our pledge's cluster still lists this node as a voter,
-// although this node never started its member.
+// votes reports whether the cluster that this node promised to found still lists this node as a voter, although this
+// node never started its member.
 func (d *decision) votes() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h {

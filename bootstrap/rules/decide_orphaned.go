@@ -9,8 +9,9 @@ import (
 // replaced it, the node joins the new cluster.
 
 const (
-	// orphanedListed is how long the node's cluster must have been without a leader, if the other cluster runs on a
-	// majority of the join list. Otherwise SilentFor applies, so that a restart makes no node change its cluster.
+	// orphanedListed is how long the node's cluster must be without a leader before the node moves to another cluster.
+	// It applies if the other cluster runs on a majority of the join list. Otherwise the node waits for the longer
+	// SilentFor, since its own cluster may only be restarting.
 	orphanedListed = 10 * time.Second
 	// AppliesFor is how long an admission may take before the node says why it waits.
 	AppliesFor = 30 * time.Second
@@ -53,9 +54,11 @@ func (d *decision) orphaned() (Kind, []Reason) {
 }
 
 // unlistedWithoutData reports whether the answer comes from a machine that has no data and is not on the join list.
-// Such a machine remembers its cluster for ever. If that counted as evidence, one served machine would keep the
-// machines of the list from forming a cluster after all data was lost. Safety does not depend on that evidence: two
-// rosters share a machine of the list. An open list has no such machines, so all evidence counts.
+//
+// Such a machine remembers its cluster for ever, but its word does not count as evidence that the cluster exists.
+// Otherwise it would keep the listed machines from forming a new cluster after all data was lost. Ignoring it is safe:
+// each cluster is founded by a majority of the list, so any two share a listed machine. That does not hold for an open
+// list, which names no machines, so there all evidence counts.
 func (d *decision) unlistedWithoutData(a *Answer) bool {
 	listed := a.Is != "" || slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Addr == a.Advertise.Gossip })
 	return !d.v.Open() && !listed && a.Home != (Hash{}) && !a.Started

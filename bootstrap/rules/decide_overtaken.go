@@ -11,7 +11,7 @@ import (
 // an operator chooses. overtaken returns an empty Kind if the node continues as before.
 func (d *decision) overtaken() (Kind, []Reason) {
 	s := d.s
-	if !s.Started && s.Home == (Hash{}) { // it has no cluster yet; see late
+	if !s.Started && s.Home == (Hash{}) { // a node without a cluster has nothing to give up
 		return "", nil
 	}
 	winner := d.winner()
@@ -19,7 +19,7 @@ func (d *decision) overtaken() (Kind, []Reason) {
 	case out && s.Yields == nil:
 		d.plan.Overtaken = true
 		return Blocked, []Reason{{Code: "taken-over-secret", Nodes: []NodeRef{by}}}
-	case s.Yields != nil && s.Yields.Member != 0 && winner == nil: // see history
+	case s.Yields != nil && s.Yields.Member != 0 && winner == nil: // it stopped for a log of its own cluster, so the method history decides
 		return "", nil
 	case s.Yields != nil && winner == nil && d.released():
 		d.plan.released = true
@@ -63,8 +63,10 @@ func (d *decision) unshared(a *Answer) uint64 {
 	return d.v.End.Index - min(d.v.End.Index, t.Index)
 }
 
-// takeOverBy returns the record of how the cluster of the answer a took over from this node's. If a person chose between
-// two logs, that record overrules only the other side.
+// takeOverBy returns the record of how the answering node's cluster took over from this node's cluster.
+//
+// A person's choice between two logs leaves two records in a row. The first describes the chosen log, and applies to
+// the nodes on that side. The second overrules all other nodes.
 func (d *decision) takeOverBy(a *Answer) (TookOver, bool) {
 	x := d.side(a.Member)
 	at := x.record(d.home())
@@ -77,8 +79,9 @@ func (d *decision) takeOverBy(a *Answer) (TookOver, bool) {
 	return x.took[at], true
 }
 
-// onChosenSide reports whether this node has stopped for the same member as the node that took over. Writes that this
-// node has and that member lacks must be of the term in which the chosen log ends.
+// onChosenSide reports whether this node is on the side that a person chose with the take-over t. This node and the one
+// that took over must have stopped because of the same member. If this node has writes that this member lacks, its log
+// must also end in the same term as the chosen log.
 func (d *decision) onChosenSide(t TookOver) bool {
 	y := d.s.Yields
 	if y == nil || y.Member == 0 {
@@ -95,7 +98,7 @@ func (d *decision) yield(y *Yield) (Kind, []Reason) {
 	return Blocked, []Reason{d.yielded(y)}
 }
 
-// goesOn reports whether the node is a member that has not yielded.
+// goesOn reports whether the node is a member, and has not stopped in favour of another machine's data.
 func (a *Answer) goesOn() bool { return a.Member != (Hash{}) && a.Yields == (Hash{}) }
 
 // end returns the index of the node's last log entry. An older build reports only its applied index.
@@ -188,8 +191,8 @@ func (d *decision) covered(a *Answer) bool {
 	return !d.hasLeader() && t.covers(d.s.EtcdCluster, d.v.End, d.v.Runs)
 }
 
-// released reports whether this node yielded to a node that has since given way to this node's
-// cluster. If both nodes yielded at the same moment, the contest releases only one of them.
+// released reports whether this node may run again, because the node that it stopped for has since given way to this
+// node's cluster. If each node stopped for the other at the same moment, only the winner of contest is released.
 func (d *decision) released() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.ID == d.s.Yields.By {

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// unbound decides for a node without a pledge that has not heard of a cluster: it
-// pledges itself to another node's roster, or proposes one.
+// unbound decides for a node that has not heard of a cluster, and has not promised to found one. The node makes that
+// promise, its pledge, for one roster: a list of the first voters. It adopts another node's roster, or proposes one.
 func (d *decision) unbound() (Kind, []Reason) {
 	switch {
 	case d.refusal() != nil:
@@ -102,8 +102,8 @@ func (d *decision) isSeed(f Founder) bool {
 func (d *decision) founders() int { return max(d.v.Voters, len(d.v.Seeds)/2+1) }
 
 // enoughSeeds reports whether n machines are a majority of the join list. Any two rosters with
-// such a majority share an entry of the list, and so they share a node. An open list has no
-// entries: see tooManyNodes.
+// such a majority share an entry of the list, and so they share a node. An open list names no
+// machines; there tooManyNodes ensures the overlap, by limiting the number of nodes.
 func (d *decision) enoughSeeds(n int) bool {
 	if d.v.Open() {
 		return true

@@ -5,5 +5,14 @@
 // order of events. Package bootstrap carries the decisions out; DESIGN.md here says why they are
 // safe.
 //
+// The package uses these words:
+//   - A node is one process. Its member is the etcd server in that process: a voter, or the one learner.
+//   - In a round, a node asks each other node once. What a node says about itself in its [Answer], it attests.
+//   - A [Roster] lists a cluster's first voters, the founders. A pledge is a node's promise to found only that cluster.
+//   - A node's home is the cluster that it is in, or wants to join. A [Hash] identifies a cluster.
+//   - In a take-over, a person lets one node go on alone with its data, as a new cluster.
+//   - A node yields when it stops its member in favour of another machine's data.
+//   - A disk is set back when it is rolled back to an earlier state, such as a hypervisor's snapshot.
+//
 // The package is importable, with no promise of compatibility.
 package rules

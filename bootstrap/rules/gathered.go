@@ -4,7 +4,8 @@ package rules
 // list. Two clusters cannot both have such a majority. If the list names no machine, a majority of the voters is used
 // instead.
 //
-// Members count. Machines that wait to become members count too, if the cluster wants too few voters for a majority.
+// Each member counts as being in the cluster. If the cluster wants fewer voters than that majority, its members alone
+// may never be enough. The machines that have asked to join then count too.
 func Gathered(s State, v View) (have, want int) {
 	d, own := decision{s: &s, v: &v}, s.MemberOf()
 	if want = Quorum(len(v.Seeds)); v.Open() || len(v.Seeds) == 0 {

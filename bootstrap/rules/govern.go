@@ -11,14 +11,14 @@ import (
 // other more quickly count as one round.
 const CountEvery = 5 * time.Second
 
-// Limits for [ListEntry.Silent] and Late, in rounds of 5 s.
+// How many rounds of 5 s a member may be silent or lag before it can be removed; see [ListEntry.Silent] and Late.
 const (
 	goneVoter    = 120 // 10 minutes: longer than a successful upgrade takes
 	goneLearner  = 60
-	goneStranger = 24      // if a new node with another name is at the member's address
-	briefLag     = 12      // a learner that has had the data needs no snapshot to catch up after so few rounds
-	lateLearner  = 120     // plus one round for each lateBytes of the database
-	lateBytes    = 5 << 20 //
+	goneStranger = 24  // if a new node with another name is at the member's address
+	briefLag     = 12  // a learner that has had the data needs no snapshot to catch up after so few rounds
+	lateLearner  = 120 // plus one round for each lateBytes of the database
+	lateBytes    = 5 << 20
 )
 
 // Govern returns the next change of the member list, and the reasons why other changes must wait. The leader's
@@ -95,7 +95,7 @@ func (g *governing) choose() Step {
 		if g.dead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return g.succeeds(a, e) }) {
 			return g.remove(e, "makes-room")
 		}
-		if g.dead(e) && g.waitsForRoom(e) { // an alarm about its former data ends only with its removal
+		if g.dead(e) && g.waitsForRoom(e) { // etcd's alarm about this voter's damaged data ends only when the voter is removed
 			return g.remove(e, "no-room")
 		}
 		if g.atOnce(e) && len(g.waiting) == 0 {
@@ -129,7 +129,7 @@ func (g *governing) count() Step {
 		say = 0
 	}
 	switch {
-	case say != 0 && say != g.want, g.l.Voters == 0 && g.want != 0 && len(g.waiting) > 0: // write the key before a node without a roster can lead
+	case say != 0 && say != g.want, g.l.Voters == 0 && g.want != 0 && len(g.waiting) > 0: // a node that joins later does not know the number of founders, so store it first
 		return Step{Kind: StepVoters, Voters: cmp.Or(say, g.want), Why: "configured"}
 	case g.want == 0: // no roster, no key, and the members' configurations differ
 		g.want = len(g.voters)
@@ -184,7 +184,7 @@ func (g *governing) out() (out ListEntry, goes bool) {
 func (g *governing) useless(e ListEntry, needed bool) string {
 	a := g.of(e.Node)
 	switch {
-	case slices.Contains(g.l.Corrupt, e.ID) && (a == nil || a.History == nil || a.Manual): // else the comparison decides
+	case slices.Contains(g.l.Corrupt, e.ID) && (a == nil || a.History == nil || a.Manual): // a learner that can heal is left to the comparison of checksums
 		return "corrupt"
 	case g.leaves(e):
 		return "leaves"

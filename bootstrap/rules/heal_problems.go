@@ -57,6 +57,6 @@ func (r Reason) cure(general string) string {
 	return general
 }
 
-// writes formats a number of log entries, which also include lease grants. The number is a lower bound, since the logs
-// may have diverged earlier than is known.
+// writes formats a number of log entries. Leases and the nodes' own records are entries too. The number is a lower
+// bound, since the logs may have diverged earlier than is known.
 func writes(n int) string { return fmt.Sprintf("%d or more writes", n) }

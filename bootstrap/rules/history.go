@@ -5,9 +5,12 @@ import (
 	"slices"
 )
 
-// raft assumes that a disk keeps what it has synced. A disk that is set back breaks that assumption, and raft
-// cannot notice it. So the members compare their logs themselves. The numbered rules are those of "A disk that is set
-// back" in docs/disks.md.
+// raft assumes that a disk keeps what it has synced. A disk that is set back to an earlier state breaks that
+// assumption, and raft cannot notice it. So the nodes compare their logs themselves in each round of requests. The
+// numbered rules are those of "A disk that is set back" in docs/disks.md.
+//
+// A stop is saved as a Yield, so it outlasts a restart. If Yield.Ours is 0, the member only lacks writes, and may start
+// again by itself. Otherwise it has writes that the other side lacks, and a person must choose.
 
 // history stops a member whose log must not be served. It returns an empty Kind if the member may go on.
 func (d *decision) history() (Kind, []Reason) {
@@ -27,7 +30,8 @@ func (d *decision) history() (Kind, []Reason) {
 	return "", nil
 }
 
-// compareLogs returns why the member must be stopped, or nil. stop is its present stop for lost writes, if it has one.
+// compareLogs returns why the member must be stopped, or nil if it may run. If the member has already stopped because
+// it lacks writes, stop is the record of that.
 func (d *decision) compareLogs(stop *Yield) *Yield {
 	if y := d.contradicted(); y != nil {
 		return y
@@ -60,7 +64,7 @@ func (d *decision) logs() (all []*Answer) {
 	return all
 }
 
-// logOf returns the one of logs that belongs to that member, or nil.
+// logOf returns this round's answer of that member, or nil if the member is silent or its log cannot be compared.
 func (d *decision) logOf(member RaftID) *Answer {
 	for _, a := range d.logs() {
 		if a.History.Member == member {
@@ -79,9 +83,10 @@ func (d *decision) comparable(a *Answer) bool {
 
 func (d *decision) hasLeader() bool { return d.v.Leads || d.leader() != nil }
 
-// committed returns the last entry that a member knows to be committed; the term is a lower bound. The database beside
-// a torn log counts only while there is no leader. Its index has no checksum, and a flipped bit in it must not stop a
-// cluster that works.
+// committed returns the last entry that a member knows to be committed; the term is a lower bound.
+//
+// A torn log has lost entries that its database has, so the database knows a later entry. That entry counts only while
+// there is no leader. The database's index has no checksum, and a flipped bit in it must not stop a working cluster.
 func (d *decision) committed(h *History) Position {
 	if h.torn() && !d.hasLeader() {
 		return Position{Index: h.Applied.Index, Term: h.Applied.Term}
@@ -89,7 +94,8 @@ func (d *decision) committed(h *History) Position {
 	return Position{Index: h.Committed, Term: h.lastCommitted().Term}
 }
 
-// lagsWithoutLeader reports whether the next round may show lost writes in time to prevent an election.
+// lagsWithoutLeader reports whether this member lacks a committed entry while there is no leader. The next round should
+// then come soon, so that rule 1 can stop the shorter logs before they elect one.
 func (d *decision) lagsWithoutLeader() bool {
 	hasMore := func(a *Answer) bool { return d.v.Log.lacks(d.committed(a.History)) }
 	return !d.hasLeader() && slices.ContainsFunc(d.logs(), hasMore)
@@ -98,8 +104,9 @@ func (d *decision) lagsWithoutLeader() bool {
 // behind is rule 1: voters stop if a majority of them lack a write that another member knows to be committed. Every
 // quorum once had a voter with that entry, so a disk has lost it. These voters could elect a leader and go on without it.
 //
-// A log's end counts only if it was read after the entry was known to be committed; otherwise it shows mere lag.
-// This node's end is read after the round. The ends of other voters are compared with the round before.
+// A short log proves a loss only if its end was read after the entry was committed. Otherwise the log may just lag.
+// This node reads its own end after the round, so this round's commits count against it. Against the ends of other
+// voters, only the commits of the round before count.
 func (d *decision) behind() *Yield {
 	logs := d.logs()
 	for _, a := range logs {
@@ -119,8 +126,8 @@ func (d *decision) behind() *Yield {
 	return nil
 }
 
-// quorumLacks reports whether this member and some of the others could form a quorum without the last committed entry
-// of the log has.
+// quorumLacks reports whether a quorum of voters, including this member, lacks a committed entry. The parameter has is
+// the log whose last committed entry is meant. Apart from this member, only the voters in others are counted.
 func (d *decision) quorumLacks(has *History, others []*Answer) bool {
 	entry := d.committed(has)
 	votesWithout := func(h *History) bool { return has.hasVoter(h.Member) && !h.torn() && h.lacks(entry) }
@@ -143,17 +150,18 @@ func (d *decision) stopForLost(a *Answer) *Yield {
 // resumes is rule 2: a stopped voter starts again once a running voter has the lost writes, and its own log is proven
 // to be a prefix of that voter's. It then waits for its turn, by rule 3.
 //
-// Two stopped voters may each see the other one stopped. So a voter first publishes a claim, and starts only after a
-// later round. Of two that claim at once, at least one sees the other's claim. The one with the higher ID withdraws.
+// Two stopped voters could each see the other one stopped, and both start. To prevent that, a voter first claims its
+// turn by publishing CatchUp, and starts only after a later round. If two voters claim at once, at least one sees the
+// other's claim. The voter with the higher ID then withdraws.
 func (d *decision) resumes(y *Yield) bool {
 	own, need := d.v.Log, d.needed(y)
 	source := d.source(d.logOf(y.Member), need)
 	switch {
-	case own.torn(): // the damage keeps it stopped
+	case own.torn(): // the stop can end, since no member starts on a torn log anyway
 		return true
 	case source == nil:
 		return false
-	case d.plan.Damage != "": // it goes on to heal, and does not start
+	case d.plan.Damage != "": // a damaged member does not start; ending the stop lets it get a fresh copy
 		return d.majority() != nil
 	case !own.prefixOf(source.History):
 		return false
@@ -173,7 +181,7 @@ func noClaim(*Answer) bool { return false }
 // catchesUp reports whether the member has resumed, and does not have the lost writes yet.
 func (d *decision) catchesUp() bool { return d.plan.Damage == "" && d.v.Log.Committed < d.v.CatchUp }
 
-// needed returns the index up to which the next leader must have the log.
+// needed returns the highest index that is known to be committed. The next leader must have the log up to there.
 func (d *decision) needed(y *Yield) uint64 {
 	need := d.lostUpTo(y)
 	for _, a := range d.v.Earlier {
@@ -184,11 +192,13 @@ func (d *decision) needed(y *Yield) uint64 {
 	return need
 }
 
-// lostUpTo returns the index of the entry for which the member has stopped. An older build has saved only the distance.
+// lostUpTo returns the index of the committed entry that this member lacked when it stopped. An older build did not
+// save that index, only the number of missing entries.
 func (d *decision) lostUpTo(y *Yield) uint64 { return cmp.Or(y.Index, d.v.End.Index+y.Theirs) }
 
-// source returns a running voter that has the log of by up to the index need, or nil. It prefers one that proves this
-// node's log to be a prefix. by is nil if that member is silent.
+// source returns a running voter from which this member can catch up, or nil. by is the member that has shown the lost
+// writes, or nil if it is silent. The voter must agree with that member's log, and have committed the index need. A
+// voter that proves this node's log to be a prefix of its own is preferred.
 func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 	if by == nil {
 		return nil
@@ -209,7 +219,8 @@ func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 
 // fewRun is rule 3: until they have caught up, fewer than a majority of the shorter logs run, this one included. Each
 // quorum then has a voter with the lost writes, which votes for no shorter log. A voter counts as running unless it
-// says otherwise, so silence ends no stop. A stopped voter also counts if claims is true of it.
+// says otherwise, so silence ends no stop. A stopped voter may be about to start, so it counts as running if the
+// function claims returns true for it.
 func (d *decision) fewRun(source *Answer, need uint64, claims func(*Answer) bool) bool {
 	if source == nil {
 		return false

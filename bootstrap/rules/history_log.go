@@ -31,7 +31,8 @@ type History struct {
 	Last    Mark `json:"last,omitzero"`
 	Applied Mark `json:"applied,omitzero"`
 
-	// Found has the entries that this log's files have at the indexes of [Sought].
+	// Found has this log's entries at the indexes where the logs of stopped members end; see [Sought]. A stopped member
+	// that finds its last entry here knows that its log is a prefix of this one.
 	Found []Mark `json:"found,omitempty"`
 }
 
@@ -68,7 +69,7 @@ func (h *History) quorum() int { return Quorum(len(h.Voters)) }
 // torn reports whether the log has lost entries that the database has. No member ever starts on such a log.
 func (h *History) torn() bool { return h.Applied.Index > h.End }
 
-// appliedBeyond reports whether the database beside this torn log has an entry that the other log lacks.
+// appliedBeyond reports whether the log h is torn, and its member's database has an entry that the log o lacks.
 func (h *History) appliedBeyond(o *History) bool {
 	return h.torn() && (h.Applied.Index > o.End || slices.ContainsFunc(o.Marks, h.Applied.Contradicts))
 }
@@ -93,7 +94,8 @@ func (h *History) lacks(p Position) bool {
 // log that has all entries before it, so one common entry proves those too. The absence of a contradiction proves
 // nothing, since long may have been cut.
 //
-// A log may end with entries that were never committed, and that a later leader has replaced. They do not count.
+// h may end with entries that were never committed, and that a later leader has replaced in long. In that case it is
+// enough that long has the last committed entry of h.
 func (h *History) prefixOf(long *History) bool {
 	if h.Last == (Mark{}) || h.contradicts(long) {
 		return false

@@ -85,7 +85,7 @@ func (k KnownNode) learn(a *Answer, before []KnownNode) KnownNode {
 		// Another process has the same counter, or the counter has gone backwards.
 		k.Boots = append(slices.Clip(k.Boots), a.Boot)
 	}
-	if a.Healed != 0 && a.Starts == k.Starts { // an old disk has an old record
+	if a.Healed != 0 && a.Starts == k.Starts { // an answer with a lower counter comes from an old disk, which may not know the last healing
 		k.Healed = a.Healed
 	}
 	if a.Applied > 0 {

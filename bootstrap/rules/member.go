@@ -39,7 +39,7 @@ type ListEntry struct {
 type Raft struct {
 	ID        RaftID      // this member's raft ID; 0 if no member runs
 	Leader    RaftID      // 0 if the member knows no leader
-	Term      uint64      //
+	Term      uint64      // raft's current term
 	Applied   uint64      // index of the last log entry that it applied
 	Committed uint64      // index of the last entry that it knows to be committed
 	List      []ListEntry // by ascending ID; never modified afterwards
@@ -51,7 +51,7 @@ type Raft struct {
 
 // Leading is what the leader reads from etcd before it changes the member list.
 type Leading struct {
-	List    []ListEntry // as of now
+	List    []ListEntry // the current member list
 	Voters  int         // the wanted number, from /quorate/v1/members/voters; 0 if that key does not exist
 	Paused  bool        // /quorate/v1/members/pause exists: no member is removed for silence
 	Gone    []string    // node IDs below /quorate/v1/members/gone/: an operator says that they will not return
@@ -99,8 +99,8 @@ type Step struct {
 	ID     RaftID // the member. For StepAdmit, Govern sets the node's highest old ID, and the Driver picks a higher one
 	Node   string // its node ID, which must be the member's name as soon as it is admitted
 	URL    string // its raft peer URL
-	Voters int    // of StepVoters
-	Why    string // a code, kebab-case
+	Voters int    // for StepVoters: the wanted number of voters
+	Why    string // the reason for the step, as a kebab-case code
 
-	Databases string // of StepDatabases
+	Databases string // for StepDatabases: the key's new value
 }

@@ -64,9 +64,9 @@ func (a *Answer) within(home Hash) bool {
 	return a.Member == home || a.Home == home || a.Member == Hash{} && a.Started && a.Pledge != nil && a.Pledge.Hash() == home
 }
 
-// OffList reports a problem if this voter's address is not on the join list and a listed
-// address does not answer. The listed address must be this node's former address, or must
-// have been silent for a minute.
+// OffList reports a problem if this voter seems to have moved away from its entry on the join list. Its address is not
+// on the list, and a listed address does not answer. That address must be this node's former one, or must have been
+// silent for a minute.
 func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 	own := v.Own.Advertise.Gossip
 	e, on := onList(list, s.ID)

@@ -16,7 +16,7 @@ const OpenList = "*"
 // Open tells whether the join list names no machine.
 func (o *Own) Open() bool { return len(o.Join) == 1 && o.Join[0] == OpenList }
 
-// Holder returns the ID of the node that counts as the host name of that seed, or "".
+// Holder returns the ID of the node that a host name of the join list stands for, or "" if there is none.
 func Holder(s State, v View, seed Seed) string {
 	d := decision{s: &s, v: &v}
 	return d.holder(&seed)
@@ -110,9 +110,9 @@ func (d *decision) answers(node string) bool {
 	return false
 }
 
-// tooManyNodes returns why nodes with an open join list must not form a cluster now. Two rosters are sure to share a
-// node only if the number of nodes is below twice the roster size. A node that has fallen silent counts too: it may be
-// pledged.
+// tooManyNodes returns why nodes with an open join list must not form a cluster now. With twice as many nodes as
+// voters, two separate groups could each form one. A node that has fallen silent counts too, since it may belong to
+// such a group.
 func (d *decision) tooManyNodes() []Reason {
 	if !d.v.Open() {
 		return nil

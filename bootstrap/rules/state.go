@@ -53,7 +53,7 @@ type KnownNode struct {
 	Starts uint64         `json:"starts,omitempty"`
 	Boots  []string       `json:"boots,omitempty"`
 	Old    bool           `json:"old,omitempty"`    // its build does not support take-overs
-	Healed int64          `json:"healed,omitempty"` // see [Counter]
+	Healed int64          `json:"healed,omitempty"` // when it last replaced its damaged data, in seconds since 1970
 }
 
 // State is what a node must remember across restarts, kept in one small file in
@@ -101,10 +101,10 @@ type State struct {
 	Born    string // its first peer URL; empty if that has changed or is unknown
 
 	TookOver []TookOver // the clusters that its cluster took over from, oldest first
-	Yields   *Yield     // its member stays stopped until a person chooses between two clusters; needs file format 4
+	Yields   *Yield     // why its member stays stopped in favour of another machine's data; needs file format 4
 
 	Differs bool     // a majority has other data, so its member stays stopped
-	Healed  *Healing // its last healing
+	Healed  *Healing // when and why it last replaced its damaged data with a fresh copy
 
 	Peers []KnownNode // other nodes, sorted by ID; at most 64
 

@@ -77,7 +77,7 @@ func (s State) Encode() ([]byte, error) {
 	if fields == nil {
 		fields = map[string]json.RawMessage{}
 	}
-	if err := json.Unmarshal(known, &fields); err != nil { // merges
+	if err := json.Unmarshal(known, &fields); err != nil { // adds the known fields to the unknown ones
 		return nil, fmt.Errorf("encode state: %w", err)
 	}
 	b, err := json.MarshalIndent(fields, "", "  ")

@@ -10,7 +10,8 @@ import (
 // LostAfter is how long a node must be silent before an operator can declare it lost.
 const LostAfter = 10 * time.Second
 
-// A Word is a person's request for a take-over, with the facts that a [View] lacks.
+// A Word is a person's request for a take-over, in which one node goes on alone with its data. It also holds the facts
+// that [MayTakeOver] needs and a [View] lacks.
 type Word struct {
 	Lost  []string      // names or IDs of the lost nodes; if empty, the request only asks what would happen
 	After time.Duration // for how long they must be silent: [LostAfter]
@@ -26,8 +27,8 @@ type Verdict struct {
 	Refusal *Reason // nil if the node may take over
 	Soon    bool    // the refusal may end within seconds
 
-	Lost      []LostNode // the nodes that the person must name
-	Overruled []Hash     // for [TakenOver]: the clusters that must yield instead, if this node has yielded
+	Lost      []LostNode // the nodes that are given up; the person confirms by naming them
+	Overruled []Hash     // for [TakenOver]: if this node has stopped in favour of other clusters, these must stop instead
 	Salvage   bool       // this node's log is damaged, so the take-over uses its database and what can be read of the log
 	Lossless  bool       // the log of each other member is proven to be a prefix of this node's
 }
@@ -77,7 +78,7 @@ type takeOverCheck struct {
 	named   []string // the node IDs for the entries of w.Lost
 	damaged string   // the kind of this node's damage
 
-	stranded string // the ID of a lost node that may run, since it can do nothing without this one
+	stranded string // the ID of a lost node whose member may keep running, since it has no majority without this node
 }
 
 func (t *takeOverCheck) about(code string, ids ...string) *Reason {
@@ -160,7 +161,7 @@ func usable(damage string, salvage bool) bool {
 	return !unreadable(damage) || (damage == DamageFiles && salvage)
 }
 
-// offersData reports whether the answer is that of a member of this cluster with data to go on with.
+// offersData reports whether the answering node is a member of this cluster, and has data that a take-over could use.
 func (d *decision) offersData(a *Answer) bool {
 	isMember := a.Member != (Hash{}) && a.Member == d.s.Cluster()
 	return isMember && usable(a.Damage, a.Salvage) && a.Damage != DamageDiffers
@@ -220,7 +221,7 @@ func (t *takeOverCheck) majorityGone() *Reason {
 	return t.betterCopyRuns()
 }
 
-// betterCopyRuns refuses on a damaged node if the take-over belongs on a member that runs.
+// betterCopyRuns refuses if this node is damaged, and a running member has data that is at least as good.
 func (t *takeOverCheck) betterCopyRuns() *Reason {
 	a := t.longest()
 	switch {
@@ -234,7 +235,7 @@ func (t *takeOverCheck) betterCopyRuns() *Reason {
 	return nil
 }
 
-// rivals returns the members of the clusters that this node would overrule.
+// rivals returns the IDs of the nodes that must stop if the person chooses this stopped node's data instead of theirs.
 func (t *takeOverCheck) rivals() []string {
 	var ids []string
 	for i := range t.v.Nodes {
@@ -250,6 +251,7 @@ func (t *takeOverCheck) rivals() []string {
 	return ids
 }
 
+// overrule records the rivals as lost, and their clusters as overruled. It never refuses.
 func (t *takeOverCheck) overrule() *Reason {
 	t.Overruled = []Hash{t.s.Yields.Home}
 	for _, id := range t.rivals() {

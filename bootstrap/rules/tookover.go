@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// lastMoments is how many entries at the end of a lost voter's log may be missing on the node that
-	// took over.
+	// lastMoments is how many log entries a lost voter may have beyond those of the node that took over. With more, the
+	// voter does not give up its data by itself when it returns.
 	lastMoments = 100
 	// maxTookOver bounds the list of take-overs. The oldest are forgotten.
 	maxTookOver = 32
@@ -29,7 +29,8 @@ type TookOver struct {
 	// Home, and an operator then chose the node's data instead. An overruled cluster always yields.
 	Overruled bool `json:"overruled,omitempty"`
 
-	// Against is the member of Home for whose log the node had stopped, if any.
+	// Against is set if the node had stopped after comparing its log with another member of Home. It names that member.
+	// Other nodes that stopped because of the same member learn from it that their side was chosen.
 	Against RaftID `json:"against,omitempty"`
 }
 
@@ -40,7 +41,7 @@ type Yield struct {
 	By   string `json:"by"`             // the ID of its node with the longest log
 	Name string `json:"name,omitempty"` // the name of that node, for display
 
-	// These fields are set if Home is the node's own cluster; see history.go.
+	// These fields are set if the node stopped for the log of a member of its own cluster.
 	Member RaftID `json:"member,omitempty"` // the member of that node
 	Ours   uint64 `json:"ours,omitempty"`   // committed entries that only this node has, at least
 	Theirs uint64 `json:"theirs,omitempty"` // likewise, entries that only that node has

@@ -48,23 +48,23 @@ type View struct {
 	// yet.
 	Blind bool
 
-	// For damaged and old data; see heal.go. Without Checked, a node neither heals nor compares.
+	// These fields are for finding damaged and old data. If Checked is false, the node neither heals nor compares.
 	Checked bool      // its member can report its log and compare its data
-	Log     *History  // its log, read after the round, with a mark for each index of the answers; nil if it has none
+	Log     *History  // its log, read after the round, with its entries at the indexes that the answers name; nil without a log
 	Earlier []*Answer // the answers of the round before
-	Check   *Check    // its part in the present comparison
+	Check   *Check    // its checksum in the current comparison of the members' data
 	Odd     bool      // [Compare] has found that a majority contradicts its member's data
 	Damaged string    // what is wrong with the member's files; empty if nothing is
-	Alone   bool      // its disk has been in doubt for some seconds, and no other process with its ID was noticed
+	Alone   bool      // its data has counted as damaged or old for some seconds, and no other process with its ID has shown up
 	Now     time.Time // the wall clock, only for [HealsEvery]
 
 	// NoRoom says why a copy of [CopySize] bytes does not fit on this node's disk, and MakeRoom what to do about it.
 	// Both are empty if it fits.
 	NoRoom, MakeRoom string
 
-	CatchUp uint64 // that of the plan which this node's answers have shown since before the round
+	CatchUp uint64 // Plan.CatchUp of the previous plan, which other nodes could see during the whole round
 	Salvage bool   // its log is damaged, but its database is whole. End is then the last entry that a take-over brings back
-	Word    Word   // the facts for [MayTakeOver], so that the advice can ask it
+	Word    Word   // the input for [MayTakeOver], by which advice checks that a take-over would be accepted
 
 	Seeds []Seed // the machines of the join list, each once
 	Nodes []Seen // other nodes, and this one if another process answers with its ID
@@ -104,8 +104,8 @@ type Clash struct {
 	Older bool // the other node shows a secret that this node has given up
 	Newer bool // the other node has proven that it had this node's secret, and has given it up
 
-	// TookOver names, by [Hash.Short], the clusters from which the other node's cluster had taken over
-	// by then. It is set only with Newer.
+	// TookOver lists, by [Hash.Short], the clusters that the other node's cluster had taken over from when it changed
+	// the secret. It is set only with Newer.
 	TookOver []string
 }
 
@@ -118,8 +118,8 @@ type Seen struct {
 	Addr   netip.AddrPort // where it was asked: the address of its cluster RPC
 	Answer *Answer        // its last answer; nil if it never answered
 
-	// Fresh: the answer belongs to a request of this round, which its nonce proves. Only evidence
-	// and aborts may be taken from older answers, since they are never undone.
+	// Fresh says that the answer belongs to a request of this round, which its nonce proves. An older answer counts
+	// only for facts that are never undone: that a cluster exists, and that a roster was aborted.
 	Fresh bool
 	// Stable: the node has had the same boot ID for at least 500 ms.
 	Stable bool
@@ -193,7 +193,7 @@ type Plan struct {
 	Damage string   // why the member must not run on its data: DamageFiles and the like
 	Heals  bool     // Blocked: the node asks the leader to remove its member
 	Healed *Healing // Expel: the node gives up its data in order to heal
-	Keep   Keep     // Expel: for how long the data stays; empty if an earlier plan has said that
+	Keep   Keep     // Expel: how long the old data is kept; empty if an earlier plan has decided that
 
 	// CatchUp is not 0 if a voter that has stopped for lost writes claims its turn to start, or has started. It is the
 	// index up to which the voter must catch up.
@@ -202,10 +202,10 @@ type Plan struct {
 	Soon bool
 
 	took     []TookOver // the take-overs of the node's cluster after this plan; nil if no answer has them
-	yields   *Yield     // Blocked
+	yields   *Yield     // Blocked: the record of the stop, to be saved in State.Yields
 	released bool       // the node no longer yields to another cluster
 
-	etcdCluster, etcdMember uint64 // Settle
+	etcdCluster, etcdMember uint64 // Settle: etcd's IDs, to be saved in the state
 	doubt                   uint64 // this node's highest start counter that others saw, if above State.Starts
 }
 
