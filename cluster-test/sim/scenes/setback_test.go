@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -72,14 +73,46 @@ func siteIsSetBackAcrossRestart(s *site) {
 		restore()
 	}
 	s.bootAfter(0, 0, 0)
+	s.followLosslessAdvice(s.machines[2])
+	s.allRead("order-029")
+}
+
+// The latest of four snapshots is that of the learner, which raft cannot elect.
+func learnerHasNewestDisk(s *site) {
+	s.three(node.Config{})
+	learner := &machine{Machine: s.Add("n4", netip.AddrFrom4([4]byte{10, 0, s.net, 4}), s.dir+"/n4"), cfg: s.machines[0].cfg}
+	learner.cfg.Name = "n4"
+	learner.cfg.DataDir = learner.Disk.Dir + "/data"
+	learner.cfg.Socket = learner.Dir + "/peer.sock"
+	s.machines = append(s.machines, learner)
+	s.start(learner)
+	time.Sleep(20 * time.Second) // it gets its copy
+	var restores []func()
+	for i, m := range s.machines {
+		s.writeOrders(m, 10*i, 10*(i+1))
+		time.Sleep(time.Second)
+		image := m.Disk.Image()
+		restores = append(restores, func() { m.PowerCut(); m.Disk.Replace(image) })
+	}
+	for _, restore := range restores {
+		restore()
+	}
+	s.bootAfter(0, 0, 0, time.Second)
+	s.followLosslessAdvice(learner)
+	s.allRead("order-039")
+}
+
+// followLosslessAdvice demands that each machine advises a take-over on best that loses nothing, and carries it out.
+func (s *site) followLosslessAdvice(best *machine) {
 	time.Sleep(15 * time.Second)
 	for _, m := range s.machines {
 		problems := m.Status().Problems
-		advises := func(p node.Problem) bool { return strings.Contains(p.Do, "loses nothing: peer take-over on n3") }
+		advises := func(p node.Problem) bool {
+			return strings.Contains(p.Do, "loses nothing: peer take-over on "+best.cfg.Name)
+		}
 		s.want(slices.ContainsFunc(problems, advises), "%s says %v", m.cfg.Name, problems)
 	}
-	s.takeOver(s.machines[2])
-	s.allRead("order-029")
+	s.takeOver(best)
 }
 
 // All logs lose their end, or have a damaged entry. The advised take-over brings all writes back.

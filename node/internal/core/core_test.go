@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/recipes"
 )
@@ -56,8 +55,14 @@ func TestChangeWaitsForTheData(t *testing.T) {
 // must still get that member, to learn why it has ended.
 func TestStartOutlastsTheSocket(t *testing.T) {
 	n := unstarted(t)
+	if err := n.loadFiles(); err != nil {
+		t.Fatal(err)
+	}
+	n.state.Ports.Raft = 2380 // only advertised
+	withoutSocket := n.memberConfig(nil)
+	withoutSocket.ListenURL = "https://127.0.0.1:0"
 	n.Sockets.Etcd = filepath.Join(t.TempDir(), "closed.sock")
-	if err := n.Runner.run(t.Context(), embed.Config{Name: "a", Dir: n.Dir.Member()}); err != nil {
+	if err := n.Runner.run(t.Context(), withoutSocket); err != nil {
 		t.Fatal(err)
 	}
 	m, _ := n.Runner.Current()
