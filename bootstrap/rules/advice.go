@@ -156,6 +156,9 @@ func (d *decision) cureWithoutMajority() string {
 	}
 	if !best.accepts {
 		if r := d.verdict().Refusal; best.id == d.s.ID && r != nil {
+			if r.Code == "take-over-needless" {
+				return "wait a minute, since enough machines run to elect a leader, and look again: peer status"
+			}
 			p := r.Problem()
 			if r.Code == "take-over-answers" { // that machine may only be starting
 				p.Do = "see what it needs: peer status there"

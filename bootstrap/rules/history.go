@@ -163,6 +163,8 @@ func (d *decision) resumes(y *Yield) bool {
 		return false
 	case d.plan.Damage != "": // a damaged member does not start; ending the stop lets it get a fresh copy
 		return d.majority() != nil
+	case d.gotLostWrites(source, need):
+		return true
 	case !own.prefixOf(source.History):
 		return false
 	}
@@ -172,6 +174,17 @@ func (d *decision) resumes(y *Yield) bool {
 	}
 	claimedBefore := d.v.CatchUp != 0
 	return claimedBefore && d.fewRun(source, need, anyClaim)
+}
+
+// gotLostWrites reports whether this stopped log is proven to have all that source has committed, which includes the lost
+// writes. A member goes on receiving entries while its stop is saved, and may even be elected. Its log is then not one
+// of the shorter ones, so it needs no turn. Another voter's claim may show that still more writes were lost.
+func (d *decision) gotLostWrites(source *Answer, need uint64) bool {
+	for _, a := range d.logs() {
+		need = max(need, a.CatchUp)
+	}
+	last := source.History.lastCommitted()
+	return last.Index >= need && slices.Contains(d.v.Log.Found, last)
 }
 
 func anyClaim(a *Answer) bool { return a.CatchUp != 0 }

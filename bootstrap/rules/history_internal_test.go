@@ -277,3 +277,28 @@ func TestTornDatabaseWithOtherWritesStays(t *testing.T) {
 		}
 	}
 }
+
+// A voter that lagged has stopped for the entry 9, and its log has grown to 10 meanwhile.
+func TestStoppedVoterGotTheWrites(t *testing.T) {
+	lost, voters := Mark{9, 2, 7}, []RaftID{1, 2, 3}
+	for name, tt := range map[string]struct {
+		has   Mark
+		claim uint64
+		want  Kind
+	}{
+		"it has that entry":              {lost, 0, Restart},
+		"it has another entry":           {Mark{9, 2, 8}, 0, Blocked},
+		"the other voter lacks some too": {lost, 12, Blocked},
+	} {
+		s, v := healState(0), healView(0)
+		s.Yields = &Yield{Home: healHome, By: healID(1), Member: 2, Theirs: 4, Index: 9}
+		by := withLog(1, &History{Cluster: 9, Member: 2, End: 9, Committed: 9, Voters: voters, Marks: []Mark{lost}})
+		by.Runs = 2
+		by.CatchUp = tt.claim
+		v.Nodes = heard(by)
+		v.Log = &History{Cluster: 9, Member: 1, End: 10, Committed: 5, Voters: voters, Last: Mark{10, 3, 1}, Found: []Mark{tt.has}}
+		if got := Decide(s, v).Kind; got != tt.want {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}

@@ -109,7 +109,8 @@ func (h *History) prefixOf(long *History) bool {
 }
 
 // Sought returns the indexes that this node must look up in its log for [History.Found], in ascending order. Members
-// that have stopped need these entries to prove that their logs are prefixes of this one.
+// that have stopped need these entries to prove that their logs are prefixes of this one. If this node has stopped, it
+// also looks for the last committed entries of the others, in case it has received the lost writes meanwhile.
 func Sought(s State, v View) (indexes []uint64) {
 	d := decision{s: &s, v: &v}
 	for i := range v.Nodes {
@@ -119,6 +120,11 @@ func Sought(s State, v View) (indexes []uint64) {
 		}
 		if a.Yields == s.Cluster() && a.History.Last != (Mark{}) {
 			indexes = append(indexes, a.History.Last.Index, a.History.lastCommitted().Index)
+		}
+		theirs := a.History.lastCommitted().Index
+		lackedWrites := s.Yields != nil && s.Yields.Index != 0
+		if lackedWrites && s.Yields.Index <= theirs && theirs <= v.Log.End {
+			indexes = append(indexes, theirs)
 		}
 	}
 	slices.Sort(indexes)

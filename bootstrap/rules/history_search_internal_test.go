@@ -106,6 +106,11 @@ func (s *setBackSearch) next(w trio, visit func(trio)) {
 		}
 		next = w.step(i, answers)
 		visit(next)
+		if m.phase == vmRunning && next.vms[i].stop.Index != 0 {
+			for _, grown := range next.growsWhileStopping(i) {
+				visit(grown)
+			}
+		}
 		if m.stopped() && next != w && max(w.slow, w.leader) < 0 {
 			next = w
 			next.slow, next.heard = i, w.vms
@@ -137,6 +142,13 @@ func (s *setBackSearch) checkStep(w, next trio) {
 		if by.kind == vmTorn { // a database cannot be compared, so the third log must only be as long
 			by = w.vms[3-i-int(m.stop.Member-1)]
 		}
+		lacksNothing := w.count(func(o vm) bool {
+			sameHistory := o.log.has(by.committed()) // rule 4 deals with another one
+			return o.phase != vmOff && sameHistory && !m.log.has(o.committed())
+		}) == 0
+		if m.stop.Ours == 0 && m.log.has(by.committed()) && lacksNothing {
+			continue // its log has grown while it stopped
+		}
 		if m.stop.Ours > 0 || !by.log.has(m.committed()) {
 			s.fail(next, "n%d starts again, and its log is no prefix", i+1)
 		}
@@ -161,12 +173,27 @@ func (s *setBackSearch) rest(w trio, turns int) trio {
 	end := w.turn()
 	if end == w {
 		s.checkReturn(w)
+		s.checkStops(w)
 		s.checkAdvice(w)
 	} else {
 		end = s.rest(end, turns+1)
 	}
 	s.rests[w] = end
 	return end
+}
+
+// checkStops demands that no voter stays stopped for writes that it has.
+func (s *setBackSearch) checkStops(w trio) {
+	for i, m := range w.vms {
+		proves := m.kind == vmSound || m.kind == vmUnsure
+		if !proves || m.phase != vmStopped || m.stop.Index == 0 {
+			continue
+		}
+		hasAll := w.count(func(o vm) bool { return m.log.has(o.committed()) }) == 3
+		if hasAll && w.vms[m.stop.Member-1].phase == vmRunning {
+			s.fail(w, "n%d has all writes, and stays stopped", i+1)
+		}
+	}
 }
 
 // checkReturn demands that one history comes back whole and by itself, if the machines boot together.

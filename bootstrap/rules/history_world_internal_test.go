@@ -283,6 +283,21 @@ func (w trio) follow(i, j int) (next trio, ok bool) {
 	return w, true
 }
 
+// growsWhileStopping returns the sites in which the member i, which has just decided to stop, first gets the log of
+// the member that it stops for. It may also be elected, and append an entry that nobody else gets.
+func (w trio) growsWhileStopping(i int) []trio {
+	m := &w.vms[i]
+	by := w.vms[m.stop.Member-1]
+	if m.kind != vmSound || by.phase != vmRunning || !by.log.has(m.log) {
+		return nil
+	}
+	m.log = by.log
+	elected := w
+	elected.vms[i].log += "z"
+	elected.vms[i].kind = vmUnsure
+	return []trio{w, elected}
+}
+
 // step lets the node i finish its start, or have a round.
 func (w trio) step(i int, answers [3]*Answer) trio {
 	switch w.vms[i].phase {
