@@ -33,6 +33,7 @@ type control struct{ *Node }
 //	POST /v1/locks/NAME, …    see api.Holds
 //	POST /v1/events           what a client on the etcd socket holds; see reports.go
 //	GET /v1/address           the node's IP address, for instances that give only a port
+//	GET /v1/advertised        the IP addresses of the running nodes, which no virtual IP may take
 //	GET /v1/journal           Journal as JSON; POST is Remote.RecordChange
 //	GET /v1/report            the file of Node.Report
 //	POST /v1/members/…        see routeMembers
@@ -46,6 +47,7 @@ func (n control) routes() http.Handler {
 	n.routeOwn(mux)
 	mux.HandleFunc("POST "+reportsPath, n.serveReport)
 	mux.Handle("GET "+api.AddressPath, api.Address(n.core.Address))
+	mux.Handle("GET "+api.AdvertisedPath, api.Address(n.core.Advertised))
 	n.routeMembers(mux)
 	n.routeSnapshots(mux)
 	n.routeRestore(mux)

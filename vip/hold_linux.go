@@ -91,7 +91,7 @@ func (h *holder) health(ctx context.Context) error {
 // fit returns nil if the network lets this machine have the addresses. A port of a switch may need a moment to
 // forward after its link is back.
 func (h *holder) fit() error {
-	if err := cmp.Or(h.machine.survey(), h.lookout.memberConflict()); err != nil {
+	if err := cmp.Or(h.machine.survey(), h.lookout.conflict()); err != nil {
 		return err
 	}
 	device := h.machine.placement().device
@@ -110,8 +110,8 @@ func (h *holder) fit() error {
 
 // lead holds the addresses for one term. Run resigns only after it has returned.
 func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
-	if err := h.lookout.checkMembers(ctx); err != nil {
-		return err // the next health check tells of it
+	if err := h.lookout.checkNodes(ctx); err != nil {
+		return err // the next health check logs a conflict
 	}
 	h.resets.Wait()
 	t := &term{machine: h.machine}

@@ -1,19 +1,15 @@
 package vip
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/netip"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/leasemark"
 	"github.com/quorate/quorate/internal/problem"
@@ -31,7 +27,7 @@ const (
 	namesEvery  = 30 * time.Second // between two searches through all elections
 )
 
-// A lookout watches the cluster for one call of Hold. It knows whether a member has one of the addresses, and tells
+// A lookout watches the cluster for one call of Hold. It knows whether a node has one of the addresses, and tells
 // the node if they have no holder, or two.
 type lookout struct {
 	client    *recipes.Client
@@ -39,11 +35,12 @@ type lookout struct {
 	addresses []netip.Addr
 	holds     atomic.Bool // this call has the addresses
 
-	mu          sync.Mutex
-	unfit       error // why the health check fails
-	ended       error // why the last term has failed, if the addresses have had no holder since
-	membersRead bool
-	conflict    error // names the member that has one of the addresses
+	mu         sync.Mutex
+	unfit      error // why the health check fails
+	ended      error // why the last term has failed, if the addresses have had no holder since
+	nodesRead  bool  // readNodes has once ended in time
+	listed     error // names the other member that etcd lists with one of the addresses
+	advertised error // names the running node that advertises one of the addresses
 
 	// Owned by run:
 	fence    int64     // of the leader at the last look; 0 if there was none
@@ -81,7 +78,7 @@ func (l *lookout) run(ctx context.Context) {
 func (l *lookout) look(ctx context.Context) ([]problem.Problem, time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
 	defer cancel()
-	l.readMembers(ctx)
+	l.readNodes(ctx)
 	info, err := l.client.Election(l.name).Info(ctx)
 	if err != nil { // without a majority the holder is unknown, and the node has a problem of its own
 		l.vacant = time.Time{}
@@ -183,56 +180,4 @@ func (l *lookout) hasExactTTL(ctx context.Context, key string) bool {
 	}
 	mark, err := l.client.Etcd().Get(ctx, leasemark.Mark{Lease: claim.Kvs[0].Lease}.Key())
 	return err == nil && len(mark.Kvs) > 0
-}
-
-// readMembers notes whether another member is listed with one of the addresses. Without an answer the last result
-// stands: a client that may not list the members must still be able to hold an address.
-func (l *lookout) readMembers(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	list, err := l.client.Etcd().MemberList(ctx, clientv3.WithSerializable())
-	if err != nil {
-		return
-	}
-	var conflict error
-	for _, m := range list.Members {
-		isOwn := m.Name != "" && m.Name == l.client.Node()
-		for _, peerURL := range m.PeerURLs {
-			if a := addressIn(peerURL); !isOwn && slices.Contains(l.addresses, a) {
-				conflict = fmt.Errorf("%v is the address of the member %s, which would be cut off; choose a free address, or remove that member if it is gone for good", a, cmp.Or(m.Name, "that is joining"))
-			}
-		}
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.membersRead = true
-	l.conflict = conflict
-}
-
-// addressIn returns the zero Addr if the URL has no IP address.
-func addressIn(peerURL string) netip.Addr {
-	u, err := url.Parse(peerURL)
-	if err != nil {
-		return netip.Addr{}
-	}
-	a, _ := netip.ParseAddr(u.Hostname())
-	return a.Unmap().WithZone("")
-}
-
-// memberConflict returns an error if another member was listed with one of the addresses at the last look.
-func (l *lookout) memberConflict() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.conflict
-}
-
-// checkMembers is memberConflict for a new leader, which may have won before the first look.
-func (l *lookout) checkMembers(ctx context.Context) error {
-	l.mu.Lock()
-	read := l.membersRead
-	l.mu.Unlock()
-	if !read {
-		l.readMembers(ctx)
-	}
-	return l.memberConflict()
 }

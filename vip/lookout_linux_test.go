@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,10 +15,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sys/unix"
 
 	"github.com/quorate/quorate/internal/lan"
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/testenv"
+	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
 )
@@ -146,4 +149,73 @@ func TestAddressOfAMember(t *testing.T) {
 	}
 	members.name.Store("box1") // its own node's former address
 	s.holder(-1, lan.Ping)
+}
+
+// The address of a node without a member is refused on other machines and on its own, also in another process.
+func TestAdvertisedAddress(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	const address = "127.0.0.9"
+	m := nodetest.Cluster(t, 2, node.Config{Voters: 1})
+	served := m.Node(m.Add(node.Config{Name: "third", Listen: address, Advertise: address}))
+	dialled := must(node.Dial(t.Context(), m.Node(1).Socket()))
+	defer dialled.Close(t.Context())
+	eventually(t, "the third node is served", func() bool { return served.Status().ServedBy != "" })
+	for _, c := range []*recipes.Client{served.Recipes(), m.Node(0).Recipes(), dialled} {
+		try := func(address string) error {
+			l := &lookout{client: c, addresses: []netip.Addr{ipv6, netip.MustParseAddr(address)}}
+			return l.checkNodes(t.Context())
+		}
+		eventually(t, "the address is refused", func() bool { return strings.Contains(fmt.Sprint(try(address)), `"third" advertises`) })
+		eventually(t, "a free address passes", func() bool { return try("127.0.0.10") == nil })
+	}
+}
+
+// A list that is late may have the address. A list that is refused, as by an application's socket, never comes.
+func TestListOfNodesIsLate(t *testing.T) {
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		late := true
+		l := &lookout{client: v.Process("box", recipes.Options{Advertised: func(ctx context.Context) (map[string]string, error) {
+			if late {
+				<-ctx.Done()
+			}
+			return nil, errors.New("no list")
+		}}).Recipes()}
+		if err := l.checkNodes(t.Context()); !errors.Is(err, errNodesUnknown) {
+			t.Errorf("a late list: %v", err)
+		}
+		late = false
+		if err := l.checkNodes(t.Context()); err != nil {
+			t.Errorf("a refused list: %v", err)
+		}
+	})
+}
+
+// On a full disk no machine becomes a candidate, and the problem says why, also in another process.
+func TestFullDisk(t *testing.T) {
+	testenv.Long(t)
+	if !testenv.InOwnMounts(t) {
+		return
+	}
+	disk := t.TempDir()
+	testenv.Mount(t, disk, "size=1g")
+	t.Cleanup(func() { unix.Unmount(disk, unix.MNT_DETACH) }) // the file "alive" stays open until the process ends
+	n := nodetest.New(t, node.Config{DataDir: filepath.Join(disk, "data")})
+	dialled := must(node.Dial(t.Context(), n.Socket()))
+	defer dialled.Close(t.Context())
+	var fs unix.Statfs_t
+	check(unix.Statfs(disk, &fs))
+	used := (fs.Blocks - fs.Bfree) * uint64(fs.Bsize)
+	check(unix.Mount("none", disk, "tmpfs", unix.MS_REMOUNT, fmt.Sprint("size=", used+70<<20)))
+	for _, c := range []*recipes.Client{n.Recipes(), dialled} {
+		eventually(t, "the problem names the disk", func() bool {
+			l := &lookout{client: c, name: "web", addresses: []netip.Addr{ipv4}, vacant: time.Now().Add(-vacantFor)}
+			problems, _ := l.look(t.Context())
+			return len(problems) == 1 && strings.Contains(problems[0].Why, "its disk is full")
+		})
+		election := c.Election("web", recipes.ElectionOptions{TTL: DefaultTTL, ExactTTL: true})
+		if _, err := election.Campaign(t.Context(), ""); !errors.Is(err, recipes.ErrDiskFull) {
+			t.Errorf("a campaign on the full disk: %v", err)
+		}
+	}
 }

@@ -80,9 +80,14 @@ func (s *site) ip(machine int, commands ...string) string {
 
 func (s *site) until(what string, is func() bool) {
 	s.t.Helper()
+	eventually(s.t, what, is)
+}
+
+func eventually(t *testing.T, what string, is func() bool) {
+	t.Helper()
 	for end := time.Now().Add(patience); !is(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			s.t.Fatalf("not after %v: %s", patience, what)
+			t.Fatalf("not after %v: %s", patience, what)
 		}
 	}
 }

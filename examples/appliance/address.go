@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
+	"slices"
 	"sync/atomic"
 
 	"github.com/quorate/quorate/node"
@@ -18,8 +20,8 @@ import (
 // holdAddress competes for the address in the setting "address". Follow also says when a box has other
 // data, as after unpair; the box then gives the address up.
 //
-// A value that cannot be a virtual IP is refused: the status says so, and the former address stays. For an
-// address of another subnet the box waits, and the status says that nobody has it.
+// A mistyped value is refused: the status says so, and the former address stays. That includes an address outside
+// this box's subnets, if the former address is inside. Otherwise the box waits for that subnet, since DHCP may be late.
 func holdAddress(ctx context.Context, n *node.Node) {
 	var held atomic.Value // the netip.Prefix for which this box competes
 	held.Store(netip.Prefix{})
@@ -43,6 +45,11 @@ func holdAddress(ctx context.Context, n *node.Node) {
 		if address == held.Load() {
 			continue
 		}
+		unreachable := address.IsValid() && !inOwnSubnet(address)
+		if unreachable && inOwnSubnet(held.Load().(netip.Prefix)) {
+			refuse(fmt.Errorf("%v is in no subnet of this box; if the boxes move there, set it again afterwards", address.Addr()))
+			continue
+		}
 		release()
 		former := held.Swap(address).(netip.Prefix)
 		holding, stop := context.WithCancel(ctx)
@@ -57,6 +64,15 @@ func holdAddress(ctx context.Context, n *node.Node) {
 			}
 		}()
 	}
+}
+
+// inOwnSubnet reports whether one of this box's subnets contains the address.
+func inOwnSubnet(address netip.Prefix) bool {
+	own, _ := net.InterfaceAddrs() // after an error the list is empty
+	return slices.ContainsFunc(own, func(a net.Addr) bool {
+		subnet, ok := a.(*net.IPNet)
+		return ok && subnet.Contains(address.Addr().AsSlice())
+	})
 }
 
 // compete holds the address, if there is one, until ctx ends. It returns an error if this box cannot.

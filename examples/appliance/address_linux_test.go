@@ -24,13 +24,19 @@ func TestMistypedAddress(t *testing.T) {
 		{"10.98.0.255/24", "the whole subnet"},
 		{"10.98.0.1/24", "an address of this machine already"},
 		{"10.98.0.100/24", "in order"},
+		{"10.89.0.100/24", "in no subnet of this box"},
 	} {
 		s.typeIn(0, "acme setting set address "+tc.address, "")
 		s.typeIn(0, "acme status", tc.status)
 		s.typeIn(0, "ip address", "10.98.0.100/32")
 	}
+	s.typeIn(0, "ip address add 10.89.0.1/24 dev lan0", "")
+	s.typeIn(0, "acme setting set address 10.89.0.100/24", "") // as the refusal advises
+	s.typeIn(0, "ip address", "10.89.0.100/32")
+	s.typeIn(0, "acme status", "in order")
 	if testenv.All() { // it takes 20 s
-		s.typeIn(0, "acme setting set address 10.89.0.100/24", "")
-		s.typeIn(0, "acme status", "no machine has the virtual IP 10.89.0.100 … no address of its own in that subnet")
+		s.typeIn(0, "acme setting set address 10.88.0.100/24", "")
+		s.typeIn(0, "systemctl restart acme", "") // the box forgets the former address
+		s.typeIn(0, "acme status", "no machine has the virtual IP 10.88.0.100 … no address of its own in that subnet")
 	}
 }

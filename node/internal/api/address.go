@@ -11,10 +11,13 @@ import (
 // request to other machines.
 const AddressPath = "/v1/address"
 
-// Address answers with the result of own, as a JSON string.
-func Address(own func(context.Context) (string, error)) http.HandlerFunc {
+// AdvertisedPath is where such a client asks for the IP addresses of all running nodes.
+const AdvertisedPath = "/v1/advertised"
+
+// Address serves both paths. It answers with the result of find, as JSON.
+func Address[T any](find func(context.Context) (T, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		addr, err := own(r.Context())
+		addr, err := find(r.Context())
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return

@@ -119,6 +119,26 @@ func (n *Core) Address(context.Context) (string, error) {
 	return "", errors.New("it advertises none, since it is a client, or is restarting")
 }
 
+// Advertised returns the names of this node and of the others that run, by the IP addresses that they advertise. It
+// asks no other machine. A silent node is left out, because its address may have been given away.
+func (n *Core) Advertised(context.Context) (map[string]string, error) {
+	c := n.Cluster()
+	if c == nil {
+		return nil, nil
+	}
+	names := map[string]string{}
+	for _, other := range c.Driver.Status().Nodes {
+		runs := other.Gossip || other.RPC
+		if runs && other.Founder.Gossip.IsValid() {
+			names[other.Founder.Gossip.Addr().String()] = other.Name
+		}
+	}
+	if c.Own.Gossip.IsValid() {
+		names[c.Own.Gossip.Addr().String()] = n.cfg.Name
+	}
+	return names, nil
+}
+
 // ownFault names what keeps this process itself from getting answers, for errors.
 func (n *Core) ownFault() string {
 	m := n.Member()
