@@ -13,23 +13,25 @@ import (
 )
 
 const (
-	renewMost  = 500 * time.Millisecond // between two renewals of the gate
+	renewMost  = 500 * time.Millisecond // the longest time between two renewals of the gate
 	linkSettle = time.Second            // how long a link must have been back before the machine is a candidate
 )
 
-// A holder is one call of Hold.
+// A holder is one call of Hold. It stands for the election, and has the addresses during each term that it leads.
+// A gate (gate_linux.go) blocks the addresses when the lease runs out, so the holder must keep renewing the gate.
 type holder struct {
 	Options
-	machine *machine
-	lookout *lookout
-	resets  sync.WaitGroup // of the connections that the last term has left
+	machine *machine       // changes the addresses and the gate in the kernel
+	lookout *lookout       // watches the cluster, and reports problems to the node
+	resets  sync.WaitGroup // the goroutine that resets this machine's connections to the addresses after a term
 
-	// Of the health check, which runs one at a time:
-	seen    link
+	// Only the health check uses these fields. Checks never overlap, so the fields need no lock.
+	seen    link      // the device's state at the last check
 	changed time.Time // when seen last changed
-	failure string    // the kind of the last result; empty if it passed
+	failure string    // why the last check failed; empty if it passed
 }
 
+// hold implements Hold, after the options have been checked.
 func hold(ctx context.Context, c *recipes.Client, name string, o Options) error {
 	m, err := openMachine(name, o)
 	if err != nil {
@@ -60,7 +62,7 @@ func hold(ctx context.Context, c *recipes.Client, name string, o Options) error 
 	})
 }
 
-// health is the election's health check. It tells when the machine begins to fail, or fails for another reason.
+// health is the election's health check. It logs a failure only if the reason differs from the last one.
 func (h *holder) health(ctx context.Context) error {
 	failure := ""
 	err := h.fit()
@@ -68,11 +70,11 @@ func (h *holder) health(ctx context.Context) error {
 		failure = err.Error()
 	} else if h.Health != nil {
 		if err = h.Health(ctx); err != nil {
-			failure = "check" // its text may differ each time
+			failure = "check" // the caller's error may have a new text each time, which would flood the log
 			err = fmt.Errorf("its check fails: %w", err)
 		}
 	}
-	if errors.Is(ctx.Err(), context.Canceled) { // nobody waits for the answer
+	if errors.Is(ctx.Err(), context.Canceled) { // a cancelled check says nothing about the machine
 		return err
 	}
 	if failure == h.failure {
@@ -88,8 +90,8 @@ func (h *holder) health(ctx context.Context) error {
 	return err
 }
 
-// fit returns nil if the network lets this machine have the addresses. A port of a switch may need a moment to
-// forward after its link is back.
+// fit returns nil if the network lets this machine have the addresses. After the link has changed, fit fails for
+// linkSettle, because the switch may not forward packets yet.
 func (h *holder) fit() error {
 	if err := cmp.Or(h.machine.survey(), h.lookout.conflict()); err != nil {
 		return err
@@ -99,7 +101,8 @@ func (h *holder) fit() error {
 	if h.seen != (link{}) && now != h.seen {
 		h.changed = time.Now()
 	}
-	switch h.seen = now; {
+	h.seen = now
+	switch {
 	case err != nil:
 		return err
 	case time.Since(h.changed) < linkSettle:
@@ -108,12 +111,13 @@ func (h *holder) fit() error {
 	return nil
 }
 
-// lead holds the addresses for one term. Run resigns only after it has returned.
+// lead holds the addresses for one term. Election.Run resigns only after lead has returned, so this machine has
+// stopped answering before the next leader begins.
 func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 	if err := h.lookout.checkNodes(ctx); err != nil {
 		return err // the next health check logs a conflict
 	}
-	h.resets.Wait()
+	h.resets.Wait() // a reset from the last term must not end connections of this term
 	t := &term{machine: h.machine}
 	if err := t.renew(l); err != nil {
 		h.Logger.Warn("this machine cannot take the virtual IP", "why", err)
@@ -133,13 +137,14 @@ func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 	stop(cmp.Or(why, errReturned))
 	err := t.end()
 	h.lookout.holds.Store(false)
-	h.resets.Go(func() { // the next holder need not wait for a search through all connections
+	h.resets.Go(func() { // in the background, because listing all connections would delay the next holder
 		if err := h.machine.resetOwnConnections(h.machine.addresses); err != nil {
 			h.Logger.Warn("this machine's own connections to the virtual IP may hang", "why", err)
 		}
 	})
 	h.Logger.Info("this machine has given up the virtual IP", "why", errors.Join(context.Cause(ctx), err))
-	if <-returned; why != nil && !errors.Is(result, recipes.ErrStandDown) {
+	<-returned
+	if why != nil && !errors.Is(result, recipes.ErrStandDown) {
 		result = why
 	}
 	return errors.Join(result, err)
@@ -147,10 +152,11 @@ func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 
 var errReturned = errors.New("the work that runs with it has ended")
 
-// leadership hides the methods that would resign.
+// leadership gives Options.While only the methods of Term, so that While cannot resign before the addresses are gone.
 type leadership struct{ Term }
 
-// keep renews the term until returned is closed, or returns why the addresses must go before that.
+// keep renews the gate and the addresses until the channel returned is closed. If the lease is lost or a renewal
+// fails before that, keep returns the error.
 func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) error {
 	longest := min(h.TTL/5, renewMost)
 	for renewed := time.Now(); ; {
@@ -171,8 +177,9 @@ func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) 
 	}
 }
 
-// untilNewDeadline returns when to look for a new deadline. The gate closes a little early, and makes up for that by
-// following the lease closely. A lease is renewed when just over two thirds of its TTL are left.
+// untilNewDeadline returns how long to wait before reading the lease's deadline again. The lease gets a new deadline
+// when about two thirds of its TTL are left, so keep polls quickly from then on. The sooner the gate has the new
+// deadline, the longer the process may stall without losing packets.
 func untilNewDeadline(ttl, left time.Duration) time.Duration {
 	return max(left-ttl/3*2, ttl/50)
 }

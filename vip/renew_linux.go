@@ -10,25 +10,37 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A renewal commits nothing to nftables, because each commit makes all readers of the firewall begin anew. It
-// sends frames over the loopback device instead. Rules of the gate copy what the frames say into sets, and drop them.
+// The gate lets packets pass while two nftables sets allow it. One set has the permitted slices, which are short
+// intervals of the wall clock. The other set has one element with a timeout. A renewal extends both, up to the lease's
+// deadline.
 //
-// For each family, the holder takes these steps:
+// A renewal commits nothing to nftables, because a commit forces each program that is listing the firewall to start
+// again. The holder sends frames over the loopback device instead. Rules of the gate copy values from each frame into
+// the sets, and then drop the frame.
+//
+// A timeout counts from the arrival of its frame, so a late frame must be ignored. Tickets ensure that. A ticket is
+// a serial number, which the kernel keeps in a third set for a short, fixed time: the ticket's life.
+//
+// The gate has a table in each of three nftables families. For each table, the holder takes these steps:
 //
 //  1. It sends an offer: the slices of the wall clock that end before the deadline, and a new ticket.
-//  2. It reads the ticket back. The ticket has now begun its short life.
+//  2. It finds the ticket in the kernel's set. That proves that the ticket's life has begun.
 //  3. It looks at the clock, and chooses a timeout that ends one ticket's life before the deadline.
 //  4. It sends that choice as a confirmation, which the kernel takes only while the ticket lives.
-//  5. It reads the receipt. Without one it begins again.
+//  5. It looks for the receipt, which the kernel stores when it takes a confirmation. Without one it begins again.
 //
-// Slices are dates, so an offer may be late. A confirmation is late by one ticket's life at most, or it is void.
+// Slices are absolute times, so a late offer does no harm. The kernel ignores a confirmation that is later than one
+// ticket's life, and step 3 allows for a shorter delay.
 // So no pause of the process can keep the gate open after the deadline.
 const (
 	setSlices  = "slices"  // the slices of the wall clock in which packets may pass
 	setAlive   = "alive"   // one element, whose timeout ends before the deadline
 	setTickets = "tickets" // tickets are even numbers; the receipt for a ticket is the next number
 
-	rungs          = 32 // a rule's timeout is fixed, so a confirmation chooses from a ladder of rules
+	// A rule cannot read a timeout from a frame. So the gate has a ladder of rules with rising timeouts, and a
+	// confirmation names one of these rules by its number, the rung.
+	rungs = 32
+
 	slicesPerOffer = 26 // older kernels read only the first 256 bytes of a frame
 
 	// Offsets in a frame, after the headers.
@@ -41,11 +53,11 @@ const (
 	loopbackIndex = 1
 	ipProtocol    = 253 // reserved for experiments; only a raw socket can send it
 
-	// kernelTick is the longest tick of the kernel's clock, in which it counts timeouts.
+	// kernelTick is the coarsest unit in which a kernel counts timeouts (HZ=100).
 	kernelTick = 10 * time.Millisecond
 
-	// A starved process misses some tickets. So a renewal fails only after that many tries, and when the gate has
-	// been closed for that long.
+	// On a busy machine a ticket may expire before its confirmation is sent. So a renewal gives up only when it has
+	// tried renewTries times, and the gate has been closed for renewPatience.
 	renewTries    = 5
 	renewPatience = 2 * time.Second
 )
@@ -68,11 +80,13 @@ var (
 // A span is the longest time for which one renewal opens the gate. All other times of the gate follow from it.
 type span time.Duration
 
-// slice returns the length of a slice in nanoseconds. It is a power of two, since a rule can only mask the clock.
+// slice returns the length of a slice in nanoseconds. It is a power of two, because a rule cannot divide: it finds
+// the present slice by clearing the low bits of the clock.
 func (s span) slice() int64 { return 1 << bits.Len64(uint64(s/slicesPerOffer)) }
 
-// slicesBetween returns the beginnings of the slices from now on that end a tick before the deadline. That tick
-// keeps two slightly different readings of one deadline from looking like a clock that was set back.
+// slicesBetween returns the start times of the slices to permit. The first slice contains now, and the last one ends
+// at least kernelTick before the deadline. Two readings of one deadline differ slightly. Without that margin, renew
+// could mistake the difference for a clock that was set back.
 func (s span) slicesBetween(now, deadline time.Time) (all []int64) {
 	limit := deadline.Add(-kernelTick).UnixNano()
 	for at := now.UnixNano() &^ (s.slice() - 1); at+s.slice() <= limit && len(all) < slicesPerOffer; at += s.slice() {
@@ -81,6 +95,7 @@ func (s span) slicesBetween(now, deadline time.Time) (all []int64) {
 	return all
 }
 
+// ticketLife returns how long the kernel keeps a ticket.
 func (s span) ticketLife() time.Duration { return max(2*kernelTick, time.Duration(s)/50) }
 
 // timeout returns the timeout of a rung. With the shortest TTL the first rung is still longer than a tick. A
@@ -94,14 +109,15 @@ func (s span) rungFor(left time.Duration) int {
 	return int(max(usable, 0) * rungs / time.Duration(s))
 }
 
-// left returns the time, and how long the gate may be open from then on.
+// left returns the present time, and how long the gate may be open from then on.
 func (s span) left(deadline func() time.Time) (time.Time, time.Duration) {
-	now := time.Now() // before the deadline is read, which moves back if the machine sleeps in between
+	// Read the clock first. If the machine sleeps between the two readings, the result is then too short, which is safe.
+	now := time.Now()
 	return now, min(max(deadline().Sub(now), 0), time.Duration(s))
 }
 
-// renew lets packets pass until shortly before the deadline. It commits only if the tables are not as it made
-// them, or if the wall clock was set back.
+// renew lets packets pass until shortly before the deadline. It commits to nftables only if the tables are missing
+// or changed, or if the wall clock was set back.
 func (g *gate) renew(deadline func() time.Time) error {
 	giveUp := time.Now().Add(time.Duration(g.span) + renewPatience)
 	pending := slices.Clone(families)
@@ -111,7 +127,7 @@ func (g *gate) renew(deadline func() time.Time) error {
 			return errDeadline
 		}
 		until := now.Add(left)
-		clockSetBack := until.UnixNano() < g.offered // the kernel has slices that are after the deadline now
+		clockSetBack := until.UnixNano() < g.offered // slices that were offered earlier now end after the deadline
 		if clockSetBack || !g.intact() {
 			if err := g.mend(clockSetBack); err != nil {
 				return err
@@ -131,7 +147,7 @@ func (g *gate) renew(deadline func() time.Time) error {
 	return errNoFrames
 }
 
-// renewFamily takes the five steps, and reports whether the kernel has followed.
+// renewFamily takes the five steps at the top of this file for one table. It returns false if they must be repeated.
 func (g *gate) renewFamily(family byte, valid []int64, deadline func() time.Time) bool {
 	g.ticket += 2
 	g.send(family, frame(family, 0, g.ticket, valid))
@@ -140,14 +156,15 @@ func (g *gate) renewFamily(family byte, valid []int64, deadline func() time.Time
 	}
 	_, left := g.span.left(deadline)
 	rung := g.span.rungFor(left)
-	if rung == 0 { // the former timeout stands
+	if rung == 0 { // too little time is left for any rung, so the previous timeout stays
 		return true
 	}
 	g.send(family, frame(family, rung, g.ticket, valid))
 	return g.arrived(family, g.ticket+1)
 }
 
-// arrived waits a moment for a ticket or a receipt. A busy kernel takes a frame only after the send has returned.
+// arrived reports whether the kernel has stored a ticket or a receipt. It waits for up to one ticket's life, because
+// a busy kernel may process a frame after the send has returned.
 func (g *gate) arrived(family byte, ticket uint32) bool {
 	get := g.request(family, unix.NFT_MSG_GETSETELEM, text(unix.NFTA_SET_ELEM_LIST_SET, setTickets),
 		nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nested(unix.NFTA_LIST_ELEM, value(unix.NFTA_SET_ELEM_KEY, hostOrder(ticket)))))
@@ -173,13 +190,13 @@ func frame(family byte, rung int, ticket uint32, valid []int64) []byte {
 	b[atRung] = byte(rung)
 	binary.NativeEndian.PutUint32(b[atTicket:], ticket)
 	binary.NativeEndian.PutUint32(b[atReceipt:], ticket+1)
-	for i := range slicesPerOffer { // the last slice fills the rest
+	for i := range slicesPerOffer { // repeat the last slice if there are too few to fill the frame
 		binary.NativeEndian.PutUint64(b[atSlices+8*i:], uint64(valid[min(i, len(valid)-1)]))
 	}
 	return b
 }
 
-// ns encodes nanoseconds as a rule reads the clock.
+// ns encodes nanoseconds in the format in which a rule gets the wall clock.
 func ns(n int64) []byte { return binary.NativeEndian.AppendUint64(nil, uint64(n)) }
 
 // isOpen is the condition under which a packet passes.
@@ -203,8 +220,8 @@ func (t *table) addRenewals() {
 	t.addSet(setAlive, markKeys())
 	t.addSet(setTickets, markKeys())
 
-	// A new element begins with the longest timeout, and the same rule shortens it. If the element expired later than
-	// its first timeout allows, the kernel would refuse to load a saved firewall that has it.
+	// Each rule creates the element with the longest timeout, and then shortens its remaining time to that of the rung.
+	// So the remaining time never exceeds the original timeout. If it did, a saved firewall could not be loaded.
 	t.addChain(ladder)
 	for rung := 1; rung < rungs; rung++ {
 		t.addRule(ladder, nil, rungIs(rung),
@@ -215,14 +232,15 @@ func (t *table) addRenewals() {
 
 	t.addChain(renew)
 	var copies [][]byte
-	for i := range int32(slicesPerOffer) { // their timeout only tidies up
+	for i := range int32(slicesPerOffer) { // a slice's timeout only keeps the set small
 		copies = append(copies, append(load(atSlices+8*i, 8), store(unix.NFT_DYNSET_OP_UPDATE, setSlices, 2*time.Duration(s))...))
 	}
 	for half := range slices.Chunk(copies, slicesPerOffer/2) { // the kernel lists a rule only if it fits into a page
 		t.addRule(renew, nil, rungIs(0), slices.Concat(half...))
 	}
 	t.addRule(renew, nil, rungIs(0), load(atTicket, 4), store(unix.NFT_DYNSET_OP_ADD, setTickets, s.ticketLife()), verdict(drop, ""))
-	// The ticket goes through the packet's mark, or nft could not load what it has listed.
+	// The rule copies the ticket into the packet's mark, and looks the mark up. With a direct lookup, the program nft
+	// would save the rule in a form that it cannot load.
 	ticketLives := slices.Concat(load(atTicket, 4), setMark(), meta(unix.NFT_META_MARK), isIn(setTickets))
 	t.addRule(renew, nil, ticketLives, verdict(unix.NFT_JUMP, ladder))
 	t.addRule(renew, nil, verdict(drop, ""))
@@ -232,7 +250,7 @@ func (t *table) addRenewals() {
 		metaIs(unix.NFT_META_MARK, hostOrder(t.gate.mark)),
 		metaIs(unix.NFT_META_IIF, hostOrder(loopbackIndex)),
 		metaIs(unix.NFT_META_PROTOCOL, bigEndian(carrier.protocol)))
-	if t.family == unix.NFPROTO_INET { // a firewall may put any mark on any user's packet
+	if t.family == unix.NFPROTO_INET { // a firewall could give our mark to an ordinary packet, so check the protocol too
 		ours = append(ours, metaIs(unix.NFT_META_L4PROTO, []byte{ipProtocol})...)
 	}
 	t.addHook(frames, carrier.hook, first, loopback)
