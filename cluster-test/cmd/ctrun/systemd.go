@@ -57,6 +57,7 @@ var systemdChecks = []check{
 	{"peer-vip@ starts no node that is down", (*fleet).vipLeavesNode, "", 0},
 	{"all that was acknowledged is there, and no secret in any journal", (*fleet).last, "", 0},
 	{"removing keeps the data, purging says what it deletes", (*fleet).purge, "", 0},
+	{"the product of docs/appliance.md boots under that page's unit", (*fleet).appliance, "power cut of a pair", 2},
 }
 
 func runSystemd(ctx context.Context, args []string) error {
