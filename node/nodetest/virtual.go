@@ -129,8 +129,8 @@ func chosenSeeds(text string, n int) ([]int64, error) {
 		if !areNumbers || b < a || b-a >= maxSeeds {
 			return nil, fmt.Errorf("%s=%q names no seeds: write numbers and ranges, such as 17 or 3,17,100-200", SeedVariable, text)
 		}
-		for ; a <= b; a++ {
-			list = append(list, a)
+		for i := range b - a + 1 {
+			list = append(list, a+i)
 		}
 	}
 	return list, nil
