@@ -86,12 +86,15 @@ func (p *quorumChecker) sent(message []byte) {
 	}
 }
 
-// feelsOutage reports whether heartbeats are missing, or have come back only lately.
+// feelsOutage reports whether heartbeats are missing, or have come back only lately. Heartbeats still arrive over a link
+// that is cut one way, so an unanswered read counts too. Load does not delay a read for that long, because admission
+// control keeps the backlog of the log shorter than an election timeout.
 func (p *quorumChecker) feelsOutage(election time.Duration) bool {
 	heard, resumed := p.beaten.Load(), p.resumed.Load()
 	silent := heard != nil && time.Since(*heard) > 2*election
 	justBack := resumed != nil && time.Since(*resumed) < outageFelt
-	return silent || justBack
+	unanswered := p.record.Look().Waiting() > 2*election
+	return silent || justBack || unanswered
 }
 
 // Voted returns when the member last took part in a vote; zero if it never did. A vote begins only after

@@ -2,6 +2,7 @@ package embed
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -34,4 +35,20 @@ func TestOutageIsFeltAfterItsEnd(t *testing.T) {
 	if p.feelsOutage(election) {
 		t.Error("the outage hides overload for good")
 	}
+}
+
+func TestOutageOfOneDirection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const election = time.Second
+		var p quorumChecker
+		p.record.Asked()
+		time.Sleep(election)
+		if p.feelsOutage(election) {
+			t.Error("a read that waits for the backlog counts as an outage")
+		}
+		time.Sleep(2 * election)
+		if !p.feelsOutage(election) {
+			t.Error("the leader gets no request, and that counts as load")
+		}
+	})
 }
