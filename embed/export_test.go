@@ -153,3 +153,6 @@ func (m *Member) HasInLog(text string) bool {
 
 // UrgentLeases returns the number of leases for which the member hurries an election.
 func (m *Member) UrgentLeases() int64 { return m.failover.silence.leases.Load() }
+
+// KeepsWholeLog reports whether etcd's own bound on the log in memory is paused.
+func (m *Member) KeepsWholeLog() bool { return m.private.Copies.Load() > 0 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3"
 )
 
@@ -13,9 +14,15 @@ import (
 // MiB that changes each minute would take 5 GiB after some days.
 const logMost = 64 << 20
 
+// entryLeast is about how many bytes even a small entry takes in memory.
+const entryLeast = 256
+
 // boundLog drops old log entries from memory once they take more bytes than the given limit. A
 // member that needs a dropped entry gets a copy of the database, as it does with etcd's own
 // bound.
+//
+// While the alarm for damaged data stands, only this limit applies. Refused writes still add entries, so etcd's bound
+// would soon force a copy on a member that is away. That copy could replace the only right data.
 func (m *Member) boundLog(most int) {
 	log, copies := m.private.Log, m.private.Copies
 	if log == nil || copies == nil {
@@ -24,6 +31,7 @@ func (m *Member) boundLog(most int) {
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
 	stopped := false
+	var pauses int64 // 1 while etcd's own bound is paused, as if a copy were being sent
 	for last := uint64(0); ; {
 		select {
 		case <-t.C:
@@ -31,8 +39,14 @@ func (m *Member) boundLog(most int) {
 			return
 		}
 		stopped = m.boundBacklog(stopped, backlogMost)
+		before := pauses
+		pauses = 0
+		if slices.Contains(m.samples.last.Load().alarms, pb.AlarmType_CORRUPT.String()) {
+			pauses = 1
+		}
+		copies.Add(pauses - before)
 		applied := m.srv.AppliedIndex()
-		if applied == last || copies.Load() != 0 { // a member that gets a copy of the database needs all later entries
+		if applied == last || copies.Load() > pauses { // a member that gets a copy of the database needs all later entries
 			continue
 		}
 		last = applied
@@ -61,7 +75,7 @@ func beyond(log *raft.MemoryStorage, most int) uint64 {
 	}
 	size := 0
 	for _, e := range slices.Backward(entries) {
-		if size += len(e.GetData()); size > most {
+		if size += max(len(e.GetData()), entryLeast); size > most {
 			return e.GetIndex()
 		}
 	}

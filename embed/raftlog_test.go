@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/testenv"
 )
@@ -45,4 +47,29 @@ func TestLogInMemory(t *testing.T) {
 	}
 	stop(t, l) // and one of the others can lead
 	leader(t, []*embed.Member{away, other})
+}
+
+// Until a person has chosen a side, a copy must not replace the data of a member that was only away.
+func TestAlarmKeepsLog(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	m := leader(t, startCluster(t, 1, func(c *embed.Config) {
+		c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCatchUpEntries = 10 }
+	}))
+	const size, writes = 1000, 300
+	for _, action := range []pb.AlarmRequest_AlarmAction{pb.AlarmRequest_ACTIVATE, pb.AlarmRequest_DEACTIVATE} {
+		if _, err := m.Server().Alarm(t.Context(), &pb.AlarmRequest{Action: action, Alarm: pb.AlarmType_CORRUPT}); err != nil {
+			t.Fatal(err)
+		}
+		alarmed := action == pb.AlarmRequest_ACTIVATE
+		eventually(t, "the member has noticed", func() bool { return m.KeepsWholeLog() == alarmed })
+		for range writes {
+			if _, err := m.Client().Put(t.Context(), "k", strings.Repeat("x", size)); (err != nil) != alarmed {
+				t.Fatalf("after %v a put gives %v", action, err)
+			}
+		}
+		if whole := m.LogSize() >= (writes-1)*size; whole != alarmed {
+			t.Errorf("after %v the log has %d bytes", action, m.LogSize())
+		}
+	}
 }
