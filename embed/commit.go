@@ -23,6 +23,7 @@ const (
 	commitEvery   = 10 * time.Second       // etcd's timer; a start cannot notice that the log has lost less than this
 	commitLook    = 500 * time.Millisecond // between two decisions; commitLag in package inprocess relies on it
 	commitEntries = 100                    // a commit then adds less than a tenth to what their log has cost
+	commitBurst   = 16                     // entries without a quiet look between them; the commit follows when the burst ends
 	commitBytes   = 256 << 10              // the database's sizes show only committed writes
 	commitRoom    = 64 << 20               // with less room below the quota, the reserve needs exact sizes
 
@@ -55,6 +56,7 @@ type flushes struct{ database, log, snapshot bool }
 type committer struct {
 	uncommitted   work
 	sinceSnapshot int // bytes
+	burst         int // uncommitted entries since the last look that found no work
 	quiet         int // looks since the last one that found work
 }
 
@@ -62,14 +64,22 @@ type committer struct {
 func (c *committer) decide(w work) (f flushes) {
 	if w.entries == 0 {
 		c.quiet++
+		burstEnded := c.burst >= commitBurst
+		c.burst = 0
+		if burstEnded { // the timer would soon make the same commit
+			c.uncommitted = work{}
+			return flushes{database: true}
+		}
 		return flushes{log: c.quiet == quietLooks && c.uncommitted.entries > 0}
 	}
 	c.quiet = 0
+	c.burst += w.entries
 	c.uncommitted.entries += w.entries
 	c.uncommitted.bytes += w.bytes
 	c.sinceSnapshot += w.bytes
 	if w.urgent || c.uncommitted.needsCommit() {
 		f.database = true
+		c.burst = 0
 		c.uncommitted = work{}
 	}
 	if c.sinceSnapshot >= snapshotBytes {

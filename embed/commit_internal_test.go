@@ -15,7 +15,9 @@ func TestCommitterInAllSequences(t *testing.T) {
 		f := c.decide(w)
 		waiting.entries += w.entries
 		waiting.bytes += w.bytes
-		if much := w.urgent || waiting.entries >= 100 || waiting.bytes >= 256<<10; f.database != much {
+		much := w.urgent || waiting.entries >= 100 || waiting.bytes >= 256<<10
+		burstEnded := w.entries == 0 && waiting.entries >= 60
+		if f.database != (much || burstEnded) {
 			t.Fatalf("%v: commits: %t", path, f.database)
 		}
 		if w.entries > 0 {
