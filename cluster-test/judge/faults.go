@@ -11,7 +11,7 @@ import (
 
 // Fault is the kind for what may cost leases: Item is the fault, Name the node or process that had it, Items
 // others that it may have cost a lease, Live that raft's leader may have changed, N how many terms of raft
-// began meanwhile. No: it did not take effect.
+// began meanwhile. No: it did not take effect. In a plan, Error names the machines that its member served.
 const Fault = "fault"
 
 // Slow is the kind for a time in which no majority answered a real process. Only [OnRealHost] reads it.

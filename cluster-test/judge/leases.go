@@ -2,6 +2,7 @@ package judge
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/quorate/quorate/cluster-test/history"
@@ -92,7 +93,7 @@ func (v *Verdict) leases(h []history.Op) {
 		lost[who] = true
 		since := o.Call - 2*acquire.N
 		booting := since < all[0].calm
-		if known && !booting && !slices.ContainsFunc(faults, func(f history.Op) bool { return mayCost(f, o, since) }) {
+		if known && !booting && !slices.ContainsFunc(faults, func(f history.Op) bool { return mayCost(f, o, acquire.N) }) {
 			v.broken(notLost, "%v, after %v", o, acquire)
 		}
 	}
@@ -104,11 +105,14 @@ func (v *Verdict) leases(h []history.Op) {
 	}
 }
 
-// mayCost reports whether the fault may have cost the process of the look a lease since that time.
-func mayCost(f, look history.Op, since int64) bool {
+// mayCost reports whether the fault may have cost the process of the look a lease with that TTL.
+func mayCost(f, look history.Op, ttl int64) bool {
 	node := nodeOf(look.Process)
 	reaches := f.Live || nodeOf(f.Name) == node || slices.Contains(f.Items, node)
-	return reaches && f.Call <= look.Call && since <= f.End()
+	// A served machine needs a quarter of a second to leave a failed member. The shortest leases may not outlast that.
+	switchesLate := ttl < int64(time.Second) && slices.Contains(strings.Fields(f.Error), node)
+	meanwhile := f.Call <= look.Call && look.Call-2*ttl <= f.End()
+	return meanwhile && (reaches || switchesLate)
 }
 
 // freed demands that nobody waits for a lock which only the victim of c can have, once its lease must have ended.

@@ -94,7 +94,13 @@ func (in *incident) begin(cause string, harms int, format string, args ...any) {
 		}
 	}
 	if harms != nobody {
-		in.fault = s.rec.Call(history.Op{Kind: judge.Fault, Item: in.Kind, Name: b.Name, Items: harmed, Live: leads || harmed != nil, Result: history.OK})
+		served := ""
+		for _, o := range s.others(b) {
+			if o.status.ServedBy == b.Name {
+				served += o.Name + " "
+			}
+		}
+		in.fault = s.rec.Call(history.Op{Kind: judge.Fault, Item: in.Kind, Name: b.Name, Error: served, Items: harmed, Live: leads || harmed != nil, Result: history.OK})
 	}
 	o := s.rec.Call(history.Op{Kind: judge.Cause, Item: cause, Error: in.Kind, Name: b.Name, Items: append(harmed, b.Name), Live: leads})
 	in.cause, s.whole, s.inEffect, s.unsettled = cause, false, append(s.inEffect, in), append(s.unsettled, in)
