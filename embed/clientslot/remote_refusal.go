@@ -13,19 +13,44 @@ import (
 // have ended.
 const refusalLasts = 10 * time.Second
 
-// Refusals says why the leader has refused writes of this process in the last ten seconds.
+// busyAfter is how long refusals must go on before they count as overload. The writes that have piled up in an outage
+// arrive all at once, and some of them are refused too.
+const busyAfter = 2 * time.Second
+
+// Refusals says why the leader has refused writes of this process in the last ten seconds. Busy is set only once
+// refusals have gone on for two seconds.
 type Refusals struct {
 	Busy, DatabaseFull, DiskFull bool
 	VotersFull                   bool // DiskFull is about other voters than the leader
 }
 
 // refusals has the time of the last refusal of each kind.
-type refusals struct{ busy, database, disk, voters atomic.Pointer[time.Time] }
+type refusals struct {
+	busy, database, disk, voters atomic.Pointer[time.Time]
+
+	firstBusy, lastBusy atomic.Pointer[time.Time] // of the latest series of refusals for overload
+}
+
+func lately(at *atomic.Pointer[time.Time]) bool {
+	t := at.Load()
+	return t != nil && time.Since(*t) < refusalLasts
+}
+
+func (r *refusals) noteBusy() {
+	now := time.Now()
+	if !lately(&r.lastBusy) {
+		r.firstBusy.Store(&now)
+	}
+	r.lastBusy.Store(&now)
+	if now.Sub(*r.firstBusy.Load()) >= busyAfter {
+		r.busy.Store(&now)
+	}
+}
 
 func (r *refusals) note(err error) {
 	switch cause := space.Cause(err); {
 	case etcderr.Busy(err):
-		r.busy.Store(new(time.Now()))
+		r.noteBusy()
 	case cause == space.ErrDatabaseFull:
 		r.database.Store(new(time.Now()))
 	case cause == space.ErrDiskFull:
@@ -41,10 +66,6 @@ func (s *Slot) Refusals() Refusals {
 	o := s.now()
 	if o == nil || !o.isRemote {
 		return Refusals{}
-	}
-	lately := func(at *atomic.Pointer[time.Time]) bool {
-		t := at.Load()
-		return t != nil && time.Since(*t) < refusalLasts
 	}
 	r := &o.remote.refusals
 	return Refusals{Busy: lately(&r.busy), DatabaseFull: lately(&r.database), DiskFull: lately(&r.disk), VotersFull: lately(&r.voters)}
