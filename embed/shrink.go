@@ -26,11 +26,14 @@ import (
 func QuotaResume(quota int64) int64 { return quota / 4 * 3 }
 
 // relief decides what a member does after the quota was reached. It has no side
-// effects. The gap between QuotaResume and seven eighths of the quota allows for
-// the overhead of a rewritten file.
-func relief(l look, size int64) (shrink, lift bool) {
-	roomy := l.quota / 8 * 7
-	return size > roomy && l.inUse <= QuotaResume(l.quota), l.leader && size <= roomy
+// effects. A file is rewritten only if that gains much, so rewrites do not repeat.
+func relief(l look, size int64, alarmed bool) (shrink, lift bool) {
+	halfReserve := l.quota / 32
+	muchWasDeleted := size > l.quota/8*7 && l.inUse <= QuotaResume(l.quota)
+	// A compaction copies each page that it changes, so it can push the file of a full database to the quota. Free pages
+	// must not cost the reserve, which locks and the draining of queues need.
+	onlyFileIsFull := size >= l.quota-halfReserve/2 && size-l.inUse >= halfReserve && l.inUse <= l.quota-halfReserve
+	return muchWasDeleted || (alarmed && onlyFileIsFull), l.leader && size < l.quota-halfReserve/2
 }
 
 // shrinkAgain is the pause before a failed rewrite of the database file is retried.
@@ -115,7 +118,8 @@ func (m *Member) relieve() error {
 	// writes there is no next commit. This call changes no data and forces a commit.
 	m.srv.KV().Commit()
 	be := m.srv.Backend()
-	shrink, lift := relief(look{inUse: be.SizeInUse(), quota: m.cfg.QuotaBytes, leader: m.srv.Leader() == m.srv.MemberID()}, be.Size())
+	alarmed := be.Size() >= m.cfg.QuotaBytes || slices.Contains(m.samples.last.Load().alarms, pb.AlarmType_NOSPACE.String())
+	shrink, lift := relief(look{inUse: be.SizeInUse(), quota: m.cfg.QuotaBytes, leader: m.srv.Leader() == m.srv.MemberID()}, be.Size(), alarmed)
 	if lift {
 		m.liftQuota()
 	}

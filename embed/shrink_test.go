@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/space"
 )
 
 // After the quota was reached it is enough to delete: that is what Status tells
@@ -53,6 +54,40 @@ func TestVirtualQuota(t *testing.T) {
 		}
 		if err := m.Stop(ctx); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// A compaction copies the pages in which large values lie beside old revisions, and the file outgrows the quota.
+func TestReserveOutlastsCompaction(t *testing.T) {
+	const quota = 16 << 20
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		m, err := embed.StartVirtual(t.Context(), embed.Config{Name: "v", Dir: dir, QuotaBytes: quota})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer m.Stop(t.Context())
+		<-m.Ready()
+		c, ctx, s := m.Client(), t.Context(), m.Server()
+		for i := 0; s.Backend().SizeInUse() < quota/16*13; i++ {
+			if _, err := c.Txn(ctx).Then(clientv3.OpPut(fmt.Sprint("k", i), strings.Repeat("x", 16<<10)), clientv3.OpPut("counter", "")).Commit(); err != nil {
+				t.Fatal(err)
+			}
+			if i%16 == 0 {
+				s.KV().Commit()
+			}
+		}
+		if _, err := c.Compact(ctx, s.KV().Rev(), clientv3.WithCompactPhysical()); err != nil {
+			t.Fatal(err)
+		}
+		s.KV().Commit()
+		if _, err := c.Put(space.Reserve(ctx), "lock", ""); !errors.Is(err, rpctypes.ErrNoSpace) {
+			t.Fatalf("the file has only %d bytes: %v", s.Backend().Size(), err)
+		}
+		time.Sleep(10 * time.Second)
+		if _, err := c.Put(space.Reserve(ctx), "lock", ""); err != nil {
+			t.Errorf("%v, with %+v", err, m.Status())
 		}
 	})
 }
