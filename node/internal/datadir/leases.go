@@ -150,7 +150,7 @@ func (l *Leases) write() error {
 	}
 	l.log.Warn("the list of leases cannot be written: after a restart, the leases will last for their TTL", "err", err)
 	gone := os.Remove(l.path)
-	if gone == nil { // a power cut must not bring the old list back
+	if gone == nil || errors.Is(gone, fs.ErrNotExist) { // a power cut must not bring the old list back
 		gone = disk.SyncDir(filepath.Dir(l.path))
 	}
 	if gone != nil && !errors.Is(gone, fs.ErrNotExist) {
