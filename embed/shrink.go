@@ -25,17 +25,6 @@ import (
 // when no more than that size is in use.
 func QuotaResume(quota int64) int64 { return quota / 4 * 3 }
 
-// relief decides what a member does after the quota was reached. It has no side
-// effects. A file is rewritten only if that gains much, so rewrites do not repeat.
-func relief(l look, size int64, alarmed bool) (shrink, lift bool) {
-	halfReserve := l.quota / 32
-	muchWasDeleted := size > l.quota/8*7 && l.inUse <= QuotaResume(l.quota)
-	// A compaction copies each page that it changes, so it can push the file of a full database to the quota. Free pages
-	// must not cost the reserve, which locks and the draining of queues need.
-	onlyFileIsFull := size >= l.quota-halfReserve/2 && size-l.inUse >= halfReserve && l.inUse <= l.quota-halfReserve
-	return muchWasDeleted || (alarmed && onlyFileIsFull), l.leader && size < l.quota-halfReserve/2
-}
-
 // shrinkAgain is the pause before a failed rewrite of the database file is retried.
 const shrinkAgain = 30 * time.Second
 
@@ -43,6 +32,7 @@ const shrinkAgain = 30 * time.Second
 // NOSPACE alarm is raised or about to be, and otherwise rewrites a file that is mostly empty.
 func (m *Member) shrink() {
 	var idle shrinker
+	var full relief
 	var freed freedPages
 	for first, pause := true, time.Duration(0); wait.Sleep(m.life, pause); first = false {
 		select {
@@ -54,7 +44,7 @@ func (m *Member) shrink() {
 		at, quota := m.samples.last.Load(), m.cfg.QuotaBytes
 		if quota > 0 && (slices.Contains(at.alarms, pb.AlarmType_NOSPACE.String()) || at.dbSize >= quota-quota/64) {
 			m.gates.Quota.Reached.Store(true) // so writers check the alarm instead of the busy database
-			err = m.attached(m.relieve)
+			err = m.attached(func() error { return m.relieve(&full) })
 		} else if err = m.countFreed(&freed); err == nil {
 			err = m.shrinkIfIdle(&idle, first)
 		}
@@ -112,18 +102,30 @@ func (m *Member) surviving(f func() error) (err error) {
 }
 
 // relieve checks the database once, and lifts the alarm or rewrites the file as
-// relief decides. A rewrite blocks all reads and writes.
-func (m *Member) relieve() error {
+// r decides. A rewrite blocks all reads and writes.
+func (m *Member) relieve(r *relief) error {
 	// Pages that a commit frees count as free only after the next commit, and without
 	// writes there is no next commit. This call changes no data and forces a commit.
 	m.srv.KV().Commit()
 	be := m.srv.Backend()
-	alarmed := be.Size() >= m.cfg.QuotaBytes || slices.Contains(m.samples.last.Load().alarms, pb.AlarmType_NOSPACE.String())
-	shrink, lift := relief(look{inUse: be.SizeInUse(), quota: m.cfg.QuotaBytes, leader: m.srv.Leader() == m.srv.MemberID()}, be.Size(), alarmed)
-	if lift {
+	at := m.samples.last.Load()
+	l := quotaLook{
+		at: time.Now(), size: be.Size(), inUse: be.SizeInUse(), quota: m.cfg.QuotaBytes,
+		leader: m.srv.Leader() == m.srv.MemberID(), alarmed: slices.Contains(at.alarms, pb.AlarmType_NOSPACE.String()),
+	}
+	for _, x := range at.members {
+		if x.ID < uint64(m.srv.MemberID()) {
+			l.rank++
+		}
+	}
+	if r.lifts(l) {
 		m.liftQuota()
 	}
-	if !shrink {
+	switch r.step(l) {
+	case keepFile:
+		return nil
+	case handOnFirst:
+		m.Yield("it is going to shrink its database file")
 		return nil
 	}
 	return m.rewrite()

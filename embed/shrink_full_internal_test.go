@@ -1,0 +1,43 @@
+package embed
+
+import (
+	"testing"
+	"time"
+)
+
+func TestSwollenFilesTakeTurns(t *testing.T) {
+	for rank, want := range []int64{0, 16, 30} { // the second one leads, and first transfers its leadership
+		var r relief
+		l := quotaLook{at: time.Unix(0, 0), size: 530 << 20, inUse: 480 << 20, quota: 512 << 20, rank: rank, leader: rank == 1}
+		for r.step(l) != rewriteNow && l.at.Unix() < 100 {
+			l.at = l.at.Add(time.Second)
+		}
+		if l.at.Unix() != want {
+			t.Errorf("member %d rewrites after %d s, want %d", rank, l.at.Unix(), want)
+		}
+		l.size = l.inUse
+		l.alarmed = true
+		if r.step(l) != keepFile {
+			t.Errorf("member %d rewrites again", rank)
+		}
+	}
+}
+
+func TestAlarmThatReturnsIsLiftedSeldom(t *testing.T) {
+	var r relief
+	l := quotaLook{size: 480 << 20, inUse: 480 << 20, quota: 512 << 20, leader: true, alarmed: true}
+	lifts := 0
+	for second := range int64(3600) {
+		l.at = time.Unix(second, 0)
+		if r.lifts(l) {
+			lifts++
+		}
+	}
+	if lifts < 60 || lifts > 100 {
+		t.Errorf("the alarm is lifted %d times in an hour", lifts)
+	}
+	l.size = 300 << 20
+	if !r.lifts(l) {
+		t.Error("the alarm stays although much was deleted")
+	}
+}
