@@ -17,8 +17,9 @@ const (
 	linkSettle = time.Second            // how long a link must have been back before the machine is a candidate
 )
 
-// A holder is one call of Hold. It stands for the election, and has the addresses during each term that it leads.
-// A gate (gate_linux.go) blocks the addresses when the lease runs out, so the holder must keep renewing the gate.
+// A holder is one call of Hold. It campaigns in the election, and assigns the virtual addresses to this machine while
+// it leads. nftables rules, the gate (gate_linux.go), block the addresses at the lease's deadline. So the holder must
+// keep passing each new deadline to the gate.
 type holder struct {
 	Options
 	machine *machine       // changes the addresses and the gate in the kernel
@@ -155,8 +156,8 @@ var errReturned = errors.New("the work that runs with it has ended")
 // leadership gives Options.While only the methods of Term, so that While cannot resign before the addresses are gone.
 type leadership struct{ Term }
 
-// keep renews the gate and the addresses until the channel returned is closed. If the lease is lost or a renewal
-// fails before that, keep returns the error.
+// keep renews the virtual addresses, and the firewall rules that let their packets pass. It ends when the parameter
+// returned is closed. If the lease is lost or a renewal fails before that, keep returns the error.
 func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) error {
 	longest := min(h.TTL/5, renewMost)
 	for renewed := time.Now(); ; {
@@ -178,8 +179,8 @@ func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) 
 }
 
 // untilNewDeadline returns how long to wait before reading the lease's deadline again. The lease gets a new deadline
-// when about two thirds of its TTL are left, so keep polls quickly from then on. The sooner the gate has the new
-// deadline, the longer the process may stall without losing packets.
+// when about two thirds of its TTL are left, so the caller polls quickly from then on. The sooner the firewall rules
+// have the new deadline, the longer the process may stall without losing packets.
 func untilNewDeadline(ttl, left time.Duration) time.Duration {
 	return max(left-ttl/3*2, ttl/50)
 }

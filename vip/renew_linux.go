@@ -80,8 +80,8 @@ var (
 // A span is the longest time for which one renewal opens the gate. All other times of the gate follow from it.
 type span time.Duration
 
-// slice returns the length of a slice in nanoseconds. It is a power of two, because a rule cannot divide: it finds
-// the present slice by clearing the low bits of the clock.
+// slice returns the length of a slice, the unit of wall-clock time for which packets are permitted, in nanoseconds. It
+// is a power of two, because a rule cannot divide: it finds the present slice by clearing the low bits of the clock.
 func (s span) slice() int64 { return 1 << bits.Len64(uint64(s/slicesPerOffer)) }
 
 // slicesBetween returns the start times of the slices to permit. The first slice contains now, and the last one ends
@@ -95,15 +95,17 @@ func (s span) slicesBetween(now, deadline time.Time) (all []int64) {
 	return all
 }
 
-// ticketLife returns how long the kernel keeps a ticket.
+// ticketLife returns how long the kernel keeps a ticket, the serial number of a renewal. The renewal must be confirmed
+// within that time.
 func (s span) ticketLife() time.Duration { return max(2*kernelTick, time.Duration(s)/50) }
 
-// timeout returns the timeout of a rung. With the shortest TTL the first rung is still longer than a tick. A
-// shorter timeout could be rounded to zero, which means for ever.
+// timeout returns the timeout of a rung, one of the rules with rising timeouts from which a renewal chooses. With the
+// shortest TTL the first rung's timeout is still longer than kernelTick. A shorter timeout could be rounded to zero,
+// which means for ever.
 func (s span) timeout(rung int) time.Duration { return time.Duration(s) * time.Duration(rung) / rungs }
 
-// rungFor returns the highest rung whose timeout ends in time, even if it begins as late as a ticket allows. It
-// returns 0 if there is none.
+// rungFor returns the number of the rule (rung) with the longest timeout that ends within the duration left, or 0 if
+// there is none. It allows for the kernel starting that timeout up to ticketLife late.
 func (s span) rungFor(left time.Duration) int {
 	usable := left - s.ticketLife() - kernelTick
 	return int(max(usable, 0) * rungs / time.Duration(s))
@@ -163,8 +165,9 @@ func (g *gate) renewFamily(family byte, valid []int64, deadline func() time.Time
 	return g.arrived(family, g.ticket+1)
 }
 
-// arrived reports whether the kernel has stored a ticket or a receipt. It waits for up to one ticket's life, because
-// a busy kernel may process a frame after the send has returned.
+// arrived reports whether the kernel has stored the serial number ticket, which proves that it has processed a
+// renewal's frame. It waits for up to ticketLife, because a busy kernel may process a frame after the send has
+// returned.
 func (g *gate) arrived(family byte, ticket uint32) bool {
 	get := g.request(family, unix.NFT_MSG_GETSETELEM, text(unix.NFTA_SET_ELEM_LIST_SET, setTickets),
 		nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nested(unix.NFTA_LIST_ELEM, value(unix.NFTA_SET_ELEM_KEY, hostOrder(ticket)))))
@@ -176,8 +179,9 @@ func (g *gate) arrived(family byte, ticket uint32) bool {
 	}
 }
 
-// frame returns a confirmation of that rung, or an offer for rung 0. Its header passes the checks that the kernel
-// makes before the family's hook.
+// frame returns one of the two packets of a renewal. If rung is 0, that is the offer, which permits the intervals of
+// the wall clock in the parameter valid. Otherwise it is the confirmation, which starts the timeout numbered rung. Its
+// header passes the checks that the kernel makes before the family's hook.
 func frame(family byte, rung int, ticket uint32, valid []int64) []byte {
 	b := make([]byte, frameSize)
 	switch family {

@@ -5,11 +5,12 @@ import (
 	"slices"
 )
 
-// This file writes the advice, or cure, that a problem gives to the operator of a cluster that cannot work. The advice
-// must name only a take-over that would be accepted. So it calls MayTakeOver for this node, as the command does. Each
-// other node reports the result of its own call in Answer.TakesOver.
+// This file writes the advice (in names: the cure) that `peer status` shows to the operator of a cluster that cannot
+// work. The advice is often `peer take-over`, which lets one node go on alone with its data, as a new cluster. That
+// command refuses unless MayTakeOver allows it, and the advice must not name a command that would refuse. So this file
+// calls MayTakeOver too, for this node. Each other node reports its own result in Answer.TakesOver.
 
-// A survivor is a machine with whose data the site could go on.
+// A survivor is a machine whose data could start a new cluster, after the old cluster has lost its majority.
 type survivor struct {
 	id, name string
 	end      uint64
@@ -27,7 +28,8 @@ func survivorOf(a *Answer) survivor {
 	return c
 }
 
-// better reports whether the site should go on with c rather than o. All machines get the same result.
+// better reports whether the operator should keep the data of c rather than that of o. All machines get the same
+// result.
 func (c survivor) better(o survivor) bool {
 	switch {
 	case c.end != o.end:
@@ -40,8 +42,8 @@ func (c survivor) better(o survivor) bool {
 	return c.id < o.id
 }
 
-// verdict returns whether this node would accept a take-over. It takes into account a stop that this decision has just
-// made and that is not saved yet.
+// verdict returns whether this node would accept `peer take-over`. If this call of Decide has just stopped the member
+// in favour of another machine's data, that stop counts, although it is not saved yet.
 func (d *decision) verdict() Verdict {
 	s := *d.s
 	s.Yields = d.plan.yields
@@ -70,8 +72,8 @@ func (d *decision) mostWrites() (best survivor, ok bool) {
 	return best, true
 }
 
-// goOnThere returns the advice to go on with the data of c, which is another machine. The advice has the take-over only
-// if that machine would accept it now.
+// goOnThere returns the advice to go on with the data of c, which is another machine. The advice names `peer take-over`
+// only if that machine would accept it now.
 func (c survivor) goOnThere() string {
 	if !c.accepts {
 		return "see how to go on with the newest data: peer status on " + c.name
@@ -87,7 +89,8 @@ func (d *decision) cureLeaderless() string {
 	return "start a machine that still has the data, and see how to go on: peer status there"
 }
 
-// cureTakenOver says how to use this node's data, after the node has stopped for a cluster that took over.
+// cureTakenOver returns the advice for a node that has stopped because `peer take-over` has left two clusters, and the
+// other one has won. The advice says how to use this node's data instead.
 func (d *decision) cureTakenOver() string {
 	refusal := d.verdict().Refusal
 	if refusal == nil {
@@ -121,8 +124,8 @@ func (d *decision) losesWrites(c survivor) bool {
 	return differs(d.v.Log)
 }
 
-// losesNothing reports whether a take-over on c is proven to lose no write. c must be undamaged, and the log of each
-// other member must be a prefix of c's log.
+// losesNothing reports whether going on with only the data of c (`peer take-over`) is proven to lose no write. c must
+// be undamaged, and the log of each other member must be a prefix of c's log.
 func (d *decision) losesNothing(c survivor, members []ListEntry) bool {
 	if !c.sound || c.log == nil {
 		return false
@@ -189,8 +192,8 @@ func (d *decision) startMissing() string {
 	return ""
 }
 
-// cure returns the advice for an operator whose node cannot heal. The advice never loses a write that a reachable
-// machine still has.
+// cure returns the advice for a node that cannot replace its damaged data by itself; the parameter obstacle says why
+// not. The advice never loses a write that a reachable machine still has.
 func (d *decision) cure(obstacle string) string {
 	if d.majority() != nil {
 		return "check the disk: dmesg; it does not heal now, as " + obstacle + "; to get a fresh copy of the data all the same: peer join --give-up-data"
@@ -198,7 +201,7 @@ func (d *decision) cure(obstacle string) string {
 	return d.startMissing() + d.cureWithoutMajority()
 }
 
-// cureLost returns the advice while this voter or another one has stopped for lost writes.
+// cureLost returns the advice while this voter or another one has stopped because its log lacks committed entries.
 func (d *decision) cureLost() string {
 	underWay := d.plan.CatchUp != 0 || slices.ContainsFunc(d.logs(), anyClaim)
 	switch {
@@ -228,8 +231,9 @@ func (d *decision) cureDiffers(y *Yield, r Reason) string {
 	return "choose whose data to use; " + theirs + "; to use this machine's, so that the last " + writes(r.Want) + " of the other will no longer be used: peer take-over"
 }
 
-// worksWithoutUs reports whether the other side of a contradiction would have a majority, once this node has given up
-// its data. theirs is the log of a member on that side.
+// worksWithoutUs is for members that have committed different entries at the same index, and so form two sides. It
+// reports whether the other side would have a majority, once this node has given up its data. The parameter theirs is
+// the log of a member on that side.
 func (d *decision) worksWithoutUs(theirs *History) bool {
 	logs := d.logs()
 	onlyRival := !slices.ContainsFunc(logs, func(a *Answer) bool { return a.History.contradicts(theirs) })

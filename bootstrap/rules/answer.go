@@ -238,9 +238,9 @@ func (a Answer) check() error {
 	return a.Advertise.check()
 }
 
-// renounces reports whether the node will never help the roster r to reach its first
-// quorum. The node has aborted r, or is permanently bound to another roster or cluster.
-// A node never reverses this.
+// renounces reports whether the node will never help to form a cluster from the roster r, a proposed list of first
+// voters whose hash is h. The node has promised not to start r, or is permanently bound to another roster or cluster. A
+// node never reverses this.
 func (a *Answer) renounces(r *Roster, h Hash) bool {
 	if slices.Contains(a.Aborted, h) {
 		return true
@@ -251,7 +251,8 @@ func (a *Answer) renounces(r *Roster, h Hash) bool {
 	return a.Member != Hash{} || a.Evidence != nil || r.Attempt <= a.Floor
 }
 
-// holds reports whether the node is pledged to the roster r and has not aborted it.
+// holds reports whether the node has promised to found the cluster of the roster r, and has not aborted r since. h is
+// the hash of r.
 func (a *Answer) holds(r *Roster, h Hash) bool {
 	return a.Pledge != nil && a.Pledge.Equal(*r) && !slices.Contains(a.Aborted, h)
 }

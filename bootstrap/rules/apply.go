@@ -97,9 +97,9 @@ func (s State) apply(p Plan) State {
 	return s
 }
 
-// abort adds a roster to Aborted. When the list is full, abort drops the oldest entry
-// and raises Floor to the node's highest attempt. The node never again pledges itself
-// to a roster up to Floor, so the dropped roster stays excluded.
+// abort records in Aborted that this node will not start the roster (proposed list of first voters) with the hash h.
+// When Aborted is full, abort drops the oldest entry and raises Floor to the node's highest attempt number. The node
+// refuses every roster with an attempt number up to Floor, so the dropped roster stays excluded.
 func (s State) abort(h Hash) State {
 	if slices.Contains(s.Aborted, h) {
 		return s

@@ -143,7 +143,7 @@ func (d *decision) choose() (Kind, []Reason) {
 	return d.pledged()
 }
 
-// aborts returns the founders of our roster that will never start it.
+// aborts returns the IDs of the nodes on our roster (the proposed first voters) that will never start a member for it.
 func (d *decision) aborts() []string {
 	var ids []string
 	for _, f := range d.s.Pledge.Founders {
@@ -163,7 +163,7 @@ func (d *decision) aborts() []string {
 	return ids
 }
 
-// started decides for a node that has started its roster's member, which has not
+// started decides for a node that has started its member as one of a new cluster's first voters. That member has not
 // been part of a quorum yet.
 func (d *decision) started() (Kind, []Reason) {
 	if r := d.refusal(); r != nil {
@@ -179,8 +179,8 @@ func (d *decision) started() (Kind, []Reason) {
 	}
 }
 
-// pledged decides for a node that is bound to a roster, has not started it, and has
-// not heard of another cluster.
+// pledged decides for a node that has promised to found a cluster with the nodes of one roster. The node has not
+// started its member yet, and has not heard of another cluster.
 func (d *decision) pledged() (Kind, []Reason) {
 	if d.member() != "" {
 		return Start, nil // the cluster exists and counts on this voter, so even an abort by this node no longer holds
@@ -227,8 +227,8 @@ func (d *decision) member() string {
 	return ""
 }
 
-// holders returns the founders, this node included, that are bound to our roster now
-// and still have the addresses that it names.
+// holders returns the IDs of the nodes on our roster (the proposed first voters) that are pledged to it now, and still
+// have the addresses that it names. This node is included.
 func (d *decision) holders() []string {
 	var ids []string
 	for _, f := range d.s.Pledge.Founders {
@@ -303,8 +303,8 @@ func (d *decision) outdated() []Reason {
 	return nil
 }
 
-// hopeless returns why this node should abort its roster, or nil if the roster can still succeed. holders are the
-// founders that are pledged to it now.
+// hopeless returns why this node should abort its roster, or nil if the roster can still succeed. The parameter holders
+// lists the founders that are pledged to it now.
 func (d *decision) hopeless(holders []string) []Reason {
 	if r := d.outdated(); r != nil {
 		return r
@@ -324,8 +324,8 @@ func (d *decision) hopeless(holders []string) []Reason {
 	return nil
 }
 
-// lost returns why a founder will never pledge itself to our roster, as far as
-// this node knows.
+// lost returns why f, one of the first voters that our roster proposes, will never agree to that roster. It returns
+// false if this node knows no such reason.
 func (d *decision) lost(f Founder) (Reason, bool) {
 	for i := range d.v.Nodes {
 		n := &d.v.Nodes[i]

@@ -65,10 +65,9 @@ func (d *decision) joinHome() (Kind, []Reason) {
 	return Join, d.joining()
 }
 
-// listed returns the answer whose member list this node uses to join, or nil. That list must
-// have this node as a learner, with a raft ID that is not below least. A lower ID is unsafe,
-// because the node may have voted under it. Any list that meets these conditions is safe. For
-// speed, listed prefers the member with the longest log.
+// listed returns the answer whose member list this node uses to join, or nil. That list must have this node as a
+// learner, with a raft ID that is not below the parameter least. A lower ID is unsafe, because the node may have voted
+// under it. Any list that meets these conditions is safe. For speed, listed prefers the member with the longest log.
 func (d *decision) listed(least RaftID) *Answer {
 	var best *Answer
 	for i := range d.v.Nodes {
@@ -166,9 +165,9 @@ func (d *decision) late() (Kind, []Reason) {
 	return Join, d.joining()
 }
 
-// clusters finds the clusters that answer, except the cluster of our pledge. It returns the
-// first of them in home, and one node of each in by. Nodes that have yielded (stopped after a
-// take-over) do not count.
+// clusters finds the clusters that answer, except the one that this node has promised to found. The result home is the
+// first of them, and the result by has one node of each. Nodes that have stopped in favour of another machine's data do
+// not count.
 func (d *decision) clusters() (home Hash, by []NodeRef) {
 	var seen []Hash
 	for i := range d.v.Nodes {

@@ -64,7 +64,7 @@ func (d *decision) unlistedWithoutData(a *Answer) bool {
 	return !d.v.Open() && !listed && a.Home != (Hash{}) && !a.Started
 }
 
-// overdue returns why the leader has not admitted this node for AppliesFor.
+// overdue returns why the leader has not admitted this node yet, although the time AppliesFor has passed.
 func (d *decision) overdue(lead *Answer) Reason {
 	for _, e := range lead.List {
 		if e.Learner && e.Node != d.s.ID && e.Silent > 0 {

@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// overtaken decides for a node that meets another cluster after a take-over. One of the two clusters
-// must yield, usually the one that has written less since the take-over (see contest). A node of that
-// cluster joins the other cluster automatically if it has no data to lose. Otherwise it stops until
-// an operator chooses. overtaken returns an empty Kind if the node continues as before.
+// overtaken decides for a node that meets another cluster after a take-over, in which an operator lets one node go on
+// alone as a new cluster. One of the two clusters must stop, usually the one that has written less since the take-over
+// (see contest). A node of that cluster joins the other cluster automatically if it has no data to lose. Otherwise it
+// stops until an operator chooses. overtaken returns an empty Kind if the node continues as before.
 func (d *decision) overtaken() (Kind, []Reason) {
 	s := d.s
 	if !s.Started && s.Home == (Hash{}) { // a node without a cluster has nothing to give up
@@ -53,8 +53,9 @@ func (d *decision) shutOut() (by NodeRef, ok bool) {
 	return by, false
 }
 
-// unshared counts the entries of this node's log that the cluster of the answer a never had. Entries of
-// an earlier term than the take-over's were never committed.
+// unshared counts the entries of this node's log that were left behind when the answering node's cluster took over. It
+// returns 0 if this log ends in an earlier term than the log that was taken over: its extra entries were then never
+// committed.
 func (d *decision) unshared(a *Answer) uint64 {
 	t, ok := d.takeOverBy(a)
 	if !d.s.Member || !ok || d.v.End.Term < t.Term {
@@ -79,9 +80,10 @@ func (d *decision) takeOverBy(a *Answer) (TookOver, bool) {
 	return x.took[at], true
 }
 
-// onChosenSide reports whether this node is on the side that a person chose with the take-over t. This node and the one
-// that took over must have stopped because of the same member. If this node has writes that this member lacks, its log
-// must also end in the same term as the chosen log.
+// onChosenSide is for members whose logs have diverged into two sides, of which an operator has chosen one by
+// `peer take-over`. t is the record of that choice. onChosenSide reports whether this node is on the chosen side. For
+// that, this node and the chosen node must have stopped because of the same third member. If this node has writes that
+// the third member lacks, its log must also end in the same term as the chosen log.
 func (d *decision) onChosenSide(t TookOver) bool {
 	y := d.s.Yields
 	if y == nil || y.Member == 0 {
@@ -125,8 +127,8 @@ func (d *decision) side(home Hash) side {
 	return x
 }
 
-// rival reports whether a take-over links the cluster of the answer a with this node's cluster. If
-// so, weStay says whether this node's cluster wins.
+// rival reports whether the answering node's cluster and this node's are related by `peer take-over`: one came from the
+// other, or both from a third. If so, weStay says whether this node's cluster wins.
 func (d *decision) rival(a *Answer) (related, weStay bool) {
 	if a.Member == (Hash{}) || a.Member == d.home() || len(a.TookOver) == 0 && len(d.s.TookOver) == 0 {
 		return false, false
@@ -135,8 +137,8 @@ func (d *decision) rival(a *Answer) (related, weStay bool) {
 	return related, weStay
 }
 
-// winner returns a member of a cluster that this node must give way to, or nil. It never returns a
-// node that has itself yielded, because then both sides would be stopped.
+// winner returns a member of a cluster that this node must give way to, or nil. It never returns a node that has itself
+// stopped in favour of other data, because then both sides would be stopped.
 func (d *decision) winner() *Answer {
 	var best *Answer
 	for i := range d.v.Nodes {
@@ -222,11 +224,11 @@ func (d *decision) inherit() []TookOver {
 	return nil
 }
 
-// AsksFirst reports whether a node with data must ask the other members before it starts its local
-// member. Another node may have taken over while this node was off. This node would then serve stale
-// data until it heard of the take-over. That can happen to a node that is the only voter. With
-// JoinOnly it can happen to every node, because a take-over is then allowed even if the lost voters
-// are a majority. list and end come from the node's data.
+// AsksFirst reports whether a node with data must ask the other members before it starts its local member. Another node
+// may have taken over while this node was off. This node would then serve stale data until it heard of the take-over.
+// That can happen to a node that is the only voter. With JoinOnly it can happen to every node, because a take-over is
+// then allowed even if the lost voters are a majority. The parameters list and end are the member list and the last log
+// entry on the node's disk.
 func AsksFirst(s State, o Own, list []ListEntry, end Position) bool {
 	switch {
 	case !s.Member || s.Yields != nil:

@@ -101,9 +101,9 @@ func (d *decision) isSeed(f Founder) bool {
 // soon as the cluster runs.
 func (d *decision) founders() int { return max(d.v.Voters, len(d.v.Seeds)/2+1) }
 
-// enoughSeeds reports whether n machines are a majority of the join list. Any two rosters with
-// such a majority share an entry of the list, and so they share a node. An open list names no
-// machines; there tooManyNodes ensures the overlap, by limiting the number of nodes.
+// enoughSeeds reports whether n machines are a majority of the join list. Any two such majorities share a node, so they
+// cannot form two clusters. If the list names no machines (see OpenList), tooManyNodes ensures the overlap, by limiting
+// the number of nodes.
 func (d *decision) enoughSeeds(n int) bool {
 	if d.v.Open() {
 		return true
@@ -111,8 +111,8 @@ func (d *decision) enoughSeeds(n int) bool {
 	return n > len(d.v.Seeds)/2 || len(d.v.Seeds) == 0 && d.v.Voters == 1
 }
 
-// adopt returns the best roster that a candidate is pledged to and that this node may also pledge
-// itself to. This node does not rely on the candidate: it checks every founder of the roster.
+// adopt returns the best roster (list of first voters) that one of the candidates c has agreed to and that this node
+// may agree to as well, or nil. This node does not rely on that candidate: it checks every node on the roster.
 func (d *decision) adopt(c []candidate) *Roster {
 	var best *Roster
 	for _, x := range c {

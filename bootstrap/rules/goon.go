@@ -4,9 +4,9 @@ package rules
 // next machine. If the member is meant to become a voter, it must already be a voter. The cluster
 // must also be able to survive the loss of any other machine with its disk.
 //
-// l is the leader's member list, from bootstrap.DriverStatus. want is the wanted number of voters,
-// or 0 if none is stored. A cluster of one or two voters can never survive the loss of a voter.
-// For such a cluster it is enough that all voters are up.
+// l is the leader's member list, from bootstrap.DriverStatus. The parameter want is the configured number of voters, or
+// 0 if none is stored. A cluster of one or two voters can never survive the loss of a voter. For such a cluster it is
+// enough that all voters are up.
 func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 	voters, well := 0, 0
 	on, learner := false, false

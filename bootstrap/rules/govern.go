@@ -105,9 +105,9 @@ func (g *governing) choose() Step {
 	return Step{}
 }
 
-// count decides how many voters are wanted: the number in the key /quorate/v1/members/voters, or else the
-// number of founders. The number changes once all live members that are not leaving are configured with the
-// same new number.
+// count decides how many voters are wanted: the number in the key /quorate/v1/members/voters, or else the number of
+// voters with which the cluster was formed. The number changes once all live members that are not leaving are
+// configured with the same new number.
 func (g *governing) count() Step {
 	g.want = g.l.Voters
 	if g.want == 0 && g.s.Pledge != nil && g.s.Pledged() == g.home {
@@ -180,7 +180,8 @@ func (g *governing) out() (out ListEntry, goes bool) {
 	return out, rank > 0
 }
 
-// useless returns why a learner must be removed, or "". needed says that other nodes want to become the learner.
+// useless returns why a learner must be removed, or "". The parameter needed says that etcd's only place for a learner
+// is in demand: another node waits to join, or a voter is to be replaced.
 func (g *governing) useless(e ListEntry, needed bool) string {
 	a := g.of(e.Node)
 	switch {

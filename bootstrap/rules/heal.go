@@ -25,10 +25,11 @@ const (
 	DamageMissing = "missing" // its directory is gone or another one; that never heals, since a disk may not be mounted
 )
 
-// HealsEvery is the least time between two healings of one machine, since its disk may be dying.
+// HealsEvery is the least time between two automatic replacements of one machine's damaged data. A disk that is damaged
+// again sooner may be dying.
 const HealsEvery = 24 * time.Hour
 
-// A Healing records that a node has given up its data by itself.
+// A Healing records that a node has set its damaged data aside to get a fresh copy, without an operator.
 type Healing struct {
 	At     int64  `json:"at"` // in seconds since 1970, by that node's clock
 	Damage string `json:"damage"`
@@ -41,14 +42,14 @@ func (h *Healing) Within(d time.Duration, now time.Time) bool {
 	return h != nil && now.Sub(time.Unix(h.At, 0)).Abs() < d
 }
 
-// oldDisk reports whether the node is blocked only because its disk may have been restored to an earlier state. why has
-// the reasons that block it.
+// oldDisk reports whether the node is blocked only because its disk may have been restored to an earlier state. The
+// parameter why has the reasons that block it.
 func oldDisk(why []Reason) bool {
 	return why != nil && !slices.ContainsFunc(why, func(r Reason) bool { return r.Code != "disk-old" && r.Code != "disk-copied" })
 }
 
-// damage returns the kind of this node's damage, or "", and the reason that describes it. why has the other reasons that
-// keep its member from running, if there are any.
+// damage returns the kind of this node's damage, or "", and the reason that describes it. The parameter why has the
+// other reasons that keep its member from running, if there are any.
 func (d *decision) damage(why []Reason) (string, Reason) {
 	s, v := d.s, d.v
 	checkedInCluster := v.Checked && s.Cluster() != (Hash{})
@@ -99,7 +100,8 @@ func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 	return Expel, healing
 }
 
-// mayHeal returns the leader's answer, and the obstacle that keeps this node from healing, if there is one.
+// mayHeal returns the leader's answer, and the obstacle that keeps this node from replacing its damaged data with a
+// fresh copy, if there is one.
 func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 	s, v := d.s, d.v
 	lead = d.leader()
@@ -166,8 +168,8 @@ func (d *decision) majority() (well []*Answer) {
 	return well
 }
 
-// healedLately reports whether this node has healed within HealsEvery. It also uses the records of other nodes, since this
-// node's own record is lost when its disk is set back.
+// healedLately reports whether this node has replaced its damaged data within the time HealsEvery. It also uses the
+// records of other nodes, since this node's own record is lost when its disk is rolled back.
 func (d *decision) healedLately() bool {
 	recallsHealing := func(k Counter) bool {
 		return k.ID == d.s.ID && k.Healed != 0 && (&Healing{At: k.Healed}).Within(HealsEvery, d.v.Now)
@@ -180,9 +182,9 @@ func (d *decision) healedLately() bool {
 	return d.s.Healed.Within(HealsEvery, d.v.Now)
 }
 
-// renew returns the state with which a disk that was set back joins again. That disk has forgotten its later starts, and
-// the raft IDs under which it voted in them. So renew raises both numbers above any that the node can have had. The
-// others then stop taking it for an old disk, and it never votes twice under one raft ID.
+// renew returns the state with which a node joins again after its disk was rolled back. That disk has forgotten its
+// later starts, and the raft IDs under which it voted in them. So renew raises both numbers above any that the node can
+// have had. The others then stop taking it for an old disk, and it never votes twice under one raft ID.
 //
 // s.Doubt is the highest start counter that another node has seen. The margin covers starts that only a silent node
 // has seen. Each admission counts as a start, and raises the raft ID by at most 2⁴⁴.
@@ -194,7 +196,8 @@ func (s State) renew() State {
 	return s
 }
 
-// removeForHealing returns the step that removes a member whose node asks to heal, or no step.
+// removeForHealing returns the step that removes a member whose node asks to heal: to drop its damaged data and join
+// again. It returns the zero Step if no such member may be removed now.
 //
 // Only one member heals at a time. So a voter waits while a removed voter is not replaced, or while another node gets
 // its copy. A new leader sees both from the member list and the nodes' answers. A key could not record the turn, since

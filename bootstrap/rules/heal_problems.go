@@ -49,7 +49,8 @@ const lostCure = "nothing, if the machines catch up by themselves; otherwise, on
 
 const generalCure = "if the other voters are a majority, it heals by itself, or with peer join --give-up-data; otherwise, on a machine with data: peer take-over"
 
-// cure returns the advice that fits the other machines' answers, or else the general advice.
+// cure returns r.Cure, the advice that was derived from the other machines' answers. If there is none, it returns the
+// parameter general.
 func (r Reason) cure(general string) string {
 	if r.Cure != "" {
 		return r.Cure
@@ -57,6 +58,7 @@ func (r Reason) cure(general string) string {
 	return general
 }
 
-// writes formats a number of log entries. Leases and the nodes' own records are entries too. The number is a lower
-// bound, since the logs may have diverged earlier than is known.
+// writes returns the text "n or more writes", where n counts the raft entries that one log has and another lacks. That
+// count includes entries for leases and for the nodes' own keys. It is a lower bound, since the logs may have diverged
+// earlier than is known.
 func writes(n int) string { return fmt.Sprintf("%d or more writes", n) }

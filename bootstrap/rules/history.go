@@ -5,14 +5,17 @@ import (
 	"slices"
 )
 
-// raft assumes that a disk keeps what it has synced. A disk that is set back to an earlier state breaks that
-// assumption, and raft cannot notice it. So the nodes compare their logs themselves in each round of requests. The
-// numbered rules are those of "A disk that is set back" in docs/disks.md.
+// raft assumes that a disk keeps what it has synced. A disk that is rolled back to an earlier state breaks that
+// assumption, and raft cannot notice it. The committed entries that such a disk no longer has are the "lost writes". So
+// the nodes compare their logs themselves in each round of requests. The numbered rules are those of "A disk that is
+// set back" in docs/disks.md.
 //
-// A stop is saved as a Yield, so it outlasts a restart. If Yield.Ours is 0, the member only lacks writes, and may start
-// again by itself. Otherwise it has writes that the other side lacks, and a person must choose.
+// If the comparison stops a member, that is saved as a Yield, so the stop outlasts a restart. If Yield.Ours is 0, the
+// member only lacks writes, and may start again by itself. Otherwise it has writes that the other side lacks, and a
+// person must choose.
 
-// history stops a member whose log must not be served. It returns an empty Kind if the member may go on.
+// history stops a member whose log has lost committed entries, or contradicts another member's. It returns an empty
+// Kind if the member may go on.
 func (d *decision) history() (Kind, []Reason) {
 	stop := d.s.Yields
 	if d.plan.released || (stop != nil && d.withdrawn(stop)) {
@@ -31,7 +34,7 @@ func (d *decision) history() (Kind, []Reason) {
 }
 
 // compareLogs returns why the member must be stopped, or nil if it may run. If the member has already stopped because
-// it lacks writes, stop is the record of that.
+// it lacks writes, the parameter stop is the record of that.
 func (d *decision) compareLogs(stop *Yield) *Yield {
 	if y := d.contradicted(); y != nil {
 		return y
@@ -95,7 +98,7 @@ func (d *decision) committed(h *History) Position {
 }
 
 // lagsWithoutLeader reports whether this member lacks a committed entry while there is no leader. The next round should
-// then come soon, so that rule 1 can stop the shorter logs before they elect one.
+// then come soon, so that the method behind can stop the voters that lack the entry before they elect a leader.
 func (d *decision) lagsWithoutLeader() bool {
 	hasMore := func(a *Answer) bool { return d.v.Log.lacks(d.committed(a.History)) }
 	return !d.hasLeader() && slices.ContainsFunc(d.logs(), hasMore)
@@ -127,7 +130,8 @@ func (d *decision) behind() *Yield {
 }
 
 // quorumLacks reports whether a quorum of voters, including this member, lacks a committed entry. The parameter has is
-// the log whose last committed entry is meant. Apart from this member, only the voters in others are counted.
+// the log whose last committed entry is meant. Apart from this member, only the voters in the parameter others are
+// counted.
 func (d *decision) quorumLacks(has *History, others []*Answer) bool {
 	entry := d.committed(has)
 	votesWithout := func(h *History) bool { return has.hasVoter(h.Member) && !h.torn() && h.lacks(entry) }
@@ -147,8 +151,9 @@ func (d *decision) stopForLost(a *Answer) *Yield {
 	return y
 }
 
-// resumes is rule 2: a stopped voter starts again once a running voter has the lost writes, and its own log is proven
-// to be a prefix of that voter's. It then waits for its turn, by rule 3.
+// resumes is rule 2. It reports whether this voter, which has stopped because it lacks committed entries, may start
+// again. A running voter must have those entries, and this log must be proven to be a prefix of that voter's. Stopped
+// voters then take turns to start, so that they cannot elect one of themselves; see fewRun.
 //
 // Two stopped voters could each see the other one stopped, and both start. To prevent that, a voter first claims its
 // turn by publishing CatchUp, and starts only after a later round. If two voters claim at once, at least one sees the
@@ -176,9 +181,10 @@ func (d *decision) resumes(y *Yield) bool {
 	return claimedBefore && d.fewRun(source, need, anyClaim)
 }
 
-// gotLostWrites reports whether this stopped log is proven to have all that source has committed, which includes the lost
-// writes. A member goes on receiving entries while its stop is saved, and may even be elected. Its log is then not one
-// of the shorter ones, so it needs no turn. Another voter's claim may show that still more writes were lost.
+// gotLostWrites reports whether this member, which has stopped because it lacked committed entries, has them after all.
+// That can happen because a member goes on receiving entries while its stop is saved; it may even be elected. Such a
+// member may start at once. Its log must have the last committed entry of the voter source. That entry's index must be
+// at least the parameter need, and at least each index that another voter says it must catch up to.
 func (d *decision) gotLostWrites(source *Answer, need uint64) bool {
 	for _, a := range d.logs() {
 		need = max(need, a.CatchUp)
@@ -191,7 +197,8 @@ func anyClaim(a *Answer) bool { return a.CatchUp != 0 }
 
 func noClaim(*Answer) bool { return false }
 
-// catchesUp reports whether the member has resumed, and does not have the lost writes yet.
+// catchesUp reports whether the member was allowed to start again after a stop for missing committed entries, and still
+// lacks some of them.
 func (d *decision) catchesUp() bool { return d.plan.Damage == "" && d.v.Log.Committed < d.v.CatchUp }
 
 // needed returns the highest index that is known to be committed. The next leader must have the log up to there.
@@ -209,9 +216,10 @@ func (d *decision) needed(y *Yield) uint64 {
 // save that index, only the number of missing entries.
 func (d *decision) lostUpTo(y *Yield) uint64 { return cmp.Or(y.Index, d.v.End.Index+y.Theirs) }
 
-// source returns a running voter from which this member can catch up, or nil. by is the member that has shown the lost
-// writes, or nil if it is silent. The voter must agree with that member's log, and have committed the index need. A
-// voter that proves this node's log to be a prefix of its own is preferred.
+// source returns a running voter from which this member can get the committed entries that it lacks, or nil. The
+// parameter by is the answer of the member whose log revealed that they are missing, or nil if that member is silent.
+// The voter's log must not contradict that member's, and its commit index must be at least the parameter need. A voter
+// that proves this node's log to be a prefix of its own is preferred.
 func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 	if by == nil {
 		return nil
@@ -230,9 +238,11 @@ func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 	return found
 }
 
-// fewRun is rule 3: until they have caught up, fewer than a majority of the shorter logs run, this one included. Each
-// quorum then has a voter with the lost writes, which votes for no shorter log. A voter counts as running unless it
-// says otherwise, so silence ends no stop. A stopped voter may be about to start, so it counts as running if the
+// fewRun is rule 3. It reports whether the running voters that lack committed entries, counting this one, are fewer
+// than a majority. Each quorum then has a voter with those entries, which votes for no shorter log. The parameter need
+// is the last index of those entries, and the parameter source is a voter that has them.
+//
+// A voter that does not answer counts as running. A stopped voter may be about to start, so it counts as running if the
 // function claims returns true for it.
 func (d *decision) fewRun(source *Answer, need uint64, claims func(*Answer) bool) bool {
 	if source == nil {
@@ -278,7 +288,8 @@ func (d *decision) answerOf(id string) *Answer {
 }
 
 // contradicted is rule 4: a member stops if another one has committed different entries, unless its side is a majority
-// and its log is not the shorter one. With a shorter log it would reissue fences that the other member has issued.
+// and its log is not the shorter one. With a shorter log it would reissue fencing tokens (revisions) that the other
+// member has issued.
 func (d *decision) contradicted() *Yield {
 	own := d.v.Log
 	var longest *Yield
@@ -311,8 +322,8 @@ func (d *decision) contradicted() *Yield {
 // since counts the committed entries from that index on.
 func since(h *History, at uint64) uint64 { return max(h.Committed, at) - at + 1 }
 
-// withdrawn is rule 5: a stop ends when the other machine has given up its data. Silence is not enough. Nor is an
-// answer without a log, since the log may only be unreadable.
+// withdrawn is rule 5: a member that has stopped because of another machine's log may run again once that machine has
+// given up its data. Silence is not enough. Nor is an answer without a log, since the log may only be unreadable.
 func (d *decision) withdrawn(y *Yield) bool {
 	a := d.answerOf(y.By)
 	if a == nil {
@@ -323,7 +334,8 @@ func (d *decision) withdrawn(y *Yield) bool {
 	return gaveUpItsData || hasNewMember
 }
 
-// noticeStopped adds a notice if the cluster is down, and another member has stopped for writes that this one has.
+// noticeStopped adds a notice if the cluster is down, and another member has stopped because it lacks writes that this
+// one has.
 func (d *decision) noticeStopped() {
 	own := d.v.Log
 	if d.hasLeader() || d.plan.Damage != "" {
@@ -361,7 +373,7 @@ func (d *decision) yielded(y *Yield) Reason {
 	return r
 }
 
-// Disputed reports whether this node has stopped for the log of another member, and that member's node answers
+// Disputed reports whether this node has stopped because of the log of another member, and that member's node answers
 // with its log. A person may then give up this node's data, although the cluster has no leader.
 func Disputed(s State, v View) bool {
 	d := decision{s: &s, v: &v}

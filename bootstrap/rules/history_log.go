@@ -69,7 +69,8 @@ func (h *History) quorum() int { return Quorum(len(h.Voters)) }
 // torn reports whether the log has lost entries that the database has. No member ever starts on such a log.
 func (h *History) torn() bool { return h.Applied.Index > h.End }
 
-// appliedBeyond reports whether the log h is torn, and its member's database has an entry that the log o lacks.
+// appliedBeyond reports whether the database of h's member is ahead of its own log, and has an entry that the log o
+// lacks.
 func (h *History) appliedBeyond(o *History) bool {
 	return h.torn() && (h.Applied.Index > o.End || slices.ContainsFunc(o.Marks, h.Applied.Contradicts))
 }
@@ -90,12 +91,12 @@ func (h *History) lacks(p Position) bool {
 	return h.End < p.Index || endsInEarlierTerm
 }
 
-// prefixOf reports whether this stopped log is proven to be a prefix of the log long. raft appends an entry only to a
-// log that has all entries before it, so one common entry proves those too. The absence of a contradiction proves
-// nothing, since long may have been cut.
+// prefixOf reports whether h, the log of a stopped member, is proven to be a prefix of the other log, the parameter
+// long. raft appends an entry only to a log that has all entries before it, so one common entry proves those too. The
+// absence of a contradiction proves nothing, since the other log may have been compacted.
 //
-// h may end with entries that were never committed, and that a later leader has replaced in long. In that case it is
-// enough that long has the last committed entry of h.
+// h may end with entries that were never committed, and that a later leader has replaced in the other log. In that case
+// it is enough that the other log has the last committed entry of h.
 func (h *History) prefixOf(long *History) bool {
 	if h.Last == (Mark{}) || h.contradicts(long) {
 		return false
@@ -110,7 +111,8 @@ func (h *History) prefixOf(long *History) bool {
 
 // Sought returns the indexes that this node must look up in its log for [History.Found], in ascending order. Members
 // that have stopped need these entries to prove that their logs are prefixes of this one. If this node has stopped, it
-// also looks for the last committed entries of the others, in case it has received the lost writes meanwhile.
+// also looks for the last committed entries of the others, in case it has received meanwhile the entries that it
+// lacked.
 func Sought(s State, v View) (indexes []uint64) {
 	d := decision{s: &s, v: &v}
 	for i := range v.Nodes {

@@ -16,8 +16,8 @@ const (
 	KeepEmpty     Keep = "empty"   // its member never received a write
 )
 
-// keep returns for how long the data stays that the plan sets aside. It is empty if the plan sets nothing aside, or
-// only finishes what an earlier plan has decided.
+// keep returns how long to keep the member directory that the plan moves aside. The result is empty if the plan moves
+// nothing aside, or only finishes what an earlier plan has decided.
 func (d *decision) keep() Keep {
 	givenUp := d.v.GiveUp != (Hash{})
 	switch {
@@ -57,8 +57,8 @@ func (d *decision) receivedNothing() bool {
 	return emptyLog && !d.s.Member
 }
 
-// Expired reports whether a node that has a full copy of its cluster's data deletes the data kept[i]. kept is all that
-// the node has set aside of that cluster, the oldest first.
+// Expired reports whether a node that has a full copy of its cluster's data deletes the data kept[i]. The parameter
+// kept has an element for each old member directory of that cluster, the oldest first.
 func Expired(kept []Keep, i int) bool {
 	switch kept[i] {
 	case KeepEmpty:

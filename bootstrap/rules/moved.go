@@ -19,8 +19,9 @@ func Moved(s State, list []ListEntry, nodes []Seen) []ListEntry {
 	return Astray(s, list, nodes, nil)
 }
 
-// Astray is like Moved, but adds members that moved again after raft was told their address.
-// Such a member may be back at its listed address; then raft must be told again.
+// Astray is like Moved, but adds members that moved again after raft was told their address. Such a member may be back
+// at its listed address; then raft must be told again. The parameter told has the URL that raft was last given for each
+// member.
 func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []ListEntry {
 	home := s.Cluster()
 	if home == (Hash{}) && s.Started {

@@ -81,9 +81,9 @@ func (d *decision) is(node string) string {
 	return ""
 }
 
-// misnamed reports whether all founders of our roster answer, but are no longer a majority of the join list.
-// This happens after a name was corrected. The founders that are not pledged yet would never agree to the
-// roster.
+// misnamed reports whether all nodes on our roster (the proposed first voters) answer, but are no longer a majority of
+// the join list. This happens after a host name was corrected. The nodes that have not agreed to the roster yet would
+// never do so.
 func (d *decision) misnamed() bool {
 	if !d.named() || slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Pending }) {
 		return false
@@ -110,9 +110,10 @@ func (d *decision) answers(node string) bool {
 	return false
 }
 
-// tooManyNodes returns why nodes with an open join list must not form a cluster now. With twice as many nodes as
-// voters, two separate groups could each form one. A node that has fallen silent counts too, since it may belong to
-// such a group.
+// tooManyNodes returns why no cluster may form now, or nil. It applies only if the join list names no machines, so that
+// nodes find each other by DNS or a Discover function. Any group as large as the configured number of voters can then
+// form a cluster. With twice that many nodes, two separate groups could each form one. A node that no longer answers
+// counts too, since it may belong to such a group.
 func (d *decision) tooManyNodes() []Reason {
 	if !d.v.Open() {
 		return nil
@@ -133,7 +134,7 @@ func (d *decision) tooManyNodes() []Reason {
 	return nil
 }
 
-// nameMissing returns why no node counts as that host name.
+// nameMissing returns why no node is accepted as the machine that s, a host name on the join list, stands for.
 func (d *decision) nameMissing(s *Seed) Reason {
 	r := Reason{Name: s.Name, Addr: s.Addr, Theirs: s.Text, For: s.For}
 	var claim, allowed []NodeRef // the nodes that claim the name, and those of them that DNS allows

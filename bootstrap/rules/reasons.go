@@ -80,7 +80,7 @@ func (d *decision) quorumMissing() []Reason {
 	return r
 }
 
-// candidatesMissing returns why no roster can be made of these candidates.
+// candidatesMissing returns why the first voters of a new cluster cannot be chosen from the candidates c yet.
 func (d *decision) candidatesMissing(c []candidate) []Reason {
 	var free, bound []NodeRef
 	var picked []NodeRef

@@ -1,7 +1,7 @@
 package rules
 
-// No copy of the data begins that cannot fit. A node that lacks the room starts no member, and the leader gives the
-// learner's place to another node.
+// A joining node gets a copy of the database only if the copy fits on its disk. A node that lacks the space starts no
+// member, and the leader gives the learner's place to another node.
 //
 // A damaged member is removed whether or not its new copy fits. It has stopped, so its removal costs no working vote.
 // The removal lets another machine take its vote, and lets a person delete its old data to make room.
@@ -21,7 +21,8 @@ func CopySize(s State, v View) (size int64) {
 	return size
 }
 
-// lacksRoom reports whether this node must wait for room. Once it has entered, a part of that room is already in use.
+// lacksRoom reports whether this node must wait for disk space before it gets a copy of the database. It is false once
+// the node has started its member, since the copy itself then takes up some of the space.
 func (d *decision) lacksRoom() bool { return d.v.NoRoom != "" && !d.s.Started }
 
 // waitsForRoom reports whether the node of the member e has no data, and no room for a copy.

@@ -37,7 +37,8 @@ type Standing struct {
 	From     uint64 `json:"from"`
 	To       uint64 `json:"to"`
 
-	// Copied is the highest revision that may have come with a copy of another member's database; 0 for a witness.
+	// Copied is the highest revision that may have come with a copy of another member's database; 0 if Check.Witness is
+	// true.
 	Copied int64 `json:"copied,omitempty"`
 }
 
@@ -50,8 +51,9 @@ func (s Standing) outruns(o Standing) bool {
 	return s.Revision > o.Revision && uint64(s.Revision-o.Revision) > entriesAhead
 }
 
-// coversCopy reports whether the checksum is of data that is at least as new as the member's copy. A checksum at an
-// earlier revision says nothing about the later values in that copy.
+// coversCopy reports whether the checksum is of data that is at least as new as the last database snapshot that the
+// member received from another member, its copy. A checksum at an earlier revision says nothing about the later values
+// in that copy.
 func (c Check) coversCopy() bool { return c.Revision >= c.Standing.Copied }
 
 func (c Check) summed() bool { return c.Sum != 0 }
@@ -214,9 +216,10 @@ func anyDiffer(reports []report) bool {
 	return slices.ContainsFunc(reports, func(x report) bool { return slices.ContainsFunc(reports, x.differsFrom) })
 }
 
-// outvoted reports whether the other members show by that evidence that x has the damaged data. Witnesses decide,
-// because two disks do not develop the same fault, but a copy inherits the fault of its source. Only members
-// with the version of x count, since another version may store the same writes differently.
+// outvoted reports whether the other members show that x has the damaged data. The parameter by compares two members.
+// Witnesses decide: the members that have not copied another's database since all last agreed. That is because two
+// disks do not develop the same fault, but a copy inherits the fault of its source. Only members with the version of x
+// count, since another version may store the same writes differently.
 func (t tally) outvoted(x report, by func(a, b report) likeness) bool {
 	sameVersion := reportsWhere(t.reports, func(o report) bool { return o.version == x.version })
 	with := reportsWhere(sameVersion, func(o report) bool { return by(o, x) == alike })

@@ -138,7 +138,7 @@ func (t *takeOverCheck) called(word string) []string {
 	return ids
 }
 
-// hasCopy refuses if this node never had all the data, cannot read it, or is blocked. Data that is old or
+// hasCopy refuses the take-over if this node never had all the data, cannot read it, or is blocked. Data that is old or
 // differs may be the best that is left: the other checks refuse if a node with better data answers.
 func (t *takeOverCheck) hasCopy() *Reason {
 	blocked := t.blocked()
@@ -156,7 +156,8 @@ func (t *takeOverCheck) hasCopy() *Reason {
 	return nil
 }
 
-// usable reports whether a take-over can go on with data that has this damage.
+// usable reports whether a take-over can go on with data that has this kind of damage. The parameter salvage says that
+// only the log is damaged, and the database is whole.
 func usable(damage string, salvage bool) bool {
 	return !unreadable(damage) || (damage == DamageFiles && salvage)
 }
@@ -251,7 +252,8 @@ func (t *takeOverCheck) rivals() []string {
 	return ids
 }
 
-// overrule records the rivals as lost, and their clusters as overruled. It never refuses.
+// overrule is for an operator who chooses this stopped node's data. It adds the nodes that must stop instead to t.Lost,
+// and their clusters to t.Overruled. It never refuses the take-over.
 func (t *takeOverCheck) overrule() *Reason {
 	t.Overruled = []Hash{t.s.Yields.Home}
 	for _, id := range t.rivals() {
@@ -319,7 +321,8 @@ func (t *takeOverCheck) resigned(id string) bool {
 	return stopped || left || id == t.stranded
 }
 
-// allSilent refuses if a lost or named node shows any sign of life, or showed one a moment ago.
+// allSilent refuses the take-over if a node that it would give up, or that the operator has named with --lost, shows
+// any sign of life, or showed one a moment ago.
 func (t *takeOverCheck) allSilent() *Reason {
 	ids := slices.DeleteFunc(append(t.lostIDs(), t.named...), t.resigned)
 	for _, id := range ids {

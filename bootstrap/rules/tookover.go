@@ -25,8 +25,9 @@ type TookOver struct {
 	Index uint64 `json:"index,omitempty"` // index of the last log entry that the node had
 	Term  uint64 `json:"term,omitempty"`  // term of that entry
 
-	// Overruled says that the node did not have the data of the cluster Home. The node had yielded to
-	// Home, and an operator then chose the node's data instead. An overruled cluster always yields.
+	// Overruled says that the node did not have the data of the cluster Home. The node had stopped in favour of Home,
+	// and an operator then chose the node's data instead. An overruled cluster always stops, however much it has
+	// written.
 	Overruled bool `json:"overruled,omitempty"`
 
 	// Against is set if the node had stopped after comparing its log with another member of Home. It names that member.
@@ -48,8 +49,8 @@ type Yield struct {
 	Index  uint64 `json:"index,omitempty"`  // if Ours is 0: the committed entry that this node lacks
 }
 
-// covers reports whether the node that took over had the whole log that ends at end, or all but its
-// last lastMoments entries.
+// covers reports whether the node that took over had all of another member's log, or all but its last lastMoments
+// entries. The parameters describe that member: its etcd cluster ID, its last entry, and whether it runs.
 func (t TookOver) covers(etcd uint64, end Position, runs bool) bool {
 	switch {
 	case t.Overruled || uint64(t.Etcd) != etcd:
@@ -118,8 +119,8 @@ func oldStays(old, taker side) (stays, related bool) {
 	return false, false
 }
 
-// TakenOver returns the state of a node that goes on alone with its data. end is the last entry of
-// its log, and overruled comes from the [Verdict].
+// TakenOver returns the state of a node that goes on alone with its data. The parameter end is the last entry of its
+// log, and the parameter overruled comes from the [Verdict].
 //
 // The node gets the new node ID id, and with it a new cluster identity. If it kept its old ID, two
 // take-overs by one node would create two clusters with the same identity. Also, a lost voter that

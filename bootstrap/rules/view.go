@@ -195,8 +195,9 @@ type Plan struct {
 	Healed *Healing // Expel: the node gives up its data in order to heal
 	Keep   Keep     // Expel: how long the old data is kept; empty if an earlier plan has decided that
 
-	// CatchUp is not 0 if a voter that has stopped for lost writes claims its turn to start, or has started. It is the
-	// index up to which the voter must catch up.
+	// CatchUp is not 0 if a voter that has stopped because it lacks committed entries announces that it will start
+	// next, or has started. Such voters take turns, so that they cannot elect one of themselves. It is the index up to
+	// which the voter must catch up.
 	CatchUp uint64
 	// Soon says that the next round may stop or start the member, and should not be put off.
 	Soon bool

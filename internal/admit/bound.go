@@ -52,8 +52,8 @@ func (b *Bound) quick() time.Duration {
 // late returns the latency above which the limit is halved.
 func (b *Bound) late() time.Duration { return max(b.Scale/2, b.quick()*3/2) }
 
-// note adapts the limit to the latency of the call p, which was answered at the given time. wanted is true if other
-// calls are waiting for permits.
+// note adapts the limit to the latency of the call p, which was answered at the given time. The parameter wanted is
+// true if other calls are waiting for permits.
 func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	took := at.Sub(p.began)
 	switch {
@@ -69,8 +69,8 @@ func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	}
 }
 
-// wait estimates how long a new call would wait. ahead is the number of permits that the calls before it need, and each
-// is the latency of one call.
+// wait estimates how long a new call would wait. The parameter ahead is the number of permits that the calls before it
+// need. The parameter each is the latency of one call.
 func (b *Bound) wait(ahead int, each time.Duration) time.Duration {
 	permits := b.Permits()
 	if each < b.quick()/2 && !b.held { // such quick answers will soon raise the limit, so do not refuse a short burst
@@ -80,7 +80,7 @@ func (b *Bound) wait(ahead int, each time.Duration) time.Duration {
 }
 
 // MaxWait returns how long a call may wait for its permits: half of its timeout, which leaves the other half for the
-// call itself. The timeout is most, or the time until ctx's deadline if that is shorter.
+// call itself. The timeout is the parameter most, or the time until ctx's deadline if that is shorter.
 func MaxWait(ctx context.Context, most time.Duration) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
 		most = min(most, time.Until(end))

@@ -243,8 +243,9 @@ func (d *admission) refuse(l *class) error {
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// Follow frees the permits of writes whose callers have given up, until life ends. Such a write may still be in the
-// log. A member's proposals keep their order, so the write is applied or lost once a later proposal is applied.
+// Follow frees the permits of writes whose callers have given up, until the context life ends. Such a write may still
+// be in the log. A member's proposals keep their order, so the write is applied or lost once a later proposal is
+// applied.
 func (d *admission) Follow(life context.Context) {
 	for {
 		var look <-chan time.Time

@@ -87,7 +87,7 @@ func (a API) shows(plural string) bool {
 	return slices.ContainsFunc(a.shown(), func(k kinds.Kind) bool { return k.Plural == plural })
 }
 
-// ask calls do with the node's client, and with limit as its timeout.
+// ask calls the function do with the node's client, and with a context that ends after the duration limit.
 func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do func(context.Context, *recipes.Client) error) error {
 	c := a.Client()
 	if c == nil {

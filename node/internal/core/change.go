@@ -119,9 +119,9 @@ func (n *Core) restartMember(r env.Change) error {
 	return failed
 }
 
-// ChangeLater calls Change, and then done, on a goroutine that Close waits for. done may be nil. Only
-// the state loop and the handlers of the cluster RPC may call ChangeLater, since Close ends those
-// callers before it waits for that goroutine.
+// ChangeLater calls Change, and then the function done, on a goroutine that Close waits for. done may be nil. Only the
+// state loop and the handlers of the cluster RPC may call ChangeLater, since Close ends those callers before it waits
+// for that goroutine.
 func (n *Core) ChangeLater(r env.Change, done func(error)) {
 	n.tasks.Go(func() {
 		err := n.Change(n.Life, r)

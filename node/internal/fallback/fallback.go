@@ -153,8 +153,9 @@ func (j *Judge) Leaves(c Cause, now time.Time) {
 	j.lagged = now
 }
 
-// Returns reports whether the node should switch back to its local member, and updates the Cause. It calls race only if
-// the signs do not settle the question.
+// Returns reports whether the node should switch back to its local member, and updates the Cause. The function race
+// times a read on the local and on a remote member. It is called only if the other arguments do not settle the
+// question.
 func (j *Judge) Returns(s Signs, others Others, race func() Race, now time.Time) bool {
 	c := s.cause()
 	onlyLocalWrites := others == ReadsOnly && c == None

@@ -116,8 +116,8 @@ type Keeper struct {
 // New returns a Keeper that ends when the context life ends. It does nothing before Start.
 func New(life context.Context, cfg Config) *Keeper { return newKeeper(life, cfg, nil) }
 
-// newKeeper makes the node's own Keeper if own is nil. Otherwise it makes an application's Keeper, which shares the
-// disk with own.
+// newKeeper makes the node's own Keeper if the parameter own is nil. Otherwise that parameter is the node's Keeper, and
+// newKeeper makes an application's Keeper that shares the disk with it.
 func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 	k := &Keeper{
 		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), due: make(chan struct{}, 1), moved: make(chan struct{}, 1), view: newView(),

@@ -34,8 +34,9 @@ type Terms struct {
 // seconds is the TTL to ask etcd for.
 func (t Terms) seconds() int64 { return int64((t.TTL + t.Delay + time.Second - 1) / time.Second) }
 
-// usable returns how long the owner may rely on a lease that etcd has granted for that many seconds. The raft leader
-// ends a marked lease by its mark, so the owner gets at most t.TTL even if etcd granted more.
+// usable returns how long the owner may rely on a lease that etcd has granted for that many seconds. etcd may grant
+// more than was asked for. But if t.Marked is set, a key on the lease tells the raft leader to revoke the lease after
+// its exact TTL, so the owner gets at most t.TTL.
 func (t Terms) usable(seconds int64) time.Duration {
 	granted := time.Duration(seconds)*time.Second - t.Delay
 	if t.Marked {
@@ -132,7 +133,7 @@ func (k *Keeper) session(ctx context.Context, unlessBusy bool) (live *Session, e
 	return live, err
 }
 
-// Hurry asks for a quorum check now. Call it when there is a sign that the lease may be gone.
+// Hurry asks for a renewal of the lease now. Call it when there is a sign that the lease may be gone.
 func (k *Keeper) Hurry() { wait.Poke(k.probe) }
 
 // NoteBusy reports whether the server refused a request as too busy, and remembers that.
@@ -283,9 +284,10 @@ func (k *Keeper) keep(ctx context.Context, s *Session) {
 	}
 }
 
-// checkTimeout returns the timeout of each request of a quorum check; left is the time until the session's deadline.
-// The timeout is normally short, so that a lost request is retried soon. It grows when answers are slow, because
-// otherwise no check would ever succeed. It grows to at most a third of left, to leave time for another try.
+// checkTimeout returns the timeout of each request of a lease renewal (a read, then a keep-alive). The parameter left
+// is the time until the session's deadline. The timeout is normally short, so that a lost request is retried soon. It
+// grows when answers are slow, because otherwise no check would ever succeed. It grows to at most a third of left, to
+// leave time for another try.
 func (k *Keeper) checkTimeout(left time.Duration) time.Duration {
 	return max(min(QuorumCheckTimeout, k.TTL/2), min(k.slow, left/3, TryTimeout))
 }

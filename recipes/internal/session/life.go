@@ -49,7 +49,8 @@ func (l life) margin() time.Duration { return max(l.ttl/10, min(minMargin, l.ttl
 // until returns the deadline: the time at which the owner must treat everything held under the lease as lost.
 func (l life) until() Instant { return l.sent + Instant(l.ttl-l.margin()) }
 
-// expires is when the server may end the lease at the earliest, counted from the sending of the quorum check.
+// expires is when the server may end the lease at the earliest, counted from the sending of the last successful
+// renewal.
 func (l life) expires() Instant { return l.sent + Instant(l.ttl+l.delay) }
 
 func (l life) state(now Instant) state {
@@ -92,9 +93,10 @@ func (l *life) failed(now Instant) {
 // ended notes that the lease is gone on the server.
 func (l *life) ended() { l.over = true }
 
-// period is the time between two quorum checks when all goes well. A marked lease has a TTL that is little longer than
-// a raft election. Its holder renews it more often, so that enough of the TTL is left when an election begins. A waiter
-// does not, because checks are costly and a waiter can lose only its place in the queue.
+// period is the time between two renewals of the lease when all goes well. l.brisk says that a lock is held under a
+// lease whose TTL is little longer than a raft election. Such a lease is renewed more often, so that enough of the TTL
+// is left when an election begins. A mere waiter's lease is not, because renewals are costly and a waiter can lose only
+// its place in the queue.
 func (l life) period() time.Duration {
 	if l.brisk {
 		return l.ttl / 5
