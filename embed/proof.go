@@ -90,11 +90,17 @@ func (p *quorumChecker) sent(message []byte) {
 // that is cut one way, so an unanswered read counts too. Load does not delay a read for that long, because admission
 // control keeps the backlog of the log shorter than an election timeout.
 func (p *quorumChecker) feelsOutage(election time.Duration) bool {
-	heard, resumed := p.beaten.Load(), p.resumed.Load()
+	heard := p.beaten.Load()
 	silent := heard != nil && time.Since(*heard) > 2*election
-	justBack := resumed != nil && time.Since(*resumed) < outageFelt
 	unanswered := p.record.Look().Waiting() > 2*election
-	return silent || justBack || unanswered
+	return silent || unanswered || p.justBack()
+}
+
+// justBack reports whether heartbeats or the quorum have come back only lately.
+func (p *quorumChecker) justBack() bool {
+	resumed := p.resumed.Load()
+	heartbeatsBack := resumed != nil && time.Since(*resumed) < outageFelt
+	return heartbeatsBack || time.Since(p.record.Look().Regained) < outageFelt
 }
 
 // Voted returns when the member last took part in a vote; zero if it never did. A vote begins only after

@@ -50,5 +50,10 @@ func TestOutageOfOneDirection(t *testing.T) {
 		if !p.feelsOutage(election) {
 			t.Error("the leader gets no request, and that counts as load")
 		}
+		time.Sleep(election)
+		p.record.Proved()
+		if !p.justBack() {
+			t.Error("the outage is forgotten with the first answer")
+		}
 	})
 }

@@ -96,7 +96,9 @@ type Load = inprocess.Load
 func (m *Member) Load() Load {
 	l := m.gates.Quota.Admission.Load()
 	// A follower names a leader that has gone for a while. Writes then wait for that leader, and not for load.
-	if m.srv.Leader() != m.srv.MemberID() && m.quorumChecker.feelsOutage(m.cfg.Election) {
+	// After an outage the waiting writes arrive all at once, also if this member has become the leader meanwhile.
+	follows := m.srv.Leader() != m.srv.MemberID()
+	if m.quorumChecker.justBack() || (follows && m.quorumChecker.feelsOutage(m.cfg.Election)) {
 		l.Overloaded = false
 	}
 	return l
