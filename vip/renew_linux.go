@@ -99,9 +99,9 @@ func (s span) slicesBetween(now, deadline time.Time) (all []int64) {
 // within that time.
 func (s span) ticketLife() time.Duration { return max(2*kernelTick, time.Duration(s)/50) }
 
-// timeout returns the timeout of a rung, one of the rules with rising timeouts from which a renewal chooses. With the
-// shortest TTL the first rung's timeout is still longer than kernelTick. A shorter timeout could be rounded to zero,
-// which means for ever.
+// timeout returns the timeout of a rung. The rungs are nftables rules with rising timeouts, and each renewal triggers
+// one of them. Even with the shortest TTL, the first rung's timeout is longer than kernelTick. A shorter timeout could
+// be rounded to zero, which means for ever.
 func (s span) timeout(rung int) time.Duration { return time.Duration(s) * time.Duration(rung) / rungs }
 
 // rungFor returns the number of the rule (rung) with the longest timeout that ends within the duration left, or 0 if

@@ -213,9 +213,9 @@ func (d *decision) abort(r *Roster, why []Reason) (Kind, []Reason) {
 	return Abort, why
 }
 
-// member returns the ID of a founder that is already a member of our roster's cluster, or "". If there is one, all
-// founders have pledged themselves and a quorum of them has started. Starting is then safe, since too few founders can
-// abort to release any pledge.
+// member returns the ID of a founder that is already a member of the cluster being founded, or "". If there is one, all
+// founders have promised to found only that cluster, and a quorum of them has started. The remaining founders are too
+// few to call the founding off, so this node can safely start too.
 func (d *decision) member() string {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h {

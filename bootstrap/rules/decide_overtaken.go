@@ -53,9 +53,9 @@ func (d *decision) shutOut() (by NodeRef, ok bool) {
 	return by, false
 }
 
-// unshared counts the entries of this node's log that were left behind when the answering node's cluster took over. It
-// returns 0 if this log ends in an earlier term than the log that was taken over: its extra entries were then never
-// committed.
+// unshared counts the entries that only this node has, after another machine has forced a new cluster from its own log
+// (peer take-over). The answer a comes from that cluster. If this node's log ends in an earlier term than the other
+// machine's did, this node's extra entries were never committed, and the result is 0.
 func (d *decision) unshared(a *Answer) uint64 {
 	t, ok := d.takeOverBy(a)
 	if !d.s.Member || !ok || d.v.End.Term < t.Term {

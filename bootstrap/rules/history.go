@@ -97,8 +97,8 @@ func (d *decision) committed(h *History) Position {
 	return Position{Index: h.Committed, Term: h.lastCommitted().Term}
 }
 
-// lagsWithoutLeader reports whether this member lacks a committed entry while there is no leader. The next round should
-// then come soon, so that the method behind can stop the voters that lack the entry before they elect a leader.
+// lagsWithoutLeader reports whether this member lacks a committed entry while there is no leader. The logs should then
+// be compared again soon, so that the voters that lack the entry stop before they elect a leader.
 func (d *decision) lagsWithoutLeader() bool {
 	hasMore := func(a *Answer) bool { return d.v.Log.lacks(d.committed(a.History)) }
 	return !d.hasLeader() && slices.ContainsFunc(d.logs(), hasMore)

@@ -267,8 +267,9 @@ func (t *takeOverCheck) overrule() *Reason {
 	return nil
 }
 
-// addOtherSide adds each member whose log contradicts this node's to the lost nodes, so that the person sees all
-// machines whose writes are given up. It never refuses. It runs after allNamed, since one name is enough to choose a side.
+// addOtherSide adds each member whose log contradicts this node's to the lost nodes, so that the operator sees all
+// machines whose writes are given up. It never refuses. The operator need not list all of these with --lost, so they
+// are added only after allNamed has checked that flag.
 func (t *takeOverCheck) addOtherSide() *Reason {
 	for _, e := range t.w.List {
 		if a := t.logOf(e.ID); a != nil && a.History.contradicts(t.v.Log) {

@@ -17,11 +17,12 @@ import (
 	"github.com/quorate/quorate/vip"
 )
 
-// holdAddress competes for the address in the setting "address". Follow also says when a box has other
-// data, as after unpair; the box then gives the address up.
+// holdAddress competes for the address in the setting "address". If the box loses that setting, as after unpair, it
+// gives the address up.
 //
-// A mistyped value is refused: the status says so, and the former address stays. That includes an address outside
-// this box's subnets, if the former address is inside. Otherwise the box waits for that subnet, since DHCP may be late.
+// A mistyped value is refused: the status says so, and the former address stays. An address outside this box's subnets
+// counts as mistyped if the former address is inside one. Without such a former address, the box waits for the new
+// subnet, since DHCP may be late.
 func holdAddress(ctx context.Context, n *node.Node) {
 	var held atomic.Value // the netip.Prefix for which this box competes
 	held.Store(netip.Prefix{})

@@ -10,7 +10,8 @@
 //   - A machine removes a version from its key "has" before it deletes the files. That write requires
 //     that "now" and "next" have not changed since the machine read them.
 //
-// By default one copy is enough only if no other machine may store files. Machines that are down count too.
+// There are two exceptions: a put may ask for a single copy, and a cluster may have no second machine that stores
+// files. A second machine that is merely down allows no exception.
 //
 // Until somebody puts files, a Keeper has one idle watch. It writes nothing and holds no lease.
 package files

@@ -35,7 +35,8 @@ func leaveOn(lost string) string {
 	return "Leave " + lost + " switched on, to get the data from this machine. A machine with other changes stops instead, and asks whose data to use."
 }
 
-// allAnswer reports whether all lost machines answer, although their members cannot work. No plug must be pulled then.
+// allAnswer reports whether all machines that the take-over gives up still answer, although their members cannot work.
+// The operator need not switch them off then.
 func (t *takingOver) allAnswer() bool {
 	return !slices.ContainsFunc(t.verdict.Lost, func(x rules.LostNode) bool { return x.Silent > 0 })
 }
