@@ -61,6 +61,9 @@ func IsKept(name string) bool {
 func (d Dir) Keep(cluster uint64, now time.Time) error {
 	name := keptName(cluster, now)
 	if missing(d.Member()) && d.WAL != "" {
+		if missing(d.WAL) { // a node that never had a member has not made that directory
+			return disk.SyncDir(d.Path)
+		}
 		name = d.halfKept(cluster, name)
 	}
 	if err := moveTo(d.Member(), d.path(dataKept, name)); err != nil || d.WAL == "" {

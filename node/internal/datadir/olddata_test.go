@@ -68,6 +68,14 @@ func TestKeep(t *testing.T) {
 	wants(t, "what is of another cluster, or was put aside by a person, stays", list(), other...)
 }
 
+func TestKeepWithoutMember(t *testing.T) {
+	dir, _ := tree(t, "data/state.json")
+	d := Dir{Path: filepath.Join(dir, "data"), WAL: filepath.Join(dir, "fast")}
+	if err := d.Keep(0xab, time.Now()); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // The notes decide what stays, also while the clock runs backwards.
 func TestWhatStaysKept(t *testing.T) {
 	d, now := Dir{Path: t.TempDir()}, time.Date(2026, 12, 22, 9, 0, 0, 0, time.UTC)
