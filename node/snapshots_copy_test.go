@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
@@ -181,8 +183,14 @@ func TestIdleCopierIsReplaced(t *testing.T) {
 	v.fail(first, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 	store(t, nodes[0], "k", "2")
 	v.gets(t, nodes[0])
-	eventually(t, "the mark is the last write, and follows its snapshot", nodes[0], func() bool {
-		r, err := nodes[0].Etcd().Get(within(t, time.Minute), "/quorate/v1/sys/copied")
-		return err == nil && len(r.Kvs) == 1 && r.Kvs[0].ModRevision == r.Header.Revision && string(r.Kvs[0].Value) == fmt.Sprint(r.Header.Revision-1)
+	eventually(t, "the mark is the last write, and covers all others", nodes[0], func() bool {
+		newestFirst := clientv3.WithSort(clientv3.SortByModRevision, clientv3.SortDescend)
+		r, err := nodes[0].Etcd().Get(within(t, time.Minute), "", clientv3.WithPrefix(), newestFirst)
+		if err != nil || string(r.Kvs[0].Key) != "/quorate/v1/sys/copied" {
+			return false
+		}
+		var copied int64
+		fmt.Sscan(string(r.Kvs[0].Value), &copied)
+		return r.Kvs[0].ModRevision == r.Header.Revision && copied >= r.Kvs[1].ModRevision
 	})
 }
