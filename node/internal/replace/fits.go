@@ -1,0 +1,27 @@
+package replace
+
+import (
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/quorate/quorate/embed/memberdir"
+)
+
+// fits reports whether a member with that quota can work on the snapshot. Large values leave free pages in a snapshot,
+// so that of a full database may be larger than the quota. The member rewrites such a file, if its content leaves a
+// thirty-second of the quota free.
+func fits(s Snapshot, quota int64) bool {
+	if s.Size <= quota {
+		return true
+	}
+	var inUse int64
+	err := memberdir.ViewDB(s.Path, func(tx *bolt.Tx) error {
+		const fixedPages = 3 // two headers and the root
+		inUse = fixedPages * int64(tx.DB().Info().PageSize)
+		return tx.ForEach(func(_ []byte, b *bolt.Bucket) error {
+			stats := b.Stats()
+			inUse += int64(stats.BranchAlloc + stats.LeafAlloc)
+			return nil
+		})
+	})
+	return err == nil && inUse <= quota-quota/32
+}
