@@ -64,6 +64,7 @@ type Core struct {
 	monitor   monitor
 	address   address.Own
 	usage     usage.Survey
+	overload  diagnosis.Overload
 	settled   atomic.Pointer[embed.Member] // the member that is known to have reached its final role; see isSettled
 	closeOnce sync.Once
 }

@@ -31,6 +31,7 @@ func (n *Core) Facts() diagnosis.Facts {
 	}
 	f.Majority, _ = n.Router.Majority()
 	f.Unfit, f.Refusals = n.Runner.unfitness(), n.Router.Refusals()
+	n.overload.Confirm(&f)
 	if f.Phase == diagnosis.Running && n.Restarting() {
 		f.Phase = diagnosis.Starting
 	}

@@ -1,0 +1,37 @@
+package diagnosis
+
+import (
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/internal/majority"
+)
+
+// Each letter is a second: r has refusals, and L also a lost majority. O is shown as overload.
+func TestOutageIsNoOverload(t *testing.T) {
+	for seconds, want := range map[string]string{
+		"rrrrrr.r":           "....OO..",
+		"rrrLLLrrrrrrrrrr.":  ".................",
+		"Lrrrrrrrrrrrrrrrrr": "................OO",
+	} {
+		var o Overload
+		got := ""
+		for i, letter := range seconds {
+			f := Facts{Now: time.Unix(int64(i), 0), Majority: majority.Fact{Proven: time.Unix(0, 0)}}
+			f.Refusals.Busy = letter != '.'
+			f.Load.Overloaded = letter != '.'
+			if letter == 'L' {
+				f.Majority.Lost = majority.ErrSilent
+			}
+			o.Confirm(&f)
+			if f.Refusals.Busy || f.Load.Overloaded {
+				got += "O"
+			} else {
+				got += "."
+			}
+		}
+		if got != want {
+			t.Errorf("%s shows %s, want %s", seconds, got, want)
+		}
+	}
+}
