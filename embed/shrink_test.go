@@ -70,8 +70,8 @@ func TestReserveOutlastsCompaction(t *testing.T) {
 		defer m.Stop(t.Context())
 		<-m.Ready()
 		c, ctx, s := m.Client(), t.Context(), m.Server()
-		for i := 0; s.Backend().SizeInUse() < quota/16*13; i++ {
-			if _, err := c.Txn(ctx).Then(clientv3.OpPut(fmt.Sprint("k", i), strings.Repeat("x", 16<<10)), clientv3.OpPut("counter", "")).Commit(); err != nil {
+		for i := 0; s.Backend().SizeInUse() < quota/8*7; i++ {
+			if _, err := c.Txn(ctx).Then(clientv3.OpPut(fmt.Sprint("k", i), strings.Repeat("x", 15<<10)), clientv3.OpPut("counter", "")).Commit(); err != nil {
 				t.Fatal(err)
 			}
 			if i%16 == 0 {
