@@ -7,10 +7,12 @@
 //
 // The package uses these words:
 //   - A node is one process. Its member is the etcd server in that process: a voter, or the one learner.
-//   - In a round, a node asks each other node once. What a node says about itself in its [Answer], it attests.
-//   - A [Roster] lists a cluster's first voters, the founders. A pledge is a node's promise to found only that cluster.
+//   - In a round, a node sends one request to each other node, and gets an [Answer] from each one that is reachable.
+//   - A node attests a fact when it reports that fact about itself in its Answer.
+//   - A [Roster] lists the first voters of a new cluster. These nodes are called the founders.
+//   - A pledge is a node's promise, saved on disk, to form only the cluster of one roster.
 //   - A node's home is the cluster that it is in, or wants to join. A [Hash] identifies a cluster.
-//   - In a take-over, a person lets one node go on alone with its data, as a new cluster.
+//   - In a take-over, an operator makes one node continue alone with its data, as a new cluster.
 //   - A node yields when it stops its member in favour of another machine's data.
 //   - A disk is set back when it is rolled back to an earlier state, such as a hypervisor's snapshot.
 //

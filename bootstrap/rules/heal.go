@@ -6,23 +6,24 @@ import (
 	"time"
 )
 
-// A member whose data cannot be trusted stops. If the other voters alone have all committed writes, it heals:
+// An etcd member whose data cannot be trusted stops. If the other voters are a majority and have all committed writes,
+// the member then "heals": it is replaced automatically by a new member with a fresh copy of the data. The steps are:
 //
-//  1. Its node finds the damage (damage), and asks to heal unless something forbids that (mayHeal).
-//  2. The leader removes the member, one member at a time (removeForHealing).
-//  3. The node sets its data aside (heal), and joins again as a new member.
+//  1. The member's node detects the damage (see damage). It asks to heal, unless something forbids that (see mayHeal).
+//  2. The leader removes the member. It removes only one such member at a time (see removeForHealing).
+//  3. The node moves its data aside (see heal), and joins again as a new member.
 //
 // Methods of decision run on the damaged node, and methods of governing on the leader's node. In both, s is the node's
-// saved state, and v is what it sees in this round, with the answers of the other nodes.
+// saved state, and v is what the node sees in this round of requests, including the answers of the other nodes.
 //
-// The conditions are the rows of the table under "Healing" in docs/disks.md.
+// The table under "Healing" in docs/disks.md lists the cases in which a member does not heal.
 
 // The kinds of damage, in [Answer.Damage] and [Healing].
 const (
-	DamageFiles   = "files"   // its files fail their checks, or its log lacks entries that it has acknowledged
-	DamageDiffers = "differs" // a majority has other data
-	DamageOld     = "old"     // the others have seen later starts of this node
-	DamageMissing = "missing" // its directory is gone or another one; that never heals, since a disk may not be mounted
+	DamageFiles   = "files"   // the member's files fail their checks, or its log lacks entries that it has acknowledged
+	DamageDiffers = "differs" // the member's data differs from the data of a majority
+	DamageOld     = "old"     // the disk was rolled back: other nodes have seen starts of this node that it forgot
+	DamageMissing = "missing" // the member's directory is gone or swapped; never heals, since a disk may be unmounted
 )
 
 // HealsEvery is the least time between two automatic replacements of one machine's damaged data. A disk that is damaged
@@ -35,21 +36,21 @@ type Healing struct {
 	Damage string `json:"damage"`
 }
 
-// Within reports whether the healing was less than d before now. A healing up to d in the future counts too, so a clock
-// that is a little behind does not allow the next healing. One further in the future does not count, so a clock that
-// was far ahead does not forbid healing for years.
+// Within reports whether the healing happened less than d before now. A healing whose time is less than d in the future
+// counts too. Otherwise a clock that is a little behind would allow the next healing too early. A time further in the
+// future does not count. Otherwise a clock that was once far ahead would forbid healing for years.
 func (h *Healing) Within(d time.Duration, now time.Time) bool {
 	return h != nil && now.Sub(time.Unix(h.At, 0)).Abs() < d
 }
 
-// oldDisk reports whether the node is blocked only because its disk may have been restored to an earlier state. The
-// parameter why has the reasons that block it.
+// oldDisk reports whether the node is blocked only because its disk seems to be rolled back or cloned. The parameter
+// why lists the reasons that block the node.
 func oldDisk(why []Reason) bool {
 	return why != nil && !slices.ContainsFunc(why, func(r Reason) bool { return r.Code != "disk-old" && r.Code != "disk-copied" })
 }
 
-// damage returns the kind of this node's damage, or "", and the reason that describes it. The parameter why has the
-// other reasons that keep its member from running, if there are any.
+// damage returns the kind of this node's damage, or "" if there is none, and a Reason that describes the damage. The
+// parameter why lists the reasons that already block the node's member from running; it is nil if there are none.
 func (d *decision) damage(why []Reason) (string, Reason) {
 	s, v := d.s, d.v
 	checkedInCluster := v.Checked && s.Cluster() != (Hash{})
@@ -57,7 +58,7 @@ func (d *decision) damage(why []Reason) (string, Reason) {
 	blockedOtherwise := why != nil
 	hasNoData := !s.Started
 	outvotedEarlier := s.Differs
-	outvotedNow := v.Odd && !v.Manual // with healing switched off, the member runs on, and all writes stop instead
+	outvotedNow := v.Odd && !v.Manual // if healing is off, the member keeps running, and the cluster refuses writes
 	switch {
 	case !checkedInCluster:
 	case oldDisk(why):
@@ -73,9 +74,10 @@ func (d *decision) damage(why []Reason) (string, Reason) {
 	return "", Reason{}
 }
 
-// heal returns the next step of a node with that damage, which r describes. The node stays Blocked until its member has
-// stopped and the leader has removed it. Only then does Expel set the data aside: a listed member must not forget what
-// it has acknowledged.
+// heal returns the next step of a node whose data is damaged. The parameter damage is the kind of damage, and r
+// describes it. The node stays Blocked until its member has stopped and the leader has removed the member. Only then
+// does heal return Expel, which moves the data aside. raft requires this order: a member that is still on the member
+// list must not forget entries that it has acknowledged.
 func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 	if damage == DamageMissing {
 		someoneAnswers := slices.ContainsFunc(d.v.Nodes, func(n Seen) bool { return n.Fresh })
@@ -100,8 +102,8 @@ func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 	return Expel, healing
 }
 
-// mayHeal returns the leader's answer, and the obstacle that keeps this node from replacing its damaged data with a
-// fresh copy, if there is one.
+// mayHeal checks whether this node may replace its damaged data with a fresh copy. If it may not, obstacle says why;
+// otherwise obstacle is "". lead is the answer of the leader's node, or nil if no leader has answered.
 func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 	s, v := d.s, d.v
 	lead = d.leader()
@@ -168,8 +170,8 @@ func (d *decision) majority() (well []*Answer) {
 	return well
 }
 
-// healedLately reports whether this node has replaced its damaged data within the time HealsEvery. It also uses the
-// records of other nodes, since this node's own record is lost when its disk is rolled back.
+// healedLately reports whether this node has replaced its damaged data less than HealsEvery ago. It also checks what
+// other nodes remember about this node, since this node's own record is lost when its disk is rolled back.
 func (d *decision) healedLately() bool {
 	recallsHealing := func(k Counter) bool {
 		return k.ID == d.s.ID && k.Healed != 0 && (&Healing{At: k.Healed}).Within(HealsEvery, d.v.Now)
@@ -182,12 +184,15 @@ func (d *decision) healedLately() bool {
 	return d.s.Healed.Within(HealsEvery, d.v.Now)
 }
 
-// renew returns the state with which a node joins again after its disk was rolled back. That disk has forgotten its
-// later starts, and the raft IDs under which it voted in them. So renew raises both numbers above any that the node can
-// have had. The others then stop taking it for an old disk, and it never votes twice under one raft ID.
+// renew returns the state with which a node joins again after its disk was rolled back. The state holds a counter of
+// the node's starts (Starts), and the highest raft ID that the node has used (RaftID). The rollback has lowered both
+// numbers, so renew raises them above any value that the node can have had. Other nodes then no longer see a start
+// counter that is too low, which is their sign of a rolled-back disk. And the node never reuses a raft ID under which
+// it has already voted.
 //
-// s.Doubt is the highest start counter that another node has seen. The margin covers starts that only a silent node
-// has seen. Each admission counts as a start, and raises the raft ID by at most 2⁴⁴.
+// s.Doubt is the highest start counter of this node that another node has reported. The margin covers later starts that
+// only unreachable nodes have seen. Each admission to the cluster raises the start counter too, and raises the raft ID
+// by at most 2⁴⁴. So renew adds 2⁴⁴ to the raft ID for each start that may be forgotten, for at most 1024 starts.
 func (s State) renew() State {
 	const margin = 64
 	lost := max(s.Doubt, s.Starts) - s.Starts + margin
@@ -196,12 +201,13 @@ func (s State) renew() State {
 	return s
 }
 
-// removeForHealing returns the step that removes a member whose node asks to heal: to drop its damaged data and join
-// again. It returns the zero Step if no such member may be removed now.
+// removeForHealing returns the step that removes a damaged member whose node asks to heal. It returns the zero Step if
+// no such member may be removed now.
 //
-// Only one member heals at a time. So a voter waits while a removed voter is not replaced, or while another node gets
-// its copy. A new leader sees both from the member list and the nodes' answers. A key could not record the turn, since
-// etcd refuses writes while its alarm for damaged data is raised.
+// Only one member heals at a time. So a damaged voter waits while an earlier removed voter is not yet replaced, or
+// while another node receives its copy of the data. A new leader can see both conditions in the member list and the
+// nodes' answers. An etcd key could not record whose turn it is, since etcd refuses writes while its corruption alarm
+// is raised.
 func (g *governing) removeForHealing() Step {
 	var asks []ListEntry
 	for i := range g.v.Nodes {
@@ -220,7 +226,7 @@ func (g *governing) removeForHealing() Step {
 		return Step{}
 	}
 	e := asks[0]
-	// A damaged learner goes first. etcd allows only one learner, and a healed voter needs that place to join again.
+	// A damaged learner is removed first. etcd allows only one learner, and a healing voter must rejoin as a learner.
 	if at := slices.IndexFunc(asks, func(x ListEntry) bool { return x.Learner }); at >= 0 {
 		e = asks[at]
 	}
@@ -255,9 +261,9 @@ func (g *governing) someoneCopies() bool {
 	return awaitsAdmission || slices.ContainsFunc(g.learners, catchesUp)
 }
 
-// lacksVoter reports whether a voter was removed and is not replaced yet. The voters are then fewer than wanted, and
-// their number is even: a cluster that only waits for more machines keeps an odd number.
+// lacksVoter reports whether a voter was removed and is not replaced yet. The sign is an even number of voters below
+// the wanted number. A cluster that merely has too few machines keeps an odd number of voters, so it does not match.
 func (g *governing) lacksVoter() bool { return len(g.voters)%2 == 0 && len(g.voters) < g.want }
 
-// unreadable reports whether a node with that damage has no data to go on with.
+// unreadable reports whether this kind of damage means that the member's files are broken or missing.
 func unreadable(damage string) bool { return damage == DamageFiles || damage == DamageMissing }

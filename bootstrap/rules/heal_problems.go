@@ -6,7 +6,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// healTexts has the texts for the reasons that concern damaged and old data.
+// healTexts maps each Reason.Code about damaged or rolled-back data to the function that builds its message for the
+// operator.
 var healTexts = map[string]func(Reason) problem.Problem{
 	"healing": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine heals itself with a fresh copy of the data", Why: r.Theirs,
@@ -49,8 +50,8 @@ const lostCure = "nothing, if the machines catch up by themselves; otherwise, on
 
 const generalCure = "if the other voters are a majority, it heals by itself, or with peer join --give-up-data; otherwise, on a machine with data: peer take-over"
 
-// cure returns r.Cure, the advice that was derived from the other machines' answers. If there is none, it returns the
-// parameter general.
+// cure returns the advice for the operator. That is r.Cure, the specific advice that was derived from the other
+// machines' answers. If r.Cure is empty, cure returns the fallback text in the parameter general.
 func (r Reason) cure(general string) string {
 	if r.Cure != "" {
 		return r.Cure
@@ -58,7 +59,7 @@ func (r Reason) cure(general string) string {
 	return general
 }
 
-// writes returns the text "n or more writes", where n counts the raft entries that one log has and another lacks. That
-// count includes entries for leases and for the nodes' own keys. It is a lower bound, since the logs may have diverged
-// earlier than is known.
+// writes returns the text "n or more writes". n is the number of raft entries that one log has and another log lacks.
+// Besides the application's writes, n includes entries for leases and for the nodes' internal keys. The text says "or
+// more" because the logs may have diverged earlier than the nodes can detect.
 func writes(n int) string { return fmt.Sprintf("%d or more writes", n) }

@@ -6,13 +6,17 @@ import (
 )
 
 // raft assumes that a disk keeps what it has synced. A disk that is rolled back to an earlier state breaks that
-// assumption, and raft cannot notice it. The committed entries that such a disk no longer has are the "lost writes". So
-// the nodes compare their logs themselves in each round of requests. The numbered rules are those of "A disk that is
-// set back" in docs/disks.md.
+// assumption, and raft cannot notice it. The committed entries that such a disk no longer has are the "lost writes". To
+// detect them, the nodes compare their logs themselves. They do so in each round, in which a node asks every other node
+// for an Answer. The numbered rules are those of "A disk that is set back" in docs/disks.md.
 //
-// If the comparison stops a member, that is saved as a Yield, so the stop outlasts a restart. If Yield.Ours is 0, the
-// member only lacks writes, and may start again by itself. Otherwise it has writes that the other side lacks, and a
-// person must choose.
+// If the comparison stops a member, the node saves a Yield, a record of the stop, so the member stays stopped after a
+// restart. Yield.Ours counts the committed entries that only the stopped member has. If it is 0, the member only lacks
+// writes, and may start again automatically. Otherwise an operator must choose whose data to keep.
+//
+// In the methods, d.s is this node's saved state, and d.v is what it sees in this round; d.v.Log describes its own log.
+// A log is "torn" if it has lost entries that the member's database has already applied. No member starts on a torn
+// log.
 
 // history stops a member whose log has lost committed entries, or contradicts another member's. It returns an empty
 // Kind if the member may go on.
@@ -33,8 +37,8 @@ func (d *decision) history() (Kind, []Reason) {
 	return "", nil
 }
 
-// compareLogs returns why the member must be stopped, or nil if it may run. If the member has already stopped because
-// it lacks writes, the parameter stop is the record of that.
+// compareLogs returns the record of why the member must stop or stay stopped, or nil if it may run. The parameter stop
+// is the saved record if the member has already stopped because it lacks writes, and nil otherwise.
 func (d *decision) compareLogs(stop *Yield) *Yield {
 	if y := d.contradicted(); y != nil {
 		return y
@@ -86,10 +90,12 @@ func (d *decision) comparable(a *Answer) bool {
 
 func (d *decision) hasLeader() bool { return d.v.Leads || d.leader() != nil }
 
-// committed returns the last entry that a member knows to be committed; the term is a lower bound.
+// committed returns the last entry that the member with the log h knows to be committed. The returned term may be lower
+// than the entry's real term.
 //
-// A torn log has lost entries that its database has, so the database knows a later entry. That entry counts only while
-// there is no leader. The database's index has no checksum, and a flipped bit in it must not stop a working cluster.
+// If the log is torn, the member's database has applied a later entry than the log has. committed returns that later
+// entry only while the cluster has no leader. The reason is that the database stores its applied index without a
+// checksum, and a flipped bit in that index must not stop a working cluster.
 func (d *decision) committed(h *History) Position {
 	if h.torn() && !d.hasLeader() {
 		return Position{Index: h.Applied.Index, Term: h.Applied.Term}
@@ -104,12 +110,15 @@ func (d *decision) lagsWithoutLeader() bool {
 	return !d.hasLeader() && slices.ContainsFunc(d.logs(), hasMore)
 }
 
-// behind is rule 1: voters stop if a majority of them lack a write that another member knows to be committed. Every
-// quorum once had a voter with that entry, so a disk has lost it. These voters could elect a leader and go on without it.
+// behind is rule 1: voters stop if a majority of them lack an entry that another member knows to be committed. A
+// majority once stored that entry, so at least one of these voters has lost it from its disk. If they kept running,
+// they could elect a leader and continue without the entry. behind returns the record of the stop, or nil if this
+// member may run.
 //
 // A short log proves a loss only if its end was read after the entry was committed. Otherwise the log may just lag.
-// This node reads its own end after the round, so this round's commits count against it. Against the ends of other
-// voters, only the commits of the round before count.
+// This node reads the end of its own log after the round, so it can check its own log against the commits in this
+// round's answers. Other voters read their ends during the round. So their logs are checked only against the commits
+// that were reported in the previous round (d.v.Earlier).
 func (d *decision) behind() *Yield {
 	logs := d.logs()
 	for _, a := range logs {
@@ -129,8 +138,8 @@ func (d *decision) behind() *Yield {
 	return nil
 }
 
-// quorumLacks reports whether a quorum of voters, including this member, lacks a committed entry. The parameter has is
-// the log whose last committed entry is meant. Apart from this member, only the voters in the parameter others are
+// quorumLacks reports whether a quorum of voters, including this member, lacks the last committed entry of another
+// member's log. That log is the parameter has. Besides this member, only the voters in the parameter others are
 // counted.
 func (d *decision) quorumLacks(has *History, others []*Answer) bool {
 	entry := d.committed(has)
@@ -152,12 +161,13 @@ func (d *decision) stopForLost(a *Answer) *Yield {
 }
 
 // resumes is rule 2. It reports whether this voter, which has stopped because it lacks committed entries, may start
-// again. A running voter must have those entries, and this log must be proven to be a prefix of that voter's. Stopped
-// voters then take turns to start, so that they cannot elect one of themselves; see fewRun.
+// again. A running voter must have those entries, and this voter's log must be proven to be a prefix of the running
+// voter's log. Also, the stopped voters must start in turns. Otherwise they could form a majority, and elect a leader
+// that lacks the entries; see fewRun.
 //
-// Two stopped voters could each see the other one stopped, and both start. To prevent that, a voter first claims its
-// turn by publishing CatchUp, and starts only after a later round. If two voters claim at once, at least one sees the
-// other's claim. The voter with the higher ID then withdraws.
+// Two stopped voters could each see that the other is stopped, and both start. To prevent that, a voter first claims
+// its turn by setting CatchUp in its answers, and starts only after a later round. If two voters claim at once, at
+// least one sees the other's claim. If they cannot both start, the voter with the higher raft ID withdraws its claim.
 func (d *decision) resumes(y *Yield) bool {
 	own, need := d.v.Log, d.needed(y)
 	source := d.source(d.logOf(y.Member), need)
@@ -166,7 +176,7 @@ func (d *decision) resumes(y *Yield) bool {
 		return true
 	case source == nil:
 		return false
-	case d.plan.Damage != "": // a damaged member does not start; ending the stop lets it get a fresh copy
+	case d.plan.Damage != "": // a damaged member never starts; ending the stop lets its node replace the data
 		return d.majority() != nil
 	case d.gotLostWrites(source, need):
 		return true
@@ -181,10 +191,13 @@ func (d *decision) resumes(y *Yield) bool {
 	return claimedBefore && d.fewRun(source, need, anyClaim)
 }
 
-// gotLostWrites reports whether this member, which has stopped because it lacked committed entries, has them after all.
-// That can happen because a member goes on receiving entries while its stop is saved; it may even be elected. Such a
-// member may start at once. Its log must have the last committed entry of the voter source. That entry's index must be
-// at least the parameter need, and at least each index that another voter says it must catch up to.
+// gotLostWrites reports whether this member, which has stopped because it lacked committed entries, has received them
+// after all. That can happen because the member keeps running until its node has saved the decision to stop. In that
+// time it receives entries, and may even be elected. Such a member may start again at once.
+//
+// The proof is that this member's log contains the last committed entry of source, a running voter. The index of that
+// entry must be at least the parameter need. It must also be at least the CatchUp of every other voter, which is the
+// index that this other voter still has to reach.
 func (d *decision) gotLostWrites(source *Answer, need uint64) bool {
 	for _, a := range d.logs() {
 		need = max(need, a.CatchUp)
@@ -201,7 +214,8 @@ func noClaim(*Answer) bool { return false }
 // lacks some of them.
 func (d *decision) catchesUp() bool { return d.plan.Damage == "" && d.v.Log.Committed < d.v.CatchUp }
 
-// needed returns the highest index that is known to be committed. The next leader must have the log up to there.
+// needed returns the highest log index that this stopped member knows to be committed in the cluster. The next leader
+// must have all entries up to that index.
 func (d *decision) needed(y *Yield) uint64 {
 	need := d.lostUpTo(y)
 	for _, a := range d.v.Earlier {
@@ -216,10 +230,12 @@ func (d *decision) needed(y *Yield) uint64 {
 // save that index, only the number of missing entries.
 func (d *decision) lostUpTo(y *Yield) uint64 { return cmp.Or(y.Index, d.v.End.Index+y.Theirs) }
 
-// source returns a running voter from which this member can get the committed entries that it lacks, or nil. The
-// parameter by is the answer of the member whose log revealed that they are missing, or nil if that member is silent.
-// The voter's log must not contradict that member's, and its commit index must be at least the parameter need. A voter
-// that proves this node's log to be a prefix of its own is preferred.
+// source returns the answer of a running voter from which this member can get the committed entries that it lacks, or
+// nil. The parameter by is the answer of the member whose log revealed the loss. If that member has not answered, by is
+// nil, and so is the result.
+//
+// The voter's log must not contradict the log in by, and the voter's commit index must be at least the parameter need.
+// Among several such voters, source prefers one whose log provably has this node's log as a prefix.
 func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 	if by == nil {
 		return nil
@@ -227,7 +243,7 @@ func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 	for _, a := range d.logs() {
 		h := a.History
 		works := a.Runs != 0 && a.goesOn() && a.Damage == ""
-		hasWrites := h.Committed >= need && !h.contradicts(by.History) // an entry that is not committed may be another one
+		hasWrites := h.Committed >= need && !h.contradicts(by.History) // not h.End: uncommitted entries may differ
 		if !works || !hasWrites || !h.hasVoter(h.Member) {
 			continue
 		}
@@ -238,12 +254,13 @@ func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 	return found
 }
 
-// fewRun is rule 3. It reports whether the running voters that lack committed entries, counting this one, are fewer
-// than a majority. Each quorum then has a voter with those entries, which votes for no shorter log. The parameter need
-// is the last index of those entries, and the parameter source is a voter that has them.
+// fewRun is rule 3. It counts the voters that may be running although they lack the lost writes, including this member.
+// It reports whether they are fewer than a majority. If so, every quorum includes a voter that has the lost writes, and
+// that voter never votes for a candidate without them. The parameter need is the index of the last lost write, and the
+// parameter source is a voter that has it.
 //
-// A voter that does not answer counts as running. A stopped voter may be about to start, so it counts as running if the
-// function claims returns true for it.
+// A voter that does not answer counts as running. A stopped voter may be about to start. The parameter claims decides
+// that: if it returns true for the voter's answer, the voter counts as running.
 func (d *decision) fewRun(source *Answer, need uint64, claims func(*Answer) bool) bool {
 	if source == nil {
 		return false
@@ -266,7 +283,8 @@ func (d *decision) fewRun(source *Answer, need uint64, claims func(*Answer) bool
 	return mayRun < long.quorum()
 }
 
-// answersWithoutLog reports whether the node of that member says that it has no log to run on.
+// answersWithoutLog reports whether the node of that member has answered that it has no usable log, so the member
+// cannot be running. Such a node asks to join as a new member, or its files are broken or missing.
 func (d *decision) answersWithoutLog(list []ListEntry, member RaftID) bool {
 	return slices.ContainsFunc(list, func(e ListEntry) bool {
 		a := d.answerOf(e.Node)
@@ -287,9 +305,12 @@ func (d *decision) answerOf(id string) *Answer {
 	return nil
 }
 
-// contradicted is rule 4: a member stops if another one has committed different entries, unless its side is a majority
-// and its log is not the shorter one. With a shorter log it would reissue fencing tokens (revisions) that the other
-// member has issued.
+// contradicted is rule 4: a member stops if another member has committed different entries. contradicted returns the
+// record of the stop, or nil if this member may run.
+//
+// There is one exception. This member keeps running if the voters that are not known to contradict it are a majority,
+// and its log is at least as long as the committed part of each contradicting log. With a shorter log, it would issue
+// revisions that the other member has already issued. Revisions serve as fencing tokens, so they must not repeat.
 func (d *decision) contradicted() *Yield {
 	own := d.v.Log
 	var longest *Yield
@@ -319,11 +340,13 @@ func (d *decision) contradicted() *Yield {
 	return longest
 }
 
-// since counts the committed entries from that index on.
+// since returns the number of committed entries in h from the index at on, inclusive. The result is at least 1.
 func since(h *History, at uint64) uint64 { return max(h.Committed, at) - at + 1 }
 
 // withdrawn is rule 5: a member that has stopped because of another machine's log may run again once that machine has
-// given up its data. Silence is not enough. Nor is an answer without a log, since the log may only be unreadable.
+// given up its data. The sign is that the machine asks to join the cluster anew, or already has a member with another
+// raft ID. It is not enough that the machine does not answer. Nor is it enough that its answer has no log, since the
+// log may only be unreadable.
 func (d *decision) withdrawn(y *Yield) bool {
 	a := d.answerOf(y.By)
 	if a == nil {
@@ -334,8 +357,8 @@ func (d *decision) withdrawn(y *Yield) bool {
 	return gaveUpItsData || hasNewMember
 }
 
-// noticeStopped adds a notice if the cluster is down, and another member has stopped because it lacks writes that this
-// one has.
+// noticeStopped adds a warning for the operator to the plan if the cluster has no leader, and another member has
+// stopped because it lacks writes that this member has.
 func (d *decision) noticeStopped() {
 	own := d.v.Log
 	if d.hasLeader() || d.plan.Damage != "" {
@@ -373,8 +396,8 @@ func (d *decision) yielded(y *Yield) Reason {
 	return r
 }
 
-// Disputed reports whether this node has stopped because of the log of another member, and that member's node answers
-// with its log. A person may then give up this node's data, although the cluster has no leader.
+// Disputed reports whether this node has stopped because of another member's log, and that member's node has described
+// its log in this round. An operator may then discard this node's data, even though the cluster has no leader.
 func Disputed(s State, v View) bool {
 	d := decision{s: &s, v: &v}
 	return s.Yields != nil && s.Yields.Member != 0 && d.logOf(s.Yields.Member) != nil

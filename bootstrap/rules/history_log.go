@@ -2,37 +2,40 @@ package rules
 
 import "slices"
 
-// maxMarks bounds the marks in a received answer. A correct node sends far fewer.
+// maxMarks is the most elements that History.Marks or History.Found may have in an answer from another node. A correct
+// node sends far fewer.
 const maxMarks = 128
 
-// A Mark names an entry of a raft log.
+// A Mark identifies an entry of a raft log.
 type Mark struct {
 	Index uint64 `json:"i"`
 	Term  uint64 `json:"t"`
 	Sum   uint32 `json:"s,omitempty"` // a checksum of its content; 0 if the log no longer has the entry
 }
 
-// A History describes a member's log, even if the member is stopped.
+// A History is a summary of a member's raft log. Nodes send it to each other, even while their members are stopped, to
+// detect logs that have lost committed entries or have diverged.
 type History struct {
 	Cluster RaftID `json:"cluster"` // etcd's cluster ID. Logs with different IDs cannot be compared
 	Member  RaftID `json:"member"`
-	End     uint64 `json:"end"` // the last entry on its disk, committed or not; math.MaxUint64 while the member starts
+	End     uint64 `json:"end"` // the last index on disk, committed or not; math.MaxUint64 while the member starts
 
-	// The entries up to Committed are committed. Voters are those at that entry, or at a later committed one.
+	// Committed is the member's commit index. Voters lists the cluster's voters as of that index, or as of a later
+	// committed entry.
 	Committed uint64   `json:"committed,omitempty"`
 	Voters    []RaftID `json:"voters,omitempty"`
 
-	// Marks has only committed entries: the first known one of each recent term, the last one, and those that differ
-	// from another member's marks.
+	// Marks is a sample of the committed entries. It has the first known entry of each recent term, the last committed
+	// entry, and the entries that contradict another member's Marks.
 	Marks []Mark `json:"marks,omitempty"`
 
-	// Last is the log's last entry, committed or not. Applied is the last entry in the database, without a Sum. Both
-	// are zero while the member starts or runs.
+	// Last is the log's last entry, committed or not. Applied is the last entry that was applied to the database; its
+	// Sum is not set. Both are zero while the member starts or runs.
 	Last    Mark `json:"last,omitzero"`
 	Applied Mark `json:"applied,omitzero"`
 
-	// Found has this log's entries at the indexes where the logs of stopped members end; see [Sought]. A stopped member
-	// that finds its last entry here knows that its log is a prefix of this one.
+	// Found has the entries of this log that were looked up for a comparison with stopped members; [Sought] chooses the
+	// indexes. A stopped member that finds its own last entry here knows that its log is a prefix of this log.
 	Found []Mark `json:"found,omitempty"`
 }
 
@@ -66,11 +69,12 @@ func (h *History) hasVoter(id RaftID) bool { return slices.Contains(h.Voters, id
 
 func (h *History) quorum() int { return Quorum(len(h.Voters)) }
 
-// torn reports whether the log has lost entries that the database has. No member ever starts on such a log.
+// torn reports whether the log has lost entries that the member's database has already applied. No member ever starts
+// on such a log.
 func (h *History) torn() bool { return h.Applied.Index > h.End }
 
-// appliedBeyond reports whether the database of h's member is ahead of its own log, and has an entry that the log o
-// lacks.
+// appliedBeyond reports whether the database of h's member has applied an entry that is missing from both logs: from
+// its own log h, and from the other member's log o.
 func (h *History) appliedBeyond(o *History) bool {
 	return h.torn() && (h.Applied.Index > o.End || slices.ContainsFunc(o.Marks, h.Applied.Contradicts))
 }
@@ -92,8 +96,9 @@ func (h *History) lacks(p Position) bool {
 }
 
 // prefixOf reports whether h, the log of a stopped member, is proven to be a prefix of the other log, the parameter
-// long. raft appends an entry only to a log that has all entries before it, so one common entry proves those too. The
-// absence of a contradiction proves nothing, since the other log may have been compacted.
+// long. The proof is that the other log has the last entry of h. By raft's log matching property, two logs that share
+// an entry also share all earlier entries. Merely finding no contradiction is no proof, since the other log may have
+// been compacted.
 //
 // h may end with entries that were never committed, and that a later leader has replaced in the other log. In that case
 // it is enough that the other log has the last committed entry of h.
@@ -109,10 +114,13 @@ func (h *History) prefixOf(long *History) bool {
 	return hasLast || (hasCommitted && restReplaced)
 }
 
-// Sought returns the indexes that this node must look up in its log for [History.Found], in ascending order. Members
-// that have stopped need these entries to prove that their logs are prefixes of this one. If this node has stopped, it
-// also looks for the last committed entries of the others, in case it has received meanwhile the entries that it
-// lacked.
+// Sought returns the indexes that this node must look up in its own log to fill [History.Found], in ascending order.
+// There are two kinds:
+//
+//   - The indexes of the last entry and the last committed entry of each member that has stopped after a comparison of
+//     logs. That member needs the result to prove that its log is a prefix of this node's log.
+//   - If this node has itself stopped because it lacked entries: the index of each other member's last committed entry.
+//     The result shows whether this node has received the missing entries after all.
 func Sought(s State, v View) (indexes []uint64) {
 	d := decision{s: &s, v: &v}
 	for i := range v.Nodes {

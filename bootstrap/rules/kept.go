@@ -2,22 +2,25 @@ package rules
 
 import "slices"
 
-// Only a person deletes writes that the cluster lacks. This file is the one rule for data that a member has left
-// behind; see "Kept data" in docs/disks.md.
+// When a node gives up its member's data, it moves the member directory aside instead of deleting it. This file decides
+// how long such a directory is kept. If the directory is known to hold writes that the cluster lacks, only an operator
+// may delete it. See "Kept data" in docs/disks.md.
 
-// Keep says for how long data stays after it was set aside.
+// Keep says how long a member directory is kept after it was moved aside.
 type Keep string
 
-// All data stays at least until the node has a full copy of the same cluster's data again.
+// Whatever its Keep value, a directory is kept at least until the node again has a full copy of the same cluster's
+// data. A "healing" is the automatic replacement of damaged data with a fresh copy.
 const (
-	KeepForPerson Keep = "person"  // a person gave it up, or it has other writes: only a person deletes it
-	KeepHealed    Keep = "healed"  // a healing gave it up: it stays until the next healing
-	KeepRemoved   Keep = "removed" // nothing proves that the cluster has all of it: the newest stays
-	KeepEmpty     Keep = "empty"   // its member never received a write
+	KeepForPerson Keep = "person"  // given up by an operator, or has writes that the cluster lacks: never expires
+	KeepHealed    Keep = "healed"  // replaced by a healing: kept until the next healing
+	KeepRemoved   Keep = "removed" // of a removed member; may have writes that the cluster lacks: only the newest stays
+	KeepEmpty     Keep = "empty"   // its member never received a write: not kept any longer
 )
 
-// keep returns how long to keep the member directory that the plan moves aside. The result is empty if the plan moves
-// nothing aside, or only finishes what an earlier plan has decided.
+// keep returns how long to keep the member directory that the plan moves aside. Only a plan of the kind Expel is
+// considered. The result is empty for other plans, and for an Expel that only completes a move that an earlier plan has
+// decided.
 func (d *decision) keep() Keep {
 	givenUp := d.v.GiveUp != (Hash{})
 	switch {
@@ -46,7 +49,8 @@ func (d *decision) hasOtherWrites() bool {
 	if d.v.Log.appliedBeyond(lead.History) {
 		return true
 	}
-	if _, listed := lead.entry(d.s.ID); listed { // the leader may have sent more entries since it answered
+	if _, listed := lead.entry(d.s.ID); listed {
+		// A longer log proves nothing here: the leader may have sent this member more entries since it answered.
 		return d.v.Log.divergesAt(lead.History) != 0
 	}
 	return d.hasWritesBeyond(lead.History)
@@ -57,8 +61,9 @@ func (d *decision) receivedNothing() bool {
 	return emptyLog && !d.s.Member
 }
 
-// Expired reports whether a node that has a full copy of its cluster's data deletes the data kept[i]. The parameter
-// kept has an element for each old member directory of that cluster, the oldest first.
+// Expired reports whether the node may delete the old member directory that kept[i] stands for. It applies only to a
+// node that has a full copy of its cluster's data again. The parameter kept has one element for each old member
+// directory of that cluster, the oldest first.
 func Expired(kept []Keep, i int) bool {
 	switch kept[i] {
 	case KeepEmpty:

@@ -1,13 +1,15 @@
 package rules
 
 // A joining node gets a copy of the database only if the copy fits on its disk. A node that lacks the space starts no
-// member, and the leader gives the learner's place to another node.
+// etcd member. The cluster has only one learner at a time, so the leader admits another node as the learner instead.
 //
-// A damaged member is removed whether or not its new copy fits. It has stopped, so its removal costs no working vote.
-// The removal lets another machine take its vote, and lets a person delete its old data to make room.
+// A member with damaged data is removed from the cluster even if a fresh copy would not fit on its disk. That member
+// has already stopped, so the cluster loses no working voter. After the removal, another machine can become a voter in
+// its place, and an operator can delete the damaged data to make room.
 
-// CopySize returns the size in bytes of the copy that this node would get from its cluster, or 0 if no member says it.
-// That is the size of the leader's database. While the leader does not say it, the largest one counts.
+// CopySize returns the size in bytes of the database copy that this node would receive from its cluster. That is the
+// size of the leader's database. If the leader has not reported its size, CopySize returns the largest size that any
+// member has reported, or 0 if there is none.
 func CopySize(s State, v View) (size int64) {
 	d := decision{s: &s, v: &v, h: s.Pledged()}
 	if lead := d.leader(); lead != nil && lead.Size > 0 {
@@ -25,7 +27,8 @@ func CopySize(s State, v View) (size int64) {
 // the node has started its member, since the copy itself then takes up some of the space.
 func (d *decision) lacksRoom() bool { return d.v.NoRoom != "" && !d.s.Started }
 
-// waitsForRoom reports whether the node of the member e has no data, and no room for a copy.
+// waitsForRoom reports whether the node of the member e has no data and asks to join, but lacks the disk space for a
+// copy of the database.
 func (g *governing) waitsForRoom(e ListEntry) bool {
 	a := g.of(e.Node)
 	return a != nil && a.Applies && a.NoRoom

@@ -5,32 +5,37 @@ import (
 	"slices"
 )
 
-// A flipped bit in a database is in no log, so the members compare their data too. The leader's node names a
-// revision, and each member reports a checksum of its keys and values at that revision. Each node then calls Compare
-// with the reports that it has heard. There are three outcomes:
+// A comparison of raft logs cannot detect a flipped bit in a database, so the members also compare their data. The
+// leader's node picks a revision, and each member reports a checksum of its keys and values at that revision. Each node
+// then calls Compare with the reports that it has received. There are three outcomes:
 //
-//   - The members agree. That lifts etcd's alarm for damaged data, if it was raised.
-//   - A majority outvotes a member. That member stops and heals, and writes go on.
-//   - Members differ, and nobody can know which side is right. The alarm refuses all writes until a person chooses.
+//   - The members agree. That clears etcd's corruption alarm, if it was raised.
+//   - A majority agrees on other data than one member has, and so "outvotes" it. That member stops and heals: its data
+//     is replaced with a fresh copy. The cluster keeps accepting writes.
+//   - Members differ, and nobody can know which side is right. The alarm is raised, and etcd refuses all writes until
+//     an operator chooses whose data to keep.
 //
-// The conditions are the sentences under "A flipped bit" in docs/disks.md.
+// In this file, a member's "copy" is the last database snapshot that it has received from another member. "A flipped
+// bit" in docs/disks.md describes the same rules for users.
 
-// A Check is one member's part in such a comparison.
+// A Check is what one member reports in one comparison of the members' data.
 type Check struct {
-	ID       RaftID `json:"id"` // of the comparison; random
+	ID       RaftID `json:"id"` // a random number that identifies the comparison
 	Revision int64  `json:"revision"`
-	Sum      uint64 `json:"sum,omitempty"`    // 0 while it is not known
-	Failed   bool   `json:"failed,omitempty"` // there will be no Sum in this comparison
+	Sum      uint64 `json:"sum,omitempty"`    // the checksum at Revision; 0 while it is not known
+	Failed   bool   `json:"failed,omitempty"` // the member could not compute Sum for this comparison
 
-	// Witness says that the member has received no copy of another member's database since all members last agreed. A
-	// copy has the faults of its source, so it is no independent evidence.
+	// Witness says that the member's data is independent evidence: the member has received no copy of another member's
+	// database since all members last agreed. A copy inherits any corruption of its source, so it proves nothing if the
+	// two agree.
 	Witness bool `json:"witness,omitempty"`
 
 	// Standing is zero until the member has caught up with the leader.
 	Standing Standing `json:"standing,omitzero"`
 }
 
-// A Standing says how far a member's data has got. Unlike a checksum, it needs no read of the database.
+// A Standing says which revision a member's data had at which log index. Members with the same data have the same
+// revision at the same index. Unlike a checksum, a Standing needs no read of the database.
 type Standing struct {
 	// The data had Revision at some index of the log between From and To, both included.
 	Revision int64  `json:"revision"`
@@ -44,42 +49,43 @@ type Standing struct {
 
 func (s Standing) known() bool { return s.To != 0 }
 
-// outruns reports whether s has a higher revision than o can have at the same index of the log. An entry raises the
-// revision by at most one, and never lowers it.
+// outruns reports whether the revision of s is too far ahead of the revision of o to be explained by lag. A log entry
+// raises the revision by at most one, and never lowers it. So s can be ahead by at most as many revisions as it can be
+// ahead in log entries.
 func (s Standing) outruns(o Standing) bool {
 	entriesAhead := s.To - min(s.To, o.From)
 	return s.Revision > o.Revision && uint64(s.Revision-o.Revision) > entriesAhead
 }
 
-// coversCopy reports whether the checksum is of data that is at least as new as the last database snapshot that the
-// member received from another member, its copy. A checksum at an earlier revision says nothing about the later values
-// in that copy.
+// coversCopy reports whether the checksum was taken at a revision that is at least as new as the last database snapshot
+// that the member has received. A checksum at an earlier revision says nothing about the later values in that snapshot.
 func (c Check) coversCopy() bool { return c.Revision >= c.Standing.Copied }
 
 func (c Check) summed() bool { return c.Sum != 0 }
 
 // A Comparison is the result of one comparison, as far as a node knows it.
 type Comparison struct {
-	Done bool // each member that runs has reported, or has failed to
+	Done bool // each running member has reported a checksum, or a failure to compute one
 
-	// Agree says that all members have the same data. Members that have stopped for damage are excused. With three
-	// or more voters, so is a learner that is off.
+	// Agree says that all members have reported the same checksum. Two kinds of member are excused from reporting: a
+	// member that has stopped because it is damaged, and, with three or more voters, a learner that is not running.
 	Agree bool
 	All   bool // the members agree, and none was excused
 
-	Confirms  bool // all agree at a revision that covers this member's copy, so this member is a witness again
-	Early     bool // all agree, but some member's copy is newer than the revision, so another comparison is due
+	Confirms  bool // All is true, and this member's copy is not newer than the revision: it is a witness again
+	Early     bool // All is true, but some member's copy is newer than the revision, so another comparison is due
 	Unchecked bool // this member has caught up, but has no checksum, while another member has one
 
 	Odd    []RaftID // the members that a majority has outvoted
-	Stops  bool     // the outvoted members stop by themselves, and no others differ
+	Stops  bool     // the outvoted members will stop automatically, and no other members differ
 	Differ *Reason  // set if running members have different data
 
-	// Alarm says that writes must be refused, since members that differ go on running.
+	// Alarm says that etcd must refuse writes, because members with different data keep running.
 	Alarm bool
 }
 
-// A report is what a member on the list has found. Its checksum may have failed.
+// A report is the Check of one member, with facts about that member. It has no checksum if the member failed to compute
+// one.
 type report struct {
 	Check
 	member  ListEntry
@@ -87,13 +93,13 @@ type report struct {
 	manual  bool // healing is switched off on its node
 }
 
-// A tally sorts the members by their part in a comparison.
+// A tally holds the reports of one comparison, and counts the members by their state.
 type tally struct {
 	reports     []report
 	voters      int
 	summed      int // reports with a checksum
-	pending     int // members that will report
-	stopped     int // members that have stopped for damage
+	pending     int // running members that have not reported yet
+	stopped     int // members that have stopped because they are damaged
 	learnersOff int
 }
 
@@ -115,7 +121,7 @@ func (g *governing) tally(list []ListEntry) (t tally) {
 			t.stopped++
 		case off && e.Learner:
 			t.learnersOff++
-		case off, !a.compares(): // no report will come, and the member is not excused
+		case off, !a.compares(): // no report will come, so Comparison.Agree stays false
 		case !a.hasReported(v.Check.ID):
 			t.pending++
 		default:
@@ -136,7 +142,8 @@ func (a *Answer) hasReported(comparison RaftID) bool {
 	return takesPart && (a.Check.summed() || a.Check.Failed)
 }
 
-// Compare returns the result of the comparison that v.Check belongs to. list is the member list. It is pure.
+// Compare returns the result of the comparison that v.Check belongs to. The parameter list is etcd's member list.
+// Compare is a pure function.
 func Compare(s State, v View, list []ListEntry) (c Comparison) {
 	if v.Check == nil {
 		return c
@@ -174,7 +181,7 @@ func Compare(s State, v View, list []ListEntry) (c Comparison) {
 	return c
 }
 
-// A likeness is what one kind of evidence says about the data of two members.
+// A likeness says whether two members have the same data, judged by one method: bySum or byRevision.
 type likeness int
 
 const (
@@ -194,8 +201,8 @@ func bySum(a, b report) likeness {
 	return unlike
 }
 
-// byRevision compares two members by their revisions at the same index of the log. That works even if a checksum has
-// failed. The failure itself is no evidence, since the member may only be slow.
+// byRevision compares two members by their revisions at the same index of the log. That works even if a member has
+// failed to compute its checksum. Such a failure is itself no sign of damage, since the member may only be slow.
 func byRevision(a, b report) likeness {
 	switch {
 	case bySum(a, b) == alike:
@@ -216,10 +223,15 @@ func anyDiffer(reports []report) bool {
 	return slices.ContainsFunc(reports, func(x report) bool { return slices.ContainsFunc(reports, x.differsFrom) })
 }
 
-// outvoted reports whether the other members show that x has the damaged data. The parameter by compares two members.
-// Witnesses decide: the members that have not copied another's database since all last agreed. That is because two
-// disks do not develop the same fault, but a copy inherits the fault of its source. Only members with the version of x
-// count, since another version may store the same writes differently.
+// outvoted reports whether the other members prove that the data of x is the damaged data. The parameter by is the
+// function that compares two members. The proof is a group of members that agree with each other and differ from x. The
+// group must contain a majority of the voters, at least two witnesses, and more witnesses than the side of x has.
+//
+// A witness is a member that has not copied another member's database since all members last agreed. Witnesses matter
+// because two disks do not develop the same fault independently, but a copy inherits the fault of its source.
+//
+// Only members that run the same program version as x count, since another version may store the same writes
+// differently.
 func (t tally) outvoted(x report, by func(a, b report) likeness) bool {
 	sameVersion := reportsWhere(t.reports, func(o report) bool { return o.version == x.version })
 	with := reportsWhere(sameVersion, func(o report) bool { return by(o, x) == alike })
@@ -245,9 +257,9 @@ func witnessesOf(side []report) int {
 	return len(reportsWhere(side, func(x report) bool { return x.Witness }))
 }
 
-// differing describes the two sides of a failed comparison. The reason's Nodes is from the side that an operator should
-// suspect first: the smaller side, or else the side with fewer votes. It names a single machine, since only one machine
-// at a time may give up its data.
+// differing returns the Reason that tells an operator which members have different data, and what to do. Its field
+// Nodes names the machine to suspect first: the one that differs from the most members or, in a tie, from the most
+// voters. Nodes names only one machine, since only one machine at a time may discard its data.
 func (g *governing) differing(t tally) *Reason {
 	doubted := slices.MaxFunc(t.reports, func(a, b report) int {
 		againstA := reportsWhere(t.reports, a.differsFrom)
@@ -272,8 +284,9 @@ func (g *governing) differing(t tally) *Reason {
 	return r
 }
 
-// giveUp returns the commands by which a running member gets the data of the others. A voter without which the others
-// are no majority must first leave, so that they can go on.
+// giveUp returns the commands by which an operator replaces the data of the running member e with the data of the other
+// members. If e is a voter and the other voters alone are no majority, e must first leave the cluster. Otherwise the
+// cluster would lose its quorum.
 func giveUp(e ListEntry, voters int) string {
 	othersAreMajority := e.Learner || voters > 2
 	switch {

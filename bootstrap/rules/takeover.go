@@ -10,16 +10,17 @@ import (
 // LostAfter is how long a node must be silent before an operator can declare it lost.
 const LostAfter = 10 * time.Second
 
-// A Word is a person's request for a take-over, in which one node goes on alone with its data. It also holds the facts
-// that [MayTakeOver] needs and a [View] lacks.
+// A Word is an operator's request for a take-over (`peer take-over`). In a take-over, the operator declares other nodes
+// lost, and this node continues alone with its data, as a new cluster. A Word also holds the facts that [MayTakeOver]
+// needs and a [View] lacks.
 type Word struct {
-	Lost  []string      // names or IDs of the lost nodes; if empty, the request only asks what would happen
-	After time.Duration // for how long they must be silent: [LostAfter]
+	Lost  []string      // names or IDs of the lost nodes (--lost); if empty, the request is a dry run
+	After time.Duration // how long the lost nodes must have been silent; normally [LostAfter]
 
 	List   []ListEntry // the member list from the local member, or from its data directory
 	Leader RaftID      // the leader that this node's member knows; 0 if none
 	Gossip []string    // IDs of the nodes that gossip shows alive
-	Open   []string    // IDs of the nodes at whose ports something listens
+	Open   []string    // IDs of the nodes at whose ports some process is listening
 }
 
 // A Verdict is the result of [MayTakeOver].
@@ -27,34 +28,38 @@ type Verdict struct {
 	Refusal *Reason // nil if the node may take over
 	Soon    bool    // the refusal may end within seconds
 
-	Lost      []LostNode // the nodes that are given up; the person confirms by naming them
-	Overruled []Hash     // for [TakenOver]: if this node has stopped in favour of other clusters, these must stop instead
+	Lost      []LostNode // the nodes that the take-over gives up; the operator confirms by naming them in Word.Lost
+	Overruled []Hash     // for [TakenOver]: if this node had stopped in favour of clusters, these must stop instead
 	Salvage   bool       // this node's log is damaged, so the take-over uses its database and what can be read of the log
 	Lossless  bool       // the log of each other member is proven to be a prefix of this node's
 }
 
-// Accepted reports whether the node takes over if the person names the nodes in Lost.
+// Accepted reports whether the take-over is allowed, provided that the operator names the nodes in v.Lost.
 func (v Verdict) Accepted() bool { return v.Refusal == nil && len(v.Lost) > 0 }
 
 // A LostNode is a node that a take-over gives up.
 type LostNode struct {
 	NodeRef
 	Word   string        // what an operator calls it: its name, or its ID if the name is missing or ambiguous
-	Silent time.Duration // minimum time of silence; 0 if it answers (overruled, or its member stopped permanently)
+	Silent time.Duration // how long it has been silent, at least; 0 if it answers (overruled, or stopped for good)
 	Old    bool          // it ran an older build, which starts on its old data without checking for a take-over
 }
 
-// MayTakeOver says whether this node may continue alone with its data. It is pure. v must have the
-// answers of a round that began after the operator's request.
+// MayTakeOver says whether this node may continue alone with its data. It is a pure function. s is the node's saved
+// state. v must hold answers that the other nodes gave to requests sent after the operator's request.
 //
-// No check can prove that a silent node is switched off: only the operator can know that. So the checks
-// refuse whenever there is a sign that the operator is wrong, or that there is a better way.
+// No check can prove that a silent node is switched off: only the operator can know that. So the checks refuse whenever
+// there is a sign that the operator is wrong, or that there is a better way.
+//
+// A take-over has a second use. If s.Yields is set, this node has stopped its member in favour of another machine's
+// data. The take-over then "overrules" that stop: this node's data is kept, and the other side must stop instead.
 func MayTakeOver(s State, v View, w Word) Verdict {
 	t := takeOverCheck{governing: governing{decision: decision{s: &s, v: &v}, home: s.MemberOf()}, w: &w}
 	t.Salvage = v.Salvage
 	checks := []func() *Reason{t.hasCopy, t.majorityGone, t.namesKnown, t.allSilent, t.longestLog, t.returnIsSafe, t.leaderGone, t.allNamed}
 	switch {
-	case s.Yields != nil && s.Yields.Member != 0: // an operator chooses between two logs, regardless of which is longer or has a leader
+	case s.Yields != nil && s.Yields.Member != 0:
+		// The operator chooses between two conflicting logs, regardless of which one is longer or has a leader.
 		checks = []func() *Reason{t.hasCopy, t.overrule, t.namesKnown, t.allNamed, t.addOtherSide}
 	case s.Yields != nil: // the node overrules a running cluster, so no node has to be silent
 		checks = []func() *Reason{t.hasCopy, t.noLeaderAnswers, t.overrule, t.namesKnown, t.longestLog, t.allNamed}
@@ -78,7 +83,7 @@ type takeOverCheck struct {
 	named   []string // the node IDs for the entries of w.Lost
 	damaged string   // the kind of this node's damage
 
-	stranded string // the ID of a lost node whose member may keep running, since it has no majority without this node
+	stranded string // the ID of a node that counts as lost although its member runs; see betterCopyRuns
 }
 
 func (t *takeOverCheck) about(code string, ids ...string) *Reason {
@@ -115,7 +120,8 @@ func (t *takeOverCheck) lose(id string) {
 	t.Lost = append(t.Lost, n)
 }
 
-// called returns the IDs of the members and overruled nodes with that name or ID.
+// called returns the IDs of the other nodes whose name or ID is the parameter word. It searches the member list and, if
+// this node has stopped in favour of other data, the nodes that the take-over would overrule.
 func (t *takeOverCheck) called(word string) []string {
 	var ids, all []string
 	for _, e := range t.w.List {
@@ -130,7 +136,7 @@ func (t *takeOverCheck) called(word string) []string {
 			ids = append(ids, id)
 		}
 	}
-	if t.s.Yields != nil { // a node keeps its name when it takes over, so its old ID may be listed too
+	if t.s.Yields != nil { // a node that took over has a new ID but the same name, so prefer the new ID to the old one
 		if own := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !slices.Contains(t.rivals(), id) }); len(own) > 0 {
 			return own
 		}
@@ -138,8 +144,9 @@ func (t *takeOverCheck) called(word string) []string {
 	return ids
 }
 
-// hasCopy refuses the take-over if this node never had all the data, cannot read it, or is blocked. Data that is old or
-// differs may be the best that is left: the other checks refuse if a node with better data answers.
+// hasCopy refuses the take-over if this node never had all the data, cannot read its data, or is blocked from running
+// for a reason other than damage. It accepts data that was rolled back or that differs from the majority's, because
+// that may be the best data left. The other checks refuse if a node with better data answers.
 func (t *takeOverCheck) hasCopy() *Reason {
 	blocked := t.blocked()
 	t.damaged, _ = t.damage(blocked)
@@ -168,7 +175,8 @@ func (d *decision) offersData(a *Answer) bool {
 	return isMember && usable(a.Damage, a.Salvage) && a.Damage != DamageDiffers
 }
 
-// longest returns the other member of this cluster with the longest log, or nil.
+// longest returns the answer of the other member that has the longest log, among the members of this cluster with
+// usable data. It returns nil if there is none.
 func (t *takeOverCheck) longest() (best *Answer) {
 	for i := range t.v.Nodes {
 		a := t.fresh(i)
@@ -223,20 +231,24 @@ func (t *takeOverCheck) majorityGone() *Reason {
 }
 
 // betterCopyRuns refuses if this node is damaged, and a running member has data that is at least as good.
+//
+// If that member has fewer writes and no node counts as lost yet, betterCopyRuns records that member as lost and as
+// t.stranded. It may keep running during the take-over, because it has no majority without this node.
 func (t *takeOverCheck) betterCopyRuns() *Reason {
 	a := t.longest()
 	switch {
 	case t.damaged == "" || a == nil || a.Runs == 0:
 	case t.damaged == DamageDiffers, t.Lost == nil && a.end() >= t.v.End.Index:
 		return t.about("take-over-no-copy", a.ID)
-	case t.Lost == nil: // that member has fewer writes, and no majority without this one
+	case t.Lost == nil: // the member a has fewer writes, and has no majority without this node
 		t.lose(a.ID)
 		t.stranded = a.ID
 	}
 	return nil
 }
 
-// rivals returns the IDs of the nodes that must stop if the person chooses this stopped node's data instead of theirs.
+// rivals is for a node that has stopped in favour of other data. It returns the IDs of the nodes that must stop instead
+// if the operator chooses this node's data.
 func (t *takeOverCheck) rivals() []string {
 	var ids []string
 	for i := range t.v.Nodes {
@@ -267,9 +279,9 @@ func (t *takeOverCheck) overrule() *Reason {
 	return nil
 }
 
-// addOtherSide adds each member whose log contradicts this node's to the lost nodes, so that the operator sees all
-// machines whose writes are given up. It never refuses. The operator need not list all of these with --lost, so they
-// are added only after allNamed has checked that flag.
+// addOtherSide adds each member whose log contradicts this node's log to t.Lost, so that the operator sees all machines
+// whose writes are given up. It never refuses. It runs after allNamed, so the operator need not name these additional
+// members with --lost.
 func (t *takeOverCheck) addOtherSide() *Reason {
 	for _, e := range t.w.List {
 		if a := t.logOf(e.ID); a != nil && a.History.contradicts(t.v.Log) {
@@ -311,7 +323,9 @@ func (t *takeOverCheck) lostIDs() (ids []string) {
 	return ids
 }
 
-// resigned reports whether the node says that its member of this cluster has stopped permanently.
+// resigned reports whether the node id has answered, but can no longer serve this cluster's data. That is so if its
+// member has stopped because of damage or in favour of other data, or if the node has left this cluster. It is also so
+// for t.stranded. Such a node need not be silent for a take-over.
 func (t *takeOverCheck) resigned(id string) bool {
 	a := t.of(id)
 	if a == nil {
@@ -344,8 +358,8 @@ func (t *takeOverCheck) allSilent() *Reason {
 	return nil
 }
 
-// succeeded reports whether a different node answers at the address of the node id. That means that the
-// machine has a new disk.
+// succeeded reports whether the node id has a successor: a node with a different ID answers at its address. That means
+// that the machine has a new disk, so the open port is no sign that the node id is alive.
 func (t *takeOverCheck) succeeded(id string) bool {
 	for i := range t.v.Nodes {
 		if a := t.fresh(i); a != nil && a.ID != id && a.Advertise.RPC == t.seen(id).Addr {
@@ -364,8 +378,9 @@ func (t *takeOverCheck) longestLog() *Reason {
 	return nil
 }
 
-// returnIsSafe refuses if several lost voters could serve their old data when they return together. They
-// check for a take-over before they start only if JoinOnly is set; see [AsksFirst].
+// returnIsSafe refuses if more than one node is lost and JoinOnly is not set. Several lost voters could return
+// together, form a quorum, and serve their old data. JoinOnly (start_alone in the configuration) prevents that: it
+// makes a node ask the others about a take-over before it starts its member; see [AsksFirst].
 func (t *takeOverCheck) returnIsSafe() *Reason {
 	if n := len(slices.DeleteFunc(t.lostIDs(), t.resigned)); n > 1 && !t.v.JoinOnly {
 		return &Reason{Code: "take-over-start-alone", Have: n}
@@ -388,8 +403,8 @@ func (t *takeOverCheck) leaderGone() *Reason {
 	return nil
 }
 
-// allNamed refuses unless the operator has named every lost node. A request that names no node passes:
-// it only asks what would happen.
+// allNamed refuses unless the operator has named every lost node. A request that names no node passes, because it is
+// only a dry run.
 func (t *takeOverCheck) allNamed() *Reason {
 	for _, n := range t.Lost {
 		if len(t.w.Lost) > 0 && !slices.Contains(t.named, n.ID) {

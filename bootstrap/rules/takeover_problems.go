@@ -23,10 +23,11 @@ func (r Reason) names() string {
 	return strings.Join(l, " and ")
 }
 
-// takeOverTexts has the texts for the reasons that concern a take-over. Their readers may be customers who
-// have never heard of voters and quorums, so these texts speak of machines and data.
+// takeOverTexts maps each Reason.Code about a take-over to the function that builds its message. In a take-over, an
+// operator makes one node continue alone with its data. The readers of these messages may be customers who have never
+// heard of voters and quorums, so the messages speak of machines and data.
 var takeOverTexts = map[string]func(Reason) problem.Problem{
-	// After a take-over.
+	// States of a machine after a take-over, or while it checks for one.
 	"taken-over": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine has stopped, because " + r.names() + " works with different data",
 			Why: "one machine was told to go on alone while the other one still ran, so each may have changes that the other lacks; the changes cannot be merged",
@@ -49,7 +50,7 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: "waiting for " + r.names() + " before this machine starts work", Why: "another machine may have taken over while this one was down, and would have newer data",
 			Do: "nothing: it waits for 30 seconds at most"}
 	},
-	// Refusals.
+	// Reasons why a request for a take-over is refused.
 	"take-over-needless": func(r Reason) problem.Problem {
 		return problem.Problem{What: "there is no need to go on alone", Why: "enough machines are running: " + r.names(),
 			Do: "nothing, if everything works; otherwise switch on the missing machines and check their network cables: peer status"}

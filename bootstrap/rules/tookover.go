@@ -6,8 +6,9 @@ import (
 )
 
 const (
-	// lastMoments is how many log entries a lost voter may have beyond those of the node that took over. With more, the
-	// voter does not give up its data by itself when it returns.
+	// lastMoments limits the log entries that are discarded without asking an operator. A voter that was declared lost
+	// may return with more entries than the node that took over had. With at most this many extra entries, the voter
+	// gives up its data and joins the new cluster automatically.
 	lastMoments = 100
 	// maxTookOver bounds the list of take-overs. The oldest are forgotten.
 	maxTookOver = 32
@@ -16,37 +17,39 @@ const (
 // A Position names an entry of a raft log.
 type Position struct{ Index, Term uint64 }
 
-// TookOver records that a node went on alone with the data of a cluster, because a person said that
-// its voters were lost. All nodes of the new cluster keep the list of these records. A cluster's list
-// never changes, so an old answer is as reliable as a new one.
+// TookOver records a take-over: an operator declared a cluster's voters lost, and one node continued alone with that
+// cluster's data, as a new cluster. All nodes of the new cluster store the list of these records. A cluster's list
+// never changes, so a list from another node is valid however long ago it was received.
 type TookOver struct {
 	Home  Hash   `json:"home"`            // the cluster that was taken over
 	Etcd  RaftID `json:"etcd,omitempty"`  // its etcd cluster ID. Logs with different IDs cannot be compared
-	Index uint64 `json:"index,omitempty"` // index of the last log entry that the node had
+	Index uint64 `json:"index,omitempty"` // index of the last log entry of the node that took over
 	Term  uint64 `json:"term,omitempty"`  // term of that entry
 
-	// Overruled says that the node did not have the data of the cluster Home. The node had stopped in favour of Home,
-	// and an operator then chose the node's data instead. An overruled cluster always stops, however much it has
-	// written.
+	// Overruled marks a record in which the data of the cluster Home was rejected, not taken over. The node had stopped
+	// in favour of Home, and an operator then chose the node's data instead. An overruled cluster always stops, however
+	// much it has written.
 	Overruled bool `json:"overruled,omitempty"`
 
-	// Against is set if the node had stopped after comparing its log with another member of Home. It names that member.
-	// Other nodes that stopped because of the same member learn from it that their side was chosen.
+	// Against is set if, before the take-over, the node had stopped because its log conflicted with the log of another
+	// member of Home. Against is the raft ID of that member. Other nodes may have stopped because of the same member.
+	// Against tells them that the operator has chosen their side of the conflict.
 	Against RaftID `json:"against,omitempty"`
 }
 
-// Yield records why a node stays stopped. Either it met a cluster that has written more since a take-over, or it met a
-// member of its own cluster with writes that it lacks.
+// Yield records why a node keeps its etcd member stopped in favour of another machine's data. There are two causes.
+// Either the node met another cluster after a take-over, and that cluster won (see contest). Or the node met a member
+// of its own cluster that has writes which the node lacks.
 type Yield struct {
-	Home Hash   `json:"home"`           // that cluster
-	By   string `json:"by"`             // the ID of its node with the longest log
+	Home Hash   `json:"home"`           // the cluster in whose favour the node has stopped
+	By   string `json:"by"`             // the ID of the node that caused the stop; of several, the one with the longest log
 	Name string `json:"name,omitempty"` // the name of that node, for display
 
-	// These fields are set if the node stopped for the log of a member of its own cluster.
-	Member RaftID `json:"member,omitempty"` // the member of that node
-	Ours   uint64 `json:"ours,omitempty"`   // committed entries that only this node has, at least
-	Theirs uint64 `json:"theirs,omitempty"` // likewise, entries that only that node has
-	Index  uint64 `json:"index,omitempty"`  // if Ours is 0: the committed entry that this node lacks
+	// These fields are set only for the second cause: the node By is in this node's own cluster.
+	Member RaftID `json:"member,omitempty"` // the raft ID of the member on the node By
+	Ours   uint64 `json:"ours,omitempty"`   // how many committed entries only this node has; a lower bound
+	Theirs uint64 `json:"theirs,omitempty"` // how many committed entries only the node By has; a lower bound
+	Index  uint64 `json:"index,omitempty"`  // if Ours is 0: the index of a committed entry that this node lacks
 }
 
 // covers reports whether the node that took over had all of another member's log, or all but its last lastMoments
@@ -61,15 +64,15 @@ func (t TookOver) covers(etcd uint64, end Position, runs bool) bool {
 	return end.Term < t.Term || end.Term == t.Term && end.Index <= t.Index+lastMoments
 }
 
-// A side is a cluster as one node sees it in one round.
+// A side describes one of the two clusters that contest compares, as far as this node currently knows that cluster.
 type side struct {
 	home Hash
 	took []TookOver
 	end  uint64 // index of the last entry in the longest log among its members
 }
 
-// record returns the index of the last entry for the cluster home in the side's list of take-overs, or
-// -1. A cluster appears twice if it was taken over and later overruled.
+// record searches the side's list of take-overs for the cluster home. It returns the position of the last match in
+// s.took, or -1. A cluster is listed twice if it was taken over and also overruled.
 func (s side) record(home Hash) int {
 	for at, t := range slices.Backward(s.took) {
 		if t.Home == home {
@@ -79,8 +82,8 @@ func (s side) record(home Hash) int {
 	return -1
 }
 
-// since counts the entries that the side has written after the take-over s.took[at]. Each take-over
-// begins a new log, so the logs in between count too.
+// since counts the log entries that the side has written after the take-over s.took[at]. Each take-over starts a new
+// raft log. So the result is the length of the current log, plus the length of each log that a later take-over ended.
 func (s side) since(at int) uint64 {
 	n := s.end
 	for _, t := range s.took[at+1:] {
@@ -89,16 +92,17 @@ func (s side) since(at int) uint64 {
 	return n
 }
 
-// outweighs reports whether an old cluster keeps running although another cluster took over from it.
-// The old cluster must have written far more since the take-over. Otherwise a lost machine that came
-// back and ran for a minute would stop the healthy machines.
+// outweighs reports whether an old cluster keeps running although another cluster took over from it. The parameters are
+// the numbers of log entries that the two clusters have written since the take-over. The old cluster must have written
+// far more. Otherwise a lost machine that came back and ran for a minute would stop the healthy machines.
 func outweighs(old, taker uint64) bool { return old > 2*taker+lastMoments }
 
 // contest decides which of two clusters keeps running, if one took over from the other, or both took
 // over from a third. Both clusters compute the same result from the same numbers. For any other pair
 // of clusters, related is false.
 func contest(a, b side) (aStays, related bool) {
-	// If both took over from the same cluster, the one with the lower hash counts as the old cluster.
+	// Find out which side is the old cluster. If both took over from a third cluster, the side with the lower hash
+	// counts as the old one.
 	if b.record(a.home) < 0 && (a.record(b.home) >= 0 || bytes.Compare(a.home[:], b.home[:]) > 0) {
 		bStays, related := oldStays(b, a)
 		return !bStays, related
@@ -119,12 +123,12 @@ func oldStays(old, taker side) (stays, related bool) {
 	return false, false
 }
 
-// TakenOver returns the state of a node that goes on alone with its data. The parameter end is the last entry of its
-// log, and the parameter overruled comes from the [Verdict].
+// TakenOver returns the new state of a node that takes over, and so continues alone with its data. The parameter end is
+// the last entry of the node's log, and the parameter overruled is [Verdict.Overruled].
 //
-// The node gets the new node ID id, and with it a new cluster identity. If it kept its old ID, two
-// take-overs by one node would create two clusters with the same identity. Also, a lost voter that
-// returned would mistake the node for its old member.
+// The parameter id becomes the node's new ID, and the hash that identifies the new cluster is derived from that ID. If
+// the node kept its old ID, two take-overs by one node would create two clusters with the same hash. Also, a lost voter
+// that returned would mistake the node for a member of the old cluster.
 func TakenOver(s State, id string, end Position, overruled []Hash) State {
 	took := append(slices.Clone(s.TookOver), TookOver{Home: s.Cluster(), Etcd: RaftID(s.EtcdCluster), Index: end.Index, Term: end.Term})
 	if s.Yields != nil {
