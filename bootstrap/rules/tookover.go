@@ -42,7 +42,7 @@ type TookOver struct {
 // of its own cluster that has writes which the node lacks.
 type Yield struct {
 	Home Hash   `json:"home"`           // the cluster in whose favour the node has stopped
-	By   string `json:"by"`             // the ID of the node that caused the stop; of several, the one with the longest log
+	By   string `json:"by"`             // ID of the node that caused the stop; if several did, the longest log decides
 	Name string `json:"name,omitempty"` // the name of that node, for display
 
 	// These fields are set only for the second cause: the node By is in this node's own cluster.
