@@ -13,21 +13,24 @@ import (
 )
 
 const (
-	renewMost  = 500 * time.Millisecond // the longest time between two renewals of the gate
-	linkSettle = time.Second            // how long a link must have been back before the machine is a candidate
+	renewMost  = 500 * time.Millisecond // the longest time between two renewals of the firewall rules; see holder
+	linkSettle = time.Second            // how long a changed network link must be stable before the machine may lead
 )
 
-// A holder is one call of Hold. It campaigns in the election, and assigns the virtual addresses to this machine while
-// it leads. nftables rules, the gate (gate_linux.go), block the addresses at the lease's deadline. So the holder must
-// keep passing each new deadline to the gate.
+// A holder is the state of one call of Hold. It campaigns in an election among the machines that may take the virtual
+// IP addresses. While it leads, it assigns the addresses to this machine. One such period of leading is called a term.
+//
+// A group of nftables rules, called the gate (gate_linux.go), blocks the addresses at the deadline of the leader's
+// lease, even if this process hangs. Each renewal of the lease moves the deadline, so the holder must keep passing the
+// new deadline to the gate.
 type holder struct {
 	Options
 	machine *machine       // changes the addresses and the gate in the kernel
 	lookout *lookout       // watches the cluster, and reports problems to the node
-	resets  sync.WaitGroup // the goroutine that resets this machine's connections to the addresses after a term
+	resets  sync.WaitGroup // tracks the goroutine that resets local connections to the addresses after a term
 
 	// Only the health check uses these fields. Checks never overlap, so the fields need no lock.
-	seen    link      // the device's state at the last check
+	seen    link      // the network device's state at the last check
 	changed time.Time // when seen last changed
 	failure string    // why the last check failed; empty if it passed
 }
@@ -63,7 +66,8 @@ func hold(ctx context.Context, c *recipes.Client, name string, o Options) error 
 	})
 }
 
-// health is the election's health check. It logs a failure only if the reason differs from the last one.
+// health is the election's health check: it checks the network, and then calls Options.Health. It logs a failure only
+// if the reason differs from that of the previous check.
 func (h *holder) health(ctx context.Context) error {
 	failure := ""
 	err := h.fit()
@@ -71,7 +75,7 @@ func (h *holder) health(ctx context.Context) error {
 		failure = err.Error()
 	} else if h.Health != nil {
 		if err = h.Health(ctx); err != nil {
-			failure = "check" // the caller's error may have a new text each time, which would flood the log
+			failure = "check" // a fixed text: the error of Options.Health may differ each time, and flood the log
 			err = fmt.Errorf("its check fails: %w", err)
 		}
 	}
@@ -91,8 +95,8 @@ func (h *holder) health(ctx context.Context) error {
 	return err
 }
 
-// fit returns nil if the network lets this machine have the addresses. After the link has changed, fit fails for
-// linkSettle, because the switch may not forward packets yet.
+// fit returns nil if the state of the network allows this machine to take the addresses. After the device's link has
+// changed, fit returns an error for the duration linkSettle, because the network switch may not forward packets yet.
 func (h *holder) fit() error {
 	if err := cmp.Or(h.machine.survey(), h.lookout.conflict()); err != nil {
 		return err
@@ -112,13 +116,13 @@ func (h *holder) fit() error {
 	return nil
 }
 
-// lead holds the addresses for one term. Election.Run resigns only after lead has returned, so this machine has
-// stopped answering before the next leader begins.
+// lead holds the addresses for one term, and runs Options.While meanwhile. Election.Run resigns only after lead has
+// returned. So this machine has stopped answering for the addresses before the next leader takes them.
 func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 	if err := h.lookout.checkNodes(ctx); err != nil {
-		return err // the next health check logs a conflict
+		return err // if a node uses one of the addresses as its own, the next health check logs that
 	}
-	h.resets.Wait() // a reset from the last term must not end connections of this term
+	h.resets.Wait() // the last term's cleanup may still be resetting connections, and would hit this term's too
 	t := &term{machine: h.machine}
 	if err := t.renew(l); err != nil {
 		h.Logger.Warn("this machine cannot take the virtual IP", "why", err)
@@ -153,11 +157,13 @@ func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 
 var errReturned = errors.New("the work that runs with it has ended")
 
-// leadership gives Options.While only the methods of Term, so that While cannot resign before the addresses are gone.
+// leadership wraps a recipes.Leadership for the callback Options.While, and exposes only the methods of Term. So the
+// callback cannot resign while the addresses are still assigned to this machine.
 type leadership struct{ Term }
 
-// keep renews the virtual addresses, and the firewall rules that let their packets pass. It ends when the parameter
-// returned is closed. If the lease is lost or a renewal fails before that, keep returns the error.
+// keep repeatedly renews the virtual addresses, and the firewall rules that let their packets pass. It returns nil when
+// the channel named returned is closed, which means that Options.While has returned. If the lease is lost or a renewal
+// fails before that, keep returns the error.
 func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) error {
 	longest := min(h.TTL/5, renewMost)
 	for renewed := time.Now(); ; {
@@ -178,9 +184,10 @@ func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) 
 	}
 }
 
-// untilNewDeadline returns how long to wait before reading the lease's deadline again. The lease gets a new deadline
-// when about two thirds of its TTL are left, so the caller polls quickly from then on. The sooner the firewall rules
-// have the new deadline, the longer the process may stall without losing packets.
+// untilNewDeadline returns how long to wait before reading the lease's deadline again. The parameter left is the time
+// until the deadline that the firewall rules have. The lease gets a new deadline when about two thirds of its TTL are
+// left. So the caller sleeps until then, and polls quickly afterwards. The sooner the firewall rules have the new
+// deadline, the longer the process may stall without losing packets.
 func untilNewDeadline(ttl, left time.Duration) time.Duration {
 	return max(left-ttl/3*2, ttl/50)
 }

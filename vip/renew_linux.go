@@ -10,40 +10,43 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The gate lets packets pass while two nftables sets allow it. One set has the permitted slices, which are short
-// intervals of the wall clock. The other set has one element with a timeout. A renewal extends both, up to the lease's
-// deadline.
+// The gate (gate_linux.go) is a group of nftables rules that blocks the virtual IP addresses at the deadline of a
+// lease. The holder is the process that owns the lease. The gate lets packets pass only while two nftables sets both
+// allow it. One set has the permitted slices, which are short intervals of the wall clock. The other set has one
+// element with a timeout. A renewal adds slices and restarts the timeout, but never beyond the lease's deadline.
 //
 // A renewal commits nothing to nftables, because a commit forces each program that is listing the firewall to start
-// again. The holder sends frames over the loopback device instead. Rules of the gate copy values from each frame into
-// the sets, and then drop the frame.
+// again. Instead, the holder sends special packets, called frames, over the loopback device. Rules of the gate copy
+// values from each frame into the sets, and then drop the frame.
 //
-// A timeout counts from the arrival of its frame, so a late frame must be ignored. Tickets ensure that. A ticket is
-// a serial number, which the kernel keeps in a third set for a short, fixed time: the ticket's life.
+// A timeout counts from the arrival of its frame. If the holder is paused just before it sends the frame, the timeout
+// could end after the deadline. So the kernel must ignore a late frame, and tickets ensure that. A ticket is a serial
+// number, which the kernel keeps in a third set for a short, fixed time: the ticket's life.
 //
 // The gate has a table in each of three nftables families. For each table, the holder takes these steps:
 //
-//  1. It sends an offer: the slices of the wall clock that end before the deadline, and a new ticket.
-//  2. It finds the ticket in the kernel's set. That proves that the ticket's life has begun.
-//  3. It looks at the clock, and chooses a timeout that ends one ticket's life before the deadline.
-//  4. It sends that choice as a confirmation, which the kernel takes only while the ticket lives.
-//  5. It looks for the receipt, which the kernel stores when it takes a confirmation. Without one it begins again.
+//  1. It sends a first frame, the offer, with a new ticket and the slices that end before the deadline.
+//  2. It waits until the ticket is in the kernel's set. That proves that the ticket's life has begun.
+//  3. It reads the clock, and chooses a timeout of at most the time until the deadline minus the ticket's life.
+//  4. It sends that choice in a second frame, the confirmation. The kernel accepts the confirmation only while the
+//     ticket is still in the set, and then stores a receipt.
+//  5. It looks for the receipt. If there is no receipt, it begins again at step 1.
 //
-// Slices are absolute times, so a late offer does no harm. The kernel ignores a confirmation that is later than one
-// ticket's life, and step 3 allows for a shorter delay.
-// So no pause of the process can keep the gate open after the deadline.
+// Slices are absolute times, so a late offer does no harm. A confirmation that is delayed by more than the ticket's
+// life is ignored. A shorter delay does no harm, because step 3 has subtracted the ticket's life from the timeout. So
+// no pause of the process can keep the gate open after the deadline.
 const (
 	setSlices  = "slices"  // the slices of the wall clock in which packets may pass
 	setAlive   = "alive"   // one element, whose timeout ends before the deadline
-	setTickets = "tickets" // tickets are even numbers; the receipt for a ticket is the next number
+	setTickets = "tickets" // tickets, which are even numbers, and receipts; the receipt for ticket n is n+1
 
-	// A rule cannot read a timeout from a frame. So the gate has a ladder of rules with rising timeouts, and a
-	// confirmation names one of these rules by its number, the rung.
+	// An nftables rule cannot read a timeout from a frame. So the gate has a list of rules with fixed, rising timeouts,
+	// called the ladder. Each of these rules is a rung. A confirmation chooses its timeout by the number of a rung.
 	rungs = 32
 
 	slicesPerOffer = 26 // older kernels read only the first 256 bytes of a frame
 
-	// Offsets in a frame, after the headers.
+	// Byte offsets of the fields in a frame. The fields come after the protocol headers.
 	atRung    = 28 // 0 in an offer
 	atTicket  = 32
 	atReceipt = 36
@@ -62,7 +65,8 @@ const (
 	renewPatience = 2 * time.Second
 )
 
-// carriers says which kind of frame reaches the table of a family, and at which hook.
+// carriers says, for each nftables family, which EtherType a frame needs to reach that family's table, and at which
+// netfilter hook the frame arrives.
 var carriers = map[byte]struct {
 	protocol uint16
 	hook     int32
@@ -77,16 +81,19 @@ var (
 	errNoFrames = errors.New("the frames that renew the gate do not arrive in time: a filter on the device lo drops them, or this process gets too little processor time")
 )
 
-// A span is the longest time for which one renewal opens the gate. All other times of the gate follow from it.
+// A span is the longest time for which one renewal opens the gate. The length of a slice, the life of a ticket and the
+// timeouts of the rungs are all computed from the span.
 type span time.Duration
 
 // slice returns the length of a slice, the unit of wall-clock time for which packets are permitted, in nanoseconds. It
 // is a power of two, because a rule cannot divide: it finds the present slice by clearing the low bits of the clock.
 func (s span) slice() int64 { return 1 << bits.Len64(uint64(s/slicesPerOffer)) }
 
-// slicesBetween returns the start times of the slices to permit. The first slice contains now, and the last one ends
-// at least kernelTick before the deadline. Two readings of one deadline differ slightly. Without that margin, renew
-// could mistake the difference for a clock that was set back.
+// slicesBetween returns the start times of the slices to permit, in Unix nanoseconds. The first slice contains the time
+// now. The last slice ends at least kernelTick before the deadline.
+//
+// That margin is needed because two readings of the same deadline differ slightly. Without it, a permitted slice could
+// end just after the next reading, and renew would conclude that the wall clock was set back.
 func (s span) slicesBetween(now, deadline time.Time) (all []int64) {
 	limit := deadline.Add(-kernelTick).UnixNano()
 	for at := now.UnixNano() &^ (s.slice() - 1); at+s.slice() <= limit && len(all) < slicesPerOffer; at += s.slice() {
@@ -100,12 +107,13 @@ func (s span) slicesBetween(now, deadline time.Time) (all []int64) {
 func (s span) ticketLife() time.Duration { return max(2*kernelTick, time.Duration(s)/50) }
 
 // timeout returns the timeout of a rung. The rungs are nftables rules with rising timeouts, and each renewal triggers
-// one of them. Even with the shortest TTL, the first rung's timeout is longer than kernelTick. A shorter timeout could
-// be rounded to zero, which means for ever.
+// one of them. Even with the shortest TTL that a lease may have, the first rung's timeout is longer than kernelTick.
+// That matters: the kernel could round a shorter timeout to zero, and a timeout of zero never expires.
 func (s span) timeout(rung int) time.Duration { return time.Duration(s) * time.Duration(rung) / rungs }
 
-// rungFor returns the number of the rule (rung) with the longest timeout that ends within the duration left, or 0 if
-// there is none. It allows for the kernel starting that timeout up to ticketLife late.
+// rungFor returns the number of the rung with the longest timeout that is safe, or 0 if no rung is safe. The parameter
+// left is the time until the deadline. A timeout is safe if it ends by the deadline even when the kernel starts it as
+// much as ticketLife late.
 func (s span) rungFor(left time.Duration) int {
 	usable := left - s.ticketLife() - kernelTick
 	return int(max(usable, 0) * rungs / time.Duration(s))
@@ -113,7 +121,8 @@ func (s span) rungFor(left time.Duration) int {
 
 // left returns the present time, and how long the gate may be open from then on.
 func (s span) left(deadline func() time.Time) (time.Time, time.Duration) {
-	// Read the clock first. If the machine sleeps between the two readings, the result is then too short, which is safe.
+	// Call time.Now before deadline(). If the machine is suspended between these two readings, the result is too
+	// short, which is safe. In the other order it could be too long.
 	now := time.Now()
 	return now, min(max(deadline().Sub(now), 0), time.Duration(s))
 }
@@ -165,9 +174,9 @@ func (g *gate) renewFamily(family byte, valid []int64, deadline func() time.Time
 	return g.arrived(family, g.ticket+1)
 }
 
-// arrived reports whether the kernel has stored the serial number ticket, which proves that it has processed a
-// renewal's frame. It waits for up to ticketLife, because a busy kernel may process a frame after the send has
-// returned.
+// arrived reports whether the kernel's set of tickets contains the given number, which is a ticket or a receipt. If so,
+// the kernel has processed the frame with that number. arrived waits for up to ticketLife, because a busy kernel may
+// process a frame after the send has returned.
 func (g *gate) arrived(family byte, ticket uint32) bool {
 	get := g.request(family, unix.NFT_MSG_GETSETELEM, text(unix.NFTA_SET_ELEM_LIST_SET, setTickets),
 		nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nested(unix.NFTA_LIST_ELEM, value(unix.NFTA_SET_ELEM_KEY, hostOrder(ticket)))))
@@ -179,9 +188,10 @@ func (g *gate) arrived(family byte, ticket uint32) bool {
 	}
 }
 
-// frame returns one of the two packets of a renewal. If rung is 0, that is the offer, which permits the intervals of
-// the wall clock in the parameter valid. Otherwise it is the confirmation, which starts the timeout numbered rung. Its
-// header passes the checks that the kernel makes before the family's hook.
+// frame returns one of the two packets of a renewal. If rung is 0, the packet is the offer, which permits the slices
+// whose start times are in the parameter valid. Otherwise the packet is the confirmation, which starts the timeout of
+// that rung. The packet has just enough of an ARP or IP header that the kernel does not discard it before the gate's
+// rules see it.
 func frame(family byte, rung int, ticket uint32, valid []int64) []byte {
 	b := make([]byte, frameSize)
 	switch family {
@@ -203,11 +213,14 @@ func frame(family byte, rung int, ticket uint32, valid []int64) []byte {
 // ns encodes nanoseconds in the format in which a rule gets the wall clock.
 func ns(n int64) []byte { return binary.NativeEndian.AppendUint64(nil, uint64(n)) }
 
-// isOpen is the condition under which a packet passes.
+// isOpen returns the nftables expressions for the condition under which a packet passes: the wall clock is in a
+// permitted slice, and the element with the timeout still exists.
 //
-// The program nft rounds each time to seconds when it saves a firewall, also the mask of the slices. With such a
-// mask, a moment after the deadline could match a slice. So the condition begins with "1 ns is not 0", which is
-// false once it is rounded: a gate that was loaded is closed until the next renewal mends it.
+// The condition also guards against a firewall that was saved and loaded again. When the program nft saves a firewall,
+// it rounds every time value to seconds, including the bit mask that finds the present slice. With the rounded mask, a
+// moment after the deadline could match a permitted slice. So the condition begins with the test "1 ns is not 0", which
+// the same rounding turns into "0 is not 0". A reloaded gate therefore blocks all packets, until the next renewal
+// rebuilds its rules.
 func (s span) isOpen() []byte {
 	exact := slices.Concat(meta(metaTime), bitwise(ns(0), ns(1)), compare(unix.NFT_CMP_NEQ, ns(0)))
 	inSlice := slices.Concat(meta(metaTime), bitwise(ns(-s.slice()), ns(0)), isIn(setSlices))
@@ -215,7 +228,7 @@ func (s span) isOpen() []byte {
 	return slices.Concat(exact, inSlice, alive)
 }
 
-// addRenewals adds the sets, and the chains that fill them from frames.
+// addRenewals adds the three sets, and the chains whose rules fill the sets with values from frames.
 func (t *table) addRenewals() {
 	const ladder, renew, frames = "ladder", "renew", "frames"
 	s := t.gate.span
@@ -224,8 +237,9 @@ func (t *table) addRenewals() {
 	t.addSet(setAlive, markKeys())
 	t.addSet(setTickets, markKeys())
 
-	// Each rule creates the element with the longest timeout, and then shortens its remaining time to that of the rung.
-	// So the remaining time never exceeds the original timeout. If it did, a saved firewall could not be loaded.
+	// Each rung first creates the element of setAlive with the whole span as its timeout. It then shortens the
+	// element's remaining time to the rung's own timeout. So the remaining time never exceeds the timeout with which
+	// the element was created. If it did, a saved firewall could not be loaded.
 	t.addChain(ladder)
 	for rung := 1; rung < rungs; rung++ {
 		t.addRule(ladder, nil, rungIs(rung),
@@ -236,15 +250,16 @@ func (t *table) addRenewals() {
 
 	t.addChain(renew)
 	var copies [][]byte
-	for i := range int32(slicesPerOffer) { // a slice's timeout only keeps the set small
+	for i := range int32(slicesPerOffer) { // slices expire from the set only to keep it small
 		copies = append(copies, append(load(atSlices+8*i, 8), store(unix.NFT_DYNSET_OP_UPDATE, setSlices, 2*time.Duration(s))...))
 	}
-	for half := range slices.Chunk(copies, slicesPerOffer/2) { // the kernel lists a rule only if it fits into a page
+	for half := range slices.Chunk(copies, slicesPerOffer/2) { // the kernel cannot list a rule larger than a page
 		t.addRule(renew, nil, rungIs(0), slices.Concat(half...))
 	}
 	t.addRule(renew, nil, rungIs(0), load(atTicket, 4), store(unix.NFT_DYNSET_OP_ADD, setTickets, s.ticketLife()), verdict(drop, ""))
-	// The rule copies the ticket into the packet's mark, and looks the mark up. With a direct lookup, the program nft
-	// would save the rule in a form that it cannot load.
+	// The next rule checks that a confirmation's ticket is still in the set. It copies the ticket into the packet's
+	// mark, and looks the mark up. If it looked the ticket up directly, the program nft would save the rule in a form
+	// that nft cannot load again.
 	ticketLives := slices.Concat(load(atTicket, 4), setMark(), meta(unix.NFT_META_MARK), isIn(setTickets))
 	t.addRule(renew, nil, ticketLives, verdict(unix.NFT_JUMP, ladder))
 	t.addRule(renew, nil, verdict(drop, ""))

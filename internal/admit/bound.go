@@ -1,5 +1,5 @@
-// Package admit decides how much work may be under way at once, so that overload ends in quick
-// refusals and not in a backlog. An etcd member uses it for writes, and a client for requests for locks.
+// Package admit limits how much work may be under way at once, so that overload leads to quick refusals and not to a
+// backlog. An etcd member uses the package to limit writes. A client uses it to limit its requests for locks.
 package admit
 
 import (
@@ -7,31 +7,33 @@ import (
 	"time"
 )
 
-// A Bound has at least Least permits, and at most Most.
+// The limit of a Bound is always between Least and Most permits.
 const (
 	Least = 16
 	Most  = 1024
 )
 
-// A Bound is an adaptive concurrency limit. A call holds permits while it runs, and the Bound says how many permits
-// each of its wait queues may hand out. A quick answer raises the limit if other calls are waiting. A late answer
-// halves the limit.
+// A Bound is an adaptive concurrency limit. A call holds permits while it runs. It gets them from a [WaitQueue], and
+// several wait queues may share one Bound. The limit is the number of permits that each of these queues may hand out. A
+// call that is answered quickly raises the limit, if other calls are waiting. A call that is answered late halves the
+// limit.
 //
-// A fixed limit does not work: 128 concurrent writes are half a minute of work for a starved member, but too few to
-// keep a healthy member busy.
+// A fixed limit does not work. For example, 128 concurrent writes are half a minute of work for a member that is
+// starved of resources, but too few to keep a healthy member busy.
 type Bound struct {
-	// Scale is the time by which answers are judged, such as an election timeout. An answer is quick
-	// within a quarter of it, and late after half of it.
+	// Scale is the reference for judging latencies, such as raft's election timeout. An answer is quick if it takes
+	// less than Scale/4, and late if it takes more than Scale/2. Both thresholds rise if calls are slow even under
+	// light load.
 	Scale time.Duration
 
 	held   bool          // see Hold
 	taken  int           // permits in use, summed over all wait queues
-	extra  int           // permits beyond Least
+	extra  int           // the present limit minus Least
 	base   time.Duration // the average latency of calls that ran under light load
 	halved time.Time     // when the limit was last halved; calls that began earlier no longer change the limit
 }
 
-// Permits returns the present number of permits.
+// Permits returns the present limit: how many permits each wait queue may hand out.
 func (b *Bound) Permits() int { return Least + b.extra }
 
 // Hold(true) pins the limit at Least, until Hold(false) is called. Use it when answers are quick although a backlog
@@ -44,7 +46,8 @@ func (b *Bound) Hold(held bool) {
 }
 
 // quick returns the latency below which the limit may grow. This threshold rises with b.base, because on a slow disk
-// even a lone write takes long. It is capped, so that the backlog never gets long enough to make lease renewals fail.
+// even a lone write takes long. The threshold is capped at three quarters of Scale. Without the cap, the backlog could
+// grow so long that lease renewals, which wait behind it, would fail.
 func (b *Bound) quick() time.Duration {
 	return min(max(b.Scale/4, b.base*3/2), b.Scale*3/4)
 }
@@ -69,8 +72,8 @@ func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	}
 }
 
-// wait estimates how long a new call would wait. The parameter ahead is the number of permits that the calls before it
-// need. The parameter each is the latency of one call.
+// wait estimates how long a new call would wait for its permits. The parameter ahead is the number of permits that the
+// calls before it in the queue need. The parameter each is the latency of one call.
 func (b *Bound) wait(ahead int, each time.Duration) time.Duration {
 	permits := b.Permits()
 	if each < b.quick()/2 && !b.held { // such quick answers will soon raise the limit, so do not refuse a short burst

@@ -11,41 +11,48 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// A meaning is what an error says about the one request that it ended. It says nothing about earlier tries.
+// A meaning is a set of flags that classifies the error of a request. It describes only the try that failed with this
+// error. An earlier try of the same request may still have taken effect.
 type meaning uint8
 
 const (
 	noEffect  meaning = 1 << iota // the write has not happened, and never will
-	final                         // a retry is useless until somebody changes the request, the rights or the space
+	final                         // a retry is useless until the request, the permissions or the free space change
 	transient                     // the cause goes away by itself, so the same member may soon answer
 
 	unknown meaning = 0 // the write may have happened, or may still happen
 	refused         = noEffect | final
 )
 
-// table has the errors of etcd whose gRPC code does not tell their meaning. The key is the text, since
-// etcd sends "too many requests" without its code. The comments name the places in etcd's server.
+// table has the meanings of those etcd errors that cannot be classified by their gRPC code. The map's key is the
+// error's text, since etcd sends "too many requests" without its proper code. Names in the comments below, such as
+// checkTxn, are the functions and types in etcd's server that return the error.
 var table = map[string]meaning{
-	// processInternalRaftRequestOnce returns this error before it proposes the write. So does our admission control.
+	// processInternalRaftRequestOnce returns this error before it proposes the write. Quorate's own admission control
+	// returns the same error, also before the write is proposed.
 	rpctypes.ErrorDesc(rpctypes.ErrTooManyRequests): noEffect | transient,
 	// Only requests that must run on the leader get this error, and they get it before they do anything.
 	rpctypes.ErrorDesc(rpctypes.ErrNotLeader): noEffect | transient,
 
-	// parseProposeCtxErr: the member has stopped waiting, but the proposal may be in the log.
+	// parseProposeCtxErr returns these errors when the member has stopped waiting for a proposal. The proposal may
+	// still be in the raft log.
 	rpctypes.ErrorDesc(rpctypes.ErrTimeout):                    unknown | transient,
 	rpctypes.ErrorDesc(rpctypes.ErrTimeoutDueToLeaderFail):     unknown | transient,
 	rpctypes.ErrorDesc(rpctypes.ErrTimeoutDueToConnectionLost): unknown | transient,
-	// These also end calls that are under way, such as a renewal that was forwarded to the leader.
+	// These errors can also interrupt a call that is already under way, such as a lease renewal that was forwarded to
+	// the leader. So the call may have taken effect.
 	rpctypes.ErrorDesc(rpctypes.ErrNoLeader):                unknown | transient,
 	rpctypes.ErrorDesc(rpctypes.ErrLeaderChanged):           unknown | transient,
 	rpctypes.ErrorDesc(rpctypes.ErrTimeoutWaitAppliedIndex): unknown | transient,
 
-	// checkTxn finds these before the first write. A caller that starts over reads at another revision.
+	// checkTxn returns these errors before the transaction's first write. They are not final, because a caller that
+	// starts over reads at another revision.
 	rpctypes.ErrorDesc(rpctypes.ErrCompacted): noEffect,
 	rpctypes.ErrorDesc(rpctypes.ErrFutureRev): noEffect,
-	// applierV3Corrupt executes nothing. A node lifts the alarm once the damaged member is replaced.
+	// While etcd's corruption alarm is raised, applierV3Corrupt returns this error and executes nothing. The error is
+	// not final, because a Quorate node clears the alarm once the damaged member is replaced.
 	rpctypes.ErrorDesc(rpctypes.ErrCorrupt): noEffect,
-	// The lessor checks the TTL first.
+	// The lessor checks the TTL before it creates the lease.
 	rpctypes.ErrorDesc(rpctypes.ErrLeaseTTLTooLarge): refused,
 }
 
@@ -60,9 +67,10 @@ func meaningOf(err error) meaning {
 	}
 	switch {
 	case space.Cause(err) != nil:
-		// etcd's quotaApplierV3 applies the write that reaches the quota, and still answers "no space". Our members
-		// report an unknown outcome for that write instead, so their "no space" is always a refusal. With a plain etcd
-		// server, a client cannot tell the two cases apart.
+		// etcd's quotaApplierV3 applies the write that reaches the quota, and still answers "no space". Quorate's
+		// members report an unknown outcome for that one write instead. So "no space" from a Quorate member always
+		// means that the write had no effect. From a plain etcd server it may also mean that the write was applied, and
+		// a client cannot tell the two cases apart.
 		return refused
 	case strings.HasPrefix(text, answerTooLarge):
 		return unknown | final
@@ -75,11 +83,12 @@ func meaningOf(err error) meaning {
 	return unknown
 }
 
-// answerTooLarge begins the error of a gRPC server that has served a request, and cannot send the answer.
+// answerTooLarge is the beginning of the error text of a gRPC server that has executed a request, but cannot send the
+// answer because the answer is too large.
 const answerTooLarge = "grpc: trying to send message larger than max"
 
-// answerOf returns the code and the text of the server's answer that err wraps. etcd's client turns the
-// answers that it knows into a type of its own.
+// answerOf returns the gRPC code and the text of the server's error that err wraps. That error has one of two types:
+// etcd's client converts the errors that it knows to rpctypes.EtcdError, and all others stay gRPC status errors.
 func answerOf(err error) (codes.Code, string) {
 	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		return e.Code(), e.Error()
@@ -99,7 +108,8 @@ type statusError interface {
 // error, only a write that is safe to repeat may be sent again.
 func NoEffect(err error) bool { return meaningOf(err)&noEffect != 0 }
 
-// Final reports whether a retry is useless. For a write, ask [Refused].
+// Final reports whether a retry after err is useless. It does not say whether a write has taken effect, so use
+// [Refused] for writes.
 func Final(err error) bool { return meaningOf(err)&final != 0 }
 
 // Refused reports whether a write has had no effect, and a retry is useless.

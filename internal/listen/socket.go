@@ -1,5 +1,5 @@
-// Package listen has what all listeners of a node share: Unix sockets whose file may be removed or left behind, limits
-// on connections, and retries after temporary failures.
+// Package listen has the helpers that all listeners of a node share. It handles Unix sockets whose file was removed, or
+// was left behind by a dead process. It also limits connections, and retries after temporary failures.
 package listen
 
 import (
@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Errors of [Stale].
+// Errors that [Stale] returns if the path is taken by something that must not be removed.
 var (
 	ErrNotSocket = errors.New("a file of another kind is there")
 	ErrInUse     = errors.New("a process listens there")
@@ -57,15 +57,17 @@ func Clear(path string) error {
 	return err
 }
 
-// A Socket is a Unix listener that can outlive its socket file. Found detects that the file was removed, and Exchange
-// swaps in a new listener without interrupting Accept.
+// A Socket is a Unix listener that can recover from the removal of its socket file. Its owner calls Found to detect the
+// removal. The owner then listens on the path again and passes the new listener to Exchange, which does not interrupt
+// Accept.
 type Socket struct {
 	mu   sync.Mutex
 	now  net.Listener
 	file fs.FileInfo
 }
 
-// NewSocket wraps l, which was just opened.
+// NewSocket wraps l, and records which file is at l's path. Call it right after l was opened, while that file is still
+// l's own.
 func NewSocket(l net.Listener) *Socket {
 	s := &Socket{now: l}
 	s.file, _ = os.Lstat(l.Addr().String())

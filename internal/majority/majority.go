@@ -1,6 +1,7 @@
-// Package majority records when a process last confirmed that it reaches a majority of the voters. A member, a
-// connection to the members of other nodes, and a client of the recipes each keep a [Record]. Code that needs to know
-// whether the node has a quorum reads a [Fact], which is derived from such a Record.
+// Package majority records when a process last confirmed that it reaches a majority (a quorum) of the raft voters.
+// Three components each keep their own [Record]: an etcd member, a connection to the members of other nodes, and a
+// client of package recipes. Code that needs to know whether the node has a quorum reads a [Fact], which is derived
+// from such a Record.
 //
 // An old confirmation does not mean that the quorum is lost, since an idle process seldom checks. The quorum counts as
 // lost only when a request has had no answer for [Timeout].
@@ -14,7 +15,8 @@ import (
 	"time"
 )
 
-// Timeout is how long a process may wait for an answer before its quorum is lost. It is longer than an election.
+// Timeout is how long a request may stay unanswered before the quorum counts as lost. It is longer than a raft
+// election, so an ordinary change of the leader does not count as a loss.
 const Timeout = 3 * time.Second
 
 // The causes of a lost quorum.
@@ -28,28 +30,30 @@ var (
 type Fact struct {
 	Proven time.Time // when the quorum was last confirmed; zero if it never was
 	Lost   error     // ErrSilent, ErrNoMember or ErrNoWay; nil while the quorum is confirmed
-	Wrote  time.Time // when a write last succeeded; set only if the process sends writes and reads by different routes
+	Wrote  time.Time // when a write last succeeded; set only if writes use another connection than reads
 }
 
-// AnsweredWithin reports whether the quorum is confirmed, and a majority has answered within the last d.
+// AnsweredWithin reports whether the quorum is not lost, and a majority has answered within the last d.
 func (f Fact) AnsweredWithin(d time.Duration) bool {
 	return f.Lost == nil && (time.Since(f.Proven) < d || time.Since(f.Wrote) < d)
 }
 
-// A Source knows the Fact of a process. Its methods never block.
+// A Source provides the current Fact of a process. Its methods never block.
 type Source interface {
-	// Majority returns the fact, and a channel that is closed when Lost may have changed.
+	// Majority returns the current Fact, and a channel that is closed when Fact.Lost may have changed.
 	Majority() (Fact, <-chan struct{})
 	// Refresh starts a quorum check in the background, if the last confirmation is older than Timeout.
 	Refresh()
-	// OnOtherData registers f to be called before the process switches to a cluster with different data. Calling stop
+	// OnOtherData registers f to be called before the process switches to a cluster with different data, such as a
+	// cluster that was created anew or rolled back. Leases and revisions of the old data are invalid then. Calling stop
 	// removes f.
 	OnOtherData(f func()) (stop func())
 }
 
 type sourceKey struct{}
 
-// WithSource adds s to the context of a node's etcd client, for all users of that client.
+// WithSource returns a copy of ctx that carries s. A node uses the result as the context of its etcd client, so that
+// any code that has the client can find s with [SourceOf].
 func WithSource(ctx context.Context, s Source) context.Context {
 	return context.WithValue(ctx, sourceKey{}, s)
 }
@@ -60,9 +64,9 @@ func SourceOf(ctx context.Context) Source {
 	return s
 }
 
-// A Record tracks requests that need a majority, and their answers. After calling Asked, the caller must retry until it
-// gets an answer, and then call Proved. Otherwise the quorum would count as lost for ever. The zero value is ready to
-// use.
+// A Record tracks requests that need a majority, and their answers. Call Asked when such a request is sent, and Proved
+// when it is answered. After Asked, the caller must retry until it gets an answer. If it gave up, nothing might call
+// Proved, and the quorum would count as lost for ever. The zero value is ready to use.
 type Record struct {
 	sure atomic.Bool // the quorum was confirmed, and no request waits
 
@@ -76,7 +80,7 @@ type Record struct {
 type State struct {
 	Proven   time.Time // when a majority last answered
 	Asked    time.Time // when the oldest unanswered request was made; zero if there is none
-	Lost     bool      // that request has waited for Timeout
+	Lost     bool      // the oldest unanswered request has waited for Timeout or longer
 	Regained time.Time // when Lost last became false
 }
 
@@ -96,8 +100,8 @@ func (s State) Fact() Fact {
 	return Fact{Proven: s.Proven}
 }
 
-// OnChange makes r call f after its first confirmation, and whenever the quorum is lost or regained. No lock of r is
-// held then.
+// OnChange makes r call f when the quorum is confirmed for the first time, and whenever the quorum is lost or regained.
+// r holds no lock while it calls f.
 func (r *Record) OnChange(f func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -111,10 +115,11 @@ func (r *Record) Look() State {
 	return r.state
 }
 
-// Sure reports whether the quorum was confirmed and no request waits. It takes no lock.
+// Sure reports whether the quorum was confirmed, and no request is waiting for an answer. It takes no lock.
 func (r *Record) Sure() bool { return r.sure.Load() }
 
-// Asked notes a request that waits for its answer.
+// Asked records that a request is waiting for the answer of a majority. Unless Proved is called within Timeout, the
+// quorum then counts as lost.
 func (r *Record) Asked() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -156,8 +161,9 @@ func (r *Record) Proved() {
 	})
 }
 
-// Overheard records indirect evidence that there was a majority at the given time, such as a leader that has not
-// stepped down. Such evidence cannot replace the answer to a request, so it is ignored unless Sure is true.
+// Overheard records indirect evidence that there was a majority at the given time. An example is a raft leader that has
+// not stepped down, since a leader without a majority soon does. The evidence only moves State.Proven forward. It
+// cannot replace the answer to a request, so it is ignored unless Sure is true.
 func (r *Record) Overheard(at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -166,9 +172,10 @@ func (r *Record) Overheard(at time.Time) {
 	}
 }
 
-// Wrote records that a write has succeeded. While the quorum is confirmed, Wrote moves the time of the confirmation to
-// now. So a call that times out while other writes succeed does not report a lost quorum. Wrote does not stop the timer
-// that Asked has started, and does not bring a lost quorum back; only Proved does.
+// Wrote records that a write has succeeded. If the quorum is not lost, Wrote sets State.Proven to the present time. A
+// call that times out while other writes succeed then sees a recent confirmation, and does not report a lost quorum.
+// Unlike Proved, Wrote does not stop the timer that Asked has started, and does not make a lost quorum count as
+// regained.
 func (r *Record) Wrote() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// ErrCluster is wrapped by the error about a cluster name that cannot be used.
+// ErrCluster is wrapped by the error that [CheckCluster] returns for an invalid cluster name.
 var ErrCluster = errors.New("unusable cluster name")
 
 // Never change these strings. They are inputs of the key derivation, and all nodes of a cluster must derive the same
@@ -26,7 +26,8 @@ const (
 	labelToken  = "app-token"
 )
 
-// Keys has the keys that are derived from a secret and a cluster name. It does not print its keys.
+// Keys has the cryptographic keys that are derived from the cluster's shared secret and the cluster's name. Printing or
+// logging a Keys value never shows the keys.
 type Keys struct {
 	cluster string
 	gossip  hidden
@@ -37,9 +38,9 @@ type Keys struct {
 	also    *Keys  // the keys of a second secret that is trusted too, or nil
 }
 
-// CheckCluster refuses a cluster name that is not 1 to 63 of a-z, 0-9 and "-",
-// with no "-" at either end: it becomes a part of a DNS name. The error wraps
-// [ErrCluster].
+// CheckCluster returns an error that wraps [ErrCluster] if name is not a valid cluster name. A valid name has 1 to 63
+// characters from a-z, 0-9 and "-", and neither begins nor ends with "-". These rules apply because the name becomes
+// part of a DNS name.
 func CheckCluster(name string) error {
 	why := ""
 	switch {
@@ -104,11 +105,11 @@ func Derive(s Secret, cluster string) (*Keys, error) {
 // Cluster is the name the keys were derived for.
 func (k *Keys) Cluster() string { return k.cluster }
 
-// ServerName is the one DNS name in a voter's server certificate,
-// "peer.<cluster>": what a client must ask for, whatever address it dials.
+// ServerName returns "peer.<cluster>", the only DNS name in the server certificate of a raft voter. A TLS client must
+// use it as the server name, whatever address it dials.
 func (k *Keys) ServerName() string { return "peer." + k.cluster }
 
-// GossipKey is the AES-256 key of the gossip.
+// GossipKey returns the AES-256 key that encrypts the gossip protocol between the nodes.
 func (k *Keys) GossipKey() [32]byte { return k.gossip.reveal() }
 
 // String is "pki.Keys(<cluster>, <fingerprint of the CA>)".
@@ -122,7 +123,7 @@ func (k *Keys) String() string {
 // GoString returns the same text as String, so that %#v prints no key.
 func (k *Keys) GoString() string { return k.String() }
 
-// Format writes String, whatever the verb.
+// Format writes the same text as String for every formatting verb, so that no verb prints a key.
 func (k *Keys) Format(f fmt.State, _ rune) { io.WriteString(f, k.String()) }
 
 // LogValue returns the same text as String, so that no key is logged.

@@ -1,8 +1,10 @@
-// Package space holds the one rule for a full disk, database or quota: writes that add data are refused first, and a
-// bounded reserve stays for the writes that free space.
+// Package space defines what happens when a disk, the etcd database or an application's quota is nearly full. The rule
+// is the same for all three. Writes that add data are refused first. A limited amount of space, the reserve, is kept
+// for the writes that help to free space.
 //
-// A delete needs no reserve, and always passes. But some deletes need other writes first: a queue's worker must take a
-// lease and record that it has an item before it can delete the item. The caller marks such writes with [Reserve].
+// A delete needs no reserve, and is never refused for lack of space. But some deletes need other writes first. For
+// example, the worker of a work queue must take a lease and record that it has an item, before it can delete the item.
+// The caller marks such writes with [Reserve].
 package space
 
 import (
@@ -15,19 +17,20 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// The three refusals. Each wraps etcd's own error, which programs already look for.
+// The errors for a write that is refused for lack of space. Each wraps etcd's own "no space" error, so programs that
+// check for etcd's error recognize these too.
 var (
 	ErrDiskFull     = fmt.Errorf("the disk of the member that serves this node is nearly full: %w", rpctypes.ErrNoSpace)
 	ErrDatabaseFull = fmt.Errorf("the database is full: %w", rpctypes.ErrNoSpace)
 	ErrQuotaFull    = fmt.Errorf("the application's quota is used up: %w", rpctypes.ErrNoSpace)
 )
 
-// DiskRefusal begins the text of a refusal for a full disk. A socket carries only the text of an
-// error, so [Cause] looks for these words. Members of all versions use them.
+// DiskRefusal is the beginning of the error text when a write is refused for a full disk. An error that arrives over
+// gRPC has lost its Go type, so [Cause] recognizes it by this text. Members of all versions use the same text.
 const DiskRefusal = "writes are refused because the disk is nearly full"
 
-// VoterDisk follows DiskRefusal in the text when a learner refuses a write because the only voter's disk is nearly
-// full.
+// VoterDisk follows DiskRefusal in the error text when a learner refuses a write because the cluster has only one
+// voter, and that voter's disk is nearly full.
 const VoterDisk = "it is the disk of the only voter, which stores every write too"
 
 // VotersDisks follows DiskRefusal in the text when too few voters have disk space to form a majority; see
@@ -49,7 +52,8 @@ func Cause(err error) error {
 	return nil
 }
 
-// reserveKey is gRPC metadata, so the mark crosses sockets and networks. Older members ignore it.
+// reserveKey is the gRPC metadata key that [Reserve] sets. As metadata, it also reaches a member in another process.
+// Members of older versions ignore it.
 const reserveKey = "quorate-reserve"
 
 // Reserve returns a context whose writes may use the reserve. Use it for writes that free space, or that a process
@@ -58,8 +62,8 @@ func Reserve(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, reserveKey, "1")
 }
 
-// MayUseReserve reports whether a write has the mark of [Reserve]. ctx is the caller's own context,
-// or that of a gRPC server.
+// MayUseReserve reports whether the write's context was marked by [Reserve]. It works on both sides of a call: ctx may
+// be the caller's own context, or the context of a gRPC server's handler.
 func MayUseReserve(ctx context.Context) bool {
 	md, _ := metadata.FromOutgoingContext(ctx)
 	return len(md[reserveKey]) > 0 || len(metadata.ValueFromIncomingContext(ctx, reserveKey)) > 0

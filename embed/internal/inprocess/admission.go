@@ -21,11 +21,12 @@ import (
 // caller has given up. Linearizable reads wait for that backlog, and a lock's holder needs such a read to renew its
 // lease. So a long backlog would make all programs lose their locks.
 //
-// A write therefore needs permits before it is proposed, and holds them until it is applied. Each priority class of
-// writes has its own permits. A write that waits for permits adds nothing to the backlog, and a rejected write is
-// certain to have no effect. Reads and lease renewals need no permits.
+// A write therefore needs permits before it is proposed, and holds them until it is applied. A small write needs one
+// permit, and a large write needs several. Writes are divided into priority classes, such as ordinary data, new leases
+// and releases of locks, and each class has its own permits. A write that waits for permits adds nothing to the
+// backlog, and a rejected write is certain to have no effect. Reads and lease renewals need no permits.
 
-// A Log is what admission control needs to know about the member.
+// A Log is what admission control needs to know about the member and its raft log.
 type Log struct {
 	Election time.Duration // raft's election timeout
 	Timeout  time.Duration // how long etcd lets a write take
@@ -37,14 +38,14 @@ type Log struct {
 
 // admission bounds the writes that this member has proposed and not yet applied.
 type admission struct {
-	log         atomic.Pointer[Log] // nil until the member runs; all writes pass until then
+	log         atomic.Pointer[Log] // nil until Open; until then writes need no permits
 	leaderships *leaderships
 	due         chan struct{} // wakes Follow: a class has orphans, or a write has begun to wait
-	waiters     atomic.Int64  // writes that wait, in all classes
+	waiters     atomic.Int64  // the number of writes that wait for permits, in all classes
 	brake       atomic.Int64  // a time.Duration; see Brake
 	shut        atomic.Bool   // see Shut
 	opened      time.Time     // when Open was called; safe to read once log is not nil
-	calmAt      atomic.Int64  // when the last refusal stops counting as overload, as a time.Duration since opened
+	calmAt      atomic.Int64  // when the last refusal stops counting as overload; a time.Duration since d.opened
 
 	mu      sync.Mutex
 	bound   admit.Bound
@@ -58,11 +59,12 @@ type class struct {
 	refused atomic.Uint64
 }
 
-// An orphan is a write that may be in the log, and whose caller has given up.
+// An orphan is a write whose caller has given up, but which may still be in the raft log. It keeps its permits until
+// Follow frees them.
 type orphan struct {
 	class *class
 	pass  admit.Pass
-	led   context.Context // ends with the leadership under which the write was proposed
+	led   context.Context // ends shortly after the raft leader that got the write has been replaced
 }
 
 // Open starts admission control for writes.
@@ -75,8 +77,8 @@ func (d *admission) Open(l Log) {
 }
 
 // Brake slows writes down, so that lagging members can catch up. Every class drops to its minimum of permits, and every
-// admitted write sleeps for the given time before it is proposed. Writes that are never rejected, such as the release
-// of a lock, do not sleep. Brake(0) ends the braking.
+// admitted write sleeps for the given time before it is proposed. The classes that admission control never rejects,
+// such as releases of locks, do not sleep. Brake(0) ends the braking.
 func (d *admission) Brake(each time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -88,8 +90,8 @@ func (d *admission) Brake(each time.Duration) {
 // writes that take a lease or a lock, or that drain a queue, still pass.
 func (d *admission) Shut(shut bool) { d.shut.Store(shut) }
 
-// through waits for permits of class l, and then calls next to make the write. A write that gets no permits is refused
-// with etcd's "too many requests".
+// through waits until the write gets the given number of permits from the class l, and then calls next to make the
+// write. A write that gets no permits is refused with etcd's error "too many requests".
 func through[T any](ctx context.Context, d *admission, l classID, permits int, next func(context.Context) (T, error)) (v T, err error) {
 	log := d.log.Load()
 	if permits == 0 || log == nil {
@@ -106,8 +108,9 @@ func through[T any](ctx context.Context, d *admission, l classID, permits int, n
 	defer func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		// An unanswered write may still be in the log, so it keeps its permits as an orphan. That is not needed once
-		// led.ctx has ended, because the member has then applied all entries of that leader.
+		// An unanswered write may still be in the log, so it keeps its permits as an orphan. The exception is a write
+		// whose raft leader has been replaced. led.ctx ends only after this member has applied all entries of that
+		// leader, so the write is no longer in the backlog then.
 		if unanswered(ctx, err) && led.ctx.Err() == nil {
 			d.orphans = append(d.orphans, orphan{&d.classes[l], p, led.ctx})
 			wait.Poke(d.due)
@@ -174,9 +177,9 @@ func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int
 	return p, err
 }
 
-// await waits until the ticket has its permits. A write that waits too long is refused as "too many requests", if its
-// class allows that. But while there is no leader, overload is not the cause, so the write times out as it would in
-// etcd.
+// await waits until the write that t stands for has its permits. A write that waits too long is refused as "too many
+// requests", unless its class is never rejected. But while there is no raft leader, overload is not the cause of the
+// wait. The write then fails with a timeout, as it would in plain etcd.
 func await(ctx context.Context, log *Log, id classID, t *admit.Ticket) error {
 	first := admit.MaxWait(ctx, log.Timeout)
 	timer := time.NewTimer(first)
@@ -199,11 +202,12 @@ func await(ctx context.Context, log *Log, id classID, t *admit.Ticket) error {
 	}
 }
 
-// mayRefuse reports whether a long wait queue is a reason to refuse a write of that class.
+// mayRefuse reports whether a write of that class may be refused because of overload. It is false for the classes that
+// are never rejected, and while there is no raft leader.
 func mayRefuse(log *Log, id classID) bool { return !id.neverRejected() && log.Led() }
 
-// RejectEarly rejects a write that enter would reject at once. In a flood most writes end here, before anything is
-// allocated for them. It takes no lock.
+// RejectEarly returns "too many requests" if so many writes wait for permits that the method enter would reject req at
+// once. Under heavy overload most writes end here, before anything is allocated for them. RejectEarly takes no lock.
 func (d *admission) RejectEarly(ctx context.Context, req any) error {
 	if d.waiters.Load() == 0 {
 		return nil
@@ -233,8 +237,9 @@ func (d *admission) rejectEarly(ctx context.Context, id classID) error {
 	return nil
 }
 
-// refuse counts a refusal, marks the member as overloaded, and returns the error for the caller. Right after an
-// election the member is not marked, because the writes have only piled up while there was no leader.
+// refuse counts a refusal, marks the member as overloaded (see Load.Overloaded), and returns the error for the caller.
+// Right after a raft election it does not mark the member. Writes have then piled up because there was no leader, not
+// because of overload.
 func (d *admission) refuse(l *class) error {
 	l.refused.Add(1)
 	if at := d.leaderships.elected.Load(); at == nil || time.Since(*at) > 2*d.log.Load().Election {
@@ -243,9 +248,11 @@ func (d *admission) refuse(l *class) error {
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// Follow frees the permits of writes whose callers have given up, until the context life ends. Such a write may still
-// be in the log. A member's proposals keep their order, so the write is applied or lost once a later proposal is
-// applied.
+// Follow frees the permits of orphans, the writes whose callers have given up. It runs until the context life ends. An
+// orphan may still be in the log, so Follow first proposes an entry without effect, and waits until that entry is
+// applied. A member's proposals keep their order, so by then each earlier orphan is either applied or lost.
+//
+// While writes wait for permits, Follow also calls reclaimLost regularly.
 func (d *admission) Follow(life context.Context) {
 	for {
 		var look <-chan time.Time
@@ -274,8 +281,10 @@ func (d *admission) Follow(life context.Context) {
 }
 
 // reclaimLost frees the permits of writes that were lost on their way to the leader, as happens while a member's
-// connections come up. They would hold up their class until their callers give up. The writes of a class are lost if
-// none has ended for half an election timeout, although a later proposal was applied.
+// connections come up. Otherwise the lost writes would block their class until their callers give up.
+//
+// The proposed writes of a class count as lost if two things are true. First, none of them has finished for half an
+// election timeout. Second, a later proposal has been applied, so they are not merely slow.
 func (d *admission) reclaimLost() {
 	log := d.log.Load()
 	began := time.Now()
@@ -298,8 +307,9 @@ func (d *admission) reclaimLost() {
 	}
 }
 
-// catchUp waits until the member has applied all that it has proposed so far. It returns false if
-// the leadership ends first. The first tries are short, because a proposal can get lost.
+// catchUp waits until the member has applied all that it has proposed so far. It does so by proposing an entry without
+// effect. That proposal can get lost, so the first tries have short timeouts. catchUp returns false if the context led
+// ends first, as it does after a change of the raft leader.
 func (d *admission) catchUp(led context.Context) bool {
 	log := d.log.Load()
 	for most := log.Election; ; most = min(2*most, log.Timeout) {
@@ -314,7 +324,7 @@ func (d *admission) catchUp(led context.Context) bool {
 
 // Load says how busy admission control is.
 type Load struct {
-	Places int           // permits of each class
+	Places int           // the present limit of permits, which applies to each class separately
 	Brake  time.Duration // how long each write is delayed, so that lagging members can catch up
 	Lanes  []LaneLoad
 	// Overloaded is true if a write was refused in the last 10 s. It is also true if writes wait for permits, and no
@@ -346,8 +356,9 @@ func (d *admission) Load() Load {
 	for i := range classCount {
 		l := &d.classes[i]
 		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: l.Taken(), Waiting: l.Waiting(), Refused: l.refused.Load()}
-		// A stalled class means overload only if writes queue up in it, and no other class makes progress either.
-		// Otherwise its writes were just lost on their way to the leader, as happens when a member starts.
+		// A class is stalled if none of its proposed writes finishes. That means overload only if further writes wait
+		// in the class, and no other class makes progress either. Otherwise the class's writes were just lost on their
+		// way to the leader, as happens when a member starts.
 		stalledFor := min(l.Still(), time.Since(d.applied))
 		if l.Waiting() > 0 && stalledFor > 3*log.Election {
 			out.Overloaded = true

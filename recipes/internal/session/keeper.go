@@ -17,26 +17,27 @@ import (
 )
 
 const (
-	QuorumCheckTimeout = time.Second     // least timeout of each request of a quorum check, unless the TTL is short
-	TryTimeout         = 5 * time.Second // for one try of any other request
-	wakeEvery          = time.Second     // how often the keeper checks whether the machine has slept
-	unusedFor          = 5 * time.Minute // how long a lease without claims is kept
+	QuorumCheckTimeout = time.Second     // minimum timeout of each request of a lease renewal, or TTL/2 if less
+	TryTimeout         = 5 * time.Second // timeout for one try of any other request
+	wakeEvery          = time.Second     // how often the keeper reads the clock, since timers stop in a suspend
+	unusedFor          = 5 * time.Minute // how long a lease is kept while no lock or other recipe uses it
 )
 
-// Terms are the settings of a lease. TTL and Delay are whole seconds, unless the lease is marked. A mark is a key on
-// the lease that tells the raft leader to end the lease sooner than etcd would.
+// Terms are the settings of a lease. etcd counts a lease's TTL in whole seconds, so TTL and Delay are whole seconds,
+// unless the lease is marked. A marked lease has an extra key attached, the mark, whose value is an exact TTL. The raft
+// leader revokes the lease after that TTL, which is sooner than etcd would.
 type Terms struct {
 	TTL    time.Duration
-	Delay  time.Duration // LockOptions.Delay
-	Marked bool          // the lease gets a mark of package leasemark
+	Delay  time.Duration // how much longer than TTL the server keeps the lease; see recipes.LockOptions.Delay
+	Marked bool          // the lease gets a mark; package leasemark has the format
 }
 
-// seconds is the TTL to ask etcd for.
+// seconds returns the TTL to ask etcd for: TTL plus Delay, rounded up to whole seconds.
 func (t Terms) seconds() int64 { return int64((t.TTL + t.Delay + time.Second - 1) / time.Second) }
 
-// usable returns how long the owner may rely on a lease that etcd has granted for that many seconds. etcd may grant
-// more than was asked for. But if t.Marked is set, a key on the lease tells the raft leader to revoke the lease after
-// its exact TTL, so the owner gets at most t.TTL.
+// usable returns how long the owner may rely on a lease that etcd has granted for that many seconds. The result
+// excludes t.Delay. It may exceed t.TTL, because etcd may grant more than was asked for. But the raft leader revokes a
+// marked lease after its exact TTL, whatever etcd has granted. So for a marked lease the result is at most t.TTL.
 func (t Terms) usable(seconds int64) time.Duration {
 	granted := time.Duration(seconds)*time.Second - t.Delay
 	if t.Marked {
@@ -48,25 +49,25 @@ func (t Terms) usable(seconds int64) time.Duration {
 // A Keeper keeps one lease with the given Terms alive; a Session is that lease as its owner sees it. The keeper renews
 // the lease by quorum checks (a linearizable read, then a keep-alive), and takes a new lease after a loss.
 //
-// All claims with the same Terms, such as the keys of locks, share the lease. After five minutes without claims the
-// keeper revokes the lease, and takes a new one on demand. Otherwise a process would keep a lease for every TTL that it
-// has ever used.
+// A claim is a key that a lock or another recipe attaches to the lease. All claims with the same Terms share the lease.
+// After five minutes without claims the keeper revokes the lease, and takes a new one on demand. Otherwise a process
+// would keep a lease for every TTL that it has ever used.
 type Keeper struct {
 	e *Engine
 	Terms
 
 	probe  chan struct{} // asks for a quorum check now
-	wanted chan struct{} // somebody waits for a session
-	slow   time.Duration // twice the duration of the last quorum check, or twice its timeout if it failed; owned by run
+	wanted chan struct{} // signals that a caller waits for a session
+	slow   time.Duration // twice the last quorum check's duration (its timeout, if it failed); only run uses it
 
 	answers   answerTimes
 	admission admit.Limiter
 	refused   atomic.Pointer[Instant] // when the server last refused a lease or a claim as too busy; or nil
 
 	mu        sync.Mutex
-	cur       *Session  // nil while there is none
+	cur       *Session  // the current session; nil while there is none
 	trouble   error     // why the server refuses a lease or its quorum check
-	published int       // how often cur and trouble were published
+	published int       // the number of calls of publish, which sets cur and trouble
 	moved     wait.News // signals a change of cur, trouble or the session's state
 }
 
@@ -89,17 +90,19 @@ func (k *Keeper) publish(s *Session, trouble error) {
 	k.notify()
 }
 
-// Look returns the current session, or nil, and a channel that closes when that may have
-// changed.
+// Look returns the current session, or nil if there is none. It also returns a channel that closes when the session or
+// its state may have changed.
 func (k *Keeper) Look() (*Session, <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.cur, k.moved.Next()
 }
 
-// Session waits for a live session. It returns an error if ctx ends, or if the server refuses a lease for lack of space
-// or permission. The keeper's next result may belong to a request from before this call. So Session reports a refusal
-// only from the second result on.
+// Session waits for a live session, which is one whose lease was renewed recently. It returns an error if ctx ends, or
+// if the server refuses a lease for lack of space or permission.
+//
+// Session does not report an outdated refusal. The first result that the keeper publishes during this call may answer a
+// request that was sent before the call. So Session reports a refusal only from the second result on.
 func (k *Keeper) Session(ctx context.Context) (*Session, error) { return k.session(ctx, false) }
 
 // SessionUnlessBusy is like Session, but also returns if the server is too busy for a lease.
@@ -136,7 +139,7 @@ func (k *Keeper) session(ctx context.Context, unlessBusy bool) (live *Session, e
 // Hurry asks for a renewal of the lease now. Call it when there is a sign that the lease may be gone.
 func (k *Keeper) Hurry() { wait.Poke(k.probe) }
 
-// NoteBusy reports whether the server refused a request as too busy, and remembers that.
+// NoteBusy reports whether err says that the server is too busy. If so, it records the time for WasBusy.
 func (k *Keeper) NoteBusy(err error) bool {
 	if !Busy(err) {
 		return false
@@ -180,7 +183,7 @@ func (k *Keeper) run(ctx context.Context) {
 		}
 		try, busy = 0, 0
 		select {
-		case <-k.wanted: // the callers that asked get this session
+		case <-k.wanted: // drop a pending signal: the new session satisfies the callers that sent it
 		default:
 		}
 		k.publish(s, nil)
@@ -191,7 +194,7 @@ func (k *Keeper) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			s.End(ErrClosed)
 			if errors.Is(s.why, ErrClosed) {
-				return // Close decides what happens to the lease
+				return // Engine.Close decides whether to revoke the lease
 			}
 		}
 		k.publish(nil, nil)
@@ -218,9 +221,9 @@ func (k *Keeper) run(ctx context.Context) {
 // cluster is back.
 func waits(try int) time.Duration { return min(QuorumCheckTimeout<<min(try-1, 3), TryTimeout) }
 
-// grant takes a new lease. A majority commits the grant after it is sent, so the session's deadline can safely count
-// from the time of sending. If an earlier try that timed out also creates a lease, that lease has no keys and expires
-// by itself.
+// grant takes a new lease. The session's deadline counts from the time at which the request was sent. That is safe,
+// because the server starts the TTL only later, when a majority has committed the grant. An earlier try that timed out
+// may have created a lease too. That lease has no keys, and expires by itself.
 func (k *Keeper) grant(ctx context.Context, timeout time.Duration) (*Session, error) {
 	tctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -285,9 +288,9 @@ func (k *Keeper) keep(ctx context.Context, s *Session) {
 }
 
 // checkTimeout returns the timeout of each request of a lease renewal (a read, then a keep-alive). The parameter left
-// is the time until the session's deadline. The timeout is normally short, so that a lost request is retried soon. It
-// grows when answers are slow, because otherwise no check would ever succeed. It grows to at most a third of left, to
-// leave time for another try.
+// is the time until the session's deadline. The timeout is normally short, so that a lost request is retried soon. The
+// timeout grows when answers are slow, because otherwise no renewal would ever succeed. But it grows to at most a third
+// of the remaining time, so that another try fits in before the deadline.
 func (k *Keeper) checkTimeout(left time.Duration) time.Duration {
 	return max(min(QuorumCheckTimeout, k.TTL/2), min(k.slow, left/3, TryTimeout))
 }

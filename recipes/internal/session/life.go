@@ -5,25 +5,28 @@ import (
 	"time"
 )
 
-// A state is what the owner of a lease may assume about it.
+// A state is what the owner of a lease may assume about the lease. It decides whether locks and other recipes that use
+// the lease may be acquired or kept.
 type state uint8
 
 const (
-	live    state = iota // confirmed recently: claims may be granted
-	suspect              // not confirmed recently: holders keep what they have, nothing is granted
+	live    state = iota // renewed recently: locks may be acquired
+	suspect              // a renewal has failed or is overdue: held locks stay held, but none may be acquired
 	lost                 // the server may have ended the lease; this is final
 )
 
-// minMargin is how long, at least, the owner gives up a lease before the server may end it. For a TTL below 2 s, the
-// margin is an eighth of the TTL instead.
+// minMargin is the minimum safety margin: the owner stops relying on a lease at least this long before the server may
+// end the lease. For a TTL below 2 s, the margin is an eighth of the TTL instead.
 const minMargin = 250 * time.Millisecond
 
-// A quorumCheck renews a lease: it is a linearizable read followed by a keep-alive. The keep-alive alone is not enough,
-// because a raft leader that was paused and replaced still accepts renewals.
+// A quorumCheck is one renewal of a lease: a linearizable read followed by a keep-alive. The keep-alive alone is not
+// enough. A raft leader that was paused, and replaced meanwhile, still accepts keep-alives, although the new leader
+// never sees them and lets the lease expire.
 //
-// The read goes through a majority, so it shows which raft term was current after the check began. If the keep-alive is
-// answered in that term or a later one, the leader that answered had not been replaced when the check began. Any later
-// leader gives all leases their whole TTL again. So the lease lasts at least until sent + ttl.
+// The read goes through a majority, so it shows a raft term that was current at some time after the check began.
+// Suppose that the keep-alive is answered in that term or a later one. Then the leader that answered had not been
+// replaced when the check began. So any newer leader takes over after the time sent, and a new leader restarts the TTL
+// of every lease. Under either leader, the lease therefore lasts at least until sent + ttl.
 type quorumCheck struct {
 	sent               Instant // before the read was sent
 	ttl                time.Duration
@@ -33,24 +36,24 @@ type quorumCheck struct {
 // life is the state of one lease, as its owner sees it. It is a pure value: it has no clock and
 // does no I/O.
 type life struct {
-	ttl      time.Duration // as granted by the server, without delay
-	delay    time.Duration // how much longer the server keeps the lease
-	brisk    bool          // renew more often: the lease has a short, marked TTL (see Terms), and a lock is held under it
+	ttl      time.Duration // the TTL that the server has granted, minus the field delay
+	delay    time.Duration // how much longer than ttl the server keeps the lease
+	brisk    bool          // renew more often; see period
 	sent     Instant       // when the newest valid quorum check was sent
 	failures int           // failed quorum checks since then
-	failedAt Instant       // when the last of them failed
-	over     bool          // lost for ever
+	failedAt Instant       // when the last quorum check failed
+	over     bool          // the lease is lost, and no later renewal can change that
 }
 
-// margin is the time between the deadline and the earliest end of the lease. It covers late
-// timers, and clocks whose rates differ by less than a tenth.
+// margin returns how long before the end of the TTL the owner stops relying on the lease. The margin covers late
+// timers, and clocks of owner and server whose rates differ by less than a tenth.
 func (l life) margin() time.Duration { return max(l.ttl/10, min(minMargin, l.ttl/8)) }
 
 // until returns the deadline: the time at which the owner must treat everything held under the lease as lost.
 func (l life) until() Instant { return l.sent + Instant(l.ttl-l.margin()) }
 
-// expires is when the server may end the lease at the earliest, counted from the sending of the last successful
-// renewal.
+// expires returns the earliest time at which the server may end the lease. It counts from the sending of the last
+// successful renewal.
 func (l life) expires() Instant { return l.sent + Instant(l.ttl+l.delay) }
 
 func (l life) state(now Instant) state {
@@ -63,7 +66,8 @@ func (l life) state(now Instant) state {
 	return live
 }
 
-// confirmed records a quorum check that was answered at now. It returns an error if the check does not count.
+// confirmed records a quorum check that was answered at the time now. It returns an error if the check does not extend
+// the lease: either the deadline had passed, or an outdated raft leader answered the keep-alive.
 func (l *life) confirmed(now Instant, p quorumCheck) error {
 	if l.state(now) == lost {
 		l.over = true
@@ -93,10 +97,12 @@ func (l *life) failed(now Instant) {
 // ended notes that the lease is gone on the server.
 func (l *life) ended() { l.over = true }
 
-// period is the time between two renewals of the lease when all goes well. l.brisk says that a lock is held under a
-// lease whose TTL is little longer than a raft election. Such a lease is renewed more often, so that enough of the TTL
-// is left when an election begins. A mere waiter's lease is not, because renewals are costly and a waiter can lose only
-// its place in the queue.
+// period returns the time between two renewals of the lease when all goes well.
+//
+// l.brisk is set while a lock is held under a lease with an exact TTL (Terms.Marked). Such a TTL may be little longer
+// than a raft election, during which no renewal succeeds. So the lease is renewed more often, to have enough of the TTL
+// left when an election begins. A lease that only waiters use keeps the normal period, because renewals are costly and
+// a waiter can lose only its place in the wait queue.
 func (l life) period() time.Duration {
 	if l.brisk {
 		return l.ttl / 5
@@ -104,8 +110,8 @@ func (l life) period() time.Duration {
 	return l.ttl / 3
 }
 
-// next is when to send the next quorum check: a period after the last one. After a failure it is sent at once, then at
-// growing intervals.
+// next returns when to send the next quorum check. Normally that is one period after the last check was sent. After the
+// first failure the check is repeated at once, and after further failures at growing intervals.
 func (l life) next() Instant {
 	if l.failures == 0 {
 		return l.sent + Instant(l.period())
