@@ -13,10 +13,12 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// All returns every kind of recipe, in the order of the status page.
+// All returns every kind of recipe (elections, locks, queues and so on), in the order in which the status page shows
+// them.
 //
-// A kind's Claims match the leased keys that give their owner a right, such as holding a lock. A restore waits until
-// the leases of those keys have ended.
+// The field Claims of a kind is a regular expression. It matches the keys that give their owner a right, such as
+// holding a lock, for as long as the key's lease lives. A restore of a snapshot waits until the leases of those keys
+// have ended.
 func All() []Kind {
 	return []Kind{Elections.Any(), Locks.Any(), Semaphores.Any(), Queues.Any(), Topics.Any(), Services.Any(), Settings.Any(), Schedules.Any(), Files.Any()}
 }
@@ -67,7 +69,7 @@ var Queues = Of[recipes.QueueInfo]{
 	},
 }
 
-// Topics need no Claims: a subscriber holds an ordinary lock, which Locks covers.
+// Topics leaves Claims empty: a subscriber holds an ordinary lock, and the Claims of Locks match that lock's key.
 var Topics = Of[recipes.TopicInfo]{
 	About: About{Name: "topic", Plural: "topics", Command: "topic", Keys: "topic", Beside: "lock/topic%2F"},
 	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.TopicInfo, error) { return c.Topics(ctx) },
@@ -79,7 +81,8 @@ var Topics = Of[recipes.TopicInfo]{
 	},
 }
 
-// Services need no Claims: an instance has a leased key, but that key gives it no exclusive right.
+// Services leaves Claims empty: an instance of a service has a leased key, but that key gives the instance no exclusive
+// right.
 var Services = Of[recipes.ServiceInfo]{
 	About: About{Name: "service", Plural: "services", Command: "registry", Keys: "svc", Mounted: true},
 	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.ServiceInfo, error) { return c.Services(ctx) },
@@ -109,12 +112,12 @@ var Settings = Of[setting.Info]{
 	},
 }
 
-// Schedules need no Claims: each run is an item of a queue, which Queues covers.
+// Schedules leaves Claims empty: each run of a schedule is an item of a queue, so the Claims of Queues apply to it.
 var Schedules = Of[schedule.Info]{
 	About: About{Name: "schedule", Plural: "schedules", Command: "schedule", Keys: "sched", Mounted: true},
 	List:  func(ctx context.Context, c *recipes.Client) ([]schedule.Info, error) { return schedule.List(ctx, c) },
 	Get: func(ctx context.Context, c *recipes.Client, name string) (schedule.Info, error) {
-		const longest = 255 - len("schedule/") // its queue is called schedule/<name>
+		const longest = 255 - len("schedule/") // the schedule's queue, schedule/<name>, must fit in 255 bytes
 		if len(name) > longest {
 			return schedule.Info{}, &problem.Error{Problem: problem.Problem{Code: "name", What: fmt.Sprintf("a schedule's name of %d bytes is refused", len(name)),
 				Why: "it is part of a queue's name", Do: fmt.Sprintf("give a name of 1 to %d bytes", longest)}, Err: recipes.ErrName}

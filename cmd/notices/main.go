@@ -1,12 +1,12 @@
-// Notices prints the licences and notices of all modules that a Go program links. A vendor passes them on with the
-// program; see docs/licences.md. Run it in the program's module:
+// Notices prints the licence and notice files of all modules that a Go program links. Whoever distributes the program
+// ships this output with it; see docs/licences.md. Run the command in the program's module:
 //
 //	go run github.com/quorate/quorate/cmd/notices ./cmd/acme >NOTICES
 //
-// Its arguments are those of go list: build flags such as -tags, and then packages. It leaves out the program's own
-// module, and warns of each other module that has no licence file.
+// The arguments are the same as for go list: build flags such as -tags, and then packages. The output leaves out the
+// program's own module. The command prints a warning for each other module that has no licence file.
 //
-// Exit codes: 0 the notices are written; 1 they are not; 2 wrong usage.
+// Exit codes: 0 if the notices were written; 1 after an error; 2 for wrong usage.
 package main
 
 import (

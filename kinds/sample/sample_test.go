@@ -30,9 +30,9 @@ func TestMain(m *testing.M) {
 	testenv.Main(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")) // memberlist does not wait for a running probe when it shuts down
 }
 
-// Each archive holds data directories that an earlier version wrote. Every later version must be able to read all of
-// that data. If this test fails, fix the code and never regenerate the archive. `ctrun upgrade --save` adds the archive
-// of a new version.
+// Each archive in testdata holds data directories that an earlier version of this library wrote. Every later version
+// must be able to read all of that data. If this test fails, fix the code and never regenerate the archive. To add the
+// archive of a new version, run `ctrun upgrade --save` (see cluster-test/README.md).
 func TestDataOfFormerVersions(t *testing.T) {
 	archives, err := filepath.Glob("testdata/*.tar.bz2")
 	if err != nil || len(archives) == 0 {
@@ -130,7 +130,8 @@ func open(t *testing.T, dirs []string, cfg node.Config) {
 	}
 }
 
-// same checks that got, encoded as JSON, contains everything in want. got may have more fields.
+// same checks that the JSON encoding of the parameter got contains everything in the JSON document want. Extra fields
+// in got are allowed.
 func same(t *testing.T, want []byte, got any) {
 	t.Helper()
 	text, err := json.Marshal(got)

@@ -13,20 +13,20 @@ import (
 	"testing/synctest"
 )
 
-// SeedVariable is the environment variable that selects the seeds that [Virtual]
-// runs, in place of the usual ones: "17", or a list such as "3,17,100-200".
+// SeedVariable is the name of an environment variable. If the variable is set, [Virtual] runs the seeds that it lists,
+// instead of the seeds that the test asks for. Its value is one seed, such as "17", or a list such as "3,17,100-200".
 const SeedVariable = "QUORATE_SEED"
 
-// enough is how many seeds may fail before Virtual starts no more. A bug in the
-// code under test often makes all seeds fail.
+// enough is the number of failed seeds after which Virtual starts no further seeds. A bug in the code under test often
+// makes all seeds fail.
 const enough = 3
 
-// Virtual runs fn once for each seed from 1 to seeds, as the subtests seed=1, seed=2 and so on. Each run gets a fresh
-// etcd server in virtual time.
+// Virtual runs fn once for each random seed from 1 up to the argument seeds, as the subtests seed=1, seed=2 and so on.
+// Each run gets a fresh etcd server that runs in virtual time, on the fake clock of testing/synctest.
 //
 // fn runs inside a testing/synctest bubble, and must follow the rules of that package. In particular, every goroutine
-// that fn starts must end. When fn returns, the context of each of v's processes is cancelled; see [Process.Context].
-// fn may leave locks held.
+// that fn starts must end. When fn returns, the context of each simulated process of v is cancelled; see
+// [Process.Context]. fn need not release the locks that it has taken.
 //
 // Seeds run on all cores at the same time, so fn must synchronize any state
 // that it shares between seeds. Virtual returns when all seeds have ended. A
@@ -34,9 +34,8 @@ const enough = 3
 //
 //	QUORATE_SEED=17 go test -run '^TestFailover$' .
 //
-// That command runs only this seed. QUORATE_SEED also takes lists and ranges, and
-// they may exceed the argument seeds, as in QUORATE_SEED=1000-9999. After three
-// failed seeds no more are started.
+// That command runs only this seed. QUORATE_SEED also takes lists and ranges, as in QUORATE_SEED=1000-9999. These
+// numbers may be higher than the argument seeds. After three seeds have failed, Virtual starts no further seeds.
 func Virtual(t *testing.T, seeds int, fn func(t *testing.T, v *VirtualNode)) {
 	t.Helper()
 	list, err := chosenSeeds(os.Getenv(SeedVariable), seeds)
@@ -45,7 +44,8 @@ func Virtual(t *testing.T, seeds int, fn func(t *testing.T, v *VirtualNode)) {
 	}
 	var next, failed atomic.Int64
 	var workers sync.WaitGroup
-	for range min(2*runtime.GOMAXPROCS(0), len(list)) { // twice the cores, since some workers wait for files
+	// Start two workers for each core, since some workers are waiting for file I/O.
+	for range min(2*runtime.GOMAXPROCS(0), len(list)) {
 		workers.Go(func() {
 			for failed.Load() < enough {
 				i := int(next.Add(1)) - 1
@@ -86,7 +86,7 @@ func runSeed(t *testing.T, seed int64, fn func(t *testing.T, v *VirtualNode)) {
 	synctest.Test(t, func(t *testing.T) {
 		defer func() {
 			if p := recover(); p != nil {
-				fmt.Fprintln(os.Stderr, replay) // the process ends before the test's log is written
+				fmt.Fprintln(os.Stderr, replay) // t.Log would be lost, since the panic ends the process
 				panic(p)
 			}
 		}()
@@ -102,7 +102,7 @@ func replayLine(test string, seed int64) string {
 	parts := strings.Split(test, "/")
 	parts = parts[:len(parts)-1] // drop seed=N: the environment variable selects the seed
 	for i, p := range parts {
-		parts[i] = "^" + regexp.QuoteMeta(p) + "$" // a subtest may have any name
+		parts[i] = "^" + regexp.QuoteMeta(p) + "$" // a subtest's name may contain regexp metacharacters
 	}
 	pattern := strings.ReplaceAll(strings.Join(parts, "/"), "'", `'\''`)
 	return fmt.Sprintf("%s=%d go test -count=1 -run '%s' .", SeedVariable, seed, pattern)
@@ -136,4 +136,4 @@ func chosenSeeds(text string, n int) ([]int64, error) {
 	return list, nil
 }
 
-const maxSeeds = 10_000_000 // in one range
+const maxSeeds = 10_000_000 // the most seeds that one range in QUORATE_SEED may have

@@ -1,8 +1,9 @@
-// Package api serves the recipes over HTTP, with the same JSON as `peer … ls` and `show -o json`.
-// It also reports the leader in the forms that load balancers expect.
+// Package api serves the recipes (locks, elections, queues and so on) over HTTP. The JSON is the same as that of the
+// commands `peer … ls` and `peer … show` with `-o json`. The package also reports the leader of an election in the
+// forms that load balancers expect.
 //
-// Every answer comes from a linearizable read, except in a stream or with ?stale=true.
-// The routes that change something are separate from those that read. Package node mounts both sets.
+// Every answer comes from a linearizable read, except in a stream or with ?stale=true. The routes that change something
+// are registered separately from the read-only routes. Package node mounts both sets.
 package api
 
 import (
@@ -20,19 +21,21 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// answerTimeout bounds a request. It is the default --timeout of peer's commands.
+// answerTimeout is the timeout of a request. It equals the default of the flag --timeout of the peer command.
 const answerTimeout = 10 * time.Second
 
 // An API serves the HTTP requests of one node.
 type API struct {
 	// Client returns the node's client, or nil while the node is still starting.
 	Client func() *recipes.Client
-	// ID and Name identify this node. The route /me uses them to decide whether the leader belongs to this node.
+	// ID and Name identify this node. The route /v1/elections/{name}/me uses them to decide whether the leader of that
+	// election runs on this node.
 	ID   func() string // may be nil
 	Name string
 	// Others returns the names of all other nodes that are known, by their IDs. It may be nil.
 	Others func() map[string]string
-	// Members returns the members as the node knows them. If fresh is set, it asks the other nodes first.
+	// Members returns the cluster's members as this node knows them. If fresh is true, Members first asks the other
+	// nodes for their state.
 	Members func(ctx context.Context, fresh bool) any
 	// Ended is closed when the node has ended.
 	Ended <-chan struct{}
@@ -87,14 +90,15 @@ func (a API) shows(plural string) bool {
 	return slices.ContainsFunc(a.shown(), func(k kinds.Kind) bool { return k.Plural == plural })
 }
 
-// ask calls the function do with the node's client, and with a context that ends after the duration limit.
+// ask calls the function do with the node's client, and with a context whose timeout is the parameter limit. While the
+// node is starting, ask returns errStarting instead.
 func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do func(context.Context, *recipes.Client) error) error {
 	c := a.Client()
 	if c == nil {
 		return errStarting
 	}
-	// Clear the server's read deadline, which would cancel the request as if the caller had disconnected. The error is
-	// ignored: a server that does not support deadlines has none to clear.
+	// Clear the server's read deadline. If it expired, net/http would cancel the request as if the caller had
+	// disconnected. The error is ignored: a server that does not support deadlines has none to clear.
 	http.NewResponseController(w).SetReadDeadline(time.Time{})
 	ctx, cancel := context.WithTimeout(r.Context(), limit)
 	defer cancel()
@@ -103,12 +107,16 @@ func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do
 
 // Exact is middleware for all routes. It corrects or refuses requests that would otherwise be misread.
 //
-// It refuses a path with an empty segment, which usually comes from an unset variable in a
-// script. A mux would redirect such a path, and load balancers count a redirect as success.
-// parameters.go and connection.go have its other rules.
+// Exact refuses a path with an empty segment, which usually comes from an unset variable in a script. http.ServeMux
+// would redirect such a path, and load balancers count a redirect as success. The segments "." and ".." are refused
+// too.
+//
+// Exact also applies the rules in parameters.go and connection.go. It refuses a known parameter that the route would
+// ignore. It keeps a request running if the caller has stopped sending but still waits for the answer. And it turns a
+// 503 for a browser's EventSource into a 200, so that the browser reconnects.
 func Exact(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !strings.HasPrefix(r.URL.Path, "/") { // http.StripPrefix removed "/cluster/" instead of "/cluster"
+		if !strings.HasPrefix(r.URL.Path, "/") { // the program's http.StripPrefix removed "/cluster/", not "/cluster"
 			r = r.Clone(r.Context())
 			r.URL.Path = "/" + r.URL.Path
 			if r.URL.RawPath != "" {

@@ -1,6 +1,6 @@
-// Package apps serves the applications of a node: their sockets, ports, files and certificates. An application is
-// another program that uses the cluster as its etcd. Package appwall confines each application to its own keys, and
-// package appport implements its TCP port.
+// Package apps lets other programs, called applications, use the cluster as their etcd. The package manages each
+// application's sockets, ports, files and certificates on this node. Package appwall confines each application to its
+// own keys, and package appport implements the TCP port of an application.
 package apps
 
 import (

@@ -1,5 +1,6 @@
-// Package backup takes and restores the snapshots of a node. On a single node, a restore replaces the data on disk. In
-// a cluster, a restore is one etcd transaction.
+// Package backup takes and restores the snapshots of a node. In a cluster, a restore writes the snapshot's keys in one
+// etcd transaction. On a single node, a restore normally replaces the data on disk. A single node uses the transaction
+// too if locks are held and the transaction is enough, so that those locks survive.
 package backup
 
 import (

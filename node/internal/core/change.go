@@ -15,14 +15,16 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Change is the only way to change the data, the secrets or the address of a running node. It stops
-// parts of the node, changes its files, and starts those parts again as Start does. The program's recipe
-// objects stay usable, and the sockets of the node and its applications stay open. Calls wait
-// meanwhile. Watches on the local member end, as they do whenever that member stops.
+// Change is the only way to change the data, the secrets or the address of a running node. It stops the parts of the
+// node that r.Scope selects, calls r.Apply to change the node's files, and starts those parts again as Start does. The
+// program's recipe objects (mutexes, elections and so on) stay usable, and the sockets of the node and its applications
+// stay open. Calls through them wait during the change. Watches on the local member end, as they do whenever that
+// member stops.
 //
-// Like Start, Change does not wait for quorum. ctx bounds only the steps before anything stops. Change
-// waits for the state loop and for the handlers of the cluster RPC, so those must call ChangeLater
-// instead.
+// Like Start, Change does not wait for quorum. ctx limits only the steps before anything stops.
+//
+// Change waits for the state loop (the goroutine that watches the node's status) and for the handlers of the cluster
+// RPC to end. If they called Change they would deadlock, so they must call ChangeLater instead.
 func (n *Core) Change(ctx context.Context, r env.Change) error {
 	end, err := n.lockAll(ctx)
 	if err != nil {
@@ -52,10 +54,11 @@ func (n *Core) Change(ctx context.Context, r env.Change) error {
 	return n.restart(ctx, r)
 }
 
-// State returns what the state file held when the node stopped. Only Change.Apply may call it.
+// State returns the content of the state file at the moment when Change stopped the node. Only the function Apply of an
+// env.Change may call State.
 func (n *Core) State() bootstrap.State { return n.state }
 
-// restart carries out a Change of the whole node.
+// restart carries out a Change that stops the whole node and starts it again, within the same process.
 func (n *Core) restart(ctx context.Context, r env.Change) error {
 	n.Log.Info("the node restarts in its process", "why", r.Why)
 	n.Events.Add(events.Event{Type: "renewing", Text: "the node restarts in its process: " + r.Why})
@@ -82,13 +85,13 @@ func (n *Core) restart(ctx context.Context, r env.Change) error {
 	if err != nil {
 		return errors.Join(failed, n.failRestart(err))
 	}
-	n.owner.Restarting(false) // this must happen before the state loop reads the flag
+	n.owner.Restarting(false) // clear the flag before the new state loop can read it; the defer is too late
 	n.startLoops()
 	return failed
 }
 
-// restartMember stops the member of a single node, and starts it on the data that the state file names
-// after r.Apply.
+// restartMember carries out a restore on a single node. It stops the member and calls r.Apply, which may record new
+// data in the state file. It then starts the member on the data that the state file names.
 func (n *Core) restartMember(r env.Change) error {
 	ctx := context.WithoutCancel(n.Life)
 	if _, err := n.Runner.stop(ctx); err != nil {
@@ -97,8 +100,8 @@ func (n *Core) restartMember(r env.Change) error {
 	failed := r.Apply(n.Life)
 	disk, err := n.Dir.LoadState()
 	if err == nil {
-		if disk.EtcdCluster != n.state.EtcdCluster { // the new data is committed, even if Apply has failed since
-			// Set only these fields: the state loop still runs, and reads the others.
+		if disk.EtcdCluster != n.state.EtcdCluster { // the state file names the new data, so ignore an error of Apply
+			// Set only these fields: the state loop still runs, and reads the other fields of n.state.
 			n.state.EtcdCluster = disk.EtcdCluster
 			n.state.EtcdMember = disk.EtcdMember
 			n.state.Starts = disk.Starts
@@ -112,7 +115,7 @@ func (n *Core) restartMember(r env.Change) error {
 	if err == nil {
 		err = n.startSingle(ctx)
 	}
-	if err != nil { // the next start finishes the restore
+	if err != nil { // end the node; its next start finishes the restore
 		n.owner.End(fmt.Errorf("restore: %w", err))
 		return err
 	}
@@ -120,8 +123,8 @@ func (n *Core) restartMember(r env.Change) error {
 }
 
 // ChangeLater calls Change, and then the function done, on a goroutine that Close waits for. done may be nil. Only the
-// state loop and the handlers of the cluster RPC may call ChangeLater, since Close ends those callers before it waits
-// for that goroutine.
+// state loop and the handlers of the cluster RPC may call ChangeLater. Close ends those callers first, so no new
+// goroutine can start once Close waits.
 func (n *Core) ChangeLater(r env.Change, done func(error)) {
 	n.tasks.Go(func() {
 		err := n.Change(n.Life, r)
@@ -134,8 +137,8 @@ func (n *Core) ChangeLater(r env.Change, done func(error)) {
 	})
 }
 
-// UseData locks the snapshots and the old data that the node keeps in its data directory. It waits for any other user
-// and for a running Change, and keeps both out until the caller calls end.
+// UseData locks the snapshots and the old data that the node keeps in its data directory. It waits while another caller
+// of UseData or a Change holds that lock. The caller releases the lock by calling the returned function end.
 func (n *Core) UseData(ctx context.Context) (end func(), err error) {
 	return n.data.Lock(ctx, "another snapshot")
 }
@@ -162,9 +165,9 @@ func (n *Core) lockAll(ctx context.Context) (end func(), err error) {
 	return end, nil
 }
 
-// revokeWait is how long a restart waits for callbacks to return, so that their leases are revoked.
-// It need not wait longer: a remaining lease expires with its TTL, or belongs to data that is moved
-// aside.
+// revokeWait is how long a restart waits for the callbacks that run under locks and leaderships to return, so that
+// their leases can be revoked. A longer wait is not needed: a lease that is not revoked either expires with its TTL, or
+// is part of the data that the node stops using.
 const revokeWait = 200 * time.Millisecond
 
 // endHolds releases this node's locks, leaderships and other claims, and tells their holders of the loss.
@@ -175,7 +178,7 @@ func (n *Core) endHolds(ctx context.Context) {
 }
 
 // suspend stops the state loop, the driver (the membership loop of package bootstrap), the member, gossip and the
-// cluster RPC. After an error the member may still write to its directory.
+// cluster RPC. If suspend returns an error, the member may still be writing to its directory.
 func (n *Core) suspend() error {
 	n.cancel()
 	n.loop.Wait()
@@ -190,8 +193,8 @@ func (n *Core) suspend() error {
 			n.state = c.Member.State()
 		}
 	}
-	// A member that has died cannot start again on the same data in this process. The restart can go on only if the
-	// member was removed or damaged, because the node then gets new data.
+	// A member that has died cannot start again on the same data in this process. After such a death the restart can go
+	// on only if the member was removed from the cluster or its data is damaged. In both cases the node gets new data.
 	died, err := n.Runner.stop(context.Background())
 	getsNewData := died && (errors.Is(err, embed.ErrRemoved) || errors.Is(err, embed.ErrDamaged))
 	if err != nil && !getsNewData {
@@ -206,8 +209,8 @@ func (n *Core) suspend() error {
 	return nil
 }
 
-// startAgain repeats the steps of Start that suspend has undone. It also does so while the node is
-// closing, since Close needs the member to release what is held.
+// startAgain repeats the steps of Start that suspend has undone. It does so even if Close has begun, since Close needs
+// a running member to release the node's locks.
 func (n *Core) startAgain() error {
 	id := n.ID()
 	n.monitor.led.Note(false)
@@ -215,7 +218,7 @@ func (n *Core) startAgain() error {
 	if err := n.loadFiles(); err != nil {
 		return err
 	}
-	if n.ID() != id { // what was known of the old data no longer applies
+	if n.ID() != id { // a new node ID means new data, so forget what was known about the old data
 		n.SawVoters.Store(false)
 		n.Clients.leases.ForgetInherited()
 	}
@@ -233,15 +236,17 @@ func (n *Core) startAgain() error {
 func (n *Core) failRestart(err error) error {
 	n.owner.End(err)
 	n.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the node cannot restart in its process: %v", err)})
-	n.closeClients(wait.Ended()) // otherwise their callers would wait for ever
+	n.closeClients(wait.Ended()) // otherwise calls of the recipes would wait for ever
 	return err
 }
 
-// rekey puts the secrets of paired.json in force while the member runs. The caller holds n.changing. After an
-// error the node must restart in its process, since some parts may still use the former secrets.
+// rekey makes the node use the secrets in paired.json (the file with the cluster and secret of a paired node), without
+// stopping the member. The caller holds n.changing. After an error the caller must restart the node, since some parts
+// may still use the old secrets.
 //
-// If a secret is no longer trusted, every connection with another node ends: each may have been opened
-// with that secret. Leases and the raft leader stay, since the connections are back within milliseconds.
+// If an old secret is no longer trusted, rekey closes every connection with another node, because any of them may have
+// been authenticated with that secret. No lease expires and the raft leader does not change, since the connections are
+// back within milliseconds.
 func (n *Core) rekey() error {
 	c := n.Cluster()
 	was := n.Identity.Secrets()
@@ -264,8 +269,9 @@ func (n *Core) rekey() error {
 	if err := errors.Join(c.RPC.Retrust(server, cut), c.Gossip.Rekey(key[:], n.Identity.GossipSecrets())); err != nil {
 		return err
 	}
-	// If no member runs, one may be starting with the old certificates. The driver saves Started before it starts a
-	// member. So if Started is false, no start is under way, and the next member will read the new certificates.
+	// If no member runs, a member may be starting with the old certificates. The driver sets Started in the state file
+	// before it starts a member. So if Started is false, no start is under way, and the next member will read the new
+	// certificates.
 	if m := n.Member(); m != nil {
 		return m.Retrust(cut)
 	} else if c.Member.State().Started {

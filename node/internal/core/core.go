@@ -1,10 +1,11 @@
-// Package core is one node in a cluster, without its features. It has the data directory, the certificates, the etcd
-// member, gossip, the RPC between nodes, and the recipes' clients. It also runs the state loop, the goroutine that
-// watches the node's status and turns changes into events.
+// Package core is the base of one node, without the features that build on it, such as backup and pairing. It owns the
+// data directory, the certificates, the etcd member, gossip, the RPC between nodes, and the clients for the recipes
+// (locks, elections, queues and so on). It also runs the state loop, the goroutine that watches the node's status and
+// turns changes into events.
 //
-// The core knows no feature by name. Package node hands it their handlers, loops and problems as [Parts].
-// A feature that changes a running node does so by [Core.Change]. What the features share with the core is in
-// package env.
+// The core does not import the features. Package node passes in their handlers, loops and problem reports as [Parts]. A
+// feature that changes a running node does so by [Core.Change]. Package env has the state that the features share with
+// the core.
 package core
 
 import (
@@ -38,52 +39,61 @@ import (
 // A Core is one node without its features. The exported fields do not change once Start has set them.
 type Core struct {
 	*env.Env
-	Journal   *events.Journal
-	Runner    *Runner          // starts and stops the member
-	Router    *clientslot.Slot // sends this process's etcd calls to the local member, or to remote ones
-	Clients   *Clients
-	Files     Files
-	SawVoters atomic.Bool // this node uses the members of other nodes, and has seen all voters running; see Settled
+	Journal *events.Journal
+	Runner  *Runner          // starts and stops the member
+	Router  *clientslot.Slot // sends this process's etcd calls to the local member, or to remote ones
+	Clients *Clients
+	Files   Files
+
+	// SawVoters is set once this node uses the members of other nodes, and has seen all voters running. The method
+	// Settled then does not wait for this node to get a member of its own.
+	SawVoters atomic.Bool
 
 	owner   env.Owner
-	cfg     env.Config // as the program gave it; pairing overrides some fields: see Config
+	cfg     env.Config // as passed to New; the method Config adds the values that pairing overrides
 	parts   Parts
 	own     ownFiles
 	control *api.Server
 
 	changing wait.Mutex     // Start, Change and Close hold it
-	data     wait.Mutex     // guards the snapshots and the data that was moved aside; see UseData
+	data     wait.Mutex     // guards the snapshots and the old data that the node keeps; see UseData
 	tasks    sync.WaitGroup // the goroutines of ChangeLater
 
 	// Start and Change write these while no member runs.
-	state bootstrap.State // the state at the last start
+	state bootstrap.State // the content of the state file (the node's identity) at the last start
 	raft  raftURLs
 
-	cancel    context.CancelFunc // ends the state loop
-	loop      sync.WaitGroup     // the state loop and what it started
-	monitor   monitor
-	address   address.Own
-	usage     usage.Survey
-	overload  diagnosis.Overload
-	settled   atomic.Pointer[embed.Member] // the member that is known to have reached its final role; see isSettled
+	cancel   context.CancelFunc // ends the state loop
+	loop     sync.WaitGroup     // the state loop and what it started
+	monitor  monitor
+	address  address.Own
+	usage    usage.Survey
+	overload diagnosis.Overload
+
+	// settled is the member that is known to have caught up and reached its final role, voter or learner. See
+	// isSettled.
+	settled   atomic.Pointer[embed.Member]
 	closeOnce sync.Once
 }
 
 // Parts are all that the core knows of the features. Every field is required.
 type Parts struct {
-	// Routes returns the routes of the control socket. It is called at the first request.
+	// Routes returns the HTTP routes of the control socket, the Unix socket that the peer command talks to. Routes is
+	// called at the first request.
 	Routes func() http.Handler
-	// Show converts the list of members to the value that HTTP sends as JSON.
+	// Show converts the list of members to the value that an HTTP response encodes as JSON.
 	Show func([]diagnosis.Member) any
 
-	// Etcd and Pair each handle a connection from another node. Etcd gets the connections that carry calls for this
-	// node's member, and Pair gets those for pairing.
+	// Etcd and Pair each handle a connection from another node. Etcd gets the connections that carry etcd calls for
+	// this node's member. Pair gets the connections for pairing, in which two machines come to share a cluster and its
+	// secret.
 	Etcd, Pair func(net.Conn)
 	// Secret answers another node's request during a change of the cluster secret.
 	Secret func(context.Context, bootstrap.SecretRequest) bootstrap.SecretAnswer
-	// Records answers another node that asks for the journal, or for a part of a report.
+	// Records answers another node that asks for this node's event journal, or for this node's part of a support
+	// report.
 	Records func(context.Context, []byte) []byte
-	// Packet gets the packets at the gossip port, and reports whether it has handled one.
+	// Packet is offered each packet that arrives at the gossip port, and reports whether it has handled that packet.
 	Packet func(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool
 	// Connect returns the route to the members of other nodes. It is called whenever a node of a cluster starts or
 	// restarts, before the membership loop of package bootstrap starts.
@@ -91,16 +101,18 @@ type Parts struct {
 	// Remove is called if a client of etcd wants to remove the member with that raft ID.
 	Remove func(context.Context, uint64) error
 
-	// Loaded is an early step of Start: the data is in place, and no member runs yet.
+	// Loaded is called early in Start: the data is in place, and no member runs yet.
 	Loaded func() error
-	// Open is a late step of Start: the member runs, and the node has its recipes. If it fails, it must
+	// Open is called late in Start: the member runs, and the clients for the recipes exist. If Open fails, it must
 	// leave nothing open.
 	Open func() error
-	// Loops run from the end of Start until their ctx ends. A restart ends them, and runs them again.
+	// Loops each run on a goroutine, from the end of Start until their context ends. When [Core.Change] restarts the
+	// node, it ends the loops and then runs them again.
 	Loops []func(context.Context)
-	// Closing is the first step of Close, while the node still works. It must set its own timeout.
+	// Closing is called early in Core.Close, while the node still works. Closing must set its own timeout.
 	Closing func()
-	// Close undoes Open, once the callers have released what they hold. It may be called twice.
+	// Close undoes Open. It is called once the programs that use this node over HTTP have released their locks and
+	// other claims. It may be called twice.
 	Close func()
 
 	// Urgent and Minor return the features' problems, and must not block. The status lists the urgent problems near its
@@ -114,14 +126,14 @@ func (n *Core) Member() *embed.Member {
 	return m
 }
 
-// Go runs f on a goroutine that a restart and Close wait for. Only one of Parts.Loops may call it, and f
-// must end with that loop's ctx.
+// Go runs f on a goroutine that a restart and Close wait for. Only a function in Parts.Loops may call Go, and f must
+// return when the context of that function ends.
 func (n *Core) Go(f func()) { n.loop.Go(f) }
 
-// Etcd returns the router's client.
+// Etcd returns the etcd client whose calls go through Router, to the local member or to remote ones.
 func (n *Core) Etcd() *clientv3.Client { return n.Router.Client() }
 
-// Ready waits until a quorum check succeeds.
+// Ready waits until a quorum check succeeds: a majority of the voters has answered, and this node can send writes.
 func (n *Core) Ready(ctx context.Context) error {
 	if n.Starting() {
 		return fmt.Errorf("wait for quorum: the node is still starting: %w", recipes.ErrNoQuorum)
@@ -156,9 +168,10 @@ func (n *Core) Ready(ctx context.Context) error {
 	}
 }
 
-// Probe is like Ready, for callers with a short timeout. A slow member might not finish a quorum check in that time, so
-// Probe uses the quorum state that the member has recorded. That state is recent: a slow member makes linearizable
-// reads continuously, and records a loss of quorum if one gets no answer for three seconds.
+// Probe is like Ready, for callers with a short timeout. A slow member might not finish a quorum check in that time. So
+// if the local member is slow, Probe succeeds at once, unless the member has recorded a loss of quorum. That record is
+// up to date: a slow member makes linearizable reads continuously, and records a loss if a read gets no answer for
+// three seconds.
 func (n *Core) Probe(ctx context.Context) error {
 	if m := n.Member(); m != nil && m.Slow() {
 		if fact, _ := n.Router.Majority(); fact.Lost == nil {
@@ -168,9 +181,9 @@ func (n *Core) Probe(ctx context.Context) error {
 	return n.Ready(ctx)
 }
 
-// AwaitService waits until the member answers requests after a restore, because scripts ask for the status right
-// afterwards. A single member elects itself in milliseconds. A timeout is only logged, since the status reports a disk
-// that hangs.
+// AwaitService waits until the member answers requests after a restore. The wait is for scripts that ask for the status
+// right after the restore. It is normally short, since a single member elects itself in milliseconds. A timeout is only
+// logged: if the disk hangs, the node's status reports that.
 func (n *Core) AwaitService() {
 	ctx, cancel := context.WithTimeout(n.Life, env.StopTimeout)
 	defer cancel()

@@ -1,24 +1,25 @@
-// Package datadir owns a node's data directory. It knows each name in it, takes its lock, keeps it
-// private, and does every rename in it. No other package builds a path in the directory.
+// Package datadir owns a node's data directory. The package defines every file name in the directory, locks the
+// directory, keeps it private, and does all renames in it. No other package builds a path in the directory.
 //
 //	state.json          the node's identity; see package bootstrap
 //	state.copy          a copy of state.json, used if that file is damaged
-//	etcd/               the member's data; its log is in WAL/wal if the node has a directory for that
-//	etcd.discarded/     data that were never part of a quorum
+//	etcd/               the etcd member's data; if Dir.WAL is set, the write-ahead log is in Dir.WAL/wal
+//	etcd.discarded/     data of a member that was never part of a quorum; kept for diagnosis
 //	etcd.next/          data that a restore is about to put in place
 //	kept-…/             data that the node no longer uses
 //	snapshots/          copies of the data
-//	files/              replicated directories, unless they are configured to be elsewhere
-//	tls/                derived certificates
+//	files/              directories that are replicated to all machines, unless configured to be elsewhere
+//	tls/                certificates derived from the cluster secret
 //	cluster.secret      the secret of a single node
-//	paired.json         the cluster and secret that the node got by pairing
-//	retired.pem         notices about the secrets that the node has had; see package pki
-//	leases.json         this process's leases, which the next start may revoke
+//	paired.json         the cluster and secret that the node got by pairing with another machine
+//	retired.pem         certificates that prove which secrets the node has had; see package pki
+//	leases.json         the etcd leases of this process, so that the next start can revoke them
 //	journal, ….repeats  the events of this machine; see package events
-//	lock, alive, guard  lock files, held by the node, its process, and the supervisor `peer guard`
+//	lock, alive, guard  lock files, held by the node, its process, and the supervisor `peer guard` respectively
 //	peer.sock           the control socket, unless it is elsewhere
 //
-// names.go says what happens to each name when the node gives up its data.
+// A node gives up its data when it is reset, joins another cluster by pairing, or is unpaired. names.go says which of
+// these files are then moved aside, and which stay.
 package datadir
 
 import (
@@ -61,10 +62,10 @@ const (
 // A Dir is where a node keeps its data.
 type Dir struct {
 	Path string // the data directory
-	WAL  string // the directory for the member's log; empty if the log is in Path
+	WAL  string // the directory for the member's write-ahead log; empty if that log is in Path
 
-	// FilesAt is the configured place of the replicated directories; empty if they are in Path. Only the methods that
-	// move data aside, bring it back or remove it use FilesAt.
+	// FilesAt is the configured location of the replicated directories; empty if they are in Path. FilesAt is used only
+	// by the methods that move the node's data aside, move it back, or remove it.
 	FilesAt string
 }
 
@@ -83,7 +84,7 @@ func (d Dir) Log() string {
 	return filepath.Join(d.WAL, logName)
 }
 
-// TLS is the directory of derived certificates.
+// TLS is the directory of the certificates that are derived from the cluster secret.
 func (d Dir) TLS() string { return d.join(tlsName) }
 
 // Secret is the file with the secret of a single node.
@@ -92,7 +93,8 @@ func (d Dir) Secret() string { return d.join(secretName) }
 // Paired is the file with the cluster and secret that the node got by pairing.
 func (d Dir) Paired() string { return d.join(pairedName) }
 
-// Retired is the file with the notices about the secrets that the node has had.
+// Retired is the file with the certificates that prove which cluster secrets the node has had. The node shows such a
+// certificate to other nodes once it no longer trusts that secret.
 func (d Dir) Retired() string { return d.join(retiredName) }
 
 // Socket is the default path of the control socket.
@@ -110,8 +112,8 @@ func (d Dir) HasMember() bool {
 	return err == nil
 }
 
-// MemberEmpty reports whether the member's directory is missing or has no data. The mount point of
-// an unmounted disk looks like that.
+// MemberEmpty reports whether the member's directory is missing or has no data. That is also the case if the directory
+// is the mount point of a disk that is not mounted.
 func (d Dir) MemberEmpty() bool {
 	_, err := os.Stat(d.join(memberName, "member"))
 	return errors.Is(err, fs.ErrNotExist)
@@ -151,7 +153,7 @@ func (d Dir) Lock() (*disk.DirLock, error) {
 // Locked reports whether a node holds the directory's lock.
 func (d Dir) Locked() bool { return disk.DirLocked(d.Path) }
 
-// Advice returns what to do about a file in the directory that cannot be written.
+// Advice returns the text that tells the operator what to do about err, an error from writing a file in the directory.
 func (d Dir) Advice(err error) string {
 	if disk.IsFull(err) {
 		return disk.Room(d.Path, err)
@@ -159,7 +161,8 @@ func (d Dir) Advice(err error) string {
 	return problem.Writable(d.Path, err)
 }
 
-// Refuse returns an error that wraps ErrRefused and err, which may be nil.
+// Refuse returns an error that tells the operator what is wrong, why, and what to do. The error wraps ErrRefused and
+// err. err may be nil.
 func Refuse(what, why, do string, err error) error {
 	return &problem.Error{Problem: problem.Problem{Code: "data-dir", What: what, Why: why, Do: do}, Err: errors.Join(ErrRefused, err)}
 }
@@ -174,7 +177,8 @@ func missing(path string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// otherFormat returns the error for a file of the data directory that has an unknown format.
+// otherFormat returns the error for a file of the data directory that has an unknown format. The parameter has is the
+// file's format number, and known is the number that this program reads.
 func otherFormat(has, known int) error {
 	if has > known {
 		return fmt.Errorf("a newer version wrote it, in format %d, and this program knows %d: update this program", has, known)

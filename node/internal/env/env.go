@@ -3,6 +3,9 @@
 //
 // An [Env] starts no goroutines. Each feature of a node, such as backup, embeds the Env, and declares a small interface
 // for what else it needs of package core. So a feature can be tested without an etcd member.
+//
+// In this package, "the core" is core.Core, which starts and stops the node. Start, Change and Close are its methods.
+// Change stops parts of a running node, changes the node's files, and starts those parts again.
 package env
 
 import (
@@ -26,17 +29,17 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// The sentinels that several parts of a node wrap. Package node documents them.
+// Sentinel errors that several parts of a node wrap. Package node exports and documents them.
 var (
 	ErrConfig  = errors.New("node: configuration refused")
 	ErrMembers = errors.New("node: members not changed")
 )
 
 const (
-	// StopTimeout bounds the stop of the member. Transferring leadership and
-	// closing the listeners take milliseconds, but a stuck disk may block for ever.
+	// StopTimeout is how long the node waits for its etcd member to stop. Transferring leadership and closing the
+	// listeners take milliseconds, but a stuck disk may block for ever.
 	StopTimeout = 10 * time.Second
-	// WriteWait is how long one try of a write may take.
+	// WriteWait is the timeout of one attempt to write to etcd.
 	WriteWait = 2 * time.Second
 	// CallersTTL is the minimum TTL of the leases that a node keeps for programs that hold locks over HTTP. Every two
 	// seconds the node promises such a program that its lock lasts five more seconds. The TTL must be long enough to
@@ -78,13 +81,13 @@ func New(ctx context.Context, cfg Config) (*Env, Owner) {
 	return n, Owner{n}
 }
 
-// Phase returns Starting, Running or Stopped. The status has the finer phases of a running node.
+// Phase returns Starting, Running or Stopped. The node's status divides Running into more phases; Phase does not.
 func (n *Env) Phase() diagnosis.Phase { return n.phase.Load().(diagnosis.Phase) }
 
 // Starting reports whether Start has yet to return.
 func (n *Env) Starting() bool { return n.Phase() == diagnosis.Starting }
 
-// Restarting reports whether a Change has stopped the whole node.
+// Restarting reports whether a Change has stopped the whole node, and has not yet started it again.
 func (n *Env) Restarting() bool { return n.restarting.Load() }
 
 // Done is closed when the node has ended.
@@ -114,42 +117,48 @@ func (n *Env) Sleep(ctx context.Context, d time.Duration) bool {
 	return wait.Sleep(ctx, d)
 }
 
-// NoteReopened reports that a removed socket is open again.
+// NoteReopened logs a warning and adds an event. Both say that the socket file at path was removed while the node ran,
+// and that the node has opened the socket again.
 func (n *Env) NoteReopened(path string) {
 	n.Log.Warn("the socket was removed while this node ran, and is open again", "socket", path)
 	n.Events.Add(events.Event{Type: "socket_reopened", Name: path, Text: "the socket " + path + " was removed while this node ran, and is open again"})
 }
 
-// A Setup holds the values that a Change may replace while other goroutines read them. A Setup never
-// changes once it is published.
+// A Setup holds the values that a Change may replace while other goroutines read them. A Setup is never modified once
+// [Owner.Publish] has made it visible.
+//
+// A node is "paired" if it got its cluster and secret by pairing, in which a person enters a code that another machine
+// shows. The result is stored in the file paired.json.
 type Setup struct {
-	Config   Config         // as the program gave it, with what paired.json adds
-	Paired   bool           // Config comes from paired.json
+	Config   Config         // the program's configuration, with the values from paired.json applied
+	Paired   bool           // Config has values from paired.json
 	File     datadir.Paired // the content of paired.json; zero unless the node is paired
 	Cluster  *Cluster       // nil for a single node, and early in Start
 	ID       string         // the node ID
 	replaced chan struct{}  // closed when the next Setup is published
 }
 
-// Setup returns the values in force.
+// Setup returns the current Setup.
 func (n *Env) Setup() *Setup { return n.setup.Load() }
 
-// Config returns the configuration in force. Pairing changes Join, Discover, Cluster, Secret, AlsoTrust,
-// StartAlone, Voters, Timing and the ports.
+// Config returns the current configuration. On a paired node, these fields may differ from what the program gave: Join,
+// Discover, Cluster, Secret, AlsoTrust, StartAlone, Voters, Timing and the ports.
 func (n *Env) Config() *Config { return &n.Setup().Config }
 
 // ID returns the node ID. It changes when the node gives up its data to join another cluster.
 func (n *Env) ID() string { return n.Setup().ID }
 
-// Cluster returns the parts that connect this node to others, or nil for a single node. A restart may replace them at
-// any time, unless the caller is the core's state loop. So call Cluster once and keep the result. Parts that were
-// replaced are still safe to call, and return their last state.
+// Cluster returns the parts that connect this node to others, or nil for a single node. A restart may replace those
+// parts between two calls, so call Cluster once and keep the result. Parts that were replaced are still safe to call,
+// and return their last state. Only the core's state loop (the goroutine that watches the node's status) never sees a
+// replacement, because a restart ends that loop first.
 func (n *Env) Cluster() *Cluster { return n.Setup().Cluster }
 
 // An Owner has the methods that change an Env. Only the core gets the Owner, so features cannot call them.
 type Owner struct{ n *Env }
 
-// Publish replaces the Setup by a changed copy. No two calls may overlap.
+// Publish copies the current Setup, lets the function change modify the copy, and makes the copy current. Calls of
+// Publish must not run concurrently.
 func (o Owner) Publish(change func(*Setup)) {
 	next := *o.n.Setup()
 	change(&next)
@@ -160,13 +169,14 @@ func (o Owner) Publish(change func(*Setup)) {
 // Started notes that Start is about to return.
 func (o Owner) Started() { o.n.phase.Store(diagnosis.Running) }
 
-// Restarting notes whether a Change has stopped the whole node.
+// Restarting sets the flag that [Env.Restarting] returns.
 func (o Owner) Restarting(is bool) { o.n.restarting.Store(is) }
 
 // Closing cancels Life.
 func (o Owner) Closing() { o.n.cancel(recipes.ErrClosed) }
 
-// End records why the node has ended, or nil after Close. Only the first cause is kept.
+// End marks the node as ended, cancels Life and closes Done. err is the failure that ended the node, or nil if Close
+// did. Only the first call has an effect.
 func (o Owner) End(err error) {
 	o.n.doneOnce.Do(func() {
 		o.n.err = err
@@ -176,7 +186,7 @@ func (o Owner) End(err error) {
 	})
 }
 
-// StillStarting returns the refusal of a call that came while the node was starting.
+// StillStarting returns the error for a call that arrived while the node was starting. The error wraps sentinel.
 func StillStarting(sentinel error) error {
 	return problem.Refuse(sentinel, "starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready")
 }

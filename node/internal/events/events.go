@@ -1,4 +1,5 @@
-// Package events keeps the last events of a node, streams them to readers, and copies them to its journal on disk.
+// Package events keeps the most recent events of a node in memory, and streams them to readers. It also writes the
+// events to the node's journal, a file in the data directory.
 package events
 
 import (

@@ -1,11 +1,11 @@
 // Package fallback decides when a node sends its etcd calls to remote members instead of its local member, and when it
-// switches back. One rule covers all three causes: the local member is cut off, it lags, or its disk is full. The
-// package has no clock and does no I/O.
+// switches back. The same logic handles all three causes: the local member is cut off, it lags, or its disk is full.
+// The package reads no clock and does no I/O: the caller passes in the time and its observations.
 package fallback
 
 import "time"
 
-// A Cause says why a member is unfit to serve its process.
+// A Cause says why the local member should not get the etcd calls of its own process.
 type Cause uint8
 
 // The values of Cause.
@@ -14,25 +14,28 @@ const (
 	CutOff          // the member knows no leader
 	Slow            // the member answers reads much later than another member
 	Full            // the member refuses writes for lack of disk space
-	Recovered       // the member was slow and keeps up again, but the minimum stay on remote members is not over
+	Recovered       // the member is fast again, but the node must still use remote members; see stayFirst
 )
 
 const (
+	// A symptom in Signs must last this long before it counts as the Cause CutOff, Slow or Full.
 	cutOffAfter = time.Second
 	slowAfter   = 500 * time.Millisecond
 	fullAfter   = 3 * time.Second // long enough that a short-lived temporary file causes no fallback
 
 	// RaceLimit is the timeout of the two reads of a [Race]. An unanswered read counts as having taken this long.
 	RaceLimit = time.Second
-	quick     = slowAfter / 2 // a member that answers within this time keeps up, however fast the other one is
-	quickRuns = 3             // in how many races in a row the local member must keep up before it is used again
+	quick     = slowAfter / 2 // a local read within this time is fast enough, however fast the remote read is
+	quickRuns = 3             // the local member is used again after it was fast enough in this many races in a row
 
-	// After leaving a slow member, the node stays on remote members for at least stayFirst. The stay doubles, up to
-	// stayMost, if the member is slow again within stayMost. That prevents flapping: a member with a slow disk looks
-	// healthy as long as nobody writes.
+	// After falling back from a slow member, the node keeps using remote members for a minimum time, called the stay.
+	// The first stay is stayFirst. If the member is slow again within stayMost after the end of a stay, the next stay
+	// is twice as long, up to stayMost. Without the stay the node would switch back and forth: a member with a slow
+	// disk looks healthy as long as nobody writes.
 	stayFirst = 10 * time.Second
 	stayMost  = 5 * time.Minute
-	// recoveredAfter is how long a slow member must keep up before its Cause changes from Slow to Recovered.
+	// recoveredAfter is how long a slow member must be fast enough in every race before its Cause changes from Slow to
+	// Recovered.
 	recoveredAfter = 15 * time.Second
 
 	// The node pauses between attempts to fall back, because each attempt costs a remote member a TLS handshake. The
@@ -62,8 +65,8 @@ func (s Signs) cause() Cause {
 	return None
 }
 
-// Due returns the time left until the pending read makes the member count as slow. It returns 0 if no read is pending,
-// or if that time has passed.
+// Due returns how much longer the pending read (see Unanswered) may wait before the member counts as slow. It returns 0
+// if no read is pending, or if the read has already waited that long.
 func (s Signs) Due() time.Duration {
 	if s.Unanswered == 0 {
 		return 0
@@ -79,8 +82,8 @@ type Race struct{ Own, Other time.Duration }
 // falling back would only add work.
 func (r Race) Lags() bool { return r.Own >= slowAfter && r.Other <= r.Own/2 }
 
-// Decided returns the local latency from which Lags is true, given the latency of the remote read. The caller need not
-// wait longer than that for the local read.
+// Decided returns the lowest latency of the local read at which Lags is true. The parameter other is the latency of the
+// remote read. The caller need not wait longer than the result for the local read.
 func Decided(other time.Duration) time.Duration { return max(slowAfter, 2*other) }
 
 // keepsUp reports whether the local member is fast enough to be used again. It is stricter than !Lags, so that a
@@ -97,14 +100,15 @@ const (
 	Fail                    // the remote members cannot be used
 )
 
-// A Judge has the state that prevents flapping between local and remote members. The zero value is ready to use.
+// A Judge decides between the local member and remote members. It remembers earlier decisions, so that the node does
+// not flap between the two. The zero value is ready to use.
 type Judge struct {
 	cause  Cause // why remote members are in use; None while the local member is in use
-	passed int   // in how many races in a row the local member has kept up
+	passed int   // the number of races in a row in which the local member was fast enough
 
 	stay   time.Duration // the length of the latest minimum stay on remote members; see stayFirst
 	until  time.Time     // the end of that stay
-	lagged time.Time     // when the local member last failed to keep up in a race
+	lagged time.Time     // when the local member was last too slow in a race
 	pause  time.Duration // the length of the pause after the latest attempt to fall back
 	next   time.Time     // the end of that pause
 	leader uint64        // the raft leader when that pause began
@@ -113,10 +117,12 @@ type Judge struct {
 // Cause returns why the process uses remote members, or None if it uses the local member.
 func (j *Judge) Cause() Cause { return j.cause }
 
-// Suspects returns why the node should try other members now, or None.
+// Suspects returns the reason why the node should attempt to fall back to remote members at this moment. It returns
+// None if the local member looks healthy, or during the pause between two attempts.
 func (j *Judge) Suspects(s Signs, now time.Time) Cause {
 	if s.Leader != j.leader {
-		// A slow leader makes all members slow, so earlier races no longer count under a new leader. End the pause.
+		// The leader has changed, so end the pause. The last attempt may have failed only because the old leader was
+		// slow: a slow leader makes the remote members as slow as the local one.
 		j.leader = s.Leader
 		j.pause = 0
 		j.next = time.Time{}
@@ -153,16 +159,17 @@ func (j *Judge) Leaves(c Cause, now time.Time) {
 	j.lagged = now
 }
 
-// Returns reports whether the node should switch back to its local member, and updates the Cause. The function race
-// times a read on the local and on a remote member. It is called only if the other arguments do not settle the
-// question.
+// Returns reports whether the node should switch back to its local member, and updates the Cause. The parameter race is
+// a function that times one read on the local member and one on a remote member. Returns calls race only if s and
+// others do not already decide the result.
 func (j *Judge) Returns(s Signs, others Others, race func() Race, now time.Time) bool {
 	c := s.cause()
 	onlyLocalWrites := others == ReadsOnly && c == None
 	switch {
 	case others == Fail || s.Leads || onlyLocalWrites:
 		// Remote members are no help here. If they fail, the local member can at least answer from its own data. If the
-		// local member leads, all writes must go to it anyway.
+		// local member leads, all writes must go to it anyway. If remote members can only read, a healthy local member
+		// is the only way to write.
 		j.Stays(now)
 		j.cause = None
 		return true

@@ -1,17 +1,18 @@
-// Package files replicates a directory to all machines of a cluster. Each node has a Keeper, which
-// compares the keys in etcd (package filekeys) with the disk (package store), and fetches what is missing.
+// Package files replicates named directories to all machines of a cluster. The files are stored on each machine's disk,
+// and etcd has only keys that describe them. Each node has a Keeper, which compares those keys (package filekeys) with
+// the disk (package store), and fetches missing files from other machines.
 //
-// A version "counts" once it is the cluster's current version, which the key "now" names. The key "next"
-// names a version that is being put. In its key "has", each machine lists the versions that are on its
-// disk.
+// A "put" publishes a new version of a named directory. Each name has these keys in etcd: "now" names the cluster's
+// current version, and "next" names a version whose put is in progress. In its own key "has", each machine lists the
+// versions that are on its disk. A version "counts" once "now" names it.
 //
-// A version counts only when two machines have it. Two rules keep it available from then on:
+// A version may become current only when two machines have it. Two rules keep it available from then on:
 //   - The transaction that writes "now" requires that two machines still list the version.
-//   - A machine removes a version from its key "has" before it deletes the files. That write requires
-//     that "now" and "next" have not changed since the machine read them.
+//   - A machine removes a version from its key "has" before it deletes the files. That write succeeds only if
+//     "now" and "next" have not changed since the machine read them.
 //
-// There are two exceptions: a put may ask for a single copy, and a cluster may have no second machine that stores
-// files. A second machine that is merely down allows no exception.
+// One machine is enough in two cases: the put asks for a single copy, or the cluster has no second machine that stores
+// files. If a second machine exists but is down, two copies are still required.
 //
 // Until somebody puts files, a Keeper has one idle watch. It writes nothing and holds no lease.
 package files
@@ -37,28 +38,28 @@ import (
 
 const (
 	tryTimeout = 5 * time.Second // timeout of one request to etcd
-	// idleRenew is how often an idle Keeper reopens its watch. An old watch would get no events if the
-	// cluster was set up again with lower revisions.
+	// idleRenew is how often an idle Keeper reopens its watch. If the cluster is set up again, its revisions can be
+	// lower than before. The old watch would then wait for a higher revision, and get no events.
 	idleRenew = 5 * time.Minute
 )
 
 // Config is what a Keeper knows of its node.
 type Config struct {
-	ID     func() string // it changes when the node gives up its data for another cluster
+	ID     func() string // returns the node ID, which changes when the node moves to another cluster
 	Name   string
 	Dir    string
-	LogDir string // a directory on the disk of raft's log
-	Space  int64  // bytes; 0 for no limit, negative if this machine takes no files
+	LogDir string // any directory on the disk that holds the raft log
+	Space  int64  // the most bytes that files may use; 0 for no limit, negative if this machine stores no files
 	Rate   int64  // the most bytes per second written to disk while programs write to etcd; 0 for no limit
-	Client bool   // the node is a client: it has no port, so no machine can fetch files from it
+	Client bool   // the node is a client: it runs no member and has no port, so nobody can fetch files from it
 	TTL    time.Duration
 	Log    *slog.Logger
 
 	// Revision returns the revision of the local member, and false if there is no such member.
 	Revision func() (int64, bool)
-	// Event is called when this machine switches to another version.
+	// Event is called when this machine switches to another version of the named directory.
 	Event func(name, text string)
-	// Look reads the free space of the disk; for tests.
+	// Look returns the free space of the disk that holds dir. It exists for tests.
 	Look func(dir string) (disk.Free, error)
 }
 
@@ -66,8 +67,8 @@ type Config struct {
 // node restarts.
 type Cluster struct {
 	Recipes *recipes.Client
-	RPC     func() string // this node's address; empty for a single node and a client
-	// Dial connects to the RPC port of another node, for files.
+	RPC     func() string // returns this node's RPC address; empty for a single node and for a client
+	// Dial opens a connection for file transfers to the RPC port of another node.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// Nodes returns the RPC addresses of the other nodes that seem to run, by their IDs.
 	Nodes func() map[string]string
@@ -79,7 +80,7 @@ type Cluster struct {
 // A Keeper keeps the files of one node. It implements filekeys.Node.
 type Keeper struct {
 	cfg   Config
-	app   string // the application that owns these files; empty for the node's own files
+	app   string // the application (another program on this cluster) that owns the files; empty for the node's own
 	apps  apps
 	store *store.Store
 	life  context.Context
@@ -92,33 +93,33 @@ type Keeper struct {
 	web          inApp
 	needed       chan struct{} // signals that somebody on this machine uses files
 	due          chan struct{} // wakes the loop that compares the keys with the disk
-	moved        chan struct{} // signals that the lease may belong to another cluster
+	moved        chan struct{} // wakes keepLease, since the node may have moved to another cluster
 	taking       chan struct{} // a semaphore that limits how many puts copy files at once
 	busy         *busy
-	doubt        atomic.Bool                // the node has changed clusters, and view may still show the old one; see confirm
-	settled      atomic.Bool                // this machine has caught up with all files once; see Settled
-	refusedSince atomic.Pointer[time.Time]  // since when a full disk has blocked writes to etcd; see noteWrite
-	uncopied     atomic.Pointer[refusedPut] // the last put, if it found no second machine; see Uncopied
-	lease        atomic.Int64               // 0 while there is none
+	doubt        atomic.Bool                // view may still show the previous cluster; see confirm
+	settled      atomic.Bool                // this machine has caught up with all files at least once
+	refusedSince atomic.Pointer[time.Time]  // since when a full disk has blocked writes to etcd, or nil
+	uncopied     atomic.Pointer[refusedPut] // the last put, if it failed for lack of a second machine
+	lease        atomic.Int64               // the etcd lease of this node's keys; 0 while there is none
 
 	mu       sync.Mutex
 	closed   bool
 	tenure   *tenure
 	view     view
 	attempts map[version]*attempt
-	stuck    map[string]error // by name: why the link to the current version could not be changed
+	stuck    map[string]error // by name: why the symlink NAME/current could not be switched to the current version
 	puts     map[string]bool  // the IDs (Record.Put) of the puts in progress
 	follows  map[string]int   // the number of watchers, by name
-	takeNone map[string]bool  // the nodes that said that they store no files, until they register as a machine that does
+	takeNone map[string]bool  // the IDs of nodes that said that they store no files; removed when they register in etcd
 	stock    stock
-	news     wait.News // signals a change of these fields, or of a link
+	news     wait.News // signals a change of the fields above, or of a symlink NAME/current
 }
 
 // New returns a Keeper that ends when the context life ends. It does nothing before Start.
 func New(life context.Context, cfg Config) *Keeper { return newKeeper(life, cfg, nil) }
 
-// newKeeper makes the node's own Keeper if the parameter own is nil. Otherwise that parameter is the node's Keeper, and
-// newKeeper makes an application's Keeper that shares the disk with it.
+// newKeeper makes a Keeper. For the node's own Keeper, the parameter own is nil. For an application's Keeper, own is
+// the node's Keeper, and the two Keepers share the disk.
 func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 	k := &Keeper{
 		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), due: make(chan struct{}, 1), moved: make(chan struct{}, 1), view: newView(),
@@ -139,11 +140,11 @@ func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 
 func (k *Keeper) poke() { wait.Poke(k.due) }
 
-// Moved tells the Keeper, and those of the applications, that the node may have a new ID or address.
+// Moved tells the Keeper, and the Keepers of the node's applications, that the node may have a new ID or address.
 func (k *Keeper) Moved() {
 	k.settled.Store(false)
 	k.mu.Lock()
-	k.stock.at = 0 // the node may be in another cluster now, whose revisions are not comparable
+	k.stock.at = 0 // forget this revision: the node may have moved to a cluster with unrelated revisions
 	k.mu.Unlock()
 	k.poke()
 	wait.Poke(k.moved)
@@ -152,13 +153,13 @@ func (k *Keeper) Moved() {
 	}
 }
 
-// takes reports whether this machine keeps files at all.
+// takes reports whether this machine stores files at all.
 func (k *Keeper) takes() bool { return k.cfg.Space >= 0 }
 
 // serves reports whether other machines can fetch files from this one.
 func (k *Keeper) serves() bool { return k.takes() && !k.cfg.Client }
 
-// Start begins to keep the files.
+// Start begins the Keeper's background work. The Keeper reaches etcd and the other nodes through c.
 func (k *Keeper) Start(c Cluster) {
 	k.Cluster = c
 	k.etcd = c.Recipes.Etcd()
@@ -178,7 +179,8 @@ func (k *Keeper) Start(c Cluster) {
 		DisableCompression: true, MaxIdleConns: 30, MaxIdleConnsPerHost: 2, IdleConnTimeout: peerIdle / 2,
 	}
 	close(k.started)
-	// A node that stores no files still watches the keys, so that it can report which machines are safe to stop.
+	// A node that stores no files still watches the keys. It can then report which machine has the only copy of a
+	// version, and so is not safe to stop.
 	reportsCopies := k.app == "" && !k.cfg.Client
 	if k.takes() || reportsCopies {
 		k.work.Go(k.run)
@@ -279,7 +281,8 @@ func (k *Keeper) awaitUse() bool {
 	}
 }
 
-// hasKeys reports whether a key for files exists, or is created before the watch ends.
+// hasKeys reports whether etcd has a key for files. If there is none, hasKeys watches for such a key, for at most
+// idleRenew. It returns false after an error.
 func (k *Keeper) hasKeys(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, idleRenew)
 	defer cancel()
@@ -299,7 +302,8 @@ func (k *Keeper) hasKeys(ctx context.Context) bool {
 	return false
 }
 
-// Current implements filekeys.Node. It withholds a version that is known to be damaged, until that is fetched again.
+// Current implements filekeys.Node. It returns this machine's version of the named directory. If that version is known
+// to be damaged, Current returns the zero Version until the files have been fetched again.
 func (k *Keeper) Current(_ context.Context, name string) (filekeys.Version, error) {
 	r := k.store.Current(name)
 	if r.Number == 0 || !k.takes() || !k.store.Whole(name, r.Sum) {
@@ -308,7 +312,8 @@ func (k *Keeper) Current(_ context.Context, name string) (filekeys.Version, erro
 	return r.Version(k.store.Dir(name, r.Sum)), nil
 }
 
-// Watch implements filekeys.Node. A client node fetches the files of a name only while somebody watches that name.
+// Watch implements filekeys.Node. It calls the function tell with the result of Current, at once and after each change.
+// A client node fetches a named directory only while somebody watches that name.
 func (k *Keeper) Watch(ctx context.Context, name string, tell func(filekeys.Version)) error {
 	if !k.takes() {
 		return errTakesNone()
@@ -358,5 +363,6 @@ func (k *Keeper) next() <-chan struct{} {
 	return k.news.Next()
 }
 
-// Hold implements filekeys.Node.
+// Hold implements filekeys.Node. It keeps dir, the directory of a version, on the disk until the caller calls the
+// returned function.
 func (k *Keeper) Hold(dir string) (func(), error) { return store.Hold(dir) }

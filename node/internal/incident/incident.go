@@ -1,10 +1,11 @@
-// Package incident groups the events in the journals of a cluster's machines into incidents, one for each fault. It
-// stores nothing: incidents are computed from the events problem, problem_solved, stopped, crashed and started.
+// Package incident groups the events in the journals of a cluster's machines into incidents, one for each fault. The
+// package stores nothing. It computes the incidents from the events of the types "problem", "problem_solved",
+// "stopped", "crashed" and "started".
 //
-// One fault leaves many traces in the journals. After a cable is pulled, the unplugged machine reports all others as
-// missing, and all others report the unplugged machine. So the package works in three steps. It first attributes each
-// trace to the machine that has the fault. It then merges the traces of one machine that coincide in time. Finally it
-// adds the fault's effects on other machines.
+// One fault is reported many times in the journals. For example, after a cable is pulled, the unplugged machine reports
+// all others as missing, and all others report the unplugged machine. So the package works in three steps. It first
+// attributes each report to the machine that has the fault. It then merges the reports about one machine that coincide
+// in time into one incident. Finally it adds to that incident the reports of the fault's effects on other machines.
 package incident
 
 import (

@@ -1,6 +1,9 @@
-// Package members removes lost nodes, and lets a node leave, join again, or give up its data. It refuses a request that
-// would harm the cluster, and records any other request. The membership loop on the raft leader's node (the driver of
-// package bootstrap) then changes etcd's member list.
+// Package members handles requests to change the cluster's membership. It removes nodes that are lost for good. It also
+// lets a node leave the cluster, join it again, or give up its data and rejoin empty.
+//
+// The package does not change etcd's member list itself. It refuses a request that would harm the cluster, and records
+// any other request. The membership loop on the raft leader's node (the driver of package bootstrap) then changes the
+// member list.
 package members
 
 import (

@@ -1,6 +1,7 @@
-// Package pairer pairs and unpairs a running node. In pairing, one machine shows a code, a person enters the code on
-// another machine, and the two machines then share a cluster and its secret. Package pairing has the protocol. The
-// result is saved in paired.json, which package core reads at each start.
+// Package pairer pairs and unpairs a running node. In pairing, one machine shows a code, and a person enters the code
+// on another machine. The two machines then share a cluster and its secret. The protocol between the machines is
+// implemented in package pairing. The cluster and the secret are saved in the file paired.json, which package core
+// reads at each start.
 package pairer
 
 import (

@@ -1,8 +1,9 @@
-// Package records collects the event journals of a cluster's machines, and builds the support archive for a vendor. It
-// asks the other nodes directly, over the cluster RPC, so it works without a quorum.
+// Package records collects the event journals of a cluster's machines. It also builds the support archive, which an
+// operator sends to the product's vendor for diagnosis. The package asks the other nodes directly, over the cluster
+// RPC, so it works without a quorum.
 //
-// Each machine builds its own part of the archive, and includes only what allow.go permits. Confidential data is
-// therefore filtered out before anything leaves the machine.
+// Each machine builds its own part of the archive, and includes only what the allowlist in allow.go permits.
+// Confidential data is therefore filtered out before anything leaves the machine.
 package records
 
 import (

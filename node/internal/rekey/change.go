@@ -1,5 +1,6 @@
-// Package rekey changes the cluster secret of paired machines while they run. The change takes several steps: package
-// rotate decides which step is next, and this package carries it out.
+// Package rekey changes the cluster secret while the machines run. It is for paired machines, which got the secret by
+// pairing (see package pairer) and not from their configuration. The change takes several steps: package rotate decides
+// which step is next, and this package carries out that step.
 package rekey
 
 import (

@@ -1,9 +1,9 @@
-// Package served sends a node's etcd calls to the etcd members of other nodes, over a [clientslot.Uplink]. Such a node
-// is called "served".
+// Package served sends a node's etcd calls to the etcd members of other nodes, over a [clientslot.Uplink]. A node whose
+// calls go to other nodes in this way is called "served".
 //
-// A node becomes served when the raft leader's node tells it that the cluster has enough members. It stays served until
-// it has a working member of its own. A node that has a member is also served while that member is cut off, lags, or
-// has a full disk.
+// A node without a member becomes served when the raft leader's node tells it that the cluster already has enough
+// members. The node stays served until it has a working member of its own. A node that has a member is also served, but
+// only while that member is cut off, lags, or has a full disk.
 package served
 
 import (

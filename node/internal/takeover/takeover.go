@@ -1,5 +1,5 @@
-// Package takeover lets a node go on alone with its data, after the machines that it needs for a majority are lost.
-// Package bootstrap/rules decides whether a take-over is allowed.
+// Package takeover recovers from a permanent loss of quorum. In a take-over, a surviving node keeps its data and
+// becomes the only voter of a new cluster. Package bootstrap/rules decides whether a take-over is allowed.
 package takeover
 
 import (

@@ -13,47 +13,49 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// urfave/cli has three limitations. It reads flags only up to the first argument. It mistakes an
-// argument for a subcommand of the same name, including the built-in help and h. That would break a
-// lock called help. And it drops the first --. So this package parses the command line, and gives
-// urfave/cli only the part that it reads correctly: command words, each followed by its flags. The
-// arguments are passed separately, in the context.
+// urfave/cli has three limitations. First, it reads flags only up to the first argument. Second, it mistakes an
+// argument for a subcommand of the same name, including the built-in help and h. That would break a lock named help.
+// Third, it drops the first --. So this package parses the command line itself. urfave/cli gets only the part that it
+// reads correctly: the command words, each followed by its flags. The arguments reach the command separately, in the
+// context.
 //
-// The rules:
+// Some commands run another program, as in `peer lock NAME -- CMD`. Below, CMD stands for that program and its
+// arguments. The rules:
 //
-//   - Flags may appear anywhere before --. A flag belongs to the first command that defines it. The
-//     search begins at the command before the flag, goes on with the commands further right, and
-//     ends with those further left.
-//   - A value that begins with - is written --flag=-value, so that a flag cannot take the next flag
-//     as its value.
-//   - After -- nothing is a flag. In a command that takes NAME -- CMD, a -- before
-//     NAME makes the next word NAME, and the -- after NAME starts CMD.
-//   - If a command takes CMD and also has subcommands, a command line with a -- never calls a
-//     subcommand. So lock "$NAME" -- CMD runs CMD, whatever "$NAME" is. The exception: no CMD
-//     begins with -, so lock show -- --odd calls the subcommand show.
-//   - -h and --help work everywhere before CMD. The word help works too, but only
-//     where a command is expected: in peer help lock, but not in peer kv get help.
+//   - Flags may appear anywhere before --. If several commands on the line define a flag, the first match gets it.
+//     The search begins at the command word just before the flag, goes on with the command words to the right, and
+//     ends with those to the left.
+//   - A value that begins with - must be written --flag=-value. Without this rule, a flag whose value is missing
+//     would take the next flag as its value.
+//   - After -- nothing is a flag. A command that takes NAME -- CMD also accepts -- NAME -- CMD, so that NAME may
+//     begin with a dash.
+//   - If a command takes CMD and also has subcommands, a command line with a -- does not call a subcommand. So
+//     `lock "$NAME" -- CMD` runs CMD, even if $NAME is the name of a subcommand. There is one exception: if the
+//     word after -- begins with a dash, it cannot be CMD. So `lock show -- --odd` calls the subcommand show, for
+//     the lock named --odd.
+//   - -h and --help work everywhere before CMD. The word help works too, but only where a command is expected:
+//     `peer help lock` prints help, but `peer kv get help` reads the key named help.
 
 // A Line is a parsed command line.
 type Line struct {
-	Argv     []string // the program, command words and flags: what the library sees
+	Argv     []string // the program, command words and flags: the part that urfave/cli gets
 	Operands []string // the arguments
 	Cmd      []string // CMD and its arguments, if the command runs one
 	Path     []Level  // the app and the commands, in order
-	Help     bool     // -h was given
+	Help     bool     // -h, --help or the word help was given
 	Foreign  bool     // the command is not ours: urfave/cli gets the line unchanged
 }
 
 // Last is the command that runs.
 func (l Line) Last() Level { return l.Path[len(l.Path)-1] }
 
-// A given is a flag from the command line that is not yet assigned to a command.
+// A value of type given is a flag as the user wrote it on the command line. It is not yet assigned to a command.
 type given struct {
 	word  string // as it was written: "--ttl"
 	name  string
 	value string
 	has   bool // a value was given
-	takes bool // the parser knew that the flag takes a value
+	takes bool // when the parser read the flag, it found a definition that takes a value
 	at    int  // the index in Path of the command after which the flag was written
 }
 
@@ -61,7 +63,7 @@ type reader struct {
 	Line
 	flags []given
 	err   error // the first error; reported only if the command is ours
-	asked bool  // help was asked for by the word help
+	asked bool  // the user asked for help with the word help, not with -h or --help
 }
 
 // Parse parses args, in which args[0] is the program. Any error is a usage error. Parse has no side
@@ -73,7 +75,8 @@ func Parse(root Level, args []string) (Line, error) {
 		word := rest[0]
 		rest = rest[1:]
 		at := r.Last()
-		group := len(at.Commands) > 0 && !(shapeOf(at.Takes).cmd && r.isName(word, rest)) // word stands where a subcommand is expected
+		// group is true if the variable word stands where a subcommand is expected.
+		group := len(at.Commands) > 0 && !(shapeOf(at.Takes).cmd && r.isName(word, rest))
 		switch {
 		case word == "--" && group && !at.ours:
 			return Line{Argv: args, Foreign: true}, nil
@@ -95,7 +98,7 @@ func Parse(root Level, args []string) (Line, error) {
 			case word == "help" && r.err == nil:
 				r.Help = true
 				r.asked = true
-			case r.stray() != "": // for dev --node 3, report the unknown flag, not an unknown command 3
+			case r.stray() != "": // for `dev --node 3`, report the unknown flag --node, not an unknown command "3"
 				r.fail(unknownFlag(r.Path, r.stray()))
 				rest = nil
 			default:
@@ -112,8 +115,8 @@ func Parse(root Level, args []string) (Line, error) {
 	return r.finish(args)
 }
 
-// isName reports whether word is an argument rather than a subcommand. It is called for commands
-// that take both NAME -- CMD and subcommands, such as lock.
+// isName reports whether the parameter word is an argument, such as a lock's name, rather than a subcommand. rest has
+// the words that follow. isName is called for commands that have subcommands and also take NAME -- CMD, such as lock.
 func (r *reader) isName(word string, rest []string) bool {
 	i := slices.Index(rest, "--")
 	cmdFollows := i >= 0 && (i+1 == len(rest) || !IsFlag(rest[i+1]))
@@ -121,8 +124,8 @@ func (r *reader) isName(word string, rest []string) bool {
 	return word == "--" || cmdFollows || !mayBeSubcommand
 }
 
-// stray returns the first given flag that is unknown to all commands read so far and to their
-// subcommands. It returns "" if there is no such flag.
+// stray returns the first flag in r.flags that is unknown to all commands read so far and to their subcommands. It
+// returns "" if there is no such flag.
 func (r *reader) stray() string {
 	for _, g := range r.flags {
 		if r.find(g) == nil && r.Last().below(g.name) == nil {
@@ -140,14 +143,15 @@ func (r *reader) dashes(rest []string) []string {
 		r.Operands = append(r.Operands, rest...)
 	case len(r.Operands) >= s.min:
 		r.Cmd = rest
-	case len(rest) > 0: // the next word is the name, whatever it looks like
+	case len(rest) > 0: // NAME is still missing, so the next word is NAME, even if it begins with a dash
 		r.Operands = append(r.Operands, rest[0])
 		return rest[1:]
 	}
 	return nil
 }
 
-// flag reads one flag and, if the flag takes a value, that value.
+// flag reads the flag in word. If the flag needs a value and has no =, flag takes that value from rest. It returns the
+// words that remain to be parsed.
 func (r *reader) flag(word string, rest []string) []string {
 	g := given{at: len(r.Path) - 1}
 	g.word, g.value, g.has = strings.Cut(word, "=")
@@ -163,7 +167,7 @@ func (r *reader) flag(word string, rest []string) []string {
 	case namedHelp && !definedByCommand && !g.has:
 		r.Help = true
 		return rest
-	case f == nil || !TakesValue(f): // unknown flags are reported later by finish, which knows the whole command
+	case f == nil || !TakesValue(f): // finish reports unknown flags, once all command words are known
 	case g.has:
 		g.takes = true
 	case len(rest) == 0 || rest[0] == "--":
@@ -182,8 +186,8 @@ func (r *reader) flag(word string, rest []string) []string {
 	return rest
 }
 
-// find returns the definition of the given flag g, or nil if no command in the path has it. See the
-// rules at the top of this file.
+// find returns the definition of the flag g, or nil if no command in r.Path defines it. The rules at the top of this
+// file give the order of the search.
 func (r *reader) find(g given) cli.Flag {
 	f, _ := r.bind(g)
 	return f
@@ -194,7 +198,7 @@ func (r *reader) bind(g given) (cli.Flag, int) {
 		if f := FlagOf(r.Path[i].Flags, g.name); f != nil {
 			if last := len(r.Path) - 1; r.Path[i].runs && i < last {
 				if under := FlagOf(r.Path[last].Flags, g.name); under != nil {
-					return under, last // the last command is the one that runs
+					return under, last // parent and subcommand define the flag, but only the subcommand runs
 				}
 			}
 			return f, i
@@ -283,7 +287,8 @@ func (r *reader) check() {
 // IsFlag reports whether a word of a command line is a flag.
 func IsFlag(word string) bool { return len(word) > 1 && word[0] == '-' && word != "--" }
 
-// Mounted returns the path at which our commands are mounted: Path without our commands at its end.
+// Mounted returns the start of Path, up to the host's command under which our commands are mounted. For `acme cluster
+// lock show`, that is acme and cluster.
 func (l Line) Mounted() []Level {
 	path := l.Path
 	for len(path) > 1 && path[len(path)-1].ours {
@@ -292,6 +297,6 @@ func (l Line) Mounted() []Level {
 	return path
 }
 
-// Beside returns the command line for another of our commands, such as "acme cluster status" for
-// "status".
+// Beside returns the full command line that calls another of our commands in the same host. For example,
+// Beside("status") may return "acme cluster status".
 func (l Line) Beside(words string) string { return PathName(l.Mounted()) + " " + words }
