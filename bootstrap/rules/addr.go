@@ -30,8 +30,8 @@ func (p Ports) Check() error {
 	return nil
 }
 
-// Unusable returns why other nodes cannot reach a machine at that address, and what to do. why is
-// empty if the address is usable.
+// Unusable returns why other nodes cannot reach a machine at the address a, and what the operator should do. Both
+// results are empty if the address is usable.
 func Unusable(a netip.Addr) (why, do string) {
 	const look = "write the address at which the other machines reach this one (ip -brief address)"
 	switch {
@@ -51,10 +51,10 @@ func Reachable(a netip.AddrPort) bool {
 	return a.IsValid() && a.Port() != 0 && why == ""
 }
 
-// Respell returns a peer URL with the same address in another notation: an IPv4 address in
-// IPv4-mapped form, an IPv6 address with all its zeros. etcd refuses a URL string that its member
-// list already has for another member. Without Respell, two members that swapped their addresses
-// could never publish their new addresses.
+// Respell returns a peer URL with the same address in another notation: an IPv4 address in IPv4-mapped form, an IPv6
+// address with all its zeros. etcd refuses to give a member a URL string that another member has on the member list,
+// but it accepts the other notation. Without Respell, two members that swapped their addresses could never publish
+// their new addresses.
 func Respell(url string) string {
 	scheme, at, ok := splitURL(url)
 	if !ok {

@@ -5,18 +5,21 @@ import (
 	"slices"
 )
 
-// This file writes the advice (in names: the cure) that `peer status` shows to the operator of a cluster that cannot
-// work. The advice is often `peer take-over`, which lets one node go on alone with its data, as a new cluster. That
-// command refuses unless MayTakeOver allows it, and the advice must not name a command that would refuse. So this file
-// calls MayTakeOver too, for this node. Each other node reports its own result in Answer.TakesOver.
+// This file writes the advice that `peer status` shows to the operator of a cluster that cannot work. Identifiers call
+// the advice a "cure". The advice is often to run `peer take-over`, which lets one node go on alone with its data, as a
+// new cluster. That command refuses unless MayTakeOver allows it, and the advice must not name a command that would
+// refuse. So this file calls MayTakeOver too, for this node. Each other node calls MayTakeOver for itself, and reports
+// the result in Answer.TakesOver.
+//
+// In a round, this node asks each other node once for its Answer. A node that does not answer is called silent.
 
 // A survivor is a machine whose data could start a new cluster, after the old cluster has lost its majority.
 type survivor struct {
 	id, name string
 	end      uint64
 	log      *History
-	accepts  bool // it would accept a take-over now
-	sound    bool // it has no damage
+	accepts  bool // the machine would accept `peer take-over` now
+	sound    bool // no damage was found in the machine's data
 }
 
 func survivorOf(a *Answer) survivor {
@@ -28,8 +31,8 @@ func survivorOf(a *Answer) survivor {
 	return c
 }
 
-// better reports whether the operator should keep the data of c rather than that of o. All machines get the same
-// result.
+// better reports whether the operator should keep the data of c rather than the data of o. The order does not depend on
+// which machine computes it, so all machines recommend the same survivor.
 func (c survivor) better(o survivor) bool {
 	switch {
 	case c.end != o.end:
@@ -42,15 +45,17 @@ func (c survivor) better(o survivor) bool {
 	return c.id < o.id
 }
 
-// verdict returns whether this node would accept `peer take-over`. If this call of Decide has just stopped the member
-// in favour of another machine's data, that stop counts, although it is not saved yet.
+// verdict returns whether this node would accept `peer take-over`. The current call of Decide may just have decided to
+// stop the local member, because another machine's data is preferred. That decision is not in the saved state yet, so
+// verdict takes it from the plan.
 func (d *decision) verdict() Verdict {
 	s := *d.s
 	s.Yields = d.plan.yields
 	return MayTakeOver(s, *d.v, d.v.Word)
 }
 
-// mostWrites returns the survivor with the most writes among this node and those that answer.
+// mostWrites returns the survivor with the most writes, among this node and the nodes that answered in this round. ok
+// is false if none of them has usable data.
 func (d *decision) mostWrites() (best survivor, ok bool) {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && d.offersData(a) {
@@ -89,8 +94,8 @@ func (d *decision) cureLeaderless() string {
 	return "start a machine that still has the data, and see how to go on: peer status there"
 }
 
-// cureTakenOver returns the advice for a node that has stopped because `peer take-over` has left two clusters, and the
-// other one has won. The advice says how to use this node's data instead.
+// cureTakenOver returns the advice for the case that `peer take-over` has left two clusters, and this node has stopped
+// so that only the other cluster runs. The advice says how to go on with this node's data instead.
 func (d *decision) cureTakenOver() string {
 	refusal := d.verdict().Refusal
 	if refusal == nil {
@@ -134,7 +139,7 @@ func (d *decision) losesNothing(c survivor, members []ListEntry) bool {
 		return slices.ContainsFunc(members, func(e ListEntry) bool { return e.ID == id })
 	}
 	if slices.ContainsFunc(c.log.Voters, func(id RaftID) bool { return !listed(id) }) {
-		return false // this node's list is out of date
+		return false // c knows a voter that this node's member list lacks, so that list is out of date
 	}
 	for _, e := range members {
 		var log *History
@@ -179,8 +184,8 @@ func (d *decision) cureWithoutMajority() string {
 	return "go on with the data of " + best.name + ", " + cost + ": peer take-over on " + best.name
 }
 
-// startMissing returns the advice to start the silent members first, or "" if all answer. The caller appends what to do
-// if they cannot be started.
+// startMissing returns the advice to start the members that do not answer, or "" if all members answer. The text ends
+// in the middle of a sentence: the caller appends what to do if those members cannot be started.
 func (d *decision) startMissing() string {
 	if silent := d.missing(); silent != nil {
 		return "start " + Reason{Nodes: silent}.names() + ", and look again; if that is not possible, "
@@ -192,8 +197,8 @@ func (d *decision) startMissing() string {
 	return ""
 }
 
-// cure returns the advice for a node that cannot replace its damaged data by itself; the parameter obstacle says why
-// not. The advice never loses a write that a reachable machine still has.
+// cure returns the advice for a node that cannot replace its damaged data automatically. The parameter obstacle says
+// what prevents the replacement. Following the advice never loses a write that a reachable machine still has.
 func (d *decision) cure(obstacle string) string {
 	if d.majority() != nil {
 		return "check the disk: dmesg; it does not heal now, as " + obstacle + "; to get a fresh copy of the data all the same: peer join --give-up-data"
@@ -213,8 +218,9 @@ func (d *decision) cureLost() string {
 	return d.startMissing() + d.cureWithoutMajority()
 }
 
-// cureDiffers returns the advice for two logs that contradict each other: one command for each side. After either
-// command the chosen side works.
+// cureDiffers returns the advice for the case that this member and another one have committed different entries at the
+// same index. The operator must choose whose data to keep, so the advice names one command for each choice. Either
+// command leaves a working cluster with the chosen data.
 func (d *decision) cureDiffers(y *Yield, r Reason) string {
 	theirs := "to use that of " + r.names() + ", so that the last " + writes(r.Have) + " of this machine will no longer be used: "
 	switch by := d.logOf(y.Member); {
@@ -231,9 +237,9 @@ func (d *decision) cureDiffers(y *Yield, r Reason) string {
 	return "choose whose data to use; " + theirs + "; to use this machine's, so that the last " + writes(r.Want) + " of the other will no longer be used: peer take-over"
 }
 
-// worksWithoutUs is for members that have committed different entries at the same index, and so form two sides. It
-// reports whether the other side would have a majority, once this node has given up its data. The parameter theirs is
-// the log of a member on that side.
+// worksWithoutUs is for the case that members have committed different entries at the same index. Their logs then split
+// the members into two sides. worksWithoutUs reports whether the side that this node is not on would have a majority,
+// once this node has given up its data. The parameter theirs is the log of a member on that other side.
 func (d *decision) worksWithoutUs(theirs *History) bool {
 	logs := d.logs()
 	onlyRival := !slices.ContainsFunc(logs, func(a *Answer) bool { return a.History.contradicts(theirs) })

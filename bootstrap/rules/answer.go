@@ -8,8 +8,17 @@ import (
 	"time"
 )
 
-// AnswerFormat is the format version of an [Answer]. A build reads all versions and
-// ignores fields that it does not know. A change that an older build would misread
+// This file defines what nodes tell each other. It uses these words:
+//   - A roster is a proposed list of a new cluster's first voters, the founders. Each roster has an attempt number,
+//     higher than any that its proposer had seen. The hash of the roster that formed a cluster identifies that cluster.
+//   - A node pledges itself to a roster when it promises to found no other cluster. It aborts a roster when it promises
+//     not to start a member for that roster.
+//   - The join list is the configured list of machines at which a node looks for its cluster.
+//   - A node heals when it replaces its damaged data with a fresh copy from the cluster, without an operator.
+//   - In a take-over, an operator lets one node go on alone with its data, as a new cluster.
+
+// AnswerFormat is the format version of an [Answer]. A build reads all versions, even newer ones, and ignores fields
+// that it does not know. So the meaning of a field must not change: an older build would misread it. Such a change
 // needs a new format that leaves out the old fields.
 const AnswerFormat = 1
 
@@ -34,83 +43,92 @@ const (
 // ErrAnswer is wrapped by the errors about an answer that cannot be understood.
 var ErrAnswer = errors.New("bootstrap: not an answer")
 
-// Evidence says that a member of a cluster was seen. It is never forgotten: a
-// node with evidence does not form another cluster.
+// Evidence records that some node has seen a member of a cluster, which proves that the cluster was formed. A node
+// never forgets evidence, and a node with evidence does not form another cluster.
 type Evidence struct {
-	Roster Hash   `json:"roster"` // the first roster of that cluster
+	Roster Hash   `json:"roster"` // hash of the roster that formed that cluster
 	By     string `json:"by"`     // ID of the node that reported the cluster
 }
 
-// A Counter is a node's start counter as other nodes know it: the highest value that
-// they saw, and every boot ID that they saw since. More than one boot ID, or a value
-// above the node's current counter, means that the node runs twice or on an old copy of
-// its disk.
+// A Counter is one node's record of another node's start counter. The start counter is a number on a node's disk that
+// grows with each process start. A boot ID is a random ID that each process picks when it starts.
+//
+// The record has the highest counter value that was seen, and the boot IDs that were seen since that value appeared. It
+// proves that the node runs twice, or on an old copy of its disk, if it has more than one boot ID, or a value above the
+// node's current counter.
 type Counter struct {
 	ID     string   `json:"id"`
 	Starts uint64   `json:"starts"`
 	Boots  []string `json:"boots"`
-	Healed int64    `json:"healed,omitempty"` // the time of its last healing, as the node itself attested it
+	Healed int64    `json:"healed,omitempty"` // when the node last healed, as that node itself reported it
 }
 
-// An Answer is what a node attests (reports about itself) over the cluster RPC, at the
-// moment when it is asked. The node saves all of it to disk before it answers, except
-// Leaderless, AtOnce and the member's raft state.
+// An Answer is what a node attests (reports about itself) over the cluster RPC, at the moment when it is asked. All
+// that comes from the node's [State] is saved to disk before the node answers. Live values, such as Leaderless, AtOnce
+// and the member's raft state, are not. In the comments of the fields, "it" is the answering node.
 type Answer struct {
-	Format    int       `json:"format"`
-	ID        string    `json:"id"`
-	Boot      string    `json:"boot"`           // of this process
-	Starts    uint64    `json:"starts"`         // start counter
-	Name      string    `json:"name,omitempty"` // for people
-	Version   string    `json:"version"`        // of the program
-	Cluster   string    `json:"cluster"`        // name
-	Voters    int       `json:"voters"`         // as configured
-	Seeds     Hash      `json:"seeds"`          // hash of the configured join list
-	Join      []string  `json:"join,omitempty"` // the join list itself, for display
-	Advertise Founder   `json:"advertise"`      // its own addresses
-	JoinOnly  bool      `json:"join_only,omitempty"`
-	Is        string    `json:"is,omitempty"`      // the host name on the join list that stands for this machine, with its port
-	Attempt   int       `json:"attempt"`           // the highest attempt of any roster that it pledged or aborted
-	Pledge    *Roster   `json:"pledge,omitempty"`  // the one roster that it is pledged to; saved on disk
-	Started   bool      `json:"started,omitempty"` // it has started a member for Pledge; no proof that a cluster exists
-	Member    Hash      `json:"member,omitzero"`   // the roster that formed its cluster; set once the node has been part of a quorum
-	Aborted   []Hash    `json:"aborted,omitempty"` // rosters that it will not start, unless another founder is already a member
-	Floor     int       `json:"floor,omitempty"`   // rosters up to this attempt count as aborted too, except its pledge
-	Evidence  *Evidence `json:"evidence,omitempty"`
-	Known     []Counter `json:"known,omitempty"` // the start counters that it has seen of other nodes
+	Format    int      `json:"format"`
+	ID        string   `json:"id"`
+	Boot      string   `json:"boot"`           // boot ID of its process; see [Counter]
+	Starts    uint64   `json:"starts"`         // its start counter; see [Counter]
+	Name      string   `json:"name,omitempty"` // its name, for display
+	Version   string   `json:"version"`        // its program version
+	Cluster   string   `json:"cluster"`        // the configured cluster name
+	Voters    int      `json:"voters"`         // the configured number of voters
+	Seeds     Hash     `json:"seeds"`          // hash of the configured join list
+	Join      []string `json:"join,omitempty"` // the join list itself, for display
+	Advertise Founder  `json:"advertise"`      // its own addresses
+	JoinOnly  bool     `json:"join_only,omitempty"`
+	// Is holds the host name on the join list that stands for the answering machine, with its port, or is empty.
+	Is string `json:"is,omitempty"`
+	// Attempt is the highest attempt number of any roster that it pledged itself to or aborted.
+	Attempt int     `json:"attempt"`
+	Pledge  *Roster `json:"pledge,omitempty"`  // the one roster that it is pledged to; saved on disk
+	Started bool    `json:"started,omitempty"` // it has started a member for Pledge, which may never reach a quorum
+	Member  Hash    `json:"member,omitzero"`   // its cluster; zero until its member has been part of a quorum
+	Aborted []Hash  `json:"aborted,omitempty"` // rosters that it will not start, unless their cluster forms anyway
+	// All rosters with an attempt number up to Floor count as aborted too, except Pledge.
+	Floor    int       `json:"floor,omitempty"`
+	Evidence *Evidence `json:"evidence,omitempty"`
+	Known    []Counter `json:"known,omitempty"` // the start counters that it has seen of other nodes
 
 	// For membership changes; older builds leave these out.
 	Changes bool   `json:"changes,omitempty"` // this build can admit and remove members
 	Home    Hash   `json:"home,omitzero"`     // the cluster that it wants to join, or has joined
-	Applies bool   `json:"applies,omitempty"` // it wants to join, and never reuses an old raft ID
-	New     bool   `json:"new,omitempty"`     // it never had another address
+	Applies bool   `json:"applies,omitempty"` // it asks to be admitted, and will not reuse any of its old raft IDs
+	New     bool   `json:"new,omitempty"`     // it has had the same peer URL since its first start
 	RaftID  RaftID `json:"raft_id,omitempty"` // the highest raft ID under which it was admitted
-	Leaving bool   `json:"leaving,omitempty"` // a person is removing it
-	AtOnce  bool   `json:"at_once,omitempty"` // the removal does not wait for a replacement node
+	Leaving bool   `json:"leaving,omitempty"` // an operator has told it to leave the cluster
+	AtOnce  bool   `json:"at_once,omitempty"` // it is to be removed without waiting for a replacement node
 
 	// For take-overs; older builds leave these out.
-	TookOver []TookOver `json:"took_over,omitempty"` // the clusters that its cluster took over from, oldest first
-	Yields   Hash       `json:"yields,omitzero"`     // it has stopped its member in favour of this cluster
-	End      uint64     `json:"end,omitempty"`       // index of its last log entry; set even while no member runs
+	TookOver []TookOver `json:"took_over,omitempty"` // the take-overs that led to its cluster, oldest first
+	// Yields is set if it has stopped its member because another machine's data is preferred to its own. The value
+	// identifies that machine's cluster.
+	Yields Hash   `json:"yields,omitzero"`
+	End    uint64 `json:"end,omitempty"` // index of its last log entry; set even while no member runs
 
 	// For damaged and old data; older builds leave these out.
 	History *History `json:"history,omitempty"`
 	Check   *Check   `json:"check,omitempty"`
-	Damage  string   `json:"damage,omitempty"` // why its member stays stopped; see [Plan]
-	Heals   bool     `json:"heals,omitempty"`  // it asks the leader to remove its member
-	Healed  int64    `json:"healed,omitempty"` // the time of its last healing
-	Manual  bool     `json:"manual,omitempty"` // it never heals by itself
+	Damage  string   `json:"damage,omitempty"` // the kind of damage that keeps its member stopped; see [Plan]
+	Heals   bool     `json:"heals,omitempty"`  // it asks the leader to remove its member, so that it can heal
+	Healed  int64    `json:"healed,omitempty"` // when it last healed, in seconds since 1970
+	Manual  bool     `json:"manual,omitempty"` // automatic healing is switched off for it
 
-	CatchUp   uint64 `json:"catch_up,omitempty"`   // it lacks writes up to this index, and claims its turn to start or has started
-	Salvage   bool   `json:"salvage,omitempty"`    // its log is damaged, but its database is whole
+	// CatchUp is set by a voter that has stopped because it lacks committed entries, and is the index that the voter
+	// must reach. Such voters restart in turns. With CatchUp, a voter announces that it starts next, or has started.
+	CatchUp   uint64 `json:"catch_up,omitempty"`
+	Salvage   bool   `json:"salvage,omitempty"`    // its raft log is damaged, but its database is intact
 	TakesOver *bool  `json:"takes_over,omitempty"` // whether it would accept a take-over now; only for advice
 
 	// Database is the size limit of its database in bytes, if that is above [DefaultDatabase].
 	Database int64 `json:"database,omitempty"`
 
-	Size   int64 `json:"size,omitempty"`    // of its running member's database file, in bytes
-	NoRoom bool  `json:"no_room,omitempty"` // it applies, but a copy of the data does not fit on its disk
+	Size   int64 `json:"size,omitempty"`    // size of its running member's database file, in bytes
+	NoRoom bool  `json:"no_room,omitempty"` // it wants to join, but a copy of the data does not fit on its disk
 
-	// What its member knows now; see [Raft].
+	// The current raft state of its member; see [Raft]. Runs is the raft ID of that member, or 0 if no member runs.
 	Runs    RaftID      `json:"runs,omitempty"`
 	Leader  RaftID      `json:"leader,omitempty"`
 	Term    uint64      `json:"term,omitempty"`
@@ -127,23 +145,22 @@ type Answer struct {
 	Problems string `json:"problems,omitempty"`
 	Relays   string `json:"relays,omitempty"`
 
-	// ClockAhead says how far the answering node's clock is ahead of the asking node's, at least. It is negative if
-	// that clock is behind. The asking node measures it, only for display.
+	// ClockAhead says by how much, at least, the answering node's clock is ahead of the asking node's clock. It is
+	// negative if the answering node's clock is behind. It is not sent: the asking node measures it, only for display.
 	ClockAhead time.Duration `json:"-"`
 }
 
-// Own is what a node knows about itself apart from its [State]: its configuration and
-// addresses.
+// Own is what a node knows about itself apart from its [State]: its configuration and addresses.
 type Own struct {
-	Cluster   string   // name
+	Cluster   string   // the configured cluster name
 	Voters    int      // 1 to MaxVoters
 	Join      []string // the machines of the join list in canonical form, or [OpenList] alone; empty for a single node
 	Is        string   // the host name in Join that stands for this machine; empty if there is none
 	JoinOnly  bool     // the node never forms a cluster, it only joins one
 	Manual    bool     // the node never heals by itself
 	Database  int64    // the size limit of its database in bytes, if that is above DefaultDatabase
-	Name      string   // for people
-	Version   string   // of the program
+	Name      string   // the node's name, for display
+	Version   string   // the program version
 	Advertise Founder  // its current addresses, and its node ID
 }
 
@@ -163,10 +180,11 @@ func Attest(s State, o Own) Answer {
 	if s.Yields != nil {
 		a.Yields = s.Yields.Home
 	}
-	// Only a founder attests Started, since other founders may start because of it.
-	// A node that joined later did not start the roster.
+	// Other founders may start their members when they see Started. A node that was admitted to a running cluster
+	// (RaftID is set) has not started the roster. So it leaves Started out until its member has been part of a quorum.
 	a.Started = s.Started && (s.RaftID == 0 || s.Member)
-	if a.Evidence == nil && s.Home != (Hash{}) && !s.Member { // older builds must also learn that a cluster exists
+	if a.Evidence == nil && s.Home != (Hash{}) && !s.Member {
+		// Older builds do not read Home, so they must learn from Evidence that the cluster exists.
 		a.Evidence = &Evidence{Roster: s.Home, By: s.ID}
 	}
 	for _, p := range s.Peers {
@@ -227,7 +245,8 @@ func (a Answer) check() error {
 	case len(a.Aborted) > maxAborted || len(a.Known) > MaxKnown || len(a.Join) > MaxKnown || len(a.List) > MaxKnown || len(a.TookOver) > MaxKnown,
 		a.History != nil && (max(len(a.History.Marks), len(a.History.Found)) > maxMarks || len(a.History.Voters) > MaxKnown):
 		return errors.New("a list in it is too long")
-	case a.Started && a.Pledge == nil && a.Member == (Hash{}): // a member has no roster if its cluster began as a single node
+	case a.Started && a.Pledge == nil && a.Member == (Hash{}):
+		// A member may lack a roster: it has none if its cluster began as a single node.
 		return errors.New("it is marked as started but has no roster")
 	}
 	if a.Pledge != nil {
@@ -238,9 +257,9 @@ func (a Answer) check() error {
 	return a.Advertise.check()
 }
 
-// renounces reports whether the node will never help to form a cluster from the roster r, a proposed list of first
-// voters whose hash is h. The node has promised not to start r, or is permanently bound to another roster or cluster. A
-// node never reverses this.
+// renounces reports whether the answering node will never help to form a cluster from the roster r, whose hash is h.
+// That is so if the node has aborted r, or if it is permanently bound to another roster or cluster. A node never takes
+// this back.
 func (a *Answer) renounces(r *Roster, h Hash) bool {
 	if slices.Contains(a.Aborted, h) {
 		return true

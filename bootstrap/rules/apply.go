@@ -2,17 +2,20 @@ package rules
 
 import "slices"
 
-// keepAborted is how many aborted rosters are remembered individually.
+// keepAborted is the maximum length of State.Aborted. That list has the rosters (proposed lists of a cluster's first
+// voters) that this node has promised not to start.
 const keepAborted = 128
 
-// Apply returns the state that must be on disk before p is carried out, and before any
-// other node hears of p. Apply does not modify the slices or pointers of s. If the plan
-// changes nothing, the result equals s.
+// Apply returns the state that must be on disk before the plan p is carried out, and before any other node hears of p.
+// Apply does not modify the slices or pointers of s. If the plan changes nothing, the result equals s.
 //
-// The start counter grows with every change of the node's commitments. So another node
-// that saw the change notices if the disk is later restored to an earlier state. Once a
-// disk is known to be an old copy, its counter stops growing. Otherwise the counter
-// could reach State.Doubt, and the disk would look current again.
+// Apply raises the start counter, State.Starts, whenever the node's commitments change: which cluster it founds or
+// joins, or under which raft ID. Other nodes remember the highest counter that they have seen. So they notice if the
+// disk is later rolled back to a state before the change.
+//
+// State.Doubt is the highest counter that other nodes have reported for this node. If it is above Starts, the disk is
+// known to be an old copy, and Apply no longer raises the counter for such changes. Otherwise the counter could reach
+// State.Doubt, and the disk would look current again.
 func Apply(s State, p Plan) State {
 	t := s.apply(p)
 	if p.Kind == Expel && p.Damage == DamageOld {
@@ -36,7 +39,8 @@ func (s State) apply(p Plan) State {
 	if p.yields != nil || p.released || p.Kind == Expel {
 		s.Yields = p.yields
 	}
-	if p.Kind == Expel && p.Home != (Hash{}) && p.Home != s.Home { // TookOver belonged to the node's old cluster
+	if p.Kind == Expel && p.Home != (Hash{}) && p.Home != s.Home {
+		// The node moves to another cluster, and TookOver is the history of its old cluster.
 		s.TookOver = nil
 	}
 	s.Differs = p.Kind != Expel && (s.Differs || p.Damage == DamageDiffers)
@@ -50,7 +54,7 @@ func (s State) apply(p Plan) State {
 	case Pledge:
 		s.Attempt = max(s.Attempt, p.Roster.Attempt)
 		s.bind(p.Roster)
-		s.Discard = false // Decide pledges only once the old directory is gone
+		s.Discard = false // Decide returns Pledge only after the old member directory is gone
 	case Start:
 		s.Started = true
 	case Settle:
@@ -64,7 +68,8 @@ func (s State) apply(p Plan) State {
 			s = s.abort(p.Roster.Hash())
 		}
 	case Release:
-		if p.Roster == nil { // the pledge is already released; only the directory remains
+		if p.Roster == nil {
+			// An earlier plan has released the pledge. This plan only moves the member directory aside.
 			break
 		}
 		s = s.abort(s.Pledged())
@@ -79,7 +84,8 @@ func (s State) apply(p Plan) State {
 			s = s.abort(s.Pledged())
 		}
 	case Enter:
-		s.Started, s.RaftID, s.Discard = true, p.ID, false // Decide enters only once the old directory is gone
+		// Discard can be cleared: Decide returns Enter only after the old member directory is gone.
+		s.Started, s.RaftID, s.Discard = true, p.ID, false
 	case Expel:
 		if p.Home != (Hash{}) {
 			s.Home = p.Home
@@ -90,8 +96,9 @@ func (s State) apply(p Plan) State {
 		if s.Home == (Hash{}) {
 			s.Home = s.Pledged()
 		}
-		// Keep the pledge and do not abort it. A founder that starts late would
-		// conclude from an abort that the roster never became a cluster.
+		// Keep the pledge, this node's promise to found the cluster of one roster, and do not record that roster as
+		// aborted. Otherwise another node of the roster that starts late would wrongly conclude that the roster never
+		// became a cluster.
 		s.Started, s.Member, s.Discard, s.EtcdCluster, s.EtcdMember = false, false, true, 0, 0
 	}
 	return s
@@ -107,7 +114,9 @@ func (s State) abort(h Hash) State {
 	s.Aborted = append(slices.Clip(slices.Clone(s.Aborted)), h)
 	if own := s.Pledged(); len(s.Aborted) > keepAborted {
 		drop := 0
-		if s.Aborted[0] == own { // Floor does not apply to the pledged roster, so its abort must stay listed
+		if s.Aborted[0] == own {
+			// Floor does not exclude the roster that this node has promised to found (its pledge). So that roster must
+			// stay in Aborted, and the next entry is dropped instead.
 			drop = 1
 		}
 		s.Aborted = slices.Delete(s.Aborted, drop, drop+1)

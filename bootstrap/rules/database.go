@@ -15,15 +15,16 @@ const MostDatabase = 8 << 30
 
 func database(told int64) int64 { return cmp.Or(told, DefaultDatabase) }
 
-// Databases returns what the key /quorate/v1/members/database must hold: a line "NODE BYTES" for each member. The
-// members bound their writes by the smallest size. A member that is silent keeps its line, since it needs a copy
-// of all data when it returns. If no member has more than the default, the result is empty.
+// Databases returns what the key /quorate/v1/members/database must hold: a line "NODE BYTES" for each member, with the
+// member's node ID and the size limit of its database. The members use the smallest of these limits to bound their
+// writes. A member that does not answer keeps its line, since all data must still fit into its database when it
+// returns. If no member's limit is above the default, the result is empty.
 func Databases(s State, v View, l Leading) string {
 	g, known := governing{decision: decision{s: &s, v: &v}}, map[string]int64{}
 	for line := range strings.Lines(l.Databases) {
 		var node string
 		var bytes int64
-		fmt.Sscan(line, &node, &bytes) // what cannot be read counts as the default
+		fmt.Sscan(line, &node, &bytes) // a limit that cannot be parsed stays 0, which means the default
 		known[node] = bytes
 	}
 	var lines []string
@@ -52,7 +53,8 @@ func (g *governing) small(a *Answer) bool {
 	return size < database(g.v.Database) && g.l.Used > size/8*7
 }
 
-// smaller returns a notice if another member's smaller size limit overrides this node's limit.
+// smaller returns a notice for the operator if the answering node is a member of this cluster, and has a smaller
+// database size limit than this node. The smaller limit then applies to this node too.
 func (d *decision) smaller(a *Answer) []Reason {
 	if a.Member != d.s.MemberOf() || database(a.Database) >= database(d.v.Database) {
 		return nil

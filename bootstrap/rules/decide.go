@@ -2,12 +2,18 @@ package rules
 
 import "slices"
 
-// This file has the order of all rules, and the rules by which a cluster forms.
+// This file has the order in which Decide tries its rules, and the rules by which a new cluster forms.
 //
-// A roster is a proposed list of a cluster's first voters, the founders. A node pledges itself to one roster at a time,
-// and saves that pledge before it tells anybody. A founder starts its etcd member once all founders are pledged. If a
-// roster cannot succeed, its founders abort it: they promise not to start it. A pledge is released only after so many
-// aborts that the other founders are too few for a quorum. So no node helps to form two clusters.
+// A roster is a proposed list of a cluster's first voters, the founders. Each roster has an attempt number, higher than
+// any that its proposer had seen. A node pledges itself to one roster at a time: it promises to found only that
+// cluster. It saves the pledge before it tells any other node. A founder starts its etcd member once all founders are
+// pledged.
+//
+// If a roster cannot succeed, its founders abort it: they promise not to start a member for it. A node is released from
+// its pledge only after so many founders have aborted that the others are too few for a quorum. So no node helps to
+// form two clusters.
+//
+// The join list is the configured list of machines at which a node looks for its cluster.
 
 // Decide returns what a node does next. s is the state on its disk. v is what it sees now, including the answers of the
 // last round, in which it has asked each other node once. Decide is pure: it uses no clock and no I/O, and keeps no
@@ -43,7 +49,8 @@ func (d *decision) seeds() Hash {
 }
 
 // look collects what every plan needs: the highest attempt number, any evidence that another cluster exists, and
-// warnings. Attempts and evidence never become false, so answers of earlier rounds count too.
+// warnings. An attempt number stays used, and evidence stays true. So for these two, look also reads the answers of
+// earlier rounds.
 func (d *decision) look() {
 	d.h = d.s.Pledged()
 	d.attempt = d.s.Attempt
@@ -65,8 +72,8 @@ func (d *decision) look() {
 	d.notice()
 }
 
-// answer returns the last answer of node i of the view. It returns nil if there is
-// none, or if the node has our ID or another cluster name.
+// answer returns the last answer of d.v.Nodes[i], which may be from an earlier round. It returns nil if that node has
+// never answered, has this node's ID, or is configured with another cluster name.
 func (d *decision) answer(i int) *Answer {
 	n := &d.v.Nodes[i]
 	if n.Answer == nil || n.ID == d.s.ID || n.Answer.Cluster != d.v.Cluster {
@@ -122,7 +129,8 @@ func (d *decision) choose() (Kind, []Reason) {
 	}
 	s, v := d.s, d.v
 	switch {
-	case s.Discard && v.Data != DataNone: // the process died after it left the roster and before it cleaned up
+	case s.Discard && v.Data != DataNone:
+		// The process died after it was released from its pledge, and before it moved the member directory aside.
 		return Release, nil
 	case s.Member:
 		return Restart, nil
@@ -179,11 +187,12 @@ func (d *decision) started() (Kind, []Reason) {
 	}
 }
 
-// pledged decides for a node that has promised to found a cluster with the nodes of one roster. The node has not
-// started its member yet, and has not heard of another cluster.
+// pledged decides for a node that is pledged to a roster. The node has not started its member yet, and has not heard of
+// another cluster.
 func (d *decision) pledged() (Kind, []Reason) {
 	if d.member() != "" {
-		return Start, nil // the cluster exists and counts on this voter, so even an abort by this node no longer holds
+		// The cluster has formed, with this node as a voter. So the node starts even if it has aborted the roster.
+		return Start, nil
 	}
 	aborted := d.s.HasAborted(d.h)
 	if aborted {
@@ -213,9 +222,10 @@ func (d *decision) abort(r *Roster, why []Reason) (Kind, []Reason) {
 	return Abort, why
 }
 
-// member returns the ID of a founder that is already a member of the cluster being founded, or "". If there is one, all
-// founders have promised to found only that cluster, and a quorum of them has started. The remaining founders are too
-// few to call the founding off, so this node can safely start too.
+// member returns the ID of another founder whose member has already been part of a quorum in the cluster of our roster,
+// or "". If there is such a founder, all founders have pledged themselves to the roster, and a quorum of them has
+// started. The remaining founders are too few to release anyone from the pledge, even if they all abort. So this node
+// can safely start too.
 func (d *decision) member() string {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h {
@@ -248,10 +258,10 @@ func (d *decision) holders() []string {
 	return ids
 }
 
-// refusal returns a roster that this node should abort, or nil. Such a roster lists
-// this node, and another node is pledged to it. It cannot succeed, because this node is
-// pledged to a different roster, or because the other node has aborted it. Our abort
-// lets the other node leave the roster. Otherwise that node would wait for ever.
+// refusal returns a roster that this node should abort although it is not pledged to that roster, or nil. Such a roster
+// lists this node as a founder, and another node is pledged to it. The roster cannot succeed, because this node is
+// pledged to a different roster, or because the other node has aborted it. The other node needs enough aborts to be
+// released from its pledge. Without this node's abort, it could wait for ever.
 func (d *decision) refusal() *Roster {
 	for i := range d.v.Nodes {
 		a := d.fresh(i)
@@ -270,15 +280,17 @@ func (d *decision) refusal() *Roster {
 	return nil
 }
 
-// renounced reports whether this node has aborted that roster, and so must not pledge itself to it. The state lists
-// only the latest aborts, so each roster with an attempt number up to Floor counts as aborted too.
+// renounced reports whether this node has aborted the roster r, and so must not pledge itself to r. State.Aborted lists
+// only the latest aborts. To cover the older ones, each roster with an attempt number up to State.Floor counts as
+// aborted too.
 func (d *decision) renounced(r *Roster) bool {
 	return r.Attempt <= d.s.Floor || (len(d.s.Aborted) > 0 && d.s.HasAborted(r.Hash()))
 }
 
-// begun reports whether another founder has started our roster, and the roster still fits this node. That founder has
-// seen the pledges of all founders, so this node need not see them again. Waiting for them could last for ever, since a
-// founder may have lost its disk meanwhile.
+// begun reports whether another founder has started its member for our roster, and the roster still matches this node's
+// configuration and addresses. A founder starts only after all founders have pledged, so this node need not see their
+// pledges itself. Waiting to see them could last for ever, since a founder may have lost its disk, and with it its
+// pledge.
 func (d *decision) begun() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Started && a.holds(d.s.Pledge, d.h) {
@@ -324,7 +336,8 @@ func (d *decision) hopeless(holders []string) []Reason {
 	return nil
 }
 
-// lost returns why f, one of the first voters that our roster proposes, will never agree to that roster. It returns
+// lost returns why the founder f is of no more use to our roster: f has been replaced, has long been silent, has
+// aborted the roster, is pledged to another roster, or has changed its address or configuration. The second result is
 // false if this node knows no such reason.
 func (d *decision) lost(f Founder) (Reason, bool) {
 	for i := range d.v.Nodes {

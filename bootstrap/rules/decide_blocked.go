@@ -1,7 +1,8 @@
 package rules
 
-// blocked returns why this node must not act at all: its disk is not the one that its
-// state describes, or another process has the same node ID.
+// blocked returns why this node must not act at all, or nil. The reasons are: the configured number of voters is out of
+// range, the data on disk does not match the state file, the disk is an old copy, or another process has the same node
+// ID.
 func (d *decision) blocked() []Reason {
 	s, v := d.s, d.v
 	differ := func(a, b uint64) bool { return a != 0 && b != 0 && a != b }
@@ -35,16 +36,18 @@ func (d *decision) blocked() []Reason {
 			}
 		}
 	}
-	if r == nil && s.Doubt > s.Starts { // another node once saw a higher counter; only an operator can clear that
+	if r == nil && s.Doubt > s.Starts {
+		// Doubt records that another node once saw a higher start counter (see contradicts), so this disk is an old
+		// copy. The node stays blocked even if that other node no longer answers.
 		r = []Reason{{Code: "disk-old", Have: int(s.Starts), Want: int(s.Doubt), Ours: v.LogEnd}}
 	}
 	return r
 }
 
-// contradicts reports whether another node's record of our start counter shows that our
-// disk is an old copy, or that two copies run. The counter grows on disk before
-// anything is started. So if another process was seen with our counter value, or a
-// higher one, that process was started from another copy of this disk.
+// contradicts reports whether k, another node's record of our start counter, shows that our disk is an old copy, or
+// that two copies of the disk run. Each process raises the counter on disk before it does anything else, and picks a
+// random boot ID. Suppose the other node saw a higher counter than ours, or our counter with another boot ID. The
+// process that it saw must then have started from another copy of this disk.
 func (s State) contradicts(k *Counter) (Reason, bool) {
 	if k.ID != s.ID || k.Starts < s.Starts {
 		return Reason{}, false

@@ -2,13 +2,21 @@ package rules
 
 import "slices"
 
+// This file has the rules by which a node joins or leaves a cluster that exists. It uses these words:
+//   - The founders are a cluster's first voters. Each has pledged (promised) to found only that cluster. Any other node
+//     must be admitted by the leader, as a learner.
+//   - A hash identifies a cluster. State.Home is the cluster that this node has joined, or wants to join.
+//   - State.Started says that this node may have started its etcd member. State.Member says that the member has been
+//     part of a quorum.
+
 // changes decides for a node whose cluster exists: the node was admitted, wants to be admitted,
 // or was removed from the member list. For any other node it returns an empty Kind, and the
 // rules for forming a cluster apply.
 func (d *decision) changes() (Kind, []Reason) {
 	s, v := d.s, d.v
 	switch {
-	case s.Home != (Hash{}) && s.Discard && v.Data != DataNone: // the process died after it left the cluster and before it cleaned up
+	case s.Home != (Hash{}) && s.Discard && v.Data != DataNone:
+		// The process died after it left the cluster, and before it moved the member directory aside.
 		return Expel, nil
 	case s.Started && (v.Removed || d.unlisted() || d.dropped()):
 		return Expel, []Reason{{Code: "removed", Roster: d.home()}}
@@ -35,7 +43,7 @@ func (d *decision) joinHome() (Kind, []Reason) {
 	s, v := d.s, d.v
 	d.plan.Home, d.plan.Evidence = s.Home, s.Evidence
 	switch {
-	case s.Member: // the data exists: a member without data was blocked earlier
+	case s.Member: // the data exists: for a member without data, an earlier rule has returned Blocked
 		return Restart, nil
 	case s.Started && v.Data == DataWhole && v.Ready:
 		d.plan.etcdCluster, d.plan.etcdMember = v.EtcdCluster, v.EtcdMember
@@ -43,12 +51,12 @@ func (d *decision) joinHome() (Kind, []Reason) {
 	case s.Started && v.Data == DataWhole:
 		return Restart, []Reason{{Code: "copying", Roster: s.Home}}
 	case s.Started && v.Data == DataNone && !v.Refused:
-		// The member directory is gone, or was never made. The member may have voted, so no
-		// member may start empty under this ID again.
+		// The member directory is gone, or was never made. The member may have voted, and an empty member would not
+		// remember that vote. So this raft ID must not be used again.
 		return Expel, []Reason{{Code: "id-spent", Roster: s.Home}}
 	}
 	least := s.RaftID + 1
-	if s.Started { // etcd's first start failed before it sent anything: the same ID can be used again
+	if s.Started { // etcd's first start failed before it sent any message, so the same raft ID is safe to use again
 		least = s.RaftID
 	}
 	if a := d.listed(least); a != nil && !d.lacksRoom() {
@@ -66,8 +74,9 @@ func (d *decision) joinHome() (Kind, []Reason) {
 }
 
 // listed returns the answer whose member list this node uses to join, or nil. That list must have this node as a
-// learner, with a raft ID that is not below the parameter least. A lower ID is unsafe, because the node may have voted
-// under it. Any list that meets these conditions is safe. For speed, listed prefers the member with the longest log.
+// learner, at its current peer URL, with a raft ID that is not below the parameter least. A lower ID is unsafe, because
+// the node may have voted under it. Any list that meets these conditions is safe. To join faster, listed prefers a
+// member that knows a leader, and then the member that has applied the most entries.
 func (d *decision) listed(least RaftID) *Answer {
 	var best *Answer
 	for i := range d.v.Nodes {
@@ -98,18 +107,17 @@ func (d *decision) leader() *Answer {
 	return best
 }
 
-// unlisted reports whether the cluster removed this founder before the founder was part of a
-// quorum. The first member list has all founders. So a founder that is missing from a member's
-// list was removed, and that is final.
+// unlisted reports whether this node is a founder that the cluster removed before the node's member was ever part of a
+// quorum. A cluster's first member list has all founders. So if any member's list lacks a founder, that list cannot
+// just be lagging: the founder was removed.
 func (d *decision) unlisted() bool {
 	return !d.s.Member && d.s.RaftID == 0 && d.s.Home == (Hash{}) && d.s.Pledge != nil && d.removed()
 }
 
-// dropped reports whether the cluster removed this node before the node had received the data.
-// raft never reports such a removal: the log is still empty, so the member knows no other
-// member, and the leader no longer contacts it. So dropped uses the list of the leader's node.
-// That list can be outdated, so the node counts as removed only if no other node lists it
-// either.
+// dropped reports whether the cluster admitted this node, and removed it again before it had received the data. raft
+// never reports such a removal: the local log is still empty, so the local member knows no other member, and the leader
+// no longer contacts it. So dropped looks at the member list in the leader's answer. That list can be outdated, so this
+// node counts as removed only if no other member lists it either.
 func (d *decision) dropped() bool {
 	if d.s.RaftID == 0 || d.s.Member || d.v.Ready || d.v.Data == DataNone {
 		return false
@@ -165,9 +173,9 @@ func (d *decision) late() (Kind, []Reason) {
 	return Join, d.joining()
 }
 
-// clusters finds the clusters that answer, except the one that this node has promised to found. The result home is the
-// first of them, and the result by has one node of each. Nodes that have stopped in favour of another machine's data do
-// not count.
+// clusters finds the clusters whose members answered in this round, except the cluster that this node has pledged to
+// found. The result home is the first cluster found. The result by has one node of each cluster. A node does not count
+// if it has stopped its member because another machine's data is preferred.
 func (d *decision) clusters() (home Hash, by []NodeRef) {
 	var seen []Hash
 	for i := range d.v.Nodes {
@@ -194,12 +202,12 @@ func (d *decision) votes() bool {
 	return false
 }
 
-// joining returns what a joining node waits for.
+// joining returns what a node that wants to join is waiting for, as reasons to show to the operator.
 func (d *decision) joining() []Reason {
 	home := d.plan.Home
 	var members, old []NodeRef
 	var lead *Answer
-	var named []string // the nodes that members name as their leader; older builds name none
+	var named []string // IDs of the nodes that the members report as their leader; older builds report no leader
 	led := false
 	for i := range d.v.Nodes {
 		a := d.fresh(i)
@@ -255,7 +263,9 @@ func (d *decision) notAdmitted(lead *Answer) Reason {
 			r.Code, r.Nodes = "copy-taken", []NodeRef{d.ref(e.Node)}
 		}
 	}
-	if r.Code == "copy-taken" && r.Have < d.v.Voters { // that learner gets a vote in a moment
+	if r.Code == "copy-taken" && r.Have < d.v.Voters {
+		// A voter is missing, so the other node's learner will soon be promoted. That frees etcd's only place for a
+		// learner.
 		r.Code = "applies"
 	}
 	if r.Code == "applies" && d.v.Overdue {
@@ -264,8 +274,8 @@ func (d *decision) notAdmitted(lead *Answer) Reason {
 	return r
 }
 
-// gone returns the Reason to report when the cluster has had no leader for a long time. It
-// names the nodes that remember the cluster: while one of them answers, no other cluster forms.
+// gone returns the Reason to report when the cluster home has had no leader for a long time. The Reason names the nodes
+// that still remember that cluster, because no new cluster can form while one of them answers.
 func (d *decision) gone(home Hash) Reason {
 	r := Reason{Code: "cluster-lost", Roster: home, Cure: d.cureLeaderless()}
 	for i := range d.v.Nodes {

@@ -5,20 +5,22 @@ import (
 	"time"
 )
 
-// A node without data has nothing to lose. If its cluster is gone and another one of the same name and secret has
+// A node without data has nothing to lose. If its cluster is gone, and a new cluster with the same name and secret has
 // replaced it, the node joins the new cluster.
+//
+// The join list is the configured list of machines at which a node looks for its cluster.
 
 const (
 	// orphanedListed is how long the node's cluster must be without a leader before the node moves to another cluster.
-	// It applies if the other cluster runs on a majority of the join list. Otherwise the node waits for the longer
-	// SilentFor, since its own cluster may only be restarting.
+	// This short time applies only if a majority of the join list's machines are members of the other cluster.
+	// Otherwise the node waits for the longer time SilentFor, since its own cluster may only be restarting.
 	orphanedListed = 10 * time.Second
-	// AppliesFor is how long an admission may take before the node says why it waits.
+	// AppliesFor is how long a node waits to be admitted before it reports that the admission is overdue, and why.
 	AppliesFor = 30 * time.Second
 )
 
-// orphaned decides for a node that has a cluster but no data, and that hears no leader of that cluster. It returns an
-// empty Kind if no other cluster answers.
+// orphaned decides for a node that wants to join a cluster and has no data, while no member of that cluster reports a
+// leader. It returns an empty Kind, which means "no decision", if no other cluster answers.
 func (d *decision) orphaned() (Kind, []Reason) {
 	if d.s.Started || d.v.Unled == 0 {
 		return "", nil
@@ -32,7 +34,7 @@ func (d *decision) orphaned() (Kind, []Reason) {
 			continue
 		}
 		if related, _ := d.rival(a); related {
-			return "", nil // the rules of a take-over decide
+			return "", nil // the two clusters are linked by `peer take-over`, so the method overtaken decides
 		}
 		if !slices.Contains(homes, a.Member) {
 			homes, by = append(homes, a.Member), append(by, d.ref(a.ID))
@@ -55,10 +57,13 @@ func (d *decision) orphaned() (Kind, []Reason) {
 
 // unlistedWithoutData reports whether the answer comes from a machine that has no data and is not on the join list.
 //
-// Such a machine remembers its cluster for ever, but its word does not count as evidence that the cluster exists.
-// Otherwise it would keep the listed machines from forming a new cluster after all data was lost. Ignoring it is safe:
-// each cluster is founded by a majority of the list, so any two share a listed machine. That does not hold for an open
-// list, which names no machines, so there all evidence counts.
+// Such a machine remembers its cluster for ever, and reports it as evidence that a cluster exists. A node that accepts
+// evidence never forms a new cluster. So after all data was lost, this one machine would keep the machines on the join
+// list from forming a new cluster. Its evidence is therefore ignored.
+//
+// That is safe: each cluster is founded by a majority of the join list, so any two clusters share a machine on the
+// list, whose evidence does count. The argument fails if the join list names no machines (see OpenList), so in that
+// case all evidence counts.
 func (d *decision) unlistedWithoutData(a *Answer) bool {
 	listed := a.Is != "" || slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Addr == a.Advertise.Gossip })
 	return !d.v.Open() && !listed && a.Home != (Hash{}) && !a.Started

@@ -6,8 +6,14 @@ import (
 	"slices"
 )
 
-// unbound decides for a node that has not heard of a cluster, and has not promised to found one. The node makes that
-// promise, its pledge, for one roster: a list of the first voters. It adopts another node's roster, or proposes one.
+// This file chooses the founders of a new cluster: its first voters. A roster is a proposed list of founders. A node
+// pledges itself to one roster: it promises to found only that cluster.
+//
+// The join list is the configured list of machines at which a node looks for its cluster; identifiers call its entries
+// "seeds". The founders must include a majority of that list. In a round, a node asks each other node once.
+
+// unbound decides for a node that has not heard of a cluster, and is not pledged to a roster. If it can, the node
+// pledges itself to another node's roster, or else to a roster that it proposes itself.
 func (d *decision) unbound() (Kind, []Reason) {
 	switch {
 	case d.refusal() != nil:
@@ -35,9 +41,9 @@ func (d *decision) unbound() (Kind, []Reason) {
 	return Pledge, nil
 }
 
-// differences returns the nodes that are configured differently. While one of them
-// answers, no cluster forms: a majority of the join list proves something only if all
-// nodes have the same list.
+// differences returns a reason for each answering node whose join list or number of voters differs from ours. While
+// such a node answers, no cluster forms. Majorities of two different join lists need not overlap, so each could form a
+// cluster.
 func (d *decision) differences() []Reason {
 	var r []Reason
 	for i := range d.v.Nodes {
@@ -55,8 +61,9 @@ type candidate struct {
 	seed   bool // it counts as a machine of the join list
 }
 
-// candidates returns this node and all nodes that answered in this round and may form a cluster
-// with it, in the order in which they are picked. Some may be pledged to a roster already.
+// candidates returns this node, and all nodes that answered in this round and may form a cluster with it. They are
+// sorted in the order in which founders are picked: machines of the join list first, then by node ID. Some may be
+// pledged to a roster already.
 func (d *decision) candidates() []candidate {
 	c := []candidate{{Founder: d.v.Advertise, seed: d.listedAs(d.v.Advertise, d.v.Is)}}
 	for i := range d.v.Nodes {
@@ -84,9 +91,9 @@ func (d *decision) candidates() []candidate {
 	return c
 }
 
-// isSeed reports whether the node answered in this round at an address of the
-// join list, and advertises that address. A VIP, a balancer or a NAT does not
-// count. This node counts at its own address unless another node answers there.
+// isSeed reports whether the node f answered in this round at an address of the join list, and advertises that same
+// address as its own. So a node that is reached through a virtual IP, a load balancer or a NAT does not count. This
+// node needs no answer from itself: it counts if its address is on the list, unless another node answers there.
 func (d *decision) isSeed(f Founder) bool {
 	for i := range d.v.Seeds {
 		if s := &d.v.Seeds[i]; s.Name == "" && s.Addr == f.Gossip {
@@ -101,9 +108,10 @@ func (d *decision) isSeed(f Founder) bool {
 // soon as the cluster runs.
 func (d *decision) founders() int { return max(d.v.Voters, len(d.v.Seeds)/2+1) }
 
-// enoughSeeds reports whether n machines are a majority of the join list. Any two such majorities share a node, so they
-// cannot form two clusters. If the list names no machines (see OpenList), tooManyNodes ensures the overlap, by limiting
-// the number of nodes.
+// enoughSeeds reports whether n machines are a majority of the join list. Any two such majorities share a node, and
+// that node is pledged to only one roster, so they cannot form two clusters. If the list names no machines (see
+// OpenList), the result is always true. tooManyNodes then ensures that any two rosters share a node, by limiting the
+// number of nodes.
 func (d *decision) enoughSeeds(n int) bool {
 	if d.v.Open() {
 		return true
@@ -111,8 +119,8 @@ func (d *decision) enoughSeeds(n int) bool {
 	return n > len(d.v.Seeds)/2 || len(d.v.Seeds) == 0 && d.v.Voters == 1
 }
 
-// adopt returns the best roster (list of first voters) that one of the candidates c has agreed to and that this node
-// may agree to as well, or nil. This node does not rely on that candidate: it checks every node on the roster.
+// adopt returns the best roster to which one of the candidates c is pledged, and to which this node may pledge itself
+// too, or nil. This node does not trust the candidate's choice: it checks every founder on the roster itself.
 func (d *decision) adopt(c []candidate) *Roster {
 	var best *Roster
 	for _, x := range c {
@@ -128,7 +136,7 @@ func (d *decision) adopt(c []candidate) *Roster {
 	return best
 }
 
-// better orders rosters so that all nodes choose the same one.
+// better reports whether the roster a is preferred to b. All nodes use this order, so that they choose the same roster.
 func better(a, b *Roster) bool {
 	if a.Attempt != b.Attempt {
 		return a.Attempt > b.Attempt

@@ -1,11 +1,12 @@
 package rules
 
-// Gathered returns how many machines of the join list are in this node's cluster, and how many are a majority of that
-// list. Two clusters cannot both have such a majority. If the list names no machine, a majority of the voters is used
-// instead.
+// Gathered counts the machines of the join list, the configured list of machines at which a node looks for its cluster.
+// The result have is how many of them are in this node's cluster. The result want is how many make a majority of the
+// list. Two clusters cannot both have such a majority. If the list names no machine, any machine counts, and want is a
+// majority of the configured number of voters.
 //
-// Each member counts as being in the cluster. If the cluster wants fewer voters than that majority, its members alone
-// may never be enough. The machines that have asked to join then count too.
+// A machine is in the cluster if it is a member. But a cluster that is configured with fewer voters than the result
+// want may never have that many members. In such a cluster, the machines that have asked to join count too.
 func Gathered(s State, v View) (have, want int) {
 	d, own := decision{s: &s, v: &v}, s.MemberOf()
 	if want = Quorum(len(v.Seeds)); v.Open() || len(v.Seeds) == 0 {

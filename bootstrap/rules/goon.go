@@ -1,8 +1,9 @@
 package rules
 
-// SafeToGoOn reports whether, after replacing the machine of member id, it is safe to replace the
-// next machine. If the member is meant to become a voter, it must already be a voter. The cluster
-// must also be able to survive the loss of any other machine with its disk.
+// SafeToGoOn is for replacing a cluster's machines one after the other. The parameter id is the member on the machine
+// that was just replaced. SafeToGoOn reports whether it is safe to replace the next machine. If the member is meant to
+// become a voter, it must already be a voter. The cluster must also be able to survive the loss of any other machine
+// with its disk.
 //
 // l is the leader's member list, from bootstrap.DriverStatus. The parameter want is the configured number of voters, or
 // 0 if none is stored. A cluster of one or two voters can never survive the loss of a voter. For such a cluster it is
@@ -21,7 +22,7 @@ func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 			}
 		}
 	}
-	if want > 0 && voters > want { // a voter is about to go, and is needed until then
+	if want > 0 && voters > want { // a surplus voter is about to be removed, and is needed until then
 		return false
 	}
 	if !on || learner && grows(voters, want, false) {
@@ -30,9 +31,10 @@ func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 	return well == voters || well > Quorum(voters)
 }
 
-// grows reports whether a cluster with this many voters promotes a learner. An even number of
-// voters survives no more failures than one voter fewer. So the number of voters stays odd, unless
-// another node waits to join or an even number is configured.
+// grows reports whether a cluster with this many voters promotes its learner. The parameter want is the configured
+// number of voters. An even number of voters survives no more failures than the odd number below it. So a promotion may
+// lead to an even number only if that is the configured number, or if another node waits to join (the parameter
+// waiting).
 func grows(voters, want int, waiting bool) bool {
 	return voters < want && ((voters+1)%2 == 1 || voters+1 == want || waiting)
 }

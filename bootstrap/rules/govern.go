@@ -7,26 +7,35 @@ import (
 	"time"
 )
 
-// CountEvery is the minimum time between two increments of [ListEntry.Silent] and Late. Rounds that follow each
-// other more quickly count as one round.
+// This file has the rules by which the leader's node changes etcd's member list. It uses these words:
+//   - In a round, a node asks each other node once for its Answer.
+//   - A member is alive if its node answers that the member runs. Otherwise the member is silent. A member is "near" if
+//     it is up to date with the leader.
+//   - An applicant is a node that asks to be admitted to the cluster.
+//   - The join list is the configured list of machines, by address or host name, at which a node looks for its cluster.
+
+// CountEvery is the minimum time between two increments of [ListEntry.Silent] and [ListEntry.Late]. These counters say
+// for how many rounds a member has been silent, or has lagged. Rounds that follow each other more quickly count as one
+// round.
 const CountEvery = 5 * time.Second
 
 // How many rounds of 5 s a member may be silent or lag before it can be removed; see [ListEntry.Silent] and Late.
 const (
 	goneVoter    = 120 // 10 minutes: longer than a successful upgrade takes
 	goneLearner  = 60
-	goneStranger = 24  // if a new node with another name is at the member's address
-	briefLag     = 12  // a learner that has had the data needs no snapshot to catch up after so few rounds
-	lateLearner  = 120 // plus one round for each lateBytes of the database
+	goneStranger = 24  // for a silent member, if a new node with another name has its address
+	briefLag     = 12  // a learner that was up to date, and has lagged for fewer rounds, needs no snapshot
+	lateLearner  = 120 // for a learner that lags; each lateBytes of the database add one round
 	lateBytes    = 5 << 20
 )
 
-// Govern returns the next change of the member list, and the reasons why other changes must wait. The leader's
-// node calls it. It is pure, like [Decide]. s and v are this node's state and view. l is what the leader has
-// read from etcd, plus the Driver's counters for each member. A new leader continues from the same member list.
+// Govern returns the next change of the member list, and the reasons why other changes must wait. The leader's node
+// calls it. It is pure, like [Decide]. s and v are this node's state and view. l is what the leader has read from etcd,
+// plus the counters that bootstrap.Driver keeps for each member. Govern remembers nothing between calls, so a new
+// leader simply continues from the member list.
 //
-// Besides the voters, one node has a copy of the data: etcd's only learner. When the learner replaces a voter,
-// it is promoted before that voter is removed.
+// Besides the voters, one node has a copy of the data: the learner, of which etcd allows only one. When the learner
+// replaces a voter, the learner is promoted first, and the voter is removed afterwards.
 func Govern(s State, v View, l Leading) (Step, []Reason) {
 	g := governing{decision: decision{s: &s, v: &v}, l: &l, home: s.MemberOf()}
 	for _, e := range l.List {
@@ -86,16 +95,21 @@ func (g *governing) choose() Step {
 			return Step{Kind: StepAdmit, ID: a.RaftID, Node: a.ID, URL: a.Advertise.PeerURL, Why: "applies"}
 		}
 	}
-	// A learner that was promoted for a voter that leaves has made the number of voters even. That voter
-	// need not wait for more machines: without it, the cluster survives as many failures as with it.
+	// A voter wants to leave, and the number of voters is even, because a learner was promoted to replace that voter.
+	// The voter is removed now, although the cluster has fewer voters than wanted. It need not wait for more machines:
+	// without it, the cluster survives as many failures as with it.
 	if goes && g.leaves(out) && n%2 == 0 && n < g.want && len(g.waiting) == 0 {
 		return g.remove(out, "leaves")
 	}
-	for _, e := range g.voters { // a successor has this voter's address or name, and etcd accepts neither twice
+	// An applicant may have a dead voter's address or node ID, and etcd accepts neither twice on its member list. So
+	// that voter is removed before the applicant is admitted. The same holds if both are one machine; see succeeds.
+	for _, e := range g.voters {
 		if g.dead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return g.succeeds(a, e) }) {
 			return g.remove(e, "makes-room")
 		}
-		if g.dead(e) && g.waitsForRoom(e) { // etcd's alarm about this voter's damaged data ends only when the voter is removed
+		if g.dead(e) && g.waitsForRoom(e) {
+			// The voter's node has no disk space for a new copy of the data, so it cannot be admitted. Remove the voter
+			// anyway: etcd's alarm about this voter's damaged data ends only with the removal.
 			return g.remove(e, "no-room")
 		}
 		if g.atOnce(e) && len(g.waiting) == 0 {
@@ -105,9 +119,9 @@ func (g *governing) choose() Step {
 	return Step{}
 }
 
-// count decides how many voters are wanted: the number in the key /quorate/v1/members/voters, or else the number of
-// voters with which the cluster was formed. The number changes once all live members that are not leaving are
-// configured with the same new number.
+// count sets g.want, the wanted number of voters. That is the number in the key /quorate/v1/members/voters, or else the
+// number of voters with which the cluster was formed. count returns a step that writes the key, or the zero Step. The
+// number changes once all live members that are not leaving are configured with the same new number.
 func (g *governing) count() Step {
 	g.want = g.l.Voters
 	if g.want == 0 && g.s.Pledge != nil && g.s.Pledged() == g.home {
@@ -129,9 +143,12 @@ func (g *governing) count() Step {
 		say = 0
 	}
 	switch {
-	case say != 0 && say != g.want, g.l.Voters == 0 && g.want != 0 && len(g.waiting) > 0: // a node that joins later does not know the number of founders, so store it first
+	case say != 0 && say != g.want, g.l.Voters == 0 && g.want != 0 && len(g.waiting) > 0:
+		// The second condition stores the number before any node is admitted. A node that joins later does not know
+		// with how many voters the cluster was formed, and it may become the leader.
 		return Step{Kind: StepVoters, Voters: cmp.Or(say, g.want), Why: "configured"}
-	case g.want == 0: // no roster, no key, and the members' configurations differ
+	case g.want == 0:
+		// Neither the key nor the original number of voters is known, and the members' configurations differ.
 		g.want = len(g.voters)
 	}
 	return Step{}
@@ -156,9 +173,10 @@ func (g *governing) remove(e ListEntry, why string) Step {
 	return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: why}
 }
 
-// out returns the next voter to remove. Dead voters come first, then voters that leave. If there are
-// too many voters, one that is not on the join list comes next. Last comes the follower with the
-// highest node ID.
+// out returns the voter that should be removed next; goes is false if there is none. Dead voters come first, then
+// voters that want to leave. Other voters are chosen only if there are too many voters: first a voter that is not on
+// the join list (see unnamed), because scaling down shuts down such machines, and then any follower. Among equals, the
+// voter with the highest node ID is chosen.
 func (g *governing) out() (out ListEntry, goes bool) {
 	rank := 0
 	for _, e := range g.voters {
@@ -180,12 +198,18 @@ func (g *governing) out() (out ListEntry, goes bool) {
 	return out, rank > 0
 }
 
-// useless returns why a learner must be removed, or "". The parameter needed says that etcd's only place for a learner
-// is in demand: another node waits to join, or a voter is to be replaced.
+// useless returns why the learner e must be removed, as a code, or "" if it may stay. The parameter needed says that
+// etcd's only place for a learner is in demand: another node waits to join, or a voter is to be replaced.
+//
+// The code "id-spent" is for a learner whose node asks to be admitted again, and will never run this member. A node
+// that was only just admitted also still asks. The raft IDs tell the two apart: the node that was just admitted has not
+// used e.ID yet, so its Answer.RaftID is lower.
 func (g *governing) useless(e ListEntry, needed bool) string {
 	a := g.of(e.Node)
 	switch {
-	case slices.Contains(g.l.Corrupt, e.ID) && (a == nil || a.History == nil || a.Manual): // a learner that can heal is left to the comparison of checksums
+	case slices.Contains(g.l.Corrupt, e.ID) && (a == nil || a.History == nil || a.Manual):
+		// An etcd alarm names the learner as corrupt, and its node does not answer or cannot replace damaged data
+		// automatically. If the node can do so, the members' own comparison of checksums decides instead.
 		return "corrupt"
 	case g.leaves(e):
 		return "leaves"
@@ -216,11 +240,13 @@ func (g *governing) dead(e ListEntry) bool {
 	return g.silent(e) >= goneVoter || slices.Contains(g.l.Gone, e.Node) || g.displaced(e)
 }
 
-// displaced reports whether this member is silent and a new node waits at its address. A new node with the
-// member's name displaces the member at once. A node with another name does so after goneStranger rounds. The
-// delay matters: the member's machine may be only switched off, and its address reassigned. A node that claims
-// the member's host name on the join list displaces the member at any address: that machine has another disk
-// now.
+// displaced reports whether the node of the member e does not answer, and an applicant has taken its place. There are
+// three cases:
+//   - A new node has the member's address and name. It displaces the member at once.
+//   - A new node has the member's address, but another name. It displaces the member only after goneStranger rounds,
+//     because the member's machine may only be switched off, and its address reassigned.
+//   - A node at any address claims the member's host name on the join list. It displaces the member at once: it is the
+//     same machine, with another disk.
 func (g *governing) displaced(e ListEntry) bool {
 	if g.of(e.Node) != nil {
 		return false
@@ -249,8 +275,9 @@ func (g *governing) atOnce(e ListEntry) bool {
 	return a != nil && a.Leaving && a.AtOnce || e.Node == g.s.ID && g.s.Left && g.v.AtOnce || slices.Contains(g.l.Gone, e.Node) && g.dead(e)
 }
 
-// alive reports whether the member's node says that the member runs. An answer alone is not enough: the node
-// may be blocked, or have no disk. Older builds do not say which member runs.
+// alive reports whether the member's node says that the member runs. It is not enough that the node answers: the node
+// may refuse to start its member, or may have lost its disk. Older builds do not say which member runs. Their member
+// counts as alive if it is in this cluster and does not report a missing leader.
 func (g *governing) alive(e ListEntry) bool {
 	a := g.of(e.Node)
 	if a == nil || a.Changes {
@@ -285,8 +312,9 @@ func (g *governing) name(node string) string {
 // full reports whether the leader's database is too close to its quota to send a copy. The file grows during a copy,
 // because freed pages are not reused until the copy ends.
 //
-// Writes that add data stop at the last sixteenth of the quota, the reserve. A copy may use half of that reserve, so
-// a database that refuses such writes can still be copied. The other half keeps locks and deletes working.
+// The last sixteenth of the quota is a reserve: once the file reaches it, writes that add data are refused. Sending a
+// copy may use the first half of the reserve, so a database that refuses such writes can still be copied. The other
+// half keeps locks and deletes working.
 func (g *governing) full() bool {
 	reserve := g.l.Quota / 16
 	return g.l.Quota > 0 && g.l.Used > g.l.Quota-reserve/2
@@ -302,9 +330,9 @@ func (g *governing) succeeds(a *Answer, e ListEntry) bool {
 	return a.conflictsWith(e) || g.sameMachine(a, e)
 }
 
-// sameMachine reports whether the answering node and the member e claim the same host name on the join list. A
-// machine must have only one vote. If its old member stayed listed, losing its new disk would cost the cluster
-// two votes.
+// sameMachine reports whether the answering node and the member e are different nodes that claim the same host name on
+// the join list. They are then one machine, before and after it lost its disk. A machine must have only one vote. If
+// its old member stayed on the member list, the loss of its new disk would leave the cluster with two dead voters.
 func (g *governing) sameMachine(a *Answer, e ListEntry) bool {
 	return a.Is != "" && a.ID != e.Node && a.Is == g.is(e.Node)
 }
@@ -325,7 +353,7 @@ func (g *governing) applicants() []*Answer {
 			slices.ContainsFunc(g.learners, func(e ListEntry) bool { return e.Node == a.ID }) {
 			continue
 		}
-		if a.NoRoom { // that node shows the problem
+		if a.NoRoom { // no reason is added here: that node itself reports that its disk is too full
 			continue
 		}
 		if g.small(a) {
@@ -338,8 +366,7 @@ func (g *governing) applicants() []*Answer {
 	return l
 }
 
-// GoneIn returns how much longer the member must be silent before it can be
-// replaced for that reason alone.
+// GoneIn returns how much longer the member must stay silent before its silence alone allows the leader to replace it.
 func (e ListEntry) GoneIn() time.Duration {
 	rounds := goneVoter
 	if e.Learner {

@@ -5,14 +5,19 @@ import (
 	"slices"
 )
 
+// Nodes remember each other's start counters, in order to detect a disk that was copied or rolled back. A start counter
+// is a number on a node's disk that grows with each process start. A boot ID is a random ID that each process picks
+// when it starts. In a round, a node asks each other node once for its Answer.
+
 // keepBoots is how many boot IDs of a node are remembered; two boot IDs for one start counter
 // prove that the node runs twice.
 const keepBoots = 4
 
-// Learn returns the state updated with a round's answers: the addresses and start counters of
-// other nodes. Every request of the round must have been sent after the previous Learn produced
-// s. Otherwise a node that restarts would seem to run twice. The caller saves the result if it
-// differs from s, and the node then reports it in its answers.
+// Learn returns the state updated with a round's answers: the addresses and start counters of other nodes. The caller
+// saves the result if it differs from s. This node then reports the counters in its own answers.
+//
+// Every request of the round must have been sent after the previous call of Learn produced s. Otherwise a delayed
+// answer from before a node's restart would have a lower counter than s has, and that node would seem to run twice.
 func Learn(s State, nodes []Seen) State {
 	before := s.Peers
 	s.Peers = slices.Clone(s.Peers)
@@ -36,11 +41,13 @@ func Learn(s State, nodes []Seen) State {
 	return s
 }
 
-// forgetOne makes room in Peers for the node that sent the answer a. It forgets the earlier
-// node at the same address, which has lost its disk, or a silent node, which may have lost its
-// disk. If the new node has or had a member, forgetOne may also forget a node that never had
-// one: an old copy of that node's disk does no harm. forgetOne never forgets founders of our
-// roster. Once a node is forgotten, this node can no longer detect a copy of its disk.
+// forgetOne removes one node from Peers, to make room for the new node that sent the answer a. It reports whether it
+// found a node to remove. Once a node is forgotten, this node can no longer detect a copy of that node's disk. So
+// forgetOne never removes a first voter of the cluster that this node promised to found. It removes only:
+//   - An earlier node at the new node's address. The earlier node has lost its disk.
+//   - A node that has long been silent. It may have lost its disk.
+//   - If the new node has or had a member: a node that is no longer asked, or a node that never had a member. An old
+//     copy of a disk without a member does no harm.
 func (s *State) forgetOne(a *Answer, nodes []Seen) bool {
 	at := slices.IndexFunc(s.Peers, func(k KnownNode) bool {
 		if s.Pledge != nil {
@@ -62,7 +69,8 @@ func (s *State) forgetOne(a *Answer, nodes []Seen) bool {
 	return true
 }
 
-// hadMember tells whether the node has or had a member, whose disk holds a vote or a copy.
+// hadMember tells whether the node runs or ever ran an etcd member. Its disk may then hold a raft vote or a copy of the
+// data.
 func (a *Answer) hadMember() bool { return a.Member != (Hash{}) || a.Started || a.RaftID != 0 }
 
 // Find returns the index of the node id in l, which is sorted by ID, and whether l contains
@@ -79,13 +87,15 @@ func (k KnownNode) learn(a *Answer, before []KnownNode) KnownNode {
 	switch {
 	case a.Starts > k.Starts:
 		k.Starts, k.Boots = a.Starts, []string{a.Boot}
-	case a.Starts < k.Starts && a.Starts >= old: // it restarted during the round
+	case a.Starts < k.Starts && a.Starts >= old: // the node restarted during the round; this answer is from before
 		return k
 	case !slices.Contains(k.Boots, a.Boot) && len(k.Boots) < keepBoots:
 		// Another process has the same counter, or the counter has gone backwards.
 		k.Boots = append(slices.Clip(k.Boots), a.Boot)
 	}
-	if a.Healed != 0 && a.Starts == k.Starts { // an answer with a lower counter comes from an old disk, which may not know the last healing
+	if a.Healed != 0 && a.Starts == k.Starts {
+		// Healed is when the node last replaced its damaged data. An answer with a lower counter is ignored: it comes
+		// from an old copy of the disk, which may not know the latest time.
 		k.Healed = a.Healed
 	}
 	if a.Applied > 0 {

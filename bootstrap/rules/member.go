@@ -2,9 +2,9 @@ package rules
 
 import "net/netip"
 
-// A RaftID is the ID under which raft knows a member. A machine gets a new ID each time
-// that it is admitted. A member starts with an empty directory at most once under each
-// ID. As text, a RaftID is hexadecimal, as in etcd's own tools.
+// A RaftID is the ID under which raft knows a member. A machine gets a new ID each time that it is admitted to a
+// cluster. Under each ID, a member starts with an empty directory at most once, since a second empty start would forget
+// its votes. As text, a RaftID is hexadecimal, as in etcd's own tools.
 type RaftID uint64
 
 // MarshalText returns the ID in hexadecimal digits.
@@ -13,25 +13,29 @@ func (r RaftID) MarshalText() ([]byte, error) { return hexID(r).MarshalText() }
 // UnmarshalText reads hexadecimal digits.
 func (r *RaftID) UnmarshalText(b []byte) error { return (*hexID)(r).UnmarshalText(b) }
 
-// A ListEntry is one member on etcd's member list. Only that list defines membership.
+// A ListEntry is one member on etcd's member list. That list alone decides which nodes are members.
 type ListEntry struct {
 	ID      RaftID `json:"id"`
 	Node    string `json:"node"` // node ID, which is the member's name
 	URL     string `json:"url"`  // its raft peer URL
 	Learner bool   `json:"learner,omitempty"`
 
-	// Only the leader's node reports Near and Silent. Other nodes leave them out,
-	// and a [Member] never fills them in.
+	// The leader's node computes Near, Silent, Late and WasNear from its rounds. In a round, a node asks each other
+	// node once for its state. Other nodes leave these fields out, and a bootstrap.Member never fills them in.
 	//
 	// Near says that the member is up to date. That means: in each of the last two rounds
 	// the member ran, followed this leader, and had applied everything that was committed
 	// by the previous round.
-	Near    bool `json:"near,omitempty"`
-	Silent  int  `json:"silent,omitempty"` // rounds of 5 s in a row without a sign that it runs, counted while most voters answer
-	Late    int  `json:"late,omitempty"`   // rounds in a row in which it was not Near, counted likewise
-	WasNear bool `json:"-"`                // it has been Near under this leader
+	Near bool `json:"near,omitempty"`
+	// Silent is the number of consecutive rounds without a sign that the member runs. Late is the number of consecutive
+	// rounds in which the member was not Near. At most one round in 5 s is counted, and only while most voters answer.
+	Silent  int  `json:"silent,omitempty"`
+	Late    int  `json:"late,omitempty"` // see Silent
+	WasNear bool `json:"-"`              // the member has been Near at some time under this leader
 
-	RPC netip.AddrPort `json:"rpc,omitzero"` // its node's cluster RPC address, also from the leader; invalid if the node never answered
+	// RPC is the cluster RPC address of the member's node. The leader's node fills it in. It is invalid if the member's
+	// node never answered.
+	RPC netip.AddrPort `json:"rpc,omitzero"`
 }
 
 // Raft is what a running member knows of its cluster from its own log. It may lag
@@ -44,8 +48,8 @@ type Raft struct {
 	Committed uint64      // index of the last entry that it knows to be committed
 	List      []ListEntry // by ascending ID; never modified afterwards
 
-	// Removed says that the member that most recently ran in this process stopped because
-	// its cluster removed it. The node keeps running, and calls the Driver's Hurry.
+	// Removed says that the member that most recently ran in this process stopped because its cluster removed it. The
+	// node's process keeps running, and calls bootstrap.Driver.Hurry, so that the next decision is made soon.
 	Removed bool
 }
 
@@ -58,12 +62,14 @@ type Leading struct {
 	Corrupt []RaftID    // the members that an etcd alarm names as corrupt
 	Used    int64       // bytes of the database file
 	Quota   int64       // the file's size limit in bytes; 0 if there is no limit
-	Resting []string    // filled in by the Driver: node IDs that must wait, because their learners obstructed the cluster
+	// Resting is filled in by bootstrap.Driver. It has the IDs of nodes that must wait before they are admitted again,
+	// because their learners were removed for having corrupt data, or for not catching up.
+	Resting []string
 
 	Databases string // the value of /quorate/v1/members/database; see [Databases]
 
-	// Outgrown is filled in by the Driver. It says that a learner was lately removed because the database was nearly
-	// full. Nobody is admitted meanwhile.
+	// Outgrown is filled in by bootstrap.Driver. It says that a learner was recently removed because the leader's
+	// database was nearly full. While Outgrown is set, no node is admitted.
 	Outgrown bool
 }
 
@@ -77,27 +83,28 @@ const (
 	StepAdmit StepKind = "admit"
 	// StepPromote lets a learner vote.
 	StepPromote StepKind = "promote"
-	// StepRemove takes a member off the list, and lifts an alarm that names it.
+	// StepRemove takes a member off the list, and clears any etcd alarm that names that member.
 	StepRemove StepKind = "remove"
 	// StepHandOn transfers raft leadership to the step's voter, because the current
 	// leader is to be removed.
 	StepHandOn StepKind = "hand-on"
-	// StepVoters writes how many voters are wanted: Voters, in decimal digits, to
-	// /quorate/v1/members/voters.
+	// StepVoters writes Step.Voters, the wanted number of voters, to /quorate/v1/members/voters in decimal digits.
 	StepVoters StepKind = "voters"
-	// StepReturned deletes the key below /quorate/v1/members/gone/ of a node that has
-	// returned. Otherwise its member could be removed at its next restart.
+	// StepReturned deletes a node's key below /quorate/v1/members/gone/. An operator has declared the node gone, but it
+	// has returned. If the key stayed, the node's member could be removed during its next restart.
 	StepReturned StepKind = "returned"
-	// StepDatabases writes the step's Databases to /quorate/v1/members/database, or deletes that key if they
-	// are empty. The Driver takes this step before the one from Govern.
+	// StepDatabases writes Step.Databases to /quorate/v1/members/database, or deletes that key if Step.Databases is
+	// empty. bootstrap.Driver takes this step before the step that Govern returns.
 	StepDatabases StepKind = "databases"
 )
 
 // A Step is one membership change.
 type Step struct {
-	Kind   StepKind
-	ID     RaftID // the member. For StepAdmit, Govern sets the node's highest old ID, and the Driver picks a higher one
-	Node   string // its node ID, which must be the member's name as soon as it is admitted
+	Kind StepKind
+	// ID is the member that the step is about. For StepAdmit, Govern sets ID to the highest raft ID that the node has
+	// had, and bootstrap.Driver replaces it with a higher one.
+	ID     RaftID
+	Node   string // the member's node ID; StepAdmit must also make it the member's name in etcd
 	URL    string // its raft peer URL
 	Voters int    // for StepVoters: the wanted number of voters
 	Why    string // the reason for the step, as a kebab-case code

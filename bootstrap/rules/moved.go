@@ -7,21 +7,23 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Moved returns the members that are not at their listed address, each with its
-// current URL.
+// Moved returns the members whose current peer URL differs from their URL on etcd's member list. Each returned entry
+// has the current URL. The caller gives these URLs to raft's transport.
 //
-// If most members moved, the list cannot be corrected: that needs a quorum, and a
-// quorum needs members that find each other. So raft gets a member's address from that
-// member itself, over mutual TLS, and never from a third node. The member must have
-// answered in this round, run under the listed raft ID, and be in this node's cluster.
-// The voters stay the same, and raft checks the cluster ID and member ID of each peer.
+// Correcting the member list is not enough. If most members have moved, the list cannot be corrected: that needs a
+// quorum, and a quorum needs members that find each other.
+//
+// Bypassing the list is safe. A member's URL is taken only from that member's own node, over mutual TLS, and never from
+// a third node. The node must have answered in the latest round of requests, run its member under the listed raft ID,
+// and be in this node's cluster. The set of voters does not change, and raft checks the cluster ID and member ID of
+// each peer.
 func Moved(s State, list []ListEntry, nodes []Seen) []ListEntry {
 	return Astray(s, list, nodes, nil)
 }
 
-// Astray is like Moved, but adds members that moved again after raft was told their address. Such a member may be back
-// at its listed address; then raft must be told again. The parameter told has the URL that raft was last given for each
-// member.
+// Astray is like Moved, but also returns the members that have moved again since raft was last given a URL for them.
+// Such a member may be back at the URL on the member list. Moved would omit it, and raft would keep the wrong URL. The
+// parameter told has the URL that raft was last given for each member.
 func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []ListEntry {
 	home := s.Cluster()
 	if home == (Hash{}) && s.Started {
@@ -59,15 +61,16 @@ func attested(home Hash, e ListEntry, nodes []Seen) string {
 	return url
 }
 
-// within tells whether the node runs a member of that cluster, or has begun to start or join
-// that cluster.
+// within tells whether the answering node is a member of the cluster that home identifies, or has begun to found or
+// join that cluster.
 func (a *Answer) within(home Hash) bool {
 	return a.Member == home || a.Home == home || a.Member == Hash{} && a.Started && a.Pledge != nil && a.Pledge.Hash() == home
 }
 
-// OffList reports a problem if this voter seems to have moved away from its entry on the join list. Its address is not
-// on the list, and a listed address does not answer. That address must be this node's former one, or must have been
-// silent for a minute.
+// OffList returns a problem if this node is a voter, and its entry on the join list seems to be out of date. The join
+// list is the configured list of machines at which nodes look for their cluster. The problem is reported if this node's
+// address is not on the join list, and no node answers at some address that is on it. That address must be the one that
+// this node had when it founded the cluster, or must have been silent for a minute.
 func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 	own := v.Own.Advertise.Gossip
 	e, on := onList(list, s.ID)

@@ -5,12 +5,15 @@ import (
 	"strings"
 )
 
-// A host name on the join list stands for one machine. That machine claims the name in Answer.Is. DNS only
-// helps to find the machine, and can veto a claim by pointing elsewhere. So a cluster can form without DNS,
-// and wrong DNS records cannot create two clusters.
+// The join list is the configured list of machines at which a node looks for its cluster; a Seed is one entry. The
+// first voters of a new cluster must include a majority of that list, so that two clusters cannot form.
+//
+// A host name on the join list stands for one machine. That machine claims the name itself, in Answer.Is. DNS only
+// helps to find the machine, and cancels a claim if it resolves the name to another machine. So a cluster can form
+// without DNS, and wrong DNS records cannot create two clusters.
 
-// OpenList is the only entry of the canonical join list if the list names no machine. DNS or a Discover
-// function then finds the machines.
+// OpenList is the only entry of Own.Join if the join list names no machine. DNS or the application's Discover function
+// then finds the machines.
 const OpenList = "*"
 
 // Open tells whether the join list names no machine.
@@ -22,8 +25,8 @@ func Holder(s State, v View, seed Seed) string {
 	return d.holder(&seed)
 }
 
-// holder returns the node that claims that host name, unless DNS contradicts it. If two nodes claim the
-// name, neither counts. Otherwise one entry could count twice towards a majority.
+// holder returns the ID of the node that claims the host name of s, or "". A claim that DNS contradicts does not count.
+// If two nodes claim the name, neither counts. Otherwise one entry could count twice towards a majority.
 func (d *decision) holder(s *Seed) string {
 	if s.Pending {
 		return ""
@@ -81,9 +84,10 @@ func (d *decision) is(node string) string {
 	return ""
 }
 
-// misnamed reports whether all nodes on our roster (the proposed first voters) answer, but are no longer a majority of
-// the join list. This happens after a host name was corrected. The nodes that have not agreed to the roster yet would
-// never do so.
+// misnamed is for a node that has promised to found a cluster with the nodes of a roster (a proposed list of first
+// voters). It reports whether all nodes on that roster answer, but are no longer a majority of the join list. This
+// happens after a host name was corrected. The nodes that have not agreed to the roster yet would then never agree, so
+// this node must give the roster up.
 func (d *decision) misnamed() bool {
 	if !d.named() || slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Pending }) {
 		return false
@@ -127,14 +131,15 @@ func (d *decision) tooManyNodes() []Reason {
 	switch {
 	case heard >= 2*d.v.Voters:
 		return []Reason{{Code: "nodes-many", Have: heard, Want: d.v.Voters}}
-	// With one voter, this node could form a second cluster although one exists that it cannot find.
+	// Neither DNS nor Discover has answered yet, so a cluster may exist that this node cannot find. If only one voter
+	// is configured, this node would form a second cluster alone.
 	case heard == 1 && d.v.Blind:
 		return []Reason{{Code: "nodes-unknown"}}
 	}
 	return nil
 }
 
-// nameMissing returns why no node is accepted as the machine that s, a host name on the join list, stands for.
+// nameMissing returns why no node counts as the machine with the host name of s.
 func (d *decision) nameMissing(s *Seed) Reason {
 	r := Reason{Name: s.Name, Addr: s.Addr, Theirs: s.Text, For: s.For}
 	var claim, allowed []NodeRef // the nodes that claim the name, and those of them that DNS allows
@@ -196,7 +201,8 @@ func (d *decision) namesUnclaimed() []Reason {
 	return r
 }
 
-// sameList is false for a node with another join list: it cannot claim a name on our list yet.
+// sameList reports whether the node has the same join list as this node, or has never answered. A node with another
+// list cannot claim a name on our list yet, so its missing claim is no sign of a typo.
 func (d *decision) sameList(node string) bool {
 	for i := range d.v.Nodes {
 		if a := d.answer(i); a != nil && a.ID == node {

@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Problems returns the plan's reasons as problems for an operator: first what
-// the node waits for, then the notices.
+// Problems returns the plan's reasons as problems for an operator: first what the node waits for, then the warnings
+// that block nothing.
 func (p Plan) Problems() []problem.Problem {
 	out := make([]problem.Problem, 0, len(p.Waiting)+len(p.Notices))
 	for _, l := range [][]Reason{p.Waiting, p.Notices} {
@@ -67,7 +67,8 @@ func (r Reason) host() string {
 	return host
 }
 
-// where returns the machine of the join list that the reason is about.
+// where returns the address that the reason is about, and its host name if there is one. Both come from an entry of the
+// configured join list.
 func (r Reason) where() string {
 	if r.Name == "" {
 		return r.Addr.String()
@@ -89,9 +90,9 @@ func (r Reason) because() string {
 	return ": " + r.Theirs
 }
 
-// keepLast returns the advice for the case that two disks belong to the same node. One disk may
-// hold acknowledged writes that the other lacks. Both logs are prefixes of the same log, so the
-// longer one has everything.
+// keepLast returns the advice for the case that two disks belong to the same node, because one is a copy of the other.
+// One disk may hold acknowledged writes that the other lacks. Both raft logs are prefixes of the same log, so the
+// advice is to keep the disk with the longer log, which has everything.
 func (r Reason) keepLast() string {
 	return "stop both; keep the data directory whose log ends last, comparing terms first and then entry numbers" + r.logEnd() + ": only that one is sure to have all acknowledged writes; on the other: " + Reset + "; then start both"
 }
@@ -103,8 +104,8 @@ func (r Reason) logEnd() string {
 	return " (this one's: " + r.Ours + "; peer status shows the other's)"
 }
 
-// Reset is the placeholder in advice for the command that makes a stopped node a new one. The Driver fills in the
-// directory.
+// Reset stands in advice texts for the command that turns a stopped node into a new node. Before the advice is shown,
+// bootstrap.Driver replaces it with the command for the real data directory.
 const Reset = "peer reset --data-dir DIR"
 
 // StartThem is the advice for machines that do not answer, if no better cause is known.
@@ -115,7 +116,8 @@ const startThem = "start the missing ones, or see why they cannot be reached: pe
 // takeOverThere is the general advice for a cluster that has lost most of its voters.
 const takeOverThere = "go on with the newest data: peer take-over on the machine that has it"
 
-// texts has every reason that Decide gives. A test requires an entry for each code in the source.
+// texts maps a reason's code to the function that describes the reason for an operator. takeOverTexts and healTexts
+// have the remaining codes. A test checks that each code in the source has an entry.
 var texts = map[string]func(Reason) problem.Problem{
 	// Waiting for others.
 	"voters-missing": func(r Reason) problem.Problem {
@@ -277,7 +279,7 @@ var texts = map[string]func(Reason) problem.Problem{
 	"name-twice": func(r Reason) problem.Problem {
 		return problem.Problem{What: "two nodes have the name " + r.Ours, Why: "the other one is " + r.who(), Do: "give one of them another name: set name in its configuration"}
 	},
-	// The join list.
+	// The join list, the configured list of machines at which a node looks for its cluster.
 	"seed-silent": func(r Reason) problem.Problem {
 		return problem.Problem{What: "no answer from " + r.where() + r.since(), Why: "the machine is off, its node is not running, or a firewall blocks the connection" + r.because(),
 			Do: fmt.Sprintf("start it, or open its gossip, cluster RPC and raft ports (%d to %d, if the ports are consecutive)", r.Addr.Port(), r.Addr.Port()+2)}
@@ -336,7 +338,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: "two nodes say that they are " + r.host() + ": " + r.who(), Why: "a name in join stands for one machine, which has one vote",
 			Do: "give one of them another host name, or set name in its configuration, and restart its node"}
 	},
-	// A join list without machines.
+	// A join list that names no machines, so that DNS or a Discover function must find them.
 	"nodes-unknown": func(r Reason) problem.Problem {
 		return problem.Problem{What: "looking for the other machines", Why: "join names no machine, and none has been found yet", Do: "nothing; if this lasts, see the problem discover"}
 	},
@@ -344,7 +346,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: fmt.Sprintf("%d nodes were heard, too many to form a cluster of %d", r.Have, r.Want), Why: "join names no machine, so two groups of them could each form a cluster",
 			Do: fmt.Sprintf("stop all nodes, start %d of them, and start the others once the cluster has formed; or write the names of %d machines into join", r.Want, r.Want)}
 	},
-	// The roster cannot become a cluster.
+	// The roster, the proposed list of a new cluster's first voters, cannot become a cluster.
 	"founder-renamed": func(r Reason) problem.Problem {
 		return problem.Problem{What: "the nodes of roster " + r.Roster.Short() + " are no longer a majority of the join list", Why: "a name was corrected, or DNS leads elsewhere now", Do: "nothing: the nodes agree on a new roster"}
 	},
@@ -383,7 +385,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: "two clusters with this name and secret exist, at " + r.who(), Why: "this node has no data, and cannot know which cluster you want to keep",
 			Do: "decide which one stays; then, on each node of the other cluster: peer join --give-up-data"}
 	},
-	// Blocked.
+	// The node must not run its member: its disk is a copy, is out of date, or does not match its state file.
 	"id-twice": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this node runs a second time at " + r.Addr.String(), Why: "that process has our node ID: its data directory is a copy of ours, or the other way round",
 			Do: r.keepLast()}

@@ -5,6 +5,13 @@ import (
 	"strings"
 )
 
+// This file builds the reasons that tell an operator what a node waits for. It uses these words:
+//   - A roster is a proposed list of a new cluster's first voters, the founders. "Our roster" is the one whose cluster
+//     this node has pledged (promised) to found.
+//   - A founder aborts a roster when it promises not to start a member for that roster.
+//   - The join list is the configured list of machines at which a node looks for its cluster. The founders must include
+//     a majority of that list.
+
 // ref returns a NodeRef for a node, with the name from its last answer.
 func (d *decision) ref(id string) NodeRef {
 	for i := range d.v.Nodes {
@@ -42,9 +49,9 @@ func (d *decision) pledgesMissing(holders []string) []Reason {
 	return []Reason{{Code: "pledges-missing", Roster: d.h, Have: len(holders), Want: d.s.Pledge.Voters, Nodes: d.without(holders)}}
 }
 
-// abortsMissing returns why a node that has aborted its roster still waits. The node
-// waits until enough founders have aborted for it to leave the roster, or until a
-// founder reports that it is a member.
+// abortsMissing returns why a node that has aborted its roster still waits. The node stays bound by its pledge until so
+// many founders have aborted that the others are too few for a quorum. The wait also ends if a founder reports that the
+// roster's cluster has formed after all.
 func (d *decision) abortsMissing() []Reason {
 	aborts := d.aborts()
 	r := []Reason{{Code: "aborts-missing", Roster: d.h, Have: len(aborts), Want: AbortQuorum(d.s.Pledge.Voters), Nodes: d.without(aborts)}}
@@ -57,8 +64,8 @@ func (d *decision) abortsMissing() []Reason {
 	return r
 }
 
-// quorumMissing returns what a member waits for if it has not been part of a quorum
-// yet.
+// quorumMissing returns what a founder waits for if it has started its member, and that member has not been part of a
+// quorum yet.
 func (d *decision) quorumMissing() []Reason {
 	have := []string{d.s.ID}
 	for i := range d.v.Nodes {
@@ -188,7 +195,7 @@ func (d *decision) foreign(e *Evidence) Reason {
 	return Reason{Code: "foreign-cluster", Roster: e.Roster, Ours: d.h.Short(), Nodes: []NodeRef{d.ref(e.By)}}
 }
 
-// notice collects warnings that block nothing.
+// notice adds warnings for the operator to the plan. They do not change what the node does.
 func (d *decision) notice() {
 	add := func(r Reason) { d.plan.Notices = append(d.plan.Notices, r) }
 	if d.v.Voters%2 == 0 {

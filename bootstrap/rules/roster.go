@@ -56,8 +56,8 @@ func (h *Hash) UnmarshalText(b []byte) error {
 	return nil
 }
 
-// A Founder is a node on a roster, before any member exists. It holds the node's
-// identity and addresses.
+// A Founder is one of the proposed first voters of a new cluster; see [Roster]. It holds the node's ID and addresses.
+// It has no raft ID, because no etcd member exists yet.
 type Founder struct {
 	ID      string         `json:"id"` // node ID
 	Gossip  netip.AddrPort `json:"gossip"`
@@ -68,10 +68,11 @@ type Founder struct {
 // A Roster is a proposed list of the first voters of a cluster. A roster is never
 // modified after it was hashed.
 type Roster struct {
-	Cluster  string    // the cluster's name
-	Voters   int       // how many founders there are, 1 to MaxVoters
-	Seeds    Hash      // hash of the join list, see HashSeeds
-	Attempt  int       // starts at 1; higher than any attempt that its proposer had seen
+	Cluster string // the cluster's name
+	Voters  int    // how many founders there are, 1 to MaxVoters
+	// Seeds is the hash of the join list, the configured machines at which a node looks for its cluster; see HashSeeds.
+	Seeds    Hash
+	Attempt  int       // numbers the proposals, from 1; higher than in any roster that the proposing node had seen
 	Founders []Founder // by ascending ID
 }
 
@@ -85,12 +86,13 @@ func NewRoster(cluster string, seeds Hash, attempt int, founders ...Founder) Ros
 // Quorum returns the size of the smallest majority of n voters.
 func Quorum(n int) int { return n/2 + 1 }
 
-// AbortQuorum is how many of n founders must abort a roster before any node may
-// leave it. The remaining founders are then too few for a quorum.
+// AbortQuorum returns how many of a roster's n founders must abort it, that is, promise not to start a member for it.
+// Only after that many aborts may a node that has agreed to the roster agree to another one. The remaining founders are
+// then too few for a quorum, so the old roster can never become a cluster.
 func AbortQuorum(n int) int { return n - Quorum(n) + 1 }
 
-// Hash identifies the roster: a SHA-256 over all of its fields, each with a length
-// prefix. This encoding must never change. A new encoding would need a new version
+// Hash returns the roster's identity: a SHA-256 over all of its fields, with a length prefix for each text. Hashes are
+// stored and compared between builds, so this encoding must never change. A new encoding would need a new version
 // string at its start.
 func (r Roster) Hash() Hash {
 	e := make(encoder, 0, 1024).text("quorate roster v1").text(r.Cluster).number(uint64(r.Voters)).text(string(r.Seeds[:])).
@@ -107,8 +109,8 @@ func (r Roster) Hash() Hash {
 // rosters can never talk to each other.
 func (r Roster) Token() string { return "quorate/v1/" + r.Cluster + "/" + r.Hash().String() }
 
-// InitialCluster is etcd's initial cluster: the peer URL of each member by its
-// name, which is its node ID.
+// InitialCluster returns etcd's initial cluster: a map from each member's name to its peer URL. A member's name is its
+// node ID.
 func (r Roster) InitialCluster() map[string]string {
 	m := make(map[string]string, len(r.Founders))
 	for _, f := range r.Founders {
@@ -175,8 +177,9 @@ func (f Founder) check() error {
 	return nil
 }
 
-// HashSeeds identifies a join list, whatever its order: nodes form a cluster only if
-// they have the same list. seeds holds the entries in canonical form, as in [Own].Join.
+// HashSeeds returns the hash of a join list, the configured list of machines at which a node looks for its cluster. The
+// order of the entries does not matter. Nodes form a cluster together only if their hashes are equal. The parameter
+// seeds holds the entries in canonical form, as in [Own].Join.
 func HashSeeds(seeds []string) Hash {
 	l := slices.Compact(slices.Sorted(slices.Values(seeds)))
 	return sha256.Sum256(make(encoder, 0, 256).text("quorate seeds v1").text(strings.Join(l, "\n")))

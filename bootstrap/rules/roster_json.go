@@ -5,8 +5,9 @@ import (
 	"fmt"
 )
 
-// rosterJSON is a roster in files and answers. The hash is written too. So a
-// build with another hash function, or an edited file, is detected and refused.
+// rosterJSON is the JSON form of a Roster, in the state file and in answers to other nodes. It includes the roster's
+// hash, which the reader computes again and compares. So a roster is refused if it was edited, or written by a build
+// that computes the hash differently.
 type rosterJSON struct {
 	Cluster  string    `json:"cluster"`
 	Voters   int       `json:"voters"`

@@ -11,14 +11,21 @@ import (
 	"slices"
 )
 
+// This file defines what a node keeps on disk. It uses these words:
+//   - A roster is a proposed list of a new cluster's first voters, the founders. Each roster has an attempt number,
+//     higher than any that its proposer had seen. The hash of the roster that formed a cluster identifies that cluster.
+//   - A node pledges itself to a roster when it promises to found no other cluster. It aborts a roster when it promises
+//     not to start a member for that roster.
+//   - In a take-over, an operator lets one node go on alone with its data, as a new cluster.
+//   - A boot ID is a random ID that each process picks when it starts.
+
 // StateFormat is the newest version of the state file. A build reads every version from 1 to
 // this one. It writes the oldest version that can hold the state. So a cluster whose members
 // never changed can be downgraded to an older build.
 const StateFormat = 4
 
-// joinedFormat is the version for nodes that joined later or left. Only a node that has yielded
-// (stopped after a take-over) needs a newer version: an older build would wrongly start that
-// node's member.
+// joinedFormat is the version for nodes that joined a running cluster, or left one. The newest version is needed only
+// if State.Yields is set. An older build would ignore that field, and start a member that must stay stopped.
 const joinedFormat = 3
 
 // formedFormat is the version for nodes that have formed a cluster, or will form one.
@@ -45,9 +52,10 @@ type Ports struct {
 // A KnownNode is another node as this one remembers it: where it was reached
 // last, and its start counter (see [Counter]).
 type KnownNode struct {
-	ID     string         `json:"id"`
-	Name   string         `json:"name,omitempty"` // for people
-	Is     string         `json:"is,omitempty"`   // the host name on the join list that it claimed
+	ID   string `json:"id"`
+	Name string `json:"name,omitempty"` // its name, for display
+	// Is holds the host name that the node claimed as its own, among the configured machines of the join list.
+	Is     string         `json:"is,omitempty"`
 	Gossip netip.AddrPort `json:"gossip"`
 	RPC    netip.AddrPort `json:"rpc"`
 	Starts uint64         `json:"starts,omitempty"`
@@ -56,9 +64,9 @@ type KnownNode struct {
 	Healed int64          `json:"healed,omitempty"` // when it last replaced its damaged data, in seconds since 1970
 }
 
-// State is what a node must remember across restarts, kept in one small file in
-// its data directory. [Decide] reads it, [Apply] and [Begin] change it, and
-// [SaveState] stores a change before the node acts on it or publishes it.
+// State is what a node must remember across restarts, kept in one small file in its data directory. [Decide] reads it,
+// and [Apply] and [Begin] change it. bootstrap.SaveState stores a change before the node acts on it or publishes it. In
+// the comments of the fields, "it" is the node.
 //
 // The file format is a compatibility promise. It is JSON with a format number. A build reads
 // the files of older builds, and preserves fields that it does not know.
@@ -68,49 +76,57 @@ type State struct {
 	// still the same node, and a machine with a wiped disk is a new node.
 	ID string
 
-	Starts uint64 // start counter: grows with each process start, and with each commitment (see Apply)
+	// Starts is the start counter. It grows with each process start, and whenever the node's commitments change (see
+	// Apply). Other nodes remember it, and so notice if this disk is rolled back.
+	Starts uint64
 	Boot   string // boot ID of the last process that started on this directory
-	// Doubt is the highest start counter of this node that other nodes saw. If it is above
-	// Starts, the disk is an old copy, and the node is blocked until an operator raises Starts.
+	// Doubt is the highest start counter of this node that other nodes saw. If Doubt is above Starts, the disk is an
+	// old copy, and the node must not run its member on this data.
 	Doubt uint64
 
 	// Ports are the ports that the node chose itself because none were configured.
 	Ports Ports
 
-	Attempt  int       // the highest attempt of any roster that this node pledged itself to or aborted
-	Pledge   *Roster   // the one roster to which this node has pledged itself
-	Started  bool      // it was allowed to start a member for Pledge, and may have done so
-	Member   bool      // its member has taken part in a quorum: the cluster exists
-	Aborted  []Hash    // rosters that it will not start, unless another founder is already a member; never undone
-	Floor    int       // rosters up to this attempt count as aborted too, except Pledge; Aborted keeps only the last 128
-	Evidence *Evidence // proof of a cluster other than the pledged one; never undone
-	Discard  bool      // the member directory is left over from a released roster or a removed member; move it aside
+	Attempt int     // the highest attempt number of any roster that it pledged itself to or aborted
+	Pledge  *Roster // the one roster to which this node has pledged itself
+	Started bool    // it was allowed to start a member for Pledge, and may have done so
+	Member  bool    // its member has taken part in a quorum: the cluster exists
+	Aborted []Hash  // rosters that it will not start, unless their cluster forms anyway; never undone
+	// Aborted keeps only the last 128 rosters. To cover the older ones, all rosters with an attempt number up to Floor
+	// count as aborted too, except Pledge.
+	Floor    int
+	Evidence *Evidence // proof that a cluster exists, other than that of Pledge; never cleared
+	// Discard says that the member directory must be moved aside. It is left over from a roster that failed, or from a
+	// member that was removed.
+	Discard bool
 
 	EtcdCluster uint64 // etcd's cluster ID once it is a member, else 0
 	EtcdMember  uint64 // etcd's member ID, likewise
 
-	WALDir string // the log's directory, if outside the data directory; for repair commands, which read no config
+	// WALDir is the directory of etcd's WAL, if that is outside the data directory. It is stored for the repair
+	// commands, which do not read the configuration.
+	WALDir string
 
 	// These fields are for nodes that joined after their cluster formed, or were removed from it.
 	// If Home, RaftID or Left is set, the file is written in format 3.
 
-	Home    Hash   // the first roster of the cluster that it joins or has joined. With a Home it never forms another cluster
-	RaftID  RaftID // the highest ID under which it was admitted. A new, empty member needs a higher ID
-	Left    bool   // a person took it out: it leaves its cluster, and does not apply again until a person says so
-	Returns bool   // it left only because its process stopped: the next start clears Left
-	Born    string // its first peer URL; empty if that has changed or is unknown
+	Home    Hash   // the cluster that it joins or has joined; once this is set, it never forms another cluster
+	RaftID  RaftID // the highest raft ID under which it was admitted; a new, empty member needs a higher ID
+	Left    bool   // it was told to leave its cluster, and does not ask to join again until it is told to
+	Returns bool   // it left only because its process was stopping: the next start clears Left
+	Born    string // its peer URL at its first start; empty if the URL has changed since, or is unknown
 
-	TookOver []TookOver // the clusters that its cluster took over from, oldest first
-	Yields   *Yield     // why its member stays stopped in favour of another machine's data; needs file format 4
+	TookOver []TookOver // the take-overs that led to its cluster, oldest first
+	Yields   *Yield     // its member stays stopped, since another machine's data is preferred; needs file format 4
 
-	Differs bool     // a majority has other data, so its member stays stopped
+	Differs bool     // its data differs from that of a majority, so its member stays stopped
 	Healed  *Healing // when and why it last replaced its damaged data with a fresh copy
 
 	Peers []KnownNode // other nodes, sorted by ID; at most 64
 
 	format  int // format of the file that it was read from; 0 for a new state
 	pledged struct {
-		of   *Roster // the roster that was hashed; if it is not Pledge, hash is out of date
+		of   *Roster // the roster whose hash is cached; the cache is valid only while this equals Pledge
 		hash Hash
 	}
 	unknown map[string]json.RawMessage
@@ -130,9 +146,11 @@ func randomID() string {
 
 var idPattern = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
-// Begin returns the state for a new process: it raises the start counter and sets the boot ID.
-// The result must be saved before the node starts a member or answers a request. d is what the
-// member directory holds.
+// Begin returns the state for a new process: it raises the start counter and sets the boot ID. The result must be saved
+// before the node starts a member or answers a request. d is what the member directory holds.
+//
+// The counter is not raised on a disk that is known to be an old copy. Otherwise enough restarts would bring it up to
+// State.Doubt, and the disk would look current again.
 //
 // Format 1 did not record membership. All its nodes were single voters, so a
 // node with data is a member.
@@ -151,8 +169,8 @@ func Begin(s State, boot string, d Data) State {
 	return s
 }
 
-// applies reports whether the node asks to be admitted. Such a node never starts again under a
-// raft ID that it had before: Decide returns Enter only with a higher ID.
+// applies reports whether the node asks to be admitted to a cluster. Such a node never starts a member under a raft ID
+// that it had before: Decide returns the plan Enter only with a higher ID.
 func (s State) applies() bool { return s.Home != (Hash{}) && !s.Started && !s.Left }
 
 // writes returns the format in which the state is written.
@@ -166,9 +184,9 @@ func (s State) writes() int {
 	return formedFormat
 }
 
-// MemberOf returns the hash of the first roster of the node's cluster, or the zero hash if the
-// node is not a member. A single voter from a state file of format 1 had no roster, so it gets
-// a unique hash instead.
+// MemberOf returns the hash that identifies the node's cluster, or the zero hash if the node is not a member. That is
+// the hash of the roster that formed the cluster. A single voter from a state file of format 1 had no roster, so its
+// hash is derived from its node ID instead.
 func (s State) MemberOf() Hash {
 	switch {
 	case !s.Member:
@@ -182,8 +200,9 @@ func (s State) MemberOf() Hash {
 	}
 }
 
-// Grow prepares the state of a single node so that other nodes can join it: the node's cluster
-// becomes its Home permanently. Any other state is returned unchanged.
+// Grow prepares the state of a node that runs as a single voter without a roster, so that other nodes can join it. It
+// stores the hash of the node's cluster in Home, which makes that hash permanent. Any other state is returned
+// unchanged.
 func Grow(s State) State {
 	if s.Member && s.Pledge == nil && s.Home == (Hash{}) {
 		s.Home = s.MemberOf()
@@ -210,7 +229,7 @@ func (s State) Pledged() Hash {
 	return s.Pledge.Hash()
 }
 
-// bind sets the pledge.
+// bind sets Pledge to r, and caches the hash of r.
 func (s *State) bind(r *Roster) {
 	s.Pledge, s.pledged.of, s.pledged.hash = r, r, r.Hash()
 }

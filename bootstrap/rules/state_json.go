@@ -131,8 +131,8 @@ func ParseState(b []byte) (State, error) {
 	return s, nil
 }
 
-// check returns why the state is invalid. No node writes a contradictory file,
-// and such a file may lack facts that safety depends on.
+// check returns why the state is invalid, or nil. No node writes a state whose fields contradict each other. So such a
+// file is damaged, and is refused: it may have lost a promise that the node made to other nodes.
 func (s State) check() error {
 	if !idPattern.MatchString(s.ID) {
 		return fmt.Errorf("its node ID %.32q is not 16 hexadecimal digits", s.ID)

@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 )
 
-// Tidy returns at most n bytes of s. The result has only whole, printable runes.
+// Tidy returns s without its invalid and unprintable runes, cut to at most n bytes. It never cuts inside a rune.
 func Tidy(s string, n int) string {
 	if len(s) > 4*n {
 		s = s[:4*n]

@@ -5,6 +5,14 @@ import (
 	"time"
 )
 
+// This file has the input and the result of Decide. It uses these words:
+//   - In a round, a node asks each other node once for its Answer.
+//   - The join list is the configured list of machines at which a node looks for its cluster.
+//   - A roster is a proposed list of a new cluster's first voters, the founders. A node pledges itself to a roster when
+//     it promises to found no other cluster. It aborts a roster when it promises not to start a member for it.
+//   - A node heals when it replaces its damaged data with a fresh copy from the cluster, without an operator.
+//   - In a take-over, an operator lets one node go on alone with its data, as a new cluster.
+
 // Data is what the member directory holds.
 type Data int
 
@@ -19,52 +27,64 @@ const (
 	DataWhole
 )
 
-// A View is the input of a decision besides the node's [State]: local facts about the node, and
-// the answers of other nodes. Each round asks every address once. A round's answers are used
-// for one decision, and are no longer Fresh afterwards.
+// A View is the input of a decision besides the node's [State]: local facts about the node, and the answers of other
+// nodes. A round's answers are used for one decision; afterwards [Seen.Fresh] is false for them. In the comments of the
+// fields, "the member" is this node's etcd member.
 type View struct {
 	Own
 	Data  Data
-	Ready bool // the member in this process has published its name through raft: a quorum has started
+	Ready bool // the member has published its name through raft, which proves that a quorum has started
 
 	EtcdCluster uint64 // etcd's IDs in the member directory, 0 if not known
 	EtcdMember  uint64
 	LogEnd      string // the last entry of the member's log, for display; "" while it runs
 
-	End   Position // the last entry of its log. While the member runs: the last committed one, and raft's term
-	Runs  bool     // the member runs in this process
-	Leads bool     // the member runs and is the raft leader
+	// End is the last entry of the member's log. While the member runs, End has the index of the last committed entry,
+	// and raft's current term.
+	End   Position
+	Runs  bool // the member runs in this process
+	Leads bool // the member runs and is the raft leader
 
 	Removed bool // the cluster removed the member, or does not list it under the raft ID that it tried to join with
-	Refused bool // the plan Enter failed in this process, so the member never ran
+	Refused bool // starting the member for the plan Enter failed in this process, so the member never ran
 	AtOnce  bool // an operator removes this node without waiting for a replacement
-	GiveUp  Hash // the cluster to join after an operator gave up this node's data. The caller has checked that no other node needs the data
-	Lonely  bool // for 10 minutes no member with a leader has answered
+	// GiveUp is set if an operator has told this node to give up its data. It is the cluster to join afterwards. The
+	// caller has checked that no other node needs the data.
+	GiveUp  Hash
+	Lonely  bool // for 10 minutes, no member that knows a leader has answered
 	Overdue bool // this node has waited to be admitted for [AppliesFor]
 
-	Unled time.Duration // for how long no member of State.Home has known a leader; 0 while one does
+	Unled time.Duration // for how long no member of the cluster State.Home has known a leader; 0 while one does
 
-	// Blind says that the join list names no machine, and neither DNS nor Discover has answered
-	// yet.
+	// Blind says that the join list names no machine, and that neither DNS nor the application's Discover function has
+	// answered yet. So this node cannot know whether other nodes exist.
 	Blind bool
 
-	// These fields are for finding damaged and old data. If Checked is false, the node neither heals nor compares.
-	Checked bool      // its member can report its log and compare its data
-	Log     *History  // its log, read after the round, with its entries at the indexes that the answers name; nil without a log
+	// These fields are for finding damaged and old data. If Checked is false, the node does not heal, and does not
+	// compare its data with that of other members.
+	Checked bool // the member can report its log and compare its data
+	// Log describes the member's log, or is nil if there is none. It is read after the round. It includes this log's
+	// entries at the indexes that the other nodes' answers mention, so that the logs can be compared.
+	Log     *History
 	Earlier []*Answer // the answers of the round before
-	Check   *Check    // its checksum in the current comparison of the members' data
-	Odd     bool      // [Compare] has found that a majority contradicts its member's data
+	Check   *Check    // the member's checksum in the current comparison of all members' data
+	Odd     bool      // [Compare] has found that the member's data differs from that of a majority
 	Damaged string    // what is wrong with the member's files; empty if nothing is
-	Alone   bool      // its data has counted as damaged or old for some seconds, and no other process with its ID has shown up
-	Now     time.Time // the wall clock, only for [HealsEvery]
+	// Alone says that the member's data has counted as damaged or old for some seconds, and that no other process with
+	// this node's ID has shown up. Without this wait, two running copies of one disk could both heal.
+	Alone bool
+	Now   time.Time // the wall clock; used only to keep the time [HealsEvery] between two healings
 
-	// NoRoom says why a copy of [CopySize] bytes does not fit on this node's disk, and MakeRoom what to do about it.
-	// Both are empty if it fits.
+	// NoRoom says why a copy of the cluster's database (see [CopySize]) does not fit on this node's disk. MakeRoom says
+	// what the operator can do about it. Both are empty if the copy fits.
 	NoRoom, MakeRoom string
 
-	CatchUp uint64 // Plan.CatchUp of the previous plan, which other nodes could see during the whole round
-	Salvage bool   // its log is damaged, but its database is whole. End is then the last entry that a take-over brings back
-	Word    Word   // the input for [MayTakeOver], by which advice checks that a take-over would be accepted
+	CatchUp uint64 // Plan.CatchUp of the previous plan; this node's answers showed it during the whole round
+	// Salvage says that the member's log is damaged, but its database is intact. End is then the last entry that a
+	// take-over can recover.
+	Salvage bool
+	// Word is the input for [MayTakeOver]. Decide uses it to advise a take-over only if one would be accepted.
+	Word Word
 
 	Seeds []Seed // the machines of the join list, each once
 	Nodes []Seen // other nodes, and this one if another process answers with its ID
@@ -73,11 +93,12 @@ type View struct {
 // A Seed is one machine of the join list, an address or a host name, with the node that
 // answered there.
 type Seed struct {
-	Addr  netip.AddrPort // the configured gossip address; for a name, the entry of At that By or Fault describes
-	By    string         // ID of the node that answered a direct request there in this round, "" if none
-	Fault Fault          // why no node answered
-	Text  string         // the error of the request, for display
-	For   time.Duration  // how long By and Fault have been unchanged; for display, never for a decision
+	// Addr is the configured gossip address. For a host name, it is the address in At that By or Fault is about.
+	Addr  netip.AddrPort
+	By    string        // ID of the node that answered a direct request there in this round, "" if none
+	Fault Fault         // why no node answered
+	Text  string        // the error of the request, for display
+	For   time.Duration // how long By and Fault have been unchanged; for display, never for a decision
 
 	Name     string           // the host name with its port; empty for an address
 	Pending  bool             // DNS has not answered for the name yet
@@ -92,20 +113,21 @@ type Fault string
 const (
 	FaultNone     Fault = ""
 	FaultSilent   Fault = "silent"        // no connection, or no answer in time
-	FaultSecret   Fault = "other-secret"  // TLS says that it has another secret or cluster name
+	FaultSecret   Fault = "other-secret"  // TLS shows that the other node has another secret or cluster name
 	FaultStranger Fault = "stranger"      // something answers, but it is not a node of this cluster
 	FaultVersion  Fault = "version"       // a node whose answer this build does not understand
-	FaultDates    Fault = "dates"         // its certificate, or ours, is expired or not valid yet
-	FaultLarge    Fault = "large-packets" // its port answers, but large packets do not pass
+	FaultDates    Fault = "dates"         // the other node's certificate, or ours, is expired or not valid yet
+	FaultLarge    Fault = "large-packets" // the other node's port answers, but large packets do not pass
 )
 
-// A Clash says which of two nodes with different secrets has the newer one. It is zero if that is not known.
+// A Clash describes a TLS handshake with a node that has another cluster secret. It says which of the two nodes has the
+// newer secret, and is zero if that is not known.
 type Clash struct {
-	Older bool // the other node shows a secret that this node has given up
-	Newer bool // the other node has proven that it had this node's secret, and has given it up
+	Older bool // the other node uses a secret that this node has replaced
+	Newer bool // the other node has proven that it once had this node's secret, and has replaced it
 
-	// TookOver lists, by [Hash.Short], the clusters that the other node's cluster had taken over from when it changed
-	// the secret. It is set only with Newer.
+	// TookOver lists the clusters from which the other node's cluster had taken over, at the time when it replaced the
+	// secret. Each is given as its [Hash.Short]. TookOver is set only if Newer is set.
 	TookOver []string
 }
 
@@ -118,10 +140,10 @@ type Seen struct {
 	Addr   netip.AddrPort // where it was asked: the address of its cluster RPC
 	Answer *Answer        // its last answer; nil if it never answered
 
-	// Fresh says that the answer belongs to a request of this round, which its nonce proves. An older answer counts
-	// only for facts that are never undone: that a cluster exists, and that a roster was aborted.
+	// Fresh says that Answer is the reply to a request of this round, as the request's nonce proves. An older answer
+	// counts only for facts that are never undone: that a cluster exists, and that a roster was aborted.
 	Fresh bool
-	// Stable: the node has had the same boot ID for at least 500 ms.
+	// Stable: the same process of the node, identified by its boot ID, has been answering for at least 500 ms.
 	Stable bool
 	// Silent: no answer for 60 s, and at least three requests failed.
 	Silent bool
@@ -138,18 +160,18 @@ type Kind string
 const (
 	// Wait: nothing to do; Plan.Waiting says what the node waits for.
 	Wait Kind = "wait"
-	// Pledge: bind this node to Roster, and to no other until it is released.
+	// Pledge: promise to found only the cluster of Plan.Roster. The promise holds until a plan Release.
 	Pledge Kind = "pledge"
-	// Start: start a member for Roster with an empty member directory. Any old content was never
-	// part of a quorum and is moved aside.
+	// Start: start a member for Plan.Roster with an empty member directory. Any old content of the directory is moved
+	// aside; it was never part of a quorum.
 	Start Kind = "start"
 	// Settle: record that the member is part of a quorum.
 	Settle Kind = "settle"
-	// Abort: record that this node will not start Roster, unless another founder is already a
-	// member.
+	// Abort: record that this node will not start a member for Plan.Roster, unless the other founders form that cluster
+	// anyway.
 	Abort Kind = "abort"
-	// Release: leave Roster. Its member was provably never part of a quorum: stop it
-	// if there is one, and move its directory aside.
+	// Release: end the pledge to Plan.Roster. It is proven that this node's member for that roster was never part of a
+	// quorum. Stop the member if there is one, and move its directory aside.
 	Release Kind = "release"
 	// Join: ask to be admitted to an existing cluster. From then on this node never forms another
 	// cluster.
@@ -157,8 +179,8 @@ const (
 	// Enter: the cluster has admitted this node. Start a member under Plan.ID with an empty
 	// directory.
 	Enter Kind = "enter"
-	// Expel: the cluster has removed this node, or its raft ID must not be used again. Stop the
-	// member if it runs and keep its directory under another name. The node may apply again.
+	// Expel: the cluster has removed this node, or its raft ID must not be used again. Stop the member if it runs and
+	// keep its directory under another name. The node may then ask to be admitted again.
 	Expel Kind = "expel"
 	// Restart: run the member from its directory, or keep it running. No other node need be asked.
 	Restart Kind = "restart"
@@ -172,9 +194,11 @@ var Kinds = []Kind{Wait, Pledge, Start, Settle, Abort, Release, Join, Enter, Exp
 // A Plan is what a node does next. It is carried out in this order: [Apply] it to the state,
 // save the state if it has changed, then act.
 type Plan struct {
-	Kind     Kind
-	Roster   *Roster   // Pledge, Start, Abort, Release: the roster concerned. Abort may name a roster to which the node never pledged itself
-	Evidence *Evidence // proof of a cluster other than the pledged one; saved whatever Kind is
+	Kind Kind
+	// Roster is the roster that a plan Pledge, Start, Abort or Release is about. Abort may name a roster to which the
+	// node never pledged itself.
+	Roster   *Roster
+	Evidence *Evidence // proof that a cluster exists, other than the pledged one; saved for every Kind
 	Waiting  []Reason  // what the node waits for, or why it is Blocked
 	Notices  []Reason  // warnings that block nothing
 
@@ -182,29 +206,30 @@ type Plan struct {
 	ID   RaftID      // Enter: the raft ID to use
 	List []ListEntry // Enter: the cluster's members
 
-	// Overtaken says that Expel or Blocked follows from a take-over. Other processes may already
-	// hold the locks that this process holds, so the local holders must be told at once.
+	// Overtaken says that the plan is Expel or Blocked because of a take-over. The other cluster may already have
+	// granted the locks that this process holds to other processes. So the lock holders in this process must be told at
+	// once.
 	Overtaken bool
 
-	// Unshared is how many entries at the end of this node's log the cluster in Home lacks, if Expel follows
-	// from a take-over.
+	// Unshared is set if the plan is Expel because of a take-over. It is the number of entries at the end of this
+	// node's log that the cluster Home does not have.
 	Unshared uint64
 
-	Damage string   // why the member must not run on its data: DamageFiles and the like
-	Heals  bool     // Blocked: the node asks the leader to remove its member
+	Damage string   // why the member must not run on its data: DamageFiles or another Damage constant
+	Heals  bool     // Blocked: the node asks the leader to remove its member, so that it can heal
 	Healed *Healing // Expel: the node gives up its data in order to heal
 	Keep   Keep     // Expel: how long the old data is kept; empty if an earlier plan has decided that
 
-	// CatchUp is not 0 if a voter that has stopped because it lacks committed entries announces that it will start
-	// next, or has started. Such voters take turns, so that they cannot elect one of themselves. It is the index up to
-	// which the voter must catch up.
+	// CatchUp is for a voter that has stopped because it lacks committed entries. Such voters restart in turns:
+	// together they could elect a leader that lacks those entries. A value other than 0 announces that this voter
+	// starts next, or has started. The value is the index up to which the voter must catch up.
 	CatchUp uint64
-	// Soon says that the next round may stop or start the member, and should not be put off.
+	// Soon says that the next round should not be delayed, because its decision may stop or start the member.
 	Soon bool
 
-	took     []TookOver // the take-overs of the node's cluster after this plan; nil if no answer has them
-	yields   *Yield     // Blocked: the record of the stop, to be saved in State.Yields
-	released bool       // the node no longer yields to another cluster
+	took     []TookOver // the new State.TookOver, copied from an answer; nil if no answer has that list
+	yields   *Yield     // Blocked: which machine's data is preferred to ours; to be saved in State.Yields
+	released bool       // the reason for that stop has ended, so State.Yields is cleared
 
 	etcdCluster, etcdMember uint64 // Settle: etcd's IDs, to be saved in the state
 	doubt                   uint64 // this node's highest start counter that others saw, if above State.Starts
@@ -222,7 +247,7 @@ type Reason struct {
 	Theirs string         // the other node's value
 	Roster Hash
 	For    time.Duration // how long the condition has lasted, if known
-	Cure   string        // advice that depends on what the other nodes have
+	Cure   string        // advice for the operator, if it depends on the other nodes' data
 }
 
 // A NodeRef identifies a node in messages for operators.
