@@ -4,6 +4,6 @@
 // the data directory keeps the ID, and everything else that the node must save before
 // it may act. A node whose disk was wiped is a new node.
 //
-// The package is importable, with no promise of compatibility. It knows nothing of
-// etcd; package node connects this package to etcd.
+// Most programs need only package node, which connects this package to etcd. This package
+// knows nothing of etcd. Later versions 1.x only add to its exported names.
 package bootstrap

@@ -16,5 +16,5 @@
 //   - A node yields when it stops its member in favour of another machine's data.
 //   - A disk is set back when it is rolled back to an earlier state, such as a hypervisor's snapshot.
 //
-// The package is importable, with no promise of compatibility.
+// Most programs need only package node. Later versions 1.x only add to the exported names here.
 package rules

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// frozen is the commit from which on every importable package is only added to.
-const frozen = "ca1b725a"
+// frozen are the released commits since which every importable package is only added to.
+var frozen = []string{"ca1b725a", "24fb3ca5"}
 
 // importable returns the folders of the module's packages that another module can import.
 func importable(t *testing.T, v *Version) (dirs []string) {
@@ -38,9 +38,9 @@ func importable(t *testing.T, v *Version) (dirs []string) {
 	})
 }
 
-// compareImportable holds that no importable package has lost or changed a name, and no struct its ==.
-func compareImportable(t *testing.T, now *Version) {
-	old, err := now.At(t.Context(), root, frozen)
+// compareImportable holds that no importable package has lost or changed a name since the commit, and no struct its ==.
+func compareImportable(t *testing.T, now *Version, commit string) {
+	old, err := now.At(t.Context(), root, commit)
 	if err != nil {
 		if shallow, _ := output(t.Context(), root, "git", "rev-parse", "--is-shallow-repository"); string(shallow) != "false\n" {
 			t.Skipf("this copy lacks the history; in a clone, run git fetch --unshallow: %v", err)

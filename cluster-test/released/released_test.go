@@ -40,7 +40,9 @@ func TestReleasedPrograms(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Run("importable packages", func(t *testing.T) { compareImportable(t, now) })
+	for _, commit := range frozen {
+		t.Run("importable packages since "+commit, func(t *testing.T) { compareImportable(t, now, commit) })
+	}
 	seen := map[string]bool{}
 	for _, commit := range commits {
 		old, err := now.At(t.Context(), root, commit)
