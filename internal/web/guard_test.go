@@ -35,7 +35,7 @@ func TestMountedHandler(t *testing.T) {
 			{"ACME.example:8443", "", "", "GET", 200},
 			{"one-port.example:8443", "", "", "GET", 200},
 		}},
-		{"Any other host gets 421, so a page whose name is made to lead here (DNS rebinding) reads nothing.", read, []request{
+		{"Any other host gets 421, so a foreign website reads nothing by DNS rebinding.", read, []request{
 			{"evil.example:8080", "", "", "GET", 421},
 			{"evil.example:8080", "http://evil.example:8080", "same-origin", "GET", 421},
 			{"evil.example:8080", "http://evil.example:8080", "same-origin", "POST", 421},
