@@ -45,16 +45,16 @@ func Unusable(a netip.Addr) (why, do string) {
 	return "", ""
 }
 
-// Reachable reports whether a node may advertise that address; see Unusable.
+// Reachable reports whether a node may advertise the address a to other nodes; see the function Unusable.
 func Reachable(a netip.AddrPort) bool {
 	why, _ := Unusable(a.Addr().Unmap())
 	return a.IsValid() && a.Port() != 0 && why == ""
 }
 
 // Respell returns a peer URL with the same address in another notation: an IPv4 address in IPv4-mapped form, an IPv6
-// address with all its zeros. etcd refuses to give a member a URL string that another member has on the member list,
-// but it accepts the other notation. Without Respell, two members that swapped their addresses could never publish
-// their new addresses.
+// address with all its zeros. etcd refuses to give a member the URL of another member. But etcd compares URLs as
+// strings, so it accepts the other notation. Without Respell, two members that swapped their addresses could never
+// publish their new addresses.
 func Respell(url string) string {
 	scheme, at, ok := splitURL(url)
 	if !ok {
@@ -66,7 +66,7 @@ func Respell(url string) string {
 	return fmt.Sprintf("%s://[%s]:%d", scheme, at.Addr().StringExpanded(), at.Port())
 }
 
-// SameURL tells whether two peer URLs are equal, or one is the other as [Respell] writes it.
+// SameURL reports whether two peer URLs are equal, or differ only in the notation that [Respell] produces.
 func SameURL(a, b string) bool {
 	return a == b || strings.Contains(a, "[") && a == Respell(b) || strings.Contains(b, "[") && b == Respell(a)
 }

@@ -45,9 +45,9 @@ func (c survivor) better(o survivor) bool {
 	return c.id < o.id
 }
 
-// verdict returns whether this node would accept `peer take-over`. The current call of Decide may just have decided to
-// stop the local member, because another machine's data is preferred. That decision is not in the saved state yet, so
-// verdict takes it from the plan.
+// verdict returns whether this node would accept `peer take-over`. The answer depends on State.Yields, which says that
+// the local member has stopped because another machine's data is preferred. The current call of Decide may just have
+// decided on such a stop, which is not saved yet. So verdict takes the value from the plan, not from the state.
 func (d *decision) verdict() Verdict {
 	s := *d.s
 	s.Yields = d.plan.yields
@@ -77,8 +77,8 @@ func (d *decision) mostWrites() (best survivor, ok bool) {
 	return best, true
 }
 
-// goOnThere returns the advice to go on with the data of c, which is another machine. The advice names `peer take-over`
-// only if that machine would accept it now.
+// goOnThere returns the advice to continue with the data of the survivor c, which is not this node. The advice names
+// `peer take-over` only if c would accept that command now.
 func (c survivor) goOnThere() string {
 	if !c.accepts {
 		return "see how to go on with the newest data: peer status on " + c.name
@@ -94,8 +94,9 @@ func (d *decision) cureLeaderless() string {
 	return "start a machine that still has the data, and see how to go on: peer status there"
 }
 
-// cureTakenOver returns the advice for the case that `peer take-over` has left two clusters, and this node has stopped
-// so that only the other cluster runs. The advice says how to go on with this node's data instead.
+// cureTakenOver returns advice for a node that has stopped its member after a `peer take-over`. The take-over has left
+// two clusters, and this node has stopped so that only the other cluster runs. The advice tells the operator how to use
+// this node's data instead of the other cluster's.
 func (d *decision) cureTakenOver() string {
 	refusal := d.verdict().Refusal
 	if refusal == nil {
@@ -206,7 +207,8 @@ func (d *decision) cure(obstacle string) string {
 	return d.startMissing() + d.cureWithoutMajority()
 }
 
-// cureLost returns the advice while this voter or another one has stopped because its log lacks committed entries.
+// cureLost returns the advice for the case that a voter has stopped because its log lacks committed entries. That voter
+// may be this node or another node.
 func (d *decision) cureLost() string {
 	underWay := d.plan.CatchUp != 0 || slices.ContainsFunc(d.logs(), anyClaim)
 	switch {
@@ -237,9 +239,9 @@ func (d *decision) cureDiffers(y *Yield, r Reason) string {
 	return "choose whose data to use; " + theirs + "; to use this machine's, so that the last " + writes(r.Want) + " of the other will no longer be used: peer take-over"
 }
 
-// worksWithoutUs is for the case that members have committed different entries at the same index. Their logs then split
-// the members into two sides. worksWithoutUs reports whether the side that this node is not on would have a majority,
-// once this node has given up its data. The parameter theirs is the log of a member on that other side.
+// worksWithoutUs reports whether the other side of a split cluster would have a majority after this node gives up its
+// data. A cluster is split if its members have committed different entries at the same index. The members whose logs
+// agree form one side. The parameter theirs is the log of a member on the other side.
 func (d *decision) worksWithoutUs(theirs *History) bool {
 	logs := d.logs()
 	onlyRival := !slices.ContainsFunc(logs, func(a *Answer) bool { return a.History.contradicts(theirs) })

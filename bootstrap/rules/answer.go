@@ -17,9 +17,9 @@ import (
 //   - A node heals when it replaces its damaged data with a fresh copy from the cluster, without an operator.
 //   - In a take-over, an operator lets one node go on alone with its data, as a new cluster.
 
-// AnswerFormat is the format version of an [Answer]. A build reads all versions, even newer ones, and ignores fields
-// that it does not know. So the meaning of a field must not change: an older build would misread it. Such a change
-// needs a new format that leaves out the old fields.
+// AnswerFormat is the format version of an [Answer]. Every build of the program reads all versions, even newer ones,
+// and ignores fields that it does not know. So the meaning of a field must never change, or an older build would
+// misread the field. To change a meaning, define a new format that leaves out the old fields.
 const AnswerFormat = 1
 
 // MaxAnswer is the largest answer that is read, in bytes.
@@ -53,9 +53,9 @@ type Evidence struct {
 // A Counter is one node's record of another node's start counter. The start counter is a number on a node's disk that
 // grows with each process start. A boot ID is a random ID that each process picks when it starts.
 //
-// The record has the highest counter value that was seen, and the boot IDs that were seen since that value appeared. It
-// proves that the node runs twice, or on an old copy of its disk, if it has more than one boot ID, or a value above the
-// node's current counter.
+// The record has the highest counter value that was seen, and the boot IDs that were seen since that value appeared.
+// More than one boot ID, or a value above the node's current counter, proves a fault: the node runs twice, or it runs
+// on an old copy of its disk.
 type Counter struct {
 	ID     string   `json:"id"`
 	Starts uint64   `json:"starts"`
@@ -63,9 +63,10 @@ type Counter struct {
 	Healed int64    `json:"healed,omitempty"` // when the node last healed, as that node itself reported it
 }
 
-// An Answer is what a node attests (reports about itself) over the cluster RPC, at the moment when it is asked. All
-// that comes from the node's [State] is saved to disk before the node answers. Live values, such as Leaderless, AtOnce
-// and the member's raft state, are not. In the comments of the fields, "it" is the answering node.
+// An Answer is what a node attests (reports about itself) when another node asks it over the cluster RPC. The values
+// that come from the node's [State] are saved to disk before the node answers. Live values are not saved: for example,
+// the fields Leaderless and AtOnce, and the member's raft state. In the comments of the fields, "it" is the answering
+// node.
 type Answer struct {
 	Format    int      `json:"format"`
 	ID        string   `json:"id"`
@@ -79,7 +80,8 @@ type Answer struct {
 	Join      []string `json:"join,omitempty"` // the join list itself, for display
 	Advertise Founder  `json:"advertise"`      // its own addresses
 	JoinOnly  bool     `json:"join_only,omitempty"`
-	// Is holds the host name on the join list that stands for the answering machine, with its port, or is empty.
+	// The field Is says which host name on the join list is the answering machine's own. It includes the port. It is
+	// empty if the list has no name for this machine.
 	Is string `json:"is,omitempty"`
 	// Attempt is the highest attempt number of any roster that it pledged itself to or aborted.
 	Attempt int     `json:"attempt"`
@@ -103,8 +105,8 @@ type Answer struct {
 
 	// For take-overs; older builds leave these out.
 	TookOver []TookOver `json:"took_over,omitempty"` // the take-overs that led to its cluster, oldest first
-	// Yields is set if it has stopped its member because another machine's data is preferred to its own. The value
-	// identifies that machine's cluster.
+	// The field Yields is set if the node has stopped its member because another machine's data is preferred to its
+	// own. The value is the hash of that machine's cluster.
 	Yields Hash   `json:"yields,omitzero"`
 	End    uint64 `json:"end,omitempty"` // index of its last log entry; set even while no member runs
 
@@ -116,8 +118,9 @@ type Answer struct {
 	Healed  int64    `json:"healed,omitempty"` // when it last healed, in seconds since 1970
 	Manual  bool     `json:"manual,omitempty"` // automatic healing is switched off for it
 
-	// CatchUp is set by a voter that has stopped because it lacks committed entries, and is the index that the voter
-	// must reach. Such voters restart in turns. With CatchUp, a voter announces that it starts next, or has started.
+	// CatchUp concerns voters that have stopped because they lack committed entries. Such voters restart one at a time,
+	// since together they could elect a leader that lacks those entries. A voter sets CatchUp to announce that it
+	// starts next, or has started. The value is the log index that the voter must reach.
 	CatchUp   uint64 `json:"catch_up,omitempty"`
 	Salvage   bool   `json:"salvage,omitempty"`    // its raft log is damaged, but its database is intact
 	TakesOver *bool  `json:"takes_over,omitempty"` // whether it would accept a take-over now; only for advice
@@ -180,8 +183,9 @@ func Attest(s State, o Own) Answer {
 	if s.Yields != nil {
 		a.Yields = s.Yields.Home
 	}
-	// Other founders may start their members when they see Started. A node that was admitted to a running cluster
-	// (RaftID is set) has not started the roster. So it leaves Started out until its member has been part of a quorum.
+	// Other founders may start their members when they see a.Started. That signal must come only from a founder that
+	// has started a member for its roster. A node with a RaftID was admitted to a running cluster instead. So such a
+	// node does not set a.Started until its member has been part of a quorum.
 	a.Started = s.Started && (s.RaftID == 0 || s.Member)
 	if a.Evidence == nil && s.Home != (Hash{}) && !s.Member {
 		// Older builds do not read Home, so they must learn from Evidence that the cluster exists.
@@ -257,9 +261,9 @@ func (a Answer) check() error {
 	return a.Advertise.check()
 }
 
-// renounces reports whether the answering node will never help to form a cluster from the roster r, whose hash is h.
-// That is so if the node has aborted r, or if it is permanently bound to another roster or cluster. A node never takes
-// this back.
+// renounces reports whether the answering node will never help to form a cluster from the roster r. h is the hash of r.
+// The result is true if the node has aborted r, or is permanently bound to another roster or cluster. Both facts are
+// final, so a true result stays true.
 func (a *Answer) renounces(r *Roster, h Hash) bool {
 	if slices.Contains(a.Aborted, h) {
 		return true

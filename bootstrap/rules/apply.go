@@ -9,13 +9,14 @@ const keepAborted = 128
 // Apply returns the state that must be on disk before the plan p is carried out, and before any other node hears of p.
 // Apply does not modify the slices or pointers of s. If the plan changes nothing, the result equals s.
 //
-// Apply raises the start counter, State.Starts, whenever the node's commitments change: which cluster it founds or
-// joins, or under which raft ID. Other nodes remember the highest counter that they have seen. So they notice if the
-// disk is later rolled back to a state before the change.
+// State.Starts is the start counter, a number that grows with each process start. Apply also raises this counter
+// whenever the node's commitments change: which cluster it founds or joins, or under which raft ID. Other nodes
+// remember the highest counter that they have seen. So they notice if the disk is later rolled back to a state before
+// the change.
 //
-// State.Doubt is the highest counter that other nodes have reported for this node. If it is above Starts, the disk is
-// known to be an old copy, and Apply no longer raises the counter for such changes. Otherwise the counter could reach
-// State.Doubt, and the disk would look current again.
+// There is one exception. State.Doubt is the highest counter that other nodes have reported for this node. If
+// State.Doubt is above State.Starts, the disk is known to be an old copy. Apply then does not raise the counter for
+// changed commitments. Otherwise the counter could reach State.Doubt, and the old disk would look current again.
 func Apply(s State, p Plan) State {
 	t := s.apply(p)
 	if p.Kind == Expel && p.Damage == DamageOld {
@@ -40,7 +41,8 @@ func (s State) apply(p Plan) State {
 		s.Yields = p.yields
 	}
 	if p.Kind == Expel && p.Home != (Hash{}) && p.Home != s.Home {
-		// The node moves to another cluster, and TookOver is the history of its old cluster.
+		// The node moves to another cluster. TookOver lists the `peer take-over` commands that led to the old cluster,
+		// so the list no longer applies.
 		s.TookOver = nil
 	}
 	s.Differs = p.Kind != Expel && (s.Differs || p.Damage == DamageDiffers)
@@ -54,7 +56,7 @@ func (s State) apply(p Plan) State {
 	case Pledge:
 		s.Attempt = max(s.Attempt, p.Roster.Attempt)
 		s.bind(p.Roster)
-		s.Discard = false // Decide returns Pledge only after the old member directory is gone
+		s.Discard = false // Decide returns this plan only after the old member directory is gone
 	case Start:
 		s.Started = true
 	case Settle:
@@ -69,7 +71,8 @@ func (s State) apply(p Plan) State {
 		}
 	case Release:
 		if p.Roster == nil {
-			// An earlier plan has released the pledge. This plan only moves the member directory aside.
+			// An earlier plan has ended the node's promise to found a cluster (s.Pledge), so nothing is left to record.
+			// This plan only moves the member directory aside.
 			break
 		}
 		s = s.abort(s.Pledged())
@@ -84,7 +87,8 @@ func (s State) apply(p Plan) State {
 			s = s.abort(s.Pledged())
 		}
 	case Enter:
-		// Discard can be cleared: Decide returns Enter only after the old member directory is gone.
+		// Discard says that an old member directory must be moved aside. It can be cleared here, because Decide returns
+		// the plan Enter only after that directory is gone.
 		s.Started, s.RaftID, s.Discard = true, p.ID, false
 	case Expel:
 		if p.Home != (Hash{}) {
@@ -96,17 +100,19 @@ func (s State) apply(p Plan) State {
 		if s.Home == (Hash{}) {
 			s.Home = s.Pledged()
 		}
-		// Keep the pledge, this node's promise to found the cluster of one roster, and do not record that roster as
-		// aborted. Otherwise another node of the roster that starts late would wrongly conclude that the roster never
-		// became a cluster.
+		// s.Pledge is this node's promise to found a cluster with a given list of first voters (a roster). Keep the
+		// pledge, and do not record the roster as aborted. Otherwise another node of the roster could start late, see
+		// the abort, and wrongly conclude that the cluster was never formed.
 		s.Started, s.Member, s.Discard, s.EtcdCluster, s.EtcdMember = false, false, true, 0, 0
 	}
 	return s
 }
 
-// abort records in Aborted that this node will not start the roster (proposed list of first voters) with the hash h.
-// When Aborted is full, abort drops the oldest entry and raises Floor to the node's highest attempt number. The node
-// refuses every roster with an attempt number up to Floor, so the dropped roster stays excluded.
+// abort records in s.Aborted that this node will not start a member for the roster with the hash h. A roster is a
+// proposed list of first voters. Each roster has an attempt number, which is higher for later proposals.
+//
+// When s.Aborted is full, abort drops the oldest entry, and raises s.Floor to the highest attempt number that the node
+// has used. The node refuses every roster with an attempt number up to s.Floor. So it still refuses the dropped roster.
 func (s State) abort(h Hash) State {
 	if slices.Contains(s.Aborted, h) {
 		return s
@@ -115,8 +121,8 @@ func (s State) abort(h Hash) State {
 	if own := s.Pledged(); len(s.Aborted) > keepAborted {
 		drop := 0
 		if s.Aborted[0] == own {
-			// Floor does not exclude the roster that this node has promised to found (its pledge). So that roster must
-			// stay in Aborted, and the next entry is dropped instead.
+			// The oldest entry is the roster that this node has promised to found (s.Pledge). s.Floor does not apply to
+			// that roster, so dropping the entry would undo the abort. Drop the next entry instead.
 			drop = 1
 		}
 		s.Aborted = slices.Delete(s.Aborted, drop, drop+1)

@@ -10,7 +10,7 @@ import (
 // DefaultDatabase is the size limit of a database, in bytes, if its node reports no limit. Older builds report none.
 const DefaultDatabase = 512 << 20
 
-// MostDatabase is the highest size limit that a node may have.
+// MostDatabase is the highest size limit that a node may set for its database, in bytes.
 const MostDatabase = 8 << 30
 
 func database(told int64) int64 { return cmp.Or(told, DefaultDatabase) }
@@ -46,8 +46,8 @@ func Databases(s State, v View, l Leading) string {
 	return strings.Join(lines, "")
 }
 
-// small reports whether the leader's database file is too large for the answering node's size limit. As a member, that
-// node would run out of space, and so stop the writes of the whole cluster.
+// small reports whether the node that sent the answer a has too low a size limit for the leader's database file. As a
+// member, that node would run out of space, and so stop the writes of the whole cluster.
 func (g *governing) small(a *Answer) bool {
 	size := database(a.Database)
 	return size < database(g.v.Database) && g.l.Used > size/8*7

@@ -49,8 +49,8 @@ func (d *decision) seeds() Hash {
 }
 
 // look collects what every plan needs: the highest attempt number, any evidence that another cluster exists, and
-// warnings. An attempt number stays used, and evidence stays true. So for these two, look also reads the answers of
-// earlier rounds.
+// warnings. Attempt numbers and evidence never become outdated, so they are also taken from the answers of earlier
+// rounds.
 func (d *decision) look() {
 	d.h = d.s.Pledged()
 	d.attempt = d.s.Attempt
@@ -82,7 +82,7 @@ func (d *decision) answer(i int) *Answer {
 	return n.Answer
 }
 
-// fresh is like answer, but only for an answer of this round.
+// fresh is like the method answer, but also returns nil if the node has not answered in this round.
 func (d *decision) fresh(i int) *Answer {
 	if !d.v.Nodes[i].Fresh {
 		return nil
@@ -90,8 +90,9 @@ func (d *decision) fresh(i int) *Answer {
 	return d.answer(i)
 }
 
-// evidence returns the answer's proof that a cluster exists, or nil. The cluster of this node's own roster does not
-// count. Answer.Started is no proof, since the members of a started roster may never reach a quorum.
+// evidence returns the proof in the answer a that another cluster exists, or nil. The cluster that this node has
+// pledged to found is not "another" cluster. Answer.Started is no proof: it says that a founder has started its member,
+// but the founders may never reach a quorum.
 func (d *decision) evidence(a *Answer) *Evidence {
 	if a.Member != (Hash{}) && a.Member != d.h {
 		return &Evidence{Roster: a.Member, By: a.ID}
@@ -222,10 +223,11 @@ func (d *decision) abort(r *Roster, why []Reason) (Kind, []Reason) {
 	return Abort, why
 }
 
-// member returns the ID of another founder whose member has already been part of a quorum in the cluster of our roster,
-// or "". If there is such a founder, all founders have pledged themselves to the roster, and a quorum of them has
-// started. The remaining founders are too few to release anyone from the pledge, even if they all abort. So this node
-// can safely start too.
+// member looks for proof that the cluster of our roster has formed. It returns the ID of another founder whose member
+// has been part of a quorum in that cluster, or "".
+//
+// With this proof, this node can safely start too. All founders have pledged themselves to the roster, and a quorum of
+// them has started. The remaining founders are too few to release anyone from the pledge, even if they all abort.
 func (d *decision) member() string {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h {
@@ -237,8 +239,8 @@ func (d *decision) member() string {
 	return ""
 }
 
-// holders returns the IDs of the nodes on our roster (the proposed first voters) that are pledged to it now, and still
-// have the addresses that it names. This node is included.
+// holders returns the IDs of the founders that are pledged to our roster now, and still have the addresses that the
+// roster gives for them. This node is included.
 func (d *decision) holders() []string {
 	var ids []string
 	for _, f := range d.s.Pledge.Founders {
@@ -258,10 +260,12 @@ func (d *decision) holders() []string {
 	return ids
 }
 
-// refusal returns a roster that this node should abort although it is not pledged to that roster, or nil. Such a roster
-// lists this node as a founder, and another node is pledged to it. The roster cannot succeed, because this node is
-// pledged to a different roster, or because the other node has aborted it. The other node needs enough aborts to be
-// released from its pledge. Without this node's abort, it could wait for ever.
+// refusal returns another node's roster that this node should abort, or nil. Such a roster lists this node as a
+// founder, but this node is not pledged to it. The roster cannot succeed, for one of two reasons: this node is pledged
+// to a different roster, or the other node has itself aborted the roster.
+//
+// The other node stays pledged until enough founders have aborted. Without this node's abort, the other node could wait
+// for ever.
 func (d *decision) refusal() *Roster {
 	for i := range d.v.Nodes {
 		a := d.fresh(i)
@@ -288,9 +292,9 @@ func (d *decision) renounced(r *Roster) bool {
 }
 
 // begun reports whether another founder has started its member for our roster, and the roster still matches this node's
-// configuration and addresses. A founder starts only after all founders have pledged, so this node need not see their
-// pledges itself. Waiting to see them could last for ever, since a founder may have lost its disk, and with it its
-// pledge.
+// configuration and addresses. This node may then start without seeing the pledges of all founders, because the first
+// founder to start has seen them all. Waiting for the pledges could last for ever: a founder may have lost its disk
+// since then, and its pledge with the disk.
 func (d *decision) begun() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Started && a.holds(d.s.Pledge, d.h) {

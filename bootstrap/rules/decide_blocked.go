@@ -37,8 +37,9 @@ func (d *decision) blocked() []Reason {
 		}
 	}
 	if r == nil && s.Doubt > s.Starts {
-		// Doubt records that another node once saw a higher start counter (see contradicts), so this disk is an old
-		// copy. The node stays blocked even if that other node no longer answers.
+		// s.Doubt is the highest start counter of this node that another node has seen; see the method
+		// State.contradicts. It is above the counter on this disk, so this disk is an old copy. The node stays blocked
+		// even if that other node no longer answers.
 		r = []Reason{{Code: "disk-old", Have: int(s.Starts), Want: int(s.Doubt), Ours: v.LogEnd}}
 	}
 	return r

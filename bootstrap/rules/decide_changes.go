@@ -74,9 +74,11 @@ func (d *decision) joinHome() (Kind, []Reason) {
 }
 
 // listed returns the answer whose member list this node uses to join, or nil. That list must have this node as a
-// learner, at its current peer URL, with a raft ID that is not below the parameter least. A lower ID is unsafe, because
-// the node may have voted under it. Any list that meets these conditions is safe. To join faster, listed prefers a
-// member that knows a leader, and then the member that has applied the most entries.
+// learner, at its current peer URL. The parameter least is the lowest raft ID that the list may give to this node. A
+// lower ID is unsafe, because the node may have voted under that ID.
+//
+// Any list that meets these conditions is safe. To join faster, the method prefers the answer of a member that knows a
+// leader, and then of the member that has applied the most entries.
 func (d *decision) listed(least RaftID) *Answer {
 	var best *Answer
 	for i := range d.v.Nodes {
@@ -114,10 +116,10 @@ func (d *decision) unlisted() bool {
 	return !d.s.Member && d.s.RaftID == 0 && d.s.Home == (Hash{}) && d.s.Pledge != nil && d.removed()
 }
 
-// dropped reports whether the cluster admitted this node, and removed it again before it had received the data. raft
-// never reports such a removal: the local log is still empty, so the local member knows no other member, and the leader
-// no longer contacts it. So dropped looks at the member list in the leader's answer. That list can be outdated, so this
-// node counts as removed only if no other member lists it either.
+// dropped reports whether the cluster admitted this node, and removed it again before the node had received the data.
+// raft never reports such a removal: the local log is still empty, so the local member knows no other member, and the
+// leader no longer contacts it. So this method looks for the node on the member list in the leader's answer. That list
+// can be outdated, so the node counts as removed only if no other member lists it either.
 func (d *decision) dropped() bool {
 	if d.s.RaftID == 0 || d.s.Member || d.v.Ready || d.v.Data == DataNone {
 		return false
@@ -147,9 +149,8 @@ func (d *decision) removed() bool {
 	return false
 }
 
-// late decides for a node that never started a member and hears of an existing cluster. That
-// may be the cluster that the node pledged to found, which may have continued without it. It
-// may also be a different cluster.
+// late decides for a node that never started a member and hears of an existing cluster. There are two cases: the node
+// pledged to found this cluster, and the other founders formed it without the node; or the cluster is a different one.
 func (d *decision) late() (Kind, []Reason) {
 	switch {
 	case d.plan.Evidence != nil:
@@ -173,9 +174,9 @@ func (d *decision) late() (Kind, []Reason) {
 	return Join, d.joining()
 }
 
-// clusters finds the clusters whose members answered in this round, except the cluster that this node has pledged to
-// found. The result home is the first cluster found. The result by has one node of each cluster. A node does not count
-// if it has stopped its member because another machine's data is preferred.
+// clusters finds the clusters whose members answered in this round. It returns the first cluster found, and one node of
+// each cluster. It ignores the cluster that this node has pledged to found. It also ignores a node that has stopped its
+// member because another machine's data is preferred.
 func (d *decision) clusters() (home Hash, by []NodeRef) {
 	var seen []Hash
 	for i := range d.v.Nodes {
@@ -264,8 +265,8 @@ func (d *decision) notAdmitted(lead *Answer) Reason {
 		}
 	}
 	if r.Code == "copy-taken" && r.Have < d.v.Voters {
-		// A voter is missing, so the other node's learner will soon be promoted. That frees etcd's only place for a
-		// learner.
+		// etcd allows only one learner, and another node is that learner now. But the cluster lacks a voter, so that
+		// learner will soon be promoted. This node can then be admitted, so report an ordinary wait.
 		r.Code = "applies"
 	}
 	if r.Code == "applies" && d.v.Overdue {
@@ -274,8 +275,9 @@ func (d *decision) notAdmitted(lead *Answer) Reason {
 	return r
 }
 
-// gone returns the Reason to report when the cluster home has had no leader for a long time. The Reason names the nodes
-// that still remember that cluster, because no new cluster can form while one of them answers.
+// gone returns the Reason to report when a cluster has had no leader for a long time. The parameter home identifies the
+// cluster. The Reason names the nodes that still remember the cluster, because no new cluster can form while one of
+// them answers.
 func (d *decision) gone(home Hash) Reason {
 	r := Reason{Code: "cluster-lost", Roster: home, Cure: d.cureLeaderless()}
 	for i := range d.v.Nodes {

@@ -19,8 +19,9 @@ const (
 	AppliesFor = 30 * time.Second
 )
 
-// orphaned decides for a node that wants to join a cluster and has no data, while no member of that cluster reports a
-// leader. It returns an empty Kind, which means "no decision", if no other cluster answers.
+// orphaned decides whether a node without data moves to another cluster. It applies while the node waits to join a
+// cluster in which no member reports a leader. If no member of another cluster answers, it returns an empty Kind, which
+// means "no decision".
 func (d *decision) orphaned() (Kind, []Reason) {
 	if d.s.Started || d.v.Unled == 0 {
 		return "", nil
@@ -34,7 +35,7 @@ func (d *decision) orphaned() (Kind, []Reason) {
 			continue
 		}
 		if related, _ := d.rival(a); related {
-			return "", nil // the two clusters are linked by `peer take-over`, so the method overtaken decides
+			return "", nil // `peer take-over` links the two clusters; d.overtaken handles that case
 		}
 		if !slices.Contains(homes, a.Member) {
 			homes, by = append(homes, a.Member), append(by, d.ref(a.ID))
@@ -61,9 +62,9 @@ func (d *decision) orphaned() (Kind, []Reason) {
 // evidence never forms a new cluster. So after all data was lost, this one machine would keep the machines on the join
 // list from forming a new cluster. Its evidence is therefore ignored.
 //
-// That is safe: each cluster is founded by a majority of the join list, so any two clusters share a machine on the
-// list, whose evidence does count. The argument fails if the join list names no machines (see OpenList), so in that
-// case all evidence counts.
+// Ignoring the evidence is safe. Each cluster is founded by a majority of the join list. So an old and a new cluster
+// share at least one machine of the list, and that machine's evidence does count. This argument fails if the join list
+// names no machines (see OpenList). In that case the result is always false, and all evidence counts.
 func (d *decision) unlistedWithoutData(a *Answer) bool {
 	listed := a.Is != "" || slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Addr == a.Advertise.Gossip })
 	return !d.v.Open() && !listed && a.Home != (Hash{}) && !a.Started

@@ -91,9 +91,10 @@ func (d *decision) candidates() []candidate {
 	return c
 }
 
-// isSeed reports whether the node f answered in this round at an address of the join list, and advertises that same
-// address as its own. So a node that is reached through a virtual IP, a load balancer or a NAT does not count. This
-// node needs no answer from itself: it counts if its address is on the list, unless another node answers there.
+// isSeed reports whether the node f counts as a machine of the join list by its address. f must have answered in this
+// round at an address of the list, and must advertise that same address as its own. So a node that is reached through a
+// virtual IP, a load balancer or a NAT does not count. If f is the local node, no answer is needed: f counts if its
+// address is on the list, unless another node answers there.
 func (d *decision) isSeed(f Founder) bool {
 	for i := range d.v.Seeds {
 		if s := &d.v.Seeds[i]; s.Name == "" && s.Addr == f.Gossip {
@@ -109,9 +110,10 @@ func (d *decision) isSeed(f Founder) bool {
 func (d *decision) founders() int { return max(d.v.Voters, len(d.v.Seeds)/2+1) }
 
 // enoughSeeds reports whether n machines are a majority of the join list. Any two such majorities share a node, and
-// that node is pledged to only one roster, so they cannot form two clusters. If the list names no machines (see
-// OpenList), the result is always true. tooManyNodes then ensures that any two rosters share a node, by limiting the
-// number of nodes.
+// that node is pledged to only one roster. So two majorities cannot form two clusters.
+//
+// If the list names no machines (see OpenList), the result is always true. The method tooManyNodes then protects
+// against two clusters: it allows a roster only while so few nodes are known that any two rosters share a node.
 func (d *decision) enoughSeeds(n int) bool {
 	if d.v.Open() {
 		return true
@@ -119,8 +121,9 @@ func (d *decision) enoughSeeds(n int) bool {
 	return n > len(d.v.Seeds)/2 || len(d.v.Seeds) == 0 && d.v.Voters == 1
 }
 
-// adopt returns the best roster to which one of the candidates c is pledged, and to which this node may pledge itself
-// too, or nil. This node does not trust the candidate's choice: it checks every founder on the roster itself.
+// adopt looks at the rosters to which the candidates c are pledged. It returns the best one to which this node may
+// pledge itself too, or nil. This node does not trust the other candidates' choices: it checks every founder on a
+// roster itself.
 func (d *decision) adopt(c []candidate) *Roster {
 	var best *Roster
 	for _, x := range c {

@@ -1,12 +1,12 @@
 package rules
 
-// Gathered counts the machines of the join list, the configured list of machines at which a node looks for its cluster.
-// The result have is how many of them are in this node's cluster. The result want is how many make a majority of the
-// list. Two clusters cannot both have such a majority. If the list names no machine, any machine counts, and want is a
-// majority of the configured number of voters.
+// Gathered counts how many machines of the join list are in this node's cluster. The join list is the configured list
+// of machines at which a node looks for its cluster. The first result is that count. The second result is the size of a
+// majority of the list; two clusters cannot both reach it. If the list names no machine, every machine counts, and the
+// second result is a majority of the configured number of voters.
 //
-// A machine is in the cluster if it is a member. But a cluster that is configured with fewer voters than the result
-// want may never have that many members. In such a cluster, the machines that have asked to join count too.
+// Normally only members count. But if the configured number of voters is below the second result, the cluster may never
+// have enough members. In that case, the machines that have asked to join count too.
 func Gathered(s State, v View) (have, want int) {
 	d, own := decision{s: &s, v: &v}, s.MemberOf()
 	if want = Quorum(len(v.Seeds)); v.Open() || len(v.Seeds) == 0 {

@@ -1,9 +1,9 @@
 package rules
 
-// SafeToGoOn is for replacing a cluster's machines one after the other. The parameter id is the member on the machine
-// that was just replaced. SafeToGoOn reports whether it is safe to replace the next machine. If the member is meant to
-// become a voter, it must already be a voter. The cluster must also be able to survive the loss of any other machine
-// with its disk.
+// SafeToGoOn reports whether it is safe to replace the next machine, while a cluster's machines are replaced one after
+// the other. The parameter id is the member on the machine that was just replaced. There are two conditions. If that
+// member is meant to become a voter, it must already be a voter. And the cluster must be able to survive the loss of
+// any other machine with its disk.
 //
 // l is the leader's member list, from bootstrap.DriverStatus. The parameter want is the configured number of voters, or
 // 0 if none is stored. A cluster of one or two voters can never survive the loss of a voter. For such a cluster it is
@@ -31,10 +31,12 @@ func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 	return well == voters || well > Quorum(voters)
 }
 
-// grows reports whether a cluster with this many voters promotes its learner. The parameter want is the configured
-// number of voters. An even number of voters survives no more failures than the odd number below it. So a promotion may
-// lead to an even number only if that is the configured number, or if another node waits to join (the parameter
-// waiting).
+// grows reports whether a cluster should promote its learner. The parameters are the current number of voters, the
+// configured number of voters, and whether another node waits to join. A cluster grows only up to the configured
+// number.
+//
+// An even number of voters survives no more failures than the odd number below it. So a promotion may lead to an even
+// number in only two cases: that number is the configured number, or another node waits to join.
 func grows(voters, want int, waiting bool) bool {
 	return voters < want && ((voters+1)%2 == 1 || voters+1 == want || waiting)
 }

@@ -15,17 +15,17 @@ import (
 //   - The join list is the configured list of machines, by address or host name, at which a node looks for its cluster.
 
 // CountEvery is the minimum time between two increments of [ListEntry.Silent] and [ListEntry.Late]. These counters say
-// for how many rounds a member has been silent, or has lagged. Rounds that follow each other more quickly count as one
-// round.
+// for how many rounds a member has been silent, or has lagged. A round that comes sooner does not increment the
+// counters.
 const CountEvery = 5 * time.Second
 
 // How many rounds of 5 s a member may be silent or lag before it can be removed; see [ListEntry.Silent] and Late.
 const (
 	goneVoter    = 120 // 10 minutes: longer than a successful upgrade takes
 	goneLearner  = 60
-	goneStranger = 24  // for a silent member, if a new node with another name has its address
+	goneStranger = 24  // for a silent member whose address a new node with another name has taken
 	briefLag     = 12  // a learner that was up to date, and has lagged for fewer rounds, needs no snapshot
-	lateLearner  = 120 // for a learner that lags; each lateBytes of the database add one round
+	lateLearner  = 120 // for a learner that lags; one round is added per lateBytes bytes of database
 	lateBytes    = 5 << 20
 )
 
@@ -34,8 +34,8 @@ const (
 // plus the counters that bootstrap.Driver keeps for each member. Govern remembers nothing between calls, so a new
 // leader simply continues from the member list.
 //
-// Besides the voters, one node has a copy of the data: the learner, of which etcd allows only one. When the learner
-// replaces a voter, the learner is promoted first, and the voter is removed afterwards.
+// Apart from the voters, at most one node has a copy of the data: the learner. etcd allows only one learner. To replace
+// a voter, Govern first promotes the learner, and then removes the voter.
 func Govern(s State, v View, l Leading) (Step, []Reason) {
 	g := governing{decision: decision{s: &s, v: &v}, l: &l, home: s.MemberOf()}
 	for _, e := range l.List {
@@ -95,14 +95,15 @@ func (g *governing) choose() Step {
 			return Step{Kind: StepAdmit, ID: a.RaftID, Node: a.ID, URL: a.Advertise.PeerURL, Why: "applies"}
 		}
 	}
-	// A voter wants to leave, and the number of voters is even, because a learner was promoted to replace that voter.
-	// The voter is removed now, although the cluster has fewer voters than wanted. It need not wait for more machines:
-	// without it, the cluster survives as many failures as with it.
+	// A voter wants to leave, the cluster has fewer voters than wanted, and no applicant waits. If the number of voters
+	// is even, the voter is removed anyway: the odd number below survives just as many failures. The number is even,
+	// for example, after a learner was promoted to replace this voter.
 	if goes && g.leaves(out) && n%2 == 0 && n < g.want && len(g.waiting) == 0 {
 		return g.remove(out, "leaves")
 	}
-	// An applicant may have a dead voter's address or node ID, and etcd accepts neither twice on its member list. So
-	// that voter is removed before the applicant is admitted. The same holds if both are one machine; see succeeds.
+	// etcd accepts no address and no node ID twice on its member list. So if an applicant has the address or node ID of
+	// a dead voter, that voter is removed first. The voter is also removed first if the applicant is the same machine
+	// with a new disk; see the method sameMachine.
 	for _, e := range g.voters {
 		if g.dead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return g.succeeds(a, e) }) {
 			return g.remove(e, "makes-room")
@@ -119,9 +120,11 @@ func (g *governing) choose() Step {
 	return Step{}
 }
 
-// count sets g.want, the wanted number of voters. That is the number in the key /quorate/v1/members/voters, or else the
-// number of voters with which the cluster was formed. count returns a step that writes the key, or the zero Step. The
-// number changes once all live members that are not leaving are configured with the same new number.
+// count sets g.want, the wanted number of voters. That is the number in the key /quorate/v1/members/voters. If the key
+// does not exist, it is the number of voters with which the cluster was formed.
+//
+// The method returns a step that writes the key, or the zero Step. A new number is written once all live members are
+// configured with that number. Members that are leaving are ignored for this.
 func (g *governing) count() Step {
 	g.want = g.l.Voters
 	if g.want == 0 && g.s.Pledge != nil && g.s.Pledged() == g.home {
@@ -173,10 +176,14 @@ func (g *governing) remove(e ListEntry, why string) Step {
 	return Step{Kind: StepRemove, ID: e.ID, Node: e.Node, URL: e.URL, Why: why}
 }
 
-// out returns the voter that should be removed next; goes is false if there is none. Dead voters come first, then
-// voters that want to leave. Other voters are chosen only if there are too many voters: first a voter that is not on
-// the join list (see unnamed), because scaling down shuts down such machines, and then any follower. Among equals, the
-// voter with the highest node ID is chosen.
+// out returns the voter that should be removed next. The second result is false if there is none. The order is:
+//  1. A dead voter.
+//  2. A voter that wants to leave.
+//  3. If there are too many voters: a voter that is not on the join list (see the method unnamed). Scaling down shuts
+//     down such machines.
+//  4. If there are too many voters: any follower.
+//
+// Among equals, the voter with the highest node ID is chosen.
 func (g *governing) out() (out ListEntry, goes bool) {
 	rank := 0
 	for _, e := range g.voters {
@@ -201,15 +208,17 @@ func (g *governing) out() (out ListEntry, goes bool) {
 // useless returns why the learner e must be removed, as a code, or "" if it may stay. The parameter needed says that
 // etcd's only place for a learner is in demand: another node waits to join, or a voter is to be replaced.
 //
-// The code "id-spent" is for a learner whose node asks to be admitted again, and will never run this member. A node
-// that was only just admitted also still asks. The raft IDs tell the two apart: the node that was just admitted has not
-// used e.ID yet, so its Answer.RaftID is lower.
+// The code "id-spent" means that the learner's node will never run a member under the raft ID e.ID again, for example
+// because the member's data was wiped. Such a node asks to be admitted anew. But a node that was admitted a moment ago
+// is still asking too, and its learner must stay. Answer.RaftID tells the two apart: a node that was just admitted has
+// not used e.ID yet, so it reports a lower ID.
 func (g *governing) useless(e ListEntry, needed bool) string {
 	a := g.of(e.Node)
 	switch {
 	case slices.Contains(g.l.Corrupt, e.ID) && (a == nil || a.History == nil || a.Manual):
 		// An etcd alarm names the learner as corrupt, and its node does not answer or cannot replace damaged data
-		// automatically. If the node can do so, the members' own comparison of checksums decides instead.
+		// automatically. For a node that can replace its data, the alarm alone is no reason for removal: the members
+		// compare their checksums to find out whose data is damaged.
 		return "corrupt"
 	case g.leaves(e):
 		return "leaves"
@@ -275,9 +284,9 @@ func (g *governing) atOnce(e ListEntry) bool {
 	return a != nil && a.Leaving && a.AtOnce || e.Node == g.s.ID && g.s.Left && g.v.AtOnce || slices.Contains(g.l.Gone, e.Node) && g.dead(e)
 }
 
-// alive reports whether the member's node says that the member runs. It is not enough that the node answers: the node
-// may refuse to start its member, or may have lost its disk. Older builds do not say which member runs. Their member
-// counts as alive if it is in this cluster and does not report a missing leader.
+// alive reports whether the node of the member e says that this member runs. An answer alone is not enough: the node
+// may refuse to start its member, or may have lost its disk. A node with an older build does not say which member runs.
+// Its member counts as alive if the node is in this cluster and does not report a missing leader.
 func (g *governing) alive(e ListEntry) bool {
 	a := g.of(e.Node)
 	if a == nil || a.Changes {
@@ -312,9 +321,9 @@ func (g *governing) name(node string) string {
 // full reports whether the leader's database is too close to its quota to send a copy. The file grows during a copy,
 // because freed pages are not reused until the copy ends.
 //
-// The last sixteenth of the quota is a reserve: once the file reaches it, writes that add data are refused. Sending a
-// copy may use the first half of the reserve, so a database that refuses such writes can still be copied. The other
-// half keeps locks and deletes working.
+// The last sixteenth of the quota is a reserve. Once the file has grown into the reserve, writes that add data are
+// refused. A database in that state must still be copied to new members, so a copy is allowed until half of the reserve
+// is used. The other half is kept so that locks and deletes still work.
 func (g *governing) full() bool {
 	reserve := g.l.Quota / 16
 	return g.l.Quota > 0 && g.l.Used > g.l.Quota-reserve/2
@@ -331,8 +340,9 @@ func (g *governing) succeeds(a *Answer, e ListEntry) bool {
 }
 
 // sameMachine reports whether the answering node and the member e are different nodes that claim the same host name on
-// the join list. They are then one machine, before and after it lost its disk. A machine must have only one vote. If
-// its old member stayed on the member list, the loss of its new disk would leave the cluster with two dead voters.
+// the join list. They are then one machine: e is the machine before it lost its disk, and the answering node is the
+// machine with a new disk. A machine must have only one vote, so e must be removed. If e stayed on the member list, the
+// loss of this one machine would leave the cluster with two dead voters.
 func (g *governing) sameMachine(a *Answer, e ListEntry) bool {
 	return a.Is != "" && a.ID != e.Node && a.Is == g.is(e.Node)
 }
@@ -366,7 +376,7 @@ func (g *governing) applicants() []*Answer {
 	return l
 }
 
-// GoneIn returns how much longer the member must stay silent before its silence alone allows the leader to replace it.
+// GoneIn returns how much longer the member must stay silent until the leader may replace it for that reason alone.
 func (e ListEntry) GoneIn() time.Duration {
 	rounds := goneVoter
 	if e.Learner {

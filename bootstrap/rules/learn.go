@@ -16,8 +16,9 @@ const keepBoots = 4
 // Learn returns the state updated with a round's answers: the addresses and start counters of other nodes. The caller
 // saves the result if it differs from s. This node then reports the counters in its own answers.
 //
-// Every request of the round must have been sent after the previous call of Learn produced s. Otherwise a delayed
-// answer from before a node's restart would have a lower counter than s has, and that node would seem to run twice.
+// The parameter s comes from the previous call of Learn. The caller must send the round's requests only after that
+// call. Otherwise an answer from before a node's restart could arrive after s has recorded the node's new, higher
+// counter. The node would then seem to run twice.
 func Learn(s State, nodes []Seen) State {
 	before := s.Peers
 	s.Peers = slices.Clone(s.Peers)
@@ -43,11 +44,13 @@ func Learn(s State, nodes []Seen) State {
 
 // forgetOne removes one node from Peers, to make room for the new node that sent the answer a. It reports whether it
 // found a node to remove. Once a node is forgotten, this node can no longer detect a copy of that node's disk. So
-// forgetOne never removes a first voter of the cluster that this node promised to found. It removes only:
-//   - An earlier node at the new node's address. The earlier node has lost its disk.
-//   - A node that has long been silent. It may have lost its disk.
-//   - If the new node has or had a member: a node that is no longer asked, or a node that never had a member. An old
-//     copy of a disk without a member does no harm.
+// forgetOne never removes a first voter of the cluster that this node promised to found. It may remove:
+//   - A node whose address the new node has now. The old node has lost its disk.
+//   - A node that has not answered for a long time. It may have lost its disk.
+//
+// If the new node runs or ever ran an etcd member, forgetOne may also remove:
+//   - A node that this node no longer asks in its rounds.
+//   - A node that never ran a member. An old copy of such a node's disk does no harm.
 func (s *State) forgetOne(a *Answer, nodes []Seen) bool {
 	at := slices.IndexFunc(s.Peers, func(k KnownNode) bool {
 		if s.Pledge != nil {
@@ -94,8 +97,8 @@ func (k KnownNode) learn(a *Answer, before []KnownNode) KnownNode {
 		k.Boots = append(slices.Clip(k.Boots), a.Boot)
 	}
 	if a.Healed != 0 && a.Starts == k.Starts {
-		// Healed is when the node last replaced its damaged data. An answer with a lower counter is ignored: it comes
-		// from an old copy of the disk, which may not know the latest time.
+		// a.Healed is the time at which the node last replaced its damaged data. The time is not taken from an answer
+		// with a lower start counter. Such an answer comes from an old copy of the disk, so its time may be outdated.
 		k.Healed = a.Healed
 	}
 	if a.Applied > 0 {

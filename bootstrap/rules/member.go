@@ -3,8 +3,8 @@ package rules
 import "net/netip"
 
 // A RaftID is the ID under which raft knows a member. A machine gets a new ID each time that it is admitted to a
-// cluster. Under each ID, a member starts with an empty directory at most once, since a second empty start would forget
-// its votes. As text, a RaftID is hexadecimal, as in etcd's own tools.
+// cluster. Under each ID, a member starts with an empty directory at most once. After a second such start, the member
+// would not remember how it has voted. As text, a RaftID is hexadecimal, as in etcd's own tools.
 type RaftID uint64
 
 // MarshalText returns the ID in hexadecimal digits.
@@ -20,15 +20,18 @@ type ListEntry struct {
 	URL     string `json:"url"`  // its raft peer URL
 	Learner bool   `json:"learner,omitempty"`
 
-	// The leader's node computes Near, Silent, Late and WasNear from its rounds. In a round, a node asks each other
-	// node once for its state. Other nodes leave these fields out, and a bootstrap.Member never fills them in.
+	// The leader's node computes the fields Near, Silent, Late and WasNear from its rounds. In a round, a node asks
+	// each other node once for its state. The fields are zero on all other nodes, and in a list that comes directly
+	// from the etcd member (bootstrap.Member).
 	//
 	// Near says that the member is up to date. That means: in each of the last two rounds
 	// the member ran, followed this leader, and had applied everything that was committed
 	// by the previous round.
 	Near bool `json:"near,omitempty"`
-	// Silent is the number of consecutive rounds without a sign that the member runs. Late is the number of consecutive
-	// rounds in which the member was not Near. At most one round in 5 s is counted, and only while most voters answer.
+	// Silent counts the rounds since the last sign that the member runs. Late counts the rounds since the member was
+	// last Near. A round is counted only if a majority of the voters answers, [Leading.Paused] is false, and the last
+	// counted round was at least 5 s ago. Other rounds add nothing. In any round, counted or not, a sign that the
+	// member runs resets Silent to 0, and being Near resets Late to 0.
 	Silent  int  `json:"silent,omitempty"`
 	Late    int  `json:"late,omitempty"` // see Silent
 	WasNear bool `json:"-"`              // the member has been Near at some time under this leader
@@ -62,8 +65,8 @@ type Leading struct {
 	Corrupt []RaftID    // the members that an etcd alarm names as corrupt
 	Used    int64       // bytes of the database file
 	Quota   int64       // the file's size limit in bytes; 0 if there is no limit
-	// Resting is filled in by bootstrap.Driver. It has the IDs of nodes that must wait before they are admitted again,
-	// because their learners were removed for having corrupt data, or for not catching up.
+	// Resting lists the IDs of nodes that must wait before they are admitted again. Each of them was removed as a
+	// learner, because it had corrupt data or did not catch up. bootstrap.Driver fills in this field.
 	Resting []string
 
 	Databases string // the value of /quorate/v1/members/database; see [Databases]
@@ -101,8 +104,8 @@ const (
 // A Step is one membership change.
 type Step struct {
 	Kind StepKind
-	// ID is the member that the step is about. For StepAdmit, Govern sets ID to the highest raft ID that the node has
-	// had, and bootstrap.Driver replaces it with a higher one.
+	// ID is the member that the step is about. StepAdmit needs a raft ID that the node has never had. So for StepAdmit,
+	// Govern sets ID to the node's highest earlier raft ID, and bootstrap.Driver then picks a higher one.
 	ID     RaftID
 	Node   string // the member's node ID; StepAdmit must also make it the member's name in etcd
 	URL    string // its raft peer URL
