@@ -1,9 +1,10 @@
 package rules
 
 // SafeToGoOn reports whether it is safe to replace the next machine, while a cluster's machines are replaced one after
-// the other. The parameter id is the member on the machine that was just replaced. There are two conditions. If that
-// member is meant to become a voter, it must already be a voter. And the cluster must be able to survive the loss of
-// any other machine with its disk.
+// the other. The parameter id is the member on the machine that was just replaced. The conditions are:
+//   - That member is on the member list. If it is meant to become a voter, it is already a voter.
+//   - The cluster has no more voters than configured.
+//   - The cluster can survive the loss of any other machine with its disk.
 //
 // l is the leader's member list, from bootstrap.DriverStatus. The parameter want is the configured number of voters, or
 // 0 if none is stored. A cluster of one or two voters can never survive the loss of a voter. For such a cluster it is
