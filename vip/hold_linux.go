@@ -66,8 +66,8 @@ func hold(ctx context.Context, c *recipes.Client, name string, o Options) error 
 	})
 }
 
-// health is the election's health check: it checks the network, and then calls Options.Health. It logs a failure only
-// if the reason differs from that of the previous check.
+// health is the election's health check. It checks the network, and then calls Options.Health. It logs a failure only
+// if the previous check has passed, or has failed for another reason.
 func (h *holder) health(ctx context.Context) error {
 	failure := ""
 	err := h.fit()
@@ -75,7 +75,7 @@ func (h *holder) health(ctx context.Context) error {
 		failure = err.Error()
 	} else if h.Health != nil {
 		if err = h.Health(ctx); err != nil {
-			failure = "check" // a fixed text: the error of Options.Health may differ each time, and flood the log
+			failure = "check" // a fixed text, so that an error whose text keeps changing is logged only once
 			err = fmt.Errorf("its check fails: %w", err)
 		}
 	}
@@ -95,8 +95,8 @@ func (h *holder) health(ctx context.Context) error {
 	return err
 }
 
-// fit returns nil if the state of the network allows this machine to take the addresses. After the device's link has
-// changed, fit returns an error for the duration linkSettle, because the network switch may not forward packets yet.
+// The method fit returns nil if the state of the network allows this machine to take the addresses. It returns an error
+// if the device's link has changed less than linkSettle ago, because the network switch may not forward packets yet.
 func (h *holder) fit() error {
 	if err := cmp.Or(h.machine.survey(), h.lookout.conflict()); err != nil {
 		return err
@@ -120,9 +120,9 @@ func (h *holder) fit() error {
 // returned. So this machine has stopped answering for the addresses before the next leader takes them.
 func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 	if err := h.lookout.checkNodes(ctx); err != nil {
-		return err // if a node uses one of the addresses as its own, the next health check logs that
+		return err // if the cause is that a node uses one of the addresses, the next health check logs it
 	}
-	h.resets.Wait() // the last term's cleanup may still be resetting connections, and would hit this term's too
+	h.resets.Wait() // otherwise the previous term's cleanup could reset the connections of this term too
 	t := &term{machine: h.machine}
 	if err := t.renew(l); err != nil {
 		h.Logger.Warn("this machine cannot take the virtual IP", "why", err)
@@ -161,9 +161,9 @@ var errReturned = errors.New("the work that runs with it has ended")
 // callback cannot resign while the addresses are still assigned to this machine.
 type leadership struct{ Term }
 
-// keep repeatedly renews the virtual addresses, and the firewall rules that let their packets pass. It returns nil when
-// the channel named returned is closed, which means that Options.While has returned. If the lease is lost or a renewal
-// fails before that, keep returns the error.
+// The method keep renews the addresses and the gate repeatedly, until the term ends. The caller closes the channel
+// parameter when Options.While has returned, and the result is then nil. If the lease is lost or a renewal fails before
+// that, the result is that error.
 func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) error {
 	longest := min(h.TTL/5, renewMost)
 	for renewed := time.Now(); ; {
@@ -184,10 +184,12 @@ func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) 
 	}
 }
 
-// untilNewDeadline returns how long to wait before reading the lease's deadline again. The parameter left is the time
-// until the deadline that the firewall rules have. The lease gets a new deadline when about two thirds of its TTL are
-// left. So the caller sleeps until then, and polls quickly afterwards. The sooner the firewall rules have the new
-// deadline, the longer the process may stall without losing packets.
+// untilNewDeadline returns how long to wait before reading the lease's deadline again. Its second parameter is the time
+// until the gate blocks the addresses.
+//
+// The lease gets a new deadline when about two thirds of its TTL remain. So the caller sleeps until that moment, and
+// then polls quickly. The gate should get the new deadline early: if the process stalls while the gate still has the
+// old deadline, packets are blocked sooner.
 func untilNewDeadline(ttl, left time.Duration) time.Duration {
 	return max(left-ttl/3*2, ttl/50)
 }

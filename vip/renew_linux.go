@@ -15,9 +15,9 @@ import (
 // allow it. One set has the permitted slices, which are short intervals of the wall clock. The other set has one
 // element with a timeout. A renewal adds slices and restarts the timeout, but never beyond the lease's deadline.
 //
-// A renewal commits nothing to nftables, because a commit forces each program that is listing the firewall to start
-// again. Instead, the holder sends special packets, called frames, over the loopback device. Rules of the gate copy
-// values from each frame into the sets, and then drop the frame.
+// A renewal does not use an nftables transaction, because each commit forces all programs that are listing the firewall
+// rules to restart their listing. Instead, the holder sends special packets, called frames, over the loopback device.
+// Rules of the gate copy values from each frame into the sets, and then drop the frame.
 //
 // A timeout counts from the arrival of its frame. If the holder is paused just before it sends the frame, the timeout
 // could end after the deadline. So the kernel must ignore a late frame, and tickets ensure that. A ticket is a serial
@@ -27,9 +27,10 @@ import (
 //
 //  1. It sends a first frame, the offer, with a new ticket and the slices that end before the deadline.
 //  2. It waits until the ticket is in the kernel's set. That proves that the ticket's life has begun.
-//  3. It reads the clock, and chooses a timeout of at most the time until the deadline minus the ticket's life.
-//  4. It sends that choice in a second frame, the confirmation. The kernel accepts the confirmation only while the
-//     ticket is still in the set, and then stores a receipt.
+//  3. It computes the time until the deadline, and subtracts the ticket's life. It chooses a timeout that is no
+//     longer than the result.
+//  4. It sends that timeout in a second frame, the confirmation. The kernel accepts the confirmation only while the
+//     ticket is still in the set. The kernel then starts the timeout, and adds a receipt to the set of tickets.
 //  5. It looks for the receipt. If there is no receipt, it begins again at step 1.
 //
 // Slices are absolute times, so a late offer does no harm. A confirmation that is delayed by more than the ticket's
@@ -47,7 +48,7 @@ const (
 	slicesPerOffer = 26 // older kernels read only the first 256 bytes of a frame
 
 	// Byte offsets of the fields in a frame. The fields come after the protocol headers.
-	atRung    = 28 // 0 in an offer
+	atRung    = 28 // the number of the chosen rung; 0 in an offer
 	atTicket  = 32
 	atReceipt = 36
 	atSlices  = 40
@@ -59,8 +60,8 @@ const (
 	// kernelTick is the coarsest unit in which a kernel counts timeouts (HZ=100).
 	kernelTick = 10 * time.Millisecond
 
-	// On a busy machine a ticket may expire before its confirmation is sent. So a renewal gives up only when it has
-	// tried renewTries times, and the gate has been closed for renewPatience.
+	// On a busy machine a ticket may expire before its confirmation is sent, so a renewal retries. It gives up only
+	// when both limits are reached: it has tried renewTries times, and the gate has been closed for renewPatience.
 	renewTries    = 5
 	renewPatience = 2 * time.Second
 )
@@ -89,11 +90,12 @@ type span time.Duration
 // is a power of two, because a rule cannot divide: it finds the present slice by clearing the low bits of the clock.
 func (s span) slice() int64 { return 1 << bits.Len64(uint64(s/slicesPerOffer)) }
 
-// slicesBetween returns the start times of the slices to permit, in Unix nanoseconds. The first slice contains the time
-// now. The last slice ends at least kernelTick before the deadline.
+// slicesBetween returns the start times of the slices to permit, in Unix nanoseconds. The first slice contains the
+// present time, which is the first parameter. The last slice ends at least kernelTick before the deadline.
 //
-// That margin is needed because two readings of the same deadline differ slightly. Without it, a permitted slice could
-// end just after the next reading, and renew would conclude that the wall clock was set back.
+// That margin is needed because the deadline's wall-clock time differs slightly each time it is computed. Without the
+// margin, a slice that one renewal permits could end just after the deadline that the next renewal computes. The next
+// renewal would then wrongly conclude that the wall clock was set back.
 func (s span) slicesBetween(now, deadline time.Time) (all []int64) {
 	limit := deadline.Add(-kernelTick).UnixNano()
 	for at := now.UnixNano() &^ (s.slice() - 1); at+s.slice() <= limit && len(all) < slicesPerOffer; at += s.slice() {
@@ -111,15 +113,15 @@ func (s span) ticketLife() time.Duration { return max(2*kernelTick, time.Duratio
 // That matters: the kernel could round a shorter timeout to zero, and a timeout of zero never expires.
 func (s span) timeout(rung int) time.Duration { return time.Duration(s) * time.Duration(rung) / rungs }
 
-// rungFor returns the number of the rung with the longest timeout that is safe, or 0 if no rung is safe. The parameter
-// left is the time until the deadline. A timeout is safe if it ends by the deadline even when the kernel starts it as
-// much as ticketLife late.
+// rungFor returns the number of the rung with the longest safe timeout, or 0 if no rung is safe. Its parameter is the
+// time until the deadline. The kernel may start a timeout up to ticketLife late. A timeout is safe if it ends by the
+// deadline even then.
 func (s span) rungFor(left time.Duration) int {
 	usable := left - s.ticketLife() - kernelTick
 	return int(max(usable, 0) * rungs / time.Duration(s))
 }
 
-// left returns the present time, and how long the gate may be open from then on.
+// The method left returns the present time, and how long the gate may stay open from that time on.
 func (s span) left(deadline func() time.Time) (time.Time, time.Duration) {
 	// Call time.Now before deadline(). If the machine is suspended between these two readings, the result is too
 	// short, which is safe. In the other order it could be too long.
@@ -174,9 +176,9 @@ func (g *gate) renewFamily(family byte, valid []int64, deadline func() time.Time
 	return g.arrived(family, g.ticket+1)
 }
 
-// arrived reports whether the kernel's set of tickets contains the given number, which is a ticket or a receipt. If so,
-// the kernel has processed the frame with that number. arrived waits for up to ticketLife, because a busy kernel may
-// process a frame after the send has returned.
+// The method arrived reports whether the kernel's set of tickets contains the given ticket or receipt. If so, the
+// kernel has processed the offer or the confirmation, respectively. The method waits for up to ticketLife, because a
+// busy kernel may process a frame after the send has returned.
 func (g *gate) arrived(family byte, ticket uint32) bool {
 	get := g.request(family, unix.NFT_MSG_GETSETELEM, text(unix.NFTA_SET_ELEM_LIST_SET, setTickets),
 		nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nested(unix.NFTA_LIST_ELEM, value(unix.NFTA_SET_ELEM_KEY, hostOrder(ticket)))))
@@ -218,9 +220,9 @@ func ns(n int64) []byte { return binary.NativeEndian.AppendUint64(nil, uint64(n)
 //
 // The condition also guards against a firewall that was saved and loaded again. When the program nft saves a firewall,
 // it rounds every time value to seconds, including the bit mask that finds the present slice. With the rounded mask, a
-// moment after the deadline could match a permitted slice. So the condition begins with the test "1 ns is not 0", which
-// the same rounding turns into "0 is not 0". A reloaded gate therefore blocks all packets, until the next renewal
-// rebuilds its rules.
+// moment after the deadline could match a permitted slice. So the condition begins with the test "1 ns != 0", which is
+// normally true. The same rounding turns that test into "0 != 0", which is false. A reloaded gate therefore blocks all
+// packets, until the next renewal rebuilds its rules.
 func (s span) isOpen() []byte {
 	exact := slices.Concat(meta(metaTime), bitwise(ns(0), ns(1)), compare(unix.NFT_CMP_NEQ, ns(0)))
 	inSlice := slices.Concat(meta(metaTime), bitwise(ns(-s.slice()), ns(0)), isIn(setSlices))
@@ -237,9 +239,9 @@ func (t *table) addRenewals() {
 	t.addSet(setAlive, markKeys())
 	t.addSet(setTickets, markKeys())
 
-	// Each rung first creates the element of setAlive with the whole span as its timeout. It then shortens the
-	// element's remaining time to the rung's own timeout. So the remaining time never exceeds the timeout with which
-	// the element was created. If it did, a saved firewall could not be loaded.
+	// Each rung takes two steps. It creates the element of setAlive, with the whole span as the timeout. Then it sets
+	// the element's remaining time to the rung's own, shorter timeout. The first step is needed because a saved
+	// firewall cannot be loaded if an element's remaining time exceeds the timeout with which the element was created.
 	t.addChain(ladder)
 	for rung := 1; rung < rungs; rung++ {
 		t.addRule(ladder, nil, rungIs(rung),

@@ -7,16 +7,15 @@ import (
 	"time"
 )
 
-// The limit of a Bound is always between Least and Most permits.
+// Least and Most are the minimum and the maximum of a Bound's limit, in permits.
 const (
 	Least = 16
 	Most  = 1024
 )
 
-// A Bound is an adaptive concurrency limit. A call holds permits while it runs. It gets them from a [WaitQueue], and
-// several wait queues may share one Bound. The limit is the number of permits that each of these queues may hand out. A
-// call that is answered quickly raises the limit, if other calls are waiting. A call that is answered late halves the
-// limit.
+// A Bound is an adaptive concurrency limit. A call holds permits while it runs, and gets them from a [WaitQueue].
+// Several wait queues may share one Bound. Each of these queues may hand out the full limit of permits. A quick answer
+// to a call raises the limit, if other calls are waiting. A late answer halves the limit.
 //
 // A fixed limit does not work. For example, 128 concurrent writes are half a minute of work for a member that is
 // starved of resources, but too few to keep a healthy member busy.
@@ -26,7 +25,7 @@ type Bound struct {
 	// light load.
 	Scale time.Duration
 
-	held   bool          // see Hold
+	held   bool          // the limit is pinned at its minimum; see Hold
 	taken  int           // permits in use, summed over all wait queues
 	extra  int           // the present limit minus Least
 	base   time.Duration // the average latency of calls that ran under light load
@@ -45,18 +44,18 @@ func (b *Bound) Hold(held bool) {
 	}
 }
 
-// quick returns the latency below which the limit may grow. This threshold rises with b.base, because on a slow disk
-// even a lone write takes long. The threshold is capped at three quarters of Scale. Without the cap, the backlog could
-// grow so long that lease renewals, which wait behind it, would fail.
+// The method quick returns the latency below which an answer may raise the limit. This threshold rises with b.base,
+// because on a slow disk even a single write takes long. The threshold is capped at three quarters of Scale. Lease
+// renewals wait behind the backlog of writes. Without the cap, that backlog could grow so long that they fail.
 func (b *Bound) quick() time.Duration {
 	return min(max(b.Scale/4, b.base*3/2), b.Scale*3/4)
 }
 
-// late returns the latency above which the limit is halved.
+// The method late returns the latency above which the limit is halved.
 func (b *Bound) late() time.Duration { return max(b.Scale/2, b.quick()*3/2) }
 
-// note adapts the limit to the latency of the call p, which was answered at the given time. The parameter wanted is
-// true if other calls are waiting for permits.
+// The method note adapts the limit to the latency of the call p, which was answered at the given time. The last
+// parameter is true if other calls are waiting for permits.
 func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	took := at.Sub(p.began)
 	switch {
@@ -72,8 +71,8 @@ func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	}
 }
 
-// wait estimates how long a new call would wait for its permits. The parameter ahead is the number of permits that the
-// calls before it in the queue need. The parameter each is the latency of one call.
+// The method wait estimates how long a new call would wait for its permits. The first parameter is the total number of
+// permits that the calls already in the queue need. The second parameter is the latency of one call.
 func (b *Bound) wait(ahead int, each time.Duration) time.Duration {
 	permits := b.Permits()
 	if each < b.quick()/2 && !b.held { // such quick answers will soon raise the limit, so do not refuse a short burst
@@ -82,8 +81,8 @@ func (b *Bound) wait(ahead int, each time.Duration) time.Duration {
 	return each * time.Duration(ahead) / time.Duration(permits)
 }
 
-// MaxWait returns how long a call may wait for its permits: half of its timeout, which leaves the other half for the
-// call itself. The timeout is the parameter most, or the time until ctx's deadline if that is shorter.
+// MaxWait returns how long a call may wait for its permits: half of the call's timeout. The other half remains for the
+// call itself. The call's timeout is the given duration, or the time until ctx's deadline if that is shorter.
 func MaxWait(ctx context.Context, most time.Duration) time.Duration {
 	if end, ok := ctx.Deadline(); ok {
 		most = min(most, time.Until(end))

@@ -25,8 +25,8 @@ const (
 )
 
 // table has the meanings of those etcd errors that cannot be classified by their gRPC code. The map's key is the
-// error's text, since etcd sends "too many requests" without its proper code. Names in the comments below, such as
-// checkTxn, are the functions and types in etcd's server that return the error.
+// error's text alone, without the code, since etcd sends "too many requests" with a wrong code. The comments below name
+// the function or type in etcd's server that returns each error, such as checkTxn.
 var table = map[string]meaning{
 	// processInternalRaftRequestOnce returns this error before it proposes the write. Quorate's own admission control
 	// returns the same error, also before the write is proposed.
@@ -45,8 +45,8 @@ var table = map[string]meaning{
 	rpctypes.ErrorDesc(rpctypes.ErrLeaderChanged):           unknown | transient,
 	rpctypes.ErrorDesc(rpctypes.ErrTimeoutWaitAppliedIndex): unknown | transient,
 
-	// checkTxn returns these errors before the transaction's first write. They are not final, because a caller that
-	// starts over reads at another revision.
+	// checkTxn returns these errors before the transaction's first write. They do not have the flag final, because a
+	// caller that starts over will read at another revision.
 	rpctypes.ErrorDesc(rpctypes.ErrCompacted): noEffect,
 	rpctypes.ErrorDesc(rpctypes.ErrFutureRev): noEffect,
 	// While etcd's corruption alarm is raised, applierV3Corrupt returns this error and executes nothing. The error is
@@ -67,10 +67,10 @@ func meaningOf(err error) meaning {
 	}
 	switch {
 	case space.Cause(err) != nil:
-		// etcd's quotaApplierV3 applies the write that reaches the quota, and still answers "no space". Quorate's
-		// members report an unknown outcome for that one write instead. So "no space" from a Quorate member always
-		// means that the write had no effect. From a plain etcd server it may also mean that the write was applied, and
-		// a client cannot tell the two cases apart.
+		// "No space" is classified as a refusal. That is always correct for a Quorate member, but not for a plain etcd
+		// server. etcd's quotaApplierV3 applies the write that reaches the quota, and still answers "no space". A
+		// client cannot distinguish that answer from a real refusal. A Quorate member reports an unknown outcome for
+		// that one write instead.
 		return refused
 	case strings.HasPrefix(text, answerTooLarge):
 		return unknown | final
@@ -78,7 +78,7 @@ func meaningOf(err error) meaning {
 	switch code {
 	case codes.InvalidArgument, codes.NotFound, codes.AlreadyExists, codes.PermissionDenied,
 		codes.Unauthenticated, codes.FailedPrecondition, codes.ResourceExhausted, codes.Unimplemented:
-		return refused // etcd checks a request before it proposes it, and all its operations before it applies one
+		return refused // etcd makes these checks before it proposes a request, or before it applies any part of it
 	}
 	return unknown
 }
@@ -108,8 +108,8 @@ type statusError interface {
 // error, only a write that is safe to repeat may be sent again.
 func NoEffect(err error) bool { return meaningOf(err)&noEffect != 0 }
 
-// Final reports whether a retry after err is useless. It does not say whether a write has taken effect, so use
-// [Refused] for writes.
+// Final reports whether a retry after err is useless. A write may have taken effect even so. For writes, use [Refused],
+// which also checks that the write had no effect.
 func Final(err error) bool { return meaningOf(err)&final != 0 }
 
 // Refused reports whether a write has had no effect, and a retry is useless.

@@ -57,17 +57,17 @@ func Clear(path string) error {
 	return err
 }
 
-// A Socket is a Unix listener that can recover from the removal of its socket file. Its owner calls Found to detect the
-// removal. The owner then listens on the path again and passes the new listener to Exchange, which does not interrupt
-// Accept.
+// A Socket is a Unix listener that can recover from the removal of its socket file. Its owner calls [Socket.Found] to
+// detect the removal. The owner then listens on the path again, and passes the new listener to [Socket.Exchange]. A
+// pending Accept call continues on the new listener.
 type Socket struct {
 	mu   sync.Mutex
 	now  net.Listener
 	file fs.FileInfo
 }
 
-// NewSocket wraps l, and records which file is at l's path. Call it right after l was opened, while that file is still
-// l's own.
+// NewSocket wraps the listener l, and records the identity of the file at the listener's path. Call NewSocket right
+// after opening the listener, before another process can replace that file.
 func NewSocket(l net.Listener) *Socket {
 	s := &Socket{now: l}
 	s.file, _ = os.Lstat(l.Addr().String())

@@ -1,10 +1,10 @@
 // Package majority records when a process last confirmed that it reaches a majority (a quorum) of the raft voters.
-// Three components each keep their own [Record]: an etcd member, a connection to the members of other nodes, and a
-// client of package recipes. Code that needs to know whether the node has a quorum reads a [Fact], which is derived
-// from such a Record.
+// Three kinds of components keep a [Record] of these confirmations: an etcd member, a connection to the members of
+// other nodes, and a client of package recipes. Other code reads a [Fact] to learn whether the node has a quorum. A
+// Fact is a summary of such a Record.
 //
 // An old confirmation does not mean that the quorum is lost, since an idle process seldom checks. The quorum counts as
-// lost only when a request has had no answer for [Timeout].
+// lost only when a request has stayed unanswered for the duration [Timeout].
 package majority
 
 import (
@@ -45,8 +45,8 @@ type Source interface {
 	// Refresh starts a quorum check in the background, if the last confirmation is older than Timeout.
 	Refresh()
 	// OnOtherData registers f to be called before the process switches to a cluster with different data, such as a
-	// cluster that was created anew or rolled back. Leases and revisions of the old data are invalid then. Calling stop
-	// removes f.
+	// cluster that was created anew or rolled back. Leases and revisions of the old data are invalid after the switch.
+	// The returned function unregisters f.
 	OnOtherData(f func()) (stop func())
 }
 
@@ -64,9 +64,10 @@ func SourceOf(ctx context.Context) Source {
 	return s
 }
 
-// A Record tracks requests that need a majority, and their answers. Call Asked when such a request is sent, and Proved
-// when it is answered. After Asked, the caller must retry until it gets an answer. If it gave up, nothing might call
-// Proved, and the quorum would count as lost for ever. The zero value is ready to use.
+// A Record tracks requests that need a majority, and their answers. Call the method Asked when such a request is sent,
+// and the method Proved when it is answered. After calling Asked, the caller must retry the request until it is
+// answered. Otherwise Proved might never be called, and the quorum would count as lost for ever. The zero value is
+// ready to use.
 type Record struct {
 	sure atomic.Bool // the quorum was confirmed, and no request waits
 
@@ -118,8 +119,8 @@ func (r *Record) Look() State {
 // Sure reports whether the quorum was confirmed, and no request is waiting for an answer. It takes no lock.
 func (r *Record) Sure() bool { return r.sure.Load() }
 
-// Asked records that a request is waiting for the answer of a majority. Unless Proved is called within Timeout, the
-// quorum then counts as lost.
+// Asked records that a request is waiting for the answer of a majority. It starts a timer, unless an earlier
+// request is still waiting. If the method Proved is not called within Timeout, the timer marks the quorum as lost.
 func (r *Record) Asked() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,9 +162,9 @@ func (r *Record) Proved() {
 	})
 }
 
-// Overheard records indirect evidence that there was a majority at the given time. An example is a raft leader that has
-// not stepped down, since a leader without a majority soon does. The evidence only moves State.Proven forward. It
-// cannot replace the answer to a request, so it is ignored unless Sure is true.
+// Overheard records indirect evidence that there was a majority at the given time. For example, a raft
+// leader that is still leading is such evidence, because a leader without a majority soon steps down. The evidence only
+// moves State.Proven forward. It cannot replace the answer to a request, so it is ignored unless r.Sure() is true.
 func (r *Record) Overheard(at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -172,10 +173,12 @@ func (r *Record) Overheard(at time.Time) {
 	}
 }
 
-// Wrote records that a write has succeeded. If the quorum is not lost, Wrote sets State.Proven to the present time. A
-// call that times out while other writes succeed then sees a recent confirmation, and does not report a lost quorum.
-// Unlike Proved, Wrote does not stop the timer that Asked has started, and does not make a lost quorum count as
-// regained.
+// Wrote records that a write has succeeded. If the quorum is not lost, it sets State.Proven to the present
+// time. This helps when one call times out while other writes succeed: that call sees a recent confirmation, and so
+// does not report a lost quorum.
+//
+// Unlike r.Proved, this method does not stop the timer that r.Asked has started. It also does not make a lost quorum
+// count as regained.
 func (r *Record) Wrote() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

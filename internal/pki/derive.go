@@ -35,7 +35,7 @@ type Keys struct {
 	seed    hidden // the seed of the CA's Ed25519 key
 	ca      *x509.Certificate
 	secret  string // the fingerprint of the secret
-	also    *Keys  // the keys of a second secret that is trusted too, or nil
+	also    *Keys  // the keys of a second trusted secret (see AlsoTrusting), or nil
 }
 
 // CheckCluster returns an error that wraps [ErrCluster] if name is not a valid cluster name. A valid name has 1 to 63
@@ -102,7 +102,7 @@ func Derive(s Secret, cluster string) (*Keys, error) {
 	return k, nil
 }
 
-// Cluster is the name the keys were derived for.
+// Cluster returns the name of the cluster for which the keys were derived.
 func (k *Keys) Cluster() string { return k.cluster }
 
 // ServerName returns "peer.<cluster>", the only DNS name in the server certificate of a raft voter. A TLS client must
@@ -112,7 +112,7 @@ func (k *Keys) ServerName() string { return "peer." + k.cluster }
 // GossipKey returns the AES-256 key that encrypts the gossip protocol between the nodes.
 func (k *Keys) GossipKey() [32]byte { return k.gossip.reveal() }
 
-// String is "pki.Keys(<cluster>, <fingerprint of the CA>)".
+// String returns "pki.Keys(<cluster>, <fingerprint of the CA>)".
 func (k *Keys) String() string {
 	if k == nil {
 		return "pki.Keys(none)"
@@ -132,7 +132,8 @@ func (k *Keys) LogValue() slog.Value { return slog.StringValue(k.String()) }
 // MarshalText returns the same text as String, so that encoders write no key. The text cannot be unmarshalled.
 func (k *Keys) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 
-// broken wraps an unexpected error of Go's crypto packages. No secret or cluster name can cause such an error.
+// The function broken wraps an unexpected error of Go's crypto packages. Bad input, such as an invalid secret or
+// cluster name, cannot cause such an error.
 func broken(doing string, err error) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "pki-internal",

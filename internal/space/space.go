@@ -3,8 +3,8 @@
 // for the writes that help to free space.
 //
 // A delete needs no reserve, and is never refused for lack of space. But some deletes need other writes first. For
-// example, the worker of a work queue must take a lease and record that it has an item, before it can delete the item.
-// The caller marks such writes with [Reserve].
+// example, a worker can delete an item from a work queue only after two writes: it must create a lease, and record that
+// it has taken the item. The caller marks such writes with [Reserve].
 package space
 
 import (
@@ -29,12 +29,12 @@ var (
 // gRPC has lost its Go type, so [Cause] recognizes it by this text. Members of all versions use the same text.
 const DiskRefusal = "writes are refused because the disk is nearly full"
 
-// VoterDisk follows DiskRefusal in the error text when a learner refuses a write because the cluster has only one
+// VoterDisk is the text that follows DiskRefusal in a learner's error. The learner uses it if the cluster has only one
 // voter, and that voter's disk is nearly full.
 const VoterDisk = "it is the disk of the only voter, which stores every write too"
 
-// VotersDisks follows DiskRefusal in the text when too few voters have disk space to form a majority; see
-// [MajorityShort].
+// VotersDisks is the text that follows DiskRefusal if the voters with enough disk space are too few to form a majority;
+// see [MajorityShort].
 const VotersDisks = "the voters that have room are no majority, and each voter stores every write"
 
 // Cause classifies err as ErrDiskFull, ErrQuotaFull or ErrDatabaseFull. It returns nil for any other error.

@@ -22,9 +22,11 @@ import (
 // lease. So a long backlog would make all programs lose their locks.
 //
 // A write therefore needs permits before it is proposed, and holds them until it is applied. A small write needs one
-// permit, and a large write needs several. Writes are divided into priority classes, such as ordinary data, new leases
-// and releases of locks, and each class has its own permits. A write that waits for permits adds nothing to the
-// backlog, and a rejected write is certain to have no effect. Reads and lease renewals need no permits.
+// permit, and a large write needs several. A write that waits for permits adds nothing to the backlog, and a rejected
+// write is certain to have no effect. Reads and lease renewals need no permits.
+//
+// Writes are divided into priority classes, such as ordinary data, new leases and releases of locks. Each class has its
+// own permits. Two classes are never rejected for overload: releases, and small writes of the cluster's own keys.
 
 // A Log is what admission control needs to know about the member and its raft log.
 type Log struct {
@@ -40,12 +42,12 @@ type Log struct {
 type admission struct {
 	log         atomic.Pointer[Log] // nil until Open; until then writes need no permits
 	leaderships *leaderships
-	due         chan struct{} // wakes Follow: a class has orphans, or a write has begun to wait
+	due         chan struct{} // wakes the method Follow when there is a new orphan, or a write begins to wait
 	waiters     atomic.Int64  // the number of writes that wait for permits, in all classes
 	brake       atomic.Int64  // a time.Duration; see Brake
 	shut        atomic.Bool   // see Shut
 	opened      time.Time     // when Open was called; safe to read once log is not nil
-	calmAt      atomic.Int64  // when the last refusal stops counting as overload; a time.Duration since d.opened
+	calmAt      atomic.Int64  // until when the last refusal counts as overload; a time.Duration after d.opened
 
 	mu      sync.Mutex
 	bound   admit.Bound
@@ -59,8 +61,8 @@ type class struct {
 	refused atomic.Uint64
 }
 
-// An orphan is a write whose caller has given up, but which may still be in the raft log. It keeps its permits until
-// Follow frees them.
+// An orphan is a write whose caller has given up, but which may still be in the raft log. An orphan keeps its permits
+// until the method Follow frees them.
 type orphan struct {
 	class *class
 	pass  admit.Pass
@@ -76,9 +78,9 @@ func (d *admission) Open(l Log) {
 	d.log.Store(&l)
 }
 
-// Brake slows writes down, so that lagging members can catch up. Every class drops to its minimum of permits, and every
-// admitted write sleeps for the given time before it is proposed. The classes that admission control never rejects,
-// such as releases of locks, do not sleep. Brake(0) ends the braking.
+// Brake slows writes down, so that lagging members can catch up. The limit of permits of every class drops to its
+// minimum. Also, every admitted write sleeps for the given time before it is proposed. Writes of the classes that are
+// never rejected, such as releases of locks, do not sleep. Brake(0) ends the braking.
 func (d *admission) Brake(each time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -86,12 +88,13 @@ func (d *admission) Brake(each time.Duration) {
 	d.brake.Store(int64(each))
 }
 
-// Shut sets whether to refuse ordinary data and large writes, which could fill the memory of lagging members. Small
-// writes that take a lease or a lock, or that drain a queue, still pass.
+// Shut(true) makes admission control refuse ordinary data and large writes, which could fill the memory of lagging
+// members. Small writes that take a lease or a lock, or that drain a queue, still pass. Shut(false) ends the refusals.
 func (d *admission) Shut(shut bool) { d.shut.Store(shut) }
 
-// through waits until the write gets the given number of permits from the class l, and then calls next to make the
-// write. A write that gets no permits is refused with etcd's error "too many requests".
+// The function through runs one write under admission control. It waits for the given number of permits from the class
+// l. Then it calls the callback, which makes the write. A write that gets no permits is refused with etcd's error "too
+// many requests".
 func through[T any](ctx context.Context, d *admission, l classID, permits int, next func(context.Context) (T, error)) (v T, err error) {
 	log := d.log.Load()
 	if permits == 0 || log == nil {
@@ -177,9 +180,10 @@ func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int
 	return p, err
 }
 
-// await waits until the write that t stands for has its permits. A write that waits too long is refused as "too many
-// requests", unless its class is never rejected. But while there is no raft leader, overload is not the cause of the
-// wait. The write then fails with a timeout, as it would in plain etcd.
+// await waits until the ticket t has been granted its permits. If the wait is too long, await returns "too many
+// requests", with two exceptions. A write of a class that is never rejected keeps waiting. And while there is no raft
+// leader, overload is not the cause of the wait. A write of any class then waits longer, and finally fails with a
+// timeout, as it would in plain etcd.
 func await(ctx context.Context, log *Log, id classID, t *admit.Ticket) error {
 	first := admit.MaxWait(ctx, log.Timeout)
 	timer := time.NewTimer(first)
@@ -206,7 +210,7 @@ func await(ctx context.Context, log *Log, id classID, t *admit.Ticket) error {
 // are never rejected, and while there is no raft leader.
 func mayRefuse(log *Log, id classID) bool { return !id.neverRejected() && log.Led() }
 
-// RejectEarly returns "too many requests" if so many writes wait for permits that the method enter would reject req at
+// RejectEarly returns "too many requests" if the queue for permits is so long that the method enter would reject req at
 // once. Under heavy overload most writes end here, before anything is allocated for them. RejectEarly takes no lock.
 func (d *admission) RejectEarly(ctx context.Context, req any) error {
 	if d.waiters.Load() == 0 {
@@ -248,9 +252,9 @@ func (d *admission) refuse(l *class) error {
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// Follow frees the permits of orphans, the writes whose callers have given up. It runs until the context life ends. An
-// orphan may still be in the log, so Follow first proposes an entry without effect, and waits until that entry is
-// applied. A member's proposals keep their order, so by then each earlier orphan is either applied or lost.
+// Follow frees the permits of orphans, the writes whose callers have given up. It runs until its context
+// ends. An orphan may still be in the log, so Follow first proposes an entry without effect, and waits until that entry
+// is applied. A member's proposals keep their order, so by then each earlier orphan is either applied or lost.
 //
 // While writes wait for permits, Follow also calls reclaimLost regularly.
 func (d *admission) Follow(life context.Context) {
@@ -308,8 +312,8 @@ func (d *admission) reclaimLost() {
 }
 
 // catchUp waits until the member has applied all that it has proposed so far. It does so by proposing an entry without
-// effect. That proposal can get lost, so the first tries have short timeouts. catchUp returns false if the context led
-// ends first, as it does after a change of the raft leader.
+// effect. That proposal can get lost, so the first tries have short timeouts. catchUp returns false if its context ends
+// first. The context ends after a change of the raft leader.
 func (d *admission) catchUp(led context.Context) bool {
 	log := d.log.Load()
 	for most := log.Election; ; most = min(2*most, log.Timeout) {
@@ -327,9 +331,9 @@ type Load struct {
 	Places int           // the present limit of permits, which applies to each class separately
 	Brake  time.Duration // how long each write is delayed, so that lagging members can catch up
 	Lanes  []LaneLoad
-	// Overloaded is true if a write was refused in the last 10 s. It is also true if writes wait for permits, and no
-	// write has been answered for three election timeouts. It is always false without a leader. Refusals within two
-	// election timeouts after an election do not count.
+	// Overloaded is true in two cases. In the first case, a write was refused in the last 10 s; refusals within two
+	// election timeouts after an election do not count. In the second case, writes are waiting for permits, and no
+	// write has been answered for three election timeouts. Without a leader, Overloaded is always false.
 	Overloaded bool
 }
 
@@ -356,9 +360,9 @@ func (d *admission) Load() Load {
 	for i := range classCount {
 		l := &d.classes[i]
 		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: l.Taken(), Waiting: l.Waiting(), Refused: l.refused.Load()}
-		// A class is stalled if none of its proposed writes finishes. That means overload only if further writes wait
-		// in the class, and no other class makes progress either. Otherwise the class's writes were just lost on their
-		// way to the leader, as happens when a member starts.
+		// A class is stalled if none of its proposed writes finishes. A stall counts as overload only if further writes
+		// wait in the class, and no other class makes progress either. If another class makes progress, the stalled
+		// writes were just lost on their way to the leader, as happens when a member starts.
 		stalledFor := min(l.Still(), time.Since(d.applied))
 		if l.Waiting() > 0 && stalledFor > 3*log.Election {
 			out.Overloaded = true
