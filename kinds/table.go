@@ -16,9 +16,9 @@ import (
 // All returns every kind of recipe (elections, locks, queues and so on), in the order in which the status page shows
 // them.
 //
-// The field Claims of a kind is a regular expression. It matches the keys that give their owner a right, such as
-// holding a lock, for as long as the key's lease lives. A restore of a snapshot waits until the leases of those keys
-// have ended.
+// The field Claims of a kind is a regular expression for etcd keys. It matches the keys that give their owner a right,
+// such as holding a lock. The right lasts as long as the key's lease. A restore of a snapshot waits until the leases of
+// those keys have ended.
 func All() []Kind {
 	return []Kind{Elections.Any(), Locks.Any(), Semaphores.Any(), Queues.Any(), Topics.Any(), Services.Any(), Settings.Any(), Schedules.Any(), Files.Any()}
 }
@@ -69,7 +69,8 @@ var Queues = Of[recipes.QueueInfo]{
 	},
 }
 
-// Topics leaves Claims empty: a subscriber holds an ordinary lock, and the Claims of Locks match that lock's key.
+// Topics needs no Claims pattern. A subscriber holds an ordinary lock, and Locks.Claims already matches the key of that
+// lock.
 var Topics = Of[recipes.TopicInfo]{
 	About: About{Name: "topic", Plural: "topics", Command: "topic", Keys: "topic", Beside: "lock/topic%2F"},
 	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.TopicInfo, error) { return c.Topics(ctx) },
@@ -81,8 +82,8 @@ var Topics = Of[recipes.TopicInfo]{
 	},
 }
 
-// Services leaves Claims empty: an instance of a service has a leased key, but that key gives the instance no exclusive
-// right.
+// Services needs no Claims pattern. An instance of a service has a key with a lease, but that key gives the instance no
+// exclusive right.
 var Services = Of[recipes.ServiceInfo]{
 	About: About{Name: "service", Plural: "services", Command: "registry", Keys: "svc", Mounted: true},
 	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.ServiceInfo, error) { return c.Services(ctx) },
@@ -112,7 +113,8 @@ var Settings = Of[setting.Info]{
 	},
 }
 
-// Schedules leaves Claims empty: each run of a schedule is an item of a queue, so the Claims of Queues apply to it.
+// Schedules needs no Claims pattern. Each run of a schedule is an item of a queue, so Queues.Claims already covers the
+// run.
 var Schedules = Of[schedule.Info]{
 	About: About{Name: "schedule", Plural: "schedules", Command: "schedule", Keys: "sched", Mounted: true},
 	List:  func(ctx context.Context, c *recipes.Client) ([]schedule.Info, error) { return schedule.List(ctx, c) },

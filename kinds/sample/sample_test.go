@@ -130,8 +130,8 @@ func open(t *testing.T, dirs []string, cfg node.Config) {
 	}
 }
 
-// same checks that the JSON encoding of the parameter got contains everything in the JSON document want. Extra fields
-// in got are allowed.
+// same encodes the actual value as JSON, and checks that the result contains everything in the expected JSON document.
+// The actual value may have extra fields.
 func same(t *testing.T, want []byte, got any) {
 	t.Helper()
 	text, err := json.Marshal(got)

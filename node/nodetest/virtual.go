@@ -17,12 +17,13 @@ import (
 // instead of the seeds that the test asks for. Its value is one seed, such as "17", or a list such as "3,17,100-200".
 const SeedVariable = "QUORATE_SEED"
 
-// enough is the number of failed seeds after which Virtual starts no further seeds. A bug in the code under test often
-// makes all seeds fail.
+// Virtual starts no further seeds after this many have failed, because one bug in the code under test often makes all
+// seeds fail.
 const enough = 3
 
-// Virtual runs fn once for each random seed from 1 up to the argument seeds, as the subtests seed=1, seed=2 and so on.
-// Each run gets a fresh etcd server that runs in virtual time, on the fake clock of testing/synctest.
+// Virtual runs fn once for each random seed from 1 to N, where N is the second argument. The runs are the subtests
+// seed=1, seed=2 and so on. Each run gets a fresh etcd server that runs in virtual time, on the fake clock of
+// testing/synctest.
 //
 // fn runs inside a testing/synctest bubble, and must follow the rules of that package. In particular, every goroutine
 // that fn starts must end. When fn returns, the context of each simulated process of v is cancelled; see
@@ -35,7 +36,7 @@ const enough = 3
 //	QUORATE_SEED=17 go test -run '^TestFailover$' .
 //
 // That command runs only this seed. QUORATE_SEED also takes lists and ranges, as in QUORATE_SEED=1000-9999. These
-// numbers may be higher than the argument seeds. After three seeds have failed, Virtual starts no further seeds.
+// numbers may be higher than N. After three seeds have failed, Virtual starts no further seeds.
 func Virtual(t *testing.T, seeds int, fn func(t *testing.T, v *VirtualNode)) {
 	t.Helper()
 	list, err := chosenSeeds(os.Getenv(SeedVariable), seeds)
@@ -96,8 +97,8 @@ func runSeed(t *testing.T, seed int64, fn func(t *testing.T, v *VirtualNode)) {
 	ended = true
 }
 
-// replayLine returns the shell command that repeats a seed. It must be run in the
-// directory of the test's package.
+// replayLine returns the shell command that repeats a seed. That command must be run in the directory of the test's
+// package.
 func replayLine(test string, seed int64) string {
 	parts := strings.Split(test, "/")
 	parts = parts[:len(parts)-1] // drop seed=N: the environment variable selects the seed
@@ -108,7 +109,7 @@ func replayLine(test string, seed int64) string {
 	return fmt.Sprintf("%s=%d go test -count=1 -run '%s' .", SeedVariable, seed, pattern)
 }
 
-// chosenSeeds returns the seeds that text names, or 1 to n if text is empty.
+// chosenSeeds parses a value of QUORATE_SEED, and returns its seeds. For an empty value it returns the seeds 1 to n.
 func chosenSeeds(text string, n int) ([]int64, error) {
 	if text == "" {
 		list := make([]int64, max(n, 0))

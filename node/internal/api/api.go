@@ -2,8 +2,8 @@
 // commands `peer … ls` and `peer … show` with `-o json`. The package also reports the leader of an election in the
 // forms that load balancers expect.
 //
-// Every answer comes from a linearizable read, except in a stream or with ?stale=true. The routes that change something
-// are registered separately from the read-only routes. Package node mounts both sets.
+// Every answer comes from a linearizable read, except in a stream of events or with ?stale=true. The routes that change
+// something are registered separately from the read-only routes. Package node serves both sets.
 package api
 
 import (
@@ -90,7 +90,7 @@ func (a API) shows(plural string) bool {
 	return slices.ContainsFunc(a.shown(), func(k kinds.Kind) bool { return k.Plural == plural })
 }
 
-// ask calls the function do with the node's client, and with a context whose timeout is the parameter limit. While the
+// ask runs the callback with the node's client, and with a context that times out after the given duration. While the
 // node is starting, ask returns errStarting instead.
 func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do func(context.Context, *recipes.Client) error) error {
 	c := a.Client()
@@ -111,9 +111,11 @@ func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do
 // would redirect such a path, and load balancers count a redirect as success. The segments "." and ".." are refused
 // too.
 //
-// Exact also applies the rules in parameters.go and connection.go. It refuses a known parameter that the route would
-// ignore. It keeps a request running if the caller has stopped sending but still waits for the answer. And it turns a
-// 503 for a browser's EventSource into a 200, so that the browser reconnects.
+// Exact also applies three rules from parameters.go and connection.go:
+//   - It refuses a query parameter that this route would ignore, if the parameter has a meaning on another route, in
+//     Consul or in etcd. The caller would expect that parameter to have an effect.
+//   - It keeps a request running if the caller has half-closed the connection and still waits for the answer.
+//   - It turns a 503 for a browser's EventSource into a 200. An EventSource reconnects only after a 200.
 func Exact(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasPrefix(r.URL.Path, "/") { // the program's http.StripPrefix removed "/cluster/", not "/cluster"

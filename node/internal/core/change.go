@@ -16,15 +16,16 @@ import (
 )
 
 // Change is the only way to change the data, the secrets or the address of a running node. It stops the parts of the
-// node that r.Scope selects, calls r.Apply to change the node's files, and starts those parts again as Start does. The
-// program's recipe objects (mutexes, elections and so on) stay usable, and the sockets of the node and its applications
-// stay open. Calls through them wait during the change. Watches on the local member end, as they do whenever that
-// member stops.
+// node that r.Scope selects, calls r.Apply to change the node's files, and starts those parts again as Start does.
+//
+// The program's recipe objects (mutexes, elections and so on) stay usable. The sockets of the node and of its
+// applications stay open. Calls on those objects and sockets wait during the change. Watches on the local member end,
+// as they do whenever that member stops.
 //
 // Like Start, Change does not wait for quorum. ctx limits only the steps before anything stops.
 //
-// Change waits for the state loop (the goroutine that watches the node's status) and for the handlers of the cluster
-// RPC to end. If they called Change they would deadlock, so they must call ChangeLater instead.
+// The state loop (the goroutine that watches the node's status) and the handlers of the cluster RPC must call
+// ChangeLater instead of Change. Change waits for them to end, so a direct call would deadlock.
 func (n *Core) Change(ctx context.Context, r env.Change) error {
 	end, err := n.lockAll(ctx)
 	if err != nil {
@@ -54,8 +55,8 @@ func (n *Core) Change(ctx context.Context, r env.Change) error {
 	return n.restart(ctx, r)
 }
 
-// State returns the content of the state file at the moment when Change stopped the node. Only the function Apply of an
-// env.Change may call State.
+// State returns what the state file (the node's identity) contained when Change stopped the node. Call State only from
+// inside the callback env.Change.Apply.
 func (n *Core) State() bootstrap.State { return n.state }
 
 // restart carries out a Change that stops the whole node and starts it again, within the same process.
@@ -90,8 +91,9 @@ func (n *Core) restart(ctx context.Context, r env.Change) error {
 	return failed
 }
 
-// restartMember carries out a restore on a single node. It stops the member and calls r.Apply, which may record new
-// data in the state file. It then starts the member on the data that the state file names.
+// restartMember carries out a restore on a node that is not part of a cluster. It stops the member and calls r.Apply.
+// Apply may write the etcd cluster ID of the restored data to the state file. restartMember then starts the member on
+// the data that the state file names: the restored data, or else the old data.
 func (n *Core) restartMember(r env.Change) error {
 	ctx := context.WithoutCancel(n.Life)
 	if _, err := n.Runner.stop(ctx); err != nil {
@@ -100,7 +102,7 @@ func (n *Core) restartMember(r env.Change) error {
 	failed := r.Apply(n.Life)
 	disk, err := n.Dir.LoadState()
 	if err == nil {
-		if disk.EtcdCluster != n.state.EtcdCluster { // the state file names the new data, so ignore an error of Apply
+		if disk.EtcdCluster != n.state.EtcdCluster { // the restore is committed, so ignore an error of Apply
 			// Set only these fields: the state loop still runs, and reads the other fields of n.state.
 			n.state.EtcdCluster = disk.EtcdCluster
 			n.state.EtcdMember = disk.EtcdMember
@@ -122,9 +124,11 @@ func (n *Core) restartMember(r env.Change) error {
 	return failed
 }
 
-// ChangeLater calls Change, and then the function done, on a goroutine that Close waits for. done may be nil. Only the
-// state loop and the handlers of the cluster RPC may call ChangeLater. Close ends those callers first, so no new
-// goroutine can start once Close waits.
+// ChangeLater starts a goroutine that calls Change and passes the result to the callback done. The callback may be nil.
+// Close waits for that goroutine.
+//
+// Only the state loop and the handlers of the cluster RPC may call ChangeLater. Close ends those callers before it
+// waits, so it cannot miss a goroutine.
 func (n *Core) ChangeLater(r env.Change, done func(error)) {
 	n.tasks.Go(func() {
 		err := n.Change(n.Life, r)
@@ -137,8 +141,8 @@ func (n *Core) ChangeLater(r env.Change, done func(error)) {
 	})
 }
 
-// UseData locks the snapshots and the old data that the node keeps in its data directory. It waits while another caller
-// of UseData or a Change holds that lock. The caller releases the lock by calling the returned function end.
+// UseData locks the snapshots and the old data that the node keeps in its data directory. It waits while a Change, or
+// another caller of UseData, holds that lock. The returned function releases the lock.
 func (n *Core) UseData(ctx context.Context) (end func(), err error) {
 	return n.data.Lock(ctx, "another snapshot")
 }
@@ -165,9 +169,9 @@ func (n *Core) lockAll(ctx context.Context) (end func(), err error) {
 	return end, nil
 }
 
-// revokeWait is how long a restart waits for the callbacks that run under locks and leaderships to return, so that
-// their leases can be revoked. A longer wait is not needed: a lease that is not revoked either expires with its TTL, or
-// is part of the data that the node stops using.
+// revokeWait is how long a restart waits for the program's callbacks that run under a lock or a leadership. Their
+// leases can be revoked only after these callbacks have returned. A short wait is enough, because a lease that is not
+// revoked does no harm: either it expires after its TTL, or the node stops using the data that contains the lease.
 const revokeWait = 200 * time.Millisecond
 
 // endHolds releases this node's locks, leaderships and other claims, and tells their holders of the loss.
@@ -269,9 +273,9 @@ func (n *Core) rekey() error {
 	if err := errors.Join(c.RPC.Retrust(server, cut), c.Gossip.Rekey(key[:], n.Identity.GossipSecrets())); err != nil {
 		return err
 	}
-	// If no member runs, a member may be starting with the old certificates. The driver sets Started in the state file
-	// before it starts a member. So if Started is false, no start is under way, and the next member will read the new
-	// certificates.
+	// n.Member() is also nil while a member is starting, and that member may have read the old certificates. The driver
+	// sets the field Started in the state file before it starts a member. So if Started is false, no member is
+	// starting, and the next member will read the new certificates.
 	if m := n.Member(); m != nil {
 		return m.Retrust(cut)
 	} else if c.Member.State().Started {

@@ -45,12 +45,12 @@ type Core struct {
 	Clients *Clients
 	Files   Files
 
-	// SawVoters is set once this node uses the members of other nodes, and has seen all voters running. The method
-	// Settled then does not wait for this node to get a member of its own.
+	// SawVoters is set once a node without a member sends its etcd calls to other nodes, and has seen that all voters
+	// run. From then on, [Core.Settled] does not wait for this node to get a member of its own.
 	SawVoters atomic.Bool
 
 	owner   env.Owner
-	cfg     env.Config // as passed to New; the method Config adds the values that pairing overrides
+	cfg     env.Config // as passed to New; the method Config returns it with the overrides from pairing
 	parts   Parts
 	own     ownFiles
 	control *api.Server
@@ -70,7 +70,7 @@ type Core struct {
 	usage    usage.Survey
 	overload diagnosis.Overload
 
-	// settled is the member that is known to have caught up and reached its final role, voter or learner. See
+	// settled points to the local member once that member has caught up and has its final role, voter or learner. See
 	// isSettled.
 	settled   atomic.Pointer[embed.Member]
 	closeOnce sync.Once
@@ -84,9 +84,9 @@ type Parts struct {
 	// Show converts the list of members to the value that an HTTP response encodes as JSON.
 	Show func([]diagnosis.Member) any
 
-	// Etcd and Pair each handle a connection from another node. Etcd gets the connections that carry etcd calls for
-	// this node's member. Pair gets the connections for pairing, in which two machines come to share a cluster and its
-	// secret.
+	// The functions Etcd and Pair each handle a connection from another node. Etcd gets the connections that carry etcd
+	// calls for this node's member. Pair gets the connections for pairing. Pairing is how two machines come to share a
+	// cluster and its secret.
 	Etcd, Pair func(net.Conn)
 	// Secret answers another node's request during a change of the cluster secret.
 	Secret func(context.Context, bootstrap.SecretRequest) bootstrap.SecretAnswer
@@ -106,13 +106,13 @@ type Parts struct {
 	// Open is called late in Start: the member runs, and the clients for the recipes exist. If Open fails, it must
 	// leave nothing open.
 	Open func() error
-	// Loops each run on a goroutine, from the end of Start until their context ends. When [Core.Change] restarts the
-	// node, it ends the loops and then runs them again.
+	// Each function in Loops runs on its own goroutine, from the end of Start until its context ends. When
+	// [Core.Change] restarts the node, it ends these functions and then runs them again.
 	Loops []func(context.Context)
 	// Closing is called early in Core.Close, while the node still works. Closing must set its own timeout.
 	Closing func()
-	// Close undoes Open. It is called once the programs that use this node over HTTP have released their locks and
-	// other claims. It may be called twice.
+	// Close undoes Open, and may be called twice. Before the call, the programs that use this node over HTTP have
+	// released their locks and other claims.
 	Close func()
 
 	// Urgent and Minor return the features' problems, and must not block. The status lists the urgent problems near its
@@ -126,8 +126,8 @@ func (n *Core) Member() *embed.Member {
 	return m
 }
 
-// Go runs f on a goroutine that a restart and Close wait for. Only a function in Parts.Loops may call Go, and f must
-// return when the context of that function ends.
+// Go runs f on a new goroutine. A restart and Close both wait for that goroutine. Only a function in Parts.Loops may
+// call Go, and f must return when the context of that function ends.
 func (n *Core) Go(f func()) { n.loop.Go(f) }
 
 // Etcd returns the etcd client whose calls go through Router, to the local member or to remote ones.
@@ -168,10 +168,12 @@ func (n *Core) Ready(ctx context.Context) error {
 	}
 }
 
-// Probe is like Ready, for callers with a short timeout. A slow member might not finish a quorum check in that time. So
-// if the local member is slow, Probe succeeds at once, unless the member has recorded a loss of quorum. That record is
-// up to date: a slow member makes linearizable reads continuously, and records a loss if a read gets no answer for
-// three seconds.
+// Probe is like Ready, but for callers with a short timeout. If the local member has lately answered reads late, a
+// quorum check might not finish within that timeout. Probe then skips the check and succeeds at once, unless a loss of
+// quorum is on record.
+//
+// The record is recent enough to replace the check. A slow member makes linearizable reads continuously, and records a
+// loss of quorum if a read gets no answer for three seconds.
 func (n *Core) Probe(ctx context.Context) error {
 	if m := n.Member(); m != nil && m.Slow() {
 		if fact, _ := n.Router.Majority(); fact.Lost == nil {
@@ -181,9 +183,10 @@ func (n *Core) Probe(ctx context.Context) error {
 	return n.Ready(ctx)
 }
 
-// AwaitService waits until the member answers requests after a restore. The wait is for scripts that ask for the status
-// right after the restore. It is normally short, since a single member elects itself in milliseconds. A timeout is only
-// logged: if the disk hangs, the node's status reports that.
+// AwaitService waits until the member answers requests after a restore. Without the wait, a script that asks for the
+// status right after the restore could see a node that does not serve yet. The wait is normally short, since a single
+// member elects itself in milliseconds. A timeout is only logged, because the node's status already reports a disk that
+// hangs.
 func (n *Core) AwaitService() {
 	ctx, cancel := context.WithTimeout(n.Life, env.StopTimeout)
 	defer cancel()

@@ -18,8 +18,8 @@
 //	lock, alive, guard  lock files, held by the node, its process, and the supervisor `peer guard` respectively
 //	peer.sock           the control socket, unless it is elsewhere
 //
-// A node gives up its data when it is reset, joins another cluster by pairing, or is unpaired. names.go says which of
-// these files are then moved aside, and which stay.
+// A node stops using its data in three cases: it is reset, it joins another cluster by pairing, or its pairing is
+// undone. names.go says which of these files are then moved aside, and which stay.
 package datadir
 
 import (
@@ -76,7 +76,7 @@ func (d Dir) join(names ...string) string {
 // Member is the member's directory.
 func (d Dir) Member() string { return d.join(memberName) }
 
-// Log is the directory of the member's log if the log is outside the member's directory, else "".
+// Log is the directory of the member's write-ahead log. It is "" if that log is inside the member's directory.
 func (d Dir) Log() string {
 	if d.WAL == "" {
 		return ""
@@ -93,8 +93,9 @@ func (d Dir) Secret() string { return d.join(secretName) }
 // Paired is the file with the cluster and secret that the node got by pairing.
 func (d Dir) Paired() string { return d.join(pairedName) }
 
-// Retired is the file with the certificates that prove which cluster secrets the node has had. The node shows such a
-// certificate to other nodes once it no longer trusts that secret.
+// Retired is the file with a certificate for each of the node's latest cluster secrets. Each certificate proves that
+// the node once knew that secret. The node shows the certificate to other nodes only after it has stopped trusting the
+// secret.
 func (d Dir) Retired() string { return d.join(retiredName) }
 
 // Socket is the default path of the control socket.
@@ -177,8 +178,8 @@ func missing(path string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// otherFormat returns the error for a file of the data directory that has an unknown format. The parameter has is the
-// file's format number, and known is the number that this program reads.
+// otherFormat returns the error for a file of the data directory that has an unknown format. The first argument is the
+// file's format number. The second is the format number that this program can read.
 func otherFormat(has, known int) error {
 	if has > known {
 		return fmt.Errorf("a newer version wrote it, in format %d, and this program knows %d: update this program", has, known)

@@ -1,8 +1,8 @@
 // Package env has what all parts of a node share: its configuration, directory, log, events and lifetime, and its view
 // of the other nodes.
 //
-// An [Env] starts no goroutines. Each feature of a node, such as backup, embeds the Env, and declares a small interface
-// for what else it needs of package core. So a feature can be tested without an etcd member.
+// An [Env] starts no goroutines. Each feature of a node, such as backup, embeds the Env. If a feature needs more from
+// package core, it declares a small interface for that. So a feature can be tested without an etcd member.
 //
 // In this package, "the core" is core.Core, which starts and stops the node. Start, Change and Close are its methods.
 // Change stops parts of a running node, changes the node's files, and starts those parts again.
@@ -41,9 +41,9 @@ const (
 	StopTimeout = 10 * time.Second
 	// WriteWait is the timeout of one attempt to write to etcd.
 	WriteWait = 2 * time.Second
-	// CallersTTL is the minimum TTL of the leases that a node keeps for programs that hold locks over HTTP. Every two
-	// seconds the node promises such a program that its lock lasts five more seconds. The TTL must be long enough to
-	// cover that promise.
+	// CallersTTL is the minimum TTL of the leases behind the locks that programs hold over HTTP. Every two seconds, the
+	// node tells such a program that its lock is safe for five more seconds. The TTL must be long enough to keep that
+	// promise.
 	CallersTTL = 10 * time.Second
 )
 
@@ -81,10 +81,11 @@ func New(ctx context.Context, cfg Config) (*Env, Owner) {
 	return n, Owner{n}
 }
 
-// Phase returns Starting, Running or Stopped. The node's status divides Running into more phases; Phase does not.
+// Phase returns Starting, Running or Stopped. It never returns the finer phases that the node's status shows in place
+// of Running.
 func (n *Env) Phase() diagnosis.Phase { return n.phase.Load().(diagnosis.Phase) }
 
-// Starting reports whether Start has yet to return.
+// Starting reports whether the core's Start is still in progress.
 func (n *Env) Starting() bool { return n.Phase() == diagnosis.Starting }
 
 // Restarting reports whether a Change has stopped the whole node, and has not yet started it again.
@@ -148,17 +149,18 @@ func (n *Env) Config() *Config { return &n.Setup().Config }
 // ID returns the node ID. It changes when the node gives up its data to join another cluster.
 func (n *Env) ID() string { return n.Setup().ID }
 
-// Cluster returns the parts that connect this node to others, or nil for a single node. A restart may replace those
-// parts between two calls, so call Cluster once and keep the result. Parts that were replaced are still safe to call,
-// and return their last state. Only the core's state loop (the goroutine that watches the node's status) never sees a
-// replacement, because a restart ends that loop first.
+// Cluster returns the parts that connect this node to others, or nil for a single node.
+//
+// A restart may replace those parts between two calls, so call Cluster once and keep the result. The old parts are
+// still safe to call, and return their last state. The core's state loop (the goroutine that watches the node's status)
+// is the only caller that need not keep the result: a restart ends that loop before it replaces the parts.
 func (n *Env) Cluster() *Cluster { return n.Setup().Cluster }
 
 // An Owner has the methods that change an Env. Only the core gets the Owner, so features cannot call them.
 type Owner struct{ n *Env }
 
-// Publish copies the current Setup, lets the function change modify the copy, and makes the copy current. Calls of
-// Publish must not run concurrently.
+// Publish copies the current Setup, passes the copy to the callback for modification, and makes the copy current. Calls
+// of Publish must not run concurrently.
 func (o Owner) Publish(change func(*Setup)) {
 	next := *o.n.Setup()
 	change(&next)
@@ -166,17 +168,17 @@ func (o Owner) Publish(change func(*Setup)) {
 	close(o.n.setup.Swap(&next).replaced)
 }
 
-// Started notes that Start is about to return.
+// Started sets the phase to Running. The core calls it just before Start returns.
 func (o Owner) Started() { o.n.phase.Store(diagnosis.Running) }
 
 // Restarting sets the flag that [Env.Restarting] returns.
 func (o Owner) Restarting(is bool) { o.n.restarting.Store(is) }
 
-// Closing cancels Life.
+// Closing cancels the context Env.Life, with the cause recipes.ErrClosed.
 func (o Owner) Closing() { o.n.cancel(recipes.ErrClosed) }
 
-// End marks the node as ended, cancels Life and closes Done. err is the failure that ended the node, or nil if Close
-// did. Only the first call has an effect.
+// End marks the node as ended, cancels Env.Life and closes the channel of [Env.Done]. err is the failure that ended the
+// node, or nil after a normal Close. Only the first call has an effect.
 func (o Owner) End(err error) {
 	o.n.doneOnce.Do(func() {
 		o.n.err = err
@@ -191,12 +193,12 @@ func StillStarting(sentinel error) error {
 	return problem.Refuse(sentinel, "starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready")
 }
 
-// Alone returns the error for a membership change that was asked of a single node.
+// Alone returns the error with which a single node, which is not part of a cluster, refuses a membership change.
 func Alone(why string) error {
 	return problem.Refuse(ErrMembers, "node-alone", "this node is alone", why, "to make it a node of a cluster, set join in its configuration")
 }
 
-// IsClient returns the error for a change that was asked of a client, a node that never runs an etcd member.
+// IsClient returns the error with which a client node refuses a change. A client node never runs an etcd member.
 func IsClient(why string) error {
 	return problem.Refuse(ErrMembers, "node-client", "this node is a client", why, "run the command on the machine that you mean, or drop Client from the configuration of this one")
 }

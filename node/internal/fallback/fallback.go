@@ -14,28 +14,31 @@ const (
 	CutOff          // the member knows no leader
 	Slow            // the member answers reads much later than another member
 	Full            // the member refuses writes for lack of disk space
-	Recovered       // the member is fast again, but the node must still use remote members; see stayFirst
+	Recovered       // the member is fast again, but the minimum time on remote members is not over; see stayFirst
 )
 
 const (
-	// A symptom in Signs must last this long before it counts as the Cause CutOff, Slow or Full.
+	// These say how long a symptom in [Signs] must last before it counts as a Cause: CutOff, Slow or Full.
 	cutOffAfter = time.Second
 	slowAfter   = 500 * time.Millisecond
 	fullAfter   = 3 * time.Second // long enough that a short-lived temporary file causes no fallback
 
-	// RaceLimit is the timeout of the two reads of a [Race]. An unanswered read counts as having taken this long.
+	// A [Race] compares the latency of a local read with that of a remote read. RaceLimit is the timeout of both reads.
+	// An unanswered read counts as having taken this long.
 	RaceLimit = time.Second
 	quick     = slowAfter / 2 // a local read within this time is fast enough, however fast the remote read is
 	quickRuns = 3             // the local member is used again after it was fast enough in this many races in a row
 
 	// After falling back from a slow member, the node keeps using remote members for a minimum time, called the stay.
-	// The first stay is stayFirst. If the member is slow again within stayMost after the end of a stay, the next stay
-	// is twice as long, up to stayMost. Without the stay the node would switch back and forth: a member with a slow
-	// disk looks healthy as long as nobody writes.
+	// Without the stay the node would switch back and forth, because a member with a slow disk looks healthy as long as
+	// nobody writes.
+	//
+	// The first stay lasts stayFirst. Each further stay is twice as long as the last, up to stayMost. If the last stay
+	// ended more than stayMost ago, the length starts again at stayFirst.
 	stayFirst = 10 * time.Second
 	stayMost  = 5 * time.Minute
-	// recoveredAfter is how long a slow member must be fast enough in every race before its Cause changes from Slow to
-	// Recovered.
+	// A slow member's Cause changes from Slow to Recovered once the member has been fast enough in every race for the
+	// time recoveredAfter.
 	recoveredAfter = 15 * time.Second
 
 	// The node pauses between attempts to fall back, because each attempt costs a remote member a TLS handshake. The
@@ -59,7 +62,7 @@ func (s Signs) cause() Cause {
 		return CutOff
 	case s.Leaderless == 0 && s.Unanswered >= slowAfter:
 		return Slow
-	case s.DiskLow >= fullAfter && !s.Leads: // all writes go through the leader, so a full leader must transfer leadership first
+	case s.DiskLow >= fullAfter && !s.Leads: // a leader gets all writes, so it must transfer leadership first
 		return Full
 	}
 	return None
@@ -82,15 +85,15 @@ type Race struct{ Own, Other time.Duration }
 // falling back would only add work.
 func (r Race) Lags() bool { return r.Own >= slowAfter && r.Other <= r.Own/2 }
 
-// Decided returns the lowest latency of the local read at which Lags is true. The parameter other is the latency of the
-// remote read. The caller need not wait longer than the result for the local read.
+// Decided takes the latency of the remote read in a race, and returns how long the caller must wait for the local read.
+// If the local read takes that long or longer, [Race.Lags] is true, so more waiting would change nothing.
 func Decided(other time.Duration) time.Duration { return max(slowAfter, 2*other) }
 
 // keepsUp reports whether the local member is fast enough to be used again. It is stricter than !Lags, so that a
 // borderline member does not make the node switch back and forth.
 func (r Race) keepsUp() bool { return r.Own < quick || r.Own <= r.Other*5/4 }
 
-// Others says how well the remote members work for this process.
+// A value of type Others says how well the remote members work for this process.
 type Others uint8
 
 // The values of Others.
@@ -159,9 +162,11 @@ func (j *Judge) Leaves(c Cause, now time.Time) {
 	j.lagged = now
 }
 
-// Returns reports whether the node should switch back to its local member, and updates the Cause. The parameter race is
-// a function that times one read on the local member and one on a remote member. Returns calls race only if s and
-// others do not already decide the result.
+// Returns is called while the node uses remote members. It reports whether the node should switch back to its local
+// member, and it updates the result of [Judge.Cause].
+//
+// The callback measures a [Race]: one read on the local member and one on a remote member. The callback is not called
+// if the local member's Signs or the state of the remote members already decide the result.
 func (j *Judge) Returns(s Signs, others Others, race func() Race, now time.Time) bool {
 	c := s.cause()
 	onlyLocalWrites := others == ReadsOnly && c == None

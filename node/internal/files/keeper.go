@@ -2,14 +2,17 @@
 // and etcd has only keys that describe them. Each node has a Keeper, which compares those keys (package filekeys) with
 // the disk (package store), and fetches missing files from other machines.
 //
-// A "put" publishes a new version of a named directory. Each name has these keys in etcd: "now" names the cluster's
-// current version, and "next" names a version whose put is in progress. In its own key "has", each machine lists the
-// versions that are on its disk. A version "counts" once "now" names it.
+// A "put" publishes a new version of a named directory. A version "counts" once it is the cluster's current version.
+// Each named directory has these keys in etcd:
+//   - The key "now" names the current version.
+//   - The key "next" names a version whose put is in progress.
+//   - Each machine has its own key "has", which lists the versions that are on the disk of that machine.
 //
 // A version may become current only when two machines have it. Two rules keep it available from then on:
 //   - The transaction that writes "now" requires that two machines still list the version.
-//   - A machine removes a version from its key "has" before it deletes the files. That write succeeds only if
-//     "now" and "next" have not changed since the machine read them.
+//   - A machine removes a version from its key "has" before it deletes the files. That write succeeds only if the keys
+//     "now" and "next" have not changed since the machine read them. So a machine cannot delete a version that has just
+//     become current.
 //
 // One machine is enough in two cases: the put asks for a single copy, or the cluster has no second machine that stores
 // files. If a second machine exists but is down, two copies are still required.
@@ -70,17 +73,17 @@ type Cluster struct {
 	RPC     func() string // returns this node's RPC address; empty for a single node and for a client
 	// Dial opens a connection for file transfers to the RPC port of another node.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// Nodes returns the RPC addresses of the other nodes that seem to run, by their IDs.
+	// Nodes returns the RPC addresses of the other nodes that seem to run, keyed by node ID.
 	Nodes func() map[string]string
-	// Known returns the names of the other nodes by their IDs. It includes nodes that are down, and nodes without an
-	// etcd member.
+	// Known returns the names of the other nodes, keyed by node ID. It includes nodes that are down, and nodes without
+	// an etcd member.
 	Known func() map[string]string
 }
 
 // A Keeper keeps the files of one node. It implements filekeys.Node.
 type Keeper struct {
 	cfg   Config
-	app   string // the application (another program on this cluster) that owns the files; empty for the node's own
+	app   string // the application (a tenant of this cluster) that owns the files; empty if the node owns them
 	apps  apps
 	store *store.Store
 	life  context.Context
@@ -96,7 +99,7 @@ type Keeper struct {
 	moved        chan struct{} // wakes keepLease, since the node may have moved to another cluster
 	taking       chan struct{} // a semaphore that limits how many puts copy files at once
 	busy         *busy
-	doubt        atomic.Bool                // view may still show the previous cluster; see confirm
+	doubt        atomic.Bool                // the field view may still show the node's previous cluster; see confirm
 	settled      atomic.Bool                // this machine has caught up with all files at least once
 	refusedSince atomic.Pointer[time.Time]  // since when a full disk has blocked writes to etcd, or nil
 	uncopied     atomic.Pointer[refusedPut] // the last put, if it failed for lack of a second machine
@@ -110,16 +113,16 @@ type Keeper struct {
 	stuck    map[string]error // by name: why the symlink NAME/current could not be switched to the current version
 	puts     map[string]bool  // the IDs (Record.Put) of the puts in progress
 	follows  map[string]int   // the number of watchers, by name
-	takeNone map[string]bool  // the IDs of nodes that said that they store no files; removed when they register in etcd
+	takeNone map[string]bool  // the IDs of nodes that store no files; an ID is removed when its node registers in etcd
 	stock    stock
 	news     wait.News // signals a change of the fields above, or of a symlink NAME/current
 }
 
-// New returns a Keeper that ends when the context life ends. It does nothing before Start.
+// New returns a Keeper, which ends when the given context ends. The Keeper does nothing before Start.
 func New(life context.Context, cfg Config) *Keeper { return newKeeper(life, cfg, nil) }
 
-// newKeeper makes a Keeper. For the node's own Keeper, the parameter own is nil. For an application's Keeper, own is
-// the node's Keeper, and the two Keepers share the disk.
+// newKeeper makes a Keeper. To make the node's Keeper, pass nil as the last argument. To make an application's Keeper,
+// pass the node's Keeper; the two Keepers then share the disk.
 func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 	k := &Keeper{
 		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), due: make(chan struct{}, 1), moved: make(chan struct{}, 1), view: newView(),
@@ -179,8 +182,8 @@ func (k *Keeper) Start(c Cluster) {
 		DisableCompression: true, MaxIdleConns: 30, MaxIdleConnsPerHost: 2, IdleConnTimeout: peerIdle / 2,
 	}
 	close(k.started)
-	// A node that stores no files still watches the keys. It can then report which machine has the only copy of a
-	// version, and so is not safe to stop.
+	// A node that stores no files still watches the keys. It can then warn that a machine has the only copy of a
+	// version, which makes it unsafe to stop that machine.
 	reportsCopies := k.app == "" && !k.cfg.Client
 	if k.takes() || reportsCopies {
 		k.work.Go(k.run)
@@ -213,7 +216,7 @@ func (k *Keeper) Close(ctx context.Context) {
 }
 
 // enter registers a call in progress, or fails if the Keeper is not running. The returned context ends with the Keeper.
-// Close waits until leave is called.
+// Close waits until the caller has called the returned function.
 func (k *Keeper) enter(ctx context.Context) (_ context.Context, leave func(), err error) {
 	select {
 	case <-k.started:
@@ -312,8 +315,8 @@ func (k *Keeper) Current(_ context.Context, name string) (filekeys.Version, erro
 	return r.Version(k.store.Dir(name, r.Sum)), nil
 }
 
-// Watch implements filekeys.Node. It calls the function tell with the result of Current, at once and after each change.
-// A client node fetches a named directory only while somebody watches that name.
+// Watch implements filekeys.Node. It passes the result of Current to the callback, at once and after each change. A
+// client node fetches a named directory only while somebody watches that name.
 func (k *Keeper) Watch(ctx context.Context, name string, tell func(filekeys.Version)) error {
 	if !k.takes() {
 		return errTakesNone()

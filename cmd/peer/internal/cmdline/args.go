@@ -22,17 +22,17 @@ import (
 // Some commands run another program, as in `peer lock NAME -- CMD`. Below, CMD stands for that program and its
 // arguments. The rules:
 //
-//   - Flags may appear anywhere before --. If several commands on the line define a flag, the first match gets it.
-//     The search begins at the command word just before the flag, goes on with the command words to the right, and
-//     ends with those to the left.
+//   - Flags may appear anywhere before --. Several commands on the line may define the same flag. The parser then gives
+//     the flag to the first of them in this order: the command just before the flag, then the commands to the right,
+//     then the commands to the left.
 //   - A value that begins with - must be written --flag=-value. Without this rule, a flag whose value is missing
 //     would take the next flag as its value.
 //   - After -- nothing is a flag. A command that takes NAME -- CMD also accepts -- NAME -- CMD, so that NAME may
 //     begin with a dash.
-//   - If a command takes CMD and also has subcommands, a command line with a -- does not call a subcommand. So
-//     `lock "$NAME" -- CMD` runs CMD, even if $NAME is the name of a subcommand. There is one exception: if the
-//     word after -- begins with a dash, it cannot be CMD. So `lock show -- --odd` calls the subcommand show, for
-//     the lock named --odd.
+//   - Some commands take CMD and also have subcommands. For these, a -- on the line means that no subcommand is called.
+//     So `lock "$NAME" -- CMD` runs CMD, even if $NAME is the name of a subcommand. There is one exception: if the word
+//     after -- begins with a dash, it cannot be CMD. So `lock show -- --odd` calls the subcommand show, for the lock
+//     named --odd.
 //   - -h and --help work everywhere before CMD. The word help works too, but only where a command is expected:
 //     `peer help lock` prints help, but `peer kv get help` reads the key named help.
 
@@ -49,7 +49,7 @@ type Line struct {
 // Last is the command that runs.
 func (l Line) Last() Level { return l.Path[len(l.Path)-1] }
 
-// A value of type given is a flag as the user wrote it on the command line. It is not yet assigned to a command.
+// The type "given" holds one flag as the user wrote it on the command line, before the flag is assigned to a command.
 type given struct {
 	word  string // as it was written: "--ttl"
 	name  string
@@ -75,7 +75,7 @@ func Parse(root Level, args []string) (Line, error) {
 		word := rest[0]
 		rest = rest[1:]
 		at := r.Last()
-		// group is true if the variable word stands where a subcommand is expected.
+		// The variable group is true if the parser expects a subcommand at this position.
 		group := len(at.Commands) > 0 && !(shapeOf(at.Takes).cmd && r.isName(word, rest))
 		switch {
 		case word == "--" && group && !at.ours:
@@ -115,8 +115,9 @@ func Parse(root Level, args []string) (Line, error) {
 	return r.finish(args)
 }
 
-// isName reports whether the parameter word is an argument, such as a lock's name, rather than a subcommand. rest has
-// the words that follow. isName is called for commands that have subcommands and also take NAME -- CMD, such as lock.
+// isName reports whether the current word is an argument, such as a lock's name, rather than a subcommand. The slice
+// holds the words that follow. isName is called for commands that have subcommands and also take NAME -- CMD, such as
+// `peer lock`.
 func (r *reader) isName(word string, rest []string) bool {
 	i := slices.Index(rest, "--")
 	cmdFollows := i >= 0 && (i+1 == len(rest) || !IsFlag(rest[i+1]))
@@ -150,8 +151,8 @@ func (r *reader) dashes(rest []string) []string {
 	return nil
 }
 
-// flag reads the flag in word. If the flag needs a value and has no =, flag takes that value from rest. It returns the
-// words that remain to be parsed.
+// The method flag parses one flag. If the flag needs a value and has no "=", the next word is the value. The method
+// returns the words that remain to be parsed.
 func (r *reader) flag(word string, rest []string) []string {
 	g := given{at: len(r.Path) - 1}
 	g.word, g.value, g.has = strings.Cut(word, "=")
@@ -287,8 +288,8 @@ func (r *reader) check() {
 // IsFlag reports whether a word of a command line is a flag.
 func IsFlag(word string) bool { return len(word) > 1 && word[0] == '-' && word != "--" }
 
-// Mounted returns the start of Path, up to the host's command under which our commands are mounted. For `acme cluster
-// lock show`, that is acme and cluster.
+// Mounted returns Path without our commands at its end. For `acme cluster lock show`, the result is acme and cluster:
+// the host's commands under which ours are mounted.
 func (l Line) Mounted() []Level {
 	path := l.Path
 	for len(path) > 1 && path[len(path)-1].ours {
