@@ -14,16 +14,16 @@ import (
 // quorum, and a quorum needs members that find each other.
 //
 // Bypassing the list is safe. A member's URL is taken only from that member's own node, over mutual TLS, and never from
-// a third node. The node must have answered in the latest round of requests, run its member under the listed raft ID,
-// and be in this node's cluster. The set of voters does not change, and raft checks the cluster ID and member ID of
-// each peer.
+// a third node. That node must have answered in the latest round of requests. Its answer must show that it is in this
+// node's cluster, and runs its member under the listed raft ID. The set of voters does not change, and raft checks the
+// cluster ID and member ID of each peer.
 func Moved(s State, list []ListEntry, nodes []Seen) []ListEntry {
 	return Astray(s, list, nodes, nil)
 }
 
-// Astray is like Moved, but also returns the members that have moved again since raft was last given a URL for them.
-// Such a member may be back at the URL on the member list. Moved would omit it, and raft would keep the wrong URL. The
-// parameter told has the URL that raft was last given for each member.
+// Astray is like the function Moved, but also returns the members that have moved again since raft was last given a URL
+// for them. Such a member may be back at the URL on the member list. The function Moved would omit that member, and
+// raft would keep the wrong URL. The parameter told holds the URL that raft was last given for each member.
 func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []ListEntry {
 	home := s.Cluster()
 	if home == (Hash{}) && s.Started {
@@ -61,16 +61,18 @@ func attested(home Hash, e ListEntry, nodes []Seen) string {
 	return url
 }
 
-// within tells whether the answering node is a member of the cluster that home identifies, or has begun to found or
-// join that cluster.
+// within reports whether the answering node is a member of a given cluster, or has begun to found or join that cluster.
+// The parameter home is the hash that identifies the cluster.
 func (a *Answer) within(home Hash) bool {
 	return a.Member == home || a.Home == home || a.Member == Hash{} && a.Started && a.Pledge != nil && a.Pledge.Hash() == home
 }
 
 // OffList returns a problem if this node is a voter, and its entry on the join list seems to be out of date. The join
-// list is the configured list of machines at which nodes look for their cluster. The problem is reported if this node's
-// address is not on the join list, and no node answers at some address that is on it. That address must be the one that
-// this node had when it founded the cluster, or must have been silent for a minute.
+// list is the configured list of machines at which nodes look for their cluster.
+//
+// The entry seems out of date if two conditions hold. First, this node's current address is not on the join list.
+// Second, the list has an address at which no node answers. If this node founded the cluster from that silent address,
+// the problem is reported at once. Any other address must have been silent for a minute.
 func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 	own := v.Own.Advertise.Gossip
 	e, on := onList(list, s.ID)

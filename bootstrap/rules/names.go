@@ -8,9 +8,10 @@ import (
 // The join list is the configured list of machines at which a node looks for its cluster; a Seed is one entry. The
 // first voters of a new cluster must include a majority of that list, so that two clusters cannot form.
 //
-// A host name on the join list stands for one machine. That machine claims the name itself, in Answer.Is. DNS only
-// helps to find the machine, and cancels a claim if it resolves the name to another machine. So a cluster can form
-// without DNS, and wrong DNS records cannot create two clusters.
+// A host name on the join list stands for one machine. The node on that machine claims the name: it reports the name to
+// other nodes in the field Answer.Is. DNS only helps to find the machine. But if DNS resolves the name to another
+// machine, the claim does not count. So a cluster can form without DNS, and wrong DNS records cannot create two
+// clusters.
 
 // OpenList is the only entry of Own.Join if the join list names no machine. DNS or the application's Discover function
 // then finds the machines.
@@ -26,7 +27,8 @@ func Holder(s State, v View, seed Seed) string {
 }
 
 // holder returns the ID of the node that claims the host name of s, or "". A claim that DNS contradicts does not count.
-// If two nodes claim the name, neither counts. Otherwise one entry could count twice towards a majority.
+// If two nodes claim the name, neither counts. Without this rule, one entry of the join list could count twice towards
+// a majority.
 func (d *decision) holder(s *Seed) string {
 	if s.Pending {
 		return ""
@@ -46,8 +48,8 @@ func (d *decision) holder(s *Seed) string {
 	return id
 }
 
-// allows reports whether DNS lets the node claim the name. If the name has addresses, the node must
-// advertise one of them, or answer at one of them.
+// allows reports whether DNS lets the node f claim the host name of s. If DNS has no address for the name, any node may
+// claim it. Otherwise the node must advertise one of the name's addresses, or answer at one of them.
 func (s *Seed) allows(f Founder) bool {
 	return len(s.At) == 0 || slices.Contains(s.At, f.Gossip) || slices.Contains(s.All, f.ID)
 }
@@ -68,7 +70,7 @@ func (d *decision) named() bool {
 	return slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Name != "" })
 }
 
-// is returns the host name on the join list that the node last claimed, or "".
+// The method "is" returns the host name on the join list that the given node last claimed, or "".
 func (d *decision) is(node string) string {
 	if node == d.s.ID {
 		return d.v.Is
@@ -84,10 +86,11 @@ func (d *decision) is(node string) string {
 	return ""
 }
 
-// misnamed is for a node that has promised to found a cluster with the nodes of a roster (a proposed list of first
-// voters). It reports whether all nodes on that roster answer, but are no longer a majority of the join list. This
-// happens after a host name was corrected. The nodes that have not agreed to the roster yet would then never agree, so
-// this node must give the roster up.
+// misnamed reports whether this node must give up its roster because of a changed host name. The roster is the proposed
+// list of first voters with which this node has promised to found a cluster.
+//
+// The result is true if all nodes on the roster answer, but are no longer a majority of the join list. This happens
+// after a host name was corrected. The nodes that have not agreed to the roster yet would then never agree.
 func (d *decision) misnamed() bool {
 	if !d.named() || slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Pending }) {
 		return false
@@ -104,7 +107,7 @@ func (d *decision) misnamed() bool {
 	return !d.enoughSeeds(seeds)
 }
 
-// answers tells whether that node answered in this round.
+// answers reports whether the given node answered in the current round of requests.
 func (d *decision) answers(node string) bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.ID == node {
@@ -114,10 +117,11 @@ func (d *decision) answers(node string) bool {
 	return false
 }
 
-// tooManyNodes returns why no cluster may form now, or nil. It applies only if the join list names no machines, so that
-// nodes find each other by DNS or a Discover function. Any group as large as the configured number of voters can then
-// form a cluster. With twice that many nodes, two separate groups could each form one. A node that no longer answers
-// counts too, since it may belong to such a group.
+// tooManyNodes returns why no cluster may form now, or nil. The check applies only if the join list names no machines,
+// so that nodes find each other by DNS or a Discover function. Any group as large as the configured number of voters
+// can then form a cluster. With twice that many nodes, two separate groups could each form a cluster. So no cluster may
+// form once this node knows that many nodes, including itself. A node that no longer answers counts too, since it may
+// belong to the other group.
 func (d *decision) tooManyNodes() []Reason {
 	if !d.v.Open() {
 		return nil
@@ -185,8 +189,8 @@ func (d *decision) nameMissing(s *Seed) Reason {
 	return r
 }
 
-// namesUnclaimed reports host names that no node has ever claimed. A majority of the list is enough to form
-// the cluster, so a typo in one of the remaining names would otherwise go unnoticed.
+// namesUnclaimed returns a warning for each host name on the join list that no node has ever claimed. A majority of the
+// list is enough to form the cluster. So without this warning, a typo in one of the remaining names would go unnoticed.
 func (d *decision) namesUnclaimed() []Reason {
 	var r []Reason
 	for i := range d.v.Seeds {
@@ -201,8 +205,9 @@ func (d *decision) namesUnclaimed() []Reason {
 	return r
 }
 
-// sameList reports whether the node has the same join list as this node, or has never answered. A node with another
-// list cannot claim a name on our list yet, so its missing claim is no sign of a typo.
+// sameList reports whether the given node has the same join list as this node. It also returns true if the given node
+// has never answered. A node with another list cannot claim a name on our list yet, so its missing claim is no sign of
+// a typo.
 func (d *decision) sameList(node string) bool {
 	for i := range d.v.Nodes {
 		if a := d.answer(i); a != nil && a.ID == node {

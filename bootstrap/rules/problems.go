@@ -20,7 +20,7 @@ func (p Plan) Problems() []problem.Problem {
 	return out
 }
 
-// Problem describes the reason for an operator. The problem has the same code as the reason.
+// Problem returns a description of r for an operator. The result has the same code as r.
 func (r Reason) Problem() problem.Problem {
 	tell, ok := texts[r.Code]
 	if !ok {
@@ -104,8 +104,8 @@ func (r Reason) logEnd() string {
 	return " (this one's: " + r.Ours + "; peer status shows the other's)"
 }
 
-// Reset stands in advice texts for the command that turns a stopped node into a new node. Before the advice is shown,
-// bootstrap.Driver replaces it with the command for the real data directory.
+// Reset is a placeholder in advice texts. It stands for the command that turns a stopped node into a new node. Before
+// the advice is shown, bootstrap.Driver replaces the placeholder with the command for the real data directory.
 const Reset = "peer reset --data-dir DIR"
 
 // StartThem is the advice for machines that do not answer, if no better cause is known.
@@ -117,9 +117,9 @@ const startThem = "start the missing ones, or see why they cannot be reached: pe
 const takeOverThere = "go on with the newest data: peer take-over on the machine that has it"
 
 // texts maps a reason's code to the function that describes the reason for an operator. takeOverTexts and healTexts
-// have the remaining codes. A test checks that each code in the source has an entry.
+// have the remaining codes.
 var texts = map[string]func(Reason) problem.Problem{
-	// Waiting for others.
+	// The node waits for other nodes, in order to form or find a cluster.
 	"voters-missing": func(r Reason) problem.Problem {
 		return problem.Problem{What: fmt.Sprintf("waiting for %d of %d nodes", r.Want-r.Have, r.Want),
 			Why: "a cluster forms once all its nodes are present; present so far: " + r.who(), Do: startThem}
@@ -279,7 +279,8 @@ var texts = map[string]func(Reason) problem.Problem{
 	"name-twice": func(r Reason) problem.Problem {
 		return problem.Problem{What: "two nodes have the name " + r.Ours, Why: "the other one is " + r.who(), Do: "give one of them another name: set name in its configuration"}
 	},
-	// The join list, the configured list of machines at which a node looks for its cluster.
+	// Problems with a machine on the join list. That is the configured list of machines at which a node looks for its
+	// cluster.
 	"seed-silent": func(r Reason) problem.Problem {
 		return problem.Problem{What: "no answer from " + r.where() + r.since(), Why: "the machine is off, its node is not running, or a firewall blocks the connection" + r.because(),
 			Do: fmt.Sprintf("start it, or open its gossip, cluster RPC and raft ports (%d to %d, if the ports are consecutive)", r.Addr.Port(), r.Addr.Port()+2)}
@@ -346,7 +347,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: fmt.Sprintf("%d nodes were heard, too many to form a cluster of %d", r.Have, r.Want), Why: "join names no machine, so two groups of them could each form a cluster",
 			Do: fmt.Sprintf("stop all nodes, start %d of them, and start the others once the cluster has formed; or write the names of %d machines into join", r.Want, r.Want)}
 	},
-	// The roster, the proposed list of a new cluster's first voters, cannot become a cluster.
+	// Why a roster cannot become a cluster. A roster is a proposed list of a new cluster's first voters.
 	"founder-renamed": func(r Reason) problem.Problem {
 		return problem.Problem{What: "the nodes of roster " + r.Roster.Short() + " are no longer a majority of the join list", Why: "a name was corrected, or DNS leads elsewhere now", Do: "nothing: the nodes agree on a new roster"}
 	},
@@ -376,7 +377,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		}
 		return problem.Problem{What: r.who() + " is not what roster " + r.Roster.Short() + " says", Why: why, Do: "nothing: the nodes agree on a new roster"}
 	},
-	// Two clusters.
+	// Two clusters with the same name and secret exist.
 	"foreign-cluster": func(r Reason) problem.Problem {
 		return problem.Problem{What: "another cluster with this name and secret exists: " + r.Roster.Short() + " at " + r.who(), Why: "this node belongs to " + nothingIf(r.Ours) + "; clusters never merge",
 			Do: "decide which one stays; then, on each node of the other cluster: peer join --give-up-data"}

@@ -34,7 +34,7 @@ func (d *decision) ref(id string) NodeRef {
 	return r
 }
 
-// without returns the founders of our roster that are not in ids.
+// without returns the founders of our roster, except those whose node ID is in the parameter ids.
 func (d *decision) without(ids []string) []NodeRef {
 	var r []NodeRef
 	for _, f := range d.s.Pledge.Founders {
@@ -49,9 +49,9 @@ func (d *decision) pledgesMissing(holders []string) []Reason {
 	return []Reason{{Code: "pledges-missing", Roster: d.h, Have: len(holders), Want: d.s.Pledge.Voters, Nodes: d.without(holders)}}
 }
 
-// abortsMissing returns why a node that has aborted its roster still waits. The node stays bound by its pledge until so
-// many founders have aborted that the others are too few for a quorum. The wait also ends if a founder reports that the
-// roster's cluster has formed after all.
+// abortsMissing returns why a node that has aborted its roster still waits. The node stays bound by its pledge until
+// enough founders have aborted: the remaining founders must be too few for a quorum. The wait also ends if a founder
+// reports that the roster's cluster has formed after all.
 func (d *decision) abortsMissing() []Reason {
 	aborts := d.aborts()
 	r := []Reason{{Code: "aborts-missing", Roster: d.h, Have: len(aborts), Want: AbortQuorum(d.s.Pledge.Voters), Nodes: d.without(aborts)}}
@@ -64,8 +64,8 @@ func (d *decision) abortsMissing() []Reason {
 	return r
 }
 
-// quorumMissing returns what a founder waits for if it has started its member, and that member has not been part of a
-// quorum yet.
+// quorumMissing returns what this node waits for after it has started its etcd member as a founder. It applies until
+// that member has been part of a quorum.
 func (d *decision) quorumMissing() []Reason {
 	have := []string{d.s.ID}
 	for i := range d.v.Nodes {
@@ -178,7 +178,8 @@ func (d *decision) advertised(id string) string {
 	return ""
 }
 
-// differs returns how another node's configuration differs from ours.
+// differs returns one reason for each setting in which another node differs from this node: the number of voters, and
+// the join list. The parameter a is the answer of that node, d.v.Nodes[i].
 func (d *decision) differs(i int, a *Answer) []Reason {
 	var r []Reason
 	who := []NodeRef{{a.ID, a.Name, d.v.Nodes[i].Addr}}

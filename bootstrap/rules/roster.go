@@ -71,8 +71,9 @@ type Roster struct {
 	Cluster string // the cluster's name
 	Voters  int    // how many founders there are, 1 to MaxVoters
 	// Seeds is the hash of the join list, the configured machines at which a node looks for its cluster; see HashSeeds.
-	Seeds    Hash
-	Attempt  int       // numbers the proposals, from 1; higher than in any roster that the proposing node had seen
+	Seeds Hash
+	// Attempt numbers the proposals, from 1. The proposing node picks a number above that of every roster it has seen.
+	Attempt  int
 	Founders []Founder // by ascending ID
 }
 
@@ -86,9 +87,10 @@ func NewRoster(cluster string, seeds Hash, attempt int, founders ...Founder) Ros
 // Quorum returns the size of the smallest majority of n voters.
 func Quorum(n int) int { return n/2 + 1 }
 
-// AbortQuorum returns how many of a roster's n founders must abort it, that is, promise not to start a member for it.
-// Only after that many aborts may a node that has agreed to the roster agree to another one. The remaining founders are
-// then too few for a quorum, so the old roster can never become a cluster.
+// AbortQuorum returns how many of a roster's n founders must abort the roster before it counts as failed. To abort is
+// to promise not to start a member for the roster. After that many aborts, the remaining founders are too few for a
+// quorum, so the roster can never become a cluster. Only then may a node that has agreed to this roster agree to
+// another roster.
 func AbortQuorum(n int) int { return n - Quorum(n) + 1 }
 
 // Hash returns the roster's identity: a SHA-256 over all of its fields, with a length prefix for each text. Hashes are
@@ -104,9 +106,8 @@ func (r Roster) Hash() Hash {
 	return sha256.Sum256(e)
 }
 
-// Token is etcd's initial cluster token. It contains the roster's hash, and etcd
-// derives its member and cluster IDs from it, so that clusters formed from different
-// rosters can never talk to each other.
+// Token returns etcd's initial cluster token, which contains the roster's hash. etcd derives its member and cluster IDs
+// from the token. So clusters formed from different rosters can never talk to each other.
 func (r Roster) Token() string { return "quorate/v1/" + r.Cluster + "/" + r.Hash().String() }
 
 // InitialCluster returns etcd's initial cluster: a map from each member's name to its peer URL. A member's name is its

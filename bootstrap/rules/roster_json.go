@@ -6,8 +6,8 @@ import (
 )
 
 // rosterJSON is the JSON form of a Roster, in the state file and in answers to other nodes. It includes the roster's
-// hash, which the reader computes again and compares. So a roster is refused if it was edited, or written by a build
-// that computes the hash differently.
+// hash. UnmarshalJSON computes the hash again and compares the two. So a roster is refused if it was edited, or written
+// by a build that computes the hash differently.
 type rosterJSON struct {
 	Cluster  string    `json:"cluster"`
 	Voters   int       `json:"voters"`

@@ -19,13 +19,13 @@ import (
 //   - In a take-over, an operator lets one node go on alone with its data, as a new cluster.
 //   - A boot ID is a random ID that each process picks when it starts.
 
-// StateFormat is the newest version of the state file. A build reads every version from 1 to
-// this one. It writes the oldest version that can hold the state. So a cluster whose members
-// never changed can be downgraded to an older build.
+// StateFormat is the newest version of the state file. A build reads every version from 1 to StateFormat. It writes the
+// oldest version that can hold the state. So a cluster whose members never changed can be downgraded to an older build.
 const StateFormat = 4
 
-// joinedFormat is the version for nodes that joined a running cluster, or left one. The newest version is needed only
-// if State.Yields is set. An older build would ignore that field, and start a member that must stay stopped.
+// joinedFormat is the version for nodes that joined a running cluster, or left one. Version 4 is written only if the
+// field State.Yields is set. That field needs its own version: an older build would ignore the field, and start a
+// member that must stay stopped.
 const joinedFormat = 3
 
 // formedFormat is the version for nodes that have formed a cluster, or will form one.
@@ -49,12 +49,13 @@ type Ports struct {
 	Client int `json:"client,omitempty"` // etcd over TLS for clients, only if enabled
 }
 
-// A KnownNode is another node as this one remembers it: where it was reached
-// last, and its start counter (see [Counter]).
+// A KnownNode is what this node remembers about another node: where that node was last reached, and its start counter
+// (see State.Starts and [Counter]).
 type KnownNode struct {
 	ID   string `json:"id"`
 	Name string `json:"name,omitempty"` // its name, for display
-	// Is holds the host name that the node claimed as its own, among the configured machines of the join list.
+	// The field Is holds the host name that the node claimed as its own. The name is an entry of the join list, the
+	// configured list of machines at which a node looks for its cluster.
 	Is     string         `json:"is,omitempty"`
 	Gossip netip.AddrPort `json:"gossip"`
 	RPC    netip.AddrPort `json:"rpc"`
@@ -76,8 +77,9 @@ type State struct {
 	// still the same node, and a machine with a wiped disk is a new node.
 	ID string
 
-	// Starts is the start counter. It grows with each process start, and whenever the node's commitments change (see
-	// Apply). Other nodes remember it, and so notice if this disk is rolled back.
+	// Starts is the start counter. It grows with each process start. It also grows whenever the node changes a
+	// commitment, such as which cluster it founds or joins (see Apply). Other nodes remember the counter, and so notice
+	// if this disk is rolled back.
 	Starts uint64
 	Boot   string // boot ID of the last process that started on this directory
 	// Doubt is the highest start counter of this node that other nodes saw. If Doubt is above Starts, the disk is an
@@ -91,16 +93,17 @@ type State struct {
 	Pledge  *Roster // the one roster to which this node has pledged itself
 	Started bool    // it was allowed to start a member for Pledge, and may have done so
 	Member  bool    // its member has taken part in a quorum: the cluster exists
-	Aborted []Hash  // rosters that it will not start, unless their cluster forms anyway; never undone
-	// Aborted keeps only the last 128 rosters. To cover the older ones, all rosters with an attempt number up to Floor
-	// count as aborted too, except Pledge.
+	Aborted []Hash  // rosters that it has aborted; an abort is never undone
+	// The list Aborted keeps only the last 128 rosters. Floor covers the older rosters: every roster with an attempt
+	// number up to Floor counts as aborted too, except the roster in Pledge. The node starts no member for an aborted
+	// roster, unless the other founders form that cluster anyway.
 	Floor    int
-	Evidence *Evidence // proof that a cluster exists, other than that of Pledge; never cleared
-	// Discard says that the member directory must be moved aside. It is left over from a roster that failed, or from a
-	// member that was removed.
+	Evidence *Evidence // proof that some cluster exists that was not formed from Pledge; never cleared
+	// Discard says that the etcd member's directory must be moved aside (renamed). The directory is left over from a
+	// roster that failed, or from a member that was removed.
 	Discard bool
 
-	EtcdCluster uint64 // etcd's cluster ID once it is a member, else 0
+	EtcdCluster uint64 // etcd's cluster ID once the node is a member, else 0
 	EtcdMember  uint64 // etcd's member ID, likewise
 
 	// WALDir is the directory of etcd's WAL, if that is outside the data directory. It is stored for the repair
@@ -110,14 +113,16 @@ type State struct {
 	// These fields are for nodes that joined after their cluster formed, or were removed from it.
 	// If Home, RaftID or Left is set, the file is written in format 3.
 
-	Home    Hash   // the cluster that it joins or has joined; once this is set, it never forms another cluster
+	Home    Hash   // the cluster that it joins or has joined; with Home set, the node never forms another cluster
 	RaftID  RaftID // the highest raft ID under which it was admitted; a new, empty member needs a higher ID
-	Left    bool   // it was told to leave its cluster, and does not ask to join again until it is told to
+	Left    bool   // it was told to leave its cluster; it asks to be admitted again only when told to join
 	Returns bool   // it left only because its process was stopping: the next start clears Left
 	Born    string // its peer URL at its first start; empty if the URL has changed since, or is unknown
 
 	TookOver []TookOver // the take-overs that led to its cluster, oldest first
-	Yields   *Yield     // its member stays stopped, since another machine's data is preferred; needs file format 4
+	// Yields is set while the node keeps its member stopped, because another machine's data is preferred to its own.
+	// This field needs file format 4.
+	Yields *Yield
 
 	Differs bool     // its data differs from that of a majority, so its member stays stopped
 	Healed  *Healing // when and why it last replaced its damaged data with a fresh copy
@@ -126,7 +131,7 @@ type State struct {
 
 	format  int // format of the file that it was read from; 0 for a new state
 	pledged struct {
-		of   *Roster // the roster whose hash is cached; the cache is valid only while this equals Pledge
+		of   *Roster // the roster whose hash is cached; the cache is valid only while Pledge is this pointer
 		hash Hash
 	}
 	unknown map[string]json.RawMessage
@@ -147,13 +152,13 @@ func randomID() string {
 var idPattern = regexp.MustCompile(`^[0-9a-f]{16}$`)
 
 // Begin returns the state for a new process: it raises the start counter and sets the boot ID. The result must be saved
-// before the node starts a member or answers a request. d is what the member directory holds.
+// before the node starts a member or answers a request. The parameter d says what the member directory holds.
 //
-// The counter is not raised on a disk that is known to be an old copy. Otherwise enough restarts would bring it up to
-// State.Doubt, and the disk would look current again.
+// The counter is not raised on a disk that is known to be an old copy. Otherwise enough restarts would bring the
+// counter up to State.Doubt, and the disk would look current again.
 //
-// Format 1 did not record membership. All its nodes were single voters, so a
-// node with data is a member.
+// A state file of format 1 does not record membership. Every node with such a file is the only voter of its cluster. So
+// Begin marks such a node as a member if it has data.
 func Begin(s State, boot string, d Data) State {
 	if s.Doubt <= s.Starts { // an old disk does not become a new one by starting often
 		s.Starts++
@@ -170,7 +175,7 @@ func Begin(s State, boot string, d Data) State {
 }
 
 // applies reports whether the node asks to be admitted to a cluster. Such a node never starts a member under a raft ID
-// that it had before: Decide returns the plan Enter only with a higher ID.
+// that it had before. Decide lets it start a member (a plan of the kind Enter) only under a higher ID.
 func (s State) applies() bool { return s.Home != (Hash{}) && !s.Started && !s.Left }
 
 // writes returns the format in which the state is written.
@@ -184,9 +189,9 @@ func (s State) writes() int {
 	return formedFormat
 }
 
-// MemberOf returns the hash that identifies the node's cluster, or the zero hash if the node is not a member. That is
-// the hash of the roster that formed the cluster. A single voter from a state file of format 1 had no roster, so its
-// hash is derived from its node ID instead.
+// MemberOf returns the hash that identifies the node's cluster, or the zero hash if the node is not a member. A cluster
+// is identified by the hash of the roster that formed it. A single voter from a state file of format 1 had no roster,
+// so its hash is derived from its node ID instead.
 func (s State) MemberOf() Hash {
 	switch {
 	case !s.Member:
@@ -200,8 +205,8 @@ func (s State) MemberOf() Hash {
 	}
 }
 
-// Grow prepares the state of a node that runs as a single voter without a roster, so that other nodes can join it. It
-// stores the hash of the node's cluster in Home, which makes that hash permanent. Any other state is returned
+// Grow prepares a single voter that has no roster, so that other nodes can join its cluster. Grow stores the cluster's
+// hash (see MemberOf) in the field Home, which makes that hash permanent. The state of any other node is returned
 // unchanged.
 func Grow(s State) State {
 	if s.Member && s.Pledge == nil && s.Home == (Hash{}) {

@@ -131,8 +131,9 @@ func ParseState(b []byte) (State, error) {
 	return s, nil
 }
 
-// check returns why the state is invalid, or nil. No node writes a state whose fields contradict each other. So such a
-// file is damaged, and is refused: it may have lost a promise that the node made to other nodes.
+// check returns why the state is invalid, or nil. No node writes a state whose fields contradict each other, so a file
+// with such a state is damaged. The file is refused, because it may have lost a promise that the node made to other
+// nodes.
 func (s State) check() error {
 	if !idPattern.MatchString(s.ID) {
 		return fmt.Errorf("its node ID %.32q is not 16 hexadecimal digits", s.ID)

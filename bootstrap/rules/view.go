@@ -37,74 +37,80 @@ type View struct {
 
 	EtcdCluster uint64 // etcd's IDs in the member directory, 0 if not known
 	EtcdMember  uint64
-	LogEnd      string // the last entry of the member's log, for display; "" while it runs
+	LogEnd      string // the last entry of the member's log, for display; "" while the member runs
 
-	// End is the last entry of the member's log. While the member runs, End has the index of the last committed entry,
-	// and raft's current term.
+	// End is the position of the last entry in the member's log. While the member runs, End instead holds the index of
+	// the last committed entry, and raft's current term.
 	End   Position
 	Runs  bool // the member runs in this process
 	Leads bool // the member runs and is the raft leader
 
-	Removed bool // the cluster removed the member, or does not list it under the raft ID that it tried to join with
-	Refused bool // starting the member for the plan Enter failed in this process, so the member never ran
+	Removed bool // the cluster removed the member, or does not list the raft ID with which the member tried to join
+	Refused bool // this process failed to start the member for a plan of the kind Enter, so the member never ran
 	AtOnce  bool // an operator removes this node without waiting for a replacement
-	// GiveUp is set if an operator has told this node to give up its data. It is the cluster to join afterwards. The
-	// caller has checked that no other node needs the data.
+	// GiveUp is set if an operator has told this node to give up its data. The value identifies the cluster to join
+	// afterwards. The caller of Decide has checked that no other node needs the data.
 	GiveUp  Hash
 	Lonely  bool // for 10 minutes, no member that knows a leader has answered
 	Overdue bool // this node has waited to be admitted for [AppliesFor]
 
-	Unled time.Duration // for how long no member of the cluster State.Home has known a leader; 0 while one does
+	Unled time.Duration // how long the cluster State.Home has had no known leader; 0 while a member knows a leader
 
-	// Blind says that the join list names no machine, and that neither DNS nor the application's Discover function has
-	// answered yet. So this node cannot know whether other nodes exist.
+	// Blind says that neither DNS nor the application's Discover function has answered yet. The field is used only if
+	// the join list names no machine. This node then cannot know whether other nodes exist.
 	Blind bool
 
 	// These fields are for finding damaged and old data. If Checked is false, the node does not heal, and does not
 	// compare its data with that of other members.
 	Checked bool // the member can report its log and compare its data
-	// Log describes the member's log, or is nil if there is none. It is read after the round. It includes this log's
-	// entries at the indexes that the other nodes' answers mention, so that the logs can be compared.
+	// Log describes the member's log, or is nil if there is no log. The log is read after the round's answers have
+	// arrived. Those answers mention entries of the other nodes' logs. The description includes this member's entries
+	// at the same indexes, so that the logs can be compared.
 	Log     *History
 	Earlier []*Answer // the answers of the round before
 	Check   *Check    // the member's checksum in the current comparison of all members' data
 	Odd     bool      // [Compare] has found that the member's data differs from that of a majority
 	Damaged string    // what is wrong with the member's files; empty if nothing is
-	// Alone says that the member's data has counted as damaged or old for some seconds, and that no other process with
-	// this node's ID has shown up. Without this wait, two running copies of one disk could both heal.
+	// Alone says that this node has waited for a second process with its own node ID, and that none has shown up. The
+	// wait begins when the member's data is found to be damaged or old, and lasts some seconds. Without this wait, two
+	// running copies of one disk could both heal.
 	Alone bool
-	Now   time.Time // the wall clock; used only to keep the time [HealsEvery] between two healings
+	Now   time.Time // the wall clock; used only to keep two healings at least [HealsEvery] apart
 
 	// NoRoom says why a copy of the cluster's database (see [CopySize]) does not fit on this node's disk. MakeRoom says
 	// what the operator can do about it. Both are empty if the copy fits.
 	NoRoom, MakeRoom string
 
-	CatchUp uint64 // Plan.CatchUp of the previous plan; this node's answers showed it during the whole round
+	// CatchUp is the value of Plan.CatchUp in the previous plan. This node has announced that value in its answers to
+	// other nodes during the whole round.
+	CatchUp uint64
 	// Salvage says that the member's log is damaged, but its database is intact. End is then the last entry that a
 	// take-over can recover.
 	Salvage bool
-	// Word is the input for [MayTakeOver]. Decide uses it to advise a take-over only if one would be accepted.
+	// Word holds the additional facts that [MayTakeOver] needs. Decide uses them to check that a take-over would be
+	// accepted, before it advises the operator to do a take-over.
 	Word Word
 
 	Seeds []Seed // the machines of the join list, each once
-	Nodes []Seen // other nodes, and this one if another process answers with its ID
+	Nodes []Seen // the other nodes; also any other process that answers with this node's ID
 }
 
 // A Seed is one machine of the join list, an address or a host name, with the node that
 // answered there.
 type Seed struct {
-	// Addr is the configured gossip address. For a host name, it is the address in At that By or Fault is about.
+	// Addr is the configured gossip address. A host name may resolve to several addresses (the field At). Addr is then
+	// the one address that the fields By and Fault describe.
 	Addr  netip.AddrPort
 	By    string        // ID of the node that answered a direct request there in this round, "" if none
 	Fault Fault         // why no node answered
 	Text  string        // the error of the request, for display
-	For   time.Duration // how long By and Fault have been unchanged; for display, never for a decision
+	For   time.Duration // how long the fields By and Fault have been unchanged; only for display and warnings
 
 	Name     string           // the host name with its port; empty for an address
 	Pending  bool             // DNS has not answered for the name yet
 	At       []netip.AddrPort // the name's addresses as this node resolves them now; if none, Text says why
-	All      []string         // IDs of all nodes that answered at one of At in this round
-	Loopback netip.Addr       // a loopback address from DNS that was dropped; for display
+	All      []string         // IDs of all nodes that answered in this round at one of the name's addresses
+	Loopback netip.Addr       // a loopback address that DNS gave for the name, and that is ignored; for display
 }
 
 // Fault is why a direct request got no answer.
@@ -126,8 +132,8 @@ type Clash struct {
 	Older bool // the other node uses a secret that this node has replaced
 	Newer bool // the other node has proven that it once had this node's secret, and has replaced it
 
-	// TookOver lists the clusters from which the other node's cluster had taken over, at the time when it replaced the
-	// secret. Each is given as its [Hash.Short]. TookOver is set only if Newer is set.
+	// TookOver is set only if Newer is set. It lists the old clusters that the other node's cluster had replaced by
+	// take-overs, as of the time when the secret was changed. Each cluster is given as its [Hash.Short].
 	TookOver []string
 }
 
@@ -150,7 +156,7 @@ type Seen struct {
 
 	Fault Fault         // why there is no fresh answer
 	Text  string        // the error of the request, for display
-	For   time.Duration // how long it has been silent; for display and for MayTakeOver
+	For   time.Duration // how long the node has not answered; for display and for MayTakeOver
 	Clash Clash         // from the last handshake at Addr; kept while the node is silent
 }
 
@@ -160,7 +166,7 @@ type Kind string
 const (
 	// Wait: nothing to do; Plan.Waiting says what the node waits for.
 	Wait Kind = "wait"
-	// Pledge: promise to found only the cluster of Plan.Roster. The promise holds until a plan Release.
+	// Pledge: promise to found only the cluster of Plan.Roster. The promise holds until a plan of the kind Release.
 	Pledge Kind = "pledge"
 	// Start: start a member for Plan.Roster with an empty member directory. Any old content of the directory is moved
 	// aside; it was never part of a quorum.
@@ -170,8 +176,8 @@ const (
 	// Abort: record that this node will not start a member for Plan.Roster, unless the other founders form that cluster
 	// anyway.
 	Abort Kind = "abort"
-	// Release: end the pledge to Plan.Roster. It is proven that this node's member for that roster was never part of a
-	// quorum. Stop the member if there is one, and move its directory aside.
+	// Release: end the pledge to Plan.Roster. This is safe, because this node's member for that roster has provably
+	// never been part of a quorum. Stop the member if there is one, and move its directory aside.
 	Release Kind = "release"
 	// Join: ask to be admitted to an existing cluster. From then on this node never forms another
 	// cluster.
@@ -191,14 +197,14 @@ const (
 // Kinds are all kinds of plan.
 var Kinds = []Kind{Wait, Pledge, Start, Settle, Abort, Release, Join, Enter, Expel, Restart, Blocked}
 
-// A Plan is what a node does next. It is carried out in this order: [Apply] it to the state,
-// save the state if it has changed, then act.
+// A Plan is what a node does next. The caller carries it out in three steps: compute the new state with [Apply], save
+// the state if it has changed, and only then act.
 type Plan struct {
 	Kind Kind
-	// Roster is the roster that a plan Pledge, Start, Abort or Release is about. Abort may name a roster to which the
-	// node never pledged itself.
+	// Roster is the roster that the plan is about, if Kind is Pledge, Start, Abort or Release. With Abort, it may be a
+	// roster to which the node never pledged itself.
 	Roster   *Roster
-	Evidence *Evidence // proof that a cluster exists, other than the pledged one; saved for every Kind
+	Evidence *Evidence // proof of a cluster that was not formed from this node's pledged roster; saved for every Kind
 	Waiting  []Reason  // what the node waits for, or why it is Blocked
 	Notices  []Reason  // warnings that block nothing
 
@@ -206,13 +212,13 @@ type Plan struct {
 	ID   RaftID      // Enter: the raft ID to use
 	List []ListEntry // Enter: the cluster's members
 
-	// Overtaken says that the plan is Expel or Blocked because of a take-over. The other cluster may already have
-	// granted the locks that this process holds to other processes. So the lock holders in this process must be told at
-	// once.
+	// Overtaken says that the plan is Expel or Blocked because a take-over elsewhere has created a new cluster. This
+	// process may still hold locks, and the new cluster may already have granted the same locks to other processes. So
+	// the lock holders in this process must be told at once.
 	Overtaken bool
 
-	// Unshared is set if the plan is Expel because of a take-over. It is the number of entries at the end of this
-	// node's log that the cluster Home does not have.
+	// Unshared is set if the plan is Expel because of a take-over. It counts the entries at the end of this node's log
+	// that are missing in the cluster to join (the field Home).
 	Unshared uint64
 
 	Damage string   // why the member must not run on its data: DamageFiles or another Damage constant
@@ -220,16 +226,17 @@ type Plan struct {
 	Healed *Healing // Expel: the node gives up its data in order to heal
 	Keep   Keep     // Expel: how long the old data is kept; empty if an earlier plan has decided that
 
-	// CatchUp is for a voter that has stopped because it lacks committed entries. Such voters restart in turns:
-	// together they could elect a leader that lacks those entries. A value other than 0 announces that this voter
-	// starts next, or has started. The value is the index up to which the voter must catch up.
+	// CatchUp is for a voter that has stopped because it lacks committed entries. Such voters must restart in turns. If
+	// they restarted together, they could elect a leader that lacks those entries. A value other than 0 announces to
+	// the other nodes that this voter starts next, or has started. The value is the log index up to which the voter
+	// must catch up.
 	CatchUp uint64
 	// Soon says that the next round should not be delayed, because its decision may stop or start the member.
 	Soon bool
 
 	took     []TookOver // the new State.TookOver, copied from an answer; nil if no answer has that list
 	yields   *Yield     // Blocked: which machine's data is preferred to ours; to be saved in State.Yields
-	released bool       // the reason for that stop has ended, so State.Yields is cleared
+	released bool       // the member no longer has to stay stopped for another machine's data: clear State.Yields
 
 	etcdCluster, etcdMember uint64 // Settle: etcd's IDs, to be saved in the state
 	doubt                   uint64 // this node's highest start counter that others saw, if above State.Starts

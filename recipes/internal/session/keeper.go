@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	QuorumCheckTimeout = time.Second     // minimum timeout of each request of a lease renewal, or TTL/2 if less
+	QuorumCheckTimeout = time.Second     // minimum timeout of each request of a lease renewal; see checkTimeout
 	TryTimeout         = 5 * time.Second // timeout for one try of any other request
-	wakeEvery          = time.Second     // how often the keeper reads the clock, since timers stop in a suspend
+	wakeEvery          = time.Second     // how often the keeper reads the clock: timers stop while the machine sleeps
 	unusedFor          = 5 * time.Minute // how long a lease is kept while no lock or other recipe uses it
 )
 
@@ -35,9 +35,10 @@ type Terms struct {
 // seconds returns the TTL to ask etcd for: TTL plus Delay, rounded up to whole seconds.
 func (t Terms) seconds() int64 { return int64((t.TTL + t.Delay + time.Second - 1) / time.Second) }
 
-// usable returns how long the owner may rely on a lease that etcd has granted for that many seconds. The result
-// excludes t.Delay. It may exceed t.TTL, because etcd may grant more than was asked for. But the raft leader revokes a
-// marked lease after its exact TTL, whatever etcd has granted. So for a marked lease the result is at most t.TTL.
+// usable returns how long the owner may rely on a lease. The parameter seconds is the TTL that etcd has granted. The
+// result excludes t.Delay. It may exceed t.TTL, because etcd may grant more than was asked for. But the raft leader
+// revokes a marked lease after its exact TTL, whatever etcd has granted. So for a marked lease the result is at most
+// t.TTL.
 func (t Terms) usable(seconds int64) time.Duration {
 	granted := time.Duration(seconds)*time.Second - t.Delay
 	if t.Marked {
@@ -46,8 +47,9 @@ func (t Terms) usable(seconds int64) time.Duration {
 	return granted
 }
 
-// A Keeper keeps one lease with the given Terms alive; a Session is that lease as its owner sees it. The keeper renews
-// the lease by quorum checks (a linearizable read, then a keep-alive), and takes a new lease after a loss.
+// A Keeper keeps one lease with the given Terms alive. A Session is that lease as its owner sees it. The keeper renews
+// the lease by quorum checks. A quorum check is a linearizable read, followed by a keep-alive. If the lease is lost,
+// the keeper takes a new lease.
 //
 // A claim is a key that a lock or another recipe attaches to the lease. All claims with the same Terms share the lease.
 // After five minutes without claims the keeper revokes the lease, and takes a new one on demand. Otherwise a process
@@ -58,7 +60,9 @@ type Keeper struct {
 
 	probe  chan struct{} // asks for a quorum check now
 	wanted chan struct{} // signals that a caller waits for a session
-	slow   time.Duration // twice the last quorum check's duration (its timeout, if it failed); only run uses it
+	// slow is twice the duration of the last quorum check. If that check failed, slow is twice its timeout. Only the
+	// keeper's own goroutine (the method run) uses this field.
+	slow time.Duration
 
 	answers   answerTimes
 	admission admit.Limiter
@@ -67,8 +71,8 @@ type Keeper struct {
 	mu        sync.Mutex
 	cur       *Session  // the current session; nil while there is none
 	trouble   error     // why the server refuses a lease or its quorum check
-	published int       // the number of calls of publish, which sets cur and trouble
-	moved     wait.News // signals a change of cur, trouble or the session's state
+	published int       // counts the calls of the method publish, which sets the two fields above
+	moved     wait.News // signals a change of k.cur, k.trouble or the session's state
 }
 
 func newKeeper(e *Engine, t Terms) *Keeper {
@@ -101,8 +105,9 @@ func (k *Keeper) Look() (*Session, <-chan struct{}) {
 // Session waits for a live session, which is one whose lease was renewed recently. It returns an error if ctx ends, or
 // if the server refuses a lease for lack of space or permission.
 //
-// Session does not report an outdated refusal. The first result that the keeper publishes during this call may answer a
-// request that was sent before the call. So Session reports a refusal only from the second result on.
+// This method does not return an outdated refusal. The keeper publishes the result of each attempt to get a lease. The
+// first result during this call may answer a request that was sent before the call. So a refusal is returned only from
+// the second result on.
 func (k *Keeper) Session(ctx context.Context) (*Session, error) { return k.session(ctx, false) }
 
 // SessionUnlessBusy is like Session, but also returns if the server is too busy for a lease.
@@ -111,7 +116,7 @@ func (k *Keeper) SessionUnlessBusy(ctx context.Context) (*Session, error) {
 }
 
 func (k *Keeper) session(ctx context.Context, unlessBusy bool) (live *Session, err error) {
-	fresh := 0 // the value of k.published from which a refusal is newer than this call
+	fresh := 0 // once k.published reaches this value, a refusal answers a request sent during this call
 	err = wait.Until(ctx, func() (bool, <-chan struct{}, error) {
 		k.mu.Lock()
 		s := k.cur
@@ -150,8 +155,8 @@ func (k *Keeper) NoteBusy(err error) bool {
 }
 
 // WasBusy reports whether the server has refused a lease or a claim as too busy since the given instant. A call that
-// times out uses WasBusy to tell overload from a lost quorum. Refusals up to TryTimeout earlier count too, because the
-// call may have waited for a request that the keeper had already sent.
+// times out uses WasBusy to distinguish overload from a lost quorum. Refusals up to TryTimeout before that instant
+// count too, because the call may have waited for a request that the keeper had already sent.
 func (k *Keeper) WasBusy(since Instant) bool {
 	at := k.refused.Load()
 	return at != nil && *at >= since-Instant(TryTimeout)
@@ -287,10 +292,12 @@ func (k *Keeper) keep(ctx context.Context, s *Session) {
 	}
 }
 
-// checkTimeout returns the timeout of each request of a lease renewal (a read, then a keep-alive). The parameter left
-// is the time until the session's deadline. The timeout is normally short, so that a lost request is retried soon. The
-// timeout grows when answers are slow, because otherwise no renewal would ever succeed. But it grows to at most a third
-// of the remaining time, so that another try fits in before the deadline.
+// checkTimeout returns the timeout of each request of a lease renewal (a read, then a keep-alive). The parameter "left"
+// is the time until the session's deadline.
+//
+// The timeout is normally short, so that a lost request is retried soon: QuorumCheckTimeout, or half the TTL if that is
+// less. The timeout grows when answers are slow, because otherwise no renewal would ever succeed. But it grows to at
+// most a third of the remaining time, so that another try fits in before the deadline.
 func (k *Keeper) checkTimeout(left time.Duration) time.Duration {
 	return max(min(QuorumCheckTimeout, k.TTL/2), min(k.slow, left/3, TryTimeout))
 }

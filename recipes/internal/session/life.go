@@ -23,12 +23,13 @@ const minMargin = 250 * time.Millisecond
 // enough. A raft leader that was paused, and replaced meanwhile, still accepts keep-alives, although the new leader
 // never sees them and lets the lease expire.
 //
-// The read goes through a majority, so it shows a raft term that was current at some time after the check began.
-// Suppose that the keep-alive is answered in that term or a later one. Then the leader that answered had not been
-// replaced when the check began. So any newer leader takes over after the time sent, and a new leader restarts the TTL
-// of every lease. Under either leader, the lease therefore lasts at least until sent + ttl.
+// The read goes through a majority, so it shows a raft term that was current at some time after the check began. The
+// check is valid only if the keep-alive is answered in that term or a later term. Then the leader that answered had not
+// been replaced when the check began. So any newer leader takes over after the check began, and a new leader restarts
+// the TTL of every lease. Under either leader, the lease therefore lasts for at least one TTL from the start of the
+// check.
 type quorumCheck struct {
-	sent               Instant // before the read was sent
+	sent               Instant // the start of the check, just before the read was sent
 	ttl                time.Duration
 	readTerm, keepTerm uint64 // raft terms in the two answers
 }
@@ -36,17 +37,17 @@ type quorumCheck struct {
 // life is the state of one lease, as its owner sees it. It is a pure value: it has no clock and
 // does no I/O.
 type life struct {
-	ttl      time.Duration // the TTL that the server has granted, minus the field delay
+	ttl      time.Duration // the TTL that the server has granted, minus l.delay
 	delay    time.Duration // how much longer than ttl the server keeps the lease
-	brisk    bool          // renew more often; see period
+	brisk    bool          // renew more often; see the method period
 	sent     Instant       // when the newest valid quorum check was sent
 	failures int           // failed quorum checks since then
 	failedAt Instant       // when the last quorum check failed
 	over     bool          // the lease is lost, and no later renewal can change that
 }
 
-// margin returns how long before the end of the TTL the owner stops relying on the lease. The margin covers late
-// timers, and clocks of owner and server whose rates differ by less than a tenth.
+// margin returns the safety margin: the owner stops relying on the lease this long before the TTL ends. The margin
+// covers timers that fire late. It also covers clock drift between owner and server of less than 10%.
 func (l life) margin() time.Duration { return max(l.ttl/10, min(minMargin, l.ttl/8)) }
 
 // until returns the deadline: the time at which the owner must treat everything held under the lease as lost.
@@ -99,10 +100,11 @@ func (l *life) ended() { l.over = true }
 
 // period returns the time between two renewals of the lease when all goes well.
 //
-// l.brisk is set while a lock is held under a lease with an exact TTL (Terms.Marked). Such a TTL may be little longer
-// than a raft election, during which no renewal succeeds. So the lease is renewed more often, to have enough of the TTL
-// left when an election begins. A lease that only waiters use keeps the normal period, because renewals are costly and
-// a waiter can lose only its place in the wait queue.
+// l.brisk is set while a lock is held under a lease with an exact TTL, which is not rounded up to whole seconds
+// (Terms.Marked). Such a TTL may be only slightly longer than a raft election, and no renewal succeeds during an
+// election. So the lease is renewed more often, to have enough of the TTL left when an election begins. A lease that
+// only waiters use keeps the normal period. Renewals are costly, and a waiter can lose only its place in the wait
+// queue.
 func (l life) period() time.Duration {
 	if l.brisk {
 		return l.ttl / 5
