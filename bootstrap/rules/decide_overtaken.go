@@ -13,10 +13,11 @@ import (
 // disk. A node's "home" is the hash that identifies its cluster. In the methods, d.s is this node's saved state, and
 // d.v is what it sees in this round of requests, including the answers of the other nodes.
 
-// overtaken decides for a node that meets another cluster after a take-over. The old cluster must stop, unless it has
-// written far more than the new cluster since the take-over (see contest). A node of the losing cluster joins the
-// winning cluster automatically if it has no data to lose. Otherwise the node stops until an operator chooses whose
-// data to keep. overtaken returns an empty Kind if the node continues as before.
+// overtaken returns what this node does when it meets another cluster after a take-over. Normally the old cluster
+// stops. But if the old cluster has written far more since the take-over, the new cluster stops (see contest).
+//
+// A node of the losing cluster joins the winning cluster automatically if the node has no data to lose. Otherwise the
+// node stops until an operator chooses whose data to keep. The returned Kind is empty if the node continues as before.
 func (d *decision) overtaken() (Kind, []Reason) {
 	s := d.s
 	if !s.Started && s.Home == (Hash{}) { // a node without a cluster has nothing to give up
@@ -28,7 +29,7 @@ func (d *decision) overtaken() (Kind, []Reason) {
 		d.plan.Overtaken = true
 		return Blocked, []Reason{{Code: "taken-over-secret", Nodes: []NodeRef{by}}}
 	case s.Yields != nil && s.Yields.Member != 0 && winner == nil:
-		// The node has stopped because of the log of a member of its own cluster. The method history handles that.
+		// The stop was caused by a member of this node's own cluster. The method d.history handles such stops.
 		return "", nil
 	case s.Yields != nil && winner == nil && d.released():
 		d.plan.released = true
@@ -45,9 +46,10 @@ func (d *decision) overtaken() (Kind, []Reason) {
 	return d.yield(&Yield{Home: winner.Member, By: winner.ID, Name: winner.Name})
 }
 
-// shutOut returns a node that took over from this node's cluster, and then replaced the shared secret that this node
-// still uses. Without a common secret the two nodes cannot compare their logs, so this node stops, however much it has
-// written. A changed secret without a take-over stops no node, because there is still only one cluster.
+// shutOut looks for a node that has taken over from this node's cluster, and has then changed the cluster's shared
+// secret. This node still has the old secret, so the two nodes cannot compare their logs. This node therefore stops,
+// however much it has written. A changed secret without a take-over stops no node, because there is still only one
+// cluster.
 //
 // The other node must sign its claim of a take-over with this node's secret. So a machine that has only an older secret
 // cannot stop this node.
@@ -64,9 +66,9 @@ func (d *decision) shutOut() (by NodeRef, ok bool) {
 	return by, false
 }
 
-// unshared returns how many entries at the end of this node's log were lost in a take-over. The answer a comes from the
-// cluster that took over. If this node's log ends in an earlier term than the log of the node that took over, this
-// node's extra entries were never committed, and the result is 0.
+// unshared returns how many entries at the end of this node's log were lost in a take-over. The parameter a is an
+// answer from the new cluster. The result is 0 if this node's log ends in an earlier term than the log of the node that
+// took over. In that case this node's extra entries were never committed.
 func (d *decision) unshared(a *Answer) uint64 {
 	t, ok := d.takeOverBy(a)
 	if !d.s.Member || !ok || d.v.End.Term < t.Term {
@@ -75,11 +77,12 @@ func (d *decision) unshared(a *Answer) uint64 {
 	return d.v.End.Index - min(d.v.End.Index, t.Index)
 }
 
-// takeOverBy returns the record of how the answering node's cluster took over from this node's cluster.
+// takeOverBy returns the record of the take-over in which the answering node's cluster replaced this node's cluster.
 //
-// There can be two such records in a row. That happens if the logs of one cluster had diverged, and an operator has
-// chosen one of them. The first record describes the chosen log, and is returned if this node is on the chosen side.
-// The second record is marked Overruled, and is returned for all other nodes.
+// One take-over can leave two records for this node's cluster. That happens if the members' logs had diverged, and an
+// operator has chosen one of the logs. The first record describes the chosen log. takeOverBy returns the first record
+// if this node is on the chosen side (see onChosenSide). Otherwise it returns the second record, which has Overruled
+// set.
 func (d *decision) takeOverBy(a *Answer) (TookOver, bool) {
 	x := d.side(a.Member)
 	at := x.record(d.home())
@@ -92,12 +95,13 @@ func (d *decision) takeOverBy(a *Answer) (TookOver, bool) {
 	return x.took[at], true
 }
 
-// onChosenSide is for a cluster whose logs have diverged into two sides. An operator has chosen one side by running
-// `peer take-over` on one of its nodes, and t is the record of that take-over. onChosenSide reports whether this node
-// is on the chosen side.
+// onChosenSide reports whether this node is on the side that an operator has chosen after the members' logs diverged.
+// The operator chooses a side by running `peer take-over` on one node of that side, the "chosen node". The parameter t
+// is the record of that take-over.
 //
-// It is if this node and the chosen node have both stopped because of the log of the same third member. If this node
-// has writes that the third member lacks, its log must also end in the same term as the chosen node's log.
+// This node is on the chosen side if the log of the same third member has stopped both this node and the chosen node.
+// If this node has writes that the third member lacks, there is a second condition: the logs of this node and the
+// chosen node must end in the same term.
 func (d *decision) onChosenSide(t TookOver) bool {
 	y := d.s.Yields
 	if y == nil || y.Member == 0 {
@@ -109,7 +113,7 @@ func (d *decision) onChosenSide(t TookOver) bool {
 
 func (d *decision) yield(y *Yield) (Kind, []Reason) {
 	d.plan.yields, d.plan.Overtaken = y, true
-	// Drop the notice "foreign-cluster": its advice differs from the advice of "taken-over".
+	// The warning "foreign-cluster" would give the operator other advice than the reason that is returned below.
 	d.plan.Notices = slices.DeleteFunc(d.plan.Notices, func(r Reason) bool { return r.Code == "foreign-cluster" })
 	return Blocked, []Reason{d.yielded(y)}
 }
@@ -120,8 +124,9 @@ func (a *Answer) goesOn() bool { return a.Member != (Hash{}) && a.Yields == (Has
 // end returns the index of the node's last log entry. An older build reports only its applied index.
 func (a *Answer) end() uint64 { return max(a.End, a.Applied) }
 
-// side describes the cluster with the hash home, as input for contest. It uses the longest log among the members that
-// answered, so a lagging member reaches the same decision as the other members.
+// side returns the facts that contest needs about one cluster. The parameter home identifies that cluster. The result
+// has the length of the longest log among the members that answered. So a lagging member reaches the same decision as
+// the other members.
 func (d *decision) side(home Hash) side {
 	x := side{home: home}
 	if home == d.home() {
@@ -151,8 +156,8 @@ func (d *decision) rival(a *Answer) (related, weStay bool) {
 	return related, weStay
 }
 
-// winner returns the answer of a member of a cluster to which this node must yield, or nil. It ignores nodes that have
-// yielded themselves. Without that, both clusters could end up stopped.
+// winner looks for a cluster to which this node must yield. It returns the answer of a member of that cluster, or nil.
+// Nodes that have yielded themselves are ignored. Otherwise two clusters could yield to each other, and both stop.
 func (d *decision) winner() *Answer {
 	var best *Answer
 	for i := range d.v.Nodes {
@@ -171,15 +176,15 @@ func (d *decision) winner() *Answer {
 	return best
 }
 
-// follows reports whether this node, which has no full copy of the data, switches to the cluster of the answer a.
-// Without this rule, the node could wait for ever to join a cluster that is gone. The parameter weStay says whether the
-// node's current cluster wins against that other cluster.
+// follows reports whether this node switches from its current cluster to the answering node's cluster. The rule applies
+// only to a node that has no full copy of the data. Without the rule, such a node could wait for ever to join a cluster
+// that is gone. The parameter weStay says whether the current cluster wins against the other cluster (see contest).
 //
 //   - If a member of the current cluster answers and has not yielded, the node switches only if weStay is false.
 //   - Otherwise, if the other cluster took over from the current cluster, the node switches at once.
 //   - Otherwise the node switches only if a member of the current cluster has yielded, or if all nodes that do not
-//     answer have long been silent. A mere restart of the current cluster must not send the node to a cluster with old
-//     data.
+//     answer have been silent for 60 s. Without that wait, a mere restart of the current cluster could send the node
+//     to a cluster with old data.
 func (d *decision) follows(a *Answer, weStay bool) bool {
 	yielded, silent := false, true
 	for i := range d.v.Nodes {
@@ -196,7 +201,7 @@ func (d *decision) follows(a *Answer, weStay bool) bool {
 	return yielded || silent || d.side(a.Member).record(d.home()) >= 0
 }
 
-// covered reports whether this node may give up its data and join the cluster of the answer a without asking an
+// covered reports whether this node may give up its data and join the answering node's cluster without asking an
 // operator. All of these conditions must hold:
 //
 //   - The other cluster has taken over from this node's cluster.
@@ -212,9 +217,9 @@ func (d *decision) covered(a *Answer) bool {
 	return !d.hasLeader() && t.covers(d.s.EtcdCluster, d.v.End, d.v.Runs)
 }
 
-// released reports whether this node, which has yielded, may run again. It may if the node that made it stop has since
-// switched to this node's cluster. The two nodes may also have yielded to each other at the same moment. Then only the
-// node whose cluster wins (see contest) runs again.
+// released reports whether this node may run again after it has yielded to another node. There are two such cases.
+// Either the other node has since switched to this node's cluster. Or the two nodes have yielded to each other at the
+// same moment, and this node's cluster wins (see contest).
 func (d *decision) released() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.ID == d.s.Yields.By {
@@ -250,26 +255,29 @@ func (d *decision) inherit() []TookOver {
 // may have taken over while this node was off. Without asking, this node could serve stale data until it heard of the
 // take-over.
 //
-// The only voter of a cluster must ask, because it is a quorum by itself. With [Own.JoinOnly] every node must ask. That
-// setting allows a take-over that declares several voters lost, and these voters could return together as a quorum.
+// A node must ask if it is the only voter of its cluster, because it is then a quorum by itself. With [Own.JoinOnly],
+// every node must ask. That setting allows an operator to declare several voters lost in one take-over, and these
+// voters could return together as a quorum.
 //
 // The parameters list and end are the member list and the last log entry on the node's disk.
 func AsksFirst(s State, o Own, list []ListEntry, end Position) bool {
 	switch {
 	case !s.Member || s.Yields != nil:
 		return false
-	// This node is the only member. If it once took over, an operator may since have chosen the data of a returned
-	// machine instead, so the node asks. It need not ask directly after its take-over, while its new log has at most
-	// one entry.
+	// This node is the only member. It asks only if its cluster comes from a take-over: a lost machine may have
+	// returned, and an operator may have chosen that machine's data instead. Directly after the take-over, the new log
+	// has at most one entry, and the node does not ask.
 	case len(list) < 2:
 		return len(s.TookOver) > 0 && end.Index > 1
 	}
 	return o.JoinOnly || !slices.ContainsFunc(list, func(e ListEntry) bool { return !e.Learner && e.Node != s.ID })
 }
 
-// Unheard returns the members of list that have not answered in this round. The node waits for them if [AsksFirst] is
-// true. Unheard returns nil as soon as the node hears from another cluster that a take-over links to its own, because
-// the node then knows enough to decide.
+// Unheard returns the other members that have not answered in this round. The parameter list is the member list. If
+// [AsksFirst] is true, the node waits for the returned members before it starts its own member.
+//
+// Unheard returns nil as soon as this node hears from a related cluster, because the node then knows enough to decide.
+// Two clusters are related if one took over from the other, or if both took over from a third cluster.
 func Unheard(s State, v View, list []ListEntry) []NodeRef {
 	g := governing{decision: decision{s: &s, v: &v}}
 	if _, out := g.shutOut(); out {

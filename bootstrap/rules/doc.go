@@ -6,7 +6,8 @@
 // safe.
 //
 // The package uses these words:
-//   - A node is one process. Its member is the etcd server in that process: a voter, or the one learner.
+//   - A node is one process. Its member is the etcd server in that process: a voter or a learner.
+//     A cluster has at most one learner at a time.
 //   - In a round, a node sends one request to each other node, and gets an [Answer] from each one that is reachable.
 //   - A node attests a fact when it reports that fact about itself in its Answer.
 //   - A [Roster] lists the first voters of a new cluster. These nodes are called the founders.
@@ -16,5 +17,6 @@
 //   - A node yields when it stops its member in favour of another machine's data.
 //   - A disk is set back when it is rolled back to an earlier state, such as a hypervisor's snapshot.
 //
-// Most programs need only package node. Later versions 1.x only add to the exported names here.
+// Most programs need only package node. Later 1.x versions may add exported names to package rules, but keep the
+// existing ones.
 package rules

@@ -9,12 +9,13 @@ import (
 // An etcd member whose data cannot be trusted stops. If the other voters are a majority and have all committed writes,
 // the member then "heals": it is replaced automatically by a new member with a fresh copy of the data. The steps are:
 //
-//  1. The member's node detects the damage (see damage). It asks to heal, unless something forbids that (see mayHeal).
-//  2. The leader removes the member. It removes only one such member at a time (see removeForHealing).
-//  3. The node moves its data aside (see heal), and joins again as a new member.
+//  1. The member's node detects the damage (decision.damage). It asks to heal if decision.mayHeal allows that.
+//  2. The leader removes the member. It removes only one such member at a time (governing.removeForHealing).
+//  3. The node moves its data aside (decision.heal), and joins again as a new member.
 //
-// Methods of decision run on the damaged node, and methods of governing on the leader's node. In both, s is the node's
-// saved state, and v is what the node sees in this round of requests, including the answers of the other nodes.
+// The methods of the type decision run on the damaged node. The methods of the type governing run on the leader's node.
+// In both types, the field s is the node's saved state. The field v is what the node sees in this round of requests,
+// including the answers of the other nodes.
 //
 // The table under "Healing" in docs/disks.md lists the cases in which a member does not heal.
 
@@ -22,7 +23,7 @@ import (
 const (
 	DamageFiles   = "files"   // the member's files fail their checks, or its log lacks entries that it has acknowledged
 	DamageDiffers = "differs" // the member's data differs from the data of a majority
-	DamageOld     = "old"     // the disk was rolled back: other nodes have seen starts of this node that it forgot
+	DamageOld     = "old"     // the disk was rolled back: its count of process starts is lower than others have seen
 	DamageMissing = "missing" // the member's directory is gone or swapped; never heals, since a disk may be unmounted
 )
 
@@ -36,9 +37,9 @@ type Healing struct {
 	Damage string `json:"damage"`
 }
 
-// Within reports whether the healing happened less than d before now. A healing whose time is less than d in the future
-// counts too. Otherwise a clock that is a little behind would allow the next healing too early. A time further in the
-// future does not count. Otherwise a clock that was once far ahead would forbid healing for years.
+// Within reports whether the healing's time differs from the parameter now by less than d, in either direction. A time
+// in the near future counts as recent, because the clock may have been set back a little since the healing. A time in
+// the far future does not count. Otherwise a clock that was once far ahead would forbid healing for years.
 func (h *Healing) Within(d time.Duration, now time.Time) bool {
 	return h != nil && now.Sub(time.Unix(h.At, 0)).Abs() < d
 }
@@ -102,8 +103,9 @@ func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 	return Expel, healing
 }
 
-// mayHeal checks whether this node may replace its damaged data with a fresh copy. If it may not, obstacle says why;
-// otherwise obstacle is "". lead is the answer of the leader's node, or nil if no leader has answered.
+// mayHeal checks whether this node may replace its damaged data with a fresh copy. The result obstacle is "" if the
+// node may heal, and otherwise says why it may not. The result lead is the answer of the leader's node, or nil if no
+// leader has answered.
 func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 	s, v := d.s, d.v
 	lead = d.leader()
@@ -184,15 +186,19 @@ func (d *decision) healedLately() bool {
 	return d.s.Healed.Within(HealsEvery, d.v.Now)
 }
 
-// renew returns the state with which a node joins again after its disk was rolled back. The state holds a counter of
-// the node's starts (Starts), and the highest raft ID that the node has used (RaftID). The rollback has lowered both
-// numbers, so renew raises them above any value that the node can have had. Other nodes then no longer see a start
-// counter that is too low, which is their sign of a rolled-back disk. And the node never reuses a raft ID under which
-// it has already voted.
+// renew returns the state with which a node joins again after its disk was rolled back. The rollback has lowered two
+// numbers in the state, and renew raises both above any value that they can have had:
 //
-// s.Doubt is the highest start counter of this node that another node has reported. The margin covers later starts that
-// only unreachable nodes have seen. Each admission to the cluster raises the start counter too, and raises the raft ID
-// by at most 2⁴⁴. So renew adds 2⁴⁴ to the raft ID for each start that may be forgotten, for at most 1024 starts.
+//   - Starts counts the node's starts. If it stayed too low, other nodes would still treat the disk as rolled back.
+//   - RaftID is the highest raft ID that the node has used. If it stayed too low, the node could reuse a raft ID under
+//     which it has already voted.
+//
+// s.Doubt is the highest value of Starts that another node has reported for this node. The constant margin allows for
+// later starts that only unreachable nodes have seen.
+//
+// Each admission to the cluster raises RaftID by at most 2⁴⁴, and also raises Starts. So the disk cannot have forgotten
+// more admissions than starts. renew therefore adds 2⁴⁴ to RaftID for each start that may be forgotten, up to 1024
+// starts.
 func (s State) renew() State {
 	const margin = 64
 	lost := max(s.Doubt, s.Starts) - s.Starts + margin
@@ -204,10 +210,10 @@ func (s State) renew() State {
 // removeForHealing returns the step that removes a damaged member whose node asks to heal. It returns the zero Step if
 // no such member may be removed now.
 //
-// Only one member heals at a time. So a damaged voter waits while an earlier removed voter is not yet replaced, or
-// while another node receives its copy of the data. A new leader can see both conditions in the member list and the
-// nodes' answers. An etcd key could not record whose turn it is, since etcd refuses writes while its corruption alarm
-// is raised.
+// Only one member heals at a time. So a damaged voter waits in two cases: a voter that was removed earlier is not
+// replaced yet, or another node is receiving its copy of the data. Both cases show in the member list and the nodes'
+// answers, so a new leader sees them too. The leader cannot record a running healing in an etcd key, because etcd
+// refuses writes while its corruption alarm is raised.
 func (g *governing) removeForHealing() Step {
 	var asks []ListEntry
 	for i := range g.v.Nodes {
@@ -251,7 +257,7 @@ func (g *governing) majorityWithout(e ListEntry) bool {
 	return well >= Quorum(len(g.voters))
 }
 
-// someoneCopies reports whether a node gets its copy of the data, or is about to be admitted for one.
+// someoneCopies reports whether a learner is receiving its copy of the data, or a node waits to become the learner.
 func (g *governing) someoneCopies() bool {
 	awaitsAdmission := len(g.learners) == 0 && len(g.waiting) > 0
 	catchesUp := func(l ListEntry) bool {
@@ -261,8 +267,9 @@ func (g *governing) someoneCopies() bool {
 	return awaitsAdmission || slices.ContainsFunc(g.learners, catchesUp)
 }
 
-// lacksVoter reports whether a voter was removed and is not replaced yet. The sign is an even number of voters below
-// the wanted number. A cluster that merely has too few machines keeps an odd number of voters, so it does not match.
+// lacksVoter reports whether a voter was removed and is not replaced yet. It assumes so if the number of voters is even
+// and below the wanted number. A cluster that merely has too few machines keeps an odd number of voters, so lacksVoter
+// is false for that cluster.
 func (g *governing) lacksVoter() bool { return len(g.voters)%2 == 0 && len(g.voters) < g.want }
 
 // unreadable reports whether this kind of damage means that the member's files are broken or missing.

@@ -50,8 +50,8 @@ const lostCure = "nothing, if the machines catch up by themselves; otherwise, on
 
 const generalCure = "if the other voters are a majority, it heals by itself, or with peer join --give-up-data; otherwise, on a machine with data: peer take-over"
 
-// cure returns the advice for the operator. That is r.Cure, the specific advice that was derived from the other
-// machines' answers. If r.Cure is empty, cure returns the fallback text in the parameter general.
+// cure returns the advice for the operator. It prefers r.Cure, which is specific advice based on the other machines'
+// answers. If r.Cure is empty, the result is the fallback text that the caller passes.
 func (r Reason) cure(general string) string {
 	if r.Cure != "" {
 		return r.Cure

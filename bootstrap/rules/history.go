@@ -7,19 +7,19 @@ import (
 
 // raft assumes that a disk keeps what it has synced. A disk that is rolled back to an earlier state breaks that
 // assumption, and raft cannot notice it. The committed entries that such a disk no longer has are the "lost writes". To
-// detect them, the nodes compare their logs themselves. They do so in each round, in which a node asks every other node
-// for an Answer. The numbered rules are those of "A disk that is set back" in docs/disks.md.
+// detect lost writes, the nodes compare their logs in every round. In a round, a node asks every other node for an
+// Answer. The rule numbers in this file refer to "A disk that is set back" in docs/disks.md.
 //
-// If the comparison stops a member, the node saves a Yield, a record of the stop, so the member stays stopped after a
-// restart. Yield.Ours counts the committed entries that only the stopped member has. If it is 0, the member only lacks
-// writes, and may start again automatically. Otherwise an operator must choose whose data to keep.
+// If the comparison stops a member, the node saves a Yield. That record keeps the member stopped after a restart.
+// Yield.Ours counts the committed entries that only the stopped member has. If Ours is 0, the member only lacks writes,
+// and may start again automatically. Otherwise an operator must choose whose data to keep.
 //
 // In the methods, d.s is this node's saved state, and d.v is what it sees in this round; d.v.Log describes its own log.
 // A log is "torn" if it has lost entries that the member's database has already applied. No member starts on a torn
 // log.
 
-// history stops a member whose log has lost committed entries, or contradicts another member's. It returns an empty
-// Kind if the member may go on.
+// The method history stops this member if its log has lost committed entries, or contradicts another member's log. The
+// returned Kind is empty if the member may keep running.
 func (d *decision) history() (Kind, []Reason) {
 	stop := d.s.Yields
 	if d.plan.released || (stop != nil && d.withdrawn(stop)) {
@@ -37,8 +37,8 @@ func (d *decision) history() (Kind, []Reason) {
 	return "", nil
 }
 
-// compareLogs returns the record of why the member must stop or stay stopped, or nil if it may run. The parameter stop
-// is the saved record if the member has already stopped because it lacks writes, and nil otherwise.
+// compareLogs returns a Yield if this member must stop or stay stopped, and nil if it may run. If the member has
+// already stopped because it lacks writes, the caller passes the saved Yield. Otherwise the caller passes nil.
 func (d *decision) compareLogs(stop *Yield) *Yield {
 	if y := d.contradicted(); y != nil {
 		return y
@@ -90,12 +90,12 @@ func (d *decision) comparable(a *Answer) bool {
 
 func (d *decision) hasLeader() bool { return d.v.Leads || d.leader() != nil }
 
-// committed returns the last entry that the member with the log h knows to be committed. The returned term may be lower
-// than the entry's real term.
+// The method committed returns the last entry that a member knows to be committed. The parameter h describes that
+// member's log. The returned term may be lower than the entry's real term.
 //
-// If the log is torn, the member's database has applied a later entry than the log has. committed returns that later
-// entry only while the cluster has no leader. The reason is that the database stores its applied index without a
-// checksum, and a flipped bit in that index must not stop a working cluster.
+// If the log is torn, the member's database has applied an entry beyond the end of the log. While the cluster has no
+// leader, the result is that applied entry. While there is a leader, the applied entry is ignored. The database stores
+// its applied index without a checksum, and a flipped bit in that index must not stop a working cluster.
 func (d *decision) committed(h *History) Position {
 	if h.torn() && !d.hasLeader() {
 		return Position{Index: h.Applied.Index, Term: h.Applied.Term}
@@ -110,15 +110,15 @@ func (d *decision) lagsWithoutLeader() bool {
 	return !d.hasLeader() && slices.ContainsFunc(d.logs(), hasMore)
 }
 
-// behind is rule 1: voters stop if a majority of them lack an entry that another member knows to be committed. A
-// majority once stored that entry, so at least one of these voters has lost it from its disk. If they kept running,
-// they could elect a leader and continue without the entry. behind returns the record of the stop, or nil if this
-// member may run.
+// The method behind implements rule 1: voters stop if a majority of them lack an entry that another member knows to be
+// committed. A majority once stored that entry, so at least one of these voters has lost it from its disk. If they kept
+// running, they could elect a leader and continue without the entry. The result is the record of the stop, or nil if
+// this member may run.
 //
-// A short log proves a loss only if its end was read after the entry was committed. Otherwise the log may just lag.
-// This node reads the end of its own log after the round, so it can check its own log against the commits in this
-// round's answers. Other voters read their ends during the round. So their logs are checked only against the commits
-// that were reported in the previous round (d.v.Earlier).
+// A log that lacks the entry proves a loss only if the log was read after the entry was committed. Otherwise the log
+// may just lag. This node reads its own log after the round, so it checks its own log against the commits in this
+// round's answers. The other voters read their logs during the round. So this node checks their logs only against the
+// commits in the previous round's answers (d.v.Earlier).
 func (d *decision) behind() *Yield {
 	logs := d.logs()
 	for _, a := range logs {
@@ -138,9 +138,9 @@ func (d *decision) behind() *Yield {
 	return nil
 }
 
-// quorumLacks reports whether a quorum of voters, including this member, lacks the last committed entry of another
-// member's log. That log is the parameter has. Besides this member, only the voters in the parameter others are
-// counted.
+// quorumLacks reports whether a quorum of voters lacks the last committed entry of another member. The first parameter
+// describes that other member's log. The quorum must include this member. The second parameter holds the answers of the
+// other voters that may count towards the quorum.
 func (d *decision) quorumLacks(has *History, others []*Answer) bool {
 	entry := d.committed(has)
 	votesWithout := func(h *History) bool { return has.hasVoter(h.Member) && !h.torn() && h.lacks(entry) }
@@ -160,10 +160,13 @@ func (d *decision) stopForLost(a *Answer) *Yield {
 	return y
 }
 
-// resumes is rule 2. It reports whether this voter, which has stopped because it lacks committed entries, may start
-// again. A running voter must have those entries, and this voter's log must be proven to be a prefix of the running
-// voter's log. Also, the stopped voters must start in turns. Otherwise they could form a majority, and elect a leader
-// that lacks the entries; see fewRun.
+// The method resumes implements rule 2. This voter has stopped because it lacks committed entries, and the result says
+// whether it may start again. There are three conditions:
+//
+//   - A running voter has the missing entries.
+//   - This voter's log is proven to be a prefix of the running voter's log.
+//   - It is this voter's turn (see fewRun). If the stopped voters all started at once, they could form a majority, and
+//     elect a leader that lacks the entries.
 //
 // Two stopped voters could each see that the other is stopped, and both start. To prevent that, a voter first claims
 // its turn by setting CatchUp in its answers, and starts only after a later round. If two voters claim at once, at
@@ -191,13 +194,13 @@ func (d *decision) resumes(y *Yield) bool {
 	return claimedBefore && d.fewRun(source, need, anyClaim)
 }
 
-// gotLostWrites reports whether this member, which has stopped because it lacked committed entries, has received them
-// after all. That can happen because the member keeps running until its node has saved the decision to stop. In that
-// time it receives entries, and may even be elected. Such a member may start again at once.
+// gotLostWrites reports whether this stopped member has received the lost writes after all. That can happen because a
+// member keeps running until its node has saved the decision to stop. In that time the member receives entries, and may
+// even be elected. A member that has the lost writes may start again at once.
 //
-// The proof is that this member's log contains the last committed entry of source, a running voter. The index of that
-// entry must be at least the parameter need. It must also be at least the CatchUp of every other voter, which is the
-// index that this other voter still has to reach.
+// The parameter source is the answer of a running voter, and this member's log must contain that voter's last committed
+// entry. The entry must also be recent enough. Its index must reach the last lost write that this member knows of (the
+// parameter need). It must also reach each index up to which another voter has to catch up (Answer.CatchUp).
 func (d *decision) gotLostWrites(source *Answer, need uint64) bool {
 	for _, a := range d.logs() {
 		need = max(need, a.CatchUp)
@@ -210,12 +213,12 @@ func anyClaim(a *Answer) bool { return a.CatchUp != 0 }
 
 func noClaim(*Answer) bool { return false }
 
-// catchesUp reports whether the member was allowed to start again after a stop for missing committed entries, and still
-// lacks some of them.
+// catchesUp reports whether this member is still catching up: it had stopped because of lost writes, was allowed to
+// start again, and does not have all of those writes yet.
 func (d *decision) catchesUp() bool { return d.plan.Damage == "" && d.v.Log.Committed < d.v.CatchUp }
 
-// needed returns the highest log index that this stopped member knows to be committed in the cluster. The next leader
-// must have all entries up to that index.
+// The method needed returns the highest log index that this stopped member knows to be committed in the cluster. The
+// next leader must have all entries up to that index.
 func (d *decision) needed(y *Yield) uint64 {
 	need := d.lostUpTo(y)
 	for _, a := range d.v.Earlier {
@@ -230,12 +233,12 @@ func (d *decision) needed(y *Yield) uint64 {
 // save that index, only the number of missing entries.
 func (d *decision) lostUpTo(y *Yield) uint64 { return cmp.Or(y.Index, d.v.End.Index+y.Theirs) }
 
-// source returns the answer of a running voter from which this member can get the committed entries that it lacks, or
-// nil. The parameter by is the answer of the member whose log revealed the loss. If that member has not answered, by is
-// nil, and so is the result.
+// The method source looks for a running voter from which this member can get the lost writes. It returns that voter's
+// answer, or nil. The first parameter is the answer of the member whose log revealed the loss. If that member has not
+// answered, the first parameter is nil, and so is the result. The second parameter is the index of the last lost write.
 //
-// The voter's log must not contradict the log in by, and the voter's commit index must be at least the parameter need.
-// Among several such voters, source prefers one whose log provably has this node's log as a prefix.
+// The voter must have committed that index, and its log must not contradict the log that revealed the loss. If several
+// voters qualify, the method prefers a voter whose log is proven to have this node's log as a prefix.
 func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 	if by == nil {
 		return nil
@@ -254,13 +257,13 @@ func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 	return found
 }
 
-// fewRun is rule 3. It counts the voters that may be running although they lack the lost writes, including this member.
-// It reports whether they are fewer than a majority. If so, every quorum includes a voter that has the lost writes, and
-// that voter never votes for a candidate without them. The parameter need is the index of the last lost write, and the
-// parameter source is a voter that has it.
+// fewRun implements rule 3. It counts the voters that lack the lost writes and may be running. This member is always
+// counted. fewRun reports whether the count is below a majority. If so, every quorum includes a voter that has the lost
+// writes, and that voter never votes for a candidate without them. The parameter need is the index of the last lost
+// write. The parameter source is the answer of a voter that has that write.
 //
-// A voter that does not answer counts as running. A stopped voter may be about to start. The parameter claims decides
-// that: if it returns true for the voter's answer, the voter counts as running.
+// A voter that does not answer counts as running. A stopped voter counts as running too if it may be about to start.
+// The function in the last parameter tells from the voter's answer whether that is the case.
 func (d *decision) fewRun(source *Answer, need uint64, claims func(*Answer) bool) bool {
 	if source == nil {
 		return false
@@ -305,12 +308,15 @@ func (d *decision) answerOf(id string) *Answer {
 	return nil
 }
 
-// contradicted is rule 4: a member stops if another member has committed different entries. contradicted returns the
-// record of the stop, or nil if this member may run.
+// The method contradicted implements rule 4: a member stops if another member has committed different entries. The
+// result is the record of the stop, or nil if this member may run.
 //
-// There is one exception. This member keeps running if the voters that are not known to contradict it are a majority,
-// and its log is at least as long as the committed part of each contradicting log. With a shorter log, it would issue
-// revisions that the other member has already issued. Revisions serve as fencing tokens, so they must not repeat.
+// As an exception, this member keeps running if both of these conditions hold:
+//
+//   - The voters that are not known to contradict this member are a majority.
+//   - This member's log is at least as long as the committed part of each contradicting log. With a shorter log, this
+//     member would issue revisions that the other member has already issued. Revisions serve as fencing tokens, so they
+//     must not repeat.
 func (d *decision) contradicted() *Yield {
 	own := d.v.Log
 	var longest *Yield
@@ -340,13 +346,16 @@ func (d *decision) contradicted() *Yield {
 	return longest
 }
 
-// since returns the number of committed entries in h from the index at on, inclusive. The result is at least 1.
+// The function since counts the committed entries of the log h that have the given index or a higher one. The result is
+// at least 1.
 func since(h *History, at uint64) uint64 { return max(h.Committed, at) - at + 1 }
 
-// withdrawn is rule 5: a member that has stopped because of another machine's log may run again once that machine has
-// given up its data. The sign is that the machine asks to join the cluster anew, or already has a member with another
-// raft ID. It is not enough that the machine does not answer. Nor is it enough that its answer has no log, since the
-// log may only be unreadable.
+// The method withdrawn implements rule 5. This member has stopped because of another machine's log, and the result says
+// whether that machine has since given up its data. If so, this member may run again.
+//
+// The machine has given up its data if it asks to join the cluster anew, or already has a member with another raft ID.
+// A machine that does not answer proves nothing. Neither does an answer without a log, since the log may only be
+// unreadable.
 func (d *decision) withdrawn(y *Yield) bool {
 	a := d.answerOf(y.By)
 	if a == nil {
@@ -357,8 +366,8 @@ func (d *decision) withdrawn(y *Yield) bool {
 	return gaveUpItsData || hasNewMember
 }
 
-// noticeStopped adds a warning for the operator to the plan if the cluster has no leader, and another member has
-// stopped because it lacks writes that this member has.
+// noticeStopped warns the operator about another member that has stopped because it lacks writes that this member has.
+// The warning is added to the plan only while the cluster has no leader.
 func (d *decision) noticeStopped() {
 	own := d.v.Log
 	if d.hasLeader() || d.plan.Damage != "" {
@@ -396,8 +405,9 @@ func (d *decision) yielded(y *Yield) Reason {
 	return r
 }
 
-// Disputed reports whether this node has stopped because of another member's log, and that member's node has described
-// its log in this round. An operator may then discard this node's data, even though the cluster has no leader.
+// Disputed reports whether two conditions hold: this node has stopped because of another member's log, and that
+// member's node has sent a summary of its log in this round. An operator may then discard this node's data, even though
+// the cluster has no leader.
 func Disputed(s State, v View) bool {
 	d := decision{s: &s, v: &v}
 	return s.Yields != nil && s.Yields.Member != 0 && d.logOf(s.Yields.Member) != nil

@@ -25,8 +25,8 @@ type History struct {
 	Committed uint64   `json:"committed,omitempty"`
 	Voters    []RaftID `json:"voters,omitempty"`
 
-	// Marks is a sample of the committed entries. It has the first known entry of each recent term, the last committed
-	// entry, and the entries that contradict another member's Marks.
+	// Marks is a sample of the committed entries. It holds the first known entry of each recent term, and the last
+	// committed entry. It also holds any entry of this log that contradicts one of another member's Marks.
 	Marks []Mark `json:"marks,omitempty"`
 
 	// Last is the log's last entry, committed or not. Applied is the last entry that was applied to the database; its
@@ -34,8 +34,8 @@ type History struct {
 	Last    Mark `json:"last,omitzero"`
 	Applied Mark `json:"applied,omitzero"`
 
-	// Found has the entries of this log that were looked up for a comparison with stopped members; [Sought] chooses the
-	// indexes. A stopped member that finds its own last entry here knows that its log is a prefix of this log.
+	// Found holds further entries of this log, for the comparison with stopped members. [Sought] chooses the indexes.
+	// If a stopped member finds its own last entry here, it knows that its log is a prefix of this log.
 	Found []Mark `json:"found,omitempty"`
 }
 
@@ -73,8 +73,8 @@ func (h *History) quorum() int { return Quorum(len(h.Voters)) }
 // on such a log.
 func (h *History) torn() bool { return h.Applied.Index > h.End }
 
-// appliedBeyond reports whether the database of h's member has applied an entry that is missing from both logs: from
-// its own log h, and from the other member's log o.
+// appliedBeyond reports whether the member that h describes has applied an entry to its database that neither log has.
+// The two logs are that member's own log h, and another member's log o.
 func (h *History) appliedBeyond(o *History) bool {
 	return h.torn() && (h.Applied.Index > o.End || slices.ContainsFunc(o.Marks, h.Applied.Contradicts))
 }
@@ -95,8 +95,8 @@ func (h *History) lacks(p Position) bool {
 	return h.End < p.Index || endsInEarlierTerm
 }
 
-// prefixOf reports whether h, the log of a stopped member, is proven to be a prefix of the other log, the parameter
-// long. The proof is that the other log has the last entry of h. By raft's log matching property, two logs that share
+// prefixOf reports whether the log h is proven to be a prefix of the log in the parameter. h is the log of a stopped
+// member. The proof is that the other log has the last entry of h. By raft's log matching property, two logs that share
 // an entry also share all earlier entries. Merely finding no contradiction is no proof, since the other log may have
 // been compacted.
 //
@@ -115,12 +115,12 @@ func (h *History) prefixOf(long *History) bool {
 }
 
 // Sought returns the indexes that this node must look up in its own log to fill [History.Found], in ascending order.
-// There are two kinds:
+// There are two cases:
 //
-//   - The indexes of the last entry and the last committed entry of each member that has stopped after a comparison of
-//     logs. That member needs the result to prove that its log is a prefix of this node's log.
-//   - If this node has itself stopped because it lacked entries: the index of each other member's last committed entry.
-//     The result shows whether this node has received the missing entries after all.
+//   - Another member has stopped after a comparison of logs. This node looks up the indexes of that member's last entry
+//     and last committed entry. That member needs the result to prove that its log is a prefix of this node's log.
+//   - This node has itself stopped because it lacked entries. It looks up the index of each other member's last
+//     committed entry. The result shows whether this node has received the missing entries after all.
 func Sought(s State, v View) (indexes []uint64) {
 	d := decision{s: &s, v: &v}
 	for i := range v.Nodes {

@@ -10,17 +10,18 @@ import "slices"
 type Keep string
 
 // Whatever its Keep value, a directory is kept at least until the node again has a full copy of the same cluster's
-// data. A "healing" is the automatic replacement of damaged data with a fresh copy.
+// data. The limits below apply after that. A "healing" is the automatic replacement of damaged data with a fresh copy.
+// The directory of a removed member is kept because it may have writes that the cluster lacks.
 const (
 	KeepForPerson Keep = "person"  // given up by an operator, or has writes that the cluster lacks: never expires
 	KeepHealed    Keep = "healed"  // replaced by a healing: kept until the next healing
-	KeepRemoved   Keep = "removed" // of a removed member; may have writes that the cluster lacks: only the newest stays
+	KeepRemoved   Keep = "removed" // its member was removed: kept until the next removal
 	KeepEmpty     Keep = "empty"   // its member never received a write: not kept any longer
 )
 
-// keep returns how long to keep the member directory that the plan moves aside. Only a plan of the kind Expel is
-// considered. The result is empty for other plans, and for an Expel that only completes a move that an earlier plan has
-// decided.
+// The method keep returns how long to keep the member directory that this plan moves aside. The result is empty unless
+// the plan's kind is Expel, which discards the member. It is also empty if an earlier plan has already decided the
+// move, and this plan only completes it.
 func (d *decision) keep() Keep {
 	givenUp := d.v.GiveUp != (Hash{})
 	switch {
@@ -61,9 +62,9 @@ func (d *decision) receivedNothing() bool {
 	return emptyLog && !d.s.Member
 }
 
-// Expired reports whether the node may delete the old member directory that kept[i] stands for. It applies only to a
-// node that has a full copy of its cluster's data again. The parameter kept has one element for each old member
-// directory of that cluster, the oldest first.
+// Expired reports whether the node may delete one of its old member directories. The slice holds the Keep value of each
+// old directory of one cluster, the oldest first, and i selects the directory. The result is valid only if the node has
+// a full copy of that cluster's data again.
 func Expired(kept []Keep, i int) bool {
 	switch kept[i] {
 	case KeepEmpty:

@@ -10,8 +10,8 @@ import (
 // then calls Compare with the reports that it has received. There are three outcomes:
 //
 //   - The members agree. That clears etcd's corruption alarm, if it was raised.
-//   - A majority agrees on other data than one member has, and so "outvotes" it. That member stops and heals: its data
-//     is replaced with a fresh copy. The cluster keeps accepting writes.
+//   - One member differs from a majority that agrees. That member is "outvoted". It stops and heals: its data is
+//     replaced with a fresh copy. The cluster keeps accepting writes.
 //   - Members differ, and nobody can know which side is right. The alarm is raised, and etcd refuses all writes until
 //     an operator chooses whose data to keep.
 //
@@ -26,8 +26,8 @@ type Check struct {
 	Failed   bool   `json:"failed,omitempty"` // the member could not compute Sum for this comparison
 
 	// Witness says that the member's data is independent evidence: the member has received no copy of another member's
-	// database since all members last agreed. A copy inherits any corruption of its source, so it proves nothing if the
-	// two agree.
+	// database since all members last agreed. A copy inherits any corruption of its source. So it proves nothing if a
+	// copy agrees with its source.
 	Witness bool `json:"witness,omitempty"`
 
 	// Standing is zero until the member has caught up with the leader.
@@ -37,28 +37,29 @@ type Check struct {
 // A Standing says which revision a member's data had at which log index. Members with the same data have the same
 // revision at the same index. Unlike a checksum, a Standing needs no read of the database.
 type Standing struct {
-	// The data had Revision at some index of the log between From and To, both included.
+	// The data was at Revision at some log index in the range [From, To].
 	Revision int64  `json:"revision"`
 	From     uint64 `json:"from"`
 	To       uint64 `json:"to"`
 
-	// Copied is the highest revision that may have come with a copy of another member's database; 0 if Check.Witness is
-	// true.
+	// Copied is an upper bound for the revision of the last database snapshot that the member has received. It is 0 if
+	// Check.Witness is true.
 	Copied int64 `json:"copied,omitempty"`
 }
 
 func (s Standing) known() bool { return s.To != 0 }
 
 // outruns reports whether the revision of s is too far ahead of the revision of o to be explained by lag. A log entry
-// raises the revision by at most one, and never lowers it. So s can be ahead by at most as many revisions as it can be
-// ahead in log entries.
+// raises the revision by at most one, and never lowers it. So if s is at most n log entries ahead, the same data can be
+// at most n revisions ahead.
 func (s Standing) outruns(o Standing) bool {
 	entriesAhead := s.To - min(s.To, o.From)
 	return s.Revision > o.Revision && uint64(s.Revision-o.Revision) > entriesAhead
 }
 
-// coversCopy reports whether the checksum was taken at a revision that is at least as new as the last database snapshot
-// that the member has received. A checksum at an earlier revision says nothing about the later values in that snapshot.
+// coversCopy reports whether the checksum covers the last database snapshot that the member has received. It does if
+// the checksum's revision is at least the snapshot's revision. A checksum at an earlier revision says nothing about the
+// later values in that snapshot.
 func (c Check) coversCopy() bool { return c.Revision >= c.Standing.Copied }
 
 func (c Check) summed() bool { return c.Sum != 0 }
@@ -70,11 +71,17 @@ type Comparison struct {
 	// Agree says that all members have reported the same checksum. Two kinds of member are excused from reporting: a
 	// member that has stopped because it is damaged, and, with three or more voters, a learner that is not running.
 	Agree bool
-	All   bool // the members agree, and none was excused
+	All   bool // Agree is true, and no member was excused from reporting
 
-	Confirms  bool // All is true, and this member's copy is not newer than the revision: it is a witness again
-	Early     bool // All is true, but some member's copy is newer than the revision, so another comparison is due
-	Unchecked bool // this member has caught up, but has no checksum, while another member has one
+	// Confirms says that this member becomes a witness again (see Check.Witness). That requires that All is true, and
+	// that the last database snapshot that this member has received is not newer than the compared revision.
+	Confirms bool
+	// Early says that All is true, but some member has received a snapshot that is newer than the compared revision.
+	// The checksums do not cover all of that snapshot, so another comparison is due.
+	Early bool
+	// Unchecked says that this member has caught up with the leader, but has failed to compute its checksum, while
+	// another member has succeeded.
+	Unchecked bool
 
 	Odd    []RaftID // the members that a majority has outvoted
 	Stops  bool     // the outvoted members will stop automatically, and no other members differ
@@ -223,9 +230,10 @@ func anyDiffer(reports []report) bool {
 	return slices.ContainsFunc(reports, func(x report) bool { return slices.ContainsFunc(reports, x.differsFrom) })
 }
 
-// outvoted reports whether the other members prove that the data of x is the damaged data. The parameter by is the
+// outvoted reports whether the other members prove that the member x has the damaged data. The second parameter is the
 // function that compares two members. The proof is a group of members that agree with each other and differ from x. The
-// group must contain a majority of the voters, at least two witnesses, and more witnesses than the side of x has.
+// group must contain a majority of the voters, and at least two witnesses. It must also have more witnesses than x and
+// the members that agree with x.
 //
 // A witness is a member that has not copied another member's database since all members last agreed. Witnesses matter
 // because two disks do not develop the same fault independently, but a copy inherits the fault of its source.
@@ -257,9 +265,9 @@ func witnessesOf(side []report) int {
 	return len(reportsWhere(side, func(x report) bool { return x.Witness }))
 }
 
-// differing returns the Reason that tells an operator which members have different data, and what to do. Its field
-// Nodes names the machine to suspect first: the one that differs from the most members or, in a tie, from the most
-// voters. Nodes names only one machine, since only one machine at a time may discard its data.
+// differing returns the Reason that tells an operator which members have different data, and what to do. Reason.Nodes
+// names the most suspect machine, which is the machine that differs from the most members. A tie goes to the machine
+// that differs from the most voters. Only one machine is named, since only one machine at a time may discard its data.
 func (g *governing) differing(t tally) *Reason {
 	doubted := slices.MaxFunc(t.reports, func(a, b report) int {
 		againstA := reportsWhere(t.reports, a.differsFrom)

@@ -29,7 +29,7 @@ type Verdict struct {
 	Soon    bool    // the refusal may end within seconds
 
 	Lost      []LostNode // the nodes that the take-over gives up; the operator confirms by naming them in Word.Lost
-	Overruled []Hash     // for [TakenOver]: if this node had stopped in favour of clusters, these must stop instead
+	Overruled []Hash     // the clusters whose data the operator rejects, so that they must stop; input for [TakenOver]
 	Salvage   bool       // this node's log is damaged, so the take-over uses its database and what can be read of the log
 	Lossless  bool       // the log of each other member is proven to be a prefix of this node's
 }
@@ -37,11 +37,12 @@ type Verdict struct {
 // Accepted reports whether the take-over is allowed, provided that the operator names the nodes in v.Lost.
 func (v Verdict) Accepted() bool { return v.Refusal == nil && len(v.Lost) > 0 }
 
-// A LostNode is a node that a take-over gives up.
+// A LostNode is a node that a take-over gives up. Such a node may still answer, for example if its member has stopped
+// for good, or if the operator rejects its data in favour of this node's data.
 type LostNode struct {
 	NodeRef
-	Word   string        // what an operator calls it: its name, or its ID if the name is missing or ambiguous
-	Silent time.Duration // how long it has been silent, at least; 0 if it answers (overruled, or stopped for good)
+	Word   string        // the value for --lost: the node's name, or its ID if the name is missing or ambiguous
+	Silent time.Duration // a lower bound for how long the node has been silent; 0 if the node still answers
 	Old    bool          // it ran an older build, which starts on its old data without checking for a take-over
 }
 
@@ -120,8 +121,8 @@ func (t *takeOverCheck) lose(id string) {
 	t.Lost = append(t.Lost, n)
 }
 
-// called returns the IDs of the other nodes whose name or ID is the parameter word. It searches the member list and, if
-// this node has stopped in favour of other data, the nodes that the take-over would overrule.
+// The method called returns the IDs of the other nodes that have the given name or ID. It searches the member list. If
+// this node has stopped in favour of other data, it also searches the nodes that the take-over would overrule.
 func (t *takeOverCheck) called(word string) []string {
 	var ids, all []string
 	for _, e := range t.w.List {
@@ -144,9 +145,9 @@ func (t *takeOverCheck) called(word string) []string {
 	return ids
 }
 
-// hasCopy refuses the take-over if this node never had all the data, cannot read its data, or is blocked from running
-// for a reason other than damage. It accepts data that was rolled back or that differs from the majority's, because
-// that may be the best data left. The other checks refuse if a node with better data answers.
+// hasCopy refuses the take-over in three cases: this node never had all the data, it cannot read its data, or something
+// other than damage blocks it from running. hasCopy accepts data that was rolled back or that differs from the
+// majority's data, because that may be the best data left. The other checks refuse if a node with better data answers.
 func (t *takeOverCheck) hasCopy() *Reason {
 	blocked := t.blocked()
 	t.damaged, _ = t.damage(blocked)
@@ -163,8 +164,8 @@ func (t *takeOverCheck) hasCopy() *Reason {
 	return nil
 }
 
-// usable reports whether a take-over can go on with data that has this kind of damage. The parameter salvage says that
-// only the log is damaged, and the database is whole.
+// usable reports whether a take-over can use data that has this kind of damage. The parameter salvage says that only
+// the log is damaged, and the database is intact.
 func usable(damage string, salvage bool) bool {
 	return !unreadable(damage) || (damage == DamageFiles && salvage)
 }
@@ -230,10 +231,12 @@ func (t *takeOverCheck) majorityGone() *Reason {
 	return t.betterCopyRuns()
 }
 
-// betterCopyRuns refuses if this node is damaged, and a running member has data that is at least as good.
+// betterCopyRuns refuses the take-over if this node is damaged, and another running member has data that is at least as
+// good. The operator should then take over on that other member.
 //
-// If that member has fewer writes and no node counts as lost yet, betterCopyRuns records that member as lost and as
-// t.stranded. It may keep running during the take-over, because it has no majority without this node.
+// If the running member has fewer writes and t.Lost is still empty, the take-over gives up that member instead.
+// betterCopyRuns then records the member in t.Lost and t.stranded. The member may keep running during the take-over,
+// because it has no majority without this node.
 func (t *takeOverCheck) betterCopyRuns() *Reason {
 	a := t.longest()
 	switch {
@@ -247,8 +250,8 @@ func (t *takeOverCheck) betterCopyRuns() *Reason {
 	return nil
 }
 
-// rivals is for a node that has stopped in favour of other data. It returns the IDs of the nodes that must stop instead
-// if the operator chooses this node's data.
+// rivals returns the IDs of the nodes that must stop if the operator chooses this node's data. It applies only if this
+// node has stopped in favour of other data.
 func (t *takeOverCheck) rivals() []string {
 	var ids []string
 	for i := range t.v.Nodes {
@@ -264,8 +267,9 @@ func (t *takeOverCheck) rivals() []string {
 	return ids
 }
 
-// overrule is for an operator who chooses this stopped node's data. It adds the nodes that must stop instead to t.Lost,
-// and their clusters to t.Overruled. It never refuses the take-over.
+// overrule handles a take-over on a node that has stopped in favour of other data. The operator chooses this node's
+// data, so the nodes with the other data must stop instead. The method adds those nodes to t.Lost, and their clusters
+// to t.Overruled. It never refuses the take-over.
 func (t *takeOverCheck) overrule() *Reason {
 	t.Overruled = []Hash{t.s.Yields.Home}
 	for _, id := range t.rivals() {
@@ -291,7 +295,7 @@ func (t *takeOverCheck) addOtherSide() *Reason {
 	return nil
 }
 
-// namesKnown refuses a name that matches no other member, or matches several members.
+// namesKnown refuses the take-over if a name in --lost matches no other member, or matches several members.
 func (t *takeOverCheck) namesKnown() *Reason {
 	for _, word := range t.w.Lost {
 		ids := t.called(word)
@@ -323,9 +327,12 @@ func (t *takeOverCheck) lostIDs() (ids []string) {
 	return ids
 }
 
-// resigned reports whether the node id has answered, but can no longer serve this cluster's data. That is so if its
-// member has stopped because of damage or in favour of other data, or if the node has left this cluster. It is also so
-// for t.stranded. Such a node need not be silent for a take-over.
+// resigned reports whether the given node has answered, but can no longer serve this cluster's data. Such a node need
+// not be silent for a take-over. There are three cases:
+//
+//   - The node's member has stopped, because of damage or in favour of other data.
+//   - The node has left this cluster.
+//   - The node's member runs, but has no majority without this node (t.stranded).
 func (t *takeOverCheck) resigned(id string) bool {
 	a := t.of(id)
 	if a == nil {
@@ -336,8 +343,9 @@ func (t *takeOverCheck) resigned(id string) bool {
 	return stopped || left || id == t.stranded
 }
 
-// allSilent refuses the take-over if a node that it would give up, or that the operator has named with --lost, shows
-// any sign of life, or showed one a moment ago.
+// allSilent checks the nodes in t.Lost, and the nodes that the operator has named with --lost. It refuses the take-over
+// if one of them shows a sign of life, or has been silent for less than Word.After. Nodes that can no longer serve the
+// cluster's data are exempt (see resigned).
 func (t *takeOverCheck) allSilent() *Reason {
 	ids := slices.DeleteFunc(append(t.lostIDs(), t.named...), t.resigned)
 	for _, id := range ids {
@@ -358,8 +366,8 @@ func (t *takeOverCheck) allSilent() *Reason {
 	return nil
 }
 
-// succeeded reports whether the node id has a successor: a node with a different ID answers at its address. That means
-// that the machine has a new disk, so the open port is no sign that the node id is alive.
+// succeeded reports whether the given node has a successor: a node with a different ID answers at the same address. The
+// machine then has a new disk. So an open port at that address is no sign that the given node is alive.
 func (t *takeOverCheck) succeeded(id string) bool {
 	for i := range t.v.Nodes {
 		if a := t.fresh(i); a != nil && a.ID != id && a.Advertise.RPC == t.seen(id).Addr {
@@ -378,9 +386,9 @@ func (t *takeOverCheck) longestLog() *Reason {
 	return nil
 }
 
-// returnIsSafe refuses if more than one node is lost and JoinOnly is not set. Several lost voters could return
-// together, form a quorum, and serve their old data. JoinOnly (start_alone in the configuration) prevents that: it
-// makes a node ask the others about a take-over before it starts its member; see [AsksFirst].
+// returnIsSafe refuses if more than one node is lost and the setting JoinOnly is off. Several lost voters could return
+// together, form a quorum, and serve their old data. JoinOnly (start_alone in the configuration) prevents that. With
+// JoinOnly, a node asks the others about a take-over before it starts its member; see [AsksFirst].
 func (t *takeOverCheck) returnIsSafe() *Reason {
 	if n := len(slices.DeleteFunc(t.lostIDs(), t.resigned)); n > 1 && !t.v.JoinOnly {
 		return &Reason{Code: "take-over-start-alone", Have: n}
@@ -388,8 +396,8 @@ func (t *takeOverCheck) returnIsSafe() *Reason {
 	return nil
 }
 
-// leaderGone refuses while any voter knows a leader: perhaps only this node cannot reach that leader.
-// Learners are ignored, because a learner never forgets a leader that fell silent.
+// leaderGone refuses the take-over while any voter knows a leader. That leader may be alive, even if this node cannot
+// reach it. Learners are ignored, because a learner keeps reporting its last leader after that leader has died.
 func (t *takeOverCheck) leaderGone() *Reason {
 	for _, e := range t.w.List {
 		a := t.of(e.Node)

@@ -6,9 +6,9 @@ import (
 )
 
 const (
-	// lastMoments limits the log entries that are discarded without asking an operator. A voter that was declared lost
-	// may return with more entries than the node that took over had. With at most this many extra entries, the voter
-	// gives up its data and joins the new cluster automatically.
+	// lastMoments limits how many log entries a node discards without asking an operator. A voter that was declared
+	// lost may return with a longer log than the node that took over had. If the voter has at most this many extra
+	// entries, it gives up its data and joins the new cluster automatically.
 	lastMoments = 100
 	// maxTookOver bounds the list of take-overs. The oldest are forgotten.
 	maxTookOver = 32
@@ -26,14 +26,14 @@ type TookOver struct {
 	Index uint64 `json:"index,omitempty"` // index of the last log entry of the node that took over
 	Term  uint64 `json:"term,omitempty"`  // term of that entry
 
-	// Overruled marks a record in which the data of the cluster Home was rejected, not taken over. The node had stopped
-	// in favour of Home, and an operator then chose the node's data instead. An overruled cluster always stops, however
-	// much it has written.
+	// Overruled says that an operator has rejected the data of the cluster Home. The node that took over had earlier
+	// stopped in favour of that cluster, and the operator then chose the node's data instead. An overruled cluster
+	// always stops, however much it has written.
 	Overruled bool `json:"overruled,omitempty"`
 
-	// Against is set if, before the take-over, the node had stopped because its log conflicted with the log of another
-	// member of Home. Against is the raft ID of that member. Other nodes may have stopped because of the same member.
-	// Against tells them that the operator has chosen their side of the conflict.
+	// Against is set if the node that took over had earlier stopped because of a conflict with another member's log. It
+	// is the raft ID of that other member, which belongs to the cluster Home. Further nodes may have stopped because of
+	// the same member. Against tells these nodes that the operator has chosen their side of the conflict.
 	Against RaftID `json:"against,omitempty"`
 }
 
@@ -42,7 +42,7 @@ type TookOver struct {
 // of its own cluster that has writes which the node lacks.
 type Yield struct {
 	Home Hash   `json:"home"`           // the cluster in whose favour the node has stopped
-	By   string `json:"by"`             // ID of the node that caused the stop; if several did, the longest log decides
+	By   string `json:"by"`             // ID of the node that caused the stop; of several, the one with the longest log
 	Name string `json:"name,omitempty"` // the name of that node, for display
 
 	// These fields are set only for the second cause: the node By is in this node's own cluster.
@@ -52,8 +52,8 @@ type Yield struct {
 	Index  uint64 `json:"index,omitempty"`  // if Ours is 0: the index of a committed entry that this node lacks
 }
 
-// covers reports whether the node that took over had all of another member's log, or all but its last lastMoments
-// entries. The parameters describe that member: its etcd cluster ID, its last entry, and whether it runs.
+// covers reports whether the take-over t has preserved another member's log, except for at most lastMoments entries at
+// the end. The parameters describe that other member: its etcd cluster ID, its last entry, and whether it runs.
 func (t TookOver) covers(etcd uint64, end Position, runs bool) bool {
 	switch {
 	case t.Overruled || uint64(t.Etcd) != etcd:
@@ -71,8 +71,8 @@ type side struct {
 	end  uint64 // index of the last entry in the longest log among its members
 }
 
-// record searches the side's list of take-overs for the cluster home. It returns the position of the last match in
-// s.took, or -1. A cluster is listed twice if it was taken over and also overruled.
+// The method record searches s.took for a take-over of the given cluster. It returns the position of the last match, or
+// -1. A cluster is listed twice if it was taken over and also overruled.
 func (s side) record(home Hash) int {
 	for at, t := range slices.Backward(s.took) {
 		if t.Home == home {
@@ -82,8 +82,9 @@ func (s side) record(home Hash) int {
 	return -1
 }
 
-// since counts the log entries that the side has written after the take-over s.took[at]. Each take-over starts a new
-// raft log. So the result is the length of the current log, plus the length of each log that a later take-over ended.
+// The method since counts the log entries that this side has written after the take-over s.took[at]. Each take-over
+// starts a new raft log. So the result is the length of the current log, plus the length of each log that a later
+// take-over ended.
 func (s side) since(at int) uint64 {
 	n := s.end
 	for _, t := range s.took[at+1:] {
@@ -93,8 +94,9 @@ func (s side) since(at int) uint64 {
 }
 
 // outweighs reports whether an old cluster keeps running although another cluster took over from it. The parameters are
-// the numbers of log entries that the two clusters have written since the take-over. The old cluster must have written
-// far more. Otherwise a lost machine that came back and ran for a minute would stop the healthy machines.
+// the numbers of log entries that the two clusters have written since the take-over. The old cluster keeps running only
+// if it has written far more. Without this margin, a lost machine that came back and ran for a minute would stop the
+// healthy machines.
 func outweighs(old, taker uint64) bool { return old > 2*taker+lastMoments }
 
 // contest decides which of two clusters keeps running, if one took over from the other, or both took
@@ -126,8 +128,8 @@ func oldStays(old, taker side) (stays, related bool) {
 // TakenOver returns the new state of a node that takes over, and so continues alone with its data. The parameter end is
 // the last entry of the node's log, and the parameter overruled is [Verdict.Overruled].
 //
-// The parameter id becomes the node's new ID, and the hash that identifies the new cluster is derived from that ID. If
-// the node kept its old ID, two take-overs by one node would create two clusters with the same hash. Also, a lost voter
+// The parameter id becomes the node's new ID. The hash that identifies the new cluster is derived from that ID. If the
+// node kept its old ID, two take-overs by one node would create two clusters with the same hash. Also, a lost voter
 // that returned would mistake the node for a member of the old cluster.
 func TakenOver(s State, id string, end Position, overruled []Hash) State {
 	took := append(slices.Clone(s.TookOver), TookOver{Home: s.Cluster(), Etcd: RaftID(s.EtcdCluster), Index: end.Index, Term: end.Term})
