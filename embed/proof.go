@@ -24,8 +24,8 @@ type quorumChecker struct {
 	voted   atomic.Pointer[time.Time] // see Voted
 }
 
-// lateness sums up the late reads of one slow period. A member that answers each read after two seconds keeps its
-// quorum confirmed, and most calls of its process fail all the same.
+// lateness sums up the late reads and the failed elections of one slow period. A member that answers each read after two
+// seconds keeps its quorum confirmed, and most calls of its process fail all the same.
 type lateness struct {
 	sum  time.Duration
 	last time.Time // when the last of them ended
@@ -47,12 +47,22 @@ func (l *lateness) after(took time.Duration, now time.Time) *lateness {
 	return &lateness{l.sum + took, now}
 }
 
+// afterVote returns the lateness after this member has voted. If the quorum was not confirmed since the member's former
+// vote, the former election has failed, and counts like one late read. Disks that are slow enough leave no leader in
+// place for a whole read, so without this rule the slow period would end just when the member is slowest.
+func (l *lateness) afterVote(vote, formerVote, confirmed time.Time) *lateness {
+	if !confirmed.Before(formerVote) {
+		return l
+	}
+	return l.after(lateAfter, vote)
+}
+
 func (l *lateness) slow(now time.Time) bool {
 	return l != nil && l.sum >= majority.Timeout && now.Sub(l.last) < latePeriod
 }
 
-// Slow reports whether the member has lately answered reads late, although its leader stayed the same.
-// It never blocks.
+// Slow reports whether the member has lately answered reads late although its leader stayed the same, or has voted in
+// several elections that failed. It never blocks.
 func (m *Member) Slow() bool { return m.quorumChecker.late.Load().slow(time.Now()) }
 
 const (
@@ -117,8 +127,12 @@ func (p *quorumChecker) run(m *Member) {
 	t := time.NewTicker(max(m.cfg.Election/2, checkEveryLeast))
 	defer t.Stop()
 	var committed uint64 // at the look before
-	var read time.Time
+	var read, voted time.Time
 	for m.life.Err() == nil {
+		if vote := m.Voted(); vote.Sub(voted) >= lateAfter { // closer votes may belong to one election
+			p.late.Store(p.late.Load().afterVote(vote, voted, p.record.Look().Proven))
+			voted = vote
+		}
 		changed := m.srv.LeaderChangedNotify()
 		keepsUp := p.beat.Swap(false) && m.srv.AppliedIndex() >= committed
 		committed = m.srv.CommittedIndex()

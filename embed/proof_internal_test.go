@@ -25,3 +25,23 @@ func TestLateness(t *testing.T) {
 		}
 	}
 }
+
+// Elections that fail begin and prolong a slow period. Elections that succeed do neither, however many there are.
+func TestFailedElectionsAreLate(t *testing.T) {
+	for _, succeed := range []bool{false, true} {
+		var l *lateness
+		var former time.Time
+		vote := time.Now()
+		confirmed := vote.Add(-time.Second)
+		for failed := range 20 {
+			l = l.afterVote(vote, former, confirmed)
+			if want := !succeed && failed >= 3; l.slow(vote) != want {
+				t.Errorf("after %d elections, which succeed: %t, slow is %t", failed, succeed, !want)
+			}
+			if succeed {
+				confirmed = vote.Add(time.Millisecond)
+			}
+			former, vote = vote, vote.Add(2*time.Second)
+		}
+	}
+}

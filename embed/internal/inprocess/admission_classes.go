@@ -18,7 +18,8 @@ func (l classID) String() string {
 	return [classCount]string{"data", "draining", "claims", "grants", "releases", "cluster"}[l]
 }
 
-// neverRejected reports whether the class's writes are never rejected, and wait for as long as their caller does.
+// neverRejected reports whether the class's writes are never rejected for overload. While there is a leader, they wait
+// for as long as their caller does.
 // etcd's own lock does not repeat a refused delete, so its key would stay without a holder. An application's lease
 // would stay without the key that says whose it is.
 func (l classID) neverRejected() bool { return l >= classReleases }

@@ -151,6 +151,26 @@ func TestVotesFail(t *testing.T) {
 	}
 }
 
+// A slow member stays slow between two leaders, unless the cause is that too few voters answer.
+func TestSlowBetweenLeaders(t *testing.T) {
+	for name, tt := range map[string]struct {
+		slow, othersAnswer, want bool
+	}{
+		"it was slow":              {slow: true, othersAnswer: true, want: true},
+		"it was quick":             {othersAnswer: true},
+		"the other voters are off": {slow: true},
+	} {
+		list, driver := voters(0, 0)
+		for i := range driver.Nodes {
+			driver.Nodes[i].RPC = tt.othersAnswer
+		}
+		f := Facts{Running: true, Phase: Running, Now: time.Now(), Leaderless: time.Second, Slow: tt.slow, Member: embed.Status{ID: list[0].ID}, List: list, Driver: driver}
+		if _, slow := f.memberSlow(); slow != tt.want {
+			t.Errorf("%s: member-slow is %t", name, slow)
+		}
+	}
+}
+
 // Reads and writes that have waited for an election are no sign of load or of a slow disk.
 func TestQuorumReturns(t *testing.T) {
 	now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)

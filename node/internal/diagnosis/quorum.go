@@ -182,10 +182,17 @@ const (
 
 // memberSlow returns the problem of a member that answers late or not at all, although it is not cut off.
 func (f Facts) memberSlow() (problem.Problem, bool) {
-	if !f.Running || f.Phase != Running || f.Member.Leader == 0 && !f.votesFail() {
+	if !f.Running || f.Phase != Running {
 		return problem.Problem{}, false
 	}
+	t := f.votersPresent()
+	tooFewAnswer := !t.majority() && len(t.absent) > 0
 	if f.Member.Leader == 0 {
+		// A slow member does not become quick by losing its leader, so the problem stays until the votes begin.
+		stillSlow := f.Slow && !tooFewAnswer
+		if !f.votesFail() && !stillSlow {
+			return problem.Problem{}, false
+		}
 		return problem.Problem{Code: "member-slow", What: "the machines are too slow to agree which one is in charge",
 			Why: "each vote must be on disk and arrive within timing.election; most likely the disks or processors take longer, but the network may be the cause too",
 			Do:  checkDisk + "; if they are well, check the network"}, true
@@ -194,8 +201,9 @@ func (f Facts) memberSlow() (problem.Problem, bool) {
 		return problem.Problem{Code: "member-slow", What: "this machine lags, so others serve its programs",
 			Why: "it has answered reads much later than another member; the cause is not known: the network to it was cut or loses packets, or its disk or processors are slow", Do: checkCableOrDisk}, true
 	}
-	late := f.Slow || f.unanswered() && !f.newLeader()
-	if t := f.votersPresent(); !late || f.Served.Is || f.leaderStopped() || !t.majority() && len(t.absent) > 0 {
+	late := f.Slow || (f.unanswered() && !f.newLeader())
+	hasOtherCause := f.leaderStopped() || tooFewAnswer
+	if !late || f.Served.Is || hasOtherCause {
 		return problem.Problem{}, false
 	}
 	return problem.Problem{Code: "member-slow", What: "this machine answers late or not at all",
