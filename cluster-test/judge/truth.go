@@ -214,7 +214,8 @@ func (t truth) inOrder(look history.Op) map[string]history.Op {
 		}
 	}
 	for voter := range strings.FieldsSeq(look.Name) {
-		if !slices.ContainsFunc(t.applied[voter], func(o history.Op) bool { return since < o.Call && o.Call <= look.Call }) {
+		applies := slices.ContainsFunc(t.applied[voter], func(o history.Op) bool { return since < o.Call && o.Call <= look.Call })
+		if !applies && !relaysOutage(look) {
 			wrong[`no node is "in order" while a voter is out`] = history.Op{Kind: "out", Name: voter}
 		}
 	}
@@ -224,6 +225,12 @@ func (t truth) inOrder(look history.Op) map[string]history.Op {
 		}
 	}
 	return wrong
+}
+
+// relaysOutage reports whether a machine without a member shows a member's problem about a voter, and asks for
+// attention. Such a machine has no log to compare with the voter's, so it cannot have that problem itself.
+func relaysOutage(look history.Op) bool {
+	return look.N == 0 && strings.Contains(look.Error, ": voter-") && !claims(look, SiteWell)
 }
 
 // oneCause judges a look while one cause is in effect, and no other is felt.

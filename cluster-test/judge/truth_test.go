@@ -113,6 +113,24 @@ func TestTruthOfTheSite(t *testing.T) {
 	})
 }
 
+// A machine without a member learns of a stalled voter from the members. A member must see that by itself.
+func TestVoterOutOnServedMachine(t *testing.T) {
+	const out = `no node is "in order" while a voter is out`
+	beside := func(applied int64, shown, current string) []history.Op {
+		h := story{cause: SlowDisk, victim: "n2", out: true, until: 45, code: "voter-stalled", current: Readyz}.history()
+		for at := int64(66); at < 106; at++ { // while the cause lasts
+			h = append(h, op("n5.1", Said, at*1000, at*1000+1, name("n2"), value(current), text(shown), n(applied), live))
+		}
+		return h
+	}
+	table(t, Truth, []row{
+		{"it shows the members' problem", beside(0, "On n1: voter-stalled. ", Readyz), ""},
+		{"it shows another problem", beside(0, "On n1: voters-even. ", Readyz), out},
+		{"its headline is in order", beside(0, "On n1: voter-stalled. ", well), out},
+		{"it has a member", beside(7, "On n1: voter-stalled. ", Readyz), out},
+	})
+}
+
 func TestProgress(t *testing.T) {
 	exit := func(more ...func(*history.Op)) []history.Op { return ops(op("n1.1", Exit, 80_000, 80_000, more...)) }
 	table(t, Progress, []row{
