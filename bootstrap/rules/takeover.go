@@ -60,7 +60,8 @@ func MayTakeOver(s State, v View, w Word) Verdict {
 	checks := []func() *Reason{t.hasCopy, t.majorityGone, t.namesKnown, t.allSilent, t.longestLog, t.returnIsSafe, t.leaderGone, t.allNamed}
 	switch {
 	case s.Yields != nil && s.Yields.Member != 0:
-		// The operator chooses between two conflicting logs, regardless of which one is longer or has a leader.
+		// Yields.Member is set if this node has stopped because of the log of another member in its own cluster. The
+		// operator chooses this node's log. It does not matter if the other log is longer, or if the other side still runs.
 		checks = []func() *Reason{t.hasCopy, t.overrule, t.namesKnown, t.allNamed, t.addOtherSide}
 	case s.Yields != nil: // the node overrules a running cluster, so no node has to be silent
 		checks = []func() *Reason{t.hasCopy, t.noLeaderAnswers, t.overrule, t.namesKnown, t.longestLog, t.allNamed}

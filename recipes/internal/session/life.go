@@ -37,8 +37,8 @@ type quorumCheck struct {
 // life is the state of one lease, as its owner sees it. It is a pure value: it has no clock and
 // does no I/O.
 type life struct {
-	ttl      time.Duration // the TTL that the server has granted, minus l.delay
-	delay    time.Duration // how much longer than ttl the server keeps the lease
+	ttl      time.Duration // for how long after a renewal the owner may count on the lease
+	delay    time.Duration // extra time that the server adds, so that a dead holder's lock is not taken at once
 	brisk    bool          // renew more often; see the method period
 	sent     Instant       // when the newest valid quorum check was sent
 	failures int           // failed quorum checks since then
