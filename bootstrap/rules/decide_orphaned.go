@@ -20,8 +20,8 @@ const (
 )
 
 // orphaned decides whether a node without data moves to another cluster. It applies while the node waits to join a
-// cluster in which no member reports a leader. If no member of another cluster answers, it returns an empty Kind, which
-// means "no decision".
+// cluster in which no member reports a leader. An empty Kind in the result means "no decision", for example because no
+// other cluster was found.
 func (d *decision) orphaned() (Kind, []Reason) {
 	if d.s.Started || d.v.Unled == 0 {
 		return "", nil
@@ -35,7 +35,7 @@ func (d *decision) orphaned() (Kind, []Reason) {
 			continue
 		}
 		if related, _ := d.rival(a); related {
-			return "", nil // `peer take-over` links the two clusters; d.overtaken handles that case
+			return "", nil // the two clusters are related by a past take-over; d.overtaken handles that case
 		}
 		if !slices.Contains(homes, a.Member) {
 			homes, by = append(homes, a.Member), append(by, d.ref(a.ID))

@@ -103,9 +103,9 @@ func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 	return Expel, healing
 }
 
-// mayHeal checks whether this node may replace its damaged data with a fresh copy. The result obstacle is "" if the
-// node may heal, and otherwise says why it may not. The result lead is the answer of the leader's node, or nil if no
-// leader has answered.
+// mayHeal checks whether this node may replace its damaged data with a fresh copy. The first result is the answer of
+// the leader's node, or nil if no leader has answered. The second result says why the node may not heal, or is "" if it
+// may.
 func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 	s, v := d.s, d.v
 	lead = d.leader()

@@ -73,8 +73,8 @@ func (h *History) quorum() int { return Quorum(len(h.Voters)) }
 // on such a log.
 func (h *History) torn() bool { return h.Applied.Index > h.End }
 
-// appliedBeyond reports whether the member that h describes has applied an entry to its database that neither log has.
-// The two logs are that member's own log h, and another member's log o.
+// appliedBeyond reports whether a member has applied an entry to its database, but the entry is missing both from that
+// member's own log h and from another member's log o.
 func (h *History) appliedBeyond(o *History) bool {
 	return h.torn() && (h.Applied.Index > o.End || slices.ContainsFunc(o.Marks, h.Applied.Contradicts))
 }

@@ -44,7 +44,7 @@ func Learn(s State, nodes []Seen) State {
 
 // forgetOne removes one node from Peers, to make room for the new node that sent the answer a. It reports whether it
 // found a node to remove. Once a node is forgotten, this node can no longer detect a copy of that node's disk. So
-// forgetOne never removes a first voter of the cluster that this node promised to found. It may remove:
+// forgetOne never removes one of the cluster's founding voters, which s.Pledge lists. It may remove:
 //   - A node whose address the new node has now. The old node has lost its disk.
 //   - A node that has not answered for a long time. It may have lost its disk.
 //

@@ -3,8 +3,8 @@ package rules
 import "net/netip"
 
 // A RaftID is the ID under which raft knows a member. A machine gets a new ID each time that it is admitted to a
-// cluster. Under each ID, a member starts with an empty directory at most once. After a second such start, the member
-// would not remember how it has voted. As text, a RaftID is hexadecimal, as in etcd's own tools.
+// cluster. A member must never restart with an empty directory under the same ID, because it would have forgotten how
+// it has voted. As text, a RaftID is hexadecimal, as in etcd's own tools.
 type RaftID uint64
 
 // MarshalText returns the ID in hexadecimal digits.

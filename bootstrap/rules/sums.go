@@ -73,8 +73,8 @@ type Comparison struct {
 	Agree bool
 	All   bool // Agree is true, and no member was excused from reporting
 
-	// Confirms says that this member becomes a witness again (see Check.Witness). That requires that All is true, and
-	// that the last database snapshot that this member has received is not newer than the compared revision.
+	// Confirms says that this member becomes a witness again (see Check.Witness). There are two conditions. All must
+	// be true, and this member's last received database snapshot must not be newer than the compared revision.
 	Confirms bool
 	// Early says that All is true, but some member has received a snapshot that is newer than the compared revision.
 	// The checksums do not cover all of that snapshot, so another comparison is due.
@@ -149,8 +149,8 @@ func (a *Answer) hasReported(comparison RaftID) bool {
 	return takesPart && (a.Check.summed() || a.Check.Failed)
 }
 
-// Compare returns the result of the comparison that v.Check belongs to. The parameter list is etcd's member list.
-// Compare is a pure function.
+// Compare evaluates the members' reports for the comparison with the ID v.Check.ID. The third argument is etcd's member
+// list. Compare is a pure function.
 func Compare(s State, v View, list []ListEntry) (c Comparison) {
 	if v.Check == nil {
 		return c
@@ -162,7 +162,7 @@ func Compare(s State, v View, list []ListEntry) (c Comparison) {
 	c.Unchecked = failedAfterCatchingUp && t.summed > 0
 	if !anyDiffer(t.reports) {
 		excused := t.stopped
-		if t.voters >= 3 { // they can outvote the learner when it returns
+		if t.voters >= 3 { // excuse a stopped learner: if it returns with different data, the voters can outvote it
 			excused += t.learnersOff
 		}
 		_, listed := onList(list, s.ID)

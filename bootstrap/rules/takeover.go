@@ -122,8 +122,8 @@ func (t *takeOverCheck) lose(id string) {
 	t.Lost = append(t.Lost, n)
 }
 
-// The method called returns the IDs of the other nodes that have the given name or ID. It searches the member list. If
-// this node has stopped in favour of other data, it also searches the nodes that the take-over would overrule.
+// This method returns the IDs of the other nodes that have the given name or ID. It searches the member list. If this
+// node has stopped in favour of other data, it also searches the nodes that the take-over would overrule.
 func (t *takeOverCheck) called(word string) []string {
 	var ids, all []string
 	for _, e := range t.w.List {
@@ -209,7 +209,9 @@ func (t *takeOverCheck) majorityGone() *Reason {
 		isSelf := e.Node == t.s.ID
 		runs := a != nil && a.Runs == e.ID
 		if e.Learner {
-			if t.damaged != "" && !isSelf && !runs { // that learner may have better data than this damaged node
+			// If this node is damaged, a learner may have better data. So a learner that does not run is listed as
+			// lost, and the operator must confirm that its data is given up.
+			if t.damaged != "" && !isSelf && !runs {
 				t.lose(e.Node)
 			}
 			continue
@@ -235,8 +237,8 @@ func (t *takeOverCheck) majorityGone() *Reason {
 // betterCopyRuns refuses the take-over if this node is damaged, and another running member has data that is at least as
 // good. The operator should then take over on that other member.
 //
-// If the running member has fewer writes and t.Lost is still empty, the take-over gives up that member instead.
-// betterCopyRuns then records the member in t.Lost and t.stranded. The member may keep running during the take-over,
+// The running member may instead have fewer writes than this node. If no other node is lost, the take-over then gives
+// up that member: betterCopyRuns records it in t.Lost and t.stranded. The member may keep running during the take-over,
 // because it has no majority without this node.
 func (t *takeOverCheck) betterCopyRuns() *Reason {
 	a := t.longest()
@@ -388,8 +390,8 @@ func (t *takeOverCheck) longestLog() *Reason {
 }
 
 // returnIsSafe refuses if more than one node is lost and the setting JoinOnly is off. Several lost voters could return
-// together, form a quorum, and serve their old data. JoinOnly (start_alone in the configuration) prevents that. With
-// JoinOnly, a node asks the others about a take-over before it starts its member; see [AsksFirst].
+// together, form a quorum, and serve their old data. JoinOnly prevents that: before a node starts its member, it asks
+// the others whether a take-over has happened; see [AsksFirst]. In the configuration, JoinOnly is named start_alone.
 func (t *takeOverCheck) returnIsSafe() *Reason {
 	if n := len(slices.DeleteFunc(t.lostIDs(), t.resigned)); n > 1 && !t.v.JoinOnly {
 		return &Reason{Code: "take-over-start-alone", Have: n}
