@@ -5,11 +5,13 @@ import (
 	"slices"
 )
 
-// This file writes the advice that `peer status` shows to the operator of a cluster that cannot work. Identifiers call
-// the advice a "cure". The advice is often to run `peer take-over`, which lets one node go on alone with its data, as a
-// new cluster. That command refuses unless MayTakeOver allows it, and the advice must not name a command that would
-// refuse. So this file calls MayTakeOver too, for this node. Each other node calls MayTakeOver for itself, and reports
-// the result in Answer.TakesOver.
+// This file writes the advice that `peer status` shows to the operator of a cluster that cannot work. In function
+// names, "cure" means this advice.
+//
+// The advice is often to run `peer take-over`, which lets one node go on alone with its data, as a new cluster. That
+// command refuses unless MayTakeOver allows it, and the advice must not name a command that would refuse. So this file
+// calls MayTakeOver too, for this node. Each other node calls MayTakeOver for itself, and reports the result in
+// Answer.TakesOver.
 //
 // In a round, this node asks each other node once for its Answer. A node that does not answer is called silent.
 
@@ -169,7 +171,7 @@ func (d *decision) cureWithoutMajority() string {
 				return "wait a minute, since enough machines run to elect a leader, and look again: peer status"
 			}
 			p := r.Problem()
-			if r.Code == "take-over-answers" { // that machine may only be starting
+			if r.Code == "take-over-answers" { // refused because another machine answers; it may just be starting up
 				p.Do = "see what it needs: peer status there"
 			}
 			return "this machine has the most writes, but " + p.What + "; " + p.Do

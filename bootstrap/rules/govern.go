@@ -20,11 +20,12 @@ import (
 const CountEvery = 5 * time.Second
 
 // How many rounds of 5 s a member may be silent or lag before it can be removed; see [ListEntry.Silent] and Late.
+// A learner that has lagged for fewer than briefLag rounds is expected to catch up without a snapshot.
 const (
 	goneVoter    = 120 // 10 minutes: longer than a successful upgrade takes
 	goneLearner  = 60
-	goneStranger = 24  // for a silent member whose address a new node with another name has taken
-	briefLag     = 12  // a learner that was up to date, and has lagged for fewer rounds, needs no snapshot
+	goneStranger = 24  // for a silent member, if a new node with a different name uses the member's address
+	briefLag     = 12  // for a learner that was up to date, if the database is too full to send it a snapshot
 	lateLearner  = 120 // for a learner that lags; one round is added per lateBytes bytes of database
 	lateBytes    = 5 << 20
 )
@@ -109,8 +110,9 @@ func (g *governing) choose() Step {
 			return g.remove(e, "makes-room")
 		}
 		if g.dead(e) && g.waitsForRoom(e) {
-			// The voter's node has no disk space for a new copy of the data, so it cannot be admitted. Remove the voter
-			// anyway: etcd's alarm about this voter's damaged data ends only with the removal.
+			// The dead voter's node asks to join again, but has no disk space for a new copy of the data. Remove the
+			// voter although its node cannot be admitted yet. If etcd has raised a corruption alarm about this voter,
+			// the alarm ends only with the removal.
 			return g.remove(e, "no-room")
 		}
 		if g.atOnce(e) && len(g.waiting) == 0 {

@@ -20,12 +20,14 @@ import (
 //   - A boot ID is a random ID that each process picks when it starts.
 
 // StateFormat is the newest version of the state file. A build reads every version from 1 to StateFormat. It writes the
-// oldest version that can hold the state. So a cluster whose members never changed can be downgraded to an older build.
+// oldest version that can hold the state, so that a downgrade to an older build stays possible. For example, a cluster
+// whose members never changed needs only version 2.
+//
+// Version 4 is written only if the field State.Yields is set. That field needs its own version: an older build would
+// ignore the field, and start a member that must stay stopped.
 const StateFormat = 4
 
-// joinedFormat is the version for nodes that joined a running cluster, or left one. Version 4 is written only if the
-// field State.Yields is set. That field needs its own version: an older build would ignore the field, and start a
-// member that must stay stopped.
+// joinedFormat is the version for nodes that joined a running cluster, or left one.
 const joinedFormat = 3
 
 // formedFormat is the version for nodes that have formed a cluster, or will form one.
@@ -54,7 +56,7 @@ type Ports struct {
 type KnownNode struct {
 	ID   string `json:"id"`
 	Name string `json:"name,omitempty"` // its name, for display
-	// The field Is holds the host name that the node claimed as its own. The name is an entry of the join list, the
+	// The field Is says which host name on the join list the other node has claimed as its own. The join list is the
 	// configured list of machines at which a node looks for its cluster.
 	Is     string         `json:"is,omitempty"`
 	Gossip netip.AddrPort `json:"gossip"`
@@ -95,10 +97,12 @@ type State struct {
 	Member  bool    // its member has taken part in a quorum: the cluster exists
 	Aborted []Hash  // rosters that it has aborted; an abort is never undone
 	// The list Aborted keeps only the last 128 rosters. Floor covers the older rosters: every roster with an attempt
-	// number up to Floor counts as aborted too, except the roster in Pledge. The node starts no member for an aborted
-	// roster, unless the other founders form that cluster anyway.
+	// number up to Floor counts as aborted too, except the roster in Pledge.
+	//
+	// The node starts no member for an aborted roster, with one exception. If the other founders form the cluster
+	// without this node's help, the node is already a voter of that cluster, and so it starts its member.
 	Floor    int
-	Evidence *Evidence // proof that some cluster exists that was not formed from Pledge; never cleared
+	Evidence *Evidence // proof that a cluster exists, other than the one that Pledge proposes; never cleared
 	// Discard says that the etcd member's directory must be moved aside (renamed). The directory is left over from a
 	// roster that failed, or from a member that was removed.
 	Discard bool
@@ -174,8 +178,8 @@ func Begin(s State, boot string, d Data) State {
 	return s
 }
 
-// applies reports whether the node asks to be admitted to a cluster. Such a node never starts a member under a raft ID
-// that it had before. Decide lets it start a member (a plan of the kind Enter) only under a higher ID.
+// The method applies reports whether the node asks to be admitted to a cluster. If so, the node will never again run a
+// member under one of its earlier raft IDs: [Decide] lets the node enter the cluster only under a higher ID.
 func (s State) applies() bool { return s.Home != (Hash{}) && !s.Started && !s.Left }
 
 // writes returns the format in which the state is written.

@@ -62,7 +62,7 @@ func (s Signs) cause() Cause {
 		return CutOff
 	case s.Leaderless == 0 && s.Unanswered >= slowAfter:
 		return Slow
-	case s.DiskLow >= fullAfter && !s.Leads: // a leader gets all writes, so it must transfer leadership first
+	case s.DiskLow >= fullAfter && !s.Leads: // falling back from a leader is useless: all writes go through it
 		return Full
 	}
 	return None
