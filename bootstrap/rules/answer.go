@@ -86,9 +86,9 @@ type Answer struct {
 	// Attempt is the highest attempt number of any roster that it pledged itself to or aborted.
 	Attempt int     `json:"attempt"`
 	Pledge  *Roster `json:"pledge,omitempty"`  // the one roster that it is pledged to; saved on disk
-	Started bool    `json:"started,omitempty"` // it has started a member for Pledge, which may never reach a quorum
+	Started bool    `json:"started,omitempty"` // it has started a member for Pledge; a quorum is not implied
 	Member  Hash    `json:"member,omitzero"`   // its cluster; zero until its member has been part of a quorum
-	Aborted []Hash  `json:"aborted,omitempty"` // rosters that it will not start, unless their cluster forms anyway
+	Aborted []Hash  `json:"aborted,omitempty"` // rosters it has given up; it may still join if others form the cluster
 	// All rosters with an attempt number up to Floor count as aborted too, except Pledge.
 	Floor    int       `json:"floor,omitempty"`
 	Evidence *Evidence `json:"evidence,omitempty"`
@@ -121,9 +121,11 @@ type Answer struct {
 	// CatchUp concerns voters that have stopped because they lack committed entries. Such voters restart one at a time,
 	// since together they could elect a leader that lacks those entries. A voter sets CatchUp to announce that it
 	// starts next, or has started. The value is the log index that the voter must reach.
-	CatchUp   uint64 `json:"catch_up,omitempty"`
-	Salvage   bool   `json:"salvage,omitempty"`    // its raft log is damaged, but its database is intact
-	TakesOver *bool  `json:"takes_over,omitempty"` // whether it would accept a take-over now; only for advice
+	CatchUp uint64 `json:"catch_up,omitempty"`
+	Salvage bool   `json:"salvage,omitempty"` // its raft log is damaged, but its database is intact
+	// TakesOver says whether the command `peer take-over` would be accepted on the answering node now. The field is
+	// used only to advise the operator where to run that command.
+	TakesOver *bool `json:"takes_over,omitempty"`
 
 	// Database is the size limit of its database in bytes, if that is above [DefaultDatabase].
 	Database int64 `json:"database,omitempty"`

@@ -29,7 +29,8 @@ func (d *decision) overtaken() (Kind, []Reason) {
 		d.plan.Overtaken = true
 		return Blocked, []Reason{{Code: "taken-over-secret", Nodes: []NodeRef{by}}}
 	case s.Yields != nil && s.Yields.Member != 0 && winner == nil:
-		// The stop was caused by a member of this node's own cluster. The method d.history handles such stops.
+		// This node has yielded to a member of its own cluster, because that member has writes which this node lacks.
+		// The method d.history handles that case.
 		return "", nil
 	case s.Yields != nil && winner == nil && d.released():
 		d.plan.released = true
@@ -51,8 +52,8 @@ func (d *decision) overtaken() (Kind, []Reason) {
 // however much it has written. A changed secret without a take-over stops no node, because there is still only one
 // cluster.
 //
-// The other node must sign its claim of a take-over with this node's secret. So a machine that has only an older secret
-// cannot stop this node.
+// The other node's report of a take-over counts only if it was signed with the secret that this node still uses. So a
+// machine that never had that secret, but only an earlier one, cannot stop this node.
 func (d *decision) shutOut() (by NodeRef, ok bool) {
 	for _, n := range d.v.Nodes {
 		if d.s.Member && slices.Contains(n.Clash.TookOver, d.s.Cluster().Short()) {
@@ -99,9 +100,9 @@ func (d *decision) takeOverBy(a *Answer) (TookOver, bool) {
 // The operator chooses a side by running `peer take-over` on one node of that side, the "chosen node". The parameter t
 // is the record of that take-over.
 //
-// This node is on the chosen side if the log of the same third member has stopped both this node and the chosen node.
-// If this node has writes that the third member lacks, there is a second condition: the logs of this node and the
-// chosen node must end in the same term.
+// A node stops when it finds that another member has writes which the node lacks. This node is on the chosen side if
+// this node and the chosen node both stopped because of the same member. If this node also has writes which that member
+// lacks, there is a second condition: the logs of this node and the chosen node must end in the same term.
 func (d *decision) onChosenSide(t TookOver) bool {
 	y := d.s.Yields
 	if y == nil || y.Member == 0 {
@@ -124,9 +125,9 @@ func (a *Answer) goesOn() bool { return a.Member != (Hash{}) && a.Yields == (Has
 // end returns the index of the node's last log entry. An older build reports only its applied index.
 func (a *Answer) end() uint64 { return max(a.End, a.Applied) }
 
-// side returns the facts that contest needs about one cluster. The parameter home identifies that cluster. The result
-// has the length of the longest log among the members that answered. So a lagging member reaches the same decision as
-// the other members.
+// side describes one cluster for the function contest, which decides which of two clusters keeps running. The parameter
+// home identifies the cluster. The result's field "end" is the highest log index among the cluster's members that
+// answered. So a lagging member reaches the same decision as the other members.
 func (d *decision) side(home Hash) side {
 	x := side{home: home}
 	if home == d.home() {
@@ -255,9 +256,10 @@ func (d *decision) inherit() []TookOver {
 // may have taken over while this node was off. Without asking, this node could serve stale data until it heard of the
 // take-over.
 //
-// A node must ask if it is the only voter of its cluster, because it is then a quorum by itself. With [Own.JoinOnly],
-// every node must ask. That setting allows an operator to declare several voters lost in one take-over, and these
-// voters could return together as a quorum.
+// A node must ask if it is the only voter of its cluster, because it is then a quorum by itself.
+//
+// Several voters that were declared lost in one take-over could also return together and form a quorum. So an operator
+// may declare several voters lost only if the setting [Own.JoinOnly] is on, and with that setting every node must ask.
 //
 // The parameters list and end are the member list and the last log entry on the node's disk.
 func AsksFirst(s State, o Own, list []ListEntry, end Position) bool {

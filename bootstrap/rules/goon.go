@@ -23,7 +23,7 @@ func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 			}
 		}
 	}
-	if want > 0 && voters > want { // a surplus voter is about to be removed, and is needed until then
+	if want > 0 && voters > want { // wait until the leader removes the extra voter, which still counts for the quorum
 		return false
 	}
 	if !on || learner && grows(voters, want, false) {

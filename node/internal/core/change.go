@@ -273,9 +273,9 @@ func (n *Core) rekey() error {
 	if err := errors.Join(c.RPC.Retrust(server, cut), c.Gossip.Rekey(key[:], n.Identity.GossipSecrets())); err != nil {
 		return err
 	}
-	// n.Member() is also nil while a member is starting, and that member may have read the old certificates. The driver
-	// sets the field Started in the state file before it starts a member. So if Started is false, no member is
-	// starting, and the next member will read the new certificates.
+	// If n.Member() is nil, either there is no member, or a member is still starting and may have read the old
+	// certificates. The driver sets the field Started in the state file before it starts a member. So if Started is
+	// false, no member is starting, and the next member will read the new certificates.
 	if m := n.Member(); m != nil {
 		return m.Retrust(cut)
 	} else if c.Member.State().Started {

@@ -60,8 +60,9 @@ type Keeper struct {
 
 	probe  chan struct{} // asks for a quorum check now
 	wanted chan struct{} // signals that a caller waits for a session
-	// slow is twice the duration of the last quorum check. If that check failed, slow is twice its timeout. Only the
-	// keeper's own goroutine (the method run) uses this field.
+	// The field slow lets the timeout of a quorum check grow when the server answers slowly; see checkTimeout. The
+	// value is twice the duration of the last check, or twice the timeout of that check if it failed. Only the keeper's
+	// own goroutine (the method run) uses this field.
 	slow time.Duration
 
 	answers   answerTimes
@@ -116,7 +117,7 @@ func (k *Keeper) SessionUnlessBusy(ctx context.Context) (*Session, error) {
 }
 
 func (k *Keeper) session(ctx context.Context, unlessBusy bool) (live *Session, err error) {
-	fresh := 0 // once k.published reaches this value, a refusal answers a request sent during this call
+	fresh := 0 // refusals are ignored as possibly outdated until k.published reaches this value; see Session
 	err = wait.Until(ctx, func() (bool, <-chan struct{}, error) {
 		k.mu.Lock()
 		s := k.cur
