@@ -10,8 +10,10 @@ import "slices"
 type Keep string
 
 // Whatever its Keep value, a directory is kept at least until the node again has a full copy of the same cluster's
-// data. The limits below apply after that. A "healing" is the automatic replacement of damaged data with a fresh copy.
-// The directory of a removed member is kept because it may have writes that the cluster lacks.
+// data. The limits below apply after that.
+//
+// KeepHealed is for a "healing", the automatic replacement of damaged data with a fresh copy. KeepRemoved exists
+// because the directory of a removed member may have writes that the cluster lacks.
 const (
 	KeepForPerson Keep = "person"  // given up by an operator, or has writes that the cluster lacks: never expires
 	KeepHealed    Keep = "healed"  // replaced by a healing: kept until the next healing

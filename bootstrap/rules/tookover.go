@@ -31,9 +31,9 @@ type TookOver struct {
 	// always stops, however much it has written.
 	Overruled bool `json:"overruled,omitempty"`
 
-	// Against is set if the node that took over had earlier stopped because of a conflict with another member's log. It
-	// is the raft ID of that other member, which belongs to the cluster Home. Further nodes may have stopped because of
-	// the same member. Against tells these nodes that the operator has chosen their side of the conflict.
+	// Against is the raft ID of a member of the cluster Home. It is set if the node that took over had earlier stopped
+	// because its log conflicted with that member's log. Other nodes may have stopped because of the same member. They
+	// learn from Against that the operator has decided the conflict against that member.
 	Against RaftID `json:"against,omitempty"`
 }
 

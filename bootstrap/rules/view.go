@@ -54,7 +54,9 @@ type View struct {
 	Lonely  bool // for 10 minutes, no member that knows a leader has answered
 	Overdue bool // this node has waited to be admitted for [AppliesFor]
 
-	Unled time.Duration // how long the cluster State.Home has had no known leader; 0 while a member knows a leader
+	// Unled is about the cluster that this node wants to join, or has joined (State.Home). It says for how long no
+	// member of that cluster has reported a leader. It is 0 while a member reports one.
+	Unled time.Duration
 
 	// Blind says that neither DNS nor the application's Discover function has answered yet. The field is used only if
 	// the join list names no machine. This node then cannot know whether other nodes exist.
@@ -71,9 +73,9 @@ type View struct {
 	Check   *Check    // the member's checksum in the current comparison of all members' data
 	Odd     bool      // [Compare] has found that the member's data differs from that of a majority
 	Damaged string    // what is wrong with the member's files; empty if nothing is
-	// Alone says that this node has waited for a second process with its own node ID, and that none has shown up. The
-	// wait begins when the member's data is found to be damaged or old, and lasts some seconds. Without this wait, two
-	// running copies of one disk could both heal.
+	// Alone says that no other process seems to run with this node's ID. The node watches for such a process for some
+	// seconds after it finds that the member's data is damaged or old. Without this wait, two running copies of one
+	// disk could both heal.
 	Alone bool
 	Now   time.Time // the wall clock; used only to keep two healings at least [HealsEvery] apart
 
@@ -98,8 +100,8 @@ type View struct {
 // A Seed is one machine of the join list, an address or a host name, with the node that
 // answered there.
 type Seed struct {
-	// Addr is the configured gossip address. A host name may resolve to several addresses (the field At). Addr is then
-	// the one address that the fields By and Fault describe.
+	// Addr is the machine's gossip address. If the join list gives a host name, Addr is one of that name's addresses
+	// (the field At). The fields By and Fault describe the request to Addr.
 	Addr  netip.AddrPort
 	By    string        // ID of the node that answered a direct request there in this round, "" if none
 	Fault Fault         // why no node answered
@@ -132,8 +134,8 @@ type Clash struct {
 	Older bool // the other node uses a secret that this node has replaced
 	Newer bool // the other node has proven that it once had this node's secret, and has replaced it
 
-	// TookOver is set only if Newer is set. It lists the old clusters that the other node's cluster had replaced by
-	// take-overs, as of the time when the secret was changed. Each cluster is given as its [Hash.Short].
+	// TookOver lists the clusters that the other node's cluster has taken over, each as its [Hash.Short]. The list
+	// dates from the change of the secret, so it lacks later take-overs. It is set only if Newer is set.
 	TookOver []string
 }
 
@@ -203,10 +205,12 @@ type Plan struct {
 	Kind Kind
 	// Roster is the roster that the plan is about, if Kind is Pledge, Start, Abort or Release. With Abort, it may be a
 	// roster to which the node never pledged itself.
-	Roster   *Roster
-	Evidence *Evidence // proof of a cluster that was not formed from this node's pledged roster; saved for every Kind
-	Waiting  []Reason  // what the node waits for, or why it is Blocked
-	Notices  []Reason  // warnings that block nothing
+	Roster *Roster
+	// Evidence proves that a cluster exists, other than the one that this node has pledged to found. [Apply] records it
+	// in the state, whatever the plan's Kind is.
+	Evidence *Evidence
+	Waiting  []Reason // what the node waits for, or why it is Blocked
+	Notices  []Reason // warnings that block nothing
 
 	Home Hash        // Join, Expel: the cluster that the node wants to join
 	ID   RaftID      // Enter: the raft ID to use

@@ -45,8 +45,9 @@ type Core struct {
 	Clients *Clients
 	Files   Files
 
-	// SawVoters is set once a node without a member sends its etcd calls to other nodes, and has seen that all voters
-	// run. From then on, [Core.Settled] does not wait for this node to get a member of its own.
+	// SawVoters is for a node that has no member, and sends its etcd calls to other nodes. It is set once that node has
+	// seen that all voters run. No voter is missing then, so [Core.Settled] stops waiting for this node to get a member
+	// of its own.
 	SawVoters atomic.Bool
 
 	owner   env.Owner
@@ -95,8 +96,8 @@ type Parts struct {
 	Records func(context.Context, []byte) []byte
 	// Packet is offered each packet that arrives at the gossip port, and reports whether it has handled that packet.
 	Packet func(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool
-	// Connect returns the route to the members of other nodes. It is called whenever a node of a cluster starts or
-	// restarts, before the membership loop of package bootstrap starts.
+	// Connect returns the functions through which this node reaches the members of other nodes. If this node is part of
+	// a cluster, Connect is called at each start and restart, before the membership loop of package bootstrap starts.
 	Connect func(*bootstrap.Asker) env.Route
 	// Remove is called if a client of etcd wants to remove the member with that raft ID.
 	Remove func(context.Context, uint64) error
@@ -168,12 +169,12 @@ func (n *Core) Ready(ctx context.Context) error {
 	}
 }
 
-// Probe is like Ready, but for callers with a short timeout. If the local member has lately answered reads late, a
-// quorum check might not finish within that timeout. Probe then skips the check and succeeds at once, unless a loss of
-// quorum is on record.
+// Probe is like Ready, but for callers with a short timeout. If the local member has recently been slow to answer
+// reads, a quorum check might not finish within that timeout. Probe then skips the check and succeeds at once, unless
+// Router reports that the quorum is lost.
 //
-// The record is recent enough to replace the check. A slow member makes linearizable reads continuously, and records a
-// loss of quorum if a read gets no answer for three seconds.
+// Router's report is recent enough to replace the check. A slow member makes linearizable reads continuously, and
+// records a loss of quorum if a read gets no answer for three seconds.
 func (n *Core) Probe(ctx context.Context) error {
 	if m := n.Member(); m != nil && m.Slow() {
 		if fact, _ := n.Router.Majority(); fact.Lost == nil {
@@ -185,8 +186,8 @@ func (n *Core) Probe(ctx context.Context) error {
 
 // AwaitService waits until the member answers requests after a restore. Without the wait, a script that asks for the
 // status right after the restore could see a node that does not serve yet. The wait is normally short, since a single
-// member elects itself in milliseconds. A timeout is only logged, because the node's status already reports a disk that
-// hangs.
+// member elects itself in milliseconds. The wait may time out if the disk hangs. AwaitService then only logs a warning,
+// because the node's status already reports such a disk.
 func (n *Core) AwaitService() {
 	ctx, cancel := context.WithTimeout(n.Life, env.StopTimeout)
 	defer cancel()
