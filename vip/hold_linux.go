@@ -120,7 +120,9 @@ func (h *holder) fit() error {
 // returned. So this machine has stopped answering for the addresses before the next leader takes them.
 func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 	if err := h.lookout.checkNodes(ctx); err != nil {
-		return err // if the cause is that a node uses one of the addresses, the next health check logs it
+		// checkNodes fails if a virtual IP is also the real address of a node. The next health check logs such a
+		// conflict, so it is not logged here.
+		return err
 	}
 	h.resets.Wait() // otherwise the previous term's cleanup could reset the connections of this term too
 	t := &term{machine: h.machine}
@@ -161,9 +163,9 @@ var errReturned = errors.New("the work that runs with it has ended")
 // callback cannot resign while the addresses are still assigned to this machine.
 type leadership struct{ Term }
 
-// The method keep renews the addresses and the gate repeatedly, until the term ends. The caller closes the channel
-// parameter when Options.While has returned, and the result is then nil. If the lease is lost or a renewal fails before
-// that, the result is that error.
+// The method keep renews the addresses and the gate repeatedly, until the term ends. It returns an error if the lease
+// is lost or a renewal fails. It returns nil once the given channel is closed, which means that the callback
+// Options.While has returned.
 func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) error {
 	longest := min(h.TTL/5, renewMost)
 	for renewed := time.Now(); ; {

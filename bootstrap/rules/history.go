@@ -246,7 +246,8 @@ func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 	for _, a := range d.logs() {
 		h := a.History
 		works := a.Runs != 0 && a.goesOn() && a.Damage == ""
-		hasWrites := h.Committed >= need && !h.contradicts(by.History) // not h.End: uncommitted entries may differ
+		// Use the commit index, not the end of the log: an uncommitted entry at that index may be a different write.
+		hasWrites := h.Committed >= need && !h.contradicts(by.History)
 		if !works || !hasWrites || !h.hasVoter(h.Member) {
 			continue
 		}

@@ -47,7 +47,7 @@ type admission struct {
 	brake       atomic.Int64  // a time.Duration; see Brake
 	shut        atomic.Bool   // see Shut
 	opened      time.Time     // when Open was called; safe to read once log is not nil
-	calmAt      atomic.Int64  // until when the last refusal counts as overload; a time.Duration after d.opened
+	calmAt      atomic.Int64  // when the overload shown by the last refusal ends, in nanoseconds since d.opened
 
 	mu      sync.Mutex
 	bound   admit.Bound

@@ -118,7 +118,9 @@ func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do
 //   - It turns a 503 for a browser's EventSource into a 200. An EventSource reconnects only after a 200.
 func Exact(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !strings.HasPrefix(r.URL.Path, "/") { // the program's http.StripPrefix removed "/cluster/", not "/cluster"
+		// Restore a missing leading slash. The slash is missing if a program mounts this handler with http.StripPrefix
+		// and a prefix that ends in a slash, such as "/cluster/".
+		if !strings.HasPrefix(r.URL.Path, "/") {
 			r = r.Clone(r.Context())
 			r.URL.Path = "/" + r.URL.Path
 			if r.URL.RawPath != "" {

@@ -93,9 +93,9 @@ func (d Dir) Secret() string { return d.join(secretName) }
 // Paired is the file with the cluster and secret that the node got by pairing.
 func (d Dir) Paired() string { return d.join(pairedName) }
 
-// Retired is the file with a certificate for each of the node's latest cluster secrets. Each certificate proves that
-// the node once knew that secret. The node shows the certificate to other nodes only after it has stopped trusting the
-// secret.
+// Retired is the file with one certificate for each of the last few cluster secrets that the node has had. Each
+// certificate proves that the node knew that secret. The node shows the certificate only after it has stopped trusting
+// the secret. Another node that still uses the secret then learns that the secret has been given up.
 func (d Dir) Retired() string { return d.join(retiredName) }
 
 // Socket is the default path of the control socket.

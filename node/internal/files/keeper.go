@@ -99,7 +99,7 @@ type Keeper struct {
 	moved        chan struct{} // wakes keepLease, since the node may have moved to another cluster
 	taking       chan struct{} // a semaphore that limits how many puts copy files at once
 	busy         *busy
-	doubt        atomic.Bool                // the field view may still show the node's previous cluster; see confirm
+	doubt        atomic.Bool                // k.view may hold keys of the node's previous cluster; see round.confirm
 	settled      atomic.Bool                // this machine has caught up with all files at least once
 	refusedSince atomic.Pointer[time.Time]  // since when a full disk has blocked writes to etcd, or nil
 	uncopied     atomic.Pointer[refusedPut] // the last put, if it failed for lack of a second machine
@@ -113,7 +113,7 @@ type Keeper struct {
 	stuck    map[string]error // by name: why the symlink NAME/current could not be switched to the current version
 	puts     map[string]bool  // the IDs (Record.Put) of the puts in progress
 	follows  map[string]int   // the number of watchers, by name
-	takeNone map[string]bool  // the IDs of nodes that store no files; an ID is removed when its node registers in etcd
+	takeNone map[string]bool  // the IDs of nodes that store no files; an ID is removed if its node writes a key "has"
 	stock    stock
 	news     wait.News // signals a change of the fields above, or of a symlink NAME/current
 }

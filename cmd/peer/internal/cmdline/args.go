@@ -55,7 +55,7 @@ type given struct {
 	name  string
 	value string
 	has   bool // a value was given
-	takes bool // when the parser read the flag, it found a definition that takes a value
+	takes bool // the flag was parsed as one that takes a value; the method finish checks that this was right
 	at    int  // the index in Path of the command after which the flag was written
 }
 
@@ -168,7 +168,7 @@ func (r *reader) flag(word string, rest []string) []string {
 	case namedHelp && !definedByCommand && !g.has:
 		r.Help = true
 		return rest
-	case f == nil || !TakesValue(f): // finish reports unknown flags, once all command words are known
+	case f == nil || !TakesValue(f): // an unknown flag is reported later, by the method finish
 	case g.has:
 		g.takes = true
 	case len(rest) == 0 || rest[0] == "--":
