@@ -80,7 +80,8 @@ func (l *lookout) knowsNodes() bool {
 	return l.nodesRead
 }
 
-// checkNodes is conflict for a new leader, which may have won before the first look has ended.
+// checkNodes returns an error if a running node advertises the address. A new leader calls it. That leader may have won
+// its election before the nodes' addresses were first read, so checkNodes reads them if necessary.
 func (l *lookout) checkNodes(ctx context.Context) error {
 	if !l.knowsNodes() {
 		ctx, cancel := context.WithTimeout(ctx, lookTimeout)

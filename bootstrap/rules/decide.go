@@ -188,8 +188,7 @@ func (d *decision) started() (Kind, []Reason) {
 	}
 }
 
-// pledged decides for a node that is pledged to a roster. The node has not started its member yet, and has not heard of
-// another cluster.
+// pledged decides for a node that is pledged to a roster, and has not started its member yet.
 func (d *decision) pledged() (Kind, []Reason) {
 	if d.member() != "" {
 		// The cluster has formed, with this node as a voter. So the node starts even if it has aborted the roster.

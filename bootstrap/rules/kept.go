@@ -18,7 +18,7 @@ const (
 	KeepForPerson Keep = "person"  // given up by an operator, or has writes that the cluster lacks: never expires
 	KeepHealed    Keep = "healed"  // replaced by a healing: kept until the next healing
 	KeepRemoved   Keep = "removed" // its member was removed: kept until the next removal
-	KeepEmpty     Keep = "empty"   // its member never received a write: not kept any longer
+	KeepEmpty     Keep = "empty"   // its member never received a write: expires at once
 )
 
 // The method keep returns how long to keep the member directory that this plan moves aside. The result is empty unless

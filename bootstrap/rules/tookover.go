@@ -64,7 +64,8 @@ func (t TookOver) covers(etcd uint64, end Position, runs bool) bool {
 	return end.Term < t.Term || end.Term == t.Term && end.Index <= t.Index+lastMoments
 }
 
-// A side describes one of the two clusters that contest compares, as far as this node currently knows that cluster.
+// A side describes one of two rival clusters, as far as this node currently knows it. The function contest compares
+// two sides.
 type side struct {
 	home Hash
 	took []TookOver

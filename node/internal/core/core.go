@@ -184,10 +184,10 @@ func (n *Core) Probe(ctx context.Context) error {
 	return n.Ready(ctx)
 }
 
-// AwaitService waits until the member answers requests after a restore. Without the wait, a script that asks for the
-// status right after the restore could see a node that does not serve yet. The wait is normally short, since a single
-// member elects itself in milliseconds. The wait may time out if the disk hangs. AwaitService then only logs a warning,
-// because the node's status already reports such a disk.
+// AwaitService waits until the member answers requests after a restore or a take-over. Without the wait, a script that
+// asks for the status right afterwards could see a node that does not serve yet. The wait is normally short, since a
+// single member elects itself in milliseconds. The wait may time out if the disk hangs. AwaitService then only logs a
+// warning, because the node's status already reports such a disk.
 func (n *Core) AwaitService() {
 	ctx, cancel := context.WithTimeout(n.Life, env.StopTimeout)
 	defer cancel()
