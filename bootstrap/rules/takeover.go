@@ -363,7 +363,9 @@ func (t *takeOverCheck) allSilent() *Reason {
 			return t.about("take-over-soon", id)
 		case slices.Contains(t.w.Gossip, id): // other nodes still reach it, or gossip has not noticed yet that it is gone
 			t.Soon = true
-			return t.about("take-over-answers", id)
+			r := t.about("take-over-answers", id)
+			r.For = silent
+			return r
 		}
 	}
 	return nil

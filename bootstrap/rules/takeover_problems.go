@@ -56,6 +56,10 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 			Do: "nothing, if everything works; otherwise switch on the missing machines and check their network cables: peer status"}
 	},
 	"take-over-answers": func(r Reason) problem.Problem {
+		if r.For > 0 { // the node has been silent for that long, and only gossip still shows it as alive
+			return problem.Problem{What: r.names() + " may still be switched on", Why: "it does not answer this machine, but it was seen on the network a short time ago",
+				Do: "wait a minute and try again; if this stays, find out what is wrong on " + r.names() + ": peer status there"}
+		}
 		return problem.Problem{What: r.names() + " is not lost: it is switched on and answers on the network", Why: "if this machine went on alone now, both could work at once with different data",
 			Do: "find out what is wrong on " + r.names() + ": peer status there; if it cannot be repaired, pull the power plug of " + r.names() + " and try again"}
 	},

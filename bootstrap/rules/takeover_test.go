@@ -99,6 +99,20 @@ func TestMayTakeOver(t *testing.T) {
 	}
 }
 
+// Gossip takes long to notice a death. Until then the refusal must not claim that the dead machine answers.
+func TestTakeOverWhileGossipLags(t *testing.T) {
+	const answers = "answers on the network"
+	c := newScene()
+	c.w.Gossip = []string{nodeID('a')}
+	if p := rules.MayTakeOver(c.s, c.v, c.w).Refusal.Problem(); strings.Contains(p.What, answers) || !strings.HasPrefix(p.Do, "wait") {
+		t.Errorf("while only gossip shows the machine: %v", p)
+	}
+	c.w.Open = c.w.Gossip
+	if p := rules.MayTakeOver(c.s, c.v, c.w).Refusal.Problem(); !strings.Contains(p.What, answers) {
+		t.Errorf("while its port is open: %v", p)
+	}
+}
+
 // What the lost box does when it meets the one that took over at entry 500 of term 3.
 func TestLostBoxReturns(t *testing.T) {
 	taker := rules.TakenOver(newScene().s, nodeID('B'), rules.Position{Index: 500, Term: 3}, nil)
