@@ -138,10 +138,12 @@ func (f Facts) outages() (ps []problem.Problem) {
 		noVote     = "; the cluster works: a learner has no vote"
 	)
 	works := "; the cluster works, and survives " + f.votersPresent().more()
+	// Members also lose their leader when its disk holds back the heartbeats. This member is slow then, or has no majority.
+	blamesPort := !f.Slow && !f.lostMajority()
 	if who := f.out(noMember, ofVoters); who != "" {
 		ps = append(ps, problem.Problem{Code: "voter-no-member", What: "no member runs on " + who, Why: without + works, Do: lookThere})
 	}
-	if who := f.out(unreached, ofVoters); who != "" {
+	if who := f.out(unreached, ofVoters); who != "" && blamesPort {
 		ps = append(ps, problem.Problem{Code: "voter-cut-off", What: "the cluster's data does not reach " + who, Why: leaderless + works, Do: openRaft})
 	}
 	if who := f.out(stalled, ofVoters); who != "" {
@@ -150,7 +152,7 @@ func (f Facts) outages() (ps []problem.Problem) {
 	if who := f.out(noMember, ofLearners); who != "" {
 		ps = append(ps, problem.Problem{Code: "learner-no-member", What: "no member runs on " + who, Why: without + noVote, Do: lookThere})
 	}
-	if who := f.out(unreached, ofLearners); who != "" {
+	if who := f.out(unreached, ofLearners); who != "" && blamesPort {
 		ps = append(ps, problem.Problem{Code: "learner-cut-off", What: "the cluster's data does not reach " + who, Why: leaderless + noVote, Do: openRaft})
 	}
 	if who := f.out(stalled, ofLearners); who != "" {

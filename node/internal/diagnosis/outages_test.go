@@ -62,6 +62,25 @@ func TestOutages(t *testing.T) {
 	}
 }
 
+// A leader whose disk is slow sends no heartbeats. It must not blame the port for the members that have lost it.
+func TestSlowLeaderBlamesNoPort(t *testing.T) {
+	for name, tt := range map[string]struct {
+		change func(*Facts)
+		want   string
+	}{
+		"it is quick":       {func(*Facts) {}, "voter-cut-off"},
+		"it answers late":   {func(f *Facts) { f.Slow = true }, "member-slow"},
+		"it gets no answer": {func(f *Facts) { f.Majority.Proven, f.Majority.Lost = f.Now.Add(-time.Minute), errors.New("no answer") }, "member-slow"},
+	} {
+		f := newSite().facts("a")
+		f.Led, f.Driver.Nodes[0].Leaderless = time.Hour, true
+		tt.change(&f)
+		if ps := diagnose(f); len(ps) != 1 || ps[0].Code != tt.want {
+			t.Errorf("%s: %v", name, ps)
+		}
+	}
+}
+
 // If the majority lacks a voter whose node answers, no port is blamed.
 func TestNoQuorumWithoutMembers(t *testing.T) {
 	f := newSite().facts("a")
