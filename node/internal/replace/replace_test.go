@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/disk"
@@ -27,5 +28,30 @@ func TestCheckCountsTheLog(t *testing.T) {
 	}
 	if p, ok := errors.AsType[*problem.Error](r.Check(0)); !ok || p.Code != "restore-space" {
 		t.Errorf("the check says %v", p)
+	}
+}
+
+// A person chooses between kept data by its time, so that is the time of the last write.
+func TestKeptDataHasTheTimeOfItsLog(t *testing.T) {
+	kept := filepath.Join(t.TempDir(), "kept-1")
+	r := &Data{Dir: datadir.Dir{Path: t.TempDir()}}
+	member := memberdir.Dir{Data: kept}
+	written := time.Date(2027, 3, 4, 5, 6, 7, 0, time.UTC)
+	for path, at := range map[string]time.Time{
+		member.DB():                          written.Add(-time.Minute),
+		filepath.Join(member.WAL(), "0.wal"): written.Add(-time.Hour),
+		filepath.Join(member.WAL(), "1.wal"): written,
+		filepath.Join(member.WAL(), "0.tmp"): written.Add(time.Hour),
+	} {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, nil, 0o600), os.Chtimes(path, at, at)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	fi, err := os.Stat(kept)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := r.findKept(kept, fi); err != nil || !r.From.Time.Equal(written) {
+		t.Errorf("the data is of %v, and was written at %v: %v", r.From.Time, written, err)
 	}
 }
