@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
@@ -112,7 +113,7 @@ func (c *call) explain(ctx context.Context, what string, err error) error {
 	case c.ctx.Err() != nil, refused(err):
 		return err
 	case ctx.Err() == nil && !unanswered(err):
-		return failure(codeError, what, err.Error(), "see "+do)
+		return failure(codeError, what, whyFailed(err), "see "+do)
 	}
 	ask, cancel := context.WithTimeout(c.ctx, whyTimeout)
 	defer cancel()
@@ -128,6 +129,15 @@ func (c *call) explain(ctx context.Context, what string, err error) error {
 			"the node has quorum, so it may be slow or busy", "try a longer --timeout, or see "+do)
 	}
 	return failure(codeNoQuorum, what+": no quorum", whyNoQuorum(s, "the node knows no leader"), "see which members are down: "+do)
+}
+
+// whyFailed returns the text of err. gRPC's own words for a broken connection do not warn that the request may have
+// arrived, so whyFailed adds that.
+func whyFailed(err error) string {
+	if etcderr.Code(err) == codes.Unavailable && !etcderr.NoEffect(err) {
+		return "the connection broke, and a write may have taken effect all the same: " + err.Error()
+	}
+	return err.Error()
 }
 
 // unanswered reports whether the node gave up waiting for the other members. The node has its own
