@@ -87,8 +87,8 @@ func (t *takingOver) preview() Report {
 	r.Text = append(r.Text,
 		"First try to bring "+lost+" back: check the power and the network cable, and wait five minutes. If that works, nothing is lost, and you are done.",
 		"If it does not, "+self+" can go on alone. "+t.aboutLoss(lost, time.Now()),
-		"First pull the power plug of "+lost+". From here, a broken network cable looks just like a broken machine. If "+lost+" still runs, there will be two different sets of data, and the work on one of them will be lost.",
-		"If you cannot reach the plug, do not tick the box: wait, or send somebody. Waiting loses no data.")
+		"First pull the power plug of "+lost+". From here, a broken network cable looks just like a broken machine. If a lost machine still runs, there will be two different sets of data, and the work on one of them will be lost.",
+		"If you cannot reach the plug, do not confirm: wait, or send somebody. Waiting loses no data.")
 	r.Text = append(r.Text, t.aboutOldBuilds()...)
 	r.Confirm = "I have pulled the power plug of " + lost + "."
 	if !t.heard {
