@@ -34,8 +34,17 @@ func newZooLocks(a *app) use { return zooLocks{a} }
 
 func (l zooLocks) work(ctx context.Context) {
 	for ; ctx.Err() == nil; sleep(ctx, rand.N(l.Pace)) {
-		l.once(ctx, rand.N(3*ZooTimeout))
+		l.once(ctx, zooTurn())
 	}
+}
+
+// zooTurn returns for how long the next holder keeps the lock. Two holders can overlap only if the first one still wants
+// the lock when its session has expired, so one turn in three lasts for many timeouts.
+func zooTurn() time.Duration {
+	if rand.N(3) == 0 {
+		return 6 * ZooTimeout
+	}
+	return rand.N(2 * ZooTimeout)
 }
 
 // afterFaults checks that each process can have the lock.
