@@ -7,8 +7,6 @@ import (
 	"strings"
 	"syscall"
 
-	"go.etcd.io/etcd/server/v3/storage/wal"
-
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
@@ -25,9 +23,6 @@ func classify(msg string, cause error, dir string) error {
 	case disk.IsFull(cause):
 		return problem.RefuseCause(ErrNoSpace, cause, "disk-full", "the member died because the disk is full", why,
 			disk.Room(dir, cause)+", then restart the process")
-	case msg == "failed to repair WAL" && !hasRoom(dir, wal.SegmentSizeBytes): // etcd does not pass on why
-		return problem.RefuseCause(ErrNoSpace, cause, "disk-full", "the member cannot start because the disk is full",
-			"the last write to its log was cut short, and the repair needs 64 MB for a copy", disk.Room(dir, syscall.ENOSPC)+", then start again")
 	case failure.IsNoFiles(cause): // must come before the WAL cases: the data is not damaged
 		return problem.RefuseCause(ErrFatal, cause, "too-many-files", "the member died because its process may open no more files", why,
 			failure.MoreFiles+", then restart the process")
@@ -48,12 +43,6 @@ func classify(msg string, cause error, dir string) error {
 	}
 	return problem.RefuseCause(ErrFatal, cause, "member-died", "the member died", why,
 		"restart the process; if it happens again, keep the data directory and the log, and report the failure")
-}
-
-// hasRoom is true also if the free space is unknown.
-func hasRoom(dir string, bytes int64) bool {
-	free, err := disk.Look(dir)
-	return err != nil || free.Bytes >= bytes
 }
 
 // classifyStart turns an error from etcd's start into our error.

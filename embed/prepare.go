@@ -118,7 +118,7 @@ func checkFresh(c Config) error {
 // untouched, so the start can be retried. etcd would panic on many of these faults,
 // in some cases on its own goroutines, where no recover is possible. etcd would
 // also start on another member's data under our name, and write that name into the
-// data.
+// data. If the data is accepted, checkData removes what an interrupted write has left.
 func checkData(c Config) error {
 	switch found, err := memberdir.Inspect(c.dir(), c.owner()); {
 	case err != nil:
@@ -130,6 +130,8 @@ func checkData(c Config) error {
 		return checkFresh(c)
 	case found.Fresh:
 		return checkFresh(c)
+	case found.Torn:
+		return c.dir().RepairLog()
 	}
 	return nil
 }

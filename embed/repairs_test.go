@@ -1,10 +1,16 @@
 package embed_test
 
 import (
+	"bytes"
+	"encoding/binary"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
+
+	"github.com/quorate/quorate/embed"
 )
 
 // Each power cut may leave a copy of the log's last segment behind, by the name of
@@ -35,5 +41,39 @@ func TestCopiesOfTornLogs(t *testing.T) {
 	}
 	if got := segments("*.wal"); !slices.Equal(got, was) {
 		t.Errorf("the log is %v, was %v", got, was)
+	}
+}
+
+// A torn write is cut off before etcd opens the log. So a repair that fails names its cause, and can be repeated.
+func TestTornWriteIsCutFirst(t *testing.T) {
+	c := fast(t)
+	stop(t, startReady(t, c))
+	segment := filepath.Join(c.Dir, "member", "wal", "0000000000000000-0000000000000000.wal")
+	read := func(path string) []byte {
+		t.Helper()
+		data, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return data
+	}
+	log := read(segment)
+	whole := log[:(len(bytes.TrimRight(log, "\x00"))+7)/8*8] // records are padded to eight bytes
+	torn := slices.Concat(whole, binary.LittleEndian.AppendUint64(nil, 1024), []byte("less than 1,024 bytes"))
+	if err := errors.Join(os.WriteFile(segment, torn, 0o600), os.Mkdir(segment+".broken", 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := embed.Start(t.Context(), c); !errors.Is(err, syscall.EISDIR) || errors.Is(err, embed.ErrDamaged) {
+		t.Fatalf("a start that cannot copy the segment: %v", err)
+	}
+	if err := os.Remove(segment + ".broken"); err != nil {
+		t.Fatal(err)
+	}
+	stop(t, startReady(t, c))
+	if !bytes.HasPrefix(read(segment), whole) {
+		t.Error("the repair has changed whole records")
+	}
+	if !bytes.Equal(read(segment+".broken"), torn) {
+		t.Error("the copy differs from the torn segment")
 	}
 }

@@ -4,11 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/storage/wal"
@@ -90,20 +87,6 @@ func (at Dir) CheckID(id uint64) error {
 	}
 	return problem.Refuse(failure.ErrOtherMember, "other-raft-id", fmt.Sprintf("the directory %s belongs to another member", at.Data),
 		fmt.Sprintf("it holds the data of raft ID %s, but this member has ID %x", log.member, id), "give this member its own directory")
-}
-
-// ForgetRepairs removes old copies of log segments. etcd makes a 64 MB copy each time
-// it cuts a torn end off the log, and never removes any. The copies would fill the
-// disk of a machine that loses power each night. Nothing reads them; the newest is
-// kept for diagnosis.
-func (at Dir) ForgetRepairs(log *slog.Logger) {
-	files, _ := os.ReadDir(at.WAL()) // sorted by name, which is also by age
-	copies := slices.DeleteFunc(files, func(e fs.DirEntry) bool { return !strings.HasSuffix(e.Name(), ".wal.broken") })
-	for _, e := range copies[:max(0, len(copies)-1)] {
-		if err := os.Remove(filepath.Join(at.WAL(), e.Name())); err != nil {
-			log.Warn("remove an old copy of the log", "error", err)
-		}
-	}
 }
 
 // FreeBytes returns how much this user may still write on the disk of path. If path does

@@ -27,6 +27,7 @@ type Found struct {
 	Version string // etcd's version, such as "3.7.0"; empty if there are no data yet
 	Fresh   bool   // there are no data
 	Unborn  bool   // left by a member that died in its first start; see unborn
+	Torn    bool   // the log ends with a partial write; see [Dir.RepairLog]
 }
 
 // Inspect reads the data without changing them, and refuses data on which owner must not
@@ -69,6 +70,7 @@ func Inspect(at Dir, owner Owner) (found Found, err error) {
 	if err := db.checkFounder(at, owner, log); err != nil {
 		return found, err
 	}
+	found.Torn = log.tornAt > 0
 	return found, db.checkIndex(log)
 }
 

@@ -26,7 +26,8 @@ type logFacts struct {
 	term    uint64   // the term of that entry; 0 if it is not known
 	voted   bool     // the log has a term, and perhaps a vote
 	clean   bool     // the log could be read to its end
-	broken  error    // a record fails its checksum, and is no torn write that etcd would repair
+	broken  error    // a record fails its checksum, and is no torn write
+	tornAt  int64    // the offset of a torn write in the last segment; 0 if there is none
 
 	marks   Marks  // of the entries in the last segment
 	commit  uint64 // the last entry that is known to be committed
@@ -35,8 +36,8 @@ type logFacts struct {
 }
 
 // readLog reads the last segment of the log. A torn write can only be there, and
-// etcd repairs no other segment. readLog stops without an error at a record that
-// cannot be read: checkIndex decides whether etcd may cut that record off. Damage
+// no other segment is repaired. readLog stops without an error at a record that
+// cannot be read: checkIndex decides whether that record may be cut off. Damage
 // in earlier segments is found by etcd's own start.
 func readLog(dir string) (*logFacts, error) {
 	names, err := segments(dir)
@@ -102,6 +103,9 @@ func readSegment(dir, name string) (*logFacts, error) {
 			facts.clean = errors.Is(err, io.EOF)
 			if errors.Is(err, walpb.ErrCRCMismatch) {
 				facts.broken = err
+			}
+			if errors.Is(err, io.ErrUnexpectedEOF) {
+				facts.tornAt = dec.LastOffset()
 			}
 			break
 		}

@@ -1,0 +1,92 @@
+package memberdir
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/internal/disk"
+)
+
+// RepairLog cuts a torn write off the end of the log, and keeps a copy of the segment as it was. Call it only if
+// [Inspect] has accepted the data, because Inspect refuses a log whose unreadable part the database has applied. After
+// an error, the call can be repeated.
+//
+// etcd would do the same at its start. But if a sync fails there, etcd leaks its lock on the log, and then waits for
+// that lock. etcd also hides why a repair has failed, so a lack of descriptors would look like damaged data.
+func (at Dir) RepairLog() error {
+	if err := at.AwaitLog(); err != nil {
+		return err
+	}
+	switch err := cutTornWrite(at.WAL()); {
+	case err == nil:
+		return nil
+	case disk.IsFull(err):
+		return failure.FullFor(at.WAL(), "the last write to its log was cut short, and the repair needs 64 MB for a copy", err)
+	case failure.IsScarce(err):
+		return failure.Scarce(err)
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
+		return failure.NotWritable(at.WAL(), err)
+	default:
+		// This is no refusal: peer would stay down after one, although the disk may work again at the next start.
+		return fmt.Errorf("cut a torn write off the log: %w; check the disk (dmesg, smartctl -a), then start again", err)
+	}
+}
+
+func cutTornWrite(dir string) error {
+	names, err := segments(dir)
+	if err != nil {
+		return err
+	}
+	last := names[len(names)-1]
+	log, err := readSegment(dir, last)
+	if err != nil || log.tornAt == 0 {
+		return err
+	}
+	segment, err := os.OpenFile(filepath.Join(dir, last), os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer segment.Close()
+	if err := keepBroken(segment); err != nil {
+		return err
+	}
+	if err := segment.Truncate(log.tornAt); err != nil {
+		return err
+	}
+	return segment.Sync()
+}
+
+// keepBroken copies a segment to the name that etcd's own repair uses. A partial copy is removed, since it would keep
+// the disk full.
+func keepBroken(segment *os.File) error {
+	kept, err := os.OpenFile(segment.Name()+".broken", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(kept, segment)
+	if err = errors.Join(err, kept.Close()); err != nil {
+		os.Remove(kept.Name())
+	}
+	return err
+}
+
+// ForgetRepairs removes old copies of log segments. Each repair of the log leaves a copy of 64 MB. The copies would
+// fill the disk of a machine that loses power each night. Nothing reads them; the newest is kept for diagnosis.
+func (at Dir) ForgetRepairs(log *slog.Logger) {
+	files, _ := os.ReadDir(at.WAL()) // sorted by name, which is also by age
+	copies := slices.DeleteFunc(files, func(e fs.DirEntry) bool { return !strings.HasSuffix(e.Name(), ".wal.broken") })
+	for _, e := range copies[:max(0, len(copies)-1)] {
+		if err := os.Remove(filepath.Join(at.WAL(), e.Name())); err != nil {
+			log.Warn("remove an old copy of the log", "error", err)
+		}
+	}
+}
