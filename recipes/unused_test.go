@@ -41,3 +41,20 @@ func TestUnusedLeases(t *testing.T) {
 		}
 	})
 }
+
+// A caller that once waited for a renewal does not make the process replace a lease that it has given back.
+func TestUnusedLeaseAfterAWait(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		c, f := w.process(recipes.Options{})
+		lock := c.Mutex("a", recipes.LockOptions{TTL: time.Minute})
+		check(t, must(lock.Lock(w.ctx)).Release(w.ctx))
+		f.set(func(f *faults) { f.noRenewals = true })
+		time.Sleep(45 * time.Second)
+		time.AfterFunc(time.Second, f.heal)
+		check(t, must(lock.Lock(w.ctx)).Release(w.ctx))
+		time.Sleep(6 * time.Minute)
+		if leases := must(w.m.Client().Leases(w.ctx)).Leases; len(leases) > 0 {
+			t.Errorf("%d leases, want none", len(leases))
+		}
+	})
+}

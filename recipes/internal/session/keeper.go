@@ -188,10 +188,6 @@ func (k *Keeper) run(ctx context.Context) {
 			continue
 		}
 		try, busy = 0, 0
-		select {
-		case <-k.wanted: // drop a pending signal: the new session satisfies the callers that sent it
-		default:
-		}
 		k.publish(s, nil)
 		if k.e.rests() != nil { // Engine.Rest, which ends all sessions, was called during the grant
 			s.End(ErrResting)
@@ -202,6 +198,12 @@ func (k *Keeper) run(ctx context.Context) {
 			if errors.Is(s.why, ErrClosed) {
 				return // Engine.Close decides whether to revoke the lease
 			}
+		}
+		// An old signal would make the keeper take a lease that nobody wants. Dropping the signal is safe, because
+		// publish wakes each caller that still waits, and that caller signals again.
+		select {
+		case <-k.wanted:
+		default:
 		}
 		k.publish(nil, nil)
 		if errors.Is(s.why, errUnused) {
