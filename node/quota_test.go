@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,6 +16,7 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/testenv"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 )
@@ -26,11 +29,12 @@ func TestQuotaAdvice(t *testing.T) {
 	c := nodetest.Cluster(t, 3, node.Config{EtcdConfig: func(e *embed.EtcdConfig) { e.QuotaBackendBytes = quota }})
 	ctx, value := within(t, time.Minute), strings.Repeat("x", 8<<10) // small, so that the file has no holes
 	n := c.Node((c.Leader() + 1) % 3)
-	fillDatabase(t, ctx, n, value)
+	stopFilling := keepFull(t, ctx, n, value)
 	shows(t, n, "quota-exceeded", "quota of 16 MiB", "delete what is not needed", "less than 12 MiB are in use", "by themselves")
 	eventually(t, "the largest user is named", n, func() bool {
 		return strings.Contains(fmt.Sprint(n.Status().Problems), "its largest users: plain keys (")
 	})
+	stopFilling()
 	for {
 		_, err := n.Etcd().Delete(ctx, "k", clientv3.WithPrefix())
 		if err == nil {
@@ -49,22 +53,32 @@ func TestQuotaAdvice(t *testing.T) {
 	}
 }
 
-// fillDatabase puts the value under new keys until the database is full.
-func fillDatabase(t *testing.T, ctx context.Context, n *node.Node, value string) {
-	// One refusal does not make the database full: the next commit may free some pages. And the node's own
-	// member must refuse: while it lags, another member serves, and the problem then has no figures.
-	full := func() bool { return slices.Contains(n.Status().Etcd.Alarms, "NOSPACE") }
-	var err error
-	for i := 0; !errors.Is(err, rpctypes.ErrNoSpace) || !full(); i++ {
-		if ctx.Err() != nil {
-			t.Fatal(err)
-		}
-		var puts []clientv3.Op
-		for j := range 32 {
-			puts = append(puts, clientv3.OpPut(fmt.Sprintf("k%d/%d", i, j), value))
-		}
-		_, err = n.Etcd().Txn(ctx).Then(puts...).Commit()
+// keepFull puts the value under new keys, and returns once the database is full. The puts go on until stop is called,
+// because a later commit may free enough pages for another write.
+func keepFull(t *testing.T, ctx context.Context, n *node.Node, value string) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var writer sync.WaitGroup
+	stop = func() {
+		cancel()
+		writer.Wait()
 	}
+	t.Cleanup(stop)
+	var refused atomic.Bool
+	writer.Go(func() {
+		for i := 0; wait.Sleep(ctx, 20*time.Millisecond); i++ {
+			var puts []clientv3.Op
+			for j := range 32 {
+				puts = append(puts, clientv3.OpPut(fmt.Sprintf("k%d/%d", i, j), value))
+			}
+			_, err := n.Etcd().Txn(ctx).Then(puts...).Commit()
+			refused.Store(errors.Is(err, rpctypes.ErrNoSpace))
+		}
+	})
+	// The node's own member must refuse: while it lags, another member serves, and the problem then has no figures.
+	eventually(t, "the database is full", n, func() bool {
+		return refused.Load() && slices.Contains(n.Status().Etcd.Alarms, "NOSPACE")
+	})
+	return stop
 }
 
 // A member heals although the database is full, and nobody deletes anything.
@@ -74,7 +88,8 @@ func TestFullDatabaseHeals(t *testing.T) {
 		e.SnapshotCount = 10 // so the new member gets a copy of the database, and not the log
 		e.SnapshotCatchUpEntries = 5
 	}})
-	fillDatabase(t, ctx, c.Node(c.Leader()), strings.Repeat("x", 8<<10))
+	stopFilling := keepFull(t, ctx, c.Node(c.Leader()), strings.Repeat("x", 8<<10))
+	stopFilling()
 	n := spoil(t, c, follower(c), flipPrice)
 	eventually(t, "it has healed, and votes again", n, func() bool {
 		s := n.Status()
