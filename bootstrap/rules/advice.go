@@ -56,8 +56,9 @@ func (d *decision) verdict() Verdict {
 	return MayTakeOver(s, *d.v, d.v.Word)
 }
 
-// mostWrites returns the survivor with the most writes, among this node and the nodes that answered in this round. ok
-// is false if none of them has usable data.
+// mostWrites returns the survivor with the most writes, among this node and the nodes that answered in this round. Data
+// that differs from a majority's is a last resort, and counts only if it is this node's own. ok is false if none of
+// them has usable data.
 func (d *decision) mostWrites() (best survivor, ok bool) {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && d.offersData(a) {
@@ -201,7 +202,8 @@ func (d *decision) startMissing() string {
 }
 
 // cure returns the advice for a node that cannot replace its damaged data automatically. The parameter obstacle says
-// what prevents the replacement. Following the advice never loses a write that a reachable machine still has.
+// what prevents the replacement. If the other voters are a working majority, the advice is to give up this node's data,
+// even if it has writes that they lack.
 func (d *decision) cure(obstacle string) string {
 	if d.majority() != nil {
 		return "check the disk: dmesg; it does not heal now, as " + obstacle + "; to get a fresh copy of the data all the same: peer join --give-up-data"

@@ -80,8 +80,8 @@ type Answer struct {
 	Join      []string `json:"join,omitempty"` // the join list itself, for display
 	Advertise Founder  `json:"advertise"`      // its own addresses
 	JoinOnly  bool     `json:"join_only,omitempty"`
-	// The field Is says which host name on the join list is the answering machine's own. It includes the port. It is
-	// empty if the list has no name for this machine.
+	// Is says which host name on the join list is the answering machine's own. It includes the port. It is empty if the
+	// list has no name for this machine.
 	Is string `json:"is,omitempty"`
 	// Attempt is the highest attempt number of any roster that it pledged itself to or aborted.
 	Attempt int     `json:"attempt"`
@@ -105,8 +105,8 @@ type Answer struct {
 
 	// For take-overs; older builds leave these out.
 	TookOver []TookOver `json:"took_over,omitempty"` // the take-overs that led to its cluster, oldest first
-	// The field Yields is set if the node has stopped its member because another machine's data is preferred to its
-	// own. The value is the hash of that machine's cluster.
+	// Yields is set if the node has stopped its member because another machine's data is preferred to its own. The
+	// value is the hash of that machine's cluster.
 	Yields Hash   `json:"yields,omitzero"`
 	End    uint64 `json:"end,omitempty"` // index of its last log entry; set even while no member runs
 

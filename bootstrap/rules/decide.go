@@ -152,7 +152,8 @@ func (d *decision) choose() (Kind, []Reason) {
 	return d.pledged()
 }
 
-// aborts returns the IDs of the nodes on our roster (the proposed first voters) that will never start a member for it.
+// aborts returns the IDs of the nodes on our roster (the proposed first voters) that will never help to form its
+// cluster.
 func (d *decision) aborts() []string {
 	var ids []string
 	for _, f := range d.s.Pledge.Founders {

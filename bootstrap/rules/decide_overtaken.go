@@ -16,8 +16,9 @@ import (
 // overtaken returns what this node does when it meets another cluster after a take-over. Normally the old cluster
 // stops. But if the old cluster has written far more since the take-over, the new cluster stops (see contest).
 //
-// A node of the losing cluster joins the winning cluster automatically if the node has no data to lose. Otherwise the
-// node stops until an operator chooses whose data to keep. The returned Kind is empty if the node continues as before.
+// A node of the losing cluster joins the winning cluster automatically if the node has no data, or loses only what the
+// operator gave up with the take-over (see covered). Otherwise the node stops until an operator chooses whose data to
+// keep. The returned Kind is empty if the node continues as before.
 func (d *decision) overtaken() (Kind, []Reason) {
 	s := d.s
 	if !s.Started && s.Home == (Hash{}) { // a node without a cluster has nothing to give up
@@ -206,7 +207,7 @@ func (d *decision) follows(a *Answer, weStay bool) bool {
 // operator. All of these conditions must hold:
 //
 //   - The other cluster has taken over from this node's cluster.
-//   - The other cluster lacks at most the last few entries of this node's log. The operator accepted that loss by
+//   - The other cluster lacks at most a few committed entries of this node's log. The operator accepted that loss by
 //     ordering the take-over.
 //   - This node's cluster has no leader. A cluster with a leader has kept running, so an operator must decide.
 func (d *decision) covered(a *Answer) bool {

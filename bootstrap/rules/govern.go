@@ -36,7 +36,7 @@ const (
 // leader simply continues from the member list.
 //
 // Apart from the voters, at most one node has a copy of the data: the learner. etcd allows only one learner. To replace
-// a voter, Govern first promotes the learner, and then removes the voter.
+// a voter, Govern normally first promotes the learner, and then removes the voter.
 func Govern(s State, v View, l Leading) (Step, []Reason) {
 	g := governing{decision: decision{s: &s, v: &v}, l: &l, home: s.MemberOf()}
 	for _, e := range l.List {
@@ -102,9 +102,9 @@ func (g *governing) choose() Step {
 	if goes && g.leaves(out) && n%2 == 0 && n < g.want && len(g.waiting) == 0 {
 		return g.remove(out, "leaves")
 	}
-	// etcd accepts no address and no node ID twice on its member list. So if an applicant has the address or node ID of
-	// a dead voter, that voter is removed first. The voter is also removed first if the applicant is the same machine
-	// with a new disk; see the method sameMachine.
+	// etcd refuses two members with one address, and a node must not have two members. So if an applicant has the
+	// address or node ID of a dead voter, that voter is removed first. The voter is also removed first if the applicant
+	// is the same machine with a new disk; see the method sameMachine.
 	for _, e := range g.voters {
 		if g.dead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return g.succeeds(a, e) }) {
 			return g.remove(e, "makes-room")
@@ -125,7 +125,7 @@ func (g *governing) choose() Step {
 // count sets g.want, the wanted number of voters. That is the number in the key /quorate/v1/members/voters. If the key
 // does not exist, it is the number of voters with which the cluster was formed.
 //
-// The method returns a step that writes the key, or the zero Step. A new number is written once all live members are
+// count returns a step that writes the key, or the zero Step. A new number is written once all live members are
 // configured with that number. Members that are leaving are ignored for this.
 func (g *governing) count() Step {
 	g.want = g.l.Voters

@@ -18,8 +18,8 @@ import (
 // A log is "torn" if it has lost entries that the member's database has already applied. No member starts on a torn
 // log.
 
-// The method history stops this member if its log has lost committed entries, or contradicts another member's log. The
-// returned Kind is empty if the member may keep running.
+// history stops this member if its log has lost committed entries, or contradicts another member's log. The returned
+// Kind is empty if the member may keep running.
 func (d *decision) history() (Kind, []Reason) {
 	stop := d.s.Yields
 	if d.plan.released || (stop != nil && d.withdrawn(stop)) {
@@ -90,8 +90,8 @@ func (d *decision) comparable(a *Answer) bool {
 
 func (d *decision) hasLeader() bool { return d.v.Leads || d.leader() != nil }
 
-// The method committed returns the last entry that a member knows to be committed. The parameter h describes that
-// member's log. The returned term may be lower than the entry's real term.
+// committed returns the last entry that a member knows to be committed. The parameter h describes that member's log.
+// The returned term may be lower than the entry's real term.
 //
 // If the log is torn, the member's database has applied an entry beyond the end of the log. While the cluster has no
 // leader, the result is that applied entry. While there is a leader, the applied entry is ignored. The database stores
@@ -110,10 +110,10 @@ func (d *decision) lagsWithoutLeader() bool {
 	return !d.hasLeader() && slices.ContainsFunc(d.logs(), hasMore)
 }
 
-// The method behind implements rule 1: voters stop if a majority of them lack an entry that another member knows to be
-// committed. A majority once stored that entry, so at least one of these voters has lost it from its disk. If they kept
-// running, they could elect a leader and continue without the entry. The result is the record of the stop, or nil if
-// this member may run.
+// behind implements rule 1: voters stop if a majority of them lack an entry that another member knows to be committed.
+// A majority once stored that entry, so at least one of these voters has lost it from its disk. If they kept running,
+// they could elect a leader and continue without the entry. The result is the record of the stop, or nil if this member
+// may run.
 //
 // A log that lacks the entry proves a loss only if the log was read after the entry was committed. Otherwise the log
 // may just lag. This node reads its own log after the round, so it checks its own log against the commits in this
@@ -138,8 +138,8 @@ func (d *decision) behind() *Yield {
 	return nil
 }
 
-// quorumLacks reports whether a quorum of voters lacks the last committed entry of another member. The first parameter
-// describes that other member's log. The quorum must include this member. The second parameter holds the answers of the
+// quorumLacks reports whether a quorum of voters lacks the last committed entry of another member. The parameter has
+// describes that other member's log. The quorum must include this member. The parameter others holds the answers of the
 // other voters that may count towards the quorum.
 func (d *decision) quorumLacks(has *History, others []*Answer) bool {
 	entry := d.committed(has)
@@ -160,8 +160,8 @@ func (d *decision) stopForLost(a *Answer) *Yield {
 	return y
 }
 
-// The method resumes implements rule 2. This voter has stopped because it lacks committed entries, and the result says
-// whether it may start again. There are three conditions:
+// resumes implements rule 2. This voter has stopped because it lacks committed entries, and the result says whether it
+// may start again. Normally there are three conditions:
 //
 //   - A running voter has the missing entries.
 //   - This voter's log is proven to be a prefix of the running voter's log.
@@ -217,8 +217,8 @@ func noClaim(*Answer) bool { return false }
 // start again, and does not have all of those writes yet.
 func (d *decision) catchesUp() bool { return d.plan.Damage == "" && d.v.Log.Committed < d.v.CatchUp }
 
-// The method needed returns the highest log index that this stopped member knows to be committed in the cluster. The
-// next leader must have all entries up to that index.
+// needed returns the highest log index that this stopped member knows to be committed in the cluster. The next leader
+// must have all entries up to that index.
 func (d *decision) needed(y *Yield) uint64 {
 	need := d.lostUpTo(y)
 	for _, a := range d.v.Earlier {
@@ -233,9 +233,9 @@ func (d *decision) needed(y *Yield) uint64 {
 // save that index, only the number of missing entries.
 func (d *decision) lostUpTo(y *Yield) uint64 { return cmp.Or(y.Index, d.v.End.Index+y.Theirs) }
 
-// The method source looks for a running voter from which this member can get the lost writes. It returns that voter's
-// answer, or nil. The first parameter is the answer of the member whose log revealed the loss. If that member has not
-// answered, the first parameter is nil, and so is the result. The second parameter is the index of the last lost write.
+// source looks for a running voter from which this member can get the lost writes. It returns that voter's answer, or
+// nil. The parameter by is the answer of the member whose log revealed the loss. If that member has not answered, the
+// parameter is nil, and so is the result. The parameter need is the index of the last lost write.
 //
 // The voter must have committed that index, and its log must not contradict the log that revealed the loss. If several
 // voters qualify, the method prefers a voter whose log is proven to have this node's log as a prefix.
@@ -264,7 +264,7 @@ func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 // write. The parameter source is the answer of a voter that has that write.
 //
 // A voter that does not answer counts as running. A stopped voter counts as running too if it may be about to start.
-// The function in the last parameter tells from the voter's answer whether that is the case.
+// The callback claims tells from the voter's answer whether that is the case.
 func (d *decision) fewRun(source *Answer, need uint64, claims func(*Answer) bool) bool {
 	if source == nil {
 		return false
@@ -309,8 +309,8 @@ func (d *decision) answerOf(id string) *Answer {
 	return nil
 }
 
-// The method contradicted implements rule 4: a member stops if another member has committed different entries. The
-// result is the record of the stop, or nil if this member may run.
+// contradicted implements rule 4: a member stops if another member has committed different entries. The result is the
+// record of the stop, or nil if this member may run.
 //
 // As an exception, this member keeps running if both of these conditions hold:
 //
@@ -347,12 +347,11 @@ func (d *decision) contradicted() *Yield {
 	return longest
 }
 
-// The function since counts the committed entries of the log h that have the given index or a higher one. The result is
-// at least 1.
+// since counts the committed entries of the log h that have the given index or a higher one. The result is at least 1.
 func since(h *History, at uint64) uint64 { return max(h.Committed, at) - at + 1 }
 
-// The method withdrawn implements rule 5. This member has stopped because of another machine's log, and the result says
-// whether that machine has since given up its data. If so, this member may run again.
+// withdrawn implements rule 5. This member has stopped because of another machine's log, and the result says whether
+// that machine has since given up its data. If so, this member may run again.
 //
 // The machine has given up its data if it asks to join the cluster anew, or already has a member with another raft ID.
 // A machine that does not answer proves nothing. Neither does an answer without a log, since the log may only be

@@ -95,10 +95,10 @@ func (h *History) lacks(p Position) bool {
 	return h.End < p.Index || endsInEarlierTerm
 }
 
-// prefixOf reports whether the log h is proven to be a prefix of the log in the parameter. h is the log of a stopped
-// member. The proof is that the other log has the last entry of h. By raft's log matching property, two logs that share
-// an entry also share all earlier entries. Merely finding no contradiction is no proof, since the other log may have
-// been compacted.
+// prefixOf reports whether the log h is proven to be a prefix of the other log, long. h is the log of a stopped member.
+// The proof is that the other log has the last entry of h. By raft's log matching property, two logs that share an
+// entry also share all earlier entries. Merely finding no contradiction is no proof, since the other log may have been
+// compacted.
 //
 // h may end with entries that were never committed, and that a later leader has replaced in the other log. In that case
 // it is enough that the other log has the last committed entry of h.

@@ -15,15 +15,15 @@ type Keep string
 // KeepHealed is for a "healing", the automatic replacement of damaged data with a fresh copy. KeepRemoved exists
 // because the directory of a removed member may have writes that the cluster lacks.
 const (
-	KeepForPerson Keep = "person"  // given up by an operator, or has writes that the cluster lacks: never expires
+	KeepForPerson Keep = "person"  // given up by an operator, taken over, or has writes the cluster lacks: no expiry
 	KeepHealed    Keep = "healed"  // replaced by a healing: kept until the next healing
 	KeepRemoved   Keep = "removed" // its member was removed: kept until the next removal
 	KeepEmpty     Keep = "empty"   // its member never received a write: expires at once
 )
 
-// The method keep returns how long to keep the member directory that this plan moves aside. The result is empty unless
-// the plan's kind is Expel, which discards the member. It is also empty if an earlier plan has already decided the
-// move, and this plan only completes it.
+// keep returns how long to keep the member directory that this plan moves aside. The result is empty unless the plan's
+// kind is Expel, which discards the member. It is also empty if an earlier plan has already decided the move, and this
+// plan only completes it.
 func (d *decision) keep() Keep {
 	givenUp := d.v.GiveUp != (Hash{})
 	switch {

@@ -9,8 +9,8 @@ import (
 // is a number on a node's disk that grows with each process start. A boot ID is a random ID that each process picks
 // when it starts. In a round, a node asks each other node once for its Answer.
 
-// keepBoots is how many boot IDs of a node are remembered; two boot IDs for one start counter
-// prove that the node runs twice.
+// keepBoots is how many boot IDs of a node are remembered; two boot IDs for one start counter prove that the node runs
+// twice, or that its disk was rolled back.
 const keepBoots = 4
 
 // Learn returns the state updated with a round's answers: the addresses and start counters of other nodes. The caller

@@ -70,9 +70,9 @@ func (a *Answer) within(home Hash) bool {
 // OffList returns a problem if this node is a voter, and its entry on the join list seems to be out of date. The join
 // list is the configured list of machines at which nodes look for their cluster.
 //
-// The entry seems out of date if two conditions hold. First, this node's current address is not on the join list.
-// Second, the list has an address at which no node answers. If this node founded the cluster from that silent address,
-// the problem is reported at once. Any other address must have been silent for a minute.
+// The entry seems out of date if two conditions hold. First, the join list has neither this node's current address nor
+// its host name. Second, the list has an address at which no node answers. If this node founded the cluster from that
+// silent address, the problem is reported at once. Any other address must have been silent for a minute.
 func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 	own := v.Own.Advertise.Gossip
 	e, on := onList(list, s.ID)

@@ -70,7 +70,7 @@ func (d *decision) named() bool {
 	return slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Name != "" })
 }
 
-// The method "is" returns the host name on the join list that the given node last claimed, or "".
+// is returns the host name on the join list that the given node last claimed, or "".
 func (d *decision) is(node string) string {
 	if node == d.s.ID {
 		return d.v.Is
@@ -191,6 +191,7 @@ func (d *decision) nameMissing(s *Seed) Reason {
 
 // namesUnclaimed returns a warning for each host name on the join list that no node has ever claimed. A majority of the
 // list is enough to form the cluster. So without this warning, a typo in one of the remaining names would go unnoticed.
+// A name that resolves to an address at which no node answers gets no warning here.
 func (d *decision) namesUnclaimed() []Reason {
 	var r []Reason
 	for i := range d.v.Seeds {

@@ -56,8 +56,8 @@ type Ports struct {
 type KnownNode struct {
 	ID   string `json:"id"`
 	Name string `json:"name,omitempty"` // its name, for display
-	// The field Is says which host name on the join list the other node has claimed as its own. The join list is the
-	// configured list of machines at which a node looks for its cluster.
+	// Is says which host name on the join list the other node has claimed as its own. The join list is the configured
+	// list of machines at which a node looks for its cluster.
 	Is     string         `json:"is,omitempty"`
 	Gossip netip.AddrPort `json:"gossip"`
 	RPC    netip.AddrPort `json:"rpc"`
@@ -96,8 +96,8 @@ type State struct {
 	Started bool    // it was allowed to start a member for Pledge, and may have done so
 	Member  bool    // its member has taken part in a quorum: the cluster exists
 	Aborted []Hash  // rosters that it has aborted; an abort is never undone
-	// The list Aborted keeps only the last 128 rosters. Floor covers the older rosters: every roster with an attempt
-	// number up to Floor counts as aborted too, except the roster in Pledge.
+	// Floor covers the rosters that were dropped from Aborted, which keeps only the last 128. Every roster with an
+	// attempt number up to Floor counts as aborted too, except the roster in Pledge.
 	//
 	// The node starts no member for an aborted roster, with one exception. If the other founders form the cluster
 	// without this node's help, the node is already a voter of that cluster, and so it starts its member.
@@ -114,8 +114,8 @@ type State struct {
 	// commands, which do not read the configuration.
 	WALDir string
 
-	// These fields are for nodes that joined after their cluster formed, or were removed from it.
-	// If Home, RaftID or Left is set, the file is written in format 3.
+	// These fields are for nodes that joined after their cluster formed, or were removed from it. If Home, RaftID or
+	// Left is set, the file needs at least format 3.
 
 	Home    Hash   // the cluster that it joins or has joined; with Home set, the node never forms another cluster
 	RaftID  RaftID // the highest raft ID under which it was admitted; a new, empty member needs a higher ID
@@ -178,8 +178,8 @@ func Begin(s State, boot string, d Data) State {
 	return s
 }
 
-// The method applies reports whether the node asks to be admitted to a cluster. If so, the node will never again run a
-// member under one of its earlier raft IDs: [Decide] lets the node enter the cluster only under a higher ID.
+// applies reports whether the node asks to be admitted to a cluster. If so, the node will never again run a member
+// under one of its earlier raft IDs: [Decide] lets the node enter the cluster only under a higher ID.
 func (s State) applies() bool { return s.Home != (Hash{}) && !s.Started && !s.Left }
 
 // writes returns the format in which the state is written.

@@ -9,7 +9,7 @@ import (
 // leader's node picks a revision, and each member reports a checksum of its keys and values at that revision. Each node
 // then calls Compare with the reports that it has received. There are three outcomes:
 //
-//   - The members agree. That clears etcd's corruption alarm, if it was raised.
+//   - The members agree. That clears etcd's corruption alarm, if it was raised before the comparison began.
 //   - One member differs from a majority that agrees. That member is "outvoted". It stops and heals: its data is
 //     replaced with a fresh copy. The cluster keeps accepting writes.
 //   - Members differ, and nobody can know which side is right. The alarm is raised, and etcd refuses all writes until
@@ -149,7 +149,7 @@ func (a *Answer) hasReported(comparison RaftID) bool {
 	return takesPart && (a.Check.summed() || a.Check.Failed)
 }
 
-// Compare evaluates the members' reports for the comparison with the ID v.Check.ID. The third argument is etcd's member
+// Compare evaluates the members' reports for the comparison with the ID v.Check.ID. The parameter list is etcd's member
 // list. Compare is a pure function.
 func Compare(s State, v View, list []ListEntry) (c Comparison) {
 	if v.Check == nil {
@@ -230,10 +230,10 @@ func anyDiffer(reports []report) bool {
 	return slices.ContainsFunc(reports, func(x report) bool { return slices.ContainsFunc(reports, x.differsFrom) })
 }
 
-// outvoted reports whether the other members prove that the member x has the damaged data. The second parameter is the
-// function that compares two members. The proof is a group of members that agree with each other and differ from x. The
-// group must contain a majority of the voters, and at least two witnesses. It must also have more witnesses than x and
-// the members that agree with x.
+// outvoted reports whether the other members prove that the member x has the damaged data. Members are compared with
+// bySum or byRevision. The proof is a group of members that agree with each other and differ from x. The group must
+// contain a majority of the voters, and at least two witnesses. It must also have more witnesses than x and the members
+// that agree with x.
 //
 // A witness is a member that has not copied another member's database since all members last agreed. Witnesses matter
 // because two disks do not develop the same fault independently, but a copy inherits the fault of its source.

@@ -122,8 +122,8 @@ func (t *takeOverCheck) lose(id string) {
 	t.Lost = append(t.Lost, n)
 }
 
-// This method returns the IDs of the other nodes that have the given name or ID. It searches the member list. If this
-// node has stopped in favour of other data, it also searches the nodes that the take-over would overrule.
+// called returns the IDs of the other nodes that have the given name or ID. It searches the member list. If this node
+// has stopped in favour of other data, it also searches the nodes that the take-over would overrule.
 func (t *takeOverCheck) called(word string) []string {
 	var ids, all []string
 	for _, e := range t.w.List {
@@ -234,8 +234,9 @@ func (t *takeOverCheck) majorityGone() *Reason {
 	return t.betterCopyRuns()
 }
 
-// betterCopyRuns refuses the take-over if this node is damaged, and another running member has data that is at least as
-// good. The operator should then take over on that other member.
+// betterCopyRuns applies if this node is damaged, and the other member with the longest usable log runs. It refuses the
+// take-over if this node's data differs from a majority's. It also refuses if no node is lost, and that member's log is
+// at least as long as this node's. The operator should then take over on that member.
 //
 // The running member may instead have fewer writes than this node. If no other node is lost, the take-over then gives
 // up that member: betterCopyRuns records it in t.Lost and t.stranded. The member may keep running during the take-over,
@@ -391,9 +392,10 @@ func (t *takeOverCheck) longestLog() *Reason {
 	return nil
 }
 
-// returnIsSafe refuses if more than one node is lost and the setting JoinOnly is off. Several lost voters could return
-// together, form a quorum, and serve their old data. JoinOnly prevents that: before a node starts its member, it asks
-// the others whether a take-over has happened; see [AsksFirst]. In the configuration, JoinOnly is named start_alone.
+// returnIsSafe refuses if more than one node is lost and the setting JoinOnly is off. Nodes that can no longer serve
+// the cluster's data do not count (see resigned). Several lost voters could return together, form a quorum, and serve
+// their old data. JoinOnly prevents that: before a node starts its member, it asks the others whether a take-over has
+// happened; see [AsksFirst]. In the configuration, JoinOnly is named start_alone.
 func (t *takeOverCheck) returnIsSafe() *Reason {
 	if n := len(slices.DeleteFunc(t.lostIDs(), t.resigned)); n > 1 && !t.v.JoinOnly {
 		return &Reason{Code: "take-over-start-alone", Have: n}

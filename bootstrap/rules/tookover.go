@@ -8,7 +8,7 @@ import (
 const (
 	// lastMoments limits how many log entries a node discards without asking an operator. A voter that was declared
 	// lost may return with a longer log than the node that took over had. If the voter has at most this many extra
-	// entries, it gives up its data and joins the new cluster automatically.
+	// entries, it may give up its data and join the new cluster automatically; see decision.covered.
 	lastMoments = 100
 	// maxTookOver bounds the list of take-overs. The oldest are forgotten.
 	maxTookOver = 32
@@ -42,7 +42,7 @@ type TookOver struct {
 // of its own cluster that has writes which the node lacks.
 type Yield struct {
 	Home Hash   `json:"home"`           // the cluster in whose favour the node has stopped
-	By   string `json:"by"`             // ID of the node that caused the stop; of several, the one with the longest log
+	By   string `json:"by"`             // ID of the node that caused the stop
 	Name string `json:"name,omitempty"` // the name of that node, for display
 
 	// These fields are set only for the second cause: the node By is in this node's own cluster.
@@ -53,7 +53,8 @@ type Yield struct {
 }
 
 // covers reports whether the take-over t has preserved another member's log, except for at most lastMoments entries at
-// the end. The parameters describe that other member: its etcd cluster ID, its last entry, and whether it runs.
+// the end. The limit does not apply to a log that ends in a term before t.Term, since its extra entries were never
+// committed. The parameters describe that other member: its etcd cluster ID, its last entry, and whether it runs.
 func (t TookOver) covers(etcd uint64, end Position, runs bool) bool {
 	switch {
 	case t.Overruled || uint64(t.Etcd) != etcd:
@@ -72,8 +73,8 @@ type side struct {
 	end  uint64 // index of the last entry in the longest log among its members
 }
 
-// The method record searches s.took for a take-over of the given cluster. It returns the position of the last match, or
-// -1. A cluster is listed twice if it was taken over and also overruled.
+// record searches s.took for a take-over of the given cluster. It returns the position of the last match, or -1. A
+// cluster is listed twice if it was taken over and also overruled.
 func (s side) record(home Hash) int {
 	for at, t := range slices.Backward(s.took) {
 		if t.Home == home {
@@ -83,9 +84,8 @@ func (s side) record(home Hash) int {
 	return -1
 }
 
-// The method since counts the log entries that this side has written after the take-over s.took[at]. Each take-over
-// starts a new raft log. So the result is the length of the current log, plus the length of each log that a later
-// take-over ended.
+// since counts the log entries that this side has written after the take-over s.took[at]. Each take-over starts a new
+// raft log. So the result is the length of the current log, plus the length of each log that a later take-over ended.
 func (s side) since(at int) uint64 {
 	n := s.end
 	for _, t := range s.took[at+1:] {

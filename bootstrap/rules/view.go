@@ -149,7 +149,7 @@ type Seen struct {
 	Answer *Answer        // its last answer; nil if it never answered
 
 	// Fresh says that Answer is the reply to a request of this round, as the request's nonce proves. An older answer
-	// counts only for facts that are never undone: that a cluster exists, and that a roster was aborted.
+	// counts only for facts that are never undone, for example that a cluster exists, or that a roster was aborted.
 	Fresh bool
 	// Stable: the same process of the node, identified by its boot ID, has been answering for at least 500 ms.
 	Stable bool
@@ -187,12 +187,14 @@ const (
 	// Enter: the cluster has admitted this node. Start a member under Plan.ID with an empty
 	// directory.
 	Enter Kind = "enter"
-	// Expel: the cluster has removed this node, or its raft ID must not be used again. Stop the member if it runs and
-	// keep its directory under another name. The node may then ask to be admitted again.
+	// Expel: the cluster has removed this node, its raft ID must not be used again, or it gives up its data or its
+	// cluster. Stop the member if it runs and keep its directory under another name. The node may then ask to be
+	// admitted again.
 	Expel Kind = "expel"
 	// Restart: run the member from its directory, or keep it running. No other node need be asked.
 	Restart Kind = "restart"
-	// Blocked: stop the member if it runs and do nothing; a person must act.
+	// Blocked: stop the member if it runs and wait. An operator must act, unless the node can heal or catch up by
+	// itself.
 	Blocked Kind = "blocked"
 )
 
@@ -204,7 +206,7 @@ var Kinds = []Kind{Wait, Pledge, Start, Settle, Abort, Release, Join, Enter, Exp
 type Plan struct {
 	Kind Kind
 	// Roster is the roster that the plan is about, if Kind is Pledge, Start, Abort or Release. With Abort, it may be a
-	// roster to which the node never pledged itself.
+	// roster to which the node never pledged itself. With Release, it is nil if the pledge has already ended.
 	Roster *Roster
 	// Evidence proves that a cluster exists, other than the one that this node has pledged to found. [Apply] records it
 	// in the state, whatever the plan's Kind is.
@@ -216,9 +218,10 @@ type Plan struct {
 	ID   RaftID      // Enter: the raft ID to use
 	List []ListEntry // Enter: the cluster's members
 
-	// Overtaken says that the plan is Expel or Blocked because a take-over elsewhere has created a new cluster. This
-	// process may still hold locks, and the new cluster may already have granted the same locks to other processes. So
-	// the lock holders in this process must be told at once.
+	// Overtaken says that the plan is Expel or Blocked in favour of another machine's data. The cause is a take-over, a
+	// cluster that was built anew, or a member that has committed entries which this member lacks. This process may
+	// still hold locks, and the other side may already have granted the same locks to other processes. So the lock
+	// holders in this process must be told at once.
 	Overtaken bool
 
 	// Unshared is set if the plan is Expel because of a take-over. It counts the entries at the end of this node's log
