@@ -95,8 +95,8 @@ func (h *holder) health(ctx context.Context) error {
 	return err
 }
 
-// The method fit returns nil if the state of the network allows this machine to take the addresses. It returns an error
-// if the device's link has changed less than linkSettle ago, because the network switch may not forward packets yet.
+// fit returns nil if the state of the network allows this machine to take the addresses. It returns an error if the
+// device's link has changed less than linkSettle ago, because the network switch may not forward packets yet.
 func (h *holder) fit() error {
 	if err := cmp.Or(h.machine.survey(), h.lookout.conflict()); err != nil {
 		return err
@@ -163,9 +163,8 @@ var errReturned = errors.New("the work that runs with it has ended")
 // callback cannot resign while the addresses are still assigned to this machine.
 type leadership struct{ Term }
 
-// The method keep renews the addresses and the gate repeatedly, until the term ends. It returns an error if the lease
-// is lost or a renewal fails. It returns nil once the given channel is closed, which means that the callback
-// Options.While has returned.
+// keep renews the addresses and the gate repeatedly, until the term ends. It returns an error if the lease is lost or a
+// renewal fails. It returns nil once Options.While has ended, which closes the channel returned.
 func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) error {
 	longest := min(h.TTL/5, renewMost)
 	for renewed := time.Now(); ; {
@@ -186,12 +185,12 @@ func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) 
 	}
 }
 
-// untilNewDeadline returns how long to wait before reading the lease's deadline again. Its second parameter is the time
+// untilNewDeadline returns how long to wait before reading the lease's deadline again. The parameter left is the time
 // until the gate blocks the addresses.
 //
-// The lease gets a new deadline when about two thirds of its TTL remain. So the caller sleeps until that moment, and
-// then polls quickly. The gate should get the new deadline early: if the process stalls while the gate still has the
-// old deadline, packets are blocked sooner.
+// The lease gets a new deadline when the old deadline is about two thirds of the TTL away. So the caller sleeps until
+// that moment, and then polls quickly. The gate should get the new deadline early: if the process stalls while the gate
+// still has the old deadline, packets are blocked sooner.
 func untilNewDeadline(ttl, left time.Duration) time.Duration {
 	return max(left-ttl/3*2, ttl/50)
 }

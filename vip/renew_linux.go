@@ -90,8 +90,8 @@ type span time.Duration
 // is a power of two, because a rule cannot divide: it finds the present slice by clearing the low bits of the clock.
 func (s span) slice() int64 { return 1 << bits.Len64(uint64(s/slicesPerOffer)) }
 
-// slicesBetween returns the start times of the slices to permit, in Unix nanoseconds. The first slice contains the
-// present time, which is the first parameter. The last slice ends at least kernelTick before the deadline.
+// slicesBetween returns the start times of the slices to permit, in Unix nanoseconds. The first slice contains the time
+// now. The last slice ends at least kernelTick before the deadline.
 //
 // That margin is needed because the deadline's wall-clock time differs slightly each time it is computed. Without the
 // margin, a slice that one renewal permits could end just after the deadline that the next renewal computes. The next
@@ -113,15 +113,15 @@ func (s span) ticketLife() time.Duration { return max(2*kernelTick, time.Duratio
 // That matters: the kernel could round a shorter timeout to zero, and a timeout of zero never expires.
 func (s span) timeout(rung int) time.Duration { return time.Duration(s) * time.Duration(rung) / rungs }
 
-// rungFor returns the number of the rung with the longest safe timeout, or 0 if no rung is safe. Its parameter is the
-// time until the deadline. The kernel may start a timeout up to ticketLife late. A timeout is safe if it ends by the
-// deadline even then.
+// rungFor returns the number of the rung with the longest safe timeout, or 0 if no rung is safe. The parameter left is
+// the time until the deadline. The kernel may start a timeout up to ticketLife late. A timeout is safe if it ends by
+// the deadline even then.
 func (s span) rungFor(left time.Duration) int {
 	usable := left - s.ticketLife() - kernelTick
 	return int(max(usable, 0) * rungs / time.Duration(s))
 }
 
-// The method left returns the present time, and how long the gate may stay open from that time on.
+// left returns the present time, and how long the gate may stay open from that time on.
 func (s span) left(deadline func() time.Time) (time.Time, time.Duration) {
 	// Call time.Now before deadline(). If the machine is suspended between these two readings, the result is too
 	// short, which is safe. In the other order it could be too long.
@@ -176,9 +176,9 @@ func (g *gate) renewFamily(family byte, valid []int64, deadline func() time.Time
 	return g.arrived(family, g.ticket+1)
 }
 
-// The method arrived reports whether the kernel's set of tickets contains the given ticket or receipt. If so, the
-// kernel has processed the offer or the confirmation, respectively. The method waits for up to ticketLife, because a
-// busy kernel may process a frame after the send has returned.
+// arrived reports whether the kernel's set of tickets contains the given ticket or receipt. If so, the kernel has
+// processed the offer or the confirmation, respectively. arrived waits for up to ticketLife, because a busy kernel may
+// process a frame after the send has returned.
 func (g *gate) arrived(family byte, ticket uint32) bool {
 	get := g.request(family, unix.NFT_MSG_GETSETELEM, text(unix.NFTA_SET_ELEM_LIST_SET, setTickets),
 		nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nested(unix.NFTA_LIST_ELEM, value(unix.NFTA_SET_ELEM_KEY, hostOrder(ticket)))))

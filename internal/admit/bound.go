@@ -44,18 +44,18 @@ func (b *Bound) Hold(held bool) {
 	}
 }
 
-// The method quick returns the latency below which an answer may raise the limit. This threshold rises with b.base,
-// because on a slow disk even a single write takes long. The threshold is capped at three quarters of Scale. Lease
-// renewals wait behind the backlog of writes. Without the cap, that backlog could grow so long that they fail.
+// quick returns the latency below which an answer may raise the limit. This threshold rises with b.base, because on a
+// slow disk even a single write takes long. The threshold is capped at three quarters of Scale. Lease renewals wait
+// behind the backlog of writes. Without the cap, that backlog could grow so long that they fail.
 func (b *Bound) quick() time.Duration {
 	return min(max(b.Scale/4, b.base*3/2), b.Scale*3/4)
 }
 
-// The method late returns the latency above which the limit is halved.
+// late returns the latency above which the limit is halved.
 func (b *Bound) late() time.Duration { return max(b.Scale/2, b.quick()*3/2) }
 
-// The method note adapts the limit to the latency of the call p, which was answered at the given time. The last
-// parameter is true if other calls are waiting for permits.
+// note adapts the limit to the latency of the call p, which was answered at the given time. wanted is true if other
+// calls are waiting for permits.
 func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	took := at.Sub(p.began)
 	switch {
@@ -71,8 +71,8 @@ func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	}
 }
 
-// The method wait estimates how long a new call would wait for its permits. The first parameter is the total number of
-// permits that the calls already in the queue need. The second parameter is the latency of one call.
+// wait estimates how long a new call would wait for its permits. The parameter ahead is the number of permits that the
+// queued calls need in total. The parameter each is the latency of one call.
 func (b *Bound) wait(ahead int, each time.Duration) time.Duration {
 	permits := b.Permits()
 	if each < b.quick()/2 && !b.held { // such quick answers will soon raise the limit, so do not refuse a short burst

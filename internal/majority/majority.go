@@ -177,8 +177,8 @@ func (r *Record) Overheard(at time.Time) {
 // time. This helps when one call times out while other writes succeed: that call sees a recent confirmation, and so
 // does not report a lost quorum.
 //
-// Unlike r.Proved, this method does not stop the timer that r.Asked has started. It also does not make a lost quorum
-// count as regained.
+// Unlike [Record.Proved], Wrote does not stop the timer that [Record.Asked] has started. It also does not make a lost
+// quorum count as regained.
 func (r *Record) Wrote() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

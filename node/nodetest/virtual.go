@@ -17,13 +17,12 @@ import (
 // instead of the seeds that the test asks for. Its value is one seed, such as "17", or a list such as "3,17,100-200".
 const SeedVariable = "QUORATE_SEED"
 
-// Virtual starts no further seeds after this many have failed, because one bug in the code under test often makes all
-// seeds fail.
+// enough is the number of failed seeds after which Virtual starts no more. One bug in the code under test often makes
+// all seeds fail.
 const enough = 3
 
-// Virtual runs fn once for each random seed from 1 to N, where N is the second argument. The runs are the subtests
-// seed=1, seed=2 and so on. Each run gets a fresh etcd server that runs in virtual time, on the fake clock of
-// testing/synctest.
+// Virtual runs fn once for each random seed from 1 to seeds. The runs are the subtests seed=1, seed=2 and so on. Each
+// run gets a fresh etcd server that runs in virtual time, on the fake clock of testing/synctest.
 //
 // fn runs inside a testing/synctest bubble, and must follow the rules of that package. In particular, every goroutine
 // that fn starts must end. When fn returns, the context of each simulated process of v is cancelled; see
@@ -33,10 +32,10 @@ const enough = 3
 // that it shares between seeds. Virtual returns when all seeds have ended. A
 // seed that fails prints how to repeat it:
 //
-//	QUORATE_SEED=17 go test -run '^TestFailover$' .
+//	QUORATE_SEED=17 go test -count=1 -run '^TestFailover$' .
 //
 // That command runs only this seed. QUORATE_SEED also takes lists and ranges, as in QUORATE_SEED=1000-9999. These
-// numbers may be higher than N. After three seeds have failed, Virtual starts no further seeds.
+// numbers may be higher than the argument seeds. After three seeds have failed, Virtual starts no further seeds.
 func Virtual(t *testing.T, seeds int, fn func(t *testing.T, v *VirtualNode)) {
 	t.Helper()
 	list, err := chosenSeeds(os.Getenv(SeedVariable), seeds)

@@ -92,9 +92,8 @@ func (d *admission) Brake(each time.Duration) {
 // members. Small writes that take a lease or a lock, or that drain a queue, still pass. Shut(false) ends the refusals.
 func (d *admission) Shut(shut bool) { d.shut.Store(shut) }
 
-// The function through runs one write under admission control. It waits for the given number of permits from the class
-// l. Then it calls the callback, which makes the write. A write that gets no permits is refused with etcd's error "too
-// many requests".
+// through runs one write under admission control. It waits for the given number of permits from the class l. Then it
+// calls next, which makes the write. A write that gets no permits is refused with etcd's error "too many requests".
 func through[T any](ctx context.Context, d *admission, l classID, permits int, next func(context.Context) (T, error)) (v T, err error) {
 	log := d.log.Load()
 	if permits == 0 || log == nil {
@@ -252,9 +251,9 @@ func (d *admission) refuse(l *class) error {
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// Follow frees the permits of orphans, the writes whose callers have given up. It runs until its context
-// ends. An orphan may still be in the log, so Follow first proposes an entry without effect, and waits until that entry
-// is applied. A member's proposals keep their order, so by then each earlier orphan is either applied or lost.
+// Follow frees the permits of orphans, the writes whose callers have given up. It runs until life ends. An orphan may
+// still be in the log, so Follow first proposes an entry without effect, and waits until that entry is applied. A
+// member's proposals keep their order, so by then each earlier orphan is either applied or lost.
 //
 // While writes wait for permits, Follow also calls reclaimLost regularly.
 func (d *admission) Follow(life context.Context) {
@@ -312,8 +311,8 @@ func (d *admission) reclaimLost() {
 }
 
 // catchUp waits until the member has applied all that it has proposed so far. It does so by proposing an entry without
-// effect. That proposal can get lost, so the first tries have short timeouts. catchUp returns false if its context ends
-// first. The context ends after a change of the raft leader.
+// effect. That proposal can get lost, so the first tries have short timeouts. catchUp returns false if led ends first,
+// which happens after a change of the raft leader.
 func (d *admission) catchUp(led context.Context) bool {
 	log := d.log.Load()
 	for most := log.Election; ; most = min(2*most, log.Timeout) {
@@ -333,7 +332,7 @@ type Load struct {
 	Lanes  []LaneLoad
 	// Overloaded is true in two cases. In the first case, a write was refused in the last 10 s; refusals within two
 	// election timeouts after an election do not count. In the second case, writes are waiting for permits, and no
-	// write has been answered for three election timeouts. Without a leader, Overloaded is always false.
+	// write has succeeded for three election timeouts. Without a leader, Overloaded is always false.
 	Overloaded bool
 }
 

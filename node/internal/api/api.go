@@ -2,8 +2,9 @@
 // commands `peer … ls` and `peer … show` with `-o json`. The package also reports the leader of an election in the
 // forms that load balancers expect.
 //
-// Every answer comes from a linearizable read, except in a stream of events or with ?stale=true. The routes that change
-// something are registered separately from the read-only routes. Package node serves both sets.
+// Every answer about a recipe comes from a linearizable read, except in a stream of events or with ?stale=true.
+// /v1/members needs no such read, so it answers even without a quorum. The routes that change something are registered
+// separately from the read-only routes. Package node serves both sets.
 package api
 
 import (
@@ -90,8 +91,8 @@ func (a API) shows(plural string) bool {
 	return slices.ContainsFunc(a.shown(), func(k kinds.Kind) bool { return k.Plural == plural })
 }
 
-// ask runs the callback with the node's client, and with a context that times out after the given duration. While the
-// node is starting, ask returns errStarting instead.
+// ask calls do with the node's client, and with a context that times out after limit. While the node is starting, ask
+// returns errStarting instead.
 func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do func(context.Context, *recipes.Client) error) error {
 	c := a.Client()
 	if c == nil {
@@ -113,7 +114,8 @@ func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do
 //
 // Exact also applies three rules from parameters.go and connection.go:
 //   - It refuses a query parameter that this route would ignore, if the parameter has a meaning on another route, in
-//     Consul or in etcd. The caller would expect that parameter to have an effect.
+//     Consul or in etcd. The caller would expect that parameter to have an effect. Likewise, it refuses a write with an
+//     If-Match or If-None-Match header that the route would ignore.
 //   - It keeps a request running if the caller has half-closed the connection and still waits for the answer.
 //   - It turns a 503 for a browser's EventSource into a 200. An EventSource reconnects only after a 200.
 func Exact(next http.Handler) http.Handler {

@@ -60,7 +60,7 @@ type Core struct {
 	data     wait.Mutex     // guards the snapshots and the old data that the node keeps; see UseData
 	tasks    sync.WaitGroup // the goroutines of ChangeLater
 
-	// Start and Change write these while no member runs.
+	// Start and Change write these, while they hold the lock changing.
 	state bootstrap.State // the content of the state file (the node's identity) at the last start
 	raft  raftURLs
 
@@ -85,9 +85,9 @@ type Parts struct {
 	// Show converts the list of members to the value that an HTTP response encodes as JSON.
 	Show func([]diagnosis.Member) any
 
-	// The functions Etcd and Pair each handle a connection from another node. Etcd gets the connections that carry etcd
-	// calls for this node's member. Pair gets the connections for pairing. Pairing is how two machines come to share a
-	// cluster and its secret.
+	// Etcd and Pair each handle a connection from another node. Etcd gets the connections that carry etcd calls for
+	// this node's member. Pair gets the connections for pairing. Pairing is how two machines come to share a cluster
+	// and its secret.
 	Etcd, Pair func(net.Conn)
 	// Secret answers another node's request during a change of the cluster secret.
 	Secret func(context.Context, bootstrap.SecretRequest) bootstrap.SecretAnswer
@@ -107,13 +107,13 @@ type Parts struct {
 	// Open is called late in Start: the member runs, and the clients for the recipes exist. If Open fails, it must
 	// leave nothing open.
 	Open func() error
-	// Each function in Loops runs on its own goroutine, from the end of Start until its context ends. When
-	// [Core.Change] restarts the node, it ends these functions and then runs them again.
+	// Loops each run on their own goroutine, from the end of Start until their context ends. When [Core.Change]
+	// restarts the node, it ends these functions and then runs them again.
 	Loops []func(context.Context)
 	// Closing is called early in Core.Close, while the node still works. Closing must set its own timeout.
 	Closing func()
-	// Close undoes Open, and may be called twice. Before the call, the programs that use this node over HTTP have
-	// released their locks and other claims.
+	// Close undoes Open, and may be called twice. Before the call, the core tells the programs that use this node over
+	// HTTP to release their locks and other claims. It waits for them for at most Config.CloseTimeout.
 	Close func()
 
 	// Urgent and Minor return the features' problems, and must not block. The status lists the urgent problems near its

@@ -64,8 +64,8 @@ type Dir struct {
 	Path string // the data directory
 	WAL  string // the directory for the member's write-ahead log; empty if that log is in Path
 
-	// FilesAt is the configured location of the replicated directories; empty if they are in Path. FilesAt is used only
-	// by the methods that move the node's data aside, move it back, or remove it.
+	// FilesAt is the configured location of the replicated directories; empty if they are in Path. Code that handles
+	// all of the node's data needs it, for example to move that data aside or to remove it.
 	FilesAt string
 }
 
@@ -178,8 +178,8 @@ func missing(path string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// otherFormat returns the error for a file of the data directory that has an unknown format. The first argument is the
-// file's format number. The second is the format number that this program can read.
+// otherFormat returns the error for a file of the data directory that has an unknown format. The parameter has is the
+// file's format number, and known is the one that this program can read.
 func otherFormat(has, known int) error {
 	if has > known {
 		return fmt.Errorf("a newer version wrote it, in format %d, and this program knows %d: update this program", has, known)

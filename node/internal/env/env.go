@@ -153,14 +153,15 @@ func (n *Env) ID() string { return n.Setup().ID }
 //
 // A restart may replace those parts between two calls, so call Cluster once and keep the result. The old parts are
 // still safe to call, and return their last state. The core's state loop (the goroutine that watches the node's status)
-// is the only caller that need not keep the result: a restart ends that loop before it replaces the parts.
+// need not keep the result: a restart ends that loop before it replaces the parts. Nor need Start, Change and Close,
+// which exclude each other.
 func (n *Env) Cluster() *Cluster { return n.Setup().Cluster }
 
 // An Owner has the methods that change an Env. Only the core gets the Owner, so features cannot call them.
 type Owner struct{ n *Env }
 
-// Publish copies the current Setup, passes the copy to the callback for modification, and makes the copy current. Calls
-// of Publish must not run concurrently.
+// Publish copies the current Setup, lets the callback change modify the copy, and makes the copy current. Calls of
+// Publish must not run concurrently.
 func (o Owner) Publish(change func(*Setup)) {
 	next := *o.n.Setup()
 	change(&next)

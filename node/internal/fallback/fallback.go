@@ -93,7 +93,7 @@ func Decided(other time.Duration) time.Duration { return max(slowAfter, 2*other)
 // borderline member does not make the node switch back and forth.
 func (r Race) keepsUp() bool { return r.Own < quick || r.Own <= r.Other*5/4 }
 
-// A value of type Others says how well the remote members work for this process.
+// Others says how well the remote members work for this process.
 type Others uint8
 
 // The values of Others.
@@ -165,8 +165,8 @@ func (j *Judge) Leaves(c Cause, now time.Time) {
 // Returns is called while the node uses remote members. It reports whether the node should switch back to its local
 // member, and it updates the result of [Judge.Cause].
 //
-// The callback measures a [Race]: one read on the local member and one on a remote member. The callback is not called
-// if the local member's Signs or the state of the remote members already decide the result.
+// The callback race times one read on the local member and one on a remote member. It is not called if s and others
+// already decide the result.
 func (j *Judge) Returns(s Signs, others Others, race func() Race, now time.Time) bool {
 	c := s.cause()
 	onlyLocalWrites := others == ReadsOnly && c == None

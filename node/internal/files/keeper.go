@@ -100,7 +100,7 @@ type Keeper struct {
 	taking       chan struct{} // a semaphore that limits how many puts copy files at once
 	busy         *busy
 	doubt        atomic.Bool                // k.view may hold keys of the node's previous cluster; see round.confirm
-	settled      atomic.Bool                // this machine has caught up with all files at least once
+	settled      atomic.Bool                // this machine has caught up with all files; reset if the node moves
 	refusedSince atomic.Pointer[time.Time]  // since when a full disk has blocked writes to etcd, or nil
 	uncopied     atomic.Pointer[refusedPut] // the last put, if it failed for lack of a second machine
 	lease        atomic.Int64               // the etcd lease of this node's keys; 0 while there is none
@@ -118,11 +118,11 @@ type Keeper struct {
 	news     wait.News // signals a change of the fields above, or of a symlink NAME/current
 }
 
-// New returns a Keeper, which ends when the given context ends. The Keeper does nothing before Start.
+// New returns a Keeper, which ends when life ends. The Keeper does nothing before Start.
 func New(life context.Context, cfg Config) *Keeper { return newKeeper(life, cfg, nil) }
 
-// newKeeper makes a Keeper. To make the node's Keeper, pass nil as the last argument. To make an application's Keeper,
-// pass the node's Keeper; the two Keepers then share the disk.
+// newKeeper makes a Keeper. For the node's Keeper, own is nil. For an application's Keeper, own is the node's Keeper,
+// and the two share the disk.
 func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 	k := &Keeper{
 		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), due: make(chan struct{}, 1), moved: make(chan struct{}, 1), view: newView(),
@@ -315,8 +315,8 @@ func (k *Keeper) Current(_ context.Context, name string) (filekeys.Version, erro
 	return r.Version(k.store.Dir(name, r.Sum)), nil
 }
 
-// Watch implements filekeys.Node. It passes the result of Current to the callback, at once and after each change. A
-// client node fetches a named directory only while somebody watches that name.
+// Watch implements filekeys.Node. It passes the result of Current to tell, at once and after each change. A client node
+// fetches a named directory only while somebody watches that name.
 func (k *Keeper) Watch(ctx context.Context, name string, tell func(filekeys.Version)) error {
 	if !k.takes() {
 		return errTakesNone()

@@ -24,7 +24,8 @@ import (
 //
 //   - Flags may appear anywhere before --. Several commands on the line may define the same flag. The parser then gives
 //     the flag to the first of them in this order: the command just before the flag, then the commands to the right,
-//     then the commands to the left.
+//     then the commands to the left. There is one exception: a parent that has an action of its own leaves the flag to
+//     the last subcommand, if that defines the flag too. Only that subcommand runs.
 //   - A value that begins with - must be written --flag=-value. Without this rule, a flag whose value is missing
 //     would take the next flag as its value.
 //   - After -- nothing is a flag. A command that takes NAME -- CMD also accepts -- NAME -- CMD, so that NAME may
@@ -49,7 +50,7 @@ type Line struct {
 // Last is the command that runs.
 func (l Line) Last() Level { return l.Path[len(l.Path)-1] }
 
-// The type "given" holds one flag as the user wrote it on the command line, before the flag is assigned to a command.
+// given holds one flag as the user wrote it on the command line, before the flag is assigned to a command.
 type given struct {
 	word  string // as it was written: "--ttl"
 	name  string
@@ -75,7 +76,7 @@ func Parse(root Level, args []string) (Line, error) {
 		word := rest[0]
 		rest = rest[1:]
 		at := r.Last()
-		// The variable group is true if the parser expects a subcommand at this position.
+		// group is true if the parser expects a subcommand at this position.
 		group := len(at.Commands) > 0 && !(shapeOf(at.Takes).cmd && r.isName(word, rest))
 		switch {
 		case word == "--" && group && !at.ours:
@@ -115,9 +116,8 @@ func Parse(root Level, args []string) (Line, error) {
 	return r.finish(args)
 }
 
-// isName reports whether the current word is an argument, such as a lock's name, rather than a subcommand. The slice
-// holds the words that follow. isName is called for commands that have subcommands and also take NAME -- CMD, such as
-// `peer lock`.
+// isName reports whether word is an argument, such as a lock's name, rather than a subcommand. rest holds the words
+// that follow. isName is called for commands that have subcommands and also take NAME -- CMD, such as `peer lock`.
 func (r *reader) isName(word string, rest []string) bool {
 	i := slices.Index(rest, "--")
 	cmdFollows := i >= 0 && (i+1 == len(rest) || !IsFlag(rest[i+1]))
@@ -151,8 +151,8 @@ func (r *reader) dashes(rest []string) []string {
 	return nil
 }
 
-// The method flag parses one flag. If the flag needs a value and has no "=", the next word is the value. The method
-// returns the words that remain to be parsed.
+// flag parses one flag. If the flag needs a value and has no "=", the next word is the value. flag returns the words
+// that remain to be parsed.
 func (r *reader) flag(word string, rest []string) []string {
 	g := given{at: len(r.Path) - 1}
 	g.word, g.value, g.has = strings.Cut(word, "=")
