@@ -73,8 +73,10 @@ func (d *decision) candidates() []candidate {
 		}
 		c = append(c, candidate{a.Advertise, a, d.listedAs(a.Advertise, a.Is)})
 	}
+	all := slices.Clone(c) // DeleteFunc overwrites c while it runs
+
 	c = slices.DeleteFunc(c, func(x candidate) bool { // if two candidates share an ID or address, neither counts
-		return slices.ContainsFunc(c, func(y candidate) bool {
+		return slices.ContainsFunc(all, func(y candidate) bool {
 			same := x.ID == y.ID || x.PeerURL == y.PeerURL || x.Gossip == y.Gossip || x.RPC == y.RPC
 			return x.answer != y.answer && same
 		})

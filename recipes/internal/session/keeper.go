@@ -60,7 +60,7 @@ type Keeper struct {
 
 	probe  chan struct{} // asks for a quorum check now
 	wanted chan struct{} // signals that a caller waits for a session
-	// The field slow lets the timeout of a quorum check grow when the server answers slowly; see checkTimeout. The
+	// slow lets the timeout of a quorum check grow when the server takes long to answer; see checkTimeout. The
 	// value is twice the duration of the last check, or twice the timeout of that check if it failed. Only the keeper's
 	// own goroutine (the method run) uses this field.
 	slow time.Duration
