@@ -47,18 +47,20 @@ func (c survivor) better(o survivor) bool {
 	return c.id < o.id
 }
 
-// verdict returns whether this node would accept `peer take-over`. The answer depends on State.Yields, which says that
-// the local member has stopped because another machine's data is preferred. The current call of Decide may just have
-// decided on such a stop, which is not saved yet. So verdict takes the value from the plan, not from the state.
+// verdict returns whether this node would accept `peer take-over`. The result depends on Yields, which says that the
+// local member has stopped because another machine's data is preferred. verdict takes Yields from the plan, not from
+// the saved state, because the current call of Decide may just have decided to stop the member.
 func (d *decision) verdict() Verdict {
 	s := *d.s
 	s.Yields = d.plan.yields
 	return MayTakeOver(s, *d.v, d.v.Word)
 }
 
-// mostWrites returns the survivor with the most writes, among this node and the nodes that answered in this round. Data
-// that differs from a majority's is a last resort, and counts only if it is this node's own. ok is false if none of
-// them has usable data.
+// mostWrites returns the survivor with the most writes, among this node and the nodes that answered in this round. ok
+// is false if none of them has usable data.
+//
+// Another node does not count if its data differs from the majority's. If this node's data differs, this node counts
+// only when there is no other survivor.
 func (d *decision) mostWrites() (best survivor, ok bool) {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && d.offersData(a) {

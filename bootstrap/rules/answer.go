@@ -11,7 +11,7 @@ import (
 // This file defines what nodes tell each other. It uses these words:
 //   - A roster is a proposed list of a new cluster's first voters, the founders. Each roster has an attempt number,
 //     higher than any that its proposer had seen. The hash of the roster that formed a cluster identifies that cluster.
-//   - A node pledges itself to a roster when it promises to found no other cluster. It aborts a roster when it promises
+//   - A node pledges itself to a roster when it promises to form no other cluster. It aborts a roster when it promises
 //     not to start a member for that roster.
 //   - The join list is the configured list of machines at which a node looks for its cluster.
 //   - A node heals when it replaces its damaged data with a fresh copy from the cluster, without an operator.
@@ -80,8 +80,8 @@ type Answer struct {
 	Join      []string `json:"join,omitempty"` // the join list itself, for display
 	Advertise Founder  `json:"advertise"`      // its own addresses
 	JoinOnly  bool     `json:"join_only,omitempty"`
-	// Is says which host name on the join list is the answering machine's own. It includes the port. It is empty if the
-	// list has no name for this machine.
+	// The field Is holds the host name and port under which the join list names the answering machine. The field is
+	// empty if the list has no name for that machine.
 	Is string `json:"is,omitempty"`
 	// Attempt is the highest attempt number of any roster that it pledged itself to or aborted.
 	Attempt int     `json:"attempt"`
@@ -118,9 +118,9 @@ type Answer struct {
 	Healed  int64    `json:"healed,omitempty"` // when it last healed, in seconds since 1970
 	Manual  bool     `json:"manual,omitempty"` // automatic healing is switched off for it
 
-	// CatchUp concerns voters that have stopped because they lack committed entries. Such voters restart one at a time,
-	// since together they could elect a leader that lacks those entries. A voter sets CatchUp to announce that it
-	// starts next, or has started. The value is the log index that the voter must reach.
+	// CatchUp is the log index that a voter must reach after it has stopped for lack of committed entries. The voter
+	// sets the field to announce that it restarts next, or has restarted. Such voters restart one at a time, since
+	// together they could elect a leader that lacks those entries.
 	CatchUp uint64 `json:"catch_up,omitempty"`
 	Salvage bool   `json:"salvage,omitempty"` // its raft log is damaged, but its database is intact
 	// TakesOver says whether the command `peer take-over` would be accepted on the answering node now. The field is
@@ -185,9 +185,9 @@ func Attest(s State, o Own) Answer {
 	if s.Yields != nil {
 		a.Yields = s.Yields.Home
 	}
-	// Other founders may start their members when they see a.Started. That signal must come only from a founder that
-	// has started a member for its roster. A node with a RaftID was admitted to a running cluster instead. So such a
-	// node does not set a.Started until its member has been part of a quorum.
+	// A node with a RaftID does not set a.Started until its member has been part of a quorum. Such a node was admitted
+	// to a running cluster, and did not start its member as a founder. Founders that saw a.Started could mistake it for
+	// the signal to start their own members.
 	a.Started = s.Started && (s.RaftID == 0 || s.Member)
 	if a.Evidence == nil && s.Home != (Hash{}) && !s.Member {
 		// Older builds do not read Home, so they must learn from Evidence that the cluster exists.
@@ -276,7 +276,7 @@ func (a *Answer) renounces(r *Roster, h Hash) bool {
 	return a.Member != Hash{} || a.Evidence != nil || r.Attempt <= a.Floor
 }
 
-// holds reports whether the node has promised to found the cluster of the roster r, and has not aborted r since. h is
+// holds reports whether the node has promised to form the cluster of the roster r, and has not aborted r since. h is
 // the hash of r.
 func (a *Answer) holds(r *Roster, h Hash) bool {
 	return a.Pledge != nil && a.Pledge.Equal(*r) && !slices.Contains(a.Aborted, h)

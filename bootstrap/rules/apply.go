@@ -10,9 +10,9 @@ const keepAborted = 128
 // Apply does not modify the slices or pointers of s. If the plan changes nothing, the result equals s.
 //
 // State.Starts is the start counter, a number that grows with each process start. Apply also raises this counter
-// whenever the node's commitments change: which cluster it founds or joins, or under which raft ID. Other nodes
-// remember the highest counter that they have seen. So they notice if the disk is later rolled back to a state before
-// the change.
+// whenever the node's commitments change: which cluster it forms or joins, or under which raft ID. Other nodes remember
+// the highest counter that they have seen. So they notice if the disk is later rolled back to a state before the
+// change.
 //
 // There is one exception. State.Doubt is the highest counter that other nodes have reported for this node. If
 // State.Doubt is above State.Starts, the disk is known to be an old copy. Apply then does not raise the counter for
@@ -71,7 +71,7 @@ func (s State) apply(p Plan) State {
 		}
 	case Release:
 		if p.Roster == nil {
-			// An earlier plan has ended the node's promise to found a cluster (s.Pledge), so nothing is left to record.
+			// An earlier plan has ended the node's promise to form a cluster (s.Pledge), so nothing is left to record.
 			// This plan only moves the member directory aside.
 			break
 		}
@@ -100,7 +100,7 @@ func (s State) apply(p Plan) State {
 		if s.Home == (Hash{}) {
 			s.Home = s.Pledged()
 		}
-		// s.Pledge is this node's promise to found a cluster with a given list of first voters (a roster). Keep the
+		// s.Pledge is this node's promise to form a cluster with a given list of first voters (a roster). Keep the
 		// pledge, and do not record the roster as aborted. Otherwise another node of the roster could start late, see
 		// the abort, and wrongly conclude that the cluster was never formed.
 		s.Started, s.Member, s.Discard, s.EtcdCluster, s.EtcdMember = false, false, true, 0, 0
@@ -121,8 +121,8 @@ func (s State) abort(h Hash) State {
 	if own := s.Pledged(); len(s.Aborted) > keepAborted {
 		drop := 0
 		if s.Aborted[0] == own {
-			// The oldest entry is the roster that this node has promised to found (s.Pledge). s.Floor does not apply to
-			// that roster, so dropping the entry would undo the abort. Drop the next entry instead.
+			// The oldest entry is the roster to which this node is pledged (s.Pledge). s.Floor does not apply to that
+			// roster, so dropping the entry would undo the abort. Drop the next entry instead.
 			drop = 1
 		}
 		s.Aborted = slices.Delete(s.Aborted, drop, drop+1)

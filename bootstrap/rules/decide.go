@@ -5,9 +5,8 @@ import "slices"
 // This file has the order in which Decide tries its rules, and the rules by which a new cluster forms.
 //
 // A roster is a proposed list of a cluster's first voters, the founders. Each roster has an attempt number, higher than
-// any that its proposer had seen. A node pledges itself to one roster at a time: it promises to found only that
-// cluster. It saves the pledge before it tells any other node. A founder starts its etcd member once all founders are
-// pledged.
+// any that its proposer had seen. A node pledges itself to one roster at a time: it promises to form only that cluster.
+// It saves the pledge before it tells any other node. A founder starts its etcd member once all founders are pledged.
 //
 // If a roster cannot succeed, its founders abort it: they promise not to start a member for it. A node is released from
 // its pledge only after so many founders have aborted that the others are too few for a quorum. So no node helps to
@@ -90,9 +89,9 @@ func (d *decision) fresh(i int) *Answer {
 	return d.answer(i)
 }
 
-// evidence returns the proof in the answer a that another cluster exists, or nil. The cluster that this node has
-// pledged to found is not "another" cluster. Answer.Started is no proof: it says that a founder has started its member,
-// but the founders may never reach a quorum.
+// evidence returns the answer's proof that another cluster exists, or nil. The cluster that this node has pledged to
+// form is not "another" cluster. Answer.Started is no proof: it says that a founder has started its member, but the
+// founders may never reach a quorum.
 func (d *decision) evidence(a *Answer) *Evidence {
 	if a.Member != (Hash{}) && a.Member != d.h {
 		return &Evidence{Roster: a.Member, By: a.ID}

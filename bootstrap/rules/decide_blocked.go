@@ -37,9 +37,8 @@ func (d *decision) blocked() []Reason {
 		}
 	}
 	if r == nil && s.Doubt > s.Starts {
-		// s.Doubt is the highest start counter of this node that another node has seen; see the method
-		// State.contradicts. It is above the counter on this disk, so this disk is an old copy. The node stays blocked
-		// even if that other node no longer answers.
+		// This disk is an old copy: another node has seen this node with a higher start counter (s.Doubt) than the disk
+		// has now. See the method State.contradicts. The node stays blocked even if that other node no longer answers.
 		r = []Reason{{Code: "disk-old", Have: int(s.Starts), Want: int(s.Doubt), Ours: v.LogEnd}}
 	}
 	return r

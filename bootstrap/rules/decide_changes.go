@@ -3,7 +3,7 @@ package rules
 import "slices"
 
 // This file has the rules by which a node joins or leaves a cluster that exists. It uses these words:
-//   - The founders are a cluster's first voters. Each has pledged (promised) to found only that cluster. Any other node
+//   - The founders are a cluster's first voters. Each has pledged (promised) to form only that cluster. Any other node
 //     must be admitted by the leader, as a learner.
 //   - A hash identifies a cluster. State.Home is the cluster that this node has joined, or wants to join.
 //   - State.Started says that this node may have started its etcd member. State.Member says that the member has been
@@ -137,7 +137,7 @@ func (d *decision) dropped() bool {
 	return lead != nil && len(lead.List) > 0
 }
 
-// removed reports whether the cluster that this node promised to found has a member that no longer lists this node.
+// removed reports whether the cluster that this node promised to form has a member that no longer lists this node.
 func (d *decision) removed() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h && len(a.List) > 0 {
@@ -149,8 +149,9 @@ func (d *decision) removed() bool {
 	return false
 }
 
-// late decides for a node that never started a member and hears of an existing cluster. There are two cases: the node
-// pledged to found this cluster, and the other founders formed it without the node; or the cluster is a different one.
+// late decides for a node that never started a member and hears of an existing cluster. There are two cases:
+//   - The node pledged to form this cluster, but the other founders formed it without the node.
+//   - The node is pledged to a different cluster, or to none.
 func (d *decision) late() (Kind, []Reason) {
 	switch {
 	case d.plan.Evidence != nil:
@@ -175,7 +176,7 @@ func (d *decision) late() (Kind, []Reason) {
 }
 
 // clusters finds the clusters whose members answered in this round. It returns the first cluster found, and one node of
-// each cluster. It ignores the cluster that this node has pledged to found. It also ignores a node that has stopped its
+// each cluster. It ignores the cluster that this node has pledged to form. It also ignores a node that has stopped its
 // member because another machine's data is preferred.
 func (d *decision) clusters() (home Hash, by []NodeRef) {
 	var seen []Hash
@@ -190,7 +191,7 @@ func (d *decision) clusters() (home Hash, by []NodeRef) {
 	return home, by
 }
 
-// votes reports whether the cluster that this node promised to found still lists this node as a voter, although this
+// votes reports whether the cluster that this node promised to form still lists this node as a voter, although this
 // node never started its member.
 func (d *decision) votes() bool {
 	for i := range d.v.Nodes {

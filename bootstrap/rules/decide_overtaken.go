@@ -54,7 +54,7 @@ func (d *decision) overtaken() (Kind, []Reason) {
 // cluster.
 //
 // The other node's report of a take-over counts only if it was signed with the secret that this node still uses. So a
-// machine that never had that secret, but only an earlier one, cannot stop this node.
+// machine that knows only an even older secret cannot stop this node.
 func (d *decision) shutOut() (by NodeRef, ok bool) {
 	for _, n := range d.v.Nodes {
 		if d.s.Member && slices.Contains(n.Clash.TookOver, d.s.Cluster().Short()) {
@@ -101,9 +101,10 @@ func (d *decision) takeOverBy(a *Answer) (TookOver, bool) {
 // The operator chooses a side by running `peer take-over` on one node of that side, the "chosen node". The parameter t
 // is the record of that take-over.
 //
-// A node stops when it finds that another member has writes which the node lacks. This node is on the chosen side if
-// this node and the chosen node both stopped because of the same member. If this node also has writes which that member
-// lacks, there is a second condition: the logs of this node and the chosen node must end in the same term.
+// A node stops when it finds that another member has writes which the node lacks. Suppose that the chosen node had
+// stopped because of member M. This node is on the chosen side if both conditions hold:
+//   - This node has also stopped because of M.
+//   - This node has no writes that M lacks, or its log ends in the same term as the chosen node's log.
 func (d *decision) onChosenSide(t TookOver) bool {
 	y := d.s.Yields
 	if y == nil || y.Member == 0 {
@@ -115,7 +116,7 @@ func (d *decision) onChosenSide(t TookOver) bool {
 
 func (d *decision) yield(y *Yield) (Kind, []Reason) {
 	d.plan.yields, d.plan.Overtaken = y, true
-	// The warning "foreign-cluster" would give the operator other advice than the reason that is returned below.
+	// Drop the warning "foreign-cluster". Its advice would conflict with the advice of the Reason returned below.
 	d.plan.Notices = slices.DeleteFunc(d.plan.Notices, func(r Reason) bool { return r.Code == "foreign-cluster" })
 	return Blocked, []Reason{d.yielded(y)}
 }
@@ -126,9 +127,9 @@ func (a *Answer) goesOn() bool { return a.Member != (Hash{}) && a.Yields == (Has
 // end returns the index of the node's last log entry. An older build reports only its applied index.
 func (a *Answer) end() uint64 { return max(a.End, a.Applied) }
 
-// side describes one cluster for the function contest, which decides which of two clusters keeps running. The parameter
-// home identifies the cluster. The result's field "end" is the highest log index among the cluster's members that
-// answered. So a lagging member reaches the same decision as the other members.
+// side returns a description of one cluster. The function named contest compares two such descriptions to decide which
+// cluster keeps running. The parameter home identifies the cluster. The result's field "end" is the highest log index
+// among the cluster's members that answered. So a lagging member reaches the same decision as the other members.
 func (d *decision) side(home Hash) side {
 	x := side{home: home}
 	if home == d.home() {
@@ -207,8 +208,10 @@ func (d *decision) follows(a *Answer, weStay bool) bool {
 // operator. All of these conditions must hold:
 //
 //   - The other cluster has taken over from this node's cluster.
-//   - The other cluster lacks at most a few committed entries of this node's log. The operator accepted that loss by
-//     ordering the take-over.
+//   - The other cluster lacks at most 100 (lastMoments) committed entries of this node's log. The operator accepted
+//     that loss by ordering the take-over.
+//   - If this node has yielded to a member and has writes which that member lacks, the operator must have chosen
+//     this node's side (see onChosenSide).
 //   - This node's cluster has no leader. A cluster with a leader has kept running, so an operator must decide.
 func (d *decision) covered(a *Answer) bool {
 	t, ok := d.takeOverBy(a)
@@ -259,8 +262,8 @@ func (d *decision) inherit() []TookOver {
 //
 // A node must ask if it is the only voter of its cluster, because it is then a quorum by itself.
 //
-// Several voters that were declared lost in one take-over could also return together and form a quorum. So an operator
-// may declare several voters lost only if the setting [Own.JoinOnly] is on, and with that setting every node must ask.
+// A node must also ask if the setting [Own.JoinOnly] is on. Only with that setting may an operator declare several
+// voters lost in one take-over. Those voters could return together and form a quorum.
 //
 // The parameters list and end are the member list and the last log entry on the node's disk.
 func AsksFirst(s State, o Own, list []ListEntry, end Position) bool {

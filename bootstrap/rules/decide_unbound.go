@@ -7,7 +7,7 @@ import (
 )
 
 // This file chooses the founders of a new cluster: its first voters. A roster is a proposed list of founders. A node
-// pledges itself to one roster: it promises to found only that cluster.
+// pledges itself to one roster: it promises to form only that cluster.
 //
 // The join list is the configured list of machines at which a node looks for its cluster; identifiers call its entries
 // "seeds". The founders must include a majority of that list. In a round, a node asks each other node once.

@@ -5,8 +5,9 @@ package rules
 // majority of the list; two clusters cannot both reach it. If the list names no machine, every machine counts, and the
 // second result is a majority of the configured number of voters.
 //
-// Normally only members count. But if the configured number of voters is below the second result, the cluster may never
-// have enough members. In that case, the machines that have asked to join count too.
+// Normally only members count. Machines that have asked to join count too if the configured number of voters is below a
+// majority of the list. Such a cluster may never have enough members. For example, a cluster with one voter and one
+// learner has two members, but a list of five machines needs three.
 func Gathered(s State, v View) (have, want int) {
 	d, own := decision{s: &s, v: &v}, s.MemberOf()
 	if want = Quorum(len(v.Seeds)); v.Open() || len(v.Seeds) == 0 {

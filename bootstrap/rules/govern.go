@@ -19,8 +19,9 @@ import (
 // counters.
 const CountEvery = 5 * time.Second
 
-// How many rounds of 5 s a member may be silent or lag before it can be removed; see [ListEntry.Silent] and Late.
-// A learner that has lagged for fewer than briefLag rounds is expected to catch up without a snapshot.
+// These limits say for how many rounds of 5 s a member may be silent, or may lag, before it can be removed. See
+// [ListEntry.Silent] and [ListEntry.Late]. A learner that has lagged for fewer than briefLag rounds is expected to
+// catch up without a snapshot.
 const (
 	goneVoter    = 120 // 10 minutes: longer than a successful upgrade takes
 	goneLearner  = 60
@@ -149,8 +150,8 @@ func (g *governing) count() Step {
 	}
 	switch {
 	case say != 0 && say != g.want, g.l.Voters == 0 && g.want != 0 && len(g.waiting) > 0:
-		// The second condition stores the number before any node is admitted. A node that joins later does not know
-		// with how many voters the cluster was formed, and it may become the leader.
+		// The second condition writes the missing key before any node is admitted. An admitted node may become the
+		// leader, and it does not know the cluster's original number of voters.
 		return Step{Kind: StepVoters, Voters: cmp.Or(say, g.want), Why: "configured"}
 	case g.want == 0:
 		// Neither the key nor the original number of voters is known, and the members' configurations differ.
@@ -207,7 +208,7 @@ func (g *governing) out() (out ListEntry, goes bool) {
 	return out, rank > 0
 }
 
-// useless returns why the learner e must be removed, as a code, or "" if it may stay. The parameter needed says that
+// useless returns why the learner e must be removed, as a code, or "" if it may stay. The parameter "needed" says that
 // etcd's only place for a learner is in demand: another node waits to join, or a voter is to be replaced.
 //
 // The code "id-spent" means that the learner's node will never run a member under the raft ID e.ID again, for example

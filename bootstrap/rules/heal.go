@@ -37,21 +37,21 @@ type Healing struct {
 	Damage string `json:"damage"`
 }
 
-// Within reports whether the healing's time differs from the parameter now by less than d, in either direction. A time
-// in the near future counts as recent, because the clock may have been set back a little since the healing. A time in
-// the far future does not count. Otherwise a clock that was once far ahead would forbid healing for years.
+// Within reports whether h.At is less than d before or after the time "now". A time in the near future counts as
+// recent, because the clock may have been set back a little since the healing. A time in the far future does not count.
+// Otherwise a clock that was once far ahead would forbid healing for years.
 func (h *Healing) Within(d time.Duration, now time.Time) bool {
 	return h != nil && now.Sub(time.Unix(h.At, 0)).Abs() < d
 }
 
 // oldDisk reports whether the node is blocked only because its disk seems to be rolled back or cloned. The parameter
-// why lists the reasons that block the node.
+// "why" lists the reasons that block the node.
 func oldDisk(why []Reason) bool {
 	return why != nil && !slices.ContainsFunc(why, func(r Reason) bool { return r.Code != "disk-old" && r.Code != "disk-copied" })
 }
 
 // damage returns the kind of this node's damage, or "" if there is none, and a Reason that describes the damage. The
-// parameter why lists the reasons that already block the node's member from running; it is nil if there are none.
+// parameter "why" lists the reasons that already block the node's member from running; it is nil if there are none.
 func (d *decision) damage(why []Reason) (string, Reason) {
 	s, v := d.s, d.v
 	checkedInCluster := v.Checked && s.Cluster() != (Hash{})
@@ -193,8 +193,8 @@ func (d *decision) healedLately() bool {
 //   - RaftID is the highest raft ID that the node has used. If it stayed too low, the node could reuse a raft ID under
 //     which it has already voted.
 //
-// s.Doubt is the highest value of Starts that another node has reported for this node. The constant margin allows for
-// later starts that only unreachable nodes have seen.
+// s.Doubt is the highest value of Starts that another node has reported for this node. renew adds a margin to that
+// value, to allow for later starts that only unreachable nodes have seen.
 //
 // Each admission to the cluster raises RaftID by at most 2⁴⁴, and also raises Starts. So the disk cannot have forgotten
 // more admissions than starts. renew therefore adds 2⁴⁴ to RaftID for each start that may be forgotten, up to 1024
