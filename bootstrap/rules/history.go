@@ -138,9 +138,9 @@ func (d *decision) behind() *Yield {
 	return nil
 }
 
-// quorumLacks reports whether a quorum of voters lacks the last committed entry of another member. The parameter has
-// describes that other member's log. The quorum must include this member. The parameter others holds the answers of the
-// other voters that may count towards the quorum.
+// quorumLacks reports whether a quorum of voters lacks the last committed entry of another member. That member's log is
+// the parameter "has". The quorum must include this member. Another voter counts only if its answer is in the slice
+// "others".
 func (d *decision) quorumLacks(has *History, others []*Answer) bool {
 	entry := d.committed(has)
 	votesWithout := func(h *History) bool { return has.hasVoter(h.Member) && !h.torn() && h.lacks(entry) }
@@ -198,9 +198,11 @@ func (d *decision) resumes(y *Yield) bool {
 // member keeps running until its node has saved the decision to stop. In that time the member receives entries, and may
 // even be elected. A member that has the lost writes may start again at once.
 //
-// The parameter source is the answer of a running voter, and this member's log must contain that voter's last committed
-// entry. The entry must also be recent enough. Its index must reach the last lost write that this member knows of (the
-// parameter need). It must also reach each index up to which another voter has to catch up (Answer.CatchUp).
+// The parameter source is the answer of a running voter. That voter's last committed entry must meet three conditions:
+//
+//   - This member's log contains the entry.
+//   - The entry's index is at least "need", the index of the last lost write that this member knows of.
+//   - The entry's index is at least each other voter's Answer.CatchUp, the index up to which that voter must catch up.
 func (d *decision) gotLostWrites(source *Answer, need uint64) bool {
 	for _, a := range d.logs() {
 		need = max(need, a.CatchUp)
@@ -234,8 +236,8 @@ func (d *decision) needed(y *Yield) uint64 {
 func (d *decision) lostUpTo(y *Yield) uint64 { return cmp.Or(y.Index, d.v.End.Index+y.Theirs) }
 
 // source looks for a running voter from which this member can get the lost writes. It returns that voter's answer, or
-// nil. The parameter by is the answer of the member whose log revealed the loss. If that member has not answered, the
-// parameter is nil, and so is the result. The parameter need is the index of the last lost write.
+// nil. The parameter "by" is the answer of the member whose log revealed the loss. If that member has not answered,
+// "by" is nil, and so is the result. The parameter "need" is the index of the last lost write.
 //
 // The voter must have committed that index, and its log must not contradict the log that revealed the loss. If several
 // voters qualify, the method prefers a voter whose log is proven to have this node's log as a prefix.
@@ -264,7 +266,7 @@ func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 // write. The parameter source is the answer of a voter that has that write.
 //
 // A voter that does not answer counts as running. A stopped voter counts as running too if it may be about to start.
-// The callback claims tells from the voter's answer whether that is the case.
+// The callback "claims" decides that from the voter's answer.
 func (d *decision) fewRun(source *Answer, need uint64, claims func(*Answer) bool) bool {
 	if source == nil {
 		return false

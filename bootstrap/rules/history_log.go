@@ -34,8 +34,8 @@ type History struct {
 	Last    Mark `json:"last,omitzero"`
 	Applied Mark `json:"applied,omitzero"`
 
-	// Found holds further entries of this log, for the comparison with stopped members. [Sought] chooses the indexes.
-	// If a stopped member finds its own last entry here, it knows that its log is a prefix of this log.
+	// The field Found holds the entries of this log at the indexes that [Sought] returns. If a stopped member finds its
+	// own last entry here, it knows that its log is a prefix of this log.
 	Found []Mark `json:"found,omitempty"`
 }
 
@@ -95,7 +95,7 @@ func (h *History) lacks(p Position) bool {
 	return h.End < p.Index || endsInEarlierTerm
 }
 
-// prefixOf reports whether the log h is proven to be a prefix of the other log, long. h is the log of a stopped member.
+// prefixOf reports whether h, the log of a stopped member, is proven to be a prefix of the other log ("long").
 // The proof is that the other log has the last entry of h. By raft's log matching property, two logs that share an
 // entry also share all earlier entries. Merely finding no contradiction is no proof, since the other log may have been
 // compacted.

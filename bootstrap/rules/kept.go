@@ -12,8 +12,8 @@ type Keep string
 // Whatever its Keep value, a directory is kept at least until the node again has a full copy of the same cluster's
 // data. The limits below apply after that.
 //
-// KeepHealed is for a "healing", the automatic replacement of damaged data with a fresh copy. KeepRemoved exists
-// because the directory of a removed member may have writes that the cluster lacks.
+// KeepHealed is for a "healing", the automatic replacement of damaged data with a fresh copy. A removed member's
+// directory is kept (KeepRemoved) because it may have writes that the cluster lacks.
 const (
 	KeepForPerson Keep = "person"  // given up by an operator, taken over, or has writes the cluster lacks: no expiry
 	KeepHealed    Keep = "healed"  // replaced by a healing: kept until the next healing

@@ -16,9 +16,9 @@ const keepBoots = 4
 // Learn returns the state updated with a round's answers: the addresses and start counters of other nodes. The caller
 // saves the result if it differs from s. This node then reports the counters in its own answers.
 //
-// The parameter s comes from the previous call of Learn. The caller must send the round's requests only after that
-// call. Otherwise an answer from before a node's restart could arrive after s has recorded the node's new, higher
-// counter. The node would then seem to run twice.
+// The parameter s is the result of the previous call of Learn. The caller must send this round's requests only after
+// that call has returned. Otherwise a node that has merely restarted could seem to run twice. For example, s could
+// already hold the node's new counter 6 when a delayed answer with the old counter 5 arrives.
 func Learn(s State, nodes []Seen) State {
 	before := s.Peers
 	s.Peers = slices.Clone(s.Peers)

@@ -28,10 +28,12 @@ type ListEntry struct {
 	// the member ran, followed this leader, and had applied everything that was committed
 	// by the previous round.
 	Near bool `json:"near,omitempty"`
-	// Silent counts the rounds since the last sign that the member runs. Late counts the rounds since the member was
-	// last Near. A round is counted only if a majority of the voters answers, [Leading.Paused] is false, and the last
-	// counted round was at least 5 s ago. Other rounds add nothing. In any round, counted or not, a sign that the
-	// member runs resets Silent to 0, and being Near resets Late to 0.
+	// The field Silent counts the rounds since the last sign that the member runs. The field Late counts the rounds
+	// since the member was last Near. Any round can reset them to 0, but a round adds to them only if all of these
+	// hold:
+	//   - A majority of the voters answers.
+	//   - [Leading.Paused] is false.
+	//   - The last counted round was at least 5 s ago.
 	Silent  int  `json:"silent,omitempty"`
 	Late    int  `json:"late,omitempty"` // see Silent
 	WasNear bool `json:"-"`              // the member has been Near at some time under this leader
@@ -51,8 +53,9 @@ type Raft struct {
 	Committed uint64      // index of the last entry that it knows to be committed
 	List      []ListEntry // by ascending ID; never modified afterwards
 
-	// Removed says that the member that most recently ran in this process stopped because its cluster removed it. The
-	// node's process keeps running, and calls bootstrap.Driver.Hurry, so that the next decision is made soon.
+	// The field Removed is about the last member that ran in this process. It is true if that member stopped because
+	// the cluster removed it. The process keeps running, and calls bootstrap.Driver.Hurry, so that the next decision is
+	// made soon.
 	Removed bool
 }
 
@@ -71,8 +74,8 @@ type Leading struct {
 
 	Databases string // the value of /quorate/v1/members/database; see [Databases]
 
-	// Outgrown is filled in by bootstrap.Driver. It says that a learner was recently removed because the leader's
-	// database was nearly full. While Outgrown is set, no node is admitted.
+	// Outgrown says that no node may be admitted for now. bootstrap.Driver sets it after a learner was removed because
+	// the leader's database was nearly full. The first such pause lasts 15 s. Repeated pauses double, up to an hour.
 	Outgrown bool
 }
 

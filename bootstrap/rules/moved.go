@@ -21,9 +21,11 @@ func Moved(s State, list []ListEntry, nodes []Seen) []ListEntry {
 	return Astray(s, list, nodes, nil)
 }
 
-// Astray is like the function Moved, but also returns the members that have moved again since raft was last given a URL
-// for them. Such a member may be back at the URL on the member list. The function Moved would omit that member, and
-// raft would keep the wrong URL. The parameter told holds the URL that raft was last given for each member.
+// Astray is like [Moved], but also returns the members that have moved again since raft was last given a URL for them.
+// The map "told" holds the URL that raft was last given for each member.
+//
+// For example, a member is listed at URL A, moves to B, and then moves back to A. [Moved] omits that member, because
+// the list is correct again. But raft still uses B, so Astray returns the member.
 func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []ListEntry {
 	home := s.Cluster()
 	if home == (Hash{}) && s.Started {
@@ -61,7 +63,7 @@ func attested(home Hash, e ListEntry, nodes []Seen) string {
 	return url
 }
 
-// within reports whether the answering node is a member of a given cluster, or has begun to found or join that cluster.
+// within reports whether the answering node is a member of a given cluster, or has begun to form or join that cluster.
 // The parameter home is the hash that identifies the cluster.
 func (a *Answer) within(home Hash) bool {
 	return a.Member == home || a.Home == home || a.Member == Hash{} && a.Started && a.Pledge != nil && a.Pledge.Hash() == home

@@ -70,7 +70,7 @@ func (d *decision) named() bool {
 	return slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Name != "" })
 }
 
-// is returns the host name on the join list that the given node last claimed, or "".
+// The method "is" returns the host name on the join list that the given node last claimed, or "".
 func (d *decision) is(node string) string {
 	if node == d.s.ID {
 		return d.v.Is
@@ -87,7 +87,7 @@ func (d *decision) is(node string) string {
 }
 
 // misnamed reports whether this node must give up its roster because of a changed host name. The roster is the proposed
-// list of first voters with which this node has promised to found a cluster.
+// list of first voters with which this node has promised to form a cluster.
 //
 // The result is true if all nodes on the roster answer, but are no longer a majority of the join list. This happens
 // after a host name was corrected. The nodes that have not agreed to the roster yet would then never agree.
@@ -143,7 +143,7 @@ func (d *decision) tooManyNodes() []Reason {
 	return nil
 }
 
-// nameMissing returns why no node counts as the machine with the host name of s.
+// nameMissing returns why no node has a valid claim to the host name of s.
 func (d *decision) nameMissing(s *Seed) Reason {
 	r := Reason{Name: s.Name, Addr: s.Addr, Theirs: s.Text, For: s.For}
 	var claim, allowed []NodeRef // the nodes that claim the name, and those of them that DNS allows

@@ -6,8 +6,9 @@ import (
 )
 
 // This file builds the reasons that tell an operator what a node waits for. It uses these words:
-//   - A roster is a proposed list of a new cluster's first voters, the founders. "Our roster" is the one whose cluster
-//     this node has pledged (promised) to found.
+//   - A roster is a proposed list of a new cluster's first voters, the founders.
+//   - A pledge is a node's promise to form a cluster only from one roster. "Our roster" is the roster in this node's
+//     pledge.
 //   - A founder aborts a roster when it promises not to start a member for that roster.
 //   - The join list is the configured list of machines at which a node looks for its cluster. The founders must include
 //     a majority of that list.

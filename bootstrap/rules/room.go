@@ -1,8 +1,8 @@
 package rules
 
 // A joining node gets a copy of the database only if the copy fits on its disk. A node that lacks the space starts no
-// etcd member. A cluster has only one learner at a time, and such a node must not occupy that place. So the leader
-// admits another node as the learner instead.
+// etcd member, and the leader admits another node instead. A cluster has only one learner at a time, so a learner
+// without space would block all other joining nodes.
 //
 // A member with damaged data is removed from the cluster even if a fresh copy would not fit on its disk. That member
 // has already stopped, so the cluster loses no working voter. After the removal, another machine can become a voter in

@@ -14,8 +14,8 @@ import (
 // This file defines what a node keeps on disk. It uses these words:
 //   - A roster is a proposed list of a new cluster's first voters, the founders. Each roster has an attempt number,
 //     higher than any that its proposer had seen. The hash of the roster that formed a cluster identifies that cluster.
-//   - A node pledges itself to a roster when it promises to found no other cluster. It aborts a roster when it promises
-//     not to start a member for that roster.
+//   - A node pledges itself to a roster when it promises to form a cluster only from that roster.
+//   - A node aborts a roster when it promises not to start a member for that roster.
 //   - In a take-over, an operator lets one node go on alone with its data, as a new cluster.
 //   - A boot ID is a random ID that each process picks when it starts.
 
@@ -56,8 +56,8 @@ type Ports struct {
 type KnownNode struct {
 	ID   string `json:"id"`
 	Name string `json:"name,omitempty"` // its name, for display
-	// Is says which host name on the join list the other node has claimed as its own. The join list is the configured
-	// list of machines at which a node looks for its cluster.
+	// The field Is holds the host name on the join list that the other node has claimed as its own. The join list is
+	// the configured list of machines at which a node looks for its cluster.
 	Is     string         `json:"is,omitempty"`
 	Gossip netip.AddrPort `json:"gossip"`
 	RPC    netip.AddrPort `json:"rpc"`
@@ -80,7 +80,7 @@ type State struct {
 	ID string
 
 	// Starts is the start counter. It grows with each process start. It also grows whenever the node changes a
-	// commitment, such as which cluster it founds or joins (see Apply). Other nodes remember the counter, and so notice
+	// commitment, such as which cluster it forms or joins (see Apply). Other nodes remember the counter, and so notice
 	// if this disk is rolled back.
 	Starts uint64
 	Boot   string // boot ID of the last process that started on this directory
@@ -96,8 +96,8 @@ type State struct {
 	Started bool    // it was allowed to start a member for Pledge, and may have done so
 	Member  bool    // its member has taken part in a quorum: the cluster exists
 	Aborted []Hash  // rosters that it has aborted; an abort is never undone
-	// Floor covers the rosters that were dropped from Aborted, which keeps only the last 128. Every roster with an
-	// attempt number up to Floor counts as aborted too, except the roster in Pledge.
+	// Floor is an attempt number. Every roster with a number up to Floor counts as aborted, except the roster in
+	// Pledge. Floor is needed because the list Aborted keeps only the last 128 rosters.
 	//
 	// The node starts no member for an aborted roster, with one exception. If the other founders form the cluster
 	// without this node's help, the node is already a voter of that cluster, and so it starts its member.

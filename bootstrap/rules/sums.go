@@ -49,9 +49,9 @@ type Standing struct {
 
 func (s Standing) known() bool { return s.To != 0 }
 
-// outruns reports whether the revision of s is too far ahead of the revision of o to be explained by lag. A log entry
-// raises the revision by at most one, and never lowers it. So if s is at most n log entries ahead, the same data can be
-// at most n revisions ahead.
+// outruns reports whether s.Revision is further ahead of o.Revision than lag can explain. A log entry raises the
+// revision by at most one, and never lowers it. For example, if s is 3 log entries ahead of o but 4 revisions ahead,
+// the two members have different data.
 func (s Standing) outruns(o Standing) bool {
 	entriesAhead := s.To - min(s.To, o.From)
 	return s.Revision > o.Revision && uint64(s.Revision-o.Revision) > entriesAhead
@@ -73,11 +73,12 @@ type Comparison struct {
 	Agree bool
 	All   bool // Agree is true, and no member was excused from reporting
 
-	// Confirms says that this member becomes a witness again (see Check.Witness). There are two conditions. All must
-	// be true, and this member's last received database snapshot must not be newer than the compared revision.
+	// The field Confirms says that this member becomes a witness again (see Check.Witness). It is set if the field All
+	// is true, this member is on the member list, and its last received snapshot is not newer than the compared
+	// revision.
 	Confirms bool
-	// Early says that All is true, but some member has received a snapshot that is newer than the compared revision.
-	// The checksums do not cover all of that snapshot, so another comparison is due.
+	// Early is set if the field All is true, but some member has received a snapshot that is newer than the compared
+	// revision. The checksums cover only part of that snapshot, so another comparison is due.
 	Early bool
 	// Unchecked says that this member has caught up with the leader, but has failed to compute its checksum, while
 	// another member has succeeded.
@@ -232,8 +233,10 @@ func anyDiffer(reports []report) bool {
 
 // outvoted reports whether the other members prove that the member x has the damaged data. Members are compared with
 // bySum or byRevision. The proof is a group of members that agree with each other and differ from x. The group must
-// contain a majority of the voters, and at least two witnesses. It must also have more witnesses than x and the members
-// that agree with x.
+// contain:
+//   - a majority of the voters,
+//   - at least two witnesses, and
+//   - more witnesses than x's own group, which is x and the members that agree with x.
 //
 // A witness is a member that has not copied another member's database since all members last agreed. Witnesses matter
 // because two disks do not develop the same fault independently, but a copy inherits the fault of its source.

@@ -146,9 +146,13 @@ func (t *takeOverCheck) called(word string) []string {
 	return ids
 }
 
-// hasCopy refuses the take-over in three cases: this node never had all the data, it cannot read its data, or something
-// other than damage blocks it from running. hasCopy accepts data that was rolled back or that differs from the
-// majority's data, because that may be the best data left. The other checks refuse if a node with better data answers.
+// hasCopy refuses the take-over in three cases:
+//   - This node never had all the data.
+//   - This node cannot read its data.
+//   - This node is blocked for a reason other than damage.
+//
+// hasCopy accepts data that was rolled back or that differs from the majority's data, because that may be the best data
+// left. The other checks refuse if a node with better data answers.
 func (t *takeOverCheck) hasCopy() *Reason {
 	blocked := t.blocked()
 	t.damaged, _ = t.damage(blocked)
@@ -234,20 +238,22 @@ func (t *takeOverCheck) majorityGone() *Reason {
 	return t.betterCopyRuns()
 }
 
-// betterCopyRuns applies if this node is damaged, and the other member with the longest usable log runs. It refuses the
-// take-over if this node's data differs from a majority's. It also refuses if no node is lost, and that member's log is
-// at least as long as this node's. The operator should then take over on that member.
+// betterCopyRuns compares this node with the best other member: the one that has the longest usable log. The check
+// applies only if this node is damaged and that member is running. It refuses the take-over in two cases, in which the
+// operator should take over on that member instead:
+//   - This node's data differs from a majority's.
+//   - No node is lost, and that member's log is at least as long as this node's.
 //
-// The running member may instead have fewer writes than this node. If no other node is lost, the take-over then gives
-// up that member: betterCopyRuns records it in t.Lost and t.stranded. The member may keep running during the take-over,
-// because it has no majority without this node.
+// Otherwise, if no node is lost, the take-over gives up that member, whose log is shorter. betterCopyRuns records the
+// member in t.Lost and t.stranded. The member may keep running during the take-over, because it has no majority without
+// this node.
 func (t *takeOverCheck) betterCopyRuns() *Reason {
 	a := t.longest()
 	switch {
 	case t.damaged == "" || a == nil || a.Runs == 0:
 	case t.damaged == DamageDiffers, t.Lost == nil && a.end() >= t.v.End.Index:
 		return t.about("take-over-no-copy", a.ID)
-	case t.Lost == nil: // the member a has fewer writes, and has no majority without this node
+	case t.Lost == nil: // the other member has fewer writes, and has no majority without this node
 		t.lose(a.ID)
 		t.stranded = a.ID
 	}

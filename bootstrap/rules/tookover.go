@@ -31,9 +31,9 @@ type TookOver struct {
 	// always stops, however much it has written.
 	Overruled bool `json:"overruled,omitempty"`
 
-	// Against is the raft ID of a member of the cluster Home. It is set if the node that took over had earlier stopped
-	// because its log conflicted with that member's log. Other nodes may have stopped because of the same member. They
-	// learn from Against that the operator has decided the conflict against that member.
+	// The field Against is set if the take-over settled a conflict between two logs in the cluster Home. For example,
+	// node A stops because its log conflicts with member B's log, and the operator then takes over on A. The field
+	// holds B's raft ID. It tells other nodes that have stopped because of B that the operator has rejected B's log.
 	Against RaftID `json:"against,omitempty"`
 }
 
@@ -45,10 +45,10 @@ type Yield struct {
 	By   string `json:"by"`             // ID of the node that caused the stop
 	Name string `json:"name,omitempty"` // the name of that node, for display
 
-	// These fields are set only for the second cause: the node By is in this node's own cluster.
-	Member RaftID `json:"member,omitempty"` // the raft ID of the member on the node By
+	// These fields are set only for the second cause: a member of this node's own cluster has caused the stop.
+	Member RaftID `json:"member,omitempty"` // that member's raft ID
 	Ours   uint64 `json:"ours,omitempty"`   // how many committed entries only this node has; a lower bound
-	Theirs uint64 `json:"theirs,omitempty"` // how many committed entries only the node By has; a lower bound
+	Theirs uint64 `json:"theirs,omitempty"` // how many committed entries only that member has; a lower bound
 	Index  uint64 `json:"index,omitempty"`  // if Ours is 0: the index of a committed entry that this node lacks
 }
 

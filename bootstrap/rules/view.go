@@ -8,8 +8,9 @@ import (
 // This file has the input and the result of Decide. It uses these words:
 //   - In a round, a node asks each other node once for its Answer.
 //   - The join list is the configured list of machines at which a node looks for its cluster.
-//   - A roster is a proposed list of a new cluster's first voters, the founders. A node pledges itself to a roster when
-//     it promises to found no other cluster. It aborts a roster when it promises not to start a member for it.
+//   - A roster is a proposed list of a new cluster's first voters, the founders.
+//   - A node pledges itself to a roster when it promises to form a cluster only from that roster.
+//   - A node aborts a roster when it promises not to start a member for that roster.
 //   - A node heals when it replaces its damaged data with a fresh copy from the cluster, without an operator.
 //   - In a take-over, an operator lets one node go on alone with its data, as a new cluster.
 
@@ -73,9 +74,9 @@ type View struct {
 	Check   *Check    // the member's checksum in the current comparison of all members' data
 	Odd     bool      // [Compare] has found that the member's data differs from that of a majority
 	Damaged string    // what is wrong with the member's files; empty if nothing is
-	// Alone says that no other process seems to run with this node's ID. The node watches for such a process for some
-	// seconds after it finds that the member's data is damaged or old. Without this wait, two running copies of one
-	// disk could both heal.
+	// The field Alone says that no other process seems to run with this node's ID. After the node finds that the
+	// member's data is damaged or old, it watches for such a process for 3 s before it sets the field. Without this
+	// wait, two running copies of one disk could both heal.
 	Alone bool
 	Now   time.Time // the wall clock; used only to keep two healings at least [HealsEvery] apart
 
@@ -168,7 +169,7 @@ type Kind string
 const (
 	// Wait: nothing to do; Plan.Waiting says what the node waits for.
 	Wait Kind = "wait"
-	// Pledge: promise to found only the cluster of Plan.Roster. The promise holds until a plan of the kind Release.
+	// Pledge: promise to form a cluster only from Plan.Roster. The promise holds until a plan of the kind Release.
 	Pledge Kind = "pledge"
 	// Start: start a member for Plan.Roster with an empty member directory. Any old content of the directory is moved
 	// aside; it was never part of a quorum.
@@ -187,9 +188,11 @@ const (
 	// Enter: the cluster has admitted this node. Start a member under Plan.ID with an empty
 	// directory.
 	Enter Kind = "enter"
-	// Expel: the cluster has removed this node, its raft ID must not be used again, or it gives up its data or its
-	// cluster. Stop the member if it runs and keep its directory under another name. The node may then ask to be
-	// admitted again.
+	// Expel: stop the member if it runs, and keep its directory under another name. The node may then ask to be
+	// admitted again. The cause is one of these:
+	//   - The cluster has removed this node.
+	//   - The member's raft ID must not be used again.
+	//   - The node gives up its data or its cluster.
 	Expel Kind = "expel"
 	// Restart: run the member from its directory, or keep it running. No other node need be asked.
 	Restart Kind = "restart"
@@ -208,7 +211,7 @@ type Plan struct {
 	// Roster is the roster that the plan is about, if Kind is Pledge, Start, Abort or Release. With Abort, it may be a
 	// roster to which the node never pledged itself. With Release, it is nil if the pledge has already ended.
 	Roster *Roster
-	// Evidence proves that a cluster exists, other than the one that this node has pledged to found. [Apply] records it
+	// Evidence proves that a cluster exists, other than the one that this node has pledged to form. [Apply] records it
 	// in the state, whatever the plan's Kind is.
 	Evidence *Evidence
 	Waiting  []Reason // what the node waits for, or why it is Blocked
