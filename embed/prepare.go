@@ -114,11 +114,11 @@ func checkFresh(c Config) error {
 	return nil
 }
 
-// checkData reads the data before etcd does. A refusal here leaves the directory
-// untouched, so the start can be retried. etcd would panic on many of these faults,
-// in some cases on its own goroutines, where no recover is possible. etcd would
-// also start on another member's data under our name, and write that name into the
-// data. If the data is accepted, checkData removes what an interrupted write has left.
+// checkData checks the member's data before etcd opens it. If checkData refuses the data, the directory is untouched,
+// so the start can be retried. If it accepts the data, it removes the remains of any interrupted write.
+//
+// The check cannot be left to etcd. etcd panics on many kinds of damage, sometimes on its own goroutines, where we
+// cannot recover. etcd would also start on another member's data under our name, and write that name into the data.
 func checkData(c Config) error {
 	switch found, err := memberdir.Inspect(c.dir(), c.owner()); {
 	case err != nil:

@@ -24,8 +24,11 @@ type quorumChecker struct {
 	voted   atomic.Pointer[time.Time] // see Voted
 }
 
-// lateness sums up the late reads and the failed elections of one slow period. A member that answers each read after two
-// seconds keeps its quorum confirmed, and most calls of its process fail all the same.
+// lateness measures how slow the member is. It adds up the durations of the late reads in one slow period; see
+// lateAfter and latePeriod. Failed elections count too; see afterVote.
+//
+// The quorum check alone does not reveal a slow member. If every read takes two seconds, the quorum stays confirmed,
+// yet most calls of the process fail.
 type lateness struct {
 	sum  time.Duration
 	last time.Time // when the last of them ended
@@ -47,9 +50,11 @@ func (l *lateness) after(took time.Duration, now time.Time) *lateness {
 	return &lateness{l.sum + took, now}
 }
 
-// afterVote returns the lateness after this member has voted. If the quorum was not confirmed since the member's former
-// vote, the former election has failed, and counts like one late read. Disks that are slow enough leave no leader in
-// place for a whole read, so without this rule the slow period would end just when the member is slowest.
+// afterVote returns the lateness after this member has voted. If the quorum has not been confirmed since the member's
+// previous vote, the previous election has failed. That failure counts as one late read.
+//
+// This rule is for very slow disks. With those, the leader changes during every read, and such reads are not counted.
+// Without the rule, the slow period would end just when the member is slowest.
 func (l *lateness) afterVote(vote, formerVote, confirmed time.Time) *lateness {
 	if !confirmed.Before(formerVote) {
 		return l
@@ -61,8 +66,8 @@ func (l *lateness) slow(now time.Time) bool {
 	return l != nil && l.sum >= majority.Timeout && now.Sub(l.last) < latePeriod
 }
 
-// Slow reports whether the member has lately answered reads late although its leader stayed the same, or has voted in
-// several elections that failed. It never blocks.
+// Slow reports whether the member's recent reads were slow, or several elections in which it voted have failed. A read
+// counts only if the leader did not change during it. Slow never blocks.
 func (m *Member) Slow() bool { return m.quorumChecker.late.Load().slow(time.Now()) }
 
 const (
@@ -129,7 +134,7 @@ func (p *quorumChecker) run(m *Member) {
 	var committed uint64 // at the look before
 	var read, voted time.Time
 	for m.life.Err() == nil {
-		if vote := m.Voted(); vote.Sub(voted) >= lateAfter { // closer votes may belong to one election
+		if vote := m.Voted(); vote.Sub(voted) >= lateAfter { // votes in quick succession may be for one election
 			p.late.Store(p.late.Load().afterVote(vote, voted, p.record.Look().Proven))
 			voted = vote
 		}

@@ -26,7 +26,7 @@ type logFacts struct {
 	term    uint64   // the term of that entry; 0 if it is not known
 	voted   bool     // the log has a term, and perhaps a vote
 	clean   bool     // the log could be read to its end
-	broken  error    // a record fails its checksum, and is no torn write
+	broken  error    // set if a record has a bad checksum that a torn write does not explain
 	tornAt  int64    // the offset of a torn write in the last segment; 0 if there is none
 
 	marks   Marks  // of the entries in the last segment

@@ -17,11 +17,12 @@ import (
 )
 
 // RepairLog cuts a torn write off the end of the log, and keeps a copy of the segment as it was. Call it only if
-// [Inspect] has accepted the data, because Inspect refuses a log whose unreadable part the database has applied. After
-// an error, the call can be repeated.
+// [Inspect] has accepted the data. Inspect checks that the cut loses no entry that the database has already applied. If
+// RepairLog fails, it may be called again.
 //
-// etcd would do the same at its start. But if a sync fails there, etcd leaks its lock on the log, and then waits for
-// that lock. etcd also hides why a repair has failed, so a lack of descriptors would look like damaged data.
+// etcd would make the same repair at its start, but with two drawbacks. First, if an fsync fails, etcd leaks its lock
+// on the log, and then waits for that lock. Second, etcd hides why a repair has failed, so a lack of file descriptors
+// would look like damaged data.
 func (at Dir) RepairLog() error {
 	if err := at.AwaitLog(); err != nil {
 		return err
@@ -36,7 +37,8 @@ func (at Dir) RepairLog() error {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return failure.NotWritable(at.WAL(), err)
 	default:
-		// This is no refusal: peer would stay down after one, although the disk may work again at the next start.
+		// Return a plain error, because the disk may work again at the next start. After a refusal to start, peer would
+		// not be restarted.
 		return fmt.Errorf("cut a torn write off the log: %w; check the disk (dmesg, smartctl -a), then start again", err)
 	}
 }

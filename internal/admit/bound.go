@@ -71,8 +71,8 @@ func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	}
 }
 
-// wait estimates how long a new call would wait for its permits. The parameter ahead is the number of permits that the
-// queued calls need in total. The parameter each is the latency of one call.
+// wait estimates how long a new call would wait for its permits. "ahead" is the total number of permits that the queued
+// calls need. "each" is the latency of one call.
 func (b *Bound) wait(ahead int, each time.Duration) time.Duration {
 	permits := b.Permits()
 	if each < b.quick()/2 && !b.held { // such quick answers will soon raise the limit, so do not refuse a short burst

@@ -83,8 +83,8 @@ func meaningOf(err error) meaning {
 	return unknown
 }
 
-// answerTooLarge is the beginning of the error text of a gRPC server that has executed a request, but cannot send the
-// answer because the answer is too large.
+// answerTooLarge is the prefix of a gRPC error message. It means that the server has executed the request, but the
+// answer is too large to send.
 const answerTooLarge = "grpc: trying to send message larger than max"
 
 // answerOf returns the gRPC code and the text of the server's error that err wraps. That error has one of two types:

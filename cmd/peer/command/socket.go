@@ -131,8 +131,8 @@ func (c *call) explain(ctx context.Context, what string, err error) error {
 	return failure(codeNoQuorum, what+": no quorum", whyNoQuorum(s, "the node knows no leader"), "see which members are down: "+do)
 }
 
-// whyFailed returns the text of err. gRPC's own words for a broken connection do not warn that the request may have
-// arrived, so whyFailed adds that.
+// whyFailed returns the text of err. If the connection broke, whyFailed adds a warning that a write may have taken
+// effect. gRPC's own message does not say so.
 func whyFailed(err error) string {
 	if etcderr.Code(err) == codes.Unavailable && !etcderr.NoEffect(err) {
 		return "the connection broke, and a write may have taken effect all the same: " + err.Error()

@@ -47,7 +47,7 @@ type admission struct {
 	brake       atomic.Int64  // a time.Duration; see Brake
 	shut        atomic.Bool   // see Shut
 	opened      time.Time     // when Open was called; safe to read once log is not nil
-	calmAt      atomic.Int64  // when the overload shown by the last refusal ends, in nanoseconds since d.opened
+	calmAt      atomic.Int64  // refusals keep Load.Overloaded true until this time, in nanoseconds since d.opened
 
 	mu      sync.Mutex
 	bound   admit.Bound
@@ -179,10 +179,11 @@ func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int
 	return p, err
 }
 
-// await waits until the ticket t has been granted its permits. If the wait is too long, await returns "too many
-// requests", with two exceptions. A write of a class that is never rejected keeps waiting. And while there is no raft
-// leader, overload is not the cause of the wait. A write of any class then waits longer, and finally fails with a
-// timeout, as it would in plain etcd.
+// await waits until the ticket t has been granted its permits. If that takes longer than admit.MaxWait, await returns
+// "too many requests". There are two exceptions:
+//   - If there is no raft leader, a write of any class waits longer. If no leader appears, the write fails with a
+//     timeout, as it would in plain etcd.
+//   - If there is a leader and the class is never rejected, the write keeps waiting.
 func await(ctx context.Context, log *Log, id classID, t *admit.Ticket) error {
 	first := admit.MaxWait(ctx, log.Timeout)
 	timer := time.NewTimer(first)

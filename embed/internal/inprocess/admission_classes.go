@@ -18,10 +18,11 @@ func (l classID) String() string {
 	return [classCount]string{"data", "draining", "claims", "grants", "releases", "cluster"}[l]
 }
 
-// neverRejected reports whether the class's writes are never rejected for overload. While there is a leader, they wait
-// for as long as their caller does.
-// etcd's own lock does not repeat a refused delete, so its key would stay without a holder. An application's lease
-// would stay without the key that says whose it is.
+// neverRejected reports whether the class's writes are never rejected for overload. While there is a leader, such a
+// write waits until its caller gives up. Two classes need this:
+//   - classReleases: etcd's own lock does not retry a rejected delete. The lock's key would remain without a holder.
+//   - classCluster: one of these writes records which application owns a lease. If that write were rejected, the lease
+//     would remain without an owner.
 func (l classID) neverRejected() bool { return l >= classReleases }
 
 const (

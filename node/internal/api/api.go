@@ -91,8 +91,8 @@ func (a API) shows(plural string) bool {
 	return slices.ContainsFunc(a.shown(), func(k kinds.Kind) bool { return k.Plural == plural })
 }
 
-// ask calls do with the node's client, and with a context that times out after limit. While the node is starting, ask
-// returns errStarting instead.
+// ask calls the function "do" with the node's client, and with a context that times out after limit. While the node is
+// starting, ask returns errStarting instead.
 func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do func(context.Context, *recipes.Client) error) error {
 	c := a.Client()
 	if c == nil {

@@ -1,6 +1,8 @@
 // Package backup takes and restores the snapshots of a node. In a cluster, a restore writes the snapshot's keys in one
-// etcd transaction. On a single node, a restore normally replaces the data on disk. A single node uses the transaction
-// too if locks are held and the transaction is enough, so that those locks survive.
+// etcd transaction. On a single node, a restore normally replaces the data on disk.
+//
+// If locks are held, a single node prefers the transaction too, because the locks survive it. But some keys, such as
+// those of queues and topics, can be restored only by replacing the data. transactionSuffices decides between the two.
 package backup
 
 import (

@@ -55,9 +55,9 @@ func (n *Core) Change(ctx context.Context, r env.Change) error {
 	return n.restart(ctx, r)
 }
 
-// State returns what the state file (the node's identity) contained when Change stopped the node. If the Change does
-// not stop the whole node, State returns the content at the last start. Call State only from inside the callback
-// env.Change.Apply.
+// State returns the content of the state file (the node's identity). Call it only from inside the callback
+// env.Change.Apply. If the Change stops the whole node, the content is as of that stop. Otherwise it is as of the
+// node's last start.
 func (n *Core) State() bootstrap.State { return n.state }
 
 // restart carries out a Change that stops the whole node and starts it again, within the same process.

@@ -45,9 +45,8 @@ type Core struct {
 	Clients *Clients
 	Files   Files
 
-	// SawVoters is for a node that has no member, and sends its etcd calls to other nodes. It is set once that node has
-	// seen that all voters run. No voter is missing then, so [Core.Settled] stops waiting for this node to get a member
-	// of its own.
+	// SawVoters is set once a node without a member has seen all voters running. Such a node sends its etcd calls to
+	// other nodes. Since the cluster needs no further voter, [Core.Settled] then stops waiting for a local member.
 	SawVoters atomic.Bool
 
 	owner   env.Owner
@@ -60,7 +59,7 @@ type Core struct {
 	data     wait.Mutex     // guards the snapshots and the old data that the node keeps; see UseData
 	tasks    sync.WaitGroup // the goroutines of ChangeLater
 
-	// Start and Change write these, while they hold the lock changing.
+	// Start and Change write these fields while they hold n.changing.
 	state bootstrap.State // the content of the state file (the node's identity) at the last start
 	raft  raftURLs
 
@@ -91,8 +90,8 @@ type Parts struct {
 	Etcd, Pair func(net.Conn)
 	// Secret answers another node's request during a change of the cluster secret.
 	Secret func(context.Context, bootstrap.SecretRequest) bootstrap.SecretAnswer
-	// Records answers another node that asks for this node's event journal, or for this node's part of a support
-	// report.
+	// The function Records handles another node's request for this node's event journal, or for this node's part of a
+	// support report.
 	Records func(context.Context, []byte) []byte
 	// Packet is offered each packet that arrives at the gossip port, and reports whether it has handled that packet.
 	Packet func(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool
@@ -112,8 +111,8 @@ type Parts struct {
 	Loops []func(context.Context)
 	// Closing is called early in Core.Close, while the node still works. Closing must set its own timeout.
 	Closing func()
-	// Close undoes Open, and may be called twice. Before the call, the core tells the programs that use this node over
-	// HTTP to release their locks and other claims. It waits for them for at most Config.CloseTimeout.
+	// Close undoes Open, and may be called twice. Before the call, the core tells the node's HTTP clients to release
+	// their locks and other claims. The core waits up to Config.CloseTimeout for those clients.
 	Close func()
 
 	// Urgent and Minor return the features' problems, and must not block. The status lists the urgent problems near its

@@ -178,8 +178,8 @@ func missing(path string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// otherFormat returns the error for a file of the data directory that has an unknown format. The parameter has is the
-// file's format number, and known is the one that this program can read.
+// otherFormat returns the error for a file in an unknown format. "has" is the file's format number, and "known" is the
+// one that this program can read.
 func otherFormat(has, known int) error {
 	if has > known {
 		return fmt.Errorf("a newer version wrote it, in format %d, and this program knows %d: update this program", has, known)
