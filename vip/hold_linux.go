@@ -164,7 +164,7 @@ var errReturned = errors.New("the work that runs with it has ended")
 type leadership struct{ Term }
 
 // keep renews the addresses and the gate repeatedly, until the term ends. It returns an error if the lease is lost or a
-// renewal fails. It returns nil once Options.While has ended, which closes the channel returned.
+// renewal fails. It returns nil when the channel "returned" closes, which means that Options.While has ended.
 func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) error {
 	longest := min(h.TTL/5, renewMost)
 	for renewed := time.Now(); ; {
@@ -185,7 +185,7 @@ func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) 
 	}
 }
 
-// untilNewDeadline returns how long to wait before reading the lease's deadline again. The parameter left is the time
+// untilNewDeadline returns how long to wait before reading the lease's deadline again. The parameter "left" is the time
 // until the gate blocks the addresses.
 //
 // The lease gets a new deadline when the old deadline is about two thirds of the TTL away. So the caller sleeps until

@@ -113,9 +113,9 @@ func (s span) ticketLife() time.Duration { return max(2*kernelTick, time.Duratio
 // That matters: the kernel could round a shorter timeout to zero, and a timeout of zero never expires.
 func (s span) timeout(rung int) time.Duration { return time.Duration(s) * time.Duration(rung) / rungs }
 
-// rungFor returns the number of the rung with the longest safe timeout, or 0 if no rung is safe. The parameter left is
-// the time until the deadline. The kernel may start a timeout up to ticketLife late. A timeout is safe if it ends by
-// the deadline even then.
+// rungFor takes the time until the deadline. It returns the number of the rung with the longest safe timeout, or 0 if
+// no rung is safe. The kernel may delay the start of a timeout by up to ticketLife. A timeout is safe if it ends by the
+// deadline even then.
 func (s span) rungFor(left time.Duration) int {
 	usable := left - s.ticketLife() - kernelTick
 	return int(max(usable, 0) * rungs / time.Duration(s))
@@ -191,9 +191,8 @@ func (g *gate) arrived(family byte, ticket uint32) bool {
 }
 
 // frame returns one of the two packets of a renewal. If rung is 0, the packet is the offer, which permits the slices
-// whose start times are in the parameter valid. Otherwise the packet is the confirmation, which starts the timeout of
-// that rung. The packet has just enough of an ARP or IP header that the kernel does not discard it before the gate's
-// rules see it.
+// whose start times are listed in "valid". Otherwise the packet is the confirmation, which starts the timeout of that
+// rung. The packet has a minimal ARP or IP header, so that the kernel does not discard it before it reaches the gate.
 func frame(family byte, rung int, ticket uint32, valid []int64) []byte {
 	b := make([]byte, frameSize)
 	switch family {

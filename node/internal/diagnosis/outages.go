@@ -138,7 +138,8 @@ func (f Facts) outages() (ps []problem.Problem) {
 		noVote     = "; the cluster works: a learner has no vote"
 	)
 	works := "; the cluster works, and survives " + f.votersPresent().more()
-	// Members also lose their leader when its disk holds back the heartbeats. This member is slow then, or has no majority.
+	// If another member knows no leader, its raft port may be blocked. Do not blame the port if the local member is
+	// slow or has lost its majority. The cause may then be the leader's slow disk, which delays the heartbeats.
 	blamesPort := !f.Slow && !f.lostMajority()
 	if who := f.out(noMember, ofVoters); who != "" {
 		ps = append(ps, problem.Problem{Code: "voter-no-member", What: "no member runs on " + who, Why: without + works, Do: lookThere})

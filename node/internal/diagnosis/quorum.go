@@ -188,7 +188,8 @@ func (f Facts) memberSlow() (problem.Problem, bool) {
 	t := f.votersPresent()
 	tooFewAnswer := !t.majority() && len(t.absent) > 0
 	if f.Member.Leader == 0 {
-		// A slow member does not become quick by losing its leader, so the problem stays until the votes begin.
+		// Keep reporting a slow member after it loses its leader, unless too few voters answer. This covers the time
+		// until votesFail can detect failing elections.
 		stillSlow := f.Slow && !tooFewAnswer
 		if !f.votesFail() && !stillSlow {
 			return problem.Problem{}, false

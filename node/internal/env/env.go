@@ -81,8 +81,8 @@ func New(ctx context.Context, cfg Config) (*Env, Owner) {
 	return n, Owner{n}
 }
 
-// Phase returns Starting, Running or Stopped. It never returns the finer phases that the node's status shows in place
-// of Running.
+// Phase returns Starting, Running or Stopped. It never returns Waiting, Forming or Blocked, which the node's status may
+// show in place of Running.
 func (n *Env) Phase() diagnosis.Phase { return n.phase.Load().(diagnosis.Phase) }
 
 // Starting reports whether the core's Start is still in progress.
@@ -152,16 +152,18 @@ func (n *Env) ID() string { return n.Setup().ID }
 // Cluster returns the parts that connect this node to others, or nil for a single node.
 //
 // A restart may replace those parts between two calls, so call Cluster once and keep the result. The old parts are
-// still safe to call, and return their last state. The core's state loop (the goroutine that watches the node's status)
-// need not keep the result: a restart ends that loop before it replaces the parts. Nor need Start, Change and Close,
-// which exclude each other.
+// still safe to call, and return their last state.
+//
+// These callers may call Cluster repeatedly:
+//   - The core's state loop, which watches the node's status. A restart ends that loop before replacing the parts.
+//   - Start, Change and Close, which never run at the same time.
 func (n *Env) Cluster() *Cluster { return n.Setup().Cluster }
 
 // An Owner has the methods that change an Env. Only the core gets the Owner, so features cannot call them.
 type Owner struct{ n *Env }
 
-// Publish copies the current Setup, lets the callback change modify the copy, and makes the copy current. Calls of
-// Publish must not run concurrently.
+// Publish copies the current Setup, lets the callback modify the copy, and makes the copy current. Calls of Publish
+// must not run concurrently.
 func (o Owner) Publish(change func(*Setup)) {
 	next := *o.n.Setup()
 	change(&next)

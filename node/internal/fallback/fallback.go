@@ -121,7 +121,8 @@ type Judge struct {
 func (j *Judge) Cause() Cause { return j.cause }
 
 // Suspects returns the reason why the node should attempt to fall back to remote members at this moment. It returns
-// None if the local member looks healthy, or during the pause between two attempts.
+// None if the local member looks healthy. During the pause between two attempts it also returns None, unless the member
+// is cut off.
 func (j *Judge) Suspects(s Signs, now time.Time) Cause {
 	if s.Leader != j.leader {
 		// The leader has changed, so end the pause. The last attempt may have failed only because the old leader was
@@ -162,11 +163,11 @@ func (j *Judge) Leaves(c Cause, now time.Time) {
 	j.lagged = now
 }
 
-// Returns is called while the node uses remote members. It reports whether the node should switch back to its local
-// member, and it updates the result of [Judge.Cause].
+// The method Returns reports whether the node should switch back to its local member. Call it while the node uses
+// remote members. It also updates the result of [Judge.Cause].
 //
-// The callback race times one read on the local member and one on a remote member. It is not called if s and others
-// already decide the result.
+// The callback "race" measures the latency of one local read and one remote read. The callback is skipped if the
+// arguments "s" and "others" already decide the result.
 func (j *Judge) Returns(s Signs, others Others, race func() Race, now time.Time) bool {
 	c := s.cause()
 	onlyLocalWrites := others == ReadsOnly && c == None

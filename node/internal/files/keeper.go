@@ -121,8 +121,8 @@ type Keeper struct {
 // New returns a Keeper, which ends when life ends. The Keeper does nothing before Start.
 func New(life context.Context, cfg Config) *Keeper { return newKeeper(life, cfg, nil) }
 
-// newKeeper makes a Keeper. For the node's Keeper, own is nil. For an application's Keeper, own is the node's Keeper,
-// and the two share the disk.
+// newKeeper makes a Keeper for the node or for an application. For the node, the parameter "own" is nil. For an
+// application, "own" is the node's Keeper, and the two Keepers share the disk.
 func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 	k := &Keeper{
 		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), due: make(chan struct{}, 1), moved: make(chan struct{}, 1), view: newView(),
@@ -315,8 +315,8 @@ func (k *Keeper) Current(_ context.Context, name string) (filekeys.Version, erro
 	return r.Version(k.store.Dir(name, r.Sum)), nil
 }
 
-// Watch implements filekeys.Node. It passes the result of Current to tell, at once and after each change. A client node
-// fetches a named directory only while somebody watches that name.
+// Watch implements filekeys.Node. It calls the callback "tell" with the result of Current, at once and after each
+// change. A client node fetches a named directory only while somebody watches that name.
 func (k *Keeper) Watch(ctx context.Context, name string, tell func(filekeys.Version)) error {
 	if !k.takes() {
 		return errTakesNone()

@@ -1,4 +1,4 @@
-// Package incident groups the events in the journals of a cluster's machines into incidents, one for each fault. The
+// Package incident turns the event journals of a cluster's machines into a list of incidents, one for each fault. The
 // package stores nothing. It computes the incidents from the events of the types "problem", "problem_solved",
 // "stopped", "crashed" and "started".
 //

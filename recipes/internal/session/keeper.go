@@ -35,10 +35,11 @@ type Terms struct {
 // seconds returns the TTL to ask etcd for: TTL plus Delay, rounded up to whole seconds.
 func (t Terms) seconds() int64 { return int64((t.TTL + t.Delay + time.Second - 1) / time.Second) }
 
-// usable returns how long the owner may rely on a lease. The parameter seconds is the TTL that etcd has granted. The
-// result excludes t.Delay. It may exceed t.TTL, because etcd may grant more than was asked for. But the raft leader
-// revokes a marked lease after its exact TTL, whatever etcd has granted. So for a marked lease the result is at most
-// t.TTL.
+// usable returns how long the owner may rely on a lease, given the TTL in seconds that etcd has granted. The result is
+// that TTL minus t.Delay. It may exceed t.TTL, because etcd may grant more than was asked for.
+//
+// For a marked lease the result is at most t.TTL. The raft leader revokes such a lease after its exact TTL, whatever
+// etcd has granted.
 func (t Terms) usable(seconds int64) time.Duration {
 	granted := time.Duration(seconds)*time.Second - t.Delay
 	if t.Marked {
@@ -199,8 +200,8 @@ func (k *Keeper) run(ctx context.Context) {
 				return // Engine.Close decides whether to revoke the lease
 			}
 		}
-		// An old signal would make the keeper take a lease that nobody wants. Dropping the signal is safe, because
-		// publish wakes each caller that still waits, and that caller signals again.
+		// Drain k.wanted, so that an old signal does not make the keeper take a lease that nobody wants. This is safe:
+		// k.publish wakes each caller that still waits, and that caller signals again.
 		select {
 		case <-k.wanted:
 		default:

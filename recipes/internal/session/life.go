@@ -100,11 +100,12 @@ func (l *life) ended() { l.over = true }
 
 // period returns the time between two renewals of the lease when all goes well.
 //
-// l.brisk is set while a lock is held under a lease with an exact TTL, which is not rounded up to whole seconds
-// (Terms.Marked). Such a TTL may be only slightly longer than a raft election, and no renewal succeeds during an
-// election. So the lease is renewed more often, to have enough of the TTL left when an election begins. A lease that
-// only waiters use keeps the normal period. Renewals are costly, and a waiter can lose only its place in the wait
-// queue.
+// The period is shorter (l.brisk) while a lock is held under a lease with an exact TTL; see Terms.Marked. Such a TTL is
+// not rounded up to whole seconds, and may be only slightly longer than a raft election. No renewal succeeds during an
+// election, so enough of the TTL must be left when one begins.
+//
+// If only waiters use the lease, the period stays normal. Renewals are costly, and a waiter can lose only its place in
+// the wait queue.
 func (l life) period() time.Duration {
 	if l.brisk {
 		return l.ttl / 5
