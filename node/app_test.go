@@ -19,6 +19,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
@@ -58,6 +59,7 @@ func appAsk(ctx context.Context, by *http.Transport, method, url, body string, h
 
 // Two applications and the node hold the lock of one name at once. Inside an application it is one lock.
 func TestAppsAreApart(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	n := start(t, node.Config{Apps: []node.App{{Name: "shop"}, {Name: "shop-2"}}})
 	ctx := within(t, time.Minute)
