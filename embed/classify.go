@@ -7,6 +7,8 @@ import (
 	"strings"
 	"syscall"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/problem"
@@ -40,6 +42,9 @@ func classify(msg string, cause error, dir string) error {
 		return failure.Damaged(why, cause)
 	case strings.Contains(msg, "invalid downgrade"):
 		return failure.NewerVersion(why, cause)
+	case errors.Is(cause, syscall.EIO):
+		return problem.RefuseCause(ErrFatal, cause, "member-died", "the member died when its disk failed", why,
+			"check the disk, then restart the process")
 	}
 	return problem.RefuseCause(ErrFatal, cause, "member-died", "the member died", why,
 		"restart the process; if it happens again, keep the data directory and the log, and report the failure")
@@ -66,6 +71,8 @@ func classifyStart(err error, c Config) error {
 	case strings.Contains(msg, "version") && strings.Contains(msg, "is not supported"):
 		return failure.NewerVersion(msg, err)
 	case strings.Contains(msg, "database file"), strings.Contains(msg, "wal: "), strings.Contains(msg, "walpb: "), strings.Contains(msg, "snap: "):
+		return failure.Damaged(msg, err)
+	case errors.Is(err, proto.Error): // a record in an older segment of the log cannot be decoded
 		return failure.Damaged(msg, err)
 	}
 	return problem.RefuseCause(ErrConfig, err, "start-refused", "etcd refused to start the member", msg, "correct the configuration and start again")

@@ -12,7 +12,9 @@ import (
 	"syscall"
 	"testing"
 
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
 	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quorate/quorate/embed/internal/etcdlog"
 	"github.com/quorate/quorate/internal/problem"
@@ -180,5 +182,19 @@ func TestScarceIsNoDamage(t *testing.T) {
 				t.Errorf("%s, %v: %v", what, cause, err)
 			}
 		}
+	}
+}
+
+func TestUndecodableLogIsDamage(t *testing.T) {
+	cause := proto.Unmarshal([]byte{0}, new(walpb.Record))
+	if err := classifyStart(cause, Config{}); !errors.Is(err, ErrDamaged) {
+		t.Errorf("%v, want damage", err)
+	}
+}
+
+func TestFailedDiskIsNamed(t *testing.T) {
+	err := classify("failed to save Raft hard state and entries", &wrapped{syscall.EIO}, t.TempDir())
+	if p, ok := errors.AsType[*problem.Error](err); !ok || !strings.Contains(p.Do, "check the disk") {
+		t.Errorf("the advice does not name the disk: %v", err)
 	}
 }

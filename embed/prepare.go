@@ -131,6 +131,7 @@ func checkData(c Config) error {
 	case found.Fresh:
 		return checkFresh(c)
 	case found.Torn:
+		c.Logger.Info("the log ends with an incomplete write, as after a power cut; cutting that write off")
 		return c.dir().RepairLog()
 	}
 	return nil

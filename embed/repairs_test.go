@@ -46,19 +46,7 @@ func TestCopiesOfTornLogs(t *testing.T) {
 
 // A torn write is cut off before etcd opens the log. So a repair that fails names its cause, and can be repeated.
 func TestTornWriteIsCutFirst(t *testing.T) {
-	c := fast(t)
-	stop(t, startReady(t, c))
-	segment := filepath.Join(c.Dir, "member", "wal", "0000000000000000-0000000000000000.wal")
-	read := func(path string) []byte {
-		t.Helper()
-		data, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return data
-	}
-	log := read(segment)
-	whole := log[:(len(bytes.TrimRight(log, "\x00"))+7)/8*8] // records are padded to eight bytes
+	c, segment, whole := stoppedMember(t)
 	torn := slices.Concat(whole, binary.LittleEndian.AppendUint64(nil, 1024), []byte("less than 1,024 bytes"))
 	if err := errors.Join(os.WriteFile(segment, torn, 0o600), os.Mkdir(segment+".broken", 0o700)); err != nil {
 		t.Fatal(err)
@@ -70,10 +58,52 @@ func TestTornWriteIsCutFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	stop(t, startReady(t, c))
-	if !bytes.HasPrefix(read(segment), whole) {
+	if !bytes.HasPrefix(readSegment(t, segment), whole) {
 		t.Error("the repair has changed whole records")
 	}
-	if !bytes.Equal(read(segment+".broken"), torn) {
+	if !bytes.Equal(readSegment(t, segment+".broken"), torn) {
 		t.Error("the copy differs from the torn segment")
 	}
+}
+
+// An unreadable record that is no torn write is damage, even if the database does not have its entry yet.
+func TestUnreadableRecordIsDamage(t *testing.T) {
+	c, segment, whole := stoppedMember(t)
+	for name, record := range map[string]string{
+		"cannot be decoded":    "\x08\x02\x00\x00\x00\x00\x00\x00",
+		"has a wrong checksum": "\x08\x02\x10\x01\x1a\x02ab",
+	} {
+		log := slices.Concat(whole, binary.LittleEndian.AppendUint64(nil, uint64(len(record))), []byte(record))
+		if err := os.WriteFile(segment, log, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		_, looked := embed.Look(c)
+		_, examined := embed.Examine(c)
+		_, started := embed.Start(t.Context(), c)
+		for call, err := range map[string]error{"Look": looked, "Examine": examined, "Start": started} {
+			if !errors.Is(err, embed.ErrDamaged) {
+				t.Errorf("%s, with a record that %s: %v", call, name, err)
+			}
+		}
+	}
+}
+
+// stoppedMember starts and stops a member. It returns the path of the log's only segment, and the records in it.
+func stoppedMember(t *testing.T) (c embed.Config, segment string, records []byte) {
+	t.Helper()
+	c = fast(t)
+	stop(t, startReady(t, c))
+	segment = filepath.Join(c.Dir, "member", "wal", "0000000000000000-0000000000000000.wal")
+	log := readSegment(t, segment)
+	used := len(bytes.TrimRight(log, "\x00"))
+	return c, segment, log[:(used+7)/8*8] // records are padded to eight bytes
+}
+
+func readSegment(t *testing.T, path string) []byte {
+	t.Helper()
+	data, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
 }

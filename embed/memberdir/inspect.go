@@ -70,8 +70,14 @@ func Inspect(at Dir, owner Owner) (found Found, err error) {
 	if err := db.checkFounder(at, owner, log); err != nil {
 		return found, err
 	}
+	if err := db.checkIndex(log); err != nil {
+		return found, err
+	}
+	if log.broken != nil {
+		return found, unreadable("the log in", at.WAL(), log.broken)
+	}
 	found.Torn = log.tornAt > 0
-	return found, db.checkIndex(log)
+	return found, nil
 }
 
 // CheckVersion refuses data that the given version of etcd wrote, if that version is

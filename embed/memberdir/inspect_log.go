@@ -26,7 +26,7 @@ type logFacts struct {
 	term    uint64   // the term of that entry; 0 if it is not known
 	voted   bool     // the log has a term, and perhaps a vote
 	clean   bool     // the log could be read to its end
-	broken  error    // set if a record has a bad checksum that a torn write does not explain
+	broken  error    // why a record cannot be read; nil for a torn write
 	tornAt  int64    // the offset of a torn write in the last segment; 0 if there is none
 
 	marks   Marks  // of the entries in the last segment
@@ -100,12 +100,13 @@ func readSegment(dir, name string) (*logFacts, error) {
 	for {
 		var rec walpb.Record
 		if err := dec.Decode(&rec); err != nil {
-			facts.clean = errors.Is(err, io.EOF)
-			if errors.Is(err, walpb.ErrCRCMismatch) {
-				facts.broken = err
-			}
-			if errors.Is(err, io.ErrUnexpectedEOF) {
+			switch {
+			case errors.Is(err, io.EOF):
+				facts.clean = true
+			case errors.Is(err, io.ErrUnexpectedEOF):
 				facts.tornAt = dec.LastOffset()
+			default:
+				facts.broken = err
 			}
 			break
 		}
