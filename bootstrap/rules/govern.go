@@ -287,9 +287,9 @@ func (g *governing) atOnce(e ListEntry) bool {
 	return a != nil && a.Leaving && a.AtOnce || e.Node == g.s.ID && g.s.Left && g.v.AtOnce || slices.Contains(g.l.Gone, e.Node) && g.dead(e)
 }
 
-// alive reports whether the node of the member e says that this member runs. An answer alone is not enough: the node
-// may refuse to start its member, or may have lost its disk. A node with an older build does not say which member runs.
-// Its member counts as alive if the node is in this cluster and does not report a missing leader.
+// alive reports whether the node of the member e says that this member runs. A node can be reachable while its member
+// is down, for example if the node has lost its disk. A node with an older build does not say which member runs. Its
+// member counts as alive if the node is in this cluster and does not report a missing leader.
 func (g *governing) alive(e ListEntry) bool {
 	a := g.of(e.Node)
 	if a == nil || a.Changes {

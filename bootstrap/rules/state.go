@@ -119,7 +119,7 @@ type State struct {
 
 	Home    Hash   // the cluster that it joins or has joined; with Home set, the node never forms another cluster
 	RaftID  RaftID // the highest raft ID under which it was admitted; a new, empty member needs a higher ID
-	Left    bool   // it was told to leave its cluster; it asks to be admitted again only when told to join
+	Left    bool   // this node was told to leave its cluster, and stays outside until it is told to join
 	Returns bool   // it left only because its process was stopping: the next start clears Left
 	Born    string // its peer URL at its first start; empty if the URL has changed since, or is unknown
 

@@ -11,8 +11,8 @@ import (
 const LostAfter = 10 * time.Second
 
 // A Word is an operator's request for a take-over (`peer take-over`). In a take-over, the operator declares other nodes
-// lost, and this node continues alone with its data, as a new cluster. A Word also holds the facts that [MayTakeOver]
-// needs and a [View] lacks.
+// lost, and this node continues alone with its data, as a new cluster. The operator gives their word that those nodes
+// are off, hence the name. [MayTakeOver] decides from the facts in a Word and in a [View].
 type Word struct {
 	Lost  []string      // names or IDs of the lost nodes (--lost); if empty, the request is a dry run
 	After time.Duration // how long the lost nodes must have been silent; normally [LostAfter]
