@@ -37,6 +37,10 @@ var edits = []edit{
 	after("runtime/mgcscavenge.go", "func (p *pageAlloc) scavenge(nbytes uintptr, shouldStop func() bool, force bool) uintptr {", "if true { return 0 }"),
 	{"runtime/mgcpacer.go", "c.heapMinimum = defaultHeapMinimum * uint64(in) / 100", "c.heapMinimum = 192 << 20"},
 
+	// Each check of a snapshot hashes it again. On a processor without instructions for SHA-256, that is a third of a
+	// run with much data. So the results for long pieces of input are cached.
+	{"crypto/internal/fips140/sha256/sha256block_amd64.go", "blockAVX2(dig, p)", "simBlock(dig, p)"},
+
 	// One goroutine runs at a time, until it blocks; the seed picks the next.
 	after("runtime/proc.go", "func runqput(pp *p, gp *g, next bool) {", "if gp.bubble != nil && gp != sim.holder.ptr() { simQueue(gp); return }"),
 	before("runtime/proc.go", "	// local runq\n", "simDispatch(pp)"),

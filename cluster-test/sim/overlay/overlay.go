@@ -32,7 +32,7 @@ func Files(goroot, version string) (map[string]string, error) {
 		return nil, misfit("its runtime was not tried")
 	}
 	files := map[string]string{}
-	for _, dir := range []string{"runtime", "syscall", "internal/poll"} {
+	for _, dir := range []string{"runtime", "syscall", "internal/poll", "crypto/internal/fips140/sha256"} {
 		text, err := added.ReadFile(filepath.Base(dir) + ".txt")
 		if err != nil {
 			return nil, err
