@@ -63,7 +63,7 @@ func (f *fleet) discreet(ctx context.Context) error {
 	})
 }
 
-var guideExposure = regexp.MustCompile("`systemd-analyze security peer` says ([0-9]+[.][0-9]+)")
+var guideExposure = regexp.MustCompile("`systemd-analyze security peer`[^0-9.]*([0-9]+[.][0-9]+)")
 
 // sandbox looks at the process that runs, and tries to write where it must not.
 // Root's own attempts fail only because the service sees a read-only system.
