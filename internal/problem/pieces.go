@@ -15,6 +15,8 @@ var (
 	// begins matches the start of a command in advice: at the beginning, after punctuation, or
 	// after a word such as "see".
 	begins = regexp.MustCompile("(?:^|[:;,(] ?|\\b(?:see|with|run|under|or|on|then|until) )(`|(?:peer|etcdctl|systemctl|journalctl|df|dmesg|ss|ip|date|chmod|chown|mkdir|ls|rm|sudo)(?:[ ;,)]|$))")
+	// punctuation ends a command. Without a space, a comma is part of an argument, as in --lost n2,n3.
+	punctuation = []string{";", ")", ", ", ": ", ". ", " ("}
 	// prose lists the words that end a command and continue the sentence.
 	prose = strings.Fields("again and both first for here if in it lists needs on once or says shows then there to until when where which who with " +
 		"brings deletes does has keeps makes names prints reads say starts without")
@@ -55,8 +57,10 @@ func Pieces(do string) []Piece {
 
 // ends reports whether a command has ended before s.
 func ends(s string) bool {
-	if strings.ContainsRune(";,)", rune(s[0])) || strings.HasPrefix(s, ": ") || strings.HasPrefix(s, ". ") || strings.HasPrefix(s, " (") {
-		return true
+	for _, p := range punctuation {
+		if strings.HasPrefix(s, p) {
+			return true
+		}
 	}
 	rest, ok := strings.CutPrefix(s, " ")
 	if !ok {

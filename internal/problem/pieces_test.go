@@ -20,6 +20,7 @@ func TestPieces(t *testing.T) {
 		"open the raft port for TCP between the peers":                                      "open the raft port for TCP between the peers",
 		"run `this": "run `this",
 		"on n2, then peer accept CODE here. Otherwise wait": "on n2, then <peer accept CODE> here. Otherwise wait",
+		"name all: peer take-over --lost n3,n2, and wait":   "name all: <peer take-over --lost n3,n2>, and wait",
 		"compare the clocks: date; then go":                 "compare the clocks: <date>; then go",
 	} {
 		if got := marked(text); got != want {
@@ -42,11 +43,11 @@ func marked(text string) string {
 
 // Whatever a lock or a directory is called, the command around it stays whole, and no text is lost.
 func FuzzPieces(f *testing.F) {
-	for _, s := range []string{"", "a`b", "it's", "`", "it's\n`", "\\`'", "$'`", "and there; `", "peer status"} {
+	for _, s := range []string{"", "a`b", "it's", "`", "it's\n`", "\\`'", "$'`", "and there; `", "peer status", "n3,n2", "a,", "a.", "a:", "first"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, name string) {
-		command := "peer snapshot restore " + Word("/"+name)
+		command := "peer snapshot restore " + Word(name) + " --yes"
 		for _, text := range []string{"look: " + command + "; and so on", "look: `" + command + "`; and so on"} {
 			if ps := Pieces(text); len(ps) != 3 || ps[1] != (Piece{command, true}) {
 				t.Errorf("%q: %v", name, ps)

@@ -13,7 +13,8 @@ import (
 // Word returns s as one shell word, quoted if necessary. So the commands in advice can be pasted,
 // whatever a lock or a directory is called.
 func Word(s string) string {
-	if strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-+:@,") == "" && s != "" {
+	plain := s != "" && strings.Trim(s, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-+:@,") == ""
+	if plain && !endsCommand(s) {
 		return s
 	}
 	if !utf8.ValidString(s) || strings.ContainsFunc(s, func(r rune) bool { return !strconv.IsPrint(r) }) {
@@ -21,6 +22,13 @@ func Word(s string) string {
 		return "$'" + strings.ReplaceAll(q[1:len(q)-1], "'", `\'`) + "'"
 	}
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}
+
+// endsCommand reports whether [Pieces] would end a command at this word, unless the word is quoted. Examples are
+// "first" and "a,", which look like the sentence around the command.
+func endsCommand(word string) bool {
+	spaced := " " + word + " "
+	return end(spaced, ends) < len(spaced)
 }
 
 // Name returns s as an argument of peer. It puts -- before a name that begins with -.
