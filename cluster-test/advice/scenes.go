@@ -275,9 +275,9 @@ func wrongDisk(s *stage) {
 	s.off(d, other)
 	s.sh(d, fmt.Sprintf("rm -r data/%[1]s && cp -a ../%[2]s/data/%[1]s data/", memberDir, other.Name))
 	s.start(d, other)
-	wrong := s.shows(d, "data-other")
-	s.sh(other, "peer wait-ready --usable --timeout 60s")
-	s.goes(wrong.run(d, "peer join"))
+	// Only a working majority can give a copy of the data, so the advice names the command only once there is one.
+	s.awaitAdvice(d, "peer join")
+	s.goes(s.shows(d, "data-other").run(d, "peer join"))
 	s.up(s.n...)
 }
 

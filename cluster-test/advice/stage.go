@@ -233,6 +233,11 @@ func (s *stage) shows(d *rig.Daemon, code string) *shown {
 	})
 }
 
+// awaitAdvice waits until the advice in the status of a machine names the command.
+func (s *stage) awaitAdvice(d *rig.Daemon, command string) {
+	s.sh(d, "until peer status 2>&1 | grep -qF "+problem.Word(command)+"; do sleep 0.2; done")
+}
+
 // refuses waits until a call is refused with the problem. The problem is gone once the call succeeds.
 func (s *stage) refuses(code string, call func(context.Context) error) *shown {
 	return s.await(code, func(ctx context.Context) ([]node.Problem, error) {
