@@ -208,7 +208,7 @@ func (d *decision) startMissing() string {
 // even if it has writes that they lack.
 func (d *decision) cure(obstacle string) string {
 	if d.majority() != nil {
-		return "check the disk: dmesg; it does not heal now, as " + obstacle + "; to get a fresh copy of the data all the same: peer join --give-up-data"
+		return "check the disk: dmesg; it does not heal now, as " + obstacle + "; to get a fresh copy of the data all the same, so that any write that only this machine has will no longer be used: peer join --give-up-data"
 	}
 	return d.startMissing() + d.cureWithoutMajority()
 }
