@@ -5,11 +5,13 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/recipes"
 )
@@ -23,6 +25,17 @@ func unstarted(t *testing.T) *Core {
 	}
 	t.Cleanup(func() { n.own.lock.Unlock() })
 	return n
+}
+
+// Whichever write of a start finds the disk full, the error says how to make room.
+func TestStartExplainsAFullDisk(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "data")
+	n := New(t.Context(), env.Config{Name: "a", DataDir: dir})
+	err := n.Start(t.Context(), Parts{Loaded: func() error { return syscall.ENOSPC }})
+	e, ok := errors.AsType[*problem.Error](err)
+	if !ok || !strings.Contains(e.Do, dir) || !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("Start: %v, want ENOSPC with advice that names %s", err, dir)
+	}
 }
 
 // A Change waits for a snapshot. It keeps nothing locked if it gives up, or if its check refuses.
