@@ -198,11 +198,12 @@ func (d *decision) resumes(y *Yield) bool {
 // member keeps running until its node has saved the decision to stop. In that time the member receives entries, and may
 // even be elected. A member that has the lost writes may start again at once.
 //
-// The parameter source is the answer of a running voter. That voter's last committed entry must meet three conditions:
+// The parameter source is the answer of a running voter. The result is true if the source's last committed entry meets
+// three conditions:
 //
 //   - This member's log contains the entry.
 //   - The entry's index is at least "need", the index of the last lost write that this member knows of.
-//   - The entry's index is at least each other voter's Answer.CatchUp, the index up to which that voter must catch up.
+//   - The entry's index is at least every other voter's catch-up target (Answer.CatchUp).
 func (d *decision) gotLostWrites(source *Answer, need uint64) bool {
 	for _, a := range d.logs() {
 		need = max(need, a.CatchUp)
@@ -289,8 +290,8 @@ func (d *decision) fewRun(source *Answer, need uint64, claims func(*Answer) bool
 	return mayRun < long.quorum()
 }
 
-// answersWithoutLog reports whether the node of that member has answered that it has no usable log, so the member
-// cannot be running. Such a node asks to join as a new member, or its files are broken or missing.
+// answersWithoutLog reports whether the given member has no usable log, according to its node's answer. Either the node
+// asks to join as a new member, or its files are broken or missing. In both cases the member cannot be running.
 func (d *decision) answersWithoutLog(list []ListEntry, member RaftID) bool {
 	return slices.ContainsFunc(list, func(e ListEntry) bool {
 		a := d.answerOf(e.Node)
@@ -368,7 +369,7 @@ func (d *decision) withdrawn(y *Yield) bool {
 	return gaveUpItsData || hasNewMember
 }
 
-// noticeStopped warns the operator about another member that has stopped because it lacks writes that this member has.
+// noticeStopped warns the operator if another member has stopped and lacks some of this member's committed writes.
 // The warning is added to the plan only while the cluster has no leader.
 func (d *decision) noticeStopped() {
 	own := d.v.Log

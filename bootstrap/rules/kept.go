@@ -12,10 +12,12 @@ type Keep string
 // Whatever its Keep value, a directory is kept at least until the node again has a full copy of the same cluster's
 // data. The limits below apply after that.
 //
-// KeepHealed is for a "healing", the automatic replacement of damaged data with a fresh copy. A removed member's
-// directory is kept (KeepRemoved) because it may have writes that the cluster lacks.
+//   - KeepForPerson applies in three cases. An operator gave up the data. Or another machine's data was preferred, as
+//     after `peer take-over`. Or the directory is known to hold writes that the cluster lacks.
+//   - KeepHealed applies after a "healing", the automatic replacement of damaged data with a fresh copy.
+//   - KeepRemoved is a precaution. The cluster may lack some of a removed member's writes, even if no loss is known.
 const (
-	KeepForPerson Keep = "person"  // given up by an operator, taken over, or has writes the cluster lacks: no expiry
+	KeepForPerson Keep = "person"  // kept until an operator deletes it
 	KeepHealed    Keep = "healed"  // replaced by a healing: kept until the next healing
 	KeepRemoved   Keep = "removed" // its member was removed: kept until the next removal
 	KeepEmpty     Keep = "empty"   // its member never received a write: expires at once

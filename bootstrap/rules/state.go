@@ -99,10 +99,10 @@ type State struct {
 	// Floor is an attempt number. Every roster with a number up to Floor counts as aborted, except the roster in
 	// Pledge. Floor is needed because the list Aborted keeps only the last 128 rosters.
 	//
-	// The node starts no member for an aborted roster, with one exception. If the other founders form the cluster
-	// without this node's help, the node is already a voter of that cluster, and so it starts its member.
+	// The node starts no member for an aborted roster, with one exception. The other founders may form the cluster
+	// anyway. That cluster lists every founder as a voter, including this node. The node then starts its member.
 	Floor    int
-	Evidence *Evidence // proof that a cluster exists, other than the one that Pledge proposes; never cleared
+	Evidence *Evidence // proof of an existing cluster that was not formed from Pledge; never cleared
 	// Discard says that the etcd member's directory must be moved aside (renamed). The directory is left over from a
 	// roster that failed, or from a member that was removed.
 	Discard bool
