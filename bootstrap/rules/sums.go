@@ -150,8 +150,8 @@ func (a *Answer) hasReported(comparison RaftID) bool {
 	return takesPart && (a.Check.summed() || a.Check.Failed)
 }
 
-// Compare evaluates the members' reports for the comparison with the ID v.Check.ID. The parameter list is etcd's member
-// list. Compare is a pure function.
+// Compare evaluates the members' reports for the comparison with the ID v.Check.ID. It is a pure function. The caller
+// passes etcd's members in list.
 func Compare(s State, v View, list []ListEntry) (c Comparison) {
 	if v.Check == nil {
 		return c

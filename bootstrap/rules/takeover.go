@@ -398,10 +398,11 @@ func (t *takeOverCheck) longestLog() *Reason {
 	return nil
 }
 
-// returnIsSafe refuses if more than one node is lost and the setting JoinOnly is off. Nodes that can no longer serve
-// the cluster's data do not count (see resigned). Several lost voters could return together, form a quorum, and serve
-// their old data. JoinOnly prevents that: before a node starts its member, it asks the others whether a take-over has
-// happened; see [AsksFirst]. In the configuration, JoinOnly is named start_alone.
+// returnIsSafe refuses if more than one node is lost, unless start_alone is set in the configuration (Own.JoinOnly).
+// Several lost voters could return together, form a quorum, and serve their old data. The setting prevents that. It
+// makes a node ask the others about take-overs before it starts its member; see [AsksFirst].
+//
+// The count of lost nodes leaves out those that can no longer serve the cluster's data (see resigned).
 func (t *takeOverCheck) returnIsSafe() *Reason {
 	if n := len(slices.DeleteFunc(t.lostIDs(), t.resigned)); n > 1 && !t.v.JoinOnly {
 		return &Reason{Code: "take-over-start-alone", Have: n}

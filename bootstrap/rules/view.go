@@ -59,8 +59,8 @@ type View struct {
 	// member of that cluster has reported a leader. It is 0 while a member reports one.
 	Unled time.Duration
 
-	// Blind says that neither DNS nor the application's Discover function has answered yet. The field is used only if
-	// the join list names no machine. This node then cannot know whether other nodes exist.
+	// Blind says that neither DNS nor the application's Discover function has answered yet, so this node cannot know
+	// whether other nodes exist. The field is used only if the join list names no machine.
 	Blind bool
 
 	// These fields are for finding damaged and old data. If Checked is false, the node does not heal, and does not

@@ -22,10 +22,11 @@ import (
 // Some commands run another program, as in `peer lock NAME -- CMD`. Below, CMD stands for that program and its
 // arguments. The rules:
 //
-//   - Flags may appear anywhere before --. Several commands on the line may define the same flag. The parser then gives
-//     the flag to the first of them in this order: the command just before the flag, then the commands to the right,
-//     then the commands to the left. There is one exception: a parent that has an action of its own leaves the flag to
-//     the last subcommand, if that defines the flag too. Only that subcommand runs.
+//   - Flags may appear anywhere before --.
+//   - A command and its subcommands may define the same flag. The parser searches the line in this order: the command
+//     just before the flag, then the commands to the right, then the commands to the left. The first match gets the
+//     flag. The exception is a parent with its own action, such as lock in `lock show`. That action does not run when a
+//     subcommand is called. So the last subcommand gets the flag instead, if it defines the flag too.
 //   - A value that begins with - must be written --flag=-value. Without this rule, a flag whose value is missing
 //     would take the next flag as its value.
 //   - After -- nothing is a flag. A command that takes NAME -- CMD also accepts -- NAME -- CMD, so that NAME may
