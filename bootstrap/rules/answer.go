@@ -185,9 +185,9 @@ func Attest(s State, o Own) Answer {
 	if s.Yields != nil {
 		a.Yields = s.Yields.Home
 	}
-	// A node with a RaftID does not set a.Started until its member has been part of a quorum. Such a node was admitted
-	// to a running cluster, and did not start its member as a founder. Founders that saw a.Started could mistake it for
-	// the signal to start their own members.
+	// Founders take a.Started as the signal to start their own members. A node that was admitted to a running cluster
+	// must not give that signal by mistake. So an admitted node sets a.Started only once its member has been part of a
+	// quorum. Only admitted nodes have s.RaftID set.
 	a.Started = s.Started && (s.RaftID == 0 || s.Member)
 	if a.Evidence == nil && s.Home != (Hash{}) && !s.Member {
 		// Older builds do not read Home, so they must learn from Evidence that the cluster exists.

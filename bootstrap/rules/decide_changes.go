@@ -137,7 +137,7 @@ func (d *decision) dropped() bool {
 	return lead != nil && len(lead.List) > 0
 }
 
-// removed reports whether the cluster that this node promised to form has a member that no longer lists this node.
+// removed applies to a founder. It reports whether any member of the founder's cluster no longer lists the founder.
 func (d *decision) removed() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h && len(a.List) > 0 {
@@ -191,8 +191,8 @@ func (d *decision) clusters() (home Hash, by []NodeRef) {
 	return home, by
 }
 
-// votes reports whether the cluster that this node promised to form still lists this node as a voter, although this
-// node never started its member.
+// votes applies to a founder that never started its member. It reports whether any member of the founder's cluster
+// still lists the founder as a voter.
 func (d *decision) votes() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h {

@@ -58,9 +58,9 @@ func (d *decision) orphaned() (Kind, []Reason) {
 
 // unlistedWithoutData reports whether the answer comes from a machine that has no data and is not on the join list.
 //
-// Such a machine remembers its cluster for ever, and reports it as evidence that a cluster exists. The caller ignores
-// this evidence, because a node that accepts evidence never forms a new cluster. Otherwise, after all data was lost,
-// this one machine would keep the machines on the join list from forming a new cluster.
+// Such a machine remembers its cluster for ever, and reports it as evidence that a cluster exists. A node that accepts
+// evidence never forms a new cluster. After all data was lost, this one machine could therefore keep the listed
+// machines from forming a new cluster. To prevent that, the caller ignores the machine's evidence.
 //
 // Ignoring the evidence is safe. Each cluster is founded by a majority of the join list. So an old and a new cluster
 // share at least one machine of the list, and that machine's evidence does count. This argument fails if the join list

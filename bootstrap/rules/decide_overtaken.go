@@ -53,8 +53,9 @@ func (d *decision) overtaken() (Kind, []Reason) {
 // however much it has written. A changed secret without a take-over stops no node, because there is still only one
 // cluster.
 //
-// The other node's report of a take-over counts only if it was signed with the secret that this node still uses. So a
-// machine that knows only an even older secret cannot stop this node.
+// This node learns of the take-over from a notice. The other node has signed that notice with the old secret, before it
+// dropped that secret. A notice counts only if it was signed with this node's current secret. So a machine that knows
+// only an even older secret cannot stop this node.
 func (d *decision) shutOut() (by NodeRef, ok bool) {
 	for _, n := range d.v.Nodes {
 		if d.s.Member && slices.Contains(n.Clash.TookOver, d.s.Cluster().Short()) {
@@ -81,10 +82,10 @@ func (d *decision) unshared(a *Answer) uint64 {
 
 // takeOverBy returns the record of the take-over in which the answering node's cluster replaced this node's cluster.
 //
-// One take-over can leave two records for this node's cluster. That happens if the members' logs had diverged, and an
-// operator has chosen one of the logs. The first record describes the chosen log. takeOverBy returns the first record
-// if this node is on the chosen side (see onChosenSide). Otherwise it returns the second record, which has Overruled
-// set.
+// If the members' logs had diverged, one take-over leaves two records for this node's cluster. The first record
+// describes the log that the operator has chosen. The second record has Overruled set: it says that the operator has
+// rejected the other logs. takeOverBy returns the first record if this node is on the chosen side (see onChosenSide),
+// and the second record otherwise.
 func (d *decision) takeOverBy(a *Answer) (TookOver, bool) {
 	x := d.side(a.Member)
 	at := x.record(d.home())
@@ -101,10 +102,10 @@ func (d *decision) takeOverBy(a *Answer) (TookOver, bool) {
 // The operator chooses a side by running `peer take-over` on one node of that side, the "chosen node". The parameter t
 // is the record of that take-over.
 //
-// A node stops when it finds that another member has writes which the node lacks. Suppose that the chosen node had
-// stopped because of member M. This node is on the chosen side if both conditions hold:
-//   - This node has also stopped because of M.
-//   - This node has no writes that M lacks, or its log ends in the same term as the chosen node's log.
+// Before the take-over, the chosen node had yielded to a member of the other side. Call that member M (t.Against). This
+// node is on the chosen side if it has also yielded to M, and one of these conditions holds:
+//   - This node only lags behind M: it has no writes that M lacks.
+//   - This node's log ends in the same term as the chosen node's log, which is taken as proof that they agree.
 func (d *decision) onChosenSide(t TookOver) bool {
 	y := d.s.Yields
 	if y == nil || y.Member == 0 {
@@ -280,7 +281,7 @@ func AsksFirst(s State, o Own, list []ListEntry, end Position) bool {
 }
 
 // Unheard returns the other members that have not answered in this round. The parameter list is the member list. If
-// [AsksFirst] is true, the node waits for the returned members before it starts its own member.
+// [AsksFirst] is true, the node waits for these members to answer before it starts its own member.
 //
 // Unheard returns nil as soon as this node hears from a related cluster, because the node then knows enough to decide.
 // Two clusters are related if one took over from the other, or if both took over from a third cluster.
