@@ -113,9 +113,9 @@ func (s span) ticketLife() time.Duration { return max(2*kernelTick, time.Duratio
 // That matters: the kernel could round a shorter timeout to zero, and a timeout of zero never expires.
 func (s span) timeout(rung int) time.Duration { return time.Duration(s) * time.Duration(rung) / rungs }
 
-// rungFor takes the time until the deadline. It returns the number of the rung with the longest safe timeout, or 0 if
-// no rung is safe. The kernel may delay the start of a timeout by up to ticketLife. A timeout is safe if it ends by the
-// deadline even then.
+// rungFor returns the number of the rung with the longest safe timeout, or 0 if no rung is safe. The parameter "left"
+// is the time until the deadline. A timeout starts when its confirmation arrives, which may be up to ticketLife from
+// now. A timeout is safe if it ends by the deadline even after that delay.
 func (s span) rungFor(left time.Duration) int {
 	usable := left - s.ticketLife() - kernelTick
 	return int(max(usable, 0) * rungs / time.Duration(s))
@@ -123,8 +123,10 @@ func (s span) rungFor(left time.Duration) int {
 
 // left returns the present time, and how long the gate may stay open from that time on.
 func (s span) left(deadline func() time.Time) (time.Time, time.Duration) {
-	// Call time.Now before deadline(). If the machine is suspended between these two readings, the result is too
-	// short, which is safe. In the other order it could be too long.
+	// Call time.Now before deadline(), in case the machine is suspended between the two calls. Go's monotonic clock
+	// stops during a suspend, and deadline() makes up for that by returning an earlier time afterwards. So in this
+	// order the gate can only close too early, which is safe. In the other order the result would ignore the suspend,
+	// and the gate could stay open too long.
 	now := time.Now()
 	return now, min(max(deadline().Sub(now), 0), time.Duration(s))
 }
@@ -251,7 +253,8 @@ func (t *table) addRenewals() {
 
 	t.addChain(renew)
 	var copies [][]byte
-	for i := range int32(slicesPerOffer) { // slices expire from the set only to keep it small
+	// Each slice is stored with a timeout. That timeout keeps the set small, and is not needed for safety.
+	for i := range int32(slicesPerOffer) {
 		copies = append(copies, append(load(atSlices+8*i, 8), store(unix.NFT_DYNSET_OP_UPDATE, setSlices, 2*time.Duration(s))...))
 	}
 	for half := range slices.Chunk(copies, slicesPerOffer/2) { // the kernel cannot list a rule larger than a page

@@ -182,8 +182,8 @@ func (k *Keeper) Start(c Cluster) {
 		DisableCompression: true, MaxIdleConns: 30, MaxIdleConnsPerHost: 2, IdleConnTimeout: peerIdle / 2,
 	}
 	close(k.started)
-	// A node that stores no files still watches the keys. It can then warn that a machine has the only copy of a
-	// version, which makes it unsafe to stop that machine.
+	// A node that stores no files still watches the keys. It needs them to warn that a machine is unsafe to stop.
+	// That is the case when the machine has the only copy of a current version.
 	reportsCopies := k.app == "" && !k.cfg.Client
 	if k.takes() || reportsCopies {
 		k.work.Go(k.run)

@@ -24,10 +24,10 @@ const minMargin = 250 * time.Millisecond
 // never sees them and lets the lease expire.
 //
 // The read goes through a majority, so it shows a raft term that was current at some time after the check began. The
-// check is valid only if the keep-alive is answered in that term or a later term. Then the leader that answered had not
-// been replaced when the check began. So any newer leader takes over after the check began, and a new leader restarts
-// the TTL of every lease. Under either leader, the lease therefore lasts for at least one TTL from the start of the
-// check.
+// check is valid only if the keep-alive is answered in that term or a later term. A valid check proves that the lease
+// lasts for at least one TTL from the start of the check:
+//   - The leader that answered was not yet replaced when the check began. It restarted the TTL at the keep-alive.
+//   - Any newer leader must take over after the check began. When it takes over, it restarts the TTL of every lease.
 type quorumCheck struct {
 	sent               Instant // the start of the check, just before the read was sent
 	ttl                time.Duration
