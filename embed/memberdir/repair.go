@@ -37,8 +37,8 @@ func (at Dir) RepairLog() error {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return failure.NotWritable(at.WAL(), err)
 	default:
-		// Return a plain error, because the disk may work again at the next start. After a refusal to start, peer would
-		// not be restarted.
+		// The disk may work again at the next start, so return a plain error, not a refusal to start. systemd does not
+		// restart the daemon (`peer run`) after a refusal.
 		return fmt.Errorf("cut a torn write off the log: %w; check the disk (dmesg, smartctl -a), then start again", err)
 	}
 }

@@ -45,8 +45,9 @@ type Core struct {
 	Clients *Clients
 	Files   Files
 
-	// SawVoters is set once a node without a member has seen all voters running. Such a node sends its etcd calls to
-	// other nodes. Since the cluster needs no further voter, [Core.Settled] then stops waiting for a local member.
+	// SawVoters applies to a node that has no member and sends its etcd calls to other nodes. The flag is set once the
+	// node has seen that the cluster has enough voters, and that all of them are running. The node is then not needed
+	// as a voter. [Core.Settled] normally waits for a local member, but skips that wait if the flag is set.
 	SawVoters atomic.Bool
 
 	owner   env.Owner
@@ -183,10 +184,12 @@ func (n *Core) Probe(ctx context.Context) error {
 	return n.Ready(ctx)
 }
 
-// AwaitService waits until the member answers requests after a restore or a take-over. Without the wait, a script that
-// asks for the status right afterwards could see a node that does not serve yet. The wait is normally short, since a
-// single member elects itself in milliseconds. The wait may time out if the disk hangs. AwaitService then only logs a
-// warning, because the node's status already reports such a disk.
+// AwaitService waits until the member answers requests. It is called after a restore or a take-over. In a take-over, a
+// node that has lost its quorum for good becomes the only voter of a new cluster. Without the wait, a script that asks
+// for the status right afterwards could see a node that does not serve yet.
+//
+// The wait is normally short, since a single member elects itself in milliseconds. The wait may time out if the disk
+// hangs. AwaitService then only logs a warning, because the node's status already reports such a disk.
 func (n *Core) AwaitService() {
 	ctx, cancel := context.WithTimeout(n.Life, env.StopTimeout)
 	defer cancel()
