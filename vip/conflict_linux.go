@@ -80,8 +80,8 @@ func (l *lookout) knowsNodes() bool {
 	return l.nodesRead
 }
 
-// checkNodes returns an error if a running node advertises a virtual IP as its own address. A new leader calls
-// checkNodes. The nodes' addresses may not have been read yet at that time, so checkNodes reads them if necessary.
+// checkNodes returns an error if a node of the cluster has a virtual IP as its own address. A new leader calls
+// checkNodes. If the nodes' addresses have not been read yet, checkNodes reads them, and fails if it cannot.
 func (l *lookout) checkNodes(ctx context.Context) error {
 	if !l.knowsNodes() {
 		ctx, cancel := context.WithTimeout(ctx, lookTimeout)

@@ -135,8 +135,9 @@ type Clash struct {
 	Older bool // the other node uses a secret that this node has replaced
 	Newer bool // the other node has proven that it once had this node's secret, and has replaced it
 
-	// TookOver lists the clusters that the other node's cluster has taken over, each as its [Hash.Short]. The list
-	// dates from the change of the secret, so it lacks later take-overs. It is set only if Newer is set.
+	// TookOver is set only if Newer is set. The other node's cluster may have replaced earlier clusters by take-overs.
+	// TookOver lists those earlier clusters, each as its [Hash.Short]. The list was written when the secret changed,
+	// so it lacks later take-overs.
 	TookOver []string
 }
 

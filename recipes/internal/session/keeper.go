@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	QuorumCheckTimeout = time.Second     // minimum timeout of each request of a lease renewal; see checkTimeout
+	QuorumCheckTimeout = time.Second     // usual timeout of each request of a lease renewal; see checkTimeout
 	TryTimeout         = 5 * time.Second // timeout for one try of any other request
 	wakeEvery          = time.Second     // how often the keeper reads the clock: timers stop while the machine sleeps
 	unusedFor          = 5 * time.Minute // how long a lease is kept while no lock or other recipe uses it
