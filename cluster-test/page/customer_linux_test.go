@@ -253,7 +253,7 @@ func (b *box) offered() *box {
 
 func (b *box) takeOver() *box {
 	b.t.Helper()
-	return b.offered().says("last moments").tick("I have pulled").press("Go on").says("now works without")
+	return b.offered().says("very last entries may be lost").tick("I have pulled").press("Go on").says("now works without")
 }
 
 func (b *box) giveUp() *box {
