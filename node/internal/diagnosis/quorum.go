@@ -208,7 +208,7 @@ func (f Facts) memberSlow() (problem.Problem, bool) {
 		return problem.Problem{}, false
 	}
 	return problem.Problem{Code: "member-slow", What: "this machine answers late or not at all",
-		Why: "a raft leader is known, so the disk or the processors of this machine or of the leader are too slow, or raft's messages are lost on the way", Do: checkCableOrDisk}, true
+		Why: "the disk or the processors are too slow, here or on the machine that is in charge of the cluster, or messages between the machines are lost on the way", Do: checkCableOrDisk}, true
 }
 
 // inDoubt returns the problem that too few voters answer while raft still knows a leader. A leader
