@@ -245,7 +245,7 @@ type Plan struct {
 	// Soon says that the next round should not be delayed, because its decision may stop or start the member.
 	Soon bool
 
-	took     []TookOver // the new State.TookOver, copied from an answer; nil if no answer has that list
+	took     []TookOver // the cluster's past take-overs, to save in State.TookOver; nil if no node has reported any
 	yields   *Yield     // Blocked: which machine's data is preferred to ours; to be saved in State.Yields
 	released bool       // the member no longer has to stay stopped for another machine's data: clear State.Yields
 
