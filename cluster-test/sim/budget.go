@@ -17,8 +17,18 @@ const (
 	mostMemory   = 6 << 30
 )
 
+// pulsesFor returns how many pulses a run of that shape may take. A fleet has 20 machines. Each of them may do as much
+// work as one of the six machines of the next smaller shape.
+func pulsesFor(shape string) int64 {
+	if shape == "fleet" {
+		return mostPulses / 6 * 20
+	}
+	return mostPulses
+}
+
 // A budget follows what a run has taken.
 type budget struct {
+	most   int64 // pulses
 	pulses int64
 	pulsed time.Duration // the processor time at which the last pulse was seen
 }
@@ -27,15 +37,14 @@ func (b *budget) exceeded(pulses int64, processor time.Duration, memory int64) b
 	if pulses > b.pulses {
 		b.pulses, b.pulsed = pulses, processor
 	}
-	return pulses > mostPulses || processor-b.pulsed > mostPerPulse || memory > mostMemory
+	return pulses > b.most || processor-b.pulsed > mostPerPulse || memory > mostMemory
 }
 
 // wait has the process print its goroutines and end, if it takes too much. It adds a byte to the file
 // at each pulse.
-func wait(cmd *exec.Cmd, pulses *os.File) error {
+func (b *budget) wait(cmd *exec.Cmd, pulses *os.File) error {
 	ended := make(chan error)
 	go func() { ended <- cmd.Wait() }()
-	var b budget
 	for {
 		select {
 		case err := <-ended:

@@ -81,7 +81,7 @@ func (p Program) Run(ctx context.Context, what plan.Plan) (r plan.Result, took t
 	in, _ := json.Marshal(what)
 	cmd := exec.CommandContext(ctx, p.Path, p.Args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(in), &out, &said
-	ended, err := isolated(cmd)
+	ended, err := isolated(cmd, budget{most: pulsesFor(what.Shape)})
 	if err != nil {
 		return r, 0, err
 	}
@@ -103,7 +103,7 @@ func (p Program) Run(ctx context.Context, what plan.Plan) (r plan.Result, took t
 
 // isolated runs a build with the overlay in namespaces of its own, and within the budget. ended is what cmd.Wait has
 // returned, and err says that cmd could not be started.
-func isolated(cmd *exec.Cmd) (ended, err error) {
+func isolated(cmd *exec.Cmd, b budget) (ended, err error) {
 	cmd.Env = append(cmd.Env, "GOMAXPROCS=1", "TZ=UTC", "GODEBUG=tlsmlkem=0")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	if a := cmd.SysProcAttr; os.Getuid() != 0 {
@@ -122,5 +122,5 @@ func isolated(cmd *exec.Cmd) (ended, err error) {
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start the simulation in namespaces of its own; that takes root, or user namespaces (sysctl user.max_user_namespaces): %w", err)
 	}
-	return wait(cmd, pulses), nil
+	return b.wait(cmd, pulses), nil
 }

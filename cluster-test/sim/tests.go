@@ -79,7 +79,7 @@ func (t Tests) start(ctx context.Context, pkg, bin string, args ...string) (pass
 	cmd.Dir = filepath.Join(t.Root, pkg)
 	cmd.Env = []string{fmt.Sprint("QUORATE_SEED=", t.Seed), "QUORATE_TESTS=" + t.Extent, "HOME=/tmp"}
 	cmd.Stdout, cmd.Stderr = &out, &out
-	ended, err := isolated(cmd)
+	ended, err := isolated(cmd, budget{most: mostPulses})
 	if err != nil {
 		return false, "", err
 	}
