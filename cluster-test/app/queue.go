@@ -101,6 +101,9 @@ func (q *queues) enqueue(ctx context.Context, queue *recipes.Queue[string], name
 	if withID {
 		o.ID = item
 	}
+	if name == "jobs" && !q.Light { // simulated machines share no clock
+		item = stamped(item)
+	}
 	var items []string
 	for _, e := range needs {
 		items, o.After = append(items, e.item), append(o.After, e.ref)
