@@ -117,9 +117,8 @@ func secretAfterLoss(l *lab) {
 	a.off()
 	b.takeOver().write("second").changeSecret().says("changed on box2")
 	a.on()
-	a.shows("different secrets")
-	b.admit(a)
-	a.shows("This machine has stopped").giveUp() // it has run on meanwhile
+	a.shows("different secrets").shows("This machine is not working")
+	b.admit(a) // the box has written nothing meanwhile, so the customer need not choose whose data to keep
 	together("second", a, b)
 }
 
