@@ -37,7 +37,7 @@ func TestDiagnose(t *testing.T) {
 		{"a part has a problem", func(f *Facts) { f.Urgent = []problem.Problem{{Code: "data-gone", Why: "removed", Do: "put it back"}} }, "data-gone", "removed", "put it back"},
 		{"and the node has stopped", func(f *Facts) { f.Phase, f.Urgent = Stopped, []problem.Problem{{Code: "data-gone"}} }, "", "", ""},
 		{"quota", func(f *Facts) { f.Member.Alarms = []string{"NOSPACE"} }, "quota-exceeded", "512 MiB", "less than 384 MiB are in use"},
-		{"corrupt alarm", func(f *Facts) { f.Member.Alarms = []string{"CORRUPT"} }, "data-corrupt", "disagree", "etcdctl --endpoints unix:"},
+		{"corrupt alarm", func(f *Facts) { f.Member.Alarms, f.Socket = []string{"CORRUPT"}, "/run/etcd.sock" }, "data-corrupt", "disagree", "etcdctl --endpoints unix:///run/etcd.sock "},
 		{"etcd lacks a field", func(f *Facts) { f.Member.Untested = &embed.UntestedEtcd{Missing: []string{"peerRt"}, Tested: "3.7.3"} }, "etcd-untested", "peerRt", "server/v3@v3.7.3"},
 		{"and locks depend on it", func(f *Facts) { f.Member.Untested = &embed.UntestedEtcd{LocksAtRisk: true} }, "etcd-untested", "end locks early", "go get"},
 		{"etcd's connections are not found", func(f *Facts) { f.Rigid, f.Driver = true, &bootstrap.DriverStatus{} }, "no-redirect", "linked with etcd", "go.mod"},
