@@ -157,6 +157,10 @@ func TestAdvertisedAddress(t *testing.T) {
 	t.Parallel()
 	const address = "127.0.0.9"
 	m := nodetest.Cluster(t, 2, node.Config{Voters: 1})
+	eventually(t, "the only place for a learner is taken", func() bool { // otherwise the third node could get it
+		list, err := m.Node(0).Etcd().MemberList(t.Context())
+		return err == nil && len(list.Members) == 2
+	})
 	served := m.Node(m.Add(node.Config{Name: "third", Listen: address, Advertise: address}))
 	dialled := must(node.Dial(t.Context(), m.Node(1).Socket()))
 	defer dialled.Close(t.Context())
