@@ -2,6 +2,7 @@ package appwall
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,8 +29,25 @@ const (
 
 // arrival is the state of the record, for an application that is moving.
 type arrival struct {
-	state   atomic.Int32
+	state atomic.Int32
+
+	mu      sync.Mutex
 	changed wait.News
+}
+
+func (a *arrival) set(state ImportState) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.state.Swap(int32(state)) != int32(state) {
+		a.changed.Tell()
+	}
+}
+
+// next returns a channel that closes when the state changes.
+func (a *arrival) next() <-chan struct{} {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.changed.Next()
 }
 
 var errNoImport = status.Error(codes.Unavailable, "the application is moving from an etcd, and this cluster does not have its data: see peer status")
@@ -55,8 +73,8 @@ func (w *World) Import() ImportState {
 func (w *World) followImport() {
 	for {
 		pause := gateEvery
-		if state := w.readImport(); state != ImportUnknown && w.arrival.state.Swap(int32(state)) != int32(state) {
-			w.arrival.changed.Tell()
+		if state := w.readImport(); state != ImportUnknown {
+			w.arrival.set(state)
 		}
 		if w.Import() != ImportUnknown {
 			pause = time.Second
@@ -92,7 +110,7 @@ func (w *World) awaitImport(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	err := wait.Until(ctx, func() (bool, <-chan struct{}, error) {
-		changed := w.arrival.changed.Next()
+		changed := w.arrival.next()
 		return w.Import() == ImportThere, changed, nil
 	})
 	if err != nil && w.Import() == ImportMissing {
