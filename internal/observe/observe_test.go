@@ -6,14 +6,21 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 )
 
 func listening() (*Observer, *[]Event) {
+	var mu sync.Mutex // two timers may fire at the same instant
 	var told []Event
-	return &Observer{Log: slog.New(slog.DiscardHandler), Notify: func(e Event) { told = append(told, e) }, Meter: &Meter{}}, &told
+	notify := func(e Event) {
+		mu.Lock()
+		defer mu.Unlock()
+		told = append(told, e)
+	}
+	return &Observer{Log: slog.New(slog.DiscardHandler), Notify: notify, Meter: &Meter{}}, &told
 }
 
 func TestRepeatsAreBounded(t *testing.T) {
