@@ -37,6 +37,7 @@ type machine struct {
 	ns, dir string
 	host    string // its host name
 	hosts   string // lines of its /etc/hosts
+	booted  bool   // its daemon reads an uptime of a few seconds
 	env     []string
 	addr    netip.Addr
 	daemon  *exec.Cmd
@@ -152,7 +153,10 @@ func start(ms ...*machine) {
 		must(os.WriteFile(hosts, []byte("127.0.0.1 localhost\n"+m.hosts), 0o644))
 		log, err := os.OpenFile(filepath.Join(m.dir, "log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 		must(err)
-		const boot = `mount --bind "$1" /etc/hosts && mount --bind "$2" /etc/resolv.conf && hostname "$3" && exec "$4" run`
+		boot := `mount --bind "$1" /etc/hosts && mount --bind "$2" /etc/resolv.conf && hostname "$3" && exec "$4" run`
+		if m.booted {
+			boot = `echo 5.00 0.00 >"$1.uptime" && mount --bind "$1.uptime" /proc/uptime && ` + boot
+		}
 		cmd := exec.Command("ip", "netns", "exec", m.ns, "unshare", "--uts", "--mount", "sh", "-c", boot, "-", hosts, filepath.Join(m.lab.dir, "resolv.conf"), m.host, *peer)
 		cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "PEER_DATA_DIR=" + filepath.Join(m.dir, "data"), "PEER_SOCKET=" + m.socket()}, m.env...)
 		cmd.Stdout, cmd.Stderr = log, log

@@ -36,6 +36,7 @@ var scenes = []struct {
 	{"names/statefulset", statefulSet}, {"names/deployment", deployment}, {"names/command", command},
 	{"pairing/figure", firstWrite}, {"pairing/three", three}, {"pairing/burnt", burnt}, {"pairing/addresses", addresses},
 	{"pairing/no-cable", noCable}, {"pairing/two-networks", twoNetworks}, {"pairing/ipv6", ipv6}, {"pairing/link", link},
+	{"pairing/late-address", lateAddress},
 }
 
 func main() {

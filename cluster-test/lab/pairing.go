@@ -65,6 +65,14 @@ func pair(a, b *machine) {
 	b.write("of " + b.host)
 }
 
+// takeOver repeats the command until the box accepts that the other one is lost.
+func (m *machine) takeOver(lost *machine) {
+	m.lab.until(m.host+" takes over", func(context.Context) error {
+		_, err := m.run("take-over", "--lost", lost.host)
+		return err
+	})
+}
+
 // firstWrite measures from typing the code to the first write on the second box.
 func firstWrite(l *lab) {
 	var took []time.Duration
@@ -105,10 +113,7 @@ func burnt(l *lab) {
 	pair(a, b)
 	inOrder(a, b)
 	end(syscall.SIGKILL, a)
-	l.until("box2 takes over", func(context.Context) error {
-		_, err := b.run("take-over", "--lost", a.host)
-		return err
-	})
+	b.takeOver(a)
 	b.write("alone")
 	b.must("unpair")
 	b.reads("alone")
@@ -174,6 +179,36 @@ func noCable(l *lab) {
 	b.plug(subnet)
 	timed("the cable is back, the box has written", func() { b.write("again") })
 	inOrder(a, b)
+}
+
+// lateAddress boots a voter after a take-over. Its address comes late, and the other box becomes reachable later still.
+// The voter must accept no write meanwhile, and must then join the other box.
+func lateAddress(l *lab) {
+	a, b, _ := l.boxes()
+	on(a, b)
+	pair(a, b)
+	inOrder(a, b)
+	end(syscall.SIGKILL, a)
+	b.takeOver(a)
+	b.write("after the take-over")
+
+	refuses := func(when string) {
+		if _, err := a.run("kv", "put", "stale", "1", "--timeout", "5s"); err == nil {
+			fail("the lost voter accepted a write %s", when)
+		}
+	}
+	a.unplug()
+	ip(b.ns, "link set e0 down")
+	defer ip(b.ns, "link set e0 up")
+	a.booted = true
+	defer func() { a.booted = false }()
+	on(a)
+	refuses("without an address")
+	a.plug(subnet)
+	refuses("once it had an address")
+	ip(b.ns, "link set e0 up")
+	inOrder(a, b)
+	a.reads("after the take-over")
 }
 
 // twoNetworks has an inviter whose default route leads to a network that the other box is not on.

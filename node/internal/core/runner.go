@@ -29,6 +29,7 @@ type Runner struct {
 	Socket RouterSocket
 
 	tasks   sync.WaitGroup                   // each task ends when its member ends
+	ran     atomic.Bool                      // a member has started since the node was created
 	removed atomic.Bool                      // the most recent member ended because it was taken off the list
 	empty   atomic.Bool                      // the most recent member joined a running cluster with an empty directory
 	formed  atomic.Pointer[bootstrap.Roster] // the roster on which the cluster formed; nil if it formed without this node
@@ -140,6 +141,7 @@ func (h *Runner) run(ctx context.Context, c embed.Config) error {
 	h.Keep(rules.KeepForPerson) // data that is in use again loses the note by which it could be deleted
 	h.removed.Store(false)
 	started(m)
+	h.ran.Store(true)
 	h.set(m, ready)
 	return nil
 }

@@ -19,16 +19,22 @@ var (
 // bootedWithin is the uptime below which a node assumes that the other machines are booting too.
 const bootedWithin = 2 * time.Minute
 
-// JustBooted reports whether this is the node's start after a boot of the machine. A cluster on
-// loopback has no other machines to wait for.
+// JustBooted reports whether the member's first start after a boot of the machine is still to come.
 func (h *Runner) JustBooted() bool {
-	if own, _ := address.RaftAddr(h.n.raft.peerURL); !h.n.Starting() || own.Addr().IsLoopback() {
-		return false
-	}
 	var seconds float64
 	text, _ := os.ReadFile("/proc/uptime")
 	_, err := fmt.Sscan(string(text), &seconds)
-	return err == nil && seconds < bootedWithin.Seconds()
+	return err == nil && seconds < bootedWithin.Seconds() && h.waitsAfterBoot()
+}
+
+// waitsAfterBoot reports whether the node should give the other machines time to boot before it starts its member.
+//
+// A cluster on loopback has no other machines. But a machine without an address may also advertise loopback, and
+// it must wait. When its address arrives, the node restarts in-process. That restart must not end the wait.
+func (h *Runner) waitsAfterBoot() bool {
+	own, _ := address.RaftAddr(h.n.raft.peerURL)
+	loopbackCluster := own.Addr().IsLoopback() && h.n.address.Problem() == nil
+	return !loopbackCluster && !h.ran.Load()
 }
 
 // EndHolds tells all holders at once that they have lost what they hold. Otherwise they would rely on
