@@ -62,7 +62,7 @@ func statusTable(s node.Status, now time.Time) string {
 		memberTable(&b, s, now)
 	}
 	if s.Healed != nil {
-		fmt.Fprintf(&b, "\nthis machine healed itself with a fresh copy of the data %v ago; check its disk: dmesg\n", now.Sub(*s.Healed).Abs().Round(time.Second))
+		fmt.Fprintf(&b, "\nthis machine set its data aside and healed itself %v ago; check its disk: dmesg\n", now.Sub(*s.Healed).Abs().Round(time.Second))
 	}
 	if len(s.KeptData) > 0 {
 		b.WriteString("\nold data is kept; to delete what nobody needs: peer snapshot rm NAME\n")
@@ -72,7 +72,7 @@ func statusTable(s node.Status, now time.Time) string {
 	}
 	for _, m := range s.Others {
 		if m.Healed != nil {
-			fmt.Fprintf(&b, "\n%s healed itself with a fresh copy of the data %v ago; check its disk: dmesg there\n", plain(m.Name), now.Sub(*m.Healed).Abs().Round(time.Second))
+			fmt.Fprintf(&b, "\n%s set its data aside and healed itself %v ago; check its disk: dmesg there\n", plain(m.Name), now.Sub(*m.Healed).Abs().Round(time.Second))
 		}
 	}
 	if a := s.Certificates.Authority; a != "" {
@@ -258,7 +258,8 @@ func siteProblems(w io.Writer, s node.Status) {
 		if m.More > 0 {
 			fmt.Fprintf(w, "\non %s: %d more; see them there: peer status\n", plain(m.Name), m.More)
 		}
-		if !m.Known && !slices.ContainsFunc(missing, func(x node.MemberStatus) bool { return x.ID == m.ID }) {
+		named := slices.Contains(unknown, m.Name) // a replaced machine has the name of its replacement
+		if !m.Known && !named && !slices.ContainsFunc(missing, func(x node.MemberStatus) bool { return x.ID == m.ID }) {
 			unknown = append(unknown, m.Name)
 		}
 	}

@@ -41,6 +41,21 @@ not known: how it is on d (an older version, or no answer)
 	}
 }
 
+func TestStatusNamesAReplacedMachineOnce(t *testing.T) {
+	s := node.Status{Others: []node.MachineProblems{{ID: "old", Name: "n1"}, {ID: "new", Name: "n1"}, {Name: "n4"}}}
+	if got := statusTable(s, testNow); !strings.Contains(got, "how it is on n1, n4 (") {
+		t.Error(got)
+	}
+}
+
+// A machine that has healed may be a served node, which has no copy of the data.
+func TestStatusClaimsNoCopyAfterHealing(t *testing.T) {
+	s := node.Status{ServedBy: "n1", Healed: &testNow, Others: []node.MachineProblems{{Name: "n2", Healed: &testNow}}}
+	if got := statusTable(s, testNow); strings.Count(got, "healed itself") != 2 || strings.Contains(got, "copy") {
+		t.Error(got)
+	}
+}
+
 func TestShowHung(t *testing.T) {
 	all := []node.HungCallback{
 		{Kind: "queue", Name: "jobs", Machine: "b", Owner: "b:7", Count: 2, Since: testNow.Add(-time.Minute)},
