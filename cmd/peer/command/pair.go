@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -71,8 +72,18 @@ func runInvite(c *call) error {
 	if c.format() == "table" {
 		c.note("on the other machine, within ten minutes: %s %s", c.self("accept"), i.Code)
 		c.note("if that machine is on another network: %s %s", c.self("accept"), problem.Word(i.Link))
+		if isLoopbackLink(i.Link) {
+			c.note("no other machine can reach that loopback address: check this machine's network first")
+		}
 	}
 	return nil
+}
+
+// isLoopbackLink reports whether an invitation's link works only on this machine.
+func isLoopbackLink(link string) bool {
+	_, address, _ := strings.Cut(link, "@")
+	at, err := netip.ParseAddrPort(address)
+	return err == nil && at.Addr().IsLoopback()
 }
 
 func runAccept(c *call) error {
