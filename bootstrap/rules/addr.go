@@ -51,10 +51,11 @@ func Reachable(a netip.AddrPort) bool {
 	return a.IsValid() && a.Port() != 0 && why == ""
 }
 
-// Respell returns a peer URL with the same address in another notation: an IPv4 address in IPv4-mapped form, an IPv6
-// address with all its zeros. etcd refuses to give a member the URL of another member. But etcd compares URLs as
-// strings, so it accepts the other notation. Without Respell, two members that swapped their addresses could never
-// publish their new addresses.
+// Respell rewrites the IP address of a peer URL in another notation: an IPv4 address in IPv4-mapped form, an IPv6
+// address with all its zeros.
+//
+// Two members that have swapped addresses need Respell to publish their new URLs, because etcd refuses a URL that
+// another member still has. etcd compares URLs as strings, so it accepts the same address in the other notation.
 func Respell(url string) string {
 	scheme, at, ok := splitURL(url)
 	if !ok {

@@ -8,10 +8,10 @@ import (
 // This file writes the advice that `peer status` shows to the operator of a cluster that cannot work. In function
 // names, "cure" means this advice.
 //
-// The advice is often to run `peer take-over`, which lets one node go on alone with its data, as a new cluster. That
-// command refuses unless MayTakeOver allows it, and the advice must not name a command that would refuse. So this file
-// calls MayTakeOver too, for this node. Each other node calls MayTakeOver for itself, and reports the result in
-// Answer.TakesOver.
+// The advice is often to run `peer take-over`, which lets one node go on alone with its data, as a new cluster. The
+// advice must name that command only for a node that would accept it. The function MayTakeOver decides whether a node
+// accepts. This file calls MayTakeOver for the local node. Each other node calls MayTakeOver for itself, and reports
+// the result in Answer.TakesOver.
 //
 // In a round, this node asks each other node once for its Answer. A node that does not answer is called silent.
 
@@ -47,20 +47,20 @@ func (c survivor) better(o survivor) bool {
 	return c.id < o.id
 }
 
-// verdict returns whether this node would accept `peer take-over`. The result depends on Yields, which says that the
-// local member has stopped because another machine's data is preferred. verdict takes Yields from the plan, not from
-// the saved state, because the current call of Decide may just have decided to stop the member.
+// verdict returns whether this node would accept `peer take-over`. The result depends on the field State.Yields, which
+// is set if the local member has stopped in favour of another machine's data. The current call of Decide may just have
+// decided on such a stop, which is not saved yet. So this method takes the field's value from d.plan.
 func (d *decision) verdict() Verdict {
 	s := *d.s
 	s.Yields = d.plan.yields
 	return MayTakeOver(s, *d.v, d.v.Word)
 }
 
-// mostWrites returns the survivor with the most writes, among this node and the nodes that answered in this round. ok
-// is false if none of them has usable data.
+// mostWrites returns the node whose data has the most writes. It considers this node and the nodes that answered in
+// this round. ok is false if none of them has usable data.
 //
-// Another node does not count if its data differs from the majority's. If this node's data differs, this node counts
-// only when there is no other survivor.
+// A node is skipped if its data differs from the data of the majority. As a last resort, the local node is returned
+// even with such data.
 func (d *decision) mostWrites() (best survivor, ok bool) {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && d.offersData(a) {
@@ -99,9 +99,9 @@ func (d *decision) cureLeaderless() string {
 	return "start a machine that still has the data, and see how to go on: peer status there"
 }
 
-// cureTakenOver returns advice for a node that has stopped its member after a `peer take-over`. The take-over has left
-// two clusters, and this node has stopped so that only the other cluster runs. The advice tells the operator how to use
-// this node's data instead of the other cluster's.
+// cureTakenOver returns advice for the case that a `peer take-over` has left two clusters, and this node has stopped
+// its member in favour of the other cluster. The advice tells the operator how to use this node's data instead of the
+// other cluster's.
 func (d *decision) cureTakenOver() string {
 	refusal := d.verdict().Refusal
 	if refusal == nil {

@@ -53,14 +53,14 @@ type Evidence struct {
 // A Counter is one node's record of another node's start counter. The start counter is a number on a node's disk that
 // grows with each process start. A boot ID is a random ID that each process picks when it starts.
 //
-// The record has the highest counter value that was seen, and the boot IDs that were seen since that value appeared.
-// More than one boot ID, or a value above the node's current counter, proves a fault: the node runs twice, or it runs
-// on an old copy of its disk.
+// The record holds the highest counter value that was seen, and the boot IDs that were seen since that value appeared.
+// It reveals a node that runs twice, or that runs on an old copy of its disk. The proof is either a second boot ID, or
+// a recorded value above that node's current counter.
 type Counter struct {
 	ID     string   `json:"id"`
 	Starts uint64   `json:"starts"`
 	Boots  []string `json:"boots"`
-	Healed int64    `json:"healed,omitempty"` // when the node last healed, as that node itself reported it
+	Healed int64    `json:"healed,omitempty"` // when that node last replaced its damaged data, by its own report
 }
 
 // An Answer is what a node attests (reports about itself) when another node asks it over the cluster RPC. The values
@@ -80,19 +80,21 @@ type Answer struct {
 	Join      []string `json:"join,omitempty"` // the join list itself, for display
 	Advertise Founder  `json:"advertise"`      // its own addresses
 	JoinOnly  bool     `json:"join_only,omitempty"`
-	// The field Is holds the host name and port under which the join list names the answering machine. The field is
-	// empty if the list has no name for that machine.
+	// The field Is says which entry of the join list is the answering machine, as a host name and port. The field is
+	// empty if the list has no host name for that machine.
 	Is string `json:"is,omitempty"`
-	// Attempt is the highest attempt number of any roster that it pledged itself to or aborted.
+	// A roster proposes a new cluster's first voters, and proposals are numbered. Attempt is the highest number of any
+	// roster that the node has pledged itself to (promised to form) or aborted (given up).
 	Attempt int     `json:"attempt"`
 	Pledge  *Roster `json:"pledge,omitempty"`  // the one roster that it is pledged to; saved on disk
-	Started bool    `json:"started,omitempty"` // it has started a member for Pledge; a quorum is not implied
+	Started bool    `json:"started,omitempty"` // it has started a member for Pledge, but may have no quorum yet
 	Member  Hash    `json:"member,omitzero"`   // its cluster; zero until its member has been part of a quorum
-	Aborted []Hash  `json:"aborted,omitempty"` // rosters it has given up; it may still join if others form the cluster
-	// All rosters with an attempt number up to Floor count as aborted too, except Pledge.
+	Aborted []Hash  `json:"aborted,omitempty"` // rosters it has given up; it may still join a cluster formed from one
+	// Floor is an attempt number. Every roster with a number up to Floor counts as aborted too, except the roster in
+	// the field Pledge.
 	Floor    int       `json:"floor,omitempty"`
 	Evidence *Evidence `json:"evidence,omitempty"`
-	Known    []Counter `json:"known,omitempty"` // the start counters that it has seen of other nodes
+	Known    []Counter `json:"known,omitempty"` // its records of other nodes' start counters
 
 	// For membership changes; older builds leave these out.
 	Changes bool   `json:"changes,omitempty"` // this build can admit and remove members
@@ -114,13 +116,13 @@ type Answer struct {
 	History *History `json:"history,omitempty"`
 	Check   *Check   `json:"check,omitempty"`
 	Damage  string   `json:"damage,omitempty"` // the kind of damage that keeps its member stopped; see [Plan]
-	Heals   bool     `json:"heals,omitempty"`  // it asks the leader to remove its member, so that it can heal
-	Healed  int64    `json:"healed,omitempty"` // when it last healed, in seconds since 1970
-	Manual  bool     `json:"manual,omitempty"` // automatic healing is switched off for it
+	Heals   bool     `json:"heals,omitempty"`  // it asks the leader to remove its member, so it can get fresh data
+	Healed  int64    `json:"healed,omitempty"` // when it last replaced its damaged data, in seconds since 1970
+	Manual  bool     `json:"manual,omitempty"` // it is configured never to replace damaged data automatically
 
-	// CatchUp is the log index that a voter must reach after it has stopped for lack of committed entries. The voter
-	// sets the field to announce that it restarts next, or has restarted. Such voters restart one at a time, since
-	// together they could elect a leader that lacks those entries.
+	// CatchUp is for a voter that has stopped because its log lacks committed entries. Such voters restart one at a
+	// time, since together they could elect a leader that lacks those entries. A value other than 0 announces that this
+	// voter restarts next, or has restarted. The value is the log index that the voter must reach.
 	CatchUp uint64 `json:"catch_up,omitempty"`
 	Salvage bool   `json:"salvage,omitempty"` // its raft log is damaged, but its database is intact
 	// TakesOver says whether the command `peer take-over` would be accepted on the answering node now. The field is
@@ -133,7 +135,8 @@ type Answer struct {
 	Size   int64 `json:"size,omitempty"`    // size of its running member's database file, in bytes
 	NoRoom bool  `json:"no_room,omitempty"` // it wants to join, but a copy of the data does not fit on its disk
 
-	// The current raft state of its member; see [Raft]. Runs is the raft ID of that member, or 0 if no member runs.
+	// These fields are the current raft state of the node's member; see [Raft]. The field Runs holds that member's raft
+	// ID, or 0 if no member runs.
 	Runs    RaftID      `json:"runs,omitempty"`
 	Leader  RaftID      `json:"leader,omitempty"`
 	Term    uint64      `json:"term,omitempty"`
@@ -150,8 +153,8 @@ type Answer struct {
 	Problems string `json:"problems,omitempty"`
 	Relays   string `json:"relays,omitempty"`
 
-	// ClockAhead says by how much, at least, the answering node's clock is ahead of the asking node's clock. It is
-	// negative if the answering node's clock is behind. It is not sent: the asking node measures it, only for display.
+	// ClockAhead says how far the answering node's clock is ahead of the asking node's clock; a negative value means
+	// behind. The true gap may be larger. The field is not sent: the asking node measures it, only for display.
 	ClockAhead time.Duration `json:"-"`
 }
 
@@ -185,9 +188,9 @@ func Attest(s State, o Own) Answer {
 	if s.Yields != nil {
 		a.Yields = s.Yields.Home
 	}
-	// Founders take a.Started as the signal to start their own members. A node that was admitted to a running cluster
-	// must not give that signal by mistake. So an admitted node sets a.Started only once its member has been part of a
-	// quorum. Only admitted nodes have s.RaftID set.
+	// When a new cluster forms, its first voters take a.Started as the signal to start their own members. A node that
+	// was admitted to a running cluster (s.RaftID != 0) must not give that signal by mistake. So such a node sets
+	// a.Started only once its member has been part of a quorum (s.Member).
 	a.Started = s.Started && (s.RaftID == 0 || s.Member)
 	if a.Evidence == nil && s.Home != (Hash{}) && !s.Member {
 		// Older builds do not read Home, so they must learn from Evidence that the cluster exists.
@@ -252,7 +255,7 @@ func (a Answer) check() error {
 		a.History != nil && (max(len(a.History.Marks), len(a.History.Found)) > maxMarks || len(a.History.Voters) > MaxKnown):
 		return errors.New("a list in it is too long")
 	case a.Started && a.Pledge == nil && a.Member == (Hash{}):
-		// A member may lack a roster: it has none if its cluster began as a single node.
+		// An answer with a.Member set needs no roster (a.Pledge): a cluster that began as a single node may have none.
 		return errors.New("it is marked as started but has no roster")
 	}
 	if a.Pledge != nil {

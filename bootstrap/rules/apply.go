@@ -14,9 +14,9 @@ const keepAborted = 128
 // the highest counter that they have seen. So they notice if the disk is later rolled back to a state before the
 // change.
 //
-// There is one exception. State.Doubt is the highest counter that other nodes have reported for this node. If
-// State.Doubt is above State.Starts, the disk is known to be an old copy. Apply then does not raise the counter for
-// changed commitments. Otherwise the counter could reach State.Doubt, and the old disk would look current again.
+// There is one exception: Apply does not raise the counter for changed commitments if the disk is a known old copy.
+// Such a disk has a counter below State.Doubt, the highest value that other nodes have seen for this node. If the
+// counter rose to State.Doubt, the old disk would look current again.
 func Apply(s State, p Plan) State {
 	t := s.apply(p)
 	if p.Kind == Expel && p.Damage == DamageOld {
@@ -41,8 +41,8 @@ func (s State) apply(p Plan) State {
 		s.Yields = p.yields
 	}
 	if p.Kind == Expel && p.Home != (Hash{}) && p.Home != s.Home {
-		// The node moves to another cluster. TookOver lists the `peer take-over` commands that led to the old cluster,
-		// so the list no longer applies.
+		// s.TookOver is the history of `peer take-over` commands that produced the node's current cluster. The node now
+		// moves to another cluster, which has its own history.
 		s.TookOver = nil
 	}
 	s.Differs = p.Kind != Expel && (s.Differs || p.Damage == DamageDiffers)

@@ -46,9 +46,10 @@ func Databases(s State, v View, l Leading) string {
 	return strings.Join(lines, "")
 }
 
-// small reports whether the answering node's database size limit is too low. The limit is too low if it is below the
-// leader's limit, and the leader's database file is larger than 7/8 of the node's limit. As a member, that node could
-// run out of space, and so stop the writes of the whole cluster.
+// small reports whether the answering node's database size limit is too low to admit the node. A member that runs out
+// of space stops the writes of the whole cluster. The node's limit is too low if both of these hold:
+//   - It is below the leader's limit.
+//   - The leader's database file would fill more than 7/8 of it.
 func (g *governing) small(a *Answer) bool {
 	size := database(a.Database)
 	return size < database(g.v.Database) && g.l.Used > size/8*7

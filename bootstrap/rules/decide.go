@@ -47,9 +47,9 @@ func (d *decision) seeds() Hash {
 	return d.join
 }
 
-// look collects what every plan needs: the highest attempt number, any evidence that another cluster exists, and
-// warnings. Attempt numbers and evidence never become outdated, so they are also taken from the answers of earlier
-// rounds.
+// look collects the facts that every plan needs: warnings, any evidence that another cluster exists, and the highest
+// number of any attempt to form a cluster. Evidence and attempt numbers never become outdated, so this method also
+// takes them from answers that arrived before the current round of requests.
 func (d *decision) look() {
 	d.h = d.s.Pledged()
 	d.attempt = d.s.Attempt
@@ -81,7 +81,8 @@ func (d *decision) answer(i int) *Answer {
 	return n.Answer
 }
 
-// fresh is like the method answer, but also returns nil if the node has not answered in this round.
+// fresh returns the answer that d.v.Nodes[i] gave in the current round of requests. It returns nil if there is no such
+// answer, or if d.answer(i) is nil.
 func (d *decision) fresh(i int) *Answer {
 	if !d.v.Nodes[i].Fresh {
 		return nil
@@ -89,9 +90,9 @@ func (d *decision) fresh(i int) *Answer {
 	return d.answer(i)
 }
 
-// evidence returns the answer's proof that another cluster exists, or nil. The cluster that this node has pledged to
-// form is not "another" cluster. Answer.Started is no proof: it says that a founder has started its member, but the
-// founders may never reach a quorum.
+// evidence returns the proof, from the answer a, that a cluster exists. It returns nil if there is no proof. The
+// cluster that this node has itself promised to form (d.h) is ignored. Answer.Started is no proof: it says that one
+// voter of a new cluster has started, but that cluster may never reach a quorum.
 func (d *decision) evidence(a *Answer) *Evidence {
 	if a.Member != (Hash{}) && a.Member != d.h {
 		return &Evidence{Roster: a.Member, By: a.ID}
@@ -130,7 +131,8 @@ func (d *decision) choose() (Kind, []Reason) {
 	s, v := d.s, d.v
 	switch {
 	case s.Discard && v.Data != DataNone:
-		// The process died after it was released from its pledge, and before it moved the member directory aside.
+		// The node's promise to form a cluster has ended, but the process died before it moved the member directory
+		// aside. Finish that step now.
 		return Release, nil
 	case s.Member:
 		return Restart, nil
@@ -151,8 +153,8 @@ func (d *decision) choose() (Kind, []Reason) {
 	return d.pledged()
 }
 
-// aborts returns the IDs of the nodes on our roster (the proposed first voters) that will never help to form its
-// cluster.
+// aborts returns the IDs of the founders that will never help to form this node's proposed cluster. The founders are
+// that cluster's first voters, as listed in d.s.Pledge.
 func (d *decision) aborts() []string {
 	var ids []string
 	for _, f := range d.s.Pledge.Founders {
@@ -188,10 +190,12 @@ func (d *decision) started() (Kind, []Reason) {
 	}
 }
 
-// pledged decides for a node that is pledged to a roster, and has not started its member yet.
+// pledged returns the next step for a node that has promised to form a cluster (d.s.Pledge), and has not started its
+// member yet.
 func (d *decision) pledged() (Kind, []Reason) {
 	if d.member() != "" {
-		// The cluster has formed, with this node as a voter. So the node starts even if it has aborted the roster.
+		// The cluster has formed, and lists this node as a voter. So the node starts its member, even if it had given
+		// up (aborted) this attempt to form a cluster.
 		return Start, nil
 	}
 	aborted := d.s.HasAborted(d.h)
@@ -222,11 +226,11 @@ func (d *decision) abort(r *Roster, why []Reason) (Kind, []Reason) {
 	return Abort, why
 }
 
-// member looks for proof that the cluster of our roster has formed. It returns the ID of another founder whose member
-// has been part of a quorum in that cluster, or "".
+// member returns the ID of another founder (first voter) that has been part of a quorum in the cluster that this node
+// has pledged to form. It returns "" if no such founder answers.
 //
-// With this proof, this node can safely start too. All founders have pledged themselves to the roster, and a quorum of
-// them has started. The remaining founders are too few to release anyone from the pledge, even if they all abort.
+// Such a founder proves that all founders have pledged, and that a quorum of them has started. A pledge ends only if so
+// many founders abort that no quorum can start, which is now impossible. So this node can safely start too.
 func (d *decision) member() string {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h {
@@ -238,8 +242,8 @@ func (d *decision) member() string {
 	return ""
 }
 
-// holders returns the IDs of the founders that are pledged to our roster now, and still have the addresses that the
-// roster gives for them. This node is included.
+// holders returns the IDs of the nodes that currently have the same pledge as this node: a promise to form the cluster
+// described by d.s.Pledge. Another node counts only if it still has the addresses listed there. This node is included.
 func (d *decision) holders() []string {
 	var ids []string
 	for _, f := range d.s.Pledge.Founders {
@@ -259,9 +263,9 @@ func (d *decision) holders() []string {
 	return ids
 }
 
-// refusal returns another node's roster that this node should abort, or nil. Such a roster lists this node as a
-// founder, but this node is not pledged to it. The roster cannot succeed, for one of two reasons: this node is pledged
-// to a different roster, or the other node has itself aborted the roster.
+// refusal returns another node's roster that this node should abort (promise not to start), or nil. A roster proposes a
+// cluster's first voters, the founders. The returned roster lists this node, but cannot succeed: either this node is
+// pledged to a different roster, or it has no pledge and the other node has already aborted the roster.
 //
 // The other node stays pledged until enough founders have aborted. Without this node's abort, the other node could wait
 // for ever.
@@ -290,10 +294,11 @@ func (d *decision) renounced(r *Roster) bool {
 	return r.Attempt <= d.s.Floor || (len(d.s.Aborted) > 0 && d.s.HasAborted(r.Hash()))
 }
 
-// begun reports whether another founder has started its member for our roster, and the roster still matches this node's
-// configuration and addresses. This node may then start without seeing the pledges of all founders, because the first
-// founder to start has seen them all. Waiting for the pledges could last for ever: a founder may have lost its disk
-// since then, and its pledge with the disk.
+// begun reports whether another founder has started its member for our roster (the list of founders in d.s.Pledge). The
+// result is false if the roster no longer matches this node's configuration and addresses.
+//
+// The first founder to start has seen the pledges of all founders, so this node may start without seeing them itself.
+// Waiting for them could last for ever: a founder that has since lost its disk has lost its pledge too.
 func (d *decision) begun() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Started && a.holds(d.s.Pledge, d.h) {
@@ -339,9 +344,11 @@ func (d *decision) hopeless(holders []string) []Reason {
 	return nil
 }
 
-// lost returns why the founder f is of no more use to our roster: f has been replaced, has long been silent, has
-// aborted the roster, is pledged to another roster, or has changed its address or configuration. The second result is
-// false if this node knows no such reason.
+// lost returns why the node f can no longer help to form the cluster of our roster (the proposed first voters). The
+// second result is false if no reason is known. The possible reasons are:
+//   - f has been replaced by another node, or has not answered for a long time.
+//   - f has aborted our roster, or is pledged to another roster.
+//   - f has changed its address or configuration.
 func (d *decision) lost(f Founder) (Reason, bool) {
 	for i := range d.v.Nodes {
 		n := &d.v.Nodes[i]

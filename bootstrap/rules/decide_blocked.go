@@ -44,10 +44,10 @@ func (d *decision) blocked() []Reason {
 	return r
 }
 
-// contradicts reports whether k, another node's record of our start counter, shows that our disk is an old copy, or
-// that two copies of the disk run. Each process raises the counter on disk before it does anything else, and picks a
-// random boot ID. Suppose the other node saw a higher counter than ours, or our counter with another boot ID. The
-// process that it saw must then have started from another copy of this disk.
+// contradicts reports whether k proves that our disk is an old copy, or that two copies of the disk are in use. k is
+// another node's record of our start counter. Each process raises that counter on disk before it does anything else,
+// and picks a random boot ID. So if k has a higher counter than ours, or the same counter with another boot ID, then a
+// process has started from another copy of this disk.
 func (s State) contradicts(k *Counter) (Reason, bool) {
 	if k.ID != s.ID || k.Starts < s.Starts {
 		return Reason{}, false

@@ -43,7 +43,7 @@ func (d *decision) joinHome() (Kind, []Reason) {
 	s, v := d.s, d.v
 	d.plan.Home, d.plan.Evidence = s.Home, s.Evidence
 	switch {
-	case s.Member: // the data exists: for a member without data, an earlier rule has returned Blocked
+	case s.Member: // no need to check the data: d.blocked has already caught a member without data
 		return Restart, nil
 	case s.Started && v.Data == DataWhole && v.Ready:
 		d.plan.etcdCluster, d.plan.etcdMember = v.EtcdCluster, v.EtcdMember
@@ -73,9 +73,9 @@ func (d *decision) joinHome() (Kind, []Reason) {
 	return Join, d.joining()
 }
 
-// listed returns the answer whose member list this node uses to join, or nil. That list must have this node as a
-// learner, at its current peer URL. The parameter least is the lowest raft ID that the list may give to this node. A
-// lower ID is unsafe, because the node may have voted under that ID.
+// listed returns an answer whose member list shows that this node was admitted, or nil. The node joins with that list.
+// The list must have this node as a learner, with its current peer URL and a raft ID >= least. A lower ID is unsafe,
+// because the node may have voted under that ID.
 //
 // Any list that meets these conditions is safe. To join faster, the method prefers the answer of a member that knows a
 // leader, and then of the member that has applied the most entries.
@@ -109,9 +109,9 @@ func (d *decision) leader() *Answer {
 	return best
 }
 
-// unlisted reports whether this node is a founder that the cluster removed before the node's member was ever part of a
-// quorum. A cluster's first member list has all founders. So if any member's list lacks a founder, that list cannot
-// just be lagging: the founder was removed.
+// unlisted reports whether this node is a founder (one of its cluster's first voters) and was removed before it was
+// ever part of a quorum. Every founder is on the member list from the start, so even a lagging member lists it. One
+// member list without this node therefore proves the removal.
 func (d *decision) unlisted() bool {
 	return !d.s.Member && d.s.RaftID == 0 && d.s.Home == (Hash{}) && d.s.Pledge != nil && d.removed()
 }
@@ -137,7 +137,8 @@ func (d *decision) dropped() bool {
 	return lead != nil && len(lead.List) > 0
 }
 
-// removed applies to a founder. It reports whether any member of the founder's cluster no longer lists the founder.
+// removed reports whether any member of this node's cluster no longer lists this node. It is called only if this node
+// is one of the cluster's first voters.
 func (d *decision) removed() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h && len(a.List) > 0 {
@@ -149,8 +150,9 @@ func (d *decision) removed() bool {
 	return false
 }
 
-// late decides for a node that never started a member and hears of an existing cluster. There are two cases:
-//   - The node pledged to form this cluster, but the other founders formed it without the node.
+// late returns the next step for a node that never started a member and hears of an existing cluster. There are two
+// cases:
+//   - The node pledged (promised) to form this cluster, but the other voters formed it without the node.
 //   - The node is pledged to a different cluster, or to none.
 func (d *decision) late() (Kind, []Reason) {
 	switch {
@@ -175,9 +177,9 @@ func (d *decision) late() (Kind, []Reason) {
 	return Join, d.joining()
 }
 
-// clusters finds the clusters whose members answered in this round. It returns the first cluster found, and one node of
-// each cluster. It ignores the cluster that this node has pledged to form. It also ignores a node that has stopped its
-// member because another machine's data is preferred.
+// clusters returns one answering node for each cluster that was seen in this round (by), and the hash of the first such
+// cluster (home). It ignores the cluster that this node has pledged to form. It also ignores a node that has stopped
+// its member in favour of another machine's data.
 func (d *decision) clusters() (home Hash, by []NodeRef) {
 	var seen []Hash
 	for i := range d.v.Nodes {
@@ -191,8 +193,8 @@ func (d *decision) clusters() (home Hash, by []NodeRef) {
 	return home, by
 }
 
-// votes applies to a founder that never started its member. It reports whether any member of the founder's cluster
-// still lists the founder as a voter.
+// votes reports whether any member of this node's cluster still lists this node as a voter. It is called only if this
+// node is one of the cluster's first voters, and has never started its own member.
 func (d *decision) votes() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == d.h {

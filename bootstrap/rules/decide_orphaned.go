@@ -11,17 +11,17 @@ import (
 // The join list is the configured list of machines at which a node looks for its cluster.
 
 const (
-	// orphanedListed is how long the node's cluster must be without a leader before the node moves to another cluster.
-	// This short time applies only if a majority of the join list's machines are members of the other cluster.
-	// Otherwise the node waits for the longer time SilentFor, since its own cluster may only be restarting.
+	// orphanedListed is how long a node without data waits before it moves from a leaderless cluster to another
+	// cluster. This short wait applies only if a majority of the join list's machines are members of the other cluster.
+	// Otherwise the node waits longer (SilentFor), since its own cluster may only be restarting.
 	orphanedListed = 10 * time.Second
 	// AppliesFor is how long a node waits to be admitted before it reports that the admission is overdue, and why.
 	AppliesFor = 30 * time.Second
 )
 
-// orphaned decides whether a node without data moves to another cluster. It applies while the node waits to join a
-// cluster in which no member reports a leader. An empty Kind in the result means "no decision", for example because no
-// other cluster was found.
+// orphaned returns whether a node without data moves to another cluster, or keeps waiting. The rule applies while the
+// node waits to join a cluster in which no member reports a leader. An empty Kind in the result means "no decision",
+// for example because no other cluster was found.
 func (d *decision) orphaned() (Kind, []Reason) {
 	if d.s.Started || d.v.Unled == 0 {
 		return "", nil

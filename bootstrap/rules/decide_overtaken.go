@@ -16,9 +16,9 @@ import (
 // overtaken returns what this node does when it meets another cluster after a take-over. Normally the old cluster
 // stops. But if the old cluster has written far more since the take-over, the new cluster stops (see contest).
 //
-// A node of the losing cluster joins the winning cluster automatically if the node has no data, or loses only what the
-// operator gave up with the take-over (see covered). Otherwise the node stops until an operator chooses whose data to
-// keep. The returned Kind is empty if the node continues as before.
+// A node of the losing cluster stops until an operator chooses whose data to keep. In two cases it joins the winning
+// cluster automatically instead: it has no data, or the operator has already accepted the loss of its extra writes (see
+// d.covered). The returned Kind is empty if the node continues as before.
 func (d *decision) overtaken() (Kind, []Reason) {
 	s := d.s
 	if !s.Started && s.Home == (Hash{}) { // a node without a cluster has nothing to give up
@@ -30,13 +30,13 @@ func (d *decision) overtaken() (Kind, []Reason) {
 		d.plan.Overtaken = true
 		return Blocked, []Reason{{Code: "taken-over-secret", Nodes: []NodeRef{by}}}
 	case s.Yields != nil && s.Yields.Member != 0 && winner == nil:
-		// This node has yielded to a member of its own cluster, because that member has writes which this node lacks.
-		// The method d.history handles that case.
+		// This node has stopped in favour of another member of the same cluster, because this node lacks some of that
+		// member's writes. The method d.history handles that case.
 		return "", nil
 	case s.Yields != nil && winner == nil && d.released():
 		d.plan.released = true
 		return "", nil
-	case s.Yields != nil && s.Yields.Member == 0: // it has yielded to another cluster, and stays stopped
+	case s.Yields != nil && s.Yields.Member == 0: // this node has stopped in favour of another cluster, and stays so
 		return d.yield(s.Yields)
 	case winner == nil:
 		return "", nil
@@ -48,10 +48,10 @@ func (d *decision) overtaken() (Kind, []Reason) {
 	return d.yield(&Yield{Home: winner.Member, By: winner.ID, Name: winner.Name})
 }
 
-// shutOut looks for a node that has taken over from this node's cluster, and has then changed the cluster's shared
-// secret. This node still has the old secret, so the two nodes cannot compare their logs. This node therefore stops,
-// however much it has written. A changed secret without a take-over stops no node, because there is still only one
-// cluster.
+// shutOut reports whether another node has replaced this node's cluster by `peer take-over`, and has then changed the
+// shared secret. Normally the two clusters would compare their logs to decide which cluster stops. With different
+// secrets they cannot compare, so this node stops, however much it has written. A changed secret without a take-over
+// stops no node, because there is still only one cluster.
 //
 // This node learns of the take-over from a notice. The other node has signed that notice with the old secret, before it
 // dropped that secret. A notice counts only if it was signed with this node's current secret. So a machine that knows
@@ -69,9 +69,9 @@ func (d *decision) shutOut() (by NodeRef, ok bool) {
 	return by, false
 }
 
-// unshared returns how many entries at the end of this node's log were lost in a take-over. The parameter a is an
-// answer from the new cluster. The result is 0 if this node's log ends in an earlier term than the log of the node that
-// took over. In that case this node's extra entries were never committed.
+// unshared returns how many entries at the end of this node's log are missing in the cluster that a take-over has
+// created. The parameter a is an answer from that cluster. The result is 0 if this node's last term is older than the
+// last term of the node that took over, because this node's extra entries were then never committed.
 func (d *decision) unshared(a *Answer) uint64 {
 	t, ok := d.takeOverBy(a)
 	if !d.s.Member || !ok || d.v.End.Term < t.Term {
@@ -102,8 +102,8 @@ func (d *decision) takeOverBy(a *Answer) (TookOver, bool) {
 // The operator chooses a side by running `peer take-over` on one node of that side, the "chosen node". The parameter t
 // is the record of that take-over.
 //
-// Before the take-over, the chosen node had yielded to a member of the other side. Call that member M (t.Against). This
-// node is on the chosen side if it has also yielded to M, and one of these conditions holds:
+// Before the take-over, the chosen node had stopped in favour of a member M of the other side (t.Against). This node is
+// on the chosen side if it has also stopped in favour of M, and one of these conditions holds:
 //   - This node only lags behind M: it has no writes that M lacks.
 //   - This node's log ends in the same term as the chosen node's log, which is taken as proof that they agree.
 func (d *decision) onChosenSide(t TookOver) bool {
@@ -128,9 +128,9 @@ func (a *Answer) goesOn() bool { return a.Member != (Hash{}) && a.Yields == (Has
 // end returns the index of the node's last log entry. An older build reports only its applied index.
 func (a *Answer) end() uint64 { return max(a.End, a.Applied) }
 
-// side returns a description of one cluster. The function named contest compares two such descriptions to decide which
-// cluster keeps running. The parameter home identifies the cluster. The result's field "end" is the highest log index
-// among the cluster's members that answered. So a lagging member reaches the same decision as the other members.
+// side returns a description of the cluster with the hash home. The function contest compares two such descriptions to
+// decide which cluster keeps running. All members should reach the same decision, even those that lag. So the
+// description uses the highest log index that any member of the cluster reports.
 func (d *decision) side(home Hash) side {
 	x := side{home: home}
 	if home == d.home() {
@@ -160,8 +160,8 @@ func (d *decision) rival(a *Answer) (related, weStay bool) {
 	return related, weStay
 }
 
-// winner looks for a cluster to which this node must yield. It returns the answer of a member of that cluster, or nil.
-// Nodes that have yielded themselves are ignored. Otherwise two clusters could yield to each other, and both stop.
+// winner returns an answer from a rival cluster in whose favour this node must stop, or nil. It ignores nodes that have
+// themselves stopped in favour of other data. Otherwise each of two clusters could stop in favour of the other.
 func (d *decision) winner() *Answer {
 	var best *Answer
 	for i := range d.v.Nodes {
@@ -182,13 +182,14 @@ func (d *decision) winner() *Answer {
 
 // follows reports whether this node switches from its current cluster to the answering node's cluster. The rule applies
 // only to a node that has no full copy of the data. Without the rule, such a node could wait for ever to join a cluster
-// that is gone. The parameter weStay says whether the current cluster wins against the other cluster (see contest).
+// that is gone. A member has "yielded" if it has stopped in favour of another machine's data.
 //
 //   - If a member of the current cluster answers and has not yielded, the node switches only if weStay is false.
+//     That parameter says whether the current cluster wins against the other cluster (see contest).
 //   - Otherwise, if the other cluster took over from the current cluster, the node switches at once.
-//   - Otherwise the node switches only if a member of the current cluster has yielded, or if all nodes that do not
-//     answer have been silent for 60 s. Without that wait, a mere restart of the current cluster could send the node
-//     to a cluster with old data.
+//   - Otherwise the node waits until a member of the current cluster has yielded, or until each unreachable node has
+//     been silent for 60 s. Without that wait, a mere restart of the current cluster could send the node to a cluster
+//     with old data.
 func (d *decision) follows(a *Answer, weStay bool) bool {
 	yielded, silent := false, true
 	for i := range d.v.Nodes {
@@ -211,8 +212,8 @@ func (d *decision) follows(a *Answer, weStay bool) bool {
 //   - The other cluster has taken over from this node's cluster.
 //   - The other cluster lacks at most 100 (lastMoments) committed entries of this node's log. The operator accepted
 //     that loss by ordering the take-over.
-//   - If this node has yielded to a member and has writes which that member lacks, the operator must have chosen
-//     this node's side (see onChosenSide).
+//   - If this node has stopped because its log conflicts with another member's log, the operator must have chosen
+//     this node's side of the conflict (see onChosenSide).
 //   - This node's cluster has no leader. A cluster with a leader has kept running, so an operator must decide.
 func (d *decision) covered(a *Answer) bool {
 	t, ok := d.takeOverBy(a)
@@ -223,9 +224,10 @@ func (d *decision) covered(a *Answer) bool {
 	return !d.hasLeader() && t.covers(d.s.EtcdCluster, d.v.End, d.v.Runs)
 }
 
-// released reports whether this node may run again after it has yielded to another node. There are two such cases.
-// Either the other node has since switched to this node's cluster. Or the two nodes have yielded to each other at the
-// same moment, and this node's cluster wins (see contest).
+// released reports whether this node may run again after it has stopped in favour of another node's data. It may in two
+// cases:
+//   - The other node has since switched to this node's cluster.
+//   - Both nodes stopped at the same moment, each in favour of the other, and this node's cluster wins (see contest).
 func (d *decision) released() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.ID == d.s.Yields.By {
@@ -236,8 +238,8 @@ func (d *decision) released() bool {
 	return false
 }
 
-// inherit returns the list of past take-overs that this node must store. It is the list of the cluster that the node
-// belongs to once the plan is carried out. The result is nil if no member of that cluster has reported such a list.
+// inherit returns the list of past take-overs that led to this node's cluster, for the node to store. If d.plan moves
+// the node to another cluster, the list is that cluster's. The result is nil if no member has reported such a list.
 //
 // Every node stores the whole list. A machine that was off during two take-overs may meet any node of the cluster, and
 // needs the list to see that its own cluster was replaced.
@@ -271,9 +273,9 @@ func AsksFirst(s State, o Own, list []ListEntry, end Position) bool {
 	switch {
 	case !s.Member || s.Yields != nil:
 		return false
-	// This node is the only member. It asks only if its cluster comes from a take-over: a lost machine may have
-	// returned, and an operator may have chosen that machine's data instead. Directly after the take-over, the new log
-	// has at most one entry, and the node does not ask.
+	// This node is the only member. It asks only if a take-over created its cluster. A machine that was declared lost
+	// in that take-over may have returned, and an operator may have chosen that machine's data instead. The node does
+	// not ask directly after the take-over, when the new log has at most one entry.
 	case len(list) < 2:
 		return len(s.TookOver) > 0 && end.Index > 1
 	}

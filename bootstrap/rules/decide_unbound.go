@@ -12,8 +12,8 @@ import (
 // The join list is the configured list of machines at which a node looks for its cluster; identifiers call its entries
 // "seeds". The founders must include a majority of that list. In a round, a node asks each other node once.
 
-// unbound decides for a node that has not heard of a cluster, and is not pledged to a roster. If it can, the node
-// pledges itself to another node's roster, or else to a roster that it proposes itself.
+// unbound returns the next step for a node that has not heard of a cluster, and is not pledged to a roster. If
+// possible, the node pledges itself to another node's roster. Otherwise it tries to propose its own roster.
 func (d *decision) unbound() (Kind, []Reason) {
 	switch {
 	case d.refusal() != nil:
@@ -93,10 +93,10 @@ func (d *decision) candidates() []candidate {
 	return c
 }
 
-// isSeed reports whether the node f counts as a machine of the join list by its address. f must have answered in this
-// round at an address of the list, and must advertise that same address as its own. So a node that is reached through a
-// virtual IP, a load balancer or a NAT does not count. If f is the local node, no answer is needed: f counts if its
-// address is on the list, unless another node answers there.
+// isSeed reports whether the node f matches an IP address on the configured join list. f must have answered at that
+// address in this round, and must advertise the same address as its own. So a node that is reached through a virtual
+// IP, a load balancer or a NAT does not match. The local node needs no answer: it matches if its address is on the
+// list, and no other node answers there.
 func (d *decision) isSeed(f Founder) bool {
 	for i := range d.v.Seeds {
 		if s := &d.v.Seeds[i]; s.Name == "" && s.Addr == f.Gossip {
@@ -111,11 +111,11 @@ func (d *decision) isSeed(f Founder) bool {
 // soon as the cluster runs.
 func (d *decision) founders() int { return max(d.v.Voters, len(d.v.Seeds)/2+1) }
 
-// enoughSeeds reports whether n machines are a majority of the join list. Any two such majorities share a node, and
-// that node is pledged to only one roster. So two majorities cannot form two clusters.
+// enoughSeeds reports whether n machines are a majority of the join list, as is needed to form a cluster. Any two
+// majorities share a node, and a node promises to form only one cluster. So two clusters cannot form.
 //
-// If the list names no machines (see OpenList), the result is always true. The method tooManyNodes then protects
-// against two clusters: it allows a roster only while so few nodes are known that any two rosters share a node.
+// If the list names no machines (see OpenList), the result is always true. The method tooManyNodes then guards against
+// a second cluster: it lets no cluster form once enough nodes for two clusters are known.
 func (d *decision) enoughSeeds(n int) bool {
 	if d.v.Open() {
 		return true
@@ -123,9 +123,9 @@ func (d *decision) enoughSeeds(n int) bool {
 	return n > len(d.v.Seeds)/2 || len(d.v.Seeds) == 0 && d.v.Voters == 1
 }
 
-// adopt looks at the rosters to which the candidates c are pledged. It returns the best one to which this node may
-// pledge itself too, or nil. This node does not trust the other candidates' choices: it checks every founder on a
-// roster itself.
+// adopt returns the best roster (proposed list of first voters) to which this node may pledge itself, or nil. It
+// considers only rosters to which another node in c is already pledged. This node does not trust that node's choice,
+// and checks every voter on the roster again.
 func (d *decision) adopt(c []candidate) *Roster {
 	var best *Roster
 	for _, x := range c {

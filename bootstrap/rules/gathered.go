@@ -1,13 +1,13 @@
 package rules
 
-// Gathered counts how many machines of the join list are in this node's cluster. The join list is the configured list
-// of machines at which a node looks for its cluster. The first result is that count. The second result is the size of a
-// majority of the list; two clusters cannot both reach it. If the list names no machine, every machine counts, and the
-// second result is a majority of the configured number of voters.
+// Gathered returns how many machines of the join list are in this node's cluster (have), and how many make a majority
+// of that list (want). Two clusters cannot both have such a majority. The join list is the configured list of machines
+// at which a node looks for its cluster. If the list names no machine, every machine of the cluster counts, and want is
+// a majority of the configured number of voters.
 //
-// Normally only members count. Machines that have asked to join count too if the configured number of voters is below a
-// majority of the list. Such a cluster may never have enough members. For example, a cluster with one voter and one
-// learner has two members, but a list of five machines needs three.
+// Normally only members count. But a cluster that is configured with fewer than want voters may never have enough
+// members. For example, a single voter and its learner are no majority of five machines. In such a cluster, machines
+// that have asked to join count too.
 func Gathered(s State, v View) (have, want int) {
 	d, own := decision{s: &s, v: &v}, s.MemberOf()
 	if want = Quorum(len(v.Seeds)); v.Open() || len(v.Seeds) == 0 {

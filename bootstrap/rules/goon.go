@@ -32,12 +32,12 @@ func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 	return well == voters || well > Quorum(voters)
 }
 
-// grows reports whether a cluster should promote its learner. The parameters are the current number of voters, the
-// configured number of voters, and whether another node waits to join. A cluster grows only up to the configured
-// number.
+// grows reports whether a cluster should promote its learner. The parameter voters is the current number of voters. The
+// parameter want is the configured number, beyond which the cluster does not grow. The parameter waiting says that
+// another node waits to join.
 //
-// An even number of voters survives no more failures than the odd number below it. So a promotion may lead to an even
-// number in only two cases: that number is the configured number, or another node waits to join.
+// An even number of voters survives no more failures than the odd number below it. So a promotion may make the number
+// of voters even in only two cases: the cluster then has its configured size, or another node waits to join.
 func grows(voters, want int, waiting bool) bool {
 	return voters < want && ((voters+1)%2 == 1 || voters+1 == want || waiting)
 }

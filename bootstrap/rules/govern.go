@@ -14,9 +14,9 @@ import (
 //   - An applicant is a node that asks to be admitted to the cluster.
 //   - The join list is the configured list of machines, by address or host name, at which a node looks for its cluster.
 
-// CountEvery is the minimum time between two increments of [ListEntry.Silent] and [ListEntry.Late]. These counters say
-// for how many rounds a member has been silent, or has lagged. A round that comes sooner does not increment the
-// counters.
+// CountEvery is the minimum time between two increments of [ListEntry.Silent] and [ListEntry.Late]. These fields count
+// the rounds in which a member has been silent, or has lagged. A round is not counted if less than CountEvery has
+// passed since the last counted round.
 const CountEvery = 5 * time.Second
 
 // These limits say for how many rounds of 5 s a member may be silent, or may lag, before it can be removed. See
@@ -97,15 +97,15 @@ func (g *governing) choose() Step {
 			return Step{Kind: StepAdmit, ID: a.RaftID, Node: a.ID, URL: a.Advertise.PeerURL, Why: "applies"}
 		}
 	}
-	// A voter wants to leave, the cluster has fewer voters than wanted, and no applicant waits. If the number of voters
-	// is even, the voter is removed anyway: the odd number below survives just as many failures. The number is even,
-	// for example, after a learner was promoted to replace this voter.
+	// A voter wants to leave, but no node waits to replace it, and the cluster is already short of voters. Remove the
+	// voter anyway if n, the number of voters, is even: n-1 voters then survive as many failures as n. For example, n
+	// can be even because a learner was just promoted.
 	if goes && g.leaves(out) && n%2 == 0 && n < g.want && len(g.waiting) == 0 {
 		return g.remove(out, "leaves")
 	}
-	// etcd refuses two members with one address, and a node must not have two members. So if an applicant has the
-	// address or node ID of a dead voter, that voter is removed first. The voter is also removed first if the applicant
-	// is the same machine with a new disk; see the method sameMachine.
+	// A dead voter must be removed before a node with the same address or node ID is admitted: etcd refuses two members
+	// with one address, and a node must not have two members. The same order applies if the joining node is the dead
+	// voter's machine with a new disk; see the method sameMachine.
 	for _, e := range g.voters {
 		if g.dead(e) && slices.ContainsFunc(g.waiting, func(a *Answer) bool { return g.succeeds(a, e) }) {
 			return g.remove(e, "makes-room")
@@ -126,8 +126,8 @@ func (g *governing) choose() Step {
 // count sets g.want, the wanted number of voters. That is the number in the key /quorate/v1/members/voters. If the key
 // does not exist, it is the number of voters with which the cluster was formed.
 //
-// count returns a step that writes the key, or the zero Step. A new number is written once all live members are
-// configured with that number. Members that are leaving are ignored for this.
+// The result is a step that writes the key, or the zero Step. A new number is written once all live members are
+// configured with that number. The configuration of a member that is leaving is ignored.
 func (g *governing) count() Step {
 	g.want = g.l.Voters
 	if g.want == 0 && g.s.Pledge != nil && g.s.Pledged() == g.home {
@@ -150,11 +150,12 @@ func (g *governing) count() Step {
 	}
 	switch {
 	case say != 0 && say != g.want, g.l.Voters == 0 && g.want != 0 && len(g.waiting) > 0:
-		// The second condition writes the missing key before any node is admitted. An admitted node may become the
-		// leader, and it does not know the cluster's original number of voters.
+		// The second condition covers a missing key /quorate/v1/members/voters. Write the key before any node is
+		// admitted: that node may become the leader, and does not know the cluster's original number of voters.
 		return Step{Kind: StepVoters, Voters: cmp.Or(say, g.want), Why: "configured"}
 	case g.want == 0:
-		// Neither the key nor the original number of voters is known, and the members' configurations differ.
+		// The wanted number is unknown: etcd stores none, this node does not know the cluster's original number of
+		// voters, and the members' configurations differ. Keep the current number.
 		g.want = len(g.voters)
 	}
 	return Step{}
@@ -182,8 +183,8 @@ func (g *governing) remove(e ListEntry, why string) Step {
 // out returns the voter that should be removed next. The second result is false if there is none. The order is:
 //  1. A dead voter.
 //  2. A voter that wants to leave.
-//  3. If there are too many voters: a voter that is not on the join list (see the method unnamed). Scaling down shuts
-//     down such machines.
+//  3. If there are too many voters: a voter that is not on the join list (see the method unnamed). Such machines are
+//     the ones that are switched off when a cluster is scaled down.
 //  4. If there are too many voters: any follower.
 //
 // Among equals, the voter with the highest node ID is chosen.
@@ -211,17 +212,17 @@ func (g *governing) out() (out ListEntry, goes bool) {
 // useless returns why the learner e must be removed, as a code, or "" if it may stay. The parameter "needed" says that
 // etcd's only place for a learner is in demand: another node waits to join, or a voter is to be replaced.
 //
-// The code "id-spent" means that the learner's node will never run a member under the raft ID e.ID again, for example
-// because the member's data was wiped. Such a node asks to be admitted anew. But a node that was admitted a moment ago
-// is still asking too, and its learner must stay. Answer.RaftID tells the two apart: a node that was just admitted has
-// not used e.ID yet, so it reports a lower ID.
+// The code "id-spent" means that the learner's node will never use the raft ID e.ID again, for example because its data
+// was wiped. Such a node asks to be admitted anew (Answer.Applies). That request alone is no proof, because a node that
+// was just admitted keeps asking for a moment. But a just-admitted node has not used e.ID yet, so its Answer.RaftID is
+// lower than e.ID, and its learner stays.
 func (g *governing) useless(e ListEntry, needed bool) string {
 	a := g.of(e.Node)
 	switch {
 	case slices.Contains(g.l.Corrupt, e.ID) && (a == nil || a.History == nil || a.Manual):
-		// An etcd alarm names the learner as corrupt, and its node does not answer or cannot replace damaged data
-		// automatically. For a node that can replace its data, the alarm alone is no reason for removal: the members
-		// compare their checksums to find out whose data is damaged.
+		// An etcd alarm names the learner as corrupt. The alarm is enough for removal only if the learner's node does
+		// not answer, or cannot replace damaged data automatically. Otherwise the members compare their checksums to
+		// find out whose data is damaged.
 		return "corrupt"
 	case g.leaves(e):
 		return "leaves"
@@ -252,8 +253,8 @@ func (g *governing) dead(e ListEntry) bool {
 	return g.silent(e) >= goneVoter || slices.Contains(g.l.Gone, e.Node) || g.displaced(e)
 }
 
-// displaced reports whether the node of the member e does not answer, and an applicant has taken its place. There are
-// three cases:
+// displaced reports whether the node of the member e does not answer, and a node that asks to join has taken its place.
+// There are three cases:
 //   - A new node has the member's address and name. It displaces the member at once.
 //   - A new node has the member's address, but another name. It displaces the member only after goneStranger rounds,
 //     because the member's machine may only be switched off, and its address reassigned.
@@ -321,12 +322,12 @@ func (g *governing) name(node string) string {
 	return ""
 }
 
-// full reports whether the leader's database is too close to its quota to send a copy. The file grows during a copy,
-// because freed pages are not reused until the copy ends.
+// full reports whether the leader's database is too close to its quota to be copied to a new member. The leader's file
+// grows during the copy, because freed pages are not reused until the copy ends.
 //
 // The last sixteenth of the quota is a reserve. Once the file has grown into the reserve, writes that add data are
-// refused. A database in that state must still be copied to new members, so a copy is allowed until half of the reserve
-// is used. The other half is kept so that locks and deletes still work.
+// refused. The cluster must still be able to add members then, so copying is allowed in the first half of the reserve.
+// The second half is kept so that locks and deletes still work.
 func (g *governing) full() bool {
 	reserve := g.l.Quota / 16
 	return g.l.Quota > 0 && g.l.Used > g.l.Quota-reserve/2
@@ -366,7 +367,7 @@ func (g *governing) applicants() []*Answer {
 			slices.ContainsFunc(g.learners, func(e ListEntry) bool { return e.Node == a.ID }) {
 			continue
 		}
-		if a.NoRoom { // no reason is added here: that node itself reports that its disk is too full
+		if a.NoRoom { // add nothing to g.why: the applicant itself reports that its disk is too full
 			continue
 		}
 		if g.small(a) {
