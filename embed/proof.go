@@ -24,8 +24,8 @@ type quorumChecker struct {
 	voted   atomic.Pointer[time.Time] // see Voted
 }
 
-// lateness measures how slow the member is. It adds up the durations of the late reads in one slow period; see
-// lateAfter and latePeriod. Failed elections count too; see afterVote.
+// A lateness measures how slow the member is. It adds up the durations of the late reads in one slow period. The
+// constants lateAfter and latePeriod define "late" and "slow period". Failed elections count too; see afterVote.
 //
 // The quorum check alone does not reveal a slow member. If every read takes two seconds, the quorum stays confirmed,
 // yet most calls of the process fail.
@@ -53,8 +53,8 @@ func (l *lateness) after(took time.Duration, now time.Time) *lateness {
 // afterVote returns the lateness after this member has voted. If the quorum has not been confirmed since the member's
 // previous vote, the previous election has failed. That failure counts as one late read.
 //
-// This rule is for very slow disks. With those, the leader changes during every read, and such reads are not counted.
-// Without the rule, the slow period would end just when the member is slowest.
+// This rule is for very slow disks, which make the leader change during every read. A read that spans a change of
+// leader never counts as late. So without the rule, the member would stop counting as slow just when it is slowest.
 func (l *lateness) afterVote(vote, formerVote, confirmed time.Time) *lateness {
 	if !confirmed.Before(formerVote) {
 		return l

@@ -69,8 +69,8 @@ var Queues = Of[recipes.QueueInfo]{
 	},
 }
 
-// Topics needs no Claims pattern. A subscriber holds an ordinary lock, and Locks.Claims already matches the key of that
-// lock.
+// Topics needs no [About.Claims], the pattern for keys that grant a right. A subscriber holds an ordinary lock, and
+// Locks.Claims already matches the key of that lock.
 var Topics = Of[recipes.TopicInfo]{
 	About: About{Name: "topic", Plural: "topics", Command: "topic", Keys: "topic", Beside: "lock/topic%2F"},
 	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.TopicInfo, error) { return c.Topics(ctx) },
@@ -82,8 +82,8 @@ var Topics = Of[recipes.TopicInfo]{
 	},
 }
 
-// Services needs no Claims pattern. An instance of a service has a key with a lease, but that key gives the instance no
-// exclusive right.
+// Services needs no [About.Claims], the pattern for keys that grant a right. An instance of a service has a key with a
+// lease, but that key keeps nobody else out.
 var Services = Of[recipes.ServiceInfo]{
 	About: About{Name: "service", Plural: "services", Command: "registry", Keys: "svc", Mounted: true},
 	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.ServiceInfo, error) { return c.Services(ctx) },
@@ -113,13 +113,13 @@ var Settings = Of[setting.Info]{
 	},
 }
 
-// Schedules needs no Claims pattern. Each run of a schedule is an item of a queue, so Queues.Claims already covers the
-// run.
+// Schedules needs no [About.Claims], the pattern for keys that grant a right. Each run of a schedule is an item of a
+// queue, so Queues.Claims already covers the run.
 var Schedules = Of[schedule.Info]{
 	About: About{Name: "schedule", Plural: "schedules", Command: "schedule", Keys: "sched", Mounted: true},
 	List:  func(ctx context.Context, c *recipes.Client) ([]schedule.Info, error) { return schedule.List(ctx, c) },
 	Get: func(ctx context.Context, c *recipes.Client, name string) (schedule.Info, error) {
-		const longest = 255 - len("schedule/") // the schedule's queue, schedule/<name>, must fit in 255 bytes
+		const longest = 255 - len("schedule/") // the schedule's queue name, schedule/<name>, must fit in 255 bytes
 		if len(name) > longest {
 			return schedule.Info{}, &problem.Error{Problem: problem.Problem{Code: "name", What: fmt.Sprintf("a schedule's name of %d bytes is refused", len(name)),
 				Why: "it is part of a queue's name", Do: fmt.Sprintf("give a name of 1 to %d bytes", longest)}, Err: recipes.ErrName}

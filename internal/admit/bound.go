@@ -44,9 +44,11 @@ func (b *Bound) Hold(held bool) {
 	}
 }
 
-// quick returns the latency below which an answer may raise the limit. This threshold rises with b.base, because on a
-// slow disk even a single write takes long. The threshold is capped at three quarters of Scale. Lease renewals wait
-// behind the backlog of writes. Without the cap, that backlog could grow so long that they fail.
+// The method quick returns the latency below which an answer may raise the concurrency limit. This threshold rises with
+// b.base (the latency under light load), because on a slow disk even a single write takes long.
+//
+// The threshold is capped at three quarters of Scale. Without the cap, the backlog of writes could grow too long. Lease
+// renewals wait behind that backlog, and would fail.
 func (b *Bound) quick() time.Duration {
 	return min(max(b.Scale/4, b.base*3/2), b.Scale*3/4)
 }
@@ -54,8 +56,8 @@ func (b *Bound) quick() time.Duration {
 // late returns the latency above which the limit is halved.
 func (b *Bound) late() time.Duration { return max(b.Scale/2, b.quick()*3/2) }
 
-// note adapts the limit to the latency of the call p, which was answered at the given time. wanted is true if other
-// calls are waiting for permits.
+// The method note adapts the limit to the latency of one call. The call holds the Pass p, and was answered at the time
+// "at". The argument "wanted" is true if other calls are waiting for permits.
 func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	took := at.Sub(p.began)
 	switch {
@@ -71,8 +73,8 @@ func (b *Bound) note(p Pass, at time.Time, wanted bool) {
 	}
 }
 
-// wait estimates how long a new call would wait for its permits. "ahead" is the total number of permits that the queued
-// calls need. "each" is the latency of one call.
+// The method wait estimates how long a new call would queue for its permits. The argument "ahead" is the total number
+// of permits that the calls before it need. The argument "each" is the latency of one call.
 func (b *Bound) wait(ahead int, each time.Duration) time.Duration {
 	permits := b.Permits()
 	if each < b.quick()/2 && !b.held { // such quick answers will soon raise the limit, so do not refuse a short burst

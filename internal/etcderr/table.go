@@ -39,20 +39,20 @@ var table = map[string]meaning{
 	rpctypes.ErrorDesc(rpctypes.ErrTimeout):                    unknown | transient,
 	rpctypes.ErrorDesc(rpctypes.ErrTimeoutDueToLeaderFail):     unknown | transient,
 	rpctypes.ErrorDesc(rpctypes.ErrTimeoutDueToConnectionLost): unknown | transient,
-	// These errors can also interrupt a call that is already under way, such as a lease renewal that was forwarded to
-	// the leader. So the call may have taken effect.
+	// The next three errors may interrupt a call that is already under way, so the call may have taken effect. An
+	// example is a lease renewal that was forwarded to the leader.
 	rpctypes.ErrorDesc(rpctypes.ErrNoLeader):                unknown | transient,
 	rpctypes.ErrorDesc(rpctypes.ErrLeaderChanged):           unknown | transient,
 	rpctypes.ErrorDesc(rpctypes.ErrTimeoutWaitAppliedIndex): unknown | transient,
 
-	// checkTxn returns these errors before the transaction's first write. They do not have the flag final, because a
-	// caller that starts over will read at another revision.
+	// etcd's checkTxn returns these errors before the transaction's first write. They are not marked "final": a caller
+	// that starts over will read at another revision, and may then succeed.
 	rpctypes.ErrorDesc(rpctypes.ErrCompacted): noEffect,
 	rpctypes.ErrorDesc(rpctypes.ErrFutureRev): noEffect,
 	// While etcd's corruption alarm is raised, applierV3Corrupt returns this error and executes nothing. The error is
 	// not final, because a Quorate node clears the alarm once the damaged member is replaced.
 	rpctypes.ErrorDesc(rpctypes.ErrCorrupt): noEffect,
-	// The lessor checks the TTL before it creates the lease.
+	// etcd's lessor (its lease manager) checks the TTL before it creates the lease.
 	rpctypes.ErrorDesc(rpctypes.ErrLeaseTTLTooLarge): refused,
 }
 
@@ -67,10 +67,10 @@ func meaningOf(err error) meaning {
 	}
 	switch {
 	case space.Cause(err) != nil:
-		// "No space" is classified as a refusal. That is always correct for a Quorate member, but not for a plain etcd
-		// server. etcd's quotaApplierV3 applies the write that reaches the quota, and still answers "no space". A
-		// client cannot distinguish that answer from a real refusal. A Quorate member reports an unknown outcome for
-		// that one write instead.
+		// "No space" is classified as a refusal. On a plain etcd server, that is wrong for the one write that reaches
+		// the quota. etcd's quotaApplierV3 applies this write and still answers "no space". A client cannot distinguish
+		// that answer from a real refusal. On a Quorate member the classification is always correct, because the member
+		// reports an unknown outcome for this write.
 		return refused
 	case strings.HasPrefix(text, answerTooLarge):
 		return unknown | final

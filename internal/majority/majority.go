@@ -1,7 +1,7 @@
 // Package majority records when a process last confirmed that it reaches a majority (a quorum) of the raft voters.
-// Three kinds of components keep a [Record] of these confirmations: an etcd member, a connection to the members of
-// other nodes, and a client of package recipes. Other code reads a [Fact] to learn whether the node has a quorum. A
-// Fact is a summary of such a Record.
+// The confirmations are kept in a [Record]. Each etcd member has a Record. So does each connection to the members of
+// other nodes, and each client of package recipes. A [Fact] summarizes a Record. Other code reads the Fact to learn
+// whether the node has a quorum.
 //
 // An old confirmation does not mean that the quorum is lost, since an idle process seldom checks. The quorum counts as
 // lost only when a request has stayed unanswered for the duration [Timeout].
@@ -119,8 +119,8 @@ func (r *Record) Look() State {
 // Sure reports whether the quorum was confirmed, and no request is waiting for an answer. It takes no lock.
 func (r *Record) Sure() bool { return r.sure.Load() }
 
-// Asked records that a request is waiting for the answer of a majority. It starts a timer, unless an earlier
-// request is still waiting. If the method Proved is not called within Timeout, the timer marks the quorum as lost.
+// The method Asked records that a request is waiting for the answer of a majority. It starts a timer, unless an earlier
+// request is still waiting. If [Record.Proved] is not called within Timeout, the timer marks the quorum as lost.
 func (r *Record) Asked() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -162,9 +162,11 @@ func (r *Record) Proved() {
 	})
 }
 
-// Overheard records indirect evidence that there was a majority at the given time. For example, a raft
-// leader that is still leading is such evidence, because a leader without a majority soon steps down. The evidence only
-// moves State.Proven forward. It cannot replace the answer to a request, so it is ignored unless r.Sure() is true.
+// The method Overheard records indirect evidence that there was a majority at the given time. For example, a raft
+// leader soon steps down without a majority, so a member that still leads must have had a majority recently.
+//
+// Such evidence only moves State.Proven forward. It cannot replace the answer to a request. So it is ignored while a
+// request is waiting, and before the quorum is first confirmed.
 func (r *Record) Overheard(at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -173,9 +175,9 @@ func (r *Record) Overheard(at time.Time) {
 	}
 }
 
-// Wrote records that a write has succeeded. If the quorum is not lost, it sets State.Proven to the present
-// time. This helps when one call times out while other writes succeed: that call sees a recent confirmation, and so
-// does not report a lost quorum.
+// The method Wrote records that a write has succeeded. Unless the quorum is lost, it sets State.Proven to the present
+// time. This helps when one call times out while other writes succeed: that call sees that the quorum was confirmed
+// recently, and so does not report a lost quorum.
 //
 // Unlike [Record.Proved], Wrote does not stop the timer that [Record.Asked] has started. It also does not make a lost
 // quorum count as regained.

@@ -15,7 +15,8 @@ var (
 	// begins matches the start of a command in advice: at the beginning, after punctuation, or
 	// after a word such as "see".
 	begins = regexp.MustCompile("(?:^|[:;,(] ?|\\b(?:see|with|run|under|or|on|then|until) )(`|(?:peer|etcdctl|systemctl|journalctl|df|dmesg|ss|ip|date|chmod|chown|mkdir|ls|rm|sudo)(?:[ ;,)]|$))")
-	// punctuation ends a command. Without a space, a comma is part of an argument, as in --lost n2,n3.
+	// punctuation lists the marks that end a command in advice. A comma counts only if a space follows it, because an
+	// argument may contain commas, as in --lost n2,n3.
 	punctuation = []string{";", ")", ", ", ": ", ". ", " ("}
 	// prose lists the words that end a command and continue the sentence.
 	prose = strings.Fields("again and both first for here if in it lists needs on once or says shows then there to until when where which who with " +

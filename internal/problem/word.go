@@ -24,8 +24,8 @@ func Word(s string) string {
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
-// endsCommand reports whether [Pieces] would end a command at this word, unless the word is quoted. Examples are
-// "first" and "a,", which look like the sentence around the command.
+// endsCommand reports whether [Pieces] would mistake the unquoted word for the end of a shell command. That happens if
+// the word looks like part of the sentence around the command. Examples are "first", and a word that ends in a comma.
 func endsCommand(word string) bool {
 	spaced := " " + word + " "
 	return end(spaced, ends) < len(spaced)

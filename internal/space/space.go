@@ -29,12 +29,12 @@ var (
 // gRPC has lost its Go type, so [Cause] recognizes it by this text. Members of all versions use the same text.
 const DiskRefusal = "writes are refused because the disk is nearly full"
 
-// VoterDisk is the text that follows DiskRefusal in a learner's error. The learner uses it if the cluster has only one
-// voter, and that voter's disk is nearly full.
+// VoterDisk is the text that follows DiskRefusal if the cluster has only one voter, and that voter's disk is nearly
+// full. A learner (a member without a vote) refuses writes with this text.
 const VoterDisk = "it is the disk of the only voter, which stores every write too"
 
-// VotersDisks is the text that follows DiskRefusal if the voters with enough disk space are too few to form a majority;
-// see [MajorityShort].
+// VotersDisks is the text that follows DiskRefusal if no majority of the voters has enough disk space; see
+// [MajorityShort].
 const VotersDisks = "the voters that have room are no majority, and each voter stores every write"
 
 // Cause classifies err as ErrDiskFull, ErrQuotaFull or ErrDatabaseFull. It returns nil for any other error.

@@ -98,8 +98,8 @@ func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do
 	if c == nil {
 		return errStarting
 	}
-	// Clear the server's read deadline. If it expired, net/http would cancel the request as if the caller had
-	// disconnected. The error is ignored: a server that does not support deadlines has none to clear.
+	// Clear the server's read deadline. If the deadline passed during the call, net/http would cancel the request as if
+	// the caller had disconnected. Ignore the error: a server that does not support deadlines has none to clear.
 	http.NewResponseController(w).SetReadDeadline(time.Time{})
 	ctx, cancel := context.WithTimeout(r.Context(), limit)
 	defer cancel()
@@ -113,9 +113,9 @@ func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do
 // too.
 //
 // Exact also applies three rules from parameters.go and connection.go:
-//   - It refuses a query parameter that this route would ignore, if the parameter has a meaning on another route, in
-//     Consul or in etcd. The caller would expect that parameter to have an effect. Likewise, it refuses a write with an
-//     If-Match or If-None-Match header that the route would ignore.
+//   - It refuses a query parameter that the requested route would ignore, although the caller expects an effect. Those
+//     are the parameters that have a meaning on another route, in Consul or in etcd. Likewise, it refuses a write with
+//     an If-Match or If-None-Match header that the route would ignore.
 //   - It keeps a request running if the caller has half-closed the connection and still waits for the answer.
 //   - It turns a 503 for a browser's EventSource into a 200. An EventSource reconnects only after a 200.
 func Exact(next http.Handler) http.Handler {

@@ -1,8 +1,9 @@
 // Package backup takes and restores the snapshots of a node. In a cluster, a restore writes the snapshot's keys in one
 // etcd transaction. On a single node, a restore normally replaces the data on disk.
 //
-// If locks are held, a single node prefers the transaction too, because the locks survive it. But some keys, such as
-// those of queues and topics, can be restored only by replacing the data. transactionSuffices decides between the two.
+// If locks are held, a single node also prefers to restore by a transaction, because the locks then stay held. But some
+// keys, such as those of queues and topics, can be restored only by replacing the data. The method transactionSuffices
+// chooses between a transaction and a replacement.
 package backup
 
 import (

@@ -55,9 +55,9 @@ func (n *Core) Change(ctx context.Context, r env.Change) error {
 	return n.restart(ctx, r)
 }
 
-// State returns the content of the state file (the node's identity). Call it only from inside the callback
-// env.Change.Apply. If the Change stops the whole node, the content is as of that stop. Otherwise it is as of the
-// node's last start.
+// State returns a cached copy of the state file, which holds the node's identity. Call State only from inside the
+// callback env.Change.Apply. If the Change has stopped the whole node, the copy dates from that stop. Otherwise it
+// dates from the node's last start.
 func (n *Core) State() bootstrap.State { return n.state }
 
 // restart carries out a Change that stops the whole node and starts it again, within the same process.
@@ -92,9 +92,9 @@ func (n *Core) restart(ctx context.Context, r env.Change) error {
 	return failed
 }
 
-// restartMember carries out a restore on a node that is not part of a cluster. It stops the member and calls r.Apply.
-// Apply may write the etcd cluster ID of the restored data to the state file. restartMember then starts the member on
-// the data that the state file names: the restored data, or else the old data.
+// restartMember carries out a restore on a node that is not part of a cluster. It stops the member, calls r.Apply, and
+// starts the member again. Apply commits the restore by writing the etcd cluster ID of the restored data to the state
+// file. If Apply has done so, the member starts on the restored data. Otherwise it starts on the old data.
 func (n *Core) restartMember(r env.Change) error {
 	ctx := context.WithoutCancel(n.Life)
 	if _, err := n.Runner.stop(ctx); err != nil {
@@ -128,8 +128,8 @@ func (n *Core) restartMember(r env.Change) error {
 // ChangeLater starts a goroutine that calls Change and passes the result to the callback done. The callback may be nil.
 // Close waits for that goroutine.
 //
-// Only the state loop and the handlers of the cluster RPC may call ChangeLater. Close ends those callers before it
-// waits, so it cannot miss a goroutine.
+// Only the state loop and the handlers of the cluster RPC may call ChangeLater. Close ends those callers first, so no
+// new goroutine can start while Close waits.
 func (n *Core) ChangeLater(r env.Change, done func(error)) {
 	n.tasks.Go(func() {
 		err := n.Change(n.Life, r)
@@ -142,8 +142,8 @@ func (n *Core) ChangeLater(r env.Change, done func(error)) {
 	})
 }
 
-// UseData locks the snapshots and the old data that the node keeps in its data directory. It waits while a Change, or
-// another caller of UseData, holds that lock. The returned function releases the lock.
+// UseData takes the lock that guards two things in the data directory: snapshots, and data that the node has set aside.
+// It waits while a Change, or another caller of UseData, holds that lock. The returned function releases the lock.
 func (n *Core) UseData(ctx context.Context) (end func(), err error) {
 	return n.data.Lock(ctx, "another snapshot")
 }
@@ -170,9 +170,11 @@ func (n *Core) lockAll(ctx context.Context) (end func(), err error) {
 	return end, nil
 }
 
-// revokeWait is how long a restart waits for the program's callbacks that run under a lock or a leadership. Their
-// leases can be revoked only after these callbacks have returned. A short wait is enough, because a lease that is not
-// revoked does no harm: either it expires after its TTL, or the node stops using the data that contains the lease.
+// revokeWait limits how long a restart waits to revoke the leases of this node's locks and leaderships. The program may
+// be running a callback under such a lease, and the lease can be revoked only after that callback has returned.
+//
+// A short wait is enough, because a lease that is not revoked does no harm. Either it expires after its TTL, or the
+// node stops using the data that contains the lease.
 const revokeWait = 200 * time.Millisecond
 
 // endHolds releases this node's locks, leaderships and other claims, and tells their holders of the loss.
@@ -182,8 +184,9 @@ func (n *Core) endHolds(ctx context.Context) {
 	_ = n.Clients.releaseAll(ctx) // an error means only that a lease was not revoked
 }
 
-// suspend stops the state loop, the driver (the membership loop of package bootstrap), the member, gossip and the
-// cluster RPC. If suspend returns an error, the member may still be writing to its directory.
+// suspend stops the node's parts for a restart: the state loop, the driver, the member, gossip and the cluster RPC. The
+// driver is the membership loop of package bootstrap. If suspend returns an error, the member may still be writing to
+// its directory.
 func (n *Core) suspend() error {
 	n.cancel()
 	n.loop.Wait()
@@ -245,9 +248,9 @@ func (n *Core) failRestart(err error) error {
 	return err
 }
 
-// rekey makes the node use the secrets in paired.json (the file with the cluster and secret of a paired node), without
-// stopping the member. The caller holds n.changing. After an error the caller must restart the node, since some parts
-// may still use the old secrets.
+// rekey switches the node to the secrets in the file paired.json, without stopping the member. That file holds the
+// cluster and secret that the node got by pairing with another machine. The caller must hold n.changing. After an error
+// the caller must restart the node, since some parts may still use the old secrets.
 //
 // If an old secret is no longer trusted, rekey closes every connection with another node, because any of them may have
 // been authenticated with that secret. No lease expires and the raft leader does not change, since the connections are
@@ -274,9 +277,9 @@ func (n *Core) rekey() error {
 	if err := errors.Join(c.RPC.Retrust(server, cut), c.Gossip.Rekey(key[:], n.Identity.GossipSecrets())); err != nil {
 		return err
 	}
-	// If n.Member() is nil, either there is no member, or a member is still starting and may have read the old
-	// certificates. The driver sets the field Started in the state file before it starts a member. So if Started is
-	// false, no member is starting, and the next member will read the new certificates.
+	// n.Member() is also nil while a member is still starting, and such a member may have read the old certificates.
+	// The flag Started in the state file is always set before a member starts. So if the flag is false, no member is
+	// starting, and the next member will read the new certificates.
 	if m := n.Member(); m != nil {
 		return m.Retrust(cut)
 	} else if c.Member.State().Started {

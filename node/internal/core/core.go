@@ -45,19 +45,19 @@ type Core struct {
 	Clients *Clients
 	Files   Files
 
-	// SawVoters applies to a node that has no member and sends its etcd calls to other nodes. The flag is set once the
-	// node has seen that the cluster has enough voters, and that all of them are running. The node is then not needed
-	// as a voter. [Core.Settled] normally waits for a local member, but skips that wait if the flag is set.
+	// SawVoters is set once this node has seen that it is not needed as a voter: the cluster has enough voters, and all
+	// of them are running. Only a node that has no member and sends its etcd calls to other nodes sets the flag.
+	// [Core.Settled] normally waits for a local member, but skips that wait if the flag is set.
 	SawVoters atomic.Bool
 
 	owner   env.Owner
-	cfg     env.Config // as passed to New; the method Config returns it with the overrides from pairing
+	cfg     env.Config // as passed to New; the configuration in effect may differ, see [env.Env.Config]
 	parts   Parts
 	own     ownFiles
 	control *api.Server
 
 	changing wait.Mutex     // Start, Change and Close hold it
-	data     wait.Mutex     // guards the snapshots and the old data that the node keeps; see UseData
+	data     wait.Mutex     // guards the snapshots, and data that the node has set aside; see UseData
 	tasks    sync.WaitGroup // the goroutines of ChangeLater
 
 	// Start and Change write these fields while they hold n.changing.
@@ -65,7 +65,7 @@ type Core struct {
 	raft  raftURLs
 
 	cancel   context.CancelFunc // ends the state loop
-	loop     sync.WaitGroup     // the state loop and what it started
+	loop     sync.WaitGroup     // the goroutine of the state loop, and the others that end with it
 	monitor  monitor
 	address  address.Own
 	usage    usage.Survey
@@ -85,16 +85,17 @@ type Parts struct {
 	// Show converts the list of members to the value that an HTTP response encodes as JSON.
 	Show func([]diagnosis.Member) any
 
-	// Etcd and Pair each handle a connection from another node. Etcd gets the connections that carry etcd calls for
-	// this node's member. Pair gets the connections for pairing. Pairing is how two machines come to share a cluster
-	// and its secret.
+	// The functions Etcd and Pair each handle a connection from another node. The first gets the connections that carry
+	// etcd calls for this node's member. The second gets the connections for pairing, the procedure by which two
+	// machines come to share a cluster and its secret.
 	Etcd, Pair func(net.Conn)
 	// Secret answers another node's request during a change of the cluster secret.
 	Secret func(context.Context, bootstrap.SecretRequest) bootstrap.SecretAnswer
 	// The function Records handles another node's request for this node's event journal, or for this node's part of a
 	// support report.
 	Records func(context.Context, []byte) []byte
-	// Packet is offered each packet that arrives at the gossip port, and reports whether it has handled that packet.
+	// The function Packet is called for each packet that arrives at the gossip port. It returns true if it has handled
+	// the packet.
 	Packet func(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool
 	// Connect returns the functions through which this node reaches the members of other nodes. If this node is part of
 	// a cluster, Connect is called at each start and restart, before the membership loop of package bootstrap starts.
@@ -107,13 +108,13 @@ type Parts struct {
 	// Open is called late in Start: the member runs, and the clients for the recipes exist. If Open fails, it must
 	// leave nothing open.
 	Open func() error
-	// Loops each run on their own goroutine, from the end of Start until their context ends. When [Core.Change]
-	// restarts the node, it ends these functions and then runs them again.
+	// Loops lists the features' background functions. Each runs on its own goroutine, from the end of Start until its
+	// context ends. When [Core.Change] restarts the node, it ends these functions and then runs them again.
 	Loops []func(context.Context)
 	// Closing is called early in Core.Close, while the node still works. Closing must set its own timeout.
 	Closing func()
-	// Close undoes Open, and may be called twice. Before the call, the core tells the node's HTTP clients to release
-	// their locks and other claims. The core waits up to Config.CloseTimeout for those clients.
+	// Close undoes Open, and may be called twice. Programs may hold locks and other claims through the node's HTTP API.
+	// Before the core calls Close, it tells them to release those claims, and waits up to Config.CloseTimeout.
 	Close func()
 
 	// Urgent and Minor return the features' problems, and must not block. The status lists the urgent problems near its

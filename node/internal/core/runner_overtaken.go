@@ -19,7 +19,8 @@ var (
 // bootedWithin is the uptime below which a node assumes that the other machines are booting too.
 const bootedWithin = 2 * time.Minute
 
-// JustBooted reports whether the member's first start after a boot of the machine is still to come.
+// JustBooted reports whether this machine has booted recently, and the node has not yet started a member. It returns
+// false for a cluster on loopback; see waitsAfterBoot.
 func (h *Runner) JustBooted() bool {
 	var seconds float64
 	text, _ := os.ReadFile("/proc/uptime")
@@ -29,8 +30,9 @@ func (h *Runner) JustBooted() bool {
 
 // waitsAfterBoot reports whether the node should give the other machines time to boot before it starts its member.
 //
-// A cluster on loopback has no other machines. But a machine without an address may also advertise loopback, and
-// it must wait. When its address arrives, the node restarts in-process. That restart must not end the wait.
+// A cluster on loopback has no other machines to wait for. But a node may also advertise loopback because its machine
+// has no network address yet, and such a node must wait. When the address arrives, the node restarts in-process. The
+// wait must continue after that restart, so it applies until a member has run (h.ran).
 func (h *Runner) waitsAfterBoot() bool {
 	own, _ := address.RaftAddr(h.n.raft.peerURL)
 	loopbackCluster := own.Addr().IsLoopback() && h.n.address.Problem() == nil

@@ -64,8 +64,8 @@ type Dir struct {
 	Path string // the data directory
 	WAL  string // the directory for the member's write-ahead log; empty if that log is in Path
 
-	// FilesAt is the configured location of the replicated directories; empty if they are in Path. Code that handles
-	// all of the node's data needs it, for example to move that data aside or to remove it.
+	// FilesAt is the configured location of the directories that are replicated to all machines. It is empty if they
+	// are in Path. Code that moves or removes all of the node's data, for example, needs this field to find them.
 	FilesAt string
 }
 
@@ -93,9 +93,9 @@ func (d Dir) Secret() string { return d.join(secretName) }
 // Paired is the file with the cluster and secret that the node got by pairing.
 func (d Dir) Paired() string { return d.join(pairedName) }
 
-// Retired is the file with one certificate for each of the last few cluster secrets that the node has had. Each
-// certificate proves that the node knew that secret. The node shows the certificate only after it has stopped trusting
-// the secret. Another node that still uses the secret then learns that the secret has been given up.
+// Retired returns the path of the file that has one certificate for each of the node's last few cluster secrets. A
+// certificate proves that the node knew the secret. The node presents the certificate only after it has stopped
+// trusting that secret. This tells any node that still uses the secret that it has been given up.
 func (d Dir) Retired() string { return d.join(retiredName) }
 
 // Socket is the default path of the control socket.

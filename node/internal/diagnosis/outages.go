@@ -138,8 +138,9 @@ func (f Facts) outages() (ps []problem.Problem) {
 		noVote     = "; the cluster works: a learner has no vote"
 	)
 	works := "; the cluster works, and survives " + f.votersPresent().more()
-	// If another member knows no leader, its raft port may be blocked. Do not blame the port if the local member is
-	// slow or has lost its majority. The cause may then be the leader's slow disk, which delays the heartbeats.
+	// If another member knows no leader, that member's raft port may be blocked. But a slow disk on the leader delays
+	// the heartbeats, and has the same effect. So do not blame the port if the local member is affected too: if it is
+	// slow, or has lost its majority.
 	blamesPort := !f.Slow && !f.lostMajority()
 	if who := f.out(noMember, ofVoters); who != "" {
 		ps = append(ps, problem.Problem{Code: "voter-no-member", What: "no member runs on " + who, Why: without + works, Do: lookThere})

@@ -188,8 +188,8 @@ func (f Facts) memberSlow() (problem.Problem, bool) {
 	t := f.votersPresent()
 	tooFewAnswer := !t.majority() && len(t.absent) > 0
 	if f.Member.Leader == 0 {
-		// Keep reporting a slow member after it loses its leader, unless too few voters answer. This covers the time
-		// until votesFail can detect failing elections.
+		// f.votesFail() detects failing elections only after some time without a leader. To bridge that time, keep
+		// reporting a member that was already slow, unless too few voters answer.
 		stillSlow := f.Slow && !tooFewAnswer
 		if !f.votesFail() && !stillSlow {
 			return problem.Problem{}, false

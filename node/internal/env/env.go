@@ -41,9 +41,9 @@ const (
 	StopTimeout = 10 * time.Second
 	// WriteWait is the timeout of one attempt to write to etcd.
 	WriteWait = 2 * time.Second
-	// CallersTTL is the minimum TTL of the leases behind the locks that programs hold over HTTP. Every two seconds, the
-	// node tells such a program that its lock is safe for five more seconds. The TTL must be long enough to keep that
-	// promise.
+	// CallersTTL is the minimum lease TTL for locks that programs hold through the HTTP API. The node promises such a
+	// program that its lock is safe for five more seconds, and the TTL must be long enough to keep that promise. The
+	// node repeats the promise every two seconds.
 	CallersTTL = 10 * time.Second
 )
 
@@ -81,8 +81,8 @@ func New(ctx context.Context, cfg Config) (*Env, Owner) {
 	return n, Owner{n}
 }
 
-// Phase returns Starting, Running or Stopped. It never returns Waiting, Forming or Blocked, which the node's status may
-// show in place of Running.
+// Phase returns one of the constants Starting, Running and Stopped of package diagnosis. The node's status may show
+// Waiting, Forming or Blocked in place of Running, but this method never returns those three.
 func (n *Env) Phase() diagnosis.Phase { return n.phase.Load().(diagnosis.Phase) }
 
 // Starting reports whether the core's Start is still in progress.
@@ -142,8 +142,8 @@ type Setup struct {
 // Setup returns the current Setup.
 func (n *Env) Setup() *Setup { return n.setup.Load() }
 
-// Config returns the current configuration. On a paired node, these fields may differ from what the program gave: Join,
-// Discover, Cluster, Secret, AlsoTrust, StartAlone, Voters, Timing and the ports.
+// Config returns the configuration in effect. Pairing with another machine (see [Setup]) may override these fields of
+// the program's configuration: Join, Discover, Cluster, Secret, AlsoTrust, StartAlone, Voters, Timing and the ports.
 func (n *Env) Config() *Config { return &n.Setup().Config }
 
 // ID returns the node ID. It changes when the node gives up its data to join another cluster.
@@ -154,7 +154,7 @@ func (n *Env) ID() string { return n.Setup().ID }
 // A restart may replace those parts between two calls, so call Cluster once and keep the result. The old parts are
 // still safe to call, and return their last state.
 //
-// These callers may call Cluster repeatedly:
+// The parts cannot be replaced unexpectedly for the following callers, so they may call Cluster repeatedly:
 //   - The core's state loop, which watches the node's status. A restart ends that loop before replacing the parts.
 //   - Start, Change and Close, which never run at the same time.
 func (n *Env) Cluster() *Cluster { return n.Setup().Cluster }
@@ -196,7 +196,7 @@ func StillStarting(sentinel error) error {
 	return problem.Refuse(sentinel, "starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready")
 }
 
-// Alone returns the error with which a single node, which is not part of a cluster, refuses a membership change.
+// The function Alone returns the error that refuses a membership change because the node is not part of a cluster.
 func Alone(why string) error {
 	return problem.Refuse(ErrMembers, "node-alone", "this node is alone", why, "to make it a node of a cluster, set join in its configuration")
 }

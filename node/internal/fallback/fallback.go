@@ -14,11 +14,11 @@ const (
 	CutOff          // the member knows no leader
 	Slow            // the member answers reads much later than another member
 	Full            // the member refuses writes for lack of disk space
-	Recovered       // the member is fast again, but the minimum time on remote members is not over; see stayFirst
+	Recovered       // the member is fast again, but the node must use remote members a while longer; see stayFirst
 )
 
 const (
-	// These say how long a symptom in [Signs] must last before it counts as a Cause: CutOff, Slow or Full.
+	// These durations say how long a symptom in [Signs] must last before it counts as the Cause of the same name.
 	cutOffAfter = time.Second
 	slowAfter   = 500 * time.Millisecond
 	fullAfter   = 3 * time.Second // long enough that a short-lived temporary file causes no fallback
@@ -27,18 +27,18 @@ const (
 	// An unanswered read counts as having taken this long.
 	RaceLimit = time.Second
 	quick     = slowAfter / 2 // a local read within this time is fast enough, however fast the remote read is
-	quickRuns = 3             // the local member is used again after it was fast enough in this many races in a row
+	quickRuns = 3             // the node returns to the local member after this many fast local reads in a row
 
 	// After falling back from a slow member, the node keeps using remote members for a minimum time, called the stay.
 	// Without the stay the node would switch back and forth, because a member with a slow disk looks healthy as long as
 	// nobody writes.
 	//
-	// The first stay lasts stayFirst. Each further stay is twice as long as the last, up to stayMost. If the last stay
-	// ended more than stayMost ago, the length starts again at stayFirst.
+	// The first stay has the length stayFirst. Each further stay is twice as long as the previous one, up to stayMost.
+	// After more than stayMost without a stay, the length is reset to stayFirst.
 	stayFirst = 10 * time.Second
 	stayMost  = 5 * time.Minute
-	// A slow member's Cause changes from Slow to Recovered once the member has been fast enough in every race for the
-	// time recoveredAfter.
+	// recoveredAfter is how long a slow member must be fast enough in every [Race] before its Cause changes from Slow
+	// to Recovered.
 	recoveredAfter = 15 * time.Second
 
 	// The node pauses between attempts to fall back, because each attempt costs a remote member a TLS handshake. The
@@ -85,8 +85,8 @@ type Race struct{ Own, Other time.Duration }
 // falling back would only add work.
 func (r Race) Lags() bool { return r.Own >= slowAfter && r.Other <= r.Own/2 }
 
-// Decided takes the latency of the remote read in a race, and returns how long the caller must wait for the local read.
-// If the local read takes that long or longer, [Race.Lags] is true, so more waiting would change nothing.
+// The function Decided returns how long the local read of a [Race] must take for [Race.Lags] to be true. The argument
+// is the latency of the remote read. The caller need not wait any longer than the result for the local read.
 func Decided(other time.Duration) time.Duration { return max(slowAfter, 2*other) }
 
 // keepsUp reports whether the local member is fast enough to be used again. It is stricter than !Lags, so that a
@@ -120,13 +120,13 @@ type Judge struct {
 // Cause returns why the process uses remote members, or None if it uses the local member.
 func (j *Judge) Cause() Cause { return j.cause }
 
-// Suspects returns the reason why the node should attempt to fall back to remote members at this moment. It returns
-// None if the local member looks healthy. During the pause between two attempts it also returns None, unless the member
-// is cut off.
+// The method Suspects returns the reason why the node should attempt to fall back to remote members now. It returns
+// None if the local member looks healthy. The node pauses between attempts (see pauseFirst). During such a pause the
+// result is also None, unless the member is cut off.
 func (j *Judge) Suspects(s Signs, now time.Time) Cause {
 	if s.Leader != j.leader {
-		// The leader has changed, so end the pause. The last attempt may have failed only because the old leader was
-		// slow: a slow leader makes the remote members as slow as the local one.
+		// The leader has changed, so allow the next attempt to fall back at once. The last attempt may have failed only
+		// because the old leader was slow: a slow leader makes the remote members as slow as the local one.
 		j.leader = s.Leader
 		j.pause = 0
 		j.next = time.Time{}
