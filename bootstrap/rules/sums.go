@@ -42,16 +42,16 @@ type Standing struct {
 	From     uint64 `json:"from"`
 	To       uint64 `json:"to"`
 
-	// Copied is an upper bound for the revision of the last database snapshot that the member has received. It is 0 if
-	// Check.Witness is true.
+	// Copied is at least the revision of the last database snapshot that this member has received from another member.
+	// It is 0 if no snapshot has arrived since all members last agreed (see Check.Witness).
 	Copied int64 `json:"copied,omitempty"`
 }
 
 func (s Standing) known() bool { return s.To != 0 }
 
-// outruns reports whether s.Revision is further ahead of o.Revision than lag can explain. A log entry raises the
-// revision by at most one, and never lowers it. For example, if s is 3 log entries ahead of o but 4 revisions ahead,
-// the two members have different data.
+// outruns reports whether s.Revision is further ahead of o.Revision than replication lag can explain. If so, the two
+// members have different data. A log entry raises the revision by at most one, and never lowers it. For example, a lead
+// of 3 log entries cannot explain a lead of 4 revisions.
 func (s Standing) outruns(o Standing) bool {
 	entriesAhead := s.To - min(s.To, o.From)
 	return s.Revision > o.Revision && uint64(s.Revision-o.Revision) > entriesAhead
@@ -68,20 +68,22 @@ func (c Check) summed() bool { return c.Sum != 0 }
 type Comparison struct {
 	Done bool // each running member has reported a checksum, or a failure to compute one
 
-	// Agree says that all members have reported the same checksum. Two kinds of member are excused from reporting: a
-	// member that has stopped because it is damaged, and, with three or more voters, a learner that is not running.
+	// Agree says that all members have reported the same checksum. A member is excused from reporting if it has stopped
+	// because of damage. If the cluster has three or more voters, a learner that is not running is also excused.
 	Agree bool
 	All   bool // Agree is true, and no member was excused from reporting
 
-	// The field Confirms says that this member becomes a witness again (see Check.Witness). It is set if the field All
-	// is true, this member is on the member list, and its last received snapshot is not newer than the compared
-	// revision.
+	// The field Confirms says that this member's data counts as independent evidence again (see Check.Witness). It is
+	// set if all three conditions hold:
+	//   - The field All is true.
+	//   - This member is on etcd's member list.
+	//   - This member has received no database snapshot that is newer than the compared revision.
 	Confirms bool
 	// Early is set if the field All is true, but some member has received a snapshot that is newer than the compared
 	// revision. The checksums cover only part of that snapshot, so another comparison is due.
 	Early bool
-	// Unchecked says that this member has caught up with the leader, but has failed to compute its checksum, while
-	// another member has succeeded.
+	// Unchecked says that this member has failed to compute its checksum, although it has caught up with the leader. It
+	// is set only if another member has computed a checksum.
 	Unchecked bool
 
 	Odd    []RaftID // the members that a majority has outvoted
@@ -92,8 +94,8 @@ type Comparison struct {
 	Alarm bool
 }
 
-// A report is the Check of one member, with facts about that member. It has no checksum if the member failed to compute
-// one.
+// A report is one member's Check, together with facts about that member. Its Sum is 0 if the member failed to compute
+// the checksum.
 type report struct {
 	Check
 	member  ListEntry
@@ -231,9 +233,9 @@ func anyDiffer(reports []report) bool {
 	return slices.ContainsFunc(reports, func(x report) bool { return slices.ContainsFunc(reports, x.differsFrom) })
 }
 
-// outvoted reports whether the other members prove that the member x has the damaged data. Members are compared with
-// bySum or byRevision. The proof is a group of members that agree with each other and differ from x. The group must
-// contain:
+// outvoted reports whether the other members prove that the data of member x is damaged. The parameter by compares two
+// members, and is bySum or byRevision. The proof is a group of members that agree with each other and differ from x.
+// The group must contain:
 //   - a majority of the voters,
 //   - at least two witnesses, and
 //   - more witnesses than x's own group, which is x and the members that agree with x.
@@ -295,9 +297,9 @@ func (g *governing) differing(t tally) *Reason {
 	return r
 }
 
-// giveUp returns the commands by which an operator replaces the data of the running member e with the data of the other
-// members. If e is a voter and the other voters alone are no majority, e must first leave the cluster. Otherwise the
-// cluster would lose its quorum.
+// giveUp returns the commands that an operator runs to replace the data of the running member e with the other members'
+// data. If the cluster needs e's vote for a quorum, the first command makes e leave the cluster. Without that step, the
+// cluster would lose its quorum when e discards its data.
 func giveUp(e ListEntry, voters int) string {
 	othersAreMajority := e.Learner || voters > 2
 	switch {

@@ -20,7 +20,7 @@ type Word struct {
 	List   []ListEntry // the member list from the local member, or from its data directory
 	Leader RaftID      // the leader that this node's member knows; 0 if none
 	Gossip []string    // IDs of the nodes that gossip shows alive
-	Open   []string    // IDs of the nodes at whose ports some process is listening
+	Open   []string    // IDs of the nodes that have an open port, whichever process listens there
 }
 
 // A Verdict is the result of [MayTakeOver].
@@ -29,7 +29,7 @@ type Verdict struct {
 	Soon    bool    // the refusal may end within seconds
 
 	Lost      []LostNode // the nodes that the take-over gives up; the operator confirms by naming them in Word.Lost
-	Overruled []Hash     // the clusters whose data the operator rejects, so that they must stop; input for [TakenOver]
+	Overruled []Hash     // clusters that must stop because the operator rejects their data; input for [TakenOver]
 	Salvage   bool       // this node's log is damaged, so the take-over uses its database and what can be read of the log
 	Lossless  bool       // the log of each other member is proven to be a prefix of this node's
 }
@@ -37,8 +37,8 @@ type Verdict struct {
 // Accepted reports whether the take-over is allowed, provided that the operator names the nodes in v.Lost.
 func (v Verdict) Accepted() bool { return v.Refusal == nil && len(v.Lost) > 0 }
 
-// A LostNode is a node that a take-over gives up. Such a node may still answer, for example if its member has stopped
-// for good, or if the operator rejects its data in favour of this node's data.
+// A LostNode is a node that a take-over leaves behind. It is usually silent, but it may still answer requests. For
+// example, its etcd member may have stopped for good, or the operator may have rejected its data.
 type LostNode struct {
 	NodeRef
 	Word   string        // the value for --lost: the node's name, or its ID if the name is missing or ambiguous
@@ -60,8 +60,8 @@ func MayTakeOver(s State, v View, w Word) Verdict {
 	checks := []func() *Reason{t.hasCopy, t.majorityGone, t.namesKnown, t.allSilent, t.longestLog, t.returnIsSafe, t.leaderGone, t.allNamed}
 	switch {
 	case s.Yields != nil && s.Yields.Member != 0:
-		// Yields.Member is set if this node has stopped because of the log of another member in its own cluster. The
-		// operator chooses this node's log. It does not matter if the other log is longer, or if the other side still runs.
+		// This node has stopped in favour of the log of another member of its own cluster. By taking over, the operator
+		// chooses this node's log instead. So the other member may have a longer log, and may still be running.
 		checks = []func() *Reason{t.hasCopy, t.overrule, t.namesKnown, t.allNamed, t.addOtherSide}
 	case s.Yields != nil: // the node overrules a running cluster, so no node has to be silent
 		checks = []func() *Reason{t.hasCopy, t.noLeaderAnswers, t.overrule, t.namesKnown, t.longestLog, t.allNamed}
@@ -122,8 +122,9 @@ func (t *takeOverCheck) lose(id string) {
 	t.Lost = append(t.Lost, n)
 }
 
-// called returns the IDs of the other nodes that have the given name or ID. It searches the member list. If this node
-// has stopped in favour of other data, it also searches the nodes that the take-over would overrule.
+// The method called looks up word as a node's name or ID, and returns the IDs of all matches except this node. It
+// searches the member list. If this node has stopped in favour of other nodes' data, it also searches those nodes (see
+// rivals).
 func (t *takeOverCheck) called(word string) []string {
 	var ids, all []string
 	for _, e := range t.w.List {
@@ -146,7 +147,7 @@ func (t *takeOverCheck) called(word string) []string {
 	return ids
 }
 
-// hasCopy refuses the take-over in three cases:
+// hasCopy checks that this node has a usable copy of the cluster's data. It refuses the take-over in three cases:
 //   - This node never had all the data.
 //   - This node cannot read its data.
 //   - This node is blocked for a reason other than damage.
@@ -181,8 +182,8 @@ func (d *decision) offersData(a *Answer) bool {
 	return isMember && usable(a.Damage, a.Salvage) && a.Damage != DamageDiffers
 }
 
-// longest returns the answer of the other member that has the longest log, among the members of this cluster with
-// usable data. It returns nil if there is none.
+// The method longest looks at the other members of this cluster that have usable data. It returns the Answer of the
+// member with the longest log, or nil if no such member has answered.
 func (t *takeOverCheck) longest() (best *Answer) {
 	for i := range t.v.Nodes {
 		a := t.fresh(i)
@@ -238,15 +239,15 @@ func (t *takeOverCheck) majorityGone() *Reason {
 	return t.betterCopyRuns()
 }
 
-// betterCopyRuns compares this node with the best other member: the one that has the longest usable log. The check
-// applies only if this node is damaged and that member is running. It refuses the take-over in two cases, in which the
-// operator should take over on that member instead:
+// betterCopyRuns checks whether the operator should take over on another member instead. The candidate is the other
+// member with the longest usable log. The check applies only if this node is damaged and the candidate is running. It
+// refuses the take-over in two cases:
 //   - This node's data differs from a majority's.
-//   - No node is lost, and that member's log is at least as long as this node's.
+//   - No node is lost, and the candidate's log is at least as long as this node's.
 //
-// Otherwise, if no node is lost, the take-over gives up that member, whose log is shorter. betterCopyRuns records the
-// member in t.Lost and t.stranded. The member may keep running during the take-over, because it has no majority without
-// this node.
+// If neither case applies and no node is lost, the candidate has the shorter log. betterCopyRuns then counts the
+// candidate as lost, and records it in t.Lost and t.stranded. The candidate may keep running during the take-over,
+// because it has no majority without this node.
 func (t *takeOverCheck) betterCopyRuns() *Reason {
 	a := t.longest()
 	switch {
@@ -260,8 +261,8 @@ func (t *takeOverCheck) betterCopyRuns() *Reason {
 	return nil
 }
 
-// rivals returns the IDs of the nodes that must stop if the operator chooses this node's data. It applies only if this
-// node has stopped in favour of other data.
+// The method rivals returns the IDs of the nodes that must stop if the operator chooses this node's data. Call it only
+// if this node has stopped in favour of another machine's data (t.s.Yields is set).
 func (t *takeOverCheck) rivals() []string {
 	var ids []string
 	for i := range t.v.Nodes {
@@ -293,9 +294,9 @@ func (t *takeOverCheck) overrule() *Reason {
 	return nil
 }
 
-// addOtherSide adds each member whose log contradicts this node's log to t.Lost, so that the operator sees all machines
-// whose writes are given up. It never refuses. It runs after allNamed, so the operator need not name these additional
-// members with --lost.
+// addOtherSide finds the members whose logs contradict this node's log, and adds them to t.Lost. The operator then sees
+// all machines whose writes are given up. The operator need not name the added members with --lost, because allNamed
+// has already checked that flag. addOtherSide never refuses the take-over.
 func (t *takeOverCheck) addOtherSide() *Reason {
 	for _, e := range t.w.List {
 		if a := t.logOf(e.ID); a != nil && a.History.contradicts(t.v.Log) {
@@ -378,8 +379,9 @@ func (t *takeOverCheck) allSilent() *Reason {
 	return nil
 }
 
-// succeeded reports whether the given node has a successor: a node with a different ID answers at the same address. The
-// machine then has a new disk. So an open port at that address is no sign that the given node is alive.
+// The method succeeded reports whether the given node has a successor: a node with a different ID that answers at the
+// same address. That happens when the machine gets a new disk. An open port at that address then belongs to the
+// successor, and is no sign that the given node is alive.
 func (t *takeOverCheck) succeeded(id string) bool {
 	for i := range t.v.Nodes {
 		if a := t.fresh(i); a != nil && a.ID != id && a.Advertise.RPC == t.seen(id).Addr {
@@ -398,9 +400,9 @@ func (t *takeOverCheck) longestLog() *Reason {
 	return nil
 }
 
-// returnIsSafe refuses if more than one node is lost, unless start_alone is set in the configuration (Own.JoinOnly).
-// Several lost voters could return together, form a quorum, and serve their old data. The setting prevents that. It
-// makes a node ask the others about take-overs before it starts its member; see [AsksFirst].
+// returnIsSafe guards against several lost voters that come back together, form a quorum, and serve their old data. The
+// setting start_alone (Own.JoinOnly) prevents that: it makes a node ask the others about take-overs before it starts
+// its member; see [AsksFirst]. Without the setting, returnIsSafe refuses the take-over if more than one node is lost.
 //
 // The count of lost nodes leaves out those that can no longer serve the cluster's data (see resigned).
 func (t *takeOverCheck) returnIsSafe() *Reason {

@@ -27,7 +27,7 @@ func (r Reason) names() string {
 // operator makes one node continue alone with its data. The readers of these messages may be customers who have never
 // heard of voters and quorums, so the messages speak of machines and data.
 var takeOverTexts = map[string]func(Reason) problem.Problem{
-	// States of a machine after a take-over, or while it checks for one.
+	// Messages about a machine's state after a take-over, or while it asks whether another machine has taken over.
 	"taken-over": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine has stopped, because " + r.names() + " works with different data",
 			Why: "one machine was told to go on alone while the other one still ran, so each may have changes that the other lacks; the changes cannot be merged",
@@ -56,7 +56,7 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 			Do: "nothing, if everything works; otherwise switch on the missing machines and check their network cables: peer status"}
 	},
 	"take-over-answers": func(r Reason) problem.Problem {
-		if r.For > 0 { // the node has been silent for that long, and only gossip still shows it as alive
+		if r.For > 0 { // the node has been silent for the duration r.For, and only gossip still shows it as alive
 			return problem.Problem{What: r.names() + " may still be switched on", Why: "it does not answer this machine, but it was seen on the network a short time ago",
 				Do: "wait a minute and try again; if this stays, find out what is wrong on " + r.names() + ": peer status there"}
 		}

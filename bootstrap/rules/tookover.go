@@ -6,9 +6,9 @@ import (
 )
 
 const (
-	// lastMoments limits how many log entries a node discards without asking an operator. A voter that was declared
-	// lost may return with a longer log than the node that took over had. If the voter has at most this many extra
-	// entries, it may give up its data and join the new cluster automatically; see decision.covered.
+	// lastMoments limits how many log entries a node discards without asking an operator. After a take-over, a voter
+	// that was declared lost may return with entries that the new cluster lacks. If there are at most this many, the
+	// voter may give up its data and join the new cluster automatically; see decision.covered.
 	lastMoments = 100
 	// maxTookOver bounds the list of take-overs. The oldest are forgotten.
 	maxTookOver = 32
@@ -26,8 +26,8 @@ type TookOver struct {
 	Index uint64 `json:"index,omitempty"` // index of the last log entry of the node that took over
 	Term  uint64 `json:"term,omitempty"`  // term of that entry
 
-	// Overruled says that an operator has rejected the data of the cluster Home. The node that took over had earlier
-	// stopped in favour of that cluster, and the operator then chose the node's data instead. An overruled cluster
+	// Overruled says that an operator has rejected the data of the cluster in the field Home. This happens when a node
+	// stops in favour of that cluster, and the operator then takes over on the stopped node. An overruled cluster
 	// always stops, however much it has written.
 	Overruled bool `json:"overruled,omitempty"`
 
@@ -45,16 +45,17 @@ type Yield struct {
 	By   string `json:"by"`             // ID of the node that caused the stop
 	Name string `json:"name,omitempty"` // the name of that node, for display
 
-	// These fields are set only for the second cause: a member of this node's own cluster has caused the stop.
+	// These fields are set only if the node has stopped in favour of another member of its own cluster.
 	Member RaftID `json:"member,omitempty"` // that member's raft ID
-	Ours   uint64 `json:"ours,omitempty"`   // how many committed entries only this node has; a lower bound
-	Theirs uint64 `json:"theirs,omitempty"` // how many committed entries only that member has; a lower bound
+	Ours   uint64 `json:"ours,omitempty"`   // this node has at least this many committed entries that Member lacks
+	Theirs uint64 `json:"theirs,omitempty"` // Member has at least this many committed entries that this node lacks
 	Index  uint64 `json:"index,omitempty"`  // if Ours is 0: the index of a committed entry that this node lacks
 }
 
-// covers reports whether the take-over t has preserved another member's log, except for at most lastMoments entries at
-// the end. The limit does not apply to a log that ends in a term before t.Term, since its extra entries were never
-// committed. The parameters describe that other member: its etcd cluster ID, its last entry, and whether it runs.
+// The method covers reports whether the take-over t has preserved enough of another member's log. Up to lastMoments
+// entries at the end of that log may be missing. If the log ends in a term before t.Term, any number may be missing,
+// since those entries were never committed. The parameters describe the other member: its etcd cluster ID, its last
+// entry, and whether it runs.
 func (t TookOver) covers(etcd uint64, end Position, runs bool) bool {
 	switch {
 	case t.Overruled || uint64(t.Etcd) != etcd:
@@ -73,8 +74,8 @@ type side struct {
 	end  uint64 // index of the last entry in the longest log among its members
 }
 
-// record searches s.took for a take-over of the given cluster. It returns the position of the last match, or -1. A
-// cluster is listed twice if it was taken over and also overruled.
+// The method record returns the index in s.took of the last take-over of the cluster home, or -1. There can be two
+// matches: one for the take-over itself, and one with TookOver.Overruled set.
 func (s side) record(home Hash) int {
 	for at, t := range slices.Backward(s.took) {
 		if t.Home == home {
@@ -84,8 +85,8 @@ func (s side) record(home Hash) int {
 	return -1
 }
 
-// since counts the log entries that this side has written after the take-over s.took[at]. Each take-over starts a new
-// raft log. So the result is the length of the current log, plus the length of each log that a later take-over ended.
+// The method since counts the log entries that this side has written after the take-over s.took[at]. Each take-over
+// starts a new raft log, so the entries may be spread over several logs. The result is the sum of their lengths.
 func (s side) since(at int) uint64 {
 	n := s.end
 	for _, t := range s.took[at+1:] {
@@ -104,8 +105,8 @@ func outweighs(old, taker uint64) bool { return old > 2*taker+lastMoments }
 // over from a third. Both clusters compute the same result from the same numbers. For any other pair
 // of clusters, related is false.
 func contest(a, b side) (aStays, related bool) {
-	// Find out which side is the old cluster. If both took over from a third cluster, the side with the lower hash
-	// counts as the old one.
+	// oldStays expects the old cluster first, which is the cluster that was taken over. If both sides took over from a
+	// third cluster, the side with the lower hash counts as the old cluster.
 	if b.record(a.home) < 0 && (a.record(b.home) >= 0 || bytes.Compare(a.home[:], b.home[:]) > 0) {
 		bStays, related := oldStays(b, a)
 		return !bStays, related

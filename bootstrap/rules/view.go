@@ -28,9 +28,9 @@ const (
 	DataWhole
 )
 
-// A View is the input of a decision besides the node's [State]: local facts about the node, and the answers of other
-// nodes. A round's answers are used for one decision; afterwards [Seen.Fresh] is false for them. In the comments of the
-// fields, "the member" is this node's etcd member.
+// A View holds local facts about this node, and the answers of other nodes. [Decide] works from a View and the node's
+// [State]. Each round of requests to the other nodes serves one decision; afterwards [Seen.Fresh] is false for that
+// round's answers. In the comments of the fields, "the member" is this node's etcd member.
 type View struct {
 	Own
 	Data  Data
@@ -47,16 +47,16 @@ type View struct {
 	Leads bool // the member runs and is the raft leader
 
 	Removed bool // the cluster removed the member, or does not list the raft ID with which the member tried to join
-	Refused bool // this process failed to start the member for a plan of the kind Enter, so the member never ran
+	Refused bool // the cluster admitted this node, but this process failed to start the member, which never ran
 	AtOnce  bool // an operator removes this node without waiting for a replacement
 	// GiveUp is set if an operator has told this node to give up its data. The value identifies the cluster to join
 	// afterwards. The caller of Decide has checked that no other node needs the data.
 	GiveUp  Hash
-	Lonely  bool // for 10 minutes, no member that knows a leader has answered
+	Lonely  bool // no member has reported a raft leader for 10 minutes
 	Overdue bool // this node has waited to be admitted for [AppliesFor]
 
-	// Unled is about the cluster that this node wants to join, or has joined (State.Home). It says for how long no
-	// member of that cluster has reported a leader. It is 0 while a member reports one.
+	// Unled is how long no member of the cluster State.Home has reported a raft leader. It is 0 while any member
+	// reports a leader. State.Home is the cluster that this node has joined or wants to join.
 	Unled time.Duration
 
 	// Blind says that neither DNS nor the application's Discover function has answered yet, so this node cannot know
@@ -66,17 +66,17 @@ type View struct {
 	// These fields are for finding damaged and old data. If Checked is false, the node does not heal, and does not
 	// compare its data with that of other members.
 	Checked bool // the member can report its log and compare its data
-	// Log describes the member's log, or is nil if there is no log. The log is read after the round's answers have
-	// arrived. Those answers mention entries of the other nodes' logs. The description includes this member's entries
-	// at the same indexes, so that the logs can be compared.
+	// Log describes the member's raft log, or is nil if there is no log. To compare two logs, a node needs their
+	// entries at the same indexes. So Log is read after the other nodes have answered, and includes this member's
+	// entries at the indexes that their answers mention.
 	Log     *History
 	Earlier []*Answer // the answers of the round before
 	Check   *Check    // the member's checksum in the current comparison of all members' data
 	Odd     bool      // [Compare] has found that the member's data differs from that of a majority
 	Damaged string    // what is wrong with the member's files; empty if nothing is
-	// The field Alone says that no other process seems to run with this node's ID. After the node finds that the
-	// member's data is damaged or old, it watches for such a process for 3 s before it sets the field. Without this
-	// wait, two running copies of one disk could both heal.
+	// The field Alone says that no other process seems to run with this node's ID, as a clone of its disk would. When
+	// the node finds its data damaged or old, it watches for such a process for 3 s before it sets the field. Without
+	// this wait, the node and its clone could both heal (replace their data from the cluster).
 	Alone bool
 	Now   time.Time // the wall clock; used only to keep two healings at least [HealsEvery] apart
 
@@ -84,14 +84,14 @@ type View struct {
 	// what the operator can do about it. Both are empty if the copy fits.
 	NoRoom, MakeRoom string
 
-	// CatchUp is the value of Plan.CatchUp in the previous plan. This node has announced that value in its answers to
-	// other nodes during the whole round.
+	// CatchUp repeats [Plan.CatchUp] of the previous plan: the log index that this voter must reach after its restart,
+	// or 0. This node has announced that value in its answers to other nodes during the whole round.
 	CatchUp uint64
 	// Salvage says that the member's log is damaged, but its database is intact. End is then the last entry that a
 	// take-over can recover.
 	Salvage bool
-	// Word holds the additional facts that [MayTakeOver] needs. Decide uses them to check that a take-over would be
-	// accepted, before it advises the operator to do a take-over.
+	// The field Word holds the facts that [MayTakeOver] needs besides the View. [Decide] uses them to check that a
+	// take-over would be accepted, before it recommends the take-over to the operator.
 	Word Word
 
 	Seeds []Seed // the machines of the join list, each once
@@ -135,9 +135,8 @@ type Clash struct {
 	Older bool // the other node uses a secret that this node has replaced
 	Newer bool // the other node has proven that it once had this node's secret, and has replaced it
 
-	// TookOver is set only if Newer is set. The other node's cluster may have replaced earlier clusters by take-overs.
-	// TookOver lists those earlier clusters, each as its [Hash.Short]. The list was written when the secret changed,
-	// so it lacks later take-overs.
+	// TookOver lists the clusters that the other node's cluster has replaced by take-overs, each as its [Hash.Short].
+	// The list was written when the secret changed, so it lacks later take-overs. It is set only if Newer is true.
 	TookOver []string
 }
 
@@ -153,7 +152,7 @@ type Seen struct {
 	// Fresh says that Answer is the reply to a request of this round, as the request's nonce proves. An older answer
 	// counts only for facts that are never undone, for example that a cluster exists, or that a roster was aborted.
 	Fresh bool
-	// Stable: the same process of the node, identified by its boot ID, has been answering for at least 500 ms.
+	// Stable says that the node has been answering for at least 500 ms without a restart (a change of its boot ID).
 	Stable bool
 	// Silent: no answer for 60 s, and at least three requests failed.
 	Silent bool
@@ -170,7 +169,8 @@ type Kind string
 const (
 	// Wait: nothing to do; Plan.Waiting says what the node waits for.
 	Wait Kind = "wait"
-	// Pledge: promise to form a cluster only from Plan.Roster. The promise holds until a plan of the kind Release.
+	// Pledge: promise to form a cluster only with the founders in Plan.Roster. The promise holds until a later plan has
+	// the kind [Release].
 	Pledge Kind = "pledge"
 	// Start: start a member for Plan.Roster with an empty member directory. Any old content of the directory is moved
 	// aside; it was never part of a quorum.
@@ -180,8 +180,8 @@ const (
 	// Abort: record that this node will not start a member for Plan.Roster, unless the other founders form that cluster
 	// anyway.
 	Abort Kind = "abort"
-	// Release: end the pledge to Plan.Roster. This is safe, because this node's member for that roster has provably
-	// never been part of a quorum. Stop the member if there is one, and move its directory aside.
+	// Release: withdraw the promise to form a cluster only from Plan.Roster. Stop the member if there is one, and move
+	// its directory aside. This is safe, because there is proof that the member has never been part of a quorum.
 	Release Kind = "release"
 	// Join: ask to be admitted to an existing cluster. From then on this node never forms another
 	// cluster.
@@ -209,44 +209,48 @@ var Kinds = []Kind{Wait, Pledge, Start, Settle, Abort, Release, Join, Enter, Exp
 // the state if it has changed, and only then act.
 type Plan struct {
 	Kind Kind
-	// Roster is the roster that the plan is about, if Kind is Pledge, Start, Abort or Release. With Abort, it may be a
-	// roster to which the node never pledged itself. With Release, it is nil if the pledge has already ended.
+	// Roster is a proposed list of a new cluster's first voters. It applies to the kinds [Pledge], [Start], [Abort] and
+	// [Release]. If Kind is Abort, the node may never have pledged itself to this roster. If Kind is Release and the
+	// pledge has already ended, Roster is nil.
 	Roster *Roster
-	// Evidence proves that a cluster exists, other than the one that this node has pledged to form. [Apply] records it
-	// in the state, whatever the plan's Kind is.
+	// Evidence is proof that a cluster already exists. The cluster that this node has promised to form does not count.
+	// Whatever the plan's Kind, [Apply] saves the proof, unless the node is a member or has saved such proof before.
 	Evidence *Evidence
-	Waiting  []Reason // what the node waits for, or why it is Blocked
+	Waiting  []Reason // what the node waits for, or why it is blocked
 	Notices  []Reason // warnings that block nothing
 
 	Home Hash        // Join, Expel: the cluster that the node wants to join
 	ID   RaftID      // Enter: the raft ID to use
 	List []ListEntry // Enter: the cluster's members
 
-	// Overtaken says that the plan is Expel or Blocked in favour of another machine's data. The cause is a take-over, a
-	// cluster that was built anew, or a member that has committed entries which this member lacks. This process may
-	// still hold locks, and the other side may already have granted the same locks to other processes. So the lock
-	// holders in this process must be told at once.
+	// Overtaken says that this node stops its member in favour of another machine's data. Kind is then [Expel] or
+	// [Blocked]. There are three causes:
+	//   - Another node has taken over.
+	//   - The cluster was built anew.
+	//   - This member's log lacks committed entries that are in another member's log.
+	//
+	// The lock holders in this process must be told at once, because the other machine may already have granted their
+	// locks to other processes.
 	Overtaken bool
 
-	// Unshared is set if the plan is Expel because of a take-over. It counts the entries at the end of this node's log
-	// that are missing in the cluster to join (the field Home).
+	// Unshared counts the entries at the end of this node's log that the new cluster (the field Home) lacks after a
+	// take-over. It is set only if Kind is [Expel].
 	Unshared uint64
 
 	Damage string   // why the member must not run on its data: DamageFiles or another Damage constant
-	Heals  bool     // Blocked: the node asks the leader to remove its member, so that it can heal
-	Healed *Healing // Expel: the node gives up its data in order to heal
-	Keep   Keep     // Expel: how long the old data is kept; empty if an earlier plan has decided that
+	Heals  bool     // if Kind is Blocked: the node asks the leader to remove its member, so that it can heal
+	Healed *Healing // if Kind is Expel: the node gives up its data in order to heal
+	Keep   Keep     // if Kind is Expel: how long the old data is kept; empty if an earlier plan has decided that
 
-	// CatchUp is for a voter that has stopped because it lacks committed entries. Such voters must restart in turns. If
-	// they restarted together, they could elect a leader that lacks those entries. A value other than 0 announces to
-	// the other nodes that this voter starts next, or has started. The value is the log index up to which the voter
-	// must catch up.
+	// CatchUp is set by a voter that has stopped because it lacks committed entries. It is the log index that the voter
+	// must reach after its restart. Such voters must restart in turns, since together they could elect a leader that
+	// lacks those entries. A value other than 0 tells the other nodes that this voter starts next, or has started.
 	CatchUp uint64
 	// Soon says that the next round should not be delayed, because its decision may stop or start the member.
 	Soon bool
 
 	took     []TookOver // the cluster's past take-overs, to save in State.TookOver; nil if no node has reported any
-	yields   *Yield     // Blocked: which machine's data is preferred to ours; to be saved in State.Yields
+	yields   *Yield     // if Kind is Blocked: whose data is preferred to this node's; to save in State.Yields
 	released bool       // the member no longer has to stay stopped for another machine's data: clear State.Yields
 
 	etcdCluster, etcdMember uint64 // Settle: etcd's IDs, to be saved in the state

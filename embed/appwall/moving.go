@@ -43,7 +43,7 @@ func (a *arrival) set(state ImportState) {
 	}
 }
 
-// next returns a channel that closes when the state changes.
+// next returns a channel that is closed when a.state changes.
 func (a *arrival) next() <-chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()

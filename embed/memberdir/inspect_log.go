@@ -26,7 +26,7 @@ type logFacts struct {
 	term    uint64   // the term of that entry; 0 if it is not known
 	voted   bool     // the log has a term, and perhaps a vote
 	clean   bool     // the log could be read to its end
-	broken  error    // why a record cannot be read; nil for a torn write
+	broken  error    // why a record cannot be read; nil if the log merely ends in a torn (partial) write
 	tornAt  int64    // the offset of a torn write in the last segment; 0 if there is none
 
 	marks   Marks  // of the entries in the last segment
@@ -35,10 +35,9 @@ type logFacts struct {
 	copied  uint64 // the entry up to which a copy from the leader has replaced the log
 }
 
-// readLog reads the last segment of the log. A torn write can only be there, and
-// no other segment is repaired. readLog stops without an error at a record that
-// cannot be read: checkIndex decides whether that record may be cut off. Damage
-// in earlier segments is found by etcd's own start.
+// readLog reads the last segment file of the write-ahead log. Only that segment can end in a torn write, and no other
+// segment is ever repaired. At an unreadable record, readLog stops without an error; checkIndex later decides whether
+// the record may be cut off. etcd itself finds damage in earlier segments when it starts.
 func readLog(dir string) (*logFacts, error) {
 	names, err := segments(dir)
 	if err != nil {

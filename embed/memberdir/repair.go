@@ -16,9 +16,9 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// RepairLog cuts a torn write off the end of the log, and keeps a copy of the segment as it was. Call it only if
-// [Inspect] has accepted the data. Inspect checks that the cut loses no entry that the database has already applied. If
-// RepairLog fails, it may be called again.
+// RepairLog cuts a torn write off the end of the log. It first saves a copy of the affected segment file. Call
+// RepairLog only if [Inspect] has accepted the data: Inspect checks that all entries which the database has applied
+// survive the cut. If RepairLog fails, it may be called again.
 //
 // etcd would make the same repair at its start, but with two drawbacks. First, if an fsync fails, etcd leaks its lock
 // on the log, and then waits for that lock. Second, etcd hides why a repair has failed, so a lack of file descriptors
@@ -37,8 +37,8 @@ func (at Dir) RepairLog() error {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return failure.NotWritable(at.WAL(), err)
 	default:
-		// The disk may work again at the next start, so return a plain error, not a refusal to start. systemd does not
-		// restart the daemon (`peer run`) after a refusal.
+		// The disk may work again at the next start, so return a plain error, which lets systemd restart `peer run`.
+		// After a refusal to start (see problem.Refuse), systemd would not restart it.
 		return fmt.Errorf("cut a torn write off the log: %w; check the disk (dmesg, smartctl -a), then start again", err)
 	}
 }
@@ -67,8 +67,8 @@ func cutTornWrite(dir string) error {
 	return segment.Sync()
 }
 
-// keepBroken copies a segment to the name that etcd's own repair uses. A partial copy is removed, since it would keep
-// the disk full.
+// keepBroken copies a log segment to a file with the suffix ".broken", as etcd's own repair does. If copying fails,
+// keepBroken removes the partial copy, which could otherwise keep the disk full.
 func keepBroken(segment *os.File) error {
 	kept, err := os.OpenFile(segment.Name()+".broken", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {

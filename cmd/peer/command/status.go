@@ -258,7 +258,7 @@ func siteProblems(w io.Writer, s node.Status) {
 		if m.More > 0 {
 			fmt.Fprintf(w, "\non %s: %d more; see them there: peer status\n", plain(m.Name), m.More)
 		}
-		named := slices.Contains(unknown, m.Name) // a replaced machine has the name of its replacement
+		named := slices.Contains(unknown, m.Name) // list a name once; a machine and its replacement share it
 		if !m.Known && !named && !slices.ContainsFunc(missing, func(x node.MemberStatus) bool { return x.ID == m.ID }) {
 			unknown = append(unknown, m.Name)
 		}

@@ -42,12 +42,12 @@ type Log struct {
 type admission struct {
 	log         atomic.Pointer[Log] // nil until Open; until then writes need no permits
 	leaderships *leaderships
-	due         chan struct{} // wakes the method Follow when there is a new orphan, or a write begins to wait
+	due         chan struct{} // wakes the method Follow when d.orphans grows, or a write begins to wait for permits
 	waiters     atomic.Int64  // the number of writes that wait for permits, in all classes
 	brake       atomic.Int64  // a time.Duration; see Brake
 	shut        atomic.Bool   // see Shut
 	opened      time.Time     // when Open was called; safe to read once log is not nil
-	calmAt      atomic.Int64  // refusals keep Load.Overloaded true until this time, in nanoseconds since d.opened
+	calmAt      atomic.Int64  // when the last refused write stops counting as overload; nanoseconds since d.opened
 
 	mu      sync.Mutex
 	bound   admit.Bound
@@ -78,9 +78,9 @@ func (d *admission) Open(l Log) {
 	d.log.Store(&l)
 }
 
-// Brake slows writes down, so that lagging members can catch up. The limit of permits of every class drops to its
-// minimum. Also, every admitted write sleeps for the given time before it is proposed. Writes of the classes that are
-// never rejected, such as releases of locks, do not sleep. Brake(0) ends the braking.
+// Brake slows writes down, so that lagging members can catch up. It lowers the number of permits in every priority
+// class to the minimum. It also makes each admitted write sleep for the given time before it is proposed. Releases of
+// locks and other writes that are never rejected do not sleep. Brake(0) ends the braking.
 func (d *admission) Brake(each time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -88,12 +88,14 @@ func (d *admission) Brake(each time.Duration) {
 	d.brake.Store(int64(each))
 }
 
-// Shut(true) makes admission control refuse ordinary data and large writes, which could fill the memory of lagging
-// members. Small writes that take a lease or a lock, or that drain a queue, still pass. Shut(false) ends the refusals.
+// Shut(true) makes admission control refuse all writes of ordinary data (classData), and also large writes. Both could
+// fill the memory of lagging members. Small writes that take a lease or a lock, or that drain a queue, still pass. So
+// do the classes that are never rejected. Shut(false) ends the refusals.
 func (d *admission) Shut(shut bool) { d.shut.Store(shut) }
 
-// through runs one write under admission control. It waits for the given number of permits from the class l. Then it
-// calls next, which makes the write. A write that gets no permits is refused with etcd's error "too many requests".
+// The function through runs one write under admission control. It waits for the given number of permits from the
+// priority class l. Then it calls next, which makes the write. A write that gets no permits is refused with etcd's
+// error "too many requests".
 func through[T any](ctx context.Context, d *admission, l classID, permits int, next func(context.Context) (T, error)) (v T, err error) {
 	log := d.log.Load()
 	if permits == 0 || log == nil {
@@ -110,9 +112,9 @@ func through[T any](ctx context.Context, d *admission, l classID, permits int, n
 	defer func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		// An unanswered write may still be in the log, so it keeps its permits as an orphan. The exception is a write
-		// whose raft leader has been replaced. led.ctx ends only after this member has applied all entries of that
-		// leader, so the write is no longer in the backlog then.
+		// An unanswered write may still wait in the raft log, so it keeps its permits and goes into d.orphans. That is
+		// needless once led.ctx has ended. By then the leader that got the write has been replaced, and this member has
+		// applied all of that leader's entries.
 		if unanswered(ctx, err) && led.ctx.Err() == nil {
 			d.orphans = append(d.orphans, orphan{&d.classes[l], p, led.ctx})
 			wait.Poke(d.due)
@@ -210,8 +212,9 @@ func await(ctx context.Context, log *Log, id classID, t *admit.Ticket) error {
 // are never rejected, and while there is no raft leader.
 func mayRefuse(log *Log, id classID) bool { return !id.neverRejected() && log.Led() }
 
-// RejectEarly returns "too many requests" if the queue for permits is so long that the method enter would reject req at
-// once. Under heavy overload most writes end here, before anything is allocated for them. RejectEarly takes no lock.
+// RejectEarly returns "too many requests" if the queue for permits is too long for req to get its turn in time. The
+// method enter makes the same check later, but RejectEarly locks no mutex. Under heavy overload most writes end here,
+// before anything is allocated for them.
 func (d *admission) RejectEarly(ctx context.Context, req any) error {
 	if d.waiters.Load() == 0 {
 		return nil
@@ -252,8 +255,8 @@ func (d *admission) refuse(l *class) error {
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// Follow frees the permits of orphans, the writes whose callers have given up. It runs until life ends. An orphan may
-// still be in the log, so Follow first proposes an entry without effect, and waits until that entry is applied. A
+// Follow frees the permits of orphans, the writes whose callers have given up. It runs until the context life ends. An
+// orphan may still be in the raft log, so Follow first proposes a no-op entry, and waits until that entry is applied. A
 // member's proposals keep their order, so by then each earlier orphan is either applied or lost.
 //
 // While writes wait for permits, Follow also calls reclaimLost regularly.
@@ -311,9 +314,9 @@ func (d *admission) reclaimLost() {
 	}
 }
 
-// catchUp waits until the member has applied all that it has proposed so far. It does so by proposing an entry without
-// effect. That proposal can get lost, so the first tries have short timeouts. catchUp returns false if led ends first,
-// which happens after a change of the raft leader.
+// catchUp waits until the member has applied all that it has proposed so far. It proposes a no-op entry and waits for
+// that entry. The proposal can get lost, so catchUp retries, with short timeouts at first. It returns false if the
+// context led ends first, which happens after a change of the raft leader.
 func (d *admission) catchUp(led context.Context) bool {
 	log := d.log.Load()
 	for most := log.Election; ; most = min(2*most, log.Timeout) {
@@ -328,12 +331,12 @@ func (d *admission) catchUp(led context.Context) bool {
 
 // Load says how busy admission control is.
 type Load struct {
-	Places int           // the present limit of permits, which applies to each class separately
+	Places int           // how many permits each priority class of writes may use at present
 	Brake  time.Duration // how long each write is delayed, so that lagging members can catch up
 	Lanes  []LaneLoad
-	// Overloaded is true in two cases. In the first case, a write was refused in the last 10 s; refusals within two
-	// election timeouts after an election do not count. In the second case, writes are waiting for permits, and no
-	// write has succeeded for three election timeouts. Without a leader, Overloaded is always false.
+	// Overloaded is true if there is a raft leader and one of these conditions holds:
+	//   - A write was refused in the last 10 s. Refusals soon after an election (two election timeouts) do not count.
+	//   - Writes are waiting for permits, and no write has succeeded for three election timeouts.
 	Overloaded bool
 }
 

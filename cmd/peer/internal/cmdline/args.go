@@ -51,13 +51,13 @@ type Line struct {
 // Last is the command that runs.
 func (l Line) Last() Level { return l.Path[len(l.Path)-1] }
 
-// given holds one flag as the user wrote it on the command line, before the flag is assigned to a command.
+// The type given holds one flag as the user wrote it on the command line, before the flag is assigned to a command.
 type given struct {
 	word  string // as it was written: "--ttl"
 	name  string
 	value string
 	has   bool // a value was given
-	takes bool // the flag was parsed as one that takes a value; the method finish checks that this was right
+	takes bool // the parser assumed that the flag takes a value; reader.finish checks the assumption
 	at    int  // the index in Path of the command after which the flag was written
 }
 
@@ -65,7 +65,7 @@ type reader struct {
 	Line
 	flags []given
 	err   error // the first error; reported only if the command is ours
-	asked bool  // the user asked for help with the word help, not with -h or --help
+	asked bool  // the user typed "help" as a command, rather than asking with -h or --help
 }
 
 // Parse parses args, in which args[0] is the program. Any error is a usage error. Parse has no side
@@ -126,8 +126,8 @@ func (r *reader) isName(word string, rest []string) bool {
 	return word == "--" || cmdFollows || !mayBeSubcommand
 }
 
-// stray returns the first flag in r.flags that is unknown to all commands read so far and to their subcommands. It
-// returns "" if there is no such flag.
+// The method stray returns the first unknown flag in r.flags, or "". A flag is known if a command in r.Path defines it,
+// or if a subcommand of the last command does.
 func (r *reader) stray() string {
 	for _, g := range r.flags {
 		if r.find(g) == nil && r.Last().below(g.name) == nil {
@@ -152,8 +152,8 @@ func (r *reader) dashes(rest []string) []string {
 	return nil
 }
 
-// flag parses one flag. If the flag needs a value and has no "=", the next word is the value. flag returns the words
-// that remain to be parsed.
+// The method flag parses word as a flag, and returns the words that remain to be parsed. If the flag needs a value and
+// word has no "=", the value is rest[0].
 func (r *reader) flag(word string, rest []string) []string {
 	g := given{at: len(r.Path) - 1}
 	g.word, g.value, g.has = strings.Cut(word, "=")
@@ -289,8 +289,8 @@ func (r *reader) check() {
 // IsFlag reports whether a word of a command line is a flag.
 func IsFlag(word string) bool { return len(word) > 1 && word[0] == '-' && word != "--" }
 
-// Mounted returns Path without our commands at its end. For `acme cluster lock show`, the result is acme and cluster:
-// the host's commands under which ours are mounted.
+// Mounted returns the leading part of l.Path that belongs to the host, the program that mounts peer's commands. For
+// `acme cluster lock show`, it returns the levels "acme" and "cluster".
 func (l Line) Mounted() []Level {
 	path := l.Path
 	for len(path) > 1 && path[len(path)-1].ours {
@@ -299,6 +299,6 @@ func (l Line) Mounted() []Level {
 	return path
 }
 
-// Beside returns the full command line that calls another of our commands in the same host. For example,
-// Beside("status") may return "acme cluster status".
+// Beside returns the full command line for another of peer's commands. For example, if the commands are mounted under
+// `acme cluster`, Beside("status") returns "acme cluster status".
 func (l Line) Beside(words string) string { return PathName(l.Mounted()) + " " + words }
