@@ -23,8 +23,8 @@ import (
 const (
 	DamageFiles   = "files"   // the member's files fail their checks, or its log lacks entries that it has acknowledged
 	DamageDiffers = "differs" // the member's data differs from the data of a majority
-	DamageOld     = "old"     // the disk was rolled back: its count of process starts is lower than others have seen
-	DamageMissing = "missing" // the member's directory is gone or swapped; never heals, since a disk may be unmounted
+	DamageOld     = "old"     // the disk was rolled back: other nodes have seen a higher State.Starts from this node
+	DamageMissing = "missing" // the member's directory is gone or is another's; never heals, as a mount may be missing
 )
 
 // HealsEvery is the least time between two automatic replacements of one machine's damaged data. A disk that is damaged
@@ -59,7 +59,7 @@ func (d *decision) damage(why []Reason) (string, Reason) {
 	blockedOtherwise := why != nil
 	hasNoData := !s.Started
 	outvotedEarlier := s.Differs
-	outvotedNow := v.Odd && !v.Manual // if healing is off, the member keeps running, and the cluster refuses writes
+	outvotedNow := v.Odd && !v.Manual // v.Manual turns healing off: the member keeps running, but writes are refused
 	switch {
 	case !checkedInCluster:
 	case oldDisk(why):
@@ -75,10 +75,10 @@ func (d *decision) damage(why []Reason) (string, Reason) {
 	return "", Reason{}
 }
 
-// heal returns the next step of a node whose data is damaged. The parameter damage is the kind of damage, and r
-// describes it. The node stays Blocked until its member has stopped and the leader has removed the member. Only then
-// does heal return Expel, which moves the data aside. raft requires this order: a member that is still on the member
-// list must not forget entries that it has acknowledged.
+// heal returns the kind of plan, and its reasons, for a node whose data is damaged. The parameter damage is one of the
+// Damage constants, and r describes the damage. The result is Blocked until the node's member has stopped and the
+// leader has removed the member. Only then is the result Expel, the plan that moves the data aside. raft requires this
+// order: a member that is still on the member list must not forget entries that it has acknowledged.
 func (d *decision) heal(damage string, r Reason) (Kind, []Reason) {
 	if damage == DamageMissing {
 		someoneAnswers := slices.ContainsFunc(d.v.Nodes, func(n Seen) bool { return n.Fresh })
@@ -196,9 +196,9 @@ func (d *decision) healedLately() bool {
 // s.Doubt is the highest value of Starts that another node has reported for this node. renew adds a margin to that
 // value, to allow for later starts that only unreachable nodes have seen.
 //
-// Each admission to the cluster raises RaftID by at most 2⁴⁴, and also raises Starts. So the disk cannot have forgotten
-// more admissions than starts. renew therefore adds 2⁴⁴ to RaftID for each start that may be forgotten, up to 1024
-// starts.
+// Each admission to the cluster raises RaftID by at most 2⁴⁴, and Starts by at least 1. So the increase that renew
+// gives Starts is an upper bound on the number of forgotten admissions. renew caps that bound at 1024, and adds 2⁴⁴ to
+// RaftID for each such admission.
 func (s State) renew() State {
 	const margin = 64
 	lost := max(s.Doubt, s.Starts) - s.Starts + margin
@@ -210,9 +210,9 @@ func (s State) renew() State {
 // removeForHealing returns the step that removes a damaged member whose node asks to heal. It returns the zero Step if
 // no such member may be removed now.
 //
-// Only one member heals at a time. So a damaged voter waits in two cases: a voter that was removed earlier is not
-// replaced yet, or another node is receiving its copy of the data. Both cases show in the member list and the nodes'
-// answers, so a new leader sees them too. The leader cannot record a running healing in an etcd key, because etcd
+// Only one member heals at a time. So a damaged voter waits until any voter that was removed earlier is replaced. It
+// also waits while another node receives a copy of the data. The leader infers both cases from the member list and the
+// nodes' answers, so a new leader sees them too. An etcd key could not track a healing in progress, because etcd
 // refuses writes while its corruption alarm is raised.
 func (g *governing) removeForHealing() Step {
 	var asks []ListEntry
@@ -267,9 +267,9 @@ func (g *governing) someoneCopies() bool {
 	return awaitsAdmission || slices.ContainsFunc(g.learners, catchesUp)
 }
 
-// lacksVoter reports whether a voter was removed and is not replaced yet. It assumes so if the number of voters is even
-// and below the wanted number. A cluster that merely has too few machines keeps an odd number of voters, so lacksVoter
-// is false for that cluster.
+// lacksVoter reports whether a voter was removed and is not replaced yet. The sign of such a removal is an even number
+// of voters, below the wanted number. A mere shortage of machines does not look like this, because the cluster then
+// keeps an odd number of voters.
 func (g *governing) lacksVoter() bool { return len(g.voters)%2 == 0 && len(g.voters) < g.want }
 
 // unreadable reports whether this kind of damage means that the member's files are broken or missing.

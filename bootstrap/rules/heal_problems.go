@@ -50,8 +50,8 @@ const lostCure = "nothing, if the machines catch up by themselves; otherwise, on
 
 const generalCure = "if the other voters are a majority, it heals by itself, or with peer join --give-up-data; otherwise, on a machine with data: peer take-over"
 
-// cure returns the advice for the operator. It prefers r.Cure, which is specific advice based on the other machines'
-// answers. If r.Cure is empty, the result is the fallback text that the caller passes.
+// The method cure returns the advice for the operator. That is r.Cure, the specific advice based on the other machines'
+// answers. If r.Cure is empty, the result is the parameter "general".
 func (r Reason) cure(general string) string {
 	if r.Cure != "" {
 		return r.Cure
@@ -59,7 +59,7 @@ func (r Reason) cure(general string) string {
 	return general
 }
 
-// writes returns the text "n or more writes". n is the number of raft entries that one log has and another log lacks.
-// Besides the application's writes, n includes entries for leases and for the nodes' internal keys. The text says "or
-// more" because the logs may have diverged earlier than the nodes can detect.
+// The function writes returns the text "n or more writes". n is the number of raft entries that one log has and another
+// log lacks. The count includes entries for leases and for the nodes' internal keys, not only the application's data.
+// The text says "or more" because the logs may have diverged earlier than the nodes can detect.
 func writes(n int) string { return fmt.Sprintf("%d or more writes", n) }

@@ -18,8 +18,8 @@ import (
 // A log is "torn" if it has lost entries that the member's database has already applied. No member starts on a torn
 // log.
 
-// history stops this member if its log has lost committed entries, or contradicts another member's log. The returned
-// Kind is empty if the member may keep running.
+// The method history decides whether this member must stop because its log has lost committed entries, or contradicts
+// another member's log. The returned Kind is empty if the member may keep running.
 func (d *decision) history() (Kind, []Reason) {
 	stop := d.s.Yields
 	if d.plan.released || (stop != nil && d.withdrawn(stop)) {
@@ -37,8 +37,9 @@ func (d *decision) history() (Kind, []Reason) {
 	return "", nil
 }
 
-// compareLogs returns a Yield if this member must stop or stay stopped, and nil if it may run. If the member has
-// already stopped because it lacks writes, the caller passes the saved Yield. Otherwise the caller passes nil.
+// compareLogs returns a Yield, the record of why this member must stop or stay stopped. It returns nil if the member
+// may run. The parameter stop is the saved Yield if the member has already stopped because it lacks writes, and
+// otherwise nil.
 func (d *decision) compareLogs(stop *Yield) *Yield {
 	if y := d.contradicted(); y != nil {
 		return y
@@ -90,12 +91,12 @@ func (d *decision) comparable(a *Answer) bool {
 
 func (d *decision) hasLeader() bool { return d.v.Leads || d.leader() != nil }
 
-// committed returns the last entry that a member knows to be committed. The parameter h describes that member's log.
-// The returned term may be lower than the entry's real term.
+// The method committed returns the last entry that a member knows to be committed. The parameter h describes that
+// member's log. The returned term may be lower than the entry's real term.
 //
-// If the log is torn, the member's database has applied an entry beyond the end of the log. While the cluster has no
-// leader, the result is that applied entry. While there is a leader, the applied entry is ignored. The database stores
-// its applied index without a checksum, and a flipped bit in that index must not stop a working cluster.
+// A log is "torn" if the member's database has applied an entry beyond the end of the log. For a torn log, the result
+// is that applied entry, but only while the cluster has no leader. The reason for this limit is that the database
+// stores its applied index without a checksum. A flipped bit in that index must not stop a working cluster.
 func (d *decision) committed(h *History) Position {
 	if h.torn() && !d.hasLeader() {
 		return Position{Index: h.Applied.Index, Term: h.Applied.Term}
@@ -110,10 +111,10 @@ func (d *decision) lagsWithoutLeader() bool {
 	return !d.hasLeader() && slices.ContainsFunc(d.logs(), hasMore)
 }
 
-// behind implements rule 1: voters stop if a majority of them lack an entry that another member knows to be committed.
-// A majority once stored that entry, so at least one of these voters has lost it from its disk. If they kept running,
-// they could elect a leader and continue without the entry. The result is the record of the stop, or nil if this member
-// may run.
+// The method behind returns the record of why this member must stop, or nil if it may run. It implements rule 1 in
+// docs/disks.md: voters stop if a majority of them lack an entry that another member knows to be committed. A majority
+// once stored that entry, and any two majorities overlap. So at least one of these voters has lost the entry from its
+// disk. If they kept running, they could elect a leader and continue without the entry.
 //
 // A log that lacks the entry proves a loss only if the log was read after the entry was committed. Otherwise the log
 // may just lag. This node reads its own log after the round, so it checks its own log against the commits in this
@@ -160,8 +161,8 @@ func (d *decision) stopForLost(a *Answer) *Yield {
 	return y
 }
 
-// resumes implements rule 2. This voter has stopped because it lacks committed entries, and the result says whether it
-// may start again. Normally there are three conditions:
+// The method resumes reports whether this voter may start again, after it has stopped because it lacks committed
+// entries. It implements rule 2 in docs/disks.md. Normally there are three conditions:
 //
 //   - A running voter has the missing entries.
 //   - This voter's log is proven to be a prefix of the running voter's log.
@@ -194,9 +195,9 @@ func (d *decision) resumes(y *Yield) bool {
 	return claimedBefore && d.fewRun(source, need, anyClaim)
 }
 
-// gotLostWrites reports whether this stopped member has received the lost writes after all. That can happen because a
-// member keeps running until its node has saved the decision to stop. In that time the member receives entries, and may
-// even be elected. A member that has the lost writes may start again at once.
+// gotLostWrites reports whether this stopped member now has the "lost writes", the committed entries that it was found
+// to lack. If so, the member may start again at once. The case arises because a member keeps running until its node has
+// saved the decision to stop. In that time the member receives entries, and may even be elected.
 //
 // The parameter source is the answer of a running voter. The result is true if the source's last committed entry meets
 // three conditions:
@@ -216,12 +217,12 @@ func anyClaim(a *Answer) bool { return a.CatchUp != 0 }
 
 func noClaim(*Answer) bool { return false }
 
-// catchesUp reports whether this member is still catching up: it had stopped because of lost writes, was allowed to
-// start again, and does not have all of those writes yet.
+// catchesUp reports whether this member has been allowed to restart, but is still catching up. It applies to a member
+// that had stopped because it lacked committed entries.
 func (d *decision) catchesUp() bool { return d.plan.Damage == "" && d.v.Log.Committed < d.v.CatchUp }
 
-// needed returns the highest log index that this stopped member knows to be committed in the cluster. The next leader
-// must have all entries up to that index.
+// The method needed returns the highest log index that this stopped member knows to be committed in the cluster. The
+// next leader must have all entries up to that index.
 func (d *decision) needed(y *Yield) uint64 {
 	need := d.lostUpTo(y)
 	for _, a := range d.v.Earlier {
@@ -236,9 +237,9 @@ func (d *decision) needed(y *Yield) uint64 {
 // save that index, only the number of missing entries.
 func (d *decision) lostUpTo(y *Yield) uint64 { return cmp.Or(y.Index, d.v.End.Index+y.Theirs) }
 
-// source looks for a running voter from which this member can get the lost writes. It returns that voter's answer, or
-// nil. The parameter "by" is the answer of the member whose log revealed the loss. If that member has not answered,
-// "by" is nil, and so is the result. The parameter "need" is the index of the last lost write.
+// The method source looks for a running voter that can supply the committed entries which this member has lost. It
+// returns that voter's answer, or nil. The parameter "need" is the index of the last lost entry. The parameter "by" is
+// the answer of the member whose log revealed the loss. If that member has not answered, "by" and the result are nil.
 //
 // The voter must have committed that index, and its log must not contradict the log that revealed the loss. If several
 // voters qualify, the method prefers a voter whose log is proven to have this node's log as a prefix.
@@ -249,7 +250,7 @@ func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 	for _, a := range d.logs() {
 		h := a.History
 		works := a.Runs != 0 && a.goesOn() && a.Damage == ""
-		// Use the commit index, not the end of the log: an uncommitted entry at that index may be a different write.
+		// Compare "need" with the commit index, not with h.End: an uncommitted entry may be a different write.
 		hasWrites := h.Committed >= need && !h.contradicts(by.History)
 		if !works || !hasWrites || !h.hasVoter(h.Member) {
 			continue
@@ -261,10 +262,11 @@ func (d *decision) source(by *Answer, need uint64) (found *Answer) {
 	return found
 }
 
-// fewRun implements rule 3. It counts the voters that lack the lost writes and may be running. This member is always
-// counted. fewRun reports whether the count is below a majority. If so, every quorum includes a voter that has the lost
-// writes, and that voter never votes for a candidate without them. The parameter need is the index of the last lost
-// write. The parameter source is the answer of a voter that has that write.
+// fewRun implements rule 3 in docs/disks.md: voters that have lost committed writes restart in turns. It counts the
+// voters that lack those writes and may be running, always including this member. It reports whether the count is below
+// a majority. If so, every quorum includes a voter that has the writes, and that voter never votes for a candidate
+// without them. The parameter need is the index of the last lost write. The parameter source is the answer of a voter
+// that has that write.
 //
 // A voter that does not answer counts as running. A stopped voter counts as running too if it may be about to start.
 // The callback "claims" decides that from the voter's answer.
@@ -312,8 +314,8 @@ func (d *decision) answerOf(id string) *Answer {
 	return nil
 }
 
-// contradicted implements rule 4: a member stops if another member has committed different entries. The result is the
-// record of the stop, or nil if this member may run.
+// The method contradicted returns the record of why this member must stop, or nil if it may run. It implements rule 4
+// in docs/disks.md: a member stops if its committed entries conflict with those of another member.
 //
 // As an exception, this member keeps running if both of these conditions hold:
 //
@@ -350,11 +352,11 @@ func (d *decision) contradicted() *Yield {
 	return longest
 }
 
-// since counts the committed entries of the log h that have the given index or a higher one. The result is at least 1.
+// The function since counts the committed entries of the log h from the index "at" onwards. The result is at least 1.
 func since(h *History, at uint64) uint64 { return max(h.Committed, at) - at + 1 }
 
-// withdrawn implements rule 5. This member has stopped because of another machine's log, and the result says whether
-// that machine has since given up its data. If so, this member may run again.
+// The method withdrawn reports whether the machine y.By has given up its data. This member has stopped because of that
+// machine's log, and may run again if the result is true. This is rule 5 in docs/disks.md.
 //
 // The machine has given up its data if it asks to join the cluster anew, or already has a member with another raft ID.
 // A machine that does not answer proves nothing. Neither does an answer without a log, since the log may only be

@@ -25,8 +25,8 @@ type History struct {
 	Committed uint64   `json:"committed,omitempty"`
 	Voters    []RaftID `json:"voters,omitempty"`
 
-	// Marks is a sample of the committed entries. It holds the first known entry of each recent term, and the last
-	// committed entry. It also holds any entry of this log that contradicts one of another member's Marks.
+	// Marks is a sample of the committed entries. It holds the last committed entry, and the first known entry of each
+	// recent term. If an entry of this log contradicts another member's sample, Marks holds that entry too.
 	Marks []Mark `json:"marks,omitempty"`
 
 	// Last is the log's last entry, committed or not. Applied is the last entry that was applied to the database; its
@@ -34,8 +34,8 @@ type History struct {
 	Last    Mark `json:"last,omitzero"`
 	Applied Mark `json:"applied,omitzero"`
 
-	// The field Found holds the entries of this log at the indexes that [Sought] returns. If a stopped member finds its
-	// own last entry here, it knows that its log is a prefix of this log.
+	// The field Found holds the entries that this node has looked up in its log; [Sought] chooses their indexes. If
+	// another, stopped member finds its own last entry here, that member's log is a prefix of this log.
 	Found []Mark `json:"found,omitempty"`
 }
 
@@ -73,8 +73,8 @@ func (h *History) quorum() int { return Quorum(len(h.Voters)) }
 // on such a log.
 func (h *History) torn() bool { return h.Applied.Index > h.End }
 
-// appliedBeyond reports whether a member has applied an entry to its database, but the entry is missing both from that
-// member's own log h and from another member's log o.
+// appliedBeyond reports whether a member's database has applied an entry that neither log contains. h is that member's
+// own log, and o is another member's log.
 func (h *History) appliedBeyond(o *History) bool {
 	return h.torn() && (h.Applied.Index > o.End || slices.ContainsFunc(o.Marks, h.Applied.Contradicts))
 }

@@ -23,9 +23,9 @@ const (
 	KeepEmpty     Keep = "empty"   // its member never received a write: expires at once
 )
 
-// keep returns how long to keep the member directory that this plan moves aside. The result is empty unless the plan's
-// kind is Expel, which discards the member. It is also empty if an earlier plan has already decided the move, and this
-// plan only completes it.
+// The method keep returns how long to keep the member directory that d.plan moves aside. The result is empty unless the
+// plan discards the member (the kind Expel). The result is also empty if d.plan only completes a move that an earlier
+// plan has decided.
 func (d *decision) keep() Keep {
 	givenUp := d.v.GiveUp != (Hash{})
 	switch {
@@ -55,7 +55,8 @@ func (d *decision) hasOtherWrites() bool {
 		return true
 	}
 	if _, listed := lead.entry(d.s.ID); listed {
-		// A longer log proves nothing here: the leader may have sent this member more entries since it answered.
+		// This member's log may be longer than lead.History just because the leader has sent more entries since that
+		// summary was made. So only a conflict between the logs counts.
 		return d.v.Log.divergesAt(lead.History) != 0
 	}
 	return d.hasWritesBeyond(lead.History)

@@ -9,8 +9,8 @@ import (
 // is a number on a node's disk that grows with each process start. A boot ID is a random ID that each process picks
 // when it starts. In a round, a node asks each other node once for its Answer.
 
-// keepBoots is how many boot IDs of a node are remembered; two boot IDs for one start counter prove that the node runs
-// twice, or that its disk was rolled back.
+// keepBoots is how many boot IDs this node remembers for each other node. If a node reports two boot IDs with the same
+// start counter, it runs as two processes, or its disk was rolled back.
 const keepBoots = 4
 
 // Learn returns the state updated with a round's answers: the addresses and start counters of other nodes. The caller
@@ -90,15 +90,15 @@ func (k KnownNode) learn(a *Answer, before []KnownNode) KnownNode {
 	switch {
 	case a.Starts > k.Starts:
 		k.Starts, k.Boots = a.Starts, []string{a.Boot}
-	case a.Starts < k.Starts && a.Starts >= old: // the node restarted during the round; this answer is from before
+	case a.Starts < k.Starts && a.Starts >= old: // this answer predates a restart of the node during this round
 		return k
 	case !slices.Contains(k.Boots, a.Boot) && len(k.Boots) < keepBoots:
 		// Another process has the same counter, or the counter has gone backwards.
 		k.Boots = append(slices.Clip(k.Boots), a.Boot)
 	}
 	if a.Healed != 0 && a.Starts == k.Starts {
-		// a.Healed is the time at which the node last replaced its damaged data. The time is not taken from an answer
-		// with a lower start counter. Such an answer comes from an old copy of the disk, so its time may be outdated.
+		// a.Healed is the time at which the node last replaced its damaged data. An answer with a start counter below
+		// k.Starts comes from an old copy of the disk. Its time may be outdated, and is ignored.
 		k.Healed = a.Healed
 	}
 	if a.Applied > 0 {

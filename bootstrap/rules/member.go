@@ -20,23 +20,23 @@ type ListEntry struct {
 	URL     string `json:"url"`  // its raft peer URL
 	Learner bool   `json:"learner,omitempty"`
 
-	// The leader's node computes the fields Near, Silent, Late and WasNear from its rounds. In a round, a node asks
-	// each other node once for its state. The fields are zero on all other nodes, and in a list that comes directly
-	// from the etcd member (bootstrap.Member).
+	// The fields Near, Silent, Late and WasNear are set only on the leader's node, which computes them in rounds. In a
+	// round, a node asks each other node once for its state. Even on the leader's node, the fields are zero in a list
+	// that comes directly from the etcd member (bootstrap.Member).
 	//
 	// Near says that the member is up to date. That means: in each of the last two rounds
 	// the member ran, followed this leader, and had applied everything that was committed
 	// by the previous round.
 	Near bool `json:"near,omitempty"`
 	// The field Silent counts the rounds since the last sign that the member runs. The field Late counts the rounds
-	// since the member was last Near. Any round can reset them to 0, but a round adds to them only if all of these
-	// hold:
+	// since the member was last up to date (see Near). Any round can reset these counters to 0, but a round increments
+	// them only if all of these hold:
 	//   - A majority of the voters answers.
 	//   - [Leading.Paused] is false.
 	//   - The last counted round was at least 5 s ago.
 	Silent  int  `json:"silent,omitempty"`
-	Late    int  `json:"late,omitempty"` // see Silent
-	WasNear bool `json:"-"`              // the member has been Near at some time under this leader
+	Late    int  `json:"late,omitempty"` // rounds since the member was last up to date; see Silent
+	WasNear bool `json:"-"`              // Near has been true at some time under this leader
 
 	// RPC is the cluster RPC address of the member's node. The leader's node fills it in. It is invalid if the member's
 	// node never answered.
@@ -53,9 +53,8 @@ type Raft struct {
 	Committed uint64      // index of the last entry that it knows to be committed
 	List      []ListEntry // by ascending ID; never modified afterwards
 
-	// The field Removed is about the last member that ran in this process. It is true if that member stopped because
-	// the cluster removed it. The process keeps running, and calls bootstrap.Driver.Hurry, so that the next decision is
-	// made soon.
+	// The field Removed is true if this process's most recent member stopped because the cluster removed it. The
+	// process itself keeps running. It calls bootstrap.Driver.Hurry, so that the driver soon decides what to do next.
 	Removed bool
 }
 
@@ -74,8 +73,9 @@ type Leading struct {
 
 	Databases string // the value of /quorate/v1/members/database; see [Databases]
 
-	// Outgrown says that no node may be admitted for now. bootstrap.Driver sets it after a learner was removed because
-	// the leader's database was nearly full. The first such pause lasts 15 s. Repeated pauses double, up to an hour.
+	// The field Outgrown says that the admission of nodes is paused. bootstrap.Driver begins a pause when a learner is
+	// removed because the leader's database is nearly full. The first pause lasts 15 s. Each further pause is twice as
+	// long, up to an hour.
 	Outgrown bool
 }
 
@@ -107,8 +107,9 @@ const (
 // A Step is one membership change.
 type Step struct {
 	Kind StepKind
-	// ID is the member that the step is about. StepAdmit needs a raft ID that the node has never had. So for StepAdmit,
-	// Govern sets ID to the node's highest earlier raft ID, and bootstrap.Driver then picks a higher one.
+	// ID is the raft ID of the member that the step is about. A node must be admitted under an ID that it has never
+	// had. So for StepAdmit, [Govern] sets this field to the node's highest ID so far, and bootstrap.Driver then
+	// replaces the value with a higher ID.
 	ID     RaftID
 	Node   string // the member's node ID; StepAdmit must also make it the member's name in etcd
 	URL    string // its raft peer URL

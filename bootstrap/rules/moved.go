@@ -73,8 +73,8 @@ func (a *Answer) within(home Hash) bool {
 // list is the configured list of machines at which nodes look for their cluster.
 //
 // The entry seems out of date if two conditions hold. First, the join list has neither this node's current address nor
-// its host name. Second, the list has an address at which no node answers. If this node founded the cluster from that
-// silent address, the problem is reported at once. Any other address must have been silent for a minute.
+// its host name. Second, no node has answered at one of the listed addresses for a minute. That wait is skipped for the
+// address that this node had when it founded the cluster.
 func OffList(s State, v View, list []ListEntry) (problem.Problem, bool) {
 	own := v.Own.Advertise.Gossip
 	e, on := onList(list, s.ID)

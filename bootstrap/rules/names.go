@@ -26,9 +26,9 @@ func Holder(s State, v View, seed Seed) string {
 	return d.holder(&seed)
 }
 
-// holder returns the ID of the node that claims the host name of s, or "". A claim that DNS contradicts does not count.
-// If two nodes claim the name, neither counts. Without this rule, one entry of the join list could count twice towards
-// a majority.
+// holder returns the ID of the node that claims the host name of the join list entry s, or "". A claim that DNS
+// contradicts does not count. If two nodes claim the name, neither counts, because one entry must not count twice
+// towards a majority of the join list.
 func (d *decision) holder(s *Seed) string {
 	if s.Pending {
 		return ""
@@ -48,8 +48,9 @@ func (d *decision) holder(s *Seed) string {
 	return id
 }
 
-// allows reports whether DNS lets the node f claim the host name of s. If DNS has no address for the name, any node may
-// claim it. Otherwise the node must advertise one of the name's addresses, or answer at one of them.
+// The method allows reports whether DNS lets the node f claim the host name s.Name as its own. If DNS has no address
+// for the name, any node may claim it. Otherwise the node must advertise one of the name's addresses, or answer at one
+// of them.
 func (s *Seed) allows(f Founder) bool {
 	return len(s.At) == 0 || slices.Contains(s.At, f.Gossip) || slices.Contains(s.All, f.ID)
 }
@@ -70,7 +71,7 @@ func (d *decision) named() bool {
 	return slices.ContainsFunc(d.v.Seeds, func(s Seed) bool { return s.Name != "" })
 }
 
-// The method "is" returns the host name on the join list that the given node last claimed, or "".
+// The method "is" returns the host name that the given node last claimed as its own entry on the join list, or "".
 func (d *decision) is(node string) string {
 	if node == d.s.ID {
 		return d.v.Is
@@ -107,7 +108,7 @@ func (d *decision) misnamed() bool {
 	return !d.enoughSeeds(seeds)
 }
 
-// answers reports whether the given node answered in the current round of requests.
+// The method answers reports whether the given node replied in the current round of requests.
 func (d *decision) answers(node string) bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.ID == node {
@@ -117,11 +118,11 @@ func (d *decision) answers(node string) bool {
 	return false
 }
 
-// tooManyNodes returns why no cluster may form now, or nil. The check applies only if the join list names no machines,
-// so that nodes find each other by DNS or a Discover function. Any group as large as the configured number of voters
-// can then form a cluster. With twice that many nodes, two separate groups could each form a cluster. So no cluster may
-// form once this node knows that many nodes, including itself. A node that no longer answers counts too, since it may
-// belong to the other group.
+// tooManyNodes returns why no cluster may form now, or nil. The check applies only if the join list names no machines.
+// Nodes then find each other by DNS or a Discover function, and any n nodes can form a cluster, where n is the
+// configured number of voters. With 2n nodes, two separate groups could each form a cluster. So no cluster may form
+// once this node knows 2n nodes, including itself. A node that no longer answers counts too, since it may belong to the
+// other group.
 func (d *decision) tooManyNodes() []Reason {
 	if !d.v.Open() {
 		return nil
@@ -207,8 +208,8 @@ func (d *decision) namesUnclaimed() []Reason {
 }
 
 // sameList reports whether the given node has the same join list as this node. It also returns true if the given node
-// has never answered. A node with another list cannot claim a name on our list yet, so its missing claim is no sign of
-// a typo.
+// has never answered. namesUnclaimed uses it to avoid false warnings about mistyped host names: a node claims only a
+// name on its own join list.
 func (d *decision) sameList(node string) bool {
 	for i := range d.v.Nodes {
 		if a := d.answer(i); a != nil && a.ID == node {

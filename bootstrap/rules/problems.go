@@ -67,8 +67,8 @@ func (r Reason) host() string {
 	return host
 }
 
-// where returns the address that the reason is about, and its host name if there is one. Both come from an entry of the
-// configured join list.
+// The method "where" formats the entry of the configured join list that r is about. The text has the entry's address,
+// and its host name if there is one.
 func (r Reason) where() string {
 	if r.Name == "" {
 		return r.Addr.String()
@@ -90,9 +90,9 @@ func (r Reason) because() string {
 	return ": " + r.Theirs
 }
 
-// keepLast returns the advice for the case that two disks belong to the same node, because one is a copy of the other.
-// One disk may hold acknowledged writes that the other lacks. Both raft logs are prefixes of the same log, so the
-// advice is to keep the disk with the longer log, which has everything.
+// keepLast returns the advice for an operator who has two copies of one node's disk. One copy may hold acknowledged
+// writes that the other lacks. The raft logs of both copies are prefixes of the cluster's log, so the longer one has
+// all of those writes. The advice is to keep that copy.
 func (r Reason) keepLast() string {
 	return "stop both; keep the data directory whose log ends last, comparing terms first and then entry numbers" + r.logEnd() + ": only that one is sure to have all acknowledged writes; on the other: " + Reset + "; then start both"
 }
@@ -339,7 +339,7 @@ var texts = map[string]func(Reason) problem.Problem{
 		return problem.Problem{What: "two nodes say that they are " + r.host() + ": " + r.who(), Why: "a name in join stands for one machine, which has one vote",
 			Do: "give one of them another host name, or set name in its configuration, and restart its node"}
 	},
-	// A join list that names no machines, so that DNS or a Discover function must find them.
+	// Problems that arise if the join list names no machines. DNS or a Discover function must then find the machines.
 	"nodes-unknown": func(r Reason) problem.Problem {
 		return problem.Problem{What: "looking for the other machines", Why: "join names no machine, and none has been found yet", Do: "nothing; if this lasts, see the problem discover"}
 	},

@@ -35,7 +35,7 @@ func (d *decision) ref(id string) NodeRef {
 	return r
 }
 
-// without returns the founders of our roster, except those whose node ID is in the parameter ids.
+// The method "without" returns the proposed first voters in d.s.Pledge, except those whose node ID is in ids.
 func (d *decision) without(ids []string) []NodeRef {
 	var r []NodeRef
 	for _, f := range d.s.Pledge.Founders {
@@ -50,9 +50,9 @@ func (d *decision) pledgesMissing(holders []string) []Reason {
 	return []Reason{{Code: "pledges-missing", Roster: d.h, Have: len(holders), Want: d.s.Pledge.Voters, Nodes: d.without(holders)}}
 }
 
-// abortsMissing returns why a node that has aborted its roster still waits. The node stays bound by its pledge until
-// enough founders have aborted: the remaining founders must be too few for a quorum. The wait also ends if a founder
-// reports that the roster's cluster has formed after all.
+// abortsMissing returns why this node still waits after it has aborted its roster, the proposed list of a cluster's
+// founders. The node may agree to no other roster until so many founders have aborted that the rest are too few for a
+// quorum. The wait also ends if a founder reports that the roster's cluster has formed after all.
 func (d *decision) abortsMissing() []Reason {
 	aborts := d.aborts()
 	r := []Reason{{Code: "aborts-missing", Roster: d.h, Have: len(aborts), Want: AbortQuorum(d.s.Pledge.Voters), Nodes: d.without(aborts)}}
@@ -65,8 +65,8 @@ func (d *decision) abortsMissing() []Reason {
 	return r
 }
 
-// quorumMissing returns what this node waits for after it has started its etcd member as a founder. It applies until
-// that member has been part of a quorum.
+// quorumMissing returns what this node waits for after it has started its etcd member as one of a new cluster's first
+// voters. The wait ends once that member has been part of a quorum.
 func (d *decision) quorumMissing() []Reason {
 	have := []string{d.s.ID}
 	for i := range d.v.Nodes {
@@ -179,8 +179,8 @@ func (d *decision) advertised(id string) string {
 	return ""
 }
 
-// differs returns one reason for each setting in which another node differs from this node: the number of voters, and
-// the join list. The parameter a is the answer of that node, d.v.Nodes[i].
+// The method differs compares two settings of this node with those of another node: the number of voters, and the join
+// list. It returns one reason for each mismatch. The other node is d.v.Nodes[i], and the parameter a is its answer.
 func (d *decision) differs(i int, a *Answer) []Reason {
 	var r []Reason
 	who := []NodeRef{{a.ID, a.Name, d.v.Nodes[i].Addr}}
@@ -197,7 +197,7 @@ func (d *decision) foreign(e *Evidence) Reason {
 	return Reason{Code: "foreign-cluster", Roster: e.Roster, Ours: d.h.Short(), Nodes: []NodeRef{d.ref(e.By)}}
 }
 
-// notice adds warnings for the operator to the plan. They do not change what the node does.
+// The method notice adds warnings for the operator to d.plan. The warnings do not change what the node does.
 func (d *decision) notice() {
 	add := func(r Reason) { d.plan.Notices = append(d.plan.Notices, r) }
 	if d.v.Voters%2 == 0 {

@@ -28,8 +28,8 @@ func CopySize(s State, v View) (size int64) {
 // the node has started its member, since the copy itself then takes up some of the space.
 func (d *decision) lacksRoom() bool { return d.v.NoRoom != "" && !d.s.Started }
 
-// waitsForRoom reports whether the node of the member e has no data and asks to join, but lacks the disk space for a
-// copy of the database.
+// waitsForRoom reports whether a node without data asks to join, but lacks the disk space for a copy of the database.
+// The parameter e is that node's entry on the member list.
 func (g *governing) waitsForRoom(e ListEntry) bool {
 	a := g.of(e.Node)
 	return a != nil && a.Applies && a.NoRoom

@@ -72,7 +72,7 @@ type Roster struct {
 	Voters  int    // how many founders there are, 1 to MaxVoters
 	// Seeds is the hash of the join list, the configured machines at which a node looks for its cluster; see HashSeeds.
 	Seeds Hash
-	// Attempt is this proposal's number, from 1. The proposer picks a number above that of every roster it has seen.
+	// Attempt numbers the proposals, from 1. A node that proposes a roster picks a higher number than any it has seen.
 	Attempt  int
 	Founders []Founder // by ascending ID
 }

@@ -27,7 +27,7 @@ import (
 // ignore the field, and start a member that must stay stopped.
 const StateFormat = 4
 
-// joinedFormat is the version for nodes that joined a running cluster, or left one.
+// joinedFormat is the version of the state file for nodes that joined a running cluster, or left a cluster.
 const joinedFormat = 3
 
 // formedFormat is the version for nodes that have formed a cluster, or will form one.
@@ -84,27 +84,27 @@ type State struct {
 	// if this disk is rolled back.
 	Starts uint64
 	Boot   string // boot ID of the last process that started on this directory
-	// Doubt is the highest start counter of this node that other nodes saw. If Doubt is above Starts, the disk is an
-	// old copy, and the node must not run its member on this data.
+	// The field Doubt is the highest value of Starts that other nodes have seen from this node. If Doubt is above
+	// Starts, the disk is an old copy, and the node must not run its member on this data.
 	Doubt uint64
 
 	// Ports are the ports that the node chose itself because none were configured.
 	Ports Ports
 
-	Attempt int     // the highest attempt number of any roster that it pledged itself to or aborted
-	Pledge  *Roster // the one roster to which this node has pledged itself
-	Started bool    // it was allowed to start a member for Pledge, and may have done so
-	Member  bool    // its member has taken part in a quorum: the cluster exists
-	Aborted []Hash  // rosters that it has aborted; an abort is never undone
-	// Floor is an attempt number. Every roster with a number up to Floor counts as aborted, except the roster in
-	// Pledge. Floor is needed because the list Aborted keeps only the last 128 rosters.
+	Attempt int     // the highest Roster.Attempt among the rosters that this node has agreed to or aborted
+	Pledge  *Roster // this node has promised to form a cluster only with this list of first voters
+	Started bool    // this node was allowed to start its etcd member, and may have done so
+	Member  bool    // this node's etcd member has taken part in a quorum, so the cluster exists
+	Aborted []Hash  // rosters for which this node has promised not to start a member; an abort is never undone
+	// Floor covers the aborts that were dropped from the list Aborted, which keeps only the last 128. Every roster
+	// whose Attempt is at most Floor counts as aborted, except the roster in Pledge.
 	//
 	// The node starts no member for an aborted roster, with one exception. The other founders may form the cluster
 	// anyway. That cluster lists every founder as a voter, including this node. The node then starts its member.
 	Floor    int
-	Evidence *Evidence // proof of an existing cluster that was not formed from Pledge; never cleared
+	Evidence *Evidence // proof that a cluster exists, other than the one proposed in Pledge; never cleared
 	// Discard says that the etcd member's directory must be moved aside (renamed). The directory is left over from a
-	// roster that failed, or from a member that was removed.
+	// failed attempt to form a cluster, or from a member that was removed.
 	Discard bool
 
 	EtcdCluster uint64 // etcd's cluster ID once the node is a member, else 0
@@ -114,21 +114,21 @@ type State struct {
 	// commands, which do not read the configuration.
 	WALDir string
 
-	// These fields are for nodes that joined after their cluster formed, or were removed from it. If Home, RaftID or
-	// Left is set, the file needs at least format 3.
+	// The next five fields are for nodes that joined an existing cluster, or were removed from their cluster. If Home,
+	// RaftID or Left is set, the state file needs at least format 3.
 
-	Home    Hash   // the cluster that it joins or has joined; with Home set, the node never forms another cluster
-	RaftID  RaftID // the highest raft ID under which it was admitted; a new, empty member needs a higher ID
+	Home    Hash   // the cluster that this node joins or has joined; once Home is set, the node forms no new cluster
+	RaftID  RaftID // the highest raft ID under which this node was admitted; a new, empty member needs a higher ID
 	Left    bool   // this node was told to leave its cluster, and stays outside until it is told to join
-	Returns bool   // it left only because its process was stopping: the next start clears Left
-	Born    string // its peer URL at its first start; empty if the URL has changed since, or is unknown
+	Returns bool   // this node left its cluster only because its process was stopping; the next start clears Left
+	Born    string // this node's raft peer URL at its first start; empty if the URL has changed since, or is unknown
 
-	TookOver []TookOver // the take-overs that led to its cluster, oldest first
-	// Yields is set while the node keeps its member stopped, because another machine's data is preferred to its own.
-	// This field needs file format 4.
+	TookOver []TookOver // the runs of `peer take-over` that led to this node's cluster, oldest first
+	// The field Yields is set while this node keeps its member stopped, because another machine's data is preferred to
+	// this node's data. If the field is set, the state file needs format 4.
 	Yields *Yield
 
-	Differs bool     // its data differs from that of a majority, so its member stays stopped
+	Differs bool     // this node's data differs from that of a majority, so its member stays stopped
 	Healed  *Healing // when and why it last replaced its damaged data with a fresh copy
 
 	Peers []KnownNode // other nodes, sorted by ID; at most 64
@@ -178,8 +178,8 @@ func Begin(s State, boot string, d Data) State {
 	return s
 }
 
-// applies reports whether the node asks to be admitted to a cluster. If so, the node will never again run a member
-// under one of its earlier raft IDs: [Decide] lets the node enter the cluster only under a higher ID.
+// The method applies reports whether the node asks to be admitted to a cluster. If so, the node will never again run a
+// member under one of its earlier raft IDs: [Decide] lets the node enter the cluster only under a higher ID.
 func (s State) applies() bool { return s.Home != (Hash{}) && !s.Started && !s.Left }
 
 // writes returns the format in which the state is written.
@@ -193,9 +193,9 @@ func (s State) writes() int {
 	return formedFormat
 }
 
-// MemberOf returns the hash that identifies the node's cluster, or the zero hash if the node is not a member. A cluster
-// is identified by the hash of the roster that formed it. A single voter from a state file of format 1 had no roster,
-// so its hash is derived from its node ID instead.
+// MemberOf returns the hash that identifies the node's cluster, or the zero hash if the node is not a member. Normally
+// that is the hash of the cluster's roster, its list of first voters. A one-node cluster that began with a state file
+// of format 1 has no roster. Its hash is derived from the node ID instead.
 func (s State) MemberOf() Hash {
 	switch {
 	case !s.Member:
@@ -209,9 +209,9 @@ func (s State) MemberOf() Hash {
 	}
 }
 
-// Grow prepares a single voter that has no roster, so that other nodes can join its cluster. Grow stores the cluster's
-// hash (see MemberOf) in the field Home, which makes that hash permanent. The state of any other node is returned
-// unchanged.
+// Grow prepares a one-node cluster so that other nodes can join it. It applies only to a cluster without a roster (a
+// list of first voters), whose hash MemberOf derives from the node ID. Grow makes that hash permanent by storing it in
+// the field Home. The state of any other node is returned unchanged.
 func Grow(s State) State {
 	if s.Member && s.Pledge == nil && s.Home == (Hash{}) {
 		s.Home = s.MemberOf()
