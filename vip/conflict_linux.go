@@ -80,8 +80,8 @@ func (l *lookout) knowsNodes() bool {
 	return l.nodesRead
 }
 
-// checkNodes returns an error if a node of the cluster has a virtual IP as its own address. A new leader calls
-// checkNodes. If the nodes' addresses have not been read yet, checkNodes reads them, and fails if it cannot.
+// checkNodes returns an error if a virtual IP is also the real address of a cluster node. It is called before this
+// machine takes the virtual IPs. It reads the nodes' addresses if they are not yet known, and fails if it cannot.
 func (l *lookout) checkNodes(ctx context.Context) error {
 	if !l.knowsNodes() {
 		ctx, cancel := context.WithTimeout(ctx, lookTimeout)

@@ -14,7 +14,7 @@ import (
 
 const (
 	renewMost  = 500 * time.Millisecond // the longest time between two renewals of the firewall rules; see holder
-	linkSettle = time.Second            // how long a changed network link must be stable before the machine may lead
+	linkSettle = time.Second            // how long a changed link must be stable before taking the virtual IPs
 )
 
 // A holder is the state of one call of Hold. It campaigns in an election among the machines that may take the virtual
@@ -66,8 +66,8 @@ func hold(ctx context.Context, c *recipes.Client, name string, o Options) error 
 	})
 }
 
-// health is the election's health check. It checks the network, and then calls Options.Health. It logs a failure only
-// if the previous check has passed, or has failed for another reason.
+// health checks whether this machine may be a candidate for the virtual IPs. It checks the network, and then calls
+// Options.Health. If consecutive checks fail for the same reason, only the first failure is logged.
 func (h *holder) health(ctx context.Context) error {
 	failure := ""
 	err := h.fit()
@@ -95,8 +95,8 @@ func (h *holder) health(ctx context.Context) error {
 	return err
 }
 
-// fit returns nil if the state of the network allows this machine to take the addresses. It returns an error if the
-// device's link has changed less than linkSettle ago, because the network switch may not forward packets yet.
+// fit returns nil if the network is ready for this machine to take the virtual IPs. After a change of the network
+// device's link, fit fails for the duration linkSettle, because the network switch may not forward packets yet.
 func (h *holder) fit() error {
 	if err := cmp.Or(h.machine.survey(), h.lookout.conflict()); err != nil {
 		return err
@@ -116,8 +116,9 @@ func (h *holder) fit() error {
 	return nil
 }
 
-// lead holds the addresses for one term, and runs Options.While meanwhile. Election.Run resigns only after lead has
-// returned. So this machine has stopped answering for the addresses before the next leader takes them.
+// The method "lead" holds the virtual IPs while this machine is the leader, and runs the callback Options.While during
+// that time. Election.Run resigns only after this method has returned. So this machine has stopped answering for the
+// addresses before the next leader takes them.
 func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 	if err := h.lookout.checkNodes(ctx); err != nil {
 		// checkNodes fails if a virtual IP is also the real address of a node. The next health check logs such a
@@ -163,8 +164,8 @@ var errReturned = errors.New("the work that runs with it has ended")
 // callback cannot resign while the addresses are still assigned to this machine.
 type leadership struct{ Term }
 
-// keep renews the addresses and the gate repeatedly, until the term ends. It returns an error if the lease is lost or a
-// renewal fails. It returns nil when the channel "returned" closes, which means that Options.While has ended.
+// keep repeatedly renews the virtual IPs and their firewall rules while this machine leads. It returns an error if the
+// lease is lost or a renewal fails. It returns nil once Options.While has ended, which the channel "returned" signals.
 func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) error {
 	longest := min(h.TTL/5, renewMost)
 	for renewed := time.Now(); ; {
@@ -186,11 +187,11 @@ func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) 
 }
 
 // untilNewDeadline returns how long to wait before reading the lease's deadline again. The parameter "left" is the time
-// until the gate blocks the addresses.
+// until the current deadline, at which the gate (a group of firewall rules) blocks the virtual IPs.
 //
-// The lease gets a new deadline when the old deadline is about two thirds of the TTL away. So the caller sleeps until
-// that moment, and then polls quickly. The gate should get the new deadline early: if the process stalls while the gate
-// still has the old deadline, packets are blocked sooner.
+// A renewal moves the deadline when about two thirds of the TTL are left. So the caller sleeps until that moment, and
+// then polls quickly. The aim is to pass the new deadline to the gate without delay. If the process stalled before
+// passing it on, the gate would close at the old, earlier deadline.
 func untilNewDeadline(ttl, left time.Duration) time.Duration {
 	return max(left-ttl/3*2, ttl/50)
 }

@@ -41,8 +41,9 @@ const (
 	setAlive   = "alive"   // one element, whose timeout ends before the deadline
 	setTickets = "tickets" // tickets, which are even numbers, and receipts; the receipt for ticket n is n+1
 
-	// An nftables rule cannot read a timeout from a frame. So the gate has a list of rules with fixed, rising timeouts,
-	// called the ladder. Each of these rules is a rung. A confirmation chooses its timeout by the number of a rung.
+	// An nftables rule cannot read a timeout from a packet. So the gate has a list of rules with fixed, rising
+	// timeouts. The list is called the ladder, and each rule is a rung. A renewal picks a timeout by sending a rung's
+	// number.
 	rungs = 32
 
 	slicesPerOffer = 26 // older kernels read only the first 256 bytes of a frame
@@ -60,14 +61,15 @@ const (
 	// kernelTick is the coarsest unit in which a kernel counts timeouts (HZ=100).
 	kernelTick = 10 * time.Millisecond
 
-	// On a busy machine a ticket may expire before its confirmation is sent, so a renewal retries. It gives up only
-	// when both limits are reached: it has tried renewTries times, and the gate has been closed for renewPatience.
+	// On a busy machine a renewal of the gate may be too slow for the kernel to accept, so it is retried. The retries
+	// stop only when both limits are reached: renewTries tries have failed, and the gate has been closed for
+	// renewPatience.
 	renewTries    = 5
 	renewPatience = 2 * time.Second
 )
 
-// carriers says, for each nftables family, which EtherType a frame needs to reach that family's table, and at which
-// netfilter hook the frame arrives.
+// carriers says how a frame (a packet that renews the gate) reaches the table of each nftables family. It gives the
+// EtherType that the frame must have, and the netfilter hook at which the frame arrives.
 var carriers = map[byte]struct {
 	protocol uint16
 	hook     int32
@@ -82,16 +84,16 @@ var (
 	errNoFrames = errors.New("the frames that renew the gate do not arrive in time: a filter on the device lo drops them, or this process gets too little processor time")
 )
 
-// A span is the longest time for which one renewal opens the gate. The length of a slice, the life of a ticket and the
-// timeouts of the rungs are all computed from the span.
+// A span is the longest time for which one renewal lets packets pass the gate. The gate's other durations are computed
+// from the span; see the methods slice, ticketLife and timeout.
 type span time.Duration
 
 // slice returns the length of a slice, the unit of wall-clock time for which packets are permitted, in nanoseconds. It
 // is a power of two, because a rule cannot divide: it finds the present slice by clearing the low bits of the clock.
 func (s span) slice() int64 { return 1 << bits.Len64(uint64(s/slicesPerOffer)) }
 
-// slicesBetween returns the start times of the slices to permit, in Unix nanoseconds. The first slice contains the time
-// now. The last slice ends at least kernelTick before the deadline.
+// slicesBetween returns the wall-clock intervals (slices) in which packets may pass, as start times in Unix
+// nanoseconds. The first slice contains "now". The last slice ends at least kernelTick before the deadline.
 //
 // That margin is needed because the deadline's wall-clock time differs slightly each time it is computed. Without the
 // margin, a slice that one renewal permits could end just after the deadline that the next renewal computes. The next
@@ -113,15 +115,15 @@ func (s span) ticketLife() time.Duration { return max(2*kernelTick, time.Duratio
 // That matters: the kernel could round a shorter timeout to zero, and a timeout of zero never expires.
 func (s span) timeout(rung int) time.Duration { return time.Duration(s) * time.Duration(rung) / rungs }
 
-// rungFor returns the number of the rung with the longest safe timeout, or 0 if no rung is safe. The parameter "left"
-// is the time until the deadline. A timeout starts when its confirmation arrives, which may be up to ticketLife from
-// now. A timeout is safe if it ends by the deadline even after that delay.
+// rungFor returns the number of the rung (see span.timeout) with the longest safe timeout, or 0 if no rung is safe. The
+// parameter "left" is the time until the deadline. The kernel may start the timeout up to ticketLife from now, because
+// the packet that triggers the rung can be delayed. A timeout is safe if it ends by the deadline even then.
 func (s span) rungFor(left time.Duration) int {
 	usable := left - s.ticketLife() - kernelTick
 	return int(max(usable, 0) * rungs / time.Duration(s))
 }
 
-// left returns the present time, and how long the gate may stay open from that time on.
+// The method "left" returns the present time, and how long the gate may stay open from that time on.
 func (s span) left(deadline func() time.Time) (time.Time, time.Duration) {
 	// Call time.Now before deadline(), in case the machine is suspended between the two calls. Go's monotonic clock
 	// stops during a suspend, and deadline() makes up for that by returning an earlier time afterwards. So in this
@@ -178,9 +180,9 @@ func (g *gate) renewFamily(family byte, valid []int64, deadline func() time.Time
 	return g.arrived(family, g.ticket+1)
 }
 
-// arrived reports whether the kernel's set of tickets contains the given ticket or receipt. If so, the kernel has
-// processed the offer or the confirmation, respectively. arrived waits for up to ticketLife, because a busy kernel may
-// process a frame after the send has returned.
+// arrived reports whether the kernel has processed a packet of a renewal. Each such packet leaves a number in
+// setTickets: the first packet leaves a ticket, and the second a receipt. The parameter "ticket" is the number to look
+// for. The method waits up to ticketLife, because a busy kernel may process a packet after the send has returned.
 func (g *gate) arrived(family byte, ticket uint32) bool {
 	get := g.request(family, unix.NFT_MSG_GETSETELEM, text(unix.NFTA_SET_ELEM_LIST_SET, setTickets),
 		nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nested(unix.NFTA_LIST_ELEM, value(unix.NFTA_SET_ELEM_KEY, hostOrder(ticket)))))
@@ -192,9 +194,10 @@ func (g *gate) arrived(family byte, ticket uint32) bool {
 	}
 }
 
-// frame returns one of the two packets of a renewal. If rung is 0, the packet is the offer, which permits the slices
-// whose start times are listed in "valid". Otherwise the packet is the confirmation, which starts the timeout of that
-// rung. The packet has a minimal ARP or IP header, so that the kernel does not discard it before it reaches the gate.
+// frame builds one of the two packets that renew the gate. If rung is 0, it builds the first packet, the offer. The
+// offer permits traffic in the wall-clock intervals (slices) whose start times are in "valid". Otherwise it builds the
+// second packet, the confirmation, which starts a timeout of span.timeout(rung). For the families arp and inet, the
+// packet gets a minimal ARP or IP header, so that the kernel does not discard it before it reaches the gate.
 func frame(family byte, rung int, ticket uint32, valid []int64) []byte {
 	b := make([]byte, frameSize)
 	switch family {
@@ -216,8 +219,8 @@ func frame(family byte, rung int, ticket uint32, valid []int64) []byte {
 // ns encodes nanoseconds in the format in which a rule gets the wall clock.
 func ns(n int64) []byte { return binary.NativeEndian.AppendUint64(nil, uint64(n)) }
 
-// isOpen returns the nftables expressions for the condition under which a packet passes: the wall clock is in a
-// permitted slice, and the element with the timeout still exists.
+// isOpen returns the nftables expressions that decide whether a packet passes. The condition has two parts: the wall
+// clock is in a permitted interval (a slice in setSlices), and the only element of setAlive has not timed out.
 //
 // The condition also guards against a firewall that was saved and loaded again. When the program nft saves a firewall,
 // it rounds every time value to seconds, including the bit mask that finds the present slice. With the rounded mask, a
@@ -231,7 +234,8 @@ func (s span) isOpen() []byte {
 	return slices.Concat(exact, inSlice, alive)
 }
 
-// addRenewals adds the three sets, and the chains whose rules fill the sets with values from frames.
+// addRenewals adds the sets setSlices, setAlive and setTickets to the table. It also adds the chains that fill these
+// sets with values from frames, the packets that renew the gate.
 func (t *table) addRenewals() {
 	const ladder, renew, frames = "ladder", "renew", "frames"
 	s := t.gate.span
@@ -240,9 +244,10 @@ func (t *table) addRenewals() {
 	t.addSet(setAlive, markKeys())
 	t.addSet(setTickets, markKeys())
 
-	// Each rung takes two steps. It creates the element of setAlive, with the whole span as the timeout. Then it sets
-	// the element's remaining time to the rung's own, shorter timeout. The first step is needed because a saved
-	// firewall cannot be loaded if an element's remaining time exceeds the timeout with which the element was created.
+	// Each rule (rung) of this chain writes the element of setAlive twice. The first write creates the element with the
+	// longest possible timeout, s. The second write shortens its remaining time to s.timeout(rung). Without the first
+	// write, a later renewal could raise the remaining time above the timeout with which the element was created. A
+	// firewall that is saved in that state cannot be loaded again.
 	t.addChain(ladder)
 	for rung := 1; rung < rungs; rung++ {
 		t.addRule(ladder, nil, rungIs(rung),
@@ -253,17 +258,17 @@ func (t *table) addRenewals() {
 
 	t.addChain(renew)
 	var copies [][]byte
-	// Each slice is stored with a timeout. That timeout keeps the set small, and is not needed for safety.
+	// Each element of setSlices gets a timeout. The timeout only keeps the set small, and is not needed for safety.
 	for i := range int32(slicesPerOffer) {
 		copies = append(copies, append(load(atSlices+8*i, 8), store(unix.NFT_DYNSET_OP_UPDATE, setSlices, 2*time.Duration(s))...))
 	}
-	for half := range slices.Chunk(copies, slicesPerOffer/2) { // the kernel cannot list a rule larger than a page
+	for half := range slices.Chunk(copies, slicesPerOffer/2) { // the kernel cannot list a rule over one memory page
 		t.addRule(renew, nil, rungIs(0), slices.Concat(half...))
 	}
 	t.addRule(renew, nil, rungIs(0), load(atTicket, 4), store(unix.NFT_DYNSET_OP_ADD, setTickets, s.ticketLife()), verdict(drop, ""))
-	// The next rule checks that a confirmation's ticket is still in the set. It copies the ticket into the packet's
-	// mark, and looks the mark up. If it looked the ticket up directly, the program nft would save the rule in a form
-	// that nft cannot load again.
+	// The next rule accepts a frame only if its ticket (serial number) is still in setTickets. The rule copies the
+	// ticket into the packet mark, and looks up the mark. A direct lookup is avoided because the program nft would save
+	// such a rule in a form that nft cannot load again.
 	ticketLives := slices.Concat(load(atTicket, 4), setMark(), meta(unix.NFT_META_MARK), isIn(setTickets))
 	t.addRule(renew, nil, ticketLives, verdict(unix.NFT_JUMP, ladder))
 	t.addRule(renew, nil, verdict(drop, ""))

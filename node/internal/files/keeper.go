@@ -2,8 +2,8 @@
 // and etcd has only keys that describe them. Each node has a Keeper, which compares those keys (package filekeys) with
 // the disk (package store), and fetches missing files from other machines.
 //
-// A "put" publishes a new version of a named directory. A version "counts" once it is the cluster's current version.
-// Each named directory has these keys in etcd:
+// A "put" publishes a new version of a named directory. This package says that a version "counts" once it is the
+// cluster's current version. Each named directory has these keys in etcd:
 //   - The key "now" names the current version.
 //   - The key "next" names a version whose put is in progress.
 //   - Each machine has its own key "has", which lists the versions that are on the disk of that machine.
@@ -41,8 +41,8 @@ import (
 
 const (
 	tryTimeout = 5 * time.Second // timeout of one request to etcd
-	// idleRenew is how often an idle Keeper reopens its watch. If the cluster is set up again, its revisions can be
-	// lower than before. The old watch would then wait for a higher revision, and get no events.
+	// idleRenew is how often an idle Keeper reopens its etcd watch. If the cluster is created anew, etcd's revision can
+	// go back. The old watch would then get no events, because it waits for a higher revision.
 	idleRenew = 5 * time.Minute
 )
 
@@ -54,13 +54,13 @@ type Config struct {
 	LogDir string // any directory on the disk that holds the raft log
 	Space  int64  // the most bytes that files may use; 0 for no limit, negative if this machine stores no files
 	Rate   int64  // the most bytes per second written to disk while programs write to etcd; 0 for no limit
-	Client bool   // the node is a client: it runs no member and has no port, so nobody can fetch files from it
+	Client bool   // the node runs no etcd member and listens on no port, so nobody can fetch files from it
 	TTL    time.Duration
 	Log    *slog.Logger
 
 	// Revision returns the revision of the local member, and false if there is no such member.
 	Revision func() (int64, bool)
-	// Event is called when this machine switches to another version of the named directory.
+	// Event is called when this machine switches a replicated directory, given by name, to another version.
 	Event func(name, text string)
 	// Look returns the free space of the disk that holds dir. It exists for tests.
 	Look func(dir string) (disk.Free, error)
@@ -99,10 +99,10 @@ type Keeper struct {
 	moved        chan struct{} // wakes keepLease, since the node may have moved to another cluster
 	taking       chan struct{} // a semaphore that limits how many puts copy files at once
 	busy         *busy
-	doubt        atomic.Bool                // k.view may hold keys of the node's previous cluster; see round.confirm
+	doubt        atomic.Bool                // k.view may be from the node's previous cluster; see round.confirm
 	settled      atomic.Bool                // this machine has caught up with all files; reset if the node moves
-	refusedSince atomic.Pointer[time.Time]  // since when a full disk has blocked writes to etcd, or nil
-	uncopied     atomic.Pointer[refusedPut] // the last put, if it failed for lack of a second machine
+	refusedSince atomic.Pointer[time.Time]  // when etcd began to refuse our writes because a disk is full, or nil
+	uncopied     atomic.Pointer[refusedPut] // the last put that found no second machine; nil after a put succeeds
 	lease        atomic.Int64               // the etcd lease of this node's keys; 0 while there is none
 
 	mu       sync.Mutex
@@ -110,19 +110,19 @@ type Keeper struct {
 	tenure   *tenure
 	view     view
 	attempts map[version]*attempt
-	stuck    map[string]error // by name: why the symlink NAME/current could not be switched to the current version
+	stuck    map[string]error // by directory name: why the symlink NAME/current could not be updated
 	puts     map[string]bool  // the IDs (Record.Put) of the puts in progress
 	follows  map[string]int   // the number of watchers, by name
-	takeNone map[string]bool  // the IDs of nodes that store no files; an ID is removed if its node writes a key "has"
+	takeNone map[string]bool  // the IDs of nodes that store no files; a node is removed once it lists its versions
 	stock    stock
 	news     wait.News // signals a change of the fields above, or of a symlink NAME/current
 }
 
-// New returns a Keeper, which ends when life ends. The Keeper does nothing before Start.
+// New returns a Keeper that stops when the context "life" ends. The Keeper does nothing before Start.
 func New(life context.Context, cfg Config) *Keeper { return newKeeper(life, cfg, nil) }
 
-// newKeeper makes a Keeper for the node or for an application. For the node, the parameter "own" is nil. For an
-// application, "own" is the node's Keeper, and the two Keepers share the disk.
+// newKeeper makes a Keeper for the node itself, or for an application (a tenant of the cluster). For the node, pass nil
+// as "own". For an application, pass the node's Keeper; the two Keepers then share the disk.
 func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 	k := &Keeper{
 		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), due: make(chan struct{}, 1), moved: make(chan struct{}, 1), view: newView(),
@@ -147,7 +147,7 @@ func (k *Keeper) poke() { wait.Poke(k.due) }
 func (k *Keeper) Moved() {
 	k.settled.Store(false)
 	k.mu.Lock()
-	k.stock.at = 0 // forget this revision: the node may have moved to a cluster with unrelated revisions
+	k.stock.at = 0 // forget the last etcd revision seen: the node may now be in a cluster with unrelated revisions
 	k.mu.Unlock()
 	k.poke()
 	wait.Poke(k.moved)
@@ -182,8 +182,8 @@ func (k *Keeper) Start(c Cluster) {
 		DisableCompression: true, MaxIdleConns: 30, MaxIdleConnsPerHost: 2, IdleConnTimeout: peerIdle / 2,
 	}
 	close(k.started)
-	// A node that stores no files still watches the keys. It needs them to warn that a machine is unsafe to stop.
-	// That is the case when the machine has the only copy of a current version.
+	// A node that stores no files still watches the etcd keys that describe them. From these keys it learns whether a
+	// machine has the only copy of a current version. The node can then warn against stopping that machine.
 	reportsCopies := k.app == "" && !k.cfg.Client
 	if k.takes() || reportsCopies {
 		k.work.Go(k.run)
@@ -215,8 +215,8 @@ func (k *Keeper) Close(ctx context.Context) {
 	}
 }
 
-// enter registers a call in progress, or fails if the Keeper is not running. The returned context ends with the Keeper.
-// Close waits until the caller has called the returned function.
+// enter registers a call in progress, or fails if the Keeper is not running. The returned context is cancelled when the
+// Keeper stops. The caller must call "leave" when it is done, because Close waits for that.
 func (k *Keeper) enter(ctx context.Context) (_ context.Context, leave func(), err error) {
 	select {
 	case <-k.started:
@@ -284,8 +284,8 @@ func (k *Keeper) awaitUse() bool {
 	}
 }
 
-// hasKeys reports whether etcd has a key for files. If there is none, hasKeys watches for such a key, for at most
-// idleRenew. It returns false after an error.
+// hasKeys reports whether etcd has any key under filekeys.FilesPrefix. If there is none, hasKeys waits up to idleRenew
+// for such a key to appear. It returns false after an error.
 func (k *Keeper) hasKeys(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, idleRenew)
 	defer cancel()
@@ -366,6 +366,6 @@ func (k *Keeper) next() <-chan struct{} {
 	return k.news.Next()
 }
 
-// Hold implements filekeys.Node. It keeps dir, the directory of a version, on the disk until the caller calls the
-// returned function.
+// Hold implements filekeys.Node. It protects dir from deletion until the caller calls the returned function. dir is the
+// directory that contains the files of one version.
 func (k *Keeper) Hold(dir string) (func(), error) { return store.Hold(dir) }

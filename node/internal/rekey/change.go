@@ -1,5 +1,5 @@
-// Package rekey changes the cluster secret while the machines run. It is for paired machines, which got the secret by
-// pairing (see package pairer) and not from their configuration. The change takes several steps: package rotate decides
+// Package rekey changes the cluster secret while the machines run. It is for machines that got the secret by pairing
+// (see package pairer), rather than from their configuration. The change takes several steps. Package rotate decides
 // which step is next, and this package carries out that step.
 package rekey
 

@@ -1,9 +1,9 @@
 // Package served sends a node's etcd calls to the etcd members of other nodes, over a [clientslot.Uplink]. A node whose
 // calls go to other nodes in this way is called "served".
 //
-// A node without a member becomes served when the raft leader's node tells it that the cluster already has enough
-// members. The node stays served until it has a working member of its own. A node that has a member is also served, but
-// only while that member is cut off, lags, or has a full disk.
+// A node is served in two cases. In the first case, the node runs no etcd member, and the raft leader's node has told
+// it that the cluster has enough members. The node then stays served until it has a working member of its own. In the
+// second case, the node's own member is cut off, lags, or has a full disk. The node is served while that fault lasts.
 package served
 
 import (

@@ -19,27 +19,28 @@ import (
 const (
 	QuorumCheckTimeout = time.Second     // usual timeout of each request of a lease renewal; see checkTimeout
 	TryTimeout         = 5 * time.Second // timeout for one try of any other request
-	wakeEvery          = time.Second     // how often the keeper reads the clock: timers stop while the machine sleeps
+	wakeEvery          = time.Second     // longest wait between clock readings, since timers stop during a suspend
 	unusedFor          = 5 * time.Minute // how long a lease is kept while no lock or other recipe uses it
 )
 
-// Terms are the settings of a lease. etcd counts a lease's TTL in whole seconds, so TTL and Delay are whole seconds,
-// unless the lease is marked. A marked lease has an extra key attached, the mark, whose value is an exact TTL. The raft
-// leader revokes the lease after that TTL, which is sooner than etcd would.
+// Terms are the settings of a lease. The fields TTL and Delay are normally whole seconds, because etcd times leases in
+// whole seconds. A "marked" lease is timed more precisely. It has an extra key attached, the mark, which holds
+// TTL+Delay in milliseconds. The raft leader revokes a marked lease that has not been renewed for that long. etcd's own
+// expiry can come later: it uses the time rounded up to seconds, and adds an election timeout with each new leader.
 type Terms struct {
 	TTL    time.Duration
 	Delay  time.Duration // how much longer than TTL the server keeps the lease; see recipes.LockOptions.Delay
 	Marked bool          // the lease gets a mark; package leasemark has the format
 }
 
-// seconds returns the TTL to ask etcd for: TTL plus Delay, rounded up to whole seconds.
+// seconds returns the lease duration to request from etcd: t.TTL plus t.Delay, rounded up to whole seconds.
 func (t Terms) seconds() int64 { return int64((t.TTL + t.Delay + time.Second - 1) / time.Second) }
 
-// usable returns how long the owner may rely on a lease, given the TTL in seconds that etcd has granted. The result is
-// that TTL minus t.Delay. It may exceed t.TTL, because etcd may grant more than was asked for.
+// usable returns how long the owner may rely on a lease that etcd has granted for the given number of seconds. The
+// result is the granted time minus t.Delay. It may exceed t.TTL, because etcd may grant more than was asked for.
 //
-// For a marked lease the result is at most t.TTL. The raft leader revokes such a lease after its exact TTL, whatever
-// etcd has granted.
+// If t.Marked is set, the result is at most t.TTL. The raft leader revokes such a lease after t.TTL plus t.Delay, even
+// if etcd has granted more.
 func (t Terms) usable(seconds int64) time.Duration {
 	granted := time.Duration(seconds)*time.Second - t.Delay
 	if t.Marked {
@@ -61,9 +62,9 @@ type Keeper struct {
 
 	probe  chan struct{} // asks for a quorum check now
 	wanted chan struct{} // signals that a caller waits for a session
-	// slow lets the timeout of a quorum check grow when the server takes long to answer; see checkTimeout. The
-	// value is twice the duration of the last check, or twice the timeout of that check if it failed. Only the keeper's
-	// own goroutine (the method run) uses this field.
+	// The field "slow" lengthens the timeout of a quorum check when the server takes long to answer; see checkTimeout.
+	// After a successful check, it is twice that check's duration. After a failed check, it is twice that check's
+	// timeout. Only the keeper's own goroutine (the method run) uses this field.
 	slow time.Duration
 
 	answers   answerTimes
@@ -107,9 +108,9 @@ func (k *Keeper) Look() (*Session, <-chan struct{}) {
 // Session waits for a live session, which is one whose lease was renewed recently. It returns an error if ctx ends, or
 // if the server refuses a lease for lack of space or permission.
 //
-// This method does not return an outdated refusal. The keeper publishes the result of each attempt to get a lease. The
-// first result during this call may answer a request that was sent before the call. So a refusal is returned only from
-// the second result on.
+// A refusal from before this call may be outdated, and is never returned. The keeper asks for a lease in the
+// background, and publishes the result of each attempt. The first result during this call may still belong to an
+// attempt that began before the call. So Session returns a refusal only from the second result on.
 func (k *Keeper) Session(ctx context.Context) (*Session, error) { return k.session(ctx, false) }
 
 // SessionUnlessBusy is like Session, but also returns if the server is too busy for a lease.
@@ -156,9 +157,9 @@ func (k *Keeper) NoteBusy(err error) bool {
 	return true
 }
 
-// WasBusy reports whether the server has refused a lease or a claim as too busy since the given instant. A call that
-// times out uses WasBusy to distinguish overload from a lost quorum. Refusals up to TryTimeout before that instant
-// count too, because the call may have waited for a request that the keeper had already sent.
+// WasBusy reports whether the server was too busy to accept a lease or a claim after the time "since". A call that
+// times out uses WasBusy to distinguish overload from a lost quorum. Such a call may have waited for a request that the
+// keeper sent before the call began. So refusals up to TryTimeout before "since" count too.
 func (k *Keeper) WasBusy(since Instant) bool {
 	at := k.refused.Load()
 	return at != nil && *at >= since-Instant(TryTimeout)
@@ -230,9 +231,10 @@ func (k *Keeper) run(ctx context.Context) {
 // cluster is back.
 func waits(try int) time.Duration { return min(QuorumCheckTimeout<<min(try-1, 3), TryTimeout) }
 
-// grant takes a new lease. The session's deadline counts from the time at which the request was sent. That is safe,
-// because the server starts the TTL only later, when a majority has committed the grant. An earlier try that timed out
-// may have created a lease too. That lease has no keys, and expires by itself.
+// grant asks etcd for a new lease, and returns a session for it. The session's deadline counts from the sending of the
+// request. That is safe, because the server starts the TTL later, once a majority has committed the request.
+//
+// A call of grant that times out may still create a lease. Such a lease has no keys, and expires by itself.
 func (k *Keeper) grant(ctx context.Context, timeout time.Duration) (*Session, error) {
 	tctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -47,7 +47,7 @@ type life struct {
 }
 
 // margin returns the safety margin: the owner stops relying on the lease this long before the TTL ends. The margin
-// covers timers that fire late. It also covers clock drift between owner and server of less than 10%.
+// allows for timers that fire late, and for owner and server clocks whose speeds differ by less than 10%.
 func (l life) margin() time.Duration { return max(l.ttl/10, min(minMargin, l.ttl/8)) }
 
 // until returns the deadline: the time at which the owner must treat everything held under the lease as lost.
@@ -67,8 +67,8 @@ func (l life) state(now Instant) state {
 	return live
 }
 
-// confirmed records a quorum check that was answered at the time now. It returns an error if the check does not extend
-// the lease: either the deadline had passed, or an outdated raft leader answered the keep-alive.
+// The method "confirmed" records the lease renewal p, whose answer arrived at the time "now". It returns an error if p
+// does not extend the lease: either the deadline had passed, or an outdated raft leader answered the keep-alive.
 func (l *life) confirmed(now Instant, p quorumCheck) error {
 	if l.state(now) == lost {
 		l.over = true
@@ -100,9 +100,9 @@ func (l *life) ended() { l.over = true }
 
 // period returns the time between two renewals of the lease when all goes well.
 //
-// The period is shorter (l.brisk) while a lock is held under a lease with an exact TTL; see Terms.Marked. Such a TTL is
-// not rounded up to whole seconds, and may be only slightly longer than a raft election. No renewal succeeds during an
-// election, so enough of the TTL must be left when one begins.
+// The period is shorter if l.brisk is set, which means that a lock is held under a marked lease (see Terms). The TTL of
+// a marked lease is not rounded up to whole seconds, and may be only slightly longer than a raft election. No renewal
+// succeeds during an election, so enough of the TTL must be left when an election begins.
 //
 // If only waiters use the lease, the period stays normal. Renewals are costly, and a waiter can lose only its place in
 // the wait queue.
