@@ -107,7 +107,7 @@ func (m *Member) flush(f flushes) {
 		etcdpatch.SnapshotSoon(m.srv)
 	}
 	if f.database && !etcdpatch.Commit(m.srv.Backend()) {
-		m.srv.KV().Commit()
+		etcdpatch.ForceCommit(m.srv)
 	}
 	if f.log {
 		if err := m.private.SyncLog(); err != nil {

@@ -8,6 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quorate/quorate/embed/internal/etcdpatch"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -74,7 +75,7 @@ func (m *Member) countFreed(f *freedPages) error {
 		}
 		if f.commits > 0 || slices.Contains(s.Alarms, pb.AlarmType_NOSPACE.String()) {
 			f.commits = max(0, f.commits-1)
-			m.srv.KV().Commit()
+			etcdpatch.ForceCommit(m.srv)
 		}
 		return nil
 	})
@@ -106,7 +107,7 @@ func (m *Member) surviving(f func() error) (err error) {
 func (m *Member) relieve(r *relief) error {
 	// Pages that a commit frees count as free only after the next commit, and without
 	// writes there is no next commit. This call changes no data and forces a commit.
-	m.srv.KV().Commit()
+	etcdpatch.ForceCommit(m.srv)
 	be := m.srv.Backend()
 	at := m.samples.last.Load()
 	l := quotaLook{

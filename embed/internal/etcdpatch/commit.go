@@ -7,9 +7,6 @@ import (
 
 // Commit commits the writes that a database has buffered, as etcd's timer does. If there are none, the next write is
 // committed at once. Commit reports false if this version of etcd does not allow that.
-//
-// etcd's exported calls do not fit. KV.Commit waits for all readers, and blocks all writes meanwhile.
-// Backend.ForceCommit ends the member if a copy from the leader has just replaced the database.
 func Commit(be backend.Backend) bool {
 	deletes := PendingDeletes(be)
 	if deletes == nil {
@@ -20,6 +17,23 @@ func Commit(be backend.Backend) bool {
 	*deletes++ // Unlock commits after a delete
 	tx.Unlock()
 	return true
+}
+
+// ForceCommit commits the server's database, even if it has no buffered writes.
+//
+// Only the goroutine that applies the log may call etcd's KV.Commit. On any other goroutine that call can deadlock.
+// It waits for a running write, and blocks new readers meanwhile. The write waits for the lock of the watchers. A
+// request for a watch's progress holds that lock, and is one of the blocked readers.
+func ForceCommit(srv *etcdserver.EtcdServer) {
+	d := DatabaseOf(srv)
+	if d == nil {
+		srv.Backend().ForceCommit()
+		return
+	}
+	// The lock keeps a copy from the leader from replacing the database. A commit of a closed database ends the member.
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	(*d.be).ForceCommit()
 }
 
 // SnapshotSoon makes etcd save a raft snapshot after the next write. etcd allows ForceSnapshot only on the goroutine
