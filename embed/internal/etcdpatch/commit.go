@@ -19,7 +19,8 @@ func Commit(be backend.Backend) bool {
 	return true
 }
 
-// ForceCommit commits the server's database, even if it has no buffered writes.
+// ForceCommit commits the server's database, even if it has no buffered writes. The caller must keep the server from
+// stopping meanwhile, as GoAttach does.
 //
 // Only the goroutine that applies the log may call etcd's KV.Commit. On any other goroutine that call can deadlock.
 // It waits for a running write, and blocks new readers meanwhile. The write waits for the lock of the watchers. A
