@@ -30,6 +30,9 @@ func (n *Backup) WatchData(ctx context.Context) {
 			seen = m
 			n.findUnshared()
 		}
+		if m != checked {
+			checked = nil // free the former member's memory before the next member loads its data
+		}
 		n.kept.refresh(n.Dir)
 		n.findNoRoom(m)
 		var ready <-chan struct{}

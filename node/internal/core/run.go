@@ -39,6 +39,10 @@ func (n *Core) run(ctx context.Context) {
 			return
 		}
 		m, exchanged := n.Runner.Current()
+		if m != served { // free the former member's memory before the next member loads its data
+			n.settled.CompareAndSwap(served, nil)
+			served = nil
+		}
 		var led, ready, dead, rounds, lost <-chan struct{}
 		if m != nil {
 			// Get the channels before reading the status, so that no change is missed.
