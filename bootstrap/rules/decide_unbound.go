@@ -114,8 +114,9 @@ func (d *decision) founders() int { return max(d.v.Voters, len(d.v.Seeds)/2+1) }
 // enoughSeeds reports whether n machines are a majority of the join list, as is needed to form a cluster. Any two
 // majorities share a node, and a node promises to form only one cluster. So two clusters cannot form.
 //
-// If the list names no machines (see OpenList), the result is always true. The method tooManyNodes then guards against
-// a second cluster: it lets no cluster form once enough nodes for two clusters are known.
+// A join list is "open" if it leaves it to DNS or to the application to find all machines. Such a list has no majority,
+// so the result is always true. The method tooManyNodes then guards against a second cluster: it lets no cluster form
+// if the known nodes could be split into two clusters.
 func (d *decision) enoughSeeds(n int) bool {
 	if d.v.Open() {
 		return true

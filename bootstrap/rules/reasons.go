@@ -51,8 +51,8 @@ func (d *decision) pledgesMissing(holders []string) []Reason {
 }
 
 // abortsMissing returns why this node still waits after it has aborted its roster, the proposed list of a cluster's
-// founders. The node may agree to no other roster until so many founders have aborted that the rest are too few for a
-// quorum. The wait also ends if a founder reports that the roster's cluster has formed after all.
+// founders. The node must wait while the remaining founders could still reach a quorum. Only afterwards can it agree to
+// another roster. The wait also ends if a founder reports that the roster's cluster has formed after all.
 func (d *decision) abortsMissing() []Reason {
 	aborts := d.aborts()
 	r := []Reason{{Code: "aborts-missing", Roster: d.h, Have: len(aborts), Want: AbortQuorum(d.s.Pledge.Voters), Nodes: d.without(aborts)}}

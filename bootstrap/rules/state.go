@@ -84,8 +84,9 @@ type State struct {
 	// if this disk is rolled back.
 	Starts uint64
 	Boot   string // boot ID of the last process that started on this directory
-	// The field Doubt is the highest value of Starts that other nodes have seen from this node. If Doubt is above
-	// Starts, the disk is an old copy, and the node must not run its member on this data.
+	// The field Doubt detects a disk that was set back. Other nodes report how many starts of this node they know of,
+	// and Doubt stores the highest count. If that count is above the field Starts, the disk is an old copy. The node
+	// must then not run its member on this data.
 	Doubt uint64
 
 	// Ports are the ports that the node chose itself because none were configured.
