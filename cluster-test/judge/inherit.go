@@ -14,6 +14,8 @@ const (
 	cameBack    = "came back"    // the key Name has one of the values in Items, where "" is none; or the counter Name has N
 	heardBefore = "heard before" // like Hear, but the subscriber's position may have gone back since
 	heldBefore  = "held before"  // a sign of a holder that has got its lock amid a loss
+
+	registeredBefore = "registered before" // like Register, by a process that has ended; its lease may have come back
 )
 
 // inheritKeys replaces the earlier writes of each key by the values that it may have now.
@@ -142,7 +144,11 @@ func withNewHolders(ops []history.Op, begin int64) (era []history.Op) {
 					o.Kind = heldBefore
 				}
 			}
-		case Register, Update, Deregister:
+		case Register:
+			if !running[o.Process] {
+				o.Kind = registeredBefore
+			}
+		case Update, Deregister:
 			if !running[o.Process] {
 				continue
 			}

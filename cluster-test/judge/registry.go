@@ -37,7 +37,7 @@ func Registry(h []history.Op, ttl time.Duration) Verdict {
 			v.count(o)
 			return true
 		}
-		return o.Kind == Seen || o.Kind == Final
+		return o.Kind == Seen || o.Kind == Final || o.Kind == registeredBefore
 	})
 	for _, name := range names {
 		r := service{v: v, name: name, ops: ops[name], troubles: troubles}
@@ -107,6 +107,8 @@ func (s service) pages() {
 			closed[o.Item] = o
 		case o.Kind == Register:
 			owners[o.Item], registered[o.Item] = append(owners[o.Item], o.Process), append(registered[o.Item], o)
+		case o.Kind == registeredBefore:
+			registered[o.Item] = append(registered[o.Item], o)
 		case o.Kind == Seen || o.Kind == Final:
 			f, ok := first[o.N]
 			if !ok {

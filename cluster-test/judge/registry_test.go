@@ -30,6 +30,7 @@ func TestRegistry(t *testing.T) {
 	a, b := declare("a", Register, "a", 1, 1), declare("b", Register, "b", 1, 1)
 	both := ops(a, b, sees("a", 10, 5, "a@1", "b@1"), sees("b", 11, 5, "a@1", "b@1"))
 	succeeded := concat(both, ops(declare("b", Update, "b", 12, 2), sees("a", 15, 7, "a@1", "b@2"), declare("c", Register, "b", 16, 100), sees("a", 20, 8, "a@1", "b@100")))
+	inherited := ops(a, declare("b", registeredBefore, "b", 1, 1), declare("c", Register, "b", 16, 100), sees("a", 20, 8, "a@1", "b@100"))
 	table(t, func(h []history.Op) Verdict { return Registry(h, 3*time.Second) }, []row{
 		{"two that stay", concat(both, ops(last("a", 90, 9, "a@1", "b@1"), last("b", 91, 9, "a@1", "b@1"))), ""},
 		{"one changes what it says", concat(both, ops(declare("b", Update, "b", 20, 2), sees("a", 30, 7, "a@1", "b@2"), last("a", 90, 9, "a@1", "b@2"), last("b", 91, 9, "a@1", "b@2"))), ""},
@@ -59,6 +60,8 @@ func TestRegistry(t *testing.T) {
 			sees("a", 30, 8, "a@1"), sees("a", 40, 9, "a@1", "b@1"))), "an old version never comes back"},
 		{"an older registration shows when the newer one dies", concat(succeeded, ops(trouble("c", "kill", 21, 29), sees("a", 30, 9, "a@1", "b@2"))), ""},
 		{"a version from before the first registration", concat(both, ops(trouble("b", "pause", 21, 29), sees("a", 40, 9, "a@1", "b@0"))), "an old version never comes back"},
+		{"one from before a loss shows when the newer one dies", concat(inherited, ops(trouble("c", "kill", 21, 29), sees("a", 30, 9, "a@1", "b@2"))), ""},
+		{"one from before a loss shows without a cause", concat(inherited, ops(sees("a", 30, 9, "a@1", "b@2"))), "an old version never comes back"},
 		{"an older registration shows without a cause", concat(succeeded, ops(sees("a", 30, 9, "a@1", "b@2"))), "an old version never comes back"},
 		{"an older registration shows with an old version", concat(succeeded, ops(trouble("c", "kill", 21, 29), sees("a", 30, 9, "a@1", "b@1"))), "an old version never comes back"},
 		{"a dead one is gone in time", concat(both, ops(trouble("b", "kill", 20, 9000), sees("a", 4000, 7, "a@1", "b@1"), sees("a", 5000, 8, "a@1"))), ""},
