@@ -159,7 +159,7 @@ func TestAdvertisedAddress(t *testing.T) {
 	m := nodetest.Cluster(t, 2, node.Config{Voters: 1})
 	eventually(t, "the only place for a learner is taken", func() bool { // otherwise the third node could get it
 		list, err := m.Node(0).Etcd().MemberList(t.Context())
-		return err == nil && len(list.Members) == 2
+		return err == nil && len(list.Members) == 2 && (list.Members[0].IsLearner || list.Members[1].IsLearner)
 	})
 	served := m.Node(m.Add(node.Config{Name: "third", Listen: address, Advertise: address}))
 	dialled := must(node.Dial(t.Context(), m.Node(1).Socket()))
