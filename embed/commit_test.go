@@ -122,3 +122,28 @@ func TestRestartLoadsLittleLog(t *testing.T) {
 		t.Errorf("writes are lost: %v", err)
 	}
 }
+
+// A voter that is killed just after it has admitted a learner knows of that learner before its next start.
+func TestLookFindsLearnerInLog(t *testing.T) {
+	t.Parallel()
+	c := fast(t)
+	governed(&c)
+	stop(t, startReady(t, c))
+	database := memberdir.Dir{Data: c.Dir}.DB()
+	before, err := os.ReadFile(database)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := startReady(t, c)
+	if err := m.Admit(t.Context(), embed.MemberInfo{ID: 7, Name: "partner", PeerURLs: []string{"http://127.0.0.1:1"}}); err != nil {
+		t.Fatal(err)
+	}
+	stop(t, m)
+	if err := os.WriteFile(database, before, 0o600); err != nil { // as if the kill had come before the commit
+		t.Fatal(err)
+	}
+	found, err := embed.Look(c)
+	if err != nil || len(found.Members) != 2 || found.Members[1] != (memberdir.Listed{ID: 7, Name: "partner", Learner: true}) {
+		t.Errorf("the members are %v, %v", found.Members, err)
+	}
+}

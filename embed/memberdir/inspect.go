@@ -176,7 +176,7 @@ type Directory struct {
 	ClusterID, MemberID uint64 // from the log's header; 0 if there is no log
 	LastIndex, LastTerm uint64 // index and term of the log's last entry; an unreadable term is 0
 
-	Members []Listed // the member list in the database; after a kill the last change may be only in the log
+	Members []Listed // the database's member list, with the log's later committed changes and new learners
 
 	// The entries up to Committed are committed, and Members is no older than that entry.
 	Committed uint64
@@ -235,6 +235,9 @@ func Look(at Dir) (Directory, error) {
 	}
 	if log.broken != nil {
 		return d, unreadable("the log in", at.WAL(), log.broken)
+	}
+	if d.Members, err = currentMembers(at.WAL(), db, log); err != nil {
+		return d, unreadable("the log in", at.WAL(), err)
 	}
 	return d, nil
 }

@@ -33,6 +33,9 @@ type logFacts struct {
 	commit  uint64 // the last entry that is known to be committed
 	changed uint64 // the last entry that changes the members
 	copied  uint64 // the entry up to which a copy from the leader has replaced the log
+
+	changes  []*raftpb.Entry // the segment's changes of members
+	replaces uint64          // the segment replaces the entries of earlier segments from this index on; 0 for none
 }
 
 // readLog reads the last segment file of the write-ahead log. Only that segment can end in a torn write, and no other
@@ -138,6 +141,10 @@ func (l *logFacts) note(rec *walpb.Record, dec wal.Decoder) error {
 		if l.marks = append(l.marks.before(l.last), MarkOf(&e)); e.GetType() != raftpb.EntryNormal {
 			l.changed = l.last
 		}
+		l.replaceFrom(l.last)
+		if e.GetType() == raftpb.EntryConfChange {
+			l.changes = append(l.changes, &e)
+		}
 	case wal.StateType:
 		var s raftpb.HardState
 		if err := proto.Unmarshal(rec.Data, &s); err != nil {
@@ -153,12 +160,21 @@ func (l *logFacts) note(rec *walpb.Record, dec wal.Decoder) error {
 		if at, ok := l.marks.find(s.GetIndex()); s.GetIndex() > l.last || ok && l.marks[at].Term != s.GetTerm() {
 			l.marks, l.changed = Marks{{Index: s.GetIndex(), Term: s.GetTerm()}}, s.GetIndex()
 			l.copied = s.GetIndex()
+			l.replaceFrom(1)
 		}
 		if s.GetIndex() > l.last {
 			l.last, l.term = s.GetIndex(), s.GetTerm()
 		}
 	}
 	return nil
+}
+
+// replaceFrom notes that the entries read so far are void from that index on.
+func (l *logFacts) replaceFrom(index uint64) {
+	l.changes = entriesBefore(l.changes, index)
+	if l.replaces == 0 || index < l.replaces {
+		l.replaces = index
+	}
 }
 
 // segments are the files of the log, oldest first. Their names sort by age.

@@ -1,0 +1,92 @@
+package memberdir
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+// currentMembers returns the database's member list, with the later changes that only the log in dir has. The database
+// is committed after the log, so after a kill its list can be stale. A voter with a stale list would not know that it
+// has a partner, and would start without asking whether that partner has taken over.
+func currentMembers(dir string, db *dbFacts, log *logFacts) ([]Listed, error) {
+	changes, err := changesAfter(dir, db.applied, log)
+	if err != nil {
+		return db.members, err
+	}
+	list := slices.Clone(db.members)
+	for _, e := range changes {
+		if list, err = applyChange(list, e, e.GetIndex() <= log.commit); err != nil {
+			return db.members, fmt.Errorf("decode the change of members in entry %d: %w", e.GetIndex(), err)
+		}
+	}
+	return list, nil
+}
+
+// changesAfter returns the log's changes of members above the index applied, oldest first. last describes the log's
+// last segment. If a copy from the leader has left a gap in the log above that index, changesAfter returns nothing.
+func changesAfter(dir string, applied uint64, last *logFacts) (changes []*raftpb.Entry, err error) {
+	names, err := segments(dir)
+	if err != nil {
+		return nil, err
+	}
+	for i, name := range names {
+		segment := last
+		if i < len(names)-1 {
+			if allApplied := firstIndex(names[i+1]) <= applied+1; allApplied {
+				continue
+			}
+			if segment, err = readSegment(dir, name); err != nil {
+				return nil, err
+			}
+		}
+		if segment.copied > applied {
+			return nil, nil
+		}
+		if segment.replaces > 0 {
+			changes = entriesBefore(changes, segment.replaces)
+		}
+		changes = append(changes, segment.changes...)
+	}
+	return changes[len(entriesBefore(changes, applied+1)):], nil
+}
+
+// entriesBefore returns the entries below that index. The entries must be sorted by index.
+func entriesBefore(entries []*raftpb.Entry, index uint64) []*raftpb.Entry {
+	n, _ := slices.BinarySearchFunc(entries, index, func(e *raftpb.Entry, index uint64) int { return cmp.Compare(e.GetIndex(), index) })
+	return entries[:n]
+}
+
+// applyChange returns the list after a change of members. A new learner counts even if the log does not mark its entry
+// as committed, because that mark reaches the disk only with a later entry. This is safe: a learner has no vote.
+func applyChange(list []Listed, e *raftpb.Entry, committed bool) ([]Listed, error) {
+	var change raftpb.ConfChange
+	if err := proto.Unmarshal(e.GetData(), &change); err != nil {
+		return nil, err
+	}
+	kind := change.GetType()
+	counts := committed || kind == raftpb.ConfChangeAddLearnerNode
+	if !counts || kind == raftpb.ConfChangeUpdateNode {
+		return list, nil
+	}
+	isSubject := func(m Listed) bool { return m.ID == change.GetNodeId() }
+	if kind == raftpb.ConfChangeRemoveNode {
+		return slices.DeleteFunc(list, isSubject), nil
+	}
+	var added membership.ConfigChangeContext
+	if err := json.Unmarshal(change.GetContext(), &added); err != nil {
+		return nil, err
+	}
+	switch at := slices.IndexFunc(list, isSubject); {
+	case at >= 0 && added.IsPromote:
+		list[at].Learner = false
+	case at < 0 && !added.IsPromote:
+		list = append(list, Listed{ID: change.GetNodeId(), Name: added.Name, Learner: added.IsLearner})
+	}
+	return list, nil
+}
