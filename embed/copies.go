@@ -8,9 +8,11 @@ import (
 	"strconv"
 
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/etcd/server/v3/storage/backend"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
+	"github.com/quorate/quorate/embed/internal/etcdpatch"
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
@@ -54,9 +56,12 @@ func (s *copyStream) SendMsg(m any) error {
 
 // memberCopies wraps the HTTP client by which etcd sends to other members.
 type memberCopies struct {
-	of   *inprocess.Rewrites
-	via  http.RoundTripper
-	size func() int64 // of the database
+	of  *inprocess.Rewrites
+	via http.RoundTripper
+
+	// database returns nil while etcd rewrites or replaces the database. It does not wait, because etcd may itself be
+	// waiting for the copy's read transaction.
+	database func() backend.Backend
 }
 
 // watchCopies registers the copies for other members with Rewrites. That needs etcd's private HTTP
@@ -64,7 +69,10 @@ type memberCopies struct {
 // all calls until the copies end.
 func (m *Member) watchCopies() {
 	if t := m.private.Pipeline; t != nil {
-		c := &memberCopies{&m.gates.Rewrites, t, func() int64 { return m.srv.Backend().Size() }}
+		c := &memberCopies{&m.gates.Rewrites, t, m.srv.Backend}
+		if d := etcdpatch.DatabaseOf(m.srv); d != nil {
+			c.database = d.Try
+		}
 		m.port.Route(t, c)
 		t.RegisterProtocol("http", c)
 	}
@@ -82,6 +90,11 @@ func (c *memberCopies) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL.Path != rafthttp.RaftSnapshotPrefix || req.Context().Value(sending{}) != nil {
 		return nil, http.ErrSkipAltProtocol
 	}
+	db := c.database()
+	if db == nil {
+		req.Body.Close()
+		return nil, errRewriting
+	}
 	ctx, cut := context.WithCancelCause(context.WithValue(req.Context(), sending{}, true))
 	of, ok := c.of.CopiedAlready(func() { cut(inprocess.ErrCutOff) })
 	if !ok {
@@ -91,7 +104,7 @@ func (c *memberCopies) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	defer of.End()
 	there := req.Clone(ctx)
-	there.Header.Set(copySizeHeader, strconv.FormatInt(c.size(), 10))
+	there.Header.Set(copySizeHeader, strconv.FormatInt(db.Size(), 10))
 	there.Body = takenBody{req.Body, of}
 	resp, err := c.via.RoundTrip(there)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.uber.org/zap"
 
+	"github.com/quorate/quorate/embed/internal/etcdpatch"
 	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/embed/memberdir"
 	"github.com/quorate/quorate/internal/disk"
@@ -159,9 +160,13 @@ func (m *Member) reading(ctx context.Context, cut func(), do func(reader) error)
 		return ErrStopped
 	}
 	defer m.gates.Store.Leave()
-	db := m.srv.Backend()
+	var db backend.Backend
 	var snap backend.Snapshot
-	if err := m.surviving(func() error { snap = db.Snapshot(); return nil }); err != nil { // Snapshot commits first
+	etcdpatch.WithDatabase(m.srv, func(be backend.Backend) {
+		db = be
+		err = m.surviving(func() error { snap = be.Snapshot(); return nil }) // Snapshot commits first
+	})
+	if err != nil {
 		return err
 	}
 	defer snap.Close()

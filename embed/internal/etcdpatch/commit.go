@@ -25,16 +25,19 @@ func Commit(be backend.Backend) bool {
 // Only the goroutine that applies the log may call etcd's KV.Commit. On any other goroutine that call can deadlock.
 // It waits for a running write, and blocks new readers meanwhile. The write waits for the lock of the watchers. A
 // request for a watch's progress holds that lock, and is one of the blocked readers.
-func ForceCommit(srv *etcdserver.EtcdServer) {
+func ForceCommit(srv *etcdserver.EtcdServer) { WithDatabase(srv, backend.Backend.ForceCommit) }
+
+// WithDatabase calls f with the server's database. No copy from the leader replaces and closes that database until f
+// returns. So f may commit: a commit of a closed database would end the member. f must not call the server's Backend.
+func WithDatabase(srv *etcdserver.EtcdServer, f func(backend.Backend)) {
 	d := DatabaseOf(srv)
 	if d == nil {
-		srv.Backend().ForceCommit()
+		f(srv.Backend())
 		return
 	}
-	// The lock keeps a copy from the leader from replacing the database. A commit of a closed database ends the member.
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	(*d.be).ForceCommit()
+	f(*d.be)
 }
 
 // SnapshotSoon makes etcd save a raft snapshot after the next write. etcd allows ForceSnapshot only on the goroutine
