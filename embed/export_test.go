@@ -75,7 +75,7 @@ func (m *Member) HasStreams(id uint64) bool {
 // IsGone says whether the member would take the process of that one to have ended.
 func (m *Member) IsGone(id uint64) bool { return m.isGone(id) }
 
-// BoundLog has the member keep that much of raft's log in memory, not 64 MiB.
+// BoundLog has the member keep that much of raft's log in memory, not 32 MiB.
 func (m *Member) BoundLog(most int) { m.tasks.Go(func() { m.boundLog(most) }) }
 
 // LogSize is how many bytes of raft's log are in memory.

@@ -12,7 +12,10 @@ import (
 // logMost is how many bytes of raft's log stay in memory after the entries were applied, for
 // members that lag behind. etcd keeps 5,000 entries there, however large they are: a value of 1
 // MiB that changes each minute would take 5 GiB after some days.
-const logMost = 64 << 20
+//
+// While a member scans its database, Go's heap grows to nearly three times the live data. With
+// twice this limit, a node with a full database would not fit into 512 MiB.
+const logMost = 32 << 20
 
 // entryLeast is about how many bytes even a small entry takes in memory.
 const entryLeast = 256
@@ -21,8 +24,8 @@ const entryLeast = 256
 // member that needs a dropped entry gets a copy of the database, as it does with etcd's own
 // bound.
 //
-// While the alarm for damaged data stands, only this limit applies. Refused writes still add entries, so etcd's bound
-// would soon force a copy on a member that is away. That copy could replace the only right data.
+// While the alarm for damaged data stands, the limit is doubled and etcd's bound is paused. Refused writes still add
+// entries, which would soon force a copy on a member that is away. That copy could replace the only right data.
 func (m *Member) boundLog(most int) {
 	log, copies := m.private.Log, m.private.Copies
 	if log == nil || copies == nil {
@@ -41,8 +44,10 @@ func (m *Member) boundLog(most int) {
 		stopped = m.boundBacklog(stopped, backlogMost)
 		before := pauses
 		pauses = 0
+		limit := most
 		if slices.Contains(m.samples.last.Load().alarms, pb.AlarmType_CORRUPT.String()) {
 			pauses = 1
+			limit = 2 * most
 		}
 		copies.Add(pauses - before)
 		applied := m.srv.AppliedIndex()
@@ -50,7 +55,7 @@ func (m *Member) boundLog(most int) {
 			continue
 		}
 		last = applied
-		if to := beyond(log, most); to > 0 {
+		if to := beyond(log, limit); to > 0 {
 			log.Compact(to) // fails if etcd has dropped them meanwhile
 		}
 	}

@@ -73,3 +73,26 @@ func TestAlarmKeepsLog(t *testing.T) {
 		}
 	}
 }
+
+func TestAlarmDoublesLogLimit(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	m := leader(t, startCluster(t, 1))
+	if _, err := m.Server().Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_CORRUPT}); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the member has noticed", m.KeepsWholeLog)
+	refused := func(writes, size int) {
+		for range writes {
+			if _, err := m.Client().Put(t.Context(), "k", strings.Repeat("x", size)); err == nil {
+				t.Fatal("a write passed the alarm")
+			}
+		}
+	}
+	refused(68, 1<<20)
+	refused(101, 1) // the newest 100 entries do not count
+	eventually(t, "old entries are dropped", func() bool { return m.LogSize() < 66<<20 })
+	if got := m.LogSize() >> 20; got < 62 {
+		t.Errorf("%d MiB stay, want about 64", got)
+	}
+}
