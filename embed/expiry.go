@@ -42,7 +42,7 @@ func (m *Member) expireLeases() {
 		case <-m.life.Done():
 			return
 		}
-		// etcd lists a lease again after three seconds, so a revocation may get lost.
+		// etcd lists a lease again after its request timeout, 7 s by default. So a lost revocation is repeated.
 		m.revokeOverdue(m.overdue(listed))
 	}
 }

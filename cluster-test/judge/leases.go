@@ -43,23 +43,12 @@ func Expiry(h []history.Op) Verdict {
 		switch waited := o.Return - o.Call; {
 		case o.Kind != Outlived:
 		case o.Result != history.OK, waited > limit+int64(toGrant):
-			if !alarmDuring(h, o) {
-				v.broken(endsInTime, "%v", o)
-			}
+			v.broken(endsInTime, "%v", o)
 		case waited < o.N*6/10:
 			v.broken(notLost, "%v", o)
 		}
 	}
 	return *v
-}
-
-// alarmDuring reports whether a flipped bit stopped all writes during o. etcd finds a bit in an old revision only at a
-// later compaction, and no lease ends until the members have compared their data.
-func alarmDuring(h []history.Op, o history.Op) bool {
-	return len(flipsOf(h)) > 0 && slices.ContainsFunc(h, func(told history.Op) bool {
-		near := o.Call-int64(2*time.Second) < told.Call && told.Call < o.Return+int64(time.Second)
-		return told.Kind == Told && told.Name == "data-corrupt" && near
-	})
 }
 
 // lasts returns how long a lease with that TTL may outlast its holder under one leader.

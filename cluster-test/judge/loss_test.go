@@ -153,12 +153,6 @@ func TestLeases(t *testing.T) {
 func TestExpiry(t *testing.T) {
 	after := func(ms int64) []history.Op { return ops(op("plan", Outlived, 1, 1+ms, n(int64(time.Second)))) }
 	table(t, Expiry, []row{{"in time", after(900), ""}, {"late", after(1400), endsInTime}, {"early", after(500), notLost}})
-	alarm := func(at int64) []history.Op {
-		told := op("n1.1", Told, at, at)
-		told.Name = "data-corrupt"
-		return append(after(4000), told, op("plan", Flipped, 1, 2))
-	}
-	table(t, Expiry, []row{{"amid an alarm", alarm(900), ""}, {"before an alarm", alarm(9000), endsInTime}})
 	session := func(ms int64) []history.Op {
 		return ops(op("plan", Outlived, 1, 1+ms, n(int64(4*time.Second)), value(ZooKeeper)))
 	}

@@ -7,7 +7,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quorate/quorate/cluster-test/app"
 	"github.com/quorate/quorate/cluster-test/history"
@@ -30,9 +33,26 @@ func (s *site) outliveHolders() {
 	}
 }
 
-// outlive pauses a holder of that recipe, and records how long the next one waits.
+// outlive records how long a paused holder of that recipe keeps the next one waiting.
+//
+// etcd finds a flipped bit in an old revision only at a later compaction. Its alarm then refuses all writes, and so the
+// end of a lease too. A measurement that met this alarm is repeated once, and the second one is judged.
 func (s *site) outlive(r *rand.Rand, recipe string, ttl time.Duration) {
-	name := fmt.Sprint("outlived/", ttl)
+	refusals := func() int { return strings.Count(s.Logged(), rpctypes.ErrCorrupt.Error()) }
+	before := refusals()
+	o := s.pauseHolder(r, recipe, fmt.Sprint("outlived/", ttl), ttl)
+	if s.hasFlip() && refusals() > before {
+		s.say("etcd's alarm has disturbed %s, which is measured again", o.Name)
+		time.Sleep(2 * time.Second) // until the status shows an alarm that still stands
+		s.lastChange = s.Now()
+		s.until("the end of the alarm", s.lacks)
+		o = s.pauseHolder(r, recipe, o.Name+"/again", ttl)
+	}
+	s.rec.Note(o)
+}
+
+// pauseHolder pauses a holder, and returns when the next one has the lock or has given up.
+func (s *site) pauseHolder(r *rand.Rand, recipe, name string, ttl time.Duration) history.Op {
 	first, second := pick(r, s.boxes()...), pick(r, s.boxes()...)
 	got := make(chan error, 1)
 	holder := first.Start(func() {
@@ -50,7 +70,7 @@ func (s *site) outlive(r *rand.Rand, recipe string, ttl time.Duration) {
 	if err != nil {
 		o.Result, o.Error = history.No, err.Error()
 	}
-	s.rec.Note(o)
+	return o
 }
 
 // take makes the calling process the holder, through the machine's socket or port, for as long as that process runs.
