@@ -194,6 +194,7 @@ func (q *queues) afterFaults(ctx context.Context) error {
 	done.Go(func() { q.receive(drain, q.jobs, "jobs") })
 	done.Go(func() { q.receive(drain, q.strict, "strict") })
 	done.Go(func() { q.consumeGraphs(drain, false) })
+	began := time.Now()
 	for _, queue := range []*recipes.Queue[string]{q.jobs, q.strict, q.graph} {
 		for {
 			if queue == q.graph {
@@ -211,7 +212,12 @@ func (q *queues) afterFaults(ctx context.Context) error {
 				break
 			}
 			// Counting a long queue takes processor time from its consumers.
-			sleep(ctx, min(q.glance()+time.Duration(2*left)*time.Millisecond, 3*time.Second))
+			pause := min(q.glance()+time.Duration(2*left)*time.Millisecond, 3*time.Second)
+			// An item's back-off can last for minutes. Fast polling for so long would use up a simulated run's turns.
+			if time.Since(began) > 10*time.Second {
+				pause = max(pause, time.Second)
+			}
+			sleep(ctx, pause)
 		}
 	}
 	q.rec.Note(history.Op{Kind: judge.Emptied, Result: history.OK})
