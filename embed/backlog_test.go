@@ -38,8 +38,12 @@ func TestOneFollowerListensOn(t *testing.T) {
 	})
 	eventually(t, "one follower stops listening", func() bool { _ = put(); return a.BoundBacklog(false, most) })
 	eventually(t, "writes are refused", func() bool {
-		if a.BoundBacklog(true, most) && b.BoundBacklog(false, most) {
-			t.Fatal("both followers have stopped listening")
+		// Each member also looks at its backlog once a second, with the real limit, and then gives its permission back.
+		// If that falls between the two calls, the other follower rightly gets the permission. So both ask again.
+		for round := 1; a.BoundBacklog(true, most) && b.BoundBacklog(false, most); round++ {
+			if round == 3 {
+				t.Fatal("both followers have stopped listening")
+			}
 		}
 		return errors.Is(put(), rpctypes.ErrTooManyRequests)
 	})

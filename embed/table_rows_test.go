@@ -146,8 +146,11 @@ var rows = map[string]row{
 			c := config(dir)
 			c.EtcdConfig = func(e *embed.EtcdConfig) { e.BackendBatchLimit, e.BackendBatchInterval = 1<<30, 200*time.Millisecond }
 			m := begin(c).write(1000)
+			// The member's own commits must not find the damage, since they survive the panic. They end within a
+			// second after a burst of writes, and one write causes no new one.
+			time.Sleep(2 * time.Second)
 			overwrite(dbFile(dir), 0)
-			m.write(20000)
+			m.write(1)
 			<-m.ctx.Done()
 			return errors.New("it lives")
 		},
