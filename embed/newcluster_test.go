@@ -37,6 +37,48 @@ func refound(t *testing.T, c embed.Config, file string, at int64) embed.Config {
 	return c
 }
 
+// The IDs that make an enqueue or a publish safe to repeat outlast a take-over, unless their lease has other keys too.
+func TestRefoundKeepsIDs(t *testing.T) {
+	t.Parallel()
+	c := fast(t)
+	m := startReady(t, c)
+	ids := []string{"/quorate/v1/cond/c/id/1", "/quorate/v1/queue/a%2Fb/id/1", "/quorate/v1/queue/q/removed/1", "/quorate/v1/topic/t/id/1"}
+	for _, keys := range [][]string{ids, {"/quorate/v1/queue/q/id/2", "lock"}, {"/quorate/v1/queue/id/q/c/1.1"}, nil} {
+		lease := onNewLease(t, m)
+		for _, key := range keys {
+			commitOps(t, m, clientv3.OpPut(key, "", lease))
+		}
+	}
+	file := filepath.Join(t.TempDir(), "s.db")
+	if _, err := m.SaveSnapshot(t.Context(), file); err != nil {
+		t.Fatal(err)
+	}
+	at := memberdir.NextRevision(m.Revision(), time.Now())
+	stop(t, m)
+
+	client := startReady(t, refound(t, c, file, at)).Client()
+	stored := func() (keys []string) {
+		all, err := client.Get(t.Context(), "", clientv3.WithPrefix())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, kv := range all.Kvs {
+			keys = append(keys, string(kv.Key))
+		}
+		return keys
+	}
+	if got := stored(); !slices.Equal(got, ids) {
+		t.Errorf("the keys are %q, want %q", got, ids)
+	}
+	leases, err := client.Leases(t.Context())
+	if err != nil || len(leases.Leases) != 1 {
+		t.Fatalf("the leases are %v, %v", leases, err)
+	}
+	if _, err := client.Revoke(t.Context(), leases.Leases[0].ID); err != nil || stored() != nil {
+		t.Errorf("%q outlast their lease: %v", stored(), err)
+	}
+}
+
 func TestRefound(t *testing.T) {
 	t.Parallel()
 	c := fast(t)

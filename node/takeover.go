@@ -44,7 +44,7 @@ type TakeOverReport struct {
 // machine off.
 //
 // The node becomes the only voter of a new cluster, under a new node ID. Writes that it has not received
-// are lost: see [TakeOverReport].Heard. Keys on leases are gone, and fences go on growing. The process loses what it holds, and
+// are lost: see [TakeOverReport].Heard. Your keys on leases are gone, and fences go on growing. The process loses what it holds, and
 // its calls wait. If anybody held a lock, nothing is served for that lock's TTL. Other machines join the
 // new cluster automatically. A lost machine that returns also joins, unless it has kept running. In that
 // case there are two sides, and the side that has written less stops with the problem "taken-over". On a

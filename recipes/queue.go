@@ -45,7 +45,7 @@ type QueueOptions struct {
 	Bound int
 
 	// Window is how long an ItemOptions.ID is remembered after its enqueue. Whole seconds,
-	// rounded up. If zero, ten minutes.
+	// rounded up. If zero, ten minutes. A new raft leader or a restore may start this time anew.
 	Window time.Duration
 
 	// Owner names a consumer to others in place of the client's Options.Owner, for a process that

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -15,6 +16,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"go.etcd.io/etcd/server/v3/storage/wal"
@@ -50,7 +52,8 @@ type Founder struct{ Name, PeerURL, Token string }
 
 // NewCluster turns the database in the directory data into a new cluster whose only member is f.
 // No member may be running on that database. The cluster continues at the revision given by at;
-// watches from older revisions get a compaction error. All leases and their keys are deleted.
+// watches from older revisions get a compaction error. All leases and their keys are deleted,
+// except the leases on which queues and topics remember recent IDs.
 // If at is 0, the revisions and the leases stay as they are.
 // NewCluster creates the log in the directory log. The caller must move the log to the member's
 // log directory before the start.
@@ -146,16 +149,35 @@ func foundAlone(tx *bolt.Tx, self *membership.Member) error {
 	)
 }
 
-// dropLeased deletes all leases, and deletes their keys at revision at. A key without its lease
+// rememberedID matches the keys by which queues and topics remember recent IDs. recipes/DESIGN.md lists the keys.
+var rememberedID = regexp.MustCompile(`^/quorate/v1/(queue|cond|topic)/[^/]+/(id|removed)/`)
+
+// dropLeased deletes the leases, and deletes their keys at revision at. A key without its lease
 // would stay for ever. If the leases were kept, an old process could renew one for ever.
+//
+// A lease stays if all its keys are remembered IDs. Otherwise an enqueue that is repeated across a
+// take-over would add its item twice. Keeping such a lease is safe: it holds no lock, and nobody renews it.
 func dropLeased(tx *bolt.Tx, at int64) error {
 	keys := tx.Bucket(schema.Key.Name())
 	held, err := leased(keys, func([]byte, int64) bool { return true })
 	if err != nil {
 		return err
 	}
+	onlyIDs := map[int64]bool{}
+	for key, lease := range held {
+		if soFar, seen := onlyIDs[lease]; soFar || !seen {
+			onlyIDs[lease] = rememberedID.MatchString(key)
+		}
+	}
+	kept, err := keepLeases(tx, onlyIDs)
+	if err != nil {
+		return err
+	}
 	sub := int64(0)
-	for key := range held {
+	for key, lease := range held {
+		if kept[lease] {
+			continue
+		}
 		v, err := proto.Marshal(&mvccpb.KeyValue{Key: []byte(key)})
 		if err != nil {
 			return err
@@ -166,15 +188,32 @@ func dropLeased(tx *bolt.Tx, at int64) error {
 		}
 		sub++
 	}
-	name := schema.Lease.Name()
-	if tx.Bucket(name) == nil {
-		return nil
+	return nil
+}
+
+// keepLeases deletes all leases except the wanted ones, and returns the leases that remain.
+func keepLeases(tx *bolt.Tx, wanted map[int64]bool) (kept map[int64]bool, err error) {
+	bucket := tx.Bucket(schema.Lease.Name())
+	if bucket == nil {
+		return nil, nil
 	}
-	if err := tx.DeleteBucket(name); err != nil {
-		return err
+	kept = map[int64]bool{}
+	var dropped [][]byte // a cursor skips entries if the bucket changes under it
+	c := bucket.Cursor()
+	for key, value := c.First(); key != nil; key, value = c.Next() {
+		var lease leasepb.Lease
+		if proto.Unmarshal(value, &lease) == nil && wanted[lease.GetID()] {
+			kept[lease.GetID()] = true
+		} else {
+			dropped = append(dropped, key)
+		}
 	}
-	_, err = tx.CreateBucket(name)
-	return err
+	for _, key := range dropped {
+		if err := bucket.Delete(key); err != nil {
+			return nil, err
+		}
+	}
+	return kept, nil
 }
 
 // beginLog writes a log that adds the member. The log begins with a snapshot record. Without
