@@ -66,6 +66,8 @@ func givenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 	if d.Disputed && len(others) == 0 { // the person chooses the other history, with or without a majority
 		return own, nil
 	}
+	// A joining node has data before its state says that it is a member, and that data can be damaged too.
+	hasData := d.State.Member || (d.State.Started && d.Damage != "")
 	switch blocked := d.Plan == bootstrap.Blocked && d.State.Yields == nil; {
 	case !blocked && len(others) == 1:
 		return others[0], nil
@@ -73,7 +75,7 @@ func givenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 		return own, refused("two-clusters", fmt.Sprintf("%d other clusters answer", len(others)), "this node cannot know which one it should join", "switch off the nodes of the unwanted clusters: peer status")
 	case d.State.Yields != nil && d.Leader == 0:
 		return own, winnerSilent(d)
-	case !d.State.Member:
+	case !hasData:
 		return own, refused("no-data", "this node has no data of a cluster to give up", "it has not been a member, or was removed", "peer status says what it waits for")
 	}
 	at := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.Node == d.State.ID })

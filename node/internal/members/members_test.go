@@ -100,6 +100,7 @@ func TestPatiently(t *testing.T) {
 func TestGivenUpFor(t *testing.T) {
 	ours, theirs, third := bootstrap.Hash{1}, bootstrap.Hash{2}, bootstrap.Hash{3}
 	member := bootstrap.State{ID: "a", Home: ours, Started: true, Member: true}
+	joining := bootstrap.State{ID: "a", Home: ours, Started: true}
 	list := func(near ...bool) (l []bootstrap.ListEntry) {
 		for i, n := range near {
 			l = append(l, bootstrap.ListEntry{ID: bootstrap.RaftID(i + 1), Node: string(rune('a' + i)), Near: n})
@@ -127,6 +128,9 @@ func TestGivenUpFor(t *testing.T) {
 		"two others answer":                   {bootstrap.DriverStatus{State: member, Nodes: of(theirs, third)}, "two-clusters", ours},
 		"no data, and its cluster is no more": {bootstrap.DriverStatus{State: bootstrap.State{ID: "a", Home: ours}, Nodes: of(theirs)}, "", theirs},
 		"no data":                             {bootstrap.DriverStatus{State: bootstrap.State{ID: "a"}}, "no-data", bootstrap.Hash{}},
+		"it is joining":                       {bootstrap.DriverStatus{State: joining, List: list(false, true, true), Leader: 2}, "no-data", ours},
+		"damaged while it joined":             {bootstrap.DriverStatus{State: joining, List: list(false, true, true), Leader: 2, Plan: bootstrap.Blocked, Damage: "files"}, "", ours},
+		"the same without a leader":           {bootstrap.DriverStatus{State: joining, Plan: bootstrap.Blocked, Damage: "files"}, "no-quorum", ours},
 		"another disk has the ID":             {bootstrap.DriverStatus{State: member, List: list(false, true, true), Leader: 2, Plan: bootstrap.Blocked, Problems: []problem.Problem{{Code: "disk-old"}}}, "disk-old", ours},
 	} {
 		home, err := givenUpFor(tt.d)
