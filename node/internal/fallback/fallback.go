@@ -33,7 +33,7 @@ const (
 	// Without the stay the node would switch back and forth, because a member with a slow disk looks healthy as long as
 	// nobody writes.
 	//
-	// The first stay has the length stayFirst. Each further stay is twice as long as the previous one, up to stayMost.
+	// The first stay has the length stayFirst. Each completed stay doubles the length of the next one, up to stayMost.
 	// After more than stayMost without a stay, the length is reset to stayFirst.
 	stayFirst = 10 * time.Second
 	stayMost  = 5 * time.Minute
@@ -158,7 +158,10 @@ func (j *Judge) Leaves(c Cause, now time.Time) {
 	if now.Sub(j.until) > stayMost {
 		j.stay = 0
 	}
-	j.stay = min(max(2*j.stay, stayFirst), stayMost)
+	// A stay is cut short if the remote members fail, as on a flapping link. That does not show that it was too short.
+	if cutShort := now.Before(j.until); !cutShort {
+		j.stay = min(max(2*j.stay, stayFirst), stayMost)
+	}
 	j.until = now.Add(j.stay)
 	j.lagged = now
 }

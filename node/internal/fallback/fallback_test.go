@@ -112,11 +112,31 @@ func TestNeedlessTries(t *testing.T) {
 	}
 }
 
+// A flapping link ends each stay early. The node must not avoid its healthy member for minutes afterwards.
+func TestFlappingLink(t *testing.T) {
+	var j Judge
+	now := time.Now()
+	fast := func() Race { return Race{ms, ms} }
+	for range 6 {
+		j.Leaves(Slow, now)
+		now = now.Add(time.Second)
+		j.Returns(Signs{}, Fail, fast, now)
+	}
+	j.Leaves(Slow, now)
+	for range quickRuns {
+		j.Returns(Signs{}, Serve, fast, now.Add(stayFirst))
+	}
+	if j.Cause() != None {
+		t.Errorf("after %v the node still uses remote members, and will for %v", stayFirst, j.stay)
+	}
+}
+
 // A member counts as slow only while it lags, however long it stays away.
 func TestSlownessEndsWithItsCause(t *testing.T) {
 	var j Judge
 	now := time.Now()
-	for range 6 { // a loose cable
+	for range 6 { // it lags again after each stay
+		now = now.Add(j.stay)
 		j.Leaves(Slow, now)
 	}
 	after := func(d time.Duration, r Race, want Cause) {
