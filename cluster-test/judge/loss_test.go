@@ -166,6 +166,8 @@ func TestMadeUp(t *testing.T) {
 	calm := op("plan", Calm, 1, 1)
 	table(t, Schedules, []row{
 		{"the newest", ops(calm, run(100, 100), run(130, 130), run(131, 131)), ""},
+		{"an interrupted one again", ops(calm, run(100, 100), run(100, 130), run(120, 131)), ""},
+		{"an older one twice", ops(calm, run(110, 130), run(110, 131), run(120, 132)), "only the newest slot is made up for"},
 		{"an older one too", ops(calm, run(100, 100), run(110, 130), run(120, 131)), "only the newest slot is made up for"},
 	})
 }

@@ -121,6 +121,8 @@ func (v *Verdict) slots(name string, runs []history.Op) {
 // slot may be begun, since no process may have been able to add the later one yet.
 func (v *Verdict) madeUp(name string, runs []history.Op, all causes) {
 	runs = choose(runs, func(r history.Op) bool { return !r.Live && r.N == 1 && len(r.Items) > 0 })
+	// A run that ends with its process's context counts as no attempt. Its slot begins again, also as attempt 1.
+	runs = slices.CompactFunc(runs, func(a, b history.Op) bool { return a.Item == b.Item })
 	for i, r := range runs {
 		felt := all.felt(r.Call, r.Call, ToNotice)
 		later := i + 1
