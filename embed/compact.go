@@ -195,6 +195,9 @@ func (m *Member) compact() {
 			return
 		case <-t.C:
 		}
+		if m.gates.Quota.Corrupt() { // etcd would refuse the compaction, but only after it is in the log
+			continue
+		}
 		l := look{
 			at: time.Now(), rev: m.srv.KV().Rev(),
 			inUse: m.srv.Backend().SizeInUse(), quota: m.quota(),

@@ -2,6 +2,7 @@ package embed
 
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -83,6 +84,9 @@ func (m *Member) overdue(listed []*lease.Lease) (term uint64, ids []lease.LeaseI
 func (m *Member) revokeInTerm(term uint64, ids []lease.LeaseID) error {
 	if len(ids) == 0 {
 		return nil
+	}
+	if m.gates.Quota.Corrupt() {
+		return rpctypes.ErrCorrupt
 	}
 	proposal := &raftpb.Message{Type: raftpb.MsgProp.Enum(), Term: &term}
 	for _, id := range ids {

@@ -156,3 +156,6 @@ func (m *Member) UrgentLeases() int64 { return m.failover.silence.leases.Load() 
 
 // KeepsWholeLog reports whether etcd's own bound on the log in memory is paused.
 func (m *Member) KeepsWholeLog() bool { return m.private.Copies.Load() > 0 }
+
+// RefusesForDamage reports whether the member refuses writes before they reach the log.
+func (m *Member) RefusesForDamage() bool { return m.gates.Quota.Corrupt() }

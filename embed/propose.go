@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 )
@@ -19,6 +20,9 @@ import (
 func (m *Member) Propose(ctx context.Context, txn *pb.TxnRequest) error {
 	if err := m.guard.refusal(); err != nil {
 		return err
+	}
+	if m.gates.Quota.Corrupt() {
+		return rpctypes.ErrCorrupt
 	}
 	// The request ID is 0. No other call waits for that ID, because etcd's own request IDs contain the
 	// time.

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3"
 )
 
@@ -24,8 +23,8 @@ const entryLeast = 256
 // member that needs a dropped entry gets a copy of the database, as it does with etcd's own
 // bound.
 //
-// While the alarm for damaged data stands, the limit is doubled and etcd's bound is paused. Refused writes still add
-// entries, which would soon force a copy on a member that is away. That copy could replace the only right data.
+// While the alarm for damaged data stands, the limit is doubled and etcd's bound is paused. A copy could replace the
+// only correct data then, and members of older builds still append the writes that the alarm refuses.
 func (m *Member) boundLog(most int) {
 	log, copies := m.private.Log, m.private.Copies
 	if log == nil || copies == nil {
@@ -45,7 +44,7 @@ func (m *Member) boundLog(most int) {
 		before := pauses
 		pauses = 0
 		limit := most
-		if slices.Contains(m.samples.last.Load().alarms, pb.AlarmType_CORRUPT.String()) {
+		if m.samples.last.Load().corrupt() {
 			pauses = 1
 			limit = 2 * most
 		}

@@ -1,11 +1,15 @@
 package embed_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/testenv"
@@ -49,6 +53,64 @@ func TestLogInMemory(t *testing.T) {
 	leader(t, []*embed.Member{away, other})
 }
 
+// putLikeOlderBuild appends a write of that size to the log, even during the alarm.
+func putLikeOlderBuild(t *testing.T, m *embed.Member, size int) error {
+	_, err := m.Server().Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)})
+	return err
+}
+
+// The log stands still during the alarm, so that a member may be away for long without needing a copy.
+func TestAlarmStopsLog(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	ctx := t.Context()
+	ms := startCluster(t, 3)
+	l := leader(t, ms)
+	lease, err := l.Client().Grant(ctx, 600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	alarm := func(action pb.AlarmRequest_AlarmAction) {
+		if _, err := l.Server().Alarm(ctx, &pb.AlarmRequest{Action: action, Alarm: pb.AlarmType_CORRUPT}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	refused := func(_ any, err error) {
+		t.Helper()
+		if !errors.Is(err, rpctypes.ErrCorrupt) {
+			t.Errorf("a write during the alarm gives %v", err)
+		}
+	}
+	alarm(pb.AlarmRequest_ACTIVATE)
+	const key = "refused-by-the-alarm"
+	for _, m := range ms {
+		eventually(t, "the member has noticed", m.RefusesForDamage)
+		refused(m.Client().Put(ctx, key, "v"))
+		refused(m.Client().Delete(ctx, key))
+		refused(nil, m.Propose(ctx, &pb.TxnRequest{}))
+		if _, err := m.Client().Txn(ctx).Then(clientv3.OpGet(key)).Commit(); err != nil {
+			t.Errorf("a read during the alarm: %v", err)
+		}
+	}
+	refused(nil, l.RevokeInTerm(l.LeadsIn(), int64(lease.ID)))
+	if l.HasInLog(key) {
+		t.Error("a refused write is in the log")
+	}
+
+	// A member that has not yet applied the end of the alarm does not refuse.
+	behind := without(ms, l)[0]
+	resume := behind.Stall()
+	defer resume()
+	if _, err := l.Client().RoleAdd(ctx, "r"); err != nil { // it passes the alarm, and the member stalls at it
+		t.Fatal(err)
+	}
+	alarm(pb.AlarmRequest_DEACTIVATE)
+	time.AfterFunc(100*time.Millisecond, resume)
+	if _, err := behind.Client().Put(ctx, key, "v"); err != nil {
+		t.Errorf("a write after the alarm: %v", err)
+	}
+}
+
 // Until a person has chosen a side, a copy must not replace the data of a member that was only away.
 func TestAlarmKeepsLog(t *testing.T) {
 	testenv.Long(t)
@@ -64,7 +126,7 @@ func TestAlarmKeepsLog(t *testing.T) {
 		alarmed := action == pb.AlarmRequest_ACTIVATE
 		eventually(t, "the member has noticed", func() bool { return m.KeepsWholeLog() == alarmed })
 		for range writes {
-			if _, err := m.Client().Put(t.Context(), "k", strings.Repeat("x", size)); (err != nil) != alarmed {
+			if err := putLikeOlderBuild(t, m, size); (err != nil) != alarmed {
 				t.Fatalf("after %v a put gives %v", action, err)
 			}
 		}
@@ -84,7 +146,7 @@ func TestAlarmDoublesLogLimit(t *testing.T) {
 	eventually(t, "the member has noticed", m.KeepsWholeLog)
 	refused := func(writes, size int) {
 		for range writes {
-			if _, err := m.Client().Put(t.Context(), "k", strings.Repeat("x", size)); err == nil {
+			if err := putLikeOlderBuild(t, m, size); err == nil {
 				t.Fatal("a write passed the alarm")
 			}
 		}

@@ -183,6 +183,8 @@ func (s *sampled) voters() (n int) {
 	return n
 }
 
+func (s *sampled) corrupt() bool { return slices.Contains(s.alarms, pb.AlarmType_CORRUPT.String()) }
+
 func newSampler(s *etcdserver.EtcdServer) *sampler {
 	p := &sampler{s: s}
 	p.last.Store(&sampled{alarms: p.alarms()})
@@ -225,6 +227,7 @@ func (m *Member) sample() {
 	defer t.Stop()
 	ready := m.srv.ReadyNotify()
 	for {
+		m.gates.Quota.SawCorrupt.Store(m.samples.last.Load().corrupt())
 		select {
 		case <-m.life.Done():
 			return

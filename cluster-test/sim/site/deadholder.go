@@ -41,7 +41,8 @@ func (s *site) outlive(r *rand.Rand, recipe string, ttl time.Duration) {
 	refusals := func() int { return strings.Count(s.Logged(), rpctypes.ErrCorrupt.Error()) }
 	before := refusals()
 	o := s.pauseHolder(r, recipe, fmt.Sprint("outlived/", ttl), ttl)
-	if s.hasFlip() && refusals() > before {
+	metAlarm := refusals() > before || strings.Contains(o.Error, rpctypes.ErrCorrupt.Error())
+	if s.hasFlip() && metAlarm {
 		s.say("etcd's alarm has disturbed %s, which is measured again", o.Name)
 		time.Sleep(2 * time.Second) // until the status shows an alarm that still stands
 		s.lastChange = s.Now()

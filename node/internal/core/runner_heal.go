@@ -228,11 +228,11 @@ func lift(ctx context.Context, m *embed.Member, ends func(id uint64) bool) (left
 	if !isCorrupt(m) {
 		return nil, nil
 	}
-	alarms, err := m.Client().AlarmList(ctx)
-	if err != nil {
+	// The client's AlarmList would add an entry to the log, which must not grow during the alarm.
+	if err := m.Server().LinearizableReadNotify(ctx); err != nil {
 		return nil, fmt.Errorf("read the alarms: %w", err)
 	}
-	for _, a := range alarms.Alarms {
+	for _, a := range m.Server().Alarms() {
 		switch {
 		case a.Alarm != pb.AlarmType_CORRUPT:
 		case !ends(a.MemberID):
