@@ -1,6 +1,7 @@
 package embed_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -104,10 +105,20 @@ func TestAlarmStopsLog(t *testing.T) {
 	if _, err := l.Client().RoleAdd(ctx, "r"); err != nil { // it passes the alarm, and the member stalls at it
 		t.Fatal(err)
 	}
+	hung := without(ms, l)[1]
+	if _, err := hung.Client().Get(ctx, key); err != nil {
+		t.Fatal(err)
+	}
+	defer hung.Stall()() // it stalls while it lifts the alarm
 	alarm(pb.AlarmRequest_DEACTIVATE)
 	time.AfterFunc(100*time.Millisecond, resume)
 	if _, err := behind.Client().Put(ctx, key, "v"); err != nil {
 		t.Errorf("a write after the alarm: %v", err)
+	}
+	short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+	defer cancel()
+	if _, err := hung.Client().Put(short, key, "v"); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("a write on a member whose disk hangs: %v", err)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 // replace the only correct data. So the member refuses these writes before they reach the log.
 
 // Corrupt reports whether the alarm for damaged data stands on this member. It sees a new alarm only once SawCorrupt is
-// set, but sees the end of an alarm at once.
+// set, but sees the end of an alarm at once. It blocks while etcd applies a change of the alarms.
 func (g *quotaGate) Corrupt() bool {
 	return g.SawCorrupt.Load() && slices.ContainsFunc(g.Srv.Load().Alarms(), func(a *pb.AlarmMember) bool {
 		return a.Alarm == pb.AlarmType_CORRUPT
@@ -22,16 +22,19 @@ func (g *quotaGate) Corrupt() bool {
 
 // checkCorrupt refuses a write while the alarm for damaged data stands.
 func (g *quotaGate) checkCorrupt(ctx context.Context, req Request) error {
-	if req.permits == 0 || !g.Corrupt() {
+	if req.permits == 0 || !g.SawCorrupt.Load() {
 		return nil
 	}
-	// The leader may have lifted the alarm already, so the member catches up first. If it cannot, the last known
-	// state counts.
-	_ = g.Srv.Load().LinearizableReadNotify(ctx)
+	// The leader may have lifted the alarm already, so the member catches up first. If it cannot, the last sample
+	// counts.
+	s := g.Srv.Load()
+	bounded, cancel := context.WithTimeout(ctx, s.Cfg.ReqTimeout())
+	defer cancel()
+	caughtUp := s.LinearizableReadNotify(bounded) == nil
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if g.Corrupt() {
+	if !caughtUp || g.Corrupt() {
 		return rpctypes.ErrGRPCCorrupt
 	}
 	return nil
