@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
 )
@@ -35,5 +37,33 @@ func TestOwnFaultIsNamed(t *testing.T) {
 		})
 		w.any.Rest(w.ctx)
 		names("this process rests", func(ctx context.Context) (any, error) { return w.any.Mutex("a").Lock(ctx) })
+	})
+}
+
+func TestDamageIsNamed(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		withLease, _ := w.process(recipes.Options{})
+		if _, err := withLease.Mutex("first").Lock(w.ctx); err != nil {
+			t.Fatal(err)
+		}
+		withoutLease, _ := w.process(recipes.Options{})
+		alarm := func(action pb.AlarmRequest_AlarmAction) {
+			if _, err := w.m.Server().Alarm(w.ctx, &pb.AlarmRequest{Action: action, Alarm: pb.AlarmType_CORRUPT}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		alarm(pb.AlarmRequest_ACTIVATE)
+		defer alarm(pb.AlarmRequest_DEACTIVATE)
+		for i, call := range []func(context.Context) (any, error){
+			func(ctx context.Context) (any, error) { return withLease.Mutex("a").Lock(ctx) },
+			func(ctx context.Context) (any, error) { return withoutLease.Mutex("a").TryLock(ctx) },
+		} {
+			ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second)
+			_, err := call(ctx)
+			cancel()
+			if text := fmt.Sprint(err); !strings.Contains(text, "is damaged") || strings.Contains(text, "majority") {
+				t.Errorf("call %d: %s", i, text)
+			}
+		}
 	})
 }

@@ -1,7 +1,7 @@
 // Package etcderr says what an error of etcd means: whether the write may have happened, and whether a
 // retry is useful. table.go decides that for the whole module.
 //
-// It also explains the writes that the cluster refuses because it is overloaded, or because something
+// It also explains the writes that the cluster refuses because it is overloaded or damaged, or because something
 // is full. HTTP and the commands use the same words.
 package etcderr
 
@@ -17,6 +17,12 @@ import (
 func Overloaded() problem.Problem {
 	return problem.Problem{Code: "busy", What: "the cluster is overloaded, and the request had no effect", Why: "more writes arrive than its members can apply",
 		Do: "try again after a pause, or write less; peer status says what is slow"}
+}
+
+// Damaged is the problem for an error of which Corrupt is true.
+func Damaged() problem.Problem {
+	return problem.Problem{Code: "data-corrupt", What: "the cluster refuses all writes", Why: "the data of a member is damaged",
+		Do: "see what to do about it: peer status"}
 }
 
 // Full says what is full: "disk", "database" or "quota". It returns "" for all other errors. The

@@ -130,6 +130,12 @@ func Busy(err error) bool {
 	return text == rpctypes.ErrTooManyRequests.Error() || errors.Is(err, rpctypes.ErrTooManyRequests)
 }
 
+// Corrupt reports whether err wraps a refusal by etcd's alarm for damaged data.
+func Corrupt(err error) bool {
+	_, text := answerOf(err)
+	return text == rpctypes.ErrCorrupt.Error()
+}
+
 // TooLarge reports whether the server or gRPC refused a request for its size.
 //
 // gRPC uses the same error text for an answer that exceeds the client's limit, so TooLarge is true then too. That

@@ -1,5 +1,7 @@
 package session
 
+import "github.com/quorate/quorate/internal/etcderr"
+
 // NoMajority returns the cause and the advice for a call that has heard of no majority.
 func (e *Engine) NoMajority() (why, do string) {
 	why = "no majority of the members answers"
@@ -8,16 +10,30 @@ func (e *Engine) NoMajority() (why, do string) {
 			why += "; missing: " + m
 		}
 	}
-	return e.unlessOwnFault(why, "see who is missing: peer status")
+	return e.unlessKnownCause(why, "see who is missing: peer status")
 }
 
 // Slowness returns the cause and the advice for a call that has no answer while Slow holds.
-func (e *Engine) Slowness() (why, do string) { return e.unlessOwnFault(SlowToAnswer, TryLater) }
+func (e *Engine) Slowness() (why, do string) { return e.unlessKnownCause(SlowToAnswer, TryLater) }
 
-// unlessOwnFault returns its arguments, which blame the cluster, unless the cause lies in this process.
-func (e *Engine) unlessOwnFault(why, do string) (string, string) {
+// NoteCorrupt records the time if err is a refusal by the alarm for damaged data. Calls retry such a write until their
+// context ends, and their errors then name that cause.
+func (e *Engine) NoteCorrupt(err error) {
+	if err != nil && etcderr.Corrupt(err) {
+		e.corrupt.Store(new(e.Clock.Now()))
+	}
+}
+
+// unlessKnownCause returns its arguments, which are a guess, unless this process knows the cause.
+func (e *Engine) unlessKnownCause(why, do string) (string, string) {
 	if e.rests() != nil && !e.LostMajority() {
 		return "this process rests, and takes no lease", "call Resume, or use another machine"
+	}
+	at := e.corrupt.Load()
+	refusedLately := at != nil && e.Clock.Now()-*at < Instant(TryTimeout)
+	if refusedLately {
+		p := etcderr.Damaged()
+		return p.What + ", because " + p.Why, p.Do
 	}
 	if e.OwnFault != nil {
 		if own := e.OwnFault(); own != "" {

@@ -52,6 +52,8 @@ type Engine struct {
 	leasesMu sync.Mutex
 	leases   map[clientv3.LeaseID]bool // leases that may be ours; true if the next start may end them early
 	given    wait.News                 // signals that a lease is gone
+
+	corrupt atomic.Pointer[Instant] // see NoteCorrupt
 }
 
 // Hooks connect an engine with its client.

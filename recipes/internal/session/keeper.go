@@ -179,6 +179,7 @@ func (k *Keeper) run(ctx context.Context) {
 		if err != nil {
 			try++
 			k.e.Log.Debug("no lease granted", "ttl", k.TTL, "error", err)
+			k.e.NoteCorrupt(err)
 			if k.NoteBusy(err) {
 				busy++
 			}
