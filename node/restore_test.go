@@ -34,6 +34,26 @@ func value(t *testing.T, n *node.Node, key string) string {
 	return string(r.Kvs[0].Value)
 }
 
+// A member's start waits up to a second for its log, which is enough for a usual election. Here the election takes
+// longer, so only Restore's own wait covers it.
+func TestRestoreAwaitsElection(t *testing.T) {
+	t.Parallel()
+	const tick = 1200 * time.Millisecond
+	n := start(t, node.Config{DataDir: shortDir(t), EtcdConfig: noFsync, Timing: node.Timing{Tick: tick, Election: 5 * tick}})
+	ctx := within(t, time.Minute)
+	store(t, n, "k", "1")
+	saved, err := n.SaveSnapshot(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := n.Restore(ctx, saved.Name); err != nil {
+		t.Fatal(err)
+	}
+	if now := n.Status(); !now.Quorum || now.Leader != now.ID {
+		t.Errorf("right after the restore quorum is %v, and the leader %q", now.Quorum, now.Leader)
+	}
+}
+
 // A running node gets other data: its programs go on, and what it had before comes back the same way.
 func TestRestoreRunning(t *testing.T) {
 	t.Parallel()
