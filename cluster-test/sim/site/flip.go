@@ -30,6 +30,10 @@ var compareEvery time.Duration
 // shortCompare is that time in a plan with a flipped bit, or with the option compares.
 const shortCompare = 40 * time.Second
 
+// toConfirmCopy is how long a copy of the database may be no witness against a damaged member. The first comparison
+// may be older than the copy, and the next one follows 5 s later.
+const toConfirmCopy = 7 * time.Second
+
 // lasting finds the values of the keys that nobody deletes.
 var lasting = regexp.MustCompile(judge.ValueOf(`n\d+\.\d+/`))
 
@@ -60,7 +64,8 @@ func flipBit(in *incident) {
 		}
 	}
 	began, copied := history.Now(), in.result.Counts[copiesMade]
-	heals := in.whole && in.voters() >= 3 && b.mayHeal()
+	justCopied := func(o *box) bool { return o.copiedAt > 0 && in.Now()-o.copiedAt < toConfirmCopy }
+	heals := in.whole && in.voters() >= 3 && b.mayHeal() && !slices.ContainsFunc(in.others(b), justCopied)
 	in.begin(judge.Damage, everybody, ": byte %d of %s", at, path)
 	promise := history.Op{Kind: judge.Heals, Name: b.Name, Call: began, Return: history.Now()}
 	in.hurt = b
