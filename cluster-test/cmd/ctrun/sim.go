@@ -145,6 +145,15 @@ func each[T any](ctx context.Context, atOnce int, all iter.Seq[T], do func(conte
 	return context.Cause(ctx)
 }
 
+// announceShrinking tells of a failure at once, since the search for a shorter plan may take an hour.
+func (s *simulation) announceShrinking(r plan.Result) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.shrink > 0 {
+		fmt.Printf("shortening the plan of seed %d, which breaks %q\n", r.Plan.Seed, r.Violations[0].Rule)
+	}
+}
+
 func (s *simulation) play(ctx context.Context, p plan.Plan) error {
 	r, took, err := s.program.Run(ctx, p)
 	outcome, differs := "ok", false
@@ -161,6 +170,7 @@ func (s *simulation) play(ctx context.Context, p plan.Plan) error {
 		if known, outcome = sim.Known(r), "FAILED"; known != "" {
 			outcome = "known: " + known
 		} else {
+			s.announceShrinking(r)
 			short = plan.Shrink(r, s.shrink, func(p plan.Plan) plan.Result { r, _, _ := s.program.Run(ctx, p); return r })
 		}
 	}

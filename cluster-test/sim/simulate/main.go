@@ -44,7 +44,8 @@ func main() {
 	}
 	out := json.NewEncoder(os.Stdout)
 	must(out.Encode(p))
-	must(syscall.Mount("none", root, "tmpfs", 0, "size=8g"))
+	// Only the used part takes memory. Most is needed by the share, which keeps each manual snapshot of a large database.
+	must(syscall.Mount("none", root, "tmpfs", 0, "size=16g"))
 
 	kernel.Pulse(3)                // the first descriptor after the standard ones
 	over := make(chan plan.Result) // made outside the simulation, like the goroutine of the profile
