@@ -44,7 +44,7 @@ func main() {
 	}
 	out := json.NewEncoder(os.Stdout)
 	must(out.Encode(p))
-	// Only the used part takes memory. Most is needed by the share, which keeps each manual snapshot of a large database.
+	// Only the used part takes memory. With a large database, its snapshots and their copies, that exceeds 8 GiB.
 	must(syscall.Mount("none", root, "tmpfs", 0, "size=16g"))
 
 	kernel.Pulse(3)                // the first descriptor after the standard ones
