@@ -25,8 +25,8 @@ func TestTwoMachinesWithOneVote(t *testing.T) {
 		}
 		return -1
 	}
-	eventually(t, "one votes and one has a copy", c.Node(0), func() bool { return copies() >= 0 })
-	i := copies()
+	var i int
+	eventually(t, "one votes and one has a copy", c.Node(0), func() bool { i = copies(); return i >= 0 })
 	if _, err := c.Node(i).Etcd().Put(ctx, "k", "v"); err != nil {
 		t.Fatal(err)
 	}

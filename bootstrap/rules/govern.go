@@ -343,12 +343,18 @@ func (g *governing) succeeds(a *Answer, e ListEntry) bool {
 	return a.conflictsWith(e) || g.sameMachine(a, e)
 }
 
-// sameMachine reports whether the answering node and the member e are different nodes that claim the same host name on
-// the join list. They are then one machine: e is the machine before it lost its disk, and the answering node is the
-// machine with a new disk. A machine must have only one vote, so e must be removed. If e stayed on the member list, the
-// loss of this one machine would leave the cluster with two dead voters.
+// sameMachine reports whether the answering node and the member e are different nodes on one machine: e is the machine
+// before it lost its disk, and the answering node is the machine with a new disk. A machine must have only one vote, so
+// e must be removed. If e stayed on the member list, the loss of this one machine would leave the cluster with two dead
+// voters. There are two signs:
+//   - Both nodes claim the same host name on the join list.
+//   - The answering node is new, and has the name and the last advertised address of e's node. The member list may
+//     still have an older address, if the machine moved just before it lost its disk.
 func (g *governing) sameMachine(a *Answer, e ListEntry) bool {
-	return a.Is != "" && a.ID != e.Node && a.Is == g.is(e.Node)
+	sameHost := a.Is != "" && a.Is == g.is(e.Node)
+	newNamesake := a.New && a.Name != "" && a.Name == g.name(e.Node)
+	sameAddress := newNamesake && a.Advertise.Gossip.IsValid() && addrText(a.Advertise.Gossip) == g.advertised(e.Node)
+	return a.ID != e.Node && (sameHost || sameAddress)
 }
 
 // unnamed reports whether the join list has host names, and the member e is not a machine of that list.

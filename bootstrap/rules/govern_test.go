@@ -100,6 +100,12 @@ func TestGovern(t *testing.T) {
 		{"silent for ever, and nobody to take its place", func(c *council) { c.silent(10000) }, ""},
 
 		{"a new node of the same name at its address", func(c *council) { c.silent(1); c.at('b', 'd').Name = "nb" }, "remove b"},
+		{"at its last address, which the list lacks", func(c *council) {
+			c.silent(1)
+			c.at('b', 'd').Name = "nb"
+			c.l.List[1].URL = founder("", hostOf('e')).PeerURL
+		}, "remove b"},
+		{"of the same name, at another address", func(c *council) { c.silent(1); c.applies('d').Name = "nb" }, "admit d"},
 		{"of another name", func(c *council) { c.silent(23); c.at('b', 'd') }, ""},
 		{"of another name, for 24 rounds", func(c *council) { c.silent(24); c.at('b', 'd') }, "remove b"},
 		{"that had another address before", func(c *council) { c.silent(100); c.at('b', 'd').New = false }, ""},
