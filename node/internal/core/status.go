@@ -31,7 +31,6 @@ func (n *Core) Facts() diagnosis.Facts {
 	}
 	f.Majority, _ = n.Router.Majority()
 	f.Unfit, f.Refusals = n.Runner.unfitness(), n.Router.Refusals()
-	n.overload.Confirm(&f)
 	if f.Phase == diagnosis.Running && n.Restarting() {
 		f.Phase = diagnosis.Starting
 	}
@@ -52,6 +51,7 @@ func (n *Core) Facts() diagnosis.Facts {
 	f.Address, f.Hung = n.address.Problem(), n.cfg.Meter.Hangs()
 	f.Alerts = n.cfg.Meter.Alerts()
 	n.monitor.addTo(&f)
+	n.overload.Confirm(&f)
 	f.Largest = n.usage.Largest()
 	if ps := n.own.problems.Load(); ps != nil {
 		f.Urgent = slices.Clone(*ps)

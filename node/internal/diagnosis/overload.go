@@ -18,14 +18,14 @@ const (
 type Overload struct {
 	mu    sync.Mutex
 	since time.Time // when the present signs of overload began; zero without any
-	lost  time.Time // when the node last had no majority
+	lost  time.Time // when the node last had no majority, or doubted it
 }
 
 // Confirm removes the signs of overload from f, unless they are confirmed.
 func (o *Overload) Confirm(f *Facts) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if f.lostMajority() {
+	if f.lostMajority() || f.doubtsMajority() {
 		o.lost = f.Now
 	}
 	signs := f.Load.Overloaded || f.Refusals.Busy
@@ -39,4 +39,10 @@ func (o *Overload) Confirm(f *Facts) {
 	}
 	f.Load.Overloaded = false
 	f.Refusals.Busy = false
+}
+
+// doubtsMajority reports whether too few voters answer. A short outage may end before the majority counts as lost.
+func (f Facts) doubtsMajority() bool {
+	p, _ := f.inDoubt(f.votersPresent())
+	return p.Code == "no-quorum"
 }

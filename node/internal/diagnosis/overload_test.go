@@ -7,11 +7,12 @@ import (
 	"github.com/quorate/quorate/internal/majority"
 )
 
-// Each letter is a second: r has refusals, and L also a lost majority. O is shown as overload.
+// Each letter is a second: r has refusals, L also a lost majority, and D a doubted one. O is shown as overload.
 func TestOutageIsNoOverload(t *testing.T) {
 	for seconds, want := range map[string]string{
 		"rrrrrr.r":           "....OO..",
 		"rrrLLLrrrrrrrrrr.":  ".................",
+		"Drrrrrrrrrr.":       "............",
 		"Lrrrrrrrrrrrrrrrrr": "................OO",
 	} {
 		var o Overload
@@ -22,6 +23,11 @@ func TestOutageIsNoOverload(t *testing.T) {
 			f.Load.Overloaded = letter != '.'
 			if letter == 'L' {
 				f.Majority.Lost = majority.ErrSilent
+			}
+			if letter == 'D' {
+				f.Member.ID, f.Led = 1, time.Hour
+				f.List, f.Driver = voters(time.Second)
+				f.Driver.Asked = f.Now
 			}
 			o.Confirm(&f)
 			if f.Refusals.Busy || f.Load.Overloaded {
