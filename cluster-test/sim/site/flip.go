@@ -65,7 +65,8 @@ func flipBit(in *incident) {
 	}
 	began, copied := history.Now(), in.result.Counts[copiesMade]
 	justCopied := func(o *box) bool { return o.copiedAt > 0 && in.Now()-o.copiedAt < toConfirmCopy }
-	heals := in.whole && in.voters() >= 3 && b.mayHeal() && !slices.ContainsFunc(in.others(b), justCopied)
+	hasWitnesses := in.voters() >= 3 && !slices.ContainsFunc(in.others(b), justCopied)
+	heals := in.whole && hasWitnesses && b.mayHeal()
 	in.begin(judge.Damage, everybody, ": byte %d of %s", at, path)
 	promise := history.Op{Kind: judge.Heals, Name: b.Name, Call: began, Return: history.Now()}
 	in.hurt = b
