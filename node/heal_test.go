@@ -84,6 +84,11 @@ func TestDamagedMemberWaitsForPerson(t *testing.T) {
 				_, err := l.Etcd().Put(ctx, "k", "v")
 				return errors.Is(err, rpctypes.ErrCorrupt)
 			})
+			for _, m := range l.Status().Members {
+				if m.SafeToStop {
+					t.Errorf("%s is called safe to stop", m.Name)
+				}
+			}
 			eventually(t, "the command works", n, func() bool { return n.GiveUpData(ctx) == nil })
 			for _, on := range []*node.Node{l, n} {
 				eventually(t, "the problem has gone", on, func() bool { return len(on.Status().Problems) == 0 && priceOn(ctx, on) == price })

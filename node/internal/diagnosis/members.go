@@ -24,6 +24,7 @@ func (f Facts) stand(s Status) {
 	}
 	list, lead := f.Reported()
 	led := f.Phase != Stopped && slices.ContainsFunc(list, func(e bootstrap.ListEntry) bool { return e.ID == lead && e.Near })
+	dataDiffers := slices.ContainsFunc(s.Problems, withCode("data-corrupt"))
 	broken := f.broken(s)
 	working := slices.Clone(list)
 	for i, e := range list {
@@ -65,6 +66,10 @@ func (f Facts) stand(s Status) {
 			if !m.SafeToStop {
 				m.Needed = neededFor(working, e.ID, name, broken)
 			}
+		}
+		// After an absence, a member may get a copy of the damaged database.
+		if dataDiffers && m.Role != "" && m.SafeToStop {
+			m.SafeToStop, m.Needed = false, "the members' data differs, and this member may have the correct data"
 		}
 	}
 }
