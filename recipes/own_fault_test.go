@@ -2,6 +2,7 @@ package recipes_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -57,11 +58,20 @@ func TestDamageIsNamed(t *testing.T) {
 		for i, call := range []func(context.Context) (any, error){
 			func(ctx context.Context) (any, error) { return withLease.Mutex("a").Lock(ctx) },
 			func(ctx context.Context) (any, error) { return withoutLease.Mutex("a").TryLock(ctx) },
+			func(ctx context.Context) (any, error) { return setting.New(withLease, "a", 0).Set(ctx, 1) },
+			func(ctx context.Context) (any, error) { return recipes.NewQueue[int](withLease, "a").Enqueue(ctx, 1) },
+			func(ctx context.Context) (any, error) { return recipes.NewTopic[int](withLease, "a").Publish(ctx, 1) },
+			func(ctx context.Context) (any, error) {
+				return withLease.Register(ctx, recipes.Instance{Service: "a", Addr: recipes.NoAddr})
+			},
 		} {
 			ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second)
 			_, err := call(ctx)
 			cancel()
-			if text := fmt.Sprint(err); !strings.Contains(text, "is damaged") || strings.Contains(text, "majority") {
+			text := fmt.Sprint(err)
+			namesDamage := strings.Contains(text, "is damaged") || strings.Contains(text, "corrupt cluster")
+			blamesOthers := strings.Contains(text, "majority") || errors.Is(err, recipes.ErrNoQuorum) || errors.Is(err, recipes.ErrBusy)
+			if !namesDamage || blamesOthers {
 				t.Errorf("call %d: %s", i, text)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/recipes/internal/backlog"
@@ -385,9 +386,12 @@ func (b *batch) failed(ctx context.Context, err error) error {
 	return &problem.Error{Problem: p, Err: err}
 }
 
-// explainSilence adds to p and to err why a write that began then had no answer when ctx ended.
+// explainSilence adds to p and to err why a write that began then had no answer when ctx ended. It also names
+// damaged data, whose refusals are retried like lost answers.
 func (c *Client) explainSilence(ctx context.Context, began session.Instant, p *problem.Problem, err error) error {
 	switch {
+	case etcderr.Corrupt(err), ctx.Err() != nil && c.engine.Damaged():
+		return session.BlameDamage(p, err)
 	case ctx.Err() == nil || c.engine.Clock.Now()-began < session.Instant(session.Silence):
 		return err
 	case !c.queueing.writes.answering(began) && !c.engine.Slow(began):

@@ -302,6 +302,7 @@ func (g *writes) send(group []*write) (again []*write) {
 	cancel()
 	now := g.c.engine.Clock.Now()
 	only := g.note(err, sent, now)
+	g.c.engine.NoteCorrupt(err)
 	if err == nil {
 		g.c.queueing.reached.note(rev, now)
 		for i, b := range bs {

@@ -214,6 +214,7 @@ func (r *Registration) report(p claimState, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.standing, r.trouble = p.version, nil
+	r.c.engine.NoteCorrupt(err)
 	if r.k.NoteBusy(err); err != nil && session.Refused(err) {
 		r.trouble = err
 	}

@@ -359,18 +359,25 @@ func noInstance(service, why string) error {
 
 // notRegistered is the error of a wait for a registration whose context has ended.
 func (c *Client) notRegistered(ctx context.Context, r *Registration, began session.Instant) error {
-	err, why, do := ctx.Err(), "the cluster is slow to answer", "wait longer"
-	if c.overloaded(r.k, began) {
-		why, do = "the cluster is overloaded: "+session.Overloaded, session.TryLater
-	} else if s, _ := r.k.Look(); (s == nil || !s.IsLive()) && !c.engine.Slow(began) && c.engine.Clock.Now()-began >= session.Instant(session.Silence) {
-		err = errors.Join(err, ErrNoQuorum)
-		why, do = c.engine.NoMajority()
-	}
-	return &problem.Error{Problem: problem.Problem{
+	err := ctx.Err()
+	p := problem.Problem{
 		Code: "not-registered",
-		What: fmt.Sprintf("%s was not registered before the caller's context ended (%v)", r.id, ctx.Err()),
-		Why:  why, Do: do,
-	}, Err: err}
+		What: fmt.Sprintf("%s was not registered before the caller's context ended (%v)", r.id, err),
+		Why:  "the cluster is slow to answer", Do: "wait longer",
+	}
+	s, _ := r.k.Look()
+	hasLease := s != nil && s.IsLive()
+	waitedLong := c.engine.Clock.Now()-began >= session.Instant(session.Silence)
+	switch {
+	case c.engine.Damaged():
+		p.Why, p.Do = session.Damage() // without ErrCorrupt: the registration may go on in the background
+	case c.overloaded(r.k, began):
+		p.Why, p.Do = "the cluster is overloaded: "+session.Overloaded, session.TryLater
+	case !hasLease && waitedLong && !c.engine.Slow(began):
+		err = errors.Join(err, ErrNoQuorum)
+		p.Why, p.Do = c.engine.NoMajority()
+	}
+	return &problem.Error{Problem: p, Err: err}
 }
 
 func registrationClosed(id string) error {

@@ -140,7 +140,7 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 		o = opts[0]
 	}
 	id, doubt, doubtMod := rand.Text(), int64(0), int64(0) // the version that a lost write may have become, and what it demanded
-	var last, busy error                                   // of the last request, and of the last write if it was refused for overload
+	var last, refusal error                                // of the last request, and of the last write if it was refused for overload or damage
 	began := time.Now()
 	fail := func(err error) (int64, error) {
 		if doubt != 0 {
@@ -157,8 +157,8 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 	}
 	for try := 1; ; try++ {
 		if try > 1 && !pause(ctx, try) {
-			if busy != nil && s.c.Majority().Err == nil {
-				last = busy
+			if refusal != nil && s.c.Majority().Err == nil {
+				last = refusal
 			}
 			if last != nil {
 				return fail(unanswered(ctx, s.c, began, last))
@@ -223,12 +223,12 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 			}
 			rev, guarded, err = s.put(space.Reserve(ctx), o, now, mod, h.Version, line.Encode(value))
 		}
-		busy = nil
+		refusal = nil
 		switch {
 		case etcderr.Refused(err), errors.Is(err, recipes.ErrClosed):
 			return fail(err)
-		case etcderr.Busy(err):
-			busy, last = err, err
+		case etcderr.Busy(err), etcderr.Corrupt(err):
+			refusal, last = err, err
 		case etcderr.NoEffect(err):
 			last = err
 		case err != nil:

@@ -126,6 +126,8 @@ func codeOf(err error) int {
 		return codeLost
 	case errors.Is(err, recipes.ErrNoQuorum):
 		return codeNoQuorum
+	case etcderr.Corrupt(err): // even if the write was retried until its timeout
+		return codeError
 	case errors.Is(err, context.DeadlineExceeded) && space.Cause(err) == nil: // a write that times out on a full store is an error, not a false condition
 		return codeFalse
 	case errors.Is(err, context.Canceled): // the product's main cancelled ctx
@@ -136,9 +138,12 @@ func codeOf(err error) int {
 	return codeError
 }
 
-// refused reports whether the cluster refused a write for overload or for lack of space.
+// refused reports whether the cluster refused a write for lack of space, for overload or for damaged data.
 func refused(err error) bool {
-	return space.Cause(err) != nil || etcderr.Busy(err) && !errors.Is(err, recipes.ErrUnknownOutcome)
+	if space.Cause(err) != nil {
+		return true
+	}
+	return (etcderr.Busy(err) || etcderr.Corrupt(err)) && !errors.Is(err, recipes.ErrUnknownOutcome)
 }
 
 // explainRefusal describes such a refusal with the same problem as the HTTP API, for any command.
@@ -147,7 +152,10 @@ func explainRefusal(err error) error {
 		return err
 	}
 	full, p := etcderr.Full(err)
-	if full == "" {
+	switch {
+	case etcderr.Corrupt(err):
+		p = etcderr.Damaged()
+	case full == "":
 		p = etcderr.Overloaded()
 	}
 	return &problem.Error{Problem: p, Err: err}

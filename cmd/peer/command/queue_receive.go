@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/reexec"
 	"github.com/quorate/quorate/internal/space"
@@ -85,12 +86,13 @@ func (c *call) nextItem(q *rawQueue, name string) (*recipes.Delivery[json.RawMes
 	defer cancel()
 	ds, err := q.Receive(ctx, 1)
 	var p *problem.Error
+	clusterFailed := errors.Is(err, recipes.ErrNoQuorum) || space.Cause(err) != nil || etcderr.Corrupt(err)
 	switch {
 	case err == nil:
 		return ds[0], nil
 	case errors.Is(err, recipes.ErrOption) && errors.As(err, &p):
 		return nil, c.usage(p.What, p.Why)
-	case errors.Is(err, recipes.ErrNoQuorum), space.Cause(err) != nil, ctx.Err() == nil, c.ctx.Err() != nil:
+	case clusterFailed, ctx.Err() == nil, c.ctx.Err() != nil:
 		return nil, c.recipeError(err)
 	}
 	none := "no item in queue " + quote(name) + " within " + c.flags.Duration("timeout").String()

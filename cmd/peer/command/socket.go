@@ -205,8 +205,8 @@ func (c *call) withClient(what string, do func(context.Context, *recipes.Client)
 		}
 	case refused(err):
 		return err // see explainRefusal
-	case errors.Is(err, rpctypes.ErrCorrupt):
-		return failure(codeError, what+": the cluster refuses", err.Error(), c.self("status")+" says what to do")
+	case etcderr.Corrupt(err): // with an unknown outcome, which err explains
+		return err
 	case ctx.Err() == nil && errors.As(err, &p):
 		return err
 	}

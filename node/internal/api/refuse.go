@@ -110,14 +110,14 @@ func problemOf(err error) problem.Problem {
 	}
 	var p *problem.Error
 	switch {
+	case etcderr.Corrupt(err) && !errors.Is(err, recipes.ErrUnknownOutcome):
+		return etcderr.Damaged()
 	case busy(err):
 		return etcderr.Overloaded()
 	case etcderr.TooLarge(err):
 		return problem.Problem{Code: "too-large", What: "the value is too large", Why: fmt.Sprintf("one write may have at most %d bytes, names included", maxWrite), Do: errTooLarge.Do}
 	case errors.As(err, &p):
 		return p.Problem
-	case etcderr.Corrupt(err):
-		return etcderr.Damaged()
 	case errors.Is(err, schedule.ErrNotFound):
 		return problem.Problem{Code: "not-found", What: "there is no such schedule", Why: "no process has run it yet", Do: "look at /v1/schedules, or start a program that runs it"}
 	case errors.Is(err, schedule.ErrRunning):

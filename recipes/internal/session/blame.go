@@ -1,6 +1,13 @@
 package session
 
-import "github.com/quorate/quorate/internal/etcderr"
+import (
+	"errors"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quorate/quorate/internal/etcderr"
+	"github.com/quorate/quorate/internal/problem"
+)
 
 // NoMajority returns the cause and the advice for a call that has heard of no majority.
 func (e *Engine) NoMajority() (why, do string) {
@@ -16,12 +23,39 @@ func (e *Engine) NoMajority() (why, do string) {
 // Slowness returns the cause and the advice for a call that has no answer while Slow holds.
 func (e *Engine) Slowness() (why, do string) { return e.unlessKnownCause(SlowToAnswer, TryLater) }
 
-// NoteCorrupt records the time if err is a refusal by the alarm for damaged data. Calls retry such a write until their
-// context ends, and their errors then name that cause.
+// NoteCorrupt takes the result of a write, and records whether the alarm for damaged data has refused it. Calls retry
+// such a write until their context ends, and their errors then name that cause.
 func (e *Engine) NoteCorrupt(err error) {
-	if err != nil && etcderr.Corrupt(err) {
+	switch {
+	case err != nil && etcderr.Corrupt(err):
 		e.corrupt.Store(new(e.Clock.Now()))
+	case err == nil && e.corrupt.Load() != nil:
+		e.corrupt.Store(nil)
 	}
+}
+
+// Damaged reports whether the alarm for damaged data has just refused a write, and no write has succeeded since.
+func (e *Engine) Damaged() bool {
+	at := e.corrupt.Load()
+	return at != nil && e.Clock.Now()-*at < Instant(TryTimeout) && !e.LostMajority()
+}
+
+// BlameDamage names damaged data as the cause in p, and returns the error to wrap. It adds etcd's ErrCorrupt to err only
+// if the outcome is known, since ErrCorrupt promises that the call had no effect.
+func BlameDamage(p *problem.Problem, err error) error {
+	why, do := Damage()
+	p.Why = why
+	if errors.Is(err, ErrUnknownOutcome) {
+		return err
+	}
+	p.Do = do
+	return errors.Join(rpctypes.ErrCorrupt, err)
+}
+
+// Damage returns the cause and the advice for a call that fails while Damaged holds.
+func Damage() (why, do string) {
+	p := etcderr.Damaged()
+	return p.What + ", because " + p.Why, p.Do
 }
 
 // unlessKnownCause returns its arguments, which are a guess, unless this process knows the cause.
@@ -29,11 +63,8 @@ func (e *Engine) unlessKnownCause(why, do string) (string, string) {
 	if e.rests() != nil && !e.LostMajority() {
 		return "this process rests, and takes no lease", "call Resume, or use another machine"
 	}
-	at := e.corrupt.Load()
-	refusedLately := at != nil && e.Clock.Now()-*at < Instant(TryTimeout)
-	if refusedLately {
-		p := etcderr.Damaged()
-		return p.What + ", because " + p.Why, p.Do
+	if e.Damaged() {
+		return Damage()
 	}
 	if e.OwnFault != nil {
 		if own := e.OwnFault(); own != "" {
