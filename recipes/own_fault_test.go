@@ -9,6 +9,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quorate/quorate/recipes"
 	"github.com/quorate/quorate/recipes/setting"
@@ -42,8 +43,13 @@ func TestOwnFaultIsNamed(t *testing.T) {
 }
 
 func TestDamageIsNamed(t *testing.T) {
+	t.Run("each try is refused", func(t *testing.T) { damageIsNamed(t, false) })
+	t.Run("the last try has no answer", func(t *testing.T) { damageIsNamed(t, true) })
+}
+
+func damageIsNamed(t *testing.T, lastHangs bool) {
 	virtually(t, func(t *testing.T, w *world) {
-		withLease, _ := w.process(recipes.Options{})
+		withLease, f := w.process(recipes.Options{})
 		if _, err := withLease.Mutex("first").Lock(w.ctx); err != nil {
 			t.Fatal(err)
 		}
@@ -66,10 +72,13 @@ func TestDamageIsNamed(t *testing.T) {
 			},
 		} {
 			ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second)
+			began := time.Now()
+			f.set(func(f *faults) { f.hang = func(int) bool { return lastHangs && time.Since(began) > 8*time.Second } })
 			_, err := call(ctx)
 			cancel()
+			f.heal()
 			text := fmt.Sprint(err)
-			namesDamage := strings.Contains(text, "is damaged") || strings.Contains(text, "corrupt cluster")
+			namesDamage := strings.Contains(text, "is damaged") && errors.Is(err, rpctypes.ErrCorrupt)
 			blamesOthers := strings.Contains(text, "majority") || errors.Is(err, recipes.ErrNoQuorum) || errors.Is(err, recipes.ErrBusy)
 			if !namesDamage || blamesOthers {
 				t.Errorf("call %d: %s", i, text)

@@ -370,7 +370,7 @@ func (c *Client) notRegistered(ctx context.Context, r *Registration, began sessi
 	waitedLong := c.engine.Clock.Now()-began >= session.Instant(session.Silence)
 	switch {
 	case c.engine.Damaged():
-		p.Why, p.Do = session.Damage() // without ErrCorrupt: the registration may go on in the background
+		err = session.BlameDamage(&p, err)
 	case c.overloaded(r.k, began):
 		p.Why, p.Do = "the cluster is overloaded: "+session.Overloaded, session.TryLater
 	case !hasLease && waitedLong && !c.engine.Slow(began):

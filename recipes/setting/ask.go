@@ -50,7 +50,9 @@ func unanswered(ctx context.Context, src recipes.Source, began time.Time, last e
 	switch {
 	case ctx.Err() == nil:
 		return last
-	case etcderr.Busy(last), etcderr.Corrupt(last): // that is an answer
+	case etcderr.Corrupt(last):
+		return fmt.Errorf("%s: %w: %w", etcderr.Damaged().Why, ctx.Err(), last)
+	case etcderr.Busy(last): // that is an answer
 		return fmt.Errorf("%w: %w", ctx.Err(), last)
 	}
 	own := src.Recipes().OwnFault()

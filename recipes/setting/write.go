@@ -157,7 +157,7 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 	}
 	for try := 1; ; try++ {
 		if try > 1 && !pause(ctx, try) {
-			if refusal != nil && s.c.Majority().Err == nil {
+			if refusal != nil && (etcderr.Corrupt(refusal) || s.c.Majority().Err == nil) {
 				last = refusal
 			}
 			if last != nil {
@@ -223,7 +223,9 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 			}
 			rev, guarded, err = s.put(space.Reserve(ctx), o, now, mod, h.Version, line.Encode(value))
 		}
-		refusal = nil
+		if !etcderr.Corrupt(refusal) || err == nil { // a try without an answer does not show that the damage has ended
+			refusal = nil
+		}
 		switch {
 		case etcderr.Refused(err), errors.Is(err, recipes.ErrClosed):
 			return fail(err)

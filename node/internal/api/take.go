@@ -210,7 +210,7 @@ func (p maxWait) take(ctx context.Context, take func(context.Context) (*recipes.
 	case err == nil:
 		return h, nil
 	case etcderr.Corrupt(err):
-		return nil, err
+		return nil, &problem.Error{Problem: etcderr.Damaged(), Err: err}
 	case etcderr.Busy(err): // nobody else need hold it; a claim that may still arrive is withdrawn
 		return nil, recipes.ErrBusy
 	case late && errors.Is(err, recipes.ErrNoQuorum):

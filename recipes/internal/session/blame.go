@@ -40,20 +40,18 @@ func (e *Engine) Damaged() bool {
 	return at != nil && e.Clock.Now()-*at < Instant(TryTimeout) && !e.LostMajority()
 }
 
-// BlameDamage names damaged data as the cause in p, and returns the error to wrap. It adds etcd's ErrCorrupt to err only
-// if the outcome is known, since ErrCorrupt promises that the call had no effect.
+// BlameDamage names damaged data as the cause in p, and returns err joined with etcd's ErrCorrupt. After an unknown
+// outcome, p keeps its advice, which says how to find out the outcome.
 func BlameDamage(p *problem.Problem, err error) error {
-	why, do := Damage()
+	why, do := damage()
 	p.Why = why
-	if errors.Is(err, ErrUnknownOutcome) {
-		return err
+	if !errors.Is(err, ErrUnknownOutcome) {
+		p.Do = do
 	}
-	p.Do = do
 	return errors.Join(rpctypes.ErrCorrupt, err)
 }
 
-// Damage returns the cause and the advice for a call that fails while Damaged holds.
-func Damage() (why, do string) {
+func damage() (why, do string) {
 	p := etcderr.Damaged()
 	return p.What + ", because " + p.Why, p.Do
 }
@@ -64,7 +62,7 @@ func (e *Engine) unlessKnownCause(why, do string) (string, string) {
 		return "this process rests, and takes no lease", "call Resume, or use another machine"
 	}
 	if e.Damaged() {
-		return Damage()
+		return damage()
 	}
 	if e.OwnFault != nil {
 		if own := e.OwnFault(); own != "" {
