@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/quorate/quorate/cluster-test/sim/boots"
 	"github.com/quorate/quorate/cluster-test/sim/kernel"
 	"github.com/quorate/quorate/cluster-test/sim/plan"
@@ -35,6 +37,7 @@ func main() {
 	var p plan.Plan
 	must(json.NewDecoder(os.Stdin).Decode(&p))
 	hideZoneFiles()
+	prometheus.DefaultRegisterer = registries{}
 	p, err := site.Complete(p)
 	must(err)
 	time.Local, err = site.Zone(p)
