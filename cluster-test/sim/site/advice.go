@@ -4,6 +4,7 @@ package site
 
 import (
 	"errors"
+	"math/rand/v2"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -30,6 +31,7 @@ var (
 	placeholder = regexp.MustCompile(`\b(FILE|NAME|CODE)\b|…`)
 	machine     = regexp.MustCompile(`\bon (n\d+)\b`)
 	saysLoss    = regexp.MustCompile(`with nothing|with no data|will no longer be used`)
+	keepsLone   = regexp.MustCompile(`to keep the data of (n\d+) instead, switch the others off`)
 )
 
 // actions returns what a problem that b shows says to do, in its order. All faults are over when a person
@@ -66,6 +68,11 @@ func (s *site) followAdvice(followed map[string]int) bool {
 	}
 	for _, b := range boxes {
 		for _, p := range b.problems() {
+			if lone := s.loneIntact(p); lone != nil && followed[p.Code] == 0 {
+				followed[p.Code]++
+				s.keepDataOf(lone, p)
+				return true
+			}
 			for _, a := range actions(b, p) {
 				if key := a.on.Name + a.command; followed[key] == 0 {
 					followed[key]++
@@ -78,6 +85,35 @@ func (s *site) followAdvice(followed map[string]int) bool {
 		}
 	}
 	return false
+}
+
+// loneIntact returns the machine whose data p offers to keep against all others, if the flipped bit was on another
+// machine. The person knows that from the disk errors.
+func (s *site) loneIntact(p node.Problem) *box {
+	name := keepsLone.FindStringSubmatch(p.Do)
+	if name == nil {
+		return nil
+	}
+	lone := s.all[slices.IndexFunc(s.all, func(b *box) bool { return b.Name == name[1] })]
+	if lone.flipped || !slices.ContainsFunc(s.others(lone), func(b *box) bool { return b.flipped }) {
+		return nil
+	}
+	return lone
+}
+
+// keepDataOf follows the guide that p names: the other machines are switched off, and b takes over.
+func (s *site) keepDataOf(b *box, p node.Problem) {
+	in := s.advised(p, b)
+	in.rand = rand.New(rand.NewPCG(s.plan.Seed, 0))
+	takeOver(in)
+	in.over()
+}
+
+// advised records that a person follows the advice of p on b, and returns the incident for that work.
+func (s *site) advised(p node.Problem, b *box) *incident {
+	s.say("ADVICE %s: %s", p.Code, p)
+	s.rec.Note(history.Op{Kind: judge.Advised, Name: p.Code, Item: p.Do, Result: history.OK, Live: s.lacks() != nil})
+	return &incident{site: s, Step: plan.Step{Kind: "advice"}, b: b}
 }
 
 func (s *site) followRefusal(p node.Problem, refused action, err error) {
@@ -93,9 +129,7 @@ func (s *site) followRefusal(p node.Problem, refused action, err error) {
 
 func (s *site) carryOut(p node.Problem, a action) (err error) {
 	b := a.on
-	s.say("ADVICE %s: %s", p.Code, p)
-	s.rec.Note(history.Op{Kind: judge.Advised, Name: p.Code, Item: p.Do, Result: history.OK, Live: s.lacks() != nil})
-	in := &incident{site: s, Step: plan.Step{Kind: "advice"}, b: b}
+	in := s.advised(p, b)
 	in.work()
 	defer in.over()
 	if loss, loses := s.lossBy(a); loses {
