@@ -87,15 +87,15 @@ func (s *site) followAdvice(followed map[string]int) bool {
 	return false
 }
 
-// loneIntact returns the machine whose data p offers to keep against all others, if the flipped bit was on another
-// machine. The person knows that from the disk errors.
+// loneIntact returns the machine whose data p offers to keep against all others, if only other machines have the
+// flipped bit. The person knows that from the disk errors, and by comparing values.
 func (s *site) loneIntact(p node.Problem) *box {
 	name := keepsLone.FindStringSubmatch(p.Do)
 	if name == nil {
 		return nil
 	}
 	lone := s.all[slices.IndexFunc(s.all, func(b *box) bool { return b.Name == name[1] })]
-	if lone.flipped || !slices.ContainsFunc(s.others(lone), func(b *box) bool { return b.flipped }) {
+	if lone.flipped || lone.copiedFlip || !slices.ContainsFunc(s.others(lone), func(b *box) bool { return b.flipped }) {
 		return nil
 	}
 	return lone

@@ -54,6 +54,7 @@ type box struct {
 	setAside      []int64 // the times at which it has renamed data to kept-…
 
 	damaged, flipped bool // the files of its member
+	copiedFlip       bool // its member got a copy from a leader with a flipped bit
 	cutAfter         int  // changes of its disk until the power goes; 0 = never
 	cutAfterCopy     int  // the same, from when a copy replaces its database
 

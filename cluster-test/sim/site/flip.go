@@ -114,13 +114,21 @@ func (in *incident) followFlip(hit history.Op, records []*mvccpb.KeyValue) {
 	began := in.Now()
 	for len(in.boxes()) == 1 || (!in.whole && slices.ContainsFunc(in.all, has)) {
 		for _, b := range in.boxes() {
-			if b != in.b && b.copiedAt > began && has(in.b) {
+			copied := b != in.b && b.copiedAt > began && has(in.b)
+			if copied {
+				if _, known := members[b]; !known && in.b.leads() {
+					b.copiedFlip = true
+				}
 				members[b] = b.status.Etcd.MemberID
 			}
 			served := !b.hasMember() || b.status.ServedBy == in.b.Name
 			if _, known := readers[b]; !known && (has(b) || served) {
 				hit.Name = b.Name
-				readers[b] = in.rec.Call(hit)
+				reading := in.rec.Call(hit)
+				if copied { // watches read the copy at once, before this loop sees it
+					reading.Call = int64(b.copiedAt)
+				}
+				readers[b] = reading
 			}
 		}
 		time.Sleep(lookEvery / 2)
