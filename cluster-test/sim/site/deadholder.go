@@ -35,18 +35,26 @@ func (s *site) outliveHolders() {
 
 // outlive records how long a paused holder of that recipe keeps the next one waiting.
 //
-// etcd finds a flipped bit in an old revision only at a later compaction. Its alarm then refuses all writes, and so the
-// end of a lease too. A measurement that met this alarm is repeated once, and the second one is judged.
+// Two late effects of a fault lengthen a lease, as the manual says. A measurement that met one of them is repeated once,
+// and the second measurement is judged.
+//   - etcd finds a flipped bit in an old revision only at a later compaction. Its alarm then refuses all writes, and so
+//     the end of a lease too.
+//   - A leader that shrinks its file transfers the leadership first. The new leader restarts each TTL.
 func (s *site) outlive(r *rand.Rand, recipe string, ttl time.Duration) {
-	refusals := func() int { return strings.Count(s.Logged(), rpctypes.ErrCorrupt.Error()) }
-	before := refusals()
+	before := s.Logged()
 	o := s.pauseHolder(r, recipe, fmt.Sprint("outlived/", ttl), ttl)
-	metAlarm := refusals() > before || strings.Contains(o.Error, rpctypes.ErrCorrupt.Error())
-	if s.hasFlip() && metAlarm {
+	after := s.Logged()
+	logged := func(text string) bool { return strings.Count(after, text) > strings.Count(before, text) }
+	metAlarm := logged(rpctypes.ErrCorrupt.Error()) || strings.Contains(o.Error, rpctypes.ErrCorrupt.Error())
+	switch {
+	case s.hasFlip() && metAlarm:
 		s.say("etcd's alarm has disturbed %s, which is measured again", o.Name)
 		time.Sleep(2 * time.Second) // until the status shows an alarm that still stands
 		s.lastChange = s.Now()
 		s.until("the end of the alarm", s.lacks)
+		o = s.pauseHolder(r, recipe, o.Name+"/again", ttl)
+	case logged("it is going to shrink its database file"):
+		s.say("a transfer of the leadership has disturbed %s, which is measured again", o.Name)
 		o = s.pauseHolder(r, recipe, o.Name+"/again", ttl)
 	}
 	s.rec.Note(o)
