@@ -61,7 +61,8 @@ func (t truth) blames(o history.Op, code string) {
 	for _, c := range t.causes {
 		stillFlipped := c.Error == Flip && slices.Contains(firstSigns, code) // the bit stays until it is read
 		fullAgain := c.is(DatabaseFull) && restored                          // the snapshot may be of a full database
-		if c.Call < o.Call && (stillFlipped || fullAgain) {
+		stillFull := code == "quota-exceeded" && c.is(DatabaseFull) && t.reliefWaited(c, o)
+		if c.Call < o.Call && (stillFlipped || fullAgain || stillFull) {
 			felt = append(felt, c)
 		}
 	}
@@ -78,6 +79,17 @@ func (t truth) blames(o history.Op, code string) {
 		}
 		return
 	}
+}
+
+// reliefWaited reports whether an outage has kept the database full until o. The members need raft to compact the
+// database and to lift its alarm, so [ToForget] does not run during an outage that concerns o's machine.
+func (t truth) reliefWaited(full cause, o history.Op) bool {
+	return slices.ContainsFunc(t.causes, func(outage cause) bool {
+		concerns := outage.is(Down, Cut) && slices.Contains(outage.Items, nodeOf(o.Process))
+		between := full.calm <= outage.Call && outage.Call <= o.Call
+		worked := outage.Call - full.calm + max(0, o.Call-outage.calm)
+		return concerns && between && worked <= int64(ToForget)
+	})
 }
 
 // catchesUp reports whether the machine's member may lag, since a fault has kept raft's messages from it until now.

@@ -81,6 +81,23 @@ func TestTruth(t *testing.T) {
 	})
 }
 
+func TestFullDatabaseAcrossOutage(t *testing.T) {
+	const blames = "a problem names a cause that the plan has"
+	shown := func(down string, from, at int64) []history.Op {
+		return ops(
+			op("plan", Cause, 5000, 9000, value(DatabaseFull), name("n1"), items("n1")), op("plan", Calm, 10_000, 10_000),
+			op("plan", Cause, from, 99_000, value(Down), name(down), items(down)), op("plan", Calm, 100_000, 100_000),
+			op("n1.1", Told, at, at, name("quota-exceeded")),
+		)
+	}
+	table(t, Truth, []row{
+		{"the cluster has worked for 29 s", shown("n1", 20_000, 119_000), ""},
+		{"it has worked for 31 s", shown("n1", 20_000, 121_000), blames},
+		{"the outage came too late", shown("n1", 41_000, 100_000), blames},
+		{"another machine was down", shown("n2", 20_000, 100_000), blames},
+	})
+}
+
 // served returns the looks of the served machine n3, which has a trouble from second 5 to second 45.
 func served(voters, code string, fails bool) (h []history.Op) {
 	for at := int64(61); at < 140; at++ {
