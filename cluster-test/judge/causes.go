@@ -9,6 +9,7 @@ import (
 
 // Cause is the kind for a fault of a plan, while it is in effect. Item is one of the causes below, Error the
 // fault's own name, and Name its victim. Items are the nodes whose calls it may make fail. Live: the victim may lead raft.
+// N is how many nanoseconds a wrong clock is ahead.
 const Cause = "cause"
 
 // The causes.

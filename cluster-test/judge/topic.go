@@ -47,6 +47,7 @@ func Topics(h []history.Op) Verdict {
 	})
 	for _, name := range names {
 		t := topicOf(ops[name])
+		t.agedUntil = agedUntil(h)
 		v.messages(t)
 		v.publishOrder(t)
 		for _, client := range slices.Sorted(maps.Keys(t.terms)) {
@@ -67,6 +68,32 @@ type topicRun struct {
 	named     int   // subscribers that had all in the end
 	drops     bool  // more was published than it keeps
 	uncounted int64 // from when on it may have dropped messages without a count; 0 if never
+	agedUntil int64 // a message that was published before this time may be dropped for its age
+}
+
+// topicKeep is the default of TopicOptions.Keep.
+const topicKeep = 7 * 24 * time.Hour
+
+// agedUntil returns the end of the last wrong clock that has made messages too old, or 0. That takes a process that
+// opens the topic while its clock is ahead by more than Keep. A clock that jumps later must drop nothing.
+func agedUntil(h []history.Op) (until int64) {
+	opened := map[string]int64{}
+	for _, o := range h {
+		if first, known := opened[o.Process]; !known || o.Call < first {
+			opened[o.Process] = o.Call
+		}
+	}
+	for _, c := range causesOf(h) {
+		if !c.is(WrongClock) || c.N <= int64(topicKeep) {
+			continue
+		}
+		for process, at := range opened {
+			if nodeOf(process) == c.Name && c.Call <= at && at <= c.End() {
+				until = max(until, c.End())
+			}
+		}
+	}
+	return until
 }
 
 func topicOf(ops []history.Op) *topicRun {
@@ -206,6 +233,7 @@ func (v *Verdict) nothingLost(t *topicRun) {
 		for _, p := range t.published {
 			switch {
 			case p.Result != history.OK || client == TopicEffects && !p.Live:
+			case !had[p.Item] && p.Call < t.agedUntil: // it must still be counted as missed
 			case !had[p.Item]:
 				v.broken("all that was acknowledged is told", "subscriber %d never had %v", client, p)
 			case client == TopicEffects && t.effects[p.Item].Kind == "":

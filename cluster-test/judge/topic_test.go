@@ -3,6 +3,7 @@ package judge
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/quorate/quorate/cluster-test/history"
 )
@@ -33,6 +34,10 @@ func TestTopics(t *testing.T) {
 	effect := func(times int64) []history.Op {
 		return concat(ops(publish(1, live), hear(1, 1), hear(1, 1, by(TopicEffects))), end, ops(op("a", Effect, 90000, 90000, about(1), n(times)))[:min(times, 1)])
 	}
+	clock := func(ahead time.Duration, opened int64, more ...change) []history.Op {
+		wrong := op("plan", Cause, 100, 200, value(WrongClock), name("n1"), n(int64(ahead)))
+		return concat(three, ops(wrong, op("n1.2", Said, opened, opened), hear(1, 1), hear(1, 3, more...)), end)
+	}
 	const gap, once = "a subscriber gets each message, or is told how many it has missed", "the operations of OnAck take effect once"
 	table(t, Topics, []row{
 		{"all, and one again", concat(three, hears(1, 1, 2), hears(2, 2, 3), end), ""},
@@ -48,6 +53,10 @@ func TestTopics(t *testing.T) {
 		{"a gap between two processes", concat(short, ops(hear(1, 1), hear(2, 3))), gap},
 		{"a gap that is told", concat(short, ops(hear(1, 1), hear(1, 3, missed)), end), ""},
 		{"a gap in a full database", concat(short, ops(op("a", NoRoom, 9, 9), hear(1, 1), hear(1, 3, n(1)))), ""},
+		{"opened with a clock far ahead", clock(2*topicKeep, 150, missed), ""},
+		{"the same, and not counted", clock(2*topicKeep, 150), gap},
+		{"opened with a clock an hour ahead", clock(time.Hour, 150, missed), "all that was acknowledged is told"},
+		{"the clock jumps later", clock(2*topicKeep, 50, missed), "all that was acknowledged is told"},
 		{"a few again", concat(six, hears(2, 3, 6)), ""},
 		{"too many again", concat(six, hears(2, 1, 6)), "only the last two seconds, and 1,000 messages, come again"},
 		{"an effect", effect(1), ""},

@@ -280,6 +280,7 @@ func wrongClock(in *incident) {
 		return
 	}
 	by := pick(in.rand, time.Hour, -time.Hour, 365*24*time.Hour, time.Unix(0, 0).Sub(kernel.Epoch))
+	in.ahead = by
 	in.begin(judge.WrongClock, nobody, ", by %v", by)
 	in.b.SetClock(by)
 	in.last()

@@ -17,10 +17,11 @@ import (
 type incident struct {
 	*site
 	plan.Step
-	rand  *rand.Rand // from N; nil for the following of advice
-	b     *box       // its victim
-	cause string     // empty until it has begun
-	fault history.Op // lasts until the site is whole
+	rand  *rand.Rand    // from N; nil for the following of advice
+	b     *box          // its victim
+	cause string        // empty until it has begun
+	fault history.Op    // lasts until the site is whole
+	ahead time.Duration // how far the victim's clock is set forward
 	over  func()
 }
 
@@ -102,7 +103,7 @@ func (in *incident) begin(cause string, harms int, format string, args ...any) {
 		}
 		in.fault = s.rec.Call(history.Op{Kind: judge.Fault, Item: in.Kind, Name: b.Name, Error: served, Items: harmed, Live: leads || harmed != nil, Result: history.OK})
 	}
-	o := s.rec.Call(history.Op{Kind: judge.Cause, Item: cause, Error: in.Kind, Name: b.Name, Items: append(harmed, b.Name), Live: leads})
+	o := s.rec.Call(history.Op{Kind: judge.Cause, Item: cause, Error: in.Kind, Name: b.Name, Items: append(harmed, b.Name), Live: leads, N: int64(in.ahead)})
 	in.cause, s.whole, s.inEffect, s.unsettled = cause, false, append(s.inEffect, in), append(s.unsettled, in)
 	in.over = func() {
 		s.say("over: %s on %s", in.Kind, b.Name)
