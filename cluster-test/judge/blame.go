@@ -36,7 +36,7 @@ var blaming = []struct {
 	{[]string{"quota-exceeded", "app-space", "copy-too-big"}, []string{DatabaseFull}, anywhere},
 	{[]string{"app-quota"}, []string{QuotaFull}, anywhere},
 	{[]string{"starved"}, []string{Down}, here}, // one pause after the other
-	{[]string{"no-descriptors"}, []string{NoFiles}, here},
+	{[]string{"no-descriptors", "too-many-files"}, []string{NoFiles}, here},
 	{[]string{"overloaded"}, []string{SlowDisk, BadLink, DiskLow, DiskFull, DatabaseFull}, anywhere}, // the last three come with large writes
 	{[]string{"member-slow"}, []string{SlowDisk, BadLink}, harmed},
 	{[]string{"clock-wrong", "cert-expired", "snapshot-old"}, []string{WrongClock}, here},

@@ -68,6 +68,8 @@ func TestTruth(t *testing.T) {
 		{"a command blames damage", story{cause: DiskFull, more: ops(op("plan", Told, 80_000, 80_000, name("damaged")))}.history(), blames},
 		{"a cut is no overload", story{cause: Cut, until: 45, code: "overloaded"}.history(), blames},
 		{"slow after another's cut", story{cause: Cut, victim: "n2", until: 45, code: "member-slow"}.history(), blames},
+		{"a start without descriptors", story{cause: NoFiles, until: 45, code: "too-many-files"}.history(), ""},
+		{"damage takes no descriptors", story{cause: Damage, until: 45, code: "too-many-files"}.history(), blames},
 		{"a code without a row", story{cause: Cut, until: 45, code: "name-twice"}.history(), blames},
 		{"another's damage", story{cause: Damage, victim: "n2", until: 45, code: "data-damaged"}.history(), machine},
 		{"the right one is missed", story{cause: Down, victim: "n2", more: missing("n2")}.history(), ""},
