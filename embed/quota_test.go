@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver"
+	"go.etcd.io/etcd/server/v3/storage/schema"
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/testenv"
@@ -84,6 +85,13 @@ func TestQuotaAfterCopy(t *testing.T) {
 		}
 	}
 	link((*etcdserver.EtcdServer).CutPeer)
+	// Without this ballast the member may rewrite its file to less than the quota, before the copy comes.
+	former := away.Server().Backend()
+	tx := former.BatchTx()
+	tx.LockOutsideApply()
+	tx.UnsafePut(schema.Meta, []byte("ballast"), make([]byte, quota))
+	tx.Unlock()
+	former.ForceCommit()
 	rest := leader(t, without(ms, away)).Client()
 	r, err := rest.Delete(ctx, "k", clientv3.WithPrefix())
 	if err != nil {
@@ -101,6 +109,9 @@ func TestQuotaAfterCopy(t *testing.T) {
 		r, err := away.Client().Get(ctx, "n")
 		return err == nil && len(r.Kvs) == 1 && string(r.Kvs[0].Value) == "99" && away.Server().Backend().Size() < quota
 	})
+	if size := former.Size(); size < quota {
+		t.Fatalf("the former file had only %d bytes, so its size would refuse no write", size)
+	}
 	for who, c := range map[string]*clientv3.Client{"in process": away.Client(), "over the socket": dial(t, socket+fmt.Sprint("m", at))} {
 		for what, do := range map[string]func() error{
 			"a lease": func() error { _, err := c.Grant(ctx, 60); return err },
