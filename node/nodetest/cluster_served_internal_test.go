@@ -27,6 +27,22 @@ func shows(s node.Status, code string) bool {
 	return slices.ContainsFunc(s.Problems, func(p node.Problem) bool { return p.Code == code })
 }
 
+// threeValues joins the first three one-byte values of a watch. If the watch fails earlier, its error follows them.
+func threeValues(w clientv3.WatchChan) (seen string) {
+	for r := range w {
+		if r.Err() != nil {
+			return seen + ", and then " + r.Err().Error()
+		}
+		for _, e := range r.Events {
+			seen += string(e.Kv.Value)
+		}
+		if len(seen) >= 3 {
+			break
+		}
+	}
+	return seen
+}
+
 // A member that applies nothing holds up neither its process nor its socket. Watches that were quiet for
 // longer than the history go on too.
 func TestClusterServesLaggingMember(t *testing.T) {
@@ -47,10 +63,13 @@ func TestClusterServesLaggingMember(t *testing.T) {
 	must(socket, err)
 	defer socket.Close()
 	awaitStatus(t, ctx, n, "its own member serves it", func(s node.Status) bool { return s.Quorum && s.ServedBy == "" })
-	watches := map[string]clientv3.WatchChan{}
+	watches := map[string]chan string{}
 	for name, etcd := range map[string]*clientv3.Client{"in process": n.Etcd(), "on the socket": socket} {
-		watches[name] = etcd.Watch(clientv3.WithRequireLeader(ctx), "k", clientv3.WithCreatedNotify())
-		<-watches[name]
+		w := etcd.Watch(clientv3.WithRequireLeader(ctx), "k", clientv3.WithCreatedNotify())
+		<-w
+		told := make(chan string, 1)
+		watches[name] = told
+		go func() { told <- threeValues(w) }() // etcd's client drops an error that nobody reads at once
 	}
 	held, err := other.Mutex("m").Lock(ctx)
 	must(held, err)
@@ -82,20 +101,8 @@ func TestClusterServesLaggingMember(t *testing.T) {
 	apply()
 	awaitStatus(t, ctx, n, "it serves again", func(s node.Status) bool { return s.ServedBy == "" && !shows(s, "member-slow") })
 	must(n.Etcd().Put(ctx, "k", "3"))
-	for name, w := range watches {
-		seen := ""
-		for r := range w {
-			if r.Err() != nil {
-				t.Fatalf("the watch %s has ended after %q: %v", name, seen, r.Err())
-			}
-			for _, e := range r.Events {
-				seen += string(e.Kv.Value)
-			}
-			if len(seen) >= 3 {
-				break
-			}
-		}
-		if seen != "123" {
+	for name, told := range watches {
+		if seen := <-told; seen != "123" {
 			t.Errorf("the watch %s has told %q", name, seen)
 		}
 	}
