@@ -49,5 +49,8 @@ func Writable(dir string, err error) string {
 	if errors.Is(err, syscall.EROFS) {
 		return "mount that disk for writing, or name " + Word(dir) + " in ReadWritePaths= of the unit"
 	}
+	if errors.Is(err, syscall.EMFILE) {
+		return "raise the limit of open files (LimitNOFILE= of the unit, or ulimit -n), then start again"
+	}
 	return fmt.Sprintf("make it writable for this user: chown -R %d %s && chmod 0700 %[2]s", os.Geteuid(), Word(dir))
 }

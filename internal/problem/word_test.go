@@ -1,7 +1,10 @@
 package problem
 
 import (
+	"io/fs"
 	"os/exec"
+	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -22,5 +25,13 @@ func TestWord(t *testing.T) {
 	}
 	if got := Name("-x"); got != "-- -x" {
 		t.Errorf("-x became %s", got)
+	}
+}
+
+func TestWritable(t *testing.T) {
+	for cause, want := range map[error]string{syscall.EACCES: "chown", syscall.EROFS: "mount", syscall.EMFILE: "LimitNOFILE"} {
+		if got := Writable("/data", &fs.PathError{Err: cause}); !strings.Contains(got, want) {
+			t.Errorf("%v: the advice is %q, want %s", cause, got, want)
+		}
 	}
 }
