@@ -101,6 +101,10 @@ func (c *checks) attest(a *Answer) {
 	if p := c.plan.Load(); p != nil {
 		a.Damage, a.Heals = p.Damage, p.Heals
 		a.CatchUp = p.CatchUp
+	} else if c.member.Damage() != "" {
+		// There is no plan before the first round. A node that has taken over may ask meanwhile, and would stop in
+		// favour of this log.
+		a.Damage = rules.DamageFiles
 	}
 }
 

@@ -87,3 +87,28 @@ func TestVoterMeetsTheOthers(t *testing.T) {
 		})
 	}
 }
+
+type unreadableVoter struct{ shortVoter }
+
+func (unreadableVoter) Damage() string { return "the database is cut short" }
+
+// A node answers while it still asks whether its partner has taken over.
+func TestFirstAnswerNamesDamage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const self, partner = "aaaaaaaaaaaaaaaa", "bbbbbbbbbbbbbbbb"
+		list := []ListEntry{{ID: 4, Node: self}, {ID: 2, Node: partner, Learner: true}}
+		m := unreadableVoter{shortVoter{soleVoter: &soleVoter{booted: true, list: list}}}
+		s := rules.Grow(State{ID: self, Started: true, Member: true})
+		silent := func(context.Context, netip.AddrPort, Caller) (Answer, error) { return Answer{}, ErrUnreachable }
+		d, err := StartDriver(DriverConfig{State: s, Save: func(State) error { return nil }, Member: m, Ask: silent,
+			Own: Own{Cluster: "acme", Voters: 1, Advertise: Founder{ID: self}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer d.Close()
+		var a Answer
+		if d.checks.attest(&a); a.Damage != rules.DamageFiles {
+			t.Errorf("it reports the damage %q", a.Damage)
+		}
+	})
+}

@@ -136,12 +136,12 @@ func (d *decision) side(home Hash) side {
 	if home == d.home() {
 		x.took = d.s.TookOver
 		if d.s.Member {
-			x.end = d.v.End.Index
+			x.add(d.v.End.Index, !ruined(d.plan.Damage, d.v.Salvage))
 		}
 	}
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == home {
-			x.end = max(x.end, a.end())
+			x.add(a.end(), !ruined(a.Damage, a.Salvage))
 			if len(a.TookOver) > 0 {
 				x.took = a.TookOver
 			}

@@ -163,6 +163,40 @@ func TestLostBoxReturns(t *testing.T) {
 	}
 }
 
+// Whatever the two logs' lengths, exactly one side gives way. That is the lost box if its data is ruined.
+func TestDamagedBoxReturns(t *testing.T) {
+	own := rules.Own{Cluster: "acme", Voters: 1}
+	taker := rules.TakenOver(newScene().s, nodeID('B'), rules.Position{Index: 500, Term: 3}, nil)
+	for _, tt := range []struct {
+		name   string
+		sees   rules.View
+		ruined bool
+	}{
+		{"no damage", rules.View{Data: rules.DataWhole}, false},
+		{"a damaged log", rules.View{Data: rules.DataWhole, Damaged: "torn", Salvage: true}, false},
+		{"a damaged database", rules.View{Data: rules.DataWhole, Damaged: "cut short"}, true},
+		{"outvoted", rules.View{Data: rules.DataWhole, Odd: true}, true},
+		{"no directory", rules.View{Data: rules.DataNone}, true},
+	} {
+		for end := uint64(400); end < 800; end++ {
+			lost := rules.State{ID: nodeID('a'), Home: oldHome, Started: true, Member: true, EtcdCluster: 7}
+			meets := func(s rules.State, v rules.View, other rules.Answer) rules.Plan {
+				v.Own, v.Checked, v.Nodes = own, true, []rules.Seen{{ID: other.ID, Answer: &other, Fresh: true}}
+				return rules.Decide(s, v)
+			}
+			ofTaker, ofLost := rules.Attest(taker, own), rules.Attest(lost, own)
+			ofTaker.End = 10
+			tt.sees.End = rules.Position{Index: end, Term: 3}
+			p := meets(lost, tt.sees, ofTaker)
+			ofLost.End, ofLost.Damage, ofLost.Salvage = end, p.Damage, tt.sees.Salvage
+			q := meets(taker, rules.View{Data: rules.DataWhole, End: rules.Position{Index: 10}, Runs: true, Leads: true}, ofLost)
+			if want := tt.ruined || end <= 620; p.Overtaken != want || q.Overtaken == want {
+				t.Fatalf("%s, %d entries: the lost box gives way: %t, want %t; the other one: %t", tt.name, end, p.Overtaken, want, q.Overtaken)
+			}
+		}
+	}
+}
+
 // Box a is off while b takes over, c joins b, and c takes over from b.
 func TestOffForTwoTakeOvers(t *testing.T) {
 	own, end := rules.Own{Cluster: "acme", Voters: 1}, rules.Position{Index: 500, Term: 3}

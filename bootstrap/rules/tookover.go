@@ -72,6 +72,16 @@ type side struct {
 	home Hash
 	took []TookOver
 	end  uint64 // index of the last entry in the longest log among its members
+
+	usableEnd uint64 // like end, but only among the members whose data could serve again
+}
+
+// add counts a member whose log ends at that index.
+func (s *side) add(end uint64, usable bool) {
+	s.end = max(s.end, end)
+	if usable {
+		s.usableEnd = max(s.usableEnd, end)
+	}
 }
 
 // The method record returns the index in s.took of the last take-over of the cluster home, or -1. There can be two
@@ -117,7 +127,9 @@ func contest(a, b side) (aStays, related bool) {
 func oldStays(old, taker side) (stays, related bool) {
 	if at := taker.record(old.home); at >= 0 {
 		t := taker.took[at]
-		return !t.Overruled && outweighs(old.end-min(old.end, t.Index), taker.since(at)), true
+		// Ruined data cannot serve, however long its log is. If it won, neither cluster would work.
+		written := old.usableEnd - min(old.usableEnd, t.Index)
+		return !t.Overruled && outweighs(written, taker.since(at)), true
 	}
 	for i, t := range slices.Backward(old.took) {
 		if at := taker.record(t.Home); at >= 0 {
