@@ -20,6 +20,8 @@ const (
 	handlers   = 4 // under Consume
 	queueKeys  = 10
 	queueBatch = 4 // items a Receive
+
+	firstBackoff = 50 * time.Millisecond
 )
 
 // queues: all processes put items into one queue and take them out again. Half of
@@ -33,7 +35,7 @@ type queues struct {
 }
 
 func newQueues(a *app) use {
-	o := recipes.QueueOptions{MaxAttempts: -1, Backoff: 50 * time.Millisecond, TTL: TTL, RecoverPanics: true, RetryUndecodable: true}
+	o := recipes.QueueOptions{MaxAttempts: -1, Backoff: firstBackoff, TTL: TTL, RecoverPanics: true, RetryUndecodable: true}
 	q := &queues{app: a, jobs: recipes.NewQueue[string](a.node, "jobs", o)}
 	q.oldJobs = recipes.NewQueue[oldPayload](a.node, "jobs", o)
 	limited := o
@@ -185,8 +187,36 @@ func deliveryOf[T ~string](name string, d *recipes.Delivery[T]) history.Op {
 	return history.Op{Kind: judge.Deliver, Name: lane(name, d.Key), Item: string(d.Value), Fence: d.Fence(), N: int64(d.Attempt), Result: history.OK}
 }
 
-// afterFaults empties all queues.
+// afterFaults empties all queues. It waits beyond the end of ctx only for an item whose back-off is longer than patience.
 func (q *queues) afterFaults(ctx context.Context) error {
+	err := q.empty(ctx)
+	if err == nil || ctx.Err() == nil {
+		return err
+	}
+	ctx = context.WithoutCancel(ctx)
+	left := q.longestBackoff(ctx) - patience
+	if left <= 0 {
+		return err
+	}
+	const toDrain = 10 * time.Second // for the item, and the later items of its key
+	ctx, cancel := context.WithTimeout(ctx, left+toDrain)
+	defer cancel()
+	return q.empty(ctx)
+}
+
+// longestBackoff returns the longest pause that QueueOptions.Backoff allows an item of jobs.
+func (q *queues) longestBackoff(ctx context.Context) (longest time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	items, _ := q.jobs.Peek(ctx, 1000) // a queue that cannot be read gets no more time
+	for _, item := range items {
+		pause := min((firstBackoff/2)<<min(item.Attempt, 20), 10*time.Minute)
+		longest = max(longest, pause+pause/4)
+	}
+	return longest
+}
+
+func (q *queues) empty(ctx context.Context) error {
 	var done sync.WaitGroup
 	defer done.Wait()
 	drain, end := context.WithCancel(ctx)
