@@ -132,6 +132,35 @@ func TestTakeOverAndReturn(t *testing.T) {
 	}
 }
 
+// The lost box has far more writes in its log, but its database is empty.
+func TestTakeOverFromDamagedBox(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	c, voter, spare := twoBoxes(t)
+	hasKeys(t, c.Node(spare), "before")
+	c.Stop(spare)
+	for range 400 {
+		putKey(t, c.Node(voter), "old")
+	}
+	c.Stop(voter)
+	if err := os.Truncate(filepath.Join(c.Config(voter).DataDir, "etcd/member/snap/db"), 0); err != nil {
+		t.Fatal(err)
+	}
+	n := c.Restart(spare)
+	takesOver(t, n, c.Config(voter).Name)
+	back := c.Restart(voter)
+	stopped := func(n *node.Node) bool {
+		return slices.ContainsFunc(n.Status().Problems, func(p node.Problem) bool { return p.Code == "taken-over" })
+	}
+	eventually(t, "one side stops", back, func() bool { return stopped(back) || stopped(n) })
+	if stopped(n) {
+		t.Fatal("the survivor has stopped in favour of an empty database")
+	}
+	putKey(t, n, "new")
+	eventually(t, "it gives its data up", back, func() bool { return back.GiveUpData(within(t, time.Minute)) == nil })
+	hasKeys(t, back, "before", "new")
+}
+
 // The lost box ran on behind a broken cable. A person then chooses its data, and the other box gives way.
 func TestTakeOverWhileTheLostOneRuns(t *testing.T) {
 	testenv.Long(t)

@@ -136,12 +136,12 @@ func (d *decision) side(home Hash) side {
 	if home == d.home() {
 		x.took = d.s.TookOver
 		if d.s.Member {
-			x.add(d.v.End.Index, !ruined(d.plan.Damage, d.v.Salvage))
+			x.add(d.v.End.Index, d.plan.Damage == "")
 		}
 	}
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == home {
-			x.add(a.end(), !ruined(a.Damage, a.Salvage))
+			x.add(a.end(), a.Damage == "")
 			if len(a.TookOver) > 0 {
 				x.took = a.TookOver
 			}

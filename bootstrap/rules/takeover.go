@@ -176,16 +176,10 @@ func usable(damage string, salvage bool) bool {
 	return !unreadable(damage) || (damage == DamageFiles && salvage)
 }
 
-// ruined reports whether data with this kind of damage cannot be read, or is known to be wrong. Such data neither
-// prevents a take-over on another node, nor stops that node afterwards.
-func ruined(damage string, salvage bool) bool {
-	return !usable(damage, salvage) || damage == DamageDiffers
-}
-
 // offersData reports whether the answering node is a member of this cluster, and has data that a take-over could use.
 func (d *decision) offersData(a *Answer) bool {
 	isMember := a.Member != (Hash{}) && a.Member == d.s.Cluster()
-	return isMember && !ruined(a.Damage, a.Salvage)
+	return isMember && usable(a.Damage, a.Salvage) && a.Damage != DamageDiffers
 }
 
 // The method longest looks at the other members of this cluster that have usable data. It returns the Answer of the

@@ -163,17 +163,17 @@ func TestLostBoxReturns(t *testing.T) {
 	}
 }
 
-// Whatever the two logs' lengths, exactly one side gives way. That is the lost box if its data is ruined.
+// Whatever the two logs' lengths, exactly one side gives way. That is the lost box if its data is damaged.
 func TestDamagedBoxReturns(t *testing.T) {
 	own := rules.Own{Cluster: "acme", Voters: 1}
 	taker := rules.TakenOver(newScene().s, nodeID('B'), rules.Position{Index: 500, Term: 3}, nil)
 	for _, tt := range []struct {
-		name   string
-		sees   rules.View
-		ruined bool
+		name    string
+		sees    rules.View
+		damaged bool
 	}{
 		{"no damage", rules.View{Data: rules.DataWhole}, false},
-		{"a damaged log", rules.View{Data: rules.DataWhole, Damaged: "torn", Salvage: true}, false},
+		{"a damaged log", rules.View{Data: rules.DataWhole, Damaged: "torn", Salvage: true}, true},
 		{"a damaged database", rules.View{Data: rules.DataWhole, Damaged: "cut short"}, true},
 		{"outvoted", rules.View{Data: rules.DataWhole, Odd: true}, true},
 		{"no directory", rules.View{Data: rules.DataNone}, true},
@@ -190,7 +190,7 @@ func TestDamagedBoxReturns(t *testing.T) {
 			p := meets(lost, tt.sees, ofTaker)
 			ofLost.End, ofLost.Damage, ofLost.Salvage = end, p.Damage, tt.sees.Salvage
 			q := meets(taker, rules.View{Data: rules.DataWhole, End: rules.Position{Index: 10}, Runs: true, Leads: true}, ofLost)
-			if want := tt.ruined || end <= 620; p.Overtaken != want || q.Overtaken == want {
+			if want := tt.damaged || end <= 620; p.Overtaken != want || q.Overtaken == want {
 				t.Fatalf("%s, %d entries: the lost box gives way: %t, want %t; the other one: %t", tt.name, end, p.Overtaken, want, q.Overtaken)
 			}
 		}

@@ -73,14 +73,14 @@ type side struct {
 	took []TookOver
 	end  uint64 // index of the last entry in the longest log among its members
 
-	usableEnd uint64 // like end, but only among the members whose data could serve again
+	intactEnd uint64 // like end, but only among the members without damage
 }
 
 // add counts a member whose log ends at that index.
-func (s *side) add(end uint64, usable bool) {
+func (s *side) add(end uint64, intact bool) {
 	s.end = max(s.end, end)
-	if usable {
-		s.usableEnd = max(s.usableEnd, end)
+	if intact {
+		s.intactEnd = max(s.intactEnd, end)
 	}
 }
 
@@ -127,8 +127,8 @@ func contest(a, b side) (aStays, related bool) {
 func oldStays(old, taker side) (stays, related bool) {
 	if at := taker.record(old.home); at >= 0 {
 		t := taker.took[at]
-		// Ruined data cannot serve, however long its log is. If it won, neither cluster would work.
-		written := old.usableEnd - min(old.usableEnd, t.Index)
+		// A damaged member does not run, however long its log is. If it won, neither cluster would work.
+		written := old.intactEnd - min(old.intactEnd, t.Index)
 		return !t.Overruled && outweighs(written, taker.since(at)), true
 	}
 	for i, t := range slices.Backward(old.took) {

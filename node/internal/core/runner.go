@@ -79,6 +79,9 @@ func (h *Runner) Look() (bootstrap.MemberData, error) {
 	if !errors.Is(err, embed.ErrRestartProcess) { // else the dead member knows more
 		h.readLog(stoppedLog(d))
 	}
+	if err == nil {
+		err = h.checkDatabase(d)
+	}
 	data := env.MemberData(d)
 	if h.noteDamage(err) || h.damage.Load() != nil {
 		data.Data, err = bootstrap.DataWhole, nil

@@ -113,6 +113,24 @@ func (h *Runner) salvage(data *bootstrap.MemberData) {
 	data.List = whole.List
 }
 
+// checkDatabase returns the error of a member whose log is there, but whose database is empty or missing. The member's
+// start would find that too. By then the node has offered its log to the others, and one that took over may have stopped.
+//
+// A node that is no longer a member is not checked: a crash may have interrupted it while it set its data aside.
+func (h *Runner) checkDatabase(d memberdir.Directory) error {
+	s := h.saved.Load()
+	inCluster := s != nil && s.Member && len(s.Peers) > 0
+	onlyLog := d.Log && !d.Unborn && len(d.Members) == 0
+	if !inCluster || !onlyLog {
+		return nil
+	}
+	_, err := memberdir.Inspect(memberdir.Dir{Data: h.n.Dir.Member(), Log: h.n.Dir.WAL}, memberdir.Owner{Name: s.ID})
+	if errors.Is(err, embed.ErrDamaged) {
+		return err
+	}
+	return nil
+}
+
 // standsAside reports whether the node outlives that error of its member, so that it can heal, or say which
 // machine has the data. A file that is missing altogether is no damage: its disk may not be mounted.
 func (n *Core) standsAside(err error) bool {
