@@ -136,12 +136,12 @@ func (d *decision) side(home Hash) side {
 	if home == d.home() {
 		x.took = d.s.TookOver
 		if d.s.Member {
-			x.add(d.v.End.Index, d.plan.Damage == "")
+			x.add(d.v.End.Index, undamaged(d.plan.Damage, d.v.Salvage))
 		}
 	}
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.Member == home {
-			x.add(a.end(), a.Damage == "")
+			x.add(a.end(), undamaged(a.Damage, a.Salvage))
 			if len(a.TookOver) > 0 {
 				x.took = a.TookOver
 			}
@@ -149,6 +149,10 @@ func (d *decision) side(home Hash) side {
 	}
 	return x
 }
+
+// undamaged reports whether a member's data has no known damage. If a log has lost its last entries, the node reports
+// that at once in [Answer.Salvage]. It sets [Answer.Damage] only later, when the member's start has failed.
+func undamaged(damage string, salvage bool) bool { return damage == "" && !salvage }
 
 // rival reports whether the answering node's cluster and this node's cluster are related: one took over from the other,
 // or both took over from a third cluster. If they are related, weStay says whether this node's cluster keeps running.

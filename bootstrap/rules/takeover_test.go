@@ -174,6 +174,7 @@ func TestDamagedBoxReturns(t *testing.T) {
 	}{
 		{"no damage", rules.View{Data: rules.DataWhole}, false},
 		{"a damaged log", rules.View{Data: rules.DataWhole, Damaged: "torn", Salvage: true}, true},
+		{"a short log, before the start", rules.View{Data: rules.DataWhole, Salvage: true}, true},
 		{"a damaged database", rules.View{Data: rules.DataWhole, Damaged: "cut short"}, true},
 		{"outvoted", rules.View{Data: rules.DataWhole, Odd: true}, true},
 		{"no directory", rules.View{Data: rules.DataNone}, true},
