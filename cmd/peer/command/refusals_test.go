@@ -81,6 +81,28 @@ func TestReceiveFailsOnFullDisk(t *testing.T) {
 	}
 }
 
+// After a power cut, one machine of three is back. Scripts must get the exit code for "no quorum" there too.
+func TestRestartWithoutMajority(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	machines := nodetest.Cluster(t, 3)
+	machines.Kill(0, 1, 2)
+	n := machines.Restart(0)
+	for end := time.Now().Add(time.Minute); n.Status().Etcd.MemberID == ""; time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("the member has not started")
+		}
+	}
+	for _, args := range []string{"kv get k", "kv put k v", "kv del k", "kv ls", "files ls", "queue enqueue q 1"} {
+		o, ok := timedOut(t, "acme cluster "+args+" --timeout LIMIT --socket "+n.Socket(), func(o outcome) bool {
+			return strings.Contains(o.errs, "majority") || o.code == 4
+		})
+		if !ok || o.code != 4 {
+			t.Errorf("%s ended with %d, want 4: %s", args, o.code, o.errs)
+		}
+	}
+}
+
 func TestSettingWithoutMajority(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

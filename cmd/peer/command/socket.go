@@ -141,10 +141,12 @@ func whyFailed(err error) string {
 }
 
 // unanswered reports whether the node gave up waiting for the other members. The node has its own
-// timeout of some seconds, which may expire before the caller's timeout.
+// timeout of some seconds, which may expire before the caller's timeout. A member that has had no
+// majority since its start also gives up early, with the code Aborted.
 func unanswered(err error) bool {
 	var e rpctypes.EtcdError
-	return errors.As(err, &e) && e.Code() == codes.Unavailable
+	timedOut := errors.As(err, &e) && e.Code() == codes.Unavailable
+	return timedOut || etcderr.Code(err) == codes.Aborted
 }
 
 // whyNoQuorum returns the node's own explanation of why it has no quorum. If the status has no
