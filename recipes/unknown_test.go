@@ -31,9 +31,15 @@ func TestLostAnswer(t *testing.T) {
 			virtually(t, func(t *testing.T, w *world) {
 				c, f := w.process(recipes.Options{})
 				f.set(func(f *faults) { f.lostReply = nth(1, 2) })
+				revision := func() int64 { return must(w.m.Client().Get(w.ctx, "any")).Header.Revision }
+				before := revision()
 				h, err := take(c.Mutex("a"), w.ctx)
 				if err != nil {
 					t.Fatal(err)
+				}
+				// The final keys alone would not show a claim that was put twice and then replaced.
+				if writes := revision() - before; writes != 1 {
+					t.Fatalf("the claim took %d writes, want 1", writes)
 				}
 				if ks := w.keys("a"); len(ks) != 1 || ks[0] != h.Key() {
 					t.Fatalf("in line: %v", ks)
