@@ -18,6 +18,7 @@ import (
 	"github.com/quorate/quorate/cmd/peer/command"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/testenv"
+	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/node/nodetest"
 	settings "github.com/quorate/quorate/recipes/setting"
 )
@@ -99,6 +100,30 @@ func TestRestartWithoutMajority(t *testing.T) {
 		})
 		if !ok || o.code != 4 {
 			t.Errorf("%s ended with %d, want 4: %s", args, o.code, o.errs)
+		}
+	}
+}
+
+// A machine without a member holds a request until some member answers. So the timeout of a recipe expires first.
+func TestServedWithoutMajority(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	machines := nodetest.Cluster(t, 3)
+	n := machines.Node(machines.Add(node.Config{Client: true, CloseTimeout: time.Second}))
+	if _, err := n.Etcd().Get(t.Context(), "k"); err != nil {
+		t.Fatal(err)
+	}
+	machines.Kill(0, 1, 2)
+	for end := time.Now().Add(time.Minute); n.Status().Quorum; time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("the node still reports a quorum")
+		}
+	}
+	for _, args := range []string{"files ls", "queue enqueue q 1"} {
+		app, _, errs := acme()
+		code := command.Run(t.Context(), app, strings.Fields("acme cluster "+args+" --socket "+n.Socket()))
+		if code != 4 || !strings.Contains(errs.String(), "no quorum") {
+			t.Errorf("%s ended with %d, want 4: %s", args, code, errs)
 		}
 	}
 }

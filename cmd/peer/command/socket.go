@@ -140,12 +140,13 @@ func whyFailed(err error) string {
 	return err.Error()
 }
 
-// unanswered reports whether the node gave up waiting for the other members. The node has its own
-// timeout of some seconds, which may expire before the caller's timeout. A member that has had no
-// majority since its start also gives up early, with the code Aborted.
+// unanswered reports whether a request was given up because the members did not answer. The node and
+// the recipes have their own timeouts of some seconds, which may expire before the caller's timeout.
+// A member that has had no majority since its start also gives up early, with the code Aborted.
 func unanswered(err error) bool {
 	var e rpctypes.EtcdError
-	timedOut := errors.As(err, &e) && e.Code() == codes.Unavailable
+	memberTimedOut := errors.As(err, &e) && e.Code() == codes.Unavailable
+	timedOut := memberTimedOut || errors.Is(err, context.DeadlineExceeded) || etcderr.Code(err) == codes.DeadlineExceeded
 	return timedOut || etcderr.Code(err) == codes.Aborted
 }
 
