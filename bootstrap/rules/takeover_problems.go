@@ -30,7 +30,7 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 	// Messages about a machine's state after a take-over, or while it asks whether another machine has taken over.
 	"taken-over": func(r Reason) problem.Problem {
 		return problem.Problem{What: "this machine has stopped, because " + r.names() + " works with different data",
-			Why: "one machine was told to go on alone while the other one still ran, so each may have changes that the other lacks; the changes cannot be merged",
+			Why: "one machine was told to go on alone while the other one still ran or had newer data, so each may have changes that the other lacks; the changes cannot be merged",
 			Do:  "choose whose data to use; what was entered since then on the machine that you do not choose will no longer be used, and only a technician can get it back. To use the data of " + r.names() + ", which is in use now: peer join --give-up-data; to use this machine's instead: " + r.cure("peer take-over")}
 	},
 	"taken-over-secret": func(r Reason) problem.Problem {
@@ -39,7 +39,7 @@ var takeOverTexts = map[string]func(Reason) problem.Problem{
 			Do:  "give it the new secret. If it is paired: peer invite on " + r.names() + ", then peer accept CODE here. Otherwise copy the secret file from there, and restart this node. If " + r.names() + " is lost for good, restart this node: it then works with its old data"}
 	},
 	"other-stopped": func(r Reason) problem.Problem {
-		return problem.Problem{What: r.names() + " has different data, and has stopped", Why: "one machine was told to go on alone while the other one still ran; this machine keeps working",
+		return problem.Problem{What: r.names() + " has different data, and has stopped", Why: "one machine was told to go on alone while the other one still ran or had newer data; this machine keeps working",
 			Do: "go to " + r.names() + " and choose there whose data to use: peer status there"}
 	},
 	"replaced": func(r Reason) problem.Problem {

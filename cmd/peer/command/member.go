@@ -157,7 +157,7 @@ func takeOverCommand(o Options) *cli.Command {
 			"them still runs, there will be two clusters with different data.\n\n" +
 			"The node continues with its own data, and says how old that may be. If a lock was\n" +
 			"held, the node serves no requests until that lock's TTL has passed. A lost machine\n" +
-			"that returns joins automatically.\n\n" +
+			"that returns joins automatically, unless it has many writes that this node lacks.\n\n" +
 			"On a node that shows the problem taken-over, the command keeps this node's data, and\n" +
 			"stops the machines that work with different data.",
 		Flags: []cli.Flag{
