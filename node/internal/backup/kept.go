@@ -36,6 +36,13 @@ func (l *keptList) refresh(dir datadir.Dir) {
 	}
 }
 
+// exists reports whether the last refresh has found any kept data.
+func (l *keptList) exists() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.names) > 0
+}
+
 // Kept returns the data that the node has set aside. It does not block.
 func (n *Backup) Kept() []datadir.KeptData {
 	if all := n.kept.shown.Load(); all != nil {

@@ -22,18 +22,18 @@ func (n *Backup) WatchData(ctx context.Context) {
 	}
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
-	var seen, checked *embed.Member
+	var checked *embed.Member
 	var noted int64
-	for first := true; ; first = false {
+	for {
 		m, exchanged := n.Runner.Current()
-		if first || m != seen || n.unshared.Load() != nil {
-			seen = m
-			n.findUnshared()
-		}
 		if m != checked {
 			checked = nil // free the former member's memory before the next member loads its data
 		}
 		n.kept.refresh(n.Dir)
+		// A node can set data aside without ever starting a member, so this does not depend on m.
+		if n.kept.exists() || n.unshared.Load() != nil {
+			n.findUnshared()
+		}
 		n.findNoRoom(m)
 		var ready <-chan struct{}
 		switch {
