@@ -96,6 +96,35 @@ func TestLostBoxAfterNewSecret(t *testing.T) {
 	a.await(t, "the problem's end", func() bool { _, shown := byCode(a.Status().Problems)[p.Code]; return !shown })
 }
 
+// The lost voter returns when other machines have taken all places. It starts no member, and must still tell of its
+// newer writes.
+func TestLostBoxReturnsServed(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	boxes := pairedBoxes(t, 2, nil)
+	a, b := boxes[0], boxes[1]
+	b.put(t, "k", "shared")
+	b.Close()
+	a.put(t, "k", "only on a")
+	a.Close()
+	if err := os.Truncate(a.core.Dir.Member()+"/member/snap/db", 0); err != nil {
+		t.Fatal(err)
+	}
+
+	b.start(t)
+	b.goOnWithout(t, "a")
+	for _, spare := range newBoxes(t, "c", "d", "e") {
+		spare.accept(t, b.invite(t).Link)
+	}
+	b.awaitRoles(t, 3, 1)
+
+	a.start(t)
+	a.problem(t, "changes-set-aside")
+	if got := a.get(t, "k"); got != "shared" || a.core.Member() != nil {
+		t.Errorf("a reads %q, and has the status %+v", got, a.Status())
+	}
+}
+
 // A machine that is shut out without a take-over stops nobody, and keeps no connection that it had opened.
 func TestShutOutCopy(t *testing.T) {
 	testenv.Long(t)
