@@ -131,6 +131,38 @@ func TestRemovalNeedsNoLease(t *testing.T) {
 	}
 }
 
+// A version arrives after a round has set the links. Settled must not return before programs can read that version.
+func TestStockIsLinked(t *testing.T) {
+	t.Parallel()
+	s := newStanding(t)
+	dir := t.TempDir()
+	s.must(os.WriteFile(filepath.Join(dir, "f"), []byte("late"), 0o600))
+	copyInto := func(to *store.Store) (sum string) {
+		src, err := store.Walk(t.Context(), dir)
+		s.must(err)
+		taken, err := to.TakeDir(t.Context(), "x", src, store.Base{})
+		s.must(err)
+		taken.Release()
+		return taken.Sum
+	}
+	sum := copyInto(store.New(store.Config{Dir: t.TempDir()}))
+	s.view.names["x"] = keys{now: record{filekeys.Record{V: 1, Number: 1, Sum: sum}, 1}}
+	s.view.filesAt, s.view.hasAt = 1, 1
+	s.RPC = func() string { // the round calls this between setting the links and taking stock
+		s.work.Wait() // the round's own fetch finds no source
+		copyInto(s.store)
+		return ""
+	}
+	r := round{Keeper: s.Keeper}
+	r.look()
+	if !s.stock.whole[version{"x", sum}] {
+		t.Fatalf("the version has not arrived during the round: %+v", s.stock)
+	}
+	if text, err := os.ReadFile(filepath.Join(s.cfg.Dir, "x/current/f")); string(text) != "late" {
+		t.Errorf("the stock has the version, but the link leads to %q (%v)", text, err)
+	}
+}
+
 // Exchange ends a put, and the keys of the former cluster do not change the files that it has brought.
 func TestExchange(t *testing.T) {
 	t.Parallel()
