@@ -31,6 +31,27 @@ func mounted() {
 	os.Exit(command.Run(ctx, command.App(), os.Args))
 }
 
+// lingering is a program that outlives its node: lingering DIR. At the first SIGTERM it closes the node, and prints
+// a line. At the second it exits.
+func lingering() {
+	term := make(chan os.Signal, 2)
+	signal.Notify(term, syscall.SIGTERM)
+	n, err := node.Start(context.Background(), node.Config{DataDir: os.Args[1], Socket: filepath.Join(os.Args[1], "peer.sock")})
+	if err == nil {
+		<-term
+		err = n.Close()
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "lingering:", err)
+		os.Exit(1)
+	}
+	fmt.Println("closed")
+	select {
+	case <-term:
+	case <-time.After(patience):
+	}
+}
+
 // product is a program with a node inside: product DIR BASE JOIN. For each line of its
 // input it takes the lock of that name, starts a daemon that writes for as long as it
 // lives into the file DIR/written, and tells its process ID. After the line "upgrade" it
@@ -212,6 +233,12 @@ func TestGuardOfASuccessor(t *testing.T) {
 func TestGuardOfADaemonWithAKilledOrphan(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
+	t.Run("while its node runs", func(t *testing.T) { killOrphanOfDaemon(t, false) })
+	t.Run("after its node has closed", func(t *testing.T) { killOrphanOfDaemon(t, true) })
+}
+
+func killOrphanOfDaemon(t *testing.T, closeFirst bool) {
+	t.Parallel()
 	dir, err := os.MkdirTemp("", "q") // a socket's path has at most 107 bytes
 	if err != nil {
 		t.Fatal(err)
@@ -219,7 +246,7 @@ func TestGuardOfADaemonWithAKilledOrphan(t *testing.T) {
 	defer os.RemoveAll(dir)
 	data := filepath.Join(dir, "d")
 	c := exec.Command("peer", "guard", "--data-dir", data, "--", "sh", "-c",
-		`peer dev --dir "$0" >/dev/null & node=$!; sleep 100 & peer wait-ready --socket "$0/peer.sock" >&2; echo $$ $node $!`, data)
+		`lingering "$0" & node=$!; sleep 100 & peer wait-ready --socket "$0/peer.sock" >&2; echo $$ $node $!`, data)
 	out, err := c.StdoutPipe()
 	if err == nil {
 		err = c.Start()
@@ -240,9 +267,21 @@ func TestGuardOfADaemonWithAKilledOrphan(t *testing.T) {
 		}
 		time.Sleep(400 * time.Millisecond) // guard shows no sign that it has looked at the directory
 	}
+	closeNode := func() {
+		syscall.Kill(daemon, syscall.SIGTERM)
+		if _, err := fmt.Fscanln(out, new(string)); err != nil {
+			t.Fatal(err)
+		}
+	}
 	awaitReaped(shell)
+	if closeFirst {
+		closeNode()
+	}
 	syscall.Kill(orphan, syscall.SIGKILL)
 	awaitReaped(orphan)
+	if !closeFirst {
+		closeNode()
+	}
 	syscall.Kill(daemon, syscall.SIGTERM)
 	if err := c.Wait(); err != nil {
 		t.Errorf("guard ended with %v", err)

@@ -21,7 +21,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	testscript.Main(testenv.Parallel{M: m}, map[string]func(){"peer": main, "product": product, "mounted": mounted})
+	testscript.Main(testenv.Parallel{M: m}, map[string]func(){"peer": main, "product": product, "mounted": mounted, "lingering": lingering})
 }
 
 // TestScripts runs the real main, as testdata/*.txtar say; a quick run does most

@@ -122,7 +122,7 @@ func (c *call) keepWarm(ctx context.Context, warm func(context.Context) error) {
 // remaining descendants, waits for their end, and returns the leases too.
 func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 	var foreign error // why Take failed; reported if no descendant is left to take over
-	for gone, last := false, cmd; ; {
+	for program := cmd; ; {
 		pid, status, err := reap(0)
 		if err != nil { // no child is left
 			if foreign != nil {
@@ -130,25 +130,24 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 			}
 			return code, nil
 		}
-		if last == successor && c.successorRuns() {
+		if program == unknownPID {
+			program = c.successor(g)
+		}
+		if program != unknownPID && pid != program {
 			continue // an orphan has ended; its exit code is not the program's
 		}
-		if gone = gone || pid == cmd; pid == last || last == successor {
-			code = statusCode(status)
-		}
-		if !gone {
-			continue
-		}
-		killed := statusCode(status) > 128 // a killed program has not handed over to a successor
+		code = statusCode(status)
+		killed := code > 128 // a killed program has not handed over to a successor
 		left, background, err := awaitLegacy(g)
 		if killed && inUse(err) && unlocksSoon(g) {
 			left, _, err = awaitLegacy(g)
 		}
 		switch {
 		case inUse(err):
-			last, foreign = successor, err
+			// Remember the PID now: the successor unlocks the directory some time before it exits.
+			program, foreign = c.successor(g), err
 		case errors.Is(err, fs.ErrNotExist) && !killed: // perhaps it went into the background, and has not started its node yet
-			last, foreign = successor, err
+			program, foreign = unknownPID, err
 			if code == 0 {
 				code = background
 			}
@@ -167,15 +166,20 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 // reportNotFreed tells the user why the program's locks are not freed early.
 func (c *call) reportNotFreed(err error) { report(c.app.ErrWriter, c.app.Name, c.notFreed(err)) }
 
-// successor is a placeholder PID. It stands for any descendant that takes over the data directory
-// from CMD.
-const successor = 0
+// unknownPID stands for a successor of CMD that has not been identified. Any child that ends may then be the program.
+const unknownPID = 0
 
-// successorRuns reports whether a child of this process has the data directory. That child is
-// reaped later, so waiting for it delays no release.
-func (c *call) successorRuns() bool {
+// successor returns the PID of the child that has the data directory, or unknownPID. Only this process can reap that
+// child, so the PID stays valid, and the child's end is not missed.
+func (c *call) successor(g *node.Guard) int {
+	if !locked(g) { // the directory may still name a process from before a reboot
+		return unknownPID
+	}
 	holder := disk.DirHolder(c.path("data-dir")) // first, since the search for children is slow
-	return slices.Contains(childrenOf(os.Getpid()), holder)
+	if !slices.Contains(childrenOf(os.Getpid()), holder) {
+		return unknownPID
+	}
+	return holder
 }
 
 // successorWait is how long a process that CMD has started may need to replace CMD.
@@ -213,15 +217,20 @@ func awaitLegacy(g *node.Guard) (left *node.Legacy, code int, err error) {
 // killed process: between fork and exec, a child still holds its parent's open files and their locks.
 func unlocksSoon(g *node.Guard) bool {
 	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		left, err := g.Take()
-		if err == nil {
-			left.Drop()
-		}
-		if !inUse(err) {
+		if !locked(g) {
 			return true
 		}
 	}
 	return false
+}
+
+// locked reports whether a process has the data directory.
+func locked(g *node.Guard) bool {
+	left, err := g.Take()
+	if err == nil {
+		left.Drop()
+	}
+	return inUse(err)
 }
 
 // reap waits for a child. An error means that there is no child.
