@@ -88,7 +88,7 @@ func TestGuardOfASuccessorThatStarts(t *testing.T) {
 func TestGuardWhileAChildStarts(t *testing.T) {
 	t.Parallel()
 	const (
-		killed    = `(sleep 0.05; exec sleep 60 9>&-) >/dev/null 2>&1 & (sleep 0.01) & kill -9 $$`
+		killed    = `(sleep 0.2; exec sleep 60 9>&-) >/dev/null 2>&1 & (sleep 0.01) & kill -9 $$`
 		successor = begin + `: >"$0/on"; sleep 0.5; ` + killed
 	)
 	for name, cmd := range map[string]string{
@@ -130,5 +130,17 @@ func TestGuardOfADaemonAfterPowerLoss(t *testing.T) {
 				t.Errorf("the daemon did not end by itself: %v\n%s", err, out)
 			}
 		})
+	}
+}
+
+// A program fails before it has a node, and leaves a helper behind. Its supervisor must learn of the failure.
+func TestGuardOfAFailedStart(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	const helper = `(for i in $(seq 300); do [ -d "$0" ] || break; sleep 0.1; done) >/dev/null 2>&1 &`
+	dir := t.TempDir()
+	c := exec.Command("peer", "guard", "--data-dir", dir, "--", "sh", "-c", helper+" exit 7", dir)
+	if out, err := c.CombinedOutput(); c.ProcessState.ExitCode() != 7 {
+		t.Errorf("guard ended with %v\n%s", err, out)
 	}
 }

@@ -71,7 +71,7 @@ func (c *call) notFreed(err error) error {
 	dir := problem.Word(c.path("data-dir"))
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
-		return failure(1, what, "no node has run on "+dir+" yet", "if the program did run a node, name its data directory with --data-dir")
+		return failure(1, what, "the program has started no node on "+dir, "if the program did run a node, name its data directory with --data-dir")
 	case inUse(err):
 		return failure(1, what, "another process has "+dir, wait)
 	}

@@ -138,6 +138,7 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 		}
 		code = statusCode(status)
 		killed := code > 128 // a killed program has not handed over to a successor
+		failed := killed || program == cmd && code != 0
 		left, background, err := awaitLegacy(g)
 		if killed && inUse(err) && unlocksSoon(g) {
 			left, _, err = awaitLegacy(g)
@@ -146,7 +147,7 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 		case inUse(err):
 			// Remember the PID now: the successor unlocks the directory some time before it exits.
 			program, foreign = c.successor(g), err
-		case errors.Is(err, fs.ErrNotExist) && !killed: // perhaps it went into the background, and has not started its node yet
+		case errors.Is(err, fs.ErrNotExist) && !failed: // perhaps it went into the background, and has not started its node yet
 			program, foreign = unknownPID, err
 			if code == 0 {
 				code = background
@@ -176,7 +177,7 @@ func (c *call) successor(g *node.Guard) int {
 		return unknownPID
 	}
 	holder := disk.DirHolder(c.path("data-dir")) // first, since the search for children is slow
-	if !slices.Contains(childrenOf(os.Getpid()), holder) {
+	if holder == 0 || !slices.Contains(childrenOf(os.Getpid()), holder) {
 		return unknownPID
 	}
 	return holder
