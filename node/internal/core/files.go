@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"path/filepath"
 	"slices"
 	"time"
@@ -28,6 +29,8 @@ type Files struct {
 	*files.Keeper
 	dir    string
 	unlock func() // nil if the directory is in the data directory, which is locked already
+
+	replaced func() map[string]bool // returns the IDs of nodes whose copies no longer count; see replacedNodes
 }
 
 // Root returns the directory of all files.
@@ -38,6 +41,7 @@ func (f *Files) Apart() bool { return f.unlock != nil }
 
 func (n *Core) openFiles() (err error) {
 	c := n.cfg.Files
+	n.Files.replaced = n.replaced
 	n.Files.dir = cmp.Or(c.Dir, n.Dir.Files())
 	if n.Files.dir != n.Dir.Files() && c.Space >= 0 {
 		if n.Files.unlock, err = datadir.LockFiles(c.Dir); err != nil {
@@ -59,7 +63,14 @@ func (n *Core) openFiles() (err error) {
 }
 
 func (n *Core) startFiles() {
-	c := files.Cluster{Recipes: n.Clients.Own, Nodes: n.Running, Known: n.belonging}
+	c := files.Cluster{Recipes: n.Clients.Own, Known: n.belonging}
+	c.Nodes = func() map[string]string {
+		running := n.Running()
+		for id := range n.replaced() {
+			delete(running, id)
+		}
+		return running
+	}
 	c.RPC = func() string {
 		if f := n.Cluster(); f != nil && !n.cfg.Client {
 			return f.Own.RPC.String()
@@ -77,6 +88,36 @@ func (n *Core) startFiles() {
 		c.Recipes = s.callers
 		s.files.Start(c)
 	}
+}
+
+func (n *Core) replaced() map[string]bool {
+	c := n.Cluster()
+	if c == nil {
+		return nil
+	}
+	return replacedNodes(c.Own.RPC, c.Driver.Status().Nodes)
+}
+
+// replacedNodes returns the IDs of the nodes whose address now belongs to this node, or to a node that appeared in
+// gossip later. A wiped machine comes back with a new ID. Its old ID seems to run for some more seconds, and still
+// has keys that list its files. Those files are gone, so they must not count as a copy.
+func replacedNodes(own netip.AddrPort, others []bootstrap.NodeStatus) map[string]bool {
+	newest := map[netip.AddrPort]bootstrap.NodeStatus{}
+	for _, x := range others {
+		if addr := x.Founder.RPC; x.Gossip && x.GossipSince.After(newest[addr].GossipSince) {
+			newest[addr] = x
+		}
+	}
+	replaced := map[string]bool{}
+	for _, x := range others {
+		addr := x.Founder.RPC
+		owner, known := newest[addr]
+		taken := addr == own || known && owner.ID != x.ID
+		if addr.IsValid() && taken {
+			replaced[x.ID] = true
+		}
+	}
+	return replaced
 }
 
 // belonging returns, by node ID, the names of the other members and of the served nodes, also if they
@@ -158,8 +199,10 @@ func (f *Files) soles(all []diagnosis.Member) map[string]files.Sole {
 	return f.Soles(func(id string) bool {
 		if runs == nil {
 			runs = map[string]bool{}
+			replaced := f.replaced()
 			for _, m := range all {
-				runs[m.ID] = m.Self || !m.Silent && m.Phase != "left"
+				gone := m.Silent || m.Phase == "left" || replaced[m.ID]
+				runs[m.ID] = m.Self || !gone
 			}
 		}
 		return runs[id]

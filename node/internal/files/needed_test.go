@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -71,6 +72,33 @@ func TestFilesHaveASay(t *testing.T) {
 		t.Fatal("n2 is settled without the files")
 	}
 	eventually(t, "n1 may be stopped", func() bool { return first(n3).SafeToStop })
+}
+
+// A machine is wiped, and comes back at once without room. The keys of its former node still list the files.
+func TestWipedCopyDoesNotCount(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	m := nodetest.Cluster(t, 3, node.Config{Voters: 1, Files: node.FilesConfig{Space: -1}}, node.Config{Voters: 1}, node.Config{Voters: 1})
+	ctx, wiped, holder := bounded(t), 1, m.Node(2)
+	if slices.ContainsFunc(m.Node(1).Status().Members, func(x node.MemberStatus) bool { return x.Self && x.Role == "voter" }) {
+		wiped, holder = 2, m.Node(1)
+	}
+	put(t, holder, "one")
+	m.Kill(wiped)
+	m.Wipe(wiped)
+	inTheWay := filepath.Join(m.Config(wiped).DataDir, "files", "x")
+	must(t, os.MkdirAll(filepath.Dir(inTheWay), 0o700))
+	must(t, os.WriteFile(inTheWay, nil, 0o600))
+	n := m.Restart(wiped)
+	eventually(t, "the new node says what it lacks", func() bool {
+		short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+		defer cancel()
+		err := n.Settled(short)
+		if err == nil {
+			t.Fatal("it is settled, though only one machine has the files")
+		}
+		return strings.Contains(err.Error(), "only one machine has the files x")
+	})
 }
 
 // All builds have one time and one size, so only the node can tell caches that a page has changed.
