@@ -57,7 +57,7 @@ func (n *Core) run(ctx context.Context) {
 		n.monitor.watchLeader(m)
 		f := n.Facts()
 		f.SilenceTimeout = diagnosis.MissingGrace
-		n.monitor.served.Note(n.ID(), f.Peers, f.Now)
+		n.monitor.served.Note(n.ID(), f.Name, f.Peers, f.Now)
 		now := n.StatusOf(f)
 		n.monitor.names.Learn(f, now)
 		n.share(ctx, f, now)

@@ -104,14 +104,14 @@ type servedMachine struct {
 	alive         time.Time // when gossip last showed it alive
 }
 
-// Note takes what gossip shows now.
-func (s *ServedMachines) Note(self string, peers []gossip.Peer, now time.Time) {
+// Note takes what gossip shows now. self and name are this node's ID and name.
+func (s *ServedMachines) Note(self, name string, peers []gossip.Peer, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.seen == nil || s.self != self {
 		s.self, s.seen = self, map[string]servedMachine{}
 	}
-	running := map[string]bool{} // by name: a machine that was reset has another ID
+	running := map[string]bool{name: true} // by name: a machine that was reset has another ID
 	for _, p := range peers {
 		_, known := s.seen[p.ID]
 		running[p.Name] = running[p.Name] || p.Alive

@@ -82,10 +82,23 @@ func TestServedMissing(t *testing.T) {
 	} {
 		var s ServedMachines
 		now := time.Now()
-		s.Note("a", []gossip.Peer{served}, now)
-		s.Note("a", tt.peers, now.Add(tt.after))
+		s.Note("a", "box1", []gossip.Peer{served}, now)
+		s.Note("a", "box1", tt.peers, now.Add(tt.after))
 		if ps := s.Problems(now.Add(tt.after)); (len(ps) == 1 && strings.Contains(ps[0].What, "box5")) != tt.missed {
 			t.Errorf("%s: %v", name, ps)
 		}
+	}
+}
+
+// After a reset, gossip may still show the machine's former node for a moment.
+func TestServedMachineDoesNotMissItself(t *testing.T) {
+	var former gossip.Peer
+	former.ID, former.Name, former.Phase, former.Alive = "old", "box5", bootstrap.Served, true
+	var s ServedMachines
+	now := time.Now()
+	s.Note("new", "box5", []gossip.Peer{former}, now)
+	s.Note("new", "box5", nil, now.Add(time.Minute))
+	if ps := s.Problems(now.Add(time.Minute)); len(ps) > 0 {
+		t.Error(ps)
 	}
 }
