@@ -84,7 +84,7 @@ func (k key) setAppsText(s *settings, origin, text string) error {
 			return configError(origin+": apps has an application without a name", "commas separate applications, and spaces separate their keys",
 				`write it as in "patroni port=2379 group=postgres,shop"`)
 		}
-		a, seen := node.App{Name: words[0]}, map[string]bool{}
+		a, seen := node.App{Name: trimmed(words[0])}, map[string]bool{}
 		for _, word := range words[1:] {
 			field, value, _ := strings.Cut(word, "=")
 			if err := k.setAppField(&a, seen, origin, field, value); err != nil {

@@ -20,6 +20,8 @@ func TestAppsKey(t *testing.T) {
 		"a advertise=b.c:1 moving=Yes max_request=4M max_txn_ops=999": `{a: {advertise: "b.c:1", moving: true, max_request: 4MiB, max_txn_ops: 999}}`,
 		"{a: {advertise: [b, c], moving: false}}":                     `{a: {advertise: "b,c"}}`,
 
+		`"shop" port=1, 'b' port=2`: "{shop: {port: 1}, b: {port: 2}}",
+
 		"{a: {advertise: [[b]]}}": "no value for advertise",
 		"a moving=soon":           "true or false",
 		"a max_request=much":      "such as 4MiB",
@@ -66,6 +68,7 @@ func FuzzAppsKey(f *testing.F) {
 	f.Add("patroni port=2379 group=postgres,shop quota=65537 listen=[::1]")
 	f.Add(`{"a b": {group: "x,y"}, 1: ~}`)
 	f.Add("\x80")
+	f.Add(`""",00`)
 	f.Fuzz(func(t *testing.T, text string) {
 		s, again := fresh(), fresh()
 		if err := s.readEnv([]string{"PEER_APPS=" + text}); err != nil {
