@@ -142,9 +142,30 @@ func (q *queues) receive(ctx context.Context, queue *recipes.Queue[string], name
 			if name == "jobs" && d.Key == "" { // the work, in which a fault can end the take
 				sleep(ctx, rand.N(min(q.Pace, time.Second)+1))
 			}
-			op := q.rec.Call(history.Op{Kind: judge.Settle, Name: lane(name, d.Key), Item: d.Value, Fence: d.Fence()})
-			op.Result, op.Error = q.outcome(d.Settle(nil))
-			q.rec.Return(op)
+			q.settle(name, d)
+		}
+	}
+}
+
+func (q *queues) settle(name string, d *recipes.Delivery[string]) {
+	op := q.rec.Call(history.Op{Kind: judge.Settle, Name: lane(name, d.Key), Item: d.Value, Fence: d.Fence()})
+	op.Result, op.Error = q.outcome(d.Settle(nil))
+	q.rec.Return(op)
+}
+
+// HandleItem receives one item, calls work, and settles the item. It does nothing if the program has no queues, or
+// if no item comes before ctx ends. It uses the strict queue, because all its consumers record the result of Settle.
+func (p *Program) HandleItem(ctx context.Context, work func()) {
+	for _, u := range p.used {
+		q, ok := u.(*queues)
+		if !ok {
+			continue
+		}
+		ds, _ := q.strict.Receive(ctx, 1) // the errors of Receive are judged in receive
+		for _, d := range ds {
+			q.delivered("strict", d)
+			work()
+			q.settle("strict", d)
 		}
 	}
 }

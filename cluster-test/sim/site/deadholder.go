@@ -148,3 +148,25 @@ func (b *box) compete(name string, ttl, wait, keep time.Duration) {
 		}
 	})
 }
+
+// holdItem has the victim's program work on an item right before a pause, if the plan's focus is on queues. After a
+// long pause the program then settles an item that it has lost. The workload alone seldom does that.
+func (in *incident) holdItem() {
+	if !slices.Contains(in.plan.Focus, "queue") || !in.b.answers() {
+		return
+	}
+	const limit = 3 * time.Second
+	program, taken := in.b.program, make(chan struct{}, 1)
+	in.b.proc.Go(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), limit)
+		defer cancel()
+		program.HandleItem(ctx, func() {
+			taken <- struct{}{}
+			time.Sleep(20 * time.Millisecond)
+		})
+	})
+	select {
+	case <-taken:
+	case <-time.After(limit):
+	}
+}

@@ -213,6 +213,7 @@ func killGuarded(b *box) {
 }
 
 func pause(in *incident) {
+	in.holdItem()
 	b, p, rec := in.b, in.b.proc, in.b.rec
 	if !p.Runs() {
 		return
