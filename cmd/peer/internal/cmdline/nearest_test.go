@@ -1,17 +1,24 @@
-package cmdline
+package cmdline_test
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
+)
 
 func TestNearest(t *testing.T) {
 	commands := []string{"dev", "status", "wait-ready", "events", "kv", "lock", "secret", "version"}
 	for word, want := range map[string]string{
 		"statsu": "status", "stat": "status", "lokc": "lock", "evnets": "events", "ev": "dev", "waitready": "wait-ready", "": "kv", "versoin": "version", "sercet": "secret",
 	} {
-		if got := Nearest(word, commands); got != want {
+		if got := cmdline.Nearest(word, commands); got != want {
 			t.Errorf("nearest to %q is %q, want %q", word, got, want)
 		}
 	}
-	if d := edits("ca", "abc"); d != 3 {
-		t.Errorf("edits of ca, abc is %d, want 3", d)
+	// "abc" is three edits from "ca", as "xyz" is: swapped letters are not edited again. A tie goes to the first name.
+	for _, names := range [][]string{{"abc", "xyz"}, {"xyz", "abc"}} {
+		if got := cmdline.Nearest("ca", names); got != names[0] {
+			t.Errorf("nearest to ca among %q is %q", names, got)
+		}
 	}
 }

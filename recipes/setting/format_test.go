@@ -1,6 +1,7 @@
-package setting
+package setting_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"strings"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/settingform"
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes/setting"
 )
 
 // What stands in a store is read by every later build. The file changes only together with the
@@ -18,8 +21,8 @@ func TestFormat(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	full := head{As: 4, At: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), By: "box1:77", Format: settingform.Format, Version: 17, Write: "ABC"}
-	gone := head{Deleted: true, Format: settingform.Format, Version: 18}
+	full := settingform.Head{As: 4, At: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), By: "box1:77", Format: settingform.Format, Version: 17, Write: "ABC"}
+	gone := settingform.Head{Deleted: true, Format: settingform.Format, Version: 18}
 	if got := full.Encode([]byte(`{"RPS":5}`)) + "\n" + gone.Encode(nil); got != strings.TrimSuffix(string(b), "\n") {
 		t.Errorf("it is written\n%s\nand stands there as\n%s", got, b)
 	}
@@ -35,10 +38,13 @@ func TestFormat(t *testing.T) {
 
 // Nobody is told to write over what a newer build has set.
 func TestVersionOfNewerBuild(t *testing.T) {
-	s := Setting[int]{name: "limits", form: newForm(0)}
-	_, err := s.read([]byte(`{"v":2,"version":7}` + "\n1"))
-	var p *problem.Error
-	if !errors.As(err, &p) || p.Do != "update this program" {
-		t.Errorf("%v", err)
-	}
+	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+		c := v.Process("old").Recipes()
+		must(c.Etcd().Put(ctx, settingform.NowRoot+"limits/now", `{"v":2,"version":7}`+"\n1"))
+		_, err := setting.Get(ctx, c, "limits")
+		var p *problem.Error
+		if !errors.As(err, &p) || p.Do != "update this program" {
+			t.Errorf("%v", err)
+		}
+	})
 }
