@@ -166,11 +166,12 @@ func TestProblemsPage(t *testing.T) {
 }
 
 var (
-	raftWords = regexp.MustCompile(`(?i)\b(raft|quorum|voters?|learners?|leaders?|followers?|member that leads)\b`)
+	raftWords = regexp.MustCompile(`(?i)\b(raft|voters?|learners?|followers?)\b`)
 	errorText = regexp.MustCompile(`\berr\b|\.Error\(\)`)
 )
 
-// A product's customer reads the first sentence of a problem, and types the commands of its advice.
+// A product's customer reads the first sentence of a problem, and types the commands of its advice. That
+// sentence may say "quorum" and "leader", which operators search for, but none of raft's other terms.
 func TestProblemsSpeakToTheCustomer(t *testing.T) {
 	for _, w := range wordingsOfTable(t) {
 		if problem.Is(w.code, problem.Refusal) {

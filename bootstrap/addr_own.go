@@ -77,7 +77,7 @@ func (o OwnAddr) Check() error {
 func (o OwnAddr) fits(own netip.Addr) error {
 	for _, s := range o.Seeds {
 		if own.IsLoopback() && !s.Addr().IsLoopback() {
-			return advertiseError(fmt.Sprintf("the own address %s cannot be used", own), fmt.Sprintf("the join list has %s, and another machine cannot reach this one's loopback address", s), "set advertise to the address at which the other machines reach this one (ip -brief address)")
+			return advertiseError(fmt.Sprintf("the advertise address %s cannot be used", own), fmt.Sprintf("the join list has %s, and another machine cannot reach this one's loopback address", s), "set advertise to the address at which the other machines reach this one (ip -brief address)")
 		}
 	}
 	return nil
@@ -111,10 +111,10 @@ func (o OwnAddr) given() (netip.Addr, error) {
 			err = fmt.Errorf("it has a port, but base_port and ports set the port numbers")
 		}
 		if err != nil {
-			return netip.Addr{}, advertiseError(fmt.Sprintf("the own address %q cannot be used", o.Explicit), err.Error(), "set advertise to an IP address of this machine (ip -brief address)")
+			return netip.Addr{}, advertiseError(fmt.Sprintf("the advertise address %q cannot be used", o.Explicit), err.Error(), "set advertise to an IP address of this machine (ip -brief address)")
 		}
 		if why, do := rules.Unusable(a); why != "" {
-			return netip.Addr{}, advertiseError(fmt.Sprintf("the own address %q cannot be used", o.Explicit), why, do)
+			return netip.Addr{}, advertiseError(fmt.Sprintf("the advertise address %q cannot be used", o.Explicit), why, do)
 		}
 		return a, nil
 	}
@@ -144,7 +144,7 @@ func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
 	for _, s := range to {
 		a, err := o.host.route(s)
 		if err != nil {
-			why = fmt.Sprintf("no way to %s: %v", s, err)
+			why = fmt.Sprintf("no route to %s: %v", s, err)
 			continue
 		}
 		if bad, _ := rules.Unusable(a); bad != "" {

@@ -60,7 +60,7 @@ func TestBindRefuses(t *testing.T) {
 		{"raft in use", loopback, bootstrap.Ports{Raft: s.Ports.RPC}, "port-in-use", "address already in use", "ss -lntup"},
 		{"UDP in use", loopback, bootstrap.Ports{Gossip: udpOnly(t)}, "port-in-use", "address already in use", "ss -lntup"},
 		{"somebody on all addresses", netip.Addr{}, bootstrap.Ports{Gossip: s.Ports.Gossip}, "port-in-use", "address already in use", "ss -lntup"},
-		{"two the same", loopback, bootstrap.Ports{Gossip: free.Gossip, RPC: free.Gossip}, "port", "one of its own", "base_port"},
+		{"two the same", loopback, bootstrap.Ports{Gossip: free.Gossip, RPC: free.Gossip}, "port", "its own port", "base_port"},
 		{"negative", loopback, bootstrap.Ports{Gossip: -1}, "port", "1 to 65535", "base_port"},
 		{"a base too high", loopback, bootstrap.PortsFrom(65534), "port", "1 to 65535", "base_port"},
 		{"another machine's address", netip.MustParseAddr("192.0.2.1"), bootstrap.Ports{}, "listen", "cannot assign", "ip -brief address"},

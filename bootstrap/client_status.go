@@ -96,7 +96,7 @@ func (c *Client) remember(members []NodeStatus) {
 func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 	if at, ok := c.listed(seeds); ok {
 		ps = append(ps, problem.Problem{Code: "client-listed", What: "this machine is on the join list, but only a client runs here, and a client cannot vote",
-			Why: "no node answers at " + at.String(), Do: "start the node of this machine; or drop Client from this configuration; or remove this machine from Join on all nodes"})
+			Why: "no node is reachable at " + at.String(), Do: "start the node of this machine; or remove Client from this configuration; or remove this machine from Join on all nodes"})
 	}
 	if _, led := c.leader(); led {
 		return ps
@@ -109,7 +109,7 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 		case h.err == nil:
 			waiting = append(waiting, h.answer.Name)
 		case errors.Is(h.err, ErrOtherSecret):
-			return append(ps, problem.Problem{Code: "client-refused", What: at.String() + " has another cluster secret or cluster name", Why: h.err.Error(),
+			return append(ps, problem.Problem{Code: "client-refused", What: at.String() + " has a different cluster secret or cluster name", Why: h.err.Error(),
 				Do: "compare the secret files (sha256sum) and cluster in the configuration of both nodes, or tls.ca_file if you use your own certificates"})
 		default:
 			cause := h.err.Error()
@@ -119,15 +119,15 @@ func (c *Client) problems(seeds []netip.AddrPort) (ps []problem.Problem) {
 	why := strings.Join(whys, "; ")
 	switch {
 	case len(members) > 0:
-		return append(ps, problem.Problem{Code: "no-quorum", What: "no majority: this client reaches machines that cannot serve it",
+		return append(ps, problem.Problem{Code: "no-quorum", What: "no quorum: the machines that this client reaches cannot serve it",
 			Why: strings.TrimSuffix("it reaches "+strings.Join(members, ", ")+"; "+why, "; "), Do: "see on " + members[0] + " which members are missing: peer status"})
 	case len(waiting) > 0:
 		return append(ps, problem.Problem{Code: "client-early", What: "cluster " + c.cfg.Cluster + " has not formed yet",
-			Why: fmt.Sprintf("no member is among the nodes that answer: %s", strings.Join(waiting, ", ")), Do: "see on " + waiting[0] + " what it waits for: peer status"})
+			Why: fmt.Sprintf("none of the reachable nodes is a member: %s", strings.Join(waiting, ", ")), Do: "see on " + waiting[0] + " what it waits for: peer status"})
 	case len(whys) == 0:
 		why = "no name in the list resolves to an address"
 	}
-	return append(ps, problem.Problem{Code: "client-alone", What: "no machine of the join list answers", Why: why,
+	return append(ps, problem.Problem{Code: "client-alone", What: "no machine in the join list is reachable", Why: why,
 		Do: "start them, or open their cluster RPC port (4781 by default) for this machine"})
 }
 

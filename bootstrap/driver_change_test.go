@@ -48,7 +48,7 @@ func TestSpareReplacesDeadVoter(t *testing.T) {
 		n4 := w.late(c, 4)
 		took := w.until("the fourth has a copy", 8*time.Second, c.copy(n4))
 		n5 := w.late(c, 5)
-		w.until("the fifth is told", 15*time.Second, func() bool { return n5.has("copy-taken", "other nodes serve it") })
+		w.until("the fifth is told", 15*time.Second, func() bool { return n5.has("copy-taken", "forwards requests") })
 		t.Logf("a copy in %v: %v", took, c.did())
 		w.all[0].stop()
 		for range 9 * 60 { // a person who looks each second makes no silence longer

@@ -110,7 +110,7 @@ func (d *Driver) leadComparison(found rules.Comparison, alarmed bool) {
 		ctx, cancel := context.WithTimeout(d.ctx, changeWait)
 		defer cancel()
 		if err := c.member.Alarm(ctx, raise, found.Odd); err != nil && d.ctx.Err() == nil {
-			d.log.Warn("change the alarm for damaged data", "raise", raise, "err", err)
+			d.log.Warn("update the CORRUPT alarm", "raise", raise, "err", err)
 		}
 		c.alarmed = false
 		return

@@ -175,7 +175,7 @@ func (d *Driver) change(ctx context.Context, s Step) {
 	}
 	if err := d.changing.Change(ctx, s); err != nil {
 		if d.ctx.Err() == nil {
-			d.log.Warn("change the members", "step", s.Kind, "node", s.Node, "err", err)
+			d.log.Warn("change membership", "step", s.Kind, "node", s.Node, "err", err)
 		}
 		return // the next round tries again
 	}
@@ -186,7 +186,7 @@ func (d *Driver) change(ctx context.Context, s Step) {
 	case s.Why == "corrupt", s.Why == "late":
 		d.resting[s.Node] = time.Now().Add(learnerCooldown)
 	}
-	d.log.Info("changed the members", "step", s.Kind, "node", s.Node, "why", s.Why)
+	d.log.Info("membership changed", "step", s.Kind, "node", s.Node, "why", s.Why)
 	if s.Kind != StepReturned {
 		d.cfg.Notify(stepEvent(s, who))
 	}
@@ -207,24 +207,24 @@ func (d *Driver) nameOf(node string) string {
 
 // stepWhy has the text for operators about each reason to remove a member.
 var stepWhy = map[string]string{
-	"surplus": "the cluster has more voters than it should have", "makes-room": "it is gone, and another node takes its place", "leaves": "a person is removing it",
-	"no-room": "its disk has no room for a copy of the data",
-	"corrupt": "its copy of the data is damaged", "copy-too-big": "copying the data to it would stop all writes", "late": "it does not catch up, and other nodes are waiting to join",
-	"heals": "its data is damaged or old, and it gets a fresh copy", "silent": "it is silent", "id-spent": "its first start was interrupted; it will be admitted again",
+	"surplus": "the cluster has more voters than it should have", "makes-room": "it is unreachable, and another node replaces it", "leaves": "an operator is removing it",
+	"no-room": "its disk has no space for a replica",
+	"corrupt": "its replica is corrupt", "copy-too-big": "sending it a raft snapshot would stop all writes", "late": "it does not catch up, and other nodes are waiting to join",
+	"heals": "its data is corrupt or stale, and it gets a fresh replica", "silent": "it is unreachable", "id-spent": "its first start was interrupted; it will be admitted again",
 }
 
 func stepEvent(s Step, who string) DriverEvent {
 	switch s.Kind {
 	case StepAdmit:
-		return DriverEvent{Type: "member_admitted", Text: who + " was admitted and gets a copy of the data"}
+		return DriverEvent{Type: "member_admitted", Text: who + " was added as a learner"}
 	case StepPromote:
-		return DriverEvent{Type: "member_promoted", Text: who + " has all data and votes from now on"}
+		return DriverEvent{Type: "member_promoted", Text: who + " was promoted to voter"}
 	case StepRemove:
 		return DriverEvent{Type: "member_removed", Text: who + " was removed: " + stepWhy[s.Why]}
 	case StepHandOn:
-		return DriverEvent{Type: "leader_moved", Text: who + " leads raft from now on, because this node is being removed"}
+		return DriverEvent{Type: "leader_moved", Text: "leadership transferred to " + who + ", because this node is being removed"}
 	}
-	return DriverEvent{Type: "voters_changed", Text: fmt.Sprintf("the wanted number of voters is now %d", s.Voters)}
+	return DriverEvent{Type: "voters_changed", Text: fmt.Sprintf("the target number of voters is now %d", s.Voters)}
 }
 
 // restingNodes returns the nodes that must wait before they may join again.
@@ -269,7 +269,7 @@ func (d *Driver) enter(p rules.Plan) error {
 	if err := d.changing.Enter(d.ctx, list, id); err != nil {
 		d.refused = list != nil
 		d.unlisted = errors.Is(err, ErrNotListed)
-		return fmt.Errorf("start the member that was let in: %w", err)
+		return fmt.Errorf("start the admitted member: %w", err)
 	}
 	d.running, d.ready, d.refused = true, d.changing.Ready(), false
 	return nil
@@ -278,7 +278,7 @@ func (d *Driver) enter(p rules.Plan) error {
 // expel stops the member and renames its directory, which keeps the data.
 func (d *Driver) expel() error {
 	if err := d.changing.Expel(d.ctx); err != nil {
-		return fmt.Errorf("keep the directory of the removed member: %w", err)
+		return fmt.Errorf("retain the directory of the removed member: %w", err)
 	}
 	d.unlisted, d.refused = false, false
 	return d.stopped()

@@ -56,7 +56,7 @@ func (d *Driver) observeProofs() {
 		found, err := m.Find(indexes)
 		p.found.Store(&found)
 		if err != nil {
-			d.log.Debug("search the log for the last entries of stopped members", "err", err)
+			d.log.Debug("search the WAL for the last entries of stopped members", "err", err)
 			p.indexes = nil
 			return
 		}

@@ -227,7 +227,7 @@ func (d *Driver) named(src *source, now time.Time) rules.Seed {
 	case src.err != nil:
 		s.Text = causeOfLookup(src.err)
 	case !src.lookedUp:
-		s.Text = "it does not answer"
+		s.Text = "it does not respond"
 	}
 	for _, at := range src.at {
 		x := d.whoIsAt(at)
@@ -269,15 +269,15 @@ func (s *source) problem() (problem.Problem, bool) {
 	case s.err != nil:
 		why = causeOfLookup(s.err)
 	case s.loopback.IsValid():
-		why = "it leads only to " + s.loopback.String() + ", a loopback address"
+		why = "it resolves only to " + s.loopback.String() + ", a loopback address"
 	}
 	switch {
 	case s.machine:
 		return rules.Reason{Code: "name-unknown", Name: s.name.String(), Theirs: why}.Problem(), true
 	case s.name == Name{}:
-		return problem.Problem{Code: "discover", What: "the search for machines fails", Why: why,
+		return problem.Problem{Code: "discover", What: "discovery failed", Why: why,
 			Do: "run the command after exec: as this node's user, or fix Config.Discover: each line must begin with a name or an address"}, true
 	}
-	return problem.Problem{Code: "discover", What: "dns:" + s.name.Host + " leads to no machine", Why: why,
+	return problem.Problem{Code: "discover", What: "dns:" + s.name.Host + " does not resolve to any machine", Why: why,
 		Do: "correct the name in join; in Kubernetes its Service must be headless and must also publish the addresses of pods that are not ready; to try the name: getent hosts " + s.name.Host}, true
 }

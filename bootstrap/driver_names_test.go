@@ -243,11 +243,11 @@ func TestNameProblems(t *testing.T) {
 		code, text  string
 	}{
 		{"nowhere", "", nil, "name-unknown", "no such host"},
-		{"loopback", "", []string{"n3=127.0.1.1"}, "name-loopback", "n3 leads to 127.0.1.1"},
+		{"loopback", "", []string{"n3=127.0.1.1"}, "name-loopback", "n3 resolves to 127.0.1.1"},
 		{"switched off", "", []string{"n3=10.0.0.3"}, "seed-silent", "n3 (10.0.0.3:4780)"},
 		{"another machine", "", []string{"n3=10.0.0.2"}, "name-elsewhere", "another machine, n2 (10.0.0.2)"},
 		{"several machines", "", []string{"n3=10.0.0.1", "n3=10.0.0.2"}, "name-balancer", "dns:n3"},
-		{"a balancer", "", []string{"n3=10.0.0.100"}, "name-balancer", "n2 (10.0.0.2) by way of 10.0.0.100"},
+		{"a balancer", "", []string{"n3=10.0.0.100"}, "name-balancer", "n2 (10.0.0.2) through 10.0.0.100"},
 		{"another host name", "3f2a", []string{"n3=10.0.0.3"}, "name-unclaimed", "called 3f2a (10.0.0.3)"},
 		{"a slip in the list", "n8", nil, "name-unknown", "correct the name in join"},
 	} {

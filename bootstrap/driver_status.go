@@ -242,7 +242,7 @@ func (n *NodeStatus) gossipProblem(now time.Time, silence time.Duration) (proble
 		return problem.Problem{Code: "gossip-dead", What: who + " is dead in gossip but answers the cluster RPC", Why: "gossip traffic does not arrive, although TCP to another port works",
 			Do: fmt.Sprintf("open port %d for UDP and TCP between the two nodes", n.Founder.Gossip.Port())}, true
 	case now.Sub(n.UDP) > silence:
-		return problem.Problem{Code: "gossip-udp", What: who + " answers gossip by TCP only", Why: "UDP is blocked in one or both directions",
+		return problem.Problem{Code: "gossip-udp", What: who + " is reachable by gossip over TCP only", Why: "UDP is blocked in one or both directions",
 			Do: fmt.Sprintf("open port %d for UDP between the two nodes", n.Founder.Gossip.Port())}, true
 	}
 	return problem.Problem{}, false
@@ -278,7 +278,7 @@ func (d *Driver) conflicts() []problem.Problem {
 	for _, c := range d.cfg.Gossip.Conflicts() {
 		if time.Since(c.Seen) < conflictFor && !d.resolved(c) {
 			ps = append(ps, problem.Problem{Code: "gossip-conflict", What: fmt.Sprintf("node %s is at two addresses, %s and %s", c.ID, c.Have, c.Other), Why: "its data directory was copied, or its address has just changed",
-				Do: "if this lasts for a minute, run peer status on both machines: it shows which data directory to keep"})
+				Do: "if this persists for a minute, run peer status on both machines: it shows which data directory to keep"})
 		}
 	}
 	return ps

@@ -96,11 +96,11 @@ func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, from Caller) (Answ
 	sent := time.Now()
 	resp, b, err := a.exchange(ctx, addr, rpcPath, request{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Nonce: nonce, From: from}, rpcBody+1)
 	if err != nil {
-		return Answer{}, fmt.Errorf("ask %s: %w", addr, err)
+		return Answer{}, fmt.Errorf("query %s: %w", addr, err)
 	}
 	ans, err := readResponse(resp.StatusCode, b, a.cfg.Cluster, nonce)
 	if err != nil {
-		return Answer{}, fmt.Errorf("ask %s: %w", addr, err)
+		return Answer{}, fmt.Errorf("query %s: %w", addr, err)
 	}
 	ans.ClockAhead = clockAhead(resp.Header.Get("Date"), sent, time.Now())
 	return ans, nil
@@ -142,11 +142,11 @@ func (a *Asker) exchange(ctx context.Context, addr netip.AddrPort, path string, 
 // readResponse parses the response to Ask. It does not use the network.
 func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
 	if len(b) > rpcBody {
-		return Answer{}, fmt.Errorf("%w: its answer has more than %d bytes", ErrStranger, rpcBody)
+		return Answer{}, fmt.Errorf("%w: its response has more than %d bytes", ErrStranger, rpcBody)
 	}
 	var r response
 	if err := json.Unmarshal(b, &r); err != nil || r.Format < 1 || r.Since < 1 || r.Since > r.Format {
-		return Answer{}, fmt.Errorf("%w: it answers with status %d and an unknown format", ErrStranger, status)
+		return Answer{}, fmt.Errorf("%w: it responds with status %d and an unknown format", ErrStranger, status)
 	}
 	switch {
 	case r.Since > RPCFormat:
@@ -156,9 +156,9 @@ func readResponse(status int, b []byte, cluster, nonce string) (Answer, error) {
 	case r.Cluster != cluster:
 		return Answer{}, fmt.Errorf("%w: it belongs to cluster %q", ErrStranger, rules.Tidy(r.Cluster, gossip.NameMax))
 	case status != http.StatusOK:
-		return Answer{}, fmt.Errorf("%w: it answers with status %d", ErrStranger, status)
+		return Answer{}, fmt.Errorf("%w: it responds with status %d", ErrStranger, status)
 	case r.Nonce != nonce:
-		return Answer{}, fmt.Errorf("%w: its answer belongs to another request", ErrStranger)
+		return Answer{}, fmt.Errorf("%w: its response belongs to another request", ErrStranger)
 	}
 	ans, err := rules.ParseAnswer(r.Answer)
 	if err != nil {
@@ -193,9 +193,9 @@ func classify(err error) error {
 	case errors.As(err, &op) && op.Op == "remote error":
 		switch text := op.Err.Error(); {
 		case strings.Contains(text, "expired certificate"):
-			return fmt.Errorf("%w: it refuses our certificate: %w", ErrCertDates, err)
+			return fmt.Errorf("%w: it rejects our certificate: %w", ErrCertDates, err)
 		case strings.Contains(text, "certificate"), strings.Contains(text, "access denied"):
-			return fmt.Errorf("%w: it refuses our certificate: %w", ErrOtherSecret, err)
+			return fmt.Errorf("%w: it rejects our certificate: %w", ErrOtherSecret, err)
 		}
 		return fmt.Errorf("%w: it aborts the TLS connection: %w", ErrStranger, err)
 	}

@@ -20,7 +20,7 @@ const (
 	backlogMax = 2048
 )
 
-var errNoPermit = errors.New("too many callers have not shown a certificate yet")
+var errNoPermit = errors.New("too many pending TLS handshakes")
 
 // capListener limits the connections whose callers have not shown a certificate yet, in total and for each address.
 // Each such connection needs a permit. Further connections wait in order of arrival, and cost no processor time

@@ -22,7 +22,7 @@ import (
 // This file has the Asker's connections, and what their handshakes reveal about a peer that gives no answer.
 
 // errLargePackets is wrapped together with ErrUnreachable; see onlySmallPasses.
-var errLargePackets = errors.New("its port answers small packets, and no large ones")
+var errLargePackets = errors.New("its port responds to small packets, but not to large ones")
 
 // A clashError is ErrOtherSecret, with what the peer's certificates say about the two secrets.
 type clashError struct{ rules.Clash }

@@ -66,7 +66,7 @@ func readEnded(body []byte, cluster string) (Ended, int) {
 }
 
 // ErrNotEnded says that a node could not revoke the leases of a dead node.
-var ErrNotEnded = errors.New("bootstrap: leases were not ended")
+var ErrNotEnded = errors.New("bootstrap: leases were not revoked")
 
 // TellEnded makes the node at addr revoke the leases of a dead node, and returns when
 // that is done. The errors are those of [Asker.Ask], and [ErrNotEnded].
@@ -74,12 +74,12 @@ func (a *Asker) TellEnded(ctx context.Context, addr netip.AddrPort, e Ended) err
 	status, why, err := a.post(ctx, addr, endedPath, endedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Ended: e}, 1<<10)
 	switch status {
 	case 0:
-		return fmt.Errorf("tell %s: %w", addr, err)
+		return fmt.Errorf("notify %s: %w", addr, err)
 	case http.StatusOK:
 		return nil
 	case http.StatusNotFound:
-		return fmt.Errorf("tell %s: %w: its version cannot revoke the leases of a dead node", addr, ErrVersion)
+		return fmt.Errorf("notify %s: %w: its version cannot revoke the leases of a dead node", addr, ErrVersion)
 	default:
-		return fmt.Errorf("tell %s: %w: %s", addr, ErrNotEnded, rules.Tidy(string(bytes.TrimSpace(why)), 200))
+		return fmt.Errorf("notify %s: %w: %s", addr, ErrNotEnded, rules.Tidy(string(bytes.TrimSpace(why)), 200))
 	}
 }

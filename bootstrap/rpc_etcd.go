@@ -19,7 +19,7 @@ import (
 const etcdWait = 5 * time.Second
 
 // ErrFull says that a member already serves its maximum number of guests.
-var ErrFull = errors.New("bootstrap: the member takes no more nodes")
+var ErrFull = errors.New("bootstrap: the member accepts no more proxy nodes")
 
 // An EtcdConn is a connection to the member of another node, for etcd's protocol.
 type EtcdConn struct {
@@ -111,7 +111,7 @@ func (a *Asker) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) 
 			return nil, fmt.Errorf("connect to the member at %s: %w", addr, err)
 		}
 		if strings.Contains(err.Error(), "no application protocol") { // crypto/tls has no error type for this alert
-			return nil, fmt.Errorf("connect to the member at %s: %w: it serves no other nodes", addr, ErrVersion)
+			return nil, fmt.Errorf("connect to the member at %s: %w: it does not support proxy nodes", addr, ErrVersion)
 		}
 		return nil, fmt.Errorf("connect to the member at %s: %w", addr, classify(err))
 	}

@@ -31,9 +31,9 @@ func (a *Asker) Problems(ctx context.Context, addr netip.AddrPort, node string) 
 	switch {
 	case err != nil:
 	case status == http.StatusNotFound || status == http.StatusUpgradeRequired:
-		err = fmt.Errorf("%w: it does not tell its problems", ErrVersion)
+		err = fmt.Errorf("%w: it does not report its problems", ErrVersion)
 	case status != http.StatusOK || len(b) > problemsMost:
-		err = fmt.Errorf("%w: it answers with status %d and %d bytes", ErrStranger, status, len(b))
+		err = fmt.Errorf("%w: it responds with status %d and %d bytes", ErrStranger, status, len(b))
 	default:
 		return b, nil
 	}

@@ -33,7 +33,7 @@ func (r *RPC) routeRecords(mux *http.ServeMux) {
 // Records sends the JSON ask to the node with that ID at addr, and returns what [RPCConfig].Records answers
 // there. The errors are those of [Asker.Ask].
 func (a *Asker) Records(ctx context.Context, addr netip.AddrPort, node string, ask []byte) ([]byte, error) {
-	fail := func(err error) ([]byte, error) { return nil, fmt.Errorf("ask %s: %w", addr, err) }
+	fail := func(err error) ([]byte, error) { return nil, fmt.Errorf("query %s: %w", addr, err) }
 	status, b, err := a.post(ctx, addr, recordsPath, addressedRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, Node: node, Ask: ask}, recordsMost+1)
 	switch {
 	case err != nil:
@@ -41,7 +41,7 @@ func (a *Asker) Records(ctx context.Context, addr netip.AddrPort, node string, a
 	case status == http.StatusNotFound || status == http.StatusUpgradeRequired:
 		return fail(fmt.Errorf("%w: it keeps no journal", ErrVersion))
 	case status != http.StatusOK || len(b) > recordsMost:
-		return fail(fmt.Errorf("%w: it answers with status %d and %d bytes", ErrStranger, status, len(b)))
+		return fail(fmt.Errorf("%w: it responds with status %d and %d bytes", ErrStranger, status, len(b)))
 	}
 	return b, nil
 }

@@ -62,7 +62,7 @@ func (r *RPC) routeSecret(mux *http.ServeMux) {
 // Secret sends one step of changing the secret to the node at addr. The node may carry out the step even if
 // its answer is lost. The errors are those of [Asker.Ask].
 func (a *Asker) Secret(ctx context.Context, addr netip.AddrPort, s SecretRequest) (SecretAnswer, error) {
-	fail := func(err error) (SecretAnswer, error) { return SecretAnswer{}, fmt.Errorf("ask %s: %w", addr, err) }
+	fail := func(err error) (SecretAnswer, error) { return SecretAnswer{}, fmt.Errorf("query %s: %w", addr, err) }
 	status, b, err := a.post(ctx, addr, secretPath, secretRequest{Format: RPCFormat, Since: RPCFormat, Cluster: a.cfg.Cluster, SecretRequest: s}, rpcBody)
 	var ans SecretAnswer
 	switch {
@@ -71,7 +71,7 @@ func (a *Asker) Secret(ctx context.Context, addr netip.AddrPort, s SecretRequest
 	case status == http.StatusNotFound || status == http.StatusUpgradeRequired:
 		return fail(fmt.Errorf("%w: it cannot change its secret", ErrVersion))
 	case status != http.StatusOK || json.Unmarshal(b, &ans) != nil || !rules.ValidID(ans.ID):
-		return fail(fmt.Errorf("%w: it answers with status %d and an unknown format", ErrStranger, status))
+		return fail(fmt.Errorf("%w: it responds with status %d and an unknown format", ErrStranger, status))
 	}
 	ans.Failed = rules.Tidy(ans.Failed, 500)
 	return ans, nil

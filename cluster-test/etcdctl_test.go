@@ -159,7 +159,7 @@ func testAuth(t *testing.T, d *dev) {
 	if err == nil {
 		t.Fatalf("auth enable succeeded: %s", out)
 	}
-	if !strings.Contains(err.Error(), "users and roles cannot be turned on") {
+	if !strings.Contains(err.Error(), "users and roles cannot be enabled") {
 		t.Errorf("the refusal is not ours: %v", err)
 	}
 	d.must(d.etcdctl("put", "auth/a", "still open"))

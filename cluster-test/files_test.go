@@ -190,7 +190,7 @@ func TestFiles(t *testing.T) {
 	eventually(t, func() (bool, string) {
 		s, err := n4.Remote().Status(t.Context())
 		out := f.on(n2, "files", "ls")
-		return slices.ContainsFunc(s.Problems, func(p node.Problem) bool { return p.Code == "files-behind" }) && strings.Contains(out, "n4: no room"), fmt.Sprint(s.Problems, err, out)
+		return slices.ContainsFunc(s.Problems, func(p node.Problem) bool { return p.Code == "files-behind" }) && strings.Contains(out, "n4: not enough space"), fmt.Sprint(s.Problems, err, out)
 	})
 	f.have(2, n4)
 	f.on(n4, "lock", "works", "--", "true")

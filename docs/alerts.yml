@@ -30,7 +30,7 @@ groups:
         expr: increase(quorate_writes_refused_total[5m]) > 0
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} refuses writes, because they come faster than the disks store them"}
+        annotations: {summary: "{{ $labels.instance }} rejects writes, because they come faster than the disks store them"}
       - alert: QuorateLeaderChanges
         expr: round(increase(quorate_events_total{type="leader_changed"}[1h])) > 6
         labels: {severity: warning}
@@ -76,7 +76,7 @@ groups:
         expr: quorate_database_in_use_bytes / quorate_database_quota_bytes > 0.7
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "the database is full to {{ $value | humanizePercentage }}; at its quota the cluster refuses writes"}
+        annotations: {summary: "the database is full to {{ $value | humanizePercentage }}; at its quota the cluster rejects writes"}
       - alert: QuorateDiskFull
         expr: quorate_disk_free_bytes < 1e9
         for: 10m

@@ -20,7 +20,7 @@ import (
 // errAlone has a gRPC code that clients do not retry automatically, and do not treat as a permanent
 // refusal.
 var errAlone = status.Error(codes.Aborted, rpctypes.ErrNoLeader.Error()+
-	": this member has found no majority since its start, so the request had no effect; the member still answers reads of its own copy (etcdctl get --consistency=s)")
+	": this member has had no quorum since it started, so the request had no effect; serializable reads still work (etcdctl get --consistency=s)")
 
 // awaitQuorum waits until the member can answer a request on the socket. It gives up before the
 // caller's deadline, so that the caller learns the reason.

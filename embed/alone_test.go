@@ -84,7 +84,7 @@ func TestSocketWithoutQuorum(t *testing.T) {
 		refused.Go(func() {
 			ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second) // the answer comes when a quarter is left
 			defer cancel()
-			if err := call(ctx); err == nil || !strings.Contains(err.Error(), "no majority since its start") {
+			if err := call(ctx); err == nil || !strings.Contains(err.Error(), "no quorum since it started") {
 				t.Errorf("%s without a quorum: %v", what, err)
 			}
 		})

@@ -56,5 +56,5 @@ func (m *Member) Answers(ctx context.Context) error {
 	if m.gates.Rewrites.Excuse(ended) {
 		return nil
 	}
-	return fmt.Errorf("no answer: %w", context.Cause(ctx))
+	return fmt.Errorf("no response: %w", context.Cause(ctx))
 }

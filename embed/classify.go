@@ -26,7 +26,7 @@ func classify(msg string, cause error, dir string) error {
 		return problem.RefuseCause(ErrNoSpace, cause, "disk-full", "the member died because the disk is full", why,
 			disk.Room(dir, cause)+", then restart the process")
 	case failure.IsNoFiles(cause): // must come before the WAL cases: the data is not damaged
-		return problem.RefuseCause(ErrFatal, cause, "too-many-files", "the member died because its process may open no more files", why,
+		return problem.RefuseCause(ErrFatal, cause, "too-many-files", "the member died because its process has too many open files", why,
 			failure.MoreFiles+", then restart the process")
 	case errors.Is(cause, syscall.ENOMEM):
 		return problem.RefuseCause(ErrFatal, cause, "no-memory", "the member died because its process is out of memory", why,

@@ -111,7 +111,7 @@ func (m *Member) flush(f flushes) {
 	}
 	if f.log {
 		if err := m.private.SyncLog(); err != nil {
-			m.zap().Fatal("failed to sync the log", zap.Error(err))
+			m.zap().Fatal("failed to sync the WAL", zap.Error(err))
 		}
 	}
 }

@@ -188,24 +188,24 @@ func (c Config) check(virtual bool) error {
 	case c.Dir == "":
 		return bad("the member has no data directory", "Config.Dir is empty", "set a directory that only this member uses")
 	case c.Tick < time.Millisecond || c.Tick%time.Millisecond != 0 || c.Election%time.Millisecond != 0:
-		return bad(fmt.Sprintf("tick %v and election %v are refused", c.Tick, c.Election), "both must be whole numbers of milliseconds", "set them to 100ms and 1s, for example")
+		return bad(fmt.Sprintf("tick %v and election %v are invalid", c.Tick, c.Election), "both must be whole numbers of milliseconds", "set them to 100ms and 1s, for example")
 	case c.Election < 5*c.Tick || c.Election > maxElection:
-		return bad(fmt.Sprintf("election %v is refused", c.Election), fmt.Sprintf("it must be between five ticks (%v) and %v", 5*c.Tick, maxElection), "set it to ten ticks, for example")
+		return bad(fmt.Sprintf("election %v is invalid", c.Election), fmt.Sprintf("it must be between five ticks (%v) and %v", 5*c.Tick, maxElection), "set it to ten ticks, for example")
 	case c.QuotaBytes < 0:
-		return bad("the database quota is refused", "it is negative", "leave it 0 for 512 MiB")
+		return bad("the database quota is invalid", "it is negative", "leave it 0 for 512 MiB")
 	}
 	if virtual {
 		return nil
 	}
 	u, err := url.Parse(c.PeerURL)
 	if err != nil || u.Host == "" || (u.Scheme != "https" && u.Scheme != "http") {
-		return bad(fmt.Sprintf("the peer URL %q is refused", c.PeerURL), "it is not of the form https://host:port", "set a URL such as https://127.0.0.1:2380")
+		return bad(fmt.Sprintf("the peer URL %q is invalid", c.PeerURL), "it is not of the form https://host:port", "set a URL such as https://127.0.0.1:2380")
 	}
 	if u.Scheme == "https" && (c.PeerTLS.CertFile == "" || c.PeerTLS.KeyFile == "" || c.PeerTLS.CAFile == "") {
 		return bad("the peer URL uses https, but certificates are missing", "PeerTLS needs CertFile, KeyFile and CAFile", "set them, or use http on loopback")
 	}
 	if c.InitialCluster != nil && c.InitialCluster[c.Name] == "" && c.RaftID == 0 {
-		return bad("this member is not among the founders", fmt.Sprintf("InitialCluster does not name %q", c.Name), "add it with its peer URL")
+		return bad("this member is not among the founding members", fmt.Sprintf("InitialCluster does not name %q", c.Name), "add it with its peer URL")
 	}
 	return nil
 }

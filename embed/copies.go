@@ -115,7 +115,7 @@ func (c *memberCopies) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-var errRewriting = errors.New("the database's file is being rewritten: the copy will be sent again afterwards")
+var errRewriting = errors.New("the database is being defragmented: the raft snapshot will be sent again afterwards")
 
 type takenBody struct {
 	io.ReadCloser

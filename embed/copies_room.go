@@ -34,7 +34,7 @@ func (m *Member) refusesCopy(out http.ResponseWriter, q *http.Request) bool {
 	}
 	m.refusedCopy.Store(&refusedCopy{needs: size + copyMargin, applied: m.srv.AppliedIndex()})
 	wait.Sleep(m.life, copyPause)
-	http.Error(out, "this member has no room for a copy of the database", http.StatusInsufficientStorage)
+	http.Error(out, "this member has no disk space for a raft snapshot", http.StatusInsufficientStorage)
 	return true
 }
 

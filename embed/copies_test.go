@@ -68,7 +68,7 @@ func TestRewriteWhileSnapshotIsRead(t *testing.T) {
 			t.Fatal(err)
 		}
 		soon, cancel := context.WithTimeout(t.Context(), 8*time.Second)
-		if _, err := c.Defragment(soon, c.Endpoints()[0]); err == nil || !strings.Contains(err.Error(), "still being copied") {
+		if _, err := c.Defragment(soon, c.Endpoints()[0]); err == nil || !strings.Contains(err.Error(), "while a snapshot is being saved") {
 			t.Errorf("%s: a caller with little time hears %v", who, err)
 		}
 		cancel()

@@ -31,7 +31,7 @@ func unheard(dir string) error {
 	c := config(dir)
 	c.PeerURL = strings.Replace(c.PeerURL, "http:", "https:", 1)
 	c.PeerTLS = peerTLS(f)
-	told := hearer{"no other member can connect", make(chan struct{}, 1)}
+	told := hearer{"the raft port is temporarily not accepting", make(chan struct{}, 1)}
 	c.Logger = slog.New(told)
 	m := begin(c)
 
@@ -72,7 +72,7 @@ func outOfFiles(dir string) error {
 	embed.SmallSegments()
 	c := config(dir)
 	c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.MaxWalFiles = 20, 1 }
-	told := hearer{"the next file of the log", make(chan struct{}, 1)}
+	told := hearer{"the next WAL segment", make(chan struct{}, 1)}
 	c.Logger = slog.New(told)
 	m := begin(c)
 	large := func(n int) {

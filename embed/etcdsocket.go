@@ -120,7 +120,7 @@ func (m *Member) serveSocket() {
 
 // answer serves l as etcd serves its own socket: gRPC, and health, version and metrics by HTTP.
 func (m *Member) answer(l net.Listener) {
-	in := net.Listener(listen.Steady{Listener: l, Log: m.log, Says: "nobody can use etcd's socket for the moment"})
+	in := net.Listener(listen.Steady{Listener: l, Log: m.log, Says: "etcd's socket is temporarily not accepting connections"})
 	if files, err := etcdruntime.FDLimit(); err == nil && files > reservedFiles {
 		in = transport.LimitListener(in, int(files-reservedFiles))
 	}

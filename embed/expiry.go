@@ -51,7 +51,7 @@ func (m *Member) expireLeases() {
 // revokeOverdue is revokeInTerm for callers that will find the leases overdue again.
 func (m *Member) revokeOverdue(term uint64, ids []lease.LeaseID) {
 	if err := m.revokeInTerm(term, ids); err != nil && m.life.Err() == nil {
-		m.log.Warn("expired leases were not revoked; the member tries again", "err", err)
+		m.log.Warn("expired leases were not revoked; the member retries", "err", err)
 	}
 }
 

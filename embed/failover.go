@@ -112,7 +112,7 @@ func (m *Member) succeed() {
 		}
 		leader := uint64(m.srv.Leader())
 		if leader != uint64(m.srv.MemberID()) && m.failover.lost(leader) && m.isGone(leader) {
-			m.log.Info("the raft leader's process has ended: looking for the next leader", "leader", types.ID(leader))
+			m.log.Info("the raft leader's process exited: electing a new leader", "leader", types.ID(leader))
 			m.inherit(leader)
 		}
 	}

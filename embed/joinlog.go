@@ -89,24 +89,24 @@ func askCluster(ctx context.Context, c Config) (types.ID, error) {
 		return 0, fmt.Errorf("ask the cluster for its ID: %w", err)
 	}
 	cause := errors.Join(errs...)
-	return 0, problem.RefuseCause(ErrNoAnswer, cause, "no-member-answers", "no member of the cluster answers on its port for data", cause.Error(),
+	return 0, problem.RefuseCause(ErrNoAnswer, cause, "no-member-answers", "no member of the cluster is reachable on its replication port", cause.Error(),
 		"open the raft port (4782 by default) for TCP between the nodes; the node will try again")
 }
 
 func clusterOf(ctx context.Context, rt http.RoundTripper, url string) (types.ID, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/members", nil)
 	if err != nil {
-		return 0, fmt.Errorf("ask %s: %w", url, err)
+		return 0, fmt.Errorf("query %s: %w", url, err)
 	}
 	resp, err := rt.RoundTrip(req)
 	if err != nil {
-		return 0, fmt.Errorf("ask %s: %w", url, err)
+		return 0, fmt.Errorf("query %s: %w", url, err)
 	}
 	defer resp.Body.Close()
 	io.Copy(io.Discard, io.LimitReader(resp.Body, 1<<20))
 	id, err := types.IDFromString(resp.Header.Get("X-Etcd-Cluster-ID"))
 	if err != nil || id == 0 {
-		return 0, fmt.Errorf("ask %s: it does not say which cluster it is in (%s)", url, resp.Status)
+		return 0, fmt.Errorf("query %s: it does not report its cluster ID (%s)", url, resp.Status)
 	}
 	return id, nil
 }

@@ -44,7 +44,7 @@ func (m *Member) Admit(ctx context.Context, x MemberInfo) error {
 	if err != nil {
 		return fmt.Errorf("parse peer URL: %w", err)
 	}
-	return m.change(ctx, "let a member in", func(ctx context.Context) ([]*membership.Member, error) {
+	return m.change(ctx, "add a learner", func(ctx context.Context) ([]*membership.Member, error) {
 		return m.srv.AddMember(ctx, membership.Member{
 			ID: types.ID(x.ID), Attributes: membership.Attributes{Name: x.Name},
 			RaftAttributes: membership.RaftAttributes{PeerURLs: urls.StringSlice(), IsLearner: true},
@@ -55,7 +55,7 @@ func (m *Member) Admit(ctx context.Context, x MemberInfo) error {
 // Promote gives a learner its vote. Only the leader can do that, since only the
 // leader knows how far the learner has caught up.
 func (m *Member) Promote(ctx context.Context, id uint64) error {
-	return m.change(ctx, "give a member its vote", func(ctx context.Context) ([]*membership.Member, error) {
+	return m.change(ctx, "promote a learner", func(ctx context.Context) ([]*membership.Member, error) {
 		return m.srv.PromoteMember(ctx, id)
 	}, func(l []MemberInfo) bool { x := entry(l, id); return x != nil && !x.Learner })
 }
@@ -83,7 +83,7 @@ func (m *Member) HandOn(ctx context.Context, to uint64) error {
 			return nil
 		}
 		if !gaveUp || ctx.Err() != nil || m.Status().Leader != self {
-			return fmt.Errorf("hand leadership to %x: %w", to, err)
+			return fmt.Errorf("transfer leadership to %x: %w", to, err)
 		}
 	}
 }

@@ -235,7 +235,7 @@ func TestGoverned(t *testing.T) {
 				},
 				"promote": func() error { _, err := cl.MemberPromote(ctx, m.Status().ID); return err },
 			} {
-				if err := change(); err == nil || !strings.Contains(err.Error(), "by hand") {
+				if err := change(); err == nil || !strings.Contains(err.Error(), "manually") {
 					t.Errorf("%s: %v", what, err)
 				}
 			}

@@ -29,7 +29,7 @@ func (m *Member) supplySegments() {
 	defer close(failed)
 	err := s.TakeOver(failed)
 	if failure.IsNoFiles(err) {
-		m.log.Warn("the next file of the log is prepared as soon as the process may open a file", "member", m.cfg.Name, "error", err)
+		m.log.Warn("too many open files: the next WAL segment will be preallocated later", "member", m.cfg.Name, "error", err)
 	}
 	for failure.IsNoFiles(err) {
 		select {

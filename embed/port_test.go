@@ -87,7 +87,7 @@ func TestRaftPortBroken(t *testing.T) {
 		t.Fatal(err)
 	}
 	waitFor(t, "its end", m.Done())
-	if err := m.Err(); !errors.Is(err, embed.ErrFatal) || !strings.Contains(err.Error(), "the other members cannot connect to this one any more") {
+	if err := m.Err(); !errors.Is(err, embed.ErrFatal) || !strings.Contains(err.Error(), "the other members can no longer connect to this one") {
 		t.Errorf("it ended: %v", err)
 	}
 	m.Stop(t.Context())

@@ -107,7 +107,7 @@ func checkFresh(c Config) error {
 	case err != nil:
 		return nil
 	case free.Files < freshFiles:
-		return failure.FullFor(dir, fmt.Sprintf("only %d more files can be made there, but a new member creates %d as soon as it starts", free.Files, freshFiles), nil)
+		return failure.FullFor(dir, fmt.Sprintf("only %d more files can be created there, but a new member creates %d as soon as it starts", free.Files, freshFiles), nil)
 	case free.Bytes < freshBytes:
 		return failure.FullFor(dir, fmt.Sprintf("%d MiB are free, but a new member writes %d MiB as soon as it starts", free.Bytes>>20, freshBytes>>20), nil)
 	}
@@ -131,7 +131,7 @@ func checkData(c Config) error {
 	case found.Fresh:
 		return checkFresh(c)
 	case found.Torn:
-		c.Logger.Info("the log ends with an incomplete write, as after a power cut; cutting that write off")
+		c.Logger.Info("the WAL ends with a torn write, as after a power failure; truncating it")
 		return c.dir().RepairLog()
 	}
 	return nil

@@ -68,7 +68,7 @@ func surplusSegments(segments, snapshots []string, keep int) []string {
 func (m *Member) purge() {
 	for {
 		if err := m.purgeOnce(); err != nil {
-			m.log.Warn("old files of the log stay for the moment", "member", m.cfg.Name, "error", err)
+			m.log.Warn("old WAL segments could not be purged yet", "member", m.cfg.Name, "error", err)
 		}
 		if !wait.Sleep(m.life, purgeEvery) {
 			return

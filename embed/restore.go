@@ -70,8 +70,8 @@ func play(ctx context.Context, c Config, end uint64) error {
 		case <-time.After(time.Millisecond):
 		}
 		if time.Since(moved) > playMost {
-			return problem.Refuse(ErrFatal, "kept-unplayed", "the log of the old data directory was not replayed to its end", fmt.Sprintf("the replay reached entry %d of %d, and then made no progress for %v", now, end, playMost),
-				"check whether the disk and the processors are busy (iostat, top), then try again; if the replay stops at the same entry, restore a snapshot")
+			return problem.Refuse(ErrFatal, "kept-unplayed", "the WAL of the old data directory was not replayed to its end", fmt.Sprintf("the replay reached entry %d of %d, and then made no progress for %v", now, end, playMost),
+				"check whether the disk and the CPUs are busy (iostat, top), then try again; if the replay stops at the same entry, restore a snapshot")
 		}
 	}
 	return m.Stop(ctx)

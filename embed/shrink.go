@@ -51,7 +51,7 @@ func (m *Member) shrink() {
 		}
 		if pause = lookEvery; err != nil && m.life.Err() == nil {
 			pause = shrinkAgain
-			m.log.Warn("the database's file cannot be rewritten", "member", m.cfg.Name, "error", err)
+			m.log.Warn("the database cannot be defragmented", "member", m.cfg.Name, "error", err)
 		}
 	}
 }
@@ -126,7 +126,7 @@ func (m *Member) relieve(r *relief) error {
 	case keepFile:
 		return nil
 	case handOnFirst:
-		m.Yield("it is going to shrink its database file")
+		m.Yield("it is about to defragment its database")
 		return nil
 	}
 	return m.rewrite()
@@ -160,6 +160,6 @@ func (m *Member) liftQuota() {
 		if _, err := m.srv.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.MemberID, Alarm: a.Alarm}); err != nil {
 			return // the next check tries again
 		}
-		m.log.Info("the database has room again, so writes are accepted again", "member", m.cfg.Name)
+		m.log.Info("the database has free space again; writes are accepted", "member", m.cfg.Name)
 	}
 }

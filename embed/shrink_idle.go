@@ -89,7 +89,7 @@ func (m *Member) shrinkIfIdle(s *shrinker, first bool) error {
 	case keepFile:
 		return nil
 	case handOnFirst:
-		m.Yield("it is going to shrink its database file")
+		m.Yield("it is about to defragment its database")
 		return nil
 	case rewriteLocked:
 		end, err := m.lockRewrite()
@@ -106,7 +106,7 @@ func (m *Member) shrinkIfIdle(s *shrinker, first bool) error {
 	}
 	s.last = time.Now()
 	m.samples.look()
-	m.log.Info("the database's file was shrunk", "member", m.cfg.Name, "from", at.dbSize, "to", m.samples.last.Load().dbSize)
+	m.log.Info("defragmented the database", "member", m.cfg.Name, "from", at.dbSize, "to", m.samples.last.Load().dbSize)
 	return nil
 }
 
@@ -119,7 +119,7 @@ func (m *Member) lockRewrite() (end func(), err error) {
 	}
 	lease, err := m.client.Grant(ctx, rewriteLockTTL)
 	if err != nil {
-		return nil, fmt.Errorf("take the turn: %w", err)
+		return nil, fmt.Errorf("acquire the defragmentation slot: %w", err)
 	}
 	end = func() {
 		ctx, cancel := context.WithTimeout(m.life, time.Minute)

@@ -186,7 +186,7 @@ func (m *Member) roomFor(path string, size int64) func(written int64) error {
 	return func(written int64) error {
 		free, err := memberdir.FreeBytes(path)
 		if need := max(0, size-written) + 2*m.guard.min; err == nil && free < need {
-			return problem.Refuse(ErrNoSpace, "snapshot-space", "there is no room for a snapshot",
+			return problem.Refuse(ErrNoSpace, "snapshot-space", "there is not enough space for a snapshot",
 				fmt.Sprintf("%d MiB are free; the snapshot and the reserve for writes need %d MiB", free>>20, need>>20),
 				disk.Room(m.cfg.Dir, nil))
 		}

@@ -41,7 +41,7 @@ func prepareSocket(path string) (unlock func(), err error) {
 func clearSocket(path string) error {
 	switch err := listen.Clear(path); {
 	case errors.Is(err, listen.ErrNotSocket):
-		return problem.Refuse(ErrSocket, "socket-path-taken", fmt.Sprintf("the socket %s cannot be made", path),
+		return problem.Refuse(ErrSocket, "socket-path-taken", fmt.Sprintf("the socket %s cannot be created", path),
 			"there is a file of that name which is not a socket", "remove it (rm "+problem.Word(path)+"), or choose another path")
 	case errors.Is(err, listen.ErrInUse):
 		return socketInUse(path, "a process listens on it")
@@ -54,8 +54,8 @@ func clearSocket(path string) error {
 func checkSocketDir(path string) error {
 	dir := filepath.Dir(path)
 	if _, err := os.Stat(dir); err != nil {
-		return problem.RefuseCause(ErrSocket, err, "socket-dir", fmt.Sprintf("the socket %s cannot be made", path), err.Error(),
-			"make its directory: mkdir -m 0700 "+problem.Word(dir))
+		return problem.RefuseCause(ErrSocket, err, "socket-dir", fmt.Sprintf("the socket %s cannot be created", path), err.Error(),
+			"create its directory: mkdir -m 0700 "+problem.Word(dir))
 	}
 	return nil
 }
@@ -66,6 +66,6 @@ func socketInUse(path, why string) error {
 }
 
 func socketError(path string, err error) error {
-	return problem.RefuseCause(ErrSocket, err, "socket-path", fmt.Sprintf("the socket %s cannot be made", path), err.Error(),
+	return problem.RefuseCause(ErrSocket, err, "socket-path", fmt.Sprintf("the socket %s cannot be created", path), err.Error(),
 		"choose a path in a directory that this user may write to")
 }

@@ -159,7 +159,7 @@ func (g *spaceGuard) tooLittle() error {
 	}
 	why := fmt.Sprintf("%d MiB are free under %s, but the required minimum is %d MiB", g.free.Load()>>20, dir, g.min>>20)
 	if g.noFiles.Load() {
-		why = fmt.Sprintf("only %d more files can be made on the disk: its inodes are nearly used up", g.files.Load())
+		why = fmt.Sprintf("only %d more files can be created on the disk: its inodes are nearly exhausted", g.files.Load())
 	}
 	return problem.Refuse(ErrNoSpace, "space-low", space.DiskRefusal, why,
 		disk.Room(dir, nil)+"; deletes are still accepted, and writes resume automatically")

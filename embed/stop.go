@@ -33,7 +33,7 @@ func (m *Member) watchFate() {
 			m.stoppedItself()
 			return
 		case err := <-port:
-			m.fail(problem.RefuseCause(ErrFatal, err, "raft-port", "the other members cannot connect to this one any more", err.Error(), "restart the process"))
+			m.fail(problem.RefuseCause(ErrFatal, err, "raft-port", "the other members can no longer connect to this one", err.Error(), "restart the process"))
 			return
 		case err, ok := <-listeners:
 			if !ok {
@@ -59,10 +59,10 @@ func (m *Member) stoppedItself() {
 		m.die(m.last.err)
 		return
 	}
-	err := problem.Refuse(ErrFatal, "member-died", "the member stopped unexpectedly", "etcd's server ended", "restart the process; etcd's log has the reason")
+	err := problem.Refuse(ErrFatal, "member-died", "the member stopped unexpectedly", "the etcd server exited", "restart the process; etcd's log has the reason")
 	if m.removed.Load() || m.srv.IsIDRemoved(uint64(m.srv.MemberID())) {
 		err = problem.Refuse(ErrRemoved, "member-removed", "this member was removed from the cluster",
-			"another node or person removed it", "add the member again under a new raft ID, without its data")
+			"another node or an operator removed it", "add the member again under a new raft ID, without its data")
 	}
 	m.fail(err)
 }
@@ -98,7 +98,7 @@ func (m *Member) finish(err error) {
 		if m.cfg.Governed != nil && errors.Is(err, ErrRemoved) { // only the program removes members, so this is no fault
 			level = slog.LevelInfo
 		}
-		m.log.Log(context.Background(), level, "member ended", "member", m.cfg.Name, "error", err)
+		m.log.Log(context.Background(), level, "member exited", "member", m.cfg.Name, "error", err)
 		m.end(err)
 		close(m.done)
 	})

@@ -197,7 +197,7 @@ func (m *Member) Agreed() {
 
 func (m *Member) noteWitness() {
 	if err := m.cfg.dir().NoteWitness(); err != nil {
-		m.log.Warn("note that the data is no copy", "err", err)
+		m.log.Warn("record that the data is not from a raft snapshot", "err", err)
 	}
 }
 

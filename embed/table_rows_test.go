@@ -41,12 +41,12 @@ var rows = map[string]row{
 	"disk full under a running member": {
 		play: func(dir string) error { return fill(begin(config(dir))) },
 		is:   embed.ErrNoSpace, exit: 1,
-		what: []string{"died", "disk is full"}, why: []string{"file too large"}, do: []string{"limit of a file's size", "restart the process"},
+		what: []string{"died", "disk is full"}, why: []string{"file too large"}, do: []string{"file size limit", "restart the process"},
 	},
 	"disk full at the start": {
 		play: func(dir string) error { limitFiles(1 << 20); return refused(config(dir)) },
 		is:   embed.ErrNoSpace, exit: 1,
-		what: []string{"disk is full"}, why: []string{"file too large"}, do: []string{"limit of a file's size"},
+		what: []string{"disk is full"}, why: []string{"file too large"}, do: []string{"file size limit"},
 	},
 	"free space under the guard": {
 		play: underGuard,
@@ -60,7 +60,7 @@ var rows = map[string]row{
 			return refused(config(dir))
 		},
 		is: embed.ErrDamaged, exit: 1,
-		what: []string{"damaged"}, why: []string{"the log ends at entry"}, do: []string{"restore a snapshot"},
+		what: []string{"corrupt"}, why: []string{"the WAL ends at entry"}, do: []string{"restore a snapshot"},
 	},
 	// etcd alone would cut the log there and start, and then lose new writes.
 	"log that lost its end": {
@@ -71,7 +71,7 @@ var rows = map[string]row{
 			return refused(config(dir))
 		},
 		is: embed.ErrDamaged, exit: 1,
-		what: []string{"damaged"}, why: []string{"the log ends at entry", "entries are lost"}, do: []string{"restore a snapshot"},
+		what: []string{"corrupt"}, why: []string{"the WAL ends at entry", "entries are lost"}, do: []string{"restore a snapshot"},
 	},
 	"log gone": {
 		play: func(dir string) error {
@@ -80,7 +80,7 @@ var rows = map[string]row{
 			return refused(config(dir))
 		},
 		is: embed.ErrDamaged, exit: 1,
-		what: []string{"damaged"}, why: []string{"no log"}, do: []string{"restore a snapshot"},
+		what: []string{"corrupt"}, why: []string{"no WAL"}, do: []string{"restore a snapshot"},
 	},
 	"damaged database": {
 		play: func(dir string) error {
@@ -89,7 +89,7 @@ var rows = map[string]row{
 			return refused(config(dir))
 		},
 		is: embed.ErrDamaged, exit: 1,
-		what: []string{"damaged"}, why: []string{"database"}, do: []string{"restore a snapshot"},
+		what: []string{"corrupt"}, why: []string{"database"}, do: []string{"restore a snapshot"},
 	},
 	"database cut short": {
 		play: func(dir string) error {
@@ -98,7 +98,7 @@ var rows = map[string]row{
 			return refused(config(dir))
 		},
 		is: embed.ErrDamaged, exit: 1,
-		what: []string{"damaged"}, why: []string{"database"}, do: []string{"restore a snapshot"},
+		what: []string{"corrupt"}, why: []string{"database"}, do: []string{"restore a snapshot"},
 	},
 	"database gone": {
 		play: func(dir string) error {
@@ -107,7 +107,7 @@ var rows = map[string]row{
 			return refused(config(dir))
 		},
 		is: embed.ErrDamaged, exit: 1,
-		what: []string{"damaged"}, why: []string{"no database"}, do: []string{"restore a snapshot"},
+		what: []string{"corrupt"}, why: []string{"no database"}, do: []string{"restore a snapshot"},
 	},
 	// These three kill the process, and nothing in it can prevent that. In the
 	// first, the kernel says that a mapped page is not there, on a goroutine
@@ -221,7 +221,7 @@ var rows = map[string]row{
 	"no file left to open at the start": {
 		play: withoutFiles,
 		is:   embed.ErrConfig, exit: 1,
-		what: []string{"may open no more files"}, why: []string{"too many open files"}, do: []string{"LimitNOFILE="},
+		what: []string{"has too many open files"}, why: []string{"too many open files"}, do: []string{"LimitNOFILE="},
 	},
 	"database open in another program": {
 		play: read,

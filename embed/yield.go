@@ -118,7 +118,7 @@ func (m *Member) yieldWhenUnfit() {
 		}
 		switch {
 		case slow.look(st):
-			why = "it stores the log much later than the others: its disk or its processors are slow"
+			why = "it writes its WAL much more slowly than the others: its disk or its CPUs are slow"
 		case m.guard.low.Load():
 			why = "its disk is nearly full"
 		}
@@ -152,13 +152,13 @@ func (m *Member) handOnToFit(st raft.Status, why string) {
 		err := m.HandOn(ctx, id)
 		cancel()
 		if err != nil && m.srv.Leader() == m.srv.MemberID() {
-			m.log.Warn("this member could not hand on raft's leadership", "why", why, "error", err)
+			m.log.Warn("failed to transfer raft leadership", "why", why, "error", err)
 			wait.Sleep(m.life, 3*m.cfg.Election) // raft drops all writes during a try
 			return
 		}
 		next := cmp.Or(m.pauses.Load(), &pauses{}).after(time.Now(), m.cfg.Election)
 		m.pauses.Store(&next)
-		m.log.Warn("this member has handed on raft's leadership", "why", why)
+		m.log.Warn("transferred raft leadership", "why", why)
 		return
 	}
 }

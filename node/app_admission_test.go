@@ -109,21 +109,21 @@ func TestAppAdmissionRefused(t *testing.T) {
 	t.Parallel()
 	own, password := newAuthority(t).member(t, "etcd", time.Now().Add(time.Hour)), passwordFile(t, "p")
 	for want, a := range map[string]node.App{
-		"and no port":                    {PasswordFile: password},
-		"takes the network":              {Port: 1, Listen: "0.0.0.0", Plain: "true"},
-		"plain and certificates":         {Port: 1, Listen: "0.0.0.0", Plain: "10.0.0.0/8", CAFile: own.CAFile},
-		"plain and a port on loopback":   {Port: 1, Plain: "10.0.0.0/8"},
-		"incomplete certificates":        {Port: 1, CAFile: own.CAFile},
-		"nothing that callers must show": {Port: 1, Listen: "0.0.0.0", CertFile: own.CertFile, KeyFile: own.KeyFile},
-		"only a password would guard":    {Port: 1, ZooKeeper: 2, PasswordFile: password},
-		"zookeeper.Serve":                {ZooKeeper: 2},
-		"port 1 twice":                   {Port: 1, ZooKeeper: 1},
-		"no port for them":               {ZooKeeperMaxSession: time.Minute},
-		"between 1 and 16 MiB":           {ZooKeeper: 2, ZooKeeperMaxRequest: 16<<20 + 1},
-		"quota to at least 80MiB":        {ZooKeeper: 2, ZooKeeperMaxRequest: 10 << 20},
-		"between 4 s and an hour":        {ZooKeeper: 2, ZooKeeperMaxSession: 61 * time.Minute},
-		"has no certificate in PEM":      {Port: 1, CAFile: password, CertFile: own.CertFile, KeyFile: own.KeyFile},
-		"exactly one line":               {Port: 1, PasswordFile: passwordFile(t, " \n")},
+		"and no port":                  {PasswordFile: password},
+		"takes the network":            {Port: 1, Listen: "0.0.0.0", Plain: "true"},
+		"plain and certificates":       {Port: 1, Listen: "0.0.0.0", Plain: "10.0.0.0/8", CAFile: own.CAFile},
+		"plain and a port on loopback": {Port: 1, Plain: "10.0.0.0/8"},
+		"incomplete certificates":      {Port: 1, CAFile: own.CAFile},
+		"no client authentication":     {Port: 1, Listen: "0.0.0.0", CertFile: own.CertFile, KeyFile: own.KeyFile},
+		"only a password would guard":  {Port: 1, ZooKeeper: 2, PasswordFile: password},
+		"zookeeper.Serve":              {ZooKeeper: 2},
+		"port 1 twice":                 {Port: 1, ZooKeeper: 1},
+		"no port for them":             {ZooKeeperMaxSession: time.Minute},
+		"between 1 and 16 MiB":         {ZooKeeper: 2, ZooKeeperMaxRequest: 16<<20 + 1},
+		"quota to at least 80MiB":      {ZooKeeper: 2, ZooKeeperMaxRequest: 10 << 20},
+		"between 4 s and an hour":      {ZooKeeper: 2, ZooKeeperMaxSession: 61 * time.Minute},
+		"has no certificate in PEM":    {Port: 1, CAFile: password, CertFile: own.CertFile, KeyFile: own.KeyFile},
+		"exactly one line":             {Port: 1, PasswordFile: passwordFile(t, " \n")},
 	} {
 		a.Name = "a"
 		if err := (node.Config{Apps: []node.App{a}}).Preflight(); !errors.Is(err, node.ErrConfig) || !strings.Contains(err.Error(), want) {

@@ -130,7 +130,7 @@ func TestReportHoldsNoSecret(t *testing.T) {
 	}
 	own := "2/1-" + cfgs[0].Name + "/"
 	for name, want := range map[string]string{
-		"2/report.json": "it does not answer at", own + "status.json": `"phase": "running"`, own + "journal.jsonl": `"type":"item_dead"`,
+		"2/report.json": "it is unreachable at", own + "status.json": `"phase": "running"`, own + "journal.jsonl": `"type":"item_dead"`,
 		own + "config.json": `"has_password": true`, own + "versions.json": `"go": "go1`, own + "metrics.txt": "quorate_events_total",
 		own + "goroutines.txt": "TestReportHoldsNoSecret", own + "heap.pprof": "inuse_space", own + "disk.json": `"free_bytes"`,
 	} {
@@ -177,7 +177,7 @@ func TestReadReport(t *testing.T) {
 		"packed again":   {archive: whole("../from customer/", reportEvent)},
 		"damaged lines":  {archive: whole("", "{}\n"+reportEvent+reportEvent[:40]), trouble: "2 lines of journal.jsonl cannot be read"},
 		"a huge journal": {archive: whole("", reportEvent+strings.Repeat(" ", 9<<20)), trouble: "journal.jsonl has more than"},
-		"cut off":        {archive: whole("", reportEvent)[:200], refusal: "its end is cut off"},
+		"cut off":        {archive: whole("", reportEvent)[:200], refusal: "is truncated"},
 		"empty":          {refusal: "not a zip file"},
 		"another zip":    {archive: zipOf("a.txt", "a"), refusal: "it has no report.json"},
 		"newer":          {archive: zipOf("report.json", `{"format": 2, "machines": 3}`), refusal: "a newer version"},

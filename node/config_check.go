@@ -73,23 +73,23 @@ func (c *Config) check() error {
 	}
 	switch t := c.Timing; {
 	case c.Client && len(c.Join) == 0:
-		return refuse("Client is set without Join", "a client has no data, and finds the members by that list", "set Join to the same list as on the members, or drop Client")
+		return refuse("Client is set without Join", "a client has no data, and finds the members by that list", "set Join to the same list as on the members, or remove Client")
 	case c.WALDir != "" && c.DataDir == "":
-		return refuse("WALDir is set without DataDir", "a node without DataDir is temporary, so its log cannot be kept", "set DataDir")
+		return refuse("WALDir is set without DataDir", "a node without DataDir is temporary, so its WAL cannot be kept", "set DataDir")
 	case c.SocketGroup != "" && c.Socket == "":
-		return refuse("SocketGroup is set without Socket", "the socket would be in DataDir, which stays closed to others", "set Socket to a path in a directory of its own, such as /run/peer/peer.sock")
+		return refuse("SocketGroup is set without Socket", "the socket would be in DataDir, which other users cannot access", "set Socket to a path in a dedicated directory, such as /run/peer/peer.sock")
 	case c.Database != 0 && (c.Database < rules.DefaultDatabase || c.Database > rules.MostDatabase):
-		return refuse(fmt.Sprintf("Database is %d MiB", c.Database>>20), "the range is 512 MiB to 8 GiB, which is also the most that etcd advises", "set Database within that range, or leave it unset for 512 MiB")
+		return refuse(fmt.Sprintf("Database is %d MiB", c.Database>>20), "the range is 512 MiB to 8 GiB, which is also the maximum that etcd recommends", "set Database within that range, or leave it unset for 512 MiB")
 	case c.TTL < minTTL || c.TTL%time.Second != 0:
-		return refuse(fmt.Sprintf("TTL is %v", c.TTL), "leases last whole seconds, and under 2 s an election alone would end them", "set TTL to 2s or more, in whole seconds")
+		return refuse(fmt.Sprintf("TTL is %v", c.TTL), "leases last whole seconds, and under 2 s an election alone would expire them", "set TTL to 2s or more, in whole seconds")
 	case t.Tick < time.Millisecond || t.Tick%time.Millisecond != 0 || t.Election%time.Millisecond != 0 || t.Election < 5*t.Tick || t.Election > 500*t.Tick || t.Election > 50*time.Second:
 		return refuse(fmt.Sprintf("Timing is %v and %v", t.Tick, t.Election), "Election must be 5 to 500 times Tick and at most 50s, Tick at least 1ms, both in whole milliseconds", "leave Timing zero, or set both")
 	case c.CertLifetime != 0 && !c.TLS.isZero():
-		return refuse("CertLifetime is set together with TLS", "certificates of your own are not renewed by the node", "drop one of the two")
+		return refuse("CertLifetime is set together with TLS", "certificates of your own are not renewed by the node", "remove one of the two")
 	case c.CertLifetime != 0 && c.CertLifetime < minCertLifetime:
 		return refuse(fmt.Sprintf("CertLifetime is %v", c.CertLifetime), "the certificates would expire before they could safely be renewed", "set CertLifetime to 1h or more, or leave it zero")
 	case c.Drain < 0:
-		return refuse(fmt.Sprintf("Drain is %v", c.Drain), "a time cannot be negative", "leave Drain zero, so that handlers end at once")
+		return refuse(fmt.Sprintf("Drain is %v", c.Drain), "a duration cannot be negative", "leave Drain zero, so that handlers are cancelled immediately")
 	case c.CloseTimeout < 0:
 		return refuse(fmt.Sprintf("CloseTimeout is %v", c.CloseTimeout), "a timeout cannot be negative", "leave CloseTimeout zero for 10s")
 	}
@@ -120,7 +120,7 @@ func refuse(what, why, do string) error { return env.RefuseConfig(what, why, do)
 
 func (c *FilesConfig) check() (err error) {
 	if c.Rate > 0 && c.Rate < 128<<10 {
-		return refuse(fmt.Sprintf("Files.Rate is %d bytes a second", c.Rate), "files would be copied too slowly", "set it to 128 KiB or more, or leave it out for 40 MiB")
+		return refuse(fmt.Sprintf("Files.Rate is %d bytes a second", c.Rate), "files would be copied too slowly", "set it to 128 KiB or more, or omit it for 40 MiB")
 	}
 	if c.Dir != "" {
 		c.Dir, err = filepath.Abs(c.Dir)
@@ -137,7 +137,7 @@ func (c *Config) checkLocations() error {
 	}
 	for _, d := range dirs[1:] {
 		if d.path != "" && d.path == c.DataDir {
-			return refuse(d.field+" is the same directory as DataDir", "each of the two is locked for one purpose", "drop "+d.field+", or give it a directory of its own")
+			return refuse(d.field+" is the same directory as DataDir", "each of the two is locked for one purpose", "remove "+d.field+", or set it to a separate directory")
 		}
 	}
 	if c.Socket == "" {
@@ -149,7 +149,7 @@ func (c *Config) checkLocations() error {
 	for _, socket := range []string{c.Socket, filepath.Join(filepath.Dir(c.Socket), sockets.EtcdName)} {
 		for _, d := range dirs {
 			if strings.HasPrefix(d.path+"/", socket+"/") {
-				return refuse("Socket puts a socket at "+socket, d.field+" needs a directory there", "set Socket to a file in a directory of its own, such as /run/peer/peer.sock")
+				return refuse("Socket puts a socket at "+socket, d.field+" needs a directory there", "set Socket to a file in a dedicated directory, such as /run/peer/peer.sock")
 			}
 		}
 	}
@@ -177,7 +177,7 @@ func (c *Config) checkKind() error {
 	case c.DataDir == "" && !c.Client:
 		return refuse("Join is set without DataDir", "a node of a cluster must remember on disk which cluster it agreed to form", "set DataDir, such as /var/lib/peer")
 	case c.BasePort != 0 && c.Ports != nil:
-		return refuse("BasePort is set together with Ports", "they say the same thing twice", "drop one of the two")
+		return refuse("BasePort is set together with Ports", "both set the same ports", "remove one of the two")
 	case c.BasePort < 0 || c.BasePort > 65532:
 		return refuse(fmt.Sprintf("BasePort is %d", c.BasePort), "the two ports after it must exist too", "set it to a value from 1 to 65532, or leave it zero for 4780")
 	case listErr != nil:
@@ -186,7 +186,7 @@ func (c *Config) checkKind() error {
 		return refuse("Join names no machine, and Voters is not set", "the nodes cannot know how many of them form the cluster", "set Voters to 3 on all nodes, and start at most 5 until the cluster has formed")
 	case len(list.Names) == 1 && len(c.Join) == 1 && c.Discover == nil && !c.Client:
 		name := list.Names[0].Host
-		return refuse("Join has only the host name "+name, "a name stands for one machine; does this one lead to all of them?",
+		return refuse("Join has only the host name "+name, "a name stands for one machine; does this one resolve to all of them?",
 			"if it does, write dns:"+strings.TrimSpace(c.Join[0])+" and set Voters; if not, list the names of all machines, or write the address of the only one")
 	case c.Voters < 1 || c.Voters > bootstrap.MaxVoters:
 		return refuse(fmt.Sprintf("Voters is %d", c.Voters), fmt.Sprintf("every write waits for a majority of the voters, so the allowed range is 1 to %d", bootstrap.MaxVoters), enoughVoters(list.Machines()))
@@ -227,7 +227,7 @@ func (c *Config) checkSingle() error {
 		{"Listen", c.Listen != ""}, {"Advertise", c.Advertise != ""}, {"BasePort", c.BasePort != 0}, {"Ports", c.Ports != nil}, {"LeaveOnClose", c.LeaveOnClose},
 	} {
 		if f.set {
-			return refuse(f.name+" is set without Join", "a node without Join is alone, so three such nodes would be three separate clusters", "set Join to the addresses of all nodes, or drop "+f.name)
+			return refuse(f.name+" is set without Join", "a node without Join is standalone, so three such nodes would be three separate clusters", "set Join to the addresses of all nodes, or remove "+f.name)
 		}
 	}
 	return nil

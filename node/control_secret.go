@@ -50,7 +50,7 @@ func (n control) routeSecret(mux *http.ServeMux) {
 			send(secretLine{Changed: &done})
 			return
 		}
-		e := &Error{Problem: Problem{Code: "secret-interrupted", What: "the change of the secret did not finish", Why: err.Error(), Do: "see peer status, and change the secret again"}}
+		e := &Error{Problem: Problem{Code: "secret-interrupted", What: "the secret rotation did not finish", Why: err.Error(), Do: "see peer status, and change the secret again"}}
 		if !errors.As(err, &e) && errors.Is(err, ErrNoQuorum) {
 			e.Code = "no-quorum"
 		}
@@ -87,8 +87,8 @@ func (r Remote) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (
 		var l secretLine
 		switch err := lines.Decode(&l); {
 		case err != nil:
-			p := Problem{Code: "secret-interrupted", What: "the change of the secret did not finish", Why: "the node has ended the connection",
-				Do: "change the secret again; all machines go on working together, and the old secret may still be accepted"}
+			p := Problem{Code: "secret-interrupted", What: "the secret rotation did not finish", Why: "the node closed the connection",
+				Do: "change the secret again; all machines keep working together, and the old secret may still be accepted"}
 			if ctx.Err() != nil {
 				err = context.Cause(ctx)
 				p.Why = err.Error()

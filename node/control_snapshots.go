@@ -76,7 +76,7 @@ func (r Remote) Snapshot(ctx context.Context, w io.Writer) error {
 	defer resp.Body.Close()
 	if _, err := io.Copy(w, resp.Body); err != nil {
 		if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) {
-			err = fmt.Errorf("the node broke off the transfer, or was stopped: %w", err)
+			err = fmt.Errorf("the node aborted the transfer, or was stopped: %w", err)
 		}
 		return fmt.Errorf("read snapshot: %w", err)
 	}

@@ -85,7 +85,7 @@ func TestWipedDisks(t *testing.T) {
 		c.Restart(i)
 	}
 	for _, i := range []int{1, 2} {
-		shows(t, c.Node(i), "leader-missing", "lets nobody in")
+		shows(t, c.Node(i), "leader-missing", "cannot admit nodes")
 		if s := c.Node(i).Status(); s.Phase != node.Waiting || s.Etcd.MemberID != "" {
 			t.Errorf("%s: %+v", s.Name, s)
 		}

@@ -60,5 +60,5 @@ func TestStartAloneWithoutData(t *testing.T) {
 	cfg := machines(t, 1)[0]
 	cfg.StartAlone = true
 	n := start(t, cfg)
-	shows(t, n, "no-cluster", "drop start_alone")
+	shows(t, n, "no-cluster", "remove start_alone")
 }

@@ -134,7 +134,7 @@ func (g *Guard) take(f *os.File) (*Legacy, error) {
 		return l, nil
 	}
 	if list.Life != was.Life {
-		return nil, fmt.Errorf("the list of leases in %s does not belong to the process that ended", g.dir.Path)
+		return nil, fmt.Errorf("the lease list in %s does not belong to the process that exited", g.dir.Path)
 	}
 	s, err := g.dir.LoadState()
 	if err != nil {

@@ -48,8 +48,8 @@ func TestTake(t *testing.T) {
 	}{
 		{"held", 1, "one", []int64{1, 2}, ""},
 		{"held nothing", 1, "one", nil, ""},
-		{"the list of an earlier process", 1, "another", []int64{1}, "not belong to the process that ended"},
-		{"the list of an earlier version", 1, "", []int64{1}, "not belong to the process that ended"},
+		{"the list of an earlier process", 1, "another", []int64{1}, "not belong to the process that exited"},
+		{"the list of an earlier version", 1, "", []int64{1}, "not belong to the process that exited"},
 		{"a later version", 2, "one", []int64{1}, "a newer version wrote it, in format 2"},
 	} {
 		dir := t.TempDir()

@@ -106,7 +106,7 @@ func (in *Inspection) ask(cfg env.Config) error {
 	defer c.Close()
 	status, err := c.Status(ctx, at)
 	if err != nil {
-		return datadir.Refuse("the node that uses "+cfg.DataDir+" does not answer", err.Error(), "wait until it runs, or stop it: peer wait-ready", err)
+		return datadir.Refuse("the node that uses "+cfg.DataDir+" does not respond", err.Error(), "wait until it runs, or stop it: peer wait-ready", err)
 	}
 	in.Etcd = status.StorageVersion
 	return env.WithAdvice(cfg, cfg.Dir(), memberdir.CheckVersion(in.Etcd))

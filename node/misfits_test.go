@@ -31,15 +31,15 @@ func TestNodesThatDoNotFit(t *testing.T) {
 			b.Join = append([]string{"127.0.0.1:19999"}, b.Join[:2]...)
 		}, a: []string{"at n2", "19999", "same join list"}, b: []string{"at n1"}},
 		{name: "other secret", code: "seed-other-secret", change: func(_ *testing.T, _, b *node.Config) { b.Secret = node.SecretText(node.NewSecret()) },
-			a: []string{"another cluster secret or cluster name", "sha256sum"}, b: []string{"another cluster secret"}},
+			a: []string{"a different cluster secret or cluster name", "sha256sum"}, b: []string{"a different cluster secret"}},
 		{name: "other cluster name", code: "seed-other-secret", change: func(_ *testing.T, _, b *node.Config) { b.Cluster = "tset" },
 			a: []string{"or cluster name"}, b: []string{"or cluster name"}},
 		{name: "one name for two", code: "name-twice", change: func(_ *testing.T, a, b *node.Config) { b.Name = a.Name },
 			a: []string{"two nodes have the name n1"}, b: []string{"the other one is n1"}},
 		{name: "an address where nobody is", code: "seed-silent", change: func(*testing.T, *node.Config, *node.Config) {},
-			a: []string{"no answer from {third}", "start it, or open its"}, b: []string{"{third}"}},
+			a: []string{"{third} unreachable", "start it, or open its"}, b: []string{"{third}"}},
 		{name: "an address where something else is", code: "seed-stranger", change: func(t *testing.T, a, _ *node.Config) { serveHTTP(t, a.Join[2]) },
-			a: []string{"not a node answers at {third}"}, b: []string{"{third}", "ss -ltnp"}},
+			a: []string{"{third} is not a node"}, b: []string{"{third}", "ss -ltnp"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -104,6 +104,6 @@ func TestEvenVoters(t *testing.T) {
 		if err := n.Ready(ctx); err != nil {
 			t.Fatal(err)
 		}
-		shows(t, n, "voters-even", "2 machines survive no more failures than 1")
+		shows(t, n, "voters-even", "2 machines tolerate no more failures than 1")
 	}
 }

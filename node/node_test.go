@@ -304,7 +304,7 @@ func TestLogDirectorySetLater(t *testing.T) {
 			if !errors.As(err, &p) || !strings.Contains(p.What, "WALDir is "+c.WALDir) {
 				t.Fatalf("err = %v", err)
 			}
-			if !strings.HasPrefix(p.Do, "leave WALDir out") || strings.Contains(p.Do, "peer snapshot restore kept-") != (c.Join == nil) {
+			if !strings.HasPrefix(p.Do, "unset WALDir") || strings.Contains(p.Do, "peer snapshot restore kept-") != (c.Join == nil) {
 				t.Fatal(p.Do)
 			}
 			if c.Join != nil { // no other voter has its data

@@ -66,7 +66,7 @@ func verdict(s Status) (text string, well, silent bool) {
 	case s.Phase == Stopped:
 		return "Stopped", false, true
 	case h.Text == "no quorum" || s.Phase == Running && h.Doubt:
-		return "No majority", false, true
+		return "No quorum", false, true
 	case s.Phase != Running && s.Phase != Blocked:
 		return "Not in a cluster yet", false, false
 	}
@@ -82,7 +82,7 @@ func memberCells(m MemberStatus, its MachineProblems, silent time.Duration, now 
 	if m.Gossip == "dead" && m.Since != nil {
 		// Behind a firewall that drops one direction, gossip finds a machine and loses it again and again.
 		gone := page.Moment(now.Add(-max(now.Sub(*m.Since), silent)), now)
-		state.More = []string{"gone since " + gone.Main[0], gone.More[0]}
+		state.More = []string{"unreachable since " + gone.Main[0], gone.More[0]}
 	}
 	switch n := len(its.Problems) + its.More; {
 	case n == 1:
@@ -90,7 +90,7 @@ func memberCells(m MemberStatus, its MachineProblems, silent time.Duration, now 
 	case n > 1:
 		state.More = append(state.More, fmt.Sprintf("%d problems", n))
 	case its.ID != "" && !its.Known && !m.Silent:
-		state.More = append(state.More, "problems not known")
+		state.More = append(state.More, "problems unknown")
 	}
 	role, off := m.Role, page.Text("yes")
 	switch {

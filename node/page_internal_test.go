@@ -22,10 +22,10 @@ func TestVerdict(t *testing.T) {
 		{Status{Phase: Running, Quorum: true, Problems: small}, "Needs attention", false, false},
 		{Status{Phase: Running, Quorum: true, Others: []MachineProblems{{Known: true, Problems: small}}}, "Needs attention", false, false},
 		{Status{Phase: Running, Quorum: true, Others: []MachineProblems{{}}}, "In order", true, false},
-		{Status{Phase: Running, Quorum: true, Problems: silent}, "No majority", false, true}, // raft has yet to notice
+		{Status{Phase: Running, Quorum: true, Problems: silent}, "No quorum", false, true}, // raft has yet to notice
 		{Status{Phase: Running, Quorum: true, Problems: []Problem{{Code: "setting-refused"}}}, "Needs attention", false, false},
-		{Status{Phase: Running}, "No majority", false, true},
-		{Status{Phase: Waiting, Problems: []Problem{{Code: "unserved"}}}, "No majority", false, true},
+		{Status{Phase: Running}, "No quorum", false, true},
+		{Status{Phase: Waiting, Problems: []Problem{{Code: "unserved"}}}, "No quorum", false, true},
 		{Status{Phase: Forming, Problems: small}, "Not in a cluster yet", false, false},
 		{Status{Phase: Blocked, Problems: small}, "Blocked", false, false},
 		{Status{Phase: Stopped, Quorum: true}, "Stopped", false, true},

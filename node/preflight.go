@@ -29,7 +29,7 @@ func (c Config) Preflight() error {
 		}
 	}
 	if err := sockets.Makeable(c.Files.Dir); err != nil && c.Files.Space >= 0 {
-		return datadir.Refuse("the directory for files "+c.Files.Dir+" cannot be created", err.Error(), "create it for this user, or set Files.Dir elsewhere", err)
+		return datadir.Refuse("the files directory "+c.Files.Dir+" cannot be created", err.Error(), "create it for this user, or set Files.Dir elsewhere", err)
 	}
 	if err := apps.CheckMachine(c.apps()); err != nil {
 		return err

@@ -30,7 +30,7 @@ func TestQuotaAdvice(t *testing.T) {
 	ctx, value := within(t, time.Minute), strings.Repeat("x", 8<<10) // small, so that the file has no holes
 	n := c.Node((c.Leader() + 1) % 3)
 	stopFilling := keepFull(t, ctx, n, value)
-	shows(t, n, "quota-exceeded", "quota of 16 MiB", "delete what is not needed", "less than 12 MiB are in use", "by themselves")
+	shows(t, n, "quota-exceeded", "quota of 16 MiB", "delete what is not needed", "less than 12 MiB are in use", "automatically")
 	eventually(t, "the largest user is named", n, func() bool {
 		return strings.Contains(fmt.Sprint(n.Status().Problems), "its largest users: plain keys (")
 	})

@@ -48,7 +48,7 @@ func TestStartRefusesInACluster(t *testing.T) {
 		{name: "minus one voters", cfg: but(func(c *node.Config) { c.Voters = -1 }), want: node.ErrConfig, say: "1 to 7", do: "3, or 5"},
 		{name: "a cluster name with a dot", cfg: but(func(c *node.Config) { c.Cluster = "acme.example" }), say: "acme.example", do: "on every machine"},
 		{name: "a cluster name in capitals", cfg: but(func(c *node.Config) { c.Cluster = "ACME" }), say: "ACME", do: "on every machine"},
-		{name: "BasePort and Ports", cfg: but(func(c *node.Config) { c.Ports = &node.Ports{} }), want: node.ErrConfig, say: "same thing twice", do: "drop one"},
+		{name: "BasePort and Ports", cfg: but(func(c *node.Config) { c.Ports = &node.Ports{} }), want: node.ErrConfig, say: "same ports", do: "remove one"},
 		{name: "BasePort too high", cfg: but(func(c *node.Config) { c.BasePort = 65534 }), want: node.ErrConfig, say: "two ports after it", do: "65532"},
 		{name: "ports that collide", cfg: but(func(c *node.Config) {
 			c.Ports, c.BasePort = &node.Ports{Gossip: c.BasePort, RPC: c.BasePort}, 0
@@ -58,7 +58,7 @@ func TestStartRefusesInACluster(t *testing.T) {
 		{name: "Advertise is link-local", cfg: but(func(c *node.Config) { c.Advertise = "fe80::1%eth0" }), want: bootstrap.ErrAdvertise, say: "link-local", do: "static, DHCP or unique local"},
 		{name: "Advertise has a port", cfg: but(func(c *node.Config) { c.Advertise = "10.0.0.1:1" }), want: bootstrap.ErrAdvertise, say: "it has a port", do: "an IP address of this machine"},
 		{name: "Join has a name beside loopback", cfg: but(func(c *node.Config) { c.Join[2] = "box3.example" }), want: bootstrap.ErrJoin, say: "together with box3.example", do: "host name"},
-		{name: "Join is one name", cfg: but(func(c *node.Config) { c.Join = []string{"app"} }), want: node.ErrConfig, say: "lead to all of them", do: "dns:app"},
+		{name: "Join is one name", cfg: but(func(c *node.Config) { c.Join = []string{"app"} }), want: node.ErrConfig, say: "resolve to all of them", do: "dns:app"},
 		{name: "Join names no machine", cfg: but(func(c *node.Config) { c.Join, c.Voters = []string{"dns:app"}, 0 }), want: node.ErrConfig, say: "Voters is not set", do: "set Voters to 3"},
 		{name: "Join has a command", cfg: but(func(c *node.Config) { c.Join[2] = "exec:/bin/peers" }), want: bootstrap.ErrJoin, say: "only peer run", do: "Discover"},
 		{name: "LeaveOnClose without Join", cfg: single(node.Config{LeaveOnClose: true}), want: node.ErrConfig, say: "LeaveOnClose is set without", do: "set Join"},

@@ -20,7 +20,7 @@ import (
 func TestStartRefuses(t *testing.T) {
 	for _, tt := range []refusal{
 		{name: "WALDir without DataDir", cfg: func(*testing.T, string) node.Config { return node.Config{WALDir: "/x"} }, want: node.ErrConfig, say: "without DataDir", do: "set DataDir"},
-		{name: "SocketGroup without Socket", cfg: func(*testing.T, string) node.Config { return node.Config{SocketGroup: "0"} }, want: node.ErrConfig, say: "stays closed", do: "set Socket"},
+		{name: "SocketGroup without Socket", cfg: func(*testing.T, string) node.Config { return node.Config{SocketGroup: "0"} }, want: node.ErrConfig, say: "other users cannot access", do: "set Socket"},
 		{name: "short TTL", cfg: func(*testing.T, string) node.Config { return node.Config{TTL: time.Second} }, want: node.ErrConfig, say: "TTL is 1s", do: "2s or more"},
 		{name: "uneven TTL", cfg: func(*testing.T, string) node.Config { return node.Config{TTL: 2500 * time.Millisecond} }, want: node.ErrConfig, say: "whole seconds", do: "2s or more"},
 		{name: "timing", cfg: func(*testing.T, string) node.Config {
@@ -29,7 +29,7 @@ func TestStartRefuses(t *testing.T) {
 		{name: "short CertLifetime", cfg: func(*testing.T, string) node.Config { return node.Config{CertLifetime: time.Minute} }, want: node.ErrConfig, say: "1m0s", do: "1h or more"},
 		{name: "CertLifetime with own certificates", cfg: func(*testing.T, string) node.Config {
 			return node.Config{CertLifetime: time.Hour, TLS: node.TLS{CAFile: "x"}}
-		}, want: node.ErrConfig, say: "together with TLS", do: "drop one"},
+		}, want: node.ErrConfig, say: "together with TLS", do: "remove one"},
 		{name: "own certificates that are not there", cfg: func(t *testing.T, dir string) node.Config {
 			return node.Config{TLS: node.TLS{CAFile: filepath.Join(dir, "ca.pem"), CertFile: "c", KeyFile: "k", ServerName: "x"}}
 		}, say: "ca.pem", do: ""},
@@ -50,7 +50,7 @@ func TestStartRefuses(t *testing.T) {
 			open := filepath.Join(dir, "open")
 			mkdir(t, open, 0o777)
 			return node.Config{Socket: filepath.Join(open, "peer.sock")}
-		}, want: node.ErrSocket, say: "written by everyone", do: "mkdir -m 0700"},
+		}, want: node.ErrSocket, say: "is world-writable", do: "mkdir -m 0700"},
 		{name: "unknown group", cfg: func(t *testing.T, dir string) node.Config {
 			return node.Config{Socket: filepath.Join(dir, "s", "peer.sock"), SocketGroup: "no such group"}
 		}, want: node.ErrSocket, say: "no such group", do: "groupadd"},
@@ -58,7 +58,7 @@ func TestStartRefuses(t *testing.T) {
 			d := filepath.Join(dir, "data")
 			mkdir(t, d, 0o755)
 			return node.Config{DataDir: d}
-		}, want: node.ErrDataDir, say: "open to others", do: "chmod 0700"},
+		}, want: node.ErrDataDir, say: "accessible to other users", do: "chmod 0700"},
 		{name: "data directory is a file", cfg: func(t *testing.T, dir string) node.Config {
 			write(t, filepath.Join(dir, "data"))
 			return node.Config{DataDir: filepath.Join(dir, "data")}

@@ -46,7 +46,7 @@ func (r Remote) Status(ctx context.Context) (Status, error) {
 		return s, fmt.Errorf("read status: %w", err)
 	}
 	if s.Version != StatusVersion {
-		return s, fmt.Errorf("read status: its version is %d, this build knows %d", s.Version, StatusVersion)
+		return s, fmt.Errorf("read status: its version is %d, this build supports %d", s.Version, StatusVersion)
 	}
 	return s, nil
 }
@@ -195,7 +195,7 @@ type answerError struct {
 }
 
 func (e *answerError) Error() string {
-	return fmt.Sprintf("ask node on %s: %s", e.socket, bytes.TrimSpace(e.body))
+	return fmt.Sprintf("query node on %s: %s", e.socket, bytes.TrimSpace(e.body))
 }
 
 // refusalIn returns the node's answer if err is one, and has a Problem. Otherwise it returns nil.
@@ -219,7 +219,7 @@ func wrapping(sentinel error) func(*answerError) error {
 func (r Remote) post(ctx context.Context, path string, q, v any, refused func(*answerError) error) error {
 	body, err := json.Marshal(q)
 	if err != nil {
-		return fmt.Errorf("ask node: %w", err)
+		return fmt.Errorf("query node: %w", err)
 	}
 	return r.fetch(ctx, http.MethodPost, path, bytes.NewReader(body), v, refused)
 }
@@ -239,7 +239,7 @@ func (r Remote) fetch(ctx context.Context, method, path string, body io.Reader, 
 		return nil
 	}
 	if err := r.decode(resp.Body, v); err != nil {
-		return fmt.Errorf("read the node's answer: %w", err)
+		return fmt.Errorf("read the node's response: %w", err)
 	}
 	return nil
 }
@@ -249,7 +249,7 @@ func (r Remote) call(ctx context.Context, method, path, lastID string, body io.R
 	r.Socket = cmp.Or(r.Socket, usualSocket())
 	req, err := http.NewRequestWithContext(ctx, method, "http://node"+path, body)
 	if err != nil {
-		return nil, fmt.Errorf("ask node: %w", err)
+		return nil, fmt.Errorf("query node: %w", err)
 	}
 	if lastID != "" {
 		req.Header.Set("Last-Event-ID", lastID)
@@ -263,7 +263,7 @@ func (r Remote) call(ctx context.Context, method, path, lastID string, body io.R
 		return nil, r.ended(err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("ask node on %s: %w", r.Socket, err)
+		return nil, fmt.Errorf("query node on %s: %w", r.Socket, err)
 	}
 	if resp.StatusCode != http.StatusOK {
 		b, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10))
@@ -287,8 +287,8 @@ func hungUp(err error) bool {
 
 // ended returns the error for a connection that broke before the whole answer had arrived.
 func (r Remote) ended(err error) error {
-	return sockets.Refuse("the node on "+cmp.Or(r.Socket, usualSocket())+" ended before it answered", "it is being stopped or restarted",
-		"wait for it with peer wait-ready, and ask again; if the request changes something, check first whether it took effect", errors.Join(ErrSocket, err))
+	return sockets.Refuse("the node on "+cmp.Or(r.Socket, usualSocket())+" stopped before it responded", "it is being stopped or restarted",
+		"wait for it with peer wait-ready, and try again; if the request changes something, check first whether it took effect", errors.Join(ErrSocket, err))
 }
 
 // decode reads the answer into v.
@@ -311,10 +311,10 @@ func (r Remote) unknown(ctx context.Context, path string) error {
 	if path != statusPath {
 		if _, err := r.Status(ctx); err == nil {
 			return &Error{Err: errOlder, Problem: Problem{Code: "socket", What: "the node on " + r.Socket + " runs an older version than this program",
-				Why: "it does not know " + path, Do: "restart it, if this version is installed there (systemctl restart peer); until then use the program that it was started with"}}
+				Why: "it does not support " + path, Do: "restart it, if this version is installed there (systemctl restart peer); until then use the program that it was started with"}}
 		}
 	}
-	return sockets.Refuse("what answers on "+r.Socket+" is not a control socket", "it does not know "+path, "name the node's peer.sock; etcd.sock beside it is for etcdctl", ErrSocket)
+	return sockets.Refuse(r.Socket+" is not a control socket", "it does not support "+path, "name the node's peer.sock; etcd.sock beside it is for etcdctl", ErrSocket)
 }
 
 // unreachable explains why there is no connection.

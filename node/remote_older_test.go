@@ -28,7 +28,7 @@ func TestRemoteOfOlderNode(t *testing.T) {
 		what, does string
 	}{
 		{"a node of an older version", older, false, "runs an older version", "restart it"},
-		{"a node that ends", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }), true, "ended before it answered", "peer wait-ready"},
+		{"a node that ends", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }), true, "stopped before it responded", "peer wait-ready"},
 		{"etcd", http.NotFoundHandler(), true, "is not a control socket", "name the node's peer.sock"},
 	} {
 		l, err := net.Listen("unix", filepath.Join(dir, fmt.Sprint(i)))
@@ -69,7 +69,7 @@ func TestRemoteOfNodeThatEnds(t *testing.T) {
 		go s.Serve(l)
 		_, err = node.Remote{Socket: l.Addr().String()}.RestoreFrom(within(t, time.Minute), io.LimitReader(zeros{}, 1<<26))
 		var p *node.Error
-		if !errors.As(err, &p) || !strings.Contains(p.What, "ended before it answered") || !errors.Is(err, node.ErrSocket) {
+		if !errors.As(err, &p) || !strings.Contains(p.What, "stopped before it responded") || !errors.Is(err, node.ErrSocket) {
 			t.Errorf("%s: %v", name, err)
 		}
 		s.Close()

@@ -306,12 +306,12 @@ func TestRestoreRefuses(t *testing.T) {
 	altered(t, newer, b, "cluster", "clusterVersion", "3.99.0")
 	was := n.Status().Etcd.ClusterID
 	for _, tt := range []struct{ what, from, want string }{
-		{"etcd's users", users, "users turned on"},
+		{"etcd's users", users, "users enabled"},
 		{"more than the quota", large, "too large for this node: it has 0."},
 		{"data of a newer etcd", newer, "newer was written by a newer version: its cluster version is 3.99"},
 		{"nothing", "none.db", "no snapshot none.db"},
 		{"half a file", cut, "is not a complete snapshot"},
-		{"another directory", filepath.Join(dir, "tls"), "has no data that a node has kept"},
+		{"another directory", filepath.Join(dir, "tls"), "has no retained data"},
 	} {
 		if _, err := n.Restore(ctx, tt.from); !errors.Is(err, node.ErrSnapshot) || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v", tt.what, err)

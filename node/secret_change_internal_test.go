@@ -150,7 +150,7 @@ func TestChangeSecret(t *testing.T) {
 	var open net.Conn
 	b.await(t, "the application's port", func() bool { open, err = connect(early); return err == nil })
 
-	for without, want := range map[string]string{"x": "no machine is called", "": "no machine is called", "b": "cannot be left out", "a": "only 0 of 1 voters"} {
+	for without, want := range map[string]string{"x": "no machine is named", "": "no machine is named", "b": "cannot be left out", "a": "only 0 of 1 voters"} {
 		if _, err := changeSecret(t, b.ChangeSecret, ChangeSecretOptions{Without: []string{without}}); !errors.Is(err, ErrSecretChange) || !strings.Contains(err.Error(), want) {
 			t.Errorf("without %q: %v", without, err)
 		}

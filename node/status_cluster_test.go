@@ -109,7 +109,7 @@ func TestStatusOfMembers(t *testing.T) {
 	if h := s.Health(); h.Well || h.Text != "needs attention" || len(h.Missing) != 1 || h.Missing[0].Name != name {
 		t.Errorf("one was killed: %+v", h)
 	}
-	if len(s.Problems) != 1 || s.Problems[0].Code != "voter-missing" || s.Problems[0].What != "1 of 3 machines does not answer: "+name {
+	if len(s.Problems) != 1 || s.Problems[0].Code != "voter-missing" || s.Problems[0].What != "1 of 3 machines is unreachable: "+name {
 		t.Errorf("one was killed: %+v", s.Problems)
 	}
 	server := httptest.NewServer(n.Handler())
@@ -123,7 +123,7 @@ func TestStatusOfMembers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"<title>Needs attention", "<h2>1 of 3 machines does not answer: " + name + "</h2>", "<code>peer status</code>"} {
+	for _, want := range []string{"<title>Needs attention", "<h2>1 of 3 machines is unreachable: " + name + "</h2>", "<code>peer status</code>"} {
 		if !strings.Contains(string(shown), want) {
 			t.Errorf("the page lacks %s:\n%s", want, shown)
 		}

@@ -83,7 +83,7 @@ func TestProblemsOfOthers(t *testing.T) {
 			io.Copy(&all, r)
 		}
 	}
-	if text := all.String(); !strings.Contains(text, "hangs: it still runs") || strings.Contains(text, "restart the process") {
+	if text := all.String(); !strings.Contains(text, "hangs: it is still running") || strings.Contains(text, "restart the process") {
 		t.Errorf("the report must have the problem, and no text that its lists leave out:\n%s", text)
 	}
 

@@ -36,10 +36,10 @@ func (c *Client) alertRefusal(name string, refused Applied) (stop func()) {
 			if _, secret := keys.Get(settingform.Mark(prefix + "now")); secret != 0 {
 				why = settingform.Withheld
 			} else {
-				do += fmt.Sprintf("; to see the former values: peer setting history %s", problem.Name(name))
+				do += fmt.Sprintf("; to see the previous values: peer setting history %s", problem.Name(name))
 			}
 			alert.Set(problem.Problem{Code: "setting-refused",
-				What: fmt.Sprintf("a program has refused version %d of the setting %q, so the old value is still in force", refused.Version, name),
+				What: fmt.Sprintf("a program rejected version %d of the setting %q, so the old value is still in effect", refused.Version, name),
 				Why:  "the process " + c.opt.Owner + " cannot use it: " + why,
 				Do:   do})
 		}

@@ -191,7 +191,7 @@ func (c *Client) waitCallbacks(ctx context.Context) error {
 		select {
 		case <-c.returned:
 		case <-ctx.Done():
-			return fmt.Errorf("close: %d callbacks still run, their leases are left to expire: %w", n, ctx.Err())
+			return fmt.Errorf("close: %d callbacks are still running, their leases are left to expire: %w", n, ctx.Err())
 		}
 	}
 }
@@ -285,7 +285,7 @@ func (d *draining) count(n int) {
 func (c *Client) Rest(ctx context.Context) error {
 	c.engine.Rest()
 	if err := c.engine.Given(ctx); err != nil {
-		return fmt.Errorf("give back what is held: %w", err)
+		return fmt.Errorf("release what is held: %w", err)
 	}
 	return nil
 }
@@ -353,7 +353,7 @@ func (c *Client) giveWay() {
 			// Subscribers and consumers work on with the reserve. What a leader writes is not known.
 			if r, _ := h.role(); !given[r] && refusals[r.kind != session.Election] >= giveWayAfter {
 				c.engine.Log.Warn("this node cannot write, so another machine takes over", r.kind.Noun, r.name)
-				h.cancel(fmt.Errorf("%s goes to another machine: %w: %w", h.req.what(), ErrLost, ErrDiskFull))
+				h.cancel(fmt.Errorf("%s fails over to another machine: %w: %w", h.req.what(), ErrLost, ErrDiskFull))
 				ended = append(ended, r)
 			}
 		}

@@ -68,9 +68,9 @@ func (f *flaps) note(t term, rest time.Duration) {
 	if t.err != nil {
 		result = "the error: " + t.err.Error()
 	}
-	f.alert.Set(problem.Problem{Code: "leader-flaps", What: fmt.Sprintf("the work of the election %q ends as soon as it begins, again and again", f.name),
+	f.alert.Set(problem.Problem{Code: "leader-flaps", What: fmt.Sprintf("the election %q is flapping: its callback keeps returning immediately", f.name),
 		Why: "each time that the process " + f.owner + " leads, its callback returns within a second, with " + result,
-		Do:  "mend what makes the callback return; it must run for as long as the process is to lead"})
+		Do:  "fix what makes the callback return; it must run for as long as the process is to lead"})
 }
 
 func (f *flaps) endAfterLocked(d time.Duration) {

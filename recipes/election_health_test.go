@@ -91,7 +91,7 @@ func TestHealthCheckThatHangs(t *testing.T) {
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
 		_, err := x.Campaign(ctx, "")
-		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "no answer in 2s") || errors.Is(err, recipes.ErrNoQuorum) {
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "no response in 2s") || errors.Is(err, recipes.ErrNoQuorum) {
 			t.Errorf("Campaign: %v", err)
 		}
 		if n := asked.Load(); n != 1 {

@@ -102,7 +102,7 @@ func termsOf(opts []PutOptions) (t filekeys.Terms, err error) {
 		return t, nil
 	}
 	if t.Copies = opts[0].Copies; t.Copies < 0 {
-		return t, optionError(fmt.Sprintf("PutOptions.Copies of %d", t.Copies), "it is a number of machines", "give 2 or more, or leave it zero")
+		return t, optionError(fmt.Sprintf("PutOptions.Copies of %d", t.Copies), "it is a number of machines", "use 2 or more, or leave it zero")
 	}
 	if g := opts[0].Guard; g != nil {
 		t.Guard = new(g.Guard())
@@ -246,7 +246,7 @@ func (f *Files) Follow(ctx context.Context, use func(ctx context.Context, v File
 		case !again:
 			return err
 		case ctx.Err() == nil:
-			f.c.opt.Logger.Warn("files were not taken, and are tried again", "name", f.name, "version", newest.Number, "error", err)
+			f.c.opt.Logger.Warn("files were not applied, and will be retried", "name", f.name, "version", newest.Number, "error", err)
 			done, retry, fails = filekeys.Version{}, time.After(min(time.Second<<min(fails, 5), 30*time.Second)), fails+1
 		}
 	}

@@ -26,7 +26,7 @@ type healthRunner struct {
 }
 
 // errNoReturn is the result of a user's function that ended its goroutine, as t.FailNow does.
-var errNoReturn = errors.New("the function ended its goroutine instead of returning")
+var errNoReturn = errors.New("the function exited its goroutine instead of returning")
 
 // unfit says that the health check failed.
 type unfit struct{ why error }
@@ -41,7 +41,7 @@ func (g *healthRunner) ask(ctx context.Context) *unfit {
 	if g.check == nil {
 		return nil
 	}
-	limit, silent := time.NewTimer(g.limit), fmt.Errorf("no answer in %v", g.limit)
+	limit, silent := time.NewTimer(g.limit), fmt.Errorf("no response in %v", g.limit)
 	defer limit.Stop()
 	late := g.answer != nil
 	for {

@@ -206,7 +206,7 @@ func (h *Held) Release(ctx context.Context) error {
 	case errors.Is(err, session.ErrKeyGone), errors.Is(err, session.ErrLeaseGone):
 		return lostError(h.req.what(), err)
 	default:
-		return fmt.Errorf("release %s, which goes on in the background: %w", h.req.what(), err)
+		return fmt.Errorf("release %s, which continues in the background: %w", h.req.what(), err)
 	}
 }
 

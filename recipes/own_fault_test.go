@@ -38,7 +38,7 @@ func TestOwnFaultIsNamed(t *testing.T) {
 			return c.Register(ctx, recipes.Instance{Service: "a", Addr: recipes.NoAddr})
 		})
 		w.any.Rest(w.ctx)
-		names("this process rests", func(ctx context.Context) (any, error) { return w.any.Mutex("a").Lock(ctx) })
+		names("this process is suspended", func(ctx context.Context) (any, error) { return w.any.Mutex("a").Lock(ctx) })
 	})
 }
 
@@ -78,7 +78,7 @@ func damageIsNamed(t *testing.T, lastHangs bool) {
 			cancel()
 			f.heal()
 			text := fmt.Sprint(err)
-			namesDamage := strings.Contains(text, "is damaged") && errors.Is(err, rpctypes.ErrCorrupt)
+			namesDamage := strings.Contains(text, "is corrupt") && errors.Is(err, rpctypes.ErrCorrupt)
 			blamesOthers := strings.Contains(text, "majority") || errors.Is(err, recipes.ErrNoQuorum) || errors.Is(err, recipes.ErrBusy)
 			if !namesDamage || blamesOthers {
 				t.Errorf("call %d: %s", i, text)

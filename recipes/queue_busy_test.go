@@ -204,7 +204,7 @@ func TestSlowWriteBlamesNoMajority(t *testing.T) {
 			"publish": func(ctx context.Context) error { _, err := recipes.NewTopic[int](c, "a").Publish(ctx, 1); return err },
 		} {
 			ctx, cancel := context.WithTimeout(w.ctx, 4*time.Second)
-			if err := write(ctx); err == nil || errors.Is(err, recipes.ErrNoQuorum) || !strings.Contains(err.Error(), "slow to answer") {
+			if err := write(ctx); err == nil || errors.Is(err, recipes.ErrNoQuorum) || !strings.Contains(err.Error(), "slow to respond") {
 				t.Errorf("%s: %v", name, err)
 			}
 			cancel()

@@ -40,7 +40,7 @@ func TestAddresses(t *testing.T) {
 		"2001:db8::1":               "in brackets, followed by a port; write [2001:db8::1]:8080",
 		"web1:80:90":                "several colons",
 		"[fe80::1%eth0]:80":         "link-local",
-		"224.0.0.1:80":              "many machines",
+		"224.0.0.1:80":              "multicast or broadcast",
 		"web 1:80":                  `host names have no ' '`,
 		"root@web1:80":              `host names have no '@'`,
 		"größe.example:80":          `host names have no 'ö' on the network; write the name as DNS has it`,

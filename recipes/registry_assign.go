@@ -175,7 +175,7 @@ func (w *assigner) share(ctx context.Context, now shown, keys iter.Seq[string]) 
 	}
 	for key, end := range w.mine {
 		if !ours[key] {
-			end(fmt.Errorf("%q is no longer the work of %s: %w", key, w.r.id, ErrReleased))
+			end(fmt.Errorf("%q is no longer assigned to %s: %w", key, w.r.id, ErrReleased))
 			delete(w.mine, key)
 		}
 	}
@@ -198,7 +198,7 @@ func (w *assigner) workOn(ctx context.Context, key string) {
 		}
 		var rest time.Duration
 		if rest, failed = t.rest(failed); t.led || !stuck {
-			w.r.c.engine.Log.Warn("the work on a key begins again", "instance", w.r.id, "key", key, "error", t.err, "ended by", t.cause, "pause", rest)
+			w.r.c.engine.Log.Warn("restarting the work on a key", "instance", w.r.id, "key", key, "error", t.err, "ended by", t.cause, "pause", rest)
 		}
 		stuck = !t.led
 		wait.Sleep(ctx, rest)

@@ -93,7 +93,7 @@ func (c Check) checked() (Check, error) {
 	default:
 		return c, nil
 	}
-	return c, instanceError("the health check is refused", why, "set only Probe to get the defaults")
+	return c, instanceError("the health check is invalid", why, "set only Probe to get the defaults")
 }
 
 // health is the result of the probes so far. It is a pure value.

@@ -23,7 +23,7 @@ func (c *Client) completeAddr(in *Instance) (port string, err error) {
 	}
 	host, err := c.nodeAddress(c.engine.Open)
 	if err != nil {
-		return "", instanceError(fmt.Sprintf("the port %s cannot be registered alone", port), "the node does not tell its address: "+err.Error(),
+		return "", instanceError(fmt.Sprintf("the port %s cannot be registered alone", port), "the node does not report its address: "+err.Error(),
 			"write host:port; or see whether the node runs, and is up to date: peer status")
 	}
 	in.Addr = net.JoinHostPort(host, port)

@@ -158,14 +158,14 @@ func (in Instance) checked() (Instance, error) {
 	}
 	in.Addr = addr
 	if in.Weight < 1 || in.Weight > MaxWeight {
-		return in, instanceError(fmt.Sprintf("a weight of %d is refused", in.Weight), fmt.Sprintf("weights go from 1 to %d", MaxWeight), "to keep an instance out of picks, set NotServing")
+		return in, instanceError(fmt.Sprintf("a weight of %d is invalid", in.Weight), fmt.Sprintf("weights go from 1 to %d", MaxWeight), "to keep an instance out of picks, set NotServing")
 	}
 	value := in.encode()
 	if len(value) > maxInstance {
-		return in, instanceError(fmt.Sprintf("the instance takes %d bytes", len(value)), fmt.Sprintf("every reader keeps a copy; the limit is %d", maxInstance), "keep large metadata elsewhere, and put its location here")
+		return in, instanceError(fmt.Sprintf("the instance takes %d bytes", len(value)), fmt.Sprintf("every reader caches it; the limit is %d", maxInstance), "keep large metadata elsewhere, and put its location here")
 	}
 	if read, ok := decodeInstance(in.Service, in.ID, []byte(value)); !ok || !read.equal(in) {
-		return in, instanceError("the instance is refused", "its ID, zone or metadata is not text in UTF-8", "encode binary data, for example as base64")
+		return in, instanceError("the instance is invalid", "its ID, zone or metadata is not text in UTF-8", "encode binary data, for example as base64")
 	}
 	return in, nil
 }
@@ -236,7 +236,7 @@ func splitAddress(addr, usual string) (host, port string, err error) {
 	case err == nil && ip.Is6() && usual != "":
 		return ip.String(), usual, nil
 	case err == nil && ip.Is6():
-		return "", "", badAddress("an IPv6 address is written in brackets, followed by a port", "write [%s]:8080, say", ip)
+		return "", "", badAddress("an IPv6 address is written in brackets, followed by a port", "write for example [%s]:8080", ip)
 	case strings.Count(addr, ":") > 1:
 		return "", "", badAddress("it has several colons", "write host:port, and an IPv6 address in brackets: [2001:db8::1]:8080")
 	}
@@ -247,7 +247,7 @@ func splitAddress(addr, usual string) (host, port string, err error) {
 	case err == nil && n > 0 && n <= 65535:
 		return "", "", badAddress("it has no host", "write the name or address of this machine before the port, such as 10.0.0.1:%d", n)
 	}
-	return "", "", badAddress("it has no port", "write %s:8080, say", host)
+	return "", "", badAddress("it has no port", "write for example %s:8080", host)
 }
 
 // checkHost refuses hosts that no machine can have, and hosts that mean a different machine to each
@@ -261,7 +261,7 @@ func checkHost(host, port string) error {
 		case ip.IsUnspecified():
 			return badAddress("it has no host: it is an address to listen on", "write an address of this machine, such as 10.0.0.1:%s", port)
 		case ip.IsMulticast() || ip == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
-			return badAddress("it stands for many machines, not for one that can answer", "write an address of this machine, such as 10.0.0.1:%s", port)
+			return badAddress("it is a multicast or broadcast address", "write an address of this machine, such as 10.0.0.1:%s", port)
 		case ip.Zone() != "" || ip.Is6() && ip.IsLinkLocalUnicast():
 			return badAddress("it is a link-local address, and other machines have other names for their network interfaces", "write a routable address of this machine")
 		}
@@ -325,7 +325,7 @@ func (c *Client) reachable(in Instance) error {
 }
 
 func addressRefused(addr string, err error) error {
-	return instanceError(fmt.Sprintf("the address %q is refused", addr), err.Error(), fmt.Sprintf("correct it, or give %q if nobody calls it", NoAddr))
+	return instanceError(fmt.Sprintf("the address %q is invalid", addr), err.Error(), fmt.Sprintf("correct it, or give %q if nobody calls it", NoAddr))
 }
 
 // Sentinel errors of the registry, for errors.Is.
@@ -352,7 +352,7 @@ func instanceError(what, why, do string) error {
 
 func noInstance(service, why string) error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "no-instance", What: fmt.Sprintf("no instance of service %q can be picked", service), Why: why,
+		Code: "no-instance", What: fmt.Sprintf("no healthy instances of service %q", service), Why: why,
 		Do: "start one, or see who is registered: " + session.Service.Command("show", service),
 	}, Err: ErrNoInstance}
 }
@@ -362,8 +362,8 @@ func (c *Client) notRegistered(ctx context.Context, r *Registration, began sessi
 	err := ctx.Err()
 	p := problem.Problem{
 		Code: "not-registered",
-		What: fmt.Sprintf("%s was not registered before the caller's context ended (%v)", r.id, err),
-		Why:  "the cluster is slow to answer", Do: "wait longer",
+		What: fmt.Sprintf("%s was not registered in time (%v)", r.id, err),
+		Why:  "the cluster is slow to respond", Do: "wait longer",
 	}
 	s, _ := r.k.Look()
 	hasLease := s != nil && s.IsLive()

@@ -152,9 +152,9 @@ func (s *Service) nobody(now *session.Shown[shown]) error {
 	why := "none is registered"
 	switch n := len(now.Data.records); {
 	case n == 1:
-		why = "1 is registered, and it does not serve"
+		why = "1 is registered, and it is not serving"
 	case n > 1:
-		why = fmt.Sprintf("%d are registered, and none of them serves", n)
+		why = fmt.Sprintf("%d are registered, and none of them is serving", n)
 	}
 	for _, r := range now.Data.records {
 		if r.Why != "" {
@@ -163,7 +163,7 @@ func (s *Service) nobody(now *session.Shown[shown]) error {
 		}
 	}
 	if now.Fresh.Err != nil {
-		why += fmt.Sprintf(", as far as is known: the copy may be behind since %v: %v", now.Fresh.StaleSince.Format("15:04:05"), now.Fresh.Err)
+		why += fmt.Sprintf(", according to a cache that may be stale since %v: %v", now.Fresh.StaleSince.Format("15:04:05"), now.Fresh.Err)
 	}
 	return noInstance(s.name, why)
 }

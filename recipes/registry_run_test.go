@@ -176,7 +176,7 @@ func TestRunAssignedGoesOn(t *testing.T) {
 		mu.Unlock()
 		time.Sleep(2 * time.Second)
 		mu.Lock()
-		if len(causes) != 2 || !strings.Contains(causes[1], `runs: "runs" is no longer the work of service "collectors"`) {
+		if len(causes) != 2 || !strings.Contains(causes[1], `runs: "runs" is no longer assigned to service "collectors"`) {
 			t.Errorf("ended: %q", causes)
 		}
 		keys = append(keys, "runs")

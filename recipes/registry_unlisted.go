@@ -26,7 +26,7 @@ func (t *transport) whileListed(req *http.Request, to *record) (*http.Response, 
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		if t.awaitUnlisted(waiting, to) {
-			cancel(problem.Refuse(ErrUnlisted, "unlisted", fmt.Sprintf("instance %q of service %q has not answered at %s", to.ID, t.s.name, to.Addr),
+			cancel(problem.Refuse(ErrUnlisted, "unlisted", fmt.Sprintf("instance %q of service %q has not responded at %s", to.ID, t.s.name, to.Addr),
 				fmt.Sprintf("it has not been listed there for %v", t.unlisted), "see who is registered: "+session.Service.Command("show", t.s.name)))
 		}
 	})

@@ -29,7 +29,7 @@ func (c *Client) Semaphore(name string, limit int, opts ...LockOptions) *Semapho
 	s.req, s.err = c.request(session.Semaphore, name, opts)
 	s.req.value.Limit = limit
 	if s.err == nil && limit < 1 {
-		s.err = weightError(fmt.Sprintf("a limit of %d is refused", limit), "nobody could ever acquire "+s.req.what())
+		s.err = weightError(fmt.Sprintf("a limit of %d is invalid", limit), "nobody could ever acquire "+s.req.what())
 	}
 	return s
 }
@@ -52,7 +52,7 @@ func (s *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Held, e
 		return nil, s.err
 	}
 	if weight < 1 {
-		return nil, weightError(fmt.Sprintf("a weight of %d is refused for %s", weight, s.req.what()), "the smallest weight is 1")
+		return nil, weightError(fmt.Sprintf("a weight of %d is invalid for %s", weight, s.req.what()), "the smallest weight is 1")
 	}
 	r := s.req
 	r.value.Weight, r.try = weight, try
@@ -86,7 +86,7 @@ func (s *Semaphore) SetLimit(ctx context.Context, n int) error {
 		return s.err
 	}
 	if n < 0 {
-		return weightError(fmt.Sprintf("a limit of %d is refused", n), "0 closes the semaphore, and a limit cannot be negative")
+		return weightError(fmt.Sprintf("a limit of %d is invalid", n), "0 closes the semaphore, and a limit cannot be negative")
 	}
 	open := false // whether a put was not answered
 	err := s.c.engine.Ask(ctx, "set the limit of "+s.req.what(), func(ctx context.Context) error {
@@ -116,7 +116,7 @@ func (s *Semaphore) SetLimit(ctx context.Context, n int) error {
 	return err
 }
 
-var errLimitMoved = errors.New("somebody else set it at the same time")
+var errLimitMoved = errors.New("another client set it at the same time")
 
 // A SemaphoreInfo shows a semaphore at one moment.
 type SemaphoreInfo struct {
@@ -179,7 +179,7 @@ func (s *Semaphore) Remove(ctx context.Context) error {
 	err := s.c.engine.Ask(ctx, "remove "+s.req.what(), session.Bounded(func(ctx context.Context) error {
 		order, was, rev, err := s.c.engine.ReadWaitQueue(ctx, s.req.kind, s.req.name)
 		if len(order) > 0 {
-			used = problem.Refuse(ErrLocked, "locked", s.req.what()+" is in use, and was not removed", fmt.Sprintf("%d hold it or wait for it, first %s", len(order), order[0].Who()),
+			used = problem.Refuse(ErrLocked, "locked", s.req.what()+" is in use, and was not removed", fmt.Sprintf("%d holders and waiters, first %s", len(order), order[0].Who()),
 				"stop them first: "+s.req.kind.Command("show", s.req.name))
 		}
 		if err != nil || used != nil || was.Mod == 0 {

@@ -74,9 +74,9 @@ func TestShortTTLIsWarnedOf(t *testing.T) {
 		want                  string
 	}{
 		{500 * ms, 200 * ms, 60 * ms, ""},
-		{500 * ms, time.Second, 0, "give a TTL of 2.5s or more, or set the election timeout of all nodes to 200ms or less"},
+		{500 * ms, time.Second, 0, "use a TTL of 2.5s or more, or set the election timeout of all nodes to 200ms or less"},
 		{2 * time.Second, time.Second, 300 * ms, ""},
-		{500 * ms, 0, 100 * ms, "answers take 100ms, because the disks are slow or the machines are busy; give a TTL of 1s or more"},
+		{500 * ms, 0, 100 * ms, "requests take 100ms, because the disks are slow or the machines are busy; use a TTL of 1s or more"},
 	} {
 		virtually(t, func(t *testing.T, w *world) {
 			told := make(chan string, 100)

@@ -95,11 +95,11 @@ func newTopic(c *Client, name string, o TopicOptions) *topic {
 	switch {
 	case t.err != nil:
 	case o.Keep != 0 && o.Keep < leastTopicKeep:
-		t.err = optionError(fmt.Sprintf("topic %q: to keep messages for %v", name, o.Keep), "a subscriber that starts again would miss some", "give a minute or more, or leave it out for 7 days")
+		t.err = optionError(fmt.Sprintf("topic %q: a retention of %v", name, o.Keep), "a subscriber that starts again would miss some", "use a minute or more, or omit it for 7 days")
 	case o.Bound < 0 || o.Bound > mostTopicBound:
-		t.err = optionError(fmt.Sprintf("topic %q: a bound of %d messages", name, o.Bound), why, "give 1 to 100000, or leave it out for 10000")
+		t.err = optionError(fmt.Sprintf("topic %q: a limit of %d messages", name, o.Bound), why, "use 1 to 100000, or omit it for 10000")
 	case o.Bytes < 0 || o.Bytes > mostTopicBytes:
-		t.err = optionError(fmt.Sprintf("topic %q: a bound of %d bytes", name, o.Bytes), why, "give up to 64 MiB, or leave it out for 16 MiB")
+		t.err = optionError(fmt.Sprintf("topic %q: a limit of %d bytes", name, o.Bytes), why, "use up to 64 MiB, or omit it for 16 MiB")
 	}
 	return t
 }
@@ -176,7 +176,7 @@ func (t *topic) entry(ctx context.Context, v any, o PublishOptions) (topiclog.En
 		return topiclog.Entry{}, optionError(fmt.Sprintf("the path %.80q", o.Path), why, "write it as web/box1/errors")
 	}
 	if len(o.ID) > session.MaxName {
-		return topiclog.Entry{}, optionError(fmt.Sprintf("a message's ID of more than %d bytes", session.MaxName), "it is part of a key", "give a shorter one, or a hash of it")
+		return topiclog.Entry{}, optionError(fmt.Sprintf("a message's ID of more than %d bytes", session.MaxName), "it is part of a key", "use a shorter one, or a hash of it")
 	}
 	value, err := encodeValue(v)
 	if err != nil {
@@ -255,7 +255,7 @@ func (t *topic) unreadable(what, why string) error {
 }
 
 func (t *topic) idError(id, why string) error {
-	return optionError(fmt.Sprintf("the message ID %.80q", id), why, "give one that a publish returned, or that a message had")
+	return optionError(fmt.Sprintf("the message ID %.80q", id), why, "use one that a publish returned, or that a message had")
 }
 
 // notPublished returns the error for a message that is not in the topic, or may not be. began is when
@@ -268,8 +268,8 @@ func (t *topic) notPublished(ctx context.Context, began session.Instant, err err
 	p := problem.Problem{Code: "not-published", What: fmt.Sprintf("nothing was published in topic %q", t.name), Why: err.Error(), Do: "publish it again"}
 	switch {
 	case unknown:
-		p.What = fmt.Sprintf("it is not known whether topic %q has got the message", t.name)
-		p.Do = "look into the topic first, or publish with a PublishOptions.ID, which is safe to repeat"
+		p.What = fmt.Sprintf("it is unknown whether topic %q received the message", t.name)
+		p.Do = "check the topic first, or publish with a PublishOptions.ID, which is safe to repeat"
 	case errors.Is(err, ErrLost):
 		p.Why, p.Do = "the lock or leadership of its guard is no longer held", "acquire that again first"
 	case session.TooLarge(err):
@@ -300,5 +300,5 @@ func (t *topic) fullError(ctx context.Context, largest string) error {
 }
 
 func (t *topic) newerError(version int) error {
-	return t.unreadable("a message", fmt.Sprintf("it has format %d, and this program knows %d", version, topiclog.Version))
+	return t.unreadable("a message", fmt.Sprintf("it has format %d, and this program supports %d", version, topiclog.Version))
 }

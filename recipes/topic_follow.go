@@ -172,7 +172,7 @@ func (t *Topic[T]) Follow(ctx context.Context, opts ...SubscribeOptions) iter.Se
 	}
 }
 
-var errEnoughRead = errors.New("the reader wants no more")
+var errEnoughRead = errors.New("the reader has stopped")
 
 func (t *topic) beginFollow(ctx context.Context, o SubscribeOptions) (topiclog.Cursor, error) {
 	start, err := t.start(o)

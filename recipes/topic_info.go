@@ -307,7 +307,7 @@ func (t *topic) handled(ctx context.Context, id string) error {
 		names += fmt.Sprintf(" and %d more", len(late)-10)
 	}
 	return &problem.Error{Problem: problem.Problem{
-		Code: "not-handled", What: fmt.Sprintf("message %s of topic %q was not handled by all subscribers before the caller's context ended (%v)", id, t.name, ctx.Err()),
+		Code: "not-handled", What: fmt.Sprintf("message %s of topic %q was not handled by all subscribers in time (%v)", id, t.name, ctx.Err()),
 		Why: "not done: " + names, Do: "wait longer, or check that they run: " + t.showCommand(),
 	}, Err: endCause(ctx)}
 }

@@ -368,7 +368,7 @@ func (b *topicBatch) learnEpoch(key string) clientv3.Op {
 	return clientv3.OpTxn([]clientv3.Cmp{session.Absent(key)}, then, []clientv3.Op{get})
 }
 
-var errMayBeDropped = fmt.Errorf("%w: an answer was lost, and the topic has dropped messages since", ErrUnknownOutcome)
+var errMayBeDropped = fmt.Errorf("%w: a response was lost, and the topic has dropped messages since", ErrUnknownOutcome)
 
 func (b *topicBatch) answered(r *pb.ResponseOp, rev int64, err error) {
 	txn := r.GetResponseTxn()

@@ -12,7 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-var errNodesUnknown = errors.New("its node has not said in time which addresses the cluster's machines have")
+var errNodesUnknown = errors.New("its node has not reported in time which addresses the cluster's machines have")
 
 // readNodes notes whether a node of the cluster uses one of the addresses. It reads two lists. etcd's member list
 // includes members that are switched off. The node's list includes nodes that have no member.
@@ -40,7 +40,7 @@ func (l *lookout) conflictWithMembers(list *clientv3.MemberListResponse) error {
 		isOwn := m.Name != "" && m.Name == l.client.Node()
 		for _, peerURL := range m.PeerURLs {
 			if a := addressIn(peerURL); !isOwn && slices.Contains(l.addresses, a) {
-				return fmt.Errorf("%v is the address of the member %s, which would be cut off; choose a free address, or remove that member if it is gone for good", a, cmp.Or(m.Name, "that is joining"))
+				return fmt.Errorf("%v is the address of the member %s, which would be cut off; choose a free address, or remove that member if it is permanently gone", a, cmp.Or(m.Name, "that is joining"))
 			}
 		}
 	}

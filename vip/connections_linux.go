@@ -27,7 +27,7 @@ func socketRequest(family byte, id socketID) []byte {
 	return slices.Concat([]byte{family, unix.IPPROTO_TCP, 0, 0}, hostOrder(states), id[:])
 }
 
-var errNoReset = errors.New("this kernel cannot end a connection; it needs CONFIG_INET_DIAG_DESTROY")
+var errNoReset = errors.New("this kernel cannot close a connection; it needs CONFIG_INET_DIAG_DESTROY")
 
 // resetOwnConnections gives an error to the programs of this machine that are connected to addresses which it no
 // longer has. Linux makes a local address the source of the connections to it. So their packets cannot leave the
@@ -50,7 +50,7 @@ func (m *machine) resetOwnConnections(addresses []netip.Addr) error {
 			case errors.Is(err, unix.EOPNOTSUPP):
 				return errNoReset
 			default:
-				return fmt.Errorf("end a connection: %w", err)
+				return fmt.Errorf("close a connection: %w", err)
 			}
 		}
 	}

@@ -34,7 +34,7 @@ func (m *machine) link(device string) (l link, err error) {
 	if errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ERANGE) {
 		return l, fmt.Errorf("this machine has no device %s", device)
 	} else if err != nil {
-		return l, fmt.Errorf("look at %s: %w", device, err)
+		return l, fmt.Errorf("inspect %s: %w", device, err)
 	}
 	head, all := answer[0].Data, attributes(answer[0].Data[unix.SizeofIfInfomsg:])
 	l.ethernet, l.index = binary.NativeEndian.Uint16(head[2:]) == unix.ARPHRD_ETHER, binary.NativeEndian.Uint32(head[4:])
@@ -144,7 +144,7 @@ func (m *machine) put(at placement, on link, lifetime time.Duration, prolong boo
 			}
 		}
 		if err != nil {
-			return added, fmt.Errorf("put %v on %s: %w", p, at.device, err)
+			return added, fmt.Errorf("add %v to %s: %w", p, at.device, err)
 		}
 	}
 	return added, nil

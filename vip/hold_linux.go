@@ -90,7 +90,7 @@ func (h *holder) health(ctx context.Context) error {
 	if errors.Is(err, ErrDevice) {
 		h.Logger.Warn("this machine waits for a device for the virtual IP", "why", reasonOf(err))
 	} else if err != nil {
-		h.Logger.Warn("this machine is not fit for the virtual IP", "why", reasonOf(err))
+		h.Logger.Warn("this machine is not eligible for the virtual IP", "why", reasonOf(err))
 	}
 	return err
 }
@@ -128,10 +128,10 @@ func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 	h.resets.Wait() // otherwise the previous term's cleanup could reset the connections of this term too
 	t := &term{machine: h.machine}
 	if err := t.renew(l); err != nil {
-		h.Logger.Warn("this machine cannot take the virtual IP", "why", err)
+		h.Logger.Warn("this machine cannot acquire the virtual IP", "why", err)
 		return errors.Join(err, t.end())
 	}
-	h.Logger.Info("this machine has the virtual IP", "fence", l.Fence())
+	h.Logger.Info("this machine acquired the virtual IP", "fence", l.Fence())
 	h.lookout.holds.Store(true)
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -150,7 +150,7 @@ func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 			h.Logger.Warn("this machine's own connections to the virtual IP may hang", "why", err)
 		}
 	})
-	h.Logger.Info("this machine has given up the virtual IP", "why", errors.Join(context.Cause(ctx), err))
+	h.Logger.Info("this machine released the virtual IP", "why", errors.Join(context.Cause(ctx), err))
 	<-returned
 	if why != nil && !errors.Is(result, recipes.ErrStandDown) {
 		result = why
@@ -158,7 +158,7 @@ func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 	return errors.Join(result, err)
 }
 
-var errReturned = errors.New("the work that runs with it has ended")
+var errReturned = errors.New("its callback has returned")
 
 // leadership wraps a recipes.Leadership for the callback Options.While, and exposes only the methods of Term. So the
 // callback cannot resign while the addresses are still assigned to this machine.

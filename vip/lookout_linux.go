@@ -106,8 +106,8 @@ func (l *lookout) look(ctx context.Context) ([]problem.Problem, time.Duration) {
 	return []problem.Problem{{
 		Code: "vip-no-holder",
 		What: fmt.Sprintf("no machine has the virtual IP %v (%s)", l.addresses[0], problem.Name(l.name)),
-		Why:  "this machine cannot take it: " + l.hindrance(ctx),
-		Do:   "correct the address if it is mistyped, or else mend the cause on one machine, which then takes the address by itself",
+		Why:  "this machine cannot acquire it: " + l.hindrance(ctx),
+		Do:   "correct the address if it is mistyped, or else fix the cause on one machine, which then takes the address automatically",
 	}}, lookSoon
 }
 

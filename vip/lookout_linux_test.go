@@ -142,7 +142,7 @@ func TestAddressOfAMember(t *testing.T) {
 	defer background(func(ctx context.Context) {
 		s.hold(ctx, c, Options{Addresses: both, Logger: slog.New(slog.NewTextHandler(log, nil))})
 	})()
-	taken := func() bool { return log.has("has the virtual IP") }
+	taken := func() bool { return log.has("acquired the virtual IP") }
 	s.until("Hold says why", func() bool { return log.has("fd98::100 is the address of the member box2") || taken() })
 	if taken() {
 		t.Fatal("the member's address was taken")

@@ -98,7 +98,7 @@ func (g *gate) commit(requests []netlink.Message) error {
 	}
 	if err != nil {
 		g.discardAnswers()
-		return fmt.Errorf("change the table %s of nftables: %w", g.table, err)
+		return fmt.Errorf("change the nftables table %s: %w", g.table, err)
 	}
 	return nil
 }

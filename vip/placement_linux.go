@@ -24,7 +24,7 @@ func (p placement) hasSubnet() bool {
 // alone returns the prefix that has only this address: /32 or /128.
 func alone(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-var errNoIPv6 = fmt.Errorf("IPv6 is off: %w", ErrUnsupported)
+var errNoIPv6 = fmt.Errorf("IPv6 is disabled: %w", ErrUnsupported)
 
 func (m *machine) placement() placement {
 	m.mu.Lock()
@@ -95,7 +95,7 @@ func (m *machine) deviceInSubnet(own []assigned) (string, error) {
 	}
 	if len(devices) > 1 {
 		slices.Sort(devices)
-		return "", deviceError("the addresses fit several devices: "+strings.Join(devices, ", "), "all addresses of one name are on one device")
+		return "", deviceError("the addresses match several devices: "+strings.Join(devices, ", "), "all addresses of one name are on one device")
 	}
 	return devices[0], nil
 }
@@ -108,7 +108,7 @@ func (m *machine) deviceInSubnet(own []assigned) (string, error) {
 func (m *machine) choosePrefixes(device string, own []assigned) (chosen []netip.Prefix, err error) {
 	on, err := m.link(device)
 	if !on.ethernet {
-		why := "it is no Ethernet device, so neighbours cannot be told of a move"
+		why := "it is not an Ethernet device, so neighbours cannot be notified of a failover"
 		if on.index == 0 {
 			why = err.Error()
 		}
@@ -126,7 +126,7 @@ func (m *machine) choosePrefixes(device string, own []assigned) (chosen []netip.
 			p = alone(p.Addr())
 		}
 		if p.Addr().Is6() && !on.ipv6 {
-			return nil, problem.Refuse(errNoIPv6, "vip-unsupported", fmt.Sprintf("%s cannot have %v", device, p.Addr()), "IPv6 is off there",
+			return nil, problem.Refuse(errNoIPv6, "vip-unsupported", fmt.Sprintf("%s cannot have %v", device, p.Addr()), "IPv6 is disabled there",
 				"turn it on: sysctl "+problem.Word("net/ipv6/conf/"+device+"/disable_ipv6=0"))
 		}
 		chosen = append(chosen, p)

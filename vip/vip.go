@@ -125,9 +125,9 @@ func checkAddresses(all []netip.Prefix) error {
 		case !p.IsValid() || p.Bits() == 0:
 			return addressError(fmt.Sprintf("address %d has no valid prefix", i+1), "its length must be 1 to 32, or to 128 for IPv6")
 		case a.Is4In6():
-			return addressError(a.String()+" is an IPv4 address in the form of IPv6", "write it as "+a.Unmap().String())
+			return addressError(a.String()+" is an IPv4-mapped IPv6 address", "write it as "+a.Unmap().String())
 		case !a.IsGlobalUnicast() && !a.IsLinkLocalUnicast():
-			return addressError(a.String()+" cannot be a virtual IP", "other machines cannot send to it alone")
+			return addressError(a.String()+" cannot be a virtual IP", "it is not a unicast address")
 		case slices.ContainsFunc(all[:i], func(q netip.Prefix) bool { return q.Addr() == a }):
 			return addressError(a.String()+" is given twice", "another address may be meant")
 		}
@@ -147,5 +147,5 @@ func checkHost(a netip.Addr, subnet netip.Prefix) error {
 }
 
 func addressError(what, why string) error {
-	return problem.Refuse(ErrAddress, "vip-address", what, why, "give free addresses of the machines' network, such as 10.0.0.100")
+	return problem.Refuse(ErrAddress, "vip-address", what, why, "use free addresses of the machines' network, such as 10.0.0.100")
 }

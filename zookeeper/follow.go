@@ -19,7 +19,7 @@ import (
 
 // Reasons to load the tree again.
 var (
-	errCompacted = errors.New("the store has dropped a part of the log's history that this node has not read")
+	errCompacted = errors.New("the store has compacted a part of the log's history that this node has not read")
 	errDeleted   = errors.New("keys of the log were deleted")
 	errOtherData = errors.New("the store has other data than before")
 )

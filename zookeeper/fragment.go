@@ -56,7 +56,7 @@ func (s *server) join(key string, value []byte) (entry []byte, whole bool, err e
 	name, _, more := strings.Cut(key, ".")
 	at, bytes := r.Int32(), r.Bytes()
 	if r.Bad() || int(at) != len(s.fragments[name]) {
-		return nil, false, fmt.Errorf("%w: a fragment is cut short, or the one before it is missing", tree.ErrDamaged)
+		return nil, false, fmt.Errorf("%w: a fragment is truncated, or the one before it is missing", tree.ErrDamaged)
 	}
 	entry = append(s.fragments[name], bytes...)
 	if more {

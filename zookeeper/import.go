@@ -23,7 +23,7 @@ var (
 
 	// ErrInUse: clients are at work. Why: the application has znodes or sessions, or the ZooKeeper has changed
 	// during the copy. Do: stop the clients of both, and wait until their sessions have ended.
-	ErrInUse = errors.New("clients are at work")
+	ErrInUse = errors.New("clients are active")
 
 	// ErrTooLarge: the tree does not fit. Why: it may take an eighth of the application's quota. Do: raise the quota
 	// on all nodes.
@@ -90,7 +90,7 @@ func Import(ctx context.Context, client *clientv3.Client, servers string, o Impo
 		znodes, sessions := s.tree.Count()
 		builtIn, _ := tree.New().Count()
 		return Imported{}, refuse(ErrInUse, "the application's ZooKeeper port is in use", fmt.Sprintf("it has %d znodes of clients, and %d sessions", znodes-builtIn, sessions),
-			"stop its clients, and wait until their sessions have ended, which takes their timeout; peer app rm NAME deletes all data of an application")
+			"stop its clients, and wait until their sessions have expired, which takes their timeout; peer app rm NAME deletes all data of an application")
 	}
 	from, err := dial(ctx, servers, o.Digests)
 	if err != nil {
@@ -131,7 +131,7 @@ func (s *server) install(t *tree.Tree, zxid int64) error {
 	guards, ops := s.log.cut(importer)
 	cut, err := s.client.Txn(s.life).If(append(guards, quiet)...).Then(ops...).Commit()
 	if err != nil {
-		return fmt.Errorf("cut the log: %w", err)
+		return fmt.Errorf("truncate the log: %w", err)
 	}
 	if cut.Succeeded {
 		gen := cut.Header.Revision
@@ -202,7 +202,7 @@ func (c *copier) walk(from *source) (err error) {
 }
 
 var errSourceChanged = refuse(ErrInUse, "the ZooKeeper has changed during the import", "a client has written, or a session has begun or ended",
-	"stop all its clients, wait until their sessions have ended, and import again")
+	"stop all its clients, wait until their sessions have expired, and import again")
 
 func (c *copier) adopt(path string, n sourceZnode) error {
 	for _, g := range n.grants {
@@ -216,7 +216,7 @@ func (c *copier) adopt(path string, n sourceZnode) error {
 		c.FirstRestricted = cmp.Or(c.FirstRestricted, path)
 	}
 	if !c.tree.Adopt(path, n.data, grants, n.stat) {
-		return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be kept", path), "its name has a character that ZooKeeper's paths may not have", "delete it in the ZooKeeper, and import again")
+		return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be imported", path), "its name has a character that ZooKeeper's paths may not have", "delete it in the ZooKeeper, and import again")
 	}
 	c.Znodes++
 	return nil
@@ -235,7 +235,7 @@ func errCode(path string, code wire.Code) error {
 	case wire.NoNode:
 		return errSourceChanged
 	}
-	return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be read", path), fmt.Sprintf("the ZooKeeper answers with error %d", code), "look at the ZooKeeper's log")
+	return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be read", path), fmt.Sprintf("the ZooKeeper responds with error %d", code), "check the ZooKeeper's log")
 }
 
 func refuse(reason error, what, why, do string) error {

@@ -51,7 +51,7 @@ func parseReplacements(rules []string) (replacements, error) {
 		case oldScheme == "world" || oldScheme == "digest":
 			return nil, bad("ACLs of the scheme " + oldScheme + " are kept as they are")
 		case !tree.Offered(to):
-			return nil, bad(fmt.Sprintf("what should replace %q is no identity of the scheme %s", old, scheme))
+			return nil, bad(fmt.Sprintf("what should replace %q is not an identity of the scheme %s", old, scheme))
 		case twice && former != to:
 			return nil, bad(fmt.Sprintf("%q is replaced twice", old))
 		}
@@ -102,7 +102,7 @@ func errLacking(lacking map[string]string) error {
 	if len(names) > mostNamed {
 		named = append(named, fmt.Sprint(len(names)-mostNamed, " more"))
 	}
-	return refuse(ErrSource, "some ACLs cannot be kept", "the port offers only world, digest and ip, and they name "+strings.Join(named, ", "),
+	return refuse(ErrSource, "some ACLs cannot be imported", "the port offers only world, digest and ip, and they name "+strings.Join(named, ", "),
 		"add --replace-acl "+problem.Word(names[0]+"=digest:USER:PASSWORD")+" for each, and let the clients log in as that user; a scheme alone before the = stands for all its names, and ip:NETWORK or world:anyone after it need no login")
 }
 

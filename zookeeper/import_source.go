@@ -46,8 +46,8 @@ func dial(ctx context.Context, servers string, digests []string) (*source, error
 		}
 		failures = append(failures, err.Error())
 	}
-	return nil, refuse(ErrSource, "no ZooKeeper gives a session at "+servers, strings.Join(failures, "; "),
-		"name the clientPort of a ZooKeeper that runs and has a majority; the import speaks no TLS and no SASL")
+	return nil, refuse(ErrSource, "cannot open a ZooKeeper session at "+servers, strings.Join(failures, "; "),
+		"name the clientPort of a running ZooKeeper that has quorum; the import supports neither TLS nor SASL")
 }
 
 // parseServers reads a list of servers as ZooKeeper's clients take it.
@@ -93,9 +93,9 @@ func (z *source) greet(digests []string) error {
 	}
 	packet, err := wire.ReadPacket(z.from, maxHello)
 	if errors.Is(err, wire.ErrTooLong) || err == nil && wire.Read(packet).Welcome().Timeout <= 0 {
-		return errors.New("the answer is not that of a ZooKeeper")
+		return errors.New("the response is not that of a ZooKeeper")
 	} else if err != nil {
-		return fmt.Errorf("it does not answer: %w", err)
+		return fmt.Errorf("it does not respond: %w", err)
 	}
 	for _, login := range digests {
 		if err := z.call(wire.Auth, wire.Writer{}.Int32(0).Text("digest").Text(login)); err != nil {
@@ -126,7 +126,7 @@ func (z *source) next() (*wire.Reader, wire.Code, error) {
 }
 
 func (z *source) broke(err error) error {
-	return refuse(ErrSource, "the ZooKeeper at "+z.address+" has failed during the import", err.Error(), "look at the ZooKeeper's log, and import again")
+	return refuse(ErrSource, "the ZooKeeper at "+z.address+" has failed during the import", err.Error(), "check the ZooKeeper's log, and import again")
 }
 
 func (z *source) call(op wire.Op, body []byte) error {
@@ -135,7 +135,7 @@ func (z *source) call(op wire.Op, body []byte) error {
 	}
 	_, code, err := z.next()
 	if err == nil && code != wire.OK {
-		return z.broke(fmt.Errorf("it answers with error %d", code))
+		return z.broke(fmt.Errorf("it responds with error %d", code))
 	}
 	return err
 }
@@ -188,7 +188,7 @@ func (z *source) read(paths []string, each func(path string, n sourceZnode) erro
 		}
 		n := sourceZnode{data: answers[0].Bytes(), stat: answers[0].Stat(), grants: answers[1].Grants(), children: answers[2].Texts()}
 		if answers[0].Bad() || answers[1].Bad() || answers[2].Bad() {
-			refusal = z.broke(errors.New("an answer is cut short"))
+			refusal = z.broke(errors.New("a response is truncated"))
 		} else {
 			refusal = each(path, n)
 		}

@@ -224,10 +224,10 @@ func TestBadReplacementsAreRefused(t *testing.T) {
 		"sasl=sasl:secret":                   "no =",
 		"=world:anyone":                      "no scheme",
 		"digest:bob=world:anyone":            "kept as they are",
-		"sasl=world:all":                     "no identity",
-		"sasl=digest:secret":                 "no identity",
-		"sasl=digest:secret:":                "no identity",
-		"sasl=ip:example":                    "no identity",
+		"sasl=world:all":                     "not an identity",
+		"sasl=digest:secret":                 "not an identity",
+		"sasl=digest:secret:":                "not an identity",
+		"sasl=ip:example":                    "not an identity",
 		"sasl=world:anyone sasl=ip:10.0.0.1": "twice",
 	} {
 		if _, err := parseReplacements(strings.Fields(rules)); !errors.Is(err, ErrSource) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {

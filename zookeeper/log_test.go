@@ -505,7 +505,7 @@ func TestAPartThatCannotBeReadIsToldFromDamage(t *testing.T) {
 		last.Value[len(last.Value)-5]++ // gzip's checksum
 		s.Server().Put(ctx, string(last.Key), string(last.Value))
 		changed := s.port("changed")
-		s.eventually(time.Second, "a wrong checksum shows", func() bool { return changed.shows("zookeeper-closed", "damaged") })
+		s.eventually(time.Second, "a wrong checksum shows", func() bool { return changed.shows("zookeeper-closed", "corrupt") })
 		s.Server().Delete(ctx, rootKey, clientv3.WithRange(treeKeys))
 		alone := s.port("alone")
 		s.eventually(time.Second, "parts without a base show", func() bool { return alone.shows("zookeeper-closed", "missing") })

@@ -109,7 +109,7 @@ func (s *server) refusalOf(size int64) wire.Code {
 		s.troubles.full = time.Now()
 	case older:
 		s.troubles.older, s.troubles.olderNode = time.Now(), node
-		s.warn("the ZooKeeper port refuses writes above 1MiB, since a node has an older version: update that node, or run the command if it is gone for good",
+		s.warn("the ZooKeeper port rejects writes above 1MiB, since a node has an older version: update that node, or run the command if it is permanently gone",
 			"node", node, "command", "peer kv del "+portKeys+node+" --app "+s.App)
 	default:
 		return wire.OK

@@ -154,7 +154,7 @@ func (p *port) run(ctx context.Context, arrivals <-chan net.Conn) {
 			wait.Sleep(ctx, brokenPause)
 		default:
 			if try == 0 {
-				p.Log.Info("the ZooKeeper port loads its tree again", "why", cause)
+				p.Log.Info("the ZooKeeper port is reloading its tree", "why", cause)
 			}
 			wait.Pause(ctx, try)
 		}

@@ -29,7 +29,7 @@ const (
 	passwordBytes = 16
 )
 
-var errCutOff = errors.New("this node does not reach a majority")
+var errCutOff = errors.New("this node lost quorum")
 
 // greet asks the log for a new session, or for the one that the client names. When that item is applied, this server
 // has everything that the client can have seen through another server.

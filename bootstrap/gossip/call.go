@@ -104,7 +104,7 @@ func (g *Gossip) call(cluster string) {
 	for _, all := range neighbours(own.Addr()) {
 		for _, port := range ports {
 			if err := g.transport.send(packet, netip.AddrPortFrom(all, port)); err != nil {
-				g.log.Debug("call the other nodes", "to", all, "err", err)
+				g.log.Debug("broadcast to the other nodes", "to", all, "err", err)
 			}
 		}
 	}

@@ -53,7 +53,7 @@ func (d delegate) LocalState(bool) []byte {
 // MergeRemoteState only logs and counts strangers (nodes of other clusters).
 func (d delegate) MergeRemoteState(b []byte, _ bool) {
 	if err := checkExchange(d.g.cfg.Cluster, b); err != nil {
-		d.g.log.Debug("gossip with a stranger", "err", err)
+		d.g.log.Debug("gossip from an unknown node", "err", err)
 		d.g.strangers.Add(1)
 	}
 }

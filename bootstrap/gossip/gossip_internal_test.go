@@ -73,9 +73,9 @@ func TestMetaRefuses(t *testing.T) {
 		name, id, gossip, text, want string
 	}{
 		{"other cluster", metaPeer.ID, "10.0.0.1:1", string(encodeMeta("other", metaPeer)), "of another cluster"},
-		{"empty", metaPeer.ID, "10.0.0.1:1", "", "not a gossip meta"},
+		{"empty", metaPeer.ID, "10.0.0.1:1", "", "invalid gossip metadata"},
 		{"no format", metaPeer.ID, "10.0.0.1:1", strings.Replace(good, `"f":1`, `"f":0`, 1), "no format"},
-		{"no ID", "gw-a", "10.0.0.1:1", good, "no node ID"},
+		{"no ID", "gw-a", "10.0.0.1:1", good, "not a node ID"},
 		{"unspecified gossip", metaPeer.ID, "0.0.0.0:1", good, "cannot be reached"},
 		{"unspecified RPC", metaPeer.ID, "10.0.0.1:1", strings.Replace(good, "10.0.0.1:4781", "0.0.0.0:4781", 1), "cannot be reached"},
 		{"roster of letters", metaPeer.ID, "10.0.0.1:1", strings.Replace(good, "0123456789abcdef", "nothexadecimal!!", 1), "its roster"},

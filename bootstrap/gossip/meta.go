@@ -46,7 +46,7 @@ type Peer struct {
 }
 
 var (
-	errMeta     = errors.New("not a gossip meta in our format")
+	errMeta     = errors.New("invalid gossip metadata")
 	errStranger = errors.New("of another cluster")
 )
 
@@ -119,7 +119,7 @@ func decodeMeta(cluster, id string, gossip netip.AddrPort, b []byte) (Peer, erro
 	case m.Cluster != clusterHash(cluster):
 		return Peer{}, errStranger
 	case !rules.ValidID(id):
-		return Peer{}, fmt.Errorf("%w: %q is no node ID", errMeta, id)
+		return Peer{}, fmt.Errorf("%w: %q is not a node ID", errMeta, id)
 	case !rules.Reachable(gossip) || !rules.Reachable(m.RPC) || !rules.Reachable(m.Raft):
 		return Peer{}, fmt.Errorf("%w: its addresses %s, %s, %s cannot be reached", errMeta, gossip, m.RPC, m.Raft)
 	case m.Member != "" && !shortHash.MatchString(m.Member):

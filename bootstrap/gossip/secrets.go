@@ -23,7 +23,7 @@ func (g *Gossip) Rekey(key []byte, s Secrets) error {
 		err = errors.Join(err, g.keyring.AddKey(k))
 	}
 	if err != nil {
-		return fmt.Errorf("change the keys of gossip: %w", err)
+		return fmt.Errorf("rotate gossip keys: %w", err)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()

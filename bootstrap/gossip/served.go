@@ -44,7 +44,7 @@ func (g *Gossip) sayGoodbye() {
 		if p.Alive && p.Member != "" {
 			to := &memberlist.Node{Name: p.ID, Addr: p.Gossip.Addr().AsSlice(), Port: p.Gossip.Port()}
 			if err := g.list.SendBestEffort(to, []byte(goodbye+self.ID+" "+self.Boot)); err != nil {
-				g.log.Debug("say goodbye to a member", "err", err)
+				g.log.Debug("announce leave to a member", "err", err)
 			}
 		}
 	}

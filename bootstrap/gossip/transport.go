@@ -20,7 +20,7 @@ const (
 )
 
 // ErrCut is the error of a connection through a [Gate] that is shut.
-var ErrCut = errors.New("this node is cut off")
+var ErrCut = errors.New("this node is partitioned")
 
 // transport carries memberlist's packets and streams. It differs from
 // memberlist's own transport in three ways. Shutdown ends all its work.

@@ -23,7 +23,7 @@ func (p Ports) Check() error {
 			return &problem.Error{Problem: problem.Problem{Code: "port", What: fmt.Sprintf("the %s port cannot be %d", e.what, e.port), Why: "a port must be from 1 to 65535, or 0 to let the node choose a free port and keep it", Do: "correct base_port or ports"}, Err: ErrPort}
 		}
 		if other, ok := seen[e.port]; ok && e.port != 0 {
-			return &problem.Error{Problem: problem.Problem{Code: "port", What: fmt.Sprintf("the %s port and the %s port are both %d", other, e.what, e.port), Why: "each of the two needs one of its own", Do: "correct base_port or ports"}, Err: ErrPort}
+			return &problem.Error{Problem: problem.Problem{Code: "port", What: fmt.Sprintf("the %s port and the %s port are both %d", other, e.what, e.port), Why: "each needs its own port", Do: "correct base_port or ports"}, Err: ErrPort}
 		}
 		seen[e.port] = e.what
 	}
@@ -40,7 +40,7 @@ func Unusable(a netip.Addr) (why, do string) {
 	case a.IsUnspecified():
 		return "the unspecified address names no particular machine", look
 	case a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
-		return "it is the address of many machines", look
+		return "it is a multicast or broadcast address", look
 	}
 	return "", ""
 }

@@ -86,9 +86,9 @@ func (d *decision) mostWrites() (best survivor, ok bool) {
 // `peer take-over` only if c would accept that command now.
 func (c survivor) goOnThere() string {
 	if !c.accepts {
-		return "see how to go on with the newest data: peer status on " + c.name
+		return "see how to continue with the newest data: peer status on " + c.name
 	}
-	return "go on with the newest data: peer take-over on " + c.name
+	return "continue with the newest data: peer take-over on " + c.name
 }
 
 // cureLeaderless returns the advice of a node without data, for the case that most voters of its cluster are lost.
@@ -96,7 +96,7 @@ func (d *decision) cureLeaderless() string {
 	if best, ok := d.mostWrites(); ok {
 		return best.goOnThere()
 	}
-	return "start a machine that still has the data, and see how to go on: peer status there"
+	return "start a machine that still has the data, and see how to continue: peer status there"
 }
 
 // cureTakenOver returns advice for the case that a `peer take-over` has left two clusters, and this node has stopped
@@ -171,7 +171,7 @@ func (d *decision) cureWithoutMajority() string {
 	if !best.accepts {
 		if r := d.verdict().Refusal; best.id == d.s.ID && r != nil {
 			if r.Code == "take-over-needless" {
-				return "wait a minute, since enough machines run to elect a leader, and look again: peer status"
+				return "wait a minute, since enough machines are running to elect a leader, and check again: peer status"
 			}
 			p := r.Problem()
 			if r.Code == "take-over-answers" { // refused because another machine answers; it may just be starting up
@@ -179,26 +179,26 @@ func (d *decision) cureWithoutMajority() string {
 			}
 			return "this machine has the most writes, but " + p.What + "; " + p.Do
 		}
-		return best.name + " has the most writes, but cannot go on alone now; see why: peer status there"
+		return best.name + " has the most writes, but cannot take over now; see why: peer status there"
 	}
-	cost := "which has the most writes that are left"
+	cost := "which has the most surviving writes"
 	if d.losesWrites(best) {
 		cost = "so that the writes which it lacks will no longer be used"
 	} else if d.losesNothing(best, d.v.Word.List) {
 		cost = "which loses nothing"
 	}
-	return "go on with the data of " + best.name + ", " + cost + ": peer take-over on " + best.name
+	return "continue with the data of " + best.name + ", " + cost + ": peer take-over on " + best.name
 }
 
 // startMissing returns the advice to start the members that do not answer, or "" if all members answer. The text ends
 // in the middle of a sentence: the caller appends what to do if those members cannot be started.
 func (d *decision) startMissing() string {
 	if silent := d.missing(); silent != nil {
-		return "start " + Reason{Nodes: silent}.names() + ", and look again; if that is not possible, "
+		return "start " + Reason{Nodes: silent}.names() + ", and check again; if that is not possible, "
 	}
 	listUnreadable := len(d.v.Word.List) == 0
 	if listUnreadable && slices.ContainsFunc(d.v.Nodes, func(n Seen) bool { return !n.Fresh }) {
-		return "start the machines that are missing, and look again; if that is not possible, "
+		return "start the machines that are missing, and check again; if that is not possible, "
 	}
 	return ""
 }
@@ -208,7 +208,7 @@ func (d *decision) startMissing() string {
 // even if it has writes that they lack.
 func (d *decision) cure(obstacle string) string {
 	if d.majority() != nil {
-		return "check the disk: dmesg; it does not heal now, as " + obstacle + "; to get a fresh copy of the data all the same, so that any write that only this machine has will no longer be used: peer join --give-up-data"
+		return "check the disk: dmesg; self-healing is not possible now, as " + obstacle + "; to get a fresh replica anyway, so that any write that only this machine has will no longer be used: peer join --give-up-data"
 	}
 	return d.startMissing() + d.cureWithoutMajority()
 }
@@ -219,9 +219,9 @@ func (d *decision) cureLost() string {
 	underWay := d.plan.CatchUp != 0 || slices.ContainsFunc(d.logs(), anyClaim)
 	switch {
 	case underWay && d.missing() == nil:
-		return "nothing: the machines catch up by themselves, one after the other"
+		return "nothing: the machines catch up automatically, one after the other"
 	case d.majority() != nil:
-		return "if this lasts, get a fresh copy of the data, so that any write that only this machine has will no longer be used: peer join --give-up-data"
+		return "if this persists, get a fresh replica, so that any write that only this machine has will no longer be used: peer join --give-up-data"
 	}
 	return d.startMissing() + d.cureWithoutMajority()
 }

@@ -41,7 +41,7 @@ const (
 )
 
 // ErrAnswer is wrapped by the errors about an answer that cannot be understood.
-var ErrAnswer = errors.New("bootstrap: not an answer")
+var ErrAnswer = errors.New("bootstrap: not a response")
 
 // Evidence records that some node has seen a member of a cluster, which proves that the cluster was formed. A node
 // never forgets evidence, and a node with evidence does not form another cluster.

@@ -112,9 +112,9 @@ func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 	others := d.majority()
 	switch {
 	case v.Manual:
-		return lead, "healing is switched off"
+		return lead, "self-healing is disabled"
 	case others == nil:
-		return lead, "the other voters that work are no majority"
+		return lead, "the other healthy voters are not a quorum"
 	}
 	otherVersion := func(a *Answer) bool { return !a.compares() || a.Version != Tidy(v.Version, maxVersion) }
 	versionsDiffer := !lead.compares() || slices.ContainsFunc(others, otherVersion)
@@ -128,9 +128,9 @@ func (d *decision) mayHeal(damage string) (lead *Answer, obstacle string) {
 	case d.hasWritesBeyond(lead.History):
 		return lead, "this machine has writes that the others lack"
 	case mayRunTwice:
-		return lead, "a copy of this disk may run elsewhere"
+		return lead, "a clone of this disk may be running elsewhere"
 	case d.healedLately():
-		return lead, "this machine has healed less than a day ago, so its disk may be dying"
+		return lead, "this machine already healed itself within the last day, so its disk may be failing"
 	}
 	return lead, ""
 }

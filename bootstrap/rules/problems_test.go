@@ -18,7 +18,7 @@ func TestWhatToDo(t *testing.T) {
 		{rules.Reason{Code: "voters-even", Have: 2, Want: 2, Roster: rules.Hash{1}}, "start another machine", "join list"}, // they formed a cluster
 		{rules.Reason{Code: "seed-silent", Addr: addr("10.0.0.3:5780")}, "5780 to 5782", "4780"},
 		{rules.Reason{Code: "data-lost"}, "peer join --give-up-data", ""},
-		{rules.Reason{Code: "disk-old"}, "a new one and gets a copy", ""},
+		{rules.Reason{Code: "disk-old"}, "a new member and gets a fresh replica", ""},
 	} {
 		if p := tt.r.Problem(); !strings.Contains(p.Do, tt.do) || tt.dont != "" && strings.Contains(p.Do, tt.dont) {
 			t.Errorf("%+v: %s", tt.r, p.Do)

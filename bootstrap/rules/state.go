@@ -36,7 +36,7 @@ const formedFormat = 2
 var (
 	// ErrStateDamaged is returned when the state file exists but cannot be
 	// understood.
-	ErrStateDamaged = errors.New("bootstrap: state file damaged")
+	ErrStateDamaged = errors.New("bootstrap: state file corrupt")
 	// ErrStateNewer is returned when the state file was written by a newer
 	// build than this one.
 	ErrStateNewer = errors.New("bootstrap: state file written by a newer version")

@@ -101,7 +101,7 @@ func TestMayTakeOver(t *testing.T) {
 
 // Gossip takes long to notice a death. Until then the refusal must not claim that the dead machine answers.
 func TestTakeOverWhileGossipLags(t *testing.T) {
-	const answers = "answers on the network"
+	const answers = "reachable on the network"
 	c := newScene()
 	c.w.Gossip = []string{nodeID('a')}
 	if p := rules.MayTakeOver(c.s, c.v, c.w).Refusal.Problem(); strings.Contains(p.What, answers) || !strings.HasPrefix(p.Do, "wait") {

@@ -66,7 +66,7 @@ func (t truth) blames(o history.Op, code string) {
 			felt = append(felt, c)
 		}
 	}
-	saysDamaged := o.Kind == Told && strings.Contains(o.Error, "is damaged")
+	saysDamaged := o.Kind == Told && strings.Contains(o.Error, "is corrupt")
 	for _, b := range blaming {
 		if !slices.ContainsFunc(b.codes, func(part string) bool { return strings.Contains(code, part) }) {
 			continue

@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/cluster-test/history"
 )
 
-var silentVoters = regexp.MustCompile(`\d machines do(?:es)? not answer: [^:]*`)
+var silentVoters = regexp.MustCompile(`\d machines (?:is|are) unreachable: [^:]*`)
 
 // missesTheDead judges the first look with a problem, while all that is wrong is that single processes have ended.
 // Each other machine answers then, even without a majority. So voter-missing may name only the victims.

@@ -10,7 +10,7 @@ func TestMissesTheDead(t *testing.T) {
 	misses := func(who, fault string) []history.Op {
 		return ops(op("plan", Calm, 1, 1),
 			op("plan", Cause, 60_000, 70_000, value(Down), text(fault), name("n2"), items("n1", "n2", "n3")),
-			op("n1.1", Said, 65_000, 65_000, items("voter-missing"), text("1 of 3 machines does not answer: "+who+": no answer. On n3: slow. ")))
+			op("n1.1", Said, 65_000, 65_000, items("voter-missing"), text("1 of 3 machines is unreachable: "+who+": no response. On n3: slow. ")))
 	}
 	table(t, Truth, []row{
 		{"the victim", misses("n2", "kill"), ""},

@@ -128,7 +128,7 @@ func TestPage(t *testing.T) {
 
 	// One that dies is missed at once, in the page's first words too.
 	c.Kill(2)
-	b.await(`document.querySelector(".problem h2")?.textContent == "1 of 3 machines does not answer: ` + c.Config(2).Name + `"`)
+	b.await(`document.querySelector(".problem h2")?.textContent == "1 of 3 machines is unreachable: ` + c.Config(2).Name + `"`)
 	if verdict := eval[string](b, `document.querySelector("h1").textContent`); verdict != "Needs attention" {
 		t.Errorf("one has died, and the page says %q", verdict)
 	}
@@ -140,7 +140,7 @@ func TestPage(t *testing.T) {
 
 	// Without a majority it says so, and still who held what.
 	c.Kill(1)
-	b.await(`document.querySelector("h1").textContent == "No majority"`)
+	b.await(`document.querySelector("h1").textContent == "No quorum"`)
 	b.await(`document.querySelectorAll(".problem .do").length > 0 && document.querySelectorAll("#locks tbody tr").length > 300 && document.querySelectorAll("#queues tbody tr").length > 3`)
 	b.look("no majority")
 	b.quiet()

@@ -8,7 +8,7 @@ import (
 func burnt(l *lab) {
 	all := l.paired(2)
 	a, b := all[0], all[1]
-	b.visit("/take-over").says("no need to go on alone")
+	b.visit("/take-over").says("no need to take over")
 	before := a.lock()
 	a.off()
 	b.offered()
@@ -118,7 +118,7 @@ func thirdLost(l *lab) {
 	all := l.paired(3)
 	a, b, c := all[0], all[1], all[2]
 	c.off()
-	a.shows("Remove it").write("second").visit("/take-over").says("no need to go on alone")
+	a.shows("Remove it").write("second").visit("/take-over").says("no need to take over")
 	a.home("Remove it", "Remove box3").says("off the list")
 	b.again("/", "two machines", func() bool { return b.note() == "second" && !b.has("box3") })
 	c.on()

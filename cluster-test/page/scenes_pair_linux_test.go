@@ -40,7 +40,7 @@ func codes(l *lab) {
 
 	first := stranger.typeCode(code).begin("Join")
 	a.asked(stranger).says(stranger.addr).press("No").says("was not let in")
-	first().says("not allowed in")
+	first().says("denied")
 	b.typeCode(code).press("Join").says("Make a new code")
 	b.holds("of box2")
 

@@ -102,7 +102,7 @@ func (u *Users) round(ctx context.Context, n *Node, b Build, name string) error 
 }
 
 // ends are the messages of commands whose daemon is not running, or has stopped.
-var ends = []string{"no node answers on", "ended before it answered", "ask node on"}
+var ends = []string{"no node answers on", "ended before it answered", "ask node on", "stopped before it responded", "query node on"}
 
 // command runs one to its end, also when ctx is over. Where no daemon runs it waits for one,
 // as a script does with wait-ready.

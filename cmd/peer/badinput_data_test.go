@@ -21,7 +21,7 @@ func dataRows() []badRow {
 			c := s.add("c", string(secret))
 			c.conf["join"] = b.conf["join"]
 			s.copyData(b.data(), c.data())
-		}, code: "id-twice", what: "this node runs a second time at 127.0.0.1:", why: "data directory is a copy", do: "keep the data directory whose log ends last",
+		}, code: "id-twice", what: "a duplicate of this node is running at 127.0.0.1:", why: "data directory is a copy", do: "keep the data directory whose WAL ends last",
 			also: func(s *scene) {
 				for _, b := range s.boxes[1:] {
 					b.blocked()
@@ -44,7 +44,7 @@ func dataRows() []badRow {
 			a.knows(b)
 			b.stop()
 			s.copyData(old, b.data())
-		}, code: "disk-old", what: "this node's disk is an old copy", why: "a (127.0.0.1) saw this node's start counter at … , but the disk has … a snapshot or backup was restored", do: "peer take-over on a",
+		}, code: "disk-old", what: "this node's disk was rolled back or cloned", why: "a (127.0.0.1) saw this node's start counter at … , but the disk has … a snapshot or backup was restored", do: "peer take-over on a",
 			also: func(s *scene) { s.boxes[1].blocked() }},
 		{name: "one data directory twice", boxes: 2, exit: 78, spoil: func(s *scene) {
 			a, b := s.boxes[0], s.boxes[1]
@@ -55,7 +55,7 @@ func dataRows() []badRow {
 			what: "{a.data_dir} belongs to cluster acme", why: "configured for cluster acne", do: "set cluster to acme; to join as a new node: peer reset --data-dir", mend: set("cluster", "acme")},
 		{name: "data directory of another secret", like: "another secret", boxes: 2, exit: 4, spoil: after(once, func(s *scene) {
 			s.boxes[1].write("secret", node.NewSecret(), 0o600)
-		}), code: "seed-other-secret", what: "{a} has another cluster secret", why: "not from our secret", do: "compare the secret files", mend: sameSecret},
+		}), code: "seed-other-secret", what: "{a} has a different cluster secret", why: "not from our secret", do: "compare the secret files", mend: sameSecret},
 		{name: "data directory of a single node", exit: 78, spoil: func(s *scene) {
 			b := s.boxes[0]
 			conf := b.conf
@@ -68,10 +68,10 @@ func dataRows() []badRow {
 			b.conf = map[string]string{"data_dir": b.conf["data_dir"], "socket": b.conf["socket"]}
 		}), what: "{a.data_dir} belongs to a node of cluster acme", why: "without join", do: "set cluster, join and secret_file"},
 		{name: "data directory open to others", exit: 78, spoil: after(once, func(s *scene) { s.ok(os.Chmod(s.boxes[0].data(), 0o755)) }),
-			what: "the data directory {a.data_dir} is open to others", why: "0755", do: "chmod 0700 {a.data_dir}",
+			what: "the data directory {a.data_dir} is accessible to other users", why: "0755", do: "chmod 0700 {a.data_dir}",
 			mend: func(s *scene) { s.ok(os.Chmod(s.boxes[0].data(), 0o700)) }},
 		{name: "damaged state file", exit: 78, spoil: after(once, damage),
-			what: "the state file {a.data_dir}/state.json cannot be used", why: "damaged", do: "the node comes back as a new one and gets a copy of the data",
+			what: "the state file {a.data_dir}/state.json cannot be used", why: "corrupt", do: "the node rejoins as a new member and gets a fresh replica",
 			mend: func(s *scene) {
 				path := filepath.Join(s.boxes[0].data(), "state.json")
 				s.ok(os.Rename(path+".was", path))

@@ -63,8 +63,8 @@ func sayToo(code, what string) func(*scene) {
 func badRows() []badRow {
 	rows := []badRow{
 		{name: "another secret", boxes: 2, exit: 4, spoil: func(s *scene) { s.boxes[1].write("secret", node.NewSecret(), 0o600) },
-			code: "seed-other-secret", what: "{a} has another cluster secret or cluster name", why: "not from our secret", do: "compare the secret files",
-			also: sayToo("seed-other-secret", "{b} has another cluster secret"), mend: sameSecret},
+			code: "seed-other-secret", what: "{a} has a different cluster secret or cluster name", why: "not from our secret", do: "compare the secret files",
+			also: sayToo("seed-other-secret", "{b} has a different cluster secret"), mend: sameSecret},
 		{name: "mistyped secret", exit: 78, spoil: func(s *scene) {
 			text := []byte(node.NewSecret())
 			text[20] = 'a' + (text[20]-'a'+1)%26
@@ -73,16 +73,16 @@ func badRows() []badRow {
 		{name: "typed password", exit: 78, spoil: func(s *scene) { s.boxes[0].write("secret", "correct horse battery staple", 0o600) },
 			what: "not made by `peer secret new` … {a.secret_file}", why: "guess a typed password offline", do: "run `peer secret new`"},
 		{name: "secret open to others", exit: 78, spoil: after(once, func(s *scene) { s.ok(os.Chmod(s.boxes[0].conf["secret_file"], 0o640)) }),
-			what: "{a.secret_file} is open to other users", why: "0640", do: "chmod 0600 {a.secret_file}",
+			what: "{a.secret_file} is accessible to other users", why: "0640", do: "chmod 0600 {a.secret_file}",
 			mend: func(s *scene) { s.ok(os.Chmod(s.boxes[0].conf["secret_file"], 0o600)) }},
 		{name: "another cluster name", like: "another secret", boxes: 2, exit: 4, spoil: set("cluster", "acne"),
-			code: "seed-other-secret", what: "{a} has another cluster secret or cluster name", why: "not from our secret", do: "and cluster in the configuration of both nodes",
-			also: sayToo("seed-other-secret", "{b} has another"), mend: set("cluster", "acme")},
+			code: "seed-other-secret", what: "{a} has a different cluster secret or cluster name", why: "not from our secret", do: "and cluster in the configuration of both nodes",
+			also: sayToo("seed-other-secret", "{b} has a different"), mend: set("cluster", "acme")},
 		{name: "voters differ", boxes: 2, exit: 4, spoil: set("voters", "3"),
-			code: "voters-differ", what: "size of the cluster differs: 3 here, 2 at a (127.0.0.1)", why: "one number on all nodes", do: "the same voters on all nodes",
-			also: sayToo("voters-differ", "size of the cluster differs: 2 here, 3 at b"), mend: set("voters", "2")},
+			code: "voters-differ", what: "size differs: 3 here, 2 at a (127.0.0.1)", why: "the same on all nodes", do: "the same voters on all nodes",
+			also: sayToo("voters-differ", "size differs: 2 here, 3 at b"), mend: set("voters", "2")},
 		{name: "even voters", boxes: 2, exit: 0, spoil: func(*scene) {},
-			code: "voters-even", what: "2 machines survive no more failures than 1", why: "an even number of voters", do: "start another machine with the same file, then set voters to 3"},
+			code: "voters-even", what: "2 machines tolerate no more failures than 1", why: "an even number of voters", do: "start another machine with the same file, then set voters to 3"},
 		{name: "too many voters", exit: 78, spoil: set("voters", "8"), what: "voters is 8", why: "1 to 7 … voters is set in … peer.yaml:", do: "set voters to 3, or 5"},
 		{name: "join lists differ", boxes: 2, exit: 4, spoil: func(s *scene) {
 			a, b := s.boxes[0], s.boxes[1]
@@ -94,21 +94,21 @@ func badRows() []badRow {
 		{name: "join address unreachable", exit: 4, spoil: func(s *scene) {
 			s.vars["other"] = loopAddr(freePorts(s.T))
 			with(s.vars["other"])(s)
-		}, code: "seed-silent", what: "no answer from {other}", why: "connection refused", do: "start it, or open its gossip", mend: alone},
+		}, code: "seed-silent", what: "{other} unreachable", why: "connection refused", do: "start it, or open its gossip", mend: alone},
 		{name: "join by URL", exit: 78, spoil: with("https://gw-b.example:4780"), what: `join address "https://gw-b.example:4780" cannot be used`, why: "it is a URL … join is set in", do: "write an IP address or a host name"},
 		{name: "stranger at a join address", exit: 4, spoil: func(s *scene) {
 			s.vars["other"] = s.stranger(nil)
 			with(s.vars["other"])(s)
-		}, code: "seed-stranger", what: "something that is not a node answers at {other}", why: "does not speak TLS", do: "ss -ltnp", mend: alone},
+		}, code: "seed-stranger", what: "the service at {other} is not a node", why: "does not speak TLS", do: "ss -ltnp", mend: alone},
 		{name: "foreign TLS server at a join address", like: "another secret", exit: 4, spoil: func(s *scene) {
 			s.vars["other"] = s.stranger(s.foreign())
 			with(s.vars["other"])(s)
-		}, code: "seed-other-secret", what: "{other} has another cluster secret or cluster name", why: "not peer.acme", do: "compare the secret files", mend: alone},
+		}, code: "seed-other-secret", what: "{other} has a different cluster secret or cluster name", why: "not peer.acme", do: "compare the secret files", mend: alone},
 		{name: "virtual address", boxes: 2, exit: 4, spoil: func(s *scene) {
 			a, b := s.boxes[0], s.boxes[1]
 			s.vars["vip"] = s.virtual(a)
 			a.conf["join"], b.conf["join"] = list(s.vars["vip"], b.addr()), list(s.vars["vip"], b.addr())
-		}, code: "seed-not-own", what: "a (127.0.0.1) answers at {vip} but calls {a} its own address", why: "a virtual address", do: "the nodes' own addresses in the join list",
+		}, code: "seed-not-own", what: "a (127.0.0.1) responds at {vip} but advertises {a}", why: "a virtual address", do: "the nodes' own addresses in the join list",
 			mend: func(s *scene) {
 				for _, b := range s.boxes {
 					b.conf["join"] = list(s.boxes[0].addr(), s.boxes[1].addr())
@@ -116,7 +116,7 @@ func badRows() []badRow {
 			}},
 		{name: "loopback beside another address", exit: 78, spoil: with("10.77.0.1:4780"), what: "loopback address {a} together with 10.77.0.1:4780", why: "a different machine on each node", do: "ip -brief address"},
 		{name: "loopback advertised to others", exit: 78, spoil: after(set("join", list("10.77.0.1", "10.77.0.2")), set("advertise", "127.0.0.1")),
-			what: "own address 127.0.0.1 cannot be used", why: "the join list has 10.77.0.1: … cannot reach this one's loopback", do: "set advertise to the address"},
+			what: "advertise address 127.0.0.1 cannot be used", why: "the join list has 10.77.0.1: … cannot reach this one's loopback", do: "set advertise to the address"},
 		{name: "link-local join address", exit: 78, spoil: set("join", list("fe80::1%eth0", "fe80::2%eth0")), what: `"fe80::1%eth0" cannot be used`, why: "one link only", do: "static, DHCP or unique local"},
 		{name: "one join address twice", exit: 78, spoil: func(s *scene) { with(s.boxes[0].addr())(s) }, what: "names {a} twice", why: "a different machine", do: "remove one of the two"},
 		{name: "this machine twice", exit: 78, spoil: func(s *scene) { with(fmt.Sprintf("[::1]:%d", s.boxes[0].port))(s) }, what: "{a} and [::1]: … are both this machine", why: "a different machine", do: "remove one of the two"},
@@ -152,19 +152,19 @@ func certificateRows() []badRow {
 			a := s.authority("ours")
 			s.boxes[0].certify(a, a, later())
 			s.ok(os.Chmod(s.vars["key"], 0o644))
-		}, what: "{key} is open to other users", why: "0644", do: "chmod 0600 {key}"},
+		}, what: "{key} is accessible to other users", why: "0644", do: "chmod 0600 {key}"},
 		{name: "other authority than the others", boxes: 2, exit: 4, spoil: func(s *scene) {
 			for _, b := range s.boxes {
 				a := s.authority("ca-" + b.name)
 				b.certify(a, a, later())
 			}
-		}, code: "seed-other-secret", what: "{a} has another cluster secret", why: "certificate", do: "ca_file", mend: oneAuthority},
+		}, code: "seed-other-secret", what: "{a} has a different cluster secret", why: "certificate", do: "ca_file", mend: oneAuthority},
 		{name: "expired certificate of one's own", boxes: 2, exit: 4, spoil: func(s *scene) {
 			a := s.authority("ours")
 			for _, b := range s.boxes {
 				b.certify(a, a, time.Now().Add(-time.Hour))
 			}
-		}, code: "cert-expired", what: "{cert} ended on", why: "the clock of this machine says", do: "replace the file",
+		}, code: "cert-expired", what: "{cert} expired on", why: "the clock of this machine shows", do: "replace the file",
 			also: sayToo("seed-dates", "between this node and {b}"), mend: oneAuthority},
 	}
 }

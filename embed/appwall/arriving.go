@@ -27,7 +27,7 @@ const (
 	mostUnread = 256 << 20
 )
 
-var errHoarding = errors.New("the application has too many bytes in requests that are not complete, or in answers that it does not read")
+var errHoarding = errors.New("the application has too many bytes in incomplete requests or unread responses")
 
 // A share is what one connection or request holds of a total.
 type share struct {

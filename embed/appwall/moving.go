@@ -50,7 +50,7 @@ func (a *arrival) next() <-chan struct{} {
 	return a.changed.Next()
 }
 
-var errNoImport = status.Error(codes.Unavailable, "the application is moving from an etcd, and this cluster does not have its data: see peer status")
+var errNoImport = status.Error(codes.Unavailable, "the application is migrating from an etcd, and this cluster does not have its data: see peer status")
 
 func (p Part) begun() []byte { return []byte(BegunRoot + p.name) }
 

@@ -128,7 +128,7 @@ func (w namespace) strip(kvs ...*mvccpb.KeyValue) {
 		}
 		key, ok := bytes.CutPrefix(kv.Key, w.prefix)
 		if !ok {
-			w.log.Error("an answer contained a key that does not belong to this application; the key was withheld: please report this bug", "prefix", string(w.prefix))
+			w.log.Error("a response contained a key that does not belong to this application; the key was withheld: please report this bug", "prefix", string(w.prefix))
 			kv.Reset()
 			continue
 		}

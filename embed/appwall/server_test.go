@@ -215,7 +215,7 @@ func TestSnapshotWithoutRoom(t *testing.T) {
 	}))
 	defer w.Close()
 	in := must(pb.NewMaintenanceClient(w.Client().ActiveConnection()).Snapshot(bounded(t), &pb.SnapshotRequest{}))
-	if _, err := in.Recv(); err == nil || !strings.Contains(err.Error(), "no room for a snapshot") {
+	if _, err := in.Recv(); err == nil || !strings.Contains(err.Error(), "not enough space for a snapshot") {
 		t.Errorf("the snapshot ends with %v", err)
 	}
 	if left := must(os.ReadDir(dir)); len(left) > 0 {

@@ -95,7 +95,7 @@ func (w *World) export(ctx context.Context) (_ *os.File, err error) {
 	}
 	f, err := w.cfg.Scratch()
 	if err != nil {
-		return nil, status.Errorf(codes.FailedPrecondition, "the node cannot make a file for the snapshot: %v", err)
+		return nil, status.Errorf(codes.FailedPrecondition, "the node cannot create a file for the snapshot: %v", err)
 	}
 	defer func() {
 		if err != nil {
@@ -105,7 +105,7 @@ func (w *World) export(ctx context.Context) (_ *os.File, err error) {
 	room := func(written int64) error {
 		free, err := memberdir.FreeBytes(f.Name())
 		if need := max(0, size-written) + w.cfg.KeepFree; err == nil && free < need {
-			return status.Errorf(codes.ResourceExhausted, "there is no room for a snapshot: the node's disk has %d MiB free, and the snapshot and the reserve for writes need %d MiB", free>>20, need>>20)
+			return status.Errorf(codes.ResourceExhausted, "there is not enough space for a snapshot: the node's disk has %d MiB free, and the snapshot and the reserve for writes need %d MiB", free>>20, need>>20)
 		}
 		return nil
 	}

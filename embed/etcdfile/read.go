@@ -107,7 +107,7 @@ func Read(ctx context.Context, s Source, use func(*Data) error) error {
 		if err := replay(ctx, d.tx, replayed, requests); errors.Is(err, failure.ErrSnapshot) {
 			return err
 		} else if err != nil {
-			return fmt.Errorf("replay the end of etcd's log: %w", err)
+			return fmt.Errorf("replay the end of etcd's WAL: %w", err)
 		}
 		return d.view(replayed, func() error {
 			if err := d.check(); err != nil { // the log may have raised an alarm
@@ -126,7 +126,7 @@ func (d *Data) view(path string, look func() error) error {
 			return err
 		}
 		if tx.Bucket(schema.Key.Name()) == nil || tx.Bucket(schema.Meta.Name()) == nil {
-			return errors.New("it is not a database of etcd")
+			return errors.New("it is not an etcd database")
 		}
 		d.tx, d.Size = tx, tx.Size()
 		looked = look()
@@ -134,7 +134,7 @@ func (d *Data) view(path string, look func() error) error {
 	})
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
-		return refuse("import-running", "the etcd of "+path+" still runs", "its database is locked", stopThem)
+		return refuse("import-running", "the etcd of "+path+" is still running", "its database is locked", stopThem)
 	case errors.Is(err, fs.ErrPermission):
 		return forbidden(path, err)
 	case err != nil:
@@ -184,16 +184,16 @@ func locate(path string) (dir string, err error) {
 		return "", nil
 	}
 	if has(filepath.Join(path, "member", "wal")) || has(filepath.Join(path, "wal")) && has(filepath.Join(path, "snap")) {
-		return "", refuse("import-version", path+" has no database of etcd 3", "it was written by etcd 2, or its file member/snap/db is lost",
+		return "", refuse("import-version", path+" has no etcd v3 database", "it was written by etcd 2, or its file member/snap/db is lost",
 			"upgrade that etcd to 3.3, one minor version at a time, copy its keys to the v3 API with etcdctl migrate, and import it then")
 	}
 	below, _ := os.ReadDir(path)
 	for _, e := range below {
 		if dir := filepath.Join(path, e.Name()); has(memberdir.Dir{Data: dir}.DB()) {
-			return "", refuse("import-source", path+" is not a data directory of etcd", "it has one in it", "name that one if it is meant: "+problem.Word(dir))
+			return "", refuse("import-source", path+" is not an etcd data directory", "it contains one", "name that one if it is meant: "+problem.Word(dir))
 		}
 	}
-	return "", refuse("import-source", path+" is not a data directory of etcd", "it has no file member/snap/db", name)
+	return "", refuse("import-source", path+" is not an etcd data directory", "it has no file member/snap/db", name)
 }
 
 func (d *Data) get(in backend.Bucket, key []byte) []byte {
@@ -217,7 +217,7 @@ func (d *Data) check() error {
 	ours := version.Cluster(version.Version)
 	for _, text := range []string{d.Version, string(d.get(schema.Meta, schema.MetaStorageVersionName))} {
 		if slices.Compare(majorMinor(text), majorMinor(ours)) > 0 {
-			return refuse("import-version", "the data is of etcd "+text, "this program knows the versions up to "+ours, "update this program, or downgrade that etcd with etcdctl downgrade")
+			return refuse("import-version", "the data is from etcd "+text, "this program supports versions up to "+ours, "update this program, or downgrade that etcd with etcdctl downgrade")
 		}
 	}
 	return d.each(schema.Alarm, func(k, _ []byte) error {
@@ -225,7 +225,7 @@ func (d *Data) check() error {
 		if proto.Unmarshal(k, &a) != nil || a.Alarm != pb.AlarmType_CORRUPT {
 			return nil
 		}
-		return refuse("import-corrupt", "that etcd has the alarm CORRUPT", fmt.Sprintf("the data of its member %x differs from that of the others", a.MemberID),
+		return refuse("import-corrupt", "that etcd has a CORRUPT alarm", fmt.Sprintf("the data of its member %x differs from that of the others", a.MemberID),
 			"start the etcd, replace that member, run etcdctl alarm disarm, and stop the etcd again; or import a snapshot from before the alarm")
 	})
 }
@@ -259,7 +259,7 @@ func (d *Data) readMember(ctx context.Context, log string) ([]*pb.InternalRaftRe
 	if files, err := os.ReadDir(log); errors.Is(err, fs.ErrPermission) {
 		return nil, forbidden(log, err)
 	} else if !slices.ContainsFunc(files, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) == ".wal" }) {
-		return nil, refuse("import-log", "etcd's log is not in "+log, "the log has the last writes; perhaps that etcd kept it in a separate directory", "name etcd's own --wal-dir: --wal-dir DIR")
+		return nil, refuse("import-log", "etcd's WAL is not in "+log, "the WAL has the latest writes; perhaps that etcd kept it in a separate directory", "name etcd's own --wal-dir: --wal-dir DIR")
 	}
 	var applied uint64
 	if v := d.get(schema.Meta, schema.MetaConsistentIndexKeyName); len(v) == 8 {
@@ -271,10 +271,10 @@ func (d *Data) readMember(ctx context.Context, log string) ([]*pb.InternalRaftRe
 	case d.get(schema.MembersRemoved, []byte(strconv.FormatUint(tail.Member, 16))) != nil:
 		err = fmt.Errorf("its member %x was removed from the cluster, so it lacks all later writes", tail.Member)
 	case len(members) > 0 && !slices.ContainsFunc(members, func(m member) bool { return m.ID == tail.Member }):
-		err = fmt.Errorf("it is of member %x, which the database does not list", tail.Member)
+		err = fmt.Errorf("it belongs to member %x, which the database does not list", tail.Member)
 	}
 	if err != nil {
-		return nil, refuse("import-log", "the log in "+log+" does not continue the database", err.Error(), "check --wal-dir, or import the directory of another member")
+		return nil, refuse("import-log", "the WAL in "+log+" does not continue the database", err.Error(), "check --wal-dir, or import the directory of another member")
 	}
 	if slices.Compare(majorMinor(d.Version), []int{3, 6}) < 0 { // later versions have no v2 API
 		d.V2, d.V2Unread = v2Keys(filepath.Dir(d.Path), log)
@@ -310,7 +310,7 @@ func (d *Data) Changes(ctx context.Context, do func(Change) error) error {
 		err := proto.Unmarshal(v, c.KV)
 		put := !c.Deleted && len(c.KV.Key) > 0
 		if err == nil && (!rev.GreaterThan(last) || put && (c.KV.ModRevision != rev.Main || c.KV.CreateRevision > rev.Main)) {
-			err = errors.New("its numbers contradict each other")
+			err = errors.New("its metadata is inconsistent")
 		}
 		if last = rev.Revision; err != nil {
 			return damaged(fmt.Sprintf("revision %d in %s", rev.Main, d.Path), err)

@@ -44,7 +44,7 @@ func writesIn(entries []*raftpb.Entry) (requests []*pb.InternalRaftRequest, err 
 			r.AuthUserRevokeRole != nil, r.AuthRoleAdd != nil, r.AuthRoleDelete != nil, r.AuthRoleGrantPermission != nil, r.AuthRoleRevokePermission != nil:
 			usersChanged = true
 		case usersChanged && (r.Put != nil || r.DeleteRange != nil || r.Txn != nil): // old versions do not record whether that change is in the database
-			return nil, refuse("import-log", "etcd's log has a write that its database may lack", "users or roles were changed just before, so it is unknown whether the write was allowed",
+			return nil, refuse("import-log", "etcd's WAL has a write that its database may lack", "users or roles were changed just before, so it is unknown whether the write was allowed",
 				"start all members of that etcd, put any key, and stop them again")
 		case r.Put != nil, r.DeleteRange != nil, r.Txn != nil, r.LeaseGrant != nil, r.LeaseRevoke != nil, r.Compaction != nil,
 			r.Alarm != nil && r.Alarm.Action != pb.AlarmRequest_GET:
@@ -62,8 +62,8 @@ func replay(ctx context.Context, from *bolt.Tx, path string, requests []*pb.Inte
 	}
 	defer func() {
 		if p := recover(); p != nil { // etcd reports damage, and errors of the disk, through its logger
-			err = refuse("import-damaged", "the end of etcd's log cannot be applied to its database", fmt.Sprint(p),
-				"if the node's own disk has room and works, that database is damaged: import the directory of another member, or a snapshot")
+			err = refuse("import-damaged", "the end of etcd's WAL cannot be applied to its database", fmt.Sprint(p),
+				"if the node's own disk has free space and works, that database is corrupt: import the directory of another member, or a snapshot")
 		}
 	}()
 	lg := zap.New(zapcore.NewNopCore(), zap.WithFatalHook(zapcore.WriteThenPanic))

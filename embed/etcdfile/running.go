@@ -36,7 +36,7 @@ func stopped(ctx context.Context, members []member) (unreached []string, refusal
 				defer mu.Unlock()
 				if err == nil {
 					c.Close()
-					refusal = refuse("import-running", "a member of that etcd still runs", "the port of "+m.Name+" for its peers, "+u.Host+", takes connections", stopThem)
+					refusal = refuse("import-running", "a member of that etcd is still running", "the peer port of "+m.Name+", "+u.Host+", accepts connections", stopThem)
 				} else if !errors.Is(err, syscall.ECONNREFUSED) {
 					unreached = append(unreached, u.Host)
 				}

@@ -64,7 +64,7 @@ func (at Dir) Clear() error {
 func (at Dir) CreateLog(member, cluster uint64) error {
 	head, err := proto.Marshal(&pb.Metadata{NodeID: &member, ClusterID: &cluster})
 	if err != nil {
-		return fmt.Errorf("encode the log's header: %w", err)
+		return fmt.Errorf("encode the WAL header: %w", err)
 	}
 	w, err := wal.Create(nil, at.WAL(), head)
 	if err != nil {
@@ -80,7 +80,7 @@ func (at Dir) CreateLog(member, cluster uint64) error {
 func (at Dir) CheckID(id uint64) error {
 	log, err := readLog(at.WAL())
 	if err != nil {
-		return unreadable("the log in", at.WAL(), err)
+		return unreadable("the WAL in", at.WAL(), err)
 	}
 	if uint64(log.member) == id {
 		return nil

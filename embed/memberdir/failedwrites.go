@@ -29,7 +29,7 @@ func (at Dir) ForgetFailedWrites(log *slog.Logger) {
 			continue // Inspect reports a file that is missing or cannot be read
 		}
 		if err := forgetCached(f, n); err != nil { // a sandbox may forbid the call
-			log.Warn("drop a file from the page cache; after an error of the disk, reboot before this node starts", "file", path, "error", err)
+			log.Warn("drop a file from the page cache; after a disk error, reboot before this node starts", "file", path, "error", err)
 		}
 		f.Close()
 	}

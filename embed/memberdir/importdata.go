@@ -77,7 +77,7 @@ func ImportKept(ctx context.Context, dir string, kept Kept, play func(quota int6
 	}
 	end, err := commitAll(at.WAL())
 	if err != nil {
-		return unreadable("the log in", kept.log(), err)
+		return unreadable("the WAL in", kept.log(), err)
 	}
 	if err := at.AwaitLog(); err != nil {
 		return err
@@ -115,7 +115,7 @@ func (k Kept) copyTo(ctx context.Context, dir string) error {
 func commitAll(dir string) (end uint64, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("read log: %v", p)
+			err = fmt.Errorf("read WAL: %v", p)
 		}
 	}()
 	lg := strictLogger()

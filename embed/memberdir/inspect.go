@@ -59,7 +59,7 @@ func Inspect(at Dir, owner Owner) (found Found, err error) {
 	}
 	log, err := readLog(at.WAL())
 	if err != nil {
-		return found, unreadable("the log in", at.WAL(), err)
+		return found, unreadable("the WAL in", at.WAL(), err)
 	}
 	if err := db.checkName(at, owner, log); err != nil {
 		return found, err
@@ -74,7 +74,7 @@ func Inspect(at Dir, owner Owner) (found Found, err error) {
 		return found, err
 	}
 	if log.broken != nil {
-		return found, unreadable("the log in", at.WAL(), log.broken)
+		return found, unreadable("the WAL in", at.WAL(), log.broken)
 	}
 	found.Torn = log.tornAt > 0
 	return found, nil
@@ -103,7 +103,7 @@ func present(at Dir) (hasLog, hasDB bool, err error) {
 func isLog(dir string) (bool, error) {
 	names, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, unreadable("the log in", dir, err)
+		return false, unreadable("the WAL in", dir, err)
 	}
 	return slices.ContainsFunc(names, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), ".wal") }), nil
 }
@@ -118,14 +118,14 @@ func checkLogLocation(at Dir) error {
 	if there, err := isLog(inside); err != nil || !there {
 		return err
 	}
-	return problem.Refuse(failure.ErrConfig, "wal-dir", "WALDir is "+at.Log+", and the member's log is not there",
-		"the member first started without WALDir, and its log is still in "+inside,
-		"leave WALDir out")
+	return problem.Refuse(failure.ErrConfig, "wal-dir", "WALDir is "+at.Log+", and the member's WAL is not there",
+		"the member first started without WALDir, and its WAL is still in "+inside,
+		"unset WALDir")
 }
 
 // dbGone returns the error for a log without its database.
 func dbGone(at Dir) error {
-	why := fmt.Sprintf("there is a log in %s, but no database at %s", at.WAL(), at.DB())
+	why := fmt.Sprintf("there is a WAL in %s, but no database at %s", at.WAL(), at.DB())
 	if at.Log == "" {
 		return failure.Damaged(why, nil)
 	}
@@ -135,8 +135,8 @@ func dbGone(at Dir) error {
 
 // logGone returns the error for a database without its log.
 func logGone(at Dir) error {
-	return failure.DamagedSo(fmt.Sprintf("there is a database at %s, but no log in %s", at.DB(), at.WAL()), nil,
-		"if the log has a directory of its own, set WALDir to it and check that its disk is mounted; "+failure.Replace)
+	return failure.DamagedSo(fmt.Sprintf("there is a database at %s, but no WAL in %s", at.DB(), at.WAL()), nil,
+		"if the WAL has its own directory, set WALDir to it and check that its disk is mounted; "+failure.Replace)
 }
 
 // unreadable returns the error for data that cannot be read. Only some causes mean that
@@ -148,7 +148,7 @@ func unreadable(what, path string, err error) error {
 			path = file.Path // fuser does not look into a directory
 		}
 		return problem.RefuseCause(failure.ErrDirInUse, err, "dir-in-use", fmt.Sprintf("%s %s is in use", what, path), "another program has it open",
-			"end that program (find it with: fuser "+problem.Word(path)+"), then start again")
+			"stop that program (find it with: fuser "+problem.Word(path)+"), then start again")
 	case failure.IsScarce(err):
 		return failure.Scarce(err)
 	case errors.Is(err, fs.ErrPermission):
@@ -211,7 +211,7 @@ func Look(at Dir) (Directory, error) {
 	}
 	log, err := readLog(at.WAL())
 	if err != nil {
-		return Directory{}, unreadable("the log in", at.WAL(), err)
+		return Directory{}, unreadable("the WAL in", at.WAL(), err)
 	}
 	d := Directory{Log: true, ClusterID: uint64(log.cluster), MemberID: uint64(log.member), LastIndex: log.last, LastTerm: log.term}
 	d.Marks = log.marks.committed(log.commit)
@@ -234,10 +234,10 @@ func Look(at Dir) (Directory, error) {
 		d.Committed = min(d.Committed, db.applied)
 	}
 	if log.broken != nil {
-		return d, unreadable("the log in", at.WAL(), log.broken)
+		return d, unreadable("the WAL in", at.WAL(), log.broken)
 	}
 	if d.Members, err = currentMembers(at.WAL(), db, log); err != nil {
-		return d, unreadable("the log in", at.WAL(), err)
+		return d, unreadable("the WAL in", at.WAL(), err)
 	}
 	return d, nil
 }

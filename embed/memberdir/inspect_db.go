@@ -79,7 +79,7 @@ func (d *dbFacts) checkFounder(at Dir, owner Owner, log *logFacts) error {
 	if _, listed := d.names[id]; listed || d.removed[id] || len(d.names) == 0 || !owner.Alone {
 		return nil
 	}
-	return failure.DamagedSo(fmt.Sprintf("the log in %s belongs to member %s, and the database at %s names only %s: they do not belong together", at.WAL(), id, at.DB(), strings.Join(slices.Sorted(maps.Keys(d.names)), ", ")), nil,
+	return failure.DamagedSo(fmt.Sprintf("the WAL in %s belongs to member %s, and the database at %s names only %s: they do not belong together", at.WAL(), id, at.DB(), strings.Join(slices.Sorted(maps.Keys(d.names)), ", ")), nil,
 		"if only one of them was copied or moved, put back both as they were at the same point in time")
 }
 
@@ -91,7 +91,7 @@ func (d *dbFacts) checkIndex(log *logFacts) error {
 	if log.last >= d.applied {
 		return nil
 	}
-	return failure.Damaged(fmt.Sprintf("the log ends at entry %d, but the database has entry %d: entries are lost", log.last, d.applied), nil)
+	return failure.Damaged(fmt.Sprintf("the WAL ends at entry %d, but the database has entry %d: entries are lost", log.last, d.applied), nil)
 }
 
 // readDB reads through a database in the same way as etcd will at its start.
@@ -152,7 +152,7 @@ func viewDB(path string, look func(*bolt.Tx) error) (err error) {
 	defer db.Close()
 	err = db.View(func(tx *bolt.Tx) error {
 		if tx.Size() > fi.Size() {
-			return fmt.Errorf("it is cut short: %d bytes of %d", fi.Size(), tx.Size())
+			return fmt.Errorf("it is truncated: %d bytes of %d", fi.Size(), tx.Size())
 		}
 		return look(tx)
 	})

@@ -91,7 +91,7 @@ func FindMarks(dir string, indexes []uint64) (found Marks, err error) {
 func readSegment(dir, name string) (*logFacts, error) {
 	f, err := os.Open(filepath.Join(dir, name))
 	if err != nil {
-		return nil, fmt.Errorf("read log: %w", err)
+		return nil, fmt.Errorf("read WAL: %w", err)
 	}
 	defer f.Close()
 	facts := &logFacts{last: firstIndex(name)}
@@ -117,7 +117,7 @@ func readSegment(dir, name string) (*logFacts, error) {
 		}
 	}
 	if facts.member == 0 {
-		return nil, errors.New("read log: its header is unreadable")
+		return nil, errors.New("read WAL: its header is unreadable")
 	}
 	return facts, nil
 }
@@ -129,13 +129,13 @@ func (l *logFacts) note(rec *walpb.Record, dec wal.Decoder) error {
 	case wal.MetadataType:
 		var md pb.Metadata
 		if err := proto.Unmarshal(rec.Data, &md); err != nil {
-			return fmt.Errorf("decode log metadata: %w", err)
+			return fmt.Errorf("decode WAL metadata: %w", err)
 		}
 		l.member, l.cluster = types.ID(md.GetNodeID()), types.ID(md.GetClusterID())
 	case wal.EntryType:
 		var e raftpb.Entry
 		if err := proto.Unmarshal(rec.Data, &e); err != nil {
-			return fmt.Errorf("decode log entry: %w", err)
+			return fmt.Errorf("decode WAL entry: %w", err)
 		}
 		l.last, l.term = e.GetIndex(), e.GetTerm() // an entry replaces all entries at or above its index
 		if l.marks = append(l.marks.before(l.last), MarkOf(&e)); e.GetType() != raftpb.EntryNormal {
@@ -148,13 +148,13 @@ func (l *logFacts) note(rec *walpb.Record, dec wal.Decoder) error {
 	case wal.StateType:
 		var s raftpb.HardState
 		if err := proto.Unmarshal(rec.Data, &s); err != nil {
-			return fmt.Errorf("decode log state: %w", err)
+			return fmt.Errorf("decode WAL state: %w", err)
 		}
 		l.voted, l.commit = true, s.GetCommit()
 	case wal.SnapshotType:
 		var s walpb.Snapshot
 		if err := proto.Unmarshal(rec.Data, &s); err != nil {
-			return fmt.Errorf("decode log snapshot: %w", err)
+			return fmt.Errorf("decode WAL snapshot: %w", err)
 		}
 		// A copy from the leader replaces the log, whose entries may never have been committed.
 		if at, ok := l.marks.find(s.GetIndex()); s.GetIndex() > l.last || ok && l.marks[at].Term != s.GetTerm() {
@@ -181,7 +181,7 @@ func (l *logFacts) replaceFrom(index uint64) {
 func segments(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("read log: %w", err)
+		return nil, fmt.Errorf("read WAL: %w", err)
 	}
 	var names []string
 	for _, e := range entries {
@@ -190,7 +190,7 @@ func segments(dir string) ([]string, error) {
 		}
 	}
 	if names == nil {
-		return nil, errors.New("read log: no segment")
+		return nil, errors.New("read WAL: no segment")
 	}
 	return names, nil
 }

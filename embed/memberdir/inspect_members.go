@@ -22,7 +22,7 @@ func currentMembers(dir string, db *dbFacts, log *logFacts) ([]Listed, error) {
 	list := slices.Clone(db.members)
 	for _, e := range changes {
 		if list, err = applyChange(list, e, e.GetIndex() <= log.commit); err != nil {
-			return db.members, fmt.Errorf("decode the change of members in entry %d: %w", e.GetIndex(), err)
+			return db.members, fmt.Errorf("decode the membership change in entry %d: %w", e.GetIndex(), err)
 		}
 	}
 	return list, nil

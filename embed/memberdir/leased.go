@@ -120,7 +120,7 @@ func keyAndLease(b []byte) (key []byte, lease int64, err error) {
 	for len(b) > 0 {
 		field, kind, n := protowire.ConsumeTag(b)
 		if n < 0 {
-			return nil, 0, errors.New("decode key: damaged")
+			return nil, 0, errors.New("decode key: corrupt")
 		}
 		b = b[n:]
 		switch {
@@ -134,7 +134,7 @@ func keyAndLease(b []byte) (key []byte, lease int64, err error) {
 			n = protowire.ConsumeFieldValue(field, kind, b)
 		}
 		if n < 0 {
-			return nil, 0, errors.New("decode key: damaged")
+			return nil, 0, errors.New("decode key: corrupt")
 		}
 		b = b[n:]
 	}

@@ -35,12 +35,12 @@ func (l *leases) follow(dir string, applied uint64) error {
 		last, err := l.followSegment(filepath.Join(dir, name), applied)
 		torn := errors.Is(err, io.ErrUnexpectedEOF) && first+i == len(names)-1 // a torn write was never acknowledged
 		if err != nil && !torn {
-			return fmt.Errorf("read log: %w", err)
+			return fmt.Errorf("read WAL: %w", err)
 		}
 		end = max(end, last)
 	}
 	if end < applied || firstIndex(names[first]) > applied+1 {
-		return fmt.Errorf("read log: it ends at entry %d and begins at %d, and the database has entry %d", end, firstIndex(names[first]), applied)
+		return fmt.Errorf("read WAL: it ends at entry %d and begins at %d, and the database has entry %d", end, firstIndex(names[first]), applied)
 	}
 	return nil
 }

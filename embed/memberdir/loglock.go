@@ -23,7 +23,7 @@ const (
 // dies, as if its data were damaged.
 func (at Dir) AwaitLog() error {
 	if err := awaitLog(at.WAL()); err != nil {
-		return unreadable("the log in", at.WAL(), err)
+		return unreadable("the WAL in", at.WAL(), err)
 	}
 	return nil
 }

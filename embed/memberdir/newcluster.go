@@ -88,7 +88,7 @@ func NewCluster(data string, f Founder, log string, at int64) (clusterID, member
 		return 0, 0, fmt.Errorf("create a cluster from %s: %w", path, err)
 	}
 	if err := beginLog(log, self, cluster); err != nil {
-		return 0, 0, fmt.Errorf("create the log %s: %w", log, err)
+		return 0, 0, fmt.Errorf("create the WAL %s: %w", log, err)
 	}
 	for dir := filepath.Dir(path); ; dir = filepath.Dir(dir) {
 		if err := disk.SyncDir(dir); err != nil || dir == filepath.Clean(data) {

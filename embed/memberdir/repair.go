@@ -31,7 +31,7 @@ func (at Dir) RepairLog() error {
 	case err == nil:
 		return nil
 	case disk.IsFull(err):
-		return failure.FullFor(at.WAL(), "the last write to its log was cut short, and the repair needs 64 MB for a copy", err)
+		return failure.FullFor(at.WAL(), "the last write to its WAL was torn, and the repair needs 64 MB for a backup", err)
 	case failure.IsScarce(err):
 		return failure.Scarce(err)
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
@@ -39,7 +39,7 @@ func (at Dir) RepairLog() error {
 	default:
 		// The disk may work again at the next start, so return a plain error, which lets systemd restart `peer run`.
 		// After a refusal to start (see problem.Refuse), systemd would not restart it.
-		return fmt.Errorf("cut a torn write off the log: %w; check the disk (dmesg, smartctl -a), then start again", err)
+		return fmt.Errorf("truncate a torn write in the WAL: %w; check the disk (dmesg, smartctl -a), then start again", err)
 	}
 }
 
@@ -88,7 +88,7 @@ func (at Dir) ForgetRepairs(log *slog.Logger) {
 	copies := slices.DeleteFunc(files, func(e fs.DirEntry) bool { return !strings.HasSuffix(e.Name(), ".wal.broken") })
 	for _, e := range copies[:max(0, len(copies)-1)] {
 		if err := os.Remove(filepath.Join(at.WAL(), e.Name())); err != nil {
-			log.Warn("remove an old copy of the log", "error", err)
+			log.Warn("remove an old WAL backup", "error", err)
 		}
 	}
 }

@@ -101,7 +101,7 @@ func (r *Remains) copyTo(ctx context.Context, k Kept, to Dir) error {
 		return nil
 	}
 	if err := r.writeLog(to.WAL()); err != nil {
-		return fmt.Errorf("write what is left of the log: %w", err)
+		return fmt.Errorf("write the salvaged WAL: %w", err)
 	}
 	return nil
 }

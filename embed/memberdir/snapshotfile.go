@@ -106,6 +106,13 @@ func checkSnapshot(path string, p *throttle) (SnapshotFacts, error) {
 	return facts, db.checkVersion()
 }
 
+// isGzip reports whether f begins with gzip's magic number. A database begins with zeros.
+func isGzip(f io.ReaderAt) bool {
+	var magic [2]byte
+	_, err := f.ReadAt(magic[:], 0)
+	return err == nil && magic == [2]byte{0x1f, 0x8b}
+}
+
 // checkSum compares the file with the checksum at its end, and returns its size.
 func checkSum(path string, p *throttle) (int64, error) {
 	f, err := os.Open(path)
@@ -119,8 +126,10 @@ func checkSum(path string, p *throttle) (int64, error) {
 		return 0, noSnapshot(path, err)
 	case fi.IsDir():
 		return 0, badSnapshot(path, "it is a directory", nil)
+	case isGzip(f):
+		return 0, badSnapshot(path, "it is gzip-compressed, and must be decompressed with gunzip first", nil)
 	case fi.Size()%512 != sha256.Size || fi.Size() < 4<<10:
-		return 0, badSnapshot(path, fmt.Sprintf("its %d bytes do not end with a checksum: it was cut short, or copied from a data directory", fi.Size()), nil)
+		return 0, badSnapshot(path, fmt.Sprintf("its %d bytes do not end with a checksum: it was truncated, or copied from a data directory", fi.Size()), nil)
 	}
 	sum := sha256.New()
 	if _, err := io.CopyN(sum, throttledReader{f, p}, fi.Size()-sha256.Size); err != nil {
@@ -131,7 +140,7 @@ func checkSum(path string, p *throttle) (int64, error) {
 		return 0, noSnapshot(path, err)
 	}
 	if !bytes.Equal(said, sum.Sum(nil)) {
-		return 0, badSnapshot(path, "its checksum is wrong", nil)
+		return 0, badSnapshot(path, "checksum mismatch", nil)
 	}
 	return fi.Size(), nil
 }
@@ -187,7 +196,7 @@ func readContent(tx interface {
 		var last []byte
 		return b.ForEach(func(k, v []byte) error {
 			if v == nil {
-				return failure.Damaged(fmt.Sprintf("bucket %s has a bucket in it, which etcd never makes", name), nil)
+				return failure.Damaged(fmt.Sprintf("bucket %s has a nested bucket, which etcd never creates", name), nil)
 			}
 			if bytes.Compare(k, last) <= 0 {
 				return failure.Damaged(fmt.Sprintf("the keys in bucket %s are out of order", name), nil)

@@ -8,7 +8,7 @@ import (
 )
 
 // ErrHopeless says that a call was not let into the line of a Limiter.
-var ErrHopeless = errors.New("too many calls wait")
+var ErrHopeless = errors.New("too many calls are waiting")
 
 // A Limiter is a Bound with one WaitQueue, for callers that share it. It judges answers on the scale of a
 // second. The zero value is ready to use.

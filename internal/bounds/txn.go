@@ -21,7 +21,7 @@ const (
 )
 
 var errRepeated = status.Errorf(codes.InvalidArgument,
-	"the transaction reads the same keys many times, and its answer would have more than %d MiB, which is the limit: read each key once", MostRepeated>>20)
+	"the transaction reads the same keys many times, and its response would have more than %d MiB, which is the limit: read each key once", MostRepeated>>20)
 
 // Txn refuses a transaction whose reads repeat too much data. Reads that do not overlap cost the stored
 // data once, as one range does, and are not measured. kv reads the store, with the keys as r names them.

@@ -64,7 +64,7 @@ func Room(dir string, err error) string {
 	case errors.Is(err, syscall.EDQUOT):
 		return "remove files of this user, or raise its quota (see: quota -s)"
 	case errors.Is(err, syscall.EFBIG):
-		return "raise the limit of a file's size (LimitFSIZE= of the unit, or ulimit -f)"
+		return "raise the file size limit (LimitFSIZE= of the unit, or ulimit -f)"
 	case lerr == nil && f.FewFiles(true):
 		return "remove files on that disk, however small: it has space, but no inodes for new files (see: df -i " + problem.Word(dir) + ")"
 	}

@@ -59,24 +59,24 @@ func inUse(dir string, by note) error {
 		Code: "dir-in-use",
 		What: fmt.Sprintf("the directory %s is in use", dir),
 		Why:  "another process holds its lock",
-		Do:   fmt.Sprintf("stop the other process (find it with: fuser %s), or give this one a directory of its own", problem.Word(filepath.Join(dir, "lock"))),
+		Do:   fmt.Sprintf("stop the other process (find it with: fuser %s), or give this one its own directory", problem.Word(filepath.Join(dir, "lock"))),
 	}
 	switch self := ownNote(); {
 	case by.process == self.process:
 		p.Why = "this process already uses it"
-		p.Do = "first close the node that uses it, or give this one a directory of its own"
+		p.Do = "first close the node that uses it, or give this one its own directory"
 	case by.process == "" && (by.pid == self.pid || by.pid <= 1): // of an earlier version, in another container
 	case by.process == "" || by.space == self.space && by.host == self.host:
 		if by.pid > 0 {
 			p.Why = fmt.Sprintf("process %d holds its lock", by.pid)
-			p.Do = fmt.Sprintf("stop that process (see: ps -fp %d), or give this one a directory of its own", by.pid)
+			p.Do = fmt.Sprintf("stop that process (see: ps -fp %d), or give this one its own directory", by.pid)
 		}
 	default:
 		p.Why = "a process in another container or on another machine holds its lock"
 		if by.host != "" {
 			p.Why += "; its host name is " + by.host
 		}
-		p.Do = "wait if that process is about to end, for example while a container is replaced; otherwise stop it, or give this one a volume of its own"
+		p.Do = "wait if that process is about to exit, for example while a container is replaced; otherwise stop it, or give this one its own volume"
 	}
 	return &problem.Error{Problem: p, Err: ErrInUse}
 }

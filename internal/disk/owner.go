@@ -20,7 +20,7 @@ func Give(f *os.File) error {
 		return nil
 	}
 	if err := unlessFixed(f.Chown(owner, group)); err != nil {
-		return fmt.Errorf("give it to the owner of its directory: %w", err)
+		return fmt.Errorf("chown to the owner of its directory: %w", err)
 	}
 	return nil
 }
@@ -42,7 +42,7 @@ func GiveAll(dir, name string) error {
 			err = unlessFixed(root.Lchown(path, owner, group))
 		}
 		if err != nil {
-			return fmt.Errorf("give it to the owner of %s: %w", dir, err)
+			return fmt.Errorf("chown to the owner of %s: %w", dir, err)
 		}
 		return nil
 	})

@@ -21,7 +21,7 @@ func Overloaded() problem.Problem {
 
 // Damaged is the problem for an error of which Corrupt is true.
 func Damaged() problem.Problem {
-	return problem.Problem{Code: "data-corrupt", What: "the cluster refuses all writes", Why: "the data of a member is damaged",
+	return problem.Problem{Code: "data-corrupt", What: "the cluster rejects all writes", Why: "the data of a member is corrupt",
 		Do: "see what to do about it: peer status"}
 }
 
@@ -35,11 +35,11 @@ func Full(err error) (string, problem.Problem) {
 	case space.ErrDatabaseFull:
 		full, why, do = "database", "the cluster's database is full", "make room first: peer status says what is full, and how much to delete"
 	case space.ErrQuotaFull:
-		full, why, do = "quota", "the application's quota is used up", "delete some of the application's data, or raise its quota; peer app ls shows both"
+		full, why, do = "quota", "the application's quota is exceeded", "delete some of the application's data, or raise its quota; peer app ls shows both"
 	default:
 		return "", problem.Problem{}
 	}
-	p := problem.Problem{Code: "no-space", What: "the cluster refuses writes", Why: err.Error()}
+	p := problem.Problem{Code: "no-space", What: "the cluster rejects writes", Why: err.Error()}
 	if own := (*problem.Error)(nil); errors.As(err, &own) {
 		p = own.Problem
 	}

@@ -18,7 +18,7 @@ var (
 )
 
 // ErrGone says that a version was removed before a reader could lock it. A newer one follows.
-var ErrGone = errors.New("the version is not on the disk any more")
+var ErrGone = errors.New("the version is no longer on disk")
 
 // A Version is recipes.FilesVersion, which is documented there.
 type Version struct {
@@ -74,5 +74,5 @@ func CheckName(name string, sentinel error) error {
 	if ValidName(name) {
 		return nil
 	}
-	return problem.Refuse(sentinel, "name", fmt.Sprintf("%.80q is no name for files", name), "it becomes a directory on every machine, so it has 1 to 63 of a-z, 0-9, - and _", "give such a name")
+	return problem.Refuse(sentinel, "name", fmt.Sprintf("%.80q is not a valid name for files", name), "it becomes a directory on every machine, so it has 1 to 63 of a-z, 0-9, - and _", "use such a name")
 }

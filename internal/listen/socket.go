@@ -14,7 +14,7 @@ import (
 
 // Errors that [Stale] returns if the path is taken by something that must not be removed.
 var (
-	ErrNotSocket = errors.New("a file of another kind is there")
+	ErrNotSocket = errors.New("the path exists and is not a socket")
 	ErrInUse     = errors.New("a process listens there")
 )
 

@@ -21,9 +21,9 @@ const Timeout = 3 * time.Second
 
 // The causes of a lost quorum.
 var (
-	ErrSilent   = errors.New("no majority of the members answers")
-	ErrNoMember = errors.New("no member serves this process")
-	ErrNoWay    = errors.New("this node does not reach the member that leads, which takes all writes")
+	ErrSilent   = errors.New("a majority of the members is unreachable")
+	ErrNoMember = errors.New("this process is not connected to any member")
+	ErrNoWay    = errors.New("this node cannot reach the leader, which handles all writes")
 )
 
 // A Fact says whether a process reaches a majority of the voters, and when that was last confirmed.

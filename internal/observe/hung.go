@@ -100,7 +100,7 @@ func (c *callback) hang() {
 	}
 	if !c.told {
 		c.told = true
-		c.o.Warn(Event{Type: "callback_hung", Name: c.of.Name, Text: fmt.Sprintf("a callback of this %s still runs %v after its context ended", c.of.Kind, c.ttl)})
+		c.o.Warn(Event{Type: "callback_hung", Name: c.of.Name, Text: fmt.Sprintf("a callback of this %s is still running %v after its context was cancelled", c.of.Kind, c.ttl)})
 	}
 }
 

@@ -42,7 +42,7 @@ func TestRepeatsAreBounded(t *testing.T) {
 		*told = nil
 		o.Warn(Event{Type: "item_failed", Name: "a"})
 		o.Warn(Event{Type: "item_failed", Name: "a"})
-		if len(*told) != 2 || !strings.Contains((*told)[0].Text, "95 more") || (*told)[1].Text != "" {
+		if len(*told) != 2 || !strings.Contains((*told)[0].Text, "95 similar") || (*told)[1].Text != "" {
 			t.Errorf("a minute later: %+v", *told)
 		}
 	})

@@ -154,7 +154,7 @@ func (h *Handlers) look() {
 	}
 }
 
-var errLeft = errors.New("its consumer ended before it was settled")
+var errLeft = errors.New("its consumer stopped before it was settled")
 
 // Close ends the work that still runs, and the timer. No Begin may follow.
 func (h *Handlers) Close() {

@@ -63,7 +63,7 @@ func (c chain) dates(file string, now time.Time) (problem.Problem, bool) {
 			where = "replace the CA's certificate on all members and restart them one by one"
 		}
 		life := cert.NotAfter.Sub(cert.NotBefore)
-		clock := fmt.Sprintf("the clock of this machine says %s", now.UTC().Format(time.DateTime))
+		clock := fmt.Sprintf("the clock of this machine shows %s", now.UTC().Format(time.DateTime))
 		switch {
 		case now.Before(cert.NotBefore):
 			return problem.Problem{Code: "cert-not-yet-valid",
@@ -72,12 +72,12 @@ func (c chain) dates(file string, now time.Time) (problem.Problem, bool) {
 				Do:   "if the clock is wrong set it (`timedatectl`), otherwise " + where}, true
 		case now.After(cert.NotAfter):
 			return problem.Problem{Code: "cert-expired",
-				What: fmt.Sprintf("%s ended on %s", which, cert.NotAfter.UTC().Format(time.DateTime)),
+				What: fmt.Sprintf("%s expired on %s", which, cert.NotAfter.UTC().Format(time.DateTime)),
 				Why:  clock,
 				Do:   "if the clock is wrong set it (`timedatectl`), otherwise " + where}, true
 		case now.Add(min(soon, life/10)).After(cert.NotAfter):
 			return problem.Problem{Code: "cert-expires-soon",
-				What: fmt.Sprintf("%s ends on %s", which, cert.NotAfter.UTC().Format(time.DateTime)),
+				What: fmt.Sprintf("%s expires on %s", which, cert.NotAfter.UTC().Format(time.DateTime)),
 				Why:  clock,
 				Do:   where}, true
 		}

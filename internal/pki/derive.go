@@ -97,7 +97,7 @@ func Derive(s Secret, cluster string) (*Keys, error) {
 	}
 	k.ca, err = makeCA(cluster, k.seed, serial)
 	if err != nil {
-		return nil, broken("make the CA certificate", err)
+		return nil, broken("create the CA certificate", err)
 	}
 	return k, nil
 }

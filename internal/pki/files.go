@@ -119,7 +119,7 @@ func unlessMissing(path string, err error) error {
 	case errors.Is(err, ErrMode):
 		return err
 	}
-	return fileError("cert-file", "cannot read "+path, "check the owner and the mode of the file, or remove it: it is made anew", err)
+	return fileError("cert-file", "cannot read "+path, "check the owner and the mode of the file, or remove it: it will be recreated", err)
 }
 
 // privateDir makes dir, or checks that it is a directory closed to others.

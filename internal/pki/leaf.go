@@ -96,7 +96,7 @@ func (k *Keys) mint(role Role, u use, key *ecdsa.PrivateKey, lifetime time.Durat
 	}
 	if key == nil {
 		if key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
-			return Leaf{}, broken("make a key", err)
+			return Leaf{}, broken("generate a key", err)
 		}
 	}
 	serial := make([]byte, 16)
@@ -130,8 +130,8 @@ func leafEnd(lifetime time.Duration, now time.Time) (time.Time, error) {
 	if lifetime < minLifetime {
 		return time.Time{}, &problem.Error{Problem: problem.Problem{
 			Code: "cert-lifetime",
-			What: fmt.Sprintf("certificates cannot live %s", lifetime),
-			Why:  fmt.Sprintf("the shortest life is %s; 0 is without end", minLifetime),
+			What: fmt.Sprintf("invalid certificate lifetime %s", lifetime),
+			Why:  fmt.Sprintf("the minimum is %s; 0 means no expiry", minLifetime),
 			Do:   "set cert_lifetime to 0 or, if your auditors ask, to something like 2160h",
 		}, Err: ErrLifetime}
 	}

@@ -72,9 +72,9 @@ func checkMode(path string, info fs.FileInfo) error {
 	do := closing(path, info.IsDir(), owner, os.Geteuid(), errors.Is(syscall.Access(path, toWrite), syscall.EROFS))
 	return &problem.Error{Problem: problem.Problem{
 		Code: "file-mode",
-		What: fmt.Sprintf("%s is open to other users of this machine", path),
+		What: fmt.Sprintf("%s is accessible to other users of this machine", path),
 		Why:  fmt.Sprintf("its mode is %#o, and anybody who reads it can join the cluster", info.Mode().Perm()),
-		Do:   do + "; if they should not have read it, replace what it holds",
+		Do:   do + "; rotate the secret or key if it was exposed",
 	}, Err: ErrMode}
 }
 

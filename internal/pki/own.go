@@ -51,7 +51,7 @@ type Own struct {
 func CheckOwn(o Own, now time.Time) (Files, []problem.Problem, error) {
 	if (o.ClientCertFile == "") != (o.ClientKeyFile == "") {
 		return Files{}, nil, ownError("cert-config", "only one of the client's certificate and key is set",
-			"they go in pairs", "set both, or neither to use the server's for dialling too")
+			"both are required", "set both, or neither to use the server's for dialling too")
 	}
 	roots, err := readCerts(o.CAFile)
 	if err != nil {
@@ -59,7 +59,7 @@ func CheckOwn(o Own, now time.Time) (Files, []problem.Problem, error) {
 	}
 	if i := slices.IndexFunc(roots, func(c *x509.Certificate) bool { return !c.IsCA }); i >= 0 {
 		return Files{}, nil, ownError("cert-ca", o.CAFile+" does not hold a CA certificate",
-			fmt.Sprintf("%q in it may not sign others", roots[i].Subject), "put the certificate there that signed the members' certificates")
+			fmt.Sprintf("%q in it may not sign certificates", roots[i].Subject), "put the certificate there that signed the members' certificates")
 	}
 	server := ownLeaf{certFile: o.CertFile, keyFile: o.KeyFile, uses: []use{serverUse}}
 	leaves := []*ownLeaf{&server}
@@ -121,7 +121,7 @@ func (l *ownLeaf) check(o Own, roots []*x509.Certificate, now time.Time) error {
 		}
 	}
 	if cn := leaf.Subject.CommonName; len(o.AllowedCNs) > 0 && !slices.Contains(o.AllowedCNs, cn) {
-		return ownError("cert-cn", "the others would refuse "+l.certFile,
+		return ownError("cert-cn", "the others would reject "+l.certFile,
 			fmt.Sprintf("its common name %q is not among the allowed %q, which both sides of a connection must have", cn, o.AllowedCNs),
 			"allow the name on every machine, or have the certificate issued with an allowed one")
 	}
@@ -138,8 +138,8 @@ func (l *ownLeaf) checkPair() error {
 	}
 	if passphrase(key) {
 		return ownError("cert-passphrase", "the key in "+l.keyFile+" is protected by a passphrase",
-			"a service that starts by itself has nobody to ask for it",
-			"write it without: `openssl pkey -in "+l.keyFile+" -out NEW`, mode 0600")
+			"an unattended service cannot prompt for it",
+			"remove the passphrase: `openssl pkey -in "+l.keyFile+" -out NEW`, mode 0600")
 	}
 	cert, err := readPublic(l.certFile)
 	if err != nil {
@@ -170,11 +170,11 @@ func checkName(file string, leaf *x509.Certificate, name string) error {
 		do = "set server_name to a DNS name that every member's certificate has"
 	}
 	if name == "" {
-		return ownError("cert-name", "there is no server name to ask for",
+		return ownError("cert-name", "there is no server name to verify",
 			"members dial addresses that change, so the name in "+file+" must be set; "+names, do)
 	}
 	if err := leaf.VerifyHostname(name); err != nil {
-		return ownError("cert-name", fmt.Sprintf("%s is not for the server name %q", file, name), names, do)
+		return ownError("cert-name", fmt.Sprintf("%s is not valid for the server name %q", file, name), names, do)
 	}
 	return nil
 }
@@ -197,7 +197,7 @@ func readCerts(path string) ([]*x509.Certificate, error) {
 		}
 		c, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			return nil, ownError("cert-format", "there is a damaged certificate in "+path, err.Error(), "replace the file")
+			return nil, ownError("cert-format", "there is a corrupt certificate in "+path, err.Error(), "replace the file")
 		}
 		certs = append(certs, c)
 	}
@@ -205,7 +205,7 @@ func readCerts(path string) ([]*x509.Certificate, error) {
 		return nil, foreignError(path)
 	}
 	if len(certs) == 0 {
-		return nil, ownError("cert-format", "there is no certificate in "+path, "it has no CERTIFICATE block of PEM",
+		return nil, ownError("cert-format", "there is no certificate in "+path, "it has no PEM CERTIFICATE block",
 			"if it is in DER, convert it: `openssl x509 -inform der -in "+path+" -out NEW`")
 	}
 	return certs, nil
@@ -224,7 +224,7 @@ func foreignError(path string) error {
 
 func certFileError(path string, err error) error {
 	if path == "" {
-		return ownError("cert-config", "a file of the own certificates is not set",
+		return ownError("cert-config", "the TLS configuration is incomplete",
 			"a CA, a certificate and its key are needed", "set ca_file, cert_file and key_file, or none of them to use the cluster's secret")
 	}
 	do := "check the owner and the mode of the file"

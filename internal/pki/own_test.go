@@ -137,7 +137,7 @@ func TestCheckOwn(t *testing.T) {
 
 		{name: "CA is not set", code: "cert-config", is: pki.ErrOwn, harm: func(_ site, o *pki.Own) { o.CAFile = "" }},
 		{name: "key is not set", code: "cert-config", is: pki.ErrOwn, harm: func(_ site, o *pki.Own) { o.KeyFile = "" }},
-		{name: "client key is not set", code: "cert-config", is: pki.ErrOwn, says: "pairs", harm: func(_ site, o *pki.Own) { o.ClientCertFile = o.CertFile }},
+		{name: "client key is not set", code: "cert-config", is: pki.ErrOwn, says: "both are required", harm: func(_ site, o *pki.Own) { o.ClientCertFile = o.CertFile }},
 		{name: "CA is not there", code: "cert-file", is: fs.ErrNotExist, says: "nowhere", harm: func(_ site, o *pki.Own) { o.CAFile = "/nowhere/ca" }},
 		{name: "certificate is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.Own) { o.CertFile += ".x" }},
 		{name: "key is not there", code: "cert-file", is: fs.ErrNotExist, harm: func(_ site, o *pki.Own) { o.KeyFile += ".x" }},
@@ -157,7 +157,7 @@ func TestCheckOwn(t *testing.T) {
 		{name: "key in UTF-16", code: "cert-format", is: pki.ErrOwn, says: "UTF-16", harm: func(b site, o *pki.Own) {
 			o.KeyFile = b.put("x.key", []byte(utf16LE("\ufeff"+string(read(b, o.KeyFile)))))
 		}},
-		{name: "certificate damaged", code: "cert-format", is: pki.ErrOwn, says: "damaged", harm: func(b site, o *pki.Own) {
+		{name: "certificate damaged", code: "cert-format", is: pki.ErrOwn, says: "corrupt", harm: func(b site, o *pki.Own) {
 			o.CertFile = b.put("x", []byte("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"))
 		}},
 		{name: "key file as certificate", code: "cert-format", is: pki.ErrOwn, harm: func(_ site, o *pki.Own) { o.CertFile = o.KeyFile }},

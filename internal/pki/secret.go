@@ -74,9 +74,9 @@ func parseSecret(t string) (Secret, error) {
 	switch version, ok := secretVersion(t); {
 	case t == "":
 		return Secret{}, secretError("secret-empty", "the secret is empty",
-			"nothing but white space was given", doNew)
+			"nothing but whitespace was given", doNew)
 	case ok && version != "1":
-		return Secret{}, secretError("secret-version", "the secret has a format that this build does not know",
+		return Secret{}, secretError("secret-version", "the secret has a format that this build does not support",
 			"it is of version "+version+", this build knows version 1", "install the build that made it, or a later one")
 	case !ok && !resembles(t):
 		return Secret{}, secretError("secret-password", "the secret was not made by `peer secret new`",
@@ -91,14 +91,14 @@ func parseSecret(t string) (Secret, error) {
 	for i := range textLen - len(secretPrefix) {
 		i += len(secretPrefix)
 		if i == dashAt && t[i] != '-' || i != dashAt && strings.IndexByte(alphabet, t[i]) < 0 {
-			return Secret{}, mistyped(fmt.Sprintf("character %d is one that no secret has there (they use a-z and 2-7)", i+1))
+			return Secret{}, mistyped(fmt.Sprintf("character %d is invalid (secrets use a-z and 2-7)", i+1))
 		}
 	}
 	b, err := secretEncoding.DecodeString(t[len(secretPrefix):dashAt])
 	// The comparison also refuses a second spelling of the same bits: 52
 	// characters hold four bits more than a secret has.
 	if err != nil || len(b) != 32 || secretText(b) != t {
-		return Secret{}, mistyped("its checksum does not fit: one or more characters are wrong")
+		return Secret{}, mistyped("its checksum does not match: one or more characters are wrong")
 	}
 	return Secret{hide(b)}, nil
 }

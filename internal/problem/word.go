@@ -41,16 +41,16 @@ func Name(s string) string {
 
 // AsNew says what happens to a node that was reset. Resetting a second node before
 // the first is back may destroy the cluster.
-const AsNew = "the node comes back as a new one and gets a copy of the data; do so on one node at a time"
+const AsNew = "the node rejoins as a new member and gets a fresh replica; do so on one node at a time"
 
 // Writable returns advice on making dir writable for this process; err is the error of the failed
 // write. The advice names the user by number, since root will most likely run the command.
 func Writable(dir string, err error) string {
 	if errors.Is(err, syscall.EROFS) {
-		return "mount that disk for writing, or name " + Word(dir) + " in ReadWritePaths= of the unit"
+		return "mount that disk read-write, or name " + Word(dir) + " in ReadWritePaths= of the unit"
 	}
 	if errors.Is(err, syscall.EMFILE) {
-		return "raise the limit of open files (LimitNOFILE= of the unit, or ulimit -n), then start again"
+		return "raise the open file limit (LimitNOFILE= of the unit, or ulimit -n), then start again"
 	}
 	return fmt.Sprintf("make it writable for this user: chown -R %d %s && chmod 0700 %[2]s", os.Geteuid(), Word(dir))
 }

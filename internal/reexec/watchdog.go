@@ -93,7 +93,7 @@ func (w *Watchdog) send(line string) error {
 	if err := cmp.Or(err, refused); err != nil {
 		w.cmd.Process.Kill() // first, since a watchdog whose pipe is closed kills the run
 		w.end()
-		return fmt.Errorf("the watchdog was killed or stopped, and takes no orders: %w", err)
+		return fmt.Errorf("the watchdog was killed or stopped, and accepts no commands: %w", err)
 	}
 	return nil
 }

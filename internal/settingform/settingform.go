@@ -62,7 +62,7 @@ func Decode(b []byte) (h Head, body []byte, err error) {
 		return h, nil, ErrNewer
 	}
 	if h.Format != Format {
-		return h, nil, fmt.Errorf("its format is %d, and this build knows %d", h.Format, Format)
+		return h, nil, fmt.Errorf("its format is %d, and this build supports %d", h.Format, Format)
 	}
 	return h, body, nil
 }

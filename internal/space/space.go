@@ -22,7 +22,7 @@ import (
 var (
 	ErrDiskFull     = fmt.Errorf("the disk of the member that serves this node is nearly full: %w", rpctypes.ErrNoSpace)
 	ErrDatabaseFull = fmt.Errorf("the database is full: %w", rpctypes.ErrNoSpace)
-	ErrQuotaFull    = fmt.Errorf("the application's quota is used up: %w", rpctypes.ErrNoSpace)
+	ErrQuotaFull    = fmt.Errorf("the application's quota is exceeded: %w", rpctypes.ErrNoSpace)
 )
 
 // DiskRefusal is the beginning of the error text when a write is refused for a full disk. An error that arrives over

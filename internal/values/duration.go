@@ -30,7 +30,7 @@ var units = map[string]time.Duration{
 
 const day = 24 * time.Hour
 
-var errLong = errors.New("it is longer than 106751d, the longest time there is")
+var errLong = errors.New("it is longer than 106751d, the maximum duration")
 
 // ParseDuration reads all that [time.ParseDuration] does, and also days and weeks, capital letters, whole
 // words, and blanks around numbers and units: "1d 12 h", "10S", "5 minutes". Its errors say what to write.

@@ -18,8 +18,8 @@ func AnswerLine(w http.ResponseWriter, code int, v any) { write(w, code, v, fals
 func write(w http.ResponseWriter, code int, v any, indent bool) {
 	text, err := values.Line(v)
 	if err != nil {
-		write(w, http.StatusInternalServerError, problem.Problem{Code: "unreadable", What: "the answer cannot be written as JSON", Why: err.Error(),
-			Do: "remove what was asked for, or set it anew"}, indent)
+		write(w, http.StatusInternalServerError, problem.Problem{Code: "unreadable", What: "the response cannot be written as JSON", Why: err.Error(),
+			Do: "delete the requested value, or set it again"}, indent)
 		return
 	}
 	if indent {

@@ -28,8 +28,8 @@ type layout struct {
 
 // layouts are by the plural of their kind. A kind without an entry gets a column for each field.
 var layouts = map[string]layout{
-	"elections":  {[]string{"Name", "Leader", "Fence", "In line since", "Waiting"}, elections},
-	"locks":      {[]string{"Name", "Holder", "Fence", "In line since", "Waiting"}, locks},
+	"elections":  {[]string{"Name", "Leader", "Fence", "Waiting since", "Waiting"}, elections},
+	"locks":      {[]string{"Name", "Holder", "Fence", "Waiting since", "Waiting"}, locks},
 	"semaphores": {[]string{"Name", "Used", "Holders", "Waiting"}, semaphores},
 	"queues":     {[]string{"Name", "Ready", "Delayed", "Taken", "Dead letters", "Consumers"}, queues},
 	"topics":     {[]string{"Name", "Messages", "Size", "Newest", "Subscribers"}, topics},
@@ -158,7 +158,7 @@ func queues(ctx context.Context, c *recipes.Client, s Section, now time.Time) (S
 			taken.Short = false
 		}
 		idle := len(q.Consumers) == 0 && q.Ready > 0 && !q.Paused
-		return []Cell{name, number(q.Ready), delayed, taken, number(q.Dead).BadIf(q.Dead > 0), number(len(q.Consumers)).BadIf(idle, "nobody works on it")}
+		return []Cell{name, number(q.Ready), delayed, taken, number(q.Dead).BadIf(q.Dead > 0), number(len(q.Consumers)).BadIf(idle, "no consumer")}
 	}), err
 }
 
@@ -206,7 +206,7 @@ func services(ctx context.Context, c *recipes.Client, s Section, _ time.Time) (S
 		}
 		serving := Fixed(fmt.Sprintf("%d of %d", v.Serving(), called)).BadIf(v.Serving() == 0)
 		if called == 0 {
-			serving = number(len(at), "nobody calls them")
+			serving = number(len(at), "no address")
 		}
 		return []Cell{Text(v.Name), serving, {Main: few(at)}}
 	}), err
@@ -229,7 +229,7 @@ func settings(ctx context.Context, c *recipes.Client, s Section, now time.Time) 
 			value = Text("secret", "not shown")
 		}
 		if i.Deleted {
-			value = Text("deleted", "the default counts")
+			value = Text("deleted", "the default applies")
 		}
 		changed := Moment(i.At, now)
 		if i.By != "" {
@@ -274,7 +274,7 @@ func schedules(ctx context.Context, c *recipes.Client, s Section, now time.Time)
 		case i.Error != "":
 			result = Text("failed", short(i.Error)).BadIf(true)
 		case i.Ended.IsZero():
-			result = Text("not over", "it runs, or its process died")
+			result = Text("not finished", "it is running, or its process died")
 		default:
 			result = Text("done", "in "+span(i.Ended.Sub(i.Began)))
 		}

@@ -114,7 +114,7 @@ func Handler(look func(context.Context) Node, etcd func() *clientv3.Client, show
 // Refuse answers with an error page. A status page that is already open shows the error above its
 // last content, and recovers by itself.
 func Refuse(w http.ResponseWriter, code int, p problem.Problem) {
-	view{Node: Node{Verdict: "No answer"}, At: time.Now(), Trouble: &p}.write(w, code)
+	view{Node: Node{Verdict: "No response"}, At: time.Now(), Trouble: &p}.write(w, code)
 }
 
 func (v view) write(w http.ResponseWriter, code int) {

@@ -97,7 +97,7 @@ func (m *Machines) close() {
 	var wg sync.WaitGroup
 	end := func(i int, x *machine) {
 		if err := x.node.Err(); err != nil {
-			m.t.Errorf("%s ended by itself: %v", x.cfg.Name, err)
+			m.t.Errorf("%s stopped unexpectedly: %v", x.cfg.Name, err)
 		}
 		if err := x.node.Close(); err != nil && !errors.Is(err, node.ErrClosed) {
 			m.t.Errorf("close %s: %v", x.cfg.Name, err)

@@ -109,7 +109,7 @@ func (l *link) dead() bool {
 // errDead returns the error for calls of a dead process. It wraps context.Canceled, so
 // no client retries the call.
 func (l *link) errDead() error {
-	return fmt.Errorf("process %s has ended: %w", l.name, context.Canceled)
+	return fmt.Errorf("process %s has exited: %w", l.name, context.Canceled)
 }
 
 // pass blocks while the process is paused. It returns an error if the process is dead.

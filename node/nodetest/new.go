@@ -75,7 +75,7 @@ func New(t testing.TB, cfg ...node.Config) *node.Node {
 	}
 	t.Cleanup(func() {
 		if err := n.Err(); err != nil {
-			t.Errorf("the node ended by itself: %v", err)
+			t.Errorf("the node stopped unexpectedly: %v", err)
 		}
 		if err := n.Close(); err != nil && !errors.Is(err, node.ErrClosed) {
 			t.Errorf("close the node: %v", err)

@@ -128,7 +128,7 @@ func execute(ctx context.Context, h hold, cmd *exec.Cmd, o Options) (exit int, d
 	// outlive its lock meanwhile.
 	deadline := h.Deadline()
 	if !time.Now().Before(deadline) {
-		return -1, false, fmt.Errorf("run %s: no time is left: the lease has ended, or its deadline is not known, because the disk does not answer or refuses writes: %w", cmd.Path, recipes.ErrLost)
+		return -1, false, fmt.Errorf("run %s: no time is left: the lease has expired, or its deadline is unknown, because the disk does not respond or rejects writes: %w", cmd.Path, recipes.ErrLost)
 	}
 	g := group{grace: o.Grace, stopGrace: o.StopGrace, background: o.background, unwatched: o.Unwatched}
 	g.Run, cmd.Env = reexec.NewRun(environment(cmd))
@@ -160,7 +160,7 @@ func execute(ctx context.Context, h hold, cmd *exec.Cmd, o Options) (exit int, d
 	case h.Err() != nil:
 		return exit, g.doubted, h.Err()
 	case g.doubted: // in time, but by a signal of ours: its exit code says nothing
-		return exit, true, fmt.Errorf("%s was ended because its lease was in doubt: %w", cmd.Path, recipes.ErrLost)
+		return exit, true, fmt.Errorf("%s was terminated because its lease could not be confirmed: %w", cmd.Path, recipes.ErrLost)
 	case ctx.Err() != nil && g.cancelled:
 		return exit, false, fmt.Errorf("run %s: %w", cmd.Path, ctx.Err())
 	case waitErr != nil && !errors.As(waitErr, &exitErr) && !errors.Is(waitErr, exec.ErrWaitDelay):

@@ -47,9 +47,9 @@ func Cron(line string) (When, error) {
 		if strings.Contains(strings.ToUpper(line), "TZ=") {
 			why += "; a zone comes first, as in TZ=Europe/Berlin 0 3 * * *"
 		} else if len(texts) == 6 {
-			why += "; leave out seconds and years"
+			why += "; omit seconds and years"
 		}
-		return nil, fmt.Errorf("it has %d fields, and a cron line has 5: %s", len(texts), why)
+		return nil, fmt.Errorf("it has %d fields, and a cron expression has 5: %s", len(texts), why)
 	}
 	var sets [5]uint64
 	for i, f := range fields {
@@ -64,7 +64,7 @@ func Cron(line string) (When, error) {
 		either: !open(2) && !open(4), moving: open(0) || open(1),
 	}
 	if c.Next(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)).IsZero() {
-		return nil, errors.New("there is no such day in any year; look at the fields for the day and the month")
+		return nil, errors.New("there is no such day in any year; check the fields for the day and the month")
 	}
 	return c, nil
 }
@@ -83,7 +83,7 @@ func zoneOf(name string) (*time.Location, error) {
 	}
 	zone, err := time.LoadLocation(name)
 	if err != nil {
-		return nil, fmt.Errorf("the zone %q is not known on this machine (%w); write a name such as Europe/Berlin, and install tzdata", name, err)
+		return nil, fmt.Errorf("the zone %q is unknown on this machine (%w); write a name such as Europe/Berlin, and install tzdata", name, err)
 	}
 	return zone, nil
 }
@@ -169,7 +169,7 @@ func (f field) value(text string) (int, error) {
 	}
 	for _, other := range elsewhere {
 		if mark == other.mark { // a mistyped name, such as THR, only has such a letter in it
-			return 0, fmt.Errorf("cron knows no %s, which means %s elsewhere; %s", other.mark, other.means, other.instead)
+			return 0, fmt.Errorf("cron does not support %s, which means %s elsewhere; %s", other.mark, other.means, other.instead)
 		}
 	}
 	names := ""
@@ -179,14 +179,14 @@ func (f field) value(text string) (int, error) {
 	if text == "" {
 		return 0, fmt.Errorf("a number is missing; write %d to %d%s", f.low, f.high, names)
 	}
-	return 0, fmt.Errorf("%q is not known; write %d to %d%s", text, f.low, f.high, names)
+	return 0, fmt.Errorf("%q is unknown; write %d to %d%s", text, f.low, f.high, names)
 }
 
 // elsewhere lists the special characters of other schedulers.
 var elsewhere = []struct{ mark, means, instead string }{
-	{"#", "the first, second … such day of a month", "name the weekday alone, and have the job look at the date"},
+	{"#", "the first, second … such day of a month", "name the weekday alone, and have the job check the date"},
 	{"L", "the last day", "write 28, which all months have, or 1 for the day after"},
-	{"LW", "the last working day", "write 1-5 for the day of the week, and have the job look at the date"},
+	{"LW", "the last working day", "write 1-5 for the day of the week, and have the job check the date"},
 	{"W", "the nearest working day", "write 1-5 for the day of the week"},
 	{"H", "any number that stays the same", "choose one"},
 	{"~", "any number of a range", "choose one"},

@@ -73,7 +73,7 @@ func (r *runner) tellBegin(ctx context.Context, d *recipes.Delivery[task], last 
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if _, err := r.c.Etcd().Txn(ctx).If(d.Guard()).Then(clientv3.OpPut(lastKey(r.name), encode(last))).Commit(); err != nil {
-		r.opt.Logger.Debug("the beginning of a run was not noted", "schedule", r.name, "error", err)
+		r.opt.Logger.Debug("the start of a run was not recorded", "schedule", r.name, "error", err)
 	}
 }
 

@@ -163,7 +163,7 @@ func newRunner(c *recipes.Client, name string, when When, opts []Options) (*runn
 	case when == nil:
 		return nil, fmt.Errorf("schedule %q: %w: it has no times; give it some, such as Every(time.Hour)", name, recipes.ErrOption)
 	case r.opt.Late < 0:
-		return nil, fmt.Errorf("schedule %q: %w: Late is negative; leave it out", name, recipes.ErrOption)
+		return nil, fmt.Errorf("schedule %q: %w: Late is negative; omit it", name, recipes.ErrOption)
 	}
 	return r, r.checkTimes()
 }
@@ -180,7 +180,7 @@ func (r *runner) checkTimes() error {
 		return fmt.Errorf("schedule %q: %w: the time after %v is %v, which is not later; give Every at least a second", r.name, recipes.ErrOption, now, next)
 	}
 	if !r.next(next.Add(-time.Nanosecond)).Equal(next) {
-		return fmt.Errorf("schedule %q: %w: its times depend on the moment of asking, so each process would get different times; use Every or a cron expression with set times", r.name, recipes.ErrOption)
+		return fmt.Errorf("schedule %q: %w: its times depend on when they are computed, so each process would get different times; use Every or a cron expression with set times", r.name, recipes.ErrOption)
 	}
 	if after := r.next(next); !after.IsZero() && after.Sub(next) < time.Second {
 		return fmt.Errorf("schedule %q: %w: it is due every %v; give it at least a second", r.name, recipes.ErrOption, after.Sub(next))

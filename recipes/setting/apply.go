@@ -247,7 +247,7 @@ func (s *Setting[T]) refusal(all []recipes.Instance, version int64, stands func(
 		case err != nil:
 			return err
 		case is:
-			who = append(who, fmt.Sprintf("%s refuses version %d: %s", in.ID, a.Version, s.told(a)))
+			who = append(who, fmt.Sprintf("%s rejects version %d: %s", in.ID, a.Version, s.told(a)))
 		}
 	}
 	if len(who) == 0 {

@@ -190,7 +190,7 @@ func TestSettled(t *testing.T) {
 		}
 		two := must(loose.Set(ctx, map[string]any{"N": 2}))
 		err := loose.Settled(bound, agents, two)
-		if d := took(); !errors.Is(err, setting.ErrRefused) || d > time.Second || !strings.Contains(err.Error(), "refuses refuses version 2: no 2 here") || strings.Contains(err.Error(), "works") {
+		if d := took(); !errors.Is(err, setting.ErrRefused) || d > time.Second || !strings.Contains(err.Error(), "refuses rejects version 2: no 2 here") || strings.Contains(err.Error(), "works") {
 			t.Errorf("one refuses it: after %v, %v", d, err)
 		}
 		few, end := context.WithTimeout(ctx, 30*time.Second)

@@ -57,7 +57,7 @@ func unanswered(ctx context.Context, src recipes.Source, began time.Time, last e
 	}
 	own := src.Recipes().OwnFault()
 	if factOf(src.Recipes()).AnsweredWithin(min(time.Since(began), majority.Timeout)) {
-		return fmt.Errorf("%s: %w", cmp.Or(own, "the cluster has a majority, but is slow to answer"), ctx.Err())
+		return fmt.Errorf("%s: %w", cmp.Or(own, "the cluster has quorum, but is slow to respond"), ctx.Err())
 	}
 	if own != "" {
 		return problem.Refuse(errors.Join(recipes.ErrNoQuorum, ctx.Err(), last), "no-answer", ctx.Err().Error(), own, "see the cause on this machine: peer status")

@@ -29,7 +29,7 @@ func (s *Setting[T]) read(b []byte) (Version[T], error) {
 		return v, refused(fmt.Sprintf("version %d of setting %q is not used", h.Version, s.name), err, "update this program")
 	}
 	if err != nil {
-		return v, refused(fmt.Sprintf("version %d of setting %q is not used", h.Version, s.name), s.discreet(err), "set a good value, or roll back to one")
+		return v, refused(fmt.Sprintf("version %d of setting %q is not used", h.Version, s.name), s.discreet(err), "set a valid value, or roll back to one")
 	}
 	return v, nil
 }

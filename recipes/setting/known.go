@@ -46,7 +46,7 @@ func known[V any](ctx context.Context, src recipes.Source, ask func(context.Cont
 		break
 	}
 	if err != nil && errors.Is(err, ctx.Err()) {
-		err = fmt.Errorf("this machine has no copy of the settings, and no majority answers: %w", errors.Join(recipes.ErrNoQuorum, src.Recipes().Majority().Err, err))
+		err = fmt.Errorf("this machine has no cached settings, and no quorum: %w", errors.Join(recipes.ErrNoQuorum, src.Recipes().Majority().Err, err))
 	}
 	return v, err == nil, err
 }

@@ -56,7 +56,7 @@ func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 			declined = fmt.Errorf("purge setting %q: %w", s.name, recipes.ErrLost)
 			return nil
 		}
-		return errors.New("it is written again and again")
+		return errors.New("it keeps being modified")
 	})
 	if err != nil && doubt {
 		return fmt.Errorf("%w: %w", recipes.ErrUnknownOutcome, err)

@@ -32,7 +32,7 @@ var (
 	// ErrChanged: the setting has another version than the one that the change was meant for.
 	// Why: another process has changed it, the version is no longer kept, or the store was emptied.
 	// Do: look at Now and History, and decide again.
-	ErrChanged = errors.New("the setting has another version")
+	ErrChanged = errors.New("the setting has a different version")
 	// ErrRefused: a value is neither written nor shown, or an agent will not apply it.
 	// Why: Validate refuses it, it is too large, or it does not read back as it was; or the agent says why.
 	// Do: set a good value, or roll back to one; the last good one stays meanwhile.
@@ -88,8 +88,8 @@ func New[T any](src recipes.Source, name string, def T) *Setting[T] {
 	esc := url.PathEscape(name)
 	s := &Setting[T]{c: src.Recipes(), name: name, key: nowRoot + esc + "/now", was: wasRoot + esc + "/", form: newForm(def)}
 	if name == "" || len(name) > 255 {
-		s.err = &problem.Error{Problem: problem.Problem{Code: "name", What: fmt.Sprintf("a setting's name of %d bytes is refused", len(name)),
-			Why: "it is part of a key", Do: "give a name of 1 to 255 bytes"}, Err: recipes.ErrName}
+		s.err = &problem.Error{Problem: problem.Problem{Code: "name", What: fmt.Sprintf("a setting's name of %d bytes is invalid", len(name)),
+			Why: "it is part of a key", Do: "use a name of 1 to 255 bytes"}, Err: recipes.ErrName}
 	}
 	s.keys = s.c.Keys(nowRoot + esc + "/")
 	s.now.Store(&shown[T]{Version: Version[T]{Value: def}})
@@ -116,7 +116,7 @@ func (s *Setting[T]) trouble(n *shown[T]) error {
 	if n.err != nil || n.known {
 		return n.err
 	}
-	return fmt.Errorf("setting %q is not known yet: %w", s.name, n.away)
+	return fmt.Errorf("setting %q is not loaded yet: %w", s.name, n.away)
 }
 
 // Fresh says how current this process's copy is.

@@ -111,7 +111,7 @@ func (s *Setting[T]) Rollback(ctx context.Context, version int64, opts ...SetOpt
 		}
 	}
 	if !found {
-		return 0, fmt.Errorf("setting %q: version %d is not kept; History returns the kept versions: %w", s.name, version, ErrChanged)
+		return 0, fmt.Errorf("setting %q: version %d is not retained; History returns the retained versions: %w", s.name, version, ErrChanged)
 	}
 	return s.write(ctx, opts, func(*mvccpb.KeyValue, head, []byte) ([]byte, bool, error) { return body, deleted, nil })
 }
@@ -122,7 +122,7 @@ func (s *Setting[T]) refuse(why error, opts []SetOptions) error {
 	} else {
 		why = s.discreet(why)
 	}
-	return refused(fmt.Sprintf("the value for setting %q is refused", s.name), why, "give another value")
+	return refused(fmt.Sprintf("the value for setting %q is invalid", s.name), why, "use another value")
 }
 
 // A change decides on the next version from the present one.
@@ -176,7 +176,7 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 		if now != nil {
 			var err error
 			if h, body, err = settingform.Decode(now.Value); err != nil {
-				return fail(fmt.Errorf("the present version cannot be read, and is left as it is: %w", err))
+				return fail(fmt.Errorf("the current version cannot be read, and was not changed: %w", err))
 			}
 			mod = now.ModRevision
 		}

@@ -19,8 +19,8 @@ const (
 	vipTTL     = 3 * time.Second // the default
 
 	vipJournal = "journalctl --boot --unit peer-vip@web --output short-unix"
-	vipTaken   = "this machine has the virtual IP"
-	vipGiven   = "this machine has given up the virtual IP"
+	vipTaken   = "this machine acquired the virtual IP"
+	vipGiven   = "this machine released the virtual IP"
 )
 
 // vipBoot enables peer-vip@web, and boots all hosts before their network is there.

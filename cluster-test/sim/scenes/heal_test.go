@@ -56,7 +56,7 @@ func damagedMemberHeals(s *site) {
 	spoil(func(db []byte) []byte { return db[:3584] })
 	s.within(30*time.Second, "it asks for a person", func() bool {
 		return slices.ContainsFunc(m.Status().Problems, func(p node.Problem) bool {
-			return p.Code == "data-damaged" && strings.Contains(p.What+p.Why+p.Do, "less than a day ago") && strings.Contains(p.Do, "peer join --give-up-data")
+			return p.Code == "data-damaged" && strings.Contains(p.What+p.Why+p.Do, "within the last day") && strings.Contains(p.Do, "peer join --give-up-data")
 		})
 	})
 	s.on(m, put)

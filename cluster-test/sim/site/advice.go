@@ -30,7 +30,7 @@ var (
 	changes     = regexp.MustCompile(`^peer (join|leave|reset|take-over|unpair|invite|secret change|member remove|snapshot (restore|rm|save))\b`)
 	placeholder = regexp.MustCompile(`\b(FILE|NAME|CODE)\b|…`)
 	machine     = regexp.MustCompile(`\bon (n\d+)\b`)
-	saysLoss    = regexp.MustCompile(`with nothing|with no data|will no longer be used`)
+	saysLoss    = regexp.MustCompile(`with no data|will no longer be used`)
 	keepsLone   = regexp.MustCompile(`to keep the data of (n\d+) instead, switch the others off`)
 )
 

@@ -53,7 +53,7 @@ func (s *site) outlive(r *rand.Rand, recipe string, ttl time.Duration) {
 		s.lastChange = s.Now()
 		s.until("the end of the alarm", s.lacks)
 		o = s.pauseHolder(r, recipe, o.Name+"/again", ttl)
-	case logged("it is going to shrink its database file"):
+	case logged("it is about to defragment its database"):
 		s.say("a transfer of the leadership has disturbed %s, which is measured again", o.Name)
 		o = s.pauseHolder(r, recipe, o.Name+"/again", ttl)
 	}

@@ -49,7 +49,7 @@ func (b *box) peer(line string) (string, error) {
 	if err == nil && (saysKept || keepsData.MatchString(line)) {
 		b.kept = append(b.kept, promise{"peer " + line, data})
 	}
-	if err != nil && strings.Contains(err.Error(), "damaged") {
+	if err != nil && strings.Contains(err.Error(), "corrupt") {
 		b.s.rec.Note(history.Op{Kind: judge.Told, Name: "damaged", Error: err.Error()})
 	}
 	return out.String(), err

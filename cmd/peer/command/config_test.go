@@ -168,10 +168,10 @@ func TestExplain(t *testing.T) {
 	for _, tt := range []struct{ file, want string }{
 		{"cluster: acme\n", "cluster is set without join | a node without join is alone, so three such nodes would be three separate clusters (cluster is set in f:1) | set join to the addresses of all nodes, or drop cluster"},
 		{"join: [10.0.0.1]\n", "join is set without cluster | "},
-		{"ttl: 1s\n", "ttl is 1s | leases last whole seconds, and under 2 s an election alone would end them (ttl is set in f:1) | set ttl to 2s"},
+		{"ttl: 1s\n", "ttl is 1s | leases last whole seconds, and under 2 s an election alone would expire them (ttl is set in f:1) | set ttl to 2s"},
 		{"timing: {tick: 1s, election: 1s}\n", "timing is 1s and 1s | timing.election must be 5 to 500 times timing.tick"},
 		{"base_port: 4780\n", "base_port is set without join | "},
-		{"cluster: acme\njoin: [10.0.0.1]\nbase_port: 1\nports: {raft: 2}\n", "base_port is set together with ports | they say the same thing twice (base_port is set in f:3, ports.raft is set in f:4)"},
+		{"cluster: acme\njoin: [10.0.0.1]\nbase_port: 1\nports: {raft: 2}\n", "base_port is set together with ports | both set the same ports (base_port is set in f:3, ports.raft is set in f:4)"},
 		{"cluster: Acme\njoin: [10.0.0.1]\n", ""},
 		{"cluster: acme\njoin: [gw-a]\n", "join has only the host name gw-a | "},
 	} {
@@ -196,15 +196,15 @@ func TestCheckRefuses(t *testing.T) {
 	several := "cluster: acme\njoin: [10.0.0.1, 10.0.0.2]\nsecret_file: " + secret + "\n"
 	for _, tt := range []struct{ file, want string }{
 		{several, "<nil>"},
-		{several + "advertise: gw-a\n", `the own address "gw-a" cannot be used`},
-		{several + "advertise: 127.0.0.1\n", "the own address 127.0.0.1 cannot be used"},
+		{several + "advertise: gw-a\n", `the advertise address "gw-a" cannot be used`},
+		{several + "advertise: 127.0.0.1\n", "the advertise address 127.0.0.1 cannot be used"},
 		{several + "listen: fe80::1\n", "the listen address fe80::1 cannot be advertised to other nodes"},
 		{several + "ports: {gossip: 4780, rpc: 4780}\n", "the gossip port and the cluster RPC port are both 4780"},
 		{several + "ports: {gossip: 4780, raft: 70000}\n", "the raft port cannot be 70000"},
 		{several + "timing: {tick: 12.5ms, election: 1s}\n", "timing is 12.5ms and 1s"},
 		{"socket: /" + strings.Repeat("x", 120) + "/peer.sock\n", "the socket path "},
 		{"socket: /run/x/etcd.sock\n", "socket is /run/x/etcd.sock"},
-		{"tls: {server_name: peer.acme}\n", "a file of the own certificates is not set"},
+		{"tls: {server_name: peer.acme}\n", "the TLS configuration is incomplete"},
 	} {
 		s := fresh()
 		err := s.readFile("f", []byte(tt.file))

@@ -41,7 +41,7 @@ func TestDamageIsNamedEverywhere(t *testing.T) {
 	n := alarmed(t)
 	var calls sync.WaitGroup
 	defer calls.Wait()
-	const damaged = "the data of a member is damaged"
+	const damaged = "the data of a member is corrupt"
 	for args, want := range map[string]string{
 		"kv put k v --timeout 8s":                    damaged,
 		"lock a --timeout 8s -- true":                "waiting: " + damaged,

@@ -115,7 +115,7 @@ func TestNight(t *testing.T) {
 	must(syscall.Mount(filepath.Join(dir, "boot"), "/proc/sys/kernel/random/boot_id", "", syscall.MS_BIND, ""))
 	until("the others name the missing machine", func() bool {
 		out, errs := cluster(t, "events", "--all", "--timeout", "0", "--socket", m.Node(1).Socket())
-		return strings.Contains(out, "  n3  item_stuck") && strings.Contains(errs, "missing: n1: it does not answer")
+		return strings.Contains(out, "  n3  item_stuck") && strings.Contains(errs, "missing: n1: it is unreachable")
 	})
 	m.Restart(0)
 	happens(0, "crashed", "", "lost power, or was reset; it still ran at")

@@ -70,8 +70,8 @@ func TestNoAnswer(t *testing.T) {
 		{"queue enqueue q 1 --timeout LIMIT", false, 4, "or enqueue with --id"}, // again without it, there may be two
 		{"wait-ready", false, 0, ""},
 		{"wait-ready --quorum --timeout LIMIT", false, 4, "gw-b is down"},
-		{"lock x --timeout LIMIT -- true", false, 4, `lock "x" was not acquired`},
-		{"lock x --try --timeout LIMIT -- true", false, 4, `lock "x" was not acquired`},
+		{"lock x --timeout LIMIT -- true", false, 4, `waiting for lock "x"`},
+		{"lock x --try --timeout LIMIT -- true", false, 4, `waiting for lock "x"`},
 	} {
 		t.Run(tt.args, func(t *testing.T) {
 			t.Parallel()
@@ -89,7 +89,7 @@ func TestNoAnswer(t *testing.T) {
 // Who waits for quorum in vain is told who is missing and what to do, in words.
 func TestWaitReadySaysWhy(t *testing.T) {
 	t.Parallel()
-	for quorum, why := range map[bool]string{false: "no raft leader is known: gw-b is down", true: "no majority of the members answers"} {
+	for quorum, why := range map[bool]string{false: "no raft leader is known: gw-b is down", true: "a majority of the members is unreachable"} {
 		socket := silent(t, quorum)
 		want := func(o outcome) string {
 			return "acme: the node had no quorum within " + o.timeout + "\nacme: why: " + why + "\nacme: do: acme cluster status --socket " + socket + " shows its problems\n"

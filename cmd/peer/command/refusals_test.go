@@ -44,7 +44,7 @@ func TestRefusalsNameTheirCause(t *testing.T) {
 		"do: free space on that disk":         status.Error(codes.ResourceExhausted, space.DiskRefusal),
 		"why: a disk is nearly full: it is":   full(space.VoterDisk),
 		"this node is nearly full: 5 MiB":     full("5 MiB are free"),
-		"do: remove files":                    full("its inodes are nearly used up"),
+		"do: remove files":                    full("its inodes are nearly exhausted"),
 	} {
 		server := grpc.NewServer()
 		defer server.Stop()

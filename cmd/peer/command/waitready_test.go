@@ -97,8 +97,8 @@ func TestWaitReadyForTheNextMachine(t *testing.T) {
 		why     string
 	}{
 		{"--usable", []node.MemberStatus{self}, 0, ""},
-		{"--quorum", []node.MemberStatus{self}, 3, "it has a copy of the data, and no vote yet"},
-		{"--quorum --usable", []node.MemberStatus{self}, 3, "it has a copy of the data, and no vote yet"},
+		{"--quorum", []node.MemberStatus{self}, 3, "it is a learner, and has not been promoted yet"},
+		{"--quorum --usable", []node.MemberStatus{self}, 3, "it is a learner, and has not been promoted yet"},
 		{"--quorum", []node.MemberStatus{self, gone}, 3, "the cluster would lose its majority if another machine stopped: n3 is missing already"},
 	} {
 		t.Run(tt.flag, func(t *testing.T) {

@@ -135,7 +135,7 @@ func (p *pages) elements(id uint64, page, low, high []byte, depth int) error {
 			err = p.tree(u64(element[8:]), keys[i], keys[i+1], depth+1)
 		case u32(element)&1 == 0: // not a bucket
 		case len(value) < bucketHead:
-			err = damaged("has a bucket that is cut short")
+			err = damaged("has a bucket that is truncated")
 		case u64(value) == 0:
 			err = p.elements(id, value[bucketHead:], nil, nil, depth+1)
 		default:
@@ -159,7 +159,7 @@ func (p *pages) freelist(id uint64) error {
 		count, ids = u64(ids), ids[8:]
 	}
 	if u16(page[8:]) != freelistPage || count > uint64(len(ids))/8 {
-		return fmt.Errorf("page %d is not a list of free pages", id)
+		return fmt.Errorf("page %d is not a freelist", id)
 	}
 	for i := range count {
 		if err := p.use(u64(ids[8*i:])); err != nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // MoreFiles is the advice for errors that match IsNoFiles.
-const MoreFiles = "raise the limit of open files (LimitNOFILE= of the unit, or ulimit -n)"
+const MoreFiles = "raise the open file limit (LimitNOFILE= of the unit, or ulimit -n)"
 
 func IsNoFiles(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
@@ -29,7 +29,7 @@ func Scarce(err error) error {
 		return problem.RefuseCause(ErrConfig, err, "no-memory", "the member cannot start because its process is out of memory", err.Error(),
 			"raise the memory limit (MemoryMax= of the unit, the container's limit, or ulimit -v), then start again")
 	}
-	return problem.RefuseCause(ErrConfig, err, "too-many-files", "the member cannot start because its process may open no more files", err.Error(),
+	return problem.RefuseCause(ErrConfig, err, "too-many-files", "the member cannot start because its process has too many open files", err.Error(),
 		MoreFiles+", then start again")
 }
 
@@ -46,7 +46,7 @@ func DamagedSo(why string, cause error, do string) error {
 	if err := lacking(why, cause); err != nil {
 		return err
 	}
-	return problem.RefuseCause(ErrDamaged, cause, "data-damaged", "the member's data is damaged", why, do)
+	return problem.RefuseCause(ErrDamaged, cause, "data-damaged", "the member's data is corrupt", why, do)
 }
 
 // lacking returns the refusal for a failure that says nothing about the data, or nil. etcd often passes on

@@ -15,7 +15,7 @@ var (
 	ErrRestartProcess = errors.New("member died in this process")
 	ErrDirInUse       = disk.ErrInUse
 	ErrDir            = errors.New("data directory cannot be used")
-	ErrDamaged        = errors.New("data is damaged")
+	ErrDamaged        = errors.New("data is corrupt")
 	ErrOtherMember    = errors.New("data belongs to another member")
 	ErrVersion        = errors.New("data was written by a newer version")
 	ErrPortInUse      = errors.New("address is in use")
@@ -23,7 +23,7 @@ var (
 	ErrAuthRefused    = errors.New("etcd's own users and roles are not supported")
 	ErrRemoved        = errors.New("member was removed from the cluster")
 	ErrFatal          = errors.New("member died")
-	ErrNoAnswer       = errors.New("no member of the cluster answers")
+	ErrNoAnswer       = errors.New("no member of the cluster is reachable")
 	ErrGoverned       = errors.New("etcd clients may not change the member list")
 	ErrSnapshot       = errors.New("snapshot cannot be used")
 	ErrNoSpace        = space.ErrDiskFull

@@ -203,7 +203,7 @@ func (s *asking[In, Out]) SendMsg(m any) (err error) {
 
 func (s *asking[In, Out]) RecvMsg(m any) error {
 	if s.answer == nil {
-		return status.Error(codes.Internal, "nothing was asked")
+		return status.Error(codes.Internal, "empty request")
 	}
 	r, err := s.answer.Recv()
 	if err != nil {

@@ -47,8 +47,8 @@ type FileCopy struct {
 }
 
 var (
-	errFileRead = errors.New("the database's file cannot be rewritten: it is still being copied, by a snapshot or for a member that was away; try again when the copy has ended")
-	ErrCutOff   = fmt.Errorf("the copy of the database was aborted: its reader stalled for %v while a defragmentation was waiting", copyStill)
+	errFileRead = errors.New("the database cannot be defragmented while a snapshot is being saved or sent to a member; try again when that has finished")
+	ErrCutOff   = fmt.Errorf("the snapshot was aborted: its reader stalled for %v while a defragmentation was waiting", copyStill)
 )
 
 // Begin waits until no copy is running, and blocks new copies until end is called. It gives up
@@ -92,7 +92,7 @@ func (r *Rewrites) Copying(ctx context.Context, cut func()) (*FileCopy, error) {
 	defer r.mu.Unlock()
 	for r.busy || r.waiting > 0 {
 		if err := r.wait(ctx); err != nil {
-			return nil, fmt.Errorf("wait until the database's file is free: %w", err)
+			return nil, fmt.Errorf("wait for the database file: %w", err)
 		}
 	}
 	return r.add(cut), nil

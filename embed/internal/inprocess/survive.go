@@ -40,7 +40,7 @@ func (c Caller) Survive(err *error) {
 		return
 	}
 	if c.Log != nil {
-		c.Log.Error("etcd panicked at a client's request, which is refused", "panic", p, "stack", string(debug.Stack()))
+		c.Log.Error("etcd panicked on a client request, which was rejected", "panic", p, "stack", string(debug.Stack()))
 	}
-	*err = status.Errorf(codes.Internal, "etcd cannot answer this request: %v", p)
+	*err = status.Errorf(codes.Internal, "etcd cannot serve this request: %v", p)
 }

@@ -100,5 +100,5 @@ func inTime[T any](ctx context.Context, w *workers, call func() (T, error)) (non
 }
 
 func heldUpError(ctx context.Context) error {
-	return fmt.Errorf("%w: the member in this process waits for this machine's disk or processors; see peer status", ctx.Err())
+	return fmt.Errorf("%w: the member in this process is waiting for this machine's disk or CPUs; see peer status", ctx.Err())
 }

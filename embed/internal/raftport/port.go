@@ -55,7 +55,7 @@ func (f *founding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case <-f.started:
 	default:
 		if r.URL.Path == "/members" {
-			http.Error(w, "this member is founding its cluster and has not started yet", http.StatusServiceUnavailable)
+			http.Error(w, "this member is bootstrapping its cluster and has not started yet", http.StatusServiceUnavailable)
 			return
 		}
 		select {
@@ -196,7 +196,7 @@ func (l *raftListener) Accept() (net.Conn, error) {
 		if err != nil {
 			if !errors.Is(err, net.ErrClosed) {
 				if time.Since(l.said) >= listen.Again {
-					l.log.Warn("no other member can connect to this one for the moment", "error", err)
+					l.log.Warn("the raft port is temporarily not accepting connections", "error", err)
 					l.said = time.Now()
 				}
 				if !errors.Is(err, syscall.EINVAL) { // EINVAL means that the port no longer listens

@@ -54,7 +54,7 @@ func (a API) shown() []kinds.Kind {
 }
 
 var errStarting = &problem.Error{Problem: problem.Problem{
-	Code: "starting", What: "the node is still starting", Why: "it reads its data", Do: "wait for it: peer wait-ready",
+	Code: "starting", What: "the node is still starting", Why: "it is loading its data", Do: "wait for it: peer wait-ready",
 }, Err: recipes.ErrNoQuorum}
 
 // A Mux is an [http.ServeMux], or a fake that records the patterns.
@@ -133,7 +133,7 @@ func Exact(next http.Handler) http.Handler {
 		for i, p := range parts {
 			emptyInside := p == "" && i < len(parts)-1
 			if p == "." || p == ".." || emptyInside {
-				refuse(w, requestError("a name in the path is "+cmp.Or(p, "empty"), "an unset variable may be the cause", "give a name, or write a / in it as %2F"))
+				refuse(w, requestError("a name in the path is "+cmp.Or(p, "empty"), "an unset variable may be the cause", "specify a name, or write a / in it as %2F"))
 				return
 			}
 		}

@@ -55,7 +55,7 @@ func itemLine(it recipes.Item[json.RawMessage], fence int64) func(hold string) a
 	}
 }
 
-var errSettled = &problem.Error{Problem: problem.Problem{Code: "settled", What: "the item was already settled in another way", Why: "an earlier request settled it", Do: "go on with the next item"}, Err: recipes.ErrLocked}
+var errSettled = &problem.Error{Problem: problem.Problem{Code: "settled", What: "the item was already settled in another way", Why: "an earlier request settled it", Do: "continue with the next item"}, Err: recipes.ErrLocked}
 
 // settle applies a verdict. Repeating the same verdict succeeds, and a different one is an error.
 func (it *item) settle(verdict string, result error) error {
@@ -200,7 +200,7 @@ func (k *consumer) offer(ctx context.Context, it *item) error {
 // stop tells the caller that it has lost an item, or that the node is closing.
 func (k *consumer) stop(id string, cause error) {
 	if errors.Is(cause, recipes.ErrLost) {
-		k.lines.say(ending{Event: "lost", Hold: id, Problem: problem.Problem{Code: "lost", What: "you do not have the item any more", Why: cause.Error(), Do: "stop the work on it; it is delivered again, here or elsewhere"}})
+		k.lines.say(ending{Event: "lost", Hold: id, Problem: problem.Problem{Code: "lost", What: "you no longer hold the item", Why: cause.Error(), Do: "stop the work on it; it is delivered again, here or elsewhere"}})
 		return
 	}
 	k.told.Do(func() {
@@ -253,9 +253,9 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 	}
 	switch {
 	case errors.Is(err, recipes.ErrUnknownOutcome):
-		refuse(w, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "the cluster gave no answer", Why: err.Error(), Do: "ask again: it is safe to repeat"}, Err: recipes.ErrNoQuorum})
+		refuse(w, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "the cluster did not respond", Why: err.Error(), Do: "try again: it is safe to repeat"}, Err: recipes.ErrNoQuorum})
 	case errors.Is(err, recipes.ErrLost):
-		refuse(w, &problem.Error{Problem: problem.Problem{Code: "lost", What: "you do not have the item any more", Why: "the connection that delivered it has closed, or another consumer has it", Do: "go on with the next item; this one is delivered again, here or elsewhere"}, Err: recipes.ErrLost})
+		refuse(w, &problem.Error{Problem: problem.Problem{Code: "lost", What: "you no longer hold the item", Why: "the connection that delivered it has closed, or another consumer has it", Do: "continue with the next item; this one is delivered again, here or elsewhere"}, Err: recipes.ErrLost})
 	case err != nil:
 		refuse(w, err)
 	default:

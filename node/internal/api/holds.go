@@ -77,11 +77,11 @@ func (hs *Holds) Route(mux Mux) {
 // serveNoName refuses a POST whose name is empty, or has an unescaped /.
 func serveNoName(w http.ResponseWriter, r *http.Request) {
 	if r.PathValue("rest") == "" {
-		refuse(w, requestError("the name is empty", "an unset variable may be the cause", "give a name"))
+		refuse(w, requestError("the name is empty", "an unset variable may be the cause", "specify a name"))
 		return
 	}
-	web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "there is nothing at POST " + r.URL.Path,
-		Why: "a name is one part of the path", Do: "write a / in a name as %2F"})
+	web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "no route for POST " + r.URL.Path,
+		Why: "a name is one path segment", Do: "write a / in a name as %2F"})
 }
 
 // A hold is a lock, leadership or similar that a caller keeps while its connection is open.
@@ -245,7 +245,7 @@ func hundredths(d time.Duration) float64 { return float64(d/(10*time.Millisecond
 // other nodes may serve this node, and a release through them would free h too early.
 func (h *hold) end(gone <-chan struct{}, cause error) {
 	if errors.Is(cause, recipes.ErrLost) {
-		h.lines.say(ending{Event: "lost", Problem: problem.Problem{Code: "lost", What: "you do not hold it any more", Why: cause.Error(), Do: "stop the work, and acquire the hold again"}})
+		h.lines.say(ending{Event: "lost", Problem: problem.Problem{Code: "lost", What: "you no longer hold it", Why: cause.Error(), Do: "stop the work, and acquire the hold again"}})
 		return
 	}
 	h.mu.Lock()
@@ -253,7 +253,7 @@ func (h *hold) end(gone <-chan struct{}, cause error) {
 	t := time.NewTimer(time.Until(h.until))
 	h.mu.Unlock()
 	defer t.Stop()
-	if h.lines.say(ending{Event: "stop", Problem: problem.Problem{Code: "stop", What: "end the work, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and acquire the hold again later", assured)}}) != nil && h.lines.stuck.Load() {
+	if h.lines.say(ending{Event: "stop", Problem: problem.Problem{Code: "stop", What: "stop the work, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and acquire the hold again later", assured)}}) != nil && h.lines.stuck.Load() {
 		gone = nil
 	}
 	select {
@@ -301,7 +301,7 @@ func (hs *Holds) serveHold(w http.ResponseWriter, r *http.Request) {
 		return
 	case *listed:
 		if err := hs.Client().Majority().Err; err != nil {
-			refuse(w, problem.Refuse(err, "no-quorum", "others may no longer see the instance", whyOf(err), "keep the connection open: the node lists it again when it reaches a majority"))
+			refuse(w, problem.Refuse(err, "no-quorum", "others may no longer see the instance", whyOf(err), "keep the connection open: the node lists it again when it reaches a quorum"))
 			return
 		}
 		web.AnswerLine(w, http.StatusOK, struct{}{})
@@ -352,6 +352,6 @@ func (hs *Holds) serveRelease(w http.ResponseWriter, r *http.Request) {
 
 // serveNoHold refuses a request below /v1/holds that matches no route.
 func serveNoHold(w http.ResponseWriter, r *http.Request) {
-	web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "there is nothing at " + r.Method + " " + r.URL.Path,
-		Why: "the ID of a hold is one part of the path", Do: "send GET or DELETE /v1/holds/ID, or POST /v1/holds/ID/done, failed, later or rejected"})
+	web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "no route for " + r.Method + " " + r.URL.Path,
+		Why: "the ID of a hold is one path segment", Do: "send GET or DELETE /v1/holds/ID, or POST /v1/holds/ID/done, failed, later or rejected"})
 }

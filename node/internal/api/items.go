@@ -32,7 +32,7 @@ func deadMeant(r *http.Request) (bool, error) {
 	}
 	dead, err := strconv.ParseBool(vs[0])
 	if err != nil || len(vs) > 1 {
-		return false, requestError("?dead="+vs[0]+" is not valid", "it is given once, as true or false", "write ?dead=true for the dead letters, or leave it out")
+		return false, requestError("?dead="+vs[0]+" is not valid", "it is given once, as true or false", "write ?dead=true for the dead letters, or omit it")
 	}
 	return dead, nil
 }
@@ -47,7 +47,7 @@ func (a API) serveItems(w http.ResponseWriter, r *http.Request) {
 	most := 20
 	if q := r.URL.Query(); q.Has("max") {
 		if most, err = strconv.Atoi(q.Get("max")); err != nil || most < 1 {
-			refuse(w, requestError("?max="+q.Get("max")+" is not a number of items", "max must be a whole number of at least 1", "leave it out to get at most 20"))
+			refuse(w, requestError("?max="+q.Get("max")+" is not a number of items", "max must be a whole number of at least 1", "omit it to get at most 20"))
 			return
 		}
 	}

@@ -40,7 +40,7 @@ func (a API) serveMe(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	value := q.Get("value")
 	if q.Has("value") && value == "" {
-		refuse(w, requestError("?value= is empty", "an unset variable may be the cause", "give the value of this machine's candidate, or leave it out"))
+		refuse(w, requestError("?value= is empty", "an unset variable may be the cause", "give the value of this machine's candidate, or omit it"))
 		return
 	}
 	leader, err := a.leader(w, r)

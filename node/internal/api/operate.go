@@ -64,7 +64,7 @@ func readFence(fence *int64) map[string]func(string) error {
 	return map[string]func(string) error{"fence": func(v string) (err error) { *fence, err = strconv.ParseInt(v, 10, 64); return err }}
 }
 
-var errNoHolder = errors.New("nobody has that fence")
+var errNoHolder = errors.New("no holder has that fence")
 
 // A breaker returns all who hold or wait for the thing of that name, and the call that takes it from one.
 type breaker func(ctx context.Context, c *recipes.Client, name string) ([]recipes.Contender, func(context.Context, int64) error, error)
@@ -91,7 +91,7 @@ func (a API) serveBreak(of breaker) http.HandlerFunc {
 				return nil, err
 			}
 			if !slices.ContainsFunc(all, func(c recipes.Contender) bool { return c.Fence == fence }) {
-				return nil, problem.Refuse(errNoHolder, "no-holder", fmt.Sprintf("nobody has fence %d", fence), "perhaps it was released or lost meanwhile", "ask by GET who holds it now")
+				return nil, problem.Refuse(errNoHolder, "no-holder", fmt.Sprintf("no holder has fence %d", fence), "perhaps it was released or lost meanwhile", "GET the current holder")
 			}
 			return nil, take(ctx, fence)
 		})
@@ -103,13 +103,13 @@ func (a API) serveTransfer(w http.ResponseWriter, r *http.Request) {
 	read := map[string]func(string) error{"to": func(v string) error { to = v; return nil }}
 	a.operate(w, r, "?to=box2", read, func(ctx context.Context, c *recipes.Client) (any, error) {
 		if to == "" && r.URL.Query().Has("to") {
-			return nil, requestError("?to= is empty", "an unset variable may be the cause", "name a candidate, or leave it out for the next one in line")
+			return nil, requestError("?to= is empty", "an unset variable may be the cause", "name a candidate, or omit it for the next candidate")
 		}
 		err := c.Election(r.PathValue("name")).Transfer(ctx, to)
 		if to == "" && errors.Is(err, context.DeadlineExceeded) { // another request would depose the next leader too
 			err = errors.Join(err, recipes.ErrUnknownOutcome)
 		}
-		return nil, once(err, "ask by GET who leads, before you send it again")
+		return nil, once(err, "GET the current leader before you retry")
 	})
 }
 

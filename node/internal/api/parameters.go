@@ -23,14 +23,14 @@ import (
 // which ask for what happens anyway, and token, which a program's login may read.
 var foreign = []struct{ names, do string }{
 	{"cas prevExist prevIndex prevValue if-version if-match", `for a condition on a key or a setting, send the header If-Match: "VERSION", or If-None-Match: * if it must not exist yet`},
-	{"index waitIndex wait stream start_revision hash", "to follow changes, send GET with the header Accept: text/event-stream"},
-	{"stale serializable cached max_stale", "only GET /v1/settings and /v1/settings/NAME can answer without a majority, with ?stale=true"},
+	{"index waitIndex wait stream start_revision hash", "to watch changes, send GET with the header Accept: text/event-stream"},
+	{"stale serializable cached max_stale", "only GET /v1/settings and /v1/settings/NAME can answer without a quorum, with ?stale=true"},
 	{"ttl lease refresh", "only a key can expire: PUT /v1/keys/NAME?ttl=30s"},
 	{"acquire release session lock-delay", "to hold a lock, send POST /v1/locks/NAME, and keep the connection open"},
 	{"recurse recursive keys keys_only count_only separator prefix dir range_end sorted sort_order sort_target", "ask for one name, or for the whole list; peer kv ls lists keys"},
-	{"revision rev min_mod_revision max_mod_revision min_create_revision max_create_revision", "only the present state is served; peer setting history NAME lists the versions of a setting"},
+	{"revision rev min_mod_revision max_mod_revision min_create_revision max_create_revision", "only the current state is served; peer setting history NAME lists the versions of a setting"},
 	{"dc datacenter ns namespace partition peer segment", "a socket serves one cluster and one application: ask on the socket of the other one"},
-	{"filter tag near node node-meta", "choose in the answer; GET /v1/services/NAME takes ?passing=true and ?zone="},
+	{"filter tag near node node-meta", "filter the response; GET /v1/services/NAME takes ?passing=true and ?zone="},
 	{"raw flags prev_kv noValueOnSuccess ignore_value ignore_lease exclude wan enable reason note replace-existing-checks merge-central-config", ""},
 	{"dead at_once per_second", ""},
 }
@@ -115,7 +115,7 @@ func honoured(r *http.Request) (query string, err error) {
 	}
 	for _, name := range conditions {
 		if !slices.Contains(op.headers, name) {
-			return "", requestError(name+" is not supported by "+pattern, "the change would be made without the condition", "leave it out; only keys and settings have versions")
+			return "", requestError(name+" is not supported by "+pattern, "the change would be made without the condition", "omit it; only keys and settings have versions")
 		}
 	}
 	pairs := strings.Split(r.URL.RawQuery, "&")
@@ -141,22 +141,22 @@ func (t routeTable) check(op *operation, pattern, pair string) (string, error) {
 		switch {
 		case !known:
 		case unreadable != nil:
-			return "", requestError("the query of the URL cannot be read", unreadable.Error(), "write each special character as %XX")
+			return "", requestError("the query string is invalid", unreadable.Error(), "write each special character as %XX")
 		case part[0] == '?':
 			return "", requestError("the URL has a second ?", "?"+name+" would be ignored", "separate parameters by &")
 		case !taken:
-			why := "there is no such parameter here, and ignoring it would do something else than you meant"
+			why := "unknown parameter"
 			if len(op.query) > 0 {
 				why += "; this route takes " + strings.Join(slices.Sorted(maps.Keys(op.query)), ", ")
 			}
 			if do != "" {
 				do = "; " + do
 			}
-			return "", requestError(fmt.Sprintf("?%s is not supported by %s", name, pattern), why, "leave it out"+do)
+			return "", requestError(fmt.Sprintf("?%s is not supported by %s", name, pattern), why, "omit it"+do)
 		case kind == "boolean":
 			yes, err := strconv.ParseBool(value)
 			if valued && err != nil {
-				return "", requestError(fmt.Sprintf("?%s=%s is not valid", name, value), "it takes true or false", "write it as in ?"+name+"=true, or leave it out")
+				return "", requestError(fmt.Sprintf("?%s=%s is not valid", name, value), "it takes true or false", "write it as in ?"+name+"=true, or omit it")
 			}
 			return name + "=" + strconv.FormatBool(yes || !valued), nil
 		}

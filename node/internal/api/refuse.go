@@ -19,7 +19,7 @@ import (
 )
 
 // errRequest is wrapped by the errors of requests that are not valid.
-var errRequest = errors.New("request refused")
+var errRequest = errors.New("request rejected")
 
 func requestError(what, why, do string) error {
 	return &problem.Error{Problem: problem.Problem{Code: "request", What: what, Why: why, Do: do}, Err: errRequest}
@@ -28,11 +28,11 @@ func requestError(what, why, do string) error {
 var errTooLarge = &problem.Error{Problem: problem.Problem{Code: "too-large", What: "the body is too large", Why: fmt.Sprintf("it has more than %d bytes", maxBody),
 	Do: "store the data elsewhere, and send its location"}, Err: errRequest}
 
-var errNeverSet = &problem.Error{Problem: problem.Problem{Code: "not-found", What: "the setting was never set", Why: "perhaps it has another name", Do: "look at /v1/settings"}, Err: errRequest}
+var errNeverSet = &problem.Error{Problem: problem.Problem{Code: "not-found", What: "the setting was never set", Why: "perhaps it has another name", Do: "check /v1/settings"}, Err: errRequest}
 
 // errOnce is wrapped by the errors of requests that may have taken effect, and would take effect
 // once more if they were sent again.
-var errOnce = errors.New("not to be repeated blindly")
+var errOnce = errors.New("not safe to retry")
 
 // once wraps err in errOnce if the request may have taken effect. do tells the user how to find out
 // whether it has.
@@ -119,15 +119,15 @@ func problemOf(err error) problem.Problem {
 	case errors.As(err, &p):
 		return p.Problem
 	case errors.Is(err, schedule.ErrNotFound):
-		return problem.Problem{Code: "not-found", What: "there is no such schedule", Why: "no process has run it yet", Do: "look at /v1/schedules, or start a program that runs it"}
+		return problem.Problem{Code: "not-found", What: "no such schedule", Why: "no process has run it yet", Do: "check /v1/schedules, or start a program that runs it"}
 	case errors.Is(err, schedule.ErrRunning):
 		return problem.Problem{Code: "running", What: "the schedule was not removed", Why: err.Error(), Do: "stop these processes, which would create it again, and try again"}
 	case errors.Is(err, setting.ErrChanged):
-		return problem.Problem{Code: "changed", What: "the setting has another version", Why: err.Error(), Do: "read it again, decide again, and send its new ETag"}
+		return problem.Problem{Code: "changed", What: "the setting has a different version", Why: err.Error(), Do: "read it again, decide again, and send its new ETag"}
 	case errors.Is(err, settingform.ErrNewer):
-		return problem.Problem{Code: "setting-format", What: "the setting was left as it is", Why: err.Error(), Do: "ask a node that has the newest version"}
+		return problem.Problem{Code: "setting-format", What: "the setting was not changed", Why: err.Error(), Do: "ask a node that has the newest version"}
 	case errors.Is(err, rpctypes.ErrPermissionDenied):
-		return problem.Problem{Code: "denied", What: "the request is not allowed", Why: err.Error(), Do: "ask on the node's own socket"}
+		return problem.Problem{Code: "denied", What: "the request is not allowed", Why: err.Error(), Do: "use the node's own socket"}
 	}
-	return problem.Problem{Code: "no-answer", What: "the cluster gave no answer", Why: err.Error(), Do: "ask again; peer status shows the node's state"}
+	return problem.Problem{Code: "no-answer", What: "the cluster did not respond", Why: err.Error(), Do: "try again; peer status shows the node's state"}
 }

@@ -20,9 +20,9 @@ import (
 const forgotten = 30 * time.Second
 
 var (
-	errForgotten = &problem.Error{Problem: problem.Problem{Code: "forgotten", What: "your hold was released", Why: fmt.Sprintf("nobody has asked about it for %v", forgotten),
+	errForgotten = &problem.Error{Problem: problem.Problem{Code: "forgotten", What: "your hold was released", Why: fmt.Sprintf("it has not been refreshed for %v", forgotten),
 		Do: "acquire it again, and send GET /v1/holds/ID every few seconds"}}
-	errNoFlush = &problem.Error{Problem: problem.Problem{Code: "no-flush", What: "this server cannot send an answer line by line", Why: "the program wraps its http.ResponseWriter in one that cannot flush",
+	errNoFlush = &problem.Error{Problem: problem.Problem{Code: "no-flush", What: "this server cannot stream a response", Why: "the program wraps its http.ResponseWriter in one that cannot flush",
 		Do: "give that wrapper the method Unwrap, or mount the handler outside of it"}}
 )
 

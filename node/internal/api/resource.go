@@ -72,7 +72,7 @@ func (res resource) reads(r *http.Request) kinds.Kind {
 func (res resource) refuseRead(w http.ResponseWriter, r *http.Request, err error) {
 	if res.stale != nil && !res.allowsStale(r) && err != errStarting && errors.Is(err, recipes.ErrNoQuorum) {
 		p := problemOf(err)
-		p.Do += "; with ?stale=true you get what this machine knew last"
+		p.Do += "; with ?stale=true you get this machine's cached value"
 		err = &problem.Error{Problem: p, Err: err}
 	}
 	refuse(w, err)
@@ -120,7 +120,7 @@ func (res resource) serveOne(a API, w http.ResponseWriter, r *http.Request) {
 	form := asItIs
 	if q := r.URL.Query(); q.Has("as") {
 		if form = res.as[q.Get("as")]; form == nil {
-			refuse(w, requestError("?as="+strconv.Quote(q.Get("as"))+" is not a form of "+res.Plural, "only services have another form, which is prometheus", "leave it out"))
+			refuse(w, requestError("?as="+strconv.Quote(q.Get("as"))+" is not a format of "+res.Plural, "only services have another format, which is prometheus", "omit it"))
 			return
 		}
 	}
@@ -164,13 +164,13 @@ func (res resource) serveElse(w http.ResponseWriter, r *http.Request) {
 	rest, named := strings.CutPrefix(r.URL.Path, "/v1/"+res.Plural+"/")
 	switch {
 	case named && strings.Trim(rest, "/") == "":
-		refuse(w, requestError("the name is empty", "an unset variable may be the cause", "give a name, or ask for /v1/"+res.Plural))
+		refuse(w, requestError("the name is empty", "an unset variable may be the cause", "specify a name, or ask for /v1/"+res.Plural))
 	case r.Method == http.MethodGet || r.Method == http.MethodHead:
-		web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "there is nothing at /v1/" + res.Plural + "/" + rest,
-			Why: "a name is one part of the path", Do: "write a / in a name as %2F"})
+		web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "no route for /v1/" + res.Plural + "/" + rest,
+			Why: "a name is one path segment", Do: "write a / in a name as %2F"})
 	case res.changes != "":
 		w.Header().Set("Allow", "GET, HEAD")
-		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{Code: "method", What: r.Method + " is not served at " + r.URL.Path,
+		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{Code: "method", What: "method " + r.Method + " is not allowed for " + r.URL.Path,
 			Why: res.Plural + " are changed by " + res.changes, Do: "send such a request, and write a / in a name as %2F"})
 	default:
 		do := "use GET"
@@ -178,7 +178,7 @@ func (res resource) serveElse(w http.ResponseWriter, r *http.Request) {
 			do += "; to hold one while your connection is open, send POST /v1/" + res.Plural + "/NAME to the control socket, or to a handler with HandlerOptions.Hold"
 		}
 		w.Header().Set("Allow", "GET, HEAD")
-		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{Code: "read-only", What: r.Method + " is not served here",
-			Why: "/v1/" + res.Plural + " can only be read", Do: do})
+		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{Code: "read-only", What: "method " + r.Method + " is not allowed",
+			Why: "/v1/" + res.Plural + " is read-only", Do: do})
 	}
 }

@@ -23,7 +23,7 @@ func TestSemaphoreOfCallers(t *testing.T) {
 			has    string
 		}{
 			"?limit=3&wait=false": {409, "box1:4711"}, "": {400, "?limit= is missing"}, "?limit=0": {400, "at least 1"}, "?limit=": {400, "?limit="},
-			"?limit=3&weight=4": {400, "limit"}, "?limit=3&part=1": {400, "no such parameter"},
+			"?limit=3&weight=4": {400, "limit"}, "?limit=3&part=1": {400, "unknown parameter"},
 		} {
 			c := h.take(path + query)
 			if e := <-c.lines; c.status != want.status || !strings.Contains(e.What+e.Why, want.has) || e.Do == "" {

@@ -11,7 +11,7 @@ import (
 // and ?zone= ask for. As in Consul, passing=false chooses all.
 func chooseInstances(q url.Values) (func(any) any, error) {
 	if slices.Contains(q["zone"], "") {
-		return nil, requestError("?zone= is empty", "an unset variable may be the cause", "give a zone, or leave it out")
+		return nil, requestError("?zone= is empty", "an unset variable may be the cause", "name a zone, or omit it")
 	}
 	if !q.Has("zone") && !q.Has("passing") && !q.Has("serving") {
 		return asItIs, nil

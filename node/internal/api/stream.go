@@ -30,8 +30,8 @@ func (s Capacity) Serve(serve func()) error {
 		serve()
 		return nil
 	default:
-		return &problem.Error{Problem: problem.Problem{Code: "streams", What: "there is no room for another stream",
-			Why: fmt.Sprintf("%d streams are open already, which is the limit", cap(s)), Do: "end some of them, or poll without Accept: text/event-stream"}}
+		return &problem.Error{Problem: problem.Problem{Code: "streams", What: "too many streams",
+			Why: fmt.Sprintf("%d streams are open already, which is the limit", cap(s)), Do: "close some of them, or poll without Accept: text/event-stream"}}
 	}
 }
 

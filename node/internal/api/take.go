@@ -61,8 +61,8 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 		}
 	})
 	if err != nil {
-		refuse(w, problem.Refuse(errNoRoom, "holds", "there is no room for another hold", fmt.Sprintf("%d holds are open already, waiting ones included, which is the limit", cap(hs.Room)),
-			"end some of them, or ask the node of another machine"))
+		refuse(w, problem.Refuse(errNoRoom, "holds", "too many holds", fmt.Sprintf("%d holds are open already, waiting ones included, which is the limit", cap(hs.Room)),
+			"release some of them, or use the node of another machine"))
 	}
 }
 
@@ -214,9 +214,9 @@ func (p maxWait) take(ctx context.Context, take func(context.Context) (*recipes.
 	case etcderr.Busy(err): // nobody else need hold it; a claim that may still arrive is withdrawn
 		return nil, recipes.ErrBusy
 	case late && errors.Is(err, recipes.ErrNoQuorum):
-		return nil, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "the cluster did not say in time whether the hold is available", Why: whyOf(err), Do: "see who is missing: peer status"}, Err: recipes.ErrNoQuorum}
+		return nil, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "timed out checking whether the hold is available", Why: whyOf(err), Do: "see who is missing: peer status"}, Err: recipes.ErrNoQuorum}
 	case late, errors.Is(err, recipes.ErrLocked):
-		return nil, &problem.Error{Problem: problem.Problem{Code: "locked", What: "somebody else holds it", Why: whyOf(err), Do: "try again later, or leave out ?wait= to wait in line"}, Err: recipes.ErrLocked}
+		return nil, &problem.Error{Problem: problem.Problem{Code: "locked", What: "another client holds it", Why: whyOf(err), Do: "try again later, or omit ?wait= to wait for it"}, Err: recipes.ErrLocked}
 	}
 	return nil, err
 }
@@ -231,8 +231,8 @@ func whyOf(err error) string {
 }
 
 var (
-	errNoRoom  = errors.New("no room for a hold")
-	errClosing = &problem.Error{Problem: problem.Problem{Code: "closing", What: "the node is closing", Why: "it is being stopped or restarted", Do: "ask again in a moment"}, Err: recipes.ErrClosed}
+	errNoRoom  = errors.New("hold limit reached")
+	errClosing = &problem.Error{Problem: problem.Problem{Code: "closing", What: "the node is shutting down", Why: "it is being stopped or restarted", Do: "try again in a moment"}, Err: recipes.ErrClosed}
 )
 
 // parameters parses the query parameters of a request. The map read has a parser for each
@@ -241,20 +241,20 @@ var (
 func parameters(r *http.Request, example string, read map[string]func(string) error) error {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return requestError("the query of the URL cannot be read", err.Error(), "write each special character as %XX")
+		return requestError("the query string is invalid", err.Error(), "write each special character as %XX")
 	}
 	for k, vs := range q {
 		do := read[k]
 		switch {
 		case do == nil:
-			err = errors.New("there is no such parameter")
+			err = errors.New("unknown parameter")
 		case len(vs) > 1:
 			err = errors.New("it is given twice")
 		default:
 			err = do(vs[0])
 		}
 		if err != nil {
-			return requestError(fmt.Sprintf("?%s=%s is not valid", k, vs[0]), err.Error(), "write it as in "+example+", or leave it out")
+			return requestError(fmt.Sprintf("?%s=%s is not valid", k, vs[0]), err.Error(), "write it as in "+example+", or omit it")
 		}
 	}
 	return nil
@@ -263,7 +263,7 @@ func parameters(r *http.Request, example string, read map[string]func(string) er
 func notNegative(v string) (time.Duration, error) {
 	d, err := values.ParseDuration(v)
 	if err == nil && d < 0 {
-		err = errors.New("a time cannot be negative")
+		err = errors.New("a duration cannot be negative")
 	}
 	return d, err
 }
@@ -281,7 +281,7 @@ func noBody(w http.ResponseWriter, r *http.Request) error {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	switch b = bytes.TrimSpace(b); {
 	case err != nil:
-		return requestError("the body arrived incomplete", err.Error(), "send none")
+		return requestError("the request body is truncated", err.Error(), "send none")
 	case len(b) > 0 && string(b) != "{}" && string(b) != "null":
 		return requestError("the request has a body", "this request takes all its options in the URL", "send none")
 	}

@@ -240,7 +240,7 @@ func (a API) servePublish(w http.ResponseWriter, r *http.Request) {
 	case err == nil:
 		web.Answer(w, http.StatusCreated, got)
 	case o.ID == "":
-		refuse(w, once(err, "look at /v1/topics/NAME/messages before you publish it again; with an Idempotency-Key it is safe to repeat"))
+		refuse(w, once(err, "check /v1/topics/NAME/messages before you publish it again; with an Idempotency-Key it is safe to repeat"))
 	default:
 		refuse(w, err)
 	}

@@ -76,7 +76,7 @@ func TestMessages(t *testing.T) {
 			want                string
 		}{
 			{"GET", "?max=0", "", nil, "1 to 10000"}, {"GET", "?since=noon", "", nil, "neither a time"}, {"GET", "?only=", "", nil, "unset variable"},
-			{"GET", "?after=7", "", nil, "no message has an ID"}, {"GET", "?path=web", "", nil, "no such parameter"},
+			{"GET", "?after=7", "", nil, "no message has an ID"}, {"GET", "?path=web", "", nil, "unknown parameter"},
 			{"GET", "?max=5", "", stream, "no end"}, {"GET", "?after=7", "", stream, "no message has an ID"},
 			{"GET", "?after=f" + one.ID[1:], "", stream, "has not issued that ID"},
 			{"POST", "?path=web//x", "1", nil, "path"}, {"POST", "", "text", nil, "not JSON"}, {"POST", "", "1", []string{"Idempotency-Key", ""}, "empty"},

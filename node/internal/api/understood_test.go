@@ -67,7 +67,7 @@ func TestParametersAreNeverIgnored(t *testing.T) {
 			{"PUT /v1/settings/s?cas=0", `2`, ``, 400, `If-None-Match`, ``},
 			{"PUT /v1/settings/s?PREV_exist=false", `2`, ``, 400, `If-Match`, ``},
 			{"PUT /v1/settings/s?%74tl=2s", `2`, ``, 400, `only a key can expire`, ``},
-			{"PUT /v1/settings/s?x=1;cas=0", `2`, ``, 400, `cannot be read`, ``},
+			{"PUT /v1/settings/s?x=1;cas=0", `2`, ``, 400, `string is invalid`, ``},
 			{"PUT /v1/settings/s?delay=1h", `2`, ``, 400, `?delay is not supported`, ``},
 			{"DELETE /v1/settings/s?cas=77", ``, ``, 400, ``, ``},
 			{"GET /v1/settings/s?consistent", ``, ``, 200, `"version": 1`, `stale`},

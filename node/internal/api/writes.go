@@ -98,7 +98,7 @@ func condition(h http.Header) (o setting.SetOptions, err error) {
 	v, err := strconv.ParseInt(strings.Trim(strings.TrimPrefix(strings.TrimSpace(match[0]), "W/"), `"`), 10, 64)
 	switch {
 	case err != nil || v < 0:
-		return o, requestError(fmt.Sprintf("If-Match: %s is not a version", match[0]), "a version is the ETag of the answer to GET: a number in quotes", "read the resource first, and send its ETag")
+		return o, requestError(fmt.Sprintf("If-Match: %s is not a version", match[0]), "a version is the ETag of the response to GET: a number in quotes", "read the resource first, and send its ETag")
 	case v == 0:
 		v = -1 // version 0 means that it must never have been set
 	}
@@ -130,7 +130,7 @@ func (a API) serveEnqueue(w http.ResponseWriter, r *http.Request) {
 	})
 	if err != nil {
 		if o.ID == "" {
-			err = once(err, "look into the queue, at /v1/queues/NAME/items, before you enqueue it again; with an Idempotency-Key it is safe to repeat")
+			err = once(err, "check the queue, at /v1/queues/NAME/items, before you enqueue it again; with an Idempotency-Key it is safe to repeat")
 		}
 		refuse(w, err)
 		return
@@ -147,7 +147,7 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 	o.Traceparent, o.Tracestate = observe.OfHeader(r.Header)
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return o, requestError("the query of the URL cannot be read", err.Error(), "write each special character as %XX")
+		return o, requestError("the query string is invalid", err.Error(), "write each special character as %XX")
 	}
 	for k, vs := range q {
 		v := vs[0]
@@ -172,7 +172,7 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 			err = errors.New("it is given twice")
 		}
 		if err != nil {
-			return o, requestError(fmt.Sprintf("?%s=%s is not valid", k, v), err.Error(), "write it as in ?priority=5&delay=30s&key=customer-7, or leave it out")
+			return o, requestError(fmt.Sprintf("?%s=%s is not valid", k, v), err.Error(), "write it as in ?priority=5&delay=30s&key=customer-7, or omit it")
 		}
 	}
 	return o, nil
@@ -189,7 +189,7 @@ func idempotencyKey(r *http.Request) (id string, err error) {
 		id = s
 	}
 	if id == "" || len(keys) > 1 {
-		return "", requestError("the Idempotency-Key is empty, or there are several", "an unset variable may be the cause", "send a new one for each item or message, or leave it out")
+		return "", requestError("the Idempotency-Key is empty, or there are several", "an unset variable may be the cause", "send a new one for each item or message, or omit it")
 	}
 	return id, nil
 }
@@ -197,12 +197,12 @@ func idempotencyKey(r *http.Request) (id string, err error) {
 func (a API) serveTrigger(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("name")
 	if len(r.Header.Values("Idempotency-Key")) > 0 {
-		refuse(w, requestError("runs have no Idempotency-Key", "each request starts a new run", "leave it out"))
+		refuse(w, requestError("runs have no Idempotency-Key", "each request starts a new run", "omit it"))
 		return
 	}
 	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error { return schedule.Trigger(ctx, c, name) })
 	if err != nil {
-		refuse(w, once(err, "look at /v1/schedules/NAME before you ask for another run"))
+		refuse(w, once(err, "check /v1/schedules/NAME before you ask for another run"))
 		return
 	}
 	web.Answer(w, http.StatusCreated, struct {
@@ -263,7 +263,7 @@ func readValue(w http.ResponseWriter, r *http.Request) (json.RawMessage, error) 
 	case errors.As(err, &large):
 		return nil, errTooLarge
 	case err != nil:
-		return nil, requestError("the body arrived incomplete", err.Error(), "send it again")
+		return nil, requestError("the request body is truncated", err.Error(), "send it again")
 	case len(b) == 0:
 		return nil, requestError("the body is empty", "an unset variable or an empty file, perhaps", "send the value as JSON")
 	case !utf8.Valid(b):
@@ -274,7 +274,7 @@ func readValue(w http.ResponseWriter, r *http.Request) (json.RawMessage, error) 
 	}
 	var any json.RawMessage
 	if err := json.Unmarshal(b, &any); err != nil {
-		return nil, requestError("the body is not JSON", err.Error(), `write a text in quotes: "text"`)
+		return nil, requestError("the body is not JSON", err.Error(), `write a string in quotes: "text"`)
 	}
 	return b, nil
 }

@@ -61,7 +61,7 @@ func TestWrites(t *testing.T) {
 			{"GET", "/v1/settings/password", ``, ``, 200, `"secret": true`},
 
 			{"PUT", limits, ``, ``, 400, `the body is empty`},
-			{"PUT", limits, `fast`, ``, 400, `write a text in quotes`},
+			{"PUT", limits, `fast`, ``, 400, `write a string in quotes`},
 			{"PUT", limits, "\"caf\xe9\"", ``, 400, `not UTF-8`},
 			{"PUT", limits, `1`, `If-Match: *`, 400, `is not a version`},
 			{"PUT", limits, `1`, `If-Match: `, 400, `is not a version`},
@@ -71,7 +71,7 @@ func TestWrites(t *testing.T) {
 			{"PUT", "/v1/settings/" + strings.Repeat("x", 256), `1`, ``, 400, `"code": "name"`},
 			{"DELETE", "/v1/settings/", ``, ``, 400, `the name is empty`},
 			{"DELETE", "/v1/settings", ``, ``, 405, `PUT and DELETE /v1/settings/NAME`},
-			{"POST", "/v1/locks/x", ``, ``, 405, `can only be read`},
+			{"POST", "/v1/locks/x", ``, ``, 405, `is read-only`},
 
 			{"POST", items, `{"to": "a"}`, ``, 201, `"id": `},
 			{"POST", items + "?priority=5&delay=30s&key=a%26b", `1`, `Idempotency-Key: order-7`, 201, `"id": "order-7"`},
@@ -121,7 +121,7 @@ func TestRepeatable(t *testing.T) {
 		h := writable(v)
 		const plain, keyed = "/v1/queues/plain/items", "/v1/queues/keyed/items"
 		v.Faults(nodetest.Faults{Unknown: 1})
-		if w := send(h, "POST", plain, "1"); w.Code != 503 || w.Header().Get("Retry-After") != "" || !strings.Contains(w.Body.String(), "look into the queue") {
+		if w := send(h, "POST", plain, "1"); w.Code != 503 || w.Header().Get("Retry-After") != "" || !strings.Contains(w.Body.String(), "check the queue") {
 			t.Errorf("an item without a key: %d, Retry-After %q, %s", w.Code, w.Header().Get("Retry-After"), w.Body)
 		}
 		w := send(h, "POST", keyed, "1", "Idempotency-Key: a")

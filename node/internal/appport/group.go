@@ -41,7 +41,7 @@ func (g *Group) admits(c net.Conn) error {
 	}
 	u, err := user.LookupId(strconv.Itoa(uid))
 	if err != nil {
-		return fmt.Errorf("user %d is not known on this machine, so it is not in the group %s", uid, g.Name)
+		return fmt.Errorf("user %d is unknown on this machine, so it is not in the group %s", uid, g.Name)
 	}
 	groups, err := u.GroupIds()
 	if err != nil {

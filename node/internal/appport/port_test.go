@@ -42,7 +42,7 @@ func TestGroup(t *testing.T) {
 		{uid: 0, gid: 54321},
 		{uid: os.Geteuid(), gid: 54321},
 		{uid: uid, gid: 54321, refusal: "user daemon is not in the group staff"},
-		{uid: 54321, gid: gid, refusal: "user 54321 is not known"},
+		{uid: 54321, gid: gid, refusal: "user 54321 is unknown"},
 		{gid: gid, err: errNoOwner, refusal: "knows no process"},
 	} {
 		p := New(Config{App: "shop", Addr: netip.MustParseAddrPort("127.0.0.1:0"), Log: slog.New(slog.DiscardHandler),

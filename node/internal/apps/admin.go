@@ -133,7 +133,7 @@ func (n *Apps) Certificate(ctx context.Context, name string, lifetime time.Durat
 		return Certificate{}, err
 	}
 	if at := ports[appwall.GuardOwnCA]; at != "" && ports[appwall.GuardCluster] == "" {
-		return Certificate{}, &problem.Error{Problem: problem.Problem{Code: "app-cert", What: "no port of application " + name + " would take that certificate", Why: "the port at " + at + " takes the certificates of its ca_file",
+		return Certificate{}, &problem.Error{Problem: problem.Problem{Code: "app-cert", What: "no port of application " + name + " would accept that certificate", Why: "the port at " + at + " accepts the certificates of its ca_file",
 			Do: "have that CA sign a client certificate"}, Err: ErrApp}
 	}
 	revocations, err := n.part(name).Revocations(ctx, false)
@@ -142,7 +142,7 @@ func (n *Apps) Certificate(ctx context.Context, name string, lifetime time.Durat
 	}
 	keys := n.Identity.Current().Keys
 	if keys == nil {
-		return Certificate{}, &problem.Error{Problem: problem.Problem{Code: "app-cert", What: "this node makes no certificates", Why: "it uses certificates from your own CA",
+		return Certificate{}, &problem.Error{Problem: problem.Problem{Code: "app-cert", What: "this node does not issue certificates", Why: "it uses certificates from your own CA",
 			Do: fmt.Sprintf("have that CA sign a client certificate with the common name %q", pki.AppRole(name, revocations))}, Err: ErrApp}
 	}
 	leaf, err := keys.MintApp(name, revocations, lifetime, time.Now())
@@ -198,7 +198,7 @@ func (n *Apps) Revoke(ctx context.Context, name string) error {
 		return nil
 	}
 	return &problem.Error{Problem: problem.Problem{Code: "app-cert", What: what, Why: "the port at " + other + " admits its callers by ca_file, password_file or plain",
-		Do: "to shut a caller out, replace that CA, password or network on all nodes, and restart them"}, Err: ErrApp}
+		Do: "to lock a caller out, replace that CA, password or network on all nodes, and restart them"}, Err: ErrApp}
 }
 
 // NeedCertificates returns the names of the applications whose certificates are derived from the secret.

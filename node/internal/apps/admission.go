@@ -52,21 +52,21 @@ func (a Config) checkAdmission(c *env.Config) error {
 	network, err := netip.ParsePrefix(a.Plain)
 	switch {
 	case a.Plain+a.CAFile+a.CertFile+a.KeyFile != "" && len(a.ports()) == 0, a.PasswordFile != "" && a.Port == 0:
-		return env.RefuseConfig(has+"settings for a port, and no port", "they do not apply to the sockets", "set a port, or drop them")
+		return env.RefuseConfig(has+"settings for a port, and no port", "they do not apply to the sockets", "set a port, or remove them")
 	case a.Plain != "" && (err != nil || network.Addr().Is4In6()):
 		return env.RefuseConfig(fmt.Sprintf("%splain %q", has, a.Plain), "it takes the network of the callers", "write it as in 172.18.0.0/16, or 10.0.0.7/32 for one machine")
 	case a.Plain != "" && a.CAFile+a.CertFile+a.KeyFile != "":
-		return env.RefuseConfig(has+"plain and certificates", "a plain port speaks no TLS", "drop one of the two")
+		return env.RefuseConfig(has+"plain and certificates", "a plain port does not use TLS", "remove one of the two")
 	case a.Plain != "" && !a.public():
-		return env.RefuseConfig(has+"plain and a port on loopback", "no other machine reaches that port", "set listen to an address of this machine, or to 0.0.0.0; or drop plain")
+		return env.RefuseConfig(has+"plain and a port on loopback", "no other machine reaches that port", "set listen to an address of this machine, or to 0.0.0.0; or remove plain")
 	case (a.CertFile == "") != (a.KeyFile == ""), a.CAFile != "" && a.CertFile == "":
-		return env.RefuseConfig(has+"incomplete certificates", "the port needs a certificate to show, and its key", "set both cert_file and key_file")
+		return env.RefuseConfig(has+"incomplete certificates", "the port needs a certificate and its key", "set both cert_file and key_file")
 	case a.CertFile != "" && a.CAFile == "" && a.PasswordFile == "":
-		return env.RefuseConfig(has+"a certificate, and nothing that callers must show", "everybody who reaches the port would get in", "set ca_file, or password_file")
+		return env.RefuseConfig(has+"a certificate, and no client authentication", "anyone who reaches the port would have access", "set ca_file, or password_file")
 	case a.ZooKeeper != 0 && a.PasswordFile != "" && !a.certified():
-		return env.RefuseConfig(has+"a port for ZooKeeper that only a password would guard", "that protocol cannot ask for the password", "set ca_file, or drop password_file")
+		return env.RefuseConfig(has+"a port for ZooKeeper that only a password would guard", "that protocol cannot ask for the password", "set ca_file, or remove password_file")
 	case a.grouped() && runtime.GOOS != "linux":
-		return env.RefuseConfig(has+"a group and a port without certificates", "only Linux reports which user has opened a connection", "drop one of the two")
+		return env.RefuseConfig(has+"a group and a port without certificates", "only Linux reports which user has opened a connection", "remove one of the two")
 	case a.certified() && c.OwnTLS != nil && len(c.OwnTLS.AllowedCNs) == 0:
 		return env.RefuseConfig(has+"a port for holders of certificates, and TLS allows all common names", "the certificate of an application would let its holder act as a member",
 			"set AllowedCNs (tls.allowed_cns) on all nodes to the common names of the members")
@@ -179,8 +179,8 @@ func (s *app) refuses() *problem.Problem {
 
 // kindText says for people what callers of a port need.
 func kindText(k appwall.Kind) string {
-	text := map[appwall.Guard]string{appwall.GuardLoopback: "is on loopback", appwall.GuardPlain: "is plain", appwall.GuardCluster: "takes the cluster's certificates",
-		appwall.GuardOwnCA: "takes the certificates of ca_file", appwall.GuardTLS: "takes no certificates"}[k.Guard]
+	text := map[appwall.Guard]string{appwall.GuardLoopback: "is on loopback", appwall.GuardPlain: "is plain", appwall.GuardCluster: "accepts the cluster's certificates",
+		appwall.GuardOwnCA: "accepts the certificates of ca_file", appwall.GuardTLS: "accepts no certificates"}[k.Guard]
 	if text = cmp.Or(text, "is of a newer kind"); k.Password {
 		return text + " and has a password"
 	}

@@ -43,13 +43,13 @@ func (a Config) advertised() (all []*url.URL, err error) {
 		port, _ := strconv.Atoi(cmp.Or(u.Port(), strconv.Itoa(a.Port)))
 		switch {
 		case a.Port == 0:
-			return nil, bad("it applies only to the port for etcd's clients", "set port, or drop advertise")
+			return nil, bad("it applies only to the port for etcd's clients", "set port, or remove advertise")
 		case text != u.Scheme+"://"+u.Host || !ip.IsValid() && !hostName.MatchString(u.Hostname()) || port < 1 || port > 65535:
-			return nil, bad("it is no host with an optional port", "write it as in etcd1.example.org:2379")
+			return nil, bad("it is not a host with an optional port", "write it as in etcd1.example.org:2379")
 		case ip.IsUnspecified():
-			return nil, bad("no client can connect to it", "name the host as its clients do, or drop advertise")
+			return nil, bad("no client can connect to it", "name the host as its clients do, or remove advertise")
 		case u.Scheme != a.scheme():
-			return nil, bad("the port speaks "+a.scheme(), "leave out "+u.Scheme+"://, or change plain and cert_file")
+			return nil, bad("the port speaks "+a.scheme(), "omit "+u.Scheme+"://, or change plain and cert_file")
 		}
 		all = append(all, &url.URL{Scheme: u.Scheme, Host: net.JoinHostPort(u.Hostname(), strconv.Itoa(port))})
 	}

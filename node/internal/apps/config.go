@@ -95,7 +95,7 @@ func Check(all []Config, c *env.Config, zooKeeper bool) error {
 			case a.Name == b.Name:
 				return env.RefuseConfig("Apps has "+a.Name+" twice", "the name decides which keys an application gets", "remove one, or give it another name")
 			case len(shared) > 0 && (x == y || x.IsUnspecified() || y.IsUnspecified()):
-				return env.RefuseConfig(fmt.Sprintf("Apps has port %d for both %s and %s", shared[0], b.Name, a.Name), "the node recognises an application by its port", "give each a port of its own")
+				return env.RefuseConfig(fmt.Sprintf("Apps has port %d for both %s and %s", shared[0], b.Name, a.Name), "the node recognises an application by its port", "give each its own port")
 			}
 		}
 	}
@@ -114,17 +114,17 @@ func (a Config) check(c *env.Config) error {
 	case a.Port != 0 && a.Port == a.ZooKeeper:
 		return env.RefuseConfig(fmt.Sprintf("%sport %d twice", has, a.Port), "a port speaks one protocol", "set another port for ZooKeeper, such as 2181")
 	case a.Listen != "" && len(a.ports()) == 0:
-		return env.RefuseConfig(has+"an address to listen on, and no port", "the address applies only to a port", "set a port, or drop the address")
+		return env.RefuseConfig(has+"an address to listen on, and no port", "the address applies only to a port", "set a port, or remove the address")
 	case !a.addr(0).IsValid():
 		return env.RefuseConfig(fmt.Sprintf("%sthe address %q", has, a.Listen), "the value must be an IP address, without a port", "set an address of this machine, or 0.0.0.0 for all")
 	case a.Quota != 0 && a.Quota < minQuota:
 		return env.RefuseConfig(fmt.Sprintf("%sa quota of %d bytes", has, a.Quota), "the minimum is 64 KiB", "set a larger quota, or leave it unset for 64 MiB")
 	case a.MaxRequest != 0 && (a.MaxRequest < bounds.UsualRequest || a.MaxRequest > bounds.MostRequest):
-		return env.RefuseConfig(fmt.Sprintf("%srequests of %d bytes", has, a.MaxRequest), "the recipes need 1536 KiB, and a request above 10 MiB holds up the whole cluster", "set max_request between 1536KiB and 10MiB")
+		return env.RefuseConfig(fmt.Sprintf("%srequests of %d bytes", has, a.MaxRequest), "the recipes need 1536 KiB, and a request above 10 MiB stalls the whole cluster", "set max_request between 1536KiB and 10MiB")
 	case a.MaxTxnOps != 0 && (a.MaxTxnOps < bounds.UsualTxnOps || a.MaxTxnOps > bounds.MostTxnOps):
-		return env.RefuseConfig(fmt.Sprintf("%stransactions of %d operations", has, a.MaxTxnOps), "the recipes need 128, and more than 16384 hold up the whole cluster", "set max_txn_ops between 128 and 16384")
+		return env.RefuseConfig(fmt.Sprintf("%stransactions of %d operations", has, a.MaxTxnOps), "the recipes need 128, and more than 16384 stall the whole cluster", "set max_txn_ops between 128 and 16384")
 	case a.Group != "" && (c.Socket == "" || filepath.Dir(c.Socket) == c.DataDir):
-		return env.RefuseConfig(has+"a group, and the sockets are in DataDir", "other users cannot enter that directory", "set Socket to a path in a directory of its own, such as /run/peer/peer.sock")
+		return env.RefuseConfig(has+"a group, and the sockets are in DataDir", "other users cannot enter that directory", "set Socket to a path in a dedicated directory, such as /run/peer/peer.sock")
 	}
 	if err := a.checkAdmission(c); err != nil {
 		return err

@@ -20,10 +20,10 @@ func (s *app) openFiles() (*files.Keeper, error) {
 	dir := filepath.Join(all, "@"+s.Name)
 	if s.Files > 0 && s.n.Config().Files.Space >= 0 {
 		if s.Group != "" && !s.n.Files.Apart() {
-			return nil, env.RefuseConfig("Apps has "+s.Name+" with files and a group, and the files are in DataDir", "other users cannot enter that directory", "set Files.Dir to a directory of its own, such as /var/lib/peer-files")
+			return nil, env.RefuseConfig("Apps has "+s.Name+" with files and a group, and the files are in DataDir", "other users cannot enter that directory", "set Files.Dir to a dedicated directory, such as /var/lib/peer-files")
 		}
 		if err := s.makeFilesDir(all, dir); err != nil {
-			return nil, datadir.Refuse("the directory "+dir+" for the files of application "+s.Name+" cannot be made", err.Error(), "let the node's user own "+all+", and be in the application's group", err)
+			return nil, datadir.Refuse("the directory "+dir+" for the files of application "+s.Name+" cannot be created", err.Error(), "let the node's user own "+all+", and be in the application's group", err)
 		}
 	}
 	return s.n.Files.App(s.Name, dir, s.Files), nil

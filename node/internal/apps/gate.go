@@ -80,7 +80,7 @@ func (s *app) waits() *problem.Problem {
 		why += fmt.Sprintf(" (%d of %d have joined)", have, want)
 	}
 	return &problem.Problem{Code: "app-waits", What: "application " + s.Name + " is not served yet", Why: why,
-		Do: "start the other machines, without data of their own; if they are gone for good, take them out of join and restart this node"}
+		Do: "start the other machines, without data of their own; if they are permanently gone, take them out of join and restart this node"}
 }
 
 // ready is Probe, for the callers of the application.
@@ -89,7 +89,7 @@ func (s *app) ready(ctx context.Context) error {
 		return errors.New("too few machines have joined the restored data")
 	}
 	if s.namespace.Import() != appwall.ImportThere {
-		return errors.New("the cluster does not have the import")
+		return errors.New("the cluster does not have the imported data")
 	}
 	return s.n.Probe(ctx)
 }

@@ -41,13 +41,13 @@ func (s *app) routes(remote bool) http.Handler {
 		web.Answer(w, http.StatusOK, n.status(s.sockets.Etcd, s.ownProblems()))
 	})
 	mux.Handle("GET "+api.AddressPath, api.Address(n.Address))
-	mux.HandleFunc("GET /livez", probe(n.Healthy, "the node does not work"))
+	mux.HandleFunc("GET /livez", probe(n.Healthy, "the node is unhealthy"))
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Get("settled") == "true" {
-			probe(n.Settled, "the node is not settled in the cluster yet")(w, r)
+			probe(n.Settled, "the node has not reached its final role in the cluster yet")(w, r)
 			return
 		}
-		probe(s.ready, "the node cannot reach a majority, or the application waits for its data")(w, r)
+		probe(s.ready, "the node cannot reach a quorum, or the application waits for its data")(w, r)
 	})
 	for _, path := range nodeOnly {
 		mux.HandleFunc(path, s.refuseNodeOnly)
@@ -57,7 +57,7 @@ func (s *app) routes(remote bool) http.Handler {
 }
 
 func (s *app) refuseNodeOnly(w http.ResponseWriter, r *http.Request) {
-	p := problem.Problem{Code: "app-only", What: "application " + s.Name + " may not use " + r.URL.Path, Why: "it concerns the whole node or cluster", Do: "ask on the node's own socket"}
+	p := problem.Problem{Code: "app-only", What: "application " + s.Name + " may not use " + r.URL.Path, Why: "it concerns the whole node or cluster", Do: "use the node's own socket"}
 	if r.URL.Path == "/v1/events" {
 		http.Error(w, p.What+": "+p.Do, http.StatusForbidden) // peer events prints this text
 		return

@@ -201,7 +201,7 @@ func (s *app) memberID() uint64 {
 }
 
 func (s *app) limited(l net.Listener) net.Listener {
-	return s.http.Limited(l, "nobody can use a socket of an application for the moment")
+	return s.http.Limited(l, "a socket of an application is temporarily not accepting connections")
 }
 
 // listen opens a socket in the application's directory. The group may enter that directory but not write
@@ -211,7 +211,7 @@ func (s *app) listen(path string) (net.Listener, error) {
 	dir := filepath.Dir(path)
 	all := filepath.Dir(dir)
 	failed := func(err error) error {
-		return sockets.Refuse("the directory "+dir+" for the sockets of application "+s.Name+" cannot be made", err.Error(),
+		return sockets.Refuse("the directory "+dir+" for the sockets of application "+s.Name+" cannot be created", err.Error(),
 			"let the node's user own "+filepath.Dir(all)+", or set Socket (--socket) elsewhere", errors.Join(sockets.ErrUnusable, err))
 	}
 	for _, d := range []string{all, dir} {
@@ -315,17 +315,17 @@ func (s *app) keep() (problems []problem.Problem) {
 			s.open[port].Shut()
 		} else if err := s.open[port].Open(); err != nil {
 			problems = append(problems, problem.Problem{Code: "app-port", What: "the port of application " + s.Name + " cannot be opened", Why: err.Error(),
-				Do: "see which program uses the port with ss -ltnp sport = :" + strconv.Itoa(port) + ", and stop that program, or change the port or its address in apps; the node tries again each second"})
+				Do: "see which program uses the port with ss -ltnp sport = :" + strconv.Itoa(port) + ", and stop that program, or change the port or its address in apps; the node retries each second"})
 		}
 	}
 	switch s.namespace.Shortage() {
 	case appwall.OverQuota:
-		problems = append(problems, problem.Problem{Code: "app-quota", What: "writes of application " + s.Name + " are refused",
+		problems = append(problems, problem.Problem{Code: "app-quota", What: "writes of application " + s.Name + " are rejected",
 			Why: fmt.Sprintf("it has reached its quota of %d KiB; overwritten and deleted data still counts for up to a minute", s.quota()>>10),
 			Do:  "delete some of its keys, drain its queues or purge its topics; or raise its quota in apps and restart the node; peer app ls shows what it stores"})
 	case appwall.StoreFull:
-		problems = append(problems, problem.Problem{Code: "app-space", What: "writes of application " + s.Name + " are refused",
-			Why: "three quarters of the database are in use, and the rest is kept for the cluster itself",
+		problems = append(problems, problem.Problem{Code: "app-space", What: "writes of application " + s.Name + " are rejected",
+			Why: "three quarters of the database are in use, and the rest is reserved for the cluster itself",
 			Do:  "delete what is not needed, or raise database on all nodes; peer app ls shows what the applications store"})
 	}
 	return problems

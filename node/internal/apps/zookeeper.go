@@ -40,7 +40,7 @@ func (a Config) checkZooKeeper() error {
 	has, request, session := "Apps has "+a.Name+" with ", a.ZooKeeperMaxRequest, a.ZooKeeperMaxSession
 	switch {
 	case a.ZooKeeper == 0 && (request != 0 || session != 0):
-		return env.RefuseConfig(has+"a limit for ZooKeeper's clients, and no port for them", "the limit applies only to that port", "set zookeeper to a port, such as 2181, or drop the limit")
+		return env.RefuseConfig(has+"a limit for ZooKeeper's clients, and no port for them", "the limit applies only to that port", "set zookeeper to a port, such as 2181, or remove the limit")
 	case request != 0 && (request < leastZooKeeperRequest || request > mostZooKeeperRequest):
 		return env.RefuseConfig(fmt.Sprintf("%sZooKeeper requests of up to %d bytes", has, request), "that limit must be between 1 and 16 MiB", "set zookeeper_max_request to a size such as 4MiB")
 	case request > a.quota()/zooKeeperTreeShare:
@@ -65,7 +65,7 @@ func (s *app) startZooKeeper() error {
 	ctx := bounds.WithZooKeeper(s.n.serving, bounds.ZooKeeper{MaxRequest: s.ZooKeeperMaxRequest, MaxSession: s.ZooKeeperMaxSession})
 	s.n.work.Go(func() {
 		if err := s.n.ZooKeeper(ctx, s.namespace.Client(), port.All, o); s.n.serving.Err() == nil {
-			o.Log.Error("the server for ZooKeeper has ended", "err", err)
+			o.Log.Error("the ZooKeeper server exited", "err", err)
 		}
 	})
 	return nil

@@ -197,7 +197,7 @@ func (n *Backup) copyNewest(ctx context.Context, c *copier, isCopier bool) {
 		c.owed = time.Now()
 	}
 	n.noteCopies(*c)
-	limited, cancel := context.WithTimeoutCause(ctx, max(copyLimit, c.each), errors.New("the copy has not ended in time"))
+	limited, cancel := context.WithTimeoutCause(ctx, max(copyLimit, c.each), errors.New("the copy timed out"))
 	defer cancel()
 	job := Job{Cluster: c.member.Status().ClusterID, Node: n.ID(), DataDir: n.Dir.Path, Log: n.Log}
 	err = n.Copy(job.With(limited), s)
@@ -225,7 +225,7 @@ func (c *copier) problems(now time.Time) (all []problem.Problem) {
 	if c == nil {
 		return nil
 	}
-	why := "the copy is still under way, or hangs"
+	why := "the copy is still in progress, or hangs"
 	if c.err != nil {
 		why = c.err.Error()
 		all = append(all, problem.Problem{Code: "snapshot-copy-failed", What: "this node could not copy its newest snapshot", Why: why,
@@ -233,16 +233,16 @@ func (c *copier) problems(now time.Time) (all []problem.Problem) {
 	}
 	if old := now.Sub(c.owed); !c.owed.IsZero() && old > snapshotOld*c.each {
 		all = append(all, problem.Problem{Code: "snapshot-copy-old", What: fmt.Sprintf("this node has copied none of its snapshots of the last %v", rounded(old)), Why: why,
-			Do: "check that the target of snapshots.copy can be reached, and has room"})
+			Do: "check that the target of snapshots.copy can be reached, and has free space"})
 	} else if old := c.backlog.age(now); old > snapshotOld*c.interval() {
 		if c.err == nil && c.owed.IsZero() {
-			why = "no member has told of a copy, and this node has no newer snapshot"
+			why = "no member has reported a copy, and this node has no newer snapshot"
 		}
-		all = append(all, problem.Problem{Code: "snapshot-copy-old", What: fmt.Sprintf("no copy of a snapshot has the writes of the last %v", rounded(old)), Why: why,
-			Do: "look for problems of snapshots on each machine: peer status; to take one and copy it now: peer snapshot save"})
+		all = append(all, problem.Problem{Code: "snapshot-copy-old", What: fmt.Sprintf("no snapshot copy has the writes of the last %v", rounded(old)), Why: why,
+			Do: "check for snapshot problems on each machine: peer status; to take one and copy it now: peer snapshot save"})
 	}
 	if c.sameDisk != nil {
-		all = append(all, problem.Problem{Code: "snapshot-same-disk", What: "the copies of snapshots are on the same disk as the data, and would be lost with it",
+		all = append(all, problem.Problem{Code: "snapshot-same-disk", What: "the snapshot copies are on the same disk as the data, and would be lost with it",
 			Why: c.sameDisk.path + " is on that disk; a disk that belongs there may not be mounted", Do: "mount that disk, and the node copies its newest snapshot again; or set snapshots.copy to another disk or machine"})
 	}
 	return all

@@ -64,7 +64,7 @@ func (d *Directory) Copy(ctx context.Context, s replace.Snapshot) error {
 	_, err := wait.Apart(ctx, d.mutex, func() (any, error) { return nil, d.copy(job, s) })
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return fmt.Errorf("%s does not answer", d.path)
+		return fmt.Errorf("%s does not respond", d.path)
 	case errors.Is(err, syscall.EROFS):
 		return fmt.Errorf("%w; under systemd, the unit needs ReadWritePaths=%s", err, d.path)
 	}
@@ -73,7 +73,7 @@ func (d *Directory) Copy(ctx context.Context, s replace.Snapshot) error {
 
 func (d *Directory) copy(job Job, s replace.Snapshot) error {
 	if free, err := disk.Look(d.path); err == nil && oneDisk(d.path, job.DataDir) && free.Bytes-s.Size < 2*diagnosis.MinFreeBytes {
-		return fmt.Errorf("%s is on the disk of the data, and a copy would take the space that the data needs", d.path)
+		return fmt.Errorf("%s is on the data disk, and a copy would take the space that the data needs", d.path)
 	}
 	// With one temporary name for each node, a crash leaves nothing behind for good.
 	if err := copyWhole(s.Path, filepath.Join(d.path, ".copy-"+job.Node+".tmp"), filepath.Join(d.path, s.Name)); err != nil {
@@ -81,7 +81,7 @@ func (d *Directory) copy(job Job, s replace.Snapshot) error {
 	}
 	if d.keep > 0 && job.Cluster != 0 && !s.Saved {
 		if err := d.prune(filepath.Join(d.path, fmt.Sprintf(".quorate-%016x", job.Cluster)), s.Name, job.Node); err != nil {
-			job.Log.Warn("delete old copies of snapshots", "dir", d.path, "err", err)
+			job.Log.Warn("delete old snapshot copies", "dir", d.path, "err", err)
 		}
 	}
 	return nil
@@ -127,7 +127,7 @@ func checkSum(f *os.File, size int64) error {
 		return err
 	}
 	if want, _ := sumOf(f, size); !bytes.Equal(found.Sum(nil), want) {
-		return errors.New("the copy does not match its checksum, so the target's disk or that of the data has damaged it")
+		return errors.New("the copy does not match its checksum, so the target's disk or the data disk has corrupted it")
 	}
 	return nil
 }

@@ -107,7 +107,7 @@ func (n *Backup) setForeignAside(ctx context.Context, m *embed.Member) bool {
 	if err := n.Dir.SetSnapshotsAside(foreign); err != nil {
 		n.noteFailure(replace.DirFailed(n.Dir, err), 0)
 	} else if len(foreign) > 0 {
-		n.Log.Info("snapshots of former data were set aside", "count", len(foreign), "dir", n.Dir.FormerSnapshot(""))
+		n.Log.Info("snapshots of the previous data were retained separately", "count", len(foreign), "dir", n.Dir.FormerSnapshot(""))
 	}
 	return len(foreign) > 0
 }
@@ -117,7 +117,7 @@ func (n *Backup) setForeignAside(ctx context.Context, m *embed.Member) bool {
 func (n *Backup) noteFailure(err error, old time.Duration) {
 	var ps []problem.Problem
 	if err != nil {
-		p := problem.Problem{Code: "snapshot-failed", What: "this node could not take a snapshot of its data", Why: err.Error(), Do: "check that the disk of " + n.Dir.Snapshots() + " works and has room: df -h, dmesg; the node retries automatically"}
+		p := problem.Problem{Code: "snapshot-failed", What: "this node could not take a snapshot of its data", Why: err.Error(), Do: "check that the disk of " + n.Dir.Snapshots() + " works and has free space: df -h, dmesg; the node retries automatically"}
 		var e *problem.Error
 		if errors.As(err, &e) {
 			p.Why, p.Do = e.What+": "+e.Why, e.Do

@@ -67,7 +67,7 @@ func (n *Backup) findUnshared() {
 		n.unshared.Store(nil)
 		return
 	}
-	n.unshared.Store(&problem.Problem{Code: "changes-set-aside", What: "this machine had changes that the cluster lacks, and has set them aside",
-		Why: fmt.Sprintf("another machine took over with a copy that lacked up to %d of this machine's last writes; they are in %s", entries, filepath.Join(n.Dir.Path, kept)),
-		Do:  `read them as "Most machines are lost for good" in docs/operations.md says; then, or if nobody misses them: peer snapshot rm ` + problem.Word(kept)})
+	n.unshared.Store(&problem.Problem{Code: "changes-set-aside", What: "this machine had changes that the cluster lacks, and has retained them",
+		Why: fmt.Sprintf("another machine took over with a replica that lacked up to %d of this machine's last writes; they are in %s", entries, filepath.Join(n.Dir.Path, kept)),
+		Do:  `read them as "Most machines are lost for good" in docs/operations.md says; then, or if they are not needed: peer snapshot rm ` + problem.Word(kept)})
 }

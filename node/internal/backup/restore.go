@@ -110,7 +110,7 @@ func (n *Backup) replaceData(ctx context.Context, from string, o Options) (did R
 		n.AwaitService()
 	}
 	if stopped && err == nil {
-		n.Events.Add(events.Event{Type: "restored", Name: did.From.Path, Text: "data were restored from " + did.From.Path + "; the previous data is kept as " + did.Kept})
+		n.Events.Add(events.Event{Type: "restored", Name: did.From.Path, Text: "data was restored from " + did.From.Path + "; the previous data is retained as " + did.Kept})
 	}
 	return did, err
 }
@@ -159,7 +159,7 @@ func (n *Backup) Waiting() []problem.Problem {
 	if free == nil {
 		return nil
 	}
-	return []problem.Problem{{Code: "restore-waits", What: "nothing is served until " + free.UTC().Format(time.RFC3339), Why: "data is being restored, and somebody may hold a lock of the old data until then",
+	return []problem.Problem{{Code: "restore-waits", What: "nothing is served until " + free.UTC().Format(time.RFC3339), Why: "data is being restored, and a process may hold a lock of the old data until then",
 		Do: "wait; or restart the node to get its old data back, stop all programs that use it, and restore with --no-wait"}}
 }
 

@@ -268,7 +268,7 @@ func (n *Backup) unknown(name string, err error) error {
 // noData refuses a command that needs the data of a member, on a node that has none.
 func (n *Backup) noData(to, command string) error {
 	if by := n.Status().ServedBy; by != "" {
-		return &problem.Error{Problem: problem.Problem{Code: "no-data", What: "this node has no data to " + to, Why: "it has no member: " + by + " serves it", Do: "on " + by + ": " + command}, Err: embed.ErrSnapshot}
+		return &problem.Error{Problem: problem.Problem{Code: "no-data", What: "this node has no data to " + to, Why: "it is a proxy node, and forwards requests to " + by, Do: "on " + by + ": " + command}, Err: embed.ErrSnapshot}
 	}
 	return &problem.Error{Problem: problem.Problem{Code: "no-data", What: "there is nothing to " + to, Why: "no member runs on this node", Do: "see peer status, which says what it waits for"}, Err: embed.ErrSnapshot}
 }
@@ -295,7 +295,7 @@ func (n *Backup) catchUp(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return fmt.Errorf("wait for this node's member to catch up: %w", context.Cause(ctx))
 	case !served:
-		n.Log.Warn("the snapshot lacks the last writes, and no other member answers", "revision", m.Revision(), "seen", seen)
+		n.Log.Warn("the snapshot lacks the last writes, and no other member is reachable", "revision", m.Revision(), "seen", seen)
 		return nil
 	case m.Revision() >= seen:
 		return nil
@@ -314,8 +314,8 @@ func hasMajority(ctx context.Context, c *clientv3.Client, within time.Duration) 
 
 func behind(m *embed.Member, seen int64) error {
 	return &problem.Error{Err: embed.ErrSnapshot, Problem: problem.Problem{Code: "snapshot-behind", What: "a snapshot of this node would lack writes that its programs have made",
-		Why: fmt.Sprintf("its member is cut off or is still catching up: it has revision %d of %d", m.Revision(), seen),
-		Do:  "on another voter: peer snapshot save; or see peer status, and try again later; to save this older data all the same, restart the node first"}}
+		Why: fmt.Sprintf("its member is partitioned or is still catching up: it has revision %d of %d", m.Revision(), seen),
+		Do:  "on another voter: peer snapshot save; or see peer status, and try again later; to save this older data anyway, restart the node first"}}
 }
 
 // Receive writes an uploaded snapshot into a file.
@@ -330,7 +330,7 @@ func (n *Backup) Receive(body io.Reader) (path string, err error) {
 	defer f.Close()
 	for {
 		if free, err := disk.Look(n.Dir.Snapshots()); err == nil && free.Bytes < 2*diagnosis.MinFreeBytes {
-			return f.Name(), &problem.Error{Problem: problem.Problem{Code: "restore-space", What: "there is no room for the snapshot", Why: "writes would be refused soon", Do: disk.Room(n.Dir.Snapshots(), nil)}, Err: embed.ErrSnapshot}
+			return f.Name(), &problem.Error{Problem: problem.Problem{Code: "restore-space", What: "there is not enough space for the snapshot", Why: "writes would be rejected soon", Do: disk.Room(n.Dir.Snapshots(), nil)}, Err: embed.ErrSnapshot}
 		}
 		_, err := io.CopyN(f, body, 1<<20)
 		if err == io.EOF {

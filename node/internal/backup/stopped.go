@@ -97,7 +97,7 @@ func stateForRestore(dir datadir.Dir) (s bootstrap.State, damaged bool, err erro
 		if end, alone := pairedAloneAtRest(dir, s); alone {
 			return rules.TakenOver(s, bootstrap.NewState().ID, end, nil), false, nil
 		}
-		return s, false, &problem.Error{Problem: problem.Problem{Code: "restore-cluster", What: "the node of " + dir.Path + " is part of a cluster", Why: "the other nodes have copies of its data, and would keep using them",
+		return s, false, &problem.Error{Problem: problem.Problem{Code: "restore-cluster", What: "the node of " + dir.Path + " is part of a cluster", Why: "the other nodes have replicas of its data, and would keep using them",
 			Do: "start it, and run the command without --data-dir; if its data is lost: " + env.AdviceInCluster(datadir.Dir{Path: dir.Path, WAL: s.WALDir}) +
 				"; if no machine has the data any more, " + withAllStopped}, Err: embed.ErrSnapshot}
 	}

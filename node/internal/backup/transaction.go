@@ -50,8 +50,8 @@ func (n *Backup) restoreCluster(ctx context.Context, from string, o Options) (di
 		if did.Warning != "" {
 			did.Warning += "; and "
 		}
-		did.Warning += fmt.Sprintf("fences may fall: the snapshot is of another cluster, whose fences had reached %d or more, and this cluster goes on from %d. "+
-			"A resource that has seen a higher fence refuses the next holders. A running cluster cannot raise its fences; to raise them, %s", did.From.Revision, m.Revision(), withAllStopped)
+		did.Warning += fmt.Sprintf("fencing tokens may decrease: the snapshot is from another cluster, whose fences had reached %d or more, and this cluster continues from %d. "+
+			"A resource that has seen a higher fence rejects the next holders. A running cluster cannot raise its fences; to raise them, %s", did.From.Revision, m.Revision(), withAllStopped)
 		if !o.DryRun {
 			n.Log.Warn(did.Warning)
 		}
@@ -67,7 +67,7 @@ func (n *Backup) restoreCluster(ctx context.Context, from string, o Options) (di
 	did.Keys, did.Settings = result.Keys, result.Settings
 	if result.Revision != 0 {
 		did.Kept = n.undoOf(ctx, before, result.Revision)
-		n.Events.Add(events.Event{Type: "restored", Name: did.From.Path, Text: "keys and settings were restored from " + did.From.Path + "; the previous ones are kept as " + did.Kept})
+		n.Events.Add(events.Event{Type: "restored", Name: did.From.Path, Text: "keys and settings were restored from " + did.From.Path + "; the previous ones are retained as " + did.Kept})
 	}
 	if err != nil && result.Revision != 0 {
 		return did, &problem.Error{Err: err, Problem: problem.Problem{Code: "restore-unproven", What: "the restore took effect, but some keys may differ from the snapshot", Why: err.Error(),
@@ -157,7 +157,7 @@ func (n *Backup) notRolledBack(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, recipes.ErrUnknownOutcome):
-		return &problem.Error{Err: err, Problem: problem.Problem{Code: "restore-unknown", What: "nobody knows whether the restore took effect", Why: "no answer came; a restore takes effect completely or not at all",
+		return &problem.Error{Err: err, Problem: problem.Problem{Code: "restore-unknown", What: "it is unknown whether the restore took effect", Why: "there was no response; a restore is atomic",
 			Do: "run the same command again; the newest saved snapshot has the data from before: peer snapshot ls"}}
 	case n.Life.Err() != nil:
 		return context.Cause(n.Life)
@@ -166,7 +166,7 @@ func (n *Backup) notRolledBack(err error) error {
 	case errors.Is(err, rollback.ErrBusy):
 		p = problem.Problem{Code: "restore-busy", What: "nothing was restored", Why: err.Error(), Do: "stop the programs that write most, and run the same command again"}
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		p = problem.Problem{Code: "restore-space", What: "there is no room to restore", Why: "the database is near its quota, or refuses writes", Do: "see peer status; delete what is not needed, or " + withAllStopped}
+		p = problem.Problem{Code: "restore-space", What: "there is not enough space to restore", Why: "the database is near its quota, or rejects writes", Do: "see peer status; delete what is not needed, or " + withAllStopped}
 	default:
 		return fmt.Errorf("restore: %w", err)
 	}

@@ -62,8 +62,8 @@ func (n *Core) State() bootstrap.State { return n.state }
 
 // restart carries out a Change that stops the whole node and starts it again, within the same process.
 func (n *Core) restart(ctx context.Context, r env.Change) error {
-	n.Log.Info("the node restarts in its process", "why", r.Why)
-	n.Events.Add(events.Event{Type: "renewing", Text: "the node restarts in its process: " + r.Why})
+	n.Log.Info("the node is restarting in-process", "why", r.Why)
+	n.Events.Add(events.Event{Type: "renewing", Text: "the node is restarting in-process: " + r.Why})
 	if r.EndHolds {
 		n.endHolds(ctx)
 		defer n.Clients.Resume()
@@ -134,7 +134,7 @@ func (n *Core) ChangeLater(r env.Change, done func(error)) {
 	n.tasks.Go(func() {
 		err := n.Change(n.Life, r)
 		if err != nil && err != errRestarted && n.Life.Err() == nil {
-			n.Log.Warn("restart the node in its process", "why", r.Why, "err", err)
+			n.Log.Warn("restart the node in-process", "why", r.Why, "err", err)
 		}
 		if done != nil {
 			done(err)
@@ -243,7 +243,7 @@ func (n *Core) startAgain() error {
 // failRestart ends a node that cannot restart, as if its member had died.
 func (n *Core) failRestart(err error) error {
 	n.owner.End(err)
-	n.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the node cannot restart in its process: %v", err)})
+	n.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the node cannot restart in-process: %v", err)})
 	n.closeClients(wait.Ended()) // otherwise calls of the recipes would wait for ever
 	return err
 }
@@ -283,7 +283,7 @@ func (n *Core) rekey() error {
 	if m := n.Member(); m != nil {
 		return m.Retrust(cut)
 	} else if c.Member.State().Started {
-		return errors.New("a member may be starting with the former certificates")
+		return errors.New("a member may be starting with the previous certificates")
 	}
 	return nil
 }

@@ -55,7 +55,7 @@ func (c *Clients) ReleaseHolds(ctx context.Context) {
 		cancel()
 	}
 	if err := c.releaseAll(ctx); err != nil {
-		c.env.Log.Warn("what this node holds was not released, and ends when its leases expire", "err", err)
+		c.env.Log.Warn("this node's locks were not released, and expire with their leases", "err", err)
 	}
 }
 
@@ -103,7 +103,7 @@ func (c *Clients) TrimTopics(ctx context.Context, every time.Duration, now func(
 		}
 		round, cancel := context.WithTimeout(ctx, 10*TrimTopicsEvery)
 		if err := c.withApps(own, func(r *recipes.Client) error { return r.TrimTopics(round) }); err != nil {
-			c.env.Log.Debug("old messages of topics were not dropped", "err", err)
+			c.env.Log.Debug("old topic messages were not trimmed", "err", err)
 		}
 		cancel()
 	}

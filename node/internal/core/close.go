@@ -34,8 +34,8 @@ func (n *Core) closeInTime() error {
 	case err := <-closed:
 		return err
 	case <-t.C:
-		return &problem.Error{Problem: problem.Problem{Code: "not-closed", What: "the node has not ended", Why: "a part of it still waits, most likely for a disk that does not answer",
-			Do: "end the process, and look for disk errors with dmesg"}, Err: context.DeadlineExceeded}
+		return &problem.Error{Problem: problem.Problem{Code: "not-closed", What: "the node has not shut down", Why: "a part of it is still waiting, most likely for a disk that does not respond",
+			Do: "kill the process, and check for disk errors with dmesg"}, Err: context.DeadlineExceeded}
 	}
 }
 
@@ -43,7 +43,7 @@ func (n *Core) closeInTime() error {
 func (n *Core) close() error {
 	n.owner.Closing()
 	n.changing <- struct{}{} // wait for a running restart, and block further ones
-	n.Events.Add(events.Event{Type: "stopping", Text: "the node is closing"})
+	n.Events.Add(events.Event{Type: "stopping", Text: "the node is shutting down"})
 	var errs []error
 	ctx, cancel := context.WithTimeout(context.Background(), n.cfg.CloseTimeout)
 	if n.Err() != nil {

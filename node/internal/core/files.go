@@ -81,7 +81,7 @@ func (n *Core) startFiles() {
 		if f := n.Cluster(); f != nil {
 			return f.Asker.Files(ctx, addr)
 		}
-		return nil, errors.New("this node is alone")
+		return nil, errors.New("this node is not in a cluster")
 	}
 	n.Files.Start(c)
 	for _, s := range n.Clients.apps {
@@ -238,7 +238,7 @@ func (f *Files) MayLeave(s diagnosis.Status, force bool) error {
 		return problem.Refuse(env.ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files, "another machine is still fetching them",
 			"on that machine: peer wait-ready --quorum --timeout 0; then leave again")
 	case ok && !force:
-		return problem.Refuse(env.ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files, "the other machines are down, have no room, or store no files",
+		return problem.Refuse(env.ErrMembers, "files-only-copy", "this machine has the only copy of "+sole.Files, "the other machines are down, have no free space, or store no files",
 			"start a machine that can take them (peer files ls says what the others lack), or leave anyway: peer leave --force")
 	}
 	return nil

@@ -28,7 +28,7 @@ func (n *Core) finishStart(ctx context.Context, m *embed.Member) {
 	if n.Cluster() != nil {
 		n.loop.Go(func() { n.watchMembersKeys(ctx, m) })
 		if err := n.Dir.ForgetKept(m.Status().ClusterID); err != nil {
-			n.Log.Warn("remove the kept data, which this node no longer needs: the next start tries again", "err", err)
+			n.Log.Warn("remove the retained data, which this node no longer needs: the next start retries", "err", err)
 		}
 	}
 	n.publishAddress(ctx, m)
@@ -64,7 +64,7 @@ func (n *Core) publishAddress(ctx context.Context, m *embed.Member) {
 		})
 		if err != nil {
 			if ctx.Err() == nil {
-				n.Log.Warn("publish this member's address: the next start tries again", "url", url, "err", err)
+				n.Log.Warn("publish this member's address: the next start retries", "url", url, "err", err)
 			}
 			continue
 		}
@@ -127,7 +127,7 @@ func (n *Core) endLeases(ctx context.Context, e bootstrap.Ended) error {
 		err := recipes.RevokeLeases(try, n.Etcd(), e.Leases)
 		cancel()
 		if err == nil {
-			n.Log.Info("revoked the leases of a process that has ended", "node", e.Node, "leases", e.Leases)
+			n.Log.Info("revoked the leases of a process that has exited", "node", e.Node, "leases", e.Leases)
 			return nil
 		}
 		if !n.Sleep(ctx, 10*time.Millisecond) { // perhaps there is no raft leader yet

@@ -105,8 +105,8 @@ func (n *ownFiles) lookForData() *problem.Problem {
 			return nil
 		}
 	}
-	p := &problem.Problem{Code: "data-gone", What: "the data of this node is gone from " + gone,
-		Why: "it was removed, moved or unmounted while the node ran; the node still uses the files that it has open, and they are lost when it ends"}
+	p := &problem.Problem{Code: "data-gone", What: "the data of this node is missing from " + gone,
+		Why: "it was removed, moved or unmounted while the node ran; the node still uses the files that it has open, and they are lost when it exits"}
 	back := "do not restart the node; if the data was moved or unmounted, put it back"
 	if len(n.Config().Join) > 0 {
 		p.Do = back + "; if it was removed, the other nodes have it: once this one is restarted, " + problem.AsNew
@@ -137,8 +137,8 @@ func (n *ownFiles) lookForGuard() *problem.Problem {
 		return nil
 	}
 	return &problem.Problem{Code: "guard-gone", What: "this program is no longer guarded",
-		Why: "its guard has ended; if the program dies, its locks stay held until the TTL is over",
-		Do:  "restart the program under peer guard when it suits you"}
+		Why: "its guard has exited; if the program dies, its locks stay held until the TTL expires",
+		Do:  "restart the program under peer guard when convenient"}
 }
 
 // lookForDescriptors returns a problem if the process can open no more files. Its connections go on, so
@@ -149,6 +149,6 @@ func lookForDescriptors() *problem.Problem {
 	if !errors.Is(err, syscall.EMFILE) && !errors.Is(err, syscall.ENFILE) {
 		return nil
 	}
-	return &problem.Problem{Code: "no-descriptors", What: "this process can open no more files or connections", Why: errors.Unwrap(err).Error(),
-		Do: "raise its limit, under systemd with LimitNOFILE=, or find out what it leaves open; the node goes on when descriptors are free"}
+	return &problem.Problem{Code: "no-descriptors", What: "this process has too many open files", Why: errors.Unwrap(err).Error(),
+		Do: "raise its limit, under systemd with LimitNOFILE=, or look for a leak; the node resumes when file descriptors are free"}
 }

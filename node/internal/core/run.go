@@ -68,7 +68,7 @@ func (n *Core) run(ctx context.Context) {
 				ready = nil // if the driver has not yet recorded that the member is ready, its next round wakes the loop
 				if n.noted() {
 					served = m
-					n.Events.Add(events.Event{Type: "ready", Text: "the node serves"})
+					n.Events.Add(events.Event{Type: "ready", Text: "the node is serving"})
 					n.loop.Go(func() { n.finishStart(ctx, m) })
 					n.loop.Go(func() { n.awaitSettled(ctx, m) })
 				}
@@ -83,7 +83,7 @@ func (n *Core) run(ctx context.Context) {
 				continue // the member was stopped on purpose
 			}
 			if n.Cluster() != nil && errors.Is(m.Err(), embed.ErrRemoved) {
-				n.Events.Add(events.Event{Type: "removed", Text: "this node was taken off the member list; calls on it wait until it is back"})
+				n.Events.Add(events.Event{Type: "removed", Text: "this node was removed from the member list; calls block until it rejoins"})
 				n.Runner.lose(m)
 				n.Cluster().Driver.Hurry()
 				continue
@@ -108,7 +108,7 @@ func (n *Core) run(ctx context.Context) {
 				n.Cluster().Driver.Hurry()
 			}
 			if n.Identity.Renew() {
-				n.Events.Add(events.Event{Type: "cert_renewed", Text: "this member's certificates were renewed, until " + n.Identity.Current().End.UTC().Format(time.RFC3339)})
+				n.Events.Add(events.Event{Type: "cert_renewed", Text: "this member's certificates were renewed, valid until " + n.Identity.Current().End.UTC().Format(time.RFC3339)})
 			}
 			n.followAddress()
 		}
@@ -119,7 +119,7 @@ func (n *Core) run(ctx context.Context) {
 func (n *Core) memberDied(ctx context.Context, cause error) {
 	n.owner.End(n.withAdvice(cause))
 	n.monitor.reporter.Report(n.Status())
-	n.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the member ended: %v", n.Err())})
+	n.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the member exited: %v", n.Err())})
 	n.closeClients(ctx) // otherwise their callers would wait for ever; callbacks may run until Close
 }
 

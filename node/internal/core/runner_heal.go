@@ -104,7 +104,7 @@ func (h *Runner) Find(indexes []uint64) (found []rules.Mark, err error) {
 func (h *Runner) salvage(data *bootstrap.MemberData) {
 	left, err := memberdir.Kept{Dir: h.n.Dir.Member(), Log: h.n.Dir.Log()}.Salvage()
 	if left == nil {
-		h.n.Log.Debug("the damage is not one of the log alone", "err", err)
+		h.n.Log.Debug("the corruption is not limited to the WAL", "err", err)
 		return
 	}
 	whole := env.MemberData(memberdir.Directory{LastIndex: left.Index, LastTerm: left.Term, Members: left.Members})
@@ -257,7 +257,7 @@ func lift(ctx context.Context, m *embed.Member, ends func(id uint64) bool) (left
 			left = append(left, bootstrap.RaftID(a.MemberID))
 		default:
 			if _, err := m.Client().AlarmDisarm(ctx, &clientv3.AlarmMember{MemberID: a.MemberID, Alarm: a.Alarm}); err != nil {
-				return nil, fmt.Errorf("lift the alarm: %w", err)
+				return nil, fmt.Errorf("disarm the alarm: %w", err)
 			}
 		}
 	}

@@ -41,20 +41,20 @@ func (h *Runner) Room(size int64) (why, do string) {
 // Keep implements [bootstrap.KeepingMember].
 func (h *Runner) Keep(k rules.Keep) {
 	if err := h.n.Dir.NoteKeep(k); err != nil {
-		h.n.Log.Warn("note for how long the old data stays", "err", err)
+		h.n.Log.Warn("record the retention period of the old data", "err", err)
 	}
 }
 
 // Disputed implements [bootstrap.KeepingMember].
 func (h *Runner) Disputed(is bool) {
 	if err := h.n.Dir.NoteDisputed(is); err != nil {
-		h.n.Log.Warn("note whether the data differs from another member's", "err", err)
+		h.n.Log.Warn("record whether the data differs from another member's", "err", err)
 	}
 }
 
 // markOwn marks the directories outside the data directory, so that erasing a copy of it spares them.
 func (n *Core) markOwn() {
 	if err := n.Dir.MarkOwn(); err != nil {
-		n.Log.Warn("mark the directories of the log and the files as this node's", "err", err)
+		n.Log.Warn("mark the directories of the WAL and the files as this node's", "err", err)
 	}
 }

@@ -78,7 +78,7 @@ func (h *Runner) Lead(ctx context.Context) (bootstrap.Leading, error) {
 	}
 	keys, err := m.Client().Get(ctx, env.MembersKeys, clientv3.WithPrefix())
 	if err != nil {
-		return bootstrap.Leading{}, fmt.Errorf("read what is wanted of the members: %w", err)
+		return bootstrap.Leading{}, fmt.Errorf("read the desired membership: %w", err)
 	}
 	corrupt, err := lift(ctx, m, func(id uint64) bool { // the alarm of a removed member would stop writes for ever
 		return id != 0 && !slices.ContainsFunc(list, func(x embed.MemberInfo) bool { return x.ID == id })
@@ -127,7 +127,7 @@ func (h *Runner) Change(ctx context.Context, s bootstrap.Step) error {
 		return m.HandOn(ctx, id)
 	case bootstrap.StepVoters:
 		if _, err := m.Client().Put(ctx, env.VotersKey, strconv.Itoa(s.Voters)); err != nil {
-			return fmt.Errorf("note how many voters are wanted: %w", err)
+			return fmt.Errorf("record the target number of voters: %w", err)
 		}
 	case bootstrap.StepDatabases:
 		write := clientv3.OpPut(embed.QuotasKey, s.Databases)

@@ -53,8 +53,8 @@ func (h *Runner) EndHolds(end bool) {
 
 // Unshared implements [bootstrap.OvertakenMember].
 func (h *Runner) Unshared(entries uint64) {
-	h.n.Log.Warn("this node sets data aside that is newer than the copy which took over", "entries", entries)
+	h.n.Log.Warn("this node retains data that is newer than the replica that took over", "entries", entries)
 	if err := h.n.Dir.NoteUnshared(entries); err != nil {
-		h.n.Log.Warn("note that the data is newer", "err", err)
+		h.n.Log.Warn("record that the data is newer", "err", err)
 	}
 }

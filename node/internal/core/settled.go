@@ -38,7 +38,7 @@ func (n *Core) Settled(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("wait for this node's place in the cluster: %s: %w", n.Facts().Unsettled(), context.Cause(ctx))
+			return fmt.Errorf("wait for this node's final role in the cluster: %s: %w", n.Facts().Unsettled(), context.Cause(ctx))
 		case <-n.Life.Done():
 			return context.Cause(n.Life)
 		case <-exchanged:

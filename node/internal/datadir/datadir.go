@@ -182,7 +182,7 @@ func missing(path string) bool {
 // one that this program can read.
 func otherFormat(has, known int) error {
 	if has > known {
-		return fmt.Errorf("a newer version wrote it, in format %d, and this program knows %d: update this program", has, known)
+		return fmt.Errorf("a newer version wrote it, in format %d, and this program supports %d: update this program", has, known)
 	}
 	return fmt.Errorf("its format is %d", has)
 }

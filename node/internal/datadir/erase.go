@@ -169,7 +169,7 @@ func (e *Erasure) findLog() error {
 	case d.WAL == "" && !inside && filepath.IsAbs(s.WALDir):
 		e.dir.WAL = s.WALDir
 	case d.WAL != "" && (inside || s.WALDir != "" && !sameDir(s.WALDir, d.WAL)):
-		return Refuse(d.WAL+" does not have this node's log, so nothing was erased", "the node in "+d.Path+" has its log elsewhere", "leave the log's directory out: the node has recorded it", nil)
+		return Refuse(d.WAL+" does not have this node's WAL, so nothing was erased", "the node in "+d.Path+" has its WAL elsewhere", "omit the WAL directory: the node has recorded it", nil)
 	}
 	return nil
 }
@@ -310,11 +310,11 @@ func (e *Erasure) Do() error {
 	d := e.dir
 	if d.WAL != "" { // a copy of a data directory names the log of the original, which may run
 		if err := (memberdir.Dir{Data: d.Member(), Log: d.WAL}).AwaitLog(); err != nil {
-			return problem.RefuseCause(ErrInUse, err, "in-use", "the log in "+d.WAL+" is in use, so nothing was erased", err.Error(), "stop the node that uses it")
+			return problem.RefuseCause(ErrInUse, err, "in-use", "the WAL in "+d.WAL+" is in use, so nothing was erased", err.Error(), "stop the node that uses it")
 		}
 	}
 	if err := e.remove(); err != nil {
-		return Refuse("the node in "+d.Path+" is not fully erased", err.Error(), "mend that, and erase it again before you start it", err)
+		return Refuse("the node in "+d.Path+" is not fully erased", err.Error(), "fix that, and erase it again before you start it", err)
 	}
 	return nil
 }

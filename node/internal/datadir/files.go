@@ -30,12 +30,12 @@ func LockFiles(dir string) (unlock func(), err error) {
 		d, err = os.Open(filepath.Clean(dir))
 	}
 	if err != nil {
-		return nil, Refuse("the directory for files "+dir+" cannot be used", err.Error(), "create it for this user, or set Files.Dir elsewhere", err)
+		return nil, Refuse("the files directory "+dir+" cannot be used", err.Error(), "create it for this user, or set Files.Dir elsewhere", err)
 	}
 	if err := unix.Flock(int(d.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		d.Close()
-		return nil, problem.RefuseCause(ErrInUse, err, "in-use", "the directory for files "+dir+" is in use", "it cannot be locked, most likely since another node has it: "+err.Error(),
-			"give each node its own directory for files, and use it for nothing else")
+		return nil, problem.RefuseCause(ErrInUse, err, "in-use", "the files directory "+dir+" is in use", "it cannot be locked, most likely since another node has it: "+err.Error(),
+			"give each node its own files directory, and use it for nothing else")
 	}
 	return func() {
 		unix.Flock(int(d.Fd()), unix.LOCK_UN) // a child between fork and exec has a copy of d

@@ -75,7 +75,7 @@ func moveAll(from, to string, names []string) error {
 		return nil
 	}
 	if err := os.MkdirAll(to, 0o700); err != nil {
-		return fmt.Errorf("make %s: %w", to, err)
+		return fmt.Errorf("create %s: %w", to, err)
 	}
 	for _, name := range names {
 		if err := moveTo(filepath.Join(from, name), filepath.Join(to, name)); err != nil {

@@ -100,7 +100,7 @@ func (d Dir) Install(state bootstrap.State) error {
 	}
 	if note.Format > noteFormat {
 		return &problem.Error{Err: embed.ErrVersion, Problem: problem.Problem{Code: "data-newer", What: "a newer version has begun to restore the data in " + d.Path,
-			Why: fmt.Sprintf("its note has format %d, and this program knows %d", note.Format, noteFormat), Do: "start that version, so that it finishes the restore"}}
+			Why: fmt.Sprintf("its marker file has format %d, and this program supports %d", note.Format, noteFormat), Do: "start that version, so that it finishes the restore"}}
 	}
 	exists := func(p location) bool { return (p < logLive || d.WAL != "") && there(d.path(p, note.Kept)) }
 	for _, m := range installing(exists) {

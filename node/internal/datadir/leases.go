@@ -47,13 +47,13 @@ type LeaseList struct {
 func (d Dir) OpenLeases(cluster string, tls pki.Files, log *slog.Logger) *Leases {
 	life, lifeErr := d.stayAlive(cluster, tls)
 	if lifeErr != nil {
-		log.Warn("the end of this process cannot be proven: if it dies, its locks stay held for their TTL", "dir", d.Path, "err", lifeErr)
+		log.Warn("the exit of this process cannot be detected: if it dies, its locks stay held for their TTL", "dir", d.Path, "err", lifeErr)
 	}
 	l := d.NewLeases(log)
 	l.life = life
 	c, err := d.ReadLeases()
 	if err != nil {
-		log.Warn("the list of leases cannot be read, and is ignored: the leases expire within their TTL", "file", l.path, "err", err)
+		log.Warn("the lease list cannot be read, and is ignored: the leases expire within their TTL", "file", l.path, "err", err)
 	}
 	if !errors.Is(lifeErr, ErrOtherLives) {
 		l.old = c.Leases
@@ -68,7 +68,7 @@ func (l *Leases) Redirect(d Dir, cluster string, tls pki.Files) {
 		return
 	}
 	if _, err := d.stayAlive(cluster, tls); err != nil {
-		l.log.Warn("the end of this process cannot be proven: if it dies, its locks stay held for their TTL", "dir", d.Path, "err", err)
+		l.log.Warn("the exit of this process cannot be detected: if it dies, its locks stay held for their TTL", "dir", d.Path, "err", err)
 	}
 }
 
@@ -148,7 +148,7 @@ func (l *Leases) write() error {
 	if err == nil {
 		return nil
 	}
-	l.log.Warn("the list of leases cannot be written: after a restart, the leases will last for their TTL", "err", err)
+	l.log.Warn("the lease list cannot be written: after a restart, the leases will last for their TTL", "err", err)
 	gone := os.Remove(l.path)
 	if gone == nil || errors.Is(gone, fs.ErrNotExist) { // a power cut must not bring the old list back
 		gone = disk.SyncDir(filepath.Dir(l.path))

@@ -38,11 +38,11 @@ func (d Dir) MakePrivate(log *slog.Logger) error {
 	if made && mode&0o007 == 0 {
 		err := closeFiles(append(open, d.Path))
 		if err == nil {
-			log.Warn("the data directory was open to its group, and is closed again", "dir", d.Path, "mode", fmt.Sprintf("%#o", mode), "files", len(open),
+			log.Warn("the data directory was accessible to its group; its permissions were reset", "dir", d.Path, "mode", fmt.Sprintf("%#o", mode), "files", len(open),
 				"why", "Kubernetes does that to the volumes of a pod with fsGroup; fsGroupChangePolicy: OnRootMismatch keeps it from changing their contents")
 			return nil
 		}
-		return Refuse("the data directory "+d.Path+" is open to its group, and cannot be closed", err.Error(), problem.Writable(d.Path, err), err)
+		return Refuse("the data directory "+d.Path+" is accessible to its group, and its permissions cannot be changed", err.Error(), problem.Writable(d.Path, err), err)
 	}
 	do := "chmod 0700 " + problem.Word(d.Path)
 	switch {
@@ -53,7 +53,7 @@ func (d Dir) MakePrivate(log *slog.Logger) error {
 	case len(open) > 0:
 		do = "chmod -R go= " + problem.Word(d.Path)
 	}
-	return Refuse("the data directory "+d.Path+" is open to others", fmt.Sprintf("its mode is %#o, and it holds keys", mode), do, nil)
+	return Refuse("the data directory "+d.Path+" is accessible to other users", fmt.Sprintf("its mode is %#o, and it holds keys", mode), do, nil)
 }
 
 // openFiles are the files and directories in the data directory that its group or others
@@ -114,7 +114,7 @@ func (d Dir) CheckOwner() error {
 	fi, err := os.Stat(d.Path)
 	if errors.Is(err, fs.ErrNotExist) { // only the person knows which user the node will run as
 		return Refuse("there is no data directory "+d.Path, "no node has run there yet",
-			"check the name; on a new machine, make it for the user of the node, which is peer in the packages: install -d -m 0700 -o peer "+problem.Word(d.Path), err)
+			"check the name; on a new machine, create it for the user of the node, which is peer in the packages: install -d -m 0700 -o peer "+problem.Word(d.Path), err)
 	}
 	if err != nil {
 		return Refuse("the data directory "+d.Path+" cannot be read", err.Error(), "name the directory of a node", err)

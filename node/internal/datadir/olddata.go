@@ -85,7 +85,7 @@ func (d Dir) halfKept(cluster uint64, name string) string {
 
 func moveTo(from, to string) error {
 	if err := os.Rename(from, to); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("keep the member's data: %w", err)
+		return fmt.Errorf("retain the member's data: %w", err)
 	}
 	return disk.SyncDir(filepath.Dir(to))
 }

@@ -73,8 +73,8 @@ func (d Dir) CheckLog() error {
 	}
 	// An older version writes no mark, but locks its log while it runs.
 	if err := (memberdir.Dir{Data: d.Member(), Log: d.WAL}).AwaitLog(); err != nil {
-		return problem.RefuseCause(ErrInUse, err, "in-use", "the log in "+d.WAL+" is in use, so nothing was changed", err.Error(),
-			"if "+d.Path+" is a copy, leave that log to the original; otherwise stop the node that uses it")
+		return problem.RefuseCause(ErrInUse, err, "in-use", "the WAL in "+d.WAL+" is in use, so nothing was changed", err.Error(),
+			"if "+d.Path+" is a copy, leave that WAL to the original; otherwise stop the node that uses it")
 	}
 	return nil
 }
@@ -88,8 +88,8 @@ func (d Dir) checkMark(dir string) error {
 	unmark := "rm " + problem.Word(filepath.Join(dir, ownerName))
 	owner, err := ownerOf(dir)
 	if err != nil {
-		return Refuse("it is not known whose "+dir+" is, so nothing was changed", "its mark cannot be read: "+err.Error(),
-			"run this as the node's user; if the mark is damaged and no other node uses that directory, try again after: "+unmark, err)
+		return Refuse("the owner of "+dir+" is unknown, so nothing was changed", "its owner marker cannot be read: "+err.Error(),
+			"run this as the node's user; if the marker is corrupt and no other node uses that directory, try again after: "+unmark, err)
 	}
 	if _, err := os.Stat(owner); isAbsent(err) || sameDir(owner, d.Path) {
 		return nil

@@ -61,9 +61,9 @@ func parsePaired(b []byte) (p Paired, err error) {
 	err = json.Unmarshal(b, &p)
 	switch {
 	case p.Format > pairedFormat:
-		return p, fmt.Errorf("a newer version wrote it, in format %d, and this program knows %d", p.Format, pairedFormat)
+		return p, fmt.Errorf("a newer version wrote it, in format %d, and this program supports %d", p.Format, pairedFormat)
 	case err != nil || p.Format != pairedFormat:
-		return p, errors.New("it is damaged")
+		return p, errors.New("it is corrupt")
 	}
 	return p, p.Check()
 }
@@ -71,16 +71,16 @@ func parsePaired(b []byte) (p Paired, err error) {
 // Check refuses a content that no start could use. Its errors never quote a secret.
 func (p Paired) Check() error {
 	if p.Unpair != "" && p.Unpair != UnpairAside && p.Unpair != UnpairBack {
-		return errors.New("it is damaged")
+		return errors.New("it is corrupt")
 	}
 	if pki.CheckCluster(p.Cluster) != nil {
-		return errors.New("the name of its cluster is damaged")
+		return errors.New("the name of its cluster is corrupt")
 	}
 	if _, err := pki.ParseSecret(p.Secret); err != nil {
-		return errors.New("its secret is damaged")
+		return errors.New("its secret is corrupt")
 	}
 	if _, err := pki.ParseSecret(p.Trust); err != nil && p.Trust != "" {
-		return errors.New("its second secret is damaged")
+		return errors.New("its second secret is corrupt")
 	}
 	return nil
 }
@@ -136,7 +136,7 @@ func (p *Paired) FinishUnpair(dir Dir) error {
 		}
 	}
 	if err := dir.BringBack(p.Back); err != nil {
-		return Refuse("the data in "+p.Back+" cannot be brought back", err.Error(), dir.Advice(err), err)
+		return Refuse("the data in "+p.Back+" cannot be restored", err.Error(), dir.Advice(err), err)
 	}
 	s, err := dir.LoadState()
 	if err == nil { // the first invitation set Home, which a single node must not have

@@ -32,7 +32,7 @@ func (d Dir) setAside(files []string, now time.Time) (kept string, err error) {
 	}
 	kept = d.path(dataKept, name)
 	if err := os.MkdirAll(kept, 0o700); err != nil {
-		return "", Refuse("the old data cannot be kept in "+d.Path, err.Error(), "make it writable for this user", err)
+		return "", Refuse("the old data cannot be retained in "+d.Path, err.Error(), "make it writable for this user", err)
 	}
 	if err := disk.GiveAll(d.Path, name); err != nil { // to the node's user, if root does this
 		return "", err

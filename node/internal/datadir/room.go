@@ -57,10 +57,10 @@ func (d Dir) LacksForCopy(n Need) (why, do string) {
 	if lacking > 0 {
 		why = fmt.Sprintf("it lacks %d MiB: %s", wholeMiB(lacking), why)
 	}
-	do += ", and the copy begins by itself"
+	do += ", and replication begins automatically"
 	if kept := d.ListKept(); kept != nil {
 		largest := slices.MaxFunc(kept, func(a, b KeptData) int { return cmp.Compare(a.Bytes, b.Bytes) })
-		do += fmt.Sprintf("; old data takes %d MiB, and can go if nobody needs it: peer snapshot rm %s", wholeMiB(largest.Bytes), largest.Name)
+		do += fmt.Sprintf("; old data takes %d MiB, and can be deleted if it is not needed: peer snapshot rm %s", wholeMiB(largest.Bytes), largest.Name)
 	}
 	if bytes := bytesIn(d.Snapshots()); bytes > 0 {
 		do += fmt.Sprintf("; snapshots take %d MiB: peer snapshot ls", wholeMiB(bytes))
@@ -76,7 +76,7 @@ func lacks(dir string, free disk.Free, bytes int64) (why, do string) {
 	case free.Bytes < bytes:
 		why = fmt.Sprintf("%d MiB are free, and it needs %d MiB", free.Bytes>>20, wholeMiB(bytes))
 	case free.Files < needFiles:
-		why = fmt.Sprintf("only %d more files can be made, and it needs %d", free.Files, needFiles)
+		why = fmt.Sprintf("only %d more files can be created, and it needs %d", free.Files, needFiles)
 	default:
 		return "", ""
 	}

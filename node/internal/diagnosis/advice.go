@@ -39,7 +39,7 @@ func (f Facts) advisePaired(ps []problem.Problem) {
 	for i := range ps {
 		switch p := &ps[i]; {
 		case p.Code == "no-cluster":
-			p.Do = `switch on a paired machine that has the data; if none has it any more, see "All machines are lost" in docs/operations.md; to work alone without that data: peer unpair`
+			p.Do = `switch on a paired machine that has the data; if none has it any more, see "All machines are lost" in docs/operations.md; to run standalone without that data: peer unpair`
 		case code == "":
 		case p.Code == "other-secret":
 			general, p.Do = p.Do, code
@@ -77,7 +77,7 @@ func (f Facts) orTakeOver(do string) string {
 			return calledNode(*lost) + " runs without its data, as after a new disk; start the other voters, if there are any; else " + f.takeOver()
 		}
 	}
-	return do + "; if they are lost for good, " + f.takeOver()
+	return do + "; if they are permanently lost, " + f.takeOver()
 }
 
 // takeOver returns the way to go on without the silent machines. It asks the same rule as the command does.
@@ -87,7 +87,7 @@ func (f Facts) takeOver() string {
 
 // takeOverAdvice names a take-over only where it would be accepted, or after the step that makes it so.
 func takeOverAdvice(refusal *rules.Reason) string {
-	const here = "go on with this machine's data: peer take-over"
+	const here = "continue with this machine's data: peer take-over"
 	switch {
 	case refusal == nil:
 		return here
@@ -96,5 +96,5 @@ func takeOverAdvice(refusal *rules.Reason) string {
 	case refusal.Code == "take-over-start-alone":
 		return "set start_alone: true here and on each of them, restart this node, wait a minute, and " + here
 	}
-	return "switch the lost machines off, wait a minute, and see how to go on: peer status"
+	return "switch the lost machines off, wait a minute, and see how to continue: peer status"
 }

@@ -52,7 +52,7 @@ func (f Facts) clockApart() []problem.Problem {
 	slices.Sort(differ)
 	slices.Sort(offsets)
 	return []problem.Problem{{Code: "clock-apart", What: "the clock of this machine differs from that of " + strings.Join(differ, ", "),
-		Why: "it is " + strings.Join(offsets, ", ") + "; schedules, delays and the ages of messages go by these clocks",
+		Why: "it is " + strings.Join(offsets, ", ") + "; schedules, delays and message ages depend on these clocks",
 		Do:  "see which clock is wrong: date -u; set it, or start a time service on that machine"}}
 }
 

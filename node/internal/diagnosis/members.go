@@ -167,16 +167,16 @@ func neededFor(list []bootstrap.ListEntry, id bootstrap.RaftID, name func(string
 			continue
 		}
 		if voters++; broken[e.Node] != "" {
-			whys = append(whys, name(e.Node)+" does not work")
+			whys = append(whys, name(e.Node)+" is unhealthy")
 		} else if !e.Near {
 			gone = append(gone, name(e.Node))
 		}
 	}
 	switch {
 	case voters == 0:
-		return "no other votes"
+		return "it is the only voter"
 	case len(gone)+len(whys) == 0:
-		return "the others are no majority without it"
+		return "the others have no quorum without it"
 	case len(gone) == 1:
 		whys = append(whys, gone[0]+" is missing")
 	case len(gone) > 1:

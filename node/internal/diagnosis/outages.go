@@ -121,9 +121,9 @@ func (f Facts) out(why outage, role string) string {
 }
 
 const (
-	lookThere = "look for the cause on that machine: peer status"
+	lookThere = "check that machine and its logs: peer status"
 	openRaft  = "open the raft port (4782 by default) for TCP between the nodes"
-	checkWay  = "unless it is receiving a copy of a large database, check the disk of that machine and the network to it"
+	checkWay  = "unless it is receiving a large raft snapshot, check the disk of that machine and the network to it"
 )
 
 // outages returns the problems of a cluster that works without some members whose nodes answer.
@@ -132,33 +132,33 @@ func (f Facts) outages() (ps []problem.Problem) {
 		return nil
 	}
 	const (
-		without    = "they answer the cluster RPC, and say that their member has stopped or could not start"
-		leaderless = "they answer the cluster RPC, and say that they know no raft leader"
-		behind     = "they answer the cluster RPC, and stay at an old entry of raft's log"
-		noVote     = "; the cluster works: a learner has no vote"
+		without    = "they respond to the cluster RPC, and report that their member has stopped or could not start"
+		leaderless = "they respond to the cluster RPC, and report no raft leader"
+		behind     = "they respond to the cluster RPC, but their applied index does not advance"
+		noVote     = "; quorum is not affected: a learner has no vote"
 	)
-	works := "; the cluster works, and survives " + f.votersPresent().more()
+	works := "; degraded: " + f.votersPresent().more()
 	// If another member knows no leader, that member's raft port may be blocked. But a slow disk on the leader delays
 	// the heartbeats, and has the same effect. So do not blame the port if the local member is affected too: if it is
 	// slow, or has lost its majority.
 	blamesPort := !f.Slow && !f.lostMajority()
 	if who := f.out(noMember, ofVoters); who != "" {
-		ps = append(ps, problem.Problem{Code: "voter-no-member", What: "no member runs on " + who, Why: without + works, Do: lookThere})
+		ps = append(ps, problem.Problem{Code: "voter-no-member", What: "no member is running on " + who, Why: without + works, Do: lookThere})
 	}
 	if who := f.out(unreached, ofVoters); who != "" && blamesPort {
-		ps = append(ps, problem.Problem{Code: "voter-cut-off", What: "the cluster's data does not reach " + who, Why: leaderless + works, Do: openRaft})
+		ps = append(ps, problem.Problem{Code: "voter-cut-off", What: "replication does not reach " + who, Why: leaderless + works, Do: openRaft})
 	}
 	if who := f.out(stalled, ofVoters); who != "" {
-		ps = append(ps, problem.Problem{Code: "voter-stalled", What: "no write arrives on " + who, Why: behind + works, Do: checkWay})
+		ps = append(ps, problem.Problem{Code: "voter-stalled", What: "replication is stalled on " + who, Why: behind + works, Do: checkWay})
 	}
 	if who := f.out(noMember, ofLearners); who != "" {
-		ps = append(ps, problem.Problem{Code: "learner-no-member", What: "no member runs on " + who, Why: without + noVote, Do: lookThere})
+		ps = append(ps, problem.Problem{Code: "learner-no-member", What: "no member is running on " + who, Why: without + noVote, Do: lookThere})
 	}
 	if who := f.out(unreached, ofLearners); who != "" && blamesPort {
-		ps = append(ps, problem.Problem{Code: "learner-cut-off", What: "the cluster's data does not reach " + who, Why: leaderless + noVote, Do: openRaft})
+		ps = append(ps, problem.Problem{Code: "learner-cut-off", What: "replication does not reach " + who, Why: leaderless + noVote, Do: openRaft})
 	}
 	if who := f.out(stalled, ofLearners); who != "" {
-		ps = append(ps, problem.Problem{Code: "learner-stalled", What: "no write arrives on " + who, Why: behind + noVote, Do: checkWay})
+		ps = append(ps, problem.Problem{Code: "learner-stalled", What: "replication is stalled on " + who, Why: behind + noVote, Do: checkWay})
 	}
 	return ps
 }

@@ -23,14 +23,14 @@ func TestOutages(t *testing.T) {
 		want    string
 		safe    bool // another voter may be stopped
 	}{
-		{"a voter has no member", false, 2, stopped, "voter-no-member: no member runs on 1 of 3 machines: b", false},
+		{"a voter has no member", false, 2, stopped, "voter-no-member: no member is running on 1 of 3 machines: b", false},
 		{"it may be starting", false, 1, stopped, "", false},
 		{"an older version does not say", false, 3, func(_ int, n *bootstrap.NodeStatus) { *n.Answer = bootstrap.Answer{} }, "", true},
-		{"a copy has no member", true, 2, stopped, "learner-no-member: no member runs on 1 of 1 standby machines: b", false},
-		{"raft does not reach a voter", false, 3, leaderless, "voter-cut-off: the cluster's data does not reach 1 of 3 machines: b", false},
-		{"raft does not reach a copy", true, 3, leaderless, "learner-cut-off: the cluster's data does not reach 1 of 1 standby machines: b", false},
-		{"a voter gets only heartbeats", false, 3, still, "voter-stalled: no write arrives on 1 of 3 machines: b", false},
-		{"a copy gets only heartbeats", true, 3, still, "learner-stalled: no write arrives on 1 of 1 standby machines: b", false},
+		{"a copy has no member", true, 2, stopped, "learner-no-member: no member is running on 1 of 1 standby machines: b", false},
+		{"raft does not reach a voter", false, 3, leaderless, "voter-cut-off: replication does not reach 1 of 3 machines: b", false},
+		{"raft does not reach a copy", true, 3, leaderless, "learner-cut-off: replication does not reach 1 of 1 standby machines: b", false},
+		{"a voter gets only heartbeats", false, 3, still, "voter-stalled: replication is stalled on 1 of 3 machines: b", false},
+		{"a copy gets only heartbeats", true, 3, still, "learner-stalled: replication is stalled on 1 of 1 standby machines: b", false},
 		{"it was asked just before a write", false, 2, still, "", true},
 		{"it lags, and moves", false, 9, func(round int, n *bootstrap.NodeStatus) { n.Answer.Applied = uint64(1 + round) }, "", true},
 		{"nobody writes", false, 9, func(int, *bootstrap.NodeStatus) {}, "", true},
@@ -52,7 +52,7 @@ func TestOutages(t *testing.T) {
 		status := f.Status()
 		var got []string
 		for _, p := range status.Problems {
-			if got = append(got, p.Code+": "+p.What); !tt.learner && !strings.HasSuffix(p.Why, "survives no further failure") {
+			if got = append(got, p.Code+": "+p.What); !tt.learner && !strings.HasSuffix(p.Why, "degraded: one more failure loses quorum") {
 				t.Errorf("%s: %s", tt.name, p.Why)
 			}
 		}
@@ -86,7 +86,7 @@ func TestNoQuorumWithoutMembers(t *testing.T) {
 	f := newSite().facts("a")
 	f.Member.Leader, f.Leaderless = 0, time.Minute
 	f.Driver.Nodes[0].Answer.Runs, f.Driver.Nodes[1].Answer.Runs = 0, 0
-	if got := fmt.Sprint(diagnose(f)); !strings.Contains(got, "no member runs on b, c") || strings.Contains(got, "port") {
+	if got := fmt.Sprint(diagnose(f)); !strings.Contains(got, "no member is running on b, c") || strings.Contains(got, "port") {
 		t.Error(got)
 	}
 }
@@ -100,7 +100,7 @@ func TestLeaderStopped(t *testing.T) {
 		t.Error("while the leader's member runs:", got)
 	}
 	f.Driver.Nodes[0].Answer.Runs = 0
-	if got := fmt.Sprint(diagnose(f)); !strings.Contains(got, "no member runs on b") || strings.Contains(got, "too slow") {
+	if got := fmt.Sprint(diagnose(f)); !strings.Contains(got, "no member is running on b") || strings.Contains(got, "too slow") {
 		t.Error("after it has stopped:", got)
 	}
 }

@@ -9,7 +9,7 @@ func (f Facts) OwnFault(heldUp bool) string {
 		return f.Urgent[at].What
 	}
 	if f.Starvation == Starved {
-		return "this process gets too little processor time"
+		return "this process gets too little CPU time"
 	}
 	servesItself := f.Running && f.Phase == Running && !f.Served.Is
 	if !servesItself {
@@ -17,7 +17,7 @@ func (f Facts) OwnFault(heldUp bool) string {
 	}
 	onlyVoter := f.Member.Leader != 0 && f.Member.Leader == f.Member.ID && f.votersPresent().voters == 1
 	if heldUp || onlyVoter {
-		return "the member in this process is slow to answer: it waits for this machine's disk or processors"
+		return "the member in this process is slow to respond: it is waiting for this machine's disk or CPUs"
 	}
 	return ""
 }

@@ -21,7 +21,7 @@ func TestOwnFault(t *testing.T) {
 		"one of three":   {leaderOf(3), false, ""},
 		"stuck calls":    {leaderOf(3), true, "disk"},
 		"no member":      {Facts{}, false, ""},
-		"starved":        {Facts{Starvation: Starved}, false, "processor time"},
+		"starved":        {Facts{Starvation: Starved}, false, "CPU time"},
 		"no descriptors": {Facts{Urgent: []problem.Problem{{Code: "no-descriptors", What: "no more files"}}}, false, "no more files"},
 	} {
 		if got := c.facts.OwnFault(c.heldUp); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {

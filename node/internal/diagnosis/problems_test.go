@@ -39,7 +39,7 @@ func TestDiagnose(t *testing.T) {
 		{"quota", func(f *Facts) { f.Member.Alarms = []string{"NOSPACE"} }, "quota-exceeded", "512 MiB", "less than 384 MiB are in use"},
 		{"corrupt alarm", func(f *Facts) { f.Member.Alarms, f.Socket = []string{"CORRUPT"}, "/run/etcd.sock" }, "data-corrupt", "disagree", "etcdctl --endpoints unix:///run/etcd.sock "},
 		{"etcd lacks a field", func(f *Facts) { f.Member.Untested = &embed.UntestedEtcd{Missing: []string{"peerRt"}, Tested: "3.7.3"} }, "etcd-untested", "peerRt", "server/v3@v3.7.3"},
-		{"and locks depend on it", func(f *Facts) { f.Member.Untested = &embed.UntestedEtcd{LocksAtRisk: true} }, "etcd-untested", "end locks early", "go get"},
+		{"and locks depend on it", func(f *Facts) { f.Member.Untested = &embed.UntestedEtcd{LocksAtRisk: true} }, "etcd-untested", "expire locks early", "go get"},
 		{"etcd's connections are not found", func(f *Facts) { f.Rigid, f.Driver = true, &bootstrap.DriverStatus{} }, "no-redirect", "linked with etcd", "go.mod"},
 		{"nor are they needed alone", func(f *Facts) { f.Rigid = true }, "", "", ""},
 		{"clock", func(f *Facts) { f.Now = time.Unix(0, 0) }, "clock-wrong", "lost power", "set the clock"},
@@ -50,14 +50,14 @@ func TestDiagnose(t *testing.T) {
 			f.Dead = &problem.Error{Problem: problem.Problem{What: "log", Why: "no space", Do: "free some"}}
 		}, "member-dead", "log: no space", "free some"},
 		{"died untyped", func(f *Facts) { f.Phase = Stopped; f.Dead = errors.New("gone") }, "member-dead", "gone", "restart this process"},
-		{"a voter is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace) }, "voter-missing", "survives no further failure", "start what is missing"},
-		{"a voter has just died", func(f *Facts) { f.List, f.Driver = voters(0, 1) }, "voter-missing", "02: no answer; the cluster works", "start what is missing"},
+		{"a voter is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace) }, "voter-missing", "degraded: one more failure loses quorum", "check the logs"},
+		{"a voter has just died", func(f *Facts) { f.List, f.Driver = voters(0, 1) }, "voter-missing", "02: no response; degraded", "check the logs"},
 		{"a voter restarts, which is no event", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace-1); f.SilenceTimeout = MissingGrace }, "", "", ""},
 		{"nobody was asked yet", func(f *Facts) { f.List, f.Driver = voters(0, 1); f.Driver.Asked = time.Time{} }, "", "", ""},
-		{"a learner is away", func(f *Facts) { f.List, f.Driver = voters(0, 0, 1); f.List[3].Learner = true }, "learner-missing", "has no vote", "start what is missing"},
-		{"one of five is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace, 0, 0) }, "voter-missing", "survives one further failure", "peer status"},
+		{"a learner is away", func(f *Facts) { f.List, f.Driver = voters(0, 0, 1); f.List[3].Learner = true }, "learner-missing", "has no vote", "check the logs"},
+		{"one of five is away", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace, 0, 0) }, "voter-missing", "tolerates one more failure", "peer status"},
 		{"a voter is away, and the leader", func(f *Facts) { f.List, f.Driver = voters(0, MissingGrace); f.Member.Leader = 0 }, "", "", ""},
-		{"raft does not reach a voter", func(f *Facts) { f.List, f.Driver = cutOff(now); f.Led = LeaderlessGrace }, "voter-cut-off", "survives no further failure", "raft port"},
+		{"raft does not reach a voter", func(f *Facts) { f.List, f.Driver = cutOff(now); f.Led = LeaderlessGrace }, "voter-cut-off", "degraded: one more failure loses quorum", "raft port"},
 		{"a voter was without a leader as all were", func(f *Facts) { f.List, f.Driver = cutOff(now.Add(-time.Second)); f.Led = LeaderlessGrace }, "", "", ""},
 		{"no leader, and a voter says so too", func(f *Facts) {
 			f.List, f.Driver = cutOff(now)
@@ -66,7 +66,7 @@ func TestDiagnose(t *testing.T) {
 		{"two voters do not answer, and raft has yet to notice", func(f *Facts) {
 			f.List, f.Driver = voters(time.Second, time.Second)
 			f.Driver.Asked, f.Led = now, time.Hour
-		}, "no-quorum", "01, 02 not answering", "start the missing ones"},
+		}, "no-quorum", "01, 02 unreachable", "start the missing ones"},
 		{"they were asked before there was a leader", func(f *Facts) {
 			f.List, f.Driver = voters(time.Second, time.Second)
 			f.Driver.Asked, f.Led = now.Add(-3*time.Second), 2*time.Second
@@ -74,11 +74,11 @@ func TestDiagnose(t *testing.T) {
 		{"two voters have not answered for long, and raft goes on", func(f *Facts) {
 			f.List, f.Driver = voters(MissingGrace, MissingGrace)
 			f.Driver.Asked, f.Led = now, time.Hour
-		}, "rpc-blocked", "raft still reaches a majority", "cluster RPC port"},
+		}, "rpc-blocked", "raft still reaches a quorum", "cluster RPC port"},
 		{"they were asked since the leader was lost", func(f *Facts) {
 			f.List, f.Driver = voters(time.Second, time.Second)
 			f.Driver.Asked, f.Member.Leader, f.Leaderless = now.Add(-time.Millisecond), 0, 2*time.Millisecond
-		}, "no-quorum", "01, 02 not answering", "start the missing ones"},
+		}, "no-quorum", "01, 02 unreachable", "start the missing ones"},
 		{"a TTL that etcd lengthens", func(f *Facts) {
 			f.TTL, f.LeastTTL = 2*time.Second, LeastTTL(100*time.Millisecond, 1500*time.Millisecond)
 		}, "ttl-lengthened", "1.5 election", "set TTL to 3s"},

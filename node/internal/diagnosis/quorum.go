@@ -31,11 +31,11 @@ func (t votersPresent) majority() bool { return t.present > t.voters/2 }
 func (t votersPresent) more() string {
 	switch spare := t.present - t.out - (t.voters/2 + 1); {
 	case spare <= 0:
-		return "no further failure"
+		return "one more failure loses quorum"
 	case spare == 1:
-		return "one further failure"
+		return "the cluster tolerates one more failure"
 	default:
-		return fmt.Sprintf("%d further failures", spare)
+		return fmt.Sprintf("the cluster tolerates %d more failures", spare)
 	}
 }
 
@@ -126,30 +126,30 @@ func (f Facts) noQuorum() (problem.Problem, bool) {
 	case f.Member.Leader != 0 && !f.lostMajority():
 		return f.inDoubt(t)
 	case f.unanswered() && f.leaderStopped() && !f.Served.Is:
-		return problem.Problem{Code: "no-quorum", What: "no majority: the machine in charge of the cluster has stopped working",
-			Why: "no member runs on " + strings.Join(t.idle, ", ") + "; writes need a majority", Do: lookThere}, true
+		return problem.Problem{Code: "no-quorum", What: "no quorum: the leader has stopped working",
+			Why: "no member is running on " + strings.Join(t.idle, ", ") + "; writes need a quorum", Do: lookThere}, true
 	case f.Member.Leader != 0 && (t.majority() || len(t.absent) == 0):
 		if f.unanswered() && f.newLeader() && !f.Served.Is {
-			return problem.Problem{Code: "no-quorum", What: "a machine has just taken charge of the cluster, and has not answered yet",
-				Why: "a new raft leader first commits what the last leader has left", Do: "wait a second and look again with peer status"}, true
+			return problem.Problem{Code: "no-quorum", What: "a new leader was just elected, and has not responded yet",
+				Why: "a new raft leader first commits the entries of the previous term", Do: "wait a second and check again with peer status"}, true
 		}
 		return problem.Problem{}, false // see memberSlow
 	case f.Member.Leader == 0 && f.Unfit == fallback.CutOff && f.Majority.Lost == nil:
-		return problem.Problem{Code: "no-quorum", What: "this machine gets none of the cluster's data, so others serve its programs",
-			Why: "its member knows no raft leader, and they answer the cluster RPC and know one, so raft's port is blocked; the cluster lacks this member", Do: "open the raft port (4782 by default) for TCP between the nodes"}, true
+		return problem.Problem{Code: "no-quorum", What: "replication does not reach this machine, so it forwards requests to others",
+			Why: "its member has no raft leader, while the others respond to the cluster RPC and have one, so the raft port is blocked; the cluster lacks this member", Do: "open the raft port (4782 by default) for TCP between the nodes"}, true
 	case !t.majority() && len(t.absent) > 0 && (f.lostMajority() || f.Leaderless >= absentGrace || f.askedSince(f.Leaderless)):
-		return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("no majority: %d of %d machines can be reached", t.present, t.voters),
-			Why: strings.Join(t.absent, ", ") + " not answering; writes need a majority", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
+		return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("no quorum: %d of %d machines are reachable", t.present, t.voters),
+			Why: strings.Join(t.absent, ", ") + " unreachable; writes need a quorum", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
 	case f.Leaderless >= LeaderlessGrace:
-		p := problem.Problem{Code: "no-quorum", What: "this machine finds no majority that works", Why: "no raft leader is known: a majority of the voters cannot be reached, or an election is going on",
-			Do: "wait a second and look again with peer status; then see which members are down"}
+		p := problem.Problem{Code: "no-quorum", What: "this machine cannot reach a quorum", Why: "no raft leader is known: a majority of the voters is unreachable, or an election is in progress",
+			Do: "wait a second and check again with peer status; then see which members are down"}
 		if f.votesFail() {
-			p.Why, p.Do = "raft's messages pass, but each election takes longer than timing.election", "see the problem member-slow"
+			p.Why, p.Do = "raft messages arrive, but each election takes longer than timing.election", "see the problem member-slow"
 		} else if len(t.idle) > 0 && t.present-len(t.idle) <= t.voters/2 {
-			p.Why, p.Do = "no member runs on "+strings.Join(t.idle, ", ")+"; writes need a majority", lookThere
+			p.Why, p.Do = "no member is running on "+strings.Join(t.idle, ", ")+"; writes need a quorum", lookThere
 		} else if t.voters > 1 && t.majority() {
-			p.Why = fmt.Sprintf("%d of %d voters, a majority, answer the cluster RPC, so an election is going on or raft's port is blocked between them", t.present, t.voters)
-			p.Do = "wait a second and look again with peer status; then open the raft port (4782 by default) for TCP between the nodes"
+			p.Why = fmt.Sprintf("%d of %d voters, a majority, respond to the cluster RPC, so an election is in progress or the raft port is blocked between them", t.present, t.voters)
+			p.Do = "wait a second and check again with peer status; then open the raft port (4782 by default) for TCP between the nodes"
 		}
 		return p, true
 	}
@@ -176,8 +176,8 @@ func (f Facts) votesFail() bool {
 }
 
 const (
-	checkDisk        = "see what keeps the disk and the processors busy, and whether the kernel reports errors of the disk: dmesg"
-	checkCableOrDisk = "if this comes and goes, or other machines miss this one, check its network cable and its firewall; otherwise " + checkDisk
+	checkDisk        = "see what keeps the disk and the CPUs busy, and whether the kernel reports disk errors: dmesg"
+	checkCableOrDisk = "if this is intermittent, or other machines cannot reach this one, check its network cable and its firewall; otherwise " + checkDisk
 )
 
 // memberSlow returns the problem of a member that answers late or not at all, although it is not cut off.
@@ -194,21 +194,21 @@ func (f Facts) memberSlow() (problem.Problem, bool) {
 		if !f.votesFail() && !stillSlow {
 			return problem.Problem{}, false
 		}
-		return problem.Problem{Code: "member-slow", What: "the machines are too slow to agree which one is in charge",
-			Why: "each vote must be on disk and arrive within timing.election; most likely the disks or processors take longer, but the network may be the cause too",
-			Do:  checkDisk + "; if they are well, check the network"}, true
+		return problem.Problem{Code: "member-slow", What: "the machines are too slow to elect a leader",
+			Why: "each vote must be on disk and arrive within timing.election; most likely the disks or CPUs take longer, but the network may be the cause too",
+			Do:  checkDisk + "; if they are healthy, check the network"}, true
 	}
 	if f.Unfit == fallback.Slow {
-		return problem.Problem{Code: "member-slow", What: "this machine lags, so others serve its programs",
-			Why: "it has answered reads much later than another member; the cause is not known: the network to it was cut or loses packets, or its disk or processors are slow", Do: checkCableOrDisk}, true
+		return problem.Problem{Code: "member-slow", What: "this machine is lagging, so it forwards requests to others",
+			Why: "it serves reads much more slowly than another member; the cause is unknown: a network partition, packet loss, or a slow disk or CPU", Do: checkCableOrDisk}, true
 	}
 	late := f.Slow || (f.unanswered() && !f.newLeader())
 	hasOtherCause := f.leaderStopped() || tooFewAnswer
 	if !late || f.Served.Is || hasOtherCause {
 		return problem.Problem{}, false
 	}
-	return problem.Problem{Code: "member-slow", What: "this machine answers late or not at all",
-		Why: "the disk or the processors are too slow, here or on the machine that is in charge of the cluster, or messages between the machines are lost on the way", Do: checkCableOrDisk}, true
+	return problem.Problem{Code: "member-slow", What: "this machine responds slowly or not at all",
+		Why: "the disk or the CPUs are too slow, here or on the leader, or the network is losing packets", Do: checkCableOrDisk}, true
 }
 
 // inDoubt returns the problem that too few voters answer while raft still knows a leader. A leader
@@ -219,11 +219,11 @@ func (f Facts) inDoubt(t votersPresent) (problem.Problem, bool) {
 		return problem.Problem{}, false
 	}
 	if f.Led >= MissingGrace && f.silence() >= MissingGrace {
-		return problem.Problem{Code: "rpc-blocked", What: fmt.Sprintf("%d of %d machines do not answer the cluster RPC: %s", len(t.absent), t.voters, strings.Join(t.absent, ", ")),
-			Why: "raft still reaches a majority", Do: "open the cluster RPC port (4781 by default) for TCP between the nodes"}, true
+		return problem.Problem{Code: "rpc-blocked", What: fmt.Sprintf("%d of %d machines do not respond to the cluster RPC: %s", len(t.absent), t.voters, strings.Join(t.absent, ", ")),
+			Why: "raft still reaches a quorum", Do: "open the cluster RPC port (4781 by default) for TCP between the nodes"}, true
 	}
-	return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("the majority is in doubt: %d of %d machines answer", t.present, t.voters),
-		Why: strings.Join(t.absent, ", ") + " not answering; writes need a majority", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
+	return problem.Problem{Code: "no-quorum", What: fmt.Sprintf("quorum is unconfirmed: %d of %d machines are reachable", t.present, t.voters),
+		Why: strings.Join(t.absent, ", ") + " unreachable; writes need a quorum", Do: "start the missing ones, or see why they cannot be reached: peer status there"}, true
 }
 
 // silence returns the shortest time for which any silent voter has not answered.
@@ -237,6 +237,8 @@ func (f Facts) silence() time.Duration {
 	return least
 }
 
+const orCheckLogs = ", or check the logs and the status there: peer status"
+
 // missingMembers returns the problems of a cluster that works without some of its members. The
 // field What does not change while the same members are missing.
 func (f Facts) missingMembers() (ps []problem.Problem) {
@@ -249,17 +251,17 @@ func (f Facts) missingMembers() (ps []problem.Problem) {
 	}
 	verb := func(n int) string {
 		if n == 1 {
-			return "does"
+			return "is"
 		}
-		return "do"
+		return "are"
 	}
 	if names, why, of := f.silent(false); len(names) > 0 {
-		ps = append(ps, problem.Problem{Code: "voter-missing", What: fmt.Sprintf("%d of %d machines %s not answer: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
-			Why: why + "; the cluster works, and survives " + t.more(), Do: "start what is missing, or look for the cause on that machine: peer status"})
+		ps = append(ps, problem.Problem{Code: "voter-missing", What: fmt.Sprintf("%d of %d machines %s unreachable: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
+			Why: why + "; degraded: " + t.more(), Do: "start " + strings.Join(names, ", ") + orCheckLogs})
 	}
 	if names, why, of := f.silent(true); len(names) > 0 {
-		ps = append(ps, problem.Problem{Code: "learner-missing", What: fmt.Sprintf("%d of %d standby machines %s not answer: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
-			Why: why + "; the cluster works: a learner has no vote", Do: "start what is missing, or look for the cause on that machine: peer status"})
+		ps = append(ps, problem.Problem{Code: "learner-missing", What: fmt.Sprintf("%d of %d standby machines %s unreachable: %s", len(names), of, verb(len(names)), strings.Join(names, ", ")),
+			Why: why + "; quorum is not affected: a learner has no vote", Do: "start " + strings.Join(names, ", ") + orCheckLogs})
 	}
 	return ps
 }
@@ -279,7 +281,7 @@ func (f Facts) silent(learners bool) (names []string, why string, of int) {
 			if at := strings.LastIndex(cause, ": "); at >= 0 {
 				cause = cause[at+2:] // "connection refused", without the addresses
 			}
-			whys = append(whys, nameOf(m, n)+": "+cmp.Or(cause, "no answer"))
+			whys = append(whys, nameOf(m, n)+": "+cmp.Or(cause, "no response"))
 		}
 	}
 	slices.Sort(names)
@@ -295,9 +297,9 @@ func (f Facts) Missing() string {
 	if f.Running && !f.Served.By.IsValid() {
 		t := f.votersPresent()
 		if len(t.absent) == 0 {
-			return fmt.Sprintf("this member knows no raft leader among %d voters", t.voters)
+			return fmt.Sprintf("this member has no raft leader among %d voters", t.voters)
 		}
-		return fmt.Sprintf("%d of %d voters can be reached; missing: %s", t.present, t.voters, strings.Join(t.absent, ", "))
+		return fmt.Sprintf("%d of %d voters are reachable; missing: %s", t.present, t.voters, strings.Join(t.absent, ", "))
 	}
 	if f.Driver == nil {
 		return "the member of this node has not started"
@@ -310,9 +312,9 @@ func (f Facts) Missing() string {
 	case len(texts) > 0:
 		return strings.Join(texts, "; ")
 	case f.Served.By.IsValid():
-		return "the member of " + f.nameAt(f.Served.By) + " serves this node, and did not get an answer from a majority"
+		return "this node forwards requests to " + f.nameAt(f.Served.By) + ", which cannot reach a quorum"
 	case f.Served.Is:
-		return "no member serves this node yet"
+		return "this node is not connected to any member yet"
 	}
 	return "this node is not in a cluster yet"
 }
@@ -320,11 +322,11 @@ func (f Facts) Missing() string {
 // Unsettled says, for errors, why the next machine must wait.
 func (f Facts) Unsettled() string {
 	if t := f.votersPresent(); len(t.absent) > 0 {
-		return fmt.Sprintf("%d of %d voters can be reached; missing: %s", t.present, t.voters, strings.Join(t.absent, ", "))
+		return fmt.Sprintf("%d of %d voters are reachable; missing: %s", t.present, t.voters, strings.Join(t.absent, ", "))
 	}
 	for _, x := range f.List {
 		if x.ID == f.Member.ID && x.Learner {
-			return "it has a copy of the data, and no vote yet"
+			return "it is a learner, and has not been promoted yet"
 		}
 	}
 	return "the leader has not seen all voters yet"

@@ -76,14 +76,14 @@ func (r *Reporter) report(f Facts, now Status, blind bool) {
 	was := r.was
 	r.was = now
 	if was.Quorum && !now.Quorum && now.Phase == Running {
-		r.Events.Add(events.Event{Type: "quorum_lost", Text: "this node does not reach a majority"})
+		r.Events.Add(events.Event{Type: "quorum_lost", Text: "this node lost quorum"})
 	}
 	if !was.Quorum && now.Quorum && was.Phase == Running && r.hadQuorum {
-		r.Events.Add(events.Event{Type: "quorum_restored", Text: "this node reaches a majority again"})
+		r.Events.Add(events.Event{Type: "quorum_restored", Text: "this node has quorum again"})
 	}
 	r.hadQuorum = r.hadQuorum || now.Quorum
 	if now.Leader != "" && now.Leader != was.Leader {
-		r.Events.Add(events.Event{Type: "leader_changed", Name: now.Leader, Text: "raft is led by " + now.nameOf(now.Leader)})
+		r.Events.Add(events.Event{Type: "leader_changed", Name: now.Leader, Text: "new leader: " + now.nameOf(now.Leader)})
 		if r.wasReady {
 			r.Log.Info("the cluster has a leader", "leader", now.nameOf(now.Leader))
 		} else {

@@ -112,8 +112,8 @@ func (r *Reporter) solve(f Facts, now Status, blind bool) {
 			open = append(open, o)
 			continue
 		}
-		r.Log.Info("problem solved", "problem", o.code)
-		r.Events.Add(events.Event{Type: "problem_solved", Name: o.code, Text: "no longer: " + o.shown[0].What})
+		r.Log.Info("problem resolved", "problem", o.code)
+		r.Events.Add(events.Event{Type: "problem_solved", Name: o.code, Text: "resolved: " + o.shown[0].What})
 	}
 	r.open = open
 }

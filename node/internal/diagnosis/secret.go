@@ -61,7 +61,7 @@ func (f Facts) otherSecret(ps []problem.Problem) []problem.Problem {
 		return ps // "seed-other-secret" says the same, and this node has not lost a cluster
 	}
 	p := problem.Problem{Code: "other-secret", What: "this node has a different secret from " + strings.Join(names, ", "),
-		Why: "they run, but one side does not accept the other's certificate; the secret may have changed while a machine was off",
+		Why: "they are running, but one side does not accept the other's certificate; the secret may have changed while a machine was off",
 		Do:  "give the cluster's secret to the machine that lacks it, and restart it; a paired machine needs a code instead: run peer invite on a machine that has the new secret, then peer accept CODE on the one that lacks it, which keeps its data"}
 	if outside != nil && len(f.Driver.State.TookOver) > 0 {
 		p.Why += "; " + strings.Join(sortedOnce(outside), ", ") + " may have been declared lost, and may work as a second cluster with old data"
@@ -71,7 +71,7 @@ func (f Facts) otherSecret(ps []problem.Problem) []problem.Problem {
 	}
 	if f.OwnTLS {
 		p.What = "this node has certificates from a different CA than " + strings.Join(names, ", ")
-		p.Why, p.Do = "they run, but one side does not accept the other's certificate", "compare tls.ca_file, tls.server_name and tls.allowed_cns on these machines"
+		p.Why, p.Do = "they are running, but one side does not accept the other's certificate", "compare tls.ca_file, tls.server_name and tls.allowed_cns on these machines"
 	}
 	for i := range ps {
 		if ps[i].Code == "no-quorum" || ps[i].Code == "members-silent" {

@@ -42,30 +42,30 @@ func (f Facts) servedProblems() []problem.Problem {
 	case g.Full || g.LeaderFull:
 		why := g.Why
 		if !g.Full {
-			why = fmt.Sprintf("the member that leads, at %s, refuses another connection, so this node reads and cannot write", g.RefusingLeader)
+			why = fmt.Sprintf("the leader, at %s, accepts no more connections, so this node is read-only", g.RefusingLeader)
 		}
-		return []problem.Problem{{Code: "members-full", What: "the members have reached their limit of served nodes", Why: why,
-			Do: "stop nodes that you do not need, or set voters to 5 on all nodes; a member accepts up to 2,048 connections, but no more than half of its limit of open files (LimitNOFILE=)"}}
+		return []problem.Problem{{Code: "members-full", What: "the members have reached their limit of proxy nodes", Why: why,
+			Do: "stop nodes that you do not need, or set voters to 5 on all nodes; a member accepts up to 2,048 connections, but no more than half of its open file limit (LimitNOFILE=)"}}
 	case !g.By.IsValid():
 		if g.Since.IsZero() || f.Now.Sub(g.Since) < unservedGrace {
 			return nil
 		}
 		if g.Refused {
-			return []problem.Problem{{Code: "unserved", What: "no member serves this node, so its locks and all other calls wait", Why: g.Why,
-				Do: "give this machine the cluster's present secret; peer status on a voter shows its fingerprint"}}
+			return []problem.Problem{{Code: "unserved", What: "this node is not connected to any member, so locks and all other calls block", Why: g.Why,
+				Do: "give this machine the cluster's current secret; peer status on a voter shows its fingerprint"}}
 		}
-		return []problem.Problem{{Code: "unserved", What: "no member serves this node, so its locks and all other calls wait", Why: g.Why,
+		return []problem.Problem{{Code: "unserved", What: "this node is not connected to any member, so locks and all other calls block", Why: g.Why,
 			Do: "run peer status on a voter; if it shows no problem, open the cluster RPC port (4781 by default) of all members for this machine"}}
 	case g.RefusingLeader.IsValid():
-		return []problem.Problem{{Code: "reads-only", What: "this node reads, and cannot write", Why: fmt.Sprintf("the member that leads, at %s, runs a version that serves no other nodes", g.RefusingLeader),
+		return []problem.Problem{{Code: "reads-only", What: "this node is read-only", Why: fmt.Sprintf("the leader, at %s, runs a version that does not support proxy nodes", g.RefusingLeader),
 			Do: "update the machine of that member; until then locks and all writes wait"}}
 	case errors.Is(f.Majority.Lost, majority.ErrNoWay):
-		return []problem.Problem{{Code: "leader-unreachable", What: "this node does not reach the machine in charge of the cluster, so it cannot write and its locks are lost",
-			Why: fmt.Sprintf("the member of %s answers its reads, and %s does not answer", f.nameAt(g.By), f.leaderName()),
+		return []problem.Problem{{Code: "leader-unreachable", What: "this node cannot reach the leader, so it cannot write and its locks are lost",
+			Why: fmt.Sprintf("the member of %s serves its reads, and %s is unreachable", f.nameAt(g.By), f.leaderName()),
 			Do:  "open the cluster RPC port (4781 by default) of all members for this machine, and check the network between it and the leader"}}
 	case f.lostMajority() && !f.Running && !slices.ContainsFunc(f.Driver.Problems, func(p problem.Problem) bool { return p.Code == "no-quorum" }):
-		return []problem.Problem{{Code: "no-quorum", What: "no majority answers the machine that serves this one",
-			Why: "reads through the member of " + f.nameAt(g.By) + " are not answered", Do: "see on " + f.nameAt(g.By) + " which members are missing: peer status"}}
+		return []problem.Problem{{Code: "no-quorum", What: "the machine that this node forwards requests to has no quorum",
+			Why: "reads through the member of " + f.nameAt(g.By) + " get no response", Do: "see on " + f.nameAt(g.By) + " which members are missing: peer status"}}
 	}
 	return nil
 }
@@ -145,7 +145,7 @@ func (s *ServedMachines) Problems(now time.Time) []problem.Problem {
 	if len(names) > missedNamed {
 		who += fmt.Sprintf(", and %d more", len(names)-missedNamed)
 	}
-	return []problem.Problem{{Code: "served-missing", What: "served machines do not answer: " + who,
+	return []problem.Problem{{Code: "served-missing", What: "proxy nodes are unreachable: " + who,
 		Why: "they were not stopped, and gossip no longer reaches them; the cluster works without them",
-		Do:  "start what is missing, or look for the cause on that machine: peer status; for a machine that is gone for good, this ends after an hour"}}
+		Do:  "start the missing nodes, or check that machine and its logs: peer status; for a machine that is permanently gone, this clears after an hour"}}
 }

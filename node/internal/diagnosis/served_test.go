@@ -17,9 +17,9 @@ func TestMissingOnGuest(t *testing.T) {
 	d := &bootstrap.DriverStatus{Problems: []problem.Problem{{Code: "copy-taken", What: "this node has no member"}},
 		Nodes: []bootstrap.NodeStatus{{ID: "b", Name: "n2", Founder: bootstrap.Founder{RPC: at}}}}
 	for want, g := range map[string]Served{
-		"the member of n2":               {Is: true, By: at},
-		"no member serves this node yet": {Is: true},
-		"no member serves this node, so": {Is: true, Since: time.Now().Add(-time.Minute)},
+		"forwards requests to n2":                      {Is: true, By: at},
+		"this node is not connected to any member yet": {Is: true},
+		"this node is not connected to any member, so": {Is: true, Since: time.Now().Add(-time.Minute)},
 	} {
 		if got := (Facts{Phase: Waiting, Now: time.Now(), Driver: d, Served: g}).Missing(); !strings.HasPrefix(got, want) {
 			t.Errorf("it says %q, want %q", got, want)

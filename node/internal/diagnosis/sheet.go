@@ -114,7 +114,7 @@ func (p Page) Encode(now time.Time) []byte {
 	return b
 }
 
-var errPage = errors.New("not a page of problems")
+var errPage = errors.New("invalid problem list")
 
 // DecodePage reads the page that another node has just sent.
 func DecodePage(b []byte, now time.Time) (Page, error) {

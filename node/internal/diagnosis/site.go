@@ -123,8 +123,8 @@ func (f Facts) others(members []Member) (all []Machine) {
 		case at >= 0 && (!n.present || len(relayed[at].Problems) > 0):
 			sheet = relayed[at]
 		case n.present:
-			sheet.Digest, sheet.Problems = Mark(n.digest), []problem.Problem{{Code: "problems-unread", What: "it has problems that the node which shows this has not read",
-				Why: "they have just begun, or its cluster RPC port does not answer, or too many machines have problems", Do: "see them there: peer status"}}
+			sheet.Digest, sheet.Problems = Mark(n.digest), []problem.Problem{{Code: "problems-unread", What: "it has problems that this node could not fetch",
+				Why: "they have just begun, or its cluster RPC port is unreachable, or too many machines have problems", Do: "see them there: peer status"}}
 		case whole && n.Role != "":
 			sheet.Digest = Well
 		}

@@ -235,8 +235,8 @@ func TestPageFormat(t *testing.T) {
 // With a voter whose disk is nearly full, the two others are needed.
 func TestSafeToStopCountsWorkingMembers(t *testing.T) {
 	for code, want := range map[string]string{
-		"space-low":   "a leads: b does not work, b its disk is nearly full: , c runs: b does not work",
-		"data-gone":   "a leads: b does not work, b its data is gone: , c runs: b does not work",
+		"space-low":   "a leads: b is unhealthy, b its disk is nearly full: , c runs: b is unhealthy",
+		"data-gone":   "a leads: b is unhealthy, b its data is gone: , c runs: b is unhealthy",
 		"clock-wrong": "a leads: , b runs: , c runs: ",
 	} {
 		s := newSite()

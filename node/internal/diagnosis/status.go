@@ -211,6 +211,6 @@ func (m *Member) meet(n bootstrap.NodeStatus) {
 	case n.RPCText != "":
 		m.RPC = n.RPCText
 	default:
-		m.RPC = "no answer"
+		m.RPC = "no response"
 	}
 }

@@ -28,6 +28,6 @@ func (f Facts) votersFull() (problem.Problem, bool) {
 	if len(names) > 0 {
 		where, do = strings.Join(names, " and "), "free space there; see there how much: peer status"
 	}
-	return problem.Problem{Code: "leader-space-low", What: "the cluster refuses writes that add data, because too few machines have room",
-		Why: "the disk is nearly full on " + where + ", and the other voters are no majority; locks, deletes and the draining of queues go on", Do: do}, true
+	return problem.Problem{Code: "leader-space-low", What: "the cluster rejects writes that add data, because too few machines have free space",
+		Why: "the disk is nearly full on " + where + ", and the other voters are not a quorum; locks, deletes and the draining of queues still work", Do: do}, true
 }

@@ -27,9 +27,9 @@ func WithAdvice(cfg Config, dir datadir.Dir, err error) error {
 	case errors.Is(err, bootstrap.ErrStateDamaged):
 		p.Do = anew(cfg, dir)
 	case e.Code == "wal-dir" && len(cfg.Join) == 0:
-		p.Do += "; to put the log there all the same, " + anew(cfg, dir)
+		p.Do += "; to put the WAL there anyway, " + anew(cfg, dir)
 	case e.Code == "wal-dir":
-		p.Do += "; to put the log there all the same, if the other voters are a majority: " + AdviceInCluster(dir)
+		p.Do += "; to put the WAL there anyway, if the other voters are a majority: " + AdviceInCluster(dir)
 	case errors.Is(err, embed.ErrVersion):
 		p.Do = "install that version again; else " + recovery(cfg, dir)
 	case errors.Is(err, embed.ErrOtherMember):
@@ -56,7 +56,7 @@ func anew(cfg Config, dir datadir.Dir) string {
 	case dir.MemberEmpty():
 		return recoveryOfOne(dir)
 	}
-	return "run " + ResetCommand(dir) + "; bring its data back under the name that this prints: " + withLog("peer snapshot restore kept-… --data-dir "+problem.Word(dir.Path), dir)
+	return "run " + ResetCommand(dir) + "; restore its data under the name that this prints: " + withLog("peer snapshot restore kept-… --data-dir "+problem.Word(dir.Path), dir)
 }
 
 // hasOthers reports whether other nodes may have this node's data.
@@ -92,5 +92,5 @@ func recoveryOfOne(dir datadir.Dir) string {
 			return fmt.Sprintf("restore the newest snapshot: peer snapshot restore %s --data-dir %s", f.Name(), problem.Word(dir.Path))
 		}
 	}
-	return fmt.Sprintf("there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir %s; to begin with nothing: %s", problem.Word(dir.Path), ResetCommand(dir))
+	return fmt.Sprintf("there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir %s; to start with no data: %s", problem.Word(dir.Path), ResetCommand(dir))
 }

@@ -121,8 +121,8 @@ func (n *Env) Sleep(ctx context.Context, d time.Duration) bool {
 // NoteReopened logs a warning and adds an event. Both say that the socket file at path was removed while the node ran,
 // and that the node has opened the socket again.
 func (n *Env) NoteReopened(path string) {
-	n.Log.Warn("the socket was removed while this node ran, and is open again", "socket", path)
-	n.Events.Add(events.Event{Type: "socket_reopened", Name: path, Text: "the socket " + path + " was removed while this node ran, and is open again"})
+	n.Log.Warn("the socket was removed while this node was running, and was recreated", "socket", path)
+	n.Events.Add(events.Event{Type: "socket_reopened", Name: path, Text: "the socket " + path + " was removed while this node was running, and was recreated"})
 }
 
 // A Setup holds the values that a Change may replace while other goroutines read them. A Setup is never modified once
@@ -193,15 +193,15 @@ func (o Owner) End(err error) {
 
 // StillStarting returns the error for a call that arrived while the node was starting. The error wraps sentinel.
 func StillStarting(sentinel error) error {
-	return problem.Refuse(sentinel, "starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready")
+	return problem.Refuse(sentinel, "starting", "the node is still starting", "it is loading its data", "wait for it: peer wait-ready")
 }
 
 // The function Alone returns the error that refuses a membership change because the node is not part of a cluster.
 func Alone(why string) error {
-	return problem.Refuse(ErrMembers, "node-alone", "this node is alone", why, "to make it a node of a cluster, set join in its configuration")
+	return problem.Refuse(ErrMembers, "node-alone", "this node is not in a cluster", why, "to make it a node of a cluster, set join in its configuration")
 }
 
 // IsClient returns the error with which a client node refuses a change. A client node never runs an etcd member.
 func IsClient(why string) error {
-	return problem.Refuse(ErrMembers, "node-client", "this node is a client", why, "run the command on the machine that you mean, or drop Client from the configuration of this one")
+	return problem.Refuse(ErrMembers, "node-client", "this node is a client", why, "run the command on the machine that you mean, or remove Client from the configuration of this one")
 }

@@ -23,9 +23,9 @@ func TestAdvice(t *testing.T) {
 		want string
 	}{
 		{env.Config{}, "check the disk; if the data is lost, there is no snapshot beside it: restore a copy from elsewhere: peer snapshot restore FILE --data-dir '/a b'; " +
-			"to begin with nothing: peer reset --data-dir '/a b'"},
+			"to start with no data: peer reset --data-dir '/a b'"},
 		{env.Config{Join: []string{"10.0.0.1"}, WALDir: "/fast"}, "check the disk; if the data is lost, peer reset --data-dir '/a b' --wal-dir /fast and start it again: " +
-			"the node comes back as a new one and gets a copy of the data; do so on one node at a time"},
+			"the node rejoins as a new member and gets a fresh replica; do so on one node at a time"},
 	} {
 		dir := datadir.Dir{Path: "/a b", WAL: tt.cfg.WALDir}
 		var got *problem.Error
@@ -78,7 +78,7 @@ func TestCheckState(t *testing.T) {
 		"a member without Join":       {env.Config{}, bootstrap.State{Home: bootstrap.Hash{1}}, "belongs to a node of a cluster"},
 		"a member of another cluster": {joins, bootstrap.State{Started: true, Pledge: &bootstrap.Roster{Cluster: "d"}}, "belongs to cluster d"},
 		"a member as a client":        {env.Config{Client: true}, bootstrap.State{Member: true}, "belongs to a member"},
-		"a disk that is not mounted":  {env.Config{}, bootstrap.State{Member: true}, "is gone"},
+		"a disk that is not mounted":  {env.Config{}, bootstrap.State{Member: true}, "is missing"},
 	} {
 		_, err := env.CheckState(tt.cfg, datadir.Dir{Path: t.TempDir()}, &tt.state)
 		if (err == nil) != (tt.refused == "") || err != nil && !strings.Contains(err.Error(), tt.refused) {

@@ -24,7 +24,7 @@ func ReadState(cfg Config, dir datadir.Dir) (s bootstrap.State, found bool, err 
 		return s, false, WithAdvice(cfg, dir, err)
 	}
 	if dir.HasMember() {
-		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file", "state.json, which says whose data it is, is gone", anew(cfg, dir), nil)
+		return s, false, datadir.Refuse("the data directory "+dir.Path+" has data but no state file", "state.json, which identifies the data's owner, is missing", anew(cfg, dir), nil)
 	}
 	return s, false, nil
 }
@@ -45,16 +45,16 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 	switch {
 	case letIn && len(cfg.Join) == 0:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of a cluster", "without Join this would be a single node",
-			"set Cluster, Join and Secret as they were; to begin with nothing: "+ResetCommand(dir), nil)
+			"set Cluster, Join and Secret as they were; to start with no data: "+ResetCommand(dir), nil)
 	case s.Pledge != nil && len(cfg.Join) == 0:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a node of cluster "+s.Pledge.Cluster, "without Join this would be a single node",
-			"set Cluster, Join and Secret as they were; to begin with nothing: "+ResetCommand(dir), nil)
+			"set Cluster, Join and Secret as they were; to start with no data: "+ResetCommand(dir), nil)
 	case s.Started && s.Pledge != nil && s.Pledge.Cluster != cfg.Cluster:
 		return false, datadir.Refuse("the data directory "+dir.Path+" belongs to cluster "+s.Pledge.Cluster, "this node is configured for cluster "+cfg.Cluster,
 			"set Cluster to "+s.Pledge.Cluster+"; to join as a new node: "+ResetCommand(dir), nil)
 	case s.Pledge == nil && len(cfg.Join) == 0 && s.Member:
 		if dir.MemberEmpty() {
-			return false, datadir.Refuse("the data of this node is gone from "+dir.Member(), "state.json says that the node had data, but it would now start with none",
+			return false, datadir.Refuse("the data of this node is missing from "+dir.Member(), "state.json says that the node had data, but it would now start with none",
 				"mount that directory if it has a disk of its own; if the data is lost, "+recovery(cfg, dir), nil)
 		}
 	case s.Pledge == nil && !letIn && len(cfg.Join) > 0:
@@ -67,7 +67,7 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 		case !single.Member:
 		case !cfg.StartAlone:
 			return false, datadir.Refuse("the data directory "+dir.Path+" belongs to a single node", "Join is set, but each former single node would form a separate cluster",
-				"to start the cluster with this node's data, set StartAlone on all nodes; to join without that data, "+ResetCommand(dir)+"; to run it as it was, drop Cluster, Join and Secret", nil)
+				"to start the cluster with this node's data, set StartAlone on all nodes; to join without that data, "+ResetCommand(dir)+"; to run it as it was, remove Cluster, Join and Secret", nil)
 		default:
 			s.Started, s.Member = true, true // state files of format 1 lack these flags
 			*state = bootstrap.Grow(s)

@@ -172,7 +172,7 @@ func (l *Log) forgotten() uint64 { return max(l.often.forgotten, l.rare.forgotte
 
 func (l *Log) reset(pos uint64) Event {
 	return Event{ID: fmt.Sprintf("%s-%d", l.boot, pos), Time: l.now(), Type: "reset",
-		Text: "earlier events are not known here; read the status"}
+		Text: "earlier events are no longer available; read the status"}
 }
 
 // Stopped is the text of the event "stopped" if the node was closed. Other texts name a failure.

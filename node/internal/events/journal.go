@@ -95,7 +95,7 @@ func crash(last record, now JournalConfig) string {
 	if now.Alive.After(last.Time) {
 		last.Time = now.Alive
 	}
-	return "the node did not stop in order: " + how + stillRan + last.Time.Format(time.RFC3339)
+	return "the node did not shut down gracefully: " + how + stillRan + last.Time.Format(time.RFC3339)
 }
 
 const (
@@ -127,7 +127,7 @@ func (j *Journal) run() {
 		batch, forgotten, wake, closed := j.log.rareAfter(j.pos)
 		err := j.write(batch, forgotten)
 		if err != nil && !j.failing {
-			j.cfg.Logger.Warn("the journal cannot be written; its newest events wait in memory", "err", err)
+			j.cfg.Logger.Warn("the journal cannot be written; its newest events are buffered in memory", "err", err)
 		}
 		switch j.failing = err != nil; {
 		case closed:
@@ -148,7 +148,7 @@ func (j *Journal) run() {
 
 func (j *Journal) write(batch []numbered, forgotten uint64) error {
 	if forgotten > j.pos && len(batch) > 0 {
-		gap := Event{ID: fmt.Sprintf("%s-%d", j.log.boot, forgotten), Time: batch[0].Time, Type: "journal_gap", Text: "events are missing here: the disk did not take them in time"}
+		gap := Event{ID: fmt.Sprintf("%s-%d", j.log.boot, forgotten), Time: batch[0].Time, Type: "journal_gap", Text: "events are missing here: they could not be written to disk in time"}
 		batch = slices.Insert(batch, 0, numbered{forgotten, gap})
 	}
 	for _, e := range batch {

@@ -135,7 +135,7 @@ type file struct {
 	made       bool // its name has not been synced yet
 }
 
-var errNoRoom = errors.New("the disk is nearly full, and the journal does not take from its reserve")
+var errNoRoom = errors.New("the disk is nearly full, and the journal does not use the reserved space")
 
 // open takes all the space that the file will ever need, and only if keepFree bytes stay free. From then on
 // the journal takes nothing from the reserve, and can record that the disk is full.

@@ -25,7 +25,7 @@ func (k *Keeper) back(ctx context.Context, name, by string, t filekeys.Terms) (f
 	}
 	return k.change(ctx, name, by, t, func(ctx context.Context, p *put, now record) error {
 		if now.Former == nil {
-			return problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+name+" have no former version", "they were never put, were put only once, or were removed",
+			return problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+name+" have no previous version", "they were never put, were put only once, or were removed",
 				"put the directory that you want: peer files put "+name+" DIR")
 		}
 		p.back = now.revision
@@ -56,6 +56,6 @@ func (p *put) retime(ctx context.Context, now record, sum string) error {
 }
 
 func (p *put) errGone() error {
-	return problem.Refuse(filekeys.ErrRefused, "files-gone", "the files "+p.name+" stay as they are", "no machine has an undamaged copy of the new version",
+	return problem.Refuse(filekeys.ErrRefused, "files-gone", "the files "+p.name+" were not changed", "no machine has an intact copy of the new version",
 		"put the directory again: peer files put "+p.name+" DIR")
 }

@@ -60,7 +60,7 @@ func TestFilesCluster(t *testing.T) {
 	allSay(t, large, n1, n2)
 	eventually(t, "n3 says why", func() bool {
 		in := info(t, n1)
-		return hasProblem(n3, "files-behind") && len(in.Machines) == 3 && strings.Contains(in.Machines[2].Why, "no room") && in.Machines[2].Number == 4 && in.Machines[0].Current
+		return hasProblem(n3, "files-behind") && len(in.Machines) == 3 && strings.Contains(in.Machines[2].Why, "not enough space") && in.Machines[2].Number == 4 && in.Machines[0].Current
 	})
 	allSay(t, "small", n3)
 	for name, n := range map[string]*node.Node{"version": n1, "size_bytes": n1, "sent_bytes_total": n1, "received_bytes_total": n2, "behind": n3} {

@@ -142,9 +142,9 @@ func (p *put) awaitCopies(ctx context.Context, next record) ([]clientv3.Cmp, err
 		case v == fails:
 			do := "fix the problem on one of those machines, and put the files again"
 			if !slices.ContainsFunc(lacking, func(why string) bool { return !strings.HasSuffix(why, isAway) }) {
-				do = "start one of those machines; or accept a single copy, with --copies 1 or PutOptions.Copies; if a member is lost for good: peer member remove NAME"
+				do = "start one of those machines; or accept a single copy, with --copies 1 or PutOptions.Copies; if a member is permanently lost: peer member remove NAME"
 			}
-			return nil, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "the files "+p.name+" stay as they are", "no second machine can take the new version; "+some(lacking), do)
+			return nil, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "the files "+p.name+" were not changed", "no second machine can store the new version; "+some(lacking), do)
 		}
 		select {
 		case <-news:
@@ -200,7 +200,7 @@ func (p *put) takeCensus(ctx context.Context) {
 	}
 }
 
-var errNoFiles = errors.New("it takes no files")
+var errNoFiles = errors.New("it does not store files")
 
 // hello returns nil if the node at addr takes files.
 func (k *Keeper) hello(ctx context.Context, addr string) error {

@@ -37,7 +37,7 @@ func (k *Keeper) useDisk() (*tenure, error) {
 }
 
 func errExchanged() error {
-	return problem.Refuse(recipes.ErrClosed, "closed", "the node has ended its work on files", "it is being stopped, or changes to another cluster", "wait for it with peer wait-ready, and try again")
+	return problem.Refuse(recipes.ErrClosed, "closed", "the node has stopped replicating files", "it is being stopped, or changes to another cluster", "wait for it with peer wait-ready, and try again")
 }
 
 // Exchange ends all fetches and puts, also of applications, calls move, and then reads the disk again. move may

@@ -221,7 +221,7 @@ func (k *Keeper) enter(ctx context.Context) (_ context.Context, leave func(), er
 	select {
 	case <-k.started:
 	default:
-		return nil, nil, problem.Refuse(recipes.ErrNoQuorum, "starting", "the node is still starting", "it reads its data", "wait for it: peer wait-ready")
+		return nil, nil, problem.Refuse(recipes.ErrNoQuorum, "starting", "the node is still starting", "it is loading its data", "wait for it: peer wait-ready")
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -235,7 +235,7 @@ func (k *Keeper) enter(ctx context.Context) (_ context.Context, leave func(), er
 }
 
 func errClosed() error {
-	return problem.Refuse(recipes.ErrClosed, "closed", "the node has ended", "it is being stopped or restarted", "wait for it with peer wait-ready, and try again")
+	return problem.Refuse(recipes.ErrClosed, "closed", "the node has shut down", "it is being stopped or restarted", "wait for it with peer wait-ready, and try again")
 }
 
 func (k *Keeper) run() {
@@ -346,7 +346,7 @@ func (k *Keeper) Watch(ctx context.Context, name string, tell func(filekeys.Vers
 }
 
 func errTakesNone() error {
-	return problem.Refuse(filekeys.ErrNoRoom, "files-none", "this machine takes no files", "its files.space is none, or its setting apps gives this application no space for files", "change that and restart the node, or use another machine")
+	return problem.Refuse(filekeys.ErrNoRoom, "files-none", "this machine does not store files", "its files.space is none, or its setting apps gives this application no space for files", "change that and restart the node, or use another machine")
 }
 
 func (k *Keeper) countFollower(name string, by int) {

@@ -348,7 +348,7 @@ func (r *round) write(key, value string, conditions ...clientv3.Cmp) bool {
 	switch r.silent = err != nil; {
 	case err != nil:
 		r.written[key] = written{}
-		r.cfg.Log.Debug("tell what files this machine has", "err", err)
+		r.cfg.Log.Debug("report which files this machine has", "err", err)
 	case resp.Succeeded:
 		r.written[key] = written{value, resp.Header.Revision}
 		return true

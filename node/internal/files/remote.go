@@ -53,14 +53,14 @@ func (r Remote) putSource(ctx context.Context, name string, src *store.Source, t
 			return v, perr
 		}
 		if errors.Is(err, recipes.ErrUnknownOutcome) { // the node did not receive all files, so nothing has changed
-			return v, problem.RefuseCause(errBroken, ctx.Err(), "files-late", "the files "+name+" stay as they are", "the connection to the node ended while they were being sent",
+			return v, problem.RefuseCause(errBroken, ctx.Err(), "files-late", "the files "+name+" were not changed", "the connection to the node was closed while they were being sent",
 				"try again; peer status shows the node's state")
 		}
 	}
 	return v, err
 }
 
-var errBroken = errors.New("the connection has ended")
+var errBroken = errors.New("the connection was closed")
 
 // Back implements filekeys.Node.
 func (r Remote) Back(ctx context.Context, name string, t filekeys.Terms) (filekeys.Version, error) {
@@ -84,8 +84,8 @@ func (r Remote) change(ctx context.Context, method, path string, t filekeys.Term
 		return v, err
 	}
 	name, _, _ := strings.Cut(path, "/")
-	return v, problem.RefuseCause(recipes.ErrUnknownOutcome, errors.Join(err, ctx.Err()), "unknown-outcome", "it is not known whether the files "+name+" have a new version",
-		"the node has not answered: "+err.Error(), "look with peer files show "+name+"; the same directory may be put again")
+	return v, problem.RefuseCause(recipes.ErrUnknownOutcome, errors.Join(err, ctx.Err()), "unknown-outcome", "it is unknown whether the files "+name+" have a new version",
+		"the node has not responded: "+err.Error(), "check with peer files show "+name+"; the same directory may be put again")
 }
 
 // Current implements filekeys.Node.
@@ -132,7 +132,7 @@ func (r Remote) ask(ctx context.Context, method, path string, body io.ReadCloser
 	}
 	resp, err := r.Web.RoundTrip(req)
 	if op := (*net.OpError)(nil); errors.As(err, &op) && op.Op == "dial" {
-		return problem.RefuseCause(errBroken, err, "socket", "the node does not answer", err.Error(), "wait for it with peer wait-ready, and try again")
+		return problem.RefuseCause(errBroken, err, "socket", "the node does not respond", err.Error(), "wait for it with peer wait-ready, and try again")
 	} else if err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (r Remote) ask(ctx context.Context, method, path string, body io.ReadCloser
 		if resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusMethodNotAllowed {
 			return problem.Refuse(recipes.ErrNoNode, "no-node", "the node does not support files", "it runs an older version than this program", "update it, and restart it")
 		}
-		return fmt.Errorf("it answers %s", resp.Status)
+		return fmt.Errorf("it responds %s", resp.Status)
 	}
 	for _, k := range kinds {
 		if slices.Contains(k.codes, p.Code) {

@@ -122,12 +122,12 @@ func (rs Routes) terms(r *http.Request) (t filekeys.Terms, err error) {
 	}
 	for key := range q { // a misspelt guard must not be ignored
 		if key != "copies" && key != "guard" && key != "hold" && !(key == "by" && rs.forwarded) {
-			return t, badRequest("?"+strconv.Quote(key)+" is not known", "the only parameters are copies, guard and hold", "leave it out")
+			return t, badRequest("?"+strconv.Quote(key)+" is unknown", "the only parameters are copies, guard and hold", "omit it")
 		}
 	}
 	if q.Has("copies") {
 		if t.Copies, err = strconv.Atoi(q.Get("copies")); err != nil || t.Copies < 0 {
-			return t, badRequest("?copies= is "+strconv.Quote(q.Get("copies")), "it is a number of machines", "give 2 or more, or leave it out")
+			return t, badRequest("?copies= is "+strconv.Quote(q.Get("copies")), "it is a number of machines", "use 2 or more, or omit it")
 		}
 	}
 	var guard clientv3.Cmp
@@ -142,7 +142,7 @@ func (rs Routes) terms(r *http.Request) (t filekeys.Terms, err error) {
 		guard = clientv3.FromCompare(&c)
 	case q.Has("hold"):
 		if rs.Holds == nil { // ignoring it would let the change run unguarded
-			return t, badRequest("?hold= is not known here", "only the node that has the hold knows it", "give ?guard=")
+			return t, badRequest("?hold= is unknown here", "only the node that has the hold knows it", "give ?guard=")
 		}
 		if guard, err = rs.Holds.Guard(q.Get("hold")); err != nil {
 			return t, err
@@ -202,7 +202,7 @@ func (rs Routes) serveTar(w http.ResponseWriter, r *http.Request, name string) e
 	for try := 1; ; try++ {
 		current := k.store.Current(name)
 		if current.Number == 0 || !k.takes() || !k.store.Whole(name, current.Sum) {
-			return problem.Refuse(errAbsent, "not-found", "this machine has no whole version of the files "+name, "no version was put, or this machine has not fetched it yet", "look at /v1/files/"+name)
+			return problem.Refuse(errAbsent, "not-found", "this machine has no complete version of the files "+name, "no version was put, or this machine has not fetched it yet", "check /v1/files/"+name)
 		}
 		release, err := store.Hold(k.store.Dir(name, current.Sum))
 		if errors.Is(err, filekeys.ErrGone) && try < 3 {

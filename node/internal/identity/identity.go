@@ -190,7 +190,7 @@ func (i *Identity) Renew() (renewed bool) {
 			return false
 		}
 		if err := i.checkOwn(); err != nil {
-			p := problem.Problem{Code: "cert-file", What: "the certificates of this member cannot be used any more", Why: err.Error(), Do: "put the files back"}
+			p := problem.Problem{Code: "cert-file", What: "the certificates of this member can no longer be used", Why: err.Error(), Do: "put the files back"}
 			i.current.Store(&Certificates{Files: c.Files, Problems: []problem.Problem{p}, checked: time.Now()})
 		}
 		return false
@@ -293,7 +293,7 @@ func (i *Identity) deriveKeys(c Cluster) (*pki.Keys, error) {
 	if p := (*problem.Error)(nil); errors.As(err, &p) {
 		p.What = "AlsoTrust: " + p.What
 		if errors.Is(err, fs.ErrNotExist) {
-			p.Do = "put the second secret there; if the change of the secret is over, drop AlsoTrust"
+			p.Do = "put the second secret there; if the secret rotation is over, remove AlsoTrust"
 		}
 	}
 	if err != nil {

@@ -20,7 +20,7 @@ func (n *Members) Closing() {
 	ctx, cancel := context.WithTimeout(n.Life, leaveWait)
 	defer cancel()
 	if err := n.part(ctx); err != nil {
-		n.Log.Warn("this node closes without having left its cluster", "err", err)
+		n.Log.Warn("this node is shutting down without having left its cluster", "err", err)
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 func (n *Members) GiveUpData(ctx context.Context) error {
 	c := n.Cluster()
 	if c == nil {
-		return env.Alone("nobody else has its data")
+		return env.Alone("no other node has its data")
 	}
 	if n.Config().Client {
 		return env.IsClient("it has no data")
@@ -72,7 +72,7 @@ func givenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 	case !blocked && len(others) == 1:
 		return others[0], nil
 	case !blocked && len(others) > 1:
-		return own, refused("two-clusters", fmt.Sprintf("%d other clusters answer", len(others)), "this node cannot know which one it should join", "switch off the nodes of the unwanted clusters: peer status")
+		return own, refused("two-clusters", fmt.Sprintf("%d other clusters are reachable", len(others)), "this node cannot know which one it should join", "switch off the nodes of the unwanted clusters: peer status")
 	case d.State.Yields != nil && d.Leader == 0:
 		return own, winnerSilent(d)
 	case !hasData:
@@ -81,10 +81,10 @@ func givenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 	at := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.Node == d.State.ID })
 	if at >= 0 && !d.List[at].Learner && !slices.ContainsFunc(d.List, func(e bootstrap.ListEntry) bool { return !e.Learner && e.Node != d.State.ID }) {
 		return own, refused("no-quorum", "this node's data may be needed", "it is the only voter",
-			"if another machine keeps a copy, hand the vote to it: peer leave, then peer join; this node then gets that copy. Otherwise restore a snapshot: peer snapshot ls")
+			"if another machine is a learner, make it the voter: peer leave, then peer join; this node then gets that machine's data. Otherwise restore a snapshot: peer snapshot ls")
 	}
 	if d.Leader == 0 || at >= 0 && !bootstrap.SafeToStop(d.List, d.List[at].ID) {
-		return own, refused("no-quorum", "this node's data may be needed", "the other running voters are not a majority", "start the others first: peer status")
+		return own, refused("no-quorum", "this node's data may be needed", "the other running voters are not a quorum", "start the others first: peer status")
 	}
 	return own, nil
 }
@@ -93,6 +93,6 @@ func givenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 // take-over, and the winning side does not answer. The node would have no cluster to join.
 func winnerSilent(d bootstrap.DriverStatus) error {
 	name := cmp.Or(d.State.Yields.Name, "the other machine")
-	return refused("winner-silent", "the data of "+name+" cannot be used now", "that machine does not answer, or has stopped too; this machine keeps its data",
+	return refused("winner-silent", "the data of "+name+" cannot be used now", "that machine is unreachable, or has stopped too; this machine keeps its data",
 		"switch it on and check its network cable; if it is lost, use this machine's data: peer take-over")
 }

@@ -63,7 +63,7 @@ const (
 // Remove takes a lost node off the member list.
 func (n *Members) Remove(ctx context.Context, name string) error {
 	if n.Cluster() == nil {
-		return env.Alone("there is nobody to remove")
+		return env.Alone("there is no member to remove")
 	}
 	n.lookAgain(ctx)
 	m, err := find(n.Status().Members, name)
@@ -174,13 +174,13 @@ func find(all []diagnosis.Member, name string) (diagnosis.Member, error) {
 	case 1:
 		return found[0], nil
 	case 0:
-		return diagnosis.Member{}, refused("no-member", fmt.Sprintf("no member is called %q", name), "the members are "+strings.Join(names, ", "), "see peer member ls")
+		return diagnosis.Member{}, refused("no-member", fmt.Sprintf("no member is named %q", name), "the members are "+strings.Join(names, ", "), "see peer member ls")
 	}
 	var ids []string
 	for _, m := range found {
 		ids = append(ids, m.ID)
 	}
-	return diagnosis.Member{}, refused("name-twice", fmt.Sprintf("%d members are called %q", len(found), name), "names are not unique", "name the member by its ID: "+strings.Join(ids, ", "))
+	return diagnosis.Member{}, refused("name-twice", fmt.Sprintf("%d members are named %q", len(found), name), "names are not unique", "name the member by its ID: "+strings.Join(ids, ", "))
 }
 
 // mayRemove refuses to remove a member that runs. A node without a member asks only the leader's
@@ -188,9 +188,9 @@ func find(all []diagnosis.Member, name string) (diagnosis.Member, error) {
 func mayRemove(m diagnosis.Member) error {
 	switch {
 	case m.Self:
-		return refused("member-runs", diagnosis.Called(m)+" is this node, and runs", "a running node cannot be removed; it must leave", "peer leave")
+		return refused("member-runs", "cannot remove "+diagnosis.Called(m)+": it is this node, and is still running", "a running node must leave instead", "peer leave")
 	case (m.RPC == "ok" || m.RPC == "" && m.Gossip == "alive") && m.Phase != string(diagnosis.Blocked):
-		return refused("member-runs", diagnosis.Called(m)+" runs", "a running node cannot be removed; it must leave, and keeps its vote until another node has replaced it", "on that machine: peer leave")
+		return refused("member-runs", "cannot remove "+diagnosis.Called(m)+": it is still running", "a running node must leave instead, and keeps its vote until another node has replaced it", "on that machine: peer leave")
 	}
 	return nil
 }
@@ -271,13 +271,13 @@ func mayLeave(s diagnosis.Status, wanted int, force bool) error {
 	case self.Role != "voter":
 		return nil
 	case voters == 0 && spares == 0:
-		return refused("last-voter", "this node is the only voter", "the cluster would end with it",
+		return refused("last-voter", "this node is the only voter", "the cluster would have no voter left",
 			"start another machine first. A paired machine that is alone need not leave: peer unpair. To start again with no data, stop the node, and run peer reset --data-dir DIR")
 	case !s.Quorum || here < voters/2+1 && spares == 0:
-		return &problem.Error{Problem: problem.Problem{Code: "no-quorum", What: "this node cannot leave now", Why: fmt.Sprintf("%d of the %d other voters run, which is not a majority", here, voters), Do: "start the others first: peer status"},
+		return &problem.Error{Problem: problem.Problem{Code: "no-quorum", What: "this node cannot leave now", Why: fmt.Sprintf("%d of the %d other voters are running, which is not a quorum", here, voters), Do: "start the others first: peer status"},
 			Err: errors.Join(env.ErrMembers, recipes.ErrNoQuorum)}
 	case spares == 0 && !force && (wanted == 0 || wanted > voters):
-		return refused("no-successor", "no other node can take this one's place", fmt.Sprintf("%d voters would be left, and the cluster would survive %d failures", voters, (voters-1)/2),
+		return refused("no-successor", "no other node can replace this one", fmt.Sprintf("%d voters would be left, and the cluster would tolerate %d failures", voters, (voters-1)/2),
 			"start another machine with the same configuration first, or leave anyway: peer leave --force")
 	}
 	return nil

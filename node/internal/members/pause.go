@@ -20,7 +20,7 @@ func (n *Members) Pause(ctx context.Context, d time.Duration) error {
 		return env.Alone("no other node can replace it, so there is nothing to pause")
 	}
 	if d < 0 || d > maxPause {
-		return refused("pause-range", fmt.Sprintf("a pause of %v is not possible", d), "a member that is lost during a pause is not replaced", "give a duration of up to 24h, or 0s to end a pause")
+		return refused("pause-range", fmt.Sprintf("a pause of %v is not possible", d), "a member that is lost during a pause is not replaced", "use a duration of up to 24h, or 0s to end a pause")
 	}
 	if d == 0 {
 		if _, err := n.Etcd().Delete(ctx, env.PauseKey); err != nil {

@@ -30,10 +30,10 @@ var (
 	nextRun     = desc("schedule_next_timestamp_seconds", "When the schedule is due. A time in the past means that it is late.", "schedule")
 	lastFailed  = desc("schedule_failed", "1 if the last run returned an error.", "schedule")
 
-	topicMessages = desc("topic_messages", "How many messages a topic keeps.", "topic")
-	topicBytes    = desc("topic_bytes", "The size of the messages that a topic keeps.", "topic")
+	topicMessages = desc("topic_messages", "How many messages a topic retains.", "topic")
+	topicBytes    = desc("topic_bytes", "The size of the messages that a topic retains.", "topic")
 	topicFilled   = desc("topic_filled_ratio", "How near a topic is to dropping messages: the highest used fraction of its limits on number, bytes and age.", "topic")
-	topicBehind   = desc("topic_behind", "Kept messages that a named subscriber has not handled yet.", "topic", "subscriber")
+	topicBehind   = desc("topic_behind", "Retained messages that a named subscriber has not handled yet.", "topic", "subscriber")
 	topicMissed   = desc("topic_missed_total", "Messages that were dropped before a named subscriber received them.", "topic", "subscriber")
 	topicRejected = desc("topic_rejected_total", "Messages that a named subscriber has skipped.", "topic", "subscriber")
 )

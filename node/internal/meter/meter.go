@@ -49,19 +49,19 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	quorum      = desc("quorum", "1 if this node reaches a majority of the voters, by the way that its writes take.")
-	proven      = desc("quorum_proven_timestamp_seconds", "When this node last had proof of that majority.")
+	quorum      = desc("quorum", "1 if this node reaches a quorum of the voters on its write path.")
+	proven      = desc("quorum_proven_timestamp_seconds", "When this node last confirmed that quorum.")
 	leads       = desc("leads", "1 if this member is the raft leader. Only the leader reports locks, queues, topics and schedules.")
 	trouble     = desc("problem", "1 for each problem of this node that peer status shows, by its code.", "code")
 	events      = desc("events_total", "Events at this node since it started, by type.", "type")
-	permits     = desc("write_places", "How many writes of each lane the member lets into its log at a time. A large write takes several places.")
-	taken       = desc("write_places_taken", "The places of writes that are in the log and not yet applied.", "lane")
-	waiting     = desc("writes_waiting", "Writes that wait for a place.", "lane")
-	refused     = desc("writes_refused_total", "Writes that the member has refused because it was overloaded.", "lane")
+	permits     = desc("write_places", "The admission limit of each lane: how many writes may be in flight. A large write counts several times.")
+	taken       = desc("write_places_taken", "The share of the admission limit used by writes that are proposed and not yet applied.", "lane")
+	waiting     = desc("writes_waiting", "Writes waiting for admission.", "lane")
+	refused     = desc("writes_refused_total", "Writes that the member has rejected because it was overloaded.", "lane")
 	certificate = desc("certificate_end_timestamp_seconds", "When this node's certificates expire. They are renewed long before that time.")
 	dbSize      = desc("database_size_bytes", "The size of the database file on this node.")
 	dbInUse     = desc("database_in_use_bytes", "The part of the database file that is in use.")
-	dbQuota     = desc("database_quota_bytes", "The size at which the cluster refuses writes.")
+	dbQuota     = desc("database_quota_bytes", "The size at which the cluster rejects writes.")
 	disk        = desc("disk_free_bytes", "Free space of the disk with this node's data.")
 )
 

@@ -65,7 +65,7 @@ func (n *Pairer) mayMove(ctx context.Context, giveUpData bool) error {
 		return errBeside(s.others)
 	}
 	if !giveUpData && s.member && n.hasKeys(ctx) {
-		return problem.Refuse(ErrPairing, "pair-data", "this machine has data of its own", "the other machine's data would replace this data, which would be moved aside and kept",
+		return problem.Refuse(ErrPairing, "pair-data", "this machine has data of its own", "the other machine's data would replace this data, which would be retained under another name",
 			"to use the other machine's data, accept with --give-up-data; to use this machine's data, invite here and accept there")
 	}
 	return n.checkRoom()
@@ -73,7 +73,7 @@ func (n *Pairer) mayMove(ctx context.Context, giveUpData bool) error {
 
 func errBeside(others []string) error {
 	return problem.Refuse(ErrPairing, "pair-beside", "this machine is in a cluster with "+strings.Join(others, ", "), "those machines depend on this machine's data or vote",
-		"take it out first: peer leave; if they are lost for good: peer member remove NAME, or peer take-over if this machine has no quorum")
+		"remove it from that cluster first: peer leave; if they are permanently lost: peer member remove NAME, or peer take-over if this machine has no quorum")
 }
 
 // hasKeys reports whether the store has a key that would outlast the process. It also returns true if
@@ -154,11 +154,11 @@ func notAccepted(ctx context.Context, err error, link netip.AddrPort) error {
 		return problem.Refuse(ErrPairing, "code-unanswered", "no machine on this network invites with that code", "the other machine has made a newer code, was restarted or is on another network, or the network blocks broadcasts",
 			"check that the other machine still shows this code; if it does, use its link instead, which has its address")
 	case errors.Is(err, pairing.ErrWrong):
-		return problem.Refuse(ErrPairing, "code-wrong", "the code is wrong", "the machine that answers has a different code; five wrong codes end its invitation", "compare it with what the other machine shows, and type it again")
+		return problem.Refuse(ErrPairing, "code-wrong", "the code is wrong", "the machine that answers has a different code; five wrong codes cancel its invitation", "compare it with what the other machine shows, and type it again")
 	case errors.Is(err, pairing.ErrOver):
-		return problem.Refuse(ErrPairing, "code-over", "the invitation is over", "a code works only once, and expires after ten minutes or five wrong guesses", again)
+		return problem.Refuse(ErrPairing, "code-over", "the invitation is no longer valid", "a code works only once, and expires after ten minutes or five wrong guesses", again)
 	case errors.Is(err, pairing.ErrDenied):
-		return problem.Refuse(ErrPairing, "code-denied", "this machine was not allowed in", "the answer on the other machine was no", again)
+		return problem.Refuse(ErrPairing, "code-denied", "this machine was not admitted", "the request was denied on the other machine", again)
 	case errors.Is(err, pairing.ErrVersion):
 		return problem.Refuse(ErrPairing, "pair-version", "the other machine uses a pairing protocol that this one does not know", "it has a newer version", "update this machine")
 	}
@@ -221,7 +221,7 @@ func (n *Pairer) mayUseSecret(g pairing.Grant) error {
 		return err
 	}
 	if _, retired := keys.RetiredBy(n.Identity.Notices()); retired {
-		return problem.Refuse(ErrPairing, "code-outdated", g.Name+" has an old secret, and this machine keeps its own", "this machine has given that secret up, perhaps to shut a machine out",
+		return problem.Refuse(ErrPairing, "code-outdated", g.Name+" has an old secret, and this machine keeps its own", "this machine has retired that secret, perhaps to lock a machine out",
 			"pair them the other way round: peer invite here, then peer accept CODE on "+g.Name)
 	}
 	return nil

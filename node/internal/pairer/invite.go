@@ -105,7 +105,7 @@ func (n *Pairer) noteApplicant(who pairing.Caller, state string) {
 		n.faceApplicant(who)
 		return
 	case pairing.Denied:
-		e.Text = name + " had the code, and was not allowed in"
+		e.Text = name + " had the code, and was denied"
 	case pairing.Void:
 		e.Text += "; after five wrong codes the invitation is void"
 	}

@@ -65,7 +65,7 @@ func (n *Pairer) beginPairing(ctx context.Context) (end func(), err error) {
 			"give the other machine the same configuration and secret")
 	case n.Config().OwnTLS != nil:
 		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "it has certificates of your own, but pairing uses certificates that are derived from the secret",
-			"drop TLS, or set Cluster, Join and Secret on all machines")
+			"remove TLS, or set Cluster, Join and Secret on all machines")
 	case n.Temporary:
 		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its data directory is temporary, so it would forget the others", "set DataDir")
 	case n.Starting():

@@ -47,7 +47,7 @@ func (n *Pairer) mayUnpair(wasOwn bool) error {
 		return problem.Refuse(ErrPairing, "pair-changing", "this machine stays paired", "its cluster has just changed", "try again")
 	case s.member && s.votes && !s.own:
 		return problem.Refuse(ErrPairing, "pair-last", "this machine has the only copy of its cluster's data", "unpairing would move that data aside",
-			"leave it paired: it works alone as it is, and can invite others")
+			"leave it paired: it runs standalone as it is, and can invite others")
 	case !s.own:
 		return n.checkRoom()
 	}

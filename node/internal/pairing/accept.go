@@ -38,7 +38,7 @@ func exchange(c net.Conn, code Code, q Request) (Grant, error) {
 	}
 	switch {
 	case err != nil:
-		return Grant{}, fmt.Errorf("%w: what listens at %s does not pair: %w", ErrNobody, c.RemoteAddr(), err)
+		return Grant{}, fmt.Errorf("%w: the service at %s does not support pairing: %w", ErrNobody, c.RemoteAddr(), err)
 	case o.Refused != "":
 		return Grant{}, refusal(o.Refused)
 	}
@@ -51,7 +51,7 @@ func exchange(c net.Conn, code Code, q Request) (Grant, error) {
 	if err := t.Handshake(); errors.As(err, &unverified) {
 		return Grant{}, ErrWrong
 	} else if err != nil {
-		return Grant{}, fmt.Errorf("the connection broke: %w", err)
+		return Grant{}, fmt.Errorf("the connection was lost: %w", err)
 	}
 	c.SetDeadline(time.Now().Add(Life + stepWait))
 	var r reply
@@ -60,7 +60,7 @@ func exchange(c net.Conn, code Code, q Request) (Grant, error) {
 	}
 	switch {
 	case err != nil:
-		return Grant{}, fmt.Errorf("the connection broke: %w", err)
+		return Grant{}, fmt.Errorf("the connection was lost: %w", err)
 	case r.Format != format:
 		return Grant{}, ErrVersion
 	case r.Refused != "":

@@ -20,10 +20,10 @@ import "errors"
 // These errors say why an exchange has failed.
 var (
 	ErrMistyped = errors.New("the code is mistyped")
-	ErrNobody   = errors.New("nobody answers")
+	ErrNobody   = errors.New("no machine responds")
 	ErrWrong    = errors.New("the code is wrong")
-	ErrOver     = errors.New("the invitation is over")
-	ErrDenied   = errors.New("the inviter said no")
+	ErrOver     = errors.New("the invitation is no longer valid")
+	ErrDenied   = errors.New("the inviter denied the request")
 	ErrOther    = errors.New("the inviter belongs to another cluster") // see Request.Only
 	ErrVersion  = errors.New("the inviter runs a newer version")
 )

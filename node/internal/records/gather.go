@@ -145,7 +145,7 @@ func (r *Reports) askAll(ctx context.Context, all []*machine, a ask) []*machine 
 			case m.self:
 				m.answer = r.Serve(ctx, request)
 			case c == nil || !m.rpc.IsValid():
-				m.why = "its address is not known"
+				m.why = "its address is unknown"
 			default:
 				var err error
 				m.answer, err = c.Asker.Records(ctx, m.rpc, m.id, request)
@@ -165,16 +165,16 @@ func whyMissing(err error, at netip.AddrPort) string {
 	case errors.Is(err, bootstrap.ErrVersion):
 		return "it runs an older version, which keeps no journal"
 	case errors.Is(err, bootstrap.ErrOtherSecret):
-		return "it has another secret"
+		return "it has a different secret"
 	case errors.Is(err, bootstrap.ErrCertDates):
-		return "a certificate is outside its dates"
+		return "a certificate is expired or not yet valid"
 	case errors.Is(err, bootstrap.ErrStranger):
-		return fmt.Sprintf("another node answers at %s", at)
+		return fmt.Sprintf("another node responds at %s", at)
 	}
-	return fmt.Sprintf("it does not answer at %s", at)
+	return fmt.Sprintf("it is unreachable at %s", at)
 }
 
-const damaged = "its answer cannot be read"
+const damaged = "its response cannot be read"
 
 // Journal returns the events from that time on, of this machine or of all, and their incidents.
 func (r *Reports) Journal(ctx context.Context, since time.Time, ofAll bool) (all []events.Event, found []incident.Incident, missing []Missing) {

@@ -102,7 +102,7 @@ func Read(r io.ReaderAt, size int64) (s Story, err error) {
 	}
 	from.left = math.MaxInt64
 	if err != nil && !errors.Is(err, zip.ErrInsecurePath) {
-		return s, refuse("it is not a zip file, or its end is cut off", askAgain)
+		return s, refuse("it is not a zip file, or is truncated", askAgain)
 	}
 	a, top := archive{files: map[string]*zip.File{}, texts: textsMost, events: eventsMost}, ""
 	for _, f := range z.File {
@@ -114,7 +114,7 @@ func Read(r io.ReaderAt, size int64) (s Story, err error) {
 	var in index
 	switch err := a.decode(path.Join(top, indexName), &in); {
 	case in.Format > format:
-		return s, refuse(fmt.Sprintf("a newer version wrote it, in format %d, and this program knows %d", in.Format, format), "update this program")
+		return s, refuse(fmt.Sprintf("a newer version wrote it, in format %d, and this program supports %d", in.Format, format), "update this program")
 	case err != nil:
 		return s, refuse(err.Error(), askAgain)
 	case in.Format != format || len(in.Machines) == 0 || len(in.Machines) > machinesMost:
@@ -187,7 +187,7 @@ func (a *archive) machine(m *Machine, dir string, remaining int) (journal []even
 			continue
 		}
 		if len(journal) == a.events/remaining || !fits(size) {
-			note(errors.New("its older events are left out, since the report has too many"))
+			note(errors.New("its older events are omitted, since the report has too many"))
 			break
 		}
 		journal = append(journal, e)
@@ -238,7 +238,7 @@ func (a *archive) read(name string, most int) ([]byte, error) {
 	}
 	switch a.unpacked += len(content); {
 	case err != nil:
-		err = fmt.Errorf("%s is damaged: %w", base, err)
+		err = fmt.Errorf("%s is corrupt: %w", base, err)
 	case len(content) > most:
 		err = fmt.Errorf("%s has more than %d bytes", base, most)
 	}
@@ -248,7 +248,7 @@ func (a *archive) read(name string, most int) ([]byte, error) {
 func (a *archive) decode(name string, v any) error {
 	text, err := a.read(name, fileMost)
 	if err == nil && json.Unmarshal(text, v) != nil {
-		err = fmt.Errorf("%s is damaged", path.Base(name))
+		err = fmt.Errorf("%s is corrupt", path.Base(name))
 	}
 	return err
 }

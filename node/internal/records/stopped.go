@@ -55,7 +55,7 @@ func (s Stopped) Write(ctx context.Context, w io.Writer) error {
 		{diskName, func(*Reports, context.Context) ([]byte, error) { return disks(s.Dir) }},
 		{configName, func(*Reports, context.Context) ([]byte, error) {
 			if s.Config == nil {
-				return nil, errors.New("the configuration was not named, or is refused")
+				return nil, errors.New("the configuration was not given, or is invalid")
 			}
 			return indented(s.Config)
 		}},

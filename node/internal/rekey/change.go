@@ -100,7 +100,7 @@ func (n *Changer) Run(ctx context.Context, opts Options) (Changed, error) {
 	case n.Starting():
 		return Changed{}, env.StillStarting(ErrSecretChange)
 	case len(n.Config().Join) == 0:
-		return Changed{}, refused("node-alone", "this node is alone", "it is not paired, so no other machine knows its secret", "leave the secret as it is; to pair this machine: peer invite")
+		return Changed{}, refused("node-alone", "this node is not in a cluster", "it is not paired, so no other machine knows its secret", "leave the secret as it is; to pair this machine: peer invite")
 	case !n.Setup().Paired:
 		return Changed{}, secretInFiles("this machine")
 	}
@@ -132,7 +132,7 @@ func (n *Changer) lockSecret(ctx context.Context) (Held, error) {
 	switch {
 	case errors.Is(err, recipes.ErrLocked):
 		return nil, refused("secret-busy", "the secret is being changed already", "another call holds the lock "+Lock,
-			"wait until that change ends; if its machine has died, try again in "+n.Config().TTL.String())
+			"wait until that change finishes; if its machine has died, try again in "+n.Config().TTL.String())
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrSecretChange, err)
 	}
@@ -186,7 +186,7 @@ func (c *change) run(ctx context.Context) error {
 		case rotate.Done:
 			return nil
 		case rotate.Stuck:
-			return refused("secret-waits", "the change of the secret needs "+m.name, "it already has a different secret", "let it join with a pairing code, or leave it out: peer secret change --without "+m.id)
+			return refused("secret-waits", "the secret rotation needs "+m.name, "it already has a different secret", "let it join with a pairing code, or leave it out: peer secret change --without "+m.id)
 		case rotate.Wait:
 			waitsFor = c.missing()
 			if waited := time.Since(since); waited > secretWait || c.tries == 0 && m.err != nil && waited > secretFirstWait {
@@ -212,8 +212,8 @@ func (c *change) pause(ctx context.Context) error {
 }
 
 func (c *change) interrupted(ctx context.Context, waitsFor error) error {
-	p := problem.Problem{Code: "secret-interrupted", What: "the change of the secret did not finish", Why: context.Cause(ctx).Error(),
-		Do: "change the secret again; all machines go on working together, and the old secret may still be accepted"}
+	p := problem.Problem{Code: "secret-interrupted", What: "the secret rotation did not finish", Why: context.Cause(ctx).Error(),
+		Do: "change the secret again; all machines keep working together, and the old secret may still be accepted"}
 	if e := (*problem.Error)(nil); errors.As(waitsFor, &e) {
 		p.Why += "; it waited for " + e.Why
 	}
@@ -276,8 +276,8 @@ func (c *change) step(ctx context.Context, m *machine, k rotate.Kind) error {
 	// Check the lock after reading the machines' state. If the lock is still held, its next holder reads the state
 	// after this call did. That read either sees this step, or invalidates the step's ticket.
 	if ctx.Err() == nil && !c.held.Valid() {
-		return refused("secret-interrupted", "the change of the secret did not finish", "this machine has lost the lock "+Lock,
-			"change the secret again; all machines go on working together, and the old secret may still be accepted")
+		return refused("secret-interrupted", "the secret rotation did not finish", "this machine has lost the lock "+Lock,
+			"change the secret again; all machines keep working together, and the old secret may still be accepted")
 	}
 	if ctx.Err() != nil {
 		return c.interrupted(ctx, nil)

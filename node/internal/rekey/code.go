@@ -31,7 +31,7 @@ func (c *change) awaitCode(ctx context.Context) error {
 	if c.code.invitation == nil || len(lacking) < c.code.lacking {
 		return c.invite(ctx, lacking)
 	}
-	const again = "change the secret again, with a new code; all machines go on working together, and the old secret is still accepted"
+	const again = "change the secret again, with a new code; all machines keep working together, and the old secret is still accepted"
 	switch state, by, _ := c.code.invitation.State(); {
 	case state == pairing.Open || state == pairing.Asking:
 	case state != pairing.Used:

@@ -92,7 +92,7 @@ func (c *change) leaveOut(names []string) error {
 			}
 		}
 		if len(ids) > 1 {
-			return refused("secret-without", fmt.Sprintf("%d machines are called %q", len(ids), name), "their IDs are "+strings.Join(ids, ", "), "name the machine by its ID: peer status shows them")
+			return refused("secret-without", fmt.Sprintf("%d machines are named %q", len(ids), name), "their IDs are "+strings.Join(ids, ", "), "name the machine by its ID: peer status shows them")
 		}
 		for _, o := range former { // the machine may have been removed, and may return during the change
 			if name != "" && (o.ID == name || o.Name == name) && !slices.ContainsFunc(c.all, func(m *machine) bool { return m.id == o.ID }) {
@@ -101,7 +101,7 @@ func (c *change) leaveOut(names []string) error {
 		}
 		switch {
 		case len(ids) == 0:
-			return refused("secret-without", fmt.Sprintf("no machine is called %q", name), "the machines are "+strings.Join(c.names(func(*machine) bool { return true }), ", "), "correct the name: peer status shows them")
+			return refused("secret-without", fmt.Sprintf("no machine is named %q", name), "the machines are "+strings.Join(c.names(func(*machine) bool { return true }), ", "), "correct the name: peer status shows them")
 		case slices.Contains(ids, c.n.ID()):
 			return refused("secret-without", "this machine cannot be left out", "it makes the new secret", "change the secret on another machine")
 		}
@@ -148,7 +148,7 @@ func (c *change) ask(ctx context.Context, m *machine, q bootstrap.SecretRequest)
 	}
 	a, err := c.n.Ask(ctx, m.rpc, q)
 	if err == nil && a.ID != m.id {
-		return bootstrap.SecretAnswer{}, fmt.Errorf("another node answers at %s", m.rpc)
+		return bootstrap.SecretAnswer{}, fmt.Errorf("another node responds at %s", m.rpc)
 	}
 	return a, err
 }
@@ -172,7 +172,7 @@ func (c *change) unfit() error {
 	}
 	if voters > 0 && stay <= voters/2 {
 		return refused("secret-without", "the secret cannot change without "+strings.Join(c.names(c.leftOut), ", "),
-			fmt.Sprintf("only %d of %d voters would have the new secret, and writes need a majority", stay, voters),
+			fmt.Sprintf("only %d of %d voters would have the new secret, and writes need a quorum", stay, voters),
 			"switch these machines on, and leave fewer out; if they are lost, take over or remove them first")
 	}
 	return nil
@@ -196,12 +196,12 @@ func (c *change) missing() error {
 		if c.leftOut(m) || m.answer.Ready {
 			continue
 		}
-		why := "it answers, but cannot reach a majority"
+		why := "it responds, but cannot reach a quorum"
 		switch {
 		case errors.Is(m.err, bootstrap.ErrOtherSecret):
 			why = "it already has a different secret"
 		case m.err != nil:
-			why = "it does not answer"
+			why = "it does not respond"
 		case m.answer.Ticket == "":
 			why = "it is restarting"
 		}
@@ -214,7 +214,7 @@ func (c *change) missing() error {
 			flags = append(flags, problem.Word(word))
 		}
 	}
-	p := problem.Problem{Code: "secret-waits", What: "the change of the secret needs " + strings.Join(names, ", "), Why: strings.Join(whys, "; "),
+	p := problem.Problem{Code: "secret-waits", What: "the secret rotation needs " + strings.Join(names, ", "), Why: strings.Join(whys, "; "),
 		Do: "see peer status, and change the secret again when all machines are running"}
 	if len(flags) > 0 {
 		p.Do = "switch on the machine that is off, and change the secret again; or leave it out: peer secret change --without " + strings.Join(flags, " --without ") + "; it then needs a pairing code to join again"
@@ -241,4 +241,4 @@ func OverRPC(e *env.Env) func(context.Context, netip.AddrPort, bootstrap.SecretR
 	}
 }
 
-var errNoAddress = errors.New("its address is not known")
+var errNoAddress = errors.New("its address is unknown")

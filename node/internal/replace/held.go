@@ -55,7 +55,7 @@ func (r *Data) Held(had bool) (time.Duration, int64) {
 	}
 	if err != nil {
 		old.Held = max(old.Held, heldUnknown)
-		r.Log.Warn("the old data cannot say how long other processes still hold their locks", "waits", old.Held, "err", err)
+		r.Log.Warn("the old data does not show how long other processes still hold their locks", "waits", old.Held, "err", err)
 	}
 	return old.Held, old.Revision
 }
@@ -67,7 +67,7 @@ func HeldNow(ctx context.Context, c *clientv3.Client, log *slog.Logger) time.Dur
 	defer cancel()
 	most, err := HeldIn(ctx, c)
 	if err != nil {
-		log.Warn("the node cannot say now how long other processes still hold their locks", "err", err)
+		log.Warn("the node cannot determine how long other processes still hold their locks", "err", err)
 		return max(most, heldUnknown)
 	}
 	return most

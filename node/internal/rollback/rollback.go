@@ -39,7 +39,7 @@ var (
 	// ErrLarge says that the transaction would exceed MaxKeys or MaxBytes.
 	ErrLarge = errors.New("too much differs for one transaction")
 	// ErrBusy says that others wrote during each try.
-	ErrBusy = errors.New("others write all the time")
+	ErrBusy = errors.New("too many conflicting writes")
 )
 
 // A Store is a running cluster.

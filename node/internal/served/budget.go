@@ -29,7 +29,7 @@ const (
 	warmFor = 25 * time.Second
 )
 
-var errSpared = errors.New("not asked, to spare it a handshake")
+var errSpared = errors.New("skipped, to limit TLS handshakes")
 
 // A budget is a memberAsker that limits handshakes.
 type budget struct {

@@ -66,7 +66,7 @@ func isBetter(ctx context.Context, up *clientslot.Uplink, m *embed.Member, cause
 	case cause == fallback.Slow && !race(ctx, m.Prove, up.Read).Lags():
 		return false
 	case leads: // all writes and renewals would still wait for this member
-		m.Yield("it answers reads much later than another member")
+		m.Yield("it serves reads much more slowly than another member")
 		return false
 	}
 	limit, cancel = context.WithTimeout(ctx, leaderWait)

@@ -151,7 +151,7 @@ func (w *route) Reach(ctx context.Context, ask func(context.Context) (uint64, er
 	go func() { // ends within leaderWait
 		a, err := w.ask(ctx, at)
 		if err == nil && (a.Runs == 0 || a.Runs != a.Leader) {
-			err = fmt.Errorf("the member at %s leads no more", at)
+			err = fmt.Errorf("the member at %s is no longer the leader", at)
 		}
 		answered <- err
 	}()

@@ -114,7 +114,7 @@ func (w *route) Dial(ctx context.Context) (net.Conn, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.ours(c) {
-		w.log.Warn("no member of this node's cluster answers, so it uses another cluster of the same name", "at", c.To)
+		w.log.Warn("no member of this node's cluster is reachable, so it uses another cluster of the same name", "at", c.To)
 		if w.leads != nil { // otherwise this node would read in one cluster and write in the other
 			w.leads.EtcdConn.Close()
 		}
@@ -122,7 +122,7 @@ func (w *route) Dial(ctx context.Context) (net.Conn, error) {
 	}
 	w.cluster = cmp.Or(c.Cluster, w.cluster)
 	w.serves, w.servedAt, w.why = &link{c, w}, c.To, nil
-	w.log.Info("another node's member serves this process", "at", c.To)
+	w.log.Info("forwarding requests to another node", "at", c.To)
 	return w.serves, nil
 }
 
@@ -393,7 +393,7 @@ func (w *route) served() diagnosis.Served {
 		s.By = w.serves.To
 		return s
 	}
-	s.Since, s.Why = w.lost, "none has answered yet"
+	s.Since, s.Why = w.lost, "none has responded yet"
 	if w.why != nil {
 		s.Why = strings.ReplaceAll(w.why.Error(), "\n", "; ")
 		s.Full, s.Refused = errors.Is(w.why, bootstrap.ErrFull), errors.Is(w.why, bootstrap.ErrOtherSecret)

@@ -90,7 +90,7 @@ func (n *Served) Run(ctx context.Context) {
 	w := n.route
 	w.other = n.Router.Forget
 	defer n.Router.OnOtherData(func() {
-		const text = "the cluster was built anew or set back: all that this node held has ended, and fences may begin anew"
+		const text = "the cluster was recreated or rolled back: this node lost its locks, and fencing tokens may restart"
 		n.Log.Warn(text)
 		n.Events.Add(events.Event{Type: "other_data", Text: text})
 	})()
@@ -175,7 +175,7 @@ func (n *Served) serveBy(ctx context.Context, old, next *clientslot.Uplink, caus
 	switch {
 	case old == nil && next != nil:
 		next.Refresh()
-		n.Events.Add(events.Event{Type: "served", Text: "the members of other nodes serve this one"})
+		n.Events.Add(events.Event{Type: "served", Text: "this node forwards requests to the members of other nodes"})
 		n.Go(func() { n.RevokeInherited(ctx) })
 	case old != nil && next == nil:
 		if m := n.Member(); m == nil {

@@ -42,7 +42,7 @@ func Locate(control string) (Pair, error) {
 	s.Etcd = filepath.Join(filepath.Dir(s.Control), EtcdName)
 	for _, p := range []string{s.Control, s.Etcd} {
 		if len(p) > maxPath {
-			return s, Refuse("the socket path "+p+" is too long", fmt.Sprintf("it has %d bytes and the kernel takes %d", len(p), maxPath), "set Socket (--socket) to a shorter path, such as /run/peer/peer.sock", ErrUnusable)
+			return s, Refuse("the socket path "+p+" is too long", fmt.Sprintf("it has %d bytes and the kernel allows %d", len(p), maxPath), "set Socket (--socket) to a shorter path, such as /run/peer/peer.sock", ErrUnusable)
 		}
 	}
 	if s.Control == s.Etcd {
@@ -108,7 +108,7 @@ func (s Pair) Open(path string) (net.Listener, error) {
 func (s Pair) Protect(path string) error {
 	if s.GID >= 0 {
 		if err := os.Lchown(path, -1, s.GID); err != nil {
-			return Refuse("the socket "+path+" cannot be given to its group", err.Error(), joinGroup(err), errors.Join(ErrUnusable, err))
+			return Refuse("the group of the socket "+path+" cannot be set", err.Error(), joinGroup(err), errors.Join(ErrUnusable, err))
 		}
 	}
 	if err := os.Chmod(path, s.Mode); err != nil {
@@ -131,7 +131,7 @@ func (s Pair) prepareDir() error {
 		}
 		if s.GID >= 0 {
 			if err := os.Chown(dir, -1, s.GID); err != nil {
-				return Refuse("the directory "+dir+" cannot be given to its group", err.Error(), joinGroup(err), errors.Join(ErrUnusable, err))
+				return Refuse("the group of the directory "+dir+" cannot be set", err.Error(), joinGroup(err), errors.Join(ErrUnusable, err))
 			}
 		}
 		return nil
@@ -148,13 +148,13 @@ func (s Pair) checkDir() error {
 		return err
 	}
 	if err != nil {
-		return Refuse("the directory "+dir+" of the socket cannot be read", err.Error(), "set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
+		return Refuse("the socket directory "+dir+" cannot be read", err.Error(), "set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
 	}
 	if !fi.IsDir() {
 		return Refuse(dir+" is not a directory", "Socket names a file in it", "set Socket (--socket) elsewhere", ErrUnusable)
 	}
 	if fi.Mode().Perm()&0o002 != 0 {
-		return Refuse("the directory "+dir+" of the socket can be written by everyone", fmt.Sprintf("its mode is %#o, and another user could put a socket in the place of this one", fi.Mode().Perm()), "use a directory of its own: mkdir -m 0700 "+problem.Word(filepath.Join(dir, "peer"))+" and a Socket in it", ErrUnusable)
+		return Refuse("the socket directory "+dir+" is world-writable", fmt.Sprintf("its mode is %#o, and another user could put a socket in the place of this one", fi.Mode().Perm()), "use a dedicated directory: mkdir -m 0700 "+problem.Word(filepath.Join(dir, "peer"))+" and a Socket in it", ErrUnusable)
 	}
 	return nil
 }
@@ -169,11 +169,11 @@ func inTheWay(path string, err error) error {
 	case errors.Is(err, listen.ErrInUse):
 		return socketInUse(path, "another node answers on it")
 	}
-	return Refuse("the socket "+path+" is in the way", err.Error(), "see with ss -xlp which program uses it, or set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
+	return Refuse("the socket "+path+" already exists", err.Error(), "see with ss -xlp which program uses it, or set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
 }
 
 func notSocket(path string) error {
-	return Refuse(path+" is not a socket", "a file of another kind is in its place", "move it away, or set Socket (--socket) elsewhere", ErrUnusable)
+	return Refuse(path+" is not a socket", "another kind of file exists at that path", "move it away, or set Socket (--socket) elsewhere", ErrUnusable)
 }
 
 // joinGroup returns the advice for a failure to give a file to SocketGroup.
@@ -209,7 +209,7 @@ func Refuse(what, why, do string, err error) error {
 }
 
 func cannotCreate(dir string, err error) error {
-	return Refuse("the directory "+dir+" of the socket cannot be created", err.Error(), "create it for this user, or set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
+	return Refuse("the socket directory "+dir+" cannot be created", err.Error(), "create it for this user, or set Socket (--socket) elsewhere", errors.Join(ErrUnusable, err))
 }
 
 // Check returns why the sockets could not be opened, and changes nothing. The argument running says that
@@ -270,7 +270,7 @@ func Gone(path string, err error) *problem.Problem {
 	if errors.As(err, &p) {
 		why = p.What + ": " + p.Why
 	}
-	return &problem.Problem{Code: "socket-gone", What: "nobody can reach this node at " + path,
-		Why: "the socket was removed while the node ran, and cannot be made again: " + why,
-		Do:  "make the directory " + filepath.Dir(path) + " for this node's user, and the node opens the socket again; or restart the node, if its service manager creates that directory"}
+	return &problem.Problem{Code: "socket-gone", What: "this node is unreachable at " + path,
+		Why: "the socket was removed while the node was running, and cannot be recreated: " + why,
+		Do:  "create the directory " + filepath.Dir(path) + " for this node's user, and the node opens the socket again; or restart the node, if its service manager creates that directory"}
 }

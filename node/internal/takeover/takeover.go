@@ -65,7 +65,7 @@ func Run(ctx context.Context, e *env.Env, core Node, w rules.Word) (Report, erro
 		return t.preview(), nil
 	}
 	for began := time.Now(); ; {
-		err := n.Change(ctx, env.Change{Why: "it goes on without " + strings.Join(t.word.Lost, ", "), Check: func() error { return t.check(ctx) }, EndHolds: true, Apply: t.change})
+		err := n.Change(ctx, env.Change{Why: "it takes over from " + strings.Join(t.word.Lost, ", "), Check: func() error { return t.check(ctx) }, EndHolds: true, Apply: t.change})
 		if n.ID() == t.id && n.Err() == nil { // a new ID in the state file means success, even after an error
 			break
 		}
@@ -103,9 +103,9 @@ func (t *takingOver) check(ctx context.Context) error {
 	t.verdict = rules.Verdict{}
 	switch {
 	case c == nil:
-		return refused("take-over-needless", "there is no need to go on alone", "this machine works alone already", "nothing")
+		return refused("take-over-needless", "there is no need to take over", "this machine is already standalone", "nothing")
 	case n.Config().Client:
-		return env.IsClient("it has no data to go on with")
+		return env.IsClient("it has no data to continue with")
 	}
 	m := n.Member()
 	t.heard = n.CaughtUp(m)
@@ -118,10 +118,10 @@ func (t *takingOver) check(ctx context.Context) error {
 	t.word.Open = <-open
 	d := c.Driver.Status()
 	if ctx.Err() != nil {
-		return fmt.Errorf("ask the other nodes: %w", context.Cause(ctx))
+		return fmt.Errorf("query the other nodes: %w", context.Cause(ctx))
 	}
 	if d.Asked.Before(asked) { // answers from before this check prove nothing
-		return refused("take-over-unchecked", "this machine cannot go on alone now", "it could not check whether the others answer", "fix this machine's problems first: peer status")
+		return refused("take-over-unchecked", "this machine cannot take over now", "it could not check whether the others are reachable", "fix this machine's problems first: peer status")
 	}
 	if t.verdict = d.MayTakeOver(t.word); t.verdict.Refusal != nil {
 		return &problem.Error{Problem: t.verdict.Refusal.Problem(), Err: env.ErrMembers}
@@ -136,11 +136,11 @@ func (t *takingOver) checkRoom() (err error) {
 	dir := t.n.Dir
 	t.data = &replace.Data{Dir: dir, Log: t.n.Log, PeerURL: t.n.Cluster().Own.PeerURL, Kept: memberdir.Kept{Dir: dir.Member(), Log: dir.Log()}}
 	if t.data.From.Size, err = t.data.Kept.Size(); err != nil {
-		return fmt.Errorf("look at this node's data: %w", err)
+		return fmt.Errorf("inspect this node's data: %w", err)
 	}
 	var p *problem.Error
 	if errors.As(t.data.Check(0), &p) {
-		return refused(p.Code, "this machine cannot go on alone, since it must copy its data first", strings.Replace(p.What, "to restore", "for the copy", 1)+": "+p.Why, p.Do)
+		return refused(p.Code, "this machine cannot take over, since it must copy its data first", strings.Replace(p.What, "to restore", "for the copy", 1)+": "+p.Why, p.Do)
 	}
 	return nil
 }
@@ -151,7 +151,7 @@ func (t *takingOver) change(ctx context.Context) error {
 	n, r, was := t.n, t.data, t.n.State()
 	stopped := time.Now()
 	if (was.Yields != nil) != (t.verdict.Overruled != nil) || !was.Member {
-		return refused("take-over-unchecked", "this machine cannot go on alone now", "another machine has just come back", "look again: peer status")
+		return refused("take-over-unchecked", "this machine cannot take over now", "another machine has just come back", "check again: peer status")
 	}
 	end, err := t.lastEntry()
 	if err != nil {

@@ -55,7 +55,7 @@ func (s *Survey) Run(ctx context.Context, member func() *embed.Member, log *slog
 		}
 		began := time.Now()
 		if all, err := count(ctx, m.Client()); err != nil {
-			log.Debug("the users of the database were not counted", "err", err)
+			log.Debug("database usage could not be measured", "err", err)
 		} else {
 			s.largest.Store(all.largest())
 			log.Warn("the database is full" + s.Largest())

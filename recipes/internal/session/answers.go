@@ -29,7 +29,7 @@ var (
 // ClosedError says that the client was closed.
 func ClosedError() error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "closed", What: "this client is closed", Why: "Close was called, or its node ended by itself", Do: "use a new client; Node.Err says why a node ended",
+		Code: "closed", What: "this client is closed", Why: "Close was called, or its node stopped unexpectedly", Do: "use a new client; Node.Err says why a node stopped",
 	}, Err: ErrClosed}
 }
 
@@ -47,18 +47,18 @@ func (e *Engine) Slow(began Instant) bool {
 }
 
 // SlowToAnswer is the cause of a call that has no answer while Slow holds.
-const SlowToAnswer = "the cluster has a majority, but is slow to answer"
+const SlowToAnswer = "the cluster has quorum, but is slow to respond"
 
 // silentError says that the cluster did not answer before ctx ended.
 func (e *Engine) silentError(ctx context.Context, what string, began Instant) error {
 	if e.Slow(began) {
 		why, do := e.Slowness()
-		return problem.Refuse(ctx.Err(), "busy", fmt.Sprintf("%s: no answer before the caller's context ended (%v)", what, ctx.Err()), why, do)
+		return problem.Refuse(ctx.Err(), "busy", fmt.Sprintf("%s: no response (%v)", what, ctx.Err()), why, do)
 	}
 	why, do := e.NoMajority()
 	return &problem.Error{Problem: problem.Problem{
 		Code: "no-quorum",
-		What: fmt.Sprintf("%s: no answer before the caller's context ended (%v)", what, ctx.Err()),
+		What: fmt.Sprintf("%s: no response (%v)", what, ctx.Err()),
 		Why:  why,
 		Do:   do,
 	}, Err: errors.Join(ctx.Err(), ErrNoQuorum)}

@@ -11,7 +11,7 @@ import (
 
 // NoMajority returns the cause and the advice for a call that has heard of no majority.
 func (e *Engine) NoMajority() (why, do string) {
-	why = "no majority of the members answers"
+	why = "a majority of the members is unreachable"
 	if e.Missing != nil {
 		if m := e.Missing(); m != "" {
 			why += "; missing: " + m
@@ -59,7 +59,7 @@ func damage() (why, do string) {
 // unlessKnownCause returns its arguments, which are a guess, unless this process knows the cause.
 func (e *Engine) unlessKnownCause(why, do string) (string, string) {
 	if e.rests() != nil && !e.LostMajority() {
-		return "this process rests, and takes no lease", "call Resume, or use another machine"
+		return "this process is suspended, and acquires no lease", "call Resume, or use another machine"
 	}
 	if e.Damaged() {
 		return damage()

@@ -252,7 +252,7 @@ func (k *Keeper) grant(ctx context.Context, timeout time.Duration) (*Session, er
 	s := newSession(k.e.Clock, r.ID, life{ttl: k.usable(r.TTL), delay: k.Delay, sent: sent}, k.notify, k.Hurry)
 	if !s.check() {
 		k.e.retire(s)
-		return nil, fmt.Errorf("grant a lease: answered after %v, past its deadline", time.Duration(k.e.Clock.Now()-sent))
+		return nil, fmt.Errorf("grant a lease: the response came after %v, past its deadline", time.Duration(k.e.Clock.Now()-sent))
 	}
 	if k.Marked {
 		k.e.Go(func() { k.mark(s) })
@@ -293,7 +293,7 @@ func (k *Keeper) keep(ctx context.Context, s *Session) {
 			k.publish(s, nil)
 		}
 		if err != nil && ctx.Err() == nil {
-			k.e.Log.Debug("session not proven", "lease", fmt.Sprintf("%x", int64(s.ID)), "error", err)
+			k.e.Log.Debug("session not confirmed", "lease", fmt.Sprintf("%x", int64(s.ID)), "error", err)
 			wait.Sleep(ctx, rand.N(min(20*time.Millisecond, k.TTL/100))) // sessions should not try again all at once
 		}
 	}

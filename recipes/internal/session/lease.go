@@ -62,7 +62,7 @@ func (e *Engine) LeaveToTTL(s *Session) bool {
 	select {
 	case err := <-noted:
 		if err != nil {
-			e.Log.Warn("no deadline is reported: the list of leases was not updated, so the next start would end this lease early", "err", err)
+			e.Log.Warn("no deadline is reported: the lease list was not updated, so the next start would revoke this lease early", "err", err)
 			return false
 		}
 		s.outlasts.Store(true)

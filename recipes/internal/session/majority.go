@@ -117,6 +117,6 @@ func (e *Engine) tellCopies() {
 // Unconfirmed returns the error for a cause from package majority.
 func Unconfirmed(cause error) error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "no-quorum", What: "what this process knows may be outdated", Why: cause.Error(), Do: "see the cause: peer status",
+		Code: "no-quorum", What: "this process's cache may be stale", Why: cause.Error(), Do: "see the cause: peer status",
 	}, Err: errors.Join(ErrNoQuorum, cause)}
 }

@@ -20,7 +20,7 @@ import (
 // probeEvery is how often a client without leases looks for other data.
 const probeEvery = 10 * time.Second
 
-var errOtherData = errors.New("the cluster has other data than before: it was recreated, or restored from a snapshot; fences may begin anew")
+var errOtherData = errors.New("the cluster was recreated or restored from a snapshot; fencing tokens may restart")
 
 // Probe sends an empty linearizable read, and checks whose data the answer comes from.
 func (e *Engine) Probe(ctx context.Context) (*pb.ResponseHeader, error) {
@@ -57,7 +57,7 @@ func (e *Engine) heard(before, now *pb.ResponseHeader) {
 
 // forgetData ends all sessions and renews all copies, because the cluster has other data.
 func (e *Engine) forgetData() {
-	e.Log.Warn("all that was held is lost", "why", errOtherData)
+	e.Log.Warn("all locks and leases are lost", "why", errOtherData)
 	e.mu.Lock()
 	keepers, views := slices.Collect(maps.Values(e.keepers)), slices.Collect(maps.Values(e.views))
 	e.mu.Unlock()
@@ -86,7 +86,7 @@ func (e *Engine) probeAlways() {
 		}
 		ctx, cancel := context.WithTimeout(e.Context, TryTimeout)
 		if _, err := e.Probe(ctx); err != nil {
-			e.Log.Debug("no answer to a probe", "error", err)
+			e.Log.Debug("no response to a probe", "error", err)
 		}
 		cancel()
 	}

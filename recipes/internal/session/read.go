@@ -94,7 +94,7 @@ func (e *Engine) Stream(ctx context.Context, key, end string, each func([]*mvccp
 
 func (e *Engine) parts(ctx context.Context, key, end string, each func([]*mvccpb.KeyValue) bool, how []clientv3.OpOption) error {
 	ctx, cancel := context.WithCancelCause(ctx)
-	silence := time.AfterFunc(TryTimeout, func() { cancel(fmt.Errorf("no answer in %v", TryTimeout)) })
+	silence := time.AfterFunc(TryTimeout, func() { cancel(fmt.Errorf("no response in %v", TryTimeout)) })
 	defer silence.Stop()
 	parts, err := e.Etcd.GetStream(ctx, key, append([]clientv3.OpOption{clientv3.WithRange(end)}, how...)...)
 	if err != nil {

@@ -49,7 +49,7 @@ func newSession(clk *Clock, id clientv3.LeaseID, l life, notify, hurry func()) *
 
 var (
 	errDeadline  = errors.New("the lease could not be renewed in time")
-	ErrLeaseGone = errors.New("the lease is gone on the server")
+	ErrLeaseGone = errors.New("the lease expired or was revoked")
 	errUnused    = errors.New("nothing uses the lease")
 )
 

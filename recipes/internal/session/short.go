@@ -29,7 +29,7 @@ func (k *Keeper) mark(s *Session) {
 			k.answered(sent)
 			return
 		case Denied(err):
-			k.e.Log.Warn("if this process dies, its locks end later than their TTL says: this user may not write below "+leasemark.Root, "error", err)
+			k.e.Log.Warn("if this process dies, its locks expire later than their TTL says: this user may not write below "+leasemark.Root, "error", err)
 			return
 		case LeaseGone(err), !wait.Pause(ctx, try):
 			return
@@ -60,7 +60,7 @@ func (k *Keeper) answered(sent Instant) {
 	a.advised = max(a.advised, enough)
 	a.mu.Unlock()
 	if news {
-		k.e.TooShort(fmt.Sprintf("a TTL of %v may be lost while all machines run: answers take %v, because the disks are slow or the machines are busy; give a TTL of %v or more",
+		k.e.TooShort(fmt.Sprintf("a TTL of %v may be lost while all machines are running: requests take %v, because the disks are slow or the machines are busy; use a TTL of %v or more",
 			k.TTL, fasterOfTwo.Round(time.Millisecond), enough))
 	}
 }
@@ -68,7 +68,7 @@ func (k *Keeper) answered(sent Instant) {
 // checkElection warns if the TTL is too short to outlast an election of raft.
 func (k *Keeper) checkElection() {
 	if enough := ttlForElection(k.e.Election); k.Marked && k.TTL < enough {
-		k.e.TooShort(fmt.Sprintf("a TTL of %v may be lost when another machine fails: raft's election timeout is %v; give a TTL of %v or more, or set the election timeout of all nodes to %v or less",
+		k.e.TooShort(fmt.Sprintf("a TTL of %v may be lost when another machine fails: raft's election timeout is %v; use a TTL of %v or more, or set the election timeout of all nodes to %v or less",
 			k.TTL, k.e.Election, enough, (k.TTL * 2 / 5).Truncate(time.Millisecond)))
 	}
 }

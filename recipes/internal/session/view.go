@@ -228,7 +228,7 @@ func (v *View) renew() {
 	}
 }
 
-var errWatchEnded = errors.New("the watch ended")
+var errWatchEnded = errors.New("the watch was closed")
 
 // follow opens the watch before it reads the keys. Events in between then arrive twice, and the
 // second one is dropped. In the other order they would be missed.
@@ -287,7 +287,7 @@ func awaitCreated(ctx context.Context, ch clientv3.WatchChan) (int64, error) {
 		}
 		return r.Header.GetRevision(), nil
 	case <-t.C:
-		return 0, fmt.Errorf("open the watch: no answer in %v", TryTimeout)
+		return 0, fmt.Errorf("open the watch: no response in %v", TryTimeout)
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}

@@ -117,7 +117,7 @@ func (cl *Claim) IsWithdrawn() bool { return cl.out != nil && cl.out.isDone() }
 
 var (
 	ErrKeyGone = errors.New("its key had been deleted")
-	errEnded   = fmt.Errorf("%w before the server answered; the lease is revoked with all others", ErrClosed)
+	errEnded   = fmt.Errorf("%w before the server responded; the lease is revoked with all others", ErrClosed)
 )
 
 // withdrawing removes the claim, beginning with try number try. It returns errEnded if ctx ends

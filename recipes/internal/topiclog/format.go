@@ -220,7 +220,7 @@ func DecodeMark(value []byte) (Mark, error) {
 	var s storedMark
 	err := json.Unmarshal(value, &s)
 	if s.Version > Version {
-		return Mark{}, fmt.Errorf("it has format %d, and this program knows %d", s.Version, Version)
+		return Mark{}, fmt.Errorf("it has format %d, and this program supports %d", s.Version, Version)
 	}
 	p, ok := ParseID(s.ID)
 	if err != nil || !ok {

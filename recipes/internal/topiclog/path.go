@@ -37,7 +37,7 @@ func check(text string, pattern bool) string {
 		case part == "":
 			return "one of its parts is empty"
 		case strings.TrimSpace(part) != part:
-			return fmt.Sprintf("the part %q begins or ends with white space", part)
+			return fmt.Sprintf("the part %q begins or ends with whitespace", part)
 		case pattern && part != "+" && values.FindWildcard(part) != "":
 			return fmt.Sprintf("%q is not a wildcard here", values.FindWildcard(part))
 		case !pattern && (foreign || part == "+"):

@@ -15,7 +15,7 @@ const Format = 1
 // The reasons why stored bytes cannot be used.
 var (
 	ErrFormat  = errors.New("this version does not know its format")
-	ErrDamaged = errors.New("it is damaged")
+	ErrDamaged = errors.New("it is corrupt")
 )
 
 // CheckFormat reads the number that stored bytes begin with.

@@ -236,7 +236,7 @@ func (b *builder) finish(ctx context.Context, sum string, l List, text []byte) e
 		}
 	}
 	if err := compare(b.dir, l); err != nil {
-		return fmt.Errorf("the disk does not keep the files as they were written: %w", err)
+		return fmt.Errorf("the files read back from disk differ from what was written: %w", err)
 	}
 	if err := b.sync(b.dir, l, b.written); err != nil {
 		return err
@@ -329,7 +329,7 @@ func (s *Store) explain(err error) error {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "files cannot be written", legible(err.Error()), problem.Writable(s.cfg.Dir, err))
 	case errors.As(err, &op), errors.As(err, new(*os.LinkError)), errors.Is(err, syscall.EIO):
-		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the disk reports an error", legible(err.Error()), "look for errors of the disk with dmesg, or set files.dir to another disk")
+		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the disk reports an error", legible(err.Error()), "check for disk errors with dmesg, or set files.dir to another disk")
 	}
 	return err
 }

@@ -127,7 +127,7 @@ func (n notifying) Read(p []byte) (int, error) {
 func request(ctx context.Context, web http.RoundTripper, method, url string, body []byte, read func(body io.Reader, rest func()) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := time.AfterFunc(silence, func() { cancel(fmt.Errorf("no answer for %v", silence)) })
+	silent := time.AfterFunc(silence, func() { cancel(fmt.Errorf("no response for %v", silence)) })
 	defer silent.Stop()
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
@@ -139,7 +139,7 @@ func request(ctx context.Context, web http.RoundTripper, method, url string, bod
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s answers %s", req.URL.Host, resp.Status)
+		return fmt.Errorf("%s responds %s", req.URL.Host, resp.Status)
 	}
 	return read(watched{resp.Body, silent}, func() { silent.Stop() })
 }
@@ -419,7 +419,7 @@ func (f *fetch) ask(ctx context.Context, l *link, batch []*wanted, fail func(err
 				return err
 			}
 			if sha256.Sum256(part) != w.hash {
-				return fmt.Errorf("%s sends a damaged part", l.Addr)
+				return fmt.Errorf("%s sends a corrupt part", l.Addr)
 			}
 			rest()
 			if err := f.store(ctx, w, part); err != nil {

@@ -108,7 +108,7 @@ func (l List) totals() (size int64, files int) {
 func readList(text []byte) (List, error) {
 	rest, ok := bytes.CutPrefix(text, []byte(listHead))
 	if !ok {
-		return nil, errors.New("its list has a format that this release does not know: update this machine")
+		return nil, errors.New("its list has a format that this release does not support: update this machine")
 	}
 	var l List
 	for dec := json.NewDecoder(bytes.NewReader(rest)); len(l) <= maxEntries; {
@@ -201,7 +201,7 @@ func refuse(what, why, do string) error {
 }
 
 func refuseEntry(path, why string) error {
-	return refuse(fmt.Sprintf("%.255q cannot be given to other machines", path), why, "fix it or leave it out, and put the directory again")
+	return refuse(fmt.Sprintf("%.255q cannot be replicated to other machines", path), why, "fix it or leave it out, and put the directory again")
 }
 
 func errLink(e *entry) error {

@@ -143,7 +143,7 @@ func (c *claim) end(kept bool) {
 }
 
 func noRoom(why, do string) error {
-	return problem.Refuse(filekeys.ErrNoRoom, "files-room", "no room", why, do)
+	return problem.Refuse(filekeys.ErrNoRoom, "files-room", "not enough space", why, do)
 }
 
 // pace spreads the writes of all builders over time.

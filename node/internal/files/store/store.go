@@ -409,7 +409,7 @@ func (s *Store) damage(t *tree, why error) {
 	if !news {
 		return
 	}
-	s.cfg.Log.Warn("files are damaged on this machine", "dir", t.dir, "why", why)
+	s.cfg.Log.Warn("files are corrupt on this machine", "dir", t.dir, "why", why)
 	if s.cfg.Damaged != nil {
 		s.cfg.Damaged()
 	}

@@ -158,7 +158,7 @@ func (src *Source) read(e *entry, use func(f *os.File) error) error {
 	now, was := stampOf(fi), src.stamps[e.Path]
 	now.changed = was.changed // ignore ctime: a new hard link changes it too, and this store may be making one
 	if now != was || err == io.EOF {
-		return refuse(legible(filepath.Join(src.dir, e.Path))+" was changed while it was being put", "a version must be a consistent copy of the directory", "put the directory when nobody writes to it")
+		return refuse(legible(filepath.Join(src.dir, e.Path))+" was changed while it was being put", "a version must be a consistent copy of the directory", "put the directory when nothing is writing to it")
 	}
 	return err
 }

@@ -317,7 +317,7 @@ func (u *unpacker) begin(ctx context.Context, e *entry, old known, oldFile *os.F
 		part, err := old.e.read(oldFile, p, buf)
 		if err != nil {
 			u.s.damage(old.t, err)
-			return to, fmt.Errorf("%s is damaged on this machine; put the files again: %w", old.path(), err)
+			return to, fmt.Errorf("%s is corrupt on this machine; put the files again: %w", old.path(), err)
 		}
 		if err := u.room.write(ctx, to, part, int64(p)*partSize); err != nil {
 			return to, err
