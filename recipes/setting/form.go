@@ -51,7 +51,11 @@ func newForm[T any](def T) form[T] {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
-	if b, err := json.Marshal(def); err == nil && t.Kind() == reflect.Struct {
+	marshal := values.Marshal
+	if _, custom := any(&def).(json.Unmarshaler); custom {
+		marshal = json.Marshal // the members of a custom form must not be merged into a value that is stored without it
+	}
+	if b, err := marshal(def); err == nil && t.Kind() == reflect.Struct {
 		f.fields = fieldsOf(b)
 	}
 	return f
@@ -120,7 +124,7 @@ func validate[T any](v *T) error {
 
 // encode returns v as JSON that reads back as v.
 func (f form[T]) encode(v T) ([]byte, error) {
-	b, err := json.Marshal(v)
+	b, err := values.Marshal(v)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +138,7 @@ func (f form[T]) encode(v T) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if again, err := json.Marshal(back); err != nil || !bytes.Equal(again, b) {
+	if again, err := values.Marshal(back); err != nil || !bytes.Equal(again, b) {
 		return nil, harmless{errors.New("it would read back as another value: an empty field with omitempty is left out, and then takes the default")}
 	}
 	return b, nil
