@@ -39,7 +39,7 @@ var rules = []rule{
 		why: "the recipes run on any etcd client, so a program without a member must not pay for a server"},
 	{from: "recipes/...", forbid: ours("embed/...", "bootstrap", "node", "cmd/..."),
 		why: "leaves do not know each other; node joins them"},
-	{from: "recipes/schedule", direct: true, forbid: ours("recipes/internal/...", "recipes/setting/...", "internal/..."), allow: ours("internal/etcderr"),
+	{from: "recipes/schedule", direct: true, forbid: ours("recipes/internal/...", "recipes/setting/...", "internal/..."), allow: ours("internal/etcderr", "internal/observe"),
 		why: "it is built on the exported names of recipes, as a user's program would be"},
 	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: []string{"github.com/netresearch/go-cron/...", "github.com/robfig/cron/..."},
 		why: "a schedule takes its times from an interface, so a program chooses its own parser, or none"},

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/node/internal/env"
 )
 
@@ -59,6 +60,7 @@ func (r Remote) Apps(ctx context.Context) (all []AppInfo, err error) {
 
 // AppCertificate is [Node.AppCertificate] of the remote node.
 func (r Remote) AppCertificate(ctx context.Context, name string, opts ...AppCertificateOptions) (c AppCertificate, err error) {
+	observe.WarnExtraOptions(opts, r.warn)
 	err = r.post(ctx, appsPath+"/certificate", appRequest{Name: name, AppCertificateOptions: first(opts)}, &c, appRefusal)
 	return c, err
 }
@@ -70,6 +72,7 @@ func (r Remote) RevokeAppCertificates(ctx context.Context, name string) error {
 
 // RemoveApp is [Node.RemoveApp] of the remote node.
 func (r Remote) RemoveApp(ctx context.Context, name string, opts ...RemoveAppOptions) error {
+	observe.WarnExtraOptions(opts, r.warn)
 	return r.post(ctx, appsPath+"/remove", appRequest{Name: name, RemoveAppOptions: first(opts)}, &struct{}{}, appRefusal)
 }
 

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/node/internal/env"
 )
 
@@ -58,6 +59,7 @@ func (r Remote) Remove(ctx context.Context, name string) error {
 
 // Leave is [Node.Leave] of the remote node.
 func (r Remote) Leave(ctx context.Context, opts ...LeaveOptions) error {
+	observe.WarnExtraOptions(opts, r.warn)
 	return r.change(ctx, "leave", memberRequest{Force: first(opts).Force})
 }
 
@@ -76,6 +78,7 @@ func (r Remote) Pause(ctx context.Context, d time.Duration) error {
 
 // TakeOver is [Node.TakeOver] of the remote node.
 func (r Remote) TakeOver(ctx context.Context, opts ...TakeOverOptions) (did TakeOverReport, err error) {
+	observe.WarnExtraOptions(opts, r.warn)
 	err = r.post(ctx, membersPath+"take-over", first(opts), &did, wrapping(ErrMembers))
 	return did, err
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"net/http"
 	"strings"
+
+	"github.com/quorate/quorate/internal/observe"
 )
 
 // Pairing, on the control socket:
@@ -56,6 +58,7 @@ func (r Remote) Invite(ctx context.Context) (Invitation, error) {
 
 // Accept is [Node.Accept] of the remote node.
 func (r Remote) Accept(ctx context.Context, code string, opts ...AcceptOptions) error {
+	observe.WarnExtraOptions(opts, r.warn)
 	return r.post(ctx, pairingPath+"/accept", pairingRequest{Code: code, GiveUpData: first(opts).GiveUpData}, &Pairing{}, pairingRefusal)
 }
 

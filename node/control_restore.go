@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/node/internal/backup"
 )
 
@@ -42,6 +43,7 @@ func (n control) routeRestore(mux *http.ServeMux) {
 // Restore is [Node.Restore] of the remote node. If from has no directory part, the node looks it up
 // among its snapshots and kept data.
 func (r Remote) Restore(ctx context.Context, from string, opts ...RestoreOptions) (did Restored, err error) {
+	observe.WarnExtraOptions(opts, r.warn)
 	if first(opts).App != "" { // the node would not see that option, and replace all its data
 		return did, backup.RefuseImport()
 	}
@@ -55,6 +57,7 @@ func (r Remote) Restore(ctx context.Context, from string, opts ...RestoreOptions
 
 // RestoreFrom is like Restore, but this process reads the snapshot and uploads it to the node.
 func (r Remote) RestoreFrom(ctx context.Context, snapshot io.Reader, opts ...RestoreOptions) (did Restored, err error) {
+	observe.WarnExtraOptions(opts, r.warn)
 	if first(opts).App != "" { // the node would not see that option, and replace all its data
 		return did, backup.RefuseImport()
 	}

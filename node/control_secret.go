@@ -9,6 +9,9 @@ import (
 	"io"
 	"net/http"
 	"time"
+
+	"github.com/quorate/quorate/internal/observe"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // secretLine is one line of the answer to POST /v1/secret. Exactly one field is set.
@@ -64,6 +67,7 @@ func (n control) routeSecret(mux *http.ServeMux) {
 
 // ChangeSecret is [Node.ChangeSecret] of the remote node.
 func (r Remote) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (SecretChanged, error) {
+	observe.WarnExtraOptions(opts, r.warn)
 	o := first(opts)
 	refusal := func(p Problem) (SecretChanged, error) {
 		if p.Code == "no-quorum" {
@@ -90,7 +94,7 @@ func (r Remote) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (
 			p := Problem{Code: "secret-interrupted", What: "the secret rotation did not finish", Why: "the node closed the connection",
 				Do: "change the secret again; all machines keep working together, and the old secret may still be accepted"}
 			if ctx.Err() != nil {
-				err = context.Cause(ctx)
+				err = wait.Cause(ctx)
 				p.Why = err.Error()
 			}
 			return SecretChanged{}, &Error{Problem: p, Err: errors.Join(ErrSecretChange, err)}

@@ -9,6 +9,8 @@ import (
 	"net/url"
 	"syscall"
 	"time"
+
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // routeSnapshots adds the snapshot routes to the control socket. A refusal is a Problem as JSON.
@@ -78,7 +80,7 @@ func (r Remote) Snapshot(ctx context.Context, w io.Writer) error {
 		if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) {
 			err = fmt.Errorf("the node aborted the transfer, or was stopped: %w", err)
 		}
-		return fmt.Errorf("read snapshot: %w", err)
+		return fmt.Errorf("read snapshot: %w", wait.WithContextErr(ctx, err))
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/kinds/page"
@@ -55,7 +56,10 @@ type HandlerOptions struct {
 //
 // Streams last until their caller disconnects or the node ends, so
 // [http.Server.Shutdown] waits for them. Each handler serves up to 192 streams at a time.
-func (n *Node) Handler(opts ...HandlerOptions) http.Handler { return control{n}.mounted(first(opts)) }
+func (n *Node) Handler(opts ...HandlerOptions) http.Handler {
+	observe.WarnExtraOptions(opts, n.warn)
+	return control{n}.mounted(first(opts))
+}
 
 func (n control) mounted(o HandlerOptions) http.Handler {
 	mux := http.NewServeMux()

@@ -10,8 +10,10 @@ import (
 	"regexp"
 	"time"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/values"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/internal/datadir"
@@ -59,9 +61,10 @@ type MissingMachine struct {
 // over HTTP that change a recipe; and the commands of peer that do so. They do not cover a program's own calls
 // of the recipes, nor plain keys.
 func (n *Node) Journal(ctx context.Context, opts ...JournalOptions) (Journal, error) {
+	observe.WarnExtraOptions(opts, n.warn)
 	all, found, missing := n.reports.Journal(ctx, first(opts).Since, first(opts).All)
 	if ctx.Err() != nil {
-		return Journal{}, context.Cause(ctx)
+		return Journal{}, wait.Cause(ctx)
 	}
 	return journalOf(all, found, missing), nil
 }
@@ -133,6 +136,7 @@ func (n control) recordChange(ctx context.Context, c change) (any, error) {
 
 // Journal is [Node.Journal] of the remote node.
 func (r Remote) Journal(ctx context.Context, opts ...JournalOptions) (j Journal, err error) {
+	observe.WarnExtraOptions(opts, r.warn)
 	q := url.Values{}
 	if since := first(opts).Since; !since.IsZero() {
 		q.Set("since", since.UTC().Format(time.RFC3339Nano))

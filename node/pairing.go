@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/node/internal/pairing"
 )
 
@@ -84,6 +85,7 @@ type InviteOptions struct {
 //
 // If the node cannot be paired, the error wraps [ErrPairing].
 func (n *Node) Invite(ctx context.Context, opts ...InviteOptions) (Invitation, error) {
+	observe.WarnExtraOptions(opts, n.warn)
 	var allow func(context.Context, pairing.Caller) bool
 	if ask := first(opts).Allow; ask != nil {
 		allow = func(ctx context.Context, who pairing.Caller) bool { return ask(ctx, applicant(who)) }
@@ -119,6 +121,7 @@ type AcceptOptions struct {
 // end users. A mistyped code does not count as one of the five allowed guesses. A node whose cluster
 // has other members must call [Node.Leave] first.
 func (n *Node) Accept(ctx context.Context, code string, opts ...AcceptOptions) error {
+	observe.WarnExtraOptions(opts, n.warn)
 	return n.core.Audit.Changing(ctx, "accept", "")(n.pairer.Accept(ctx, code, first(opts).GiveUpData))
 }
 

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/node/internal/sockets"
@@ -55,6 +56,7 @@ func (r Remote) Status(ctx context.Context) (Status, error) {
 // ctx or the connection ended. That error wraps io.EOF if the node is gone. The
 // stream can be resumed after the last ID.
 func (r Remote) Events(ctx context.Context, opts ...EventOptions) iter.Seq2[Event, error] {
+	observe.WarnExtraOptions(opts, r.warn)
 	o := first(opts)
 	return func(yield func(Event, error) bool) {
 		path := "/v1/events"
@@ -85,7 +87,7 @@ func (r Remote) Events(ctx context.Context, opts ...EventOptions) iter.Seq2[Even
 		}
 		switch err := lines.Err(); {
 		case ctx.Err() != nil:
-			yield(Event{}, context.Cause(ctx))
+			yield(Event{}, wait.Cause(ctx))
 		case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET):
 			yield(Event{}, fmt.Errorf("read events: the node was killed: %w", io.EOF))
 		case err != nil:
@@ -152,7 +154,7 @@ func (r Remote) wait(ctx context.Context, ready func(context.Context) error) err
 			missing = err
 		}
 		if !wait.Sleep(ctx, 50*time.Millisecond) {
-			return fmt.Errorf("%w (%w)", missing, context.Cause(ctx))
+			return fmt.Errorf("%w (%w)", missing, wait.Cause(ctx))
 		}
 	}
 }
@@ -263,7 +265,7 @@ func (r Remote) call(ctx context.Context, method, path, lastID string, body io.R
 		return nil, r.ended(err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("query node on %s: %w", r.Socket, err)
+		return nil, fmt.Errorf("query node on %s: %w", r.Socket, wait.WithContextErr(ctx, err))
 	}
 	if resp.StatusCode != http.StatusOK {
 		b, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10))

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -171,6 +172,12 @@ func (r *reporter) post(sent report) error {
 	ctx, cancel := context.WithTimeout(context.Background(), reportWait)
 	defer cancel()
 	return r.to.post(ctx, reportsPath, sent, nil, func(no *answerError) error { return no })
+}
+
+// warn reports a failure of this process to the node, because a Remote has no logger.
+func (r Remote) warn(e recipes.Event) {
+	sender := reporter{to: r}
+	_ = sender.post(report{Owner: fmt.Sprint("process ", os.Getpid()), Failures: []Event{{Type: e.Type, Name: e.Name, Text: e.Text}}})
 }
 
 // reporting is a watcher whose Close waits for the last report. The client's Close calls that method.

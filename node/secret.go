@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/node/internal/identity"
 	"github.com/quorate/quorate/node/internal/rekey"
@@ -105,6 +106,7 @@ type SecretChanged struct {
 //
 // The errors wrap [ErrSecretChange], and also [ErrNoQuorum] or the cause of ctx where that is the reason.
 func (n *Node) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (SecretChanged, error) {
+	observe.WarnExtraOptions(opts, n.warn)
 	o := first(opts)
 	record := n.core.Audit.Changing(ctx, "secret change", "")
 	done, err := n.rekey.Run(ctx, rekey.Options{Without: o.Without, ByCode: o.ByCode, Progress: func(s rekey.Step) {
@@ -112,7 +114,8 @@ func (n *Node) ChangeSecret(ctx context.Context, opts ...ChangeSecretOptions) (S
 			o.Progress(SecretStep(s))
 		}
 	}})
-	if record(err) != nil {
+	err = record(err)
+	if err != nil {
 		return SecretChanged{}, err
 	}
 	return SecretChanged{Fingerprint: done.Fingerprint, Machines: done.Machines, Without: done.Without, Apps: n.apps.NeedCertificates()}, nil

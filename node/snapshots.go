@@ -5,6 +5,7 @@ import (
 	"io"
 	"time"
 
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/backup"
 	"github.com/quorate/quorate/node/internal/replace"
 )
@@ -30,7 +31,9 @@ type SnapshotInfo struct {
 // no room for that, w gets the snapshot straight from the database. The database file then grows
 // with each write until w has the whole snapshot. The snapshot contains the same writes as a
 // snapshot from [Node.SaveSnapshot].
-func (n *Node) Snapshot(ctx context.Context, w io.Writer) error { return n.backup.Send(ctx, w) }
+func (n *Node) Snapshot(ctx context.Context, w io.Writer) error {
+	return wait.WithContextErr(ctx, n.backup.Send(ctx, w))
+}
 
 // SaveSnapshot takes a snapshot of this node's data into DataDir/snapshots. Unlike automatic
 // snapshots, this one stays until RemoveSnapshot removes it. SaveSnapshot needs no quorum. Before
@@ -43,7 +46,7 @@ func (n *Node) Snapshot(ctx context.Context, w io.Writer) error { return n.backu
 // [ErrSnapshot]. But if no other member answers, SaveSnapshot saves what the local member has.
 func (n *Node) SaveSnapshot(ctx context.Context) (SnapshotInfo, error) {
 	in, err := n.backup.Save(ctx)
-	return SnapshotInfo(in), err
+	return SnapshotInfo(in), wait.WithContextErr(ctx, err)
 }
 
 // Snapshots lists the snapshots in DataDir/snapshots, newest first. Former ones come after all others.

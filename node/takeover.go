@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/internal/observe"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/takeover"
 )
 
@@ -54,10 +56,11 @@ type TakeOverReport struct {
 // A lost machine must have been silent for 10 seconds; with Lost, TakeOver waits for that. Once the
 // member has stopped, ctx no longer cancels the call. A refusal wraps [ErrMembers], and nothing has changed.
 func (n *Node) TakeOver(ctx context.Context, opts ...TakeOverOptions) (TakeOverReport, error) {
+	observe.WarnExtraOptions(opts, n.warn)
 	record := n.core.Audit.Changing(ctx, "take-over", strings.Join(first(opts).Lost, ","))
 	did, err := takeover.Run(ctx, n.core.Env, n.core, rules.Word{Lost: first(opts).Lost, After: rules.LostAfter})
 	if len(first(opts).Lost) > 0 { // otherwise it was a preview
 		record(err)
 	}
-	return TakeOverReport(did), err
+	return TakeOverReport(did), wait.WithContextErr(ctx, err)
 }

@@ -1,6 +1,7 @@
 package recipes
 
 import (
+	"errors"
 	"fmt"
 	"runtime/debug"
 
@@ -9,14 +10,32 @@ import (
 
 // Recover turns a panic into the error *err, if it is deferred directly. The panic is the event handler_panicked,
 // and the log has its stack. kind and name are as for Supervise. The options named RecoverPanics use it.
+// It also replaces a returned error whose methods panic, as those of a nil pointer often do.
 //
 // Do not use it under a lock or a leadership: goroutines that the callback has started would run on without it.
 func (c *Client) Recover(kind, name string, err *error) {
 	p := recover()
+	if p == nil && *err != nil {
+		p = probeError(*err)
+	}
 	if p == nil {
 		return
 	}
 	*err = fmt.Errorf("panic: %v", p)
 	e := observe.Event{Type: "handler_panicked", Name: name, Text: "a handler of this " + kind + " has panicked", Error: (*err).Error()}
 	c.observer.Warn(e, kind, name, "stack", string(debug.Stack()))
+}
+
+// probeError calls the methods of err and of all errors that it wraps. It describes their panic, or returns nil.
+func probeError(err error) (failure any) {
+	defer func() {
+		if p := recover(); p != nil {
+			failure = fmt.Sprintf("the returned error, a %T, may be or wrap a nil pointer: %v", err, p)
+		}
+	}()
+	type unmatched struct{ error }
+	_ = err.Error()
+	_ = errors.Is(err, unmatched{errors.ErrUnsupported})
+	_, _ = errors.AsType[unmatched](err)
+	return nil
 }

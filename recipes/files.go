@@ -17,8 +17,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
@@ -133,17 +135,18 @@ func (f *Files) Back(ctx context.Context, opts ...PutOptions) (FilesVersion, err
 }
 
 func (f *Files) change(ctx context.Context, opts []PutOptions, do func(context.Context, filekeys.Node, filekeys.Terms) (filekeys.Version, error)) (FilesVersion, error) {
+	observe.WarnExtraOptions(opts, f.c.Warn)
 	t, err := termsOf(opts)
 	if err != nil {
 		return FilesVersion{}, err
 	}
-	n, ctx, cancel, err := f.node(ctx)
+	n, open, cancel, err := f.node(ctx)
 	if err != nil {
 		return FilesVersion{}, err
 	}
 	defer cancel()
-	v, err := do(ctx, n, t)
-	return FilesVersion(v), err
+	v, err := do(open, n, t)
+	return FilesVersion(v), wait.WithContextErr(ctx, err)
 }
 
 // Remove deletes the files from all machines, for good: Back does not bring them back. It writes a
@@ -151,6 +154,7 @@ func (f *Files) change(ctx context.Context, opts []PutOptions, do func(context.C
 // disks may have files of a former cluster. A program that follows them keeps its directory, and is
 // not called. Of the options only Guard counts.
 func (f *Files) Remove(ctx context.Context, opts ...PutOptions) error {
+	observe.WarnExtraOptions(opts, f.c.Warn)
 	t, err := termsOf(opts)
 	if err := errors.Join(f.err, err); err != nil {
 		return err
@@ -201,6 +205,7 @@ func (f *Files) Remove(ctx context.Context, opts ...PutOptions) error {
 // Follow returns when ctx ends or the client is closed; the error says which. It also returns if this
 // process cannot read the node's directory of files, or the machine takes none.
 func (f *Files) Follow(ctx context.Context, use func(ctx context.Context, v FilesVersion) error) error {
+	caller := ctx
 	n, ctx, cancel, err := f.node(ctx)
 	if err != nil {
 		return err
@@ -228,7 +233,7 @@ func (f *Files) Follow(ctx context.Context, use func(ctx context.Context, v File
 	for fails := 0; ; {
 		select {
 		case <-ended:
-			return cmp.Or(context.Cause(ctx), why)
+			return wait.WithContextErr(caller, cmp.Or(context.Cause(ctx), why))
 		case v := <-versions:
 			if sameVersion(v, newest) {
 				continue

@@ -12,6 +12,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/observe"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
@@ -189,13 +191,16 @@ func (h *Held) Busy() (done func(), err error) {
 // Release gives the lock back. Valid is false and the contexts end from its first instruction
 // on. It returns when the server has confirmed the release. If ctx ends first, the error wraps
 // ErrUnknownOutcome, and the release goes on in the background. If ctx is a context of this
-// lock, which the release itself ends, Release still waits for up to 5 s.
+// lock, which the release itself ends, Release still waits for up to 5 s. If ctx can never end, like
+// context.Background, Release stops waiting in the same way after one TTL without quorum.
 //
 // Another call waits again and does nothing else. If the lock had been lost before, the error
 // wraps ErrLost or ErrClosed: another process may have held it at the same time.
 func (h *Held) Release(ctx context.Context) error {
 	ctx, cancel := h.beyond(ctx)
 	defer cancel()
+	ctx, stop := h.boundByTTL(ctx)
+	defer stop()
 	w, err := h.giveBackFor(ctx)
 	if err != nil {
 		return err
@@ -205,8 +210,33 @@ func (h *Held) Release(ctx context.Context) error {
 		return nil
 	case errors.Is(err, session.ErrKeyGone), errors.Is(err, session.ErrLeaseGone):
 		return lostError(h.req.what(), err)
+	case context.Cause(ctx) == errReleaseTimeout:
+		why, do := h.c.engine.NoMajority()
+		what := "the release of " + h.req.what() + " was not confirmed within its TTL, and continues in the background"
+		return problem.Refuse(errors.Join(ErrUnknownOutcome, ErrNoQuorum), "no-quorum", what, why, do)
 	default:
 		return fmt.Errorf("release %s, which continues in the background: %w", h.req.what(), err)
+	}
+}
+
+var errReleaseTimeout = errors.New("no quorum for one TTL")
+
+// boundByTTL replaces a context that can never end. The result ends after one TTL, or later if the cluster is only slow
+// and still renews the lease.
+func (h *Held) boundByTTL(ctx context.Context) (context.Context, func()) {
+	if ctx.Done() != nil {
+		return ctx, func() {}
+	}
+	bounded, cancel := context.WithCancelCause(ctx)
+	timer := time.AfterFunc(h.TTL(), func() {
+		for h.s.Alive() && bounded.Err() == nil {
+			wait.Sleep(bounded, h.TTL()/10)
+		}
+		cancel(errReleaseTimeout)
+	})
+	return bounded, func() {
+		timer.Stop()
+		cancel(nil)
 	}
 }
 

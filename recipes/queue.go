@@ -4,14 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/etcderr"
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/values"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/backlog"
 	"github.com/quorate/quorate/recipes/internal/session"
 )
@@ -124,10 +127,12 @@ type queue struct {
 // or a struct. A Queue[[]byte] keeps whatever you encode yourself, and a Queue[json.RawMessage] keeps
 // the bytes of its JSON, with all white space.
 func NewQueue[T any](src Source, name string, opts ...QueueOptions) *Queue[T] {
+	checkPayloadType[T](src.Recipes())
 	return &Queue[T]{q: newQueue(src.Recipes(), session.Queue, name, opts...)}
 }
 
 func newQueue(c *Client, kind *session.Kind, name string, opts ...QueueOptions) *queue {
+	observe.WarnExtraOptions(opts, c.Warn)
 	q := &queue{c: c, kind: kind, name: name, prefix: kind.Prefix(name), err: checkName("queue", name)}
 	if len(opts) > 0 {
 		q.opt = opts[0]
@@ -182,7 +187,7 @@ type ItemOptions struct {
 
 	// Delay is how long nobody can take the item, to the millisecond. Consumers that see the
 	// enqueue measure the delay themselves. Consumers that start later use the wall clock, so their
-	// clocks must agree with the producer's.
+	// clocks must agree with the producer's. A negative delay means now, so time.Until is safe to use.
 	Delay time.Duration
 
 	// Key keeps items with the same key in order: each item is delivered only after the one
@@ -243,6 +248,7 @@ func (q *Queue[T]) EnqueueAll(ctx context.Context, vs []T, opts ...ItemOptions) 
 }
 
 func (q *Queue[T]) enqueue(ctx context.Context, vs []T, many bool, opts []ItemOptions) ([]Receipt, error) {
+	observe.WarnExtraOptions(opts, q.q.c.Warn)
 	if err := q.q.c.queueing.writes.admit(ctx); err != nil { // first, since a flood gets no further
 		return nil, err
 	}
@@ -258,7 +264,21 @@ func (q *Queue[T]) enqueue(ctx context.Context, vs []T, many bool, opts []ItemOp
 	if len(opts) > 0 {
 		o = opts[0]
 	}
-	return q.q.enqueue(ctx, payloads, o, many)
+	o.Delay = max(o.Delay, 0)
+	receipts, err := q.q.enqueue(ctx, payloads, o, many)
+	return receipts, wait.WithContextErr(ctx, err)
+}
+
+// checkPayloadType warns once about a type that can be sent but not received.
+func checkPayloadType[T any](c *Client) {
+	t := reflect.TypeFor[T]()
+	if !values.Undecodable(t) {
+		return
+	}
+	if _, warned := c.undecodableTypes.LoadOrStore(t, true); !warned {
+		c.Warn(Event{Type: "type_undecodable", Name: t.String(),
+			Text: "the type is or contains an interface with methods, which JSON can decode only if it is nil; use a concrete type, or implement UnmarshalJSON"})
+	}
 }
 
 // encodeValue returns the stored form of an item's or a message's value.

@@ -306,6 +306,7 @@ type Condition struct {
 // NewConditionQueue returns the condition queue of that name. A Queue of the same name is
 // another queue. All processes should give the same condition.
 func NewConditionQueue[T any](src Source, name string, when Condition, opts ...QueueOptions) *ConditionQueue[T] {
+	checkPayloadType[T](src.Recipes())
 	q := newQueue(src.Recipes(), session.Condition, name, opts...)
 	q.when = when
 	q.when.IDs = slices.Clone(when.IDs) // the caller may change its slice

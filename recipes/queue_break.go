@@ -71,7 +71,7 @@ func (q *queue) breakDelivery(ctx context.Context, id string, fence int64) error
 			return nil
 		}
 		if !wait.Pause(ctx, try) || q.c.engine.Open.Err() != nil {
-			return problem.RefuseCause(ErrUnknownOutcome, context.Cause(ctx), "not-broken", what+": its consumer is asked, and has not answered yet",
+			return problem.RefuseCause(ErrUnknownOutcome, wait.Cause(ctx), "not-broken", what+": its consumer is asked, and has not answered yet",
 				holder.Value.Owner+" may be paused or cut off, or may wait for space to settle the item", "wait for its TTL, or end that process; then see "+q.kind.Command("show", q.name))
 		}
 	}

@@ -60,7 +60,7 @@ func (q *queue) consume(ctx context.Context, n int, handle handler) error {
 		case q.c.engine.Open.Err() != nil:
 			return session.ClosedError()
 		case ctx.Err() != nil:
-			return fmt.Errorf("consume queue %q: %w", q.name, context.Cause(ctx))
+			return fmt.Errorf("consume queue %q: %w", q.name, wait.Cause(ctx))
 		}
 		q.c.engine.Log.Warn("the consumer lost its place; starting again", "queue", q.name, "error", k.held.Err())
 	}
@@ -226,7 +226,7 @@ func (q *queue) receive(ctx context.Context, n int, deliver func(*delivery) erro
 		case q.c.engine.Open.Err() != nil:
 			return session.ClosedError()
 		case ctx.Err() != nil:
-			return fmt.Errorf("receive from queue %q: %w", q.name, context.Cause(ctx))
+			return fmt.Errorf("receive from queue %q: %w", q.name, wait.Cause(ctx))
 		}
 	}
 }
@@ -271,7 +271,7 @@ func (q *queue) receiver(ctx context.Context) (*consumer, error) {
 	select {
 	case r.lock <- struct{}{}:
 	case <-ctx.Done():
-		return nil, fmt.Errorf("receive from queue %q: %w", q.name, context.Cause(ctx))
+		return nil, fmt.Errorf("receive from queue %q: %w", q.name, wait.Cause(ctx))
 	}
 	defer func() { <-r.lock }()
 	r.used = q.c.engine.Clock.Now()
@@ -346,6 +346,9 @@ type Delivery[T any] struct {
 //
 // Break and QueueOptions.TimeLimit end the context too. No result counts after that. Options.Drain
 // lets running handlers finish after ctx has ended.
+//
+// The context outlives the call of handle. For a watch or a goroutine that must end with the item, derive a context
+// with context.WithCancel, and defer its cancel function.
 //
 // A single process with n = 1 gets the items in order: by priority, then by commit. With more,
 // they begin in about that order.

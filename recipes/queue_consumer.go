@@ -108,7 +108,7 @@ func (q *queue) presence(ctx context.Context) (*Held, error) {
 			return h, err
 		}
 		if !wait.Pause(ctx, try) { // also if ctx has ended before the next refusal
-			return nil, fmt.Errorf("consume queue %q: %w: %w", q.name, context.Cause(ctx), full)
+			return nil, fmt.Errorf("consume queue %q: %w: %w", q.name, wait.Cause(ctx), full)
 		}
 	}
 }

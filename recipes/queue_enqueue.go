@@ -90,8 +90,6 @@ func (q *queue) checkItem(o ItemOptions) error {
 		return q.err
 	case len(o.ID) > session.MaxName || len(o.Key) > session.MaxName:
 		return optionError(fmt.Sprintf("an item's ID or key of more than %d bytes", session.MaxName), "it is part of a key", "give a shorter one, or a hash of it")
-	case o.Delay < 0:
-		return optionError("a negative delay", "an item cannot be ready before it is enqueued", "leave it out")
 	case q.opt.Strict && (o.Priority != 0 || o.Key != ""):
 		return optionError(fmt.Sprintf("a priority or a key in the strict queue %q", q.name), "a strict queue delivers its items in the order in which they were enqueued", "leave them out, or take Strict off the queue")
 	}

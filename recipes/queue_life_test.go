@@ -309,7 +309,6 @@ func TestQueueRefusals(t *testing.T) {
 			"TTL":      {new("a", recipes.QueueOptions{TTL: 1})(recipes.ItemOptions{}), recipes.ErrTTL},
 			"back-off": {new("a", recipes.QueueOptions{Backoff: -1})(recipes.ItemOptions{}), recipes.ErrOption},
 			"window":   {new("a", recipes.QueueOptions{Window: 1})(recipes.ItemOptions{}), recipes.ErrOption},
-			"delay":    {new("a", recipes.QueueOptions{})(recipes.ItemOptions{Delay: -1}), recipes.ErrOption},
 			"ID":       {new("a", recipes.QueueOptions{})(recipes.ItemOptions{ID: strings.Repeat("x", 256)}), recipes.ErrOption},
 			"strict":   {new("a", recipes.QueueOptions{Strict: true})(recipes.ItemOptions{Priority: 1}), recipes.ErrOption},
 		} {

@@ -11,6 +11,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/recipes/internal/session"
 )
@@ -64,6 +65,7 @@ type Freshness struct {
 // Service returns the service of that name, which may be any 1 to 255 bytes. A bad name is
 // reported by Pick, and by Freshness.Err.
 func (c *Client) Service(name string, opts ...ServiceOptions) *Service {
+	observe.WarnExtraOptions(opts, c.Warn)
 	s := &Service{c: c, name: name, prefix: session.Service.Prefix(name)}
 	s.copy.Open, s.copy.Err = s.open, checkName("service", name)
 	s.picks.Store(uint64(rand.Uint32())) // so that processes which start together begin with different ones

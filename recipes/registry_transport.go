@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
@@ -56,6 +57,7 @@ type TransportOptions struct {
 // A machine that loses its power closes no connection, so a request to it may wait for ever. Set
 // TransportOptions.UnlistedTimeout. Only the request's own deadline limits the reading of a body.
 func (s *Service) RoundTripper(opts ...TransportOptions) http.RoundTripper {
+	observe.WarnExtraOptions(opts, s.c.Warn)
 	t := &transport{s: s}
 	if len(opts) > 0 {
 		t.policy, t.base = opts[0].Policy, opts[0].Base

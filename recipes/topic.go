@@ -9,6 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/values"
@@ -77,6 +78,8 @@ func (t *topic) lockName(subscriber string) string {
 // NewTopic returns the topic of that name: any 1 to 255 bytes. src is a node or a *Client. A bad
 // name or option is reported by the methods, as ErrName or ErrOption.
 func NewTopic[T any](src Source, name string, opts ...TopicOptions) *Topic[T] {
+	checkPayloadType[T](src.Recipes())
+	observe.WarnExtraOptions(opts, src.Recipes().Warn)
 	return &Topic[T]{t: newTopic(src.Recipes(), name, firstOption(opts))}
 }
 
@@ -133,6 +136,7 @@ type PublishOptions struct {
 // use, Publish waits, and the error wraps ErrFull if ctx ends meanwhile. If more messages arrive than the
 // cluster can take, the error wraps ErrBusy at once.
 func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOptions) (id string, err error) {
+	observe.WarnExtraOptions(opts, t.t.c.Warn)
 	if err := t.t.c.publishing.load.rejectEarly(ctx); err != nil { // first, since a flood gets no further
 		return "", err
 	}
@@ -149,6 +153,7 @@ func (t *Topic[T]) Publish(ctx context.Context, v T, opts ...PublishOptions) (id
 // once: a transaction that is carried out twice may publish v twice. Op does not wait for space in
 // the database, and refuses a PublishOptions.ID with ErrOption.
 func (t *Topic[T]) Op(v T, opts ...PublishOptions) (clientv3.Op, error) {
+	observe.WarnExtraOptions(opts, t.t.c.Warn)
 	o := firstOption(opts)
 	e, err := t.t.entry(context.Background(), v, o)
 	if err != nil {

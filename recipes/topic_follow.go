@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes/internal/session"
@@ -144,6 +145,7 @@ func (t *topic) checkReached(p topiclog.Position, rev int64) error {
 // the client is closed, the last pair has the error and no message. If a value is not a T, its pair
 // has both an error and the message, and you may go on.
 func (t *Topic[T]) Follow(ctx context.Context, opts ...SubscribeOptions) iter.Seq2[*Message[T], error] {
+	observe.WarnExtraOptions(opts, t.t.c.Warn)
 	o := firstOption(opts)
 	at, err := t.t.beginFollow(ctx, o)
 	return func(yield func(*Message[T], error) bool) {
@@ -203,6 +205,7 @@ func (t *topic) begin(ctx context.Context, start topiclog.Start, now topicOutlin
 // Last returns the newest n messages that the options choose, in order. It sees all that was published
 // before the call. A value that is not a T is returned as the zero value.
 func (t *Topic[T]) Last(ctx context.Context, n int, opts ...SubscribeOptions) ([]*Message[T], error) {
+	observe.WarnExtraOptions(opts, t.t.c.Warn)
 	o := firstOption(opts)
 	start, err := t.t.start(o)
 	if err != nil {

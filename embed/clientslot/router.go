@@ -183,7 +183,7 @@ func (s *Slot) wait(ctx context.Context) (*target, error) {
 		select {
 		case <-taken:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("wait for a member: %w: %w", ErrNoMember, context.Cause(ctx))
+			return nil, fmt.Errorf("wait for a member: %w: %w", ErrNoMember, wait.Cause(ctx))
 		case <-s.life.Done():
 			return nil, failure.ErrStopped
 		}

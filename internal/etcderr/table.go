@@ -72,6 +72,8 @@ func meaningOf(err error) meaning {
 		// that answer from a real refusal. On a Quorate member the classification is always correct, because the member
 		// reports an unknown outcome for this write.
 		return refused
+	case CodecFailed(err):
+		return unknown | final // a server has the same text for a response that it cannot encode
 	case strings.HasPrefix(text, answerTooLarge):
 		return unknown | final
 	}
@@ -148,4 +150,11 @@ func TooLarge(err error) bool {
 	refusedByEtcd := text == rpctypes.ErrRequestTooLarge.Error() || text == rpctypes.ErrTooManyOps.Error()
 	refusedByGRPC := strings.Contains(err.Error(), "larger than max") && !strings.Contains(err.Error(), answerTooLarge)
 	return refusedByEtcd || refusedByGRPC
+}
+
+// CodecFailed reports whether gRPC could not encode or decode a message. The usual cause is a codec that the program
+// has registered under the name "proto".
+func CodecFailed(err error) bool {
+	code, text := answerOf(err)
+	return code == codes.Internal && (strings.HasPrefix(text, "grpc: error while marshaling") || strings.HasPrefix(text, "grpc: failed to unmarshal"))
 }

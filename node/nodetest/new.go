@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/node"
 )
 
@@ -34,6 +35,7 @@ const readyTimeout = 3 * time.Minute
 func New(t testing.TB, cfg ...node.Config) *node.Node {
 	t.Helper()
 	var c node.Config
+	observe.WarnExtraOptions(cfg, func(e observe.Event) { t.Log(e.Name + ": " + e.Text) })
 	if len(cfg) > 0 {
 		c = cfg[0]
 	}

@@ -4,11 +4,17 @@
 //	conn, err := grpc.NewClient("peer:///mail",
 //		grpc.WithResolvers(grpcresolver.New(n)), // a node, or a recipes.Client
 //		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig":[{"round_robin":{}}]}`),
+//		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 //		grpc.WithNoProxy(), // else gRPC obeys HTTPS_PROXY on the way to the instances
 //		grpc.WithTransportCredentials(creds))
 //
 // Connections follow the instances that serve. While the cluster is unreachable, and after the
 // client was closed, gRPC keeps using the last known instances.
+//
+// Set keepalives, and give every call a deadline. When an instance loses power, gRPC keeps waiting for the calls in
+// flight, even after the registry has dropped the instance. The server must permit the pings:
+//
+//	grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}))
 package grpcresolver
 
 import (
@@ -20,6 +26,7 @@ import (
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/resolver"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -29,6 +36,7 @@ const Scheme = "peer"
 // New returns a resolver for grpc.WithResolvers. With ServiceOptions.Zone, gRPC gets only the
 // instances in that zone while any of them serves.
 func New(s recipes.Source, opts ...recipes.ServiceOptions) resolver.Builder {
+	observe.WarnExtraOptions(opts, func(e recipes.Event) { s.Recipes().Warn(e) })
 	b := builder{source: s}
 	if len(opts) > 0 {
 		b.opt = opts[0]

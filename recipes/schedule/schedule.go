@@ -10,6 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -96,6 +97,8 @@ const mostStarts = 3 // of one due time, by processes that died in its run
 // run is over: a job that wants another try has to do that itself. Only if the context of do had ended by then does the
 // run go to another process. recipes.Options.Drain lets a run finish after ctx has ended.
 //
+// The context outlives the call of do; derive one with context.WithCancel for work that must end with the run.
+//
 // src is a node or a *recipes.Client. The error wraps recipes.ErrOption if the times of when depend on the moment of
 // asking, or come more often than once a second.
 func Run(ctx context.Context, src recipes.Source, name string, when When, do func(ctx context.Context, job *Job) error, opts ...Options) error {
@@ -147,6 +150,7 @@ type runner struct {
 }
 
 func newRunner(c *recipes.Client, name string, when When, opts []Options) (*runner, error) {
+	observe.WarnExtraOptions(opts, c.Warn)
 	r := &runner{c: c, name: name, when: when}
 	if len(opts) > 0 {
 		r.opt = opts[0]

@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/etcderr"
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/recipes"
 )
@@ -19,6 +20,7 @@ import (
 // A process that runs keeps the value that it has, as when the store was emptied. If such processes
 // should use their default, call Delete first, and let them read that version.
 func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
+	observe.WarnExtraOptions(opts, s.c.Warn)
 	if s.err != nil {
 		return s.err
 	}

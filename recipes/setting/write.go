@@ -12,9 +12,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/etcderr"
+	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/internal/space"
+	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -61,7 +63,7 @@ func (s *Setting[T]) Update(ctx context.Context, f func(*T) error, opts ...SetOp
 			old = nil
 		}
 		// Always a value of its own, which f may change.
-		was, err := json.Marshal(s.form.def)
+		was, err := values.Marshal(s.form.def)
 		if old != nil {
 			was = over(old, s.form.fields)
 		}
@@ -72,7 +74,7 @@ func (s *Setting[T]) Update(ctx context.Context, f func(*T) error, opts ...SetOp
 		if err != nil {
 			return nil, false, s.refuse(err, opts)
 		}
-		own, _ := json.Marshal(v) // it came from JSON
+		own, _ := values.Marshal(v) // it came from JSON
 		if err := f(&v); err != nil {
 			return nil, false, err
 		}
@@ -132,6 +134,7 @@ type change func(now *mvccpb.KeyValue, h head, body []byte) (next []byte, delete
 // was based on. After a lost answer, write reads the version that the try would have made. That
 // version's writer shows whether the try got through.
 func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) (int64, error) {
+	observe.WarnExtraOptions(opts, s.c.Warn)
 	if s.err != nil {
 		return 0, s.err
 	}

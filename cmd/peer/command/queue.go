@@ -184,6 +184,9 @@ func runQueueBreak(c *call) error {
 
 func runEnqueue(c *call) error {
 	o := recipes.ItemOptions{ID: idOf(c.flags.String("id")), Priority: c.flags.Int("priority"), Key: c.flags.String("key"), Delay: c.flags.Duration("delay")}
+	if o.Delay < 0 {
+		return c.usage("a negative delay is refused", "an item cannot be ready before it is enqueued")
+	}
 	for _, ids := range c.flags.StringSlice("after") {
 		for id := range strings.SplitSeq(ids, "\n") { // enqueue prints one ID per line
 			o.After = append(o.After, idOf(strings.TrimSpace(id)))

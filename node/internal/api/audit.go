@@ -17,6 +17,7 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/process"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/node/internal/events"
 )
@@ -109,7 +110,7 @@ func (a Audit) Changing(ctx context.Context, command, name string) func(error) e
 	by := Who(ctx)
 	return func(err error) error {
 		a.Events.Add(Changed(by, command, name, err))
-		return err
+		return wait.WithContextErr(ctx, err)
 	}
 }
 

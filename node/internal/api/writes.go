@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/quorate/quorate/internal/observe"
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/values"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/kinds"
@@ -156,6 +157,9 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 			o.Priority, err = strconv.Atoi(v)
 		case "delay":
 			o.Delay, err = values.ParseDuration(v)
+			if o.Delay < 0 {
+				return o, problem.Refuse(recipes.ErrOption, "option", "a negative delay is refused", "an item cannot be ready before it is enqueued", "leave it out")
+			}
 		case "key":
 			if o.Key = v; v == "" {
 				err = errors.New("an unset variable may be the cause")

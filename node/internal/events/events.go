@@ -125,7 +125,7 @@ func (l *Log) Stream(ctx context.Context, opts Options) iter.Seq2[Event, error] 
 			select {
 			case <-wake:
 			case <-ctx.Done():
-				yield(Event{}, context.Cause(ctx))
+				yield(Event{}, wait.Cause(ctx))
 				return
 			}
 		}

@@ -64,6 +64,10 @@ func (e *Engine) unlessKnownCause(why, do string) (string, string) {
 	if e.Damaged() {
 		return damage()
 	}
+	// A node's shared client, which has a Source or an OwnFault, keeps working after Close.
+	if ctx := e.Etcd.Ctx(); ctx != nil && ctx.Err() != nil && e.Source == nil && e.OwnFault == nil {
+		return "the etcd client is closed", "close it only after the recipes' client"
+	}
 	if e.OwnFault != nil {
 		if own := e.OwnFault(); own != "" {
 			return own, "see the cause on this machine: peer status"

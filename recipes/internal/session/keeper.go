@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/admit"
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
 )
@@ -183,7 +184,7 @@ func (k *Keeper) run(ctx context.Context) {
 			if k.NoteBusy(err) {
 				busy++
 			}
-			if !NoSpace(err) && (!Busy(err) || busy < BusyTries) {
+			if !NoSpace(err) && !etcderr.CodecFailed(err) && (!Busy(err) || busy < BusyTries) {
 				err = nil // do not fail the waiting callers: the error may pass soon, as when the member is still a learner
 			}
 			k.publish(nil, err)
