@@ -38,6 +38,9 @@ func (m *Member) socketUnary(ctx context.Context, req any, info *grpc.UnaryServe
 	if m.cfg.Meanwhile == nil || !isClosed(m.runs) {
 		return local(ctx)
 	}
+	if err := m.cfg.Meanwhile.CheckSocketCall(ctx); err != nil {
+		return nil, err
+	}
 	s, moved := m.meanwhile(info.FullMethod), false
 	if s == nil {
 		s = m.cfg.Meanwhile
@@ -59,6 +62,8 @@ func (m *Member) socketStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 	if m.cfg.Meanwhile == nil {
 		return m.learnerStream(srv, ss, info, next)
 	}
+	ss, done := m.cfg.Meanwhile.TrackSocketStream(ss)
+	defer done()
 	dismissed := m.cfg.Meanwhile.Dismissed() // before the choice, so that no stream stays behind
 	s := m.meanwhile(info.FullMethod)
 	if s == nil {

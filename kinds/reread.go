@@ -9,6 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/sharedetcd"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes"
 )
@@ -22,7 +23,7 @@ const pause = 100 * time.Millisecond
 func Reread[T any](ctx context.Context, c *recipes.Client, prefix string, read func(context.Context) (T, error), more ...string) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
-		defer context.AfterFunc(c.Etcd().Ctx(), cancel)() // the stream ends with the node
+		defer context.AfterFunc(sharedetcd.Lifetime(c.Etcd()), cancel)() // the stream ends with the node
 		moved := make(chan struct{}, 1)
 		var watching sync.WaitGroup
 		for _, p := range append([]string{prefix}, more...) {
@@ -58,7 +59,7 @@ func watchKeys(ctx context.Context, etcd *clientv3.Client, prefix string, moved 
 	}
 	for ctx.Err() == nil {
 		wctx, cancel := context.WithCancel(ctx)
-		for range etcd.Watch(wctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify()) {
+		for range sharedetcd.Watcher(etcd).Watch(wctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify()) {
 			say()
 		}
 		cancel()

@@ -19,7 +19,7 @@
 //   - Run a job at set times, on one machine: [github.com/quorate/quorate/recipes/schedule].
 //   - Keep an IP address on one machine: [github.com/quorate/quorate/vip].
 //   - Give all machines a directory: [Node.Files].
-//   - Read, write and watch keys: [Node.Etcd], [Node.Keys].
+//   - Read, write and watch keys: [Node.Etcd], [Node.Keys]. For a library: [Node.NewEtcdClient].
 //   - Add a machine by a code: [Node.Invite], [Node.Accept].
 //   - Back up and restore: [Node.Snapshot], [Node.Restore].
 //   - See what is wrong: [Node.Status], the page of [Node.Handler], [Node.Report].

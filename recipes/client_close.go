@@ -142,8 +142,8 @@ func (c *Client) Close(ctx context.Context) error {
 	c.waitReceivers()
 	c.engine.Close(c.busy)
 	if c.opt.CloseEtcd {
-		if e := c.engine.Etcd.Close(); e != nil && !errors.Is(e, context.Canceled) {
-			err = errors.Join(err, fmt.Errorf("close the etcd client: %w", e))
+		if closeErr := c.closeEtcd(); closeErr != nil {
+			err = errors.Join(err, closeErr)
 		}
 	}
 	c.closeErr = err

@@ -25,7 +25,7 @@ import (
 )
 
 var (
-	// ErrNoNode: files need a node on this machine, and the client has none.
+	// ErrNoNode: files and NewEtcdClient need a node on this machine, and the client has none.
 	// Why: it was made by New on a plain etcd client, or its node is of an older version.
 	// Do: use the client of node.Start or node.Dial; update the node.
 	ErrNoNode = errors.New("no node")

@@ -26,7 +26,7 @@ import (
 // router's client, with the same rules. So other processes of this machine need neither a local member nor their own
 // connection to a remote member.
 func (s *Slot) Serve(l net.Listener) (stop func()) {
-	srv := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, from grpc.ServerStream) error { return s.Relay(from) }), grpc.MaxRecvMsgSize(math.MaxInt32))
+	srv := grpc.NewServer(grpc.UnknownServiceHandler(s.serveSocket), grpc.MaxRecvMsgSize(math.MaxInt32))
 	open, hangUp := context.WithCancel(context.Background())
 	served := make(chan struct{})
 	go func() {
@@ -38,6 +38,15 @@ func (s *Slot) Serve(l net.Listener) (stop func()) {
 		srv.Stop()
 		<-served
 	}
+}
+
+func (s *Slot) serveSocket(_ any, from grpc.ServerStream) error {
+	if err := s.CheckSocketCall(from.Context()); err != nil {
+		return err
+	}
+	from, done := s.TrackSocketStream(from)
+	defer done()
+	return s.Relay(from)
 }
 
 // RelayCall forwards another process's unary call through the router. It is for a gRPC server that has already decoded

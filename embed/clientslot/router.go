@@ -11,10 +11,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/majority"
+	"github.com/quorate/quorate/internal/sharedetcd"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -35,6 +37,10 @@ type Slot struct {
 	seen    revisions
 	era     era
 	stay    atomic.Pointer[stay]
+	resume  context.Context // see ResumeWatchesUntil
+	socket  socketWatches
+
+	internal *clientv3.Client // see InternalClient
 
 	mu        sync.Mutex
 	client    *clientv3.Client
@@ -43,8 +49,8 @@ type Slot struct {
 	confirmed time.Time              // the last quorum confirmation of an earlier target
 	news      wait.News              // of changes in the quorum's state
 
-	namespaceClosed chan struct{} // closed at the next Close of a namespace's watcher
-	returned        wait.News     // of each Put
+	endpoint string    // see SetEndpoint
+	returned wait.News // of each Put
 }
 
 // A target serves the calls of a router: the member of this process, or an [Uplink].
@@ -61,25 +67,49 @@ type target struct {
 
 // New returns a router without a target. The caller closes it.
 func New() *Slot {
-	s := &Slot{taken: make(chan struct{}), namespaceClosed: make(chan struct{})}
+	s := &Slot{taken: make(chan struct{}), resume: wait.Ended()}
+	s.socket.streams = map[*trackedStream]struct{}{}
 	s.stay.Store(newStay())
 	s.life, s.end = context.WithCancelCause(context.Background())
 	s.watcher = &routerWatcher{router: s, closing: make(chan struct{})}
+	s.internal = s.newClient()
+	s.lease = s.newLease(&routerLease{s}, s.internal)
+	s.internal.Lease = kept{s.lease}
 	s.client = s.newClient()
-	s.lease = clientv3.NewLeaseFromLeaseClient(&routerLease{s}, s.client, inprocess.FirstKeepAlive)
-	s.client.Lease = kept{s.lease}
 	return s
 }
 
 func (s *Slot) newClient() *clientv3.Client {
-	c := inprocess.Connected(majority.WithSource(s.life, s), zap.NewNop(), routerConn{s})
+	c := inprocess.Connected(sharedetcd.NewContext(majority.WithSource(s.life, s), nil), zap.NewNop(), routerConn{s})
 	c.KV = refusingKV{clientv3.NewKVFromKVClient(&routerKV{s}, c), s}
 	c.Lease = kept{s.lease}
-	c.Watcher = keptWatcher{s.watcher, s}
-	c.Cluster = clientv3.NewClusterFromClusterClient(pb.NewClusterClient(routerConn{s}), c)
-	c.Maintenance = clientv3.NewMaintenanceFromMaintenanceClient(pb.NewMaintenanceClient(routerConn{s}), c)
-	c.Auth = clientv3.NewAuthFromAuthClient(inprocess.NoAuth{AuthClient: pb.NewAuthClient(routerConn{s})}, c)
+	c.Watcher = &keptWatcher{Watcher: s.watcher, ctx: s.life}
+	setAdminServices(c, routerConn{s})
 	return c
+}
+
+func setAdminServices(c *clientv3.Client, conn grpc.ClientConnInterface) {
+	c.Cluster = clientv3.NewClusterFromClusterClient(pb.NewClusterClient(conn), c)
+	c.Maintenance = clientv3.NewMaintenanceFromMaintenanceClient(pb.NewMaintenanceClient(conn), c)
+	c.Auth = clientv3.NewAuthFromAuthClient(inprocess.NoAuth{AuthClient: pb.NewAuthClient(conn)}, c)
+}
+
+// Share returns a client that uses the services of base, and whose Close leaves them running, like [Slot.Client]. cfg
+// is the configuration of base.
+func Share(base *clientv3.Client, cfg clientv3.Config) (*clientv3.Client, error) {
+	cfg.Context = sharedetcd.NewContext(base.Ctx(), base.Close)
+	cfg.DialTimeout = 0 // its own connection stays idle, unless somebody uses ActiveConnection
+	c, err := clientv3.New(cfg)
+	if err != nil {
+		return nil, err
+	}
+	c.KV = base.KV
+	c.Lease = kept{base.Lease}
+	c.Watcher = &keptWatcher{Watcher: base.Watcher, ctx: base.Ctx()}
+	c.Cluster = base.Cluster
+	c.Maintenance = base.Maintenance
+	c.Auth = base.Auth
+	return c, nil
 }
 
 // kept and keptWatcher are shared by all users of the router's client. Users often close a client out of habit; that
@@ -90,7 +120,10 @@ func (kept) Close() error { return nil }
 
 type keptWatcher struct {
 	clientv3.Watcher
-	router *Slot
+	ctx context.Context // is cancelled when the embedded watcher is closed
+
+	mu              sync.Mutex
+	namespaceClosed wait.News
 }
 
 // Client returns the router's client, which works until [Slot.Close]. If a user has closed that client, Client returns
@@ -105,10 +138,26 @@ func (s *Slot) Client() *clientv3.Client {
 	return s.client
 }
 
-// tell sets the client's endpoint to the member's socket.
+// InternalClient is like [Slot.Client], but is never handed to the program, which might set a key prefix on it.
+func (s *Slot) InternalClient() *clientv3.Client { return s.internal }
+
+// SetEndpoint sets what the clients report as their endpoint. The default is the endpoint of the router's target.
+func (s *Slot) SetEndpoint(endpoint string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.endpoint = endpoint
+	s.tell()
+}
+
+// tell sets the clients' endpoint.
 func (s *Slot) tell() {
-	if s.now() != nil {
-		s.client.SetEndpoints(s.now().calls.Endpoint)
+	endpoint := s.endpoint
+	if endpoint == "" && s.now() != nil {
+		endpoint = s.now().calls.Endpoint
+	}
+	if endpoint != "" {
+		s.client.SetEndpoints(endpoint)
+		s.internal.SetEndpoints(endpoint)
 	}
 }
 
@@ -163,6 +212,7 @@ func (s *Slot) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.client.Close()
+	s.internal.Close()
 }
 
 // now returns the router's target, or nil.

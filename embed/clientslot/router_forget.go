@@ -14,7 +14,7 @@ import (
 // era is the time for which a router has used the same data.
 type era struct {
 	mu   sync.Mutex
-	ctx  context.Context // ends at the next Forget
+	ctx  context.Context // ends at the next Forget or ReplaceHistory
 	end  context.CancelFunc
 	told map[*func()]struct{}
 }
@@ -26,6 +26,16 @@ func (e *era) now() context.Context {
 		e.ctx, e.end = context.WithCancel(context.Background())
 	}
 	return e.ctx
+}
+
+// advance ends the current era.
+func (e *era) advance() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.ctx != nil {
+		e.end()
+	}
+	e.ctx = nil
 }
 
 // OnOtherData makes Forget call f, until stop is called. f must not wait for a call through the router.
@@ -48,11 +58,8 @@ func (s *Slot) OnOtherData(f func()) (stop func()) {
 // to another cluster. Remote watches end as if their history were compacted, so their owners read again.
 func (s *Slot) Forget() {
 	e := &s.era
+	e.advance()
 	e.mu.Lock()
-	if e.ctx != nil {
-		e.end()
-	}
-	e.ctx = nil
 	told := slices.Collect(maps.Keys(e.told))
 	e.mu.Unlock()
 	s.seen.all.Store(0)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed/internal/etcdpatch"
@@ -15,23 +16,22 @@ import (
 // closed namespace end when they get such a response. Other watches must accept such a response at any time anyway.
 
 // Watch implements clientv3.Watcher.
-func (w keptWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+func (w *keptWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
 	from := w.Watcher.Watch(ctx, key, opts...)
 	if !etcdpatch.OfNamespace("Watch") {
 		return from
 	}
 	out := make(chan clientv3.WatchResponse)
-	go w.router.pass(ctx, from, out, w.router.whenNamespaceCloses())
+	go w.pass(ctx, from, out, w.whenNamespaceCloses())
 	return out
 }
 
 // Close leaves the watches of other users open. It lets a closed namespace end its own watches.
-func (w keptWatcher) Close() error {
+func (w *keptWatcher) Close() error {
 	if etcdpatch.OfNamespace("Close") {
-		w.router.mu.Lock()
-		defer w.router.mu.Unlock()
-		close(w.router.namespaceClosed)
-		w.router.namespaceClosed = make(chan struct{})
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.namespaceClosed.Tell()
 	}
 	return nil
 }
@@ -41,9 +41,9 @@ func (w keptWatcher) Close() error {
 const closedTold = 40
 
 // pass forwards the responses of a namespace's watch, and adds the empty responses after a Close.
-func (s *Slot) pass(ctx context.Context, from clientv3.WatchChan, out chan<- clientv3.WatchResponse, closed <-chan struct{}) {
+func (w *keptWatcher) pass(ctx context.Context, from clientv3.WatchChan, out chan<- clientv3.WatchResponse, closed <-chan struct{}) {
 	defer close(out)
-	var last clientv3.WatchResponse
+	last := clientv3.WatchResponse{Header: &pb.ResponseHeader{}}
 	var again <-chan time.Time
 	pause, left := time.Millisecond, 0
 	for {
@@ -53,7 +53,7 @@ func (s *Slot) pass(ctx context.Context, from clientv3.WatchChan, out chan<- cli
 		case r, ok = <-from:
 			last.Header = r.Header
 		case <-closed:
-			closed = s.whenNamespaceCloses()
+			closed = w.whenNamespaceCloses()
 			pause, left = time.Millisecond, closedTold
 			again = time.After(pause)
 			continue
@@ -71,14 +71,14 @@ func (s *Slot) pass(ctx context.Context, from clientv3.WatchChan, out chan<- cli
 		case out <- r:
 		case <-ctx.Done():
 			return
-		case <-s.life.Done():
+		case <-w.ctx.Done():
 			return
 		}
 	}
 }
 
-func (s *Slot) whenNamespaceCloses() <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.namespaceClosed
+func (w *keptWatcher) whenNamespaceCloses() <-chan struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.namespaceClosed.Next()
 }

@@ -15,8 +15,8 @@ import (
 )
 
 // routerWatcher opens each watch on the router's current target. If the router has no target, the watch is registered
-// once there is one. A watch on the local member ends with that member, unless [Slot.Dismiss] has moved it. A watch on
-// an [Uplink] resumes on the next target, after its last delivered event.
+// once there is one. A watch resumes on the next target, after its last delivered event. For a local member that stops,
+// see [Slot.ResumeWatchesUntil].
 type routerWatcher struct {
 	router   *Slot
 	closing  chan struct{}
@@ -31,6 +31,8 @@ type routerWatcher struct {
 type mover interface {
 	WatchMovable(ctx context.Context, key string, opts []clientv3.OpOption, heir func(out chan clientv3.WatchResponse, next int64)) clientv3.WatchChan
 	Move()
+	Stopped() bool
+	ClusterID() uint64
 }
 
 // Watch implements clientv3.Watcher.
@@ -42,8 +44,10 @@ func (w *routerWatcher) Watch(ctx context.Context, key string, opts ...clientv3.
 	if o != nil && !o.isRemote {
 		return w.watchLocal(ctx, o, key, opts)
 	}
-	op := clientv3.OpWatch(key, opts...)
-	f := &following{w: w, key: key, opts: opts, out: make(chan clientv3.WatchResponse), next: op.Rev(), created: op.IsCreatedNotify(), progress: op.IsProgressNotify()}
+	f := w.newFollowing(key, opts, make(chan clientv3.WatchResponse))
+	if f.next != 0 {
+		f.era = w.router.era.now()
+	}
 	var in *leg
 	if o != nil {
 		in = f.open(ctx, o) // the watch is registered when this call returns
@@ -59,10 +63,23 @@ func (w *routerWatcher) watchLocal(ctx context.Context, o *target, key string, o
 		return o.calls.Watcher.Watch(ctx, key, opts...)
 	}
 	opts = slices.Clone(opts)
+	era := w.router.era.now()
 	return m.WatchMovable(ctx, key, opts, func(out chan clientv3.WatchResponse, next int64) {
-		f := &following{w: w, key: key, opts: opts, out: out, next: next, progress: clientv3.OpWatch(key, opts...).IsProgressNotify()}
+		f := w.newFollowing(key, opts, out)
+		f.era = era
+		f.cluster = m.ClusterID()
+		f.interrupted = m.Stopped()
+		if next != inprocess.Unopened {
+			f.next = next
+			f.created = false
+		}
 		f.start(ctx, nil)
 	})
+}
+
+func (w *routerWatcher) newFollowing(key string, opts []clientv3.OpOption, out chan clientv3.WatchResponse) *following {
+	op := clientv3.OpWatch(key, opts...)
+	return &following{w: w, key: key, opts: opts, out: out, next: op.Rev(), created: op.IsCreatedNotify(), progress: op.IsProgressNotify()}
 }
 
 func (w *routerWatcher) isClosing() bool {
@@ -84,7 +101,9 @@ type following struct {
 	created  bool  // the caller still waits for the created response
 	progress bool  // the caller wants progress responses
 
-	era context.Context // ends with the data that next refers to; nil before the first remote target
+	era         context.Context // ends with the data that next refers to; nil while next refers to none
+	cluster     uint64          // the ID of the cluster that next refers to; 0 if unknown
+	interrupted bool            // the previous target was a member, and has stopped
 }
 
 // A leg is the part of a watch's life on one target.
@@ -99,20 +118,21 @@ type leg struct {
 
 // open opens the watch on a target, after its last delivered event.
 func (f *following) open(ctx context.Context, o *target) *leg {
+	if f.era == nil {
+		f.era = f.w.router.era.now()
+	}
 	l := &leg{by: o, ctx: ctx, end: func() {}}
 	opts := append(slices.Clip(f.opts), clientv3.WithCreatedNotify(), clientv3.WithRev(f.next))
 	if m, ok := o.calls.Watcher.(mover); ok {
+		l.ctx, l.end = wait.Either(ctx, f.era)
 		l.moved = make(chan int64, 1)
-		l.in = m.WatchMovable(ctx, f.key, opts, func(out chan clientv3.WatchResponse, next int64) {
+		l.in = m.WatchMovable(l.ctx, f.key, opts, func(out chan clientv3.WatchResponse, next int64) {
 			l.moved <- next
 			close(out)
 		})
 		return l
 	}
 	if o.isRemote {
-		if f.era == nil {
-			f.era = f.w.router.era.now()
-		}
 		current, end := ctx, l.end
 		if inprocess.RequiresLeader(ctx) {
 			current, end = o.remote.whileCurrent(ctx)
@@ -136,13 +156,15 @@ func (f *following) start(ctx context.Context, l *leg) {
 		defer close(f.out)
 		for ; ; l = nil {
 			if l == nil {
-				o, err := f.w.router.wait(ctx)
-				if err != nil || f.w.isClosing() {
+				o, last := f.awaitTarget(ctx)
+				if o == nil {
+					f.sendLast(ctx, last)
 					return
 				}
 				l = f.open(ctx, o)
 			}
 			resumes := f.follow(ctx, l)
+			f.interrupted = l.by.stopped()
 			if l.end(); !resumes {
 				return
 			}
@@ -172,7 +194,9 @@ func (f *following) follow(ctx context.Context, l *leg) bool {
 		case ctx.Err() != nil:
 			return false
 		case f.era != nil && f.era.Err() != nil:
-			r = clientv3.WatchResponse{Header: &pb.ResponseHeader{}, Canceled: true, CompactRevision: 1}
+			r = *historyReplaced()
+		case f.changedCluster(r):
+			r = *historyReplaced()
 		case !ended:
 		case l.by.isRemote && l.by.calls.Life.Err() != nil: // the remote connection was closed
 			return true

@@ -194,6 +194,7 @@ var table = map[string]Row{
 	// The recipes of a running program report these.
 	"leader-flaps":    {Is: ofProgram},
 	"queue-stands":    {Is: ofProgram | OwnWhy},
+	"client-prefixed": {Is: ofProgram},
 	"setting-refused": {Is: ofProgram},
 	"vip-no-holder":   {Is: ofProgram},
 	"vip-two-names":   {Is: ofProgram | OwnWhy},

@@ -29,9 +29,12 @@ func (v *VirtualNode) newProcess(name string, incarnation int, o recipes.Options
 	p := &Process{v: v, name: name}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.link = newLink(v, fmt.Sprintf("%s#%d", name, incarnation))
-	p.etcd = v.member.NewClient(embed.Seam{KV: p.link.kv, Lease: p.link.lease, Watcher: p.link.watcher})
-	p.etcd.KV = witnessKV{KV: p.etcd.KV, l: p.link}
-	p.etcd.Lease = witnessLease{Lease: p.etcd.Lease, l: p.link}
+	p.etcd = p.newEtcd()
+	o.NewEtcdClient = func() (*clientv3.Client, error) {
+		c := p.newEtcd()
+		context.AfterFunc(p.ctx, func() { c.Close() })
+		return c, nil
+	}
 	if o.Owner == "" {
 		o.Owner = name
 	}
@@ -46,6 +49,14 @@ func (v *VirtualNode) newProcess(name string, incarnation int, o recipes.Options
 	}
 	p.recipes = c
 	return p
+}
+
+// newEtcd returns a client with the faults of the process.
+func (p *Process) newEtcd() *clientv3.Client {
+	c := p.v.member.NewClient(embed.Seam{KV: p.link.kv, Lease: p.link.lease, Watcher: p.link.watcher})
+	c.KV = witnessKV{KV: c.KV, l: p.link}
+	c.Lease = witnessLease{Lease: c.Lease, l: p.link}
+	return c
 }
 
 // Name returns the name under which the process was started.

@@ -2,6 +2,7 @@ package inprocess
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
@@ -167,6 +168,10 @@ func (v *Server) calls(seam Seam) *Calls {
 	w := newWatcher(v.s, v.Life.Done(), v.election)
 	w.virtual = v.virtual
 	w.workers = v.workers
+	w.died = func() bool {
+		cause := context.Cause(v.Life)
+		return cause != nil && cause != failure.ErrStopped && !errors.Is(cause, failure.ErrRemoved)
+	}
 	r.Watcher = w
 	if seam.Watcher != nil {
 		r.Watcher = seam.Watcher(w)

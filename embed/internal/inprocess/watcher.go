@@ -34,6 +34,7 @@ type watcher struct {
 	leader   func() uint64   // 0 = none
 	progress time.Duration   // the interval of WithProgressNotify; 0 means etcd's own interval
 	virtual  bool            // see queued
+	died     func() bool     // reports that the store may be unusable; may be nil
 	workers  *workers        // open the watches; may be nil
 
 	closing    chan struct{} // closed by Close
@@ -107,6 +108,9 @@ func (w *watcher) open(ctx context.Context, op clientv3.Op, to heir) clientv3.Wa
 	if ctx.Err() != nil {
 		return refused(nil)
 	}
+	if to != nil && w.Stopped() {
+		return passUnopened(to)
+	}
 	scope, requires := scopeOf(ctx)
 	if requires && w.leader() == 0 {
 		return refused(w.failure(rpctypes.ErrNoLeader.Error()))
@@ -117,6 +121,9 @@ func (w *watcher) open(ctx context.Context, op clientv3.Op, to heir) clientv3.Wa
 	h := newWatch(ctx, w, op, scope, requires)
 	h.heir = to
 	if ended := w.add(h); ended != 0 {
+		if to != nil {
+			return passUnopened(to)
+		}
 		return refused(w.final(ended))
 	}
 	if err := h.open(op); err != nil {

@@ -18,7 +18,7 @@ type heir = func(out chan clientv3.WatchResponse, next int64)
 // moveTimeout is how long a quiet watch waits for the store to say how far it has come.
 const moveTimeout = time.Second
 
-// WatchMovable is like Watch, for a watch that Move hands to its heir.
+// WatchMovable is like Watch, for a watch that goes to its heir at Move, and when the server stops.
 func (w *watcher) WatchMovable(ctx context.Context, key string, opts []clientv3.OpOption, to heir) clientv3.WatchChan {
 	return w.watch(ctx, key, opts, to)
 }
@@ -33,6 +33,25 @@ func (w *watcher) Move() {
 		}
 	}
 }
+
+// Unopened is the revision that an heir gets for a watch that the server could no longer open.
+const Unopened = -1
+
+func passUnopened(to heir) clientv3.WatchChan {
+	out := make(chan clientv3.WatchResponse, 1)
+	to(out, Unopened)
+	return out
+}
+
+// Stopped reports whether the watcher accepts no more watches.
+func (w *watcher) Stopped() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.closed || w.ended != 0
+}
+
+// ClusterID returns the ID of the cluster whose revisions the watches deliver.
+func (w *watcher) ClusterID() uint64 { return uint64(w.server.Cluster().ID()) }
 
 // deliver is send, and notes how far the consumer has come.
 func (h *watch) deliver(r clientv3.WatchResponse) bool {
@@ -53,18 +72,27 @@ func (h *watch) deliver(r clientv3.WatchResponse) bool {
 // move calls the heir. A quiet watch first asks the store for progress, because the revision of its
 // last event may be compacted. A store that waits for its disk does not delay the heir for long.
 func (h *watch) move() {
-	if !h.dropped {
+	if !h.dropped && (h.w.died == nil || !h.w.died()) {
 		var asking sync.WaitGroup
 		defer asking.Wait()
-		asking.Go(h.askStore)
-		h.awaitProgress()
+		asked := make(chan struct{})
+		asking.Go(func() {
+			defer close(asked)
+			h.askStore()
+		})
+		h.awaitProgress(asked)
 	}
 	h.heir(h.out, h.next)
 }
 
-func (h *watch) awaitProgress() {
+// awaitProgress reads the response, if any, once the store was asked. A watch at a future revision gets none.
+func (h *watch) awaitProgress(asked <-chan struct{}) {
 	t := time.NewTimer(moveTimeout)
 	defer t.Stop()
+	select {
+	case <-asked:
+	case <-t.C:
+	}
 	select {
 	case r := <-h.stream.Chan():
 		mvcc.ReportEventReceived(len(r.Events))
@@ -75,6 +103,6 @@ func (h *watch) awaitProgress() {
 		default:
 			h.next = max(h.next, r.Revision+1)
 		}
-	case <-t.C:
+	default:
 	}
 }

@@ -96,6 +96,10 @@ func (w *watcher) endAll(c cause) {
 	w.mu.Lock()
 	w.ended = c
 	for h := range w.watches {
+		if h.heir != nil && c == causeStopped {
+			h.end(causeMoved) // the heir knows whether another member follows
+			continue
+		}
 		h.end(c)
 	}
 	w.mu.Unlock()

@@ -19,8 +19,8 @@ import (
 // node that r.Scope selects, calls r.Apply to change the node's files, and starts those parts again as Start does.
 //
 // The program's recipe objects (mutexes, elections and so on) stay usable. The sockets of the node and of its
-// applications stay open. Calls on those objects and sockets wait during the change. Watches on the local member end,
-// as they do whenever that member stops.
+// applications stay open. Calls on those objects and sockets wait during the change. Watches continue afterwards,
+// unless the change replaces the data: then they end as compacted.
 //
 // Like Start, Change does not wait for quorum. ctx limits only the steps before anything stops.
 //
@@ -70,7 +70,13 @@ func (n *Core) restart(ctx context.Context, r env.Change) error {
 	}
 	n.owner.Restarting(true)
 	defer n.owner.Restarting(false)
-	if err := n.suspend(); err != nil {
+	stop := n.suspend
+	if r.EndHolds {
+		stop = func() error { return n.Router.ReplaceHistory(n.suspend) }
+	} else {
+		n.Router.CheckpointSocketWatches()
+	}
+	if err := stop(); err != nil {
 		return n.failRestart(err)
 	}
 	var failed error
@@ -97,7 +103,11 @@ func (n *Core) restart(ctx context.Context, r env.Change) error {
 // file. If Apply has done so, the member starts on the restored data. Otherwise it starts on the old data.
 func (n *Core) restartMember(r env.Change) error {
 	ctx := context.WithoutCancel(n.Life)
-	if _, err := n.Runner.stop(ctx); err != nil {
+	err := n.Router.ReplaceHistory(func() error {
+		_, err := n.Runner.stop(ctx)
+		return err
+	})
+	if err != nil {
 		return errors.Join(fmt.Errorf("restore: %w", err), n.Dir.DiscardNext())
 	}
 	failed := r.Apply(n.Life)

@@ -132,8 +132,8 @@ func (n *Core) Member() *embed.Member {
 // call Go, and f must return when the context of that function ends.
 func (n *Core) Go(f func()) { n.loop.Go(f) }
 
-// Etcd returns the etcd client whose calls go through Router, to the local member or to remote ones.
-func (n *Core) Etcd() *clientv3.Client { return n.Router.Client() }
+// Etcd returns the node's own etcd client, whose calls go through Router, to the local member or to remote ones.
+func (n *Core) Etcd() *clientv3.Client { return n.Router.InternalClient() }
 
 // Ready waits until a quorum check succeeds: a majority of the voters has answered, and this node can send writes.
 func (n *Core) Ready(ctx context.Context) error {

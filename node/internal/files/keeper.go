@@ -34,6 +34,7 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/filekeys"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/sharedetcd"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node/internal/files/store"
 	"github.com/quorate/quorate/recipes"
@@ -289,7 +290,7 @@ func (k *Keeper) awaitUse() bool {
 func (k *Keeper) hasKeys(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, idleRenew)
 	defer cancel()
-	events := k.etcd.Watch(ctx, filekeys.FilesPrefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	events := sharedetcd.Watcher(k.etcd).Watch(ctx, filekeys.FilesPrefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	if created, ok := <-events; !ok || created.Err() != nil {
 		return false
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/sharedetcd"
 )
 
 // NoMajority returns the cause and the advice for a call that has heard of no majority.
@@ -64,8 +65,7 @@ func (e *Engine) unlessKnownCause(why, do string) (string, string) {
 	if e.Damaged() {
 		return damage()
 	}
-	// A node's shared client, which has a Source or an OwnFault, keeps working after Close.
-	if ctx := e.Etcd.Ctx(); ctx != nil && ctx.Err() != nil && e.Source == nil && e.OwnFault == nil {
+	if ctx := sharedetcd.Lifetime(e.Etcd); ctx != nil && ctx.Err() != nil {
 		return "the etcd client is closed", "close it only after the recipes' client"
 	}
 	if e.OwnFault != nil {

@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/sharedetcd"
 	"github.com/quorate/quorate/internal/wait"
 )
 
@@ -235,7 +236,7 @@ var errWatchEnded = errors.New("the watch was closed")
 func (v *View) follow(ctx context.Context) error {
 	wctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
 	defer cancel()
-	ch := v.Engine.Etcd.Watch(wctx, v.Prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	ch := sharedetcd.Watcher(v.Engine.Etcd).Watch(wctx, v.Prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	created, err := awaitCreated(wctx, ch)
 	if err != nil {
 		return err

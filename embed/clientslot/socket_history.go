@@ -1,0 +1,125 @@
+package clientslot
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// A client on the socket reconnects after a restart, and resumes its watches at their old revisions. If the data was
+// replaced meanwhile, it misses changes. The new member cannot recognise such a watch, so the old one must end it.
+
+// flushDelay is how long gRPC gets to write the last responses before the socket closes. It has no call to flush them.
+const flushDelay = 250 * time.Millisecond
+
+// socketWatches are the watch streams on the socket.
+type socketWatches struct {
+	sealed atomic.Bool // the data is about to be replaced
+
+	mu      sync.Mutex
+	streams map[*trackedStream]struct{}
+}
+
+// CheckpointSocketWatches sends the current revision to the watches on the member's socket. Call it before a restart
+// on the same data. Otherwise an idle watch resumes at its last event, which may have been compacted.
+func (s *Slot) CheckpointSocketWatches() {
+	s.socket.mu.Lock()
+	connected := len(s.socket.streams) > 0
+	s.socket.mu.Unlock()
+	if connected {
+		previous := s.stay.Swap(newStay())
+		previous.end() // see Dismissed
+		wait.Sleep(s.life, flushDelay)
+	}
+}
+
+// ReplaceHistory ends all watches as compacted, also on the socket, and ends the keep-alives of this process. Call it
+// before the data is replaced. stop must remove the router's target and close the socket; its error is returned.
+func (s *Slot) ReplaceHistory(stop func() error) error {
+	s.socket.sealed.Store(true)
+	defer s.socket.sealed.Store(false)
+	s.socket.mu.Lock()
+	connected := len(s.socket.streams) > 0
+	for stream := range s.socket.streams {
+		stream.cancelling.Go(stream.cancelWatches) // blocks if the client does not read
+	}
+	s.socket.mu.Unlock()
+	if connected {
+		wait.Sleep(s.life, flushDelay)
+	}
+	defer s.era.advance() // only after stop, or the owners of the watches would read the old data again
+	return stop()
+}
+
+// CheckSocketCall returns an error for a call on the socket during [Slot.ReplaceHistory]. A client whose watch has just
+// ended must not read the old data again. The error comes late enough for etcd's client to retry until the next start.
+func (s *Slot) CheckSocketCall(ctx context.Context) error {
+	if !s.socket.sealed.Load() {
+		return nil
+	}
+	wait.Sleep(ctx, flushDelay)
+	return rpctypes.ErrGRPCStopped
+}
+
+// TrackSocketStream wraps a stream on the socket so that [Slot.ReplaceHistory] can end its watches. Call done before
+// the stream's handler returns.
+func (s *Slot) TrackSocketStream(ss grpc.ServerStream) (_ grpc.ServerStream, done func()) {
+	if method, _ := grpc.MethodFromServerStream(ss); method != pb.Watch_Watch_FullMethodName {
+		return ss, func() {}
+	}
+	stream := &trackedStream{ServerStream: ss, open: map[int64]struct{}{}}
+	s.socket.mu.Lock()
+	defer s.socket.mu.Unlock()
+	stream.muted = s.socket.sealed.Load()
+	s.socket.streams[stream] = struct{}{}
+	return stream, func() {
+		s.socket.mu.Lock()
+		delete(s.socket.streams, stream)
+		s.socket.mu.Unlock()
+		stream.cancelling.Wait()
+	}
+}
+
+// A trackedStream knows the IDs of its open watches.
+type trackedStream struct {
+	grpc.ServerStream
+	cancelling sync.WaitGroup
+
+	mu    sync.Mutex // also serializes sends
+	open  map[int64]struct{}
+	muted bool // responses are dropped, so the client creates its new watches again after it has reconnected
+}
+
+func (t *trackedStream) SendMsg(m any) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r, _ := m.(*pb.WatchResponse)
+	switch {
+	case t.muted:
+		return nil
+	case r.GetCanceled():
+		delete(t.open, r.WatchId)
+	case r.GetCreated():
+		t.open[r.WatchId] = struct{}{}
+	}
+	return t.ServerStream.SendMsg(m)
+}
+
+func (t *trackedStream) cancelWatches() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.muted = true
+	for _, id := range slices.Sorted(maps.Keys(t.open)) {
+		// An error means that the client has disconnected.
+		_ = t.ServerStream.SendMsg(&pb.WatchResponse{Header: &pb.ResponseHeader{}, WatchId: id, Canceled: true, CompactRevision: 1})
+	}
+}
