@@ -25,6 +25,7 @@ type module struct {
 // A listed is a package as go list prints it.
 type listed struct {
 	ImportPath, Dir, Root string
+	DepOnly               bool // it is not named on the command line
 	Module                *struct {
 		Path, Version string
 		Main          bool
@@ -35,7 +36,7 @@ type listed struct {
 // linked returns the modules that the packages in args link, sorted by name.
 func linked(ctx context.Context, args []string) ([]module, error) {
 	var said bytes.Buffer
-	list := exec.CommandContext(ctx, "go", append([]string{"list", "-deps", "-json=ImportPath,Dir,Root,Module"}, args...)...)
+	list := exec.CommandContext(ctx, "go", append([]string{"list", "-deps", "-json=ImportPath,Dir,Root,Module,DepOnly"}, args...)...)
 	list.Stderr = &said
 	out, err := list.Output()
 	if err != nil {
@@ -44,13 +45,18 @@ func linked(ctx context.Context, args []string) ([]module, error) {
 	if len(out) == 0 {
 		return nil, fmt.Errorf("%q matches no package; name your program's main package, such as ./cmd/acme", args)
 	}
-	byName := map[string]module{}
-	for packages := json.NewDecoder(bytes.NewReader(out)); packages.More(); {
+	var packages []listed
+	for decoder := json.NewDecoder(bytes.NewReader(out)); decoder.More(); {
 		var p listed
-		if err := packages.Decode(&p); err != nil {
+		if err := decoder.Decode(&p); err != nil {
 			return nil, fmt.Errorf("read what go list has printed: %w", err)
 		}
-		m, foreign := p.module()
+		packages = append(packages, p)
+	}
+	own := ownModuleDirs(packages)
+	byName := map[string]module{}
+	for _, p := range packages {
+		m, foreign := p.module(own)
 		if !foreign {
 			continue
 		}
@@ -66,13 +72,31 @@ func linked(ctx context.Context, args []string) ([]module, error) {
 	return slices.SortedFunc(maps.Values(byName), func(a, b module) int { return strings.Compare(a.name, b.name) }), nil
 }
 
+// ownModuleDirs returns the root directories of the modules that contain the named packages. In a workspace, go list
+// calls every module a main module.
+func ownModuleDirs(packages []listed) map[string]bool {
+	own := map[string]bool{}
+	for _, p := range packages {
+		if p.DepOnly {
+			continue
+		}
+		for dir := p.Dir; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+			if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+				own[dir] = true
+				break
+			}
+		}
+	}
+	return own
+}
+
 // module returns the package's module, without files. foreign is false for the program's own packages.
-func (p listed) module() (m module, foreign bool) {
+func (p listed) module(own map[string]bool) (m module, foreign bool) {
 	if p.Module == nil { // files that are named on the command line have no module either, and no root
 		return module{name: "Go and its standard library", source: "https://go.dev/dl/", root: p.Root}, p.Root != ""
 	}
 	path, version := p.Module.Path, p.Module.Version
-	m.name = path + " " + version
+	m.name = strings.TrimSpace(path + " " + version)
 	// go list does not name the directory of a module below vendor/, so the package's directory gives it.
 	m.root = strings.TrimSuffix(p.Dir, filepath.FromSlash(strings.TrimPrefix(p.ImportPath, path)))
 	if r := p.Module.Replace; r != nil {
@@ -82,7 +106,7 @@ func (p listed) module() (m module, foreign bool) {
 	if version == "" {
 		m.source = "a copy that the maker of this program keeps"
 	}
-	return m, !p.Module.Main
+	return m, !p.Module.Main || !own[m.root]
 }
 
 var legalName = regexp.MustCompile(`(?i)^((un)?licen[cs]e|copying|copyright|notice|patents)s?([._-].*)?$`)

@@ -87,3 +87,26 @@ func TestManualNamesTheMPL(t *testing.T) {
 		}
 	}
 }
+
+func TestWorkspace(t *testing.T) {
+	dir := t.TempDir()
+	err := os.CopyFS(dir, fstest.MapFS{
+		"go.work":    {Data: []byte("go 1.26\nuse .\nuse ./lib\n")},
+		"go.mod":     {Data: []byte("module acme\n")},
+		"main.go":    {Data: []byte("package main\nimport (_ \"lib\"; _ \"acme/own\")\nfunc main() {}\n")},
+		"own/own.go": {Data: []byte("package own\n")},
+		"lib/go.mod": {Data: []byte("module lib\n")},
+		"lib/lib.go": {Data: []byte("package lib\n")},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(dir)
+	t.Setenv("GOWORK", "auto")
+	for _, arg := range []string{".", "main.go"} {
+		modules, err := linked(t.Context(), []string{arg})
+		if err != nil || len(modules) != 2 || modules[1].name != "lib" {
+			t.Errorf("%s: %v, %v; want Go and lib", arg, modules, err)
+		}
+	}
+}
