@@ -28,7 +28,12 @@ func migrateInTurn(ctx context.Context, migrate func(context.Context, int64) err
 	}
 	defer n.Close()
 
-	return n.Mutex("migrate").Do(ctx, func(ctx context.Context, h *recipes.Held) error {
+	err = n.Mutex("migrate").Do(ctx, func(ctx context.Context, h *recipes.Held) error {
 		return migrate(ctx, h.Fence()) // ctx ends before another machine can hold the lock
 	})
+	if err != nil {
+		return err
+	}
+	<-n.Done() // keep running: the other machines need this node for their majority
+	return n.Err()
 }

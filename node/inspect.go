@@ -63,7 +63,7 @@ func (in *Inspection) look(given Config) error {
 	if err != nil {
 		return datadir.Refuse("the data directory "+cfg.DataDir+" cannot be read", err.Error(), "run it as the user who runs the node", err)
 	}
-	if fi.Mode().Perm()&0o007 != 0 { // if only the group has access, Start fixes the mode
+	if fi.Mode().Perm()&0o007 != 0 && !dir.Unused() { // otherwise Start fixes the mode
 		return dir.MakePrivate(slog.New(slog.DiscardHandler))
 	}
 	state, found, err := env.ReadState(cfg, dir)

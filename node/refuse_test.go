@@ -57,6 +57,7 @@ func TestStartRefuses(t *testing.T) {
 		{name: "data directory open to others", cfg: func(t *testing.T, dir string) node.Config {
 			d := filepath.Join(dir, "data")
 			mkdir(t, d, 0o755)
+			mkdir(t, filepath.Join(d, "other"), 0o700)
 			return node.Config{DataDir: d}
 		}, want: node.ErrDataDir, say: "accessible to other users", do: "chmod 0700"},
 		{name: "data directory is a file", cfg: func(t *testing.T, dir string) node.Config {

@@ -70,6 +70,9 @@ func checkMode(path string, info fs.FileInfo) error {
 	}
 	const toWrite = 2 // W_OK
 	do := closing(path, info.IsDir(), owner, os.Geteuid(), errors.Is(syscall.Access(path, toWrite), syscall.EROFS))
+	if info.Mode().Perm() == 0o777 { // typical of a Windows drive in WSL
+		do += "; if the file system ignores modes, move it to another one"
+	}
 	return &problem.Error{Problem: problem.Problem{
 		Code: "file-mode",
 		What: fmt.Sprintf("%s is accessible to other users of this machine", path),

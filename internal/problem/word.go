@@ -3,7 +3,9 @@ package problem
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -52,5 +54,23 @@ func Writable(dir string, err error) string {
 	if errors.Is(err, syscall.EMFILE) {
 		return "raise the open file limit (LimitNOFILE= of the unit, or ulimit -n), then start again"
 	}
+	if errno, ok := errors.AsType[syscall.Errno](err); ok && !errors.Is(errno, fs.ErrPermission) {
+		return "check that path and its disk, since permissions are not the cause: ls -la " + Word(dir)
+	}
+	if denied, ok := errors.AsType[*fs.PathError](err); ok && filepath.Clean(denied.Path) != filepath.Clean(dir) && deniesOwner(denied.Path) {
+		return fmt.Sprintf("make it writable for this user: chown -R %d %s && chmod -R u+rwX %[2]s", os.Geteuid(), Word(dir))
+	}
+	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrPermission) {
+		return "let this user enter each directory above " + Word(dir)
+	}
+	if _, err := os.Readlink(dir); err == nil {
+		dir += "/" // chown -R would change only the link
+	}
 	return fmt.Sprintf("make it writable for this user: chown -R %d %s && chmod 0700 %[2]s", os.Geteuid(), Word(dir))
+}
+
+// deniesOwner reports whether the mode of the file at path denies its owner reading or writing.
+func deniesOwner(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode()&0o600 != 0o600
 }

@@ -2,6 +2,7 @@ package problem
 
 import (
 	"io/fs"
+	"os"
 	"os/exec"
 	"strings"
 	"syscall"
@@ -29,9 +30,25 @@ func TestWord(t *testing.T) {
 }
 
 func TestWritable(t *testing.T) {
-	for cause, want := range map[error]string{syscall.EACCES: "chown", syscall.EROFS: "mount", syscall.EMFILE: "LimitNOFILE"} {
+	for cause, want := range map[error]string{syscall.EACCES: "chown", syscall.EROFS: "mount", syscall.EMFILE: "LimitNOFILE", syscall.EIO: "not the cause"} {
 		if got := Writable("/data", &fs.PathError{Err: cause}); !strings.Contains(got, want) {
 			t.Errorf("%v: the advice is %q, want %s", cause, got, want)
 		}
+	}
+}
+
+func TestWritableHasEffect(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(dir+"/lock", nil, 0o400); err != nil {
+		t.Fatal(err)
+	}
+	if got := Writable(dir, &fs.PathError{Path: dir + "/lock", Err: syscall.EACCES}); !strings.Contains(got, "chmod -R u+rwX") {
+		t.Errorf("for a read-only file: %s", got)
+	}
+	if err := os.Symlink(dir, dir+"/link"); err != nil {
+		t.Fatal(err)
+	}
+	if got := Writable(dir+"/link", nil); !strings.Contains(got, "/link/") {
+		t.Errorf("for a symbolic link: %s", got)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -52,6 +53,15 @@ func New(t testing.TB, cfg ...node.Config) *node.Node {
 			}
 		})
 		c.DataDir = dir
+	}
+	const maxSocketDir = 90 // bytes; t.TempDir can be longer
+	if c.Socket == "" && len(c.DataDir) > maxSocketDir {
+		dir, err := shortDir()
+		if err != nil {
+			t.Fatalf("make a socket directory: %v", err)
+		}
+		t.Cleanup(func() { os.RemoveAll(dir) })
+		c.Socket = filepath.Join(dir, "peer.sock")
 	}
 	if c.Timing == (node.Timing{}) {
 		c.Timing = node.Timing{Tick: 20 * time.Millisecond, Election: 100 * time.Millisecond}

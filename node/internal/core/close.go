@@ -156,6 +156,9 @@ func (n *Core) release(clean bool) {
 		if !n.Temporary {
 			n.Dir.GiveFiles(n.Log)
 		}
+		if !clean {
+			_ = n.Dir.UnmarkTemporary() // no sweep may take the files from a member that still runs
+		}
 		n.own.lock.Unlock()
 	}
 }

@@ -16,8 +16,13 @@ import (
 // MakePrivate refuses a data directory that other users can enter, since the directory holds secret
 // keys. If this node made the directory and only its group has access, MakePrivate removes that
 // access instead. Kubernetes grants such access: at each start of a pod, it opens a volume and all
-// its files to the pod's fsGroup.
+// its files to the pod's fsGroup. MakePrivate also closes a directory that is [Dir.Unused].
 func (d Dir) MakePrivate(log *slog.Logger) error {
+	if d.Unused() {
+		if err := d.closeUnused(); err != nil {
+			return err
+		}
+	}
 	fi, err := os.Stat(d.Path)
 	if err != nil {
 		return Refuse("the data directory "+d.Path+" cannot be read", err.Error(), "set DataDir elsewhere", err)
@@ -46,14 +51,39 @@ func (d Dir) MakePrivate(log *slog.Logger) error {
 	}
 	do := "chmod 0700 " + problem.Word(d.Path)
 	switch {
-	case owner != os.Geteuid() && !made: // perhaps a mount point, whose mode this user cannot change
+	case fi.Mode()&fs.ModeSticky != 0, owner != os.Geteuid() && !made: // /tmp, or perhaps a mount point, whose mode this user cannot change
 		do = "set DataDir to a directory in it, such as " + problem.Word(filepath.Join(d.Path, "peer")) + ": the node creates that directory"
 	case owner != os.Geteuid():
 		do = problem.Writable(d.Path, nil)
 	case len(open) > 0:
 		do = "chmod -R go= " + problem.Word(d.Path)
 	}
+	if mode == 0o777 { // typical of a Windows drive in WSL, and of folders that a host shares
+		do += "; if the file system ignores modes, set DataDir on another one"
+	}
 	return Refuse("the data directory "+d.Path+" is accessible to other users", fmt.Sprintf("its mode is %#o, and it holds keys", mode), do, nil)
+}
+
+// Unused reports whether the directory is empty, belongs to this user, and is open to others without being writable by
+// all, as after mkdir or testing.T.TempDir.
+func (d Dir) Unused() bool {
+	info, err := os.Stat(d.Path)
+	if err != nil || !ownedByUser(info) || info.Mode()&0o077 == 0 || info.Mode()&0o002 != 0 {
+		return false
+	}
+	entries, err := os.ReadDir(d.Path)
+	return err == nil && len(entries) == 0
+}
+
+func (d Dir) closeUnused() error {
+	err := os.Chmod(d.Path, 0o700)
+	if err == nil && d.Unused() {
+		err = errors.New("its file system ignores file modes")
+	}
+	if err != nil {
+		return Refuse("the data directory "+d.Path+" cannot be made private", err.Error(), "set DataDir on a writable file system that supports file modes", err)
+	}
+	return nil
 }
 
 // openFiles are the files and directories in the data directory that its group or others

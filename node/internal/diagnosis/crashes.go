@@ -42,7 +42,7 @@ func CrashLoopIn(journal []events.Event, now time.Time) *CrashLoop {
 			counted = false
 		case e.ProcessCrashed():
 			series = append(series, e.Time)
-			how = "it panics, or is killed, as by the kernel when memory runs out, or by a watchdog"
+			how = "it exits without calling Close, as on Ctrl-C or SIGTERM without a signal handler; or it panics, or is killed, as by the kernel when memory runs out, or by a watchdog"
 		case died:
 			series = append(series, e.Time)
 			how = e.Text
