@@ -23,7 +23,7 @@ func TestOneVersion(t *testing.T) {
 		return found
 	}
 	ours := versions("go.mod")
-	for _, dir := range []string{"cluster-test", "examples/controller-agents"} {
+	for _, dir := range []string{"cluster-test", "examples/controller-agents", "examples/etcd-libraries"} {
 		common := 0
 		for name, v := range versions(dir + "/go.mod") {
 			if our, ok := ours[name]; ok {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/emptypb"
@@ -20,6 +21,8 @@ var greeterService = grpc.ServiceDesc{
 }
 
 func greet(ctx context.Context, conn *grpc.ClientConn) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute) // every call needs a deadline
+	defer cancel()
 	var answer wrapperspb.StringValue
 	err := conn.Invoke(ctx, "/Greeter/Greet", &emptypb.Empty{}, &answer)
 	return answer.GetValue(), err

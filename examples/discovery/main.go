@@ -24,6 +24,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
 
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
@@ -76,7 +77,7 @@ func serve(ctx context.Context, socket, name, listen string) error {
 	if err != nil {
 		return err
 	}
-	s := grpc.NewServer()
+	s := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}))
 	s.RegisterService(&greeterService, greeter{name})
 	r, err := c.Register(ctx, recipes.Instance{Service: "greeter", ID: name, Addr: l.Addr().String()})
 	if err != nil {
@@ -118,6 +119,7 @@ func show(ctx context.Context, out io.Writer) error {
 		replicas = append(replicas, r)
 	}
 	conn, err := grpc.NewClient("peer:///greeter", grpc.WithResolvers(grpcresolver.New(n)), grpc.WithNoProxy(),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}), // detects a machine that lost power
 		grpc.WithDefaultServiceConfig(config), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return err

@@ -44,6 +44,8 @@ func add(ctx context.Context, s recipes.Source, urls ...string) error {
 func work(ctx context.Context, s recipes.Source, index func(context.Context, Page) (string, error)) error {
 	pages := recipes.NewQueue[Page](s, "pages", recipes.QueueOptions{RecoverPanics: true, RetryUndecodable: true, MaxDead: 1000})
 	return pages.Consume(ctx, 4, func(ctx context.Context, d *recipes.Delivery[Page]) error {
+		ctx, cancel := context.WithCancel(ctx) // the given context outlives this call
+		defer cancel()
 		words, err := index(ctx, d.Value)
 		if err != nil {
 			return err // again after a while; after ten attempts to the dead letters
