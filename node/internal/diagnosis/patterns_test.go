@@ -2,6 +2,7 @@ package diagnosis
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -52,6 +53,15 @@ func TestCrashLoop(t *testing.T) {
 		if shown := f.Now.Sub(now); shown != tt.shown {
 			t.Errorf("%s, each %v: it is shown for %v, want %v", tt.lives, tt.each, shown, tt.shown)
 		}
+	}
+}
+
+func TestCrashLoopNamesExitWithoutClose(t *testing.T) {
+	now := time.Now()
+	journal := slices.Repeat([]events.Event{{Type: "started", Time: now}, {Type: "crashed", Text: "its process was killed", Time: now}}, 4)
+	got := Facts{Now: now, CrashLoop: CrashLoopIn(journal, now)}.crashLoop()
+	if len(got) != 1 || !strings.Contains(got[0].Why, "without calling Close") {
+		t.Errorf("the problems are %v", got)
 	}
 }
 
