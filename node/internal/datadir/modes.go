@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"github.com/quorate/quorate/internal/disk"
@@ -64,11 +65,11 @@ func (d Dir) MakePrivate(log *slog.Logger) error {
 	return Refuse("the data directory "+d.Path+" is accessible to other users", fmt.Sprintf("its mode is %#o, and it holds keys", mode), do, nil)
 }
 
-// Unused reports whether the directory is empty, belongs to this user, and is open to others without being writable by
-// all, as after mkdir or testing.T.TempDir.
+// Unused reports whether the directory is empty, belongs to this user, and has a mode that mkdir or testing.T.TempDir
+// gives it under a common umask. Other modes suggest that it is shared on purpose.
 func (d Dir) Unused() bool {
 	info, err := os.Stat(d.Path)
-	if err != nil || !ownedByUser(info) || info.Mode()&0o077 == 0 || info.Mode()&0o002 != 0 {
+	if err != nil || !ownedByUser(info) || !slices.Contains([]fs.FileMode{0o750, 0o755, 0o775}, info.Mode().Perm()) {
 		return false
 	}
 	entries, err := os.ReadDir(d.Path)
