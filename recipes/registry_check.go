@@ -3,6 +3,7 @@ package recipes
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -44,7 +45,7 @@ func ProbeTCP(addr string) func(context.Context) error {
 }
 
 // ProbeHTTP returns a probe that succeeds if a GET of address gets a status from 200 to 299. It
-// does not follow redirects.
+// does not follow redirects. Its errors leave out the password and the query of address.
 func ProbeHTTP(address string) func(context.Context) error {
 	client := &http.Client{
 		Transport:     &http.Transport{DisableKeepAlives: true}, // leave no connection open
@@ -53,18 +54,38 @@ func ProbeHTTP(address string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 		if err != nil {
-			return err
+			return redactURLError(err)
 		}
 		resp, err := client.Do(req)
 		if err != nil {
-			return err
+			return redactURLError(err)
 		}
 		resp.Body.Close()
 		if resp.StatusCode < 200 || resp.StatusCode > 299 {
-			return fmt.Errorf("GET %s: %s%s", req.URL.Redacted(), resp.Status, redirected(resp))
+			return fmt.Errorf("GET %s: %s%s", redactURL(address), resp.Status, redirected(resp))
 		}
 		return nil
 	}
+}
+
+// redactURL hides the password and the query, which may hold a token.
+func redactURL(address string) string {
+	u, err := url.Parse(address)
+	if err != nil {
+		return "(invalid URL)"
+	}
+	if u.RawQuery != "" {
+		u.RawQuery = "xxxxx"
+	}
+	u.Fragment = ""
+	return u.Redacted()
+}
+
+func redactURLError(err error) error {
+	if e, ok := errors.AsType[*url.Error](err); ok {
+		return &url.Error{Op: e.Op, URL: redactURL(e.URL), Err: e.Err}
+	}
+	return err
 }
 
 // redirected says where a redirect leads, without the parts that may be secret.

@@ -85,6 +85,10 @@ func attrs(fields []zapcore.Field) []slog.Attr {
 			rest := attrs(fields[i+1:])
 			return append(out, slog.Attr{Key: f.Key, Value: slog.GroupValue(rest...)})
 		}
+		if isRawRequest(f) {
+			out = append(out, slog.String(f.Key, "(redacted)"))
+			continue
+		}
 		enc := zapcore.NewMapObjectEncoder()
 		f.AddTo(enc)
 		if v, ok := enc.Fields[f.Key]; ok {
@@ -96,6 +100,12 @@ func attrs(fields []zapcore.Field) []slog.Attr {
 		}
 	}
 	return out
+}
+
+// isRawRequest reports whether f holds a request with its values. Where etcd logs a request as a
+// string, it has already replaced the values by their sizes.
+func isRawRequest(f zapcore.Field) bool {
+	return f.Type == zapcore.StringerType && (f.Key == "raftReq" || f.Key == "raft-request" || f.Key == "request")
 }
 
 func pc(c zapcore.EntryCaller) uintptr {

@@ -31,6 +31,8 @@ func TestLogBridge(t *testing.T) {
 		{"namespace", func(l *zap.Logger) { l.Warn("m", zap.Namespace("g"), zap.Bool("b", true)) },
 			line{"level": "WARN", "msg": "m", "logger": "etcd", "g": line{"b": true}}},
 		{"slices", func(l *zap.Logger) { l.Warn("m", zap.Strings("s", []string{"x"})) }, line{"level": "WARN", "msg": "m", "logger": "etcd", "s": []any{"x"}}},
+		{"a request", func(l *zap.Logger) { l.Warn("m", zap.Stringer("raftReq", bytes.NewBufferString("password"))) },
+			line{"level": "WARN", "msg": "m", "logger": "etcd", "raftReq": "(redacted)"}},
 		{"fatal is an error here", func(l *zap.Logger) { l.Fatal("m") }, line{"level": "ERROR", "msg": "m", "logger": "etcd"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
