@@ -2,9 +2,20 @@
 # Installs or upgrades peer on this machine, as root. Nothing is started, but a node that
 # runs is restarted; a configuration that is there stays.
 set -e
+umask 022 # the node runs as its own user
 cd "$(dirname "$0")"
 rm -f /usr/bin/peer # which may run
-cp -R usr/. /usr/
+# Set all modes: the tarball may have been unpacked under a strict umask too.
+find usr -type d | while read -r dir; do mkdir -p "/$dir"; done
+find usr ! -type d | while read -r file; do
+	if [ -L "$file" ]; then
+		cp -Pf "$file" "/$file"
+	elif [ -x "$file" ] || [ "$file" = usr/bin/peer ]; then
+		install -m 755 "$file" "/$file"
+	else
+		install -m 644 "$file" "/$file"
+	fi
+done
 mkdir -p /etc/peer
 [ -e /etc/peer/peer.yaml ] || cp /usr/share/peer/peer.yaml /etc/peer/
 systemd-sysusers peer.conf
