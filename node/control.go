@@ -29,6 +29,7 @@ type control struct{ *Node }
 //	GET /readyz               200 if a linearizable read succeeds within 2 s, or
 //	                          while a member that reads slowly keeps its quorum;
 //	                          ?settled=true: if Node.Settled returns nil by then
+//	GET /readyz/safe-to-stop  200 if Node.SafeToStop returns nil
 //	GET /v1/elections, …      see package api
 //	POST /v1/locks/NAME, …    see api.Holds
 //	POST /v1/events           what a client on the etcd socket holds; see reports.go
@@ -56,7 +57,7 @@ func (n control) routes() http.Handler {
 	n.routeSecret(mux)
 	n.routeJournal(mux)
 	mux.Handle("POST "+journalPath, serve(n.recordChange))
-	return n.core.Audit.Recorded("", api.Exact(mux))
+	return n.core.Audit.Recorded("", api.Exact(api.WithRouteHints(mux)))
 }
 
 // routeOwn adds the routes through which callers use the recipes. Of these routes, [Node.Handler] offers

@@ -71,7 +71,7 @@ func (n control) mounted(o HandlerOptions) http.Handler {
 	a.Kinds = shown
 	n.routeReads(mux, shown)
 	n.routePage(mux, shown)
-	var h http.Handler = mux
+	h := api.WithRouteHints(mux)
 	if o.Write {
 		a.RouteWrites(mux)
 	} else {
@@ -104,6 +104,7 @@ func (n control) routeReads(mux api.Mux, shown []kinds.Kind) {
 	})
 	mux.HandleFunc("GET /livez", n.serveLive)
 	mux.HandleFunc("GET /readyz", n.serveReady)
+	mux.HandleFunc("GET /readyz/safe-to-stop", n.serveSafeToStop)
 	n.routeMetrics(mux, shown)
 	a := n.core.API(streams)
 	a.Kinds = shown

@@ -125,8 +125,8 @@ func (r Remote) WaitHealthy(ctx context.Context) error {
 	})
 }
 
-// WaitSettled waits until [Node.Settled] would return nil in the remote node, so that you may go on
-// with the next machine. It also waits for a node that has not been started yet. A node of an older
+// WaitSettled waits until [Node.Settled] would return nil in the remote node. Before you stop a node, use
+// [Remote.SafeToStop] instead. WaitSettled also waits for a node that has not been started yet. A node of an older
 // version says only whether it is ready. It returns the same errors as WaitReady.
 func (r Remote) WaitSettled(ctx context.Context) error {
 	return r.wait(ctx, func(ctx context.Context) error {

@@ -1,10 +1,13 @@
 package api_test
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/nodetest"
@@ -53,8 +56,16 @@ func TestKeys(t *testing.T) {
 			{"PUT", "/v1/keys//room/lamp", `on`, ``, 400, `write a / in it as %2F`},
 			{"PUT", "/v1/keys/%2Froom/lamp", `on`, ``, 200, `"name": "/room/lamp"`},
 			{"POST", lamp, `on`, ``, 405, `use GET, PUT or DELETE`},
-			{"GET", "/v1/keys", ``, ``, 404, `peer kv ls`},
-			{"GET", "/v1/keys/%2Fquorate%2Fv1%2Flock%2Fx%2F1", ``, ``, 403, `is reserved`},
+			{"GET", "/v1/keys", ``, ``, 200, `"key": "/room/lamp"`},
+			{"GET", "/v1/keys?prefix=/room/", ``, ``, 200, `"value": "on"`},
+			{"GET", "/v1/keys?prefix=/quorate/v1", ``, ``, 403, ``},
+			{"DELETE", "/v1/keys", ``, ``, 400, `an unset variable`},
+			{"DELETE", "/v1/keys?prefix=/quo", ``, ``, 403, ``},
+			{"DELETE", "/v1/keys?prefix=/quorate/v1", ``, ``, 403, ``},
+			{"DELETE", "/v1/keys?prefix=/room/", ``, `If-Match: OLD`, 400, `If-Match`},
+			{"DELETE", "/v1/keys?prefix=/room/", ``, ``, 200, `"deleted": 1`},
+			{"GET", "/v1/keys?prefix=/room/", ``, ``, 200, `[]`},
+			{"GET", "/v1/keys/%2Fquorate%2Fv1%2Flock%2Fx%2F1", ``, ``, 403, `not served`},
 			{"PUT", "/v1/keys/%2Fquorate/v1/lock/x/1", `on`, ``, 403, `use their own routes`},
 			{"DELETE", "/v1/keys/%2Fquorate%2F", ``, ``, 403, ``},
 			{"PUT", "/v1/keys/%2Fquorate", `mine`, ``, 200, ``},
@@ -112,6 +123,38 @@ func TestKeyTimeIsFixed(t *testing.T) {
 		v.Elapse(time.Second)
 		if w := send(mux, "GET", "/v1/keys/ban", ""); w.Code != 404 {
 			t.Errorf("after its ttl: %d %s", w.Code, w.Body)
+		}
+	})
+}
+
+func TestListKeys(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		mux := http.NewServeMux()
+		api.API{Client: v.Recipes, Streams: api.AtMost(1)}.RouteKeys(mux)
+		for i := range 130 { // more than a page before, in and after the reserved range
+			put := func(prefix string) clientv3.Op { return clientv3.OpPut(fmt.Sprint(prefix, i), "v") }
+			if _, err := v.Server().Txn(t.Context()).Then(put("/a"), put("/quorate/x"), put("z")).Commit(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if body := send(mux, "GET", "/v1/keys", "").Body.String(); strings.Count(body, `"key"`) != 260 || strings.Contains(body, "quorate") {
+			t.Errorf("want 260 keys, none of them reserved:\n%s", body)
+		}
+
+		stream, ended := follow(t.Context(), mux, "/v1/keys?prefix=big/")
+		send(mux, "PUT", "/v1/keys/big/first", "on")
+		v.Elapse(time.Second)
+		if events := strings.Join(stream.events(), "\n"); !strings.Contains(events, `[{"key":"big/first","value":"on"`) {
+			t.Errorf("the events are %s", events)
+		}
+		for i := range 16 {
+			send(mux, "PUT", fmt.Sprint("/v1/keys/big/", i), strings.Repeat("x", 1<<20))
+		}
+		v.Elapse(time.Second)
+		<-ended
+		if w := send(mux, "GET", "/v1/keys?prefix=big/", ""); w.Code != 400 {
+			t.Errorf("past the limit: status %d", w.Code)
 		}
 	})
 }

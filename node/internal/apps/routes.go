@@ -36,7 +36,7 @@ func (s *app) routes(remote bool) http.Handler {
 	files.Routes{Keeper: s.files, Holds: holds, Streams: api.AtMost(api.MaxStreams)}.Route(recipes)
 
 	mux := http.NewServeMux()
-	mux.Handle("/", recipes)
+	mux.Handle("/", api.WithRouteHints(recipes))
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
 		web.Answer(w, http.StatusOK, n.status(s.sockets.Etcd, s.ownProblems()))
 	})

@@ -1,4 +1,4 @@
-package api
+package plainkeys
 
 import (
 	"crypto/sha256"
@@ -9,17 +9,16 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/leasemark"
-	"github.com/quorate/quorate/kinds"
 )
 
-// A key with ?ttl= has a lease of its own, which the next write of that key ends. But the key's lease may
+// A key with a TTL has a lease of its own, which the next write of that key ends. But the key's lease may
 // also be the session of an etcd client, with locks on it. So a mark, an empty key on the same lease,
 // says which lease was made here. Only the lease of a mark is ever ended.
 
 // mark returns the operation that moves the mark of key to lease, or deletes it if lease is 0.
 func mark(key string, lease clientv3.LeaseID) clientv3.Op {
 	sum := sha256.Sum256([]byte(key))
-	at := kinds.Root + "ttl/" + hex.EncodeToString(sum[:16])
+	at := Reserved + "v1/ttl/" + hex.EncodeToString(sum[:16])
 	if lease == 0 {
 		return clientv3.OpDelete(at, clientv3.WithPrevKV())
 	}

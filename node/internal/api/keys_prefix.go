@@ -1,0 +1,129 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"net/http"
+	"strings"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/web"
+	"github.com/quorate/quorate/kinds"
+	"github.com/quorate/quorate/recipes"
+)
+
+// A list of keys is built in memory, so it is limited.
+const (
+	maxListKeys  = 10_000
+	maxListBytes = 16 << 20
+	listPageSize = 128
+)
+
+var errListTooLarge = requestError("too many keys have this prefix",
+	fmt.Sprintf("a list has at most %d keys and %d MiB", maxListKeys, maxListBytes>>20), "use a longer prefix, or peer kv get PREFIX --prefix")
+
+// withPrefix passes the parameter prefix to serve.
+func withPrefix(serve func(w http.ResponseWriter, r *http.Request, prefix string) error) func(http.ResponseWriter, *http.Request) {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var prefix string
+		err := parameters(r, "?prefix=app/", map[string]func(string) error{"prefix": func(v string) error {
+			prefix = v
+			return nil
+		}})
+		if strings.HasPrefix(prefix, ownKeys) {
+			err = errOwnKeys
+		}
+		if err == nil {
+			err = serve(w, r, prefix)
+		}
+		if err != nil {
+			refuse(w, err)
+		}
+	}
+}
+
+func (a API) listKeys(w http.ResponseWriter, r *http.Request, prefix string) error {
+	var keys []keyState
+	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+		keys, err = readPrefix(ctx, c.Etcd(), prefix)
+		return err
+	})
+	switch {
+	case err != nil:
+		return err
+	case wantsStream(r):
+		serveStream(a, w, r, func(ctx context.Context, c *recipes.Client) iter.Seq2[[]keyState, error] {
+			return watchPrefix(ctx, c, prefix)
+		}, func(keys []keyState) any { return keys })
+	default:
+		web.Answer(w, http.StatusOK, keys)
+	}
+	return nil
+}
+
+// watchPrefix yields the keys now and after each change, until they exceed the limits of a list.
+func watchPrefix(ctx context.Context, c *recipes.Client, prefix string) iter.Seq2[[]keyState, error] {
+	return func(yield func([]keyState, error) bool) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		kinds.Reread(ctx, c, prefix, func(ctx context.Context) ([]keyState, error) {
+			keys, err := readPrefix(ctx, c.Etcd(), prefix)
+			if err == errListTooLarge {
+				cancel() // Reread would retry
+			}
+			return keys, err
+		})(yield)
+	}
+}
+
+// readPrefix reads the keys with the prefix at one revision. It skips the keys of recipes.
+func readPrefix(ctx context.Context, kv clientv3.KV, prefix string) ([]keyState, error) {
+	keys := []keyState{}
+	from := max(prefix, "\x00")
+	end := clientv3.GetPrefixRangeEnd(prefix)
+	size := 0
+	var revision int64
+	for {
+		page, err := kv.Get(ctx, from, clientv3.WithRange(end), clientv3.WithLimit(listPageSize), clientv3.WithRev(revision))
+		if err != nil {
+			return nil, err
+		}
+		if revision == 0 {
+			revision = page.Header.Revision
+		}
+		for _, kv := range page.Kvs {
+			if strings.HasPrefix(string(kv.Key), ownKeys) {
+				from = clientv3.GetPrefixRangeEnd(ownKeys)
+				continue
+			}
+			from = string(kv.Key) + "\x00"
+			size += len(kv.Key) + len(kv.Value)
+			if len(keys) == maxListKeys || size > maxListBytes {
+				return nil, errListTooLarge
+			}
+			keys = append(keys, newKeyState(kv))
+		}
+		if !page.More {
+			return keys, nil
+		}
+	}
+}
+
+func (a API) deleteKeys(w http.ResponseWriter, r *http.Request, prefix string) error {
+	switch {
+	case prefix == "":
+		return requestError("?prefix is missing or empty", "an unset variable may be the cause", "use /v1/keys?prefix=PREFIX, or /v1/keys/NAME for one key")
+	case strings.HasPrefix(ownKeys, prefix):
+		return errOwnKeys
+	}
+	return a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error {
+		resp, err := c.Etcd().Delete(ctx, prefix, clientv3.WithPrefix())
+		if err != nil {
+			return err
+		}
+		web.Answer(w, http.StatusOK, map[string]int64{"deleted": resp.Deleted})
+		return nil
+	})
+}
