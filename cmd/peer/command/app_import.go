@@ -68,6 +68,12 @@ func runAppImport(c *call) error {
 		return err
 	}
 	c.warnOfMove(s)
+	input, err := c.openSnapshot(from)
+	if err != nil {
+		return err
+	}
+	defer input.close()
+	from = input.path
 	o := node.RestoreOptions{App: name, EtcdWALDir: c.path("wal-dir"), WithoutUsers: c.flags.Bool("without-users"), NoWait: c.flags.Bool("no-wait"), DryRun: c.flags.Bool("dry-run")}
 	if fi, err := os.Stat(from); err == nil && !fi.IsDir() && !o.DryRun && !o.NoWait {
 		dry := o
@@ -80,6 +86,7 @@ func runAppImport(c *call) error {
 		makeForService(s.DataDir, s.WALDir)
 	}
 	did, err := node.Restore(c.ctx, s.Config, from, o)
+	err = input.relabel(&did.From, err)
 	if err != nil {
 		return err
 	}

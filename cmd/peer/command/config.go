@@ -372,12 +372,13 @@ func (c *call) readEtcdFile(file string) (*etcdconf.Settings, error) {
 	var err error
 	if file == "-" {
 		file = "standard input"
-		text, err = io.ReadAll(io.LimitReader(c.app.Reader, maxConfig))
+		text, err = io.ReadAll(io.LimitReader(c.stdin(), maxConfig))
 	} else {
-		text, err = readConfig(file)
+		text, err = c.readConfig(file)
 	}
 	if err != nil {
-		return nil, configError(plain(file)+" cannot be read", err.Error(), "name etcd's configuration, and run the command as a user who may read it")
+		return nil, c.unlessInterrupted(configError(plain(file)+" cannot be read", err.Error(),
+			"name etcd's configuration, and run the command as a user who may read it"))
 	}
 	host, _ := os.Hostname() // only for %H and $HOSTNAME
 	settings, err := etcdconf.Read(file, text, etcdconf.Machine{ReadFile: readConfig, Glob: filepath.Glob, LookupEnv: os.LookupEnv, Hostname: host})

@@ -67,7 +67,7 @@ func (c *call) settings(others ...string) (*settings, error) {
 	if chosen {
 		file = c.path("config")
 	}
-	text, err := readConfig(file)
+	text, err := c.readConfig(file)
 	switch {
 	case err == nil:
 		s.base = file
@@ -75,7 +75,8 @@ func (c *call) settings(others ...string) (*settings, error) {
 			return nil, err
 		}
 	case chosen || !errors.Is(err, fs.ErrNotExist):
-		return nil, configError("the configuration "+file+" cannot be read", err.Error(), "make it readable for this user, or name another file with --config")
+		return nil, c.unlessInterrupted(configError("the configuration "+file+" cannot be read", err.Error(),
+			"make it readable for this user, or name another file with --config"))
 	}
 	before := cmp.Or(s.Socket, DefaultSocket)
 	if err := s.readEnv(os.Environ()); err != nil {

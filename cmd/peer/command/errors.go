@@ -84,7 +84,7 @@ func libraryUsage(lib *cli.Context, err error, _ bool) error {
 func form(path []cmdline.Level, name string) string {
 	for _, l := range path {
 		switch cmdline.FlagOf(l.Flags, name).(type) {
-		case *cli.IntFlag:
+		case *cli.IntFlag, *cli.Int64Flag:
 			return "it is a whole number"
 		}
 	}

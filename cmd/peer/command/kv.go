@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -14,11 +15,13 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/plainkeys"
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/recipes"
 )
 
 // ownKeys is the prefix of the keys that the recipes keep.
-const ownKeys = "/quorate/"
+const ownKeys = plainkeys.Reserved
 
 // maxValue is etcd's limit for a request, minus some room for the key.
 const maxValue = 3<<19 - 4<<10
@@ -31,6 +34,10 @@ func kvCommand(o Options) *cli.Command {
 	prefix := func(usage string) cli.Flag {
 		return &cli.BoolFlag{Name: "prefix", Usage: usage, DisableDefaultText: true}
 	}
+	ifRevision := func() cli.Flag {
+		return &cli.Int64Flag{Name: "if-revision", DefaultText: "any",
+			Usage: "compare-and-swap: exit with 3 unless the key has the mod_revision `N`, which get -o json prints; 0 means that it must not exist"}
+	}
 	return group(&cli.Command{
 		Name:        "kv",
 		Usage:       "look at keys, and change your own",
@@ -40,17 +47,17 @@ func kvCommand(o Options) *cli.Command {
 			Name: "get", Usage: "print the value of a key", ArgsUsage: "KEY",
 			Description: "Prints the value and a newline; -o raw omits the newline. Exits with 3 if there is no\n" +
 				"such key.",
-			Flags: askFlags(o, outputFlag("text", "raw", "json")),
+			Flags: askFlags(o, prefix("print all keys that begin with KEY, each followed by its value"), outputFlag("text", "raw", "json")),
 		}, runKVGet),
 		command(&cli.Command{
 			Name: "put", Usage: "set a key", ArgsUsage: "KEY VALUE",
 			Description: "If VALUE is -, the value is read from stdin, byte for byte.",
-			Flags:       askFlags(o),
+			Flags:       askFlags(o, &cli.DurationFlag{Name: "ttl", Usage: "delete the key after `D`, unless it is set again", DefaultText: "never"}, ifRevision()),
 		}, runKVPut),
 		command(&cli.Command{
 			Name: "del", Usage: "delete a key", ArgsUsage: "KEY",
 			Description: "Prints how many keys were deleted.",
-			Flags:       askFlags(o, prefix("delete all keys that begin with KEY")),
+			Flags:       askFlags(o, prefix("delete all keys that begin with KEY"), ifRevision()),
 		}, runKVDel),
 		command(&cli.Command{
 			Name: "ls", Usage: "list keys", ArgsUsage: "[PREFIX]",
@@ -68,6 +75,12 @@ func kvCommand(o Options) *cli.Command {
 }
 
 func runKVGet(c *call) error {
+	if c.flags.Bool("prefix") {
+		if c.format() == "raw" {
+			return c.usage("-o raw prints only one value", "with --prefix, use -o json")
+		}
+		return c.listKeys(true)
+	}
 	key, err := c.key()
 	if err != nil {
 		return err
@@ -99,9 +112,13 @@ func runKVPut(c *call) error {
 	if err := c.refuseOwn(key, false); err != nil {
 		return err
 	}
+	ttl := c.flags.Duration("ttl")
+	if err := plainkeys.CheckTTL(ttl); err != nil && c.flags.IsSet("ttl") {
+		return c.usage("--ttl is "+ttl.String(), err.Error())
+	}
 	value := c.arg(1)
 	if value == "-" {
-		b, err := io.ReadAll(io.LimitReader(c.app.Reader, maxValue+1))
+		b, err := io.ReadAll(io.LimitReader(c.stdin(), maxValue+1))
 		if err != nil {
 			return fmt.Errorf("read value from stdin: %w", err)
 		}
@@ -109,6 +126,9 @@ func runKVPut(c *call) error {
 	}
 	if len(value) > maxValue {
 		return failure(codeError, "the value is too large", fmt.Sprintf("it may have at most %d bytes", maxValue), "keep the data in a file, and store the file's name as the value")
+	}
+	if ttl != 0 || c.flags.IsSet("if-revision") {
+		return c.writeKey("write", plainkeys.Write{Key: key, Value: value, TTL: ttl})
 	}
 	return c.withEtcd("write "+quote(key), func(kv clientv3.KV, ask etcdCall) error {
 		_, err := kv.Put(ask, key, value)
@@ -128,6 +148,12 @@ func runKVDel(c *call) error {
 	if err := c.refuseOwn(key, prefix); err != nil {
 		return err
 	}
+	if c.flags.IsSet("if-revision") {
+		if prefix {
+			return c.usage("--if-revision and --prefix cannot be used together", "a revision belongs to one key")
+		}
+		return c.writeKey("delete", plainkeys.Write{Key: key, Delete: true})
+	}
 	return c.withEtcd("delete "+quote(key), func(kv clientv3.KV, ask etcdCall) error {
 		var opts []clientv3.OpOption
 		if prefix {
@@ -144,10 +170,44 @@ func runKVDel(c *call) error {
 	})
 }
 
-func runKVLs(c *call) error {
+// writeKey applies w under the condition of --if-revision.
+func (c *call) writeKey(verb string, w plainkeys.Write) error {
+	revision := c.flags.Int64("if-revision")
+	if revision < 0 {
+		return c.usage(fmt.Sprintf("--if-revision is %d", revision), "a revision cannot be negative; 0 means that the key must not exist")
+	}
+	if c.flags.IsSet("if-revision") {
+		w.IfRevision = cmp.Or(revision, -1)
+	}
+	what := verb + " " + quote(w.Key)
+	do := "read it again: " + c.self("kv get -o json "+problem.Name(w.Key))
+	var result plainkeys.Result
+	err := c.withClient(what, func(ctx context.Context, client *recipes.Client) (err error) {
+		result, err = w.Apply(ctx, client.Etcd())
+		return err
+	})
+	switch {
+	case result.Unknown && w.IfRevision != 0 && codeOf(err) == codeFalse: // 3 would claim that nothing was written
+		return failure(codeError, what+": timed out", "the write may have taken effect", do)
+	case err != nil:
+		return err
+	case !result.Applied && revision == 0:
+		return failure(codeFalse, what+": the key exists", "", do)
+	case !result.Applied:
+		return failure(codeFalse, fmt.Sprintf("%s: its mod_revision is not %d", what, revision), "", do)
+	case w.Delete:
+		return c.printf("%d\n", result.Deleted)
+	}
+	return nil
+}
+
+func runKVLs(c *call) error { return c.listKeys(c.format() == "json") }
+
+// listKeys prints the keys that begin with the first argument.
+func (c *call) listKeys(withValues bool) error {
 	return c.withEtcd("list keys", func(kv clientv3.KV, ask etcdCall) error {
 		entries := []entry{}
-		for kvs, err := range pages(ask, kv, c.arg(0), c.format() != "json") {
+		for kvs, err := range pages(ask, kv, c.arg(0), !withValues) {
 			if err != nil {
 				return err
 			}
@@ -157,7 +217,13 @@ func runKVLs(c *call) error {
 			for _, e := range kvs {
 				if c.format() == "json" {
 					entries = append(entries, entryOf(e))
-				} else if err := c.printf("%s\n", plain(string(e.Key))); err != nil {
+					continue
+				}
+				text := plain(string(e.Key))
+				if withValues {
+					text += "\n" + string(e.Value)
+				}
+				if err := c.printf("%s\n", text); err != nil {
 					return err
 				}
 			}

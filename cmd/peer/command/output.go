@@ -247,6 +247,10 @@ func (t *table) Flush() error {
 			lengths[j] = append(lengths[j], utf8.RuneCountInString(cell))
 		}
 	}
+	widths := make([]int, len(lengths))
+	for j := range widths {
+		widths[j] = usual(lengths[j])
+	}
 	var out strings.Builder
 	for i, row := range rows {
 		if i > 0 {
@@ -258,7 +262,7 @@ func (t *table) Flush() error {
 			if j == len(row)-1 {
 				break
 			}
-			column += usual(lengths[j]) + tableGap
+			column += widths[j] + tableGap
 			at += utf8.RuneCountInString(cell)
 			gap := max(column-at, tableGap)
 			out.WriteString(strings.Repeat(" ", gap))

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -303,22 +302,24 @@ func (c *call) settingValue() (json.RawMessage, error) {
 	case c.flags.IsSet("file") && given:
 		return nil, c.usage("both VALUE and --file are given", "give only one of them")
 	case c.flags.IsSet("file"):
-		f, err := os.Open(c.path("file"))
+		f, err := c.openInput(c.path("file"))
 		if err != nil {
-			return nil, failure(codeError, "the value cannot be read", err.Error(), "name a file that this user can read")
+			return nil, c.unlessInterrupted(failure(codeError, "the value cannot be read", err.Error(),
+				"name a file that this user can read"))
 		}
 		defer f.Close()
 		from = f
 	case !given:
 		return nil, c.usage("VALUE is missing", "give VALUE, or - to read the value from stdin, or --file FILE")
 	case c.arg(1) == "-":
-		from = c.app.Reader
+		from = c.stdin()
 	default:
 		return jsonOf([]byte(c.arg(1)), "", c.flags.Bool("text"))
 	}
 	b, err := io.ReadAll(io.LimitReader(from, maxValue+1))
 	if err != nil {
-		return nil, failure(codeError, "the value cannot be read", err.Error(), "name a file, or pipe the value to this command")
+		return nil, c.unlessInterrupted(failure(codeError, "the value cannot be read", err.Error(),
+			"name a file, or pipe the value to this command"))
 	}
 	return jsonOf(b, c.flags.String("file"), c.flags.Bool("text"))
 }

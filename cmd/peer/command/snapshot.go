@@ -41,8 +41,9 @@ func snapshotCommand(o Options) *cli.Command {
 		}, runSnapshotLs),
 		command(&cli.Command{
 			Name: "show", Usage: "read a snapshot to its end and say what it holds", ArgsUsage: "FILE",
-			Description: "FILE is a file, or the name of a snapshot that the node keeps.",
-			Flags:       []cli.Flag{formats(), socketFlag(o)},
+			Description: "FILE is a file, - for stdin, or a name that snapshot ls prints. It may be compressed with\n" +
+				"gzip or bzip2, or with zstd, xz or lz4 if that program is installed.",
+			Flags: []cli.Flag{formats(), socketFlag(o)},
 		}, runSnapshotShow),
 		command(&cli.Command{
 			Name: "rm", Usage: "remove a snapshot that the node keeps", ArgsUsage: "NAME",
@@ -148,17 +149,26 @@ func runSnapshotShow(c *call) error {
 	if err != nil {
 		return err
 	}
+	input, err := c.openSnapshot(name)
+	if err != nil {
+		return err
+	}
+	defer input.close()
 	var in node.SnapshotInfo
-	if _, serr := os.Stat(name); serr != nil && !strings.ContainsRune(name, filepath.Separator) {
+	if _, serr := os.Stat(input.path); serr != nil && !strings.ContainsRune(name, filepath.Separator) {
 		in, err = c.remote().CheckSnapshot(c.ctx, name)
 	} else {
-		in, err = node.CheckSnapshot(name)
+		in, err = node.CheckSnapshot(input.path)
 	}
+	err = input.relabel(&in, err)
 	if err != nil {
 		return err
 	}
 	return c.print(in, func(w io.Writer) {
-		fmt.Fprintf(w, "%s is whole: revision %d, %s, taken %s", plain(in.Name), in.Revision, mib(in.Size), in.Time.Local().Format(time.DateTime))
+		fmt.Fprintf(w, "%s: checksum OK, revision %d, %s", plain(in.Name), in.Revision, mib(in.Size))
+		if !in.Time.IsZero() {
+			fmt.Fprintf(w, ", taken %s", in.Time.Local().Format(time.DateTime))
+		}
 		if in.Etcd != "" {
 			fmt.Fprintf(w, ", etcd %s", plain(in.Etcd))
 		}
@@ -184,7 +194,7 @@ func snapshotRestoreCommand(o Options) *cli.Command {
 		Name: "restore", Usage: "restore data from a snapshot", ArgsUsage: "FROM",
 		Description: "FROM is a name that snapshot ls prints, a file, or a name like kept-…. The last kind\n" +
 			"is the data from before an earlier restore; use it to undo that restore. The node\n" +
-			"keeps running.\n\n" +
+			"keeps running. As in snapshot show, a file may be compressed, and - reads stdin.\n\n" +
 			"In a cluster the command restores keys and settings, on all nodes at the same moment.\n" +
 			"Locks, queues and all other recipes stay as they are. The command prints how to undo\n" +
 			"the restore.\n\n" +
@@ -217,7 +227,13 @@ func runSnapshotRestore(c *call) error {
 			return node.Restore(c.ctx, cfg, from, opts)
 		}
 	}
-	did, err := restore(from, node.RestoreOptions{DryRun: true, NoWait: noWait})
+	input, err := c.openSnapshot(from)
+	if err != nil {
+		return err
+	}
+	defer input.close()
+	did, err := restore(input.path, node.RestoreOptions{DryRun: true, NoWait: noWait})
+	err = input.relabel(&did.From, err)
 	if err != nil {
 		return err
 	}
@@ -228,7 +244,9 @@ func runSnapshotRestore(c *call) error {
 		if did.Wait > 0 {
 			c.note("waiting %v, until all locks that programs may still hold are free; use --no-wait if all those programs have ended", did.Wait.Round(time.Second))
 		}
-		if did, err = restore(from, node.RestoreOptions{NoWait: noWait}); err != nil {
+		did, err = restore(input.path, node.RestoreOptions{NoWait: noWait})
+		err = input.relabel(&did.From, err)
+		if err != nil {
 			return err
 		}
 	}
@@ -244,7 +262,11 @@ func restoredText(did node.Restored, dry bool) string {
 	if dry {
 		verb = "would restore"
 	}
-	text := fmt.Sprintf("%s the data of %s from %s", verb, did.From.Time.Local().Format(time.DateTime), plain(did.From.Name))
+	text := verb + " the data"
+	if !did.From.Time.IsZero() {
+		text += " of " + did.From.Time.Local().Format(time.DateTime)
+	}
+	text += " from " + plain(did.From.Name)
 	if did.Spared != "" {
 		text += fmt.Sprintf("; keys: %d, settings: %d; left alone: %s", did.Keys, did.Settings, did.Spared)
 	}

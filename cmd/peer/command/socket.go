@@ -290,9 +290,10 @@ func (c *call) clientSettings() (*settings, error) {
 	if file == "" {
 		return nil, c.usage("--config is empty", "an unset variable may be the cause")
 	}
-	text, err := readConfig(file)
+	text, err := c.readConfig(file)
 	if err != nil {
-		return nil, configError("the configuration "+file+" cannot be read", err.Error(), "make it readable for this user, or name another file with --config")
+		return nil, c.unlessInterrupted(configError("the configuration "+file+" cannot be read", err.Error(),
+			"make it readable for this user, or name another file with --config"))
 	}
 	s := &settings{origins: map[string]string{}, base: file}
 	if err := s.readFile(file, text); err != nil {
