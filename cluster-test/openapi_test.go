@@ -107,6 +107,8 @@ func TestOpenAPI(t *testing.T) {
 		{"POST /v1/elections/{name}/transfer vip?to=nobody", ``, ``, 409},
 		{"POST /v1/locks/{name} free", ``, ``, 200},
 		{"PUT /v1/keys/{key} lamp?ttl=1h", `on`, `If-None-Match: *`, 200},
+		{"GET /v1/keys?prefix=l", ``, ``, 200},
+		{"DELETE /v1/keys?prefix=none", ``, ``, 200},
 		{"GET /v1/keys/{key} lamp", ``, ``, 200},
 		{"DELETE /v1/keys/{key} lamp", ``, ``, 204},
 		{"DELETE /v1/keys/{key} lamp", ``, `If-Match: "1"`, 412},
@@ -165,6 +167,7 @@ func TestOpenAPI(t *testing.T) {
 		{"GET /metrics", ``, ``, 200},
 		{"GET /livez", ``, ``, 200},
 		{"GET /readyz", ``, ``, 200},
+		{"GET /readyz/safe-to-stop", ``, ``, 503},
 	}
 	for _, k := range kinds.All() {
 		for _, rest := range []string{"", "/{name} used", "/{name} unused"} {

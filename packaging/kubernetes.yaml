@@ -27,6 +27,7 @@ spec:
   template:
     metadata:
       labels: {app: peer}
+      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "4783"}
     spec:
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
@@ -50,12 +51,15 @@ spec:
             - {name: PEER_CLUSTER, value: acme}
             - {name: PEER_JOIN, value: "peer-0.peer,peer-1.peer,peer-2.peer"} # also with more pods
             - {name: PEER_SECRET_FILE, value: /run/secrets/peer/cluster}
+            - {name: PEER_METRICS_LISTEN, value: ":4783"}
+          ports:
+            - {name: metrics, containerPort: 4783}
           resources: {requests: {cpu: 200m, memory: 256Mi}} # without, busy neighbours delay heartbeats
           livenessProbe: # the node does not hang; a lack of quorum restarts nobody
             exec: {command: [/usr/bin/peer, wait-ready, --live, --timeout, 8s]}
             timeoutSeconds: 10
             failureThreshold: 6
-          readinessProbe: # the next pod may be replaced
+          readinessProbe: # this pod has quorum and its final role
             exec: {command: [/usr/bin/peer, wait-ready, --quorum, --timeout, 8s]}
             timeoutSeconds: 10
           securityContext:

@@ -120,12 +120,12 @@ func badRows() []badRow {
 		{name: "link-local join address", exit: 78, spoil: set("join", list("fe80::1%eth0", "fe80::2%eth0")), what: `"fe80::1%eth0" cannot be used`, why: "one link only", do: "static, DHCP or unique local"},
 		{name: "one join address twice", exit: 78, spoil: func(s *scene) { with(s.boxes[0].addr())(s) }, what: "names {a} twice", why: "a different machine", do: "remove one of the two"},
 		{name: "this machine twice", exit: 78, spoil: func(s *scene) { with(fmt.Sprintf("[::1]:%d", s.boxes[0].port))(s) }, what: "{a} and [::1]: … are both this machine", why: "a different machine", do: "remove one of the two"},
-		{name: "unknown key", exit: 78, spoil: set("clutser", "acme"), what: "peer.yaml: … unknown key \"clutser\"", why: "the nearest is cluster", do: "config check"},
+		{name: "unknown key", exit: 78, spoil: set("clutser", "acme"), what: "peer.yaml: … unknown key \"clutser\"", why: "did you mean cluster", do: "config check"},
 		{name: "value of the wrong type", exit: 78, spoil: set("voters", "three"), what: "peer.yaml: … voters is \"three\"", why: "a whole number", do: "voters: 3"},
-		{name: "unknown variable", exit: 78, spoil: func(s *scene) { s.boxes[0].env = []string{"PEER_CLUTSER=acme"} }, what: "unknown variable PEER_CLUTSER", why: "the nearest is PEER_CLUSTER", do: "unset PEER_CLUTSER"},
+		{name: "unknown variable", exit: 78, spoil: func(s *scene) { s.boxes[0].env = []string{"PEER_CLUTSER=acme"} }, what: "unknown variable PEER_CLUTSER", why: "did you mean PEER_CLUSTER", do: "unset PEER_CLUTSER"},
 		{name: "unknown flag", exit: 2, spoil: func(s *scene) {
 			s.boxes[0].before = func(c *exec.Cmd) *exec.Cmd { return s.boxes[0].command(append(c.Args[1:], "--clutser=acme")...) }
-		}, what: "unknown flag --clutser … the nearest is --cluster … usage: peer run … help: peer run -h"},
+		}, what: "unknown flag --clutser … did you mean --cluster … usage: peer run … help: peer run -h"},
 		{name: "no configuration", exit: 78, spoil: func(s *scene) {
 			s.boxes[0].before = func(*exec.Cmd) *exec.Cmd { return s.boxes[0].command("run") }
 		}, what: "there is no configuration", why: "/etc/peer/peer.yaml", do: "cluster: acme … peer secret new"},

@@ -226,7 +226,7 @@ func (f *fleet) watchdog(ctx context.Context) (string, error) {
 func (f *fleet) mend(ctx context.Context) (string, error) {
 	return "unknown key \"clutser\", then no secret", errors.Join(
 		f.mistake(ctx, "sed -i 's/^cluster:/clutser:/' /etc/peer/peer.yaml", "sed -i 's/^clutser:/cluster:/' /etc/peer/peer.yaml",
-			`peer.yaml:11: unknown key "clutser"`, "why: the nearest is cluster", "do: correct or remove it"),
+			`peer.yaml:11: unknown key "clutser"`, "why: did you mean cluster", "do: correct or remove it"),
 		f.mistake(ctx, "mv /etc/peer/cluster.secret /etc/peer/kept", "mv /etc/peer/kept /etc/peer/cluster.secret",
 			"cannot read the secret file /etc/peer/cluster.secret", "peer secret new"))
 }

@@ -66,18 +66,3 @@ func TestLockWithoutQuorum(t *testing.T) {
 		}
 	})
 }
-
-// What other tools call a command leads to ours, not to the nearest by letters, which may do the opposite.
-func TestWordsOfOtherTools(t *testing.T) {
-	for args, want := range map[string]string{
-		"setting get limits": "here it is show",
-		"queue put jobs 1":   "here it is enqueue",
-		"setting gte limits": "the nearest is",
-	} {
-		app, _, errs := acme()
-		command.Run(t.Context(), app, append([]string{"acme", "cluster"}, strings.Fields(args)...))
-		if !strings.Contains(errs.String(), want) {
-			t.Errorf("%s: stderr is %s, want %q", args, errs, want)
-		}
-	}
-}

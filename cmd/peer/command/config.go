@@ -2,6 +2,7 @@ package command
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -96,6 +98,9 @@ func runConfigCheck(c *call) error {
 	if err := s.checkDNS(c.ctx); err != nil {
 		return err
 	}
+	if err := s.checkMetricsPort(); err != nil {
+		return err
+	}
 	c.notes(s)
 	c.warnOfMove(s)
 	if len(s.Join) == 0 {
@@ -113,13 +118,21 @@ func runConfigCheck(c *call) error {
 
 // requireConfigured returns an error if nothing is configured, so that a daemon does not start on defaults alone.
 func (s *settings) requireConfigured() error {
+	auxiliary := []string{"socket", "files.dir", "log_level", "log_format", "metrics_listen"} // the systemd unit always sets files.dir
+	why := defaultConfig + " does not exist"
+	if s.base != "" {
+		why = plain(s.base) + " sets no keys"
+	}
 	for path, origin := range s.origins {
-		if path != "socket" && path != "files.dir" && origin != "" { // the systemd unit always sets files.dir
+		if origin != "" && !slices.Contains(auxiliary, path) {
 			return nil
 		}
+		if strings.HasPrefix(origin, s.base+":") {
+			why = plain(s.base) + " sets neither join nor data_dir"
+		}
 	}
-	return configError("there is no configuration", "no "+defaultConfig+", no PEER_ variable and no flag configures this node",
-		"write into "+defaultConfig+", with the same content on every machine:\n  cluster: acme\n  join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]\n"+
+	return configError("there is no configuration", why+", and no PEER_ variable or flag configures this node",
+		"write into "+plain(cmp.Or(s.base, defaultConfig))+", with the same content on every machine:\n  cluster: acme\n  join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]\n"+
 			"and copy "+defaultSecret+" to every machine; create it only once: (umask 077; peer secret new >"+defaultSecret+")\n"+
 			"a single node needs only data_dir; for experiments, peer dev needs no configuration")
 }

@@ -104,7 +104,7 @@ func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text 
 	bad := func(what, why string) error { return k.fault(origin, "has "+shown(a.Name)+" with "+what, why) }
 	switch {
 	case !slices.Contains(appFields, field):
-		return bad("the unknown key "+shown(field), "the nearest is "+cmdline.Nearest(field, appFields))
+		return bad("the unknown key "+shown(field), cmdline.SuggestOrList(field, appFields))
 	case seen[field]:
 		return bad(field+" twice", "each key may be given only once")
 	case text == "":

@@ -35,7 +35,7 @@ func TestAppsKey(t *testing.T) {
 		"{a: {group: }}":           "no value for group",
 		"a port=1,group=b":         "without a name",
 		"a,,b":                     "without a name",
-		"a prot=1":                 "the nearest is port",
+		"a prot=1":                 "did you mean port",
 		"a port=1 port=2":          "port twice",
 		"a port=0":                 "from 1 to 65535",
 		"a port=127.0.0.1:2379":    "belongs in listen",

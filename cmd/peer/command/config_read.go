@@ -156,7 +156,7 @@ func (s *settings) readEnv(environ []string) error {
 		return nil
 	}
 	name := slices.Min(unknown)
-	why := "the nearest is " + cmdline.Nearest(name, names)
+	why := cmp.Or(cmdline.Suggest(name, names), "docs/configuration.md lists the keys")
 	if text, ok := notKeys[strings.ToLower(strings.TrimPrefix(name, envPrefix))]; ok {
 		why = text
 	}
@@ -246,7 +246,9 @@ func (s *settings) complete() error {
 		return s.explain(err)
 	}
 	s.Config = filled
-	return s.checkDNSPort()
+	metrics, err := s.metricsAddr()
+	dns, _ := s.dnsAddr() // checkDNS reports a bad address
+	return cmp.Or(err, s.checkPortConflict("dns", dns), s.checkPortConflict("metrics_listen", metrics))
 }
 
 // secret finds the cluster secret: in the configured file, else in systemd's
@@ -389,7 +391,7 @@ func (r fileReader) unknown(prefix string, word *yaml.Node) error {
 			near = append(near, k.path)
 		}
 	}
-	why := "the nearest is " + cmdline.Nearest(word.Value, near)
+	why := cmp.Or(cmdline.Suggest(word.Value, near), "docs/configuration.md lists the keys")
 	if text, ok := notKeys[prefix+word.Value]; ok {
 		why = text
 	}

@@ -87,9 +87,9 @@ func TestFieldNames(t *testing.T) {
 func TestConfigFileRefused(t *testing.T) {
 	secret := node.NewSecret()
 	for _, tt := range []struct{ file, want string }{
-		{"clutser: acme\n", `f:1: unknown key "clutser" | the nearest is cluster | correct or remove it`},
-		{"cluster: acme\n\ntiming:\n  tack: 1s\n", `f:4: unknown key "timing.tack" | the nearest is tick`},
-		{"join_only: true\n", `f:1: unknown key "join_only" | the nearest is start_alone`},
+		{"clutser: acme\n", `f:1: unknown key "clutser" | did you mean cluster | correct or remove it`},
+		{"cluster: acme\n\ntiming:\n  tack: 1s\n", `f:4: unknown key "timing.tack" | did you mean tick`},
+		{"join_only: true\n", `f:1: unknown key "join_only" | did you mean start_alone`},
 		{"secret: " + secret + "\n", `f:1: unknown key "secret" | a secret does not belong here; secret_file names`},
 		{secret + ": x\n", `f:1: unknown key (a secret)`},
 		{"secret_file: " + secret + "\n", `f:1: secret_file holds a secret | it takes the path`},
@@ -113,9 +113,9 @@ func TestConfigFileRefused(t *testing.T) {
 		{"cluster: a: b\n", `f is not YAML | `},
 		{"a: [\n", `f is not YAML | `},
 		{"\tcluster: a\n", `f:1: the line begins with a tab | YAML is indented with spaces | put spaces there`},
-		{"JOIN: [a]\n", `f:1: unknown key "JOIN" | the nearest is join`},
-		{"dataDir: /a\n", `f:1: unknown key "dataDir" | the nearest is data_dir`},
-		{"peers: [a]\n", `f:1: unknown key "peers" | the nearest is join`},
+		{"JOIN: [a]\n", `f:1: unknown key "JOIN" | did you mean join`},
+		{"dataDir: /a\n", `f:1: unknown key "dataDir" | did you mean data_dir`},
+		{"peers: [a]\n", `f:1: unknown key "peers" | did you mean join`},
 		{"```yaml\ncluster: a\n```\n", "f:1: the line ``` is not YAML | it is part of the page"},
 		{"name: a\ncluster:\u00a0acme\n", `f:2: the invisible character U+00A0 is not a space`},
 		{"cluster:acme\n", `f:1: there is no space after cluster:`},
@@ -142,10 +142,10 @@ func TestEnvironment(t *testing.T) {
 		{"PEER_SOCKET=/run/a/peer.sock", "socket: /run/a/peer.sock\n"},
 		{"PEER_SOCKET=/run/a/peer.sock PEER_LOCK_KEY=/quorate/v1/lock/x/1 PEER_FENCE=7", ""}, // peer lock x -- peer run
 		{"PEER_FENCE=7", ""},
-		{"PEER_CLUTSER=acme", "the environment has the unknown variable PEER_CLUTSER | the nearest is PEER_CLUSTER | correct it, or unset PEER_CLUTSER"},
+		{"PEER_CLUTSER=acme", "the environment has the unknown variable PEER_CLUTSER | did you mean PEER_CLUSTER | correct it, or unset PEER_CLUTSER"},
 		{"PEER_Z=1 PEER_A=1", "the environment has the unknown variable PEER_A "},
 		{"PEER_SECRET=quorate1-abc", "the environment has the unknown variable PEER_SECRET | a secret does not belong here; secret_file"},
-		{"PEER_JOIN_ONLY=true", "the environment has the unknown variable PEER_JOIN_ONLY | the nearest is start_alone"},
+		{"PEER_JOIN_ONLY=true", "the environment has the unknown variable PEER_JOIN_ONLY | did you mean start_alone"},
 		{"PEER_SECRET_FILE=quorate1-abc", "PEER_SECRET_FILE: secret_file holds a secret"},
 		{"PEER_VOTERS=x", `PEER_VOTERS: voters is "x"`},
 	} {

@@ -1,23 +1,23 @@
 package command
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/urfave/cli/v2"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sys/unix"
 
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/problem"
@@ -36,23 +36,44 @@ func runCommand() *cli.Command {
 			"The node tells systemd that it is ready as soon as it listens. To wait for quorum, use\n" +
 			"wait-ready --usable. Exits with 78 if you must fix something first. If peer lock runs\n" +
 			"this command, PEER_SOCKET names the node that peer lock uses, and does not configure\n" +
-			"this node.",
-		Flags: append(configFlags(),
-			&cli.StringFlag{Name: "log-level", Usage: "log to stderr at `LEVEL` and above: debug, info, warn, error", Value: "info"}),
+			"this node.\n\n" +
+			"SIGTERM, SIGINT and SIGHUP shut the node down gracefully. There is no reload: restart\n" +
+			"the node to apply a new configuration.",
+		Flags: configFlags(),
 	}, runRun)
 }
 
 func runRun(c *call) error {
 	defer reexec.ReapOrphans()()
 	c.app.ErrWriter = forJournal(c.app.ErrWriter)
-	log, err := c.logger()
-	if err != nil {
-		return err
-	}
 	s, err := c.settings()
 	if err != nil {
 		return err
 	}
+	asJSON := strings.EqualFold(s.logFormat, "json")
+	log := newLogger(c.app.ErrWriter, s.logLevel, asJSON)
+	err = c.runDaemon(s, log)
+	switch {
+	case err == nil:
+		log.Info("stopped")
+	case asJSON: // Run would print the error as text
+		log.Error("stopped", "err", err.Error(), "exit_code", codeOf(err))
+		return exit(codeOf(err))
+	}
+	return err
+}
+
+// logShutdown logs the signal that stops the daemon. It bypasses log_level, so that no stop is unexplained.
+func (c *call) logShutdown(log *slog.Logger) {
+	record := slog.NewRecord(time.Now(), slog.LevelInfo, "shutting down", 0)
+	if sig, ok := errors.AsType[signalError](context.Cause(c.ctx)); ok {
+		number, _ := sig.signal.(syscall.Signal)
+		record.Add("signal", unix.SignalName(number))
+	}
+	log.Handler().Handle(c.ctx, record)
+}
+
+func (c *call) runDaemon(s *settings, log *slog.Logger) error {
 	if err := s.requireConfigured(); err != nil {
 		return err
 	}
@@ -66,6 +87,13 @@ func runRun(c *call) error {
 		return err
 	}
 	s.Logger = log
+	var socket atomic.Value
+	socket.Store(s.Socket)
+	stopMetrics, err := s.serveMetrics(func() string { return socket.Load().(string) }) // /livez must respond during a long start
+	if err != nil {
+		return err
+	}
+	defer stopMetrics()
 	up := supervisor{log: log}
 	started := up.starting()
 	n, err := node.Start(c.ctx, s.Config)
@@ -73,10 +101,12 @@ func runRun(c *call) error {
 	switch {
 	case err == nil:
 	case c.ctx.Err() != nil:
+		c.logShutdown(log)
 		return nil // the daemon was asked to stop while the node was starting
 	default:
 		return s.startError(err)
 	}
+	socket.Store(n.Socket())
 	stopDNS, err := s.startDNS(n)
 	if err != nil {
 		n.Close()
@@ -113,6 +143,7 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 	for {
 		select {
 		case <-c.ctx.Done():
+			c.logShutdown(up.log)
 			up.tell("STOPPING=1", "STATUS=stopping")
 			if err := n.Close(); err != nil {
 				return &coded{codeError, fmt.Errorf("stop the node: %w", err)} // exit with 1, not with the signal's code
@@ -290,48 +321,6 @@ func (s supervisor) pingWatchdog(ctx context.Context, limit time.Duration, healt
 
 // watchdog returns the timeout of systemd's watchdog, or 0 if there is no watchdog.
 func watchdog() (time.Duration, error) { return daemon.SdWatchdogEnabled(false) }
-
-// forJournal returns a journal writer if w is connected to systemd's journal, and otherwise w. The
-// journal adds timestamps itself, so the log lines need no timestamp.
-func forJournal(w io.Writer) io.Writer {
-	f, ok := w.(*os.File)
-	if !ok {
-		return w
-	}
-	var st syscall.Stat_t
-	if syscall.Fstat(int(f.Fd()), &st) != nil || os.Getenv("JOURNAL_STREAM") != fmt.Sprintf("%d:%d", st.Dev, st.Ino) {
-		return w
-	}
-	return &journal{w: w}
-}
-
-// journal prefixes each line with its log level, in the form that journald reads. Each write must
-// consist of whole lines. A line without a level is a message for the user, and is logged as an
-// error.
-type journal struct{ w io.Writer }
-
-var journalLevels = map[string]string{"DEBUG": "<7>", "INFO": "<6>", "WARN": "<4>", "ERROR": "<3>"}
-
-func (j *journal) Write(text []byte) (int, error) {
-	var out bytes.Buffer
-	for line := range bytes.Lines(text) {
-		prefix := "<3>"
-		if rest, ok := bytes.CutPrefix(line, []byte("level=")); ok {
-			name, rest, _ := bytes.Cut(rest, []byte(" "))
-			name, _, _ = bytes.Cut(name, []byte("+")) // INFO+2
-			name, _, _ = bytes.Cut(name, []byte("-"))
-			if p, ok := journalLevels[string(name)]; ok {
-				prefix, line = p, rest
-			}
-		}
-		out.WriteString(prefix)
-		out.Write(line)
-	}
-	if _, err := j.w.Write(out.Bytes()); err != nil {
-		return 0, err
-	}
-	return len(text), nil
-}
 
 // supervisor reports the node's state to systemd. Without systemd the reports go nowhere.
 type supervisor struct{ log *slog.Logger }

@@ -174,25 +174,6 @@ func pathWord(program string) string {
 	return " PATH=" + problem.Word(filepath.Dir(exe)) + `:"$PATH"`
 }
 
-// logger returns a logger that writes text to stderr, at --log-level and above.
-func (c *call) logger() (*slog.Logger, error) {
-	var level slog.Level
-	name := c.flags.String("log-level")
-	if err := level.UnmarshalText([]byte(name)); err != nil {
-		return nil, c.usage("unknown log level "+quote(name), "the nearest is "+cmdline.Nearest(strings.ToLower(name), []string{"debug", "info", "warn", "error"}))
-	}
-	opts := &slog.HandlerOptions{Level: level}
-	if _, ok := c.app.ErrWriter.(*journal); ok {
-		opts.ReplaceAttr = func(groups []string, a slog.Attr) slog.Attr {
-			if a.Key == slog.TimeKey && len(groups) == 0 {
-				return slog.Attr{} // the journal adds its own timestamp
-			}
-			return a
-		}
-	}
-	return slog.New(slog.NewTextHandler(c.app.ErrWriter, opts)), nil
-}
-
 // A child is the configuration that dev --nodes sends to the process of one node. It is sent
 // through stdin, because the secret must not appear in a process list.
 type child struct {

@@ -334,7 +334,7 @@ func (f *fleet) do(a ask) error {
 	}
 	switch {
 	case n == nil:
-		return fmt.Errorf("there is no node %s: the nearest is %s", quote(a.node), cmdline.Nearest(a.node, names))
+		return fmt.Errorf("there is no node %s: %s", quote(a.node), cmdline.SuggestOrList(a.node, names))
 	case f.ending:
 		return errStopping
 	case n.state == "stopping":

@@ -180,7 +180,7 @@ type hosts struct {
 
 func (h *hosts) run(block string) {
 	h.Helper()
-	for line := range strings.Lines(block) {
+	for line := range strings.Lines(strings.NewReplacer(" &&\n", "\n", " && ", "\n").Replace(block)) {
 		line = strings.TrimSpace(line)
 		if _, err := fmt.Sscanf(line, "# on n%d", &h.on); err == nil {
 			h.on--

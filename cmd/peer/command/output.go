@@ -35,7 +35,10 @@ func outputFlag(formats ...string) cli.Flag {
 					return nil
 				}
 			}
-			return libraryUsage(lib, fmt.Errorf("unknown format %q: the nearest is %s", format, cmdline.Nearest(format, formats)), true)
+			if slices.Contains([]string{"table", "text", "simple", "pretty"}, format) { // other tools' names for the default
+				return lib.Set("output", formats[0])
+			}
+			return libraryUsage(lib, fmt.Errorf("unknown format %q: %s", format, cmdline.SuggestOrList(format, formats)), true)
 		},
 	}
 }

@@ -86,3 +86,11 @@ func writeHelp(b *strings.Builder, path []cmdline.Level) {
 	cmdline.ShowHelp(&help, path)
 	fmt.Fprintf(b, "\n```text\n%s\n```\n", strings.TrimSpace(help.String()))
 }
+
+func TestHelpWidth(t *testing.T) {
+	for line := range strings.SplitSeq(commandsPage(), "\n") {
+		if len([]rune(line)) > 100 {
+			t.Errorf("longer than 100 columns: %s", line)
+		}
+	}
+}

@@ -50,7 +50,7 @@ func TestExitCodes(t *testing.T) {
 		{"the product's code", fails(cli.Exit("no luck", 9)), "own", 9, "acme: no luck\n"},
 		{"two lines", fails(errors.New("no luck\ntoday")), "own", 1, "acme: no luck\nacme: today\n"},
 		{"ours", fails(nil), "cluster secret new", 0, ""},
-		{"usage", fails(nil), "cluster secret old", 2, "acme: unknown command \"old\": the nearest is new\nacme: usage: acme cluster secret COMMAND\nacme: help: acme cluster secret -h\n"},
+		{"usage", fails(nil), "cluster secret old", 2, "acme: unknown command \"old\"\nacme: usage: acme cluster secret COMMAND\nacme: help: acme cluster secret -h\n"},
 		{"ended by the host", fails(context.Canceled), "own", 130, "acme: context canceled\n"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

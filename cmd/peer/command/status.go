@@ -20,8 +20,10 @@ func statusCommand(o Options) *cli.Command {
 		Name:  "status",
 		Usage: "show the node's state, and the problems of all machines",
 		Description: "The first line is a summary. Every problem comes with its cause and what to do. Exits\n" +
-			"with 0 whenever the node answers; to wait for a majority, use wait-ready --usable.",
-		Flags: []cli.Flag{outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`", defaultTimeout), socketFlag(o)},
+			"with 0 whenever the node responds, unless --check is given.",
+		Flags: askFlags(o,
+			&cli.BoolFlag{Name: "check", Usage: "exit with 0 if healthy, 3 if something needs attention, 4 without quorum", DisableDefaultText: true},
+			outputFlag("table", "json", "yaml")),
 	}, runStatus)
 }
 
@@ -44,13 +46,17 @@ func runStatus(c *call) error {
 	if err != nil {
 		return err
 	}
-	switch c.format() {
-	case "json":
-		return c.json(s)
-	case "yaml":
-		return c.yaml(s)
+	err = c.print(s, func(w io.Writer) { io.WriteString(w, c.line.rewriteCommands(statusTable(s, time.Now()), "")) })
+	if err != nil || !c.flags.Bool("check") {
+		return err
 	}
-	return c.printf("%s", c.line.rewriteCommands(statusTable(s, time.Now()), ""))
+	switch h := s.Health(); {
+	case !s.Quorum || h.Doubt:
+		return exit(codeNoQuorum)
+	case !h.Well || len(s.Problems) > 0 || len(h.Elsewhere) > 0:
+		return exit(codeFalse)
+	}
+	return nil
 }
 
 // statusTable formats the status in human-readable form. Ages are relative to now.

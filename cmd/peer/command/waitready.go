@@ -1,33 +1,36 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node"
 )
 
 func waitReadyCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name:  "wait-ready",
-		Usage: "wait until the node runs",
+		Usage: "wait until the node is running, usable, or safe to stop",
 		Description: "Waits until a node runs on the socket and does not hang. The node may be started after\n" +
-			"this command. With --usable the command also waits for a majority of the voters: then\n" +
-			"programs on this machine can use the cluster. With --quorum it also waits until this\n" +
-			"node has its final role in the cluster, such as voter, and its copy of the files. A new\n" +
-			"machine gets that role a few seconds after it is usable. After that you may replace or\n" +
-			"upgrade the next machine.\n\n" +
-			"--live is for probes that restart a node which hangs. It needs no majority, and also\n" +
-			"succeeds while the node is starting.\n\n" +
+			"this command.\n\n" +
+			"In a rolling upgrade, use --safe-to-stop before you stop a node, and --quorum after you\n" +
+			"start it. --quorum succeeds even while another voter is down. --safe-to-stop reserves\n" +
+			"nothing, so stop one node at a time. With fewer than three voters it fails on a voter.\n\n" +
+			"--live is for liveness probes. It needs no quorum, and succeeds while the node starts.\n\n" +
 			"Exits with 3 when the timeout expires, or with 4 if only quorum was missing.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "quorum", Usage: "wait until you may replace or upgrade the next machine", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "quorum", Usage: "wait until this node has quorum, its final role (such as voter) and its files", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "safe-to-stop", Usage: "wait until the cluster would keep quorum without this node", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "usable", Usage: "wait until programs can use the cluster", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "live", Usage: "wait only until the node responds", DisableDefaultText: true},
 			timeoutFlag("give up after `D`; 0 means no limit", time.Minute), socketFlag(o),
@@ -36,6 +39,9 @@ func waitReadyCommand(o Options) *cli.Command {
 }
 
 func runWaitReady(c *call) error {
+	if c.flags.Bool("safe-to-stop") && (c.chosenApp() != "" || (cmdline.FlagOf(c.flags.Command.Flags, "config") != nil && c.flags.IsSet("config"))) {
+		return c.usage("--safe-to-stop needs the node's own socket", "run it on the machine that you want to stop, without --config and --app")
+	}
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {
 		return err
@@ -50,6 +56,12 @@ func runWaitReady(c *call) error {
 	hangs := err == nil
 	if hangs {
 		err = c.remote().WaitHealthy(ctx)
+	}
+	if err == nil && c.flags.Bool("safe-to-stop") {
+		return c.waitSafeToStop(ctx)
+	}
+	if err == nil && c.flags.Bool("quorum") {
+		c.warnOfMissingVoters(ctx)
 	}
 	if err == nil || c.ctx.Err() != nil || ctx.Err() == nil {
 		return err
@@ -79,6 +91,58 @@ func runWaitReady(c *call) error {
 	return failure(codeFalse, fmt.Sprintf("the node was not ready within %v", limit), fmt.Sprintf("it is %s, quorum %v", s.Phase, s.Quorum), do)
 }
 
+// waitSafeToStop polls until the node is safe to stop. It fails at once if the cluster is too small for that.
+func (c *call) waitSafeToStop(ctx context.Context) error {
+	const what = "this node is not safe to stop"
+	var reason error
+	for {
+		err := c.remote().SafeToStop(ctx)
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() != nil {
+			reason = cmp.Or(reason, err)
+			break
+		}
+		if reason == nil {
+			if s, serr := c.remote().Status(ctx); serr == nil && isVoterOfSmallCluster(s) {
+				return failure(codeFalse, what, "with fewer than three voters, stopping a voter loses quorum",
+					"plan for downtime and skip this check, or add machines; see docs/upgrading.md")
+			}
+			c.note("waiting: %v", err)
+		}
+		reason = err
+		wait.Sleep(ctx, 250*time.Millisecond)
+	}
+	code := codeFalse
+	if errors.Is(reason, node.ErrNoQuorum) {
+		code = codeNoQuorum
+	}
+	return c.unlessInterrupted(failure(code, what, reason.Error(), "keep it running until the other members are healthy; see "+c.self("member ls")))
+}
+
+// isVoterOfSmallCluster reports whether this node votes in a working cluster of one or two machines.
+func isVoterOfSmallCluster(s node.Status) bool {
+	return s.Quorum && len(s.Members) < 3 && slices.ContainsFunc(s.Members, func(m node.MemberStatus) bool { return m.Self && m.Role == "voter" })
+}
+
+// warnOfMissingVoters warns that readiness does not make it safe to stop another node.
+func (c *call) warnOfMissingVoters(ctx context.Context) {
+	s, err := c.remote().Status(ctx)
+	if missing := missingVoters(s); err == nil && len(missing) > 0 {
+		c.note("warning: cannot reach %s; before you stop a node, run %s on it", strings.Join(missing, ", "), c.self("wait-ready --safe-to-stop"))
+	}
+}
+
+func missingVoters(s node.Status) (names []string) {
+	for _, m := range s.Health().Missing {
+		if m.Role == "voter" {
+			names = append(names, displayName(m))
+		}
+	}
+	return names
+}
+
 // missingFiles says which files the node must still fetch.
 func missingFiles(s node.Status) (all string) {
 	for _, m := range s.Members {
@@ -89,13 +153,8 @@ func missingFiles(s node.Status) (all string) {
 
 // whyUnsettled says why it is not yet safe to stop the next machine, although the node has quorum.
 func whyUnsettled(s node.Status) string {
-	var gone []string
+	gone := missingVoters(s)
 	learns := false
-	for _, m := range s.Health().Missing {
-		if m.Role == "voter" {
-			gone = append(gone, displayName(m))
-		}
-	}
 	for _, m := range s.Members {
 		learns = learns || m.Self && m.Role == "learner"
 	}

@@ -54,6 +54,9 @@ func manual() (map[string]string, error) {
 // entry is a line of a list in the help: a command or flag, and what it is for.
 var entry = regexp.MustCompile(`^   (\S.*?)(?:  +(.*))?$`)
 
+// continuation is the line break within a wrapped entry.
+var continuation = regexp.MustCompile(`\n {6,}`)
+
 // listHeading is the line above such a list.
 var listHeading = regexp.MustCompile(`^[a-z ]+:$`)
 
@@ -67,7 +70,7 @@ func section(b *strings.Builder, heading string, path []string) error {
 	usage, rest, _ := strings.Cut(rest, "\n")
 	fmt.Fprintf(b, ".SH \"%s\"\n.B %s\n", roff(heading), roff(usage))
 	list := false
-	for line := range strings.Lines(rest) {
+	for line := range strings.Lines(continuation.ReplaceAllString(rest, " ")) {
 		line = strings.TrimSuffix(line, "\n")
 		m := entry.FindStringSubmatch(line)
 		switch {
@@ -76,6 +79,8 @@ func section(b *strings.Builder, heading string, path []string) error {
 			fmt.Fprintf(b, ".PP\n%s\n", line)
 		case line == "":
 			b.WriteString(".PP\n")
+		case list && m != nil && m[2] == "": // an example
+			fmt.Fprintf(b, ".IP\n%s\n", roff(m[1]))
 		case list && m != nil:
 			fmt.Fprintf(b, ".TP\n.B %s\n%s\n", roff(m[1]), roff(m[2]))
 		default:

@@ -6,6 +6,7 @@
 package cmdline
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -37,6 +38,7 @@ import (
 //     named --odd.
 //   - -h and --help work everywhere before CMD. The word help works too, but only where a command is expected:
 //     `peer help lock` prints help, but `peer kv get help` reads the key named help.
+//   - A command or flag that is unknown may be an alias, or get a hint: see habits.
 
 // A Line is a parsed command line.
 type Line struct {
@@ -63,9 +65,10 @@ type given struct {
 
 type reader struct {
 	Line
-	flags []given
-	err   error // the first error; reported only if the command is ours
-	asked bool  // the user typed "help" as a command, rather than asking with -h or --help
+	flags   []given
+	err     error // the first error; reported only if the command is ours
+	aliased bool  // a command was given by an alias
+	asked   bool  // the user typed "help" as a command, rather than asking with -h or --help
 }
 
 // Parse parses args, in which args[0] is the program. Any error is a usage error. Parse has no side
@@ -92,6 +95,8 @@ func Parse(root Level, args []string) (Line, error) {
 		case group:
 			c := at.command(word)
 			libraryHelps := at.helps && (word == "help" || word == "h")
+			words := append([]string{word}, rest...)
+			expanded := expandCommand(r.Path, words)
 			switch {
 			case c != nil:
 				r.Path = append(r.Path, CommandLevel(c))
@@ -100,11 +105,14 @@ func Parse(root Level, args []string) (Line, error) {
 			case word == "help" && r.err == nil:
 				r.Help = true
 				r.asked = true
+			case expanded != nil:
+				rest = expanded
+				r.aliased = true
 			case r.stray() != "": // for `dev --node 3`, report the unknown flag --node, not an unknown command "3"
 				r.fail(unknownFlag(r.Path, r.stray()))
 				rest = nil
 			default:
-				r.fail(unknownCommand(at, word))
+				r.fail(unknownCommand(r.Path, words))
 				rest = nil
 			}
 			if !r.Last().leads() {
@@ -114,6 +122,9 @@ func Parse(root Level, args []string) (Line, error) {
 			r.Operands = append(r.Operands, word)
 		}
 	}
+	if ls := r.Last().command("ls"); ls != nil && r.aliased && !r.Help && len(r.Operands) == 0 && !slices.Contains(args, "--") {
+		r.Path = append(r.Path, CommandLevel(ls)) // as in `peer members`
+	}
 	return r.finish(args)
 }
 
@@ -122,7 +133,8 @@ func Parse(root Level, args []string) (Line, error) {
 func (r *reader) isName(word string, rest []string) bool {
 	i := slices.Index(rest, "--")
 	cmdFollows := i >= 0 && (i+1 == len(rest) || !IsFlag(rest[i+1]))
-	mayBeSubcommand := len(r.Operands) == 0 && r.Last().command(word) != nil
+	isAlias := i < 0 && expandCommand(r.Path, []string{word}) != nil
+	mayBeSubcommand := len(r.Operands) == 0 && (r.Last().command(word) != nil || isAlias)
 	return word == "--" || cmdFollows || !mayBeSubcommand
 }
 
@@ -161,7 +173,21 @@ func (r *reader) flag(word string, rest []string) []string {
 
 	f := r.find(g)
 	if f == nil {
-		f = r.Last().below(g.name)
+		f = r.findAhead(g.name, rest)
+	}
+	if f == nil {
+		switch ours := expandFlag(r.Path, g); ours {
+		case "":
+		case redundant:
+			return rest
+		default:
+			n := len(r.flags)
+			rest = r.flag(ours, rest)
+			if len(r.flags) > n {
+				r.flags[n].word = g.word // errors quote what was typed
+			}
+			return rest
+		}
 	}
 	namedHelp := g.name == "h" || g.name == "help"
 	definedByCommand := f != nil && f != cli.HelpFlag
@@ -186,6 +212,21 @@ func (r *reader) flag(word string, rest []string) []string {
 	}
 	r.flags = append(r.flags, g)
 	return rest
+}
+
+// findAhead returns the definition of a flag that precedes its command. It prefers a command that rest names, because
+// --check takes a value only in some commands.
+func (r *reader) findAhead(name string, rest []string) cli.Flag {
+	at := r.Last()
+	for _, word := range rest {
+		if c := at.command(word); c != nil && CommandLevel(c).Knows(name) {
+			at = CommandLevel(c)
+			if f := FlagOf(at.Flags, name); f != nil && at.ours {
+				return f
+			}
+		}
+	}
+	return r.Last().below(name)
 }
 
 // find returns the definition of the flag g, or nil if no command in r.Path defines it. The rules at the top of this
@@ -244,7 +285,7 @@ func (r *reader) finish(args []string) (Line, error) {
 			break
 		}
 		if TakesValue(f) != g.takes {
-			r.fail(g.word+" stands before the command it belongs to", "write it after "+PathName(r.Path))
+			r.fail(g.word+" comes before the command it belongs to", "write it after "+PathName(r.Path))
 		}
 		version = version || f == cli.VersionFlag
 		word := "--" + f.Names()[0]
@@ -274,15 +315,16 @@ func (r *reader) check() {
 		return
 	}
 	s := shapeOf(at.Takes)
+	advice := findHint(r.Path, wrongArguments)
 	switch n := len(r.Operands); {
 	case n < s.min:
-		r.fail(s.names[n]+" is missing", "")
+		r.fail(s.names[n]+" is missing", advice)
 	case n > s.max && s.cmd && r.Cmd == nil:
-		r.fail("CMD must come after --", "only -- separates its flags from those of "+PathName(r.Path))
+		r.fail("CMD must come after --", cmp.Or(advice, "only -- separates its flags from those of "+PathName(r.Path)))
 	case n > s.max:
-		r.fail("one argument too many: "+strconv.Quote(r.Operands[s.max]), "")
+		r.fail("one argument too many: "+strconv.Quote(r.Operands[s.max]), advice)
 	case s.cmd && len(r.Cmd) == 0 && !s.noCmd:
-		r.fail("CMD is missing", "it comes after --")
+		r.fail("CMD is missing", cmp.Or(advice, "it comes after --"))
 	}
 }
 

@@ -2,34 +2,71 @@ package cmdline
 
 import (
 	"cmp"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 )
 
-// helpTemplate is the template for cli.HelpPrinter, which aligns columns that are separated by tabs.
-const helpTemplate = `{{.Name}}{{if .About}} - {{.About}}{{end}}
-
-usage: {{.Usage}}
-{{if .Text}}
-{{.Text}}
-{{end}}{{range .Groups}}
-{{.Title}}:
-{{range .Commands}}   {{.Name}}{{"\t"}}{{.Usage}}
-{{end}}{{end}}{{if .Flags}}
-flags:
-{{range .Flags}}   {{.}}
-{{end}}{{end}}`
+// helpWidth is the column at which help wraps.
+const helpWidth = 100
 
 // ShowHelp prints the help of the last command of the path.
 func ShowHelp(w io.Writer, path []Level) {
 	at := path[len(path)-1]
-	cli.HelpPrinter(w, helpTemplate, map[string]any{
-		"Name": PathName(path), "About": at.about, "Usage": UsageLine(path), "Text": at.text,
-		"Groups": groups(at.Commands), "Flags": append(flagLines(at.Flags), "--help, -h\tshow this"),
-	})
+	writeWrapped(w, "", strings.TrimSuffix(PathName(path)+" - "+at.about, " - "))
+	fmt.Fprintf(w, "\nusage: %s\n", UsageLine(path))
+	if at.text != "" {
+		fmt.Fprintln(w)
+		for line := range strings.SplitSeq(at.text, "\n") {
+			writeWrapped(w, "", line)
+		}
+	}
+	for _, g := range groups(at.Commands) {
+		var rows []string
+		for _, c := range g.Commands {
+			rows = append(rows, c.Name+"\t"+c.Usage)
+		}
+		writeList(w, g.Title, rows)
+	}
+	if at.examples != "" {
+		fmt.Fprintf(w, "\nexamples:\n   %s\n", strings.ReplaceAll(withProgramName(path, at.examples), "\n", "\n   "))
+	}
+	writeList(w, "flags", append(flagLines(at.Flags), "--help, -h\tshow help"))
+}
+
+// writeList prints rows in two columns, which a tab separates.
+func writeList(w io.Writer, title string, rows []string) {
+	fmt.Fprintf(w, "\n%s:\n", title)
+	width := 0
+	for _, row := range rows {
+		name, _, _ := strings.Cut(row, "\t")
+		width = max(width, utf8.RuneCountInString(name))
+	}
+	for _, row := range rows {
+		name, text, _ := strings.Cut(row, "\t")
+		writeWrapped(w, fmt.Sprintf("   %-*s  ", width, name), text)
+	}
+}
+
+// writeWrapped prints prefix and text, and indents further lines by the width of prefix.
+func writeWrapped(w io.Writer, prefix, text string) {
+	line := prefix
+	for i, word := range strings.Split(text, " ") {
+		switch {
+		case i == 0:
+			line += word
+		case utf8.RuneCountInString(line+" "+word) <= helpWidth:
+			line += " " + word
+		default:
+			fmt.Fprintln(w, line)
+			line = strings.Repeat(" ", utf8.RuneCountInString(prefix)) + word
+		}
+	}
+	fmt.Fprintln(w, line)
 }
 
 // A group is the commands of one Category.

@@ -12,6 +12,7 @@ type Level struct {
 	Name     string
 	about    string // one line
 	text     string // the long description
+	examples string // command lines, from UsageText
 	Takes    string // the arguments: "NAME -- CMD [ARG…]"
 	Flags    []cli.Flag
 	Commands []*cli.Command
@@ -30,7 +31,7 @@ func AppLevel(a *cli.App) Level {
 func CommandLevel(c *cli.Command) Level {
 	own, ours := markOf(c.Flags)
 	return Level{
-		Name: c.Name, about: c.Usage, text: c.Description, Takes: c.ArgsUsage, Flags: c.Flags, Commands: c.Subcommands,
+		Name: c.Name, about: c.Usage, text: c.Description, examples: c.UsageText, Takes: c.ArgsUsage, Flags: c.Flags, Commands: c.Subcommands,
 		ours: ours, runs: own.Acts, acts: c.Action != nil, helps: !c.HideHelp && !c.HideHelpCommand,
 	}
 }

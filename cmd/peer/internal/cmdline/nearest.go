@@ -1,6 +1,7 @@
 package cmdline
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -9,50 +10,70 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// unknownCommand says what was typed and what was probably meant.
-func unknownCommand(at Level, word string) (what, why string) {
-	names := commandNames(at)
-	for _, meant := range otherTools[word] {
-		if slices.Contains(names, meant) {
-			return "unknown command " + strconv.Quote(word), "here it is " + meant
-		}
-	}
-	return "unknown command " + strconv.Quote(word), guess(Nearest(word, names))
+// unknownCommand says what was typed and what was probably meant. words begins with the unknown command.
+func unknownCommand(path []Level, words []string) (what, why string) {
+	word := words[0]
+	return "unknown command " + strconv.Quote(word), cmp.Or(findHint(path, words...), suggestCommand(path, word))
 }
 
-// guess suggests a name, unless that command or flag is destructive. People type a suggestion without reading its help.
-// Suggesting the next nearest name instead would only mislead.
-func guess(name string) string {
-	if slices.Contains(destructive, name) {
+// suggestCommand searches the commands, their aliases and their subcommands for word.
+func suggestCommand(path []Level, word string) string {
+	at := path[len(path)-1]
+	names := commandNames(at)
+	meant := map[string][]string{} // the commands that each name stands for
+	for _, name := range names {
+		meant[name] = []string{name}
+	}
+	for _, h := range habitsAt(path) {
+		for typed := range strings.SplitSeq(h.typed, "|") {
+			if h.target(at) != nil && meant[typed] == nil {
+				names = append(names, typed)
+				meant[typed] = []string{h.alias}
+			}
+		}
+	}
+	direct := names
+	for _, parent := range commandNames(at) {
+		for _, name := range commandNames(CommandLevel(at.command(parent))) {
+			if !slices.Contains(direct, name) {
+				names = append(names, name)
+				meant[name] = append(meant[name], parent+" "+name)
+			}
+		}
+	}
+	name := findSimilar(word, names)
+	if name == "" || (name != word && !safeToSuggest(word, name, meant[name][0])) {
 		return ""
 	}
-	return "the nearest is " + name
+	return "did you mean " + strings.Join(meant[name], ", or ") + "?"
 }
+
+// safeToSuggest reports whether command may be suggested for word, a misspelling of name. People type a suggestion
+// without reading its help. So a write is suggested only for swapped letters, which cannot be a misspelt read.
+func safeToSuggest(word, name, command string) bool {
+	verb := command[strings.LastIndexByte(command, ' ')+1:]
+	if slices.Contains(destructive, verb) {
+		return false
+	}
+	sameLetters := slices.Equal(slices.Sorted(strings.SplitSeq(word, "")), slices.Sorted(strings.SplitSeq(name, "")))
+	return sameLetters || !slices.Contains(overwriting, verb)
+}
+
+// overwriting lists the commands that replace a value or a file, or consume an item.
+var overwriting = strings.Fields("put set save limit change cert begin transfer receive")
 
 // destructive lists the commands and flags that delete or replace data, take away what another process holds, or remove
 // a machine from its cluster.
 var destructive = append(strings.Fields(`leave unpair accept take-over reset restore import rollback back purge drop waive forget
 	break resign revoke kill --force --give-up-data --erase --yes --purge --all --clear --lost --no-wait --without --without-users`), deleting...)
 
-// otherTools maps command names of other tools to ours. This map is tried first, because the command with the nearest
-// spelling may do the opposite: the nearest to get would be set.
-var otherTools = map[string][]string{
-	"get":    {"show"},
-	"list":   {"ls"},
-	"put":    {"set", "enqueue"},
-	"add":    {"enqueue", "put"},
-	"push":   {"enqueue"},
-	"pop":    {"receive"},
-	"leader": {"show", "status"},
-	"health": {"status"},
-	"info":   {"show", "status"},
-	"nodes":  {"member"},
-	"logs":   {"events"},
-	"backup": {"save", "snapshot"},
-}
-
 // unknownFlag names the unknown flag, and suggests the nearest flag that this command line accepts.
 func unknownFlag(path []Level, word string) (what, why string) {
+	what = "unknown flag " + word
+	name := strings.TrimLeft(word, "-")
+	if advice := findHint(path, "-"+name); advice != "" {
+		return what, advice
+	}
 	names := []string{"--help"}
 	for _, l := range path {
 		names = append(names, flagNames(l.Flags)...)
@@ -62,17 +83,25 @@ func unknownFlag(path []Level, word string) (what, why string) {
 			names = append(names, flagNames(c.Flags)...)
 		}
 	}
-	near := Nearest(word, names)
-	if len(word) == 2 && len(near) == 2 { // all one-letter flags are equally near
-		if i := slices.IndexFunc(names, func(n string) bool { return strings.HasPrefix(n, "-"+word) }); i >= 0 {
-			near = names[i]
-		}
+	if slices.Contains(names, "--output") {
+		names = append(names, "--json")
 	}
-	why = guess(near)
-	if shapeOf(path[len(path)-1].Takes).max > 0 {
-		why = strings.TrimPrefix(why+", and an argument that begins with - comes after --", ", and ")
+	for i := range names {
+		names[i] = strings.TrimLeft(names[i], "-")
 	}
-	return "unknown flag " + word, why
+	near := findSimilar(name, names)
+	if i := slices.IndexFunc(names, func(n string) bool { return strings.HasPrefix(n, name) }); len(name) == 1 && i >= 0 {
+		near = names[i]
+	}
+	switch {
+	case near == name && name != "":
+		return what, "it belongs to a subcommand"
+	case near != "" && !slices.Contains(destructive, dashed(near)):
+		return what, "did you mean " + dashed(near) + "?"
+	case shapeOf(path[len(path)-1].Takes).max > 0:
+		why = "an argument that begins with - comes after --"
+	}
+	return what, cmp.Or(findHint(path, otherFlags), why)
 }
 
 func flagNames(flags []cli.Flag) (names []string) {
@@ -101,18 +130,37 @@ func commandNames(at Level) []string {
 	return names
 }
 
-// Nearest returns the name with the fewest edits to word, ignoring case. In a tie it prefers the
-// name with the longer common prefix, and then the one that comes first in names.
-func Nearest(word string, names []string) string {
-	best, least, shared := "", 0, 0
+// Suggest returns "did you mean NAME?" if one of names is similar to word, and otherwise "".
+func Suggest(word string, names []string) string {
+	if name := findSimilar(word, names); name != "" {
+		return "did you mean " + name + "?"
+	}
+	return ""
+}
+
+// SuggestOrList is like Suggest, but lists the names if none is similar.
+func SuggestOrList(word string, names []string) string {
+	return cmp.Or(Suggest(word, names), "use one of "+strings.Join(names, ", "))
+}
+
+// findSimilar returns the first name with the fewest edits to word, ignoring case. It allows one edit from three
+// characters on, and two from eight. Failing that, it returns the first name that word abbreviates, or "".
+func findSimilar(word string, names []string) string {
 	word = normalize(word)
-	for _, n := range names {
-		d, s := edits(word, normalize(n)), common(word, normalize(n))
-		if best == "" || d < least || d == least && s > shared {
-			best, least, shared = n, d, s
+	maxEdits := min(2, (len(word)+2)/5)
+	for limit := range maxEdits + 1 {
+		for _, name := range names {
+			if len(word) <= len(name)+limit && edits(word, normalize(name)) <= limit {
+				return name
+			}
 		}
 	}
-	return best
+	for _, name := range names {
+		if len(word) >= 3 && strings.HasPrefix(normalize(name), word) {
+			return name
+		}
+	}
+	return ""
 }
 
 // normalize normalizes a name, so that dataDir, data-dir and DATA_DIR are the same.
@@ -125,14 +173,6 @@ func normalize(name string) string {
 		b.WriteRune(unicode.ToLower(r))
 	}
 	return strings.ReplaceAll(b.String(), "_", "-")
-}
-
-func common(a, b string) int {
-	n := 0
-	for n < len(a) && n < len(b) && a[n] == b[n] {
-		n++
-	}
-	return n
 }
 
 // edits is the Levenshtein distance, where swapping two neighbours is one edit

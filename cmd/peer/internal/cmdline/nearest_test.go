@@ -9,9 +9,9 @@ import (
 func TestNearest(t *testing.T) {
 	commands := []string{"dev", "status", "wait-ready", "events", "kv", "lock", "secret", "version"}
 	for word, want := range map[string]string{
-		"statsu": "status", "stat": "status", "lokc": "lock", "evnets": "events", "ev": "dev", "waitready": "wait-ready", "": "kv", "versoin": "version", "sercet": "secret",
+		"statsu": "status", "stat": "status", "lokc": "lock", "evnets": "events", "ev": "", "services": "", "waitready": "wait-ready", "": "", "versoin": "version", "sercet": "secret",
 	} {
-		if got := cmdline.Nearest(word, commands); got != want {
+		if got := findSimilar(word, commands); got != want {
 			t.Errorf("nearest to %q is %q, want %q", word, got, want)
 		}
 	}

@@ -245,11 +245,11 @@ func TestMoveIsWarned(t *testing.T) {
 	const aliases = " --initial-cluster etcd1=http://etcd-a.acme.test:2380,etcd2=http://etcd2.acme.test:2380"
 	const secure = "--listen-client-urls https://10.0.0.1:2379 --cert-file /c --key-file /k --trusted-ca-file /ca"
 	for text, want := range map[string]string{
-		"--name etcd1" + aliases:                                "name: etcd-a.acme.test\n",
-		"--name etcd2" + aliases:                                "name: etcd2\n",
-		"--name other" + aliases:                                "set name to its entry in join",
-		"--name n1 --initial-cluster " + members:                "open TCP 4780 to 4782",
-		"--name n1 --listen-metrics-urls http://127.0.0.1:2381": "are not opened",
+		"--name etcd1" + aliases:                                 "name: etcd-a.acme.test\n",
+		"--name etcd2" + aliases:                                 "name: etcd2\n",
+		"--name other" + aliases:                                 "set name to its entry in join",
+		"--name n1 --initial-cluster " + members:                 "open TCP 4780 to 4782",
+		"--name n1 --listen-metrics-urls https://127.0.0.1:2381": "is not opened",
 		secure: "client-cert-auth is off",
 	} {
 		if got, err := translate(text, nil); err != nil || !strings.Contains(got, want) {

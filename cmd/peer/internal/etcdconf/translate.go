@@ -20,7 +20,8 @@ import (
 
 // used are the settings that Translate reads.
 var used = []string{"name", "data-dir", "wal-dir", "initial-cluster", "initial-advertise-peer-urls", "listen-client-urls", "cert-file", "key-file",
-	"trusted-ca-file", "ca-file", "client-cert-auth", "quota-backend-bytes", "heartbeat-interval", "election-timeout", "advertise-client-urls", "max-request-bytes", "max-txn-ops"}
+	"trusted-ca-file", "ca-file", "client-cert-auth", "quota-backend-bytes", "heartbeat-interval", "election-timeout", "advertise-client-urls", "max-request-bytes", "max-txn-ops",
+	"listen-metrics-urls"}
 
 // unenforced are etcd's access restrictions that an application's port does not enforce.
 var unenforced = map[string]string{
@@ -32,7 +33,7 @@ var unenforced = map[string]string{
 }
 
 // otherPorts are the settings by which etcd serves a part of its clients on ports of their own.
-var otherPorts = []string{"listen-metrics-urls", "listen-client-http-urls"}
+var otherPorts = []string{"listen-client-http-urls"}
 
 // meaningless says why settings are not needed, by the beginnings of their names. The first match counts.
 var meaningless = []struct{ prefixes, why string }{
@@ -44,7 +45,7 @@ var meaningless = []struct{ prefixes, why string }{
 	{"auth- bcrypt-cost", "there are no users or roles; password_file sets one password"},
 	{"metrics enable-grpc-gateway", "the application's port serves gRPC, JSON and /metrics"},
 	{"auto-tls", "without cert_file the port has the cluster's certificates"},
-	{"log debug enable-log", "the node logs to standard error"},
+	{"log debug enable-log", "the node logs to standard error; see log_level and log_format"},
 	{"", "there is no such setting"},
 }
 
@@ -70,6 +71,7 @@ func (s *Settings) Translate(app string) (text string, warnings []string, err er
 	}
 	t.cluster()
 	t.timing()
+	t.metrics()
 	database := t.database()
 	t.add("apps:")
 	t.add("  %s:", scalar(app))
@@ -269,6 +271,25 @@ func (t *translation) timing() {
 	}
 	if ttl := (election*3/2 + 999) / 1000; ttl > 10 {
 		t.add("ttl: %ds", ttl)
+	}
+}
+
+// metrics writes metrics_listen. That port has no TLS, so it never replaces an https URL.
+func (t *translation) metrics() {
+	all := t.endpoints("listen-metrics-urls")
+	var chosen endpoint
+	for _, e := range all {
+		if !e.tls && e.dnsName().Host == "" && (chosen.port == 0 || chosen.loopback()) {
+			chosen = e
+		}
+	}
+	if chosen.port != 0 {
+		t.add("metrics_listen: %s  # probes of /health must use /livez or /readyz", scalar(net.JoinHostPort(chosen.host, strconv.Itoa(chosen.port))))
+	}
+	for _, e := range all {
+		if e != chosen {
+			t.warn("%s of listen-metrics-urls is not opened: metrics_listen takes one IP address, and has no TLS", e)
+		}
 	}
 }
 

@@ -1,0 +1,97 @@
+package command_test
+
+import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/quorate/quorate/cmd/peer/command"
+	"github.com/quorate/quorate/internal/testenv"
+	"github.com/quorate/quorate/node"
+	"github.com/quorate/quorate/node/nodetest"
+)
+
+func runOnSocket(t *testing.T, socket, line string) (code int, stderr string) {
+	var errs strings.Builder
+	app := command.App()
+	app.Writer = io.Discard
+	app.ErrWriter = &errs
+	code = command.Run(t.Context(), app, append(strings.Fields("peer "+line), "--socket", socket))
+	return code, errs.String()
+}
+
+func TestRollingUpgradeStopsAtDeadVoter(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	c := nodetest.Cluster(t, 3)
+	mustRun := func(i int, line string) string {
+		t.Helper()
+		code, stderr := runOnSocket(t, c.Node(i).Socket(), line)
+		if code != 0 {
+			t.Fatalf("%s on n%d: exit code %d: %s", line, i+1, code, stderr)
+		}
+		return stderr
+	}
+	for i := range 3 {
+		mustRun(i, "wait-ready --safe-to-stop")
+		c.Restart(i)
+		mustRun(i, "wait-ready --quorum")
+	}
+	mustRun(0, "wait-ready --safe-to-stop")
+	c.Kill(2)
+	if code, stderr := runOnSocket(t, c.Node(0).Socket(), "wait-ready --safe-to-stop --timeout 2s"); code != 3 && code != 4 {
+		t.Errorf("with a dead voter: exit code %d: %s", code, stderr)
+	}
+	if stderr := mustRun(0, "wait-ready --quorum"); !strings.Contains(stderr, "warning: cannot reach n3") {
+		t.Errorf("no warning: %q", stderr)
+	}
+	w := httptest.NewRecorder()
+	c.Node(1).Handler(node.HandlerOptions{Hosts: []string{"example.com"}}).ServeHTTP(w, httptest.NewRequest("GET", "/readyz/safe-to-stop", nil))
+	if w.Code != http.StatusServiceUnavailable {
+		t.Errorf("the probe responds with %d: %s", w.Code, w.Body)
+	}
+}
+
+// serveStatuses returns a socket that responds with the statuses in turn, and repeats the last.
+func serveStatuses(t *testing.T, statuses ...node.Status) string {
+	var requests atomic.Int64
+	return served(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		s := statuses[min(int(requests.Add(1)), len(statuses))-1]
+		s.Version = node.StatusVersion
+		json.NewEncoder(w).Encode(s)
+	}))
+}
+
+func TestSafeToStopNeedsFreshStatus(t *testing.T) {
+	t.Parallel()
+	safe := node.Status{Phase: node.Running, Quorum: true, Members: []node.MemberStatus{{Self: true, SafeToStop: true}}}
+	for name, statuses := range map[string][]node.Status{
+		"a voter has just stopped": {safe, {Phase: node.Running, Quorum: true, Members: []node.MemberStatus{{Self: true}}}},
+		"starting":                 {{Phase: node.Starting, Members: safe.Members}},
+		"an application's socket":  {{Phase: node.Running, Quorum: true}},
+	} {
+		if (node.Remote{Socket: serveStatuses(t, statuses...)}).SafeToStop(t.Context()) == nil {
+			t.Errorf("%s: reported as safe", name)
+		}
+	}
+}
+
+func TestStatusCheck(t *testing.T) {
+	t.Parallel()
+	for want, s := range map[int]node.Status{
+		0: {Phase: node.Running, Quorum: true},
+		3: {Phase: node.Running, Quorum: true, Members: []node.MemberStatus{{Role: "voter", Gossip: "dead"}}},
+		4: {Phase: node.Running},
+	} {
+		socket := serveStatuses(t, s)
+		for line, want := range map[string]int{"status": 0, "status --check": want, "status --check -o json": want} {
+			if code, stderr := runOnSocket(t, socket, line); code != want {
+				t.Errorf("%s: exit code %d, want %d: %s", line, code, want, stderr)
+			}
+		}
+	}
+}
