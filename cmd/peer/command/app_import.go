@@ -37,8 +37,8 @@ func appImportCommand(o Options) *cli.Command {
 			&cli.StringFlag{Name: "data-dir", Usage: "the node's data will be in `DIR`", DefaultText: "data_dir of the configuration", TakesFile: true},
 			&cli.StringFlag{Name: "wal-dir", Usage: "etcd's own --wal-dir was `DIR`", TakesFile: true},
 			&cli.BoolFlag{Name: "without-users", Usage: "import an etcd that has users, and leave them behind", DisableDefaultText: true},
-			&cli.BoolFlag{Name: "dry-run", Usage: "only say what would be imported", DisableDefaultText: true},
-			&cli.BoolFlag{Name: "no-wait", Usage: "with a snapshot, do not wait for leases, because all clients of that etcd have ended", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "dry-run", Usage: "only print what would be imported", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "no-wait", Usage: "with a snapshot, do not wait for leases, because all clients of that etcd have exited", DisableDefaultText: true},
 			outputFlag("table", "json", "yaml"),
 		}, zooKeeperImportFlags(o)...),
 	}, runAppImport)
@@ -79,7 +79,7 @@ func runAppImport(c *call) error {
 		dry := o
 		dry.DryRun = true
 		if did, err := node.Restore(c.ctx, s.Config, from, dry); err == nil && did.Wait > 0 {
-			c.note("waiting %v, until all leases of that etcd have ended; use --no-wait if all its clients have ended", did.Wait.Round(time.Second))
+			c.note("waiting %v, until all leases of that etcd have expired; use --no-wait if all its clients have exited", did.Wait.Round(time.Second))
 		}
 	}
 	if !o.DryRun && (s.base == defaultConfig || s.DataDir == defaultDataDir) {
@@ -156,7 +156,7 @@ func importedText(name string, in *node.Imported, dry bool) string {
 	}
 	text := fmt.Sprintf("%s as %s: keys: %d (%s), leases: %d, revision: %d", verb, name, in.Keys, roundBytes(in.Bytes), in.Leases, in.Revision)
 	if in.Index > 0 {
-		text += fmt.Sprintf("; etcd's log ends at term %d, index %d", in.Term, in.Index)
+		text += fmt.Sprintf("; etcd's WAL ends at term %d, index %d", in.Term, in.Index)
 	}
 	if dry && in.Replayed > 0 {
 		text += fmt.Sprintf(", and has %d requests that these figures may lack", in.Replayed)

@@ -84,7 +84,7 @@ func (c *call) name() (string, error) {
 // recipes.LockInfo. -o json prints T for other programs, so T's JSON field names must not change.
 type noun[T any] struct {
 	name  string // the singular: "lock"
-	about string // what ls lists: "locks that somebody holds"
+	about string // what ls lists: "held locks"
 
 	heads []string                          // the column headings for ls
 	cells func(t T, now time.Time) []string // one row for ls
@@ -108,7 +108,7 @@ func (n noun[T]) commands(o Options) []*cli.Command {
 		if n.stale == nil {
 			return askFlags(o, formats())
 		}
-		return askFlags(o, formats(), &cli.BoolFlag{Name: "stale", Usage: "without a majority, show what this machine knew last, marked as stale", DisableDefaultText: true})
+		return askFlags(o, formats(), &cli.BoolFlag{Name: "stale", Usage: "without quorum, show this node's cached state, marked as stale", DisableDefaultText: true})
 	}
 	return []*cli.Command{
 		command(&cli.Command{
@@ -135,7 +135,7 @@ func (n noun[T]) read(c *call, what string, do func(context.Context, *recipes.Cl
 	}
 	err := c.withClient(what, func(ctx context.Context, client *recipes.Client) error { return do(ctx, client, n) })
 	if p := (*problem.Error)(nil); n.stale != nil && codeOf(err) == codeNoQuorum && errors.As(err, &p) {
-		return failure(codeNoQuorum, p.What, p.Why, "add --stale to get what this machine knew last, or "+p.Do)
+		return failure(codeNoQuorum, p.What, p.Why, "add --stale to read this node's cached state, or "+p.Do)
 	}
 	return err
 }

@@ -36,7 +36,7 @@ func configCommand() *cli.Command {
 			Usage: "print the configuration, defaults included",
 			Description: "The output can be used as a configuration file. No secret is ever printed, only the\n" +
 				"name of the file that holds it.",
-			Flags: append(configFlags(), &cli.BoolFlag{Name: "origin", Usage: "say where each value comes from", DisableDefaultText: true}),
+			Flags: append(configFlags(), &cli.BoolFlag{Name: "origin", Usage: "show where each value comes from", DisableDefaultText: true}),
 		}, runConfigShow),
 		command(&cli.Command{
 			Name:  "check",
@@ -104,16 +104,16 @@ func runConfigCheck(c *call) error {
 	c.notes(s)
 	c.warnOfMove(s)
 	if len(s.Join) == 0 {
-		return c.printf("in order: %s, a node alone\n", plain(s.Name))
+		return c.printf("OK: %s, a single node\n", plain(s.Name))
 	}
 	if s.Client {
-		return c.printf("in order: %s, a client of cluster %s\n", plain(s.Name), s.Cluster)
+		return c.printf("OK: %s, a client of cluster %s\n", plain(s.Name), s.Cluster)
 	}
 	voters := "1 voter"
 	if s.Voters != 1 {
 		voters = fmt.Sprintf("%d voters", s.Voters)
 	}
-	return c.printf("in order: %s, a node of cluster %s with %s\n", plain(s.Name), s.Cluster, voters)
+	return c.printf("OK: %s, a node of cluster %s with %s\n", plain(s.Name), s.Cluster, voters)
 }
 
 // requireConfigured returns an error if nothing is configured, so that a daemon does not start on defaults alone.
@@ -332,7 +332,7 @@ func (s *settings) resolvePath(k key, origin, given string) string {
 
 func configFromEtcdCommand() *cli.Command {
 	return command(&cli.Command{
-		Name: "from-etcd", Usage: "print the configuration that corresponds to that of an etcd", ArgsUsage: "[FILE]",
+		Name: "from-etcd", Usage: "translate an etcd configuration", ArgsUsage: "[FILE]",
 		Description: "Run it as root on each of etcd's hosts, while etcd runs. It reads that process's arguments,\n" +
 			"environment, mounts and members, also in a container. The comments of the result name each\n" +
 			"setting that has no meaning here, and what you must decide. Nothing is run or changed.\n\n" +

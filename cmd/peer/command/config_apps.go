@@ -30,13 +30,13 @@ const (
 // returns the position of a YAML node, for error messages.
 func (k key) setApps(s *settings, origin string, all *yaml.Node, at func(*yaml.Node) string) error {
 	if all.Kind != yaml.MappingNode {
-		return k.fault(origin, "has the wrong shape", "it takes the names of applications, each followed by its keys or by {}")
+		return k.fault(origin, "has the wrong type", "it takes the names of applications, each followed by its keys or by {}")
 	}
 	var apps []node.App
 	for i := 0; i+1 < len(all.Content); i += 2 {
 		name, fields := all.Content[i], all.Content[i+1]
 		if name.Kind != yaml.ScalarNode || fields.Kind != yaml.MappingNode && fields.Tag != "!!null" {
-			return k.fault(at(name), "has "+shown(name.Value)+" in the wrong shape", "an application takes the keys "+strings.Join(appFields, ", "))
+			return k.fault(at(name), "has "+shown(name.Value)+" with the wrong type", "an application takes the keys "+strings.Join(appFields, ", "))
 		}
 		a, seen := node.App{Name: trimmed(name.Value)}, map[string]bool{}
 		for j := 0; j+1 < len(fields.Content); j += 2 {
@@ -123,7 +123,7 @@ func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text 
 	case "zookeeper_max_request":
 		var ok bool
 		if a.ZooKeeperMaxRequest, ok = parseBytes(text); !ok {
-			return bad(field+" "+shown(text), "it takes a whole number above 0 and a unit, such as 4MiB")
+			return bad(field+" "+shown(text), "it takes an integer above 0 and a unit, such as 4MiB")
 		}
 	case "zookeeper_max_session":
 		if a.ZooKeeperMaxSession, err = values.ParseDuration(text); err != nil || a.ZooKeeperMaxSession <= 0 {
@@ -146,7 +146,7 @@ func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text 
 	case "max_request":
 		var ok bool
 		if a.MaxRequest, ok = parseBytes(text); !ok {
-			return bad("max_request "+shown(text), "it takes a whole number and a unit, such as 4MiB")
+			return bad("max_request "+shown(text), "it takes an integer and a unit, such as 4MiB")
 		}
 	case "max_txn_ops":
 		if a.MaxTxnOps, err = strconv.Atoi(text); err != nil || a.MaxTxnOps == 0 {
@@ -163,7 +163,7 @@ func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text 
 	case "quota":
 		var ok bool
 		if a.Quota, ok = parseBytes(text); !ok {
-			return bad("the quota "+shown(text), "it takes a whole number above 0 and a unit, such as 64MiB")
+			return bad("the quota "+shown(text), "it takes an integer above 0 and a unit, such as 64MiB")
 		}
 	}
 	return nil

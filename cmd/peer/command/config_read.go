@@ -333,12 +333,12 @@ func (r fileReader) group(prefix string, n *yaml.Node) error {
 		if name == "" {
 			return configError(r.at(n)+": there are no keys here", "the file must consist of lines of the form key: value", "write it as in cluster: acme")
 		}
-		return configError(fmt.Sprintf("%s: %s has the wrong shape", r.at(n), name), "it takes the keys "+strings.Join(names(prefix), ", "), fmt.Sprintf("write it as in %s: {%s: …}", name, names(prefix)[0]))
+		return configError(fmt.Sprintf("%s: %s has the wrong type", r.at(n), name), "it takes the keys "+strings.Join(names(prefix), ", "), fmt.Sprintf("write it as in %s: {%s: …}", name, names(prefix)[0]))
 	}
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		word, value := n.Content[i], n.Content[i+1]
 		if before := r.lines[prefix+word.Value]; before > 0 {
-			return configError(fmt.Sprintf("%s: the key %s is there twice", r.at(word), shown(prefix+word.Value)), fmt.Sprintf("it was set in line %d already", before), "remove one of the two")
+			return configError(fmt.Sprintf("%s: the key %s is duplicated", r.at(word), shown(prefix+word.Value)), fmt.Sprintf("it was set in line %d already", before), "remove one of the two")
 		}
 		r.lines[prefix+word.Value] = word.Line
 		if err := r.key(prefix, word, value); err != nil {
@@ -372,12 +372,12 @@ func (r fileReader) key(prefix string, word, value *yaml.Node) error {
 		if k.isList() {
 			kind = "a list"
 		}
-		return k.fault(origin, "has the wrong shape", "it takes "+kind)
+		return k.fault(origin, "has the wrong type", "it takes "+kind)
 	}
 	items := make([]string, len(value.Content))
 	for i, item := range value.Content {
 		if item.Kind != yaml.ScalarNode || item.Tag == "!!null" {
-			return k.fault(r.at(item), "has the wrong shape", "it takes a list of single values; what begins with [ needs quotes")
+			return k.fault(r.at(item), "has the wrong type", "it takes a list of single values; what begins with [ needs quotes")
 		}
 		items[i] = item.Value
 	}
@@ -395,7 +395,7 @@ func (r fileReader) unknown(prefix string, word *yaml.Node) error {
 	if text, ok := notKeys[prefix+word.Value]; ok {
 		why = text
 	}
-	return configError(fmt.Sprintf("%s: unknown key %s", r.at(word), shown(prefix+word.Value)), why, "correct or remove it, and look at it with "+checkOf(r.file))
+	return configError(fmt.Sprintf("%s: unknown key %s", r.at(word), shown(prefix+word.Value)), why, "correct or remove it, and check the file with "+checkOf(r.file))
 }
 
 // names returns the names of the keys directly below prefix, as they are written in the file.

@@ -150,7 +150,7 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 			}
 			return nil
 		case <-n.Done():
-			up.tell("STOPPING=1", "STATUS=the node ended")
+			up.tell("STOPPING=1", "STATUS=the node exited")
 			err := n.Err()
 			n.Close()
 			return endError(err)
@@ -164,7 +164,7 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 		case <-ticker.C:
 			s := n.Status()
 			if err := alone.check(n.Socket(), s); err != nil {
-				up.tell("STOPPING=1", "STATUS=nobody can reach the node")
+				up.tell("STOPPING=1", "STATUS=the control socket is unreachable")
 				n.Close()
 				return err
 			}
@@ -280,7 +280,7 @@ func (s supervisor) tell(lines ...string) {
 		lines[i] = strings.ReplaceAll(l, "\n", " ") // a newline would begin another message
 	}
 	if _, err := daemon.SdNotify(false, strings.Join(lines, "\n")); err != nil {
-		s.log.Warn("tell systemd", "err", err)
+		s.log.Warn("notify systemd", "err", err)
 	}
 }
 

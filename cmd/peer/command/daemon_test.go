@@ -93,7 +93,7 @@ func TestTellOneLine(t *testing.T) {
 // 78 stays down until a person has mended something; 1 is started again.
 func TestStartErrorCode(t *testing.T) {
 	told := func(err error) error {
-		return &problem.Error{Problem: problem.Problem{Code: "x", What: "it is wrong", Why: "so", Do: "mend it"}, Err: err}
+		return &problem.Error{Problem: problem.Problem{Code: "x", What: "it is wrong", Why: "so", Do: "fix it"}, Err: err}
 	}
 	for _, tt := range []struct {
 		name string

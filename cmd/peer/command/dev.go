@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"log/slog"
 	"net"
 	"os"
 	"os/exec"
@@ -20,7 +19,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/listen"
 	"github.com/quorate/quorate/internal/problem"
@@ -119,7 +117,7 @@ func (c *call) startError(err error) error {
 	}
 	told := p.Problem
 	told.Do = strings.NewReplacer("DataDir", "--dir", // name this command's flag instead of the Go field
-		"set Cluster, Join and Secret as they were", "run it as before, with peer run, dev --nodes or its own program", "; to begin with nothing: ", "; or name another --dir; to begin with nothing: ").Replace(told.Do)
+		"set Cluster, Join and Secret as they were", "run it as before, with peer run, dev --nodes or its own program", "; to start with no data: ", "; or name another --dir; to start with no data: ").Replace(told.Do)
 	return &coded{codeConfig, &problem.Error{Problem: told, Err: err}}
 }
 
@@ -136,7 +134,7 @@ func endError(err error) error {
 	if err == nil {
 		err = errors.New("the node was closed from outside")
 	}
-	return fmt.Errorf("the node ended: %w", err)
+	return fmt.Errorf("the node exited: %w", err)
 }
 
 // welcome says where the node is and what to do with it. The commands can be

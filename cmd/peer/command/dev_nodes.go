@@ -237,16 +237,16 @@ func (f *fleet) ended(x exited) {
 		err = f.start(n)
 	case n.endState == "":
 		n.state = "ended"
-		words := fmt.Sprintf("%s ended by itself: %v", n.name, x.err)
+		words := fmt.Sprintf("%s exited unexpectedly: %v", n.name, x.err)
 		if x.err == nil {
-			words = n.name + " ended by itself"
+			words = n.name + " exited unexpectedly"
 		}
 		if last := finalMessages(n.log(), f.c.app.Name); last != "" {
 			words += "\n" + last
 		}
 		f.board.say(words)
 		if !f.ready && !f.ending {
-			f.failed = failure(codeError, n.name+" ended before the cluster was ready", fmt.Sprint(x.err), "read the node's output above")
+			f.failed = failure(codeError, n.name+" exited before the cluster was ready", fmt.Sprint(x.err), "read the node's output above")
 			f.end()
 		}
 	}
@@ -285,7 +285,7 @@ func finalMessages(file, program string) string {
 // verbs are the commands that act on a node of dev --nodes, with their help texts.
 var verbs = []struct{ name, usage, text string }{
 	{"kill", "kill a node of dev --nodes, as a power cut would", "Sends KILL to the node. What the node held is released when its leases expire."},
-	{"restart", "start a node of dev --nodes again", "A running node is first stopped cleanly. A paused node is first killed."},
+	{"restart", "start a node of dev --nodes again", "A running node is first shut down gracefully. A paused node is first killed."},
 	{"pause", "freeze a node of dev --nodes", "Sends STOP to the node. As when a machine hangs, its connections stay open but\nit does not answer."},
 	{"resume", "resume a paused node of dev --nodes", "Sends CONT to the node."},
 }

@@ -54,7 +54,7 @@ func (s *settings) startDNS(n *node.Node) (stop func(), err error) {
 func startNameserver(n *node.Node, addr netip.AddrPort, log *slog.Logger) (*nameserver.Server, error) {
 	server, err := nameserver.Start(n, nameserver.Config{Addr: addr, Log: log})
 	if err == nil {
-		log.Info("answers DNS questions", "address", server.Addr().String())
+		log.Info("serving DNS", "address", server.Addr().String())
 	}
 	return server, err
 }

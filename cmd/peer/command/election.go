@@ -34,12 +34,12 @@ func electionCommand(o Options) *cli.Command {
 		electionStandCommand(o),
 		command(&cli.Command{
 			Name: "resign", Usage: "make the leader resign", ArgsUsage: "NAME",
-			Description: "Asks the leader to resign and waits until it has resigned. The next candidate in line\n" +
+			Description: "Asks the leader to resign and waits until it has resigned. The next waiting candidate\n" +
 				"then becomes the leader.",
 			Flags: askFlags(o),
 		}, runElectionTransfer),
 		command(&cli.Command{
-			Name: "transfer", Usage: "hand the leadership to a given candidate", ArgsUsage: "NAME TO",
+			Name: "transfer", Usage: "transfer leadership to a given candidate", ArgsUsage: "NAME TO",
 			Description: "TO names a waiting candidate by its key, or by its owner's name as show prints it. You\n" +
 				"may leave out the last colon of that name and the text after it. If there is no such\n" +
 				"candidate, the command exits with 3 and the leader does not change.",
@@ -66,7 +66,7 @@ func runElectionTransfer(c *call) error {
 var electionNoun = noun[recipes.ElectionInfo]{
 	name:  "election",
 	about: "elections that have candidates",
-	heads: []string{"NAME", "LEADER", "FENCE", "SINCE", "WAITING", "VALUE"},
+	heads: []string{"NAME", "LEADER", "FENCE", "REQUEST-AGE", "WAITING", "VALUE"},
 	cells: func(e recipes.ElectionInfo, now time.Time) []string {
 		l := e.Leader
 		return []string{plain(e.Name), owner(l.Contender), strconv.FormatInt(l.Fence, 10), since(l.Since, now), strconv.Itoa(len(e.Waiters)), plain(l.Value)}
@@ -80,7 +80,7 @@ var electionNoun = noun[recipes.ElectionInfo]{
 func electionText(e recipes.ElectionInfo, now time.Time) string {
 	var b strings.Builder
 	if e.Leader == nil {
-		fmt.Fprintf(&b, "nobody leads %s", plain(e.Name))
+		fmt.Fprintf(&b, "%s has no leader", plain(e.Name))
 		return b.String()
 	}
 	fmt.Fprintf(&b, "%s is led by %s (fence %d)", plain(e.Name), owner(e.Leader.Contender), e.Leader.Fence)
@@ -89,7 +89,7 @@ func electionText(e recipes.ElectionInfo, now time.Time) string {
 	}
 	b.WriteString("\n\n")
 	t := newTable(&b)
-	fmt.Fprintln(t, "\tOWNER\tFENCE\tIN LINE FOR\tPRIORITY\tVALUE\tKEY")
+	fmt.Fprintln(t, "\tOWNER\tFENCE\tREQUEST-AGE\tPRIORITY\tVALUE\tKEY")
 	row := func(what string, c recipes.Candidate) {
 		fmt.Fprintf(t, "%s\t%s\t%d\t%s\t%d\t%s\t%s\n", what, owner(c.Contender), c.Fence, since(c.Since, now), c.Priority, plain(c.Value), plain(c.Key))
 	}
@@ -105,13 +105,13 @@ func electionRunCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "run", Usage: "run a command whenever this process leads", ArgsUsage: "NAME -- CMD [ARG…]",
 		Description: "Joins the election NAME, and runs CMD while this process leads. CMD gets\n" +
-			"PEER_LOCK_KEY, PEER_FENCE (a number that grows with every leader) and PEER_SOCKET.\n\n" +
+			"PEER_LOCK_KEY, PEER_FENCE (a fencing token that grows with every leader) and PEER_SOCKET.\n\n" +
 			"When the leadership is lost or may be lost, or somebody asks for another leader, CMD\n" +
 			"and all processes that it started get TERM and then KILL, before another process can\n" +
 			"lead. They also end before another process can lead if this process is killed or\n" +
 			"suspended. After a lost leadership, this process joins the election again.\n\n" +
 			"When CMD exits on its own, this process resigns and exits with CMD's code: 127 if CMD\n" +
-			"is not found, 126 if it cannot be run, 128+n if signal n ended it. Signals sent to\n" +
+			"is not found, 126 if it cannot be run, 128+n if signal n terminated it. Signals sent to\n" +
 			"this process are passed on to CMD.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "value", Usage: "publish `TEXT` as the leader's value"},
@@ -130,7 +130,7 @@ func runElectionRun(c *call) error {
 	defer reexec.ReapOrphans()()
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
-		return c.reach(c.ctx, "stand for election "+quote(name), err)
+		return c.reach(c.ctx, "campaign in election "+quote(name), err)
 	}
 	defer done()
 	x := client.Election(name, recipes.ElectionOptions{TTL: ttl, Priority: c.flags.Int("priority")})
@@ -160,7 +160,7 @@ func electionStandCommand(o Options) *cli.Command {
 		Name: "stand", Usage: "join an election, and report its leader over HTTP", ArgsUsage: "NAME",
 		Description: "This command is for programs that query a leader-elector container. GET / answers\n" +
 			"{\"name\":\"box1\"} with the leader's --value, or else the name of the leader's\n" +
-			"machine. If nobody leads, or no majority of the members answers, the name is empty and\n" +
+			"machine. Without a leader or without quorum, the name is empty and\n" +
 			"the status is 503. The port serves nothing else. A request's Host header must be the\n" +
 			"machine's address, localhost or a --host, so that web pages of other sites cannot read\n" +
 			"the answer.\n\n" +
@@ -193,7 +193,7 @@ func runElectionStand(c *call) error {
 	}
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
-		return c.reach(c.ctx, "stand for election "+quote(name), err)
+		return c.reach(c.ctx, "campaign in election "+quote(name), err)
 	}
 	defer done()
 	l, err := net.Listen("tcp", addr)
@@ -212,7 +212,7 @@ func runElectionStand(c *call) error {
 		cancel(server.Serve(l)) // a candidate whose port does not answer must not lead
 	}()
 	defer func() { server.Close(); <-served }()
-	c.note("standing for %s, http://%s tells who leads", quote(name), l.Addr())
+	c.note("campaigning in %s; http://%s reports the leader", quote(name), l.Addr())
 
 	err = client.Election(name, recipes.ElectionOptions{TTL: ttl, Priority: c.flags.Int("priority")}).Run(ctx, c.flags.String("value"), func(ctx context.Context, l *recipes.Leadership) error {
 		c.note("leading %s (fence %d)", quote(name), l.Fence())
@@ -274,7 +274,7 @@ func (c *call) leaderHandler(election, addr string) http.Handler {
 	}
 	return web.Guard(hosts, web.ReadOnly(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/" {
-			web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "there is nothing at " + r.URL.Path, Why: "this port only reports who leads", Do: "GET /"})
+			web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "no route for " + r.URL.Path, Why: "this port only reports the leader", Do: "GET /"})
 			return
 		}
 		leader.ServeHTTP(w, r)

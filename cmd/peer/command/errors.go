@@ -85,7 +85,7 @@ func form(path []cmdline.Level, name string) string {
 	for _, l := range path {
 		switch cmdline.FlagOf(l.Flags, name).(type) {
 		case *cli.IntFlag, *cli.Int64Flag:
-			return "it is a whole number"
+			return "it must be an integer"
 		}
 	}
 	return ""
@@ -94,7 +94,7 @@ func form(path []cmdline.Level, name string) string {
 // signalError says which signal ended the command.
 type signalError struct{ signal os.Signal }
 
-func (e signalError) Error() string { return "ended by signal: " + e.signal.String() }
+func (e signalError) Error() string { return "terminated by signal: " + e.signal.String() }
 
 func (e signalError) code() int {
 	if n, ok := e.signal.(syscall.Signal); ok {
@@ -218,7 +218,7 @@ func quote(s string) string { return strconv.Quote(s) }
 
 // errReaderClosed ends a command if the reader of its stdout has closed the pipe, as with "| head". The command prints
 // no message, and exits with the code of SIGPIPE.
-var errReaderClosed = &coded{codeSignal + int(syscall.SIGPIPE), errors.New("the reader of the output has gone")}
+var errReaderClosed = &coded{codeSignal + int(syscall.SIGPIPE), errors.New("broken pipe")}
 
 // A line is the command line of a call. It rewrites advice to use the command names of this
 // program.

@@ -27,14 +27,14 @@ func eventsCommand(o Options) *cli.Command {
 			"--after resumes after an event that you have seen.\n\n" +
 			"With --since, --all or --data-dir it reads the journal instead. The journal has the\n" +
 			"events of earlier starts too, but not those of acquired and released locks. It needs\n" +
-			"no majority, and can be read beside a stopped node. --all names the machines that\n" +
+			"no quorum, and can be read while the node is stopped. --all names the machines that\n" +
 			"are missing on stderr.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "keep printing new events", DisableDefaultText: true},
 			&cli.StringFlag{Name: "after", Usage: "start after the event `ID`"},
 			&cli.DurationFlag{Name: "since", Usage: "print the journal of the last `D`, such as 12h", DefaultText: "none"},
 			&cli.BoolFlag{Name: "all", Usage: "print the journals of all machines, merged by time", DisableDefaultText: true},
-			&cli.StringFlag{Name: "data-dir", Usage: "read the journal in `DIR`, and ask no node", TakesFile: true},
+			&cli.StringFlag{Name: "data-dir", Usage: "read the journal in `DIR`, without contacting a node", TakesFile: true},
 			timeoutFlag("give up reading the journal after `D`", journalTimeout),
 			outputFlag("table", "json"), socketFlag(o),
 		},
@@ -53,7 +53,7 @@ func runEvents(c *call) error {
 			if last != "" {
 				resume += " --after " + last
 			}
-			return failure(codeError, "the node ended the stream", "the node has stopped, or is closing", "when it runs again: "+resume)
+			return failure(codeError, "the node closed the stream", "the node has stopped, or is closing", "when it runs again: "+resume)
 		}
 		if err != nil {
 			return err

@@ -31,7 +31,7 @@ func filesCommand(o Options) *cli.Command {
 	}
 	changing := func() []cli.Flag {
 		return []cli.Flag{
-			&cli.IntFlag{Name: "copies", Usage: "make the version current once `N` machines have it, or all that run and have room; 1 accepts a single copy while the others are down", Value: 2},
+			&cli.IntFlag{Name: "copies", Usage: "make the version current once `N` machines have it, or all that run and have free space; 1 accepts a single copy while the others are down", Value: 2},
 			guarded(), outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`; 0 means no limit", 0), socketFlag(o),
 		}
 	}
@@ -69,7 +69,7 @@ func filesCommand(o Options) *cli.Command {
 				"times. Running back a second time undoes the first run.",
 			Flags: changing(),
 		}, func(c *call) error {
-			return c.changeFiles("set back", func(ctx context.Context, f *recipes.Files, o recipes.PutOptions) (recipes.FilesVersion, error) {
+			return c.changeFiles("roll back", func(ctx context.Context, f *recipes.Files, o recipes.PutOptions) (recipes.FilesVersion, error) {
 				return f.Back(ctx, o)
 			})
 		}),
@@ -121,7 +121,7 @@ func (c *call) changeFiles(verb string, change func(context.Context, *recipes.Fi
 		defer cancel()
 		f := client.Files(name)
 		if _, err := f.Info(ask); err != nil && ask.Err() != nil && ctx.Err() == nil {
-			c.note("waiting: the cluster does not answer; see %s", c.self("status"))
+			c.note("waiting: the cluster is unreachable; see %s", c.self("status"))
 		}
 		v, err := change(ctx, f, o)
 		switch {
@@ -187,7 +187,7 @@ func runFilesFollow(c *call) error {
 	return c.followFiles(c.ctx, name, func(ctx context.Context, v recipes.FilesVersion) error {
 		err := c.runJob(ctx, job{path: path, env: []string{envFiles + "=" + v.Dir, envFilesVersion + "=" + strconv.FormatInt(v.Number, 10)}})
 		if err != nil && ctx.Err() == nil {
-			c.note("version %d of the files %s failed, and is tried again: %v", v.Number, name, err)
+			c.note("version %d of the files %s failed, and will be retried: %v", v.Number, name, err)
 		}
 		return err
 	})
@@ -212,7 +212,7 @@ func (c *call) followFiles(ctx context.Context, name string, use func(context.Co
 var filesNoun = noun[recipes.FilesInfo]{
 	name:  "name of files",
 	about: "files, and the machines that have them",
-	heads: []string{"NAME", "VERSION", "SIZE", "ON", "MISSING"},
+	heads: []string{"NAME", "VERSION", "SIZE", "MACHINES", "MISSING"},
 	cells: func(f recipes.FilesInfo, _ time.Time) []string {
 		var on, missing []string
 		for _, m := range f.Machines {
@@ -279,7 +279,7 @@ func filesText(f recipes.FilesInfo, now time.Time) string {
 		b.WriteString("\n" + strings.TrimSuffix(rows.String(), "\n"))
 	}
 	if f.Next != nil {
-		fmt.Fprintf(&b, "\n\na version of %s is on its way from %s", filekeys.Bytes(f.Next.Size), orDash(plain(f.Next.By)))
+		fmt.Fprintf(&b, "\n\na version of %s is being uploaded from %s", filekeys.Bytes(f.Next.Size), orDash(plain(f.Next.By)))
 	}
 	return b.String()
 }

@@ -19,7 +19,7 @@ func guardCommand() *cli.Command {
 		Usage: "run a program with an embedded node, and free its locks at once if it dies", ArgsUsage: "[-- CMD [ARG…]]",
 		Description: "Runs CMD, which has an embedded node, and exits with CMD's code. If CMD dies while it\n" +
 			"holds something, guard kills all processes that CMD had started, and waits until they\n" +
-			"have ended. Then guard asks the other nodes to free the locks, elections and\n" +
+			"have exited. Then guard asks the other nodes to free the locks, elections and\n" +
 			"registrations that CMD held. The next holder gets them within milliseconds, without\n" +
 			"waiting for the TTL. TERM, INT, HUP, QUIT, USR1 and USR2 are passed on to CMD. CMD may\n" +
 			"go into the background, or start a successor and exit, as some programs do for an\n" +
@@ -32,7 +32,7 @@ func guardCommand() *cli.Command {
 			"started. Only fences prevent that.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data-dir", Usage: "the data directory of the node is `DIR`", TakesFile: true},
-			&cli.BoolFlag{Name: "ended", Usage: "the program and all processes that it started have already ended", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "ended", Usage: "the program and all processes that it started have already exited", DisableDefaultText: true},
 		},
 	}, runGuard)
 }
@@ -46,9 +46,9 @@ func runGuard(c *call) error {
 	case dir == "":
 		return c.usage("--data-dir is missing", "it names the node to guard")
 	case ended && len(c.line.Cmd) > 0:
-		return c.usage("--ended takes no CMD", "it is for a program that has ended")
+		return c.usage("--ended takes no CMD", "it is for a program that has exited")
 	case !ended && len(c.line.Cmd) == 0:
-		return c.usage("there is no CMD", "write -- followed by the program that embeds the node, or use --ended after the program has ended")
+		return c.usage("there is no CMD", "write -- followed by the program that embeds the node, or use --ended after the program has exited")
 	}
 	g := node.NewGuard(dir)
 	defer g.Close()

@@ -155,7 +155,7 @@ func suspect(s string) (what, do string) {
 	case s == "":
 		return "", ""
 	case s[0] == '{' || s[0] == '[' && (s == "[" || likeJSON.MatchString(s) || s[len(s)-1] == ']' && strings.Contains(s, ",")):
-		return "begins like JSON, but is not valid JSON", "mend it"
+		return "begins like JSON, but is not valid JSON", "fix it"
 	}
 	return guessMistake(s, "")
 }
@@ -253,7 +253,7 @@ func (p *valueParser) indentedError(line int) error {
 }
 
 func exactFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "exact", Usage: "add no line break to the value on stdin, as the check of a signature needs it", DisableDefaultText: true}
+	return &cli.BoolFlag{Name: "exact", Usage: "add no line break to the value on stdin, for example to verify a signature", DisableDefaultText: true}
 }
 
 // stdinOf returns CMD's input for a value. The command must have exactFlag. A shell's read fails on a line without a
@@ -353,8 +353,8 @@ func (b byteSize) String() string {
 // parameter instead tells the user how to select several.
 func (c *call) noteWildcard(name, instead string) {
 	if w := values.FindWildcard(name); w != "" {
-		c.note("%s is not a wildcard here, so %s is read as it stands; %s", quote(w), quote(name), instead)
+		c.note("%s is not a wildcard here, so %s is taken literally; %s", quote(w), quote(name), instead)
 	}
 }
 
-const byPrefix = "to choose several keys, give only their beginning, to kv ls or with --prefix"
+const byPrefix = "to select several keys, use kv ls PREFIX or --prefix"

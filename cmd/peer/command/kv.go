@@ -40,8 +40,8 @@ func kvCommand(o Options) *cli.Command {
 	}
 	return group(&cli.Command{
 		Name:        "kv",
-		Usage:       "look at keys, and change your own",
-		Description: "Keys under " + ownKeys + " belong to the recipes: these commands show them, but never change them.",
+		Usage:       "read and write keys",
+		Description: "Keys under " + ownKeys + " are reserved for locks, queues and other recipes, and are read-only here.",
 	},
 		command(&cli.Command{
 			Name: "get", Usage: "print the value of a key", ArgsUsage: "KEY",
@@ -248,11 +248,11 @@ func (c *call) key() (string, error) {
 func (c *call) refuseOwn(key string, prefix bool) error {
 	switch {
 	case strings.HasPrefix(key, ownKeys):
-		return failure(codeError, "keys under "+ownKeys+" are not changed here",
-			"the recipes keep their locks in them; if a lock's key is changed by hand, two processes can hold the lock at once", "stop the holder instead, or use another key")
+		return failure(codeError, "keys under "+ownKeys+" are read-only",
+			"/quorate/ is reserved; changing a lock's key could give it two holders", "stop the holder instead, or use another key")
 	case prefix && strings.HasPrefix(ownKeys, key):
 		return failure(codeError, "the prefix "+quote(key)+" contains the keys under "+ownKeys,
-			"the recipes keep their locks in them", "name a longer prefix")
+			"/quorate/ is reserved", "name a longer prefix")
 	}
 	return nil
 }
@@ -288,7 +288,7 @@ func entryOf(kv *mvccpb.KeyValue) entry {
 	return e
 }
 
-var errWatch = errors.New("the watch ended")
+var errWatch = errors.New("the watch was closed")
 
 // etcdCall is the context for the etcd requests of one command.
 type etcdCall = context.Context

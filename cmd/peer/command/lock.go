@@ -25,14 +25,14 @@ func lockCommand(o Options) *cli.Command {
 		Name:  "lock",
 		Usage: "run a command while holding a lock", ArgsUsage: "NAME -- CMD [ARG…]",
 		Description: "Waits for the lock NAME, runs CMD, releases the lock, and exits with CMD's code. CMD\n" +
-			"gets PEER_LOCK_KEY, PEER_FENCE (a number that grows with every holder: pass it to the\n" +
+			"gets PEER_LOCK_KEY, PEER_FENCE (a fencing token that grows with every holder: pass it to the\n" +
 			"resource that the lock protects) and PEER_SOCKET.\n\n" +
 			"If this process may have lost the lock, CMD and all processes that it started get TERM\n" +
 			"and then KILL, before another process can hold the lock. The exit code is then 5. If\n" +
 			"this process is killed or suspended, those processes also end before another can hold\n" +
 			"the lock. docs/recipes.md lists the exceptions.\n\n" +
 			"The exit code is 3 if the lock was not free in time, 127 if CMD is not found, 126 if\n" +
-			"it cannot be run, 128+n if signal n ended it. Signals sent to this process are passed\n" +
+			"it cannot be run, 128+n if signal n terminated it. Signals sent to this process are passed\n" +
 			"on to CMD.\n\n" +
 			"A name that begins with - needs an extra -- before it, as in lock -- --odd -- CMD. A\n" +
 			"command line with -- always runs CMD, even if the lock has the same name as a\n" +
@@ -65,8 +65,8 @@ func runLock(c *call) error {
 // lockNoun defines how locks are shown.
 var lockNoun = noun[recipes.LockInfo]{
 	name:  "lock",
-	about: "locks that somebody holds",
-	heads: []string{"NAME", "HOLDER", "FENCE", "SINCE", "WAITING"},
+	about: "held locks",
+	heads: []string{"NAME", "HOLDER", "FENCE", "REQUEST-AGE", "WAITING"},
 	cells: func(l recipes.LockInfo, now time.Time) []string {
 		first := l.Holders[0]
 		holder := owner(first)
@@ -104,7 +104,7 @@ func contenderTable(b *strings.Builder, holders, waiters []recipes.Contender, no
 	}
 	b.WriteString("\n\n")
 	t := newTable(b)
-	fmt.Fprint(t, "\tOWNER\tFENCE\tIN LINE FOR\tKEY")
+	fmt.Fprint(t, "\tOWNER\tFENCE\tREQUEST-AGE\tKEY")
 	row := func(what string, c recipes.Contender) {
 		switch {
 		case c.Shared:
@@ -131,7 +131,7 @@ func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, 
 		Description: "Use this for a holder that hangs. First make sure that the holder can do no more harm.\n" +
 			"The holder is told at once that it no longer holds NAME, and the next waiter takes\n" +
 			"over. FENCE is the number that show prints. A waiter's fence sends that waiter to the\n" +
-			"end of the line. If nobody has FENCE, nothing happens, and the exit code is 3.",
+			"end of the wait queue. If nobody has FENCE, nothing happens, and the exit code is 3.",
 		Flags: askFlags(o),
 	}, func(c *call) error {
 		name, err := c.name()
@@ -184,7 +184,7 @@ func (c *call) runHolding(held *recipes.Held, cmd *exec.Cmd) error {
 	switch {
 	case errors.Is(err, recipes.ErrLost), errors.Is(err, recipes.ErrClosed):
 		c.lost = true
-		return failure(codeLost, "the lock was lost, and CMD was ended", err.Error(), "see "+c.self("status")+" and "+c.self("events")+"; if the lease has expired, a longer --ttl survives longer pauses")
+		return failure(codeLost, "the lock was lost, and CMD was terminated", err.Error(), "see "+c.self("status")+" and "+c.self("events")+"; if the lease has expired, a longer --ttl survives longer pauses")
 	case code < 0 && c.ctx.Err() != nil:
 		return err
 	case code < 0:

@@ -16,28 +16,28 @@ import (
 func memberCommand(o Options) *cli.Command {
 	return group(&cli.Command{
 		Name:  "member",
-		Usage: "list and manage members, and see which may be switched off",
+		Usage: "list and manage members, and see which are safe to stop",
 		Description: "To add or replace a machine, start it with the same configuration: it becomes a member\n" +
-			"automatically. If the cluster needs no more members, the existing members answer that\n" +
-			"machine's requests. A voter that does not answer for ten minutes is replaced by a node\n" +
-			"that has a copy of the data.",
+			"automatically. If the cluster needs no more members, the existing members serve that\n" +
+			"machine's requests. A voter that is unreachable for ten minutes is replaced by the\n" +
+			"learner, if there is one.",
 	},
 		command(&cli.Command{
 			Name: "ls", Usage: "list the members, and the other nodes",
-			Description: "A member is safe to switch off if the cluster keeps working without it.",
+			Description: "A member is safe to stop if the cluster keeps quorum without it.",
 			Flags:       askFlags(o, outputFlag("table", "json", "yaml")),
 		}, runMemberLs),
 		command(&cli.Command{
 			Name: "remove", Usage: "remove a member that is permanently lost", ArgsUsage: "NAME",
-			Description: "This is seldom needed. A member that does not answer for ten minutes is replaced\n" +
+			Description: "This is seldom needed. A member that is unreachable for ten minutes is replaced\n" +
 				"automatically, and a machine that was wiped replaces its old member at once. NAME is a\n" +
 				"name or an ID. A running node is not removed: run leave on that node instead. Exits\n" +
-				"with 4 if there is no majority.",
+				"with 4 if there is no quorum.",
 			Flags: []cli.Flag{timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
 		}, runMemberRemove),
 		command(&cli.Command{
-			Name: "pause", Usage: "pause the replacement of members that do not answer, for maintenance",
-			Description: "During the pause no member is replaced for not answering. The pause applies to the\n" +
+			Name: "pause", Usage: "pause the replacement of unreachable members, for maintenance",
+			Description: "During the pause no member is replaced for being unreachable. The pause applies to the\n" +
 				"whole cluster, whichever node you ask. A new pause replaces the old one, and --for 0s\n" +
 				"ends the pause.",
 			Flags: []cli.Flag{&cli.DurationFlag{Name: "for", Usage: "pause for `D`, up to 24h", Required: true}, timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
@@ -66,18 +66,18 @@ func leaveCommand(o Options) *cli.Command {
 
 func joinCommand(o Options) *cli.Command {
 	return command(&cli.Command{
-		Name: "join", Usage: "bring back a node that has left its cluster, or whose data is damaged",
+		Name: "join", Usage: "rejoin a node that has left its cluster, or whose data is corrupt",
 		Description: "The cluster admits the node like a new machine. To wait until the node has joined, use\n" +
 			"wait-ready --quorum.\n\n" +
-			"With --give-up-data the node gets a copy of the cluster's data. The node's old data is\n" +
-			"renamed and stays in its data directory. Use this for damaged data, or to move a node\n" +
+			"With --give-up-data the node gets a fresh replica from the cluster. The node's old data is\n" +
+			"renamed and stays in its data directory. Use this for corrupt data, or to move a node\n" +
 			"from another cluster into this one. For a node that does not start, use reset.",
-		Flags: append(askFlags(o), &cli.BoolFlag{Name: "give-up-data", Usage: "set the node's data aside, and join without it", DisableDefaultText: true}),
+		Flags: append(askFlags(o), &cli.BoolFlag{Name: "give-up-data", Usage: "join without the node's data, which is retained on disk", DisableDefaultText: true}),
 	}, func(c *call) error {
 		if c.flags.Bool("give-up-data") {
-			return c.change("join without its data", c.remote().GiveUpData, "this node asks to be let in, and keeps its old data aside")
+			return c.change("join without its data", c.remote().GiveUpData, "join requested; the old data is retained")
 		}
-		return c.change("join the cluster", c.remote().Join, "this node asks to be let in")
+		return c.change("join the cluster", c.remote().Join, "join requested")
 	})
 }
 
@@ -91,9 +91,9 @@ func runMemberRemove(c *call) error {
 
 func runMemberPause(c *call) error {
 	d := c.flags.Duration("for")
-	done := "silent members keep their place for " + d.String()
+	done := "unreachable members are not replaced for " + d.String()
 	if d == 0 {
-		done = "the pause has ended"
+		done = "replacement of unreachable members is resumed"
 	}
 	return c.change("pause", func(ctx context.Context) error { return c.remote().Pause(ctx, d) }, done)
 }
@@ -128,7 +128,7 @@ func runMemberLs(c *call) error {
 // membersTable prints the table of member ls.
 func membersTable(w io.Writer, all []node.MemberStatus) {
 	t := newTable(w)
-	fmt.Fprintln(t, "NAME\tROLE\tADDRESS\tSTATE\tSAFE TO SWITCH OFF")
+	fmt.Fprintln(t, "NAME\tROLE\tADDRESS\tSTATE\tSAFE TO STOP")
 	for _, m := range all {
 		name, safe := plain(displayName(m)), "yes"
 		if m.Self {
@@ -137,14 +137,14 @@ func membersTable(w io.Writer, all []node.MemberStatus) {
 		switch {
 		case m.SafeToStop:
 		case m.State == "": // a node of this version always sets State
-			safe = "not known: the node that was asked runs an older version"
+			safe = "unknown: the queried node runs an older version"
 		default:
 			safe = "no"
 			if m.Needed != "" {
 				safe += ": " + plain(m.Needed)
 			}
 		}
-		fmt.Fprintln(t, strings.Join([]string{name, roleOf(m), orDash(m.Address), orDash(plain(m.State)), safe}, "\t"))
+		fmt.Fprintln(t, strings.Join([]string{name, roleOf(m), orDash(m.Address), orDash(plain(problem.DisplayState(m.State))), safe}, "\t"))
 	}
 	t.Flush()
 }
@@ -186,7 +186,7 @@ func runTakeOver(c *call) error {
 	var p *node.Error
 	switch {
 	case err != nil && ctx.Err() != nil && c.ctx.Err() == nil:
-		return failure(codeFalse, "no answer within "+c.flags.Duration("timeout").String(), "a take-over that has begun goes on", "see whether the node serves: "+c.self("status"))
+		return failure(codeFalse, "timed out after "+c.flags.Duration("timeout").String(), "a take-over that has begun continues", "see whether the node serves: "+c.self("status"))
 	case errors.As(err, &p):
 		return err
 	case err != nil:

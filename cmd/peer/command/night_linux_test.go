@@ -138,7 +138,7 @@ func TestNight(t *testing.T) {
 
 	story, _ := cluster(t, "report", "show", file)
 	problems, timeline, _ := strings.Cut(story, "\nTimeline\n")
-	incidents, _, _ := strings.Cut(problems, "\nProblems now\n")
+	incidents, _, _ := strings.Cut(problems, "\nCurrent problems\n")
 	asIncident := map[string]string{"problem": "  n2  .*space-low", "crashed": "  n1  .*crashed"}
 	for kind, line := range want {
 		parts := []string{timeline}

@@ -114,5 +114,5 @@ func (c *call) silence(ctx context.Context, err error) problem.Problem {
 	if errors.As(c.line.withAdvice(err), &p) {
 		return p.Problem
 	}
-	return problem.Problem{Code: "no-answer", What: "the node gave no answer", Why: err.Error(), Do: "wait a moment; " + c.self("status") + " shows the node's state"}
+	return problem.Problem{Code: "no-answer", What: "the node did not respond", Why: err.Error(), Do: "wait a moment; " + c.self("status") + " shows the node's state"}
 }

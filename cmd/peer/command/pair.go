@@ -20,7 +20,7 @@ func inviteCommand(o Options) *cli.Command {
 		Description: "Use this for nodes that do not have the key join in their configuration. The code\n" +
 			"works once, and for ten minutes. Five wrong guesses cancel it. Anyone who has the code\n" +
 			"can get all data. The first invitation opens the ports 4780 to 4782. With two\n" +
-			"machines, one votes and the other keeps a copy of the data. With three machines, all\n" +
+			"machines, one votes and the other is a learner. With three machines, all\n" +
 			"of them vote.",
 		Flags: []cli.Flag{outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
 	}, runInvite)
@@ -36,7 +36,7 @@ func acceptCommand(o Options) *cli.Command {
 			"gets only the secret. To wait until this node serves requests, use wait-ready\n" +
 			"--quorum.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "give-up-data", Usage: "accept although this node has data; that data is set aside", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "give-up-data", Usage: "accept although this node has data; that data is retained on disk", DisableDefaultText: true},
 			timeoutFlag("give up after `D`", changeTimeout), socketFlag(o),
 		},
 	}, runAccept)

@@ -76,7 +76,7 @@ func TestNoAnswer(t *testing.T) {
 		t.Run(tt.args, func(t *testing.T) {
 			t.Parallel()
 			o, ok := timedOut(t, "acme --socket "+silent(t, tt.quorum)+" cluster "+tt.args, func(o outcome) bool {
-				named := o.code != 3 || strings.Contains(o.errs, "no answer within "+o.timeout)
+				named := o.code != 3 || strings.Contains(o.errs, "timed out after "+o.timeout)
 				return o.code == tt.code && named && strings.Contains(o.errs, tt.err) && (tt.err != "" || o.errs == "")
 			})
 			if !ok {

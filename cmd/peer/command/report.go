@@ -24,11 +24,11 @@ import (
 
 func reportCommand(o Options) *cli.Command {
 	return commandWithSubcommands(&cli.Command{
-		Name: "report", Usage: "write one file about all machines, to send to the vendor",
-		Description: "Writes a zip file, and prints its path. For each machine that answers, it has the\n" +
+		Name: "report", Usage: "write a support bundle with diagnostics of all machines",
+		Description: "Writes a zip file, and prints its path. For each reachable machine, it has the\n" +
 			"status, the journal, the configuration, versions, metrics, goroutines, a heap profile\n" +
-			"and figures of the disks. It needs no majority, and takes less than 10 s.\n\n" +
-			"If no node answers, or with --data-dir, it reads the data directory of this machine\n" +
+			"and disk statistics. It needs no quorum, and takes less than 10 s.\n\n" +
+			"If the node is down, or with --data-dir, it reads the data directory of this machine\n" +
 			"instead. So it also works while the node does not start.\n\n" +
 			"The file holds no secret, no private key, no stored value, no text of a program's\n" +
 			"errors except the system's own words, and no configured command. It does hold names:\n" +
@@ -36,13 +36,13 @@ func reportCommand(o Options) *cli.Command {
 			"and addresses.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "file", Usage: "write to `FILE`; - is stdout", DefaultText: "report-DATE-TIME.zip", TakesFile: true},
-			&cli.StringFlag{Name: "data-dir", Usage: "report on the stopped node in `DIR`, and ask no node", TakesFile: true},
+			&cli.StringFlag{Name: "data-dir", Usage: "report on the stopped node in `DIR`, without contacting a node", TakesFile: true},
 			&cli.StringFlag{Name: "config", Usage: "the node's configuration is `FILE`, if it is not in its usual place", TakesFile: true},
 			timeoutFlag("give up after `D`", journalTimeout), socketFlag(o),
 		},
 	}, runReport,
 		command(&cli.Command{
-			Name: "show", Usage: "print the story in a report: incidents first, then problems, then one timeline", ArgsUsage: "FILE",
+			Name: "show", Usage: "summarize a report: incidents first, then problems, then one timeline", ArgsUsage: "FILE",
 			Description: "It needs no node. Times are in the time zone of the machine that made the report.\n" +
 				"To see the other files of a report, unzip it.",
 			Flags: []cli.Flag{outputFlag("table", "json", "yaml")},
@@ -104,7 +104,7 @@ func (c *call) report(ctx context.Context, archive *bytes.Buffer) error {
 	if asked {
 		err := remote.Report(ctx, archive)
 		if ctx.Err() != nil && c.ctx.Err() == nil {
-			return failure(codeFalse, "make the report: no answer within "+c.flags.Duration("timeout").String(), "the node on "+remote.Socket+" accepts connections but does not answer",
+			return failure(codeFalse, "make the report: timed out after "+c.flags.Duration("timeout").String(), "the node on "+remote.Socket+" accepts connections but does not respond",
 				"try a longer --timeout, or name the node's data directory with --data-dir")
 		}
 		if !errors.Is(err, node.ErrSocket) || errors.Is(err, fs.ErrPermission) {
@@ -146,7 +146,7 @@ func runReportShow(c *call) error {
 	}
 	fi, err := os.Stat(file)
 	if err == nil && !fi.Mode().IsRegular() { // opening a pipe would wait
-		err = errors.New("it is not a plain file")
+		err = errors.New("it is not a regular file")
 	}
 	var f *os.File
 	if err == nil {
@@ -199,7 +199,7 @@ func printReport(w io.Writer, r node.Report) {
 	}
 	width := max(machineWidth(r.Events), 1)
 	section(w, "Incidents", r.Incidents, func(in node.Incident) string { return incidentLine(in, zone, width) })
-	section(w, "Problems now", now, strings.Clone)
+	section(w, "Current problems", now, strings.Clone)
 	section(w, "Other failures", failures(r.Events), func(f repeated) string {
 		line := journalLine(*f.last, zone, width)
 		if f.times > 1 {
@@ -225,7 +225,7 @@ func section[T any](w io.Writer, title string, all []T, line func(T) string) {
 // incidentLine formats an incident with the text of its main cause and the codes of its other causes. The timeline has
 // their texts.
 func incidentLine(in node.Incident, zone *time.Location, width int) string {
-	lasted := "not over"
+	lasted := "ongoing"
 	if !in.End.IsZero() {
 		lasted = "until " + in.End.In(zone).Format(time.DateTime)
 	}

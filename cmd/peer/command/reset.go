@@ -17,13 +17,13 @@ import (
 
 func resetCommand() *cli.Command {
 	return command(&cli.Command{
-		Name: "reset", Usage: "reset a stopped node: keep its old data aside, or erase it",
-		Description: "Use this if the node's data is damaged, or to move the node to another cluster. At its\n" +
+		Name: "reset", Usage: "reset a stopped node: retain its old data, or erase it",
+		Description: "Use this if the node's data is corrupt, or to move the node to another cluster. At its\n" +
 			"next start the node has no data and asks to join its cluster, as a new machine does.\n" +
 			"Reset only one node at a time. Nothing is deleted: the command prints where the old\n" +
 			"data is kept.\n\n" +
-			"--erase is the factory reset. It lists the node's data, kept data, snapshots, files,\n" +
-			"journal and pairing, and exits with 3. With --yes it deletes them for good. What is not\n" +
+			"--erase is the factory reset. It lists the node's data, retained data, snapshots, files,\n" +
+			"journal and pairing, and exits with 3. With --yes it deletes them permanently. What is not\n" +
 			"the node's stays. Run leave before you stop the node, or the other machines miss it.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data-dir", Usage: "the node's data directory is `DIR`", TakesFile: true},
@@ -57,7 +57,7 @@ func runReset(c *call) error {
 		c.note("there was nothing in %s: its node is already reset", plain(dir))
 		return nil
 	}
-	c.note("the node in %s will start without data; its old data is kept in:", plain(dir))
+	c.note("the node in %s will start without data; its old data is retained in:", plain(dir))
 	return c.printf("%s\n", kept)
 }
 
@@ -91,11 +91,11 @@ func (c *call) erase(cfg node.Config) error {
 		}
 	}
 	for _, path := range did.Left {
-		c.note("%s stays: it is not known to be the node's", plain(path))
+		c.note("%s was skipped: it may not belong to the node", plain(path))
 	}
 	switch {
 	case len(did.Paths) == 0:
-		c.note("there was nothing of a node in %s", plain(cfg.DataDir))
+		c.note("no node data found in %s", plain(cfg.DataDir))
 	case yes:
 		c.note("the node in %s is erased; its next start is like the first", plain(cfg.DataDir))
 	default:
@@ -124,7 +124,7 @@ func configuredFiles(file, dir string) string {
 func inspectCommand() *cli.Command {
 	return command(&cli.Command{
 		Name:  "inspect",
-		Usage: "say whether this build would start on the node's data",
+		Usage: "check whether this build would start on the node's data",
 		Description: "Before an upgrade, run this command with the new binary. It changes nothing, opens no\n" +
 			"port, and may be used while the node runs. Exits with 78 if you must fix something\n" +
 			"first.",
@@ -158,7 +158,7 @@ func runInspect(c *call) error {
 				what += ", in use"
 			}
 		}
-		fmt.Fprintf(w, "in order: %s\n", what)
+		fmt.Fprintf(w, "OK: %s\n", what)
 		if in.Missing {
 			fmt.Fprintf(w, "the directory %s does not exist: peer run makes it; if there should be data, check data_dir\n", plain(s.DataDir))
 		}

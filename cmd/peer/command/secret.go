@@ -20,7 +20,7 @@ import (
 func secretCommand(o Options) *cli.Command {
 	return group(&cli.Command{
 		Name:  "secret",
-		Usage: "the one secret that the members of a cluster share",
+		Usage: "generate or rotate the cluster secret",
 	}, command(&cli.Command{
 		Name:  "new",
 		Usage: "print a new secret",
@@ -31,7 +31,7 @@ func secretCommand(o Options) *cli.Command {
 		return c.printf("%s\n", pki.NewSecret().Text())
 	}), command(&cli.Command{
 		Name:  "change",
-		Usage: "give all paired machines a new secret, while the cluster keeps running",
+		Usage: "rotate the secret of all paired machines, without downtime",
 		Description: "The change has three rounds. No node restarts.\n" +
 			"Locks stay held. If the command is interrupted, the machines keep working together:\n" +
 			"run the command again, on any of them. A machine that is left out keeps its data, and\n" +
@@ -77,7 +77,7 @@ func runSecretChange(c *call) error {
 	return c.print(done, func(w io.Writer) {
 		fmt.Fprintf(w, "the secret is now %s, on %s\n", done.Fingerprint, plain(strings.Join(done.Machines, ", ")))
 		for _, name := range done.Without {
-			fmt.Fprintf(w, "%s is cut off; to let it in again: %s here, and %s there; if it is lost: %s %s\n",
+			fmt.Fprintf(w, "%s is excluded; to readmit it: %s here, and %s there; if it is lost: %s %s\n",
 				plain(name), c.self("invite"), c.self("accept CODE"), c.self("member remove"), plain(problem.Word(name)))
 		}
 		for _, app := range done.Apps {
@@ -122,7 +122,7 @@ func (c *call) checkAlsoTrust(s *settings) error {
 	also, err := s.AlsoTrust.Fingerprint()
 	if errors.Is(err, fs.ErrNotExist) {
 		return configError("also_trust names "+s.alsoFile+", which does not exist", "also_trust is set in "+s.origins["also_trust"],
-			"put the second secret there; if the change of the secret is over, drop also_trust")
+			"put the second secret there; if the rotation is complete, drop also_trust")
 	}
 	if err != nil {
 		return s.explain(err)
@@ -134,7 +134,7 @@ func (c *call) checkAlsoTrust(s *settings) error {
 	case shows == also:
 		c.note("also_trust holds the same secret as secret_file, %s, so this node trusts no second secret; in round 2 of a change, exchange the two files", shows)
 	default:
-		c.note("this node shows secret %s, and also trusts %s", shows, also)
+		c.note("this node uses secret %s, and also trusts %s", shows, also)
 	}
 	return nil
 }
@@ -151,11 +151,11 @@ func secretsDiffer(all []node.MemberStatus) bool {
 func secretsTable(all []node.MemberStatus) string {
 	var b strings.Builder
 	t := newTable(&b)
-	fmt.Fprintln(t, "NAME\tSHOWS SECRET\tALSO TRUSTS")
+	fmt.Fprintln(t, "NAME\tACTIVE SECRET\tALSO TRUSTS")
 	for _, m := range all {
 		shows, also := m.Shows, orDash(m.AlsoTrusts)
 		if shows == "" {
-			shows, also = "not known", "not known"
+			shows, also = "unknown", "unknown"
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\n", displayName(m), shows, also)
 	}

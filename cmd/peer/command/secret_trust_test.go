@@ -24,7 +24,7 @@ func TestStatusOfSecrets(t *testing.T) {
 		for i, state := range strings.Fields(states) {
 			s.Members = append(s.Members, node.MemberStatus{Name: "n" + string(rune('1'+i)), Shows: strings.Trim(state[:1], "-"), AlsoTrusts: state[1:]})
 		}
-		if got := statusTable(s, time.Now()); !strings.Contains(got, want) || strings.Contains(got, "SHOWS SECRET") != (want != "") {
+		if got := statusTable(s, time.Now()); !strings.Contains(got, want) || strings.Contains(got, "ACTIVE SECRET") != (want != "") {
 			t.Errorf("%s: want %q in\n%s", states, want, got)
 		}
 	}

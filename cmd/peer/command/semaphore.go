@@ -71,7 +71,7 @@ func runSemaphoreLimit(c *call) error {
 	}
 	n, err := strconv.Atoi(c.arg(1))
 	if err != nil || n < 0 {
-		return c.usage("N is "+quote(c.arg(1)), "it is a whole number, 0 or more")
+		return c.usage("N is "+quote(c.arg(1)), "it must be an integer, 0 or more")
 	}
 	return c.withClient("set the limit of semaphore "+quote(name), func(ctx context.Context, client *recipes.Client) error {
 		return client.Semaphore(name, 1).SetLimit(ctx, n)
@@ -81,7 +81,7 @@ func runSemaphoreLimit(c *call) error {
 // semaphoreNoun defines how semaphores are shown.
 var semaphoreNoun = noun[recipes.SemaphoreInfo]{
 	name:  "semaphore",
-	about: "semaphores that somebody holds or that have a limit set",
+	about: "semaphores that are held or have a limit set",
 	heads: []string{"NAME", "USED", "LIMIT", "HOLDERS", "WAITING"},
 	cells: func(s recipes.SemaphoreInfo, _ time.Time) []string {
 		return []string{plain(s.Name), strconv.Itoa(s.Used), strconv.Itoa(s.Limit), strconv.Itoa(len(s.Holders)), strconv.Itoa(len(s.Waiters))}

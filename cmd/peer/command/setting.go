@@ -113,7 +113,7 @@ func (c *call) changeSetting(verb string, do func(context.Context, *recipes.Clie
 		}
 		n, err := do(ctx, client, setting.New[json.RawMessage](client, name, nil), o)
 		if errors.Is(err, setting.ErrChanged) {
-			return failure(codeFalse, "setting "+quote(name)+" was left as it is", err.Error(), "see "+c.self("setting history "+problem.Name(name)))
+			return failure(codeFalse, "setting "+quote(name)+" was not changed", err.Error(), "see "+c.self("setting history "+problem.Name(name)))
 		}
 		if n == 0 {
 			return err
@@ -179,7 +179,7 @@ func runSettingHistory(c *call) error {
 				return
 			}
 			t, now := newTable(w), time.Now()
-			fmt.Fprintln(t, "VERSION\tSET\tBY\tVALUE")
+			fmt.Fprintln(t, "VERSION\tAGE\tBY\tVALUE")
 			for _, v := range all {
 				fmt.Fprintf(t, "%d\t%s\t%s\t%s\n", v.Number, since(v.At, now), orDash(plain(v.By)), valueCell(v))
 			}
@@ -202,7 +202,7 @@ func runSettingRollback(c *call) error {
 var settingNoun = noun[setting.Info]{
 	name:  "setting",
 	about: "settings",
-	heads: []string{"NAME", "VERSION", "SET", "BY", "VALUE"},
+	heads: []string{"NAME", "VERSION", "AGE", "BY", "VALUE"},
 	cells: func(s setting.Info, now time.Time) []string {
 		return []string{plain(s.Name), strconv.FormatInt(s.Number, 10) + staleMark(s), since(s.At, now), orDash(plain(s.By)), valueCell(s.Version)}
 	},
@@ -387,7 +387,7 @@ func guessMistake(s, file string) (what, do string) {
 	}
 	ext := strings.ToLower(filepath.Ext(file))
 	if ext == ".json" {
-		return "comes from " + file + ", and is not JSON", "mend it"
+		return "comes from " + file + ", and is not JSON", "fix it"
 	}
 	if isYAML(s, ext == ".yaml" || ext == ".yml") {
 		return "is YAML", "turn it into JSON"

@@ -34,13 +34,13 @@ func settingWatchCommand(o Options, plainWatch *cli.Command) *cli.Command {
 			"FILE stays as it is, and CMD does not run, in three cases: the cluster becomes\n" +
 			"unreachable, its store was emptied, or the setting is deleted. With neither --file nor\n" +
 			"CMD, the command prints the changes.\n\n" +
-			"Without a majority at the start, the command uses the version that this machine knew\n" +
-			"last, and CMD gets PEER_SETTING_STALE=true. CMD runs again when the majority is back.\n" +
+			"Without quorum at the start, the command uses the version that this node cached\n" +
+			"last, and CMD gets PEER_SETTING_STALE=true. CMD runs again when quorum is back.\n" +
 			"A FILE that has content may be newer, so only --stale replaces it then.\n\n" +
 			"Runs until it is stopped. CMD then gets TERM, and KILL five seconds later.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "file", Usage: "write the value into `FILE`", TakesFile: true},
-			&cli.BoolFlag{Name: "stale", Usage: "without a majority at the start, also replace a FILE that has content", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "stale", Usage: "without quorum at the start, also replace a FILE that has content", DisableDefaultText: true},
 			&cli.StringFlag{Name: "service", Usage: "register as an instance of `SERVICE`, and report there what was applied"},
 			&cli.StringFlag{Name: "id", Usage: "the `ID` of that instance", DefaultText: "the host's name, with the node's ID if another node has the same host name"},
 			outputFlag("table", "json", "yaml"), socketFlag(o),
@@ -49,7 +49,7 @@ func settingWatchCommand(o Options, plainWatch *cli.Command) *cli.Command {
 		acts := c.flags.IsSet("file") || len(c.line.Cmd) > 0
 		switch {
 		case acts && c.flags.IsSet("output"):
-			return c.usage("--output does not go with --file or CMD", "it is for printing the changes")
+			return c.usage("--output cannot be used with --file or CMD", "it is for printing the changes")
 		case acts:
 			return c.applySetting()
 		case c.flags.IsSet("service"), c.flags.IsSet("id"):
@@ -123,7 +123,7 @@ func (a applier) applyStale(client *recipes.Client) {
 		if !known.Stale || known.Number == 0 {
 			return
 		}
-		a.c.note("no majority answers: version %d of setting %s is used, which may be stale", known.Number, plain(a.name))
+		a.c.note("no quorum: version %d of setting %s is used, which may be stale", known.Number, plain(a.name))
 		if a.apply(a.c.ctx, known.Version) == nil || !wait.Sleep(a.c.ctx, pause) {
 			return
 		}
@@ -184,7 +184,7 @@ func (a applier) apply(ctx context.Context, v setting.Version[json.RawMessage]) 
 		err = a.run(ctx, v)
 	}
 	if err != nil && ctx.Err() == nil {
-		a.c.note("version %d of setting %s failed, and is tried again: %v", v.Number, plain(a.name), err)
+		a.c.note("version %d of setting %s failed, and will be retried: %v", v.Number, plain(a.name), err)
 	}
 	return err
 }

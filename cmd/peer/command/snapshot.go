@@ -22,7 +22,7 @@ func snapshotCommand(o Options) *cli.Command {
 	formats := func() cli.Flag { return outputFlag("table", "json", "yaml") }
 	return group(&cli.Command{
 		Name:  "snapshot",
-		Usage: "backups of a node's data",
+		Usage: "save, verify and restore backups",
 		Description: "Each node takes snapshots automatically, and keeps up to eight in snapshots/ in its\n" +
 			"data directory. Their ages range from an hour to two or three weeks. They are lost if\n" +
 			"that disk fails, so copy them elsewhere.",
@@ -36,17 +36,17 @@ func snapshotCommand(o Options) *cli.Command {
 			Flags: []cli.Flag{socketFlag(o)},
 		}, runSnapshotSave),
 		command(&cli.Command{
-			Name: "ls", Usage: "list the snapshots that the node keeps, newest first",
+			Name: "ls", Usage: "list the node's snapshots, newest first",
 			Flags: askFlags(o, formats()),
 		}, runSnapshotLs),
 		command(&cli.Command{
-			Name: "show", Usage: "read a snapshot to its end and say what it holds", ArgsUsage: "FILE",
+			Name: "show", Usage: "verify a snapshot's checksum, and print its revision and size", ArgsUsage: "FILE",
 			Description: "FILE is a file, - for stdin, or a name that snapshot ls prints. It may be compressed with\n" +
 				"gzip or bzip2, or with zstd, xz or lz4 if that program is installed.",
 			Flags: []cli.Flag{formats(), socketFlag(o)},
 		}, runSnapshotShow),
 		command(&cli.Command{
-			Name: "rm", Usage: "remove a snapshot that the node keeps", ArgsUsage: "NAME",
+			Name: "rm", Usage: "remove one of the node's snapshots", ArgsUsage: "NAME",
 			Description: "NAME is a snapshot, or a name like kept-…, which is the data from before a restore.",
 			Flags:       askFlags(o),
 		}, runSnapshotRm),
@@ -136,7 +136,7 @@ func runSnapshotLs(c *call) error {
 		for _, in := range all {
 			fmt.Fprintf(t, "%s\t%s\t%d\t%s", in.Name, in.Time.Local().Format(time.DateTime), in.Revision, mib(in.Size))
 			if in.Former {
-				fmt.Fprint(t, "  (of former data)")
+				fmt.Fprint(t, "  (of replaced data)")
 			}
 			fmt.Fprintln(t)
 		}
@@ -201,8 +201,8 @@ func snapshotRestoreCommand(o Options) *cli.Command {
 			"To restore a node that does not start, use --data-dir, and run the command as root or\n" +
 			"as the node's user.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "dry-run", Usage: "only say what would be done", DisableDefaultText: true},
-			&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for locks, because all programs that used the node have ended", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "dry-run", Usage: "only print what would be done", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "no-wait", Usage: "do not wait for locks, because all programs that used the node have exited", DisableDefaultText: true},
 			&cli.StringFlag{Name: "data-dir", Usage: "restore the stopped node whose data is in `DIR`", TakesFile: true},
 			&cli.StringFlag{Name: "wal-dir", Usage: "the node's wal_dir is `DIR`; needed only if the node did not record it", TakesFile: true},
 			outputFlag("table", "json", "yaml"), socketFlag(o),
@@ -242,7 +242,7 @@ func runSnapshotRestore(c *call) error {
 	}
 	if !dry {
 		if did.Wait > 0 {
-			c.note("waiting %v, until all locks that programs may still hold are free; use --no-wait if all those programs have ended", did.Wait.Round(time.Second))
+			c.note("waiting %v, until all locks that programs may still hold are free; use --no-wait if all those programs have exited", did.Wait.Round(time.Second))
 		}
 		did, err = restore(input.path, node.RestoreOptions{NoWait: noWait})
 		err = input.relabel(&did.From, err)
@@ -268,7 +268,7 @@ func restoredText(did node.Restored, dry bool) string {
 	}
 	text += " from " + plain(did.From.Name)
 	if did.Spared != "" {
-		text += fmt.Sprintf("; keys: %d, settings: %d; left alone: %s", did.Keys, did.Settings, did.Spared)
+		text += fmt.Sprintf("; keys: %d, settings: %d; unchanged: %s", did.Keys, did.Settings, did.Spared)
 	}
 	if did.Lost > 0 {
 		text += fmt.Sprintf("; lost: %d revisions since", did.Lost)

@@ -125,17 +125,17 @@ func (c *call) explain(ctx context.Context, what string, err error) error {
 	case s.Quorum && ctx.Err() == nil: // the node gave up, and the cluster has regained quorum since then
 		return failure(codeError, what, err.Error(), "try again, or see "+do)
 	case s.Quorum:
-		return failure(codeFalse, what+": no answer within "+c.flags.Duration("timeout").String(),
+		return failure(codeFalse, what+": timed out after "+c.flags.Duration("timeout").String(),
 			"the node has quorum, so it may be slow or busy", "try a longer --timeout, or see "+do)
 	}
-	return failure(codeNoQuorum, what+": no quorum", whyNoQuorum(s, "the node knows no leader"), "see which members are down: "+do)
+	return failure(codeNoQuorum, what+": no quorum", whyNoQuorum(s, "no raft leader"), "see which members are down: "+do)
 }
 
 // whyFailed returns the text of err. If the connection broke, whyFailed adds a warning that a write may have taken
 // effect. gRPC's own message does not say so.
 func whyFailed(err error) string {
 	if etcderr.Code(err) == codes.Unavailable && !etcderr.NoEffect(err) {
-		return "the connection broke, and a write may have taken effect all the same: " + err.Error()
+		return "the connection broke, and a write may still have taken effect: " + err.Error()
 	}
 	return err.Error()
 }
@@ -219,7 +219,7 @@ func (c *call) withClient(what string, do func(context.Context, *recipes.Client)
 // reach explains an error from dialling the node.
 func (c *call) reach(ctx context.Context, what string, err error) error {
 	if ctx.Err() != nil && c.ctx.Err() == nil {
-		return failure(codeFalse, what+": no answer within "+c.flags.Duration("timeout").String(), "the node on "+c.socket()+" accepts connections but does not answer",
+		return failure(codeFalse, what+": timed out after "+c.flags.Duration("timeout").String(), "the node on "+c.socket()+" accepts connections but does not respond",
 			"try a longer --timeout, or restart the node")
 	}
 	return err
@@ -349,7 +349,7 @@ func (c *call) awaitCluster(n *node.Node) error {
 		case late && len(problems) > 0:
 			return &coded{codeNoQuorum, &problem.Error{Problem: problems[0]}}
 		case late:
-			return failure(codeNoQuorum, "the cluster did not answer within "+maxWait.String(), err.Error(), "see "+c.self("status")+" --socket "+problem.Word(n.Socket()))
+			return failure(codeNoQuorum, "the cluster did not respond within "+maxWait.String(), err.Error(), "see "+c.self("status")+" --socket "+problem.Word(n.Socket()))
 		}
 	}
 }

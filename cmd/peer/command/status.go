@@ -42,7 +42,7 @@ func (c *call) status(what string) (s node.Status, err error) {
 }
 
 func runStatus(c *call) error {
-	s, err := c.status("ask for the status")
+	s, err := c.status("get the status")
 	if err != nil {
 		return err
 	}
@@ -68,23 +68,23 @@ func statusTable(s node.Status, now time.Time) string {
 		memberTable(&b, s, now)
 	}
 	if s.Healed != nil {
-		fmt.Fprintf(&b, "\nthis machine set its data aside and healed itself %v ago; check its disk: dmesg\n", now.Sub(*s.Healed).Abs().Round(time.Second))
+		fmt.Fprintf(&b, "\nthis machine replaced its data with a fresh replica %v ago; check its disk: dmesg\n", now.Sub(*s.Healed).Abs().Round(time.Second))
 	}
 	if len(s.KeptData) > 0 {
-		b.WriteString("\nold data is kept; to delete what nobody needs: peer snapshot rm NAME\n")
+		b.WriteString("\nold data is retained; to delete it: peer snapshot rm NAME\n")
 	}
 	for _, k := range s.KeptData {
 		fmt.Fprintf(&b, "  %s  %s\n", plain(k.Name), mib(k.Bytes))
 	}
 	for _, m := range s.Others {
 		if m.Healed != nil {
-			fmt.Fprintf(&b, "\n%s set its data aside and healed itself %v ago; check its disk: dmesg there\n", plain(m.Name), now.Sub(*m.Healed).Abs().Round(time.Second))
+			fmt.Fprintf(&b, "\n%s replaced its data with a fresh replica %v ago; check its disk: dmesg there\n", plain(m.Name), now.Sub(*m.Healed).Abs().Round(time.Second))
 		}
 	}
 	if a := s.Certificates.Authority; a != "" {
-		fmt.Fprintf(&b, "\ncertificates of authority %s, %s\n", a, ending(s.Certificates.Ends, now))
+		fmt.Fprintf(&b, "\nCA %s, %s\n", a, ending(s.Certificates.Ends, now))
 	} else if s.Certificates.Ends != nil {
-		fmt.Fprintf(&b, "\ncertificates of your own, %s\n", ending(s.Certificates.Ends, now))
+		fmt.Fprintf(&b, "\ncustom certificate, %s\n", ending(s.Certificates.Ends, now))
 	}
 	if secretsDiffer(s.Members) {
 		b.WriteString("\n" + secretsTable(s.Members))
@@ -100,7 +100,7 @@ func statusTable(s node.Status, now time.Time) string {
 		fmt.Fprintf(&b, "\nquorate %s\n", plain(s.Quorate))
 	}
 	for _, m := range unreported(s) {
-		fmt.Fprintf(&b, "\nmissing %s%s: %s\n  do:  start it, or look for the cause on that machine: peer status\n", displayName(m), at(m), silence(m, now))
+		fmt.Fprintf(&b, "\nmissing %s%s: %s\n  do:  start it, or check its logs\n", displayName(m), at(m), silence(m, now))
 	}
 	siteProblems(&b, s)
 	return b.String()
@@ -214,7 +214,7 @@ func silence(m node.MemberStatus, now time.Time) string {
 	text := "never seen by gossip since this node started"
 	switch m.Gossip {
 	case "alive":
-		text = "it has just stopped answering, and gossip has not noticed yet"
+		text = "it has just become unreachable; gossip has not detected that yet"
 	case "dead":
 		text = "dead in gossip"
 		if m.Since != nil {
@@ -222,7 +222,7 @@ func silence(m node.MemberStatus, now time.Time) string {
 		}
 	}
 	if m.RPC != "" {
-		text += "; the cluster RPC says: " + plain(m.RPC)
+		text += "; cluster RPC: " + plain(m.RPC)
 	}
 	return text
 }
@@ -237,11 +237,11 @@ func at(m node.MemberStatus) string {
 func ending(end *time.Time, now time.Time) string {
 	switch {
 	case end == nil:
-		return "without end"
+		return "never expires"
 	case end.Before(now):
-		return "ended " + age(*end, now) + " ago"
+		return "expired " + age(*end, now) + " ago"
 	}
-	return "end in " + age(now, *end) + ", on " + end.UTC().Format(time.DateOnly)
+	return "expires in " + age(now, *end) + ", on " + end.UTC().Format(time.DateOnly)
 }
 
 // siteProblems prints the problems of all machines. Only the lines for this node's problems begin with "problem", as
@@ -255,7 +255,7 @@ func siteProblems(w io.Writer, s node.Status) {
 		}
 		fmt.Fprintf(w, "\nproblem %s: %s\n  why: %s\n  do:  %s\n", p.Code, p.What, p.Why, p.Do)
 		if len(site.Others) > 0 {
-			fmt.Fprintf(w, "  also on %s\n", where)
+			fmt.Fprintf(w, "  also reported by %s\n", where)
 		}
 	}
 	var unknown []string
@@ -270,7 +270,7 @@ func siteProblems(w io.Writer, s node.Status) {
 		}
 	}
 	if unknown != nil {
-		fmt.Fprintf(w, "\nnot known: how it is on %s (an older version, or no answer)\n", fewNames(unknown))
+		fmt.Fprintf(w, "\nstatus unknown: %s (older version, or unreachable)\n", fewNames(unknown))
 	}
 }
 
@@ -282,7 +282,7 @@ func fewNames(names []string) string { return plain(node.SiteProblem{Others: nam
 func (c *call) showHung(ctx context.Context, w io.Writer, kind, name string) {
 	s, err := c.remote().Status(ctx)
 	if err != nil {
-		c.note("warning: it is not known whether callbacks hang: %v", err)
+		c.note("warning: cannot check for hung callbacks: %v", err)
 	}
 	hungTable(w, s.Hung, kind, name, time.Now())
 }
@@ -294,12 +294,12 @@ func hungTable(w io.Writer, all []node.HungCallback, kind, name string, now time
 		return
 	}
 	t := newTable(w)
-	fmt.Fprintln(t, "\nHUNG CALLBACKS\tOF\tMACHINE\tPROCESS\tFOR")
+	fmt.Fprintln(t, "\nHUNG CALLBACKS\tNAME\tMACHINE\tPROCESS\tDURATION")
 	for _, h := range all {
 		fmt.Fprintf(t, "%d\t%s\t%s\t%s\t%s\n", h.Count, plain(h.Name), plain(h.Machine), plain(h.Owner), age(h.Since, now))
 	}
 	t.Flush()
-	fmt.Fprintln(w, "\nthey ignore their contexts, and no other work is done in their place: restart these processes")
+	fmt.Fprintln(w, "\nthey ignore their contexts and block other work: restart these processes")
 }
 
 // headline summarizes a status in one line: the node's role, the quorum and the missing members.

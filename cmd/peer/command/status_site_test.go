@@ -22,7 +22,7 @@ func TestStatusOfTheSite(t *testing.T) {
 problem clock-wrong: 1970
   why: not set
   do:  set it
-  also on b, c
+  also reported by b, c
 
 on b: problem space-low: "full\x1b[2J"
   why: 20 MiB
@@ -30,7 +30,7 @@ on b: problem space-low: "full\x1b[2J"
 
 on b: 2 more; see them there: peer status
 
-not known: how it is on d (an older version, or no answer)
+status unknown: d (older version, or unreachable)
 `
 	if got := statusTable(s, testNow); got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)

@@ -41,15 +41,15 @@ gw-b         bbbb  voter    yes     dead for 1m0s  ok                  https://1
 -            dddd  learner  -       never          -                   https://10.0.0.4:4782
 late         eeee  -        -       alive          ok                  -
 
-certificates of authority sha256:0123, without end
+CA sha256:0123, without end
 
 etcd 3.7.3, 1.5 MiB of 512.0 MiB used, on /run/peer/etcd.sock
 
-missing "gw\n" at 10.0.0.3:4780: dead in gossip for 3m7s; the cluster RPC says: connection refused
-  do:  start it, or look for the cause on that machine: peer status
+missing "gw\n" at 10.0.0.3:4780: dead in gossip for 3m7s; cluster RPC: connection refused
+  do:  start it, or check its logs
 
 missing dddd: never seen by gossip since this node started
-  do:  start it, or look for the cause on that machine: peer status
+  do:  start it, or check its logs
 
 problem space-low: writes are refused
   why: 96 MiB are free
@@ -123,7 +123,7 @@ func TestAge(t *testing.T) {
 		}
 	}
 	later := testNow.Add(100 * 24 * time.Hour)
-	for end, want := range map[*time.Time]string{nil: "without end", before(2 * time.Hour): "ended 2h0m ago", &later: "end in 100 days, on 2026-06-12"} {
+	for end, want := range map[*time.Time]string{nil: "never expires", before(2 * time.Hour): "ended 2h0m ago", &later: "end in 100 days, on 2026-06-12"} {
 		if got := ending(end, testNow); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}

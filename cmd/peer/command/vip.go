@@ -20,13 +20,13 @@ import (
 
 func vipCommand(o Options) *cli.Command {
 	return command(&cli.Command{
-		Name: "vip", Usage: "have a virtual IP whenever this process leads", ArgsUsage: "NAME ADDRESS... [-- CMD [ARG…]]",
+		Name: "vip", Usage: "hold a virtual IP whenever this process leads", ArgsUsage: "NAME ADDRESS... [-- CMD [ARG…]]",
 		Description: "Joins the election NAME, and has the addresses on this machine while it leads. Run it\n" +
 			"on each machine that may have them. An ADDRESS is IPv4 or IPv6, with a prefix length if\n" +
 			"the device has no address in its subnet. The commands of election show who has the\n" +
 			"addresses, and transfer them.\n\n" +
 			"The kernel stops answering for the addresses before another machine can have them,\n" +
-			"also if this process is killed or suspended. Without a majority nobody has them. The\n" +
+			"also if this process is killed or suspended. Without quorum no machine has them. The\n" +
 			"command needs Linux 5.16, CAP_NET_ADMIN and CAP_NET_RAW, and exits with 78 otherwise.\n\n" +
 			"CMD runs while this machine has the addresses, and gets PEER_LOCK_KEY, PEER_FENCE and\n" +
 			"PEER_SOCKET. Before they move it gets TERM, and KILL after 5 s, or by the end of the\n" +
@@ -35,7 +35,7 @@ func vipCommand(o Options) *cli.Command {
 			&cli.StringFlag{Name: "device", Usage: "put the addresses on `DEVICE`; by default the one that is in their subnet"},
 			&cli.BoolFlag{Name: "wait-for-device", Usage: "if there is no such device yet, as before DHCP has answered, wait for it instead of exiting"},
 			&cli.IntFlag{Name: "priority", Usage: "the waiting candidate with the highest `N` has the addresses next"},
-			&cli.StringFlag{Name: "check", Usage: "leave the addresses to others while `URL` does not answer: http://… or tcp://HOST:PORT"},
+			&cli.StringFlag{Name: "check", Usage: "leave the addresses to others while the health check `URL` fails: http://… or tcp://HOST:PORT"},
 			&cli.DurationFlag{Name: "ttl", Usage: "if this process dies, another machine has the addresses after `D` (at least 500ms)", Value: vip.DefaultTTL},
 			socketFlag(o),
 		},
@@ -60,7 +60,7 @@ func runVIP(c *call) error {
 	}
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
-		return c.reach(c.ctx, "stand for the virtual IP "+quote(name), err)
+		return c.reach(c.ctx, "campaign for the virtual IP "+quote(name), err)
 	}
 	defer done()
 	var ended error // the result of CMD, if it exited on its own

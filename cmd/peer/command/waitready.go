@@ -76,17 +76,17 @@ func runWaitReady(c *call) error {
 	case silent && serr != nil:
 		return &coded{codeNoQuorum, err}
 	case silent:
-		return failure(codeNoQuorum, fmt.Sprintf("the node had no quorum within %v", limit), whyNoQuorum(s, "no majority of the members answers"), do)
+		return failure(codeNoQuorum, fmt.Sprintf("the node had no quorum within %v", limit), whyNoQuorum(s, "a majority of the voters is unreachable"), do)
 	case serr != nil:
 		return &coded{codeFalse, serr}
 	case hangs:
-		return failure(codeFalse, fmt.Sprintf("the node hangs, or did not answer within %v", limit), err.Error(), "if this continues, restart the node, and look for disk errors: dmesg")
+		return failure(codeFalse, fmt.Sprintf("the node hangs, or did not respond within %v", limit), err.Error(), "if this continues, restart the node, and look for disk errors: dmesg")
 	case s.Phase == node.Running && s.Quorum && missingFiles(s) != "":
-		return failure(codeFalse, fmt.Sprintf("do not go on with the next machine: this one did not get its files within %v", limit), plain(missingFiles(s)),
+		return failure(codeFalse, fmt.Sprintf("do not stop another node: this node did not receive its files within %v", limit), plain(missingFiles(s)),
 			"wait again, with a longer --timeout; "+c.self("files ls")+" shows which machines have them")
 	case s.Phase == node.Running && s.Quorum:
-		return failure(codeFalse, fmt.Sprintf("do not go on with the next machine: this node did not get its place in the cluster within %v", limit), whyUnsettled(s),
-			"wait again, with a longer --timeout; "+c.self("member ls")+" shows which members may be switched off")
+		return failure(codeFalse, fmt.Sprintf("do not stop another node: this node did not reach its final role within %v", limit), whyUnsettled(s),
+			"wait again, with a longer --timeout; "+c.self("member ls")+" shows which members are safe to stop")
 	}
 	return failure(codeFalse, fmt.Sprintf("the node was not ready within %v", limit), fmt.Sprintf("it is %s, quorum %v", s.Phase, s.Quorum), do)
 }
@@ -160,9 +160,9 @@ func whyUnsettled(s node.Status) string {
 	}
 	switch {
 	case len(gone) > 0:
-		return "the cluster would lose its majority if another machine stopped: " + strings.Join(gone, ", ") + " is missing already"
+		return "the cluster would lose quorum if another node stopped: " + strings.Join(gone, ", ") + " is missing already"
 	case learns:
-		return "it has a copy of the data, and no vote yet"
+		return "it is a learner, and has not been promoted yet"
 	}
 	return "not all voters are known to be up to date"
 }

@@ -99,7 +99,7 @@ func TestWaitReadyForTheNextMachine(t *testing.T) {
 		{"--usable", []node.MemberStatus{self}, 0, ""},
 		{"--quorum", []node.MemberStatus{self}, 3, "it is a learner, and has not been promoted yet"},
 		{"--quorum --usable", []node.MemberStatus{self}, 3, "it is a learner, and has not been promoted yet"},
-		{"--quorum", []node.MemberStatus{self, gone}, 3, "the cluster would lose its majority if another machine stopped: n3 is missing already"},
+		{"--quorum", []node.MemberStatus{self, gone}, 3, "the cluster would lose quorum if another node stopped: n3 is missing already"},
 	} {
 		t.Run(tt.flag, func(t *testing.T) {
 			t.Parallel()
@@ -109,7 +109,7 @@ func TestWaitReadyForTheNextMachine(t *testing.T) {
 			if !ok {
 				t.Errorf("code is %d, want %d; stderr: %s, want %q", o.code, tt.code, o.errs, tt.why)
 			}
-			if tt.code == 3 && !strings.HasPrefix(o.errs, "acme: do not go on with the next machine: ") {
+			if tt.code == 3 && !strings.HasPrefix(o.errs, "acme: do not stop another node: ") {
 				t.Errorf("it does not say first what to do: %s", o.errs)
 			}
 		})

@@ -29,7 +29,7 @@ var foreign = []struct{ names, do string }{
 	{"acquire release session lock-delay", "to hold a lock, send POST /v1/locks/NAME, and keep the connection open"},
 	{"recurse recursive keys keys_only count_only separator prefix dir range_end sorted sort_order sort_target", "GET /v1/keys?prefix=PREFIX and peer kv ls list keys"},
 	{"safe-to-stop", "use GET /readyz/safe-to-stop"},
-	{"revision rev min_mod_revision max_mod_revision min_create_revision max_create_revision", "only the present state is served; peer setting history NAME lists the versions of a setting"},
+	{"revision rev min_mod_revision max_mod_revision min_create_revision max_create_revision", "only the current state is served; peer setting history NAME lists the versions of a setting"},
 	{"dc datacenter ns namespace partition peer segment", "a socket serves one cluster and one application: ask on the socket of the other one"},
 	{"filter tag near node node-meta", "filter the response; GET /v1/services/NAME takes ?passing=true and ?zone="},
 	{"raw flags prev_kv noValueOnSuccess ignore_value ignore_lease exclude wan enable reason note replace-existing-checks merge-central-config", ""},

@@ -322,7 +322,7 @@ func (r *reader) check() {
 	case n > s.max && s.cmd && r.Cmd == nil:
 		r.fail("CMD must come after --", cmp.Or(advice, "only -- separates its flags from those of "+PathName(r.Path)))
 	case n > s.max:
-		r.fail("one argument too many: "+strconv.Quote(r.Operands[s.max]), advice)
+		r.fail("unexpected argument: "+strconv.Quote(r.Operands[s.max]), advice)
 	case s.cmd && len(r.Cmd) == 0 && !s.noCmd:
 		r.fail("CMD is missing", cmp.Or(advice, "it comes after --"))
 	}

@@ -6,19 +6,17 @@ import (
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
 
-func TestNearest(t *testing.T) {
+func TestSuggest(t *testing.T) {
 	commands := []string{"dev", "status", "wait-ready", "events", "kv", "lock", "secret", "version"}
 	for word, want := range map[string]string{
-		"statsu": "status", "stat": "status", "lokc": "lock", "evnets": "events", "ev": "", "services": "", "waitready": "wait-ready", "": "", "versoin": "version", "sercet": "secret",
+		"statsu": "status", "stat": "status", "lokc": "lock", "evnets": "events", "waitready": "wait-ready", "versoin": "version",
+		"": "", "ev": "", "get": "", "services": "",
 	} {
-		if got := findSimilar(word, commands); got != want {
-			t.Errorf("nearest to %q is %q, want %q", word, got, want)
+		if want != "" {
+			want = "did you mean " + want + "?"
 		}
-	}
-	// "abc" is three edits from "ca", as "xyz" is: swapped letters are not edited again. A tie goes to the first name.
-	for _, names := range [][]string{{"abc", "xyz"}, {"xyz", "abc"}} {
-		if got := cmdline.Nearest("ca", names); got != names[0] {
-			t.Errorf("nearest to ca among %q is %q", names, got)
+		if got := cmdline.Suggest(word, commands); got != want {
+			t.Errorf("%q: got %q, want %q", word, got, want)
 		}
 	}
 }

@@ -49,7 +49,7 @@ func (s *Settings) readMembers(ctx context.Context, p process) error {
 		return context.Cause(ctx)
 	}
 	if s.asked = err == nil; err != nil {
-		s.note("etcd did not tell its members at its port for peers: %v", err)
+		s.note("cannot list etcd's members on its peer port: %v", err)
 	}
 	var list []string
 	for _, m := range members {

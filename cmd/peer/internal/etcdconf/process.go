@@ -107,7 +107,7 @@ func find(pid int) (p process, err error) {
 	case errors.Is(err, fs.ErrPermission):
 		return p, forbidden(err)
 	case p.db == "":
-		return p, refuse(fmt.Sprintf("process %d is no running etcd", pid), "it has ended, or has no database of etcd open; "+listed(all), "name etcd itself, not a script or container that has started it; or leave out --pid")
+		return p, refuse(fmt.Sprintf("process %d is not a running etcd", pid), "it has exited, or has no database of etcd open; "+listed(all), "name etcd itself, not a script or container that has started it; or leave out --pid")
 	}
 	return p, nil
 }
@@ -190,7 +190,7 @@ func (p process) findData(s *Settings) {
 	case log != "":
 		s.set("wal-dir", filepath.Dir(log), "")
 	default:
-		s.doubt("etcd has its log in %s inside its container, and no directory of this host is mounted there: while it runs, save the data with etcdctl snapshot save, and import that file", filepath.Dir(opened))
+		s.doubt("etcd has its WAL in %s inside its container, and no directory of this host is mounted there: while it runs, save the data with etcdctl snapshot save, and import that file", filepath.Dir(opened))
 	}
 }
 

@@ -40,7 +40,7 @@ var meaningless = []struct{ prefixes, why string }{
 	{"peer- listen-peer-urls", "the nodes use ports 4780 to 4782, with TLS from the cluster's secret"},
 	{"initial-cluster- force-new-cluster strict-reconfig-check", "the nodes form the cluster and change its members themselves"},
 	{"discovery", "list the hosts in join, or write dns:NAME there"},
-	{"auto-compaction- snapshot-c max-snapshots max-wals backend- compaction-", "the node compacts and tidies its data itself"},
+	{"auto-compaction- snapshot-c max-snapshots max-wals backend- compaction-", "the node compacts and defragments automatically"},
 	{"enable-v2 proxy v2-", "the v2 API is not served"},
 	{"auth- bcrypt-cost", "there are no users or roles; password_file sets one password"},
 	{"metrics enable-grpc-gateway", "the application's port serves gRPC, JSON and /metrics"},
@@ -185,7 +185,7 @@ func (t *translation) cluster() {
 	switch {
 	case t.asked:
 	case len(members) < 2:
-		t.warn("initial-cluster names no other member, so this is a node alone; if etcdctl member list shows more, add cluster, join and start_alone")
+		t.warn("initial-cluster names no other member, so this is a single node; if etcdctl member list shows more, add cluster, join and start_alone")
 	default:
 		t.warn("join has the members of etcd's first start, from initial-cluster: compare it with etcdctl member list")
 	}
@@ -212,7 +212,7 @@ func (t *translation) cluster() {
 		t.add("base_port: %d", basePort+max(own, 0)*portsEachNode)
 		t.warn("several members share a host: give each node a data_dir and a socket of its own")
 	} else if !members[0].loopback() {
-		t.warn("the nodes do not use etcd's port for peers: open TCP 4780 to 4782 and UDP 4780 between the hosts")
+		t.warn("the nodes do not use etcd's peer port: open TCP 4780 to 4782 and UDP 4780 between the hosts")
 	}
 	for _, e := range t.endpoints("initial-advertise-peer-urls") {
 		if ip, err := netip.ParseAddr(e.host); err == nil && !ip.IsUnspecified() && !e.loopback() && !hosts[e.host] {
@@ -297,7 +297,7 @@ func (t *translation) database() int64 {
 	size := cmp.Or(t.number("quota-backend-bytes"), etcdQuota)
 	if size < 0 || size > mostQuota {
 		size = mostQuota
-		t.warn("quota-backend-bytes allows more than 8 GiB, which is the most here")
+		t.warn("quota-backend-bytes allows more than 8 GiB, which is the maximum here")
 	}
 	size = (max(size, leastQuota) + 1<<20 - 1) >> 20 << 20
 	if size%(1<<30) == 0 {
@@ -312,13 +312,13 @@ func (t *translation) database() int64 {
 func (t *translation) limits() {
 	size, ops := t.number("max-request-bytes"), t.number("max-txn-ops")
 	if size > bounds.MostRequest {
-		t.warn("max-request-bytes allows more than 10 MiB, which is the most here")
+		t.warn("max-request-bytes allows more than 10 MiB, which is the maximum here")
 	}
 	if size > bounds.UsualRequest { // a request here has the application's prefix too
 		t.add("    max_request: %dKiB", min(min(size, bounds.MostRequest)>>10+2, bounds.MostRequest>>10))
 	}
 	if ops > bounds.MostTxnOps {
-		t.warn("max-txn-ops allows more than %d operations, which is the most here", bounds.MostTxnOps)
+		t.warn("max-txn-ops allows more than %d operations, which is the maximum here", bounds.MostTxnOps)
 	}
 	if ops > bounds.UsualTxnOps {
 		t.add("    max_txn_ops: %d", min(ops, bounds.MostTxnOps))

@@ -152,7 +152,7 @@ func (c *cluster) ask(ctx context.Context, read func() error) error {
 	case c.asks <- struct{}{}:
 		defer func() { <-c.asks }()
 	default:
-		return errors.New("too many questions wait for the cluster")
+		return errors.New("too many queries wait for the cluster")
 	}
 	switch err := read(); {
 	case err == nil:

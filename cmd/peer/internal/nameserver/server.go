@@ -70,7 +70,7 @@ func Start(n Node, cfg Config) (*Server, error) {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.zone = newZone(s.ctx, n, reachable(s.addr).Addr(), cmp.Or(cfg.Resolver, net.DefaultResolver), &s.running)
 	bounded := &listener{
-		Listener: listen.Steady{Listener: tcp, Log: s.log, Says: "DNS questions over TCP are not answered"},
+		Listener: listen.Steady{Listener: tcp, Log: s.log, Says: "DNS over TCP is unavailable"},
 		permits:  listen.Capacity{Total: mostConnections, PerHost: mostConnections / 2},
 	}
 	for _, d := range []*dns.Server{{PacketConn: udp, UDPSize: largestQuestion}, {Listener: bounded}} {
@@ -91,7 +91,7 @@ func (s *Server) serve(d *dns.Server) error {
 	s.running.Go(func() {
 		err := d.ActivateAndServe()
 		if started <- err; err != nil {
-			s.log.Error("DNS questions are not answered any more", "address", s.addr.String(), "error", err)
+			s.log.Error("the DNS server has stopped", "address", s.addr.String(), "error", err)
 		}
 	})
 	s.servers = append(s.servers, d)
@@ -112,7 +112,7 @@ func (s *Server) Close() {
 
 func (s *Server) handle(w dns.ResponseWriter, r *dns.Msg) {
 	if err := w.WriteMsg(s.reply(r, askerOf(w.RemoteAddr(), r))); err != nil {
-		s.log.Debug("DNS answer not sent", "to", w.RemoteAddr().String(), "error", err)
+		s.log.Debug("DNS response not sent", "to", w.RemoteAddr().String(), "error", err)
 		w.Close() // a partial answer may have been written to the connection
 	}
 }
@@ -151,13 +151,13 @@ func (s *Server) answer(r *dns.Msg, from asker) answer {
 	case s.busy <- struct{}{}:
 		defer func() { <-s.busy }()
 	default:
-		return cannotKnow("too many questions are under way")
+		return cannotKnow("too many queries in flight")
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, answerTimeout)
 	defer cancel()
 	a := s.zone.answer(ctx, r.Question[0], from)
 	if a.code == dns.RcodeServerFailure {
-		s.log.Debug("DNS question not answered", "name", r.Question[0].Name, "why", a.note.ExtraText)
+		s.log.Debug("DNS query failed", "name", r.Question[0].Name, "why", a.note.ExtraText)
 	}
 	return a
 }

@@ -43,7 +43,7 @@ func cannotKnow(why string) answer {
 }
 
 const (
-	noMajority = "this node reaches no majority; see peer status"
+	noMajority = "no quorum; see peer status"
 	staleNote  = "the last known instances"
 )
 
