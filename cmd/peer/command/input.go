@@ -3,6 +3,7 @@ package command
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -113,11 +114,12 @@ type valueParser struct {
 	text   bool   // the flag --text
 	note   func(format string, args ...any)
 	warned int
+	ctx    context.Context // interrupts the reads of lines; may be nil
 }
 
 // valueParser returns the parser for VALUE. The command must have textFlag.
 func (c *call) valueParser(noun string) *valueParser {
-	return &valueParser{noun: noun, text: c.flags.Bool("text"), note: c.note}
+	return &valueParser{noun: noun, text: c.flags.Bool("text"), note: c.note, ctx: c.ctx}
 }
 
 // one converts a text to a value. It refuses text that is not UTF-8. JSON encoding would replace the
@@ -174,6 +176,9 @@ func (p *valueParser) word(word string) (json.RawMessage, error) {
 //
 // The last pair may have an error. It wraps bufio.ErrTooLong for a line that is too long.
 func (p *valueParser) lines(r io.Reader) iter.Seq2[json.RawMessage, error] {
+	if p.ctx != nil {
+		r = interruptibleReader{p.ctx, r}
+	}
 	return func(yield func(json.RawMessage, error) bool) {
 		var held []string
 		begun := ""                  // the held line that may begin a document

@@ -207,7 +207,7 @@ func runEnqueue(c *call) error {
 		return err
 	}
 	var vs []json.RawMessage // read all items first, so that a slow writer of stdin does not use up --timeout
-	for v, err := range in.lines(c.stdin()) {
+	for v, err := range in.lines(c.app.Reader) {
 		var at *lineError
 		if errors.Is(err, bufio.ErrTooLong) && errors.As(err, &at) {
 			return failure(codeError, fmt.Sprintf("line %d is too large for an item, and nothing was enqueued", at.line), fmt.Sprintf("each line is an item, which may have at most %d bytes", maxValue),
