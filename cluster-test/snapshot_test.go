@@ -17,7 +17,7 @@ func TestSnapshotIsEtcds(t *testing.T) {
 	d.must(d.peer("snapshot", "save", ours))
 	d.must(d.etcdctl("snapshot", "save", theirs))
 	for _, file := range []string{ours, theirs} {
-		if got := d.must(d.peer("snapshot", "show", file)); !strings.Contains(got, "is whole: revision 2, ") {
+		if got := d.must(d.peer("snapshot", "show", file)); !strings.Contains(got, "checksum OK, revision 2, ") {
 			t.Errorf("peer snapshot show %s: %s", file, got)
 		}
 		if got := d.must(output(t, program(t, "etcdutl"), "snapshot", "status", file)); !strings.Contains(got, ", 2, ") {

@@ -41,7 +41,7 @@ func TestAppsKey(t *testing.T) {
 		"a port=127.0.0.1:2379":    "belongs in listen",
 		"a quota=0":                "above 0",
 		"a quota=99999999999999GB": "above 0",
-		"{a: 2379}":                "wrong shape",
+		"{a: 2379}":                "wrong type",
 		"{a: ":                     "is not valid YAML",
 	} {
 		s := fresh()

@@ -87,7 +87,7 @@ func TestFieldNames(t *testing.T) {
 func TestConfigFileRefused(t *testing.T) {
 	secret := node.NewSecret()
 	for _, tt := range []struct{ file, want string }{
-		{"clutser: acme\n", `f:1: unknown key "clutser" | did you mean cluster | correct or remove it`},
+		{"clutser: acme\n", `f:1: unknown key "clutser" | did you mean cluster? | correct or remove it`},
 		{"cluster: acme\n\ntiming:\n  tack: 1s\n", `f:4: unknown key "timing.tack" | did you mean tick`},
 		{"join_only: true\n", `f:1: unknown key "join_only" | did you mean start_alone`},
 		{"secret: " + secret + "\n", `f:1: unknown key "secret" | a secret does not belong here; secret_file names`},
@@ -142,7 +142,7 @@ func TestEnvironment(t *testing.T) {
 		{"PEER_SOCKET=/run/a/peer.sock", "socket: /run/a/peer.sock\n"},
 		{"PEER_SOCKET=/run/a/peer.sock PEER_LOCK_KEY=/quorate/v1/lock/x/1 PEER_FENCE=7", ""}, // peer lock x -- peer run
 		{"PEER_FENCE=7", ""},
-		{"PEER_CLUTSER=acme", "the environment has the unknown variable PEER_CLUTSER | did you mean PEER_CLUSTER | correct it, or unset PEER_CLUTSER"},
+		{"PEER_CLUTSER=acme", "the environment has the unknown variable PEER_CLUTSER | did you mean PEER_CLUSTER? | correct it, or unset PEER_CLUTSER"},
 		{"PEER_Z=1 PEER_A=1", "the environment has the unknown variable PEER_A "},
 		{"PEER_SECRET=quorate1-abc", "the environment has the unknown variable PEER_SECRET | a secret does not belong here; secret_file"},
 		{"PEER_JOIN_ONLY=true", "the environment has the unknown variable PEER_JOIN_ONLY | did you mean start_alone"},
@@ -166,7 +166,7 @@ func TestEnvironment(t *testing.T) {
 // What node refuses is told with the keys of the file, and where they were set.
 func TestExplain(t *testing.T) {
 	for _, tt := range []struct{ file, want string }{
-		{"cluster: acme\n", "cluster is set without join | a node without join is alone, so three such nodes would be three separate clusters (cluster is set in f:1) | set join to the addresses of all nodes, or drop cluster"},
+		{"cluster: acme\n", "cluster is set without join | a node without join is standalone, so three such nodes would be three separate clusters (cluster is set in f:1) | set join to the addresses of all nodes, or remove cluster"},
 		{"join: [10.0.0.1]\n", "join is set without cluster | "},
 		{"ttl: 1s\n", "ttl is 1s | leases last whole seconds, and under 2 s an election alone would expire them (ttl is set in f:1) | set ttl to 2s"},
 		{"timing: {tick: 1s, election: 1s}\n", "timing is 1s and 1s | timing.election must be 5 to 500 times timing.tick"},
@@ -204,7 +204,7 @@ func TestCheckRefuses(t *testing.T) {
 		{several + "timing: {tick: 12.5ms, election: 1s}\n", "timing is 12.5ms and 1s"},
 		{"socket: /" + strings.Repeat("x", 120) + "/peer.sock\n", "the socket path "},
 		{"socket: /run/x/etcd.sock\n", "socket is /run/x/etcd.sock"},
-		{"tls: {server_name: peer.acme}\n", "the TLS configuration is incomplete"},
+		{"tls: {server_name: peer.acme}\n", "the tls configuration is incomplete"},
 	} {
 		s := fresh()
 		err := s.readFile("f", []byte(tt.file))

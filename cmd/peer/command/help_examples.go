@@ -23,7 +23,6 @@ var helpExamples = []string{
 	`peer page &`,
 	`peer report --file report.zip`,
 	`peer member ls`,
-	`peer member pause --for 2h`,
 	`peer secret new`,
 	`peer kv put app/mode fast`,
 	`peer kv put app/owner box1 --ttl 30s --if-revision 0`,

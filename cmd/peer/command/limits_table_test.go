@@ -27,7 +27,7 @@ var limits = []limit{
 	{"node/internal/api maxKeyValue", inBytes, "the value of a key", "refused, 413", pastKey},
 	{"recipes MinTTL", inTime, "the least TTL", "`ErrTTL`, 400", pastLeastTTL},
 	{"recipes MinLockTTL", inTime, "the least TTL of a lock, a semaphore or an election", "`ErrTTL`", nil},
-	{"node/internal/api maxKeyTTL", inTime, "the `ttl` of a key", "400", pastKeyTTL},
+	{"internal/plainkeys maxTTL", inTime, "the `ttl` of a key", "400", pastKeyTTL},
 	{"recipes maxValue", inBytes, "the value of a candidate", "`ErrValue`", pastCandidate},
 	{"recipes maxOwner", inBytes, "the name of an owner", "it is cut", nil},
 	{"recipes maxInstance", inBytes, "an instance of a service, with its metadata", "`ErrInstance`, 400", pastInstance},
@@ -46,6 +46,9 @@ var limits = []limit{
 	{"recipes/internal/topiclog MaxPath", inBytes, "the path of a message, or a pattern", "`ErrOption`, 400", pastPath},
 
 	{"node/internal/api maxBody", inBytes, "HTTP: the body of a request, except for files", "413", pastBody},
+	{"node/internal/api maxListKeys", plainNumber, "HTTP: keys in one list", "400", nil},
+	{"node/internal/api maxListBytes", inBytes, "HTTP: the size of these keys and their values", "400", nil},
+	{"cmd/peer/command maxSnapshotSize", inBytes, "a compressed or piped snapshot, unpacked", "refused", nil},
 	{"node/internal/api maxHeaderBytes", inBytes, "HTTP: the URL and headers of a request on a socket", "431", nil},
 	{"node/internal/api mostMessages", plainNumber, "HTTP: messages in one answer", "400", pastMessages},
 	{"node/internal/api mostListed", inBytes, "HTTP: the values of the items in one answer", "400, which says how many fit", nil},

@@ -122,7 +122,7 @@ func (c *call) checkAlsoTrust(s *settings) error {
 	also, err := s.AlsoTrust.Fingerprint()
 	if errors.Is(err, fs.ErrNotExist) {
 		return configError("also_trust names "+s.alsoFile+", which does not exist", "also_trust is set in "+s.origins["also_trust"],
-			"put the second secret there; if the rotation is complete, drop also_trust")
+			"put the second secret there; if the secret rotation is over, remove also_trust")
 	}
 	if err != nil {
 		return s.explain(err)

@@ -43,7 +43,7 @@ func TestSettingRefuses(t *testing.T) {
 		{"watch x --file " + dir + "/none/conf", "", 1, "cannot be written"},
 		{"watch x --file " + file + "/conf", "", 1, "cannot be written"},
 		{"watch x --service y", "", 2, "need --file or CMD"},
-		{"watch x -o json -- true", "", 2, "does not go with"},
+		{"watch x -o json -- true", "", 2, "cannot be used with"},
 		{"watch x -- no-such-command", "", 127, "no such command"},
 	} {
 		app, out, errs := acme()

@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	maxSnapshotSize = mostDatabase + 1<<30 // a database file can exceed its quota
-	minTempFree     = 256 << 20            // a node may share the disk of the temporary directory
+	maxSnapshotSize = 9 << 30   // a database file can exceed the largest quota, 8 GiB
+	minTempFree     = 256 << 20 // a node may share the disk of the temporary directory
 	boltMagic       = 0xED0CDAED
 	boltMagicOffset = 16
 )

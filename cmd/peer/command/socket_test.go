@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Only a broken connection gets the warning that a write may have taken effect.
+// Only a broken connection gets the warning that a write may still have taken effect.
 func TestWhyFailed(t *testing.T) {
 	for err, warns := range map[error]bool{
 		status.Error(codes.Unavailable, "error reading from server: use of closed network connection"): true,

@@ -68,7 +68,7 @@ func statusTable(s node.Status, now time.Time) string {
 		memberTable(&b, s, now)
 	}
 	if s.Healed != nil {
-		fmt.Fprintf(&b, "\nthis machine replaced its data with a fresh replica %v ago; check its disk: dmesg\n", now.Sub(*s.Healed).Abs().Round(time.Second))
+		fmt.Fprintf(&b, "\nthis machine healed itself and retained its old data %v ago; check its disk: dmesg\n", now.Sub(*s.Healed).Abs().Round(time.Second))
 	}
 	if len(s.KeptData) > 0 {
 		b.WriteString("\nold data is retained; to delete it: peer snapshot rm NAME\n")
@@ -78,7 +78,7 @@ func statusTable(s node.Status, now time.Time) string {
 	}
 	for _, m := range s.Others {
 		if m.Healed != nil {
-			fmt.Fprintf(&b, "\n%s replaced its data with a fresh replica %v ago; check its disk: dmesg there\n", plain(m.Name), now.Sub(*m.Healed).Abs().Round(time.Second))
+			fmt.Fprintf(&b, "\n%s healed itself and retained its old data %v ago; check its disk: dmesg there\n", plain(m.Name), now.Sub(*m.Healed).Abs().Round(time.Second))
 		}
 	}
 	if a := s.Certificates.Authority; a != "" {

@@ -43,7 +43,7 @@ status unknown: d (older version, or unreachable)
 
 func TestStatusNamesAReplacedMachineOnce(t *testing.T) {
 	s := node.Status{Others: []node.MachineProblems{{ID: "old", Name: "n1"}, {ID: "new", Name: "n1"}, {Name: "n4"}}}
-	if got := statusTable(s, testNow); !strings.Contains(got, "how it is on n1, n4 (") {
+	if got := statusTable(s, testNow); !strings.Contains(got, "status unknown: n1, n4 (") {
 		t.Error(got)
 	}
 }
@@ -66,7 +66,7 @@ func TestShowHung(t *testing.T) {
 		t.Errorf("of another recipe:\n%s", &b)
 	}
 	hungTable(&b, all, "queue", "jobs", testNow)
-	if !strings.HasPrefix(b.String(), "\nHUNG CALLBACKS  OF    MACHINE  PROCESS  FOR\n2               jobs  b        b:7      1m0s\n\n") {
+	if !strings.HasPrefix(b.String(), "\nHUNG CALLBACKS  NAME  MACHINE  PROCESS  DURATION\n2               jobs  b        b:7      1m0s\n\n") {
 		t.Error(&b)
 	}
 }

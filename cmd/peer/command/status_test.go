@@ -41,7 +41,7 @@ gw-b         bbbb  voter    yes     dead for 1m0s  ok                  https://1
 -            dddd  learner  -       never          -                   https://10.0.0.4:4782
 late         eeee  -        -       alive          ok                  -
 
-CA sha256:0123, without end
+CA sha256:0123, never expires
 
 etcd 3.7.3, 1.5 MiB of 512.0 MiB used, on /run/peer/etcd.sock
 
@@ -123,7 +123,7 @@ func TestAge(t *testing.T) {
 		}
 	}
 	later := testNow.Add(100 * 24 * time.Hour)
-	for end, want := range map[*time.Time]string{nil: "never expires", before(2 * time.Hour): "ended 2h0m ago", &later: "end in 100 days, on 2026-06-12"} {
+	for end, want := range map[*time.Time]string{nil: "never expires", before(2 * time.Hour): "expired 2h0m ago", &later: "expires in 100 days, on 2026-06-12"} {
 		if got := ending(end, testNow); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}

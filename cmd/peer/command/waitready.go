@@ -76,7 +76,7 @@ func runWaitReady(c *call) error {
 	case silent && serr != nil:
 		return &coded{codeNoQuorum, err}
 	case silent:
-		return failure(codeNoQuorum, fmt.Sprintf("the node had no quorum within %v", limit), whyNoQuorum(s, "a majority of the voters is unreachable"), do)
+		return failure(codeNoQuorum, fmt.Sprintf("the node had no quorum within %v", limit), whyNoQuorum(s, "a majority of the members is unreachable"), do)
 	case serr != nil:
 		return &coded{codeFalse, serr}
 	case hangs:

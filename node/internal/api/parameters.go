@@ -27,7 +27,7 @@ var foreign = []struct{ names, do string }{
 	{"stale serializable cached max_stale", "only GET /v1/settings and /v1/settings/NAME can answer without a quorum, with ?stale=true"},
 	{"ttl lease refresh", "only a key can expire: PUT /v1/keys/NAME?ttl=30s"},
 	{"acquire release session lock-delay", "to hold a lock, send POST /v1/locks/NAME, and keep the connection open"},
-	{"recurse recursive keys keys_only count_only separator prefix dir range_end sorted sort_order sort_target", "GET /v1/keys?prefix=PREFIX and peer kv ls list keys"},
+	{"recurse recursive keys keys_only count_only separator prefix dir range_end sorted sort_order sort_target", "to list keys, use GET /v1/keys?prefix=PREFIX, or peer kv ls"},
 	{"safe-to-stop", "use GET /readyz/safe-to-stop"},
 	{"revision rev min_mod_revision max_mod_revision min_create_revision max_create_revision", "only the current state is served; peer setting history NAME lists the versions of a setting"},
 	{"dc datacenter ns namespace partition peer segment", "a socket serves one cluster and one application: ask on the socket of the other one"},

@@ -70,7 +70,7 @@ var habits = []habit{
 	hint(top, "endpoint hashkv|hashkv", "members compare their data automatically, see peer status; or use ETCDCTL endpoint hashkv"),
 	hint(top, "endpoint|endpoints|cluster", "use peer status, peer status --check or peer member ls"),
 	hint(top, "alarm|alarms", "peer status lists the problems and how to clear them; or use ETCDCTL alarm"),
-	hint(top, "rm|delete|rmdir", "for keys, use peer kv del KEY [--prefix]"),
+	hint(top, "rm|delete|rmdir", "for keys, use peer kv del KEY"),
 	hint(top, "mk|update", casHint),
 	hint(top, "mkdir|setdir|updatedir", "keys are flat; use peer kv put DIR/KEY VALUE"),
 	hint(top, "exec-watch", watchHint),
@@ -106,10 +106,10 @@ var habits = []habit{
 	hint(top, "operator|raft", "use peer member ls, or peer status"),
 	hint(top, "validate|configtest", "use peer config check --config FILE"),
 	hint(top, "reload", "there is no reload; run peer config check and peer wait-ready --safe-to-stop, then restart the node"),
-	hint(top, "debug|diagnosis|troubleshoot", "peer status lists the problems, and peer report collects diagnostics from all nodes"),
-	hint(top, "event", "peer topic publish NAME VALUE sends an event; peer events prints the node's own"),
-	hint(top, "exec", "there is no remote execution; peer topic receive runs a command for each message of a topic"),
-	hint(top, "maint|maintenance", "peer member pause --for 1h keeps a stopped voter's place; to drain an instance, stop its peer registry register"),
+	hint(top, "debug|diagnosis|troubleshoot", "peer status lists the problems; for a support bundle, use peer report"),
+	hint(top, "event", "to send an event, use peer topic publish NAME VALUE; for the node's own, use peer events"),
+	hint(top, "exec", "there is no remote execution; to run a command for each message, see peer topic receive -h"),
+	hint(top, "maint|maintenance", "peer member pause --for 1h keeps a stopped voter's place; to drain an instance, stop the process that registered it"),
 	hint(top, "keyring", rotateHint),
 	hint(top, "tls", "node certificates are derived from the secret of peer secret new; for clients, use peer app cert NAME DIR"),
 	hint(top, "session|sessions", "peer lock NAME -- CMD manages its own session; peer lock ls lists the holders"),
@@ -184,7 +184,7 @@ var habits = []habit{
 	hint("member ls|status|snapshot save", "-stale|-consistency", "this command needs no quorum; omit the flag"),
 	hint("snapshot show", "-kvdetails|-kvdepth|-kvfilter", "peer snapshot show FILE prints only a summary"),
 	hint("snapshot save", "-append-filename", "peer snapshot save without FILE chooses a name"),
-	hint("events", "-log-level|-log-json", "use peer events -f [-o json]; the keys log_level and log_format configure the daemon's log"),
+	hint("events", "-log-level|-log-json", "use peer events -f; the keys log_level and log_format configure the daemon's log"),
 	hint("registry register", "-name|-address|-port|-tag|-kind", registerHint),
 	hint(anywhere, "-endpoints|-endpoint|-http-addr|-discovery-srv", "use --socket PATH for a local node, or --config FILE for a remote cluster"),
 	hint(anywhere, "-cacert|-cert|-key|-ca-file|-ca-path|-client-cert|-client-key|-tls-server-name|-insecure-transport|-insecure-skip-tls-verify",
@@ -195,18 +195,18 @@ var habits = []habit{
 	hint(anywhere, "-dial-timeout|-keepalive-time|-keepalive-timeout", "use --timeout D"),
 	hint(anywhere, "-debug|-verbose", "use peer status or peer events for details, or log_level: debug for the daemon"),
 	hint(top, "-autocomplete-install", "use peer completion SHELL"),
-	hint("run", otherFlags, "peer config from-etcd translates the flags of etcd"),
-	hint("snapshot restore", otherFlags, "use peer snapshot restore FILE [--data-dir DIR]; names and members come from the node's configuration"),
+	hint("run", otherFlags, "to translate the flags of etcd, use peer config from-etcd"),
+	hint("snapshot restore", otherFlags, "use peer snapshot restore FILE, with --data-dir DIR for a stopped node; names and members come from the node's configuration"),
 }
 
 const (
 	accessHint     = "there are no users or ACLs; socket permissions control access, and each application has its own keys: see peer app -h"
-	casHint        = "for compare-and-swap, use --if-revision N of peer kv; 0 means that the key must not exist"
+	casHint        = "for compare-and-swap, add --if-revision N to kv put or kv del; 0 means that the key must not exist"
 	datacenterHint = "there are no datacenters or federation; peer status shows this cluster, and --config FILE reaches another"
 	electHint      = "use peer election run NAME --value TEXT -- CMD, or peer election watch NAME to observe"
 	joinHint       = "start the new node with the same join list and secret, and it joins automatically; or use peer invite, then peer accept CODE"
 	namespaceHint  = "each application has its own keys: use --app NAME, and see peer app -h"
-	registerHint   = "use peer registry register NAME HOST:PORT [--meta KEY=VALUE] [--check URL]"
+	registerHint   = "use peer registry register NAME HOST:PORT; for tags, add --meta KEY=VALUE"
 	rotateHint     = "peer status shows which secrets are in use; to rotate them, see peer secret change -h"
-	watchHint      = "use peer kv watch KEY [--prefix], peer registry watch NAME or peer events -f; peer setting watch NAME -- CMD runs a handler"
+	watchHint      = "use peer kv watch KEY, peer registry watch NAME or peer events -f; peer setting watch NAME -- CMD runs a handler"
 )

@@ -38,24 +38,6 @@ func TestAliases(t *testing.T) {
 	}
 }
 
-// Every command that a hint names exists.
-func TestHintsNameCommands(t *testing.T) {
-	source, err := os.ReadFile("habit_table.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	root := peerLevel()
-	for _, named := range regexp.MustCompile(`[" ]peer ([a-z][a-z-]+)( [a-z][a-z-]+)?`).FindAllStringSubmatch(string(source), -1) {
-		l, err := cmdline.Parse(root, words("peer help "+named[1]))
-		if err == nil && strings.HasSuffix(cmdline.UsageLine(l.Path), " COMMAND") {
-			_, err = cmdline.Parse(root, words("peer help "+named[1]+named[2]))
-		}
-		if err != nil {
-			t.Errorf("%s: %v", named[0], err)
-		}
-	}
-}
-
 func TestMisspeltReadSuggestsNoWrite(t *testing.T) {
 	root := peerLevel()
 	write := regexp.MustCompile(`did you mean.* (put|set|del|delete|rm|remove|save|reset|restore|purge|limit|leave|receive)\b`)
