@@ -18,7 +18,7 @@ func TestWhyFailed(t *testing.T) {
 		errors.New("no such item"): false,
 	} {
 		why := whyFailed(err)
-		if !strings.HasSuffix(why, err.Error()) || strings.Contains(why, "may have taken effect") != warns {
+		if !strings.HasSuffix(why, err.Error()) || strings.Contains(why, "may still have taken effect") != warns {
 			t.Errorf("%v is explained as %q", err, why)
 		}
 	}

@@ -65,7 +65,7 @@ func TestKeys(t *testing.T) {
 			{"DELETE", "/v1/keys?prefix=/room/", ``, `If-Match: OLD`, 400, `If-Match`},
 			{"DELETE", "/v1/keys?prefix=/room/", ``, ``, 200, `"deleted": 1`},
 			{"GET", "/v1/keys?prefix=/room/", ``, ``, 200, `[]`},
-			{"GET", "/v1/keys/%2Fquorate%2Fv1%2Flock%2Fx%2F1", ``, ``, 403, `not served`},
+			{"GET", "/v1/keys/%2Fquorate%2Fv1%2Flock%2Fx%2F1", ``, ``, 403, `is reserved`},
 			{"PUT", "/v1/keys/%2Fquorate/v1/lock/x/1", `on`, ``, 403, `use their own routes`},
 			{"DELETE", "/v1/keys/%2Fquorate%2F", ``, ``, 403, ``},
 			{"PUT", "/v1/keys/%2Fquorate", `mine`, ``, 200, ``},
