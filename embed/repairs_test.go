@@ -7,62 +7,28 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"testing"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// Each power cut may leave a copy of the log's last segment behind, by the name of
-// that segment. They do not pile up.
-func TestCopiesOfTornLogs(t *testing.T) {
-	c := fast(t)
-	stop(t, startReady(t, c))
-	log := filepath.Join(c.Dir, "member", "wal")
-	segments := func(pattern string) []string {
-		t.Helper()
-		names, err := filepath.Glob(filepath.Join(log, pattern))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return names
-	}
-	was := segments("*.wal")
-	var copies []string
-	for _, name := range []string{"0000000000000000-0000000000000000", "0000000000000001-0000000000000400", "000000000000000a-0000000000004000"} {
-		copies = append(copies, filepath.Join(log, name+".wal.broken"))
-		if err := os.WriteFile(copies[len(copies)-1], []byte("torn"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	stop(t, startReady(t, c))
-	if got := segments("*.broken"); !slices.Equal(got, copies[2:]) {
-		t.Errorf("copies left: %v", got)
-	}
-	if got := segments("*.wal"); !slices.Equal(got, was) {
-		t.Errorf("the log is %v, was %v", got, was)
-	}
-}
-
-// A torn write is cut off before etcd opens the log. So a repair that fails names its cause, and can be repeated.
+// The repair of a torn write keeps all intact records. It leaves no backup, and removes those of earlier versions.
 func TestTornWriteIsCutFirst(t *testing.T) {
 	c, segment, whole := stoppedMember(t)
 	torn := slices.Concat(whole, binary.LittleEndian.AppendUint64(nil, 1024), []byte("less than 1,024 bytes"))
-	if err := errors.Join(os.WriteFile(segment, torn, 0o600), os.Mkdir(segment+".broken", 0o700)); err != nil {
+	if err := errors.Join(os.WriteFile(segment, torn, 0o600), os.WriteFile(segment+".broken", torn, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := embed.Start(t.Context(), c); !errors.Is(err, syscall.EISDIR) || errors.Is(err, embed.ErrDamaged) {
-		t.Fatalf("a start that cannot copy the segment: %v", err)
-	}
-	if err := os.Remove(segment + ".broken"); err != nil {
-		t.Fatal(err)
+	if err := embed.TakeKept(t.Context(), filepath.Join(t.TempDir(), "next"), memberdir.Kept{Dir: c.Dir}); err != nil {
+		t.Errorf("import the torn WAL: %v", err)
 	}
 	stop(t, startReady(t, c))
 	if !bytes.HasPrefix(readSegment(t, segment), whole) {
 		t.Error("the repair has changed whole records")
 	}
-	if !bytes.Equal(readSegment(t, segment+".broken"), torn) {
-		t.Error("the copy differs from the torn segment")
+	if _, err := os.Stat(segment + ".broken"); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("a backup of the segment is left: %v", err)
 	}
 }
 

@@ -52,17 +52,22 @@ func TestSalvage(t *testing.T) {
 	log, err := io.ReadAll(io.LimitReader(f, 1<<16))
 	must(errors.Join(err, f.Close()))
 	for name, tt := range map[string]struct {
-		log  []byte
-		last int
+		log      []byte
+		last     int
+		tailOnly bool
 	}{
-		"it ends before the database": {log[:bytes.Index(log, []byte("key-05"))], 9},
-		"it is empty":                 {nil, 9},
-		"a later entry is damaged":    {bytes.Replace(log, []byte("key-20"), []byte("kez-20"), 1), 19},
+		"it ends before the database": {log[:bytes.Index(log, []byte("key-05"))], 9, true},
+		"it is empty":                 {nil, 9, false},
+		"a later entry is damaged":    {bytes.Replace(log, []byte("key-20"), []byte("kez-20"), 1), 19, false},
+		"garbage in the last write":   {slices.Concat(log[:bytes.Index(log, []byte("key-29"))], bytes.Repeat([]byte{0xff}, 512)), 28, true},
 	} {
 		must(os.WriteFile(segments[0], tt.log, 0o600))
 		kept, next := memberdir.Kept{Dir: c.Dir}, filepath.Join(t.TempDir(), "next")
 		kept.Remains, err = kept.Salvage()
 		must(err)
+		if kept.Remains.TailOnly != tt.tailOnly {
+			t.Errorf("%s: TailOnly is %t", name, kept.Remains.TailOnly)
+		}
 		must(embed.TakeKept(ctx, next, kept))
 		if got, err := memberdir.RevisionAtRest(next); got != revisions[tt.last] {
 			t.Errorf("%s: revision %d, want %d; %v", name, got, revisions[tt.last], err)

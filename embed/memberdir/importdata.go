@@ -119,38 +119,36 @@ func commitAll(dir string) (end uint64, err error) {
 		}
 	}()
 	lg := strictLogger()
-	for repaired := false; ; repaired = true {
-		snaps, err := wal.ValidSnapshotEntries(lg, dir)
-		if err != nil {
-			return 0, err
-		}
-		at := &walpb.Snapshot{}
-		if len(snaps) > 0 {
-			last := snaps[len(snaps)-1]
-			at = &walpb.Snapshot{Index: new(last.GetIndex()), Term: new(last.GetTerm())}
-		}
-		if err := awaitLog(dir); err != nil {
-			return 0, err
-		}
-		w, err := wal.Open(lg, dir, at)
-		if err != nil {
-			return 0, err
-		}
-		_, state, entries, err := w.ReadAll()
-		if err != nil {
-			w.Close()
-			if errors.Is(err, io.ErrUnexpectedEOF) && !repaired && wal.Repair(lg, dir) { // repair a torn write, like etcd
-				continue
-			}
-			return 0, err
-		}
-		end = max(state.GetCommit(), at.GetIndex())
-		if n := len(entries); n > 0 {
-			end = max(end, entries[n-1].GetIndex())
-		}
-		err = w.Save(&raftpb.HardState{Term: new(state.GetTerm()), Vote: new(state.GetVote()), Commit: new(end)}, nil)
-		return end, errors.Join(err, w.Close())
+	if err := cutTornWrite(dir); err != nil {
+		return 0, err
 	}
+	snaps, err := wal.ValidSnapshotEntries(lg, dir)
+	if err != nil {
+		return 0, err
+	}
+	at := &walpb.Snapshot{}
+	if len(snaps) > 0 {
+		last := snaps[len(snaps)-1]
+		at = &walpb.Snapshot{Index: new(last.GetIndex()), Term: new(last.GetTerm())}
+	}
+	if err := awaitLog(dir); err != nil {
+		return 0, err
+	}
+	w, err := wal.Open(lg, dir, at)
+	if err != nil {
+		return 0, err
+	}
+	_, state, entries, err := w.ReadAll()
+	if err != nil {
+		w.Close()
+		return 0, err
+	}
+	end = max(state.GetCommit(), at.GetIndex())
+	if n := len(entries); n > 0 {
+		end = max(end, entries[n-1].GetIndex())
+	}
+	err = w.Save(&raftpb.HardState{Term: new(state.GetTerm()), Vote: new(state.GetVote()), Commit: new(end)}, nil)
+	return end, errors.Join(err, w.Close())
 }
 
 // playRoom returns a quota that the data in dir cannot reach while their log is replayed. The quota

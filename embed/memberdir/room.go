@@ -13,11 +13,14 @@ import (
 func NewLogRoom() int64 { return wal.SegmentSizeBytes * 5 / 2 }
 
 // ReplayRoom returns the bytes that [ImportKept] takes beside the database, until it returns. These are copies
-// of the other files, the next segment, and the copy that the repair of a torn write makes. running says that
-// the member of k still runs; it removes its own next segment when it stops.
+// of the other files, and the next segment. running says that the member of k still runs; it removes its own
+// next segment when it stops.
 func (k Kept) ReplayRoom(running bool) int64 {
+	if k.Remains != nil {
+		return k.Remains.replayBytes()
+	}
 	at := Dir{Data: k.Dir}
-	bytes := 2 * wal.SegmentSizeBytes
+	bytes := wal.SegmentSizeBytes
 	for _, dir := range []string{filepath.Dir(at.DB()), cmp.Or(k.Log, at.WAL())} {
 		entries, _ := os.ReadDir(dir) // the copy reports a directory that cannot be read
 		for _, e := range entries {
@@ -28,6 +31,15 @@ func (k Kept) ReplayRoom(running bool) int64 {
 				bytes += fi.Size()
 			}
 		}
+	}
+	return bytes
+}
+
+// replayBytes returns the size of the temporary WAL from which the salvaged entries are replayed.
+func (r *Remains) replayBytes() int64 {
+	bytes := 2 * wal.SegmentSizeBytes
+	for _, e := range r.entries {
+		bytes += int64(len(e.GetData()))
 	}
 	return bytes
 }

@@ -5,9 +5,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
+	"slices"
 
 	bolt "go.etcd.io/bbolt"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -23,24 +23,45 @@ type Remains struct {
 	Index, Term uint64   // of the last entry that is left
 	Members     []Listed // the member list in the database
 
+	// TailOnly reports that the WAL is intact up to some point in its last segment, and shows no completed write after
+	// that point. A power cut can cause such damage.
+	TailOnly bool
+
 	member               uint64 // the log's owner; 0 if that is unreadable
 	applied, appliedTerm uint64
 	entries              []*raftpb.Entry
 }
 
-// Salvage returns what is left of a stopped member's data, if the database is whole and the log is damaged. Otherwise
-// it returns nil. It reads the whole log, and changes nothing.
+// SoleMember reports whether the member with that name is the only one, in the database and in the salvaged entries.
+func (r *Remains) SoleMember(name string) bool {
+	onlyListed := len(r.Members) == 1 && r.Members[0].Name == name
+	return onlyListed && !slices.ContainsFunc(r.entries, changesMembership)
+}
+
+// changesMembership reports whether an entry may add or remove a member.
+func changesMembership(e *raftpb.Entry) bool {
+	if e.GetType() == raftpb.EntryNormal {
+		return false
+	}
+	var change raftpb.ConfChange
+	err := proto.Unmarshal(e.GetData(), &change)
+	return err != nil || change.GetType() != raftpb.ConfChangeUpdateNode
+}
+
+// Salvage returns what is left of a stopped member's data, if the database is intact and the WAL is corrupt or missing.
+// Otherwise it returns nil. It reads the whole WAL, and changes nothing.
 func (k Kept) Salvage() (*Remains, error) {
 	path := Dir{Data: k.Dir}.DB()
 	db, err := readDB(path)
 	if err != nil {
 		return nil, unreadable("the database", path, err)
 	}
-	log, damaged, err := readAround(k.log(), db.applied)
-	if err != nil || !damaged || db.applied == 0 {
+	log, damage, err := readAround(k.log(), db.applied)
+	if err != nil || damage == walIntact || db.applied == 0 {
 		return nil, err
 	}
 	r := &Remains{Index: db.applied, Term: db.term, Members: db.members, member: log.Member, applied: db.applied, appliedTerm: db.term}
+	r.TailOnly = damage == walTailCorrupt
 	for _, e := range log.Entries {
 		if continues := e.GetIndex() == r.Index+1 && e.GetTerm() >= r.Term; !continues {
 			break
@@ -49,30 +70,6 @@ func (k Kept) Salvage() (*Remains, error) {
 		r.Index, r.Term = e.GetIndex(), e.GetTerm()
 	}
 	return r, nil
-}
-
-// readAround reads each segment of a log as far as it can be read, and keeps the entries after the index applied.
-func readAround(dir string, applied uint64) (t Tail, damaged bool, err error) {
-	t = Tail{applied: applied, votes: map[uint64]uint64{}}
-	names, err := segments(dir)
-	if err != nil {
-		return t, false, err
-	}
-	var owner uint64
-	for i, name := range names {
-		t.Member = 0
-		err := t.read(filepath.Join(dir, name))
-		if file, ok := errors.AsType[*os.PathError](err); ok && file.Op == "open" { // a lack of rights or descriptors is no damage
-			return t, false, err
-		}
-		tornWrite := errors.Is(err, io.ErrUnexpectedEOF) && i == len(names)-1 // etcd repairs that
-		if t.Member == 0 || (err != nil && !tornWrite) {
-			damaged = true
-		}
-		owner = max(owner, t.Member)
-	}
-	t.Member = owner
-	return t, damaged || t.Index < applied, nil
 }
 
 // appliedTerm returns the term of the last log entry that the database has applied.
