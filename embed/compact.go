@@ -17,7 +17,7 @@ import (
 // five seconds of history. If the live data alone take most of the quota, the
 // compactor runs every five seconds and keeps five seconds of history.
 //
-// Each compaction reads the whole database, ten thousand keys at a time, and blocks all
+// Each compaction reads the whole database, one batch at a time, and blocks all
 // writes meanwhile. That takes seconds if values are large and must be read from disk.
 // So large databases are compacted less often, and size alone never makes compaction
 // more frequent.

@@ -4,12 +4,13 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/embed/internal/failure"
+	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/wait"
 )
 
 // A goroutine of etcd prepares the next segment of the log. It ends at its first error, and the member dies of
-// that error when it needs the segment, perhaps days later. If the process only had no free file descriptor, the
-// member does that goroutine's work from then on. A log that needs the segment meanwhile waits for it.
+// that error when it needs the segment, perhaps days later. If the process only lacked a file descriptor or disk space,
+// the member does that goroutine's work from then on.
 
 // descriptorPause is the time between two tries to open a file.
 const descriptorPause = 250 * time.Millisecond
@@ -25,23 +26,34 @@ func (m *Member) supplySegments() {
 			return
 		}
 	}
-	failed := make(chan error, 1)
+	failed := make(chan error) // the WAL receives from it only when it needs the segment
 	defer close(failed)
 	err := s.TakeOver(failed)
-	if failure.IsNoFiles(err) {
-		m.log.Warn("too many open files: the next WAL segment will be preallocated later", "member", m.cfg.Name, "error", err)
+	if failure.IsNoFiles(err) || disk.IsFull(err) {
+		m.log.Warn("the next WAL segment cannot be allocated yet; retrying", "member", m.cfg.Name, "error", err)
 	}
-	for failure.IsNoFiles(err) {
+	for err != nil {
+		report := failed
+		var retry <-chan time.Time
+		switch {
+		case failure.IsNoFiles(err):
+			report = nil // descriptors return soon, so the WAL waits
+			retry = time.After(descriptorPause)
+		case disk.IsFull(err): // a disk may stay full, so a WAL that needs the segment fails instead of hanging
+			s.RemovePartial()
+			retry = time.After(sampleEvery)
+		}
 		select {
-		case <-time.After(descriptorPause):
-			err = s.Run(m.last.said)
+		case <-retry:
+			if !disk.IsFull(err) || s.Fits() {
+				err = s.Run(m.last.said)
+			}
+		case report <- err:
+			return
 		case <-s.Closed:
 			return
 		case <-m.last.said: // a dead member never closes its log
 			return
 		}
-	}
-	if err != nil {
-		failed <- err
 	}
 }

@@ -46,10 +46,7 @@ type relief struct {
 func (r *relief) step(l quotaLook) shrinkStep {
 	muchWasDeleted := !l.roomy() && l.inUse <= QuotaResume(l.quota)
 	step := keepFile
-	switch {
-	case muchWasDeleted:
-		step = rewriteNow
-	case l.swollen():
+	if muchWasDeleted || l.swollen() {
 		if r.swollenSince.IsZero() {
 			r.swollenSince = l.at
 		}

@@ -23,6 +23,19 @@ func TestSwollenFilesTakeTurns(t *testing.T) {
 	}
 }
 
+func TestMembersDefragmentInTurnAfterLargeDelete(t *testing.T) {
+	for rank, want := range []int64{0, 10, 20} {
+		var r relief
+		l := quotaLook{at: time.Unix(0, 0), size: 510 << 20, inUse: 320 << 20, quota: 512 << 20, rank: rank}
+		for r.step(l) != rewriteNow && l.at.Unix() < 100 {
+			l.at = l.at.Add(time.Second)
+		}
+		if l.at.Unix() != want {
+			t.Errorf("member %d defragments after %d s, want %d", rank, l.at.Unix(), want)
+		}
+	}
+}
+
 func TestAlarmThatReturnsIsLiftedSeldom(t *testing.T) {
 	var r relief
 	l := quotaLook{size: 480 << 20, inUse: 480 << 20, quota: 512 << 20, leader: true, alarmed: true}

@@ -10,11 +10,13 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/pkg/v3/schedule"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/etcd/server/v3/storage"
 	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"go.etcd.io/raft/v3"
 )
@@ -35,6 +37,7 @@ type Private struct {
 	Expired   *ExpiredLeases       // for expireLeases
 	Segments  *SegmentSupply       // for supplySegments
 	SyncLog   func() error         // writes what the log has buffered to the disk; for commit
+	Compactor *Compactor           // for tuneCompactions
 }
 
 // Tested is the version of etcd that has all these fields.
@@ -102,6 +105,8 @@ func Read(srv *etcdserver.EtcdServer) (p Private, missing []string) {
 	lacks("EtcdServer.r.storage.w, a *wal.WAL under the sync.RWMutex mux", p.SyncLog == nil)
 	p.Segments = supplyOf(valueOf[*wal.WAL](onDisk, "w"))
 	lacks("EtcdServer.r.storage.w.fp, the filePipeline of a *wal.WAL", p.Segments == nil)
+	p.Compactor = compactorOf(srv.KV())
+	lacks("store.cfg, an mvcc.StoreConfig, and store.fifoSched under the sync.RWMutex mu", p.Compactor == nil)
 	lacks("batchTxBuffered.pendingDeleteOperations, an int", PendingDeletes(srv.Backend()) == nil)
 	lacks("backend.txPostLockInsideApplyHook, a func()", applyHook(srv.Backend()) == nil)
 	lacks("EtcdServer.be, a backend.Backend under the sync.RWMutex bemu", DatabaseOf(srv) == nil)
@@ -170,6 +175,25 @@ func supplyOf(w *wal.WAL) *SegmentSupply {
 		return nil
 	}
 	return s
+}
+
+// compactorOf returns the compaction settings of a store, or nil.
+func compactorOf(kv mvcc.KV) *Compactor {
+	watchable := reflect.Indirect(reflect.ValueOf(kv))
+	if watchable.Kind() != reflect.Struct {
+		return nil
+	}
+	store := reflect.Indirect(watchable.FieldByName("store"))
+	c := &Compactor{
+		mu:     fieldOf[sync.RWMutex](store, "mu"),
+		jobs:   fieldOf[schedule.Scheduler](store, "fifoSched"),
+		config: fieldOf[mvcc.StoreConfig](store, "cfg"),
+	}
+	if c.mu == nil || c.jobs == nil || c.config == nil {
+		return nil
+	}
+	c.Configured = *c.config
+	return c
 }
 
 // PendingDeletes returns etcd's count of the deletes that force a commit, or nil. The database's write

@@ -7,13 +7,15 @@ import (
 	"sync"
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
+
+	"github.com/quorate/quorate/internal/disk"
 )
 
 // A SegmentSupply has the fields of etcd's filePipeline.
 type SegmentSupply struct {
 	mu     *sync.Mutex // the log holds it while it uses the channels
 	Files  chan *fileutil.LockedFile
-	failed *chan error // has room for one error; it is closed when the supply has ended
+	failed *chan error // etcd's has room for one error; it is closed when the supply has ended
 	Closed chan struct{}
 	dir    string
 	size   int64
@@ -33,11 +35,24 @@ func (s *SegmentSupply) TakeOver(failed chan error) error {
 	return err
 }
 
+// nextPath returns the file to prepare. The name alternates, since the WAL may not have renamed the last file yet.
+func (s *SegmentSupply) nextPath() string {
+	return filepath.Join(s.dir, fmt.Sprintf("%d.tmp", *s.count%2))
+}
+
+// RemovePartial removes the file of a failed allocation. On ext4 that file holds all the space that was free.
+func (s *SegmentSupply) RemovePartial() { os.Remove(s.nextPath()) }
+
+// Fits reports whether the disk may have space for a segment. An allocation that fails would briefly fill the disk.
+func (s *SegmentSupply) Fits() bool {
+	free, err := disk.Look(s.dir)
+	return err != nil || free.Bytes > s.size
+}
+
 // Run prepares one segment after the other, as etcd does. It returns nil when the log is closed or dead.
 func (s *SegmentSupply) Run(dead <-chan struct{}) error {
 	for ; ; *s.count++ {
-		// The name alternates, since the log may not have renamed the last file yet.
-		f, err := fileutil.LockFile(filepath.Join(s.dir, fmt.Sprintf("%d.tmp", *s.count%2)), os.O_WRONLY|os.O_CREATE, fileutil.PrivateFileMode)
+		f, err := fileutil.LockFile(s.nextPath(), os.O_WRONLY|os.O_CREATE, fileutil.PrivateFileMode)
 		if err != nil {
 			return err
 		}
