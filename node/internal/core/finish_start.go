@@ -27,8 +27,8 @@ func (n *Core) finishStart(ctx context.Context, m *embed.Member) {
 	n.RevokeInherited(ctx)
 	if n.Cluster() != nil {
 		n.loop.Go(func() { n.watchMembersKeys(ctx, m) })
-		if err := n.Dir.ForgetKept(m.Status().ClusterID); err != nil {
-			n.Log.Warn("remove the retained data, which this node no longer needs: the next start retries", "err", err)
+		if err := n.deleteExpiredData(m); err != nil {
+			n.Log.Warn("remove the kept data, which this node no longer needs: the next start tries again", "err", err)
 		}
 	}
 	n.publishAddress(ctx, m)

@@ -40,8 +40,12 @@ func (h *Runner) Room(size int64) (why, do string) {
 
 // Keep implements [bootstrap.KeepingMember].
 func (h *Runner) Keep(k rules.Keep) {
-	if err := h.n.Dir.NoteKeep(k); err != nil {
-		h.n.Log.Warn("record the retention period of the old data", "err", err)
+	err := h.n.Dir.NoteKeep(k)
+	if err == nil && k == rules.KeepRemoved {
+		err = h.noteGracefulLeave()
+	}
+	if err != nil {
+		h.n.Log.Warn("note for how long the old data stays", "err", err)
 	}
 }
 

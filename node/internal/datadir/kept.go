@@ -25,6 +25,9 @@ const disputedName = "disputed"
 
 // NoteKeep records for how long the member's data stays once it is set aside.
 func (d Dir) NoteKeep(k rules.Keep) error {
+	if err := d.removeNote(leftName); err != nil {
+		return err
+	}
 	for _, earlier := range expiring {
 		if err := d.removeNote(string(earlier)); err != nil {
 			return err

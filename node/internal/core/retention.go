@@ -1,0 +1,52 @@
+package core
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed"
+)
+
+// noteGracefulLeave marks the data of a removed member as deletable, if the member asked to leave and was healthy.
+func (h *Runner) noteGracefulLeave() error {
+	state := h.saved.Load()
+	log := h.History(nil)
+	if state == nil || !leavesGracefully(*state) || h.Damage() != "" || log == nil || len(log.Marks) == 0 {
+		return nil
+	}
+	last := slices.MaxFunc(log.Marks, func(a, b rules.Mark) int { return cmp.Compare(a.Index, b.Index) })
+	return h.n.Dir.NoteLeft(last)
+}
+
+// leavesGracefully reports whether the node has asked to leave, and its data is not suspect.
+func leavesGracefully(s rules.State) bool {
+	suspect := s.Yields != nil || s.Differs || s.Doubt > s.Starts
+	return s.Left && !suspect
+}
+
+// deleteExpiredData deletes the retained directories that m makes redundant. m must have caught up with its cluster.
+func (n *Core) deleteExpiredData(m *embed.Member) error {
+	cluster := m.Status().ClusterID
+	expired := n.Dir.ForgetKept(cluster)
+	left := n.Dir.ForgetLeft(cluster, func(last rules.Mark) bool {
+		logs := []*rules.History{n.Runner.History([]uint64{last.Index})}
+		for _, other := range n.Cluster().Driver.Status().Nodes {
+			if other.Answer != nil {
+				logs = append(logs, other.Answer.History)
+			}
+		}
+		return historyIncludes(last, rules.RaftID(cluster), m.Server().AppliedIndex(), logs)
+	})
+	return errors.Join(expired, left)
+}
+
+// historyIncludes reports whether the cluster has applied entries beyond the given one, and no member's log contradicts
+// it. The cluster ID alone proves nothing: the other disks may have been rolled back while this node was away.
+func historyIncludes(entry rules.Mark, cluster rules.RaftID, applied uint64, logs []*rules.History) bool {
+	contradicted := slices.ContainsFunc(logs, func(log *rules.History) bool {
+		return log != nil && log.Cluster == cluster && slices.ContainsFunc(log.Marks, entry.Contradicts)
+	})
+	return applied >= entry.Index && !contradicted
+}

@@ -1,0 +1,42 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/internal/disk"
+)
+
+// leftName is a note beside that of [rules.KeepRemoved]: the member left at its own request. It identifies the member's
+// last committed entry by index, term and checksum. Older versions ignore it.
+const (
+	leftName   = "left"
+	leftFormat = "1 %d %d %d\n"
+)
+
+// NoteLeft records that the member has left gracefully, with that last committed entry. Call it after NoteKeep.
+func (d Dir) NoteLeft(last rules.Mark) error {
+	return disk.WriteOwned(d.join(memberName, leftName), fmt.Appendf(nil, leftFormat, last.Index, last.Term, last.Sum), 0o600)
+}
+
+// ForgetLeft deletes the data of members that left that cluster gracefully, if inHistory confirms their last entry.
+// Data that it rejects is retained until an operator deletes it. The running member must have all of the cluster's data.
+func (d Dir) ForgetLeft(cluster uint64, inHistory func(rules.Mark) bool) error {
+	var errs []error
+	for _, name := range named(d.Path, keptOf(cluster)) {
+		text, _ := os.ReadFile(d.join(name, leftName)) // a note that cannot be read allows nothing
+		var last rules.Mark
+		_, err := fmt.Sscanf(string(text), leftFormat, &last.Index, &last.Term, &last.Sum)
+		if err != nil || d.noteOf(name).keep != rules.KeepRemoved {
+			continue
+		}
+		if inHistory(last) {
+			errs = append(errs, d.RemoveKept(name))
+		} else {
+			errs = append(errs, disk.WriteOwned(d.join(name, disputedName), nil, 0o600))
+		}
+	}
+	return errors.Join(errs...)
+}
