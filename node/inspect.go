@@ -83,7 +83,8 @@ func (in *Inspection) look(given Config) error {
 		in.Running = true
 		return in.ask(cfg)
 	}
-	if err != nil {
+	recovers := errors.Is(err, embed.ErrDamaged) && env.FindRecoverableWAL(cfg, dir, state) != nil
+	if err != nil && !recovers {
 		return env.WithAdvice(cfg, dir, err)
 	}
 	_, err = env.CheckState(cfg, dir, &state)

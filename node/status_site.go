@@ -9,6 +9,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/node/internal/diagnosis"
+	"github.com/quorate/quorate/node/internal/env"
 )
 
 // MachineProblems are the present problems of another machine, as its own Status has them. A problem arrives
@@ -71,15 +72,16 @@ func (p SiteProblem) Where() string {
 }
 
 // addSite fills in what the status says of the whole site.
-func (s *Status) addSite(f diagnosis.Facts, others []diagnosis.Machine) {
+func (s *Status) addSite(f diagnosis.Facts, others []diagnosis.Machine, healed *rules.Healing) {
 	hung := func(machine string, hangs []observe.Hang) {
 		for _, h := range hangs {
 			s.Hung = append(s.Hung, HungCallback{Kind: h.Kind, Name: h.Name, Machine: machine, Owner: h.Owner, Count: h.Count, Since: f.Now.Add(-h.Age).UTC()})
 		}
 	}
 	hung(f.Name, f.Hung)
-	if d := f.Driver; d != nil && d.State.Healed.Within(rules.HealsEvery, f.Now) {
-		s.Healed = new(time.Unix(d.State.Healed.At, 0).UTC())
+	if healed.Within(rules.HealsEvery, f.Now) {
+		s.Healed = new(time.Unix(healed.At, 0).UTC())
+		s.Salvaged = healed.Damage == env.DamageWALTail
 	}
 	healings := f.Healings()
 	for _, m := range others {

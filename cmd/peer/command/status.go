@@ -70,6 +70,9 @@ func statusTable(s node.Status, now time.Time) string {
 	if s.Healed != nil {
 		fmt.Fprintf(&b, "\nthis machine healed itself and retained its old data %v ago; check its disk: dmesg\n", now.Sub(*s.Healed).Abs().Round(time.Second))
 	}
+	if s.Salvaged {
+		b.WriteString("the end of its WAL was corrupt, so the last writes before that may be lost\n")
+	}
 	if len(s.KeptData) > 0 {
 		b.WriteString("\nold data is retained; to delete it: peer snapshot rm NAME\n")
 	}

@@ -155,6 +155,9 @@ func (n *Backup) awaitHolders(r *replace.Data, did *Restored, state *bootstrap.S
 
 // Waiting returns the problem of a node that serves nothing, because a restore waits for old leases.
 func (n *Backup) Waiting() []problem.Problem {
+	if p := n.recovering.Load(); p != nil {
+		return []problem.Problem{*p}
+	}
 	free := n.holders.Load()
 	if free == nil {
 		return nil

@@ -70,6 +70,8 @@ type Backup struct {
 	kept     keptList
 	reads    atomic.Pointer[string]    // the name of the snapshot that a restore is reading
 	holders  atomic.Pointer[time.Time] // until when a restore waits for old leases; nil if no restore waits
+
+	recovering atomic.Pointer[problem.Problem] // set while RecoverWAL waits for old leases
 }
 
 // Save takes a snapshot that stays until it is removed.

@@ -94,6 +94,10 @@ func stateForRestore(dir datadir.Dir) (s bootstrap.State, damaged bool, err erro
 	case err != nil:
 		return s, false, err
 	case s.Pledge != nil || s.Home != (bootstrap.Hash{}):
+		dir.WAL = cmp.Or(dir.WAL, s.WALDir)
+		if remains := env.SalvageSoleMember(dir, s); remains != nil {
+			return stateAfterSalvage(s, remains), false, nil
+		}
 		if end, alone := pairedAloneAtRest(dir, s); alone {
 			return rules.TakenOver(s, bootstrap.NewState().ID, end, nil), false, nil
 		}

@@ -22,6 +22,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/clientslot"
 	"github.com/quorate/quorate/internal/majority"
@@ -64,6 +65,8 @@ type Core struct {
 	state bootstrap.State // the content of the state file (the node's identity) at the last start
 	raft  raftURLs
 
+	healed atomic.Pointer[rules.Healing] // state.Healed, for readers that hold no lock
+
 	cancel   context.CancelFunc // ends the state loop
 	loop     sync.WaitGroup     // the goroutine of the state loop, and the others that end with it
 	monitor  monitor
@@ -105,6 +108,9 @@ type Parts struct {
 
 	// Loaded is called early in Start: the data is in place, and no member runs yet.
 	Loaded func() error
+	// RecoverWAL is called during Start if the member's data may be corrupt. It reports whether it has replaced the
+	// data and the state file.
+	RecoverWAL func(context.Context, bootstrap.State) (bool, error)
 	// Open is called late in Start: the member runs, and the clients for the recipes exist. If Open fails, it must
 	// leave nothing open.
 	Open func() error

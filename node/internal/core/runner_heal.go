@@ -142,6 +142,9 @@ func (n *Core) standsAside(err error) bool {
 		return false // the other voter has the lost entries, and sends them once this process has restarted
 	}
 	s := n.Runner.saved.Load()
+	if s != nil && n.Member() == nil && env.SalvageSoleMember(n.Dir, *s) != nil {
+		return false // no other member can heal it or be declared lost, so the error names the restore that works
+	}
 	return s != nil && s.Cluster() != (bootstrap.Hash{}) && len(s.Peers) > 0 && (memberdir.Dir{Data: n.Dir.Member(), Log: n.Dir.WAL}).Misplaced() == ""
 }
 

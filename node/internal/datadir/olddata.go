@@ -129,6 +129,9 @@ func (d Dir) Discard() error {
 	return nil
 }
 
+// LiveData returns the paths of the current member's data and WAL.
+func (d Dir) LiveData() memberdir.Kept { return memberdir.Kept{Dir: d.Member(), Log: d.Log()} }
+
 // KeptAt returns the paths of the member's data and log for dir, which is a directory of kept data (kept-…).
 func (d Dir) KeptAt(dir string) memberdir.Kept {
 	kept := memberdir.Kept{Dir: dir}

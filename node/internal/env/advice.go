@@ -23,7 +23,7 @@ func WithAdvice(cfg Config, dir datadir.Dir, err error) error {
 	switch {
 	case errors.Is(err, embed.ErrDamaged):
 		first, _, _ := strings.Cut(e.Do, "; ") // what follows is the member's own advice
-		p.Do = first + "; if the data is lost, " + recovery(cfg, dir)
+		p.Do = first + "; " + adviseOnCorruption(cfg, dir)
 	case errors.Is(err, bootstrap.ErrStateDamaged):
 		p.Do = anew(cfg, dir)
 	case e.Code == "wal-dir" && len(cfg.Join) == 0:
@@ -38,6 +38,26 @@ func WithAdvice(cfg Config, dir datadir.Dir, err error) error {
 		return err
 	}
 	return &problem.Error{Problem: p, Err: err}
+}
+
+// adviseOnCorruption returns the recovery that loses the fewest writes. An intact database is newer than any snapshot.
+func adviseOnCorruption(cfg Config, dir datadir.Dir) string {
+	s, _ := dir.LoadState()
+	if SalvageSoleMember(dir, s) != nil {
+		return "the database is intact, so recover it with what is readable of the WAL, which may lose the last writes: " + SalvageCommand(dir)
+	}
+	if cfg.NoHeal && len(s.Peers) > 0 {
+		if remains, _ := dir.LiveData().Salvage(); remains != nil {
+			return "the database is intact and may have the newest writes, so start once with heal: true, and follow the advice of peer status; " +
+				"or, if the other voters are a healthy majority, " + recovery(cfg, dir)
+		}
+	}
+	return "if the data is lost, " + recovery(cfg, dir)
+}
+
+// SalvageCommand returns the command that restores a stopped node from its own database.
+func SalvageCommand(dir datadir.Dir) string {
+	return "peer snapshot restore " + problem.Word(dir.Member()) + " --data-dir " + problem.Word(dir.Path)
 }
 
 // recovery returns the command that recovers this node's data.

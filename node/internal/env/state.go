@@ -60,7 +60,7 @@ func CheckState(cfg Config, dir datadir.Dir, state *bootstrap.State) (grown bool
 	case s.Pledge == nil && !letIn && len(cfg.Join) > 0:
 		data, err := LookAt(dir)
 		if err != nil {
-			return false, err
+			return false, WithAdvice(cfg, dir, err)
 		}
 		single := bootstrap.Begin(s, s.Boot, data.Data)
 		switch {

@@ -183,12 +183,10 @@ func (t *takingOver) change(ctx context.Context) error {
 // makes the take-over use what is left.
 func (t *takingOver) lastEntry() (rules.Position, error) {
 	if t.verdict.Salvage {
-		left, err := t.data.Kept.Salvage()
-		if err != nil {
+		if err := t.data.Salvage(); err != nil {
 			return rules.Position{}, err
 		}
-		if left != nil {
-			t.data.Kept.Remains = left
+		if left := t.data.Kept.Remains; left != nil {
 			return rules.Position{Index: left.Index, Term: left.Term}, nil
 		}
 	}

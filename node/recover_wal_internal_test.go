@@ -1,0 +1,185 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/embed/memberdir"
+	"github.com/quorate/quorate/internal/testenv"
+	"github.com/quorate/quorate/node/internal/backup"
+	"github.com/quorate/quorate/node/internal/env"
+	"github.com/quorate/quorate/node/internal/testhook"
+)
+
+// Lengths for corruptWAL.
+const (
+	oneRecord = 1
+	wholeTail = 32 << 10
+)
+
+// corruptWAL writes the key "last", stops the node, and overwrites length bytes of the WAL from that write on. It
+// returns the revision of the write.
+func (b *box) corruptWAL(t *testing.T, length int) (revision int64) {
+	t.Helper()
+	const value = "the last value"
+	b.put(t, "first", "v")
+	put, err := b.Etcd().Put(patient(t), "last", value)
+	if err := errors.Join(err, b.Close()); err != nil {
+		t.Fatal(err)
+	}
+	segment, err := os.OpenFile(filepath.Join(b.walDir(), "0000000000000000-0000000000000000.wal"), os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer segment.Close()
+	head := make([]byte, 128<<10)
+	if _, err := segment.Read(head); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := segment.WriteAt(bytes.Repeat([]byte{0xff}, length), int64(bytes.Index(head, []byte(value)))); err != nil {
+		t.Fatal(err)
+	}
+	return put.Header.Revision
+}
+
+func (b *box) walDir() string { return memberdir.Dir{Data: b.core.Dir.Member()}.WAL() }
+
+// checkSalvaged starts the node, and checks that it has the last write, and revisions far above the old one.
+func (b *box) checkSalvaged(t *testing.T, old int64) {
+	t.Helper()
+	b.start(t)
+	got, err := b.Etcd().Get(patient(t), "last")
+	if err != nil || got.Count != 1 || got.Header.Revision < old+1<<20 {
+		t.Fatalf("after revision %d: %v, %v", old, got, err)
+	}
+	if kept := b.core.Dir.KeptNames(); len(kept) != 1 {
+		t.Errorf("retained data: %v", kept)
+	}
+}
+
+// The recovery runs in virtual time here. The simulation runs it inside Start.
+func TestRecoverWALTail(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	b := newBox(t, "a")
+	b.cfg.TTL = 5 * time.Minute
+	for _, invited := range []bool{false, true} {
+		if invited {
+			b.invite(t)
+		}
+		oldID := b.Status().ID
+		revision := b.corruptWAL(t, wholeTail)
+		if problems := Inspect(b.cfg).Problems; len(problems) > 0 {
+			t.Errorf("Inspect predicts a refusal: %v", problems)
+		}
+		ctx, cancel := context.WithTimeout(testhook.With(t.Context(), b.hook), 100*time.Millisecond)
+		_, err := Start(ctx, b.cfg)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "--no-wait") {
+			t.Fatalf("a start that is too short for the wait: %v", err)
+		}
+		synctest.Test(t, func(t *testing.T) {
+			state, err := b.core.Dir.LoadState()
+			if err != nil {
+				t.Fatal(err)
+			}
+			e, owner := env.New(t.Context(), *b.cfg.inner())
+			defer owner.End(nil)
+			began := time.Now()
+			recovered, err := (&backup.Backup{Env: e}).RecoverWAL(t.Context(), state)
+			if !recovered || time.Since(began) < b.cfg.TTL {
+				t.Fatalf("recovered: %t, after %v; %v", recovered, time.Since(began), err)
+			}
+		})
+		b.checkSalvaged(t, revision)
+		if hasNewID := b.Status().ID != oldID; hasNewID != invited {
+			t.Errorf("invited: %t, has a new node ID: %t", invited, hasNewID)
+		}
+	}
+}
+
+// Where the recovery is not automatic, the first advice restores all writes of the database.
+func TestCorruptWALAdvice(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	for name, damage := range map[string]func(*testing.T, *box) int64{
+		"middle": func(t *testing.T, b *box) int64 { return b.corruptWAL(t, oneRecord) },
+		"no-heal": func(t *testing.T, b *box) int64 {
+			b.cfg.NoHeal = true
+			return b.corruptWAL(t, wholeTail)
+		},
+		"missing": func(t *testing.T, b *box) int64 {
+			defer os.RemoveAll(b.walDir())
+			return b.corruptWAL(t, oneRecord)
+		},
+		"former-peer": func(t *testing.T, b *box) int64 {
+			b.invite(t)
+			revision := b.corruptWAL(t, wholeTail)
+			state, err := b.core.Dir.LoadState()
+			addr := netip.AddrPortFrom(netip.MustParseAddr(b.hook.PairedListen), boxPort+10)
+			state.Peers = []rules.KnownNode{{ID: bootstrap.NewState().ID, Gossip: addr, RPC: addr}}
+			if err := errors.Join(err, b.core.Dir.SaveState(state)); err != nil {
+				t.Fatal(err)
+			}
+			return revision
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBox(t, "a")
+			revision := damage(t, b)
+			n, err := Start(testhook.With(patient(t), b.hook), b.cfg)
+			if err == nil {
+				defer n.Close()
+			}
+			refusal, ok := errors.AsType[*Error](err)
+			if !ok || !errors.Is(err, embed.ErrDamaged) || !strings.HasSuffix(refusal.Do, env.SalvageCommand(b.core.Dir)) {
+				t.Fatalf("the start: %v", err)
+			}
+			did, err := Restore(patient(t), b.cfg, b.core.Dir.Member(), RestoreOptions{NoWait: true})
+			if err != nil || !strings.Contains(did.Warning, "may be lost") {
+				t.Fatalf("the restore: %+v, %v", did, err)
+			}
+			b.checkSalvaged(t, revision)
+		})
+	}
+}
+
+// A member with a peer is neither recovered nor restored from its own WAL. Before that, the peer leaves and rejoins.
+func TestPairWithCorruptWAL(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	boxes := newBoxes(t, "a", "b")
+	a := boxes[0]
+	b := boxes[1]
+	b.accept(t, a.invite(t).Code)
+	b.awaitRoles(t, 1, 1)
+	b.await(t, "its membership", func() bool { return b.core.Cluster().Member.State().Member })
+	before := len(b.core.Dir.KeptNames())
+	if err := b.Leave(patient(t), LeaveOptions{Force: true}); err != nil {
+		t.Fatal(err)
+	}
+	b.await(t, "its retained data", func() bool { return len(b.core.Dir.KeptNames()) == before+1 })
+	if err := b.Join(patient(t)); err != nil {
+		t.Fatal(err)
+	}
+	b.await(t, "the deletion of that data", func() bool { return len(b.core.Dir.KeptNames()) == before })
+
+	a.corruptWAL(t, wholeTail)
+	_, err := Restore(patient(t), a.cfg, a.core.Dir.Member(), RestoreOptions{NoWait: true})
+	if codeIn(err) != "restore-cluster" {
+		t.Errorf("the restore: %v", err)
+	}
+	a.start(t)
+	a.await(t, "its stop", func() bool { return a.Status().Phase == Blocked })
+}
