@@ -28,7 +28,7 @@ func (n *Core) finishStart(ctx context.Context, m *embed.Member) {
 	if n.Cluster() != nil {
 		n.loop.Go(func() { n.watchMembersKeys(ctx, m) })
 		if err := n.deleteExpiredData(m); err != nil {
-			n.Log.Warn("remove the kept data, which this node no longer needs: the next start tries again", "err", err)
+			n.Log.Warn("remove the retained data, which this node no longer needs: the next start retries", "err", err)
 		}
 	}
 	n.publishAddress(ctx, m)

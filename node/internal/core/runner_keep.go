@@ -45,7 +45,7 @@ func (h *Runner) Keep(k rules.Keep) {
 		err = h.noteGracefulLeave()
 	}
 	if err != nil {
-		h.n.Log.Warn("note for how long the old data stays", "err", err)
+		h.n.Log.Warn("record the retention period of the old data", "err", err)
 	}
 }
 
