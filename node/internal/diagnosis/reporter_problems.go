@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/node/internal/events"
 	"github.com/quorate/quorate/node/internal/incident"
@@ -18,6 +19,9 @@ type openProblem struct {
 	about  []string          // the other machines that those name
 	gists  []string          // of the last causes that were told
 	toldAt time.Time
+
+	since      time.Time // when it was first reported
+	asProgress bool      // it has been logged only as information
 }
 
 // A text may change all the time, as when it quotes a command. After causesQuick causes, the next one of that code
@@ -37,9 +41,14 @@ func (r *Reporter) tell(f Facts, now Status) {
 		at := slices.IndexFunc(r.open, func(o *openProblem) bool { return o.code == first.Code })
 		if at < 0 {
 			ofPart := slices.Contains(f.Urgent, first) || slices.Contains(f.Minor, first)
-			at, r.open = len(r.open), append(r.open, &openProblem{code: first.Code, ofPart: ofPart})
+			at, r.open = len(r.open), append(r.open, &openProblem{code: first.Code, ofPart: ofPart, since: f.Now})
 		}
 		o, shown := r.open[at], slices.DeleteFunc(slices.Clone(now.Problems), other)
+		progress := o.isProgress(f, now)
+		if o.asProgress && !progress {
+			r.logProblem(first, false)
+		}
+		o.asProgress = progress
 		if slices.Equal(shown, o.shown) {
 			continue
 		}
@@ -52,11 +61,29 @@ func (r *Reporter) tell(f Facts, now Status) {
 		o.shown, o.about = shown, about
 		for _, p := range shown {
 			if o.isNew(p) {
-				r.Log.Warn(p.What, "problem", p.Code, "why", problem.TextFor(r.Command, p.Why), "do", problem.TextFor(r.Command, p.Do))
+				r.logProblem(p, progress)
 				r.Events.Add(events.Event{Type: "problem", Name: p.Code, Text: p.String(), Problem: &p, About: about})
 			}
 		}
 	}
+}
+
+// bootstrapGrace is how long a new node waits for the other machines before it warns. Operators start them one by one.
+const bootstrapGrace = 2 * time.Minute
+
+// isProgress reports whether the problem is a normal step of a cluster's first start.
+func (o *openProblem) isProgress(f Facts, now Status) bool {
+	isNew := f.Driver != nil && f.Driver.State.Cluster() == (bootstrap.Hash{})
+	waits := o.code == "voters-missing" || o.code == "seed-silent"
+	return waits && (isNew || now.Phase == Forming) && f.Now.Sub(o.since) < bootstrapGrace
+}
+
+func (r *Reporter) logProblem(p problem.Problem, progress bool) {
+	log := r.Log.Warn
+	if progress {
+		log = r.Log.Info
+	}
+	log(p.What, "problem", p.Code, "why", problem.TextFor(r.Command, p.Why), "do", problem.TextFor(r.Command, p.Do))
 }
 
 func withCode(code string) func(problem.Problem) bool {

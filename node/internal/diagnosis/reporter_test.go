@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -100,5 +101,21 @@ func TestTellOfEachVoter(t *testing.T) {
 	}
 	if want := "[voter-missing seed-silent voter-missing seed-silent]"; fmt.Sprint(got) != want {
 		t.Errorf("told %v, want %s", got, want)
+	}
+}
+
+func TestStaggeredFirstStartIsNoWarning(t *testing.T) {
+	t.Parallel()
+	var log strings.Builder
+	r := Reporter{Log: slog.New(slog.NewTextHandler(&log, nil)), Events: events.NewLog()}
+	now := Status{Phase: Waiting, Problems: []problem.Problem{{Code: "voters-missing"}, {Code: "seed-silent"}, {Code: "seed-other-secret"}}}
+	for _, step := range []struct {
+		at       time.Duration
+		warnings int
+	}{{0, 1}, {bootstrapGrace - time.Second, 1}, {bootstrapGrace, 3}, {time.Hour, 3}} {
+		r.tell(Facts{Now: time.Unix(0, 0).Add(step.at), Driver: &bootstrap.DriverStatus{}}, now)
+		if got := strings.Count(log.String(), "level=WARN"); got != step.warnings {
+			t.Fatalf("%d warnings after %v, want %d:\n%s", got, step.at, step.warnings, &log)
+		}
 	}
 }
