@@ -11,10 +11,10 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/kinds/page"
+	"github.com/quorate/quorate/node/internal/diagnosis"
 	"github.com/quorate/quorate/node/internal/events"
 )
 
@@ -34,14 +34,21 @@ func (n control) onPage(ctx context.Context) page.Node {
 	p := page.Node{
 		Command: n.core.Config().Command,
 		Name:    s.Name, Cluster: s.Cluster, Problems: s.Problems, Healed: s.Healed, AlsoOn: map[Problem]string{},
-		Members: page.Section{ID: "members", Title: "Members", Heads: []string{"Name", "State", "Role", "Safe to stop", "Address"}},
+		Members: page.Section{ID: "members", Title: "Members", Heads: []string{"Name", "State", "Role", "Safe to stop", "Address", "Version"}},
+
+		Machines: drawMachines(s),
+		Database: page.Database{InUse: s.Etcd.DBInUse, Quota: s.Etcd.Quota},
+		Versions: []string{"Quorate " + s.Quorate},
+	}
+	if s.Etcd.Version != "" {
+		p.Versions = append(p.Versions, "etcd "+s.Etcd.Version)
 	}
 	p.Verdict, p.Well, p.Outdated = verdict(s)
-	for _, site := range s.SiteProblems() {
+	for _, site := range mergeReports(s.SiteProblems()) {
 		if site.Here {
 			p.AlsoOn[site.Problem] = site.Where()
 		} else {
-			p.Elsewhere = append(p.Elsewhere, page.Elsewhere{Problem: site.Problem, Where: site.Where()})
+			p.Elsewhere = append(p.Elsewhere, page.Elsewhere{Problem: site.Problem, Where: site.Where(), AboutOthers: reportsOthers(site.Problem)})
 		}
 	}
 	others := map[string]MachineProblems{}
@@ -51,10 +58,11 @@ func (n control) onPage(ctx context.Context) page.Node {
 			p.HealedElsewhere = append(p.HealedElsewhere, page.Healing{Machine: m.Name, At: *m.Healed})
 		}
 	}
+	own := countOwnProblems(s)
 	for _, m := range s.Members {
-		p.Members.Rows = append(p.Members.Rows, memberCells(m, others[m.ID], f.SilentFor(m.ID), now))
+		p.Members.Rows = append(p.Members.Rows, memberCells(m, others[m.ID], own[m.ID], f.SilentFor(m.ID), now))
 	}
-	p.Events, p.LastEvent = n.eventsOnPage(now)
+	p.Events, p.LastEvent = n.eventsOnPage(s, now)
 	return p
 }
 
@@ -69,36 +77,31 @@ func verdict(s Status) (text string, well, silent bool) {
 		return "No quorum", false, true
 	case s.Phase != Running && s.Phase != Blocked:
 		return "Not in a cluster yet", false, false
+	case h.Text == "in order":
+		return "Healthy", true, false
 	}
-	return strings.ToUpper(h.Text[:1]) + h.Text[1:], h.Text == "in order", false
+	return strings.ToUpper(h.Text[:1]) + h.Text[1:], false, false
 }
 
 // memberCells returns the row of a member, which has not answered this node for the time silent.
-func memberCells(m MemberStatus, its MachineProblems, silent time.Duration, now time.Time) []page.Cell {
-	name, state := page.Text(cmp.Or(m.Name, m.ID), m.ID), page.Text(m.State).BadIf(m.Silent)
+func memberCells(m MemberStatus, its MachineProblems, ownProblems int, silent time.Duration, now time.Time) []page.Cell {
+	name := page.Text(cmp.Or(m.Name, m.ID), m.ID)
+	state := page.Text(problem.DisplayState(m.State)).BadIf(isUnreachable(m))
 	if m.Self {
 		name.More = append(name.More, "this node")
 	}
 	if m.Gossip == "dead" && m.Since != nil {
 		// Behind a firewall that drops one direction, gossip finds a machine and loses it again and again.
 		gone := page.Moment(now.Add(-max(now.Sub(*m.Since), silent)), now)
-		state.More = []string{"unreachable since " + gone.Main[0], gone.More[0]}
+		state.More = []string{"since " + gone.Main[0], gone.More[0]}
 	}
-	switch n := len(its.Problems) + its.More; {
-	case n == 1:
-		state.More = append(state.More, "1 problem")
-	case n > 1:
-		state.More = append(state.More, fmt.Sprintf("%d problems", n))
+	switch {
+	case ownProblems > 0:
+		state.More = append(state.More, formatProblemCount(ownProblems))
 	case its.ID != "" && !its.Known && !m.Silent:
 		state.More = append(state.More, "problems unknown")
 	}
-	role, off := m.Role, page.Text("yes")
-	switch {
-	case role == "" && m.Phase == bootstrap.Served:
-		role = "served"
-	case role == "":
-		role = "not a member yet"
-	}
+	off := page.Text("yes")
 	if !m.SafeToStop {
 		off = page.Text("no", m.Needed)
 	}
@@ -106,11 +109,15 @@ func memberCells(m MemberStatus, its MachineProblems, silent time.Duration, now 
 	if at == "" {
 		at = m.PeerURL
 	}
-	return []page.Cell{name, state, page.Text(role), off, page.Text(at)}
+	version := m.Version
+	if m.Self {
+		version = diagnosis.BuildVersion() // a single node announces none
+	}
+	return []page.Cell{name, state, page.Text(displayRole(m)), off, page.Text(at), page.Text(version)}
 }
 
 // eventsOnPage returns the end of the journal, newest first, and the ID of the newest event of all.
-func (n control) eventsOnPage(now time.Time) (s page.Section, last string) {
+func (n control) eventsOnPage(status Status, now time.Time) (s page.Section, last string) {
 	s = page.Section{ID: "events", Title: "Journal", Heads: []string{"Time", "What", "Details"}, Folded: true}
 	for e := range n.core.Events.Stream(context.Background(), events.Options{Backlog: true}) {
 		last = e.ID
@@ -118,7 +125,7 @@ func (n control) eventsOnPage(now time.Time) (s page.Section, last string) {
 	shown := n.core.Journal.Recent()
 	slices.Reverse(shown)
 	command := n.core.Config().Command
-	for _, e := range shown[:min(len(shown), eventsShown)] {
+	for i, e := range shown[:min(len(shown), eventsShown)] {
 		text := page.Text(problem.TextFor(command, e.Text))
 		if e.Problem != nil { // the advice is shown above while the problem lasts
 			text = page.Text(e.Problem.What, problem.TextFor(command, e.Problem.Why))
@@ -135,9 +142,27 @@ func (n control) eventsOnPage(now time.Time) (s page.Section, last string) {
 		if e.Fence != 0 {
 			text.More = append(text.More, fmt.Sprintf("fence %d", e.Fence))
 		}
-		s.Rows = append(s.Rows, []page.Cell{{Main: page.Moment(e.Time, now).Main}, page.Fixed(e.Type).BadIf(events.IsFailure(e.Type, e.Text)), text})
+		bad := events.IsFailure(e.Type, e.Text) && !isResolved(e, shown[:i], status)
+		s.Rows = append(s.Rows, []page.Cell{{Main: page.Moment(e.Time, now).Main}, page.Fixed(e.Type).BadIf(bad), text})
 	}
 	return s, last
+}
+
+// isResolved reports whether the failure e is over, given the later events and the current status.
+func isResolved(e events.Event, later []events.Event, s Status) bool {
+	followedBy := func(kind, name string) bool {
+		return slices.ContainsFunc(later, func(l events.Event) bool { return l.Type == kind && l.Name == name })
+	}
+	switch e.Type {
+	case "problem":
+		current := slices.ContainsFunc(s.Problems, func(p Problem) bool { return p.Code == e.Name })
+		return !current || followedBy("problem_solved", e.Name)
+	case "quorum_lost", "session_lost":
+		return s.Quorum || followedBy("quorum_restored", "")
+	case "crashed", "stopped", "blocked", "expelled", "healed":
+		return s.Phase == Running
+	}
+	return strings.HasSuffix(e.Type, "_lost") && followedBy("quorum_restored", "")
 }
 
 // memberClient returns the client of the member that serves this node, or nil while there is none.

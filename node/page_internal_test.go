@@ -1,10 +1,12 @@
 package node
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/kinds/page"
 	"github.com/quorate/quorate/node/internal/events"
 )
 
@@ -18,10 +20,10 @@ func TestVerdict(t *testing.T) {
 		text           string
 		well, outdated bool
 	}{
-		{Status{Phase: Running, Quorum: true}, "In order", true, false},
+		{Status{Phase: Running, Quorum: true}, "Healthy", true, false},
 		{Status{Phase: Running, Quorum: true, Problems: small}, "Needs attention", false, false},
 		{Status{Phase: Running, Quorum: true, Others: []MachineProblems{{Known: true, Problems: small}}}, "Needs attention", false, false},
-		{Status{Phase: Running, Quorum: true, Others: []MachineProblems{{}}}, "In order", true, false},
+		{Status{Phase: Running, Quorum: true, Others: []MachineProblems{{}}}, "Healthy", true, false},
 		{Status{Phase: Running, Quorum: true, Problems: silent}, "No quorum", false, true}, // raft has yet to notice
 		{Status{Phase: Running, Quorum: true, Problems: []Problem{{Code: "setting-refused"}}}, "Needs attention", false, false},
 		{Status{Phase: Running}, "No quorum", false, true},
@@ -44,8 +46,8 @@ func TestEventsOnPage(t *testing.T) {
 	for range 2 * events.Kept {
 		n.core.Events.Add(events.Event{Type: "lock_acquired", Name: "x"})
 	}
-	n.core.Events.Add(events.Event{Type: "leader_changed", Text: "raft is led by a"})
-	s, last := n.eventsOnPage(time.Now())
+	n.core.Events.Add(events.Event{Type: "leader_changed", Text: "new leader: a"})
+	s, last := n.eventsOnPage(Status{}, time.Now())
 	if len(s.Rows) != 2 || s.Rows[0][1].Main[0] != "leader_changed" || strings.Join(s.Rows[1][2].More, " ") != "vip fence 7" || !strings.HasSuffix(last, "-2050") {
 		t.Errorf("%s: %+v", last, s.Rows)
 	}
@@ -58,5 +60,63 @@ func TestPatternsLeaveTheNodeWell(t *testing.T) {
 		if h := s.Health(); !h.Well || h.Text != "needs attention" {
 			t.Errorf("%s: %+v", code, h)
 		}
+	}
+}
+
+func TestResolvedEventsAreNotMarked(t *testing.T) {
+	t.Parallel()
+	n := unstarted(t, Config{})
+	for _, e := range []events.Event{
+		{Type: "crashed"},
+		{Type: "problem", Name: "space-low"}, // a restart leaves no problem_solved
+		{Type: "problem", Name: "voter-missing"},
+		{Type: "quorum_lost"},
+		{Type: "quorum_restored"},
+		{Type: "problem_solved", Name: "voter-missing"},
+		{Type: "item_dead"},
+		{Type: "problem", Name: "voter-missing", Text: "again"},
+	} {
+		n.core.Events.Add(e)
+	}
+	s, _ := n.eventsOnPage(Status{Phase: Running, Quorum: true, Problems: []Problem{{Code: "voter-missing"}}}, time.Now())
+	if len(s.Rows) != 8 {
+		t.Fatalf("rows: %+v", s.Rows)
+	}
+	for i, row := range s.Rows {
+		if row[1].Bad != (i < 2) {
+			t.Errorf("row %d: %+v", i, row)
+		}
+	}
+}
+
+func TestPictureBlamesOnlyFaultyMachines(t *testing.T) {
+	t.Parallel()
+	s := Status{
+		ID:       "a",
+		Problems: []Problem{{Code: "voter-missing", Why: "refused"}},
+		Members: []MemberStatus{
+			{ID: "a", Role: "voter", State: "leads", Self: true},
+			{ID: "b", Role: "voter", State: "runs"},
+			{ID: "c", Role: "voter", State: "silent; d takes its place in 8m"},
+			{ID: "d", Role: "learner", State: "up to date"},
+			{ID: "e"}, {ID: "f"}, {ID: "g"}, {ID: "h", Silent: true},
+		},
+		Others: []MachineProblems{
+			{ID: "b", Name: "b", Problems: []Problem{{Code: "voter-missing", Why: "timeout"}}},
+			{ID: "d", Name: "d", Problems: []Problem{{Code: "clock-wrong"}}},
+		},
+	}
+	want := []page.Machine{
+		{Name: "a", State: "leader", Notes: []string{"this node"}, Leader: true, Voter: true},
+		{Name: "b", State: "follower", Voter: true},
+		{Name: "c", State: "unreachable", Voter: true, Unreachable: true},
+		{Name: "d", State: "learner", Notes: []string{"up to date", "1 problem"}, Unhealthy: true},
+		{Name: "4 more nodes", State: "not members", Notes: []string{"1 unreachable or unhealthy"}, Unhealthy: true},
+	}
+	if got := drawMachines(s); !reflect.DeepEqual(got, want) {
+		t.Errorf("got  %+v\nwant %+v", got, want)
+	}
+	if got := mergeReports(s.SiteProblems()); len(got) != 2 || got[0].Where() != "b" {
+		t.Errorf("problems: %+v", got)
 	}
 }

@@ -50,8 +50,11 @@ func TestPage(t *testing.T) {
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	do(b, chromedp.Navigate(server.URL+"/a/b/"))
-	b.await(`document.querySelector("h1").textContent == "In order" && document.querySelectorAll("#members tbody tr").length == 3`)
+	b.await(`document.querySelector("h1").textContent == "Healthy" && document.querySelectorAll("#members tbody tr").length == 3`)
+	b.await(`document.querySelectorAll("#machines .voter").length == 3 && document.querySelectorAll("#machines .leader").length == 1`)
+	b.await(`document.querySelector("progress").value > 0 && /Quorate .*, etcd 3/.test(document.querySelector(".facts").textContent)`)
 	b.look("nothing")
+	b.await(`!document.querySelector("#events details").open`)
 	b.quiet()
 
 	// What happens on other machines is not among this node's events, and shows within a second or two.
@@ -72,7 +75,7 @@ func TestPage(t *testing.T) {
 	for _, kind := range []string{"elections", "locks", "queues", "services", "settings"} {
 		b.await(fmt.Sprintf(`%s.every(name => [...document.querySelectorAll("#%s th bdi")].some(e => e.textContent == name && e.childElementCount == 0))`, names, kind))
 	}
-	if title := eval[string](b, "document.title"); title != "In order – test" {
+	if title := eval[string](b, "document.title"); title != "Healthy – test" {
 		t.Errorf("the title is %q", title)
 	}
 	b.look("odd names")
@@ -111,7 +114,7 @@ func TestPage(t *testing.T) {
 	b.look("300 locks")
 	b.quiet()
 
-	// On a phone the events are folded, and stay as the reader wants them while the page changes.
+	// The events start collapsed, and stay as the reader wants them while the page changes.
 	b.resize(360, 800, "light")
 	do(b, chromedp.Navigate(server.URL+"/a/b/"))
 	b.await(`!document.querySelector("#events details").open && document.querySelector("#events").offsetHeight < 100`)
@@ -135,6 +138,8 @@ func TestPage(t *testing.T) {
 	if code := eval[string](b, `document.querySelector(".problem .do code").textContent`); code != "peer status" {
 		t.Errorf("the command to type is %q", code)
 	}
+	b.await(`document.querySelector("#machines .unreachable b")?.textContent == "` + c.Config(2).Name + `"`)
+	b.await(`document.querySelector(".problem").textContent.includes("Also reported by") && !document.querySelector("#machines .unhealthy")`)
 	eval[bool](b, `scrollTo(0, 0) == null`)
 	b.look("one dead")
 

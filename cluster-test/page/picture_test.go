@@ -68,6 +68,7 @@ func TestPicture(t *testing.T) {
 	b.await(`document.querySelector("#schedules td")?.textContent.includes("ago") && document.querySelector("#settings")?.textContent.includes("3 of 3")`)
 	c.Kill(0)
 	b.await(`document.querySelector("h1").textContent == "Needs attention" && [...document.querySelectorAll("#elections td")].some(e => e.textContent.startsWith("box2"))`)
+	b.await(`document.querySelector("#machines .leader") != null && document.querySelector(".problem")?.textContent.includes("Also reported by") == true`)
 	b.resize(1200, eval[int64](b, `document.querySelector("#services").offsetTop - 16`), "light")
 	b.picture("../../docs/status-page.png", chromedp.CaptureScreenshot())
 }

@@ -62,6 +62,10 @@ type Node struct {
 
 	HealedElsewhere []Healing
 	Command         string // stands for peer in advice; see node.Config
+
+	Machines []Machine // the picture below the headline
+	Database Database
+	Versions []string // of this node's software, such as "etcd 3.7.0"
 }
 
 // A Healing says when another machine gave up damaged or old data for a fresh copy.
@@ -73,7 +77,8 @@ type Healing struct {
 // Elsewhere is a problem that only other machines have.
 type Elsewhere struct {
 	problem.Problem
-	Where string // their names
+	Where       string // their names
+	AboutOthers bool   // they only report the failure of another machine
 }
 
 // view is what the template gets.

@@ -21,12 +21,10 @@ function patch(a, b) {
 	old.slice(now.length).forEach(node => node.remove());
 }
 
-// On a phone the events would be half of the page: they are folded until somebody wants them.
-const phone = matchMedia('(max-width: 44rem)');
-let open = !phone.matches;
+// The journal starts collapsed, and keeps the reader's choice across updates.
+let open = location.hash === '#events';
 const fold = page => page.querySelectorAll('details').forEach(d => { d.open = open; });
 fold(document);
-phone.addEventListener('change', () => { open = !phone.matches; fold(document); });
 view.addEventListener('toggle', e => { open = e.target.open; }, true);
 addEventListener('hashchange', () => { if (location.hash === '#events') { open = true; fold(document); } });
 
@@ -43,7 +41,7 @@ async function look() {
 		document.title = page.title;
 	} catch {
 		lost.hidden = false;
-		document.title = 'No answer';
+		document.title = 'Connection lost';
 	} finally {
 		clearTimeout(timer);
 	}

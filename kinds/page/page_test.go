@@ -59,9 +59,10 @@ func TestTextStaysText(t *testing.T) {
 	const odd = `</script><b title="x">'&`
 	s := page.Section{ID: "locks", Title: "Locks", Heads: []string{"Name", "Holder"}, Rows: [][]page.Cell{{page.Text(odd, odd), page.Text(odd, odd)}}}
 	p := problem.Problem{Code: odd, What: odd, Why: odd, Do: odd}
-	_, body := get(page.Node{Name: odd, Cluster: odd, Verdict: "In order", Problems: []problem.Problem{p}, Members: s, Events: s,
-		AlsoOn: map[problem.Problem]string{p: odd}, Elsewhere: []page.Elsewhere{{Problem: p, Where: odd}}}, nil)
-	if n := strings.Count(body, "&lt;b title=&#34;x&#34;&gt;&#39;&amp;"); n != 20 {
+	_, body := get(page.Node{Name: odd, Cluster: odd, Verdict: "Healthy", Problems: []problem.Problem{p}, Members: s, Events: s,
+		AlsoOn: map[problem.Problem]string{p: odd}, Elsewhere: []page.Elsewhere{{Problem: p, Where: odd}},
+		Machines: []page.Machine{{Name: odd, State: odd, Notes: []string{odd}}}, Versions: []string{odd}}, nil)
+	if n := strings.Count(body, "&lt;b title=&#34;x&#34;&gt;&#39;&amp;"); n != 24 {
 		t.Errorf("it is there %d times", n)
 	}
 	w := httptest.NewRecorder()
@@ -75,7 +76,7 @@ func TestTextStaysText(t *testing.T) {
 func TestTurnedNames(t *testing.T) {
 	t.Parallel()
 	s := page.Section{ID: "locks", Title: "Locks", Heads: []string{"Name"}, Rows: [][]page.Cell{{page.Text("\u202eevil", "תור")}}}
-	_, body := get(page.Node{Verdict: "In order", Members: s, Events: s}, nil)
+	_, body := get(page.Node{Verdict: "Healthy", Members: s, Events: s}, nil)
 	if strings.Contains(body, "\u202e") || !strings.Contains(body, `<bdi>\u202eevil</bdi> <small><bdi>תור</bdi>`) {
 		t.Errorf("the page has\n%s", body)
 	}
@@ -125,7 +126,7 @@ func TestLists(t *testing.T) {
 			return text + "</tr>"
 		}
 		for _, want := range []string{
-			"No majority of the members answers",
+			"There is no quorum",
 			row("vip", "box1", `\d+`, `[\d:]+`, "0"),
 			row("migrate", ".*?", `\d+`, `[\d:]+`, "0"),
 			row("upload", "2 of 3", ".*?", "0"),

@@ -14,7 +14,7 @@ type Section struct {
 	Rows    [][]Cell // the first cell is the name of what the row is about
 	Trouble string   // why there are no rows, if something went wrong
 	Left    int      // rows that are not shown
-	Folded  bool     // on a phone only its heading is shown, until somebody asks for more
+	Folded  bool     // the table starts collapsed
 }
 
 // maxRows bounds a table, and so the cost of a page that stays open all night.
