@@ -7,6 +7,7 @@ import (
 	"go/token"
 	"go/types"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -25,8 +26,9 @@ const problemsPage = "docs/problems.md"
 
 const problemsHead = `# Problems
 
-What ` + "`peer status`, `Status().Problems`" + ` and the log show, by its code. A code keeps its meaning; the texts may become better. … stands for what only the
-running node knows: names, addresses, numbers. This page is made from the source.
+What ` + "`peer status`, `Status().Problems`" + ` and the log show, by its code. A code keeps its meaning; its texts may change.
+Placeholders such as NAME and PATH stand for values that only the running node knows. Where a code has several cases,
+they are numbered. This page is generated from the source.
 `
 
 // The parts of the page, in their order.
@@ -130,14 +132,48 @@ func onPage(all []wording) []wording {
 	return shown
 }
 
+// formatRow returns the one table row of a code. A column numbers the cases if they differ in it.
+func formatRow(code string, wordings []wording) string {
+	var cases [][3]string
+	for _, w := range wordings {
+		why := namePlaceholders(w.why)
+		if blank(w.why) {
+			why = "the message names the cause"
+		}
+		cases = append(cases, [3]string{namePlaceholders(w.what), why, commands(namePlaceholders(w.do))})
+	}
+	slices.SortFunc(cases, func(a, b [3]string) int { return slices.Compare(a[:], b[:]) })
+	cases = slices.Compact(cases)
+
+	row := "| `" + code + "` |"
+	for column := range 3 {
+		var texts []string
+		numbers := map[string][]string{}
+		for i, c := range cases {
+			text := cell(c[column])
+			if numbers[text] == nil {
+				texts = append(texts, text)
+			}
+			numbers[text] = append(numbers[text], strconv.Itoa(i+1))
+		}
+		if len(texts) > 1 {
+			for i, text := range texts {
+				texts[i] = "(" + strings.Join(numbers[text], ", ") + ") " + text
+			}
+		}
+		row += " " + strings.Join(texts, "<br>") + " |"
+	}
+	return row + "\n"
+}
+
 // TestProblemsPage holds that the table and the page have every problem that a node can show.
 func TestProblemsPage(t *testing.T) {
-	rows := map[string][]string{}
+	byCode := map[string][]wording{}
 	for _, w := range onPage(wordingsOfTable(t)) {
 		if blank(w.do) {
 			t.Errorf("%s: the page would have no advice for %s; give Do a text that the source knows", w.dir, w.code)
 		}
-		rows[w.part()] = append(rows[w.part()], fmt.Sprintf("| `%s` | %s | %s |\n", w.code, cell(w.what), cell(commands(w.do))))
+		byCode[w.code] = append(byCode[w.code], w)
 	}
 	var page strings.Builder
 	page.WriteString(problemsHead)
@@ -146,9 +182,13 @@ func TestProblemsPage(t *testing.T) {
 		if part == ofSite {
 			page.WriteString("The node works in spite of these, so `Health().Well` stays true, and no probe fails.\n\n")
 		}
-		page.WriteString("| code | what is wrong | what to do |\n|---|---|---|\n")
-		slices.Sort(rows[part])
-		page.WriteString(strings.Join(slices.Compact(rows[part]), ""))
+		page.WriteString("| code | what is wrong | why | what to do |\n|---|---|---|---|\n")
+		for _, code := range slices.Sorted(maps.Keys(byCode)) {
+			if slices.ContainsFunc(byCode[code], func(w wording) bool { return w.part() == part }) {
+				page.WriteString(formatRow(code, byCode[code]))
+				delete(byCode, code) // it stands only in the first of its parts
+			}
+		}
 	}
 	if *update {
 		if err := os.WriteFile(problemsPage, []byte(page.String()), 0o644); err != nil {
@@ -222,6 +262,9 @@ func problemsOf(dir string) ([]wording, error) {
 					do = texts.advice(l["Do"], enclosing(file, l["What"]))
 				}
 				w := wording{dir: dir, code: code, what: what, why: texts.say(l["Why"]), do: do, quotesError: errorText.MatchString(types.ExprString(l["What"]))}
+				if blank(w.why) {
+					w.why = texts.findCause(l["Why"], enclosing(file, l["What"]))
+				}
 				if l["Err"] != nil {
 					w.sentinel = lastName(l["Err"])
 				}
@@ -322,8 +365,6 @@ func (c constants) read(pattern, prefix string) error {
 	return nil
 }
 
-var verb = regexp.MustCompile(`%(\[\d+\])?[-+ #0]*[0-9.]*[a-zA-Z]`)
-
 // say is the text of an expression as far as the source knows it.
 func (c constants) say(e ast.Expr) string {
 	switch e := e.(type) {
@@ -343,15 +384,15 @@ func (c constants) say(e ast.Expr) string {
 		}
 	case *ast.CallExpr:
 		if f, ok := e.Fun.(*ast.SelectorExpr); ok && f.Sel.Name == "Sprintf" {
-			return strings.ReplaceAll(verb.ReplaceAllString(c.say(e.Args[0]), "…"), "%%", "%")
+			return c.expandFormat(c.say(e.Args[0]), e.Args[1:])
 		} else if ok && f.Sel.Name == "cure" { // the general advice of a reason
 			return c.say(e.Args[0])
 		}
 	}
-	return "…"
+	return markUnknown(e)
 }
 
-func blank(text string) bool { return strings.Trim(text, "… ") == "" }
+func blank(text string) bool { return strings.TrimSpace(unknown.ReplaceAllString(text, "")) == "" }
 
 // enclosing returns the body of the innermost function around e.
 func enclosing(file *ast.File, e ast.Expr) (body ast.Node) {
@@ -398,6 +439,21 @@ func (c constants) advice(do ast.Expr, body ast.Node) string {
 	return strings.Join(clauses, "; ")
 }
 
+// findCause is for a Why that is made of local variables. If the code may choose among several, it gives one as an example.
+func (c constants) findCause(why ast.Expr, body ast.Node) string {
+	switch why.(type) {
+	case *ast.Ident, *ast.BinaryExpr:
+		all := c.choices(why, body, 0)
+		if len(all) == 1 {
+			return all[0]
+		}
+		if known := slices.DeleteFunc(all, blank); len(known) > 0 {
+			return "for example, " + known[0]
+		}
+	}
+	return ""
+}
+
 // choices follows e through the assignments in body, and into the functions that it calls.
 func (c constants) choices(e ast.Expr, body ast.Node, depth int) (all []string) {
 	const deepest = 5
@@ -423,7 +479,7 @@ func (c constants) choices(e ast.Expr, body ast.Node, depth int) (all []string) 
 		if f == nil {
 			f, _ = c[lastName(x.Fun)+"()"].(*ast.FuncLit)
 		}
-		if f == nil || depth >= deepest || !blank(c.say(e)) {
+		if f == nil || lastName(x.Fun) == "Error" || depth >= deepest || !blank(c.say(e)) {
 			break
 		}
 		ast.Inspect(f.Body, func(n ast.Node) bool {
@@ -468,7 +524,6 @@ func lastName(e ast.Expr) string {
 
 // cell is the text as one cell of a table.
 func cell(text string) string {
-	text = strings.ReplaceAll(text, "……", "…")
 	return strings.NewReplacer("|", `\|`, "<", "&lt;", "\n", " ").Replace(text)
 }
 
@@ -479,8 +534,8 @@ func TestProblemsPageCanFail(t *testing.T) {
 	}
 	c := constants{"known": &ast.BasicLit{Kind: token.STRING, Value: `"so"`}}
 	found := literals(file)
-	for code, want := range map[string]string{"by-key": "a … of …%", "own": "so"} {
-		if l := found[code]; len(l) != 1 || c.say(l[0]["What"]) != want {
+	for code, want := range map[string]string{"by-key": "a NAME of N%", "own": "so"} {
+		if l := found[code]; len(l) != 1 || namePlaceholders(c.say(l[0]["What"])) != want {
 			t.Errorf("%s: %d literals, want %q", code, len(l), want)
 		}
 	}

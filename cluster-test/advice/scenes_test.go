@@ -11,9 +11,9 @@ import (
 func TestEachAdviceHasAScene(t *testing.T) {
 	commands := map[string]bool{} // by code
 	for line := range strings.Lines(read(t, "../../docs/problems.md")) {
-		if cells := strings.Split(line, " | "); len(cells) == 3 && strings.HasPrefix(line, "| `") {
+		if cells := strings.Split(line, " | "); len(cells) == 4 && strings.HasPrefix(line, "| `") {
 			code := strings.Trim(cells[0], "| `")
-			commands[code] = commands[code] || strings.Contains(cells[2], "`")
+			commands[code] = strings.Contains(cells[3], "`")
 		}
 	}
 	if !commands["left"] {
