@@ -50,7 +50,7 @@ func codes(l *lab) {
 	a.admitBy(" "+strings.ToLower(strings.NewReplacer("-", " ", "0", "O", "1", "l").Replace(code))+" ", b)
 	together("of box1", a, b)
 	l.kept(held)
-	stranger.typeCode(code).press("Join").says("The invitation is over")
+	stranger.typeCode(code).press("Join").says("The invitation is no longer valid")
 	a.home("Invite a machine").says("used by box2 at " + b.addr)
 
 	code, _ = stranger.invite()
@@ -68,7 +68,7 @@ func guessed(l *lab) {
 		b.typeCode(string(wrong)).press("Join").says("The code is wrong")
 	}
 	a.home("Invite a machine").says("five wrong codes", "tried by <img src=x> at "+b.addr)
-	b.typeCode(code).press("Join").says("The invitation is over")
+	b.typeCode(code).press("Join").says("The invitation is no longer valid")
 	a.admit(b)
 	together("", a, b)
 }

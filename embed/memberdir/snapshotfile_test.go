@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	bolt "go.etcd.io/bbolt"
@@ -47,4 +48,14 @@ func revisionKey(main int) []byte {
 func recordOf(value string) []byte {
 	record, _ := proto.Marshal(&mvccpb.KeyValue{Key: []byte("k"), Value: []byte(value)})
 	return record
+}
+
+func TestCompressedSnapshotIsNamed(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "s.db.gz")
+	if err := os.WriteFile(path, []byte("\x1f\x8b\x08\x00"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := CheckSnapshot(path); err == nil || !strings.Contains(err.Error(), "gzip-compressed") {
+		t.Errorf("got %v, want the compression as the cause", err)
+	}
 }

@@ -28,8 +28,8 @@ type layout struct {
 
 // layouts are by the plural of their kind. A kind without an entry gets a column for each field.
 var layouts = map[string]layout{
-	"elections":  {[]string{"Name", "Leader", "Fence", "Waiting since", "Waiting"}, elections},
-	"locks":      {[]string{"Name", "Holder", "Fence", "Waiting since", "Waiting"}, locks},
+	"elections":  {[]string{"Name", "Leader", "Fence", "Requested", "Waiting"}, elections},
+	"locks":      {[]string{"Name", "Holder", "Fence", "Requested", "Waiting"}, locks},
 	"semaphores": {[]string{"Name", "Used", "Holders", "Waiting"}, semaphores},
 	"queues":     {[]string{"Name", "Ready", "Delayed", "Taken", "Dead letters", "Consumers"}, queues},
 	"topics":     {[]string{"Name", "Messages", "Size", "Newest", "Subscribers"}, topics},

@@ -17,7 +17,7 @@ func TestMissingOnGuest(t *testing.T) {
 	d := &bootstrap.DriverStatus{Problems: []problem.Problem{{Code: "copy-taken", What: "this node has no member"}},
 		Nodes: []bootstrap.NodeStatus{{ID: "b", Name: "n2", Founder: bootstrap.Founder{RPC: at}}}}
 	for want, g := range map[string]Served{
-		"forwards requests to n2":                      {Is: true, By: at},
+		"this node forwards requests to n2":            {Is: true, By: at},
 		"this node is not connected to any member yet": {Is: true},
 		"this node is not connected to any member, so": {Is: true, Since: time.Now().Add(-time.Minute)},
 	} {
