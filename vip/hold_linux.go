@@ -33,6 +33,7 @@ type holder struct {
 	seen    link      // the network device's state at the last check
 	changed time.Time // when seen last changed
 	failure string    // why the last check failed; empty if it passed
+	routes  routeCheck
 }
 
 // hold implements Hold, after the options have been checked.
@@ -113,7 +114,7 @@ func (h *holder) fit() error {
 	case time.Since(h.changed) < linkSettle:
 		return fmt.Errorf("the link of %s has only just come back", device)
 	}
-	return nil
+	return h.routes.run(h.machine, device, now.index)
 }
 
 // The method "lead" holds the virtual IPs while this machine is the leader, and runs the callback Options.While during

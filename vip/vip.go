@@ -92,8 +92,8 @@ type Term interface {
 
 // Hold stands for the election of that name, and has the addresses on this machine whenever it leads. It
 // announces them to the neighbours, and puts them back if another program removes them. While the device
-// has no link, or a node of the cluster advertises one of the addresses, this machine is no candidate.
-// Observers of the election see the addresses as its value.
+// has no link or has lost its route to their subnet, or a node of the cluster advertises one of the addresses,
+// this machine is no candidate. Observers of the election see the addresses as its value.
 //
 // Hold reports two problems to its node: vip-no-holder when the election has had no leader for 20 s, and
 // vip-two-names when one of the addresses is also held under another name.
