@@ -45,6 +45,9 @@ func (n *Pairer) Accept(ctx context.Context, code string, giveUpData bool) error
 	} else if unable != nil {
 		q.Only = was.File.Cluster
 	}
+	if err := n.checkAddress(); err != nil {
+		return err
+	}
 	own.Withdraw() // otherwise two machines could accept each other's code, and both give up their data
 	g, at, err := n.fetchGrant(ctx, c, link, q)
 	switch {
@@ -55,7 +58,11 @@ func (n *Pairer) Accept(ctx context.Context, code string, giveUpData bool) error
 	case err != nil:
 		return notAccepted(ctx, err, link)
 	}
-	return n.UseGrant(context.WithoutCancel(ctx), g, at, giveUpData) // the code is used up
+	ctx = context.WithoutCancel(ctx) // the code is used up
+	if err := checkRoute(ctx, g, at); err != nil {
+		return err
+	}
+	return n.UseGrant(ctx, g, at, giveUpData)
 }
 
 // mayMove returns why this node may not go to another cluster.
