@@ -236,6 +236,8 @@ func (d *decision) cureDiffers(y *Yield, r Reason) string {
 		theirs += "peer join --give-up-data"
 	case by != nil && survivorOf(by).accepts:
 		theirs += "peer take-over on " + survivorOf(by).name
+	case by != nil:
+		theirs = "to use that of " + r.names() + ", see what it needs: peer status there"
 	default:
 		theirs = "to use that of " + r.names() + ", start it and see what it needs: peer status there"
 	}
@@ -256,11 +258,24 @@ func (d *decision) worksWithoutUs(theirs *History) bool {
 		h := a.History
 		onThatSide := theirs.hasVoter(h.Member) && !h.contradicts(theirs)
 		stoppedForUs := onlyRival && h.contradicts(d.v.Log)
-		sound := a.Damage == "" && !h.torn()
+		sound := a.Damage == "" && !h.torn() && !d.provesRollback(a)
 		willRun := sound && (a.goesOn() || stoppedForUs)
 		if onThatSide && willRun {
 			voters++
 		}
 	}
 	return voters >= theirs.quorum()
+}
+
+// provesRollback reports whether this node's record of the other node's start counter will block that node, which may
+// not have read the record yet. The record outlasts `peer join --give-up-data`.
+func (d *decision) provesRollback(a *Answer) bool {
+	at, known := Find(d.s.Peers, a.ID)
+	if !known {
+		return false
+	}
+	record := d.s.Peers[at]
+	other := State{ID: a.ID, Starts: a.Starts, Boot: a.Boot}
+	_, blocked := other.contradicts(&Counter{ID: record.ID, Starts: record.Starts, Boots: record.Boots})
+	return blocked
 }

@@ -175,6 +175,7 @@ func (s *setBackSearch) rest(w trio, turns int) trio {
 		s.checkReturn(w)
 		s.checkStops(w)
 		s.checkAdvice(w)
+		s.checkEarlyAdvice(w)
 	} else {
 		end = s.rest(end, turns+1)
 	}
@@ -261,6 +262,29 @@ func (s *setBackSearch) checkAdvice(w trio) {
 	runs := w.count(func(m vm) bool { return m.phase == vmRunning }) > 1
 	if deadEnd := !runs && commands == 0; deadEnd && allAdvise && hasData {
 		s.fail(w, "the site is down, and no problem names a command")
+	}
+}
+
+// checkEarlyAdvice tries the advice that a node prints while it alone knows that another disk was rolled back.
+func (s *setBackSearch) checkEarlyAdvice(w trio) {
+	for i, m := range w.vms {
+		if m.phase != vmStopped || m.stop.Ours == 0 || m.kind != vmSound {
+			continue
+		}
+		state := m.state(i)
+		state.Peers = nil
+		answers := w.answers()
+		for j, a := range answers {
+			if a != nil && w.vms[j].kind == vmOldDisk {
+				a.Damage = ""
+				state.Peers = append(state.Peers, KnownNode{ID: a.ID, Starts: a.Starts + 1})
+			}
+		}
+		for _, p := range Decide(state, w.view(i, answers)).Problems() {
+			if state.Peers != nil && strings.Contains(p.Do, "--give-up-data") {
+				s.checkGiveUp(w, i, p.Do)
+			}
+		}
 	}
 }
 
