@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 
@@ -44,7 +43,7 @@ type hostNet struct {
 // [ErrJoin].
 func (o OwnAddr) Find() (own netip.Addr, self netip.AddrPort, err error) {
 	if o.host.addrs == nil {
-		o.host = hostNet{hostaddr.Own, routeTo}
+		o.host = hostNet{hostaddr.Own, hostaddr.Source}
 	}
 	mine, err := o.mine()
 	if err != nil {
@@ -111,7 +110,7 @@ func (o OwnAddr) given() (netip.Addr, error) {
 			err = fmt.Errorf("it has a port, but base_port and ports set the port numbers")
 		}
 		if err != nil {
-			return netip.Addr{}, advertiseError(fmt.Sprintf("the advertise address %q cannot be used", o.Explicit), err.Error(), "set advertise to an IP address of this machine (ip -brief address)")
+			return netip.Addr{}, advertiseError(fmt.Sprintf("the advertise address %q cannot be used", o.Explicit), err.Error(), "set advertise to an IP address of this machine, an interface name or a CIDR subnet (ip -brief address)")
 		}
 		if why, do := rules.Unusable(a); why != "" {
 			return netip.Addr{}, advertiseError(fmt.Sprintf("the advertise address %q cannot be used", o.Explicit), why, do)
@@ -161,14 +160,10 @@ func (o OwnAddr) choose(mine []netip.AddrPort) (netip.Addr, error) {
 	return netip.Addr{}, advertiseError("this machine's own address cannot be found", why, "check that the network is up (ip -brief address), or set advertise to the address at which the other machines reach this one")
 }
 
-// documentationAddrs holds addresses that are reserved for documentation, so only a default route leads to them. No
-// packet is sent there.
-var documentationAddrs = []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:9"), netip.MustParseAddrPort("[2001:db8::1]:9")}
-
 // guess returns the source address of the default route. Without such a route it returns the machine's
 // only address, or else the zero Addr.
 func (o OwnAddr) guess() netip.Addr {
-	for _, to := range documentationAddrs {
+	for _, to := range hostaddr.DefaultRouteProbes() {
 		if a, err := o.host.route(to); err == nil && a.IsGlobalUnicast() {
 			return a
 		}
@@ -193,7 +188,7 @@ func (o OwnAddr) only() netip.Addr {
 // holds this node's host name on the join list.
 func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownNode) OwnAddr {
 	if o.host.addrs == nil {
-		o.host = hostNet{hostaddr.Own, routeTo}
+		o.host = hostNet{hostaddr.Own, hostaddr.Source}
 	}
 	o.Unlisted = len(s.Names)+len(s.Pools) > 0 || s.Discover != nil
 	if given, err := o.given(); !o.Unlisted || err != nil || given.IsValid() || len(o.Seeds) > 0 || o.only().IsValid() {
@@ -211,21 +206,6 @@ func (o OwnAddr) Locate(ctx context.Context, s Search, is string, known []KnownN
 	}
 	o.Near = s.firstFound(ctx, is, o.Port)
 	return o
-}
-
-// routeTo connects a UDP socket, which sends nothing but binds the socket to the
-// address that the routing table chooses. It refuses a virtual IP, which may move to another machine.
-func routeTo(to netip.AddrPort) (netip.Addr, error) {
-	c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))
-	if err != nil {
-		return netip.Addr{}, err
-	}
-	defer c.Close()
-	source := c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
-	if !source.IsLoopback() && !hostaddr.IsOwn(source.WithZone("")) {
-		return netip.Addr{}, fmt.Errorf("packets would leave from %s, which is a virtual IP or about to expire", source)
-	}
-	return source, nil
 }
 
 func advertiseError(what, why, do string) error {

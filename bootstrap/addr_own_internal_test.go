@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/quorate/quorate/internal/hostaddr"
 	"github.com/quorate/quorate/internal/problem"
 )
 
@@ -85,7 +86,7 @@ func TestOwnAddrHere(t *testing.T) {
 	if err != nil || own != netip.MustParseAddr("127.0.0.1") || self.Port() != 1 {
 		t.Errorf("own %v, self %v, err %v", own, self, err)
 	}
-	a, err := routeTo(netip.MustParseAddrPort("127.0.0.1:9"))
+	a, err := hostaddr.Source(netip.MustParseAddrPort("127.0.0.1:9"))
 	if err != nil || !a.IsLoopback() {
 		t.Errorf("route to loopback leaves from %v, %v", a, err)
 	}

@@ -205,3 +205,26 @@ func TestDriverLongName(t *testing.T) {
 		w.until("all are members", 20*time.Second, formed(w.all...))
 	})
 }
+
+// A clone that has reached the other nodes blocks its original, which names the clone even after that is off.
+func TestOriginalNamesItsClone(t *testing.T) {
+	virtual(t, func(t *testing.T, w *fleet) {
+		for _, n := range w.addAll(3) {
+			n.start()
+		}
+		w.until("all are members", 3*time.Second, formed(w.all...))
+		original := w.all[0]
+		clone := w.add(9, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")
+		clone.state = original.driver.State()
+		clone.dir = bootstrap.DataWhole
+		clone.began = original.began
+		clone.own.Advertise.ID = clone.state.ID
+		clone.start()
+		time.Sleep(25 * time.Second)
+		clone.stop()
+		time.Sleep(time.Minute)
+		if original.runs() || !original.has("disk-old", "has run at 10.0.0.9") {
+			t.Errorf("%v\n%s", original.driver.Status().Problems, w)
+		}
+	})
+}

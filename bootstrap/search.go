@@ -70,6 +70,13 @@ func (s Search) lookup(ctx context.Context, n Name, port int, local bool) found 
 	return s.resolve(ctx, n, local)
 }
 
+// Lookup resolves one name to gossip addresses, IPv4 first. It omits those that other machines cannot use, such as
+// Debian's 127.0.1.1. An error comes from the resolver.
+func (s Search) Lookup(ctx context.Context, n Name) ([]netip.AddrPort, error) {
+	f := s.resolve(ctx, n, false)
+	return f.at, f.err
+}
+
 // resolve asks DNS for one name.
 func (s Search) resolve(ctx context.Context, n Name, local bool) found {
 	ctx, cancel := context.WithTimeout(ctx, resolveWait)

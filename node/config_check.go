@@ -13,6 +13,7 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/bootstrap/rules"
 	"github.com/quorate/quorate/internal/pki"
+	"github.com/quorate/quorate/node/internal/address"
 	"github.com/quorate/quorate/node/internal/apps"
 	"github.com/quorate/quorate/node/internal/env"
 	"github.com/quorate/quorate/node/internal/replace"
@@ -204,7 +205,7 @@ func (c *Config) checkKind() error {
 	if err := c.inner().Ports.Check(); err != nil {
 		return err
 	}
-	return own.Check()
+	return address.Check(own)
 }
 
 // enoughVoters returns advice on Voters for a Join list of that length.

@@ -113,10 +113,11 @@ func TestCopiedDisk(t *testing.T) {
 	}
 	twin := other(t, node.Config{}, "twin")
 	copyDir(t, c.DataDir, twin.DataDir)
-	original, stopOriginal := startProcess(t, c)
 	c2 := c
 	c2.Name, c2.DataDir, c2.BasePort = twin.Name, twin.DataDir, twin.BasePort
-	copied, stopCopy := startProcess(t, c2)
+	copied, stopCopy := startProcess(t, c2) // first, or it would find the original and not start
+	remotely(t, "the copy has started", copied, func(s node.Status) bool { return s.Phase != node.Starting })
+	original, stopOriginal := startProcess(t, c)
 	shown := func(r node.Remote) (end string) {
 		remotely(t, "it is blocked, and shows where its log ends", r, func(s node.Status) bool {
 			if !blockedBy("id-twice", "disk-copied", "disk-old")(s) {

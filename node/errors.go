@@ -40,7 +40,7 @@ var (
 	ErrInUse = datadir.ErrInUse
 
 	// ErrDataDir: Start refused the data directory.
-	// Why: it cannot be written, is accessible to other users, or has no state file.
+	// Why: it cannot be written, is accessible to other users, has no state file, or is a clone of a running node's.
 	// Do: what the text says; never delete a directory to avoid this error, since it may hold acknowledged data.
 	ErrDataDir = datadir.ErrRefused
 

@@ -71,6 +71,10 @@ func checkNetwork(c *env.Config) error {
 	opened.Close()
 	search, port := c.Search(list, nil), opened.Ports.Gossip
 	find := bootstrap.OwnAddr{Explicit: c.Advertise, Listen: listen, Seeds: list.Addrs, Port: port, Unlisted: len(list.Addrs) < len(c.Join) || c.Discover != nil}
+	find, err = address.Select(find)
+	if err != nil {
+		return nil // Start waits for the interface or subnet
+	}
 	if _, _, err = find.Find(); err != nil && find.Unlisted && c.Discover == nil { // DNS may find the address
 		_, _, err = find.Locate(context.Background(), search, c.Is(list, port), nil).Find()
 	}

@@ -41,6 +41,11 @@ func (d *decision) blocked() []Reason {
 		// has now. See the method State.contradicts. The node stays blocked even if that other node no longer answers.
 		r = []Reason{{Code: "disk-old", Have: int(s.Starts), Want: int(s.Doubt), Ours: v.LogEnd}}
 	}
+	for i := range r {
+		if r[i].Code == "disk-old" {
+			r[i].Addr = v.Clone
+		}
+	}
 	return r
 }
 

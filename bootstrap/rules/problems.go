@@ -396,6 +396,11 @@ var texts = map[string]func(Reason) problem.Problem{
 			Do: r.cure(r.keepLast())}
 	},
 	"disk-old": func(r Reason) problem.Problem {
+		if r.Addr.IsValid() {
+			return problem.Problem{What: "another copy of this node's disk has run at " + r.Addr.String(),
+				Why: "a backup or a cloned virtual machine reached the cluster, and either copy may have voted; this disk may well have the newer data",
+				Do:  r.cure(r.keepLast())}
+		}
 		return problem.Problem{What: "this node's disk was rolled back or cloned", Why: fmt.Sprintf("%s saw this node's start counter at %d, but the disk has %d: a snapshot or backup was restored, or a copy runs elsewhere", r.who(), r.Want, r.Have),
 			Do: r.cure("if a copy of this disk ran elsewhere, " + r.keepLast() + "; otherwise stop this node, run " + Reset + " and start it again: " + problem.AsNew)}
 	},

@@ -115,6 +115,10 @@ type State struct {
 	// commands, which do not read the configuration.
 	WALDir string
 
+	// Advertised is the cluster RPC address that it last advertised. A clone of its disk looks for the original there.
+	// It is zero in the files of version 1.1 and earlier.
+	Advertised netip.AddrPort
+
 	// The next five fields are for nodes that joined an existing cluster, or were removed from their cluster. If Home,
 	// RaftID or Left is set, the state file needs at least format 3.
 

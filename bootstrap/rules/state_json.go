@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/netip"
 	"strconv"
 )
 
@@ -36,6 +37,8 @@ type stateJSON struct {
 	Differs     bool        `json:"differs,omitempty"`
 	Healed      *Healing    `json:"healed,omitempty"`
 	Peers       []KnownNode `json:"peers,omitempty"`
+
+	Advertised netip.AddrPort `json:"advertised,omitzero"`
 }
 
 // hexID is an etcd ID, encoded in hexadecimal as in etcd's own tools. A JSON number could lose
@@ -56,7 +59,8 @@ func (h *hexID) UnmarshalText(b []byte) error {
 // stateKeys are the fields of all formats up to the current one. Any other field in the file is
 // preserved unchanged.
 var stateKeys = []string{"format", "id", "starts", "boot", "doubt", "ports", "raft_port", "attempt", "pledge", "started", "member", "aborted", "floor",
-	"evidence", "discard", "etcd_cluster", "etcd_member", "wal_dir", "home", "raft_id", "left", "returns", "born", "took_over", "yields", "differs", "healed", "peers"}
+	"evidence", "discard", "etcd_cluster", "etcd_member", "wal_dir", "home", "raft_id", "left", "returns", "born", "took_over", "yields", "differs", "healed", "peers",
+	"advertised"}
 
 // Encode returns the content of the state file.
 func (s State) Encode() ([]byte, error) {
@@ -68,7 +72,7 @@ func (s State) Encode() ([]byte, error) {
 		Started: s.Started, Member: s.Member, Aborted: s.Aborted, Floor: s.Floor, Evidence: s.Evidence, Discard: s.Discard,
 		EtcdCluster: hexID(s.EtcdCluster), EtcdMember: hexID(s.EtcdMember), WALDir: s.WALDir,
 		Home: s.Home, RaftID: s.RaftID, Left: s.Left, Returns: s.Returns, Born: s.Born, TookOver: s.TookOver, Yields: s.Yields,
-		Differs: s.Differs, Healed: s.Healed, Peers: s.Peers,
+		Differs: s.Differs, Healed: s.Healed, Peers: s.Peers, Advertised: s.Advertised,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("encode state: %w", err)
@@ -111,7 +115,7 @@ func ParseState(b []byte) (State, error) {
 		Started: j.Started, Member: j.Member, Aborted: j.Aborted, Floor: j.Floor, Evidence: j.Evidence, Discard: j.Discard,
 		EtcdCluster: uint64(j.EtcdCluster), EtcdMember: uint64(j.EtcdMember), WALDir: j.WALDir,
 		Home: j.Home, RaftID: j.RaftID, Left: j.Left, Returns: j.Returns, Born: j.Born, TookOver: j.TookOver, Yields: j.Yields,
-		Differs: j.Differs, Healed: j.Healed, Peers: j.Peers, format: head.Format,
+		Differs: j.Differs, Healed: j.Healed, Peers: j.Peers, Advertised: j.Advertised, format: head.Format,
 	}
 	if j.Pledge != nil {
 		s.bind(j.Pledge)

@@ -74,6 +74,8 @@ type View struct {
 	Check   *Check    // the member's checksum in the current comparison of all members' data
 	Odd     bool      // [Compare] has found that the member's data differs from that of a majority
 	Damaged string    // what is wrong with the member's files; empty if nothing is
+	// Clone is where a second process with this node's ID last responded, if one ever has. It is only for display.
+	Clone netip.AddrPort
 	// The field Alone says that no other process seems to run with this node's ID, as a clone of its disk would. When
 	// the node finds its data damaged or old, it watches for such a process for 3 s before it sets the field. Without
 	// this wait, the node and its clone could both heal (replace their data from the cluster).

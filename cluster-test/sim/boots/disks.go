@@ -69,8 +69,17 @@ func cloned(b *boot) {
 		first.stop()
 		copied := b.add(1, 3, 3)[0]
 		copied.copyFrom(first)
-		first.want, copied.want, b.seen.Least = blocked, blocked, 2
-		b.start(time.Second, first, copied)
+		if b.variant%4 == 1 { // the copy finds its original, and does not start
+			first.on()
+			time.Sleep(5 * time.Second)
+			copied.on()
+			copied.want = Want{Exit: 78}
+		} else {
+			copied.on()
+			time.Sleep(3 * time.Second)
+			first.on()
+			first.want, copied.want, b.seen.Least = blocked, blocked, 2
+		}
 	}
 	b.form()
 }

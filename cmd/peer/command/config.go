@@ -103,6 +103,7 @@ func runConfigCheck(c *call) error {
 	}
 	c.notes(s)
 	c.warnOfMove(s)
+	c.warnOfNetwork(s)
 	if len(s.Join) == 0 {
 		return c.printf("OK: %s, a single node\n", plain(s.Name))
 	}

@@ -196,7 +196,7 @@ func TestCheckRefuses(t *testing.T) {
 	several := "cluster: acme\njoin: [10.0.0.1, 10.0.0.2]\nsecret_file: " + secret + "\n"
 	for _, tt := range []struct{ file, want string }{
 		{several, "<nil>"},
-		{several + "advertise: gw-a\n", `the advertise address "gw-a" cannot be used`},
+		{several + "advertise: gw-a.lan\n", `the advertise address "gw-a.lan" cannot be used`},
 		{several + "advertise: 127.0.0.1\n", "the advertise address 127.0.0.1 cannot be used"},
 		{several + "listen: fe80::1\n", "the listen address fe80::1 cannot be advertised to other nodes"},
 		{several + "ports: {gossip: 4780, rpc: 4780}\n", "the gossip port and the cluster RPC port are both 4780"},

@@ -2,6 +2,7 @@
 package address
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -13,20 +14,19 @@ import (
 	"sync/atomic"
 
 	"github.com/quorate/quorate/bootstrap"
-	"github.com/quorate/quorate/internal/hostaddr"
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Own is the address that this node advertises. It is found at the start. If the machine gets
-// another address later, by DHCP for example, the node restarts in-process. A node with
-// data also starts while the network is down and no address can be found. It then advertises the
-// address that it had when its cluster formed. After Start has returned, the state loop owns the
-// fields mine and unplugged.
+// Own is the address that this node advertises; rule.go has the rule that chooses it. If the choice changes, the node
+// restarts in-process. A node with data also starts while no address can be found, and then advertises its former one.
+// After Start has returned, the state loop owns the fields.
 type Own struct {
+	Names *Names // set before the first call of Choose; may be nil
+
 	find      bootstrap.OwnAddr
-	mine      netip.Addr                      // the advertised address; not valid for a single node
-	any       bool                            // the node is paired and has no address setting, so any address may be used
-	followed  bool                            // a restart has changed the field mine since Start
+	current   candidate                       // the advertised address; zero for a single node
+	previous  netip.Addr                      // the last address that was found, by this process or an earlier one
+	paired    bool                            // the node has no address setting, and always follows the route to its peers
 	unplugged bool                            // no address could be found at the start
 	next      netip.Addr                      // the new address that the last check found; not valid if there is none
 	problem   atomic.Pointer[problem.Problem] // nil if the address has no problem
@@ -34,8 +34,6 @@ type Own struct {
 
 // Choose returns the address at which the others reach the node that has this state.
 func (a *Own) Choose(o bootstrap.OwnAddr, state bootstrap.State, isPaired bool) (netip.Addr, error) {
-	was := a.mine // this address is set only in a restart, not at the first start
-	a.Forget()
 	if o.Unlisted && len(o.Near) == 0 { // the machine may get a second network later
 		for _, p := range state.Peers {
 			if !p.RPC.Addr().IsLoopback() {
@@ -43,29 +41,57 @@ func (a *Own) Choose(o bootstrap.OwnAddr, state bootstrap.State, isPaired bool) 
 			}
 		}
 	}
-	a.find, a.any = o, isPaired
-	addr, err := a.now()
-	a.mine = addr
-	a.followed = a.followed || was.IsValid() && addr != was
+	a.find = o
+	a.paired = isPaired
+	a.previous = cmp.Or(a.previous, state.Advertised.Addr())
+	a.next = netip.Addr{}
+	best, err := a.evaluate()
+	if err == nil {
+		a.adopt(best)
+		return best.addr, nil
+	}
 	var p *problem.Error
-	if err == nil || !errors.As(err, &p) || errors.Is(err, bootstrap.ErrJoin) || o.Check() != nil {
-		return addr, err
+	if !errors.As(err, &p) || errors.Is(err, bootstrap.ErrJoin) || Check(o) != nil {
+		return netip.Addr{}, err
 	}
-	if !was.IsValid() && (state.Member || state.Started) {
-		was = lastAddr(state)
+	a.problem.Store(&p.Problem)
+	was := a.current.addr // set only in a restart, not at the first start
+	if state.Member || state.Started {
+		if !a.paired {
+			was = cmp.Or(was, a.previous)
+		}
+		was = cmp.Or(was, lastAddr(state))
 	}
-	if !was.IsValid() && a.any { // the program's pairing page must work without a network
+	if !was.IsValid() && a.paired { // the program's pairing page must work without a network
 		was = netip.MustParseAddr(Loopback)
 	}
 	if !was.IsValid() {
-		return addr, err
+		return netip.Addr{}, err
 	}
-	a.mine, a.unplugged = was, true
-	a.problem.Store(&p.Problem)
-	return a.mine, nil
+	a.current = candidate{addr: was}
+	a.unplugged = true
+	return was, nil
 }
 
-// lastAddr returns the node's last known address.
+func (a *Own) adopt(c candidate) {
+	a.current = c
+	a.previous = c.addr
+	a.unplugged = false
+	a.next = netip.Addr{}
+	a.problem.Store(nil)
+}
+
+// Last returns the cluster RPC address that the node last advertised, or the zero AddrPort. An older state file has
+// only the address at which the node founded its cluster.
+func Last(s bootstrap.State) netip.AddrPort {
+	if s.Advertised.IsValid() || s.Pledge == nil {
+		return s.Advertised
+	}
+	f, _ := s.Pledge.Founder(s.ID)
+	return f.RPC
+}
+
+// lastAddr returns the address that the node had when its cluster formed.
 func lastAddr(s bootstrap.State) netip.Addr {
 	if u, err := url.Parse(s.Born); err == nil && s.Born != "" {
 		if a, err := netip.ParseAddr(u.Hostname()); err == nil {
@@ -79,58 +105,35 @@ func lastAddr(s bootstrap.State) netip.Addr {
 	return netip.Addr{}
 }
 
-// now returns the address that the machine would advertise now.
-func (a *Own) now() (netip.Addr, error) {
-	addr, _, err := a.find.Find()
-	if err == nil || !a.any {
-		return addr, err
-	}
-	addrs, _ := hostaddr.Own()
-	if i := slices.IndexFunc(addrs, netip.Addr.IsGlobalUnicast); i >= 0 {
-		return addrs[i], nil
-	}
-	return addr, err
-}
-
 // Forget is for a node that advertises no address any more.
-func (a *Own) Forget() {
-	a.mine, a.next, a.unplugged = netip.Addr{}, netip.Addr{}, false
-	a.problem.Store(nil)
-}
+func (a *Own) Forget() { a.adopt(candidate{}) }
 
-// Moved checks whether the advertised address is still right. It returns true if the machine has a
-// new address that the previous check had not seen.
-//
-// The address chosen at the start stays right as long as the machine has it. A fallback address is
-// right only until there is a better one. An example is the address of a container bridge, chosen
-// while the cable was unplugged.
+// Moved checks whether the advertised address is still right. It returns true if the node should move to an address
+// that the previous check had not found.
 func (a *Own) Moved() (moved bool) {
-	if !a.mine.IsValid() {
+	if !a.current.addr.IsValid() {
 		return false
 	}
-	addr, err := a.now()
+	best, err := a.evaluate()
+	var p *problem.Error
 	switch {
+	case errors.Is(err, ErrPending) && errors.As(err, &p):
+		a.problem.Store(&p.Problem)
 	case err != nil: // there is no network
-	case addr == a.mine || !a.any && !a.followed && a.stays():
-		a.unplugged, a.next = false, netip.Addr{}
-		a.problem.Store(nil)
+	case best.addr == a.current.addr:
+		a.adopt(best)
 	default:
 		why := "the address changed while this node ran"
 		if a.unplugged {
 			why = "the machine had no address when this node started"
 		}
-		a.problem.Store(&problem.Problem{Code: "advertise", What: fmt.Sprintf("this machine's address is %s, but it advertises %s to the others", addr, a.mine),
-			Why: why, Do: "wait a moment: the node announces the new address automatically"})
-		moved, a.next = addr != a.next, addr
+		a.problem.Store(&problem.Problem{Code: "advertise",
+			What: fmt.Sprintf("this machine's address is %s, but it advertises %s to the others", best.addr, a.current.addr),
+			Why:  why, Do: "wait a moment: the node announces the new address automatically"})
+		moved = best.addr != a.next
+		a.next = best.addr
 	}
 	return moved
-}
-
-// stays reports whether the machine still has the advertised address, although it would now choose
-// a different one.
-func (a *Own) stays() bool {
-	addrs, err := hostaddr.Own()
-	return err != nil || slices.Contains(addrs, a.mine)
 }
 
 // Loopback is the address of a single node.

@@ -1,6 +1,7 @@
 package address
 
 import (
+	"errors"
 	"net/netip"
 	"testing"
 
@@ -14,7 +15,7 @@ func TestPluggedIn(t *testing.T) {
 		{"10.0.0.1", "10.0.0.1", ""},
 		{"10.0.0.1", "10.0.0.2", "this machine's address is 10.0.0.2, but it advertises 10.0.0.1 to the others"},
 	} {
-		u := Own{find: bootstrap.OwnAddr{Explicit: tt.is}, mine: netip.MustParseAddr(tt.was), unplugged: true}
+		u := Own{find: bootstrap.OwnAddr{Explicit: tt.is}, current: candidate{addr: netip.MustParseAddr(tt.was)}, unplugged: true}
 		u.problem.Store(&problem.Problem{What: "there is no network"})
 		u.Moved()
 		var got string
@@ -28,12 +29,12 @@ func TestPluggedIn(t *testing.T) {
 }
 
 // A machine whose address changes while its node runs says so, and what to do: to the
-// others it is just gone. One that has a further address now is still where it was.
+// others it is just gone.
 func TestAddressChangesMeanwhile(t *testing.T) {
 	seeds := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:4780")}
 	for _, tt := range []struct{ was, is, say string }{
 		{"192.0.2.1", "192.0.2.2", "this machine's address is 192.0.2.2, but it advertises 192.0.2.1 to the others"},
-		{"127.0.0.1", "192.0.2.2", ""},
+		{"192.0.2.1", "192.0.2.1", ""},
 	} {
 		var a Own
 		if _, err := a.Choose(bootstrap.OwnAddr{Explicit: tt.was, Seeds: seeds}, bootstrap.State{}, false); err != nil {
@@ -63,4 +64,21 @@ func TestAddressComesBack(t *testing.T) {
 	if !a.Moved() || a.Moved() {
 		t.Error("it must begin again, once")
 	}
+}
+
+func FuzzCheck(f *testing.F) {
+	accepted := map[string]bool{
+		"10.0.0.1": true, "wg0": true, "eth0.100": true, "br-lan": true, "10.0.0.7/24": true, "fd00::/8": true, "0.0.0.0/0": true,
+		"n1.acme.lan": false, "localhost": false, "10.0.0": false, "10.0.0.0/33": false, "169.254.0.0/16": false, "eth0 eth1": false,
+	}
+	for text := range accepted {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		err := Check(bootstrap.OwnAddr{Explicit: text})
+		want, listed := accepted[text]
+		if (listed && want != (err == nil)) || (err != nil && !errors.Is(err, bootstrap.ErrAdvertise)) {
+			t.Errorf("%q: %v", text, err)
+		}
+	})
 }

@@ -54,6 +54,10 @@ func (n *Core) startCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	f.Asker = bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: cfg.Cluster, Gate: n.Hook.Gate, Compare: n.Identity.CompareSecrets})
+	if err := n.claimIdentity(ctx, f.Asker, f.Own.RPC); err != nil {
+		return err
+	}
 	raft := netip.AddrPortFrom(listen, uint16(f.Sockets.Ports.Raft))
 	if raft, err = n.tapRaft(raft, server, client); err != nil {
 		return err
@@ -69,7 +73,6 @@ func (n *Core) startCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	f.Asker = bootstrap.NewAsker(bootstrap.AskConfig{TLS: client, Cluster: cfg.Cluster, Gate: n.Hook.Gate, Compare: n.Identity.CompareSecrets})
 	f.Route = n.parts.Connect(f.Asker)
 	hadData := n.state.Started || n.state.Member
 	n.state.WALDir = cfg.WALDir // the driver saves it
@@ -206,7 +209,7 @@ func (n *Core) ownAddresses(ctx context.Context, listen netip.Addr, list bootstr
 	cfg := n.Config()
 	is := cfg.Is(list, p.Gossip)
 	find := bootstrap.OwnAddr{Explicit: cfg.Advertise, Listen: listen, Seeds: list.Addrs, Port: p.Gossip}
-	addr, err := n.address.Choose(find.Locate(ctx, cfg.Search(list, n.Hook.Resolve), is, n.state.Peers), n.state, n.Setup().Paired)
+	addr, err := n.chooseAddress(ctx, find, cfg.Search(list, n.Hook.Resolve), is)
 	if err != nil {
 		return bootstrap.Own{}, err
 	}

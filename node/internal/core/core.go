@@ -62,8 +62,9 @@ type Core struct {
 	tasks    sync.WaitGroup // the goroutines of ChangeLater
 
 	// Start and Change write these fields while they hold n.changing.
-	state bootstrap.State // the content of the state file (the node's identity) at the last start
-	raft  raftURLs
+	state   bootstrap.State // the content of the state file (the node's identity) at the last start
+	raft    raftURLs
+	claimed bool // this process has written state.Advertised; see claimIdentity
 
 	healed atomic.Pointer[rules.Healing] // state.Healed, for readers that hold no lock
 

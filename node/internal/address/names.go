@@ -1,0 +1,111 @@
+package address
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/internal/hostaddr"
+	"github.com/quorate/quorate/internal/wait"
+)
+
+const (
+	// minLookupPause also precedes the first lookup. A new pod's name may not exist yet, and DNS would cache that.
+	minLookupPause = 3 * time.Second
+	maxLookupPause = time.Minute
+
+	// startLookupTimeout is enough for /etc/hosts or a healthy name server.
+	startLookupTimeout = 250 * time.Millisecond
+)
+
+// Names caches the addresses of the join list's host names and "dns:" entries. A nil Names has none. The methods may be
+// called from any goroutine.
+type Names struct {
+	search bootstrap.Search
+	own    string // this node's entry in canonical form, or ""
+
+	mu       sync.Mutex
+	resolved map[bootstrap.Name][]netip.AddrPort
+}
+
+// NewNames returns an empty cache, or nil if DNS has no influence on the node's address.
+func NewNames(o bootstrap.OwnAddr, search bootstrap.Search, own string) *Names {
+	if isConfigured(o) || len(search.Names)+len(search.Pools) == 0 {
+		return nil
+	}
+	return &Names{search: search, own: own, resolved: map[bootstrap.Name][]netip.AddrPort{}}
+}
+
+// Prefetch waits briefly for DNS, so that a node need not change its address just after its start.
+func (n *Names) Prefetch(ctx context.Context) {
+	if n == nil || len(hostaddr.Global()) < 2 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, startLookupTimeout)
+	defer cancel()
+	n.refresh(ctx)
+}
+
+// Run refreshes the cache with exponential backoff until ctx is cancelled. A change of the machine's addresses resets
+// the backoff. A machine with one address has no choice, and sends no query.
+func (n *Names) Run(ctx context.Context) {
+	if n == nil {
+		return
+	}
+	var known []netip.Addr
+	var refreshed time.Time
+	var pause time.Duration
+	for wait.Sleep(ctx, minLookupPause) {
+		if addrs := hostaddr.Global(); !slices.Equal(addrs, known) {
+			known = addrs
+			pause = 0
+		}
+		if len(known) > 1 && time.Since(refreshed) >= pause {
+			n.refresh(ctx)
+			refreshed = time.Now()
+			pause = min(max(2*pause, minLookupPause), maxLookupPause)
+		}
+	}
+}
+
+// refresh resolves all names. A failed lookup keeps the previous result. The results are stored together, or the node
+// could move by the other entries just before its own entry is resolved.
+func (n *Names) refresh(ctx context.Context) {
+	names := slices.Concat(n.search.Names, n.search.Pools)
+	addrs := make([][]netip.AddrPort, len(names))
+	errs := make([]error, len(names))
+	var lookups sync.WaitGroup
+	for i, name := range names {
+		lookups.Go(func() { addrs[i], errs[i] = n.search.Lookup(ctx, name) })
+	}
+	lookups.Wait()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for i, name := range names {
+		if errs[i] == nil {
+			n.resolved[name] = addrs[i]
+		}
+	}
+}
+
+func (n *Names) hasOwnName() bool { return n != nil && n.own != "" }
+
+// addrs returns the cached addresses of this node's entry, and those of the other entries.
+func (n *Names) addrs() (own []netip.Addr, others []netip.AddrPort) {
+	if n == nil {
+		return nil, nil
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, name := range slices.Concat(n.search.Names, n.search.Pools) {
+		if name.String() == n.own {
+			own = addrsOf(n.resolved[name])
+		} else {
+			others = append(others, n.resolved[name]...)
+		}
+	}
+	return own, others
+}

@@ -1,0 +1,194 @@
+package address
+
+import (
+	"errors"
+	"net/netip"
+	"slices"
+
+	"github.com/quorate/quorate/bootstrap"
+	"github.com/quorate/quorate/bootstrap/rules"
+	"github.com/quorate/quorate/internal/hostaddr"
+	"github.com/quorate/quorate/internal/problem"
+)
+
+// A rank says why an address was chosen. The highest rank wins; those below rankJoinRoute are fallbacks.
+type rank int
+
+const (
+	rankAny          rank = iota // the machine's only address, or one that it no longer has
+	rankDefaultRoute             // only the default route leads to the other machines
+	rankRemembered               // DNS is pending or down: the previous address, or the route to known nodes
+	rankJoinRoute                // a subnet or a specific route leads to the other join entries
+	rankJoinEntry                // the node's own join entry
+	rankConfigured               // advertise or listen
+)
+
+// maxRouteProbes limits the route lookups of one check, which runs every second.
+const maxRouteProbes = 8
+
+// ErrPending is wrapped by the error that says that the configured interface or subnet has no address yet.
+var ErrPending = errors.New("no such address yet")
+
+// A candidate is an address that the node could advertise.
+type candidate struct {
+	addr netip.Addr
+	rank rank
+}
+
+// Check returns an error if no machine could use the configured address, interface or subnet.
+func Check(o bootstrap.OwnAddr) error {
+	selector := hostaddr.ParseSelector(o.Explicit)
+	if !selector.IsValid() {
+		return o.Check()
+	}
+	first := selector.Subnet().Addr()
+	if !first.IsValid() || (first.IsUnspecified() && !selector.Subnet().IsSingleIP()) {
+		return nil
+	}
+	if why, do := rules.Unusable(first); why != "" {
+		return problem.Refuse(bootstrap.ErrAdvertise, "advertise", "no address "+selector.String()+" can be advertised", why, do)
+	}
+	return nil
+}
+
+// Select replaces an interface or a subnet in o.Explicit by one of its addresses: the node's join entry, else the first
+// match in preferred, else the first one. If there is none, the error wraps ErrPending.
+func Select(o bootstrap.OwnAddr, preferred ...netip.Addr) (bootstrap.OwnAddr, error) {
+	selector := hostaddr.ParseSelector(o.Explicit)
+	if !selector.IsValid() {
+		return o, nil
+	}
+	addrs := selector.Addrs()
+	if o.Listen.IsValid() && !o.Listen.IsUnspecified() {
+		preferred = []netip.Addr{o.Listen}
+	}
+	addr := firstIn(slices.Concat(addrsOf(o.Seeds), preferred, addrs), addrs)
+	if !addr.IsValid() {
+		return o, problem.Refuse(errors.Join(bootstrap.ErrAdvertise, ErrPending), "advertise",
+			"this node waits for an address "+selector.String(), "advertise names that network, and this machine has no usable address there",
+			"bring that network up, or correct advertise; to list the interfaces and their addresses: ip -brief address")
+	}
+	o.Explicit = addr.String()
+	return o, nil
+}
+
+// evaluate returns what the node should advertise now. The node keeps an address that the machine still has, unless
+// another one has a higher rank, or the configuration or its join entry names another one.
+func (a *Own) evaluate() (candidate, error) {
+	best, err := a.findBest()
+	switch {
+	case err != nil || a.paired:
+		return best, err
+	case best.addr == a.current.addr:
+		best.rank = max(best.rank, a.current.rank) // a DNS outage or a lost route does not make it a fallback
+	case best.rank < rankJoinEntry && best.rank <= a.current.rank && a.hasCurrent():
+		return a.current, nil
+	}
+	return best, nil
+}
+
+// hasCurrent reports whether the machine still has the advertised address. Loopback is only a placeholder here.
+func (a *Own) hasCurrent() bool {
+	return a.current.addr.IsGlobalUnicast() && hostaddr.IsOwn(a.current.addr)
+}
+
+// findBest returns the machine's address with the highest rank.
+func (a *Own) findBest() (candidate, error) {
+	named, others := a.Names.addrs()
+	o, err := Select(a.find, a.previous)
+	if err != nil {
+		return candidate{}, err
+	}
+	addr, entry, err := o.Find()
+	switch {
+	case err != nil && a.paired:
+		if global := hostaddr.Global(); len(global) > 0 {
+			return candidate{addr: global[0]}, nil
+		}
+		return candidate{}, err
+	case a.paired || isConfigured(o) || errors.Is(err, bootstrap.ErrJoin):
+		return candidate{addr, rankConfigured}, err
+	case entry.IsValid() || addr.IsLoopback():
+		return candidate{addr, rankJoinEntry}, nil
+	case len(named) == 1 && hostaddr.IsOwn(named[0]):
+		return candidate{named[0], rankJoinEntry}, nil
+	}
+	best := a.findByRoute(slices.Concat(o.Seeds, others))
+	// If the own name has several addresses, the route chooses among them. systemd-resolved returns all of the machine's.
+	if len(named) > 1 && !slices.Contains(named, best.addr) {
+		if local := firstIn(named, hostaddr.Global()); local.IsValid() {
+			return candidate{local, rankRemembered}, nil
+		}
+	}
+	switch {
+	case best.addr.IsValid():
+		return best, nil
+	case isDefaultSource(addr):
+		return candidate{addr, rankDefaultRoute}, nil
+	}
+	return candidate{addr, rankAny}, err
+}
+
+// findByRoute returns the address that leads to the other join entries. If none of those has been resolved, it relies
+// on what the node remembers. It returns the zero candidate if there is no route.
+func (a *Own) findByRoute(entries []netip.AddrPort) candidate {
+	if len(entries) > 0 {
+		return commonSource(entries, rankJoinRoute)
+	}
+	// The previous address may have been a fallback if it is that of the default route.
+	if a.Names.hasOwnName() && slices.Contains(hostaddr.Global(), a.previous) && !isDefaultSource(a.previous) {
+		return candidate{a.previous, rankRemembered}
+	}
+	return commonSource(a.find.Near, rankRemembered)
+}
+
+// commonSource returns the source address for most of the destinations, so that one node on a container bridge does
+// not decide. The result has the rank specific unless only the default route leads there.
+func commonSource(destinations []netip.AddrPort, specific rank) candidate {
+	var best candidate
+	votes := map[netip.Addr]int{}
+	for _, to := range destinations[:min(len(destinations), maxRouteProbes)] {
+		source, err := hostaddr.Source(to)
+		if err != nil || !source.IsGlobalUnicast() {
+			continue
+		}
+		c := candidate{source, specific}
+		if !hostaddr.OnLink(to.Addr()) && isDefaultSource(source) {
+			c.rank = rankDefaultRoute
+		}
+		votes[source]++
+		if lead := votes[source] - votes[best.addr]; lead > 0 || (lead == 0 && c.rank > best.rank) {
+			best = c
+		}
+	}
+	return best
+}
+
+func isDefaultSource(addr netip.Addr) bool {
+	return slices.ContainsFunc(hostaddr.DefaultRouteProbes(), func(to netip.AddrPort) bool {
+		source, err := hostaddr.Source(to)
+		return err == nil && source == addr
+	})
+}
+
+func isConfigured(o bootstrap.OwnAddr) bool {
+	return o.Explicit != "" || (o.Listen.IsValid() && !o.Listen.IsUnspecified())
+}
+
+// firstIn returns the first of addrs that is in set, or the zero Addr.
+func firstIn(addrs, set []netip.Addr) netip.Addr {
+	for _, a := range addrs {
+		if slices.Contains(set, a) {
+			return a
+		}
+	}
+	return netip.Addr{}
+}
+
+func addrsOf(list []netip.AddrPort) []netip.Addr {
+	var addrs []netip.Addr
+	for _, a := range list {
+		addrs = append(addrs, a.Addr())
+	}
+	return addrs
+}
