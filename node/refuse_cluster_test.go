@@ -31,9 +31,9 @@ func TestStartRefusesInACluster(t *testing.T) {
 	}
 	for _, tt := range []refusal{
 		{name: "Cluster without Join", cfg: single(node.Config{Cluster: "acme"}), want: node.ErrConfig, say: "Cluster is set without Join", do: "set Join"},
-		{name: "Secret without Join", cfg: single(node.Config{Secret: node.SecretText("x")}), want: node.ErrConfig, say: "three separate clusters", do: "drop Secret"},
+		{name: "Secret without Join", cfg: single(node.Config{Secret: node.SecretText("x")}), want: node.ErrConfig, say: "three separate clusters", do: "remove Secret"},
 		{name: "StartAlone without Join", cfg: single(node.Config{StartAlone: true}), want: node.ErrConfig, say: "StartAlone is set without Join", do: "set Join"},
-		{name: "Voters without Join", cfg: single(node.Config{Voters: 3}), want: node.ErrConfig, say: "Voters is set without Join", do: "drop Voters"},
+		{name: "Voters without Join", cfg: single(node.Config{Voters: 3}), want: node.ErrConfig, say: "Voters is set without Join", do: "remove Voters"},
 		{name: "Listen without Join", cfg: single(node.Config{Listen: "10.0.0.1"}), want: node.ErrConfig, say: "Listen is set without", do: "set Join"},
 		{name: "Advertise without Join", cfg: single(node.Config{Advertise: "10.0.0.1"}), want: node.ErrConfig, say: "Advertise is set without", do: "set Join"},
 		{name: "BasePort without Join", cfg: single(node.Config{BasePort: 4780}), want: node.ErrConfig, say: "BasePort is set without", do: "set Join"},
