@@ -59,8 +59,10 @@ func TestGoKitOnSocket(t *testing.T) {
 	n := nodetest.New(t) // waits for Ready
 	registry, err := kitetcd.NewClient(ctx, n.Etcd().Endpoints(), kitetcd.ClientOptions{})
 	check(t, err)
+	watcher, err := kitetcd.NewClient(ctx, n.Etcd().Endpoints(), kitetcd.ClientOptions{}) // Register ends the watch of its own client
+	check(t, err)
 	changed := make(chan struct{}, 10)
-	go registry.WatchPrefix("/mail/", changed)
+	go watcher.WatchPrefix("/mail/", changed)
 	expect := func(want ...string) {
 		t.Helper()
 		<-changed
@@ -74,6 +76,7 @@ func TestGoKitOnSocket(t *testing.T) {
 	check(t, registry.Register(service))
 	expect(service.Value)
 	check(t, registry.Deregister(service))
+	expect()
 }
 
 func TestKVToolsOnPort(t *testing.T) {
