@@ -29,11 +29,15 @@ type QueueOptions struct {
 	//
 	// An item whose consumers have died twice may be what kills them. So, unless MaxAttempts is 1 or 2, a
 	// consumer first settles all that it has, then takes that item, and takes no other beside it.
+	// This isolation is lifted as soon as a handler returns from the item.
 	MaxAttempts int
 
 	// Backoff is the pause after an item's first failure. It doubles with each failure, up to
 	// 10 minutes. Up to a quarter may be added at random, so that items which failed together do not
 	// come back together. If zero, one second.
+	//
+	// A retry prefers another consumer. If the others are busy, the consumer on which the item failed waits for them
+	// as long as the pause again, at most a minute.
 	Backoff time.Duration
 
 	// TTL of the consumer's lease: how long a crashed process keeps the items that it had
@@ -152,8 +156,8 @@ func newQueue(c *Client, kind *session.Kind, name string, opts ...QueueOptions) 
 		o.TTL, q.err = wholeTTL(o.TTL, c.opt.TTL)
 	}
 	if q.err == nil && (o.Backoff < 0 || o.Bound < 0 || o.Window < MinTTL) {
-		q.err = optionError(fmt.Sprintf("queue %q: a back-off, bound or window below its minimum", name),
-			fmt.Sprintf("a back-off or bound cannot be negative, and a window has at least %v", MinTTL), "leave them out, or give larger values")
+		q.err = optionError(fmt.Sprintf("queue %q: a backoff, bound or window below its minimum", name),
+			fmt.Sprintf("a backoff or bound cannot be negative, and a window has at least %v", MinTTL), "leave them out, or give larger values")
 	}
 	if q.err == nil && o.TimeLimit < 0 {
 		q.err = optionError(fmt.Sprintf("queue %q: a time limit of %v", name, o.TimeLimit), "a time cannot be negative", "leave it out for none")
@@ -214,13 +218,20 @@ type ItemOptions struct {
 	Traceparent string
 	// Tracestate is the W3C tracestate that belongs to Traceparent. Entries beyond 512 bytes are dropped.
 	Tracestate string
+
+	// Retain is how long Lookup and Wait can read the outcome and result after the item is done or cancelled. It is a
+	// minimum: outcomes share leases, and may last about half as long again. If zero, no outcome is stored.
+	//
+	// The outcome is lost if the database is full, if a consumer of version 1.1 or earlier completes the item, and
+	// in a restore or take-over. Remove and Purge store none.
+	Retain time.Duration
 }
 
 // A Receipt is what an enqueue returns.
 type Receipt struct {
 	ID        string // ItemOptions.ID, or a generated one
 	Duplicate bool   // an item with that ID was enqueued before; this one was dropped
-	Ref       string // names the item in ItemOptions.After, for ever; for a duplicate, the earlier item
+	Ref       string // names the item in Lookup, Wait, Cancel and ItemOptions.After; for a duplicate, the earlier item
 }
 
 // Enqueue puts v into the queue. When it returns nil, v is on the disks of a majority and will
@@ -329,15 +340,15 @@ var (
 	// Do: change it, or leave it out.
 	ErrOption = errors.New("option not acceptable")
 
-	// ErrFull: a bounded queue has no room, or the database has none for topics.
+	// ErrFull: a bounded queue is full, or the database has no space for topics.
 	// Why: the queue has as many items as QueueOptions.Bound says; topics wait while three quarters of the database are in use.
-	// Do: try again later; more consumers make room in a queue, and lower TopicOptions make room in
+	// Do: try again later; more consumers drain a queue, and lower TopicOptions free space in
 	// the database.
 	ErrFull = errors.New("queue full")
 
 	// ErrTaken: an item, a queue or a subscriber cannot be removed.
 	// Why: a consumer is working on the item; the queue is in use; a process runs as that subscriber.
-	// Do: wait until the item is settled, or end that process.
+	// Do: wait until the item is settled, or stop that process.
 	ErrTaken = errors.New("item taken")
 
 	// ErrNoItem: there is no item of that ID.
@@ -348,7 +359,7 @@ var (
 
 func fullError(queue string, bound int) error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "queue-full", What: fmt.Sprintf("queue %q has no room", queue), Why: fmt.Sprintf("it is bounded to %d items", bound), Do: "enqueue again later; more consumers make room faster",
+		Code: "queue-full", What: fmt.Sprintf("queue %q is full", queue), Why: fmt.Sprintf("it is bounded to %d items", bound), Do: "enqueue again later; more consumers drain it faster",
 	}, Err: ErrFull}
 }
 
@@ -377,9 +388,9 @@ func (b *batch) failed(ctx context.Context, err error) error {
 	if errors.Is(err, ErrClosed) && !errors.Is(err, ErrUnknownOutcome) {
 		return session.ClosedError()
 	}
-	p := problem.Problem{Code: "not-enqueued", What: fmt.Sprintf("nothing was put into queue %q", b.q.name), Why: err.Error(), Do: "enqueue it again"}
+	p := problem.Problem{Code: "not-enqueued", What: fmt.Sprintf("nothing was enqueued into queue %q", b.q.name), Why: err.Error(), Do: "enqueue it again"}
 	if b.later {
-		p.What = fmt.Sprintf("only the first items were put into queue %q", b.q.name)
+		p.What = fmt.Sprintf("only the first items were enqueued into queue %q", b.q.name)
 	}
 	unknown, busy := errors.Is(err, ErrUnknownOutcome), session.Busy(err)
 	switch {
@@ -397,8 +408,8 @@ func (b *batch) failed(ctx context.Context, err error) error {
 		p.Do, err = session.MakeSpace, session.Advised(err)
 	}
 	if unknown {
-		p.What = fmt.Sprintf("it is not known whether queue %q has got the item", b.q.name)
-		p.Do = "look into the queue first, or enqueue with an ItemOptions.ID, which is safe to repeat"
+		p.What = fmt.Sprintf("it is not known whether queue %q received the item", b.q.name)
+		p.Do = "inspect the queue first, or enqueue with an ItemOptions.ID, which is safe to repeat"
 	}
 	if !busy {
 		err = b.q.c.explainSilence(ctx, b.began, &p, err)

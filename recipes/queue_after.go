@@ -30,7 +30,7 @@ func (q *queue) checkAfter(o ItemOptions) error {
 		return nil
 	case q.opt.Strict || o.Key != "":
 		return optionError(fmt.Sprintf("queue %q: an item that waits for others, with a key or in a strict queue,", q.name),
-			"a requeued dead letter goes behind the other items of its key; if one of those items waits for it, both wait for ever",
+			"a requeued dead letter goes behind the other items of its key; if one of those items waits for it, they deadlock",
 			"leave out the key, and let the item also wait for the one before it")
 	case len(o.After) > backlog.MostAfter:
 		return q.tooManyError(len(o.After))

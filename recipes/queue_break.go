@@ -56,7 +56,7 @@ func (q *queue) breakDelivery(ctx context.Context, id string, fence int64) error
 	}
 	holder := b.Consumers[it.Owner].Claim
 	if !holder.Value.Obeys {
-		return problem.Refuse(ErrTaken, "item-taken", what+": its consumer cannot be asked", holder.Value.Owner+" runs a version without Break", "end that process; the item comes again after its TTL")
+		return problem.Refuse(ErrTaken, "item-taken", what+": its consumer does not support that", holder.Value.Owner+" runs a version without Break", "stop that process; the item is redelivered after its TTL")
 	}
 	// The request is on the holder's lease, so it cannot stay for ever.
 	key, itemKey := q.prefix+"q/"+backlog.BreakKey(it.ID, fence), q.itemKey(it.ID)
@@ -71,8 +71,8 @@ func (q *queue) breakDelivery(ctx context.Context, id string, fence int64) error
 			return nil
 		}
 		if !wait.Pause(ctx, try) || q.c.engine.Open.Err() != nil {
-			return problem.RefuseCause(ErrUnknownOutcome, wait.Cause(ctx), "not-broken", what+": its consumer is asked, and has not answered yet",
-				holder.Value.Owner+" may be paused or cut off, or may wait for space to settle the item", "wait for its TTL, or end that process; then see "+q.kind.Command("show", q.name))
+			return problem.RefuseCause(ErrUnknownOutcome, wait.Cause(ctx), "not-broken", what+": its consumer has not responded to the request yet",
+				holder.Value.Owner+" may be paused or unreachable, or may wait for space to settle the item", "wait for its TTL, or stop that process; then see "+q.kind.Command("show", q.name))
 		}
 	}
 }
@@ -119,35 +119,45 @@ func (t *delivery) takeBack() {
 	ttl := time.NewTimer(k.held.TTL()) // no deadline that was told is later
 	defer ttl.Stop()
 	k.seen.End(&t.work, t.broken)
-	if t.broken == errBroken {
+	switch t.broken {
+	case errBroken:
 		k.c.observer.Warn(k.seen.Event(&t.work, "broken", "is taken from its handler by a break", ""))
-	} else {
+	case errOverTime:
 		k.c.observer.Warn(k.seen.Event(&t.work, "timed_out", fmt.Sprintf("is taken from its handler after %v", k.of.opt.TimeLimit), ""))
 	}
 	kept := t.markBroken()
 	if kept == nil {
 		return
 	}
+	state := t.state
 	select {
 	case <-t.letGo:
+		state.Deaths = 0
 	case <-ttl.C:
 	case <-k.ctx.Done():
 		if len(t.letGo) == 0 {
 			return
 		}
 	}
+	if t.broken == errDeliveryCancelled {
+		k.removeTombstone(&backlog.Item{ID: t.id, Rev: kept.CreateRevision, Mod: kept.ModRevision, Value: kept.Value})
+		return
+	}
 	v := backlog.Judge(t.broken, t.state.Attempt, false, k.of.retries())
 	if t.broken == errBroken {
 		v.Delay = 0 // a person waits for it
 	}
 	work := observe.Work{ID: t.id, Attempt: t.state.Attempt, Fence: t.mod}
-	k.carryOut(&delivery{k: k, id: t.id, mod: kept.ModRevision, value: kept.Value, state: t.state, label: t.label, work: work, quiet: true}, v, nil)
+	k.carryOut(&delivery{k: k, id: t.id, mod: kept.ModRevision, value: kept.Value, state: state, label: t.label, work: work, quiet: true}, v, nil)
 }
 
 // markBroken returns the item as it is afterwards; nil if this consumer does not have it any more.
 func (t *delivery) markBroken() (kept *mvccpb.KeyValue) {
 	k, s, key := t.k, t.state, t.k.of.itemKey(t.id)
 	s.Broken = true
+	if t.broken == errDeliveryCancelled {
+		s = s.Tombstone()
+	}
 	get := clientv3.OpGet(key)
 	for try := 1; ; try++ {
 		ctx, cancel := context.WithTimeout(space.Reserve(k.ctx), session.TryTimeout)

@@ -310,7 +310,7 @@ func (g *writes) send(group []*write) (again []*write) {
 		}
 		return again
 	}
-	g.c.engine.Log.Debug("writes not carried out", "writes", len(group), "error", err)
+	g.c.engine.Log.Debug("write batch failed", "writes", len(group), "error", err)
 	if session.Refused(err) || session.Busy(err) {
 		for _, w := range group {
 			w.sent--
@@ -369,7 +369,7 @@ func (g *writes) rejected(group []*write, err error, only bool) (again []*write)
 }
 
 // errEarlierTry stands for ErrBusy where that would be untrue: ErrBusy promises no effect.
-var errEarlierTry = errors.New("an earlier try got no answer, and now the cluster is overloaded")
+var errEarlierTry = errors.New("an earlier attempt got no response, and now the cluster is overloaded")
 
 // doubtful returns the writes that may be sent again after an unknown outcome, and reports the
 // error to the others.

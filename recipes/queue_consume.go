@@ -62,7 +62,7 @@ func (q *queue) consume(ctx context.Context, n int, handle handler) error {
 		case ctx.Err() != nil:
 			return fmt.Errorf("consume queue %q: %w", q.name, wait.Cause(ctx))
 		}
-		q.c.engine.Log.Warn("the consumer lost its place; starting again", "queue", q.name, "error", k.held.Err())
+		q.c.engine.Log.Warn("consumer lost its lease; restarting", "queue", q.name, "error", k.held.Err())
 	}
 }
 
@@ -138,6 +138,9 @@ func (k *consumer) work(w *handlerContext, t *delivery, p *pace, handle handler)
 // while they had it.
 func (k *consumer) fit(ctx context.Context, t *delivery) bool {
 	if t.isGone() || errors.Is(k.held.Err(), ErrLost) {
+		k.q.mu.Lock()
+		wait.Poke(t.letGo) // an interrupted delivery need not wait for a handler
+		k.q.mu.Unlock()
 		return false // another consumer may have it by now
 	}
 	if ctx.Err() != nil || k.held.ctx.Err() != nil {
@@ -344,7 +347,7 @@ type Delivery[T any] struct {
 // program, unless QueueOptions.RecoverPanics is set. An item whose value is not a T goes to the dead
 // letters, unless QueueOptions.RetryUndecodable is set.
 //
-// Break and QueueOptions.TimeLimit end the context too. No result counts after that. Options.Drain
+// Cancel, Break and QueueOptions.TimeLimit end the context too. No result counts after that. Options.Drain
 // lets running handlers finish after ctx has ended.
 //
 // The context outlives the call of handle. For a watch or a goroutine that must end with the item, derive a context

@@ -46,6 +46,7 @@ type consumer struct {
 
 	delivering sync.WaitGroup // calls of Receive that may have items to give back
 	trimDue    chan struct{}  // signals that there may be too many dead letters; nil without MaxDead
+	reapDue    chan struct{}  // signals that there may be abandoned tombstones
 
 	// guarded by q.mu
 	limiter backlog.Limiter
@@ -70,7 +71,7 @@ func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
 	if err != nil {
 		return nil, err
 	}
-	k := &consumer{c: q.c, of: q, q: q.c.openQueue(q.kind, q.name), held: h}
+	k := &consumer{c: q.c, of: q, q: q.c.openQueue(q.kind, q.name), held: h, reapDue: make(chan struct{}, 1)}
 	k.share = backlog.NewShare(h.Key()[len(k.q.waitQueue.Root):])
 	k.share.Isolates = q.opt.MaxAttempts < 0 || q.opt.MaxAttempts > backlog.SuspectDeaths
 	k.seen = q.c.observer.Handlers(observe.Items, q.shown(), q.opt.TTL)
@@ -85,13 +86,14 @@ func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
 		wait.Poke(k.trimDue)
 		k.taking.Go(k.boundDead)
 	}
+	k.taking.Go(k.reapTombstones)
 	k.taking.Go(k.take)
 	return k, nil
 }
 
 // presence acquires the consumer's presence. If the server has no space or is busy, it waits.
 func (q *queue) presence(ctx context.Context) (*Held, error) {
-	value := session.Value{Owner: q.opt.Owner, Obeys: true, AtOnce: q.opt.AtOnce, PerSecond: min(q.opt.PerSecond, backlog.MostPerSecond)}
+	value := session.Value{Owner: q.opt.Owner, Obeys: true, Cancels: true, AtOnce: q.opt.AtOnce, PerSecond: min(q.opt.PerSecond, backlog.MostPerSecond)}
 	var full error // the last refusal for lack of space
 	for try := 1; ; try++ {
 		h, err := q.c.acquire(ctx, request{kind: q.kind, name: q.name, ttl: q.opt.TTL, value: value, waitQueue: func() *session.WaitQueue { return q.c.openQueue(q.kind, q.name).waitQueue }})
@@ -101,7 +103,7 @@ func (q *queue) presence(ctx context.Context) (*Held, error) {
 		switch {
 		case session.NoSpace(err):
 			if full == nil {
-				q.c.engine.Log.Warn("not a consumer yet", "queue", q.name, "error", err)
+				q.c.engine.Log.Warn("cannot register the consumer yet", "queue", q.name, "error", err)
 			}
 			full = err
 		case err == nil || full == nil || ctx.Err() == nil:
@@ -344,6 +346,7 @@ func (k *consumer) next(ctx context.Context, n int) []*delivery {
 
 // feedLocked gives the callers the items that are there.
 func (k *consumer) feedLocked() {
+	k.applyCancelsLocked() // first, so that a prefetched item does not start
 	for len(k.callers) > 0 && k.share.Idle.Len() > 0 {
 		c := k.callers[0]
 		k.callers = k.callers[1:]
@@ -388,6 +391,7 @@ type queueCopy struct {
 
 	mu        sync.Mutex
 	backlog   *backlog.Backlog
+	rev       int64                // the backlog has all changes up to this revision
 	consumers map[string]*consumer // of this process, by their ID
 	moved     wait.News
 }
@@ -402,6 +406,7 @@ func (c *Client) openQueue(kind *session.Kind, name string) *queueCopy {
 func (q *queueCopy) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 	q.mu.Lock()
 	claims := q.backlog.Reset(kvs, len(q.v.Prefix), q.v.Engine.Clock.Now(), time.Now())
+	q.rev = rev
 	q.changedLocked()
 	q.mu.Unlock()
 	q.waitQueue.Reset(claims, rev)
@@ -415,6 +420,7 @@ func (q *queueCopy) Renew() {
 func (q *queueCopy) Apply(events []*clientv3.Event) {
 	q.mu.Lock()
 	claims := q.backlog.Apply(events, len(q.v.Prefix), q.v.Engine.Clock.Now())
+	q.rev = events[len(events)-1].Kv.ModRevision
 	q.changedLocked()
 	q.mu.Unlock()
 	if len(claims) > 0 {

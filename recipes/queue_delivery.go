@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -29,7 +30,8 @@ type delivery struct {
 	label   backlog.Label
 	payload []byte
 	work    observe.Work
-	quiet   bool // its failure has been told already
+	quiet   bool                   // its failure has been told already
+	result  atomic.Pointer[[]byte] // see Delivery.SetResult
 
 	// Guarded by k.q.mu.
 	asked bool                      // a verdict has been sent
@@ -114,7 +116,12 @@ func (t *delivery) ops(v backlog.Verdict) []clientv3.Op {
 	}
 	if v.Fate == backlog.Back {
 		s.Slot = t.state.Slot
-		s.Deaths = t.state.Deaths
+		if !t.work.Begun() { // a handler that returns shows that the item does not kill its process
+			s.Deaths = t.state.Deaths
+		}
+		if v.BacksOff() {
+			s.FailedOn = t.k.share.ID
+		}
 		s.Patience = t.state.Patience
 		s.Lasting(v.Delay)
 		return []clientv3.Op{clientv3.OpPut(t.k.of.itemKey(t.id), backlog.WithState(t.value, s))}
@@ -166,10 +173,9 @@ func (t *delivery) end(v backlog.Verdict, more []clientv3.Op, done func(error)) 
 	if v.Fate != backlog.Done {
 		w.size += len(t.value)
 	}
-	w.op = func() clientv3.Op {
-		return clientv3.OpTxn([]clientv3.Cmp{t.guard()}, ops, []clientv3.Op{clientv3.OpGet(k.held.Key(), clientv3.WithKeysOnly())})
-	}
-	if first && v.Fate == backlog.Done && len(ops) == 1 {
+	w.op = func() clientv3.Op { return t.settlement(ops) }
+	retains := v.Fate == backlog.Done && t.label.Retain > 0
+	if first && v.Fate == backlog.Done && len(ops) == 1 && !retains {
 		// While the presence exists, the item is as this delivery left it, or an earlier try has deleted it already.
 		// That does not hold after another verdict, which may have given the item back.
 		w.under, w.bare = k.held, &ops[0]
@@ -182,11 +188,21 @@ func (t *delivery) end(v backlog.Verdict, more []clientv3.Op, done func(error)) 
 		t.tell(v, err)
 		done(err)
 	}
+	sender := k.c.queueing.settles
 	if !onlyDeletes(more) { // it may add anything
-		k.c.queueing.writes.add(w)
-	} else {
-		k.c.queueing.settles.add(w)
+		sender = k.c.queueing.writes
 	}
+	if retains {
+		ack := &retainingAck{t: t, w: w, ops: ops, fallback: sender, done: w.done}
+		ack.start(0)
+		return
+	}
+	sender.add(w)
+}
+
+// settlement returns the transaction that applies ops unless the delivery is over. In that case it reads the presence.
+func (t *delivery) settlement(ops []clientv3.Op) clientv3.Op {
+	return clientv3.OpTxn([]clientv3.Cmp{t.guard()}, ops, []clientv3.Op{clientv3.OpGet(t.k.held.Key(), clientv3.WithKeysOnly())})
 }
 
 // failsWithOthersLocked notes a failure. It reports whether another item may have failed in the last second, at
@@ -206,7 +222,7 @@ func (t *delivery) tell(v backlog.Verdict, err error) {
 	}
 	switch {
 	case result == observe.Dead && err == nil:
-		t.k.c.observer.Warn(seen.Event(&t.work, "dead", "is given up", v.Why))
+		t.k.c.observer.Warn(seen.Event(&t.work, "dead", "became a dead letter", v.Why))
 		wait.Poke(t.k.trimDue)
 	case failureOf(v) != nil && !t.quiet && (err == nil || errors.Is(err, ErrLost)):
 		t.k.c.observer.Warn(seen.Event(&t.work, "failed", "has failed", v.Why))
@@ -241,7 +257,7 @@ func (k *consumer) carryOut(t *delivery, v backlog.Verdict, more []clientv3.Op) 
 	var done func(error)
 	done = func(err error) {
 		switch try++; {
-		case err == nil, errors.Is(err, errBroken), errors.Is(err, errOverTime): // takeBack tells of these
+		case err == nil, errors.Is(err, errBroken), errors.Is(err, errOverTime), errors.Is(err, ErrCancelled): // takeBack tells of these
 		case errors.Is(err, ErrLost), errors.Is(err, ErrUnknownOutcome) && !session.Refused(err), errors.Is(err, ErrClosed):
 			k.warnUnsettled(t, v, err)
 		case len(more) > 0 && !session.NoSpace(err):
@@ -267,7 +283,7 @@ func (k *consumer) carryOut(t *delivery, v backlog.Verdict, more []clientv3.Op) 
 func (k *consumer) warnUnsettled(t *delivery, v backlog.Verdict, err error) {
 	attrs := []any{"queue", k.of.name, "item", t.id, "error", err}
 	if v.Fate == backlog.Done && k.c.engine.LostMajority() {
-		attrs = append(attrs, "why", "its handler has finished, but no majority was there to store that, as when all machines are stopped at once",
+		attrs = append(attrs, "why", "its handler has finished, but there was no quorum to store the ack, as when all machines are stopped at once",
 			"do", "before you stop all machines, pause the queue, and wait until no item is taken")
 	}
 	k.c.engine.Log.Warn("an item may be delivered again", attrs...)

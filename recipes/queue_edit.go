@@ -344,7 +344,7 @@ func onlyDeletes(ops []clientv3.Op) bool {
 
 const pausingPart = "pausing"
 
-var errPauseMoved = errors.New("somebody else paused or resumed it at the same time")
+var errPauseMoved = errors.New("another client paused or resumed it at the same time")
 
 func (q *queue) pause(ctx context.Context) error {
 	return q.change(ctx, fmt.Sprintf("pause queue %q", q.name), func(ctx context.Context) error {

@@ -39,6 +39,7 @@ const (
 	deadPart    = "dead/"    // + <id>
 	idPart      = "id/"      // + <escaped ItemOptions.ID>: enqueued within the window
 	removedPart = "removed/" // + <id>: removed within the window, so it was never done
+	outcomePart = "outcome/" // + <id>: see ItemOptions.Retain
 	slotPart    = "slot/"    // + <number>: the used capacity of a bounded queue, one key for each item
 )
 
@@ -90,6 +91,8 @@ func (q *queue) checkItem(o ItemOptions) error {
 		return q.err
 	case len(o.ID) > session.MaxName || len(o.Key) > session.MaxName:
 		return optionError(fmt.Sprintf("an item's ID or key of more than %d bytes", session.MaxName), "it is part of a key", "give a shorter one, or a hash of it")
+	case o.Retain < 0:
+		return optionError("a negative retention time", "it is how long the outcome is stored", "leave it out")
 	case q.opt.Strict && (o.Priority != 0 || o.Key != ""):
 		return optionError(fmt.Sprintf("a priority or a key in the strict queue %q", q.name), "a strict queue delivers its items in the order in which they were enqueued", "leave them out, or take Strict off the queue")
 	}
@@ -236,6 +239,7 @@ func (b *batch) put(it newItem, i int) clientv3.Op {
 	s := backlog.State{Version: backlog.Version}
 	s.Lasting(b.o.Delay)
 	l := backlog.Label{ID: session.Text(it.id), Priority: b.o.Priority, Key: session.Text(b.o.Key), Strict: b.q.opt.Strict, Since: time.Now().UnixMilli(), Large: len(it.payload) > mostInline, Trace: b.o.Traceparent, TraceState: b.o.Tracestate}
+	l.Retain = retentionSeconds(b.o.Retain)
 	if len(b.o.After) > 0 {
 		s.Version, l.After = backlog.FollowerVersion, strings.Join(b.o.After, " ")
 	}
@@ -363,7 +367,7 @@ type queueing struct {
 	refs    atomic.Uint64 // counts its items, from a random number on
 
 	mu        sync.Mutex
-	windows   map[time.Duration]*window
+	windows   map[windowKey]*window
 	receivers map[receiving]*receiver
 }
 
@@ -372,7 +376,7 @@ func newQueueing(c *Client) *queueing {
 	rand.Read(b) // never fails
 	q := &queueing{
 		c: c, writes: newWrites(space.Named(c.engine.Context), c), settles: newWrites(space.Reserve(c.engine.Context), c),
-		process: hex.EncodeToString(b[:6]), windows: map[time.Duration]*window{}, receivers: map[receiving]*receiver{},
+		process: hex.EncodeToString(b[:6]), windows: map[windowKey]*window{}, receivers: map[receiving]*receiver{},
 	}
 	q.refs.Store(binary.BigEndian.Uint64(b[6:]) >> 28)
 	return q
@@ -435,14 +439,30 @@ type window struct {
 	ids   int
 }
 
+// A windowKey names a window. Outcomes have their own, since a restore keeps only the leases that have nothing but IDs.
+type windowKey struct {
+	length   time.Duration
+	outcomes bool
+}
+
 // windowLease returns a lease for n more IDs, which remembers them for at least d if they are
 // put by fresh. gone is a lease that the server has reported as gone.
 func (q *queueing) windowLease(ctx context.Context, d time.Duration, n int, gone clientv3.LeaseID) (lease clientv3.LeaseID, fresh session.Instant, err error) {
+	return q.sharedLease(ctx, windowKey{length: d}, n, gone, func(grant func(context.Context) error) error {
+		return q.c.engine.Ask(ctx, "grant a lease for deduplication IDs", session.Bounded(grant))
+	})
+}
+
+// sharedLease is windowLease for any window. If a new lease is needed, send runs the request.
+func (q *queueing) sharedLease(
+	ctx context.Context, key windowKey, n int, gone clientv3.LeaseID, send func(grant func(context.Context) error) error,
+) (clientv3.LeaseID, session.Instant, error) {
+	d := key.length
 	q.mu.Lock()
-	w := q.windows[d]
+	w := q.windows[key]
 	if w == nil {
 		w = &window{lock: make(chan struct{}, 1)}
-		q.windows[d] = w
+		q.windows[key] = w
 	}
 	q.mu.Unlock()
 	select {
@@ -453,14 +473,14 @@ func (q *queueing) windowLease(ctx context.Context, d time.Duration, n int, gone
 	defer func() { <-w.lock }()
 	if now := q.c.engine.Clock.Now(); w.lease == gone || now-w.since > session.Instant(d/4) || w.ids >= mostRemembered {
 		ttl := (d + d/4 + 2*time.Second - 1) / time.Second
-		err := q.c.engine.Ask(ctx, "take a lease to remember IDs on", session.Bounded(func(ctx context.Context) error {
+		err := send(func(ctx context.Context) error {
 			now = q.c.engine.Clock.Now()
 			r, err := q.c.engine.Etcd.Grant(space.Named(ctx), int64(ttl)) // if the answer is lost, the lease expires by itself
 			if err == nil {
 				w.lease = r.ID
 			}
 			return err
-		}))
+		})
 		if err != nil {
 			return 0, 0, err
 		}

@@ -7,10 +7,8 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/values"
@@ -31,11 +29,12 @@ type QueueInfo struct {
 	Taken     int             `json:"taken"`               // items that a consumer has
 	Dead      int             `json:"dead"`                // dead letters
 	Paused    bool            `json:"paused"`
-	Limits    QueueLimits     `json:"limits,omitzero"`   // that SetLimits has stored
-	Oldest    time.Time       `json:"oldest,omitzero"`   // when the longest-waiting ready item became ready, by its producer's clock; zero if there is none
-	Consumers []QueueConsumer `json:"consumers"`         // longest present first
-	Working   []TakenItem     `json:"working,omitempty"` // the items that consumers have, the longest taken first; up to 100
-	Dropped   int64           `json:"dropped,omitempty"` // dead letters that QueueOptions.MaxDead has dropped, until Queue.Delete
+	Limits    QueueLimits     `json:"limits,omitzero"`    // that SetLimits has stored
+	Oldest    time.Time       `json:"oldest,omitzero"`    // when the longest-waiting ready item became ready, by its producer's clock; zero if there is none
+	Consumers []QueueConsumer `json:"consumers"`          // longest present first
+	Working   []TakenItem     `json:"working,omitempty"`  // the items that consumers have, the longest taken first; up to 100
+	Dropped   int64           `json:"dropped,omitempty"`  // dead letters that QueueOptions.MaxDead has dropped, until Queue.Delete
+	Isolated  int             `json:"isolated,omitempty"` // items that run alone because their consumers died twice; see QueueOptions.MaxAttempts
 }
 
 // A TakenItem is an item that a consumer has.
@@ -48,6 +47,8 @@ type TakenItem struct {
 	Key       string    `json:"key,omitempty"`       // later items with this key wait for it
 	Followers []string  `json:"followers,omitempty"` // IDs of the items that name it in ItemOptions.After; up to 10
 	Broken    bool      `json:"broken,omitempty"`    // it was taken from its handler, which has not let go yet
+	Cancelled bool      `json:"cancelled,omitempty"` // it is broken because of Queue.Cancel
+	Isolated  bool      `json:"isolated,omitempty"`  // its consumer takes no other item beside it
 }
 
 const mostFollowers = 10 // in a TakenItem
@@ -55,6 +56,8 @@ const mostFollowers = 10 // in a TakenItem
 func takenItemOf(b *backlog.Backlog, it *backlog.Item) TakenItem {
 	s, l, _ := it.Read()
 	shown := TakenItem{ID: it.Name(), Owner: b.Consumers[it.Owner].Claim.Value.Owner, Attempt: s.Attempt, Fence: it.Mod, Key: string(l.Key), Broken: s.Broken}
+	shown.Cancelled = s.Cancelled
+	shown.Isolated = it.Deaths() >= backlog.SuspectDeaths
 	if s.Taken != 0 {
 		shown.Since = time.UnixMilli(s.Taken)
 	}
@@ -224,37 +227,6 @@ func (c *Client) ConditionQueues(ctx context.Context) ([]QueueInfo, error) {
 	return c.queues(ctx, session.Condition)
 }
 
-func (c *Client) queues(ctx context.Context, kind *session.Kind) ([]QueueInfo, error) {
-	qs := []QueueInfo{}
-	prefix := kind.All()
-	for from, end := prefix, clientv3.GetPrefixRangeEnd(prefix); ; {
-		var kvs []*mvccpb.KeyValue
-		err := c.engine.Ask(ctx, "list the queues", func(ctx context.Context) error {
-			return c.engine.Stream(ctx, from, end, func(part []*mvccpb.KeyValue) bool {
-				kvs = part
-				return false
-			}, clientv3.WithKeysOnly())
-		})
-		if err != nil || len(kvs) == 0 {
-			slices.SortFunc(qs, func(a, b QueueInfo) int { return strings.Compare(a.Name, b.Name) }) // "a-b/" sorts before "a/"
-			return qs, err
-		}
-		escaped, _, _ := strings.Cut(string(kvs[0].Key[len(prefix):]), "/")
-		from = prefix + escaped + "0" // right after all that begins with "<escaped>/"
-		name, ok := session.NameOf(escaped)
-		if !ok {
-			continue // not one of our names
-		}
-		q, err := newQueue(c, kind, name).info(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if q.Ready+q.Delayed+q.Held+q.Waiting+q.Taken+q.Dead+len(q.Consumers) > 0 || q.Paused || q.Limits != (QueueLimits{}) {
-			qs = append(qs, q)
-		}
-	}
-}
-
 func (q *queue) count(ctx context.Context, part string) (n int, err error) {
 	if q.err != nil {
 		return 0, q.err
@@ -327,7 +299,7 @@ func infoOf(b *backlog.Backlog, dead []string) QueueInfo {
 	}
 	i := QueueInfo{
 		Ready: n[backlog.Ready] + n[backlog.Behind] + n[backlog.Asked], Delayed: n[backlog.Delayed], Held: n[backlog.Held],
-		Waiting: n[backlog.Waiting], Taken: n[backlog.Taken], Paused: b.Paused, Limits: QueueLimits(b.Limits),
+		Waiting: n[backlog.Waiting], Taken: n[backlog.Taken], Paused: b.Paused, Limits: QueueLimits(b.Limits), Isolated: b.Suspects(),
 	}
 	for _, id := range dead {
 		if b.Awaited(id) {

@@ -36,7 +36,7 @@ func (l QueueLimits) check(queue string) error {
 
 func (q *queue) limitKey() string { return q.prefix + "q/" + backlog.LimitPart }
 
-var errLimitsMoved = errors.New("somebody else set its limits at the same time")
+var errLimitsMoved = errors.New("another client set its limits at the same time")
 
 // SetLimits stores limits that every consumer obeys, also those that run already. The zero value
 // clears them. If a consumer's options have a limit too, the lower one wins. Items that are taken
@@ -164,7 +164,7 @@ func (s *slots) note(ns []int, put []int64) {
 // Only the server can say that there is no room.
 func (q *queue) slots(ctx context.Context, s *slots, n int, all bool) (ns []int, err error) {
 	var full error
-	err = q.c.engine.Ask(ctx, fmt.Sprintf("look for room in queue %q", q.name), func(ctx context.Context) error {
+	err = q.c.engine.Ask(ctx, fmt.Sprintf("reserve capacity in queue %q", q.name), func(ctx context.Context) error {
 		s.v.Ready(ctx)
 		for ctx.Err() == nil {
 			var moved <-chan struct{}

@@ -51,14 +51,12 @@ func TestSuspectAtABusyConsumer(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		q := recipes.NewQueue[int](w.any, "a")
 		must(q.Enqueue(w.ctx, -1))
-		for range 2 {
-			c, _ := w.process(recipes.Options{})
-			must(recipes.NewQueue[int](c, "a").Receive(w.ctx, 1))
-			c.Close(w.ctx)
-		}
 		c, _ := w.process(recipes.Options{})
-		must(recipes.NewQueue[int](c, "a").Receive(w.ctx, 1))[0].Settle(recipes.RetryAfter(time.Second))
+		must(recipes.NewQueue[int](c, "a").Receive(w.ctx, 1))
 		c.Close(w.ctx)
+		c, _ = w.process(recipes.Options{})
+		must(recipes.NewQueue[int](c, "a").Receive(w.ctx, 1))
+		time.AfterFunc(time.Second, func() { c.Close(w.ctx) })
 		must(q.EnqueueAll(w.ctx, make([]int, 100)))
 		ctx, cancel := context.WithCancel(w.ctx)
 		defer cancel()
@@ -66,7 +64,7 @@ func TestSuspectAtABusyConsumer(t *testing.T) {
 		q.Consume(ctx, 4, func(_ context.Context, d *recipes.Delivery[int]) error {
 			time.Sleep(time.Duration(200+7*begun.Add(1)) * time.Millisecond)
 			if d.Value < 0 {
-				if i := must(q.Info(w.ctx)); i.Taken != 1 || i.Ready < 50 {
+				if i := must(q.Info(w.ctx)); i.Taken != 1 || i.Ready < 50 || i.Isolated != 1 || !i.Working[0].Isolated {
 					t.Errorf("while the suspect is handled, %d items are taken and %d ready", i.Taken, i.Ready)
 				}
 				cancel()

@@ -27,12 +27,12 @@ func (s *standstill) judgeLocked(k *consumer, now session.Instant) (again sessio
 		return again
 	}
 	seen := k.q.backlog.Progress
-	do := "wait, if it is a long job; otherwise mend what the handlers wait for, or restart that process"
+	do := "wait, if it is a long job; otherwise fix what the handlers wait for, or restart that process"
 	if !k.of.kind.Gated { // no command shows a condition queue
 		do += fmt.Sprintf("; to see the items: peer queue show %s", problem.Name(k.of.name))
 	}
 	s.alert.Set(problem.Problem{Code: "queue-stands",
-		What: fmt.Sprintf("the queue %q stands: items wait, and none was finished for more than %v", k.of.shown(), seen.Patience().Round(time.Second)),
+		What: fmt.Sprintf("queue %q is stalled: items are waiting, and none has finished for more than %v", k.of.shown(), seen.Patience().Round(time.Second)),
 		Why: fmt.Sprintf("all handlers are busy; those of the process %s may hang, or it may be a long job; earlier items took a tenth of that time at most",
 			k.c.opt.Owner),
 		Do: do})

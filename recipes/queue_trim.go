@@ -13,6 +13,7 @@ import (
 
 	"github.com/quorate/quorate/internal/space"
 	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/recipes/internal/backlog"
 	"github.com/quorate/quorate/recipes/internal/session"
 )
 
@@ -20,7 +21,10 @@ const (
 	droppedPart = "dropped" // the key that counts the dead letters which MaxDead has dropped, in decimal
 
 	mostDropped   = 50                     // dead letters of one transaction; each has up to two keys
-	deadTrimPause = 250 * time.Millisecond // between two trims, since each reads all keys of the queue
+	deadTrimPause = 250 * time.Millisecond // between two trims, since each reads the keys of all dead letters
+
+	minCachedTrim = 1000        // items from which a trim finds dependent items in the consumer's cache
+	cacheCatchUp  = time.Second // how long it waits for that cache
 )
 
 var errDeadMoved = errors.New("another process has changed the dead letters")
@@ -51,7 +55,7 @@ func (k *consumer) lastTrim() {
 func (k *consumer) trim(ctx context.Context, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	if err := k.of.trimDead(ctx); err != nil {
+	if err := k.trimDead(ctx); err != nil {
 		k.c.engine.Log.Debug("old dead letters are not dropped yet", "queue", k.of.name, "error", err)
 		wait.Poke(k.trimDue)
 	}
@@ -59,25 +63,56 @@ func (k *consumer) trim(ctx context.Context, limit time.Duration) {
 
 // trimDead drops all dead letters but the latest MaxDead, and those that items wait for. It repeats no request, so
 // that it never acts on an old list of the waiting items.
-func (q *queue) trimDead(ctx context.Context) error {
-	dead, _, err := q.c.engine.Snapshot(ctx, q.deadKey(""), clientv3.WithKeysOnly())
+func (k *consumer) trimDead(ctx context.Context) error {
+	q := k.of
+	dead, rev, err := q.c.engine.Snapshot(ctx, q.deadKey(""), clientv3.WithKeysOnly())
 	if err != nil || len(dead) <= q.opt.MaxDead {
 		return err
 	}
-	waiting, err := q.readFollowers(ctx)
+	slices.SortStableFunc(dead, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.ModRevision, b.ModRevision) })
+	old := dead[:len(dead)-q.opt.MaxDead]
+	err = k.inspectDependents(ctx, rev, func(b *backlog.Backlog) { old = q.withoutAwaited(old, b) })
 	if err != nil {
 		return err
 	}
-	slices.SortStableFunc(dead, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.ModRevision, b.ModRevision) })
-	old := slices.DeleteFunc(dead[:len(dead)-q.opt.MaxDead], func(kv *mvccpb.KeyValue) bool {
-		return waiting.Awaited(string(kv.Key[len(q.deadKey("")):]))
-	})
 	for some := range slices.Chunk(old, mostDropped) {
 		if err := q.dropCounted(ctx, some); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (q *queue) withoutAwaited(dead []*mvccpb.KeyValue, b *backlog.Backlog) []*mvccpb.KeyValue {
+	return slices.DeleteFunc(dead, func(kv *mvccpb.KeyValue) bool {
+		return b.Awaited(string(kv.Key[len(q.deadKey("")):]))
+	})
+}
+
+// inspectDependents calls inspect with a backlog that has all dependent items as of rev or later. A long queue uses the
+// cache if that reaches rev in time. The cache of an idle queue does not, and cannot be told from a stale one.
+func (k *consumer) inspectDependents(ctx context.Context, rev int64, inspect func(*backlog.Backlog)) error {
+	catchUp, cancel := context.WithTimeout(k.ctx, cacheCatchUp)
+	defer cancel()
+	cached := false
+	_ = wait.Until(catchUp, func() (bool, <-chan struct{}, error) {
+		k.q.mu.Lock()
+		defer k.q.mu.Unlock()
+		long := len(k.q.backlog.Items) >= minCachedTrim
+		cached = long && k.q.rev >= rev
+		if cached {
+			inspect(k.q.backlog)
+		}
+		return cached || !long, k.q.moved.Next(), nil
+	})
+	if cached {
+		return nil
+	}
+	b, err := k.of.readFollowers(ctx)
+	if err == nil {
+		inspect(b)
+	}
+	return err
 }
 
 // dropCounted deletes the dead letters with these keys, and counts them in the same transaction.

@@ -28,6 +28,9 @@ type Backlog struct {
 	Breaks    []Break
 	Progress  Progress
 
+	CancelRequests map[string]struct{} // IDs of the items that their holders must cancel
+	Tombstones     map[string]struct{} // IDs of the items that are cancelled, and not yet removed
+
 	ready   *btree.BTreeG[*Item] // in the order of delivery
 	Delayed *btree.BTreeG[*Item] // the next due first
 	Cut     *Cut                 // of a condition queue; else nil
@@ -52,6 +55,7 @@ type Item struct {
 	order    string // items with the same are delivered one by one, unless it is empty
 	hash     uint64
 	after    *following // nil unless it is a follower
+	retry    *retry     // nil unless its last attempt failed
 
 	since  int64           // when it could be taken, in Unix ms
 	seen   session.Instant // when it was enqueued, as far as this process knows
@@ -95,8 +99,9 @@ const (
 // A Presence is a living consumer of any process.
 type Presence struct {
 	id       string
-	Taken    int // items that it has
-	suspects int // among those
+	Taken    int  // items that it has
+	suspects int  // among those
+	active   bool // it was seen to hold an item
 	Claim    session.Entry
 	Lease    clientv3.LeaseID
 }
@@ -120,6 +125,7 @@ func NewShare(id string) *Share {
 func New(gated bool) *Backlog {
 	b := &Backlog{
 		Items: map[string]*Item{}, Consumers: map[string]*Presence{}, Shares: map[string]*Share{}, touched: map[string]struct{}{},
+		CancelRequests: map[string]struct{}{}, Tombstones: map[string]struct{}{},
 		followers: map[string]map[*Item]struct{}{},
 		ready:     btree.NewG(32, before), Delayed: btree.NewG(32, dueBefore), ordered: btree.NewG(32, orderedBefore),
 	}
@@ -186,10 +192,13 @@ func (b *Backlog) put(id []byte, kv *mvccpb.KeyValue, now session.Instant, since
 	it.Mod, it.Value, it.Owner, it.Due = kv.ModRevision, kv.Value, s.Owner, now+session.Instant(s.rest(since(s.At)))
 	it.since, it.Broken = max(l.Since, s.At+s.Delay), s.Broken
 	it.deaths = uint8(min(max(s.Deaths, 0), SuspectDeaths))
+	it.retry = newRetry(it, s)
+	setMember(b.Tombstones, it.ID, s.Cancelled)
 	b.Progress.inherit(s.Patience)
 	b.follow(it, s, l)
 	if p := b.Consumers[s.Owner]; p != nil {
 		it.Owner = p.id // one text for all that it has
+		p.active = true
 		b.Progress.Moved = now
 	}
 	b.loose = append(b.loose, it)
@@ -216,6 +225,7 @@ func (b *Backlog) remove(id []byte) {
 
 func (b *Backlog) forget(it *Item) {
 	delete(b.Items, it.ID)
+	delete(b.Tombstones, it.ID)
 	b.unfollow(it)
 	b.recheckFollowers(it.ID)
 	if it.order != "" {

@@ -43,6 +43,8 @@ func (b *Backlog) Choose(s *Share, n int, now session.Instant, leave time.Durati
 		}
 		switch since := time.Duration(now - it.left); {
 		case !suits && b.leavesSuspect(s, it, since):
+		case b.avoids(it, s.hash) && since < b.retryCourtesy(it, s, leave):
+			again = Sooner(again, it.left+session.Instant(b.retryCourtesy(it, s, leave)))
 		case suits || since >= leave*longer:
 			it.Sure = suits
 			its = append(its, it)
@@ -88,9 +90,16 @@ func (b *Backlog) PromoteDue(now session.Instant) {
 // suits reports whether s suits the item best. All processes agree on that, and another
 // consumer changes it for few items only.
 func (b *Backlog) suits(it *Item, s *Share) bool {
-	mine := rendezvous.Weight(it.hash, s.hash)
+	if b.avoids(it, s.hash) {
+		return false
+	}
+	hash := it.hash
+	if it.retry != nil {
+		hash = it.retry.hash
+	}
+	mine := rendezvous.Weight(hash, s.hash)
 	for _, h := range b.hashes {
-		if rendezvous.Weight(it.hash, h) > mine {
+		if rendezvous.Weight(hash, h) > mine && !b.avoids(it, h) {
 			return false
 		}
 	}

@@ -13,9 +13,10 @@ import (
 
 // The keys of a queue that consumers follow, below q/.
 const (
-	ItemPart     = "i/" // + <id>
-	ConsumerPart = "c/" // + <lease-hex>.<n>
-	BreakPart    = "b/" // + <fence>/<id>
+	ItemPart     = "i/"      // + <id>
+	ConsumerPart = "c/"      // + <lease-hex>.<n>
+	BreakPart    = "b/"      // + <fence>/<id>
+	CancelPart   = "cancel/" // + <id>
 	PausedPart   = "paused"
 	LimitPart    = "limit"
 	CutPart      = "cut"
@@ -27,6 +28,7 @@ func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, skip int, now session.Instant, w
 	since := func(at int64) time.Duration { return max(wall.Sub(time.UnixMilli(at)), 0) }
 	var cut *mvccpb.KeyValue
 	b.Paused, b.Limits, b.Breaks = false, Limits{}, nil
+	clear(b.CancelRequests)
 	items, consumers := map[string]bool{}, map[string]bool{}
 	for _, kv := range kvs {
 		if id, ok := bytes.CutPrefix(kv.Key[skip:], []byte(ItemPart)); ok {
@@ -43,6 +45,8 @@ func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, skip int, now session.Instant, w
 			claims = append(claims, kv)
 		} else if request, ok := strings.CutPrefix(part, BreakPart); ok {
 			b.noteBreak(request, false)
+		} else if id, ok := strings.CutPrefix(part, CancelPart); ok {
+			setMember(b.CancelRequests, id, true)
 		} else if part == PausedPart {
 			b.Paused = true
 		} else if part == LimitPart {
@@ -90,6 +94,8 @@ func (b *Backlog) Apply(events []*clientv3.Event, skip int, now session.Instant)
 			}
 		} else if request, ok := strings.CutPrefix(part, BreakPart); ok {
 			b.noteBreak(request, gone)
+		} else if id, ok := strings.CutPrefix(part, CancelPart); ok {
+			setMember(b.CancelRequests, id, !gone)
 		} else if part == PausedPart {
 			b.Paused = !gone
 		} else if part == LimitPart {

@@ -32,6 +32,9 @@ type State struct {
 	Deaths  int    `json:"deaths,omitempty"`  // how many of its earlier owners vanished while they had it, up to SuspectDeaths
 
 	Patience int32 `json:"patience,omitempty"` // in seconds; see Progress.Record
+
+	FailedOn  string `json:"failed_on,omitempty"` // ID of the consumer on which the last attempt failed
+	Cancelled bool   `json:"cancelled,omitempty"` // see Tombstone
 }
 
 // Label is the part of an item that never changes.
@@ -46,6 +49,7 @@ type Label struct {
 	Trace    string       `json:"trace,omitempty"`  // the W3C traceparent of the enqueue
 
 	TraceState string `json:"tracestate,omitempty"`
+	Retain     int64  `json:"retain,omitempty"` // ItemOptions.Retain, in seconds
 }
 
 // jsonLine returns v as one line of JSON, without the line break.

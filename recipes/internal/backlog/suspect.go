@@ -64,8 +64,21 @@ func (b *Backlog) isolate(s *Share, chosen []*Item) []*Item {
 	if !s.Isolates || first < 0 {
 		return chosen
 	}
-	if held, _ := b.holds(s); first == 0 && held == 0 {
-		return chosen[:1]
+	// Items that have had a turn since the suspect's last one wait too. Otherwise items that poll would starve it.
+	suspect := chosen[first]
+	ahead := slices.DeleteFunc(slices.Clone(chosen[:first]), func(it *Item) bool { return it.Mod != it.Rev && it.Mod > suspect.Mod })
+	if held, _ := b.holds(s); len(ahead) == 0 && held == 0 {
+		return []*Item{suspect}
 	}
-	return chosen[:first]
+	return ahead
+}
+
+// Suspects returns how many items are suspects.
+func (b *Backlog) Suspects() (n int) {
+	for _, it := range b.Items {
+		if it.suspect() {
+			n++
+		}
+	}
+	return n
 }

@@ -15,6 +15,7 @@ const Version = 1
 type Value struct {
 	Asked     string    `json:"asked,omitempty"`      // of a leader: who asked it to give way
 	AtOnce    int       `json:"at_once,omitempty"`    // of a consumer: its QueueOptions.AtOnce, for people
+	Cancels   bool      `json:"cancels,omitempty"`    // of a consumer: it carries out cancel requests
 	Heir      int64     `json:"heir,omitempty"`       // of a candidate: a leader named it its successor; the highest is the latest
 	Limit     int       `json:"limit,omitempty"`      // of a semaphore: how much there is, while no limit is set
 	Node      string    `json:"node,omitempty"`       // ID of the node that its owner uses, if known

@@ -155,6 +155,16 @@ func (v *View) Leave() {
 	}
 }
 
+// Close is Leave without the idle time, for a view that is unlikely to be used again.
+func (v *View) Close() {
+	v.Engine.mu.Lock()
+	defer v.Engine.mu.Unlock()
+	v.users--
+	if v.users == 0 && !v.Engine.hasEnded {
+		v.closeLocked()
+	}
+}
+
 // expire closes the view after a minute without users and readers.
 func (v *View) expire() {
 	e := v.Engine

@@ -1,0 +1,186 @@
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/recipes"
+)
+
+func (w *world) wantNoDelivery(q *recipes.Queue[int], d time.Duration) {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(w.ctx, d)
+	defer cancel()
+	taken, _ := q.Receive(ctx, 1)
+	if len(taken) > 0 {
+		w.t.Fatalf("delivered: %+v", taken[0].Item)
+	}
+}
+
+func TestCancelRunningJob(t *testing.T) {
+	for _, fate := range []string{"returns", "hangs", "dies", "was cut off"} {
+		t.Run(fate, func(t *testing.T) {
+			virtually(t, func(t *testing.T, w *world) {
+				q, _ := w.queueProcess("")
+				holder, f := w.queueProcess("")
+				ref := must(q.Enqueue(w.ctx, 1, recipes.ItemOptions{Key: "k", Retain: time.Minute})).Ref
+				must(q.Enqueue(w.ctx, 2, recipes.ItemOptions{Key: "k"}))
+				dependent := must(q.Enqueue(w.ctx, 3, recipes.ItemOptions{After: []string{ref}, Retain: time.Minute})).Ref
+				d := must(holder.Receive(w.ctx, 1))[0]
+				d.OnAck(put("acked", ""))
+				ctx := d.Context(w.ctx)
+				waiting := w.startWait(q, ref)
+				f.set(func(f *faults) { f.cut = fate == "was cut off" })
+
+				wantError(t, q.Cancel(w.ctx, ref), nil)
+				wantError(t, <-waiting, recipes.ErrCancelled)
+				wantError(t, context.Cause(ctx), recipes.ErrCancelled)
+				w.wantState(q, dependent, recipes.JobCancelled)
+				_, err := q.Enqueue(w.ctx, 4, recipes.ItemOptions{After: []string{ref}})
+				wantError(t, err, recipes.ErrOption)
+				if must(w.any.Etcd().Txn(w.ctx).If(d.Guard()).Commit()).Succeeded {
+					t.Error("the guard still holds")
+				}
+				if fate != "was cut off" {
+					w.wantNoDelivery(q, 3*time.Second)
+				}
+				began := time.Now()
+				switch fate {
+				case "returns":
+					wantError(t, d.Settle(nil), recipes.ErrCancelled)
+				case "dies":
+					f.set(func(f *faults) { f.cut = true })
+				}
+				next := must(q.Receive(w.ctx, 1))[0]
+				if next.Value != 2 || (fate == "returns" && time.Since(began) > time.Second) {
+					t.Errorf("item %d came after %v", next.Value, time.Since(began))
+				}
+				wantError(t, d.Settle(nil), recipes.ErrLost)
+				wantError(t, q.Cancel(w.ctx, ref), nil)
+				if must(q.Len(w.ctx)) != 1 || len(under(t, w.m.Client(), "acked"))+len(under(t, w.m.Client(), queueKeys+"a/q/cancel/")) > 0 {
+					t.Errorf("keys are left: %q", under(t, w.m.Client(), ""))
+				}
+			})
+		})
+	}
+}
+
+// The holder may remove the job before Cancel reads it again, and no outcome is retained.
+func TestCancelHandlerWithoutRetention(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		q, f := w.queueProcess("")
+		f.set(func(f *faults) { f.lag = time.Second })
+		ref := must(q.Enqueue(w.ctx, 0)).Ref
+		causes := make(chan error, 1)
+		go recipes.NewQueue[int](w.any, "a").Consume(w.ctx, 1, func(ctx context.Context, _ *recipes.Delivery[int]) error {
+			<-ctx.Done()
+			causes <- context.Cause(ctx)
+			return nil
+		})
+		waiting := w.startWait(q, ref)
+		wantError(t, q.Cancel(w.ctx, ref), nil)
+		wantError(t, <-causes, recipes.ErrCancelled)
+		wantError(t, <-waiting, recipes.ErrCancelled)
+		w.wantState(q, ref, recipes.JobNotFound)
+	})
+}
+
+func TestCancelPrefetchedJob(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		q, _ := w.queueProcess("")
+		jobs := must(q.EnqueueAll(w.ctx, []int{0, 1, 2, 3}))
+		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
+		defer cancel()
+		q.Consume(ctx, 1, func(ctx context.Context, d *recipes.Delivery[int]) error {
+			switch d.Value {
+			case 1:
+				time.Sleep(10 * time.Millisecond)
+				if must(q.Lookup(ctx, jobs[2].Ref)).Owner == "" {
+					t.Error("nothing was prefetched")
+				}
+				return q.Cancel(ctx, jobs[2].Ref)
+			case 2:
+				t.Error("the cancelled job started")
+			}
+			return nil
+		})
+		if n := must(q.Len(w.ctx)); n != 0 {
+			t.Errorf("%d items are left", n)
+		}
+	})
+}
+
+func TestCancelLosesToAck(t *testing.T) {
+	for _, o := range []recipes.ItemOptions{{}, retained} {
+		virtually(t, func(t *testing.T, w *world) {
+			q, _ := w.queueProcess("")
+			holder, f := w.queueProcess("")
+			ref := must(q.Enqueue(w.ctx, 0, o)).Ref
+			dependent := must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{After: []string{ref}})).Ref
+			d := must(holder.Receive(w.ctx, 1))[0]
+			f.set(func(f *faults) { f.hang = func(int) bool { return true } })
+			acked := startCall(func() error { return d.Settle(nil) })
+			cancelled := startCall(func() error { return q.Cancel(w.ctx, ref) })
+			f.heal()
+			wantError(t, <-acked, nil)
+			wantError(t, <-cancelled, recipes.ErrFinished)
+			w.wantState(q, dependent, recipes.JobReady)
+			if left := under(t, w.m.Client(), queueKeys+"a/q/cancel/"); len(left) > 0 {
+				t.Errorf("the request is left: %q", left)
+			}
+		})
+	}
+}
+
+// Cancel is interrupted at each of its transactions. Another call, or a consumer, completes it.
+func TestCancelInterrupted(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		q := recipes.NewQueue[int](w.any, "a", recipes.QueueOptions{Bound: 31})
+		caller, f := w.queueProcess("")
+		for step, err := 2, recipes.ErrUnknownOutcome; err != nil; step++ {
+			ref := must(q.Enqueue(w.ctx, 0, retained)).Ref
+			must(q.EnqueueAll(w.ctx, make([]int, 30), recipes.ItemOptions{After: []string{ref}, Retain: time.Minute}))
+			f.set(func(f *faults) {
+				first := f.txns + step
+				f.hang = func(n int) bool { return n >= first }
+			})
+			ctx, cancel := context.WithTimeout(w.ctx, 2*time.Second)
+			err = caller.Cancel(ctx, ref)
+			cancel()
+			if err != nil {
+				wantError(t, err, recipes.ErrUnknownOutcome)
+			}
+			if step%2 == 0 {
+				wantError(t, q.Cancel(w.ctx, ref), nil)
+			}
+			c, _ := w.process(recipes.Options{})
+			w.wantNoDelivery(recipes.NewQueue[int](c, "a"), 2*time.Second)
+			c.Close(w.ctx)
+			if n := must(q.Len(w.ctx)); n != 0 {
+				t.Fatalf("step %d: %d items are left", step, n)
+			}
+		}
+	})
+}
+
+func TestCancelHeldByOlderVersion(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		q, _ := w.queueProcess("")
+		ref := must(q.Enqueue(w.ctx, 0)).Ref
+		must(q.Receive(w.ctx, 1))
+		etcd := w.any.Etcd()
+		presence := must(etcd.Get(w.ctx, queueKeys+"a/q/c/", clientv3.WithPrefix())).Kvs[0]
+		older := strings.Replace(string(presence.Value), `"cancels":true,`, "", 1)
+		before := must(etcd.Put(w.ctx, string(presence.Key), older, clientv3.WithIgnoreLease())).Header.Revision
+		err := q.Cancel(w.ctx, ref)
+		wantError(t, err, recipes.ErrTaken)
+		if errors.Is(err, recipes.ErrUnknownOutcome) || must(etcd.Get(w.ctx, "x")).Header.Revision != before {
+			t.Errorf("something was written: %v", err)
+		}
+	})
+}

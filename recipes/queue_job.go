@@ -1,0 +1,217 @@
+package recipes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/values"
+	"github.com/quorate/quorate/recipes/internal/backlog"
+	"github.com/quorate/quorate/recipes/internal/session"
+)
+
+// Sentinel errors of Queue.Wait and Queue.Cancel, for errors.Is.
+var (
+	// ErrCancelled: a job was cancelled. The cause of its handler's context wraps both this error and ErrLost.
+	// Why: Queue.Cancel was called for it, or for a job that it depends on.
+	// Do: stop the work; enqueue it again if it is still needed.
+	ErrCancelled = errors.New("job cancelled")
+
+	// ErrDead: a job is a dead letter.
+	// Why: its handler rejected it, or it used up its attempts.
+	// Do: fix the cause and call Requeue, or call Drop.
+	ErrDead = errors.New("job is a dead letter")
+
+	// ErrFinished: it is too late to cancel a job.
+	// Why: it left the queue first, usually because its handler completed it.
+	// Do: read its outcome with Lookup, and undo its work if necessary.
+	ErrFinished = errors.New("job already finished")
+)
+
+// A JobState is the state of one item of a queue.
+type JobState string
+
+// The states of a job. JobDone and JobCancelled last as long as ItemOptions.Retain says.
+const (
+	JobReady     JobState = "ready"     // waits for a consumer, or for an older item of its key
+	JobDelayed   JobState = "delayed"   // waits for its delay or backoff
+	JobBlocked   JobState = "blocked"   // waits for ItemOptions.After, or for the condition of a ConditionQueue
+	JobRunning   JobState = "running"   // a consumer holds it
+	JobDead      JobState = "dead"      // is a dead letter
+	JobDone      JobState = "done"      // was acknowledged
+	JobCancelled JobState = "cancelled" // is never delivered again; its handler may still be stopping
+	JobNotFound  JobState = "not_found" // never existed, or is gone without a retained outcome
+)
+
+func (s JobState) pending() bool {
+	return s == JobReady || s == JobDelayed || s == JobBlocked || s == JobRunning
+}
+
+// A JobInfo describes one item of a queue at one moment.
+type JobInfo struct {
+	Ref     string          `json:"ref"`
+	State   JobState        `json:"state"`
+	Attempt int             `json:"attempt"`          // attempts so far, including a running one
+	Owner   string          `json:"owner,omitempty"`  // of the consumer that holds it; see QueueConsumer
+	Node    string          `json:"node,omitempty"`   // ID of that consumer's node, if known
+	Why     string          `json:"why,omitempty"`    // why the last attempt failed
+	Result  json.RawMessage `json:"result,omitempty"` // of a job that is done; see Delivery.SetResult
+}
+
+// DecodeResult decodes the result into the value that into points to. The error wraps ErrValue if there is no result.
+func (j JobInfo) DecodeResult(into any) error {
+	if len(j.Result) == 0 {
+		return problem.Refuse(ErrValue, "no-result", fmt.Sprintf("job %s (%s) has no result", j.Ref, j.State),
+			"it is not done, or its handler attached none", "call Delivery.SetResult in the handler, and Wait for the job")
+	}
+	if err := values.Decode(j.Result, into); err != nil {
+		return fmt.Errorf("decode the result of job %s: %w", j.Ref, err)
+	}
+	return nil
+}
+
+// Lookup returns the state of the job with that Receipt.Ref, by a linearizable read whose cost does not depend on the
+// length of the queue. A Ref that the queue does not have is JobNotFound, and no error.
+//
+// Lookup, Wait and Cancel also accept an ItemOptions.ID within its QueueOptions.Window. For any other text the error
+// wraps ErrNoItem.
+func (q *Queue[T]) Lookup(ctx context.Context, ref string) (JobInfo, error) {
+	j, err := q.q.findJob(ctx, ref)
+	return j.JobInfo, err
+}
+
+// A jobRecord is what the store has about a job at one revision.
+type jobRecord struct {
+	JobInfo
+	item            *backlog.Item     // nil unless it is in the queue
+	holder          *backlog.Presence // nil unless a live consumer holds it
+	cancelRequested bool
+}
+
+// findJob reads the job that a Ref or a remembered ItemOptions.ID names.
+func (q *queue) findJob(ctx context.Context, name string) (jobRecord, error) {
+	var j jobRecord
+	var err error
+	if backlog.IsRef(name) {
+		j, err = q.readJob(ctx, name)
+		if err != nil || j.State != JobNotFound { // an ID may look like a Ref
+			return j, err
+		}
+	}
+	var ids []*mvccpb.KeyValue
+	err = q.ask(ctx, func(ctx context.Context) (err error) {
+		ids, err = q.c.engine.Values(ctx, []string{q.idKey(name[:min(len(name), 2*session.MaxName)])}, 0)
+		return err
+	})
+	switch {
+	case err != nil:
+		return jobRecord{}, err
+	case len(ids) > 0:
+		return q.readJob(ctx, string(ids[0].Value))
+	case backlog.IsRef(name):
+		return j, nil
+	}
+	return j, problem.Refuse(ErrNoItem, "no-item", fmt.Sprintf("%.300q does not name a job of queue %q", name, q.name),
+		"it is neither a ref nor an ID within its deduplication window", "use the ref that the enqueue returned")
+}
+
+func (q *queue) readJob(ctx context.Context, ref string) (j jobRecord, err error) {
+	err = q.ask(ctx, session.Bounded(func(ctx context.Context) error {
+		r, err := q.c.engine.Etcd.Txn(ctx).Then(
+			clientv3.OpGet(q.itemKey(ref)),
+			clientv3.OpGet(q.deadKey(ref)),
+			clientv3.OpGet(q.outcomeKey(ref)),
+			clientv3.OpGet(q.prefix+"q/"+backlog.ConsumerPart, clientv3.WithPrefix()),
+			clientv3.OpGet(q.prefix+"q/"+backlog.CutPart),
+			clientv3.OpGet(q.cancelKey(ref)),
+		).Commit()
+		if err != nil {
+			return err
+		}
+		item := session.Ranged(r, 0)
+		dead := session.Ranged(r, 1)
+		outcome := session.Ranged(r, 2)
+		j = jobRecord{JobInfo: JobInfo{Ref: ref}, cancelRequested: len(session.Ranged(r, 5)) > 0}
+		switch {
+		case len(item) > 0:
+			b := q.backlogOf(slices.Concat(session.Ranged(r, 3), session.Ranged(r, 4), item))
+			return q.describeQueued(ctx, &j, b, r.Header.GetRevision())
+		case len(dead) > 0:
+			s, _, _, _ := backlog.Decode(dead[0].Value)
+			j.JobInfo = JobInfo{Ref: ref, State: JobDead, Attempt: s.Attempt, Why: s.Why}
+		case len(outcome) > 0:
+			j.JobInfo = decodeOutcome(ref, outcome[0].Value)
+		default:
+			j.State = JobNotFound
+		}
+		return nil
+	}))
+	if err == nil && j.State == "" {
+		err = &problem.Error{Problem: problem.Problem{
+			Code: "job-format", What: q.jobName(ref) + " cannot be read", Why: "a newer version wrote it", Do: "upgrade this program",
+		}}
+	}
+	return j, err
+}
+
+// describeQueued fills in j from a backlog that has its item. It leaves the state empty if the format is unknown.
+func (q *queue) describeQueued(ctx context.Context, j *jobRecord, b *backlog.Backlog, rev int64) error {
+	j.item = b.Items[j.Ref]
+	if j.item == nil {
+		return nil
+	}
+	var keys []string
+	for _, ref := range j.item.After() {
+		keys = append(keys, q.itemKey(ref), q.deadKey(ref))
+	}
+	blockers, err := q.c.engine.Values(ctx, keys, rev)
+	if err != nil {
+		return err
+	}
+	s, _, _ := j.item.Read()
+	j.Attempt = s.Attempt
+	j.Why = s.Why
+	j.holder = b.Consumers[s.Owner]
+	if j.holder != nil {
+		j.Owner = j.holder.Claim.Value.Owner
+		j.Node = j.holder.Claim.Value.Node
+	}
+	switch {
+	case s.Cancelled:
+		j.State = JobCancelled
+		j.Why = ""
+	case j.holder != nil:
+		j.State = JobRunning
+	case len(blockers) > 0 || j.item.Status == backlog.Held:
+		j.State = JobBlocked
+	case j.item.Status == backlog.Delayed:
+		j.State = JobDelayed
+	default:
+		j.State = JobReady
+	}
+	return nil
+}
+
+func (q *queue) jobName(ref string) string { return fmt.Sprintf("job %s of queue %q", ref, q.name) }
+
+// jobError returns the error for a job that is no longer pending; nil if it is done.
+func (q *queue) jobError(j JobInfo) error {
+	switch j.State {
+	case JobDone:
+		return nil
+	case JobDead:
+		return problem.Refuse(ErrDead, "job-dead", q.jobName(j.Ref)+" is a dead letter", j.Why, "fix the cause and requeue it, or drop it")
+	case JobCancelled:
+		return problem.Refuse(ErrCancelled, "job-cancelled", q.jobName(j.Ref)+" was cancelled",
+			"a caller cancelled it, or a job that it depends on", "enqueue it again if it is still needed")
+	}
+	return problem.Refuse(ErrNoItem, "job-gone", q.jobName(j.Ref)+" was not found, and its outcome is unknown",
+		"it finished without a retained outcome, its outcome expired, it was removed or lost in a restore, or it never existed",
+		"check whether its work was done; to keep outcomes, enqueue with the retain option")
+}

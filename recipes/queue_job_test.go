@@ -1,0 +1,187 @@
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/recipes"
+)
+
+var retained = recipes.ItemOptions{Retain: time.Minute}
+
+func wantError(t *testing.T, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Fatalf("got error %v, want %v", got, want)
+	}
+}
+
+func (w *world) wantState(q *recipes.Queue[int], ref string, want recipes.JobState) recipes.JobInfo {
+	w.t.Helper()
+	job := must(q.Lookup(w.ctx, ref))
+	if job.State != want {
+		w.t.Fatalf("got %+v, want %s", job, want)
+	}
+	return job
+}
+
+// startCall runs call until it blocks.
+func startCall(call func() error) <-chan error {
+	result := make(chan error, 1)
+	go func() { result <- call() }()
+	time.Sleep(200 * time.Millisecond)
+	return result
+}
+
+func (w *world) startWait(q *recipes.Queue[int], ref string) <-chan error {
+	return startCall(func() error {
+		_, err := q.Wait(w.ctx, ref)
+		return err
+	})
+}
+
+// queueProcess returns the queue "a" in a new process.
+func (w *world) queueProcess(owner string) (*recipes.Queue[int], *faults) {
+	c, f := w.process(recipes.Options{Owner: owner})
+	return recipes.NewQueue[int](c, "a"), f
+}
+
+func TestJobLifecycle(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		q, f := w.queueProcess("producer")
+		worker, _ := w.queueProcess("worker")
+		ref := must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{ID: "first", Delay: time.Second, Retain: 20 * time.Second})).Ref
+		dependent := must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{After: []string{ref}})).Ref
+		w.wantState(q, "first", recipes.JobDelayed)
+		waiting := w.startWait(q, ref)
+		d := must(worker.Receive(w.ctx, 1))[0]
+		if job := w.wantState(q, ref, recipes.JobRunning); job.Owner != "worker" || job.Attempt != 1 {
+			t.Errorf("%+v", job)
+		}
+		wantError(t, d.Settle(recipes.Reject("no paper")), nil)
+		wantError(t, <-waiting, recipes.ErrDead)
+		wantError(t, q.Cancel(w.ctx, ref), recipes.ErrDead)
+		if job := w.wantState(q, ref, recipes.JobDead); job.Why != "no paper" {
+			t.Errorf("%+v", job)
+		}
+		w.wantState(q, dependent, recipes.JobBlocked)
+
+		wantError(t, q.Requeue(w.ctx, ref), nil)
+		w.wantState(q, ref, recipes.JobReady)
+		waiting = w.startWait(q, ref)
+		d = must(worker.Receive(w.ctx, 1))[0]
+		wantError(t, d.SetResult(strings.Repeat("x", recipes.MaxResultSize)), recipes.ErrValue)
+		wantError(t, d.SetResult(42), nil)
+		f.loseWatches()
+		wantError(t, d.Settle(nil), nil)
+		wantError(t, <-waiting, nil)
+		wantError(t, q.Cancel(w.ctx, ref), recipes.ErrFinished)
+		stored := must(w.any.Etcd().Get(w.ctx, queueKeys+"a/outcome/"+ref)).Kvs[0].Value
+		if string(stored) != `{"v":1,"state":"done","attempt":1}`+"\n42" {
+			t.Errorf("the stored format has changed: %q", stored)
+		}
+		time.Sleep(19 * time.Second)
+		var result int
+		wantError(t, must(q.Wait(w.ctx, ref)).DecodeResult(&result), nil)
+		if result != 42 || f.open() > 0 {
+			t.Errorf("result %d, with %d watches left", result, f.open())
+		}
+		time.Sleep(12 * time.Second)
+		w.wantState(q, ref, recipes.JobNotFound)
+		wantError(t, q.Cancel(w.ctx, ref), recipes.ErrNoItem)
+		for _, name := range []string{"", "a/b", strings.Repeat("x", 3<<20)} {
+			wantError(t, <-w.startWait(q, name), recipes.ErrNoItem)
+		}
+	})
+}
+
+func TestWaitNeverGuesses(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		q, _ := w.queueProcess("")
+		waiting := w.startWait(q, must(q.Enqueue(w.ctx, 0)).Ref)
+		collect(w, q, 1)
+		wantError(t, <-waiting, recipes.ErrNoItem)
+		waiting = w.startWait(q, must(q.Enqueue(w.ctx, 0, retained)).Ref)
+		must(q.Purge(w.ctx))
+		wantError(t, <-waiting, recipes.ErrNoItem)
+		if left := under(t, w.m.Client(), queueKeys+"a/outcome/"); len(left) > 0 {
+			t.Errorf("keys are left: %q", left)
+		}
+		waiting = w.startWait(recipes.NewQueue[int](w.any, "a"), must(q.Enqueue(w.ctx, 0)).Ref)
+		w.any.Close(w.ctx)
+		wantError(t, <-waiting, recipes.ErrClosed)
+	})
+}
+
+func TestOutcomeNeverFailsTheAck(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		q, _ := w.queueProcess("")
+		worker, f := w.queueProcess("")
+		jobs := must(q.EnqueueAll(w.ctx, make([]int, 5), retained))
+		taken := must(worker.Receive(w.ctx, 5))
+		ack := func(i int, full bool, want recipes.JobState) {
+			t.Helper()
+			f.set(func(f *faults) { f.full = full })
+			wantError(t, taken[i].Settle(nil), nil)
+			w.wantState(q, jobs[i].Ref, want)
+		}
+		ack(0, true, recipes.JobNotFound) // the grant is refused
+		ack(1, false, recipes.JobDone)
+		ack(2, true, recipes.JobNotFound) // the put is refused
+		lease := must(w.any.Etcd().Get(w.ctx, queueKeys+"a/outcome/"+jobs[1].Ref)).Kvs[0].Lease
+		must(w.any.Etcd().Revoke(w.ctx, clientv3.LeaseID(lease)))
+		ack(3, false, recipes.JobDone)
+		f.set(func(f *faults) {
+			f.lostReply = func(int) bool { return !f.full }
+		})
+		time.AfterFunc(time.Second, func() { f.set(func(f *faults) { f.full = true }) })
+		ack(4, false, recipes.JobDone) // the response is lost, and the retry refused
+	})
+}
+
+// A handler that completes during a graceful shutdown keeps its result.
+func TestOutcomeDuringClose(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		q, _ := w.queueProcess("")
+		ref := must(q.Enqueue(w.ctx, 0, retained)).Ref
+		go recipes.NewQueue[int](w.any, "a").Consume(w.ctx, 1, func(ctx context.Context, d *recipes.Delivery[int]) error {
+			<-ctx.Done()
+			return d.SetResult(1)
+		})
+		time.Sleep(time.Second)
+		wantError(t, w.any.Close(w.ctx), nil)
+		w.wantState(q, ref, recipes.JobDone)
+	})
+}
+
+func TestJobRaftEntries(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		q, _ := w.queueProcess("")
+		go q.Consume(w.ctx, 1, func(_ context.Context, d *recipes.Delivery[int]) error {
+			time.Sleep(10 * time.Millisecond)
+			return d.SetResult(1)
+		})
+		time.Sleep(time.Second)
+		index := func() uint64 { return must(w.m.Client().Status(w.ctx, "")).RaftIndex }
+		const jobs = 20
+		before := index()
+		for range jobs {
+			must(q.Enqueue(w.ctx, 0))
+			time.Sleep(20 * time.Millisecond)
+		}
+		plain := index() - before
+		for i := range jobs {
+			ref := must(q.Enqueue(w.ctx, 0, recipes.ItemOptions{Retain: time.Hour + time.Duration(i)*time.Second})).Ref
+			must(q.Wait(w.ctx, ref))
+		}
+		awaited := index() - before - plain
+		if plain != 3*jobs || awaited != plain+1 {
+			t.Errorf("%d entries without Wait, and %d with Wait and one shared lease", plain, awaited)
+		}
+	})
+}

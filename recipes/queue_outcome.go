@@ -1,0 +1,153 @@
+package recipes
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/bits"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/etcderr"
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
+	"github.com/quorate/quorate/recipes/internal/session"
+)
+
+// MaxResultSize is the largest result of a job, in bytes of JSON.
+const MaxResultSize = 64 << 10
+
+const outcomeVersion = 1
+
+// SetResult attaches v, as JSON, to the ack of this delivery, for Queue.Wait and Queue.Lookup. It is stored only if the
+// item is settled as done and has ItemOptions.Retain. The error wraps ErrValue if v exceeds MaxResultSize.
+func (d *Delivery[T]) SetResult(v any) error {
+	result, err := encodeValue(v)
+	if err != nil {
+		return fmt.Errorf("encode the result of a job: %w", err)
+	}
+	if len(result) > MaxResultSize {
+		return problem.Refuse(ErrValue, "result-too-large", "the job's result is too large",
+			fmt.Sprintf("the limit is %d bytes of JSON", MaxResultSize), "store the data elsewhere, and return its location")
+	}
+	if d.t != nil { // a handler's unit test may construct the Delivery
+		d.t.result.Store(&result)
+	}
+	return nil
+}
+
+func (q *queue) outcomeKey(ref string) string { return q.prefix + outcomePart + ref }
+
+// An outcomeHeader is the first line of a retained outcome. The rest is the result.
+type outcomeHeader struct {
+	Version int      `json:"v"`
+	State   JobState `json:"state"`
+	Attempt int      `json:"attempt,omitempty"`
+}
+
+func (q *queue) outcomeOp(j JobInfo, lease clientv3.LeaseID) clientv3.Op {
+	header, _ := json.Marshal(outcomeHeader{outcomeVersion, j.State, j.Attempt}) // numbers and a string cannot fail
+	return clientv3.OpPut(q.outcomeKey(j.Ref), string(header)+"\n"+string(j.Result), clientv3.WithLease(lease))
+}
+
+// decodeOutcome leaves the state empty if the format is unknown.
+func decodeOutcome(ref string, value []byte) JobInfo {
+	line, result, _ := bytes.Cut(value, []byte("\n"))
+	var h outcomeHeader
+	err := json.Unmarshal(line, &h)
+	if err != nil || h.Version != outcomeVersion || (h.State != JobDone && h.State != JobCancelled) {
+		return JobInfo{Ref: ref}
+	}
+	j := JobInfo{Ref: ref, State: h.State, Attempt: h.Attempt}
+	if len(result) > 0 {
+		j.Result = result
+	}
+	return j
+}
+
+// retentionSeconds converts ItemOptions.Retain to its stored form.
+func retentionSeconds(d time.Duration) int64 {
+	return int64((min(d, session.Longest) + time.Second - 1) / time.Second)
+}
+
+// outcomeLease returns a shared lease that lasts for at least that many seconds. gone is a lease that must not be used.
+// It tries once, and also works while the client closes.
+func (q *queueing) outcomeLease(ctx context.Context, seconds int64, gone clientv3.LeaseID) (clientv3.LeaseID, error) {
+	// Round up by at most an eighth, so that retention times computed from deadlines share leases too.
+	seconds = min(seconds, retentionSeconds(session.Longest))
+	step := int64(1) << max(bits.Len64(uint64(seconds))-4, 0)
+	key := windowKey{length: time.Duration((seconds+step-1)/step*step) * time.Second, outcomes: true}
+	lease, _, err := q.sharedLease(ctx, key, 1, gone, func(grant func(context.Context) error) error { return grant(ctx) })
+	return lease, err
+}
+
+// A retainingAck is an ack that also stores the job's outcome. If the server refuses that, the plain ack is sent.
+// All tries share one write, which counts how many of them may have taken effect.
+type retainingAck struct {
+	t        *delivery
+	w        *write
+	ops      []clientv3.Op // of the plain ack
+	fallback *writes       // sends the plain ack
+	done     func(*pb.ResponseOp, int64, error)
+}
+
+// start sends the ack in the background, since it may need a new lease. gone is a lease that has expired, or 0.
+func (a *retainingAck) start(gone clientv3.LeaseID) {
+	started := a.t.k.c.engine.Go(func() { a.send(gone) })
+	if !started {
+		a.sendPlain(ErrClosed)
+	}
+}
+
+func (a *retainingAck) send(gone clientv3.LeaseID) {
+	lease, err := a.acquireLease(gone)
+	if err != nil {
+		a.sendPlain(err)
+		return
+	}
+	outcome := JobInfo{Ref: a.t.id, State: JobDone, Attempt: a.t.state.Attempt}
+	if result := a.t.result.Load(); result != nil {
+		outcome.Result = *result
+	}
+	ops := append([]clientv3.Op{a.t.k.of.outcomeOp(outcome, lease)}, a.ops...)
+	a.w.op = func() clientv3.Op { return a.t.settlement(ops) }
+	a.w.width = len(ops)
+	a.w.size += len(outcome.Result)
+	a.w.done = func(r *pb.ResponseOp, rev int64, err error) {
+		switch {
+		case session.LeaseGone(err) && gone == 0:
+			a.start(lease)
+		case session.Refused(err):
+			a.sendPlain(err)
+		default:
+			a.done(r, rev, err)
+		}
+	}
+	a.t.k.c.queueing.writes.add(a.w) // a result must not use the reserve
+}
+
+func (a *retainingAck) acquireLease(gone clientv3.LeaseID) (clientv3.LeaseID, error) {
+	c := a.t.k.c
+	for try := 1; ; try++ {
+		ctx, cancel := context.WithTimeout(c.engine.Context, session.TryTimeout)
+		lease, err := c.queueing.outcomeLease(ctx, a.t.label.Retain, gone)
+		cancel()
+		if err == nil || etcderr.Final(err) || !a.w.again() || !wait.Pause(c.engine.Context, try) {
+			return lease, err
+		}
+	}
+}
+
+func (a *retainingAck) sendPlain(why error) {
+	a.w.op = func() clientv3.Op { return a.t.settlement(a.ops) }
+	a.w.done = func(r *pb.ResponseOp, rev int64, err error) {
+		if r.GetResponseTxn().GetSucceeded() {
+			a.t.k.c.engine.Log.Warn("job is done, but its outcome was not retained", "queue", a.t.k.of.name, "item", a.t.id, "error", why)
+		}
+		a.done(r, rev, err)
+	}
+	a.fallback.add(a.w)
+}
