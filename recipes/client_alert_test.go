@@ -12,6 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/observe"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/recipes"
+	"github.com/quorate/quorate/recipes/schedule"
 	"github.com/quorate/quorate/recipes/setting"
 )
 
@@ -191,4 +192,70 @@ func TestAlertOfFlappingLeader(t *testing.T) {
 			alertsAfter(t, m, 45*time.Second, "while another leads", "")
 		})
 	}
+}
+
+func TestAlertOfStuckSubscriber(t *testing.T) {
+	for _, value := range []any{1, "not a number"} {
+		virtually(t, func(t *testing.T, w *world) {
+			m := new(observe.Meter)
+			c, _ := w.process(recipes.Options{Meter: m})
+			topic := recipes.NewTopic[any](w.any, "a")
+			must(topic.Publish(w.ctx, value))
+			fixed := time.Now().Add(time.Minute)
+			go recipes.NewTopic[int](c, "a").Subscribe(w.ctx, "s", func(context.Context, *recipes.Message[int]) error {
+				if time.Now().Before(fixed) {
+					return errors.New("no paper")
+				}
+				return nil
+			}, recipes.SubscribeOptions{RetryUndecodable: true})
+			alertsAfter(t, m, 20*time.Second, "a brief failure", "")
+			alertsAfter(t, m, 20*time.Second, "a lasting failure", "subscriber-stuck")
+			go topic.Subscribe(w.ctx, "s", func(context.Context, *recipes.Message[any]) error { return nil })
+			alertsAfter(t, m, 35*time.Second, "after this process or another has handled it", "")
+		})
+	}
+}
+
+// The failures of a schedule add up across processes, and a run past its time limit is one of them.
+func TestAlertOfFailingSchedule(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		m := new(observe.Meter)
+		var runs atomic.Int64
+		unblock := make(chan struct{})
+		defer close(unblock)
+		start := func(m *observe.Meter) *faults {
+			c, f := w.process(recipes.Options{Meter: m})
+			go schedule.Run(w.ctx, c, "a", schedule.Every(1000*time.Hour), func(ctx context.Context, job *schedule.Job) error {
+				switch runs.Add(1) {
+				case 1:
+					<-unblock
+				case 2:
+					job.OnAck(put("acked", ""))
+					<-ctx.Done()
+				case 3:
+					return errors.New("no paper")
+				}
+				return nil
+			}, schedule.Options{TimeLimit: time.Second, TTL: 2 * time.Second})
+			time.Sleep(time.Second)
+			return f
+		}
+		trigger := func() { wantError(t, schedule.Trigger(w.ctx, w.any, "a"), nil) }
+		hung := new(observe.Meter)
+		f := start(hung)
+		trigger()
+		alertsAfter(t, hung, 12*time.Second, "a job that ignores its context", "schedule-overrun")
+		f.set(func(f *faults) { f.cut = true })
+		start(m)
+		trigger()
+		alertsAfter(t, m, 10*time.Second, "two failures", "")
+		info := must(schedule.List(w.ctx, w.any))[0]
+		if runs.Load() != 2 || info.Failures != 2 || !strings.Contains(info.Error, "time limit") || len(under(t, w.m.Client(), "acked")) > 0 {
+			t.Errorf("after %d runs: %+v", runs.Load(), info)
+		}
+		trigger()
+		alertsAfter(t, m, time.Second, "three failures", "schedule-failing")
+		trigger()
+		alertsAfter(t, m, time.Second, "a success", "")
+	})
 }

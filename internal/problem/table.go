@@ -192,12 +192,15 @@ var table = map[string]Row{
 	"wal-dir":           {Is: OwnWhy},
 
 	// The recipes of a running program report these.
-	"leader-flaps":    {Is: ofProgram},
-	"queue-stands":    {Is: ofProgram | OwnWhy},
-	"client-prefixed": {Is: ofProgram},
-	"setting-refused": {Is: ofProgram},
-	"vip-no-holder":   {Is: ofProgram},
-	"vip-two-names":   {Is: ofProgram | OwnWhy},
+	"client-prefixed":  {Is: ofProgram},
+	"leader-flaps":     {Is: ofProgram},
+	"queue-stands":     {Is: ofProgram | OwnWhy},
+	"schedule-failing": {Is: ofProgram},
+	"schedule-overrun": {Is: ofProgram},
+	"subscriber-stuck": {Is: ofProgram},
+	"setting-refused":  {Is: ofProgram},
+	"vip-no-holder":    {Is: ofProgram},
+	"vip-two-names":    {Is: ofProgram | OwnWhy},
 
 	// These are errors of calls and commands.
 	"app-cert":              {Is: Refusal},

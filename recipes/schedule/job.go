@@ -10,6 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/etcderr"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -24,14 +25,10 @@ func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 			return err
 		}
 	}
-	last := lastRun{Version: 1, Slot: due, Triggered: triggered, By: r.c.Owner(), Began: r.now()}
-	r.tellBegin(ctx, d, last)
-	job := &Job{Slot: due, Attempt: d.Attempt, Triggered: triggered, d: d}
-	err := r.call(ctx, job)
-	if err != nil && ctx.Err() != nil && !r.opt.Once {
+	last, err := r.readLastRun(ctx)
+	if err != nil {
 		return err
 	}
-	last.Ended = r.now()
 	notes := func() []clientv3.Op {
 		ops := []clientv3.Op{clientv3.OpPut(lastKey(r.name), encode(last))}
 		if !triggered {
@@ -39,6 +36,21 @@ func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 		}
 		return ops
 	}
+	if last.Overrun == d.ID { // it exceeded its time limit, and then its process died
+		last.Overrun = ""
+		d.OnAck(notes()...)
+		return nil
+	}
+	failures := last.Failures
+	last = lastRun{Version: 1, Slot: due, Triggered: triggered, By: r.c.Owner(), Began: r.now(), Failures: failures}
+	r.tellBegin(ctx, d, last)
+	job := &Job{Slot: due, Attempt: d.Attempt, Triggered: triggered, d: d}
+	exceeded, err := r.callWithLimit(ctx, job, last)
+	if err != nil && ctx.Err() != nil && !r.opt.Once && !exceeded {
+		return err
+	}
+	last.Ended = r.now()
+	last.Failures = 0
 	if err == nil && len(job.ops) > 0 {
 		with := *d
 		with.OnAck(append(notes(), job.ops...)...)
@@ -53,6 +65,11 @@ func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 		}
 	}
 	if err != nil {
+		last.Failures = failures
+		full, _ := etcderr.Full(err)
+		if exceeded || (ctx.Err() == nil && full == "") { // a shutdown or a full database is not the job's fault
+			last.Failures++
+		}
 		last.Error = shorten(err.Error())
 		r.opt.Logger.Warn("a scheduled job failed", "schedule", r.name, "slot", due, "error", err)
 		r.c.Warn(recipes.Event{Type: "run_failed", Name: r.name, Text: "the run of " + due.Format(time.RFC3339) + " has failed", Fence: d.Fence(), Error: last.Error})
@@ -69,12 +86,14 @@ func (r *runner) call(ctx context.Context, job *Job) (err error) {
 }
 
 // tellBegin notes for List that a run is under way. The run does not depend on it.
-func (r *runner) tellBegin(ctx context.Context, d *recipes.Delivery[task], last lastRun) {
+func (r *runner) tellBegin(ctx context.Context, d *recipes.Delivery[task], last lastRun) (recorded bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if _, err := r.c.Etcd().Txn(ctx).If(d.Guard()).Then(clientv3.OpPut(lastKey(r.name), encode(last))).Commit(); err != nil {
 		r.opt.Logger.Debug("the start of a run was not recorded", "schedule", r.name, "error", err)
+		return false
 	}
+	return true
 }
 
 // overtaken reports whether a later due time was run already: two processes may put theirs into the queue at the same

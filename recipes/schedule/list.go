@@ -32,6 +32,7 @@ type Info struct {
 	Began     time.Time `json:"began,omitzero"`     // by the clock of that process
 	Ended     time.Time `json:"ended,omitzero"`     // zero while it runs, and if its process died
 	Error     string    `json:"error,omitzero"`     // what the job returned
+	Failures  int       `json:"failures,omitzero"`  // consecutive failed runs; three are the problem schedule-failing
 }
 
 // List asks the server for all schedules that were ever run, by name.
@@ -60,6 +61,7 @@ func List(ctx context.Context, src recipes.Source) ([]Info, error) {
 			var last lastRun
 			json.Unmarshal(kv.Value, &last)
 			in.Slot, in.Triggered, in.By, in.Began, in.Ended, in.Error = last.Slot, last.Triggered, last.By, last.Began, last.Ended, last.Error
+			in.Failures = last.Failures
 		}
 	}
 	slices.SortFunc(all, func(a, b Info) int { return strings.Compare(a.Name, b.Name) }) // keys are escaped, so they sort differently

@@ -32,6 +32,8 @@ type lastRun struct {
 	Began     time.Time `json:"began"`
 	Ended     time.Time `json:"ended,omitzero"`
 	Error     string    `json:"error,omitempty"`
+	Failures  int       `json:"failures,omitempty"` // consecutive failed runs, including this one if it has failed
+	Overrun   string    `json:"overrun,omitempty"`  // ID of its item, while the job runs past its time limit
 }
 
 const mostError = 500 // bytes kept of an error's text

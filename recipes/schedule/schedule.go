@@ -53,6 +53,10 @@ type Options struct {
 	// stack. If false, the panic ends the program. A panic on another goroutine always does.
 	RecoverPanics bool
 
+	// TimeLimit is how long a run may take. Then its context is cancelled, and the run has failed whatever the job
+	// returns. It is not repeated. The next run still waits until the job has returned. If zero, there is no limit.
+	TimeLimit time.Duration
+
 	now func() time.Time
 }
 
@@ -110,8 +114,11 @@ func Run(ctx context.Context, src recipes.Source, name string, when When, do fun
 		return fmt.Errorf("schedule %q: %w: it has no job; give it a function", name, recipes.ErrOption)
 	}
 	r.do = do
+	var alerting sync.WaitGroup
+	defer alerting.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	alerting.Go(func() { r.alertOnFailures(ctx) })
 	fed := make(chan struct{})
 	go func() {
 		defer close(fed)
@@ -166,6 +173,8 @@ func newRunner(c *recipes.Client, name string, when When, opts []Options) (*runn
 		return nil, fmt.Errorf("a schedule without a name: %w: give it one", recipes.ErrName)
 	case when == nil:
 		return nil, fmt.Errorf("schedule %q: %w: it has no times; give it some, such as Every(time.Hour)", name, recipes.ErrOption)
+	case r.opt.TimeLimit < 0:
+		return nil, fmt.Errorf("schedule %q: %w: the time limit is negative; leave it out", name, recipes.ErrOption)
 	case r.opt.Late < 0:
 		return nil, fmt.Errorf("schedule %q: %w: Late is negative; omit it", name, recipes.ErrOption)
 	}
