@@ -72,6 +72,11 @@ groups:
         expr: max by (job, schedule) (last_over_time(quorate_schedule_failed[2m])) == 1
         labels: {severity: warning}
         annotations: {summary: "the last run of the schedule {{ $labels.schedule }} failed"}
+      - alert: QuorateScrapePartial
+        expr: max by (job, kind) (quorate_scrape_failed) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "the {{ $labels.kind }} metrics are missing, so their alerts cannot fire"}
       - alert: QuorateDatabaseFull
         expr: quorate_database_in_use_bytes / quorate_database_quota_bytes > 0.7
         for: 10m

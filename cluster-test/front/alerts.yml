@@ -18,6 +18,7 @@ tests:
       - {series: 'quorate_queue_items{instance="box1", queue="mail", state="dead"}', values: '2x120'}
       - {series: 'quorate_schedule_next_timestamp_seconds{instance="box1", schedule="report"}', values: '600x120'}
       - {series: 'quorate_schedule_failed{instance="box1", schedule="report"}', values: '0x9 1x110'}
+      - {series: 'quorate_scrape_failed{instance="box1", kind="queue"}', values: '0x9 1x110'}
       - {series: 'quorate_database_in_use_bytes{instance="box1"}', values: '4e8x120'}
       - {series: 'quorate_database_quota_bytes{instance="box1"}', values: '5e8x120'}
       - {series: 'quorate_disk_free_bytes{instance="box1"}', values: '524288000x120'}
@@ -38,6 +39,7 @@ tests:
           - {labels: '{alertname="QuorateDeadLetters"}', value: 1}
           - {labels: '{alertname="QuorateScheduleLate"}', value: 1}
           - {labels: '{alertname="QuorateScheduleFailed"}', value: 1}
+          - {labels: '{alertname="QuorateScrapePartial"}', value: 1}
           - {labels: '{alertname="QuorateDatabaseFull"}', value: 1}
           - {labels: '{alertname="QuorateDiskFull"}', value: 1}
           - {labels: '{alertname="QuorateCertificateEnds"}', value: 1}

@@ -30,6 +30,8 @@ var (
 	nextRun     = desc("schedule_next_timestamp_seconds", "When the schedule is due. A time in the past means that it is late.", "schedule")
 	lastFailed  = desc("schedule_failed", "1 if the last run returned an error.", "schedule")
 
+	scrapeFailed = desc("scrape_failed", "1 if reading that kind of recipe failed or timed out, so that its metrics are missing.", "kind")
+
 	topicMessages = desc("topic_messages", "How many messages a topic retains.", "topic")
 	topicBytes    = desc("topic_bytes", "The size of the messages that a topic retains.", "topic")
 	topicFilled   = desc("topic_filled_ratio", "How near a topic is to dropping messages: the highest used fraction of its limits on number, bytes and age.", "topic")
@@ -39,6 +41,7 @@ var (
 )
 
 func describeCluster(ch chan<- *prometheus.Desc) {
+	ch <- scrapeFailed
 	for _, d := range []*prometheus.Desc{lockWaiters, lockWaiting, queueItems, queueOldest, nextRun, lastFailed, topicMessages, topicBytes, topicFilled, topicBehind, topicMissed, topicRejected} {
 		ch <- d
 	}
@@ -69,7 +72,9 @@ func read(client *recipes.Client) (all []prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		all = append(all, prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...))
 	}
-	if locks, err := client.Locks(ctx); err == nil {
+	locks, err := client.Locks(ctx)
+	gauge(scrapeFailed, one(err != nil), "lock")
+	if err == nil {
 		locks = slices.DeleteFunc(locks, func(l recipes.LockInfo) bool { return len(l.Waiters) == 0 })
 		for name, l := range named(locks, func(l recipes.LockInfo) (string, int) { return l.Name, len(l.Waiters) }) {
 			gauge(lockWaiters, float64(len(l.Waiters)), name)
@@ -78,8 +83,10 @@ func read(client *recipes.Client) (all []prometheus.Metric) {
 			}
 		}
 	}
-	if queues, err := client.Queues(ctx); err == nil {
-		gated, _ := client.ConditionQueues(ctx)
+	queues, err := client.Queues(ctx)
+	gated, gatedErr := client.ConditionQueues(ctx)
+	gauge(scrapeFailed, one(err != nil || gatedErr != nil), "queue")
+	if err == nil {
 		for _, q := range gated {
 			q.Name = "cond/" + q.Name // a queue of the same name is another queue
 			queues = append(queues, q)
@@ -93,7 +100,9 @@ func read(client *recipes.Client) (all []prometheus.Metric) {
 			}
 		}
 	}
-	if schedules, err := schedule.List(ctx, client); err == nil {
+	schedules, err := schedule.List(ctx, client)
+	gauge(scrapeFailed, one(err != nil), "schedule")
+	if err == nil {
 		for name, s := range named(schedules, func(s schedule.Info) (string, int) { return s.Name, len(s.Error) }) {
 			if !s.Next.IsZero() {
 				gauge(nextRun, seconds(s.Next), name)
@@ -101,7 +110,9 @@ func read(client *recipes.Client) (all []prometheus.Metric) {
 			gauge(lastFailed, one(s.Error != ""), name)
 		}
 	}
-	if topics, err := client.Topics(ctx); err == nil { // topics come last, since they take longest to read
+	topics, err := client.Topics(ctx) // topics come last, since they take longest to read
+	gauge(scrapeFailed, one(err != nil), "topic")
+	if err == nil {
 		all = append(all, topicMetrics(topics)...)
 	}
 	return all

@@ -120,6 +120,7 @@ func TestMetrics(t *testing.T) {
 
 		text := scrape(t, c)
 		for _, want := range []string{
+			`quorate_scrape_failed{kind="queue"} 0`,
 			`quorate_quorum 1`, `quorate_problem{code="space-low"} 1`, `quorate_events_total{type="leader_changed"} 2`, `quorate_events_total{type="session_lost"} 0`,
 			`quorate_database_in_use_bytes 5`, `quorate_lock_waiters{lock="a%FF"} 1`, `quorate_queue_items{queue="mail",state="dead"} 1`, `quorate_queue_items{queue="mail",state="ready"} 1`,
 			`quorate_schedule_failed{schedule="report"} 1`, `quorate_topic_messages{topic="news"} 2`, `quorate_topic_filled_ratio{topic="news"} 1`,
@@ -135,7 +136,7 @@ func TestMetrics(t *testing.T) {
 		}
 		for name := range described() { // the tests of package files move theirs
 			above0 := regexp.MustCompile(`(?m)^` + name + `(_count)?(\{.*\})? [1-9]`)
-			if !strings.HasPrefix(name, "quorate_files_") && (above0.MatchString(atFirst) || !above0.MatchString(text)) {
+			if !strings.HasPrefix(name, "quorate_files_") && name != "quorate_scrape_failed" && (above0.MatchString(atFirst) || !above0.MatchString(text)) {
 				t.Errorf("%s has not moved", name)
 			}
 		}
@@ -149,6 +150,9 @@ func TestMetrics(t *testing.T) {
 		before := time.Now()
 		if text := scrape(t, c); !strings.Contains(text, "quorate_quorum 1") || strings.Contains(text, "quorate_queue_items") || time.Since(before) > 3*time.Second {
 			t.Errorf("without a majority, after %v: %s", time.Since(before), text)
+		}
+		if text := scrape(t, c); !strings.Contains(text, `quorate_scrape_failed{kind="queue"} 1`) {
+			t.Errorf("the partial scrape is not visible: %s", text)
 		}
 		// A follower leaves the cluster's figures to the leader.
 		v.Elapse(time.Minute)
