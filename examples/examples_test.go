@@ -26,6 +26,7 @@ var useCases = []useCase{
 	{"log-collectors", logCollectors},
 	{"leader-jobs", leaderJobs},
 	{"workqueue", workqueue},
+	{"export", export},
 	{"build", buildGraph},
 	{"service", service},
 	{"hello", hello},

@@ -40,7 +40,7 @@ type HandlerOptions struct {
 	// subscribe under a name.
 	Topics bool
 
-	// Operate adds what an operator does: it breaks locks and items, transfers a leadership, pauses a
+	// Operate adds what an operator does: it breaks locks and items, cancels items, transfers a leadership, pauses a
 	// queue, requeues and drops dead letters, lists the versions of a setting, and removes queues,
 	// schedules and settings. With Topics it removes topics too. Members stay out of reach.
 	Operate bool

@@ -264,6 +264,7 @@ func exactFlag() cli.Flag {
 // stdinOf returns CMD's input for a value. The command must have exactFlag. A shell's read fails on a line without a
 // newline, so stdinOf appends one unless --exact is set.
 func (c *call) stdinOf(value json.RawMessage) io.Reader {
+	value = c.unquoted(value)
 	if c.flags.Bool("exact") || bytes.HasSuffix(value, []byte("\n")) {
 		return bytes.NewReader(value)
 	}

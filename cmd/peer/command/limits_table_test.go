@@ -36,6 +36,7 @@ var limits = []limit{
 	{"internal/settingform Kept", plainNumber, "former versions of a setting", "the oldest is dropped", nil},
 	{"recipes/setting keptWhenFull", inBytes, "a setting that is deleted while the store is full", "the deletion cannot be rolled back", nil},
 	{"recipes/internal/backlog MostAfter", plainNumber, "items that one item waits for", "`ErrOption`, 400", pastAfter},
+	{"recipes MaxResultSize", inBytes, "the result of an item", "`ErrValue`, 400", nil},
 	{"recipes/internal/backlog mostWhy", inBytes, "the reason why an item failed", "it is cut", nil},
 	{"recipes mostWaiting", plainNumber, "writes of queues that wait, in one process", "`ErrBusy`, 503", nil},
 	{"recipes mostWaitingBytes", inBytes, "the size of these writes", "`ErrBusy`, 503", nil},

@@ -45,7 +45,7 @@ func queueCommand(o Options) *cli.Command {
 	}
 	return group(&cli.Command{
 		Name:  "queue",
-		Usage: "hand work from process to process",
+		Usage: "distribute jobs among worker processes",
 		Description: "An item is handled at least once. It is delivered again if it failed, or if its\n" +
 			"consumer died. After ten failures it becomes a dead letter, and is no longer\n" +
 			"delivered.",
@@ -57,20 +57,28 @@ func queueCommand(o Options) *cli.Command {
 				"a dead letter. --after takes at most 50 IDs, which enqueue must have printed for this\n" +
 				"queue. Repeat --after, or separate the IDs by commas or line breaks. An item of\n" +
 				"another queue is refused, and so is one that was removed in the last ten minutes. Any\n" +
-				"other generated ID that the queue does not have counts as done.",
+				"other generated ID that the queue does not have counts as done.\n\n" +
+				"With --wait, it prints the item's result instead of its ID, and exits as queue wait does.\n" +
+				"The wait has no limit unless --timeout is given.",
 			Flags: askFlags(o, textFlag(),
 				&cli.StringFlag{Name: "id", Usage: "enqueue nothing if `ID` was enqueued in the last ten minutes"},
 				&cli.IntFlag{Name: "priority", Usage: "deliver items with the highest `N` first"},
 				&cli.StringFlag{Name: "key", Usage: "deliver all items with this `KEY` in order"},
 				&cli.StringSliceFlag{Name: "after", Usage: "deliver this item only when the item `ID` is done"},
+				&cli.DurationFlag{Name: "retain", Usage: "keep the outcome and result for `D`", DefaultText: "none; 10m with --wait"},
+				&cli.BoolFlag{Name: "wait", Usage: "wait until the item has finished, and print its result", DisableDefaultText: true},
+				&cli.BoolFlag{Name: "ref", Usage: "print the generated ID, for lookup, wait and cancel, even with --id", DisableDefaultText: true},
 				&cli.DurationFlag{Name: "delay", Usage: "deliver this item only after `D`"}),
 		}, runEnqueue),
 		receiveCommand(o),
+		queueLookupCommand(o),
+		queueWaitCommand(o),
+		queueCancelCommand(o),
 		command(&cli.Command{
 			Name: "peek", Usage: "print the next items and leave them where they are", ArgsUsage: "NAME",
 			Flags: askFlags(o, most, outputFlag("table", "json", "yaml")),
 		}, func(c *call) error {
-			return c.printItems("look into", func(ctx context.Context, q *rawQueue) ([]recipes.Item[json.RawMessage], error) {
+			return c.printItems("peek into", func(ctx context.Context, q *rawQueue) ([]recipes.Item[json.RawMessage], error) {
 				return q.Peek(ctx, c.flags.Int("max"))
 			})
 		}),
@@ -91,7 +99,7 @@ func queueCommand(o Options) *cli.Command {
 			(*rawQueue).Remove, func(ctx context.Context, _ *call, q *rawQueue) error { return q.Delete(ctx) }),
 		command(&cli.Command{
 			Name: "purge", Usage: "remove all items that are not being handled, and print how many", ArgsUsage: "NAME",
-			Description: "Dead letters stay. Consumers may go on running.", Flags: askFlags(o),
+			Description: "Dead letters stay. Consumers may keep running.", Flags: askFlags(o),
 		}, func(c *call) error {
 			return c.withQueue("purge", func(ctx context.Context, q *rawQueue) error { return c.printCount(q.Purge(ctx)) })
 		}),
@@ -99,11 +107,11 @@ func queueCommand(o Options) *cli.Command {
 			Name: "break", Usage: "take an item away from a handler that hangs", ArgsUsage: "NAME ID FENCE",
 			Description: "queue show prints ID and FENCE. The handler is told to stop, and its result does not\n" +
 				"count. The attempt has failed. The item is delivered again as soon as the handler has\n" +
-				"ended, or else after its consumer's TTL.", Flags: askFlags(o),
+				"returned, or else after its consumer's TTL.", Flags: askFlags(o),
 		}, runQueueBreak),
 		queueLimitCommand(o),
 		simple("pause", "make all consumers stop taking items", "NAME", func(ctx context.Context, q *rawQueue, _ string) error { return q.Pause(ctx) }),
-		simple("resume", "end a pause", "NAME", func(ctx context.Context, q *rawQueue, _ string) error { return q.Resume(ctx) }),
+		simple("resume", "resume a paused queue", "NAME", func(ctx context.Context, q *rawQueue, _ string) error { return q.Resume(ctx) }),
 		group(&cli.Command{Name: "dead", Usage: "see and change the dead letters"},
 			command(&cli.Command{
 				Name: "ls", Usage: "print the latest dead letters", ArgsUsage: "NAME",
@@ -136,12 +144,14 @@ func (c *call) withQueue(verb string, do func(context.Context, *rawQueue) error)
 	return c.withClient(verb+" queue "+quote(name), func(ctx context.Context, client *recipes.Client) error {
 		err := do(ctx, recipes.NewQueue[json.RawMessage](client, name))
 		var p *problem.Error
+		var final *coded
 		switch {
-		case !errors.As(err, &p):
+		case errors.As(err, &final), !errors.As(err, &p):
 			return err
 		case errors.Is(err, recipes.ErrOption):
 			return c.usage(p.What, p.Why)
-		case p.Code == "queue-in-use", p.Code == "not-broken":
+		case p.Code == "queue-in-use", p.Code == "not-broken", strings.HasPrefix(p.Code, "job-"),
+			p.Code == "cancel-unconfirmed" && !errors.Is(err, recipes.ErrNoQuorum):
 			return failure(codeFalse, p.What, p.Why, p.Do)
 		case errors.Is(err, recipes.ErrNoItem), errors.Is(err, recipes.ErrTaken):
 			return failure(codeFalse, p.What, p.Why, c.self("queue show "+problem.Name(name))+" shows the queue's state")
@@ -187,6 +197,7 @@ func runEnqueue(c *call) error {
 	if o.Delay < 0 {
 		return c.usage("a negative delay is refused", "an item cannot be ready before it is enqueued")
 	}
+	o.Retain = c.flags.Duration("retain")
 	for _, ids := range c.flags.StringSlice("after") {
 		for id := range strings.SplitSeq(ids, "\n") { // enqueue prints one ID per line
 			o.After = append(o.After, idOf(strings.TrimSpace(id)))
@@ -197,6 +208,9 @@ func runEnqueue(c *call) error {
 		v, err := in.word(c.arg(1))
 		if err != nil {
 			return err
+		}
+		if c.flags.Bool("wait") {
+			return c.enqueueAndWait(v, o)
 		}
 		return c.withQueue("enqueue into", func(ctx context.Context, q *rawQueue) error {
 			r, err := q.Enqueue(ctx, v, o)
@@ -216,6 +230,12 @@ func runEnqueue(c *call) error {
 			return err
 		}
 		vs = append(vs, v)
+	}
+	if c.flags.Bool("wait") {
+		if len(vs) != 1 {
+			return c.usage(fmt.Sprintf("--wait takes one item, and stdin has %d", len(vs)), "enqueue them with --retain, and run queue wait for each")
+		}
+		return c.enqueueAndWait(vs[0], o)
 	}
 	return c.withQueue("enqueue into", func(ctx context.Context, q *rawQueue) error {
 		rs, err := q.EnqueueAll(ctx, vs, o)
@@ -239,6 +259,9 @@ func (c *call) printReceipts(some bool, err error, rs ...recipes.Receipt) error 
 		}
 		if r.Duplicate {
 			c.note("%s was enqueued before", plain(r.ID))
+		}
+		if c.flags.Bool("ref") {
+			r.ID = r.Ref
 		}
 		if err := c.printf("%s\n", plain(r.ID)); err != nil {
 			return err
@@ -362,6 +385,9 @@ func queueText(q recipes.QueueInfo, now time.Time) string {
 	if q.Limits != (recipes.QueueLimits{}) {
 		b.WriteString("\nlimits: " + queueLimitsText(q.Limits, ""))
 	}
+	if q.Isolated > 0 {
+		fmt.Fprintf(&b, "\nisolated: %d; their consumers died twice, so each runs alone until a handler returns from it", q.Isolated)
+	}
 	if len(q.WaitsFor) > 0 {
 		b.WriteString(waitsText(q.WaitsFor))
 	}
@@ -370,7 +396,7 @@ func queueText(q recipes.QueueInfo, now time.Time) string {
 	}
 	b.WriteString("\n\n")
 	t := newTable(&b)
-	fmt.Fprint(t, "CONSUMER\tTAKEN\tSINCE")
+	fmt.Fprint(t, "CONSUMER\tTAKEN\tFOR")
 	ignored := slices.ContainsFunc(q.Consumers, func(k recipes.QueueConsumer) bool { return k.IgnoresLimits })
 	limited := ignored || slices.ContainsFunc(q.Consumers, func(k recipes.QueueConsumer) bool { return k.Limits != recipes.QueueLimits{} })
 	if limited {
@@ -398,7 +424,7 @@ func queueText(q recipes.QueueInfo, now time.Time) string {
 // workingTable lists the items that are being delivered, and what waits for each.
 func workingTable(w io.Writer, its []recipes.TakenItem, now time.Time) {
 	t := newTable(w)
-	fmt.Fprint(t, "\n\nTAKEN ITEM\tFENCE\tCONSUMER\tAGE\tATTEMPT\tHOLDS UP")
+	fmt.Fprint(t, "\n\nTAKEN ITEM\tFENCE\tCONSUMER\tAGE\tATTEMPT\tBLOCKS")
 	for _, it := range its {
 		var waiting []string
 		if it.Key != "" {
@@ -408,8 +434,13 @@ func workingTable(w io.Writer, its []recipes.TakenItem, now time.Time) {
 			waiting = append(waiting, plain(id))
 		}
 		id := plain(it.ID)
-		if it.Broken {
+		switch {
+		case it.Cancelled:
+			id += " (cancelled)"
+		case it.Broken:
 			id += " (broken)"
+		case it.Isolated:
+			id += " (isolated)"
 		}
 		fmt.Fprintf(t, "\n%s\t%d\t%s\t%s\t%d\t%s", id, it.Fence, plain(it.Owner), since(it.Since, now), it.Attempt, cmp.Or(strings.Join(waiting, ", "), "-"))
 	}
@@ -426,7 +457,7 @@ func waitsText(dead []string) string {
 		letters = "letter"
 	}
 	return fmt.Sprintf("\nitems wait for the dead %s %s\n", letters, strings.Join(ids, ", ")) +
-		"queue dead requeue tries one again; waive lets those items go on; drop removes them"
+		"queue dead requeue retries one; waive unblocks those items; drop removes them"
 }
 
 func itemTable(w io.Writer, its []recipes.Item[json.RawMessage]) {

@@ -22,14 +22,17 @@ func receiveCommand(o Options) *cli.Command {
 	return command(&cli.Command{
 		Name: "receive", Usage: "run a command on the next item", ArgsUsage: "NAME -- CMD [ARG…]",
 		Description: "Waits for an item and runs CMD, with the item's value on stdin and its ID in\n" +
-			"PEER_ITEM. The value has the bytes that were enqueued, and a final line break. A zero\n" +
-			"byte in the ID is written as %00. PEER_FENCE is a number that grows with every\n" +
-			"delivery. If CMD exits with 0, the item is done. Otherwise the item has failed, and is\n" +
-			"delivered again later. Exits with CMD's code, or with 3 if no item came in time.\n\n" +
-			"The item is done only when all processes that CMD started have ended; daemons do not\n" +
+			"PEER_ITEM. The value is JSON with a final line break, so a text is in quotes unless\n" +
+			"--text is set. A zero byte in the ID is written as %00.\n\n" +
+			"PEER_FENCE is a number that grows with every delivery. If CMD exits with 0, the item is\n" +
+			"done. Otherwise it has failed, and is retried later. Exits with CMD's code, or with 3 if\n" +
+			"no item came in time.\n\n" +
+			"With --result, CMD's stdout is the item's result, for queue wait. It is stored as a string\n" +
+			"if it is not JSON, or with --text. Output over 64 KiB makes the item a dead letter.\n\n" +
+			"The item is done only when all processes that CMD started have exited; daemons do not\n" +
 			"count. If this process is about to lose its lease, CMD and all processes that it\n" +
 			"started get TERM and then KILL, before another consumer can get the item. The same\n" +
-			"happens if this process is killed or suspended. When this process is asked to end,\n" +
+			"happens if this process is killed or suspended. When this process is asked to stop,\n" +
 			"those processes get TERM, and KILL five seconds later.\n\n" +
 			"--at-once and --per-second limit all consumers of the queue together. Give every\n" +
 			"consumer the same values. Each consumer has an equal share of the limit, even while it\n" +
@@ -42,6 +45,8 @@ func receiveCommand(o Options) *cli.Command {
 			&cli.Float64Flag{Name: "per-second", Usage: "let all consumers together begin at most `N` items per second", DefaultText: "no limit"},
 			&cli.DurationFlag{Name: "time-limit", Usage: "stop CMD after `D`, and count the item as failed", DefaultText: "no limit"},
 			&cli.IntFlag{Name: "max-dead", Usage: "keep the latest `N` dead letters, and those that items wait for", DefaultText: "all"},
+			&cli.BoolFlag{Name: "result", Usage: "store CMD's stdout as the item's result", DisableDefaultText: true},
+			unquoteFlag(),
 			exactFlag(),
 			timeoutFlag("exit with 3 after waiting for `D`; 0 means no limit", 0),
 			ttlFlag("if this process dies, another consumer gets the item after `D` (at least 2s)"),
@@ -108,11 +113,17 @@ func (c *call) nextItem(q *rawQueue, name string) (*recipes.Delivery[json.RawMes
 // non-nil result ends the command, even with --loop.
 func (c *call) handle(d *recipes.Delivery[json.RawMessage], path string, ttl time.Duration) error {
 	ctx := d.Context(c.ctx)
-	err := c.runJob(ctx, job{path: path, env: []string{envItem + "=" + d.ID, envFence + "=" + strconv.FormatInt(d.Fence(), 10)}, stdin: c.stdinOf(d.Value), deadline: d.Deadline, ttl: ttl})
+	env := []string{envItem + "=" + d.ID, envFence + "=" + strconv.FormatInt(d.Fence(), 10)}
+	run := job{path: path, env: env, stdin: c.stdinOf(d.Value), deadline: d.Deadline, ttl: ttl}
+	var result resultBuffer
+	if c.flags.Bool("result") {
+		run.stdout = &result
+	}
+	err := c.runJob(ctx, run)
 	var ended *exec.ExitError
 	switch {
 	case err == nil:
-		return c.settle(d, nil)
+		return c.complete(d, result.output)
 	case ctx.Err() != nil, errors.Is(err, recipes.ErrLost):
 		unsettled := c.settle(d, recipes.RetryAfter(0))
 		if c.ctx.Err() == nil && c.flags.Bool("loop") {
@@ -128,8 +139,26 @@ func (c *call) handle(d *recipes.Delivery[json.RawMessage], path string, ttl tim
 	return exit(statusCode(ended.Sys().(syscall.WaitStatus)))
 }
 
+// complete acknowledges an item. If the output cannot be its result, a retry would not help, so it is rejected.
+func (c *call) complete(d *recipes.Delivery[json.RawMessage], output []byte) error {
+	invalid := c.attachOutput(d, output)
+	if invalid == nil {
+		return c.settle(d, nil)
+	}
+	err := c.settle(d, recipes.Reject(invalid.Error()))
+	if c.flags.Bool("loop") {
+		c.note("item %s is rejected: %v", plain(d.ID), invalid)
+		return err
+	}
+	return errors.Join(invalid, err)
+}
+
 func (c *call) settle(d *recipes.Delivery[json.RawMessage], result error) error {
 	err := d.Settle(result)
+	if errors.Is(err, recipes.ErrCancelled) {
+		c.note("item %s was cancelled", plain(d.ID))
+		return nil
+	}
 	if errors.Is(err, recipes.ErrLost) {
 		c.note("item %s may be handled again: %v", plain(d.ID), err)
 		return nil

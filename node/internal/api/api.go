@@ -77,6 +77,7 @@ func (a API) Route(mux Mux) {
 		resource{k, extras[k.Plural]}.route(a, mux)
 	}
 	mux.HandleFunc("GET /v1/queues/{name}/items", a.serveItems)
+	mux.HandleFunc("GET /v1/queues/{name}/items/{id}", a.serveJob)
 	if a.shows(kinds.Topics.Plural) {
 		mux.HandleFunc("GET /v1/topics/{name}/messages", a.serveMessages)
 	}

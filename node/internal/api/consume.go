@@ -36,6 +36,8 @@ type item struct {
 	valid    func() bool       // reports whether the caller still holds the item
 	finish   func(error) error // applies a verdict, given as the error that a Go handler would return
 
+	setResult func(any) error // nil unless it is an item of a queue
+
 	mutex   chan struct{} // holds a token while a verdict is being applied
 	verdict string        // the verdict that settled the item; guarded by mutex
 	over    bool          // it is too late for a verdict; guarded by mutex
@@ -158,7 +160,7 @@ func (k *consumer) handle(ctx context.Context, d *recipes.Delivery[json.RawMessa
 		return recipes.RetryAfter(0) // the caller never got it
 	}
 	defer k.busy.Done()
-	return k.offer(ctx, &item{line: itemLine(d.Item, d.Fence()), fence: d.Fence(), guard: d, valid: d.Valid, finish: d.Settle})
+	return k.offer(ctx, &item{line: itemLine(d.Item, d.Fence()), fence: d.Fence(), guard: d, valid: d.Valid, finish: d.Settle, setResult: d.SetResult})
 }
 
 // offer gives an item to the caller, and waits until the item is settled. An error says why the caller
@@ -199,12 +201,19 @@ func (k *consumer) offer(ctx context.Context, it *item) error {
 
 // stop tells the caller that it has lost an item, or that the node is closing.
 func (k *consumer) stop(id string, cause error) {
+	if cause == recipes.ErrReleased { // a run with a time limit has its verdict, which is being confirmed
+		return
+	}
+	if p := withdrawal(cause); p != nil {
+		k.lines.say(ending{Event: "lost", Hold: id, Problem: p.Problem})
+		return
+	}
 	if errors.Is(cause, recipes.ErrLost) {
 		k.lines.say(ending{Event: "lost", Hold: id, Problem: problem.Problem{Code: "lost", What: "you no longer hold the item", Why: cause.Error(), Do: "stop the work on it; it is delivered again, here or elsewhere"}})
 		return
 	}
 	k.told.Do(func() {
-		k.lines.say(ending{Event: "stop", Problem: problem.Problem{Code: "stop", What: "settle your items, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and ask for more items later", assured)}})
+		k.lines.say(ending{Event: "stop", Problem: problem.Problem{Code: "stop", What: "settle your items, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and request more items later", assured)}})
 	})
 }
 
@@ -231,13 +240,19 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 		return
 	}
-	if err := noBody(w, r); err != nil {
+	hold := hs.find(r)
+	var err error
+	if verdict == "done" {
+		err = attachResult(w, r, hold)
+	} else {
+		err = noBody(w, r)
+	}
+	if err != nil {
 		refuse(w, err)
 		return
 	}
 	result := map[string]error{"failed": errors.New(cmp.Or(why, "the consumer reported that the item failed")), "rejected": recipes.Reject(why), "later": recipes.RetryAfter(delay)}[verdict]
-	var err error
-	switch it := hs.find(r).(type) {
+	switch it := hold.(type) {
 	case *item:
 		err = it.settle(verdict, result)
 	case past:
@@ -254,6 +269,8 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case errors.Is(err, recipes.ErrUnknownOutcome):
 		refuse(w, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "the cluster did not respond", Why: err.Error(), Do: "try again: it is safe to repeat"}, Err: recipes.ErrNoQuorum})
+	case withdrawal(err) != nil:
+		refuse(w, withdrawal(err))
 	case errors.Is(err, recipes.ErrLost):
 		refuse(w, &problem.Error{Problem: problem.Problem{Code: "lost", What: "you no longer hold the item", Why: "the connection that delivered it has closed, or another consumer has it", Do: "continue with the next item; this one is delivered again, here or elsewhere"}, Err: recipes.ErrLost})
 	case err != nil:

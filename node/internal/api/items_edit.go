@@ -17,6 +17,7 @@ func (a API) routeQueueOperations(mux Mux) {
 	mux.HandleFunc("DELETE /v1/queues/{name}/items", a.servePurgeQueue)
 	mux.HandleFunc("DELETE /v1/queues/{name}/items/{id}", a.serveRemoveItem)
 	mux.HandleFunc("POST /v1/queues/{name}/items/{id}/break", a.serveBreakItem)
+	mux.HandleFunc("POST /v1/queues/{name}/items/{id}/cancel", a.onItem((*rawQueue).Cancel))
 	mux.HandleFunc("POST /v1/queues/{name}/items/{id}/requeue", a.onItem((*rawQueue).Requeue))
 	mux.HandleFunc("POST /v1/queues/{name}/items/{id}/waive", a.onItem((*rawQueue).Waive))
 	mux.HandleFunc("POST /v1/queues/{name}/requeue", a.serveRequeueAll)

@@ -17,7 +17,7 @@ import (
 // itemRoutes returns a function that sends a request, and demands a status.
 func itemRoutes(t *testing.T, v *nodetest.VirtualNode) func(method, path, body string, want int) string {
 	mux := http.NewServeMux()
-	a := api.API{Name: "box1", Client: v.Recipes}
+	a := api.API{Name: "box1", Client: v.Recipes, Streams: api.AtMost(1)}
 	a.Route(mux)
 	a.RouteWrites(mux)
 	a.RouteOperations(mux)

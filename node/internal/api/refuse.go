@@ -84,7 +84,7 @@ func statusOf(err error) int {
 		return http.StatusPreconditionFailed
 	case err == errNoRoom:
 		return http.StatusServiceUnavailable
-	case errors.Is(err, recipes.ErrLocked):
+	case errors.Is(err, recipes.ErrLocked), errors.Is(err, recipes.ErrFinished), errors.Is(err, recipes.ErrDead):
 		return http.StatusConflict
 	case errors.Is(err, recipes.ErrLost):
 		return http.StatusGone

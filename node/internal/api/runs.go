@@ -71,9 +71,10 @@ func scheduleOptions(r *http.Request) (when schedule.When, o schedule.Options, e
 			when, given = schedule.Every(d), given+1
 			return err
 		},
-		"cron": func(v string) (err error) { given++; when, err = schedule.Cron(v); return err },
-		"once": func(v string) (err error) { o.Once, err = strconv.ParseBool(v); return err },
-		"late": func(v string) (err error) { o.Late, err = notNegative(v); return err },
+		"cron":       func(v string) (err error) { given++; when, err = schedule.Cron(v); return err },
+		"once":       func(v string) (err error) { o.Once, err = strconv.ParseBool(v); return err },
+		"time_limit": func(v string) (err error) { o.TimeLimit, err = notNegative(v); return err },
+		"late":       func(v string) (err error) { o.Late, err = notNegative(v); return err },
 	})
 	if err == nil && given != 1 {
 		err = requestError("a schedule needs either ?every= or ?cron=", "these parameters say when the schedule is due", "write it as in ?every=1h, with the same value for all callers; to start one run now, send POST /v1/schedules/NAME/runs")
@@ -108,6 +109,10 @@ func (r *run) item(ctx, confirming context.Context) *item {
 		fence: r.job.Fence(), guard: r.job, verdicts: []string{"done", "failed"},
 		valid: func() bool { return ctx.Err() == nil && time.Now().Before(r.job.Deadline()) },
 		finish: func(result error) error {
+			if cause := context.Cause(ctx); errors.Is(cause, schedule.ErrTimeLimit) {
+				r.tell(cause)
+				return cause
+			}
 			if r.tell(result); (r.told == nil) != (result == nil) {
 				return errSettled // a different verdict came earlier; it counts, though it was not confirmed
 			}

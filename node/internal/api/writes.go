@@ -160,6 +160,8 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 			if o.Delay < 0 {
 				return o, problem.Refuse(recipes.ErrOption, "option", "a negative delay is refused", "an item cannot be ready before it is enqueued", "leave it out")
 			}
+		case "retain":
+			o.Retain, err = notNegative(v)
 		case "key":
 			if o.Key = v; v == "" {
 				err = errors.New("an unset variable may be the cause")
@@ -170,7 +172,7 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 			}
 			continue // ?after= may be repeated; Enqueue refuses a value that names no item
 		default:
-			err = errors.New("items have priority, delay, key and after")
+			err = errors.New("items have priority, delay, retain, key and after")
 		}
 		if len(vs) > 1 {
 			err = errors.New("it is given twice")

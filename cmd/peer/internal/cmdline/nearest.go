@@ -65,7 +65,7 @@ var overwriting = strings.Fields("put set save limit change cert begin transfer 
 // destructive lists the commands and flags that delete or replace data, take away what another process holds, or remove
 // a machine from its cluster.
 var destructive = append(strings.Fields(`leave unpair accept take-over reset restore import rollback back purge drop waive forget
-	break resign revoke kill --force --give-up-data --erase --yes --purge --all --clear --lost --no-wait --without --without-users`), deleting...)
+	break cancel resign revoke kill --force --give-up-data --erase --yes --purge --all --clear --lost --no-wait --without --without-users`), deleting...)
 
 // unknownFlag names the unknown flag, and suggests the nearest flag that this command line accepts.
 func unknownFlag(path []Level, word string) (what, why string) {

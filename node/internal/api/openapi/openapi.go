@@ -37,6 +37,7 @@ var Document = sync.OnceValues(func() (doc object, err error) {
 		fill(one, "parameters", []any{ref("parameters/name")})
 		fill(one, "get", reading("get"+name, "an unused name is reported as empty, not as missing", ref("schemas/"+name)))
 	}
+	schemas["Job"] = schemaOf(reflect.TypeFor[recipes.JobInfo]())
 	return doc, describeFiles(paths, schemas)
 })
 

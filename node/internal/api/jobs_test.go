@@ -1,0 +1,78 @@
+package api_test
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/quorate/quorate/node/nodetest"
+	"github.com/quorate/quorate/recipes"
+)
+
+func TestJobRoutes(t *testing.T) {
+	t.Parallel()
+	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
+		send := itemRoutes(t, v)
+		expect := func(method, path string, status int, want string) {
+			t.Helper()
+			got := send(method, path, "", status)
+			if !strings.Contains(got, want) {
+				t.Errorf("%s %s: %s lacks %s", method, path, got, want)
+			}
+		}
+		h := serve(t, v.Recipes, 10)
+		defer h.stop()
+		client := http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: h.dialContext}}
+		done := func(hold, result string, want int) {
+			r, err := client.Post("http://localhost/v1/holds/"+hold+"/done", "application/json", strings.NewReader(result))
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			r.Body.Close()
+			if r.StatusCode != want {
+				t.Errorf("done with %.20s: %s", result, r.Status)
+			}
+		}
+		const items = "/v1/queues/jobs/items"
+		send("POST", items+"?retain=-1s", "0", 400)
+		send("POST", items+"?retain=1h", "1", 201)
+		send("POST", items+"?retain=1h", "2", 201)
+		c := h.take("/v1/queues/jobs/consumers")
+		defer c.close()
+		first := c.until("item")
+		job := items + "/" + first.ID
+		expect("GET", items+"/unknown", 404, "no-item")
+		expect("GET", job+"?wait=soon", 400, "30s")
+		expect("GET", job+"?wait=2s", 200, `"running"`)
+		done(first.Hold, "text", 400)
+		done(first.Hold, strings.Repeat("1", recipes.MaxResultSize+1), 400)
+		time.AfterFunc(15*time.Second, func() { done(first.Hold, "42", 204) })
+		expect("GET", job+"?wait=1m", 200, `"result": 42`)
+		done(first.Hold, "42", 204)
+		expect("POST", job+"/cancel", 409, "job-finished")
+
+		second := c.until("item")
+		job = items + "/" + second.ID
+		expect("POST", job+"/cancel", 204, "")
+		if lost := c.until("lost"); lost.Hold != second.Hold || lost.Code != "job-cancelled" {
+			t.Errorf("the consumer got %+v", lost)
+		}
+		done(second.Hold, "", 410)
+		expect("GET", job+"?wait=1m", 200, `"cancelled"`)
+
+		runner := h.take("/v1/schedules/tick?every=10s&time_limit=1s")
+		defer runner.close()
+		done(runner.until("item").Hold, "", 204)
+		run := runner.until("item")
+		if lost := runner.until("lost"); lost.Code != "time-limit" {
+			t.Errorf("the runner got %+v", lost)
+		}
+		done(run.Hold, "", 410)
+	})
+}
+
+func (h *host) dialContext(context.Context, string, string) (net.Conn, error) { return h.dial(), nil }
