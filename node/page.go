@@ -36,6 +36,7 @@ func (n control) onPage(ctx context.Context) page.Node {
 		Name:    s.Name, Cluster: s.Cluster, Problems: s.Problems, Healed: s.Healed, AlsoOn: map[Problem]string{},
 		Members: page.Section{ID: "members", Title: "Members", Heads: []string{"Name", "State", "Role", "Safe to stop", "Address", "Version"}},
 
+		Salvaged: s.Salvaged,
 		Machines: drawMachines(s),
 		Database: page.Database{InUse: s.Etcd.DBInUse, Quota: s.Etcd.Quota},
 		Versions: []string{"Quorate " + s.Quorate},

@@ -65,6 +65,7 @@ type Node struct {
 
 	Machines []Machine // the picture below the headline
 	Database Database
+	Salvaged bool     // see node.Status
 	Versions []string // of this node's software, such as "etcd 3.7.0"
 }
 

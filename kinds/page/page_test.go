@@ -206,3 +206,13 @@ func TestMoment(t *testing.T) {
 		t.Errorf("no time is %v", m)
 	}
 }
+
+func TestSalvageNamesPossibleLoss(t *testing.T) {
+	t.Parallel()
+	for _, salvaged := range []bool{false, true} {
+		_, body := get(page.Node{Healed: new(time.Now()), Salvaged: salvaged}, nil)
+		if strings.Contains(body, "may be lost") != salvaged {
+			t.Errorf("salvaged is %t, and the page has\n%s", salvaged, body)
+		}
+	}
+}
