@@ -62,7 +62,7 @@ func dataRows() []badRow {
 			b.conf = map[string]string{"data_dir": conf["data_dir"], "socket": conf["socket"]}
 			once(s)
 			b.conf = conf
-		}, what: "{a.data_dir} belongs to a single node", why: "join is set", do: "drop cluster, join and secret_file"},
+		}, what: "{a.data_dir} belongs to a single node", why: "join is set", do: "remove cluster, join and secret_file"},
 		{name: "single node on a cluster's data directory", exit: 78, spoil: after(once, func(s *scene) {
 			b := s.boxes[0]
 			b.conf = map[string]string{"data_dir": b.conf["data_dir"], "socket": b.conf["socket"]}

@@ -121,7 +121,7 @@ func badRows() []badRow {
 		{name: "one join address twice", exit: 78, spoil: func(s *scene) { with(s.boxes[0].addr())(s) }, what: "names {a} twice", why: "a different machine", do: "remove one of the two"},
 		{name: "this machine twice", exit: 78, spoil: func(s *scene) { with(fmt.Sprintf("[::1]:%d", s.boxes[0].port))(s) }, what: "{a} and [::1]: … are both this machine", why: "a different machine", do: "remove one of the two"},
 		{name: "unknown key", exit: 78, spoil: set("clutser", "acme"), what: "peer.yaml: … unknown key \"clutser\"", why: "did you mean cluster", do: "config check"},
-		{name: "value of the wrong type", exit: 78, spoil: set("voters", "three"), what: "peer.yaml: … voters is \"three\"", why: "a whole number", do: "voters: 3"},
+		{name: "value of the wrong type", exit: 78, spoil: set("voters", "three"), what: "peer.yaml: … voters is \"three\"", why: "an integer", do: "voters: 3"},
 		{name: "unknown variable", exit: 78, spoil: func(s *scene) { s.boxes[0].env = []string{"PEER_CLUTSER=acme"} }, what: "unknown variable PEER_CLUTSER", why: "did you mean PEER_CLUSTER", do: "unset PEER_CLUTSER"},
 		{name: "unknown flag", exit: 2, spoil: func(s *scene) {
 			s.boxes[0].before = func(c *exec.Cmd) *exec.Cmd { return s.boxes[0].command(append(c.Args[1:], "--clutser=acme")...) }

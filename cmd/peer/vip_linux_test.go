@@ -36,8 +36,8 @@ func TestVIP(t *testing.T) {
 		{"web 10.97.0.100", nil, 1, "give --device"},
 		{"web 10.98.0.1", nil, 1, "an address of this machine already"},
 		{"web 10.98.0.100", []string{"no-such-command"}, 127, "no such command"},
-		{"web 10.98.0.100 fd98::100/64", []string{"sh", "-c", `test "$PEER_FENCE" -gt 0 && exit 42`}, 42, "this machine has the virtual IP (fence "},
-		{"web 10.97.0.100/24 --device lan0", []string{"true"}, 0, "this machine has given up the virtual IP"},
+		{"web 10.98.0.100 fd98::100/64", []string{"sh", "-c", `test "$PEER_FENCE" -gt 0 && exit 42`}, 42, "this machine acquired the virtual IP (fence "},
+		{"web 10.97.0.100/24 --device lan0", []string{"true"}, 0, "this machine released the virtual IP"},
 	} {
 		args := append([]string{"vip", "--socket", n.Socket()}, strings.Fields(tc.line)...)
 		if tc.cmd != nil {

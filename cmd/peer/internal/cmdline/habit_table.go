@@ -7,7 +7,7 @@ package cmdline
 var habits = []habit{
 	// Synonyms, in every group that has the target.
 	alias(anyGroup, "list", "ls"),
-	alias(anyGroup, "get|info|inspect|describe|status|cat", "show"),
+	alias(anyGroup, "get|info|inspect|describe|status|stats|cat", "show"),
 	alias(anyGroup, "set", "put"),
 	alias(anyGroup, "put", "set"),
 	alias("kv", "show|read|cat", "get"),
@@ -117,7 +117,8 @@ var habits = []habit{
 	hint(top, "rtt|ping", "peer status shows which members are reachable; /metrics has etcd_network_peer_round_trip_time_seconds"),
 	hint(top, "connect|intention|resource", "there is no service mesh; for service discovery, see peer registry -h"),
 	hint(top, "license", "no licence key is needed; see docs/licences.md"),
-	hint("|registry", "deregister|unregister|rm|remove|del|delete", "an instance is deregistered when its process stops; peer registry show NAME lists them"),
+	hint("|registry", "deregister|unregister", deregisterHint),
+	hint("registry", "rm|remove|del|delete", deregisterHint),
 	hint("registry", "add", registerHint),
 	hint("registry", "health|checks", "use peer registry show NAME"),
 	hint("registry", "export|exported-services|imported-services", datacenterHint),
@@ -148,6 +149,7 @@ var habits = []habit{
 	alias("kv get|kv del|kv watch", "-recurse|-recursive", "--prefix"),
 	alias("kv get", "-detailed", "--output=json"),
 	alias("kv ls", "-prefix|-recurse|-recursive|-r|-keys|-keys-only", redundant),
+	alias("kv get|kv ls", "-consistent|-quorum", redundant),
 	alias("status|member ls", "-cluster", redundant),
 	alias("run", "-log-json", "--log-format=json"),
 	hint(anywhere, "-json|-yaml|-w|-write-out|-format", "this command has only one output format; omit the flag"),
@@ -161,7 +163,8 @@ var habits = []habit{
 	hint("run", "-encrypt", "use --secret-file FILE"),
 	hint("run|dev", "-ui", "use peer page"),
 	hint("kv watch", "-type|-key|-service|-name", watchHint),
-	hint("kv get", "-print-value-only", "peer kv get KEY prints only the value; omit the flag"),
+	hint("kv get", "-print-value-only", "peer kv get KEY prints only the value; omit the flag, or with --prefix use -o json"),
+	hint("kv get|kv del|kv watch", "-r", "use --prefix"),
 	hint("kv get", "-keys|-keys-only|-separator", "use peer kv ls PREFIX"),
 	hint("kv get|kv ls", "-count-only", "use peer kv ls PREFIX | wc -l"),
 	hint("kv get", "-base64|-hex", "-o raw prints the bytes, and -o json encodes binary values in base64"),
@@ -203,6 +206,7 @@ const (
 	accessHint     = "there are no users or ACLs; socket permissions control access, and each application has its own keys: see peer app -h"
 	casHint        = "for compare-and-swap, add --if-revision N to kv put or kv del; 0 means that the key must not exist"
 	datacenterHint = "there are no datacenters or federation; peer status shows this cluster, and --config FILE reaches another"
+	deregisterHint = "an instance is deregistered when its process stops; peer registry show NAME lists them"
 	electHint      = "use peer election run NAME --value TEXT -- CMD, or peer election watch NAME to observe"
 	joinHint       = "start the new node with the same join list and secret, and it joins automatically; or use peer invite, then peer accept CODE"
 	namespaceHint  = "each application has its own keys: use --app NAME, and see peer app -h"
