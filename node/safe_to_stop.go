@@ -50,7 +50,7 @@ func confirmSafeToStop(ctx context.Context, status func(context.Context) (Status
 
 func (s Status) checkSafeToStop() error {
 	if s.Phase != Running || !s.Quorum { // a voter that is still starting does not know its role
-		return fmt.Errorf("the node is %s: %w", s.Phase, ErrNoQuorum)
+		return fmt.Errorf("the node is %s, and has %w", s.Phase, ErrNoQuorum)
 	}
 	for _, m := range s.Members {
 		if m.Self && !m.SafeToStop {

@@ -105,7 +105,7 @@ func (c *call) refuseEmpty(flags ...string) error {
 var topicNoun = noun[recipes.TopicInfo]{
 	name:  "topic",
 	about: "topics that have had a message or have a named subscriber",
-	heads: []string{"NAME", "MESSAGES", "SIZE", "NEWEST", "SUBSCRIBERS", "BEHIND"},
+	heads: []string{"NAME", "MESSAGES", "SIZE", "IDLE", "SUBSCRIBERS", "MAX-LAG"},
 	cells: func(t recipes.TopicInfo, now time.Time) []string {
 		return []string{plain(t.Name), strconv.Itoa(t.Messages), byteText(t.Bytes), since(t.Newest, now), strconv.Itoa(len(t.Subscribers)), strconv.Itoa(mostBehind(t))}
 	},
@@ -149,7 +149,7 @@ func topicText(i recipes.TopicInfo, _ time.Time) string {
 	}
 	b.WriteString("\n\n")
 	t := newTable(&b)
-	fmt.Fprint(t, "SUBSCRIBER\tPROCESS\tBEHIND\tMISSED\tREJECTED")
+	fmt.Fprint(t, "SUBSCRIBER\tPROCESS\tLAG\tMISSED\tREJECTED")
 	unattended := false
 	for _, s := range i.Subscribers {
 		who := "nobody"
@@ -157,7 +157,7 @@ func topicText(i recipes.TopicInfo, _ time.Time) string {
 			who = plain(s.Owner)
 		}
 		if s.Waiting > 0 {
-			who += fmt.Sprintf(" (%d in line)", s.Waiting)
+			who += fmt.Sprintf(" (%d waiting)", s.Waiting)
 		}
 		fmt.Fprintf(t, "\n%s\t%s\t%d\t%d\t%d", plain(s.Name), who, s.Behind, s.Missed, s.Rejected)
 		unattended = unattended || (s.Owner == "" && s.Behind > 0)
