@@ -21,6 +21,7 @@ func dataRows() []badRow {
 			c := s.add("c", string(secret))
 			c.conf["join"] = b.conf["join"]
 			s.copyData(b.data(), c.data())
+			c.start() // first, or it would find the original and not start
 		}, code: "id-twice", what: "a duplicate of this node is running at 127.0.0.1:", why: "data directory is a copy", do: "keep the data directory whose WAL ends last",
 			also: func(s *scene) {
 				for _, b := range s.boxes[1:] {
