@@ -52,7 +52,7 @@ func TestTimes(t *testing.T) {
 		"H(0-7) 3 * * *":       "cron does not support H",
 		"0 3 * * THR":          `"THR" is unknown; write 0 to 7, or SUN and so on`,
 		"0 0 3 * * *":          "it has 6 fields, and a cron expression has 5",
-		"0 3 * *":              "neither a duration, such as 15m, nor a cron line in quotes, such as '0 3 * * *': it has 4 fields",
+		"0 3 * *":              "neither a duration, such as 15m, nor a cron expression in quotes, such as '0 3 * * *': it has 4 fields",
 		"15":                   "it has no unit; write 15s",
 		"3:00":                 "neither a duration",
 		"60 3 * * *":           `the field for the minute is "60": 60 is not between 0 and 59`,
