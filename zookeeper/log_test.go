@@ -244,7 +244,7 @@ func TestRemovedDataLeavesAnEmptyTree(t *testing.T) {
 func TestDataThatCannotBeUsedClosesThePort(t *testing.T) {
 	for advice, value := range map[string][]byte{
 		"update this node": wire.Writer{}.Int32(fragmentFormat + 1),
-		"damaged":          []byte("junk"),
+		"corrupt":          []byte("junk"),
 	} {
 		onSite(t, 1, func(s *site) {
 			a := s.port("a")
