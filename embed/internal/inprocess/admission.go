@@ -101,13 +101,17 @@ func through[T any](ctx context.Context, d *admission, l classID, permits int, n
 	if permits == 0 || log == nil {
 		return next(ctx)
 	}
+	unproposed := &d.leaderships.now.Load().unproposed
+	unproposed.Add(1)
 	p, err := d.enter(ctx, log, l, permits)
 	if err != nil {
+		unproposed.Add(-1)
 		return v, err
 	}
 	if brake := time.Duration(d.brake.Load()); brake > 0 && !l.neverRejected() {
 		wait.Sleep(ctx, min(brake, admit.MaxWait(ctx, log.Timeout)))
 	}
+	unproposed.Add(-1)
 	led := d.leaderships.now.Load()
 	defer func() {
 		d.mu.Lock()
@@ -269,7 +273,7 @@ func (d *admission) Follow(life context.Context) {
 		select {
 		case <-d.due:
 		case <-look:
-			d.reclaimLost()
+			d.reclaimLost(d.leaderships.now.Load().ctx, d.log.Load().Election/2)
 		case <-life.Done():
 			return
 		}
@@ -290,16 +294,16 @@ func (d *admission) Follow(life context.Context) {
 // reclaimLost frees the permits of writes that were lost on their way to the leader, as happens while a member's
 // connections come up. Otherwise the lost writes would block their class until their callers give up.
 //
-// The proposed writes of a class count as lost if two things are true. First, none of them has finished for half an
-// election timeout. Second, a later proposal has been applied, so they are not merely slow.
-func (d *admission) reclaimLost() {
+// The proposed writes of a class count as lost if two things are true. First, none of them has finished for minStall.
+// Second, a later proposal has been applied, so they are not merely slow.
+func (d *admission) reclaimLost(ctx context.Context, minStall time.Duration) {
 	log := d.log.Load()
 	began := time.Now()
 	stalled := func(do func(*class)) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		for i := range d.classes {
-			if l := &d.classes[i]; l.Waiting() > 0 && l.Still() > time.Since(began)+log.Election/2+time.Duration(d.brake.Load()) {
+			if l := &d.classes[i]; l.Waiting() > 0 && l.Still() > time.Since(began)+minStall+time.Duration(d.brake.Load()) {
 				do(l)
 			}
 		}
@@ -309,7 +313,7 @@ func (d *admission) reclaimLost() {
 	if !found || !log.Led() {
 		return
 	}
-	if d.catchUp(d.leaderships.now.Load().ctx) {
+	if d.catchUp(ctx) {
 		stalled(func(l *class) { l.Reclaim(&d.bound) })
 	}
 }
@@ -327,6 +331,34 @@ func (d *admission) catchUp(led context.Context) bool {
 			return err == nil
 		}
 	}
+}
+
+// Flush waits until each write of a past leadership is applied or lost, or until ctx is done.
+func (d *admission) Flush(ctx context.Context, past *leadership) {
+	if !d.hasWrites() { // an idle member adds nothing to the log
+		<-ctx.Done()
+		return
+	}
+	// A no-op entry would overtake writes that are not proposed yet.
+	for past.unproposed.Load() > 0 {
+		d.reclaimLost(ctx, FirstPause) // lost writes may hold all permits
+		if !wait.Sleep(ctx, FirstPause) {
+			return
+		}
+	}
+	d.catchUp(ctx)
+}
+
+// hasWrites reports whether any write holds permits.
+func (d *admission) hasWrites() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for i := range d.classes {
+		if d.classes[i].Taken() > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // Load says how busy admission control is.

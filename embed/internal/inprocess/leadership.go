@@ -40,6 +40,8 @@ type orphaned struct {
 type leadership struct {
 	ctx context.Context // derived from the member's life
 	end context.CancelCauseFunc
+
+	unproposed atomic.Int64 // its writes that admission control still holds back
 }
 
 func newLeaderships(life context.Context) *leaderships {
@@ -51,7 +53,7 @@ func newLeaderships(life context.Context) *leaderships {
 // next begins a leadership and returns the previous leadership.
 func (r *leaderships) next(life context.Context) *leadership {
 	ctx, end := context.WithCancelCause(life)
-	return r.now.Swap(&leadership{ctx, end})
+	return r.now.Swap(&leadership{ctx: ctx, end: end})
 }
 
 // Doom records that the process of the current leader seems to have ended.
@@ -70,7 +72,7 @@ func (r *leaderships) Orphan(life context.Context) {
 		return
 	}
 	ctx, end := context.WithCancelCause(life)
-	if !r.now.CompareAndSwap(r.orphaned[len(r.orphaned)-1].leadership, &leadership{ctx, end}) {
+	if !r.now.CompareAndSwap(r.orphaned[len(r.orphaned)-1].leadership, &leadership{ctx: ctx, end: end}) {
 		end(nil)
 	}
 }
@@ -83,8 +85,8 @@ func (r *leaderships) takeOrphaned() []orphaned {
 	return o
 }
 
-// Follow ends leaderships for as long as the member lives.
-func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, grace time.Duration) {
+// Follow ends leaderships for as long as the member lives. flush is admission.Flush.
+func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, grace time.Duration, flush func(context.Context, *leadership)) {
 	changed := s.LeaderChangedNotify()
 	for led := s.Leader() != 0; ; led = true {
 		select {
@@ -103,7 +105,7 @@ func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, gra
 		for pause := time.Millisecond; s.LinearizableReadNotify(life) != nil && wait.Sleep(life, pause); {
 			pause = min(2*pause, MaxPause)
 		}
-		end(life, grace, uint64(s.Leader()), old, dead)
+		end(life, grace, uint64(s.Leader()), old, dead, flush)
 	}
 }
 
@@ -111,9 +113,9 @@ func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, gra
 // grace/orphanShare, which is 2 ms with the usual timing.
 const orphanShare = 250
 
-// end ends the previous leadership after the grace period. It ends the leaderships of dead leaders
-// earlier.
-func end(life context.Context, grace time.Duration, leader uint64, old *leadership, dead []orphaned) {
+// end ends the previous leadership once its writes are applied or lost, and at the latest after the grace
+// period. It ends the leaderships of dead leaders earlier.
+func end(life context.Context, grace time.Duration, leader uint64, old *leadership, dead []orphaned, flush func(context.Context, *leadership)) {
 	// A write that began just as raft forgot the dead leader was sent to the next leader, together
 	// with the read in Follow. Give that write a moment to get its answer. If the moment is too
 	// short, the write fails like a lost write.
@@ -126,8 +128,11 @@ func end(life context.Context, grace time.Duration, leader uint64, old *leadersh
 			o.end(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
 		}
 	}
-	wait.Sleep(life, grace-grace/orphanShare)
+	// A leader silently drops all proposals while it transfers its leadership.
+	ctx, cancel := context.WithTimeout(life, grace-grace/orphanShare)
+	defer cancel()
 	for _, l := range late {
+		flush(ctx, l)
 		l.end(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
 	}
 }

@@ -42,7 +42,7 @@ func TestReignOfTheDeadEndsSooner(t *testing.T) {
 		const grace = time.Second
 		ends := func(r *leaderships, next uint64) func(context.Context) time.Duration {
 			began := time.Now()
-			go end(t.Context(), grace, next, r.next(t.Context()), r.takeOrphaned())
+			go end(t.Context(), grace, next, r.next(t.Context()), r.takeOrphaned(), neverFlushed)
 			return func(ctx context.Context) time.Duration { <-ctx.Done(); return time.Since(began) }
 		}
 		for _, c := range []struct {
@@ -80,9 +80,64 @@ func TestReignOfTheDeadEndsAtOnce(t *testing.T) {
 		if r.now.Load() != now {
 			t.Error("the reign of the next leader was replaced")
 		}
-		go end(t.Context(), time.Second, 2, old, dead)
+		go end(t.Context(), time.Second, 2, old, dead, neverFlushed)
 		if <-old.ctx.Done(); time.Since(began) != time.Second/250 {
 			t.Errorf("it ends after %v", time.Since(began))
 		}
 	})
+}
+
+func neverFlushed(ctx context.Context, _ *leadership) { <-ctx.Done() }
+
+// After a leader change, a dropped write fails as soon as the writes that were not dropped have succeeded.
+func TestDroppedWriteFailsEarly(t *testing.T) {
+	const grace = 500 * time.Millisecond
+	for name, tt := range map[string]struct {
+		writes        int
+		allPermits    bool // are held by dropped writes
+		brake, within time.Duration
+	}{
+		"proposed":            {writes: 2, within: 20 * time.Millisecond},
+		"waiting for permits": {writes: 200, within: grace - time.Millisecond},
+		"delayed":             {writes: 1, brake: 100 * time.Millisecond, within: 150 * time.Millisecond},
+		"blocked":             {writes: 2, allPermits: true, within: 50 * time.Millisecond},
+	} {
+		withAdmission(t, time.Millisecond, 5*time.Millisecond, func(t *testing.T, l *slowLog) {
+			d := &l.gates.Quota.Admission
+			d.Brake(tt.brake)
+			d.log.Load().Barrier = func(ctx context.Context) error { return l.propose(ctx, 1) } // so that it ends after earlier entries
+			old := l.gates.Leaderships.now.Load()
+			dropped := 1
+			if tt.allPermits {
+				dropped = d.Load().Places
+			}
+			results := make(chan error, tt.writes+dropped)
+			write := func(propose func(context.Context) error) {
+				_, err := through(old.ctx, d, classData, 1, func(ctx context.Context) (any, error) { return nil, propose(ctx) })
+				results <- err
+			}
+			for range dropped {
+				go write(func(ctx context.Context) error {
+					<-ctx.Done()
+					return context.Cause(ctx)
+				})
+			}
+			synctest.Wait()
+			for range tt.writes {
+				go write(func(ctx context.Context) error { return l.propose(ctx, 1) })
+			}
+			synctest.Wait()
+			began := time.Now()
+			end(t.Context(), grace, 2, l.gates.Leaderships.next(t.Context()), nil, d.Flush)
+			for range tt.writes {
+				if err := <-results; err != nil {
+					t.Fatalf("%s: a write that was not dropped: %v", name, err)
+				}
+			}
+			err := <-results
+			if err != rpctypes.ErrGRPCTimeoutDueToLeaderFail || time.Since(began) > tt.within {
+				t.Errorf("%s: the dropped write returns %v after %v", name, err, time.Since(began))
+			}
+		})
+	}
 }
