@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"math"
+	"net/http"
 	"net/http/httptest"
 	"slices"
 	"sync"
@@ -71,6 +72,9 @@ func (m *Member) HasStreams(id uint64) bool {
 	defer m.failover.mu.Unlock()
 	return m.failover.streams[id] >= 2
 }
+
+// StreamClient returns the client by which etcd opens streams and probes other members.
+func (m *Member) StreamClient() http.RoundTripper { return m.private.Streams }
 
 // IsGone says whether the member would take the process of that one to have ended.
 func (m *Member) IsGone(id uint64) bool { return m.isGone(id) }

@@ -1,6 +1,7 @@
 package embed_test
 
 import (
+	"fmt"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -71,6 +72,28 @@ func TestLastChangeAfterCompaction(t *testing.T) {
 		}
 		if got := m.LastChange(); got != deleted {
 			t.Errorf("the last change is %d, want %d", got, deleted)
+		}
+	})
+}
+
+// A burst of locks neither makes a snapshot due nor hides a change, wherever the batches end.
+func TestLastChangeBehindLocks(t *testing.T) {
+	virtually(t, func(t *testing.T, m *embed.Member) {
+		leased := onNewLease(t, m)
+		for _, burst := range []struct{ rounds, keys int }{{1, 1}, {15, 1}, {16, 1}, {100, 1}, {60, 120}} {
+			var puts []clientv3.Op
+			for i := range burst.keys {
+				puts = append(puts, clientv3.OpPut(fmt.Sprint("lock/", i), "", leased))
+			}
+			commitOps(t, m, clientv3.OpPut("k", ""))
+			want := commitOps(t, m, clientv3.OpDelete("k"))
+			for range burst.rounds {
+				commitOps(t, m, puts...)
+				commitOps(t, m, clientv3.OpDelete("lock/", clientv3.WithPrefix()))
+			}
+			if got := m.LastChange(); got != want {
+				t.Errorf("after %+v the last change is %d, want %d", burst, got, want)
+			}
 		}
 	})
 }

@@ -24,7 +24,7 @@ func (m *Member) Retrust(cut bool) error {
 // routeStreams lets Retrust reach the requests by which etcd opens its streams.
 func (m *Member) routeStreams() {
 	if t := m.private.Streams; t != nil {
-		m.port.Route(t, nil)
+		m.port.Route(t, pooledProbes{m.private.Pipeline})
 	}
 }
 
