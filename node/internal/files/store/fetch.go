@@ -399,7 +399,9 @@ func (f *fetch) ask(ctx context.Context, l *link, batch []*wanted, fail func(err
 	}
 	buf, giveBack := buffer()
 	defer giveBack()
-	err = request(ctx, f.web, http.MethodPost, "http://"+l.Addr+"/parts/"+f.name, hashes, func(body io.Reader, rest func()) error {
+	url := "http://" + l.Addr + "/parts/" + f.name
+	var corrupt *wanted
+	err = request(ctx, f.web, http.MethodPost, url+"?unchecked", hashes, func(body io.Reader, rest func()) error {
 		in := bufio.NewReader(body)
 		data := notifying{in, func() { f.shares.hear(l) }}
 		for _, w := range batch {
@@ -419,6 +421,7 @@ func (f *fetch) ask(ctx context.Context, l *link, batch []*wanted, fail func(err
 				return err
 			}
 			if sha256.Sum256(part) != w.hash {
+				corrupt = w
 				return fmt.Errorf("%s sends a corrupt part", l.Addr)
 			}
 			rest()
@@ -435,6 +438,10 @@ func (f *fetch) ask(ctx context.Context, l *link, batch []*wanted, fail func(err
 		}
 		return err
 	})
+	if corrupt != nil {
+		// This request makes the peer check its file. If it fails, the next receiver of that part repeats it.
+		_ = request(ctx, f.web, http.MethodPost, url, corrupt.hash[:], func(io.Reader, func()) error { return nil })
+	}
 	return got, err
 }
 

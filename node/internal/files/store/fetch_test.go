@@ -144,3 +144,26 @@ func TestFilesShares(t *testing.T) {
 		t.Errorf("the source sends %d parts, one of them %d times", len(counts), slices.Max(counts))
 	}
 }
+
+// A source does not hash what it sends, yet discovers its corrupt file, even if the receiver turns to another machine.
+func TestSourceDiscoversCorruptFile(t *testing.T) {
+	t.Parallel()
+	c := content{"a": noise(1, 100)}
+	good, bad, receiver := newMachine(t, ""), newMachine(t, ""), newMachine(t, "")
+	sum := bad.put(c)
+	must(t, good.fetch(t.Context(), sum, bad.peer(true)))
+	spoil(t, filepath.Join(bad.Dir("x", sum), "a"), true)
+
+	e := bad.base().List.find("a")
+	l := &link{Peer: bad.peer(true)}
+	f := &fetch{builder: &builder{name: "x"}, web: bad.server.Client().Transport}
+	got, err := f.ask(t.Context(), l, []*wanted{{hash: e.part(0), size: e.partLen(0)}}, nil)
+	if got != 0 || err == nil {
+		t.Errorf("got %d parts, %v; want the receiver to find the mismatch", got, err)
+	}
+	if bad.Whole("x", sum) {
+		t.Error("the source still counts its version as intact")
+	}
+	must(t, receiver.fetch(t.Context(), sum, bad.peer(true), good.peer(true)))
+	receiver.has(sum, c)
+}

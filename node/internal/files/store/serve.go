@@ -14,6 +14,9 @@ import (
 //	GET  /list/NAME/SUM   the list
 //	POST /parts/NAME      takes up to 512 hashes. For each, the answer has a 4-byte length, and then
 //	                      the part. For a missing part, the length is the constant absent.
+//
+// With ?unchecked, the sender need not hash the parts. The receiver then requests a corrupt part again without that
+// parameter, so that the sender discovers its corrupt file.
 const (
 	maxBatch = 512
 	absent   = 1<<32 - 1
@@ -64,10 +67,14 @@ func (s *Store) serveParts(w http.ResponseWriter, r *http.Request) {
 	}
 	buf, giveBack := buffer()
 	defer giveBack()
+	check := checkStored
+	if r.URL.Query().Has("unchecked") {
+		check = checkSuspect
+	}
 	rc := http.NewResponseController(w)
 	until := time.Now().Add(partsWait)
 	for ; len(hashes) > 0; hashes = hashes[sha256.Size:] {
-		part, ok := s.awaitPart(r.Context(), r.PathValue("name"), hash(hashes), buf, until, rc)
+		part, ok := s.awaitPart(r.Context(), r.PathValue("name"), hash(hashes), buf, check, until, rc)
 		length := uint32(absent)
 		if ok {
 			length, until = uint32(len(part)), time.Now().Add(partsWait)
@@ -83,12 +90,12 @@ func (s *Store) serveParts(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *Store) awaitPart(ctx context.Context, name string, h hash, buf []byte, until time.Time, rc *http.ResponseController) ([]byte, bool) {
+func (s *Store) awaitPart(ctx context.Context, name string, h hash, buf []byte, check hashCheck, until time.Time, rc *http.ResponseController) ([]byte, bool) {
 	for {
 		s.mu.Lock()
 		came := s.came.Next()
 		s.mu.Unlock()
-		if part, ok := s.findPart(name, h, buf, true); ok || time.Now().After(until) {
+		if part, ok := s.findPart(name, h, buf, check); ok || time.Now().After(until) {
 			return part, ok
 		}
 		rc.Flush() // send the rest of the previous part before waiting

@@ -338,23 +338,34 @@ func (s *Store) pin(name, sum string) (unpin func()) {
 
 // readPart reads a part from any version of name into buf, and compares it with its hash.
 func (s *Store) readPart(name string, h hash, buf []byte) ([]byte, bool) {
-	return s.findPart(name, h, buf, false)
+	return s.findPart(name, h, buf, checkAll)
 }
 
-// findPart is like readPart. But with passOn, it skips the hash check for a part of a version that is
-// still being fetched. That is safe because the receiver checks the hash, and no put relies on an
-// incomplete version as a copy.
-func (s *Store) findPart(name string, h hash, buf []byte, passOn bool) ([]byte, bool) {
+// A hashCheck says which parts findPart compares with their hashes. A receiver always does so itself.
+type hashCheck int
+
+const (
+	// checkAll is for parts that this machine uses.
+	checkAll hashCheck = iota
+	// checkStored skips versions that are being fetched: no put relies on them as replicas.
+	checkStored
+	// checkSuspect also skips intact versions. It is for receivers that report a mismatch.
+	checkSuspect
+)
+
+// findPart is like readPart, but may skip the hash check.
+func (s *Store) findPart(name string, h hash, buf []byte, check hashCheck) ([]byte, bool) {
 	type candidate struct {
 		t *tree
 		position
-		fresh bool
+		fresh  bool
+		intact bool
 	}
 	var all []candidate
 	sh := s.lock(name, false)
 	for _, t := range sh.trees() {
 		if p, ok := t.parts[h]; ok {
-			all = append(all, candidate{t, p, t.coming})
+			all = append(all, candidate{t, p, t.coming, t.whole && !t.damaged})
 		}
 	}
 	s.mu.Unlock()
@@ -363,7 +374,9 @@ func (s *Store) findPart(name string, h hash, buf []byte, passOn bool) ([]byte, 
 		f, err := os.Open(filepath.Join(c.t.dir, e.Path))
 		var b []byte
 		if err == nil {
-			if passOn && c.fresh {
+			// If several versions have the part, the report of a mismatch would not identify the file.
+			leftToReceiver := check == checkSuspect && c.intact && len(all) == 1
+			if leftToReceiver || (check != checkAll && c.fresh) {
 				b, err = e.readUnchecked(f, int(c.part), buf)
 			} else {
 				b, err = e.read(f, int(c.part), buf)
