@@ -3,15 +3,18 @@ package recipes
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// addressEvery is how often an instance that gave only its port asks for the node's address, and how long it waits.
+// addressEvery is how often a client asks for the node's address while instances follow it, and how long it waits.
 const addressEvery = 2 * time.Second
 
 // completeAddr puts the node's address before an Addr that is only a port, and returns that port. It leaves any other
@@ -36,18 +39,59 @@ func (c *Client) nodeAddress(ctx context.Context) (string, error) {
 	return c.opt.Address(ctx)
 }
 
+// addressFollowers are a client's instances that gave only their port. One goroutine polls the address for all of them.
+type addressFollowers struct {
+	mu  sync.Mutex
+	all map[*Registration]struct{} // nil while followNode does not run
+}
+
+// add adds an instance, and reports whether the caller must start followNode.
+func (f *addressFollowers) add(r *Registration) (first bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	first = f.all == nil
+	if first {
+		f.all = map[*Registration]struct{}{}
+	}
+	f.all[r] = struct{}{}
+	return first
+}
+
+// prune drops the closed instances, and returns the others. If there are none, followNode must return.
+func (f *addressFollowers) prune() []*Registration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	maps.DeleteFunc(f.all, func(r *Registration, _ struct{}) bool { return r.ctx.Err() != nil })
+	if len(f.all) == 0 {
+		f.all = nil
+	}
+	return slices.Collect(maps.Keys(f.all))
+}
+
 // followLocked keeps the instance at that port of the node's address from now on. An empty port ends that.
 func (r *Registration) followLocked(port string) {
 	r.port = port
-	if port != "" && !r.follows {
-		r.follows = r.c.engine.Go(r.followNode)
+	if port == "" {
+		return
+	}
+	first := r.c.addressFollowers.add(r)
+	if first {
+		r.c.engine.Go(r.c.followNode)
 	}
 }
 
 // followNode declares each new address of the node. While the node tells none, as in a restart, the last one stays.
-func (r *Registration) followNode() {
-	for wait.Sleep(r.ctx, addressEvery) {
-		if host, err := r.c.nodeAddress(r.ctx); err == nil {
+func (c *Client) followNode() {
+	for wait.Sleep(c.engine.Open, addressEvery) {
+		followers := c.addressFollowers.prune()
+		if len(followers) == 0 {
+			return
+		}
+		host, err := c.nodeAddress(c.engine.Open)
+		if err != nil {
+			continue
+		}
+		for _, r := range followers {
 			r.moveTo(host)
 		}
 	}

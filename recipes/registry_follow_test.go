@@ -3,7 +3,9 @@ package recipes_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -36,6 +38,42 @@ func TestInstanceFollowsItsNode(t *testing.T) {
 		move("10.0.0.3", "web1:80")
 		me.Update(w.ctx, func(in *recipes.Instance) { in.Addr = "81" })
 		move("10.0.0.4", "10.0.0.4:81")
+	})
+}
+
+func TestInstancesShareOneAddressPoll(t *testing.T) {
+	virtually(t, func(t *testing.T, w *world) {
+		var host atomic.Value
+		var queries atomic.Int64
+		host.Store("10.0.0.1")
+		c, _ := w.process(recipes.Options{Address: func(context.Context) (string, error) {
+			queries.Add(1)
+			return host.Load().(string), nil
+		}})
+		wantQueries := func(want int64) {
+			t.Helper()
+			queries.Store(0)
+			time.Sleep(5 * time.Second)
+			if got := queries.Load(); got != want {
+				t.Errorf("%d queries in five seconds, want %d", got, want)
+			}
+		}
+		for _, next := range []string{"10.0.0.2", "10.0.0.3"} { // the second round restarts the poll
+			var all []*recipes.Registration
+			for i := range 10 {
+				all = append(all, must(c.Register(w.ctx, recipes.Instance{Service: "web", ID: fmt.Sprint("i", i), Addr: fmt.Sprint(8000 + i)})))
+			}
+			host.Store(next)
+			wantQueries(2)
+			instances := must(w.any.Service("web").Info(w.ctx)).Instances
+			for i, r := range all {
+				if !strings.HasPrefix(instances[i].Addr, next+":") {
+					t.Errorf("an instance is at %s, want %s", instances[i].Addr, next)
+				}
+				r.Close(w.ctx)
+			}
+			wantQueries(0)
+		}
 	})
 }
 
