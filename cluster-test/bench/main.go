@@ -24,7 +24,6 @@ import (
 	"github.com/quorate/quorate/cluster-test/bench/files"
 	"github.com/quorate/quorate/cluster-test/bench/fleet"
 	"github.com/quorate/quorate/cluster-test/bench/formation"
-	"github.com/quorate/quorate/cluster-test/bench/holds"
 	"github.com/quorate/quorate/cluster-test/bench/member"
 	"github.com/quorate/quorate/cluster-test/bench/overload"
 	"github.com/quorate/quorate/cluster-test/bench/recipes"
@@ -42,7 +41,6 @@ var (
 	sideBySide  recipes.Bench
 	peers       recipes.Peers
 	directories files.Bench
-	services    recipes.Services
 	forming     formation.Bench
 	lifecycle   formation.Lifecycle
 	cost        formation.Cost
@@ -52,28 +50,22 @@ var (
 )
 
 var benches = []bench{
-	{name: "member", about: "one member in the process: start, close, watches, reads, what it costs", run: member.Run},
-	{name: "formation", about: "three nodes: how they form a cluster, come back after a power cut, read, what they cost", run: forming.Run, flags: forming.Flags},
-	{name: "lifecycle", about: "machines that come into a cluster that runs, voters up and down under load, new addresses, snapshots", run: lifecycle.Run, flags: lifecycle.Flags},
+	{name: "member", about: "one node: its start, a read beside stock etcd, the size of peer", run: member.Run},
+	{name: "formation", about: "three nodes: forming a cluster, a power cut, idle cost", run: forming.Run, flags: forming.Flags},
+	{name: "lifecycle", about: "machines that join a running cluster", run: lifecycle.Run, flags: lifecycle.Flags},
 	{name: "cost", about: "a small box: reads at a boot, writes to the flash and memory, beside stock etcd", run: cost.Run, flags: cost.Flags},
-	{name: "fleet", about: "nodes without a member: calls beside a stock client, deaths of members, what 100 cost, 1,000 clients", run: served.Run, flags: served.Flags},
-	{name: "http", about: "who leads over HTTP, beside etcd's own gateway; idle streams of events", run: formation.HTTP},
-	{name: "holds", about: "locks that programs hold over HTTP: a free one, a killed holder, memory, 500 at once", run: holds.Run},
-	{name: "backup", about: "the part of lifecycle about snapshots and a restore", run: formation.Backup},
-	{name: "repairs", about: "going on alone after a loss; a restore in a running cluster beside writes", run: formation.Repairs},
-	{name: "recipes", about: "locks, elections, queues and the registry, in turns with etcd's own recipes", run: sideBySide.Run, flags: sideBySide.Flags},
+	{name: "fleet", about: "nodes without a member: a write beside etcd's client, and what 100 cost", run: served.Run, flags: served.Flags},
+	{name: "recipes", about: "locks and elections, in turns with etcd's own recipes", run: sideBySide.Run, flags: sideBySide.Flags},
 	{name: "peers", about: "queues, in turns with NATS JetStream, embedded in the same way", run: peers.Run, flags: peers.Flags},
 	{name: "disks", about: "locks and queues where a sync takes 1 ms and 30 ms, in turns with etcd's own recipes and NATS", run: disks.Run, flags: disks.Flags},
-	{name: "overload", about: "floods, a slow disk and a stall, beside three stock etcd members under the same limits", run: overloaded.Run, flags: overloaded.Flags},
-	{name: "files", about: "a directory to all machines, beside rsync; locks meanwhile", run: directories.Run, flags: directories.Flags},
-	{name: "services", about: "settings, copies of keys and schedules, beside raw watches", run: services.Run, flags: services.Flags},
+	{name: "overload", about: "a flood of puts, beside stock etcd under the same limits", run: overloaded.Run, flags: overloaded.Flags},
+	{name: "files", about: "a directory to three machines, beside rsync", run: directories.Run, flags: directories.Flags},
 }
 
 // children are this program as the child of a bench.
 var children = map[string]func(stdin io.Reader) error{
-	member.IdleArg: member.Idle, formation.BareArg: formation.Bare, formation.ReaderArg: formation.Reader, formation.AloneArg: formation.Alone,
-	holds.HolderArg: holds.Holder, formation.BoxArg: formation.Box,
-	fleet.ChildArg: fleet.Child, overload.ChildArg: overload.Child,
+	formation.BoxArg: formation.Box,
+	fleet.ChildArg:   fleet.Child, overload.ChildArg: overload.Child,
 	recipes.DiskArg: func(stdin io.Reader) error {
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 		defer stop()

@@ -8,20 +8,15 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net/url"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	etcdembed "go.etcd.io/etcd/server/v3/embed"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/v3client"
-	"go.uber.org/zap"
 
+	"github.com/quorate/quorate/cluster-test/rig"
 	"github.com/quorate/quorate/cluster-test/writer"
-	"github.com/quorate/quorate/internal/pki"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
 )
@@ -45,12 +40,12 @@ func Main() {
 type config struct {
 	Name, Dir, Address string
 	Port               int
+	Serial             bool // see member.writes
 
 	Secret string // a node of ours, if there is one
 	Join   []string
 
-	Founders string // else a member of stock etcd
-	TLS      pki.Files
+	StockSocket string // else a client of the stock member at this socket
 }
 
 // What follows on standard input; each is answered by one line.
@@ -59,6 +54,7 @@ const (
 	begin = "begin" // to write; ok
 	look  = "look"  // the writes since then, as JSON
 	quiet = "quiet" // the same, when those under way have ended or a second is over, and write no more
+	stop  = "stop"  // gracefully; ok comes first
 	pid   = "pid"   // of this process
 	hold  = "hold"  // to want the lock, from now on; ok
 	held  = "held"  // since when it holds it, in nanoseconds since 1970; 0: not yet
@@ -110,6 +106,9 @@ func serve(in io.Reader, out io.Writer) error {
 	for lines.Scan() {
 		what, name, _ := strings.Cut(lines.Text(), " ")
 		switch what {
+		case stop:
+			fmt.Fprintln(out, "ok")
+			return m.close()
 		case pid:
 			fmt.Fprintln(out, os.Getpid())
 		case hold:
@@ -120,7 +119,7 @@ func serve(in io.Reader, out io.Writer) error {
 		case leads:
 			fmt.Fprintln(out, m.leads())
 		case begin:
-			w = m.writes("failover/" + c.Name)
+			w = m.writes("failover/"+c.Name, c.Serial)
 			fmt.Fprintln(out, "ok")
 		case look:
 			json.NewEncoder(out).Encode(w.Log())
@@ -147,40 +146,27 @@ func ours(c config) (*member, error) {
 	return &member{client: n.Etcd(), leads: func() bool { s := n.Status(); return s.Leader == s.ID }, close: n.Close, node: n}, n.Ready(context.Background())
 }
 
-// stock is etcd as its documentation has it, with the same timing, certificates and
-// way of writing: in the process.
+// stock is a client of the stock member on this machine.
 func stock(c config) (*member, error) {
-	e := etcdembed.NewConfig()
-	e.Name, e.Dir, e.InitialCluster = c.Name, filepath.Join(c.Dir, "etcd"), c.Founders
-	peer := url.URL{Scheme: "https", Host: fmt.Sprint(c.Address, ":", c.Port)}
-	e.ListenPeerUrls, e.AdvertisePeerUrls = []url.URL{peer}, []url.URL{peer}
-	client := url.URL{Scheme: "unix", Path: c.Dir + ".run/etcd.sock"}
-	e.ListenClientUrls, e.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
-	e.ZapLoggerBuilder = etcdembed.NewZapLoggerBuilder(zap.NewNop())
-	t := &e.PeerTLSInfo
-	t.CertFile, t.KeyFile, t.ClientCertFile, t.ClientKeyFile = c.TLS.CertFile, c.TLS.KeyFile, c.TLS.ClientCertFile, c.TLS.ClientKeyFile
-	t.TrustedCAFile, t.ServerName, t.AllowedCNs, t.ClientCertAuth, t.SkipClientSANVerify = c.TLS.CAFile, c.TLS.ServerName, c.TLS.AllowedCNs, true, true
-	s, err := etcdembed.StartEtcd(e)
+	client, err := rig.DialStock(context.Background(), c.StockSocket)
 	if err != nil {
 		return nil, err
 	}
-	select {
-	case <-s.Server.ReadyNotify():
-	case err := <-s.Err():
-		return nil, err
-	}
-	return &member{
-		client: v3client.New(s.Server), leads: func() bool { return s.Server.Leader() == s.Server.MemberID() }, close: func() error { s.Close(); return nil },
-	}, nil
+	return &member{client: client, leads: func() bool { return rig.IsLeader(context.Background(), client) }, close: client.Close}, nil
 }
 
-// writes begins a write every few milliseconds.
-func (m *member) writes(key string) *writer.Writer {
+// writes begins a write every few milliseconds, or if serial is set, as soon as the previous one has returned.
+func (m *member) writes(key string, serial bool) *writer.Writer {
 	value := strings.Repeat("v", 100)
-	return writer.Start(writer.Config{Every: 5 * time.Millisecond, Put: func(ctx context.Context, _ int) error {
+	c := writer.Config{Every: 5 * time.Millisecond}
+	if serial {
+		c = writer.Config{Every: 100 * time.Microsecond, Most: 1}
+	}
+	c.Put = func(ctx context.Context, _ int) error {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		_, err := m.client.Put(ctx, key, value)
 		return err
-	}})
+	}
+	return writer.Start(c)
 }

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -19,7 +18,6 @@ import (
 	"github.com/quorate/quorate/cluster-test/slowsync"
 	"github.com/quorate/quorate/cluster-test/wire"
 	"github.com/quorate/quorate/cluster-test/writer"
-	"github.com/quorate/quorate/internal/pki"
 )
 
 const (
@@ -35,10 +33,8 @@ type Loss struct {
 	Sync  time.Duration // each fsync takes longer by this
 
 	// Beside is the program whose nodes are the other cluster, which loses its leaders in
-	// turns with ours. If empty, that is one of stock etcd.
+	// turns with ours. If empty, that is one of stock etcd, which allows neither Delay nor Cut.
 	Beside string
-	// Every is 1 if the other cluster loses one each time, 5 if each fifth time.
-	Every int
 	// Together makes both clusters lose their leaders at the same moment. That saves time if each
 	// loss takes seconds.
 	Together bool
@@ -51,6 +47,7 @@ const (
 	Killed How = iota
 	Stopped
 	Cut
+	Graceful // the other cluster is then one of ours, whose leader is killed
 )
 
 // Samples has two times for each loss. The first runs until a new write succeeds on both other
@@ -71,7 +68,7 @@ func Measure(ctx context.Context, site *rig.Site, l Loss, say func(format string
 	if err != nil {
 		return ours, other, err
 	}
-	for _, k := range []kind{{program: self}, {program: cmp.Or(l.Beside, self), stock: l.Beside == ""}} {
+	for _, k := range []kind{{program: self}, {program: cmp.Or(l.Beside, self), stock: l.Beside == "" && l.How != Graceful}} {
 		c, err := form(ctx, site, l, k)
 		cs = append(cs, c)
 		if err != nil {
@@ -82,11 +79,12 @@ func Measure(ctx context.Context, site *rig.Site, l Loss, say func(format string
 		var turn sync.WaitGroup
 		errs := make([]error, len(cs))
 		for j, c := range cs {
-			if j == 1 && i%max(1, l.Every) != 0 {
-				continue
+			how := l.How
+			if j == 1 && how == Graceful {
+				how = Killed
 			}
 			lose := func() error {
-				writes, calls, err := c.lose(ctx, l.How)
+				writes, calls, err := c.lose(ctx, how)
 				if err != nil {
 					return c.explain(err)
 				}
@@ -192,9 +190,12 @@ func form(ctx context.Context, site *rig.Site, l Loss, k kind) (c *cluster, err 
 	if err != nil {
 		return c, err
 	}
-	keys, err := pki.Derive(pki.NewSecret(), "failover")
-	if err != nil {
-		return c, err
+	var stock rig.StockCluster
+	if k.stock {
+		stock, err = site.NewStock(ctx, dir, rig.StockOptions{Members: nodes, PeerTLS: true})
+		if err != nil {
+			return c, err
+		}
 	}
 	if l.Delay > 0 || l.How == Cut {
 		if c.machines, err = site.NewMachines(filepath.Base(dir), nodes); err != nil {
@@ -205,7 +206,7 @@ func form(ctx context.Context, site *rig.Site, l Loss, k kind) (c *cluster, err 
 	if err != nil {
 		return c, err
 	}
-	var join, founders []string
+	var join []string
 	for i, a := range addrs {
 		m := &process{site: site, disk: c.disk, args: []string{k.program, Arg}}
 		m.Name, m.Dir, m.Address, m.Port = fmt.Sprint("n", i), filepath.Join(dir, fmt.Sprint("n", i)), a.Addr().String(), int(a.Port())
@@ -215,22 +216,22 @@ func form(ctx context.Context, site *rig.Site, l Loss, k kind) (c *cluster, err 
 		if c.machines != nil {
 			m.Address, m.args = c.machines.Address(i).String(), append(c.machines.On(i), m.args...)
 		}
-		at := fmt.Sprint(m.Address, ":", m.Port)
-		join, founders = append(join, at), append(founders, m.Name+"=https://"+at)
+		join = append(join, fmt.Sprint(m.Address, ":", m.Port))
+		m.Serial = l.How == Graceful // a leadership transfer is so short that spaced writes may miss it
 		if err := errors.Join(os.Mkdir(m.Dir, 0o700), os.Mkdir(m.Dir+".run", 0o700)); err != nil {
 			return c, err
 		}
 		if k.stock {
-			if m.TLS, err = keys.WriteFiles(m.Dir+".tls", 0, time.Now()); err != nil {
-				return c, err
-			}
+			m.stock = stock[i]
+			m.stock.Disk = c.disk
+			m.StockSocket = m.stock.Socket
 		} else {
 			m.Secret = secret
 		}
 		c.members = append(c.members, m)
 	}
 	for _, m := range c.members {
-		m.Join, m.Founders = join, strings.Join(founders, ",")
+		m.Join = join
 		if err := m.start(); err != nil {
 			return c, err
 		}
@@ -294,11 +295,15 @@ func (c *cluster) lose(ctx context.Context, how How) (writes, calls time.Duratio
 	at := time.Now()
 	switch how {
 	case Killed:
-		old.Signal(syscall.SIGKILL)
+		old.server().Signal(syscall.SIGKILL)
 	case Stopped:
-		old.Signal(syscall.SIGSTOP)
+		old.server().Signal(syscall.SIGSTOP)
 	case Cut:
 		c.around(l, wire.Link{Cut: true})
+	case Graceful:
+		if err := old.ask(ctx, stop, nil); err != nil {
+			return 0, 0, err
+		}
 	}
 	for i, m := range c.members {
 		if i == l {
@@ -322,12 +327,17 @@ func (c *cluster) lose(ctx context.Context, how How) (writes, calls time.Duratio
 	}
 	switch how {
 	case Killed:
-		old.Off()
+		old.kill()
 		return writes, calls, old.again(ctx)
 	case Stopped:
-		old.Signal(syscall.SIGCONT)
+		old.server().Signal(syscall.SIGCONT)
 	case Cut:
 		c.around(l, wire.Link{})
+	case Graceful:
+		if err := old.Wait(ctx); err != nil {
+			return 0, 0, err
+		}
+		return writes, calls, old.again(ctx)
 	}
 	return writes, calls, old.hears(ctx)
 }
@@ -342,7 +352,7 @@ func (c *cluster) explain(err error) error {
 
 func (c *cluster) close() (err error) {
 	for _, m := range c.members {
-		m.Off()
+		m.kill()
 	}
 	c.disk.Close()
 	if c.machines != nil {

@@ -15,16 +15,36 @@ import (
 type process struct {
 	config
 	rig.Program
-	site *rig.Site
-	disk *slowsync.Disk
-	args []string
+	site  *rig.Site
+	disk  *slowsync.Disk
+	args  []string
+	stock *rig.StockMember // the process that the child is a client of; nil if the child has a node
 }
 
 func (m *process) start() (err error) {
+	if m.stock != nil {
+		if err := m.stock.Start(); err != nil {
+			return err
+		}
+	}
 	if m.Program, err = m.site.Launch(rig.Launch{Args: m.args, Log: m.Dir + ".log", Disk: m.disk}); err != nil {
 		return err
 	}
 	return m.Send(m.config)
+}
+
+// server returns the process that has the etcd member.
+func (m *process) server() rig.Program {
+	if m.stock != nil {
+		return m.stock.Program
+	}
+	return m.Program
+}
+
+// kill kills the child and its stock member.
+func (m *process) kill() {
+	m.server().Off()
+	m.Off()
 }
 
 // again starts a member that has ended, and waits until it is ready.

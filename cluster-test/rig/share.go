@@ -13,7 +13,8 @@ const cpuRoot = "/sys/fs/cgroup/cpu"
 
 // Limit gives a program that share of one processor, by a control group that ends with the site.
 // It takes root.
-func (s *Site) Limit(p Program, share float64) error {
+// The others count against the same share.
+func (s *Site) Limit(p Program, share float64, others ...Program) error {
 	const period = 20 * time.Millisecond // short, since a program that has used its share stands still for the rest
 	quota := int(share * float64(period.Microseconds()))
 	root, files := groupRoots[0], [][2]string{{"cpu.max", fmt.Sprint(quota, " ", period.Microseconds())}}
@@ -21,6 +22,9 @@ func (s *Site) Limit(p Program, share float64) error {
 		root, files = cpuRoot, [][2]string{{"cpu.cfs_period_us", fmt.Sprint(period.Microseconds())}, {"cpu.cfs_quota_us", fmt.Sprint(quota)}}
 	}
 	dir := filepath.Join(root, fmt.Sprint(s.Name(), "-", p.Pid()))
+	for _, other := range others {
+		files = append(files, [2]string{"cgroup.procs", fmt.Sprint(other.Pid())})
+	}
 	err := os.Mkdir(dir, 0o755)
 	for _, f := range append(files, [2]string{"cgroup.procs", fmt.Sprint(p.Pid())}) {
 		if err == nil {

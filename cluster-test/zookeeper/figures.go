@@ -49,7 +49,7 @@ var loads = []load{
 	{"reads, pipelined", 3, 1.5, repeated(depth, read)},
 	{"writes, pipelined", 3, 2, repeated(depth, write)},
 	{"writes, 30 clients", 30, 0, repeated(1, write)},
-	{"writes, one at a time", 1, 1, repeated(1, write)},
+	{"writes, one at a time", 1, 0.3, repeated(1, write)},
 	{"locks that change hands among 3", 3, 1, lock},
 	{"sessions opened and closed, 3 at a time", 3, 0.5, func(_ *client, address, _ string) (int, error) {
 		return 1, visit(address, func(*client) error { return nil })

@@ -28,10 +28,7 @@ type cluster struct {
 	join    []string
 	members []*process
 
-	profiles string // a directory for them; empty for none
-
-	endpoints []string  // the voters' ports for stock clients, if they have any
-	tls       pki.Files // of these ports
+	tls pki.Files // of the voters' ports for etcd's client, if they have any
 }
 
 // A process is a child with one node or many.
@@ -81,7 +78,8 @@ func form(ctx context.Context, site *rig.Site, say func(format string, args ...a
 		m := c.newProcess(fmt.Sprint("n", i+1), addrs[i:i+1], 0)
 		if ports && i < rig.Voters {
 			at := "https://" + addrs[rig.Voters+1+i].String()
-			m.first.Endpoints, m.first.TLS, c.endpoints = []string{at}, c.tls, append(c.endpoints, at)
+			m.first.Endpoints = []string{at}
+			m.first.TLS = c.tls
 		}
 		c.members = append(c.members, m)
 	}
@@ -176,54 +174,10 @@ func (c *cluster) leader(ctx context.Context, members []*process) (leader *proce
 	return leader, err
 }
 
-// serving returns the member that serves the first node of p.
-func (c *cluster) serving(ctx context.Context, p *process) (*process, error) {
-	i := -1
-	err := until(ctx, "a member serves "+p.name, func() (bool, error) {
-		r, err := p.ask(ctx, order{Do: "status"})
-		i = slices.IndexFunc(c.members, func(m *process) bool { return m.name == r.Status.ServedBy })
-		return i >= 0, err
-	})
-	if err != nil {
-		return nil, err
-	}
-	return c.members[i], nil
-}
-
-// kill kills a member while the writers write, and starts it again. It returns for each writer the
-// time until a write was done that began after the kill.
-func (c *cluster) kill(ctx context.Context, victim *process, writers []*process) (stops []time.Duration, err error) {
-	for _, w := range writers {
-		if _, err := w.ask(ctx, order{Do: "write"}); err != nil {
-			return nil, err
-		}
-	}
-	wait.Sleep(ctx, time.Second)
-	at := time.Now()
-	victim.Off()
-	wait.Sleep(ctx, 200*time.Millisecond) // the question below takes a processor
-	for _, w := range writers {
-		r, err := w.ask(ctx, order{Do: "written", At: at})
-		if err != nil {
-			return nil, err
-		}
-		stops = append(stops, r.Took.Round(100*time.Microsecond))
-	}
-	return stops, c.launch(ctx, victim)
-}
-
 // busy is the processor time of all members during d, in percent of a core. It begins when what came
 // before has calmed down.
-func (c *cluster) busy(ctx context.Context, name string, d time.Duration) (percent float64, err error) {
+func (c *cluster) busy(ctx context.Context, d time.Duration) (percent float64, err error) {
 	wait.Sleep(ctx, d/3)
-	err = c.profiled(ctx, name, c.members, func() (err error) {
-		percent, err = c.used(ctx, d)
-		return err
-	})
-	return percent, err
-}
-
-func (c *cluster) used(ctx context.Context, d time.Duration) (percent float64, err error) {
 	var used [2]time.Duration
 	var at [2]time.Time
 	for i, pause := range []time.Duration{0, d} {

@@ -12,64 +12,36 @@ import (
 
 	"github.com/quorate/quorate/cluster-test/bench/figure"
 	"github.com/quorate/quorate/node"
-	"github.com/quorate/quorate/recipes"
 )
-
-// A pair is the medians of one call, by a node without a member and by a stock client.
-type pair struct {
-	Name        string
-	Ours, Stock time.Duration
-	Ratio       float64 // the median of the turns' ratios
-}
 
 const turns, callsInTurn = 11, 40
 
-// compare makes each call in turns by n and by a stock client. Locks are the same recipe on both.
-func compare(ctx context.Context, n *node.Node, o order) (pairs []pair, err error) {
+// compare writes in turns by n and by etcd's client.
+func compare(ctx context.Context, n *node.Node, o order) (figure.Row, error) {
 	stock, err := stockClient(o)
 	if err != nil {
-		return nil, err
+		return figure.Row{}, err
 	}
 	defer stock.Close()
-	onStock, err := recipes.New(stock)
-	if err != nil {
-		return nil, err
-	}
-	defer onStock.Close(ctx)
-	etcd, locks := [2]*clientv3.Client{n.Etcd(), stock}, [2]*recipes.Mutex{n.Mutex("ours"), onStock.Mutex("stock")}
-	for _, c := range []struct {
-		name string
-		call func(side int) error
-	}{
-		{"write", func(side int) error { _, err := etcd[side].Put(ctx, "/k", "v"); return err }},
-		{"read", func(side int) error { _, err := etcd[side].Get(ctx, "/k"); return err }},
-		{"lock and release", func(side int) error {
-			held, err := locks[side].Lock(ctx)
-			if err != nil {
-				return err
-			}
-			return held.Release(ctx)
-		}},
-	} {
-		var medians [2][]time.Duration
-		var ratios []float64
-		for turn := range turns {
-			for _, side := range []int{turn % 2, 1 - turn%2} {
-				var took []time.Duration
-				for range callsInTurn {
-					began := time.Now()
-					if err := c.call(side); err != nil {
-						return pairs, err
-					}
-					took = append(took, time.Since(began))
+	clients := [2]*clientv3.Client{n.Etcd(), stock}
+	var medians [2][]float64
+	var ratios []float64
+	for turn := range turns {
+		for _, side := range []int{turn % 2, 1 - turn%2} {
+			var took []time.Duration
+			for range callsInTurn {
+				began := time.Now()
+				if _, err := clients[side].Put(ctx, "/k", "v"); err != nil {
+					return figure.Row{}, err
 				}
-				medians[side] = append(medians[side], figure.Quantile(took, 0.5))
+				took = append(took, time.Since(began))
 			}
-			ratios = append(ratios, float64(medians[0][turn])/float64(medians[1][turn]))
+			medians[side] = append(medians[side], figure.Milliseconds(figure.Quantile(took, 0.5)))
 		}
-		pairs = append(pairs, pair{c.name, figure.Quantile(medians[0], 0.5), figure.Quantile(medians[1], 0.5), figure.Median(ratios)})
+		ratios = append(ratios, medians[0][turn]/medians[1][turn])
 	}
-	return pairs, nil
+	const name = "without a member: write, p50"
+	return figure.Within(name, figure.Median(medians[0]), figure.Median(medians[1]), figure.Median(ratios), "ms", 1.25, "etcd's client with TLS"), nil
 }
 
 func stockClient(o order) (*clientv3.Client, error) {

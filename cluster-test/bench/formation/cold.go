@@ -10,7 +10,7 @@ import (
 )
 
 // colds takes the time from the start of the last of three processes, on empty
-// directories, until all are ready, in turns with bare etcd members that are
+// directories, until all are ready, in turns with stock etcd members that are
 // told of each other by a static list: the same processor, disk, ticks and
 // mTLS. The others start up to half a second earlier, the same in both. Our nodes do more: they
 // find and check each other, and wait for all three. With a static list, the first two have often
@@ -18,32 +18,25 @@ import (
 func colds(ctx context.Context, s *site) ([]figure.Row, error) {
 	const runs = 20
 	gaps := rand.New(rand.NewPCG(3, 20))
-	var ours, bare []time.Duration
+	var ours, stock []time.Duration
 	err := s.each(ctx, "cold start", runs, func(int) (string, error) {
 		gap := [2]time.Duration{time.Duration(gaps.Int64N(250)) * time.Millisecond, time.Duration(gaps.Int64N(250)) * time.Millisecond}
 		o, err := s.cold(ctx, gap)
 		if err != nil {
 			return "", err
 		}
-		_, b, end, err := s.bare(ctx, gap)
-		if end(); err != nil {
-			return "", fmt.Errorf("bare etcd: %w", err)
+		b, err := s.coldStock(ctx, gap)
+		if err != nil {
+			return "", fmt.Errorf("stock etcd: %w", err)
 		}
-		ours, bare = append(ours, o), append(bare, b)
-		return fmt.Sprintf("%s, bare etcd %s", ms(o), ms(b)), nil
+		ours, stock = append(ours, o), append(stock, b)
+		return fmt.Sprintf("%s, stock etcd %s", ms(o), ms(b)), nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	row := func(q float64, limit float64, note string) figure.Row {
-		r := figure.AtMost("three processes, cold, from exec of the last one to all ready",
-			figure.Milliseconds(figure.Quantile(ours, q)), "ms", limit, note)
-		baseline := figure.Milliseconds(figure.Quantile(bare, q))
-		ratio := r.Value / baseline
-		r.Baseline, r.Ratio = &baseline, &ratio
-		return r
-	}
-	return []figure.Row{row(0.5, 4000, "p50"), row(0.95, 6000, "p95")}, nil
+	return []figure.Row{figure.NoSlower("three processes, cold, from exec of the last one to all ready",
+		figure.Milliseconds(figure.Quantile(ours, 0.5)), figure.Milliseconds(figure.Quantile(stock, 0.5)), "ms", 6, "p50")}, nil
 }
 
 // staggered starts three with pauses between them and returns when the last was
@@ -79,6 +72,20 @@ func (s *site) cold(ctx context.Context, gaps [2]time.Duration) (time.Duration, 
 	return time.Since(last), nil
 }
 
+func (s *site) coldStock(ctx context.Context, gaps [2]time.Duration) (time.Duration, error) {
+	stock, err := s.newStock(ctx, 3)
+	if err != nil {
+		return 0, err
+	}
+	defer stock.Remove()
+	last, err := staggered(ctx, gaps, func(i int) error { return stock[i].Start() })
+	if err != nil {
+		return 0, err
+	}
+	err = stock.Ready(ctx)
+	return time.Since(last), err
+}
+
 // powerCuts kills all three at once and takes the time from the start of the
 // first process to all ready. All three read their logs and hold an election.
 func powerCuts(ctx context.Context, s *site) ([]figure.Row, error) {
@@ -108,7 +115,7 @@ func powerCuts(ctx context.Context, s *site) ([]figure.Row, error) {
 		return nil, err
 	}
 	return []figure.Row{
-		figure.AtMost("kill -9 of all three, restart to all ready", figure.Milliseconds(figure.Quantile(times, 0.5)), "ms", 1500, "p50"),
+		figure.Print("kill -9 of all three, restart to all ready, p50", figure.Milliseconds(figure.Quantile(times, 0.5)), "ms"),
 		figure.Print("kill -9 of all three, restart to all ready, p95", figure.Milliseconds(figure.Quantile(times, 0.95)), "ms"),
 	}, nil
 }

@@ -55,24 +55,38 @@ func Box(stdin io.Reader) error {
 	return nil
 }
 
-// A booter is a child that has its data on a device.
+// A booter is a process that has its data on a device.
 type booter struct {
-	arg, socket string
-	in          any
-	device      rig.Device
+	socket string
+	launch func() (rig.Program, error) // returns when the process is ready
+	device rig.Device
 	rig.Program
 	reads, processor []float64 // of each boot
 }
 
-func (b *booter) start(ctx context.Context, s *site) (err error) {
-	if b.Program, err = s.child(b.arg, string(b.device)+".log", b.in); err != nil {
-		return err
+func (b *booter) start() (err error) {
+	b.Program, err = b.launch()
+	return err
+}
+
+// startBox starts this program as a Box, and waits until it is ready.
+func (s *site) startBox(ctx context.Context, box boxNode) (p rig.Program, err error) {
+	self, err := os.Executable()
+	if err != nil {
+		return p, err
 	}
-	return b.Expect(ctx, "ready")
+	p, err = s.Start(filepath.Join(s.Dir, "box.log"), self, BoxArg)
+	if err != nil {
+		return p, err
+	}
+	if err := p.Send(box); err != nil {
+		return p, err
+	}
+	return p, p.Expect(ctx, "ready")
 }
 
 // boot kills the child, and measures its start with an empty page cache.
-func (b *booter) boot(ctx context.Context, s *site) error {
+func (b *booter) boot() error {
 	b.Off()
 	if err := b.device.Remount(); err != nil {
 		return err
@@ -81,7 +95,7 @@ func (b *booter) boot(ctx context.Context, s *site) error {
 	if err != nil {
 		return err
 	}
-	if err := b.start(ctx, s); err != nil {
+	if err := b.start(); err != nil {
 		return err
 	}
 	used, err := figure.ProcessorTime(b.Pid())
@@ -113,7 +127,12 @@ func (b *booter) heap(ctx context.Context) (float64, error) {
 func largeBoot(ctx context.Context, s *site) ([]figure.Row, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*patience)
 	defer cancel()
-	ins, dir, err := s.bareMembers()
+	cluster, err := s.newStock(ctx, 1)
+	if err != nil {
+		return nil, err
+	}
+	defer cluster.Remove()
+	dir, err := os.MkdirTemp(s.Dir, "b")
 	if err != nil {
 		return nil, err
 	}
@@ -122,17 +141,21 @@ func largeBoot(ctx context.Context, s *site) ([]figure.Row, error) {
 	if err != nil {
 		return nil, err
 	}
-	bare := ins[0]
-	bare.Cluster = bare.Name + "=" + bare.URL
 	box := boxNode{Dir: filepath.Join(dir, "box", "data"), Socket: filepath.Join(dir, "peer.sock"), Secret: node.NewSecret(), Addr: addrs[0]}
-	stock := &booter{arg: BareArg, in: bare, socket: bare.Socket, device: rig.Device(bare.Dir)}
-	ours := &booter{arg: BoxArg, in: box, socket: filepath.Join(dir, "etcd.sock"), device: rig.Device(filepath.Dir(box.Dir))}
+	etcd := cluster[0]
+	stock := &booter{socket: etcd.Socket, device: rig.Device(etcd.Dir)}
+	stock.launch = func() (rig.Program, error) {
+		err := cluster.Start(ctx)
+		return etcd.Program, err
+	}
+	ours := &booter{socket: filepath.Join(dir, "etcd.sock"), device: rig.Device(filepath.Dir(box.Dir))}
+	ours.launch = func() (rig.Program, error) { return s.startBox(ctx, box) }
 	defer func() { stock.Off(); ours.Off() }()
 	for _, b := range []*booter{stock, ours} {
 		if err := b.device.Make(); err != nil {
 			return nil, err
 		}
-		if err := b.start(ctx, s); err != nil {
+		if err := b.start(); err != nil {
 			return nil, err
 		}
 		if err := fillLarge(ctx, b.socket, 0, 400); err != nil {
@@ -146,7 +169,7 @@ func largeBoot(ctx context.Context, s *site) ([]figure.Row, error) {
 	after := 0.0
 	for range 3 {
 		for _, b := range []*booter{stock, ours} {
-			if err := b.boot(ctx, s); err != nil {
+			if err := b.boot(); err != nil {
 				return nil, err
 			}
 		}

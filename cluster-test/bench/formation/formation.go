@@ -8,8 +8,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"time"
 
@@ -22,7 +20,7 @@ type Bench struct{ only regexp.Regexp }
 
 // Flags adds its flags.
 func (b *Bench) Flags(f *flag.FlagSet) {
-	f.TextVar(&b.only, "only", regexp.MustCompile(""), "measure only the parts that match this `regexp`: cold, power, boxes, reads, idle")
+	f.TextVar(&b.only, "only", regexp.MustCompile(""), "measure only the parts that match this `regexp`: cold, power, idle")
 }
 
 // Run measures all figures of three nodes, in a few minutes.
@@ -39,8 +37,6 @@ func (b *Bench) Run(ctx context.Context, say func(format string, args ...any)) (
 	}{
 		{"cold starts", colds},
 		{"power cuts", powerCuts},
-		{"two boxes off", boxesOff},
-		{"linearizable reads", reads},
 		{"an idle node", idle},
 	} {
 		if !b.only.MatchString(part.name) {
@@ -62,12 +58,17 @@ func newSite(ctx context.Context, say func(format string, args ...any)) (s *site
 	if err != nil {
 		return nil, nil, err
 	}
-	s = &site{Site: r, peer: filepath.Join(r.Dir, "peer"), say: say}
-	if out, err := exec.CommandContext(ctx, "go", "build", "-o", s.peer, "github.com/quorate/quorate/cmd/peer").CombinedOutput(); err != nil {
+	peer, err := r.Build(ctx, "peer", "github.com/quorate/quorate/cmd/peer")
+	if err != nil {
 		r.End(false)
-		return nil, nil, fmt.Errorf("build peer: %w\n%s", err, out)
+		return nil, nil, err
 	}
-	return s, func() { r.End(false) }, nil
+	return &site{Site: r, peer: peer, say: say}, func() { r.End(false) }, nil
+}
+
+// newStock prepares a stock etcd cluster with mutual TLS, as nodes have.
+func (s *site) newStock(ctx context.Context, members int) (rig.StockCluster, error) {
+	return s.NewStock(ctx, s.Dir, rig.StockOptions{Members: members, PeerTLS: true})
 }
 
 // each runs a trial n times and prints its progress.

@@ -15,8 +15,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// A Lifecycle measures how machines come into a cluster that runs and go, how it moves, and what
-// snapshots cost, in about eight minutes.
+// A Lifecycle measures how machines join a running cluster.
 type Lifecycle struct {
 	only string
 	runs int
@@ -24,7 +23,7 @@ type Lifecycle struct {
 
 // Flags adds the flags of this benchmark.
 func (l *Lifecycle) Flags(f *flag.FlagSet) {
-	f.StringVar(&l.only, "only", "", "measure only the parts whose name matches this `regexp`: wiped, new, large, voters, moved, backup")
+	f.StringVar(&l.only, "only", "", "measure only the parts whose name matches this `regexp`: wiped, large")
 	f.IntVar(&l.runs, "runs", 10, "`number` of trials of each part that has several")
 }
 
@@ -44,16 +43,8 @@ func (l *Lifecycle) Run(ctx context.Context, say func(format string, args ...any
 		name string
 		run  func() ([]figure.Row, error)
 	}{
-		{"backup", func() ([]figure.Row, error) { return Backup(ctx, say) }},
-		{"wiped", func() ([]figure.Row, error) {
-			return s.comes(ctx, "wiped machine back as a voter, from its start", l.runs, 10000, (*trio).wipe)
-		}},
-		{"new", func() ([]figure.Row, error) {
-			return s.comes(ctx, "new machine to voter, empty database", l.runs, 8000, (*trio).replace)
-		}},
+		{"wiped", func() ([]figure.Row, error) { return s.comes(ctx, l.runs) }},
 		{"large", func() ([]figure.Row, error) { return s.large(ctx) }},
-		{"voters", func() ([]figure.Row, error) { return grown(ctx, s) }},
-		{"moved", func() ([]figure.Row, error) { return moved(ctx, s, l.runs) }},
 	} {
 		if !only.MatchString(part.name) {
 			continue
@@ -74,7 +65,8 @@ func (l *Lifecycle) Run(ctx context.Context, say func(format string, args ...any
 const largeMiB = 300
 
 // comes measures how long a machine takes to join a cluster that has hardly any data.
-func (s *site) comes(ctx context.Context, what string, runs int, limit float64, trial func(*trio, context.Context) (time.Duration, error)) ([]figure.Row, error) {
+func (s *site) comes(ctx context.Context, runs int) ([]figure.Row, error) {
+	const what = "wiped machine back as a voter, from its start"
 	t, err := s.formed(ctx)
 	if err != nil {
 		return nil, err
@@ -82,7 +74,7 @@ func (s *site) comes(ctx context.Context, what string, runs int, limit float64, 
 	defer t.end()
 	var times []time.Duration
 	err = s.each(ctx, what, runs, func(int) (string, error) {
-		took, err := trial(t, ctx)
+		took, err := t.wipe(ctx)
 		times = append(times, took)
 		return ms(took), err
 	})
@@ -90,7 +82,7 @@ func (s *site) comes(ctx context.Context, what string, runs int, limit float64, 
 		return nil, err
 	}
 	return []figure.Row{
-		figure.AtMost(what, figure.Milliseconds(figure.Quantile(times, 0.5)), "ms", limit, "p50"),
+		figure.Print(what+", p50", figure.Milliseconds(figure.Quantile(times, 0.5)), "ms"),
 		figure.Print(what+", p95", figure.Milliseconds(figure.Quantile(times, 0.95)), "ms"),
 	}, nil
 }

@@ -11,7 +11,6 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/cluster-test/rig"
 )
@@ -37,16 +36,15 @@ type trio struct {
 	nodes []*rig.Daemon
 }
 
-// newTrio has nodes for addresses that differ by port on loopback, or are as given.
-func (s *site) newTrio(addrs ...netip.AddrPort) (t *trio, err error) {
-	t = &trio{site: s, addrs: addrs}
+// newTrio has nodes for addresses that differ by port on loopback.
+func (s *site) newTrio() (t *trio, err error) {
+	t = &trio{site: s}
 	if t.dir, err = os.MkdirTemp(s.Dir, "t"); err != nil {
 		return nil, err
 	}
-	if addrs == nil {
-		if t.addrs, err = s.Loopback(3); err != nil {
-			return nil, err
-		}
+	t.addrs, err = s.Loopback(3)
+	if err != nil {
+		return nil, err
 	}
 	t.nodes, err = s.NewDaemons(t.dir, clusterName, t.addrs, len(t.addrs))
 	return t, err
@@ -130,6 +128,6 @@ func (t *trio) awaitLeader(ctx context.Context) (leader *rig.Daemon, others []*r
 }
 
 // client speaks to the node's etcd over its socket.
-func client(b *rig.Daemon, opts ...grpc.DialOption) (*clientv3.Client, error) {
-	return clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + filepath.Join(b.Dir, "etcd.sock")}, Logger: zap.NewNop(), DialOptions: opts})
+func client(b *rig.Daemon) (*clientv3.Client, error) {
+	return clientv3.New(clientv3.Config{Endpoints: []string{"unix://" + filepath.Join(b.Dir, "etcd.sock")}, Logger: zap.NewNop()})
 }

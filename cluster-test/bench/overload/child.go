@@ -8,18 +8,15 @@ import (
 	"io"
 	"log/slog"
 	"net/netip"
-	"net/url"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
-	etcd "go.etcd.io/etcd/server/v3/embed"
-	"go.uber.org/zap"
 
+	"github.com/quorate/quorate/cluster-test/rig"
 	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/node"
 	"github.com/quorate/quorate/recipes"
@@ -38,9 +35,9 @@ type order struct {
 
 type start struct {
 	Self        int
-	Addrs       []string // of gossip; of raft for stock members
+	Addrs       []string // of gossip
 	Dir, Secret string
-	Stock       bool
+	StockSocket string // if set, the child starts no node, and uses that stock member
 }
 
 // A state answers each order.
@@ -80,9 +77,7 @@ func Child(stdin io.Reader) error {
 		case o.Holders > 0:
 			c.startHolders(ctx, o.Holders)
 		case o.Flood != nil:
-			if s.Flood, err = o.Flood.profiled(ctx, c.call(o.Flood.Kind)); err != nil {
-				return err
-			}
+			s.Flood = o.Flood.run(ctx, c.newPut())
 		case o.Write:
 			try, cancel := context.WithTimeout(ctx, deadline/2)
 			_, err = c.etcd.Put(try, "/calm", "")
@@ -98,16 +93,23 @@ func Child(stdin io.Reader) error {
 	}
 }
 
-func (c *child) call(kind int) call {
-	if c.recipes == nil {
-		return kinds[kind].stock(c.etcd)
+// newPut returns a call that writes 256 bytes to one of 500 keys.
+func (c *child) newPut() call {
+	value := strings.Repeat("x", 256)
+	keys := make([]string, 500)
+	for i := range keys {
+		keys[i] = fmt.Sprint("/flood/", i)
 	}
-	return kinds[kind].ours(c.recipes)
+	return func(ctx context.Context, n int64) error {
+		_, err := c.etcd.Put(ctx, keys[n%int64(len(keys))], value)
+		return err
+	}
 }
 
 func (c *child) start(ctx context.Context, s start) error {
-	if c.name = fmt.Sprint("n", s.Self+1); s.Stock {
-		return c.startStock(s)
+	c.name = fmt.Sprint("n", s.Self+1)
+	if s.StockSocket != "" {
+		return c.dialStock(ctx, s.StockSocket)
 	}
 	port := int(netip.MustParseAddrPort(s.Addrs[s.Self]).Port())
 	n, err := node.Start(ctx, node.Config{
@@ -122,24 +124,9 @@ func (c *child) start(ctx context.Context, s start) error {
 	return n.Ready(ctx)
 }
 
-// startStock starts etcd with its defaults and without TLS. Its programs use a Unix socket, since the
-// watches of etcd's client in process can hang.
-func (c *child) startStock(s start) error {
-	var all []string
-	for i, at := range s.Addrs {
-		all = append(all, fmt.Sprintf("n%d=http://%s", i+1, at))
-	}
-	peer, socket := []url.URL{{Scheme: "http", Host: s.Addrs[s.Self]}}, []url.URL{{Scheme: "unix", Path: filepath.Clean(s.Dir) + ".sock"}}
-	cfg := etcd.NewConfig()
-	cfg.Name, cfg.Dir, cfg.InitialCluster, cfg.LogLevel = c.name, s.Dir, strings.Join(all, ","), "error"
-	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls, cfg.ListenClientUrls, cfg.AdvertiseClientUrls = peer, peer, socket, socket
-	e, err := etcd.StartEtcd(cfg)
-	if err != nil {
-		return err
-	}
-	<-e.Server.ReadyNotify()
-	c.leads = func() bool { return e.Server.Leader() == e.Server.MemberID() }
-	c.etcd, err = clientv3.New(clientv3.Config{Endpoints: []string{socket[0].String()}, Logger: zap.NewNop()})
+func (c *child) dialStock(ctx context.Context, socket string) (err error) {
+	c.etcd, err = rig.DialStock(ctx, socket)
+	c.leads = func() bool { return rig.IsLeader(ctx, c.etcd) }
 	return err
 }
 
@@ -176,7 +163,7 @@ func (c *child) holdOurs(ctx context.Context, name string) {
 
 func (c *child) holdStock(ctx context.Context, name string) {
 	for wait.Sleep(ctx, holderPause) {
-		s, err := stockSession(ctx, c.etcd)
+		s, err := concurrency.NewSession(c.etcd, concurrency.WithTTL(int(recipes.DefaultTTL/time.Second)))
 		if err != nil {
 			continue
 		}

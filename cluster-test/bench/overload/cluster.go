@@ -22,7 +22,8 @@ const patience = 2 * time.Minute
 // A machine is a child and its disk.
 type machine struct {
 	rig.Program
-	disk slowsync.Disk
+	disk  slowsync.Disk
+	stock *rig.StockMember // nil if the child has a node
 }
 
 func (m *machine) ask(ctx context.Context, o order) (s state, err error) {
@@ -74,9 +75,18 @@ func form(ctx context.Context, stock bool, l limits) (t *trio, err error) {
 			return t, err
 		}
 	}
+	if stock {
+		if err := t.startStock(ctx); err != nil {
+			return t, err
+		}
+	}
 	err = rig.All(t.machines, func(m *machine) error {
 		i := slices.Index(t.machines, m)
-		_, err := m.ask(ctx, order{Start: &start{Self: i, Addrs: rig.Join(addrs), Dir: filepath.Join(t.site.Dir, fmt.Sprint("n", i+1)), Secret: secret, Stock: stock}})
+		s := start{Self: i, Addrs: rig.Join(addrs), Dir: filepath.Join(t.site.Dir, fmt.Sprint("n", i+1)), Secret: secret}
+		if stock {
+			s.StockSocket = m.stock.Socket
+		}
+		_, err := m.ask(ctx, order{Start: &s})
 		if err == nil {
 			_, err = m.ask(ctx, order{Holders: (l.holders + i) / len(addrs)})
 		}
@@ -89,8 +99,13 @@ func form(ctx context.Context, stock bool, l limits) (t *trio, err error) {
 		return t, errors.Join(errors.New("not all holders get their locks, before any trouble"), err)
 	}
 	for _, m := range t.machines {
-		if m.disk.Set(l.syncs); l.share > 0 {
-			if err := t.site.Limit(m.Program, l.share); err != nil {
+		var others []rig.Program
+		if stock {
+			others = append(others, m.stock.Program)
+		}
+		m.disk.Set(l.syncs)
+		if l.share > 0 {
+			if err := t.site.Limit(m.Program, l.share, others...); err != nil {
 				return t, fmt.Errorf("%w; run it as root, or with --cpu 0", err)
 			}
 		}
@@ -98,9 +113,24 @@ func form(ctx context.Context, stock bool, l limits) (t *trio, err error) {
 	return t, nil
 }
 
+// startStock gives each machine a stock member. They use no TLS, which is etcd at its fastest.
+func (t *trio) startStock(ctx context.Context) error {
+	cluster, err := t.site.NewStock(ctx, t.site.Dir, rig.StockOptions{Members: len(t.machines)})
+	if err != nil {
+		return err
+	}
+	for i, m := range t.machines {
+		m.stock = cluster[i]
+		m.stock.Disk = &m.disk
+	}
+	return cluster.Start(ctx)
+}
+
 func (t *trio) close() error {
 	for _, m := range t.machines {
-		m.disk.Stall(false)
+		if m.stock != nil {
+			m.stock.Off()
+		}
 		m.Off()
 		m.disk.Close()
 	}

@@ -1,12 +1,10 @@
 package overload
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"runtime/pprof"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,29 +17,17 @@ const (
 	deadline = 2 * time.Second // of each call
 	atOnce   = deadline * 6 / 10
 	mostOpen = 50_000 // calls under way; beyond that the bench would measure its own goroutines
+
+	steadyCallers = 128 // measure the capacity
 )
+
+// A call is one use of the cluster. n counts the calls of a flood.
+type call func(ctx context.Context, n int64) error
 
 // A flood is one program's calls for some time.
 type flood struct {
-	Kind  int     // in kinds
-	Rate  float64 // calls begun in a second, whether or not earlier ones have ended; 0: the kind's callers, each in a loop
+	Rate  float64 // calls begun in a second, whether or not earlier ones have ended; 0: steadyCallers, each in a loop
 	Lasts time.Duration
-
-	Profile string // the file for a profile of the program's process; may be empty
-}
-
-// profiled is run, with a profile if one is wanted.
-func (f flood) profiled(ctx context.Context, do call) (tally, error) {
-	if f.Profile == "" {
-		return f.run(ctx, do), nil
-	}
-	var profile bytes.Buffer
-	if err := pprof.StartCPUProfile(&profile); err != nil {
-		return tally{}, err
-	}
-	t := f.run(ctx, do)
-	pprof.StopCPUProfile()
-	return t, os.WriteFile(f.Profile, profile.Bytes(), 0o644)
 }
 
 // A tally says how the calls of a flood ended.
@@ -80,7 +66,6 @@ func (f flood) run(ctx context.Context, do call) (t tally) {
 	var calls sync.WaitGroup
 	began := time.Now()
 	var number atomic.Int64
-	number.Store(began.UnixMicro()) // no lock has the name of one in an earlier flood
 	t.Took = f.Lasts
 	once := func(ctx context.Context, due time.Time) error {
 		err := do(ctx, number.Add(1))
@@ -96,7 +81,7 @@ func (f flood) run(ctx context.Context, do call) (t tally) {
 		f.offer(ctx, func(d due) { once(d.ctx, d.at) })
 		return t
 	}
-	for range kinds[f.Kind].callers {
+	for range steadyCallers {
 		calls.Go(func() {
 			for time.Since(began) < f.Lasts {
 				try, cancel := context.WithTimeout(ctx, deadline)

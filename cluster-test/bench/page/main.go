@@ -61,8 +61,8 @@ func (p *page) Run(command string) (string, error) {
 // Row adds the first row of the last command whose name and target match. other names its baseline. A second
 // pattern takes the baseline from the value of another row.
 func (p *page) Row(label, pattern string, other ...string) (string, error) {
-	if row := regexp.MustCompile(`(?m)^\| ` + regexp.QuoteMeta(label) + ` \|.*\n`).FindString(p.former); p.measured == nil && row != "" {
-		p.rows = append(p.rows, row)
+	if p.measured == nil { // keep the former row; it is empty if it was never measured
+		p.rows = append(p.rows, regexp.MustCompile(`(?m)^\| `+regexp.QuoteMeta(label)+` \|.*\n`).FindString(p.former))
 		return "", nil
 	}
 	var found []figure.Row
@@ -101,11 +101,12 @@ func (p *page) Table() string {
 
 // Where names the commits and the machine.
 func (p *page) Where() string {
-	here := fmt.Sprintf("commit %s, on %s", strings.Join(slices.Compact(slices.Sorted(slices.Values(p.commits))), " and "), report.Hardware())
+	commits := p.commits
 	if _, former, ok := strings.Cut(p.former, "\nMeasured at "); ok && p.only != "" {
-		return fmt.Sprintf("%sThe commands that match `%s` ran at %s", former, p.only, here)
+		commits = append(commits, regexp.MustCompile(`\b[0-9a-f]{8}\b`).FindAllString(former, -1)...)
 	}
-	return here
+	slices.Sort(commits)
+	return fmt.Sprintf("commit %s,\non %s", strings.Join(slices.Compact(commits), " and "), report.Hardware())
 }
 
 // quantity rounds to two digits: a repetition on a shared machine changes the second one.

@@ -19,18 +19,15 @@ import (
 
 // Disks measures locks and queues on disks whose syncs take a set time, beside etcd's own recipes and
 // NATS on the same disks. The parts are those of [Bench] and [Peers], in a child whose syncs wait.
-// NATS writes a consumer's state with O_SYNC, which does not wait here, so its dequeues have an advantage.
 type Disks struct {
 	Bench
 	syncs string
-	short bool
 }
 
 // Flags adds the flags of this benchmark.
 func (d *Disks) Flags(f *flag.FlagSet) {
 	d.Bench.Flags(f)
 	f.StringVar(&d.syncs, "syncs", "1ms,30ms", "the `times` that a sync takes, with commas")
-	f.BoolVar(&d.short, "short", false, "a look in three minutes: one turn of a second")
 }
 
 // DiskArg makes this program the child that measures on one disk.
@@ -45,9 +42,6 @@ type onDisk struct {
 
 // Run measures all parts on each disk, or those that --only names.
 func (d *Disks) Run(ctx context.Context, _ func(format string, args ...any)) (rows []figure.Row, err error) {
-	if d.short {
-		d.turn, d.turns = time.Second, 1
-	}
 	for text := range strings.SplitSeq(d.syncs, ",") {
 		syncs, err := time.ParseDuration(strings.TrimSpace(text))
 		if err != nil || syncs <= 0 {
@@ -100,14 +94,8 @@ func OnDisk(ctx context.Context, stdin io.Reader) error {
 		fmt.Fprintf(os.Stderr, "bench: syncs of %v: %s\n", in.Syncs, fmt.Sprintf(format, args...))
 	}
 	rows, err := b.measureAll(ctx, say, []part{
-		{"etcd, lock, 3 contenders", handOver(3, 0)},
-		{"etcd, lock, 48 contenders", handOver(48, 0)},
-		{"etcd, lock, free", freeLock},
-		{"etcd, enqueue", enqueues},
-		{"etcd, dequeue", dequeues},
-		{"NATS, enqueue", besideNATS(func(p *Peers) brokerPart { return p.enqueue(64, 1.5) })},
-		{"NATS, dequeue", besideNATS(func(p *Peers) brokerPart { return p.dequeue })},
-		{"NATS, one write", besideNATS(func(p *Peers) brokerPart { return p.enqueue(1, 1) })},
+		{"etcd, lock, 3 contenders", handOver(3, 0, 0)},
+		{"NATS, enqueue", besideNATS(func(p *Peers) brokerPart { return p.enqueue(64, atLeader, 0.9) })},
 	})
 	return errors.Join(err, figure.JSON(os.Stdout, rows))
 }
@@ -139,12 +127,4 @@ func (b *Bench) onDisk(part string, rows []figure.Row) (kept []figure.Row) {
 		kept = append(kept, r)
 	}
 	return kept
-}
-
-// items is the size of a queue that is drained. A side that syncs for each item must end in seconds too.
-func (b *Bench) items() int {
-	if b.syncs == 0 {
-		return 20_000
-	}
-	return min(20_000, max(3, int(5*time.Second/b.syncs/100))*100)
 }

@@ -102,6 +102,20 @@ func (b *brokers) stream(ctx context.Context, name string) error {
 	return err
 }
 
+// leader returns the index of the server that leads a stream.
+func (b *brokers) leader(ctx context.Context, name string) (int, error) {
+	stream, err := b.streams[0].Stream(ctx, name)
+	if err != nil {
+		return 0, err
+	}
+	for i, s := range b.servers {
+		if s.Name() == stream.CachedInfo().Cluster.Leader {
+			return i, nil
+		}
+	}
+	return 0, fmt.Errorf("the stream %s has no leader", name)
+}
+
 func (b *brokers) drop(ctx context.Context, name string) error {
 	return b.streams[0].DeleteStream(ctx, name)
 }

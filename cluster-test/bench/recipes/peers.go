@@ -27,7 +27,7 @@ func (p *Peers) Run(ctx context.Context, say func(format string, args ...any)) (
 	if p.turn < time.Millisecond || p.turns < 1 {
 		return nil, errors.New("--turn and --turns must be positive")
 	}
-	t, err := startSyncing(ctx)
+	t, err := newTrio(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("start three nodes: %w", err)
 	}
@@ -41,7 +41,12 @@ func (p *Peers) Run(ctx context.Context, say func(format string, args ...any)) (
 		name string
 		run  brokerPart
 	}{
-		{"enqueue", p.enqueue(64, 1.5)}, {"dequeue", p.dequeue}, {"one write", p.enqueue(1, 1)}, {"topic", p.topic}, {"arrival", p.arrival},
+		{"enqueue", p.enqueue(64, atLeader, 0.9)},
+		{"dequeue", p.dequeue},
+		{"one write at the leader", p.enqueue(1, atLeader, 0.45)},
+		{"one write at a follower", p.enqueue(1, atFollower, 0.45)},
+		{"topic", p.topic},
+		{"arrival", p.arrival},
 	} {
 		if p.only.Regexp != nil && !p.only.MatchString(part.name) {
 			continue
@@ -58,13 +63,28 @@ func (p *Peers) Run(ctx context.Context, say func(format string, args ...any)) (
 	return rows, nil
 }
 
+// A placement is a server's distance from the leader, in the order of the servers.
+type placement int
+
+const (
+	atLeader placement = iota
+	atFollower
+)
+
+func (p placement) String() string {
+	if p == atLeader {
+		return "at the leader"
+	}
+	return "at a follower"
+}
+
 // enqueue has producers on three nodes, each of which waits for one item to be in the queue
-// before it brings the next.
-func (p *Peers) enqueue(producers int, limit float64) brokerPart {
+// before it brings the next. first is where the first producer runs, on both sides.
+func (p *Peers) enqueue(producers int, first placement, limit float64) brokerPart {
 	return func(ctx context.Context, t *trio, b *brokers) ([]figure.Row, error) {
 		what := fmt.Sprintf("enqueue, %d producers on 3 nodes", producers)
 		if producers == 1 {
-			what = "enqueue, one item after the other"
+			what = "enqueue, one item after the other, " + first.String()
 		}
 		produce := func(ctx context.Context, d time.Duration, put func(i int) error) (w work, err error) {
 			each := make([][]time.Duration, producers)
@@ -90,8 +110,12 @@ func (p *Peers) enqueue(producers int, limit float64) brokerPart {
 		}
 		ours := func(ctx context.Context, d time.Duration) (work, error) {
 			name := fmt.Sprint("peers-", fresh.Add(1))
+			leader, err := t.leader()
+			if err != nil {
+				return work{}, err
+			}
 			w, err := produce(ctx, d, func(i int) error {
-				_, err := t.queue(i, name).Enqueue(ctx, job)
+				_, err := t.queue(leader+int(first)+i, name).Enqueue(ctx, job)
 				return err
 			})
 			return w, errors.Join(err, t.drop(ctx, "/quorate/v1/queue/"+name+"/"))
@@ -101,8 +125,12 @@ func (p *Peers) enqueue(producers int, limit float64) brokerPart {
 			if err := b.stream(ctx, name); err != nil {
 				return work{}, err
 			}
+			leader, err := b.leader(ctx, name)
+			if err != nil {
+				return work{}, err
+			}
 			w, err := produce(ctx, d, func(i int) error {
-				_, err := b.streams[i%len(b.streams)].Publish(ctx, name, []byte(job))
+				_, err := b.streams[(leader+int(first)+i)%len(b.streams)].Publish(ctx, name, []byte(job))
 				return err
 			})
 			return w, errors.Join(err, b.drop(ctx, name))
@@ -118,7 +146,7 @@ func (p *Peers) enqueue(producers int, limit float64) brokerPart {
 // dequeue has 16 consumers on three nodes, who take the items of a full queue, and
 // counts the time until the last one is settled.
 func (p *Peers) dequeue(ctx context.Context, t *trio, b *brokers) ([]figure.Row, error) {
-	what, items := "take and confirmed ack, 16 consumers on 3 nodes", p.items()
+	what, items := "take and confirmed ack, 16 consumers on 3 nodes", 20_000
 	ours := func(ctx context.Context, d time.Duration) (w work, err error) {
 		q, err := t.backlog(ctx)
 		if err != nil {
@@ -143,7 +171,7 @@ func (p *Peers) dequeue(ctx context.Context, t *trio, b *brokers) ([]figure.Row,
 	if err != nil {
 		return nil, err
 	}
-	return append([]figure.Row{rates(what, pairs, 1.5)}, costs(what, pairs)...), nil
+	return append([]figure.Row{rates(what, pairs, 0.9)}, costs(what, pairs)...), nil
 }
 
 // again fills and drains a queue until the draining took d, which alone counts.

@@ -1,8 +1,8 @@
 // Package recipes measures the recipes side by side with etcd's own, which are
-// client/v3/concurrency and client/v3/experimental/recipes: three nodes in this
+// client/v3/concurrency: three nodes in this
 // process, which are members over mutual TLS, and for both sides the same
 // clients in process, whose watches cannot hang each other as those of etcd's own
-// in-process client do. The disk is not waited for.
+// in-process client do. The files are in memory.
 //
 // Both sides work in turns, warm, on sessions that stay; between the turns a raw
 // put is measured, which is one round of consensus. A ratio is the median of the ratios of
@@ -61,18 +61,13 @@ type part struct {
 }
 
 var parts = []part{
-	{"lock, 3 contenders", handOver(3, 25)},
-	{"lock, 48 contenders", handOver(48, 3)},
+	{"lock, 3 contenders", handOver(3, 0, 20)},
+	{"lock, 3 contenders, held for 10 ms", handOver(3, 10*time.Millisecond, 2)},
+	{"lock, 3 contenders, held for 50 ms", handOver(3, 50*time.Millisecond, 0.85)},
+	{"lock, 48 contenders", handOverAllocations},
 	{"lock, free", freeLock},
+	{"lock, free, stock etcd", freeLockOnStock},
 	{"election", elections},
-	{"enqueue", enqueues},
-	{"dequeue", dequeues},
-	{"backlog", backlogs},
-	{"idle consumer", idleConsumers},
-	{"pick", picks},
-	{"instances", instances},
-	{"names", names},
-	{"full rate", fullRate},
 }
 
 // Run measures all parts, or those that --only names. What cannot be measured is
@@ -124,7 +119,7 @@ func partNames(parts []part) (all []string) {
 // measure runs one part on a new cluster: what others left in a store, and in
 // the process, would slow it down.
 func (b *Bench) measure(ctx context.Context, p part) (rows []figure.Row, err error) {
-	t, err := newTrio(ctx, b.syncs > 0)
+	t, err := newTrio(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("start three nodes: %w", err)
 	}

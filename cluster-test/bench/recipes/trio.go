@@ -8,11 +8,9 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/storage/wal"
 
 	"github.com/quorate/quorate/cluster-test/bench/figure"
 	"github.com/quorate/quorate/cluster-test/rig"
-	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/node"
 )
 
@@ -27,16 +25,12 @@ type trio struct {
 	close func() error
 }
 
-func startSyncing(ctx context.Context) (*trio, error) { return newTrio(ctx, true) }
-
-// newTrio has every write synced, as in a product, if syncs is set.
-func newTrio(ctx context.Context, syncs bool) (*trio, error) {
-	wal.SegmentSizeBytes = 64 << 20          // as in a product; nodetest, which another bench measures, has small ones
+func newTrio(ctx context.Context) (*trio, error) {
 	dir, err := os.MkdirTemp(memory(), "qb") // short, for the sockets in it
 	if err != nil {
 		return nil, err
 	}
-	c, err := rig.StartInside(ctx, dir, func(c *node.Config) { c.EtcdConfig = func(e *embed.EtcdConfig) { e.UnsafeNoFsync = !syncs } })
+	c, err := rig.StartInside(ctx, dir, func(*node.Config) {})
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
@@ -44,8 +38,7 @@ func newTrio(ctx context.Context, syncs bool) (*trio, error) {
 }
 
 // memory is a directory without a disk behind it, where the system has one. On a disk
-// the writing back of pages would stop a member for tens of milliseconds now and then,
-// although nothing waits for an fsync.
+// the writing back of pages would stop a member for tens of milliseconds now and then.
 func memory() string {
 	const shm = "/dev/shm"
 	if i, err := os.Stat(shm); err != nil || !i.IsDir() {
@@ -56,6 +49,16 @@ func memory() string {
 
 // etcd is the client in process of the node whose turn i is.
 func (t *trio) etcd(i int) *clientv3.Client { return t.nodes[i%len(t.nodes)].Etcd() }
+
+// leader returns the index of the raft leader.
+func (t *trio) leader() (int, error) {
+	for i, n := range t.nodes {
+		if s := n.Status(); s.Leader == s.ID {
+			return i, nil
+		}
+	}
+	return 0, errors.New("the nodes have no leader")
+}
 
 // round is what one round of consensus takes now: the median of raw puts, one
 // after the other, on each node in turn.

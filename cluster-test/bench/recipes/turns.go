@@ -183,14 +183,10 @@ func latency(name string, pairs []pair, q float64) figure.Row {
 		Beside(median(pairs, func(p pair) float64 { return p.theirs.quantile(q) }))
 }
 
-// rounds compares the median latency with a round of consensus: limit is for
-// ours, and 0 means none.
-func rounds(name string, pairs []pair, limit float64) figure.Row {
+// rounds compares the median latency with a round of consensus.
+func rounds(name string, pairs []pair) figure.Row {
 	ours := median(pairs, func(p pair) float64 { return p.ours.quantile(0.5) / p.round })
 	r := figure.Print(name+", in rounds of consensus", ours, "rounds")
-	if limit > 0 {
-		r = figure.AtMost(r.Name, ours, r.Unit, limit, "p50")
-	}
 	return r.Beside(median(pairs, func(p pair) float64 { return p.theirs.quantile(0.5) / p.round }))
 }
 

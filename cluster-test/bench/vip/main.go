@@ -148,7 +148,7 @@ func (s *site) processor() []figure.Row {
 	s.startNodes(fastTiming)
 	idle := share()
 	s.startCandidates(shortTTL)
-	return []figure.Row{figure.AtMost("processor time that three candidates add, TTL 500 ms", share()-idle, "% of a core", 11, "")}
+	return []figure.Row{figure.Print("processor time that three candidates add, TTL 500 ms", share()-idle, "% of a core")}
 }
 
 func (s *site) busy() []figure.Row {

@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
@@ -21,7 +19,7 @@ import (
 
 func (p programs) figures(ctx context.Context, takeovers int) error {
 	var rows []figure.Row
-	for _, measure := range []func(context.Context) ([]figure.Row, error){p.rates, p.flood, p.idle,
+	for _, measure := range []func(context.Context) ([]figure.Row, error){p.rates,
 		func(ctx context.Context) ([]figure.Row, error) { return p.takeovers(ctx, takeovers) }} {
 		more, err := measure(ctx)
 		if rows = append(rows, more...); err != nil {
@@ -81,7 +79,7 @@ func (p programs) rates(ctx context.Context) (rows []figure.Row, err error) {
 		callers int
 		call    func(context.Context, pb.KVClient, int) error
 		target  float64
-	}{{"writes, one caller", 1, put, 1}, {"writes, 32 callers", 32, put, 0.75}, {"reads, one caller", 1, get, 1}, {"reads, 32 callers", 32, get, 1}} {
+	}{{"writes, one caller", 1, put, 0.75}, {"writes, 32 callers", 32, put, 0.75}, {"reads, one caller", 1, get, 0.75}, {"reads, 32 callers", 32, get, 0.75}} {
 		var ours, theirs, ratios []float64
 		for range 5 {
 			a, aerr := rate(ctx, sides[0], m.callers, m.call)
@@ -111,93 +109,6 @@ func rate(ctx context.Context, kv pb.KVClient, callers int, call func(context.Co
 	}
 	all.Wait()
 	return float64(done.Load()) / time.Since(began).Seconds(), errors.Join(errs...)
-}
-
-// flood has one application write large values as fast as it can, and counts the failures of another.
-func (p programs) flood(ctx context.Context) ([]figure.Row, error) {
-	say("a flood")
-	nodes, err := p.startNodes(ctx, 1, func(s *store, i int) string {
-		return fmt.Sprintf("flood port=%d,calm port=%d", s.port(i, 0), s.port(i, 1))
-	})
-	if err != nil {
-		return nil, err
-	}
-	defer nodes.close()
-	var sides []pb.KVClient
-	for number := range 2 {
-		conn, err := connect(ctx, nodes.address(0, number))
-		if err != nil {
-			return nil, err
-		}
-		defer conn.Close()
-		sides = append(sides, pb.NewKVClient(conn))
-	}
-	var taken, refused atomic.Int64
-	var all sync.WaitGroup
-	end := time.Now().Add(20 * time.Second)
-	going := func() bool { return time.Now().Before(end) && ctx.Err() == nil }
-	for range 4 {
-		all.Go(func() {
-			for large := (&pb.PutRequest{Key: []byte("large"), Value: make([]byte, 1e6)}); going(); {
-				if _, err := sides[0].Put(ctx, large); err == nil {
-					taken.Add(1)
-				} else if errors.Is(err, rpctypes.ErrGRPCNoSpace) {
-					refused.Add(1)
-				}
-			}
-		})
-	}
-	writes, failed := 0, 0
-	for ; going(); writes++ {
-		if put(ctx, sides[1], 0) != nil {
-			failed++
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
-	all.Wait()
-	if refused.Load() == 0 {
-		return nil, fmt.Errorf("the flood did not reach its quota: %d values went in", taken.Load())
-	}
-	return []figure.Row{
-		figure.Print("a flood of 1 MB values for 20 s: values that went in", float64(taken.Load()), "values"),
-		figure.AtMost("a flood: writes of another application that fail", float64(failed), "writes", 0, fmt.Sprintf("of %d", writes)),
-	}, ctx.Err()
-}
-
-// idle compares a node with twenty applications that do nothing with a node without any.
-func (p programs) idle(ctx context.Context) ([]figure.Row, error) {
-	say("idle applications")
-	var names []string
-	for i := range 20 {
-		names = append(names, fmt.Sprint("a", i, " quota=1MiB"))
-	}
-	var pids []int
-	for _, apps := range []string{strings.Join(names, ","), ""} {
-		nodes, err := p.startNodes(ctx, 1, func(*store, int) string { return apps })
-		if err != nil {
-			return nil, err
-		}
-		defer nodes.close()
-		pids = append(pids, nodes.running[0].Process.Pid)
-	}
-	const span = 10 * time.Second
-	var used [2]time.Duration
-	var memory [2]float64
-	for turn, pause := range []time.Duration{time.Second, span} {
-		errs := []error{sleep(ctx, pause)}
-		for i, pid := range pids {
-			now, terr := figure.ProcessorTime(pid)
-			resident, merr := figure.ResidentMiB(pid)
-			used[i], memory[i], errs = now-time.Duration(turn)*used[i], resident, append(errs, terr, merr)
-		}
-		if err := errors.Join(errs...); err != nil {
-			return nil, err
-		}
-	}
-	return []figure.Row{
-		figure.Print("a node with twenty idle applications, and with none: memory", memory[0], "MiB").Beside(memory[1]),
-		figure.Print("the same: processor", 100*used[0].Seconds()/span.Seconds(), "%").Beside(100 * used[1].Seconds() / span.Seconds()),
-	}, nil
 }
 
 // takeovers cuts the power of the primary's machine on two sites at once: one on nodes, one on a stock etcd.

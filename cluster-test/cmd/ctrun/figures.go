@@ -39,11 +39,12 @@ type stage struct {
 }
 
 var scenes = []scene{
-	{"failover-killed", 25 * time.Minute, failure{name: "leader killed", Loss: failover.Loss{Times: 100, Every: 5}, demand: within(25, 100)}.play},
-	{"failover-slow-disk", 15 * time.Minute, failure{name: "leader killed, each sync takes 20 ms", Loss: failover.Loss{Times: 40, Every: 5, Sync: 20 * time.Millisecond}, demand: within(250, 250)}.play},
+	{"failover-killed", 25 * time.Minute, failure{name: "leader killed", Loss: failover.Loss{Times: 100}, demand: fasterBy(20)}.play},
+	{"failover-slow-disk", 15 * time.Minute, failure{name: "leader killed, each sync takes 20 ms", Loss: failover.Loss{Times: 40, Sync: 20 * time.Millisecond}, demand: fasterBy(4)}.play},
 	{"failover-far", 15 * time.Minute, failure{name: "leader killed, a round trip takes 100 ms", Loss: failover.Loss{Times: 20, Together: true, Delay: 50 * time.Millisecond}, off: true, demand: farApart}.play},
 	{"failover-stopped", 10 * time.Minute, failure{name: "leader stopped by SIGSTOP", Loss: failover.Loss{Times: 25, Together: true, How: failover.Stopped}, off: true, demand: noSlower}.play},
 	{"failover-cut", 10 * time.Minute, failure{name: "cable of the leader out", Loss: failover.Loss{Times: 25, Together: true, How: failover.Cut}, off: true, demand: noSlower}.play},
+	{"failover-graceful", 10 * time.Minute, gracefulStops},
 	{"failover-guarded", 10 * time.Minute, guardedHolders},
 	{"subscriber-guarded", 10 * time.Minute, guardedSubscribers},
 	{"leader-stopped", 10 * time.Minute, faults{kind: "stop leader", times: 30, from: time.Second, to: 2 * time.Second}.play},
@@ -54,10 +55,6 @@ var scenes = []scene{
 	{"strangers", 10 * time.Minute, strangers},
 	{"idle", 10 * time.Minute, func(ctx context.Context, st *stage) (report.Run, []figure.Row, error) {
 		rows, err := formation.Written(ctx, time.Minute, 3*time.Minute, st.say)
-		return report.Run{}, rows, err
-	}},
-	{"wear", 10 * time.Minute, func(ctx context.Context, st *stage) (report.Run, []figure.Row, error) {
-		rows, err := formation.Wear(ctx, time.Minute, st.say)
 		return report.Run{}, rows, err
 	}},
 	{"busy-host", 15 * time.Minute, busyHost},

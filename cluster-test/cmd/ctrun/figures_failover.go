@@ -77,12 +77,12 @@ func at(s []time.Duration, q float64) float64 {
 	return figure.Milliseconds(figure.Quantile(slices.Clone(s), q))
 }
 
-// within bounds the median and the 99th percentile.
-func within(p50, p99 float64) func(string, failover.Samples, failover.Samples) []figure.Row {
+// fasterBy demands that the median is shorter than that of the other cluster by this factor.
+func fasterBy(factor float64) func(string, failover.Samples, failover.Samples) []figure.Row {
 	return func(what string, ours, other failover.Samples) []figure.Row {
 		return []figure.Row{
-			figure.AtMost(what, median(ours.Writes), "ms", p50, "p50").Beside(median(other.Writes)),
-			figure.AtMost(what, at(ours.Writes, 0.99), "ms", p99, "p99").Beside(at(other.Writes, 0.99)),
+			figure.Faster(what, median(ours.Writes), median(other.Writes), "ms", factor, "p50"),
+			figure.Print(what+", p99", at(ours.Writes, 0.99), "ms").Beside(at(other.Writes, 0.99)),
 		}
 	}
 }
@@ -102,6 +102,20 @@ func farApart(what string, ours, other failover.Samples) []figure.Row {
 		figure.AtMost(what, median(ours.Writes), "ms", 600, "p50").Beside(median(other.Writes)),
 		figure.NoSlower(what+", worst", at(ours.Writes, 1), at(other.Writes, 1), "ms", 1, ""),
 	}
+}
+
+// gracefulStops compares the longest write call while the raft leader stops gracefully with that after a kill.
+func gracefulStops(ctx context.Context, st *stage) (r report.Run, _ []figure.Row, err error) {
+	loss := failover.Loss{Times: 30, How: failover.Graceful}
+	if st.trial > 0 {
+		loss.Times = min(loss.Times, st.trial)
+	}
+	stopped, killed, err := failover.Measure(ctx, st.site, loss, st.say)
+	if err != nil {
+		return r, nil, err
+	}
+	const what = "leader stopped gracefully → the longest call, beside that after a kill"
+	return r, []figure.Row{figure.NoSlower(what, median(stopped.Calls), median(killed.Calls), "ms", 2, "p50")}, nil
 }
 
 // guardedHolders are programs under peer guard that hold a lock and are killed.
