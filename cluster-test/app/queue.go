@@ -26,11 +26,12 @@ const (
 
 // queues: all processes put items into one queue and take them out again. Half of
 // the items have a key that keeps them in order, and there is a strict queue too.
-// In a third queue, items wait for others.
+// In a third queue, items wait for others. In a fourth, producers wait for their items and cancel some.
 type queues struct {
 	*app
 	jobs, strict, graph *recipes.Queue[string]
 	oldJobs             *recipes.Queue[oldPayload] // jobs, as the old build sees it
+	tracked             *recipes.Queue[trackedJob]
 	items               atomic.Int64
 }
 
@@ -38,6 +39,7 @@ func newQueues(a *app) use {
 	o := recipes.QueueOptions{MaxAttempts: -1, Backoff: firstBackoff, TTL: TTL, RecoverPanics: true, RetryUndecodable: true}
 	q := &queues{app: a, jobs: recipes.NewQueue[string](a.node, "jobs", o)}
 	q.oldJobs = recipes.NewQueue[oldPayload](a.node, "jobs", o)
+	q.tracked = recipes.NewQueue[trackedJob](a.node, "tracked", recipes.QueueOptions{MaxAttempts: -1, TTL: TTL, MaxDead: 5})
 	limited := o
 	limited.AtOnce = 2 * handlers
 	q.graph = recipes.NewQueue[string](a.node, graphQueue, limited)
@@ -71,6 +73,8 @@ func (q *queues) work(ctx context.Context) {
 	}
 	clients.Go(func() { q.receive(ctx, q.strict, "strict") })
 	clients.Go(func() { q.consume(ctx) })
+	clients.Go(func() { q.produceTracked(ctx) })
+	clients.Go(func() { q.consumeTracked(ctx) })
 	clients.Go(func() { q.produceGraphs(ctx) })
 	clients.Go(func() { q.consumeGraphs(ctx, true) })
 	clients.Go(func() {
@@ -245,6 +249,7 @@ func (q *queues) empty(ctx context.Context) error {
 	done.Go(func() { q.receive(drain, q.jobs, "jobs") })
 	done.Go(func() { q.receive(drain, q.strict, "strict") })
 	done.Go(func() { q.consumeGraphs(drain, false) })
+	done.Go(func() { q.consumeTracked(drain) })
 	began := time.Now()
 	for _, queue := range []*recipes.Queue[string]{q.jobs, q.strict, q.graph} {
 		for {
@@ -272,5 +277,5 @@ func (q *queues) empty(ctx context.Context) error {
 		}
 	}
 	q.rec.Note(history.Op{Kind: judge.Emptied, Result: history.OK})
-	return nil
+	return q.awaitTrackedEmpty(ctx)
 }

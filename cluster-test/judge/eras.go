@@ -22,6 +22,8 @@ var fates = map[string]fate{
 	Get: {from: ofKeys, anew: true}, Watch: {from: ofKeys, anew: true}, Watched: {from: ofKeys, anew: true},
 
 	Enqueue: {from: ofData, write: true}, Settle: {from: ofData, write: true}, Deliver: {from: ofData, copy: true},
+	JobSubmit: {from: ofData, anew: true, copy: true}, JobStart: {from: ofData, copy: true}, JobWait: {from: ofData, copy: true},
+	JobSettle: {from: ofData, write: true}, JobCancel: {from: ofData, write: true},
 	Publish: {from: ofData, write: true}, Hear: {from: ofData, anew: true, copy: true},
 	Change: {from: ofData, write: true}, Current: {from: ofData, copy: true},
 	Trigger: {from: ofData, write: true, anew: true}, Ran: {from: ofData, anew: true},
@@ -135,6 +137,9 @@ func until(ops []history.Op, l loss) (known []history.Op) {
 
 // unanswered returns the write as one that may have taken effect.
 func unanswered(o history.Op) history.Op {
+	if o.Kind == JobCancel {
+		o.Name = "" // the loss may be why it did not find the job
+	}
 	if o.Result == history.OK {
 		o.Result = history.Unknown
 		if fates[o.Kind].from == ofKeys {

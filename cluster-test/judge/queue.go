@@ -25,6 +25,8 @@ const (
 //   - An acknowledged item is delivered until it is settled.
 //   - An item is settled once, and is never delivered after that.
 //   - Items of one key, and items of a strict queue, come in the order of their commits.
+//   - A cancelled job is neither delivered again nor acknowledged, and the jobs that depend on it never start.
+//   - Wait and Cancel report only what happened.
 func Queue(h []history.Op) Verdict {
 	v := newVerdict(h)
 	emptied := slices.ContainsFunc(h, func(o history.Op) bool { return o.Kind == Emptied })
@@ -46,6 +48,7 @@ func Queue(h []history.Op) Verdict {
 			v.inOrder(name, items)
 		}
 	}
+	v.checkJobs(h)
 	return *v
 }
 

@@ -26,3 +26,31 @@ func TestQueueAfter(t *testing.T) {
 		{"the first came again", concat(graph, ops(begins("1", 5, 5), settles(6, 5, history.Unknown), begins("2", 7, 7), begins("1", 9, 9))), early},
 	})
 }
+
+func TestQueueJobs(t *testing.T) {
+	job := func(kind, state string, at, f int64, r history.Result) history.Op {
+		return history.Op{Kind: kind, Name: state, Item: "1", Call: at, Return: at + 1, Fence: f, Result: r}
+	}
+	running := ops(job(JobSubmit, "", 1, 0, history.OK), job(JobStart, "", 3, 5, history.OK))
+	then := func(more ...history.Op) []history.Op { return concat(running, more) }
+	cancel := job(JobCancel, "", 5, 7, history.OK)
+	ack := job(JobSettle, "done", 5, 5, history.OK)
+	withEffect := cancel
+	withEffect.Live = true
+	dependent := ops(
+		history.Op{Kind: JobSubmit, Item: "2", Items: []string{"1"}, Call: 2, Return: 3, Result: history.OK},
+		history.Op{Kind: JobStart, Item: "2", Call: 9, Return: 9, Fence: 9, Result: history.OK})
+	table(t, Queue, []row{
+		{"cancelled", then(cancel, job(JobSettle, "done", 7, 5, history.No), job(JobWait, "cancelled", 8, 0, history.OK)), ""},
+		{"the ack wins", concat(then(ack, job(JobCancel, TooLate, 5, 0, history.No), job(JobWait, "done", 8, 5, history.OK)), dependent), ""},
+		{"redelivered", then(cancel, job(JobStart, "", 9, 8, history.OK)), cancelIsFinal},
+		{"both win", then(cancel, ack), cancelIsFinal},
+		{"OnAck ran", then(withEffect), cancelIsFinal},
+		{"a dependent job starts", concat(then(cancel), dependent), cancelDependents},
+		{"invented success", then(job(JobWait, "done", 8, 5, history.OK)), outcomeIsTrue},
+		{"another attempt's result", then(ack, job(JobWait, "done", 8, 4, history.OK)), outcomeIsTrue},
+		{"invented cancellation", then(job(JobWait, "cancelled", 8, 0, history.OK)), outcomeIsTrue},
+		{"vanished", then(job(JobWait, "not_found", 8, 0, history.OK)), outcomeIsTrue},
+		{"not too late", then(job(JobCancel, TooLate, 5, 0, history.No)), outcomeIsTrue},
+	})
+}
