@@ -117,7 +117,7 @@ func (c *call) printOutcome(ctx context.Context, q *rawQueue, ref string) error 
 			why = "the cluster has no quorum"
 		}
 		return failure(code, "item "+plain(ref)+" did not finish within "+c.flags.Duration("timeout").String(), why,
-			"it is not cancelled; to keep waiting: "+c.self("queue wait "+problem.Name(c.arg(0))+" "+problem.Name(ref)))
+			"it is not cancelled; to keep waiting: "+c.self("queue wait "+problem.Name(c.arg(0))+" "+problem.Word(ref)))
 	case err != nil || len(job.Result) == 0:
 		return err
 	}
