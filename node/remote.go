@@ -264,6 +264,10 @@ func (r Remote) call(ctx context.Context, method, path, lastID string, body io.R
 	if (errors.Is(err, io.EOF) || hungUp(err)) && ctx.Err() == nil {
 		return nil, r.ended(err)
 	}
+	// A proxy node's etcd.sock speaks only gRPC. net/http exports no type for this error.
+	if err != nil && strings.Contains(err.Error(), "malformed HTTP") {
+		return nil, r.notControlSocket("it does not speak HTTP/1", err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("query node on %s: %w", r.Socket, wait.WithContextErr(ctx, err))
 	}
@@ -316,7 +320,13 @@ func (r Remote) unknown(ctx context.Context, path string) error {
 				Why: "it does not support " + path, Do: "restart it, if this version is installed there (systemctl restart peer); until then use the program that it was started with"}}
 		}
 	}
-	return sockets.Refuse(r.Socket+" is not a control socket", "it does not support "+path, "name the node's peer.sock; etcd.sock beside it is for etcdctl", ErrSocket)
+	return r.notControlSocket("it does not support "+path, nil)
+}
+
+// notControlSocket returns the error for a Socket that names something else. cause may be nil.
+func (r Remote) notControlSocket(why string, cause error) error {
+	const advice = "name the node's peer.sock; etcd.sock beside it is for etcdctl"
+	return sockets.Refuse(r.Socket+" is not a control socket", why, advice, errors.Join(ErrSocket, cause))
 }
 
 // unreachable explains why there is no connection.
@@ -324,6 +334,12 @@ func (r Remote) unreachable(err *net.OpError) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return sockets.Refuse("this user may not use "+r.Socket, err.Err.Error()+": the socket is for the user of the node, and for a group if its configuration names one",
 			"use it as that user or as root, or set socket_group for the node and be in that group; for the socket of an application, set its group in apps", errors.Join(ErrSocket, err))
+	}
+	if strings.HasPrefix(r.Socket, "unix://") {
+		return r.notControlSocket("it is a URL, not a path", err)
+	}
+	if info, statErr := os.Stat(r.Socket); statErr == nil && info.IsDir() {
+		return r.notControlSocket("it is a directory", err)
 	}
 	return sockets.Refuse("no node answers on "+r.Socket, err.Err.Error(), "start one with peer dev or peer run (systemctl start peer, where systemd runs it), or name its socket with --socket or PEER_SOCKET", errors.Join(ErrSocket, err))
 }

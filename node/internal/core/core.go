@@ -149,6 +149,7 @@ func (n *Core) Ready(ctx context.Context) error {
 	}
 	ctx, cancel := n.WhileAlive(ctx)
 	defer cancel()
+	alreadyCancelled := errors.Is(ctx.Err(), context.Canceled)
 	for noRoute := false; ; {
 		err := n.Router.Prove(ctx)
 		if err == nil {
@@ -163,6 +164,10 @@ func (n *Core) Ready(ctx context.Context) error {
 		case <-ctx.Done(): // ctx is also cancelled when the node ends
 			if n.Life.Err() != nil {
 				return context.Cause(n.Life)
+			}
+			if alreadyCancelled { // no member had time to respond, so none is to blame
+				return problem.Refuse(errors.Join(recipes.ErrNoQuorum, context.Cause(ctx)), "no-answer",
+					fmt.Sprintf("wait for quorum: %v", context.Cause(ctx)), "the context was cancelled before the call", "use a new context")
 			}
 			if own := n.ownFault(); own != "" {
 				return problem.Refuse(errors.Join(recipes.ErrNoQuorum, context.Cause(ctx)), "no-answer",
