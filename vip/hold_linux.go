@@ -92,6 +92,8 @@ func (h *holder) health(ctx context.Context) error {
 		h.Logger.Warn("this machine waits for a device for the virtual IP", "why", reasonOf(err))
 	} else if err != nil {
 		h.Logger.Warn("this machine is not eligible for the virtual IP", "why", reasonOf(err))
+	} else {
+		h.Logger.Info("this machine is now eligible for the virtual IP")
 	}
 	return err
 }

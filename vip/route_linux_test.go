@@ -1,6 +1,7 @@
 package vip
 
 import (
+	"log/slog"
 	"strings"
 	"testing"
 )
@@ -21,17 +22,22 @@ func TestLostRoute(t *testing.T) {
 			check(s.Plug(0, 1))
 			s.ip(0, tt.setup)
 			h := &holder{machine: must(s.open(0, "web", both, "lan0")), lookout: &lookout{nodesRead: true}}
+			var log strings.Builder
+			h.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			check(h.fit())
 			check((&term{machine: h.machine}).renew(longLease()))
 			s.ip(0, tt.change)
-			err := h.fit()
+			err := h.health(t.Context())
 			lost := err != nil && strings.Contains(err.Error(), "lost its route")
 			if lost != (tt.repair != "") {
 				t.Errorf("after %q: %v", tt.change, err)
 			}
 			s.ip(0, tt.repair)
-			if err := h.fit(); err != nil {
+			if err := h.health(t.Context()); err != nil {
 				t.Errorf("after %q: %v", tt.repair, err)
+			}
+			if strings.Contains(log.String(), "now eligible") != lost {
+				t.Errorf("route lost: %v; log: %s", lost, &log)
 			}
 		})
 	}
