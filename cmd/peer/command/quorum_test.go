@@ -19,7 +19,7 @@ func silent(t *testing.T, quorum bool) string {
 }
 
 // nodeWith is a node whose etcd is what serve makes of its socket.
-func nodeWith(t *testing.T, quorum bool, serve func(net.Listener)) string {
+func nodeWith(t *testing.T, quorum bool, serve func(net.Listener), edits ...func(*node.Status)) string {
 	dir, err := os.MkdirTemp("", "q") // a socket's path has at most 107 bytes
 	if err != nil {
 		t.Fatal(err)
@@ -40,6 +40,9 @@ func nodeWith(t *testing.T, quorum bool, serve func(net.Listener)) string {
 		s := node.Status{Version: node.StatusVersion, Phase: node.Running, Quorum: quorum, Etcd: node.EtcdStatus{Socket: etcd.Addr().String()}}
 		if !quorum {
 			s.Problems = []node.Problem{{Code: "no-quorum", What: "no raft leader is known", Why: "gw-b is down", Do: "start it, or see peer status there"}}
+		}
+		for _, edit := range edits {
+			edit(&s)
 		}
 		json.NewEncoder(w).Encode(s)
 	})
@@ -115,6 +118,23 @@ func TestCommandsToPaste(t *testing.T) {
 		})
 		if !ok {
 			t.Errorf("%s said\n%s\nwant %s", tt.args, o.out+o.errs, tt.want)
+		}
+	}
+}
+
+func TestStartingNodeNamesItsWait(t *testing.T) {
+	t.Parallel()
+	const cause = "this node waits for an address on the interface wg0"
+	socket := nodeWith(t, false, func(net.Listener) {}, func(s *node.Status) {
+		s.Phase = node.Starting
+		s.Problems = []node.Problem{{Code: "advertise", What: cause}}
+	})
+	for _, args := range []string{"kv get k", "wait-ready"} {
+		o, ok := timedOut(t, "acme cluster --socket "+socket+" "+args+" --timeout LIMIT", func(o outcome) bool {
+			return strings.Contains(o.errs, cause) && !strings.Contains(o.errs, "members are down")
+		})
+		if !ok {
+			t.Errorf("%s: %s", args, o.errs)
 		}
 	}
 }

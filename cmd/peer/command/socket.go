@@ -127,6 +127,8 @@ func (c *call) explain(ctx context.Context, what string, err error) error {
 	case s.Quorum:
 		return failure(codeFalse, what+": timed out after "+c.flags.Duration("timeout").String(),
 			"the node has quorum, so it may be slow or busy", "try a longer --timeout, or see "+do)
+	case s.Phase == node.Starting:
+		return failure(codeNoQuorum, what+": no quorum", headline(s), "see what the node waits for: "+do)
 	}
 	return failure(codeNoQuorum, what+": no quorum", whyNoQuorum(s, "no raft leader"), "see which members are down: "+do)
 }

@@ -88,7 +88,11 @@ func runWaitReady(c *call) error {
 		return failure(codeFalse, fmt.Sprintf("do not stop another node: this node did not reach its final role within %v", limit), whyUnsettled(s),
 			"wait again, with a longer --timeout; "+c.self("member ls")+" shows which members are safe to stop")
 	}
-	return failure(codeFalse, fmt.Sprintf("the node was not ready within %v", limit), fmt.Sprintf("it is %s, quorum %v", s.Phase, s.Quorum), do)
+	why := fmt.Sprintf("it is %s, quorum %v", s.Phase, s.Quorum)
+	if len(s.Problems) > 0 {
+		why += ": " + plain(s.Problems[0].What)
+	}
+	return failure(codeFalse, fmt.Sprintf("the node was not ready within %v", limit), why, do)
 }
 
 // waitSafeToStop polls until the node is safe to stop. It fails at once if the cluster is too small for that.
