@@ -34,7 +34,8 @@ func (n *Core) claimIdentity(ctx context.Context, asker *bootstrap.Asker, own ne
 		if err == nil && original.ID == n.state.ID {
 			return problem.Refuse(datadir.ErrRefused, "disk-cloned", "this data directory is a clone of a node that still runs at "+former.String(),
 				"a backup or a copied virtual machine was started beside its original, and two processes with one node ID could vote twice",
-				"to test a backup, start it on a network that cannot reach the original cluster; to add this machine as a new node: "+env.ResetCommand(n.Dir))
+				"to test a backup, start it on a network that cannot reach the original cluster; "+
+					"to add this machine as a new node, give it its own name, and run: "+env.ResetCommand(n.Dir))
 		}
 	}
 	if hasAddress {
