@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
 	"github.com/quorate/quorate/internal/web"
 	"github.com/quorate/quorate/recipes"
 )
@@ -42,10 +43,14 @@ type item struct {
 	verdict string        // the verdict that settled the item; guarded by mutex
 	over    bool          // it is too late for a verdict; guarded by mutex
 	settled chan struct{} // closed when verdict is set
+	stopped chan struct{} // holds a token after a verdict on a cancelled item: the caller has stopped its work
 }
 
-// past is the verdict on an item that has ended. It is empty if the caller gave none.
-type past string
+// past is what remains of an item that has ended.
+type past struct {
+	verdict string // empty if the caller gave none
+	cause   error  // why the handler's context was cancelled, or nil
+}
 
 // itemLine returns a function that builds the line which delivers an item to a caller.
 func itemLine(it recipes.Item[json.RawMessage], fence int64) func(hold string) any {
@@ -78,6 +83,9 @@ func (it *item) settle(verdict string, result error) error {
 	if err == nil {
 		it.verdict = verdict
 		close(it.settled)
+	}
+	if errors.Is(err, recipes.ErrCancelled) {
+		wait.Poke(it.stopped)
 	}
 	return err
 }
@@ -167,8 +175,9 @@ func (k *consumer) handle(ctx context.Context, d *recipes.Delivery[json.RawMessa
 // will never settle it.
 func (k *consumer) offer(ctx context.Context, it *item) error {
 	it.mutex, it.settled = make(chan struct{}, 1), make(chan struct{})
+	it.stopped = make(chan struct{}, 1)
 	id := k.hs.keep(k.caller, it)
-	defer func() { k.hs.drop(id, past(it.verdict)) }() // keep only the verdict, and not the item's value
+	defer func() { k.hs.drop(id, past{verdict: it.verdict, cause: context.Cause(ctx)}) }() // do not keep the item's value
 	defer context.AfterFunc(ctx, k.lines.hurry)()
 	err := k.lines.say(it.line(id))
 	if err == nil {
@@ -183,6 +192,7 @@ func (k *consumer) offer(ctx context.Context, it *item) error {
 			select {
 			case <-it.settled:
 			case <-k.caller.Done():
+			case <-it.stopped:
 			case <-t.C:
 			}
 		}
@@ -256,10 +266,13 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 	case *item:
 		err = it.settle(verdict, result)
 	case past:
-		switch string(it) {
+		switch it.verdict {
 		case verdict:
 		case "":
 			err = errNotHeld
+			if withdrawal(it.cause) != nil {
+				err = it.cause
+			}
 		default:
 			err = errSettled
 		}

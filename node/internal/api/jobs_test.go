@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"context"
+	"io"
 	"net"
 	"net/http"
 	"strings"
@@ -63,6 +64,29 @@ func TestJobRoutes(t *testing.T) {
 		}
 		done(second.Hold, "", 410)
 		expect("GET", job+"?wait=1m", 200, `"cancelled"`)
+
+		// The refused verdict has freed the consumer's only slot.
+		stopped := time.Now()
+		send("POST", items, "3", 201)
+		third := c.until("item")
+		if idle := time.Since(stopped); idle > 2*time.Second {
+			t.Errorf("the next item came after %v", idle)
+		}
+
+		// A worker that reads no lines while it works learns of the cancellation from its verdict.
+		expect("POST", items+"/"+third.ID+"/cancel", 204, "")
+		c.until("lost")
+		send("POST", items, "4", 201)
+		c.until("item")
+		late, err := client.Post("http://localhost/v1/holds/"+third.Hold+"/done", "", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer late.Body.Close()
+		body, err := io.ReadAll(late.Body)
+		if err != nil || !strings.Contains(string(body), "job-cancelled") {
+			t.Errorf("a late verdict got %s, %v", body, err)
+		}
 
 		runner := h.take("/v1/schedules/tick?every=10s&time_limit=1s")
 		defer runner.close()
