@@ -365,7 +365,8 @@ func fullError(queue string, bound int) error {
 
 func takenError(queue, id, owner string) error {
 	return &problem.Error{Problem: problem.Problem{
-		Code: "item-taken", What: fmt.Sprintf("item %q of queue %q cannot be removed", id, queue), Why: owner + " is working on it", Do: "wait until it is settled, or stop that consumer",
+		Code: "item-taken", What: fmt.Sprintf("item %q of queue %q cannot be removed", id, queue), Why: owner + " is working on it",
+		Do: "cancel it, wait until it is settled, or stop that consumer",
 	}, Err: ErrTaken}
 }
 

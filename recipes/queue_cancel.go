@@ -53,7 +53,7 @@ func (q *Queue[T]) Cancel(ctx context.Context, ref string) error {
 	switch {
 	case err != nil && (c.written || errors.Is(err, ErrUnknownOutcome)):
 		return problem.RefuseCause(ErrUnknownOutcome, errors.Join(ctx.Err(), closedOrNoQuorum(err)), "cancel-unconfirmed",
-			"the cancellation of "+q.q.jobName(j.Ref)+" is not confirmed", err.Error(), "cancel it again; that is safe to repeat")
+			"the cancellation of "+q.q.jobName(j.Ref)+" is not confirmed", err.Error(), "cancel it again, or it may still run; that is safe to repeat")
 	case err != nil:
 		return err
 	case c.job.State == JobCancelled:

@@ -209,9 +209,10 @@ func (q *queue) jobError(j JobInfo) error {
 		return problem.Refuse(ErrDead, "job-dead", q.jobName(j.Ref)+" is a dead letter", j.Why, "fix the cause and requeue it, or drop it")
 	case JobCancelled:
 		return problem.Refuse(ErrCancelled, "job-cancelled", q.jobName(j.Ref)+" was cancelled",
-			"a caller cancelled it, or a job that it depends on", "enqueue it again if it is still needed")
+			"a caller cancelled it, or a job that it depends on", "enqueue it again if it is still needed; if you gave it an ID, use a new one")
 	}
 	return problem.Refuse(ErrNoItem, "job-gone", q.jobName(j.Ref)+" was not found, and its outcome is unknown",
-		"it finished without a retained outcome, its outcome expired, it was removed or lost in a restore, or it never existed",
+		"it finished or was cancelled without a retained outcome, a consumer of version 1.1 or earlier completed it, "+
+			"its outcome expired, it was removed or lost in a restore, or it was never in this queue",
 		"check whether its work was done; to keep outcomes, enqueue with the retain option")
 }

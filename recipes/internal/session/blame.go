@@ -2,6 +2,7 @@ package session
 
 import (
 	"errors"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -14,7 +15,10 @@ import (
 func (e *Engine) NoMajority() (why, do string) {
 	why = "a majority of the members is unreachable"
 	if e.Missing != nil {
-		if m := e.Missing(); m != "" {
+		m := e.Missing()
+		if strings.Contains(m, "missing: ") {
+			why += "; " + m
+		} else if m != "" {
 			why += "; missing: " + m
 		}
 	}
