@@ -46,7 +46,7 @@ func TestCompactionStaysBelowQuota(t *testing.T) {
 		defer m.Stop(ctx)
 		<-m.Ready()
 		for i := range 600 {
-			if _, err := m.Client().Put(ctx, fmt.Sprint(i%5, "/", i), strings.Repeat("x", 30_000)); err != nil {
+			if _, err := m.Client().Put(ctx, fmt.Sprint(i%2, "/", i), strings.Repeat("x", 30_000)); err != nil {
 				t.Fatal(err)
 			}
 		}
