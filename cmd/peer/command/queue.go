@@ -150,9 +150,10 @@ func (c *call) withQueue(verb string, do func(context.Context, *rawQueue) error)
 			return err
 		case errors.Is(err, recipes.ErrOption):
 			return c.usage(p.What, p.Why)
-		case p.Code == "queue-in-use", p.Code == "not-broken", strings.HasPrefix(p.Code, "job-"), errors.Is(err, recipes.ErrTaken),
-			p.Code == "cancel-unconfirmed" && !errors.Is(err, recipes.ErrNoQuorum):
+		case p.Code == "queue-in-use", p.Code == "not-broken", strings.HasPrefix(p.Code, "job-"), errors.Is(err, recipes.ErrTaken):
 			return failure(codeFalse, p.What, p.Why, p.Do)
+		case p.Code == "cancel-unconfirmed" && !errors.Is(err, recipes.ErrNoQuorum):
+			return failure(codeJobUnknown, p.What, p.Why, p.Do)
 		case errors.Is(err, recipes.ErrNoItem):
 			return failure(codeFalse, p.What, p.Why, c.self("queue show "+problem.Name(name))+" shows the queue's state")
 		case errors.Is(err, recipes.ErrUnknownOutcome): // repeating the command could enqueue the item twice
