@@ -27,7 +27,8 @@ var foreign = []struct{ names, do string }{
 	{"stale serializable cached max_stale", "only GET /v1/settings and /v1/settings/NAME can answer without a quorum, with ?stale=true"},
 	{"ttl lease refresh", "only a key can expire: PUT /v1/keys/NAME?ttl=30s"},
 	{"acquire release session lock-delay", "to hold a lock, send POST /v1/locks/NAME, and keep the connection open"},
-	{"recurse recursive keys keys_only count_only separator prefix dir range_end sorted sort_order sort_target", "to list keys, use GET /v1/keys?prefix=PREFIX, or peer kv ls"},
+	{"recurse recursive keys keys_only count_only separator prefix dir range_end sorted sort_order sort_target",
+		"for all keys with a prefix, send the request to /v1/keys?prefix=PREFIX; peer kv ls also lists them"},
 	{"safe-to-stop", "use GET /readyz/safe-to-stop"},
 	{"revision rev min_mod_revision max_mod_revision min_create_revision max_create_revision", "only the current state is served; peer setting history NAME lists the versions of a setting"},
 	{"dc datacenter ns namespace partition peer segment", "a socket serves one cluster and one application: ask on the socket of the other one"},
@@ -116,7 +117,7 @@ func honoured(r *http.Request) (query string, err error) {
 	}
 	for _, name := range conditions {
 		if !slices.Contains(op.headers, name) {
-			return "", requestError(name+" is not supported by "+pattern, "the change would be made without the condition", "omit it; only keys and settings have versions")
+			return "", requestError(name+" is not supported by "+pattern, "the change would be made without the condition", "omit it; only a single key or setting has a version")
 		}
 	}
 	pairs := strings.Split(r.URL.RawQuery, "&")

@@ -74,6 +74,7 @@ func TestParametersAreNeverIgnored(t *testing.T) {
 			{"GET /v1/settings/s?index=3&wait=1m", ``, ``, 400, `text/event-stream`, ``},
 			{"HEAD /v1/locks?dc=eu", ``, ``, 400, ``, ``},
 			{"GET /v1/locks/x?stale", ``, ``, 400, `only GET /v1/settings`, ``},
+			{"DELETE /v1/keys/a/b?recurse", ``, ``, 400, `send the request to /v1/keys`, ``},
 			{"GET /v1/keys/a/b?recurse", ``, ``, 400, `peer kv ls`, ``},
 			{"POST /v1/queues/q/items", `1`, `If-None-Match: *`, 400, `without the condition`, ``},
 			{"GET /v1/services/web?passing", ``, ``, 200, `10.0.0.1`, `10.0.0.2`},
