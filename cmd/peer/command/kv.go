@@ -194,7 +194,7 @@ func (c *call) writeKey(verb string, w plainkeys.Write) error {
 	case !result.Applied && revision == 0:
 		return failure(codeFalse, what+": the key exists", "", do)
 	case !result.Applied:
-		return failure(codeFalse, fmt.Sprintf("%s: its mod_revision is not %d", what, revision), "", do)
+		return failure(codeFalse, fmt.Sprintf("%s: the key does not exist, or its mod_revision is not %d", what, revision), "", do)
 	case w.Delete:
 		return c.printf("%d\n", result.Deleted)
 	}

@@ -110,6 +110,10 @@ func (c *call) fetchSnapshot(file string) error {
 	if err := os.Rename(f.Name(), file); err != nil {
 		return fileProblem(file, err)
 	}
+	switch filepath.Ext(file) {
+	case ".gz", ".bz2", ".zst", ".xz", ".lz4":
+		c.note("%s is not compressed, despite its name; to compress a snapshot, use a pipe: %s | gzip >FILE", plain(file), c.self("snapshot save -"))
+	}
 	return disk.SyncDir(filepath.Dir(file))
 }
 

@@ -88,7 +88,7 @@ var habits = []habit{
 	hint(top, "gateway|grpc-proxy", "a node serves etcd's API on the port of an application; see peer app -h"),
 	hint(top, "options", "peer COMMAND -h lists the flags"),
 	hint("member", "add|join", joinHint),
-	hint("member", "promote", "learners are promoted automatically, up to the key voters; see peer member ls"),
+	hint("member", "promote", "learners are promoted automatically, until the cluster has the configured number of voters; see peer member ls"),
 	hint("member", "update", "a node announces its new address automatically; the key advertise overrides it; see peer member ls"),
 	hint("member", "leave", "run peer leave on that node"),
 
