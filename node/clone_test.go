@@ -19,7 +19,11 @@ func TestCloneBesideOriginal(t *testing.T) {
 		cfgs[i].Voters = 1
 	}
 	original := start(t, cfgs[0])
-	if err := errors.Join(original.Ready(ctx), original.Close()); err != nil {
+	eventually(t, "its stored membership", original, func() bool {
+		state, _ := bootstrap.LoadState(cfgs[0].DataDir)
+		return state.Member
+	})
+	if err := original.Close(); err != nil {
 		t.Fatal(err)
 	}
 	clone := cfgs[1]

@@ -72,11 +72,9 @@ func TestEtcdClientLifecycle(t *testing.T) {
 			orPanic(a.Restore(patient(t), orPanic(a.SaveSnapshot(patient(t))).Path, RestoreOptions{NoWait: true}))
 		}},
 		{name: "TakeOver", setup: accept, watchErr: rpctypes.ErrCompacted, step: func(t *testing.T, a, b *box) {
+			a.await(t, "its stored membership", func() bool { return a.core.Cluster().Driver.State().Member })
 			check(t, b.Close())
-			a.await(t, "the take-over", func() bool {
-				_, err := a.TakeOverAtOnce(patient(t), "b")
-				return err == nil
-			})
+			a.goOnWithout(t, "b")
 		}},
 		{name: "Close", watchErr: rpctypes.ErrStopped, step: func(t *testing.T, a, _ *box) { check(t, a.Close()) }},
 	} {
