@@ -85,13 +85,14 @@ func (k copied) GetStream(ctx context.Context, key string, opts ...clientv3.OpOp
 
 func (k copied) Txn(ctx context.Context) clientv3.Txn { return copiedTxn{k.KV.Txn(ctx)} }
 
-// copiedTxn reads single keys, as the recipes do where they list.
+// copiedTxn makes the reads of a transaction serializable.
 type copiedTxn struct{ clientv3.Txn }
 
 func (t copiedTxn) Then(ops ...clientv3.Op) clientv3.Txn {
 	local := make([]clientv3.Op, len(ops))
 	for i, op := range ops {
-		local[i] = clientv3.OpGet(string(op.KeyBytes()), clientv3.WithRev(op.Rev()), clientv3.WithSerializable())
+		clientv3.WithSerializable()(&op)
+		local[i] = op
 	}
 	return t.Txn.Then(local...)
 }
