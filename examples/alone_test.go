@@ -179,7 +179,7 @@ func adminPage(t *testing.T, s *site.Site) func(*testing.T) {
 	if v := kv("get", "greeting"); v != "hello\n" {
 		t.Errorf("after the restore: %q", v)
 	}
-	if code, why := get(http.PostForm(server+"/remove", map[string][]string{"id": {"nobody"}})); code != http.StatusConflict || !strings.Contains(why, "alone") {
+	if code, why := get(http.PostForm(server+"/remove", map[string][]string{"id": {"nobody"}})); code != http.StatusConflict || !strings.Contains(why, "not in a cluster") {
 		t.Errorf("remove nobody: %d %s", code, why)
 	}
 	return nil
