@@ -45,7 +45,7 @@ func TestJournalOnPage(t *testing.T) {
 	defer server.Close()
 	defer server.CloseClientConnections()
 	do(b, chromedp.Navigate(server.URL))
-	b.await(`["did not stop in order", "550 <b>no such mailbox</b>", "(process "].every(text => document.querySelector("#events").textContent.includes(text))`)
+	b.await(`["did not shut down gracefully", "550 <b>no such mailbox</b>", "(process "].every(text => document.querySelector("#events").textContent.includes(text))`)
 	b.await(`/longest: .*by n1:.*attempt 1, for /.test(document.querySelector("#queues").textContent)`)
 	b.look("journal")
 	b.quiet()
