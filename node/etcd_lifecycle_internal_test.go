@@ -72,7 +72,7 @@ func TestEtcdClientLifecycle(t *testing.T) {
 			orPanic(a.Restore(patient(t), orPanic(a.SaveSnapshot(patient(t))).Path, RestoreOptions{NoWait: true}))
 		}},
 		{name: "TakeOver", setup: accept, watchErr: rpctypes.ErrCompacted, step: func(t *testing.T, a, b *box) {
-			a.await(t, "its stored membership", func() bool { return a.core.Cluster().Driver.State().Member })
+			a.await(t, "its stored membership", func() bool { return a.core.Cluster().Driver.Status().State.Member })
 			check(t, b.Close())
 			a.goOnWithout(t, "b")
 		}},
