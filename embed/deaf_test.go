@@ -83,6 +83,17 @@ func outOfFiles(dir string) error {
 	}
 	large(10) // several segments, and no snapshot of them
 
+	// TakeNextSegment would block forever if etcd had not opened that file yet.
+	for {
+		spare, _ := filepath.Glob(filepath.Join(filepath.Dir(walFile(dir)), "*.tmp"))
+		if len(spare) > 0 {
+			break
+		}
+		if !wait.Sleep(m.ctx, time.Millisecond) {
+			return errors.New("etcd preallocates no segment")
+		}
+	}
+
 	var was unix.Rlimit
 	must(unix.Getrlimit(unix.RLIMIT_NOFILE, &was))
 	must(unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Max: was.Max}))
