@@ -23,7 +23,7 @@ var known = []string{
 
 // promised returns the packages that api.txt lists.
 func promised(t *testing.T) (dirs []string) {
-	text, err := os.ReadFile(root + "/api.txt")
+	text, err := os.ReadFile(root + "/internal/repotest/testdata/api.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package quorate_test
+package repotest
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ import (
 
 // errorsPage is made from the sentinels' comments:
 //
-//	go test -run TestErrorsPage . -update
+//	go test -run TestErrorsPage ./internal/repotest -update
 const errorsPage = "docs/errors.md"
 
 const errorsHead = `# Errors
@@ -66,7 +66,7 @@ func TestErrorsPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(got) != page.String() {
-		t.Errorf("%s differs from the comments of the sentinels; run `go test -run TestErrorsPage . -update`", errorsPage)
+		t.Errorf("%s differs from the comments of the sentinels; run `go test -run TestErrorsPage ./internal/repotest -update`", errorsPage)
 	}
 }
 

@@ -1,4 +1,4 @@
-package quorate_test
+package repotest
 
 import (
 	"bytes"
@@ -16,7 +16,9 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "rewrite api.txt from the source")
+const apiFile = "internal/repotest/testdata/api.txt"
+
+var update = flag.Bool("update", false, "regenerate api.txt and the generated pages")
 
 // public lists the packages on which a program may rely, from the module's root.
 var public = []string{"cmd/peer/command", "embed", "node", "node/nodetest", "recipes", "recipes/grpcresolver", "recipes/lockexec", "recipes/schedule", "recipes/setting", "vip", "zookeeper"}
@@ -30,7 +32,7 @@ func unpromised(line string) bool {
 // TestAPI compares the exported names with api.txt, so that none comes, goes or
 // changes its signature unnoticed:
 //
-//	go test -run TestAPI . -update
+//	go test -run TestAPI ./internal/repotest -update
 func TestAPI(t *testing.T) {
 	var got []string
 	for _, dir := range public {
@@ -41,12 +43,12 @@ func TestAPI(t *testing.T) {
 		got = append(got, slices.DeleteFunc(lines, unpromised)...)
 	}
 	if *update {
-		if err := os.WriteFile("api.txt", []byte(strings.Join(got, "\n")+"\n"), 0o644); err != nil {
+		if err := os.WriteFile(apiFile, []byte(strings.Join(got, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 		return
 	}
-	file, err := os.ReadFile("api.txt")
+	file, err := os.ReadFile(apiFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +60,7 @@ func TestAPI(t *testing.T) {
 		t.Errorf("+ %s", l)
 	}
 	if t.Failed() {
-		t.Error("the exported names differ from api.txt; if that is meant, run `go test -run TestAPI . -update` and commit api.txt with the reason")
+		t.Error("the exported names differ from api.txt; if that is meant, run `go test -run TestAPI ./internal/repotest -update` and commit api.txt with the reason")
 	}
 }
 

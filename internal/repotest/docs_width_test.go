@@ -1,4 +1,4 @@
-package quorate_test
+package repotest
 
 import (
 	"io/fs"
@@ -45,7 +45,7 @@ func TestWidthOfEveryPage(t *testing.T) {
 		case *update:
 			return os.WriteFile(path, []byte(wrapped), 0o644)
 		default:
-			t.Errorf("%s has lines of more than %d characters: go test -run TestWidthOfEveryPage . -update", path, pageWidth)
+			t.Errorf("%s has lines of more than %d characters: go test -run TestWidthOfEveryPage ./internal/repotest -update", path, pageWidth)
 		}
 		return nil
 	})

@@ -1,4 +1,4 @@
-package quorate_test
+package repotest
 
 import (
 	"fmt"
@@ -21,7 +21,7 @@ import (
 
 // problemsPage is made from the problems in the source:
 //
-//	go test -run TestProblemsPage . -update
+//	go test -run TestProblemsPage ./internal/repotest -update
 const problemsPage = "docs/problems.md"
 
 const problemsHead = `# Problems
@@ -201,7 +201,7 @@ func TestProblemsPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(got) != page.String() {
-		t.Errorf("%s differs from the problems in the source; run `go test -run TestProblemsPage . -update`", problemsPage)
+		t.Errorf("%s differs from the problems in the source; run `go test -run TestProblemsPage ./internal/repotest -update`", problemsPage)
 	}
 }
 
