@@ -51,7 +51,7 @@ type Client struct {
 	shown  atomic.Pointer[DriverStatus]
 
 	mu      sync.Mutex
-	changed wait.News
+	changed wait.Notifier
 
 	// Owned by run.
 	home    Hash                     // the cluster that serves this node
@@ -90,7 +90,7 @@ func (c *Client) Status() DriverStatus { return *c.shown.Load() }
 func (c *Client) Changed() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.changed.Next()
+	return c.changed.Changed()
 }
 
 // Hurry starts a round at once, in which all members are asked.

@@ -44,7 +44,7 @@ func (c *Client) show(asked time.Time, seeds []netip.AddrPort) {
 	c.shown.Store(s)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.changed.Tell()
+	c.changed.Broadcast()
 }
 
 // nodeStatus describes a member. While a leader is known, the status comes from the leader's list,

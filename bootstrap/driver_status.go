@@ -87,7 +87,7 @@ func (d *Driver) Status() DriverStatus { return *d.shown.Load() }
 func (d *Driver) Changed() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.changed.Next()
+	return d.changed.Changed()
 }
 
 // show publishes the status for Status, and the phase by gossip.
@@ -159,7 +159,7 @@ func (d *Driver) show() {
 	d.shown.Store(s)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.changed.Tell()
+	d.changed.Broadcast()
 }
 
 func (d *Driver) nodeStatus(v rules.Seen, p Peer) NodeStatus {

@@ -136,7 +136,7 @@ func (h hearer) WithAttrs([]slog.Attr) slog.Handler       { return h }
 func (h hearer) WithGroup(string) slog.Handler            { return h }
 func (h hearer) Handle(_ context.Context, r slog.Record) error {
 	if strings.Contains(r.Message, h.text) {
-		wait.Poke(h.heard)
+		wait.Signal(h.heard)
 	}
 	return nil
 }

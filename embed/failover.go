@@ -70,7 +70,7 @@ func (h *failover) count(id uint64, n int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.streams[id] += n; h.streams[id] == 0 {
-		wait.Poke(h.ended)
+		wait.Signal(h.ended)
 	}
 }
 
@@ -88,9 +88,9 @@ func (h *failover) sent(message []byte) {
 	switch {
 	case proto.Unmarshal(message, &m) != nil || !m.GetReject():
 	case m.GetType() == raftpb.MsgPreVoteResp:
-		wait.Poke(h.refused)
+		wait.Signal(h.refused)
 	case m.GetFrom() < m.GetTo():
-		wait.Poke(h.tied)
+		wait.Signal(h.tied)
 	}
 }
 

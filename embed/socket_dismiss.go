@@ -47,7 +47,7 @@ func untilDismissed(dismissed <-chan struct{}, ss grpc.ServerStream, method stri
 		go w.receive() // ends with the stream, which gRPC ends when this call returns
 		bound = w
 	} else {
-		wait.Poke(told)
+		wait.Signal(told)
 	}
 	var ending sync.WaitGroup
 	ending.Go(func() {
@@ -123,7 +123,7 @@ func (w *leavingWatches) RecvMsg(to any) error {
 func (w *leavingWatches) SendMsg(m any) error {
 	err := w.ServerStream.SendMsg(m)
 	if r, ok := m.(*pb.WatchResponse); ok && isStreamProgress(r) && isClosed(w.dismissed) {
-		wait.Poke(w.told)
+		wait.Signal(w.told)
 	}
 	return err
 }

@@ -51,7 +51,7 @@ func TestFailuresReachTheNode(t *testing.T) {
 			await := func(lines ...string) {
 				t.Helper()
 				for _, line := range lines {
-					for text := []byte(nil); !strings.Contains(string(text), "\n"+line+"\n"); wait.Pause(ctx, 1) {
+					for text := []byte(nil); !strings.Contains(string(text), "\n"+line+"\n"); wait.Backoff(ctx, 1) {
 						r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://node/metrics", nil)
 						r.Close = true
 						answer, err := web.Unix(n.Socket()).RoundTrip(r)

@@ -93,7 +93,7 @@ func (c *Client) endCallback(h *Held) error {
 		delete(c.callbacks, h.s.ID)
 	}
 	h.inCallback = false
-	c.back.Tell()
+	c.back.Broadcast()
 	c.mu.Unlock()
 	select {
 	case c.returned <- struct{}{}:
@@ -212,7 +212,7 @@ type draining struct {
 	mu    sync.Mutex
 	until time.Time // when the time of the handlers is over
 	calls int       // of Consume and Subscribe
-	left  wait.News
+	left  wait.Notifier
 }
 
 // Drain is the first step of Close. Consume and Subscribe begin no more handlers, and return ErrClosed
@@ -231,7 +231,7 @@ func (c *Client) Drain(ctx context.Context) {
 	_ = wait.Until(ctx, func() (bool, <-chan struct{}, error) { // Close deals with handlers that still run
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		return d.calls == 0, d.left.Next(), nil
+		return d.calls == 0, d.left.Changed(), nil
 	})
 }
 
@@ -271,7 +271,7 @@ func (d *draining) count(n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.calls += n
-	d.left.Tell()
+	d.left.Broadcast()
 }
 
 // Rest releases everything that this client holds, so that others need not wait for a TTL. Use it
@@ -298,7 +298,7 @@ func (c *Client) Resume() { c.engine.Wake() }
 func (c *Client) allReturned(ctx context.Context, id clientv3.LeaseID) bool {
 	for {
 		c.mu.Lock()
-		n, kept, moved := c.callbacks[id], c.kept[id], c.back.Next()
+		n, kept, moved := c.callbacks[id], c.kept[id], c.back.Changed()
 		c.mu.Unlock()
 		if n == 0 {
 			return !kept

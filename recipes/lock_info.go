@@ -143,7 +143,7 @@ func watchWaitQueue[T any](ctx context.Context, c *Client, r request, err error,
 			yield(none, err)
 			return
 		}
-		open, cancel := wait.Either(ctx, c.engine.Open)
+		open, cancel := wait.MergeCancel(ctx, c.engine.Open)
 		defer cancel()
 		l := c.engine.WaitQueue(r.kind, r.name)
 		defer l.View.Leave()

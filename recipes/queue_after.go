@@ -381,12 +381,12 @@ func (k *consumer) open(op clientv3.Op) {
 			return // the copy shows the result
 		}
 		k.c.engine.Log.Debug("queue not opened", "queue", k.of.name, "error", err)
-		if !wait.Pause(k.ctx, try) {
+		if !wait.Backoff(k.ctx, try) {
 			break
 		}
 	}
 	k.q.mu.Lock()
 	k.q.backlog.Cut.Asked = -1
-	k.q.moved.Tell() // other consumers of this process may open it
+	k.q.moved.Broadcast() // other consumers of this process may open it
 	k.q.mu.Unlock()
 }

@@ -70,7 +70,7 @@ func (q *queue) breakDelivery(ctx context.Context, id string, fence int64) error
 			_, _ = q.c.engine.Etcd.Delete(ctx, key) // else it ends with the lease
 			return nil
 		}
-		if !wait.Pause(ctx, try) || q.c.engine.Open.Err() != nil {
+		if !wait.Backoff(ctx, try) || q.c.engine.Open.Err() != nil {
 			return problem.RefuseCause(ErrUnknownOutcome, wait.Cause(ctx), "not-broken", what+": its consumer has not responded to the request yet",
 				holder.Value.Owner+" may be paused or unreachable, or may wait for space to settle the item", "wait for its TTL, or stop that process; then see "+q.kind.Command("show", q.name))
 		}
@@ -171,7 +171,7 @@ func (t *delivery) markBroken() (kept *mvccpb.KeyValue) {
 			}
 			return kept
 		}
-		if !wait.Pause(k.ctx, try) {
+		if !wait.Backoff(k.ctx, try) {
 			return nil
 		}
 	}

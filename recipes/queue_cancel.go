@@ -85,7 +85,7 @@ type cancellation struct {
 
 // run returns nil once c.job has its final state.
 func (c *cancellation) run(ctx context.Context) error {
-	ctx, cancel := wait.Either(ctx, c.q.c.engine.Open)
+	ctx, cancel := wait.MergeCancel(ctx, c.q.c.engine.Open)
 	defer cancel()
 	w := c.q.watchJob(c.job.Ref)
 	defer w.view.Close()
@@ -268,7 +268,7 @@ func (q *queue) cancelledOutcomes(ctx context.Context, batch []edit, leases []cl
 func (k *consumer) applyCancelsLocked() {
 	b := k.q.backlog
 	if len(b.Tombstones) > 0 {
-		wait.Poke(k.reapDue)
+		wait.Signal(k.reapDue)
 	}
 	if len(b.CancelRequests) == 0 || k.ctx.Err() != nil {
 		return
@@ -283,7 +283,7 @@ func (k *consumer) applyCancelsLocked() {
 			t.interruptLocked(errDeliveryCancelled)
 		}
 		if prefetched {
-			wait.Poke(t.letGo)
+			wait.Signal(t.letGo)
 		}
 	}
 }
@@ -295,7 +295,7 @@ func (k *consumer) removeTombstone(tombstone *backlog.Item) {
 	remove := session.Bounded(func(ctx context.Context) error { return k.of.removeCancelled(ctx, tombstone, true) })
 	for try := 1; ; try++ {
 		err := remove(ctx)
-		if err == nil || !wait.Pause(k.ctx, try) {
+		if err == nil || !wait.Backoff(k.ctx, try) {
 			return
 		}
 	}

@@ -82,7 +82,7 @@ func (g *writes) add(w *write) {
 	g.mu.Lock()
 	g.waiting, g.bytes = append(g.waiting, w), g.bytes+w.size
 	if len(g.waiting) == g.enough {
-		wait.Poke(g.gathered)
+		wait.Signal(g.gathered)
 	}
 	start := g.dueLocked()
 	if start {
@@ -90,7 +90,7 @@ func (g *writes) add(w *write) {
 	}
 	if start && g.lingers {
 		start, g.lingers = false, false
-		wait.Poke(g.wake)
+		wait.Signal(g.wake)
 	}
 	g.mu.Unlock()
 	if start && !g.c.engine.Go(g.run) {
@@ -160,7 +160,7 @@ func (g *writes) run() {
 		g.mu.Unlock()
 		switch {
 		case busy > 0 && last && len(again) > 0:
-			wait.Pause(g.ctx, busy)
+			wait.Backoff(g.ctx, busy)
 		case len(group) > 1 && len(again) == 0:
 			g.gather(enough, took/8)
 		}
@@ -227,7 +227,7 @@ func (g *writes) answered() bool {
 	g.mu.Lock()
 	doubt := g.doubt
 	g.mu.Unlock()
-	for try := 1; doubt && wait.Pause(g.c.engine.Context, try); try++ {
+	for try := 1; doubt && wait.Backoff(g.c.engine.Context, try); try++ {
 		ctx, cancel := context.WithTimeout(g.c.engine.Context, session.QuorumCheckTimeout)
 		_, err := g.c.engine.Probe(ctx)
 		cancel()

@@ -139,7 +139,7 @@ func (k *consumer) work(w *handlerContext, t *delivery, p *pace, handle handler)
 func (k *consumer) fit(ctx context.Context, t *delivery) bool {
 	if t.isGone() || errors.Is(k.held.Err(), ErrLost) {
 		k.q.mu.Lock()
-		wait.Poke(t.letGo) // an interrupted delivery need not wait for a handler
+		wait.Signal(t.letGo) // an interrupted delivery need not wait for a handler
 		k.q.mu.Unlock()
 		return false // another consumer may have it by now
 	}

@@ -83,7 +83,7 @@ func (q *queue) newConsumer(ctx context.Context) (*consumer, error) {
 	k.q.mu.Unlock()
 	if q.opt.MaxDead > 0 {
 		k.trimDue = make(chan struct{}, 1)
-		wait.Poke(k.trimDue)
+		wait.Signal(k.trimDue)
 		k.taking.Go(k.boundDead)
 	}
 	k.taking.Go(k.reapTombstones)
@@ -97,7 +97,7 @@ func (q *queue) presence(ctx context.Context) (*Held, error) {
 	var full error // the last refusal for lack of space
 	for try := 1; ; try++ {
 		h, err := q.c.acquire(ctx, request{kind: q.kind, name: q.name, ttl: q.opt.TTL, value: value, waitQueue: func() *session.WaitQueue { return q.c.openQueue(q.kind, q.name).waitQueue }})
-		if session.Busy(err) && wait.Pause(ctx, try) {
+		if session.Busy(err) && wait.Backoff(ctx, try) {
 			continue
 		}
 		switch {
@@ -109,7 +109,7 @@ func (q *queue) presence(ctx context.Context) (*Held, error) {
 		case err == nil || full == nil || ctx.Err() == nil:
 			return h, err
 		}
-		if !wait.Pause(ctx, try) { // also if ctx has ended before the next refusal
+		if !wait.Backoff(ctx, try) { // also if ctx has ended before the next refusal
 			return nil, fmt.Errorf("consume queue %q: %w: %w", q.name, wait.Cause(ctx), full)
 		}
 	}
@@ -150,7 +150,7 @@ func (k *consumer) awaitAsked() {
 	defer cancel()
 	for ctx.Err() == nil {
 		k.q.mu.Lock()
-		asked, moved := k.share.Asked, k.q.moved.Next()
+		asked, moved := k.share.Asked, k.q.moved.Changed()
 		k.q.mu.Unlock()
 		if asked == 0 {
 			return
@@ -182,7 +182,7 @@ func (k *consumer) take() {
 			again = backlog.Sooner(again, k.idle+session.Instant(idleForLong))
 		}
 		again = backlog.Sooner(again, still.judgeLocked(k, now))
-		moved := k.q.moved.Next()
+		moved := k.q.moved.Changed()
 		k.q.mu.Unlock()
 		if open != nil {
 			k.open(*open)
@@ -301,7 +301,7 @@ func (k *consumer) ask(its []*backlog.Item, asks []ask) {
 		}
 		k.failed++
 		k.c.engine.Log.Debug("no items taken", "queue", k.of.name, "error", err)
-		if over := !wait.Pause(k.ctx, k.failed); over || err == nil || session.Refused(err) {
+		if over := !wait.Backoff(k.ctx, k.failed); over || err == nil || session.Refused(err) {
 			break // paused, or the presence is gone; the copy shows which
 		}
 	}
@@ -327,7 +327,7 @@ func (k *consumer) next(ctx context.Context, n int) []*delivery {
 	k.callers = append(k.callers, c)
 	k.feedLocked()
 	if len(k.callers) > 0 {
-		k.q.moved.Tell() // more items are needed now
+		k.q.moved.Broadcast() // more items are needed now
 	}
 	k.q.mu.Unlock()
 	select {
@@ -393,7 +393,7 @@ type queueCopy struct {
 	backlog   *backlog.Backlog
 	rev       int64                // the backlog has all changes up to this revision
 	consumers map[string]*consumer // of this process, by their ID
-	moved     wait.News
+	moved     wait.Notifier
 }
 
 // openQueue returns the copy of a queue, for one more user. v.Leave must follow.
@@ -432,5 +432,5 @@ func (q *queueCopy) changedLocked() {
 	for _, k := range q.consumers {
 		k.feedLocked()
 	}
-	q.moved.Tell()
+	q.moved.Broadcast()
 }

@@ -164,7 +164,7 @@ func (t *delivery) end(v backlog.Verdict, more []clientv3.Op, done func(error)) 
 	k.q.mu.Unlock()
 	k.seen.End(&t.work, cmp.Or(broken, failureOf(v)))
 	if broken != nil {
-		wait.Poke(t.letGo)
+		wait.Signal(t.letGo)
 		done(fmt.Errorf("settle item %s of queue %q: %w", t.id, k.of.name, broken))
 		return
 	}
@@ -223,7 +223,7 @@ func (t *delivery) tell(v backlog.Verdict, err error) {
 	switch {
 	case result == observe.Dead && err == nil:
 		t.k.c.observer.Warn(seen.Event(&t.work, "dead", "became a dead letter", v.Why))
-		wait.Poke(t.k.trimDue)
+		wait.Signal(t.k.trimDue)
 	case failureOf(v) != nil && !t.quiet && (err == nil || errors.Is(err, ErrLost)):
 		t.k.c.observer.Warn(seen.Event(&t.work, "failed", "has failed", v.Why))
 	}
@@ -265,7 +265,7 @@ func (k *consumer) carryOut(t *delivery, v backlog.Verdict, more []clientv3.Op) 
 			t.end(v, nil, done)
 			return
 		case k.c.engine.Go(func() {
-			if wait.Pause(k.ctx, try) {
+			if wait.Backoff(k.ctx, try) {
 				t.end(v, more, done)
 			} else {
 				k.warnUnsettled(t, v, err)

@@ -135,7 +135,7 @@ func (b *batch) enqueue(ctx context.Context) ([]Receipt, error) {
 		if rs != nil || err != nil {
 			return rs, err
 		}
-		wait.Pause(ctx, try) // the copy of the slots may be behind
+		wait.Backoff(ctx, try) // the copy of the slots may be behind
 	}
 }
 

@@ -114,14 +114,14 @@ func (q *Queue[T]) Watch(ctx context.Context) iter.Seq2[QueueInfo, error] {
 			yield(QueueInfo{}, q.q.err)
 			return
 		}
-		open, cancel := wait.Either(ctx, q.q.c.engine.Open)
+		open, cancel := wait.MergeCancel(ctx, q.q.c.engine.Open)
 		defer cancel()
 		k := q.q.c.openQueue(q.q.kind, q.q.name)
 		defer k.v.Leave()
 		err := k.v.Ready(open)
 		for ; err == nil && open.Err() == nil; err = k.v.Ready(open) {
 			k.mu.Lock()
-			moved, followers := k.moved.Next(), k.backlog.Widest > 0
+			moved, followers := k.moved.Changed(), k.backlog.Widest > 0
 			k.mu.Unlock()
 			var dead []string
 			if followers {

@@ -77,7 +77,7 @@ type slots struct {
 	mu    sync.Mutex
 	used  map[int]bool
 	asked map[int]int64 // slots that we have asked for: 0, or the revision that put them
-	moved wait.News
+	moved wait.Notifier
 }
 
 func (q *queue) openSlots() *slots {
@@ -98,7 +98,7 @@ func (s *slots) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 			delete(s.asked, n)
 		}
 	}
-	s.moved.Tell()
+	s.moved.Broadcast()
 }
 
 func (s *slots) Renew() { s.Reset(nil, math.MaxInt64) }
@@ -115,7 +115,7 @@ func (s *slots) Apply(events []*clientv3.Event) {
 			delete(s.asked, n)
 		}
 	}
-	s.moved.Tell()
+	s.moved.Broadcast()
 }
 
 func (s *slots) number(kv *mvccpb.KeyValue) int {
@@ -138,7 +138,7 @@ func (s *slots) ask(n, bound int) (ns []int, moved <-chan struct{}) {
 		}
 	}
 	if len(ns) < n {
-		return nil, s.moved.Next()
+		return nil, s.moved.Changed()
 	}
 	for _, k := range ns {
 		s.asked[k] = 0
@@ -157,7 +157,7 @@ func (s *slots) note(ns []int, put []int64) {
 			delete(s.asked, n)
 		}
 	}
-	s.moved.Tell()
+	s.moved.Broadcast()
 }
 
 // slots finds room for n items in a bounded queue, or for the first of them unless all is set.

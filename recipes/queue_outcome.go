@@ -135,7 +135,7 @@ func (a *retainingAck) acquireLease(gone clientv3.LeaseID) (clientv3.LeaseID, er
 		ctx, cancel := context.WithTimeout(c.engine.Context, session.TryTimeout)
 		lease, err := c.queueing.outcomeLease(ctx, a.t.label.Retain, gone)
 		cancel()
-		if err == nil || etcderr.Final(err) || !a.w.again() || !wait.Pause(c.engine.Context, try) {
+		if err == nil || etcderr.Final(err) || !a.w.again() || !wait.Backoff(c.engine.Context, try) {
 			return lease, err
 		}
 	}

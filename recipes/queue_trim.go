@@ -57,7 +57,7 @@ func (k *consumer) trim(ctx context.Context, limit time.Duration) {
 	defer cancel()
 	if err := k.trimDead(ctx); err != nil {
 		k.c.engine.Log.Debug("old dead letters are not dropped yet", "queue", k.of.name, "error", err)
-		wait.Poke(k.trimDue)
+		wait.Signal(k.trimDue)
 	}
 }
 
@@ -103,7 +103,7 @@ func (k *consumer) inspectDependents(ctx context.Context, rev int64, inspect fun
 		if cached {
 			inspect(k.q.backlog)
 		}
-		return cached || !long, k.q.moved.Next(), nil
+		return cached || !long, k.q.moved.Changed(), nil
 	})
 	if cached {
 		return nil

@@ -31,7 +31,7 @@ func (q *Queue[T]) Wait(ctx context.Context, ref string) (JobInfo, error) {
 }
 
 func (q *queue) awaitJob(ctx context.Context, ref string) (j jobRecord, err error) {
-	open, cancel := wait.Either(ctx, q.c.engine.Open)
+	open, cancel := wait.MergeCancel(ctx, q.c.engine.Open)
 	defer cancel()
 	w := q.watchJob(ref)
 	defer w.view.Close()
@@ -65,7 +65,7 @@ type jobWatch struct {
 
 	mu      sync.Mutex
 	seen    jobObservation
-	changed wait.News
+	changed wait.Notifier
 }
 
 // A jobObservation is what a watch has shown of an item.
@@ -83,7 +83,7 @@ func (q *queue) watchJob(ref string) *jobWatch {
 func (w *jobWatch) load() (jobObservation, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.seen, w.changed.Next()
+	return w.seen, w.changed.Changed()
 }
 
 // await calls check now and after each change, until it returns true or an error.
@@ -106,7 +106,7 @@ func (w *jobWatch) store(seen jobObservation) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.seen = seen
-	w.changed.Tell()
+	w.changed.Broadcast()
 }
 
 func (w *jobWatch) Reset(kvs []*mvccpb.KeyValue, _ int64) {

@@ -131,7 +131,7 @@ const askKeys = time.Second
 // takes about 40 KB of memory, and writes when the key moves: with more than a few thousand keys,
 // put them into groups and assign the groups.
 func (r *Registration) RunAssigned(ctx context.Context, keys iter.Seq[string], work func(ctx context.Context, key string, h *Held) error) error {
-	open, cancel := wait.Either(ctx, r.ctx)
+	open, cancel := wait.MergeCancel(ctx, r.ctx)
 	w := assigner{r: r, work: work, mine: map[string]context.CancelCauseFunc{}}
 	defer w.running.Wait()
 	defer cancel() // before, also if keys panics

@@ -66,7 +66,7 @@ func (r *Registration) run() {
 		}
 		try++
 		r.c.engine.Log.Debug("not registered as declared", "instance", r.id, "error", err)
-		wait.Pause(r.ctx, try)
+		wait.Backoff(r.ctx, try)
 	}
 	r.leave(p)
 }
@@ -218,7 +218,7 @@ func (r *Registration) report(p claimState, err error) {
 	if r.k.NoteBusy(err); err != nil && session.Refused(err) {
 		r.trouble = err
 	}
-	r.moved.Tell()
+	r.moved.Broadcast()
 }
 
 // leave removes the instance for good.

@@ -153,7 +153,7 @@ func (t *Topic[T]) Follow(ctx context.Context, opts ...SubscribeOptions) iter.Se
 			yield(nil, err)
 			return
 		}
-		ctx, cancel := wait.Either(ctx, t.t.c.engine.Open)
+		ctx, cancel := wait.MergeCancel(ctx, t.t.c.engine.Open)
 		defer cancel()
 		choice := topiclog.Choice{Only: o.Only}
 		err := t.t.read(ctx, at, func(m topiclog.Message) error {
@@ -328,7 +328,7 @@ func (o topicOutline) reachedBy(now *session.Shown[topiclog.Log]) bool {
 // logAt returns the log as the outline saw it, or a later one. It is the copy that all readers of this
 // process share, so many readers cost no more memory than one.
 func (t *topic) logAt(ctx context.Context, o topicOutline) (topiclog.Log, error) {
-	ctx, cancel := wait.Either(ctx, t.c.engine.Open)
+	ctx, cancel := wait.MergeCancel(ctx, t.c.engine.Open)
 	defer cancel()
 	now, err := t.await(ctx, o.reachedBy)
 	if err != nil {

@@ -160,7 +160,7 @@ func (t *topic) watch(ctx context.Context) iter.Seq2[TopicInfo, error] {
 		}
 		var watching sync.WaitGroup
 		defer watching.Wait()
-		open, cancel := wait.Either(ctx, t.c.engine.Open)
+		open, cancel := wait.MergeCancel(ctx, t.c.engine.Open)
 		defer cancel()
 		moved := make(chan struct{}, 1)
 		watching.Go(func() { pokeOnChange(open, &t.copy, moved) })
@@ -195,7 +195,7 @@ func (t *topic) watch(ctx context.Context) iter.Seq2[TopicInfo, error] {
 
 func pokeOnChange[T any](ctx context.Context, r *session.Reader[T], c chan<- struct{}) {
 	for range r.Watch(ctx) {
-		wait.Poke(c)
+		wait.Signal(c)
 	}
 }
 
@@ -282,7 +282,7 @@ func (t *topic) handled(ctx context.Context, id string) error {
 	if err := check(); err != nil || len(late) == 0 {
 		return err
 	}
-	open, cancel := wait.Either(ctx, t.c.engine.Open)
+	open, cancel := wait.MergeCancel(ctx, t.c.engine.Open)
 	defer cancel()
 	marks := t.keysUnder(t.markKey(""))
 	for now := range marks.copy.Watch(open) {

@@ -33,12 +33,12 @@ type trimming struct {
 	announced bool            // the store has had these
 	limits    topiclog.Limits // that count, as far as known
 
-	messages, bytes int       // published since the last trim began
-	newest          int64     // revision of the last of them, if known
-	due             float64   // the part of the limits at which the next trim begins
-	trimmed         time.Time // when the last one began
-	trims           bool      // one is under way
-	done            wait.News // signals the end of a trim
+	messages, bytes int           // published since the last trim began
+	newest          int64         // revision of the last of them, if known
+	due             float64       // the part of the limits at which the next trim begins
+	trimmed         time.Time     // when the last one began
+	trims           bool          // one is under way
+	done            wait.Notifier // signals the end of a trim
 }
 
 // want notes the limits of a handle. New ones are stored with the next message.
@@ -132,7 +132,7 @@ func (p *publisher) trimOnce(ctx context.Context) (again bool) {
 	}
 	p.messages, p.bytes = p.messages-messages, p.bytes-bytes
 	p.trims = ctx.Err() == nil && p.messages > 0 && (p.partLocked() >= p.due || p.given != given)
-	p.done.Tell()
+	p.done.Broadcast()
 	return p.trims
 }
 
@@ -150,7 +150,7 @@ func (p *publisher) awaitTrim(ctx context.Context, needed func() bool) error {
 			p.mu.Unlock()
 			return nil
 		}
-		done := p.done.Next()
+		done := p.done.Changed()
 		p.mu.Unlock()
 		select {
 		case <-done:
@@ -207,7 +207,7 @@ func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored 
 		}
 		rev, err = t.drop(ctx, log, cut, drop)
 		switch {
-		case session.Refused(err) || err != nil && !wait.Pause(ctx, try):
+		case session.Refused(err) || err != nil && !wait.Backoff(ctx, try):
 			return topiclog.Limits{}, false, err
 		case err != nil:
 			try++
@@ -257,7 +257,7 @@ func (t *topic) drop(ctx context.Context, log topiclog.Log, cut topiclog.Cut, bs
 // such messages, but a topic without a publisher goes on storing them. Nodes call TrimTopics twice a
 // minute, so only a program on another etcd needs to. It reads one batch of messages for each topic.
 func (c *Client) TrimTopics(ctx context.Context) error {
-	ctx, cancel := wait.Either(ctx, c.engine.Open)
+	ctx, cancel := wait.MergeCancel(ctx, c.engine.Open)
 	defer cancel()
 	var failed error
 	err := c.eachTopic(ctx, func(t *topic) error {
@@ -308,7 +308,7 @@ type topicSpace struct {
 	due     int  // at which to ask again; 0 before the first message
 	asks    bool // a goroutine is asking
 	full    bool
-	free    wait.News // signals that the database is no longer full
+	free    wait.Notifier // signals that the database is no longer full
 
 	largest string    // the largest topics, for people
 	listed  time.Time // when they were listed
@@ -336,7 +336,7 @@ func (s *topicSpace) watch(c *Client) {
 		s.full, s.asks = full, full
 		list := full && (s.listed.IsZero() || time.Since(s.listed) > time.Minute)
 		if !full {
-			s.free.Tell()
+			s.free.Broadcast()
 		}
 		s.mu.Unlock()
 		if !full {
@@ -393,7 +393,7 @@ func (s *topicSpace) await(ctx context.Context, t *topic) error {
 			s.mu.Unlock()
 			return nil
 		}
-		free, largest := s.free.Next(), s.largest
+		free, largest := s.free.Changed(), s.largest
 		s.mu.Unlock()
 		if ctx.Err() != nil {
 			return t.fullError(ctx, largest)
@@ -416,7 +416,7 @@ func (t *topic) purge(ctx context.Context) error {
 	if err != nil || o.batches == 0 {
 		return err
 	}
-	open, cancel := wait.Either(ctx, t.c.engine.Open)
+	open, cancel := wait.MergeCancel(ctx, t.c.engine.Open)
 	defer cancel()
 	if _, err := t.await(open, o.reachedBy); err != nil {
 		return err

@@ -93,7 +93,7 @@ func (s *server) cutWhenDue() {
 		}
 		guards, ops := log.cut(s.name)
 		if _, err := s.commit(space.Reserve(s.life), try, guards, ops...); err != nil {
-			wait.Pause(s.life, try)
+			wait.Backoff(s.life, try)
 			try++
 		}
 	}
@@ -142,7 +142,7 @@ func (s *server) checkpoint(gen int64, sum uint32, encoded []byte, last ...clien
 		guards = append(guards, modifiedAt(cutKey, gen))
 		for try := 2; ; try++ { // parts are large, so even the first try gets some seconds
 			answer, err := s.commit(space.Reserve(s.life), try, guards, ops...)
-			if err == nil || !wait.Pause(s.life, try) {
+			if err == nil || !wait.Backoff(s.life, try) {
 				return err == nil && answer.Succeeded
 			}
 		}

@@ -211,7 +211,7 @@ func (c *conn) send() {
 			if last = c.life.Err() != nil; len(rest) > 0 && c.maySend() {
 				next, c.writingSince = rest[:min(len(rest), writeBytes)], time.Now()
 			} else if len(rest) > 0 {
-				wait.Poke(c.renewable)
+				wait.Signal(c.renewable)
 			}
 		})
 		if len(next) > 0 {
@@ -237,7 +237,7 @@ func (c *conn) wrote() {
 		c.heard()
 	}
 	if c.pings >= mostPings {
-		wait.Poke(c.readable)
+		wait.Signal(c.readable)
 	}
 	c.writingSince, c.pings = time.Time{}, 0
 }
@@ -271,7 +271,7 @@ func (c *conn) push(out wire.Writer) {
 	c.sent++
 	c.server.sent++
 	c.server.shed()
-	wait.Poke(c.sendable)
+	wait.Signal(c.sendable)
 }
 
 // hangUp ends the connection after a last try to send its buffer. The session stays, and so do the queued writes.

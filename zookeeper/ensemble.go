@@ -88,7 +88,7 @@ func (s *server) uptime() int64 { return time.Since(s.ensemble.began).Millisecon
 func (e *ensemble) owe(kind reportKind) {
 	if kind > e.owed {
 		e.owed = kind
-		wait.Poke(e.wake)
+		wait.Signal(e.wake)
 	}
 }
 
@@ -133,7 +133,7 @@ func (s *server) sendReports() {
 			try = 0
 			continue
 		}
-		wait.Pause(s.life, try)
+		wait.Backoff(s.life, try)
 		try++
 		s.locked(func() { e.owe(r.kind) })
 	}
@@ -166,7 +166,7 @@ func (s *server) sawReport(kv *mvccpb.KeyValue) {
 		}
 	}
 	if !e.ready {
-		wait.Poke(s.normal.wake)
+		wait.Signal(s.normal.wake)
 	}
 }
 

@@ -55,7 +55,7 @@ func (s *server) follow() {
 			}
 			s.locked(func() { s.sawAnswer(answer) })
 		}
-		if cancel(); !wait.Pause(s.life, try) {
+		if cancel(); !wait.Backoff(s.life, try) {
 			return
 		}
 	}
@@ -76,7 +76,7 @@ func (s *server) sawAnswer(answer clientv3.WatchResponse) {
 	if answer.IsProgressNotify() {
 		s.revision = max(s.revision, answer.Header.Revision)
 	}
-	s.moved.Tell()
+	s.moved.Broadcast()
 }
 
 func (s *server) saw(kv *mvccpb.KeyValue, deleted bool) error {
@@ -163,7 +163,7 @@ func (s *server) reach(ctx context.Context, revision int64, askAfter time.Durati
 		var moved <-chan struct{}
 		s.locked(func() {
 			if s.revision < revision {
-				moved = s.moved.Next()
+				moved = s.moved.Changed()
 			}
 		})
 		if moved == nil {

@@ -136,7 +136,7 @@ func (s *server) renew(ctx context.Context, id int64) (confirmed time.Time, err 
 			}
 			return check.began, nil
 		}
-		if errors.Is(err, rpctypes.ErrLeaseNotFound) || !wait.Pause(ctx, try) {
+		if errors.Is(err, rpctypes.ErrLeaseNotFound) || !wait.Backoff(ctx, try) {
 			return confirmed, err
 		}
 	}

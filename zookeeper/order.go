@@ -190,7 +190,7 @@ func (c *conn) advance() {
 		to.add(r)
 	}
 	if c.held {
-		wait.Poke(c.readable)
+		wait.Signal(c.readable)
 	}
 }
 

@@ -156,7 +156,7 @@ func (p *port) run(ctx context.Context, arrivals <-chan net.Conn) {
 			if try == 0 {
 				p.Log.Info("the ZooKeeper port is reloading its tree", "why", cause)
 			}
-			wait.Pause(ctx, try)
+			wait.Backoff(ctx, try)
 		}
 	}
 }

@@ -143,7 +143,7 @@ func (c *conn) renewLoop(welcomeWithin time.Duration) {
 		}
 		s.locked(func() {
 			if c.lease.confirmed = confirmed; c.sending > 0 {
-				wait.Poke(c.sendable)
+				wait.Signal(c.sendable)
 			}
 		})
 	}
@@ -154,7 +154,7 @@ func (c *conn) renewLoop(welcomeWithin time.Duration) {
 func (c *conn) heard() {
 	if c.heardAt = time.Now(); !c.unrenewed {
 		c.unrenewed = true
-		wait.Poke(c.renewable)
+		wait.Signal(c.renewable)
 	}
 }
 

@@ -50,7 +50,7 @@ func newWriteQueue(letter string) writeQueue {
 
 func (l *writeQueue) add(r *request) {
 	l.queue = append(l.queue, r)
-	wait.Poke(l.wake)
+	wait.Signal(l.wake)
 }
 
 // startBatch moves requests from the queue into an entry: at least one, and then up to so many bytes.
@@ -154,7 +154,7 @@ func (s *server) deliver(l *writeQueue, name string, records []logRecord) {
 			revision, err = s.put(ctx, try, gen, key+records[sent].suffix, records[sent].value)
 		}
 		if err != nil {
-			wait.Pause(s.life, try)
+			wait.Backoff(s.life, try)
 			try, sent = try+1, sent-1
 		} else if s.reach(s.life, revision, askProgressEvery) == nil {
 			answered = gen

@@ -30,7 +30,7 @@ func (g *Gossip) note(p Peer, alive bool) {
 		return
 	}
 	g.peers[p.ID] = p
-	g.changed.Tell()
+	g.changed.Broadcast()
 }
 
 // enlist records whether memberlist has the node as alive.
@@ -84,5 +84,5 @@ func (g *Gossip) conflict(c Conflict) {
 		g.conflicts = slices.Delete(g.conflicts, 0, 1)
 	}
 	g.conflicts = append(g.conflicts, c)
-	g.changed.Tell()
+	g.changed.Broadcast()
 }

@@ -57,7 +57,7 @@ func TestDashboard(t *testing.T) {
 				if errors.Is(err, errQuery) || ctx.Err() != nil {
 					t.Fatalf("%s: %s: %v", panel.Title, query, err)
 				}
-				wait.Pause(ctx, 1)
+				wait.Backoff(ctx, 1)
 			}
 			asked++
 		}
@@ -120,7 +120,7 @@ func startPrometheus(ctx context.Context, t *testing.T, running *sync.WaitGroup,
 		if address := regexp.MustCompile(`address=(127\.0\.0\.1:[1-9]\d*)\s`).FindSubmatch(said); address != nil {
 			return string(address[1])
 		}
-		if !wait.Pause(ctx, 1) {
+		if !wait.Backoff(ctx, 1) {
 			t.Fatalf("Prometheus says:\n%s", said)
 		}
 	}

@@ -32,14 +32,14 @@ type arrival struct {
 	state atomic.Int32
 
 	mu      sync.Mutex
-	changed wait.News
+	changed wait.Notifier
 }
 
 func (a *arrival) set(state ImportState) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.state.Swap(int32(state)) != int32(state) {
-		a.changed.Tell()
+		a.changed.Broadcast()
 	}
 }
 
@@ -47,7 +47,7 @@ func (a *arrival) set(state ImportState) {
 func (a *arrival) next() <-chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.changed.Next()
+	return a.changed.Changed()
 }
 
 var errNoImport = status.Error(codes.Unavailable, "the application is migrating from an etcd, and this cluster does not have its data: see peer status")

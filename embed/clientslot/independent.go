@@ -49,7 +49,7 @@ func (c *scopedConn) Invoke(ctx context.Context, method string, in, out any, opt
 	if c.ctx.Err() != nil {
 		return status.FromContextError(c.ctx.Err()).Err()
 	}
-	ctx, cancel := wait.Either(ctx, c.ctx)
+	ctx, cancel := wait.MergeCancel(ctx, c.ctx)
 	defer cancel()
 	return c.routerConn.Invoke(ctx, method, in, out, opts...)
 }
@@ -72,7 +72,7 @@ type scopedWatcher struct {
 }
 
 func (w *scopedWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
-	ctx, cancel := wait.Either(ctx, w.ctx)
+	ctx, cancel := wait.MergeCancel(ctx, w.ctx)
 	in := w.Watcher.Watch(ctx, key, opts...)
 	w.mu.Lock()
 	defer w.mu.Unlock()

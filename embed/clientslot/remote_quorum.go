@@ -89,7 +89,7 @@ func (u *Uplink) factChanged() {
 func (u *Uplink) whileCurrent(ctx context.Context) (context.Context, func()) {
 	u.current.mu.Lock()
 	defer u.current.mu.Unlock()
-	ctx, end := wait.Either(ctx, u.current.ctx)
+	ctx, end := wait.MergeCancel(ctx, u.current.ctx)
 	if u.current.ctx.Err() != nil {
 		end() // Either would do that a moment later
 	}
@@ -99,20 +99,20 @@ func (u *Uplink) whileCurrent(ctx context.Context) (context.Context, func()) {
 // Refresh starts a quorum check in the background, if the last confirmation is older than majority.Timeout.
 func (u *Uplink) Refresh() {
 	if s := u.reads.Look(); s.Asked.IsZero() && time.Since(s.Proven) >= majority.Timeout {
-		wait.Poke(u.wanted)
+		wait.Signal(u.wanted)
 	}
 }
 
 // DoubtWay says that the leader may be out of reach. The Uplink then asks until it answers.
 func (u *Uplink) DoubtWay() {
 	u.writes.Asked()
-	wait.Poke(u.leaderLate)
+	wait.Signal(u.leaderLate)
 	u.doubtReads() // without a majority there is no leader, and the write path is not to blame
 }
 
 func (u *Uplink) doubtReads() {
 	u.reads.Asked()
-	wait.Poke(u.late)
+	wait.Signal(u.late)
 }
 
 // Read makes one linearizable read.
@@ -166,7 +166,7 @@ func (u *Uplink) checkQuorum() {
 		if s := u.reads.Look(); s.Asked.IsZero() {
 			idle.Reset(time.Until(s.Proven.Add(askEvery + idleSlack)))
 		} else {
-			wait.Poke(u.late)
+			wait.Signal(u.late)
 		}
 	}
 }

@@ -47,10 +47,10 @@ type Slot struct {
 	served    atomic.Pointer[target] // calls read it without mu
 	taken     chan struct{}          // closed while the router has a target
 	confirmed time.Time              // the last quorum confirmation of an earlier target
-	news      wait.News              // of changes in the quorum's state
+	news      wait.Notifier          // of changes in the quorum's state
 
-	endpoint string    // see SetEndpoint
-	returned wait.News // of each Put
+	endpoint string        // see SetEndpoint
+	returned wait.Notifier // of each Put
 }
 
 // A target serves the calls of a router: the member of this process, or an [Uplink].
@@ -67,7 +67,7 @@ type target struct {
 
 // New returns a router without a target. The caller closes it.
 func New() *Slot {
-	s := &Slot{taken: make(chan struct{}), resume: wait.Ended()}
+	s := &Slot{taken: make(chan struct{}), resume: wait.CanceledContext()}
 	s.socket.streams = map[*trackedStream]struct{}{}
 	s.stay.Store(newStay())
 	s.life, s.end = context.WithCancelCause(context.Background())
@@ -123,7 +123,7 @@ type keptWatcher struct {
 	ctx context.Context // is cancelled when the embedded watcher is closed
 
 	mu              sync.Mutex
-	namespaceClosed wait.News
+	namespaceClosed wait.Notifier
 }
 
 // Client returns the router's client, which works until [Slot.Close]. If a user has closed that client, Client returns
@@ -182,12 +182,12 @@ func (s *Slot) put(o *target) {
 	}
 	s.confirmed = s.factLocked().Proven
 	if o.isRemote {
-		o.returned = s.returned.Next()
+		o.returned = s.returned.Changed()
 	}
 	if s.served.Store(o); !o.isRemote {
-		s.returned.Tell()
+		s.returned.Broadcast()
 	}
-	s.news.Tell()
+	s.news.Broadcast()
 	s.tell()
 }
 
@@ -199,7 +199,7 @@ func (s *Slot) Clear() {
 		s.confirmed = s.factLocked().Proven
 		s.served.Store(nil)
 		s.taken = make(chan struct{})
-		s.news.Tell()
+		s.news.Broadcast()
 	}
 }
 

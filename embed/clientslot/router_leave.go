@@ -37,7 +37,7 @@ func TryLocal[T any](ctx context.Context, s *Slot, m LocalMember, req any, call 
 		v, err = call(ctx)
 		return v, false, err
 	}
-	here, cancel := wait.Either(ctx, s.stay.Load().ctx)
+	here, cancel := wait.MergeCancel(ctx, s.stay.Load().ctx)
 	defer cancel()
 	// A read that waits for the database ignores its context. So a quorum check first waits for a read that runs on
 	// another goroutine. Doing that for all reads would slow them down.
@@ -81,7 +81,7 @@ func (s *Slot) awaitStart(ctx context.Context) error {
 	defer timeout.Stop()
 	for {
 		s.mu.Lock()
-		o, changed := s.now(), s.news.Next()
+		o, changed := s.now(), s.news.Changed()
 		s.mu.Unlock()
 		var ready <-chan struct{}
 		if o != nil {

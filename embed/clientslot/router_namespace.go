@@ -31,7 +31,7 @@ func (w *keptWatcher) Close() error {
 	if etcdpatch.OfNamespace("Close") {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.namespaceClosed.Tell()
+		w.namespaceClosed.Broadcast()
 	}
 	return nil
 }
@@ -80,5 +80,5 @@ func (w *keptWatcher) pass(ctx context.Context, from clientv3.WatchChan, out cha
 func (w *keptWatcher) whenNamespaceCloses() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.namespaceClosed.Next()
+	return w.namespaceClosed.Changed()
 }

@@ -30,7 +30,7 @@ func (o *target) answered() {
 func (s *Slot) Majority() (majority.Fact, <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.factLocked(), s.news.Next()
+	return s.factLocked(), s.news.Changed()
 }
 
 func (s *Slot) factLocked() majority.Fact {
@@ -47,7 +47,7 @@ func (s *Slot) factLocked() majority.Fact {
 func (s *Slot) factChanged() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.news.Tell()
+	s.news.Broadcast()
 }
 
 // Refresh starts a quorum check in the background, if the last confirmation is old. A member needs no such call.

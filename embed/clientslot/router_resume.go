@@ -34,7 +34,7 @@ func (f *following) awaitTarget(ctx context.Context) (*target, *clientv3.WatchRe
 	for {
 		s.mu.Lock()
 		o := s.now()
-		changed := s.news.Next()
+		changed := s.news.Changed()
 		s.mu.Unlock()
 		var ready <-chan struct{}
 		switch {

@@ -124,7 +124,7 @@ func (f *following) open(ctx context.Context, o *target) *leg {
 	l := &leg{by: o, ctx: ctx, end: func() {}}
 	opts := append(slices.Clip(f.opts), clientv3.WithCreatedNotify(), clientv3.WithRev(f.next))
 	if m, ok := o.calls.Watcher.(mover); ok {
-		l.ctx, l.end = wait.Either(ctx, f.era)
+		l.ctx, l.end = wait.MergeCancel(ctx, f.era)
 		l.moved = make(chan int64, 1)
 		l.in = m.WatchMovable(l.ctx, f.key, opts, func(out chan clientv3.WatchResponse, next int64) {
 			l.moved <- next
@@ -137,7 +137,7 @@ func (f *following) open(ctx context.Context, o *target) *leg {
 		if inprocess.RequiresLeader(ctx) {
 			current, end = o.remote.whileCurrent(ctx)
 		}
-		both, endBoth := wait.Either(current, f.era)
+		both, endBoth := wait.MergeCancel(current, f.era)
 		l.ctx, l.end = both, func() { endBoth(); end() }
 	}
 	l.in = o.calls.Watcher.Watch(l.ctx, f.key, opts...)

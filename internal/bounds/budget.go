@@ -14,7 +14,7 @@ import (
 type Budget struct {
 	mu    sync.Mutex
 	used  int64
-	freed wait.News
+	freed wait.Notifier
 	head  chan struct{} // held by the first waiter, so the others wait in order
 }
 
@@ -46,7 +46,7 @@ func (b *Budget) Take(ctx context.Context, n, most int64) error {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		if b.used+n > most {
-			return false, b.freed.Next(), nil
+			return false, b.freed.Changed(), nil
 		}
 		b.used += n
 		return true, nil, nil
@@ -58,5 +58,5 @@ func (b *Budget) Give(n int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.used -= n
-	b.freed.Tell()
+	b.freed.Broadcast()
 }

@@ -31,12 +31,12 @@ func TestDetectPrefix(t *testing.T) {
 		defer c.Close()
 		var found []string
 		DetectPrefix(c, "/root/", func(prefix string) { found = append(found, prefix) })
-		request(wait.Ended(), namespace.NewKV(c.KV, "private/"))
+		request(wait.CanceledContext(), namespace.NewKV(c.KV, "private/"))
 		c.KV = tracingKV{KV: c.KV}
-		request(wait.Ended(), c)
+		request(wait.CanceledContext(), c)
 		c.KV = tracingKV{KV: namespace.NewKV(c.KV, "shop/")}
-		request(wait.Ended(), c)
-		request(wait.Ended(), c)
+		request(wait.CanceledContext(), c)
+		request(wait.CanceledContext(), c)
 		if !slices.Equal(found, []string{"shop/"}) {
 			t.Errorf("%s: found %q", name, found)
 		}

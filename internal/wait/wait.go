@@ -8,28 +8,28 @@ import (
 	"time"
 )
 
-// News tells all waiting goroutines that something has changed. The lock that guards the thing
+// Notifier tells all waiting goroutines that something has changed. The lock that guards the thing
 // guards its news too. The zero value is ready to use.
-type News struct{ c chan struct{} }
+type Notifier struct{ c chan struct{} }
 
-// Next returns a channel that closes with the next change.
-func (n *News) Next() <-chan struct{} {
+// Changed returns a channel that closes with the next change.
+func (n *Notifier) Changed() <-chan struct{} {
 	if n.c == nil {
 		n.c = make(chan struct{})
 	}
 	return n.c
 }
 
-// Tell announces a change.
-func (n *News) Tell() {
+// Broadcast announces a change.
+func (n *Notifier) Broadcast() {
 	if n.c != nil {
 		close(n.c)
 		n.c = nil
 	}
 }
 
-// Poke wakes the goroutine that reads c: now, or when it reads next. c has room for one value.
-func Poke(c chan<- struct{}) {
+// Signal wakes the goroutine that reads c: now, or when it reads next. c has room for one value.
+func Signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
@@ -39,25 +39,25 @@ func Poke(c chan<- struct{}) {
 // Until waits until look says ready, or ctx ends. It also returns an error that look reports, but
 // only if look reports it again after the wait began. An older error may be over, and the first
 // report may still concern an older request.
-func Until(ctx context.Context, look func() (ready bool, moved <-chan struct{}, trouble error)) error {
-	for news := 0; ; news++ {
-		ready, moved, trouble := look()
+func Until(ctx context.Context, poll func() (ready bool, changed <-chan struct{}, err error)) error {
+	for changes := 0; ; changes++ {
+		ready, changed, err := poll()
 		switch {
 		case ready:
 			return nil
-		case trouble != nil && news > 1:
-			return trouble
+		case err != nil && changes > 1:
+			return err
 		}
 		select {
-		case <-moved:
+		case <-changed:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// Either returns a context that ends with ctx or with other.
-func Either(ctx, other context.Context) (context.Context, context.CancelFunc) {
+// MergeCancel returns a context that ends with ctx or with other.
+func MergeCancel(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(other, cancel)
 	return ctx, func() { stop(); cancel() }
@@ -75,10 +75,10 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Pause waits after failed try number try: 25 ms at first, doubling up to 1 s, with jitter. It
+// Backoff waits after failed try number try: 25 ms at first, doubling up to 1 s, with jitter. It
 // returns false if ctx ends first.
-func Pause(ctx context.Context, try int) bool {
-	d := min(25*time.Millisecond<<min(max(try-1, 0), 6), time.Second)
+func Backoff(ctx context.Context, attempt int) bool {
+	d := min(25*time.Millisecond<<min(max(attempt-1, 0), 6), time.Second)
 	return Sleep(ctx, d/2+rand.N(d/2))
 }
 
@@ -92,8 +92,8 @@ func Closed(c <-chan struct{}) bool {
 	}
 }
 
-// Ended returns a context that has ended, for a call that must wait for nothing.
-func Ended() context.Context {
+// CanceledContext returns a context that has ended, for a call that must wait for nothing.
+func CanceledContext() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx

@@ -37,8 +37,8 @@ type VirtualNode struct {
 	ended      bool
 	faults     *Faults
 	leaderless time.Time
-	full       time.Time // until when there is no space
-	moved      wait.News // signals that a process may have lost the leader
+	full       time.Time     // until when there is no space
+	moved      wait.Notifier // signals that a process may have lost the leader
 	processes  map[string]*Process
 	started    map[string]int
 	injected   map[Fault]int
@@ -197,13 +197,13 @@ func (v *VirtualNode) hasSpace() bool {
 func (v *VirtualNode) leaderMoved() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.moved.Tell()
+	v.moved.Broadcast()
 }
 
 func (v *VirtualNode) leaderMoves() <-chan struct{} {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.moved.Next()
+	return v.moved.Changed()
 }
 
 // LeaseOf returns the lease of a key on the server, such as the Key of a

@@ -11,7 +11,7 @@ import (
 // interruptibly returns the result of f, or the cause of ctx if that is cancelled first. Reading a
 // terminal or opening a pipe cannot be cancelled, so f may then run until the process exits.
 func interruptibly[T any](ctx context.Context, f func() (T, error)) (T, error) {
-	return wait.Apart(ctx, make(chan struct{}, 1), f)
+	return wait.RunDetached(ctx, make(chan struct{}, 1), f)
 }
 
 // An interruptibleReader fails as soon as its context is cancelled, even during a read.

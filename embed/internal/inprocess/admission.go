@@ -121,7 +121,7 @@ func through[T any](ctx context.Context, d *admission, l classID, permits int, n
 		// applied all of that leader's entries.
 		if unanswered(ctx, err) && led.ctx.Err() == nil {
 			d.orphans = append(d.orphans, orphan{&d.classes[l], p, led.ctx})
-			wait.Poke(d.due)
+			wait.Signal(d.due)
 			return
 		}
 		d.classes[l].Leave(&d.bound, p, err == nil)
@@ -166,7 +166,7 @@ func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int
 	t := l.Join(permits)
 	d.mu.Unlock()
 	if d.waiters.Add(1) == 1 {
-		wait.Poke(d.due)
+		wait.Signal(d.due)
 	}
 	err = await(ctx, log, id, t)
 	d.waiters.Add(-1)

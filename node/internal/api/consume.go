@@ -85,7 +85,7 @@ func (it *item) settle(verdict string, result error) error {
 		close(it.settled)
 	}
 	if errors.Is(err, recipes.ErrCancelled) {
-		wait.Poke(it.stopped)
+		wait.Signal(it.stopped)
 	}
 	return err
 }

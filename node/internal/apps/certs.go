@@ -26,7 +26,7 @@ func (s *app) watchCerts(ctx context.Context) {
 	var last []appport.Dated
 	for failed := false; ; {
 		limited, cancel := context.WithTimeoutCause(ctx, certsAgain, errors.New("the disk of "+s.CertFile+" does not respond"))
-		used, err := wait.Apart(limited, mutex, func() ([]appport.Dated, error) { return s.own.Check(time.Now()) })
+		used, err := wait.RunDetached(limited, mutex, func() ([]appport.Dated, error) { return s.own.Check(time.Now()) })
 		if cancel(); used != nil {
 			last = used
 		}

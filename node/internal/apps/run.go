@@ -118,7 +118,7 @@ func (n *Apps) Open() error {
 		if err := s.start(); err != nil {
 			for _, s := range n.all {
 				if s.callers != nil {
-					s.callers.Close(wait.Ended())
+					s.callers.Close(wait.CanceledContext())
 				}
 			}
 			n.Stop()

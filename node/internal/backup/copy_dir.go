@@ -46,7 +46,7 @@ func (j *Job) With(ctx context.Context) context.Context { return context.WithVal
 type Directory struct {
 	path  string
 	keep  int
-	mutex chan struct{} // see wait.Apart
+	mutex chan struct{} // see wait.RunDetached
 }
 
 // NewDirectory touches no file: the directory may be a mount whose server is down.
@@ -61,7 +61,7 @@ func (d *Directory) Copy(ctx context.Context, s replace.Snapshot) error {
 	if given, ok := ctx.Value(jobKey{}).(*Job); ok {
 		job, given.used = *given, d
 	}
-	_, err := wait.Apart(ctx, d.mutex, func() (any, error) { return nil, d.copy(job, s) })
+	_, err := wait.RunDetached(ctx, d.mutex, func() (any, error) { return nil, d.copy(job, s) })
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return fmt.Errorf("%s does not respond", d.path)
@@ -198,7 +198,7 @@ func (d *Directory) prune(receipts, whole, node string) error {
 func (d *Directory) sharesDisk(ctx context.Context, dir string) bool {
 	ctx, cancel := context.WithTimeout(ctx, othersWait)
 	defer cancel()
-	same, _ := wait.Apart(ctx, d.mutex, func() (bool, error) { return oneDisk(d.path, dir), nil })
+	same, _ := wait.RunDetached(ctx, d.mutex, func() (bool, error) { return oneDisk(d.path, dir), nil })
 	return same
 }
 

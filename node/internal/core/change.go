@@ -254,7 +254,7 @@ func (n *Core) startAgain() error {
 func (n *Core) failRestart(err error) error {
 	n.owner.End(err)
 	n.Events.Add(events.Event{Type: "stopped", Text: fmt.Sprintf("the node cannot restart in-process: %v", err)})
-	n.closeClients(wait.Ended()) // otherwise calls of the recipes would wait for ever
+	n.closeClients(wait.CanceledContext()) // otherwise calls of the recipes would wait for ever
 	return err
 }
 

@@ -103,8 +103,8 @@ func (n *Core) kill() {
 		if err := n.Runner.end((*embed.Member).Abandon); err != nil {
 			n.Log.Warn("kill", "err", err)
 		}
-		n.Router.Close()             // so that the recipes reach nobody
-		n.closeClients(wait.Ended()) // callbacks are not waited for
+		n.Router.Close()                       // so that the recipes reach nobody
+		n.closeClients(wait.CanceledContext()) // callbacks are not waited for
 		if n.Cluster() != nil {
 			n.Cluster().Close()
 		}

@@ -142,7 +142,7 @@ func (n *Core) belonging() map[string]string {
 
 // release ends all work on files, and unlocks their directory.
 func (f *Files) release() {
-	f.Close(wait.Ended())
+	f.Close(wait.CanceledContext())
 	if f.unlock != nil {
 		f.unlock()
 	}

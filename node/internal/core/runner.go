@@ -48,7 +48,7 @@ type Runner struct {
 	unfit   fallback.Cause     // why they serve this process although it has a member
 	ready   <-chan struct{}    // closed once the member serves
 	leaving *embed.Member      // a member that was asked to stop and has not ended yet
-	changed wait.News          // signals each change of member
+	changed wait.Notifier      // signals each change of member
 	tried   chan struct{}      // closed after the first attempt to start a member
 	first   error              // the result of that attempt
 }
@@ -62,7 +62,7 @@ func newRunner(n *Core) *Runner {
 func (h *Runner) Current() (*embed.Member, <-chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.member, h.changed.Next()
+	return h.member, h.changed.Changed()
 }
 
 func (h *Runner) set(m *embed.Member, ready <-chan struct{}) {
@@ -70,7 +70,7 @@ func (h *Runner) set(m *embed.Member, ready <-chan struct{}) {
 	defer h.mu.Unlock()
 	h.member, h.ready = m, ready
 	h.updateRouter()
-	h.changed.Tell()
+	h.changed.Broadcast()
 }
 
 // Look says what the member directory holds.

@@ -45,7 +45,7 @@ func (h *Runner) EndHolds(end bool) {
 	switch n := h.n; {
 	case n.Starting(): // nothing is held yet
 	case end:
-		_ = n.Clients.releaseAll(wait.Ended()) // its error only says that it did not wait
+		_ = n.Clients.releaseAll(wait.CanceledContext()) // its error only says that it did not wait
 	default:
 		n.Clients.Resume()
 	}

@@ -30,7 +30,7 @@ type Board struct {
 	ailing  time.Time       // since when the node has had problems
 	pages   map[string]Page // by node ID; replaced, never changed, so that facts can share it
 	fetches map[string]fetch
-	fetched wait.News
+	fetched wait.Notifier
 }
 
 // A fetch is the last request for a node's page.
@@ -111,7 +111,7 @@ func (b *Board) lacksLocked(s Source, now time.Time) bool {
 func (b *Board) Take(s Source, page Page, err error, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	defer b.fetched.Tell()
+	defer b.fetched.Broadcast()
 	if err != nil {
 		b.fetches[s.ID] = fetch{digest: s.Digest, again: now.Add(retryAfter)}
 		return
@@ -126,5 +126,5 @@ func (b *Board) Take(s Source, page Page, err error, now time.Time) {
 func (b *Board) Current(sources []Source, now time.Time) (bool, <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return !slices.ContainsFunc(sources, func(s Source) bool { return b.lacksLocked(s, now) }), b.fetched.Next()
+	return !slices.ContainsFunc(sources, func(s Source) bool { return b.lacksLocked(s, now) }), b.fetched.Changed()
 }

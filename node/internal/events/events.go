@@ -55,8 +55,8 @@ type Log struct {
 	rare   ring              // all else
 	next   uint64            // the number of the next event; the first is 1
 	counts map[string]uint64 // the number of events since the start, by type
-	news   wait.News         // signals new events, and that the log was closed
-	rarely wait.News         // the same for the ring rare, so that locks do not wake the journal
+	news   wait.Notifier     // signals new events, and that the log was closed
+	rarely wait.Notifier     // the same for the ring rare, so that locks do not wake the journal
 	closed bool
 }
 
@@ -77,11 +77,11 @@ func (l *Log) Add(e Event) {
 	e.ID, e.Time = fmt.Sprintf("%s-%d", l.boot, l.next), l.now()
 	ring := l.ringOf(e)
 	if ring.add(l.next, e); ring == &l.rare {
-		l.rarely.Tell()
+		l.rarely.Broadcast()
 	}
 	l.next++
 	l.counts[e.Type]++
-	l.news.Tell()
+	l.news.Broadcast()
 }
 
 // Counted returns the number of events of each type since the start.
@@ -96,8 +96,8 @@ func (l *Log) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true
-	l.rarely.Tell()
-	l.news.Tell()
+	l.rarely.Broadcast()
+	l.news.Broadcast()
 }
 
 // Stream is node.Node.Events.
@@ -156,7 +156,7 @@ func (l *Log) after(pos uint64) (batch []numbered, forgotten uint64, wake <-chan
 	defer l.mu.Unlock()
 	batch = l.often.after(pos, l.rare.after(pos, nil))
 	slices.SortFunc(batch, func(a, b numbered) int { return cmp.Compare(a.n, b.n) })
-	return batch, l.forgotten(), l.news.Next(), l.closed
+	return batch, l.forgotten(), l.news.Changed(), l.closed
 }
 
 // rareAfter is like after, but leaves out the frequent events.
@@ -165,7 +165,7 @@ func (l *Log) rareAfter(pos uint64) (batch []numbered, forgotten uint64, wake <-
 	defer l.mu.Unlock()
 	batch = l.rare.after(pos, nil)
 	slices.Reverse(batch)
-	return batch, l.rare.forgotten, l.rarely.Next(), l.closed
+	return batch, l.rare.forgotten, l.rarely.Changed(), l.closed
 }
 
 func (l *Log) forgotten() uint64 { return max(l.often.forgotten, l.rare.forgotten) }

@@ -34,7 +34,7 @@ type Journal struct {
 	cfg     JournalConfig
 	log     *Log
 	earlier []Event       // the last events of earlier starts
-	reading chan struct{} // see wait.Apart
+	reading chan struct{} // see wait.RunDetached
 	done    chan struct{}
 
 	// Only run uses these.
@@ -190,7 +190,7 @@ func (j *Journal) Recent() []Event { return j.withKept(slices.Clone(j.earlier), 
 // ends, Read returns the error and the events that are in memory.
 func (j *Journal) Read(ctx context.Context, since time.Time) (all []Event, err error) {
 	if j.cfg.Files[0] != "" {
-		all, err = wait.Apart(ctx, j.reading, func() ([]Event, error) { return ReadJournal(j.cfg.Files, since) })
+		all, err = wait.RunDetached(ctx, j.reading, func() ([]Event, error) { return ReadJournal(j.cfg.Files, since) })
 	}
 	if len(all) == 0 {
 		all = slices.Clone(j.earlier)

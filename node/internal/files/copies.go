@@ -118,7 +118,7 @@ func (p *put) awaitCopies(ctx context.Context, next record) ([]clientv3.Cmp, err
 			running, others = p.Nodes(), p.Known()
 		}
 		p.mu.Lock()
-		news, seen := p.news.Next(), p.view.fresh() && p.view.filesAt >= next.revision
+		news, seen := p.news.Changed(), p.view.fresh() && p.view.filesAt >= next.revision
 		stands := p.view.names[p.name].next.revision == next.revision
 		t, copies, lacking := p.count(running, others)
 		p.mu.Unlock()

@@ -61,7 +61,7 @@ func (k *Keeper) Exchange(move func() error) error {
 		k.tenure, k.stock = newTenure(k.life), stock{}
 		clear(k.attempts)
 		clear(k.stuck)
-		k.news.Tell()
+		k.news.Broadcast()
 		k.mu.Unlock()
 		k.poke()
 	}

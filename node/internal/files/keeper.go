@@ -116,7 +116,7 @@ type Keeper struct {
 	follows  map[string]int   // the number of watchers, by name
 	takeNone map[string]bool  // the IDs of nodes that store no files; a node is removed once it lists its versions
 	stock    stock
-	news     wait.News // signals a change of the fields above, or of a symlink NAME/current
+	news     wait.Notifier // signals a change of the fields above, or of a symlink NAME/current
 }
 
 // New returns a Keeper that stops when the context "life" ends. The Keeper does nothing before Start.
@@ -142,7 +142,7 @@ func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 	return k
 }
 
-func (k *Keeper) poke() { wait.Poke(k.due) }
+func (k *Keeper) poke() { wait.Signal(k.due) }
 
 // Moved tells the Keeper, and the Keepers of the node's applications, that the node may have a new ID or address.
 func (k *Keeper) Moved() {
@@ -151,7 +151,7 @@ func (k *Keeper) Moved() {
 	k.stock.at = 0 // forget the last etcd revision seen: the node may now be in a cluster with unrelated revisions
 	k.mu.Unlock()
 	k.poke()
-	wait.Poke(k.moved)
+	wait.Signal(k.moved)
 	for _, app := range k.Apps() {
 		app.Moved()
 	}
@@ -176,7 +176,7 @@ func (k *Keeper) Start(c Cluster) {
 	k.web.app = k.app
 	k.web.Transport = &http.Transport{
 		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-			ctx, cancel := wait.Either(ctx, k.life)
+			ctx, cancel := wait.MergeCancel(ctx, k.life)
 			defer cancel()
 			return c.Dial(ctx, addr)
 		},
@@ -265,13 +265,13 @@ func (k *Keeper) awaitUse() bool {
 			for try := 1; ; try++ {
 				began := time.Now()
 				if k.hasKeys(ctx) {
-					wait.Poke(k.needed)
+					wait.Signal(k.needed)
 					return
 				}
 				if time.Since(began) > time.Minute {
 					try = 1
 				}
-				if !wait.Pause(ctx, try) {
+				if !wait.Backoff(ctx, try) {
 					return
 				}
 			}
@@ -330,7 +330,7 @@ func (k *Keeper) Watch(ctx context.Context, name string, tell func(filekeys.Vers
 	k.countFollower(name, 1)
 	defer k.countFollower(name, -1)
 	if k.cfg.Client {
-		wait.Poke(k.needed)
+		wait.Signal(k.needed)
 	}
 	for told := (filekeys.Version{Number: -1}); ; {
 		news := k.next()
@@ -364,7 +364,7 @@ func (k *Keeper) countFollower(name string, by int) {
 func (k *Keeper) next() <-chan struct{} {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.news.Next()
+	return k.news.Changed()
 }
 
 // Hold implements filekeys.Node. It protects dir from deletion until the caller calls the returned function. dir is the

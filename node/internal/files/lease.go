@@ -19,7 +19,7 @@ func (k *Keeper) keepLease() {
 	for try := 0; k.life.Err() == nil; {
 		if err := k.renewLease(); err != nil {
 			try++
-			wait.Pause(k.life, try)
+			wait.Backoff(k.life, try)
 			continue
 		}
 		try = 0
@@ -59,7 +59,7 @@ func (k *Keeper) renewLease() error {
 	k.lease.Store(int64(granted.ID))
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.news.Tell()
+	k.news.Broadcast()
 	k.poke()
 	return nil
 }

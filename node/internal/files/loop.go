@@ -169,7 +169,7 @@ func (r *round) link(name string, now record) {
 	} else if r.again = true; r.stuck[name] == nil {
 		r.stuck[name] = fmt.Errorf("its link cannot be changed: %w", err)
 	}
-	r.news.Tell()
+	r.news.Broadcast()
 }
 
 // want begins to fetch a version if that is due. It reports whether the version is missing and wanted.
@@ -223,7 +223,7 @@ func (k *Keeper) fetch(ctx context.Context, of version, a *attempt, try int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	defer k.poke()
-	k.news.Tell()
+	k.news.Broadcast()
 	a.cancel()
 	if a.cancel = nil; err == nil || ended {
 		delete(k.attempts, of)

@@ -67,7 +67,7 @@ func (r *round) takeStock(names map[string]keys, at int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.stock = s
-	r.news.Tell()
+	r.news.Broadcast()
 }
 
 // lack describes the gap, or returns "" if it is bearable.
@@ -169,7 +169,7 @@ func (k *Keeper) awaitStock(ctx context.Context, ok func(stock) bool) error {
 	if len(last.Kvs) == 0 {
 		return nil
 	}
-	wait.Poke(k.needed)
+	wait.Signal(k.needed)
 	return k.await(ctx, func() bool { return k.stock.at >= last.Kvs[0].ModRevision && ok(k.stock) })
 }
 

@@ -111,7 +111,7 @@ func (r Remote) Watch(ctx context.Context, name string, tell func(filekeys.Versi
 		if errors.Is(err, filekeys.ErrNoRoom) || errors.Is(err, recipes.ErrNoNode) {
 			return err
 		}
-		if !wait.Pause(ctx, try) {
+		if !wait.Backoff(ctx, try) {
 			return context.Cause(ctx)
 		}
 	}

@@ -61,7 +61,7 @@ func (k *Keeper) follow(prefix string, at *int64, take func(self string, c recip
 		if *at = fresh.Revision; !fresh.StaleSince.IsZero() {
 			*at = 0
 		}
-		k.news.Tell()
+		k.news.Broadcast()
 		k.mu.Unlock()
 		k.poke()
 	}

@@ -37,7 +37,7 @@ type remains struct {
 
 // Write writes the archive. A file that cannot be made is named in it, so a damaged directory is no error.
 func (s Stopped) Write(ctx context.Context, w io.Writer) error {
-	left, err := wait.Apart(ctx, make(chan struct{}, 1), s.read)
+	left, err := wait.RunDetached(ctx, make(chan struct{}, 1), s.read)
 	if err != nil {
 		return err
 	}

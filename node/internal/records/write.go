@@ -162,7 +162,7 @@ func (r *Reports) part(ctx context.Context, sources []source) []byte {
 	for i, s := range sources {
 		mutex, _ := r.mutexes.LoadOrStore(s.name, make(chan struct{}, 1))
 		making.Go(func() {
-			made[i], errs[i] = wait.Apart(ctx, mutex.(chan struct{}), func() ([]byte, error) { return s.make(r, ctx) })
+			made[i], errs[i] = wait.RunDetached(ctx, mutex.(chan struct{}), func() ([]byte, error) { return s.make(r, ctx) })
 		})
 	}
 	making.Wait()

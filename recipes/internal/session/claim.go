@@ -53,7 +53,7 @@ func (l *WaitQueue) Enter(s *Session) *Claim {
 	return cl
 }
 
-func (cl *Claim) nudge() { wait.Poke(cl.Wake) }
+func (cl *Claim) nudge() { wait.Signal(cl.Wake) }
 
 // A loss is a holder whose claim is gone.
 type loss struct {

@@ -51,7 +51,7 @@ type Engine struct {
 
 	leasesMu sync.Mutex
 	leases   map[clientv3.LeaseID]bool // leases that may be ours; true if the next start may end them early
-	given    wait.News                 // signals that a lease is gone
+	given    wait.Notifier             // signals that a lease is gone
 
 	corrupt atomic.Pointer[Instant] // see NoteCorrupt
 }

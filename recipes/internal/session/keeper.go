@@ -73,10 +73,10 @@ type Keeper struct {
 	refused   atomic.Pointer[Instant] // when the server last refused a lease or a claim as too busy; or nil
 
 	mu        sync.Mutex
-	cur       *Session  // the current session; nil while there is none
-	trouble   error     // why the server refuses a lease or its quorum check
-	published int       // counts the calls of the method publish, which sets the two fields above
-	moved     wait.News // signals a change of k.cur, k.trouble or the session's state
+	cur       *Session      // the current session; nil while there is none
+	trouble   error         // why the server refuses a lease or its quorum check
+	published int           // counts the calls of the method publish, which sets the two fields above
+	moved     wait.Notifier // signals a change of k.cur, k.trouble or the session's state
 }
 
 func newKeeper(e *Engine, t Terms) *Keeper {
@@ -85,7 +85,7 @@ func newKeeper(e *Engine, t Terms) *Keeper {
 
 func (k *Keeper) notify() {
 	k.mu.Lock()
-	k.moved.Tell()
+	k.moved.Broadcast()
 	k.mu.Unlock()
 }
 
@@ -103,7 +103,7 @@ func (k *Keeper) publish(s *Session, trouble error) {
 func (k *Keeper) Look() (*Session, <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.cur, k.moved.Next()
+	return k.cur, k.moved.Changed()
 }
 
 // Session waits for a live session, which is one whose lease was renewed recently. It returns an error if ctx ends, or
@@ -126,7 +126,7 @@ func (k *Keeper) session(ctx context.Context, unlessBusy bool) (live *Session, e
 		s := k.cur
 		trouble := k.trouble
 		told := k.published
-		moved := k.moved.Next()
+		moved := k.moved.Changed()
 		k.mu.Unlock()
 		if fresh == 0 {
 			fresh = told + 2
@@ -139,14 +139,14 @@ func (k *Keeper) session(ctx context.Context, unlessBusy bool) (live *Session, e
 			live = s
 			return true, nil, nil
 		}
-		wait.Poke(k.wanted)
+		wait.Signal(k.wanted)
 		return false, moved, trouble
 	})
 	return live, err
 }
 
 // Hurry asks for a renewal of the lease now. Call it when there is a sign that the lease may be gone.
-func (k *Keeper) Hurry() { wait.Poke(k.probe) }
+func (k *Keeper) Hurry() { wait.Signal(k.probe) }
 
 // NoteBusy reports whether err says that the server is too busy. If so, it records the time for WasBusy.
 func (k *Keeper) NoteBusy(err error) bool {
@@ -188,7 +188,7 @@ func (k *Keeper) run(ctx context.Context) {
 				err = nil // do not fail the waiting callers: the error may pass soon, as when the member is still a learner
 			}
 			k.publish(nil, err)
-			wait.Pause(ctx, try)
+			wait.Backoff(ctx, try)
 			continue
 		}
 		try, busy = 0, 0

@@ -25,7 +25,7 @@ func (e *Engine) forget(id clientv3.LeaseID) {
 	e.leasesMu.Lock()
 	defer e.leasesMu.Unlock()
 	delete(e.leases, id)
-	e.given.Tell()
+	e.given.Broadcast()
 	_ = e.recordLocked() // to revoke a lease that is gone does no harm
 }
 
@@ -111,7 +111,7 @@ func (e *Engine) giveBack(id clientv3.LeaseID) {
 			return
 		}
 		e.Log.Debug("lease not revoked", "lease", fmt.Sprintf("%x", int64(id)), "error", err)
-		if !wait.Pause(e.Context, try) {
+		if !wait.Backoff(e.Context, try) {
 			return
 		}
 	}

@@ -21,13 +21,13 @@ type quorumState struct {
 	told    bool        // tellCopies runs; guarded by Engine.mu
 
 	mu   sync.Mutex
-	news wait.News
+	news wait.Notifier
 }
 
 func (p *quorumState) changed() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.news.Tell()
+	p.news.Broadcast()
 }
 
 // reprobePause is the pause between two probes while there is no answer.
@@ -40,7 +40,7 @@ func (e *Engine) Majority() (majority.Fact, <-chan struct{}) {
 	}
 	e.quorum.mu.Lock()
 	defer e.quorum.mu.Unlock()
-	return e.quorum.own.Look().Fact(), e.quorum.news.Next()
+	return e.quorum.own.Look().Fact(), e.quorum.news.Changed()
 }
 
 // Refresh asks for a new quorum check in the background, if the last one is old.

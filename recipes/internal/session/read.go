@@ -149,7 +149,7 @@ const Silence = 100 * time.Millisecond
 // Ask repeats a read until the server answers or ctx ends. Every error of read, except a refusal,
 // counts as no answer and is retried. Errors begin with what, the purpose.
 func (e *Engine) Ask(ctx context.Context, what string, read func(context.Context) error) error {
-	ctx, cancel := wait.Either(ctx, e.Open) // closing the client ends it too
+	ctx, cancel := wait.MergeCancel(ctx, e.Open) // closing the client ends it too
 	defer cancel()
 	began := e.Clock.Now()
 	for try := 1; ; try++ {
@@ -161,7 +161,7 @@ func (e *Engine) Ask(ctx context.Context, what string, read func(context.Context
 			return fmt.Errorf("%s: %w", what, Advised(err))
 		case etcderr.Final(err):
 			return fmt.Errorf("%s: %w", what, err)
-		case wait.Pause(ctx, try):
+		case wait.Backoff(ctx, try):
 			continue
 		case e.Open.Err() != nil:
 			return ClosedError()

@@ -68,6 +68,6 @@ func (e *Engine) Given(ctx context.Context) error {
 	return wait.Until(ctx, func() (bool, <-chan struct{}, error) {
 		e.leasesMu.Lock()
 		defer e.leasesMu.Unlock()
-		return len(e.leases) == 0, e.given.Next(), nil
+		return len(e.leases) == 0, e.given.Changed(), nil
 	})
 }

@@ -209,7 +209,7 @@ func (s *Session) use(n int) {
 
 // During returns a context that also ends when the session is lost.
 func (s *Session) During(ctx context.Context) (context.Context, context.CancelFunc) {
-	return wait.Either(ctx, s.Gone)
+	return wait.MergeCancel(ctx, s.Gone)
 }
 
 // Stay keeps a lost session's lease from being revoked until leave is called. A registration uses it to remain visible
@@ -222,7 +222,7 @@ func (s *Session) Stay() (leave func()) {
 		s.mu.Lock()
 		s.stays--
 		s.mu.Unlock()
-		wait.Poke(s.moved)
+		wait.Signal(s.moved)
 	})
 }
 

@@ -31,7 +31,7 @@ func (k *Keeper) mark(s *Session) {
 		case Denied(err):
 			k.e.Log.Warn("if this process dies, its locks expire later than their TTL says: this user may not write below "+leasemark.Root, "error", err)
 			return
-		case LeaseGone(err), !wait.Pause(ctx, try):
+		case LeaseGone(err), !wait.Backoff(ctx, try):
 			return
 		}
 	}

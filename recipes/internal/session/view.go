@@ -45,11 +45,11 @@ type View struct {
 	closed atomic.Bool // the copy is not updated any more
 
 	mu      sync.Mutex
-	synced  bool      // a watch keeps the copy up to date
-	trouble error     // etcd has users, and this one may not read the keys
-	moved   wait.News // signals a change of synced or trouble
-	anew    bool      // the cluster got other data after the watch was opened
-	again   func()    // ends the watch; run then opens another
+	synced  bool          // a watch keeps the copy up to date
+	trouble error         // etcd has users, and this one may not read the keys
+	moved   wait.Notifier // signals a change of synced or trouble
+	anew    bool          // the cluster got other data after the watch was opened
+	again   func()        // ends the watch; run then opens another
 }
 
 // A Replica is the copy that a view keeps up to date. Only the view's goroutine calls these
@@ -221,7 +221,7 @@ func (v *View) run(ctx context.Context) {
 		if v.Engine.Clock.Now()-began > Instant(10*time.Second) {
 			try = 1
 		}
-		if !wait.Pause(ctx, try) {
+		if !wait.Backoff(ctx, try) {
 			if lasts && !v.closed.Load() {
 				l.Lost(ClosedError()) // readers end with the client, also while the cluster is away
 			}
@@ -336,7 +336,7 @@ func (v *View) setSynced(to bool, why error) {
 	defer v.mu.Unlock()
 	if v.synced != to || why != nil || v.trouble != nil {
 		v.synced, v.trouble = to, why
-		v.moved.Tell()
+		v.moved.Broadcast()
 	}
 }
 
@@ -360,6 +360,6 @@ func (v *View) Ready(ctx context.Context) error {
 	return wait.Until(ctx, func() (bool, <-chan struct{}, error) {
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		return v.synced, v.moved.Next(), v.trouble
+		return v.synced, v.moved.Changed(), v.trouble
 	})
 }

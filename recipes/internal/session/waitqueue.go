@@ -27,7 +27,7 @@ type WaitQueue struct {
 	let      int               // how many claims at the front of order hold; ours have been told
 	limit    Limit             // of a semaphore
 	claims   map[string]*Claim // ours, by key
-	moved    wait.News
+	moved    wait.Notifier
 }
 
 // An Entry is one claim in a wait queue, of any process.
@@ -209,12 +209,12 @@ func (l *WaitQueue) Look(f func(order []Entry, lim Limit)) (whole bool, moved <-
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f(l.order, l.limit)
-	return l.rev >= l.heardRev, l.moved.Next()
+	return l.rev >= l.heardRev, l.moved.Changed()
 }
 
 // admitLocked tells our claims that hold now, and everybody who looks at the wait queue. It wakes nobody else.
 func (l *WaitQueue) admitLocked() {
-	l.moved.Tell()
+	l.moved.Broadcast()
 	n := l.rule(l.order, l.limit)
 	for i := l.let; i < n; i++ { // the earlier ones know it
 		if cl := l.claims[l.order[i].Key]; cl != nil && !cl.head {

@@ -48,7 +48,7 @@ func (cl *Claim) BeginWithdrawal() (w *Withdrawal, run func(ctx context.Context)
 			return
 		}
 		e := cl.WaitQueue.View.Engine
-		both, cancel := wait.Either(ctx, e.Context)
+		both, cancel := wait.MergeCancel(ctx, e.Context)
 		defer cancel()
 		if err := e.withdrawing(both, cl, 1); err != errEnded || e.Context.Err() != nil {
 			w.over(cl, err)
@@ -141,7 +141,7 @@ func (e *Engine) withdrawing(ctx context.Context, cl *Claim, try int) error {
 			}
 		}
 		e.Log.Debug("claim not withdrawn", "key", cl.Key, "error", err)
-		if !wait.Pause(ctx, try) {
+		if !wait.Backoff(ctx, try) {
 			return errEnded
 		}
 	}

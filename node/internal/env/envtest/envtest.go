@@ -33,7 +33,7 @@ type Driver struct {
 
 	mu      sync.Mutex
 	status  bootstrap.DriverStatus
-	changed wait.News
+	changed wait.Notifier
 }
 
 // Join gives the node a cluster whose driver shows that status.
@@ -48,7 +48,7 @@ func (d *Driver) Set(change func(*bootstrap.DriverStatus)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	change(&d.status)
-	d.changed.Tell()
+	d.changed.Broadcast()
 }
 
 // The methods below implement [env.MemberDriver].
@@ -62,7 +62,7 @@ func (d *Driver) Status() bootstrap.DriverStatus {
 func (d *Driver) Changed() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.changed.Next()
+	return d.changed.Changed()
 }
 
 func (d *Driver) Hurry() {

@@ -265,7 +265,7 @@ func (b *builder) finish(ctx context.Context, sum string, l List, text []byte) e
 	sh := s.lock(b.name, true)
 	defer s.mu.Unlock()
 	sh.whole[sum] = t
-	s.came.Tell()
+	s.came.Broadcast()
 	return nil
 }
 

@@ -318,7 +318,7 @@ func (f *fetch) offer(h hash, at position, received int) {
 	defer f.s.mu.Unlock()
 	f.t.parts[h] = at
 	f.s.counts.Received += int64(received)
-	f.s.came.Tell()
+	f.s.came.Broadcast()
 }
 
 // askAll keeps one request open to each peer that can send something, until no part is missing.
@@ -478,7 +478,7 @@ func (f *fetch) store(ctx context.Context, w *wanted, part []byte) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.missing--; f.missing == 0 {
-		wait.Poke(f.moved)
+		wait.Signal(f.moved)
 	}
 	return nil
 }

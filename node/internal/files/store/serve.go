@@ -93,7 +93,7 @@ func (s *Store) serveParts(w http.ResponseWriter, r *http.Request) {
 func (s *Store) awaitPart(ctx context.Context, name string, h hash, buf []byte, check hashCheck, until time.Time, rc *http.ResponseController) ([]byte, bool) {
 	for {
 		s.mu.Lock()
-		came := s.came.Next()
+		came := s.came.Changed()
 		s.mu.Unlock()
 		if part, ok := s.findPart(name, h, buf, check); ok || time.Now().After(until) {
 			return part, ok

@@ -65,7 +65,7 @@ type Store struct {
 
 	mu     sync.Mutex
 	names  map[string]*shelf
-	came   wait.News // signals that parts have arrived
+	came   wait.Notifier // signals that parts have arrived
 	counts Counts
 }
 

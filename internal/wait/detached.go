@@ -2,10 +2,10 @@ package wait
 
 import "context"
 
-// Apart returns the result of f, or the cause of ctx if that ends first. It is for work that no context can end, such
+// RunDetached returns the result of f, or the cause of ctx if that ends first. It is for work that no context can end, such
 // as a read from a disk that hangs. f then goes on by itself. mutex has room for one value, and lets one f run at a
 // time, so such goroutines do not pile up.
-func Apart[T any](ctx context.Context, mutex chan struct{}, f func() (T, error)) (T, error) {
+func RunDetached[T any](ctx context.Context, mutex chan struct{}, f func() (T, error)) (T, error) {
 	type result struct {
 		v   T
 		err error

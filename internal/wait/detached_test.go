@@ -9,13 +9,13 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-func TestApart(t *testing.T) {
+func TestRunDetached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mutex, disk, begun := make(chan struct{}, 1), make(chan int), 0
 		read := func() (int, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			return wait.Apart(ctx, mutex, func() (int, error) { begun++; return <-disk, nil })
+			return wait.RunDetached(ctx, mutex, func() (int, error) { begun++; return <-disk, nil })
 		}
 		for range 3 {
 			if _, err := read(); err != context.DeadlineExceeded {
