@@ -161,7 +161,7 @@ func splitAddr(text string) (netip.Addr, int, error) {
 	switch rest, bracket := strings.CutPrefix(text, "["); {
 	case bracket:
 		h, after, ok := strings.Cut(rest, "]")
-		if !ok || after != "" && after[0] != ':' {
+		if !ok || (after != "" && after[0] != ':') {
 			return netip.Addr{}, 0, errors.New("its brackets do not match")
 		}
 		host = h
@@ -185,7 +185,7 @@ func splitAddr(text string) (netip.Addr, int, error) {
 	}
 	a, err := netip.ParseAddr(host)
 	if err != nil {
-		if strings.ContainsFunc(host, func(r rune) bool { return r >= 'g' && r <= 'z' || r >= 'G' && r <= 'Z' || r == '-' || r == '_' }) && !strings.Contains(host, ":") {
+		if strings.ContainsFunc(host, func(r rune) bool { return (r >= 'g' && r <= 'z') || (r >= 'G' && r <= 'Z') || r == '-' || r == '_' }) && !strings.Contains(host, ":") {
 			return netip.Addr{}, 0, errors.New("the other nodes need a fixed address, and a name may resolve to another machine later")
 		}
 		return netip.Addr{}, 0, errors.New("it is not an IP address")

@@ -73,7 +73,7 @@ func TestOwnAddr(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if own.String() != tt.own || self.IsValid() != (tt.self != "") || self.IsValid() && self.String() != tt.self {
+			if own.String() != tt.own || self.IsValid() != (tt.self != "") || (self.IsValid() && self.String() != tt.self) {
 				t.Errorf("own %v, self %v; want %s, %s", own, self, tt.own, tt.self)
 			}
 		})

@@ -218,7 +218,7 @@ func chooseHome(home Hash, answers map[netip.AddrPort]heard) Hash {
 		return home
 	}
 	for cluster, n := range count {
-		if n > count[home] || n == count[home] && cluster.String() < home.String() { // break ties so that all clients choose the same cluster
+		if n > count[home] || (n == count[home] && cluster.String() < home.String()) { // break ties so that all clients choose the same cluster
 			home = cluster
 		}
 	}

@@ -72,7 +72,7 @@ func (d *Driver) newSources() {
 	d.sources = d.cfg.Search.sources()
 	names, is := d.cfg.Search.Names, d.cfg.Own.Is
 	for i, s := range d.sources[:len(names)] {
-		if is != "" && s.name.String() >= is || i == len(names)-1 {
+		if (is != "" && s.name.String() >= is) || i == len(names)-1 {
 			s.next = d.began.Add(askLate)
 		}
 	}
@@ -101,14 +101,14 @@ func (d *Driver) noteMissing(now time.Time) {
 	for _, s := range d.view.Seeds {
 		switch {
 		case s.Name == "":
-			some = some || s.By == "" && s.Addr != d.cfg.Own.Advertise.Gossip
-		case !claimed[s.Name] || d.forming() && rules.Holder(d.state, d.view, s) == "":
+			some = some || (s.By == "" && s.Addr != d.cfg.Own.Advertise.Gossip)
+		case !claimed[s.Name] || (d.forming() && rules.Holder(d.state, d.view, s) == ""):
 			missing[s.Name], some = true, true
 		}
 	}
 	for _, s := range d.sources {
 		switch {
-		case asksLeader || s.machine && !missing[s.name.String()] || !s.machine && !some:
+		case asksLeader || (s.machine && !missing[s.name.String()]) || (!s.machine && !some):
 			s.missing = time.Time{}
 		case s.missing.IsZero():
 			if s.missing = now; s.lookedUp {
@@ -261,7 +261,7 @@ func (d *Driver) searchProblems() (ps []problem.Problem) {
 
 // problem returns why the source fails. It reports a failure only while a machine is missing.
 func (s *source) problem() (problem.Problem, bool) {
-	if !s.lookedUp || s.missing.IsZero() || s.err == nil && len(s.at) > 0 {
+	if !s.lookedUp || s.missing.IsZero() || (s.err == nil && len(s.at) > 0) {
 		return problem.Problem{}, false
 	}
 	why := "it found no machine"

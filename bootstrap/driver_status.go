@@ -134,7 +134,7 @@ func (d *Driver) show() {
 	silence := max(udpSilence, time.Duration(4*len(s.Nodes))*time.Second)
 	for _, n := range s.Nodes {
 		// A member without a roster still asks machines that have left. Those may be in other clusters by now.
-		bound := d.state.Pledge != nil || d.state.Home != (Hash{}) && (!d.state.Member || n.RPCFault == rules.FaultLarge)
+		bound := d.state.Pledge != nil || (d.state.Home != (Hash{}) && (!d.state.Member || n.RPCFault == rules.FaultLarge))
 		if p, ok := n.faultProblem(bound); ok && !slices.Contains(s.Problems, p) {
 			s.Problems = append(s.Problems, p)
 		}
@@ -291,7 +291,7 @@ func (d *Driver) resolved(c gossip.Conflict) bool {
 		return time.Since(c.Seen) > conflictFor/3 || !slices.ContainsFunc(d.peers(), func(p Peer) bool { return p.ID == c.ID && p.Alive && p.Gossip == c.Have })
 	}
 	m := d.addrs[netip.AddrPortFrom(c.Other.Addr(), c.Other.Port()+1)] // see duplicateAddrs
-	return m != nil && (m.bad > 0 || m.got != nil && m.got.answer != nil && m.got.answer.ID != c.ID)
+	return m != nil && (m.bad > 0 || (m.got != nil && m.got.answer != nil && m.got.answer.ID != c.ID))
 }
 
 func reasonsText(p rules.Plan) string {

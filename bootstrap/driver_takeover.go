@@ -109,7 +109,7 @@ func (d *Driver) observeLog() {
 // endHolds calls [YieldingMember.EndHolds] when the wanted value changes. With true the process loses its
 // locks and other holds; with false it may acquire them again.
 func (d *Driver) endHolds(end bool) {
-	end = end || d.holdsEnd && d.state.Left // a node that has left holds nothing until it joins again
+	end = end || (d.holdsEnd && d.state.Left) // a node that has left holds nothing until it joins again
 	if m, ok := d.cfg.Member.(YieldingMember); ok && end != d.holdsEnd {
 		d.holdsEnd = end
 		m.EndHolds(end)

@@ -26,7 +26,7 @@ func TestReadEnded(t *testing.T) {
 		swap(whole, `:1,"s`, `:0,"`): http.StatusBadRequest,
 		strings.Replace(strings.Replace(whole, `:1,"s`, `:9,"s`, 1), `:1,"c`, `:9,"c`, 1): http.StatusUpgradeRequired,
 	} {
-		if e, status := readEnded([]byte(body), "c"); status != want || status != http.StatusOK && len(e.Leases) > 0 {
+		if e, status := readEnded([]byte(body), "c"); status != want || (status != http.StatusOK && len(e.Leases) > 0) {
 			t.Errorf("%s: %d, not %d", body, status, want)
 		}
 	}

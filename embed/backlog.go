@@ -43,7 +43,7 @@ func (m *Member) mayStop(answers []*http.Response) bool {
 // listens again at half of the limit.
 func (m *Member) boundBacklog(stopped bool, most int) bool {
 	backlog := committedBytes(m.private.Log, m.srv.AppliedIndex(), m.srv.CommittedIndex(), most)
-	lags, leads := backlog >= most || stopped && backlog >= most/2, m.srv.Leader() == m.srv.MemberID()
+	lags, leads := backlog >= most || (stopped && backlog >= most/2), m.srv.Leader() == m.srv.MemberID()
 	if leads && lags {
 		m.Yield("it applies the log more slowly than the others")
 	}

@@ -214,7 +214,7 @@ func (m *Member) compact() {
 		// Followers compact when the leader does, without warning, so they load the database
 		// into the page cache regularly.
 		soon := !l.leader && l.rev != read.rev && l.at.Sub(read.at) >= compactEach(l.inUse)
-		if soon || at != 0 && l.at.Sub(read.at) >= pressedHistory {
+		if soon || (at != 0 && l.at.Sub(read.at) >= pressedHistory) {
 			m.cfg.dir().ReadAhead(m.life, nil)
 			read = revisionAt{time.Now(), l.rev}
 		}

@@ -221,7 +221,7 @@ func TestCompactorKeepsHistoryForApplications(t *testing.T) {
 				l.removed = tt.removed
 			}
 			got := c.decide(l)
-			if s == tt.second && got != tt.want || s < tt.second && got != 0 && l.removed == 0 {
+			if (s == tt.second && got != tt.want) || (s < tt.second && got != 0 && l.removed == 0) {
 				t.Errorf("%s: after %d s it compacts at %d, want %d after %d s", name, s, got, tt.want, tt.second)
 				break
 			}

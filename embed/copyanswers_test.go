@@ -55,7 +55,7 @@ func TestAnswersAreOwn(t *testing.T) {
 				if k, v := string(e.Kv.Key), string(e.Kv.Value); e.Type == clientv3.EventTypePut && v != "of "+k {
 					t.Errorf("%s: a watch said %q=%q", name, k, v)
 				}
-				seen = seen || e.Type == clientv3.EventTypePut && string(e.Kv.Key) == "own/c"
+				seen = seen || (e.Type == clientv3.EventTypePut && string(e.Kv.Key) == "own/c")
 			}
 		}
 		if after := content(t, ms); after != before {

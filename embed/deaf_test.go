@@ -119,7 +119,7 @@ func outOfFiles(dir string) error {
 	if got, err := m.Client().Get(m.ctx, "large"); err != nil || got.Count != 1 || got.Kvs[0].Version != 16 {
 		return fmt.Errorf("writes are lost: %v", err)
 	}
-	if err := m.write(100).Purge(); err != nil && !errors.Is(err, fs.ErrNotExist) || strings.Contains(walFile(dir), "/0000000000000000-") {
+	if err := m.write(100).Purge(); (err != nil && !errors.Is(err, fs.ErrNotExist)) || strings.Contains(walFile(dir), "/0000000000000000-") {
 		return fmt.Errorf("old segments stay: %v", err)
 	}
 	return m.stop()

@@ -166,7 +166,7 @@ func TestFixedLease(t *testing.T) {
 				}
 				living = slices.DeleteFunc(living, func(m leasemark.Mark) bool {
 					lives, age := livesAfter(t, c, m, 0), time.Since(put[m])
-					if !lives && age < ttl || lives && age > 2*ttl {
+					if (!lives && age < ttl) || (lives && age > 2*ttl) {
 						t.Fatalf("terms of %v: after %v the lease lives: %v", term, age, lives)
 					}
 					return !lives

@@ -81,7 +81,7 @@ func (h *failover) sent(message []byte) {
 	if ok && (kind == raftpb.MsgHeartbeatResp || kind == raftpb.MsgAppResp) {
 		h.silence.noteAnswer()
 	}
-	if !ok || kind != raftpb.MsgPreVoteResp && kind != raftpb.MsgVoteResp {
+	if !ok || (kind != raftpb.MsgPreVoteResp && kind != raftpb.MsgVoteResp) {
 		return
 	}
 	var m raftpb.Message

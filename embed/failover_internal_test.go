@@ -104,7 +104,7 @@ func TestSuccessionEnds(t *testing.T) {
 		}, 2 * election},
 	} {
 		_, _, end := moves(0, election, 0.5, c.leader)
-		if end > c.end || c.end > election && end < election {
+		if end > c.end || (c.end > election && end < election) {
 			t.Errorf("%s: it ends after %v", c.name, end)
 		}
 	}

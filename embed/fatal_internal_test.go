@@ -100,7 +100,7 @@ func TestClassify(t *testing.T) {
 		{"failed to purge wal file", nil, ErrFatal},
 	} {
 		err := classify(tt.msg, tt.cause, t.TempDir())
-		if !errors.Is(err, tt.want) || tt.cause != nil && !errors.Is(err, tt.cause) {
+		if !errors.Is(err, tt.want) || (tt.cause != nil && !errors.Is(err, tt.cause)) {
 			t.Errorf("%s: %v, want %v", tt.msg, err, tt.want)
 		}
 		var p *problem.Error

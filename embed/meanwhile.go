@@ -21,7 +21,7 @@ import (
 // meanwhile returns the router that answers the method on the socket, or nil if this member answers.
 func (m *Member) meanwhile(method string) *clientslot.Slot {
 	s := m.cfg.Meanwhile
-	if s == nil || !s.Remote() || m.hadQuorum() && !aboutData(method) {
+	if s == nil || !s.Remote() || (m.hadQuorum() && !aboutData(method)) {
 		return nil
 	}
 	return s

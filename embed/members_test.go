@@ -253,7 +253,7 @@ func TestGoverned(t *testing.T) {
 		})
 	}
 	_, err = outside.MemberPromote(t.Context(), 1)
-	if code := status.Code(err); err == nil || code != codes.FailedPrecondition && code != codes.Unknown {
+	if code := status.Code(err); err == nil || (code != codes.FailedPrecondition && code != codes.Unknown) {
 		t.Errorf("a refusal on the socket is %v", err)
 	}
 	if l, err := m.List(t.Context()); err != nil || len(l) != 1 {

@@ -119,7 +119,7 @@ func (m *Member) remoteUnary(ctx context.Context, req any, info *grpc.UnaryServe
 		// After a stall, a member believes for a moment that it still leads. raft would forward the remote client's
 		// writes to the new leader, where they would be applied after newer writes of other nodes. Only a majority can
 		// confirm the leader.
-		if m.remoteClients.stalls.stalled() && m.srv.LinearizableReadNotify(ctx) != nil || m.srv.Leader() != m.srv.MemberID() {
+		if (m.remoteClients.stalls.stalled() && m.srv.LinearizableReadNotify(ctx) != nil) || m.srv.Leader() != m.srv.MemberID() {
 			return nil, clientslot.ErrNotLeading
 		}
 	}

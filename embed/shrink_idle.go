@@ -66,7 +66,7 @@ func (s *shrinker) decide(l fileLook) shrinkStep {
 	switch {
 	case !s.last.IsZero() && l.at.Sub(s.last) < shrinkEvery:
 	case l.leader && l.voters == 1: // nobody else can serve meanwhile
-		if l.first || l.inUse <= briefBytes && calm >= followerCalm {
+		if l.first || (l.inUse <= briefBytes && calm >= followerCalm) {
 			return rewriteNow
 		}
 	case !l.connected:

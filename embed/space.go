@@ -112,7 +112,7 @@ func (g *spaceGuard) admit(r inprocess.Request) error {
 	if g.low.Load() && !g.noFiles.Load() && g.free.Load() >= g.min/8*5 && r.Reserve {
 		return nil
 	}
-	if (standsForDelete(r.Message) || g.voters.Load() != nil && !g.low.Load()) && r.Reserve {
+	if (standsForDelete(r.Message) || (g.voters.Load() != nil && !g.low.Load())) && r.Reserve {
 		return nil
 	}
 	return g.refusal()

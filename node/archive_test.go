@@ -192,7 +192,7 @@ func TestReadReport(t *testing.T) {
 			}
 		case err != nil || len(r.Events) != 1 || r.Events[0].Machine != "a" || r.Machines[0].Version != "v1" || len(r.Machines[0].Problems) != 1 || r.Machines[1].Missing != "off":
 			t.Errorf("%s: %+v, %v", name, r, err)
-		case !strings.Contains(strings.Join(r.Machines[0].Trouble, ";"), tt.trouble) || tt.trouble == "" && r.Machines[0].Trouble != nil:
+		case !strings.Contains(strings.Join(r.Machines[0].Trouble, ";"), tt.trouble) || (tt.trouble == "" && r.Machines[0].Trouble != nil):
 			t.Errorf("%s: the trouble is %q", name, r.Machines[0].Trouble)
 		}
 	}

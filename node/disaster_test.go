@@ -161,7 +161,7 @@ func later(t *testing.T, a, b string) bool {
 			t.Fatal(err)
 		}
 	}
-	return term[0] > term[1] || term[0] == term[1] && entry[0] > entry[1]
+	return term[0] > term[1] || (term[0] == term[1] && entry[0] > entry[1])
 }
 
 // saysDead tells whether the node's member has died, and it says why and what

@@ -182,7 +182,7 @@ func (g *Guard) send(ctx context.Context, c datadir.Alive, e bootstrap.Ended) er
 		return fmt.Errorf("no other node is known in %s", g.dir.Path)
 	}
 	ca, _ := os.ReadFile(c.TLS.CAFile) // if this read fails, TLSConfigs reports the error
-	if g.asker == nil || c.Cluster != g.known.Cluster || c.TLS.CAFile != g.known.TLS.CAFile || ca != nil && !bytes.Equal(ca, g.ca) {
+	if g.asker == nil || c.Cluster != g.known.Cluster || c.TLS.CAFile != g.known.TLS.CAFile || (ca != nil && !bytes.Equal(ca, g.ca)) {
 		_, client, err := (&identity.Certificates{Files: c.TLS}).TLSConfigs()
 		if err != nil {
 			return err

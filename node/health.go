@@ -29,7 +29,7 @@ type Health struct {
 func (s Status) Health() Health {
 	var h Health
 	for _, m := range s.Members {
-		answers := m.RPC == "ok" || m.RPC == "" && m.Gossip == "alive"
+		answers := m.RPC == "ok" || (m.RPC == "" && m.Gossip == "alive")
 		if s.Phase == Running && m.Role != "" && !m.Self && !answers {
 			h.Missing = append(h.Missing, m)
 		}

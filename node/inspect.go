@@ -71,7 +71,7 @@ func (in *Inspection) look(given Config) error {
 		return err
 	}
 	in.ID, in.Running = state.ID, dir.Locked() // a node without a member also locks the directory
-	if dir.NextReady() || pairing != nil && (pairing.Anew || pairing.Unpair != "") {
+	if dir.NextReady() || (pairing != nil && (pairing.Anew || pairing.Unpair != "")) {
 		return nil // a restore or a pairing is pending, and the next start finishes it
 	}
 	c := embed.Config{Name: state.ID, Dir: dir.Member(), WALDir: cfg.WALDir}

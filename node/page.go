@@ -74,7 +74,7 @@ func verdict(s Status) (text string, well, silent bool) {
 	switch {
 	case s.Phase == Stopped:
 		return "Stopped", false, true
-	case h.Text == "no quorum" || s.Phase == Running && h.Doubt:
+	case h.Text == "no quorum" || (s.Phase == Running && h.Doubt):
 		return "No quorum", false, true
 	case s.Phase != Running && s.Phase != Blocked:
 		return "Not in a cluster yet", false, false

@@ -76,7 +76,7 @@ func (b *box) secretsOnDisk(t *testing.T) (shows, also string) {
 func changeSecret(t *testing.T, call func(context.Context, ...ChangeSecretOptions) (SecretChanged, error), opts ChangeSecretOptions) (SecretChanged, error) {
 	for ctx := patient(t); ; time.Sleep(20 * time.Millisecond) {
 		done, err := call(ctx, opts)
-		if code := codeIn(err); code != "secret-busy" && code != "secret-waits" || ctx.Err() != nil {
+		if code := codeIn(err); (code != "secret-busy" && code != "secret-waits") || ctx.Err() != nil {
 			return done, err
 		}
 	}

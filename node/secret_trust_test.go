@@ -61,7 +61,7 @@ func TestAlsoTrust(t *testing.T) {
 				told := 0
 				for _, m := range n.Status().Members {
 					c := cfgs[slices.IndexFunc(cfgs, func(c node.Config) bool { return m.Name == "" || c.Name == m.Name })]
-					if m.Shows == sure(c.Secret.Fingerprint()) && m.AlsoTrusts == sure(c.AlsoTrust.Fingerprint()) && (m.Self || m.Gossip == "alive" && m.RPC == "ok") {
+					if m.Shows == sure(c.Secret.Fingerprint()) && m.AlsoTrusts == sure(c.AlsoTrust.Fingerprint()) && (m.Self || (m.Gossip == "alive" && m.RPC == "ok")) {
 						told++
 					}
 				}

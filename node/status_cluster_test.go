@@ -32,7 +32,7 @@ func TestEventsOfForming(t *testing.T) {
 			if e.Text == "" || e.ID == "" || e.Time.IsZero() {
 				t.Errorf("event %+v", e)
 			}
-			led = led || e.Type == "leader_changed" && e.Name == n.Status().Leader
+			led = led || (e.Type == "leader_changed" && e.Name == n.Status().Leader)
 			if slices.Contains(steps, e.Type) {
 				types = append(types, e.Type)
 			}

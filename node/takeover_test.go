@@ -62,7 +62,7 @@ func takesOver(t *testing.T, n *node.Node, lost ...string) (did node.TakeOverRep
 		if err == nil {
 			return did
 		}
-		if ctx.Err() != nil || refusalCode(err) != "take-over-answers" && refusalCode(err) != "take-over-needless" {
+		if ctx.Err() != nil || (refusalCode(err) != "take-over-answers" && refusalCode(err) != "take-over-needless") {
 			t.Fatal(err)
 		}
 	}
@@ -106,7 +106,7 @@ func TestTakeOverAndReturn(t *testing.T) {
 	}
 	began := time.Now()
 	did := takesOver(t, n, " "+lost+"\n")
-	if took := time.Since(began); holds && took < 2*time.Second || held.Err() == nil {
+	if took := time.Since(began); (holds && took < 2*time.Second) || held.Err() == nil {
 		t.Errorf("it served after %v, and the lock of 2 s from before says %v", took, held.Err())
 	}
 	if next, err := n.Mutex("vip").Lock(ctx); err != nil || next.Fence() <= held.Fence() {

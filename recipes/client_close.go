@@ -329,7 +329,7 @@ type role struct {
 
 func (h *Held) role() (r role, is bool) {
 	r = role{h.req.kind, h.req.name}
-	return r, r.kind == session.Election || r.kind == session.Queue || r.kind == session.Condition || r.kind == session.Lock && strings.HasPrefix(r.name, "topic/")
+	return r, r.kind == session.Election || r.kind == session.Queue || r.kind == session.Condition || (r.kind == session.Lock && strings.HasPrefix(r.name, "topic/"))
 }
 
 // giveWay gives up the roles that this process cannot fill, until the client closes.

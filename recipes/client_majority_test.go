@@ -32,7 +32,7 @@ func TestCopiesReadMajority(t *testing.T) {
 			if errors.Is(fresh.Err, recipes.ErrNoQuorum) != stale || fresh.StaleSince.IsZero() == stale || turns.Load() != n {
 				t.Errorf("%s: the copy has %+v after %d turns", what, fresh, turns.Load())
 			}
-			if m := c.Majority(); errors.Is(m.Err, recipes.ErrNoQuorum) != stale || stale && !m.Proven.Equal(fresh.StaleSince) {
+			if m := c.Majority(); errors.Is(m.Err, recipes.ErrNoQuorum) != stale || (stale && !m.Proven.Equal(fresh.StaleSince)) {
 				t.Errorf("%s: %+v", what, m)
 			}
 		}

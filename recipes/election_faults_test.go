@@ -183,7 +183,7 @@ func TestYieldShutsTheDoor(t *testing.T) {
 		for range 4 {
 			story += <-leads + " "
 		}
-		if !strings.HasPrefix(story, "preferred ") || !strings.Contains(story, "c nobody") && !strings.Contains(story, "c over nobody") {
+		if !strings.HasPrefix(story, "preferred ") || (!strings.Contains(story, "c nobody") && !strings.Contains(story, "c over nobody")) {
 			t.Errorf("who led: %s", story)
 		}
 		if ks := w.candidates("x"); len(ks) != 0 {

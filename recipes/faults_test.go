@@ -96,7 +96,7 @@ type faultyKV struct {
 }
 
 func (k *faultyKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
-	if err := k.f.pass(ctx, func(f *faults) bool { return f.cut || f.noReads && !in.Serializable }); err != nil {
+	if err := k.f.pass(ctx, func(f *faults) bool { return f.cut || (f.noReads && !in.Serializable) }); err != nil {
 		return nil, err
 	}
 	k.f.mu.Lock()
@@ -163,7 +163,7 @@ func (k *faultyKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOpt
 	} else if k.f.lateOnce {
 		k.f.late = nil
 	}
-	swallow, refuse, denied := k.f.swallow, k.f.refuse || k.f.full && puts, k.f.denied
+	swallow, refuse, denied := k.f.swallow, k.f.refuse || (k.f.full && puts), k.f.denied
 	k.f.swallow, k.f.refuse = false, false
 	k.f.mu.Unlock()
 	if denied {

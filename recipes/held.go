@@ -245,7 +245,7 @@ func (h *Held) boundByTTL(ctx context.Context) (context.Context, func()) {
 // releaseTimeout at most.
 func (h *Held) beyond(ctx context.Context) (context.Context, context.CancelFunc) {
 	parent, own := ctx.Value(h).(context.Context)
-	if !own || ctx.Err() != nil && !errors.Is(context.Cause(ctx), ErrReleased) {
+	if !own || (ctx.Err() != nil && !errors.Is(context.Cause(ctx), ErrReleased)) {
 		return ctx, func() {}
 	}
 	until := time.Now().Add(releaseTimeout)

@@ -48,7 +48,7 @@ func (c *Client) Keys(prefix string) *Keys {
 	k.copy.None.tree = noKeys()
 	k.copy.Open = func() *session.Copy[keysShown] { return session.OpenView(c.engine, prefix, newKeysCopy) }
 	last, _ := utf8.DecodeLastRuneInString(prefix)
-	if prefix == "" || (unicode.IsLetter(last) || unicode.IsDigit(last)) && !strings.HasSuffix(strings.ToUpper(prefix), "%2F") {
+	if prefix == "" || ((unicode.IsLetter(last) || unicode.IsDigit(last)) && !strings.HasSuffix(strings.ToUpper(prefix), "%2F")) {
 		k.copy.Err = optionError(fmt.Sprintf("the prefix %q", prefix), "it does not end in a separator, so it would include other names that begin with the same text", fmt.Sprintf("write %q", prefix+"/"))
 	}
 	return k

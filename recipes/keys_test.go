@@ -35,7 +35,7 @@ func (s *sum) add(cs []recipes.Change, fresh recipes.Freshness) {
 		s.t.Errorf("not in the order of keys: %v", cs)
 	}
 	for _, c := range cs {
-		if _, known := s.keys[c.Key]; c.Gone && !known || c.Gone != (c.Revision == 0) || c.Gone && c.Value != nil {
+		if _, known := s.keys[c.Key]; (c.Gone && !known) || c.Gone != (c.Revision == 0) || (c.Gone && c.Value != nil) {
 			s.t.Errorf("it was told %+v, and knew %v", c, known)
 		}
 		if s.keys[c.Key] = string(c.Value); c.Gone {

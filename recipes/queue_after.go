@@ -336,7 +336,7 @@ func (q *ConditionQueue[T]) Open(ctx context.Context) error {
 				target = last
 			}
 		}
-		if b.Cut.Open || !q.q.when.Once && b.Cut.Passes(target) {
+		if b.Cut.Open || (!q.q.when.Once && b.Cut.Passes(target)) {
 			return nil
 		}
 		if err := q.q.write(ctx, fmt.Sprintf("open queue %q", q.q.name), q.q.openOp(b.Cut, target)); err != nil {

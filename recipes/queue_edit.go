@@ -321,7 +321,7 @@ func (q *queue) change(ctx context.Context, what string, try func(context.Contex
 	doubt := false // whether a try got no answer
 	err := q.c.engine.Ask(ctx, what, session.Bounded(func(ctx context.Context) error {
 		err := try(ctx)
-		doubt = doubt || err != nil && !session.Refused(err) && !session.Busy(err)
+		doubt = doubt || (err != nil && !session.Refused(err) && !session.Busy(err))
 		return err
 	}))
 	switch {

@@ -160,7 +160,7 @@ func (b *batch) try(ctx context.Context, s *slots) (rs []Receipt, err error) {
 	w, c := b.write(ctx)
 	b.q.c.queueing.writes.add(w)
 	a := b.await(ctx, w, c)
-	b.doubt = b.doubt || a.err == nil && w.sent > 1
+	b.doubt = b.doubt || (a.err == nil && w.sent > 1)
 	a = b.pastGuard(a)
 	switch {
 	case session.LeaseGone(a.err) && !errors.Is(a.err, ErrUnknownOutcome): // the machine slept, say; take another lease
@@ -417,7 +417,7 @@ func (r *reached) note(rev int64, now session.Instant) {
 // member, which needs no majority.
 func (r *reached) revision(ctx context.Context, e *session.Engine, now session.Instant) int64 {
 	when := r.when.Load()
-	if when != 0 && now-session.Instant(when) < session.Instant(reachedFor) || !r.when.CompareAndSwap(when, max(int64(now), 1)) {
+	if (when != 0 && now-session.Instant(when) < session.Instant(reachedFor)) || !r.when.CompareAndSwap(when, max(int64(now), 1)) {
 		return r.rev.Load()
 	}
 	ctx, cancel := context.WithTimeout(ctx, reachedWait)

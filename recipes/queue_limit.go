@@ -94,7 +94,7 @@ func (s *slots) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 		s.used[s.number(kv)] = true
 	}
 	for n, put := range s.asked {
-		if s.used[n] || put != 0 && put <= rev {
+		if s.used[n] || (put != 0 && put <= rev) {
 			delete(s.asked, n)
 		}
 	}
@@ -216,7 +216,7 @@ func (b *batch) needless(ctx context.Context, full error) (rs []Receipt, err err
 		}
 		return nil
 	}))
-	if err != nil || len(rs) == 0 || b.doubt && len(rs) < len(b.items) {
+	if err != nil || len(rs) == 0 || (b.doubt && len(rs) < len(b.items)) {
 		return nil, cmp.Or(err, full)
 	}
 	b.items = b.items[:len(rs)]

@@ -108,7 +108,7 @@ func TestLimitsComeAndGo(t *testing.T) {
 			g.consume(late, w, second, o, 1, 2*time.Second)
 			first.Wait()
 			g.mu.Lock()
-			if o.AtOnce > 0 && g.most > 4 || g.busiest(time.Second) > 4 {
+			if (o.AtOnce > 0 && g.most > 4) || g.busiest(time.Second) > 4 {
 				t.Errorf("%+v: %d at once, %d in a second", o, g.most, g.busiest(time.Second))
 			}
 			g.began = nil

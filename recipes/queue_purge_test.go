@@ -157,11 +157,11 @@ func TestStoredLimits(t *testing.T) {
 			must(q.EnqueueAll(w.ctx, make([]int, 18)))
 			time.Sleep(10 * time.Second)
 			g.mu.Lock()
-			if c.atOnce == 0 && g.most < 6 || c.atOnce > 0 && (g.most > c.atOnce || g.busiest(time.Second) != c.perSecond) || len(g.began) != 18 {
+			if (c.atOnce == 0 && g.most < 6) || (c.atOnce > 0 && (g.most > c.atOnce || g.busiest(time.Second) != c.perSecond)) || len(g.began) != 18 {
 				t.Errorf("%+v: %d at once, %d in a second, %d in all", c.limits, g.most, g.busiest(time.Second), len(g.began))
 			}
 			g.mu.Unlock()
-			if i := must(q.Info(w.ctx)); i.Limits != c.limits || c.limits.AtOnce == 1 && i.Consumers[1].IgnoresLimits {
+			if i := must(q.Info(w.ctx)); i.Limits != c.limits || (c.limits.AtOnce == 1 && i.Consumers[1].IgnoresLimits) {
 				t.Errorf("%+v: %+v", c.limits, i)
 			}
 		}

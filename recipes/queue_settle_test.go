@@ -127,7 +127,7 @@ func TestQueueLateSettles(t *testing.T) {
 		var wg sync.WaitGroup
 		for i, d := range late {
 			wg.Go(func() {
-				if err := d.Settle(nil); i < 4 && !errors.Is(err, recipes.ErrLost) || i >= 4 && err != nil {
+				if err := d.Settle(nil); (i < 4 && !errors.Is(err, recipes.ErrLost)) || (i >= 4 && err != nil) {
 					t.Errorf("%d: %v", i, err)
 				}
 			})

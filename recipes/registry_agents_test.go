@@ -147,7 +147,7 @@ func TestAssignAgrees(t *testing.T) {
 		check(t, last.Close(w.ctx))
 		synctest.Wait()
 		for key, id := range whose {
-			if now := must(two.Assign(key)).ID; id != "m9" && now != id || now == "m9" {
+			if now := must(two.Assign(key)).ID; (id != "m9" && now != id) || now == "m9" {
 				t.Fatalf("m9 went, and %s moved from %s to %s", key, id, now)
 			}
 		}

@@ -193,7 +193,7 @@ func (w *assigner) workOn(ctx context.Context, key string) {
 	lock := w.r.c.Mutex(lockOf(w.r.service, key), LockOptions{TTL: w.r.ttl})
 	for failed, stuck := 0, false; ; {
 		t := w.runOnce(ctx, lock, key)
-		if ctx.Err() != nil || t.led && t.err == nil && t.cause == nil {
+		if ctx.Err() != nil || (t.led && t.err == nil && t.cause == nil) {
 			return
 		}
 		var rest time.Duration

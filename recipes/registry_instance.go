@@ -125,7 +125,7 @@ func decodeInstance(service, last string, b []byte) (Instance, bool) {
 func texts(v any) map[string]string {
 	fields, ok := v.(map[string]any)
 	switch {
-	case v == nil || ok && len(fields) == 0:
+	case v == nil || (ok && len(fields) == 0):
 		return nil
 	case !ok:
 		fields = map[string]any{"metadata": v}
@@ -262,7 +262,7 @@ func checkHost(host, port string) error {
 			return badAddress("it has no host: it is an address to listen on", "write an address of this machine, such as 10.0.0.1:%s", port)
 		case ip.IsMulticast() || ip == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
 			return badAddress("it is a multicast or broadcast address", "write an address of this machine, such as 10.0.0.1:%s", port)
-		case ip.Zone() != "" || ip.Is6() && ip.IsLinkLocalUnicast():
+		case ip.Zone() != "" || (ip.Is6() && ip.IsLinkLocalUnicast()):
 			return badAddress("it is a link-local address, and other machines have other names for their network interfaces", "write a routable address of this machine")
 		}
 		return nil
@@ -275,7 +275,7 @@ func checkHost(host, port string) error {
 		if r > unicode.MaxASCII && unicode.IsLetter(r) {
 			return badAddress(fmt.Sprintf("host names have no %q on the network", r), "write the name as DNS has it, which begins with xn--, or an IP address")
 		}
-		if r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.", r) {
+		if r > unicode.MaxASCII || (!unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.", r)) {
 			return badAddress(fmt.Sprintf("host names have no %q", r), "write host:port, such as 10.0.0.1:%s", port)
 		}
 	}
@@ -305,7 +305,7 @@ func isLocal(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	host = strings.ToLower(strings.TrimSuffix(host, "."))
 	ip, err := netip.ParseAddr(host)
-	return err == nil && ip.Unmap().IsLoopback() || host == "localhost" || strings.HasSuffix(host, ".localhost") || host == "ip6-localhost" || host == "localhost.localdomain"
+	return (err == nil && ip.Unmap().IsLoopback()) || host == "localhost" || strings.HasSuffix(host, ".localhost") || host == "ip6-localhost" || host == "localhost.localdomain"
 }
 
 // reachable refuses an address that means another process on each machine of the cluster.

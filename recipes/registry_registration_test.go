@@ -309,7 +309,7 @@ func TestOldPayloadStaysAway(t *testing.T) {
 					must(w.m.Client().Revoke(w.ctx, w.leaseOf(mailKeys)))
 				}
 				synctest.Wait()
-				if ws := w.weights(); isLate && fmt.Sprint(ws) != "[2]" || !isLate && len(ws) != 0 {
+				if ws := w.weights(); (isLate && fmt.Sprint(ws) != "[2]") || (!isLate && len(ws) != 0) {
 					t.Errorf("weights %v", ws)
 				}
 				f.heal()

@@ -112,7 +112,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 			r.use.shun.Store(int64(t.s.c.engine.Clock.Now()) + int64(shunned))
 		}
 		next, ok := body, false
-		if req.Context().Err() == nil && (!sent || !repeated && replayable(req)) {
+		if req.Context().Err() == nil && (!sent || (!repeated && replayable(req))) {
 			next, ok = body.again(req)
 		}
 		if !ok {
@@ -290,7 +290,7 @@ func (d *retryBody) finish(attempted bool) {
 	}
 	d.mu.Lock()
 	d.finished = true
-	due := !attempted || d.closed && !d.read
+	due := !attempted || (d.closed && !d.read)
 	d.mu.Unlock()
 	if due {
 		d.ReadCloser.Close()

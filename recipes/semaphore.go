@@ -107,7 +107,7 @@ func (s *Semaphore) SetLimit(ctx context.Context, n int) error {
 		if err == nil && !r.Succeeded {
 			return errLimitMoved
 		}
-		open = open || err != nil && !session.Refused(err)
+		open = open || (err != nil && !session.Refused(err))
 		return err
 	})
 	if err != nil && open {

@@ -322,7 +322,7 @@ func (o topicOutline) unused() bool { return o.batches == 0 && o.bare.CutRev == 
 // So a copy with the same two keys and as many batches is the same log.
 func (o topicOutline) reachedBy(now *session.Shown[topiclog.Log]) bool {
 	l := now.Data
-	return now.Fresh.Revision >= o.rev || l.CutRev == o.bare.CutRev && l.Epoch == o.bare.Epoch && len(l.Batches) == o.batches
+	return now.Fresh.Revision >= o.rev || (l.CutRev == o.bare.CutRev && l.Epoch == o.bare.Epoch && len(l.Batches) == o.batches)
 }
 
 // logAt returns the log as the outline saw it, or a later one. It is the copy that all readers of this
@@ -348,7 +348,7 @@ func (t *topic) lookAt(ctx context.Context, o topicOutline) (topiclog.Log, error
 
 // lastingError returns why a copy will not follow the cluster again, or nil.
 func lastingError(f session.Freshness) error {
-	if errors.Is(f.Err, ErrClosed) || f.Err != nil && session.Denied(f.Err) {
+	if errors.Is(f.Err, ErrClosed) || (f.Err != nil && session.Denied(f.Err)) {
 		return f.Err
 	}
 	return nil

@@ -336,7 +336,7 @@ func (t *topic) forget(ctx context.Context, subscriber string) error {
 	for known := false; ; known = true {
 		kv, _, err := t.get(ctx, key)
 		switch {
-		case err != nil || kv == nil && known:
+		case err != nil || (kv == nil && known):
 			return err
 		case kv == nil:
 			return t.noSubscriberError(fmt.Sprintf("topic %q has no subscriber %q", t.name, subscriber))

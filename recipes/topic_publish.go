@@ -388,7 +388,7 @@ func (b *topicBatch) answered(r *pb.ResponseOp, rev int64, err error) {
 	epoch, own, known := rangedKey(txn, 0).ModRevision, rangedKey(txn, 1), rangedKey(txn, 2)
 	b.p.epoch.Store(epoch)
 	// An earlier try can have arrived and been dropped only if the epoch has changed since it was sent.
-	b.doubt = b.doubt || b.w.sent > 1 && epoch != b.epoch && (epoch > b.since || epoch == 0)
+	b.doubt = b.doubt || (b.w.sent > 1 && epoch != b.epoch && (epoch > b.since || epoch == 0))
 	switch {
 	case own.CreateRevision != 0: // an earlier try has arrived
 		b.end(own.CreateRevision, nil)

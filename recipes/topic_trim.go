@@ -207,7 +207,7 @@ func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored 
 		}
 		rev, err = t.drop(ctx, log, cut, drop)
 		switch {
-		case session.Refused(err) || err != nil && !wait.Backoff(ctx, try):
+		case session.Refused(err) || (err != nil && !wait.Backoff(ctx, try)):
 			return topiclog.Limits{}, false, err
 		case err != nil:
 			try++

@@ -36,7 +36,7 @@ func twice(ops []*pb.RequestOp) (key string, all touched) {
 		for _, pair := range [][2]touched{{t, all}, {all, t}} {
 			for _, p := range pair[0].puts {
 				for _, d := range pair[1].deletes {
-					if bytes.Equal(p, d[0]) || len(d[1]) > 0 && bytes.Compare(p, d[0]) >= 0 && bytes.Compare(p, d[1]) < 0 {
+					if bytes.Equal(p, d[0]) || (len(d[1]) > 0 && bytes.Compare(p, d[0]) >= 0 && bytes.Compare(p, d[1]) < 0) {
 						return string(p), all
 					}
 				}

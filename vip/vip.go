@@ -140,7 +140,7 @@ func checkAddresses(all []netip.Prefix) error {
 
 // checkHost refuses the addresses of a subnet that belong to no machine.
 func checkHost(a netip.Addr, subnet netip.Prefix) error {
-	if a.BitLen()-subnet.Bits() > 1 && (a == subnet.Masked().Addr() || a.Is4() && !subnet.Contains(a.Next())) {
+	if a.BitLen()-subnet.Bits() > 1 && (a == subnet.Masked().Addr() || (a.Is4() && !subnet.Contains(a.Next()))) {
 		return addressError(a.String()+" cannot be a virtual IP", fmt.Sprintf("it stands for the whole subnet %v", subnet.Masked()))
 	}
 	return nil

@@ -219,7 +219,7 @@ func (s *server) clockReady(now time.Time) bool {
 	if e.doubts {
 		within = doubtWithin
 	}
-	e.ready = e.ready || e.greeted && e.answered(now, within)
+	e.ready = e.ready || (e.greeted && e.answered(now, within))
 	return e.ready
 }
 

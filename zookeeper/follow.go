@@ -88,7 +88,7 @@ func (s *server) saw(kv *mvccpb.KeyValue, deleted bool) error {
 	case strings.HasPrefix(key, portKeys):
 		s.sawFormat(kv, deleted)
 	case deleted:
-		if key == cutKey || key == baseKey || isEntry && numberAfter(logKeys, key) >= s.log.base.gen {
+		if key == cutKey || key == baseKey || (isEntry && numberAfter(logKeys, key) >= s.log.base.gen) {
 			return errDeleted // no checkpoint deletes these keys, so something like peer app rm did
 		}
 	case isEntry:

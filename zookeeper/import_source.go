@@ -92,7 +92,7 @@ func (z *source) greet(digests []string) error {
 		return err
 	}
 	packet, err := wire.ReadPacket(z.from, maxHello)
-	if errors.Is(err, wire.ErrTooLong) || err == nil && wire.Read(packet).Welcome().Timeout <= 0 {
+	if errors.Is(err, wire.ErrTooLong) || (err == nil && wire.Read(packet).Welcome().Timeout <= 0) {
 		return errors.New("the response is not that of a ZooKeeper")
 	} else if err != nil {
 		return fmt.Errorf("it does not respond: %w", err)

@@ -148,7 +148,7 @@ func TestACheckpointThatStallsIsOvertaken(t *testing.T) {
 			a := s.port("a")
 			c := a.connect()
 			end := a.refuse(func(_ context.Context, key string) bool {
-				return strings.HasPrefix(key, stalls) || key == cutKey && s.keys(portKeys) > 1
+				return strings.HasPrefix(key, stalls) || (key == cutKey && s.keys(portKeys) > 1)
 			})
 			c.fill(80)
 			s.Elapse(time.Second)

@@ -109,7 +109,7 @@ func (c *conn) mayAnswer(r *request) bool {
 // once a write behind it is in flight.
 func (c *conn) reserve(r *request) bool {
 	m := &c.server.memory
-	if c.waitQueue.passed > 0 && m.reserved >= mostReserved || !c.mayAnswer(r) {
+	if (c.waitQueue.passed > 0 && m.reserved >= mostReserved) || !c.mayAnswer(r) {
 		return false
 	}
 	r.reserved = c.answerBytes(r)

@@ -57,7 +57,7 @@ func (c *conn) read(op wire.Op, r *wire.Reader) (wire.Writer, wire.Code) {
 
 func (c *conn) readZnode(op wire.Op, path string, watch bool) (wire.Writer, wire.Code) {
 	n, code := c.server.tree.Find(c.session, path, wire.MayRead)
-	if watch && (code == wire.OK || code == wire.NoNode && op == wire.Exists) {
+	if watch && (code == wire.OK || (code == wire.NoNode && op == wire.Exists)) {
 		kind := onData
 		if op == wire.GetChildren || op == wire.GetChildren2 {
 			kind = onChildren
@@ -84,7 +84,7 @@ func (c *conn) readZnode(op wire.Op, path string, watch bool) (wire.Writer, wire
 // multiRead answers each part by itself. A part that fails does not affect the others.
 func (c *conn) multiRead(r *wire.Reader) (w wire.Writer, _ wire.Code) {
 	for op, more := r.Part(); more; op, more = r.Part() {
-		if op != wire.GetData && op != wire.GetChildren || len(w) > mostMultiRead {
+		if (op != wire.GetData && op != wire.GetChildren) || len(w) > mostMultiRead {
 			return nil, wire.Malformed
 		}
 		if answer, code := c.readZnode(op, r.Text(), r.Bool()); code == wire.OK {

@@ -237,7 +237,7 @@ func TestNoClientTakesAllWatches(t *testing.T) {
 		c := &conn{}
 		for n := 0; i < 20 && w.add(c, long+fmt.Sprint(n), onData); n++ {
 		}
-		if i == 0 && c.watchCount != 320_000 || i == 1 && c.watchCount != 64_000 {
+		if (i == 0 && c.watchCount != 320_000) || (i == 1 && c.watchCount != 64_000) {
 			t.Fatalf("client %d has got %d watches", i, c.watchCount)
 		}
 		for n := 0; n < 5000 && w.add(c, fmt.Sprint(n), onData); n++ {

@@ -36,7 +36,7 @@ func watchCost(path string) int { return 1 + len(path)/256 }
 func (w *watches) add(c *conn, path string, kinds watchKinds) bool {
 	if w.byPath[path][c] == 0 {
 		own, all := c.watchCount+watchCost(path), w.count+watchCost(path)
-		if all > mostWatches || own > ownWatches && own > 4*(sharedWatches-all) {
+		if all > mostWatches || (own > ownWatches && own > 4*(sharedWatches-all)) {
 			return false
 		}
 		c.watchCount, w.count = own, all

@@ -56,7 +56,7 @@ func (l *writeQueue) add(r *request) {
 // startBatch moves requests from the queue into an entry: at least one, and then up to so many bytes.
 func (l *writeQueue) startBatch(bytes int) (items []tree.Item) {
 	for _, r := range l.queue {
-		if bytes -= r.Size(); len(items) == tree.MostItems || bytes < 0 && len(items) > 0 {
+		if bytes -= r.Size(); len(items) == tree.MostItems || (bytes < 0 && len(items) > 0) {
 			break
 		}
 		items = append(items, r.Item)

@@ -105,7 +105,7 @@ func (g *Gossip) join() {
 			g.call(g.cfg.Cluster + servedCall)
 		}
 		pause := wait + rand.N(wait)
-		if len(missing) == 0 && !g.lostMembers() || time.Since(start) > joinEarly {
+		if (len(missing) == 0 && !g.lostMembers()) || time.Since(start) > joinEarly {
 			pause = g.cfg.period + rand.N(g.cfg.period)
 		}
 		wait = min(2*wait, joinSlow)

@@ -69,7 +69,7 @@ func Respell(url string) string {
 
 // SameURL reports whether two peer URLs are equal, or differ only in the notation that [Respell] produces.
 func SameURL(a, b string) bool {
-	return a == b || strings.Contains(a, "[") && a == Respell(b) || strings.Contains(b, "[") && b == Respell(a)
+	return a == b || (strings.Contains(a, "[") && a == Respell(b)) || (strings.Contains(b, "[") && b == Respell(a))
 }
 
 func splitURL(url string) (scheme string, at netip.AddrPort, ok bool) {

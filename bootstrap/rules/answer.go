@@ -211,7 +211,7 @@ func (a *Answer) Tell(r Raft) {
 
 // Led tells whether the node is a member and knows a leader.
 func (a *Answer) Led() bool {
-	return a.Member != (Hash{}) && (a.Leader != 0 || !a.Changes && !a.Leaderless)
+	return a.Member != (Hash{}) && (a.Leader != 0 || (!a.Changes && !a.Leaderless))
 }
 
 // entry returns the given node's entry on this answer's member list.

@@ -90,7 +90,7 @@ func (d *decision) listed(least RaftID) *Answer {
 		if !on || !e.Learner || e.ID < least || e.URL != d.v.Advertise.PeerURL {
 			continue
 		}
-		if best == nil || best.Leader == 0 && a.Leader != 0 || (best.Leader == 0) == (a.Leader == 0) && a.Applied > best.Applied {
+		if best == nil || (best.Leader == 0 && a.Leader != 0) || ((best.Leader == 0) == (a.Leader == 0) && a.Applied > best.Applied) {
 			best = a
 		}
 	}
@@ -284,7 +284,7 @@ func (d *decision) notAdmitted(lead *Answer) Reason {
 func (d *decision) gone(home Hash) Reason {
 	r := Reason{Code: "cluster-lost", Roster: home, Cure: d.cureLeaderless()}
 	for i := range d.v.Nodes {
-		if a := d.fresh(i); a != nil && (a.Home == home || a.Evidence != nil && a.Evidence.Roster == home) {
+		if a := d.fresh(i); a != nil && (a.Home == home || (a.Evidence != nil && a.Evidence.Roster == home)) {
 			r.Nodes = append(r.Nodes, d.ref(a.ID))
 		}
 	}

@@ -49,7 +49,7 @@ func (d *decision) orphaned() (Kind, []Reason) {
 		return "", nil
 	case len(homes) > 1:
 		return Join, []Reason{{Code: "two-clusters", Roster: homes[0], Nodes: by}}
-	case !led || d.v.Unled < orphanedListed || d.v.Unled < SilentFor && listed <= len(d.v.Seeds)/2:
+	case !led || d.v.Unled < orphanedListed || (d.v.Unled < SilentFor && listed <= len(d.v.Seeds)/2):
 		return Join, []Reason{{Code: "cluster-replaced", Roster: homes[0], Nodes: by}}
 	}
 	d.plan.Home, d.plan.Overtaken = homes[0], true

@@ -157,7 +157,7 @@ func undamaged(damage string, salvage bool) bool { return damage == "" && !salva
 // rival reports whether the answering node's cluster and this node's cluster are related: one took over from the other,
 // or both took over from a third cluster. If they are related, weStay says whether this node's cluster keeps running.
 func (d *decision) rival(a *Answer) (related, weStay bool) {
-	if a.Member == (Hash{}) || a.Member == d.home() || len(a.TookOver) == 0 && len(d.s.TookOver) == 0 {
+	if a.Member == (Hash{}) || a.Member == d.home() || (len(a.TookOver) == 0 && len(d.s.TookOver) == 0) {
 		return false, false
 	}
 	weStay, related = contest(d.side(d.home()), d.side(a.Member))
@@ -236,7 +236,7 @@ func (d *decision) released() bool {
 	for i := range d.v.Nodes {
 		if a := d.fresh(i); a != nil && a.ID == d.s.Yields.By {
 			_, weStay := d.rival(a)
-			return a.Home == d.home() || a.Yields == d.home() && weStay
+			return a.Home == d.home() || (a.Yields == d.home() && weStay)
 		}
 	}
 	return false

@@ -100,7 +100,7 @@ func (d *decision) candidates() []candidate {
 func (d *decision) isSeed(f Founder) bool {
 	for i := range d.v.Seeds {
 		if s := &d.v.Seeds[i]; s.Name == "" && s.Addr == f.Gossip {
-			return s.By == f.ID || s.By == "" && f.ID == d.s.ID
+			return s.By == f.ID || (s.By == "" && f.ID == d.s.ID)
 		}
 	}
 	return false
@@ -121,7 +121,7 @@ func (d *decision) enoughSeeds(n int) bool {
 	if d.v.Open() {
 		return true
 	}
-	return n > len(d.v.Seeds)/2 || len(d.v.Seeds) == 0 && d.v.Voters == 1
+	return n > len(d.v.Seeds)/2 || (len(d.v.Seeds) == 0 && d.v.Voters == 1)
 }
 
 // adopt returns the best roster (proposed list of first voters) to which this node may pledge itself, or nil. It
@@ -134,7 +134,7 @@ func (d *decision) adopt(c []candidate) *Roster {
 			continue
 		}
 		r := x.answer.Pledge
-		if best != nil && (best.Equal(*r) || !better(r, best)) || d.renounced(r) || !d.agrees(r, c) {
+		if (best != nil && (best.Equal(*r) || !better(r, best))) || d.renounced(r) || !d.agrees(r, c) {
 			continue
 		}
 		best = r
@@ -189,7 +189,7 @@ func (d *decision) propose(c []candidate) *Roster {
 	var founders []Founder
 	seeds, self := 0, false
 	for _, x := range c {
-		if len(founders) == d.founders() || x.answer != nil && x.answer.Pledge != nil {
+		if len(founders) == d.founders() || (x.answer != nil && x.answer.Pledge != nil) {
 			continue
 		}
 		founders = append(founders, x.Founder)

@@ -21,7 +21,7 @@ func Gathered(s State, v View) (have, want int) {
 		have++
 	}
 	for i := range v.Nodes {
-		if a := d.fresh(i); a != nil && listed(a.Advertise, a.Is) && (a.Member == own || v.Voters < want && a.Applies && a.Home == own) {
+		if a := d.fresh(i); a != nil && listed(a.Advertise, a.Is) && (a.Member == own || (v.Voters < want && a.Applies && a.Home == own)) {
 			have++
 		}
 	}

@@ -26,7 +26,7 @@ func SafeToGoOn(l []ListEntry, id RaftID, want int) bool {
 	if want > 0 && voters > want { // wait until the leader removes the extra voter, which still counts for the quorum
 		return false
 	}
-	if !on || learner && grows(voters, want, false) {
+	if !on || (learner && grows(voters, want, false)) {
 		return false
 	}
 	return well == voters || well > Quorum(voters)

@@ -125,7 +125,7 @@ func TestSafeToGoOn(t *testing.T) {
 						}
 					}
 				}
-				if r.left == 0 || r.last >= 0 && !r.goOn(r.last) {
+				if r.left == 0 || (r.last >= 0 && !r.goOn(r.last)) {
 					continue
 				}
 				for i := range r.n {

@@ -142,7 +142,7 @@ func (g *governing) count() Step {
 		if g.leaves(e) || !g.alive(e) {
 			continue
 		}
-		differ = differ || say != 0 && n != say
+		differ = differ || (say != 0 && n != say)
 		say = n
 	}
 	if differ {
@@ -166,7 +166,7 @@ func (g *governing) count() Step {
 func (g *governing) remove(e ListEntry, why string) Step {
 	var well []ListEntry
 	for _, o := range g.voters {
-		if o.ID != e.ID && (o.Node == g.s.ID || o.Near && g.alive(o)) {
+		if o.ID != e.ID && (o.Node == g.s.ID || (o.Near && g.alive(o))) {
 			well = append(well, o)
 		}
 	}
@@ -202,7 +202,7 @@ func (g *governing) out() (out ListEntry, goes bool) {
 		case len(g.voters) > g.want && e.Node != g.s.ID:
 			k = 1
 		}
-		if k > rank || k > 0 && k == rank && e.Node > out.Node {
+		if k > rank || (k > 0 && k == rank && e.Node > out.Node) {
 			out, rank = e, k
 		}
 	}
@@ -234,7 +234,7 @@ func (g *governing) useless(e ListEntry, needed bool) string {
 		return "copy-too-big"
 	case !g.alive(e) && a != nil && a.Applies && (a.RaftID >= e.ID || a.Advertise.PeerURL != e.URL): // the IDs tell a wiped node from one that was just admitted
 		return "id-spent"
-	case !g.alive(e) && (needed && g.silent(e) >= goneLearner || g.displaced(e)):
+	case !g.alive(e) && ((needed && g.silent(e) >= goneLearner) || g.displaced(e)):
 		return "silent"
 	case len(g.waiting) > 0 && !g.l.Paused && e.Late >= lateLearner+int(g.l.Used/lateBytes):
 		return "late"
@@ -266,7 +266,7 @@ func (g *governing) displaced(e ListEntry) bool {
 	}
 	name := g.name(e.Node)
 	return slices.ContainsFunc(g.waiting, func(a *Answer) bool {
-		return g.sameMachine(a, e) || SameURL(a.Advertise.PeerURL, e.URL) && a.New && (name != "" && a.Name == name || g.silent(e) >= goneStranger)
+		return g.sameMachine(a, e) || (SameURL(a.Advertise.PeerURL, e.URL) && a.New && ((name != "" && a.Name == name) || g.silent(e) >= goneStranger))
 	})
 }
 
@@ -279,13 +279,13 @@ func (g *governing) silent(e ListEntry) int {
 
 func (g *governing) leaves(e ListEntry) bool {
 	a := g.of(e.Node)
-	return e.Node == g.s.ID && g.s.Left || a != nil && a.Leaving || e.Learner && slices.Contains(g.l.Gone, e.Node) && !e.Near && !g.alive(e)
+	return (e.Node == g.s.ID && g.s.Left) || (a != nil && a.Leaving) || (e.Learner && slices.Contains(g.l.Gone, e.Node) && !e.Near && !g.alive(e))
 }
 
 // atOnce reports whether an operator wants this voter removed without waiting for a replacement.
 func (g *governing) atOnce(e ListEntry) bool {
 	a := g.of(e.Node)
-	return a != nil && a.Leaving && a.AtOnce || e.Node == g.s.ID && g.s.Left && g.v.AtOnce || slices.Contains(g.l.Gone, e.Node) && g.dead(e)
+	return (a != nil && a.Leaving && a.AtOnce) || (e.Node == g.s.ID && g.s.Left && g.v.AtOnce) || (slices.Contains(g.l.Gone, e.Node) && g.dead(e))
 }
 
 // alive reports whether the node of the member e says that this member runs. A node can be reachable while its member
@@ -294,7 +294,7 @@ func (g *governing) atOnce(e ListEntry) bool {
 func (g *governing) alive(e ListEntry) bool {
 	a := g.of(e.Node)
 	if a == nil || a.Changes {
-		return e.Node == g.s.ID || a != nil && a.Runs == e.ID
+		return e.Node == g.s.ID || (a != nil && a.Runs == e.ID)
 	}
 	return a.Member == g.home && !a.Leaderless
 }

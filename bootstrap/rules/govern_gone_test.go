@@ -14,7 +14,7 @@ func TestGoneCopy(t *testing.T) {
 		s := rules.State{ID: self, Started: true, Member: true}
 		l := rules.Leading{Voters: 1, Gone: []string{lost}, List: []rules.ListEntry{{ID: 1, Node: self, Near: true}, {ID: 2, Node: lost, Learner: true, Near: near}}}
 		step, _ := rules.Govern(s, rules.View{Own: rules.Own{Voters: 1}}, l)
-		if step.Kind != want || want != rules.StepNone && step.ID != 2 {
+		if step.Kind != want || (want != rules.StepNone && step.ID != 2) {
 			t.Errorf("near %v: %+v, want %q", near, step, want)
 		}
 	}

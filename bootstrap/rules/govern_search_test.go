@@ -235,7 +235,7 @@ func (w *realm) finished() string {
 	case run < v:
 		return "ends with a voter that is none\n" + w.String()
 	case v == want && learners == int(b2u(w.n > v)): // one more has a copy
-	case want%2 == 0 && int(w.want) > w.n && (v == want-1 && learners == 1 || v == want): // two boxes: a voter and a copy, or two that once were of three
+	case want%2 == 0 && int(w.want) > w.n && ((v == want-1 && learners == 1) || v == want): // two boxes: a voter and a copy, or two that once were of three
 	default:
 		return fmt.Sprintf("ends with %d voters and %d learners\n%s", v, learners, w)
 	}

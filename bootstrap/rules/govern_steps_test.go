@@ -307,7 +307,7 @@ func (m *nodeset) live(w *realm, i int, r *events) (out []follow) {
 	heard := false // of the present list, from who has it
 	for j := range w.n {
 		o := &w.box[j]
-		heard = heard || j != i && o.up && o.data == 2 && o.ver == last
+		heard = heard || (j != i && o.up && o.data == 2 && o.ver == last)
 	}
 	switch {
 	case b.data == 2 && b.started && at < 0 && heard: // an empty log names nobody whom its member could ask
@@ -397,7 +397,7 @@ func (m *nodeset) govern(w *realm, i int, hear, reach uint8, gone bool) rules.St
 	for k, e := range w.list() {
 		j := w.holder(e.id)
 		l.List[k].Near = j >= 0 && w.box[j].up && !w.box[j].stuck && w.box[j].data == 2 && (j == i || reach>>j&1 != 0)
-		if !l.List[k].Near && (gone || j >= 0 && w.box[j].stuck || j < 0 && !e.learner) {
+		if !l.List[k].Near && (gone || (j >= 0 && w.box[j].stuck) || (j < 0 && !e.learner)) {
 			l.List[k].Silent, l.List[k].Late = 120, 120
 		}
 	}

@@ -95,7 +95,7 @@ func (w *realm) at(id uint8) int {
 func (w *realm) whole(up bool) int {
 	n := 0
 	for _, e := range w.list() {
-		if i := w.holder(e.id); !e.learner && i >= 0 && w.box[i].data == 2 && (w.box[i].up && !w.box[i].stuck || !up) {
+		if i := w.holder(e.id); !e.learner && i >= 0 && w.box[i].data == 2 && ((w.box[i].up && !w.box[i].stuck) || !up) {
 			n++
 		}
 	}
@@ -123,7 +123,7 @@ func (w *realm) rival() bool {
 				continue // lost, or its log is newer, so that it refuses
 			}
 			votes++
-			leads = leads || w.box[i].data == 2 && int(w.box[i].ver) == v
+			leads = leads || (w.box[i].data == 2 && int(w.box[i].ver) == v)
 		}
 		if leads && votes >= rules.Quorum(votersOf(l)) {
 			return true
@@ -186,7 +186,7 @@ func (w realm) commit(s rules.Step, by int) []realm {
 				has = has || i == by
 			}
 		}
-		if n < rules.Quorum(votersOf(w.list())) || !has && slices.Contains(can, by) {
+		if n < rules.Quorum(votersOf(w.list())) || (!has && slices.Contains(can, by)) {
 			continue
 		}
 		x := w

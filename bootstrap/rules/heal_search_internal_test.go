@@ -189,7 +189,7 @@ func (w site) next(visit func(site)) string {
 	case StepPromote:
 		with(i, func(_ *site, b *box) { b.learner = false })
 	case StepRemove:
-		if step.Why == "heals" && !w.boxes[i].learner && w.count(func(b box) bool { return b.asks && !b.listed || !b.member && b.listed })+w.want-w.count(votes) > 0 {
+		if step.Why == "heals" && !w.boxes[i].learner && w.count(func(b box) bool { return (b.asks && !b.listed) || (!b.member && b.listed) })+w.want-w.count(votes) > 0 {
 			return "two voters heal at once"
 		}
 		if step.Why == "no-room" && w.boxes[i].member {
@@ -223,7 +223,7 @@ func TestSearchHealing(t *testing.T) {
 			if first.n > 3 {
 				testenv.Long(t)
 			}
-			if first.n > 4 || first.n > 3 && !testenv.All() { // no copies but those of a healing
+			if first.n > 4 || (first.n > 3 && !testenv.All()) { // no copies but those of a healing
 				first.copies = 2
 			}
 			if first.n > 4 { // no full disks
@@ -236,7 +236,7 @@ func TestSearchHealing(t *testing.T) {
 				if w.count(func(b box) bool { return b.data != 0 && b.witness }) > w.flips {
 					continue
 				}
-				whole = whole || w.count(func(b box) bool { return b.healed }) > 0 && w.count(votes) == w.want && w.count(func(b box) bool { return b.runs && b.data == 0 }) == w.n
+				whole = whole || (w.count(func(b box) bool { return b.healed }) > 0 && w.count(votes) == w.want && w.count(func(b box) bool { return b.runs && b.data == 0 }) == w.n)
 				broken := w.next(func(next site) {
 					if !seen[next] {
 						seen[next], todo = true, append(todo, next)

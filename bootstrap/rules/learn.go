@@ -63,7 +63,7 @@ func (s *State) forgetOne(a *Answer, nodes []Seen) bool {
 			return k.RPC == a.Advertise.RPC || a.hadMember()
 		}
 		n := &nodes[i]
-		return k.RPC == a.Advertise.RPC || n.Silent || a.hadMember() && n.Answer != nil && !n.Answer.hadMember()
+		return k.RPC == a.Advertise.RPC || n.Silent || (a.hadMember() && n.Answer != nil && !n.Answer.hadMember())
 	})
 	if at < 0 {
 		return false

@@ -74,7 +74,7 @@ func TestLearnMemberAmongGuests(t *testing.T) {
 		s = rules.Learn(s, append(guests, rules.Seen{ID: voter.ID, Answer: &voter, Fresh: true}))
 		known := false
 		for _, p := range s.Peers {
-			known = known || p.ID == voter.ID && p.Starts == 9
+			known = known || (p.ID == voter.ID && p.Starts == 9)
 		}
 		if !known || len(s.Peers) != 64 {
 			t.Errorf("guests asked %v: the voter is known: %v, among %d", asked, known, len(s.Peers))

@@ -37,7 +37,7 @@ func Astray(s State, list []ListEntry, nodes []Seen, told map[RaftID]string) []L
 	var moved []ListEntry
 	for _, e := range list {
 		url, before := attested(home, e, nodes), told[e.ID]
-		if e.Node != s.ID && url != "" && (!SameURL(url, e.URL) || before != "" && url != before) {
+		if e.Node != s.ID && url != "" && (!SameURL(url, e.URL) || (before != "" && url != before)) {
 			e.URL = url
 			moved = append(moved, e)
 		}
@@ -66,7 +66,7 @@ func attested(home Hash, e ListEntry, nodes []Seen) string {
 // within reports whether the answering node is a member of a given cluster, or has begun to form or join that cluster.
 // The parameter home is the hash that identifies the cluster.
 func (a *Answer) within(home Hash) bool {
-	return a.Member == home || a.Home == home || a.Member == Hash{} && a.Started && a.Pledge != nil && a.Pledge.Hash() == home
+	return a.Member == home || a.Home == home || (a.Member == Hash{} && a.Started && a.Pledge != nil && a.Pledge.Hash() == home)
 }
 
 // OffList returns a problem if this node is a voter, and its entry on the join list seems to be out of date. The join

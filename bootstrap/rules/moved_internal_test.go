@@ -30,7 +30,7 @@ func TestOffList(t *testing.T) {
 		tt.first.Addr = at("10.0.0.1:4780")
 		v := View{Seeds: []Seed{tt.first, {Addr: at("10.0.0.2:4780"), By: "y"}}}
 		v.Own.Advertise.Gossip = at(tt.own)
-		if p, ok := OffList(tt.s, v, tt.role); ok != tt.want || ok && p.Code != "join-outdated" {
+		if p, ok := OffList(tt.s, v, tt.role); ok != tt.want || (ok && p.Code != "join-outdated") {
 			t.Errorf("%s: %v", tt.name, p)
 		}
 	}

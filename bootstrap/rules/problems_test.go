@@ -20,7 +20,7 @@ func TestWhatToDo(t *testing.T) {
 		{rules.Reason{Code: "data-lost"}, "peer join --give-up-data", ""},
 		{rules.Reason{Code: "disk-old"}, "a new member and gets a fresh replica", ""},
 	} {
-		if p := tt.r.Problem(); !strings.Contains(p.Do, tt.do) || tt.dont != "" && strings.Contains(p.Do, tt.dont) {
+		if p := tt.r.Problem(); !strings.Contains(p.Do, tt.do) || (tt.dont != "" && strings.Contains(p.Do, tt.dont)) {
 			t.Errorf("%+v: %s", tt.r, p.Do)
 		}
 	}

@@ -71,7 +71,7 @@ func (d *decision) quorumMissing() []Reason {
 	have := []string{d.s.ID}
 	for i := range d.v.Nodes {
 		a := d.fresh(i)
-		if a == nil || !a.Started && a.Member == (Hash{}) {
+		if a == nil || (!a.Started && a.Member == (Hash{})) {
 			continue
 		}
 		if _, on := d.s.Pledge.Founder(a.ID); on && a.Pledge != nil && a.Pledge.Equal(*d.s.Pledge) {

@@ -136,7 +136,7 @@ func (x *siteSearch) hasQuorum(s *site, i int) bool {
 	for j, e := range s.box[i].list {
 		if e.votes {
 			voters++
-			if o := s.box[j]; x.with(s, i, j) && (o.term < s.box[i].term || o.term == s.box[i].term && o.end <= s.box[i].end) {
+			if o := s.box[j]; x.with(s, i, j) && (o.term < s.box[i].term || (o.term == s.box[i].term && o.end <= s.box[i].end)) {
 				here++
 			}
 		}

@@ -130,7 +130,7 @@ func (x *search) step(k key, yield func(n key, m *move) bool) {
 		for p := range plans {
 			m := &plans[p]
 			out := &s.outcomes[m.out]
-			if out.outside || len(out.next) == 1 && out.next[0] == h.local {
+			if out.outside || (len(out.next) == 1 && out.next[0] == h.local) {
 				continue
 			}
 			x.verify(s, l, *m)

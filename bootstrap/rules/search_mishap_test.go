@@ -90,7 +90,7 @@ func wipedBefore(x *search, k key, i int) bool {
 // wipedAfter: a member of a cluster of which everybody knows.
 func wipedAfter(x *search, k key, i int) bool {
 	for j, s := range x.slots[:len(x.w.nodes)] {
-		if o := &s.locals[s.hists[k.hist(j)].local]; j == i && !o.member || !o.member && o.state.Evidence == nil {
+		if o := &s.locals[s.hists[k.hist(j)].local]; (j == i && !o.member) || (!o.member && o.state.Evidence == nil) {
 			return false
 		}
 	}

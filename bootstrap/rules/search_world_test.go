@@ -272,7 +272,7 @@ func (x *search) view(i int, data rules.Data, seen *[maxSlots]uint16, silent, re
 		if j == i {
 			continue
 		}
-		if o.heir >= 0 && x.slots[o.heir].moved && (o.heir == i || seen[o.heir] != 0) || o.moved && seen[j] == 0 {
+		if (o.heir >= 0 && x.slots[o.heir].moved && (o.heir == i || seen[o.heir] != 0)) || (o.moved && seen[j] == 0) {
 			continue // both slots are one node, of which only the newest answer is remembered
 		}
 		n := rules.Seen{ID: o.own.Advertise.ID, Addr: o.own.Advertise.RPC}

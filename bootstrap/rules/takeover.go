@@ -313,7 +313,7 @@ func (t *takeOverCheck) namesKnown() *Reason {
 		switch {
 		case len(ids) == 1:
 			t.named = append(t.named, ids[0])
-		case word == t.s.ID || word == t.v.Name && ids == nil:
+		case word == t.s.ID || (word == t.v.Name && ids == nil):
 			return &Reason{Code: "take-over-self", Ours: cmp.Or(t.v.Name, t.s.ID)}
 		default:
 			return &Reason{Code: "take-over-unknown", Theirs: word, Ours: t.words()}
@@ -360,7 +360,7 @@ func (t *takeOverCheck) resigned(id string) bool {
 func (t *takeOverCheck) allSilent() *Reason {
 	ids := slices.DeleteFunc(append(t.lostIDs(), t.named...), t.resigned)
 	for _, id := range ids {
-		if t.of(id) != nil || slices.Contains(t.w.Open, id) && !t.succeeded(id) {
+		if t.of(id) != nil || (slices.Contains(t.w.Open, id) && !t.succeeded(id)) {
 			return t.about("take-over-answers", id)
 		}
 	}

@@ -63,7 +63,7 @@ func (t TookOver) covers(etcd uint64, end Position, runs bool) bool {
 	case runs && end.Index <= t.Index: // ignore end.Term: it is raft's current term, which a failed election raises
 		return true
 	}
-	return end.Term < t.Term || end.Term == t.Term && end.Index <= t.Index+lastMoments
+	return end.Term < t.Term || (end.Term == t.Term && end.Index <= t.Index+lastMoments)
 }
 
 // A side describes one of two rival clusters, as far as this node currently knows it. The function contest compares

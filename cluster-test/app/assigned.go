@@ -69,7 +69,7 @@ func (s *assignments) tend(mine context.Context, me *offer, key string, h *recip
 	defer s.turn(0, name, h)()
 	for fails := time.Now().Add(rand.N(10 * s.rest(TTL))); mine.Err() == nil && time.Now().Before(fails); sleep(mine, s.glance()) {
 		o := history.Op{Kind: judge.Tend, Name: name, Fence: h.Fence(), Result: history.No}
-		if in, err := s.node.Service(assigned).Assign(key); s.even() || err == nil && in.ID == me.op.Item { // Assign does not know the others' keys
+		if in, err := s.node.Service(assigned).Assign(key); s.even() || (err == nil && in.ID == me.op.Item) { // Assign does not know the others' keys
 			o.Result = history.OK
 		}
 		s.rec.Note(o)
@@ -132,7 +132,7 @@ func (s *assignments) shared(ctx context.Context) error {
 		if old && o.N > 1 {
 			return nil
 		}
-		if len(o.Items) == len(assignedKeys) && judge.Even(o.Items, int(o.N)) || ctx.Err() != nil {
+		if (len(o.Items) == len(assignedKeys) && judge.Even(o.Items, int(o.N))) || ctx.Err() != nil {
 			s.rec.Note(o)
 			return nil
 		}

@@ -276,10 +276,10 @@ func (w *witness) look(outer context.Context, thorough bool) {
 	failing := w.results[judge.TryWrite].Result == history.No
 	_, listed := w.service.List()
 	current := map[string]bool{
-		"quorum": s.Quorum, "in order": s.Health().Well, judge.SiteWell: s.Health().Text == "in order" || o.Live && onlyStanding(s),
+		"quorum": s.Quorum, "in order": s.Health().Well, judge.SiteWell: s.Health().Text == "in order" || (o.Live && onlyStanding(s)),
 		"keys": fresh(w.keys.Fresh()), "setting": fresh(w.conf.Fresh()), "service": fresh(listed),
 		"DNS": failing && w.resolves(ctx), "metrics": failing && thorough && w.metricsSayQuorum(),
-		judge.Readyz: o.Live && !failing && !thorough || w.ask(ctx, http.MethodGet, "/readyz", "", nil) == nil,
+		judge.Readyz: (o.Live && !failing && !thorough) || w.ask(ctx, http.MethodGet, "/readyz", "", nil) == nil,
 	}
 	var claims []string
 	for what, is := range current {
@@ -315,7 +315,7 @@ func (w *witness) resolves(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, witnessWaits/3)
 	defer cancel()
 	answer, err := dns.ExchangeContext(ctx, new(dns.Msg).SetQuestion("witness.service.peer.", dns.TypeA).SetEdns0(512, false), nameServer)
-	if err != nil || answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError {
+	if err != nil || (answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError) {
 		return false
 	}
 	opt := answer.IsEdns0()

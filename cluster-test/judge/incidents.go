@@ -64,7 +64,7 @@ func Incidents(h []history.Op) Verdict {
 			return o.Kind == Fault && o.Item == "kill" && nodeOf(o.Name) == in.Name && o.Call <= in.Return
 		}
 		flipped := slices.ContainsFunc(all, func(c cause) bool { return c.Error == Flip && c.Call < in.Return }) // that may show at any later time
-		if !flipped && len(all.felt(in.Call, in.Return, ToForget).harmful()) == 0 || slices.Contains(in.Items, "crashed") && !slices.ContainsFunc(h, ended) {
+		if (!flipped && len(all.felt(in.Call, in.Return, ToForget).harmful()) == 0) || (slices.Contains(in.Items, "crashed") && !slices.ContainsFunc(h, ended)) {
 			v.broken("an incident has a fault of the plan", "%v", in)
 		}
 	}
@@ -86,7 +86,7 @@ func Incidents(h []history.Op) Verdict {
 		alone := !slices.ContainsFunc(all.harmful(), func(o cause) bool { return o.ID != c.ID && o.Call < c.Return && o.End() > c.Call })
 		plain := alone && !slices.Contains(unsteady, c.Error)
 		// Another fault may hold up a stop for most of its time. And a status shows what is too short for an event.
-		if slices.Contains(ending, c.Error) && (alone || c.Error != "stop") || noticed(h, c) && (plain || logged(h, c)) {
+		if (slices.Contains(ending, c.Error) && (alone || c.Error != "stop")) || (noticed(h, c) && (plain || logged(h, c))) {
 			v.Counts["long faults that a report must tell"]++
 			v.tells(told, c, all, plain)
 		}
@@ -136,7 +136,7 @@ func (v *Verdict) tells(told []history.Op, c cause, all causes, plain bool) {
 	own := slices.DeleteFunc(fitting, func(in history.Op) bool { return in.Name != c.Name })
 	// If the others fail with it, and it cannot write down its own fault, nobody knows whose fault it is.
 	unclear := len(c.Items) > 1 && !slices.Contains(ending, c.Error) && !c.is(DiskLow, DiskFull)
-	if len(own) > 1 || len(own) == 0 && !unclear {
+	if len(own) > 1 || (len(own) == 0 && !unclear) {
 		v.broken("a long fault is one incident of its machine", "%v, beside %v", c.Op, during)
 	}
 	for _, in := range during {

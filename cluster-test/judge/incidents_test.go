@@ -36,7 +36,7 @@ func TestIncidents(t *testing.T) {
 		for _, v := range Incidents(h).Violations {
 			rules = append(rules, v.Rule)
 		}
-		if tt.rule == "" && rules != nil || tt.rule != "" && !slices.Equal(rules, []string{tt.rule}) {
+		if (tt.rule == "" && rules != nil) || (tt.rule != "" && !slices.Equal(rules, []string{tt.rule})) {
 			t.Errorf("%s: %q, want %q", what, rules, tt.rule)
 		}
 	}

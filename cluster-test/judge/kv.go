@@ -139,7 +139,7 @@ func (p past) close(o *history.Op) (end int64, matters bool) {
 
 // writes says of an operation with an answer whether it changed its key.
 func writes(o history.Op) bool {
-	return o.Kind == Put || o.Kind == Txn || (o.Kind == Delete || o.Kind == Swap) && o.Live
+	return o.Kind == Put || o.Kind == Txn || ((o.Kind == Delete || o.Kind == Swap) && o.Live)
 }
 
 // A cell is what is known of a key's value at one instant.

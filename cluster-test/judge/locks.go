@@ -136,7 +136,7 @@ func higher(highest history.Op, ops []history.Op) history.Op {
 func (v *Verdict) resource(name string, ops []history.Op) {
 	known := map[int64]bool{}
 	for _, o := range ops {
-		known[o.Fence] = known[o.Fence] || o.Kind == Acquire && o.Result == history.OK
+		known[o.Fence] = known[o.Fence] || (o.Kind == Acquire && o.Result == history.OK)
 	}
 	last := history.Op{}
 	for _, o := range ops {

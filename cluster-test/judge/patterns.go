@@ -97,7 +97,7 @@ func (p patterns) caused(o history.Op) bool {
 		return p.keepsCrashing(o)
 	}
 	return slices.ContainsFunc(p.causes, func(c cause) bool {
-		if c.Call > o.Call || c.End() < o.Call-int64(ToForget) && !harmed {
+		if c.Call > o.Call || (c.End() < o.Call-int64(ToForget) && !harmed) {
 			return false
 		}
 		if o.Name == "clock-apart" {

@@ -93,7 +93,7 @@ func itemsOf(ops []history.Op) map[string]*item {
 
 func (v *Verdict) item(name string, it *item, emptied bool) {
 	switch {
-	case it.enqueue.Kind == "" || it.enqueue.Result == history.No && it.first.Fence != 0:
+	case it.enqueue.Kind == "" || (it.enqueue.Result == history.No && it.first.Fence != 0):
 		v.broken("only what was enqueued is delivered", "%s: %v", name, it.first)
 	case emptied && it.enqueue.Result == history.OK && len(it.settled)+it.perhaps == 0:
 		v.broken("what is acknowledged is delivered until it is settled", "%s: lost is %v", name, it.enqueue)

@@ -51,7 +51,7 @@ func Registry(h []history.Op, ttl time.Duration) Verdict {
 
 // over says that o takes its instance out for good.
 func over(o history.Op) bool {
-	return o.Kind == Deregister || o.Kind == Register && o.Result == history.No
+	return o.Kind == Deregister || (o.Kind == Register && o.Result == history.No)
 }
 
 type service struct {

@@ -156,7 +156,7 @@ func (v *Verdict) triggers(name string, ops []history.Op) {
 			perhaps++
 		}
 	}
-	if drained && len(runs) < surely || len(runs) > surely+perhaps {
+	if (drained && len(runs) < surely) || len(runs) > surely+perhaps {
 		v.broken("what is triggered is run", "%s: %d runs came of %d triggers, and %d without an answer", name, len(runs), surely, perhaps)
 	}
 }

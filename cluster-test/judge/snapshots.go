@@ -32,7 +32,7 @@ func Snapshots(h []history.Op) Verdict {
 			saved[nodeOf(o.Process)+o.Item] = o
 		case Opened:
 			v.count(o)
-			if was, ok := saved[nodeOf(o.Process)+o.Item]; o.Result == history.No && !spoiled[nodeOf(o.Process)+o.Item] || o.Result == history.OK && ok && o.N != was.N {
+			if was, ok := saved[nodeOf(o.Process)+o.Item]; (o.Result == history.No && !spoiled[nodeOf(o.Process)+o.Item]) || (o.Result == history.OK && ok && o.N != was.N) {
 				v.broken("each snapshot opens", "%v, saved by %v", o, was)
 			}
 		}

@@ -152,7 +152,7 @@ func (v *Verdict) messages(t *topicRun) {
 			v.broken("no message is published twice", "%v, after %v", o, p)
 		case first.Kind != "" && messageID(first) != messageID(o):
 			v.broken("no message is published twice", "%v, after %v", o, first)
-		case t.counted(o) && (first.Kind != "" && first.N != o.N || same.Kind != "" && same.Item != o.Item):
+		case t.counted(o) && ((first.Kind != "" && first.N != o.N) || (same.Kind != "" && same.Item != o.Item)):
 			v.broken("a message has one number for all subscribers", "%v, after %v and %v", o, first, same)
 		}
 		if first.Kind == "" {
@@ -211,7 +211,7 @@ func (v *Verdict) repeats(term []history.Op, next history.Op) {
 	again := choose(term, func(o history.Op) bool { return messageID(o) >= messageID(next) })
 	v.Counts["messages told again"] += len(again)
 	// The process may have stood still right after the first of them, or right before the last.
-	if n := len(again); n > 1001 || n > 3 && again[n-2].Call-again[1].Call > int64(2*time.Second) {
+	if n := len(again); n > 1001 || (n > 3 && again[n-2].Call-again[1].Call > int64(2*time.Second)) {
 		v.broken("only the last two seconds, and 1,000 messages, come again", "%v repeats %d messages, up to %v", next, n, again[n-1])
 	}
 }
@@ -232,7 +232,7 @@ func (v *Verdict) nothingLost(t *topicRun) {
 		}
 		for _, p := range t.published {
 			switch {
-			case p.Result != history.OK || client == TopicEffects && !p.Live:
+			case p.Result != history.OK || (client == TopicEffects && !p.Live):
 			case !had[p.Item] && p.Call < t.agedUntil: // it must still be counted as missed
 			case !had[p.Item]:
 				v.broken("all that was acknowledged is told", "subscriber %d never had %v", client, p)

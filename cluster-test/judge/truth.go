@@ -269,7 +269,7 @@ func named(c cause, look history.Op, try string) bool {
 	}
 	return slices.ContainsFunc(look.Items, func(code string) bool {
 		// Files need other machines even where a majority is there.
-		return slices.Contains(codes, code) || try == TryFiles && c.is(Down, Cut) && strings.HasSuffix(code, "-missing")
+		return slices.Contains(codes, code) || (try == TryFiles && c.is(Down, Cut) && strings.HasSuffix(code, "-missing"))
 	})
 }
 
@@ -278,7 +278,7 @@ func named(c cause, look history.Op, try string) bool {
 func (t truth) quiet(look history.Op) bool {
 	since := look.Call - int64(ToForget)
 	return !slices.ContainsFunc(t.causes, func(c cause) bool {
-		return c.Call < look.Return && (c.End() > since || c.is(Damage, Person, BrokenDisk) && (c.calm > since || slices.Contains(look.Items, "changes-set-aside") || strings.Contains(look.Error, ": changes-set-aside.")))
+		return c.Call < look.Return && (c.End() > since || (c.is(Damage, Person, BrokenDisk) && (c.calm > since || slices.Contains(look.Items, "changes-set-aside") || strings.Contains(look.Error, ": changes-set-aside."))))
 	}) && !slices.ContainsFunc(t.streaks, func(s streak) bool {
 		return s.failed() && s.first.Call < look.Return && s.last.Return > since
 	})

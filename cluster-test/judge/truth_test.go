@@ -176,7 +176,7 @@ func TestAdvice(t *testing.T) {
 		"who follows the advice ends the problem": {Kind: Cured, Result: history.No},
 	} {
 		v := Advice([]history.Op{{Kind: Advised, Result: history.OK}, last})
-		if len(v.Violations) != min(len(rule), 1) || rule != "" && v.Violations[0].Rule != rule {
+		if len(v.Violations) != min(len(rule), 1) || (rule != "" && v.Violations[0].Rule != rule) {
 			t.Errorf("%v, want %q", v.Violations, rule)
 		}
 	}

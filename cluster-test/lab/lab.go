@@ -218,7 +218,7 @@ func (l *lab) until(what string, f func(context.Context) error) {
 // says repeats a command until it ends well, and prints text unless that is empty.
 func (m *machine) says(text string, args ...string) {
 	m.lab.until(fmt.Sprint(m.host, ": ", args), func(context.Context) error {
-		if out, err := m.run(args...); err != nil || text != "" && out != text {
+		if out, err := m.run(args...); err != nil || (text != "" && out != text) {
 			return fmt.Errorf("%q, %v", out, err)
 		}
 		return nil

@@ -54,7 +54,7 @@ func inOrder(all ...*machine) {
 				}
 				roles[m.Role]++
 			}
-			return s.Quorum && len(s.Problems) == 0 && (roles["voter"] == len(all) || len(all) == 2 && roles["voter"] == 1 && roles["learner"] == 1)
+			return s.Quorum && len(s.Problems) == 0 && (roles["voter"] == len(all) || (len(all) == 2 && roles["voter"] == 1 && roles["learner"] == 1))
 		})
 	}
 }

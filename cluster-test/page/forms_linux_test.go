@@ -58,7 +58,7 @@ func textOf(n *html.Node) string {
 			return n.Data
 		}
 		for c := range n.ChildNodes() {
-			if c.Type == html.TextNode || c.Data != "head" && c.Data != "details" {
+			if c.Type == html.TextNode || (c.Data != "head" && c.Data != "details") {
 				text += all(c)
 			}
 		}
@@ -90,7 +90,7 @@ func (f *forms) press(label string) func() error {
 	form, w := n.Parent, multipart.NewWriter(&body)
 	for e := range form.Descendants() {
 		switch name, kind := attr(e, "name"), attr(e, "type"); {
-		case name == "" || e.Data == "button" && e != n || kind == "checkbox" && attr(e, "checked") == "":
+		case name == "" || (e.Data == "button" && e != n) || (kind == "checkbox" && attr(e, "checked") == ""):
 		case kind == "file":
 			content, err := os.ReadFile(attr(e, "value"))
 			if err != nil {

@@ -119,7 +119,7 @@ func handovers(h []history.Op, led bool) (all []time.Duration) {
 		held, next := map[string]history.Op{}, map[string]history.Op{}
 		for _, o := range h {
 			switch {
-			case o.Recipe != "lock" || o.Result != history.OK && o.Kind != judge.Release:
+			case o.Recipe != "lock" || (o.Result != history.OK && o.Kind != judge.Release):
 			case o.Process == f.Name && o.Kind == judge.Acquire:
 				held[o.Name] = o
 			case o.Process == f.Name && o.Kind == judge.Release:

@@ -186,7 +186,7 @@ func (p *process) kill() bool {
 	p.program.Kill()
 	<-p.done
 	w, ok := p.state.Sys().(syscall.WaitStatus)
-	return ok && (w.Signaled() && w.Signal() == syscall.SIGKILL || w.ExitStatus() == 128+int(syscall.SIGKILL))
+	return ok && ((w.Signaled() && w.Signal() == syscall.SIGKILL) || w.ExitStatus() == 128+int(syscall.SIGKILL))
 }
 
 // stop suspends the process, and waits until all its threads are stopped.

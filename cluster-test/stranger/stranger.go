@@ -84,7 +84,7 @@ func closed(c *net.TCPConn) bool {
 	over := false
 	err = raw.Read(func(fd uintptr) bool {
 		n, _, err := unix.Recvfrom(int(fd), make([]byte, 1), unix.MSG_PEEK|unix.MSG_DONTWAIT)
-		over = n == 0 && err == nil || err != nil && err != unix.EAGAIN
+		over = (n == 0 && err == nil) || (err != nil && err != unix.EAGAIN)
 		return true
 	})
 	return err != nil || over

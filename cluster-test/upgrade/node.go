@@ -171,11 +171,11 @@ func (n *Node) Calm(ctx context.Context, b Build) (s node.Status, err error) {
 		s, err = n.Status(ctx, b)
 		members := 0
 		for _, m := range s.Members {
-			if m.Role == "voter" && (m.Self || m.Gossip == "alive" && m.RPC == "ok") {
+			if m.Role == "voter" && (m.Self || (m.Gossip == "alive" && m.RPC == "ok")) {
 				members++
 			}
 		}
-		if err != nil || s.Quorum && s.Leader != "" && members == Voters && len(s.Problems) == 0 {
+		if err != nil || (s.Quorum && s.Leader != "" && members == Voters && len(s.Problems) == 0) {
 			return s, err
 		}
 		if time.Now().After(end) {

@@ -66,7 +66,7 @@ func TestLacks(t *testing.T) {
 		strings.Replace(help, "-o F", "-q F", 1): "has no flag -o",
 		strings.Replace(help, "--output", "--put", 1): "has no flag --output",
 	} {
-		if _, err := Lacks(t.Context(), program(help), program(now)); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if _, err := Lacks(t.Context(), program(help), program(now)); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}

@@ -60,7 +60,7 @@ const ipHead, tcpProto, udpProto = 20, 6, 17
 // ports returns those of a packet. All but its first fragment have none.
 func ports(b []byte) []uint16 {
 	head, proto, fragment := int(b[0]&15)*4, b[9], binary.BigEndian.Uint16(b[6:])&0x1fff
-	if fragment > 0 || proto != tcpProto && proto != udpProto || len(b) < head+4 {
+	if fragment > 0 || (proto != tcpProto && proto != udpProto) || len(b) < head+4 {
 		return nil
 	}
 	return []uint16{binary.BigEndian.Uint16(b[head:]), binary.BigEndian.Uint16(b[head+2:])}

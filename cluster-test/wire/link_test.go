@@ -33,7 +33,7 @@ func TestLinks(t *testing.T) {
 		core := newCore(addrs)
 		core.line(0, 1).Link = c.link
 		d, arrives := core.pass(5*ms, 0, p)
-		if arrives != c.arrives || arrives && (d.at != 5*ms+c.link.Delay || d.to != 1) {
+		if arrives != c.arrives || (arrives && (d.at != 5*ms+c.link.Delay || d.to != 1)) {
 			t.Errorf("%+v: %+v, %t", c.link, d, arrives)
 		}
 		if _, back := core.pass(0, 1, datagram(1, 0, 8, 7, 0)); !back {

@@ -123,7 +123,7 @@ func (q *queue) Len() int      { return len(q.all) }
 func (q *queue) Swap(i, j int) { q.all[i], q.all[j] = q.all[j], q.all[i] }
 func (q *queue) Less(i, j int) bool {
 	a, b := q.all[i], q.all[j]
-	return a.at < b.at || a.at == b.at && a.n < b.n
+	return a.at < b.at || (a.at == b.at && a.n < b.n)
 }
 
 func (q *queue) Push(d any) {

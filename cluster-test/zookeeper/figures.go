@@ -94,7 +94,7 @@ func (r run) figures(ctx context.Context, only []string) error {
 	sides := [2]*ensemble{theirs: zk, ours: nodes}
 	var rows []figure.Row
 	measure := func(name, unit string, target float64, warm, n int, f func(e *ensemble, turn int) (float64, error)) {
-		if err != nil || len(only) > 0 && !slices.ContainsFunc(only, func(word string) bool { return strings.Contains(name, word) }) {
+		if err != nil || (len(only) > 0 && !slices.ContainsFunc(only, func(word string) bool { return strings.Contains(name, word) })) {
 			return
 		}
 		say("%s", name)

@@ -130,7 +130,7 @@ func (f *frames) begin(opens func(uint32)) {
 			f.pad = -1
 		}
 	}
-	if kind == frameReset || kind <= frameHeaders && flags&flagEndStream != 0 {
+	if kind == frameReset || (kind <= frameHeaders && flags&flagEndStream != 0) {
 		f.ends = stream
 	}
 }

@@ -92,7 +92,7 @@ func TestBounds(t *testing.T) {
 		"a small key, often":   {times(100, func(int) clientv3.Op { return clientv3.OpGet("none") }), false},
 		"only the keys, often": {times(100, func(int) clientv3.Op { return clientv3.OpGet("k", clientv3.WithPrefix(), clientv3.WithKeysOnly()) }), false},
 	} {
-		if _, err := kv.Txn(ctx).Then(c.ops...).Commit(); c.refused != (err != nil) || c.refused && !strings.Contains(err.Error(), "64 MiB") {
+		if _, err := kv.Txn(ctx).Then(c.ops...).Commit(); c.refused != (err != nil) || (c.refused && !strings.Contains(err.Error(), "64 MiB")) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -46,7 +46,7 @@ func Names(ctx context.Context, store grpc.ClientConnInterface) ([]string, error
 			}
 			key := a.Kvs[0].Key
 			name, rest, ok := bytes.Cut(key[len(root):], []byte("/"))
-			if !ok || root == notesRoot && string(rest) == "certs" { // this key outlives the application
+			if !ok || (root == notesRoot && string(rest) == "certs") { // this key outlives the application
 				from = append(key, 0)
 				continue
 			}

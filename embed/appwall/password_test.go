@@ -63,7 +63,7 @@ func TestPassword(t *testing.T) {
 			t.Errorf("with the token %q: a call %v, a stream %v", token, call, stream)
 		}
 		for path, body := range map[string]string{"/v1/locks": "", "/v1/status": "", "/v3/kv/range": `{"key":"aw=="}`, "/v3beta/kv/range": `{"key":"aw=="}`} {
-			if got := web(path, token, body); strings.HasPrefix(got, "200") != (want == nil) || want != nil && body != "" && !strings.Contains(got, rpctypes.ErrorDesc(want)) {
+			if got := web(path, token, body); strings.HasPrefix(got, "200") != (want == nil) || (want != nil && body != "" && !strings.Contains(got, rpctypes.ErrorDesc(want))) {
 				t.Errorf("%s with the token %q: %s", path, token, got)
 			}
 		}

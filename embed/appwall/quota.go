@@ -145,8 +145,8 @@ func (q *quota) every() time.Duration {
 // often, so that they resume soon after a delete.
 func (q *quota) due(cost int64) bool {
 	age, tight := q.now().Sub(q.counted), 2*(q.past+q.written+cost) >= q.most-q.size || q.borrowed > 0
-	return q.counted.IsZero() || age >= q.every() || age >= history && tight ||
-		cost > 0 && q.over(cost) && age >= max(countRefused, time.Duration(q.size/countPerSecond)*time.Second)
+	return q.counted.IsZero() || age >= q.every() || (age >= history && tight) ||
+		(cost > 0 && q.over(cost) && age >= max(countRefused, time.Duration(q.size/countPerSecond)*time.Second))
 }
 
 // sizes returns upper bounds for the bytes of all keys, and of the largest one. They lack what other nodes
@@ -175,7 +175,7 @@ func (q *quota) refund(cost int64) {
 // if the old figures would refuse it, or if they say nothing any more and a count takes only moments.
 func (q *quota) refresh(ctx context.Context, cost int64) error {
 	q.mu.Lock()
-	if now := q.now(); q.filled.IsZero() || !q.filling && now.Sub(q.filled) >= fillEvery { // the others use the old figures meanwhile
+	if now := q.now(); q.filled.IsZero() || (!q.filling && now.Sub(q.filled) >= fillEvery) { // the others use the old figures meanwhile
 		q.filling = true
 		q.mu.Unlock()
 		inUse, most, err := q.fill(ctx)
@@ -190,7 +190,7 @@ func (q *quota) refresh(ctx context.Context, cost int64) error {
 		q.begin()
 	}
 	c, unknown := q.counting, q.counted.IsZero() || q.now().Sub(q.counted) >= q.every()+history
-	waits := q.over(cost) || unknown && (q.inUse <= quickCount || cost == 0)
+	waits := q.over(cost) || (unknown && (q.inUse <= quickCount || cost == 0))
 	q.mu.Unlock()
 	if c == nil || !waits {
 		return nil
@@ -249,7 +249,7 @@ func (w *World) Shortage() Shortage {
 	q := &w.quota
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.now().Sub(q.shortAt) >= history || q.short == OverQuota && !q.over(q.refused) || q.short == StoreFull && q.refused <= q.room {
+	if q.now().Sub(q.shortAt) >= history || (q.short == OverQuota && !q.over(q.refused)) || (q.short == StoreFull && q.refused <= q.room) {
 		return NoShortage
 	}
 	return q.short

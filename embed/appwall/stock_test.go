@@ -52,7 +52,7 @@ func TestAsAStockEtcd(t *testing.T) {
 		r := calls.next()
 		a, aerr := app.call(ctx, r)
 		b, berr := stock.call(ctx, r)
-		if fmt.Sprint(aerr) != fmt.Sprint(berr) || aerr == nil && !proto.Equal(a, b) {
+		if fmt.Sprint(aerr) != fmt.Sprint(berr) || (aerr == nil && !proto.Equal(a, b)) {
 			t.Fatalf("%T %v\napplication: %v, %v\nstock etcd:  %v, %v", r, r, a, aerr, b, berr)
 		}
 		if aerr != nil {

@@ -166,7 +166,7 @@ func repeated[T any](ctx context.Context, u *Uplink, f func(context.Context) (T,
 		if err == nil {
 			return v, nil
 		}
-		if ctx.Err() != nil || u.life.Err() != nil || status.Code(err) != codes.Unavailable && !etcderr.Transient(err) {
+		if ctx.Err() != nil || u.life.Err() != nil || (status.Code(err) != codes.Unavailable && !etcderr.Transient(err)) {
 			return v, err
 		}
 		select {

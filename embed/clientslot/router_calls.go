@@ -60,7 +60,7 @@ func reread[T answer](ctx context.Context, s *Slot, req any, serializable bool, 
 			})
 		}
 		replaced := errors.Is(err, failure.ErrStopped) && s.now() != asked
-		if !errors.Is(err, failure.ErrRemoved) && !replaced || s.life.Err() != nil {
+		if (!errors.Is(err, failure.ErrRemoved) && !replaced) || s.life.Err() != nil {
 			return v, err
 		}
 		if !wait.Sleep(ctx, inprocess.FirstPause) {

@@ -183,7 +183,7 @@ func locate(path string) (dir string, err error) {
 	if !fi.IsDir() {
 		return "", nil
 	}
-	if has(filepath.Join(path, "member", "wal")) || has(filepath.Join(path, "wal")) && has(filepath.Join(path, "snap")) {
+	if has(filepath.Join(path, "member", "wal")) || (has(filepath.Join(path, "wal")) && has(filepath.Join(path, "snap"))) {
 		return "", refuse("import-version", path+" has no etcd v3 database", "it was written by etcd 2, or its file member/snap/db is lost",
 			"upgrade that etcd to 3.3, one minor version at a time, copy its keys to the v3 API with etcdctl migrate, and import it then")
 	}
@@ -309,7 +309,7 @@ func (d *Data) Changes(ctx context.Context, do func(Change) error) error {
 		c := Change{Revision: rev.Main, Sub: rev.Sub, Deleted: mvcc.IsTombstone(k), KV: &mvccpb.KeyValue{}}
 		err := proto.Unmarshal(v, c.KV)
 		put := !c.Deleted && len(c.KV.Key) > 0
-		if err == nil && (!rev.GreaterThan(last) || put && (c.KV.ModRevision != rev.Main || c.KV.CreateRevision > rev.Main)) {
+		if err == nil && (!rev.GreaterThan(last) || (put && (c.KV.ModRevision != rev.Main || c.KV.CreateRevision > rev.Main))) {
 			err = errors.New("its metadata is inconsistent")
 		}
 		if last = rev.Revision; err != nil {

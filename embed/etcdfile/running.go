@@ -27,7 +27,7 @@ func stopped(ctx context.Context, members []member) (unreached []string, refusal
 	for _, m := range members {
 		for _, text := range m.PeerURLs {
 			u, err := url.Parse(text)
-			if err != nil || u.Scheme != "http" && u.Scheme != "https" {
+			if err != nil || (u.Scheme != "http" && u.Scheme != "https") {
 				continue
 			}
 			dials.Go(func() {

@@ -81,7 +81,7 @@ func v2RequestIn(e *raftpb.Entry) (r v2Request) {
 		}
 		_, _, tag := protowire.ConsumeTag(b)
 		text, _ := protowire.ConsumeBytes(b[tag:n])
-		set := kind == protowire.VarintType && b[tag] != 0 || kind == protowire.BytesType && len(text) > 0
+		set := (kind == protowire.VarintType && b[tag] != 0) || (kind == protowire.BytesType && len(text) > 0)
 		switch b = b[n:]; field {
 		case method:
 			r.method = string(text)

@@ -181,7 +181,7 @@ func copyDir(ctx context.Context, from, to string) error {
 	}
 	for _, e := range entries {
 		fi, err := e.Info()
-		if errors.Is(err, fs.ErrNotExist) || err == nil && !fi.Mode().IsRegular() {
+		if errors.Is(err, fs.ErrNotExist) || (err == nil && !fi.Mode().IsRegular()) {
 			continue
 		}
 		if err != nil {

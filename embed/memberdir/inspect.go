@@ -199,7 +199,7 @@ type Listed struct {
 // ErrConfig. Other errors mean that the data cannot be read now.
 func Look(at Dir) (Directory, error) {
 	hasLog, hasDB, err := present(at)
-	if err != nil || !hasLog && !hasDB {
+	if err != nil || (!hasLog && !hasDB) {
 		return Directory{}, err
 	}
 	if !hasLog {

@@ -40,7 +40,7 @@ func (d *dbFacts) checkVersion() error {
 		if v.Set(text) != nil {
 			continue // not yet written
 		}
-		if v.Major > ours.Major || v.Major == ours.Major && v.Minor > ours.Minor {
+		if v.Major > ours.Major || (v.Major == ours.Major && v.Minor > ours.Minor) {
 			return failure.NewerVersion(fmt.Sprintf("its %s is %d.%d, but this program's etcd is %d.%d", what, v.Major, v.Minor, ours.Major, ours.Minor), nil)
 		}
 	}

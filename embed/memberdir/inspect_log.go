@@ -157,7 +157,7 @@ func (l *logFacts) note(rec *walpb.Record, dec wal.Decoder) error {
 			return fmt.Errorf("decode WAL snapshot: %w", err)
 		}
 		// A copy from the leader replaces the log, whose entries may never have been committed.
-		if at, ok := l.marks.find(s.GetIndex()); s.GetIndex() > l.last || ok && l.marks[at].Term != s.GetTerm() {
+		if at, ok := l.marks.find(s.GetIndex()); s.GetIndex() > l.last || (ok && l.marks[at].Term != s.GetTerm()) {
 			l.marks, l.changed = Marks{{Index: s.GetIndex(), Term: s.GetTerm()}}, s.GetIndex()
 			l.copied = s.GetIndex()
 			l.replaceFrom(1)

@@ -38,7 +38,7 @@ func ReadAtRest(k Kept, asked func(key []byte, lease int64) bool) (AtRest, error
 		return l.read(tx)
 	})
 	log := cmp.Or(k.Log, Dir{Data: k.Dir}.WAL())
-	if hasLog, _ := isLog(log); !hasLog && (errors.Is(err, fs.ErrNotExist) || err == nil && applied == 0) { // nothing was ever written
+	if hasLog, _ := isLog(log); !hasLog && (errors.Is(err, fs.ErrNotExist) || (err == nil && applied == 0)) { // nothing was ever written
 		return AtRest{Revision: l.revision}, err
 	}
 	if ferr := l.follow(log, applied); err != nil || ferr != nil {

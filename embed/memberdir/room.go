@@ -24,7 +24,7 @@ func (k Kept) ReplayRoom(running bool) int64 {
 	for _, dir := range []string{filepath.Dir(at.DB()), cmp.Or(k.Log, at.WAL())} {
 		entries, _ := os.ReadDir(dir) // the copy reports a directory that cannot be read
 		for _, e := range entries {
-			if filepath.Join(dir, e.Name()) == at.DB() || running && filepath.Ext(e.Name()) == ".tmp" {
+			if filepath.Join(dir, e.Name()) == at.DB() || (running && filepath.Ext(e.Name()) == ".tmp") {
 				continue
 			}
 			if fi, err := e.Info(); err == nil {

@@ -39,7 +39,7 @@ func ReadTail(dir string, applied uint64) (Tail, error) {
 		return t, fmt.Errorf("the database has the entries up to %d, and the WAL ends at %d and has %d newer ones", applied, t.Index, len(t.Entries))
 	}
 	vote, known := t.votes[t.Term]
-	t.Followed = known && vote != t.Member || t.votes[t.voted] != t.Member && t.votes[t.voted] != 0
+	t.Followed = (known && vote != t.Member) || (t.votes[t.voted] != t.Member && t.votes[t.voted] != 0)
 	return t, nil
 }
 

@@ -25,7 +25,7 @@ func (a *admin) changeSecret(ctx context.Context, r *http.Request, v *view) erro
 	c, last := &secretChange{}, a.change.Load()
 	opts := node.ChangeSecretOptions{ByCode: r.PostFormValue("by-code") != "", Progress: func(s node.SecretStep) { c.step.Store(&s) }}
 	opts.Without = r.PostForm["without"]
-	if last != nil && !last.over.Load() || !a.change.CompareAndSwap(last, c) {
+	if (last != nil && !last.over.Load()) || !a.change.CompareAndSwap(last, c) {
 		return errBusy
 	}
 	go func() { // it ends with the node

@@ -108,7 +108,7 @@ func (v view) Has(code string) bool {
 }
 
 // Silent reports whether that machine does not answer. A machine without a copy knows only what gossip says.
-func (view) Silent(m node.MemberStatus) bool { return m.Silent || m.RPC == "" && m.Gossip == "dead" }
+func (view) Silent(m node.MemberStatus) bool { return m.Silent || (m.RPC == "" && m.Gossip == "dead") }
 
 // Missing reports whether any machine is silent.
 func (v view) Missing() bool { return slices.ContainsFunc(v.Members, v.Silent) }

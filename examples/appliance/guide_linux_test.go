@@ -109,7 +109,7 @@ func (s *site) stop(box int, how syscall.Signal) {
 	if cmd := s.running[box]; cmd != nil {
 		delete(s.running, box)
 		cmd.Process.Signal(how)
-		if err := cmd.Wait(); s.Failed() || err != nil && how == syscall.SIGTERM {
+		if err := cmd.Wait(); s.Failed() || (err != nil && how == syscall.SIGTERM) {
 			s.Errorf("box%d: %v\n%s", box+1, err, cmd.Stdout)
 		}
 	}

@@ -37,7 +37,7 @@ func serve(ctx context.Context, s recipes.Source, a Address) error {
 			<-ctx.Done() // the lock is lost, or this process stops
 			return nil
 		})
-		if err != nil && !errors.Is(err, recipes.ErrLost) || ctx.Err() != nil {
+		if (err != nil && !errors.Is(err, recipes.ErrLost)) || ctx.Err() != nil {
 			return err
 		}
 	}

@@ -105,14 +105,14 @@ func overlapping(reads []*pb.RangeRequest, free int) (found []repeat) {
 	n, furthest := 0, reads[0] // of the reads so far, the one that ends last
 	for i, r := range reads {
 		inside := i > 0 && covers(furthest, r.Key)
-		if inside || i+1 < len(reads) && covers(r, reads[i+1].Key) {
+		if inside || (i+1 < len(reads) && covers(r, reads[i+1].Key)) {
 			if n++; len(found) > 0 && proto.Equal(found[len(found)-1].RangeRequest, r) {
 				found[len(found)-1].times++
 			} else {
 				found = append(found, repeat{r, 1})
 			}
 		}
-		if !inside || isOpen(r) || !isOpen(furthest) && bytes.Compare(r.RangeEnd, furthest.RangeEnd) > 0 {
+		if !inside || isOpen(r) || (!isOpen(furthest) && bytes.Compare(r.RangeEnd, furthest.RangeEnd) > 0) {
 			furthest = r
 		}
 	}

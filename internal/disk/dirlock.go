@@ -96,7 +96,7 @@ func (l *DirLock) Keep() error {
 		return nil // it cannot be seen: that says nothing
 	}
 	held, herr := l.f.Stat()
-	if herr != nil || err == nil && os.SameFile(now, held) {
+	if herr != nil || (err == nil && os.SameFile(now, held)) {
 		return nil
 	}
 	if l.dir == nil {
@@ -104,7 +104,7 @@ func (l *DirLock) Keep() error {
 	}
 	dir, err := os.Stat(filepath.Dir(path))
 	own, oerr := l.dir.Stat()
-	if oerr != nil || err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if oerr != nil || (err != nil && !errors.Is(err, fs.ErrNotExist)) {
 		return nil
 	}
 	if err != nil || !os.SameFile(dir, own) {

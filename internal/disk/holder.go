@@ -66,7 +66,7 @@ func inUse(dir string, by note) error {
 		p.Why = "this process already uses it"
 		p.Do = "first close the node that uses it, or give this one its own directory"
 	case by.process == "" && (by.pid == self.pid || by.pid <= 1): // of an earlier version, in another container
-	case by.process == "" || by.space == self.space && by.host == self.host:
+	case by.process == "" || (by.space == self.space && by.host == self.host):
 		if by.pid > 0 {
 			p.Why = fmt.Sprintf("process %d holds its lock", by.pid)
 			p.Do = fmt.Sprintf("stop that process (see: ps -fp %d), or give this one its own directory", by.pid)

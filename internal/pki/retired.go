@@ -72,7 +72,7 @@ func (k *Keys) Notice(tookOver []string) (*x509.Certificate, error) {
 // Retired returns the notices about the secrets that k does not trust. Only these may be shown to others.
 func (k *Keys) Retired(all Notices) Notices {
 	return slices.DeleteFunc(slices.Clone(all), func(c *x509.Certificate) bool {
-		return sameKey(c, k.ca) || k.also != nil && sameKey(c, k.also.ca)
+		return sameKey(c, k.ca) || (k.also != nil && sameKey(c, k.also.ca))
 	})
 }
 
@@ -96,6 +96,6 @@ func (all Notices) Signed(leaf *x509.Certificate) bool {
 
 // Covers reports whether k trusts every secret that the parameter was trusts.
 func (k *Keys) Covers(was *Keys) bool {
-	trusts := func(o *Keys) bool { return o == nil || o.ca.Equal(k.ca) || k.also != nil && o.ca.Equal(k.also.ca) }
+	trusts := func(o *Keys) bool { return o == nil || o.ca.Equal(k.ca) || (k.also != nil && o.ca.Equal(k.also.ca)) }
 	return trusts(was) && trusts(was.also)
 }

@@ -90,7 +90,7 @@ func parseSecret(t string) (Secret, error) {
 	}
 	for i := range textLen - len(secretPrefix) {
 		i += len(secretPrefix)
-		if i == dashAt && t[i] != '-' || i != dashAt && strings.IndexByte(alphabet, t[i]) < 0 {
+		if (i == dashAt && t[i] != '-') || (i != dashAt && strings.IndexByte(alphabet, t[i]) < 0) {
 			return Secret{}, mistyped(fmt.Sprintf("character %d is invalid (secrets use a-z and 2-7)", i+1))
 		}
 	}
@@ -177,8 +177,8 @@ func secretVersion(t string) (version string, ok bool) {
 // a slip than a password: it begins with the prefix's word, or is about as long
 // as a secret and either made of its characters or ends like it.
 func resembles(t string) bool {
-	return strings.HasPrefix(t, secretWord) || len(t) >= bodyLen-4 &&
-		(strings.Trim(t, alphabet+"01-") == "" || strings.LastIndexByte(t, '-') == len(t)-sumLen-1)
+	return strings.HasPrefix(t, secretWord) || (len(t) >= bodyLen-4 &&
+		(strings.Trim(t, alphabet+"01-") == "" || strings.LastIndexByte(t, '-') == len(t)-sumLen-1))
 }
 
 const doNew = "run `peer secret new` once and give every machine the line that it prints"

@@ -109,7 +109,7 @@ func TestSlips(t *testing.T) {
 		n++
 		_, err := pki.ParseSecret(text)
 		var p *problem.Error
-		if !errors.As(err, &p) || p.Code != "secret-mistyped" && p.Code != "secret-version" {
+		if !errors.As(err, &p) || (p.Code != "secret-mistyped" && p.Code != "secret-version") {
 			t.Errorf("%q: %v", text, err)
 		}
 	}

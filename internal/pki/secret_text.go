@@ -34,8 +34,8 @@ func fromUTF16(text string) string {
 	}
 	var low int // which of two bytes is the low one
 	switch {
-	case text[:2] == "\xff\xfe" || text[0] != 0 && text[1] == 0:
-	case text[:2] == "\xfe\xff" || text[0] == 0 && text[1] != 0:
+	case text[:2] == "\xff\xfe" || (text[0] != 0 && text[1] == 0):
+	case text[:2] == "\xfe\xff" || (text[0] == 0 && text[1] != 0):
 		low = 1
 	default:
 		return text

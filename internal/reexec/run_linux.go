@@ -23,7 +23,7 @@ func (r *Run) strays(look *scan, among []int, session int, own bool) (all []*os.
 		return nil, nil
 	}
 	for _, pid := range among {
-		if pid == os.Getpid() || session != anySession && !look.inSession(pid, session) {
+		if pid == os.Getpid() || (session != anySession && !look.inSession(pid, session)) {
 			continue
 		}
 		marked, known := r.marked(look, pid, own)
@@ -77,7 +77,7 @@ func (r *Run) marked(look *scan, pid int, own bool) (marked, known bool) {
 func (look *scan) lacksEnvironment(pid int) bool {
 	const memory, code, envStart, envEnd = 20, 23, 47, 48
 	f := look.stat(pid)
-	return len(f) <= envEnd || string(f[memory]) == "0" || string(f[code]) != "0" && bytes.Equal(f[envStart], f[envEnd])
+	return len(f) <= envEnd || string(f[memory]) == "0" || (string(f[code]) != "0" && bytes.Equal(f[envStart], f[envEnd]))
 }
 
 // readAtOnce reads a file of /proc with one call. An exec between two calls would cut the text short.
@@ -106,7 +106,7 @@ func onlyZombies(group int) bool {
 			continue
 		}
 		// A dead first thread looks like a zombie while other threads run.
-		if s := f[0][0]; s != 'Z' && s != 'X' || string(f[17]) > "1" {
+		if s := f[0][0]; (s != 'Z' && s != 'X') || string(f[17]) > "1" {
 			return false
 		}
 		seen = true

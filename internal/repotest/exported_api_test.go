@@ -115,7 +115,7 @@ func exportedFrom(pkg, path string, src []byte) ([]string, error) {
 	for _, decl := range file.Decls {
 		switch d := decl.(type) {
 		case *ast.FuncDecl:
-			if !d.Name.IsExported() || d.Recv != nil && !ast.IsExported(receiver(d.Recv.List[0].Type)) {
+			if !d.Name.IsExported() || (d.Recv != nil && !ast.IsExported(receiver(d.Recv.List[0].Type))) {
 				continue
 			}
 			d.Doc, d.Body = nil, nil

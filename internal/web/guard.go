@@ -70,14 +70,14 @@ func ownHost(r *http.Request) bool {
 		return false
 	}
 	addr, err := netip.ParseAddr(host)
-	return strings.EqualFold(host, "localhost") || err == nil && addr.Unmap() == local.AddrPort().Addr().Unmap().WithZone("")
+	return strings.EqualFold(host, "localhost") || (err == nil && addr.Unmap() == local.AddrPort().Addr().Unmap().WithZone(""))
 }
 
 // named reports whether host, with its port or without it, is one of them.
 func named(host string, allowed []string) bool {
 	host = strings.ToLower(host)
 	bare, _, err := net.SplitHostPort(host)
-	return slices.Contains(allowed, host) || err == nil && slices.Contains(allowed, bare)
+	return slices.Contains(allowed, host) || (err == nil && slices.Contains(allowed, bare))
 }
 
 func sameHost(origin, host string) bool {

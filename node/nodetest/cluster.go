@@ -74,7 +74,7 @@ func Cluster(t testing.TB, n int, cfg ...node.Config) *Machines {
 // cluster implements Cluster. If dns is not nil, the machines have host names.
 func cluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines {
 	t.Helper()
-	if n < 1 || n > bootstrap.MaxVoters || len(cfg) > 1 && len(cfg) != n {
+	if n < 1 || n > bootstrap.MaxVoters || (len(cfg) > 1 && len(cfg) != n) {
 		t.Fatalf("a cluster of %d nodes with %d configurations cannot be created", n, len(cfg))
 	}
 	log, stopLog := testLog(t, slog.LevelWarn)

@@ -66,7 +66,7 @@ func (k *faultyKV) Compact(ctx context.Context, in *pb.CompactionRequest, o ...g
 func has(t *pb.TxnRequest, is func(*pb.RequestOp) bool) bool {
 	for _, ops := range [][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
 		for _, op := range ops {
-			if txn := op.GetRequestTxn(); txn != nil && has(txn, is) || txn == nil && is(op) {
+			if txn := op.GetRequestTxn(); (txn != nil && has(txn, is)) || (txn == nil && is(op)) {
 				return true
 			}
 		}

@@ -51,7 +51,7 @@ func (c clocks) reach(me machine, now, due time.Time) clocks {
 		// time, it claims again.
 		c.By, c.Node, c.Slot, c.Agreed = me.name, me.node, due, due
 	}
-	if due.After(c.Agreed) || ahead && !due.IsZero() {
+	if due.After(c.Agreed) || (ahead && !due.IsZero()) {
 		c.By, c.Node, c.Slot = me.name, me.node, due
 	}
 	return c

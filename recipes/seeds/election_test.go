@@ -163,7 +163,7 @@ func (c *candidates) observe(p *nodetest.Process, x *recipes.Election) {
 			continue
 		}
 		n, err := strconv.ParseInt(l.Value, 10, 64)
-		if err != nil || l.Fence < fence || l.Fence == fence && n < value {
+		if err != nil || l.Fence < fence || (l.Fence == fence && n < value) {
 			c.w.t.Errorf("observed fence %d with value %q after fence %d with value %d", l.Fence, l.Value, fence, value)
 		}
 		fence, value = l.Fence, n

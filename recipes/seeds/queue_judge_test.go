@@ -71,7 +71,7 @@ type cut struct {
 }
 
 func (c cut) before(o cut) bool {
-	return c.Revision < o.Revision || c.Revision == o.Revision && c.ID < o.ID
+	return c.Revision < o.Revision || (c.Revision == o.Revision && c.ID < o.ID)
 }
 
 type jobSeen struct {
@@ -168,7 +168,7 @@ func (j *queueJudge) holds(d *recipes.Delivery[job]) {
 	for _, it := range its {
 		if it.key == own {
 			for _, other := range its {
-				if sameOrder(it.value, other.value) && (other.rev < it.rev || other.rev == it.rev && other.key < it.key) {
+				if sameOrder(it.value, other.value) && (other.rev < it.rev || (other.rev == it.rev && other.key < it.key)) {
 					j.t.Errorf("%s was begun before %v, which is older and has the same key", d.Value.Name, other)
 				}
 			}

@@ -61,7 +61,7 @@ func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func
 			tried, fails = now.newest, 0
 		}
 		why := now.err // if that is set, the last good version is shown
-		if why == nil || now.Number != 0 && now.Number != done {
+		if why == nil || (now.Number != 0 && now.Number != done) {
 			if err := s.call(ctx, f, now.Version); err != nil {
 				if ctx.Err() != nil {
 					return ctx.Err()
@@ -220,7 +220,7 @@ func (s *Setting[T]) awaitCopy(ctx context.Context, service *recipes.Service, ve
 	ctx, cancel := context.WithTimeout(ctx, lookAgain)
 	defer cancel()
 	for all := range service.Watch(ctx) {
-		if len(all) > 0 && len(s.late(all, version)) == 0 || settled && slices.ContainsFunc(all, s.refuses(version)) {
+		if (len(all) > 0 && len(s.late(all, version)) == 0) || (settled && slices.ContainsFunc(all, s.refuses(version))) {
 			return
 		}
 	}

@@ -43,7 +43,7 @@ func (s *Setting[T]) take() *shown[T] {
 	next := *last
 	next.epoch = epoch
 	next.known = last.known || fresh.Err == nil
-	if next.known != last.known || !next.known && last.away == nil {
+	if next.known != last.known || (!next.known && last.away == nil) {
 		next.away = fresh.Err
 		next.change++
 	}

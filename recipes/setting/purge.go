@@ -32,7 +32,7 @@ func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 	doubt := false // a try had no answer
 	err := ask(ctx, s.c, fmt.Sprintf("purge setting %q", s.name), func(ctx context.Context) error {
 		now, _, err := s.stands(ctx, 0)
-		if err != nil || now == nil && doubt {
+		if err != nil || (now == nil && doubt) {
 			return err
 		}
 		h, _, _ := settingform.Decode(now.GetValue()) // a version that cannot be read is purged too

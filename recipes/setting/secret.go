@@ -52,7 +52,7 @@ func (s *Setting[T]) marked() bool {
 // discreet returns why, without its text if the setting is secret. A copy that has read nothing cannot
 // rule that out.
 func (s *Setting[T]) discreet(why error) error {
-	if why == nil || s.keys != nil && s.keys.Fresh().Revision != 0 && !s.marked() {
+	if why == nil || (s.keys != nil && s.keys.Fresh().Revision != 0 && !s.marked()) {
 		return why
 	}
 	return withhold(why)

@@ -118,7 +118,7 @@ func besideNATS(choose func(*Peers) brokerPart) func(context.Context, *Bench, *t
 func (b *Bench) onDisk(part string, rows []figure.Row) (kept []figure.Row) {
 	other, _, _ := strings.Cut(part, ",")
 	for _, r := range rows {
-		if r.Baseline == nil || r.Unit != "/s" && !strings.HasSuffix(r.Name, "p50") {
+		if r.Baseline == nil || (r.Unit != "/s" && !strings.HasSuffix(r.Name, "p50")) {
 			continue
 		}
 		if r.Name = fmt.Sprintf("syncs of %v, beside %s: %s", b.syncs, other, r.Name); other != "NATS" {

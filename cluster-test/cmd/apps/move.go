@@ -196,7 +196,7 @@ func (w *creator) check(ctx context.Context, c *clientv3.Client) error {
 		stored[filepath.Base(string(kv.Key))] = kv.ModRevision
 	}
 	for i, o := range w.made {
-		if stored[o.Metadata.Name] != o.version() || i > 0 && o.version() <= w.made[i-1].version() {
+		if stored[o.Metadata.Name] != o.version() || (i > 0 && o.version() <= w.made[i-1].version()) {
 			return fmt.Errorf("%w: object %d of %d, %+v, is stored at revision %d", errBroken, i, len(w.made), o.Metadata, stored[o.Metadata.Name])
 		}
 	}

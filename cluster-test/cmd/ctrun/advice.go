@@ -29,7 +29,7 @@ func runAdvice(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	chosen := slices.DeleteFunc(slices.Clone(advice.Scenes), func(s advice.Scene) bool { return !match.MatchString(s.Name) || *short && !s.Short })
+	chosen := slices.DeleteFunc(slices.Clone(advice.Scenes), func(s advice.Scene) bool { return !match.MatchString(s.Name) || (*short && !s.Short) })
 	switch err := rig.Equipped(); {
 	case len(chosen) == 0:
 		return fmt.Errorf("there is no scene %q: see advice/scenes.go", r.Only)

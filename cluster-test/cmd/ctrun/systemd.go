@@ -80,7 +80,7 @@ func runSystemd(ctx context.Context, args []string) error {
 			err = errors.Join(err, f.report.Write(*dir))
 		}
 	}
-	stay := *keep || err != nil && ctx.Err() == nil // who ends it early wants nothing of it
+	stay := *keep || (err != nil && ctx.Err() == nil) // who ends it early wants nothing of it
 	if stay {
 		fmt.Println("the hosts' disks and consoles are in", site.Dir)
 	}

@@ -72,7 +72,7 @@ func TestJudge(t *testing.T) {
 		if got := strings.Join(rules, ","); got != tt.broken {
 			t.Errorf("%s: broken %q, want %q", tt.name, got, tt.broken)
 		}
-		if got := strings.Join(open, "; "); !strings.Contains(got, tt.open) || tt.open == "" && got != "" {
+		if got := strings.Join(open, "; "); !strings.Contains(got, tt.open) || (tt.open == "" && got != "") {
 			t.Errorf("%s: open %q, want %q", tt.name, got, tt.open)
 		}
 	}

@@ -73,7 +73,7 @@ func (b *boot) agreeing(all []*machine) (last *machine, others []*machine) {
 func (b *boot) mute(m *machine, all ...*machine) {
 	b.note("nobody can ask %s", m.Name)
 	asks := func(i int) bool { return slices.Contains(all, b.machines[i]) }
-	b.impair(kernel.Link{Cut: true, Port: uint16(m.port + 1)}, func(from, to int) bool { return to == m.i && asks(from) || from == m.i && asks(to) })
+	b.impair(kernel.Link{Cut: true, Port: uint16(m.port + 1)}, func(from, to int) bool { return (to == m.i && asks(from)) || (from == m.i && asks(to)) })
 }
 
 // until polls until the condition holds, or the time is over.

@@ -110,7 +110,7 @@ func (b *boot) plain() error {
 			c.Close()
 			b.note("%s to port %d: %q, %v", scheme, port, text, err)
 			// A TLS server may answer a plain request with a note that it needs TLS.
-			if answer := fmt.Sprintf("HTTP/1.1 %d", http.StatusBadRequest); len(text) > 0 && (scheme == "https" || string(text[:len(answer)]) != answer && string(text[:len(answer)]) != "HTTP/1.0 400") {
+			if answer := fmt.Sprintf("HTTP/1.1 %d", http.StatusBadRequest); len(text) > 0 && (scheme == "https" || (string(text[:len(answer)]) != answer && string(text[:len(answer)]) != "HTTP/1.0 400")) {
 				return fmt.Errorf("%w: %s without a certificate is answered at port %d: %q", errOpen, scheme, port, text)
 			}
 		}

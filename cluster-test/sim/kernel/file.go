@@ -95,7 +95,7 @@ func (p *Process) fileCall(c *call) (uintptr, errno) {
 	case unix.SYS_STATFS, unix.SYS_FSTATFS:
 		r, err := pass(c)
 		free := int64(diskSize)
-		if onDisk || c.Trap == unix.SYS_STATFS && d.has(stringAt(c, 0)) {
+		if onDisk || (c.Trap == unix.SYS_STATFS && d.has(stringAt(c, 0))) {
 			free = d.Free()
 		}
 		*(*unix.Statfs_t)(ptr(c, 1)) = unix.Statfs_t{Type: unix.EXT4_SUPER_MAGIC, Bsize: block, Blocks: diskSize / block,

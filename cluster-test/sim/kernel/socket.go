@@ -161,7 +161,7 @@ func (p *Process) socketCall(c *call) (int, errno) {
 	case unix.SYS_GETSOCKNAME:
 		putAddr(c, 1, s, s.local)
 	case unix.SYS_GETPEERNAME:
-		if s.gone || s.peer == nil && (s.typ == unix.SOCK_STREAM || !s.remote.IsValid()) {
+		if s.gone || (s.peer == nil && (s.typ == unix.SOCK_STREAM || !s.remote.IsValid())) {
 			return 0, unix.ENOTCONN
 		}
 		putAddr(c, 1, s, s.remote)
@@ -268,7 +268,7 @@ func (s *sock) bind(a netip.AddrPort) errno {
 		return unix.EADDRNOTAVAIL
 	}
 	n := a.Port()
-	for n == 0 || a.Port() == 0 && s.m.ports[s.portAt(netip.AddrPortFrom(a.Addr(), n))] != nil {
+	for n == 0 || (a.Port() == 0 && s.m.ports[s.portAt(netip.AddrPortFrom(a.Addr(), n))] != nil) {
 		s.m.nextPort = max(s.m.nextPort+1, 32768)
 		n = s.m.nextPort
 	}

@@ -189,7 +189,7 @@ func (s *sock) segment(seq uint64, data []byte, fin bool) {
 		if w.resets(there) {
 			c.fail(unix.ECONNRESET)
 		}
-		if c.gone = c.gone || len(data) > 0 && c.fin && len(c.descs) == 0; c.gone {
+		if c.gone = c.gone || (len(data) > 0 && c.fin && len(c.descs) == 0); c.gone {
 			c.arrives = w.send(there.back(), 0, c.arrives, func() { s.fail(unix.ECONNRESET) })
 			return
 		}

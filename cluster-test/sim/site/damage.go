@@ -75,7 +75,7 @@ func (b *box) wipe() {
 func (in *incident) file(directory bool) (path string, ofMember bool) {
 	var groups [4][]string
 	filepath.WalkDir(in.b.Disk.Dir, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || path == in.b.Disk.Dir || path == in.b.cfg.DataDir || e.IsDir() != directory || !directory && !e.Type().IsRegular() {
+		if err != nil || path == in.b.Disk.Dir || path == in.b.cfg.DataDir || e.IsDir() != directory || (!directory && !e.Type().IsRegular()) {
 			return nil
 		}
 		i := 1 + slices.IndexFunc([][]string{{".wal", "/wal"}, {"/db", "/snap"}, {"/state.json", "/etcd"}}, func(ends []string) bool {

@@ -101,7 +101,7 @@ func kindOf(name string) (kind, bool) {
 
 func (b *box) links(inwards, outwards bool) func(from, to *kernel.Machine) bool {
 	return func(from, to *kernel.Machine) bool {
-		return inwards && to == b.Machine || outwards && from == b.Machine
+		return (inwards && to == b.Machine) || (outwards && from == b.Machine)
 	}
 }
 
@@ -127,7 +127,7 @@ func cutLink(in *incident) {
 	}
 	a, b, both := in.b.Machine, pick(in.rand, in.others(in.b)...).Machine, in.rand.IntN(2) == 0
 	in.begin(judge.Cut, everybody, ", towards %s, both ways: %t", b.Name, both)
-	defer in.Impair(kernel.Link{Cut: true}, func(from, to *kernel.Machine) bool { return from == a && to == b || both && from == b && to == a })()
+	defer in.Impair(kernel.Link{Cut: true}, func(from, to *kernel.Machine) bool { return (from == a && to == b) || (both && from == b && to == a) })()
 	in.last()
 }
 

@@ -89,7 +89,7 @@ func (in *incident) begin(cause string, harms int, format string, args ...any) {
 	uncertain := !s.formed || slices.ContainsFunc(s.unsettled, func(o *incident) bool { return o.fault.Kind != "" && (o.b != b || len(o.fault.Items) > 0) })
 	leads := b.role() == "leader" || uncertain
 	var harmed []string
-	if harms == everybody || harms != nobody && (uncertain || b.votes() && s.voters() < 3 || harms == ifLeader && leads) {
+	if harms == everybody || (harms != nobody && (uncertain || (b.votes() && s.voters() < 3) || (harms == ifLeader && leads))) {
 		for _, o := range s.all {
 			harmed = append(harmed, o.Name)
 		}

@@ -211,7 +211,7 @@ func (s *site) boot() {
 // watch records when the site has become whole again.
 func (s *site) watch() {
 	for ; ; time.Sleep(time.Second) {
-		if s.whole || len(s.inEffect) > 0 || s.shape.name == "pair" && len(s.boxes()) < 2 || s.Now()-s.lastChange < 2*lookEvery || s.lacks() != nil {
+		if s.whole || len(s.inEffect) > 0 || (s.shape.name == "pair" && len(s.boxes()) < 2) || s.Now()-s.lastChange < 2*lookEvery || s.lacks() != nil {
 			continue
 		}
 		calm := history.Op{Kind: judge.Calm}

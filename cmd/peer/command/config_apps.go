@@ -35,7 +35,7 @@ func (k key) setApps(s *settings, origin string, all *yaml.Node, at func(*yaml.N
 	var apps []node.App
 	for i := 0; i+1 < len(all.Content); i += 2 {
 		name, fields := all.Content[i], all.Content[i+1]
-		if name.Kind != yaml.ScalarNode || fields.Kind != yaml.MappingNode && fields.Tag != "!!null" {
+		if name.Kind != yaml.ScalarNode || (fields.Kind != yaml.MappingNode && fields.Tag != "!!null") {
 			return k.fault(at(name), "has "+shown(name.Value)+" with the wrong type", "an application takes the keys "+strings.Join(appFields, ", "))
 		}
 		a, seen := node.App{Name: trimmed(name.Value)}, map[string]bool{}

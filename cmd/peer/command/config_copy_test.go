@@ -28,7 +28,7 @@ func TestCopyTarget(t *testing.T) {
 		"scp {} 'host:a":                    "is not closed",
 	} {
 		dir, argv, err := copyTarget(text)
-		if got := fmt.Sprintf("%s %q", dir, argv); err == nil && got != want || err != nil && !strings.Contains(err.Error(), want) {
+		if got := fmt.Sprintf("%s %q", dir, argv); (err == nil && got != want) || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s is read as %s, %v; want %s", text, got, err, want)
 		}
 	}
@@ -58,7 +58,7 @@ func TestCopying(t *testing.T) {
 		copied, _ := os.ReadFile(filepath.Join(vault, in.Name))
 		os.Remove(filepath.Join(vault, in.Name))
 		left, _ := os.ReadDir(vault)
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) || (string(copied) == content) != (want == "") || len(left) > 0 {
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) || (string(copied) == content) != (want == "") || len(left) > 0 {
 			t.Errorf("%s: %v, want %q; the copy has %q, and %v is left", target, err, want, copied, left)
 		}
 	}

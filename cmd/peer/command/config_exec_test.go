@@ -37,7 +37,7 @@ func TestCommandFindsMachines(t *testing.T) {
 			t.Fatalf("%s: join is %q, %v; shown as\n%s", tt.entry, s.Join, err, s.yaml(false))
 		}
 		found, err := s.Discover(t.Context())
-		if strings.Join(found, " ") != tt.found || (err == nil) != (tt.err == "") || err != nil && !strings.Contains(err.Error(), tt.err) {
+		if strings.Join(found, " ") != tt.found || (err == nil) != (tt.err == "") || (err != nil && !strings.Contains(err.Error(), tt.err)) {
 			t.Errorf("%s finds %q, %v", tt.entry, found, err)
 		}
 	}

@@ -171,7 +171,7 @@ var linkName = regexp.MustCompile(`_SERVICE_(HOST|PORT(_.*)?)$|_PORT_[0-9]+_(TCP
 // peer or peer-something. Such a variable begins with PEER_, but is not part of our configuration.
 func serviceLink(name, value string) bool {
 	scheme, _, ok := strings.Cut(value, "://")
-	return linkName.MatchString(name) || strings.HasSuffix(name, "_PORT") && ok && slices.Contains([]string{"tcp", "udp", "sctp"}, scheme)
+	return linkName.MatchString(name) || (strings.HasSuffix(name, "_PORT") && ok && slices.Contains([]string{"tcp", "udp", "sctp"}, scheme))
 }
 
 // split splits the value of a variable or a flag into list items. If the key takes no list, the
@@ -219,7 +219,7 @@ func trimBrackets(text string) string {
 // complete adds the defaults, and refuses keys that contradict each other.
 func (s *settings) complete() error {
 	for _, k := range keys {
-		if k.fallback == "" || s.origins[k.path] != "" || k.path == "base_port" && (len(s.Join) == 0 || s.Ports != nil) || k.path == "data_dir" && s.Client {
+		if k.fallback == "" || s.origins[k.path] != "" || (k.path == "base_port" && (len(s.Join) == 0 || s.Ports != nil)) || (k.path == "data_dir" && s.Client) {
 			continue
 		}
 		if err := k.set(s, "", []string{k.fallback}); err != nil {
@@ -351,7 +351,7 @@ func (r fileReader) group(prefix string, n *yaml.Node) error {
 func (r fileReader) key(prefix string, word, value *yaml.Node) error {
 	path := prefix + word.Value
 	i := slices.IndexFunc(keys, func(k key) bool { return k.path == path }) // also finds files.space, as messages spell it
-	if word.Kind != yaml.ScalarNode || i < 0 && !slices.Contains(names(prefix), word.Value) {
+	if word.Kind != yaml.ScalarNode || (i < 0 && !slices.Contains(names(prefix), word.Value)) {
 		return r.unknown(prefix, word)
 	}
 	if i < 0 {

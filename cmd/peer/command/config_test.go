@@ -214,7 +214,7 @@ func TestCheckRefuses(t *testing.T) {
 		if err == nil {
 			err = s.readSecrets()
 		}
-		if got := whole(err); !strings.HasPrefix(got, tt.want) || err != nil && codeOf(err) != codeConfig {
+		if got := whole(err); !strings.HasPrefix(got, tt.want) || (err != nil && codeOf(err) != codeConfig) {
 			t.Errorf("%q: got  %s\nwant %s", tt.file, got, tt.want)
 		}
 	}

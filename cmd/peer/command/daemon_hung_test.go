@@ -33,7 +33,7 @@ func TestHungNodeEnds(t *testing.T) {
 					return stuck
 				})
 				took := time.Since(began)
-				if tt.want == 0 && (err != nil || took != time.Hour) || tt.want != 0 && (!errors.Is(err, stuck) || took != tt.want) {
+				if (tt.want == 0 && (err != nil || took != time.Hour)) || (tt.want != 0 && (!errors.Is(err, stuck) || took != tt.want)) {
 					t.Errorf("after %v: %v", took, err)
 				}
 			})

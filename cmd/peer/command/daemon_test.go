@@ -142,7 +142,7 @@ func TestStranded(t *testing.T) {
 			}
 			err = s.check("/run/peer/peer.sock", tt.now)
 		}
-		if (err != nil) != tt.ends || err != nil && codeOf(err) != codeError {
+		if (err != nil) != tt.ends || (err != nil && codeOf(err) != codeError) {
 			t.Errorf("%q, %v: %v", tt.dirs, tt.now.Problems, err)
 		}
 	}

@@ -69,7 +69,7 @@ func TestStandPort(t *testing.T) {
 		}
 		body, _ := io.ReadAll(resp.Body)
 		resp.Body.Close()
-		if resp.StatusCode != c.want || c.method == "GET" && (string(body) == "{\"name\":\"<box1>\"}\n") != (c.want == 200) {
+		if resp.StatusCode != c.want || (c.method == "GET" && (string(body) == "{\"name\":\"<box1>\"}\n") != (c.want == 200)) {
 			t.Errorf("%+v: %s %s", c, resp.Status, body)
 		}
 	}

@@ -227,7 +227,7 @@ func withJournal(above string, commands []*cli.Command) []*cli.Command {
 // record reports a change to the node's journal. It ignores errors: the change is done, and an older node keeps no
 // journal.
 func (c *call) record(words string) {
-	if words == "semaphore limit" && c.arg(1) == "" || words == "queue limit" && !slices.ContainsFunc([]string{"at-once", "per-second", "clear"}, c.flags.IsSet) {
+	if (words == "semaphore limit" && c.arg(1) == "") || (words == "queue limit" && !slices.ContainsFunc([]string{"at-once", "per-second", "clear"}, c.flags.IsSet)) {
 		return // it has only printed the limit
 	}
 	text := words

@@ -138,7 +138,7 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 		}
 		code = statusCode(status)
 		killed := code > 128 // a killed program has not handed over to a successor
-		failed := killed || program == cmd && code != 0
+		failed := killed || (program == cmd && code != 0)
 		left, background, err := awaitLegacy(g)
 		if killed && inUse(err) && unlocksSoon(g) {
 			left, _, err = awaitLegacy(g)

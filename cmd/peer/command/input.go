@@ -156,7 +156,7 @@ func suspect(s string) (what, do string) {
 	switch {
 	case s == "":
 		return "", ""
-	case s[0] == '{' || s[0] == '[' && (s == "[" || likeJSON.MatchString(s) || s[len(s)-1] == ']' && strings.Contains(s, ",")):
+	case s[0] == '{' || (s[0] == '[' && (s == "[" || likeJSON.MatchString(s) || (s[len(s)-1] == ']' && strings.Contains(s, ",")))):
 		return "begins like JSON, but is not valid JSON", "fix it"
 	}
 	return guessMistake(s, "")
@@ -244,7 +244,7 @@ func (e *lineError) Unwrap() error { return e.err }
 // beginsDocument reports whether s is the beginning of a JSON object or list that goes on in the next
 // line.
 func beginsDocument(s string) bool {
-	if s = strings.TrimSpace(s); s == "" || s[0] != '{' && s[0] != '[' {
+	if s = strings.TrimSpace(s); s == "" || (s[0] != '{' && s[0] != '[') {
 		return false
 	}
 	var v json.RawMessage

@@ -195,7 +195,7 @@ func (h *hosts) run(block string) {
 			if in := node.Inspect(h.c.Config(h.on)); len(in.Problems) > 0 || in.ID == "" {
 				h.Errorf("peer inspect says %+v", in)
 			}
-		case len(words) < 2 || words[0] != "systemctl" && words[0] != "peer":
+		case len(words) < 2 || (words[0] != "systemctl" && words[0] != "peer"):
 			h.Fatalf("%q: what is it?", line)
 		case words[0] == "peer":
 			h.peer(words)

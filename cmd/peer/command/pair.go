@@ -121,7 +121,7 @@ func (c *call) pair(what string, do func(context.Context) error) error {
 	}
 	defer cancel()
 	var p *node.Error
-	if err = do(ctx); err == nil || errors.As(err, &p) && ctx.Err() == nil {
+	if err = do(ctx); err == nil || (errors.As(err, &p) && ctx.Err() == nil) {
 		return err
 	}
 	return c.explain(ctx, what, err)

@@ -99,7 +99,7 @@ func sourceTexts(t *testing.T, root string) map[string]string {
 			}
 			if kv, ok := n.(*ast.KeyValueExpr); ok {
 				key, _ := kv.Key.(*ast.Ident)
-				return key == nil || key.Name != "Usage" && key.Name != "Description"
+				return key == nil || (key.Name != "Usage" && key.Name != "Description")
 			}
 			e, _ := n.(ast.Expr)
 			text := textOf(e)

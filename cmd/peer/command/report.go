@@ -112,7 +112,7 @@ func (c *call) report(ctx context.Context, archive *bytes.Buffer) error {
 		}
 		archive.Reset()
 		dir = c.usualDataDir()
-		if bad == nil && (c.flags.IsSet("config") || s.DataDir != "" && cmp.Or(s.Socket, DefaultSocket) == remote.Socket) {
+		if bad == nil && (c.flags.IsSet("config") || (s.DataDir != "" && cmp.Or(s.Socket, DefaultSocket) == remote.Socket)) {
 			dir = cmp.Or(s.DataDir, defaultDataDir)
 		}
 	}

@@ -143,7 +143,7 @@ func (c *call) checkAlsoTrust(s *settings) error {
 // two nodes present different secrets.
 func secretsDiffer(all []node.MemberStatus) bool {
 	return slices.ContainsFunc(all, func(m node.MemberStatus) bool {
-		return m.AlsoTrusts != "" || m.Shows != "" && slices.ContainsFunc(all, func(o node.MemberStatus) bool { return o.Shows != "" && o.Shows != m.Shows })
+		return m.AlsoTrusts != "" || (m.Shows != "" && slices.ContainsFunc(all, func(o node.MemberStatus) bool { return o.Shows != "" && o.Shows != m.Shows }))
 	})
 }
 

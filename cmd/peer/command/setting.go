@@ -333,7 +333,7 @@ func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
 	var v any
 	err := json.Unmarshal(bare, &v)
 	switch {
-	case len(b) == 0 || len(bare) == 0 && !text:
+	case len(b) == 0 || (len(bare) == 0 && !text):
 		return nil, failure(codeError, "the value is empty", "an unset variable or a failed command may be the cause", `for an empty text, give '""' without --text`)
 	case !utf8.Valid(b):
 		return nil, failure(codeError, "the value is not UTF-8", "settings are JSON, which allows only UTF-8", "convert it with iconv, or set it as base64")
@@ -379,7 +379,7 @@ func guessMistake(s, file string) (what, do string) {
 	for at := remarks.FindStringIndex(rest); at != nil; at = remarks.FindStringIndex(rest) {
 		rest = rest[at[1]:]
 	}
-	if rest = strings.TrimSpace(rest); len(rest) < len(s) && (likeJSON.MatchString(rest) || json.Valid([]byte(rest)) && rest[0] != '"') {
+	if rest = strings.TrimSpace(rest); len(rest) < len(s) && (likeJSON.MatchString(rest) || (json.Valid([]byte(rest)) && rest[0] != '"')) {
 		return "is JSON with a comment", "take the comments out"
 	}
 	if inner := strings.Trim(s, "'"); len(inner) < len(s) && likeJSON.MatchString(inner) {

@@ -292,7 +292,7 @@ func (c *call) showHung(ctx context.Context, w io.Writer, kind, name string) {
 
 // hungTable lists hung callbacks, below the output of show.
 func hungTable(w io.Writer, all []node.HungCallback, kind, name string, now time.Time) {
-	all = slices.DeleteFunc(slices.Clone(all), func(h node.HungCallback) bool { return h.Kind != kind || name != "" && h.Name != name })
+	all = slices.DeleteFunc(slices.Clone(all), func(h node.HungCallback) bool { return h.Kind != kind || (name != "" && h.Name != name) })
 	if len(all) == 0 {
 		return
 	}

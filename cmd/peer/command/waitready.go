@@ -160,7 +160,7 @@ func whyUnsettled(s node.Status) string {
 	gone := missingVoters(s)
 	learns := false
 	for _, m := range s.Members {
-		learns = learns || m.Self && m.Role == "learner"
+		learns = learns || (m.Self && m.Role == "learner")
 	}
 	switch {
 	case len(gone) > 0:

@@ -105,7 +105,7 @@ func (p *pages) elements(id uint64, page, low, high []byte, depth int) error {
 		return damaged("is not part of a tree")
 	}
 	kind, count := u16(page[8:]), u16(page[10:])
-	if kind != leafPage && (kind != branchPage || count == 0) || pageHead+count*elementSize > uint64(len(page)) {
+	if (kind != leafPage && (kind != branchPage || count == 0)) || pageHead+count*elementSize > uint64(len(page)) {
 		return damaged("has a wrong header")
 	}
 	keys := make([][]byte, 0, usualElements)
@@ -123,7 +123,7 @@ func (p *pages) elements(id uint64, page, low, high []byte, depth int) error {
 		keys = append(keys, page[next:][:keySize])
 		values = append(values, page[next+keySize:][:valueSize])
 		next += keySize + valueSize
-		if bytes.Compare(keys[i], low) < 0 || high != nil && bytes.Compare(keys[i], high) >= 0 || i > 0 && bytes.Compare(keys[i], keys[i-1]) <= 0 {
+		if bytes.Compare(keys[i], low) < 0 || (high != nil && bytes.Compare(keys[i], high) >= 0) || (i > 0 && bytes.Compare(keys[i], keys[i-1]) <= 0) {
 			return damaged("has keys out of order")
 		}
 	}

@@ -55,7 +55,7 @@ func TestWatchAgainstHistory(t *testing.T) {
 				sum.paused += c.paused
 			}
 			t.Logf("%+v", sum)
-			if sum.events == 0 || sum.opened <= len(counts) || sum.progress < len(counts) || sum.paused == 0 || compacting && sum.compacted == 0 {
+			if sum.events == 0 || sum.opened <= len(counts) || sum.progress < len(counts) || sum.paused == 0 || (compacting && sum.compacted == 0) {
 				t.Errorf("the test did not try enough: %+v", sum)
 			}
 		})

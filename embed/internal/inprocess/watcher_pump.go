@@ -79,7 +79,7 @@ func (h *watch) open(op clientv3.Op) (err error) {
 	// Do not pass the user's context: on cancel, the store would end the user's
 	// trace span.
 	h.id, err = h.stream.Watch(context.Background(), clientv3.AutoWatchID, key, end, op.Rev(), filters(op)...)
-	if err != nil || h.heir == nil && !op.IsCreatedNotify() {
+	if err != nil || (h.heir == nil && !op.IsCreatedNotify()) {
 		return err
 	}
 	// The revision is read after the watch was registered, so the watch sees all

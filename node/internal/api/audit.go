@@ -148,7 +148,7 @@ func isChange(method, path string) bool {
 	if len(parts) < 2 || !slices.ContainsFunc(kinds.All(), func(k kinds.Kind) bool { return k.Plural == parts[0] }) {
 		return false
 	}
-	use := len(parts) == 2 || parts[2] == "subscribers" || len(parts) == 3 && slices.Contains([]string{"items", "messages", "consumers"}, parts[2])
+	use := len(parts) == 2 || parts[2] == "subscribers" || (len(parts) == 3 && slices.Contains([]string{"items", "messages", "consumers"}, parts[2]))
 	return method != http.MethodPost || !use
 }
 

@@ -40,7 +40,7 @@ func whileWaiting(r *http.Request) (_ context.Context, done func()) {
 	sending := r.Context()
 	s, unix := sending.Value(socketKey{}).(socket)
 	_, bounded := sending.Deadline() // by a middleware
-	if bounded || sending.Value(sendingKey{}) != nil || r.ProtoMajor != 1 || sending.Value(http.ServerContextKey) == nil || !unix && (wantsStream(r) || strings.HasSuffix(r.URL.Path, "/events")) {
+	if bounded || sending.Value(sendingKey{}) != nil || r.ProtoMajor != 1 || sending.Value(http.ServerContextKey) == nil || (!unix && (wantsStream(r) || strings.HasSuffix(r.URL.Path, "/events"))) {
 		return sending, func() {}
 	}
 	ctx, cancel := context.WithCancel(context.WithValue(context.WithoutCancel(sending), sendingKey{}, sending))

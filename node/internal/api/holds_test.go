@@ -161,7 +161,7 @@ func TestHoldsRefuse(t *testing.T) {
 		} {
 			c := h.take(path)
 			e := <-c.lines
-			if c.status != want.status || !strings.Contains(e.What+" "+e.Why, want.has) || c.status != 200 && e.Do == "" {
+			if c.status != want.status || !strings.Contains(e.What+" "+e.Why, want.has) || (c.status != 200 && e.Do == "") {
 				t.Errorf("POST %s: %d %+v", path, c.status, e)
 			}
 			c.conn.Close()
@@ -204,7 +204,7 @@ func TestDeadCallersHoldNothing(t *testing.T) {
 			began := time.Now()
 			conn.Close()
 			next.until("held")
-			if took := time.Since(began); took > 2100*time.Millisecond || more == "" && took > 10*time.Millisecond {
+			if took := time.Since(began); took > 2100*time.Millisecond || (more == "" && took > 10*time.Millisecond) {
 				t.Errorf("%s: the next has it after %v", what, took)
 			}
 			next.conn.Close()

@@ -97,7 +97,7 @@ func (a API) isMe(leader recipes.Candidate, value string) bool {
 		}
 	}
 	_, elsewhere := others[leader.Node]
-	return asked || leader.Value == a.Name || !elsewhere && machine(leader.Owner) == a.Name
+	return asked || leader.Value == a.Name || (!elsewhere && machine(leader.Owner) == a.Name)
 }
 
 // machine returns an owner without its process ID: "box1" for "box1:4711".

@@ -49,7 +49,7 @@ func refuse(w http.ResponseWriter, err error) { refuseWith(w, statusOf(err), err
 // Refused answers a write that was refused for overload or for lack of space. It returns false, and
 // sends nothing, for all other errors.
 func Refused(w http.ResponseWriter, err error) bool {
-	if !busy(err) && space.Cause(err) == nil || errors.Is(err, recipes.ErrUnknownOutcome) {
+	if (!busy(err) && space.Cause(err) == nil) || errors.Is(err, recipes.ErrUnknownOutcome) {
 		return false
 	}
 	refuse(w, err)

@@ -79,7 +79,7 @@ func TestDeadlyRun(t *testing.T) {
 				if i == 1 {
 					slot = e.ID
 				}
-				if again := i <= starts; (e.ID == slot) != again || again && e.Attempt != i {
+				if again := i <= starts; (e.ID == slot) != again || (again && e.Attempt != i) {
 					t.Errorf("%s: caller %d got %+v; the first slot was %s", path, i, e, slot)
 				}
 			}

@@ -19,9 +19,9 @@ func chooseInstances(q url.Values) (func(any) any, error) {
 	return func(v any) any {
 		s := v.(recipes.ServiceInfo)
 		s.Instances = slices.DeleteFunc(append([]recipes.Instance{}, s.Instances...), func(in recipes.Instance) bool {
-			return q.Has("zone") && !slices.Contains(q["zone"], in.Zone) ||
-				q.Get("passing") == "true" && !in.Serves() ||
-				q.Has("serving") && (q.Get("serving") == "true") != in.Serves()
+			return (q.Has("zone") && !slices.Contains(q["zone"], in.Zone)) ||
+				(q.Get("passing") == "true" && !in.Serves()) ||
+				(q.Has("serving") && (q.Get("serving") == "true") != in.Serves())
 		})
 		return s
 	}, nil

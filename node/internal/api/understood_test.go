@@ -47,7 +47,7 @@ func try(t *testing.T, h http.Handler, all ...exchange) {
 			headers = []string{c.header}
 		}
 		w := send(h, method, path, c.body, headers...)
-		if got := w.Body.String(); w.Code != c.want || !strings.Contains(got, c.has) || c.lacks != "" && strings.Contains(got, c.lacks) {
+		if got := w.Body.String(); w.Code != c.want || !strings.Contains(got, c.has) || (c.lacks != "" && strings.Contains(got, c.lacks)) {
 			t.Errorf("%.100s %s: %d %.500s", c.request, c.header, w.Code, got)
 		}
 	}

@@ -117,7 +117,7 @@ func endpoint(text string) netip.AddrPort {
 	host, port, _ := strings.Cut(text, ":")
 	b, err := hex.DecodeString(host)
 	number, perr := strconv.ParseUint(port, 16, 16)
-	if err != nil || perr != nil || len(b) != 4 && len(b) != 16 {
+	if err != nil || perr != nil || (len(b) != 4 && len(b) != 16) {
 		return netip.AddrPort{}
 	}
 	for i := 0; i < len(b); i += 4 {

@@ -71,7 +71,7 @@ func TestGroup(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err = healthpb.NewHealthClient(conn).Check(t.Context(), &healthpb.HealthCheckRequest{})
-		if c.refusal == "" && err != nil || c.refusal != "" && (status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), c.refusal)) {
+		if (c.refusal == "" && err != nil) || (c.refusal != "" && (status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), c.refusal))) {
 			t.Errorf("%+v by gRPC: %v", c, err)
 		}
 		conn.Close()

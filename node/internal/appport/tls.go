@@ -98,7 +98,7 @@ func (p *Port) closeRevoked() {
 		trusted := p.authorities()
 		for _, c := range conns {
 			_, ended := c.authority.Verify(x509.VerifyOptions{Roots: trusted, CurrentTime: c.authority.NotBefore, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
-			if err == nil && c.round < round || ended != nil {
+			if (err == nil && c.round < round) || ended != nil {
 				c.raw.Close() // the close_notify of TLS would wait for a caller that does not read
 			}
 		}

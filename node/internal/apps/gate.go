@@ -45,7 +45,7 @@ func (n *Apps) BeginRestored() error {
 // startGate starts the gate of a node whose cluster may have begun with restored data. A node without
 // applications takes part too if it may be the one with that data, since it may be the only one that sees the majority.
 func (n *Apps) startGate() {
-	if !n.listed() || len(n.all) == 0 && !n.Config().StartAlone {
+	if !n.listed() || (len(n.all) == 0 && !n.Config().StartAlone) {
 		return
 	}
 	n.gate = appwall.NewGate(n.Etcd().ActiveConnection())

@@ -184,7 +184,7 @@ func (n *Backup) copyNewest(ctx context.Context, c *copier, isCopier bool) {
 		s = all[0]
 	}
 	savedHere := s.Saved && !s.Time.Before(c.began.Truncate(time.Minute))
-	if s.Name == "" || s.Name == c.copied || !isCopier && !savedHere && c.err == nil {
+	if s.Name == "" || s.Name == c.copied || (!isCopier && !savedHere && c.err == nil) {
 		c.err, c.owed = nil, time.Time{}
 		n.noteCopies(*c)
 		return

@@ -69,7 +69,7 @@ func (n *Backup) replaceData(ctx context.Context, from string, o Options) (did R
 	c.Check = func() error {
 		m := n.Member()
 		switch {
-		case isPaired != (len(n.Config().Join) > 0) || isPaired && (m == nil || !n.Alone()):
+		case isPaired != (len(n.Config().Join) > 0) || (isPaired && (m == nil || !n.Alone())):
 			return errNotAlone()
 		case m == nil:
 			return recipes.ErrClosed

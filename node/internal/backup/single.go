@@ -95,7 +95,7 @@ func storeHas(ctx context.Context, c *clientv3.Client, want map[string]string) b
 		for _, kv := range page.Kvs {
 			key := string(kv.Key)
 			from = key + "\x00"
-			if !compared(key) || kv.Lease != 0 && !strings.HasPrefix(key, appsRoot) { // an application's lease may guard any of its keys
+			if !compared(key) || (kv.Lease != 0 && !strings.HasPrefix(key, appsRoot)) { // an application's lease may guard any of its keys
 				continue
 			}
 			if value, ok := want[key]; !ok || value != string(kv.Value) {

@@ -112,7 +112,7 @@ func replacedNodes(own netip.AddrPort, others []bootstrap.NodeStatus) map[string
 	for _, x := range others {
 		addr := x.Founder.RPC
 		owner, known := newest[addr]
-		taken := addr == own || known && owner.ID != x.ID
+		taken := addr == own || (known && owner.ID != x.ID)
 		if addr.IsValid() && taken {
 			replaced[x.ID] = true
 		}
@@ -132,7 +132,7 @@ func (n *Core) belonging() map[string]string {
 		names[e.Node] = e.Node
 	}
 	for _, x := range d.Nodes {
-		if names[x.ID] != "" || x.Phase == bootstrap.Served && !x.Foreign {
+		if names[x.ID] != "" || (x.Phase == bootstrap.Served && !x.Foreign) {
 			names[x.ID] = cmp.Or(x.Name, x.ID)
 		}
 	}

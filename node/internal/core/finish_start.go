@@ -52,7 +52,7 @@ func (n *Core) publishAddress(ctx context.Context, m *embed.Member) {
 		url = n.Cluster().Own.PeerURL
 	}
 	for _, mi := range m.Members() {
-		if mi.ID != self || len(mi.PeerURLs) == 1 && mi.PeerURLs[0] == url {
+		if mi.ID != self || (len(mi.PeerURLs) == 1 && mi.PeerURLs[0] == url) {
 			continue
 		}
 		err := persist(ctx, func(ctx context.Context) error {

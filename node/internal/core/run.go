@@ -103,7 +103,7 @@ func (n *Core) run(ctx context.Context) {
 		case <-lost:
 			n.Cluster().Driver.Hurry() // to see which nodes still answer
 		case <-t.C:
-			if now.InDoubt() || n.Cluster() != nil && n.Runner.Alarmed() != alarmed {
+			if now.InDoubt() || (n.Cluster() != nil && n.Runner.Alarmed() != alarmed) {
 				alarmed = n.Runner.Alarmed()
 				n.Cluster().Driver.Hurry()
 			}

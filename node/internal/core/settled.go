@@ -27,7 +27,7 @@ func (n *Core) Settled(ctx context.Context) error {
 	}
 	for pause := settledFirst; ; {
 		m, exchanged := n.Runner.Current()
-		if m != nil && n.settled.Load() == m || n.SawVoters.Load() {
+		if (m != nil && n.settled.Load() == m) || n.SawVoters.Load() {
 			return n.Files.settled(ctx)
 		}
 		if m == nil { // back off: many nodes may be waiting, and all ask the same node

@@ -168,7 +168,7 @@ func (e *Erasure) findLog() error {
 	switch {
 	case d.WAL == "" && !inside && filepath.IsAbs(s.WALDir):
 		e.dir.WAL = s.WALDir
-	case d.WAL != "" && (inside || s.WALDir != "" && !sameDir(s.WALDir, d.WAL)):
+	case d.WAL != "" && (inside || (s.WALDir != "" && !sameDir(s.WALDir, d.WAL))):
 		return Refuse(d.WAL+" does not have this node's WAL, so nothing was erased", "the node in "+d.Path+" has its WAL elsewhere", "omit the WAL directory: the node has recorded it", nil)
 	}
 	return nil
@@ -274,7 +274,7 @@ func (e *Erasure) sifted(dir string, s sieve) (own, left []string) {
 			inner, others = e.sifted(path, below)
 		}
 		switch {
-		case is || len(inner) > 0 && len(others) == 0 && !isApart(path):
+		case is || (len(inner) > 0 && len(others) == 0 && !isApart(path)):
 			own = append(own, path)
 		case len(inner) > 0:
 			own, left = append(own, inner...), append(left, others...)
@@ -302,7 +302,7 @@ func isApart(path string) bool {
 func sameDir(a, b string) bool {
 	one, err := os.Stat(a)
 	two, _ := os.Stat(b)
-	return filepath.Clean(a) == filepath.Clean(b) || err == nil && os.SameFile(one, two)
+	return filepath.Clean(a) == filepath.Clean(b) || (err == nil && os.SameFile(one, two))
 }
 
 // Do deletes it all, and returns when that is on disk. The caller holds the lock. It needs no free space.

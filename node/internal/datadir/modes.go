@@ -91,7 +91,7 @@ func (d Dir) closeUnused() error {
 // can use.
 func (d Dir) openFiles() (open []string, err error) {
 	err = filepath.WalkDir(d.Path, func(path string, e fs.DirEntry, err error) error {
-		if err != nil || path == d.Path || !e.IsDir() && !e.Type().IsRegular() {
+		if err != nil || path == d.Path || (!e.IsDir() && !e.Type().IsRegular()) {
 			return unlessGone(err)
 		}
 		fi, err := e.Info()

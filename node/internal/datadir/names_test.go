@@ -87,7 +87,7 @@ func FuzzNotes(f *testing.F) {
 		plant(t, text, d.join(memberName, lastWriteName), d.join("kept-1", unsharedName))
 		d.Unshared()
 		revision, at := d.LastWrite()
-		if text == one && (revision != 302 || at.Unix() != 1798300000) || !at.IsZero() && (at.Year() < 1970 || at.Year() > 9999) {
+		if (text == one && (revision != 302 || at.Unix() != 1798300000)) || (!at.IsZero() && (at.Year() < 1970 || at.Year() > 9999)) {
 			t.Errorf("revision %d at %v", revision, at)
 		}
 	})

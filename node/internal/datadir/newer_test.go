@@ -54,7 +54,7 @@ func TestFilesOfNewerBuilds(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := tt.read(dir)
-		if (err == nil) != (tt.refusal == "") || err != nil && !strings.Contains(err.Error(), tt.refusal) {
+		if (err == nil) != (tt.refusal == "") || (err != nil && !strings.Contains(err.Error(), tt.refusal)) {
 			t.Errorf("%s with %s: %v, want %q", tt.file, tt.text, err, tt.refusal)
 		}
 		if tt.file == noteName && err != nil && !errors.Is(err, embed.ErrVersion) {

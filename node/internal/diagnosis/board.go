@@ -55,7 +55,7 @@ func (b *Board) Post(f Facts, s Status) {
 		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), mayPass)
 	}
 	was, now := b.own.Own, newSheet(f.ID, s.Problems, f.Hung, f.Now)
-	if now.ID != was.ID || Mark(now.Digest) != Mark(was.Digest) || now.Digest != was.Digest && f.Now.Sub(was.at) >= retellAfter {
+	if now.ID != was.ID || Mark(now.Digest) != Mark(was.Digest) || (now.Digest != was.Digest && f.Now.Sub(was.at) >= retellAfter) {
 		b.own.Own = now
 	}
 	b.own.Others, b.own.Relays = f.relay(s.Others)

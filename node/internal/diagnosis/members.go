@@ -91,7 +91,7 @@ func (f Facts) Reported() ([]bootstrap.ListEntry, bootstrap.RaftID) {
 		answers := at >= 0 && f.Driver.Nodes[at].RPC
 		switch {
 		case !tells:
-			e.Near = uint64(e.ID) == f.Member.ID || answers && !f.Driver.Nodes[at].Leaderless
+			e.Near = uint64(e.ID) == f.Member.ID || (answers && !f.Driver.Nodes[at].Leaderless)
 			if !e.Near {
 				e.Silent = max(e.Silent, 1)
 			}
@@ -135,7 +135,7 @@ func waitingState(m Member) string {
 		return "has left"
 	case m.Phase == bootstrap.Served:
 		return "is served"
-	case m.Self || m.RPC == "ok" || m.RPC == "" && m.Gossip == "alive":
+	case m.Self || m.RPC == "ok" || (m.RPC == "" && m.Gossip == "alive"):
 		return "waits"
 	}
 	return "silent"

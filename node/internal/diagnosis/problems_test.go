@@ -242,7 +242,7 @@ func TestProxied(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p, found := proxied(tt.urls, tt.proxy)
-			if found == tt.noProblem || found && (p.Code != "proxy" || !strings.Contains(p.What, tt.what) || !strings.Contains(p.Do, tt.do)) {
+			if found == tt.noProblem || (found && (p.Code != "proxy" || !strings.Contains(p.What, tt.what) || !strings.Contains(p.Do, tt.do))) {
 				t.Errorf("problem %v: %+v", found, p)
 			}
 			if strings.Contains(p.String(), "hunter2") {

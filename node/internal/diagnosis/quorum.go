@@ -77,7 +77,7 @@ func (f Facts) node(m embed.MemberInfo) *bootstrap.NodeStatus {
 		return nil
 	}
 	at := slices.IndexFunc(f.Driver.Nodes, func(n bootstrap.NodeStatus) bool {
-		return m.Name == n.ID || m.Name == "" && slices.Contains(m.PeerURLs, n.Founder.PeerURL)
+		return m.Name == n.ID || (m.Name == "" && slices.Contains(m.PeerURLs, n.Founder.PeerURL))
 	})
 	if at < 0 {
 		return nil

@@ -93,7 +93,7 @@ func withCode(code string) func(problem.Problem) bool {
 // isNew reports whether p has a cause that must be told, and then counts it as told.
 func (o *openProblem) isNew(p problem.Problem) bool {
 	gist := incident.Gist(p.What + ": " + p.Why)
-	if slices.Contains(o.gists, gist) || len(o.gists) == causesQuick && time.Since(o.toldAt) < causePause {
+	if slices.Contains(o.gists, gist) || (len(o.gists) == causesQuick && time.Since(o.toldAt) < causePause) {
 		return false
 	}
 	o.gists, o.toldAt = append(o.gists[max(0, len(o.gists)-causesQuick+1):], gist), time.Now()
@@ -135,7 +135,7 @@ func (s *Status) namedIn(ps []problem.Problem) (names []string) {
 func (r *Reporter) solve(f Facts, now Status, blind bool) {
 	var open []*openProblem
 	for i, o := range r.open {
-		if slices.ContainsFunc(now.Problems, withCode(o.code)) || now.Phase == Stopped || blind && !o.local(f) || o.replaced(now, r.open[i+1:]) {
+		if slices.ContainsFunc(now.Problems, withCode(o.code)) || now.Phase == Stopped || (blind && !o.local(f)) || o.replaced(now, r.open[i+1:]) {
 			open = append(open, o)
 			continue
 		}

@@ -57,7 +57,7 @@ func (f Facts) otherSecret(ps []problem.Problem) []problem.Problem {
 	has := func(code string) bool {
 		return slices.ContainsFunc(ps, func(p problem.Problem) bool { return p.Code == code })
 	}
-	if outside == nil && has("seed-other-secret") && (has("voters-missing") || !cutOff && !has("no-quorum")) {
+	if outside == nil && has("seed-other-secret") && (has("voters-missing") || (!cutOff && !has("no-quorum"))) {
 		return ps // "seed-other-secret" says the same, and this node has not lost a cluster
 	}
 	p := problem.Problem{Code: "other-secret", What: "this node has a different secret from " + strings.Join(names, ", "),

@@ -116,14 +116,14 @@ func (s *ServedMachines) Note(self, name string, peers []gossip.Peer, now time.T
 		_, known := s.seen[p.ID]
 		running[p.Name] = running[p.Name] || p.Alive
 		switch {
-		case p.Goodbye || p.Alive && p.Phase != bootstrap.Served && p.Phase != "joining":
+		case p.Goodbye || (p.Alive && p.Phase != bootstrap.Served && p.Phase != "joining"):
 			delete(s.seen, p.ID)
 		case p.Alive && (known || p.Phase == bootstrap.Served):
 			s.seen[p.ID] = servedMachine{p.Name, p.Gossip.String(), now}
 		}
 	}
 	maps.DeleteFunc(s.seen, func(_ string, m servedMachine) bool {
-		return now.Sub(m.alive) > missedFor || m.alive.Before(now) && running[m.name]
+		return now.Sub(m.alive) > missedFor || (m.alive.Before(now) && running[m.name])
 	})
 }
 

@@ -57,7 +57,7 @@ func (f Facts) neighbours(members []Member) (all []neighbour) {
 	for _, m := range members {
 		n := neighbour{Member: m, node: nodes[m.ID]}
 		switch {
-		case m.Self || n.node == nil || m.Role == "" && (n.node.Foreign || hasLeft(n.node)):
+		case m.Self || n.node == nil || (m.Role == "" && (n.node.Foreign || hasLeft(n.node))):
 			continue
 		case n.node.Answer != nil:
 			n.digest, n.present = n.node.Answer.Problems, true
@@ -99,7 +99,7 @@ func (f Facts) Sources(members []Member) (all []Source) {
 		if f.relays(n) {
 			s.Digest += n.node.Answer.Relays
 		}
-		if ails(s.Digest) && (n.node.Answer != nil || n.node.Unasked && f.leads()) && len(all) < mostSheets {
+		if ails(s.Digest) && (n.node.Answer != nil || (n.node.Unasked && f.leads())) && len(all) < mostSheets {
 			all = append(all, s)
 		}
 	}
@@ -152,7 +152,7 @@ func (f Facts) relayed(neighbours []neighbour) (sheets []Sheet, whole bool) {
 func (f Facts) relay(others []Machine) (sheets []Sheet, sum string) {
 	var digests []string
 	for _, m := range others {
-		if f.leads() && len(sheets) < mostSheets && (ails(m.Digest) || m.Digest == "" && m.Member) {
+		if f.leads() && len(sheets) < mostSheets && (ails(m.Digest) || (m.Digest == "" && m.Member)) {
 			sheets, digests = append(sheets, m.Sheet), append(digests, m.ID, m.Digest)
 		}
 	}

@@ -55,7 +55,7 @@ func (s *site) facts(id string) Facts {
 	}
 	for _, other := range slices.Sorted(maps.Keys(s.boxes)) {
 		o, runs := s.boxes[other], bootstrap.RaftID(slices.Index(siteVoters, other)+1)
-		if other == id || other == "client" || f.Client && runs == 0 {
+		if other == id || other == "client" || (f.Client && runs == 0) {
 			continue
 		}
 		page := o.Page()
@@ -135,7 +135,7 @@ func TestEachShowsAll(t *testing.T) {
 		t.Errorf("they count as problems of a: %v", own)
 	}
 	for _, f := range s.fetches {
-		if who, whom, _ := strings.Cut(f, ">"); whom != "a" && !slices.Contains(siteVoters, who) || whom == "s" && who != "a" {
+		if who, whom, _ := strings.Cut(f, ">"); (whom != "a" && !slices.Contains(siteVoters, who)) || (whom == "s" && who != "a") {
 			t.Errorf("%s opens a connection to %s", who, whom)
 		}
 	}
@@ -205,7 +205,7 @@ func TestSiteIsBounded(t *testing.T) {
 		t.Errorf("the leader has read %d pages, and its own has %d bytes", len(s.boxes["a"].Pages()), n)
 	}
 	for _, m := range s.facts("b").Status().Others {
-		if m.ID != "a" && len(m.Problems) == 0 || m.ID == "c" && (len(m.Problems) != mostProblems || m.More != 3) {
+		if (m.ID != "a" && len(m.Problems) == 0) || (m.ID == "c" && (len(m.Problems) != mostProblems || m.More != 3)) {
 			t.Errorf("%s has %d problems, and %d more", m.ID, len(m.Problems), m.More)
 		}
 	}

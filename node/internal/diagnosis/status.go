@@ -123,7 +123,7 @@ func (f Facts) Members() []Member {
 			f.List = append(f.List, embed.MemberInfo{ID: uint64(e.ID), Name: e.Node, PeerURLs: []string{e.URL}, Learner: e.Learner})
 		}
 	}
-	if f.Driver != nil && (!f.Running || leader == 0 && f.Served.By.IsValid()) {
+	if f.Driver != nil && (!f.Running || (leader == 0 && f.Served.By.IsValid())) {
 		leader = uint64(f.Driver.Leader)
 	}
 	for _, m := range f.List {

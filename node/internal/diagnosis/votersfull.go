@@ -15,7 +15,7 @@ func (f Facts) votersFull() (problem.Problem, bool) {
 		return problem.Problem{}, false
 	}
 	voters := slices.DeleteFunc(slices.Clone(f.Driver.List), func(e bootstrap.ListEntry) bool { return e.Learner })
-	if len(voters) < 2 || !f.Member.VoterSpaceLow && !f.Refusals.VotersFull {
+	if len(voters) < 2 || (!f.Member.VoterSpaceLow && !f.Refusals.VotersFull) {
 		return problem.Problem{}, false
 	}
 	var names []string

@@ -65,7 +65,7 @@ type Samples struct {
 // Add takes the next sample.
 func (s *Samples) Add(x Sample) {
 	s.contended, s.starved = s.contended<<1, s.starved<<1
-	if x.Late >= contendedLate || x.Over > 0 && x.Waited >= x.Over*3/4 && x.Waited >= contendedShare*x.Ran {
+	if x.Late >= contendedLate || (x.Over > 0 && x.Waited >= x.Over*3/4 && x.Waited >= contendedShare*x.Ran) {
 		s.contended |= 1
 	}
 	if x.Late >= starvedLate {
@@ -90,7 +90,7 @@ func BlamesDisk(p problem.Problem) bool { return problem.Is(p.Code, problem.Blam
 // blameProcessors puts the lack of processor time first, and takes the blame off the disks. The codes of
 // the other problems stay, since programs and alerts rely on them.
 func (f Facts) blameProcessors(ps []problem.Problem) []problem.Problem {
-	if f.Phase == Stopped || f.Starvation == NotStarved || f.Starvation == Contended && !slices.ContainsFunc(ps, BlamesDisk) {
+	if f.Phase == Stopped || f.Starvation == NotStarved || (f.Starvation == Contended && !slices.ContainsFunc(ps, BlamesDisk)) {
 		return ps
 	}
 	starved := problem.Problem{Code: "starved", What: "this process gets too little CPU time",

@@ -174,7 +174,7 @@ func (n *Env) Running() map[string]string {
 	}
 	for _, x := range c.Driver.Status().Nodes {
 		switch {
-		case x.Foreign || x.Phase == "left" || !x.Gossip && !x.RPC && (!x.GossipSince.IsZero() || addrs[x.ID] == ""): // only a member may run unheard
+		case x.Foreign || x.Phase == "left" || (!x.Gossip && !x.RPC && (!x.GossipSince.IsZero() || addrs[x.ID] == "")): // only a member may run unheard
 			delete(addrs, x.ID)
 		case x.Founder.RPC.IsValid():
 			addrs[x.ID] = x.Founder.RPC.String()
@@ -209,7 +209,7 @@ func WantedByOthers(d bootstrap.DriverStatus) int {
 		at := slices.IndexFunc(d.Nodes, func(n bootstrap.NodeStatus) bool { return n.ID == e.Node })
 		switch {
 		case e.Learner || e.Node == d.State.ID:
-		case at < 0 || want != 0 && d.Nodes[at].Voters != want:
+		case at < 0 || (want != 0 && d.Nodes[at].Voters != want):
 			return 0
 		default:
 			want = d.Nodes[at].Voters

@@ -81,7 +81,7 @@ func TestCheckState(t *testing.T) {
 		"a disk that is not mounted":  {env.Config{}, bootstrap.State{Member: true}, "is missing"},
 	} {
 		_, err := env.CheckState(tt.cfg, datadir.Dir{Path: t.TempDir()}, &tt.state)
-		if (err == nil) != (tt.refused == "") || err != nil && !strings.Contains(err.Error(), tt.refused) {
+		if (err == nil) != (tt.refused == "") || (err != nil && !strings.Contains(err.Error(), tt.refused)) {
 			t.Errorf("%s: got %v, want %q", name, err, tt.refused)
 		}
 	}

@@ -183,7 +183,7 @@ func IsFailure(kind, text string) bool {
 	if text == "closed" { // what a node holds when it stops is lost, and that is in order
 		return false
 	}
-	return slices.Contains([]string{"crashed", "problem", "blocked", "expelled", "healed", "journal_gap"}, kind) || kind == "stopped" && text != Stopped ||
+	return slices.Contains([]string{"crashed", "problem", "blocked", "expelled", "healed", "journal_gap"}, kind) || (kind == "stopped" && text != Stopped) ||
 		slices.ContainsFunc([]string{"_lost", "_failed", "_dead", "_stuck", "_timed_out", "_rejected", "_refused"},
 			func(end string) bool { return strings.HasSuffix(kind, end) })
 }

@@ -31,7 +31,7 @@ func TestSuspects(t *testing.T) {
 func TestRace(t *testing.T) {
 	for own := time.Duration(0); own <= RaceLimit; own += 10 * ms {
 		for other := time.Duration(0); other <= RaceLimit; other += 10 * ms {
-			if r := (Race{own, other}); r.Lags() && r.keepsUp() || own <= other && (r.Lags() || !r.keepsUp()) {
+			if r := (Race{own, other}); (r.Lags() && r.keepsUp()) || (own <= other && (r.Lags() || !r.keepsUp())) {
 				t.Fatalf("%+v: lags %t, keeps up %t", r, r.Lags(), r.keepsUp())
 			}
 		}

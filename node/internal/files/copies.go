@@ -234,7 +234,7 @@ func (k *Keeper) forward(ctx context.Context, change func(context.Context, Remot
 		return filekeys.Version{}, err
 	}
 	defer leave()
-	if k.RPC() == "" && !k.cfg.Client || k.app != "" && !k.takes() {
+	if (k.RPC() == "" && !k.cfg.Client) || (k.app != "" && !k.takes()) {
 		return filekeys.Version{}, errTakesNone()
 	}
 	if _, err := ask(ctx, func(ctx context.Context) (any, error) { // once a read has succeeded, this node knows the members

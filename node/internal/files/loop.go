@@ -120,7 +120,7 @@ func (r *round) look() {
 	}
 	r.endAttempts(wanted)
 	if r.verify { // a container may have mounted the directory of a removed name, but an application must not leave any number of them
-		r.store.Tidy(func(name string) bool { return names[name].now.Sum != "" || r.app == "" && names[name].now.Deleted })
+		r.store.Tidy(func(name string) bool { return names[name].now.Sum != "" || (r.app == "" && names[name].now.Deleted) })
 	}
 	if len(names) == 0 {
 		return
@@ -333,7 +333,7 @@ func (r *round) write(key, value string, conditions ...clientv3.Cmp) bool {
 	seen, seenAt := r.view.own[key], r.view.hasAt
 	r.mu.Unlock()
 	last, wrote := r.written[key]
-	if !wrote && value == "" && seen == "" || last.revision > 0 && last.value == value && (seen == value || seenAt < last.revision) {
+	if (!wrote && value == "" && seen == "") || (last.revision > 0 && last.value == value && (seen == value || seenAt < last.revision)) {
 		return true
 	}
 	op := clientv3.OpDelete(key)

@@ -36,7 +36,7 @@ type gap struct {
 // copies, or if it is lost already. But a new machine that can get its copy must get it first, since it
 // may be the replacement of a holder.
 func (g gap) bearable() bool {
-	return g.holders >= 2 && (g.earlier || g.failed) || g.holders == 0 && g.sought && !g.absent
+	return (g.holders >= 2 && (g.earlier || g.failed)) || (g.holders == 0 && g.sought && !g.absent)
 }
 
 // takeStock records which of the current versions this machine has.
@@ -189,7 +189,7 @@ func (k *Keeper) Soles(runs func(id string) bool) map[string]Sole {
 		for _, name := range slices.Sorted(maps.Keys(k.view.names)) {
 			of := version{name, k.view.names[name].now.Sum}
 			node := k.soleHolder(of, runs)
-			if was, found := soles[node]; node == "" || found && was.Coming {
+			if was, found := soles[node]; node == "" || (found && was.Coming) {
 				continue
 			} else if coming := k.coming(of, node, runs); coming || !found {
 				soles[node] = Sole{k.called(name), coming}

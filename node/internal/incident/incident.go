@@ -168,7 +168,7 @@ func join(all []period) []Incident {
 			}
 			g, last[key], groups = next, next, append(groups, next)
 		}
-		g.outage = g.outage || key[1] == "" && !s.mayFollow()
+		g.outage = g.outage || (key[1] == "" && !s.mayFollow())
 		if g.periods = append(g.periods, s); s.to.After(g.to) {
 			g.to = s.to
 		}

@@ -142,7 +142,7 @@ func FuzzFind(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, in := range Find(journals(text)) {
-			if len(in.Causes) == 0 || len(in.Causes) > causesMost || !in.End.IsZero() && in.End.Before(in.Start) {
+			if len(in.Causes) == 0 || len(in.Causes) > causesMost || (!in.End.IsZero() && in.End.Before(in.Start)) {
 				t.Errorf("%+v", in)
 			}
 		}

@@ -56,7 +56,7 @@ func givenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 		}
 	}
 	for _, p := range d.Problems {
-		if p.Code == "id-twice" || d.Damage == "" && (p.Code == "disk-copied" || p.Code == "disk-old") {
+		if p.Code == "id-twice" || (d.Damage == "" && (p.Code == "disk-copied" || p.Code == "disk-old")) {
 			return own, refused(p.Code, p.What, "another disk has this node's ID, so this node must join as a new one", p.Do)
 		}
 	}
@@ -83,7 +83,7 @@ func givenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 		return own, refused("no-quorum", "this node's data may be needed", "it is the only voter",
 			"if another machine is a learner, make it the voter: peer leave, then peer join; this node then gets that machine's data. Otherwise restore a snapshot: peer snapshot ls")
 	}
-	if d.Leader == 0 || at >= 0 && !bootstrap.SafeToStop(d.List, d.List[at].ID) {
+	if d.Leader == 0 || (at >= 0 && !bootstrap.SafeToStop(d.List, d.List[at].ID)) {
 		return own, refused("no-quorum", "this node's data may be needed", "the other running voters are not a quorum", "start the others first: peer status")
 	}
 	return own, nil

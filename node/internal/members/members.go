@@ -189,7 +189,7 @@ func mayRemove(m diagnosis.Member) error {
 	switch {
 	case m.Self:
 		return refused("member-runs", "cannot remove "+diagnosis.Called(m)+": it is this node, and is still running", "a running node must leave instead", "peer leave")
-	case (m.RPC == "ok" || m.RPC == "" && m.Gossip == "alive") && m.Phase != string(diagnosis.Blocked):
+	case (m.RPC == "ok" || (m.RPC == "" && m.Gossip == "alive")) && m.Phase != string(diagnosis.Blocked):
 		return refused("member-runs", "cannot remove "+diagnosis.Called(m)+": it is still running", "a running node must leave instead, and keeps its vote until another node has replaced it", "on that machine: peer leave")
 	}
 	return nil
@@ -273,7 +273,7 @@ func mayLeave(s diagnosis.Status, wanted int, force bool) error {
 	case voters == 0 && spares == 0:
 		return refused("last-voter", "this node is the only voter", "the cluster would have no voter left",
 			"start another machine first. A paired machine that is alone need not leave: peer unpair. To start again with no data, stop the node, and run peer reset --data-dir DIR")
-	case !s.Quorum || here < voters/2+1 && spares == 0:
+	case !s.Quorum || (here < voters/2+1 && spares == 0):
 		return &problem.Error{Problem: problem.Problem{Code: "no-quorum", What: "this node cannot leave now", Why: fmt.Sprintf("%d of the %d other voters are running, which is not a quorum", here, voters), Do: "start the others first: peer status"},
 			Err: errors.Join(env.ErrMembers, recipes.ErrNoQuorum)}
 	case spares == 0 && !force && (wanted == 0 || wanted > voters):

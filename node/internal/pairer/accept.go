@@ -101,7 +101,7 @@ func (n *Pairer) hasKeys(ctx context.Context) bool {
 			continue
 		}
 		// Read the key again: a keys-only read may not return the lease.
-		if one, err := m.Client().Get(ctx, string(kv.Key)); err != nil || len(one.Kvs) > 0 && one.Kvs[0].Lease == 0 {
+		if one, err := m.Client().Get(ctx, string(kv.Key)); err != nil || (len(one.Kvs) > 0 && one.Kvs[0].Lease == 0) {
 			return true
 		}
 	}

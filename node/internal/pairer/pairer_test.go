@@ -94,7 +94,7 @@ func TestUseGrant(t *testing.T) {
 		n, f := paired(t, tt.role, true, tt.others...)
 		err := n.UseGrant(t.Context(), tt.grant, at, false)
 		p, _ := n.Dir.ReadPaired()
-		if envtest.Code(err) != tt.refused || (p.Secret == secret) != (err == nil) || p.Anew != tt.anew || err == nil && f.changes[0].EndHolds != tt.anew {
+		if envtest.Code(err) != tt.refused || (p.Secret == secret) != (err == nil) || p.Anew != tt.anew || (err == nil && f.changes[0].EndHolds != tt.anew) {
 			t.Errorf("%s: %v, and the data is replaced: %t; want %q", name, err, p.Anew, tt.refused)
 		}
 	}

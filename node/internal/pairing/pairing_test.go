@@ -207,7 +207,7 @@ func TestParse(t *testing.T) {
 		string(code) + "@10.0.0.1":         "10.0.0.1:4781",
 		string(code) + "@[fd00::1]:5\n":    "[fd00::1]:5",
 	} {
-		if c, at, err := Parse(text, 4781); err != nil || c != code || at.IsValid() != (want != "") || want != "" && at.String() != want {
+		if c, at, err := Parse(text, 4781); err != nil || c != code || at.IsValid() != (want != "") || (want != "" && at.String() != want) {
 			t.Errorf("%q: %s, %s, %v", text, c, at, err)
 		}
 	}

@@ -96,7 +96,7 @@ func allowed(e events.Event) events.Event {
 // the program chooses. That form of the profile has no arguments of calls.
 func stacks(profile []byte) (kept []byte) {
 	for line := range bytes.Lines(profile) {
-		if line[0] == '\n' || '0' <= line[0] && line[0] <= '9' || bytes.HasPrefix(line, []byte("#\t")) {
+		if line[0] == '\n' || ('0' <= line[0] && line[0] <= '9') || bytes.HasPrefix(line, []byte("#\t")) {
 			kept = append(kept, line...)
 		}
 	}

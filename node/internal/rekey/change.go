@@ -189,7 +189,7 @@ func (c *change) run(ctx context.Context) error {
 			return refused("secret-waits", "the secret rotation needs "+m.name, "it already has a different secret", "let it join with a pairing code, or leave it out: peer secret change --without "+m.id)
 		case rotate.Wait:
 			waitsFor = c.missing()
-			if waited := time.Since(since); waited > secretWait || c.tries == 0 && m.err != nil && waited > secretFirstWait {
+			if waited := time.Since(since); waited > secretWait || (c.tries == 0 && m.err != nil && waited > secretFirstWait) {
 				return waitsFor
 			}
 		default:
@@ -240,7 +240,7 @@ func (c *change) next() rotate.Step {
 func (c *change) aheadOfLeader(m *machine) bool {
 	secret := c.secret.Fingerprint()
 	behind := func(o *machine) bool {
-		return o.answer.Shows != secret || m.answer.Also == "" && o.answer.Also != ""
+		return o.answer.Shows != secret || (m.answer.Also == "" && o.answer.Also != "")
 	}
 	return m.answer.Ticket != "" && m.answer.Shows == secret &&
 		slices.ContainsFunc(c.all, func(o *machine) bool { return o.voter && c.leftOut(o) }) &&

@@ -43,7 +43,7 @@ func (c *change) find() {
 		return c.all[at]
 	}
 	for _, s := range members {
-		if s.Self || s.Role != "" && s.ID != "" {
+		if s.Self || (s.Role != "" && s.ID != "") {
 			m := note(s.ID, s.Name)
 			m.self, m.leads = s.Self, s.Leader
 			if s.Role != "" || f.Running { // after this node has taken a step, it has no role until its member runs again
@@ -55,7 +55,7 @@ func (c *change) find() {
 		known := slices.ContainsFunc(c.all, func(m *machine) bool { return m.id == o.ID })
 		replaced := o.Founder.Gossip == f.Own || slices.ContainsFunc(f.Driver.Nodes, func(x bootstrap.NodeStatus) bool { return x.Gossip && x.Founder.RPC == o.Founder.RPC })
 		runs := (o.Gossip || o.RPC) && o.Phase != "left" && !o.Foreign
-		if known || runs || o.Phase == bootstrap.Served && !replaced {
+		if known || runs || (o.Phase == bootstrap.Served && !replaced) {
 			m := note(o.ID, o.Name)
 			m.rpc = cmp.Or(o.Founder.RPC, o.RPCAddr, m.rpc)
 		}

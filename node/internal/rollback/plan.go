@@ -56,7 +56,7 @@ type plan struct {
 // differences returns the plain keys that must be put and deleted, in order.
 func differences(want map[string]string, now view) (put, del []string) {
 	for key, value := range want {
-		if kv := now.keys[key]; isPlain(key) && (kv == nil || kv.Lease == 0 && string(kv.Value) != value) {
+		if kv := now.keys[key]; isPlain(key) && (kv == nil || (kv.Lease == 0 && string(kv.Value) != value)) {
 			put = append(put, key)
 		}
 	}

@@ -9,14 +9,14 @@ import (
 )
 
 func within(key string, from, end []byte) bool {
-	return len(end) == 0 && key == string(from) || len(end) > 0 && span{string(from), string(end)}.has(key)
+	return (len(end) == 0 && key == string(from)) || (len(end) > 0 && span{string(from), string(end)}.has(key))
 }
 
 // apply is etcd's rule for such a transaction. It reports whether the conditions held.
 func apply(t *testing.T, p plan, keys map[string]*mvccpb.KeyValue) bool {
 	for _, c := range p.conds {
 		for key, kv := range keys {
-			if within(key, c.Key, c.RangeEnd) && (c.Target == pb.Compare_LEASE && kv.Lease != 0 || c.Target == pb.Compare_MOD && kv.ModRevision >= c.GetModRevision()) {
+			if within(key, c.Key, c.RangeEnd) && ((c.Target == pb.Compare_LEASE && kv.Lease != 0) || (c.Target == pb.Compare_MOD && kv.ModRevision >= c.GetModRevision())) {
 				return false
 			}
 		}
@@ -67,14 +67,14 @@ func TestPlansKeepTheirPromises(t *testing.T) {
 					}
 					after := maps.Clone(before)
 					if !apply(t, p, after) {
-						if write == 2*len(names) || all && lease == 0 {
+						if write == 2*len(names) || (all && lease == 0) {
 							t.Fatalf("want %q, store %v, write %d: refused without need", want, now.keys, write)
 						}
 						continue
 					}
 					for _, key := range names {
 						stays := !isPlain(key) || before[key].GetLease() != 0
-						if stays && after[key] != before[key] || !stays && string(after[key].GetValue()) != want[key] {
+						if (stays && after[key] != before[key]) || (!stays && string(after[key].GetValue()) != want[key]) {
 							t.Fatalf("want %q, store %v, write %d, all %v: %q is %v", want, now.keys, write, all, key, after[key])
 						}
 					}

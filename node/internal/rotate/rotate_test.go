@@ -75,7 +75,7 @@ func TestSearch(t *testing.T) {
 				case Done:
 					ended++
 					for i, has := range w.has[:n] {
-						if in(i) && has != (Secrets{Shows: fresh}) || !in(i) && has.trusts(fresh) {
+						if (in(i) && has != (Secrets{Shows: fresh})) || (!in(i) && has.trusts(fresh)) {
 							t.Fatalf("the call is done, and machine %d has %v: %+v", i, has, w)
 						}
 					}

@@ -21,7 +21,7 @@ func TestRaceEndsEarly(t *testing.T) {
 			for other := ms; other < 1200*ms; other += 50 * ms {
 				began := time.Now()
 				got, whole := race(t.Context(), read(own), read(other)), fallback.Race{Own: min(own, fallback.RaceLimit), Other: min(other, fallback.RaceLimit)}
-				if took := time.Since(began); got.Lags() != whole.Lags() || other <= 250*ms && took > 500*ms {
+				if took := time.Since(began); got.Lags() != whole.Lags() || (other <= 250*ms && took > 500*ms) {
 					t.Errorf("%+v ends after %v as %+v", whole, took, got)
 				}
 			}

@@ -291,7 +291,7 @@ collect:
 		if a != nil && late == nil {
 			late = time.After(leaderMore)
 		}
-		if a == nil || a.Leader == 0 || best != nil && a.Term < best.Term {
+		if a == nil || a.Leader == 0 || (best != nil && a.Term < best.Term) {
 			continue
 		}
 		if best = a; a.Runs == a.Leader {

@@ -409,7 +409,7 @@ func (w *route) stranded() bool {
 	if w.serves != nil || w.lost.IsZero() {
 		return false
 	}
-	return time.Since(w.lost) >= leaderWait || w.why != nil && time.Since(w.lost) >= env.ServedTick
+	return time.Since(w.lost) >= leaderWait || (w.why != nil && time.Since(w.lost) >= env.ServedTick)
 }
 
 // failed notes why no member serves this node.

@@ -119,7 +119,7 @@ func (n *Served) Run(ctx context.Context) {
 		switch {
 		case m == nil:
 			in = fallbackState{route: w}
-			if up == nil && (d.Guest || !waits.IsZero() && time.Since(waits) >= admitWait) {
+			if up == nil && (d.Guest || (!waits.IsZero() && time.Since(waits) >= admitWait)) {
 				next = w.openRemote(ctx)
 			} else if d.State.Left {
 				next = nil

@@ -71,7 +71,7 @@ func TestParts(t *testing.T) {
 				whole, sum := Limits{PerSecond: rate, AtOnce: atOnce}, Limits{}
 				for rank := range n {
 					p, ok := whole.part(rank, n)
-					if ok && ((p.AtOnce > 0) != (atOnce > 0) || (p.PerSecond > 0) != (rate > 0)) || !ok && rank == 0 {
+					if (ok && ((p.AtOnce > 0) != (atOnce > 0) || (p.PerSecond > 0) != (rate > 0))) || (!ok && rank == 0) {
 						t.Fatalf("of %+v, consumer %d of %d has %+v", whole, rank, n, p)
 					}
 					sum.AtOnce, sum.PerSecond = sum.AtOnce+p.AtOnce, sum.PerSecond+p.PerSecond

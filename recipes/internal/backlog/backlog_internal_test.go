@@ -285,7 +285,7 @@ func TestItemStates(t *testing.T) {
 	} {
 		var want State
 		ok := json.Unmarshal([]byte(line), &want) == nil && want.Version == 1
-		if got, gotOK := readState([]byte(line)); gotOK != ok || ok && got != want {
+		if got, gotOK := readState([]byte(line)); gotOK != ok || (ok && got != want) {
 			t.Errorf("%s: %+v, %v; want %+v, %v", line, got, gotOK, want, ok)
 		}
 	}

@@ -69,7 +69,7 @@ func (b *Backlog) Choose(s *Share, n int, now session.Instant, leave time.Durati
 
 // Sooner returns the earlier of two instants. 0 means never.
 func Sooner(a, b session.Instant) session.Instant {
-	if a == 0 || b != 0 && b < a {
+	if a == 0 || (b != 0 && b < a) {
 		return b
 	}
 	return a
@@ -134,7 +134,7 @@ func (b *Backlog) HandOut(s *Share, n int, hand func(*Item) Handed) {
 // waits. The items in stuck cannot be taken.
 func (b *Backlog) Oldest(stuck map[*Item]bool) (since int64) {
 	for _, it := range b.Items {
-		if it.Status != Ready && it.Status != Behind && it.Status != Asked || stuck[it] {
+		if (it.Status != Ready && it.Status != Behind && it.Status != Asked) || stuck[it] {
 			continue
 		}
 		if it.since > 0 && (since == 0 || it.since < since) {

@@ -171,7 +171,7 @@ func readState(line []byte) (s State, ok bool) {
 		}
 	}
 	s, ok = readJSON[State](line)
-	return s, ok && (s.Version == Version || s.Version == FollowerVersion && s.Owner == "")
+	return s, ok && (s.Version == Version || (s.Version == FollowerVersion && s.Owner == ""))
 }
 
 // Lasting starts a delay now.

@@ -38,7 +38,7 @@ func (l Limits) Lower(o Limits) Limits {
 }
 
 func lower[N int | float64](a, b N) N {
-	if a == 0 || b != 0 && b < a {
+	if a == 0 || (b != 0 && b < a) {
 		return b
 	}
 	return a

@@ -78,7 +78,7 @@ func fitting(order []Entry, lim Limit) int {
 	for i := range order {
 		e := &order[i]
 		w, alone := e.Value.HowMuch(), e.Value.Limit == 0 // a foreign claim assumes that it holds alone
-		if e.Rev > lim.Held && (taken || alone && i > 0 || w > lim.Of(e.Value)-used) {
+		if e.Rev > lim.Held && (taken || (alone && i > 0) || w > lim.Of(e.Value)-used) {
 			return i
 		}
 		used, taken = used+w, taken || alone

@@ -49,7 +49,7 @@ func (e *Engine) checkSameData(ctx context.Context) error {
 // heard compares the answer to a linearizable request with before, the newest answer when that
 // request was sent. If the cluster has other data, all sessions have ended when heard returns.
 func (e *Engine) heard(before, now *pb.ResponseHeader) {
-	if !e.source.CompareAndSwap(before, now) || before == nil || now.ClusterId == before.ClusterId && now.Revision >= before.Revision {
+	if !e.source.CompareAndSwap(before, now) || before == nil || (now.ClusterId == before.ClusterId && now.Revision >= before.Revision) {
 		return
 	}
 	e.forgetData()

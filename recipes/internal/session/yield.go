@@ -35,7 +35,7 @@ func (cl *Claim) Yield(ctx context.Context, value string, to Entry) (behind *Cla
 		Then(append(cl.removal(cl.mayArrive(rev)), clientv3.OpPut(next.Key, value, clientv3.WithLease(cl.Session.ID)))...).
 		Else(clientv3.OpGet(cl.Key, clientv3.WithKeysOnly())).
 		Commit()
-	if err == nil && !t.Succeeded || Refused(err) || Busy(err) {
+	if (err == nil && !t.Succeeded) || Refused(err) || Busy(err) {
 		next.tries = 0
 	}
 	switch {

@@ -53,7 +53,7 @@ func Matches(pattern, path string) bool {
 	for pattern != "" {
 		want, wantRest, wantMore := strings.Cut(pattern, "/")
 		part, rest, more := strings.Cut(path, "/")
-		if part == "" || want != "+" && want != part || wantMore != more {
+		if part == "" || (want != "+" && want != part) || wantMore != more {
 			return false
 		}
 		pattern, path = wantRest, rest

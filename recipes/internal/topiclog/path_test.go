@@ -43,7 +43,7 @@ func checkFilter(t *testing.T, pattern, path string) {
 			example, expr = append(example, part), append(expr, regexp.QuoteMeta(part))
 		}
 	}
-	if e := strings.Join(example, "/"); !Matches(pattern, e) || len(e) <= MaxPath && CheckPath(e) != "" {
+	if e := strings.Join(example, "/"); !Matches(pattern, e) || (len(e) <= MaxPath && CheckPath(e) != "") {
 		t.Errorf("%q is accepted, and does not match a message with the path %q", pattern, e)
 	}
 	model, err := regexp.Compile("(?s)^" + strings.Join(expr, "/") + "$")

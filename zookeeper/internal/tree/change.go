@@ -79,7 +79,7 @@ func (s *step) change(c change, w wire.Writer) (wire.Writer, wire.Code) {
 func (s *step) create(c change, w wire.Writer) (wire.Writer, wire.Code) {
 	dir, _ := Split(c.path)
 	hasTTL := c.mode == timed || c.mode == timedSequential
-	if dir == "" || c.mode < persistent || c.mode > timedSequential || hasTTL != (c.op == wire.CreateTTL) || hasTTL && (c.ttl <= 0 || c.ttl > mostTTL) {
+	if dir == "" || c.mode < persistent || c.mode > timedSequential || hasTTL != (c.op == wire.CreateTTL) || (hasTTL && (c.ttl <= 0 || c.ttl > mostTTL)) {
 		return nil, wire.BadArguments
 	}
 	acl, ok := s.resolve(c.grants)
@@ -280,5 +280,5 @@ func (s *step) reap(path string) wire.Code {
 }
 
 func (n *Znode) dead(now int64) bool {
-	return len(n.children) == 0 && (n.ttl == container && n.born != 0 || n.ttl > 0 && now-n.mtime > n.ttl)
+	return len(n.children) == 0 && ((n.ttl == container && n.born != 0) || (n.ttl > 0 && now-n.mtime > n.ttl))
 }

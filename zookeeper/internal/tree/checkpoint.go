@@ -101,7 +101,7 @@ func (w *window) next(parse func(*wire.Reader)) bool {
 }
 
 func (t *Tree) canLink(path string, n *Znode) bool {
-	if t.znodes[path] != nil || !validPath(path) || n.owner != 0 && t.sessions[n.owner] == nil {
+	if t.znodes[path] != nil || !validPath(path) || (n.owner != 0 && t.sessions[n.owner] == nil) {
 		return false
 	}
 	if path == "/" {

@@ -213,6 +213,6 @@ func validPath(path string) bool {
 		}
 	}
 	return absolute && !strings.ContainsFunc(path, func(r rune) bool { // bytes that are no UTF-8 count as U+FFFD
-		return r < 0x20 || r >= 0x7f && r <= 0x9f || r >= 0xd800 && r <= 0xf8ff || r >= 0xfff0
+		return r < 0x20 || (r >= 0x7f && r <= 0x9f) || (r >= 0xd800 && r <= 0xf8ff) || r >= 0xfff0
 	})
 }

@@ -90,7 +90,7 @@ func Complete(ctx context.Context, app *cli.App, args []string) error {
 	switch f := FlagOf(l.Last().Flags, strings.TrimLeft(typed, "-")); {
 	case typed == "" && len(l.Operands) == 0:
 		next = commandNames(l.Last())
-	case typed == "" || f != nil && TakesValue(f): // a value follows; the shell may complete a file name
+	case typed == "" || (f != nil && TakesValue(f)): // a value follows; the shell may complete a file name
 	default:
 		for i := len(l.Path) - 1; i >= 0; i-- {
 			for _, f := range l.Path[i].Flags {

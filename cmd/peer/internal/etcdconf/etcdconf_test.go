@@ -234,7 +234,7 @@ func FuzzTranslate(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		got, err := translate(text, files)
 		var parsed struct{ Apps map[string]map[string]any }
-		if err != nil && !errors.Is(err, ErrConfig) || err == nil && (yaml.Unmarshal([]byte(got), &parsed) != nil || parsed.Apps["k8s"]["port"] == nil || parsed.Apps["k8s"]["plain"] != nil) {
+		if (err != nil && !errors.Is(err, ErrConfig)) || (err == nil && (yaml.Unmarshal([]byte(got), &parsed) != nil || parsed.Apps["k8s"]["port"] == nil || parsed.Apps["k8s"]["plain"] != nil)) {
 			t.Errorf("%v\n%s", err, got)
 		}
 	})

@@ -84,7 +84,7 @@ func (p process) hostPath(path, same string) string {
 	slices.SortStableFunc(ours, func(a, b mount) int { return len(a.root) - len(b.root) }) // a disk's own mount outlasts those made for a container
 	for _, theirs := range mountsIn(p.proc("mountinfo")) {
 		rest, ok := below(theirs.at, path)
-		if !ok || theirs.at == "/" && strings.Contains(theirs.kind, "overlay") { // a container's own files go when it stops
+		if !ok || (theirs.at == "/" && strings.Contains(theirs.kind, "overlay")) { // a container's own files go when it stops
 			continue
 		}
 		for _, m := range ours {

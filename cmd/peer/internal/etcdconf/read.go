@@ -233,7 +233,7 @@ func (r *reader) command(words []string, where string, depth int) bool {
 			start = i
 		}
 	}
-	if flags := words[start+1:]; start < 0 && len(flags) == 0 || len(flags) > 0 && !strings.HasPrefix(flags[0], "-") && !strings.HasPrefix(flags[0], unsetMark) {
+	if flags := words[start+1:]; (start < 0 && len(flags) == 0) || (len(flags) > 0 && !strings.HasPrefix(flags[0], "-") && !strings.HasPrefix(flags[0], unsetMark)) {
 		return false
 	}
 	if start >= 0 {
@@ -340,7 +340,7 @@ func (r *reader) follow(d directive, words []string) error {
 		}
 	case "EnvironmentFile":
 		text, err := r.ReadFile(first)
-		if first == "" || optional && errors.Is(err, fs.ErrNotExist) {
+		if first == "" || (optional && errors.Is(err, fs.ErrNotExist)) {
 			return nil
 		} else if err != nil {
 			return refuse(d.where+": the EnvironmentFile cannot be read", err.Error(), "run this command on etcd's host, as root; or name that file itself")

@@ -161,7 +161,7 @@ func (t *translation) endpoints(setting string) (all []endpoint) {
 		if err == nil {
 			port, _ = strconv.Atoi(u.Port())
 		}
-		if port < 1 || port > 65535 || u.Scheme != "http" && u.Scheme != "https" {
+		if port < 1 || port > 65535 || (u.Scheme != "http" && u.Scheme != "https") {
 			t.bad(setting, shown(text)+" is not of the form https://HOST:PORT")
 			return nil
 		}

@@ -48,7 +48,7 @@ func variable(text string, lookup func(string) (string, bool)) (value string, le
 	}
 	value, ok := lookup(name)
 	switch {
-	case m[8] >= 0 && (!ok || value == "" && part(3) == ":"):
+	case m[8] >= 0 && (!ok || (value == "" && part(3) == ":")):
 		value = expand(part(4), lookup)
 	case !ok || len(value) > mostValue:
 		value = unset(name)
@@ -125,7 +125,7 @@ func (s *scanner) statement() (words []string, err error) {
 			n = length
 		case c == '\\' && lineGoesOn.MatchString(s.text):
 			n = len(lineGoesOn.FindString(s.text))
-		case c == '\\' && (quote == 0 || quote == '"' && strings.ContainsRune("\"\\$`", rune(s.text[1]))):
+		case c == '\\' && (quote == 0 || (quote == '"' && strings.ContainsRune("\"\\$`", rune(s.text[1])))):
 			add(s.text[1:2])
 			n = 2
 		case quote != 0 && c == quote:
@@ -134,7 +134,7 @@ func (s *scanner) statement() (words []string, err error) {
 			add(s.text[:1])
 		case c == '"' || c == '\'':
 			quote, begun = c, true
-		case (c == '#' || c == ';' && len(words) == 0) && !begun:
+		case (c == '#' || (c == ';' && len(words) == 0)) && !begun:
 			n = strings.IndexByte(s.text+"\n", '\n')
 		case c == '\n', c == ';':
 			s.skip(1)

@@ -85,7 +85,7 @@ func (v viewpoint) translate(e endpoint, ip netip.Addr) (netip.Addr, bool) {
 		return ip, true
 	}
 	host := strings.TrimSuffix(e.host, ".")
-	if e.machine || host != "" && !strings.Contains("."+host+".", "localhost.") {
+	if e.machine || (host != "" && !strings.Contains("."+host+".", "localhost.")) {
 		if own := v.machine(); own.IsValid() && !own.IsLoopback() {
 			return own, true
 		}

@@ -93,7 +93,7 @@ func TestDatagramSizes(t *testing.T) {
 				t.Errorf("%d instances, by name %t: AAAA %s", n, byName, text(r))
 			}
 			r, bytes := c.from("10.0.0.9", dns.TypeSRV, 8192)
-			if bytes > 8192 || r.Truncated != (n > 40) || len(r.Answer) < min(n, 100) || byName && len(r.Extra) != len(r.Answer)+1 {
+			if bytes > 8192 || r.Truncated != (n > 40) || len(r.Answer) < min(n, 100) || (byName && len(r.Extra) != len(r.Answer)+1) {
 				t.Errorf("%d instances, by name %t: %d SRV records and %d more in %d bytes, truncated %t", n, byName, len(r.Answer), len(r.Extra), bytes, r.Truncated)
 			}
 			if again, _ := c.from("10.0.0.9", dns.TypeSRV, 8192); n <= mostTold && text(again) != text(r) {
@@ -106,7 +106,7 @@ func TestDatagramSizes(t *testing.T) {
 				if _, bytes := c.from("::1", kind, 65535); bytes > privateDatagram {
 					t.Errorf("%d instances: %d bytes", n, bytes)
 				}
-				if r := c.exchange("tcp", question("web.service.peer", kind)); len(r.Answer) != told || told == mostTold && len(r.Extra) > 0 {
+				if r := c.exchange("tcp", question("web.service.peer", kind)); len(r.Answer) != told || (told == mostTold && len(r.Extra) > 0) {
 					t.Errorf("%d instances, by name %t: %d records over TCP", n, byName, len(r.Answer))
 				}
 			}

@@ -94,7 +94,7 @@ func (c *cluster) copyOf(asked, name string) *serviceCopy {
 	defer c.mu.Unlock()
 	now := time.Now()
 	s := c.copies[asked]
-	if s == nil || name != "" && name != s.name {
+	if s == nil || (name != "" && name != s.name) {
 		if name == "" {
 			return nil
 		}

@@ -110,7 +110,7 @@ func (c client) expect(name string, kind uint16, want string) *dns.Msg {
 		c.t.Errorf("flags, EDNS or SOA of %v", r)
 	}
 	for _, rr := range slices.Concat(r.Answer, r.Ns) {
-		if soa, is := rr.(*dns.SOA); rr.Header().Ttl != 1 || is && soa.Minttl != 1 {
+		if soa, is := rr.(*dns.SOA); rr.Header().Ttl != 1 || (is && soa.Minttl != 1) {
 			c.t.Errorf("the TTL of %v", rr)
 		}
 	}

@@ -115,7 +115,7 @@ func lower(name string) string {
 // plain returns name in lower case, with a hyphen for each character that some resolvers reject.
 func plain(name string) string {
 	return strings.Map(func(r rune) rune {
-		if 'a' <= r && r <= 'z' || '0' <= r && r <= '9' || r == '_' || r == '.' {
+		if ('a' <= r && r <= 'z') || ('0' <= r && r <= '9') || r == '_' || r == '.' {
 			return r
 		}
 		return '-'

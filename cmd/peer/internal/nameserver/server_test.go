@@ -150,7 +150,7 @@ func TestParseAddr(t *testing.T) {
 		"10.0.0.1": "10.0.0.1:8600", "::1": "[::1]:8600", "[::1]": "[::1]:8600", ":8600": "[::]:8600", "0.0.0.0:8600": "0.0.0.0:8600",
 		"": "", "true": "", "off": "", "box1:53": "", "127.0.0.1:": "", "127.0.0.1:65536": "", "127.0.0.1:-1": "", "127.0.0.1#8600": "", "udp://127.0.0.1:53": "", "224.0.0.251:5353": "",
 	} {
-		if got, err := ParseAddr(text); (err != nil) != (want == "") || err == nil && got.String() != want {
+		if got, err := ParseAddr(text); (err != nil) != (want == "") || (err == nil && got.String() != want) {
 			t.Errorf("%q: %v, %v; want %q", text, got, err, want)
 		}
 	}

@@ -70,7 +70,7 @@ func (z *zone) answer(ctx context.Context, q dns.Question, from asker) answer {
 	if n == 0 || labels[n-1]+"." != origin {
 		return answer{code: dns.RcodeRefused, note: &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeNotAuthoritative, ExtraText: "only names that end in .peer are answered"}}
 	}
-	if q.Qclass != dns.ClassINET && q.Qclass != dns.ClassANY || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
+	if (q.Qclass != dns.ClassINET && q.Qclass != dns.ClassANY) || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
 		return answer{code: dns.RcodeRefused}
 	}
 	if n == 1 {
@@ -150,7 +150,7 @@ func (z *zone) named(ctx context.Context, q dns.Question, from asker, ns *names,
 	case f.err != nil:
 		return cannotKnow(f.err.Error())
 	case len(f.all) > 0:
-	case f.stale || !f.exists && !m.current:
+	case f.stale || (!f.exists && !m.current):
 		return cannotKnow(noMajority)
 	case f.exists || m.parent: // NXDOMAIN would also deny that names below this one exist
 		return answer{}

@@ -64,7 +64,7 @@ func (s *Store) used(butName, butSum string) (bytes int64) {
 	s.lock("", false)
 	for name, sh := range s.names {
 		for _, t := range sh.trees() {
-			if t.whole || sh.pins[t.sum] == 0 && (name != butName || t.sum != butSum) {
+			if t.whole || (sh.pins[t.sum] == 0 && (name != butName || t.sum != butSum)) {
 				lists[name] = append(lists[name], t.list)
 			}
 		}

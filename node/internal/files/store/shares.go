@@ -148,7 +148,7 @@ func (s *shares) next(l *link) (batch []*wanted) {
 		}
 		s.queues[owner] = q
 		for _, w := range q {
-			if w.done || w.asked != nil && !(l.Whole && s.late(w.asked)) {
+			if w.done || (w.asked != nil && !(l.Whole && s.late(w.asked))) {
 				continue
 			}
 			w.asked, batch, size = l, append(batch, w), size+w.size

@@ -243,7 +243,7 @@ func compare(dir string, l List) error {
 		if e.Link != "" {
 			to, _ = os.Readlink(filepath.Join(dir, path))
 		}
-		if e.Dir != d.IsDir() || to != e.Link || e.isFile() && !e.matches(fi) {
+		if e.Dir != d.IsDir() || to != e.Link || (e.isFile() && !e.matches(fi)) {
 			return fmt.Errorf("%q was changed", path)
 		}
 		found++

@@ -163,7 +163,7 @@ func (u *unpacker) unpack(ctx context.Context) error {
 
 func (u *unpacker) add(ctx context.Context, h *tar.Header, content io.Reader) error {
 	e := entry{Path: strings.Clone(path.Clean(h.Name))} // the name may be a part of a header of 1 MiB
-	if h.Typeflag == tar.TypeXGlobalHeader || h.Typeflag == tar.TypeDir && e.Path == "." {
+	if h.Typeflag == tar.TypeXGlobalHeader || (h.Typeflag == tar.TypeDir && e.Path == ".") {
 		return nil
 	}
 	if err := checkPath(e.Path); err != nil {

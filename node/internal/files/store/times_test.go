@@ -26,7 +26,7 @@ func TestTimesGoForward(t *testing.T) {
 				l, base.Undo = slices.Clone(former), true
 			default:
 				for _, path := range []string{"a", "b", "c"} {
-					if r.IntN(3) > 0 || path == "c" && l == nil {
+					if r.IntN(3) > 0 || (path == "c" && l == nil) {
 						l = append(l, entry{Path: path, Size: 1, Parts: []byte{byte(r.IntN(3))}, Time: r.Int64N(3)})
 					}
 				}
@@ -37,7 +37,7 @@ func TestTimesGoForward(t *testing.T) {
 			times := timesOf(base)
 			times.settleAll(l)
 			for _, e := range l {
-				if was, had := last[e.Path]; had && (e.Time < was.Time || e.Time == was.Time && e.Parts[0] != was.Parts[0]) {
+				if was, had := last[e.Path]; had && (e.Time < was.Time || (e.Time == was.Time && e.Parts[0] != was.Parts[0])) {
 					t.Fatalf("seed %d: %+v follows %+v", seed, e, was)
 				}
 				last[e.Path] = e
