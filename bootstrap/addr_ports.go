@@ -120,7 +120,8 @@ func choosePort(what string, port int, open func(port int) error) (int, error) {
 	var last error
 	for range freeTries {
 		p := freeFirst + rand.N(freeCount)
-		if last = open(p); last == nil {
+		last = open(p)
+		if last == nil {
 			return p, nil
 		}
 		if !errors.Is(last, syscall.EADDRINUSE) {

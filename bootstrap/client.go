@@ -115,7 +115,8 @@ func (c *Client) run(ctx context.Context) {
 		at, led := c.leader()
 		if led && !all { // ask only the leader: a thousand clients then send a hundred requests a second
 			c.ask(ctx, []netip.AddrPort{at})
-			if _, led = c.leader(); !led && c.cfg.NextLeader != nil {
+			_, led = c.leader()
+			if !led && c.cfg.NextLeader != nil {
 				if next, ok := c.cfg.NextLeader(ctx, at); ok {
 					c.ask(ctx, []netip.AddrPort{next})
 					_, led = c.leader()
@@ -133,7 +134,8 @@ func (c *Client) run(ctx context.Context) {
 		}
 		c.show(asked, seeds)
 		next := clientInterval*3/4 + rand.N(clientInterval/2)
-		if _, led = c.leader(); led {
+		_, led = c.leader()
+		if led {
 			pause = clientFirstPause
 		} else {
 			next, pause = pause+rand.N(pause), min(2*pause, clientMaxPause)

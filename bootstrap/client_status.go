@@ -60,7 +60,11 @@ func (c *Client) nodeStatus(e ListEntry, led bool, asked time.Time) NodeStatus {
 		}
 	}
 	if a := newest.answer; a != nil {
-		n.Name, n.Version, n.Founder, n.Member, n.Voters = a.Name, a.Version, a.Advertise, a.Member, a.Voters
+		n.Name = a.Name
+		n.Version = a.Version
+		n.Founder = a.Advertise
+		n.Member = a.Member
+		n.Voters = a.Voters
 		if !newest.when.Before(asked) {
 			n.Answer = a
 		}

@@ -177,7 +177,9 @@ func TestClientFollowsAnExchangeOfAddresses(t *testing.T) {
 		time.Sleep(time.Second)
 		w.mu.Lock()
 		moved := w.answers[machineAt(2)]
-		moved.Advertise.RPC, moved.Leader, moved.Term = machineAt(1), 2, 3
+		moved.Advertise.RPC = machineAt(1)
+		moved.Leader = 2
+		moved.Term = 3
 		w.answers[machineAt(1)] = moved
 		w.mu.Unlock()
 		for range 20 {

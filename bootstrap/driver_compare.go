@@ -58,7 +58,8 @@ func (d *Driver) compare(heard []rules.Seen) {
 
 func (d *Driver) conclude(found rules.Comparison, self RaftID, alarmed bool) {
 	c := &d.checks
-	if c.odd = slices.Contains(found.Odd, self); c.odd && !d.cfg.Own.Manual {
+	c.odd = slices.Contains(found.Odd, self)
+	if c.odd && !d.cfg.Own.Manual {
 		d.wake()
 	}
 	if found.Confirms {
@@ -153,7 +154,8 @@ func (d *Driver) beginCheck(next *rules.Check) {
 		c.cancel()
 	}
 	c.cancel, c.odd = nil, false
-	if c.own.Store(next); next == nil {
+	c.own.Store(next)
+	if next == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(d.ctx, sumWait)

@@ -47,7 +47,9 @@ func TestDriverCopy(t *testing.T) {
 		}
 
 		fake := w.add(9, 3, "10.0.0.1", "10.0.0.2", "10.0.0.3")
-		fake.state, fake.dir, fake.began = disk, bootstrap.DataWhole, real.began
+		fake.state = disk
+		fake.dir = bootstrap.DataWhole
+		fake.began = real.began
 		fake.own.Advertise.ID = disk.ID
 		fake.start()
 		w.until("both are blocked", 30*time.Second, func() bool {

@@ -127,7 +127,10 @@ func (w *fleet) addAll(n int) []*vnode {
 func (n *vnode) wipe() {
 	n.state = bootstrap.NewState()
 	n.own.Advertise.ID = n.state.ID
-	n.dir, n.began, n.saves, n.crashed = rules.DataNone, nil, 0, false
+	n.dir = rules.DataNone
+	n.began = nil
+	n.saves = 0
+	n.crashed = false
 }
 
 func (n *vnode) start() *vnode {
@@ -201,7 +204,8 @@ func (n *vnode) ask(ctx context.Context, addr netip.AddrPort, from bootstrap.Cal
 	var d *bootstrap.Driver
 	how := swallowed
 	if to != nil {
-		if d = to.driver; d != nil {
+		d = to.driver
+		if d != nil {
 			how = connected
 		} else if !to.swallow {
 			how = refused

@@ -142,7 +142,9 @@ func (r *leadership) count(s State, v rules.View, raft Raft, l *Leading) {
 		_, alive := rules.Alive(s, v, *e)
 		switch {
 		case e.Near:
-			m.late, m.silent, m.wasNear = 0, 0, true
+			m.late = 0
+			m.silent = 0
+			m.wasNear = true
 		case alive:
 			m.silent = 0
 		case counts:
@@ -151,7 +153,9 @@ func (r *leadership) count(s State, v rules.View, raft Raft, l *Leading) {
 		if !e.Near && counts {
 			m.late++
 		}
-		e.Silent, e.Late, e.WasNear = m.silent, m.late, m.wasNear
+		e.Silent = m.silent
+		e.Late = m.late
+		e.WasNear = m.wasNear
 	}
 }
 

@@ -9,13 +9,15 @@ func TestCopyPause(t *testing.T) {
 	var p copyPause
 	now := time.Now()
 	for _, seconds := range []time.Duration{15, 30, 60, 120, 240, 480, 960, 1920, 3600, 3600} {
-		if p.begin(now); p.until.Sub(now) != seconds*time.Second {
+		p.begin(now)
+		if p.until.Sub(now) != seconds*time.Second {
 			t.Fatalf("the pause lasts %v, want %d s", p.until.Sub(now), seconds)
 		}
 		now = p.until.Add(time.Minute) // the next copy fills the database too
 	}
 	now = now.Add(time.Hour)
-	if p.begin(now); p.until.Sub(now) != 15*time.Second {
+	p.begin(now)
+	if p.until.Sub(now) != 15*time.Second {
 		t.Errorf("after a quiet hour the pause lasts %v", p.until.Sub(now))
 	}
 }

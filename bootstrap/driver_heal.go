@@ -87,7 +87,8 @@ func (c *checks) attest(a *Answer) {
 	if c.member == nil {
 		return
 	}
-	if a.History = c.member.History(nil); a.History != nil && c.marks.Load() != nil {
+	a.History = c.member.History(nil)
+	if a.History != nil && c.marks.Load() != nil {
 		a.History.Marks = append(a.History.Marks, *c.marks.Load()...)
 	}
 	if a.History != nil {

@@ -25,7 +25,8 @@ func (m *summed) Sum(context.Context, int64) (uint64, bool, error) {
 }
 
 func (m *summed) Alarm(_ context.Context, raise bool, _ []RaftID) error {
-	if m.alarmed = raise; !raise {
+	m.alarmed = raise
+	if !raise {
 		m.lifts++
 	}
 	return nil
@@ -49,10 +50,12 @@ func TestComparisonsAreDue(t *testing.T) {
 			t.Fatalf("%d comparisons in an hour, with the first", m.sums)
 		}
 		m.alarmed = true
-		if round(); m.sums != 4 || m.lifts != 0 {
+		round()
+		if m.sums != 4 || m.lifts != 0 {
 			t.Fatalf("after the alarm: %+v", m)
 		}
-		if round(); m.lifts != 1 {
+		round()
+		if m.lifts != 1 {
 			t.Errorf("after the agreement: %+v", m)
 		}
 		d.beginCheck(nil)

@@ -68,7 +68,10 @@ func TestVoterMeetsTheOthers(t *testing.T) {
 					a.History.End++
 				}
 				a.End = a.History.End
-				a.Boot, a.Cluster, a.Member, a.Advertise = "b", "acme", s.Home, Founder{ID: a.ID, RPC: at}
+				a.Boot = "b"
+				a.Cluster = "acme"
+				a.Member = s.Home
+				a.Advertise = Founder{ID: a.ID, RPC: at}
 				return a, nil
 			}
 			d, err := StartDriver(DriverConfig{State: s, Save: func(State) error { return nil }, Member: m, Ask: ask,
@@ -107,7 +110,8 @@ func TestFirstAnswerNamesDamage(t *testing.T) {
 		}
 		defer d.Close()
 		var a Answer
-		if d.checks.attest(&a); a.Damage != rules.DamageFiles {
+		d.checks.attest(&a)
+		if a.Damage != rules.DamageFiles {
 			t.Errorf("it reports the damage %q", a.Damage)
 		}
 	})

@@ -33,7 +33,10 @@ func marked(list, round []ListEntry) []ListEntry {
 	for i := range list {
 		e := &list[i]
 		if at := slices.IndexFunc(round, func(x ListEntry) bool { return x.ID == e.ID }); at >= 0 {
-			e.Near, e.Silent, e.Late, e.RPC = round[at].Near, round[at].Silent, round[at].Late, round[at].RPC
+			e.Near = round[at].Near
+			e.Silent = round[at].Silent
+			e.Late = round[at].Late
+			e.RPC = round[at].RPC
 		}
 	}
 	return list

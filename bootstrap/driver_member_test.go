@@ -90,7 +90,9 @@ func (n *vnode) Stop(context.Context) error {
 func (n *vnode) Discard(context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.ready, n.dir, n.began = nil, rules.DataNone, nil
+	n.ready = nil
+	n.dir = rules.DataNone
+	n.began = nil
 	return nil
 }
 

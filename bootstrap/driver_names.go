@@ -111,7 +111,8 @@ func (d *Driver) noteMissing(now time.Time) {
 		case asksLeader || (s.machine && !missing[s.name.String()]) || (!s.machine && !some):
 			s.missing = time.Time{}
 		case s.missing.IsZero():
-			if s.missing = now; s.lookedUp {
+			s.missing = now
+			if s.lookedUp {
 				s.next = now
 			}
 		}
@@ -173,7 +174,9 @@ func (d *Driver) runLookup(n Name) found {
 func (s *source) store(l found) (news bool) {
 	now := time.Now()
 	news = !s.lookedUp || !slices.Equal(s.at, l.at) || (s.err == nil) != (l.err == nil)
-	s.found, s.lookedUp, s.busy = l, true, false
+	s.found = l
+	s.lookedUp = true
+	s.busy = false
 	s.worked = s.worked || l.err == nil || len(l.at) > 0
 	switch {
 	case now.Sub(s.missing) < lookupEagerFor:
@@ -238,7 +241,10 @@ func (d *Driver) named(src *source, now time.Time) rules.Seed {
 			s.All = append(s.All, x.By)
 		}
 		if s.By == "" && (x.By != "" || s.Text == "" || x.Fault != FaultSilent) {
-			s.Addr, s.By, s.Fault, s.Text = at, x.By, x.Fault, x.Text
+			s.Addr = at
+			s.By = x.By
+			s.Fault = x.Fault
+			s.Text = x.Text
 		}
 	}
 	if as := s.By + string(s.Fault); as != src.as {

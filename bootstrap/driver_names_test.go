@@ -336,7 +336,8 @@ func TestOpenList(t *testing.T) {
 			var calls atomic.Int32
 			n := w.add(1, 1, "dns:app")
 			n.search.Pools, n.search.Discover = nil, func(context.Context) ([]string, error) {
-				if calls.Add(1); !mended.Load() {
+				calls.Add(1)
+				if !mended.Load() {
 					return nil, errors.New("no credentials")
 				}
 				return []string{"10.0.0.1"}, nil
@@ -371,7 +372,8 @@ func TestPartEndsWithTheProcess(t *testing.T) {
 			t.Fatal(err)
 		}
 		part()
-		if time.Sleep(time.Minute); !n.driver.State().Left {
+		time.Sleep(time.Minute)
+		if !n.driver.State().Left {
 			t.Errorf("a person took it out, and it is back\n%s", w)
 		}
 	})

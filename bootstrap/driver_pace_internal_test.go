@@ -42,7 +42,8 @@ func TestNewsAmidARound(t *testing.T) {
 		d.ask()
 		d.step()
 		start := time.Now()
-		if d.awaitRound(); time.Since(start) > roundGap {
+		d.awaitRound()
+		if time.Since(start) > roundGap {
 			t.Errorf("the next round began after %v", time.Since(start))
 		}
 	})

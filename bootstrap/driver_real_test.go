@@ -101,7 +101,9 @@ func (w *fleet) soon(what string, ok func() bool) time.Duration {
 // The tests of this file do not run in parallel. A question has one second, handshake included, and
 // under the race detector the handshakes of two clusters on one processor take longer.
 func TestThreeForm(t *testing.T) {
-	w, secret, sockets := newFleet(t), pki.NewSecret(), bases(t, 3)
+	w := newFleet(t)
+	secret := pki.NewSecret()
+	sockets := bases(t, 3)
 	join := joinOf(sockets)
 	var nodes []*vnode
 	for i, s := range sockets {
@@ -137,7 +139,9 @@ func TestThreeForm(t *testing.T) {
 // two that wait for a third: each says what is wrong, and nothing is formed with
 // them.
 func TestStrangersStayOut(t *testing.T) {
-	w, secret, sockets := newFleet(t), pki.NewSecret(), bases(t, 4)
+	w := newFleet(t)
+	secret := pki.NewSecret()
+	sockets := bases(t, 4)
 	join := joinOf(sockets[:3])
 	a := w.startReal(1, sockets[0], join, "acme", secret)
 	b := w.startReal(2, sockets[1], join, "acme", secret)
@@ -160,7 +164,9 @@ func TestStrangersStayOut(t *testing.T) {
 
 // TestCutOffWhileForming cuts one of three off at its start and lets it in.
 func TestCutOffWhileForming(t *testing.T) {
-	w, secret, sockets := newFleet(t), pki.NewSecret(), bases(t, 3)
+	w := newFleet(t)
+	secret := pki.NewSecret()
+	sockets := bases(t, 3)
 	join := joinOf(sockets)
 	a := w.startReal(1, sockets[0], join, "acme", secret)
 	b := w.startReal(2, sockets[1], join, "acme", secret)

@@ -167,19 +167,30 @@ func (d *Driver) nodeStatus(v rules.Seen, p Peer) NodeStatus {
 		RPCAddr: v.Addr, RPCFault: v.Fault, RPCText: v.Text, Clash: v.Clash, RPCFor: v.For, Stable: v.Stable}
 	n.Founder = Founder{ID: v.ID, Gossip: p.Gossip, RPC: p.RPC}
 	if at, known := rules.Find(d.state.Peers, v.ID); known && p.ID == "" {
-		n.Name, n.Founder.Gossip, n.Founder.RPC = d.state.Peers[at].Name, d.state.Peers[at].Gossip, d.state.Peers[at].RPC
+		n.Name = d.state.Peers[at].Name
+		n.Founder.Gossip = d.state.Peers[at].Gossip
+		n.Founder.RPC = d.state.Peers[at].RPC
 	}
 	if m := d.nodes[v.ID]; m != nil {
 		n.RPC = m.fresh
 	}
-	if n.Unasked = !n.RPC && d.round > 0 && d.addrs[v.Addr] == nil; n.Unasked {
-		n.RPCFault, n.RPCText, n.RPCFor = rules.FaultNone, "", 0
+	n.Unasked = !n.RPC && d.round > 0 && d.addrs[v.Addr] == nil
+	if n.Unasked {
+		n.RPCFault = rules.FaultNone
+		n.RPCText = ""
+		n.RPCFor = 0
 	}
 	if a := v.Answer; a != nil {
 		if n.RPC {
 			n.Answer = a
 		}
-		n.Name, n.Version, n.Boot, n.Starts, n.Member, n.Voters, n.Founder = a.Name, a.Version, a.Boot, a.Starts, a.Member, a.Voters, a.Advertise
+		n.Name = a.Name
+		n.Version = a.Version
+		n.Boot = a.Boot
+		n.Starts = a.Starts
+		n.Member = a.Member
+		n.Voters = a.Voters
+		n.Founder = a.Advertise
 		n.Leaderless, n.Yields = a.Leaderless, a.Yields != (Hash{})
 		if n.Phase != Served || a.Member != (Hash{}) {
 			n.Phase = attestedPhase(a)

@@ -97,7 +97,9 @@ func (d *Driver) recordLate() {
 
 // observeLog adds the position of the member's last log entry to the view.
 func (d *Driver) observeLog() {
-	d.view.End, d.view.Runs, d.view.Leads = d.data.End, d.running, false
+	d.view.End = d.data.End
+	d.view.Runs = d.running
+	d.view.Leads = false
 	if !d.running || d.changing == nil {
 		return
 	}
@@ -167,7 +169,9 @@ func (d *Driver) showVerdict() {
 // MayTakeOver calls [rules.MayTakeOver] with the answers of the last round. It uses only the fields Lost,
 // After and Open of w.
 func (s DriverStatus) MayTakeOver(w rules.Word) rules.Verdict {
-	w.List, w.Leader, w.Gossip = s.round.list, s.round.leader, nil
+	w.List = s.round.list
+	w.Leader = s.round.leader
+	w.Gossip = nil
 	for _, n := range s.Nodes {
 		if n.Gossip {
 			w.Gossip = append(w.Gossip, n.ID)

@@ -103,7 +103,8 @@ func (l *capListener) count(host netip.Addr, n int) *hostPermits {
 		h = &hostPermits{taken: make(chan struct{}, rpcPerHost)}
 		l.hosts[host] = h
 	}
-	if h.users += n; h.users == 0 {
+	h.users += n
+	if h.users == 0 {
 		delete(l.hosts, host)
 	}
 	return h

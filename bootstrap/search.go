@@ -116,7 +116,8 @@ func (s Search) discover(ctx context.Context, port int, local bool) found {
 	}
 	wg.Wait()
 	for i, e := range each {
-		if f.add(local, e.at...); e.loopback.IsValid() {
+		f.add(local, e.at...)
+		if e.loopback.IsValid() {
 			f.loopback = e.loopback
 		}
 		if f.err == nil && e.err != nil {

@@ -101,7 +101,9 @@ var behaviours = map[string]behaviour{
 		}
 	},
 	"makes halves of a client": func(ctx context.Context, c *clientv3.Client, at string) string {
-		kv, leases, watcher := clientv3.NewKV(c), clientv3.NewLease(c), clientv3.NewWatcher(c)
+		kv := clientv3.NewKV(c)
+		leases := clientv3.NewLease(c)
+		watcher := clientv3.NewWatcher(c)
 		defer leases.Close()
 		defer watcher.Close()
 		w := watcher.Watch(ctx, at, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithCreatedNotify())

@@ -235,7 +235,9 @@ func testShared(t *testing.T, dial func() *recipes.Client) {
 
 // testElection: one leads, an observer elsewhere is told, and the next one follows.
 func testElection(t *testing.T, dial func() *recipes.Client) {
-	a, b, c := dial().Election("x"), dial().Election("x"), dial().Election("x")
+	a := dial().Election("x")
+	b := dial().Election("x")
+	c := dial().Election("x")
 	first, err := a.Campaign(t.Context(), "a")
 	if err != nil {
 		t.Fatal(err)
@@ -252,7 +254,8 @@ func testElection(t *testing.T, dial func() *recipes.Client) {
 		if l.Fence == 0 {
 			break
 		}
-		if seen += l.Value; seen == "a" {
+		seen += l.Value
+		if seen == "a" {
 			if err := first.Resign(t.Context()); err != nil {
 				t.Error(err)
 			}
@@ -310,7 +313,8 @@ func testQueue(t *testing.T, dial func() *recipes.Client) {
 	defer cancel()
 	var got []int
 	err := recipes.NewQueue[int](dial(), "x").Consume(ctx, 1, func(_ context.Context, d *recipes.Delivery[int]) error {
-		if got = append(got, d.Value); len(got) == items {
+		got = append(got, d.Value)
+		if len(got) == items {
 			cancel()
 		}
 		return nil

@@ -68,7 +68,8 @@ func committedBytes(log *raft.MemoryStorage, applied, committed uint64, most int
 	first, _ := log.FirstIndex() // later than applied while the member installs a copy of the database
 	for from := max(applied+1, first); size < most; {
 		last, _ := log.LastIndex()
-		if last = min(last, committed); from > last {
+		last = min(last, committed)
+		if from > last {
 			break
 		}
 		entries, err := log.Entries(from, last+1, uint64(most))

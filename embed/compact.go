@@ -113,7 +113,9 @@ func (c *compactor) decide(l look) int64 {
 	if target <= c.asked { // no new revision since the last compaction
 		return 0
 	}
-	c.last, c.asked, c.live = l.at, target, l.inUse
+	c.last = l.at
+	c.asked = target
+	c.live = l.inUse
 	return target
 }
 
@@ -133,7 +135,8 @@ func (c *compactor) long(l look, pressed bool) (target int64) {
 	if pressed || l.rev-l.first >= longRevisions || l.at.Sub(c.firstAt) >= longEvery {
 		target = (l.first + l.rev + 1) / 2
 	}
-	if target = max(target, l.removed); target <= l.first {
+	target = max(target, l.removed)
+	if target <= l.first {
 		return 0
 	}
 	return target

@@ -63,7 +63,8 @@ func TestCompactorHurriesForHistory(t *testing.T) {
 		asked, history := 0, int64(0)
 		for s := range 300 {
 			l := look{at: at(time.Duration(s) * time.Second), rev: int64(10 * s), inUse: (tt.live + history) << 20, quota: quota << 20, leader: true}
-			if history += tt.grows; c.decide(l) != 0 {
+			history += tt.grows
+			if c.decide(l) != 0 {
 				asked++
 				history = min(history, tt.grows*int64(pressedHistory/time.Second))
 			}
@@ -131,7 +132,9 @@ func TestCompactorKeepsHistory(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		var c compactor
 		var past []revisionAt
-		now, rev, lastTarget := epoch, int64(1), int64(0)
+		now := epoch
+		rev := int64(1)
+		lastTarget := int64(0)
 		for range 2000 {
 			now = now.Add(time.Duration(r.IntN(3000)) * time.Millisecond)
 			if r.IntN(3) > 0 {
@@ -216,7 +219,9 @@ func TestCompactorKeepsHistoryForApplications(t *testing.T) {
 		var c compactor
 		l := look{first: -1, quota: 1_000_000, leader: true, apps: true}
 		for s := int64(0); s <= tt.second; s++ {
-			l.at, l.rev, l.inUse = at(time.Duration(s)*time.Second), s*tt.pace, s*tt.grows
+			l.at = at(time.Duration(s) * time.Second)
+			l.rev = s * tt.pace
+			l.inUse = s * tt.grows
 			if l.rev >= tt.removed {
 				l.removed = tt.removed
 			}

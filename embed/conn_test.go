@@ -26,7 +26,9 @@ func TestMadeOfClient(t *testing.T) {
 	for who, c := range map[string]*clientv3.Client{"the member's client": m.Client(), "the seat's client": seat.Client()} {
 		t.Run(who, func(t *testing.T) {
 			ctx := t.Context()
-			kv, leases, watcher := clientv3.NewKV(c), clientv3.NewLease(c), clientv3.NewWatcher(c)
+			kv := clientv3.NewKV(c)
+			leases := clientv3.NewLease(c)
+			watcher := clientv3.NewWatcher(c)
 			defer leases.Close()
 			defer watcher.Close()
 			l, err := leases.Grant(ctx, 60)
@@ -181,7 +183,10 @@ func TestRecipesOfEtcd(t *testing.T) {
 	cfg.Socket = shortDir(t) + "/s"
 	m := startReady(t, cfg)
 	for i, c := range []*clientv3.Client{m.Client(), dial(t, cfg.Socket)} {
-		ctx, conn, name, post := t.Context(), c.ActiveConnection(), []byte(fmt.Sprint("lock", i)), []byte(fmt.Sprint("post", i))
+		ctx := t.Context()
+		conn := c.ActiveConnection()
+		name := []byte(fmt.Sprint("lock", i))
+		post := []byte(fmt.Sprint("post", i))
 		locks, elections := v3lockpb.NewLockClient(conn), v3electionpb.NewElectionClient(conn)
 		held, err := locks.Lock(ctx, &v3lockpb.LockRequest{Name: name})
 		if err != nil {

@@ -69,7 +69,9 @@ func TestAnswersAreOwn(t *testing.T) {
 
 // answers are calls that have every kind of answer.
 func answers(c *clientv3.Client, lease *clientv3.LeaseGrantResponse) map[string]func(context.Context) (any, error) {
-	all, keys, prev := clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithPrevKV()
+	all := clientv3.WithPrefix()
+	keys := clientv3.WithKeysOnly()
+	prev := clientv3.WithPrevKV()
 	reads := []clientv3.Op{clientv3.OpGet("own/", all), clientv3.OpGet("own/", all, keys), clientv3.OpGet("own/b", keys)}
 	touch := clientv3.OpPut("own/a", "", clientv3.WithIgnoreValue(), clientv3.WithIgnoreLease(), prev)
 	writes := append([]clientv3.Op{touch, clientv3.OpDelete("own/c", prev)}, reads...)

@@ -69,7 +69,8 @@ func (h *failover) watch(next http.Handler) http.Handler {
 func (h *failover) count(id uint64, n int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.streams[id] += n; h.streams[id] == 0 {
+	h.streams[id] += n
+	if h.streams[id] == 0 {
 		wait.Signal(h.ended)
 	}
 }
@@ -243,7 +244,8 @@ func (m *Member) inherit(dead uint64) {
 			s.prefer()
 		case <-m.life.Done():
 		}
-		if t.Stop(); m.life.Err() != nil {
+		t.Stop()
+		if m.life.Err() != nil {
 			return
 		}
 	}

@@ -187,7 +187,8 @@ func TestSuccessionUnable(t *testing.T) {
 	for range 20 {
 		at += s.next(at, 0, 0).wait
 	}
-	if s.unable(); s.next(at, 0, 0).wait != s.election/200 {
+	s.unable()
+	if s.next(at, 0, 0).wait != s.election/200 {
 		t.Error("it rests as if it had asked")
 	}
 }
@@ -228,7 +229,8 @@ func TestHeirsFollowEtcd(t *testing.T) {
 		c := etcdembed.NewConfig()
 		c.PreVote = preVote
 		h := newFailover()
-		if h.follow(c); h.off == preVote {
+		h.follow(c)
+		if h.off == preVote {
 			t.Errorf("with pre-votes %t they are off: %t", preVote, h.off)
 		}
 	}

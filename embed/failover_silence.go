@@ -32,7 +32,8 @@ func (s *silence) follow(ctx context.Context, election time.Duration, rank func(
 	var handled int64 // the last answer before the silence that was handled
 	for left := election; wait.Sleep(ctx, left); {
 		last := s.answered.Load()
-		if left = election - time.Since(s.began) + time.Duration(last); left > 0 {
+		left = election - time.Since(s.began) + time.Duration(last)
+		if left > 0 {
 			continue
 		}
 		left = election
@@ -52,7 +53,8 @@ func (m *Member) standAfterSilence() {
 	var term uint64
 	rank := func() int {
 		s := m.private.Raft.Status()
-		if term = s.GetTerm(); s.RaftState != raft.StateFollower || s.Lead == raft.None {
+		term = s.GetTerm()
+		if s.RaftState != raft.StateFollower || s.Lead == raft.None {
 			return -1
 		}
 		return rankOf(s.ID, s.Lead, m.Members())

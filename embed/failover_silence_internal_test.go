@@ -53,7 +53,8 @@ func TestAnswersEndSilence(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if h.sent(message); h.silence.answered.Load() > 0 != want {
+		h.sent(message)
+		if h.silence.answered.Load() > 0 != want {
 			t.Errorf("%v counts as an answer: %t", kind, !want)
 		}
 	}

@@ -180,7 +180,9 @@ func TestStandWhileTheLogIsRead(t *testing.T) {
 	for i := range times {
 		var lead, fresh, other string
 		eventually(t, "there is one leader", func() bool {
-			lead, fresh, other = "", "", ""
+			lead = ""
+			fresh = ""
+			other = ""
 			for name, m := range members {
 				switch s := m.Status(); {
 				case s.Leader == s.ID:

@@ -32,7 +32,9 @@ func TestHashesOfEqualData(t *testing.T) {
 			<-m.Ready()
 			ms[i] = m
 		}
-		random, compared, refused := rand.New(rand.NewPCG(1, 1)), 0, 0
+		random := rand.New(rand.NewPCG(1, 1))
+		compared := 0
+		refused := 0
 		for round := range 300 {
 			var rev int64
 			for n := 1 + random.IntN(5); n > 0; n-- {
@@ -67,7 +69,8 @@ func TestHashesOfEqualData(t *testing.T) {
 				if r == nil {
 					refused++
 				} else if r.CompactRevision == leader.CompactRevision {
-					if compared++; r.Hash != leader.Hash {
+					compared++
+					if r.Hash != leader.Hash {
 						t.Fatalf("round %d, revision %d: the member that is behind says %x, the other one %x", round, rev, r.Hash, leader.Hash)
 					}
 				}

@@ -81,8 +81,14 @@ func TestEnter(t *testing.T) {
 	}
 	was["silent"] = silentURL(t) // holds nobody up
 	c := fast(t)
-	c.Name, c.PeerURL, c.InitialCluster, c.RaftID, c.Governed = "again", url, was, id, nobody
-	c.Socket, c.Tick, c.Election = shortDir(t)+"/s", 50*time.Millisecond, time.Second
+	c.Name = "again"
+	c.PeerURL = url
+	c.InitialCluster = was
+	c.RaftID = id
+	c.Governed = nobody
+	c.Socket = shortDir(t) + "/s"
+	c.Tick = 50 * time.Millisecond
+	c.Election = time.Second
 	var copied atomic.Bool
 	c.Logger = slog.New(slog.NewTextHandler(listener(func(line string) {
 		if strings.Contains(line, "received and saved database snapshot") {
@@ -116,7 +122,8 @@ func TestEnter(t *testing.T) {
 		t.Errorf("under another ID: %v, want ErrOtherMember", err)
 	}
 	c.RaftID = id
-	if m = start(t, c); m.Status().ID != id {
+	m = start(t, c)
+	if m.Status().ID != id {
 		t.Errorf("restarted it runs as %x, want %x", m.Status().ID, id)
 	}
 }

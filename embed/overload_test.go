@@ -270,7 +270,9 @@ func TestReserve(t *testing.T) {
 		}
 		defer m.Stop(t.Context())
 		<-m.Ready()
-		c, ctx, value := m.Client(), t.Context(), strings.Repeat("x", 2<<10)
+		c := m.Client()
+		ctx := t.Context()
+		value := strings.Repeat("x", 2<<10)
 		fill := func(ctx context.Context, prefix string) (n int) {
 			for refused := 0; refused < 3 && n < quota>>10; {
 				if n%16 == 0 {

@@ -20,7 +20,8 @@ func TestLateness(t *testing.T) {
 		{latePeriod, time.Millisecond, false},
 	} {
 		now = now.Add(step.pause + step.took)
-		if l = l.after(step.took, now); l.slow(now) != step.slow {
+		l = l.after(step.took, now)
+		if l.slow(now) != step.slow {
 			t.Errorf("after read %d, slow is %t", i, !step.slow)
 		}
 	}

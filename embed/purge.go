@@ -99,7 +99,8 @@ func (m *Member) purgeOnce() error {
 			return err
 		}
 		err = os.Remove(f.Name())
-		if f.Close(); err != nil {
+		f.Close()
+		if err != nil {
 			return err
 		}
 	}

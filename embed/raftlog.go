@@ -79,7 +79,8 @@ func beyond(log *raft.MemoryStorage, most int) uint64 {
 	}
 	size := 0
 	for _, e := range slices.Backward(entries) {
-		if size += max(len(e.GetData()), entryLeast); size > most {
+		size += max(len(e.GetData()), entryLeast)
+		if size > most {
 			return e.GetIndex()
 		}
 	}

@@ -55,7 +55,9 @@ func TestExpiryOfEarlierTerm(t *testing.T) {
 	ms := startCluster(t, 3)
 	l := leader(t, ms)
 	c, other, before := l.Client(), without(ms, l)[0], l.Status().Term
-	listed, proposed, overdue := grant(t, c), grant(t, c), grant(t, c)
+	listed := grant(t, c)
+	proposed := grant(t, c)
+	overdue := grant(t, c)
 	lead := func(m *embed.Member) {
 		eventually(t, "the member leads", func() bool {
 			now := leader(t, ms)

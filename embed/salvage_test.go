@@ -30,7 +30,8 @@ func TestSalvage(t *testing.T) {
 	for i := range 30 {
 		r, err := m.Client().Put(ctx, fmt.Sprintf("key-%02d", i), "v")
 		must(err)
-		if revisions = append(revisions, r.Header.Revision); i == 9 {
+		revisions = append(revisions, r.Header.Revision)
+		if i == 9 {
 			must(m.SendSnapshot(ctx, &early))
 		}
 	}

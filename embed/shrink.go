@@ -49,7 +49,8 @@ func (m *Member) shrink() {
 		} else if err = m.countFreed(&freed); err == nil {
 			err = m.shrinkIfIdle(&idle, first)
 		}
-		if pause = lookEvery; err != nil && m.life.Err() == nil {
+		pause = lookEvery
+		if err != nil && m.life.Err() == nil {
 			pause = shrinkAgain
 			m.log.Warn("the database cannot be defragmented", "member", m.cfg.Name, "error", err)
 		}

@@ -28,7 +28,9 @@ func TestVirtualQuota(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-m.Ready()
-		c, ctx, value := m.Client(), t.Context(), strings.Repeat("x", 256<<10)
+		c := m.Client()
+		ctx := t.Context()
+		value := strings.Repeat("x", 256<<10)
 		n := 0
 		for ; !errors.Is(err, rpctypes.ErrNoSpace) && n < 100; n++ { // of the one before nobody may know
 			_, err = c.Put(ctx, fmt.Sprint("k", n), value)
@@ -69,7 +71,9 @@ func TestReserveOutlastsCompaction(t *testing.T) {
 		}
 		defer m.Stop(t.Context())
 		<-m.Ready()
-		c, ctx, s := m.Client(), t.Context(), m.Server()
+		c := m.Client()
+		ctx := t.Context()
+		s := m.Server()
 		for i := 0; s.Backend().SizeInUse() < quota/8*7; i++ {
 			if _, err := c.Txn(ctx).Then(clientv3.OpPut(fmt.Sprint("k", i), strings.Repeat("x", 15<<10)), clientv3.OpPut("counter", "")).Commit(); err != nil {
 				t.Fatal(err)
@@ -100,7 +104,9 @@ func TestShrinkKeepsCopiesOut(t *testing.T) {
 	cfg := fast(t)
 	cfg.QuotaBytes = 16 << 20
 	m := startReady(t, cfg)
-	c, ctx, s := m.Client(), t.Context(), m.Server()
+	c := m.Client()
+	ctx := t.Context()
+	s := m.Server()
 	for i := 0; s.Backend().Size() <= cfg.QuotaBytes/8*7; i++ {
 		if _, err := c.Put(ctx, fmt.Sprint("k", i), strings.Repeat("x", 64<<10)); err != nil {
 			t.Fatal(err)

@@ -65,7 +65,8 @@ func untilDismissed(dismissed <-chan struct{}, ss grpc.ServerStream, method stri
 	})
 	err := serve(bound)
 	end(nil)
-	if ending.Wait(); context.Cause(ctx) == errDismissed {
+	ending.Wait()
+	if context.Cause(ctx) == errDismissed {
 		return errDismissed
 	}
 	return err

@@ -54,7 +54,9 @@ func newSpaceGuard(min int64, dirs ...string) *spaceGuard {
 // look measures the free space on the disks. If a disk cannot be read, the previous
 // values stay.
 func (g *spaceGuard) look() {
-	least, files, few := int64(-1), int64(disk.Unlimited), false
+	least := int64(-1)
+	files := int64(disk.Unlimited)
+	few := false
 	for _, d := range g.dirs {
 		free, err := disk.Look(d)
 		if err != nil {

@@ -21,7 +21,8 @@ func TestGuardCountsInodes(t *testing.T) {
 	dir := t.TempDir()
 	testenv.Mount(t, dir, "size=1g,nr_inodes=1000")
 	g := newSpaceGuard(defaultMinFree, dir)
-	if g.look(); g.refusal() != nil {
+	g.look()
+	if g.refusal() != nil {
 		t.Fatalf("with room: %v", g.refusal())
 	}
 	var files []string
@@ -45,13 +46,15 @@ func TestGuardCountsInodes(t *testing.T) {
 	for _, f := range files[:100] {
 		os.Remove(f)
 	}
-	if g.look(); g.refusal() == nil {
+	g.look()
+	if g.refusal() == nil {
 		t.Error("writes go on with 100 free: they would stop again at once")
 	}
 	for _, f := range files[100:200] {
 		os.Remove(f)
 	}
-	if g.look(); g.refusal() != nil {
+	g.look()
+	if g.refusal() != nil {
 		t.Errorf("with room again: %v", g.refusal())
 	}
 }

@@ -16,7 +16,9 @@ import (
 func TestCopySparesItsVoter(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
-	ctx, c, j := t.Context(), fast(t), fast(t)
+	ctx := t.Context()
+	c := fast(t)
+	j := fast(t)
 	c.MinFreeBytes = 1 << 60
 	voter := start(t, c)
 	waitFor(t, "ready", voter.Ready())

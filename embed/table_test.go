@@ -190,7 +190,10 @@ func child(name string) int {
 		rep.Text = err.Error()
 		var p *problem.Error
 		if errors.As(err, &p) {
-			rep.Code, rep.What, rep.Why, rep.Do = p.Code, p.What, p.Why, p.Do
+			rep.Code = p.Code
+			rep.What = p.What
+			rep.Why = p.Why
+			rep.Do = p.Do
 		}
 		for _, s := range sentinels {
 			if errors.Is(err, s) {

@@ -43,7 +43,8 @@ func TestUntestedEtcd(t *testing.T) {
 			c.drop(&p)
 			return p, []string{c.field}
 		}
-		if cfg.AllowUntestedEtcd = false; c.risky {
+		cfg.AllowUntestedEtcd = false
+		if c.risky {
 			m, err := startWith(t.Context(), cfg, lacking)
 			if err == nil {
 				m.Stop(context.Background())

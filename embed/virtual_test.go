@@ -39,7 +39,9 @@ func TestVirtualLeases(t *testing.T) {
 	var virtual time.Duration
 	for range 100 {
 		virtually(t, func(t *testing.T, m *embed.Member) {
-			c, ctx, start := m.Client(), t.Context(), time.Now()
+			c := m.Client()
+			ctx := t.Context()
+			start := time.Now()
 			const ttl = 5 * time.Second
 			l, err := c.Grant(ctx, int64(ttl/time.Second))
 			if err != nil {
@@ -82,7 +84,9 @@ func TestVirtualChurnStaysUnderQuota(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-m.Ready()
-		c, ctx, value := m.Client(), t.Context(), strings.Repeat("x", size)
+		c := m.Client()
+		ctx := t.Context()
+		value := strings.Repeat("x", size)
 		written := 0
 		for s := range 150 {
 			for i := range perSecond {

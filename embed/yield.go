@@ -51,7 +51,8 @@ func (s *slowness) look(st raft.Status) bool {
 	} else {
 		s.score = max(s.score-1, 0)
 	}
-	if s.stuck = 0; behind {
+	s.stuck = 0
+	if behind {
 		s.stuck = own
 	}
 	return s.score >= slowLooks

@@ -80,7 +80,8 @@ func TestShrinker(t *testing.T) {
 		step, after := keepFile, time.Duration(0)
 		for d := time.Duration(0); d < time.Hour && step == keepFile; d += time.Second {
 			c.look.at = began.Add(d)
-			if step = s.decide(c.look); step != keepFile {
+			step = s.decide(c.look)
+			if step != keepFile {
 				after = d
 			}
 		}

@@ -215,7 +215,8 @@ func waitfor(ts *testscript.TestScript, neg bool, args []string) {
 	re := regexp.MustCompile("(?m)" + args[1])
 	var text []byte
 	for end := time.Now().Add(90 * time.Second); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
-		if text, _ = os.ReadFile(ts.MkAbs(args[0])); re.Match(text) {
+		text, _ = os.ReadFile(ts.MkAbs(args[0]))
+		if re.Match(text) {
 			return
 		}
 	}

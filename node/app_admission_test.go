@@ -32,7 +32,9 @@ func passwordFile(t *testing.T, text string) string {
 // A port with a CA of its own admits each certificate of that CA, and no other. The node makes and revokes none.
 func TestAppOwnCA(t *testing.T) {
 	t.Parallel()
-	a, end, port := newAuthority(t), time.Now().Add(24*time.Hour), ports(t, 2)
+	a := newAuthority(t)
+	end := time.Now().Add(24 * time.Hour)
+	port := ports(t, 2)
 	own := a.member(t, "etcd", end)
 	n, ctx := start(t, node.Config{Apps: []node.App{
 		{Name: "k8s", Port: port, CAFile: own.CAFile, CertFile: own.CertFile, KeyFile: own.KeyFile},
@@ -85,7 +87,8 @@ func TestAppPlain(t *testing.T) {
 		r := sure(http.NewRequestWithContext(ctx, "GET", fmt.Sprint("http://127.0.0.1:", port, "/v1/locks"), nil))
 		r.Host = host
 		a := sure(web.RoundTrip(r))
-		if a.Body.Close(); a.StatusCode != want {
+		a.Body.Close()
+		if a.StatusCode != want {
 			t.Errorf("%s: %s", host, a.Status)
 		}
 	}
@@ -142,7 +145,10 @@ func TestAppAdmissionRefused(t *testing.T) {
 func TestAppsOfRestoredData(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx, cfgs, port, password := within(t, time.Minute), machines(t, 3), ports(t, 2), passwordFile(t, "p")
+	ctx := within(t, time.Minute)
+	cfgs := machines(t, 3)
+	port := ports(t, 2)
+	password := passwordFile(t, "p")
 	source := start(t, node.Config{})
 	put(t, ctx, source)
 	saved := sure(source.SaveSnapshot(ctx))

@@ -131,7 +131,9 @@ func TestAppCertificates(t *testing.T) {
 // With a CA of one's own, that signs for applications too.
 func TestAppOwnCertificates(t *testing.T) {
 	t.Parallel()
-	a, end, port := newAuthority(t), time.Now().Add(24*time.Hour), ports(t, 1)
+	a := newAuthority(t)
+	end := time.Now().Add(24 * time.Hour)
+	port := ports(t, 1)
 	cfg := node.Config{TLS: a.member(t, "acme member", end), Apps: []node.App{{Name: "traefik", Port: port, Listen: "0.0.0.0"}}}
 	open := cfg
 	open.TLS.AllowedCNs = nil
@@ -184,7 +186,8 @@ func TestAppPortAsEtcd(t *testing.T) {
 	}
 	for events := 0; events < 4; {
 		a := sure(stream.Recv())
-		if events += len(a.Events); a.WatchId != 0 || a.Canceled {
+		events += len(a.Events)
+		if a.WatchId != 0 || a.Canceled {
 			t.Fatalf("the first watch has the ID %d, and has ended: %v", a.WatchId, a.Canceled)
 		}
 	}

@@ -44,7 +44,8 @@ func appEtcd(t *testing.T, cfg clientv3.Config) *clientv3.Client {
 func appAsk(ctx context.Context, by *http.Transport, method, url, body string, headers ...string) (string, error) {
 	r := sure(http.NewRequestWithContext(ctx, method, url, strings.NewReader(body)))
 	for h := range slices.Chunk(headers, 2) {
-		if r.Header.Set(h[0], h[1]); h[0] == "Host" {
+		r.Header.Set(h[0], h[1])
+		if h[0] == "Host" {
 			r.Host = h[1]
 		}
 	}

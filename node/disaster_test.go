@@ -114,7 +114,9 @@ func TestCopiedDisk(t *testing.T) {
 	twin := other(t, node.Config{}, "twin")
 	copyDir(t, c.DataDir, twin.DataDir)
 	c2 := c
-	c2.Name, c2.DataDir, c2.BasePort = twin.Name, twin.DataDir, twin.BasePort
+	c2.Name = twin.Name
+	c2.DataDir = twin.DataDir
+	c2.BasePort = twin.BasePort
 	copied, stopCopy := startProcess(t, c2) // first, or it would find the original and not start
 	remotely(t, "the copy has started", copied, func(s node.Status) bool { return s.Phase != node.Starting })
 	original, stopOriginal := startProcess(t, c)
@@ -124,7 +126,8 @@ func TestCopiedDisk(t *testing.T) {
 				return false
 			}
 			for _, p := range s.Problems {
-				if end = logEnd.FindString(p.Do); end != "" {
+				end = logEnd.FindString(p.Do)
+				if end != "" {
 					return true
 				}
 			}

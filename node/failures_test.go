@@ -97,7 +97,8 @@ func TestFailuresReachTheNode(t *testing.T) {
 				if wanted && (!strings.Contains(e.Error, reason) || strings.Contains(e.Text, reason) || !strings.Contains(string(logged), reason)) {
 					t.Errorf("the event is %+v, and the log\n%s", e, logged)
 				}
-				if delete(missing, e.Type); len(missing) == 0 {
+				delete(missing, e.Type)
+				if len(missing) == 0 {
 					break
 				}
 			}

@@ -140,7 +140,9 @@ func (g *Guard) take(f *os.File) (*Legacy, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.node, l.leases, l.closed = s.ID, list.Leases, list.Closed
+	l.node = s.ID
+	l.leases = list.Leases
+	l.closed = list.Closed
 	return l, nil
 }
 

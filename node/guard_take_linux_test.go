@@ -92,7 +92,8 @@ func TestTakeFromReadOnlyDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if left.Drop(); left.Empty() {
+	left.Drop()
+	if left.Empty() {
 		t.Error("it held nothing")
 	}
 }
@@ -109,7 +110,8 @@ func TestTakeOfAClosedNode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if left.Drop(); left.Empty() || left.Closed() != closed {
+		left.Drop()
+		if left.Empty() || left.Closed() != closed {
 			t.Errorf("closed: %v, not %v", left.Closed(), closed)
 		}
 	}

@@ -79,7 +79,10 @@ func (n control) mounted(o HandlerOptions) http.Handler {
 	}
 	if o.Hold {
 		holds, before := n.core.Holds(), http.NewServeMux()
-		holds.API, holds.Remote, holds.NoSettings, holds.Caller = a, true, !o.Write, n.core.Audit.RemoteCaller
+		holds.API = a
+		holds.Remote = true
+		holds.NoSettings = !o.Write
+		holds.Caller = n.core.Audit.RemoteCaller
 		holds.Route(before)
 		before.Handle("/", h)
 		h = before

@@ -52,7 +52,8 @@ func TestHandlerOptions(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if resp.Body.Close(); resp.StatusCode != row.want[i] {
+			resp.Body.Close()
+			if resp.StatusCode != row.want[i] {
 				t.Errorf("%+v: %s: %s, want %d", o, row.request, resp.Status, row.want[i])
 			}
 		}
@@ -90,7 +91,8 @@ func TestHandlerTopics(t *testing.T) {
 		}
 		r := ask("GET /", "")
 		page, _ := io.ReadAll(r.Body)
-		if r.Body.Close(); strings.Contains(string(page), `<section id="topics"`) != c.Topics {
+		r.Body.Close()
+		if strings.Contains(string(page), `<section id="topics"`) != c.Topics {
 			t.Errorf("%+v: the page has topics: %t", c.HandlerOptions, !c.Topics)
 		}
 		for { // a reading that takes too long is left out
@@ -108,7 +110,8 @@ func TestHandlerTopics(t *testing.T) {
 		}
 		for i, request := range requests {
 			r := ask(request, "{}")
-			if r.Body.Close(); r.StatusCode != c.want[i] {
+			r.Body.Close()
+			if r.StatusCode != c.want[i] {
 				t.Errorf("%+v: %s: %s, want %d", c.HandlerOptions, request, r.Status, c.want[i])
 			}
 		}

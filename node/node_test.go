@@ -224,7 +224,9 @@ func TestCloseEndsWhatIsHeld(t *testing.T) {
 // A callback that goes on keeps its lease, and nothing of the disk.
 func TestCloseBesideCallback(t *testing.T) {
 	n := start(t, node.Config{CloseTimeout: time.Millisecond})
-	began, end, ended := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	began := make(chan struct{})
+	end := make(chan struct{})
+	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
 		n.Mutex("x").Do(t.Context(), func(context.Context, *recipes.Held) error {

@@ -202,7 +202,9 @@ func TestUnpairBeforeTheCopy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.Member, s.EtcdCluster, s.EtcdMember = false, 0, 0
+	s.Member = false
+	s.EtcdCluster = 0
+	s.EtcdMember = 0
 	if err := errors.Join(b.core.Dir.SaveState(s), b.core.Dir.Discard()); err != nil {
 		t.Fatal(err)
 	}

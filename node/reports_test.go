@@ -56,7 +56,8 @@ func TestEventsOfTheSocket(t *testing.T) {
 			t.Fatal(err)
 		}
 		text, _ := io.ReadAll(answer.Body)
-		if answer.Body.Close(); answer.StatusCode != code || (code != 200 && !strings.Contains(string(text), `"do": "`)) {
+		answer.Body.Close()
+		if answer.StatusCode != code || (code != 200 && !strings.Contains(string(text), `"do": "`)) {
 			t.Errorf("%.80s: %d %s, want %d", body, answer.StatusCode, text, code)
 		}
 	}

@@ -300,7 +300,9 @@ func TestRestoreRefuses(t *testing.T) {
 	if err := os.WriteFile(cut, b[:len(b)/2], 0o600); err != nil {
 		t.Fatal(err)
 	}
-	users, large, newer := filepath.Join(dir, "users"), filepath.Join(dir, "large"), filepath.Join(dir, "newer")
+	users := filepath.Join(dir, "users")
+	large := filepath.Join(dir, "large")
+	newer := filepath.Join(dir, "newer")
 	altered(t, users, b, "auth", "authEnabled", "\x01")
 	altered(t, large, b, "auth", "x", strings.Repeat("x", 64<<10))
 	altered(t, newer, b, "cluster", "clusterVersion", "3.99.0")

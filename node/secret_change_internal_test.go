@@ -43,7 +43,9 @@ func pairedBoxes(t *testing.T, n int, configure func(i int, c *Config)) []*box {
 	}
 	for _, b := range all {
 		b.await(t, "its place", func() bool {
-			s, voters, members := b.Status(), 0, 0
+			s := b.Status()
+			voters := 0
+			members := 0
 			for _, m := range s.Members {
 				if m.Role != "" {
 					members++
@@ -205,7 +207,8 @@ func TestChangeSecretWithout(t *testing.T) {
 	},
 		ChangeSecretOptions{Progress: func(s SecretStep) {
 			if s.Round == 2 {
-				if uses++; uses == 2 {
+				uses++
+				if uses == 2 {
 					cancel()
 				}
 			}
@@ -292,7 +295,8 @@ func TestChangeSecretKilled(t *testing.T) {
 	for steps := 1; steps < 9; steps++ {
 		caller, taken := boxes[steps%3], 0
 		_, err := changeSecret(t, caller.ChangeSecret, ChangeSecretOptions{Progress: func(SecretStep) {
-			if taken++; taken > steps {
+			taken++
+			if taken > steps {
 				caller.hook.Kill()
 			}
 		}})

@@ -224,7 +224,8 @@ func guestWatch(t *testing.T, c *nodetest.Machines) {
 				return
 			}
 			for _, e := range r.Events {
-				if version++; e.Kv.Version != version {
+				version++
+				if e.Kv.Version != version {
 					seen <- fmt.Errorf("version %d came after %d", e.Kv.Version, version-1)
 					return
 				}

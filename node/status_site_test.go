@@ -24,7 +24,9 @@ func TestProblemsOfOthers(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	c := nodetest.Cluster(t, 3)
-	here, there, name := c.Node(0), c.Node(1), c.Config(1).Name
+	here := c.Node(0)
+	there := c.Node(1)
+	name := c.Config(1).Name
 	ctx, cancel := context.WithCancel(within(t, time.Minute))
 	client, err := node.Dial(ctx, there.Socket(), recipes.Options{TTL: recipes.MinTTL, Owner: "worker:7"})
 	if err != nil {

@@ -172,7 +172,8 @@ func TestShutOutCopy(t *testing.T) {
 	a.Close()
 	a.start(t)
 	a.problem(t, "other-secret")
-	if a.put(t, "k2", "v"); a.get(t, "k") != "after" {
+	a.put(t, "k2", "v")
+	if a.get(t, "k") != "after" {
 		t.Errorf("a reads %q", a.get(t, "k"))
 	}
 }
@@ -199,7 +200,8 @@ func TestBoxWithAPast(t *testing.T) {
 	a.put(t, "k", "shared")
 	b.accept(t, a.invite(t).Link)
 	b.awaitRoles(t, 1, 1)
-	if b.get(t, "k"); len(listed(b)) > 0 {
+	b.get(t, "k")
+	if len(listed(b)) > 0 {
 		t.Errorf("after Accept b lists %+v", listed(b))
 	}
 
@@ -235,7 +237,8 @@ func TestBoxWithAPast(t *testing.T) {
 	if _, err := Restore(ctx, b.cfg, did.Kept, RestoreOptions{NoWait: true}); err != nil {
 		t.Fatal(err)
 	}
-	if b.start(t); b.get(t, "k") != "spoilt" {
+	b.start(t)
+	if b.get(t, "k") != "spoilt" {
 		t.Errorf("after the undo it reads %q", b.get(t, "k"))
 	}
 }

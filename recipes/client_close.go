@@ -89,7 +89,8 @@ func (c *Client) waitReceivers() {
 func (c *Client) endCallback(h *Held) error {
 	err := c.handBack(h)
 	c.mu.Lock()
-	if c.callbacks[h.s.ID]--; c.callbacks[h.s.ID] == 0 {
+	c.callbacks[h.s.ID]--
+	if c.callbacks[h.s.ID] == 0 {
 		delete(c.callbacks, h.s.ID)
 	}
 	h.inCallback = false
@@ -345,7 +346,8 @@ func (c *Client) giveWay() {
 			continue
 		}
 		refusals[false]++
-		if refusals[true]++; !c.diskRefuses(true) {
+		refusals[true]++
+		if !c.diskRefuses(true) {
 			refusals[true] = 0
 		}
 		var ended []role

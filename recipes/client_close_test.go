@@ -197,7 +197,8 @@ func TestRememberAndRevoke(t *testing.T) {
 		if err := c.Close(w.ctx); err != nil {
 			t.Fatal(err)
 		}
-		if mu.Lock(); len(leases) != 0 {
+		mu.Lock()
+		if len(leases) != 0 {
 			t.Errorf("still remembered after Close: %v", leases)
 		}
 		mu.Unlock()

@@ -62,7 +62,8 @@ func TestDrain(t *testing.T) {
 				})
 				time.Sleep(3 * time.Second)
 				began, why := time.Now(), context.Canceled
-				if close(stopped); !c.closes {
+				close(stopped)
+				if !c.closes {
 					cancel()
 				} else if why = recipes.ErrClosed; p.Close(w.ctx) != nil {
 					t.Error("Close has failed")
@@ -101,7 +102,8 @@ func TestDrainEndsWithTheLease(t *testing.T) {
 		must(topic.Publish(w.ctx, 1))
 		ctx, cancel := context.WithCancel(w.ctx)
 		work := func(ctx context.Context, deadline func() time.Time) error {
-			if <-ctx.Done(); time.Since(deadline()) > 0 || !errors.Is(context.Cause(ctx), recipes.ErrLost) {
+			<-ctx.Done()
+			if time.Since(deadline()) > 0 || !errors.Is(context.Cause(ctx), recipes.ErrLost) {
 				t.Errorf("%v after the deadline: %v", time.Since(deadline()), context.Cause(ctx))
 			}
 			return ctx.Err()

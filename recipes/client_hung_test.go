@@ -32,7 +32,9 @@ func TestHungCallbacks(t *testing.T) {
 		hang := func(context.Context) error { <-free; return nil }
 		held := func(ctx context.Context, _ *recipes.Held) error { return hang(ctx) }
 		lead := func(ctx context.Context, _ *recipes.Leadership) error { return hang(ctx) }
-		limited, topic, set := recipes.NewQueue[int](c, "limited", recipes.QueueOptions{TimeLimit: time.Second}), recipes.NewTopic[int](c, "t"), setting.New(c, "s", 0)
+		limited := recipes.NewQueue[int](c, "limited", recipes.QueueOptions{TimeLimit: time.Second})
+		topic := recipes.NewTopic[int](c, "t")
+		set := setting.New(c, "s", 0)
 		must(limited.Enqueue(ctx, 1))
 		must(set.Set(ctx, 1))
 		must(c.Register(ctx, recipes.Instance{Service: "probed", Addr: "10.0.0.1:80"}, recipes.RegisterOptions{NoWait: true, Check: &recipes.Check{Probe: hang}}))

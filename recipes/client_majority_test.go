@@ -91,7 +91,8 @@ func TestFullDiskGivesWay(t *testing.T) {
 			c, _ := w.process(recipes.Options{Node: node})
 			c.Etcd().KV = fullDisk{c.Etcd().KV}
 			go c.Election("vip").Run(w.ctx, node, func(ctx context.Context, _ *recipes.Leadership) error {
-				if terms.Add(1); leading.Add(1) > 1 {
+				terms.Add(1)
+				if leading.Add(1) > 1 {
 					t.Error("two lead")
 				}
 				defer leading.Add(-1)
@@ -106,11 +107,13 @@ func TestFullDiskGivesWay(t *testing.T) {
 		}
 		lock := must(candidate("a").Mutex("migration").Lock(w.ctx))
 		candidate("a")
-		if time.Sleep(30 * time.Second); terms.Load() != 1 {
+		time.Sleep(30 * time.Second)
+		if terms.Load() != 1 {
 			t.Fatalf("%d terms, and no other machine waits", terms.Load())
 		}
 		go candidate("b").Mutex("migration").Lock(w.ctx)
-		if time.Sleep(2 * time.Minute); terms.Load() != 4 || leading.Load() != 1 {
+		time.Sleep(2 * time.Minute)
+		if terms.Load() != 4 || leading.Load() != 1 {
 			t.Fatalf("three candidates with full disks: %d terms, %d lead", terms.Load(), leading.Load())
 		}
 		if why := <-causes; !errors.Is(why, recipes.ErrDiskFull) || !errors.Is(why, recipes.ErrLost) || !lock.Valid() {

@@ -106,7 +106,8 @@ func TestFailuresAreTold(t *testing.T) {
 			"item_broken hung", "item_dead bad private error", "item_dead never private reason", "item_failed bad private error", "item_failed received private result",
 			"item_stuck hung", "item_timed_out slow", "message_failed news private error", "message_rejected news private reason", "message_stuck news",
 		}
-		if slices.Sort(saw.events); !slices.Equal(saw.events, want) {
+		slices.Sort(saw.events)
+		if !slices.Equal(saw.events, want) {
 			t.Errorf("the events are\n%q, want\n%q", saw.events, want)
 		}
 		if strings.Count(saw.log, "level=WARN") != len(want) || strings.Count(saw.log, `error="private`) != 6 {

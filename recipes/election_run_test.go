@@ -25,7 +25,8 @@ func TestRun(t *testing.T) {
 		lead := func(who string, what ...error) func(context.Context, *recipes.Leadership) error {
 			return func(ctx context.Context, l *recipes.Leadership) error {
 				mu.Lock()
-				if leading++; leading != 1 || !l.Valid() || ctx.Err() != nil {
+				leading++
+				if leading != 1 || !l.Valid() || ctx.Err() != nil {
 					t.Errorf("%s: %d lead, valid %v, %v", who, leading, l.Valid(), ctx.Err())
 				}
 				story = append(story, who)
@@ -117,7 +118,8 @@ func TestProclaimTooLate(t *testing.T) {
 			if i := must(c.Election("x").Info(w.ctx)); i.Leader.Value != "old" {
 				t.Errorf("term %d began with %q", terms, i.Leader.Value)
 			}
-			if terms++; terms == 20 {
+			terms++
+			if terms == 20 {
 				return recipes.ErrStandDown
 			}
 			check(t, l.Resign(ctx))

@@ -70,7 +70,8 @@ func TestTransfer(t *testing.T) {
 		}
 		key := info.Waiters[1].Key
 		check(t, l.Transfer(w.ctx, key))
-		if l = <-leads; l.Key() != key {
+		l = <-leads
+		if l.Key() != key {
 			t.Errorf("%s leads, not %s", l.Key(), key)
 		}
 		check(t, l.Transfer(w.ctx, "")) // whoever is next

@@ -56,8 +56,20 @@ func (f *faults) set(change func(f *faults)) {
 
 func (f *faults) heal() {
 	f.set(func(f *faults) {
-		f.cut, f.noRenewals, f.noGrants, f.noReads, f.oldTerm, f.full, f.denied = false, false, false, false, false, false, false
-		f.lostReply, f.replyDelay, f.onWatch, f.stale, f.late, f.hang, f.failing = nil, 0, nil, nil, nil, nil, nil
+		f.cut = false
+		f.noRenewals = false
+		f.noGrants = false
+		f.noReads = false
+		f.oldTerm = false
+		f.full = false
+		f.denied = false
+		f.lostReply = nil
+		f.replyDelay = 0
+		f.onWatch = nil
+		f.stale = nil
+		f.late = nil
+		f.hang = nil
+		f.failing = nil
 		close(f.healed)
 		f.healed = make(chan struct{})
 	})
@@ -100,7 +112,9 @@ func (k *faultyKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.Cal
 		return nil, err
 	}
 	k.f.mu.Lock()
-	stale, denied, failing := k.f.stale, k.f.denied, k.f.failing
+	stale := k.f.stale
+	denied := k.f.denied
+	failing := k.f.failing
 	k.f.mu.Unlock()
 	if failing != nil && failing(string(in.Key)) {
 		return nil, rpctypes.ErrGRPCStopped
@@ -163,7 +177,9 @@ func (k *faultyKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOpt
 	} else if k.f.lateOnce {
 		k.f.late = nil
 	}
-	swallow, refuse, denied := k.f.swallow, k.f.refuse || (k.f.full && puts), k.f.denied
+	swallow := k.f.swallow
+	refuse := k.f.refuse || (k.f.full && puts)
+	denied := k.f.denied
 	k.f.swallow, k.f.refuse = false, false
 	k.f.mu.Unlock()
 	if denied {

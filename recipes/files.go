@@ -103,7 +103,8 @@ func termsOf(opts []PutOptions) (t filekeys.Terms, err error) {
 	if len(opts) == 0 {
 		return t, nil
 	}
-	if t.Copies = opts[0].Copies; t.Copies < 0 {
+	t.Copies = opts[0].Copies
+	if t.Copies < 0 {
 		return t, optionError(fmt.Sprintf("PutOptions.Copies of %d", t.Copies), "it is a number of machines", "use 2 or more, or leave it zero")
 	}
 	if g := opts[0].Guard; g != nil {
@@ -241,7 +242,8 @@ func (f *Files) Follow(ctx context.Context, use func(ctx context.Context, v File
 			newest, fails = v, 0
 		case <-retry:
 		}
-		if retry = nil; newest.Number == 0 || sameVersion(newest, done) || ctx.Err() != nil {
+		retry = nil
+		if newest.Number == 0 || sameVersion(newest, done) || ctx.Err() != nil {
 			continue
 		}
 		again, err := r.take(ctx, newest)
@@ -252,7 +254,9 @@ func (f *Files) Follow(ctx context.Context, use func(ctx context.Context, v File
 			return err
 		case ctx.Err() == nil:
 			f.c.opt.Logger.Warn("files were not applied, and will be retried", "name", f.name, "version", newest.Number, "error", err)
-			done, retry, fails = filekeys.Version{}, time.After(min(time.Second<<min(fails, 5), 30*time.Second)), fails+1
+			done = filekeys.Version{}
+			retry = time.After(min(time.Second<<min(fails, 5), 30*time.Second))
+			fails = fails + 1
 		}
 	}
 }
@@ -286,7 +290,9 @@ func (r *reader) take(ctx context.Context, v filekeys.Version) (again bool, err 
 		return true, err
 	}
 	r.inUse()
-	r.inUse, r.failed, r.worked = release, func() {}, true
+	r.inUse = release
+	r.failed = func() {}
+	r.worked = true
 	return false, nil
 }
 

@@ -89,7 +89,8 @@ func (g *healthRunner) watch(ctx context.Context, strikes int) (fit context.Cont
 		defer close(done)
 		for failed := 0; wait.Sleep(fit, healthEvery); {
 			sick := g.ask(fit)
-			if failed++; sick == nil {
+			failed++
+			if sick == nil {
 				failed = 0
 			}
 			if failed >= strikes {

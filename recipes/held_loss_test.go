@@ -185,7 +185,8 @@ func TestLostRequests(t *testing.T) {
 			},
 		} {
 			began := time.Now()
-			if do(); time.Since(began) > 2*time.Second {
+			do()
+			if time.Since(began) > 2*time.Second {
 				t.Errorf("%s took %v", name, time.Since(began))
 			}
 		}
@@ -293,7 +294,8 @@ func TestContextOfOneParent(t *testing.T) {
 			t.Error("another parent has the same context")
 		}
 		free(t, h)
-		if ctx = h.Context(parent); !errors.Is(context.Cause(ctx), recipes.ErrReleased) {
+		ctx = h.Context(parent)
+		if !errors.Is(context.Cause(ctx), recipes.ErrReleased) {
 			t.Errorf("after the release: %v", context.Cause(ctx))
 		}
 	})

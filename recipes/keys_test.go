@@ -38,7 +38,8 @@ func (s *sum) add(cs []recipes.Change, fresh recipes.Freshness) {
 		if _, known := s.keys[c.Key]; (c.Gone && !known) || c.Gone != (c.Revision == 0) || (c.Gone && c.Value != nil) {
 			s.t.Errorf("it was told %+v, and knew %v", c, known)
 		}
-		if s.keys[c.Key] = string(c.Value); c.Gone {
+		s.keys[c.Key] = string(c.Value)
+		if c.Gone {
 			delete(s.keys, c.Key)
 		}
 	}

@@ -29,7 +29,8 @@ func TestInterop(t *testing.T) {
 		enter := func(who string) {
 			mu.Lock()
 			defer mu.Unlock()
-			if inside++; inside != 1 {
+			inside++
+			if inside != 1 {
 				t.Errorf("%d inside", inside)
 			}
 			count[who]++

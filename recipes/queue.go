@@ -323,7 +323,10 @@ func deleteOp(key []byte) clientv3.Op {
 // unchanged is the condition that the key was last written at revision mod.
 func unchanged(key []byte, mod int64) (cmp clientv3.Cmp) {
 	c := cmp.GetCompare()
-	c.Key, c.Target, c.Result, c.TargetUnion = key, pb.Compare_MOD, pb.Compare_EQUAL, &pb.Compare_ModRevision{ModRevision: mod}
+	c.Key = key
+	c.Target = pb.Compare_MOD
+	c.Result = pb.Compare_EQUAL
+	c.TargetUnion = &pb.Compare_ModRevision{ModRevision: mod}
 	return cmp
 }
 
@@ -399,7 +402,9 @@ func (b *batch) failed(ctx context.Context, err error) error {
 		err, unknown = errors.Join(ErrUnknownOutcome, errEarlierTry, ctx.Err()), true
 		p.Why = errEarlierTry.Error()
 	case busy:
-		p.Code, p.Why, p.Do = "busy", "the cluster is overloaded: more writes arrive than its members can apply", session.TryLater
+		p.Code = "busy"
+		p.Why = "the cluster is overloaded: more writes arrive than its members can apply"
+		p.Do = session.TryLater
 		err = errors.Join(ErrBusy, err)
 	case errors.Is(err, ErrLost):
 		p.Why, p.Do = "the lock or leadership of its guard is no longer held", "acquire that again first"

@@ -88,7 +88,8 @@ func (q *queue) refsOf(ctx context.Context, names []string) (refs []string, err 
 		refs = append(refs, labeled[name]...)
 	}
 	slices.Sort(refs)
-	if refs = slices.Compact(refs); len(refs) > backlog.MostAfter {
+	refs = slices.Compact(refs)
+	if len(refs) > backlog.MostAfter {
 		return nil, q.tooManyError(len(refs))
 	}
 	return refs, q.noneRemoved(ctx, refs)
@@ -114,7 +115,8 @@ func (q *queue) noneRemoved(ctx context.Context, refs []string) error {
 // noteRemoved remembers for the window that the items of these edits were never done. That adds
 // keys, and a removal must work without space. So it is only tried, once and briefly.
 func (q *queue) noteRemoved(ctx context.Context, es []edit) {
-	if es = es[:min(len(es), mostRemembered)]; len(es) == 0 {
+	es = es[:min(len(es), mostRemembered)]
+	if len(es) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, noteTimeout)

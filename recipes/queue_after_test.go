@@ -31,7 +31,8 @@ func handledWithin(w *world, name string, d time.Duration, bad ...string) (got [
 		if d.Why != "" || d.Attempt != 1 {
 			w.t.Errorf("%s comes with attempt %d, because %q", d.Value, d.Attempt, d.Why)
 		}
-		if got = append(got, d.Value); slices.Contains(bad, d.Value) {
+		got = append(got, d.Value)
+		if slices.Contains(bad, d.Value) {
 			return recipes.Reject("on purpose")
 		}
 		return nil
@@ -122,7 +123,8 @@ func TestAfter(t *testing.T) {
 		for _, p := range all {
 			p.Crash()
 		}
-		if consuming.Wait(); len(done) != items {
+		consuming.Wait()
+		if len(done) != items {
 			t.Errorf("%d of %d are done", len(done), items)
 		}
 	})

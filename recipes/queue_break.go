@@ -203,7 +203,8 @@ func (w *handlerContext) contextFor(t *delivery) context.Context {
 	}
 	t.k.q.mu.Lock()
 	defer t.k.q.mu.Unlock()
-	if t.halt = w.halt; t.broken != nil {
+	t.halt = w.halt
+	if t.broken != nil {
 		w.halt(t.broken)
 	}
 	return w.ctx

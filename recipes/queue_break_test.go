@@ -41,7 +41,8 @@ func TestQueueBreak(t *testing.T) {
 						if d.ID != "hung" || d.Attempt > 1 {
 							mu.Lock()
 							defer mu.Unlock()
-							if order = append(order, d.ID); d.ID == "hung" {
+							order = append(order, d.ID)
+							if d.ID == "hung" {
 								again = time.Now()
 							}
 							return ctx.Err()

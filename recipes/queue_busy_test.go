@@ -79,13 +79,15 @@ func TestQueueFlood(t *testing.T) {
 					case errors.Is(err, recipes.ErrBusy) && time.Since(began) == 0:
 						atOnce.Add(1)
 					default:
-						if late.Add(1); errors.Is(err, recipes.ErrNoQuorum) {
+						late.Add(1)
+						if errors.Is(err, recipes.ErrNoQuorum) {
 							t.Error(err)
 						}
 					}
 				})
 			}
-			if time.Sleep(100 * time.Millisecond); tick == 20 {
+			time.Sleep(100 * time.Millisecond)
+			if tick == 20 {
 				began := time.Now()
 				d := must(recipes.NewQueue[int](c, "other").Receive(w.ctx, 1))[0]
 				if err := d.Settle(nil); err != nil || time.Since(began) > 500*time.Millisecond {
@@ -220,7 +222,8 @@ func TestReceiveSaysFull(t *testing.T) {
 		for wait := 3 * time.Second; wait < 9*time.Second; wait += 700 * time.Millisecond {
 			ctx, cancel := context.WithTimeout(w.ctx, wait)
 			_, err := recipes.NewQueue[string](c, "a").Receive(ctx, 1)
-			if cancel(); !errors.Is(err, rpctypes.ErrNoSpace) || errors.Is(err, recipes.ErrNoQuorum) {
+			cancel()
+			if !errors.Is(err, rpctypes.ErrNoSpace) || errors.Is(err, recipes.ErrNoQuorum) {
 				t.Errorf("after %v: %v", wait, err)
 			}
 		}

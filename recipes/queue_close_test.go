@@ -24,7 +24,8 @@ func TestQueueStop(t *testing.T) {
 		ctx, cancel := context.WithCancel(w.ctx)
 		n := 0
 		err := qa.Consume(ctx, 1, func(ctx context.Context, d *recipes.Delivery[int]) error {
-			if n++; n == 150 {
+			n++
+			if n == 150 {
 				cancel()
 			}
 			return nil

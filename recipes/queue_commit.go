@@ -151,7 +151,8 @@ func (g *writes) run() {
 		g.mu.Lock()
 		busy := g.busy
 		for _, w := range again {
-			if g.bytes += w.size; w.refusable && w.sent == 0 {
+			g.bytes += w.size
+			if w.refusable && w.sent == 0 {
 				busy = min(busy, max(w.refusals, 1)) // its caller must hear of a refusal soon
 			}
 		}
@@ -231,7 +232,8 @@ func (g *writes) answered() bool {
 		ctx, cancel := context.WithTimeout(g.c.engine.Context, session.QuorumCheckTimeout)
 		_, err := g.c.engine.Probe(ctx)
 		cancel()
-		if doubt = err != nil; doubt {
+		doubt = err != nil
+		if doubt {
 			g.giveUp(err)
 		}
 	}
@@ -270,14 +272,18 @@ func (g *writes) cutLocked() (group []*write) {
 			passed, n = append(passed, w), n+1
 			continue
 		}
-		if width = max(width, w.width); len(group) > 0 && (len(group)+1+width > txnOps || size+w.size > mostBytes) {
+		width = max(width, w.width)
+		if len(group) > 0 && (len(group)+1+width > txnOps || size+w.size > mostBytes) {
 			break
 		}
-		group, n, size = append(group, w), n+1, size+w.size
+		group = append(group, w)
+		n = n + 1
+		size = size + w.size
 	}
 	copy(g.waiting[len(group):n], passed)
 	clear(g.waiting[:len(group)])
-	if g.bytes -= size; len(group) == len(g.waiting) {
+	g.bytes -= size
+	if len(group) == len(g.waiting) {
 		g.waiting = g.waiting[:0] // keep the room
 	} else {
 		g.waiting = g.waiting[len(group):]
@@ -340,7 +346,8 @@ func (g *writes) note(err error, sent, now session.Instant) (only bool) {
 	if !g.doubt {
 		g.heard = now
 	}
-	if g.busy++; !busy {
+	g.busy++
+	if !busy {
 		g.busy = 0
 	}
 	if err == nil {

@@ -197,13 +197,15 @@ func TestConditionFailure(t *testing.T) {
 		}
 		ds[0].Settle(errors.New("failed"))
 		ds[1].Settle(recipes.Reject("bad"))
-		if ds = must(q.Receive(w.ctx, 9)); !slices.Equal(valuesOf(ds), []int{0}) || ds[0].Attempt != 2 {
+		ds = must(q.Receive(w.ctx, 9))
+		if !slices.Equal(valuesOf(ds), []int{0}) || ds[0].Attempt != 2 {
 			t.Errorf("got %v", valuesOf(ds))
 		}
 		if err := q.Requeue(w.ctx, must(q.DeadLetters(w.ctx, 1))[0].ID); err != nil { // which makes two again
 			t.Error(err)
 		}
-		if ds = must(q.Receive(w.ctx, 9)); !slices.Equal(valuesOf(ds), []int{2, 1}) {
+		ds = must(q.Receive(w.ctx, 9))
+		if !slices.Equal(valuesOf(ds), []int{2, 1}) {
 			t.Errorf("got %v", valuesOf(ds))
 		}
 		bad := recipes.NewConditionQueue[int](c, "a", recipes.Condition{Size: -1})

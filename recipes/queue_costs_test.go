@@ -156,7 +156,8 @@ func TestInfoAgrees(t *testing.T) {
 		want := recipes.QueueInfo{Ready: 7, Delayed: 3, Taken: 1, Dead: 1}
 		var seen recipes.QueueInfo
 		for i, err := range q.Watch(w.ctx) {
-			if seen = i; err != nil {
+			seen = i
+			if err != nil {
 				t.Fatal(err)
 			}
 			break

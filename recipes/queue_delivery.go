@@ -81,7 +81,8 @@ func (t *delivery) context(parent context.Context) context.Context {
 	context.AfterFunc(ctx, func() { end(nil) }) // so that parent does not keep it
 	t.k.q.mu.Lock()
 	defer t.k.q.mu.Unlock()
-	if t.ends = append(t.ends, end); t.gone {
+	t.ends = append(t.ends, end)
+	if t.gone {
 		t.Over()
 	}
 	return ctx
@@ -338,7 +339,8 @@ func (q *queue) first(ctx context.Context, n int) (its []*backlog.Item, err erro
 		var kvs []*mvccpb.KeyValue
 		known, enough := false, n
 		err := q.c.engine.Stream(ctx, prefix, clientv3.GetPrefixRangeEnd(prefix), func(part []*mvccpb.KeyValue) bool {
-			if kvs = append(kvs, part...); len(kvs) >= enough {
+			kvs = append(kvs, part...)
+			if len(kvs) >= enough {
 				enough = 2 * len(kvs) // so that all checks together cost at most twice the last one
 				id, _ := q.idOf(kvs[len(kvs)-1])
 				its, known = q.backlogOf(kvs).First(n, id)

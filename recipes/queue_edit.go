@@ -242,7 +242,8 @@ func (q *queue) apply(ctx context.Context, what string, e edit) (done []edit, er
 		if ok, err = q.commit(ctx, what, ifs, ops); !ok {
 			break
 		}
-		if done, ok = append(done, some...), len(rest) > 0; !ok {
+		done, ok = append(done, some...), len(rest) > 0
+		if !ok {
 			done = append(done, e)
 		}
 	}
@@ -285,7 +286,8 @@ func (q *queue) edit(ctx context.Context, verb, id string, remove bool, find fun
 		es = slices.DeleteFunc(es, func(e edit) bool { return meant[e.key] != e.made })
 		for _, e := range es {
 			some, err := q.apply(ctx, what, e)
-			if done = append(done, some...); err != nil {
+			done = append(done, some...)
+			if err != nil {
 				return err
 			}
 		}

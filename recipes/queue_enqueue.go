@@ -63,7 +63,8 @@ func (q *queue) enqueue(ctx context.Context, payloads [][]byte, o ItemOptions, m
 		b := batch{q: q, o: o, began: q.c.engine.Clock.Now(), later: len(rs) > 0}
 		size, since := 0, q.c.queueing.reached.revision(ctx, q.c.engine, b.began)
 		for n := 0; n < min(len(payloads), batchItems); n++ {
-			if size += len(payloads[n]) + after; n > 0 && size > mostBytes {
+			size += len(payloads[n]) + after
+			if n > 0 && size > mostBytes {
 				break
 			}
 			id := ""

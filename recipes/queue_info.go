@@ -189,7 +189,8 @@ func itemsOf[T any](ctx context.Context, q *queue, its []*backlog.Item) ([]Item[
 				continue // it was removed meanwhile
 			}
 		}
-		if size += len(value); size > most {
+		size += len(value)
+		if size > most {
 			return nil, optionError(fmt.Sprintf("queue %q: a list of %d items", q.name, len(its)),
 				fmt.Sprintf("the values in one list may have %d bytes together", most), fmt.Sprintf("ask for at most %d", len(shown)))
 		}

@@ -168,7 +168,8 @@ func (q *queue) slots(ctx context.Context, s *slots, n int, all bool) (ns []int,
 		s.v.Ready(ctx)
 		for ctx.Err() == nil {
 			var moved <-chan struct{}
-			if ns, moved = s.ask(n, q.opt.Bound); len(ns) > 0 {
+			ns, moved = s.ask(n, q.opt.Bound)
+			if len(ns) > 0 {
 				return nil
 			}
 			used, err := q.count(ctx, slotPart)

@@ -98,7 +98,9 @@ func TestLimitsComeAndGo(t *testing.T) {
 	for _, o := range []recipes.QueueOptions{{AtOnce: 4}, {PerSecond: 4}} {
 		virtually(t, func(t *testing.T, w *world) {
 			must(recipes.NewQueue[int](w.any, "a").EnqueueAll(w.ctx, make([]int, 100)))
-			g, first, second := &gauge{by: map[int]bool{}}, &sync.WaitGroup{}, &sync.WaitGroup{}
+			g := &gauge{by: map[int]bool{}}
+			first := &sync.WaitGroup{}
+			second := &sync.WaitGroup{}
 			early, cancel := context.WithTimeout(w.ctx, 5500*time.Millisecond)
 			defer cancel()
 			late, cancel := context.WithTimeout(w.ctx, 14*time.Second)
@@ -113,7 +115,8 @@ func TestLimitsComeAndGo(t *testing.T) {
 			}
 			g.began = nil
 			g.mu.Unlock()
-			if second.Wait(); g.busiest(time.Second) != 4 {
+			second.Wait()
+			if g.busiest(time.Second) != 4 {
 				t.Errorf("%+v: alone it begins %d in a second", o, g.busiest(time.Second))
 			}
 		})

@@ -90,7 +90,8 @@ func TestQueueOldCopy(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		cancel()
 		wg.Wait()
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			t.Errorf("delivered: %v", got)
 		}
 	})

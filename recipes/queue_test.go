@@ -21,7 +21,8 @@ func collect[T any](w *world, q *recipes.Queue[T], n int) (got []*recipes.Delive
 	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 	defer cancel()
 	err := q.Consume(ctx, 1, func(ctx context.Context, d *recipes.Delivery[T]) error {
-		if got = append(got, d); len(got) == n {
+		got = append(got, d)
+		if len(got) == n {
 			cancel()
 		}
 		return nil

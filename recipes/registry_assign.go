@@ -49,7 +49,9 @@ func (s shown) assign(key string) (best *record) {
 // shares returns the ID of the responsible instance for each key. The keys must be different.
 func (s shown) shares(keys []string) []string {
 	to := make([]string, len(keys))
-	ids, weights, even := []string{}, []int{}, true
+	ids := []string{}
+	weights := []int{}
+	even := true
 	for _, r := range s.records {
 		if !r.NotServing {
 			ids, weights, even = append(ids, r.ID), append(weights, r.Weight), even && r.EvenShares
@@ -197,7 +199,8 @@ func (w *assigner) workOn(ctx context.Context, key string) {
 			return
 		}
 		var rest time.Duration
-		if rest, failed = t.rest(failed); t.led || !stuck {
+		rest, failed = t.rest(failed)
+		if t.led || !stuck {
 			w.r.c.engine.Log.Warn("restarting the work on a key", "instance", w.r.id, "key", key, "error", t.err, "ended by", t.cause, "pause", rest)
 		}
 		stuck = !t.led

@@ -133,7 +133,9 @@ func (h *health) note(ok bool) bool {
 	}
 	switch h.row++; {
 	case !h.known:
-		h.known, h.sick, h.row = true, !ok, 0
+		h.known = true
+		h.sick = !ok
+		h.row = 0
 	case ok != h.sick:
 		h.row = 0
 	case h.row >= need:

@@ -125,7 +125,8 @@ func (r *Registration) put(p *claimState, value string, version int) error {
 	rev, _, _ := p.cl.Look()
 	if rev == 0 {
 		err := r.send(p.cl, value)
-		if rev, _, _ = p.cl.Look(); rev == 0 {
+		rev, _, _ = p.cl.Look()
+		if rev == 0 {
 			return r.refused(p, err)
 		}
 	}
@@ -215,7 +216,8 @@ func (r *Registration) report(p claimState, err error) {
 	defer r.mu.Unlock()
 	r.standing, r.trouble = p.version, nil
 	r.c.engine.NoteCorrupt(err)
-	if r.k.NoteBusy(err); err != nil && session.Refused(err) {
+	r.k.NoteBusy(err)
+	if err != nil && session.Refused(err) {
 		r.trouble = err
 	}
 	r.moved.Broadcast()

@@ -60,7 +60,8 @@ func ExampleService_Watch() {
 		}
 		now := map[string]bool{}
 		for _, in := range list {
-			if now[in.ID] = true; !known[in.ID] {
+			now[in.ID] = true
+			if !known[in.ID] {
 				fmt.Println(in.ID, "is there")
 			}
 		}

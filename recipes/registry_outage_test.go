@@ -69,7 +69,8 @@ func (w *world) neverGone(prefix string) func() {
 	done.Go(func() {
 		for r := range ch {
 			for i, e := range r.Events {
-				if keys[string(e.Kv.Key)] = e.Type == clientv3.EventTypePut; !keys[string(e.Kv.Key)] {
+				keys[string(e.Kv.Key)] = e.Type == clientv3.EventTypePut
+				if !keys[string(e.Kv.Key)] {
 					delete(keys, string(e.Kv.Key))
 				}
 				if last := i+1 == len(r.Events) || r.Events[i+1].Kv.ModRevision != e.Kv.ModRevision; last && len(keys) == 0 {

@@ -305,7 +305,8 @@ func TestOldPayloadStaysAway(t *testing.T) {
 				if err := r.Wait(w.ctx); err != nil {
 					t.Fatal(err)
 				}
-				if close(late); !isLate {
+				close(late)
+				if !isLate {
 					must(w.m.Client().Revoke(w.ctx, w.leaseOf(mailKeys)))
 				}
 				synctest.Wait()
@@ -343,7 +344,8 @@ func TestMoveWithoutGap(t *testing.T) {
 				if stand == 0 && e.Kv.ModRevision != rev {
 					t.Errorf("gone at revision %d", rev)
 				}
-				if rev = e.Kv.ModRevision; e.Type == clientv3.EventTypePut {
+				rev = e.Kv.ModRevision
+				if e.Type == clientv3.EventTypePut {
 					stand++
 				} else {
 					stand--

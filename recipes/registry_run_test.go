@@ -223,7 +223,8 @@ func TestRunAssignedClosed(t *testing.T) {
 		if err := <-ended; working.Load() || !errors.Is(err, recipes.ErrClosed) {
 			t.Errorf("after Close: working %v, %v", working.Load(), err)
 		}
-		if run(); !errors.Is(<-ended, recipes.ErrClosed) || working.Load() {
+		run()
+		if !errors.Is(<-ended, recipes.ErrClosed) || working.Load() {
 			t.Error("it began after Close")
 		}
 	})
@@ -242,7 +243,8 @@ func TestRunAssignedKeysPanic(t *testing.T) {
 			}
 		}()
 		me.RunAssigned(w.ctx, func(yield func(string) bool) {
-			if asked++; asked > 3 {
+			asked++
+			if asked > 3 {
 				panic("no more keys")
 			}
 			yield("a")

@@ -39,7 +39,8 @@ func TestCopyOutlastsOutage(t *testing.T) {
 		must(a.Register(w.ctx, mail("b")))
 		f.heal()
 		time.Sleep(2 * time.Second)
-		if list, fresh = s.List(); len(list) != 2 || fresh.Err != nil || !fresh.StaleSince.IsZero() {
+		list, fresh = s.List()
+		if len(list) != 2 || fresh.Err != nil || !fresh.StaleSince.IsZero() {
 			t.Errorf("back: %v, %+v", list, fresh)
 		}
 	})
@@ -152,7 +153,8 @@ func TestWatchService(t *testing.T) {
 				var last int
 				var why error
 				for list, fresh := range reader.Service("mail").Watch(w.ctx) {
-					if why = fresh.Err; last == 0 {
+					why = fresh.Err
+					if last == 0 {
 						last = -1
 						first.Done()
 					}
@@ -229,7 +231,9 @@ func TestSameID(t *testing.T) {
 			}
 			return list[0].Weight
 		}
-		old, young, other := mail("a"), mail("a"), mail("a")
+		old := mail("a")
+		young := mail("a")
+		other := mail("a")
 		old.Weight, young.Weight, other.Service = 1, 2, "mail/x"
 		first := must(a.Register(w.ctx, old))
 		must(a.Register(w.ctx, other))

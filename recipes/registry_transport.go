@@ -119,7 +119,9 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 			body.finish(true)
 			return nil, err
 		}
-		body, failed, repeated = next, err, repeated || sent
+		body = next
+		failed = err
+		repeated = repeated || sent
 	}
 }
 
@@ -174,7 +176,9 @@ type instanceSearch struct {
 // next returns the next instance; nil and the reason if none is left.
 func (h *instanceSearch) next() (*record, error) {
 	if now := h.s.copy.Look(); now != h.now {
-		h.now, h.round, h.looked = now, 0, 0
+		h.now = now
+		h.round = 0
+		h.looked = 0
 	}
 	at := int64(h.s.c.engine.Clock.Now())
 	ok := func(r *record) bool {

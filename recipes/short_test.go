@@ -22,7 +22,8 @@ func TestShortLease(t *testing.T) {
 			for after := time.Duration(0); after < o.TTL/2; after += o.TTL / 23 {
 				c, f := w.process(recipes.Options{})
 				h := must(c.Mutex("a", o).Lock(w.ctx))
-				if time.Sleep(after); h.TTL() != o.TTL {
+				time.Sleep(after)
+				if h.TTL() != o.TTL {
 					t.Fatalf("%+v: the TTL is %v", o, h.TTL())
 				}
 				time.Sleep(time.Millisecond)
@@ -87,7 +88,8 @@ func TestShortTTLIsWarnedOf(t *testing.T) {
 			}})
 			f.set(func(f *faults) { f.replyDelay = tc.answer })
 			h := must(c.Mutex("a", recipes.LockOptions{TTL: tc.ttl}).Lock(w.ctx))
-			if time.Sleep(time.Minute); !h.Valid() {
+			time.Sleep(time.Minute)
+			if !h.Valid() {
 				t.Errorf("%+v: %v", tc, h.Err())
 			}
 			if n := len(told); n != min(len(tc.want), 1) {
@@ -106,7 +108,8 @@ func TestDoubtIsNoFailure(t *testing.T) {
 	virtually(t, func(t *testing.T, w *world) {
 		began, terms := time.Now(), 0
 		err := w.any.Election("a").Run(w.ctx, "", func(ctx context.Context, l *recipes.Leadership) error {
-			if terms++; terms > 10 {
+			terms++
+			if terms > 10 {
 				return recipes.ErrStandDown
 			}
 			return errors.Join(l.Held.Release(ctx), fmt.Errorf("in doubt: %w", recipes.ErrLost))

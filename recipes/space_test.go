@@ -69,7 +69,9 @@ func TestSpaceAgain(t *testing.T) {
 		time.AfterFunc(time.Minute, f.heal)
 		ctx, cancel := context.WithCancel(w.ctx)
 		defer cancel()
-		handled, leads, ended := make(chan int), make(chan struct{}), make(chan error, 2)
+		handled := make(chan int)
+		leads := make(chan struct{})
+		ended := make(chan error, 2)
 		go func() {
 			ended <- recipes.NewQueue[int](c, "a").Consume(ctx, 1, func(_ context.Context, d *recipes.Delivery[int]) error {
 				handled <- d.Value

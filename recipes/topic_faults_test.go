@@ -213,7 +213,8 @@ func TestTopicLateWrite(t *testing.T) {
 		for at := 0; at < n; {
 			for _, e := range (<-changes).Events {
 				var place struct{ Number int }
-				if _ = json.Unmarshal(e.Kv.Value, &place); place.Number != at+1 {
+				_ = json.Unmarshal(e.Kv.Value, &place)
+				if place.Number != at+1 {
 					t.Fatalf("the place went from %d to %d", at, place.Number)
 				}
 				at++
@@ -243,7 +244,9 @@ func TestTopicTwice(t *testing.T) {
 // much more than the bound.
 func TestTopicBound(t *testing.T) {
 	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
-		ctx, l, until := t.Context(), newLedger(), time.Now().Add(12*time.Second)
+		ctx := t.Context()
+		l := newLedger()
+		until := time.Now().Add(12 * time.Second)
 		sub := listenTo(v.Process("slow", recipes.Options{TTL: time.Minute}), "s", func(*textMessage) error { time.Sleep(50 * time.Millisecond); return nil })
 		v.Elapse(time.Second)
 		for i := range 3 {
@@ -264,7 +267,8 @@ func TestTopicBound(t *testing.T) {
 		l.judge(t, had)
 		var number, missed int64
 		for _, m := range had {
-			if number += m.Missed + 1; m.Number != number {
+			number += m.Missed + 1
+			if m.Number != number {
 				t.Fatalf("message %d came as number %d", m.Number, number)
 			}
 			missed += m.Missed
@@ -280,7 +284,9 @@ func TestTopicBound(t *testing.T) {
 // publisher got, or not at all if its publisher was told so.
 func TestTopicMixed(t *testing.T) {
 	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
-		ctx, l, until := t.Context(), newLedger(), time.Now().Add(12*time.Second)
+		ctx := t.Context()
+		l := newLedger()
+		until := time.Now().Add(12 * time.Second)
 		p := v.Process("pub", recipes.Options{TTL: time.Minute})
 		held, tp := must(p.Recipes().Mutex("guard").Lock(ctx)), recipes.NewTopic[string](p, "t")
 		p.Faults(nodetest.Faults{Unknown: 0.15, Delay: 0.3, MaxDelay: time.Second})
@@ -297,7 +303,8 @@ func TestTopicMixed(t *testing.T) {
 				var other string
 				twin.Go(func() { other, _ = tp.Publish(ctx, value, recipes.PublishOptions{ID: value}) })
 				id, err = tp.Publish(ctx, value, recipes.PublishOptions{ID: value})
-				if twin.Wait(); err != nil || id != other {
+				twin.Wait()
+				if err != nil || id != other {
 					t.Errorf("%s has the IDs %s and %s: %v", value, id, other, err)
 				}
 			case 1:

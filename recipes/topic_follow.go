@@ -120,7 +120,8 @@ func (t *topic) get(ctx context.Context, key string) (kv *mvccpb.KeyValue, rev i
 		if err != nil {
 			return err
 		}
-		if rev = r.Header.GetRevision(); len(r.Kvs) > 0 {
+		rev = r.Header.GetRevision()
+		if len(r.Kvs) > 0 {
 			kv = r.Kvs[0]
 		}
 		return nil
@@ -226,7 +227,8 @@ func (t *Topic[T]) Last(ctx context.Context, n int, opts ...SubscribeOptions) ([
 	choice := topiclog.Choice{Only: o.Only}
 	start.Now = time.Now()
 	for at, newer := log.Begin(start), 0; ; {
-		if some, newer = at.Next(log, some[:0]); newer != 0 {
+		some, newer = at.Next(log, some[:0])
+		if newer != 0 {
 			return nil, t.t.newerError(newer)
 		} else if len(some) == 0 {
 			break
@@ -385,7 +387,8 @@ func (t *topic) read(ctx context.Context, at topiclog.Cursor, each func(topiclog
 		seen = now.Fresh.Revision
 		var newer int
 		clear(some)
-		if some, newer = at.Next(now.Data, some[:0]); newer != 0 {
+		some, newer = at.Next(now.Data, some[:0])
+		if newer != 0 {
 			return t.newerError(newer)
 		}
 		if err := lastingError(now.Fresh); err != nil {

@@ -34,7 +34,8 @@ func TestTopicFull(t *testing.T) {
 			for publishing.Err() == nil {
 				short, cancel := context.WithTimeout(publishing, 300*time.Millisecond)
 				_, err := tp.Publish(short, text)
-				if cancel(); (errors.Is(err, recipes.ErrFull) && strings.Contains(err.Error(), `"big" (`)) || (err != nil && !errors.Is(err, context.DeadlineExceeded)) {
+				cancel()
+				if (errors.Is(err, recipes.ErrFull) && strings.Contains(err.Error(), `"big" (`)) || (err != nil && !errors.Is(err, context.DeadlineExceeded)) {
 					stop(err)
 				}
 				time.Sleep(10 * time.Millisecond)

@@ -133,7 +133,9 @@ func (t *topic) infoOf(log topiclog.Log, marks, locks []*mvccpb.KeyValue) TopicI
 		m, _ := topiclog.DecodeMark(kv.Value) // one that cannot be read has done nothing, as far as we know
 		s := TopicSubscriber{Name: name, At: m.Position.ID(), Behind: log.Behind(m.Position), Missed: m.Missed + max(log.Cut.Count-m.Number, 0), Rejected: m.Rejected}
 		if order := claims[t.lockName(name)]; len(order) > 0 {
-			s.Owner, s.Node, s.Waiting = order[0].Value.Owner, order[0].Value.Node, len(order)-1
+			s.Owner = order[0].Value.Owner
+			s.Node = order[0].Value.Node
+			s.Waiting = len(order) - 1
 		}
 		i.Subscribers = append(i.Subscribers, s)
 	}
@@ -179,7 +181,8 @@ func (t *topic) watch(ctx context.Context) iter.Seq2[TopicInfo, error] {
 			}
 			if i := t.infoOf(now.Data, marks, locks); !reflect.DeepEqual(i, was) {
 				was = i
-				if was.Subscribers = slices.Clone(i.Subscribers); !yield(i, nil) {
+				was.Subscribers = slices.Clone(i.Subscribers)
+				if !yield(i, nil) {
 					return
 				}
 			}

@@ -171,7 +171,9 @@ func (p *publisher) takeLocked() *topicBatch {
 		p.moment.Stop()
 	}
 	b := p.open
-	p.open, p.enough, p.moment = nil, 0, nil
+	p.open = nil
+	p.enough = 0
+	p.moment = nil
 	if b != nil {
 		p.underWay++
 	}
@@ -189,7 +191,8 @@ func (p *publisher) next(callers int, took time.Duration) {
 	case callers < 2 || took <= 0:
 		due = p.takeLocked()
 	default:
-		if p.enough = callers; p.open != nil {
+		p.enough = callers
+		if p.open != nil {
 			p.enough += len(p.open.messages)
 		}
 		var moment *time.Timer
@@ -341,7 +344,8 @@ func (b *topicBatch) op() clientv3.Op {
 	if b.epoch == 0 {
 		return b.learnEpoch(epoch)
 	}
-	if b.seal(); b.key == "" {
+	b.seal()
+	if b.key == "" {
 		return clientv3.OpTxn(nil, nil, nil)
 	}
 	key := t.logKey(b.key)
@@ -362,7 +366,8 @@ func (b *topicBatch) op() clientv3.Op {
 func (b *topicBatch) learnEpoch(key string) clientv3.Op {
 	get := clientv3.OpGet(key)
 	then := []clientv3.Op{get}
-	if b.p.opener.CompareAndSwap(nil, b); b.p.opener.Load() == b {
+	b.p.opener.CompareAndSwap(nil, b)
+	if b.p.opener.Load() == b {
 		then = []clientv3.Op{clientv3.OpPut(key, ""), get}
 	}
 	return clientv3.OpTxn([]clientv3.Cmp{session.Absent(key)}, then, []clientv3.Op{get})
@@ -497,7 +502,8 @@ func (l *publishLoad) enter(ctx context.Context, cost int) (refusal string) {
 	if l.pace == (admit.Pace{}) {
 		l.pace = admit.NewPace()
 	}
-	if refusal = l.refusal(cost, maxWaitOf(ctx)); refusal == "" {
+	refusal = l.refusal(cost, maxWaitOf(ctx))
+	if refusal == "" {
 		l.waiting += cost
 	}
 	return refusal
@@ -509,7 +515,8 @@ func (l *publishLoad) leave(cost int, published bool) {
 	if published && l.pace != (admit.Pace{}) {
 		l.pace.Note(cost)
 	}
-	if l.waiting -= cost; l.waiting <= fewPublishing {
+	l.waiting -= cost
+	if l.waiting <= fewPublishing {
 		l.pace = admit.Pace{}
 	}
 }

@@ -84,7 +84,8 @@ func TestTopicRemove(t *testing.T) {
 		}
 		publishAll(tp, "d")
 		v.Elapse(time.Second)
-		if _ = l.stop(); textsOf(l.messages()) != "d" || l.messages()[0].Missed != 2 {
+		_ = l.stop()
+		if textsOf(l.messages()) != "d" || l.messages()[0].Missed != 2 {
 			t.Errorf("after a purge: %+v", l.messages()[0])
 		}
 
@@ -95,7 +96,8 @@ func TestTopicRemove(t *testing.T) {
 		v.Elapse(time.Second)
 		follower.Go(func() {
 			for m := range messages {
-				if followed = append(followed, m); len(followed) == 2 {
+				followed = append(followed, m)
+				if len(followed) == 2 {
 					return
 				}
 				<-stuck
@@ -113,7 +115,8 @@ func TestTopicRemove(t *testing.T) {
 		publishAll(tp, "anew")
 		v.Elapse(time.Second)
 		close(stuck)
-		if follower.Wait(); textsOf(followed) != "e anew" || followed[1].Number != 1 || followed[1].Missed != 2 {
+		follower.Wait()
+		if textsOf(followed) != "e anew" || followed[1].Number != 1 || followed[1].Missed != 2 {
 			t.Errorf("followed %q, the last %+v", textsOf(followed), followed[1])
 		}
 		if i := must(tp.Info(ctx)); i.Limits.Bound != 100 {
@@ -178,7 +181,8 @@ func TestTopicNameLikeAPattern(t *testing.T) {
 					t.Errorf("%q: %v", name, err)
 				}
 			}
-			if publishAll(tp, "meant"); len(must(tp.Last(t.Context(), 1))) != 1 {
+			publishAll(tp, "meant")
+			if len(must(tp.Last(t.Context(), 1))) != 1 {
 				t.Errorf("%q cannot be read, although it has a message", name)
 			}
 		}
@@ -208,7 +212,8 @@ func TestTopicFlood(t *testing.T) {
 		cancel()
 		waiting.Wait()
 		f.heal()
-		if must(tp.Publish(w.ctx, large)); must(tp.Info(w.ctx)).Published != 1 {
+		must(tp.Publish(w.ctx, large))
+		if must(tp.Info(w.ctx)).Published != 1 {
 			t.Error("a refused message has come")
 		}
 	})

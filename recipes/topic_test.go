@@ -171,7 +171,8 @@ func TestTopicFollow(t *testing.T) {
 
 		var seen []int
 		for i, err := range tp.Watch(ctx) {
-			if seen = append(seen, must(i, err).Messages); len(seen) == 1 {
+			seen = append(seen, must(i, err).Messages)
+			if len(seen) == 1 {
 				publishAll(tp, "e")
 			} else if i.Subscribers[0].Behind == 0 && i.Messages == 5 {
 				break

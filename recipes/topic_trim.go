@@ -45,7 +45,8 @@ type trimming struct {
 func (p *publisher) want(l topiclog.Limits) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if l = l.Or(p.given); l != p.given {
+	l = l.Or(p.given)
+	if l != p.given {
 		p.given, p.announced, p.limits = l, false, l.Or(p.limits)
 	}
 }
@@ -113,8 +114,13 @@ func outlast(parent, other context.Context, d time.Duration) (context.Context, c
 // trimOnce trims for what was published so far, and reports whether the next trim is due already.
 func (p *publisher) trimOnce(ctx context.Context) (again bool) {
 	p.mu.Lock()
-	messages, bytes, rev, given, announced := p.messages, p.bytes, p.newest, p.given, p.announced
-	if p.due = trimAt; p.trimmed.IsZero() {
+	messages := p.messages
+	bytes := p.bytes
+	rev := p.newest
+	given := p.given
+	announced := p.announced
+	p.due = trimAt
+	if p.trimmed.IsZero() {
 		p.due *= rand.Float64() // else processes that began together would all trim at the same time, and late
 	}
 	p.trimmed, p.newest = time.Now(), 0
@@ -180,7 +186,8 @@ func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored 
 		now, err := t.current(tctx, rev)
 		late := tctx.Err() != nil
 		cancel()
-		if rev = 0; late && ctx.Err() == nil {
+		rev = 0
+		if late && ctx.Err() == nil {
 			continue // without rev, which may be of a cluster that is gone
 		} else if err != nil {
 			return topiclog.Limits{}, false, err
@@ -189,7 +196,8 @@ func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored 
 		if cut.Version > topiclog.Version {
 			return topiclog.Limits{}, false, t.unreadable("the limits", "a newer version has written them")
 		}
-		if cut.Limits = j.given.Or(log.Cut.Limits); j.announced {
+		cut.Limits = j.given.Or(log.Cut.Limits)
+		if j.announced {
 			cut.Limits = log.Cut.Limits.Or(j.given)
 		}
 		limits := cut.Limits.Or(topiclog.Defaults())
@@ -202,7 +210,8 @@ func (t *topic) trim(ctx context.Context, j trimJob) (_ topiclog.Limits, stored 
 		} else if upTo < 0 && len(drop) > 0 {
 			upTo = drop[len(drop)-1].Rev
 		}
-		if drop = batchesBefore(drop, upTo+1); len(drop) == 0 && cut == log.Cut {
+		drop = batchesBefore(drop, upTo+1)
+		if len(drop) == 0 && cut == log.Cut {
 			return limits, true, nil
 		}
 		rev, err = t.drop(ctx, log, cut, drop)
@@ -321,7 +330,8 @@ func (s *topicSpace) count(c *Client, bytes int) {
 	if s.due == 0 {
 		s.due = 1 + rand.IntN(spaceAfter) // else processes that began together would all ask late
 	}
-	if s.written += bytes + spaceBatch; s.written >= s.due && !s.asks {
+	s.written += bytes + spaceBatch
+	if s.written >= s.due && !s.asks {
 		s.written, s.due = 0, spaceAfter
 		s.asks = c.engine.Go(func() { s.watch(c) })
 	}

@@ -129,7 +129,8 @@ func TestOldSnapshot(t *testing.T) {
 				if string(r.Key) != prefix {
 					return nil
 				}
-				if asked++; asked > 1 {
+				asked++
+				if asked > 1 {
 					return nil
 				}
 				return (*pb.RangeResponse)(old)

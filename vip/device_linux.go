@@ -48,7 +48,8 @@ func (m *machine) link(device string) (l link, err error) {
 		l.router = binary.NativeEndian.Uint32(settings[4*forwarding:]) != 0
 	}
 	const usable = unix.IFF_RUNNING | unix.IFF_LOWER_UP
-	if l.up = binary.NativeEndian.Uint32(head[8:])&usable == usable; !l.up {
+	l.up = binary.NativeEndian.Uint32(head[8:])&usable == usable
+	if !l.up {
 		return l, fmt.Errorf("%s has no link", device)
 	}
 	return l, nil
@@ -204,7 +205,9 @@ func (m *machine) change(request netlink.HeaderType, flags netlink.HeaderFlags, 
 	family, preferred, options := byte(unix.AF_INET), valid, byte(0)
 	if a.Addr().Is6() {
 		// A deprecated address is not chosen as a source. Detection of duplicates would delay it by a second.
-		family, preferred, options = unix.AF_INET6, 0, unix.IFA_F_NODAD
+		family = unix.AF_INET6
+		preferred = 0
+		options = unix.IFA_F_NODAD
 	}
 	head := binary.NativeEndian.AppendUint32([]byte{family, byte(a.Bits()), options, unix.RT_SCOPE_UNIVERSE}, a.index)
 	times := make([]byte, unix.SizeofIfaCacheinfo)

@@ -80,7 +80,8 @@ func TestWhile(t *testing.T) {
 	released := false
 	c := must(recipes.New(n.Etcd(), recipes.Options{Notify: func(e recipes.Event) {
 		if e.Type == "leadership_released" { // before the claim is deleted
-			if released = true; has() {
+			released = true
+			if has() {
 				t.Error("the holder resigns while it has the address")
 			}
 		}

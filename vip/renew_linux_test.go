@@ -119,7 +119,8 @@ func TestStopAtEachStep(t *testing.T) {
 				}
 				taken := 0
 				step := func() {
-					if taken++; taken != stop {
+					taken++
+					if taken != stop {
 						return
 					}
 					<-time.After(time.Until(deadline) - tc.early)
@@ -188,7 +189,8 @@ func TestNoCommits(t *testing.T) {
 	confirmations := 0
 	g.send = func(family byte, frame []byte) {
 		if frame[atRung] > 0 {
-			if confirmations++; confirmations == 1 {
+			confirmations++
+			if confirmations == 1 {
 				<-time.After(2 * g.span.ticketLife())
 			}
 		}
@@ -248,7 +250,8 @@ func (s *site) nft(commands string) string {
 	cmd.Stdin = strings.NewReader(commands + "\n")
 	var out []byte
 	var err error
-	if s.Machines[0].Do(func() { out, err = cmd.CombinedOutput() }); err != nil {
+	s.Machines[0].Do(func() { out, err = cmd.CombinedOutput() })
+	if err != nil {
 		s.t.Fatalf("nft: %v: %.2000s", err, out)
 	}
 	return string(out)

@@ -100,8 +100,10 @@ func (s *site) holder(not int, kinds ...lan.Kind) (machine int) {
 		ways := map[int][]lan.Answer{}
 		for _, a := range s.watch.Since(since) {
 			way := lan.Answer{Address: a.Address, Kind: a.Kind}
-			if machine = a.Machine; machine != not && slices.Contains(kinds, a.Kind) && !slices.Contains(ways[machine], way) {
-				if ways[machine] = append(ways[machine], way); len(ways[machine]) == 2*len(kinds) {
+			machine = a.Machine
+			if machine != not && slices.Contains(kinds, a.Kind) && !slices.Contains(ways[machine], way) {
+				ways[machine] = append(ways[machine], way)
+				if len(ways[machine]) == 2*len(kinds) {
 					return true
 				}
 			}
@@ -119,7 +121,8 @@ func (s *site) has(machine int) bool {
 
 // open returns the kernel's side of Hold on a machine. Its sockets stay in the machine's namespace.
 func (s *site) open(at int, name string, addresses []netip.Prefix, device string) (m *machine, err error) {
-	if s.Machines[at].Do(func() { m, err = openMachine(name, Options{Addresses: addresses, Device: device, TTL: time.Hour}) }); err == nil {
+	s.Machines[at].Do(func() { m, err = openMachine(name, Options{Addresses: addresses, Device: device, TTL: time.Hour}) })
+	if err == nil {
 		s.t.Cleanup(m.close)
 	}
 	return m, err

@@ -102,7 +102,9 @@ func (s *server) cutWhenDue() {
 func (s *server) sawCut(kv *mvccpb.KeyValue) {
 	l := &s.log
 	l.gen, l.cutBy, l.sumAtCut = kv.ModRevision, string(kv.Value), s.tree.Sum()
-	l.beforeCut, l.sinceCut, l.fragmentAt = l.unsaved(), 0, time.Time{}
+	l.beforeCut = l.unsaved()
+	l.sinceCut = 0
+	l.fragmentAt = time.Time{}
 	clear(s.fragments) // their writers begin again
 	if l.gen != l.base.gen {
 		l.unfinished, l.progress = l.unfinished+1, time.Now()
@@ -121,7 +123,10 @@ func (s *server) sawBase(kv *mvccpb.KeyValue) error {
 	case err != nil:
 		return &brokenError{"the checkpoint", err}
 	case b.gen == l.gen && b.sum == l.sumAtCut:
-		l.base, l.baseRevision, l.beforeCut, l.unfinished = b, kv.ModRevision, 0, 0
+		l.base = b
+		l.baseRevision = kv.ModRevision
+		l.beforeCut = 0
+		l.unfinished = 0
 		return nil
 	case l.cutBy == importer:
 		return errImported
@@ -191,7 +196,8 @@ func (p *partReader) Read(b []byte) (int, error) {
 	for len(p.rest) == 0 {
 		ctx, cancel := context.WithTimeout(p.server.life, loadWithin)
 		answer, err := p.server.client.Get(ctx, p.prefix+hex(p.next), clientv3.WithRev(p.revision))
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			p.err = err
 			return 0, err
 		}

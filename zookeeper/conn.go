@@ -208,7 +208,8 @@ func (c *conn) send() {
 				buffer = c.exchange(buffer)
 				rest = buffer
 			}
-			if last = c.life.Err() != nil; len(rest) > 0 && c.maySend() {
+			last = c.life.Err() != nil
+			if len(rest) > 0 && c.maySend() {
 				next, c.writingSince = rest[:min(len(rest), writeBytes)], time.Now()
 			} else if len(rest) > 0 {
 				wait.Signal(c.renewable)
@@ -247,7 +248,8 @@ func (c *conn) exchange(written wire.Writer) (next wire.Writer) {
 	c.charge(-len(written))
 	c.server.feedStarved()
 	c.advance()
-	if next, c.out = c.out, written[:0]; cap(written) > keptBuffer {
+	next, c.out = c.out, written[:0]
+	if cap(written) > keptBuffer {
 		c.out = nil
 	}
 	c.sending = len(next)

@@ -107,7 +107,9 @@ func (s *server) loadPeers(reports []*mvccpb.KeyValue) {
 
 func (s *server) sayHello() {
 	e := &s.ensemble
-	e.epoch, e.greeted, e.ready = s.wallClock().UnixMilli()-s.uptime(), false, false
+	e.epoch = s.wallClock().UnixMilli() - s.uptime()
+	e.greeted = false
+	e.ready = false
 	e.owe(greeting)
 }
 
@@ -129,7 +131,8 @@ func (s *server) sendReports() {
 		}
 		ctx, cancel := forTry(space.Reserve(s.life), try)
 		_, err := s.client.Put(ctx, serverKeys+s.Node, r.encode())
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			try = 0
 			continue
 		}
@@ -140,7 +143,9 @@ func (s *server) sendReports() {
 }
 
 func (s *server) sawReport(kv *mvccpb.KeyValue) {
-	e, node, now := &s.ensemble, string(kv.Key[len(serverKeys):]), time.Now()
+	e := &s.ensemble
+	node := string(kv.Key[len(serverKeys):])
+	now := time.Now()
 	r, ok := decodeReport(kv.Value)
 	if !ok {
 		return
@@ -187,7 +192,9 @@ func (s *server) heardPeer(node string, r report) {
 		return
 	}
 	if !p.timed {
-		p.timed, p.epoch, e.doubts = true, e.epoch, false
+		p.timed = true
+		p.epoch = e.epoch
+		e.doubts = false
 	}
 	if least, most := r.clock-s.uptime(), r.clock-e.callUptime; p.epoch < least-1 || p.epoch > most+1 { // 1 is for rounding
 		p.epoch = least
@@ -239,7 +246,8 @@ func (s *server) clock() (early, late int64) {
 
 // callIfOlder begins a roll call, unless the last one is younger than age. It reports whether no call was needed.
 func (e *ensemble) callIfOlder(now time.Time, age time.Duration) (young bool) {
-	if young = len(e.peers) == 0 || now.Sub(e.calledAt) < age; !young {
+	young = len(e.peers) == 0 || now.Sub(e.calledAt) < age
+	if !young {
 		e.owe(calling)
 	}
 	return young
@@ -247,7 +255,9 @@ func (e *ensemble) callIfOlder(now time.Time, age time.Duration) (young bool) {
 
 // awaitRoll waits a moment, until the roll is recent and complete.
 func (s *server) awaitRoll() {
-	e, began, done := &s.ensemble, time.Now(), false
+	e := &s.ensemble
+	began := time.Now()
+	done := false
 	s.locked(func() { done = e.callIfOlder(began, rollLasts) && e.answered(began, answerWithin) })
 	for !done && time.Since(began) < wordWithin && wait.Sleep(s.life, 5*time.Millisecond) {
 		s.locked(func() { done = began.Sub(e.calledAt) < rollLasts && e.answered(time.Now(), answerWithin) })

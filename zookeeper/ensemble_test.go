@@ -92,7 +92,9 @@ func TestAServerAsksForTheTimeBeforeItWrites(t *testing.T) {
 
 func TestAClockThatIsSetOrAWatchThatLagsChangesNoTime(t *testing.T) {
 	onSite(t, 1, func(s *site) {
-		a, b, c := s.port("a"), s.port("b"), s.skewed("c", -years)
+		a := s.port("a")
+		b := s.port("b")
+		c := s.skewed("c", -years)
 		s.Elapse(time.Minute)
 		c.skew.Store(0)
 		s.Elapse(time.Second)
@@ -119,7 +121,8 @@ func TestMonitorsSeeOneLeader(t *testing.T) {
 			var got []string
 			for _, p := range ports {
 				state := p.figure("zk_server_state")
-				if got = append(got, state+p.figure("zk_synced_followers")); !strings.Contains(p.word("srvr"), "Mode: "+state+"\n") {
+				got = append(got, state+p.figure("zk_synced_followers"))
+				if !strings.Contains(p.word("srvr"), "Mode: "+state+"\n") {
 					s.Errorf("srvr does not say %s", state)
 				}
 			}
@@ -140,7 +143,8 @@ func TestMonitorsSeeOneLeader(t *testing.T) {
 			return answer.Header.Revision
 		}
 		before := revision()
-		if s.Elapse(10 * time.Minute); revision() != before || s.keys(leaseKeys) != 0 {
+		s.Elapse(10 * time.Minute)
+		if revision() != before || s.keys(leaseKeys) != 0 {
 			s.Errorf("idle ports have written %d times", revision()-before)
 		}
 	})

@@ -55,7 +55,8 @@ func (s *server) follow() {
 			}
 			s.locked(func() { s.sawAnswer(answer) })
 		}
-		if cancel(); !wait.Backoff(s.life, try) {
+		cancel()
+		if !wait.Backoff(s.life, try) {
 			return
 		}
 	}

@@ -63,7 +63,8 @@ func (s *server) join(key string, value []byte) (entry []byte, whole bool, err e
 		s.fragments[name], s.log.fragmentAt = entry, time.Now()
 		return nil, false, nil
 	}
-	if delete(s.fragments, name); len(s.fragments) == 0 {
+	delete(s.fragments, name)
+	if len(s.fragments) == 0 {
 		s.log.fragmentAt = time.Time{}
 	}
 	return entry, true, nil

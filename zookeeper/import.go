@@ -114,7 +114,8 @@ func Import(ctx context.Context, client *clientv3.Client, servers string, o Impo
 	}
 	for path, n := range copied.tree.Walk("/") {
 		if request := setDataBytes + int64(len(path)+len(n.Data())); request > s.MaxRequest {
-			if copied.Oversized++; o.Oversized != nil {
+			copied.Oversized++
+			if o.Oversized != nil {
 				o.Oversized(path, request)
 			}
 		}

@@ -139,7 +139,8 @@ type meddler struct {
 }
 
 func (m *meddler) Write(b []byte) (int, error) {
-	if m.writes++; m.writes == 3 {
+	m.writes++
+	if m.writes == 3 {
 		m.meddle()
 	}
 	return m.Conn.Write(b)

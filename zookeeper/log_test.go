@@ -205,7 +205,8 @@ func TestANodeWithAnotherTreeLoadsAgain(t *testing.T) {
 		}
 		c.fill(80)
 		s.eventually(5*time.Second, "the node hangs up", misled.hungUp)
-		if misled.moveTo(b); !misled.has("/right") {
+		misled.moveTo(b)
+		if !misled.has("/right") {
 			s.Error("the wrong tree lives on")
 		}
 	})
@@ -305,7 +306,10 @@ func TestLocksAreReleasedWhileTheStoreIsFull(t *testing.T) {
 	onSite(t, 1, func(s *site) {
 		s.quota = smallQuota
 		a, b := s.port("a"), s.port("b")
-		stuck, releases, closes, dies := a.connect(), a.connect(), a.connect(), a.connect()
+		stuck := a.connect()
+		releases := a.connect()
+		closes := a.connect()
+		dies := a.connect()
 		releases.do(create("/released", "", ephemeral))
 		closes.do(create("/closed", "", ephemeral))
 		dies.do(create("/expired", "", ephemeral))
@@ -360,7 +364,8 @@ func TestAFloodIsSlowedDownAndNotStopped(t *testing.T) {
 		}
 		s.Elapse(time.Minute)
 		asked := time.Now()
-		if ports[0].connect(); time.Since(asked) > 0 || !ports[0].shows("zookeeper-paced", "slowed down") {
+		ports[0].connect()
+		if time.Since(asked) > 0 || !ports[0].shows("zookeeper-paced", "slowed down") {
 			s.Errorf("a session took %v; problems: %v", time.Since(asked), ports[0].problems.Load())
 		}
 		floods.Wait()
@@ -498,7 +503,8 @@ func TestAPartThatCannotBeReadIsToldFromDamage(t *testing.T) {
 		}
 		a.onAnswer.Store(&compacted)
 		s.port("b")
-		if s.Elapse(time.Second); a.failsGet.Load() != nil || a.shows("zookeeper-closed", "") || !a.connect().has("/x") {
+		s.Elapse(time.Second)
+		if a.failsGet.Load() != nil || a.shows("zookeeper-closed", "") || !a.connect().has("/x") {
 			s.Errorf("after a read that failed: %v", a.problems.Load())
 		}
 

@@ -58,7 +58,8 @@ func (c slowReader) read(answers int, pause time.Duration) bool {
 		}
 		r := wire.Read(head[:])
 		for left := int64(r.Int32() - 4); left > 0; left -= 32 << 10 {
-			if io.CopyN(io.Discard, c.sock, min(left, 32<<10)); left > 32<<10 {
+			io.CopyN(io.Discard, c.sock, min(left, 32<<10))
+			if left > 32<<10 {
 				time.Sleep(pause)
 			}
 		}
@@ -97,14 +98,16 @@ func TestWaitingWritesTakeBoundedMemory(t *testing.T) {
 			s.Elapse(time.Second)
 		}
 		const fits = sharedRequests / large
-		if flood(); taken.Load() != fits {
+		flood()
+		if taken.Load() != fits {
 			s.Errorf("the port has read %d large writes", taken.Load())
 		}
 		holder.do(get("/n"), remove("/lock")) // small requests go on
 
 		s.Elapse(4 * testTimeout) // the sessions expire, and all their memory is free again
 		taken.Store(0)
-		if flood(); taken.Load() != fits {
+		flood()
+		if taken.Load() != fits {
 			s.Errorf("the port has read %d large writes of the next clients", taken.Load())
 		}
 		end()
@@ -127,7 +130,8 @@ func TestSlowReadersWait(t *testing.T) {
 				r := a.slowReader()
 				r.send(asks...)
 				readers.Go(func() {
-					if time.Sleep(5 * time.Second); !r.read(len(asks), time.Second) {
+					time.Sleep(5 * time.Second)
+					if !r.read(len(asks), time.Second) {
 						s.Error("a slow reader was closed")
 					}
 				})
@@ -135,7 +139,8 @@ func TestSlowReadersWait(t *testing.T) {
 			end()
 			s.Elapse(3 * time.Second)
 			began := time.Now()
-			if c.do(get("/"), catchUp); time.Since(began) > 0 {
+			c.do(get("/"), catchUp)
+			if time.Since(began) > 0 {
 				s.Error("a small answer has waited")
 			}
 			readers.Wait()
@@ -163,7 +168,8 @@ func TestReadersThatStallMakeWay(t *testing.T) {
 		c.do(create("/n", strings.Repeat("x", large), persistent))
 		patient := a.slowReader()
 		patient.send(get("/n"))
-		if s.Elapse(5 * testTimeout); !patient.read(1, 0) {
+		s.Elapse(5 * testTimeout)
+		if !patient.read(1, 0) {
 			s.Error("a reader was closed although nobody needed its memory")
 		}
 		for range 40 {
@@ -171,7 +177,8 @@ func TestReadersThatStallMakeWay(t *testing.T) {
 		}
 		s.Elapse(time.Second)
 		began := time.Now()
-		if c.do(get("/n")); time.Since(began) == 0 || time.Since(began) > testTimeout {
+		c.do(get("/n"))
+		if time.Since(began) == 0 || time.Since(began) > testTimeout {
 			s.Errorf("a large answer has waited for %v", time.Since(began))
 		}
 	})

@@ -29,7 +29,8 @@ func TestAServerThatStartsInAFloodStarvesNoOther(t *testing.T) {
 		s.Elapse(10 * time.Second)
 		for range 10 {
 			asked := time.Now()
-			if old.do(set("/n", "small")); time.Since(asked) > time.Second {
+			old.do(set("/n", "small"))
+			if time.Since(asked) > time.Second {
 				s.Errorf("a small write took %v", time.Since(asked))
 				return
 			}

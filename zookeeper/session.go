@@ -39,7 +39,8 @@ func (c *conn) greet(hello wire.Hello) error {
 	hello.Timeout = int32(c.timeout.Milliseconds())
 	cutOff := false
 	s.locked(func() {
-		if cutOff = s.cutOff; cutOff {
+		cutOff = s.cutOff
+		if cutOff {
 			return
 		}
 		c.hello, s.conns[c.token] = hello, c
@@ -59,7 +60,9 @@ func (c *conn) greet(hello wire.Hello) error {
 	if err != nil {
 		return err
 	}
-	hello.Session, hello.Seen, hello.Password = randomID(), 0, make([]byte, passwordBytes)
+	hello.Session = randomID()
+	hello.Seen = 0
+	hello.Password = make([]byte, passwordBytes)
 	rand.Read(hello.Password)
 	s.locked(func() {
 		c.hello, c.lease = hello, l
@@ -142,7 +145,8 @@ func (c *conn) renewLoop(welcomeWithin time.Duration) {
 			return
 		}
 		s.locked(func() {
-			if c.lease.confirmed = confirmed; c.sending > 0 {
+			c.lease.confirmed = confirmed
+			if c.sending > 0 {
 				wait.Signal(c.sendable)
 			}
 		})
@@ -152,7 +156,8 @@ func (c *conn) renewLoop(welcomeWithin time.Duration) {
 
 // heard notes a sign of life from the client.
 func (c *conn) heard() {
-	if c.heardAt = time.Now(); !c.unrenewed {
+	c.heardAt = time.Now()
+	if !c.unrenewed {
 		c.unrenewed = true
 		wait.Signal(c.renewable)
 	}

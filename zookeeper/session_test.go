@@ -28,7 +28,8 @@ func TestASessionLastsForItsTimeoutAfterTheLastPacket(t *testing.T) {
 			s.Elapse(testTimeout / 3)
 			c.do(get("/mine"))
 			s.Elapse(testTimeout/8 - 100*time.Millisecond) // too soon for another renewal
-			if c.do(get("/mine")); hangsUp {
+			c.do(get("/mine"))
+			if hangsUp {
 				c.sock.Close()
 			}
 			observer.do(watch(wire.Exists, "/mine"), watch(wire.GetChildren, "/"))
@@ -89,7 +90,8 @@ func TestANodeThatCannotVouchHangsUpInTime(t *testing.T) {
 			befall(a)
 			b.connect()
 			s.eventually(testTimeout/2+time.Second, name+": the node hangs up", c.hungUp)
-			if c.moveTo(b); !c.has("/mine") {
+			c.moveTo(b)
+			if !c.has("/mine") {
 				s.Errorf("%s: the session has not survived", name)
 			}
 		})
@@ -112,11 +114,13 @@ func TestHandshakes(t *testing.T) {
 		a := s.port("a")
 		for asked, want := range map[int32]int32{-1: 4000, 5500: 5500, 1 << 30: 40000} {
 			c := &client{T: s.T, work: &s.work, hello: wire.Hello{Timeout: asked}}
-			if c.moveTo(a); c.hello.Timeout != want || c.hello.Modern {
+			c.moveTo(a)
+			if c.hello.Timeout != want || c.hello.Modern {
 				s.Errorf("asked for %d ms, got %+v", asked, c.hello)
 			}
 			c.hello.Timeout = 40000
-			if c.moveTo(a); c.hello.Timeout != want {
+			c.moveTo(a)
+			if c.hello.Timeout != want {
 				s.Errorf("a move has raised the timeout from %d to %d ms, above the lease", want, c.hello.Timeout)
 			}
 		}
@@ -176,7 +180,8 @@ func TestAnEventComesBeforeItsData(t *testing.T) {
 	onSite(t, 1, func(s *site) {
 		c := s.port("a").connect()
 		c.do(create("/n", "", persistent), watch(wire.GetData, "/n"))
-		if c.do(set("/n", "x")); fmt.Sprint(c.events) != "[changed /n]" {
+		c.do(set("/n", "x"))
+		if fmt.Sprint(c.events) != "[changed /n]" {
 			s.Errorf("events before the answer: %v", c.events)
 		}
 	})
@@ -249,7 +254,8 @@ func TestNoClientTakesAllWatches(t *testing.T) {
 			if !w.add(c, "0", onChildren) || w.add(c, "other", onData) {
 				t.Error("another kind on the same path counts, or another path does not")
 			}
-			if w.forget(c); !w.add(c, "other", onData) {
+			w.forget(c)
+			if !w.add(c, "other", onData) {
 				t.Error("watches that are gone still count")
 			}
 		}
@@ -331,7 +337,8 @@ func TestWords(t *testing.T) {
 				s.Errorf("%s: %q", word, got)
 			}
 		}
-		if a.LoseLeader(time.Minute); a.word("srvr") != notServing {
+		a.LoseLeader(time.Minute)
+		if a.word("srvr") != notServing {
 			s.Error("a node without a majority says that it serves")
 		}
 	})
@@ -391,7 +398,8 @@ func TestAnEventRenewsTheLeaseForTwoThirdsOfTheTimeout(t *testing.T) {
 		last := time.Now()
 		s.Elapse(testTimeout*2/3 - 100*time.Millisecond)
 		writer.do(set("/", "x"))
-		if s.Elapse(time.Millisecond); len(c.packets) != 1 {
+		s.Elapse(time.Millisecond)
+		if len(c.packets) != 1 {
 			s.Error("the event waits for a ping")
 		}
 		for writer.has("/lock") {
@@ -462,13 +470,15 @@ func TestALongSessionIsSafeAtANodeWithALowerBound(t *testing.T) {
 		s.limits.MaxSession = 3 * time.Minute
 		a, observer := s.port("a"), usual.connect()
 		c := &client{T: s.T, work: &s.work, hello: wire.Hello{Timeout: 1 << 30}}
-		if c.moveTo(a); c.hello.Timeout != 180_000 || !strings.Contains(a.word("conf"), "maxSessionTimeout=180000\n") {
+		c.moveTo(a)
+		if c.hello.Timeout != 180_000 || !strings.Contains(a.word("conf"), "maxSessionTimeout=180000\n") {
 			s.Fatalf("the timeout is %d ms", c.hello.Timeout)
 		}
 		c.do(create("/lock", "", ephemeral))
 		c.sock.Close()
 		s.Elapse(179 * time.Second)
-		if c.moveTo(usual); c.hello.Timeout != 40_000 || !c.has("/lock") {
+		c.moveTo(usual)
+		if c.hello.Timeout != 40_000 || !c.has("/lock") {
 			s.Errorf("after the move the timeout is %d ms, or the lock is gone", c.hello.Timeout)
 		}
 		c.sock.Close()
@@ -480,7 +490,8 @@ func TestAStreamIsKeptOnlyAfterItsAnswer(t *testing.T) {
 	onSite(t, 1, func(s *site) {
 		a := s.port("a")
 		c := a.connect()
-		if s.Elapse(testTimeout); a.streams.Load() != 1 {
+		s.Elapse(testTimeout)
+		if a.streams.Load() != 1 {
 			s.Errorf("eight renewals have opened %d streams", a.streams.Load())
 		}
 		a.onRenewal.Store(new(func(*clientv3.LeaseKeepAliveResponse) {
@@ -491,7 +502,8 @@ func TestAStreamIsKeptOnlyAfterItsAnswer(t *testing.T) {
 			s.Elapse(100 * time.Millisecond)
 		}
 		s.Elapse(2*time.Second + 10*time.Millisecond) // the next renewal is due at once
-		if c.do(get("/")); a.streams.Load() != 2 {
+		c.do(get("/"))
+		if a.streams.Load() != 2 {
 			s.Errorf("after a late answer there were %d streams", a.streams.Load())
 		}
 	})

@@ -347,7 +347,9 @@ func (c *client) greet(sock net.Conn) error {
 	}
 	welcome.Seen = c.hello.Seen
 	packets, ended := make(chan packet, 1<<14), make(chan struct{})
-	c.hello, c.sock, c.packets = welcome, sock, packets
+	c.hello = welcome
+	c.sock = sock
+	c.packets = packets
 	c.work.Go(func() {
 		defer close(packets)
 		defer close(ended)
@@ -477,7 +479,8 @@ func (c *client) has(path string) bool {
 // heard checks the events since its last call, after a sync.
 func (c *client) heard(want ...string) {
 	c.Helper()
-	if c.do(catchUp); !slices.Equal(c.events, want) {
+	c.do(catchUp)
+	if !slices.Equal(c.events, want) {
 		c.Errorf("events %q, want %q", c.events, want)
 	}
 	c.events = nil

@@ -60,13 +60,15 @@ func (w *watches) remove(c *conn, path string, kinds watchKinds) {
 	if all[c] == 0 {
 		return
 	}
-	if all[c] &^= kinds; all[c] != 0 {
+	all[c] &^= kinds
+	if all[c] != 0 {
 		return
 	}
 	w.count -= watchCost(path)
 	c.watchCount -= watchCost(path)
 	delete(c.watched, path)
-	if delete(all, c); len(all) == 0 {
+	delete(all, c)
+	if len(all) == 0 {
 		delete(w.byPath, path)
 	}
 }

@@ -50,7 +50,8 @@ func (s *server) answerWord(word string, local net.Addr) (answer string) {
 // serving reports whether the node has a majority now.
 func (s *server) serving() bool {
 	cutOff := false
-	if s.locked(func() { cutOff = s.cutOff }); cutOff {
+	s.locked(func() { cutOff = s.cutOff })
+	if cutOff {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(s.life, wordWithin)
@@ -135,7 +136,9 @@ func (l *latency) add(took time.Duration) {
 	if l.count == 0 || ms < l.least {
 		l.least = ms
 	}
-	l.most, l.sum, l.count = max(l.most, ms), l.sum+ms, l.count+1
+	l.most = max(l.most, ms)
+	l.sum = l.sum + ms
+	l.count = l.count + 1
 }
 
 // mean is a whole number, since older tools read no other.

@@ -56,7 +56,8 @@ func (l *writeQueue) add(r *request) {
 // startBatch moves requests from the queue into an entry: at least one, and then up to so many bytes.
 func (l *writeQueue) startBatch(bytes int) (items []tree.Item) {
 	for _, r := range l.queue {
-		if bytes -= r.Size(); len(items) == tree.MostItems || (bytes < 0 && len(items) > 0) {
+		bytes -= r.Size()
+		if len(items) == tree.MostItems || (bytes < 0 && len(items) > 0) {
 			break
 		}
 		items = append(items, r.Item)
@@ -93,7 +94,9 @@ func (s *server) nextEntry(l *writeQueue) (entry tree.Entry, ok bool) {
 			if len(l.queue) == 0 {
 				return
 			}
-			now, bytes, pause := time.Now(), entryBytes, time.Duration(0)
+			now := time.Now()
+			bytes := entryBytes
+			pause := time.Duration(0)
 			if l == &s.normal {
 				bytes, pause = s.mayWrite(now)
 			}

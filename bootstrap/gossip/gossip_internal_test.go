@@ -36,7 +36,8 @@ func TestMetaGolden(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want = bytes.TrimSpace(want); !bytes.Equal(got, want) {
+	want = bytes.TrimSpace(want)
+	if !bytes.Equal(got, want) {
 		t.Errorf("meta = %s, golden %s", got, want)
 	}
 	p, err := decodeMeta("acme", metaPeer.ID, metaPeer.Gossip, want)
@@ -57,7 +58,11 @@ func TestMetaFuture(t *testing.T) {
 func TestMetaNeverTooLong(t *testing.T) {
 	for _, name := range []string{strings.Repeat("n", 10_000), strings.Repeat("<", 500), strings.Repeat("\x00", 500), strings.Repeat("ä", 63), strings.Repeat("\xff", 99), strings.Repeat(`"`, 64)} {
 		p := metaPeer
-		p.Name, p.Version, p.Phase, p.Boot, p.Member = name, name, name, name, name
+		p.Name = name
+		p.Version = name
+		p.Phase = name
+		p.Boot = name
+		p.Member = name
 		p.Gossip, p.RPC = netip.MustParseAddrPort("[2001:db8:1111:2222:3333:4444:5555:6666]:65535"), netip.MustParseAddrPort("[2001:db8:1111:2222:3333:4444:5555:6666]:65534")
 		p.Raft = p.RPC
 		b := encodeMeta("acme", p)

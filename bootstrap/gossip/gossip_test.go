@@ -255,7 +255,8 @@ func TestGossipUDP(t *testing.T) {
 	b := startGossip(t, gossipOptions{key: key, quick: true, seeds: []netip.AddrPort{a.addr}})
 	peer := a.until(t, "b is there", alive(1))[0]
 	for deadline := time.Now().Add(patience); peer.UDP.IsZero(); time.Sleep(20 * time.Millisecond) {
-		if peer = a.Peers()[0]; time.Now().After(deadline) {
+		peer = a.Peers()[0]
+		if time.Now().After(deadline) {
 			t.Fatal("no answer by UDP was noted")
 		}
 	}
@@ -264,7 +265,8 @@ func TestGossipUDP(t *testing.T) {
 	// anew, also where TCP works. Where it did not, none would live for four seconds.
 	const long = 4 * time.Second
 	for deadline := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
-		if peer = a.Peers()[0]; peer.Alive && time.Since(peer.Since) > long && time.Since(peer.UDP) > long {
+		peer = a.Peers()[0]
+		if peer.Alive && time.Since(peer.Since) > long && time.Since(peer.UDP) > long {
 			return
 		}
 		if time.Now().After(deadline) {

@@ -75,7 +75,11 @@ func TestGossipPlaintext(t *testing.T) {
 	}
 	spy := &spyDelegate{meta: bytes.TrimSpace(meta)}
 	c := memberlist.DefaultLocalConfig()
-	c.Name, c.Label, c.BindAddr, c.BindPort, c.AdvertiseAddr = "00c0ffee12345678", "acme", "127.0.0.1", 0, "127.0.0.1"
+	c.Name = "00c0ffee12345678"
+	c.Label = "acme"
+	c.BindAddr = "127.0.0.1"
+	c.BindPort = 0
+	c.AdvertiseAddr = "127.0.0.1"
 	c.Logger = log.New(io.Discard, "", 0)
 	c.GossipVerifyIncoming, c.GossipVerifyOutgoing = false, false
 	c.Events, c.Delegate = spy, spy

@@ -37,7 +37,8 @@ func (g *Gossip) note(p Peer, alive bool) {
 func (g *Gossip) enlist(id string, alive bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if delete(g.listed, id); alive {
+	delete(g.listed, id)
+	if alive {
 		g.listed[id] = true
 	}
 }

@@ -28,15 +28,18 @@ func TestGoodbyeOfServed(t *testing.T) {
 	g, p := &Gossip{peers: map[string]Peer{}}, Peer{ID: "e", Boot: "1"}
 	g.note(p, true)
 	for _, message := range []string{"", goodbye, goodbye + "e", goodbye + "e 0", goodbye + "f 1", "e 1"} {
-		if (delegate{g}).NotifyMsg([]byte(message)); g.peers["e"].Goodbye || len(g.peers) != 1 {
+		(delegate{g}).NotifyMsg([]byte(message))
+		if g.peers["e"].Goodbye || len(g.peers) != 1 {
 			t.Fatalf("%q counts", message)
 		}
 	}
 	delegate{g}.NotifyMsg([]byte(goodbye + "e 1"))
-	if g.note(p, false); !g.peers["e"].Goodbye {
+	g.note(p, false)
+	if !g.peers["e"].Goodbye {
 		t.Error("the goodbye is forgotten when the node ends")
 	}
-	if g.note(p, true); g.peers["e"].Goodbye {
+	g.note(p, true)
+	if g.peers["e"].Goodbye {
 		t.Error("the goodbye outlasts the node's return")
 	}
 }

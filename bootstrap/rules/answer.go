@@ -206,7 +206,12 @@ func Attest(s State, o Own) Answer {
 
 // Tell adds the member's current raft state to the answer.
 func (a *Answer) Tell(r Raft) {
-	a.Changes, a.Runs, a.Leader, a.Term, a.Applied, a.List = true, r.ID, r.Leader, r.Term, r.Applied, r.List
+	a.Changes = true
+	a.Runs = r.ID
+	a.Leader = r.Leader
+	a.Term = r.Term
+	a.Applied = r.Applied
+	a.List = r.List
 }
 
 // Led tells whether the node is a member and knows a leader.

@@ -16,7 +16,11 @@ func TestAnswerGolden(t *testing.T) {
 	s := rules.Apply(rules.State{ID: "00c0ffee12345678"}, rules.Plan{Kind: rules.Pledge, Roster: &r})
 	s.Starts, s.Boot, s.Started, s.Member, s.Home, s.RaftID, s.Born = 7, "b7", true, true, r.Hash(), 0x10000030390, "https://10.0.0.1:4782"
 	a := rules.Attest(s, rules.Own{Cluster: "acme", Voters: 3, Name: "n1", Version: "1", Advertise: founder(s.ID, "10.0.0.1")})
-	a.Changes, a.Runs, a.Leader, a.Term, a.Applied = true, s.RaftID, s.RaftID, 7, 48213
+	a.Changes = true
+	a.Runs = s.RaftID
+	a.Leader = s.RaftID
+	a.Term = 7
+	a.Applied = 48213
 	a.List = []rules.ListEntry{{ID: s.RaftID, Node: s.ID, URL: "https://10.0.0.1:4782", Near: true}, {ID: 0x8e9e05c52164694d, Node: "bbbbbbbbbbbbbbbb", URL: "https://10.0.0.2:4782", Learner: true, Silent: 3, Late: 4}}
 	b, err := json.MarshalIndent(a, "", "  ")
 	if err != nil {

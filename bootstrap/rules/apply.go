@@ -89,7 +89,9 @@ func (s State) apply(p Plan) State {
 	case Enter:
 		// Discard says that an old member directory must be moved aside. It can be cleared here, because Decide returns
 		// the plan Enter only after that directory is gone.
-		s.Started, s.RaftID, s.Discard = true, p.ID, false
+		s.Started = true
+		s.RaftID = p.ID
+		s.Discard = false
 	case Expel:
 		if p.Home != (Hash{}) {
 			s.Home = p.Home

@@ -27,7 +27,8 @@ func TestDatabases(t *testing.T) {
 		{func() { c.v.Database, c.v.Nodes[1].Answer.Database = 0, 0 }, ""},
 	} {
 		step.do()
-		if c.l.Databases = rules.Databases(c.s, c.v, c.l); c.l.Databases != step.want {
+		c.l.Databases = rules.Databases(c.s, c.v, c.l)
+		if c.l.Databases != step.want {
 			t.Errorf("step %d: %q, want %q", i, c.l.Databases, step.want)
 		}
 	}
@@ -36,7 +37,9 @@ func TestDatabases(t *testing.T) {
 // A node whose database is too small for the data is not admitted, and keeps nobody else out.
 func TestSmallDatabaseStaysOut(t *testing.T) {
 	c := newCouncil()
-	c.v.Database, c.l.Quota, c.l.Used = 2<<30, 2<<30, 100<<20
+	c.v.Database = 2 << 30
+	c.l.Quota = 2 << 30
+	c.l.Used = 100 << 20
 	c.applies('d')
 	if step, _ := rules.Govern(c.s, c.v, c.l); step.Kind != rules.StepAdmit {
 		t.Errorf("with little data: %+v", step)

@@ -40,7 +40,8 @@ func (d *decision) orphaned() (Kind, []Reason) {
 		if !slices.Contains(homes, a.Member) {
 			homes, by = append(homes, a.Member), append(by, d.ref(a.ID))
 		}
-		if led = led || a.Led(); d.listedAs(a.Advertise, a.Is) {
+		led = led || a.Led()
+		if d.listedAs(a.Advertise, a.Is) {
 			listed++
 		}
 	}

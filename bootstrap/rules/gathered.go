@@ -10,7 +10,8 @@ package rules
 // that have asked to join count too.
 func Gathered(s State, v View) (have, want int) {
 	d, own := decision{s: &s, v: &v}, s.MemberOf()
-	if want = Quorum(len(v.Seeds)); v.Open() || len(v.Seeds) == 0 {
+	want = Quorum(len(v.Seeds))
+	if v.Open() || len(v.Seeds) == 0 {
 		want = Quorum(v.Voters)
 	}
 	if own == (Hash{}) {

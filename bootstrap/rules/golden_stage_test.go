@@ -84,7 +84,9 @@ func (s *stage) event(w []string) []string {
 		s.nodes[x] = &actor{disk: n.disk, own: own}
 		s.begin(s.nodes[x])
 	case "was": // single: a member that was never on a roster
-		n.state.Started, n.state.Member, n.data = true, true, rules.DataWhole
+		n.state.Started = true
+		n.state.Member = true
+		n.data = rules.DataWhole
 	case "leaves":
 		n.state.Left = true
 	case "joins":
@@ -145,7 +147,9 @@ func (s *stage) round(n *actor, w []string) []string {
 		case c[0] == "refused": // its start failed before anything was written
 			v.Refused = true
 		case c[0] == "ready":
-			v.Ready, v.EtcdCluster, v.EtcdMember = true, 1, 2
+			v.Ready = true
+			v.EtcdCluster = 1
+			v.EtcdMember = 2
 		case c[0] == "seed": // x by y
 			s.seed(&v, c[1][0], s.node(c[3]))
 		case len(c) == 2 && c[1] == "silent":
@@ -172,8 +176,11 @@ func (s *stage) round(n *actor, w []string) []string {
 func (s *stage) answer(v *rules.View, word, how string) {
 	o := s.node(word)
 	a := rules.Attest(o.state, o.own)
-	if a.Changes = true; o.state.Member {
-		a.Runs, a.Leader, a.List = 1, 1, s.list
+	a.Changes = true
+	if o.state.Member {
+		a.Runs = 1
+		a.Leader = 1
+		a.List = s.list
 		if s.list == nil && o.state.Pledge != nil {
 			for i, f := range o.state.Pledge.Founders {
 				a.List = append(a.List, rules.ListEntry{ID: rules.RaftID(100 + i), Node: f.ID, URL: f.PeerURL, Near: true})
@@ -185,7 +192,8 @@ func (s *stage) answer(v *rules.View, word, how string) {
 	if how == "old" && o.last != nil {
 		seen.Answer = o.last
 	}
-	if seen.Fresh = how != "old" && how != "late"; seen.Fresh {
+	seen.Fresh = how != "old" && how != "late"
+	if seen.Fresh {
 		s.seed(v, word[0], o)
 	}
 	v.Nodes = append(v.Nodes, seen)

@@ -58,7 +58,8 @@ func TestSafeToGoOnWithoutOne(t *testing.T) {
 	if !rules.SafeToGoOn(l, 5, 5) {
 		t.Error("one is off, and no other one may go")
 	}
-	if l[1].Near = false; rules.SafeToGoOn(l, 5, 5) {
+	l[1].Near = false
+	if rules.SafeToGoOn(l, 5, 5) {
 		t.Error("two are off, and a third one may go")
 	}
 }

@@ -17,7 +17,12 @@ func formedOf(n, founders int, want uint8) realm {
 	for i := range n {
 		b := box{up: true, node: uint8(i + 1), addr: uint8(i + 1), home: true}
 		if i < founders {
-			b.home, b.founder, b.started, b.member, b.data, b.id = false, true, true, true, 2, founding+b.node
+			b.home = false
+			b.founder = true
+			b.started = true
+			b.member = true
+			b.data = 2
+			b.id = founding + b.node
 			l = append(l, entry{b.id, b.node, b.addr, false})
 		}
 		w.box[i] = b
@@ -53,7 +58,10 @@ func spent() realm {
 // lateFounder is a cluster of three of which c never started: it holds the pledge.
 func lateFounder(n int) realm {
 	w := formedOf(n, 3, 3)
-	w.box[2].started, w.box[2].member, w.box[2].data, w.box[2].id = false, false, 0, 0
+	w.box[2].started = false
+	w.box[2].member = false
+	w.box[2].data = 0
+	w.box[2].id = 0
 	return w
 }
 
@@ -195,9 +203,14 @@ func explore(start realm, r *events) explored {
 // rest is the world from now on, with everybody up, nobody leaving and nothing more
 // that happens to them.
 func (w realm) rest() realm {
-	w.late, w.wipes, w.turns, w.moves = nil, 0, 0, 0
+	w.late = nil
+	w.wipes = 0
+	w.turns = 0
+	w.moves = 0
 	for i := range w.n {
-		w.box[i].up, w.box[i].left, w.box[i].want = true, false, 0
+		w.box[i].up = true
+		w.box[i].left = false
+		w.box[i].want = 0
 	}
 	return w
 }

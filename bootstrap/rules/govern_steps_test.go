@@ -118,7 +118,11 @@ func (m *nodeset) state(b *box) rules.State {
 
 // keep puts a state on the machine's disk.
 func (b *box) keep(s *rules.State) {
-	b.started, b.member, b.discard, b.left, b.high = s.Started, s.Member, s.Discard, s.Left, uint8(s.RaftID)
+	b.started = s.Started
+	b.member = s.Member
+	b.discard = s.Discard
+	b.left = s.Left
+	b.high = uint8(s.RaftID)
 	b.home, b.aborted = s.Home != (rules.Hash{}), len(s.Aborted) > 0
 }
 
@@ -137,7 +141,11 @@ func (m *nodeset) own(b *box, want uint8) rules.Own {
 func (m *nodeset) answer(w *realm, j int, leader rules.RaftID) *rules.Answer {
 	b := w.box[j]
 	k := said{b, w.want}
-	k.box.up, k.box.stuck, k.box.data, k.box.id, k.box.ver = false, false, 0, 0, 0
+	k.box.up = false
+	k.box.stuck = false
+	k.box.data = 0
+	k.box.id = 0
+	k.box.ver = 0
 	base := m.said[k]
 	if base == nil {
 		a := rules.Attest(m.state(&b), m.own(&b, w.want))
@@ -205,9 +213,13 @@ func (m *nodeset) act(w *realm, i int, v rules.View, torn bool) (out []realm, ki
 	b = &x.box[i]
 	switch p.Kind {
 	case rules.Enter:
-		b.data, b.id, b.ver = 1, uint8(p.ID), 0
+		b.data = 1
+		b.id = uint8(p.ID)
+		b.ver = 0
 	case rules.Start:
-		b.data, b.id, b.ver = 1, founding+b.node, 0
+		b.data = 1
+		b.id = founding + b.node
+		b.ver = 0
 	case rules.Expel:
 		b.data, b.id, b.ver = 0, 0, 0
 	}

@@ -52,7 +52,9 @@ func (c *council) applies(n byte) *rules.Answer {
 // silent: b has not answered for so many rounds, and did before.
 func (c *council) silent(rounds int) {
 	c.v.Nodes[0].Fresh = false
-	c.l.List[1].Near, c.l.List[1].Silent, c.l.List[1].Late = false, rounds, rounds
+	c.l.List[1].Near = false
+	c.l.List[1].Silent = rounds
+	c.l.List[1].Late = rounds
 }
 
 func (c *council) learner(n byte, near bool) *rules.ListEntry {
@@ -151,12 +153,18 @@ func TestGovern(t *testing.T) {
 		{"a copy that lags for a moment, and a full file", func(c *council) {
 			c.learner('d', false)
 			e := &c.l.List[len(c.l.List)-1]
-			c.l.Used, c.l.Quota, e.WasNear, e.Late = 497, 512, true, 1
+			c.l.Used = 497
+			c.l.Quota = 512
+			e.WasNear = true
+			e.Late = 1
 		}, ""},
 		{"a copy that lags for a minute, and a full file", func(c *council) {
 			c.learner('d', false)
 			e := &c.l.List[len(c.l.List)-1]
-			c.l.Used, c.l.Quota, e.WasNear, e.Late = 497, 512, true, 12
+			c.l.Used = 497
+			c.l.Quota = 512
+			e.WasNear = true
+			e.Late = 12
 		}, "remove d"},
 		{"a copy that is there, and a full file", func(c *council) { c.learner('d', true); c.l.Used, c.l.Quota = 497, 512 }, ""},
 		{"a slow learner, and nobody waits", func(c *council) { c.learner('d', false).Late = 10000 }, ""},
@@ -210,7 +218,9 @@ func (c *council) at(where, n byte) *rules.Answer {
 // old makes b a node of a build that lets nobody in.
 func (c *council) old(leaderless bool) {
 	a := c.v.Nodes[0].Answer
-	a.Changes, a.Runs, a.Leaderless = false, 0, leaderless
+	a.Changes = false
+	a.Runs = 0
+	a.Leaderless = leaderless
 }
 
 // names gives the three voters host names on the join list.

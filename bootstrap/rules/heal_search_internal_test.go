@@ -65,7 +65,9 @@ func (w site) led() bool {
 
 func (w site) state(i int) State {
 	s, b := healState(i), w.boxes[i]
-	s.Started, s.Member, s.Differs = b.member, b.member, b.differs
+	s.Started = b.member
+	s.Member = b.member
+	s.Differs = b.differs
 	if b.healed {
 		s.Healed = &Healing{At: searchNow.Unix() - 60}
 	}
@@ -129,7 +131,10 @@ func (w site) next(visit func(site)) string {
 				if b.member {
 					w.copies++
 				}
-				b.data, b.witness, b.member, b.runs = w.boxes[w.leader].data, false, true, true
+				b.data = w.boxes[w.leader].data
+				b.witness = false
+				b.member = true
+				b.runs = true
 			})
 		}
 		if !b.member && (b.full || w.fills == 0) {
@@ -229,7 +234,9 @@ func TestSearchHealing(t *testing.T) {
 			if first.n > 4 { // no full disks
 				first.fills = 1
 			}
-			seen, todo, whole := map[site]bool{first: true}, []site{first}, false
+			seen := map[site]bool{first: true}
+			todo := []site{first}
+			whole := false
 			for ; len(todo) > 0; todo = todo[1:] {
 				w := todo[0]
 				// All agree on a fault that each has copied, so nobody can know of it any more.
@@ -246,7 +253,8 @@ func TestSearchHealing(t *testing.T) {
 					t.Fatalf("%s: %+v", broken, w)
 				}
 			}
-			if t.Log(len(seen), "states"); whole != shape.heals {
+			t.Log(len(seen), "states")
+			if whole != shape.heals {
 				t.Errorf("whole again after a healing: %t", whole)
 			}
 		})

@@ -29,7 +29,9 @@ func heard(answers ...*Answer) (l []Seen) {
 
 func withLog(i int, h *History) *Answer {
 	a := Attest(healState(i), healView(i).Own)
-	a.Changes, a.History, a.End = true, h, h.End
+	a.Changes = true
+	a.History = h
+	a.End = h.End
 	return &a
 }
 
@@ -37,7 +39,8 @@ func withLog(i int, h *History) *Answer {
 func allLogs() (all [][]Mark) {
 	var grow func(log []Mark)
 	grow = func(log []Mark) {
-		if all = append(all, log); len(log) == 4 {
+		all = append(all, log)
+		if len(log) == 4 {
 			return
 		}
 		for term := uint64(1); term <= 3; term++ {
@@ -156,7 +159,8 @@ func TestVoterThatLostWrites(t *testing.T) {
 		nodes []Seen
 		want  Kind
 	}{"silent": {nil, Blocked}, "unreadable": {heard(unreadable), Blocked}, "given up": {heard(&gaveUp), Restart}, "taken over": {heard(&taker), Expel}} {
-		if v.Nodes = tt.nodes; Decide(s, v).Kind != tt.want {
+		v.Nodes = tt.nodes
+		if Decide(s, v).Kind != tt.want {
 			t.Errorf("%s: %+v", name, Decide(s, v))
 		}
 	}
@@ -223,13 +227,17 @@ func TestTornVoterOfPair(t *testing.T) {
 	word := Word{After: LostAfter, List: []ListEntry{{ID: 1, Node: healID(0)}, {ID: 2, Node: healID(1), Learner: true}}}
 	for copied, want := range map[uint64]string{8: "n1", 9: "n2", 10: "n2"} {
 		voter := withLog(0, &History{Cluster: 9, Member: 1, End: 5, Committed: 5, Applied: Mark{Index: 9}, Voters: []RaftID{1}})
-		voter.End, voter.Damage, voter.Salvage = 9, DamageFiles, true
+		voter.End = 9
+		voter.Damage = DamageFiles
+		voter.Salvage = true
 		learner := withLog(1, &History{Cluster: 9, Member: 2, End: copied, Committed: copied, Voters: []RaftID{1}})
 		learner.Runs = 2
 		views := []View{healView(0), healView(1)}
 		views[0].Damaged, views[0].Salvage = "entries are lost", true
 		for i, a := range []*Answer{voter, learner} {
-			views[i].Log, views[i].End.Index, views[i].Word = a.History, a.End, word
+			views[i].Log = a.History
+			views[i].End.Index = a.End
+			views[i].Word = word
 			views[1-i].Nodes = heard(a)
 		}
 		for i, v := range views {

@@ -72,7 +72,8 @@ func (s *setBackSearch) run() int {
 			s.rest(w, 0)
 		}
 		s.next(w, func(next trio) {
-			if s.checkStep(w, next); !seen[next] {
+			s.checkStep(w, next)
+			if !seen[next] {
 				seen[next] = true
 				todo = append(todo, next)
 			}

@@ -173,7 +173,10 @@ func (w trio) view(i int, answers [3]*Answer) View {
 	if v.Log != nil {
 		v.Log.Found = answers[i].History.Found
 	}
-	v.Runs, v.Leads, v.CatchUp, v.Salvage = m.phase == vmRunning, w.leader == i, m.catchUp, m.kind == vmTorn
+	v.Runs = m.phase == vmRunning
+	v.Leads = w.leader == i
+	v.CatchUp = m.catchUp
+	v.Salvage = m.kind == vmTorn
 	v.Word, v.Alone = Word{After: LostAfter, List: trioList}, true
 	if m.damage() == DamageFiles {
 		v.Damaged = "a file is damaged"

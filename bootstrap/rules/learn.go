@@ -104,6 +104,9 @@ func (k KnownNode) learn(a *Answer, before []KnownNode) KnownNode {
 	if a.Applied > 0 {
 		k.Old = a.End == 0
 	}
-	k.Name, k.Is, k.Gossip, k.RPC = a.Name, a.Is, a.Advertise.Gossip, a.Advertise.RPC
+	k.Name = a.Name
+	k.Is = a.Is
+	k.Gossip = a.Advertise.Gossip
+	k.RPC = a.Advertise.RPC
 	return k
 }

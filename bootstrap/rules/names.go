@@ -149,7 +149,8 @@ func (d *decision) nameMissing(s *Seed) Reason {
 	r := Reason{Name: s.Name, Addr: s.Addr, Theirs: s.Text, For: s.For}
 	var claim, allowed []NodeRef // the nodes that claim the name, and those of them that DNS allows
 	note := func(f Founder) {
-		if claim = append(claim, d.ref(f.ID)); s.allows(f) {
+		claim = append(claim, d.ref(f.ID))
+		if s.allows(f) {
 			allowed = append(allowed, d.ref(f.ID))
 		}
 	}

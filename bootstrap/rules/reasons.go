@@ -159,7 +159,9 @@ func (d *decision) seedsMissing() []Reason {
 			if own == addrText(s.Addr) {
 				continue
 			}
-			why.Code, why.Nodes, why.Theirs = "seed-not-own", []NodeRef{by}, own
+			why.Code = "seed-not-own"
+			why.Nodes = []NodeRef{by}
+			why.Theirs = own
 		}
 		r = append(r, why)
 	}

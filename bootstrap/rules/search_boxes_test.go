@@ -151,13 +151,18 @@ func (x *siteSearch) raft(s *site) {
 	}
 	for i := range x.w.n {
 		if b := &s.box[i]; x.leaderOf(s, i) < 0 && x.hasQuorum(s, i) {
-			b.leads, b.term, b.end = true, b.term+1, b.end+1
+			b.leads = true
+			b.term = b.term + 1
+			b.end = b.end + 1
 		}
 	}
 	for i := range x.w.n {
 		for j := range x.w.n {
 			if l, b := s.box[i], &s.box[j]; l.leads && x.with(s, i, j) {
-				b.end, b.term, b.writes, b.list = l.end, l.term, l.writes, l.list
+				b.end = l.end
+				b.term = l.term
+				b.writes = l.writes
+				b.list = l.list
 			}
 		}
 	}
@@ -197,7 +202,10 @@ func (x *siteSearch) view(s *site, i int, asked bool) rules.View {
 					a.Leader = raftID(l)
 				}
 			}
-			n.Answer, n.Fresh, n.Stable, n.For = &a, true, true, 0
+			n.Answer = &a
+			n.Fresh = true
+			n.Stable = true
+			n.For = 0
 		}
 		v.Nodes = append(v.Nodes, n)
 	}
@@ -220,7 +228,9 @@ func (x *siteSearch) act(s *site, i int, v rules.View) {
 		b.runs, b.blocked = true, false
 	case rules.Blocked:
 		x.seen["blocked"]++
-		b.runs, b.leads, b.blocked = false, false, true
+		b.runs = false
+		b.leads = false
+		b.blocked = true
 	case rules.Expel:
 		if was.state.Member && v.GiveUp == (rules.Hash{}) {
 			x.seen["joined by itself"]++

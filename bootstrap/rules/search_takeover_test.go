@@ -60,7 +60,10 @@ func (x *siteSearch) search(t *testing.T, limit int) (states int, all bool) {
 			return at, false
 		}
 		end := sites[at]
-		end.cut, end.faults, end.takeOvers, end.writes = 0, 0, 0, 0
+		end.cut = 0
+		end.faults = 0
+		end.takeOvers = 0
+		end.writes = 0
 		if !ended[end] {
 			ended[end] = true
 			x.ends(&end, ended)
@@ -132,7 +135,9 @@ func (x *siteSearch) moves(s site, yield func(site)) {
 			s.faults++
 			for i := range x.w.n {
 				if b := &s.box[i]; set>>i&1 == 1 {
-					b.on, b.runs, b.leads = false, false, false
+					b.on = false
+					b.runs = false
+					b.leads = false
 				}
 			}
 		})

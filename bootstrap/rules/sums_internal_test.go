@@ -78,7 +78,9 @@ func TestSearchComparisons(t *testing.T) {
 }
 
 func brokenBy(found Comparison, parts []part, voters int, shift [3]int64) string {
-	agree, all, rightVoters := true, true, 0
+	agree := true
+	all := true
+	rightVoters := 0
 	for i, p := range parts {
 		same := !p.off && !p.fails && p.fault == parts[0].fault
 		mayBeOff := i >= voters && voters >= 3

@@ -67,7 +67,8 @@ func MayTakeOver(s State, v View, w Word) Verdict {
 		checks = []func() *Reason{t.hasCopy, t.noLeaderAnswers, t.overrule, t.namesKnown, t.longestLog, t.allNamed}
 	}
 	for _, check := range checks {
-		if t.Refusal = check(); t.Refusal != nil {
+		t.Refusal = check()
+		if t.Refusal != nil {
 			break
 		}
 	}

@@ -141,7 +141,9 @@ func TestLostBoxReturns(t *testing.T) {
 		meets := func(s rules.State, v rules.View, other rules.State, end uint64) rules.Plan {
 			a := rules.Attest(other, own)
 			a.End = end
-			v.Own, v.Data, v.Nodes = own, rules.DataWhole, []rules.Seen{{ID: a.ID, Answer: &a, Fresh: true}}
+			v.Own = own
+			v.Data = rules.DataWhole
+			v.Nodes = []rules.Seen{{ID: a.ID, Answer: &a, Fresh: true}}
 			return rules.Decide(s, v)
 		}
 		lost := rules.State{ID: nodeID('a'), Home: oldHome, Started: true, Member: true, EtcdCluster: tt.etcd}
@@ -182,14 +184,18 @@ func TestDamagedBoxReturns(t *testing.T) {
 		for end := uint64(400); end < 800; end++ {
 			lost := rules.State{ID: nodeID('a'), Home: oldHome, Started: true, Member: true, EtcdCluster: 7}
 			meets := func(s rules.State, v rules.View, other rules.Answer) rules.Plan {
-				v.Own, v.Checked, v.Nodes = own, true, []rules.Seen{{ID: other.ID, Answer: &other, Fresh: true}}
+				v.Own = own
+				v.Checked = true
+				v.Nodes = []rules.Seen{{ID: other.ID, Answer: &other, Fresh: true}}
 				return rules.Decide(s, v)
 			}
 			ofTaker, ofLost := rules.Attest(taker, own), rules.Attest(lost, own)
 			ofTaker.End = 10
 			tt.sees.End = rules.Position{Index: end, Term: 3}
 			p := meets(lost, tt.sees, ofTaker)
-			ofLost.End, ofLost.Damage, ofLost.Salvage = end, p.Damage, tt.sees.Salvage
+			ofLost.End = end
+			ofLost.Damage = p.Damage
+			ofLost.Salvage = tt.sees.Salvage
 			q := meets(taker, rules.View{Data: rules.DataWhole, End: rules.Position{Index: 10}, Runs: true, Leads: true}, ofLost)
 			if want := tt.damaged || end <= 620; p.Overtaken != want || q.Overtaken == want {
 				t.Fatalf("%s, %d entries: the lost box gives way: %t, want %t; the other one: %t", tt.name, end, p.Overtaken, want, q.Overtaken)
@@ -209,7 +215,8 @@ func TestOffForTwoTakeOvers(t *testing.T) {
 	c := meets(rules.State{ID: nodeID('c')}, rules.DataNone, b)
 	c = rules.TakenOver(c, nodeID('C'), rules.Position{Index: 20, Term: 2}, nil)
 	a := rules.State{ID: nodeID('a'), Home: oldHome, Started: true, Member: true, EtcdCluster: 7}
-	if a = meets(a, rules.DataWhole, c); a.Member || a.Home != c.Home {
+	a = meets(a, rules.DataWhole, c)
+	if a.Member || a.Home != c.Home {
 		t.Errorf("box a goes on in %s, beside %s", a.Home.Short(), c.Home.Short())
 	}
 }

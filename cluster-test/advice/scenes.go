@@ -206,7 +206,8 @@ func servedMachine(s *stage) {
 	s.up(d)
 	asked := d
 	none := s.refuses("no-data", func(ctx context.Context) error { _, err := asked.Remote().SaveSnapshot(ctx); return err })
-	if asked = voter; strings.Contains(none.Do, spare.Name) {
+	asked = voter
+	if strings.Contains(none.Do, spare.Name) {
 		asked = spare
 	}
 	s.goes(none.run(asked, "peer snapshot save"))

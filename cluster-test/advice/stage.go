@@ -206,7 +206,8 @@ func (s *stage) step(o history.Op, again bool, try func(ctx context.Context, o *
 	for end := time.Now().Add(patience); ; {
 		ctx, cancel := context.WithTimeout(s.ctx, patience/3)
 		err := try(ctx, &o)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			o.Result = history.OK
 			break
 		}

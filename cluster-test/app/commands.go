@@ -125,6 +125,9 @@ func labour(dir, name string, child bool) error {
 // background starts the application in a session of its own, and ends.
 func background() error {
 	c := exec.Command(os.Args[0], Arg)
-	c.Stdin, c.Stdout, c.Stderr, c.SysProcAttr = os.Stdin, os.Stdout, os.Stderr, &syscall.SysProcAttr{Setsid: true}
+	c.Stdin = os.Stdin
+	c.Stdout = os.Stdout
+	c.Stderr = os.Stderr
+	c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	return c.Start()
 }

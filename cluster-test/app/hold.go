@@ -47,7 +47,8 @@ func (a *app) look(name string, client int, h *recipes.Held, mine context.Contex
 func (a *app) turn(client int, name string, h *recipes.Held) (returns func()) {
 	o := a.rec.Call(history.Op{Client: client, Kind: judge.Lead, Name: name, Fence: h.Fence()})
 	return func() {
-		if o.Result = history.OK; h.Err() != nil {
+		o.Result = history.OK
+		if h.Err() != nil {
 			o.Result = history.No
 		}
 		a.rec.Return(o)

@@ -66,7 +66,9 @@ func (h *hold) valid() bool {
 // take returns when the caller holds it, or wait has ended. hangUp must follow.
 func (l httpLocks) take(wait context.Context, path string) (*hold, error) {
 	open, cancel := context.WithCancel(context.WithoutCancel(wait))
-	h, held, ended := &hold{}, make(chan struct{}), make(chan struct{})
+	h := &hold{}
+	held := make(chan struct{})
+	ended := make(chan struct{})
 	h.hangUp = func() { h.last.Store(nil); cancel(); <-ended }
 	var err error
 	go func() {
@@ -74,7 +76,8 @@ func (l httpLocks) take(wait context.Context, path string) (*hold, error) {
 		defer h.last.Store(nil)
 		err = l.follow(open, path, func(now line) bool {
 			if now.Event == "held" {
-				if h.last.Store(&now); h.id == "" {
+				h.last.Store(&now)
+				if h.id == "" {
 					h.id, h.fence = now.Hold, now.Fence
 					close(held)
 				}
@@ -103,7 +106,8 @@ func (l httpLocks) once(ctx context.Context, client int, path string, keep time.
 	name := "http-lock" + path // the resource tells by the first part which load a write belongs to
 	o := l.rec.Call(history.Op{Client: client, Kind: judge.Acquire, Name: name})
 	h, err := l.take(wait, path)
-	if o.Result, o.Error = answered(err); err != nil {
+	o.Result, o.Error = answered(err)
+	if err != nil {
 		l.rec.Return(o)
 		return
 	}

@@ -83,7 +83,8 @@ func (k tree) until(ctx context.Context, over func(recipes.Freshness) bool) {
 			continue
 		}
 		for _, c := range changes {
-			if sum[c.Key] = judge.Event(c.Revision, c.Key, string(c.Value)); c.Gone {
+			sum[c.Key] = judge.Event(c.Revision, c.Key, string(c.Value))
+			if c.Gone {
 				delete(sum, c.Key)
 			}
 		}
@@ -92,7 +93,8 @@ func (k tree) until(ctx context.Context, over func(recipes.Freshness) bool) {
 			o.Error = fresh.Err.Error()
 		}
 		end := over(fresh)
-		if turn++; turn%k.some(10) == 0 || end {
+		turn++
+		if turn%k.some(10) == 0 || end {
 			o.Live = k.stored(ctx, fresh.Revision)
 		}
 		if o.Live {
@@ -134,7 +136,8 @@ func inOrder(events map[string]string) []string {
 func (k tree) afterFaults(ctx context.Context) error {
 	o := k.rec.Call(history.Op{Kind: judge.Put, Name: treeRoot + k.Node, Item: k.value()})
 	answer, err := k.etcd.Put(ctx, o.Name, o.Item)
-	if k.done(o, err); err != nil {
+	k.done(o, err)
+	if err != nil {
 		return err
 	}
 	told := false

@@ -76,7 +76,8 @@ func Start(c Config, n *node.Node, rec *history.Recorder, resource Resource) (*P
 			return nil, fmt.Errorf("there is no recipe %q", name)
 		}
 		a := &app{c, n, rec.For(name), resource}
-		if a.Short = c.Short && (name == "lock" || name == "election"); slices.Contains(c.Focus, name) {
+		a.Short = c.Short && (name == "lock" || name == "election")
+		if slices.Contains(c.Focus, name) {
 			a.Pace = c.FocusPace
 		}
 		u := w.start(a)

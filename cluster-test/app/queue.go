@@ -120,7 +120,8 @@ func (q *queues) enqueue(ctx context.Context, queue *recipes.Queue[string], name
 		r, err := queue.Enqueue(try, item, o)
 		cancel()
 		op.Result, op.Error = q.outcome(err)
-		if open = open || op.Result == history.Unknown; open && op.Result == history.No {
+		open = open || op.Result == history.Unknown
+		if open && op.Result == history.No {
 			op.Result = history.Unknown
 		}
 		if !withID || op.Result != history.Unknown || ctx.Err() != nil {

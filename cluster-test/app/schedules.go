@@ -65,7 +65,8 @@ func (s schedules) run(ctx context.Context, name string, someLong bool) {
 				sleep(ctx, rand.N(scheduleLong))
 			}
 			sleep(ctx, rand.N(scheduleEvery/2))
-			if o.Result = history.OK; ctx.Err() != nil {
+			o.Result = history.OK
+			if ctx.Err() != nil {
 				o.Result = history.Unknown
 			}
 			s.rec.Return(o)

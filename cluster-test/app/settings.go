@@ -131,7 +131,8 @@ func (s *settings) once(ctx context.Context, client int, name string, c *setting
 func (s *settings) changed(o history.Op, err error) {
 	switch {
 	case errors.Is(err, setting.ErrChanged):
-		if o.Result, o.Error = s.outcome(err); o.Result != history.Unknown {
+		o.Result, o.Error = s.outcome(err)
+		if o.Result != history.Unknown {
 			o.Result = history.No
 		}
 	case o.N > 0 && err != nil:
@@ -150,7 +151,9 @@ func (s *settings) look(client int, name string, c *setting.Setting[conf]) {
 
 // saw records what a process shows. While the value is not known, it comes with an error.
 func (s *settings) saw(o history.Op, now setting.Version[conf], err error) {
-	o.N, o.Item, o.Result = now.Number, now.Value.ID, history.OK
+	o.N = now.Number
+	o.Item = now.Value.ID
+	o.Result = history.OK
 	if err != nil {
 		o.Error = err.Error()
 		if now.Number == 0 {
@@ -192,7 +195,8 @@ func (s *settings) empty(ctx context.Context, name string, c *setting.Setting[co
 		sleep(ctx, upTo(r, time.Second))
 		o = s.rec.Call(history.Op{Kind: judge.Empty, Name: name})
 		_, err = s.node.Etcd().Delete(try, settingKeys+url.PathEscape(name)+"/", clientv3.WithPrefix())
-		if o.Result = history.OK; err != nil {
+		o.Result = history.OK
+		if err != nil {
 			o.Result, o.Error = history.Unknown, err.Error()
 		}
 		s.rec.Return(o)
@@ -208,7 +212,8 @@ func (s *settings) afterFaults(ctx context.Context) error {
 		o := s.rec.Call(history.Op{Kind: judge.Change, Name: settingName(i), Item: next.ID})
 		var err error
 		o.N, err = c.Set(ctx, next)
-		if s.changed(o, err); err != nil {
+		s.changed(o, err)
+		if err != nil {
 			return err
 		}
 		s.look(0, settingName(i), c)

@@ -57,7 +57,9 @@ func (s snapshots) save(ctx context.Context) error {
 	}
 	o := s.rec.Call(history.Op{Kind: judge.Save, Fence: answer.Header.Revision})
 	info, err := s.node.SaveSnapshot(ctx)
-	o.Item, o.N, o.Result = info.Name, info.Revision, history.OK
+	o.Item = info.Name
+	o.N = info.Revision
+	o.Result = history.OK
 	if err != nil {
 		o.Result, o.Error = history.No, err.Error()
 	}
@@ -83,7 +85,8 @@ func (s snapshots) open() {
 		}
 		s.rec.Return(o)
 		if in.Saved {
-			if saved++; saved > savedMost {
+			saved++
+			if saved > savedMost {
 				s.node.RemoveSnapshot(context.Background(), in.Name)
 			}
 		}

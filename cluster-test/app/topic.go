@@ -81,13 +81,15 @@ func (ts *topics) publish(ctx context.Context, t topic, withID, effect bool) {
 		id, err := t.Publish(try, value, o)
 		cancel()
 		op.Result, op.Error = ts.outcome(err)
-		if open = open || op.Result == history.Unknown; open && op.Result == history.No {
+		open = open || op.Result == history.Unknown
+		if open && op.Result == history.No {
 			op.Result = history.Unknown
 		}
 		if errors.Is(err, recipes.ErrDatabaseFull) { // one machine's full disk excuses nothing
 			ts.rec.Note(history.Op{Kind: judge.NoRoom, Name: t.name, Call: op.Call})
 		}
-		if op.Items = []string{id}; !withID || op.Result != history.Unknown || ctx.Err() != nil {
+		op.Items = []string{id}
+		if !withID || op.Result != history.Unknown || ctx.Err() != nil {
 			ts.rec.Return(op)
 			return
 		}

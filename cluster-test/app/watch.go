@@ -86,7 +86,8 @@ func (k *kv) see(ctx context.Context, client int, from, until int64) (next int64
 			o.Items = append(o.Items, judge.Event(o.N, string(e.Kv.Key), value))
 		}
 		k.rec.Note(o)
-		if from = o.N + 1; until != 0 && o.N >= until {
+		from = o.N + 1
+		if until != 0 && o.N >= until {
 			return from, nil
 		}
 	}

@@ -190,7 +190,8 @@ func (w *witness) try(ctx context.Context, name string, call func(*witness, cont
 	if err != nil {
 		o.Result, o.Error = history.No, err.Error()
 	}
-	if w.results[name] = o; ctx.Err() == nil {
+	w.results[name] = o
+	if ctx.Err() == nil {
 		w.rec.Note(o)
 	}
 	return err == nil
@@ -257,7 +258,9 @@ func (w *witness) look(outer context.Context, thorough bool) {
 	o := history.Op{Kind: judge.Said, Call: history.Now(), Result: history.OK, N: int64(s.Etcd.Applied), Live: true}
 	for _, p := range s.Problems {
 		if !judge.Tolerated(p.Code) {
-			o.Items, o.Error, o.Live = append(o.Items, p.Code), o.Error+p.What+": "+p.Why+". ", false
+			o.Items = append(o.Items, p.Code)
+			o.Error = o.Error + p.What + ": " + p.Why + ". "
+			o.Live = false
 		}
 	}
 	w.notePatterns(s.Name, s.Problems)
@@ -288,7 +291,8 @@ func (w *witness) look(outer context.Context, thorough bool) {
 		}
 	}
 	slices.Sort(claims)
-	if o.Item = strings.Join(claims, ","); outer.Err() == nil {
+	o.Item = strings.Join(claims, ",")
+	if outer.Err() == nil {
 		w.rec.Note(o)
 	}
 }

@@ -131,7 +131,8 @@ func Holders(ctx context.Context, site *rig.Site, times int, say func(format str
 		if err != nil {
 			return all, c.explain(err)
 		}
-		if all = append(all, took); i%10 == 9 || i == 0 {
+		all = append(all, took)
+		if i%10 == 9 || i == 0 {
 			say("%d of %d: %v", i+1, times, took.Round(time.Millisecond))
 		}
 	}

@@ -114,7 +114,8 @@ func TestTermIsNoTrace(t *testing.T) {
 	}))
 	var traces []trace.TraceID
 	q.Consume(ctx, 1, func(ctx context.Context, _ *recipes.Delivery[int]) error {
-		if traces = append(traces, trace.SpanContextFromContext(ctx).TraceID()); len(traces) == 2 {
+		traces = append(traces, trace.SpanContextFromContext(ctx).TraceID())
+		if len(traces) == 2 {
 			cancel()
 		}
 		return nil

@@ -23,7 +23,8 @@ func Files(h []history.Op) Verdict {
 		v.count(o)
 		switch {
 		case o.Kind == FilesPut:
-			if puts[o.N] = o; o.Result == history.OK {
+			puts[o.N] = o
+			if o.Result == history.OK {
 				done = append(done, o)
 			}
 		case o.Result == history.No:

@@ -105,7 +105,8 @@ func noticed(h []history.Op, c cause) bool {
 	looks := map[string]int{}
 	for _, o := range h {
 		if o.Kind == Said && o.Call > c.Return-int64(15*time.Second) && o.Call < c.Return && c.toldBy(o.Items) {
-			if looks[o.Process]++; looks[o.Process] >= 14 {
+			looks[o.Process]++
+			if looks[o.Process] >= 14 {
 				return true
 			}
 		}

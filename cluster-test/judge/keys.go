@@ -41,7 +41,8 @@ func Keys(h []history.Op) Verdict {
 			if !o.Live || !ok {
 				continue
 			}
-			if v.Counts[added]++; !slices.Equal(o.Items, is.Items) {
+			v.Counts[added]++
+			if !slices.Equal(o.Items, is.Items) {
 				v.broken("what a reader was told, added up, is the store", "%v, but there was %v", o, is)
 			}
 		}

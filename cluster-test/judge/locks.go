@@ -102,7 +102,9 @@ func (v *Verdict) oneAfterAnother(name string, ops []history.Op) {
 // contexts: a holder's context ends before another can hold, unless its process
 // was paused. While Valid is true it is judged by oneAfterAnother.
 func (v *Verdict) contexts(name string, ops []history.Op, stalls map[string][]history.Op) {
-	highest, late, lost := history.Op{}, map[int64]bool{}, map[int64]bool{}
+	highest := history.Op{}
+	late := map[int64]bool{}
+	lost := map[int64]bool{}
 	before(choose(ops, func(o history.Op) bool { return o.Kind == Look && o.Result != history.OK }), choose(ops, held), func(o history.Op, ended []history.Op) {
 		highest = higher(highest, ended)
 		if stalled(stalls[o.Process], o.Call) {

@@ -77,7 +77,8 @@ func Members(h []history.Op) Verdict {
 	pauses(h, looks, func(from, to history.Op) {
 		const longest = "ms at most without a majority"
 		pause := time.Duration(to.Call - from.Call)
-		if v.Counts[longest] = max(v.Counts[longest], int(pause.Milliseconds())); pause > between {
+		v.Counts[longest] = max(v.Counts[longest], int(pause.Milliseconds()))
+		if pause > between {
 			v.broken("no change of members stops the cluster", "nobody found a majority between %v and %v", from, to)
 		}
 	})
@@ -112,7 +113,8 @@ func (v *Verdict) identities(h []history.Op) map[string]*member {
 		for _, item := range o.Items {
 			node, id, _ := strings.Cut(item, "=")
 			if was := members[now[node]]; was != nil && now[node] != id {
-				if v.Counts["machines that became new members"]++; was.until == math.MaxInt64 {
+				v.Counts["machines that became new members"]++
+				if was.until == math.MaxInt64 {
 					v.broken(keeps, "%s was the member %s before %v", node, now[node], o)
 				}
 			}

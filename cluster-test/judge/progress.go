@@ -30,7 +30,9 @@ const Needed = "needed"
 //
 // A recipe may fail on a machine that reads a flipped bit of that recipe's keys or files.
 func Progress(h []history.Op) Verdict {
-	v, all, flips := newVerdict(h), causesOf(h), flipsOf(h)
+	v := newVerdict(h)
+	all := causesOf(h)
+	flips := flipsOf(h)
 	spoiled := choose(h, func(o history.Op) bool { return o.Kind == Spoiled && o.Item == Flip })
 	v.Violations = slices.DeleteFunc(v.Violations, func(b Violation) bool {
 		return flips.explain(b, b.Op.Recipe) || slices.ContainsFunc(spoiled, func(s history.Op) bool {

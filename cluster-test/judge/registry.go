@@ -100,7 +100,9 @@ func ofSeveral(instances []string) bool {
 func (s service) pages() {
 	first := map[int64]history.Op{}
 	var order []int64
-	closed, owners, registered := map[string]history.Op{}, map[string][]string{}, map[string][]history.Op{}
+	closed := map[string]history.Op{}
+	owners := map[string][]string{}
+	registered := map[string][]history.Op{}
 	for _, o := range s.ops {
 		switch {
 		case over(o):
@@ -141,13 +143,15 @@ func (s service) pages() {
 			c, ok := closed[id]
 			// A copy that lags may show the earlier revision long after the later one was seen.
 			expired[id] = s.troubled(owners[id], min(before.Call, there[before.N]), o.Return)
-			if gone[id] = ok && c.Call <= there[rev]; !gone[id] && !expired[id] && !s.dead(owners[id], o.Return) {
+			gone[id] = ok && c.Call <= there[rev]
+			if !gone[id] && !expired[id] && !s.dead(owners[id], o.Return) {
 				s.v.broken("an instance is registered while its process lives", "%s: %s is gone in %v, after %v", s.name, id, o, before)
 			}
 		}
 		for id, n := range now {
 			// A put that was under way may take effect until Close returns.
-			if gone[id] = gone[id] && (!expired[id] || there[rev] > closed[id].End()); gone[id] {
+			gone[id] = gone[id] && (!expired[id] || there[rev] > closed[id].End())
+			if gone[id] {
 				s.v.broken("who was closed never comes back", "%s: %s is back in %v", s.name, id, o)
 			}
 			newer, own := registrant(registered[id], latest[id]), [2]string{id, registrant(registered[id], n)}

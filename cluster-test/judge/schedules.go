@@ -109,7 +109,8 @@ func (v *Verdict) slots(name string, runs []history.Op) {
 		case r.Item < last.Item:
 			v.broken("no slot is begun after a later one", "%s: %v, after %v", name, r, last)
 		case r.Item == last.Item:
-			if v.Counts["runs begun again"]++; strings.HasPrefix(name, Once) {
+			v.Counts["runs begun again"]++
+			if strings.HasPrefix(name, Once) {
 				v.broken("with Once no run is begun again", "%s: %v, after %v", name, r, last)
 			}
 		}
@@ -141,7 +142,9 @@ func (v *Verdict) madeUp(name string, runs []history.Op, all causes) {
 
 // triggers: each is one run.
 func (v *Verdict) triggers(name string, ops []history.Op) {
-	surely, perhaps, runs := 0, 0, map[string]bool{}
+	surely := 0
+	perhaps := 0
+	runs := map[string]bool{}
 	drained := false
 	for _, o := range ops {
 		switch {
@@ -166,7 +169,8 @@ func (v *Verdict) regular(h []history.Op, name string, runs []history.Op, rule s
 	pauses(h, runs, func(from, to history.Op) {
 		const longest = "ms at most between two runs"
 		pause := time.Duration(to.Call - from.Call)
-		if v.Counts[longest] = max(v.Counts[longest], int(pause.Milliseconds())); pause > between {
+		v.Counts[longest] = max(v.Counts[longest], int(pause.Milliseconds()))
+		if pause > between {
 			v.broken(rule, "%s: nothing between %v and %v", name, from, to)
 		}
 	})

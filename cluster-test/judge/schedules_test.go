@@ -15,7 +15,11 @@ func TestSchedules(t *testing.T) {
 		return op(process, Ran, from, to, append(more, fence(f), slot(at))...)
 	}
 	ack := func(f, at, times int64) history.Op { return op("a", Acked, 1e6, 1e6, fence(f), slot(at), n(times)) }
-	wiped := op("rig", Fault, 2000, 30_000, func(o *history.Op) { o.Item, o.Name, o.Items = "kill all", "a", []string{"b", "c"} })
+	wiped := op("rig", Fault, 2000, 30_000, func(o *history.Op) {
+		o.Item = "kill all"
+		o.Name = "a"
+		o.Items = []string{"b", "c"}
+	})
 	clock := op("rig", Clock, 0, 0) // it was 0 in 1970
 	two := ops(clock, run("a", 5, 1000, 1000, 1200), run("b", 7, 2000, 2000, 2200))
 	table(t, Schedules, []row{

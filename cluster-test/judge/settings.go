@@ -76,7 +76,8 @@ func (v *Verdict) versions(name string, ops []history.Op) {
 		case o.Kind == Current && o.Result == history.OK:
 			is(o.N, o.Item, o)
 		case o.Kind == Change && o.Result != history.No:
-			if perhaps++; o.Result != history.OK {
+			perhaps++
+			if o.Result != history.OK {
 				continue
 			}
 			if was, ok := writers[o.N]; ok {

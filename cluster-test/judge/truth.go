@@ -131,7 +131,8 @@ type trouble struct {
 func (t truth) troublesOf(looks []history.Op) (all []trouble) {
 	voters, open := "", map[string]int{}
 	for i, look := range looks {
-		if voters = cmp.Or(look.Name, voters); slices.Contains(look.Items, "left") {
+		voters = cmp.Or(look.Name, voters)
+		if slices.Contains(look.Items, "left") {
 			voters = ""
 		}
 		now := map[string]history.Op{}
@@ -244,7 +245,8 @@ func (t truth) oneCause(look history.Op) map[string]history.Op {
 	for _, s := range t.streaks {
 		switch {
 		case s.failed() && s.covers(look, c.Call, ToNotice):
-			if t.v.Counts["looks at a node whose calls fail of one cause"]++; !named(c, look, s.last.Name) {
+			t.v.Counts["looks at a node whose calls fail of one cause"]++
+			if !named(c, look, s.last.Name) {
 				wrong["a node whose calls fail names the cause"] = s.last
 			}
 			if c.is(Down, Cut) && s.last.Name == TryWrite && look.Item != "" {

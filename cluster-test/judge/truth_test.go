@@ -35,9 +35,12 @@ func (s story) history() []history.Op {
 		}
 		look := op("n1.1", Said, at*1000, at*1000+1, name("n1 n2"), value(well), n(100+at), live)
 		if at >= 15 && at < s.until {
-			look.Item, look.Live, look.Items = s.current, s.code == "", strings.Fields(s.code)
+			look.Item = s.current
+			look.Live = s.code == ""
+			look.Items = strings.Fields(s.code)
 		}
-		if h = append(h, look); !during || !s.out {
+		h = append(h, look)
+		if !during || !s.out {
 			h = append(h, op("n2.1", Said, at*1000, at*1000+1, name("n1"), value(well), n(100+at), live))
 		}
 	}
@@ -105,7 +108,9 @@ func served(voters, code string, fails bool) (h []history.Op) {
 	for at := int64(61); at < 140; at++ {
 		look, try := op("n3.1", Said, at*1000, at*1000+1, name(voters), value(well), live), op("n3.1", Try, at*1000, at*1000+2, name("queue"))
 		if at >= 66 && at < 106 {
-			look.Item, look.Live, look.Items = Readyz, false, strings.Fields(code)
+			look.Item = Readyz
+			look.Live = false
+			look.Items = strings.Fields(code)
 			if fails {
 				try.Result = history.No
 			}

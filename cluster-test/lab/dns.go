@@ -53,7 +53,10 @@ func (s *server) close() {
 func (s *server) reset(keep time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.zone, s.cache, s.keep, s.silent = map[string][]netip.Addr{}, map[string]cached{}, keep, false
+	s.zone = map[string][]netip.Addr{}
+	s.cache = map[string]cached{}
+	s.keep = keep
+	s.silent = false
 }
 
 // set gives a name these addresses, or none.
@@ -97,7 +100,10 @@ func (s *server) run() {
 		}
 		q := m.Questions[0]
 		addrs, silent := s.lookUp(strings.ToLower(q.Name.String()))
-		m.Response, m.Authoritative, m.RecursionAvailable, m.Additionals = true, true, true, nil
+		m.Response = true
+		m.Authoritative = true
+		m.RecursionAvailable = true
+		m.Additionals = nil
 		if len(addrs) == 0 {
 			m.RCode = dnsmessage.RCodeNameError
 		}

@@ -125,7 +125,9 @@ func (l *lab) blank(hosts ...string) []*machine {
 	}
 	for i, host := range hosts {
 		m := l.all[i]
-		m.host, m.hosts, m.env = host, "", nil
+		m.host = host
+		m.hosts = ""
+		m.env = nil
 		m.wipe()
 	}
 	return l.all[:len(hosts)]

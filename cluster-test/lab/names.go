@@ -85,7 +85,8 @@ func figures(l *lab) {
 		named := round % 2
 		ms := l.site(byName, "n1", "n2", "n3")
 		measure := func(row int) {
-			if publish("", ms...); named == 0 {
+			publish("", ms...)
+			if named == 0 {
 				byAddress(ms)
 			}
 			begin := time.Now()
@@ -179,7 +180,8 @@ func statefulSet(l *lab) {
 			m.env = append(m.env, "PEER_VOTERS="+voters)
 		}
 		for _, m := range slices.Backward(ms) {
-			if end(syscall.SIGTERM, m); wipe {
+			end(syscall.SIGTERM, m)
+			if wipe {
 				m.wipe()
 			}
 			create(m)

@@ -255,7 +255,8 @@ func report(w io.Writer, outcomes []outcome) (Sum, error) {
 	count := map[verdict]*int{red: &sum.Red, green: &sum.Green, broken: &sum.Broken, unrun: &sum.Unrun}
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, o := range outcomes {
-		if *count[o.verdict]++; o.verdict == unrun {
+		*count[o.verdict]++
+		if o.verdict == unrun {
 			continue
 		}
 		fmt.Fprintf(tw, "%s\t%s\t%.1f s\t%s\t%s\n", o.verdict, o.mutant.Name, o.took.Seconds(), o.mutant.Test, o.mutant.Promise)

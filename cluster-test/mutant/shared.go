@@ -82,7 +82,8 @@ func insertions(root string, m Entry, n int) (map[string][]insertion, bool) {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return nil, false
 		}
-		if all[path] = compare(parseSource(string(src)), parseSource(text), n); all[path] == nil {
+		all[path] = compare(parseSource(string(src)), parseSource(text), n)
+		if all[path] == nil {
 			return nil, false
 		}
 	}

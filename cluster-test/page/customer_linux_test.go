@@ -89,7 +89,8 @@ var forOperators = regexp.MustCompile(`(?i)\bpeer \w+|--\w+|\b(quorum|voters?|le
 // seen checks each page that the customer sees.
 func (b *box) seen() *box {
 	b.t.Helper()
-	if b.page = b.screen.shown(); b.read[b.page.Text] {
+	b.page = b.screen.shown()
+	if b.read[b.page.Text] {
 		return b
 	}
 	b.read[b.page.Text] = true
@@ -134,7 +135,8 @@ func (b *box) again(path, what string, done func() bool) *box {
 	last := ""
 	for end := time.Now().Add(patience); ; time.Sleep(200 * time.Millisecond) {
 		if now := b.source(path); now != last || now == "" {
-			if b.visit(path); done() {
+			b.visit(path)
+			if done() {
 				return b
 			}
 			if last = now; b.source(path) != now { // the screen may have shown another one

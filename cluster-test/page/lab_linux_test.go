@@ -90,7 +90,8 @@ func (l *lab) add(name ...string) *box {
 	l.ip(b.space, "link set lo up", "link set eth0 up")
 	b.move(fmt.Sprint("10.96.0.", i))
 	b.forward()
-	if b.screen = (&forms{t: l.t}); l.browser != nil {
+	b.screen = (&forms{t: l.t})
+	if l.browser != nil {
 		b.screen = newPhone(l)
 	}
 	l.t.Cleanup(func() {

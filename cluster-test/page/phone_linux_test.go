@@ -97,7 +97,8 @@ func (p phoneTab) save(label string) string {
 	do(p.tab, p.click("a", label))
 	var saved []string
 	p.lab.until("the download", func() bool {
-		if saved, _ = filepath.Glob(filepath.Join(dir, "*")); len(saved) != 1 || (filepath.Ext(saved[0]) != ".backup" && filepath.Ext(saved[0]) != ".zip") {
+		saved, _ = filepath.Glob(filepath.Join(dir, "*"))
+		if len(saved) != 1 || (filepath.Ext(saved[0]) != ".backup" && filepath.Ext(saved[0]) != ".zip") {
 			return false
 		}
 		info, err := os.Stat(saved[0])

@@ -27,7 +27,9 @@ func pairAndRestore(l *lab) {
 
 // Codes that are mistyped, used twice or replaced; a stranger who was first; a box with data.
 func codes(l *lab) {
-	a, b, stranger := l.add().write("of box1"), l.add().write("of box2"), l.add("stranger")
+	a := l.add().write("of box1")
+	b := l.add().write("of box2")
+	stranger := l.add("stranger")
 	held := a.lock()
 	code, _ := a.invite()
 	l.kept(held)
@@ -174,7 +176,9 @@ func inviterDies(l *lab) {
 }
 
 func unpairing(l *lab) {
-	a, b, c := l.add().write("of box1"), l.add().write("of box2"), l.add().write("of box3")
+	a := l.add().write("of box1")
+	b := l.add().write("of box2")
+	c := l.add().write("of box3")
 	a.invite()
 	a.unpair().says("on its own again")
 	a.holds("of box1").admit(b, c)

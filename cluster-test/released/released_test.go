@@ -61,7 +61,8 @@ func TestReleasedPrograms(t *testing.T) {
 				if dir == "embed" && !strings.HasPrefix(b, "EtcdConfig") && !strings.HasPrefix(b, "Err") {
 					continue // of embed, only what node refers to is promised
 				}
-				if b = dir + ": " + b; !slices.Contains(known, b) {
+				b = dir + ": " + b
+				if !slices.Contains(known, b) {
 					t.Errorf("since %s: %s", commit, b)
 				}
 				seen[b] = true

@@ -94,7 +94,8 @@ func silences(h []history.Op, kind string) (all []time.Duration) {
 			if o.Return <= f.Call || o.Process == f.Name {
 				continue
 			}
-			if longest = max(longest, o.Return-last); o.Return > f.Return {
+			longest = max(longest, o.Return-last)
+			if o.Return > f.Return {
 				break
 			}
 			last = o.Return

@@ -21,13 +21,20 @@ func op(process, kind string, call, end int64, more ...func(*history.Op)) histor
 
 func fault(process, kind string, from, to int64) history.Op {
 	return op("rig", judge.Fault, from, to, func(o *history.Op) {
-		o.Recipe, o.Name, o.Item, o.Live = "", process, kind, strings.Contains(kind, "leader")
+		o.Recipe = ""
+		o.Name = process
+		o.Item = kind
+		o.Live = strings.Contains(kind, "leader")
 	})
 }
 
 func TestMeasures(t *testing.T) {
 	lock := func(process string, call, end, fence int64) history.Op {
-		return op(process, judge.Acquire, call, end, func(o *history.Op) { o.Name, o.Fence, o.N = "lock/1", fence, 3e9 })
+		return op(process, judge.Acquire, call, end, func(o *history.Op) {
+			o.Name = "lock/1"
+			o.Fence = fence
+			o.N = 3e9
+		})
 	}
 	gaveUp := func(process string, call, end int64) history.Op {
 		o := lock(process, call, end, 0)

@@ -62,7 +62,8 @@ func (s *Site) spawn(l Launch) (*process, error) {
 	if err := start(p.cmd); err != nil {
 		return nil, fmt.Errorf("start %s: %w", filepath.Base(l.Args[0]), err)
 	}
-	if p.program = p.cmd.Process; !l.guarded {
+	p.program = p.cmd.Process
+	if !l.guarded {
 		close(p.known)
 	}
 	go func() {
@@ -73,7 +74,8 @@ func (s *Site) spawn(l Launch) (*process, error) {
 		close(p.lines)
 		p.cmd.Wait()
 		p.state = p.cmd.ProcessState
-		if <-p.known; p.program != p.cmd.Process {
+		<-p.known
+		if p.program != p.cmd.Process {
 			if s, err := p.program.Wait(); err == nil { // its guard is gone, and it was left to us
 				p.state = s
 			}

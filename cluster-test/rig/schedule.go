@@ -12,7 +12,9 @@ import (
 func (c *Cluster) Trouble(ctx context.Context, faults []Fault, r *rand.Rand, next func(f Fault, n *Node, lasts time.Duration) bool) error {
 	for _, i := range r.Perm(len(faults)) {
 		f := faults[i]
-		gap, lasts, victim := between(r, 200*time.Millisecond, 1200*time.Millisecond), between(r, f.From, f.To), r.IntN(len(c.Nodes))
+		gap := between(r, 200*time.Millisecond, 1200*time.Millisecond)
+		lasts := between(r, f.From, f.To)
+		victim := r.IntN(len(c.Nodes))
 		select {
 		case <-time.After(gap):
 		case <-ctx.Done():

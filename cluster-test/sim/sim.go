@@ -80,7 +80,9 @@ func (p Program) Run(ctx context.Context, what plan.Plan) (r plan.Result, took t
 	var out, said bytes.Buffer
 	in, _ := json.Marshal(what)
 	cmd := exec.CommandContext(ctx, p.Path, p.Args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(in), &out, &said
+	cmd.Stdin = bytes.NewReader(in)
+	cmd.Stdout = &out
+	cmd.Stderr = &said
 	ended, err := isolated(cmd, budget{most: pulsesFor(what.Shape)})
 	if err != nil {
 		return r, 0, err

@@ -67,7 +67,8 @@ func (d *Disk) Start(cmd *exec.Cmd) error {
 		}
 		defer unix.Close(listener)
 		err = cmd.Start()
-		if started <- err; err == nil {
+		started <- err
+		if err == nil {
 			d.serve(listener)
 		}
 	})

@@ -80,7 +80,9 @@ func fromCommit(ctx context.Context, source, commit, dir string) (b Build, err e
 	}
 	b, err = build(ctx, tree, dir)
 	_, older := git(ctx, source, "merge-base", "--is-ancestor", Unserved, commit)
-	b.Name, b.App, b.Copies = name, filepath.Join(dir, "app"), older == nil
+	b.Name = name
+	b.App = filepath.Join(dir, "app")
+	b.Copies = older == nil
 	return b, errors.Join(err, run(ctx, filepath.Join(tree, "cluster-test"), "go", "build", "-o", b.App, "./cmd/ctrun"), os.RemoveAll(tree), os.Remove(archive))
 }
 

@@ -68,7 +68,8 @@ func Start(c Config) *Writer {
 func (w *Writer) write(ctx context.Context, c Config, n int) {
 	note := Write{N: n, Begun: time.Now().UnixNano()}
 	err := c.Put(ctx, n)
-	if note.Ended = time.Now().UnixNano(); err != nil {
+	note.Ended = time.Now().UnixNano()
+	if err != nil {
 		if ctx.Err() != nil {
 			return
 		}
@@ -76,7 +77,8 @@ func (w *Writer) write(ctx context.Context, c Config, n int) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.log = append(w.log, note); c.Tell != nil {
+	w.log = append(w.log, note)
+	if c.Tell != nil {
 		c.Tell(note)
 	}
 }

@@ -175,7 +175,8 @@ func (c *client) nudge() {
 	for end := time.Now().Add(30 * time.Second); c.from.Buffered() == 0 && time.Now().Before(end); {
 		c.sock.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
 		_, err := c.from.Peek(1)
-		if c.sock.SetReadDeadline(end); !errors.Is(err, os.ErrDeadlineExceeded) {
+		c.sock.SetReadDeadline(end)
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			return
 		}
 		c.sock.Write(request(opPing).packet(pingXid))
@@ -189,7 +190,8 @@ func (c *client) next() (*answer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if a.xid, a.zxid, a.code = a.int(), a.long(), a.int(); a.xid > 0 {
+	a.xid, a.zxid, a.code = a.int(), a.long(), a.int()
+	if a.xid > 0 {
 		c.zxid = max(c.zxid, a.zxid)
 	} else if a.xid == pingXid {
 		return c.next()

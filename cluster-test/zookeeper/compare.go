@@ -216,7 +216,8 @@ func (c *comparison) exchange(t *twin, anyOrder bool, asks ...ask) error {
 				answered++
 			}
 		}
-		if got[side] = append(got[side], frame{text: "~ the end"}); anyOrder {
+		got[side] = append(got[side], frame{text: "~ the end"})
+		if anyOrder {
 			slices.SortStableFunc(got[side], func(a, b frame) int { return strings.Compare(a.text, b.text) })
 		}
 	}
@@ -239,7 +240,9 @@ func (c *comparison) correspond(a, b int64) bool {
 
 func (c *comparison) event(side int, t *twin, a *answer) frame {
 	const deleted, childrenChanged = 2, 4
-	kind, state, path := a.int(), a.int(), a.text()
+	kind := a.int()
+	state := a.int()
+	path := a.text()
 	if side == theirs {
 		c.counts["events"]++
 		if kind != childrenChanged {
@@ -334,8 +337,11 @@ func (c *comparison) decode(side, op int, a *answer, f *frame) string {
 	case opMulti, opMultiRead:
 		var parts []string
 		for last := false; !last && len(a.rest) > 0; {
-			op, end, code := a.int(), a.flag(), a.int()
-			if parts, last = append(parts, fmt.Sprint(op, code)), end; op == -1 && !last {
+			op := a.int()
+			end := a.flag()
+			code := a.int()
+			parts, last = append(parts, fmt.Sprint(op, code)), end
+			if op == -1 && !last {
 				parts = append(parts, fmt.Sprint(a.int()))
 			}
 			parts = append(parts, c.decode(side, op, a, f))

@@ -231,7 +231,8 @@ func (e *ensemble) idle(n int) (float64, error) {
 	tick := time.NewTicker(every / time.Duration(n))
 	defer tick.Stop()
 	for i := range (1 + rounds) * n {
-		if <-tick.C; i == n {
+		<-tick.C
+		if i == n {
 			used = e.processorTime()
 		}
 		clients[i%n].send(request(opPing).packet(pingXid))
@@ -311,7 +312,8 @@ func (e *ensemble) failOver(ctx context.Context) (float64, error) {
 	err = await(ctx, 5*time.Millisecond, func() error {
 		_, err := c.call(write("/"))
 		if err != nil {
-			if c.sock.Close(); await(ctx, 5*time.Millisecond, func() error { return c.connect(address) }) == nil {
+			c.sock.Close()
+			if await(ctx, 5*time.Millisecond, func() error { return c.connect(address) }) == nil {
 				_, err = c.call(write("/"))
 			}
 		}

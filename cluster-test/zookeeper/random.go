@@ -116,7 +116,8 @@ func (d *dice) request(lasting bool) ask {
 
 func (d *dice) burst(lasting bool) (asks []ask) {
 	for range 1 + d.IntN(60) {
-		if asks = append(asks, d.request(lasting)); asks[len(asks)-1].op == opSetACL {
+		asks = append(asks, d.request(lasting))
+		if asks[len(asks)-1].op == opSetACL {
 			break
 		}
 	}

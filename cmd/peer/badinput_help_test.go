@@ -159,11 +159,16 @@ func (b *box) launch() {
 	os.Remove(at)
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: at, Net: "unixgram"})
 	b.s.ok(err)
-	c, log, ended := b.runCommand(), &syncBuffer{}, make(chan struct{})
+	c := b.runCommand()
+	log := &syncBuffer{}
+	ended := make(chan struct{})
 	c.Env = append(c.Env, "NOTIFY_SOCKET="+at)
 	c.Stdout, c.Stderr = log, log
 	b.startAt(c)
-	b.telling, b.daemon, b.log, b.ended = l, c, log, ended
+	b.telling = l
+	b.daemon = c
+	b.log = log
+	b.ended = ended
 	go func() {
 		c.Wait()
 		l.Close()
@@ -260,7 +265,8 @@ func (b *box) problem(code string, ok func(node.Problem) bool) node.Problem {
 			if p.Code != code {
 				continue
 			}
-			if seen = &p; ok(p) {
+			seen = &p
+			if ok(p) {
 				return true
 			}
 		}

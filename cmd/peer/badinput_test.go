@@ -68,7 +68,8 @@ func TestBadInput(t *testing.T) {
 				continue
 			}
 			if row.mend != nil {
-				if mended++; mended%5 != 1 {
+				mended++
+				if mended%5 != 1 {
 					row.mend = nil
 				}
 			}

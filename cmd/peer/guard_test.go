@@ -86,7 +86,9 @@ func produce(dir string, base int, join []string) error {
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		if in.Text() == "upgrade" {
 			next := exec.Command(os.Args[0], os.Args[1:]...)
-			next.Stdin, next.Stdout, next.Stderr = os.Stdin, os.Stdout, os.Stderr
+			next.Stdin = os.Stdin
+			next.Stdout = os.Stdout
+			next.Stderr = os.Stderr
 			next.Env = append(os.Environ(), "PRODUCT_BEFORE="+strconv.Itoa(os.Getpid()))
 			return errors.Join(n.Close(), next.Start())
 		}
@@ -140,7 +142,8 @@ func startGuarded(t *testing.T) (all []*guarded) {
 		}
 		t.Cleanup(func() {
 			c.Process.Signal(syscall.SIGTERM) // which guard passes on
-			if c.Wait(); t.Failed() {
+			c.Wait()
+			if t.Failed() {
 				t.Logf("n%d: %s", i, said.String())
 			}
 		})

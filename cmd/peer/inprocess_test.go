@@ -74,7 +74,9 @@ func here(socket string, args ...string) told {
 	defer cancel()
 	var out, errs strings.Builder
 	app := command.App()
-	app.Reader, app.Writer, app.ErrWriter = strings.NewReader(""), &out, &errs
+	app.Reader = strings.NewReader("")
+	app.Writer = &out
+	app.ErrWriter = &errs
 	app.Commands = command.Commands(command.Options{Socket: socket})
 	code := command.Run(ctx, app, append([]string{"peer"}, args...))
 	return told{code: code, out: out.String(), errs: errs.String()}

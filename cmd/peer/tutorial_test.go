@@ -59,7 +59,9 @@ func TestTutorial(t *testing.T) {
 	}
 	defer out.Close()
 	shell := exec.Command("sh")
-	shell.Dir, shell.Stdout, shell.Stderr = dir, out, out
+	shell.Dir = dir
+	shell.Stdout = out
+	shell.Stderr = out
 	shell.Env = append(os.Environ(), "CHECKOUT="+checkout, "GOWORK=off")
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	keys, err := shell.StdinPipe()

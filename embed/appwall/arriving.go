@@ -100,7 +100,8 @@ func (f *frames) scan(b []byte, opens, ends func(uint32), data func(uint32, []by
 		switch {
 		case f.left == 0:
 			n = min(len(b), 9-len(f.head))
-			if f.head = append(f.head, b[:n]...); len(f.head) == 9 {
+			f.head = append(f.head, b[:n]...)
+			if len(f.head) == 9 {
 				f.begin(opens)
 			}
 		case f.pad < 0:
@@ -112,7 +113,8 @@ func (f *frames) scan(b []byte, opens, ends func(uint32), data func(uint32, []by
 			}
 			f.left -= n
 		}
-		if b = b[n:]; f.left == 0 && f.ends != 0 {
+		b = b[n:]
+		if f.left == 0 && f.ends != 0 {
 			ends(f.ends)
 			f.ends = 0
 		}
@@ -126,7 +128,8 @@ func (f *frames) begin(opens func(uint32)) {
 	case frameHeaders:
 		opens(stream)
 	case frameData:
-		if f.stream = stream; flags&flagPadded != 0 {
+		f.stream = stream
+		if flags&flagPadded != 0 {
 			f.pad = -1
 		}
 	}
@@ -142,7 +145,8 @@ func (c *countingConn) Read(b []byte) (int, error) {
 	if c.streams == nil {
 		return n, err
 	}
-	if c.in.scan(b[:n], c.opens, c.ends, c.data); !c.held.add(0, mostArriving) {
+	c.in.scan(b[:n], c.opens, c.ends, c.data)
+	if !c.held.add(0, mostArriving) {
 		return 0, errHoarding // gRPC then closes the connection
 	}
 	return n, err
@@ -188,7 +192,8 @@ func (c *countingConn) ends(stream uint32) {
 func (c *countingConn) data(stream uint32, b []byte) {
 	for r := c.streams[stream]; r != nil && len(b) > 0; {
 		n := min(len(b), r.left)
-		if r.left -= n; len(r.head) < 5 {
+		r.left -= n
+		if len(r.head) < 5 {
 			n = 1
 			r.head = append(r.head, b[0])
 			switch len(r.head) {

@@ -56,10 +56,12 @@ func TestArriving(t *testing.T) {
 		for _, in := range []io.Reader{bytes.NewReader(c.in), iotest.OneByteReader(bytes.NewReader(c.in))} {
 			var total atomic.Int64
 			conn, err := received(&total, in)
-			if conn.Write(c.out); err != nil || total.Load() != c.want {
+			conn.Write(c.out)
+			if err != nil || total.Load() != c.want {
 				t.Errorf("%s: %d bytes, %v", name, total.Load(), err)
 			}
-			if conn.Close(); total.Load() != 0 {
+			conn.Close()
+			if total.Load() != 0 {
 				t.Errorf("%s: %d bytes stay", name, total.Load())
 			}
 		}
@@ -81,7 +83,8 @@ func FuzzFrames(f *testing.F) {
 		var total atomic.Int64
 		conn, _ := received(&total, bytes.NewReader(in))
 		held := total.Load()
-		if conn.Close(); held < 0 || total.Load() != 0 {
+		conn.Close()
+		if held < 0 || total.Load() != 0 {
 			t.Errorf("%d bytes, then %d", held, total.Load())
 		}
 	})

@@ -109,7 +109,8 @@ func TestBounds(t *testing.T) {
 			key = []byte("short")
 		}
 		a := ask(create(&pb.WatchCreateRequest{Key: key}))
-		if last = a.WatchId; a.Canceled {
+		last = a.WatchId
+		if a.Canceled {
 			t.Fatalf("watch %d: %v", i, a)
 		}
 	}

@@ -37,7 +37,8 @@ func Measure(ctx context.Context, name string, from *etcdfile.Data) (s Survey, e
 	err = from.Changes(ctx, func(c etcdfile.Change) error {
 		cost := keyCost(c.KV.Key, c.KV.Value) + int64(len(ns.prefix))
 		s.Revision, s.Stored = c.Revision, s.Stored+cost
-		if costs[string(c.KV.Key)] = cost; c.Deleted || len(c.KV.Key) == 0 {
+		costs[string(c.KV.Key)] = cost
+		if c.Deleted || len(c.KV.Key) == 0 {
 			delete(costs, string(c.KV.Key))
 		}
 		if delete(s.Large, string(c.KV.Key)); cost+bounds.RequestHeader > bounds.UsualRequest { // the cost covers the fields of a put
@@ -66,7 +67,9 @@ func Measure(ctx context.Context, name string, from *etcdfile.Data) (s Survey, e
 // has all that the etcd had: the keys with their revisions and history, and the leases with their IDs. The record
 // of the import and the marks of the leases take one more revision. Members, users and alarms stay behind. Import returns the size of the file.
 func Import(ctx context.Context, name string, from *etcdfile.Data, dir string) (size int64, err error) {
-	path, ns, part := memberdir.Dir{Data: dir}.DB(), newNamespace(name, nil), Part{name: name}
+	path := memberdir.Dir{Data: dir}.DB()
+	ns := newNamespace(name, nil)
+	part := Part{name: name}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return 0, err
 	}

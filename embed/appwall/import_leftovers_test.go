@@ -22,7 +22,9 @@ import (
 func TestImportNamesLargeKeys(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx, cfg, old := bounded(t), forImport(t), t.TempDir()
+	ctx := bounded(t)
+	cfg := forImport(t)
+	old := t.TempDir()
 	conn, stop := startStockIn(t, old, func(c *etcd.Config) { c.MaxRequestBytes = 4 << 20 })
 	for _, put := range []struct {
 		key  string

@@ -200,7 +200,8 @@ func TestReadOlderEtcds(t *testing.T) {
 			err := etcdfile.Read(t.Context(), etcdfile.Source{Path: filepath.Join(dir, name), Scratch: dir}, func(d *etcdfile.Data) error {
 				live := map[string]*mvccpb.KeyValue{}
 				check(d.Changes(t.Context(), func(c etcdfile.Change) error {
-					if live[string(c.KV.Key)] = c.KV; c.Deleted {
+					live[string(c.KV.Key)] = c.KV
+					if c.Deleted {
 						delete(live, string(c.KV.Key))
 					}
 					return nil
@@ -222,7 +223,10 @@ func TestReadOlderEtcds(t *testing.T) {
 func TestImportRefused(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx, cfg, old, log := bounded(t), forImport(t), t.TempDir(), filepath.Join(t.TempDir(), "log")
+	ctx := bounded(t)
+	cfg := forImport(t)
+	old := t.TempDir()
+	log := filepath.Join(t.TempDir(), "log")
 	o := node.RestoreOptions{App: "patroni", EtcdWALDir: log}
 	try := func(code string, cfg node.Config, from string, o node.RestoreOptions) {
 		t.Helper()

@@ -53,7 +53,8 @@ func (l *leases) admit(ctx context.Context) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.left = min(mostLeases-n, leaseStep) - 1; l.left < 0 && (!space.MayUseReserve(ctx) || n >= mostLeases+leaseStep) {
+	l.left = min(mostLeases-n, leaseStep) - 1
+	if l.left < 0 && (!space.MayUseReserve(ctx) || n >= mostLeases+leaseStep) {
 		return errLeases
 	}
 	return nil

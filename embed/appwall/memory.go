@@ -58,11 +58,14 @@ func hold(ctx context.Context, b *bounds.Budget, size int64) (free func(), err e
 
 // bounded serves a call within the bounds on calls and answers.
 func (w *World) bounded(ctx context.Context, req any, next grpc.UnaryHandler) (any, error) {
-	weight, most, reading := 1+int64(proto.Size(req.(proto.Message)))/callBytes, int64(mostCalls), &w.memory.agreed
+	weight := 1 + int64(proto.Size(req.(proto.Message)))/callBytes
+	most := int64(mostCalls)
+	reading := &w.memory.agreed
 	var reads []*pb.RangeRequest
 	switch r := req.(type) {
 	case *pb.RangeRequest:
-		if reads = append(reads, r); r.Serializable {
+		reads = append(reads, r)
+		if r.Serializable {
 			reading = &w.memory.local
 		}
 	case *pb.TxnRequest:
@@ -153,7 +156,8 @@ func (c knownFields) Marshal(v any) (mem.BufferSlice, error) {
 		return c.CodecV2.Marshal(v)
 	}
 	b, err := proto.Marshal(u.answer)
-	if u.answer = nil; err != nil {
+	u.answer = nil
+	if err != nil {
 		u.free()
 		return nil, err
 	}

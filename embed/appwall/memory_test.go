@@ -22,7 +22,9 @@ import (
 func TestReserveIsBounded(t *testing.T) {
 	for _, stays := range []bool{false, true} {
 		const before = 5 << 20 // the quota was lowered
-		now, stored, passed := time.Unix(1, 0), int64(before), 0
+		now := time.Unix(1, 0)
+		stored := int64(before)
+		passed := 0
 		q := quota{most: 64 << 10, apart: inBackground, now: func() time.Time { return now },
 			count: func(context.Context) (int64, error) { return stored, nil },
 			fill:  func(context.Context) (int64, int64, error) { return 0, 0, nil }}
@@ -31,7 +33,8 @@ func TestReserveIsBounded(t *testing.T) {
 				t.Fatalf("a write that adds: %v", err)
 			}
 			for n := 0; q.take(space.Reserve(t.Context()), 1<<10) == nil && n < 1<<20; n++ {
-				if passed++; stays {
+				passed++
+				if stays {
 					stored += 1 << 10
 				}
 			}

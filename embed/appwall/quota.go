@@ -124,7 +124,8 @@ func (q *quota) take(ctx context.Context, cost int64) error {
 		q.largest = max(q.largest, min(cost, max(q.request, bounds.UsualRequest)))
 		return nil
 	}
-	if q.short, q.shortAt, q.refused = short, q.now(), cost; short == OverQuota {
+	q.short, q.shortAt, q.refused = short, q.now(), cost
+	if short == OverQuota {
 		return space.ErrQuotaFull
 	}
 	return rpctypes.ErrGRPCNoSpace
@@ -155,7 +156,8 @@ func (q *quota) sizes() (all, largest int64, count bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now := q.now()
-	if count = now.Sub(q.counted) >= q.every() && now.Sub(q.asked) >= history; count {
+	count = now.Sub(q.counted) >= q.every() && now.Sub(q.asked) >= history
+	if count {
 		q.asked = now
 	}
 	if now.Sub(q.counted) >= q.every()+history {
@@ -180,7 +182,8 @@ func (q *quota) refresh(ctx context.Context, cost int64) error {
 		q.mu.Unlock()
 		inUse, most, err := q.fill(ctx)
 		q.mu.Lock()
-		if q.filling = false; err != nil {
+		q.filling = false
+		if err != nil {
 			q.mu.Unlock()
 			return err
 		}
@@ -214,7 +217,8 @@ func (q *quota) begin() {
 		size, err := q.count(ctx)
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		if q.counting, c.err = nil, err; err != nil {
+		q.counting, c.err = nil, err
+		if err != nil {
 			return
 		}
 		q.drops = slices.DeleteFunc(q.drops, func(d drop) bool { return now.Sub(d.counted) >= history })
@@ -225,11 +229,14 @@ func (q *quota) begin() {
 		for _, d := range q.drops {
 			q.past += d.bytes
 		}
-		if q.kept = max(0, q.kept+min(q.borrowed, size-q.size)); size <= q.most && q.room > 0 {
+		q.kept = max(0, q.kept+min(q.borrowed, size-q.size))
+		if size <= q.most && q.room > 0 {
 			q.kept = 0
 		}
 		q.borrowed = 0
-		q.size, q.written, q.counted = size, max(0, q.written-before), now
+		q.size = size
+		q.written = max(0, q.written-before)
+		q.counted = now
 	})
 }
 

@@ -16,7 +16,9 @@ import (
 
 // What was written counts for as long as it may be history, and what other nodes wrote is found.
 func TestQuotaInTime(t *testing.T) {
-	now, stored, inUse := time.Unix(1, 0), int64(0), int64(0)
+	now := time.Unix(1, 0)
+	stored := int64(0)
+	inUse := int64(0)
 	q := quota{most: 100, apart: inBackground, now: func() time.Time { return now },
 		count: func(context.Context) (int64, error) { return stored, nil },
 		fill:  func(context.Context) (int64, int64, error) { return inUse, 1000, nil }}
@@ -37,7 +39,9 @@ func TestQuotaInTime(t *testing.T) {
 		{0, 0, 740, 1, false}, // three quarters of the database
 		{fillEvery, 0, 700, 1, true},
 	} {
-		now, stored, inUse = now.Add(step.after), step.stored, step.inUse
+		now = now.Add(step.after)
+		stored = step.stored
+		inUse = step.inUse
 		if err := q.take(t.Context(), step.cost); (err == nil) != step.fits {
 			t.Errorf("step %d, %+v: %v", i, step, err)
 		}
@@ -53,7 +57,8 @@ func TestQuotaIsFreedInTime(t *testing.T) {
 			fill:  func(context.Context) (int64, int64, error) { return 0, 0, nil }}}
 		second := 0
 		for ; second < 200 && w.quota.take(t.Context(), 10) != nil; second++ {
-			if now = now.Add(time.Second); second+1 == deleted {
+			now = now.Add(time.Second)
+			if second+1 == deleted {
 				stored = 0
 			}
 		}
@@ -139,7 +144,8 @@ func TestTriesWaitInLine(t *testing.T) {
 		if err := line.try(ctx, ctx, guesser, true); err != rpctypes.ErrGRPCRequestTooManyRequests {
 			t.Errorf("past the limit: %v", err)
 		}
-		if all.Wait(); len(line.queues) > 0 {
+		all.Wait()
+		if len(line.queues) > 0 {
 			t.Errorf("%d lines are left", len(line.queues))
 		}
 	})

@@ -110,7 +110,8 @@ func (w *World) export(ctx context.Context) (_ *os.File, err error) {
 		return nil
 	}
 	return f, etcdfile.Write(f.Name(), func() { os.Remove(f.Name()) }, func(to *etcdfile.Writer) error {
-		if to.Stepped = room; room(0) != nil {
+		to.Stepped = room
+		if room(0) != nil {
 			return room(0)
 		}
 		return w.exportTo(ctx, to, leases)

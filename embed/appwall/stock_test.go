@@ -47,7 +47,9 @@ func TestAsAStockEtcd(t *testing.T) {
 		s.watch(ctx, "/", "")
 	}
 
-	calls, answers, refusals := caller{rand.New(rand.NewPCG(7, 7))}, 0, 0
+	calls := caller{rand.New(rand.NewPCG(7, 7))}
+	answers := 0
+	refusals := 0
 	for range 1500 {
 		r := calls.next()
 		a, aerr := app.call(ctx, r)
@@ -89,9 +91,16 @@ func startStock(t *testing.T) *grpc.ClientConn {
 func startStockIn(t *testing.T, dir string, configure func(*etcd.Config)) (_ *grpc.ClientConn, stop func()) {
 	cfg := etcd.NewConfig()
 	any := []url.URL{{Scheme: "http", Host: "127.0.0.1:0"}}
-	cfg.ListenClientUrls, cfg.AdvertiseClientUrls, cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = any, any, any, any
+	cfg.ListenClientUrls = any
+	cfg.AdvertiseClientUrls = any
+	cfg.ListenPeerUrls = any
+	cfg.AdvertisePeerUrls = any
 	cfg.InitialCluster = cfg.InitialClusterFromName(cfg.Name)
-	cfg.Dir, cfg.UnsafeNoFsync, cfg.TickMs, cfg.ElectionMs, cfg.EnableGRPCGateway = dir, true, 20, 100, false
+	cfg.Dir = dir
+	cfg.UnsafeNoFsync = true
+	cfg.TickMs = 20
+	cfg.ElectionMs = 100
+	cfg.EnableGRPCGateway = false
 	cfg.ZapLoggerBuilder = etcd.NewZapLoggerBuilder(zap.NewNop())
 	if configure != nil {
 		configure(cfg)

@@ -72,7 +72,8 @@ func (s *watchService) Watch(out pb.Watch_WatchServer) error {
 // fitting returns how many events fit into one fragment: at least one, if there are any.
 func fitting(events []*mvccpb.Event) (n int) {
 	for size := 0; n < len(events); n++ {
-		if size += proto.Size(events[n]); size > bounds.UsualRequest && n > 0 {
+		size += proto.Size(events[n])
+		if size > bounds.UsualRequest && n > 0 {
 			break
 		}
 	}

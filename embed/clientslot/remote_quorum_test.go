@@ -45,13 +45,15 @@ func TestIdleUplinkLosesProof(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		c.router.now().calls.Watcher = quietWatcher{}
 		plain, led := etcd.Watch(t.Context(), "k"), etcd.Watch(clientv3.WithRequireLeader(t.Context()), "k")
-		if time.Sleep(time.Minute + askEvery/2); c.lost() != nil || c.members[0].reads.Load() != 6 {
+		time.Sleep(time.Minute + askEvery/2)
+		if c.lost() != nil || c.members[0].reads.Load() != 6 {
 			t.Fatalf("after an idle minute with %d reads: %v", c.members[0].reads.Load(), c.lost())
 		}
 		for _, m := range c.members {
 			m.hangs.Store(true)
 		}
-		if time.Sleep(askEvery + majority.Timeout); c.lost() == nil {
+		time.Sleep(askEvery + majority.Timeout)
+		if c.lost() == nil {
 			t.Error("it is current, and nobody answers")
 		}
 		if err := ended(led); !errors.Is(err, rpctypes.ErrNoLeader) || ended(plain) != nil {
@@ -60,7 +62,8 @@ func TestIdleUplinkLosesProof(t *testing.T) {
 		for _, m := range c.members {
 			m.hangs.Store(false)
 		}
-		if time.Sleep(dialTimeout + 2*checkPause); c.lost() != nil {
+		time.Sleep(dialTimeout + 2*checkPause)
+		if c.lost() != nil {
 			t.Errorf("all answer again: %v", c.lost())
 		}
 	})
@@ -79,7 +82,8 @@ func TestProofTakesWayOfWrites(t *testing.T) {
 		etcd.KeepAliveOnce(short, 7)
 		time.Sleep(majority.Timeout)
 		for range 30 {
-			if time.Sleep(time.Second); c.lost() != majority.ErrNoWay {
+			time.Sleep(time.Second)
+			if c.lost() != majority.ErrNoWay {
 				t.Fatalf("the leader is out of reach: %v", c.lost())
 			}
 		}
@@ -89,7 +93,8 @@ func TestProofTakesWayOfWrites(t *testing.T) {
 			t.Errorf("Prove: %v", err)
 		}
 		c.members[1].slow.Store(0)
-		if time.Sleep(dialTimeout + 2*checkPause); c.lost() != nil {
+		time.Sleep(dialTimeout + 2*checkPause)
+		if c.lost() != nil {
 			t.Errorf("the leader answers again, and nobody writes: %v", c.lost())
 		}
 	})

@@ -169,14 +169,17 @@ func TestBusyMembers(t *testing.T) {
 func TestIdleUplink(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, _ *clientv3.Client) {
 		c.members[0].hangs.Store(true)
-		if time.Sleep(askEvery + time.Second); c.serving.Load() != 1 {
+		time.Sleep(askEvery + time.Second)
+		if c.serving.Load() != 1 {
 			t.Error("it stays with a member that hangs")
 		}
-		if time.Sleep(2 * returnEvery); c.returns.Load() != 0 {
+		time.Sleep(2 * returnEvery)
+		if c.returns.Load() != 0 {
 			t.Error("it goes back to a member that hangs")
 		}
 		c.members[0].hangs.Store(false)
-		if time.Sleep(2 * returnEvery); c.returns.Load() == 0 {
+		time.Sleep(2 * returnEvery)
+		if c.returns.Load() == 0 {
 			t.Error("it never goes back")
 		}
 	})

@@ -184,7 +184,8 @@ func (s *Slot) put(o *target) {
 	if o.isRemote {
 		o.returned = s.returned.Changed()
 	}
-	if s.served.Store(o); !o.isRemote {
+	s.served.Store(o)
+	if !o.isRemote {
 		s.returned.Broadcast()
 	}
 	s.news.Broadcast()

@@ -59,7 +59,8 @@ func (w *keptWatcher) pass(ctx context.Context, from clientv3.WatchChan, out cha
 			continue
 		case <-again:
 			r = last
-			if left--; left > 0 {
+			left--
+			if left > 0 {
 				pause = min(2*pause, time.Second)
 				again = time.After(pause)
 			}

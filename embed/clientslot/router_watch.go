@@ -165,7 +165,8 @@ func (f *following) start(ctx context.Context, l *leg) {
 			}
 			resumes := f.follow(ctx, l)
 			f.interrupted = l.by.stopped()
-			if l.end(); !resumes {
+			l.end()
+			if !resumes {
 				return
 			}
 		}

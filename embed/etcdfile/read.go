@@ -279,7 +279,9 @@ func (d *Data) readMember(ctx context.Context, log string) ([]*pb.InternalRaftRe
 	if slices.Compare(majorMinor(d.Version), []int{3, 6}) < 0 { // later versions have no v2 API
 		d.V2, d.V2Unread = v2Keys(filepath.Dir(d.Path), log)
 	}
-	d.Term, d.Index, d.Followed = tail.Term, tail.Index, tail.Followed && len(members) > 1
+	d.Term = tail.Term
+	d.Index = tail.Index
+	d.Followed = tail.Followed && len(members) > 1
 	return writesIn(tail.Entries)
 }
 
@@ -312,7 +314,8 @@ func (d *Data) Changes(ctx context.Context, do func(Change) error) error {
 		if err == nil && (!rev.GreaterThan(last) || (put && (c.KV.ModRevision != rev.Main || c.KV.CreateRevision > rev.Main))) {
 			err = errors.New("its metadata is inconsistent")
 		}
-		if last = rev.Revision; err != nil {
+		last = rev.Revision
+		if err != nil {
 			return damaged(fmt.Sprintf("revision %d in %s", rev.Main, d.Path), err)
 		}
 		return cmp.Or(context.Cause(ctx), do(c))

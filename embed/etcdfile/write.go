@@ -74,10 +74,12 @@ func (w *Writer) put(in backend.Bucket, k, v []byte) {
 		b.FillPercent = 0.9 // as etcd fills it
 	}
 	w.err = b.Put(k, v)
-	if w.step += len(v) + 256; w.err != nil || w.step < writeStep {
+	w.step += len(v) + 256
+	if w.err != nil || w.step < writeStep {
 		return
 	}
-	if w.step, w.err = 0, w.tx.Commit(); w.err == nil {
+	w.step, w.err = 0, w.tx.Commit()
+	if w.err == nil {
 		w.err = w.db.Sync() // in steps, so that a member on the same disk is not blocked
 	}
 	if w.err == nil {

@@ -64,7 +64,8 @@ func Inspect(at Dir, owner Owner) (found Found, err error) {
 	if err := db.checkName(at, owner, log); err != nil {
 		return found, err
 	}
-	if found.Unborn = unborn(db, log); found.Unborn {
+	found.Unborn = unborn(db, log)
+	if found.Unborn {
 		return found, nil
 	}
 	if err := db.checkFounder(at, owner, log); err != nil {

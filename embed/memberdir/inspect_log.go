@@ -138,7 +138,8 @@ func (l *logFacts) note(rec *walpb.Record, dec wal.Decoder) error {
 			return fmt.Errorf("decode WAL entry: %w", err)
 		}
 		l.last, l.term = e.GetIndex(), e.GetTerm() // an entry replaces all entries at or above its index
-		if l.marks = append(l.marks.before(l.last), MarkOf(&e)); e.GetType() != raftpb.EntryNormal {
+		l.marks = append(l.marks.before(l.last), MarkOf(&e))
+		if e.GetType() != raftpb.EntryNormal {
 			l.changed = l.last
 		}
 		l.replaceFrom(l.last)

@@ -32,7 +32,8 @@ func ReadAtRest(k Kept, asked func(key []byte, lease int64) bool) (AtRest, error
 	applied := uint64(0)
 	err := viewDB(Dir{Data: k.Dir}.DB(), func(tx *bolt.Tx) error {
 		l.revision = knownRevision(tx)
-		if applied = appliedIndex(tx); tx.Bucket(schema.Key.Name()) == nil {
+		applied = appliedIndex(tx)
+		if tx.Bucket(schema.Key.Name()) == nil {
 			return nil
 		}
 		return l.read(tx)

@@ -35,7 +35,8 @@ func awaitLog(dir string) error {
 	for _, f := range files {
 		path := filepath.Join(dir, f.Name())
 		for ; strings.HasSuffix(path, ".wal") && isLocked(path); time.Sleep(lockStep) {
-			if steps++; steps > lockSteps {
+			steps++
+			if steps > lockSteps {
 				return &fs.PathError{Op: "lock", Path: path, Err: fileutil.ErrLocked}
 			}
 		}

@@ -88,7 +88,8 @@ func (c *copier) put(bucket, k, v []byte) (err error) {
 		return err
 	}
 	n := int64(len(k) + len(v))
-	if c.step, c.all = c.step+n, c.all+n; c.step >= copyStep {
+	c.step, c.all = c.step+n, c.all+n
+	if c.step >= copyStep {
 		if err := c.commit(); err != nil {
 			return err
 		}

@@ -81,7 +81,8 @@ func (a *admin) allow(_ context.Context, r *http.Request, v *view) error {
 		return errStale
 	}
 	q.answer <- yes
-	if v.Done = []string{q.Name + " may join. Its own page says when it is ready."}; !yes {
+	v.Done = []string{q.Name + " may join. Its own page says when it is ready."}
+	if !yes {
 		v.Done = []string{q.Name + " was not let in. The code no longer works."}
 	}
 	return nil

@@ -96,10 +96,13 @@ func (s *site) start(ctx context.Context, box int, line string) (*exec.Cmd, *byt
 	name, out := fmt.Sprint("box", box+1), new(bytes.Buffer)
 	cmd := exec.CommandContext(ctx, "unshare", "--mount", "--uts", "sh", "-ec",
 		fmt.Sprintf("mkdir -p %s; cd %[1]s; mount --bind . /var/lib; hostname %[1]s; exec %s", name, line))
-	cmd.Dir, cmd.Stdout, cmd.Stderr = s.dir, out, out
+	cmd.Dir = s.dir
+	cmd.Stdout = out
+	cmd.Stderr = out
 	cmd.Env = []string{"PATH=" + s.dir + ":" + os.Getenv("PATH")}
 	var err error
-	if s.lan.Machines[box].Do(func() { err = cmd.Start() }); err != nil {
+	s.lan.Machines[box].Do(func() { err = cmd.Start() })
+	if err != nil {
 		s.Fatal(err)
 	}
 	return cmd, out
@@ -125,7 +128,8 @@ var (
 func (s *site) typeIn(box int, line, shown string) {
 	s.Logf("box%d$ %s", box+1, line)
 	if verb, ok := strings.CutPrefix(line, "systemctl "); ok {
-		if s.stop(box, syscall.SIGTERM); verb != "stop acme" {
+		s.stop(box, syscall.SIGTERM)
+		if verb != "stop acme" {
 			s.running[box], _ = s.start(context.Background(), box, "acme serve")
 		}
 		return
@@ -139,7 +143,8 @@ func (s *site) typeIn(box int, line, shown string) {
 		err := cmd.Wait()
 		asks := cmd.ProcessState.ExitCode() == 3 && strings.Contains(shown, "nothing is erased yet")
 		if (err == nil || asks) && shows.MatchString(strings.Join(strings.Fields(out.String()), " ")) {
-			if s.Logf("%.3000s", out); line == "acme invite" {
+			s.Logf("%.3000s", out)
+			if line == "acme invite" {
 				s.code = pairingCode.FindString(out.String())
 			}
 			return

@@ -147,7 +147,8 @@ func callUntil(ctx context.Context, conn *grpc.ClientConn, n *node.Node, out io.
 			return err
 		}
 		fmt.Fprintf(out, "%s (%d registered)\n", answer, len(registered))
-		if answered[answer] = true; len(registered) == want && len(answered) == want {
+		answered[answer] = true
+		if len(registered) == want && len(answered) == want {
 			return nil
 		}
 		select {

@@ -51,7 +51,8 @@ func (s *Shared) Event(e *mvccpb.Event, former bool, previous func(*mvccpb.KeyVa
 			return c
 		}
 	}
-	if c.PrevKv = previous(e.Kv); len(c.PrevKv.GetValue()) >= largeValue {
+	c.PrevKv = previous(e.Kv)
+	if len(c.PrevKv.GetValue()) >= largeValue {
 		s.former[s.next], s.next = formerValue{shallow(c.PrevKv), e.Kv.ModRevision}, (s.next+1)%len(s.former)
 	}
 	return c

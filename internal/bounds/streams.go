@@ -71,7 +71,9 @@ func (w *watchStream) RecvMsg(m any) error {
 	if !w.take(weight) {
 		// Clients match answers to requests by their order. So the server must refuse this one, in that order.
 		r.Reset()
-		r.Key, r.RangeEnd, weight = []byte("b"), []byte("a"), 0
+		r.Key = []byte("b")
+		r.RangeEnd = []byte("a")
+		weight = 0
 	}
 	select {
 	case w.asking <- weight:

@@ -32,7 +32,8 @@ func Txn(ctx context.Context, kv pb.KVClient, r *pb.TxnRequest) error {
 		left := int64(MostRepeated)
 		for _, read := range b.repeated() {
 			size := b.written(read.RangeRequest)
-			if left -= read.times * (size + measure(ctx, kv, read.RangeRequest, left/read.times-size)); left < 0 {
+			left -= read.times * (size + measure(ctx, kv, read.RangeRequest, left/read.times-size))
+			if left < 0 {
 				return errRepeated
 			}
 		}
@@ -71,7 +72,8 @@ func (b *branch) add(ifs []*pb.Compare, branches ...[]*pb.RequestOp) {
 					b.ranges = append(b.ranges, r)
 				}
 			case *pb.RequestOp_RequestPut:
-				if b.puts = append(b.puts, op.RequestPut); op.RequestPut.PrevKv {
+				b.puts = append(b.puts, op.RequestPut)
+				if op.RequestPut.PrevKv {
 					b.former = append(b.former, &pb.RangeRequest{Key: op.RequestPut.Key})
 				}
 			case *pb.RequestOp_RequestDeleteRange:
@@ -106,7 +108,8 @@ func overlapping(reads []*pb.RangeRequest, free int) (found []repeat) {
 	for i, r := range reads {
 		inside := i > 0 && covers(furthest, r.Key)
 		if inside || (i+1 < len(reads) && covers(r, reads[i+1].Key)) {
-			if n++; len(found) > 0 && proto.Equal(found[len(found)-1].RangeRequest, r) {
+			n++
+			if len(found) > 0 && proto.Equal(found[len(found)-1].RangeRequest, r) {
 				found[len(found)-1].times++
 			} else {
 				found = append(found, repeat{r, 1})

@@ -31,11 +31,17 @@ func Full(err error) (string, problem.Problem) {
 	var full, why, do string
 	switch space.Cause(err) {
 	case space.ErrDiskFull:
-		full, why, do = "disk", "the disk of the member that serves this node is nearly full", "free space on that disk, or write on another machine; peer status names the disk"
+		full = "disk"
+		why = "the disk of the member that serves this node is nearly full"
+		do = "free space on that disk, or write on another machine; peer status names the disk"
 	case space.ErrDatabaseFull:
-		full, why, do = "database", "the cluster's database is full", "make room first: peer status says what is full, and how much to delete"
+		full = "database"
+		why = "the cluster's database is full"
+		do = "make room first: peer status says what is full, and how much to delete"
 	case space.ErrQuotaFull:
-		full, why, do = "quota", "the application's quota is exceeded", "delete some of the application's data, or raise its quota; peer app ls shows both"
+		full = "quota"
+		why = "the application's quota is exceeded"
+		do = "delete some of the application's data, or raise its quota; peer app ls shows both"
 	default:
 		return "", problem.Problem{}
 	}
@@ -56,7 +62,8 @@ func Full(err error) (string, problem.Problem) {
 		p.Why, p.Do = why+": "+cause, advice
 		return full, p
 	}
-	if p.Do = do; !strings.Contains(p.Why, why) {
+	p.Do = do
+	if !strings.Contains(p.Why, why) {
 		p.Why = why + " (" + p.Why + ")"
 	}
 	return full, p

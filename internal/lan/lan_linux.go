@@ -29,7 +29,8 @@ func (n *Namespace) IP(commands ...string) (printed string, err error) {
 	cmd := exec.Command("ip", "-batch", "-")
 	cmd.Stdin = strings.NewReader(strings.Join(commands, "\n") + "\n")
 	var out []byte
-	if n.Do(func() { out, err = cmd.CombinedOutput() }); err != nil {
+	n.Do(func() { out, err = cmd.CombinedOutput() })
+	if err != nil {
 		err = fmt.Errorf("ip %q: %w: %s", commands, err, out)
 	}
 	return string(out), err

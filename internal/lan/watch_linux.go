@@ -46,7 +46,8 @@ type Watch struct {
 // Watch starts to ask, with that pause between two rounds. The caller closes the result.
 func (l *LAN) Watch(pause time.Duration, addresses ...netip.Addr) (w *Watch, err error) {
 	w = &Watch{stop: make(chan struct{})}
-	if l.client.Do(func() { err = w.open() }); err != nil {
+	l.client.Do(func() { err = w.open() })
+	if err != nil {
 		return nil, err
 	}
 	raw, err := w.packets.SyscallConn()

@@ -37,7 +37,8 @@ func (p *Capacity) leave(host netip.Addr) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.taken--
-	if p.hosts[host]--; p.hosts[host] == 0 {
+	p.hosts[host]--
+	if p.hosts[host] == 0 {
 		delete(p.hosts, host)
 	}
 }

@@ -26,7 +26,8 @@ func TestOpen(t *testing.T) {
 	}
 	tries := 0
 	err = listen.Retry(func() error {
-		if tries++; tries == 3 {
+		tries++
+		if tries == 3 {
 			first.Close()
 		}
 		return open()

@@ -49,7 +49,8 @@ func TestRecord(t *testing.T) {
 func TestWrote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Record
-		if r.Wrote(); r.Look().Fact().Lost == nil {
+		r.Wrote()
+		if r.Look().Fact().Lost == nil {
 			t.Error("a write gave the first proof, and nobody was told")
 		}
 		r.Proved()
@@ -58,7 +59,8 @@ func TestWrote(t *testing.T) {
 		r.Wrote()
 		wrote := time.Now()
 		time.Sleep(Timeout)
-		if r.Wrote(); !r.Look().Lost || !r.Look().Proven.Equal(wrote) {
+		r.Wrote()
+		if !r.Look().Lost || !r.Look().Proven.Equal(wrote) {
 			t.Errorf("%+v, want a proof of %v that is lost", r.Look(), wrote)
 		}
 	})

@@ -107,7 +107,8 @@ func (c *callback) hang() {
 func (c *callback) end() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.over = true; c.timer != nil {
+	c.over = true
+	if c.timer != nil {
 		c.timer.Stop()
 	}
 	if c.told {
@@ -169,7 +170,8 @@ func (m *Meter) Hangs() []Hang {
 }
 
 func (h *troubles) listLocked() []Hang {
-	if h.forgetLocked(); len(h.own)+len(h.others) == 0 {
+	h.forgetLocked()
+	if len(h.own)+len(h.others) == 0 {
 		return nil
 	}
 	sums := map[Hang]Hang{}

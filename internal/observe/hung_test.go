@@ -20,11 +20,14 @@ func TestHangs(t *testing.T) {
 		o, told := listening()
 		ctx, cancel := context.WithCancel(t.Context())
 		of := Hang{Kind: "queue", Name: "jobs", Owner: "a:1"}
-		prompt, first, second := o.Watch(ctx, of, time.Minute), o.Watch(ctx, of, time.Minute), o.Watch(ctx, of, time.Minute)
+		prompt := o.Watch(ctx, of, time.Minute)
+		first := o.Watch(ctx, of, time.Minute)
+		second := o.Watch(ctx, of, time.Minute)
 		pass(time.Hour)
 		cancel()
 		pass(time.Minute - 1)
-		if prompt(); o.Meter.Hangs() != nil {
+		prompt()
+		if o.Meter.Hangs() != nil {
 			t.Errorf("within the TTL: %v", o.Meter.Hangs())
 		}
 		pass(time.Hour + 1)
@@ -33,7 +36,8 @@ func TestHangs(t *testing.T) {
 			t.Errorf("after the TTL: %v, and the events %v", got, *told)
 		}
 		first()
-		if second(); o.Meter.Hangs() != nil {
+		second()
+		if o.Meter.Hangs() != nil {
 			t.Errorf("after they have returned: %v", o.Meter.Hangs())
 		}
 	})
@@ -65,13 +69,15 @@ func TestHangsOfOtherProcesses(t *testing.T) {
 		if got := node.Hangs(); len(got) != 1 || got[0].Age != time.Hour || got[0].Name != "x\uFFFD" || node.Rows() != nil {
 			t.Errorf("the node knows %v, and counts %v", got, node.Rows())
 		}
-		if returned(); node.Hangs() != nil {
+		returned()
+		if node.Hangs() != nil {
 			t.Errorf("after it has returned: %v", node.Hangs())
 		}
 		defer o.Watch(ctx, of, time.Second)()
 		pass(time.Minute)
 		close(killed)
-		if pass(hangKept + 1); node.Hangs() != nil {
+		pass(hangKept + 1)
+		if node.Hangs() != nil {
 			t.Errorf("after its process was killed: %v", node.Hangs())
 		}
 	})

@@ -35,7 +35,8 @@ func TestRepeatsAreBounded(t *testing.T) {
 		for i := range 500 {
 			o.Warn(Event{Type: "item_failed", Name: fmt.Sprint(i)})
 		}
-		if o.Warn(Event{Type: "item_dead", Name: "a"}); len(*told) != mostOfType+1 {
+		o.Warn(Event{Type: "item_dead", Name: "a"})
+		if len(*told) != mostOfType+1 {
 			t.Fatalf("%d events of many names, and one of another type", len(*told))
 		}
 		time.Sleep(repeatWindow)
@@ -73,7 +74,8 @@ func TestStuck(t *testing.T) {
 				_, age, _ := strings.Cut(strings.TrimSuffix(e.Text, ", in attempt 1"), "item x has been with its handler for ")
 				ages = append(ages, age)
 			}
-			if *told = nil; !slices.Equal(ages, step.want) {
+			*told = nil
+			if !slices.Equal(ages, step.want) {
 				t.Errorf("step %d: stuck at %q, want %q", i, ages, step.want)
 			}
 		}
@@ -92,7 +94,8 @@ func TestMeter(t *testing.T) {
 	}
 	done := uint64(0)
 	for _, r := range sum.Rows() {
-		if done += r.Results[Done]; r.What == Waits && (r.Buckets[5] != 1 || r.Micros != 1e6) {
+		done += r.Results[Done]
+		if r.What == Waits && (r.Buckets[5] != 1 || r.Micros != 1e6) {
 			t.Errorf("a second is counted as %+v", r)
 		}
 	}

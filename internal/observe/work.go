@@ -77,7 +77,10 @@ func (h *Handlers) Begin(w *Work, traceparent, tracestate string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	w.begun = true
-	w.began, w.told, w.prev, w.next = now, 0, h.running.prev, &h.running
+	w.began = now
+	w.told = 0
+	w.prev = h.running.prev
+	w.next = &h.running
 	w.prev.next, w.next.prev = w, w
 	if h.timer == nil {
 		h.lookLaterLocked()
@@ -145,7 +148,8 @@ func (h *Handlers) look() {
 			stuck = append(stuck, h.Event(w, "stuck", fmt.Sprintf("has been with its handler for %v", age.Round(time.Second)), ""))
 		}
 	}
-	if h.timer = nil; h.running.next != &h.running {
+	h.timer = nil
+	if h.running.next != &h.running {
 		h.lookLaterLocked()
 	}
 	h.mu.Unlock()

@@ -99,7 +99,8 @@ func (k *Keys) keptKey(certFile, keyFile string) (*ecdsa.PrivateKey, error) {
 	if err != nil {
 		return nil, unlessMissing(certFile, err)
 	}
-	if block, _ = pem.Decode(b); block == nil {
+	block, _ = pem.Decode(b)
+	if block == nil {
 		return nil, nil
 	}
 	cert, err := x509.ParseCertificate(block.Bytes)

@@ -104,7 +104,8 @@ func (l *ownLeaf) check(o Own, roots []*x509.Certificate, now time.Time) error {
 		return err
 	}
 	leaf := certs[0]
-	if l.chain = findChain(certs, roots, x509.ExtKeyUsageAny, now); l.chain == nil {
+	l.chain = findChain(certs, roots, x509.ExtKeyUsageAny, now)
+	if l.chain == nil {
 		return ownError("cert-chain", l.certFile+" is not signed by the CA in "+o.CAFile,
 			fmt.Sprintf("it was issued by %q", leaf.Issuer), "use a certificate of that CA, and append its intermediate certificates if it has any")
 	}
@@ -189,7 +190,8 @@ func readCerts(path string) ([]*x509.Certificate, error) {
 	var certs []*x509.Certificate
 	for {
 		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
+		block, rest = pem.Decode(rest)
+		if block == nil {
 			break
 		}
 		if block.Type != "CERTIFICATE" {

@@ -60,7 +60,9 @@ func issue(t testing.TB, parent *issuer, change func(*x509.Certificate)) *issuer
 
 func authority(name string) func(*x509.Certificate) {
 	return func(c *x509.Certificate) {
-		c.Subject.CommonName, c.DNSNames, c.ExtKeyUsage = name, nil, nil
+		c.Subject.CommonName = name
+		c.DNSNames = nil
+		c.ExtKeyUsage = nil
 		c.IsCA, c.KeyUsage, c.NotAfter = true, x509.KeyUsageCertSign, now.Add(3650*day)
 	}
 }

@@ -24,7 +24,9 @@ func TestNotices(t *testing.T) {
 		return c
 	}
 	secret := NewSecret()
-	old, fresh, stranger := derive(secret), derive(NewSecret()), derive(NewSecret())
+	old := derive(secret)
+	fresh := derive(NewSecret())
+	stranger := derive(NewSecret())
 	both, err := fresh.AlsoTrusting(secret)
 	check(err)
 

@@ -35,7 +35,9 @@ func execWithOwnPID(args []string) int {
 	if len(args) < 3 {
 		return 2
 	}
-	before, path, args := args[0], args[1], args[2:]
+	before := args[0]
+	path := args[1]
+	args = args[2:]
 	env := os.Environ()
 	for i, v := range env {
 		if name, value, _ := strings.Cut(v, "="); value == before && slices.Contains(addressed, name) {

@@ -38,11 +38,13 @@ func (r *Run) strays(look *scan, among []int, session int, own bool) (all []*os.
 			continue
 		}
 		f := look.stat(pid)
-		if marked, known = r.marked(look, pid, own); marked && len(f) > 2 && string(f[2]) != strconv.Itoa(r.Group) {
+		marked, known = r.marked(look, pid, own)
+		if marked && len(f) > 2 && string(f[2]) != strconv.Itoa(r.Group) {
 			all = append(all, p)
 			continue
 		}
-		if p.Release(); !known {
+		p.Release()
+		if !known {
 			unsure = append(unsure, pid)
 		}
 	}

@@ -119,7 +119,8 @@ func TestWatchdog(t *testing.T) {
 				var all []string
 				for end := time.Now().Add(time.Minute); len(all) < 3; time.Sleep(10 * time.Millisecond) {
 					text, _ := os.ReadFile(pids)
-					if all = strings.Fields(string(text)); time.Now().After(end) {
+					all = strings.Fields(string(text))
+					if time.Now().After(end) {
 						t.Fatalf("only %q began", all)
 					}
 				}

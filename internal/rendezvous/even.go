@@ -74,7 +74,10 @@ func Room(n int, candidates []uint64, weights []int) []int {
 	for _, w := range weights {
 		sum += uint64(w)
 	}
-	room, cut, order, left := make([]int, len(candidates)), make([]uint64, len(candidates)), make([]int, len(candidates)), n
+	room := make([]int, len(candidates))
+	cut := make([]uint64, len(candidates))
+	order := make([]int, len(candidates))
+	left := n
 	for i, w := range weights {
 		high, low := bits.Mul64(uint64(n), uint64(w))
 		part, rest := bits.Div64(high, low, sum)

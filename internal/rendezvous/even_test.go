@@ -13,7 +13,10 @@ func TestEven(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 7))
 	for try := range 2000 {
 		n, m := r.IntN(60), 1+r.IntN(9)
-		keys, who, weights, sum := make([]uint64, n), make([]uint64, m), make([]int, m), 0
+		keys := make([]uint64, n)
+		who := make([]uint64, m)
+		weights := make([]int, m)
+		sum := 0
 		for i := range keys {
 			keys[i] = Hash(fmt.Sprint("/logs/web/box", r.Int()))
 		}
@@ -26,7 +29,9 @@ func TestEven(t *testing.T) {
 		}
 		first := Even(keys, who, Room(n, who, weights))
 		kp, wp := r.Perm(n), r.Perm(m)
-		keys2, who2, weights2 := make([]uint64, n), make([]uint64, m), make([]int, m)
+		keys2 := make([]uint64, n)
+		who2 := make([]uint64, m)
+		weights2 := make([]int, m)
 		for i, j := range kp {
 			keys2[i] = keys[j]
 		}
@@ -69,7 +74,9 @@ func TestEvenGolden(t *testing.T) {
 func BenchmarkEven(b *testing.B) {
 	for _, size := range [][2]int{{1000, 10}, {3000, 30}, {10000, 100}} {
 		b.Run(fmt.Sprint(size), func(b *testing.B) {
-			keys, who, weights := make([]uint64, size[0]), make([]uint64, size[1]), make([]int, size[1])
+			keys := make([]uint64, size[0])
+			who := make([]uint64, size[1])
+			weights := make([]int, size[1])
 			for i := range keys {
 				keys[i] = Hash(fmt.Sprint("k", i))
 			}

@@ -32,7 +32,8 @@ func TestNoAdviceToChangeDataByHand(t *testing.T) {
 			return err
 		}
 		for _, text := range textsOf(t, path) {
-			if texts++; byHand.MatchString(text) {
+			texts++
+			if byHand.MatchString(text) {
 				t.Errorf("%s: %q", path, byHand.FindString(text))
 			}
 		}

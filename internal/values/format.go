@@ -53,7 +53,10 @@ func Fold(line []byte) []byte {
 		outer = 2
 	}
 	var out []byte
-	depth, most, begin, copied := 0, 0, 0, 0
+	depth := 0
+	most := 0
+	begin := 0
+	copied := 0
 	for i := 0; i < len(line); i++ {
 		switch line[i] {
 		case '"':
@@ -65,7 +68,8 @@ func Fold(line []byte) []byte {
 			depth++
 			most = max(most, depth-outer)
 		case ']', '}':
-			if depth--; depth == outer && most > MaxDepth {
+			depth--
+			if depth == outer && most > MaxDepth {
 				text, _ := encode(string(line[begin : i+1])) // a string cannot fail
 				out = append(append(out, line[copied:begin]...), text...)
 				if line[begin-1] == ':' {
@@ -114,7 +118,9 @@ func indent(text []byte, levels, room int) []byte {
 			if !opened {
 				newLine(depth - 1)
 			}
-			out, depth, opened = append(out, c), depth-1, false
+			out = append(out, c)
+			depth = depth - 1
+			opened = false
 			continue
 		}
 		if opened {

@@ -57,7 +57,8 @@ func FromLine(line []byte) []byte {
 	for i := 0; i < len(line); i++ {
 		c := line[i]
 		if c == '\r' && i+1 < len(line) && (line[i+1] == '\r' || line[i+1] == ' ') {
-			if i++; line[i] == ' ' {
+			i++
+			if line[i] == ' ' {
 				c = '\n'
 			}
 		}

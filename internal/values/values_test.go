@@ -107,7 +107,8 @@ func FuzzValues(f *testing.F) {
 		if err := json.Compact(&back, wide); err != nil || !bytes.Equal(back.Bytes(), flat.Bytes()) {
 			t.Fatalf("indenting changed the value: %v", err)
 		}
-		if back.Reset(); len(text) < 1000 && json.Indent(&back, flat.Bytes(), "", "  ") == nil && back.Len() < 4096 && !bytes.Equal(back.Bytes(), wide) {
+		back.Reset()
+		if len(text) < 1000 && json.Indent(&back, flat.Bytes(), "", "  ") == nil && back.Len() < 4096 && !bytes.Equal(back.Bytes(), wide) {
 			t.Fatalf("indented as\n%s\nwant\n%s", wide, &back)
 		}
 		line, err := values.Line([]element{{Value: text}, {Value: []byte("7")}})

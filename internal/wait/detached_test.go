@@ -11,7 +11,9 @@ import (
 
 func TestRunDetached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		mutex, disk, begun := make(chan struct{}, 1), make(chan int), 0
+		mutex := make(chan struct{}, 1)
+		disk := make(chan int)
+		begun := 0
 		read := func() (int, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()

@@ -30,7 +30,8 @@ func TestLinked(t *testing.T) {
 		r.Header.Set("Sec-Fetch-Site", "cross-site")
 		r.Header.Set("Sec-Fetch-Mode", c.mode)
 		r.Header.Set("Sec-Fetch-Dest", c.dest)
-		if h.ServeHTTP(w, r); w.Code != c.want {
+		h.ServeHTTP(w, r)
+		if w.Code != c.want {
 			t.Errorf("%s: %d, want %d", c.says, w.Code, c.want)
 		}
 	}

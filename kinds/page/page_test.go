@@ -67,7 +67,8 @@ func TestTextStaysText(t *testing.T) {
 	}
 	w := httptest.NewRecorder()
 	page.Refuse(w, http.StatusBadGateway, p)
-	if body += w.Body.String(); strings.Contains(body, "<b title") {
+	body += w.Body.String()
+	if strings.Contains(body, "<b title") {
 		t.Error("it is markup")
 	}
 }

@@ -41,7 +41,8 @@ func Fixed(main string, more ...string) Cell {
 
 // BadIf marks the cell, with why in smaller letters.
 func (c Cell) BadIf(bad bool, why ...string) Cell {
-	if c.Bad = bad; bad {
+	c.Bad = bad
+	if bad {
 		c.More = append(why, c.More...)
 	}
 	return c

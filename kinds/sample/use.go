@@ -129,7 +129,8 @@ func delivered(ctx context.Context, q *recipes.Queue[string], name string, want 
 		if err != nil {
 			return fmt.Errorf("queue %q gave %.200q, and then: %w", name, got, err)
 		}
-		if got = append(got, ds[0].Value); name == "taken" && ds[0].Attempt != 2 {
+		got = append(got, ds[0].Value)
+		if name == "taken" && ds[0].Attempt != 2 {
 			return fmt.Errorf("an item whose consumer is gone comes with attempt %d", ds[0].Attempt)
 		}
 		if err := ds[0].Settle(nil); err != nil {

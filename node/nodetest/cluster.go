@@ -95,7 +95,8 @@ func cluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines {
 		var c node.Config
 		switch {
 		case len(cfg) == 1:
-			if c = cfg[0]; c.DataDir != "" {
+			c = cfg[0]
+			if c.DataDir != "" {
 				c.DataDir = filepath.Join(c.DataDir, fmt.Sprint("n", i+1))
 			}
 		case len(cfg) > 1:
@@ -105,7 +106,12 @@ func cluster(t testing.TB, n int, dns *resolver, cfg []node.Config) *Machines {
 	}
 	if len(cfg) > 0 { // later nodes inherit the settings that all nodes share
 		c := m.all[0].cfg
-		m.like.Cluster, m.like.Secret, m.like.Timing, m.like.Voters, m.like.StartAlone, m.like.Logger = c.Cluster, c.Secret, c.Timing, c.Voters, c.StartAlone, c.Logger
+		m.like.Cluster = c.Cluster
+		m.like.Secret = c.Secret
+		m.like.Timing = c.Timing
+		m.like.Voters = c.Voters
+		m.like.StartAlone = c.StartAlone
+		m.like.Logger = c.Logger
 	}
 	t.Cleanup(m.close)
 	for i := range m.all {

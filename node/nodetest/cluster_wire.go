@@ -66,7 +66,8 @@ func (w *wire) tap(i, inner int) func(netip.AddrPort, *tls.Config, *tls.Config) 
 		}
 		w.keys[key], w.taps[i] = i, t
 		at := netip.AddrPortFrom(public.Addr(), uint16(inner))
-		if client = client.Clone(); client.ServerName == "" {
+		client = client.Clone()
+		if client.ServerName == "" {
 			client.ServerName = public.Addr().String()
 		}
 		// Nothing here is secret, and post-quantum key exchange is slow under the race detector.

@@ -149,7 +149,10 @@ func (d *dice) decide(method string, at site, f *Faults) verdict {
 		r = rand.New(rand.NewPCG(uint64(d.seed), h.Sum64()))
 		d.streams[method] = r
 	}
-	u, length, span, variant := r.Float64(), r.Float64(), r.Float64(), r.Uint64()
+	u := r.Float64()
+	length := r.Float64()
+	span := r.Float64()
+	variant := r.Uint64()
 	if f == nil {
 		return verdict{}
 	}

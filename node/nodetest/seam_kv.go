@@ -46,7 +46,8 @@ func (k *faultyKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o
 func (k *faultyKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
 	method, at := "txn", atWrite
 	if !has(in, isWrite) {
-		if method, at = "read-txn", atRead; !has(in, isAsked) {
+		method, at = "read-txn", atRead
+		if !has(in, isAsked) {
 			method, at = "local-read-txn", atLocal
 		}
 	} else if has(in, isPut) {

@@ -120,7 +120,9 @@ func TestReplicas(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer release()
-	a, b, c := start(t, "a", "127.0.0.1:0"), start(t, "b", "127.0.0.1:0"), start(t, "c", fmt.Sprint("127.0.0.1:", port))
+	a := start(t, "a", "127.0.0.1:0")
+	b := start(t, "b", "127.0.0.1:0")
+	c := start(t, "c", fmt.Sprint("127.0.0.1:", port))
 	register(t, n.Recipes(), recipes.Instance{ID: "a", Addr: a.addr})
 	rb := register(t, n.Recipes(), recipes.Instance{ID: "b", Addr: b.addr})
 	conn := dial(t, "peer:///who", "round_robin", grpcresolver.New(n))

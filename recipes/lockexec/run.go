@@ -147,7 +147,8 @@ func execute(ctx context.Context, h hold, cmd *exec.Cmd, o Options) (exit int, d
 		return -1, false, fmt.Errorf("run %s: %w", cmd.Path, err)
 	}
 	g.Group = cmd.Process.Pid
-	if g.Session = g.Group; !cmd.SysProcAttr.Setsid {
+	g.Session = g.Group
+	if !cmd.SysProcAttr.Setsid {
 		g.Session, _ = unix.Getsid(0)
 	}
 	waitErr := g.watch(ctx, h, cmd, ended, o.Signals)
@@ -230,7 +231,9 @@ type group struct {
 // waiting for the command.
 func (g *group) watch(ctx context.Context, h hold, cmd *exec.Cmd, ended <-chan error, signals <-chan os.Signal) (err error) {
 	var termed, killed time.Time
-	lost, done, rest := h.Lost(), ctx.Done(), poll
+	lost := h.Lost()
+	done := ctx.Done()
+	rest := poll
 	for {
 		if ended == nil && g.over(!termed.IsZero()) {
 			return err

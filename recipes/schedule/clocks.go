@@ -49,10 +49,15 @@ func (c clocks) reach(me machine, now, due time.Time) clocks {
 	if due.After(c.Agreed) && other && !c.Slot.Before(due) {
 		// The other is further ahead. Its claim does not stay, since its clock may be wrong; if it still wants the due
 		// time, it claims again.
-		c.By, c.Node, c.Slot, c.Agreed = me.name, me.node, due, due
+		c.By = me.name
+		c.Node = me.node
+		c.Slot = due
+		c.Agreed = due
 	}
 	if due.After(c.Agreed) || (ahead && !due.IsZero()) {
-		c.By, c.Node, c.Slot = me.name, me.node, due
+		c.By = me.name
+		c.Node = me.node
+		c.Slot = due
 	}
 	return c
 }

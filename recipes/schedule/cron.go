@@ -110,7 +110,9 @@ func (f field) read(text string) (set uint64, err error) {
 	for part := range strings.SplitSeq(text, ",") {
 		span, every, stepped := strings.Cut(part, "/")
 		from, to, ranged := strings.Cut(span, "-")
-		low, high, step := f.low, f.high, 1
+		low := f.low
+		high := f.high
+		step := 1
 		if f.names != nil && f.high == 7 {
 			high = 6 // 7 is Sunday again
 		}

@@ -40,7 +40,8 @@ func TestCronAsDebian(t *testing.T) {
 		fmt.Sscan(cells[2], &days)
 		end, hash := start+days*24*3600, fnv.New64a()
 		for at := when.Next(time.Unix(start, 0)); !at.IsZero() && at.Unix() <= end; at = when.Next(at) {
-			if last = at.Unix(); n == 0 {
+			last = at.Unix()
+			if n == 0 {
 				first = last
 			}
 			n++

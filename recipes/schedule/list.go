@@ -60,7 +60,12 @@ func List(ctx context.Context, src recipes.Source) ([]Info, error) {
 		case "last":
 			var last lastRun
 			json.Unmarshal(kv.Value, &last)
-			in.Slot, in.Triggered, in.By, in.Began, in.Ended, in.Error = last.Slot, last.Triggered, last.By, last.Began, last.Ended, last.Error
+			in.Slot = last.Slot
+			in.Triggered = last.Triggered
+			in.By = last.By
+			in.Began = last.Began
+			in.Ended = last.Ended
+			in.Error = last.Error
 			in.Failures = last.Failures
 		}
 	}

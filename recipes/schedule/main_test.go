@@ -95,7 +95,8 @@ func (s *site) since(n int) (slots []time.Time, all int) {
 func (s *site) expect(what string, seen *int, want ...time.Time) {
 	s.t.Helper()
 	got, n := s.since(*seen)
-	if *seen = n; !slices.EqualFunc(got, want, time.Time.Equal) {
+	*seen = n
+	if !slices.EqualFunc(got, want, time.Time.Equal) {
 		s.t.Errorf("%s: begun %v, want %v", what, got, want)
 	}
 }

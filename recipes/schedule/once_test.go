@@ -30,7 +30,8 @@ func TestOnceWithALateAck(t *testing.T) {
 		defer cancel()
 		runs := 0
 		schedule.Run(ctx, c, "report", schedule.Every(time.Hour), func(_ context.Context, job *schedule.Job) error {
-			if runs++; runs == 1 {
+			runs++
+			if runs == 1 {
 				slow.Store(true)
 				time.AfterFunc(time.Minute, func() { slow.Store(false) })
 			}

@@ -22,7 +22,8 @@ func read(ctx context.Context, c *recipes.Client, key string, opts ...clientv3.O
 		if closed := c.Majority().Err; errors.Is(closed, recipes.ErrClosed) {
 			return nil, closed
 		}
-		if sleep(ctx, 100*time.Millisecond); ctx.Err() != nil {
+		sleep(ctx, 100*time.Millisecond)
+		if ctx.Err() != nil {
 			return nil, errors.Join(ctx.Err(), err)
 		}
 	}

@@ -60,7 +60,8 @@ func (s *site) judge(from, to time.Time, period time.Duration, once bool) {
 	begun, ended := map[int64]int{}, map[int64]int{}
 	newest := time.Time{}
 	for _, x := range s.runs {
-		if begun[x.slot.Unix()]++; x.ended {
+		begun[x.slot.Unix()]++
+		if x.ended {
 			ended[x.slot.Unix()]++
 		}
 		if x.slot.Before(newest) {
@@ -135,7 +136,8 @@ func TestSlowAnswers(t *testing.T) {
 		newest := time.Time{}
 		for _, x := range append(s.runs, &run{began: time.Now(), slot: time.Now()}) {
 			longest = max(longest, x.began.Sub(last))
-			if last = x.began; x.slot.Before(newest) {
+			last = x.began
+			if x.slot.Before(newest) {
 				t.Errorf("the slot of %v was begun after that of %v", x.slot, newest)
 			}
 			newest = x.slot
@@ -376,7 +378,8 @@ func TestOvertakenWithoutAnswers(t *testing.T) {
 		defer stop()
 		running.Go(func() {
 			schedule.Run(ctx, p, "report", schedule.Every(time.Hour), func(_ context.Context, j *schedule.Job) error {
-				if runs.Add(1); j.Slot.Before(hour) {
+				runs.Add(1)
+				if j.Slot.Before(hour) {
 					t.Errorf("the slot %v was begun after %v", j.Slot, hour)
 				}
 				return nil

@@ -68,7 +68,8 @@ func (l *lockers) use(p *nodetest.Process, r *rand.Rand) {
 	}
 	switch r.IntN(12) {
 	case 0, 1:
-		if take = m.TryLock; reads {
+		take = m.TryLock
+		if reads {
 			take = p.Recipes().RWMutex(name).TryRLock
 		}
 	case 2, 3:

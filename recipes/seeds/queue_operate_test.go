@@ -26,12 +26,14 @@ func (a *workers) operate(p *nodetest.Process, r *rand.Rand) {
 		a.operated(p, "resumed", q.Resume(ctx))
 	case 1, 2:
 		its, err := q.DeadLetters(ctx, 1)
-		if a.operated(p, "looked", err); len(its) > 0 {
+		a.operated(p, "looked", err)
+		if len(its) > 0 {
 			a.operated(p, "requeued", q.Requeue(ctx, its[0].ID))
 		}
 	case 3:
 		its, err := q.Peek(ctx, 1)
-		if a.operated(p, "looked", err); len(its) > 0 {
+		a.operated(p, "looked", err)
+		if len(its) > 0 {
 			a.judge.removing(its[0].Value)
 			a.operated(p, "removed", q.Remove(ctx, its[0].ID))
 		}

@@ -351,7 +351,8 @@ func (s *Setting[T]) written(ctx context.Context, version, least int64) (stamp, 
 		if now != nil {
 			newest = stampOf(now.Value)
 		}
-		if that = newest; was != nil && newest.version != version {
+		that = newest
+		if was != nil && newest.version != version {
 			that = stampOf(was.Value)
 		}
 		return err

@@ -49,7 +49,8 @@ func TestApplied(t *testing.T) {
 				calls := 0
 				setting.New(p, "limits/eu", limits{}).Apply(p.Context(), me, func(ctx context.Context, v setting.Version[limits]) error {
 					time.Sleep(time.Duration(v.Number%7) * 50 * time.Millisecond)
-					if calls++; calls%4 == 0 {
+					calls++
+					if calls%4 == 0 {
 						return errors.New("no luck")
 					}
 					if v.Value.N != int(v.Number) {

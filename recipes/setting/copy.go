@@ -52,7 +52,8 @@ func (s *Setting[T]) take() *shown[T] {
 		next.change++
 		v, err := s.read(b)
 		report = new(reportOf(next.newest, err))
-		if next.err = err; err == nil {
+		next.err = err
+		if err == nil {
 			next.Version = v
 		} else if last.Number == 0 {
 			next.Version = s.newestGood(last.Version)

@@ -36,7 +36,8 @@ func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 			return err
 		}
 		h, _, _ := settingform.Decode(now.GetValue()) // a version that cannot be read is purged too
-		if _, declined = o.decide(s.name, h); declined != nil {
+		_, declined = o.decide(s.name, h)
+		if declined != nil {
 			return nil
 		}
 		// A request that arrives late finds another revision, and leaves a newer setting alone.

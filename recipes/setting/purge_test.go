@@ -24,7 +24,8 @@ func TestPurge(t *testing.T) {
 		if err := s.Purge(ctx); err != nil || len(must(s.History(ctx))) != 0 {
 			t.Errorf("purge: %v", err)
 		}
-		if v.Elapse(time.Second); s.Load().N != 2 {
+		v.Elapse(time.Second)
+		if s.Load().N != 2 {
 			t.Errorf("a running process has %v", s.Load())
 		}
 		if n := must(s.Set(ctx, limits{N: 3})); n != 1 || s.Load().N != 3 {
@@ -43,7 +44,8 @@ func TestLatePurge(t *testing.T) {
 		err := s.Purge(ctx)
 		v.Heal()
 		must(s.Set(ctx, 2))
-		if v.Elapse(time.Minute); err != nil || string(must(setting.Get(ctx, v, "n")).Value) != "2" {
+		v.Elapse(time.Minute)
+		if err != nil || string(must(setting.Get(ctx, v, "n")).Value) != "2" {
 			t.Errorf("the new value is gone; purge: %v", err)
 		}
 	})

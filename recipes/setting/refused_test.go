@@ -45,7 +45,9 @@ func TestRefusedBy(t *testing.T) {
 			must(setting.New[json.RawMessage](v, "x", nil).Set(ctx, fmt.Appendf(nil, `{"N": %d}`, n)))
 			v.Elapse(time.Second / 10)
 		}
-		a, b, c := v.Process("a", o), v.Process("b", o), v.Process("c", o)
+		a := v.Process("a", o)
+		b := v.Process("b", o)
+		c := v.Process("c", o)
 		set(2000)
 		for range 3 {
 			setting.New(a, "x", limits{}).Load()

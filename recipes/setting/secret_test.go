@@ -40,7 +40,8 @@ func TestSecret(t *testing.T) {
 		s, raw := setting.New(p, "db/password", password("")), setting.New[json.RawMessage](v, "db/password", nil)
 		refused := func(err error) {
 			t.Helper()
-			if say(err); !errors.Is(err, setting.ErrRefused) || !errors.Is(err, errWeak) {
+			say(err)
+			if !errors.Is(err, setting.ErrRefused) || !errors.Is(err, errWeak) {
 				t.Errorf("the cause is lost: %v", err)
 			}
 		}

@@ -133,7 +133,8 @@ func (s *Setting[T]) Watch(ctx context.Context) iter.Seq2[Version[T], error] {
 		told := -1
 		for range s.keys.Watch(ctx) {
 			if now := s.look(); now.change != told {
-				if told = now.change; !yield(now.Version, s.trouble(now)) {
+				told = now.change
+				if !yield(now.Version, s.trouble(now)) {
 					return
 				}
 			}

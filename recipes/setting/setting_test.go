@@ -66,7 +66,8 @@ func TestUpdates(t *testing.T) {
 					if now.Number < last {
 						t.Errorf("%s went back from %d to %d", p.Name(), last, now.Number)
 					}
-					if last = now.Number; now.Value.N != int(now.Number) {
+					last = now.Number
+					if now.Value.N != int(now.Number) {
 						t.Errorf("version %d has %+v", now.Number, now.Value)
 					}
 				}

@@ -109,7 +109,9 @@ func (s *Setting[T]) Rollback(ctx context.Context, version int64, opts ...SetOpt
 			if _, err := s.read(kv.Value); err != nil {
 				return 0, err
 			}
-			body, deleted, found = b, h.Deleted, true
+			body = b
+			deleted = h.Deleted
+			found = true
 		}
 	}
 	if !found {
@@ -169,13 +171,17 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 			return fail(ctx.Err())
 		}
 		var now, was *mvccpb.KeyValue
-		if now, was, last = s.stands(ctx, doubt); last != nil {
-			if last = orClosed(s.c, last); isFinal(last) {
+		now, was, last = s.stands(ctx, doubt)
+		if last != nil {
+			last = orClosed(s.c, last)
+			if isFinal(last) {
 				return fail(last)
 			}
 			continue
 		}
-		h, body, mod := head{}, []byte(nil), int64(0)
+		h := head{}
+		body := []byte(nil)
+		mod := int64(0)
 		if now != nil {
 			var err error
 			if h, body, err = settingform.Decode(now.Value); err != nil {
@@ -237,7 +243,9 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 		case etcderr.NoEffect(err):
 			last = err
 		case err != nil:
-			doubt, doubtMod, last = n, mod, err
+			doubt = n
+			doubtMod = mod
+			last = err
 		case guarded:
 			doubt = 0
 			return fail(recipes.ErrLost)

@@ -96,7 +96,10 @@ func Table(w io.Writer, rows []Row) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, "FIGURE\tVALUE\tBASELINE\tRATIO\tTARGET\tMET")
 	for _, r := range rows {
-		base, ratio, goal, met := "", "", r.Target, "yes"
+		base := ""
+		ratio := ""
+		goal := r.Target
+		met := "yes"
 		if r.Baseline != nil {
 			base = short(*r.Baseline) + " " + r.Unit
 		}

@@ -165,7 +165,8 @@ func (c *cluster) leader(ctx context.Context, members []*process) (leader *proce
 			if s := r.Status; err != nil || !s.Health().Well || s.ServedBy != "" || s.Etcd.MemberID == "" {
 				return false, err
 			}
-			if named = append(named, r.Status.Leader); r.Status.Leader == r.Status.ID {
+			named = append(named, r.Status.Leader)
+			if r.Status.Leader == r.Status.ID {
 				leader = m
 			}
 		}

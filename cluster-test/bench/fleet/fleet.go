@@ -54,7 +54,8 @@ func (b *Bench) Run(ctx context.Context, say func(format string, args ...any)) (
 	for _, p := range parts {
 		began, before := time.Now(), figure.Load()
 		got, err := p.measure(ctx, say)
-		if rows = append(rows, got...); err != nil {
+		rows = append(rows, got...)
+		if err != nil {
 			return rows, fmt.Errorf("measure %s: %w", p.name, err)
 		}
 		say("%s: %.1f s, load %s before and %s after", p.name, time.Since(began).Seconds(), before, figure.Load())

@@ -71,7 +71,8 @@ func fillLarge(ctx context.Context, socket string, from, to float64) error {
 		full := false
 		err := retry(ctx, func(ctx context.Context) error {
 			_, err := c.Txn(ctx).Then(ops...).Commit()
-			if full = errors.Is(err, rpctypes.ErrNoSpace); full {
+			full = errors.Is(err, rpctypes.ErrNoSpace)
+			if full {
 				return nil
 			}
 			return err

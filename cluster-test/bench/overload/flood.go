@@ -51,7 +51,8 @@ func (t *tally) count(err error, took time.Duration) {
 	case busy && took < atOnce && !errors.Is(err, recipes.ErrUnknownOutcome):
 		t.Refused++
 	default:
-		if t.Failed++; t.Failed <= 3 {
+		t.Failed++
+		if t.Failed <= 3 {
 			fmt.Fprintf(os.Stderr, "a call failed after %v: %v\n", took, err)
 		}
 	}
@@ -72,7 +73,8 @@ func (f flood) run(ctx context.Context, do call) (t tally) {
 		took := time.Since(due)
 		mu.Lock()
 		defer mu.Unlock()
-		if t.count(err, took); err == nil {
+		t.count(err, took)
+		if err == nil {
 			t.Took = max(t.Took, time.Since(began))
 		}
 		return err

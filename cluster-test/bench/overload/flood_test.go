@@ -23,7 +23,8 @@ func TestCount(t *testing.T) {
 		{errors.Join(context.DeadlineExceeded, recipes.ErrNoQuorum), 0, tally{Failed: 1, Majority: 1}},
 	} {
 		var got tally
-		if got.count(c.err, c.took); got != c.want {
+		got.count(c.err, c.took)
+		if got != c.want {
 			t.Errorf("%v after %v: %+v, want %+v", c.err, c.took, got, c.want)
 		}
 	}

@@ -42,13 +42,16 @@ type page struct {
 
 // Run measures by a command, unless its rows are in the directory already.
 func (p *page) Run(command string) (string, error) {
-	if p.commands, p.measured = append(p.commands, "go run ./"+command), nil; !must(regexp.MatchString(p.only, command)) {
+	p.commands, p.measured = append(p.commands, "go run ./"+command), nil
+	if !must(regexp.MatchString(p.only, command)) {
 		return "", nil
 	}
 	file := filepath.Join(p.dir, fmt.Sprintf("%.6x", sha256.Sum256([]byte(command))))
 	if _, err := os.Stat(file + ".commit"); err != nil {
 		commit, cmd := report.Commit(), exec.Command("sh", "-c", "go run ./"+command)
-		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), figure.FileVariable+"="+file), os.Stdout, os.Stderr
+		cmd.Env = append(os.Environ(), figure.FileVariable+"="+file)
+		cmd.Stdout = os.Stdout
+		cmd.Stderr = os.Stderr
 		if err := cmd.Run(); err != nil {
 			return "", fmt.Errorf("%s: %w; to go on from here: -keep %s", command, err, p.dir)
 		}
@@ -126,7 +129,8 @@ func main() {
 	p := &page{former: string(must(os.ReadFile("../docs/figures.md")))}
 	flag.StringVar(&p.only, "only", "", "measure by the commands that match, and keep the other rows of the page")
 	flag.StringVar(&p.dir, "keep", "", "keep the rows of each command in this `directory`, and measure only those that it lacks")
-	if flag.Parse(); p.dir == "" {
+	flag.Parse()
+	if p.dir == "" {
 		p.dir = must(os.MkdirTemp("", "figures"))
 	}
 	p.dir = must(filepath.Abs(p.dir))

@@ -48,7 +48,8 @@ func (d *Disks) Run(ctx context.Context, _ func(format string, args ...any)) (ro
 			return rows, fmt.Errorf("--syncs has %q: write times such as 1ms,30ms", text)
 		}
 		some, err := measureOn(ctx, onDisk{syncs, d.turn, d.turns, d.only.String(), d.dir})
-		if rows = append(rows, some...); err != nil {
+		rows = append(rows, some...)
+		if err != nil {
 			return rows, fmt.Errorf("measure with syncs of %v: %w", syncs, err)
 		}
 	}
@@ -66,7 +67,9 @@ func measureOn(ctx context.Context, in onDisk) (rows []figure.Row, err error) {
 	}
 	var out strings.Builder
 	cmd := exec.CommandContext(ctx, self, DiskArg)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(string(text)), &out, os.Stderr
+	cmd.Stdin = strings.NewReader(string(text))
+	cmd.Stdout = &out
+	cmd.Stderr = os.Stderr
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	var disk slowsync.Disk
 	defer disk.Close()
@@ -121,7 +124,8 @@ func (b *Bench) onDisk(part string, rows []figure.Row) (kept []figure.Row) {
 		if r.Baseline == nil || (r.Unit != "/s" && !strings.HasSuffix(r.Name, "p50")) {
 			continue
 		}
-		if r.Name = fmt.Sprintf("syncs of %v, beside %s: %s", b.syncs, other, r.Name); other != "NATS" {
+		r.Name = fmt.Sprintf("syncs of %v, beside %s: %s", b.syncs, other, r.Name)
+		if other != "NATS" {
 			r.Target, r.Met = "", true
 		}
 		kept = append(kept, r)

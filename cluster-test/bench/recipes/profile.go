@@ -24,7 +24,8 @@ type recorder struct {
 // counts, and has the profile.
 func (r *recorder) recorded(f func() error) func() error {
 	return func() (err error) {
-		if r.deep++; r.deep > 1 {
+		r.deep++
+		if r.deep > 1 {
 			r.stop()
 		}
 		before := r.n
@@ -34,7 +35,8 @@ func (r *recorder) recorded(f func() error) func() error {
 		}
 		defer func() {
 			r.stop()
-			if r.deep--; r.n == before {
+			r.deep--
+			if r.n == before {
 				err = errors.Join(err, r.write(out.Bytes()))
 			}
 			if r.deep > 0 {

@@ -78,7 +78,8 @@ func (b *brokers) streamFeed(ctx context.Context, servers []int, handle func(int
 		}
 		acked := time.Now()
 		consuming, err := c.Consume(func(m jetstream.Msg) {
-			if handle(i); time.Since(acked) > time.Second {
+			handle(i)
+			if time.Since(acked) > time.Second {
 				_, acked = m.Ack(), time.Now()
 			}
 		})

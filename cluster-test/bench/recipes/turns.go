@@ -146,7 +146,8 @@ func together(goroutines, n int, f func(i int) error) error {
 	for g := range errs {
 		wg.Go(func() {
 			for i := int(next.Add(1)) - 1; i < n && errs[g] == nil; i = int(next.Add(1)) - 1 {
-				if errs[g] = f(i); errs[g] != nil {
+				errs[g] = f(i)
+				if errs[g] != nil {
 					next.Store(int64(n))
 				}
 			}

@@ -109,7 +109,8 @@ func (s *site) needlessMoves(cuts int) (moved float64) {
 		s.cut(true)(leader)
 		time.Sleep(1500 * time.Millisecond)
 		s.cut(false)(leader)
-		if s.settle(); s.election().Leader.Fence != fence {
+		s.settle()
+		if s.election().Leader.Fence != fence {
 			moved++
 		}
 	}

@@ -125,7 +125,8 @@ func (s *site) arrange(toLeader bool) (leader int) {
 		s.settle()
 		all := []node.Status{s.status(0), s.status(1), s.status(2)}
 		suits := func(st node.Status) bool { return (st.Leader == st.ID) == toLeader && (toLeader || st.ServedBy == "") }
-		if leader = slices.IndexFunc(all, func(st node.Status) bool { return st.Leader == st.ID }); leader >= 0 && suits(all[s.answer(time.Now(), -1).Machine]) {
+		leader = slices.IndexFunc(all, func(st node.Status) bool { return st.Leader == st.ID })
+		if leader >= 0 && suits(all[s.answer(time.Now(), -1).Machine]) {
 			return true
 		}
 		if to := slices.IndexFunc(all, suits); to >= 0 {

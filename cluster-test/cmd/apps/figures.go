@@ -22,7 +22,8 @@ func (p programs) figures(ctx context.Context, takeovers int) error {
 	for _, measure := range []func(context.Context) ([]figure.Row, error){p.rates,
 		func(ctx context.Context) ([]figure.Row, error) { return p.takeovers(ctx, takeovers) }} {
 		more, err := measure(ctx)
-		if rows = append(rows, more...); err != nil {
+		rows = append(rows, more...)
+		if err != nil {
 			return errors.Join(err, figure.Table(os.Stdout, rows))
 		}
 	}

@@ -168,7 +168,8 @@ func (w *creator) run(ctx context.Context, a *apiserver) {
 		bound, cancel := context.WithTimeout(ctx, time.Second)
 		began := time.Now()
 		o, err := a.create(bound)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			w.mu.Lock()
 			w.made, w.last = append(w.made, o), began
 			w.mu.Unlock()
@@ -292,14 +293,16 @@ func (p programs) kubernetes(ctx context.Context, compare bool) (rows []figure.R
 	watch.mu.Lock()
 	missed := slices.IndexFunc(w.made, func(o object) bool { return watch.seen[o.Metadata.Name] != 1 })
 	watch.mu.Unlock()
-	if unwatch(); missed >= 0 {
+	unwatch()
+	if missed >= 0 {
 		return rows, fmt.Errorf("%w: the watch has not seen %+v exactly once", errBroken, w.made[missed].Metadata)
 	}
 	say("%d objects are there, and one watch saw each once", len(w.made))
 
 	if compare {
 		more, err := t.compare(ctx, a)
-		if rows = append(rows, more...); err != nil {
+		rows = append(rows, more...)
+		if err != nil {
 			return rows, err
 		}
 	}
@@ -348,7 +351,8 @@ func fill(ctx context.Context, kv clientv3.KV, from, to int) error {
 					puts = append(puts, clientv3.OpPut(fmt.Sprintf("/filler/%05d/%03d", mib, n), value))
 				}
 				for range 10 { // a busy machine lets a write time out
-					if _, errs[i] = kv.Txn(ctx).Then(puts...).Commit(); errs[i] == nil {
+					_, errs[i] = kv.Txn(ctx).Then(puts...).Commit()
+					if errs[i] == nil {
 						break
 					}
 				}

@@ -143,7 +143,8 @@ func startLogged(cmd *exec.Cmd, path string) error {
 		return err
 	}
 	defer log.Close()
-	if cmd.Stderr = log; cmd.Stdout == nil {
+	cmd.Stderr = log
+	if cmd.Stdout == nil {
 		cmd.Stdout = log
 	}
 	return cmd.Start()

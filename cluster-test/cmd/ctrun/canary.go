@@ -61,7 +61,8 @@ func runCanary(ctx context.Context, args []string) error {
 			return nil
 		}
 		found, err := find()
-		if tried.Add(1); found == "" {
+		tried.Add(1)
+		if found == "" {
 			missed.Add(1)
 			found = "NOT FOUND"
 		}
@@ -114,7 +115,8 @@ func findSimulated(ctx context.Context, p sim.Program, c mutant.Entry) (string, 
 	words := append(strings.SplitN(c.By, " ", 3), "", "")
 	for seed, spent := uint64(1), time.Duration(0); spent < toFind; seed++ {
 		r, took, err := p.Run(ctx, plan.Plan{Seed: seed, Draw: true, Shape: words[0], Recipes: list(words[1]), Kinds: list(words[2])})
-		if spent += took; err != nil {
+		spent += took
+		if err != nil {
 			return "", fmt.Errorf("%s line %d: %w", canaryList, c.Line, err)
 		}
 		if spent < toFind && slices.ContainsFunc(r.Violations, func(v plan.Violation) bool { return v.Rule == c.Promise }) {

@@ -27,7 +27,9 @@ func busyHost(ctx context.Context, st *stage) (r report.Run, rows []figure.Row, 
 		return r, nil, errors.Join(err, c.Close())
 	}
 	err = n.Churn(ctx, st.heap)
-	term, from, idle := c.Term(ctx), history.Now(), idleTime()
+	term := c.Term(ctx)
+	from := history.Now()
+	idle := idleTime()
 	st.say("%s has a heap of %d MiB, and goes on for %v", n.Name(), st.heap, st.busy)
 	for end := time.Now().Add(st.busy); err == nil && time.Now().Before(end); {
 		err = sleep(ctx, min(30*time.Second, time.Until(end)))

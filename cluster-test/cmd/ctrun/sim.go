@@ -101,7 +101,8 @@ func runSim(ctx context.Context, args []string) error {
 
 func list(text string) (all []string) {
 	for item := range strings.SplitSeq(text, ",") {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			all = append(all, item)
 		}
 	}
@@ -131,7 +132,8 @@ func each[T any](ctx context.Context, atOnce int, all iter.Seq[T], do func(conte
 	var running sync.WaitGroup
 	turn := make(chan struct{}, max(atOnce, 1))
 	for v := range all {
-		if turn <- struct{}{}; ctx.Err() != nil {
+		turn <- struct{}{}
+		if ctx.Err() != nil {
 			break
 		}
 		running.Go(func() {
@@ -165,9 +167,12 @@ func (s *simulation) play(ctx context.Context, p plan.Plan) error {
 	if err != nil {
 		return err
 	}
-	short, known, faults := r, "", 0
+	short := r
+	known := ""
+	faults := 0
 	if len(r.Violations) > 0 {
-		if known, outcome = sim.Known(r), "FAILED"; known != "" {
+		known, outcome = sim.Known(r), "FAILED"
+		if known != "" {
 			outcome = "known: " + known
 		} else {
 			s.announceShrinking(r)
@@ -183,7 +188,8 @@ func (s *simulation) play(ctx context.Context, p plan.Plan) error {
 	for what, n := range r.Counts {
 		s.counts[what] += n
 	}
-	if s.runs, s.took, s.lasted, s.recovery = s.runs+1, s.took+took, s.lasted+r.Lasted, max(s.recovery, r.Recovery); differs {
+	s.runs, s.took, s.lasted, s.recovery = s.runs+1, s.took+took, s.lasted+r.Lasted, max(s.recovery, r.Recovery)
+	if differs {
 		s.differing++
 		outcome += "; IT DID NOT REPEAT ITSELF"
 	}

@@ -34,7 +34,8 @@ func runSmoke(ctx context.Context, args []string) error {
 	}
 	for _, name := range list(r.Only) {
 		w, ok := app.Find(name)
-		if recipes = append(recipes, w); !ok || w.Judge == nil {
+		recipes = append(recipes, w)
+		if !ok || w.Judge == nil {
 			return fmt.Errorf("there is no recipe %q", name)
 		}
 	}

@@ -27,7 +27,8 @@ func (f *fleet) journal(ctx context.Context) (string, error) {
 			return "", err
 		}
 		said := strings.Count(out, "\n")
-		if lines = max(lines, said); said > most {
+		lines = max(lines, said)
+		if said > most {
 			all = errors.Join(all, fmt.Errorf("%s needed %d lines to form a cluster", h.Name, said))
 		}
 		for d := json.NewDecoder(strings.NewReader(out)); d.More(); {

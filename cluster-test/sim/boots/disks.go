@@ -55,7 +55,8 @@ func cloned(b *boot) {
 		b.form()
 		// What the problem says to do.
 		for _, m := range all {
-			if m.want = (Want{Serves: true}); m != first {
+			m.want = (Want{Serves: true})
+			if m != first {
 				m.off()
 				m.wipe()
 				m.on()

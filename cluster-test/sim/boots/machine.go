@@ -73,7 +73,8 @@ func (m *machine) stop() {
 	m.b.note("stop %s", m.Name)
 	m.quit()
 	<-m.proc.Ended
-	if m.off(); m.exit != 0 {
+	m.off()
+	if m.exit != 0 {
 		m.b.do(func() error { return fmt.Errorf("%s has stopped with %d", m.Name, m.exit) })
 	}
 }

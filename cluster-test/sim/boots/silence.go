@@ -50,7 +50,8 @@ func (b *boot) agreeing(all []*machine) (last *machine, others []*machine) {
 		for _, m := range all {
 			s := m.state()
 			ids[s.ID] = m
-			if started = started || s.Started; s.Pledge != nil {
+			started = started || s.Started
+			if s.Pledge != nil {
 				pledged[s.Pledged()] = append(pledged[s.Pledged()], m)
 			}
 		}

@@ -89,7 +89,9 @@ func (d *Disk) inodeAt(path string) *inode {
 func (d *Disk) stat(st *unix.Stat_t) {
 	at := Epoch
 	if n := d.inodes[st.Ino]; n != nil {
-		at, st.Nlink, st.Blocks = n.changed, st.Nlink-uint64(n.hidden), n.allocated/sector
+		at = n.changed
+		st.Nlink = st.Nlink - uint64(n.hidden)
+		st.Blocks = n.allocated / sector
 	}
 	st.Mtim = unix.NsecToTimespec(at.UnixNano())
 	st.Ctim, st.Atim = st.Mtim, st.Mtim
@@ -122,7 +124,8 @@ func (d *Disk) truncate(n *inode, size int64) {
 	d.settle(n, n.synced+len(n.undo))
 	d.unstrand(n, size, diskSize, false)
 	less := max(0, n.allocated-(size+block-1)/block*block)
-	if n.allocated -= less; !n.removed {
+	n.allocated -= less
+	if !n.removed {
 		d.used -= less
 	}
 }
@@ -193,7 +196,8 @@ func (d *Disk) settle(n *inode, upTo int) {
 	if upTo <= n.synced {
 		return
 	}
-	if n.undo, n.synced = n.undo[upTo-n.synced:], upTo; len(n.undo) > 0 {
+	n.undo, n.synced = n.undo[upTo-n.synced:], upTo
+	if len(n.undo) > 0 {
 		return
 	}
 	n.undo, d.dirty = nil, slices.DeleteFunc(d.dirty, func(x *inode) bool { return x == n })

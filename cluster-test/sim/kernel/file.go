@@ -139,7 +139,8 @@ func pathAt(c *call, i int) string {
 // before calls the disk's hook, and never returns if that has ended the process.
 func (p *Process) before(what, path string) {
 	if f := p.m.Disk.Before; f != nil {
-		if f(what, path); p.dead {
+		f(what, path)
+		if p.dead {
 			select {}
 		}
 	}
@@ -186,7 +187,8 @@ func (p *Process) open(c *call) (uintptr, errno) {
 		return 0, err
 	}
 	f := &openFile{node: d.inodeAt(path), appends: flags&unix.O_APPEND != 0}
-	if p.files[int(r)] = f; f.node != nil && flags&unix.O_TRUNC != 0 {
+	p.files[int(r)] = f
+	if f.node != nil && flags&unix.O_TRUNC != 0 {
 		d.truncate(f.node, 0)
 	} else if st := new(unix.Stat_t); f.node == nil && flags&(unix.O_WRONLY|unix.O_RDWR) != 0 && unix.Fstat(int(r), st) == nil {
 		d.inodes[st.Ino] = &inode{changed: p.m.wall()} // for stat alone

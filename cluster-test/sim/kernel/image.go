@@ -114,7 +114,8 @@ func Extents(path string) (all []Extent) {
 func (d *Disk) Replace(im *Image) {
 	defer outside()()
 	must(os.RemoveAll(d.Dir))
-	if d.inodes = map[uint64]*inode{}; im == nil {
+	d.inodes = map[uint64]*inode{}
+	if im == nil {
 		must(os.Mkdir(d.Dir, 0o700))
 	} else {
 		must(os.Rename(im.dir, d.Dir))

@@ -74,7 +74,8 @@ func powerCuts(t *testing.T, m *Machine) {
 			})
 			m.PowerCut()
 			text, rerr := os.ReadFile(file)
-			if seen[string(text)] = true; err != nil || rerr != nil {
+			seen[string(text)] = true
+			if err != nil || rerr != nil {
 				t.Error(err, rerr)
 			}
 		}
@@ -125,7 +126,8 @@ func failedSyncs(t *testing.T, m *Machine) {
 			})
 			m.PowerCut()
 			kept, rerr := os.ReadFile(file)
-			if deceived = deceived || string(kept) != string(shown); err != nil || rerr != nil {
+			deceived = deceived || string(kept) != string(shown)
+			if err != nil || rerr != nil {
 				t.Error(err, rerr)
 			}
 		}

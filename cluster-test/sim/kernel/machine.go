@@ -175,7 +175,8 @@ func (m *Machine) Run(main func() error) error {
 	}
 	err := errors.New("its process was killed")
 	p := m.Start(func() { err = main() })
-	if <-p.Ended; p.Crash != "" {
+	<-p.Ended
+	if p.Crash != "" {
 		return fmt.Errorf("%s\n%s", p.Crash, p.Stack)
 	}
 	return err

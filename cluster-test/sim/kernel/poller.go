@@ -93,7 +93,8 @@ func (p poller) Deadline(fd int, in int64, mode int) {
 	d := p.w.desc(fd)
 	for i, m := range []int{'r', 'w'} {
 		if mode == m || mode == 'r'+'w' {
-			if d.deadline[i] = 0; in != 0 {
+			d.deadline[i] = 0
+			if in != 0 {
 				d.deadline[i] = max(1, p.w.Now()+time.Duration(min(in, 1<<60)))
 			}
 			d.signal(i)

@@ -284,7 +284,8 @@ func (s *sock) connect(to netip.AddrPort) errno {
 	if !s.local.IsValid() {
 		s.bind(netip.AddrPortFrom(netip.IPv4Unspecified(), 0))
 	}
-	if s.remote = to; s.local.Addr().IsUnspecified() {
+	s.remote = to
+	if s.local.Addr().IsUnspecified() {
 		s.local = netip.AddrPortFrom(s.source(to.Addr()), s.local.Port())
 	}
 	if s.typ != unix.SOCK_STREAM {
@@ -341,7 +342,9 @@ func (s *sock) message(trap uintptr, h *unix.Msghdr) (int, errno) {
 	}
 	n, from, err := s.receive(b)
 	if err == 0 {
-		h.Namelen, h.Controllen, h.Flags = uint32(copy(name, s.formatAddr(from))), 0, 0
+		h.Namelen = uint32(copy(name, s.formatAddr(from)))
+		h.Controllen = 0
+		h.Flags = 0
 	}
 	return n, err
 }
@@ -353,7 +356,8 @@ func (w *World) closeSocket(fd int) {
 		return
 	}
 	d.s, d.closing = nil, true
-	if s.descs = slices.DeleteFunc(s.descs, func(x *desc) bool { return x == d }); len(s.descs) > 0 {
+	s.descs = slices.DeleteFunc(s.descs, func(x *desc) bool { return x == d })
+	if len(s.descs) > 0 {
 		return
 	}
 	if s.m.ports[s.bound] == s {
@@ -381,9 +385,13 @@ func (m *Machine) interfaces(request []byte) (out []byte) {
 		out = append(append(out, 0, 0, 0, 0), body...)
 	}
 	for i, name := range []string{"lo\x00\x00", "en0\x00"} {
-		flags, ip, bits := uint32(unix.IFF_LOOPBACK), netip.AddrFrom4([4]byte{127, 0, 0, 1}), byte(8)
+		flags := uint32(unix.IFF_LOOPBACK)
+		ip := netip.AddrFrom4([4]byte{127, 0, 0, 1})
+		bits := byte(8)
 		if i == 1 {
-			flags, ip, bits = unix.IFF_BROADCAST, m.Addr, 24
+			flags = unix.IFF_BROADCAST
+			ip = m.Addr
+			bits = 24
 		}
 		if native.Uint16(request[4:]) == unix.RTM_GETLINK {
 			head := native.AppendUint32(native.AppendUint32(make([]byte, 4), uint32(i+1)), flags|unix.IFF_UP|unix.IFF_RUNNING)

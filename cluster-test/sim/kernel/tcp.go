@@ -92,7 +92,9 @@ func (s *sock) join(l *sock) {
 
 func (s *sock) fail(err errno) {
 	if !s.gone {
-		s.gone, s.err, s.connecting = true, err, false
+		s.gone = true
+		s.err = err
+		s.connecting = false
 		s.tell(readable)
 		s.tell(writable)
 	}
@@ -154,7 +156,8 @@ func (s *sock) transmit() {
 	}
 	for from := int(min(s.sent-s.acked, uint64(len(s.out)))); ; from += segmentSize {
 		to := min(from+segmentSize, len(s.out))
-		if s.segment(s.acked+uint64(from), s.out[from:to], s.fin && to == len(s.out)); to == len(s.out) {
+		s.segment(s.acked+uint64(from), s.out[from:to], s.fin && to == len(s.out))
+		if to == len(s.out) {
 			break
 		}
 	}
@@ -189,14 +192,16 @@ func (s *sock) segment(seq uint64, data []byte, fin bool) {
 		if w.resets(there) {
 			c.fail(unix.ECONNRESET)
 		}
-		if c.gone = c.gone || (len(data) > 0 && c.fin && len(c.descs) == 0); c.gone {
+		c.gone = c.gone || (len(data) > 0 && c.fin && len(c.descs) == 0)
+		if c.gone {
 			c.arrives = w.send(there.back(), 0, c.arrives, func() { s.fail(unix.ECONNRESET) })
 			return
 		}
 		c.heard = w.Now()
 		if end := seq + uint64(len(data)); seq <= c.received && c.received <= end && !c.eof {
 			c.in = append(c.in, data[c.received-seq:]...)
-			if c.received, c.eof = end, fin; fin {
+			c.received, c.eof = end, fin
+			if fin {
 				c.received++
 			}
 			if len(data) > 0 || fin {
@@ -212,10 +217,14 @@ func (s *sock) segment(seq uint64, data []byte, fin bool) {
 }
 
 func (s *sock) acknowledged(ack uint64) {
-	if s.heard = s.m.w.Now(); ack > s.acked {
+	s.heard = s.m.w.Now()
+	if ack > s.acked {
 		full := len(s.out)+len(s.peer.in) >= window/2
 		s.out = s.out[min(ack-s.acked, uint64(len(s.out))):]
-		s.acked, s.sent, s.rto, s.since = ack, max(s.sent, ack), firstRTO, s.heard
+		s.acked = ack
+		s.sent = max(s.sent, ack)
+		s.rto = firstRTO
+		s.since = s.heard
 		if full {
 			s.tell(writable)
 		}

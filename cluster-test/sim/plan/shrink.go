@@ -7,7 +7,8 @@ import "slices"
 func Shrink(r Result, runs int, run func(Plan) Result) Result {
 	want := r.Violations[0]
 	try := func(p Plan) bool {
-		if runs--; runs < 0 {
+		runs--
+		if runs < 0 {
 			return false
 		}
 		got := run(p)

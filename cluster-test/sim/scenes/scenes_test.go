@@ -68,7 +68,9 @@ func (s *site) three(cfg node.Config) {
 		s.machines, cfg.Join = append(s.machines, &machine{Machine: s.Add(name, addr, s.dir+"/"+name)}), append(cfg.Join, addr.String())
 	}
 	for _, m := range s.machines {
-		cfg.Name, cfg.DataDir, cfg.Socket = m.Machine.Name, m.Disk.Dir+"/data", m.Dir+"/peer.sock"
+		cfg.Name = m.Machine.Name
+		cfg.DataDir = m.Disk.Dir + "/data"
+		cfg.Socket = m.Dir + "/peer.sock"
 		cfg.Logger = slog.New(slog.NewTextHandler(s.Log(cfg.Name), &slog.HandlerOptions{Level: slog.LevelWarn}))
 		m.cfg = cfg
 		s.start(m)

@@ -44,7 +44,8 @@ func actions(b *box, p node.Problem) (all []action) {
 		}
 		for i, command := range step.Commands {
 			if changes.MatchString(command) && !placeholder.MatchString(command) {
-				if a.command, a.then = strings.TrimPrefix(command, "peer "), ""; i+1 < len(step.Commands) && strings.Contains(step.Text, command+", then "+step.Commands[i+1]) {
+				a.command, a.then = strings.TrimPrefix(command, "peer "), ""
+				if i+1 < len(step.Commands) && strings.Contains(step.Text, command+", then "+step.Commands[i+1]) {
 					a.then = strings.TrimPrefix(step.Commands[i+1], "peer ")
 				}
 				all = append(all, a)

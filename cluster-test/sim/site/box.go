@@ -76,7 +76,11 @@ func (s *site) newBox(m *kernel.Machine, cfg node.Config) *box {
 	if s.has(debugLog) {
 		level = slog.LevelDebug
 	}
-	cfg.Name, cfg.DataDir, cfg.Socket, cfg.TTL, cfg.Snapshots.Every = m.Name, m.Disk.Dir+"/data", m.Dir+"/run/peer.sock", app.TTL, time.Minute
+	cfg.Name = m.Name
+	cfg.DataDir = m.Disk.Dir + "/data"
+	cfg.Socket = m.Dir + "/run/peer.sock"
+	cfg.TTL = app.TTL
+	cfg.Snapshots.Every = time.Minute
 	cfg.Logger = slog.New(slog.NewTextHandler(s.Log(m.Name), &slog.HandlerOptions{Level: level, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey {
 			return slog.Attr{}
@@ -118,7 +122,8 @@ func (b *box) beforeChange(what, path string) {
 		b.setAside = append(b.setAside, history.Now())
 	}
 	if b.cutAfter > 0 {
-		if b.cutAfter--; b.cutAfter == 0 {
+		b.cutAfter--
+		if b.cutAfter == 0 {
 			b.s.say("%s: the power goes before the %s of %s", b.Name, what, path)
 			b.PowerCut()
 		}
@@ -146,7 +151,11 @@ func (b *box) start() {
 		return
 	}
 	b.life++
-	b.rec, b.node, b.program, b.quit, b.pauses = b.s.log.Begin(b.process()), nil, nil, make(chan struct{}), 0
+	b.rec = b.s.log.Begin(b.process())
+	b.node = nil
+	b.program = nil
+	b.quit = make(chan struct{})
+	b.pauses = 0
 	var exit error
 	b.proc = b.Start(func() { exit = b.run() })
 	go func(p *kernel.Process, name string, life int, rec *history.Recorder) {
@@ -170,7 +179,8 @@ func (b *box) start() {
 			pause = 8 * time.Second
 		}
 		b.exit, b.s.whole = exit, false
-		if time.Sleep(pause); b.life == life && b.On() {
+		time.Sleep(pause)
+		if b.life == life && b.On() {
 			b.start()
 		}
 	}(b.proc, b.process(), b.life, b.rec)
@@ -198,7 +208,8 @@ func (b *box) run() error {
 			}
 		}
 		b.appliedBefore, applied = applied, b.status.Etcd.Applied
-		if b.status, b.statusAt = n.Status(), b.s.Now(); b.statusAt-began > 10*time.Second {
+		b.status, b.statusAt = n.Status(), b.s.Now()
+		if b.statusAt-began > 10*time.Second {
 			b.exit = nil
 		}
 		b.noteHealing()

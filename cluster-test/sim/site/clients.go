@@ -86,7 +86,8 @@ func (in *incident) fill(b *box, socket string, most int64, delay time.Duration,
 			} else {
 				most -= sizes[at]
 			}
-			if time.Sleep(10 * time.Millisecond); err != nil || at == len(sizes)-1 {
+			time.Sleep(10 * time.Millisecond)
+			if err != nil || at == len(sizes)-1 {
 				time.Sleep(300 * time.Millisecond)
 			}
 		}
@@ -143,7 +144,9 @@ func slowReader(in *incident) {
 	}
 	in.begin(judge.Client, ifLeader, "")
 	in.b.stock(2*answerTime, func(ctx context.Context, conn *grpc.ClientConn) error {
-		kv, member, ballast := pb.NewKVClient(conn), pb.NewMaintenanceClient(conn), []byte("ballast")
+		kv := pb.NewKVClient(conn)
+		member := pb.NewMaintenanceClient(conn)
+		ballast := []byte("ballast")
 		if _, err := kv.Put(ctx, &pb.PutRequest{Key: ballast, Value: make([]byte, 1<<20)}); err != nil { // more than all buffers on the way
 			return err
 		}

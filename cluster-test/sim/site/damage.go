@@ -88,7 +88,8 @@ func (in *incident) file(directory bool) (path string, ofMember bool) {
 	if len(some) == 0 {
 		return "", false
 	}
-	if path = pick(in.rand, pick(in.rand, some...)...); strings.Contains(path, "/snapshots/") {
+	path = pick(in.rand, pick(in.rand, some...)...)
+	if strings.Contains(path, "/snapshots/") {
 		in.rec.For("snapshot").Note(history.Op{Kind: judge.Spoiled, Name: in.b.Name, Item: filepath.Base(path)})
 	}
 	if strings.Contains(path, "/journal") {
@@ -110,7 +111,8 @@ func (in *incident) written(path string) (at int64, b byte) {
 	for _, e := range kernel.Extents(path) {
 		for i, c := range e.Data {
 			if c != 0 {
-				if seen++; in.rand.IntN(seen) == 0 {
+				seen++
+				if in.rand.IntN(seen) == 0 {
 					at, b = e.At+int64(i), c
 				}
 			}

@@ -22,7 +22,8 @@ var roles = []string{"leader", "leader", "follower", "copy", "served", "any"}
 func shapeOf(name string) (shape, error) {
 	var names []string
 	for _, s := range shapes {
-		if names = append(names, s.name); s.name == name {
+		names = append(names, s.name)
+		if s.name == name {
 			return s, nil
 		}
 	}
@@ -39,7 +40,8 @@ func Complete(p plan.Plan) (plan.Plan, error) {
 		}
 	}
 	sh, err := shapeOf(cmp.Or(p.Shape, pick(r, deck...)))
-	if p.Shape = sh.name; err != nil || sh.name == FirstBoots {
+	p.Shape = sh.name
+	if err != nil || sh.name == FirstBoots {
 		return plan.Plan{Seed: p.Seed, Shape: p.Shape, With: append(p.With, p.Kinds...)}, err
 	}
 	var names, recipes []string
@@ -59,7 +61,8 @@ func Complete(p plan.Plan) (plan.Plan, error) {
 	if err := cmp.Or(among("fault", wanted, names), among("recipe", slices.Concat(p.Recipes, p.Focus), slices.Concat(recipes, judges)), among("option", p.With, options)); err != nil || !p.Draw {
 		return p, err
 	}
-	if p.Focus = p.Recipes; len(p.Focus) == 0 {
+	p.Focus = p.Recipes
+	if len(p.Focus) == 0 {
 		p.Focus = []string{pick(r, recipes...)}
 	}
 	drawDate(&p)
@@ -94,7 +97,8 @@ func draw(r *rand.Rand, p plan.Plan, sh shape) plan.Plan {
 		if r.IntN(12) == 0 { // long enough for the judge of truth
 			s.For = 36*time.Second + upTo(10*time.Second)
 		}
-		if p.Steps, at = append(p.Steps, s), at+upTo(7*time.Second); !overlap {
+		p.Steps, at = append(p.Steps, s), at+upTo(7*time.Second)
+		if !overlap {
 			at += s.For + 2*time.Second
 		}
 	}

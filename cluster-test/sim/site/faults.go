@@ -223,7 +223,8 @@ func pause(in *incident) {
 	defer rec.Return(rec.Call(history.Op{Kind: judge.Stall}))
 	b.pauses++
 	p.Pause(true)
-	if in.last(); b.proc == p {
+	in.last()
+	if b.proc == p {
 		b.pauses--
 		p.Pause(b.pauses > 0)
 	}

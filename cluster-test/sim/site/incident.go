@@ -37,7 +37,8 @@ func (s *site) inflictAll() {
 				return
 			}
 			in := &incident{site: s, Step: step, rand: rand.New(rand.NewPCG(uint64(step.N), 3)), b: s.victim(step)}
-			if k.do(in); in.over != nil {
+			k.do(in)
+			if in.over != nil {
 				in.over()
 			}
 			if k.risky && !s.hasFlip() {

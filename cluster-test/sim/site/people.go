@@ -254,7 +254,8 @@ func restore(in *incident) {
 	in.until("restore on "+in.b.Name, func() error {
 		tries++
 		_, err := in.b.peer("snapshot restore " + name)
-		if tooLarge = err != nil && strings.Contains(err.Error(), "too much differs"); tooLarge {
+		tooLarge = err != nil && strings.Contains(err.Error(), "too much differs")
+		if tooLarge {
 			return nil
 		}
 		if err != nil {
@@ -303,7 +304,8 @@ func (in *incident) restoreAll(name string, loss history.Op) {
 	b, alone := in.b, len(in.boxes()) == 1
 	var starts []func()
 	for _, o := range append(in.others(b), b) {
-		if o.cfg.StartAlone = !in.paired(); alone && in.rand.IntN(2) == 0 {
+		o.cfg.StartAlone = !in.paired()
+		if alone && in.rand.IntN(2) == 0 {
 			o.proc.Kill()
 		}
 		starts = append(starts, o.switchOff())

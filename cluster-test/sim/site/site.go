@@ -226,7 +226,9 @@ func (s *site) watch() {
 		}
 		s.say("the site is whole")
 		s.rec.Note(calm)
-		s.whole, s.formed, s.unsettled = true, true, nil
+		s.whole = true
+		s.formed = true
+		s.unsettled = nil
 		s.forks = nil
 	}
 }

@@ -131,7 +131,9 @@ func (n noun[T]) commands(o Options) []*cli.Command {
 // read calls do with the noun n, or with n.stale if --stale is set. An error suggests --stale if that flag would help.
 func (n noun[T]) read(c *call, what string, do func(context.Context, *recipes.Client, noun[T]) error) error {
 	if n.stale != nil && c.flags.Bool("stale") {
-		n.list, n.get, n.stale = n.stale.list, n.stale.get, nil
+		n.list = n.stale.list
+		n.get = n.stale.get
+		n.stale = nil
 	}
 	err := c.withClient(what, func(ctx context.Context, client *recipes.Client) error { return do(ctx, client, n) })
 	if p := (*problem.Error)(nil); n.stale != nil && codeOf(err) == codeNoQuorum && errors.As(err, &p) {

@@ -349,7 +349,9 @@ func configFromEtcdCommand() *cli.Command {
 }
 
 func runConfigFromEtcd(c *call) error {
-	file, app, pid := givenPath(c.arg(0)), trimmed(c.flags.String("app")), c.flags.Int("pid")
+	file := givenPath(c.arg(0))
+	app := trimmed(c.flags.String("app"))
+	pid := c.flags.Int("pid")
 	switch {
 	case file == "" && len(c.line.Operands) > 0:
 		return c.usage("FILE is empty", "an unset variable may be the cause")

@@ -259,7 +259,8 @@ func (s *socketWatch) check(socket string, now node.Status) error {
 		*s = 0
 		return nil
 	}
-	if *s++; *s < socketGoneChecks {
+	*s++
+	if *s < socketGoneChecks {
 		return nil
 	}
 	p := now.Problems[at]

@@ -173,7 +173,12 @@ func (f *fleet) start(n *devNode) error {
 	if err := <-done; err != nil {
 		return fmt.Errorf("start %s: %w", n.name, err)
 	}
-	n.cmd, n.state, n.endState, n.again, n.seen, n.fault = cmd, "running", "", false, node.Status{}, nil
+	n.cmd = cmd
+	n.state = "running"
+	n.endState = ""
+	n.again = false
+	n.seen = node.Status{}
+	n.fault = nil
 	// If the process has already ended, this write fails, and Wait reports the exit.
 	json.NewEncoder(stdin).Encode(child{Name: n.name, Dir: n.dir, Base: n.base, plan: f.plan})
 	go func() { f.exits <- exited{n, cmd.Wait()} }()

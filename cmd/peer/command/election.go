@@ -258,7 +258,9 @@ func (c *call) leaderHandler(election, addr string) http.Handler {
 	leader := &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			u := *ask
-			r.Out.URL, r.Out.Host, r.Out.Header = &u, "node", http.Header{}
+			r.Out.URL = &u
+			r.Out.Host = "node"
+			r.Out.Header = http.Header{}
 		},
 		Transport: socket,
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) {

@@ -93,7 +93,8 @@ func (g filesGuard) Guard() clientv3.Cmp {
 }
 
 func (c *call) putOptions() (o recipes.PutOptions, err error) {
-	if o.Copies = c.flags.Int("copies"); c.flags.IsSet("copies") && o.Copies < 1 {
+	o.Copies = c.flags.Int("copies")
+	if c.flags.IsSet("copies") && o.Copies < 1 {
 		return o, c.usage(fmt.Sprintf("--copies is %d", o.Copies), "it must be a number of machines, at least 1")
 	}
 	if c.flags.Bool("guarded") {

@@ -244,7 +244,8 @@ func (e *lineError) Unwrap() error { return e.err }
 // beginsDocument reports whether s is the beginning of a JSON object or list that goes on in the next
 // line.
 func beginsDocument(s string) bool {
-	if s = strings.TrimSpace(s); s == "" || (s[0] != '{' && s[0] != '[') {
+	s = strings.TrimSpace(s)
+	if s == "" || (s[0] != '{' && s[0] != '[') {
 		return false
 	}
 	var v json.RawMessage
@@ -315,7 +316,8 @@ var sizeForm = regexp.MustCompile(`^(\d+(?:\.\d+)?) *(?:([kmgt])(i?)b?|b)(/s)?$`
 // set reads a size such as 20GiB, 1.5 GB or none. A bare number is refused, since its unit is
 // unclear.
 func (b *byteSize) set(text string) bool {
-	if text = strings.ToLower(text); text == "none" {
+	text = strings.ToLower(text)
+	if text == "none" {
 		*b = -1
 		return true
 	}

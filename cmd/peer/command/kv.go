@@ -383,7 +383,9 @@ func (c *call) watchEnded(name string, err error) error {
 func (c *call) printChange(ev *clientv3.Event) error {
 	ch := change{"put", entryOf(ev.Kv)}
 	if ev.Type == clientv3.EventTypeDelete {
-		ch.Type, ch.Value, ch.ValueBase64 = "delete", nil, ""
+		ch.Type = "delete"
+		ch.Value = nil
+		ch.ValueBase64 = ""
 	}
 	if c.format() == "json" {
 		return c.jsonLine(ch)

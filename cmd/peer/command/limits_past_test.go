@@ -92,7 +92,8 @@ func (w *world) refused(status int, body string, requests ...string) (said strin
 		}
 		b, _ := io.ReadAll(r.Body)
 		r.Body.Close()
-		if said = string(b); r.StatusCode != status {
+		said = string(b)
+		if r.StatusCode != status {
 			w.t.Errorf("%.60s: %d, want %d: %.300s", request, r.StatusCode, status, said)
 		}
 	}

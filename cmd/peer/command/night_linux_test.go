@@ -55,7 +55,8 @@ func TestNight(t *testing.T) {
 	until := func(what string, ok func() bool) {
 		t.Helper()
 		for !ok() {
-			if time.Sleep(20 * time.Millisecond); ctx.Err() != nil {
+			time.Sleep(20 * time.Millisecond)
+			if ctx.Err() != nil {
 				t.Fatalf("not in time: %s", what)
 			}
 		}

@@ -266,7 +266,8 @@ func (h *hosts) until(title, want string) {
 				got = append(got, f[0]+" "+f[1])
 			}
 		}
-		if slices.Sort(got); slices.Contains(strings.Split(want, "|"), strings.Join(got, ", ")) {
+		slices.Sort(got)
+		if slices.Contains(strings.Split(want, "|"), strings.Join(got, ", ")) {
 			return
 		}
 	}

@@ -163,7 +163,8 @@ func yamlNode(v any, depth int) *yaml.Node {
 		// Encode quotes words such as yes, which would otherwise not be read as strings. But it does not
 		// quote <<. It also writes multi-line texts as blocks, and some of those blocks cannot be read
 		// back.
-		if n.Encode(v); plain(v) != v || v == "<<" {
+		n.Encode(v)
+		if plain(v) != v || v == "<<" {
 			n = &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Style: yaml.DoubleQuotedStyle, Value: v}
 		}
 	default: // true, false and null

@@ -144,7 +144,8 @@ func textOf(e ast.Expr) string {
 			fallthrough
 		case "Sprintf", "Errorf", "note", "printf":
 			return formatVerb.ReplaceAllStringFunc(textOf(args[0]), func(string) string {
-				if args = args[min(1, len(args)):]; len(args) == 0 {
+				args = args[min(1, len(args)):]
+				if len(args) == 0 {
 					return "X"
 				}
 				return textOf(args[0])

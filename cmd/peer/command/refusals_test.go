@@ -159,7 +159,9 @@ func TestSettingWithoutMajority(t *testing.T) {
 	}
 
 	ctx, cancel := context.WithCancel(t.Context())
-	kept, fresh, marks := filepath.Join(dir, "kept"), filepath.Join(dir, "fresh"), filepath.Join(dir, "marks")
+	kept := filepath.Join(dir, "kept")
+	fresh := filepath.Join(dir, "fresh")
+	marks := filepath.Join(dir, "marks")
 	os.WriteFile(kept, []byte("newer"), 0o600)
 	ended := make(chan struct{})
 	for _, args := range [][]string{{kept}, {fresh, "--", "sh", "-c", `echo "[$PEER_SETTING_STALE]" >>"$0"`, marks}} {

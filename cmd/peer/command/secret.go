@@ -56,7 +56,8 @@ func runSecretChange(c *call) error {
 	}}
 	for _, names := range c.flags.StringSlice("without") {
 		for name := range strings.SplitSeq(names, ",") {
-			if name = strings.TrimSpace(name); name == "" {
+			name = strings.TrimSpace(name)
+			if name == "" {
 				return c.usage("--without has an empty name", "an unset variable may be the cause")
 			}
 			opts.Without = append(opts.Without, name)

@@ -101,7 +101,8 @@ func (c *call) changeSetting(verb string, do func(context.Context, *recipes.Clie
 		if n < 0 {
 			return c.usage(fmt.Sprintf("--if-version is %d", n), "versions begin at 1; 0 means that the setting was never set")
 		}
-		if o.IfVersion = int64(n); n == 0 {
+		o.IfVersion = int64(n)
+		if n == 0 {
 			o.IfVersion = -1
 		}
 	}
@@ -216,7 +217,8 @@ var settingNoun = noun[setting.Info]{
 				if err == nil && had && now.Number == 0 { // the store was emptied; that is not a deletion of the setting
 					continue
 				}
-				if had = now.Number > 0; !yield(now, err) {
+				had = now.Number > 0
+				if !yield(now, err) {
 					return
 				}
 			}
@@ -379,7 +381,8 @@ func guessMistake(s, file string) (what, do string) {
 	for at := remarks.FindStringIndex(rest); at != nil; at = remarks.FindStringIndex(rest) {
 		rest = rest[at[1]:]
 	}
-	if rest = strings.TrimSpace(rest); len(rest) < len(s) && (likeJSON.MatchString(rest) || (json.Valid([]byte(rest)) && rest[0] != '"')) {
+	rest = strings.TrimSpace(rest)
+	if len(rest) < len(s) && (likeJSON.MatchString(rest) || (json.Valid([]byte(rest)) && rest[0] != '"')) {
 		return "is JSON with a comment", "take the comments out"
 	}
 	if inner := strings.Trim(s, "'"); len(inner) < len(s) && likeJSON.MatchString(inner) {

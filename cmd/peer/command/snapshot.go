@@ -307,6 +307,8 @@ func (c *call) remoteRestore(from string, opts node.RestoreOptions) (node.Restor
 	}
 	defer f.Close()
 	did, err := c.remote().RestoreFrom(context.WithoutCancel(c.ctx), f, opts)
-	did.From.Name, did.From.Path, did.From.Time = in.Name, in.Path, in.Time
+	did.From.Name = in.Name
+	did.From.Path = in.Path
+	did.From.Time = in.Time
 	return did, err
 }

@@ -62,7 +62,8 @@ func TestShowHung(t *testing.T) {
 		{Kind: "queue", Name: "mail"}, {Kind: "lock", Name: "jobs"},
 	}
 	var b strings.Builder
-	if hungTable(&b, all, "topic", "jobs", testNow); b.Len() > 0 {
+	hungTable(&b, all, "topic", "jobs", testNow)
+	if b.Len() > 0 {
 		t.Errorf("of another recipe:\n%s", &b)
 	}
 	hungTable(&b, all, "queue", "jobs", testNow)

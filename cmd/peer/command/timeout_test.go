@@ -21,7 +21,8 @@ func timedOut(t *testing.T, args string, right func(outcome) bool) (o outcome, o
 	for _, limit := range []string{"500ms", "3s", "20s"} {
 		app, out, errs := acme()
 		code := command.Run(t.Context(), app, strings.Fields(strings.ReplaceAll(args, "LIMIT", limit)))
-		if o = (outcome{code, out.String(), errs.String(), limit}); right(o) {
+		o = (outcome{code, out.String(), errs.String(), limit})
+		if right(o) {
 			return o, true
 		}
 	}

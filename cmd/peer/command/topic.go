@@ -194,7 +194,8 @@ func runPublish(c *call) error {
 	}
 	limits := recipes.TopicOptions{Keep: c.flags.Duration("keep"), Bound: c.flags.Int("bound")}
 	if text := c.flags.String("bytes"); text != "" {
-		if limits.Bytes = byteCount(text); limits.Bytes <= 0 {
+		limits.Bytes = byteCount(text)
+		if limits.Bytes <= 0 {
 			return c.usage("--bytes is "+quote(text), "it must be a whole number of bytes, KiB or MiB, such as 512KiB")
 		}
 	}

@@ -113,7 +113,9 @@ func (p *pages) elements(id uint64, page, low, high []byte, depth int) error {
 	next := pageHead + count*elementSize
 	for i := range count {
 		at := pageHead + i*elementSize
-		offset, keySize, valueSize := u32(page[at:]), u32(page[at+4:]), uint64(0)
+		offset := u32(page[at:])
+		keySize := u32(page[at+4:])
+		valueSize := uint64(0)
 		if kind == leafPage {
 			offset, keySize, valueSize = u32(page[at+4:]), u32(page[at+8:]), u32(page[at+12:])
 		}

@@ -37,7 +37,8 @@ func (c *slogCore) With(fields []zapcore.Field) zapcore.Core {
 }
 
 func (c *slogCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	if e.Level = calm(e); c.repeats.slowAgain(e) {
+	e.Level = calm(e)
+	if c.repeats.slowAgain(e) {
 		e.Level = zapcore.DebugLevel
 	}
 	if c.Enabled(e.Level) {
@@ -48,7 +49,8 @@ func (c *slogCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.Che
 
 func (c *slogCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
 	if waited(e, fields) || c.repeats.again(e, fields) {
-		if e.Level = zapcore.DebugLevel; !c.Enabled(e.Level) {
+		e.Level = zapcore.DebugLevel
+		if !c.Enabled(e.Level) {
 			return nil
 		}
 	}

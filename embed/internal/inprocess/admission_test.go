@@ -307,7 +307,8 @@ func TestDoorTurnsAwayWithoutItsLock(t *testing.T) {
 			t.Error("a put that has the time to wait is refused")
 		}
 		d.mu.Unlock()
-		if flood.Wait(); d.classes[classData].WasHopeless(0) {
+		flood.Wait()
+		if d.classes[classData].WasHopeless(0) {
 			t.Error("the empty line is still hopeless")
 		}
 	})

@@ -109,7 +109,8 @@ func (w *watches) create(r *pb.WatchCreateRequest) {
 		defer end()
 		<-after
 		begun := w.begin(id, from)
-		if close(created); begun {
+		close(created)
+		if begun {
 			w.follow(id, from)
 		}
 	}()

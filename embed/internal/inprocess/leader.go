@@ -61,7 +61,8 @@ func (a *absences) Follow(life context.Context, s *etcdserver.EtcdServer, electi
 			absent = 0
 			continue
 		}
-		if absent++; absent%leaderlessElections == 0 {
+		absent++
+		if absent%leaderlessElections == 0 {
 			a.next(life).end(rpctypes.ErrGRPCNoLeader)
 		}
 	}

@@ -74,14 +74,17 @@ func TestReignOfTheDeadEndsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newLeaderships(t.Context())
 		r.Doom(1)
-		began, old, dead := time.Now(), r.next(t.Context()), r.takeOrphaned()
+		began := time.Now()
+		old := r.next(t.Context())
+		dead := r.takeOrphaned()
 		now := r.now.Load()
 		r.Orphan(t.Context())
 		if r.now.Load() != now {
 			t.Error("the reign of the next leader was replaced")
 		}
 		go end(t.Context(), time.Second, 2, old, dead, neverFlushed)
-		if <-old.ctx.Done(); time.Since(began) != time.Second/250 {
+		<-old.ctx.Done()
+		if time.Since(began) != time.Second/250 {
 			t.Errorf("it ends after %v", time.Since(began))
 		}
 	})

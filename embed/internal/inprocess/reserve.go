@@ -67,13 +67,16 @@ func (l *ledger) decide(cost int64, s Sizes, reserve bool) (fits, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if now := time.Now(); s.InUse != l.inUse || now.Sub(l.since) > commitLag {
-		l.inUse, l.since, l.unseen = s.InUse, now, 0
+		l.inUse = s.InUse
+		l.since = now
+		l.unseen = 0
 	}
 	room := s.Room(reserve)
 	if cost < room && l.unseen+cost >= room {
 		return false, false
 	}
-	if fits = cost < room; fits {
+	fits = cost < room
+	if fits {
 		l.unseen += 2 * cost // pages are often only half full
 	}
 	if !fits && !reserve {

@@ -34,7 +34,8 @@ func (r *revocations) add(lease int64, n int) {
 	if r.asked == nil {
 		r.asked = map[int64]int{}
 	}
-	if r.asked[lease] += n; r.asked[lease] == 0 {
+	r.asked[lease] += n
+	if r.asked[lease] == 0 {
 		delete(r.asked, lease)
 	}
 }

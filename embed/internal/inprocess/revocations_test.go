@@ -11,7 +11,8 @@ func TestRevocations(t *testing.T) {
 	if r.IsAsked(1) || !r.IsAsked(2) {
 		t.Errorf("asked for: lease 1 %t, lease 2 %t", r.IsAsked(1), r.IsAsked(2))
 	}
-	if second(); r.IsAsked(2) {
+	second()
+	if r.IsAsked(2) {
 		t.Error("a lease is asked for after its last call")
 	}
 }

@@ -18,7 +18,8 @@ func TestRewriteExcuses(t *testing.T) {
 		if !r.Excuse(r.Count()) {
 			t.Error("a rewrite excuses nothing")
 		}
-		if time.Sleep(rewriteMost); r.Excuse(r.Count()) {
+		time.Sleep(rewriteMost)
+		if r.Excuse(r.Count()) {
 			t.Error("a rewrite that does not end excuses all")
 		}
 	})

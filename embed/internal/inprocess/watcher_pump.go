@@ -85,7 +85,8 @@ func (h *watch) open(op clientv3.Op) (err error) {
 	// The revision is read after the watch was registered, so the watch sees all
 	// later revisions.
 	rev := h.stream.Rev()
-	if h.next = cmp.Or(op.Rev(), rev+1); op.IsCreatedNotify() {
+	h.next = cmp.Or(op.Rev(), rev+1)
+	if op.IsCreatedNotify() {
 		h.out <- clientv3.WatchResponse{Header: h.w.header(rev), Created: true}
 	}
 	return nil

@@ -49,7 +49,8 @@ func TestComerIsKnownAfterItsData(t *testing.T) {
 					if q.URL.Path == rafthttp.RaftPrefix {
 						var got bytes.Buffer
 						got.ReadFrom(q.Body)
-						if took = time.Since(began); !bytes.Equal(got.Bytes(), tt.message) {
+						took = time.Since(began)
+						if !bytes.Equal(got.Bytes(), tt.message) {
 							t.Errorf("the message came as %q", got.Bytes())
 						}
 					}

@@ -93,7 +93,8 @@ func (p *probes) write(field []byte) error {
 	case p.expects == countPart && len(field) == 8:
 		p.expects, p.left = entriesPart, 2*binary.BigEndian.Uint64(field)+1
 	case p.expects == entriesPart:
-		if p.left--; p.left == 0 {
+		p.left--
+		if p.left == 0 {
 			p.expects = kindPart
 		}
 	case p.expects == kindPart && bytes.Equal(field, []byte{wholeFrame}):
@@ -134,7 +135,9 @@ func (p *probes) writeWhole(message []byte) error {
 // release writes all that was held back.
 func (p *probes) release() error {
 	held := append(p.omitted, p.head...)
-	p.position, p.omitted, p.head = nil, nil, p.head[:0]
+	p.position = nil
+	p.omitted = nil
+	p.head = p.head[:0]
 	if len(held) == 0 {
 		return nil
 	}

@@ -155,7 +155,8 @@ func FuzzUnknownStream(f *testing.F) {
 		p, at := probes{to: &out, pause: time.Hour}, 0
 		for _, size := range sizes {
 			field := stream[at:min(at+int(size), len(stream))]
-			if at += len(field); p.write(field) != nil {
+			at += len(field)
+			if p.write(field) != nil {
 				t.Fatal("a buffer has refused a write")
 			}
 		}

@@ -142,7 +142,8 @@ func TestOutgoing(t *testing.T) {
 		w := httptest.NewRecorder()
 		KeepLeases(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			var got bytes.Buffer
-			if got.ReadFrom(q.Body); !bytes.Equal(got.Bytes(), body) {
+			got.ReadFrom(q.Body)
+			if !bytes.Equal(got.Bytes(), body) {
 				t.Errorf("%d bytes arrive of %d", got.Len(), len(body))
 			}
 			w.WriteHeader(http.StatusTeapot)

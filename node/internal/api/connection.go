@@ -57,7 +57,8 @@ func whileWaiting(r *http.Request) (_ context.Context, done func()) {
 		}
 	})
 	return ctx, func() {
-		if cancel(); !stop() {
+		cancel()
+		if !stop() {
 			<-over
 		}
 	}
@@ -100,7 +101,8 @@ func isEventSource(r *http.Request) bool {
 func (w *reconnecting) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func (w *reconnecting) WriteHeader(code int) {
-	if w.refused = code == http.StatusServiceUnavailable; !w.refused {
+	w.refused = code == http.StatusServiceUnavailable
+	if !w.refused {
 		w.ResponseWriter.WriteHeader(code)
 		return
 	}

@@ -174,7 +174,8 @@ func TestItemsThroughFaults(t *testing.T) {
 							t.Errorf("item %s came again after its done was answered", e.ID)
 						}
 						mu.Unlock()
-						if n++; n%7 == 0 {
+						n++
+						if n%7 == 0 {
 							break // it dies
 						}
 						for range 3 {

@@ -232,7 +232,8 @@ func TestSlowReader(t *testing.T) {
 				t.Error(err)
 			}
 			began := time.Now()
-			if next.until("held"); time.Since(began) > time.Second {
+			next.until("held")
+			if time.Since(began) > time.Second {
 				t.Errorf("after a break the next has it after %v", time.Since(began))
 			}
 			return
@@ -267,7 +268,9 @@ func TestOneHolder(t *testing.T) {
 			defer h.stop()
 			chance := rand.New(rand.NewPCG(uint64(v.Seed()), uint64(i)))
 			upTo := func(d time.Duration) time.Duration { return time.Duration(chance.Int64N(int64(d))) }
-			stays, pauses, lives := make([]time.Duration, 100), make([]time.Duration, 100), make([]time.Duration, 100)
+			stays := make([]time.Duration, 100)
+			pauses := make([]time.Duration, 100)
+			lives := make([]time.Duration, 100)
 			for i := range stays {
 				stays[i], lives[i] = upTo(20*time.Second), upTo(time.Minute)
 				if chance.IntN(4) == 0 {

@@ -41,7 +41,8 @@ type presenceKey struct{}
 func (p *presence) note(more int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.has += more; p.has > 0 {
+	p.has += more
+	if p.has > 0 {
 		p.timer.Reset(forgotten)
 	} else {
 		p.timer.Stop()

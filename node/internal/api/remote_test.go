@@ -33,7 +33,9 @@ func TestRemoteCallersMustAsk(t *testing.T) {
 		if _, err := recipes.NewQueue[int](v, "jobs").Enqueue(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
-		lock, worker, idle := take("/v1/locks/x"), take("/v1/queues/jobs/consumers"), h.take("/v1/queues/empty/consumers")
+		lock := take("/v1/locks/x")
+		worker := take("/v1/queues/jobs/consumers")
+		idle := h.take("/v1/queues/empty/consumers")
 		held := lock.until("held")
 		if held.From != 0 || held.Until != 0 {
 			t.Errorf("a remote caller is told the node's clock: %+v", held)
@@ -93,7 +95,8 @@ func TestRemoteOutlastsItsConnection(t *testing.T) {
 				began := time.Now()
 				if way != "never asked" {
 					_, text := h.ask("GET", "/v1/holds/"+id)
-					if json.Unmarshal([]byte(text), &told); told.Seconds < 5 {
+					json.Unmarshal([]byte(text), &told)
+					if told.Seconds < 5 {
 						t.Errorf("%s: told %s", path, text)
 					}
 				}

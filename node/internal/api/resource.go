@@ -119,7 +119,8 @@ func (res resource) serveList(a API, w http.ResponseWriter, r *http.Request) {
 func (res resource) serveOne(a API, w http.ResponseWriter, r *http.Request) {
 	form := asItIs
 	if q := r.URL.Query(); q.Has("as") {
-		if form = res.as[q.Get("as")]; form == nil {
+		form = res.as[q.Get("as")]
+		if form == nil {
 			refuse(w, requestError("?as="+strconv.Quote(q.Get("as"))+" is not a format of "+res.Plural, "only services have another format, which is prometheus", "omit it"))
 			return
 		}

@@ -113,7 +113,8 @@ func (r *run) item(ctx, confirming context.Context) *item {
 				r.tell(cause)
 				return cause
 			}
-			if r.tell(result); (r.told == nil) != (result == nil) {
+			r.tell(result)
+			if (r.told == nil) != (result == nil) {
 				return errSettled // a different verdict came earlier; it counts, though it was not confirmed
 			}
 			return r.confirm(confirming)

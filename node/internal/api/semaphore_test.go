@@ -34,7 +34,8 @@ func TestSemaphoreOfCallers(t *testing.T) {
 		next.until("waiting")
 		began := time.Now()
 		one.close()
-		if next.until("held"); time.Since(began) > 100*time.Millisecond {
+		next.until("held")
+		if time.Since(began) > 100*time.Millisecond {
 			t.Errorf("the next has it after %v", time.Since(began))
 		}
 	})

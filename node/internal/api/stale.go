@@ -20,7 +20,8 @@ func (s *Stream) onMajority(c *recipes.Client, changed func(stale bool)) {
 		if was == (m.Err != nil) {
 			return
 		}
-		if was = m.Err != nil; was {
+		was = m.Err != nil
+		if was {
 			s.write(": stale: " + strings.Join(strings.Fields(whyOf(m.Err)), " ") + "\n\n")
 		} else {
 			s.write(": current\n\n")

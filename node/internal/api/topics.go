@@ -146,7 +146,8 @@ func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.Su
 	var t *recipes.Topic[values.Shared]
 	var missed int64 // the least that the first message tells
 	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
-		if t = sharedTopic(c, r); o.After == "" && o.Since.IsZero() {
+		t = sharedTopic(c, r)
+		if o.After == "" && o.Since.IsZero() {
 			if o.After, err = endOf(ctx, t); err != nil {
 				return err
 			}
@@ -177,7 +178,8 @@ func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.Su
 				if err != nil {
 					return // the caller or the node has gone
 				}
-				if m.Missed, missed = max(m.Missed, missed), 0; s.Event(m.ID, "", shownMessage(m)) != nil {
+				m.Missed, missed = max(m.Missed, missed), 0
+				if s.Event(m.ID, "", shownMessage(m)) != nil {
 					return
 				}
 			}

@@ -65,7 +65,8 @@ func TestMessages(t *testing.T) {
 		} {
 			var got []struct{ Value struct{ N int } }
 			code, text := ask("GET", query, "")
-			if json.Unmarshal([]byte(text), &got); fmt.Sprint(got) != want {
+			json.Unmarshal([]byte(text), &got)
+			if fmt.Sprint(got) != want {
 				t.Errorf("%s: %d %s, want %s", query, code, text, want)
 			}
 		}
@@ -248,7 +249,8 @@ func TestSubscribersThroughFaults(t *testing.T) {
 		}
 		v.Elapse(time.Minute)
 		v.Heal()
-		if busy.Wait(); note(0) {
+		busy.Wait()
+		if note(0) {
 			t.Errorf("only %d messages were done", done)
 		}
 	})
@@ -277,14 +279,17 @@ func TestMessagesLongAgo(t *testing.T) {
 		publish(t, v, "", 4)
 		for id, missed := range map[string]int{beforeFirst: 3, afterFirst: 2, first: 1, third: 0, "f" + third[1:]: 3, "42": 3} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			w, r, mux := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", path, nil), http.NewServeMux()
+			w := httptest.NewRecorder()
+			r := httptest.NewRequestWithContext(ctx, "GET", path, nil)
+			mux := http.NewServeMux()
 			r.Header = http.Header{"Accept": {"text/event-stream"}, "Last-Event-Id": {id}}
 			api.API{Client: v.Recipes, Streams: api.AtMost(1)}.Route(mux)
 			mux.ServeHTTP(w, r)
 			cancel()
 			var m struct{ Value, Missed int }
 			_, data, _ := strings.Cut(w.Body.String(), "data: ")
-			if json.Unmarshal([]byte(data), &m); w.Code != 200 || m.Value != 4 || m.Missed != missed {
+			json.Unmarshal([]byte(data), &m)
+			if w.Code != 200 || m.Value != 4 || m.Missed != missed {
 				t.Errorf("after %s: %d %s, want %d missed", id, w.Code, w.Body, missed)
 			}
 		}

@@ -74,7 +74,8 @@ func (t *stateStream) begin(ctx context.Context) (context.Context, context.Cance
 func (t *stateStream) majority(lost bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.lost = lost; !lost {
+	t.lost = lost
+	if !lost {
 		t.again()
 		return
 	}

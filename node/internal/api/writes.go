@@ -163,7 +163,8 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 		case "retain":
 			o.Retain, err = notNegative(v)
 		case "key":
-			if o.Key = v; v == "" {
+			o.Key = v
+			if v == "" {
 				err = errors.New("an unset variable may be the cause")
 			}
 		case "after":

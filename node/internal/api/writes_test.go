@@ -159,7 +159,8 @@ func TestNobodyIsRedirected(t *testing.T) {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.URL.Path = path
 		w := httptest.NewRecorder()
-		if api.Exact(mux).ServeHTTP(w, r); w.Code != 400 {
+		api.Exact(mux).ServeHTTP(w, r)
+		if w.Code != 400 {
 			t.Errorf("%s: %d %s", path, w.Code, w.Body)
 		}
 	}

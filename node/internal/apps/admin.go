@@ -90,7 +90,9 @@ func (n *Apps) List(ctx context.Context) ([]Info, error) {
 		if i := slices.IndexFunc(n.all, func(a *app) bool { return a.Name == name }); i >= 0 {
 			a := n.all[i]
 			info.Quota, info.Socket, info.Group, info.TLS = a.quota(), n.Socket(name), a.Group, a.certified()
-			info.OwnCA, info.Password, info.Plain = a.CAFile != "", a.PasswordFile != "", a.Plain
+			info.OwnCA = a.CAFile != ""
+			info.Password = a.PasswordFile != ""
+			info.Plain = a.Plain
 			if a.Port != 0 {
 				info.Port = a.addr(a.Port).String()
 			}

@@ -181,7 +181,8 @@ func (s *app) refuses() *problem.Problem {
 func kindText(k appwall.Kind) string {
 	text := map[appwall.Guard]string{appwall.GuardLoopback: "is on loopback", appwall.GuardPlain: "is plain", appwall.GuardCluster: "accepts the cluster's certificates",
 		appwall.GuardOwnCA: "accepts the certificates of ca_file", appwall.GuardTLS: "accepts no certificates"}[k.Guard]
-	if text = cmp.Or(text, "is of a newer kind"); k.Password {
+	text = cmp.Or(text, "is of a newer kind")
+	if k.Password {
 		return text + " and has a password"
 	}
 	return text + " and has no password"

@@ -27,7 +27,8 @@ func (s *app) watchCerts(ctx context.Context) {
 	for failed := false; ; {
 		limited, cancel := context.WithTimeoutCause(ctx, certsAgain, errors.New("the disk of "+s.CertFile+" does not respond"))
 		used, err := wait.RunDetached(limited, mutex, func() ([]appport.Dated, error) { return s.own.Check(time.Now()) })
-		if cancel(); used != nil {
+		cancel()
+		if used != nil {
 			last = used
 		}
 		found := certProblems(s.Name, last, time.Now())
@@ -37,7 +38,8 @@ func (s *app) watchCerts(ctx context.Context) {
 		}
 		s.certs.Store(&found)
 		pause := certsEvery
-		if failed = err != nil; failed || found != nil {
+		failed = err != nil
+		if failed || found != nil {
 			pause = certsAgain
 		}
 		if !wait.Sleep(ctx, pause) {

@@ -179,7 +179,8 @@ func LimitsOf(all []Config, name string) (quota, request int64, err error) {
 		if a.Name == name {
 			return a.quota(), cmp.Or(a.MaxRequest, bounds.UsualRequest), nil
 		}
-		if names += ", " + a.Name; i == 0 {
+		names += ", " + a.Name
+		if i == 0 {
 			names = "it has " + a.Name
 		}
 	}

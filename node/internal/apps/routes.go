@@ -23,7 +23,9 @@ func (s *app) routes(remote bool) http.Handler {
 	a := n.API(api.AtMost(api.MaxStreams))
 	a.Client, a.Members = client, nil
 	holds := n.Holds()
-	holds.Client, holds.API, holds.Remote = client, a, remote
+	holds.Client = client
+	holds.API = a
+	holds.Remote = remote
 	if remote {
 		holds.Caller = n.Audit.RemoteCaller
 	}

@@ -361,7 +361,8 @@ func (n *Apps) Stop() {
 func (s *app) stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.stopped = true; s.http == nil {
+	s.stopped = true
+	if s.http == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)

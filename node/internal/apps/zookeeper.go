@@ -37,7 +37,9 @@ const (
 )
 
 func (a Config) checkZooKeeper() error {
-	has, request, session := "Apps has "+a.Name+" with ", a.ZooKeeperMaxRequest, a.ZooKeeperMaxSession
+	has := "Apps has " + a.Name + " with "
+	request := a.ZooKeeperMaxRequest
+	session := a.ZooKeeperMaxSession
 	switch {
 	case a.ZooKeeper == 0 && (request != 0 || session != 0):
 		return env.RefuseConfig(has+"a limit for ZooKeeper's clients, and no port for them", "the limit applies only to that port", "set zookeeper to a port, such as 2181, or remove the limit")

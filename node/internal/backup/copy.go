@@ -99,10 +99,16 @@ func (n *Backup) CopyOut(ctx context.Context) {
 	for wait.Sleep(ctx, n.look()) {
 		m := n.Member()
 		if m != c.member {
-			c.member, c.copied, c.revision, c.mark, c.backlog = m, "", 0, mark{}, nil
+			c.member = m
+			c.copied = ""
+			c.revision = 0
+			c.mark = mark{}
+			c.backlog = nil
 		}
 		if m == nil {
-			c.err, c.owed, c.sameDisk = nil, time.Time{}, nil
+			c.err = nil
+			c.owed = time.Time{}
+			c.sameDisk = nil
 			n.noteCopies(c)
 			continue
 		}
@@ -155,7 +161,8 @@ func (n *Backup) updateRole(ctx context.Context, c *copier, able bool) copierAct
 		}
 	}
 	now := time.Now()
-	if c.backlog = c.backlog.note(0, c.mark.covers(), now, c.each); rev != c.role.revision {
+	c.backlog = c.backlog.note(0, c.mark.covers(), now, c.each)
+	if rev != c.role.revision {
 		c.role = observation{rev, now}
 	}
 	status := n.Status()
@@ -201,7 +208,8 @@ func (n *Backup) copyNewest(ctx context.Context, c *copier, isCopier bool) {
 	defer cancel()
 	job := Job{Cluster: c.member.Status().ClusterID, Node: n.ID(), DataDir: n.Dir.Path, Log: n.Log}
 	err = n.Copy(job.With(limited), s)
-	if c.sameDisk = nil; job.used != nil && job.used.sharesDisk(ctx, n.Dir.Path) {
+	c.sameDisk = nil
+	if job.used != nil && job.used.sharesDisk(ctx, n.Dir.Path) {
 		c.sameDisk = job.used
 	}
 	switch {
@@ -211,10 +219,15 @@ func (n *Backup) copyNewest(ctx context.Context, c *copier, isCopier bool) {
 		c.err = errors.Join(context.Cause(limited), err)
 		n.Log.Warn("copy a snapshot", "snapshot", s.Name, "err", c.err)
 	default:
-		c.copied, c.revision, c.err, c.owed = s.Name, s.Revision, nil, time.Time{}
+		c.copied = s.Name
+		c.revision = s.Revision
+		c.err = nil
+		c.owed = time.Time{}
 		n.Events.Add(events.Event{Type: "snapshot_copied", Name: s.Path, Text: "a snapshot was copied: " + s.Path})
 	}
-	c.tried, c.at, c.saves = s.Name, time.Now(), saves
+	c.tried = s.Name
+	c.at = time.Now()
+	c.saves = saves
 	n.noteCopies(*c)
 }
 

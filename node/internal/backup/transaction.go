@@ -45,7 +45,9 @@ func (n *Backup) restoreCluster(ctx context.Context, from string, o Options) (di
 	}
 	store := rollback.Store{Client: m.Client(), Propose: m.Propose, Room: room(m.Status()), By: n.Started().Owner()}
 	differs, err := store.Look(ctx, want)
-	did.Keys, did.Settings, did.Spared = differs.Keys, differs.Settings, spared
+	did.Keys = differs.Keys
+	did.Settings = differs.Settings
+	did.Spared = spared
 	if err == nil && fencesMayFall(did.From, m) {
 		if did.Warning != "" {
 			did.Warning += "; and "
@@ -106,7 +108,8 @@ func (n *Backup) readWanted(ctx context.Context, from string, did *Restored) (ma
 		return nil, &problem.Error{Err: embed.ErrSnapshot, Problem: problem.Problem{Code: "restore-cluster", What: "a running cluster can restore only a snapshot file", Why: "a name that begins with kept- is an old data directory",
 			Do: "name a snapshot; or " + withAllStopped}}
 	}
-	if did.From, did.Warning = r.From, r.Warning; at != 0 {
+	did.From, did.Warning = r.From, r.Warning
+	if at != 0 {
 		did.From.Revision = at
 	}
 	return memberdir.SnapshotKeys(r.From.Path, at, rollback.Restores)

@@ -185,7 +185,8 @@ func (n *Core) awaitFirstStart(ctx context.Context) error {
 		}
 		select {
 		case <-tried:
-			if failed = n.Runner.first; !errors.Is(failed, embed.ErrDamaged) {
+			failed = n.Runner.first
+			if !errors.Is(failed, embed.ErrDamaged) {
 				return failed
 			}
 			tried, died = nil, time.Now()

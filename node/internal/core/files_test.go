@@ -12,7 +12,9 @@ import (
 
 func TestReplacedNodes(t *testing.T) {
 	t.Parallel()
-	own, a, b := netip.MustParseAddrPort("192.0.2.1:1"), netip.MustParseAddrPort("192.0.2.2:1"), netip.MustParseAddrPort("192.0.2.2:2")
+	own := netip.MustParseAddrPort("192.0.2.1:1")
+	a := netip.MustParseAddrPort("192.0.2.2:1")
+	b := netip.MustParseAddrPort("192.0.2.2:2")
 	var none netip.AddrPort
 	type nodes = []bootstrap.NodeStatus
 	at := func(id string, addr netip.AddrPort, alive bool, since int64) bootstrap.NodeStatus {

@@ -46,7 +46,8 @@ func (p *pulse) wake() {
 	s := diagnosis.Sample{Late: min(now.Sub(p.due), now.Sub(p.rested))}
 	p.due = p.due.Add(now.Sub(p.due).Truncate(loopPeriod) + loopPeriod)
 	last := p.read
-	if p.read = (time.Time{}); p.suspect || s.Late >= suspectLate {
+	p.read = (time.Time{})
+	if p.suspect || s.Late >= suspectLate {
 		// Timers jump Go's queue, so they do not show that the program's own goroutines take all processors.
 		runtime.Gosched()
 		s.Late += time.Since(now)
@@ -54,7 +55,9 @@ func (p *pulse) wake() {
 		if !last.IsZero() && ran >= p.ran { // the sums fall when a thread ends
 			s.Ran, s.Waited, s.Over = ran-p.ran, waited-p.waited, now.Sub(last)
 		}
-		p.read, p.ran, p.waited = now, ran, waited
+		p.read = now
+		p.ran = ran
+		p.waited = waited
 	}
 	p.Add(s)
 }

@@ -31,7 +31,10 @@ func (n *Core) noteSingle() error {
 		}
 		return nil
 	}
-	n.state.Started, n.state.Member, n.state.EtcdCluster, n.state.EtcdMember = true, true, cluster, member
+	n.state.Started = true
+	n.state.Member = true
+	n.state.EtcdCluster = cluster
+	n.state.EtcdMember = member
 	n.state.WALDir = n.cfg.WALDir
 	return n.saveState()
 }

@@ -163,7 +163,10 @@ func (d Dir) Order(state *bootstrap.State, cluster, member uint64, now time.Time
 	if err := disk.SyncDir(d.Path); err != nil {
 		return "", err
 	}
-	state.EtcdCluster, state.EtcdMember, state.Started, state.Member = cluster, member, true, true
+	state.EtcdCluster = cluster
+	state.EtcdMember = member
+	state.Started = true
+	state.Member = true
 	state.Starts++
 	if missing(d.Member()) {
 		kept = ""

@@ -37,7 +37,8 @@ func tree(t *testing.T, files ...string) (dir string, list func() []string) {
 
 func wants(t *testing.T, what string, got []string, want ...string) {
 	t.Helper()
-	if slices.Sort(want); !slices.Equal(got, want) {
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
 		t.Errorf("%s:\ngot  %q\nwant %q", what, got, want)
 	}
 }

@@ -41,7 +41,8 @@ func (d Dir) shortage(n Need) (bytes int64, why, do string) {
 	if log.Size == data.Size { // perhaps one disk: its subvolumes have different device numbers
 		own = max(own, n.Data+n.Log)
 	}
-	if why, do = lacks(d.Path, data, own); why != "" {
+	why, do = lacks(d.Path, data, own)
+	if why != "" {
 		return own - data.Bytes, why, do
 	}
 	why, do = lacks(d.WAL, log, n.Log)

@@ -69,7 +69,9 @@ const (
 
 // Surplus returns the snapshots to delete. files are all snapshots, newest first.
 func Surplus(files []Snapshot) (gone []Snapshot) {
-	dates, weeks, seen := map[string]bool{}, map[string]bool{}, 0
+	dates := map[string]bool{}
+	weeks := map[string]bool{}
+	seen := 0
 	first := func(have map[string]bool, what string, most int) bool {
 		if have[what] || len(have) == most {
 			return false
@@ -130,7 +132,8 @@ func SnapshotAge(files []Snapshot, revision int64, now time.Time, each time.Dura
 	if len(files) == 0 {
 		return revision > 1, oldest
 	}
-	if age = float64(now.Sub(files[0].At)) / float64(each); age < 0 {
+	age = float64(now.Sub(files[0].At)) / float64(each)
+	if age < 0 {
 		age = oldest
 	}
 	return revision > files[0].Revision, age

@@ -40,7 +40,8 @@ func (d Dir) SaveState(s bootstrap.State) error {
 	var both sync.WaitGroup
 	both.Go(func() { copied = disk.WriteOwned(d.join(stateCopyName), text, 0o600) })
 	err = bootstrap.SaveState(d.Path, s)
-	if both.Wait(); err == nil && copied != nil {
+	both.Wait()
+	if err == nil && copied != nil {
 		return fmt.Errorf("write state file: %w", copied)
 	}
 	return err

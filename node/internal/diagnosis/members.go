@@ -166,7 +166,8 @@ func neededFor(list []bootstrap.ListEntry, id bootstrap.RaftID, name func(string
 		if e.Learner || e.ID == id {
 			continue
 		}
-		if voters++; broken[e.Node] != "" {
+		voters++
+		if broken[e.Node] != "" {
 			whys = append(whys, name(e.Node)+" is unhealthy")
 		} else if !e.Near {
 			gone = append(gone, name(e.Node))

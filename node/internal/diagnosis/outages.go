@@ -109,7 +109,8 @@ func (f Facts) out(why outage, role string) string {
 		if m.Learner != (role == ofLearners) {
 			continue
 		}
-		if of++; m.ID != f.Member.ID && f.outageOf(f.node(m)) == why {
+		of++
+		if m.ID != f.Member.ID && f.outageOf(f.node(m)) == why {
 			names = append(names, nameOf(m, f.node(m)))
 		}
 	}

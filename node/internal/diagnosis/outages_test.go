@@ -52,7 +52,8 @@ func TestOutages(t *testing.T) {
 		status := f.Status()
 		var got []string
 		for _, p := range status.Problems {
-			if got = append(got, p.Code+": "+p.What); !tt.learner && !strings.HasSuffix(p.Why, "degraded: one more failure loses quorum") {
+			got = append(got, p.Code+": "+p.What)
+			if !tt.learner && !strings.HasSuffix(p.Why, "degraded: one more failure loses quorum") {
 				t.Errorf("%s: %s", tt.name, p.Why)
 			}
 		}
@@ -94,7 +95,9 @@ func TestNoQuorumWithoutMembers(t *testing.T) {
 // A pair's copy keeps its leader for ever. If the leader's member has stopped, no disk is blamed.
 func TestLeaderStopped(t *testing.T) {
 	f := newSite().facts("a")
-	f.Member.Leader, f.Led, f.Slow = f.List[1].ID, time.Hour, true
+	f.Member.Leader = f.List[1].ID
+	f.Led = time.Hour
+	f.Slow = true
 	f.Majority.Proven, f.Majority.Lost = f.Now.Add(-time.Minute), errors.New("no answer")
 	if got := fmt.Sprint(diagnose(f)); !strings.Contains(got, "too slow") {
 		t.Error("while the leader's member runs:", got)

@@ -28,7 +28,11 @@ func TestDiagnose(t *testing.T) {
 		why, say string
 	}{
 		{"all well", func(*Facts) {}, "", "", ""},
-		{"starting without a leader", func(f *Facts) { f.Phase, f.Running, f.Member.Leader = Starting, false, 0 }, "", "", ""},
+		{"starting without a leader", func(f *Facts) {
+			f.Phase = Starting
+			f.Running = false
+			f.Member.Leader = 0
+		}, "", "", ""},
 		{"an election goes on", func(f *Facts) { f.Member.Leader, f.Leaderless = 0, LeaderlessGrace-1 }, "", "", ""},
 		{"no leader", func(f *Facts) { f.Member.Leader, f.Leaderless = 0, LeaderlessGrace }, "no-quorum", "majority", "peer status"},
 		{"little space", func(f *Facts) { f.Member.SpaceLow, f.Member.FreeBytes = true, 127<<20 }, "space-low", "127 MiB free", "df -h"},
@@ -77,7 +81,9 @@ func TestDiagnose(t *testing.T) {
 		}, "rpc-blocked", "raft still reaches a quorum", "cluster RPC port"},
 		{"they were asked since the leader was lost", func(f *Facts) {
 			f.List, f.Driver = voters(time.Second, time.Second)
-			f.Driver.Asked, f.Member.Leader, f.Leaderless = now.Add(-time.Millisecond), 0, 2*time.Millisecond
+			f.Driver.Asked = now.Add(-time.Millisecond)
+			f.Member.Leader = 0
+			f.Leaderless = 2 * time.Millisecond
 		}, "no-quorum", "01, 02 unreachable", "start the missing ones"},
 		{"a TTL that etcd lengthens", func(f *Facts) {
 			f.TTL, f.LeastTTL = 2*time.Second, LeastTTL(100*time.Millisecond, 1500*time.Millisecond)
@@ -198,7 +204,9 @@ func TestNoOverloadInDoubt(t *testing.T) {
 	now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 	f := Facts{Running: true, Phase: Running, Now: now, Led: time.Hour, Member: embed.Status{ID: 1, Leader: 1}}
 	f.List, f.Driver = voters(time.Second)
-	f.Driver.Asked, f.Majority, f.Load.Overloaded = now, majority.Fact{Proven: now}, true
+	f.Driver.Asked = now
+	f.Majority = majority.Fact{Proven: now}
+	f.Load.Overloaded = true
 	if ps := diagnose(f); !slices.ContainsFunc(ps, func(p problem.Problem) bool { return p.Code == "no-quorum" }) ||
 		slices.ContainsFunc(ps, func(p problem.Problem) bool { return p.Code == "overloaded" }) {
 		t.Error(ps)

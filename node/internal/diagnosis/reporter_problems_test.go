@@ -87,7 +87,8 @@ func TestEndlessCauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, told := openProblem{}, 0
 		for i := range 100 {
-			if time.Sleep(causePause / 50); o.isNew(problem.Problem{Why: fmt.Sprint("request r", i)}) {
+			time.Sleep(causePause / 50)
+			if o.isNew(problem.Problem{Why: fmt.Sprint("request r", i)}) {
 				told++
 			}
 		}

@@ -51,7 +51,8 @@ func (f Facts) otherSecret(ps []problem.Problem) []problem.Problem {
 			outside = append(outside, calledNode(n))
 		}
 	}
-	if names = sortedOnce(append(names, outside...)); len(names) == 0 {
+	names = sortedOnce(append(names, outside...))
+	if len(names) == 0 {
 		return ps
 	}
 	has := func(code string) bool {

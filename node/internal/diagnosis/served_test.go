@@ -53,7 +53,8 @@ func TestSilentOnGuest(t *testing.T) {
 		"dead":         {bootstrap.NodeStatus{Unasked: true, GossipSince: time.Now()}, true},
 	} {
 		var m Member
-		if m.meet(tt.n); m.Silent != tt.want {
+		m.meet(tt.n)
+		if m.Silent != tt.want {
 			t.Errorf("%s: Silent is %v", name, m.Silent)
 		}
 	}
@@ -93,7 +94,10 @@ func TestServedMissing(t *testing.T) {
 // After a reset, gossip may still show the machine's former node for a moment.
 func TestServedMachineDoesNotMissItself(t *testing.T) {
 	var former gossip.Peer
-	former.ID, former.Name, former.Phase, former.Alive = "old", "box5", bootstrap.Served, true
+	former.ID = "old"
+	former.Name = "box5"
+	former.Phase = bootstrap.Served
+	former.Alive = true
 	var s ServedMachines
 	now := time.Now()
 	s.Note("new", "box5", []gossip.Peer{former}, now)

@@ -49,7 +49,8 @@ func (s *site) facts(id string) Facts {
 		Driver: &bootstrap.DriverStatus{Leader: 1, Asked: s.now}}
 	for i, v := range siteVoters {
 		f.Driver.List = append(f.Driver.List, bootstrap.ListEntry{ID: bootstrap.RaftID(i + 1), Node: v, Near: true})
-		if f.Running = raft != 0; f.Running {
+		f.Running = raft != 0
+		if f.Running {
 			f.Member, f.List = embed.Status{ID: raft, Leader: 1}, append(f.List, embed.MemberInfo{ID: uint64(i + 1), Name: v})
 		}
 	}
@@ -66,7 +67,8 @@ func (s *site) facts(id string) Facts {
 		if !n.Unasked && !o.off {
 			n.RPC, n.Answer = true, &bootstrap.Answer{Changes: true, Runs: runs, Leader: 1, Problems: page.Own.Digest, Relays: page.Relays}
 		}
-		if f.Driver.Nodes = append(f.Driver.Nodes, n); !f.Client {
+		f.Driver.Nodes = append(f.Driver.Nodes, n)
+		if !f.Client {
 			f.Peers = append(f.Peers, gossip.Peer{ID: other, Alive: !o.off, Problems: Mark(page.Own.Digest)})
 		}
 	}
@@ -151,13 +153,15 @@ func TestIdleSiteFetchesNothing(t *testing.T) {
 	s.boxes["b"].problems = has("no-quorum") // an election
 	s.pass(2 * time.Second)
 	s.boxes["b"].problems = nil
-	if s.pass(time.Minute); len(s.fetches) > 0 {
+	s.pass(time.Minute)
+	if len(s.fetches) > 0 {
 		t.Errorf("while all is well: %v", s.fetches)
 	}
 	s.boxes["b"].problems = has("space-low")
 	s.pass(10 * time.Second)
 	s.fetches = nil
-	if s.pass(5 * time.Minute); len(s.fetches) > 0 {
+	s.pass(5 * time.Minute)
+	if len(s.fetches) > 0 {
 		t.Errorf("while a problem stays the same: %v", s.fetches)
 	}
 	for i := range 60 {
@@ -249,7 +253,8 @@ func TestSafeToStopCountsWorkingMembers(t *testing.T) {
 			}
 			var got []string
 			for _, m := range f.Status().Members[:3] {
-				if got = append(got, m.ID+" "+m.State+": "+m.Needed); m.SafeToStop != (m.Needed == "") {
+				got = append(got, m.ID+" "+m.State+": "+m.Needed)
+				if m.SafeToStop != (m.Needed == "") {
 					t.Errorf("%s on %s: %+v", code, id, m)
 				}
 			}

@@ -184,7 +184,9 @@ const gossipLag = 15 * time.Second
 
 // meet fills in what gossip and the cluster RPC know of the node.
 func (m *Member) meet(n bootstrap.NodeStatus) {
-	m.Name, m.Phase, m.Version = n.Name, n.Phase, n.Version
+	m.Name = n.Name
+	m.Phase = n.Phase
+	m.Version = n.Version
 	if n.Founder.Gossip.IsValid() {
 		m.Address = n.Founder.Gossip.String()
 	}

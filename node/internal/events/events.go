@@ -76,7 +76,8 @@ func (l *Log) Add(e Event) {
 	}
 	e.ID, e.Time = fmt.Sprintf("%s-%d", l.boot, l.next), l.now()
 	ring := l.ringOf(e)
-	if ring.add(l.next, e); ring == &l.rare {
+	ring.add(l.next, e)
+	if ring == &l.rare {
 		l.rarely.Broadcast()
 	}
 	l.next++

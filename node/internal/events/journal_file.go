@@ -180,7 +180,8 @@ func (r *file) sync() error {
 		return nil
 	}
 	err := errors.Join(r.f.Sync(), r.f.Close())
-	if r.f = nil; r.made {
+	r.f = nil
+	if r.made {
 		r.made, err = false, errors.Join(err, disk.SyncDir(filepath.Dir(r.path)))
 	}
 	return err

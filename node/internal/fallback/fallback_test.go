@@ -99,7 +99,8 @@ func TestNeedlessTries(t *testing.T) {
 	var j Judge
 	tries, now := 0, time.Now()
 	for range 120 {
-		if now = now.Add(500 * ms); j.Suspects(Signs{Unanswered: time.Second}, now) != None {
+		now = now.Add(500 * ms)
+		if j.Suspects(Signs{Unanswered: time.Second}, now) != None {
 			j.Stays(now)
 			tries++
 		}
@@ -107,7 +108,8 @@ func TestNeedlessTries(t *testing.T) {
 	if tries > 17 {
 		t.Errorf("%d tries in a minute", tries)
 	}
-	if j.Stays(now); j.Suspects(Signs{Unanswered: time.Second, Leader: 1}, now) != Slow {
+	j.Stays(now)
+	if j.Suspects(Signs{Unanswered: time.Second, Leader: 1}, now) != Slow {
 		t.Error("a slow member that has handed on waits before it tries the others")
 	}
 }

@@ -29,7 +29,9 @@ func TestFilesCluster(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	m := nodetest.Cluster(t, 3, node.Config{}, node.Config{}, node.Config{Files: node.FilesConfig{Space: 1 << 20}})
-	n1, n2, n3 := m.Node(0), m.Node(1), m.Node(2)
+	n1 := m.Node(0)
+	n2 := m.Node(1)
+	n3 := m.Node(2)
 
 	// Nobody has a key yet, and the first put must not take itself for alone.
 	first := put(t, n1, "one", recipes.PutOptions{Copies: 3})
@@ -48,7 +50,8 @@ func TestFilesCluster(t *testing.T) {
 			}
 		})
 	}
-	if both.Wait(); info(t, n1).Number != 3 {
+	both.Wait()
+	if info(t, n1).Number != 3 {
 		t.Fatalf("two puts at once have made %+v", info(t, n1))
 	}
 
@@ -105,7 +108,9 @@ func TestFilesOfApplications(t *testing.T) {
 	t.Parallel()
 	cfg := node.Config{Apps: []node.App{{Name: "shop", Files: 1 << 20}, {Name: "blog", Files: 1 << 20}, {Name: "none"}}}
 	m := nodetest.Cluster(t, 2, cfg)
-	n1, n2, ctx := m.Node(0), m.Node(1), bounded(t)
+	n1 := m.Node(0)
+	n2 := m.Node(1)
+	ctx := bounded(t)
 	as := func(n *node.Node, app string) *recipes.Client {
 		c, err := node.Dial(ctx, n.AppSocket(app))
 		must(t, err)
@@ -124,7 +129,8 @@ func TestFilesOfApplications(t *testing.T) {
 	}
 	allSay(t, "of the node", n1, n2)
 	n3 := m.Node(m.Add(cfg))
-	if must(t, n3.Settled(ctx)); says(filepath.Join(n3.DataDir(), "files/@blog/x/current")) != "blog" {
+	must(t, n3.Settled(ctx))
+	if says(filepath.Join(n3.DataDir(), "files/@blog/x/current")) != "blog" {
 		t.Error("a new machine is settled without the files of an application")
 	}
 	shop := as(n1, "shop")
@@ -135,7 +141,8 @@ func TestFilesOfApplications(t *testing.T) {
 		t.Errorf("an application without files: %v", err)
 	}
 	keys, err := shop.Etcd().Get(ctx, filekeys.HasPrefix, clientv3.WithPrefix())
-	if must(t, err); len(keys.Kvs) == 0 || strings.Contains(fmt.Sprint(keys.Kvs), "127.0.0.1") {
+	must(t, err)
+	if len(keys.Kvs) == 0 || strings.Contains(fmt.Sprint(keys.Kvs), "127.0.0.1") {
 		t.Errorf("an application learns the addresses of nodes: %v", keys.Kvs)
 	}
 

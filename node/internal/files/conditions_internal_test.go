@@ -96,16 +96,19 @@ func TestWithdrawalConditions(t *testing.T) {
 	r := round{Keeper: s.Keeper, during: s.tenure, lease: lease.ID, written: map[string]written{}}
 	seen := keys{now: record{filekeys.Record{V: 1, Number: 1, Sum: sums[1]}, s.set(filekeys.Now("x"), "")}}
 	r.link("x", seen.now)
-	if r.link("x", record{Record: filekeys.Record{V: 1, Number: 2, Sum: strings.Repeat("a", 64)}}); s.store.Current("x").Number != 1 {
+	r.link("x", record{Record: filekeys.Record{V: 1, Number: 2, Sum: strings.Repeat("a", 64)}})
+	if s.store.Current("x").Number != 1 {
 		t.Fatal("the link names a version that is not here")
 	}
 	revision := s.set(filekeys.Now("x"), "")
-	if r.tell("x", seen); !s.store.Whole("x", sums[0]) {
+	r.tell("x", seen)
+	if !s.store.Whole("x", sums[0]) {
 		t.Fatal("it has removed a version by an outdated view")
 	}
 	for seen.now.revision = revision; !r.tell("x", seen); {
 	}
-	if s.work.Wait(); s.store.Whole("x", sums[0]) {
+	s.work.Wait()
+	if s.store.Whole("x", sums[0]) {
 		t.Error("it keeps a version that nobody needs")
 	}
 }
@@ -126,7 +129,8 @@ func TestRemovalNeedsNoLease(t *testing.T) {
 	s.view.filesAt, s.view.hasAt = 1, 1
 	r := round{Keeper: s.Keeper}
 	r.look()
-	if s.work.Wait(); len(s.store.Names()) > 0 {
+	s.work.Wait()
+	if len(s.store.Names()) > 0 {
 		t.Error("the files are still there")
 	}
 }
@@ -185,7 +189,8 @@ func TestExchange(t *testing.T) {
 	s.view.names["x"] = keys{now: record{Record: filekeys.Record{V: 1, Number: 2, Deleted: true, Put: "of the former cluster"}}}
 	s.view.filesAt, s.view.hasAt = 1, 1
 	r := round{Keeper: s.Keeper}
-	if r.look(); !s.store.Whole("x", taken.Sum) {
+	r.look()
+	if !s.store.Whole("x", taken.Sum) {
 		t.Error("the files are unknown, or were removed")
 	}
 }

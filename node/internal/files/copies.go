@@ -73,7 +73,8 @@ func (p *put) count(running, others map[string]string) (t tally, copies []client
 		h := p.view.has[p.name][node]
 		switch wrong, failed := h.Wrong[p.record.Sum]; {
 		case h.Whole(p.record.Sum):
-			if t.whole++; len(copies) < 2 {
+			t.whole++
+			if len(copies) < 2 {
 				copies = append(copies, clientv3.Compare(clientv3.ModRevision(filekeys.HasKey(node, p.name)), "=", h.revision))
 			}
 		case failed && wrong.Put == p.record.Put:
@@ -96,7 +97,8 @@ func (p *put) count(running, others map[string]string) (t tally, copies []client
 		if _, known := p.view.machines[node]; known || p.takeNone[node] || p.terms.Copies == 1 {
 			continue
 		}
-		if lacking = append(lacking, name+isAway); time.Since(p.census.taken) < joinTimeout {
+		lacking = append(lacking, name+isAway)
+		if time.Since(p.census.taken) < joinTimeout {
 			t.away++
 		} else {
 			t.failed++
@@ -195,7 +197,8 @@ func (p *put) takeCensus(ctx context.Context) {
 		})
 	}
 	asking.Wait()
-	if p.census.renewed = time.Now(); p.census.taken.IsZero() {
+	p.census.renewed = time.Now()
+	if p.census.taken.IsZero() {
 		p.census.taken = p.census.renewed
 	}
 }
@@ -221,7 +224,8 @@ func (k *Keeper) greet(ctx context.Context, addr string) (mute bool, err error) 
 	if err != nil {
 		return false, err
 	}
-	if resp.Body.Close(); resp.StatusCode != http.StatusNoContent {
+	resp.Body.Close()
+	if resp.StatusCode != http.StatusNoContent {
 		return false, errNoFiles
 	}
 	return resp.Header.Get(muteHeader) != "", nil

@@ -102,7 +102,9 @@ func dial(t *testing.T, n *node.Node) *recipes.Client {
 
 // follow returns the versions that a follower is given. Each call waits for the test's verdict.
 func follow(t *testing.T, c recipes.Source) (next func(verdict error) recipes.FilesVersion) {
-	given, verdicts, ended := make(chan recipes.FilesVersion), make(chan error), make(chan struct{})
+	given := make(chan recipes.FilesVersion)
+	verdicts := make(chan error)
+	ended := make(chan struct{})
 	ctx, cancel := context.WithCancel(bounded(t))
 	var why error
 	go func() {
@@ -155,7 +157,9 @@ func record(t *testing.T, n *node.Node, key string) (r filekeys.Record) {
 // travelling begins a put, and waits until its source offers the version.
 func travelling(t *testing.T, c recipes.Source, n *node.Node, text string, opts ...recipes.PutOptions) (next filekeys.Record, result <-chan error) {
 	t.Helper()
-	done, dir, ctx := make(chan error, 1), saying(t, text), bounded(t)
+	done := make(chan error, 1)
+	dir := saying(t, text)
+	ctx := bounded(t)
 	go func() { _, err := c.Recipes().Files("x").Put(ctx, dir, opts...); done <- err }()
 	eventually(t, "the version travels", func() bool {
 		select {
@@ -231,7 +235,8 @@ func TestFilesFollow(t *testing.T) {
 				t.Fatalf("after an error it got %+v", v)
 			}
 			back, err := f.Back(ctx)
-			if must(t, err); back.Number != 5 || says(back.Dir) != "three" || next(nil) != back {
+			must(t, err)
+			if back.Number != 5 || says(back.Dir) != "three" || next(nil) != back {
 				t.Errorf("back is %+v", back)
 			}
 			must(t, f.Remove(ctx))
@@ -320,7 +325,8 @@ func TestFilesGone(t *testing.T) {
 		t.Fatalf("%+v; current says %q", gone, says(current(n)))
 	}
 	v, err := n.Files("x").Put(bounded(t), current(n))
-	if must(t, err); v.Number != 8 || says(v.Dir) != "one" {
+	must(t, err)
+	if v.Number != 8 || says(v.Dir) != "one" {
 		t.Errorf("its advice has made %+v", v)
 	}
 	eventually(t, "the problem goes", func() bool { return !hasProblem(n, "files-gone") && !hasProblem(n, "files-behind") })

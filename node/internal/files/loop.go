@@ -84,7 +84,9 @@ func (r *round) look() {
 	defer r.during.work.Done()
 	onDisk := r.store.Names()
 	r.mu.Lock()
-	fresh, names, at := r.view.fresh(), maps.Clone(r.view.names), r.view.filesAt
+	fresh := r.view.fresh()
+	names := maps.Clone(r.view.names)
+	at := r.view.filesAt
 	r.mu.Unlock()
 	if !fresh {
 		return // an outdated copy of the keys could lead back to an older version
@@ -204,7 +206,9 @@ func (r *round) want(of version, put string, counts bool) bool {
 		var ctx context.Context
 		ctx, a.cancel = context.WithCancel(r.during.ctx)
 		a.source = source
-		k, try, t := r.Keeper, a.tries, r.during
+		k := r.Keeper
+		try := a.tries
+		t := r.during
 		t.work.Add(1)
 		r.work.Go(func() {
 			defer t.work.Done()
@@ -225,7 +229,8 @@ func (k *Keeper) fetch(ctx context.Context, of version, a *attempt, try int) {
 	defer k.poke()
 	k.news.Broadcast()
 	a.cancel()
-	if a.cancel = nil; err == nil || ended {
+	a.cancel = nil
+	if err == nil || ended {
 		delete(k.attempts, of)
 		return
 	}

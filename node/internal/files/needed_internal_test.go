@@ -66,7 +66,8 @@ func TestMuteMachineFails(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	full.noteWrite(nil)
-	if p.findMute(t.Context()); p.mute["full"] {
+	p.findMute(t.Context())
+	if p.mute["full"] {
 		t.Error("it stays mute after a write")
 	}
 }

@@ -22,7 +22,9 @@ func TestFilesHaveASay(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	m := nodetest.Cluster(t, 3, node.Config{}, node.Config{}, node.Config{Files: node.FilesConfig{Space: -1}})
-	n1, n3, ctx := m.Node(0), m.Node(2), bounded(t)
+	n1 := m.Node(0)
+	n3 := m.Node(2)
+	ctx := bounded(t)
 	first := func(asked *node.Node) (of node.MemberStatus) {
 		for _, x := range asked.Status().Members {
 			if x.ID == n1.Status().ID {
@@ -68,7 +70,8 @@ func TestFilesHaveASay(t *testing.T) {
 	}
 
 	must(t, os.Remove(inTheWay))
-	if must(t, n2.Settled(ctx)); says(current(n2)) != "two" {
+	must(t, n2.Settled(ctx))
+	if says(current(n2)) != "two" {
 		t.Fatal("n2 is settled without the files")
 	}
 	eventually(t, "n1 may be stopped", func() bool { return first(n3).SafeToStop })
@@ -79,7 +82,9 @@ func TestWipedCopyDoesNotCount(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	m := nodetest.Cluster(t, 3, node.Config{Voters: 1, Files: node.FilesConfig{Space: -1}}, node.Config{Voters: 1}, node.Config{Voters: 1})
-	ctx, wiped, holder := bounded(t), 1, m.Node(2)
+	ctx := bounded(t)
+	wiped := 1
+	holder := m.Node(2)
 	if slices.ContainsFunc(m.Node(1).Status().Members, func(x node.MemberStatus) bool { return x.Self && x.Role == "voter" }) {
 		wiped, holder = 2, m.Node(1)
 	}
@@ -116,7 +121,8 @@ func TestFilesTimesGoForward(t *testing.T) {
 		t.Helper()
 		must(t, err)
 		fi, err := os.Stat(filepath.Join(v.Dir, "f"))
-		if must(t, err); !fi.ModTime().After(last) {
+		must(t, err)
+		if !fi.ModTime().After(last) {
 			t.Fatalf("version %d has the time %v, after %v", v.Number, fi.ModTime(), last)
 		}
 		last = fi.ModTime()

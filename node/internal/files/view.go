@@ -58,7 +58,8 @@ func (k *Keeper) follow(prefix string, at *int64, take func(self string, c recip
 				delete(k.takeNone, node)
 			}
 		}
-		if *at = fresh.Revision; !fresh.StaleSince.IsZero() {
+		*at = fresh.Revision
+		if !fresh.StaleSince.IsZero() {
 			*at = 0
 		}
 		k.news.Broadcast()
@@ -80,7 +81,8 @@ func (v *view) takeFiles(_ string, c recipes.Change) {
 	} else {
 		both.next = r
 	}
-	if v.names[name] = both; both.now.revision == 0 && both.next.revision == 0 {
+	v.names[name] = both
+	if both.now.revision == 0 && both.next.revision == 0 {
 		delete(v.names, name)
 	}
 }
@@ -91,7 +93,8 @@ func (v *view) takeHas(self string, c recipes.Change) {
 		return
 	}
 	if node == self {
-		if v.own[c.Key] = string(c.Value); c.Gone {
+		v.own[c.Key] = string(c.Value)
+		if c.Gone {
 			delete(v.own, c.Key)
 		}
 	}

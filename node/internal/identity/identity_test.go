@@ -86,7 +86,8 @@ func TestRenewalFailsQuietly(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if i.Renew(); !i.Current().End.After(first) {
+		i.Renew()
+		if !i.Current().End.After(first) {
 			t.Error("they are not renewed once they can be")
 		}
 	})
@@ -121,7 +122,8 @@ func TestRepair(t *testing.T) {
 		t.Fatal(err)
 	}
 	sound := i.Current()
-	if i.Repair(); i.Current() != sound {
+	i.Repair()
+	if i.Current() != sound {
 		t.Error("sound files were written again")
 	}
 	f := sound.Files

@@ -40,7 +40,8 @@ func Names(text, name string) bool {
 		if at < 0 {
 			break
 		}
-		if at += from; !inWord(utf8.DecodeLastRuneInString(text[:at])) && !inWord(utf8.DecodeRuneInString(text[at+len(name):])) {
+		at += from
+		if !inWord(utf8.DecodeLastRuneInString(text[:at])) && !inWord(utf8.DecodeRuneInString(text[at+len(name):])) {
 			return true
 		}
 		from = at + 1

@@ -169,7 +169,8 @@ func join(all []period) []Incident {
 			g, last[key], groups = next, next, append(groups, next)
 		}
 		g.outage = g.outage || (key[1] == "" && !s.mayFollow())
-		if g.periods = append(g.periods, s); s.to.After(g.to) {
+		g.periods = append(g.periods, s)
+		if s.to.After(g.to) {
 			g.to = s.to
 		}
 	}

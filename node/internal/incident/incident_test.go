@@ -28,7 +28,10 @@ func journals(text string) (all [][]events.Event) {
 		e := events.Event{Machine: w[0], Time: at(w[1]), Type: w[2]}
 		switch {
 		case w[2][0] == '+':
-			e.Type, e.Name, e.About, e.Text = "problem", w[2][1:], w[3:], strings.Join(w[2:], " ")
+			e.Type = "problem"
+			e.Name = w[2][1:]
+			e.About = w[3:]
+			e.Text = strings.Join(w[2:], " ")
 		case w[2][0] == '-':
 			e.Type, e.Name = "problem_solved", w[2][1:]
 		case w[2] == "stopped":
@@ -54,7 +57,8 @@ func told(found []Incident) string {
 		if in.Unseen {
 			line += "?"
 		}
-		if line += "-"; !in.End.IsZero() {
+		line += "-"
+		if !in.End.IsZero() {
 			line += fmt.Sprint(in.End.Sub(zero).Seconds())
 		}
 		for _, c := range in.Causes {

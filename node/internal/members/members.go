@@ -254,13 +254,16 @@ func retry(soon, life context.Context, f func() error) error {
 // user expects. wanted is the other voters' setting of Voters, if they agree.
 func mayLeave(s diagnosis.Status, wanted int, force bool) error {
 	var self diagnosis.Member
-	voters, here, spares := 0, 0, 0
+	voters := 0
+	here := 0
+	spares := 0
 	for _, m := range s.Members {
 		switch {
 		case m.Self:
 			self = m
 		case m.Role == "voter":
-			if voters++; m.RPC == "ok" {
+			voters++
+			if m.RPC == "ok" {
 				here++
 			}
 		case m.RPC == "ok": // a learner, or a node that waits

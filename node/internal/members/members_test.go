@@ -21,7 +21,9 @@ func TestMayGo(t *testing.T) {
 	}
 	self := voter("self", "")
 	self.Self = true
-	a, b, gone := voter("a", "ok"), voter("b", "ok"), voter("gone", "no answer")
+	a := voter("a", "ok")
+	b := voter("b", "ok")
+	gone := voter("gone", "no answer")
 	copies, waits := diagnosis.Member{ID: "c", Role: "learner", RPC: "ok"}, diagnosis.Member{ID: "w", RPC: "ok"}
 	blocked := a
 	blocked.Phase = string(diagnosis.Blocked)
@@ -82,7 +84,8 @@ func TestPatiently(t *testing.T) {
 	refusal := errors.New("nobody is there yet")
 	left := 2
 	if err := retry(t.Context(), t.Context(), func() error {
-		if left--; left >= 0 {
+		left--
+		if left >= 0 {
 			return refusal
 		}
 		return nil
@@ -98,7 +101,9 @@ func TestPatiently(t *testing.T) {
 
 // Whose data a person may give up, and for which cluster.
 func TestGivenUpFor(t *testing.T) {
-	ours, theirs, third := bootstrap.Hash{1}, bootstrap.Hash{2}, bootstrap.Hash{3}
+	ours := bootstrap.Hash{1}
+	theirs := bootstrap.Hash{2}
+	third := bootstrap.Hash{3}
 	member := bootstrap.State{ID: "a", Home: ours, Started: true, Member: true}
 	joining := bootstrap.State{ID: "a", Home: ours, Started: true}
 	list := func(near ...bool) (l []bootstrap.ListEntry) {

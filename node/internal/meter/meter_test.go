@@ -156,7 +156,8 @@ func TestMetrics(t *testing.T) {
 		}
 		// A follower leaves the cluster's figures to the leader.
 		v.Elapse(time.Minute)
-		if state.Leads = false; strings.Contains(scrape(t, c), "quorate_queue_items") {
+		state.Leads = false
+		if strings.Contains(scrape(t, c), "quorate_queue_items") {
 			t.Error("a follower tells of queues")
 		}
 		cancel()

@@ -42,7 +42,8 @@ func collectWork(ch chan<- prometheus.Metric, rows []observe.Row) {
 		}
 		count, buckets := uint64(0), map[float64]uint64{}
 		for i, n := range r.Buckets {
-			if count += n; i < len(observe.Bounds) {
+			count += n
+			if i < len(observe.Bounds) {
 				buckets[observe.Bounds[i].Seconds()] = count
 			}
 		}

@@ -238,7 +238,8 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if text = c.Text(); at.IsValid() {
+		text = c.Text()
+		if at.IsValid() {
 			text = c.Link(at)
 		}
 		if again, there, err := Parse(text, 1); err != nil || again != c || there != at {

@@ -84,7 +84,8 @@ type limited struct {
 var errLimit = errors.New("too much was read")
 
 func (l *limited) ReadAt(p []byte, at int64) (int, error) {
-	if l.left -= int64(len(p)); l.left < 0 {
+	l.left -= int64(len(p))
+	if l.left < 0 {
 		return 0, errLimit
 	}
 	return l.ReaderAt.ReadAt(p, at)
@@ -107,7 +108,8 @@ func Read(r io.ReaderAt, size int64) (s Story, err error) {
 	a, top := archive{files: map[string]*zip.File{}, texts: textsMost, events: eventsMost}, ""
 	for _, f := range z.File {
 		name := path.Clean(strings.ReplaceAll(f.Name, `\`, "/"))
-		if a.files[name] = f; top == "" && path.Base(name) == indexName {
+		a.files[name] = f
+		if top == "" && path.Base(name) == indexName {
 			top = path.Dir(name) // somebody may have unpacked it, and packed its directory again
 		}
 	}

@@ -148,7 +148,8 @@ func TestSecretStepNeedsTicket(t *testing.T) {
 		t.Errorf("an old ticket, the last one, the same again, and none: %v", errs)
 	}
 	for _, q := range []bootstrap.SecretRequest{{Step: "trust", Secret: "password"}, {Step: "trust"}, {Step: "use"}, {Step: "done"}} {
-		if q.Ticket = b.Look(ctx).Ticket; try(q) == nil {
+		q.Ticket = b.Look(ctx).Ticket
+		if try(q) == nil {
 			t.Errorf("%+v is taken", q)
 		}
 	}

@@ -75,7 +75,9 @@ func (n *Changer) admit(q bootstrap.SecretRequest) (env.Change, error) {
 	if s.ticket == "" || q.Ticket != s.ticket {
 		return env.Change{}, errors.New("the step is stale: another caller has read this machine's state meanwhile")
 	}
-	s.ticket, s.busy, s.failed = "", true, ""
+	s.ticket = ""
+	s.busy = true
+	s.failed = ""
 	seen := s.seen
 	var before, after datadir.Paired
 	return env.Change{
@@ -102,7 +104,8 @@ func (n *Changer) endStep(err error) {
 	s := &n.steps
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.busy = false; err != nil {
+	s.busy = false
+	if err != nil {
 		s.failed = err.Error()
 	}
 }

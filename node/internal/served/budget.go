@@ -112,7 +112,8 @@ func (b *budget) ask(ctx context.Context, at netip.AddrPort, from bootstrap.Call
 	if pays && errors.Is(err, syscall.ECONNREFUSED) {
 		b.paid = b.paid.Add(-handshakeEvery)
 	}
-	if b.warm[at] = time.Now(); err != nil {
+	b.warm[at] = time.Now()
+	if err != nil {
 		delete(b.warm, at)
 	}
 	return a, err

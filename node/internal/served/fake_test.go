@@ -77,7 +77,8 @@ func (f *fakeMembers) reach(ctx context.Context, addr netip.AddrPort) (m fakeMem
 func (f *fakeMembers) Etcd(ctx context.Context, addr netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error) {
 	var far, busy time.Duration
 	f.change(func() { f.dialed++; far, busy = f.at(addr).far, f.at(addr).busy })
-	if wait.Sleep(ctx, far); busy > 0 && accepted != nil {
+	wait.Sleep(ctx, far)
+	if busy > 0 && accepted != nil {
 		accepted()
 	}
 	if ctx.Err() != nil {

@@ -49,7 +49,8 @@ func (w *route) Lead(ctx context.Context, ask func(context.Context) (uint64, err
 				wait.Sleep(ctx, fullPause+rand.N(fullPause))
 			}
 		}
-		if at = (netip.AddrPort{}); !wait.Sleep(ctx, pause+rand.N(pause)) {
+		at = (netip.AddrPort{})
+		if !wait.Sleep(ctx, pause+rand.N(pause)) {
 			return nil, ctx.Err()
 		}
 	}
@@ -125,7 +126,8 @@ func (w *route) dialLeader(ctx context.Context, at netip.AddrPort) (net.Conn, er
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.refusal = (leadRefusal{}); errors.Is(err, bootstrap.ErrVersion) || errors.Is(err, bootstrap.ErrFull) {
+	w.refusal = (leadRefusal{})
+	if errors.Is(err, bootstrap.ErrVersion) || errors.Is(err, bootstrap.ErrFull) {
 		w.refusal = leadRefusal{by: at, full: errors.Is(err, bootstrap.ErrFull), at: time.Now()}
 	}
 	if err != nil {
@@ -197,7 +199,8 @@ func (w *route) Look(ctx context.Context, anew bool) {
 		}
 		at, ok := w.findLeader(ctx, w.askServing)
 		w.looks.note(ok && at == l.To)
-		if anew = ok && at != l.To; anew {
+		anew = ok && at != l.To
+		if anew {
 			w.mu.Lock()
 			w.nextLead = at // the serving member may be the one that hangs
 			w.mu.Unlock()
@@ -294,7 +297,8 @@ collect:
 		if a == nil || a.Leader == 0 || (best != nil && a.Term < best.Term) {
 			continue
 		}
-		if best = a; a.Runs == a.Leader {
+		best = a
+		if a.Runs == a.Leader {
 			return a.Advertise.RPC, true
 		}
 	}

@@ -121,7 +121,9 @@ func (w *route) Dial(ctx context.Context) (net.Conn, error) {
 		w.leads, w.foreign = nil, nil
 	}
 	w.cluster = cmp.Or(c.Cluster, w.cluster)
-	w.serves, w.servedAt, w.why = &link{c, w}, c.To, nil
+	w.serves = &link{c, w}
+	w.servedAt = c.To
+	w.why = nil
 	w.log.Info("forwarding requests to another node", "at", c.To)
 	return w.serves, nil
 }
@@ -158,7 +160,8 @@ func (w *route) connect(ctx context.Context, at netip.AddrPort, anyCluster bool,
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if delete(w.foreign, at); anyCluster || w.ours(c) {
+	delete(w.foreign, at)
+	if anyCluster || w.ours(c) {
 		return c, nil
 	}
 	c.Close()
@@ -328,7 +331,8 @@ func (w *route) race(ctx context.Context, addrs []netip.AddrPort, anyCluster boo
 		if !ended {
 			continue
 		}
-		if under--; r.err != nil {
+		under--
+		if r.err != nil {
 			errs = append(errs, r.err)
 			continue
 		}
@@ -416,7 +420,8 @@ func (w *route) stranded() bool {
 func (w *route) failed(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.why = err; w.lost.IsZero() {
+	w.why = err
+	if w.lost.IsZero() {
 		w.lost = time.Now()
 	}
 }
@@ -425,7 +430,9 @@ func (w *route) failed(err error) {
 func (w *route) forget(cluster uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.lost, w.why, w.cluster = time.Time{}, nil, cluster
+	w.lost = time.Time{}
+	w.why = nil
+	w.cluster = cluster
 }
 
 // bind says whether this node has a member.

@@ -77,14 +77,17 @@ func TestRouteReturns(t *testing.T) {
 		serves := func(yes bool) func(net.Conn) bool { return func(c net.Conn) bool { c.Close(); return yes } }
 		w.Return(t.Context(), serves(true))
 		f.change(func() { f.at(first).hangs = false })
-		if w.Return(t.Context(), serves(false)); hasEnded(c) {
+		w.Return(t.Context(), serves(false))
+		if hasEnded(c) {
 			t.Error("it leaves a member that serves for one that does not")
 		}
-		if w.Return(t.Context(), serves(true)); !hasEnded(c) {
+		w.Return(t.Context(), serves(true))
+		if !hasEnded(c) {
 			t.Fatal("it stays")
 		}
 		c = reached(t)(w.Dial(t.Context()))
-		if w.Return(t.Context(), serves(true)); c.To != first || hasEnded(c) {
+		w.Return(t.Context(), serves(true))
+		if c.To != first || hasEnded(c) {
 			t.Errorf("%v serves, and the first choice is %v", c.To, first)
 		}
 	})
@@ -99,7 +102,8 @@ func TestRouteKeepsToOneCluster(t *testing.T) {
 		reads := must(w.Dial(ctx))
 		f.change(func() { f.members, f.told = append(f.members, fakeMember{cluster: 2, leader: 4}), []int{3} })
 		reads.Close()
-		if reads = must(w.Dial(ctx)); reads.Cluster != 1 {
+		reads = must(w.Dial(ctx))
+		if reads.Cluster != 1 {
 			t.Fatal("it reads in the other cluster, while its own serves")
 		}
 		writes := must(w.Lead(ctx, leaderIs(4)))
@@ -117,10 +121,12 @@ func TestRouteKeepsToOneCluster(t *testing.T) {
 			t.Fatal("it leaves its cluster during an election")
 		}
 		time.Sleep(otherAfter)
-		if reads = must(w.Dial(ctx)); reads.Cluster != 2 || !hasEnded(writes) {
+		reads = must(w.Dial(ctx))
+		if reads.Cluster != 2 || !hasEnded(writes) {
 			t.Errorf("it reads in cluster %d, and writes in the first: %t", reads.Cluster, !hasEnded(writes))
 		}
-		if writes = must(w.Lead(ctx, leaderIs(4))); writes.Cluster != 2 {
+		writes = must(w.Lead(ctx, leaderIs(4)))
+		if writes.Cluster != 2 {
 			t.Error("it still writes in the first cluster")
 		}
 	})
@@ -179,7 +185,8 @@ func TestMembersFull(t *testing.T) {
 			t.Errorf("the leader is of an older version: %v, problems %v", err, problems())
 		}
 		f.change(func() { f.members[0].err = nil })
-		if reached(t)(w.Lead(t.Context(), leaderIs(1))); problems() != nil {
+		reached(t)(w.Lead(t.Context(), leaderIs(1)))
+		if problems() != nil {
 			t.Errorf("the leader has room: problems %v", problems())
 		}
 	})
@@ -240,12 +247,14 @@ func TestRouteShakesHandsOnce(t *testing.T) {
 		time.Sleep(time.Minute)
 		first := w.members()[0]
 		f.change(func() {
-			if f.at(first).err = bootstrap.ErrUnreachable; f.dialed != 3 || f.shaken != 1 {
+			f.at(first).err = bootstrap.ErrUnreachable
+			if f.dialed != 3 || f.shaken != 1 {
 				t.Errorf("%d handshakes on %d connections", f.shaken, f.dialed)
 			}
 		})
 		began := time.Now()
-		if reached(t)(w.Dial(t.Context())); time.Since(began) != 4*nextAfter+busyAfter {
+		reached(t)(w.Dial(t.Context()))
+		if time.Since(began) != 4*nextAfter+busyAfter {
 			t.Errorf("after a failed handshake, the next member serves after %v", time.Since(began))
 		}
 	})
@@ -257,7 +266,8 @@ func TestRouteStranded(t *testing.T) {
 		w, _ := newFakeRoute()
 		after := func(d time.Duration, want bool) {
 			t.Helper()
-			if time.Sleep(d); w.stranded() != want {
+			time.Sleep(d)
+			if w.stranded() != want {
 				t.Errorf("stranded is %v", !want)
 			}
 		}
@@ -294,7 +304,8 @@ func TestHandshakeBudget(t *testing.T) {
 		for range 100 {
 			b.Ask(t.Context(), fakeAddr(0), bootstrap.Caller{})
 		}
-		if b.Etcd(t.Context(), fakeAddr(0), nil); h.made != handshakesAtOnce+1 || time.Since(began) > 0 {
+		b.Etcd(t.Context(), fakeAddr(0), nil)
+		if h.made != handshakesAtOnce+1 || time.Since(began) > 0 {
 			t.Errorf("%d handshakes after %v", h.made, time.Since(began))
 		}
 		for time.Since(began) < time.Minute && h.made < 1000 {

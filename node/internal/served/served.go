@@ -127,7 +127,8 @@ func (n *Served) Run(ctx context.Context) {
 		case !wait.Closed(ready):
 		case up == nil:
 			signs := in.signs(m, n.Leaderless())
-			if next = in.try(ctx, m, signs); signs.Due() > 0 {
+			next = in.try(ctx, m, signs)
+			if signs.Due() > 0 {
 				due = time.After(signs.Due())
 			}
 		case in.Cause() == fallback.None && !wait.Closed(m.Ready()): // m.Ready means that a new member serves etcd.sock
@@ -135,7 +136,8 @@ func (n *Served) Run(ctx context.Context) {
 			next = nil
 		}
 		n.serveBy(ctx, up, next, in.Cause())
-		if up = next; up == nil && m != nil {
+		up = next
+		if up == nil && m != nil {
 			w.forget(m.Status().ClusterID)
 		}
 		if up != nil && !d.Asked.Equal(asked) && !hearsLeader(d) {

@@ -123,7 +123,8 @@ func (t *takingOver) check(ctx context.Context) error {
 	if d.Asked.Before(asked) { // answers from before this check prove nothing
 		return refused("take-over-unchecked", "this machine cannot take over now", "it could not check whether the others are reachable", "fix this machine's problems first: peer status")
 	}
-	if t.verdict = d.MayTakeOver(t.word); t.verdict.Refusal != nil {
+	t.verdict = d.MayTakeOver(t.word)
+	if t.verdict.Refusal != nil {
 		return &problem.Error{Problem: t.verdict.Refusal.Problem(), Err: env.ErrMembers}
 	}
 	t.silent = slices.DeleteFunc(ports, func(p lostPorts) bool {

@@ -87,11 +87,13 @@ func (b *Backlog) unfollow(it *Item) {
 		return
 	}
 	for _, id := range it.after.ids {
-		if delete(b.followers[id], it); len(b.followers[id]) == 0 {
+		delete(b.followers[id], it)
+		if len(b.followers[id]) == 0 {
 			delete(b.followers, id)
 		}
 	}
-	if it.after = nil; len(b.followers) == 0 {
+	it.after = nil
+	if len(b.followers) == 0 {
 		b.Widest = 0
 	}
 }

@@ -17,7 +17,8 @@ func TestFollowerFormat(t *testing.T) {
 7`
 	s, l, payload, ok := Decode([]byte(stored))
 	want := State{Version: FollowerVersion, Slot: 3, Rests: 1}.Rested()
-	if want.At = s.At; !ok || s != want || Encode(s, l, payload) != stored {
+	want.At = s.At
+	if !ok || s != want || Encode(s, l, payload) != stored {
 		t.Errorf("read %+v, %+v, %v", s, l, ok)
 	}
 	for _, id := range append(strings.Fields(l.After), NewID(5, 1, true, "9c01b5e2d477", 1), NewID(-5, 1, false, "9c01b5e2d477", 1)) {
@@ -57,7 +58,8 @@ func TestRestEnds(t *testing.T) {
 	remove("dead")
 	expect(Ready, Delayed)
 	remove("rests")
-	if remove("delayed"); len(b.followers) > 0 || b.Widest != 0 {
+	remove("delayed")
+	if len(b.followers) > 0 || b.Widest != 0 {
 		t.Errorf("left: %v, %d", b.followers, b.Widest)
 	}
 }

@@ -355,5 +355,7 @@ func (b *Backlog) lift(it *Item) {
 		it.out.Over()
 		it.out = nil
 	}
-	it.Status, it.share, it.left = nowhere, nil, 0
+	it.Status = nowhere
+	it.share = nil
+	it.left = 0
 }

@@ -24,7 +24,8 @@ func (b *Backlog) noteBreak(part string, gone bool) {
 	number, id, _ := strings.Cut(part, "/")
 	fence, _ := strconv.ParseInt(number, 10, 64) // no delivery has the fence 0
 	r := Break{id, fence}
-	if b.Breaks = slices.DeleteFunc(b.Breaks, func(o Break) bool { return o == r }); !gone {
+	b.Breaks = slices.DeleteFunc(b.Breaks, func(o Break) bool { return o == r })
+	if !gone {
 		b.Breaks = append(b.Breaks, r)
 	}
 }

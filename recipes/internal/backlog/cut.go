@@ -64,7 +64,8 @@ func (c *Cut) hold(it *Item) {
 func (c *Cut) release(it *Item) {
 	c.Waiting.Delete(it)
 	if id := it.name(); id != "" {
-		if c.named[id]--; c.named[id] == 0 {
+		c.named[id]--
+		if c.named[id] == 0 {
 			delete(c.named, id)
 		}
 	}
@@ -78,7 +79,10 @@ func (b *Backlog) setCut(kv *mvccpb.KeyValue) {
 		return
 	}
 	old := c.cutValue
-	c.cutValue, c.Mod, c.Newer, c.Asked = cutValue{}, 0, false, -1
+	c.cutValue = cutValue{}
+	c.Mod = 0
+	c.Newer = false
+	c.Asked = -1
 	if kv != nil {
 		c.Mod = kv.ModRevision
 		if json.Unmarshal(kv.Value, &c.cutValue) != nil || c.Version != cutVers {

@@ -27,7 +27,9 @@ const (
 func (b *Backlog) Reset(kvs []*mvccpb.KeyValue, skip int, now session.Instant, wall time.Time) (claims []*mvccpb.KeyValue) {
 	since := func(at int64) time.Duration { return max(wall.Sub(time.UnixMilli(at)), 0) }
 	var cut *mvccpb.KeyValue
-	b.Paused, b.Limits, b.Breaks = false, Limits{}, nil
+	b.Paused = false
+	b.Limits = Limits{}
+	b.Breaks = nil
 	clear(b.CancelRequests)
 	items, consumers := map[string]bool{}, map[string]bool{}
 	for _, kv := range kvs {

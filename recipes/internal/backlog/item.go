@@ -176,7 +176,8 @@ func readState(line []byte) (s State, ok bool) {
 
 // Lasting starts a delay now.
 func (s *State) Lasting(d time.Duration) {
-	if s.Delay = d.Milliseconds(); s.Delay > 0 {
+	s.Delay = d.Milliseconds()
+	if s.Delay > 0 {
 		s.At = time.Now().Add(time.Millisecond).UnixMilli() // rounded up, so that it is never too short
 	}
 }

@@ -129,7 +129,8 @@ func (l *Limiter) Room(b *Backlog, s *Share, now session.Instant) (n int, again 
 	// part of a stored limit than the others leave to it.
 	part, ok := l.own.part(rank, len(b.Consumers))
 	stored, some := b.Limits.part(rank, len(b.Consumers))
-	if part = part.Lower(stored); !ok || !some {
+	part = part.Lower(stored)
+	if !ok || !some {
 		return 0, 0
 	}
 	n = math.MaxInt
@@ -145,7 +146,8 @@ func (l *Limiter) Room(b *Backlog, s *Share, now session.Instant) (n int, again 
 		}
 		// Items on their way count already, so they need not wait when they arrive.
 		free := int(most) - len(l.begun) - s.Asked - s.Idle.Len()
-		if n = min(n, free); free <= 0 && len(l.begun) > 0 {
+		n = min(n, free)
+		if free <= 0 && len(l.begun) > 0 {
 			again = l.begun[0] + window
 		}
 	}

@@ -113,7 +113,8 @@ func (cl *Claim) Hold(h Holder) bool {
 // notePresent notes that the wait queue's copy contains the claim. The caller holds WaitQueue.mu. Once the claim holds,
 // only a new value wakes its owner.
 func (cl *Claim) notePresent(e Entry) {
-	if cl.rev = e.Rev; !cl.head || e.Mod != e.Rev {
+	cl.rev = e.Rev
+	if !cl.head || e.Mod != e.Rev {
 		cl.nudge()
 	}
 }

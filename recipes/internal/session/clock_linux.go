@@ -13,7 +13,9 @@ import (
 func suspended() time.Duration {
 	var best, width time.Duration
 	for i := range 4 {
-		m1, b, m2 := read(unix.CLOCK_MONOTONIC), read(unix.CLOCK_BOOTTIME), read(unix.CLOCK_MONOTONIC)
+		m1 := read(unix.CLOCK_MONOTONIC)
+		b := read(unix.CLOCK_BOOTTIME)
+		m2 := read(unix.CLOCK_MONOTONIC)
 		if w := m2 - m1; i == 0 || w < width {
 			best, width = b-m1-w/2, w
 		}

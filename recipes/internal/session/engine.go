@@ -81,7 +81,8 @@ func New(c *clientv3.Client, h Hooks) *Engine {
 	}
 	if c != nil && c.Ctx() != nil { // a client that was made by hand has no context
 		ctx := c.Ctx()
-		if e.shared = admit.LimiterOf(ctx); e.Source == nil {
+		e.shared = admit.LimiterOf(ctx)
+		if e.Source == nil {
 			e.Source = majority.SourceOf(ctx)
 		}
 	}

@@ -81,7 +81,8 @@ func (e *Engine) reprobe(pause time.Duration) {
 				cancel()
 			}
 			// A probe that failed before this store has left its retry to this goroutine.
-			if e.quorum.probing.Store(false); e.quorum.own.Sure() || !e.quorum.probing.CompareAndSwap(false, true) {
+			e.quorum.probing.Store(false)
+			if e.quorum.own.Sure() || !e.quorum.probing.CompareAndSwap(false, true) {
 				return
 			}
 		}

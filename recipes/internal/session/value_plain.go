@@ -22,7 +22,10 @@ const (
 // plain returns the claim as JSON; false if package json must write it.
 func (v Value) plain() (string, bool) {
 	rest := v
-	rest.Node, rest.Owner, rest.Since, rest.Version = "", "", time.Time{}, 0
+	rest.Node = ""
+	rest.Owner = ""
+	rest.Since = time.Time{}
+	rest.Version = 0
 	if v.Version != Version || v.Since.IsZero() || !isPlain(v.Node) || !isPlain(v.Owner) || !reflect.ValueOf(&rest).Elem().IsZero() {
 		return "", false
 	}
@@ -47,7 +50,8 @@ func readPlain(b []byte) (v Value, ok bool) {
 	var node []byte
 	rest, begins := bytes.CutPrefix(b, []byte(plainOwner))
 	if !begins {
-		if rest, begins = bytes.CutPrefix(b, []byte(plainNode)); begins {
+		rest, begins = bytes.CutPrefix(b, []byte(plainNode))
+		if begins {
 			node, rest, begins = bytes.Cut(rest, []byte(plainNext))
 		}
 		if len(node) == 0 {
@@ -59,6 +63,9 @@ func readPlain(b []byte) (v Value, ok bool) {
 	if !begins || !ends || !both || v.Since.UnmarshalText(since) != nil {
 		return Value{}, false
 	}
-	v.Node, v.Owner, v.Version, v.read = string(node), string(owner), Version, b
+	v.Node = string(node)
+	v.Owner = string(owner)
+	v.Version = Version
+	v.read = b
 	return v, isPlain(v.Node) && isPlain(v.Owner)
 }

@@ -136,7 +136,8 @@ func (v *View) Leave() {
 	e := v.Engine
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if v.users--; v.users > 0 || e.hasEnded {
+	v.users--
+	if v.users > 0 || e.hasEnded {
 		return
 	}
 	if v.idle == nil {
@@ -234,7 +235,8 @@ func (v *View) run(ctx context.Context) {
 func (v *View) renew() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.anew = true; v.again != nil {
+	v.anew = true
+	if v.again != nil {
 		v.again()
 	}
 }

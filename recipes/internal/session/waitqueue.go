@@ -69,7 +69,10 @@ func NewWaitQueue(v *View, root string, rule Rule, limitKey string) *WaitQueue {
 func (l *WaitQueue) Reset(kvs []*mvccpb.KeyValue, rev int64) {
 	order, lim := Parse(l.limitKey, kvs)
 	l.mu.Lock()
-	l.order, l.let, l.limit, l.rev = order, 0, lim, rev
+	l.order = order
+	l.let = 0
+	l.limit = lim
+	l.rev = rev
 	for _, e := range order {
 		if cl := l.claims[e.Key]; cl != nil {
 			cl.notePresent(e)

@@ -69,7 +69,8 @@ func (cl *Claim) begin() (w *Withdrawal, first bool) {
 			return
 		}
 		e.mu.Lock()
-		if first = !e.hasEnded; first {
+		first = !e.hasEnded
+		if first {
 			e.pending[cl.out] = struct{}{}
 			e.bg.Add(1)
 		}

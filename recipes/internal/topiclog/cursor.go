@@ -77,7 +77,8 @@ func (l Log) Begin(s Start) Cursor {
 	case l.Cut.Rev > s.After.Rev || last.Compare(s.After) > 0:
 		c.Number-- // a later message was dropped; an ID does not tell how many
 	}
-	if c.skip(l); s.Counted {
+	c.skip(l)
+	if s.Counted {
 		if s.Number > c.Number { // a number of a topic that was removed since
 			s.Number = 0
 		}
@@ -130,7 +131,8 @@ func (c *Cursor) Next(l Log, room []Message) (_ []Message, newer int) {
 		if m.Position.Compare(c.Position) <= 0 {
 			continue
 		}
-		if m.Entry = decodeEntry(text); line < len(b.traces) {
+		m.Entry = decodeEntry(text)
+		if line < len(b.traces) {
 			m.Trace = b.traces[line]
 		}
 		if line < len(b.states) {
@@ -145,7 +147,9 @@ func (c *Cursor) Next(l Log, room []Message) (_ []Message, newer int) {
 func (c *Cursor) pass(m Message) Message {
 	// Numbers go back when an earlier version has dropped batches without a count.
 	m.Missed = max(m.Number-c.Number-1, 0) + c.removed
-	c.Position, c.Number, c.removed = m.Position, m.Number, 0
+	c.Position = m.Position
+	c.Number = m.Number
+	c.removed = 0
 	return m
 }
 

@@ -171,7 +171,12 @@ func (s *step) setData(c change, w wire.Writer) (wire.Writer, wire.Code) {
 	case !s.fits(int64(len(c.data) - len(n.data))):
 		return nil, wire.SystemError
 	}
-	s.edit(n, func() { n.data, n.version, n.mzxid, n.mtime = c.data, n.version+1, s.zxid, s.now })
+	s.edit(n, func() {
+		n.data = c.data
+		n.version = n.version + 1
+		n.mzxid = s.zxid
+		n.mtime = s.now
+	})
 	s.Events = append(s.Events, Event{wire.DataChanged, c.path, n.acl})
 	return w.Stat(n.Stat()), wire.OK
 }
@@ -233,7 +238,8 @@ func (s *step) multi(r *wire.Reader) (w wire.Writer, code wire.Code) {
 		if op == wire.CreateContainer || op == wire.CreateTTL {
 			op = wire.Create2
 		}
-		if w, code = s.change(c, w.Part(op)); code != wire.OK {
+		w, code = s.change(c, w.Part(op))
+		if code != wire.OK {
 			s.rollBack()
 			return failedMulti(i, code, len(parts)), wire.OK
 		}

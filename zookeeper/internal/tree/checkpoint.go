@@ -32,7 +32,8 @@ func (t *Tree) Encode() []byte {
 func Decode(from io.Reader) (*Tree, error) {
 	t, w := bare(), window{from: from, buffer: make([]byte, 4<<10)}
 	var format error
-	if w.next(func(r *wire.Reader) { format = CheckFormat(r) }); format != nil {
+	w.next(func(r *wire.Reader) { format = CheckFormat(r) })
+	if format != nil {
 		return nil, format
 	}
 	var left int32
@@ -82,7 +83,8 @@ type window struct {
 func (w *window) next(parse func(*wire.Reader)) bool {
 	for {
 		r := wire.Read(w.rest)
-		if parse(r); !r.Bad() {
+		parse(r)
+		if !r.Bad() {
 			w.rest = r.Rest()
 			return true
 		}

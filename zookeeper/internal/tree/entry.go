@@ -119,7 +119,8 @@ func (t *Tree) Apply(revision int64, e Entry, done func(position int, r Result))
 			t.zxid = t.offset + revision*MostItems + int64(position)
 		}
 		s := step{Tree: t, now: e.Time, limit: e.Limit, session: t.sessions[it.Session]}
-		if s.Answer, s.Code = s.apply(it); s.Code != wire.OK {
+		s.Answer, s.Code = s.apply(it)
+		if s.Code != wire.OK {
 			s.Answer = nil
 		}
 		t.sum = crc32.Update(t.sum+uint32(s.Code)+uint32(t.size), crc32.IEEETable, s.Answer)

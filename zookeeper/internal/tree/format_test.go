@@ -73,7 +73,9 @@ func TestRecordedLogs(t *testing.T) {
 
 func recordLog(t *testing.T) {
 	var rec recording
-	tree, log, codes := New(), randomLog(Format, 300), map[wire.Code]int{}
+	tree := New()
+	log := randomLog(Format, 300)
+	codes := map[wire.Code]int{}
 	counting := New()
 	for i, e := range log {
 		if i == len(log)/2 {

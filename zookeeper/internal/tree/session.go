@@ -41,7 +41,10 @@ func Open(h wire.Hello, conn, lease int64, ip string) Item {
 }
 
 func (s *step) open(it Item, r *wire.Reader) wire.Code {
-	password, ip, lease, timeout := r.Bytes(), r.Text(), r.Int64(), r.Int32()
+	password := r.Bytes()
+	ip := r.Text()
+	lease := r.Int64()
+	timeout := r.Int32()
 	if r.Bad() || it.Session == 0 || s.session != nil {
 		return wire.SessionExpired
 	}
@@ -59,7 +62,9 @@ func Move(h wire.Hello, conn, former int64, ip string) Item {
 }
 
 func (s *step) move(it Item, r *wire.Reader) wire.Code {
-	password, ip, former := r.Bytes(), r.Text(), r.Int64()
+	password := r.Bytes()
+	ip := r.Text()
+	former := r.Int64()
 	switch {
 	case r.Bad() || subtle.ConstantTimeCompare(password, s.session.password) != 1:
 		return wire.SessionExpired

@@ -231,7 +231,8 @@ func TestANewerFormatIsToldFromDamage(t *testing.T) {
 				t.Fatalf("the first %d bytes: %v", n, err)
 			}
 		}
-		if stored.bytes[3]++; !errors.Is(stored.decode(stored.bytes), ErrFormat) {
+		stored.bytes[3]++
+		if !errors.Is(stored.decode(stored.bytes), ErrFormat) {
 			t.Errorf("the next format: %v", stored.decode(stored.bytes))
 		}
 	}

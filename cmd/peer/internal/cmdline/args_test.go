@@ -388,7 +388,8 @@ func TestGuessesDestroyNothing(t *testing.T) {
 			}
 		}
 	}
-	if visit("peer", peerLevel().Commands); found < 10 {
+	visit("peer", peerLevel().Commands)
+	if found < 10 {
 		t.Errorf("only %d commands destroy something", found)
 	}
 }

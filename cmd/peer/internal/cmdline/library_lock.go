@@ -26,7 +26,10 @@ func RunLibrary(ctx context.Context, app *cli.App, args []string) error {
 	read(held)
 	defer reading.Unlock()
 	defer func(was cli.App) {
-		app.Before, app.Action, app.After, app.Commands = was.Before, was.Action, was.After, was.Commands
+		app.Before = was.Before
+		app.Action = was.Action
+		app.After = was.After
+		app.Commands = was.Commands
 	}(*app)
 	app.Before, app.Action, app.After = apart(held, app.Before), apart(held, app.Action), apart(held, app.After)
 	app.Commands = allApart(held, app.Commands)

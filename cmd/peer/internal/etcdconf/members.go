@@ -48,7 +48,8 @@ func (s *Settings) readMembers(ctx context.Context, p process) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if s.asked = err == nil; err != nil {
+	s.asked = err == nil
+	if err != nil {
 		s.note("cannot list etcd's members on its peer port: %v", err)
 	}
 	var list []string
@@ -60,7 +61,8 @@ func (s *Settings) readMembers(ctx context.Context, p process) error {
 			s.set("initial-advertise-peer-urls", strings.Join(m.PeerURLs, ","), "etcd's list of members")
 		}
 	}
-	if slices.Sort(list); s.asked {
+	slices.Sort(list)
+	if s.asked {
 		s.set("initial-cluster", strings.Join(list, ","), "etcd's list of members")
 	}
 	if ownNetwork(p) {

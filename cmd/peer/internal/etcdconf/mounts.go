@@ -56,11 +56,13 @@ func (p process) resolve(path string) string {
 	for links := 0; len(left) > 0; {
 		next := filepath.Join(done, left[0])
 		to, err := os.Readlink(p.proc("root", next))
-		if left = left[1:]; err != nil || next == "/" || links == mostLinks {
+		left = left[1:]
+		if err != nil || next == "/" || links == mostLinks {
 			done = next
 			continue
 		}
-		if links, left = links+1, append(strings.Split(to, "/"), left...); filepath.IsAbs(to) {
+		links, left = links+1, append(strings.Split(to, "/"), left...)
+		if filepath.IsAbs(to) {
 			done = "/"
 		}
 	}

@@ -57,10 +57,12 @@ func running() (all []process, denied error) {
 	entries, _ := os.ReadDir("/proc") // other systems have none
 	for _, e := range entries {
 		var p process
-		if p.pid, _ = strconv.Atoi(e.Name()); p.pid == 0 {
+		p.pid, _ = strconv.Atoi(e.Name())
+		if p.pid == 0 {
 			continue
 		}
-		if p.args, _ = p.strings("cmdline"); !p.namedEtcd() {
+		p.args, _ = p.strings("cmdline")
+		if !p.namedEtcd() {
 			continue
 		}
 		if err := p.findFiles(); errors.Is(err, fs.ErrPermission) {

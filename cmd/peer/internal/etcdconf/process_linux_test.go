@@ -152,7 +152,9 @@ func TestAskProcess(t *testing.T) {
 func TestAskContainer(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	host, inside, pki := t.TempDir(), staleData(t), t.TempDir()
+	host := t.TempDir()
+	inside := staleData(t)
+	pki := t.TempDir()
 	volume, certs := filepath.Join(host, "from backup"), filepath.Join(host, "certs")
 	check(errors.Join(os.Mkdir(volume, 0o700), os.Mkdir(certs, 0o700), os.WriteFile(certs+"/new.pem", nil, 0o600), os.Symlink(pki+"/new.pem", certs+"/cert.pem")))
 	pid, _ := startEtcd(t, "/", []string{"VOLUMES=" + volume + ":" + inside + "," + certs + ":" + pki, "ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379", "ETCD_ADVERTISE_CLIENT_URLS=http://etcd1.acme.test:12379"},

@@ -105,7 +105,8 @@ func (r *reader) finish() (file string, err error) {
 	if err := s.known(); err != nil || s.Value == "" {
 		return "", err
 	}
-	if file = r.env.path(s.Value); r.onHost != nil {
+	file = r.env.path(s.Value)
+	if r.onHost != nil {
 		file, err = r.onHost(file)
 	}
 	var text []byte

@@ -201,7 +201,8 @@ func (t *translation) cluster() {
 		if m.host == "localhost" {
 			m.host = "127.0.0.1"
 		}
-		if join = append(join, scalar(m.host)); len(hosts) < len(members) {
+		join = append(join, scalar(m.host))
+		if len(hosts) < len(members) {
 			join[i] = scalar(net.JoinHostPort(m.host, strconv.Itoa(basePort+i*portsEachNode)))
 		}
 	}
@@ -379,13 +380,16 @@ func (t *translation) port(app string) {
 		t.add("    listen: %s", scalar(listen))
 	}
 	t.advertise(main, all)
-	cert, key, ca := t.value("cert-file"), t.value("key-file"), cmp.Or(t.value("trusted-ca-file"), t.value("ca-file"))
+	cert := t.value("cert-file")
+	key := t.value("key-file")
+	ca := cmp.Or(t.value("trusted-ca-file"), t.value("ca-file"))
 	password := "    # password_file: /etc/peer/" + app + ".password  # if etcd has users"
 	switch {
 	case main.tls && cert != "" && key != "":
 		t.file("cert_file", cert)
 		t.file("key_file", key)
-		if t.file("ca_file", ca); ca == "" {
+		t.file("ca_file", ca)
+		if ca == "" {
 			password = "    password_file: /etc/peer/" + app + ".password"
 			t.warn("etcd had no CA for its clients' certificates, so the port needs a password: write it into /etc/peer/%s.password, or set ca_file", app)
 		} else if demanded, _ := strconv.ParseBool(t.get("client-cert-auth").Value); !demanded {
@@ -404,7 +408,8 @@ func (t *translation) file(key, path string) {
 	if path == "" {
 		return
 	}
-	if path = t.path(path); !filepath.IsAbs(path) {
+	path = t.path(path)
+	if !filepath.IsAbs(path) {
 		t.warn("%s is %s, which was relative to etcd's working directory: make it absolute", key, path)
 	}
 	if key == "key_file" {

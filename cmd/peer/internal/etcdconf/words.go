@@ -147,7 +147,8 @@ func (s *scanner) statement() (words []string, err error) {
 		}
 		s.skip(n)
 	}
-	if end(); quote != 0 {
+	end()
+	if quote != 0 {
 		return words, errors.New("a quote is not closed")
 	}
 	return words, nil

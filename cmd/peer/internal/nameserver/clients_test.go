@@ -155,7 +155,8 @@ func TestEveryType(t *testing.T) {
 	for kind := range dns.TypeToString {
 		for _, class := range []uint16{dns.ClassINET, dns.ClassANY, dns.ClassCHAOS} {
 			q, want := question("web.service.peer", kind), dns.RcodeSuccess
-			if q.Question[0].Qclass = class; class == dns.ClassCHAOS || kind == dns.TypeAXFR || kind == dns.TypeIXFR {
+			q.Question[0].Qclass = class
+			if class == dns.ClassCHAOS || kind == dns.TypeAXFR || kind == dns.TypeIXFR {
 				want = dns.RcodeRefused
 			}
 			if r := c.reply(q, asker{addr: loopback, room: 512}); r.Rcode != want {
@@ -224,7 +225,8 @@ func FuzzNames(f *testing.F) {
 				t.Errorf("%q finds %q, not %q", asked, m.names, name)
 			}
 		}
-		if ns.change(name, "key", true); len(ns.keys)+len(ns.spelled)+len(ns.parents) > 0 {
+		ns.change(name, "key", true)
+		if len(ns.keys)+len(ns.spelled)+len(ns.parents) > 0 {
 			t.Errorf("%q leaves %v, %v", name, ns.spelled, ns.parents)
 		}
 	})

@@ -122,7 +122,8 @@ func (c *cluster) leader(ctx context.Context, _, name string) (f found) {
 		info, err = c.node.Recipes().Election(name).Info(ctx)
 		return err
 	})
-	if f.exists = info.Leader != nil; !f.exists {
+	f.exists = info.Leader != nil
+	if !f.exists {
 		return f
 	}
 	e := endpointIn(info.Leader.Value)

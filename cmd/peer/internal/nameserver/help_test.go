@@ -100,7 +100,8 @@ func (c client) expect(name string, kind uint16, want string) *dns.Msg {
 	c.t.Helper()
 	var r *dns.Msg
 	c.eventually(func() error {
-		if r = c.exchange("udp", question(name, kind).SetEdns0(1232, false)); text(r) != want {
+		r = c.exchange("udp", question(name, kind).SetEdns0(1232, false))
+		if text(r) != want {
 			return fmt.Errorf("%s %s: %s, want %s", name, dns.TypeToString[kind], text(r), want)
 		}
 		return nil

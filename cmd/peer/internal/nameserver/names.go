@@ -49,7 +49,8 @@ func (ns *names) change(name, key string, gone bool) {
 	case !gone:
 		keys[key] = struct{}{}
 	case keys != nil:
-		if delete(keys, key); len(keys) == 0 {
+		delete(keys, key)
+		if len(keys) == 0 {
 			delete(ns.keys, name)
 			ns.spell(name, -1)
 		}
@@ -65,7 +66,8 @@ func (ns *names) spell(name string, n int) {
 			delete(ns.spelled, s)
 		}
 		for _, parent, ok := strings.Cut(s, "."); ok; _, parent, ok = strings.Cut(parent, ".") {
-			if ns.parents[parent] += n; ns.parents[parent] == 0 {
+			ns.parents[parent] += n
+			if ns.parents[parent] == 0 {
 				delete(ns.parents, parent)
 			}
 		}

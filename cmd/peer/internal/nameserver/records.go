@@ -172,10 +172,12 @@ func serviceRecords(q dns.Question, es []endpoint, targets map[string][]netip.Ad
 		if e.ip.IsValid() {
 			r.Target = nameOf(e.ip)
 		}
-		if a.records = append(a.records, r); named[r.Target] {
+		a.records = append(a.records, r)
+		if named[r.Target] {
 			continue
 		}
-		if named[r.Target] = true; e.ip.IsValid() {
+		named[r.Target] = true
+		if e.ip.IsValid() {
 			optional = append(optional, addressRecord(r.Target, e.ip))
 		} else {
 			a.extra = append(a.extra, addressRecords(dns.Question{Name: r.Target, Qtype: dns.TypeANY}, targets[e.host])...)

@@ -90,7 +90,8 @@ func (s *Server) serve(d *dns.Server) error {
 	d.Handler, d.NotifyStartedFunc = dns.HandlerFunc(s.handle), func() { started <- nil }
 	s.running.Go(func() {
 		err := d.ActivateAndServe()
-		if started <- err; err != nil {
+		started <- err
+		if err != nil {
 			s.log.Error("the DNS server has stopped", "address", s.addr.String(), "error", err)
 		}
 	})
@@ -127,7 +128,8 @@ func (s *Server) reply(r *dns.Msg, from asker) *dns.Msg {
 		m.Ns = []dns.RR{s.zone.soa()} // says how long a resolver may cache the empty answer
 	}
 	if opt := r.IsEdns0(); opt != nil {
-		if m.SetEdns0(largestQuestion, opt.Do()); a.note != nil {
+		m.SetEdns0(largestQuestion, opt.Do())
+		if a.note != nil {
 			m.IsEdns0().Option = []dns.EDNS0{a.note}
 		}
 	}

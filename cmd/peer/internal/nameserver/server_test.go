@@ -31,7 +31,8 @@ func TestRefused(t *testing.T) {
 		dns.RcodeBadVers:        func(q *dns.Msg) { q.SetEdns0(1232, false).IsEdns0().SetVersion(1) },
 	} {
 		q := question("peer", dns.TypeSOA)
-		if change(q); c.exchange("tcp", q).Rcode != want {
+		change(q)
+		if c.exchange("tcp", q).Rcode != want {
 			t.Errorf("%v: %v", q, c.exchange("tcp", q))
 		}
 	}
@@ -57,7 +58,8 @@ func TestLargeAnswers(t *testing.T) {
 	})
 	for _, q := range []*dns.Msg{question("web.service.peer", dns.TypeA), question("web.service.peer", dns.TypeSRV).SetEdns0(512, true)} {
 		r := c.exchange("udp", q)
-		if r.Compress = true; !r.Truncated || r.Len() > 512 || len(r.Answer) == 0 {
+		r.Compress = true
+		if !r.Truncated || r.Len() > 512 || len(r.Answer) == 0 {
 			t.Errorf("%d bytes by UDP: %v", r.Len(), r)
 		}
 		if r := c.exchange("tcp", q); r.Truncated || len(r.Answer) != many {

@@ -44,7 +44,8 @@ func newTable(es []endpoint) (t table) {
 		}
 	}
 	for _, e := range t.all {
-		if t.named = t.named || e.host != ""; !e.ip.Is6() {
+		t.named = t.named || e.host != ""
+		if !e.ip.Is6() {
 			t.v4 = append(t.v4, e)
 		}
 		if !e.ip.Is4() {
@@ -82,11 +83,13 @@ func draw(es []endpoint, n int) []endpoint {
 	highest, skip := math.Inf(1), 0.0
 	for i := range es {
 		weight := float64(es[i].weight)
-		if skip -= weight * highest; skip > 0 {
+		skip -= weight * highest
+		if skip > 0 {
 			continue
 		}
 		value := -math.Log1p(rand.Float64()*math.Expm1(-weight*highest)) / weight
-		if lots = append(lots, lot{value, i}); len(lots) == 2*n {
+		lots = append(lots, lot{value, i})
+		if len(lots) == 2*n {
 			keepLowest()
 			highest = lots[n-1].value
 		}

@@ -176,7 +176,8 @@ func (b *builder) layOut(l List, resumed bool) (rest []int, err error) {
 			continue
 		}
 		if _, twin := b.firsts[e.identity()]; twin {
-			if b.twins = append(b.twins, e); resumed {
+			b.twins = append(b.twins, e)
+			if resumed {
 				os.Remove(b.path(e))
 			}
 			continue

@@ -36,7 +36,8 @@ func (e *entry) lineBytes() int64 {
 	n := int64(len(`{"path":""}`)) + (e.Size/partSize+min(e.Size%partSize, 1))*sha256.Size*4/3
 	for _, text := range []string{e.Path, e.Link} {
 		for i := range len(text) {
-			if n++; text[i] < ' ' {
+			n++
+			if text[i] < ' ' {
 				n += int64(len(`u0000`))
 			}
 		}
@@ -89,7 +90,8 @@ func (s *Store) used(butName, butSum string) (bytes int64) {
 func (c *claim) addNames(l List) error {
 	var cost, links int64
 	for i := range l {
-		if cost += l[i].nameCost(); l[i].Link != "" {
+		cost += l[i].nameCost()
+		if l[i].Link != "" {
 			links++
 		}
 	}
@@ -110,7 +112,8 @@ func (c *claim) addFile(e *entry) error {
 func (s *Store) mayFit(l List) error {
 	var names, largest int64
 	for i := range l {
-		if names += l[i].nameCost(); l[i].isFile() {
+		names += l[i].nameCost()
+		if l[i].isFile() {
 			largest = max(largest, l[i].fileCost())
 		}
 	}

@@ -95,7 +95,8 @@ func (s *Store) getList(ctx context.Context, name, sum string, o Others) ([]byte
 		}
 		select {
 		case a := <-answers:
-			if open--; a.err == nil || errors.Is(a.err, filekeys.ErrNoRoom) {
+			open--
+			if a.err == nil || errors.Is(a.err, filekeys.ErrNoRoom) {
 				return a.text, a.err
 			}
 			why = fmt.Errorf("%w: %v", ErrNoSource, a.err)
@@ -334,7 +335,9 @@ func (f *fetch) askAll(ctx context.Context, o Others) error {
 	for {
 		peers := o.chosen()
 		f.mu.Lock()
-		missing, idle, why := f.missing, time.Since(f.last), f.silent
+		missing := f.missing
+		idle := time.Since(f.last)
+		why := f.silent
 		f.shares.update(peers)
 		for _, l := range f.shares.links {
 			if l.busy || missing == 0 || busy == maxPeers || time.Now().Before(l.after) {
@@ -477,7 +480,8 @@ func (f *fetch) store(ctx context.Context, w *wanted, part []byte) error {
 	f.offer(w.hash, w.positions[0], len(part))
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.missing--; f.missing == 0 {
+	f.missing--
+	if f.missing == 0 {
 		wait.Signal(f.moved)
 	}
 	return nil

@@ -73,7 +73,8 @@ func TestFilesResumed(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	writes := 0
 	m.cfg.Rate, m.cfg.Busy = 1, func() bool {
-		if writes++; writes == 5 {
+		writes++
+		if writes == 5 {
 			cancel()
 		}
 		return writes >= 5
@@ -119,7 +120,8 @@ func TestFilesShares(t *testing.T) {
 			t.Fatalf("%s asks %d machines, first %v", self.ID, len(chosen), chosen[0])
 		}
 		for _, p := range chosen[1:] {
-			if asked[p.ID]++; asked[p.ID] > 2*maxPeers+1 && p.ID != self.ID {
+			asked[p.ID]++
+			if asked[p.ID] > 2*maxPeers+1 && p.ID != self.ID {
 				t.Fatalf("%s is asked by too many", p.ID)
 			}
 		}
@@ -149,7 +151,9 @@ func TestFilesShares(t *testing.T) {
 func TestSourceDiscoversCorruptFile(t *testing.T) {
 	t.Parallel()
 	c := content{"a": noise(1, 100)}
-	good, bad, receiver := newMachine(t, ""), newMachine(t, ""), newMachine(t, "")
+	good := newMachine(t, "")
+	bad := newMachine(t, "")
+	receiver := newMachine(t, "")
 	sum := bad.put(c)
 	must(t, good.fetch(t.Context(), sum, bad.peer(true)))
 	spoil(t, filepath.Join(bad.Dir("x", sum), "a"), true)

@@ -120,7 +120,8 @@ func TestFilesLinks(t *testing.T) {
 			}
 			l = append(l, entry{Path: []string{"", "a/", "a/b/"}[r.IntN(3)] + fmt.Sprint("l", i), Link: strings.Join(to, "/")})
 		}
-		if l.sort(); l.check() != nil {
+		l.sort()
+		if l.check() != nil {
 			continue
 		}
 		accepted++

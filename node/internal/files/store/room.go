@@ -73,7 +73,9 @@ func (c *claim) add(bytes, there, inodes int64) error {
 	if err := c.look(bytes-there, inodes); err != nil {
 		return err
 	}
-	c.total, c.coming, r.bytes = c.total+bytes, c.coming+bytes-there, r.bytes+bytes-there
+	c.total = c.total + bytes
+	c.coming = c.coming + bytes - there
+	r.bytes = r.bytes + bytes - there
 	return nil
 }
 
@@ -103,7 +105,8 @@ func (c *claim) look(bytes, inodes int64) error {
 		return noRoom(fmt.Sprintf("%s are needed, %s are free, and %s must stay free", filekeys.Bytes(max(bytes, bytes+c.s.room.bytes)), filekeys.Bytes(free.Bytes), filekeys.Bytes(keepBytes)),
 			disk.Room(dir, nil))
 	}
-	if inodes += c.s.room.links; free.Files-inodes < keepInodes {
+	inodes += c.s.room.links
+	if free.Files-inodes < keepInodes {
 		return noRoom(fmt.Sprintf("%d files are needed, the disk has inodes for %d, and %d must stay free", inodes, free.Files, keepInodes),
 			"remove files on that disk, however small (see: df -i "+problem.Word(dir)+")")
 	}

@@ -94,14 +94,17 @@ func (s *shares) update(peers []Peer) {
 			s.hear(l)
 		}
 		l.Whole, links[p.ID] = p.Whole, l
-		if s.source = s.source || p.Whole; !p.Whole {
+		s.source = s.source || p.Whole
+		if !p.Whole {
 			owners = append(owners, p.ID)
 		}
 	}
-	if slices.Sort(owners); !s.source {
+	slices.Sort(owners)
+	if !s.source {
 		owners = nil // without a source there are no shares, but any peer may have a missing part
 	}
-	if s.links = links; s.queues == nil || !slices.Equal(owners, s.owners) {
+	s.links = links
+	if s.queues == nil || !slices.Equal(owners, s.owners) {
 		s.owners = owners
 		s.divide()
 	}

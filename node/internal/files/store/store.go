@@ -128,7 +128,8 @@ func (s *Store) lock(name string, add bool) *shelf {
 	s.mu.Lock()
 	sh := s.names[name]
 	if sh == nil {
-		if sh = newShelf(); add {
+		sh = newShelf()
+		if add {
 			s.names[name] = sh
 		}
 	}
@@ -329,7 +330,8 @@ func (s *Store) pin(name, sum string) (unpin func()) {
 	return sync.OnceFunc(func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if sh.pins[sum]--; sh.pins[sum] == 0 {
+		sh.pins[sum]--
+		if sh.pins[sum] == 0 {
 			delete(sh.pins, sum)
 		}
 		sh.touch(sum)

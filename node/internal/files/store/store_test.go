@@ -375,7 +375,9 @@ func TestFilesLeftovers(t *testing.T) {
 		must(t, err)
 		return sum
 	}
-	a, b, c := try("a"), try("b"), try("c")
+	a := try("a")
+	b := try("b")
+	c := try("c")
 	m.sweep(time.Now(), a)
 	if !m.Whole("x", a) || m.Whole("x", b) || !m.Whole("x", c) {
 		t.Error("not the named one and the newest one have stayed")
@@ -385,7 +387,8 @@ func TestFilesLeftovers(t *testing.T) {
 		t.Error("after an hour not only the named one has stayed")
 	}
 	m.put(content{"f": "next"})
-	if m.sweep(time.Now()); m.Whole("x", a) {
+	m.sweep(time.Now())
+	if m.Whole("x", a) {
 		t.Error("one that never counted has outlived the next version")
 	}
 }

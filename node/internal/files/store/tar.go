@@ -62,14 +62,20 @@ func pack(w io.Writer, l List, firsts map[string]string, content func(to io.Writ
 		h := &tar.Header{Name: e.Path, Typeflag: tar.TypeReg, Mode: 0o644, Size: e.Size, ModTime: time.Unix(e.Time, 0)}
 		switch {
 		case e.Dir:
-			h.Name, h.Typeflag, h.Mode = e.Path+"/", tar.TypeDir, 0o755
+			h.Name = e.Path + "/"
+			h.Typeflag = tar.TypeDir
+			h.Mode = 0o755
 		case e.Link != "":
-			h.Typeflag, h.Linkname, h.Mode = tar.TypeSymlink, e.Link, 0o777
+			h.Typeflag = tar.TypeSymlink
+			h.Linkname = e.Link
+			h.Mode = 0o777
 		case e.Exec:
 			h.Mode = 0o755
 		}
 		if first := firsts[e.Path]; first != "" {
-			h.Typeflag, h.Linkname, h.Size = tar.TypeLink, first, 0
+			h.Typeflag = tar.TypeLink
+			h.Linkname = first
+			h.Size = 0
 		}
 		err := t.WriteHeader(h)
 		if err == nil && h.Typeflag == tar.TypeReg {
@@ -181,7 +187,8 @@ func (u *unpacker) add(ctx context.Context, h *tar.Header, content io.Reader) er
 	var first *entry
 	switch h.Typeflag {
 	case tar.TypeSymlink:
-		if e.Link = strings.Clone(h.Linkname); e.Link == "" {
+		e.Link = strings.Clone(h.Linkname)
+		if e.Link == "" {
 			return refuseEntry(e.Path, "it is a link with an empty target")
 		} else if !staysInside(e.Path, e.Link) {
 			return errLink(&e)
