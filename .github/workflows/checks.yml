@@ -37,6 +37,8 @@ jobs:
     container:
       image: golang:1.26-bookworm
       options: --privileged --init
+      volumes:
+        - /tmp # the systemd step mounts overlays, whose upper directory cannot be on Docker's own overlay
     timeout-minutes: 60
     strategy:
       fail-fast: false
