@@ -1,5 +1,5 @@
 // Package advice has scenes that provoke a problem on machines with peer run, run the command that the
-// problem prints, and see the problem go. The rules are those of [judge.Advice].
+// problem prints, and check that it clears. The rules are those of [judge.Advice].
 package advice
 
 import (

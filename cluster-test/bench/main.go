@@ -4,7 +4,7 @@
 //	cd cluster-test && go run ./bench NAME [--json FILE]
 //
 // It prints a table, and writes the same rows as JSON. A target that is not met
-// is said in the table and in the closing line; the exit code only tells whether
+// is reported in the table and in the closing line; the exit code only tells whether
 // everything could be measured.
 package main
 

@@ -1,5 +1,5 @@
-// Package failover measures how long writes on the other nodes stand still when the one
-// that leads raft is killed, stopped or cut off, in turns with another cluster.
+// Package failover measures how long writes on the other nodes stall when the raft leader is killed, stopped or
+// partitioned, alternating with another cluster.
 package failover
 
 import (

@@ -1,4 +1,4 @@
-// Package history records what processes did, so that a judge can say afterwards
+// Package history records what processes did, so that a checker can decide afterwards
 // whether it was right. Each process writes one file of JSON lines, one write(2)
 // a line, so a history survives a kill -9 of its process. Simulated processes share a [Log] instead.
 package history

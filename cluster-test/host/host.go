@@ -1,5 +1,5 @@
 // Package host boots machines with a real systemd, on one network, in which a
-// guide for administrators can be followed word by word. It takes root and
+// guide for administrators can be followed literally. It needs root and
 // systemd-nspawn.
 package host
 

@@ -1,4 +1,4 @@
-// Package judge says whether histories show what the README promises. Its functions are pure: a
+// Package judge checks histories against the documented guarantees. The checkers are pure: a
 // history in, what is wrong with it out. Each rule is shown a history that breaks it, made by hand,
 // in the tests.
 //

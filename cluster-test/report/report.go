@@ -1,5 +1,4 @@
-// Package report says what runs of ctrun showed: to programs as report.json, to
-// people as tables.
+// Package report writes the results of ctrun as report.json and as tables.
 package report
 
 import (

@@ -1,4 +1,4 @@
-// Package resource is a thing outside the cluster that a lock protects: a table of
+// Package resource is an external store that a lock protects: a table of
 // counters behind a unix socket. Each request comes with the fence of its lock,
 // and is refused if the counter has seen a higher fence. Reads count too: a late write between the
 // read and the write of the next holder would be lost otherwise. A counter has the name of its

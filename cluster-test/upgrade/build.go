@@ -1,4 +1,4 @@
-// Package upgrade has builds of several versions, and runs nodes and commands of them side
+// Package upgrade builds several versions, and runs nodes and commands of them side
 // by side in one cluster.
 package upgrade
 

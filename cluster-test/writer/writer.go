@@ -1,5 +1,5 @@
-// Package writer writes all the time while something happens to a cluster, and notes each write
-// with its time and its answer. Figures and checks are read from these notes.
+// Package writer writes continuously while faults hit a cluster, and records each write
+// with its time and response. Figures and checks are computed from these records.
 package writer
 
 import (

@@ -1,4 +1,4 @@
-// Zookeeper judges the ZooKeeper port by Debian's ZooKeeper and Curator:
+// Zookeeper checks the ZooKeeper port against Debian's ZooKeeper and Curator:
 //
 //	cd cluster-test
 //	go run ./zookeeper compare [--seed N] [--rounds N]
@@ -11,7 +11,7 @@
 // and cache while nodes are killed, paused and cut off, and have slow and full disks; it needs root.
 // figures measures three nodes beside three ZooKeeper servers, and import their memory after an import.
 //
-// It ends with 1 if the port is wrong, and with 2 if it could not be run. Missing packages are installed from Debian.
+// It exits with 1 if the port is wrong, and with 2 if it could not be run. Missing packages are installed from Debian.
 package main
 
 import (

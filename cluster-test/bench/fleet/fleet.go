@@ -1,6 +1,6 @@
-// Package fleet measures nodes without a member: their writes beside those of etcd's client,
+// Package fleet measures proxy nodes: their writes beside those of etcd's client,
 // and what many of them cost the members. Three voters and
-// a copy are processes of their own, on loopback, with the timing that every cluster has.
+// a learner are processes of their own, on loopback, with the timing that every cluster has.
 package fleet
 
 import (

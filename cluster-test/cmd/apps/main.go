@@ -7,9 +7,9 @@
 //	go run ./cmd/apps large [--mib 2048]
 //
 // patroni kills the primary, its node, and both, while rows are written. It also moves Patroni over from
-// a stock etcd. It ends with 1 if an acknowledged row is lost, and with 2 if it could not be run.
+// a stock etcd. It exits with 1 if an acknowledged row is lost, and with 2 if it could not be run.
 //
-// kubernetes moves a running kube-apiserver from three stock etcds to three nodes, and back. It ends with 1 if an
+// kubernetes moves a running kube-apiserver from three stock etcds to three nodes, and back. It exits with 1 if an
 // object, an event of a watch or a lease is lost. It needs openssl and kube-apiserver, such as from conda-forge's
 // package kubernetes-server. large measures a large database, and needs four times its size on the disk.
 //

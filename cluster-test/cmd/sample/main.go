@@ -1,8 +1,8 @@
-// Sample stores, looks at and uses the data of kinds/sample through a node's socket:
+// Sample stores, inspects and uses the data of kinds/sample through a node's socket:
 //
 //	sample store|look|use SOCKET
 //
-// Store and look print the picture. Store ends as a process that is killed, so that what
+// Store and look print the data. Store exits like a killed process, so that what
 // it holds stays.
 package main
 

@@ -1,4 +1,4 @@
-// Package plan is what a simulation plays, and what comes of it. A plan has a text, so that it can be kept,
+// Package plan defines the fault plan of a simulation, and its result. A plan has a text form, so it can be saved,
 // edited and played again.
 package plan
 

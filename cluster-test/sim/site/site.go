@@ -1,7 +1,7 @@
 //go:build linux && amd64
 
 // Package site plays a plan: machines whose programs have a node inside and use the recipes, the faults that
-// befall them, and a person who works on them by the manual. Then it has the history judged.
+// hit them, and an operator who follows the manual. Then it checks the history.
 package site
 
 import (
