@@ -24,7 +24,7 @@ import (
 
 // What a program was to do once, such as to add work, is not done without a majority. Who calls it
 // from a script must be able to tell, also if the script has no patience.
-func withoutMajority(t *testing.T, s *site.Site) {
+func testWithoutQuorum(t *testing.T, s *site.Site) {
 	for _, args := range [][]string{{"batch", "add", "eve"}, {"config-center", "300"}, {"push-console", "Dinner"}, {"workqueue", "page4"}} {
 		t.Run(args[0], func(t *testing.T) {
 			t.Parallel()
@@ -63,11 +63,11 @@ func service(t *testing.T, s *site.Site) func(*testing.T) {
 		all = append(all, p)
 	}
 	const does = "this machine does the housekeeping"
-	site.Eventually(t, func() bool { return len(union(all, does)) == 1 }, all...)
-	i := slices.IndexFunc(all, func(p *site.Program) bool { return len(p.Said(does)) > 0 })
+	site.Eventually(t, func() bool { return len(sortedMatches(all, does)) == 1 }, all...)
+	i := slices.IndexFunc(all, func(p *site.Program) bool { return len(p.Matches(does)) > 0 })
 	all[i].Stop()
-	site.Eventually(t, func() bool { return len(union(all, does)) == 2 }, all...)
-	r, err := http.Get(all[(i+1)%3].Said("open (http://.*)\n")[0])
+	site.Eventually(t, func() bool { return len(sortedMatches(all, does)) == 2 }, all...)
+	r, err := http.Get(all[(i+1)%3].Matches("open (http://.*)\n")[0])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +109,7 @@ func discovery(t *testing.T, s *site.Site) func(*testing.T) {
 		l.Close()
 	}
 	ann := s.Start(0, "discovery", "-replica", "ann", "-listen", own+":0")
-	ann.Says(t, "ann serves at .*\n")
+	ann.WaitFor(t, "ann serves at .*\n")
 	addr := strings.TrimSpace(s.Run(t, 2, "peer", "registry", "resolve", "greeter"))
 	if !strings.HasPrefix(addr, own+":") {
 		t.Errorf("it is registered at %s", addr)
@@ -135,8 +135,8 @@ func discovery(t *testing.T, s *site.Site) func(*testing.T) {
 // What was deleted after a backup is back once somebody has restored that.
 func adminPage(t *testing.T, s *site.Site) func(*testing.T) {
 	program := s.Start(0, "admin-page", "-listen", "localhost:0", "acme")
-	program.Says(t, "open http://.*\n")
-	server := program.Said("open (http://.*)\n")[0]
+	program.WaitFor(t, "open http://.*\n")
+	server := program.Matches("open (http://.*)\n")[0]
 	kv := func(args ...string) string {
 		return s.Run(t, 0, "peer", append([]string{"kv", "--socket", "acme/peer.sock"}, args...)...)
 	}

@@ -11,13 +11,13 @@ import (
 // What needs a failed task waits, also while a machine dies. It goes on when the task is done or
 // waived, and is removed when the task is dropped.
 func buildGraph(t *testing.T, s *site.Site) func(*testing.T) {
-	all := s.Everywhere("build")
+	all := s.StartOnAll("build")
 	shows := func(t *testing.T, want string) {
 		t.Helper()
 		site.Eventually(t, func() bool { return strings.Contains(s.Run(t, 0, "peer", "queue", "show", "builds"), want) }, all...)
 	}
 	said := func(re string, want ...string) func() bool {
-		return func() bool { return slices.Equal(slices.Compact(union(all, re)), want) }
+		return func() bool { return slices.Equal(slices.Compact(sortedMatches(all, re)), want) }
 	}
 	s.Run(t, 1, "build", "v1", "v2", "v3")
 	site.Eventually(t, said(`v1/(\w+) is done`, "compile", "docs", "fetch", "package"), all...)

@@ -38,8 +38,8 @@ var useCases = []useCase{
 	{"index-build", indexBuild},
 }
 
-// brief are how many use cases, the last ones, end soon: they begin right before the machine dies.
-const brief = 2
+// shortCases are how many use cases, the last ones, end soon: they begin right before the machine dies.
+const shortCases = 2
 
 func TestMain(m *testing.M) { os.Exit(testenv.Parallel{M: m}.Run()) }
 
@@ -50,28 +50,28 @@ func TestUseCases(t *testing.T) {
 	for _, u := range useCases {
 		packages = append(packages, "./"+u.name)
 	}
-	lookAtSources(t)
+	dependOnSources(t)
 	s := site.New(t, packages...)
 	ends := make([]func(*testing.T), len(useCases))
 	begin := func(i int) func(*testing.T) {
 		return func(t *testing.T) { ends[i] = useCases[i].begin(t, s) }
 	}
-	long := len(useCases) - brief
-	t.Run("begins", func(t *testing.T) { together(t, long, begin) })
+	long := len(useCases) - shortCases
+	t.Run("begins", func(t *testing.T) { runInParallel(t, long, begin) })
 	for i, u := range useCases[long:] {
 		t.Run("begins/"+u.name, begin(long+i))
 	}
 	s.Kill(1)
 	t.Run("goes on", func(t *testing.T) {
-		together(t, len(useCases), func(i int) func(*testing.T) { return ends[i] })
+		runInParallel(t, len(useCases), func(i int) func(*testing.T) { return ends[i] })
 	})
 	s.Stop()
 	s.Kill(2)
-	t.Run("without a majority", func(t *testing.T) { withoutMajority(t, s) })
+	t.Run("without a majority", func(t *testing.T) { testWithoutQuorum(t, s) })
 }
 
-// together does a part of the first n use cases, all at the same time.
-func together(t *testing.T, n int, part func(i int) func(*testing.T)) {
+// runInParallel does a part of the first n use cases, all at the same time.
+func runInParallel(t *testing.T, n int, part func(i int) func(*testing.T)) {
 	for i, u := range useCases[:n] {
 		if do := part(i); do != nil {
 			t.Run(u.name, func(t *testing.T) {
@@ -82,9 +82,9 @@ func together(t *testing.T, n int, part func(i int) func(*testing.T)) {
 	}
 }
 
-// lookAtSources tells the go command that the result depends on all sources, none of which this
+// dependOnSources tells the go command that the result depends on all sources, none of which this
 // test links. Else it would repeat an old result after a change.
-func lookAtSources(t *testing.T) {
+func dependOnSources(t *testing.T) {
 	err := filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
 		if d != nil && d.IsDir() && d.Name() == ".git" {
 			return filepath.SkipDir
@@ -98,11 +98,11 @@ func lookAtSources(t *testing.T) {
 
 // All processes go by one configuration, whatever becomes of it.
 func configCenter(t *testing.T, s *site.Site) func(*testing.T) {
-	all := s.Everywhere("config-center")
+	all := s.StartOnAll("config-center")
 	expect := func(t *testing.T, what string) {
 		t.Helper()
 		for _, p := range all {
-			p.Says(t, what)
+			p.WaitFor(t, what)
 		}
 	}
 	expect(t, `version 0: 100 requests a second, blocked: \[\]`)
@@ -123,9 +123,9 @@ func configCenter(t *testing.T, s *site.Site) func(*testing.T) {
 
 // Letters wait, also while a machine dies, until there is a reason to send them.
 func batch(t *testing.T, s *site.Site) func(*testing.T) {
-	all := s.Everywhere("batch")
+	all := s.StartOnAll("batch")
 	sent := func(names ...string) func() bool {
-		return func() bool { return slices.Equal(union(all, "sending the letter to (.*)"), names) }
+		return func() bool { return slices.Equal(sortedMatches(all, "sending the letter to (.*)"), names) }
 	}
 	s.Run(t, 1, "batch", "add", "ann", "bob")
 	return func(t *testing.T) {
@@ -144,16 +144,16 @@ func batch(t *testing.T, s *site.Site) func(*testing.T) {
 
 // The logs of each machine are collected by one of the collectors that live, and each has as many.
 func logCollectors(t *testing.T, s *site.Site) func(*testing.T) {
-	all := s.Everywhere("log-collectors")
+	all := s.StartOnAll("log-collectors")
 	shared := func(machines ...string) func() bool {
 		return func() bool {
 			for _, p := range all {
-				if len(p.Said("collecting from"))-len(p.Said("no longer from")) != len(machines)/len(all) {
+				if len(p.Matches("collecting from"))-len(p.Matches("no longer from")) != len(machines)/len(all) {
 					return false
 				}
 			}
-			ended := union(all, "no longer from /logs/(.*) at")
-			now := union(all, "collecting from /logs/(.*) at")
+			ended := sortedMatches(all, "no longer from /logs/(.*) at")
+			now := sortedMatches(all, "collecting from /logs/(.*) at")
 			for _, m := range ended {
 				i := slices.Index(now, m)
 				now = slices.Delete(now, i, i+1)
@@ -177,16 +177,16 @@ func logCollectors(t *testing.T, s *site.Site) func(*testing.T) {
 
 // Each report is made once, by whoever lives.
 func leaderJobs(t *testing.T, s *site.Site) func(*testing.T) {
-	all := s.Everywhere("leader-jobs")
+	all := s.StartOnAll("leader-jobs")
 	reports := func(n int) func() bool {
-		return func() bool { return len(union(all, "the report of (.*)")) >= n }
+		return func() bool { return len(sortedMatches(all, "the report of (.*)")) >= n }
 	}
 	site.Eventually(t, reports(1), all...)
 	return func(t *testing.T) {
 		all = slices.Delete(all, 1, 2)
-		before := len(union(all, "the report of (.*)"))
+		before := len(sortedMatches(all, "the report of (.*)"))
 		site.Eventually(t, reports(before+1), all...)
-		if made := union(all, "the report of (.*)"); len(slices.Compact(slices.Clone(made))) != len(made) {
+		if made := sortedMatches(all, "the report of (.*)"); len(slices.Compact(slices.Clone(made))) != len(made) {
 			t.Errorf("a report was made twice: %q", made)
 		}
 	}
@@ -194,7 +194,7 @@ func leaderJobs(t *testing.T, s *site.Site) func(*testing.T) {
 
 // Each page is indexed, whichever worker lives. A page that cannot be added is an error, for scripts.
 func workqueue(t *testing.T, s *site.Site) func(*testing.T) {
-	s.Everywhere("workqueue")
+	s.StartOnAll("workqueue")
 	if out, err := s.Command(0, "workqueue", strings.Repeat("x", 300)).CombinedOutput(); err == nil {
 		t.Errorf("a page was added that is too long: %s", out)
 	}
@@ -213,19 +213,19 @@ func indexBuild(t *testing.T, s *site.Site) func(*testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.Start(1, "index-build", docs).Says(t, "(?s)indexing .* indexing ")
+	s.Start(1, "index-build", docs).WaitFor(t, "(?s)indexing .* indexing ")
 	one, other := s.Start(0, "index-build", docs), s.Start(2, "index-build", docs)
 	return func(t *testing.T) { // who fetches from the dead one tries again, and then gets the next index
 		const whole = `searching in index \d+, of \d{4,} words`
-		one.Says(t, whole)
-		other.Says(t, whole)
+		one.WaitFor(t, whole)
+		other.WaitFor(t, whole)
 	}
 }
 
-// union is what the programs have said together, sorted.
-func union(all []*site.Program, re string) (lines []string) {
+// sortedMatches is what the programs have said together, sorted.
+func sortedMatches(all []*site.Program, re string) (lines []string) {
 	for _, p := range all {
-		lines = append(lines, p.Said(re)...)
+		lines = append(lines, p.Matches(re)...)
 	}
 	slices.Sort(lines)
 	return lines

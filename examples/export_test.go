@@ -14,8 +14,8 @@ import (
 func export(t *testing.T, s *site.Site) func(*testing.T) {
 	request := func(t *testing.T, p *site.Program, method, path string) string {
 		t.Helper()
-		p.Says(t, "listening on")
-		req, err := http.NewRequest(method, p.Said("listening on (.*)")[0]+path, nil)
+		p.WaitFor(t, "listening on")
+		req, err := http.NewRequest(method, p.Matches("listening on (.*)")[0]+path, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -29,7 +29,7 @@ func export(t *testing.T, s *site.Site) func(*testing.T) {
 	}
 	victim := s.Start(1, "export")
 	long := "/exports/" + request(t, victim, "POST", "/exports?rows=99999")
-	victim.Says(t, "exporting 99999")
+	victim.WaitFor(t, "exporting 99999")
 	one := s.Start(0, "export")
 	other := s.Start(2, "export")
 	expect := func(t *testing.T, p *site.Program, method, path, want string) {
@@ -39,9 +39,9 @@ func export(t *testing.T, s *site.Site) func(*testing.T) {
 	expect(t, one, "GET", long, "running on")
 	return func(t *testing.T) {
 		survivors := []*site.Program{one, other}
-		site.Eventually(t, func() bool { return len(union(survivors, "exporting (99999)")) > 0 }, survivors...)
+		site.Eventually(t, func() bool { return len(sortedMatches(survivors, "exporting (99999)")) > 0 }, survivors...)
 		expect(t, other, "DELETE", long, "cancelled")
-		site.Eventually(t, func() bool { return len(union(survivors, "the user (cancelled)")) > 0 }, survivors...)
+		site.Eventually(t, func() bool { return len(sortedMatches(survivors, "the user (cancelled)")) > 0 }, survivors...)
 		expect(t, one, "GET", long+"/result", "was cancelled")
 		short := "/exports/" + request(t, one, "POST", "/exports?rows=3")
 		expect(t, other, "GET", short+"/result", "3-rows.csv")

@@ -19,23 +19,23 @@ func pushConsole(t *testing.T, s *site.Site) func(*testing.T) {
 		return strings.Count(s.Run(t, 0, "peer", "topic", "show", "push", "-o", "json"), `"behind"`) == 3
 	}, workers...)
 	fire := s.Start(0, "push-console", "The house is on fire")
-	fire.Says(t, "published")
+	fire.WaitFor(t, "published")
 	calm := s.Start(0, "push-console", "False alarm")
 	for _, p := range workers {
-		p.Says(t, "(?s)message 1: The house is on fire.*message 2: False alarm")
+		p.WaitFor(t, "(?s)message 1: The house is on fire.*message 2: False alarm")
 	}
 	return func(t *testing.T) {
 		console := s.Start(0, "push-console", "Dinner is ready")
-		console.Says(t, "w1 is down")
+		console.WaitFor(t, "w1 is down")
 		for _, name := range []string{"w0", "w2"} {
-			console.Says(t, name+" message 3 sent to 20 of 20")
+			console.WaitFor(t, name+" message 3 sent to 20 of 20")
 		}
-		if len(console.Said("all workers are done")) > 0 {
+		if len(console.Matches("all workers are done")) > 0 {
 			t.Error("done, although w1 is down")
 		}
-		s.Start(2, "push-console", "-worker", "w1").Says(t, "message 3: Dinner is ready")
+		s.Start(2, "push-console", "-worker", "w1").WaitFor(t, "message 3: Dinner is ready")
 		for _, p := range []*site.Program{fire, calm, console} {
-			p.Says(t, "all workers are done")
+			p.WaitFor(t, "all workers are done")
 		}
 	}
 }

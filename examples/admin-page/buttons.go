@@ -14,10 +14,10 @@ import (
 
 // admin has one method for each button.
 type admin struct {
-	n        *node.Node
-	question atomic.Pointer[question]
-	change   atomic.Pointer[secretChange]
-	undo     atomic.Pointer[string] // the name of the data that the last restore has replaced
+	n           *node.Node
+	joinRequest atomic.Pointer[joinRequest]
+	change      atomic.Pointer[secretChange]
+	undo        atomic.Pointer[string] // the name of the data that the last restore has replaced
 }
 
 // errStale refuses a button on a page that was open for long: its reader has agreed to something else.
@@ -52,8 +52,8 @@ func (a *admin) writeNote(ctx context.Context, r *http.Request, v *view) error {
 	return nil
 }
 
-// A question asks whether a machine that knows the code may join.
-type question struct {
+// A joinRequest asks whether a machine that knows the code may join.
+type joinRequest struct {
 	node.Applicant
 	ID     string // so that a yes on an old page lets no other machine in
 	answer chan bool
@@ -62,9 +62,9 @@ type question struct {
 func (a *admin) invite(ctx context.Context, _ *http.Request, v *view) error {
 	v.next = "/invite" // which shows Pairing().Invitation
 	_, err := a.n.Invite(ctx, node.InviteOptions{Allow: func(ctx context.Context, who node.Applicant) bool {
-		q := &question{Applicant: who, ID: rand.Text(), answer: make(chan bool, 1)}
-		a.question.Store(q)
-		defer a.question.CompareAndSwap(q, nil)
+		q := &joinRequest{Applicant: who, ID: rand.Text(), answer: make(chan bool, 1)}
+		a.joinRequest.Store(q)
+		defer a.joinRequest.CompareAndSwap(q, nil)
 		select {
 		case yes := <-q.answer:
 			return yes
@@ -76,8 +76,8 @@ func (a *admin) invite(ctx context.Context, _ *http.Request, v *view) error {
 }
 
 func (a *admin) allow(_ context.Context, r *http.Request, v *view) error {
-	q, yes := a.question.Load(), r.FormValue("answer") == "yes"
-	if q == nil || q.ID != r.FormValue("id") || !a.question.CompareAndSwap(q, nil) {
+	q, yes := a.joinRequest.Load(), r.FormValue("answer") == "yes"
+	if q == nil || q.ID != r.FormValue("id") || !a.joinRequest.CompareAndSwap(q, nil) {
 		return errStale
 	}
 	q.answer <- yes
@@ -110,14 +110,14 @@ func (a *admin) remove(ctx context.Context, r *http.Request, v *view) error {
 	return a.n.Remove(ctx, r.FormValue("id"))
 }
 
-// askTakeOver changes nothing: without Lost, TakeOver only says what would happen.
-func (a *admin) askTakeOver(ctx context.Context, _ *http.Request, v *view) (err error) {
+// previewTakeOver changes nothing: without Lost, TakeOver only says what would happen.
+func (a *admin) previewTakeOver(ctx context.Context, _ *http.Request, v *view) (err error) {
 	v.TakeOver, err = a.n.TakeOver(ctx)
 	return err
 }
 
 func (a *admin) takeOver(ctx context.Context, r *http.Request, v *view) error {
-	if err := a.askTakeOver(ctx, r, v); err != nil {
+	if err := a.previewTakeOver(ctx, r, v); err != nil {
 		return err
 	}
 	if r.FormValue("confirmed") != v.TakeOver.Confirm { // the sentence names the machines, and what becomes of them
@@ -128,8 +128,8 @@ func (a *admin) takeOver(ctx context.Context, r *http.Request, v *view) error {
 	return err
 }
 
-// giveUp is the other choice of a machine that has stopped after a take-over.
-func (a *admin) giveUp(ctx context.Context, _ *http.Request, v *view) error {
+// giveUpData is the other choice of a machine that has stopped after a take-over.
+func (a *admin) giveUpData(ctx context.Context, _ *http.Request, v *view) error {
 	if !(view{Status: a.n.Status()}).Has("taken-over") {
 		return errStale
 	}

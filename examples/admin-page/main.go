@@ -77,10 +77,10 @@ func routes(n *node.Node) http.Handler {
 	mux.Handle("POST /unpair", a.page("unpair", a.unpair))
 	mux.Handle("GET /remove", a.page("remove", nil))
 	mux.Handle("POST /remove", a.page("remove", a.remove))
-	mux.Handle("GET /take-over", a.page("take-over", a.askTakeOver))
+	mux.Handle("GET /take-over", a.page("take-over", a.previewTakeOver))
 	mux.Handle("POST /take-over", a.page("take-over", a.takeOver))
 	mux.Handle("GET /give-up", a.page("give-up", nil))
-	mux.Handle("POST /give-up", a.page("give-up", a.giveUp))
+	mux.Handle("POST /give-up", a.page("give-up", a.giveUpData))
 	mux.Handle("GET /restore", a.page("restore", nil))
 	mux.Handle("POST /restore", a.page("restore", a.restore))
 	mux.Handle("POST /undo", a.page("restore", a.undoRestore))
@@ -96,7 +96,7 @@ func routes(n *node.Node) http.Handler {
 type view struct {
 	node.Status
 	node.Pairing
-	Question *question           // a machine that waits to be let in
+	Question *joinRequest        // a machine that waits to be let in
 	Changing bool                // the secret is being changed
 	Note     *string             // the product's data; nil if it was not read
 	TakeOver node.TakeOverReport // what a take-over would do
@@ -117,9 +117,9 @@ func (a *admin) page(name string, do func(context.Context, *http.Request, *view)
 		if do != nil {
 			v.Err = do(ctx, r, v)
 		}
-		v.Status, v.Pairing, v.Question = a.n.Status(), a.n.Pairing(), a.question.Load()
+		v.Status, v.Pairing, v.Question = a.n.Status(), a.n.Pairing(), a.joinRequest.Load()
 		if c := a.change.Load(); c != nil {
-			v.Changing = !c.over.Load()
+			v.Changing = !c.done.Load()
 		}
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		w.Header().Set("Cache-Control", "no-store") // a page may have a code

@@ -15,22 +15,22 @@ var errBusy = errors.New("the secret is still being changed; the overview leads 
 
 // A secretChange is one call of ChangeSecret. It outlasts a request, since it may wait for a person with codes.
 type secretChange struct {
-	step atomic.Pointer[node.SecretStep]
-	over atomic.Bool // did and err are set
-	did  node.SecretChanged
-	err  error
+	step   atomic.Pointer[node.SecretStep]
+	done   atomic.Bool // result and err are set
+	result node.SecretChanged
+	err    error
 }
 
 func (a *admin) changeSecret(ctx context.Context, r *http.Request, v *view) error {
 	c, last := &secretChange{}, a.change.Load()
 	opts := node.ChangeSecretOptions{ByCode: r.PostFormValue("by-code") != "", Progress: func(s node.SecretStep) { c.step.Store(&s) }}
 	opts.Without = r.PostForm["without"]
-	if (last != nil && !last.over.Load()) || !a.change.CompareAndSwap(last, c) {
+	if (last != nil && !last.done.Load()) || !a.change.CompareAndSwap(last, c) {
 		return errBusy
 	}
 	go func() { // it ends with the node
-		c.did, c.err = a.n.ChangeSecret(context.Background(), opts)
-		c.over.Store(true)
+		c.result, c.err = a.n.ChangeSecret(context.Background(), opts)
+		c.done.Store(true)
 	}()
 	return a.awaitSecret(ctx, r, v)
 }
@@ -41,7 +41,7 @@ func (a *admin) awaitSecret(ctx context.Context, _ *http.Request, v *view) error
 	if c == nil {
 		return errStale
 	}
-	for ; !c.over.Load(); time.Sleep(100 * time.Millisecond) {
+	for ; !c.done.Load(); time.Sleep(100 * time.Millisecond) {
 		if s := c.step.Load(); s != nil && s.Code != "" && s.Code == a.n.Pairing().Invitation.Code {
 			v.Step = *s
 			return nil
@@ -50,8 +50,8 @@ func (a *admin) awaitSecret(ctx context.Context, _ *http.Request, v *view) error
 			return errBusy
 		}
 	}
-	v.Done = []string{"The secret is changed on " + strings.Join(c.did.Machines, ", ") + "."}
-	for _, name := range c.did.Without {
+	v.Done = []string{"The secret is changed on " + strings.Join(c.result.Machines, ", ") + "."}
+	for _, name := range c.result.Without {
 		v.Done = append(v.Done, name+" is shut out. To let it in again, choose “Invite a machine” here, and type the code there.")
 	}
 	return c.err

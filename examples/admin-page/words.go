@@ -11,7 +11,7 @@ import (
 
 // A Problem speaks to an operator, and its advice names commands. Its code never changes its meaning, so
 // a product can put its own words in place of what is wrong, of what to do, or of both.
-var words = map[string]struct{ what, do string }{
+var customerMessages = map[string]struct{ what, do string }{
 	"no-quorum":       {"This machine does not reach the machines that it needs", switchOn},
 	"quorum-missing":  {"This machine does not reach the machines that it needs", switchOn},
 	"leader-missing":  {"This machine does not reach the machines that it needs", switchOn},
@@ -54,18 +54,18 @@ func explain(p node.Problem) string {
 	if strings.Contains(p.Do, "peer ") || strings.ContainsAny(p.Do, "`/") { // a command, or a file
 		p.Do = "If this stays, send the details below to support"
 	}
-	w := words[p.Code]
+	w := customerMessages[p.Code]
 	if p.Why != "" {
 		p.What += ": " + p.Why
 	}
 	if do := cmp.Or(w.do, p.Do); do != "" && !strings.HasPrefix(do, "nothing") {
-		return cmp.Or(w.what, sentence(p.What)) + ". " + sentence(do) + "."
+		return cmp.Or(w.what, capitalize(p.What)) + ". " + capitalize(do) + "."
 	}
-	return cmp.Or(w.what, sentence(p.What)) + "."
+	return cmp.Or(w.what, capitalize(p.What)) + "."
 }
 
-// sentence begins a text with a capital, unless it begins with a name such as box1.
-func sentence(text string) string {
+// capitalize begins a text with a capital, unless it begins with a name such as box1.
+func capitalize(text string) string {
 	if word, _, _ := strings.Cut(text, " "); word != "" && strings.Trim(word, "abcdefghijklmnopqrstuvwxyz,") == "" {
 		return strings.ToUpper(text[:1]) + text[1:]
 	}

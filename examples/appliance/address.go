@@ -58,10 +58,10 @@ func holdAddress(ctx context.Context, n *node.Node) {
 		release = func() { stop(); <-done }
 		go func() {
 			defer close(done)
-			if err := compete(holding, n, address); err != nil {
+			if err := campaign(holding, n, address); err != nil {
 				refuse(err)
 				held.Store(former)
-				_ = compete(holding, n, former) // the refusal is shown already
+				_ = campaign(holding, n, former) // the refusal is shown already
 			}
 		}()
 	}
@@ -76,8 +76,8 @@ func inOwnSubnet(address netip.Prefix) bool {
 	})
 }
 
-// compete holds the address, if there is one, until ctx ends. It returns an error if this box cannot.
-func compete(ctx context.Context, n *node.Node, address netip.Prefix) error {
+// campaign holds the address, if there is one, until ctx ends. It returns an error if this box cannot.
+func campaign(ctx context.Context, n *node.Node, address netip.Prefix) error {
 	if !address.IsValid() {
 		return nil
 	}

@@ -16,8 +16,8 @@ func TestMistypedAddress(t *testing.T) {
 	}
 	t.Cleanup(l.Close)
 	s := newSite(t, l)
-	s.typeIn(0, "systemctl start acme", "")
-	s.typeIn(0, "acme wait-ready", "")
+	s.runCommand(0, "systemctl start acme", "")
+	s.runCommand(0, "acme wait-ready", "")
 	for _, tc := range []struct{ address, status string }{
 		{"10.98.0.100/24", "in order"},
 		{"10.98.0,101/24", "is not like"},
@@ -26,17 +26,17 @@ func TestMistypedAddress(t *testing.T) {
 		{"10.98.0.100/24", "in order"},
 		{"10.89.0.100/24", "in no subnet of this box"},
 	} {
-		s.typeIn(0, "acme setting set address "+tc.address, "")
-		s.typeIn(0, "acme status", tc.status)
-		s.typeIn(0, "ip address", "10.98.0.100/32")
+		s.runCommand(0, "acme setting set address "+tc.address, "")
+		s.runCommand(0, "acme status", tc.status)
+		s.runCommand(0, "ip address", "10.98.0.100/32")
 	}
-	s.typeIn(0, "ip address add 10.89.0.1/24 dev lan0", "")
-	s.typeIn(0, "acme setting set address 10.89.0.100/24", "") // as the refusal advises
-	s.typeIn(0, "ip address", "10.89.0.100/32")
-	s.typeIn(0, "acme status", "in order")
+	s.runCommand(0, "ip address add 10.89.0.1/24 dev lan0", "")
+	s.runCommand(0, "acme setting set address 10.89.0.100/24", "") // as the refusal advises
+	s.runCommand(0, "ip address", "10.89.0.100/32")
+	s.runCommand(0, "acme status", "in order")
 	if testenv.All() { // it takes 20 s
-		s.typeIn(0, "acme setting set address 10.88.0.100/24", "")
-		s.typeIn(0, "systemctl restart acme", "") // the box forgets the former address
-		s.typeIn(0, "acme status", "no machine has the virtual IP 10.88.0.100 … no address of its own in that subnet")
+		s.runCommand(0, "acme setting set address 10.88.0.100/24", "")
+		s.runCommand(0, "systemctl restart acme", "") // the box forgets the former address
+		s.runCommand(0, "acme status", "no machine has the virtual IP 10.88.0.100 … no address of its own in that subnet")
 	}
 }

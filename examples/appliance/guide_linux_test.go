@@ -51,12 +51,12 @@ func TestGuide(t *testing.T) {
 		}
 		if strings.HasPrefix(section, "A box dies") {
 			s.stop(2, syscall.SIGKILL)
-			s.typeIn(0, "acme events --since 1h", "voter-missing") // the journal leaves out what is over within seconds
+			s.runCommand(0, "acme events --since 1h", "voter-missing") // the journal leaves out what is over within seconds
 		}
 		for _, b := range block.FindAllStringSubmatch(section, -1) {
 			for _, step := range strings.Split("\n"+b[1], "\nbox")[1:] {
 				line, shown, _ := strings.Cut(step, "\n")
-				s.typeIn(int(line[0]-'1'), line[len("1$ "):], shown)
+				s.runCommand(int(line[0]-'1'), line[len("1$ "):], shown)
 				typed++
 			}
 		}
@@ -125,7 +125,7 @@ var (
 	looks = regexp.MustCompile(`^(curl|ip|acme (status|member ls|events))\b`)
 )
 
-func (s *site) typeIn(box int, line, shown string) {
+func (s *site) runCommand(box int, line, shown string) {
 	s.Logf("box%d$ %s", box+1, line)
 	if verb, ok := strings.CutPrefix(line, "systemctl "); ok {
 		s.stop(box, syscall.SIGTERM)

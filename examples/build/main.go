@@ -59,8 +59,8 @@ func add(ctx context.Context, tasks *recipes.Queue[Task], build string) error {
 	return nil
 }
 
-// do is where the work would be done.
-func do(ctx context.Context, c *recipes.Client, t Task) error {
+// runTask is where the work would be done.
+func runTask(ctx context.Context, c *recipes.Client, t Task) error {
 	log.Printf("%s/%s begins", t.Build, t.Step)
 	select {
 	case <-time.After(200 * time.Millisecond):
@@ -106,7 +106,7 @@ func run(ctx context.Context, builds []string) error {
 	if len(builds) > 0 {
 		return nil
 	}
-	err = tasks.Consume(ctx, 4, func(ctx context.Context, d *recipes.Delivery[Task]) error { return do(ctx, c, d.Value) })
+	err = tasks.Consume(ctx, 4, func(ctx context.Context, d *recipes.Delivery[Task]) error { return runTask(ctx, c, d.Value) })
 	if ctx.Err() != nil {
 		return nil // asked to stop
 	}

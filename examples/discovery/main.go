@@ -59,7 +59,7 @@ func main() {
 	if *replica != "" {
 		err = serve(ctx, *socket, *replica, *listen)
 	} else {
-		err = show(ctx, os.Stdout)
+		err = runDemo(ctx, os.Stdout)
 	}
 	if err != nil && ctx.Err() == nil {
 		log.Fatal(err)
@@ -85,16 +85,16 @@ func serve(ctx context.Context, socket, name, listen string) error {
 	}
 	log.Printf("%s serves at %s", name, l.Addr())
 	defer context.AfterFunc(ctx, func() {
-		soon, cancel := context.WithTimeout(context.Background(), time.Second)
+		shutdownCtx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		r.Close(soon) // first, so that nobody is sent here any more
+		r.Close(shutdownCtx) // first, so that nobody is sent here any more
 		s.GracefulStop()
 	})()
 	return s.Serve(l)
 }
 
-// show starts a node and three replicas, calls them, and kills one.
-func show(ctx context.Context, out io.Writer) error {
+// runDemo starts a node and three replicas, calls them, and kills one.
+func runDemo(ctx context.Context, out io.Writer) error {
 	n, err := node.Start(ctx, node.Config{})
 	if err != nil {
 		return err

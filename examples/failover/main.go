@@ -43,15 +43,15 @@ func serve(ctx context.Context, s recipes.Source, a Address) error {
 	}
 }
 
-// printed is an Address that only prints what happens.
-type printed struct{}
+// loggingAddress is an Address that only prints what happens.
+type loggingAddress struct{}
 
-func (printed) Up(fence int64) error {
+func (loggingAddress) Up(fence int64) error {
 	log.Printf("active, fence %d", fence)
 	return nil
 }
 
-func (printed) Down() { log.Print("not active") }
+func (loggingAddress) Down() { log.Print("not active") }
 
 func main() {
 	socket := flag.String("socket", "", "control socket of the node (default $PEER_SOCKET, or /run/peer/peer.sock)")
@@ -69,5 +69,5 @@ func run(ctx context.Context, socket string) error {
 		return err
 	}
 	defer c.Close(context.Background())
-	return serve(ctx, c, printed{})
+	return serve(ctx, c, loggingAddress{})
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// said is a program's log. A line that contains hold does not return before the test ends.
-type said struct {
+// logBuffer is a program's log. A line that contains hold does not return before the test ends.
+type logBuffer struct {
 	hold string
 	end  <-chan struct{}
 
@@ -24,27 +24,27 @@ type said struct {
 	text strings.Builder
 }
 
-func (s *said) Write(b []byte) (int, error) {
-	s.mu.Lock()
-	s.text.Write(b)
-	s.mu.Unlock()
-	if s.hold != "" && strings.Contains(string(b), s.hold) {
-		<-s.end
+func (l *logBuffer) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	l.text.Write(b)
+	l.mu.Unlock()
+	if l.hold != "" && strings.Contains(string(b), l.hold) {
+		<-l.end
 	}
 	return len(b), nil
 }
 
-func (s *said) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.text.String()
+func (l *logBuffer) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
 }
 
-func (s *said) await(t *testing.T, text string) {
+func (l *logBuffer) await(t *testing.T, text string) {
 	t.Helper()
-	for end := time.Now().Add(3 * time.Minute); !strings.Contains(s.String(), text); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(3 * time.Minute); !strings.Contains(l.String(), text); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("it has not said %q, but:\n%s", text, s)
+			t.Fatalf("it has not said %q, but:\n%s", text, l)
 		}
 	}
 }
@@ -63,8 +63,8 @@ func TestBuilderDies(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer programs.Wait()
 	defer cancel()
-	start := func(i int, docs, hold string) *said {
-		s, c := &said{hold: hold, end: ctx.Done()}, m.Node(i).Recipes()
+	start := func(i int, docs, hold string) *logBuffer {
+		s, c := &logBuffer{hold: hold, end: ctx.Done()}, m.Node(i).Recipes()
 		programs.Go(func() { serve(ctx, c, docs, log.New(s, "", 0)) })
 		return s
 	}

@@ -72,9 +72,9 @@ func run(ctx context.Context, cfg node.Config, listen string) error {
 	case <-n.Done(): // its disk has failed, say; a supervisor may start this program again
 		return n.Err()
 	case <-ctx.Done(): // asked to stop
-		soon, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		shutdownCtx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		return server.Shutdown(soon) // which ends what it has begun
+		return server.Shutdown(shutdownCtx) // which ends what it has begun
 	}
 }
 

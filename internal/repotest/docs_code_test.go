@@ -25,7 +25,7 @@ func TestDocsCode(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			source.WriteString(flat(string(b)))
+			source.WriteString(normalizeSpace(string(b)))
 		}
 	}
 	pages, err := filepath.Glob("docs/*.md")
@@ -43,7 +43,7 @@ func TestDocsCode(t *testing.T) {
 		}
 		for _, m := range goBlock.FindAllStringSubmatch(string(b), -1) {
 			pieces++
-			if !strings.Contains(source.String(), flat(m[1])) {
+			if !strings.Contains(source.String(), normalizeSpace(m[1])) {
 				t.Errorf("%s: no source file has\n%s", page, m[1])
 			}
 		}
@@ -53,7 +53,7 @@ func TestDocsCode(t *testing.T) {
 	}
 }
 
-func flat(code string) string {
+func normalizeSpace(code string) string {
 	var out strings.Builder
 	for line := range strings.Lines(code) {
 		out.WriteString(strings.Join(strings.Fields(line), " ") + "\n")

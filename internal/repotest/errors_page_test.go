@@ -43,7 +43,7 @@ func TestErrorsPage(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			found, err := sentinels(f, src)
+			found, err := sentinelRows(f, src)
 			if err != nil {
 				t.Error(err)
 			}
@@ -70,8 +70,8 @@ func TestErrorsPage(t *testing.T) {
 	}
 }
 
-// sentinels are the rows of the exported Err… variables of one file.
-func sentinels(path string, src []byte) (rows []string, err error) {
+// sentinelRows are the rows of the exported Err… variables of one file.
+func sentinelRows(path string, src []byte) (rows []string, err error) {
 	file, err := parser.ParseFile(token.NewFileSet(), path, src, parser.ParseComments|parser.SkipObjectResolution)
 	if err != nil {
 		return nil, err
@@ -105,11 +105,11 @@ func sentinels(path string, src []byte) (rows []string, err error) {
 
 func TestErrorsPageCanFail(t *testing.T) {
 	for _, doc := range []string{"", "// ErrX is it.\n", "// ErrX: it.\n// Why: so.\n", "// ErrX: it.\n// Do: this.\n", "// ErrY: it.\n// Why: so.\n// Do: this.\n"} {
-		if rows, err := sentinels("p.go", []byte("package p\n\nvar (\n"+doc+"ErrX = 1\n)\n")); err == nil {
+		if rows, err := sentinelRows("p.go", []byte("package p\n\nvar (\n"+doc+"ErrX = 1\n)\n")); err == nil {
 			t.Errorf("%q passes: %q", doc, rows)
 		}
 	}
-	rows, err := sentinels("p.go", []byte("package p\n\n// ErrX: it.\n// Why: so.\n// Do: this.\nvar ErrX = 1\n"))
+	rows, err := sentinelRows("p.go", []byte("package p\n\n// ErrX: it.\n// Why: so.\n// Do: this.\nvar ErrX = 1\n"))
 	if err != nil || len(rows) != 1 || rows[0] != "| `ErrX` | it. | so. | this. |\n" {
 		t.Errorf("%q, %v", rows, err)
 	}

@@ -20,11 +20,11 @@ const apiFile = "internal/repotest/testdata/api.txt"
 
 var update = flag.Bool("update", false, "regenerate api.txt and the generated pages")
 
-// public lists the packages on which a program may rely, from the module's root.
-var public = []string{"cmd/peer/command", "embed", "node", "node/nodetest", "recipes", "recipes/grpcresolver", "recipes/lockexec", "recipes/schedule", "recipes/setting", "vip", "zookeeper"}
+// publicPackages lists the packages on which a program may rely, from the module's root.
+var publicPackages = []string{"cmd/peer/command", "embed", "node", "node/nodetest", "recipes", "recipes/grpcresolver", "recipes/lockexec", "recipes/schedule", "recipes/setting", "vip", "zookeeper"}
 
-// unpromised reports whether a line is of package embed, and none of the names to which node refers.
-func unpromised(line string) bool {
+// isOutsideAPI reports whether a line is of package embed, and none of the names to which node refers.
+func isOutsideAPI(line string) bool {
 	name, ok := strings.CutPrefix(line, "embed: ")
 	return ok && !strings.HasPrefix(name, "type EtcdConfig ") && !strings.HasPrefix(name, "var Err")
 }
@@ -35,12 +35,12 @@ func unpromised(line string) bool {
 //	go test -run TestAPI ./internal/repotest -update
 func TestAPI(t *testing.T) {
 	var got []string
-	for _, dir := range public {
-		lines, err := exported(dir)
+	for _, dir := range publicPackages {
+		lines, err := packageExports(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
-		got = append(got, slices.DeleteFunc(lines, unpromised)...)
+		got = append(got, slices.DeleteFunc(lines, isOutsideAPI)...)
 	}
 	if *update {
 		if err := os.WriteFile(apiFile, []byte(strings.Join(got, "\n")+"\n"), 0o644); err != nil {
@@ -79,9 +79,9 @@ func difference(a, b []string) (onlyA, onlyB []string) {
 	return onlyA, onlyB
 }
 
-// exported lists the exported names of the package in dir, one a line, sorted:
+// packageExports lists the exported names of the package in dir, one a line, sorted:
 // a struct's fields and an interface's methods have lines of their own.
-func exported(dir string) ([]string, error) {
+func packageExports(dir string) ([]string, error) {
 	// ImportDir chooses the files this platform builds, and leaves out the tests.
 	pkg, err := build.ImportDir(dir, 0)
 	if err != nil {
@@ -94,7 +94,7 @@ func exported(dir string) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		found, err := exportedFrom(dir, path, src)
+		found, err := fileExports(dir, path, src)
 		if err != nil {
 			return nil, err
 		}
@@ -104,7 +104,7 @@ func exported(dir string) ([]string, error) {
 	return lines, nil
 }
 
-func exportedFrom(pkg, path string, src []byte) ([]string, error) {
+func fileExports(pkg, path string, src []byte) ([]string, error) {
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, path, src, parser.SkipObjectResolution)
 	if err != nil {
@@ -115,18 +115,18 @@ func exportedFrom(pkg, path string, src []byte) ([]string, error) {
 	for _, decl := range file.Decls {
 		switch d := decl.(type) {
 		case *ast.FuncDecl:
-			if !d.Name.IsExported() || (d.Recv != nil && !ast.IsExported(receiver(d.Recv.List[0].Type))) {
+			if !d.Name.IsExported() || (d.Recv != nil && !ast.IsExported(baseTypeName(d.Recv.List[0].Type))) {
 				continue
 			}
 			d.Doc, d.Body = nil, nil
-			add("%s", print(fset, d))
+			add("%s", formatNode(fset, d))
 		case *ast.GenDecl:
 			for _, spec := range d.Specs {
 				switch s := spec.(type) {
 				case *ast.ValueSpec:
 					for i, name := range s.Names {
 						if name.IsExported() {
-							add("%s %s%s", d.Tok, name.Name, rest(fset, d.Tok, s, i))
+							add("%s %s%s", d.Tok, name.Name, typeAndValue(fset, d.Tok, s, i))
 						}
 					}
 				case *ast.TypeSpec:
@@ -142,15 +142,15 @@ func exportedFrom(pkg, path string, src []byte) ([]string, error) {
 	return out, nil
 }
 
-// rest is what follows the name of a constant or variable: its type, and a
+// typeAndValue is what follows the name of a constant or variable: its type, and a
 // constant's value as it is written.
-func rest(fset *token.FileSet, tok token.Token, s *ast.ValueSpec, i int) string {
+func typeAndValue(fset *token.FileSet, tok token.Token, s *ast.ValueSpec, i int) string {
 	out := ""
 	if s.Type != nil {
-		out = " " + print(fset, s.Type)
+		out = " " + formatNode(fset, s.Type)
 	}
 	if tok == token.CONST && i < len(s.Values) {
-		out += " = " + print(fset, s.Values[i])
+		out += " = " + formatNode(fset, s.Values[i])
 	}
 	return out
 }
@@ -160,12 +160,12 @@ func typeLines(fset *token.FileSet, s *ast.TypeSpec) []string {
 	if s.TypeParams != nil {
 		var ps []string
 		for _, f := range s.TypeParams.List {
-			ps = append(ps, names(f)+" "+print(fset, f.Type))
+			ps = append(ps, fieldNames(f)+" "+formatNode(fset, f.Type))
 		}
 		head += "[" + strings.Join(ps, ", ") + "]"
 	}
 	if s.Assign.IsValid() {
-		return []string{head + " = " + print(fset, s.Type)}
+		return []string{head + " = " + formatNode(fset, s.Type)}
 	}
 	switch typ := s.Type.(type) {
 	case *ast.StructType:
@@ -175,12 +175,12 @@ func typeLines(fset *token.FileSet, s *ast.TypeSpec) []string {
 			if f.Tag != nil {
 				tag = " " + f.Tag.Value
 			}
-			if f.Names == nil && ast.IsExported(receiver(f.Type)) {
-				lines = append(lines, fmt.Sprintf("%s struct, embedded %s%s", head, print(fset, f.Type), tag))
+			if f.Names == nil && ast.IsExported(baseTypeName(f.Type)) {
+				lines = append(lines, fmt.Sprintf("%s struct, embedded %s%s", head, formatNode(fset, f.Type), tag))
 			}
 			for _, n := range f.Names {
 				if n.IsExported() {
-					lines = append(lines, fmt.Sprintf("%s struct, %s %s%s", head, n.Name, print(fset, f.Type), tag))
+					lines = append(lines, fmt.Sprintf("%s struct, %s %s%s", head, n.Name, formatNode(fset, f.Type), tag))
 				}
 			}
 		}
@@ -189,19 +189,19 @@ func typeLines(fset *token.FileSet, s *ast.TypeSpec) []string {
 		lines := []string{head + " interface"}
 		for _, f := range typ.Methods.List {
 			if f.Names == nil {
-				lines = append(lines, fmt.Sprintf("%s interface, embedded %s", head, print(fset, f.Type)))
+				lines = append(lines, fmt.Sprintf("%s interface, embedded %s", head, formatNode(fset, f.Type)))
 			}
 			for _, n := range f.Names {
 				// An unexported method counts: it says who may implement the interface.
-				lines = append(lines, fmt.Sprintf("%s interface, %s%s", head, n.Name, strings.TrimPrefix(print(fset, f.Type), "func")))
+				lines = append(lines, fmt.Sprintf("%s interface, %s%s", head, n.Name, strings.TrimPrefix(formatNode(fset, f.Type), "func")))
 			}
 		}
 		return lines
 	}
-	return []string{head + " " + print(fset, s.Type)}
+	return []string{head + " " + formatNode(fset, s.Type)}
 }
 
-func names(f *ast.Field) string {
+func fieldNames(f *ast.Field) string {
 	var out []string
 	for _, n := range f.Names {
 		out = append(out, n.Name)
@@ -209,15 +209,15 @@ func names(f *ast.Field) string {
 	return strings.Join(out, ", ")
 }
 
-// receiver is the bare name of a receiver's or an embedded field's type.
-func receiver(e ast.Expr) string {
+// baseTypeName is the bare name of a receiver's or an embedded field's type.
+func baseTypeName(e ast.Expr) string {
 	switch x := e.(type) {
 	case *ast.StarExpr:
-		return receiver(x.X)
+		return baseTypeName(x.X)
 	case *ast.IndexExpr:
-		return receiver(x.X)
+		return baseTypeName(x.X)
 	case *ast.IndexListExpr:
-		return receiver(x.X)
+		return baseTypeName(x.X)
 	case *ast.SelectorExpr:
 		return x.Sel.Name
 	case *ast.Ident:
@@ -226,8 +226,8 @@ func receiver(e ast.Expr) string {
 	return ""
 }
 
-// print writes a node on one line.
-func print(fset *token.FileSet, n ast.Node) string {
+// formatNode writes a node on one line.
+func formatNode(fset *token.FileSet, n ast.Node) string {
 	var b bytes.Buffer
 	if err := format.Node(&b, fset, n); err != nil {
 		return fmt.Sprintf("unprintable: %v", err)
@@ -287,7 +287,7 @@ func New[T any](v ...T) (*T, error) { return nil, nil }
 		"p: type N int",
 		"p: func New[T any](v ...T) (*T, error)",
 	}
-	got, err := exportedFrom("p", "p.go", []byte(src))
+	got, err := fileExports("p", "p.go", []byte(src))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,8 +11,8 @@ import (
 // quantity is a number with its unit.
 var quantity = regexp.MustCompile(`\d[\d,.]* (?:ms|s|×|%|MiB)`)
 
-// measured returns the quantities in the second column of each row of the tables in text.
-func measured(text string) (rows [][]string) {
+// measuredQuantities returns the quantities in the second column of each row of the tables in text.
+func measuredQuantities(text string) (rows [][]string) {
 	for line := range strings.Lines(text) {
 		if cells := strings.Split(line, "|"); len(cells) > 3 && quantity.MatchString(cells[2]) {
 			rows = append(rows, quantity.FindAllString(cells[2], -1))
@@ -34,7 +34,7 @@ func TestHeadlineFigures(t *testing.T) {
 	}
 	_, section, _ := strings.Cut(string(readme), "\n## Headline figures\n")
 	section, _, _ = strings.Cut(section, "\n## ")
-	headlines, figures := measured(section), measured(string(page))
+	headlines, figures := measuredQuantities(section), measuredQuantities(string(page))
 	if len(headlines) < 5 {
 		t.Fatalf("only %d headline figures were found", len(headlines))
 	}

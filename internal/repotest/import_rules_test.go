@@ -12,19 +12,19 @@ import (
 
 const module = "github.com/quorate/quorate"
 
-// listed is one package of the module as `go list` shows it: without its tests,
+// listedPackage is one package of the module as `go list` shows it: without its tests,
 // which may import what they like.
-type listed struct {
+type listedPackage struct {
 	ImportPath string
 	Imports    []string // direct
 	Deps       []string // direct and indirect
 	Standard   bool
 }
 
-// rule is one sentence about who may know whom. Paths of this module are written
+// importRule is one sentence about who may know whom. Paths of this module are written
 // from its root ("recipes"); a pattern that ends in "/..." stands for the package
 // and everything below it.
-type rule struct {
+type importRule struct {
 	from   string   // which of our packages it speaks about
 	except []string // and which of them it does not
 	direct bool     // only what they import themselves, not what they reach
@@ -34,13 +34,13 @@ type rule struct {
 	why    string
 }
 
-var rules = []rule{
+var importRules = []importRule{
 	{from: "recipes/...", forbid: []string{"go.etcd.io/etcd/server/v3/...", "github.com/hashicorp/memberlist/...", "go.etcd.io/bbolt/...", "go.etcd.io/raft/v3/..."},
 		why: "the recipes run on any etcd client, so a program without a member must not pay for a server"},
-	{from: "recipes/...", forbid: ours("embed/...", "bootstrap", "node", "cmd/..."),
+	{from: "recipes/...", forbid: modulePaths("embed/...", "bootstrap", "node", "cmd/..."),
 		why: "leaves do not know each other; node joins them"},
-	{from: "recipes/schedule", direct: true, forbid: ours("recipes/internal/...", "recipes/setting/...", "internal/..."),
-		allow: ours("internal/etcderr", "internal/observe", "internal/problem"),
+	{from: "recipes/schedule", direct: true, forbid: modulePaths("recipes/internal/...", "recipes/setting/...", "internal/..."),
+		allow: modulePaths("internal/etcderr", "internal/observe", "internal/problem"),
 		why:   "it is built on the exported names of recipes, as a user's program would be"},
 	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: []string{"github.com/netresearch/go-cron/...", "github.com/robfig/cron/..."},
 		why: "a schedule takes its times from an interface, so a program chooses its own parser, or none"},
@@ -48,35 +48,35 @@ var rules = []rule{
 		why: "settings and schedules do not know each other; each stands on recipes alone"},
 	{from: "recipes/setting", direct: true, forbid: []string{module + "/recipes/internal/..."},
 		why: "what can be built on the exported names of recipes is, so that users can build the like"},
-	{from: "...", except: []string{"zookeeper/...", "cmd/peer/...", "examples/mounted-cli", "examples/appliance"}, forbid: ours("zookeeper/..."),
+	{from: "...", except: []string{"zookeeper/...", "cmd/peer/...", "examples/mounted-cli", "examples/appliance"}, forbid: modulePaths("zookeeper/..."),
 		why: "a program links the ZooKeeper port only if it imports it"},
 	{from: "...", except: []string{"vip", "cmd/peer/...", "examples/mounted-cli", "examples/vip", "examples/appliance"}, forbid: []string{module + "/vip", "github.com/mdlayher/..."},
 		why: "a program links netlink only if it imports package vip"},
-	{from: "vip", forbid: ours("embed/...", "bootstrap/...", "node/..."),
+	{from: "vip", forbid: modulePaths("embed/...", "bootstrap/...", "node/..."),
 		why: "a virtual IP needs only the recipes"},
-	{from: "zookeeper/...", forbid: append(ours("embed/...", "bootstrap/...", "recipes/...", "node/..."), "go.etcd.io/etcd/server/v3/..."),
+	{from: "zookeeper/...", forbid: append(modulePaths("embed/...", "bootstrap/...", "recipes/...", "node/..."), "go.etcd.io/etcd/server/v3/..."),
 		why: "the ZooKeeper port needs only an etcd client"},
 	{from: "zookeeper/internal/...", direct: true, forbid: []string{"time", "os", "math/rand/...", "crypto/rand", "go.etcd.io/etcd/...", module + "/internal/..."},
 		why: "all nodes compute the tree from the log alone"},
 	{from: "bootstrap/...", forbid: []string{"go.etcd.io/etcd/...", "go.etcd.io/raft/v3/...", "go.etcd.io/bbolt/..."},
 		why: "how a process gets into a cluster is decided before any etcd exists, and proved without one"},
-	{from: "bootstrap/...", forbid: ours("embed/...", "recipes/...", "node", "cmd/..."),
+	{from: "bootstrap/...", forbid: modulePaths("embed/...", "recipes/...", "node", "cmd/..."),
 		why: "leaves do not know each other; node joins them"},
-	{from: "embed/...", forbid: ours("bootstrap", "recipes/...", "node", "cmd/..."),
+	{from: "embed/...", forbid: modulePaths("bootstrap", "recipes/...", "node", "cmd/..."),
 		why: "leaves do not know each other; node joins them"},
-	{from: "internal/...", forbid: ours("recipes/...", "kinds/...", "embed/...", "bootstrap/...", "node/...", "cmd/..."),
+	{from: "internal/...", forbid: modulePaths("recipes/...", "kinds/...", "embed/...", "bootstrap/...", "node/...", "cmd/..."),
 		why: "internal is the ground floor: it knows nothing above it"},
-	{from: "kinds/...", forbid: ours("embed/...", "bootstrap/...", "node/...", "cmd/..."),
+	{from: "kinds/...", forbid: modulePaths("embed/...", "bootstrap/...", "node/...", "cmd/..."),
 		why: "what shows all recipes at once stands on recipes, and needs no node"},
 	{from: "node/internal/...", forbid: []string{module + "/node", module + "/node/nodetest/..."},
 		why: "node is the face: the machinery below it does not know Node"},
-	{from: "node/internal/...", forbid: ours(inNode(features...)...),
+	{from: "node/internal/...", forbid: modulePaths(nodeInternalPaths(features...)...),
 		why: "the core knows no feature, and no feature knows another; node joins them"},
-	{from: "node/internal/...", forbid: ours("node/internal/core"),
+	{from: "node/internal/...", forbid: modulePaths("node/internal/core"),
 		why: "a feature names what it needs of the core in an interface, so that it is tested alone"},
-	{from: "internal/pki/...", only: ours("internal/pki/...", "internal/problem"),
+	{from: "internal/pki/...", only: modulePaths("internal/pki/...", "internal/problem"),
 		why: "keys and certificates are reviewed as one small whole on the standard library"},
-	{from: "internal/problem", only: ours("internal/problem"),
+	{from: "internal/problem", only: modulePaths("internal/problem"),
 		why: "everybody imports it, so it imports nobody"},
 	{from: "...", except: []string{"embed/..."}, direct: true, forbid: []string{"go.etcd.io/etcd/server/v3/...", "go.etcd.io/raft/v3/..."},
 		why: "each foreign giant is known by exactly one package: etcd's server by embed"},
@@ -86,7 +86,7 @@ var rules = []rule{
 		why: "answering DNS questions belongs to the command, and to one package of it"},
 	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: []string{"github.com/urfave/cli/v2/..."},
 		why: "a program that links a node must not get a command-line library with it"},
-	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: ours("cmd/..."),
+	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: modulePaths("cmd/..."),
 		why: "library first: whatever peer does is an exported call below it"},
 	{from: "...", except: []string{"node/nodetest/...", "examples/...", "internal/testenv", "node/internal/env/envtest"}, forbid: []string{module + "/node/internal/env/envtest", module + "/internal/testenv", module + "/internal/lan", module + "/internal/wallclock", "testing", "testing/...", "go.uber.org/goleak/...", "github.com/rogpeppe/go-internal/...", module + "/node/nodetest/..."},
 		why: "what serves tests stays out of programs"},
@@ -95,22 +95,22 @@ var rules = []rule{
 // features are the packages below node/internal that node joins to the core.
 var features = []string{"apps", "backup", "members", "pairer", "records", "rekey", "served", "takeover"}
 
-func inNode(names ...string) (paths []string) {
+func nodeInternalPaths(names ...string) (paths []string) {
 	for _, name := range names {
 		paths = append(paths, "node/internal/"+name+"/...")
 	}
 	return paths
 }
 
-func ours(patterns ...string) []string {
+func modulePaths(patterns ...string) []string {
 	for i, p := range patterns {
 		patterns[i] = module + "/" + p
 	}
 	return patterns
 }
 
-// TestDirection holds who may know whom (the map is in doc.go).
-func TestDirection(t *testing.T) {
+// TestImportRules holds who may know whom (the map is in doc.go).
+func TestImportRules(t *testing.T) {
 	out, err := exec.Command("go", "list", "-json=ImportPath,Imports,Deps,Standard", "./...").Output()
 	if err != nil {
 		t.Fatalf("list the module's packages: %v\n%s", err, stderr(err))
@@ -123,15 +123,15 @@ func TestDirection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, v := range violations(pkgs, rules, std) {
+	for _, v := range findViolations(pkgs, importRules, std) {
 		t.Error(v)
 	}
 }
 
-func parseList(r io.Reader) ([]listed, error) {
-	var pkgs []listed
+func parseList(r io.Reader) ([]listedPackage, error) {
+	var pkgs []listedPackage
 	for d := json.NewDecoder(r); ; {
-		var p listed
+		var p listedPackage
 		if err := d.Decode(&p); err == io.EOF {
 			return pkgs, nil
 		} else if err != nil {
@@ -160,15 +160,15 @@ func stderr(err error) string {
 	return ""
 }
 
-// violations is the whole check, without the go command: what the rules say
+// findViolations is the whole check, without the go command: what the rules say
 // against this list. A rule that speaks about no package is itself a violation,
 // for it would hold forever after a rename.
-func violations(pkgs []listed, rules []rule, std map[string]bool) []string {
+func findViolations(pkgs []listedPackage, rules []importRule, std map[string]bool) []string {
 	var out []string
 	for _, r := range rules {
 		met := false
 		for _, p := range pkgs {
-			if !matches(ours(r.from)[0], p.ImportPath) || slices.ContainsFunc(r.except, func(e string) bool { return matches(ours(e)[0], p.ImportPath) }) {
+			if !matches(modulePaths(r.from)[0], p.ImportPath) || slices.ContainsFunc(r.except, func(e string) bool { return matches(modulePaths(e)[0], p.ImportPath) }) {
 				continue
 			}
 			met = true
@@ -201,18 +201,18 @@ func matches(pattern, path string) bool {
 	return path+"/" == base || strings.HasPrefix(path, base)
 }
 
-// TestDirectionCanFail breaks each rule once, on a made-up list.
-func TestDirectionCanFail(t *testing.T) {
+// TestImportRulesCanFail breaks each rule once, on a made-up list.
+func TestImportRulesCanFail(t *testing.T) {
 	std := map[string]bool{"fmt": true, "testing": true}
-	sound := func() []listed {
-		var pkgs []listed
+	sound := func() []listedPackage {
+		var pkgs []listedPackage
 		for _, p := range []string{"recipes", "bootstrap", "embed", "node", "node/nodetest", "internal/pki", "internal/problem", "cmd/peer", "cmd/peer/command", "recipes/schedule", "recipes/setting", "kinds",
 			"node/internal/core", "node/internal/backup", "node/internal/diagnosis", "zookeeper", "zookeeper/internal/tree", "vip"} {
-			pkgs = append(pkgs, listed{ImportPath: module + "/" + p, Imports: []string{"fmt"}, Deps: []string{"fmt"}})
+			pkgs = append(pkgs, listedPackage{ImportPath: module + "/" + p, Imports: []string{"fmt"}, Deps: []string{"fmt"}})
 		}
 		return pkgs
 	}
-	if v := violations(sound(), rules, std); len(v) != 0 {
+	if v := findViolations(sound(), importRules, std); len(v) != 0 {
 		t.Fatalf("a sound list is refused: %q", v)
 	}
 	for _, c := range []struct {
@@ -249,24 +249,24 @@ func TestDirectionCanFail(t *testing.T) {
 		{"embed", "testing", true, "stays out of programs"},
 	} {
 		pkgs := sound()
-		i := slices.IndexFunc(pkgs, func(p listed) bool { return p.ImportPath == module+"/"+c.pkg })
+		i := slices.IndexFunc(pkgs, func(p listedPackage) bool { return p.ImportPath == module+"/"+c.pkg })
 		pkgs[i].Deps = append(pkgs[i].Deps, c.dep)
 		if !c.indirect {
 			pkgs[i].Imports = append(pkgs[i].Imports, c.dep)
 		}
-		got := violations(pkgs, rules, std)
+		got := findViolations(pkgs, importRules, std)
 		if !slices.ContainsFunc(got, func(v string) bool { return strings.Contains(v, c.want) && strings.Contains(v, c.dep) }) {
 			t.Errorf("%s with %s: the rule %q stays silent; said: %q", c.pkg, c.dep, c.want, got)
 		}
 	}
-	gone := slices.DeleteFunc(sound(), func(p listed) bool { return strings.HasPrefix(p.ImportPath, module+"/recipes") })
-	if v := violations(gone, rules, std); !slices.ContainsFunc(v, func(s string) bool { return strings.Contains(s, `"recipes/..."`) }) {
+	gone := slices.DeleteFunc(sound(), func(p listedPackage) bool { return strings.HasPrefix(p.ImportPath, module+"/recipes") })
+	if v := findViolations(gone, importRules, std); !slices.ContainsFunc(v, func(s string) bool { return strings.Contains(s, `"recipes/..."`) }) {
 		t.Errorf("a rule about a package that is gone stays silent: %q", v)
 	}
 	// An indirect path to the server is node's and peer's right.
 	pkgs := sound()
 	pkgs[3].Deps = append(pkgs[3].Deps, "go.etcd.io/etcd/server/v3/embed")
-	if v := violations(pkgs, rules, std); len(v) != 0 {
+	if v := findViolations(pkgs, importRules, std); len(v) != 0 {
 		t.Errorf("node may reach the server through embed, but: %q", v)
 	}
 }

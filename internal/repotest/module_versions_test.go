@@ -6,18 +6,18 @@ import (
 	"testing"
 )
 
-var required = regexp.MustCompile(`(?m)^(?:require )?\s*([\w./-]+\.[\w./-]+) (v\S+)`)
+var requireLine = regexp.MustCompile(`(?m)^(?:require )?\s*([\w./-]+\.[\w./-]+) (v\S+)`)
 
 // The modules beside this one have its dependencies in the same versions. With another
 // golang.org/x/sys in one of them, Go compiles etcd, gRPC and all that stands on it once more.
-func TestOneVersion(t *testing.T) {
+func TestModulesShareVersions(t *testing.T) {
 	versions := func(file string) map[string]string {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
 		found := map[string]string{}
-		for _, m := range required.FindAllStringSubmatch(string(text), -1) {
+		for _, m := range requireLine.FindAllStringSubmatch(string(text), -1) {
 			found[m[1]] = m[2]
 		}
 		return found

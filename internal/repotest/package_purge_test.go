@@ -9,7 +9,7 @@ import (
 )
 
 // Purging empties a data directory that is a disk of its own, and goes on to the secret.
-func TestPurgeOfAMount(t *testing.T) {
+func TestPurgeMountedDataDir(t *testing.T) {
 	if exec.Command("unshare", "-rm", "true").Run() != nil {
 		t.Skip("it needs a mount namespace")
 	}

@@ -33,11 +33,11 @@ they are numbered. This page is generated from the source.
 
 // The parts of the page, in their order.
 const (
-	ofNode      = "A node"
-	ofStart     = "A member that does not start"
-	ofSite      = "The program and the site"
-	ofZooKeeper = "The ZooKeeper port of an application"
-	ofForming   = "Forming and joining a cluster"
+	sectionNode      = "A node"
+	sectionStart     = "A member that does not start"
+	sectionAdvisory  = "The program and the site"
+	sectionZooKeeper = "The ZooKeeper port of an application"
+	sectionBootstrap = "Forming and joining a cluster"
 )
 
 // A wording is one text of a code in the source.
@@ -47,41 +47,41 @@ type wording struct {
 	sentinel                 string // of problem.Refuse; empty if the wording is a literal
 }
 
-// onlyErrors are the packages of a node whose problems are answers to requests.
-var onlyErrors = []string{"node/internal/api", "node/internal/appport", "node/internal/files", "node/internal/records"}
+// requestErrorPackages are the packages of a node whose problems are answers to requests.
+var requestErrorPackages = []string{"node/internal/api", "node/internal/appport", "node/internal/files", "node/internal/records"}
 
-// The status shows why the member does not start. These packages make such errors, with any sentinel but notAtStart.
+// The status shows why the member does not start. These packages make such errors, with any sentinel but nonStartupErrors.
 var (
-	startsMember = []string{"embed", "embed/internal/failure", "embed/memberdir"}
-	notAtStart   = []string{"ErrSnapshot", "ErrGoverned"}
+	startupPackages  = []string{"embed", "embed/internal/failure", "embed/memberdir"}
+	nonStartupErrors = []string{"ErrSnapshot", "ErrGoverned"}
 )
 
 // needsRow reports whether the wording stands where the problems of a status are written.
 func (w wording) needsRow() bool {
-	if slices.Contains(startsMember, w.dir) {
-		return !slices.Contains(notAtStart, w.sentinel)
+	if slices.Contains(startupPackages, w.dir) {
+		return !slices.Contains(nonStartupErrors, w.sentinel)
 	}
 	top, _, _ := strings.Cut(w.dir, "/")
-	return slices.Contains([]string{"node", "bootstrap", "zookeeper"}, top) && !slices.Contains(onlyErrors, w.dir) && w.sentinel == ""
+	return slices.Contains([]string{"node", "bootstrap", "zookeeper"}, top) && !slices.Contains(requestErrorPackages, w.dir) && w.sentinel == ""
 }
 
-func (w wording) part() string {
+func (w wording) section() string {
 	switch {
 	case problem.Is(w.code, problem.Advisory):
-		return ofSite
-	case slices.Contains(startsMember, w.dir):
-		return ofStart
+		return sectionAdvisory
+	case slices.Contains(startupPackages, w.dir):
+		return sectionStart
 	case strings.HasPrefix(w.dir, "zookeeper"):
-		return ofZooKeeper
+		return sectionZooKeeper
 	case strings.HasPrefix(w.dir, "bootstrap"):
-		return ofForming
+		return sectionBootstrap
 	}
-	return ofNode
+	return sectionNode
 }
 
-// wordingsOfTable returns the texts of all codes in the table. It fails the test for a code without a row, and
+// collectWordings returns the texts of all codes in the table. It fails the test for a code without a row, and
 // for a row without a text.
-func wordingsOfTable(t *testing.T) (all []wording) {
+func collectWordings(t *testing.T) (all []wording) {
 	codes := problem.Codes()
 	elsewhere := map[string][]wording{}
 	err := filepath.WalkDir(".", func(dir string, d fs.DirEntry, err error) error {
@@ -91,7 +91,7 @@ func wordingsOfTable(t *testing.T) (all []wording) {
 		if slices.Contains([]string{".git", "cluster-test", "cmd", "examples", "testdata"}, d.Name()) {
 			return filepath.SkipDir
 		}
-		found, err := problemsOf(dir)
+		found, err := parseWordings(dir)
 		for _, w := range found {
 			switch {
 			case !w.needsRow():
@@ -119,13 +119,13 @@ func wordingsOfTable(t *testing.T) (all []wording) {
 	return all
 }
 
-// onPage keeps one wording for each error of a start, since those of one code differ little.
-func onPage(all []wording) []wording {
-	shown := slices.DeleteFunc(slices.Clone(all), func(w wording) bool { return w.part() == ofStart })
+// selectForPage keeps one wording for each error of a start, since those of one code differ little.
+func selectForPage(all []wording) []wording {
+	shown := slices.DeleteFunc(slices.Clone(all), func(w wording) bool { return w.section() == sectionStart })
 	slices.SortFunc(all, func(a, b wording) int { return strings.Compare(a.what+" "+a.do, b.what+" "+b.do) })
 	for _, w := range all {
-		told := slices.ContainsFunc(shown, func(s wording) bool { return s.code == w.code })
-		if !told && !problem.Is(w.code, problem.Refusal) {
+		isListed := slices.ContainsFunc(shown, func(s wording) bool { return s.code == w.code })
+		if !isListed && !problem.Is(w.code, problem.Refusal) {
 			shown = append(shown, w)
 		}
 	}
@@ -137,10 +137,10 @@ func formatRow(code string, wordings []wording) string {
 	var cases [][3]string
 	for _, w := range wordings {
 		why := namePlaceholders(w.why)
-		if blank(w.why) {
+		if isBlank(w.why) {
 			why = "the message names the cause"
 		}
-		cases = append(cases, [3]string{namePlaceholders(w.what), why, commands(namePlaceholders(w.do))})
+		cases = append(cases, [3]string{namePlaceholders(w.what), why, formatCommands(namePlaceholders(w.do))})
 	}
 	slices.SortFunc(cases, func(a, b [3]string) int { return slices.Compare(a[:], b[:]) })
 	cases = slices.Compact(cases)
@@ -150,7 +150,7 @@ func formatRow(code string, wordings []wording) string {
 		var texts []string
 		numbers := map[string][]string{}
 		for i, c := range cases {
-			text := cell(c[column])
+			text := escapeCell(c[column])
 			if numbers[text] == nil {
 				texts = append(texts, text)
 			}
@@ -169,22 +169,22 @@ func formatRow(code string, wordings []wording) string {
 // TestProblemsPage holds that the table and the page have every problem that a node can show.
 func TestProblemsPage(t *testing.T) {
 	byCode := map[string][]wording{}
-	for _, w := range onPage(wordingsOfTable(t)) {
-		if blank(w.do) {
+	for _, w := range selectForPage(collectWordings(t)) {
+		if isBlank(w.do) {
 			t.Errorf("%s: the page would have no advice for %s; give Do a text that the source knows", w.dir, w.code)
 		}
 		byCode[w.code] = append(byCode[w.code], w)
 	}
 	var page strings.Builder
 	page.WriteString(problemsHead)
-	for _, part := range []string{ofNode, ofStart, ofSite, ofZooKeeper, ofForming} {
-		fmt.Fprintf(&page, "\n## %s\n\n", part)
-		if part == ofSite {
+	for _, section := range []string{sectionNode, sectionStart, sectionAdvisory, sectionZooKeeper, sectionBootstrap} {
+		fmt.Fprintf(&page, "\n## %s\n\n", section)
+		if section == sectionAdvisory {
 			page.WriteString("The node works in spite of these, so `Health().Well` stays true, and no probe fails.\n\n")
 		}
 		page.WriteString("| code | what is wrong | why | what to do |\n|---|---|---|---|\n")
 		for _, code := range slices.Sorted(maps.Keys(byCode)) {
-			if slices.ContainsFunc(byCode[code], func(w wording) bool { return w.part() == part }) {
+			if slices.ContainsFunc(byCode[code], func(w wording) bool { return w.section() == section }) {
 				page.WriteString(formatRow(code, byCode[code]))
 				delete(byCode, code) // it stands only in the first of its parts
 			}
@@ -212,8 +212,8 @@ var (
 
 // A product's customer reads the first sentence of a problem, and types the commands of its advice. That
 // sentence may say "quorum" and "leader", which operators search for, but none of raft's other terms.
-func TestProblemsSpeakToTheCustomer(t *testing.T) {
-	for _, w := range wordingsOfTable(t) {
+func TestProblemSummariesAvoidJargon(t *testing.T) {
+	for _, w := range collectWordings(t) {
 		if problem.Is(w.code, problem.Refusal) {
 			continue
 		}
@@ -226,9 +226,9 @@ func TestProblemsSpeakToTheCustomer(t *testing.T) {
 	}
 }
 
-// problemsOf are the wordings of one package: each call of problem.Refuse, and each composite literal that has a What,
+// parseWordings are the wordings of one package: each call of problem.Refuse, and each composite literal that has a What,
 // with the Code beside it or the key of the map in which it stands.
-func problemsOf(dir string) ([]wording, error) {
+func parseWordings(dir string) ([]wording, error) {
 	paths, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
 		return nil, err
@@ -252,18 +252,18 @@ func problemsOf(dir string) ([]wording, error) {
 		if err != nil {
 			return nil, err
 		}
-		for code, lits := range literals(file) {
+		for code, lits := range findProblemLiterals(file) {
 			for _, l := range lits {
-				what, do := texts.say(l["What"]), texts.say(l["Do"])
-				if blank(what) {
+				what, do := texts.evalText(l["What"]), texts.evalText(l["Do"])
+				if isBlank(what) {
 					continue // told by what it carries
 				}
-				if blank(do) {
-					do = texts.advice(l["Do"], enclosing(file, l["What"]))
+				if isBlank(do) {
+					do = texts.findAdvice(l["Do"], enclosingBody(file, l["What"]))
 				}
-				w := wording{dir: dir, code: code, what: what, why: texts.say(l["Why"]), do: do, quotesError: errorText.MatchString(types.ExprString(l["What"]))}
-				if blank(w.why) {
-					w.why = texts.findCause(l["Why"], enclosing(file, l["What"]))
+				w := wording{dir: dir, code: code, what: what, why: texts.evalText(l["Why"]), do: do, quotesError: errorText.MatchString(types.ExprString(l["What"]))}
+				if isBlank(w.why) {
+					w.why = texts.findCause(l["Why"], enclosingBody(file, l["What"]))
 				}
 				if l["Err"] != nil {
 					w.sentinel = lastName(l["Err"])
@@ -275,8 +275,8 @@ func problemsOf(dir string) ([]wording, error) {
 	return rows, nil
 }
 
-// commands sets the commands of an advice in code font, as the status page does.
-func commands(do string) string {
+// formatCommands sets the commands of an advice in code font, as the status page does.
+func formatCommands(do string) string {
 	var b strings.Builder
 	for _, p := range problem.Pieces(do) {
 		if p.Command {
@@ -288,8 +288,8 @@ func commands(do string) string {
 	return b.String()
 }
 
-// literals are the fields of all problems in a file, by their code.
-func literals(file *ast.File) map[string][]map[string]ast.Expr {
+// findProblemLiterals are the fields of all problems in a file, by their code.
+func findProblemLiterals(file *ast.File) map[string][]map[string]ast.Expr {
 	found := map[string][]map[string]ast.Expr{}
 	var visit func(n ast.Node, code string)
 	visit = func(n ast.Node, code string) {
@@ -304,7 +304,7 @@ func literals(file *ast.File) map[string][]map[string]ast.Expr {
 			case *ast.CallExpr:
 				if name := types.ExprString(n.Fun); name == "problem.Refuse" || name == "problem.RefuseCause" {
 					texts := n.Args[len(n.Args)-4:]
-					own := constants{}.say(texts[0])
+					own := constants{}.evalText(texts[0])
 					found[own] = append(found[own], map[string]ast.Expr{"Err": n.Args[0], "What": texts[1], "Why": texts[2], "Do": texts[3]})
 				}
 			case *ast.CompositeLit:
@@ -365,37 +365,37 @@ func (c constants) read(pattern, prefix string) error {
 	return nil
 }
 
-// say is the text of an expression as far as the source knows it.
-func (c constants) say(e ast.Expr) string {
+// evalText is the text of an expression as far as the source knows it.
+func (c constants) evalText(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.BasicLit:
 		if text, err := strconv.Unquote(e.Value); err == nil && e.Kind == token.STRING {
 			return text
 		}
 	case *ast.BinaryExpr:
-		return c.say(e.X) + c.say(e.Y)
+		return c.evalText(e.X) + c.evalText(e.Y)
 	case *ast.Ident:
 		if text, ok := c[e.Name]; ok {
-			return c.say(text)
+			return c.evalText(text)
 		}
 	case *ast.SelectorExpr:
 		if x, ok := e.X.(*ast.Ident); ok && c[x.Name+"."+e.Sel.Name] != nil {
-			return c.say(c[x.Name+"."+e.Sel.Name])
+			return c.evalText(c[x.Name+"."+e.Sel.Name])
 		}
 	case *ast.CallExpr:
 		if f, ok := e.Fun.(*ast.SelectorExpr); ok && f.Sel.Name == "Sprintf" {
-			return c.expandFormat(c.say(e.Args[0]), e.Args[1:])
+			return c.expandFormat(c.evalText(e.Args[0]), e.Args[1:])
 		} else if ok && f.Sel.Name == "cure" { // the general advice of a reason
-			return c.say(e.Args[0])
+			return c.evalText(e.Args[0])
 		}
 	}
 	return markUnknown(e)
 }
 
-func blank(text string) bool { return strings.TrimSpace(unknown.ReplaceAllString(text, "")) == "" }
+func isBlank(text string) bool { return strings.TrimSpace(unknown.ReplaceAllString(text, "")) == "" }
 
-// enclosing returns the body of the innermost function around e.
-func enclosing(file *ast.File, e ast.Expr) (body ast.Node) {
+// enclosingBody returns the body of the innermost function around e.
+func enclosingBody(file *ast.File, e ast.Expr) (body ast.Node) {
 	body = file
 	ast.Inspect(file, func(n ast.Node) bool {
 		if n == nil || n.Pos() > e.Pos() || n.End() < e.End() {
@@ -412,14 +412,14 @@ func enclosing(file *ast.File, e ast.Expr) (body ast.Node) {
 	return body
 }
 
-// advice is for a Do that is put together at run time. It has each text that the code may choose.
-func (c constants) advice(do ast.Expr, body ast.Node) string {
+// findAdvice is for a Do that is put together at run time. It has each text that the code may choose.
+func (c constants) findAdvice(do ast.Expr, body ast.Node) string {
 	if do == nil { // it is set after the literal
 		do = &ast.SelectorExpr{X: ast.NewIdent("p"), Sel: ast.NewIdent("Do")}
 	}
 	var all []string
-	for _, text := range c.choices(do, body, 0) {
-		if !blank(text) && !slices.Contains(all, text) {
+	for _, text := range c.possibleTexts(do, body, 0) {
+		if !isBlank(text) && !slices.Contains(all, text) {
 			all = append(all, text)
 		}
 	}
@@ -443,25 +443,25 @@ func (c constants) advice(do ast.Expr, body ast.Node) string {
 func (c constants) findCause(why ast.Expr, body ast.Node) string {
 	switch why.(type) {
 	case *ast.Ident, *ast.BinaryExpr:
-		all := c.choices(why, body, 0)
+		all := c.possibleTexts(why, body, 0)
 		if len(all) == 1 {
 			return all[0]
 		}
-		if known := slices.DeleteFunc(all, blank); len(known) > 0 {
+		if known := slices.DeleteFunc(all, isBlank); len(known) > 0 {
 			return "for example, " + known[0]
 		}
 	}
 	return ""
 }
 
-// choices follows e through the assignments in body, and into the functions that it calls.
-func (c constants) choices(e ast.Expr, body ast.Node, depth int) (all []string) {
-	const deepest = 5
+// possibleTexts follows e through the assignments in body, and into the functions that it calls.
+func (c constants) possibleTexts(e ast.Expr, body ast.Node, depth int) (all []string) {
+	const maxDepth = 5
 	assigned := func(to, value ast.Expr, adds bool) {
 		if lastName(to) != lastName(e) {
 			return
 		}
-		texts := c.choices(value, body, depth+1)
+		texts := c.possibleTexts(value, body, depth+1)
 		if !adds {
 			all = append(all, texts...)
 		} else if all != nil {
@@ -470,26 +470,26 @@ func (c constants) choices(e ast.Expr, body ast.Node, depth int) (all []string) 
 	}
 	switch x := e.(type) {
 	case *ast.BinaryExpr:
-		return []string{c.choices(x.X, body, depth)[0] + c.choices(x.Y, body, depth)[0]}
+		return []string{c.possibleTexts(x.X, body, depth)[0] + c.possibleTexts(x.Y, body, depth)[0]}
 	case *ast.CallExpr:
 		if types.ExprString(x.Fun) == "r.cure" {
-			return c.choices(x.Args[0], body, depth)
+			return c.possibleTexts(x.Args[0], body, depth)
 		}
 		f, _ := c[types.ExprString(x.Fun)+"()"].(*ast.FuncLit)
 		if f == nil {
 			f, _ = c[lastName(x.Fun)+"()"].(*ast.FuncLit)
 		}
-		if f == nil || lastName(x.Fun) == "Error" || depth >= deepest || !blank(c.say(e)) {
+		if f == nil || lastName(x.Fun) == "Error" || depth >= maxDepth || !isBlank(c.evalText(e)) {
 			break
 		}
 		ast.Inspect(f.Body, func(n ast.Node) bool {
 			if r, ok := n.(*ast.ReturnStmt); ok && len(r.Results) == 1 {
-				all = append(all, c.choices(r.Results[0], f.Body, depth+1)...)
+				all = append(all, c.possibleTexts(r.Results[0], f.Body, depth+1)...)
 			}
 			return true
 		})
 	case *ast.Ident, *ast.SelectorExpr:
-		if depth >= deepest {
+		if depth >= maxDepth {
 			break
 		}
 		ast.Inspect(body, func(n ast.Node) bool {
@@ -511,7 +511,7 @@ func (c constants) choices(e ast.Expr, body ast.Node, depth int) (all []string) 
 		})
 	}
 	if all == nil {
-		return []string{c.say(e)}
+		return []string{c.evalText(e)}
 	}
 	return all
 }
@@ -522,8 +522,8 @@ func lastName(e ast.Expr) string {
 	return name[strings.LastIndexByte(name, '.')+1:]
 }
 
-// cell is the text as one cell of a table.
-func cell(text string) string {
+// escapeCell is the text as one cell of a table.
+func escapeCell(text string) string {
 	return strings.NewReplacer("|", `\|`, "<", "&lt;", "\n", " ").Replace(text)
 }
 
@@ -533,9 +533,9 @@ func TestProblemsPageCanFail(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := constants{"known": &ast.BasicLit{Kind: token.STRING, Value: `"so"`}}
-	found := literals(file)
+	found := findProblemLiterals(file)
 	for code, want := range map[string]string{"by-key": "a NAME of N%", "own": "so"} {
-		if l := found[code]; len(l) != 1 || namePlaceholders(c.say(l[0]["What"])) != want {
+		if l := found[code]; len(l) != 1 || namePlaceholders(c.evalText(l[0]["What"])) != want {
 			t.Errorf("%s: %d literals, want %q", code, len(l), want)
 		}
 	}

@@ -36,7 +36,7 @@ func (c constants) expandFormat(format string, args []ast.Expr) string {
 		if next > len(args) || strings.ContainsAny(v, "dfo") {
 			return "‹number›"
 		}
-		return c.say(args[next-1])
+		return c.evalText(args[next-1])
 	})
 }
 

@@ -13,9 +13,9 @@ import (
 	"testing"
 )
 
-// hostsOwn lists what belongs to the program that links us, by import path: its
+// processGlobals lists what belongs to the program that links us, by import path: its
 // life, its signals, its logger, its default mux, registry and flags.
-var hostsOwn = map[string][]string{
+var processGlobals = map[string][]string{
 	"os":        {"Exit"},
 	"syscall":   {"Exit"},
 	"os/signal": {"Notify", "NotifyContext", "Ignore", "Reset", "Stop"},
@@ -34,9 +34,9 @@ var hostsOwn = map[string][]string{
 	"golang.org/x/sys/unix":          {"Exit"},
 }
 
-// TestHostManners reads the source: outside the binary, the examples and the
+// TestNoProcessGlobals reads the source: outside the binary, the examples and the
 // tests nothing touches what is the host program's own.
-func TestHostManners(t *testing.T) {
+func TestNoProcessGlobals(t *testing.T) {
 	seen := 0
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -55,7 +55,7 @@ func TestHostManners(t *testing.T) {
 			return nil
 		}
 		seen++
-		found, err := touches(path, nil)
+		found, err := findGlobalUses(path, nil)
 		if err != nil {
 			return err
 		}
@@ -72,9 +72,9 @@ func TestHostManners(t *testing.T) {
 	}
 }
 
-// touches lists the uses of hostsOwn in one file, as calls or as values. src is
+// findGlobalUses lists the uses of processGlobals in one file, as calls or as values. src is
 // as for parser.ParseFile.
-func touches(path string, src any) ([]string, error) {
+func findGlobalUses(path string, src any) ([]string, error) {
 	fset := token.NewFileSet()
 	file, err := parser.ParseFile(fset, path, src, parser.SkipObjectResolution)
 	if err != nil {
@@ -90,7 +90,7 @@ func touches(path string, src any) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		if _, ok := hostsOwn[p]; !ok {
+		if _, ok := processGlobals[p]; !ok {
 			continue
 		}
 		name := p[strings.LastIndex(p, "/")+1:]
@@ -108,7 +108,7 @@ func touches(path string, src any) ([]string, error) {
 		if !ok {
 			return true
 		}
-		if x, ok := sel.X.(*ast.Ident); ok && slices.Contains(hostsOwn[names[x.Name]], sel.Sel.Name) {
+		if x, ok := sel.X.(*ast.Ident); ok && slices.Contains(processGlobals[names[x.Name]], sel.Sel.Name) {
 			say(sel, names[x.Name]+"."+sel.Sel.Name)
 		}
 		return true
@@ -116,8 +116,8 @@ func touches(path string, src any) ([]string, error) {
 	return out, nil
 }
 
-// TestHostMannersCanFail shows the scan what it must see, and what it must not.
-func TestHostMannersCanFail(t *testing.T) {
+// TestNoProcessGlobalsCanFail shows the scan what it must see, and what it must not.
+func TestNoProcessGlobalsCanFail(t *testing.T) {
 	for _, c := range []struct {
 		name, body string
 		want       int
@@ -132,7 +132,7 @@ func TestHostMannersCanFail(t *testing.T) {
 		{"own mux", `import "net/http"; func f() { m := http.NewServeMux(); m.HandleFunc("/x", nil) }`, 0},
 		{"another Exit", `type T struct{}; func (T) Exit(int) {}; var os T; func f() { os.Exit(1) }`, 0},
 	} {
-		got, err := touches(c.name+".go", "package p; "+c.body)
+		got, err := findGlobalUses(c.name+".go", "package p; "+c.body)
 		if err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}

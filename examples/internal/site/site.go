@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// patience bounds every wait. It is long because machines of tests are busy.
-const patience = 2 * time.Minute
+// waitTimeout bounds every wait. It is long because machines of tests are busy.
+const waitTimeout = 2 * time.Minute
 
 // A Site is three machines, numbered from 0, each with a node and with programs on it.
 type Site struct {
@@ -42,13 +42,13 @@ func New(t *testing.T, packages ...string) *Site {
 	if err := build(s.bin, append([]string{"github.com/quorate/quorate/cmd/peer"}, packages...)...); err != nil {
 		t.Fatal(err)
 	}
-	s.power()
+	s.startNodes()
 	return s
 }
 
-func (s *Site) power() {
+func (s *Site) startNodes() {
 	s.nodes = s.launch(0, "peer", "dev", "--nodes", "3", "--dir", s.dir)
-	s.nodes.Says(s.t, "ready in")
+	s.nodes.WaitFor(s.t, "ready in")
 }
 
 // Command is a program on machine i, by the last element of its path. All programs have the
@@ -81,8 +81,8 @@ func (s *Site) Start(i int, name string, args ...string) *Program {
 	return p
 }
 
-// Everywhere starts a program on each machine.
-func (s *Site) Everywhere(name string, args ...string) (all []*Program) {
+// StartOnAll starts a program on each machine.
+func (s *Site) StartOnAll(name string, args ...string) (all []*Program) {
 	for i := range s.programs {
 		all = append(all, s.Start(i, name, args...))
 	}
@@ -95,7 +95,7 @@ func (s *Site) launch(i int, name string, args ...string) *Program {
 	if err := p.cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}
-	p.Stop = sync.OnceFunc(func() { p.end(s.t) })
+	p.Stop = sync.OnceFunc(func() { p.terminate(s.t) })
 	s.t.Cleanup(p.Stop)
 	return p
 }
@@ -120,15 +120,15 @@ func (s *Site) Stop() {
 	all.Wait()
 }
 
-// Forget replaces all three nodes by new ones, which know nothing. The programs run on.
-func (s *Site) Forget() {
+// WipeCluster replaces all three nodes by new ones, which know nothing. The programs run on.
+func (s *Site) WipeCluster() {
 	s.nodes.Stop()
 	for i := range s.programs {
 		if err := os.RemoveAll(filepath.Join(s.dir, fmt.Sprint("n", i+1))); err != nil {
 			s.t.Fatal(err)
 		}
 	}
-	s.power()
+	s.startNodes()
 }
 
 // A Program is a process, and what it has printed.
@@ -149,8 +149,8 @@ func (p *Program) Write(b []byte) (int, error) {
 	return p.out.Write(b)
 }
 
-// Said returns what re has matched so far, each time: its last group, if it has one.
-func (p *Program) Said(re string) (all []string) {
+// Matches returns what re has matched so far, each time: its last group, if it has one.
+func (p *Program) Matches(re string) (all []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, m := range regexp.MustCompile(re).FindAllStringSubmatch(p.out.String(), -1) {
@@ -159,15 +159,15 @@ func (p *Program) Said(re string) (all []string) {
 	return all
 }
 
-// Says waits until re matches.
-func (p *Program) Says(t *testing.T, re string) {
+// WaitFor waits until re matches.
+func (p *Program) WaitFor(t *testing.T, re string) {
 	t.Helper()
-	Eventually(t, func() bool { return len(p.Said(re)) > 0 }, p)
+	Eventually(t, func() bool { return len(p.Matches(re)) > 0 }, p)
 }
 
-func (p *Program) end(t *testing.T) {
+func (p *Program) terminate(t *testing.T) {
 	p.cmd.Process.Signal(syscall.SIGTERM) // an interrupt is ignored if the test runs in a shell's background
-	hung := time.AfterFunc(patience, func() { p.cmd.Process.Kill() })
+	hung := time.AfterFunc(waitTimeout, func() { p.cmd.Process.Kill() })
 	defer hung.Stop()
 	if err := p.cmd.Wait(); err != nil && !p.killed {
 		t.Errorf("%s ended with %v:\n%s", p.name, err, p.out.String())
@@ -177,13 +177,13 @@ func (p *Program) end(t *testing.T) {
 // Eventually waits until ok. If that takes too long, it shows what the programs have printed.
 func Eventually(t *testing.T, ok func() bool, programs ...*Program) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for !ok() {
 		select {
 		case <-ctx.Done():
 			for _, p := range programs {
-				t.Errorf("%s has said:\n%s", p.name, p.Said("(?s).*"))
+				t.Errorf("%s has said:\n%s", p.name, p.Matches("(?s).*"))
 			}
 			t.FailNow()
 		case <-time.After(20 * time.Millisecond):
