@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/examples/internal/site"
 )
 
-// What needs a failed task waits, also while a machine dies. It goes on when the task is done or
-// waived, and is removed when the task is dropped.
+// buildGraph checks that the dependents of a failed task stay blocked across a machine failure. They run when the task
+// is done or waived, and are removed when it is dropped.
 func buildGraph(t *testing.T, s *site.Site) func(*testing.T) {
 	all := s.StartOnAll("build")
 	shows := func(t *testing.T, want string) {

@@ -1,4 +1,4 @@
-// Package examples_test runs the examples as people do: as processes, on three nodes.
+// Package examples_test runs the examples as processes, on three nodes.
 package examples_test
 
 import (
@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A useCase brings a program into the middle of its work. What it returns looks at the rest,
-// after the second machine has lost its power.
+// A useCase starts a program's work. The function that it returns checks the outcome after the second machine is
+// killed.
 type useCase struct {
 	name  string
 	begin func(t *testing.T, s *site.Site) (end func(t *testing.T))
@@ -38,7 +38,7 @@ var useCases = []useCase{
 	{"index-build", indexBuild},
 }
 
-// shortCases are how many use cases, the last ones, end soon: they begin right before the machine dies.
+// shortCases is the number of use cases, at the end of the list, that finish quickly. They start right before the kill.
 const shortCases = 2
 
 func TestMain(m *testing.M) { os.Exit(testenv.Parallel{M: m}.Run()) }
@@ -70,7 +70,7 @@ func TestUseCases(t *testing.T) {
 	t.Run("without a majority", func(t *testing.T) { testWithoutQuorum(t, s) })
 }
 
-// runInParallel does a part of the first n use cases, all at the same time.
+// runInParallel runs one phase of the first n use cases concurrently.
 func runInParallel(t *testing.T, n int, part func(i int) func(*testing.T)) {
 	for i, u := range useCases[:n] {
 		if do := part(i); do != nil {
@@ -82,8 +82,7 @@ func runInParallel(t *testing.T, n int, part func(i int) func(*testing.T)) {
 	}
 }
 
-// dependOnSources tells the go command that the result depends on all sources, none of which this
-// test links. Else it would repeat an old result after a change.
+// dependOnSources makes the test cache depend on all sources, which this test builds but does not link.
 func dependOnSources(t *testing.T) {
 	err := filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
 		if d != nil && d.IsDir() && d.Name() == ".git" {
@@ -96,7 +95,7 @@ func dependOnSources(t *testing.T) {
 	}
 }
 
-// All processes go by one configuration, whatever becomes of it.
+// configCenter checks that all processes follow each configuration change.
 func configCenter(t *testing.T, s *site.Site) func(*testing.T) {
 	all := s.StartOnAll("config-center")
 	expect := func(t *testing.T, what string) {
@@ -121,7 +120,7 @@ func configCenter(t *testing.T, s *site.Site) func(*testing.T) {
 	}
 }
 
-// Letters wait, also while a machine dies, until there is a reason to send them.
+// batch checks that letters wait for the queue's condition, across a machine failure.
 func batch(t *testing.T, s *site.Site) func(*testing.T) {
 	all := s.StartOnAll("batch")
 	sent := func(names ...string) func() bool {
@@ -142,7 +141,7 @@ func batch(t *testing.T, s *site.Site) func(*testing.T) {
 	}
 }
 
-// The logs of each machine are collected by one of the collectors that live, and each has as many.
+// logCollectors checks that the sources are divided evenly among the live collectors.
 func logCollectors(t *testing.T, s *site.Site) func(*testing.T) {
 	all := s.StartOnAll("log-collectors")
 	shared := func(machines ...string) func() bool {
@@ -175,7 +174,7 @@ func logCollectors(t *testing.T, s *site.Site) func(*testing.T) {
 	}
 }
 
-// Each report is made once, by whoever lives.
+// leaderJobs checks that each report is made once.
 func leaderJobs(t *testing.T, s *site.Site) func(*testing.T) {
 	all := s.StartOnAll("leader-jobs")
 	reports := func(n int) func() bool {
@@ -192,7 +191,7 @@ func leaderJobs(t *testing.T, s *site.Site) func(*testing.T) {
 	}
 }
 
-// Each page is indexed, whichever worker lives. A page that cannot be added is an error, for scripts.
+// workqueue checks that every page is indexed despite a worker's death, and that a failed enqueue is an error.
 func workqueue(t *testing.T, s *site.Site) func(*testing.T) {
 	s.StartOnAll("workqueue")
 	if out, err := s.Command(0, "workqueue", strings.Repeat("x", 300)).CombinedOutput(); err == nil {
@@ -207,7 +206,7 @@ func workqueue(t *testing.T, s *site.Site) func(*testing.T) {
 	}
 }
 
-// When the builder dies, another one builds, and all that live have its index.
+// indexBuild checks that another builder replaces a dead one, and that all live machines get its index.
 func indexBuild(t *testing.T, s *site.Site) func(*testing.T) {
 	docs, err := filepath.Abs("../docs")
 	if err != nil {
@@ -222,7 +221,7 @@ func indexBuild(t *testing.T, s *site.Site) func(*testing.T) {
 	}
 }
 
-// sortedMatches is what the programs have said together, sorted.
+// sortedMatches returns the matches of re in the output of all programs.
 func sortedMatches(all []*site.Program, re string) (lines []string) {
 	for _, p := range all {
 		lines = append(lines, p.Matches(re)...)

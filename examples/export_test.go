@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/examples/internal/site"
 )
 
-// An export moves on when its machine dies. The other machines report it, wait for it and cancel it.
+// export checks that a job fails over, and that other machines can look it up, wait for it and cancel it.
 func export(t *testing.T, s *site.Site) func(*testing.T) {
 	request := func(t *testing.T, p *site.Program, method, path string) string {
 		t.Helper()

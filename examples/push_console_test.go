@@ -8,8 +8,8 @@ import (
 	"github.com/quorate/quorate/examples/internal/site"
 )
 
-// Both of two quick messages reach each worker. The console says "done" only when a worker that died
-// has come back and has done its part.
+// pushConsole checks that two rapid messages reach each worker, and that the console prints "done" only after a dead
+// worker has returned and caught up.
 func pushConsole(t *testing.T, s *site.Site) func(*testing.T) {
 	var workers []*site.Program
 	for i := range 3 {

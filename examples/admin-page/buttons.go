@@ -20,10 +20,10 @@ type admin struct {
 	undo        atomic.Pointer[string] // the name of the data that the last restore has replaced
 }
 
-// errStale refuses a button on a page that was open for long: its reader has agreed to something else.
+// errStale rejects a button on an outdated page, since the user agreed to something else.
 var errStale = errors.New("things have changed since that page was shown, so nothing was done; please read it again")
 
-// The note stands for the product's data.
+// The note represents the product's data.
 const noteKey = "/acme/note"
 
 func (a *admin) readNote(ctx context.Context, _ *http.Request, v *view) error {
@@ -52,10 +52,10 @@ func (a *admin) writeNote(ctx context.Context, r *http.Request, v *view) error {
 	return nil
 }
 
-// A joinRequest asks whether a machine that knows the code may join.
+// A joinRequest asks the user to admit a machine that knows the code.
 type joinRequest struct {
 	node.Applicant
-	ID     string // so that a yes on an old page lets no other machine in
+	ID     string // keeps an outdated page from admitting another machine
 	answer chan bool
 }
 
@@ -99,7 +99,7 @@ func (a *admin) unpair(ctx context.Context, _ *http.Request, v *view) error {
 	if problemOf(err).Code != "pair-beside" {
 		return err
 	}
-	if err := a.n.Leave(ctx, node.LeaveOptions{Force: true}); err != nil { // the others count on it
+	if err := a.n.Leave(ctx, node.LeaveOptions{Force: true}); err != nil { // it is still a member
 		return err
 	}
 	return a.n.Unpair(ctx)
@@ -110,7 +110,7 @@ func (a *admin) remove(ctx context.Context, r *http.Request, v *view) error {
 	return a.n.Remove(ctx, r.FormValue("id"))
 }
 
-// previewTakeOver changes nothing: without Lost, TakeOver only says what would happen.
+// previewTakeOver is a dry run: without Lost, TakeOver changes nothing.
 func (a *admin) previewTakeOver(ctx context.Context, _ *http.Request, v *view) (err error) {
 	v.TakeOver, err = a.n.TakeOver(ctx)
 	return err
@@ -128,7 +128,7 @@ func (a *admin) takeOver(ctx context.Context, r *http.Request, v *view) error {
 	return err
 }
 
-// giveUpData is the other choice of a machine that has stopped after a take-over.
+// giveUpData rejoins a machine that has stopped after a take-over.
 func (a *admin) giveUpData(ctx context.Context, _ *http.Request, v *view) error {
 	if !(view{Status: a.n.Status()}).Has("taken-over") {
 		return errStale
@@ -141,11 +141,11 @@ func (a *admin) backup(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Disposition", `attachment; filename="acme-`+time.Now().Format("2006-01-02-1504")+`.backup"`)
 	if err := a.n.Snapshot(r.Context(), w); err != nil {
 		log.Print("backup: ", err)
-		panic(http.ErrAbortHandler) // so that nobody takes a part for the whole
+		panic(http.ErrAbortHandler) // a truncated download must not look complete
 	}
 }
 
-// report also works while this machine does not: it needs no majority.
+// report downloads the support report, which needs no quorum.
 func (a *admin) report(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Disposition", `attachment; filename="acme-report-`+time.Now().Format("2006-01-02-1504")+`.zip"`)
 	if err := a.n.Report(r.Context(), w); err != nil {

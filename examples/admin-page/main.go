@@ -1,10 +1,9 @@
-// Admin-page is a product for customers without a shell. On its own web page they pair two or three
-// machines, go on after the loss of one, make and restore backups, change the secret, and save a
-// report for support.
+// Admin-page is a product for customers without a shell. On its web page they pair two or three machines, recover from
+// the loss of one, make and restore backups, rotate the secret, and save a support report.
 //
 //	go run ./examples/admin-page /tmp/acme    # and open http://localhost:8080
 //
-// buttons.go and secret.go have the calls of the node, page.html the pages, and words.go the advice.
+// buttons.go and secret.go call the node, page.html has the pages, and messages.go the advice.
 package main
 
 import (
@@ -57,7 +56,7 @@ func run(ctx context.Context, cfg node.Config, listen string) error {
 	log.Print("open http://", l.Addr())
 	server := &http.Server{Handler: routes(n)} // in practice behind the product's login
 	defer context.AfterFunc(ctx, func() { server.Close() })()
-	go func() { <-n.Done(); server.Close() }() // a service manager starts the product again
+	go func() { <-n.Done(); server.Close() }() // a supervisor restarts the product
 	if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
@@ -96,16 +95,16 @@ func routes(n *node.Node) http.Handler {
 type view struct {
 	node.Status
 	node.Pairing
-	Question *joinRequest        // a machine that waits to be let in
+	Question *joinRequest        // a machine that awaits admission
 	Changing bool                // the secret is being changed
 	Note     *string             // the product's data; nil if it was not read
 	TakeOver node.TakeOverReport // what a take-over would do
-	Step     node.SecretStep     // the code for which a change of the secret waits
+	Step     node.SecretStep     // the code that a secret rotation waits for
 	Undo     bool                // a restore has just been done
 
-	Err  error    // why the button has done nothing
-	Done []string // what the button has done, in place of the page
-	next string   // the path to which the browser goes in place of the page
+	Err  error    // why the action failed
+	Done []string // the action's result, shown instead of the page
+	next string   // redirect target
 }
 
 // page calls do, which may be nil, and shows the named page.
@@ -117,7 +116,9 @@ func (a *admin) page(name string, do func(context.Context, *http.Request, *view)
 		if do != nil {
 			v.Err = do(ctx, r, v)
 		}
-		v.Status, v.Pairing, v.Question = a.n.Status(), a.n.Pairing(), a.joinRequest.Load()
+		v.Status = a.n.Status()
+		v.Pairing = a.n.Pairing()
+		v.Question = a.joinRequest.Load()
 		if c := a.change.Load(); c != nil {
 			v.Changing = !c.done.Load()
 		}

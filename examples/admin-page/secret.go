@@ -13,7 +13,7 @@ import (
 
 var errBusy = errors.New("the secret is still being changed; the overview leads to that change")
 
-// A secretChange is one call of ChangeSecret. It outlasts a request, since it may wait for a person with codes.
+// A secretChange is one call of ChangeSecret. It outlives the request, since it may wait for the user to enter codes.
 type secretChange struct {
 	step   atomic.Pointer[node.SecretStep]
 	done   atomic.Bool // result and err are set
@@ -28,7 +28,7 @@ func (a *admin) changeSecret(ctx context.Context, r *http.Request, v *view) erro
 	if (last != nil && !last.done.Load()) || !a.change.CompareAndSwap(last, c) {
 		return errBusy
 	}
-	go func() { // it ends with the node
+	go func() { // exits when the node closes
 		c.result, c.err = a.n.ChangeSecret(context.Background(), opts)
 		c.done.Store(true)
 	}()

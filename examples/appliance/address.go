@@ -17,14 +17,14 @@ import (
 	"github.com/quorate/quorate/vip"
 )
 
-// holdAddress competes for the address in the setting "address". If the box loses that setting, as after unpair, it
-// gives the address up.
+// holdAddress campaigns for the virtual IP in the setting "address". It releases the address if the setting disappears,
+// as after unpair.
 //
-// A mistyped value is refused: the status says so, and the former address stays. An address outside this box's subnets
-// counts as mistyped if the former address is inside one. Without such a former address, the box waits for the new
-// subnet, since DHCP may be late.
+// A mistyped value is rejected and reported in the status, and the former address stays. An address outside the local
+// subnets counts as mistyped if the former address is inside one. Otherwise the machine waits for the new subnet, since
+// DHCP may be late.
 func holdAddress(ctx context.Context, n *node.Node) {
-	var held atomic.Value // the netip.Prefix for which this box competes
+	var held atomic.Value // the netip.Prefix being campaigned for
 	held.Store(netip.Prefix{})
 	release := func() {}
 	defer func() { release() }()
@@ -34,7 +34,7 @@ func holdAddress(ctx context.Context, n *node.Node) {
 			continue
 		}
 		last = s
-		n.Recipes().NoteSetting("address", recipes.Applied{}) // ends the refusal of an earlier version
+		n.Recipes().NoteSetting("address", recipes.Applied{}) // clears the rejection of an earlier version
 		refuse := func(why error) {
 			n.Recipes().NoteSetting("address", recipes.Applied{Version: s.Number, Refused: true, Error: why.Error()})
 		}
@@ -61,13 +61,13 @@ func holdAddress(ctx context.Context, n *node.Node) {
 			if err := campaign(holding, n, address); err != nil {
 				refuse(err)
 				held.Store(former)
-				_ = campaign(holding, n, former) // the refusal is shown already
+				_ = campaign(holding, n, former) // the rejection is already reported
 			}
 		}()
 	}
 }
 
-// inOwnSubnet reports whether one of this box's subnets contains the address.
+// inOwnSubnet reports whether a local subnet contains address.
 func inOwnSubnet(address netip.Prefix) bool {
 	own, _ := net.InterfaceAddrs() // after an error the list is empty
 	return slices.ContainsFunc(own, func(a net.Addr) bool {
@@ -76,7 +76,7 @@ func inOwnSubnet(address netip.Prefix) bool {
 	})
 }
 
-// campaign holds the address, if there is one, until ctx ends. It returns an error if this box cannot.
+// campaign competes for the address, if there is one, until ctx is done. It fails if this machine cannot hold it.
 func campaign(ctx context.Context, n *node.Node, address netip.Prefix) error {
 	if !address.IsValid() {
 		return nil

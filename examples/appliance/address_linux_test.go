@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A mistyped address does not take the working one away in silence.
+// TestMistypedAddress checks that a typo does not silently remove the working address.
 func TestMistypedAddress(t *testing.T) {
 	testenv.Long(t)
 	l, err := lan.New(1)

@@ -26,9 +26,8 @@ func TestMain(m *testing.M) {
 
 var block = regexp.MustCompile("(?ms)^```console\n(.*?)^```\n")
 
-// TestGuide types the commands of docs/appliance.md on boxes in namespaces, and stands in for systemd. What
-// the page shows below a command must be in its output, with anything in the place of … and of a code. Unless
-// all cases run, it ends before the second box.
+// TestGuide runs the commands of docs/appliance.md in namespaces, and stands in for systemd. Each must print what the
+// page shows, where … and pairing codes match anything. Unless all cases run, it stops before pairing.
 func TestGuide(t *testing.T) {
 	testenv.Long(t)
 	page, err := os.ReadFile("../../docs/appliance.md")
@@ -49,7 +48,7 @@ func TestGuide(t *testing.T) {
 		if strings.HasPrefix(section, "Pair") && !testenv.All() {
 			break
 		}
-		if strings.HasPrefix(section, "A box dies") {
+		if strings.HasPrefix(section, "Replace a failed machine") {
 			s.stop(2, syscall.SIGKILL)
 			s.runCommand(0, "acme events --since 1h", "voter-missing") // the journal leaves out what is over within seconds
 		}
@@ -121,7 +120,7 @@ func (s *site) stop(box int, how syscall.Signal) {
 var (
 	pairingCode = regexp.MustCompile(`\b\w{4}-\w{4}-\w{4}\b`)
 	gap         = regexp.MustCompile(` ?… ?`)
-	// A person repeats these until they show what has just been ordered.
+	// These commands are retried until they show the latest change.
 	looks = regexp.MustCompile(`^(curl|ip|acme (status|member ls|events))\b`)
 )
 

@@ -1,5 +1,5 @@
-// Appliance is the product of docs/appliance.md, acme: one binary and no configuration. Boxes are paired
-// by a code, one of them has the virtual IP, and each serves the status page to the customer.
+// Appliance is acme, the product of docs/appliance.md: one binary and no configuration. Machines are paired by a code,
+// one of them holds the virtual IP, and each serves the status page.
 //
 //	acme serve
 //	acme status
@@ -57,12 +57,12 @@ func serve(c *cli.Context) error {
 		return nil
 	case err := <-failed:
 		return err
-	case <-n.Done(): // the service manager starts the product again
+	case <-n.Done(): // a supervisor restarts the product
 		return n.Err()
 	}
 }
 
-// login stands for the product's own. Without a password nobody gets in.
+// login stands in for the product's authentication. It admits nobody until a password is set.
 func login(n *node.Node, next http.Handler) http.Handler {
 	password := setting.New(n, "password", "")
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -1,6 +1,5 @@
-// Batch sends letters together, since each trip to the post office costs the same. The letters wait
-// in a queue. It opens when five letters are there, when the letter called "last" is there, or on
-// request.
+// Batch sends letters in batches, using a condition queue. The queue opens when it has five letters, when the letter
+// "last" arrives, or on request.
 //
 //	go run ./cmd/peer dev --nodes 3       # paste its export line into two more terminals
 //	go run ./examples/batch               # sends what the queue lets through; start several
@@ -44,19 +43,19 @@ func run(ctx context.Context, args []string) error {
 	if len(args) == 0 {
 		err := letters.Consume(ctx, 1, func(_ context.Context, d *recipes.Delivery[string]) error {
 			log.Print("sending the letter to ", d.Value)
-			return nil // an error, or the end of this process, leaves the letter to another one
+			return nil // after an error or a crash, the letter is redelivered
 		})
 		if ctx.Err() != nil {
-			return nil // asked to stop
+			return nil // shutting down
 		}
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // without a majority it would wait for one
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // without quorum it would block
 	defer cancel()
 	switch {
 	case args[0] == "add" && len(args) > 1:
 		for _, to := range args[1:] {
-			// With an ID the same letter twice, within ten minutes, is one letter.
+			// The ID deduplicates the letter for ten minutes.
 			if _, err := letters.Enqueue(ctx, to, recipes.ItemOptions{ID: to}); err != nil {
 				return err
 			}

@@ -1,5 +1,5 @@
-// Build runs a graph of tasks on several machines. Each task begins when those that it needs are
-// done. The tests fail here, so nothing is published until somebody has dealt with that.
+// Build runs a task graph on several machines. Each task starts when its dependencies are done. The tests fail here, so
+// nothing is published until an operator intervenes.
 //
 //	go run ./cmd/peer dev --nodes 3        # paste its export line into two more terminals
 //	go run ./examples/build                # a worker; start several
@@ -29,7 +29,7 @@ type Task struct {
 	Step  string `json:"step"`
 }
 
-// steps are the graph. Each step is listed after the steps that it needs.
+// steps is the graph, in topological order.
 var steps = []struct {
 	name  string
 	needs []string
@@ -42,7 +42,7 @@ var steps = []struct {
 	{"publish", []string{"test", "package"}},
 }
 
-// add enqueues the tasks of a build. They have IDs, so it may be repeated if it fails half way.
+// add enqueues the tasks of a build. Their IDs make it safe to retry.
 func add(ctx context.Context, tasks *recipes.Queue[Task], build string) error {
 	refs := map[string]string{}
 	for _, step := range steps {
@@ -59,7 +59,7 @@ func add(ctx context.Context, tasks *recipes.Queue[Task], build string) error {
 	return nil
 }
 
-// runTask is where the work would be done.
+// runTask simulates the work.
 func runTask(ctx context.Context, c *recipes.Client, t Task) error {
 	log.Printf("%s/%s begins", t.Build, t.Step)
 	select {
@@ -70,7 +70,7 @@ func runTask(ctx context.Context, c *recipes.Client, t Task) error {
 	if t.Step == "test" {
 		fixed, err := c.Etcd().Get(ctx, "/builds/"+t.Build+"/fixed")
 		if err != nil {
-			return err // again after a while
+			return err // retried with backoff
 		}
 		if fixed.Count == 0 {
 			log.Printf("%s/%s has failed", t.Build, t.Step)
@@ -96,8 +96,14 @@ func run(ctx context.Context, builds []string) error {
 		return err
 	}
 	defer c.Close(context.WithoutCancel(ctx))
-	// However many workers there are, four tasks run at the same time at most.
-	tasks := recipes.NewQueue[Task](c, "builds", recipes.QueueOptions{AtOnce: 4, TTL: 3 * time.Second, RecoverPanics: true, RetryUndecodable: true, MaxDead: 1000})
+	// At most four tasks run concurrently across all workers.
+	tasks := recipes.NewQueue[Task](c, "builds", recipes.QueueOptions{
+		AtOnce:           4,
+		TTL:              3 * time.Second,
+		RecoverPanics:    true,
+		RetryUndecodable: true,
+		MaxDead:          1000,
+	})
 	for _, build := range builds {
 		if err := add(ctx, tasks, build); err != nil {
 			return err
@@ -108,7 +114,7 @@ func run(ctx context.Context, builds []string) error {
 	}
 	err = tasks.Consume(ctx, 4, func(ctx context.Context, d *recipes.Delivery[Task]) error { return runTask(ctx, c, d.Value) })
 	if ctx.Err() != nil {
-		return nil // asked to stop
+		return nil // shutting down
 	}
 	return err
 }

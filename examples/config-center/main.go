@@ -1,6 +1,5 @@
-// Config-center keeps the limits that all processes of a program share, on any machine. A change
-// reaches them at once, without a restart. A former version can be brought back. After a deletion
-// the default applies again.
+// Config-center shares limits among all processes of a program. A change reaches them without a restart, and can be
+// rolled back. After a deletion the default applies again.
 //
 //	go run ./cmd/peer dev --nodes 3      # paste its export line into two more terminals
 //	go run ./examples/config-center      # a process that goes by the limits; start several
@@ -30,8 +29,7 @@ type Limits struct {
 	Block []string `json:"block"` // addresses that are not served
 }
 
-// Validate is called before this program writes a value, and before it shows one that came from
-// elsewhere.
+// Validate is called before this program writes a value, and before it accepts one from another process.
 func (l Limits) Validate() error {
 	if l.RPS <= 0 {
 		return fmt.Errorf("%d requests a second: must be more than 0", l.RPS)
@@ -60,7 +58,7 @@ func run(ctx context.Context, args []string) error {
 		if err != nil || len(args) > 1 {
 			return errors.New("usage: config-center [REQUESTS_A_SECOND]")
 		}
-		ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // without a majority it would wait for one
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // without quorum it would block
 		defer cancel()
 		_, err = limits.Update(ctx, func(l *Limits) error { l.RPS = rps; return nil })
 		return err
@@ -75,5 +73,5 @@ func run(ctx context.Context, args []string) error {
 		}
 		log.Printf("version %d: %d requests a second, blocked: %q", now.Number, now.Value.RPS, now.Value.Block)
 	}
-	return nil // asked to stop
+	return nil // shutting down
 }

@@ -1,7 +1,6 @@
-// Controller-agents keeps the gateways of several environments configured. The truth is a table
-// in SQLite. Controllers write it into the cluster, one of them at a time, and write it again if
-// the cluster has lost it. Each gateway has an agent, which follows the configuration of its
-// environment and reports the result.
+// Controller-agents keeps the gateways of several environments configured. The source of truth is an SQLite table. The
+// leading controller writes it into the cluster, and again if the cluster loses it. Each gateway's agent applies its
+// environment's configuration, and reports the result.
 //
 //	go run ./cmd/peer dev --nodes 3    # paste its export line into more terminals, and there:
 //	cd examples/controller-agents      # a module of its own, since it needs a driver
@@ -68,7 +67,7 @@ func run(ctx context.Context, args []string) error {
 	return errors.New("usage: controller-agents agent ENVIRONMENT NAME | controller | set ENVIRONMENT TEXT")
 }
 
-// untilStopped maps the result of a call that ends only on request or by a failure.
+// untilStopped returns err, unless the program is shutting down.
 func untilStopped(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
@@ -76,7 +75,7 @@ func untilStopped(ctx context.Context, err error) error {
 	return err
 }
 
-// agent lets a gateway follow its environment. After an error the gateway goes on as it was.
+// agent applies an environment's configuration to a gateway. After an error the gateway keeps the previous one.
 func agent(ctx context.Context, c *recipes.Client, env, name string) error {
 	me, err := c.Register(ctx, recipes.Instance{Service: "agents/" + env, ID: name, Addr: recipes.NoAddr})
 	if err != nil {

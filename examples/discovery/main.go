@@ -66,7 +66,7 @@ func main() {
 	}
 }
 
-// serve is a replica: it answers, and is registered, until ctx ends.
+// serve runs and registers a replica until ctx is done.
 func serve(ctx context.Context, socket, name, listen string) error {
 	c, err := node.Dial(ctx, socket, recipes.Options{TTL: 2 * time.Second})
 	if err != nil {
@@ -87,7 +87,7 @@ func serve(ctx context.Context, socket, name, listen string) error {
 	defer context.AfterFunc(ctx, func() {
 		shutdownCtx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		r.Close(shutdownCtx) // first, so that nobody is sent here any more
+		r.Close(shutdownCtx) // deregister first, so that no new calls arrive
 		s.GracefulStop()
 	})()
 	return s.Serve(l)
@@ -135,7 +135,7 @@ func runDemo(ctx context.Context, out io.Writer) error {
 	return callUntil(ctx, conn, n, out, 2)
 }
 
-// callUntil calls until that many replicas are registered and each has answered.
+// callUntil calls until want replicas are registered and each has responded.
 func callUntil(ctx context.Context, conn *grpc.ClientConn, n *node.Node, out io.Writer, want int) error {
 	for answered := map[string]bool{}; ; {
 		registered, _ := n.Service("greeter").List()

@@ -29,7 +29,7 @@ func (a *vip) Up(fence int64) error {
 
 func (a *vip) Down() {}
 
-// When the active box is killed, the other has the address within TTL + 1 s.
+// TestFailover checks that the standby has the address within TTL + 1 s after the active machine is killed.
 func TestFailover(t *testing.T) {
 	nodetest.Virtual(t, 50, func(t *testing.T, v *nodetest.VirtualNode) {
 		address := &vip{up: make(chan int64, 1)}

@@ -1,6 +1,5 @@
-// Failover keeps one active box among several: whoever holds the lock has the
-// address, and the others wait. The example exists for its test, which runs the take-over fifty
-// times on a real etcd server in virtual time.
+// Failover keeps one machine active among several: the lock's holder has the address, and the others wait. The example
+// exists for its test, which fails over fifty times on a real etcd server in virtual time.
 //
 //	go run ./examples/failover
 package main
@@ -18,14 +17,14 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// An Address is what exactly one box should have, such as a virtual IP.
+// An Address is a resource that exactly one machine should hold, such as a virtual IP.
 type Address interface {
-	Up(fence int64) error // refuses a fence below one it has seen
+	Up(fence int64) error // rejects a fencing token lower than it has seen
 	Down()
 }
 
-// serve has the address up whenever this process holds the lock, until ctx
-// ends. It runs on a node, on a client of the node's socket, and in tests.
+// serve keeps the address up whenever this process holds the lock, until ctx is done. It runs on a node, on a dialled
+// client, and in tests.
 func serve(ctx context.Context, s recipes.Source, a Address) error {
 	vip := s.Recipes().Mutex("vip", recipes.LockOptions{TTL: 2 * time.Second})
 	for {

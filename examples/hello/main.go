@@ -18,7 +18,7 @@ func main() {
 	defer n.Close()
 
 	err = n.Mutex("migrate").Do(ctx, func(ctx context.Context, h *recipes.Held) error {
-		log.Print("I hold the lock") // ctx ends before another process can hold it
+		log.Print("I hold the lock") // ctx is cancelled before another process can hold it
 		return nil
 	})
 	if err != nil {

@@ -1,6 +1,5 @@
-// Index-build has one machine build a search index, which all machines get. If the builder
-// dies half way, another one begins, and nobody has seen anything of the first index. If it dies
-// later, a new machine gets the index from the others.
+// Index-build builds a search index on one machine, and distributes it to all. If the builder dies midway, another
+// starts over, and nobody sees the partial index. If it dies later, a new machine gets the index from the others.
 //
 //	go run ./cmd/peer dev --nodes 3       # paste its export line into more terminals
 //	go run ./examples/index-build docs    # indexes the files in docs; start several, and kill the one that builds
@@ -79,7 +78,7 @@ func serve(ctx context.Context, c *recipes.Client, docs string, log *log.Logger)
 	})
 }
 
-// build writes into dir, for each word, the files in which it stands.
+// build writes an inverted index of docs into dir.
 func build(ctx context.Context, docs, dir string, log *log.Logger) error {
 	index := map[string][]string{}
 	err := filepath.WalkDir(docs, func(file string, d fs.DirEntry, err error) error {

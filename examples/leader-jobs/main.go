@@ -1,5 +1,4 @@
-// Leader-jobs does the scheduled jobs of a program that runs on several machines: each time
-// on one of them, whichever are alive, and never two at a time.
+// Leader-jobs runs scheduled jobs on several machines. Each run happens on one live machine, and runs never overlap.
 //
 //	go run ./cmd/peer dev --nodes 3       # paste its export line into more terminals
 //	go run ./examples/leader-jobs         # start several, and kill one
@@ -23,7 +22,7 @@ import (
 )
 
 func main() {
-	flag.Parse() // answers -h, and refuses what does not exist
+	flag.Parse() // handles -h, and rejects unknown flags
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx); err != nil && ctx.Err() == nil {

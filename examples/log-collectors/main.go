@@ -1,6 +1,5 @@
-// Log-collectors share among themselves the machines whose logs they collect. The machines are
-// listed in a tree of keys, topic by topic, with the address of each. Whenever a machine or a
-// collector comes or goes, the work is divided again.
+// Log-collectors divide log sources among themselves. The sources are keys, grouped by topic, whose values are
+// addresses. The work is rebalanced whenever a source or a collector comes or goes.
 //
 //	go run ./cmd/peer dev --nodes 3       # paste its export line into two more terminals
 //	go run ./examples/log-collectors      # a collector; start several, and kill one
@@ -23,7 +22,7 @@ import (
 )
 
 func main() {
-	flag.Parse() // answers -h, and refuses what does not exist
+	flag.Parse() // handles -h, and rejects unknown flags
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx); err != nil && ctx.Err() == nil {
@@ -37,21 +36,22 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer c.Close(context.Background())
-	me, err := c.Register(ctx, recipes.Instance{Service: "collectors", ID: c.Owner(), Addr: recipes.NoAddr, EvenShares: true}, recipes.RegisterOptions{TTL: 3 * time.Second})
+	me, err := c.Register(ctx, recipes.Instance{Service: "collectors", ID: c.Owner(), Addr: recipes.NoAddr, EvenShares: true},
+		recipes.RegisterOptions{TTL: 3 * time.Second})
 	if err != nil {
 		return err
 	}
 	machines := c.Keys("/logs/")
 	return me.RunAssigned(ctx, func(yield func(string) bool) {
 		for key, addr := range machines.All() {
-			if !yield(key + " at " + string(addr)) { // so a new address is other work
+			if !yield(key + " at " + string(addr)) { // a new address makes a new task
 				return
 			}
 		}
 	}, collect)
 }
 
-// collect is where the logs would be read, until ctx ends. No two collectors read the same ones.
+// collect simulates reading a machine's logs until ctx is done. No two collectors read the same machine.
 func collect(ctx context.Context, machine string, _ *recipes.Held) error {
 	log.Print("collecting from ", machine)
 	<-ctx.Done()

@@ -1,13 +1,11 @@
-// Migrate runs a schema migration on one node of the cluster at a time, and
-// never beyond the lock's life: the context that the migration gets ends before
-// another node can hold the lock.
+// Migrate runs a schema migration on one node at a time. The migration's context is cancelled before another node can
+// acquire the lock.
 //
-// The node here is alone, as an empty Config makes it. Where the program runs on several
-// machines, all of them have the same Cluster, Join and Secret, as in examples/vip: the
-// first one migrates, and the others then find the work done.
+// The empty Config starts a single node. On several machines, give all the same Cluster, Join and Secret, as in
+// examples/vip: the first one migrates, and the others find the work done.
 //
-// The database here is a variable that refuses an older fence, as a real one
-// would with a WHERE clause; see the package documentation of recipes for why.
+// The database is a variable that rejects stale fencing tokens, as a real one would with a WHERE clause. Package
+// recipes explains why.
 package main
 
 import (
@@ -47,7 +45,7 @@ func run(ctx context.Context, db *database) error {
 	})
 }
 
-// database is the outside resource: it remembers the highest fence it has seen.
+// database is the external resource. It records the highest fencing token that it has seen.
 type database struct {
 	version int
 	fence   int64

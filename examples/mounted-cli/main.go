@@ -22,7 +22,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// socket is where acme's node listens unless it is told otherwise.
+// socket is the default control socket of acme's node.
 const socket = "/run/acme/peer.sock"
 
 func main() {
@@ -63,7 +63,7 @@ func serve(c *cli.Context) error {
 	}
 	fmt.Fprintln(c.App.Writer, "acme serves")
 	select {
-	case <-c.Context.Done(): // asked to stop
+	case <-c.Context.Done(): // shutting down
 		return nil
 	case <-n.Done():
 		return n.Err()

@@ -61,12 +61,12 @@ func run(ctx context.Context, worker, text string) error {
 	if err := work(ctx, c, topic, worker); ctx.Err() == nil {
 		return err
 	}
-	return nil // asked to stop
+	return nil // shutting down
 }
 
-// send publishes a message, and shows the workers' progress until each has sent it on.
+// send publishes a message, and shows the workers' progress until each has forwarded it.
 func send(ctx context.Context, c *recipes.Client, topic *recipes.Topic[string], text string) error {
-	soon, cancel := context.WithTimeout(ctx, 30*time.Second) // without a majority it would wait for one
+	soon, cancel := context.WithTimeout(ctx, 30*time.Second) // without quorum it would block
 	defer cancel()
 	before, err := topic.Info(soon)
 	if err != nil {
@@ -101,7 +101,7 @@ func send(ctx context.Context, c *recipes.Client, topic *recipes.Topic[string], 
 	if err != nil {
 		return err
 	}
-	for _, s := range after.Subscribers { // one that was down for too long has passed the message without it
+	for _, s := range after.Subscribers { // a worker that was down for too long has missed the message
 		i := slices.IndexFunc(before.Subscribers, func(b recipes.TopicSubscriber) bool { return b.Name == s.Name })
 		if i >= 0 && s.Missed > before.Subscribers[i].Missed {
 			return fmt.Errorf("%s has missed messages, perhaps this one", s.Name)
@@ -111,14 +111,15 @@ func send(ctx context.Context, c *recipes.Client, topic *recipes.Topic[string], 
 	return nil
 }
 
-// work sends each message to the devices of this worker. After a crash it begins again with the
-// message that it had not finished; the devices recognise a repeated message by its number.
+// work sends each message to this worker's devices. After a crash it resumes with the unfinished message, which the
+// devices deduplicate by its number.
 func work(ctx context.Context, c *recipes.Client, topic *recipes.Topic[string], name string) error {
-	me, err := c.Register(ctx, recipes.Instance{Service: "push-workers", ID: c.Owner(), Addr: recipes.NoAddr, Metadata: map[string]string{"name": name}}, recipes.RegisterOptions{TTL: ttl})
+	me, err := c.Register(ctx, recipes.Instance{Service: "push-workers", ID: c.Owner(), Addr: recipes.NoAddr, Metadata: map[string]string{"name": name}},
+		recipes.RegisterOptions{TTL: ttl})
 	if err != nil {
 		return err
 	}
-	o := recipes.SubscribeOptions{TTL: ttl, RecoverPanics: true, RetryUndecodable: true, Since: time.Now().Add(-time.Minute)} // a new worker needs no old news
+	o := recipes.SubscribeOptions{TTL: ttl, RecoverPanics: true, RetryUndecodable: true, Since: time.Now().Add(-time.Minute)} // a new worker skips old messages
 	return topic.Subscribe(ctx, name, func(ctx context.Context, m *recipes.Message[string]) error {
 		log.Printf("message %d: %s", m.Number, m.Value)
 		for i := range devices {

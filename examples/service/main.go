@@ -1,5 +1,5 @@
-// Service is a web service on several machines with the cluster inside: its processes find each
-// other, and nothing else is deployed. All of them answer, and one of them does the housekeeping.
+// Service is a web service whose processes form their own cluster. All of them serve requests, and the elected one does
+// the housekeeping.
 //
 //	go run ./examples/service    # alone; then open http://localhost:8080
 //
@@ -38,7 +38,10 @@ func main() {
 	flag.Parse()
 	cfg := node.Config{DataDir: *data, Logger: slog.Default()}
 	if *join != "" {
-		cfg.Cluster, cfg.Join, cfg.BasePort, cfg.Secret = "acme", strings.Split(*join, ","), *port, node.SecretFile(*secret)
+		cfg.Cluster = "acme"
+		cfg.Join = strings.Split(*join, ",")
+		cfg.BasePort = *port
+		cfg.Secret = node.SecretFile(*secret)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -69,16 +72,16 @@ func run(ctx context.Context, cfg node.Config, listen string) error {
 	select {
 	case err := <-failed:
 		return err
-	case <-n.Done(): // its disk has failed, say; a supervisor may start this program again
+	case <-n.Done(): // the node has failed; a supervisor may restart the program
 		return n.Err()
-	case <-ctx.Done(): // asked to stop
+	case <-ctx.Done(): // shutting down
 		shutdownCtx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		return server.Shutdown(shutdownCtx) // which ends what it has begun
+		return server.Shutdown(shutdownCtx) // finishes requests in flight
 	}
 }
 
-// housekeeping runs on one machine at a time. Its ctx ends before another one can begin.
+// housekeeping runs on one machine at a time. Its ctx is cancelled before another can lead.
 func housekeeping(ctx context.Context, _ *recipes.Leadership) error {
 	log.Print("this machine does the housekeeping")
 	for {
@@ -91,8 +94,7 @@ func housekeeping(ctx context.Context, _ *recipes.Leadership) error {
 	}
 }
 
-// handler says who answers. Without a majority it says that too, so that a load balancer sends
-// people to machines that have one.
+// handler responds with the node's name. It also reports quorum loss, so that a load balancer can avoid this machine.
 func handler(n *node.Node) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), 2*time.Second)

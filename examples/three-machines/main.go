@@ -32,5 +32,5 @@ func main() {
 	if err != nil {
 		log.Print(err)
 	}
-	<-ctx.Done() // run until Ctrl-C: the other machines need this node for their majority
+	<-ctx.Done() // run until Ctrl-C: the other machines need this node for quorum
 }

@@ -45,7 +45,7 @@ func main() {
 	}
 }
 
-// run starts the node, and has the address whenever this machine leads.
+// run starts the node, and holds the address whenever this machine leads.
 func run(ctx context.Context, cfg node.Config, o vip.Options) error {
 	n, err := node.Start(ctx, cfg) // does not wait for the other machines
 	if err != nil {

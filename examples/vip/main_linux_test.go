@@ -24,8 +24,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// The program runs on three machines. When the holder is cut off another one answers, and two never answer the
-// same ping.
+// TestThreeMachines checks that the address moves when its holder is partitioned, and that no ping gets two replies.
 func TestThreeMachines(t *testing.T) {
 	testenv.Long(t)
 	check := func(err error) {
@@ -45,7 +44,8 @@ func TestThreeMachines(t *testing.T) {
 	secret, data := filepath.Join(t.TempDir(), "secret"), []string{t.TempDir(), t.TempDir(), t.TempDir()}
 	check(os.WriteFile(secret, []byte(node.NewSecret()+"\n"), 0o600))
 	start := func(i int) {
-		cmd := exec.Command(os.Args[0], "-join", "10.98.0.1,10.98.0.2,10.98.0.3", "-secret", secret, "-data", filepath.Join(data[i], "d"), "-address", "10.98.0.100/24")
+		cmd := exec.Command(os.Args[0], "-join", "10.98.0.1,10.98.0.2,10.98.0.3", "-secret", secret,
+			"-data", filepath.Join(data[i], "d"), "-address", "10.98.0.100/24")
 		cmd.Env, cmd.Stderr = append(os.Environ(), machineVar+"=1"), t.Output()
 		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 		l.Machines[i].Do(func() { err = cmd.Start() })

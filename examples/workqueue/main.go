@@ -26,8 +26,7 @@ type Page struct {
 	URL string `json:"url"`
 }
 
-// add enqueues pages. The same page twice within ten minutes is one piece of work,
-// so this may be repeated when it is not known whether it worked.
+// add enqueues pages. IDs deduplicate them for ten minutes, so it is safe to retry after an unknown outcome.
 func add(ctx context.Context, s recipes.Source, urls ...string) error {
 	pages := recipes.NewQueue[Page](s, "pages")
 	for _, url := range urls {
@@ -38,9 +37,8 @@ func add(ctx context.Context, s recipes.Source, urls ...string) error {
 	return nil
 }
 
-// work indexes pages, four at a time, until ctx ends. index may be called again
-// for a page whose worker died, or lost its lease. Its result is stored by the
-// transaction that takes the page out of the queue: once, whatever happens.
+// work indexes pages, four at a time, until ctx is done. index may be called again for a page whose worker died or lost
+// its lease. The result is stored exactly once, by the transaction that acknowledges the page.
 func work(ctx context.Context, s recipes.Source, index func(context.Context, Page) (string, error)) error {
 	pages := recipes.NewQueue[Page](s, "pages", recipes.QueueOptions{RecoverPanics: true, RetryUndecodable: true, MaxDead: 1000})
 	return pages.Consume(ctx, 4, func(ctx context.Context, d *recipes.Delivery[Page]) error {
@@ -48,7 +46,7 @@ func work(ctx context.Context, s recipes.Source, index func(context.Context, Pag
 		defer cancel()
 		words, err := index(ctx, d.Value)
 		if err != nil {
-			return err // again after a while; after ten attempts to the dead letters
+			return err // retried with backoff; a dead letter after ten attempts
 		}
 		d.OnAck(clientv3.OpPut("index/"+d.Value.URL, words))
 		return nil
@@ -84,7 +82,7 @@ func run(ctx context.Context, socket string, urls []string) error {
 		}
 	})
 	if ctx.Err() != nil {
-		return nil // asked to stop
+		return nil // shutting down
 	}
 	return err
 }

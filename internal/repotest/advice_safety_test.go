@@ -13,11 +13,13 @@ import (
 
 // manualEditAdvice matches advice to change a node's data without a command of peer. Such advice loses the pairing, or makes
 // an empty store that gives out locks which others hold.
-var manualEditAdvice = regexp.MustCompile(`(?i)\b(empty|delete|remove|move|wipe|erase|put back) (the|its|their|that|this|both)( node's| member's| other)? (data director|director(y|ies) of|log\b|other\b,)` +
+var manualEditAdvice = regexp.MustCompile(`(?i)\b(empty|delete|remove|move|wipe|erase|put back) ` +
+	`(the|its|their|that|this|both)( node's| member's| other)? (data director|director(y|ies) of|log\b|other\b,)` +
 	`|an empty data director|directory aside (and|,)|(set|edit|change) [^;.]{0,30} in (its |the )?state\.json|\b(rm -r\w*|mv) \S*(/var/lib/peer|/etcd|/wal|%s)`)
 
 func TestNoAdviceToChangeDataByHand(t *testing.T) {
-	for _, old := range []string{"move the data directory aside and restore a snapshot", "or give the node an empty data directory", `set "starts" to 7 in its state.json`,
+	for _, old := range []string{"move the data directory aside and restore a snapshot", "or give the node an empty data directory",
+		`set "starts" to 7 in its state.json`,
 		"empty the data directories of all its nodes", "mkdir -pm 0700 %s && mv %s %s", "$ rm -rf /var/lib/peer/etcd"} {
 		if !manualEditAdvice.MatchString(old) {
 			t.Errorf("%q would pass", old)
@@ -44,7 +46,7 @@ func TestNoAdviceToChangeDataByHand(t *testing.T) {
 	}
 }
 
-// userVisibleTexts returns what people may read of that file: a page, or the strings of the product's source.
+// userVisibleTexts returns a page's text, or the string literals of a product source file.
 func userVisibleTexts(t *testing.T, path string) (texts []string) {
 	page := strings.HasSuffix(path, ".md") && !strings.HasSuffix(path, "DESIGN.md")
 	if !page && (!strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go")) {

@@ -10,9 +10,8 @@ import (
 
 var goBlock = regexp.MustCompile("(?ms)^```go\n(.*?)^```\n")
 
-// TestDocsCode holds that every piece of Go in docs/ stands in a source file,
-// which is compiled: line by line, but for the indentation and the space before
-// comments.
+// TestDocsCode checks that every Go block in docs/ appears in a compiled source file, ignoring white space within
+// lines.
 func TestDocsCode(t *testing.T) {
 	var source strings.Builder
 	for _, pattern := range []string{"examples/*/*.go", "node/*_test.go", "recipes/*_test.go", "recipes/*/*_test.go"} {

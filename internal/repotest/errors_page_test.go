@@ -23,8 +23,8 @@ What ` + "`errors.Is`" + ` finds, and what to do about it. The errors themselves
 comments in the source.
 `
 
-// TestErrorsPage holds that every sentinel a program meets says what it means,
-// why it comes, and what to do, and that the page says the same.
+// TestErrorsPage checks that every exported sentinel documents its meaning, cause and remedy, and that the page is
+// current.
 func TestErrorsPage(t *testing.T) {
 	var page strings.Builder
 	page.WriteString(errorsHead)
@@ -70,7 +70,7 @@ func TestErrorsPage(t *testing.T) {
 	}
 }
 
-// sentinelRows are the rows of the exported Err… variables of one file.
+// sentinelRows returns a table row for each exported Err… variable of one file.
 func sentinelRows(path string, src []byte) (rows []string, err error) {
 	file, err := parser.ParseFile(token.NewFileSet(), path, src, parser.ParseComments|parser.SkipObjectResolution)
 	if err != nil {
@@ -104,7 +104,8 @@ func sentinelRows(path string, src []byte) (rows []string, err error) {
 }
 
 func TestErrorsPageCanFail(t *testing.T) {
-	for _, doc := range []string{"", "// ErrX is it.\n", "// ErrX: it.\n// Why: so.\n", "// ErrX: it.\n// Do: this.\n", "// ErrY: it.\n// Why: so.\n// Do: this.\n"} {
+	for _, doc := range []string{"", "// ErrX is it.\n", "// ErrX: it.\n// Why: so.\n",
+		"// ErrX: it.\n// Do: this.\n", "// ErrY: it.\n// Why: so.\n// Do: this.\n"} {
 		if rows, err := sentinelRows("p.go", []byte("package p\n\nvar (\n"+doc+"ErrX = 1\n)\n")); err == nil {
 			t.Errorf("%q passes: %q", doc, rows)
 		}

@@ -21,9 +21,10 @@ const apiFile = "internal/repotest/testdata/api.txt"
 var update = flag.Bool("update", false, "regenerate api.txt and the generated pages")
 
 // publicPackages lists the packages on which a program may rely, from the module's root.
-var publicPackages = []string{"cmd/peer/command", "embed", "node", "node/nodetest", "recipes", "recipes/grpcresolver", "recipes/lockexec", "recipes/schedule", "recipes/setting", "vip", "zookeeper"}
+var publicPackages = []string{"cmd/peer/command", "embed", "node", "node/nodetest",
+	"recipes", "recipes/grpcresolver", "recipes/lockexec", "recipes/schedule", "recipes/setting", "vip", "zookeeper"}
 
-// isOutsideAPI reports whether a line is of package embed, and none of the names to which node refers.
+// isOutsideAPI reports whether line declares a name of package embed to which node does not refer.
 func isOutsideAPI(line string) bool {
 	name, ok := strings.CutPrefix(line, "embed: ")
 	return ok && !strings.HasPrefix(name, "type EtcdConfig ") && !strings.HasPrefix(name, "var Err")
@@ -60,7 +61,8 @@ func TestAPI(t *testing.T) {
 		t.Errorf("+ %s", l)
 	}
 	if t.Failed() {
-		t.Error("the exported names differ from api.txt; if that is meant, run `go test -run TestAPI ./internal/repotest -update` and commit api.txt with the reason")
+		t.Error("the exported names differ from api.txt; if that is meant, " +
+			"run `go test -run TestAPI ./internal/repotest -update` and commit api.txt with the reason")
 	}
 }
 
@@ -235,7 +237,7 @@ func formatNode(fset *token.FileSet, n ast.Node) string {
 	return strings.Join(strings.Fields(b.String()), " ")
 }
 
-// TestAPILines holds the form of the list, and that it sees what it must.
+// TestAPILines checks the format and completeness of the list.
 func TestAPILines(t *testing.T) {
 	src := `package p
 

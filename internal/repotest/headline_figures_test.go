@@ -21,8 +21,7 @@ func measuredQuantities(text string) (rows [][]string) {
 	return rows
 }
 
-// TestHeadlineFigures holds that the README only repeats figures: each of its rows is a part of one
-// row of docs/figures.md.
+// TestHeadlineFigures checks that each figure in the README comes from a row of docs/figures.md.
 func TestHeadlineFigures(t *testing.T) {
 	readme, err := os.ReadFile("README.md")
 	if err != nil {

@@ -12,8 +12,7 @@ import (
 
 const module = "github.com/quorate/quorate"
 
-// listedPackage is one package of the module as `go list` shows it: without its tests,
-// which may import what they like.
+// listedPackage is a package as `go list` reports it. Test imports are unrestricted, and omitted.
 type listedPackage struct {
 	ImportPath string
 	Imports    []string // direct
@@ -21,9 +20,8 @@ type listedPackage struct {
 	Standard   bool
 }
 
-// importRule is one sentence about who may know whom. Paths of this module are written
-// from its root ("recipes"); a pattern that ends in "/..." stands for the package
-// and everything below it.
+// importRule restricts what packages may import. Paths of this module are relative to its root ("recipes"), and a
+// pattern that ends in "/..." includes subpackages.
 type importRule struct {
 	from   string   // which of our packages it speaks about
 	except []string // and which of them it does not
@@ -35,8 +33,9 @@ type importRule struct {
 }
 
 var importRules = []importRule{
-	{from: "recipes/...", forbid: []string{"go.etcd.io/etcd/server/v3/...", "github.com/hashicorp/memberlist/...", "go.etcd.io/bbolt/...", "go.etcd.io/raft/v3/..."},
-		why: "the recipes run on any etcd client, so a program without a member must not pay for a server"},
+	{from: "recipes/...",
+		forbid: []string{"go.etcd.io/etcd/server/v3/...", "github.com/hashicorp/memberlist/...", "go.etcd.io/bbolt/...", "go.etcd.io/raft/v3/..."},
+		why:    "the recipes run on any etcd client, so a program without a member must not pay for a server"},
 	{from: "recipes/...", forbid: modulePaths("embed/...", "bootstrap", "node", "cmd/..."),
 		why: "leaves do not know each other; node joins them"},
 	{from: "recipes/schedule", direct: true, forbid: modulePaths("recipes/internal/...", "recipes/setting/...", "internal/..."),
@@ -50,14 +49,16 @@ var importRules = []importRule{
 		why: "what can be built on the exported names of recipes is, so that users can build the like"},
 	{from: "...", except: []string{"zookeeper/...", "cmd/peer/...", "examples/mounted-cli", "examples/appliance"}, forbid: modulePaths("zookeeper/..."),
 		why: "a program links the ZooKeeper port only if it imports it"},
-	{from: "...", except: []string{"vip", "cmd/peer/...", "examples/mounted-cli", "examples/vip", "examples/appliance"}, forbid: []string{module + "/vip", "github.com/mdlayher/..."},
-		why: "a program links netlink only if it imports package vip"},
+	{from: "...", except: []string{"vip", "cmd/peer/...", "examples/mounted-cli", "examples/vip", "examples/appliance"},
+		forbid: []string{module + "/vip", "github.com/mdlayher/..."},
+		why:    "a program links netlink only if it imports package vip"},
 	{from: "vip", forbid: modulePaths("embed/...", "bootstrap/...", "node/..."),
 		why: "a virtual IP needs only the recipes"},
 	{from: "zookeeper/...", forbid: append(modulePaths("embed/...", "bootstrap/...", "recipes/...", "node/..."), "go.etcd.io/etcd/server/v3/..."),
 		why: "the ZooKeeper port needs only an etcd client"},
-	{from: "zookeeper/internal/...", direct: true, forbid: []string{"time", "os", "math/rand/...", "crypto/rand", "go.etcd.io/etcd/...", module + "/internal/..."},
-		why: "all nodes compute the tree from the log alone"},
+	{from: "zookeeper/internal/...", direct: true,
+		forbid: []string{"time", "os", "math/rand/...", "crypto/rand", "go.etcd.io/etcd/...", module + "/internal/..."},
+		why:    "all nodes compute the tree from the log alone"},
 	{from: "bootstrap/...", forbid: []string{"go.etcd.io/etcd/...", "go.etcd.io/raft/v3/...", "go.etcd.io/bbolt/..."},
 		why: "how a process gets into a cluster is decided before any etcd exists, and proved without one"},
 	{from: "bootstrap/...", forbid: modulePaths("embed/...", "recipes/...", "node", "cmd/..."),
@@ -88,8 +89,9 @@ var importRules = []importRule{
 		why: "a program that links a node must not get a command-line library with it"},
 	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: modulePaths("cmd/..."),
 		why: "library first: whatever peer does is an exported call below it"},
-	{from: "...", except: []string{"node/nodetest/...", "examples/...", "internal/testenv", "node/internal/env/envtest"}, forbid: []string{module + "/node/internal/env/envtest", module + "/internal/testenv", module + "/internal/lan", module + "/internal/wallclock", "testing", "testing/...", "go.uber.org/goleak/...", "github.com/rogpeppe/go-internal/...", module + "/node/nodetest/..."},
-		why: "what serves tests stays out of programs"},
+	{from: "...", except: []string{"node/nodetest/...", "examples/...", "internal/testenv", "node/internal/env/envtest"},
+		forbid: []string{module + "/node/internal/env/envtest", module + "/internal/testenv", module + "/internal/lan", module + "/internal/wallclock", "testing", "testing/...", "go.uber.org/goleak/...", "github.com/rogpeppe/go-internal/...", module + "/node/nodetest/..."},
+		why:    "what serves tests stays out of programs"},
 }
 
 // features are the packages below node/internal that node joins to the core.
@@ -109,7 +111,7 @@ func modulePaths(patterns ...string) []string {
 	return patterns
 }
 
-// TestImportRules holds who may know whom (the map is in doc.go).
+// TestImportRules checks the module's packages against importRules.
 func TestImportRules(t *testing.T) {
 	out, err := exec.Command("go", "list", "-json=ImportPath,Imports,Deps,Standard", "./...").Output()
 	if err != nil {
@@ -160,9 +162,8 @@ func stderr(err error) string {
 	return ""
 }
 
-// findViolations is the whole check, without the go command: what the rules say
-// against this list. A rule that speaks about no package is itself a violation,
-// for it would hold forever after a rename.
+// findViolations checks pkgs against rules. A rule that matches no package is itself a violation, since it would always
+// pass after a rename.
 func findViolations(pkgs []listedPackage, rules []importRule, std map[string]bool) []string {
 	var out []string
 	for _, r := range rules {
@@ -206,7 +207,8 @@ func TestImportRulesCanFail(t *testing.T) {
 	std := map[string]bool{"fmt": true, "testing": true}
 	sound := func() []listedPackage {
 		var pkgs []listedPackage
-		for _, p := range []string{"recipes", "bootstrap", "embed", "node", "node/nodetest", "internal/pki", "internal/problem", "cmd/peer", "cmd/peer/command", "recipes/schedule", "recipes/setting", "kinds",
+		for _, p := range []string{"recipes", "bootstrap", "embed", "node", "node/nodetest", "internal/pki", "internal/problem",
+			"cmd/peer", "cmd/peer/command", "recipes/schedule", "recipes/setting", "kinds",
 			"node/internal/core", "node/internal/backup", "node/internal/diagnosis", "zookeeper", "zookeeper/internal/tree", "vip"} {
 			pkgs = append(pkgs, listedPackage{ImportPath: module + "/" + p, Imports: []string{"fmt"}, Deps: []string{"fmt"}})
 		}
@@ -263,7 +265,7 @@ func TestImportRulesCanFail(t *testing.T) {
 	if v := findViolations(gone, importRules, std); !slices.ContainsFunc(v, func(s string) bool { return strings.Contains(s, `"recipes/..."`) }) {
 		t.Errorf("a rule about a package that is gone stays silent: %q", v)
 	}
-	// An indirect path to the server is node's and peer's right.
+	// node and peer may depend on the server indirectly.
 	pkgs := sound()
 	pkgs[3].Deps = append(pkgs[3].Deps, "go.etcd.io/etcd/server/v3/embed")
 	if v := findViolations(pkgs, importRules, std); len(v) != 0 {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// go install …/cmd/peer@latest refuses a module that replaces or excludes others.
+// TestInstallable checks that go.mod has no replace or exclude, which go install …@latest rejects.
 func TestInstallable(t *testing.T) {
 	text, err := os.ReadFile("go.mod")
 	if err != nil {
@@ -18,7 +18,7 @@ func TestInstallable(t *testing.T) {
 	}
 }
 
-// What the examples for containers set is what peer run reads.
+// TestContainerSettings checks that the container examples set only variables that peer run reads.
 func TestContainerSettings(t *testing.T) {
 	keys, err := os.ReadFile("docs/configuration.md")
 	if err != nil {

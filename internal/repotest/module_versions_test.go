@@ -8,8 +8,8 @@ import (
 
 var requireLine = regexp.MustCompile(`(?m)^(?:require )?\s*([\w./-]+\.[\w./-]+) (v\S+)`)
 
-// The modules beside this one have its dependencies in the same versions. With another
-// golang.org/x/sys in one of them, Go compiles etcd, gRPC and all that stands on it once more.
+// TestModulesShareVersions checks that the nested modules use the root's dependency versions. A different
+// golang.org/x/sys alone would make Go compile etcd and gRPC again.
 func TestModulesShareVersions(t *testing.T) {
 	versions := func(file string) map[string]string {
 		text, err := os.ReadFile(file)

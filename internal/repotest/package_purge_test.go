@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// Purging empties a data directory that is a disk of its own, and goes on to the secret.
+// TestPurgeMountedDataDir checks that a purge empties a data directory that is a mount point, and still deletes the
+// secret.
 func TestPurgeMountedDataDir(t *testing.T) {
 	if exec.Command("unshare", "-rm", "true").Run() != nil {
 		t.Skip("it needs a mount namespace")

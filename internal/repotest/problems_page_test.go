@@ -31,12 +31,12 @@ Placeholders such as NAME and PATH stand for values that only the running node k
 they are numbered. This page is generated from the source.
 `
 
-// The parts of the page, in their order.
+// The sections of the page, in order.
 const (
-	sectionNode      = "A node"
-	sectionStart     = "A member that does not start"
-	sectionAdvisory  = "The program and the site"
-	sectionZooKeeper = "The ZooKeeper port of an application"
+	sectionNode      = "Node"
+	sectionStart     = "Member startup"
+	sectionAdvisory  = "Advisories"
+	sectionZooKeeper = "ZooKeeper ports"
 	sectionBootstrap = "Forming and joining a cluster"
 )
 
@@ -47,7 +47,7 @@ type wording struct {
 	sentinel                 string // of problem.Refuse; empty if the wording is a literal
 }
 
-// requestErrorPackages are the packages of a node whose problems are answers to requests.
+// requestErrorPackages are the packages of a node whose problems are only returned to callers.
 var requestErrorPackages = []string{"node/internal/api", "node/internal/appport", "node/internal/files", "node/internal/records"}
 
 // The status shows why the member does not start. These packages make such errors, with any sentinel but nonStartupErrors.
@@ -56,7 +56,7 @@ var (
 	nonStartupErrors = []string{"ErrSnapshot", "ErrGoverned"}
 )
 
-// needsRow reports whether the wording stands where the problems of a status are written.
+// needsRow reports whether w can appear in a status.
 func (w wording) needsRow() bool {
 	if slices.Contains(startupPackages, w.dir) {
 		return !slices.Contains(nonStartupErrors, w.sentinel)
@@ -166,7 +166,7 @@ func formatRow(code string, wordings []wording) string {
 	return row + "\n"
 }
 
-// TestProblemsPage holds that the table and the page have every problem that a node can show.
+// TestProblemsPage checks that the table and the page have every problem that a node can show.
 func TestProblemsPage(t *testing.T) {
 	byCode := map[string][]wording{}
 	for _, w := range selectForPage(collectWordings(t)) {
@@ -186,7 +186,7 @@ func TestProblemsPage(t *testing.T) {
 		for _, code := range slices.Sorted(maps.Keys(byCode)) {
 			if slices.ContainsFunc(byCode[code], func(w wording) bool { return w.section() == section }) {
 				page.WriteString(formatRow(code, byCode[code]))
-				delete(byCode, code) // it stands only in the first of its parts
+				delete(byCode, code) // list it only in its first section
 			}
 		}
 	}
@@ -226,8 +226,8 @@ func TestProblemSummariesAvoidJargon(t *testing.T) {
 	}
 }
 
-// parseWordings are the wordings of one package: each call of problem.Refuse, and each composite literal that has a What,
-// with the Code beside it or the key of the map in which it stands.
+// parseWordings returns the wordings of one package: each call of problem.Refuse, and each composite literal that has a What,
+// with the Code beside it or the key of the enclosing map entry.
 func parseWordings(dir string) ([]wording, error) {
 	paths, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
@@ -256,12 +256,13 @@ func parseWordings(dir string) ([]wording, error) {
 			for _, l := range lits {
 				what, do := texts.evalText(l["What"]), texts.evalText(l["Do"])
 				if isBlank(what) {
-					continue // told by what it carries
+					continue // it only wraps another problem
 				}
 				if isBlank(do) {
 					do = texts.findAdvice(l["Do"], enclosingBody(file, l["What"]))
 				}
-				w := wording{dir: dir, code: code, what: what, why: texts.evalText(l["Why"]), do: do, quotesError: errorText.MatchString(types.ExprString(l["What"]))}
+				w := wording{dir: dir, code: code, what: what, why: texts.evalText(l["Why"]), do: do,
+					quotesError: errorText.MatchString(types.ExprString(l["What"]))}
 				if isBlank(w.why) {
 					w.why = texts.findCause(l["Why"], enclosingBody(file, l["What"]))
 				}
@@ -288,7 +289,7 @@ func formatCommands(do string) string {
 	return b.String()
 }
 
-// findProblemLiterals are the fields of all problems in a file, by their code.
+// findProblemLiterals returns the fields of all problems in a file, by their code.
 func findProblemLiterals(file *ast.File) map[string][]map[string]ast.Expr {
 	found := map[string][]map[string]ast.Expr{}
 	var visit func(n ast.Node, code string)
@@ -331,7 +332,7 @@ func findProblemLiterals(file *ast.File) map[string][]map[string]ast.Expr {
 	return found
 }
 
-// constants are texts that have a name. A function is there as a literal, under its name and "()".
+// constants maps names to their expressions. A function is stored as a literal, under its name and "()".
 type constants map[string]ast.Expr
 
 func (c constants) read(pattern, prefix string) error {
@@ -365,7 +366,7 @@ func (c constants) read(pattern, prefix string) error {
 	return nil
 }
 
-// evalText is the text of an expression as far as the source knows it.
+// evalText evaluates a string expression, and marks the parts known only at run time.
 func (c constants) evalText(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.BasicLit:
@@ -412,7 +413,7 @@ func enclosingBody(file *ast.File, e ast.Expr) (body ast.Node) {
 	return body
 }
 
-// findAdvice is for a Do that is put together at run time. It has each text that the code may choose.
+// findAdvice returns all alternatives of a Do that is built at run time.
 func (c constants) findAdvice(do ast.Expr, body ast.Node) string {
 	if do == nil { // it is set after the literal
 		do = &ast.SelectorExpr{X: ast.NewIdent("p"), Sel: ast.NewIdent("Do")}
@@ -439,7 +440,7 @@ func (c constants) findAdvice(do ast.Expr, body ast.Node) string {
 	return strings.Join(clauses, "; ")
 }
 
-// findCause is for a Why that is made of local variables. If the code may choose among several, it gives one as an example.
+// findCause resolves a Why that is built from local variables. Of several alternatives, it gives one as an example.
 func (c constants) findCause(why ast.Expr, body ast.Node) string {
 	switch why.(type) {
 	case *ast.Ident, *ast.BinaryExpr:
@@ -522,13 +523,15 @@ func lastName(e ast.Expr) string {
 	return name[strings.LastIndexByte(name, '.')+1:]
 }
 
-// escapeCell is the text as one cell of a table.
+// escapeCell escapes text for a Markdown table.
 func escapeCell(text string) string {
 	return strings.NewReplacer("|", `\|`, "<", "&lt;", "\n", " ").Replace(text)
 }
 
 func TestProblemsPageCanFail(t *testing.T) {
-	file, err := parser.ParseFile(token.NewFileSet(), "p.go", "package p\n\nvar m = map[string]any{\"by-key\": func() any { return P{What: \"a \" + x + fmt.Sprintf(\" of %d%%\", 3)} }}\nvar n = P{Code: \"own\", What: known}\n", parser.SkipObjectResolution)
+	file, err := parser.ParseFile(token.NewFileSet(), "p.go", "package p\n\nvar m = map[string]any{\"by-key\": func() any { "+
+		"return P{What: \"a \" + x + fmt.Sprintf(\" of %d%%\", 3)} }}\nvar n = P{Code: \"own\", What: known}\n",
+		parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)
 	}

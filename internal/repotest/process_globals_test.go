@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// processGlobals lists what belongs to the program that links us, by import path: its
-// life, its signals, its logger, its default mux, registry and flags.
+// processGlobals lists, by import path, what belongs to the host program: exiting, signals, and the default logger,
+// mux, registry and flags.
 var processGlobals = map[string][]string{
 	"os":        {"Exit"},
 	"syscall":   {"Exit"},
@@ -27,15 +27,15 @@ var processGlobals = map[string][]string{
 	"expvar":   {"Publish", "NewInt", "NewFloat", "NewMap", "NewString"},
 	"flag": {"Parse", "String", "StringVar", "Bool", "BoolVar", "Int", "IntVar", "Int64", "Int64Var", "Duration", "DurationVar", "Var",
 		"Func", "BoolFunc", "CommandLine"},
-	"github.com/prometheus/client_golang/prometheus":          {"MustRegister", "Register", "Unregister", "DefaultRegisterer"},
-	"github.com/prometheus/client_golang/prometheus/promauto": {"NewCounter", "NewGauge", "NewHistogram", "NewSummary", "NewCounterVec", "NewGaugeVec", "NewHistogramVec"},
+	"github.com/prometheus/client_golang/prometheus": {"MustRegister", "Register", "Unregister", "DefaultRegisterer"},
+	"github.com/prometheus/client_golang/prometheus/promauto": {"NewCounter", "NewGauge", "NewHistogram", "NewSummary",
+		"NewCounterVec", "NewGaugeVec", "NewHistogramVec"},
 	"go.uber.org/zap":                {"ReplaceGlobals", "RedirectStdLog"},
 	"google.golang.org/grpc/grpclog": {"SetLogger", "SetLoggerV2"},
 	"golang.org/x/sys/unix":          {"Exit"},
 }
 
-// TestNoProcessGlobals reads the source: outside the binary, the examples and the
-// tests nothing touches what is the host program's own.
+// TestNoProcessGlobals checks that only binaries, examples and tests use processGlobals.
 func TestNoProcessGlobals(t *testing.T) {
 	seen := 0
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
@@ -116,7 +116,7 @@ func findGlobalUses(path string, src any) ([]string, error) {
 	return out, nil
 }
 
-// TestNoProcessGlobalsCanFail shows the scan what it must see, and what it must not.
+// TestNoProcessGlobalsCanFail checks the scan for false negatives and false positives.
 func TestNoProcessGlobalsCanFail(t *testing.T) {
 	for _, c := range []struct {
 		name, body string

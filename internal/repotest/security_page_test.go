@@ -9,8 +9,7 @@ import (
 	"testing"
 )
 
-// Each row of SECURITY.md's table but that of who can do everything names tests,
-// and they exist.
+// TestSecurityRows checks that each row of the threat model names existing tests, except the row for full access.
 func TestSecurityRows(t *testing.T) {
 	tests := map[string]bool{}
 	declared := regexp.MustCompile(`(?m)^func (Test\w+)\(`)

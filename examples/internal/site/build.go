@@ -52,7 +52,8 @@ func build(bin string, packages ...string) error {
 			}
 		}
 	}
-	err = add("main.go", fmt.Sprintf("package main\n\nimport \"os\"\nimport \"path/filepath\"\n%s\nfunc main() {\n\tswitch filepath.Base(os.Args[0]) {\n%s\t}\n}\n", &imports, &cases))
+	err = add("main.go", fmt.Sprintf("package main\n\nimport \"os\"\nimport \"path/filepath\"\n%s\nfunc main() {\n\tswitch filepath.Base(os.Args[0]) {\n%s\t}\n}\n",
+		&imports, &cases))
 	if err != nil {
 		return err
 	}
@@ -64,7 +65,7 @@ func build(bin string, packages ...string) error {
 	if err := os.WriteFile(config, text, 0o600); err != nil {
 		return err
 	}
-	// Without data for debuggers linking takes a third less.
+	// Omitting debug information saves a third of the link time.
 	if _, err := run("go", "build", "-ldflags=-s -w", "-overlay", config, "-o", program, one); err != nil {
 		return err
 	}

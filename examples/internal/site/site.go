@@ -1,5 +1,4 @@
-// Package site runs the examples as people do: as processes, beside the nodes of three machines,
-// which can die and lose their data.
+// Package site runs the examples as processes, beside three nodes that can be killed and wiped.
 package site
 
 import (
@@ -16,7 +15,7 @@ import (
 	"time"
 )
 
-// waitTimeout bounds every wait. It is long because machines of tests are busy.
+// waitTimeout is generous because test machines are busy.
 const waitTimeout = 2 * time.Minute
 
 // A Site is three machines, numbered from 0, each with a node and with programs on it.
@@ -51,8 +50,8 @@ func (s *Site) startNodes() {
 	s.nodes.WaitFor(s.t, "ready in")
 }
 
-// Command is a program on machine i, by the last element of its path. All programs have the
-// same working directory.
+// Command returns the command for a program on machine i. name is the last element of its package path. All programs
+// share a working directory.
 func (s *Site) Command(i int, name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(filepath.Join(s.bin, name), args...)
 	cmd.Dir = s.dir
@@ -61,7 +60,7 @@ func (s *Site) Command(i int, name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// Run runs a program on machine i to its end, and returns what it printed.
+// Run runs a program on machine i to completion, and returns its output.
 func (s *Site) Run(t *testing.T, i int, name string, args ...string) string {
 	t.Helper()
 	out, err := s.Command(i, name, args...).CombinedOutput()
@@ -71,8 +70,7 @@ func (s *Site) Run(t *testing.T, i int, name string, args ...string) string {
 	return string(out)
 }
 
-// Start starts a program that stays, on machine i. At the end of the test it is asked to end, as by
-// Ctrl-C, and must do so without an error.
+// Start starts a long-running program on machine i. At the end of the test it is signalled, and must exit cleanly.
 func (s *Site) Start(i int, name string, args ...string) *Program {
 	p := s.launch(i, name, args...)
 	s.mu.Lock()
@@ -100,7 +98,7 @@ func (s *Site) launch(i int, name string, args ...string) *Program {
 	return p
 }
 
-// Kill takes the power from machine i: its programs and its node die.
+// Kill kills the node and the programs of machine i.
 func (s *Site) Kill(i int) {
 	for _, p := range s.programs[i] {
 		p.killed = true
@@ -109,7 +107,7 @@ func (s *Site) Kill(i int) {
 	s.Run(s.t, i, "peer", "dev", "kill", fmt.Sprint("n", i+1))
 }
 
-// Stop ends all programs, and leaves the nodes.
+// Stop stops all programs, but not the nodes.
 func (s *Site) Stop() {
 	var all sync.WaitGroup
 	for _, programs := range s.programs {
@@ -120,7 +118,7 @@ func (s *Site) Stop() {
 	all.Wait()
 }
 
-// WipeCluster replaces all three nodes by new ones, which know nothing. The programs run on.
+// WipeCluster replaces all three nodes with empty ones. The programs keep running.
 func (s *Site) WipeCluster() {
 	s.nodes.Stop()
 	for i := range s.programs {
@@ -131,25 +129,25 @@ func (s *Site) WipeCluster() {
 	s.startNodes()
 }
 
-// A Program is a process, and what it has printed.
+// A Program is a process and its output.
 type Program struct {
 	name   string
 	cmd    *exec.Cmd
 	killed bool
-	Stop   func() // asks it to end, as by Ctrl-C, and waits until it has, without an error
+	Stop   func() // signals the process, and waits for a clean exit
 
 	mu  sync.Mutex
 	out bytes.Buffer
 }
 
-// Write is for the process.
+// Write records the process's output.
 func (p *Program) Write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.out.Write(b)
 }
 
-// Matches returns what re has matched so far, each time: its last group, if it has one.
+// Matches returns each match of re in the output so far, or its last group if re has groups.
 func (p *Program) Matches(re string) (all []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

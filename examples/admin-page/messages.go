@@ -9,8 +9,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// A Problem speaks to an operator, and its advice names commands. Its code never changes its meaning, so
-// a product can put its own words in place of what is wrong, of what to do, or of both.
+// customerMessages replaces the texts of problems, which address operators and name commands. Problem codes are stable,
+// so a product can override the summary, the advice or both.
 var customerMessages = map[string]struct{ what, do string }{
 	"no-quorum":       {"This machine does not reach the machines that it needs", switchOn},
 	"quorum-missing":  {"This machine does not reach the machines that it needs", switchOn},
@@ -24,12 +24,14 @@ var customerMessages = map[string]struct{ what, do string }{
 	"applies":         {"This machine is getting the data", "Wait a moment"},
 	"copying":         {"This machine is getting the data", "Wait a moment"},
 	"voters-even":     {"Two machines are left, and work stops if either one fails", "Add a third machine"},
-	"other-secret":    {"The machines have different secrets", "On a machine that works, choose “Invite a machine”. Type the code on the machine that is shut out; it keeps its data"},
-	"name-twice":      {"Two machines have the same name", "Rename one of them, so that you cannot mix them up"},
-	"taken-over":      {do: "Choose below whose data to use. Only a technician can get the other data back"},
-	"other-stopped":   {do: "Open the page of that machine, and choose there whose data to use"},
+	"other-secret": {"The machines have different secrets",
+		"On a machine that works, choose “Invite a machine”. Type the code on the machine that is shut out; it keeps its data"},
+	"name-twice":    {"Two machines have the same name", "Rename one of them, so that you cannot mix them up"},
+	"taken-over":    {do: "Choose below whose data to use. Only a technician can get the other data back"},
+	"other-stopped": {do: "Open the page of that machine, and choose there whose data to use"},
 
-	"code-unanswered":    {"No machine on this network invites with that code", "Check that the other machine still shows this code. If it does, type its long code instead"},
+	"code-unanswered": {"No machine on this network invites with that code",
+		"Check that the other machine still shows this code. If it does, type its long code instead"},
 	"code-over":          {do: newCode},
 	"code-denied":        {do: newCode},
 	"pair-broken":        {do: newCode},
@@ -64,7 +66,7 @@ func explain(p node.Problem) string {
 	return cmp.Or(w.what, capitalize(p.What)) + "."
 }
 
-// capitalize begins a text with a capital, unless it begins with a name such as box1.
+// capitalize upper-cases the first letter, unless text begins with a name such as box1.
 func capitalize(text string) string {
 	if word, _, _ := strings.Cut(text, " "); word != "" && strings.Trim(word, "abcdefghijklmnopqrstuvwxyz,") == "" {
 		return strings.ToUpper(text[:1]) + text[1:]
@@ -81,10 +83,10 @@ func problemOf(err error) node.Problem {
 	return node.Problem{}
 }
 
-// Refusal says why the button has done nothing.
+// Refusal explains why the action failed.
 func (v view) Refusal() string { return explain(problemOf(v.Err)) }
 
-// Advice says what is wrong with this machine and with the others, each thing once.
+// Advice lists the problems of all machines, without duplicates.
 func (v view) Advice() (all []string) {
 	for _, p := range v.Problems {
 		if text := explain(p); !slices.Contains(all, text) {
@@ -107,8 +109,8 @@ func (v view) Has(code string) bool {
 	return slices.ContainsFunc(v.Problems, func(p node.Problem) bool { return p.Code == code })
 }
 
-// Silent reports whether that machine does not answer. A machine without a copy knows only what gossip says.
+// Silent reports whether m is unreachable. A proxy node knows that only from gossip.
 func (view) Silent(m node.MemberStatus) bool { return m.Silent || (m.RPC == "" && m.Gossip == "dead") }
 
-// Missing reports whether any machine is silent.
+// Missing reports whether any machine is unreachable.
 func (v view) Missing() bool { return slices.ContainsFunc(v.Members, v.Silent) }

@@ -22,8 +22,8 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// What a program was to do once, such as to add work, is not done without a majority. Who calls it
-// from a script must be able to tell, also if the script has no patience.
+// testWithoutQuorum checks that one-shot commands, such as an enqueue, report failure without quorum, even if the
+// caller interrupts them.
 func testWithoutQuorum(t *testing.T, s *site.Site) {
 	for _, args := range [][]string{{"batch", "add", "eve"}, {"config-center", "300"}, {"push-console", "Dinner"}, {"workqueue", "page4"}} {
 		t.Run(args[0], func(t *testing.T) {
@@ -43,8 +43,7 @@ func testWithoutQuorum(t *testing.T, s *site.Site) {
 	}
 }
 
-// Three processes with the cluster inside find each other. When the one that does the housekeeping is
-// stopped, another one does it.
+// service checks that three embedded nodes form a cluster, and that the housekeeping fails over.
 func service(t *testing.T, s *site.Site) func(*testing.T) {
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte(s.Run(t, 0, "peer", "secret", "new")), 0o600); err != nil {
@@ -85,7 +84,7 @@ func hello(t *testing.T, s *site.Site) func(*testing.T) {
 	return nil
 }
 
-// The first of several programs migrates the schema.
+// migrate checks that the schema is migrated.
 func migrate(t *testing.T, s *site.Site) func(*testing.T) {
 	if out := s.Run(t, 0, "migrate"); !strings.Contains(out, "the schema has version 3") {
 		t.Errorf("it said %s", out)
@@ -93,8 +92,8 @@ func migrate(t *testing.T, s *site.Site) func(*testing.T) {
 	return nil
 }
 
-// No call fails when a replica is killed, and soon nobody counts on it any more. One that is
-// stopped sends nobody to itself while it ends what it has begun.
+// discovery checks that a killed replica fails no call and is soon deregistered, and that a stopping replica
+// deregisters before it drains.
 func discovery(t *testing.T, s *site.Site) func(*testing.T) {
 	out := s.Run(t, 0, "discovery") // has a node and replicas of its own
 	before, after, _ := strings.Cut(out, "killing eve\n")
@@ -132,7 +131,7 @@ func discovery(t *testing.T, s *site.Site) func(*testing.T) {
 	return nil
 }
 
-// What was deleted after a backup is back once somebody has restored that.
+// adminPage checks that restoring a backup brings back deleted data.
 func adminPage(t *testing.T, s *site.Site) func(*testing.T) {
 	program := s.Start(0, "admin-page", "-listen", "localhost:0", "acme")
 	program.WaitFor(t, "open http://.*\n")
@@ -179,13 +178,14 @@ func adminPage(t *testing.T, s *site.Site) func(*testing.T) {
 	if v := kv("get", "greeting"); v != "hello\n" {
 		t.Errorf("after the restore: %q", v)
 	}
-	if code, why := get(http.PostForm(server+"/remove", map[string][]string{"id": {"nobody"}})); code != http.StatusConflict || !strings.Contains(why, "not in a cluster") {
+	if code, why := get(http.PostForm(server+"/remove", map[string][]string{"id": {"nobody"}})); code != http.StatusConflict ||
+		!strings.Contains(why, "not in a cluster") {
 		t.Errorf("remove nobody: %d %s", code, why)
 	}
 	return nil
 }
 
-// The commands of peer are there under the product's name.
+// mountedCLI checks that peer's commands work under the product's name.
 func mountedCLI(t *testing.T, s *site.Site) func(*testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                 "mounted-cli/testdata",
