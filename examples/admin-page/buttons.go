@@ -123,8 +123,8 @@ func (a *admin) takeOver(ctx context.Context, r *http.Request, v *view) error {
 	if r.FormValue("confirmed") != v.TakeOver.Confirm { // the sentence names the machines, and what becomes of them
 		return errStale
 	}
-	did, err := a.n.TakeOver(ctx, node.TakeOverOptions{Lost: v.TakeOver.Lost})
-	v.Done = did.Text
+	report, err := a.n.TakeOver(ctx, node.TakeOverOptions{Lost: v.TakeOver.Lost})
+	v.Done = report.Text
 	return err
 }
 
@@ -160,12 +160,12 @@ func (a *admin) restore(ctx context.Context, r *http.Request, v *view) error {
 		return errors.New("no file has arrived; choose a backup")
 	}
 	defer backup.Close()
-	did, err := node.Remote{Socket: a.n.Socket()}.RestoreFrom(ctx, backup)
+	restored, err := node.Remote{Socket: a.n.Socket()}.RestoreFrom(ctx, backup)
 	if err != nil {
 		return err
 	}
-	a.undo.Store(&did.Kept)
-	v.Done, v.Undo = []string{"The backup is restored."}, did.Kept != ""
+	a.undo.Store(&restored.Kept)
+	v.Done, v.Undo = []string{"The backup is restored."}, restored.Kept != ""
 	return nil
 }
 

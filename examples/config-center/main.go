@@ -66,12 +66,12 @@ func run(ctx context.Context, args []string) error {
 
 	// If you only need the current limits, for example in each request, limits.Load() reads them
 	// from memory.
-	for now, err := range limits.Watch(ctx) {
+	for current, err := range limits.Watch(ctx) {
 		if err != nil {
 			log.Print("going on with the last good limits: ", err)
 			continue
 		}
-		log.Printf("version %d: %d requests a second, blocked: %q", now.Number, now.Value.RPS, now.Value.Block)
+		log.Printf("version %d: %d requests a second, blocked: %q", current.Number, current.Value.RPS, current.Value.Block)
 	}
 	return nil // shutting down
 }

@@ -66,24 +66,24 @@ func run(ctx context.Context, worker, text string) error {
 
 // send publishes a message, and shows the workers' progress until each has forwarded it.
 func send(ctx context.Context, c *recipes.Client, topic *recipes.Topic[string], text string) error {
-	soon, cancel := context.WithTimeout(ctx, 30*time.Second) // without quorum it would block
+	publishCtx, cancel := context.WithTimeout(ctx, 30*time.Second) // without quorum it would block
 	defer cancel()
-	before, err := topic.Info(soon)
+	before, err := topic.Info(publishCtx)
 	if err != nil {
 		return err
 	}
-	id, err := topic.Publish(soon, text)
+	id, err := topic.Publish(publishCtx, text)
 	if err != nil {
 		return err
 	}
 	fmt.Println("published")
-	watching, end := context.WithCancel(ctx)
+	watchCtx, stopWatch := context.WithCancel(ctx)
 	done := make(chan error, 1)
 	go func() {
 		done <- topic.Handled(ctx, id)
-		end()
+		stopWatch()
 	}()
-	for live := range c.Service("push-workers").Watch(watching) {
+	for live := range c.Service("push-workers").Watch(watchCtx) {
 		fmt.Println(len(live), "workers run")
 		for _, w := range live {
 			fmt.Println("  ", w.Metadata["name"], w.Metadata["progress"])

@@ -65,10 +65,10 @@ func run(ctx context.Context, cfg node.Config, listen string) error {
 	server, failed := &http.Server{Handler: handler(n)}, make(chan error, 1)
 	go func() { failed <- server.Serve(l) }()
 	ctx, end := context.WithCancel(ctx)
-	var keeping sync.WaitGroup
-	defer keeping.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer end()
-	keeping.Go(func() { n.Election("housekeeping").Run(ctx, n.Status().Name, housekeeping) })
+	wg.Go(func() { n.Election("housekeeping").Run(ctx, n.Status().Name, housekeeping) })
 	select {
 	case err := <-failed:
 		return err
@@ -99,14 +99,14 @@ func handler(n *node.Node) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), 2*time.Second)
 		defer cancel()
-		keeper, err := n.Election("housekeeping").Info(ctx)
+		election, err := n.Election("housekeeping").Info(ctx)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
 		fmt.Fprintf(w, "%s answers", n.Status().Name)
-		if keeper.Leader != nil {
-			fmt.Fprintf(w, ", and %s does the housekeeping", keeper.Leader.Value)
+		if election.Leader != nil {
+			fmt.Fprintf(w, ", and %s does the housekeeping", election.Leader.Value)
 		}
 		fmt.Fprintln(w)
 	})

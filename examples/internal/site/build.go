@@ -52,7 +52,8 @@ func build(bin string, packages ...string) error {
 			}
 		}
 	}
-	err = add("main.go", fmt.Sprintf("package main\n\nimport \"os\"\nimport \"path/filepath\"\n%s\nfunc main() {\n\tswitch filepath.Base(os.Args[0]) {\n%s\t}\n}\n",
+	err = add("main.go", fmt.Sprintf("package main\n\nimport \"os\"\nimport \"path/filepath\"\n%s\n"+
+		"func main() {\n\tswitch filepath.Base(os.Args[0]) {\n%s\t}\n}\n",
 		&imports, &cases))
 	if err != nil {
 		return err
