@@ -37,14 +37,14 @@ var importRules = []importRule{
 		forbid: []string{"go.etcd.io/etcd/server/v3/...", "github.com/hashicorp/memberlist/...", "go.etcd.io/bbolt/...", "go.etcd.io/raft/v3/..."},
 		why:    "the recipes run on any etcd client, so a program without a member must not pay for a server"},
 	{from: "recipes/...", forbid: modulePaths("embed/...", "bootstrap", "node", "cmd/..."),
-		why: "leaves do not know each other; node joins them"},
+		why: "these packages are independent; node connects them"},
 	{from: "recipes/schedule", direct: true, forbid: modulePaths("recipes/internal/...", "recipes/setting/...", "internal/..."),
 		allow: modulePaths("internal/etcderr", "internal/observe", "internal/problem"),
 		why:   "it is built on the exported names of recipes, as a user's program would be"},
 	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: []string{"github.com/netresearch/go-cron/...", "github.com/robfig/cron/..."},
 		why: "a schedule takes its times from an interface, so a program chooses its own parser, or none"},
 	{from: "recipes/setting", forbid: []string{module + "/recipes/schedule"},
-		why: "settings and schedules do not know each other; each stands on recipes alone"},
+		why: "settings and schedules do not know each other; each depends on recipes alone"},
 	{from: "recipes/setting", direct: true, forbid: []string{module + "/recipes/internal/..."},
 		why: "what can be built on the exported names of recipes is, so that users can build the like"},
 	{from: "...", except: []string{"zookeeper/...", "cmd/peer/...", "examples/mounted-cli", "examples/appliance"}, forbid: modulePaths("zookeeper/..."),
@@ -62,15 +62,15 @@ var importRules = []importRule{
 	{from: "bootstrap/...", forbid: []string{"go.etcd.io/etcd/...", "go.etcd.io/raft/v3/...", "go.etcd.io/bbolt/..."},
 		why: "how a process gets into a cluster is decided before any etcd exists, and proved without one"},
 	{from: "bootstrap/...", forbid: modulePaths("embed/...", "recipes/...", "node", "cmd/..."),
-		why: "leaves do not know each other; node joins them"},
+		why: "these packages are independent; node connects them"},
 	{from: "embed/...", forbid: modulePaths("bootstrap", "recipes/...", "node", "cmd/..."),
-		why: "leaves do not know each other; node joins them"},
+		why: "these packages are independent; node connects them"},
 	{from: "internal/...", forbid: modulePaths("recipes/...", "kinds/...", "embed/...", "bootstrap/...", "node/...", "cmd/..."),
-		why: "internal is the ground floor: it knows nothing above it"},
+		why: "internal is the lowest layer"},
 	{from: "kinds/...", forbid: modulePaths("embed/...", "bootstrap/...", "node/...", "cmd/..."),
-		why: "what shows all recipes at once stands on recipes, and needs no node"},
+		why: "what shows all recipes at once depends on recipes, and needs no node"},
 	{from: "node/internal/...", forbid: []string{module + "/node", module + "/node/nodetest/..."},
-		why: "node is the face: the machinery below it does not know Node"},
+		why: "node is the facade; its internals do not depend on it"},
 	{from: "node/internal/...", forbid: modulePaths(nodeInternalPaths(features...)...),
 		why: "the core knows no feature, and no feature knows another; node joins them"},
 	{from: "node/internal/...", forbid: modulePaths("node/internal/core"),
@@ -80,9 +80,9 @@ var importRules = []importRule{
 	{from: "internal/problem", only: modulePaths("internal/problem"),
 		why: "everybody imports it, so it imports nobody"},
 	{from: "...", except: []string{"embed/..."}, direct: true, forbid: []string{"go.etcd.io/etcd/server/v3/...", "go.etcd.io/raft/v3/..."},
-		why: "each foreign giant is known by exactly one package: etcd's server by embed"},
+		why: "only embed and its subpackages import etcd's server"},
 	{from: "...", except: []string{"bootstrap/..."}, direct: true, forbid: []string{"github.com/hashicorp/memberlist/..."},
-		why: "each foreign giant is known by exactly one package: memberlist by bootstrap"},
+		why: "only bootstrap and its subpackages import memberlist"},
 	{from: "...", except: []string{"cmd/peer/internal/nameserver"}, direct: true, forbid: []string{"github.com/miekg/dns/..."},
 		why: "answering DNS questions belongs to the command, and to one package of it"},
 	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: []string{"github.com/urfave/cli/v2/..."},
@@ -90,8 +90,9 @@ var importRules = []importRule{
 	{from: "...", except: []string{"cmd/peer/...", "examples/..."}, forbid: modulePaths("cmd/..."),
 		why: "library first: whatever peer does is an exported call below it"},
 	{from: "...", except: []string{"node/nodetest/...", "examples/...", "internal/testenv", "node/internal/env/envtest"},
-		forbid: []string{module + "/node/internal/env/envtest", module + "/internal/testenv", module + "/internal/lan", module + "/internal/wallclock", "testing", "testing/...", "go.uber.org/goleak/...", "github.com/rogpeppe/go-internal/...", module + "/node/nodetest/..."},
-		why:    "what serves tests stays out of programs"},
+		forbid: []string{module + "/node/internal/env/envtest", module + "/internal/testenv", module + "/internal/lan", module + "/internal/wallclock",
+			"testing", "testing/...", "go.uber.org/goleak/...", "github.com/rogpeppe/go-internal/...", module + "/node/nodetest/..."},
+		why: "test helpers stay out of programs"},
 }
 
 // features are the packages below node/internal that node joins to the core.
@@ -169,7 +170,8 @@ func findViolations(pkgs []listedPackage, rules []importRule, std map[string]boo
 	for _, r := range rules {
 		met := false
 		for _, p := range pkgs {
-			if !matches(modulePaths(r.from)[0], p.ImportPath) || slices.ContainsFunc(r.except, func(e string) bool { return matches(modulePaths(e)[0], p.ImportPath) }) {
+			if !matches(modulePaths(r.from)[0], p.ImportPath) ||
+				slices.ContainsFunc(r.except, func(e string) bool { return matches(modulePaths(e)[0], p.ImportPath) }) {
 				continue
 			}
 			met = true
@@ -224,16 +226,16 @@ func TestImportRulesCanFail(t *testing.T) {
 	}{
 		{"recipes", "go.etcd.io/etcd/server/v3/mvcc", true, "on any etcd client"},
 		{"recipes", "github.com/hashicorp/memberlist", true, "on any etcd client"},
-		{"recipes", module + "/embed", false, "leaves do not know"},
+		{"recipes", module + "/embed", false, "are independent"},
 		{"recipes/schedule", module + "/recipes/internal/session", false, "on the exported names"},
 		{"recipes/schedule", "github.com/netresearch/go-cron", true, "its own parser"},
 		{"recipes/setting", module + "/recipes/schedule", true, "do not know each other"},
 		{"recipes/setting", module + "/recipes/internal/session", false, "exported names of recipes"},
 		{"bootstrap", "go.etcd.io/etcd/api/v3/mvccpb", true, "before any etcd exists"},
-		{"embed", module + "/recipes/lockexec", true, "leaves do not know"},
+		{"embed", module + "/recipes/lockexec", true, "are independent"},
 		{"internal/pki", "golang.org/x/crypto/hkdf", true, "on the standard library"},
-		{"internal/problem", module + "/recipes", true, "ground floor"},
-		{"node/internal/backup", module + "/node", true, "does not know Node"},
+		{"internal/problem", module + "/recipes", true, "lowest layer"},
+		{"node/internal/backup", module + "/node", true, "is the facade"},
 		{"node/internal/backup", module + "/node/internal/takeover", true, "no feature knows another"},
 		{"node/internal/core", module + "/node/internal/pairer", false, "the core knows no feature"},
 		{"node/internal/backup", module + "/node/internal/core", false, "tested alone"},
@@ -244,11 +246,11 @@ func TestImportRulesCanFail(t *testing.T) {
 		{"zookeeper/internal/tree", "time", false, "from the log alone"},
 		{"kinds", module + "/node", true, "needs no node"},
 		{"internal/problem", module + "/internal/pki", false, "imports nobody"},
-		{"cmd/peer/command", "go.etcd.io/etcd/server/v3/embed", false, "etcd's server by embed"},
-		{"node", "github.com/hashicorp/memberlist", false, "memberlist by bootstrap"},
+		{"cmd/peer/command", "go.etcd.io/etcd/server/v3/embed", false, "import etcd's server"},
+		{"node", "github.com/hashicorp/memberlist", false, "import memberlist"},
 		{"node", "github.com/urfave/cli/v2", true, "command-line library"},
 		{"node", module + "/cmd/peer/command", true, "library first"},
-		{"embed", "testing", true, "stays out of programs"},
+		{"embed", "testing", true, "stay out of programs"},
 	} {
 		pkgs := sound()
 		i := slices.IndexFunc(pkgs, func(p listedPackage) bool { return p.ImportPath == module+"/"+c.pkg })

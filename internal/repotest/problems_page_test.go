@@ -28,7 +28,7 @@ const problemsHead = `# Problems
 
 What ` + "`peer status`, `Status().Problems`" + ` and the log show, by its code. A code keeps its meaning; its texts may change.
 Placeholders such as NAME and PATH stand for values that only the running node knows. Where a code has several cases,
-they are numbered. This page is generated from the source.
+they are numbered. A message may give a more specific cause. This page is generated from the source.
 `
 
 // The sections of the page, in order.
@@ -138,7 +138,7 @@ func formatRow(code string, wordings []wording) string {
 	for _, w := range wordings {
 		why := namePlaceholders(w.why)
 		if isBlank(w.why) {
-			why = "the message names the cause"
+			why = runtimeCauses[code]
 		}
 		cases = append(cases, [3]string{namePlaceholders(w.what), why, formatCommands(namePlaceholders(w.do))})
 	}
@@ -172,6 +172,9 @@ func TestProblemsPage(t *testing.T) {
 	for _, w := range selectForPage(collectWordings(t)) {
 		if isBlank(w.do) {
 			t.Errorf("%s: the page would have no advice for %s; give Do a text that the source knows", w.dir, w.code)
+		}
+		if isBlank(w.why) && runtimeCauses[w.code] == "" {
+			t.Errorf("%s: the page would have no cause for %s; add one to runtimeCauses", w.dir, w.code)
 		}
 		byCode[w.code] = append(byCode[w.code], w)
 	}
