@@ -17,9 +17,9 @@ import (
 // etcdctl), its status, and a snapshot. All other requests wait for the quorum, as in-process calls
 // do.
 
-// errAlone has a gRPC code that clients do not retry automatically, and do not treat as a permanent
+// errNoQuorumYet has a gRPC code that clients do not retry automatically, and do not treat as a permanent
 // refusal.
-var errAlone = status.Error(codes.Aborted, rpctypes.ErrNoLeader.Error()+
+var errNoQuorumYet = status.Error(codes.Aborted, rpctypes.ErrNoLeader.Error()+
 	": this member has had no quorum since it started, so the request had no effect; serializable reads still work (etcdctl get --consistency=s)")
 
 // awaitQuorum waits until the member can answer a request on the socket. It gives up before the
@@ -28,31 +28,31 @@ func (m *Member) awaitQuorum(ctx context.Context, req any) error {
 	if m.hadQuorum() || isLocal(req) {
 		return nil
 	}
-	if last, ok := ctx.Deadline(); ok {
+	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, time.Until(last)*3/4, errAlone)
+		ctx, cancel = context.WithTimeoutCause(ctx, time.Until(deadline)*3/4, errNoQuorumYet)
 		defer cancel()
 	}
 	select {
 	case <-m.gates.Quota.Srv.Load().ReadyNotify():
 		return nil
-	case <-m.life.Done():
+	case <-m.ctx.Done():
 		return rpctypes.ErrGRPCStopped
 	case <-ctx.Done():
-		if err := context.Cause(ctx); err == errAlone {
+		if err := context.Cause(ctx); err == errNoQuorumYet {
 			return err
 		}
 		return status.FromContextError(ctx.Err()).Err()
 	}
 }
 
-// awaiting is a stream whose requests wait for the quorum.
-type awaiting struct {
+// quorumGatedStream is a stream whose requests wait for the quorum.
+type quorumGatedStream struct {
 	grpc.ServerStream
 	m *Member
 }
 
-func (s awaiting) RecvMsg(req any) error {
+func (s quorumGatedStream) RecvMsg(req any) error {
 	if err := s.ServerStream.RecvMsg(req); err != nil {
 		return err
 	}

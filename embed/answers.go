@@ -8,19 +8,19 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// pulse runs the reads that show whether a member answers. One read runs at a time,
+// readProber runs the reads that show whether a member answers. One read runs at a time,
 // on its own goroutine, since a read that waits for the disk ignores its context.
-type pulse struct {
+type readProber struct {
 	mu   sync.Mutex
-	last *beat
+	last *readProbe
 }
 
-type beat struct {
+type readProbe struct {
 	done chan struct{}
 	err  error // valid once done is closed
 }
 
-func (p *pulse) take(read func() error) *beat {
+func (p *readProber) startOrJoin(read func() error) *readProbe {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.last != nil {
@@ -30,30 +30,30 @@ func (p *pulse) take(read func() error) *beat {
 			return p.last
 		}
 	}
-	b := &beat{done: make(chan struct{})}
-	p.last = b
+	probe := &readProbe{done: make(chan struct{})}
+	p.last = probe
 	go func() {
-		defer close(b.done)
-		b.err = read()
+		defer close(probe.done)
+		probe.err = read()
 	}()
-	return b
+	return probe
 }
 
 // Answers returns nil if the member answers a read from its own disk within ctx. It
 // also returns nil while the database file is being rewritten, which can take a
 // minute on a slow disk. Answers asks no other member.
 func (m *Member) Answers(ctx context.Context) error {
-	ended := m.gates.Rewrites.Count()
-	b := m.pulse.take(func() error {
-		_, err := m.client.Get(m.life, "\x00", clientv3.WithCountOnly(), clientv3.WithSerializable())
+	defragCount := m.gates.Rewrites.Count()
+	probe := m.prober.startOrJoin(func() error {
+		_, err := m.client.Get(m.ctx, "\x00", clientv3.WithCountOnly(), clientv3.WithSerializable())
 		return err
 	})
 	select {
-	case <-b.done:
-		return b.err
+	case <-probe.done:
+		return probe.err
 	case <-ctx.Done():
 	}
-	if m.gates.Rewrites.Excuse(ended) {
+	if m.gates.Rewrites.Excuse(defragCount) {
 		return nil
 	}
 	return fmt.Errorf("no response: %w", context.Cause(ctx))

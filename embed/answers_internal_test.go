@@ -8,7 +8,7 @@ import (
 
 // A member that rewrites its database's file answers nobody, and is well: a
 // watchdog that took it for stuck would end it in the middle, again and again.
-func TestAnswersWhileRewriting(t *testing.T) {
+func TestAnswersDuringDefrag(t *testing.T) {
 	m, err := StartVirtual(t.Context(), Config{Name: "a", Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
@@ -27,7 +27,7 @@ func TestAnswersWhileRewriting(t *testing.T) {
 	}
 
 	held := make(chan struct{})
-	m.pulse.take(func() error { <-held; return nil }) // a read that the disk holds
+	m.prober.startOrJoin(func() error { <-held; return nil }) // a read that the disk holds
 	defer close(held)
 	look := func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)

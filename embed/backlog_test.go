@@ -13,7 +13,7 @@ import (
 )
 
 // Of two followers that apply nothing, only one stops listening. The leader refuses writes for the other's sake.
-func TestOneFollowerListensOn(t *testing.T) {
+func TestOnlyOneFollowerPauses(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	const most = 64 << 10
@@ -36,11 +36,11 @@ func TestOneFollowerListensOn(t *testing.T) {
 			t.Logf("the leader: %+v\nthe followers: %+v\n%+v", lead.Status(), a.Status(), b.Status())
 		}
 	})
-	eventually(t, "one follower stops listening", func() bool { _ = put(); return a.BoundBacklog(false, most) })
+	eventually(t, "one follower stops listening", func() bool { _ = put(); return a.LimitBacklog(false, most) })
 	eventually(t, "writes are refused", func() bool {
 		// Each member also looks at its backlog once a second, with the real limit, and then gives its permission back.
 		// If that falls between the two calls, the other follower rightly gets the permission. So both ask again.
-		for round := 1; a.BoundBacklog(true, most) && b.BoundBacklog(false, most); round++ {
+		for round := 1; a.LimitBacklog(true, most) && b.LimitBacklog(false, most); round++ {
 			if round == 3 {
 				t.Fatal("both followers have stopped listening")
 			}
@@ -51,5 +51,5 @@ func TestOneFollowerListensOn(t *testing.T) {
 	if err := lead.Abandon(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the follower that is needed listens again", func() bool { return !a.BoundBacklog(true, most) })
+	eventually(t, "the follower that is needed listens again", func() bool { return !a.LimitBacklog(true, most) })
 }

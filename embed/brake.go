@@ -16,64 +16,64 @@ import (
 // faster than the others would leave them ever further behind, and its death would stop the cluster until one of them
 // has caught up. So the leader slows its writes while no majority keeps up. A minority that lags slows nobody.
 
-// fewEntries is how many entries in an election timeout are not worth a look. The strongest brake lets
+// minBusyEntries is how many entries in an election timeout are not worth a look. The strongest brake lets
 // about that many pass.
-const fewEntries = 64
+const minBusyEntries = 64
 
-// A pace says how a voter follows the leader.
-type pace uint8
+// A applyState says how a voter follows the leader.
+type applyState uint8
 
 const (
-	silent  pace = iota
-	lagging      // it has not applied what the leader had applied an election timeout ago
-	keepsUp
+	voterUnreachable applyState = iota
+	voterLagging                // it has not applied what the leader had applied an election timeout ago
+	voterCaughtUp
 )
 
-// nextBrake returns how long each write waits from now on. others are the voters beside the leader.
+// nextWriteDelay returns how long each write waits from now on. others are the voters beside the leader.
 // The brake loosens more slowly than it tightens, so the voters get time without a backlog.
-func nextBrake(brake, election time.Duration, others []pace) time.Duration {
-	count := map[pace]int{keepsUp: 1} // the leader
+func nextWriteDelay(delay, election time.Duration, others []applyState) time.Duration {
+	count := map[applyState]int{voterCaughtUp: 1} // the leader
 	for _, p := range others {
 		count[p]++
 	}
-	least := election / 256
+	minDelay := election / 256
 	switch {
-	case count[lagging] > 0 && count[keepsUp] <= (len(others)+1)/2:
-		return min(max(4*brake, least), election/4)
-	case brake/2 < least:
+	case count[voterLagging] > 0 && count[voterCaughtUp] <= (len(others)+1)/2:
+		return min(max(4*delay, minDelay), election/4)
+	case delay/2 < minDelay:
 		return 0
 	}
-	return brake / 2
+	return delay / 2
 }
 
-// brakeForMajority sets the brake of admission control while this member leads, until the member ends.
-func (m *Member) brakeForMajority() {
+// runBackpressure sets the brake of admission control while this member leads, until the member ends.
+func (m *Member) runBackpressure() {
 	if m.private.Raft == nil {
 		return
 	}
-	var brake time.Duration
+	var delay time.Duration
 	for {
-		mark := m.srv.AppliedIndex()
-		if !wait.Sleep(m.life, m.cfg.Election) {
+		index := m.srv.AppliedIndex()
+		if !wait.Sleep(m.ctx, m.cfg.Election) {
 			return
 		}
-		if brake == 0 && m.srv.AppliedIndex() < mark+fewEntries {
+		if delay == 0 && m.srv.AppliedIndex() < index+minBusyEntries {
 			continue
 		}
 		if st := m.private.Raft.Status(); st.RaftState == raft.StateLeader {
-			brake = nextBrake(brake, m.cfg.Election, m.paces(st, mark))
+			delay = nextWriteDelay(delay, m.cfg.Election, m.queryApplyStates(st, index))
 		} else {
-			brake = 0
+			delay = 0
 		}
-		m.gates.Quota.Admission.Brake(brake)
+		m.gates.Quota.Admission.Brake(delay)
 	}
 }
 
-// paces asks the other voters whether they have applied the log up to mark.
-func (m *Member) paces(st raft.Status, mark uint64) (all []pace) {
+// queryApplyStates asks the other voters whether they have applied the log up to mark.
+func (m *Member) queryApplyStates(st raft.Status, index uint64) (all []applyState) {
 	for id := range st.Config.Voters.IDs() {
 		if id != st.ID {
-			all = append(all, m.paceOf(id, mark))
+			all = append(all, m.queryApplyState(id, index))
 		}
 	}
 	return all
@@ -85,22 +85,22 @@ const (
 	appliedHeader = "Quorate-Applied"
 )
 
-// paceOf asks one member. A member of an older version does not know the question, and slows nobody.
-func (m *Member) paceOf(id, mark uint64) pace {
-	ctx, cancel := context.WithTimeout(m.life, m.cfg.Election/2)
+// queryApplyState asks one member. A member of an older version does not know the question, and slows nobody.
+func (m *Member) queryApplyState(id, index uint64) applyState {
+	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.Election/2)
 	defer cancel()
-	resp := m.askMember(ctx, id, appliedPath)
+	resp := m.queryPeer(ctx, id, appliedPath)
 	if resp == nil {
-		return silent
+		return voterUnreachable
 	}
-	if applied, err := strconv.ParseUint(resp.Header.Get(appliedHeader), 10, 64); err == nil && applied < mark {
-		return lagging
+	if applied, err := strconv.ParseUint(resp.Header.Get(appliedHeader), 10, 64); err == nil && applied < index {
+		return voterLagging
 	}
-	return keepsUp
+	return voterCaughtUp
 }
 
-// answerApplied serves appliedPath, and passes other requests to next.
-func (m *Member) answerApplied(next http.Handler) http.Handler {
+// appliedHandler serves appliedPath, and passes other requests to next.
+func (m *Member) appliedHandler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != appliedPath {
 			next.ServeHTTP(w, r)

@@ -26,13 +26,13 @@ func (m *Member) campaign() {
 			return
 		}
 		id := uint64(self)
-		err := m.srv.Process(m.life, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), To: &id, From: &id})
+		err := m.srv.Process(m.ctx, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), To: &id, From: &id})
 		if err != nil {
 			return
 		}
 		select {
 		case <-t.C:
-		case <-m.life.Done():
+		case <-m.ctx.Done():
 			return
 		}
 	}

@@ -13,9 +13,9 @@ import (
 // A check that runs when the member is stopped, or comes after, would read a
 // closed store, which ends the process.
 func TestCheckCorruptionWhileStopping(t *testing.T) {
-	leaks(t)
+	checkLeaks(t)
 	for range 20 {
-		m := startReady(t, fast(t))
+		m := startReady(t, fastConfig(t))
 		for range 10 {
 			if _, err := m.Client().Put(t.Context(), "k", strings.Repeat("v", 100_000)); err != nil {
 				t.Fatal(err)
@@ -46,14 +46,14 @@ func TestCheckCorruptionWhileStopping(t *testing.T) {
 
 // Members ask each other for their versions all the time, and a member that stops ends
 // all the same: nobody reads a store that is closed, and waits for ever.
-func TestStopWhileAsked(t *testing.T) {
-	leaks(t)
+func TestStopDuringPeerRequests(t *testing.T) {
+	checkLeaks(t)
 	for range 10 {
-		m := startReady(t, fast(t))
+		m := startReady(t, fastConfig(t))
 		var asking sync.WaitGroup
 		asked := make(chan struct{}, 2)
 		for _, ask := range []func() bool{
-			func() bool { return m.AnswerPeer("/version") == http.StatusOK },
+			func() bool { return m.ServePeerRequest("/version") == http.StatusOK },
 			func() bool { _, err := m.Client().Status(t.Context(), ""); return err == nil },
 		} {
 			asking.Go(func() {
@@ -68,7 +68,7 @@ func TestStopWhileAsked(t *testing.T) {
 		waitFor(t, "answers", asked)
 		stop(t, m)
 		asking.Wait()
-		if got := m.AnswerPeer("/version"); got != http.StatusServiceUnavailable {
+		if got := m.ServePeerRequest("/version"); got != http.StatusServiceUnavailable {
 			t.Fatalf("after the stop: %d", got)
 		}
 	}

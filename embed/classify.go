@@ -14,9 +14,9 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// classify turns etcd's fatal log message into our error. dir is the directory
+// classifyFatal turns etcd's fatal log message into our error. dir is the directory
 // in which etcd writes the most data.
-func classify(msg string, cause error, dir string) error {
+func classifyFatal(msg string, cause error, dir string) error {
 	why := msg
 	if cause != nil {
 		why += ": " + cause.Error()

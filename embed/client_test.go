@@ -23,29 +23,29 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// failing answers the first n calls of each kind with err, after making them.
-type failing struct {
+// failingKV answers the first n calls of each kind with err, after making them.
+type failingKV struct {
 	pb.KVClient
 	n     int64
 	err   error
 	calls atomic.Int64
 }
 
-func (f *failing) fail() error {
+func (f *failingKV) fail() error {
 	if f.calls.Add(1) <= f.n {
 		return f.err
 	}
 	return nil
 }
 
-func (f *failing) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
+func (f *failingKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
 	if err := f.fail(); err != nil {
 		return nil, err
 	}
 	return f.KVClient.Range(ctx, in, o...)
 }
 
-func (f *failing) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
+func (f *failingKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
 	r, err := f.KVClient.Put(ctx, in, o...)
 	if e := f.fail(); e != nil {
 		return nil, e
@@ -53,7 +53,7 @@ func (f *failing) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOpti
 	return r, err
 }
 
-func (f *failing) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
+func (f *failingKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
 	r, err := f.KVClient.Txn(ctx, in, o...)
 	if e := f.fail(); e != nil {
 		return nil, e
@@ -61,7 +61,7 @@ func (f *failing) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOpti
 	return r, err
 }
 
-func (f *failing) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
+func (f *failingKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
 	r, err := f.KVClient.DeleteRange(ctx, in, o...)
 	if e := f.fail(); e != nil {
 		return nil, e
@@ -71,7 +71,7 @@ func (f *failing) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o 
 
 func TestReadsAreRepeatedWritesAreNot(t *testing.T) {
 	t.Parallel()
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	get, put := clientv3.OpGet("k"), clientv3.OpPut("k", "v")
 	for _, tt := range []struct {
 		name string
@@ -99,7 +99,7 @@ func TestReadsAreRepeatedWritesAreNot(t *testing.T) {
 		}, false},
 	} {
 		for _, passing := range []error{rpctypes.ErrGRPCLeaderChanged, rpctypes.ErrGRPCNoLeader, rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCTimeoutDueToLeaderFail} {
-			f := &failing{n: 3, err: passing}
+			f := &failingKV{n: 3, err: passing}
 			c := m.NewClient(embed.Seam{KV: func(kv pb.KVClient) pb.KVClient { f.KVClient = kv; return f }})
 			err := tt.do(t.Context(), c)
 			c.Close()
@@ -114,9 +114,9 @@ func TestReadsAreRepeatedWritesAreNot(t *testing.T) {
 }
 
 func TestReadEndsWithItsContext(t *testing.T) {
-	leaks(t)
-	m := startReady(t, fast(t))
-	f := &failing{n: 1 << 60, err: rpctypes.ErrGRPCNoLeader}
+	checkLeaks(t)
+	m := startReady(t, fastConfig(t))
+	f := &failingKV{n: 1 << 60, err: rpctypes.ErrGRPCNoLeader}
 	c := m.NewClient(embed.Seam{KV: func(kv pb.KVClient) pb.KVClient { f.KVClient = kv; return f }})
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
@@ -138,7 +138,7 @@ func TestReadEndsWithItsContext(t *testing.T) {
 // the renewal: a header from after it could name a later leader's term.
 func TestKeepAlive(t *testing.T) {
 	t.Parallel()
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	c, ctx := m.Client(), t.Context()
 	l, err := c.Grant(ctx, 60)
 	if err != nil {
@@ -171,7 +171,7 @@ func TestKeepAlive(t *testing.T) {
 
 func TestAuthIsRefused(t *testing.T) {
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.Socket = shortDir(t) + "/s"
 	m := startReady(t, cfg)
 	_, err := m.Client().AuthEnable(t.Context())
@@ -189,9 +189,9 @@ func TestAuthIsRefused(t *testing.T) {
 }
 
 func TestSocket(t *testing.T) {
-	leaks(t)
+	checkLeaks(t)
 	for _, mode := range []fs.FileMode{0, 0o660} {
-		cfg := fast(t)
+		cfg := fastConfig(t)
 		cfg.Socket, cfg.SocketMode = shortDir(t)+"/s", mode
 		m := startReady(t, cfg)
 		want := mode
@@ -231,7 +231,7 @@ func TestOneTakesSocket(t *testing.T) {
 		var errs [3]error
 		var all sync.WaitGroup
 		for i := range got {
-			cfg := fast(t)
+			cfg := fastConfig(t)
 			cfg.Socket = socket
 			all.Go(func() { got[i], errs[i] = embed.Start(t.Context(), cfg) })
 		}
@@ -270,8 +270,8 @@ func dial(t *testing.T, socket string) *clientv3.Client {
 
 // Close with a hundred watches open and further clients that nobody closes.
 func TestStopWithEverythingOpen(t *testing.T) {
-	leaks(t)
-	m := startReady(t, fast(t))
+	checkLeaks(t)
+	m := startReady(t, fastConfig(t))
 	other := m.NewClient(embed.Seam{})
 	ended := make(chan struct{})
 	for i := range 100 {

@@ -31,7 +31,7 @@ func startFounders(t *testing.T, n int, change ...func(*embed.Config)) []*embed.
 	}
 	var ms []*embed.Member
 	for i := range n {
-		c := fast(t)
+		c := fastConfig(t)
 		c.Name = fmt.Sprint("m", i)
 		c.Tick, c.Election = 50*time.Millisecond, time.Second // or a busy machine never ends an election
 		c.PeerURL, c.InitialCluster = founders[c.Name], founders
@@ -64,8 +64,8 @@ func leader(t *testing.T, ms []*embed.Member) *embed.Member {
 }
 
 // A member that stops hands over, and a read on another one outlives that.
-func TestStopHandsOver(t *testing.T) {
-	leaks(t)
+func TestStopTransfersLeadership(t *testing.T) {
+	checkLeaks(t)
 	ms := startCluster(t, 3)
 	old := leader(t, ms)
 	rest := without(ms, old)
@@ -169,7 +169,7 @@ func TestNoQuorum(t *testing.T) {
 
 // A write that gets lost with its leader is not waited for once there is another.
 func TestLostWrites(t *testing.T) {
-	leaks(t)
+	checkLeaks(t)
 	ms := startCluster(t, 3)
 	old := leader(t, ms)
 	rest := without(ms, old)

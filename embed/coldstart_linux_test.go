@@ -17,7 +17,7 @@ import (
 func TestColdWalkReadsLargePieces(t *testing.T) {
 	t.Parallel()
 	const pages = 500
-	c := fast(t)
+	c := fastConfig(t)
 	m := startReady(t, c)
 	for i := range 2 * pages {
 		putValue(t, m, fmt.Sprint(i), strings.Repeat("x", 1800))

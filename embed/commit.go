@@ -20,59 +20,59 @@ import (
 // the log has each write before it is acknowledged, and a start applies what the database lacks. So etcd's timer
 // commits seldom, and the member commits sooner by the amount of work.
 const (
-	commitEvery   = 10 * time.Second       // etcd's timer; a start cannot notice that the log has lost less than this
-	commitLook    = 500 * time.Millisecond // between two decisions; commitLag in package inprocess relies on it
-	commitEntries = 100                    // a commit then adds less than a tenth to what their log has cost
-	commitBurst   = 16                     // entries without a quiet look between them; the commit follows when the burst ends
-	commitBytes   = 256 << 10              // the database's sizes show only committed writes
-	commitRoom    = 64 << 20               // with less room below the quota, the reserve needs exact sizes
+	backendBatchInterval = 10 * time.Second       // etcd's timer; a start cannot notice that the log has lost less than this
+	commitPollInterval   = 500 * time.Millisecond // between two decisions; commitLag in package inprocess relies on it
+	commitEntries        = 100                    // a commit then adds less than a tenth to what their log has cost
+	commitBurst          = 16                     // entries without a quiet look between them; the commit follows when the burst ends
+	commitBytes          = 256 << 10              // the database's sizes show only committed writes
+	commitQuotaMargin    = 64 << 20               // with less room below the quota, the reserve needs exact sizes
 
 	// raft writes its commit index to the disk only with the next entry, and a member that starts without a majority
 	// applies its log only up to that index. So the log is synced after this many looks without a write.
-	quietLooks = 4
+	idlePollsBeforeSync = 4
 
 	// A start loads all entries after the last raft snapshot into memory, and the disk must keep them. etcd saves a
 	// snapshot every 10,000 entries, whatever their size. The member asks for one after this many bytes.
 	snapshotBytes = 32 << 20
 
-	replayWait = time.Second // see awaitReplay
+	replayTimeout = time.Second // see awaitReplay
 )
 
-// work describes applied entries of the log.
-type work struct {
+// appliedWork describes applied entries of the log.
+type appliedWork struct {
 	entries, bytes int
 	urgent         bool // the database must have them soon, however few they are
 }
 
-func (w work) needsCommit() bool {
+func (w appliedWork) needsCommit() bool {
 	return w.urgent || w.entries >= commitEntries || w.bytes >= commitBytes
 }
 
-// flushes says what a member writes to its disk after a look.
-type flushes struct{ database, log, snapshot bool }
+// flushPlan says what a member writes to its disk after a look.
+type flushPlan struct{ database, wal, snapshot bool }
 
-// committer decides on the flushes. It reads no clock and has no side effects. It does not see etcd's own commits and
+// commitPolicy decides on the flushes. It reads no clock and has no side effects. It does not see etcd's own commits and
 // snapshots, so it may ask for one early, but never late.
-type committer struct {
-	uncommitted   work
+type commitPolicy struct {
+	uncommitted   appliedWork
 	sinceSnapshot int // bytes
 	burst         int // uncommitted entries since the last look that found no work
-	quiet         int // looks since the last one that found work
+	idlePolls     int // looks since the last one that found work
 }
 
 // decide takes the work since the last look.
-func (c *committer) decide(w work) (f flushes) {
+func (c *commitPolicy) decide(w appliedWork) (f flushPlan) {
 	if w.entries == 0 {
-		c.quiet++
+		c.idlePolls++
 		burstEnded := c.burst >= commitBurst
 		c.burst = 0
 		if burstEnded { // the timer would soon make the same commit
-			c.uncommitted = work{}
-			return flushes{database: true}
+			c.uncommitted = appliedWork{}
+			return flushPlan{database: true}
 		}
-		return flushes{log: c.quiet == quietLooks && c.uncommitted.entries > 0}
+		return flushPlan{wal: c.idlePolls == idlePollsBeforeSync && c.uncommitted.entries > 0}
 	}
-	c.quiet = 0
+	c.idlePolls = 0
 	c.burst += w.entries
 	c.uncommitted.entries += w.entries
 	c.uncommitted.bytes += w.bytes
@@ -80,7 +80,7 @@ func (c *committer) decide(w work) (f flushes) {
 	if w.urgent || c.uncommitted.needsCommit() {
 		f.database = true
 		c.burst = 0
-		c.uncommitted = work{}
+		c.uncommitted = appliedWork{}
 	}
 	if c.sinceSnapshot >= snapshotBytes {
 		f.snapshot = true
@@ -89,45 +89,45 @@ func (c *committer) decide(w work) (f flushes) {
 	return f
 }
 
-// commit carries out what the committer decides, until the member ends.
-func (m *Member) commit() {
-	var c committer
+// runCommitter carries out what the committer decides, until the member ends.
+func (m *Member) runCommitter() {
+	var c commitPolicy
 	var seen uint64
-	for wait.Sleep(m.life, commitLook) {
-		var w work
-		w, seen = m.workAfter(seen)
-		if f := c.decide(w); f != (flushes{}) {
-			_ = m.attached(func() error { m.flush(f); return nil }) // it fails only if the member has ended
+	for wait.Sleep(m.ctx, commitPollInterval) {
+		var w appliedWork
+		w, seen = m.appliedSince(seen)
+		if f := c.decide(w); f != (flushPlan{}) {
+			_ = m.runAttached(func() error { m.flush(f); return nil }) // it fails only if the member has ended
 		}
 	}
 }
 
-func (m *Member) flush(f flushes) {
+func (m *Member) flush(f flushPlan) {
 	if f.snapshot {
-		etcdpatch.SnapshotSoon(m.srv)
+		etcdpatch.ScheduleSnapshot(m.srv)
 	}
 	if f.database && !etcdpatch.Commit(m.srv.Backend()) {
 		etcdpatch.ForceCommit(m.srv)
 	}
-	if f.log {
-		if err := m.private.SyncLog(); err != nil {
-			m.zap().Fatal("failed to sync the WAL", zap.Error(err))
+	if f.wal {
+		if err := m.private.SyncWAL(); err != nil {
+			m.etcdLogger().Fatal("failed to sync the WAL", zap.Error(err))
 		}
 	}
 }
 
-// workAfter describes the entries that were applied after that index, and returns the index of the last one. Entries
+// appliedSince describes the entries that were applied after that index, and returns the index of the last one. Entries
 // that it cannot read are urgent.
-func (m *Member) workAfter(seen uint64) (w work, last uint64) {
+func (m *Member) appliedSince(seen uint64) (w appliedWork, last uint64) {
 	last = m.srv.AppliedIndex()
 	log := m.private.Log
-	if log == nil || m.private.SyncLog == nil {
-		return work{entries: int(last - seen), urgent: true}, last
+	if log == nil || m.private.SyncWAL == nil {
+		return appliedWork{entries: int(last - seen), urgent: true}, last
 	}
 	stored, _ := log.LastIndex()
 	last = min(last, stored) // etcd may apply an entry before its log in memory has it
 	if last <= seen {
-		return work{}, seen
+		return appliedWork{}, seen
 	}
 	first, _ := log.FirstIndex()
 	var entries []*raftpb.Entry
@@ -140,7 +140,7 @@ func (m *Member) workAfter(seen uint64) (w work, last uint64) {
 	}
 	w.urgent = len(entries) < w.entries || m.nearQuota()
 	for i := 0; i < len(entries) && !w.needsCommit(); i++ {
-		w.urgent = describesCluster(entries[i])
+		w.urgent = changesClusterMetadata(entries[i])
 	}
 	return w, last
 }
@@ -148,12 +148,12 @@ func (m *Member) workAfter(seen uint64) (w work, last uint64) {
 func (m *Member) nearQuota() bool {
 	be := m.srv.Backend()
 	sizes := inprocess.Sizes{File: be.Size(), InUse: be.SizeInUse(), Quota: m.quota()}
-	return sizes.Quota > 0 && sizes.Room(false) < commitRoom
+	return sizes.Quota > 0 && sizes.Room(false) < commitQuotaMargin
 }
 
-// describesCluster reports whether an entry changes the members, their names, their version or their own keys. Starts
+// changesClusterMetadata reports whether an entry changes the members, their names, their version or their own keys. Starts
 // and repairs read these from the database of a stopped member, without its log.
-func describesCluster(e *raftpb.Entry) bool {
+func changesClusterMetadata(e *raftpb.Entry) bool {
 	var r pb.InternalRaftRequest
 	if e.GetType() != raftpb.EntryNormal || proto.Unmarshal(e.GetData(), &r) != nil {
 		return true
@@ -168,9 +168,9 @@ func (m *Member) awaitReplay(ctx context.Context) {
 	if m.fresh || m.private.Raft == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, replayWait)
+	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
-	_ = m.attached(func() error { // it fails only if the member has ended, and Done reports that
+	_ = m.runAttached(func() error { // it fails only if the member has ended, and Done reports that
 		status := m.private.Raft.Status()
 		for m.srv.AppliedIndex() < status.GetCommit() {
 			if !wait.Sleep(ctx, time.Millisecond) {

@@ -8,9 +8,9 @@ import (
 // In each sequence of looks, little work stays uncommitted, little work alone is never committed, and the last write
 // is followed by exactly one flush within three seconds.
 func TestCommitterInAllSequences(t *testing.T) {
-	kinds := []work{{}, {entries: 1, bytes: 100}, {entries: 60}, {entries: 1, bytes: 200 << 10}, {entries: 1, urgent: true}}
-	var search func(c committer, waiting work, unflushed time.Duration, path []work)
-	search = func(c committer, waiting work, unflushed time.Duration, path []work) {
+	kinds := []appliedWork{{}, {entries: 1, bytes: 100}, {entries: 60}, {entries: 1, bytes: 200 << 10}, {entries: 1, urgent: true}}
+	var search func(c commitPolicy, waiting appliedWork, unflushed time.Duration, path []appliedWork)
+	search = func(c commitPolicy, waiting appliedWork, unflushed time.Duration, path []appliedWork) {
 		w := path[len(path)-1]
 		f := c.decide(w)
 		waiting.entries += w.entries
@@ -21,22 +21,22 @@ func TestCommitterInAllSequences(t *testing.T) {
 			t.Fatalf("%v: commits: %t", path, f.database)
 		}
 		if w.entries > 0 {
-			unflushed = commitLook
+			unflushed = commitPollInterval
 		} else if unflushed > 0 {
-			unflushed += commitLook
+			unflushed += commitPollInterval
 		}
-		if needless := f.log && unflushed < 2*time.Second; needless || unflushed >= 3*time.Second {
-			t.Fatalf("%v: syncs the log: %t, %v after a write", path, f.log, unflushed)
+		if needless := f.wal && unflushed < 2*time.Second; needless || unflushed >= 3*time.Second {
+			t.Fatalf("%v: syncs the log: %t, %v after a write", path, f.wal, unflushed)
 		}
 		if f.database {
-			waiting = work{}
+			waiting = appliedWork{}
 		}
-		if f.database || f.log {
+		if f.database || f.wal {
 			unflushed = 0
 		}
 		for i := 0; i < len(kinds) && len(path) < 9; i++ {
 			search(c, waiting, unflushed, append(path, kinds[i]))
 		}
 	}
-	search(committer{}, work{}, 0, make([]work, 1, 9))
+	search(commitPolicy{}, appliedWork{}, 0, make([]appliedWork, 1, 9))
 }

@@ -43,7 +43,7 @@ func databaseHas(c embed.Config, text string) bool {
 func TestSmallWriteWaitsInLog(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	m := startWithoutTimer(t, c)
 	crashed := c
 	crashed.Dir = filepath.Join(t.TempDir(), "crashed")
@@ -86,7 +86,7 @@ func TestWorkIsCommitted(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			c := fast(t)
+			c := fastConfig(t)
 			c.QuotaBytes = tt.quota
 			m := startWithoutTimer(t, c)
 			for i := range 4 { // more than etcd's start and the first compaction would commit
@@ -102,7 +102,7 @@ func TestWorkIsCommitted(t *testing.T) {
 func TestRestartLoadsLittleLog(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	m := startReady(t, c)
 	for range 33 {
 		putValue(t, m, "large", strings.Repeat("x", 1<<20))
@@ -126,7 +126,7 @@ func TestRestartLoadsLittleLog(t *testing.T) {
 // A voter that is killed just after it has admitted a learner knows of that learner before its next start.
 func TestLookFindsLearnerInLog(t *testing.T) {
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	governed(&c)
 	stop(t, startReady(t, c))
 	database := memberdir.Dir{Data: c.Dir}.DB()

@@ -74,21 +74,21 @@ func (s *batchSizer) adjust(configured mvcc.StoreConfig) mvcc.StoreConfig {
 	return mvcc.StoreConfig{CompactionBatchLimit: limit, CompactionSleepInterval: min(max(scaled, minBatchPause), pause)}
 }
 
-// tuneCompactions adjusts the batch size after each compaction, and as the database grows, until the member stops.
-func (m *Member) tuneCompactions() {
+// runBatchTuner adjusts the batch size after each compaction, and as the database grows, until the member stops.
+func (m *Member) runBatchTuner() {
 	compactor := m.private.Compactor
 	if compactor == nil {
 		return
 	}
 	current := compactor.Configured
 	var tunedInUse, tunedRevision int64
-	for wait.Sleep(m.life, lookEvery) {
+	for wait.Sleep(m.ctx, pollInterval) {
 		inUse := m.samples.last.Load().dbInUse
 		budget := batchBudget(inUse, m.cfg.QuotaBytes)
 		if inUse < budget && current == compactor.Configured {
 			continue
 		}
-		err := m.attached(func() error {
+		err := m.runAttached(func() error {
 			compacted := m.srv.KV().FirstRev()
 			if compacted == tunedRevision && inUse < tunedInUse+budget/2 {
 				return nil
@@ -117,7 +117,7 @@ func (m *Member) measureRecords(budget int64) *batchSizer {
 	sizer := &batchSizer{budget: budget}
 	from := mvcc.NewRevBytes()
 	end := mvcc.RevToBytes(mvcc.Revision{Main: m.srv.KV().Rev() + 1}, mvcc.NewRevBytes())
-	for more := true; more && m.life.Err() == nil; {
+	for more := true; more && m.ctx.Err() == nil; {
 		etcdpatch.WithDatabase(m.srv, func(be backend.Backend) {
 			tx := be.BatchTx()
 			tx.LockOutsideApply()

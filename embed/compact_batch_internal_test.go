@@ -50,7 +50,7 @@ func TestCompactionStaysBelowQuota(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(3 * lookEvery)
+		time.Sleep(3 * pollInterval)
 		deleted, err := m.Client().Delete(ctx, "1/", clientv3.WithPrefix())
 		if err != nil {
 			t.Fatal(err)

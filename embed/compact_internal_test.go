@@ -13,9 +13,9 @@ func at(d time.Duration) time.Time { return epoch.Add(d) }
 func TestCompactorDecides(t *testing.T) {
 	const quota = 1000
 	// grow feeds one look a second for n seconds; revision = 10 per second.
-	grow := func(c *compactor, n int, inUse int64, leader bool) (asked []int64) {
+	grow := func(c *compactPolicy, n int, inUse int64, leader bool) (asked []int64) {
 		for s := range n {
-			if r := c.decide(look{at: at(time.Duration(s) * time.Second), rev: int64(10 * s), inUse: inUse, quota: quota, leader: leader}); r != 0 {
+			if r := c.decide(storeSample{at: at(time.Duration(s) * time.Second), rev: int64(10 * s), inUse: inUse, quota: quota, leader: leader}); r != 0 {
 				asked = append(asked, r)
 			}
 		}
@@ -37,7 +37,7 @@ func TestCompactorDecides(t *testing.T) {
 		{"nearly full", 990, true, false, 30, 5},    // every five seconds
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			var c compactor
+			var c compactPolicy
 			if got := grow(&c, tt.n, tt.inUse, tt.leader); len(got) != tt.want && len(got) != tt.want-1 {
 				t.Errorf("compacted at %v, want %d times", got, tt.want)
 			}
@@ -47,7 +47,7 @@ func TestCompactorDecides(t *testing.T) {
 
 // What hurries is history, which a compaction frees, and not the data. A large database is
 // read less often.
-func TestCompactorHurriesForHistory(t *testing.T) {
+func TestCompactorUnderPressure(t *testing.T) {
 	for _, tt := range []struct {
 		live, grows int64 // MiB, and MiB a second
 		want        [2]int
@@ -59,14 +59,14 @@ func TestCompactorHurriesForHistory(t *testing.T) {
 		{400, 5, [2]int{60, 150}}, // in 20 s
 	} {
 		const quota = 512
-		var c compactor
+		var c compactPolicy
 		asked, history := 0, int64(0)
 		for s := range 300 {
-			l := look{at: at(time.Duration(s) * time.Second), rev: int64(10 * s), inUse: (tt.live + history) << 20, quota: quota << 20, leader: true}
+			l := storeSample{at: at(time.Duration(s) * time.Second), rev: int64(10 * s), inUse: (tt.live + history) << 20, quota: quota << 20, leader: true}
 			history += tt.grows
 			if c.decide(l) != 0 {
 				asked++
-				history = min(history, tt.grows*int64(pressedHistory/time.Second))
+				history = min(history, tt.grows*int64(pressureRetention/time.Second))
 			}
 			if tt.live+history >= quota {
 				t.Fatalf("%+v: full after %d s", tt, s)
@@ -80,19 +80,19 @@ func TestCompactorHurriesForHistory(t *testing.T) {
 
 // A database without a quota is never near it.
 func TestCompactorWithoutQuota(t *testing.T) {
-	var c compactor
+	var c compactPolicy
 	for s := range 25 {
-		if r := c.decide(look{at: at(time.Duration(s) * time.Second), rev: int64(10 * s), inUse: 1 << 30, quota: -1, leader: true}); r != 0 {
+		if r := c.decide(storeSample{at: at(time.Duration(s) * time.Second), rev: int64(10 * s), inUse: 1 << 30, quota: -1, leader: true}); r != 0 {
 			t.Errorf("after %d s it compacts at %d", s, r)
 		}
 	}
 }
 
 func TestCompactorSkipsWhenNothingMoved(t *testing.T) {
-	var c compactor
+	var c compactPolicy
 	n := 0
 	for s := range 600 {
-		if c.decide(look{at: at(time.Duration(s) * time.Second), rev: 5, quota: 1000, leader: true}) != 0 {
+		if c.decide(storeSample{at: at(time.Duration(s) * time.Second), rev: 5, quota: 1000, leader: true}) != 0 {
 			n++
 		}
 	}
@@ -102,25 +102,25 @@ func TestCompactorSkipsWhenNothingMoved(t *testing.T) {
 }
 
 // What was refused is asked for again, though nothing was written since.
-func TestCompactorAsksAgain(t *testing.T) {
-	var c compactor
-	l := look{at: epoch, rev: 5, quota: 1000, leader: true}
+func TestCompactorRetries(t *testing.T) {
+	var c compactPolicy
+	l := storeSample{at: epoch, rev: 5, quota: 1000, leader: true}
 	c.decide(l)
 	for n := range 3 {
 		l.at = l.at.Add(time.Minute)
 		if r := c.decide(l); r != 5 {
 			t.Fatalf("after %d refusals it compacts at %d, want 5", n, r)
 		}
-		c.failed()
+		c.recordFailure()
 	}
 }
 
 func TestCompactorNewLeaderKnowsThePast(t *testing.T) {
-	var c compactor
+	var c compactPolicy
 	for s := range 60 {
-		c.decide(look{at: at(time.Duration(s) * time.Second), rev: int64(s), quota: 1000})
+		c.decide(storeSample{at: at(time.Duration(s) * time.Second), rev: int64(s), quota: 1000})
 	}
-	if got := c.decide(look{at: at(60 * time.Second), rev: 60, quota: 1000, leader: true}); got != 30 {
+	if got := c.decide(storeSample{at: at(60 * time.Second), rev: 60, quota: 1000, leader: true}); got != 30 {
 		t.Errorf("new leader compacts at %d, want 30", got)
 	}
 }
@@ -130,7 +130,7 @@ func TestCompactorNewLeaderKnowsThePast(t *testing.T) {
 func TestCompactorKeepsHistory(t *testing.T) {
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		var c compactor
+		var c compactPolicy
 		var past []revisionAt
 		now := epoch
 		rev := int64(1)
@@ -141,9 +141,9 @@ func TestCompactorKeepsHistory(t *testing.T) {
 				rev += int64(r.IntN(50))
 			}
 			past = append(past, revisionAt{now, rev})
-			l := look{at: now, rev: rev, quota: 1000, inUse: int64(r.IntN(500)), leader: r.IntN(10) > 0}
+			l := storeSample{at: now, rev: rev, quota: 1000, inUse: int64(r.IntN(500)), leader: r.IntN(10) > 0}
 			target := c.decide(l)
-			if len(c.seen) > 64 && now.Sub(c.seen[1].at) > keepHistory {
+			if len(c.seen) > 64 && now.Sub(c.seen[1].at) > historyRetention {
 				t.Fatal("remembers what it no longer needs")
 			}
 			if target == 0 {
@@ -156,9 +156,9 @@ func TestCompactorKeepsHistory(t *testing.T) {
 				t.Fatalf("target %d after %d", target, lastTarget)
 			}
 			lastTarget = target
-			keep := keepHistory
+			keep := historyRetention
 			if l.inUse > l.quota/8 {
-				keep = pressedHistory
+				keep = pressureRetention
 			}
 			var then int64 // the revision when the promised history began
 			for _, p := range past {
@@ -187,7 +187,7 @@ func TestSpaceLow(t *testing.T) {
 		{false, 0, -1, false}, // no guard
 		{true, 0, -1, false},
 	} {
-		if got := spaceLow(tt.was, tt.free, tt.min); got != tt.want {
+		if got := isSpaceLow(tt.was, tt.free, tt.min); got != tt.want {
 			t.Errorf("spaceLow(%v, %d, %d) = %v", tt.was, tt.free, tt.min, got)
 		}
 	}
@@ -195,11 +195,11 @@ func TestSpaceLow(t *testing.T) {
 
 // A follower learns from the leader's compactions what is live. So it keeps 30 s once it leads.
 func TestCompactorNewLeaderKeepsHistory(t *testing.T) {
-	var c compactor
+	var c compactPolicy
 	for s := range 60 {
-		c.decide(look{at: at(time.Duration(s) * time.Second), rev: int64(s), first: int64(s / 10), inUse: 300, quota: 1000})
+		c.decide(storeSample{at: at(time.Duration(s) * time.Second), rev: int64(s), compactRev: int64(s / 10), inUse: 300, quota: 1000})
 	}
-	if got := c.decide(look{at: at(60 * time.Second), rev: 60, first: 5, inUse: 300, quota: 1000, leader: true}); got != 30 {
+	if got := c.decide(storeSample{at: at(60 * time.Second), rev: 60, compactRev: 5, inUse: 300, quota: 1000, leader: true}); got != 30 {
 		t.Errorf("the new leader compacts at %d, want 30", got)
 	}
 }
@@ -216,17 +216,17 @@ func TestCompactorKeepsHistoryForApplications(t *testing.T) {
 		"over half":             {pace: 10, grows: 30_000, second: 17, want: 120},
 		"one was removed":       {pace: 1, removed: 100, second: 130, want: 100},
 	} {
-		var c compactor
-		l := look{first: -1, quota: 1_000_000, leader: true, apps: true}
+		var c compactPolicy
+		l := storeSample{compactRev: -1, quota: 1_000_000, leader: true, hasApps: true}
 		for s := int64(0); s <= tt.second; s++ {
 			l.at = at(time.Duration(s) * time.Second)
 			l.rev = s * tt.pace
 			l.inUse = s * tt.grows
 			if l.rev >= tt.removed {
-				l.removed = tt.removed
+				l.appRemovedRev = tt.removed
 			}
 			got := c.decide(l)
-			if (s == tt.second && got != tt.want) || (s < tt.second && got != 0 && l.removed == 0) {
+			if (s == tt.second && got != tt.want) || (s < tt.second && got != 0 && l.appRemovedRev == 0) {
 				t.Errorf("%s: after %d s it compacts at %d, want %d after %d s", name, s, got, tt.want, tt.second)
 				break
 			}
@@ -235,27 +235,27 @@ func TestCompactorKeepsHistoryForApplications(t *testing.T) {
 }
 
 // A little history waits for minutes, unless there is a reason to hurry.
-func TestCompactorSparesLittleHistory(t *testing.T) {
+func TestCompactorDefersSmallHistory(t *testing.T) {
 	const soon, late = 30 * time.Second, 9 * time.Minute
 	for _, tt := range []struct {
 		name   string
-		change func(*look)
+		change func(*storeSample)
 		want   time.Duration
 	}{
-		{"little", func(*look) {}, late},
-		{"no quota", func(l *look) { l.quota = -1 }, late},
-		{"many revisions", func(l *look) { l.rev += littleRevisions }, soon},
-		{"many bytes", func(l *look) { l.inUse += l.rev * littleBytes / 16 }, soon},
-		{"over half of the quota", func(l *look) { l.inUse = 257 << 20 }, soon},
-		{"a full disk", func(l *look) { l.roomyDisks = false }, soon},
-		{"a removed application", func(l *look) { l.removed = 3 }, soon},
-		{"history from before the start", func(l *look) { l.first = 2 }, soon},
+		{"little", func(*storeSample) {}, late},
+		{"no quota", func(l *storeSample) { l.quota = -1 }, late},
+		{"many revisions", func(l *storeSample) { l.rev += smallHistoryRevisions }, soon},
+		{"many bytes", func(l *storeSample) { l.inUse += l.rev * smallHistoryBytes / 16 }, soon},
+		{"over half of the quota", func(l *storeSample) { l.inUse = 257 << 20 }, soon},
+		{"a full disk", func(l *storeSample) { l.disksHaveSpace = false }, soon},
+		{"a removed application", func(l *storeSample) { l.appRemovedRev = 3 }, soon},
+		{"history from before the start", func(l *storeSample) { l.compactRev = 2 }, soon},
 	} {
-		var c compactor
+		var c compactPolicy
 		var after time.Duration
 		for s := int64(0); s < 700 && after == 0; s++ {
-			l := look{at: at(time.Duration(s) * time.Second), rev: 5 + s, inUse: 1 << 20, quota: 512 << 20, leader: true, roomyDisks: true}
-			l.first = min(s+1, 2) // a compaction ends in the first second
+			l := storeSample{at: at(time.Duration(s) * time.Second), rev: 5 + s, inUse: 1 << 20, quota: 512 << 20, leader: true, disksHaveSpace: true}
+			l.compactRev = min(s+1, 2) // a compaction ends in the first second
 			tt.change(&l)
 			if c.decide(l) != 0 {
 				after = l.at.Sub(epoch)

@@ -176,8 +176,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// check refuses an invalid configuration. It looks only at the values, not at files or ports.
-func (c Config) check(virtual bool) error {
+// validate refuses an invalid configuration. It looks only at the values, not at files or ports.
+func (c Config) validate(virtual bool) error {
 	if err := process.CheckFIPS(); err != nil {
 		return &problem.Error{Problem: err.(*problem.Error).Problem, Err: errors.Join(ErrConfig, err)}
 	}
@@ -210,8 +210,8 @@ func (c Config) check(virtual bool) error {
 	return nil
 }
 
-// absolute makes the paths independent of later changes of the working directory.
-func (c *Config) absolute() error {
+// resolvePaths makes the paths independent of later changes of the working directory.
+func (c *Config) resolvePaths() error {
 	for _, p := range []*string{&c.Dir, &c.WALDir, &c.Socket} {
 		if *p == "" {
 			continue

@@ -21,7 +21,7 @@ func TestMadeOfClient(t *testing.T) {
 	t.Parallel()
 	seat := clientslot.New()
 	t.Cleanup(seat.Close)
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	seat.Put(m)
 	for who, c := range map[string]*clientv3.Client{"the member's client": m.Client(), "the seat's client": seat.Client()} {
 		t.Run(who, func(t *testing.T) {
@@ -84,7 +84,7 @@ func TestMadeOfClient(t *testing.T) {
 // context, by a compaction, and with the member.
 func TestMadeWatchEnds(t *testing.T) {
 	t.Parallel()
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	c, ctx := m.Client(), t.Context()
 	w := clientv3.NewWatcher(c)
 	defer w.Close()
@@ -117,7 +117,7 @@ func TestMadeWatchEnds(t *testing.T) {
 
 func TestGetStream(t *testing.T) {
 	t.Parallel()
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	c, ctx := m.Client(), t.Context()
 	for i := range 30 { // etcd begins with parts of ten
 		if _, err := c.Put(ctx, fmt.Sprintf("s/%02d", i), "v"); err != nil {
@@ -146,7 +146,7 @@ func TestSharedClientIsClosed(t *testing.T) {
 	t.Parallel()
 	seat := clientslot.New()
 	t.Cleanup(seat.Close)
-	seat.Put(startReady(t, fast(t)))
+	seat.Put(startReady(t, fastConfig(t)))
 	mine, ctx := seat.Client(), t.Context()
 	l, err := mine.Grant(ctx, 60)
 	if err != nil {
@@ -179,7 +179,7 @@ func TestSharedClientIsClosed(t *testing.T) {
 // behind, though somebody still waits.
 func TestRecipesOfEtcd(t *testing.T) {
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.Socket = shortDir(t) + "/s"
 	m := startReady(t, cfg)
 	for i, c := range []*clientv3.Client{m.Client(), dial(t, cfg.Socket)} {

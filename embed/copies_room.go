@@ -12,37 +12,37 @@ import (
 // A member that lags far gets a copy of the leader's database, beside its own. etcd would write it until the disk is
 // full, and try again at once. So the sender says how large the copy is, and the receiver counts its room first.
 const (
-	copySizeHeader = "X-Quorate-Copy-Size" // in bytes
-	copyMargin     = 8 << 20               // stays free for the node's small files
-	copyPause      = time.Second           // before a refusal, since raft offers the next copy after one heartbeat
+	snapshotSizeHeader  = "X-Quorate-Copy-Size" // in bytes
+	snapshotSpaceMargin = 8 << 20               // stays free for the node's small files
+	snapshotRejectDelay = time.Second           // before a refusal, since raft offers the next copy after one heartbeat
 )
 
-// A refusedCopy is a copy that did not fit.
-type refusedCopy struct {
-	needs   int64  // free bytes
-	applied uint64 // the member's index at that time
+// A rejectedSnapshot is a copy that did not fit.
+type rejectedSnapshot struct {
+	requiredBytes int64  // free bytes
+	applied       uint64 // the member's index at that time
 }
 
-// refusesCopy answers the request for a copy that does not fit, and reports whether it has done so.
-func (m *Member) refusesCopy(out http.ResponseWriter, q *http.Request) bool {
-	size, _ := strconv.ParseInt(q.Header.Get(copySizeHeader), 10, 64) // older versions do not say it
+// maybeRejectSnapshot answers the request for a copy that does not fit, and reports whether it has done so.
+func (m *Member) maybeRejectSnapshot(w http.ResponseWriter, req *http.Request) bool {
+	size, _ := strconv.ParseInt(req.Header.Get(snapshotSizeHeader), 10, 64) // older versions do not say it
 	free, err := disk.Look(m.cfg.Dir)
 	known := size > 0 && err == nil
-	if !known || free.Bytes-copyMargin >= size {
-		m.refusedCopy.Store(nil)
+	if !known || free.Bytes-snapshotSpaceMargin >= size {
+		m.rejectedSnapshot.Store(nil)
 		return false
 	}
-	m.refusedCopy.Store(&refusedCopy{needs: size + copyMargin, applied: m.srv.AppliedIndex()})
-	wait.Sleep(m.life, copyPause)
-	http.Error(out, "this member has no disk space for a raft snapshot", http.StatusInsufficientStorage)
+	m.rejectedSnapshot.Store(&rejectedSnapshot{requiredBytes: size + snapshotSpaceMargin, applied: m.srv.AppliedIndex()})
+	wait.Sleep(m.ctx, snapshotRejectDelay)
+	http.Error(w, "this member has no disk space for a raft snapshot", http.StatusInsufficientStorage)
 	return true
 }
 
 // NeedsRoom returns how many bytes must be free in Config.Dir for the copy of the database that this member has
 // refused. It returns 0 if the member does not wait for such a copy. It does not block.
 func (m *Member) NeedsRoom() int64 {
-	if r := m.refusedCopy.Load(); r != nil && r.applied == m.srv.AppliedIndex() {
-		return r.needs
+	if r := m.rejectedSnapshot.Load(); r != nil && r.applied == m.srv.AppliedIndex() {
+		return r.requiredBytes
 	}
 	return 0
 }

@@ -18,9 +18,9 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// goesOnWhile fails the test if a member reads and writes nothing while its file is to be rewritten
+// checkProgressDuring fails the test if a member reads and writes nothing while its file is to be rewritten
 // and somebody reads a copy of it.
-func goesOnWhile(t *testing.T, m *embed.Member, rewritten <-chan error) {
+func checkProgressDuring(t *testing.T, m *embed.Member, rewritten <-chan error) {
 	t.Helper()
 	answered := make(chan error, 1)
 	go func() {
@@ -40,8 +40,8 @@ func goesOnWhile(t *testing.T, m *embed.Member, rewritten <-chan error) {
 	}
 }
 
-// rewrite asks for the file of the database to be rewritten, and returns once the member knows.
-func rewrite(ctx context.Context, m *embed.Member) <-chan error {
+// startDefrag asks for the file of the database to be rewritten, and returns once the member knows.
+func startDefrag(ctx context.Context, m *embed.Member) <-chan error {
 	done := make(chan error, 1)
 	go func() { _, err := m.Client().Defragment(ctx, ""); done <- err }()
 	time.Sleep(200 * time.Millisecond)
@@ -50,10 +50,10 @@ func rewrite(ctx context.Context, m *embed.Member) <-chan error {
 
 // etcd closes no file that somebody reads, and takes all its locks before it tries. So a rewrite
 // waits for who reads a snapshot, and all others go on. A reader that has stopped is cut off.
-func TestRewriteWhileSnapshotIsRead(t *testing.T) {
+func TestDefragDuringClientSnapshot(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.Socket = filepath.Join(shortDir(t), "s")
 	m := startReady(t, cfg)
 	if _, err := m.Client().Put(t.Context(), "k", strings.Repeat("x", 1<<20)); err != nil {
@@ -72,8 +72,8 @@ func TestRewriteWhileSnapshotIsRead(t *testing.T) {
 			t.Errorf("%s: a caller with little time hears %v", who, err)
 		}
 		cancel()
-		rewritten := rewrite(t.Context(), m)
-		goesOnWhile(t, m, rewritten)
+		rewritten := startDefrag(t.Context(), m)
+		checkProgressDuring(t, m, rewritten)
 		select {
 		case err := <-rewritten:
 			if err != nil {
@@ -91,15 +91,15 @@ func TestRewriteWhileSnapshotIsRead(t *testing.T) {
 
 // A member that was away for long is sent a copy, which may take minutes. The others go on
 // meanwhile, also if the file of the one that sends it is to be rewritten.
-func TestRewriteWhileMemberIsSentCopy(t *testing.T) {
+func TestDefragDuringRaftSnapshot(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	var slow *slowly
+	var slow *slowProxy
 	var late embed.Config
 	ms := startCluster(t, 3, func(c *embed.Config) {
 		c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.SnapshotCatchUpEntries = 10, 5 }
 		if c.Name == "m2" {
-			slow = newSlowly(t, strings.TrimPrefix(c.PeerURL, "http://"))
+			slow = newSlowProxy(t, strings.TrimPrefix(c.PeerURL, "http://"))
 			c.ListenURL = "http://" + slow.to
 			late = *c
 		}
@@ -114,8 +114,8 @@ func TestRewriteWhileMemberIsSentCopy(t *testing.T) {
 	slow.hold.Store(true)
 	back := start(t, late)
 	waitFor(t, "a copy on its way", slow.copying)
-	rewritten := rewrite(t.Context(), l)
-	goesOnWhile(t, l, rewritten)
+	rewritten := startDefrag(t.Context(), l)
+	checkProgressDuring(t, l, rewritten)
 	slow.hold.Store(false)
 	select {
 	case err := <-rewritten:
@@ -131,19 +131,19 @@ func TestRewriteWhileMemberIsSentCopy(t *testing.T) {
 	})
 }
 
-// slowly passes connections on to a raft port, and while hold is set those slowly by which a copy of
+// slowProxy passes connections on to a raft port, and while hold is set those slowly by which a copy of
 // the database is sent.
-type slowly struct {
+type slowProxy struct {
 	to      string
 	hold    atomic.Bool
 	copying chan struct{} // closed once it has seen a copy while it holds
 	once    sync.Once
 }
 
-// newSlowly listens at address, where nobody listens yet.
-func newSlowly(t *testing.T, address string) *slowly {
+// newSlowProxy listens at address, where nobody listens yet.
+func newSlowProxy(t *testing.T, address string) *slowProxy {
 	t.Helper()
-	s := &slowly{to: strings.TrimPrefix(freeURL(t), "http://"), copying: make(chan struct{})}
+	s := &slowProxy{to: strings.TrimPrefix(freeURL(t), "http://"), copying: make(chan struct{})}
 	l, err := net.Listen("tcp", address)
 	if err != nil {
 		t.Fatal(err)
@@ -161,7 +161,7 @@ func newSlowly(t *testing.T, address string) *slowly {
 	return s
 }
 
-func (s *slowly) pass(from net.Conn) {
+func (s *slowProxy) pass(from net.Conn) {
 	defer from.Close()
 	to, err := net.Dial("tcp", s.to)
 	if err != nil {

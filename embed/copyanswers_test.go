@@ -15,7 +15,7 @@ import (
 
 // What a call returned belongs to the caller: a program that writes into all of it, as
 // some do into a key to ask for the next page, changes nothing for anybody else.
-func TestAnswersAreOwn(t *testing.T) {
+func TestResponsesDoNotAliasStore(t *testing.T) {
 	testenv.Long(t)
 	ms := startCluster(t, 3)
 	c, ctx := ms[0].Client(), t.Context()
@@ -34,7 +34,7 @@ func TestAnswersAreOwn(t *testing.T) {
 	c.RoleAdd(ctx, "own")
 	c.RoleGrantPermission(ctx, "own", "a", "b", clientv3.PermissionType(clientv3.PermReadWrite))
 
-	for name, call := range answers(c, lease) {
+	for name, call := range sampleCalls(c, lease) {
 		put("own/c")
 		before, members := content(t, ms), ms[1].Members()
 		watched := c.Watch(ctx, "own/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
@@ -67,8 +67,8 @@ func TestAnswersAreOwn(t *testing.T) {
 	}
 }
 
-// answers are calls that have every kind of answer.
-func answers(c *clientv3.Client, lease *clientv3.LeaseGrantResponse) map[string]func(context.Context) (any, error) {
+// sampleCalls are calls that have every kind of answer.
+func sampleCalls(c *clientv3.Client, lease *clientv3.LeaseGrantResponse) map[string]func(context.Context) (any, error) {
 	all := clientv3.WithPrefix()
 	keys := clientv3.WithKeysOnly()
 	prev := clientv3.WithPrevKV()

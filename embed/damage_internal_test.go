@@ -20,8 +20,8 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// withPages returns a member whose keys fill several pages of its file.
-func withPages(t *testing.T) *Member {
+// startWithPages returns a member whose keys fill several pages of its file.
+func startWithPages(t *testing.T) *Member {
 	m, err := StartVirtual(t.Context(), Config{Name: "a", Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
@@ -40,8 +40,8 @@ func withPages(t *testing.T) *Member {
 // pageFields are offsets in a page of the database.
 var pageFields = map[string]int{"its type": 8, "where its first key is": 16 + 7, "the length of its first value": 16 + 12}
 
-// damagePage flips a bit at that offset, in the page that has key-20.
-func damagePage(t *testing.T, m *Member, offset int) {
+// corruptPage flips a bit at that offset, in the page that has key-20.
+func corruptPage(t *testing.T, m *Member, offset int) {
 	db, _ := os.ReadFile(m.cfg.dir().DB())
 	f, err := os.OpenFile(m.cfg.dir().DB(), os.O_WRONLY, 0)
 	if err != nil {
@@ -56,10 +56,10 @@ func damagePage(t *testing.T, m *Member, offset int) {
 }
 
 // No snapshot is saved of a damaged database, and the process goes on.
-func TestSnapshotMeetsDamagedPage(t *testing.T) {
+func TestSnapshotHitsCorruptPage(t *testing.T) {
 	for name, offset := range pageFields {
-		m := withPages(t)
-		damagePage(t, m, offset)
+		m := startWithPages(t)
+		corruptPage(t, m, offset)
 		if _, err := m.SaveSnapshotNow(t.Context(), t.TempDir()+"/s.db"); !errors.Is(err, ErrDamaged) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -67,9 +67,9 @@ func TestSnapshotMeetsDamagedPage(t *testing.T) {
 }
 
 // A snapshot that was sent page by page has the damage of its database, under a correct checksum.
-func TestSnapshotOfDamagedDatabase(t *testing.T) {
+func TestSnapshotOfCorruptDatabase(t *testing.T) {
 	var sent bytes.Buffer
-	if err := withPages(t).SendSnapshot(t.Context(), &sent); err != nil {
+	if err := startWithPages(t).SendSnapshot(t.Context(), &sent); err != nil {
 		t.Fatal(err)
 	}
 	whole := sent.Bytes()[:sent.Len()-sha256.Size]
@@ -97,21 +97,21 @@ func TestSnapshotOfDamagedDatabase(t *testing.T) {
 }
 
 // The member's own work on its database, such as a commit, survives a damaged page as a caller's read does.
-func TestOwnWorkMeetsDamagedPage(t *testing.T) {
-	m := withPages(t)
-	damagePage(t, m, pageFields["its type"])
-	err := m.attached(func() error { _, err := m.srv.Backend().Hash(nil); return err })
+func TestMaintenanceHitsCorruptPage(t *testing.T) {
+	m := startWithPages(t)
+	corruptPage(t, m, pageFields["its type"])
+	err := m.runAttached(func() error { _, err := m.srv.Backend().Hash(nil); return err })
 	if !errors.Is(err, ErrDamaged) {
 		t.Error(err)
 	}
 }
 
 // A damaged page that a read meets ends the member. The caller gets an error, and the process goes on.
-func TestReadMeetsDamagedPage(t *testing.T) {
+func TestReadHitsCorruptPage(t *testing.T) {
 	for name, offset := range pageFields {
 		t.Run(name, func(t *testing.T) {
-			m := withPages(t)
-			damagePage(t, m, offset)
+			m := startWithPages(t)
+			corruptPage(t, m, offset)
 			if _, err := m.client.Get(t.Context(), "key-", clientv3.WithPrefix()); !errors.Is(err, ErrDamaged) {
 				t.Fatalf("the read: %v", err)
 			}
@@ -124,8 +124,8 @@ func TestReadMeetsDamagedPage(t *testing.T) {
 }
 
 // An agreement at a revision before a member's copy does not make it a witness.
-func TestCopyIsNoWitness(t *testing.T) {
-	m := withPages(t)
+func TestRaftSnapshotClearsWitness(t *testing.T) {
+	m := startWithPages(t)
 	now := m.Revision()
 	for _, revision := range []int64{now - 1, now} {
 		c, err := m.Check(t.Context(), revision)
@@ -136,17 +136,17 @@ func TestCopyIsNoWitness(t *testing.T) {
 	}
 }
 
-func TestCopyMustFit(t *testing.T) {
+func TestRaftSnapshotMustFit(t *testing.T) {
 	t.Parallel()
-	m := withPages(t)
+	m := startWithPages(t)
 	// A member that applies an entry needs no copy. So the last put and etcd's own first entries must be applied before.
 	for m.srv.ClusterVersion() == nil || m.srv.AppliedIndex() < m.srv.CommittedIndex() {
 		time.Sleep(time.Millisecond)
 	}
 	for _, size := range []int64{1 << 60, 1 << 10} {
 		q, began := httptest.NewRequest("POST", rafthttp.RaftSnapshotPrefix, nil), false
-		q.Header.Set(copySizeHeader, fmt.Sprint(size))
-		m.beforeCopies(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { began = true })).ServeHTTP(httptest.NewRecorder(), q)
+		q.Header.Set(snapshotSizeHeader, fmt.Sprint(size))
+		m.snapshotHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { began = true })).ServeHTTP(httptest.NewRecorder(), q)
 		if fits := size < 1<<20; began != fits || (m.NeedsRoom() == 0) != fits {
 			t.Errorf("%d bytes: began %t, needs %d", size, began, m.NeedsRoom())
 		}

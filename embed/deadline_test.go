@@ -15,7 +15,7 @@ import (
 
 // Each call ends with its context while a commit hangs.
 func TestDeadlinesWhileTheDiskHangs(t *testing.T) {
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	c := m.Client()
 	lease, err := c.Grant(t.Context(), 600)
 	if err != nil {
@@ -55,8 +55,8 @@ func TestDeadlinesWhileTheDiskHangs(t *testing.T) {
 }
 
 // A write that gives up during a rewrite is not sent later.
-func TestDeadlinesDuringRewrite(t *testing.T) {
-	cfg := fast(t)
+func TestDeadlinesDuringDefrag(t *testing.T) {
+	cfg := fastConfig(t)
 	m := startReady(t, cfg)
 	c := m.Client()
 	resume := sync.OnceValue(m.Server().Backend().Snapshot().Close) // a rewrite waits for this reader
@@ -93,7 +93,7 @@ func TestDeadlinesDuringRewrite(t *testing.T) {
 
 // An empty end of a range means one key, as it does on the network.
 func TestEmptyRangeEnd(t *testing.T) {
-	c := startReady(t, fast(t)).Client()
+	c := startReady(t, fastConfig(t)).Client()
 	if _, err := c.Put(t.Context(), "b", ""); err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,7 @@ func TestEmptyRangeEnd(t *testing.T) {
 }
 
 func BenchmarkGet(b *testing.B) {
-	c := startReady(b, fast(b)).Client()
+	c := startReady(b, fastConfig(b)).Client()
 	for name, ctx := range map[string]context.Context{"on its caller": context.Background(), "on a worker": b.Context()} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {

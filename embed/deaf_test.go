@@ -21,9 +21,9 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// unheard: the process may open no more files when another member calls. That is
+// acceptWithoutDescriptors: the process may open no more files when another member calls. That is
 // told, and the next one is heard as soon as files can be opened again.
-func unheard(dir string) error {
+func acceptWithoutDescriptors(dir string) error {
 	keys, err := pki.Derive(pki.NewSecret(), "test")
 	must(err)
 	f, err := keys.WriteFiles(filepath.Join(dir, "tls"), 0, time.Now())
@@ -31,7 +31,7 @@ func unheard(dir string) error {
 	c := config(dir)
 	c.PeerURL = strings.Replace(c.PeerURL, "http:", "https:", 1)
 	c.PeerTLS = peerTLS(f)
-	told := hearer{"the raft port is temporarily not accepting", make(chan struct{}, 1)}
+	told := logRecorder{"the raft port is temporarily not accepting", make(chan struct{}, 1)}
 	c.Logger = slog.New(told)
 	m := begin(c)
 
@@ -72,7 +72,7 @@ func outOfFiles(dir string) error {
 	embed.SmallSegments()
 	c := config(dir)
 	c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.MaxWalFiles = 20, 1 }
-	told := hearer{"the next WAL segment", make(chan struct{}, 1)}
+	told := logRecorder{"the next WAL segment", make(chan struct{}, 1)}
 	c.Logger = slog.New(told)
 	m := begin(c)
 	large := func(n int) {
@@ -125,16 +125,16 @@ func outOfFiles(dir string) error {
 	return m.stop()
 }
 
-// hearer hears a log for a text.
-type hearer struct {
+// logRecorder hears a log for a text.
+type logRecorder struct {
 	text  string
 	heard chan struct{}
 }
 
-func (h hearer) Enabled(context.Context, slog.Level) bool { return true }
-func (h hearer) WithAttrs([]slog.Attr) slog.Handler       { return h }
-func (h hearer) WithGroup(string) slog.Handler            { return h }
-func (h hearer) Handle(_ context.Context, r slog.Record) error {
+func (h logRecorder) Enabled(context.Context, slog.Level) bool { return true }
+func (h logRecorder) WithAttrs([]slog.Attr) slog.Handler       { return h }
+func (h logRecorder) WithGroup(string) slog.Handler            { return h }
+func (h logRecorder) Handle(_ context.Context, r slog.Record) error {
 	if strings.Contains(r.Message, h.text) {
 		wait.Signal(h.heard)
 	}

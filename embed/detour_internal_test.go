@@ -12,7 +12,7 @@ import (
 )
 
 // etcd's stop waits for its question to a member that is silent, so that question ends with the member.
-func TestStopEndsQuestions(t *testing.T) {
+func TestStopCancelsPeerRequests(t *testing.T) {
 	t.Parallel()
 	port, release, err := listen.ReservePorts(1)
 	if err != nil {

@@ -20,7 +20,7 @@ func TestLeaseAfterMove(t *testing.T) {
 		stop(t, m)
 	}
 	for i := range configs {
-		mute(t, configs[i].PeerURL)
+		listenWithoutResponding(t, configs[i].PeerURL)
 		configs[i].PeerURL = freeURL(t)
 		ms[i] = start(t, configs[i])
 	}
@@ -71,7 +71,7 @@ func TestLeaseAfterReturn(t *testing.T) {
 		}
 	}
 	between := freeURL(t)
-	mute(t, between)
+	listenWithoutResponding(t, between)
 	for _, url := range []string{between, listed} {
 		if err := follower.Redirect(lead.Status().ID, url); err != nil {
 			t.Fatal(err)
@@ -84,8 +84,8 @@ func TestLeaseAfterReturn(t *testing.T) {
 	}
 }
 
-// mute has connections accepted there, and nothing answered.
-func mute(t *testing.T, url string) {
+// listenWithoutResponding has connections accepted there, and nothing answered.
+func listenWithoutResponding(t *testing.T, url string) {
 	t.Helper()
 	l, err := net.Listen("tcp", strings.TrimPrefix(url, "http://"))
 	if err != nil {

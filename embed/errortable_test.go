@@ -24,7 +24,7 @@ func TestErrorTable(t *testing.T) {
 }
 
 func errorsWithoutEffect(t *testing.T) {
-	c := fast(t)
+	c := fastConfig(t)
 	c.Socket = shortDir(t) + "/s"
 	m := startReady(t, c)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -73,7 +73,7 @@ func errorsWithoutEffect(t *testing.T) {
 
 // These writes go to etcd's own service, and end with an error while their entries are in the log.
 func errorsAfterTheProposal(t *testing.T) {
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	srv := m.Server()
 	// A stall while etcd stores its version would hold the member list, which a write that times out reads.
 	eventually(t, "the cluster has a version", func() bool { return srv.ClusterVersion() != nil })
@@ -81,7 +81,7 @@ func errorsAfterTheProposal(t *testing.T) {
 		"cancelled": {rpctypes.ErrGRPCCanceled, context.Canceled}, // the context's error if raft has not yet confirmed the proposal
 		"late":      {rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCTimeoutDueToLeaderFail, context.DeadlineExceeded},
 	} {
-		ctx := &endable{Context: context.Background(), done: make(chan struct{}), err: context.DeadlineExceeded}
+		ctx := &manualContext{Context: context.Background(), done: make(chan struct{}), err: context.DeadlineExceeded}
 		if key == "cancelled" {
 			ctx.err = context.Canceled
 		}
@@ -103,16 +103,16 @@ func errorsAfterTheProposal(t *testing.T) {
 	}
 }
 
-// endable is a context that ends with err when the test closes done.
-type endable struct {
+// manualContext is a context that ends with err when the test closes done.
+type manualContext struct {
 	context.Context
 	done chan struct{}
 	err  error
 }
 
-func (c *endable) Done() <-chan struct{} { return c.done }
+func (c *manualContext) Done() <-chan struct{} { return c.done }
 
-func (c *endable) Err() error {
+func (c *manualContext) Err() error {
 	select {
 	case <-c.done:
 		return c.err

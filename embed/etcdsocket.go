@@ -25,17 +25,17 @@ import (
 // socket only after the first quorum. etcd would also not notice if the socket file is deleted, as when
 // /run is cleaned.
 type etcdSocket struct {
-	mu     sync.Mutex
-	now    *listen.Socket // nil if there is none
-	calls  *grpc.Server   // nil until the member runs
-	closed bool
+	mu       sync.Mutex
+	listener *listen.Socket // nil if there is none
+	server   *grpc.Server   // nil until the member runs
+	closed   bool
 
-	conns    context.Context // its end closes all connections; set together with calls
-	endConns context.CancelFunc
+	connCtx    context.Context // its end closes all connections; set together with calls
+	closeConns context.CancelFunc
 }
 
 // open listens at the member's socket. Clients that connect wait until serveSocket has run.
-func (d *etcdSocket) open(c Config) error {
+func (s *etcdSocket) open(c Config) error {
 	l, err := net.Listen("unix", c.Socket)
 	if err != nil {
 		return socketError(c.Socket, err)
@@ -44,38 +44,38 @@ func (d *etcdSocket) open(c Config) error {
 		l.Close()
 		return socketError(c.Socket, err)
 	}
-	d.shut()
-	d.now = listen.NewSocket(l)
+	s.closeListener()
+	s.listener = listen.NewSocket(l)
 	return nil
 }
 
-// shut stops listening. If another process has replaced the socket file, that file stays.
-func (d *etcdSocket) shut() {
-	if d.now != nil {
-		d.now.Close()
+// closeListener stops listening. If another process has replaced the socket file, that file stays.
+func (s *etcdSocket) closeListener() {
+	if s.listener != nil {
+		s.listener.Close()
 	}
 }
 
 // close closes the socket permanently: KeepSocket does not create it again.
-func (d *etcdSocket) close() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.closed = true
-	d.shut()
+func (s *etcdSocket) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	s.closeListener()
 }
 
-// hangUp closes the socket's connections. By then etcd's server has stopped, and all calls have ended.
-func (d *etcdSocket) hangUp() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.calls != nil {
-		defer d.endConns()                                  // gRPC does not know the connections that have sent nothing
+// stopServer closes the socket's connections. By then etcd's server has stopped, and all calls have ended.
+func (s *etcdSocket) stopServer() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.server != nil {
+		defer s.closeConns()                                // gRPC does not know the connections that have sent nothing
 		t := time.AfterFunc(inprocess.DeadTimeout, func() { // a client is silent, or never reads its answer
-			d.endConns()
-			d.calls.Stop()
+			s.closeConns()
+			s.server.Stop()
 		})
 		defer t.Stop()
-		d.calls.GracefulStop()
+		s.server.GracefulStop()
 	}
 }
 
@@ -84,10 +84,10 @@ func (d *etcdSocket) hangUp() {
 // directory is gone too or another process uses the path. A program with a Socket
 // should call it now and then.
 func (m *Member) KeepSocket() (again bool, err error) {
-	d := &m.socket
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.closed || d.now == nil || m.life.Err() != nil || d.now.Found() {
+	s := &m.socket
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed || s.listener == nil || m.ctx.Err() != nil || s.listener.Found() {
 		return false, nil
 	}
 	unlock, err := prepareSocket(m.cfg.Socket)
@@ -95,10 +95,10 @@ func (m *Member) KeepSocket() (again bool, err error) {
 		return false, err
 	}
 	defer unlock() // from then on, the listening socket shows that the path is in use
-	if err := d.open(m.cfg); err != nil {
+	if err := s.open(m.cfg); err != nil {
 		return false, err
 	}
-	m.answer(d.now)
+	m.serveListener(s.listener)
 	return true, nil
 }
 
@@ -106,37 +106,37 @@ func (m *Member) KeepSocket() (again bool, err error) {
 func (m *Member) serveSocket() {
 	m.socket.mu.Lock()
 	defer m.socket.mu.Unlock()
-	if m.socket.now == nil || m.socket.closed {
+	if m.socket.listener == nil || m.socket.closed {
 		return
 	}
 	g := v3rpc.Server(m.srv, nil, nil, m.socketOptions...)
 	v3electionpb.RegisterElectionServer(g, m.calls.Elections)
 	v3lockpb.RegisterLockServer(g, m.calls.Locks)
 	m.register(g)
-	m.socket.calls = g
-	m.socket.conns, m.socket.endConns = context.WithCancel(context.Background())
-	m.answer(m.socket.now)
+	m.socket.server = g
+	m.socket.connCtx, m.socket.closeConns = context.WithCancel(context.Background())
+	m.serveListener(m.socket.listener)
 }
 
-// answer serves l as etcd serves its own socket: gRPC, and health, version and metrics by HTTP.
-func (m *Member) answer(l net.Listener) {
+// serveListener serves l as etcd serves its own socket: gRPC, and health, version and metrics by HTTP.
+func (m *Member) serveListener(l net.Listener) {
 	in := net.Listener(listen.Steady{Listener: l, Log: m.log, Says: "etcd's socket is temporarily not accepting connections"})
 	if files, err := etcdruntime.FDLimit(); err == nil && files > reservedFiles {
 		in = transport.LimitListener(in, int(files-reservedFiles))
 	}
-	pages := http.NewServeMux()
-	etcdhttp.HandleVersion(pages, m.srv)
-	etcdhttp.HandleMetrics(pages)
-	etcdhttp.HandleHealth(m.etcd.GetLogger(), pages, m.srv)
-	web := &http.Server{Handler: pages, ReadHeaderTimeout: time.Minute}
-	split := cmux.New(listen.Until(m.socket.conns, in))
+	mux := http.NewServeMux()
+	etcdhttp.HandleVersion(mux, m.srv)
+	etcdhttp.HandleMetrics(mux)
+	etcdhttp.HandleHealth(m.etcd.GetLogger(), mux, m.srv)
+	httpServer := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}
+	split := cmux.New(listen.Until(m.socket.connCtx, in))
 	http1, http2 := split.Match(cmux.HTTP1()), split.Match(cmux.HTTP2())
-	calls := m.socket.calls
-	m.tasks.Go(func() { web.Serve(http1) })
-	m.tasks.Go(func() { calls.Serve(http2) })
+	grpcServer := m.socket.server
+	m.tasks.Go(func() { httpServer.Serve(http1) })
+	m.tasks.Go(func() { grpcServer.Serve(http2) })
 	m.tasks.Go(func() {
 		split.Serve()
-		web.Close()
+		httpServer.Close()
 	})
 }
 

@@ -22,7 +22,7 @@ import (
 // Whoever tidies up /run takes etcd's socket along; its clients come back to a new one.
 func TestSocketIsServedAgain(t *testing.T) {
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	dir := filepath.Join(shortDir(t), "run")
 	c.Socket = filepath.Join(dir, "etcd.sock")
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -84,7 +84,7 @@ func TestSocketIsServedAgain(t *testing.T) {
 // With a client port of etcd's own, by EtcdConfig, the socket is still served as it was.
 func TestSocketBesidePort(t *testing.T) {
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	c.Socket = filepath.Join(shortDir(t), "s")
 	port := strings.Replace(freeURL(t), "http:", "https:", 1)
 	c.EtcdConfig = func(e *embed.EtcdConfig) {

@@ -163,7 +163,7 @@ func quickHash(c *embed.EtcdConfig) { c.BcryptCost = 4 }
 func TestEveryRPC(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.Socket = filepath.Join(shortDir(t), "s")
 	cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	cfg.EtcdConfig = quickHash
@@ -234,7 +234,7 @@ func TestEveryRPCInEachState(t *testing.T) {
 		}
 	}
 	single := func(t *testing.T) embed.Config {
-		c := fast(t)
+		c := fastConfig(t)
 		c.Socket = filepath.Join(shortDir(t), "s")
 		c.EtcdConfig = quickHash
 		c.Governed = func(context.Context, uint64) error { return errors.New("no member is removed here") }

@@ -19,14 +19,14 @@ import (
 
 // expireLeases takes the expiry of leases over from etcd, and ends overdue ones until the member stops.
 func (m *Member) expireLeases() {
-	if !m.private.GuardsLeases() {
+	if !m.private.CanGuardLeases() {
 		return
 	}
 	// etcd's main loop has taken its channel before it applies an entry, and no lease expires before then.
 	if first := m.srv.FirstCommitInTermNotify(); m.srv.AppliedIndex() == 0 {
 		select {
 		case <-first:
-		case <-m.life.Done():
+		case <-m.ctx.Done():
 			return
 		}
 	}
@@ -35,43 +35,43 @@ func (m *Member) expireLeases() {
 		var listed []*lease.Lease
 		select {
 		case listed = <-expired:
-		case <-m.life.Done():
+		case <-m.ctx.Done():
 			return
 		}
 		select {
 		case <-m.srv.ApplyWaitCommit(): // a member that lags would propose the same revocations again and again
-		case <-m.life.Done():
+		case <-m.ctx.Done():
 			return
 		}
 		// etcd lists a lease again after its request timeout, 7 s by default. So a lost revocation is repeated.
-		m.revokeOverdue(m.overdue(listed))
+		m.revokeExpired(m.filterExpired(listed))
 	}
 }
 
-// revokeOverdue is revokeInTerm for callers that will find the leases overdue again.
-func (m *Member) revokeOverdue(term uint64, ids []lease.LeaseID) {
-	if err := m.revokeInTerm(term, ids); err != nil && m.life.Err() == nil {
+// revokeExpired is revokeInTerm for callers that will find the leases overdue again.
+func (m *Member) revokeExpired(term uint64, ids []lease.LeaseID) {
+	if err := m.revokeInTerm(term, ids); err != nil && m.ctx.Err() == nil {
 		m.log.Warn("expired leases were not revoked; the member retries", "err", err)
 	}
 }
 
-// leadsIn returns raft's term, and whether this member leads in it.
-func (m *Member) leadsIn() (term uint64, leads bool) {
+// leaderTerm returns raft's term, and whether this member leads in it.
+func (m *Member) leaderTerm() (term uint64, leads bool) {
 	s := m.private.Raft.Status()
 	return s.GetTerm(), s.RaftState == raft.StateLeader
 }
 
-// overdue returns those of the listed leases that are overdue in a term in which this member leads.
+// filterExpired returns those of the listed leases that are overdue in a term in which this member leads.
 //
 // It reads the term first. A member forgets when leases expire as soon as it stops leading, and so before
 // it can ask for votes again. Thus no expiry that it reads afterwards is from an earlier term.
-func (m *Member) overdue(listed []*lease.Lease) (term uint64, ids []lease.LeaseID) {
-	term, leads := m.leadsIn()
+func (m *Member) filterExpired(listed []*lease.Lease) (term uint64, ids []lease.LeaseID) {
+	term, leads := m.leaderTerm()
 	if !leads {
 		return 0, nil
 	}
 	for _, l := range listed {
-		if now := m.private.Lessor.Lookup(l.ID); now != nil && now.Remaining() <= 0 {
+		if current := m.private.Lessor.Lookup(l.ID); current != nil && current.Remaining() <= 0 {
 			ids = append(ids, l.ID)
 		}
 	}
@@ -97,5 +97,5 @@ func (m *Member) revokeInTerm(term uint64, ids []lease.LeaseID) error {
 		}
 		proposal.Entries = append(proposal.Entries, &raftpb.Entry{Data: data})
 	}
-	return m.private.Raft.Step(m.life, proposal)
+	return m.private.Raft.Step(m.ctx, proposal)
 }

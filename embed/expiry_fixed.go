@@ -23,17 +23,17 @@ import (
 const (
 	agesKey = leasemark.Root + "ages"
 
-	fixedLook     = 500 * time.Millisecond // between two looks, as etcd's own
-	fixedAtOnce   = 500                    // revocations in one look, as etcd's own
-	agesStoreMost = 10 * time.Minute       // between two writes of the ages
-	agesPrecision = 16                     // this part of an age is lost by thinning, and of a TTL by a start
+	fixedPollInterval   = 500 * time.Millisecond // between two looks, as etcd's own
+	maxRevokesPerPoll   = 500                    // revocations in one look, as etcd's own
+	maxAgesSaveInterval = 10 * time.Minute       // between two writes of the ages
+	agesPrecision       = 16                     // this part of an age is lost by thinning, and of a TTL by a start
 )
 
 // fixedLeases is a member's copy of the fixed marks in its store.
 type fixedLeases struct {
-	marks  map[string]fixedLease // by the key of the mark
-	ages   ages
-	stored time.Time // when the ages were last stored, or there was no need to
+	marks   map[string]fixedLease // by the key of the mark
+	ages    revisionAges
+	savedAt time.Time // when the ages were last stored, or there was no need to
 }
 
 type fixedLease struct {
@@ -43,63 +43,63 @@ type fixedLease struct {
 
 func (f *fixedLeases) add(kv *mvccpb.KeyValue, mark leasemark.Mark) {
 	if len(f.marks) == 0 {
-		f.stored = time.Now()
+		f.savedAt = time.Now()
 	}
 	f.marks[string(kv.Key)] = fixedLease{mark, kv.ModRevision}
-	f.ages.note(kv.ModRevision, time.Now())
+	f.ages.record(kv.ModRevision, time.Now())
 }
 
-// endOverdue proposes the end of the overdue leases if m leads, and stores the ages if that is due.
-func (f *fixedLeases) endOverdue(m *Member) {
+// expire proposes the end of the overdue leases if m leads, and stores the ages if that is due.
+func (f *fixedLeases) expire(m *Member) {
 	now := time.Now()
-	f.ages.thin(now)
-	term, leads := m.leadsIn()
+	f.ages.downsample(now)
+	term, leads := m.leaderTerm()
 	// A member that lags would propose the same revocations again and again.
-	if !leads || len(f.marks) == 0 || m.srv.CommittedIndex() >= m.srv.AppliedIndex()+fixedAtOnce {
+	if !leads || len(f.marks) == 0 || m.srv.CommittedIndex() >= m.srv.AppliedIndex()+maxRevokesPerPoll {
 		return
 	}
-	var overdue []lease.LeaseID
-	every, oldest := agesStoreMost, int64(math.MaxInt64)
+	var expired []lease.LeaseID
+	saveInterval, oldest := maxAgesSaveInterval, int64(math.MaxInt64)
 	for key, l := range f.marks {
-		every, oldest = min(every, l.TTL/agesPrecision), min(oldest, l.revision)
-		if len(overdue) < fixedAtOnce && f.ages.of(l.revision, now) >= l.TTL && m.isMarked(key, l.Mark) {
-			overdue = append(overdue, lease.LeaseID(l.Lease))
+		saveInterval, oldest = min(saveInterval, l.TTL/agesPrecision), min(oldest, l.revision)
+		if len(expired) < maxRevokesPerPoll && f.ages.minAge(l.revision, now) >= l.TTL && m.isMarked(key, l.Mark) {
+			expired = append(expired, lease.LeaseID(l.Lease))
 		}
 	}
-	m.revokeOverdue(term, overdue)
-	if now.Sub(f.stored) >= every {
-		f.stored = now
+	m.revokeExpired(term, expired)
+	if now.Sub(f.savedAt) >= saveInterval {
+		f.savedAt = now
 		put := &pb.PutRequest{Key: []byte(agesKey), Value: f.ages[f.ages.index(oldest):].encode(now)}
-		if err := m.Propose(m.life, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}}); err != nil {
+		if err := m.Propose(m.ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}}); err != nil {
 			m.log.Debug("the ages of keys with a TTL were not stored", "err", err)
 		}
 	}
 }
 
-// ages says since when the store has surely had some revisions. Revisions and times both grow along it.
-type ages []reached
+// revisionAges says since when the store has surely had some revisions. Revisions and times both grow along it.
+type revisionAges []revisionTime
 
-type reached struct {
+type revisionTime struct {
 	revision int64
 	by       time.Time
 }
 
 // index returns the first entry that says something about that revision.
-func (a ages) index(revision int64) int {
-	i, _ := slices.BinarySearchFunc(a, revision, func(r reached, revision int64) int { return cmp.Compare(r.revision, revision) })
+func (a revisionAges) index(revision int64) int {
+	i, _ := slices.BinarySearchFunc(a, revision, func(r revisionTime, revision int64) int { return cmp.Compare(r.revision, revision) })
 	return i
 }
 
-// of returns how old a revision is at least.
-func (a ages) of(revision int64, now time.Time) time.Duration {
+// minAge returns how old a revision is at least.
+func (a revisionAges) minAge(revision int64, now time.Time) time.Duration {
 	if i := a.index(revision); i < len(a) {
 		return now.Sub(a[i].by)
 	}
 	return 0
 }
 
-// note adds that the store had this revision by that time, and drops the entries that say less.
-func (a *ages) note(revision int64, by time.Time) {
+// record adds that the store had this revision by that time, and drops the entries that say less.
+func (a *revisionAges) record(revision int64, by time.Time) {
 	all, end := *a, a.index(revision)
 	if end < len(all) && !all[end].by.After(by) {
 		return
@@ -108,11 +108,11 @@ func (a *ages) note(revision int64, by time.Time) {
 	if end < len(all) && all[end].revision == revision {
 		end++
 	}
-	*a = slices.Replace(all, from, end, reached{revision, by})
+	*a = slices.Replace(all, from, end, revisionTime{revision, by})
 }
 
-// thin drops each entry whose neighbours are close in time, compared with their age. A few hundred stay at most.
-func (a *ages) thin(now time.Time) {
+// downsample drops each entry whose neighbours are close in time, compared with their age. A few hundred stay at most.
+func (a *revisionAges) downsample(now time.Time) {
 	all := *a
 	*a = all[:0]
 	for i, r := range all {
@@ -128,7 +128,7 @@ type storedAges struct {
 	Version int        `json:"v"`
 }
 
-func (a ages) encode(now time.Time) []byte {
+func (a revisionAges) encode(now time.Time) []byte {
 	s := storedAges{Version: 1}
 	for _, r := range a {
 		s.Ages = append(s.Ages, [2]int64{r.revision, now.Sub(r.by).Milliseconds()})
@@ -139,12 +139,12 @@ func (a ages) encode(now time.Time) []byte {
 
 // merge adds the stored ages. It ignores a value that names a revision after its own: somebody has copied that value
 // from another cluster.
-func (a *ages) merge(kv *mvccpb.KeyValue, now time.Time) {
+func (a *revisionAges) merge(kv *mvccpb.KeyValue, now time.Time) {
 	var s storedAges
 	if json.Unmarshal(kv.Value, &s) != nil || s.Version != 1 || slices.ContainsFunc(s.Ages, func(r [2]int64) bool { return r[0] >= kv.ModRevision }) {
 		return
 	}
 	for _, r := range s.Ages {
-		a.note(r[0], now.Add(-time.Duration(r[1])*time.Millisecond))
+		a.record(r[0], now.Add(-time.Duration(r[1])*time.Millisecond))
 	}
 }

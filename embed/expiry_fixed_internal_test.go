@@ -11,17 +11,17 @@ import (
 func TestAgesOfAllOrders(t *testing.T) {
 	const revisions, times, notes = 3, 3, 5
 	now := time.Now()
-	var search func(a ages, want [revisions + 1]time.Duration, depth int)
-	search = func(a ages, want [revisions + 1]time.Duration, depth int) {
+	var search func(a revisionAges, want [revisions + 1]time.Duration, depth int)
+	search = func(a revisionAges, want [revisions + 1]time.Duration, depth int) {
 		for r, age := range want {
-			if got := a.of(int64(r), now); got != age {
+			if got := a.minAge(int64(r), now); got != age {
 				t.Fatalf("%v: revision %d is %v old, want %v", a, r, got, age)
 			}
 		}
 		for i := 0; depth < notes && i < revisions*times; i++ {
 			revision, age := i/times, time.Duration(i%times)*time.Second
-			next, wanted := append(ages(nil), a...), want
-			next.note(int64(revision), now.Add(-age))
+			next, wanted := append(revisionAges(nil), a...), want
+			next.record(int64(revision), now.Add(-age))
 			for r := 0; r <= revision; r++ {
 				wanted[r] = max(wanted[r], age)
 			}
@@ -32,18 +32,18 @@ func TestAgesOfAllOrders(t *testing.T) {
 }
 
 // Thinning keeps the list short. It never adds to an age, and its losses do not add up.
-func TestAgesAreThinned(t *testing.T) {
-	var a ages
+func TestAgesAreDownsampled(t *testing.T) {
+	var a revisionAges
 	var written []time.Time
 	now := time.Now()
 	for r := range int64(20_000) {
 		now = now.Add(time.Duration(1+r%7*r%1000) * time.Millisecond)
 		written = append(written, now)
-		a.note(r, now)
-		a.thin(now)
+		a.record(r, now)
+		a.downsample(now)
 	}
 	for r, at := range written {
-		if got, age := a.of(int64(r), now), now.Sub(at); got > age || got < age-age/agesPrecision {
+		if got, age := a.minAge(int64(r), now), now.Sub(at); got > age || got < age-age/agesPrecision {
 			t.Fatalf("revision %d is %v old, not %v", r, age, got)
 		}
 	}
@@ -55,7 +55,7 @@ func TestAgesAreThinned(t *testing.T) {
 // The key and the value are a stored format.
 func TestStoredAges(t *testing.T) {
 	const value = `{"ages":[[7,90000],[12,1500]],"v":1}`
-	var a ages
+	var a revisionAges
 	now := time.Now()
 	a.merge(&mvccpb.KeyValue{Value: []byte(value), ModRevision: 12}, now)
 	a.merge(&mvccpb.KeyValue{Value: []byte(`{"ages":[[7,90000]],"v":2}`), ModRevision: 13}, now)
@@ -63,7 +63,7 @@ func TestStoredAges(t *testing.T) {
 		t.Errorf("ages of another cluster or version count: %v", a)
 	}
 	a.merge(&mvccpb.KeyValue{Value: []byte(value), ModRevision: 13}, now)
-	if got := string(a.encode(now)); got != value || a.of(8, now) != 1500*time.Millisecond || agesKey != "/quorate/v1/sys/ttl/ages" {
+	if got := string(a.encode(now)); got != value || a.minAge(8, now) != 1500*time.Millisecond || agesKey != "/quorate/v1/sys/ttl/ages" {
 		t.Errorf("%s is %s", agesKey, got)
 	}
 }

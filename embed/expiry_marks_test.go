@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/leasemark"
 )
 
-// marked grants a lease of ten minutes, and gives it that mark.
-func marked(t *testing.T, c *clientv3.Client, m leasemark.Mark) leasemark.Mark {
+// grantMarked grants a lease of ten minutes, and gives it that mark.
+func grantMarked(t *testing.T, c *clientv3.Client, m leasemark.Mark) leasemark.Mark {
 	t.Helper()
 	m.Lease = int64(grant(t, c))
 	if _, err := c.Put(t.Context(), m.Key(), m.Value(), clientv3.WithLease(clientv3.LeaseID(m.Lease))); err != nil {
@@ -35,9 +35,9 @@ func livesAfter(t *testing.T, c *clientv3.Client, m leasemark.Mark, d time.Durat
 
 func TestMarkedLease(t *testing.T) {
 	const ttl, moment = 500 * time.Millisecond, 5 * time.Millisecond
-	virtually(t, func(t *testing.T, m *embed.Member) {
+	withVirtualMember(t, func(t *testing.T, m *embed.Member) {
 		c := m.Client()
-		short, plain := marked(t, c, leasemark.Mark{TTL: ttl}), leasemark.Mark{Lease: int64(grant(t, c)), TTL: ttl}
+		short, plain := grantMarked(t, c, leasemark.Mark{TTL: ttl}), leasemark.Mark{Lease: int64(grant(t, c)), TTL: ttl}
 		// The key of a mark counts only on the lease that it names.
 		if _, err := c.Put(t.Context(), plain.Key(), plain.Value(), clientv3.WithLease(grant(t, c))); err != nil {
 			t.Fatal(err)
@@ -60,16 +60,16 @@ func TestMarkedLease(t *testing.T) {
 }
 
 // Elections are hurried only while a lease exists that needs it.
-func TestUrgentLeases(t *testing.T) {
-	virtually(t, func(t *testing.T, m *embed.Member) {
+func TestShortLeasesAreCounted(t *testing.T) {
+	withVirtualMember(t, func(t *testing.T, m *embed.Member) {
 		c := m.Client()
-		marked(t, c, leasemark.Mark{TTL: 4 * time.Second})
-		marked(t, c, leasemark.Mark{TTL: time.Second, Fixed: true})
-		marked(t, c, leasemark.Mark{TTL: 3 * time.Second})
-		marked(t, c, leasemark.Mark{TTL: time.Second})
+		grantMarked(t, c, leasemark.Mark{TTL: 4 * time.Second})
+		grantMarked(t, c, leasemark.Mark{TTL: time.Second, Fixed: true})
+		grantMarked(t, c, leasemark.Mark{TTL: 3 * time.Second})
+		grantMarked(t, c, leasemark.Mark{TTL: time.Second})
 		time.Sleep(time.Second / 2)
 		for second, want := range []int64{2, 1, 1, 0} {
-			if n := m.UrgentLeases(); n != want {
+			if n := m.ShortLeases(); n != want {
 				t.Errorf("%d urgent leases in second %d, want %d", n, second, want)
 			}
 			time.Sleep(time.Second)
@@ -107,7 +107,7 @@ func terms(t *testing.T, f func(t *testing.T, next func() *clientv3.Client)) {
 func TestMarkedLeaseUnderNewLeader(t *testing.T) {
 	const ttl, moment = 500 * time.Millisecond, 20 * time.Millisecond
 	terms(t, func(t *testing.T, next func() *clientv3.Client) {
-		m := marked(t, next(), leasemark.Mark{TTL: ttl})
+		m := grantMarked(t, next(), leasemark.Mark{TTL: ttl})
 		time.Sleep(ttl / 2)
 		c := next()
 		if !livesAfter(t, c, m, ttl-moment) {
@@ -121,7 +121,7 @@ func TestMarkedLeaseUnderNewLeader(t *testing.T) {
 
 func TestMarksWithCheckpoints(t *testing.T) {
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.EtcdConfig = func(c *embed.EtcdConfig) {
 		c.UnsafeNoFsync = true
 		if err := c.ServerFeatureGate.(interface{ Set(string) error }).Set("LeaseCheckpoint=true"); err != nil {
@@ -129,7 +129,7 @@ func TestMarksWithCheckpoints(t *testing.T) {
 		}
 	}
 	c := startReady(t, cfg).Client()
-	m := marked(t, c, leasemark.Mark{TTL: leasemark.Least})
+	m := grantMarked(t, c, leasemark.Mark{TTL: leasemark.Least})
 	longer, err := c.Grant(t.Context(), 1)
 	if err != nil {
 		t.Fatal(err)
@@ -161,7 +161,7 @@ func TestFixedLease(t *testing.T) {
 					c, led = next(), time.Now()
 				}
 				if n := len(living); len(put) < 3 && (n == 0 || time.Since(put[living[n-1]]) > ttl/4) {
-					m := marked(t, c, leasemark.Mark{TTL: ttl, Fixed: true})
+					m := grantMarked(t, c, leasemark.Mark{TTL: ttl, Fixed: true})
 					living, put[m] = append(living, m), time.Now()
 				}
 				living = slices.DeleteFunc(living, func(m leasemark.Mark) bool {

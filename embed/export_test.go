@@ -17,10 +17,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func init() { callSilence = 3 * time.Second } // tests have less time, and no slow disks
+func init() { outgoingAckTimeout = 3 * time.Second } // tests have less time, and no slow disks
 
-// EndLease is what the server does by itself with a lease that it finds overdue.
-func (m *Member) EndLease(ctx context.Context, lease int64) error {
+// RevokeOnServer is what the server does by itself with a lease that it finds overdue.
+func (m *Member) RevokeOnServer(ctx context.Context, lease int64) error {
 	_, err := m.srv.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease})
 	return err
 }
@@ -39,9 +39,9 @@ func (m *Member) ListAsExpired(ids ...int64) {
 	}
 }
 
-// LeadsIn returns the term if the member leads, or 0.
-func (m *Member) LeadsIn() uint64 {
-	term, _ := m.overdue(nil)
+// LeaderTerm returns the term if the member leads, or 0.
+func (m *Member) LeaderTerm() uint64 {
+	term, _ := m.filterExpired(nil)
 	return term
 }
 
@@ -50,20 +50,20 @@ func (m *Member) RevokeInTerm(term uint64, id int64) error {
 	return m.revokeInTerm(term, []lease.LeaseID{lease.LeaseID(id)})
 }
 
-// AnswerPeer answers a request of another member, also when the raft port is closed.
-func (m *Member) AnswerPeer(path string) (status int) {
+// ServePeerRequest answers a request of another member, also when the raft port is closed.
+func (m *Member) ServePeerRequest(path string) (status int) {
 	w := httptest.NewRecorder()
 	m.peerHandler().ServeHTTP(w, httptest.NewRequest("GET", path, nil))
 	return w.Code
 }
 
-// TakeForDead has the member do what it does when the process of that one has ended.
-func (m *Member) TakeForDead(id uint64) { m.inherit(id) }
+// ReplaceLeader has the member do what it does when the process of that one has ended.
+func (m *Member) ReplaceLeader(id uint64) { m.replaceLeader(id) }
 
-// Stand makes the member a candidate of the term after that one, without pre-votes.
-func (m *Member) Stand(after uint64) error {
+// ForceCampaign makes the member a candidate of the term after that one, without pre-votes.
+func (m *Member) ForceCampaign(after uint64) error {
 	self, local := uint64(m.srv.MemberID()), uint64(raft.LocalAppendThread)
-	return m.private.Raft.Step(m.life, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), To: &self, From: &local, Term: &after})
+	return m.private.Raft.Step(m.ctx, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), To: &self, From: &local, Term: &after})
 }
 
 // HasStreams says whether that member has opened both of its streams at this one.
@@ -76,11 +76,11 @@ func (m *Member) HasStreams(id uint64) bool {
 // StreamClient returns the client by which etcd opens streams and probes other members.
 func (m *Member) StreamClient() http.RoundTripper { return m.private.Streams }
 
-// IsGone says whether the member would take the process of that one to have ended.
-func (m *Member) IsGone(id uint64) bool { return m.isGone(id) }
+// HasExited says whether the member would take the process of that one to have ended.
+func (m *Member) HasExited(id uint64) bool { return m.hasExited(id) }
 
-// BoundLog has the member keep that much of raft's log in memory, not 32 MiB.
-func (m *Member) BoundLog(most int) { m.tasks.Go(func() { m.boundLog(most) }) }
+// LimitLog has the member keep that much of raft's log in memory, not 32 MiB.
+func (m *Member) LimitLog(limit int) { m.tasks.Go(func() { m.runLogTrimmer(limit) }) }
 
 // LogSize is how many bytes of raft's log are in memory.
 func (m *Member) LogSize() (size int) {
@@ -108,19 +108,19 @@ func (m *Member) BreakPort() error {
 }
 
 // HadRemoteClients reports whether a stopped member has ever started its server for remote clients.
-func (m *Member) HadRemoteClients() bool { return !m.remoteClients.stalls.began.IsZero() }
+func (m *Member) HadRemoteClients() bool { return !m.remoteClients.stalls.epoch.IsZero() }
 
 // LimitRemoteClients limits the member's connections of remote clients.
-func (m *Member) LimitRemoteClients(most int64) { m.remoteClients.most.Store(most) }
+func (m *Member) LimitRemoteClients(limit int64) { m.remoteClients.limit.Store(limit) }
 
-// StoodStill has the member believe from now on that its process was paused a moment ago.
-func (m *Member) StoodStill() { m.remoteClients.stalls.doubt.Store(math.MaxInt64) }
+// SimulatePause has the member believe from now on that its process was paused a moment ago.
+func (m *Member) SimulatePause() { m.remoteClients.stalls.suspectUntil.Store(math.MaxInt64) }
 
-// BoundBacklog looks once at what the member has to apply, with that limit instead of 64 MiB.
-func (m *Member) BoundBacklog(stopped bool, most int) bool { return m.boundBacklog(stopped, most) }
+// LimitBacklog looks once at what the member has to apply, with that limit instead of 64 MiB.
+func (m *Member) LimitBacklog(stopped bool, limit int) bool { return m.limitBacklog(stopped, limit) }
 
-// LockRewrite takes the cluster's mutex for rewriting a database file.
-func (m *Member) LockRewrite() (end func(), err error) { return m.lockRewrite() }
+// TryLockDefrag takes the cluster's mutex for rewriting a database file.
+func (m *Member) TryLockDefrag() (end func(), err error) { return m.tryLockDefrag() }
 
 // Stall keeps the member from applying its log until the result is called.
 func (m *Member) Stall() (resume func()) {
@@ -155,11 +155,11 @@ func (m *Member) HasInLog(text string) bool {
 	return slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return bytes.Contains(e.GetData(), []byte(text)) })
 }
 
-// UrgentLeases returns the number of leases for which the member hurries an election.
-func (m *Member) UrgentLeases() int64 { return m.failover.silence.leases.Load() }
+// ShortLeases returns the number of leases for which the member hurries an election.
+func (m *Member) ShortLeases() int64 { return m.failover.heartbeats.shortLeases.Load() }
 
-// KeepsWholeLog reports whether etcd's own bound on the log in memory is paused.
-func (m *Member) KeepsWholeLog() bool { return m.private.Copies.Load() > 0 }
+// LogCompactionPaused reports whether etcd's own bound on the log in memory is paused.
+func (m *Member) LogCompactionPaused() bool { return m.private.InflightSnapshots.Load() > 0 }
 
-// RefusesForDamage reports whether the member refuses writes before they reach the log.
-func (m *Member) RefusesForDamage() bool { return m.gates.Quota.Corrupt() }
+// HasCorruptAlarm reports whether the member refuses writes before they reach the log.
+func (m *Member) HasCorruptAlarm() bool { return m.gates.Quota.Corrupt() }

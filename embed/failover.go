@@ -28,59 +28,59 @@ import (
 
 // When a process dies and its machine lives on, the kernel immediately closes the connections of that process and
 // refuses new ones. A member that sees both happen to its raft leader does not wait for an election timeout. It forgets
-// the leader, and asks for votes in the order of its rank (failoverRule). It asks for pre-votes first. Members that
+// the leader, and asks for votes in the order of its rank (campaignSchedule). It asks for pre-votes first. Members that
 // still hear from the leader refuse pre-votes, so a member that wrongly suspects the leader cannot depose it.
 type failover struct {
-	off  bool
-	kept uint64 // how many applied log entries stay in memory
+	disabled       bool
+	catchUpEntries uint64 // how many applied log entries stay in memory
 
-	silence silence
+	heartbeats heartbeatMonitor
 
-	mu      sync.Mutex
-	streams map[uint64]int // number of open message streams from each member; 0 if all have ended
-	ended   chan struct{}  // signals that all streams of some member have ended
-	refused chan struct{}  // signals that this member refused a pre-vote
-	tied    chan struct{}  // signals that this member refused its vote to a member with a higher ID
+	mu              sync.Mutex
+	streams         map[uint64]int // number of open message streams from each member; 0 if all have ended
+	streamsClosed   chan struct{}  // signals that all streams of some member have ended
+	preVoteRejected chan struct{}  // signals that this member refused a pre-vote
+	voteSplit       chan struct{}  // signals that this member refused its vote to a member with a higher ID
 }
 
 func newFailover() *failover {
-	return &failover{silence: silence{began: time.Now()}, streams: map[uint64]int{}, ended: make(chan struct{}, 1), refused: make(chan struct{}, 1), tied: make(chan struct{}, 1)}
+	return &failover{heartbeats: heartbeatMonitor{epoch: time.Now()}, streams: map[uint64]int{}, streamsClosed: make(chan struct{}, 1), preVoteRejected: make(chan struct{}, 1), voteSplit: make(chan struct{}, 1)}
 }
 
-// follow reads the relevant settings from etcd's configuration. The quick failover is
+// configure reads the relevant settings from etcd's configuration. The quick failover is
 // off if pre-votes are off, because a wrong suspicion would then depose a live leader.
-func (h *failover) follow(c *etcdembed.Config) {
-	h.off, h.kept = !c.PreVote, c.SnapshotCatchUpEntries
+func (f *failover) configure(c *etcdembed.Config) {
+	f.disabled, f.catchUpEntries = !c.PreVote, c.SnapshotCatchUpEntries
 }
 
-// watch wraps the handler of the raft port and counts each member's streams.
-func (h *failover) watch(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		if strings.HasPrefix(q.URL.Path, rafthttp.RaftStreamPrefix+"/") {
-			if id, err := types.IDFromString(q.Header.Get("X-Server-From")); err == nil {
-				h.count(uint64(id), 1)
-				context.AfterFunc(q.Context(), func() { h.count(uint64(id), -1) }) // the context ends with the connection
+// trackStreams wraps the handler of the raft port and counts each member's streams.
+func (f *failover) trackStreams(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, rafthttp.RaftStreamPrefix+"/") {
+			if id, err := types.IDFromString(r.Header.Get("X-Server-From")); err == nil {
+				f.addStreams(uint64(id), 1)
+				context.AfterFunc(r.Context(), func() { f.addStreams(uint64(id), -1) }) // the context ends with the connection
 			}
 		}
-		next.ServeHTTP(w, q)
+		next.ServeHTTP(w, r)
 	})
 }
 
-func (h *failover) count(id uint64, n int) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.streams[id] += n
-	if h.streams[id] == 0 {
-		wait.Signal(h.ended)
+func (f *failover) addStreams(id uint64, n int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.streams[id] += n
+	if f.streams[id] == 0 {
+		wait.Signal(f.streamsClosed)
 	}
 }
 
-// sent is called with each raft message that this member sends on a stream. It notes answers
+// observeSent is called with each raft message that this member sends on a stream. It notes answers
 // to a leader, and signals when the message refuses a pre-vote or a vote.
-func (h *failover) sent(message []byte) {
+func (f *failover) observeSent(message []byte) {
 	kind, ok := raftport.MessageType(message)
 	if ok && (kind == raftpb.MsgHeartbeatResp || kind == raftpb.MsgAppResp) {
-		h.silence.noteAnswer()
+		f.heartbeats.recordResponse()
 	}
 	if !ok || (kind != raftpb.MsgPreVoteResp && kind != raftpb.MsgVoteResp) {
 		return
@@ -89,32 +89,32 @@ func (h *failover) sent(message []byte) {
 	switch {
 	case proto.Unmarshal(message, &m) != nil || !m.GetReject():
 	case m.GetType() == raftpb.MsgPreVoteResp:
-		wait.Signal(h.refused)
+		wait.Signal(f.preVoteRejected)
 	case m.GetFrom() < m.GetTo():
-		wait.Signal(h.tied)
+		wait.Signal(f.voteSplit)
 	}
 }
 
-// lost reports whether a member had open streams and all of them have ended.
-func (h *failover) lost(id uint64) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	n, ok := h.streams[id]
+// isDisconnected reports whether a member had open streams and all of them have ended.
+func (f *failover) isDisconnected(id uint64) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	n, ok := f.streams[id]
 	return ok && n == 0
 }
 
-// succeed watches for the end of the leader's process, for as long as the member lives.
-func (m *Member) succeed() {
+// watchLeaderExit watches for the end of the leader's process, for as long as the member lives.
+func (m *Member) watchLeaderExit() {
 	for {
 		select {
-		case <-m.failover.ended:
-		case <-m.life.Done():
+		case <-m.failover.streamsClosed:
+		case <-m.ctx.Done():
 			return
 		}
 		leader := uint64(m.srv.Leader())
-		if leader != uint64(m.srv.MemberID()) && m.failover.lost(leader) && m.isGone(leader) {
+		if leader != uint64(m.srv.MemberID()) && m.failover.isDisconnected(leader) && m.hasExited(leader) {
 			m.log.Info("the raft leader's process exited: electing a new leader", "leader", types.ID(leader))
-			m.inherit(leader)
+			m.replaceLeader(leader)
 		}
 	}
 }
@@ -126,148 +126,148 @@ func (m *Member) succeed() {
 func (m *Member) breakTies() {
 	for {
 		select {
-		case <-m.failover.tied:
-		case <-m.life.Done():
+		case <-m.failover.voteSplit:
+		case <-m.ctx.Done():
 			return
 		}
-		if !wait.Sleep(m.life, m.cfg.Election/10) { // a third member's vote may still decide
+		if !wait.Sleep(m.ctx, m.cfg.Election/10) { // a third member's vote may still decide
 			return
 		}
 		if s := m.private.Raft.Status(); s.Lead == raft.None && s.GetVote() == s.ID {
-			_, _ = m.ask(s.GetTerm(), s.Applied) // if it cannot ask, raft's own timer decides
-			wait.Sleep(m.life, m.cfg.Election)
+			_, _ = m.maybeCampaign(s.GetTerm(), s.Applied) // if it cannot ask, raft's own timer decides
+			wait.Sleep(m.ctx, m.cfg.Election)
 		}
 		select {
-		case <-m.failover.tied: // drop an old signal
+		case <-m.failover.voteSplit: // drop an old signal
 		default:
 		}
 	}
 }
 
-// isGone reports whether a member's machine refuses connections to its raft port.
+// hasExited reports whether a member's machine refuses connections to its raft port.
 // Silence and every other error say nothing about the process.
-func (m *Member) isGone(id uint64) bool {
+func (m *Member) hasExited(id uint64) bool {
 	members := m.Members()
 	i := slices.IndexFunc(members, func(x MemberInfo) bool { return x.ID == id })
 	if i < 0 || len(members[i].PeerURLs) == 0 {
 		return false
 	}
 	for try := range 6 { // the kernel may not have closed all files of the dead process yet
-		var answers []error
+		var errs []error
 		for _, u := range members[i].PeerURLs {
-			answers = append(answers, m.knock(u))
+			errs = append(errs, m.dialPeer(u))
 		}
-		if gone, unsure := judgeDials(answers); !unsure {
-			return gone
+		if exited, retry := classifyDials(errs); !retry {
+			return exited
 		}
-		if !wait.Sleep(m.life, m.cfg.Election/1000<<try) || !m.failover.lost(id) {
+		if !wait.Sleep(m.ctx, m.cfg.Election/1000<<try) || !m.failover.isDisconnected(id) {
 			return false
 		}
 	}
 	return false
 }
 
-// judgeDials judges the results of connecting to all addresses of a member. For a moment, a live process and a process
+// classifyDials judges the results of connecting to all addresses of a member. For a moment, a live process and a process
 // that is closing its files may look alike.
-func judgeDials(answers []error) (gone, unsure bool) {
-	gone = true
-	for _, err := range answers {
+func classifyDials(errs []error) (exited, retry bool) {
+	exited = true
+	for _, err := range errs {
 		switch {
 		case errors.Is(err, syscall.ECONNREFUSED):
 		case err == nil, errors.Is(err, syscall.ECONNRESET): // the port was closed meanwhile
-			gone, unsure = false, true
+			exited, retry = false, true
 		default:
 			return false, false
 		}
 	}
-	return gone, unsure
+	return exited, retry
 }
 
-var errName = errors.New("the address is a host name, so it is unknown which machine answers")
+var errHostName = errors.New("the address is a host name, so it is unknown which machine answers")
 
-func (m *Member) knock(peerURL string) error {
+func (m *Member) dialPeer(peerURL string) error {
 	u, err := url.Parse(peerURL)
 	if err != nil {
 		return err
 	}
 	if _, err := netip.ParseAddrPort(u.Host); err != nil {
-		return errName
+		return errHostName
 	}
 	d := net.Dialer{Timeout: m.cfg.Election / 2}
-	c, err := d.DialContext(m.life, "tcp", u.Host)
+	c, err := d.DialContext(m.ctx, "tcp", u.Host)
 	if err == nil {
 		c.Close()
 	}
 	return err
 }
 
-// inherit forgets the dead leader and starts an election.
-func (m *Member) inherit(dead uint64) {
+// replaceLeader forgets the dead leader and starts an election.
+func (m *Member) replaceLeader(dead uint64) {
 	self := uint64(m.srv.MemberID())
-	s := failoverRule{dead: dead, rank: rankOf(self, dead, m.Members()), election: m.cfg.Election}
-	var handed, settled uint64 // see ask
-	doom := sync.OnceFunc(func() { m.gates.Leaderships.Doom(dead) })
+	schedule := campaignSchedule{dead: dead, rank: rankOf(self, dead, m.Members()), election: m.cfg.Election}
+	var delivered, raftApplied uint64 // see ask
+	markDead := sync.OnceFunc(func() { m.gates.Leaderships.Doom(dead) })
 	select {
-	case <-m.failover.refused: // drop an old signal
+	case <-m.failover.preVoteRejected: // drop an old signal
 	default:
 	}
 	for began := time.Now(); ; {
 		term, committed := m.srv.Term(), m.srv.CommittedIndex() // read these before reading the leader's ID
 		leader := uint64(m.srv.Leader())
 		if leader == 0 {
-			settled = handed
+			raftApplied = delivered
 		} else {
-			handed = committed
+			delivered = committed
 		}
-		do := s.next(time.Since(began), leader, rand.Float64())
-		if do.over {
+		step := schedule.next(time.Since(began), leader, rand.Float64())
+		if step.done {
 			return
 		}
-		doom() // before raft forgets the leader: the next leader may be known at once
-		err := m.srv.Process(m.life, forget(self, term))
+		markDead() // before raft forgets the leader: the next leader may be known at once
+		err := m.srv.Process(m.ctx, forgetLeaderMsg(self, term))
 		if err == nil {
-			m.gates.Leaderships.Orphan(m.life)
+			m.gates.Leaderships.Orphan(m.ctx)
 		}
-		if err == nil && do.ask {
-			var asked bool
-			if asked, err = m.ask(term, settled); !asked {
-				do.wait = s.unable()
+		if err == nil && step.campaign {
+			var started bool
+			if started, err = m.maybeCampaign(term, raftApplied); !started {
+				step.wait = schedule.resetBackoff()
 			}
 		}
 		if err != nil {
 			return
 		}
-		t := time.NewTimer(do.wait)
+		t := time.NewTimer(step.wait)
 		select {
 		case <-t.C:
-		case <-m.failover.refused:
-			s.prefer()
-		case <-m.life.Done():
+		case <-m.failover.preVoteRejected:
+			schedule.moveToFront()
+		case <-m.ctx.Done():
 		}
 		t.Stop()
-		if m.life.Err() != nil {
+		if m.ctx.Err() != nil {
 			return
 		}
 	}
 }
 
-// forget and hup build raft messages that are valid only in the dead leader's term.
+// forgetLeaderMsg and hup build raft messages that are valid only in the dead leader's term.
 // raft drops them once the election of the next term has begun. Otherwise a late
 // request for votes would restart that election.
-func forget(self, term uint64) *raftpb.Message {
+func forgetLeaderMsg(self, term uint64) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgForgetLeader.Enum(), To: &self, From: &self, Term: &term}
 }
 
-func hup(self, term uint64) *raftpb.Message {
+func hupMsg(self, term uint64) *raftpb.Message {
 	local := uint64(raft.LocalAppendThread) // raft ignores it from other senders
 	return &raftpb.Message{Type: raftpb.MsgHup.Enum(), To: &self, From: &local, Term: &term}
 }
 
-// ask makes raft ask the other members for pre-votes.
+// maybeCampaign makes raft ask the other members for pre-votes.
 //
 // raft panics at an election if a log entry was dropped from memory before raft learned
-// that it is applied. boundLog never drops such an entry: see beyond. etcd drops all
-// applied entries but the last failover.kept. So raft must know of nearly all applied
+// that it is applied. runLogTrimmer never drops such an entry: see beyond. etcd drops all
+// applied entries but the last failover.catchUpEntries. So raft must know of nearly all applied
 // entries, and no further entry may be applied before raft has the message. Two facts
 // ensure that:
 //   - raft knows that the entries up to settled are applied. Either raft has said so, or
@@ -276,7 +276,7 @@ func hup(self, term uint64) *raftpb.Message {
 //   - No entry can change the database while ask holds the database's write lock. That
 //     lock does not stop entries that are replayed after a start, since they change
 //     nothing. So ask does nothing until the member is ready.
-func (m *Member) ask(term, settled uint64) (asked bool, err error) {
+func (m *Member) maybeCampaign(term, raftApplied uint64) (started bool, err error) {
 	select {
 	case <-m.srv.ReadyNotify():
 	default:
@@ -290,12 +290,12 @@ func (m *Member) ask(term, settled uint64) (asked bool, err error) {
 		tx := m.srv.Backend().BatchTx()
 		tx.LockOutsideApply()
 		defer tx.Unlock()
-		if !mayStand(settled, m.srv.AppliedIndex(), m.failover.kept) {
+		if !canCampaign(raftApplied, m.srv.AppliedIndex(), m.failover.catchUpEntries) {
 			return false, nil
 		}
 		// srv.Process could deadlock here, because it takes the lock of the member list. etcd
 		// takes the two locks in the opposite order: first the member list's, then the
 		// database's.
-		return true, node.Step(m.life, hup(uint64(m.srv.MemberID()), term))
+		return true, node.Step(m.ctx, hupMsg(uint64(m.srv.MemberID()), term))
 	})
 }

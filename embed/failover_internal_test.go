@@ -22,29 +22,29 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// moves plays a succession in which a leader is known as leaders says.
-func moves(rank int, election time.Duration, luck float64, leader func(at time.Duration) uint64) (asks, looks []time.Duration, end time.Duration) {
-	s := failoverRule{dead: 1, rank: rank, election: election}
+// playSchedule plays a succession in which a leader is known as leaders says.
+func playSchedule(rank int, election time.Duration, jitter float64, leader func(at time.Duration) uint64) (asks, looks []time.Duration, end time.Duration) {
+	s := campaignSchedule{dead: 1, rank: rank, election: election}
 	for at := time.Duration(0); ; {
-		do := s.next(at, leader(at), luck)
-		if do.over {
+		do := s.next(at, leader(at), jitter)
+		if do.done {
 			return asks, looks, at
 		}
 		looks = append(looks, at)
-		if do.ask {
+		if do.campaign {
 			asks = append(asks, at)
 		}
 		at += do.wait
 	}
 }
 
-func nobody(time.Duration) uint64 { return 0 }
+func noLeader(time.Duration) uint64 { return 0 }
 
-func TestSuccession(t *testing.T) {
+func TestCampaignSchedule(t *testing.T) {
 	const election = time.Second
-	for _, luck := range []float64{0, 0.5, 0.999} {
+	for _, jitter := range []float64{0, 0.5, 0.999} {
 		for rank := -1; rank < 8; rank++ {
-			asks, looks, end := moves(rank, election, luck, nobody)
+			asks, looks, end := playSchedule(rank, election, jitter, noLeader)
 			if end < election || end > election+election/10 {
 				t.Errorf("turn %d ends after %v, not when raft's own clock takes over", rank, end)
 			}
@@ -63,7 +63,7 @@ func TestSuccession(t *testing.T) {
 				t.Errorf("turn %d asks after %v, not %v", rank, asks, first)
 			}
 			// All times follow the election timeout.
-			slow, _, _ := moves(rank, 10*election, luck, nobody)
+			slow, _, _ := playSchedule(rank, 10*election, jitter, noLeader)
 			if len(slow) != len(asks) {
 				t.Fatalf("with ten times the timeout turn %d asks %d times, not %d", rank, len(slow), len(asks))
 			}
@@ -77,7 +77,7 @@ func TestSuccession(t *testing.T) {
 }
 
 // It ends when there is another leader, and when the forgotten one is heard from again.
-func TestSuccessionEnds(t *testing.T) {
+func TestCampaignScheduleStops(t *testing.T) {
 	const election = time.Second
 	for _, c := range []struct {
 		name   string
@@ -103,7 +103,7 @@ func TestSuccessionEnds(t *testing.T) {
 			return 0
 		}, 2 * election},
 	} {
-		_, _, end := moves(0, election, 0.5, c.leader)
+		_, _, end := playSchedule(0, election, 0.5, c.leader)
 		if end > c.end || (c.end > election && end < election) {
 			t.Errorf("%s: it ends after %v", c.name, end)
 		}
@@ -111,7 +111,7 @@ func TestSuccessionEnds(t *testing.T) {
 }
 
 // Only a port that refuses shows that the process has ended.
-func TestProof(t *testing.T) {
+func TestClassifyDials(t *testing.T) {
 	dial := func(err error) error { return &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", err)} }
 	refused, reset := dial(syscall.ECONNREFUSED), dial(syscall.ECONNRESET)
 	for _, c := range []struct {
@@ -128,19 +128,19 @@ func TestProof(t *testing.T) {
 		{[]error{dial(syscall.EHOSTUNREACH)}, false, false},
 		{[]error{dial(syscall.ENETUNREACH), refused}, false, false},
 		{[]error{dial(syscall.EMFILE)}, false, false}, // of our own
-		{[]error{errName}, false, false},
+		{[]error{errHostName}, false, false},
 	} {
-		if gone, unsure := judgeDials(c.answers); gone != c.gone || unsure != c.unsure {
+		if gone, unsure := classifyDials(c.answers); gone != c.gone || unsure != c.unsure {
 			t.Errorf("%v: gone %t, unsure %t", c.answers, gone, unsure)
 		}
 	}
 }
 
 // A member is lost when the last of its streams has ended, and not before.
-func TestStreams(t *testing.T) {
+func TestTrackStreams(t *testing.T) {
 	h := newFailover()
 	open, release := make(chan struct{}), make(chan struct{})
-	s := httptest.NewServer(h.watch(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+	s := httptest.NewServer(h.trackStreams(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		open <- struct{}{}
 		select {
 		case <-q.Context().Done():
@@ -159,42 +159,42 @@ func TestStreams(t *testing.T) {
 		return func() { c.Close() }
 	}
 	one, two := stream(), stream()
-	if h.lost(7) || h.lost(8) {
+	if h.isDisconnected(7) || h.isDisconnected(8) {
 		t.Error("a member is lost that has streams, or that never had any")
 	}
 	one()
 	select {
-	case <-h.ended:
+	case <-h.streamsClosed:
 		t.Error("one of two streams has ended")
 	case <-time.After(20 * time.Millisecond):
 	}
 	two()
-	<-h.ended
-	if !h.lost(7) {
+	<-h.streamsClosed
+	if !h.isDisconnected(7) {
 		t.Error("its streams have ended, and it is not lost")
 	}
 	three := stream()
 	defer three()
-	if h.lost(7) {
+	if h.isDisconnected(7) {
 		t.Error("it is back, and lost")
 	}
 }
 
 // Who cannot ask yet, for the disk is slow, tries again after the shortest pause.
-func TestSuccessionUnable(t *testing.T) {
-	s := failoverRule{dead: 1, election: time.Second}
+func TestCampaignBackoffResets(t *testing.T) {
+	s := campaignSchedule{dead: 1, election: time.Second}
 	at := time.Duration(0)
 	for range 20 {
 		at += s.next(at, 0, 0).wait
 	}
-	s.unable()
+	s.resetBackoff()
 	if s.next(at, 0, 0).wait != s.election/200 {
 		t.Error("it rests as if it had asked")
 	}
 }
 
 // A member that refuses another its vote has the better log, and asks at once, whatever its rank.
-func TestBetterLogStandsAtOnce(t *testing.T) {
+func TestBetterLogCampaignsAtOnce(t *testing.T) {
 	h := newFailover()
 	message := func(kind raftpb.MessageType, reject bool) []byte {
 		b, err := proto.Marshal(&raftpb.Message{Type: kind.Enum(), To: new(uint64(1)), Reject: &reject})
@@ -203,40 +203,40 @@ func TestBetterLogStandsAtOnce(t *testing.T) {
 		}
 		return b
 	}
-	h.sent(message(raftpb.MsgPreVoteResp, false))
-	h.sent(message(raftpb.MsgAppResp, true))
-	if len(h.refused) > 0 {
+	h.observeSent(message(raftpb.MsgPreVoteResp, false))
+	h.observeSent(message(raftpb.MsgAppResp, true))
+	if len(h.preVoteRejected) > 0 {
 		t.Error("it has refused no vote")
 	}
-	h.sent(message(raftpb.MsgPreVoteResp, true))
-	h.sent(message(raftpb.MsgPreVoteResp, true))
-	if len(h.refused) != 1 {
+	h.observeSent(message(raftpb.MsgPreVoteResp, true))
+	h.observeSent(message(raftpb.MsgPreVoteResp, true))
+	if len(h.preVoteRejected) != 1 {
 		t.Error("it has refused a vote, and does not know")
 	}
 	for rank, asks := range map[int]bool{3: true, 0: true, -1: false} {
-		s := failoverRule{dead: 1, rank: rank, election: time.Second}
+		s := campaignSchedule{dead: 1, rank: rank, election: time.Second}
 		s.next(0, 1, 0)
-		s.prefer()
-		if do := s.next(10*time.Millisecond, 0, 0); do.ask != asks {
-			t.Errorf("turn %d asks: %t", rank, do.ask)
+		s.moveToFront()
+		if do := s.next(10*time.Millisecond, 0, 0); do.campaign != asks {
+			t.Errorf("turn %d asks: %t", rank, do.campaign)
 		}
 	}
 }
 
 // Without pre-votes who asks for votes deposes a leader that lives.
-func TestHeirsFollowEtcd(t *testing.T) {
+func TestFailoverRequiresPreVote(t *testing.T) {
 	for _, preVote := range []bool{true, false} {
 		c := etcdembed.NewConfig()
 		c.PreVote = preVote
 		h := newFailover()
-		h.follow(c)
-		if h.off == preVote {
-			t.Errorf("with pre-votes %t they are off: %t", preVote, h.off)
+		h.configure(c)
+		if h.disabled == preVote {
+			t.Errorf("with pre-votes %t they are off: %t", preVote, h.disabled)
 		}
 	}
 }
 
-func TestTurnOf(t *testing.T) {
+func TestRankOf(t *testing.T) {
 	members := []MemberInfo{{ID: 9}, {ID: 3}, {ID: 5, Learner: true}, {ID: 7}}
 	var got []int
 	for _, self := range []uint64{3, 5, 7, 9} {
@@ -248,16 +248,16 @@ func TestTurnOf(t *testing.T) {
 }
 
 // raft panics if it is to stand while entries are gone from memory that it does not know
-// to have taken effect. mayStand leaves out each such case, also where one more entry takes
+// to have taken effect. canCampaign leaves out each such case, also where one more entry takes
 // effect meanwhile, and otherwise few.
-func TestMayStand(t *testing.T) {
+func TestCanCampaign(t *testing.T) {
 	const kept = 3
 	allowed := 0
 	for end := uint64(1); end <= 8; end++ {
 		for known := uint64(0); known <= end; known++ { // by raft, to have taken effect
 			for applied := known; applied <= end; applied++ {
 				for settled := uint64(0); settled <= known; settled++ {
-					if !mayStand(settled, applied, kept) {
+					if !canCampaign(settled, applied, kept) {
 						continue
 					}
 					allowed++
@@ -265,24 +265,24 @@ func TestMayStand(t *testing.T) {
 					if next := min(applied+1, end); next > kept {
 						gone = next - kept
 					}
-					if p := stands(t, known, end, gone); p != nil {
+					if p := campaignPanic(t, known, end, gone); p != nil {
 						t.Errorf("raft knows of %d, %d of %d took effect, %d are gone: %v", known, applied, end, gone, p)
 					}
 				}
 			}
 		}
 	}
-	if allowed < 100 || !mayStand(8, 8, kept) {
+	if allowed < 100 || !canCampaign(8, 8, kept) {
 		t.Errorf("it may stand in %d cases", allowed)
 	}
-	if stands(t, 1, 8, 4) == nil {
+	if campaignPanic(t, 1, 8, 4) == nil {
 		t.Error("raft does not panic any more: mayStand and the lock around it may go")
 	}
 }
 
-// stands has a raft stand whose log is committed up to end, applied up to known, and gone
+// campaignPanic has a raft stand whose log is committed up to end, applied up to known, and gone
 // from memory up to gone. It returns the panic.
-func stands(t *testing.T, known, end, gone uint64) (panicked any) {
+func campaignPanic(t *testing.T, known, end, gone uint64) (panicked any) {
 	t.Helper()
 	s := raft.NewMemoryStorage()
 	var entries []*raftpb.Entry
@@ -300,14 +300,14 @@ func stands(t *testing.T, known, end, gone uint64) (panicked any) {
 		}
 	}
 	defer func() { panicked = recover() }()
-	return n.Step(hup(2, 1))
+	return n.Step(hupMsg(2, 1))
 }
 
 func newRaft(t *testing.T, s *raft.MemoryStorage, applied uint64) *raft.RawNode {
 	t.Helper()
 	n, err := raft.NewRawNode(&raft.Config{
-		ID: 2, ElectionTick: 10, HeartbeatTick: 1, Storage: voters{s}, Applied: applied, MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 16,
-		PreVote: true, CheckQuorum: true, Logger: quiet{&raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)}},
+		ID: 2, ElectionTick: 10, HeartbeatTick: 1, Storage: threeVoterStorage{s}, Applied: applied, MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 16,
+		PreVote: true, CheckQuorum: true, Logger: quietLogger{&raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -315,16 +315,16 @@ func newRaft(t *testing.T, s *raft.MemoryStorage, applied uint64) *raft.RawNode 
 	return n
 }
 
-// voters is a storage that knows three of them.
-type voters struct{ *raft.MemoryStorage }
+// threeVoterStorage is a storage that knows three of them.
+type threeVoterStorage struct{ *raft.MemoryStorage }
 
-func (v voters) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
+func (v threeVoterStorage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
 	h, _, err := v.MemoryStorage.InitialState()
 	return h, &raftpb.ConfState{Voters: []uint64{1, 2, 3}}, err
 }
 
 // What succeed relies on, which an update of raft may change.
-func TestRaftTakesOurMessages(t *testing.T) {
+func TestRaftAcceptsFailoverMessages(t *testing.T) {
 	s := raft.NewMemoryStorage()
 	s.SetHardState(&raftpb.HardState{Term: new(uint64(5))})
 	n := newRaft(t, s, 0)
@@ -339,16 +339,16 @@ func TestRaftTakesOurMessages(t *testing.T) {
 		}
 	}
 	step("a heartbeat", heartbeat, 1, raft.StateFollower)
-	step("to forget the leader of an earlier term", forget(2, 4), 1, raft.StateFollower)
-	step("to stand in an earlier term", hup(2, 4), 1, raft.StateFollower)
-	step("to forget the leader", forget(2, 5), 0, raft.StateFollower)
-	step("to stand", hup(2, 5), 0, raft.StatePreCandidate)
+	step("to forget the leader of an earlier term", forgetLeaderMsg(2, 4), 1, raft.StateFollower)
+	step("to stand in an earlier term", hupMsg(2, 4), 1, raft.StateFollower)
+	step("to forget the leader", forgetLeaderMsg(2, 5), 0, raft.StateFollower)
+	step("to stand", hupMsg(2, 5), 0, raft.StatePreCandidate)
 	step("a heartbeat of who was forgotten", heartbeat, 1, raft.StateFollower)
 }
 
 // etcd takes the database's lock while it holds the one of the member list. ask holds the
 // database's, and so must not wait for the other: both would wait for ever.
-func TestAskBesideMemberList(t *testing.T) {
+func TestCampaignWhileMemberListIsLocked(t *testing.T) {
 	m, err := StartVirtual(t.Context(), Config{Name: "a", Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
@@ -359,7 +359,7 @@ func TestAskBesideMemberList(t *testing.T) {
 	list.Lock() // as while an entry about a member takes effect
 	asked := make(chan error, 1)
 	go func() {
-		ok, err := m.ask(m.srv.Term(), m.srv.AppliedIndex()+1)
+		ok, err := m.maybeCampaign(m.srv.Term(), m.srv.AppliedIndex()+1)
 		if err == nil && !ok {
 			err = errors.New("it has not asked")
 		}
@@ -376,7 +376,7 @@ func TestAskBesideMemberList(t *testing.T) {
 	}
 }
 
-type quiet struct{ *raft.DefaultLogger }
+type quietLogger struct{ *raft.DefaultLogger }
 
-func (quiet) Infof(string, ...any)    {}
-func (quiet) Warningf(string, ...any) {}
+func (quietLogger) Infof(string, ...any)    {}
+func (quietLogger) Warningf(string, ...any) {}

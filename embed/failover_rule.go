@@ -5,61 +5,61 @@ import (
 	"time"
 )
 
-// A failoverRule says what a member does, and when, after its raft leader's process has
+// A campaignSchedule says what a member does, and when, after its raft leader's process has
 // ended. All its times scale with the election timeout, which operators choose to suit
 // the network's latency. With fixed times, two distant members would stand for election
 // in the same term again and again.
-type failoverRule struct {
+type campaignSchedule struct {
 	dead     uint64
 	rank     int // position in the order of asking for votes: 0 is first; negative means never ask
 	election time.Duration
 
 	forgotten bool
-	pause     time.Duration // the pause after the latest request for votes
+	backoff   time.Duration // the pause after the latest request for votes
 }
 
-// A move is what to do now.
-type move struct {
-	over bool          // nothing is left to do
-	ask  bool          // if true, ask for votes; if false, only forget the leader
-	wait time.Duration // the time until the next move
+// A campaignStep is what to do now.
+type campaignStep struct {
+	done     bool          // nothing is left to do
+	campaign bool          // if true, ask for votes; if false, only forget the leader
+	wait     time.Duration // the time until the next move
 }
 
 // next returns the move to make now. at is the time since the leader's process was
 // found dead. leader is the known leader, or 0. luck is random, from 0 to 1.
-func (s *failoverRule) next(at time.Duration, leader uint64, luck float64) move {
+func (s *campaignSchedule) next(elapsed time.Duration, leader uint64, jitter float64) campaignStep {
 	switch {
-	case at >= s.election: // raft's election timeout takes over
-		return move{over: true}
+	case elapsed >= s.election: // raft's election timeout takes over
+		return campaignStep{done: true}
 	case leader == 0:
 		s.forgotten = true
 	case leader != s.dead:
-		return move{over: true}
-	case s.forgotten && at > s.election/25:
-		return move{over: true} // the leader is alive; earlier, a delayed message could have made it seem so
+		return campaignStep{done: true}
+	case s.forgotten && elapsed > s.election/25:
+		return campaignStep{done: true} // the leader is alive; earlier, a delayed message could have made it seem so
 	}
 	first := s.election/400 + time.Duration(s.rank)*s.election/8
-	if s.rank < 0 || at < first {
+	if s.rank < 0 || elapsed < first {
 		wait := s.election / 200
 		if s.rank >= 0 {
-			wait = min(wait, first-at)
+			wait = min(wait, first-elapsed)
 		}
-		return move{wait: wait}
+		return campaignStep{wait: wait}
 	}
-	s.pause = min(max(2*s.pause, s.election/200), s.election/25)
-	return move{ask: true, wait: s.pause + time.Duration(luck*float64(s.pause))}
+	s.backoff = min(max(2*s.backoff, s.election/200), s.election/25)
+	return campaignStep{campaign: true, wait: s.backoff + time.Duration(jitter*float64(s.backoff))}
 }
 
-// unable is called when this member could not ask for votes yet, which is a short-lived
+// resetBackoff is called when this member could not ask for votes yet, which is a short-lived
 // state. unable resets the pause and returns when to try again.
-func (s *failoverRule) unable() (wait time.Duration) {
-	s.pause = 0
+func (s *campaignSchedule) resetBackoff() (wait time.Duration) {
+	s.backoff = 0
 	return s.election / 200
 }
 
-// prefer is called when this member has refused a pre-vote. This member's log is then more up to date than the
+// moveToFront is called when this member has refused a pre-vote. This member's log is then more up to date than the
 // candidate's, so this member may ask first.
-func (s *failoverRule) prefer() { s.rank = min(s.rank, 0) }
+func (s *campaignSchedule) moveToFront() { s.rank = min(s.rank, 0) }
 
 // rankOf returns a member's position in the order of asking for votes. All voters except the dead leader ask, in the
 // order of their IDs.
@@ -74,8 +74,8 @@ func rankOf(self, dead uint64, members []MemberInfo) int {
 	return slices.Index(ids, self)
 }
 
-// mayStand reports whether memory still holds all log entries that raft does not know to
+// canCampaign reports whether memory still holds all log entries that raft does not know to
 // be applied: see ask. It allows for one more entry that etcd may be applying right now.
-func mayStand(settled, applied, kept uint64) bool {
-	return settled > 0 && applied < settled+kept
+func canCampaign(raftApplied, applied, catchUpEntries uint64) bool {
+	return raftApplied > 0 && applied < raftApplied+catchUpEntries
 }

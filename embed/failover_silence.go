@@ -14,42 +14,42 @@ import (
 // timeouts. The owner of a short lease needs a leader sooner. So while such a lease exists, the followers ask for
 // pre-votes soon after one election timeout, in the order of their ranks. They do not forget the leader first, so a
 // member that still hears it refuses. raft's own timer could have started the same election.
-type silence struct {
-	began    time.Time
-	answered atomic.Int64 // when this member last answered a leader, as the time since began
-	leases   atomic.Int64 // the number of marked leases for which isUrgent holds
+type heartbeatMonitor struct {
+	epoch        time.Time
+	lastResponse atomic.Int64 // when this member last answered a leader, as the time since began
+	shortLeases  atomic.Int64 // the number of marked leases for which isShortTTL holds
 }
 
-// isUrgent reports whether a lease of that TTL may not outlast raft's slowest election.
-func isUrgent(ttl, election time.Duration) bool { return ttl < 4*election }
+// isShortTTL reports whether a lease of that TTL may not outlast raft's slowest election.
+func isShortTTL(ttl, election time.Duration) bool { return ttl < 4*election }
 
-// noteAnswer is called when this member answers a leader's heartbeat or entries.
-func (s *silence) noteAnswer() { s.answered.Store(int64(time.Since(s.began))) }
+// recordResponse is called when this member answers a leader's heartbeat or entries.
+func (h *heartbeatMonitor) recordResponse() { h.lastResponse.Store(int64(time.Since(h.epoch))) }
 
-// follow calls ask once for each silence of a leader, until ctx ends. rank returns this member's turn to ask, which is
+// run calls ask once for each silence of a leader, until ctx ends. rank returns this member's turn to ask, which is
 // negative if it follows nobody or has no vote.
-func (s *silence) follow(ctx context.Context, election time.Duration, rank func() int, ask func()) {
+func (h *heartbeatMonitor) run(ctx context.Context, election time.Duration, rank func() int, campaign func()) {
 	var handled int64 // the last answer before the silence that was handled
 	for left := election; wait.Sleep(ctx, left); {
-		last := s.answered.Load()
-		left = election - time.Since(s.began) + time.Duration(last)
+		last := h.lastResponse.Load()
+		left = election - time.Since(h.epoch) + time.Duration(last)
 		if left > 0 {
 			continue
 		}
 		left = election
-		if last == handled || s.leases.Load() == 0 {
+		if last == handled || h.shortLeases.Load() == 0 {
 			continue
 		}
 		handled, left = last, 0
 		// The turn counts from now. After a pause of all machines, the leader's next heartbeat then comes in time.
-		if turn := rank(); turn >= 0 && wait.Sleep(ctx, election/20+time.Duration(turn)*election/5) && s.answered.Load() == last {
-			ask()
+		if turn := rank(); turn >= 0 && wait.Sleep(ctx, election/20+time.Duration(turn)*election/5) && h.lastResponse.Load() == last {
+			campaign()
 		}
 	}
 }
 
-// standAfterSilence watches for a silent leader, for as long as the member lives.
-func (m *Member) standAfterSilence() {
+// watchHeartbeats watches for a silent leader, for as long as the member lives.
+func (m *Member) watchHeartbeats() {
 	var term uint64
 	rank := func() int {
 		s := m.private.Raft.Status()
@@ -59,7 +59,7 @@ func (m *Member) standAfterSilence() {
 		}
 		return rankOf(s.ID, s.Lead, m.Members())
 	}
-	m.failover.silence.follow(m.life, m.cfg.Election, rank, func() {
-		_, _ = m.ask(term, m.private.Raft.Status().Applied) // if it cannot ask, raft's own timer decides
+	m.failover.heartbeats.run(m.ctx, m.cfg.Election, rank, func() {
+		_, _ = m.maybeCampaign(term, m.private.Raft.Status().Applied) // if it cannot ask, raft's own timer decides
 	})
 }

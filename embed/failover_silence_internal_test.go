@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-func TestSilentLeader(t *testing.T) {
+func TestUnreachableLeader(t *testing.T) {
 	const ms = time.Millisecond
 	for name, tt := range map[string]struct {
 		rank    int
@@ -29,15 +29,15 @@ func TestSilentLeader(t *testing.T) {
 		"it falls silent twice":  {0, 1, []time.Duration{100 * ms, 1200 * ms}, []time.Duration{1150 * ms, 2250 * ms}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &silence{began: time.Now()}
-			s.leases.Store(tt.leases)
+			s := &heartbeatMonitor{epoch: time.Now()}
+			s.shortLeases.Store(tt.leases)
 			for _, at := range tt.answers {
-				time.AfterFunc(at, s.noteAnswer)
+				time.AfterFunc(at, s.recordResponse)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			var asks []time.Duration
-			s.follow(ctx, time.Second, func() int { return tt.rank }, func() { asks = append(asks, time.Since(s.began)) })
+			s.run(ctx, time.Second, func() int { return tt.rank }, func() { asks = append(asks, time.Since(s.epoch)) })
 			if !slices.Equal(asks, tt.want) {
 				t.Errorf("%s: it asks at %v, want %v", name, asks, tt.want)
 			}
@@ -45,16 +45,16 @@ func TestSilentLeader(t *testing.T) {
 	}
 }
 
-func TestAnswersEndSilence(t *testing.T) {
+func TestResponsesResetHeartbeatMonitor(t *testing.T) {
 	for kind, want := range map[raftpb.MessageType]bool{raftpb.MsgHeartbeatResp: true, raftpb.MsgAppResp: true, raftpb.MsgReadIndex: false, raftpb.MsgProp: false} {
 		h := newFailover()
-		h.silence.began = h.silence.began.Add(-time.Second)
+		h.heartbeats.epoch = h.heartbeats.epoch.Add(-time.Second)
 		message, err := proto.Marshal(&raftpb.Message{Type: kind.Enum()})
 		if err != nil {
 			t.Fatal(err)
 		}
-		h.sent(message)
-		if h.silence.answered.Load() > 0 != want {
+		h.observeSent(message)
+		if h.heartbeats.lastResponse.Load() > 0 != want {
 			t.Errorf("%v counts as an answer: %t", kind, !want)
 		}
 	}

@@ -75,13 +75,13 @@ func TestNextLeaderAtOnce(t *testing.T) {
 }
 
 // Who wrongly takes the leader for dead deposes nobody.
-func TestWrongGuess(t *testing.T) {
+func TestFalseSuspicionKeepsLeader(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3)
 	old := leader(t, ms)
 	was := old.Status()
 	for _, m := range without(ms, old) {
-		m.TakeForDead(was.ID)
+		m.ReplaceLeader(was.ID)
 		if _, err := m.Client().Put(t.Context(), "k", "v"); err != nil {
 			t.Error(err)
 		}
@@ -103,7 +103,7 @@ func TestSplitVote(t *testing.T) {
 	term := uint64(0)
 	for ; ms[0].Status().Leader == 0 && term < 10_000; time.Sleep(100 * time.Millisecond) { // the first election
 		term += 10
-		ms[0].Stand(term)
+		ms[0].ForceCampaign(term)
 	}
 	for i, m := range ms {
 		waitFor(t, "ready", m.Ready())
@@ -111,7 +111,7 @@ func TestSplitVote(t *testing.T) {
 	}
 	for range 20 { // until both stand before either has the other's request
 		term += 10
-		if err := errors.Join(ms[0].Stand(term), ms[1].Stand(term)); err != nil {
+		if err := errors.Join(ms[0].ForceCampaign(term), ms[1].ForceCampaign(term)); err != nil {
 			t.Fatal(err)
 		}
 		for end := time.Now().Add(election * 9 / 10); ms[0].Status().Term <= term; time.Sleep(10 * time.Millisecond) {
@@ -127,29 +127,29 @@ func TestSplitVote(t *testing.T) {
 }
 
 // A process that is stopped or busy is not taken for dead: its kernel answers.
-func TestPausedIsNotGone(t *testing.T) {
+func TestPausedIsNotExited(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0") // nobody accepts
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	if err := m.SetPeerURL(t.Context(), "http://"+l.Addr().String()); err != nil {
 		t.Fatal(err)
 	}
-	if m.IsGone(m.Status().ID) {
+	if m.HasExited(m.Status().ID) {
 		t.Error("it is taken for dead")
 	}
 	l.Close()
-	if !m.IsGone(m.Status().ID) {
+	if !m.HasExited(m.Status().ID) {
 		t.Error("it is not taken for dead, although nobody listens")
 	}
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	if err := m.SetPeerURL(t.Context(), "http://localhost:"+port); err != nil {
 		t.Fatal(err)
 	}
-	if m.IsGone(m.Status().ID) {
+	if m.HasExited(m.Status().ID) {
 		t.Error("it is taken for dead, although its name may be another machine's meanwhile")
 	}
 }
@@ -157,7 +157,7 @@ func TestPausedIsNotGone(t *testing.T) {
 // raft panics if it is to stand in the wrong moment (see ask): so followers that write, or
 // read their log again, lose their leader. etcd keeps few entries here, to have more such
 // moments. QUORATE_HEIR=200 goes on for that many times.
-func TestStandWhileTheLogIsRead(t *testing.T) {
+func TestCampaignDuringReplay(t *testing.T) {
 	t.Parallel()
 	times, _ := strconv.Atoi(cmp.Or(os.Getenv("QUORATE_HEIR"), "1"))
 	configs := map[string]embed.Config{}

@@ -10,7 +10,7 @@ import (
 )
 
 // fatalHook is what etcd's logger calls after a Fatal or Panic entry, in place of os.Exit or panic. It records the
-// first such entry and then holds (blocks) the calling goroutine for ever. For the exception, see etcdpatch.Outlasts.
+// first such entry and then holds (blocks) the calling goroutine for ever. For the exception, see etcdpatch.IsSurvivable.
 //
 // Holding is safe. To every other goroutine a held goroutine is just slow, which etcd
 // must tolerate anyway. A held goroutine releases no lock and runs no deferred call.
@@ -21,52 +21,52 @@ import (
 // A held goroutine is never freed. That is why a member that died cannot be started
 // again in this process.
 type fatalHook struct {
-	once sync.Once
-	dir  string        // the directory of the write-ahead log
-	said chan struct{} // closed once err is set
-	err  error
-	// doomed is called, on the panicking goroutine, for a panic that will end the process.
-	doomed func(error)
-	hold   func() // never returns
+	once  sync.Once
+	dir   string        // the directory of the write-ahead log
+	fired chan struct{} // closed once err is set
+	err   error
+	// onCrash is called, on the panicking goroutine, for a panic that will end the process.
+	onCrash func(error)
+	park    func() // never returns
 }
 
-func newLastWord() *fatalHook {
-	return &fatalHook{said: make(chan struct{}), hold: func() { select {} }}
+func newFatalHook() *fatalHook {
+	return &fatalHook{fired: make(chan struct{}), park: func() { select {} }}
 }
 
 // OnWrite implements zapcore.CheckWriteHook.
-func (w *fatalHook) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
-	if etcdpatch.Outlasts(ce.Message, etcdpatch.ErrorField(fields)) {
+func (h *fatalHook) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
+	if etcdpatch.IsSurvivable(ce.Message, etcdpatch.ErrorField(fields)) {
 		return
 	}
-	err := classify(ce.Message, etcdpatch.ErrorField(fields), w.dir)
+	err := classifyFatal(ce.Message, etcdpatch.ErrorField(fields), h.dir)
 	if ce.Level == zapcore.PanicLevel && etcdpatch.Panicking() {
 		// etcd's scheduler recovers a Go panic of the apply loop and logs it with Panic. By
 		// then the loop's deferred calls have run and released their locks, so holding the
 		// goroutine is not safe. The process must end before the backend's next commit.
-		w.say(err)
-		if w.doomed != nil {
-			saySoon(func() { w.doomed(err) })
+		h.record(err)
+		if h.onCrash != nil {
+			runWithTimeout(func() { h.onCrash(err) })
 		}
 		panic(ce.Message)
 	}
-	w.say(err)
-	if etcdpatch.InCallersRead() {
+	h.record(err)
+	if etcdpatch.InClientRead() {
 		// The goroutine may be the program's, which must get its error. The deferred calls of a read write nothing.
 		panic(ce.Message)
 	}
-	w.hold()
+	h.park()
 }
 
-func (w *fatalHook) say(err error) {
-	w.once.Do(func() {
-		w.err = err
-		close(w.said)
+func (h *fatalHook) record(err error) {
+	h.once.Do(func() {
+		h.err = err
+		close(h.fired)
 	})
 }
 
-// saySoon runs f, and waits at most a second for f to return.
-func saySoon(f func()) {
+// runWithTimeout runs f, and waits at most a second for f to return.
+func runWithTimeout(f func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -23,12 +23,12 @@ import (
 // A Fatal or Panic entry holds its goroutine: nothing after it runs, and no
 // deferred call either, since one that unlocks would let others go on with what
 // the goroutine left half done.
-func TestLastWordHolds(t *testing.T) {
+func TestFatalHookParks(t *testing.T) {
 	for _, name := range []string{"fatal", "panic"} {
 		t.Run(name, func(t *testing.T) {
-			w := newLastWord()
+			w := newFatalHook()
 			held, release := make(chan struct{}), make(chan struct{})
-			w.hold = func() { close(held); <-release; runtime.Goexit() } // the test itself must not leak
+			w.park = func() { close(held); <-release; runtime.Goexit() } // the test itself must not leak
 			defer close(release)
 			lg := etcdlog.New(slog.New(slog.DiscardHandler), w)
 			ran := make(chan string, 2)
@@ -42,7 +42,7 @@ func TestLastWordHolds(t *testing.T) {
 				ran <- "next statement"
 			}()
 			<-held
-			<-w.said
+			<-w.fired
 			if !errors.Is(w.err, ErrNoSpace) || !errors.Is(w.err, syscall.ENOSPC) {
 				t.Errorf("said %v", w.err)
 			}
@@ -57,10 +57,10 @@ func TestLastWordHolds(t *testing.T) {
 
 // A Go panic that etcd recovered and logs goes on: the deferred calls between
 // have already run, so the member must not live.
-func TestLastWordLetsPanicsGoOn(t *testing.T) {
-	w := newLastWord()
+func TestFatalHookRepanics(t *testing.T) {
+	w := newFatalHook()
 	told := make(chan error, 1)
-	w.doomed = func(err error) { told <- err }
+	w.onCrash = func(err error) { told <- err }
 	lg := etcdlog.New(slog.New(slog.DiscardHandler), w)
 	func() {
 		defer func() {
@@ -99,7 +99,7 @@ func TestClassify(t *testing.T) {
 		{"invalid downgrade; server version is lower than determined cluster version", nil, ErrVersion},
 		{"failed to purge wal file", nil, ErrFatal},
 	} {
-		err := classify(tt.msg, tt.cause, t.TempDir())
+		err := classifyFatal(tt.msg, tt.cause, t.TempDir())
 		if !errors.Is(err, tt.want) || (tt.cause != nil && !errors.Is(err, tt.cause)) {
 			t.Errorf("%s: %v, want %v", tt.msg, err, tt.want)
 		}
@@ -124,8 +124,8 @@ func TestPanicOfAStart(t *testing.T) {
 		{false, &wrapped{syscall.EMFILE}, false},
 		{false, &wrapped{syscall.ENOSPC}, false},
 	} {
-		m := &Member{fresh: tt.fresh, last: newLastWord()}
-		err := m.panicked(tt.panic)
+		m := &Member{fresh: tt.fresh, fatal: newFatalHook()}
+		err := m.startPanicError(tt.panic)
 		if errors.Is(err, ErrDamaged) != tt.damaged || !strings.Contains(err.Error(), "etcd panicked during the start") {
 			t.Errorf("%+v: %v", tt, err)
 		}
@@ -167,15 +167,15 @@ func TestClassifyStart(t *testing.T) {
 }
 
 // What a process lacks is no damage: nobody must take a sound disk for a broken one.
-func TestScarceIsNoDamage(t *testing.T) {
+func TestResourceExhaustionIsNotCorruption(t *testing.T) {
 	for _, cause := range []error{syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE} {
 		cause := fmt.Errorf("open the database file: %w", cause)
 		m := newMember(Config{Dir: t.TempDir()}.withDefaults())
 		m.fresh = false
 		for what, err := range map[string]error{
 			"a start":        classifyStart(cause, Config{Dir: "/d"}),
-			"a panic":        m.panicked(cause),
-			"etcd's own end": classify("failed to open database", cause, "/d"),
+			"a panic":        m.startPanicError(cause),
+			"etcd's own end": classifyFatal("failed to open database", cause, "/d"),
 		} {
 			var p *problem.Error
 			if errors.Is(err, ErrDamaged) || !errors.As(err, &p) || !strings.Contains(p.Do, "raise ") {
@@ -185,7 +185,7 @@ func TestScarceIsNoDamage(t *testing.T) {
 	}
 }
 
-func TestUndecodableLogIsDamage(t *testing.T) {
+func TestUndecodableWALIsCorrupt(t *testing.T) {
 	cause := proto.Unmarshal([]byte{0}, new(walpb.Record))
 	if err := classifyStart(cause, Config{}); !errors.Is(err, ErrDamaged) {
 		t.Errorf("%v, want damage", err)
@@ -193,7 +193,7 @@ func TestUndecodableLogIsDamage(t *testing.T) {
 }
 
 func TestFailedDiskIsNamed(t *testing.T) {
-	err := classify("failed to save Raft hard state and entries", &wrapped{syscall.EIO}, t.TempDir())
+	err := classifyFatal("failed to save Raft hard state and entries", &wrapped{syscall.EIO}, t.TempDir())
 	if p, ok := errors.AsType[*problem.Error](err); !ok || !strings.Contains(p.Do, "check the disk") {
 		t.Errorf("the advice does not name the disk: %v", err)
 	}

@@ -15,7 +15,7 @@ import (
 // another program, which has copies of all open files until it is loaded.
 func TestStartAgainWhileForking(t *testing.T) {
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	m := startReady(t, c)
 	var copies []int
 	fds, err := filepath.Glob("/proc/self/fd/*")

@@ -12,19 +12,19 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// governed is etcd's cluster service when only the program may change the member
+// governedCluster is etcd's cluster service when only the program may change the member
 // list; see Config.Governed. etcd's clients may read the list and ask for removals.
-type governed struct {
+type governedCluster struct {
 	pb.ClusterClient
 	m *Member
 }
 
-func (g governed) MemberRemove(ctx context.Context, in *pb.MemberRemoveRequest, _ ...grpc.CallOption) (*pb.MemberRemoveResponse, error) {
-	return g.m.askRemoval(ctx, in)
+func (g governedCluster) MemberRemove(ctx context.Context, in *pb.MemberRemoveRequest, _ ...grpc.CallOption) (*pb.MemberRemoveResponse, error) {
+	return g.m.requestRemoval(ctx, in)
 }
 
-// askRemoval asks the program to remove a member, and answers as etcd would.
-func (m *Member) askRemoval(ctx context.Context, in *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
+// requestRemoval asks the program to remove a member, and answers as etcd would.
+func (m *Member) requestRemoval(ctx context.Context, in *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
 	return inprocess.Once(ctx, m.caller(), func(ctx context.Context) (*pb.MemberRemoveResponse, error) {
 		if err := m.cfg.Governed(ctx, in.GetID()); err != nil {
 			return nil, err
@@ -41,15 +41,15 @@ func (m *Member) askRemoval(ctx context.Context, in *pb.MemberRemoveRequest) (*p
 	})
 }
 
-func (governed) MemberAdd(context.Context, *pb.MemberAddRequest, ...grpc.CallOption) (*pb.MemberAddResponse, error) {
+func (governedCluster) MemberAdd(context.Context, *pb.MemberAddRequest, ...grpc.CallOption) (*pb.MemberAddResponse, error) {
 	return nil, errGoverned(&pb.MemberAddRequest{})
 }
 
-func (governed) MemberUpdate(context.Context, *pb.MemberUpdateRequest, ...grpc.CallOption) (*pb.MemberUpdateResponse, error) {
+func (governedCluster) MemberUpdate(context.Context, *pb.MemberUpdateRequest, ...grpc.CallOption) (*pb.MemberUpdateResponse, error) {
 	return nil, errGoverned(&pb.MemberUpdateRequest{})
 }
 
-func (governed) MemberPromote(context.Context, *pb.MemberPromoteRequest, ...grpc.CallOption) (*pb.MemberPromoteResponse, error) {
+func (governedCluster) MemberPromote(context.Context, *pb.MemberPromoteRequest, ...grpc.CallOption) (*pb.MemberPromoteResponse, error) {
 	return nil, errGoverned(&pb.MemberPromoteRequest{})
 }
 

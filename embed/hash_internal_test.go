@@ -65,7 +65,7 @@ func TestHashesOfEqualData(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				r := askHash(t, behind, rev)
+				r := queryHash(t, behind, rev)
 				if r == nil {
 					refused++
 				} else if r.CompactRevision == leader.CompactRevision {
@@ -78,7 +78,7 @@ func TestHashesOfEqualData(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if r := askHash(t, ahead, rev); r != nil && r.CompactRevision == own.CompactRevision && r.Hash != own.Hash {
+				if r := queryHash(t, ahead, rev); r != nil && r.CompactRevision == own.CompactRevision && r.Hash != own.Hash {
 					t.Fatalf("round %d, revision %d: the member that is behind has %x, the other one says %x", round, rev, own.Hash, r.Hash)
 				}
 			}
@@ -89,8 +89,8 @@ func TestHashesOfEqualData(t *testing.T) {
 	})
 }
 
-// askHash asks as another member does; nil means that there is nothing to compare.
-func askHash(t *testing.T, m *Member, rev int64) *pb.HashKVResponse {
+// queryHash asks as another member does; nil means that there is nothing to compare.
+func queryHash(t *testing.T, m *Member, rev int64) *pb.HashKVResponse {
 	t.Helper()
 	w := httptest.NewRecorder()
 	raftport.Comparable(m.srv.HashKVHandler(), m.srv.KV).ServeHTTP(w, httptest.NewRequest(http.MethodGet, etcdserver.PeerHashKVPath, strings.NewReader(fmt.Sprintf(`{"revision":%d}`, rev))))

@@ -36,8 +36,8 @@ func shortDir(t testing.TB) string {
 	return d
 }
 
-// fast is a single member with fast ticks and no fsync.
-func fast(t testing.TB) embed.Config {
+// fastConfig is a single member with fast ticks and no fsync.
+func fastConfig(t testing.TB) embed.Config {
 	return embed.Config{
 		Name: "a", Dir: t.TempDir(), PeerURL: freeURL(t),
 		Tick: 10 * time.Millisecond, Election: 100 * time.Millisecond,
@@ -92,11 +92,11 @@ func eventually(t testing.TB, what string, ok func() bool) {
 	}
 }
 
-// leaks fails the test if a goroutine is left when it ends. Such a test runs with no other,
+// checkLeaks fails the test if a goroutine is left when it ends. Such a test runs with no other,
 // because it keeps the processors busy or measures real time; what the others leave shows at
 // the end of the package. etcd keeps idle HTTP connections between members, without a hook
 // to close them: they are waited for.
-func leaks(t testing.TB) {
+func checkLeaks(t testing.TB) {
 	t.Helper()
 	t.Cleanup(func() {
 		if err := testenv.FindLeaks(); err != nil {

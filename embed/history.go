@@ -11,11 +11,11 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// history remembers what History has found, since raft keeps only the last entries in memory.
-type history struct {
-	mu    sync.Mutex
-	seen  uint64          // the applied index at the last call
-	brief memberdir.Marks // see [memberdir.Marks.Brief]
+// logHistory remembers what History has found, since raft keeps only the last entries in memory.
+type logHistory struct {
+	mu          sync.Mutex
+	lastApplied uint64          // the applied index at the last call
+	brief       memberdir.Marks // see [memberdir.Marks.Brief]
 }
 
 // History describes the member's log as [Look] does for a stopped member. Its marks are the brief ones, followed by
@@ -28,18 +28,18 @@ func (m *Member) History(at []uint64) (log memberdir.Directory, ok bool) {
 	h := &m.history
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.extend(m, m.stored())
+	h.extend(m, m.lastCommittedInMemory())
 	log = memberdir.Directory{Log: true, ClusterID: uint64(m.srv.Cluster().ID()), MemberID: uint64(m.srv.MemberID()), Marks: append(memberdir.Marks(nil), h.brief...)}
 	for _, index := range at {
 		if n := len(h.brief); n > 0 && index < h.brief[n-1].Index {
-			if mark, ok := m.mark(index); ok {
+			if mark, ok := m.markAt(index); ok {
 				log.Marks = append(log.Marks, mark)
 			}
 		}
 	}
 	sample := m.samples.last.Load()
 	log.Committed = sample.applied
-	if n := len(h.brief); n > 0 && m.sameMembers(sample.applied, h.brief[n-1].Index) {
+	if n := len(h.brief); n > 0 && m.membershipUnchanged(sample.applied, h.brief[n-1].Index) {
 		log.Committed = h.brief[n-1].Index
 	}
 	for _, x := range sample.members {
@@ -49,8 +49,8 @@ func (m *Member) History(at []uint64) (log memberdir.Directory, ok bool) {
 	return log, true
 }
 
-// sameMembers reports whether there are committed entries after from and up to to, and none of them changes the members.
-func (m *Member) sameMembers(from, to uint64) bool {
+// membershipUnchanged reports whether there are committed entries after from and up to to, and none of them changes the members.
+func (m *Member) membershipUnchanged(from, to uint64) bool {
 	if to <= from {
 		return false
 	}
@@ -58,17 +58,17 @@ func (m *Member) sameMembers(from, to uint64) bool {
 	return err == nil && !slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
 }
 
-// stored returns an index up to which the log in memory has committed entries, or 0. The applied index alone is not
+// lastCommittedInMemory returns an index up to which the log in memory has committed entries, or 0. The applied index alone is not
 // enough: etcd applies entries while it stores them, and the log may still have those that they replace. An entry is
 // the right one if it has the term of an applied entry. etcd publishes that term a moment after the index, so the
 // newest entry counts only at the second look.
-func (m *Member) stored() uint64 {
+func (m *Member) lastCommittedInMemory() uint64 {
 	applied := m.srv.AppliedIndex()
 	index := applied
-	if applied != m.history.seen && applied > 0 {
+	if applied != m.history.lastApplied && applied > 0 {
 		index--
 	}
-	m.history.seen = applied
+	m.history.lastApplied = applied
 	if term, err := m.private.Log.Term(index); err != nil || term != m.srv.Term() {
 		return 0
 	}
@@ -76,14 +76,14 @@ func (m *Member) stored() uint64 {
 }
 
 // extend adds the first entry of each new term, and the entry at the index last.
-func (h *history) extend(m *Member, last uint64) {
+func (h *logHistory) extend(m *Member, last uint64) {
 	from, _ := m.private.Log.FirstIndex()
 	from = max(from-1, 1) // the term of the entry before the first is known too
 	if n := len(h.brief); n > 0 {
 		from = max(from, h.brief[n-1].Index+1)
 	}
 	for from <= last {
-		first, ok := m.mark(from)
+		first, ok := m.markAt(from)
 		if !ok {
 			break // the log was cut meanwhile
 		}
@@ -93,14 +93,14 @@ func (h *history) extend(m *Member, last uint64) {
 			return err == nil && term > first.Term
 		}))
 	}
-	if mark, ok := m.mark(last); ok && len(h.brief) > 0 && h.brief[len(h.brief)-1].Index < last {
+	if mark, ok := m.markAt(last); ok && len(h.brief) > 0 && h.brief[len(h.brief)-1].Index < last {
 		h.brief = append(h.brief, mark)
 	}
 	h.brief = h.brief.Brief()
 }
 
-// mark returns the mark of a committed entry.
-func (m *Member) mark(index uint64) (memberdir.Mark, bool) {
+// markAt returns the mark of a committed entry.
+func (m *Member) markAt(index uint64) (memberdir.Mark, bool) {
 	term, err := m.private.Log.Term(index)
 	if err != nil || index == 0 {
 		return memberdir.Mark{}, false
@@ -111,10 +111,10 @@ func (m *Member) mark(index uint64) (memberdir.Mark, bool) {
 	return memberdir.Mark{Index: index, Term: term}, true
 }
 
-// fillSnapshot gives a young log a snapshot, as it gets after 100 entries. A member whose log is longer than the
+// ensureRaftSnapshot gives a young log a snapshot, as it gets after 100 entries. A member whose log is longer than the
 // leader's makes raft send one, and raft ends the process if there is none. That happens if the leader's disk was set
 // back. etcd uses only the index of a snapshot in memory, and makes the one that it sends anew.
-func (m *Member) fillSnapshot() {
+func (m *Member) ensureRaftSnapshot() {
 	if log := m.private.Log; log != nil && m.srv.AppliedIndex() > 0 { // etcd has read the snapshot of its start
 		if _, err := log.Term(1); err == nil {
 			_, _ = log.CreateSnapshot(1, nil, nil) // it fails only if there is one

@@ -15,7 +15,7 @@ import (
 // A member has the same marks while it runs as its files have, with the first entry of each term.
 func TestHistory(t *testing.T) {
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	var running memberdir.Directory
 	for range 2 {
 		m := startReady(t, cfg)
@@ -45,7 +45,7 @@ func TestHistory(t *testing.T) {
 
 func TestYoungLogHasSnapshot(t *testing.T) {
 	t.Parallel()
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	eventually(t, "raft has a snapshot to send", m.HasSnapshot)
 }
 
@@ -53,7 +53,7 @@ func TestYoungLogHasSnapshot(t *testing.T) {
 func TestSum(t *testing.T) {
 	t.Parallel()
 	sumOf := func(last string, compact bool) uint64 {
-		m, ctx := startReady(t, fast(t)), t.Context()
+		m, ctx := startReady(t, fastConfig(t)), t.Context()
 		c := m.Client()
 		for batch := range 11 { // more keys and bytes than one stint reads
 			var puts []clientv3.Op

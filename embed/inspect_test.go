@@ -13,7 +13,7 @@ import (
 
 // What cannot be read is not taken for nothing: a node would begin anew on it.
 func TestLookAtWhatCannotBeRead(t *testing.T) {
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.WALDir = t.TempDir()
 	if err := os.WriteFile(filepath.Join(cfg.WALDir, "wal"), nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -25,7 +25,7 @@ func TestLookAtWhatCannotBeRead(t *testing.T) {
 
 // Nor is a database of which the log is missing, as where its disk is not mounted.
 func TestLookWithoutLog(t *testing.T) {
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.WALDir = t.TempDir()
 	stop(t, startReady(t, cfg))
 	cfg.WALDir = t.TempDir()
@@ -35,7 +35,7 @@ func TestLookWithoutLog(t *testing.T) {
 }
 
 func TestLook(t *testing.T) {
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	d, err := embed.Look(cfg)
 	if err != nil || !reflect.DeepEqual(d, memberdir.Directory{}) {
 		t.Errorf("an empty directory: %+v, %v", d, err)

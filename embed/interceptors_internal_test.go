@@ -13,14 +13,14 @@ import (
 )
 
 // A write that came by the socket ends with the leadership of its leader too.
-func TestSocketWriteEndsWithItsReign(t *testing.T) {
+func TestSocketWriteFailsOnLeaderChange(t *testing.T) {
 	m := newMember(Config{Dir: t.TempDir(), MinFreeBytes: -1})
-	defer m.end(ErrStopped)
+	defer m.cancel(ErrStopped)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	leads, depose := context.WithCancelCause(m.life)
+	leads, depose := context.WithCancelCause(m.ctx)
 	m.gates = inprocess.NewGates(leads)
-	_, err := m.admit(ctx, &pb.PutRequest{}, nil, func(ctx context.Context, _ any) (any, error) {
+	_, err := m.admitUnary(ctx, &pb.PutRequest{}, nil, func(ctx context.Context, _ any) (any, error) {
 		depose(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
 		<-ctx.Done()
 		return nil, ctx.Err()

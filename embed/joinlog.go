@@ -16,10 +16,10 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// joinWait is the timeout for asking other members for the cluster ID.
-const joinWait = 5 * time.Second
+// joinTimeout is the timeout for asking other members for the cluster ID.
+const joinTimeout = 5 * time.Second
 
-// joinLog creates the log of a member that was admitted to a running cluster, if the
+// createJoinWAL creates the log of a member that was admitted to a running cluster, if the
 // member has no log yet. The log's header holds the member ID and the cluster ID. The
 // leader sends the rest of the log.
 //
@@ -28,7 +28,7 @@ const joinWait = 5 * time.Second
 // Voting again under that ID with an empty log would break raft's safety. Here the
 // caller sets the ID. The other members are only asked for the cluster ID, which
 // never changes.
-func joinLog(ctx context.Context, c Config) error {
+func createJoinWAL(ctx context.Context, c Config) error {
 	if c.RaftID == 0 {
 		return nil
 	}
@@ -37,49 +37,49 @@ func joinLog(ctx context.Context, c Config) error {
 	} else if has {
 		return c.dir().CheckID(c.RaftID)
 	}
-	cluster, err := askCluster(ctx, c)
+	cluster, err := discoverClusterID(ctx, c)
 	if err != nil {
 		return err
 	}
 	return c.dir().CreateLog(c.RaftID, uint64(cluster))
 }
 
-// askCluster returns the cluster ID from the first member that answers. All are
+// discoverClusterID returns the cluster ID from the first member that answers. All are
 // asked at the same time, so a member that drops packets causes no delay.
-func askCluster(ctx context.Context, c Config) (types.ID, error) {
-	ctx, cancel := context.WithTimeout(ctx, joinWait)
+func discoverClusterID(ctx context.Context, c Config) (types.ID, error) {
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	rt, err := rafthttp.NewRoundTripper(c.peerTLS(), joinWait)
+	rt, err := rafthttp.NewRoundTripper(c.peerTLS(), joinTimeout)
 	if err != nil {
 		return 0, fmt.Errorf("read peer certificates: %w", err)
 	}
 	defer (&http.Client{Transport: rt}).CloseIdleConnections()
-	type answer struct {
+	type result struct {
 		id  types.ID
 		err error
 	}
-	answers := make(chan answer, len(c.InitialCluster))
-	asked := 0
+	results := make(chan result, len(c.InitialCluster))
+	pending := 0
 	for _, name := range slices.Sorted(maps.Keys(c.InitialCluster)) {
 		if name == c.Name {
 			continue
 		}
-		asked++
+		pending++
 		go func() {
-			id, err := clusterOf(ctx, rt, c.InitialCluster[name])
-			answers <- answer{id, err}
+			id, err := queryClusterID(ctx, rt, c.InitialCluster[name])
+			results <- result{id, err}
 		}()
 	}
 	var errs []error
-	if asked == 0 {
+	if pending == 0 {
 		errs = append(errs, errors.New("InitialCluster names no other member"))
 	}
-	for i := range asked {
-		a := <-answers
+	for i := range pending {
+		a := <-results
 		if a.err == nil {
 			cancel()
-			for range asked - i - 1 { // wait for the other requests, which still use rt
-				<-answers
+			for range pending - i - 1 { // wait for the other requests, which still use rt
+				<-results
 			}
 			return a.id, nil
 		}
@@ -93,7 +93,7 @@ func askCluster(ctx context.Context, c Config) (types.ID, error) {
 		"open the raft port (4782 by default) for TCP between the nodes; the node will try again")
 }
 
-func clusterOf(ctx context.Context, rt http.RoundTripper, url string) (types.ID, error) {
+func queryClusterID(ctx context.Context, rt http.RoundTripper, url string) (types.ID, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/members", nil)
 	if err != nil {
 		return 0, fmt.Errorf("query %s: %w", url, err)

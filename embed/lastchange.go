@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/leasemark"
 )
 
-// changes remembers how far LastChange has read the history.
-type changes struct {
+// changeTracker remembers how far LastChange has read the history.
+type changeTracker struct {
 	mu       sync.Mutex   // held while the history is read
 	examined atomic.Int64 // the newest revision that was read
 	last     atomic.Int64 // the newest change up to there
@@ -36,7 +36,7 @@ func (m *Member) LastChange() int64 {
 	if c.examined.Load() == m.Revision() {
 		return c.last.Load()
 	}
-	err := m.attached(func() error {
+	err := m.runAttached(func() error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		newest := m.Revision()
@@ -114,11 +114,11 @@ func (m *Member) staysLeased(w keyWrite) bool {
 // isBookkeeping reports whether the mere passing of time makes nodes write that key. recipes/DESIGN.md lists the keys.
 func isBookkeeping(key string) bool {
 	if strings.HasPrefix(key, "/quorate/v1/queue/schedule%2F") {
-		setByPerson := strings.HasSuffix(key, "/q/paused") || strings.HasSuffix(key, "/q/limit")
-		return !setByPerson
+		setByOperator := strings.HasSuffix(key, "/q/paused") || strings.HasSuffix(key, "/q/limit")
+		return !setByOperator
 	}
-	notesCopy := key == "/quorate/v1/sys/copied" // else each copy of a snapshot would make the next snapshot due
-	return notesCopy || strings.HasPrefix(key, "/quorate/v1/sched/") || strings.HasPrefix(key, leasemark.Root)
+	recordsBackup := key == "/quorate/v1/sys/copied" // else each copy of a snapshot would make the next snapshot due
+	return recordsBackup || strings.HasPrefix(key, "/quorate/v1/sched/") || strings.HasPrefix(key, leasemark.Root)
 }
 
 // readWrites returns the writes of the revisions from first to last, in order. It returns nil if it cannot read them all.

@@ -27,7 +27,7 @@ func onNewLease(t *testing.T, m *embed.Member) clientv3.OpOption {
 }
 
 func TestLastChange(t *testing.T) {
-	virtually(t, func(t *testing.T, m *embed.Member) {
+	withVirtualMember(t, func(t *testing.T, m *embed.Member) {
 		leased := onNewLease(t, m)
 		want := m.Revision()
 		for _, tt := range []struct {
@@ -62,7 +62,7 @@ func TestLastChange(t *testing.T) {
 
 // A compaction leaves no trace of a delete, so what remains of its revision proves nothing.
 func TestLastChangeAfterCompaction(t *testing.T) {
-	virtually(t, func(t *testing.T, m *embed.Member) {
+	withVirtualMember(t, func(t *testing.T, m *embed.Member) {
 		leased := onNewLease(t, m)
 		commitOps(t, m, clientv3.OpPut("k", ""))
 		deleted := commitOps(t, m, clientv3.OpDelete("k"), clientv3.OpPut("a", "", leased))
@@ -78,7 +78,7 @@ func TestLastChangeAfterCompaction(t *testing.T) {
 
 // A burst of locks neither makes a snapshot due nor hides a change, wherever the batches end.
 func TestLastChangeBehindLocks(t *testing.T) {
-	virtually(t, func(t *testing.T, m *embed.Member) {
+	withVirtualMember(t, func(t *testing.T, m *embed.Member) {
 		leased := onNewLease(t, m)
 		for _, burst := range []struct{ rounds, keys int }{{1, 1}, {15, 1}, {16, 1}, {100, 1}, {60, 120}} {
 			var puts []clientv3.Op

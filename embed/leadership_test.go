@@ -12,10 +12,10 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// slow takes its time for a write, unless that is ended.
-type slow struct{ pb.KVClient }
+// slowKV takes its time for a write, unless that is ended.
+type slowKV struct{ pb.KVClient }
 
-func (s slow) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
+func (s slowKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
 	select {
 	case <-time.After(time.Minute):
 	case <-ctx.Done():
@@ -32,7 +32,7 @@ func TestWriteBeforeTheFirstLeader(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c := m.NewClient(embed.Seam{KV: func(kv pb.KVClient) pb.KVClient { return slow{kv} }})
+		c := m.NewClient(embed.Seam{KV: func(kv pb.KVClient) pb.KVClient { return slowKV{kv} }})
 		if _, err := c.Put(t.Context(), "k", "v"); err != nil {
 			t.Error(err)
 		}

@@ -20,10 +20,10 @@ import (
 // refuses, and bypass it.
 
 func (m *Member) learnerUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	if !m.learns() {
+	if !m.isLearner() {
 		return next(ctx, req)
 	}
-	for _, d := range served {
+	for _, d := range socketServices {
 		if name, ok := strings.CutPrefix(info.FullMethod, "/"+d.ServiceName+"/"); ok {
 			for _, method := range d.Methods {
 				if method.MethodName != name {
@@ -32,7 +32,7 @@ func (m *Member) learnerUnary(ctx context.Context, req any, info *grpc.UnaryServ
 				if inprocess.IncomingRequiresLeader(ctx) && m.srv.Leader() == 0 {
 					return nil, rpctypes.ErrGRPCNoLeader
 				}
-				return m.admit(ctx, req, info, func(ctx context.Context, req any) (any, error) {
+				return m.admitUnary(ctx, req, info, func(ctx context.Context, req any) (any, error) {
 					return method.Handler(info.Server, ctx, func(to any) error { return inprocess.Hand(to, req) }, nil)
 				})
 			}
@@ -42,14 +42,14 @@ func (m *Member) learnerUnary(ctx context.Context, req any, info *grpc.UnaryServ
 }
 
 func (m *Member) learnerStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	if !m.learns() {
+	if !m.isLearner() {
 		return next(srv, ss)
 	}
-	for _, d := range served {
+	for _, d := range socketServices {
 		if name, ok := strings.CutPrefix(info.FullMethod, "/"+d.ServiceName+"/"); ok {
 			for _, s := range d.Streams {
 				if s.StreamName == name {
-					return m.stream(srv, m.led(ss), info, s.Handler)
+					return m.interceptStream(srv, m.enforceRequireLeader(ss), info, s.Handler)
 				}
 			}
 		}
@@ -57,16 +57,16 @@ func (m *Member) learnerStream(srv any, ss grpc.ServerStream, info *grpc.StreamS
 	return next(srv, ss)
 }
 
-// served lists the services on the socket.
-var served = []*grpc.ServiceDesc{
+// socketServices lists the services on the socket.
+var socketServices = []*grpc.ServiceDesc{
 	&pb.KV_ServiceDesc, &pb.Watch_ServiceDesc, &pb.Lease_ServiceDesc, &pb.Cluster_ServiceDesc, &pb.Maintenance_ServiceDesc, &pb.Auth_ServiceDesc,
 	&v3lockpb.Lock_ServiceDesc, &v3electionpb.Election_ServiceDesc,
 }
 
-// learns reports whether this member is a learner.
-func (m *Member) learns() bool {
+// isLearner reports whether this member is a learner.
+func (m *Member) isLearner() bool {
 	select {
-	case <-m.runs:
+	case <-m.running:
 		// The order matters: IsLearner panics while the member is not in its own list.
 		return m.srv.IsMemberExist(m.srv.MemberID()) && m.srv.IsLearner()
 	default:
@@ -74,21 +74,21 @@ func (m *Member) learns() bool {
 	}
 }
 
-// led returns the stream. If the stream requires a leader, it also ends when there has been no
+// enforceRequireLeader returns the stream. If the stream requires a leader, it also ends when there has been no
 // leader for several election timeouts.
-func (m *Member) led(ss grpc.ServerStream) grpc.ServerStream {
+func (m *Member) enforceRequireLeader(ss grpc.ServerStream) grpc.ServerStream {
 	if !inprocess.IncomingRequiresLeader(ss.Context()) {
 		return ss
 	}
 	md, _ := metadata.FromIncomingContext(ss.Context())
-	return &boundStream{ServerStream: ss, ctx: ledContext{m.gates.Absences.Bound(metadata.NewOutgoingContext(ss.Context(), md))}}
+	return &contextStream{ServerStream: ss, ctx: requireLeaderContext{m.gates.Absences.Bound(metadata.NewOutgoingContext(ss.Context(), md))}}
 }
 
-// ledContext is a context whose Err returns ErrNoLeader if it ended for lack of a
+// requireLeaderContext is a context whose Err returns ErrNoLeader if it ended for lack of a
 // leader. etcd's contexts for streams do the same.
-type ledContext struct{ context.Context }
+type requireLeaderContext struct{ context.Context }
 
-func (c ledContext) Err() error {
+func (c requireLeaderContext) Err() error {
 	if context.Cause(c.Context) == rpctypes.ErrGRPCNoLeader {
 		return rpctypes.ErrGRPCNoLeader
 	}

@@ -38,10 +38,10 @@ func commonQuota(own int64, members int, quotas string) int64 {
 // quota returns the size that bounds writes now. It is negative if there is none.
 func (m *Member) quota() int64 { return m.gates.Quota.Bound(m.cfg.QuotaBytes) }
 
-// followQuotas keeps the common quota up to date, until the member ends.
-func (m *Member) followQuotas() {
-	for ok := true; ok; ok = wait.Sleep(m.life, lookEvery) {
-		_ = m.attached(func() error { // after an error the last value stands
+// pollQuotas keeps the common quota up to date, until the member ends.
+func (m *Member) pollQuotas() {
+	for ok := true; ok; ok = wait.Sleep(m.ctx, pollInterval) {
+		_ = m.runAttached(func() error { // after an error the last value stands
 			r, err := m.readStore([]byte(QuotasKey), nil, mvcc.RangeOptions{})
 			if err != nil || r.Rev <= 1 { // a new member has no copy yet
 				return err
@@ -56,19 +56,19 @@ func (m *Member) followQuotas() {
 	}
 }
 
-// keepQuota refuses a quota that was lowered below the data, such as by a forgotten line in a configuration.
-func keepQuota(c Config) error {
-	was, now := c.dir().Quota(), c.QuotaBytes
-	if fi, err := os.Stat(c.dir().DB()); err == nil && was > now && fi.Size() > now/8*7 {
-		return problem.Refuse(ErrConfig, "database-lowered", fmt.Sprintf("the database may hold only %d MiB, and its file has %d MiB", now>>20, fi.Size()>>20),
+// checkAndSaveQuota refuses a quota that was lowered below the data, such as by a forgotten line in a configuration.
+func checkAndSaveQuota(c Config) error {
+	previous, quota := c.dir().Quota(), c.QuotaBytes
+	if fi, err := os.Stat(c.dir().DB()); err == nil && previous > quota && fi.Size() > quota/8*7 {
+		return problem.Refuse(ErrConfig, "database-lowered", fmt.Sprintf("the database may hold only %d MiB, and its file has %d MiB", quota>>20, fi.Size()>>20),
 			"the data grew under a higher limit; with this one, the member would stop the writes of the whole cluster",
-			fmt.Sprintf("set Database to %dMiB again; to lower it, delete data first, and wait until peer status shows a smaller file", was>>20))
+			fmt.Sprintf("set Database to %dMiB again; to lower it, delete data first, and wait until peer status shows a smaller file", previous>>20))
 	}
-	if now <= defaultQuota {
-		now = 0
+	if quota <= defaultQuota {
+		quota = 0
 	}
-	if was != now {
-		_ = c.dir().NoteQuota(now) // a full disk must not keep the member from starting
+	if previous != quota {
+		_ = c.dir().NoteQuota(quota) // a full disk must not keep the member from starting
 	}
 	return nil
 }

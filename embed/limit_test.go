@@ -49,7 +49,7 @@ func TestQuotaLowered(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.QuotaBytes = step.quota
-		if err := keepQuota(c); errors.Is(err, ErrConfig) != step.refused {
+		if err := checkAndSaveQuota(c); errors.Is(err, ErrConfig) != step.refused {
 			t.Errorf("step %d, %+v: %v", i, step, err)
 		}
 	}

@@ -22,7 +22,7 @@ import (
 // A process that starts a member keeps its own signals, loggers, handlers and
 // metrics. The child looks at them before, while a member runs, and after, and
 // then kills itself by a signal that nobody may catch for it.
-func TestHostManners(t *testing.T) {
+func TestNoSideEffectsOnHost(t *testing.T) {
 	t.Parallel()
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
 	cmd.Env = append(os.Environ(), childEnv+"=manners", dirEnv+"="+shortDir(t))
@@ -46,7 +46,7 @@ func ignored() [3]bool {
 	return [3]bool{signal.Ignored(syscall.SIGTERM), signal.Ignored(syscall.SIGINT), signal.Ignored(syscall.SIGHUP)}
 }
 
-func manners(dir string) {
+func checkHostSideEffects(dir string) {
 	var logged bytes.Buffer
 	slog.SetDefault(slog.New(slog.NewTextHandler(&logged, nil))) // which sets log's output too
 	log.SetOutput(&logged)

@@ -18,37 +18,37 @@ import (
 // The same holds whenever the members of other nodes serve the process because this member is cut off,
 // lags or has no space. Only questions about the member itself stay here then.
 
-// meanwhile returns the router that answers the method on the socket, or nil if this member answers.
-func (m *Member) meanwhile(method string) *clientslot.Slot {
+// proxyFor returns the router that answers the method on the socket, or nil if this member answers.
+func (m *Member) proxyFor(method string) *clientslot.Slot {
 	s := m.cfg.Meanwhile
-	if s == nil || !s.Remote() || (m.hadQuorum() && !aboutData(method)) {
+	if s == nil || !s.Remote() || (m.hadQuorum() && !isDataMethod(method)) {
 		return nil
 	}
 	return s
 }
 
-// aboutData reports whether each member gives the same answer to the method.
-func aboutData(method string) bool {
+// isDataMethod reports whether each member gives the same answer to the method.
+func isDataMethod(method string) bool {
 	service, _, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
 	return slices.Contains([]string{"etcdserverpb.KV", "etcdserverpb.Watch", "etcdserverpb.Lease", "v3lockpb.Lock", "v3electionpb.Election"}, service)
 }
 
 func (m *Member) socketUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (resp any, err error) {
 	local := func(ctx context.Context) (any, error) { return m.learnerUnary(ctx, req, info, next) }
-	if m.cfg.Meanwhile == nil || !isClosed(m.runs) {
+	if m.cfg.Meanwhile == nil || !isClosed(m.running) {
 		return local(ctx)
 	}
 	if err := m.cfg.Meanwhile.CheckSocketCall(ctx); err != nil {
 		return nil, err
 	}
-	s, moved := m.meanwhile(info.FullMethod), false
+	s, moved := m.proxyFor(info.FullMethod), false
 	if s == nil {
 		s = m.cfg.Meanwhile
 		if resp, moved, err = clientslot.TryLocal(ctx, s, m, req, local); !moved {
 			return resp, err
 		}
 	}
-	err = m.whileAlive(ctx, func(ctx context.Context) (err error) {
+	err = m.callUntilStopped(ctx, func(ctx context.Context) (err error) {
 		resp, err = s.RelayCall(ctx, info.FullMethod, req)
 		return err
 	})
@@ -56,7 +56,7 @@ func (m *Member) socketUnary(ctx context.Context, req any, info *grpc.UnaryServe
 }
 
 func (m *Member) socketStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
-	if m.meanwhile(info.FullMethod) == nil {
+	if m.proxyFor(info.FullMethod) == nil {
 		m.awaitFirstLeader(ss.Context())
 	}
 	if m.cfg.Meanwhile == nil {
@@ -64,23 +64,23 @@ func (m *Member) socketStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 	}
 	ss, done := m.cfg.Meanwhile.TrackSocketStream(ss)
 	defer done()
-	dismissed := m.cfg.Meanwhile.Dismissed() // before the choice, so that no stream stays behind
-	s := m.meanwhile(info.FullMethod)
+	drain := m.cfg.Meanwhile.Dismissed() // before the choice, so that no stream stays behind
+	s := m.proxyFor(info.FullMethod)
 	if s == nil {
-		return untilDismissed(dismissed, ss, info.FullMethod, func(ss grpc.ServerStream) error { return m.learnerStream(srv, ss, info, next) })
+		return serveUntilDrained(drain, ss, info.FullMethod, func(ss grpc.ServerStream) error { return m.learnerStream(srv, ss, info, next) })
 	}
-	return m.whileAlive(ss.Context(), func(ctx context.Context) error {
-		return s.Relay(&boundStream{ServerStream: ss, ctx: ctx})
+	return m.callUntilStopped(ss.Context(), func(ctx context.Context) error {
+		return s.Relay(&contextStream{ServerStream: ss, ctx: ctx})
 	})
 }
 
-// whileAlive makes a call that ends with the member. Otherwise Stop would wait for the call.
-func (m *Member) whileAlive(ctx context.Context, f func(context.Context) error) error {
+// callUntilStopped makes a call that ends with the member. Otherwise Stop would wait for the call.
+func (m *Member) callUntilStopped(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(m.life, cancel)()
+	defer context.AfterFunc(m.ctx, cancel)()
 	err := f(ctx)
-	if err != nil && m.life.Err() != nil {
+	if err != nil && m.ctx.Err() != nil {
 		return rpctypes.ErrGRPCStopped
 	}
 	return err

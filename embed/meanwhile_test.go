@@ -13,16 +13,16 @@ import (
 
 // Other processes of a machine that gets a member of its own go on by the members of others, with
 // their leases, until that one has had a quorum.
-func TestSocketMeanwhile(t *testing.T) {
+func TestSocketProxy(t *testing.T) {
 	t.Parallel()
-	u, err := clientslot.NewUplink(&one{dial: remoteSocketOf(t, startReady(t, fast(t)))})
+	u, err := clientslot.NewUplink(&singleRoute{dial: remoteSocketOf(t, startReady(t, fastConfig(t)))})
 	if err != nil {
 		t.Fatal(err)
 	}
 	seat := clientslot.New()
 	t.Cleanup(func() { seat.Close(); u.Close() })
 	seat.PutUplink(u)
-	own := fast(t)
+	own := fastConfig(t)
 	own.Socket = filepath.Join(shortDir(t), "s")
 	own.InitialCluster = map[string]string{own.Name: own.PeerURL, "b": freeURL(t), "c": freeURL(t)} // these two never come
 	own.Meanwhile = seat

@@ -15,7 +15,7 @@ import (
 
 func TestPutGetWatch(t *testing.T) {
 	t.Parallel()
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	c := m.Client()
 	ctx := t.Context()
 	w := c.Watch(ctx, "k")
@@ -33,7 +33,7 @@ func TestPutGetWatch(t *testing.T) {
 
 func TestStartStopStart(t *testing.T) {
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	for i := range 3 {
 		began := time.Now()
 		m, err := embed.Start(t.Context(), c)
@@ -58,7 +58,7 @@ func TestStartStopStart(t *testing.T) {
 
 func TestStopBeforeReady(t *testing.T) {
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	c.InitialCluster = map[string]string{"a": c.PeerURL, "b": freeURL(t)} // never a quorum
 	c.Socket = shortDir(t) + "/s"
 	m, err := embed.Start(t.Context(), c)
@@ -75,7 +75,7 @@ func TestStopBeforeReady(t *testing.T) {
 
 func TestCallsEndWithTheMember(t *testing.T) {
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	c.InitialCluster = map[string]string{"a": c.PeerURL, "b": freeURL(t)}
 	m, err := embed.Start(t.Context(), c)
 	if err != nil {
@@ -108,9 +108,9 @@ func TestCallsEndWithTheMember(t *testing.T) {
 }
 
 // The start of a member whose starter gave up is cleared away, and the next one waits for that.
-func TestStartGivenUp(t *testing.T) {
+func TestAbandonedStart(t *testing.T) {
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := embed.Start(ctx, c); !errors.Is(err, context.Canceled) {
@@ -124,13 +124,13 @@ func TestStartGivenUp(t *testing.T) {
 
 func TestLogDirectory(t *testing.T) {
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	c.WALDir = t.TempDir()
 	m := startReady(t, c)
 	if log, err := filepath.Glob(filepath.Join(c.WALDir, "*", "*.wal")); err != nil || len(log) == 0 {
 		t.Errorf("no log in WALDir: %v", err)
 	}
-	other := fast(t)
+	other := fastConfig(t)
 	other.WALDir = c.WALDir
 	if _, err := embed.Start(t.Context(), other); !errors.Is(err, embed.ErrDirInUse) {
 		t.Errorf("a second member on the log: %v, want ErrDirInUse", err)
@@ -156,7 +156,7 @@ func TestConfigIsRefused(t *testing.T) {
 		"TLS":       func(c *embed.Config) { c.PeerURL = "https://127.0.0.1:1" },
 		"founders":  func(c *embed.Config) { c.InitialCluster = map[string]string{"b": c.PeerURL} },
 	} {
-		c := fast(t)
+		c := fastConfig(t)
 		spoil(&c)
 		var p *problem.Error
 		if _, err := embed.Start(t.Context(), c); !errors.Is(err, embed.ErrConfig) || !errors.As(err, &p) || p.What == "" || p.Why == "" || p.Do == "" {

@@ -29,9 +29,9 @@ func (m *Member) List(ctx context.Context) ([]MemberInfo, error) {
 			return m.srv.MemberList(ctx, &pb.MemberListRequest{Linearizable: true})
 		})
 		if err == nil {
-			return infos(l), nil
+			return toMemberInfos(l), nil
 		}
-		if ctx.Err() != nil || !wait.Sleep(m.life, inprocess.FirstPause) { // retry: a new leader may come at any moment
+		if ctx.Err() != nil || !wait.Sleep(m.ctx, inprocess.FirstPause) { // retry: a new leader may come at any moment
 			return nil, fmt.Errorf("read the member list: %w", err)
 		}
 	}
@@ -44,27 +44,27 @@ func (m *Member) Admit(ctx context.Context, x MemberInfo) error {
 	if err != nil {
 		return fmt.Errorf("parse peer URL: %w", err)
 	}
-	return m.change(ctx, "add a learner", func(ctx context.Context) ([]*membership.Member, error) {
+	return m.changeMembership(ctx, "add a learner", func(ctx context.Context) ([]*membership.Member, error) {
 		return m.srv.AddMember(ctx, membership.Member{
 			ID: types.ID(x.ID), Attributes: membership.Attributes{Name: x.Name},
 			RaftAttributes: membership.RaftAttributes{PeerURLs: urls.StringSlice(), IsLearner: true},
 		})
-	}, func(l []MemberInfo) bool { return entry(l, x.ID) != nil })
+	}, func(l []MemberInfo) bool { return findMember(l, x.ID) != nil })
 }
 
 // Promote gives a learner its vote. Only the leader can do that, since only the
 // leader knows how far the learner has caught up.
 func (m *Member) Promote(ctx context.Context, id uint64) error {
-	return m.change(ctx, "promote a learner", func(ctx context.Context) ([]*membership.Member, error) {
+	return m.changeMembership(ctx, "promote a learner", func(ctx context.Context) ([]*membership.Member, error) {
 		return m.srv.PromoteMember(ctx, id)
-	}, func(l []MemberInfo) bool { x := entry(l, id); return x != nil && !x.Learner })
+	}, func(l []MemberInfo) bool { x := findMember(l, id); return x != nil && !x.Learner })
 }
 
 // Remove takes a member off the list permanently: its ID is never admitted again.
 func (m *Member) Remove(ctx context.Context, id uint64) error {
-	return m.change(ctx, "remove a member", func(ctx context.Context) ([]*membership.Member, error) {
+	return m.changeMembership(ctx, "remove a member", func(ctx context.Context) ([]*membership.Member, error) {
 		return m.srv.RemoveMember(ctx, id)
-	}, func(l []MemberInfo) bool { return entry(l, id) == nil })
+	}, func(l []MemberInfo) bool { return findMember(l, id) == nil })
 }
 
 // HandOn transfers leadership to another voter, if this member leads. raft asks that
@@ -73,7 +73,7 @@ func (m *Member) Remove(ctx context.Context, id uint64) error {
 func (m *Member) HandOn(ctx context.Context, to uint64) error {
 	self := uint64(m.srv.MemberID())
 	for {
-		gaveUp, err := inprocess.Once(ctx, m.caller(), func(ctx context.Context) (bool, error) {
+		timedOut, err := inprocess.Once(ctx, m.caller(), func(ctx context.Context) (bool, error) {
 			try, cancel := context.WithTimeout(ctx, m.cfg.Election)
 			defer cancel()
 			err := m.srv.MoveLeader(try, self, to)
@@ -82,18 +82,18 @@ func (m *Member) HandOn(ctx context.Context, to uint64) error {
 		if err == nil {
 			return nil
 		}
-		if !gaveUp || ctx.Err() != nil || m.Status().Leader != self {
+		if !timedOut || ctx.Err() != nil || m.Status().Leader != self {
 			return fmt.Errorf("transfer leadership to %x: %w", to, err)
 		}
 	}
 }
 
-// change proposes one change. It reserves a third of ctx's time to find out the
+// changeMembership proposes one change. It reserves a third of ctx's time to find out the
 // outcome.
-func (m *Member) change(ctx context.Context, what string, propose func(context.Context) ([]*membership.Member, error), done func([]MemberInfo) bool) error {
+func (m *Member) changeMembership(ctx context.Context, what string, propose func(context.Context) ([]*membership.Member, error), done func([]MemberInfo) bool) error {
 	try, cancel := ctx, context.CancelFunc(func() {})
-	if end, ok := ctx.Deadline(); ok {
-		try, cancel = context.WithTimeout(ctx, time.Until(end)*2/3)
+	if deadline, ok := ctx.Deadline(); ok {
+		try, cancel = context.WithTimeout(ctx, time.Until(deadline)*2/3)
 	}
 	defer cancel()
 	_, err := inprocess.Write(try, m.caller(), propose)
@@ -106,19 +106,19 @@ func (m *Member) change(ctx context.Context, what string, propose func(context.C
 			return fmt.Errorf("%s: %w", what, err)
 		}
 	}
-	m.samples.look()
+	m.samples.refresh()
 	return nil
 }
 
-func entry(l []MemberInfo, id uint64) *MemberInfo {
+func findMember(l []MemberInfo, id uint64) *MemberInfo {
 	if at := slices.IndexFunc(l, func(x MemberInfo) bool { return x.ID == id }); at >= 0 {
 		return &l[at]
 	}
 	return nil
 }
 
-// infos converts etcd's member list, and sorts it by ID.
-func infos(l []*membership.Member) []MemberInfo {
+// toMemberInfos converts etcd's member list, and sorts it by ID.
+func toMemberInfos(l []*membership.Member) []MemberInfo {
 	out := make([]MemberInfo, 0, len(l))
 	for _, x := range l {
 		out = append(out, MemberInfo{ID: uint64(x.ID), Name: x.Name, PeerURLs: slices.Clone(x.PeerURLs), Learner: x.IsLearner})

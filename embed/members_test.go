@@ -23,13 +23,13 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// nobody refuses what an etcd client wants removed.
-func nobody(context.Context, uint64) error { return errors.New("nobody goes") }
+// refuseRemoval refuses what an etcd client wants removed.
+func refuseRemoval(context.Context, uint64) error { return errors.New("nobody goes") }
 
-func governed(c *embed.Config) { c.Governed = nobody }
+func governed(c *embed.Config) { c.Governed = refuseRemoval }
 
-// forgetful members keep so little of their log that who comes needs a copy of the data.
-func forgetful(c *embed.Config) {
+// withShortLog members keep so little of their log that who comes needs a copy of the data.
+func withShortLog(c *embed.Config) {
 	c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.SnapshotCatchUpEntries = 10, 5 }
 }
 
@@ -49,10 +49,10 @@ func urls(t *testing.T, m *embed.Member) map[string]string {
 
 // A machine that lost its disk becomes a member again, at the same address, though its old member is dead; and the data
 // comes with it.
-func TestEnter(t *testing.T) {
+func TestJoin(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ms := startCluster(t, 3, governed, forgetful)
+	ms := startCluster(t, 3, governed, withShortLog)
 	l := leader(t, ms)
 	lost := without(ms, l)[0]
 	old, was := lost.Status().ID, urls(t, l)
@@ -80,12 +80,12 @@ func TestEnter(t *testing.T) {
 		t.Fatal(err)
 	}
 	was["silent"] = silentURL(t) // holds nobody up
-	c := fast(t)
+	c := fastConfig(t)
 	c.Name = "again"
 	c.PeerURL = url
 	c.InitialCluster = was
 	c.RaftID = id
-	c.Governed = nobody
+	c.Governed = refuseRemoval
 	c.Socket = shortDir(t) + "/s"
 	c.Tick = 50 * time.Millisecond
 	c.Election = time.Second
@@ -105,7 +105,7 @@ func TestEnter(t *testing.T) {
 	if !copied.Load() {
 		t.Error("the data came some other way than by a copy")
 	}
-	serves(t, m)
+	checkSocketServes(t, m)
 	eventually(t, "it has its vote", func() bool { return l.Promote(ctx, id) == nil })
 	if err := l.HandOn(ctx, id); err != nil {
 		t.Fatal(err)
@@ -128,9 +128,9 @@ func TestEnter(t *testing.T) {
 	}
 }
 
-// serves demands that other processes of a learner's machine can do there what they do on
+// checkSocketServes demands that other processes of a learner's machine can do there what they do on
 // any member.
-func serves(t *testing.T, m *embed.Member) {
+func checkSocketServes(t *testing.T, m *embed.Member) {
 	t.Helper()
 	eventually(t, "it says that it is a learner", func() bool { return m.Status().Learner })
 	c := dial(t, strings.TrimPrefix(m.Client().Endpoints()[0], "unix://"))
@@ -169,9 +169,9 @@ func silentURL(t *testing.T) string {
 
 // A member to which nobody answers does not start, and leaves nothing behind that
 // would keep it from starting later.
-func TestEnterWithoutAnswer(t *testing.T) {
+func TestJoinUnreachableCluster(t *testing.T) {
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	c.RaftID, c.InitialCluster = 7, map[string]string{"gone": freeURL(t), "lost": freeURL(t), "off": freeURL(t)}
 	for range 2 {
 		_, err := embed.Start(t.Context(), c)
@@ -190,10 +190,10 @@ func TestEnterWithoutAnswer(t *testing.T) {
 }
 
 // A member that nobody has spoken to yet has no past: it may start under another ID.
-func TestEnterAgain(t *testing.T) {
+func TestJoinAgain(t *testing.T) {
 	t.Parallel()
-	one := startReady(t, fast(t))
-	c := fast(t)
+	one := startReady(t, fastConfig(t))
+	c := fastConfig(t)
 	c.Name, c.InitialCluster = "b", map[string]string{"a": one.Members()[0].PeerURLs[0]}
 	for c.RaftID = 7; c.RaftID < 9; c.RaftID++ {
 		m := start(t, c)
@@ -211,7 +211,7 @@ func TestEnterAgain(t *testing.T) {
 func TestGoverned(t *testing.T) {
 	t.Parallel()
 	asked := make(chan uint64, 2)
-	c := fast(t)
+	c := fastConfig(t)
 	c.Socket = filepath.Join(shortDir(t), "s")
 	c.Governed = func(_ context.Context, id uint64) error {
 		asked <- id
@@ -269,7 +269,7 @@ func TestGoverned(t *testing.T) {
 }
 
 // A change whose answer is lost is found out about, and not made twice.
-func TestChangeWithoutAnswer(t *testing.T) {
+func TestMembershipChangeWithoutResponse(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3, governed)
 	m := without(ms, leader(t, ms))[0]

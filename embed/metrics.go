@@ -21,18 +21,18 @@ var metricPrefixes = []string{"etcd_", "grpc_server_", "os_fd_"}
 // promhttp_metric_handler_ families that any use of promhttp.Handler adds; this
 // package itself adds nothing to any registry.
 func Gatherer() prometheus.Gatherer {
-	return prometheus.GathererFunc(only(etcdFamily, prometheus.DefaultGatherer.Gather))
+	return prometheus.GathererFunc(filterFamilies(isEtcdFamily, prometheus.DefaultGatherer.Gather))
 }
 
-// only wraps gather, and drops each family for whose name the function keep
+// filterFamilies wraps gather, and drops each family for whose name the function keep
 // returns false.
-func only[F interface{ GetName() string }](keep func(string) bool, gather func() ([]F, error)) func() ([]F, error) {
+func filterFamilies[F interface{ GetName() string }](keep func(string) bool, gather func() ([]F, error)) func() ([]F, error) {
 	return func() ([]F, error) {
 		all, err := gather()
 		return slices.DeleteFunc(all, func(f F) bool { return !keep(f.GetName()) }), err
 	}
 }
 
-func etcdFamily(name string) bool {
+func isEtcdFamily(name string) bool {
 	return slices.ContainsFunc(metricPrefixes, func(p string) bool { return strings.HasPrefix(name, p) })
 }

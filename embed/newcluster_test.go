@@ -40,7 +40,7 @@ func refound(t *testing.T, c embed.Config, file string, at int64) embed.Config {
 // The IDs that make an enqueue or a publish safe to repeat outlast a take-over, unless their lease has other keys too.
 func TestRefoundKeepsIDs(t *testing.T) {
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	m := startReady(t, c)
 	ids := []string{"/quorate/v1/cond/c/id/1", "/quorate/v1/queue/a%2Fb/id/1", "/quorate/v1/queue/q/removed/1", "/quorate/v1/topic/t/id/1"}
 	for _, keys := range [][]string{ids, {"/quorate/v1/queue/q/id/2", "lock"}, {"/quorate/v1/queue/id/q/c/1.1"}, nil} {
@@ -81,7 +81,7 @@ func TestRefoundKeepsIDs(t *testing.T) {
 
 func TestRefound(t *testing.T) {
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	m := startReady(t, c)
 	ctx := t.Context()
 	put := func(m *embed.Member, key string, opts ...clientv3.OpOption) int64 {
@@ -146,7 +146,7 @@ func TestRefound(t *testing.T) {
 	}
 
 	// Who joins gets the database.
-	j := fast(t)
+	j := fastConfig(t)
 	j.Name, j.InitialCluster = "copy", map[string]string{c.Name: c.PeerURL, "copy": j.PeerURL}
 	j.EtcdConfig = func(e *embed.EtcdConfig) { e.ClusterState = "existing" }
 	if _, err := m.Client().MemberAddAsLearner(ctx, []string{j.PeerURL}); err != nil {
@@ -172,7 +172,7 @@ func TestTakeKept(t *testing.T) {
 	t.Parallel()
 	for _, apart := range []bool{false, true} {
 		t.Run(fmt.Sprint("log apart ", apart), func(t *testing.T) {
-			c := fast(t)
+			c := fastConfig(t)
 			if apart {
 				c.WALDir = t.TempDir()
 			}
@@ -296,7 +296,7 @@ func TestNextRevision(t *testing.T) {
 // What a kill has left says who may hold something, though the last 100 ms are in the log alone.
 func TestReadAtRest(t *testing.T) {
 	t.Parallel()
-	c := fast(t)
+	c := fastConfig(t)
 	m := startReady(t, c)
 	ctx, cl := t.Context(), m.Client()
 	lease := func(ttl int64) clientv3.LeaseID {

@@ -12,17 +12,17 @@ import (
 // that error when it needs the segment, perhaps days later. If the process only lacked a file descriptor or disk space,
 // the member does that goroutine's work from then on.
 
-// descriptorPause is the time between two tries to open a file.
-const descriptorPause = 250 * time.Millisecond
+// openRetryInterval is the time between two tries to open a file.
+const openRetryInterval = 250 * time.Millisecond
 
-// supplySegments waits until etcd's supply fails, and goes on with it until the log is closed.
-func (m *Member) supplySegments() {
+// runPreallocator waits until etcd's supply fails, and goes on with it until the log is closed.
+func (m *Member) runPreallocator() {
 	s := m.private.Segments
 	if s == nil {
 		return
 	}
 	for !s.Failed() {
-		if !wait.Sleep(m.life, sampleEvery) {
+		if !wait.Sleep(m.ctx, sampleInterval) {
 			return
 		}
 	}
@@ -38,21 +38,21 @@ func (m *Member) supplySegments() {
 		switch {
 		case failure.IsNoFiles(err):
 			report = nil // descriptors return soon, so the WAL waits
-			retry = time.After(descriptorPause)
+			retry = time.After(openRetryInterval)
 		case disk.IsFull(err): // a disk may stay full, so a WAL that needs the segment fails instead of hanging
 			s.RemovePartial()
-			retry = time.After(sampleEvery)
+			retry = time.After(sampleInterval)
 		}
 		select {
 		case <-retry:
 			if !disk.IsFull(err) || s.Fits() {
-				err = s.Run(m.last.said)
+				err = s.Run(m.fatal.fired)
 			}
 		case report <- err:
 			return
 		case <-s.Closed:
 			return
-		case <-m.last.said: // a dead member never closes its log
+		case <-m.fatal.fired: // a dead member never closes its log
 			return
 		}
 	}

@@ -18,10 +18,10 @@ func TestSegmentIsAllocatedOnceSpaceIsFree(t *testing.T) {
 		return
 	}
 	embed.SmallSegments() // the test has a process of its own
-	c := fast(t)
+	c := fastConfig(t)
 	c.WALDir = t.TempDir()
 	testenv.Mount(t, c.WALDir, "size=4m")
-	warning := hearer{"the next WAL segment", make(chan struct{}, 1)}
+	warning := logRecorder{"the next WAL segment", make(chan struct{}, 1)}
 	c.Logger = slog.New(warning)
 	m := startReady(t, c)
 	awaitSegment := func(name string) {

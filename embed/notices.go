@@ -18,71 +18,71 @@ import (
 // that lacks room tells all others, once a second. Each member then refuses its own writes unless the voters
 // with room are a majority. A healthy cluster sends no notice.
 
-// A lack is what a member may tell the others. The values are on the wire.
-type lack string
+// A condition is what a member may tell the others. The values are on the wire.
+type condition string
 
 const (
-	lowDisk lack = "disk"    // its disk is nearly full
-	behind  lack = "backlog" // it has too much of the log to apply
-	deaf    lack = "deaf"    // it has stopped listening, or the leader has allowed that
+	condLowDisk condition = "disk"    // its disk is nearly full
+	condBacklog condition = "backlog" // it has too much of the log to apply
+	condPaused  condition = "deaf"    // it has stopped listening, or the leader has allowed that
 
-	present lack = "" // no lack, and never sent: it has answered, although etcd calls it unreachable
+	condReachable condition = "" // no lack, and never sent: it has answered, although etcd calls it unreachable
 )
 
-// noticeLasts is how long a notice counts unless it is repeated. It outlasts a few lost ones.
-const noticeLasts = 5 * sampleEvery
+// noticeTTL is how long a notice counts unless it is repeated. It outlasts a few lost ones.
+const noticeTTL = 5 * sampleInterval
 
 // notices is what the members lack, this one included. The zero value is ready to use.
 type notices struct {
 	mu      sync.Mutex
-	until   map[notice]time.Time
-	judging sync.Mutex // held from a look at all voters until the result is in force
+	expires map[notice]time.Time
+	evalMu  sync.Mutex // held from a look at all voters until the result is in force
 }
 
 type notice struct {
 	member uint64
-	of     lack
+	cond   condition
 }
 
-func (n *notices) set(member uint64, of lack, lacks bool) {
+func (n *notices) set(member uint64, cond condition, active bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if !lacks {
-		delete(n.until, notice{member, of})
+	if !active {
+		delete(n.expires, notice{member, cond})
 		return
 	}
-	if n.until == nil {
-		n.until = map[notice]time.Time{}
+	if n.expires == nil {
+		n.expires = map[notice]time.Time{}
 	}
-	n.until[notice{member, of}] = time.Now().Add(noticeLasts)
+	n.expires[notice{member, cond}] = time.Now().Add(noticeTTL)
 }
 
-func (n *notices) has(member uint64, of lack) bool {
+func (n *notices) has(member uint64, cond condition) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return time.Now().Before(n.until[notice{member, of}])
+	return time.Now().Before(n.expires[notice{member, cond}])
 }
 
 // anyHas reports whether any member has that lack.
-func (n *notices) anyHas(of lack) bool {
+func (n *notices) anyHas(cond condition) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for x, until := range n.until {
-		if x.of == of && time.Now().Before(until) {
+	for x, until := range n.expires {
+		if x.cond == cond && time.Now().Before(until) {
 			return true
 		}
 	}
 	return false
 }
 
-// majorityLacks returns the voters that lack something, if the other connected voters are no majority.
-func (m *Member) majorityLacks(of lack) (short []uint64) {
+// votersBlockingQuorum returns the voters that lack something, if the other connected voters are no majority.
+func (m *Member) votersBlockingQuorum(cond condition) (affected []uint64) {
 	var voters []space.Voter
 	for _, id := range m.voterIDs() {
 		switch {
-		case m.notices.has(uint64(id), of):
-			voters, short = append(voters, space.Short), append(short, uint64(id))
-		case id != m.srv.MemberID() && !m.reaches(id) && !m.notices.has(uint64(id), present):
+		case m.notices.has(uint64(id), cond):
+			voters, affected = append(voters, space.Short), append(affected, uint64(id))
+		case id != m.srv.MemberID() && !m.isConnected(id) && !m.notices.has(uint64(id), condReachable):
 			voters = append(voters, space.Absent)
 		default:
 			voters = append(voters, space.Roomy)
@@ -91,7 +91,7 @@ func (m *Member) majorityLacks(of lack) (short []uint64) {
 	if !space.MajorityShort(voters) {
 		return nil
 	}
-	return short
+	return affected
 }
 
 // voterIDs asks etcd, since a notice may come before the first sample is taken.
@@ -104,103 +104,105 @@ func (m *Member) voterIDs() (ids []types.ID) {
 	return ids
 }
 
-// reaches reports whether this member is connected to another one.
-func (m *Member) reaches(id types.ID) bool {
+// isConnected reports whether this member is connected to another one.
+func (m *Member) isConnected(id types.ID) bool {
 	return m.private.Transport != nil && !m.private.Transport.ActiveSince(id).IsZero()
 }
 
-// callAbsent asks the voters that etcd calls unreachable, while any voter lacks something. After one failed
+// probeInactiveVoters asks the voters that etcd calls unreachable, while any voter lacks something. After one failed
 // request etcd may call a member so for good, although all its streams work.
-func (m *Member) callAbsent() {
+func (m *Member) probeInactiveVoters() {
 	voters := m.voterIDs()
-	if !slices.ContainsFunc(voters, func(id types.ID) bool { return m.notices.has(uint64(id), lowDisk) || m.notices.has(uint64(id), behind) }) {
+	if !slices.ContainsFunc(voters, func(id types.ID) bool {
+		return m.notices.has(uint64(id), condLowDisk) || m.notices.has(uint64(id), condBacklog)
+	}) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(m.life, sampleEvery)
+	ctx, cancel := context.WithTimeout(m.ctx, sampleInterval)
 	defer cancel()
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, id := range voters {
-		if id != m.srv.MemberID() && !m.reaches(id) {
-			asking.Go(func() { m.notices.set(uint64(id), present, m.askMember(ctx, uint64(id), appliedPath) != nil) })
+		if id != m.srv.MemberID() && !m.isConnected(id) {
+			wg.Go(func() { m.notices.set(uint64(id), condReachable, m.queryPeer(ctx, uint64(id), appliedPath) != nil) })
 		}
 	}
-	asking.Wait()
+	wg.Wait()
 }
 
-// judgeVoters makes this member's writes follow the notices.
-func (m *Member) judgeVoters() {
-	m.notices.judging.Lock()
-	defer m.notices.judging.Unlock()
+// applyNotices makes this member's writes follow the notices.
+func (m *Member) applyNotices() {
+	m.notices.evalMu.Lock()
+	defer m.notices.evalMu.Unlock()
 	var low *lowVoters
-	if ids := m.majorityLacks(lowDisk); ids != nil {
+	if ids := m.votersBlockingQuorum(condLowDisk); ids != nil {
 		low = &lowVoters{ids, len(m.voterIDs()) == 1}
 	}
-	m.guard.voters.Store(low)
-	m.gates.Quota.Admission.Shut(m.majorityLacks(behind) != nil)
+	m.guard.lowVoters.Store(low)
+	m.gates.Quota.Admission.Shut(m.votersBlockingQuorum(condBacklog) != nil)
 }
 
 // noticePath takes a notice on the raft port. Its parameters are the sender's ID, and true or false for some
-// lacks. The leader's answer to a member that is behind has stopHeader, with true or false.
+// lacks. The leader's answer to a member that is behind has mayPauseHeader, with true or false.
 const (
-	noticePath = "/quorate/notice"
-	stopHeader = "Quorate-May-Stop"
+	noticePath     = "/quorate/notice"
+	mayPauseHeader = "Quorate-May-Stop"
 )
 
-// tell sends a notice to all other members, and returns the answers that came. It sends nothing if this member
+// broadcastNotice sends a notice to all other members, and returns the answers that came. It sends nothing if this member
 // has none of these lacks, and had none at its last notice.
-func (m *Member) tell(lacks map[lack]bool) (said []*http.Response) {
+func (m *Member) broadcastNotice(conds map[condition]bool) (responses []*http.Response) {
 	self := uint64(m.srv.MemberID())
-	path, news := fmt.Sprint(noticePath, "?member=", self), false
-	for of, is := range lacks {
-		news = news || is || m.notices.has(self, of)
-		m.notices.set(self, of, is)
-		path += fmt.Sprintf("&%s=%t", of, is)
+	path, needed := fmt.Sprint(noticePath, "?member=", self), false
+	for cond, active := range conds {
+		needed = needed || active || m.notices.has(self, cond)
+		m.notices.set(self, cond, active)
+		path += fmt.Sprintf("&%s=%t", cond, active)
 	}
-	if !news {
+	if !needed {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(m.life, sampleEvery)
+	ctx, cancel := context.WithTimeout(m.ctx, sampleInterval)
 	defer cancel()
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	var mu sync.Mutex
 	for _, x := range m.Members() {
 		if x.ID == self {
 			continue
 		}
-		asking.Go(func() {
-			if resp := m.askMember(ctx, x.ID, path); resp != nil {
+		wg.Go(func() {
+			if resp := m.queryPeer(ctx, x.ID, path); resp != nil {
 				mu.Lock()
 				defer mu.Unlock()
-				said = append(said, resp)
+				responses = append(responses, resp)
 			}
 		})
 	}
-	asking.Wait()
-	return said
+	wg.Wait()
+	return responses
 }
 
-// answerNotice serves noticePath, and passes other requests to next.
-func (m *Member) answerNotice(next http.Handler) http.Handler {
+// noticeHandler serves noticePath, and passes other requests to next.
+func (m *Member) noticeHandler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != noticePath {
 			next.ServeHTTP(w, r)
 			return
 		}
-		said := r.URL.Query()
-		from, err := strconv.ParseUint(said.Get("member"), 10, 64)
+		query := r.URL.Query()
+		from, err := strconv.ParseUint(query.Get("member"), 10, 64)
 		if err != nil {
 			http.Error(w, "the notice names no member", http.StatusBadRequest)
 			return
 		}
-		for _, of := range []lack{lowDisk, behind, deaf} {
-			if is, err := strconv.ParseBool(said.Get(string(of))); err == nil {
-				m.notices.set(from, of, is)
+		for _, cond := range []condition{condLowDisk, condBacklog, condPaused} {
+			if active, err := strconv.ParseBool(query.Get(string(cond))); err == nil {
+				m.notices.set(from, cond, active)
 			}
 		}
-		if said.Get(string(behind)) == "true" && m.srv.Leader() == m.srv.MemberID() {
-			w.Header().Set(stopHeader, strconv.FormatBool(m.spare(from)))
+		if query.Get(string(condBacklog)) == "true" && m.srv.Leader() == m.srv.MemberID() {
+			w.Header().Set(mayPauseHeader, strconv.FormatBool(m.grantPause(from)))
 		}
-		m.judgeVoters()
+		m.applyNotices()
 		w.WriteHeader(http.StatusNoContent)
 	})
 }

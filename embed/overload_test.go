@@ -68,7 +68,7 @@ func revokeMany(t *testing.T, c *clientv3.Client, m *embed.Member) {
 
 func TestRevocationsShareCommits(t *testing.T) {
 	t.Parallel()
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	revokeMany(t, m.Client(), m)
 	if _, err := m.Client().Defragment(t.Context(), ""); err != nil {
 		t.Fatal(err)
@@ -79,7 +79,7 @@ func TestRevocationsShareCommits(t *testing.T) {
 // Each commit takes two syncs, in which nothing is applied. So a compaction must make few of them.
 func TestCompactionMakesFewCommits(t *testing.T) {
 	t.Parallel()
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	var puts []clientv3.Op
 	for i := range 100 {
 		puts = append(puts, clientv3.OpPut(fmt.Sprint(i), ""))
@@ -104,7 +104,7 @@ func TestCompactionMakesFewCommits(t *testing.T) {
 
 // A member that is stalled takes no more of the log. It later gets a copy of the data, and its
 // leases still end together.
-func TestBacklogAndCopy(t *testing.T) {
+func TestBacklogAndRaftSnapshot(t *testing.T) {
 	testenv.Long(t)
 	if raceDetector {
 		t.Skip("etcd exchanges its list of alarms without a lock when it gets a copy, and reads it as we do")
@@ -127,23 +127,23 @@ func TestBacklogAndCopy(t *testing.T) {
 	old := slow.Server().Backend()
 	resume := slow.Stall()
 	defer resume()
-	if slow.BoundBacklog(false, most) {
+	if slow.LimitBacklog(false, most) {
 		t.Error("a member without a backlog stops listening")
 	}
 	write(6, most/4) // fewer entries than the leader keeps, or a member that hears them late gets the copy now
-	eventually(t, "it stops listening", func() bool { return slow.BoundBacklog(false, most) })
+	eventually(t, "it stops listening", func() bool { return slow.LimitBacklog(false, most) })
 	write(600, 16<<10)
 	if size := slow.LogSize(); size > 3*most {
 		t.Errorf("%d bytes of the log are in its memory", size)
 	}
 	resume()
-	eventually(t, "it listens again", func() bool { return !slow.BoundBacklog(true, most) })
+	eventually(t, "it listens again", func() bool { return !slow.LimitBacklog(true, most) })
 	eventually(t, "it has a copy of the data", func() bool { return slow.Server().Backend() != old })
 	revokeMany(t, lead.Client(), slow)
 }
 
 // The leader brakes while both followers store the log and apply none of it, and not for one of them.
-func TestLeaderBrakesForMajority(t *testing.T) {
+func TestLeaderThrottlesForMajority(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	ms := startCluster(t, 3)
@@ -184,9 +184,9 @@ func awaitStart(t *testing.T, m *embed.Member) {
 }
 
 // A write that admission control rejects is never stored, in process and on the socket.
-func TestDoorRefusesWithoutEffect(t *testing.T) {
+func TestRejectedWriteHasNoEffect(t *testing.T) {
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.Socket = shortDir(t) + "/s"
 	m := startReady(t, cfg)
 	router := clientslot.New()
@@ -236,7 +236,7 @@ func TestYield(t *testing.T) {
 		l := leader(t, ms)
 		eventually(t, "the leader has handed on", func() bool {
 			l.Yield("a test asks for it")
-			return l.AnswerPeer("/quorate/fit") == 503 && !leads(l)
+			return l.ServePeerRequest("/quorate/fit") == 503 && !leads(l)
 		})
 		yielded = append(yielded, l)
 	}
@@ -246,15 +246,15 @@ func TestYield(t *testing.T) {
 	}
 
 	// Members rewrite their files one at a time.
-	end, err := last.LockRewrite()
+	end, err := last.TryLockDefrag()
 	if end == nil {
 		t.Fatal(err)
 	}
-	if other, err := yielded[0].LockRewrite(); other != nil || err != nil {
+	if other, err := yielded[0].TryLockDefrag(); other != nil || err != nil {
 		t.Errorf("two members have the turn: %v", err)
 	}
 	end()
-	if other, err := yielded[0].LockRewrite(); other == nil {
+	if other, err := yielded[0].TryLockDefrag(); other == nil {
 		t.Errorf("the turn is not free again: %v", err)
 	}
 }
@@ -310,7 +310,7 @@ func TestReserve(t *testing.T) {
 // A file that is mostly empty shrinks by itself.
 func TestFileShrinks(t *testing.T) {
 	testenv.Long(t)
-	virtually(t, func(t *testing.T, m *embed.Member) {
+	withVirtualMember(t, func(t *testing.T, m *embed.Member) {
 		c, ctx := m.Client(), t.Context()
 		for i := range 70 {
 			if _, err := c.Put(ctx, fmt.Sprint("old/", i), strings.Repeat("x", 1<<20)); err != nil {

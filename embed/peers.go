@@ -14,16 +14,16 @@ import (
 // wrapped in ours.
 func (m *Member) peerHandler() http.Handler {
 	h := m.gates.Store.WhileOpen(raftport.Comparable(etcdhttp.NewPeerHandler(m.etcd.GetLogger(), m.srv), m.srv.KV))
-	h = m.answerNotice(m.answerApplied(m.answerFit(m.beforeCopies(h))))
-	sent := func(message []byte) { m.failover.sent(message); m.quorumChecker.sent(message) }
+	h = m.noticeHandler(m.appliedHandler(m.fitnessHandler(m.snapshotHandler(h))))
+	sent := func(message []byte) { m.failover.observeSent(message); m.quorumChecker.observeSent(message) }
 	h = raftport.KeepLeases(h, m.gates.Revocations.IsAsked, sent, m.log)
-	return raftport.OmitRepeats(raftport.AfterData(m.failover.watch(h)), m.cfg.Election)
+	return raftport.OmitRepeats(raftport.AfterData(m.failover.trackStreams(h)), m.cfg.Election)
 }
 
-// askMember gets a path from the raft port of another member. It returns nil if there is no answer. The
+// queryPeer gets a path from the raft port of another member. It returns nil if there is no answer. The
 // answer's body is closed. Each question has its own connection, so none is left idle, or found dead.
-func (m *Member) askMember(ctx context.Context, id uint64, path string) *http.Response {
-	x := entry(m.Members(), id)
+func (m *Member) queryPeer(ctx context.Context, id uint64, path string) *http.Response {
+	x := findMember(m.Members(), id)
 	if x == nil || len(x.PeerURLs) == 0 || m.private.Requests == nil {
 		return nil
 	}
@@ -50,8 +50,8 @@ func (m *Member) otherPeerURLs() (urls []string) {
 	return urls
 }
 
-// callSilence is how long an outgoing connection may go unacknowledged before it is
+// outgoingAckTimeout is how long an outgoing connection may go unacknowledged before it is
 // closed. It is longer than the timeout for incoming connections, because outgoing
 // ones also carry copies of the database. While the receiver waits for its disk, it
 // accepts no data, and the kernel counts that time too.
-var callSilence = 10 * time.Second
+var outgoingAckTimeout = 10 * time.Second

@@ -23,7 +23,7 @@ func TestRaftPort(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := fast(t)
+	c := fastConfig(t)
 	c.PeerURL, c.PeerTLS = strings.Replace(c.PeerURL, "http:", "https:", 1), peerTLS(f)
 	startReady(t, c)
 	cas := x509.NewCertPool()
@@ -78,7 +78,7 @@ func TestRaftPort(t *testing.T) {
 // A member that no other can reach any more, for good, ends and says so.
 func TestRaftPortBroken(t *testing.T) {
 	t.Parallel()
-	m, err := embed.Start(t.Context(), fast(t))
+	m, err := embed.Start(t.Context(), fastConfig(t))
 	if err != nil {
 		t.Fatal(err)
 	}

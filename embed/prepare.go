@@ -12,12 +12,12 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// freshBytes is how many bytes a new member writes as soon as it starts: a log
+// initialBytes is how many bytes a new member writes as soon as it starts: a log
 // segment of 64 MB is allocated whole, and a second one is prepared.
-const freshBytes = 160 << 20
+const initialBytes = 160 << 20
 
-// freshFiles is how many files and directories a new member creates.
-const freshFiles = 16
+// initialFiles is how many files and directories a new member creates.
+const initialFiles = 16
 
 // locks are the functions that unlock a member's Dir and WALDir. If the member has a socket,
 // the last function unlocks the socket's path.
@@ -61,7 +61,7 @@ func prepare(c Config) (held locks, err error) {
 			return held, failure.DirError(d, err)
 		}
 		held = append(held, sync.OnceFunc(func() { lock.Unlock() }))
-		if err := tryWrite(d); err != nil {
+		if err := checkWritable(d); err != nil {
 			return held, failure.DirError(d, err)
 		}
 	}
@@ -69,7 +69,7 @@ func prepare(c Config) (held locks, err error) {
 	if err := checkData(c); err != nil {
 		return held, err
 	}
-	if err := keepQuota(c); err != nil {
+	if err := checkAndSaveQuota(c); err != nil {
 		return held, err
 	}
 	c.dir().ForgetRepairs(c.Logger)
@@ -83,7 +83,7 @@ func prepare(c Config) (held locks, err error) {
 	return append(held, unlock), nil
 }
 
-func tryWrite(dir string) error {
+func checkWritable(dir string) error {
 	f, err := os.CreateTemp(dir, ".try-*")
 	if err != nil {
 		return err
@@ -92,9 +92,9 @@ func tryWrite(dir string) error {
 	return os.Remove(f.Name())
 }
 
-// checkFresh refuses to create a member that would die at once for lack of disk space or
+// checkInitialSpace refuses to create a member that would die at once for lack of disk space or
 // inodes.
-func checkFresh(c Config) error {
+func checkInitialSpace(c Config) error {
 	if c.MinFreeBytes < 0 {
 		return nil
 	}
@@ -106,10 +106,10 @@ func checkFresh(c Config) error {
 	switch {
 	case err != nil:
 		return nil
-	case free.Files < freshFiles:
-		return failure.FullFor(dir, fmt.Sprintf("only %d more files can be created there, but a new member creates %d as soon as it starts", free.Files, freshFiles), nil)
-	case free.Bytes < freshBytes:
-		return failure.FullFor(dir, fmt.Sprintf("%d MiB are free, but a new member writes %d MiB as soon as it starts", free.Bytes>>20, freshBytes>>20), nil)
+	case free.Files < initialFiles:
+		return failure.FullFor(dir, fmt.Sprintf("only %d more files can be created there, but a new member creates %d as soon as it starts", free.Files, initialFiles), nil)
+	case free.Bytes < initialBytes:
+		return failure.FullFor(dir, fmt.Sprintf("%d MiB are free, but a new member writes %d MiB as soon as it starts", free.Bytes>>20, initialBytes>>20), nil)
 	}
 	return nil
 }
@@ -127,9 +127,9 @@ func checkData(c Config) error {
 		if err := c.dir().Clear(); err != nil {
 			return err
 		}
-		return checkFresh(c)
+		return checkInitialSpace(c)
 	case found.Fresh:
-		return checkFresh(c)
+		return checkInitialSpace(c)
 	case found.Torn:
 		c.Logger.Info("the WAL ends with a torn write, as after a power failure; truncating it")
 		return c.dir().RepairLog()

@@ -25,6 +25,6 @@ func (p pooledProbes) RoundTrip(req *http.Request) (*http.Response, error) {
 		cancel()
 		return nil, err
 	}
-	resp.Body = endingBody{resp.Body, func(error) { cancel() }}
+	resp.Body = cancelOnClose{resp.Body, func(error) { cancel() }}
 	return resp, nil
 }

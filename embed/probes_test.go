@@ -17,7 +17,7 @@ func TestProbesReuseConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := fast(t)
+	c := fastConfig(t)
 	c.PeerURL = strings.Replace(c.PeerURL, "http:", "https:", 1)
 	c.PeerTLS = peerTLS(files)
 	m := startReady(t, c)

@@ -23,19 +23,19 @@ type orderedProgress struct {
 	revision func() (int64, error) // of the store
 
 	// Owned by the caller of RecvMsg.
-	asking bool         // the last request was for progress
-	asked  progressMark // no answer to the requests so far has a later mark
+	pending   bool         // the last request was for progress
+	requested progressMark // no answer to the requests so far has a later mark
 
-	mu       sync.Mutex
-	outdated progressMark // the value of asked when the newest watch with a start revision was requested
-	answered progressMark
+	mu        sync.Mutex
+	outdated  progressMark // the value of asked when the newest watch with a start revision was requested
+	responded progressMark
 }
 
 // A progressMark names the nth request or answer at a revision. The count tells them apart in a store
 // that does not change.
 type progressMark struct{ revision, n int64 }
 
-func (m *progressMark) count(revision int64) {
+func (m *progressMark) advance(revision int64) {
 	if revision != m.revision {
 		*m = progressMark{revision: revision}
 	}
@@ -49,7 +49,7 @@ func (m progressMark) after(o progressMark) bool {
 func (m *Member) orderProgress(ss grpc.ServerStream) grpc.ServerStream {
 	return &orderedProgress{ServerStream: ss, revision: func() (int64, error) {
 		select {
-		case <-m.runs:
+		case <-m.running:
 			return inprocess.Reading(&m.gates.Store, func() (int64, error) { return m.srv.KV().Rev(), nil })
 		case <-ss.Context().Done():
 			return 0, ss.Context().Err()
@@ -58,20 +58,20 @@ func (m *Member) orderProgress(ss grpc.ServerStream) grpc.ServerStream {
 }
 
 func (s *orderedProgress) RecvMsg(to any) error {
-	if s.asking { // etcd handles one request at a time, so its answer has no later revision than this
+	if s.pending { // etcd handles one request at a time, so its answer has no later revision than this
 		revision, err := s.revision()
 		if err != nil {
 			return err
 		}
-		s.asked.count(revision)
+		s.requested.advance(revision)
 	}
 	err := s.ServerStream.RecvMsg(to)
 	r, _ := to.(*pb.WatchRequest)
-	s.asking = r.GetProgressRequest() != nil
+	s.pending = r.GetProgressRequest() != nil
 	if r.GetCreateRequest().GetStartRevision() > 0 {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.outdated = s.asked
+		s.outdated = s.requested
 	}
 	return err
 }
@@ -79,8 +79,8 @@ func (s *orderedProgress) RecvMsg(to any) error {
 func (s *orderedProgress) SendMsg(m any) error {
 	if r, ok := m.(*pb.WatchResponse); ok && isStreamProgress(r) {
 		s.mu.Lock()
-		s.answered.count(r.Header.GetRevision())
-		current := s.answered.after(s.outdated)
+		s.responded.advance(r.Header.GetRevision())
+		current := s.responded.after(s.outdated)
 		s.mu.Unlock()
 		if !current {
 			return nil

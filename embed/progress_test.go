@@ -23,7 +23,7 @@ func TestProgressAfterEvents(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.Socket = shortDir(t) + "/s"
 	put, err := startReady(t, cfg).Client().Put(ctx, "k", "v")
 	check(err)

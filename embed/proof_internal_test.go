@@ -6,8 +6,8 @@ import (
 )
 
 // One hiccup is no slow period, and one quick answer does not end such a period.
-func TestLateness(t *testing.T) {
-	var l *lateness
+func TestSlowPeriod(t *testing.T) {
+	var l *slowPeriod
 	now := time.Now()
 	for i, step := range []struct {
 		pause, took time.Duration
@@ -17,26 +17,26 @@ func TestLateness(t *testing.T) {
 		{time.Minute, 2 * time.Second, false},
 		{time.Second, 2 * time.Second, true},
 		{time.Second, time.Millisecond, true},
-		{latePeriod, time.Millisecond, false},
+		{slowPeriodTimeout, time.Millisecond, false},
 	} {
 		now = now.Add(step.pause + step.took)
-		l = l.after(step.took, now)
-		if l.slow(now) != step.slow {
+		l = l.afterRead(step.took, now)
+		if l.isSlow(now) != step.slow {
 			t.Errorf("after read %d, slow is %t", i, !step.slow)
 		}
 	}
 }
 
 // Elections that fail begin and prolong a slow period. Elections that succeed do neither, however many there are.
-func TestFailedElectionsAreLate(t *testing.T) {
+func TestFailedElectionsCountAsSlow(t *testing.T) {
 	for _, succeed := range []bool{false, true} {
-		var l *lateness
+		var l *slowPeriod
 		var former time.Time
 		vote := time.Now()
 		confirmed := vote.Add(-time.Second)
 		for failed := range 20 {
 			l = l.afterVote(vote, former, confirmed)
-			if want := !succeed && failed >= 3; l.slow(vote) != want {
+			if want := !succeed && failed >= 3; l.isSlow(vote) != want {
 				t.Errorf("after %d elections, which succeed: %t, slow is %t", failed, succeed, !want)
 			}
 			if succeed {

@@ -10,29 +10,29 @@ import (
 )
 
 // The writes that were refused while the leader was silent are no sign of load when it is back.
-func TestOutageIsFeltAfterItsEnd(t *testing.T) {
+func TestRecoveryPeriodAfterOutage(t *testing.T) {
 	const election = time.Hour // so only the outage counts
 	answer, err := proto.Marshal(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(2)), To: new(uint64(1))})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var p quorumChecker
-	p.sent(answer)
-	if p.feelsOutage(election) {
+	p.observeSent(answer)
+	if p.inOutage(election) {
 		t.Error("the first heartbeat counts as the end of an outage")
 	}
-	p.beaten.Store(new(time.Now().Add(-2 * outageAfter)))
+	p.lastHeartbeat.Store(new(time.Now().Add(-2 * outageThreshold)))
 	link, _ := proto.Marshal(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum()})
-	p.sent(link)
-	if p.resumed.Load() != nil {
+	p.observeSent(link)
+	if p.resumedAt.Load() != nil {
 		t.Error("a heartbeat of the stream counts as the leader's")
 	}
-	p.sent(answer)
-	if !p.feelsOutage(election) {
+	p.observeSent(answer)
+	if !p.inOutage(election) {
 		t.Error("the outage is forgotten with the next heartbeat")
 	}
-	p.resumed.Store(new(time.Now().Add(-outageFelt)))
-	if p.feelsOutage(election) {
+	p.resumedAt.Store(new(time.Now().Add(-recoveryPeriod)))
+	if p.inOutage(election) {
 		t.Error("the outage hides overload for good")
 	}
 }
@@ -43,16 +43,16 @@ func TestOutageOfOneDirection(t *testing.T) {
 		var p quorumChecker
 		p.record.Asked()
 		time.Sleep(election)
-		if p.feelsOutage(election) {
+		if p.inOutage(election) {
 			t.Error("a read that waits for the backlog counts as an outage")
 		}
 		time.Sleep(2 * election)
-		if !p.feelsOutage(election) {
+		if !p.inOutage(election) {
 			t.Error("the leader gets no request, and that counts as load")
 		}
 		time.Sleep(election)
 		p.record.Proved()
-		if !p.justBack() {
+		if !p.isRecovering() {
 			t.Error("the outage is forgotten with the first answer")
 		}
 	})

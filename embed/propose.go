@@ -18,7 +18,7 @@ import (
 // get lost. The caller learns the outcome from a key that the transaction writes. The caller must
 // also make sure that the transaction writes no key twice.
 func (m *Member) Propose(ctx context.Context, txn *pb.TxnRequest) error {
-	if err := m.guard.refusal(); err != nil {
+	if err := m.guard.checkWrite(); err != nil {
 		return err
 	}
 	if m.gates.Quota.Corrupt() {
@@ -32,7 +32,7 @@ func (m *Member) Propose(ctx context.Context, txn *pb.TxnRequest) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(m.life, cancel)()
+	defer context.AfterFunc(m.ctx, cancel)()
 	self := uint64(m.srv.MemberID())
 	if err := m.srv.Process(ctx, &raftpb.Message{Type: raftpb.MsgProp.Enum(), To: &self, From: &self, Entries: []*raftpb.Entry{{Data: data}}}); err != nil {
 		return fmt.Errorf("propose a transaction: %w", err)

@@ -16,20 +16,20 @@ import (
 // etcd removes its old files every 30 s, and dies if it cannot list a directory. That happens whenever the
 // program has no free file descriptor. So the member removes them itself, and tries again after a failure.
 
-const purgeEvery = 30 * time.Second
+const purgeInterval = 30 * time.Second
 
-// oldFiles says how many of etcd's files of each kind stay. 0 keeps all.
-type oldFiles struct{ snapshots, segments int }
+// fileRetention says how many of etcd's files of each kind stay. 0 keeps all.
+type fileRetention struct{ snapshots, segments int }
 
-// takePurge turns etcd's own removal off, and returns its settings.
-func takePurge(e *etcdembed.Config) oldFiles {
-	keep := oldFiles{int(e.MaxSnapFiles), int(e.MaxWalFiles)}
+// takeOverPurge turns etcd's own removal off, and returns its settings.
+func takeOverPurge(e *etcdembed.Config) fileRetention {
+	keep := fileRetention{int(e.MaxSnapFiles), int(e.MaxWalFiles)}
 	e.MaxSnapFiles, e.MaxWalFiles = 0, 0
 	return keep
 }
 
-// surplus returns the oldest of the sorted names with that suffix, beyond the newest keep.
-func surplus(names []string, suffix string, keep int) (old []string) {
+// purgeableFiles returns the oldest of the sorted names with that suffix, beyond the newest keep.
+func purgeableFiles(names []string, suffix string, keep int) (old []string) {
 	for _, name := range names {
 		if strings.HasSuffix(name, suffix) && keep > 0 {
 			old = append(old, name)
@@ -38,61 +38,61 @@ func surplus(names []string, suffix string, keep int) (old []string) {
 	return old[:max(0, len(old)-keep)]
 }
 
-// indexIn returns the raft index in the name of a snapshot or of a segment of the log.
-func indexIn(name, suffix string) (index uint64, ok bool) {
+// parseIndex returns the raft index in the name of a snapshot or of a segment of the log.
+func parseIndex(name, suffix string) (index uint64, ok bool) {
 	var first uint64
 	_, err := fmt.Sscanf(name, "%016x-%016x", &first, &index)
 	return index, err == nil && strings.HasSuffix(name, suffix)
 }
 
-// surplusSegments returns the segments of the log that may go. A start reads the log from the last snapshot
+// purgeableSegments returns the segments of the log that may go. A start reads the log from the last snapshot
 // that was saved, so all entries after that stay. etcd's locks do not say that: see etcdpatch.Outlasts.
-func surplusSegments(segments, snapshots []string, keep int) []string {
+func purgeableSegments(segments, snapshots []string, keep int) []string {
 	var saved uint64
 	for _, name := range snapshots {
-		if index, ok := indexIn(name, ".snap"); ok {
+		if index, ok := parseIndex(name, ".snap"); ok {
 			saved = max(saved, index)
 		}
 	}
 	begun := 0 // segments that begin before the snapshot; the last of them has it
 	for _, name := range segments {
-		if first, ok := indexIn(name, ".wal"); ok && first < saved {
+		if first, ok := parseIndex(name, ".wal"); ok && first < saved {
 			begun++
 		}
 	}
-	old := surplus(segments, ".wal", keep)
+	old := purgeableFiles(segments, ".wal", keep)
 	return old[:min(len(old), max(0, begun-1))]
 }
 
-// purge removes old files until the member ends.
-func (m *Member) purge() {
+// runPurger removes old files until the member ends.
+func (m *Member) runPurger() {
 	for {
 		if err := m.purgeOnce(); err != nil {
 			m.log.Warn("old WAL segments could not be purged yet", "member", m.cfg.Name, "error", err)
 		}
-		if !wait.Sleep(m.life, purgeEvery) {
+		if !wait.Sleep(m.ctx, purgeInterval) {
 			return
 		}
 	}
 }
 
 func (m *Member) purgeOnce() error {
-	snapDir, logDir := m.srv.Cfg.SnapDir(), m.srv.Cfg.WALDir()
+	snapDir, walDir := m.srv.Cfg.SnapDir(), m.srv.Cfg.WALDir()
 	snapshots, err := fileutil.ReadDir(snapDir)
 	if err != nil {
 		return err
 	}
-	for _, name := range append(surplus(snapshots, ".snap", m.keeps.snapshots), surplus(snapshots, ".snap.db", m.keeps.snapshots)...) {
+	for _, name := range append(purgeableFiles(snapshots, ".snap", m.retention.snapshots), purgeableFiles(snapshots, ".snap.db", m.retention.snapshots)...) {
 		if err := os.Remove(filepath.Join(snapDir, name)); err != nil {
 			return err
 		}
 	}
-	segments, err := fileutil.ReadDir(logDir)
+	segments, err := fileutil.ReadDir(walDir)
 	if err != nil {
 		return err
 	}
-	for _, name := range surplusSegments(segments, snapshots, m.keeps.segments) {
-		f, err := fileutil.TryLockFile(filepath.Join(logDir, name), os.O_WRONLY, fileutil.PrivateFileMode)
+	for _, name := range purgeableSegments(segments, snapshots, m.retention.segments) {
+		f, err := fileutil.TryLockFile(filepath.Join(walDir, name), os.O_WRONLY, fileutil.PrivateFileMode)
 		if err == fileutil.ErrLocked { // etcd still needs it, and the later ones
 			return nil
 		} else if err != nil {

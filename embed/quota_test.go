@@ -42,7 +42,7 @@ func TestQuotaRefuses(t *testing.T) {
 	})
 	t.Run("over the socket", func(t *testing.T) {
 		for range testenv.Cases(5) { // on a busy machine the file may grow while no write is under way
-			c := fast(t)
+			c := fastConfig(t)
 			c.Socket, c.QuotaBytes = shortDir(t)+"/s", smallQuota/4
 			startReady(t, c)
 			writeUntilFull(t, dial(t, c.Socket))
@@ -52,7 +52,7 @@ func TestQuotaRefuses(t *testing.T) {
 
 // A member whose file was full when it was cut off gets a copy of the leader's, which is
 // not, and goes by that.
-func TestQuotaAfterCopy(t *testing.T) {
+func TestQuotaAfterRaftSnapshot(t *testing.T) {
 	testenv.Long(t)
 	if raceDetector {
 		t.Skip("etcd exchanges its list of alarms without a lock when it gets a copy, and reads it as we do")

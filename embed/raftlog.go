@@ -8,26 +8,26 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// logMost is how many bytes of raft's log stay in memory after the entries were applied, for
+// maxLogBytes is how many bytes of raft's log stay in memory after the entries were applied, for
 // members that lag behind. etcd keeps 5,000 entries there, however large they are: a value of 1
 // MiB that changes each minute would take 5 GiB after some days.
 //
 // While a member scans its database, Go's heap grows to nearly three times the live data. With
 // twice this limit, a node with a full database would not fit into 512 MiB.
-const logMost = 32 << 20
+const maxLogBytes = 32 << 20
 
-// entryLeast is about how many bytes even a small entry takes in memory.
-const entryLeast = 256
+// minEntryBytes is about how many bytes even a small entry takes in memory.
+const minEntryBytes = 256
 
-// boundLog drops old log entries from memory once they take more bytes than the given limit. A
+// runLogTrimmer drops old log entries from memory once they take more bytes than the given limit. A
 // member that needs a dropped entry gets a copy of the database, as it does with etcd's own
 // bound.
 //
 // While the alarm for damaged data stands, the limit is doubled and etcd's bound is paused. A copy could replace the
 // only correct data then, and members of older builds still append the writes that the alarm refuses.
-func (m *Member) boundLog(most int) {
-	log, copies := m.private.Log, m.private.Copies
-	if log == nil || copies == nil {
+func (m *Member) runLogTrimmer(maxBytes int) {
+	log, inflight := m.private.Log, m.private.InflightSnapshots
+	if log == nil || inflight == nil {
 		return // this etcd lacks the private fields: only etcd's own bound applies
 	}
 	t := time.NewTicker(time.Second)
@@ -37,36 +37,36 @@ func (m *Member) boundLog(most int) {
 	for last := uint64(0); ; {
 		select {
 		case <-t.C:
-		case <-m.life.Done():
+		case <-m.ctx.Done():
 			return
 		}
-		stopped = m.boundBacklog(stopped, backlogMost)
+		stopped = m.limitBacklog(stopped, maxBacklogBytes)
 		before := pauses
 		pauses = 0
-		limit := most
-		if m.samples.last.Load().corrupt() {
+		limit := maxBytes
+		if m.samples.last.Load().hasCorruptAlarm() {
 			pauses = 1
-			limit = 2 * most
+			limit = 2 * maxBytes
 		}
-		copies.Add(pauses - before)
+		inflight.Add(pauses - before)
 		applied := m.srv.AppliedIndex()
-		if applied == last || copies.Load() > pauses { // a member that gets a copy of the database needs all later entries
+		if applied == last || inflight.Load() > pauses { // a member that gets a copy of the database needs all later entries
 			continue
 		}
 		last = applied
-		if to := beyond(log, limit); to > 0 {
+		if to := trimIndex(log, limit); to > 0 {
 			log.Compact(to) // fails if etcd has dropped them meanwhile
 		}
 	}
 }
 
-// beyond returns the last log entry that need not stay in memory, or 0. It counts back
+// trimIndex returns the last log entry that need not stay in memory, or 0. It counts back
 // from raft's last snapshot, which is at most 100 entries behind the applied index:
 //   - A member that lacks entries gets the database as of that snapshot, and needs all
 //     later entries.
 //   - raft panics if an entry is dropped before raft learns that it is applied. raft learns
 //     that one batch later, and a batch has one entry or at most 1 MiB of entries.
-func beyond(log *raft.MemoryStorage, most int) uint64 {
+func trimIndex(log *raft.MemoryStorage, maxBytes int) uint64 {
 	first, _ := log.FirstIndex()
 	s, _ := log.Snapshot()
 	last := s.GetMetadata().GetIndex()
@@ -79,8 +79,8 @@ func beyond(log *raft.MemoryStorage, most int) uint64 {
 	}
 	size := 0
 	for _, e := range slices.Backward(entries) {
-		size += max(len(e.GetData()), entryLeast)
-		if size > most {
+		size += max(len(e.GetData()), minEntryBytes)
+		if size > maxBytes {
 			return e.GetIndex()
 		}
 	}

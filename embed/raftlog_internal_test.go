@@ -9,7 +9,7 @@ import (
 
 // What was lately written stays in memory up to the bound, and so does all that raft may
 // still ask for.
-func TestBeyond(t *testing.T) {
+func TestTrimIndex(t *testing.T) {
 	const entries, size = 50, 1000
 	for snapshot := uint64(0); snapshot <= entries; snapshot++ {
 		for kept := 0; kept <= entries+1; kept++ {
@@ -24,7 +24,7 @@ func TestBeyond(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			to := beyond(log, kept*size)
+			to := trimIndex(log, kept*size)
 			if want := uint64(max(0, int(snapshot)-kept)); to != want {
 				t.Fatalf("snapshot at %d, %d entries fit: drops those up to %d, want %d", snapshot, kept, to, want)
 			}
@@ -34,7 +34,7 @@ func TestBeyond(t *testing.T) {
 			if err := log.Compact(to); err != nil {
 				t.Fatal(err)
 			}
-			if again := beyond(log, kept*size); again != 0 {
+			if again := trimIndex(log, kept*size); again != 0 {
 				t.Fatalf("snapshot at %d, %d entries fit: drops more up to %d", snapshot, kept, again)
 			}
 		}
@@ -42,7 +42,7 @@ func TestBeyond(t *testing.T) {
 }
 
 // The entries that arrive while a member installs a copy of the database are a backlog too.
-func TestBacklogBehindCopy(t *testing.T) {
+func TestBacklogDuringRaftSnapshot(t *testing.T) {
 	const applied, copied, size = 5, 100, 1000
 	log := raft.NewMemoryStorage()
 	if err := log.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(copied)), Term: new(uint64(1))}}); err != nil {
@@ -54,7 +54,7 @@ func TestBacklogBehindCopy(t *testing.T) {
 		}
 	}
 	for n := range 11 {
-		if got := committedBytes(log, applied, uint64(copied+n), backlogMost); got/size != n {
+		if got := committedBytes(log, applied, uint64(copied+n), maxBacklogBytes); got/size != n {
 			t.Errorf("%d committed entries count as %d bytes", n, got)
 		}
 	}

@@ -32,8 +32,8 @@ func TestLogInMemory(t *testing.T) {
 		}
 	}
 	stop(t, away)
-	l.BoundLog(most)
-	other.BoundLog(most)
+	l.LimitLog(most)
+	other.LimitLog(most)
 	for i := range writes {
 		if _, err := l.Client().Put(t.Context(), fmt.Sprint("k", i%40), strings.Repeat("x", size)); err != nil {
 			t.Fatal(err)
@@ -85,7 +85,7 @@ func TestAlarmStopsLog(t *testing.T) {
 	alarm(pb.AlarmRequest_ACTIVATE)
 	const key = "refused-by-the-alarm"
 	for _, m := range ms {
-		eventually(t, "the member has noticed", m.RefusesForDamage)
+		eventually(t, "the member has noticed", m.HasCorruptAlarm)
 		refused(m.Client().Put(ctx, key, "v"))
 		refused(m.Client().Delete(ctx, key))
 		refused(nil, m.Propose(ctx, &pb.TxnRequest{}))
@@ -93,7 +93,7 @@ func TestAlarmStopsLog(t *testing.T) {
 			t.Errorf("a read during the alarm: %v", err)
 		}
 	}
-	refused(nil, l.RevokeInTerm(l.LeadsIn(), int64(lease.ID)))
+	refused(nil, l.RevokeInTerm(l.LeaderTerm(), int64(lease.ID)))
 	if l.HasInLog(key) {
 		t.Error("a refused write is in the log")
 	}
@@ -135,7 +135,7 @@ func TestAlarmKeepsLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		alarmed := action == pb.AlarmRequest_ACTIVATE
-		eventually(t, "the member has noticed", func() bool { return m.KeepsWholeLog() == alarmed })
+		eventually(t, "the member has noticed", func() bool { return m.LogCompactionPaused() == alarmed })
 		for range writes {
 			if err := putLikeOlderBuild(t, m, size); (err != nil) != alarmed {
 				t.Fatalf("after %v a put gives %v", action, err)
@@ -154,7 +154,7 @@ func TestAlarmDoublesLogLimit(t *testing.T) {
 	if _, err := m.Server().Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_CORRUPT}); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the member has noticed", m.KeepsWholeLog)
+	eventually(t, "the member has noticed", m.LogCompactionPaused)
 	refused := func(writes, size int) {
 		for range writes {
 			if err := putLikeOlderBuild(t, m, size); err == nil {

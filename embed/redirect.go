@@ -23,11 +23,11 @@ func (m *Member) Redirect(id uint64, url string) error {
 		return errNoTransport
 	}
 	peer := types.ID(id)
-	if m.detours.known(peer, url) && !t.ActiveSince(peer).IsZero() {
+	if m.redirects.has(peer, url) && !t.ActiveSince(peer).IsZero() {
 		return nil
 	}
 	t.UpdatePeer(peer, urls.StringSlice())
-	m.detours.add(m.srv, peer, urls[0])
+	m.redirects.add(m.srv, peer, urls[0])
 	return nil
 }
 

@@ -24,17 +24,17 @@ import (
 type remoteClients struct {
 	conns  chan net.Conn // to serveRemoteClients
 	count  atomic.Int64
-	most   atomic.Int64 // see remotePermits
+	limit  atomic.Int64 // see remoteClientLimit
 	stalls stallDetector
 }
 
-// remoteClientsMost is the maximum number of remote clients' connections on a member. A refused client tries the next
+// maxRemoteClients is the maximum number of remote clients' connections on a member. A refused client tries the next
 // member.
-const remoteClientsMost = 2048
+const maxRemoteClients = 2048
 
-// remotePermits is remoteClientsMost, or less in a process with a low limit of open files. Half of the files stay free:
+// remoteClientLimit is maxRemoteClients, or less in a process with a low limit of open files. Half of the files stay free:
 // a member that cannot open its next log file dies.
-func remotePermits(files uint64) int64 { return int64(min(files/2, remoteClientsMost)) }
+func remoteClientLimit(files uint64) int64 { return int64(min(files/2, maxRemoteClients)) }
 
 // ServeGuest serves etcd's protocol on one connection of another node, until the connection or the
 // member ends. The caller closes c.
@@ -43,10 +43,10 @@ func remotePermits(files uint64) int64 { return int64(min(files/2, remoteClients
 // election timeout. Otherwise it first calls greet, with full set if the member has too many remote clients. It then
 // returns at once if full was set or if greet fails.
 func (m *Member) ServeGuest(c net.Conn, greet func(full bool) error) {
-	if m.life.Err() != nil || !m.hadQuorum() || !m.knowsLeader(m.cfg.Election/2) {
+	if m.ctx.Err() != nil || !m.hadQuorum() || !m.awaitLeader(m.cfg.Election/2) {
 		return
 	}
-	if !m.remoteClients.enter() {
+	if !m.remoteClients.tryAcquire() {
 		greet(true)
 		return
 	}
@@ -54,17 +54,17 @@ func (m *Member) ServeGuest(c net.Conn, greet func(full bool) error) {
 	if greet(false) != nil {
 		return
 	}
-	h := &handed{Conn: c, closed: make(chan struct{})}
+	h := &closeNotifyConn{Conn: c, closed: make(chan struct{})}
 	select {
 	case m.remoteClients.conns <- h:
 		<-h.closed
-	case <-m.life.Done():
+	case <-m.ctx.Done():
 	}
 }
 
-// knowsLeader reports whether a leader is known, and waits up to maxWait for one. The remote clients of a dead leader
+// awaitLeader reports whether a leader is known, and waits up to maxWait for one. The remote clients of a dead leader
 // reconnect during the election. If they were refused, each would need another handshake.
-func (m *Member) knowsLeader(maxWait time.Duration) bool {
+func (m *Member) awaitLeader(maxWait time.Duration) bool {
 	t := time.NewTimer(maxWait)
 	defer t.Stop()
 	for {
@@ -76,41 +76,41 @@ func (m *Member) knowsLeader(maxWait time.Duration) bool {
 		case <-changed:
 		case <-t.C:
 			return false
-		case <-m.life.Done():
+		case <-m.ctx.Done():
 			return false
 		}
 	}
 }
 
-// enter counts one more connection, or returns false if the limit is reached.
-func (g *remoteClients) enter() bool {
-	if g.count.Add(1) <= g.most.Load() {
+// tryAcquire counts one more connection, or returns false if the limit is reached.
+func (r *remoteClients) tryAcquire() bool {
+	if r.count.Add(1) <= r.limit.Load() {
 		return true
 	}
-	g.count.Add(-1)
+	r.count.Add(-1)
 	return false
 }
 
 // serveRemoteClients runs the server for remote clients, from the first remote client until the member ends. A remote
 // client may arrive during Stop, which already waits for the member's tasks. So only this task starts others.
 func (m *Member) serveRemoteClients() {
-	g := &m.remoteClients
-	l := &handedListener{conns: g.conns, life: m.life}
+	r := &m.remoteClients
+	l := &handedListener{conns: r.conns, life: m.ctx}
 	first, err := l.Accept()
 	if err != nil {
 		return
 	}
 	defer first.Close() // a server that is stopped at once accepts nothing
 	l.first = first
-	s := v3rpc.Server(m.srv, nil, nil, append(m.chained(), grpc.UnaryInterceptor(m.remoteUnary), grpc.StreamInterceptor(m.remoteStream),
+	s := v3rpc.Server(m.srv, nil, nil, append(m.chainedInterceptors(), grpc.UnaryInterceptor(m.remoteUnary), grpc.StreamInterceptor(m.remoteStream),
 		grpc.StaticStreamWindowSize(clientslot.Window), grpc.StaticConnWindowSize(clientslot.Window))...)
 	defer s.Stop()
 	v3lockpb.RegisterLockServer(s, m.calls.Locks)
 	v3electionpb.RegisterElectionServer(s, m.calls.Elections)
-	g.stalls.began = time.Now().Add(-time.Minute) // so stalled returns true until run has begun
-	g.stalls.most = min(stallLeast, m.cfg.Election/3)
-	m.tasks.Go(func() { s.Serve(listen.Until(m.life, l)) })
-	g.stalls.run(m.life)
+	r.stalls.epoch = time.Now().Add(-time.Minute) // so stalled returns true until run has begun
+	r.stalls.threshold = min(maxStallThreshold, m.cfg.Election/3)
+	m.tasks.Go(func() { s.Serve(listen.Until(m.ctx, l)) })
+	r.stalls.run(m.ctx)
 }
 
 // remoteUnary refuses a remote client's write if this member is not the leader.
@@ -130,18 +130,18 @@ func (m *Member) remoteUnary(ctx context.Context, req any, info *grpc.UnaryServe
 // to the leader by HTTP, and the client would never learn that it should connect to the leader.
 func (m *Member) remoteStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
-		ss = whileLeading{ss, m}
+		ss = leaderOnlyStream{ss, m}
 	}
 	return m.learnerStream(srv, ss, info, next)
 }
 
-// whileLeading is a stream that ends at the first request which arrives while another member leads.
-type whileLeading struct {
+// leaderOnlyStream is a stream that ends at the first request which arrives while another member leads.
+type leaderOnlyStream struct {
 	grpc.ServerStream
 	m *Member
 }
 
-func (s whileLeading) RecvMsg(req any) error {
+func (s leaderOnlyStream) RecvMsg(req any) error {
 	if err := s.ServerStream.RecvMsg(req); err != nil {
 		return err
 	}
@@ -174,49 +174,49 @@ func (l *handedListener) Accept() (net.Conn, error) {
 func (l *handedListener) Close() error   { return nil }
 func (l *handedListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// handed is a connection that signals when it is closed.
-type handed struct {
+// closeNotifyConn is a connection that signals when it is closed.
+type closeNotifyConn struct {
 	net.Conn
 	once   sync.Once
 	closed chan struct{}
 }
 
-func (c *handed) Close() error {
+func (c *closeNotifyConn) Close() error {
 	c.once.Do(func() { close(c.closed) })
 	return c.Conn.Close()
 }
 
 // stallDetector detects that this process has stalled: it was paused, or got no CPU time.
 type stallDetector struct {
-	began       time.Time     // began and most are set before any method is called
-	most        time.Duration // longer stalls are detected; shorter ones are too short for an election
-	last, doubt atomic.Int64  // nanoseconds since began
+	epoch                  time.Time     // began and most are set before any method is called
+	threshold              time.Duration // longer stalls are detected; shorter ones are too short for an election
+	lastTick, suspectUntil atomic.Int64  // nanoseconds since began
 }
 
 const (
-	stallLeast = 300 * time.Millisecond
-	stallTicks = 6 // ticks of run in each period of stallDetector.most
-	doubtFor   = time.Second
+	maxStallThreshold  = 300 * time.Millisecond
+	stallTicks         = 6 // ticks of run in each period of stallDetector.threshold
+	stallSuspectPeriod = time.Second
 )
 
 // stalled reports whether the process stalled a moment ago, or may have.
 func (s *stallDetector) stalled() bool {
-	now := int64(time.Since(s.began))
-	return now-s.last.Load() > int64(s.most) || now < s.doubt.Load()
+	now := int64(time.Since(s.epoch))
+	return now-s.lastTick.Load() > int64(s.threshold) || now < s.suspectUntil.Load()
 }
 
-func (s *stallDetector) run(life context.Context) {
-	t := time.NewTicker(max(s.most/stallTicks, time.Millisecond))
+func (s *stallDetector) run(ctx context.Context) {
+	t := time.NewTicker(max(s.threshold/stallTicks, time.Millisecond))
 	defer t.Stop()
-	for life.Err() == nil {
-		now := int64(time.Since(s.began))
-		if now-s.last.Load() > int64(s.most) {
-			s.doubt.Store(now + int64(doubtFor)) // before last, so that a call sees the old last or the new doubt
+	for ctx.Err() == nil {
+		now := int64(time.Since(s.epoch))
+		if now-s.lastTick.Load() > int64(s.threshold) {
+			s.suspectUntil.Store(now + int64(stallSuspectPeriod)) // before last, so that a call sees the old last or the new doubt
 		}
-		s.last.Store(now)
+		s.lastTick.Store(now)
 		select {
 		case <-t.C:
-		case <-life.Done():
+		case <-ctx.Done():
 		}
 	}
 }

@@ -8,9 +8,9 @@ import (
 )
 
 // A process that stood still knows it for a second after it goes on.
-func TestSteps(t *testing.T) {
+func TestStallDetector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := stallDetector{began: time.Now().Add(-time.Minute), most: stallLeast}
+		s := stallDetector{epoch: time.Now().Add(-time.Minute), threshold: maxStallThreshold}
 		if !s.stalled() {
 			t.Error("nothing is known, and it claims that the process went on")
 		}
@@ -21,16 +21,16 @@ func TestSteps(t *testing.T) {
 		if s.stalled() {
 			t.Error("the process went on, and it claims that it stood still")
 		}
-		s.last.Add(-int64(time.Second)) // as after a pause of a second
+		s.lastTick.Add(-int64(time.Second)) // as after a pause of a second
 		if !s.stalled() {
 			t.Error("it misses the pause at the first instruction")
 		}
-		time.Sleep(stallLeast/stallTicks + doubtFor/2)
+		time.Sleep(maxStallThreshold/stallTicks + stallSuspectPeriod/2)
 		synctest.Wait()
 		if !s.stalled() {
 			t.Error("it forgets the pause at the first step")
 		}
-		time.Sleep(doubtFor)
+		time.Sleep(stallSuspectPeriod)
 		synctest.Wait()
 		if s.stalled() {
 			t.Error("the doubt never ends")
@@ -41,20 +41,20 @@ func TestSteps(t *testing.T) {
 }
 
 // However often a full member refuses connections, it takes others once there is room.
-func TestGuestPlaces(t *testing.T) {
+func TestRemoteClientLimit(t *testing.T) {
 	var g remoteClients
-	if few, many := remotePermits(1024), remotePermits(1<<20); few != 512 || many != remoteClientsMost {
+	if few, many := remoteClientLimit(1024), remoteClientLimit(1<<20); few != 512 || many != maxRemoteClients {
 		t.Errorf("with 1,024 files it takes %d guests, with a million %d", few, many)
 	}
-	g.most.Store(remoteClientsMost)
-	g.count.Store(remoteClientsMost)
+	g.limit.Store(maxRemoteClients)
+	g.count.Store(maxRemoteClients)
 	for range 3 {
-		if g.enter() {
+		if g.tryAcquire() {
 			t.Fatal("it takes more than it can")
 		}
 	}
 	g.count.Add(-1) // one of them ends
-	if !g.enter() {
+	if !g.tryAcquire() {
 		t.Error("a place is free, and nobody gets it")
 	}
 }

@@ -40,7 +40,7 @@ func greeting(m *embed.Member) string {
 
 // A full member says so, and takes remote clients again when one has gone.
 func TestFullMember(t *testing.T) {
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	m.LimitRemoteClients(1)
 	c := remoteClientOf(t, m)
 	if _, err := pb.NewKVClient(c).Range(t.Context(), &pb.RangeRequest{Key: []byte("k")}); err != nil {
@@ -54,9 +54,9 @@ func TestFullMember(t *testing.T) {
 }
 
 // A remote client that is greeted while the member stops starts no server, since Stop would not wait for it.
-func TestFirstGuestDuringStop(t *testing.T) {
+func TestFirstRemoteClientDuringStop(t *testing.T) {
 	t.Parallel()
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	ours, theirs := net.Pipe()
 	theirs.Close()
 	stopped := errors.New("the member does not greet")
@@ -74,7 +74,7 @@ func TestFirstGuestDuringStop(t *testing.T) {
 
 // A leader that was paused may have been replaced without knowing it. It takes no write of a remote client before a
 // majority has confirmed it. Once it knows that it has no majority, it speaks to no new remote client.
-func TestGuestOfDeposedLeader(t *testing.T) {
+func TestRemoteClientOfDeposedLeader(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3)
 	m := leader(t, ms)
@@ -87,7 +87,7 @@ func TestGuestOfDeposedLeader(t *testing.T) {
 			other.Abandon(t.Context())
 		}
 	}
-	m.StoodStill()
+	m.SimulatePause()
 	const size = 100 << 10
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
@@ -104,7 +104,7 @@ func TestGuestOfDeposedLeader(t *testing.T) {
 }
 
 // Only the leader renews the leases of remote clients. The others send them there.
-func TestGuestRenewals(t *testing.T) {
+func TestRemoteClientRenewals(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3)
 	leader(t, ms)

@@ -45,16 +45,16 @@ func remoteSocketOf(t *testing.T, m *embed.Member) func(context.Context) (net.Co
 	return func(ctx context.Context) (net.Conn, error) { return (&net.Dialer{}).DialContext(ctx, "unix", path) }
 }
 
-type askLeader = func(context.Context) (uint64, error)
+type leaderQuery = func(context.Context) (uint64, error)
 
-// one is the way to a single member, which can be cut again and again.
-type one struct {
+// singleRoute is the way to a single member, which can be cut again and again.
+type singleRoute struct {
 	dial func(context.Context) (net.Conn, error)
 	mu   sync.Mutex
 	now  []net.Conn
 }
 
-func (o *one) Dial(ctx context.Context) (net.Conn, error) {
+func (o *singleRoute) Dial(ctx context.Context) (net.Conn, error) {
 	c, err := o.dial(ctx)
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -64,7 +64,7 @@ func (o *one) Dial(ctx context.Context) (net.Conn, error) {
 	return c, err
 }
 
-func (o *one) cut() {
+func (o *singleRoute) cut() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, c := range o.now {
@@ -73,21 +73,23 @@ func (o *one) cut() {
 	o.now = nil
 }
 
-func (o *one) Other(context.Context) (net.Conn, error)                 { return nil, errors.New("there is no other") }
-func (o *one) Leave()                                                  {}
-func (o *one) Return(context.Context, func(net.Conn) bool)             {}
-func (o *one) Lead(ctx context.Context, _ askLeader) (net.Conn, error) { return o.dial(ctx) }
-func (o *one) Look(context.Context, bool)                              {}
+func (o *singleRoute) Other(context.Context) (net.Conn, error) {
+	return nil, errors.New("there is no other")
+}
+func (o *singleRoute) Leave()                                                    {}
+func (o *singleRoute) Return(context.Context, func(net.Conn) bool)               {}
+func (o *singleRoute) Lead(ctx context.Context, _ leaderQuery) (net.Conn, error) { return o.dial(ctx) }
+func (o *singleRoute) Look(context.Context, bool)                                {}
 
-// stuck is a connection on which nothing comes any more once the member hangs.
-type stuck struct {
+// hangingConn is a connection on which nothing comes any more once the member hangs.
+type hangingConn struct {
 	net.Conn
 	hangs *atomic.Bool
 	ended chan struct{}
 	once  sync.Once
 }
 
-func (c *stuck) Read(p []byte) (int, error) {
+func (c *hangingConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if c.hangs.Load() {
 		<-c.ended
@@ -96,27 +98,27 @@ func (c *stuck) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (c *stuck) Close() error {
+func (c *hangingConn) Close() error {
 	c.once.Do(func() { close(c.ended) })
 	return c.Conn.Close()
 }
 
-// hanging is the way to a member that may hang, and notes who asks whether it still leads.
-type hanging struct {
-	one
+// hangingRoute is the way to a member that may hang, and notes who asks whether it still leads.
+type hangingRoute struct {
+	singleRoute
 	hangs  atomic.Bool
 	looked chan struct{}
 }
 
-func (h *hanging) Lead(ctx context.Context, _ askLeader) (net.Conn, error) {
+func (h *hangingRoute) Lead(ctx context.Context, _ leaderQuery) (net.Conn, error) {
 	c, err := h.dial(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &stuck{Conn: c, hangs: &h.hangs, ended: make(chan struct{})}, nil
+	return &hangingConn{Conn: c, hangs: &h.hangs, ended: make(chan struct{})}, nil
 }
 
-func (h *hanging) Look(context.Context, bool) {
+func (h *hangingRoute) Look(context.Context, bool) {
 	select {
 	case h.looked <- struct{}{}:
 	default:
@@ -130,8 +132,8 @@ func TestUplinkRenewal(t *testing.T) {
 }
 
 func renewalNoticesHang(ctx context.Context, t *testing.T) {
-	m := startReady(t, fast(t))
-	way := &hanging{one: one{dial: remoteSocketOf(t, m)}, looked: make(chan struct{}, 1)}
+	m := startReady(t, fastConfig(t))
+	way := &hangingRoute{singleRoute: singleRoute{dial: remoteSocketOf(t, m)}, looked: make(chan struct{}, 1)}
 	u, err := clientslot.NewUplink(way)
 	if err != nil {
 		t.Fatal(err)
@@ -165,8 +167,8 @@ func renewalNoticesHang(ctx context.Context, t *testing.T) {
 // Of what others write a watch tells each event once and in order, however often the way to the
 // member breaks, and when the process gets a member of its own.
 func TestUplinkWatch(t *testing.T) {
-	m := startReady(t, fast(t))
-	way := &one{dial: remoteSocketOf(t, m)}
+	m := startReady(t, fastConfig(t))
+	way := &singleRoute{dial: remoteSocketOf(t, m)}
 	u, err := clientslot.NewUplink(way)
 	if err != nil {
 		t.Fatal(err)
@@ -225,7 +227,7 @@ func TestUplinkWatch(t *testing.T) {
 }
 
 // A write of another node's is refused before anything has happened, except by the member that leads.
-func TestGuestWrites(t *testing.T) {
+func TestRemoteClientWrites(t *testing.T) {
 	ms := startCluster(t, 3)
 	leads := leader(t, ms)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -246,14 +248,14 @@ func TestGuestWrites(t *testing.T) {
 	}
 }
 
-// misled is a way that leads to a follower first.
-type misled struct {
-	one
+// followerFirstRoute is a way that leads to a follower first.
+type followerFirstRoute struct {
+	singleRoute
 	follower, leader func(context.Context) (net.Conn, error)
 	lead             net.Conn // nil until there was one
 }
 
-func (w *misled) Lead(ctx context.Context, _ askLeader) (c net.Conn, err error) {
+func (w *followerFirstRoute) Lead(ctx context.Context, _ leaderQuery) (c net.Conn, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.lead == nil {
@@ -267,7 +269,7 @@ func (w *misled) Lead(ctx context.Context, _ askLeader) (c net.Conn, err error) 
 	return c, err
 }
 
-func (w *misled) Look(_ context.Context, anew bool) {
+func (w *followerFirstRoute) Look(_ context.Context, anew bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if anew {
@@ -296,7 +298,7 @@ func TestUplinkRefusal(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for i := range 50 {
-		u, err := clientslot.NewUplink(&misled{one: one{dial: to(true)}, follower: to(false), leader: to(true)})
+		u, err := clientslot.NewUplink(&followerFirstRoute{singleRoute: singleRoute{dial: to(true)}, follower: to(false), leader: to(true)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -315,7 +317,7 @@ func TestUplinkRefusal(t *testing.T) {
 // A process that asks nothing is connected all the same, so that its status says who serves it.
 func TestUplinkConnects(t *testing.T) {
 	dialed := make(chan struct{}, 1)
-	u, err := clientslot.NewUplink(&one{dial: func(context.Context) (net.Conn, error) {
+	u, err := clientslot.NewUplink(&singleRoute{dial: func(context.Context) (net.Conn, error) {
 		select {
 		case dialed <- struct{}{}:
 		default:
@@ -337,8 +339,8 @@ func TestUplinkConnects(t *testing.T) {
 // behind that may die meanwhile.
 func TestWatchReturnsToOwnMember(t *testing.T) {
 	t.Parallel()
-	other, own := startReady(t, fast(t)), startReady(t, fast(t)) // two clusters, so the remote connection never hears of the write
-	u, err := clientslot.NewUplink(&one{dial: remoteSocketOf(t, other)})
+	other, own := startReady(t, fastConfig(t)), startReady(t, fastConfig(t)) // two clusters, so the remote connection never hears of the write
+	u, err := clientslot.NewUplink(&singleRoute{dial: remoteSocketOf(t, other)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // The repair of a torn write keeps all intact records. It leaves no backup, and removes those of earlier versions.
-func TestTornWriteIsCutFirst(t *testing.T) {
+func TestTornWriteIsTruncatedFirst(t *testing.T) {
 	c, segment, whole := stoppedMember(t)
 	torn := slices.Concat(whole, binary.LittleEndian.AppendUint64(nil, 1024), []byte("less than 1,024 bytes"))
 	if err := errors.Join(os.WriteFile(segment, torn, 0o600), os.WriteFile(segment+".broken", torn, 0o600)); err != nil {
@@ -33,7 +33,7 @@ func TestTornWriteIsCutFirst(t *testing.T) {
 }
 
 // An unreadable record that is no torn write is damage, even if the database does not have its entry yet.
-func TestUnreadableRecordIsDamage(t *testing.T) {
+func TestUnreadableRecordIsCorrupt(t *testing.T) {
 	c, segment, whole := stoppedMember(t)
 	for name, record := range map[string]string{
 		"cannot be decoded":    "\x08\x02\x00\x00\x00\x00\x00\x00",
@@ -57,7 +57,7 @@ func TestUnreadableRecordIsDamage(t *testing.T) {
 // stoppedMember starts and stops a member. It returns the path of the log's only segment, and the records in it.
 func stoppedMember(t *testing.T) (c embed.Config, segment string, records []byte) {
 	t.Helper()
-	c = fast(t)
+	c = fastConfig(t)
 	stop(t, startReady(t, c))
 	segment = filepath.Join(c.Dir, "member", "wal", "0000000000000000-0000000000000000.wal")
 	log := readSegment(t, segment)

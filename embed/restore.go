@@ -23,22 +23,22 @@ func Refound(c Config, log string, at int64) (clusterID, memberID uint64, err er
 // that data.
 func TakeKept(ctx context.Context, dir string, kept memberdir.Kept) error {
 	return memberdir.ImportKept(ctx, dir, kept, func(quota int64, end uint64) error {
-		return play(ctx, Config{Name: "kept", Dir: dir, QuotaBytes: quota, MinFreeBytes: -1, Tick: virtualTick}.withDefaults(), end)
+		return replayWAL(ctx, Config{Name: "kept", Dir: dir, QuotaBytes: quota, MinFreeBytes: -1, Tick: virtualTick}.withDefaults(), end)
 	})
 }
 
-// playMost is how long the replay of a log may make no progress.
-const playMost = time.Minute
+// replayStallTimeout is how long the replay of a log may make no progress.
+const replayStallTimeout = time.Minute
 
-// play starts a member without a network, and waits until it has applied its log up to the index
+// replayWAL starts a member without a network, and waits until it has applied its log up to the index
 // end.
-func play(ctx context.Context, c Config, end uint64) error {
+func replayWAL(ctx context.Context, c Config, end uint64) error {
 	m := newMember(c)
 	started := make(chan error, 1)
 	go func() { // etcd may hold this goroutine for ever
 		defer func() {
 			if p := recover(); p != nil {
-				started <- m.panicked(p)
+				started <- m.startPanicError(p)
 			}
 		}()
 		started <- m.startVirtual()
@@ -48,19 +48,19 @@ func play(ctx context.Context, c Config, end uint64) error {
 		if err != nil {
 			return err
 		}
-	case <-m.last.said:
-		return m.last.err
+	case <-m.fatal.fired:
+		return m.fatal.err
 	}
 	defer m.Stop(context.WithoutCancel(ctx))
 	// etcd counts only what it applies after its start. If the log ends at a raft snapshot, that is nothing.
 	stored, _ := schema.ReadConsistentIndex(m.srv.Backend().ReadTx())
-	for moved, was := time.Now(), uint64(0); ; {
-		now := max(stored, m.Status().Applied)
-		if now >= end {
+	for lastProgress, previous := time.Now(), uint64(0); ; {
+		applied := max(stored, m.Status().Applied)
+		if applied >= end {
 			break
 		}
-		if now > was {
-			moved, was = time.Now(), now
+		if applied > previous {
+			lastProgress, previous = time.Now(), applied
 		}
 		select {
 		case <-m.Done():
@@ -69,8 +69,8 @@ func play(ctx context.Context, c Config, end uint64) error {
 			return context.Cause(ctx)
 		case <-time.After(time.Millisecond):
 		}
-		if time.Since(moved) > playMost {
-			return problem.Refuse(ErrFatal, "kept-unplayed", "the WAL of the old data directory was not replayed to its end", fmt.Sprintf("the replay reached entry %d of %d, and then made no progress for %v", now, end, playMost),
+		if time.Since(lastProgress) > replayStallTimeout {
+			return problem.Refuse(ErrFatal, "kept-unplayed", "the WAL of the old data directory was not replayed to its end", fmt.Sprintf("the replay reached entry %d of %d, and then made no progress for %v", applied, end, replayStallTimeout),
 				"check whether the disk and the CPUs are busy (iostat, top), then try again; if the replay stops at the same entry, restore a snapshot")
 		}
 	}

@@ -21,22 +21,22 @@ import (
 // it gets a copy of the data from the leader, so logWatch calls it again at that moment. logWatch
 // runs on the goroutine that applies the log, so no lease is ending meanwhile.
 func (m *Member) batchRevocations() {
-	if !m.adopted.Load() || m.private.Lessor == nil {
+	if !m.serverSet.Load() || m.private.Lessor == nil {
 		return
 	}
 	m.private.Lessor.SetRangeDeleter(func() lease.TxnDelete {
 		deletes := etcdpatch.PendingDeletes(m.srv.Backend()) // before the write lock; see the order of locks in DESIGN.md
-		return revocation{m.srv.KV().Write(traceutil.TODO()), deletes}
+		return revokeTxn{m.srv.KV().Write(traceutil.TODO()), deletes}
 	})
 }
 
-// revocation is the transaction in which a lease ends. It holds the write lock until End.
-type revocation struct {
+// revokeTxn is the transaction in which a lease ends. It holds the write lock until End.
+type revokeTxn struct {
 	lease.TxnDelete
 	deletes *int
 }
 
-func (r revocation) End() {
+func (r revokeTxn) End() {
 	if r.deletes != nil && *r.deletes == 1 { // only the lease's own record; any other delete needs its commit
 		*r.deletes = 0
 	}

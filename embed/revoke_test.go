@@ -23,7 +23,7 @@ func TestOverdueLeaseOfFormerLeader(t *testing.T) {
 		living, given := grant(t, c), grant(t, c)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
-		go func() { ended <- former.EndLease(ctx, int64(living)) }()
+		go func() { ended <- former.RevokeOnServer(ctx, int64(living)) }()
 		for range 20 { // what it sent before these is at the leader before them
 			if _, err := c.Get(t.Context(), "k"); err != nil {
 				t.Fatal(err)
@@ -77,7 +77,7 @@ func TestExpiryOfEarlierTerm(t *testing.T) {
 	}
 	eventually(t, "a lease ends that is overdue in this term", func() bool {
 		now := leader(t, ms)
-		return now.RevokeInTerm(now.LeadsIn(), int64(overdue)) == nil && !lives(overdue)
+		return now.RevokeInTerm(now.LeaderTerm(), int64(overdue)) == nil && !lives(overdue)
 	})
 	if !lives(listed) {
 		t.Error("a lease has ended that etcd listed as expired in an earlier term")

@@ -11,12 +11,12 @@ import (
 )
 
 // Closing a namespace's watcher ends its own watches, whether somebody reads them or not, and
-// nobody else's.
+// refuseRemoval else's.
 func TestNamespaceWatcherCloses(t *testing.T) {
 	t.Parallel()
 	seat := clientslot.New()
 	t.Cleanup(seat.Close)
-	seat.Put(startReady(t, fast(t)))
+	seat.Put(startReady(t, fastConfig(t)))
 	c, ctx := seat.Client(), t.Context()
 	mine, other := namespace.NewWatcher(c.Watcher, "mine/"), namespace.NewWatcher(c.Watcher, "other/")
 	var open []clientv3.WatchChan

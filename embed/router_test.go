@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/embed/clientslot"
 )
 
-func TestSeatWaitsForAMember(t *testing.T) {
+func TestSlotWaitsForMember(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		seat := clientslot.New()

@@ -23,7 +23,7 @@ func TestSalvage(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c, ctx := fast(t), t.Context()
+	c, ctx := fastConfig(t), t.Context()
 	m := startReady(t, c)
 	var early bytes.Buffer
 	var revisions []int64

@@ -21,7 +21,7 @@ import (
 // space like all others on the socket.
 func TestGuardOfServices(t *testing.T) {
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.Socket, cfg.MinFreeBytes = filepath.Join(t.TempDir(), "s"), 1<<60
 	startReady(t, cfg)
 	conn := dial(t, cfg.Socket).ActiveConnection()
@@ -41,7 +41,7 @@ func TestServicesInProcess(t *testing.T) {
 	t.Parallel()
 	seat := clientslot.New()
 	t.Cleanup(seat.Close)
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	seat.Put(m)
 	for who, c := range map[string]*clientv3.Client{"the member's client": m.Client(), "the seat's client": seat.Client()} {
 		for call, do := range map[string]func(context.Context) error{
@@ -76,7 +76,7 @@ func TestServicesInProcess(t *testing.T) {
 // gRPC's health service answers in process as on the socket.
 func TestHealthService(t *testing.T) {
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.Socket = filepath.Join(shortDir(t), "s")
 	seat := clientslot.New()
 	t.Cleanup(seat.Close)
@@ -104,7 +104,7 @@ func TestHealthService(t *testing.T) {
 // A snapshot that nobody reads on does not keep the member from ending.
 func TestStopWhileSnapshotIsRead(t *testing.T) {
 	t.Parallel()
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	r, err := m.Client().SnapshotWithVersion(context.Background())
 	if err != nil {
 		t.Fatal(err)

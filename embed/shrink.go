@@ -26,51 +26,51 @@ import (
 // when no more than that size is in use.
 func QuotaResume(quota int64) int64 { return quota / 4 * 3 }
 
-// shrinkAgain is the pause before a failed rewrite of the database file is retried.
-const shrinkAgain = 30 * time.Second
+// defragRetryInterval is the pause before a failed rewrite of the database file is retried.
+const defragRetryInterval = 30 * time.Second
 
-// shrink looks at the database each second, until the member ends. It calls relieve while the
+// runDefragmenter looks at the database each second, until the member ends. It calls relieve while the
 // NOSPACE alarm is raised or about to be, and otherwise rewrites a file that is mostly empty.
-func (m *Member) shrink() {
-	var idle shrinker
-	var full relief
+func (m *Member) runDefragmenter() {
+	var idle idlePolicy
+	var full quotaPolicy
 	var freed freedPages
-	for first, pause := true, time.Duration(0); wait.Sleep(m.life, pause); first = false {
+	for first, pause := true, time.Duration(0); wait.Sleep(m.ctx, pause); first = false {
 		select {
 		case <-m.srv.ReadyNotify():
-		case <-m.life.Done():
+		case <-m.ctx.Done():
 			return
 		}
 		var err error
-		at, quota := m.samples.last.Load(), m.cfg.QuotaBytes
-		if quota > 0 && (slices.Contains(at.alarms, pb.AlarmType_NOSPACE.String()) || at.dbSize >= quota-quota/64) {
+		sample, quota := m.samples.last.Load(), m.cfg.QuotaBytes
+		if quota > 0 && (slices.Contains(sample.alarms, pb.AlarmType_NOSPACE.String()) || sample.dbSize >= quota-quota/64) {
 			m.gates.Quota.Reached.Store(true) // so writers check the alarm instead of the busy database
-			err = m.attached(func() error { return m.relieve(&full) })
-		} else if err = m.countFreed(&freed); err == nil {
-			err = m.shrinkIfIdle(&idle, first)
+			err = m.runAttached(func() error { return m.recoverFromQuota(&full) })
+		} else if err = m.releaseFreedPages(&freed); err == nil {
+			err = m.maybeDefragment(&idle, first)
 		}
-		pause = lookEvery
-		if err != nil && m.life.Err() == nil {
-			pause = shrinkAgain
+		pause = pollInterval
+		if err != nil && m.ctx.Err() == nil {
+			pause = defragRetryInterval
 			m.log.Warn("the database cannot be defragmented", "member", m.cfg.Name, "error", err)
 		}
 	}
 }
 
-// freedPages remembers the last compaction, for countFreed.
+// freedPages remembers the last compaction, for releaseFreedPages.
 type freedPages struct {
 	compacted int64 // its revision
 	commits   int   // how many commits are still to be forced for it
 }
 
-// countFreed makes the pages that a compaction has freed count as free. That takes later commits, and
+// releaseFreedPages makes the pages that a compaction has freed count as free. That takes later commits, and
 // a store that is idle or full has none. A small store is left alone, so that it writes nothing.
-func (m *Member) countFreed(f *freedPages) error {
+func (m *Member) releaseFreedPages(f *freedPages) error {
 	s := m.Status()
-	if s.DBSize < shrinkGain && (s.Quota == 0 || s.DBSize < s.Quota/2) {
+	if s.DBSize < minDefragGain && (s.Quota == 0 || s.DBSize < s.Quota/2) {
 		return nil
 	}
-	return m.attached(func() error {
+	return m.runAttached(func() error {
 		if rev := m.srv.KV().FirstRev(); rev != f.compacted {
 			f.compacted, f.commits = rev, 3
 		}
@@ -82,64 +82,64 @@ func (m *Member) countFreed(f *freedPages) error {
 	})
 }
 
-// attached runs f, and keeps the server from closing the file meanwhile. It returns early if the
+// runAttached runs f, and keeps the server from closing the file meanwhile. It returns early if the
 // member ends. A damaged page that f meets ends the member, and not the process.
-func (m *Member) attached(f func() error) error {
+func (m *Member) runAttached(f func() error) error {
 	done := make(chan error, 1)
-	m.srv.GoAttach(func() { done <- m.surviving(f) })
+	m.srv.GoAttach(func() { done <- m.catchStorePanic(f) })
 	select {
 	case err := <-done:
 		return err
-	case <-m.life.Done():
-		return context.Cause(m.life)
+	case <-m.ctx.Done():
+		return context.Cause(m.ctx)
 	}
 }
 
-// surviving runs f. If f panics inside the store, the member dies with ErrDamaged. A commit that panics keeps the
+// catchStorePanic runs f. If f panics inside the store, the member dies with ErrDamaged. A commit that panics keeps the
 // database's write lock, so nothing more is committed.
-func (m *Member) surviving(f func() error) (err error) {
+func (m *Member) catchStorePanic(f func() error) (err error) {
 	defer m.caller().Survive(&err)
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	return f()
 }
 
-// relieve checks the database once, and lifts the alarm or rewrites the file as
+// recoverFromQuota checks the database once, and lifts the alarm or rewrites the file as
 // r decides. A rewrite blocks all reads and writes.
-func (m *Member) relieve(r *relief) error {
+func (m *Member) recoverFromQuota(p *quotaPolicy) error {
 	// Pages that a commit frees count as free only after the next commit, and without
 	// writes there is no next commit. This call changes no data and forces a commit.
 	etcdpatch.ForceCommit(m.srv)
 	be := m.srv.Backend()
-	at := m.samples.last.Load()
-	l := quotaLook{
+	sample := m.samples.last.Load()
+	s := quotaSample{
 		at: time.Now(), size: be.Size(), inUse: be.SizeInUse(), quota: m.cfg.QuotaBytes,
-		leader: m.srv.Leader() == m.srv.MemberID(), alarmed: slices.Contains(at.alarms, pb.AlarmType_NOSPACE.String()),
+		leader: m.srv.Leader() == m.srv.MemberID(), alarmed: slices.Contains(sample.alarms, pb.AlarmType_NOSPACE.String()),
 	}
-	for _, x := range at.members {
+	for _, x := range sample.members {
 		if x.ID < uint64(m.srv.MemberID()) {
-			l.rank++
+			s.rank++
 		}
 	}
-	if r.lifts(l) {
-		m.liftQuota()
+	if p.shouldDisarm(s) {
+		m.disarmNoSpace()
 	}
-	switch r.step(l) {
-	case keepFile:
+	switch p.decide(s) {
+	case skipDefrag:
 		return nil
-	case handOnFirst:
+	case yieldFirst:
 		m.Yield("it is about to defragment its database")
 		return nil
 	}
-	return m.rewrite()
+	return m.defragment()
 }
 
-// rewrite replaces the database's file by one without free pages.
-func (m *Member) rewrite() error {
-	if free := m.guard.free.Load(); free >= 0 && free < m.srv.Backend().SizeInUse()+max(0, m.guard.min) {
-		return m.guard.tooLittle()
+// defragment replaces the database's file by one without free pages.
+func (m *Member) defragment() error {
+	if free := m.guard.free.Load(); free >= 0 && free < m.srv.Backend().SizeInUse()+max(0, m.guard.minFree) {
+		return m.guard.lowSpaceError()
 	}
-	m.cfg.dir().ReadAhead(m.life, nil)
-	end, err := m.gates.Rewrites.Begin(m.life)
+	m.cfg.dir().ReadAhead(m.ctx, nil)
+	end, err := m.gates.Rewrites.Begin(m.ctx)
 	if err != nil {
 		return err
 	}
@@ -149,10 +149,10 @@ func (m *Member) rewrite() error {
 	return m.srv.Defragment()
 }
 
-// liftQuota clears the NOSPACE alarms, so that writes are accepted again. A member
+// disarmNoSpace clears the NOSPACE alarms, so that writes are accepted again. A member
 // whose own file is still too large raises the alarm again.
-func (m *Member) liftQuota() {
-	ctx, cancel := context.WithTimeout(m.life, lookEvery)
+func (m *Member) disarmNoSpace() {
+	ctx, cancel := context.WithTimeout(m.ctx, pollInterval)
 	defer cancel()
 	for _, a := range m.srv.Alarms() {
 		if a.Alarm != pb.AlarmType_NOSPACE {

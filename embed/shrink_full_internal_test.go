@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-func TestSwollenFilesTakeTurns(t *testing.T) {
+func TestFragmentedFilesTakeTurns(t *testing.T) {
 	for rank, want := range []int64{0, 16, 30} { // the second one leads, and first transfers its leadership
-		var r relief
-		l := quotaLook{at: time.Unix(0, 0), size: 530 << 20, inUse: 480 << 20, quota: 512 << 20, rank: rank, leader: rank == 1}
-		for r.step(l) != rewriteNow && l.at.Unix() < 100 {
+		var r quotaPolicy
+		l := quotaSample{at: time.Unix(0, 0), size: 530 << 20, inUse: 480 << 20, quota: 512 << 20, rank: rank, leader: rank == 1}
+		for r.decide(l) != defragNow && l.at.Unix() < 100 {
 			l.at = l.at.Add(time.Second)
 		}
 		if l.at.Unix() != want {
@@ -17,7 +17,7 @@ func TestSwollenFilesTakeTurns(t *testing.T) {
 		}
 		l.size = l.inUse
 		l.alarmed = true
-		if r.step(l) != keepFile {
+		if r.decide(l) != skipDefrag {
 			t.Errorf("member %d rewrites again", rank)
 		}
 	}
@@ -25,9 +25,9 @@ func TestSwollenFilesTakeTurns(t *testing.T) {
 
 func TestMembersDefragmentInTurnAfterLargeDelete(t *testing.T) {
 	for rank, want := range []int64{0, 10, 20} {
-		var r relief
-		l := quotaLook{at: time.Unix(0, 0), size: 510 << 20, inUse: 320 << 20, quota: 512 << 20, rank: rank}
-		for r.step(l) != rewriteNow && l.at.Unix() < 100 {
+		var r quotaPolicy
+		l := quotaSample{at: time.Unix(0, 0), size: 510 << 20, inUse: 320 << 20, quota: 512 << 20, rank: rank}
+		for r.decide(l) != defragNow && l.at.Unix() < 100 {
 			l.at = l.at.Add(time.Second)
 		}
 		if l.at.Unix() != want {
@@ -36,13 +36,13 @@ func TestMembersDefragmentInTurnAfterLargeDelete(t *testing.T) {
 	}
 }
 
-func TestAlarmThatReturnsIsLiftedSeldom(t *testing.T) {
-	var r relief
-	l := quotaLook{size: 480 << 20, inUse: 480 << 20, quota: 512 << 20, leader: true, alarmed: true}
+func TestRecurringAlarmBacksOff(t *testing.T) {
+	var r quotaPolicy
+	l := quotaSample{size: 480 << 20, inUse: 480 << 20, quota: 512 << 20, leader: true, alarmed: true}
 	lifts := 0
 	for second := range int64(3600) {
 		l.at = time.Unix(second, 0)
-		if r.lifts(l) {
+		if r.shouldDisarm(l) {
 			lifts++
 		}
 	}
@@ -50,7 +50,7 @@ func TestAlarmThatReturnsIsLiftedSeldom(t *testing.T) {
 		t.Errorf("the alarm is lifted %d times in an hour", lifts)
 	}
 	l.size = 300 << 20
-	if !r.lifts(l) {
+	if !r.shouldDisarm(l) {
 		t.Error("the alarm stays although much was deleted")
 	}
 }

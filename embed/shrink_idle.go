@@ -14,134 +14,134 @@ import (
 // so only one member rewrites at a time, and a leader first transfers leadership.
 
 const (
-	shrinkGain  = 64 << 20       // a rewrite must free at least so many bytes, and half of the file
-	shrinkEvery = 24 * time.Hour // a file that grows again is needed at that size
-	briefBytes  = 8 << 20        // rewriting so many bytes in use blocks a member for far less than a TTL
+	minDefragGain     = 64 << 20       // a rewrite must free at least so many bytes, and half of the file
+	minDefragInterval = 24 * time.Hour // a file that grows again is needed at that size
+	quickDefragBytes  = 8 << 20        // rewriting so many bytes in use blocks a member for far less than a TTL
 
 	// A file must have been mostly empty for this long. The leader waits longer, so that it transfers leadership to a
 	// member that has already rewritten its file.
-	followerCalm = 10 * time.Second
-	leaderCalm   = time.Minute
+	followerDefragDelay = 10 * time.Second
+	leaderDefragDelay   = time.Minute
 
-	// rewriteLockKey is the cluster's mutex for rewrites. It exists while a member rewrites its file. Its lease ends if
+	// defragLockKey is the cluster's mutex for rewrites. It exists while a member rewrites its file. Its lease ends if
 	// that member dies.
-	rewriteLockKey = "/quorate/v1/sys/shrink"
-	rewriteLockTTL = 600 // seconds
+	defragLockKey = "/quorate/v1/sys/shrink"
+	defragLockTTL = 600 // seconds
 )
 
-// A fileLook is one sample of the member, for the shrinker.
-type fileLook struct {
+// A fileSample is one sample of the member, for the shrinker.
+type fileSample struct {
 	at          time.Time
 	size, inUse int64
-	first       bool // the member has just started
+	justStarted bool // the member has just started
 	leader      bool
 	voters      int
 	connected   bool // to all other voters
 }
 
-type shrinkStep int
+type defragAction int
 
 const (
-	keepFile shrinkStep = iota
-	rewriteNow
-	rewriteLocked
-	handOnFirst
+	skipDefrag defragAction = iota
+	defragNow
+	defragWithLock
+	yieldFirst
 )
 
-// shrinker decides when a file that is not full is rewritten. It reads no clock.
-type shrinker struct {
-	roomy time.Time // since when a rewrite would be worth it; zero if it would not
-	last  time.Time // the last rewrite
+// idlePolicy decides when a file that is not full is rewritten. It reads no clock.
+type idlePolicy struct {
+	dueSince   time.Time // since when a rewrite would be worth it; zero if it would not
+	lastDefrag time.Time // the last rewrite
 }
 
-func (s *shrinker) decide(l fileLook) shrinkStep {
-	if l.size-l.inUse < shrinkGain || l.inUse > l.size/2 {
-		s.roomy = time.Time{}
-		return keepFile
+func (p *idlePolicy) decide(f fileSample) defragAction {
+	if f.size-f.inUse < minDefragGain || f.inUse > f.size/2 {
+		p.dueSince = time.Time{}
+		return skipDefrag
 	}
-	if s.roomy.IsZero() {
-		s.roomy = l.at
+	if p.dueSince.IsZero() {
+		p.dueSince = f.at
 	}
-	calm := l.at.Sub(s.roomy)
+	waited := f.at.Sub(p.dueSince)
 	switch {
-	case !s.last.IsZero() && l.at.Sub(s.last) < shrinkEvery:
-	case l.leader && l.voters == 1: // nobody else can serve meanwhile
-		if l.first || (l.inUse <= briefBytes && calm >= followerCalm) {
-			return rewriteNow
+	case !p.lastDefrag.IsZero() && f.at.Sub(p.lastDefrag) < minDefragInterval:
+	case f.leader && f.voters == 1: // nobody else can serve meanwhile
+		if f.justStarted || (f.inUse <= quickDefragBytes && waited >= followerDefragDelay) {
+			return defragNow
 		}
-	case !l.connected:
-	case l.leader && calm >= leaderCalm:
-		return handOnFirst
-	case !l.leader && calm >= followerCalm:
-		return rewriteLocked
+	case !f.connected:
+	case f.leader && waited >= leaderDefragDelay:
+		return yieldFirst
+	case !f.leader && waited >= followerDefragDelay:
+		return defragWithLock
 	}
-	return keepFile
+	return skipDefrag
 }
 
-// shrinkIfIdle does what s decides. first says that the member has just started.
-func (m *Member) shrinkIfIdle(s *shrinker, first bool) error {
-	at := m.samples.last.Load()
-	step := s.decide(fileLook{
-		at: time.Now(), size: at.dbSize, inUse: at.dbInUse, first: first,
-		leader: m.srv.Leader() == m.srv.MemberID(), voters: at.voters(), connected: m.reachesVoters(),
+// maybeDefragment does what s decides. first says that the member has just started.
+func (m *Member) maybeDefragment(p *idlePolicy, justStarted bool) error {
+	sample := m.samples.last.Load()
+	step := p.decide(fileSample{
+		at: time.Now(), size: sample.dbSize, inUse: sample.dbInUse, justStarted: justStarted,
+		leader: m.srv.Leader() == m.srv.MemberID(), voters: sample.voterCount(), connected: m.connectedToVoters(),
 	})
 	switch step {
-	case keepFile:
+	case skipDefrag:
 		return nil
-	case handOnFirst:
+	case yieldFirst:
 		m.Yield("it is about to defragment its database")
 		return nil
-	case rewriteLocked:
-		end, err := m.lockRewrite()
-		if end == nil {
+	case defragWithLock:
+		unlock, err := m.tryLockDefrag()
+		if unlock == nil {
 			return err
 		}
-		defer end()
+		defer unlock()
 		if m.srv.Leader() == m.srv.MemberID() {
 			return nil
 		}
 	}
-	if err := m.attached(m.rewrite); err != nil {
+	if err := m.runAttached(m.defragment); err != nil {
 		return err
 	}
-	s.last = time.Now()
-	m.samples.look()
-	m.log.Info("defragmented the database", "member", m.cfg.Name, "from", at.dbSize, "to", m.samples.last.Load().dbSize)
+	p.lastDefrag = time.Now()
+	m.samples.refresh()
+	m.log.Info("defragmented the database", "member", m.cfg.Name, "from", sample.dbSize, "to", m.samples.last.Load().dbSize)
 	return nil
 }
 
-// lockRewrite takes the cluster's mutex for rewriting a file. end is nil if another member holds it.
-func (m *Member) lockRewrite() (end func(), err error) {
-	ctx, cancel := context.WithTimeout(m.life, 5*m.cfg.Election)
+// tryLockDefrag takes the cluster's mutex for rewriting a file. end is nil if another member holds it.
+func (m *Member) tryLockDefrag() (unlock func(), err error) {
+	reqCtx, cancel := context.WithTimeout(m.ctx, 5*m.cfg.Election)
 	defer cancel()
-	if has, err := m.client.Get(ctx, rewriteLockKey); err != nil || has.Count > 0 {
+	if has, err := m.client.Get(reqCtx, defragLockKey); err != nil || has.Count > 0 {
 		return nil, err
 	}
-	lease, err := m.client.Grant(ctx, rewriteLockTTL)
+	lease, err := m.client.Grant(reqCtx, defragLockTTL)
 	if err != nil {
 		return nil, fmt.Errorf("acquire the defragmentation slot: %w", err)
 	}
-	end = func() {
-		ctx, cancel := context.WithTimeout(m.life, time.Minute)
+	unlock = func() {
+		reqCtx, cancel := context.WithTimeout(m.ctx, time.Minute)
 		defer cancel()
-		m.client.Revoke(ctx, lease.ID) // or it expires
+		m.client.Revoke(reqCtx, lease.ID) // or it expires
 	}
-	got, err := m.client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(rewriteLockKey), "=", 0)).
-		Then(clientv3.OpPut(rewriteLockKey, m.cfg.Name, clientv3.WithLease(lease.ID))).Commit()
+	got, err := m.client.Txn(reqCtx).If(clientv3.Compare(clientv3.CreateRevision(defragLockKey), "=", 0)).
+		Then(clientv3.OpPut(defragLockKey, m.cfg.Name, clientv3.WithLease(lease.ID))).Commit()
 	if err != nil || !got.Succeeded {
-		end()
+		unlock()
 		return nil, err
 	}
-	return end, nil
+	return unlock, nil
 }
 
-// reachesVoters reports whether this member is connected to all other voters.
-func (m *Member) reachesVoters() bool {
+// connectedToVoters reports whether this member is connected to all other voters.
+func (m *Member) connectedToVoters() bool {
 	for _, x := range m.samples.last.Load().members {
 		if x.Learner || x.ID == uint64(m.srv.MemberID()) {
 			continue
 		}
-		if !m.reaches(types.ID(x.ID)) {
+		if !m.isConnected(types.ID(x.ID)) {
 			return false
 		}
 	}

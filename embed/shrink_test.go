@@ -99,9 +99,9 @@ func TestReserveOutlastsCompaction(t *testing.T) {
 // A leader's copy of the data replaces the file of a member that was away for long. The copy waits until the file is
 // rewritten, like every caller that asks the server for its database. A file that is renamed later would be the old one
 // again at the next start.
-func TestShrinkKeepsCopiesOut(t *testing.T) {
+func TestDefragExcludesRaftSnapshots(t *testing.T) {
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.QuotaBytes = 16 << 20
 	m := startReady(t, cfg)
 	c := m.Client()

@@ -15,7 +15,7 @@ import (
 // When the network between members swallows all packets, their connections end
 // within seconds, and when it is back they have a quorum at once. Left to TCP
 // they would hang as long again as they were cut.
-func TestEndSilent(t *testing.T) {
+func TestDeadConnectionsAreClosed(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	ms := startCluster(t, 2)

@@ -11,7 +11,7 @@ import (
 
 // Who would rewrite the database's file waits for who copies it before it takes any lock of
 // etcd's, so reads and writes go on; and the other way round.
-func TestCopyAndRewriteWait(t *testing.T) {
+func TestSnapshotAndDefragExcludeEachOther(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		m, err := StartVirtual(t.Context(), Config{Name: "v", Dir: dir})
@@ -62,7 +62,7 @@ func TestCopyAndRewriteWait(t *testing.T) {
 }
 
 // A copy of the database rests no longer once that grows: it would reach its quota.
-func TestGrown(t *testing.T) {
+func TestGrewTooMuch(t *testing.T) {
 	const mib = 1 << 20
 	for _, c := range []struct {
 		was, now, quota int64
@@ -77,7 +77,7 @@ func TestGrown(t *testing.T) {
 		{100 * mib, 101 * mib, -1, false},
 		{100 * mib, 110 * mib, -1, true},
 	} {
-		if got := grown(c.was, c.now, c.quota); got != c.want {
+		if got := grewTooMuch(c.was, c.now, c.quota); got != c.want {
 			t.Errorf("from %d to %d MiB of %d: %v", c.was/mib, c.now/mib, c.quota/mib, got)
 		}
 	}

@@ -17,8 +17,8 @@ import (
 
 func TestSnapshot(t *testing.T) {
 	testenv.Long(t)
-	leaks(t)
-	m := startReady(t, fast(t))
+	checkLeaks(t)
+	m := startReady(t, fastConfig(t))
 	ctx, c := t.Context(), m.Client()
 	big := strings.Repeat("x", 1<<20)
 	for i := range 8 { // what is deleted leaves free pages
@@ -90,7 +90,7 @@ func TestSnapshot(t *testing.T) {
 
 // No damage to a snapshot goes unseen, wherever it is.
 func TestCheckSnapshotDamaged(t *testing.T) {
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	if _, err := m.Client().Put(t.Context(), "k", "v"); err != nil {
 		t.Fatal(err)
 	}
@@ -128,8 +128,8 @@ func TestCheckSnapshotDamaged(t *testing.T) {
 }
 
 // A snapshot leaves room for writes, also one that grows past what it asked for.
-func TestSnapshotLeavesRoom(t *testing.T) {
-	c := fast(t)
+func TestSnapshotLeavesFreeSpace(t *testing.T) {
+	c := fastConfig(t)
 	free, err := memberdir.FreeBytes(c.Dir)
 	if err != nil {
 		t.Fatal(err)

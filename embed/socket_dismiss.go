@@ -18,10 +18,10 @@ import (
 // watches and renewals would stay behind. So the member ends those streams as a broken connection
 // would, and their clients open them again.
 
-var errDismissed = status.Error(codes.Unavailable, "quorate: another member serves this socket now")
+var errDrained = status.Error(codes.Unavailable, "quorate: another member serves this socket now")
 
-// progressWait is how long the end of a watch stream waits for its last progress response.
-const progressWait = time.Second
+// finalProgressTimeout is how long the end of a watch stream waits for its last progress response.
+const finalProgressTimeout = time.Second
 
 // awaitFirstLeader holds back a stream that requires a leader for the time of an election, if the member has only
 // just started. etcd would not have accepted the connection yet, so its clients lose no watch by a restart.
@@ -34,52 +34,52 @@ func (m *Member) awaitFirstLeader(ctx context.Context) {
 	_ = m.awaitQuorum(ctx, nil) // without a leader the stream is refused as usual
 }
 
-// untilDismissed serves a stream of watches or renewals until the channel is closed.
-func untilDismissed(dismissed <-chan struct{}, ss grpc.ServerStream, method string, serve func(grpc.ServerStream) error) error {
+// serveUntilDrained serves a stream of watches or renewals until the channel is closed.
+func serveUntilDrained(drain <-chan struct{}, ss grpc.ServerStream, method string, serve func(grpc.ServerStream) error) error {
 	if method != pb.Watch_Watch_FullMethodName && method != pb.Lease_LeaseKeepAlive_FullMethodName {
 		return serve(ss)
 	}
-	ctx, end := context.WithCancelCause(ss.Context())
-	var bound grpc.ServerStream = &boundStream{ServerStream: ss, ctx: ctx}
-	told := make(chan struct{}, 1)
+	ctx, cancel := context.WithCancelCause(ss.Context())
+	var bound grpc.ServerStream = &contextStream{ServerStream: ss, ctx: ctx}
+	progressSent := make(chan struct{}, 1)
 	if method == pb.Watch_Watch_FullMethodName {
-		w := &leavingWatches{ServerStream: bound, dismissed: dismissed, told: told, requests: make(chan watchRequest)}
+		w := &drainingWatchStream{ServerStream: bound, drain: drain, progressSent: progressSent, requests: make(chan watchRequest)}
 		go w.receive() // ends with the stream, which gRPC ends when this call returns
 		bound = w
 	} else {
-		wait.Signal(told)
+		wait.Signal(progressSent)
 	}
-	var ending sync.WaitGroup
-	ending.Go(func() {
+	var wg sync.WaitGroup
+	wg.Go(func() {
 		select {
-		case <-dismissed:
+		case <-drain:
 		case <-ctx.Done():
 			return
 		}
 		select {
-		case <-told:
-		case <-time.After(progressWait):
+		case <-progressSent:
+		case <-time.After(finalProgressTimeout):
 		case <-ctx.Done():
 		}
-		end(errDismissed)
+		cancel(errDrained)
 	})
 	err := serve(bound)
-	end(nil)
-	ending.Wait()
-	if context.Cause(ctx) == errDismissed {
-		return errDismissed
+	cancel(nil)
+	wg.Wait()
+	if context.Cause(ctx) == errDrained {
+		return errDrained
 	}
 	return err
 }
 
-// leavingWatches is a stream of watches that asks for progress before it is dismissed. Otherwise a
+// drainingWatchStream is a stream of watches that asks for progress before it is dismissed. Otherwise a
 // quiet watch would resume at its last event, which may be compacted.
-type leavingWatches struct {
+type drainingWatchStream struct {
 	grpc.ServerStream
-	dismissed <-chan struct{}
-	asked     bool          // owned by the caller of RecvMsg
-	told      chan struct{} // signals a progress response after the dismissal
-	requests  chan watchRequest
+	drain        <-chan struct{}
+	requested    bool          // owned by the caller of RecvMsg
+	progressSent chan struct{} // signals a progress response after the dismissal
+	requests     chan watchRequest
 }
 
 type watchRequest struct {
@@ -87,7 +87,7 @@ type watchRequest struct {
 	err error
 }
 
-func (w *leavingWatches) receive() {
+func (w *drainingWatchStream) receive() {
 	for {
 		r := watchRequest{WatchRequest: &pb.WatchRequest{}}
 		r.err = w.ServerStream.RecvMsg(r.WatchRequest)
@@ -102,10 +102,10 @@ func (w *leavingWatches) receive() {
 	}
 }
 
-func (w *leavingWatches) RecvMsg(to any) error {
-	dismissed := w.dismissed
-	if w.asked {
-		dismissed = nil
+func (w *drainingWatchStream) RecvMsg(to any) error {
+	drain := w.drain
+	if w.requested {
+		drain = nil
 	}
 	select {
 	case r := <-w.requests:
@@ -113,18 +113,18 @@ func (w *leavingWatches) RecvMsg(to any) error {
 			return r.err
 		}
 		return inprocess.Hand(to, r.WatchRequest)
-	case <-dismissed:
-		w.asked = true
+	case <-drain:
+		w.requested = true
 		return inprocess.Hand(to, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
 	case <-w.Context().Done():
 		return status.FromContextError(w.Context().Err()).Err()
 	}
 }
 
-func (w *leavingWatches) SendMsg(m any) error {
+func (w *drainingWatchStream) SendMsg(m any) error {
 	err := w.ServerStream.SendMsg(m)
-	if r, ok := m.(*pb.WatchResponse); ok && isStreamProgress(r) && isClosed(w.dismissed) {
-		wait.Signal(w.told)
+	if r, ok := m.(*pb.WatchResponse); ok && isStreamProgress(r) && isClosed(w.drain) {
+		wait.Signal(w.progressSent)
 	}
 	return err
 }

@@ -15,13 +15,13 @@ import (
 // A read on the socket that waits for the member is answered by others as soon as they serve the machine.
 func TestSocketReadsMove(t *testing.T) {
 	t.Parallel()
-	u, err := clientslot.NewUplink(&one{dial: remoteSocketOf(t, startReady(t, fast(t)))})
+	u, err := clientslot.NewUplink(&singleRoute{dial: remoteSocketOf(t, startReady(t, fastConfig(t)))})
 	if err != nil {
 		t.Fatal(err)
 	}
 	router := clientslot.New()
 	t.Cleanup(func() { router.Close(); u.Close() })
-	own := fast(t)
+	own := fastConfig(t)
 	own.Socket, own.Meanwhile = filepath.Join(shortDir(t), "s"), router
 	own.InitialCluster = map[string]string{own.Name: own.PeerURL, "b": freeURL(t)} // that one never comes
 	m := start(t, own)
@@ -51,7 +51,7 @@ func TestSocketReadsMove(t *testing.T) {
 func TestSocketWatchAwaitsFirstLeader(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	a, b := fast(t), fast(t)
+	a, b := fastConfig(t), fastConfig(t)
 	a.Socket, b.Name = filepath.Join(shortDir(t), "s"), "b"
 	a.Tick, a.Election = 200*time.Millisecond, 2*time.Second // the watch waits for five such timeouts
 	a.InitialCluster = map[string]string{a.Name: a.PeerURL, b.Name: b.PeerURL}

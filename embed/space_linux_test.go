@@ -21,9 +21,9 @@ func TestGuardCountsInodes(t *testing.T) {
 	dir := t.TempDir()
 	testenv.Mount(t, dir, "size=1g,nr_inodes=1000")
 	g := newSpaceGuard(defaultMinFree, dir)
-	g.look()
-	if g.refusal() != nil {
-		t.Fatalf("with room: %v", g.refusal())
+	g.measure()
+	if g.checkWrite() != nil {
+		t.Fatalf("with room: %v", g.checkWrite())
 	}
 	var files []string
 	for i := 0; ; i++ {
@@ -33,28 +33,28 @@ func TestGuardCountsInodes(t *testing.T) {
 		}
 		files = append(files, name)
 	}
-	g.look()
-	if err := g.refusal(); !errors.Is(err, ErrNoSpace) || !strings.Contains(err.Error(), "df -i") {
+	g.measure()
+	if err := g.checkWrite(); !errors.Is(err, ErrNoSpace) || !strings.Contains(err.Error(), "df -i") {
 		t.Errorf("without inodes: %v", err)
 	}
-	if err := checkFresh(Config{Dir: dir}); !errors.Is(err, ErrNoSpace) || !strings.Contains(err.Error(), "df -i") {
+	if err := checkInitialSpace(Config{Dir: dir}); !errors.Is(err, ErrNoSpace) || !strings.Contains(err.Error(), "df -i") {
 		t.Errorf("a new member: %v", err)
 	}
-	if err := classify("failed to save snapshot", syscall.ENOSPC, dir); !strings.Contains(err.Error(), "df -i") {
+	if err := classifyFatal("failed to save snapshot", syscall.ENOSPC, dir); !strings.Contains(err.Error(), "df -i") {
 		t.Errorf("a member that dies of it: %v", err)
 	}
 	for _, f := range files[:100] {
 		os.Remove(f)
 	}
-	g.look()
-	if g.refusal() == nil {
+	g.measure()
+	if g.checkWrite() == nil {
 		t.Error("writes go on with 100 free: they would stop again at once")
 	}
 	for _, f := range files[100:200] {
 		os.Remove(f)
 	}
-	g.look()
-	if g.refusal() != nil {
-		t.Errorf("with room again: %v", g.refusal())
+	g.measure()
+	if g.checkWrite() != nil {
+		t.Errorf("with room again: %v", g.checkWrite())
 	}
 }

@@ -13,12 +13,12 @@ import (
 )
 
 // The copy of a pair has room, and its only voter has none.
-func TestCopySparesItsVoter(t *testing.T) {
+func TestLearnerRespectsVoterDiskSpace(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
 	ctx := t.Context()
-	c := fast(t)
-	j := fast(t)
+	c := fastConfig(t)
+	j := fastConfig(t)
 	c.MinFreeBytes = 1 << 60
 	voter := start(t, c)
 	waitFor(t, "ready", voter.Ready())
@@ -41,7 +41,7 @@ func TestCopySparesItsVoter(t *testing.T) {
 }
 
 // Of three voters one may be nearly full. With two, or with one beside a stopped one, writes that add are refused.
-func TestRoomForMajority(t *testing.T) {
+func TestWritesNeedMajorityWithSpace(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)
 	configs := map[string]embed.Config{}

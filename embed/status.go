@@ -56,17 +56,17 @@ func (m *Member) Status() Status {
 		ID: uint64(m.srv.MemberID()), ClusterID: uint64(m.srv.Cluster().ID()),
 		Leader: uint64(m.srv.Leader()), Term: m.srv.Term(),
 		Applied: m.srv.AppliedIndex(), Committed: m.srv.CommittedIndex(),
-		Quota: max(0, m.quota()), FreeBytes: m.guard.free.Load(), FreeFiles: m.guard.files.Load(), SpaceLow: m.guard.low.Load(),
+		Quota: max(0, m.quota()), FreeBytes: m.guard.free.Load(), FreeFiles: m.guard.freeInodes.Load(), SpaceLow: m.guard.low.Load(),
 		Version: version.Version, Untested: m.untested(),
 	}
-	if low := m.guard.voters.Load(); low != nil {
+	if low := m.guard.lowVoters.Load(); low != nil {
 		s.LowVoters = slices.Clone(low.ids)
 		s.VoterSpaceLow = slices.ContainsFunc(low.ids, func(id uint64) bool { return id != s.ID })
 	}
-	if at := m.samples.last.Load(); at != nil {
-		s.DBSize, s.DBInUse, s.Learner, s.Alarms = at.dbSize, at.dbInUse, at.learner, slices.Clone(at.alarms)
+	if sample := m.samples.last.Load(); sample != nil {
+		s.DBSize, s.DBInUse, s.Learner, s.Alarms = sample.dbSize, sample.dbInUse, sample.learner, slices.Clone(sample.alarms)
 		full := pb.AlarmType_NOSPACE.String()
-		if !at.ready {
+		if !sample.ready {
 			s.Alarms = slices.DeleteFunc(s.Alarms, func(alarm string) bool { return alarm == full })
 		} else if !slices.Contains(s.Alarms, full) && m.gates.Quota.Full(inprocess.Sizes{File: s.DBSize, InUse: s.DBInUse, Quota: s.Quota}) {
 			s.Alarms = append(s.Alarms, full)
@@ -78,11 +78,11 @@ func (m *Member) Status() Status {
 // Members returns this member's copy of the member list, sorted by ID. It never
 // blocks.
 func (m *Member) Members() []MemberInfo {
-	at := m.samples.last.Load()
-	if at == nil {
+	sample := m.samples.last.Load()
+	if sample == nil {
 		return nil
 	}
-	out := slices.Clone(at.members)
+	out := slices.Clone(sample.members)
 	for i := range out {
 		out[i].PeerURLs = slices.Clone(out[i].PeerURLs)
 	}
@@ -98,7 +98,7 @@ func (m *Member) Load() Load {
 	// A follower names a leader that has gone for a while. Writes then wait for that leader, and not for load.
 	// After an outage the waiting writes arrive all at once, also if this member has become the leader meanwhile.
 	follows := m.srv.Leader() != m.srv.MemberID()
-	if m.quorumChecker.justBack() || (follows && m.quorumChecker.feelsOutage(m.cfg.Election)) {
+	if m.quorumChecker.isRecovering() || (follows && m.quorumChecker.inOutage(m.cfg.Election)) {
 		l.Overloaded = false
 	}
 	return l
@@ -113,7 +113,7 @@ func (m *Member) LeaderChanged() <-chan struct{} { return m.srv.LeaderChangedNot
 // PeerLost gets a value when a connection to another member broke: that member's process
 // ended, or the network failed. This is the earliest sign of either fault. Only one
 // goroutine may read the channel.
-func (m *Member) PeerLost() <-chan struct{} { return m.lost }
+func (m *Member) PeerLost() <-chan struct{} { return m.peerLost }
 
 // CheckCorruption compares this member's data with the others'. It needs a quorum.
 // The error wraps ErrDamaged if this member differs. If the member ends before the
@@ -132,8 +132,8 @@ func (m *Member) CheckCorruption() error {
 			return failure.Damaged("a comparison with the other members failed: "+err.Error(), err)
 		}
 		return nil
-	case <-m.life.Done():
-		return context.Cause(m.life)
+	case <-m.ctx.Done():
+		return context.Cause(m.ctx)
 	}
 }
 
@@ -153,7 +153,7 @@ func (m *Member) SetPeerURL(ctx context.Context, url string) error {
 	if err != nil {
 		return fmt.Errorf("set peer URL: %w", err)
 	}
-	m.samples.look()
+	m.samples.refresh()
 	return nil
 }
 
@@ -161,11 +161,11 @@ func (m *Member) SetPeerURL(ctx context.Context, url string) error {
 // wait. etcd may hold these locks for long, while it defragments or waits for a
 // disk.
 type sampler struct {
-	s    *etcdserver.EtcdServer
-	last atomic.Pointer[sampled]
+	srv  *etcdserver.EtcdServer
+	last atomic.Pointer[statusSample]
 }
 
-type sampled struct {
+type statusSample struct {
 	ready           bool // the member had caught up; else the sizes and alarms are those of its old data
 	dbSize, dbInUse int64
 	learner         bool
@@ -174,7 +174,7 @@ type sampled struct {
 	applied         uint64 // read before members
 }
 
-func (s *sampled) voters() (n int) {
+func (s *statusSample) voterCount() (n int) {
 	for _, x := range s.members {
 		if !x.Learner {
 			n++
@@ -183,33 +183,35 @@ func (s *sampled) voters() (n int) {
 	return n
 }
 
-func (s *sampled) corrupt() bool { return slices.Contains(s.alarms, pb.AlarmType_CORRUPT.String()) }
+func (s *statusSample) hasCorruptAlarm() bool {
+	return slices.Contains(s.alarms, pb.AlarmType_CORRUPT.String())
+}
 
 func newSampler(s *etcdserver.EtcdServer) *sampler {
-	p := &sampler{s: s}
-	p.last.Store(&sampled{alarms: p.alarms()})
-	p.look()
+	p := &sampler{srv: s}
+	p.last.Store(&statusSample{alarms: p.alarms()})
+	p.refresh()
 	return p
 }
 
-func (p *sampler) look() {
-	ready := isClosed(p.s.ReadyNotify())
-	be := p.s.Backend()
-	at := &sampled{ready: ready, dbSize: be.Size(), dbInUse: be.SizeInUse(), alarms: p.last.Load().alarms, applied: p.s.AppliedIndex()}
+func (s *sampler) refresh() {
+	ready := isClosed(s.srv.ReadyNotify())
+	be := s.srv.Backend()
+	sample := &statusSample{ready: ready, dbSize: be.Size(), dbInUse: be.SizeInUse(), alarms: s.last.Load().alarms, applied: s.srv.AppliedIndex()}
 	if ready { // before that, the member replays alarms that may have been lifted long ago
-		at.alarms = p.alarms()
+		sample.alarms = s.alarms()
 	}
-	at.members = infos(p.s.Cluster().Members())
-	if self := entry(at.members, uint64(p.s.MemberID())); self != nil {
+	sample.members = toMemberInfos(s.srv.Cluster().Members())
+	if self := findMember(sample.members, uint64(s.srv.MemberID())); self != nil {
 		// Do not call Server.IsLearner: it panics while the member is not yet in its
 		// own list, which lasts until the log is replayed.
-		at.learner = self.Learner
+		sample.learner = self.Learner
 	}
-	p.last.Store(at)
+	s.last.Store(sample)
 }
 
-func (p *sampler) alarms() (names []string) {
-	for _, a := range p.s.Alarms() {
+func (s *sampler) alarms() (names []string) {
+	for _, a := range s.srv.Alarms() {
 		if a.Alarm != pb.AlarmType_NONE && !slices.Contains(names, a.Alarm.String()) {
 			names = append(names, a.Alarm.String())
 		}
@@ -218,26 +220,26 @@ func (p *sampler) alarms() (names []string) {
 	return names
 }
 
-// sampleEvery is the interval between two samples. A disk that fills at 100 MB/s
+// sampleInterval is the interval between two samples. A disk that fills at 100 MB/s
 // loses less than the default MinFreeBytes in this time.
-const sampleEvery = time.Second
+const sampleInterval = time.Second
 
-func (m *Member) sample() {
-	t := time.NewTicker(sampleEvery)
+func (m *Member) runSampler() {
+	t := time.NewTicker(sampleInterval)
 	defer t.Stop()
 	ready := m.srv.ReadyNotify()
 	for {
-		m.gates.Quota.SawCorrupt.Store(m.samples.last.Load().corrupt())
+		m.gates.Quota.SawCorrupt.Store(m.samples.last.Load().hasCorruptAlarm())
 		select {
-		case <-m.life.Done():
+		case <-m.ctx.Done():
 			return
 		case <-ready:
 			ready = nil
 		case <-t.C:
-			m.guard.look()
+			m.guard.measure()
 		}
-		m.fillSnapshot()
-		m.samples.look()
+		m.ensureRaftSnapshot()
+		m.samples.refresh()
 	}
 }
 

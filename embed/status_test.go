@@ -20,7 +20,7 @@ import (
 
 func TestStatus(t *testing.T) {
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.MinFreeBytes = 1
 	m := startReady(t, cfg)
 	c, ctx := m.Client(), t.Context()
@@ -53,7 +53,7 @@ func TestStatus(t *testing.T) {
 // A database past its quota refuses writes, and shows that until it has room again.
 func TestQuota(t *testing.T) {
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.QuotaBytes = 1 << 20
 	m := startReady(t, cfg)
 	c, ctx := m.Client(), t.Context()
@@ -83,7 +83,7 @@ func TestQuota(t *testing.T) {
 func TestQuotaOfEtcdConfig(t *testing.T) {
 	t.Parallel()
 	for set, want := range map[int64]int64{0: 2 << 30, -1: 0, 1 << 30: 1 << 30} {
-		cfg := fast(t)
+		cfg := fastConfig(t)
 		cfg.EtcdConfig = func(e *embed.EtcdConfig) { e.QuotaBackendBytes = set }
 		m := startReady(t, cfg)
 		if got := m.Status().Quota; got != want {

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// watchFate waits for the event that ends the member.
-func (m *Member) watchFate() {
+// supervise waits for the event that ends the member.
+func (m *Member) supervise() {
 	var listeners, port <-chan error
 	if m.etcd != nil {
 		listeners, port = m.etcd.Err(), m.port.Failed
@@ -22,15 +22,15 @@ func (m *Member) watchFate() {
 		case <-m.stopping:
 			select {
 			case <-m.done:
-			case <-m.last.said: // etcd had a fatal error during the stop
-				m.die(m.last.err)
+			case <-m.fatal.fired: // etcd had a fatal error during the stop
+				m.die(m.fatal.err)
 			}
 			return
-		case <-m.last.said:
-			m.die(m.last.err)
+		case <-m.fatal.fired:
+			m.die(m.fatal.err)
 			return
 		case <-m.srv.StoppingNotify(): // etcd now waits for open calls, which end only with the member
-			m.stoppedItself()
+			m.handleServerExit()
 			return
 		case err := <-port:
 			m.fail(problem.RefuseCause(ErrFatal, err, "raft-port", "the other members can no longer connect to this one", err.Error(), "restart the process"))
@@ -49,14 +49,14 @@ func (m *Member) watchFate() {
 	}
 }
 
-// stoppedItself handles an etcd server that stopped without a call of Stop. The
+// handleServerExit handles an etcd server that stopped without a call of Stop. The
 // server does that when it learns that it is no longer a member.
-func (m *Member) stoppedItself() {
+func (m *Member) handleServerExit() {
 	if m.isStopping() {
 		return
 	}
 	if m.isDead() {
-		m.die(m.last.err)
+		m.die(m.fatal.err)
 		return
 	}
 	err := problem.Refuse(ErrFatal, "member-died", "the member stopped unexpectedly", "the etcd server exited", "restart the process; etcd's log has the reason")
@@ -71,11 +71,11 @@ func (m *Member) stoppedItself() {
 func (m *Member) fail(err error) {
 	m.finish(err)
 	m.closeEtcd()
-	m.tellFatal(err)
+	m.notifyFatal(err)
 	select {
-	case <-m.closed:
-	case <-m.last.said: // etcd had a fatal error while closing
-		m.markDead(m.last.err)
+	case <-m.etcdClosed:
+	case <-m.fatal.fired: // etcd had a fatal error while closing
+		m.markDead(m.fatal.err)
 	}
 }
 
@@ -87,36 +87,36 @@ func (m *Member) die(err error) {
 	// otherwise go on sending heartbeats but serve no request.
 	go m.srv.PauseSending()
 	m.closeEtcd()
-	m.tellFatal(err)
+	m.notifyFatal(err)
 }
 
 // finish announces the member's end: Done is closed, and calls in flight return err.
 func (m *Member) finish(err error) {
-	m.doneOne.Do(func() {
+	m.doneOnce.Do(func() {
 		m.err = err
 		level := slog.LevelError
 		if m.cfg.Governed != nil && errors.Is(err, ErrRemoved) { // only the program removes members, so this is no fault
 			level = slog.LevelInfo
 		}
 		m.log.Log(context.Background(), level, "member exited", "member", m.cfg.Name, "error", err)
-		m.end(err)
+		m.cancel(err)
 		close(m.done)
 	})
 }
 
-func (m *Member) tellFatal(err error) {
+func (m *Member) notifyFatal(err error) {
 	if m.cfg.OnFatal != nil {
-		m.tellOne.Do(func() { m.cfg.OnFatal(err) })
+		m.onFatalOnce.Do(func() { m.cfg.OnFatal(err) })
 	}
 }
 
-// reportEnd reports the cause before etcd's panic ends the process.
-func (m *Member) reportEnd(err error) {
+// reportCrash reports the cause before etcd's panic ends the process.
+func (m *Member) reportCrash(err error) {
 	if p, ok := errors.AsType[*problem.Error](err); ok {
 		err = &problem.Error{Problem: p.Problem, Err: errors.Join(err, ErrRestartProcess)}
 	}
 	m.finish(err)
-	m.tellFatal(err)
+	m.notifyFatal(err)
 }
 
 // closeEtcd closes the server, then etcd's listeners, without waiting. In this
@@ -124,12 +124,12 @@ func (m *Member) reportEnd(err error) {
 // seconds for open streams, and for ever on a member that was never ready
 // (etcd#9533).
 func (m *Member) closeEtcd() {
-	m.closeEtcdOne.Do(func() {
+	m.closeEtcdOnce.Do(func() {
 		go func() {
-			defer close(m.closed)
+			defer close(m.etcdClosed)
 			m.socket.close()
 			m.stopServer()
-			m.socket.hangUp()
+			m.socket.stopServer()
 			if m.etcd != nil {
 				m.port.Close()
 				m.etcd.Close()
@@ -144,10 +144,10 @@ func (m *Member) closeEtcd() {
 // itself would wait for two election timeouts plus five seconds. A pending transfer
 // ends with the server.
 func (m *Member) stopServer() {
-	handed := make(chan struct{})
+	transferred := make(chan struct{})
 	go func() {
-		defer close(handed)
-		if m.abrupt.Load() {
+		defer close(transferred)
+		if m.skipTransfer.Load() {
 			return
 		}
 		if err := m.srv.TryTransferLeadershipOnShutdown(); err != nil {
@@ -157,11 +157,11 @@ func (m *Member) stopServer() {
 	t := time.NewTimer(m.cfg.Election)
 	defer t.Stop()
 	select {
-	case <-handed:
+	case <-transferred:
 	case <-t.C:
 	}
 	m.srv.HardStop()
-	<-handed
+	<-transferred
 }
 
 // Stop stops the member and keeps its membership and data. It ends calls in
@@ -173,18 +173,18 @@ func (m *Member) stopServer() {
 // error as Err. If ctx ends first, the error wraps the cause of ctx. A member
 // that died leaves goroutines behind.
 func (m *Member) Stop(ctx context.Context) error {
-	m.stopOne.Do(func() { close(m.stopping) })
-	m.end(ErrStopped)
+	m.stopOnce.Do(func() { close(m.stopping) })
+	m.cancel(ErrStopped)
 	go m.closeAll()
 
 	var timeout <-chan time.Time
-	said := m.last.said
+	fatal := m.fatal.fired
 	for {
 		select {
-		case <-m.ended:
+		case <-m.allClosed:
 			return m.Err()
-		case <-said:
-			said = nil
+		case <-fatal:
+			fatal = nil
 			t := time.NewTimer(inprocess.DeadTimeout)
 			defer t.Stop()
 			timeout = t.C
@@ -199,28 +199,28 @@ func (m *Member) Stop(ctx context.Context) error {
 // Abandon is like Stop, but does not transfer leadership: the other members
 // must detect the loss, as they do when a process is killed. It is for tests.
 func (m *Member) Abandon(ctx context.Context) error {
-	m.abrupt.Store(true)
+	m.skipTransfer.Store(true)
 	return m.Stop(ctx)
 }
 
 // closeAll closes the client, the socket and etcd, in that order, and then unlocks
 // the directories. It does not return if a goroutine that it waits for is held.
 func (m *Member) closeAll() {
-	m.closeOne.Do(func() {
+	m.closeOnce.Do(func() {
 		m.client.Close()
 		m.socket.close()
 		m.closeEtcd()
 		m.tasks.Wait()
-		<-m.closed
+		<-m.etcdClosed
 		if !m.isDead() {
 			m.locks.unlock()
 		}
-		m.doneOne.Do(func() { close(m.done) })
-		close(m.ended)
+		m.doneOnce.Do(func() { close(m.done) })
+		close(m.allClosed)
 	})
 }
 
 func (m *Member) isStopping() bool { return isClosed(m.stopping) }
 
 // isDead reports whether etcd had a fatal error, so that fatalHook holds one of its goroutines.
-func (m *Member) isDead() bool { return isClosed(m.last.said) }
+func (m *Member) isDead() bool { return isClosed(m.fatal.fired) }

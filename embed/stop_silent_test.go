@@ -53,9 +53,9 @@ func stopsDespite(t *testing.T, c net.Conn, stop func()) {
 	}
 }
 
-func TestStopWithSilentGuest(t *testing.T) {
+func TestStopWithSilentRemoteClient(t *testing.T) {
 	t.Parallel()
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	c, err := remoteSocketOf(t, m)(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -65,7 +65,7 @@ func TestStopWithSilentGuest(t *testing.T) {
 
 func TestStopWithSilentSocket(t *testing.T) {
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.Socket = filepath.Join(shortDir(t), "s")
 	m := startReady(t, cfg)
 	connectUnix(t, cfg.Socket) // this client does not even show which protocol it speaks
@@ -81,7 +81,7 @@ func TestStopWithSilentRelay(t *testing.T) {
 
 func TestStopWithSilentApplication(t *testing.T) {
 	t.Parallel()
-	m, l := startReady(t, fast(t)), listenUnix(t)
+	m, l := startReady(t, fastConfig(t)), listenUnix(t)
 	w, err := appwall.New(appwall.Config{Name: "shop", Quota: 1 << 20, Store: m.Client().ActiveConnection(), Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

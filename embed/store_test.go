@@ -15,10 +15,10 @@ import (
 )
 
 // A server that ends by itself, as that of a member that was removed, closes its store under
-// nobody: etcd would end the process of who reads then.
+// refuseRemoval: etcd would end the process of who reads then.
 func TestReadsWhileServerEnds(t *testing.T) {
-	leaks(t)
-	m, err := embed.Start(t.Context(), fast(t))
+	checkLeaks(t)
+	m, err := embed.Start(t.Context(), fastConfig(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestReadsWhileServerEnds(t *testing.T) {
 // stopped, does not keep the member from ending.
 func TestStopWhileSnapshotIsSent(t *testing.T) {
 	t.Parallel()
-	cfg := fast(t)
+	cfg := fastConfig(t)
 	cfg.Socket = shortDir(t) + "/s"
 	m := startReady(t, cfg)
 	for i := range 32 { // more than is on its way unasked

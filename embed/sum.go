@@ -22,21 +22,21 @@ import (
 // etcd's own hash covers the history too, so it depends on when a member has compacted. It also blocks all writes while
 // it reads. Sum covers the keys and values at one revision, and reads them in short bursts.
 const (
-	sumKeys  = 1000
-	sumBytes = 4 << 20
+	checksumBatchKeys  = 1000
+	checksumBatchBytes = 4 << 20
 
-	sumShort = 1 // the sum of data that lacks the revision
+	checksumFutureRev = 1 // the sum of data that lacks the revision
 )
 
-// witness orders the copies from the leader with the writes of the witness file; see [memberdir.Dir.Witness].
-type witness struct {
-	mu      sync.Mutex
-	changes uint64 // how often a copy has begun or ended
-	copying int
-	summed  uint64 // changes when Sum last began, plus one; 0 if Agreed has nothing to do
+// witnessState orders the copies from the leader with the writes of the witness file; see [memberdir.Dir.Witness].
+type witnessState struct {
+	mu         sync.Mutex
+	generation uint64 // how often a copy has begun or ended
+	receiving  int
+	checkedGen uint64 // changes when Sum last began, plus one; 0 if Agreed has nothing to do
 
-	copied   int64  // the first revision that the member was seen to have since its start, or since its last copy
-	copiedAt uint64 // changes at that time, plus one
+	snapshotRev int64  // the first revision that the member was seen to have since its start, or since its last copy
+	snapshotGen uint64 // changes at that time, plus one
 }
 
 // A Checked is what [Member.Check] has found.
@@ -71,67 +71,67 @@ func (m *Member) Check(ctx context.Context, revision int64) (c Checked, err erro
 	}
 	w := &m.witness
 	w.mu.Lock()
-	began := w.changes
-	w.summed = 0
+	generation := w.generation
+	w.checkedGen = 0
 	w.mu.Unlock()
 
 	// etcd counts an entry as committed before it changes the data, and as applied afterwards.
 	c.From = m.srv.AppliedIndex()
 	c.Revision = m.Revision()
 	c.To = max(m.srv.CommittedIndex(), m.srv.AppliedIndex())
-	c.Sum, err = m.sum(ctx, revision)
+	c.Sum, err = m.checksum(ctx, revision)
 
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.copiedAt != began+1 {
-		w.copiedAt = began + 1
-		w.copied = c.Revision
+	if w.snapshotGen != generation+1 {
+		w.snapshotGen = generation + 1
+		w.snapshotRev = c.Revision
 	}
 	c.Witness = m.cfg.dir().Witness()
 	if !c.Witness {
-		c.Copied = w.copied
+		c.Copied = w.snapshotRev
 	}
-	coversCopy := w.copying == 0 && revision >= c.Copied
-	if err == nil && coversCopy {
-		w.summed = began + 1
+	coversSnapshot := w.receiving == 0 && revision >= c.Copied
+	if err == nil && coversSnapshot {
+		w.checkedGen = generation + 1
 	}
 	return c, err
 }
 
-func (m *Member) sum(ctx context.Context, revision int64) (_ uint64, err error) {
+func (m *Member) checksum(ctx context.Context, revision int64) (_ uint64, err error) {
 	m.cfg.dir().ReadAhead(ctx, nil)
 
 	// The reader has its own goroutine, since etcd holds that for ever if it finds damage.
 	result := make(chan error, 1)
 	h := crc32.New(crc32.MakeTable(crc32.Castagnoli))
-	m.srv.GoAttach(func() { result <- m.readAll(ctx, revision, h) })
+	m.srv.GoAttach(func() { result <- m.hashKeys(ctx, revision, h) })
 	select {
 	case err = <-result:
-	case <-m.life.Done():
-		return 0, context.Cause(m.life)
+	case <-m.ctx.Done():
+		return 0, context.Cause(m.ctx)
 	}
 	switch {
 	case errors.Is(err, mvcc.ErrFutureRev): // it has applied the same entries, with another result
-		return sumShort, nil
+		return checksumFutureRev, nil
 	case err != nil:
 		return 0, fmt.Errorf("read the data at revision %d: %w", revision, err)
 	}
 	return 1<<32 | uint64(h.Sum32()), nil
 }
 
-func (m *Member) readAll(ctx context.Context, revision int64, h hash.Hash) (err error) {
+func (m *Member) hashKeys(ctx context.Context, revision int64, h hash.Hash) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	for from := []byte{0}; from != nil && err == nil; {
-		var damage any
+		var panicked any
 		func() {
-			defer func() { damage = recover() }()
-			from, err = m.readSome(ctx, revision, from, h)
+			defer func() { panicked = recover() }()
+			from, err = m.hashBatch(ctx, revision, from, h)
 		}()
-		if damage != nil {
-			m.zap().Fatal(unreadableDB, zap.Any("panic", damage))
+		if panicked != nil {
+			m.etcdLogger().Fatal(unreadableDB, zap.Any("panic", panicked))
 		}
 		if err == nil {
-			err = errors.Join(ctx.Err(), m.life.Err())
+			err = errors.Join(ctx.Err(), m.ctx.Err())
 		}
 	}
 	return err
@@ -140,30 +140,30 @@ func (m *Member) readAll(ctx context.Context, revision int64, h hash.Hash) (err 
 // unreadableDB is the message with which a member dies if a page of its database is damaged.
 const unreadableDB = "failed to read the database"
 
-// diesOfPanic ends the member after a call has panicked in the store.
-func (m *Member) diesOfPanic(p any) {
-	m.last.say(classify(unreadableDB, fmt.Errorf("%v", p), m.last.dir))
+// onStorePanic ends the member after a call has panicked in the store.
+func (m *Member) onStorePanic(p any) {
+	m.fatal.record(classifyFatal(unreadableDB, fmt.Errorf("%v", p), m.fatal.dir))
 }
 
 // readStore reads keys for one of the member's own goroutines. A damaged page ends the member, as in a caller's read.
 func (m *Member) readStore(key, end []byte, o mvcc.RangeOptions) (*mvcc.RangeResult, error) {
-	return inprocess.Call(m.life, m.caller(), func(ctx context.Context) (*mvcc.RangeResult, error) {
+	return inprocess.Call(m.ctx, m.caller(), func(ctx context.Context) (*mvcc.RangeResult, error) {
 		return m.srv.KV().Range(ctx, key, end, o)
 	})
 }
 
-// readSome adds the keys that begin at from to h. It returns the next key, or nil after the last.
-func (m *Member) readSome(ctx context.Context, revision int64, from []byte, h hash.Hash) ([]byte, error) {
+// hashBatch adds the keys that begin at from to h. It returns the next key, or nil after the last.
+func (m *Member) hashBatch(ctx context.Context, revision int64, from []byte, h hash.Hash) ([]byte, error) {
 	txn := m.srv.KV().Read(mvcc.ConcurrentReadTxMode, traceutil.TODO())
 	defer txn.End()
-	keys, err := txn.Range(ctx, from, []byte{}, mvcc.RangeOptions{Rev: revision, Limit: sumKeys + 1, FastKeysOnly: true})
+	keys, err := txn.Range(ctx, from, []byte{}, mvcc.RangeOptions{Rev: revision, Limit: checksumBatchKeys + 1, FastKeysOnly: true})
 	if err != nil {
 		return nil, err
 	}
 	var head []byte
 	read := 0
 	for i, key := range keys.KVs {
-		if i == sumKeys || read >= sumBytes {
+		if i == checksumBatchKeys || read >= checksumBatchBytes {
 			return key.Key, nil
 		}
 		one, err := txn.Range(ctx, key.Key, nil, mvcc.RangeOptions{Rev: revision})
@@ -189,42 +189,42 @@ func (m *Member) Agreed() {
 	w := &m.witness
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.summed == w.changes+1 && !m.cfg.dir().Witness() {
-		m.noteWitness()
+	if w.checkedGen == w.generation+1 && !m.cfg.dir().Witness() {
+		m.recordWitness()
 	}
-	w.summed = 0
+	w.checkedGen = 0
 }
 
-func (m *Member) noteWitness() {
+func (m *Member) recordWitness() {
 	if err := m.cfg.dir().NoteWitness(); err != nil {
 		m.log.Warn("record that the data is not from a raft snapshot", "err", err)
 	}
 }
 
-// beforeCopies wraps the handler of the raft port. A copy from the leader replaces all data, so Config.BeforeCopy
+// snapshotHandler wraps the handler of the raft port. A copy from the leader replaces all data, so Config.BeforeCopy
 // may stop the member first.
-func (m *Member) beforeCopies(h http.Handler) http.Handler {
+func (m *Member) snapshotHandler(h http.Handler) http.Handler {
 	w := &m.witness
 	count := func(n int) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.changes++
-		w.copying += n
+		w.generation++
+		w.receiving += n
 	}
-	return http.HandlerFunc(func(out http.ResponseWriter, q *http.Request) {
-		if q.URL.Path != rafthttp.RaftSnapshotPrefix {
-			h.ServeHTTP(out, q)
+	return http.HandlerFunc(func(out http.ResponseWriter, req *http.Request) {
+		if req.URL.Path != rafthttp.RaftSnapshotPrefix {
+			h.ServeHTTP(out, req)
 			return
 		}
-		if m.refusesCopy(out, q) {
+		if m.maybeRejectSnapshot(out, req) {
 			return
 		}
 		if m.cfg.BeforeCopy != nil && m.srv.AppliedIndex() > 0 {
-			m.cfg.BeforeCopy(m.life)
+			m.cfg.BeforeCopy(m.ctx)
 		}
 		count(1)
 		defer count(-1)
-		err := m.life.Err()
+		err := m.ctx.Err()
 		if err == nil {
 			err = m.cfg.dir().ForgetWitness()
 		}
@@ -232,6 +232,6 @@ func (m *Member) beforeCopies(h http.Handler) http.Handler {
 			http.Error(out, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
-		h.ServeHTTP(out, q)
+		h.ServeHTTP(out, req)
 	})
 }

@@ -216,7 +216,7 @@ var rows = map[string]row{
 		is: embed.ErrPortInUse, exit: 1,
 		what: []string{"http://127.0.0.1:", "is in use"}, why: []string{"bind"}, do: []string{"ss -lptn"},
 	},
-	"no file left to open at the raft port": {play: unheard},
+	"no file left to open at the raft port": {play: acceptWithoutDescriptors},
 	"no file left to open for a while":      {play: outOfFiles},
 	"no file left to open at the start": {
 		play: withoutFiles,
@@ -312,7 +312,7 @@ var rows = map[string]row{
 
 // helpers are other processes that rows need.
 var helpers = map[string]func(dir string){
-	"manners":  manners,
+	"manners":  checkHostSideEffects,
 	"families": families,
 	"hold": func(dir string) {
 		c := config(dir)

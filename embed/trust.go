@@ -12,11 +12,11 @@ var errFixedTrust = errors.New("embed: this version of etcd cannot change its CA
 // tenth of a second. Set cut if an authority was removed. After an error, the member must be restarted to
 // trust the right authorities.
 func (m *Member) Retrust(cut bool) error {
-	if _, ok := m.streams(); !ok || m.port == nil {
+	if _, ok := m.streamBodies(); !ok || m.port == nil {
 		return errFixedTrust
 	}
 	return m.port.Retrust(cut, func() []io.Closer {
-		bodies, _ := m.streams()
+		bodies, _ := m.streamBodies()
 		return bodies
 	})
 }
@@ -28,8 +28,8 @@ func (m *Member) routeStreams() {
 	}
 }
 
-// streams returns the bodies from which etcd reads the messages of all other members; see private.StreamBodies.
-func (m *Member) streams() (all []io.Closer, ok bool) {
+// streamBodies returns the bodies from which etcd reads the messages of all other members; see private.StreamBodies.
+func (m *Member) streamBodies() (all []io.Closer, ok bool) {
 	for _, x := range m.Members() {
 		bodies, ok := m.private.StreamBodies(x.ID)
 		if !ok {

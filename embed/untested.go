@@ -22,19 +22,19 @@ type UntestedEtcd struct {
 
 // untested returns nil if the member lacks nothing.
 func (m *Member) untested() *UntestedEtcd {
-	if len(m.missing) == 0 {
+	if len(m.missingFields) == 0 {
 		return nil
 	}
-	return &UntestedEtcd{Missing: slices.Clone(m.missing), LocksAtRisk: !m.private.GuardsLeases(), Tested: etcdpatch.Tested}
+	return &UntestedEtcd{Missing: slices.Clone(m.missingFields), LocksAtRisk: !m.private.CanGuardLeases(), Tested: etcdpatch.TestedVersion}
 }
 
 // checkEtcd refuses an etcd with which two processes could hold one lock. Some fields can be found only in
 // a server that has started, so it cannot be called earlier.
 func (m *Member) checkEtcd() error {
-	if m.private.GuardsLeases() || m.cfg.AllowUntestedEtcd {
+	if m.private.CanGuardLeases() || m.cfg.AllowUntestedEtcd {
 		return nil
 	}
 	return problem.Refuse(ErrConfig, "etcd-untested", fmt.Sprintf("this program is linked with etcd %s, in which locks are not safe", version.Version),
-		"a leader that was paused could expire leases early, since this library cannot find "+strings.Join(m.missing, "; "),
-		"build the program with the tested version: go get go.etcd.io/etcd/server/v3@v"+etcdpatch.Tested+" go.etcd.io/etcd/api/v3@v"+etcdpatch.Tested+"; to accept the risk, set Config.AllowUntestedEtcd")
+		"a leader that was paused could expire leases early, since this library cannot find "+strings.Join(m.missingFields, "; "),
+		"build the program with the tested version: go get go.etcd.io/etcd/server/v3@v"+etcdpatch.TestedVersion+" go.etcd.io/etcd/api/v3@v"+etcdpatch.TestedVersion+"; to accept the risk, set Config.AllowUntestedEtcd")
 }

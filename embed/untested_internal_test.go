@@ -18,8 +18,8 @@ import (
 // Start refuses an etcd that lacks a field on which locks depend. Any other lack shows in the status.
 func TestUntestedEtcd(t *testing.T) {
 	t.Parallel()
-	if version.Version != etcdpatch.Tested {
-		t.Errorf("the tests run with etcd %s, but messages recommend %s", version.Version, etcdpatch.Tested)
+	if version.Version != etcdpatch.TestedVersion {
+		t.Errorf("the tests run with etcd %s, but messages recommend %s", version.Version, etcdpatch.TestedVersion)
 	}
 	port, release, err := listen.ReservePorts(1)
 	if err != nil {
@@ -50,7 +50,7 @@ func TestUntestedEtcd(t *testing.T) {
 				m.Stop(context.Background())
 				t.Fatalf("the member starts without %s", c.field)
 			}
-			if !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), c.field) || !strings.Contains(err.Error(), "@v"+etcdpatch.Tested) {
+			if !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), c.field) || !strings.Contains(err.Error(), "@v"+etcdpatch.TestedVersion) {
 				t.Errorf("without %s: %v", c.field, err)
 			}
 			cfg.AllowUntestedEtcd = true

@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// virtually runs f with a fresh virtual member in a bubble of its own.
-func virtually(t *testing.T, f func(t *testing.T, m *embed.Member)) {
+// withVirtualMember runs f with a fresh virtual member in a bubble of its own.
+func withVirtualMember(t *testing.T, f func(t *testing.T, m *embed.Member)) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		m, err := embed.StartVirtual(t.Context(), embed.Config{Name: "v", Dir: dir})
@@ -38,7 +38,7 @@ func TestVirtualLeases(t *testing.T) {
 	began := time.Now()
 	var virtual time.Duration
 	for range 100 {
-		virtually(t, func(t *testing.T, m *embed.Member) {
+		withVirtualMember(t, func(t *testing.T, m *embed.Member) {
 			c := m.Client()
 			ctx := t.Context()
 			start := time.Now()
@@ -115,7 +115,7 @@ func TestVirtualChurnStaysUnderQuota(t *testing.T) {
 // Thirty seconds of history are there, forty-five are not, and what is quiet is
 // left alone.
 func TestVirtualHistory(t *testing.T) {
-	virtually(t, func(t *testing.T, m *embed.Member) {
+	withVirtualMember(t, func(t *testing.T, m *embed.Member) {
 		c, ctx := m.Client(), t.Context()
 		var revs []int64 // one each second
 		for range 120 {

@@ -12,7 +12,7 @@ import (
 // In virtual time a watch whose consumer is slow misses nothing, and stays behind in no
 // store: etcd would end the process once it has caught up with the others.
 func TestVirtualSlowWatch(t *testing.T) {
-	virtually(t, func(t *testing.T, m *embed.Member) {
+	withVirtualMember(t, func(t *testing.T, m *embed.Member) {
 		c, ctx := m.Client(), t.Context()
 		slow := c.Watch(ctx, "k")
 		const writes = 300

@@ -7,9 +7,9 @@ import (
 
 // In a flood, calls run out of time beside writes that succeed. They ask the quorum record whether there was a majority
 // since they began. Heartbeats confirm only that there was one some time ago.
-func TestWriteKeepsTheProofNew(t *testing.T) {
+func TestWriteConfirmsQuorum(t *testing.T) {
 	t.Parallel()
-	m := startReady(t, fast(t))
+	m := startReady(t, fastConfig(t))
 	m.Proof().Proved()
 	for range 3 { // the quorumChecker's own read may fall into one round
 		began := time.Now()

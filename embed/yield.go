@@ -21,24 +21,24 @@ import (
 // log. Yield does not wait.
 func (m *Member) Yield(why string) {
 	select {
-	case m.yields <- why:
+	case m.yieldRequests <- why:
 	default:
 	}
 }
 
-// slowLooks is by how many the samples in which the leader is behind must outnumber the other samples. There are ten
+// slowScore is by how many the samples in which the leader is behind must outnumber the other samples. There are ten
 // samples in an election timeout.
-const slowLooks = 10
+const slowScore = 10
 
-// slowness finds out from raft's progress whether the leader's disk is the slow one. It is then
+// slowDiskDetector finds out from raft's progress whether the leader's disk is the slow one. It is then
 // still storing entries that a majority has already stored. Equally slow disks do not count.
-type slowness struct {
+type slowDiskDetector struct {
 	score int
 	stuck uint64 // the leader's last stored index at the previous look, if it was behind; else 0
 }
 
-// look takes one sample, and reports whether the leader keeps the others waiting most of the time.
-func (s *slowness) look(st raft.Status) bool {
+// observe takes one sample, and reports whether the leader keeps the others waiting most of the time.
+func (d *slowDiskDetector) observe(st raft.Status) bool {
 	own, voters, ahead := st.Progress[st.ID].Match, st.Config.Voters.IDs(), 0
 	for id := range voters {
 		if st.Progress[id].Match > own {
@@ -46,44 +46,44 @@ func (s *slowness) look(st raft.Status) bool {
 		}
 	}
 	behind := ahead > len(voters)/2
-	if behind && own == s.stuck {
-		s.score = min(s.score+1, 2*slowLooks)
+	if behind && own == d.stuck {
+		d.score = min(d.score+1, 2*slowScore)
 	} else {
-		s.score = max(s.score-1, 0)
+		d.score = max(d.score-1, 0)
 	}
-	s.stuck = 0
+	d.stuck = 0
 	if behind {
-		s.stuck = own
+		d.stuck = own
 	}
-	return s.score >= slowLooks
+	return d.score >= slowScore
 }
 
 // Each new leader gives all leases their whole TTL again. If stalls wandered from one member to the next, and each
 // transferred leadership at once, a dead holder's lock would never end. So a member that has yielded accepts a transfer
 // of leadership only after a pause, which doubles each time.
 const (
-	firstPause = 30 // election timeouts: three default TTLs
-	mostPause  = 32 * firstPause
+	minCooldown = 30 // election timeouts: three default TTLs
+	maxCooldown = 32 * minCooldown
 )
 
-// pauses says how long a member that has yielded stays unfit.
-type pauses struct {
-	until time.Time
-	last  time.Duration
+// cooldown says how long a member that has yielded stays unfit.
+type cooldown struct {
+	until  time.Time
+	length time.Duration
 }
 
-// after returns the pauses of a member that yields now. A long calm time resets the doubling.
-func (p pauses) after(now time.Time, election time.Duration) pauses {
-	next := firstPause * election
-	if now.Sub(p.until) < mostPause*election {
-		next = min(max(2*p.last, next), mostPause*election)
+// next returns the pauses of a member that yields now. A long calm time resets the doubling.
+func (c cooldown) next(now time.Time, election time.Duration) cooldown {
+	next := minCooldown * election
+	if now.Sub(c.until) < maxCooldown*election {
+		next = min(max(2*c.length, next), maxCooldown*election)
 	}
-	return pauses{until: now.Add(next), last: next}
+	return cooldown{until: now.Add(next), length: next}
 }
 
-// resting reports whether this member has yielded lately.
-func (m *Member) resting() bool {
-	p := m.pauses.Load()
+// inCooldown reports whether this member has yielded lately.
+func (m *Member) inCooldown() bool {
+	p := m.cooldown.Load()
 	return p != nil && time.Now().Before(p.until)
 }
 
@@ -92,25 +92,25 @@ func (m *Member) yieldWhenUnfit() {
 	if m.private.Raft == nil {
 		return
 	}
-	var slow slowness
-	var tried time.Time
-	for m.life.Err() == nil {
+	var slow slowDiskDetector
+	var lastAttempt time.Time
+	for m.ctx.Err() == nil {
 		changed := m.srv.LeaderChangedNotify()
 		var next <-chan time.Time // a follower, and a sole voter, need not look often
 		switch {
 		case m.srv.Leader() != m.srv.MemberID():
-			slow = slowness{}
-		case m.samples.last.Load().voters() < 2:
+			slow = slowDiskDetector{}
+		case m.samples.last.Load().voterCount() < 2:
 			next = time.After(10 * m.cfg.Election)
 		default:
 			next = time.After(m.cfg.Election / 10)
 		}
-		why := ""
+		reason := ""
 		select {
 		case <-next:
-		case why = <-m.yields:
+		case reason = <-m.yieldRequests:
 		case <-changed:
-		case <-m.life.Done():
+		case <-m.ctx.Done():
 			return
 		}
 		st := m.private.Raft.Status()
@@ -118,21 +118,21 @@ func (m *Member) yieldWhenUnfit() {
 			continue
 		}
 		switch {
-		case slow.look(st):
-			why = "it writes its WAL much more slowly than the others: its disk or its CPUs are slow"
+		case slow.observe(st):
+			reason = "it writes its WAL much more slowly than the others: its disk or its CPUs are slow"
 		case m.guard.low.Load():
-			why = "its disk is nearly full"
+			reason = "its disk is nearly full"
 		}
 		// A member that was elected during its pause leads until the pause is over.
-		if why != "" && !m.resting() && time.Since(tried) >= m.cfg.Election {
-			m.handOnToFit(st, why)
-			tried = time.Now()
+		if reason != "" && !m.inCooldown() && time.Since(lastAttempt) >= m.cfg.Election {
+			m.transferLeadership(st, reason)
+			lastAttempt = time.Now()
 		}
 	}
 }
 
-// successors returns the other voters that follow the log closely, the one with most of it first.
-func successors(st raft.Status) (ids []uint64) {
+// transferCandidates returns the other voters that follow the log closely, the one with most of it first.
+func transferCandidates(st raft.Status) (ids []uint64) {
 	for id := range st.Config.Voters.IDs() {
 		if p := st.Progress[id]; id != st.ID && p.State == tracker.StateReplicate && p.Match >= min(st.GetCommit(), st.Progress[st.ID].Match) {
 			ids = append(ids, id)
@@ -144,22 +144,22 @@ func successors(st raft.Status) (ids []uint64) {
 	return ids
 }
 
-func (m *Member) handOnToFit(st raft.Status, why string) {
-	for _, id := range successors(st) {
-		if fit, _, _ := m.askFit(id); !fit {
+func (m *Member) transferLeadership(st raft.Status, reason string) {
+	for _, id := range transferCandidates(st) {
+		if fit, _, _ := m.queryFitness(id); !fit {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(m.life, 3*m.cfg.Election)
-		err := m.HandOn(ctx, id)
+		transferCtx, cancel := context.WithTimeout(m.ctx, 3*m.cfg.Election)
+		err := m.HandOn(transferCtx, id)
 		cancel()
 		if err != nil && m.srv.Leader() == m.srv.MemberID() {
-			m.log.Warn("failed to transfer raft leadership", "why", why, "error", err)
-			wait.Sleep(m.life, 3*m.cfg.Election) // raft drops all writes during a try
+			m.log.Warn("failed to transfer raft leadership", "why", reason, "error", err)
+			wait.Sleep(m.ctx, 3*m.cfg.Election) // raft drops all writes during a try
 			return
 		}
-		next := cmp.Or(m.pauses.Load(), &pauses{}).after(time.Now(), m.cfg.Election)
-		m.pauses.Store(&next)
-		m.log.Warn("transferred raft leadership", "why", why)
+		next := cmp.Or(m.cooldown.Load(), &cooldown{}).next(time.Now(), m.cfg.Election)
+		m.cooldown.Store(&next)
+		m.log.Warn("transferred raft leadership", "why", reason)
 		return
 	}
 }
@@ -171,21 +171,21 @@ const fitPath = "/quorate/fit"
 // spaceHeader is in the answer of a member whose disk is nearly full.
 const spaceHeader = "Quorate-Space-Low"
 
-// askFit reports whether another member is fit to lead, and whether its disk is nearly full. A member of
+// queryFitness reports whether another member is fit to lead, and whether its disk is nearly full. A member of
 // an older version does not know the question, and counts as fit.
-func (m *Member) askFit(id uint64) (fit, spaceLow, answered bool) {
-	ctx, cancel := context.WithTimeout(m.life, m.cfg.Election)
+func (m *Member) queryFitness(id uint64) (fit, spaceLow, ok bool) {
+	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.Election)
 	defer cancel()
-	resp := m.askMember(ctx, id, fitPath)
+	resp := m.queryPeer(ctx, id, fitPath)
 	if resp == nil {
 		return false, false, false
 	}
 	return resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotFound, resp.Header.Get(spaceHeader) != "", true
 }
 
-// answerFit serves fitPath, and passes other requests to next. A fit member has space, has not yielded lately, and soon
+// fitnessHandler serves fitPath, and passes other requests to next. A fit member has space, has not yielded lately, and soon
 // applies all that it knows to be committed.
-func (m *Member) answerFit(next http.Handler) http.Handler {
+func (m *Member) fitnessHandler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != fitPath {
 			next.ServeHTTP(w, r)
@@ -194,7 +194,7 @@ func (m *Member) answerFit(next http.Handler) http.Handler {
 		status := http.StatusServiceUnavailable
 		if m.guard.low.Load() {
 			w.Header().Set(spaceHeader, "1")
-		} else if !m.resting() && !m.isStopping() && !m.gates.Rewrites.Running() {
+		} else if !m.inCooldown() && !m.isStopping() && !m.gates.Rewrites.Running() {
 			select {
 			case <-m.srv.ApplyWaitCommit():
 				status = http.StatusNoContent

@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// stored is the status of leader 1 whose voters have stored the log that far.
-func stored(match ...uint64) raft.Status {
+// statusWithMatch is the status of leader 1 whose voters have stored the log that far.
+func statusWithMatch(match ...uint64) raft.Status {
 	st := raft.Status{Progress: map[uint64]tracker.Progress{}}
 	st.ID, st.Config.Voters[0] = 1, quorum.MajorityConfig{}
 	for i, m := range match {
@@ -21,22 +21,22 @@ func stored(match ...uint64) raft.Status {
 	return st
 }
 
-func TestSlowness(t *testing.T) {
+func TestSlowDiskDetector(t *testing.T) {
 	for name, c := range map[string]struct {
 		at   func(look uint64) raft.Status
 		slow bool
 	}{
-		"the leader's sync takes five looks": {func(i uint64) raft.Status { return stored(1+i/5, 2+i/5, 2+i/5) }, true},
-		"all disks are that slow":            {func(i uint64) raft.Status { return stored(1+i/5, 1+i/5, 1+i/5) }, false},
-		"only one follower is faster":        {func(i uint64) raft.Status { return stored(1+i/5, 2+i/5, 1+i/5) }, false},
-		"two of four followers are faster":   {func(i uint64) raft.Status { return stored(1+i/5, 2+i/5, 2+i/5, 1, 1) }, false},
-		"the leader trails, and keeps going": {func(i uint64) raft.Status { return stored(1+i, 2+i, 2+i) }, false},
-		"a sole voter":                       {func(i uint64) raft.Status { return stored(1) }, false},
+		"the leader's sync takes five looks": {func(i uint64) raft.Status { return statusWithMatch(1+i/5, 2+i/5, 2+i/5) }, true},
+		"all disks are that slow":            {func(i uint64) raft.Status { return statusWithMatch(1+i/5, 1+i/5, 1+i/5) }, false},
+		"only one follower is faster":        {func(i uint64) raft.Status { return statusWithMatch(1+i/5, 2+i/5, 1+i/5) }, false},
+		"two of four followers are faster":   {func(i uint64) raft.Status { return statusWithMatch(1+i/5, 2+i/5, 2+i/5, 1, 1) }, false},
+		"the leader trails, and keeps going": {func(i uint64) raft.Status { return statusWithMatch(1+i, 2+i, 2+i) }, false},
+		"a sole voter":                       {func(i uint64) raft.Status { return statusWithMatch(1) }, false},
 	} {
-		var s slowness
+		var s slowDiskDetector
 		slow := false
 		for i := range uint64(100) {
-			slow = s.look(c.at(i)) || slow
+			slow = s.observe(c.at(i)) || slow
 		}
 		if slow != c.slow {
 			t.Errorf("%s: slow is %v", name, slow)
@@ -44,52 +44,52 @@ func TestSlowness(t *testing.T) {
 	}
 }
 
-func TestPausesDouble(t *testing.T) {
-	var p pauses
+func TestCooldownDoubles(t *testing.T) {
+	var p cooldown
 	var got []time.Duration
 	now := time.Unix(1e9, 0)
 	for range 7 {
-		p = p.after(now, time.Second)
-		got, now = append(got, p.last/time.Second), p.until
+		p = p.next(now, time.Second)
+		got, now = append(got, p.length/time.Second), p.until
 	}
-	got = append(got, p.after(now.Add(time.Hour), time.Second).last/time.Second)
+	got = append(got, p.next(now.Add(time.Hour), time.Second).length/time.Second)
 	if want := []time.Duration{30, 60, 120, 240, 480, 960, 960, 30}; !slices.Equal(got, want) {
 		t.Errorf("pauses of %d s, want %d", got, want)
 	}
 }
 
-func TestShrinker(t *testing.T) {
+func TestIdleDefragPolicy(t *testing.T) {
 	const mib = 1 << 20
 	for name, c := range map[string]struct {
-		look  fileLook
-		step  shrinkStep
+		look  fileSample
+		step  defragAction
 		after time.Duration
 	}{
-		"a follower":                    {fileLook{size: 200 * mib, inUse: 100 * mib, voters: 3, connected: true}, rewriteLocked, followerCalm},
-		"the copy of a pair":            {fileLook{size: 200 * mib, inUse: 100 * mib, voters: 1, connected: true}, rewriteLocked, followerCalm},
-		"the leader":                    {fileLook{size: 200 * mib, inUse: mib, voters: 3, connected: true, leader: true, first: true}, handOnFirst, leaderCalm},
-		"a voter is missing":            {fileLook{size: 200 * mib, inUse: mib, voters: 3}, keepFile, 0},
-		"less than half is free":        {fileLook{size: 400 * mib, inUse: 201 * mib, voters: 3, connected: true}, keepFile, 0},
-		"little is free":                {fileLook{size: 64 * mib, inUse: mib, voters: 3, connected: true}, keepFile, 0},
-		"a sole voter":                  {fileLook{size: 400 * mib, inUse: 100 * mib, voters: 1, leader: true}, keepFile, 0},
-		"a sole voter at its start":     {fileLook{size: 400 * mib, inUse: 100 * mib, voters: 1, leader: true, first: true}, rewriteNow, 0},
-		"a sole voter with little data": {fileLook{size: 400 * mib, inUse: mib, voters: 1, leader: true}, rewriteNow, followerCalm},
+		"a follower":                    {fileSample{size: 200 * mib, inUse: 100 * mib, voters: 3, connected: true}, defragWithLock, followerDefragDelay},
+		"the copy of a pair":            {fileSample{size: 200 * mib, inUse: 100 * mib, voters: 1, connected: true}, defragWithLock, followerDefragDelay},
+		"the leader":                    {fileSample{size: 200 * mib, inUse: mib, voters: 3, connected: true, leader: true, justStarted: true}, yieldFirst, leaderDefragDelay},
+		"a voter is missing":            {fileSample{size: 200 * mib, inUse: mib, voters: 3}, skipDefrag, 0},
+		"less than half is free":        {fileSample{size: 400 * mib, inUse: 201 * mib, voters: 3, connected: true}, skipDefrag, 0},
+		"little is free":                {fileSample{size: 64 * mib, inUse: mib, voters: 3, connected: true}, skipDefrag, 0},
+		"a sole voter":                  {fileSample{size: 400 * mib, inUse: 100 * mib, voters: 1, leader: true}, skipDefrag, 0},
+		"a sole voter at its start":     {fileSample{size: 400 * mib, inUse: 100 * mib, voters: 1, leader: true, justStarted: true}, defragNow, 0},
+		"a sole voter with little data": {fileSample{size: 400 * mib, inUse: mib, voters: 1, leader: true}, defragNow, followerDefragDelay},
 	} {
-		var s shrinker
+		var s idlePolicy
 		began := time.Unix(1e9, 0)
-		step, after := keepFile, time.Duration(0)
-		for d := time.Duration(0); d < time.Hour && step == keepFile; d += time.Second {
+		step, after := skipDefrag, time.Duration(0)
+		for d := time.Duration(0); d < time.Hour && step == skipDefrag; d += time.Second {
 			c.look.at = began.Add(d)
 			step = s.decide(c.look)
-			if step != keepFile {
+			if step != skipDefrag {
 				after = d
 			}
 		}
 		if step != c.step || after != c.after {
 			t.Errorf("%s: step %d after %v, want %d after %v", name, step, after, c.step, c.after)
 		}
-		s.last, c.look.at = c.look.at, c.look.at.Add(shrinkEvery-time.Second)
-		if s.decide(c.look) != keepFile {
+		s.lastDefrag, c.look.at = c.look.at, c.look.at.Add(minDefragInterval-time.Second)
+		if s.decide(c.look) != skipDefrag {
 			t.Errorf("%s: twice a day", name)
 		}
 	}

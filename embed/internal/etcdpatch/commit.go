@@ -40,9 +40,9 @@ func WithDatabase(srv *etcdserver.EtcdServer, f func(backend.Backend)) {
 	f(*d.be)
 }
 
-// SnapshotSoon makes etcd save a raft snapshot after the next write. etcd allows ForceSnapshot only on the goroutine
+// ScheduleSnapshot makes etcd save a raft snapshot after the next write. etcd allows ForceSnapshot only on the goroutine
 // that applies the log. That goroutine calls the database's hook, so the hook is borrowed for one call.
-func SnapshotSoon(srv *etcdserver.EtcdServer) {
+func ScheduleSnapshot(srv *etcdserver.EtcdServer) {
 	be := srv.Backend()
 	hook := applyHook(be)
 	if hook == nil {

@@ -26,25 +26,25 @@ import (
 // then runs without the feature that needs the field, unless locks depend on it. etcd sets each
 // field once before the server starts, or the field is atomic.
 type Private struct {
-	Raft      raft.Node            // takes no lock of etcd's; for the quick failover
-	Log       *raft.MemoryStorage  // for boundLog
-	Copies    *atomic.Int64        // counts database copies being sent to members; for boundLog
-	Transport rafthttp.Transporter // to the other members; for Redirect
-	Pipeline  *http.Transport      // sends the copies; for Rewrites, which must track them
-	Requests  *http.Transport      // sends renewals of leases to the leader; for detours
-	Streams   *http.Transport      // opens the streams of raft messages; for Retrust
-	Lessor    lease.Lessor         // for batchRevocations
-	Expired   *ExpiredLeases       // for expireLeases
-	Segments  *SegmentSupply       // for supplySegments
-	SyncLog   func() error         // writes what the log has buffered to the disk; for commit
-	Compactor *Compactor           // for tuneCompactions
+	Raft              raft.Node            // takes no lock of etcd's; for the quick failover
+	Log               *raft.MemoryStorage  // for boundLog
+	InflightSnapshots *atomic.Int64        // counts database copies being sent to members; for boundLog
+	Transport         rafthttp.Transporter // to the other members; for Redirect
+	Pipeline          *http.Transport      // sends the copies; for Rewrites, which must track them
+	Requests          *http.Transport      // sends renewals of leases to the leader; for detours
+	Streams           *http.Transport      // opens the streams of raft messages; for Retrust
+	Lessor            lease.Lessor         // for batchRevocations
+	Expired           *ExpiredLeases       // for expireLeases
+	Segments          *FilePipeline        // for supplySegments
+	SyncWAL           func() error         // writes what the log has buffered to the disk; for commit
+	Compactor         *Compactor           // for tuneCompactions
 }
 
-// Tested is the version of etcd that has all these fields.
-const Tested = "3.7.5"
+// TestedVersion is the version of etcd that has all these fields.
+const TestedVersion = "3.7.5"
 
-// GuardsLeases reports whether the member can keep a paused leader from ending leases early.
-func (p Private) GuardsLeases() bool { return p.Raft != nil && p.Lessor != nil && p.Expired != nil }
+// CanGuardLeases reports whether the member can keep a paused leader from ending leases early.
+func (p Private) CanGuardLeases() bool { return p.Raft != nil && p.Lessor != nil && p.Expired != nil }
 
 // ExpiredLeases is the channel on which etcd's lessor lists the leases that it finds overdue.
 type ExpiredLeases struct {
@@ -69,8 +69,8 @@ func (e *ExpiredLeases) Divert() <-chan []*lease.Lease {
 
 // Read reads the fields of srv. missing names the fields that this etcd lacks.
 func Read(srv *etcdserver.EtcdServer) (p Private, missing []string) {
-	lacks := func(name string, is bool) {
-		if is {
+	missingIf := func(name string, absent bool) {
+		if absent {
 			missing = append(missing, name)
 		}
 	}
@@ -78,38 +78,38 @@ func Read(srv *etcdserver.EtcdServer) (p Private, missing []string) {
 	node := server.FieldByName("r")
 
 	p.Raft = valueOf[raft.Node](node, "Node")
-	lacks("EtcdServer.r.Node, a raft.Node", p.Raft == nil)
+	missingIf("EtcdServer.r.Node, a raft.Node", p.Raft == nil)
 	p.Log = valueOf[*raft.MemoryStorage](node, "raftStorage")
-	lacks("EtcdServer.r.raftStorage, a *raft.MemoryStorage", p.Log == nil)
-	p.Copies = fieldOf[atomic.Int64](server, "inflightSnapshots")
-	lacks("EtcdServer.inflightSnapshots, an atomic.Int64", p.Copies == nil)
+	missingIf("EtcdServer.r.raftStorage, a *raft.MemoryStorage", p.Log == nil)
+	p.InflightSnapshots = fieldOf[atomic.Int64](server, "inflightSnapshots")
+	missingIf("EtcdServer.inflightSnapshots, an atomic.Int64", p.InflightSnapshots == nil)
 	p.Transport = valueOf[rafthttp.Transporter](node, "transport")
-	lacks("EtcdServer.r.transport, a rafthttp.Transporter", p.Transport == nil)
+	missingIf("EtcdServer.r.transport, a rafthttp.Transporter", p.Transport == nil)
 	if t, ok := p.Transport.(*rafthttp.Transport); ok {
 		p.Pipeline, _ = valueOf[http.RoundTripper](reflect.ValueOf(t).Elem(), "pipelineRt").(*http.Transport)
 		p.Streams, _ = valueOf[http.RoundTripper](reflect.ValueOf(t).Elem(), "streamRt").(*http.Transport)
 	}
-	lacks("rafthttp.Transport.streamRt, an *http.Transport", p.Streams == nil)
-	lacks("rafthttp.Transport.pipelineRt, an *http.Transport", p.Pipeline == nil)
+	missingIf("rafthttp.Transport.streamRt, an *http.Transport", p.Streams == nil)
+	missingIf("rafthttp.Transport.pipelineRt, an *http.Transport", p.Pipeline == nil)
 	p.Requests, _ = valueOf[http.RoundTripper](server, "peerRt").(*http.Transport)
-	lacks("EtcdServer.peerRt, an *http.Transport", p.Requests == nil)
+	missingIf("EtcdServer.peerRt, an *http.Transport", p.Requests == nil)
 	p.Lessor = valueOf[lease.Lessor](server, "lessor")
-	lacks("EtcdServer.lessor, a lease.Lessor", p.Lessor == nil)
+	missingIf("EtcdServer.lessor, a lease.Lessor", p.Lessor == nil)
 	lessor := reflect.Indirect(reflect.ValueOf(p.Lessor))
 	if e := (ExpiredLeases{fieldOf[sync.RWMutex](lessor, "mu"), fieldOf[chan []*lease.Lease](lessor, "expiredC")}); e.mu != nil && e.c != nil {
 		p.Expired = &e
 	}
-	lacks("lessor.expiredC, a chan []*lease.Lease under the sync.RWMutex mu", p.Expired == nil)
+	missingIf("lessor.expiredC, a chan []*lease.Lease under the sync.RWMutex mu", p.Expired == nil)
 	onDisk := reflect.Indirect(reflect.ValueOf(valueOf[storage.Storage](node, "storage")))
-	p.SyncLog = syncOf(onDisk)
-	lacks("EtcdServer.r.storage.w, a *wal.WAL under the sync.RWMutex mux", p.SyncLog == nil)
-	p.Segments = supplyOf(valueOf[*wal.WAL](onDisk, "w"))
-	lacks("EtcdServer.r.storage.w.fp, the filePipeline of a *wal.WAL", p.Segments == nil)
+	p.SyncWAL = walSyncOf(onDisk)
+	missingIf("EtcdServer.r.storage.w, a *wal.WAL under the sync.RWMutex mux", p.SyncWAL == nil)
+	p.Segments = pipelineOf(valueOf[*wal.WAL](onDisk, "w"))
+	missingIf("EtcdServer.r.storage.w.fp, the filePipeline of a *wal.WAL", p.Segments == nil)
 	p.Compactor = compactorOf(srv.KV())
-	lacks("store.cfg, an mvcc.StoreConfig, and store.fifoSched under the sync.RWMutex mu", p.Compactor == nil)
-	lacks("batchTxBuffered.pendingDeleteOperations, an int", PendingDeletes(srv.Backend()) == nil)
-	lacks("backend.txPostLockInsideApplyHook, a func()", applyHook(srv.Backend()) == nil)
-	lacks("EtcdServer.be, a backend.Backend under the sync.RWMutex bemu", DatabaseOf(srv) == nil)
+	missingIf("store.cfg, an mvcc.StoreConfig, and store.fifoSched under the sync.RWMutex mu", p.Compactor == nil)
+	missingIf("batchTxBuffered.pendingDeleteOperations, an int", PendingDeletes(srv.Backend()) == nil)
+	missingIf("backend.txPostLockInsideApplyHook, a func()", applyHook(srv.Backend()) == nil)
+	missingIf("EtcdServer.be, a backend.Backend under the sync.RWMutex bemu", DatabaseOf(srv) == nil)
 	return p, missing
 }
 
@@ -139,9 +139,9 @@ func (d *Database) Try() backend.Backend {
 	return *d.be
 }
 
-// syncOf returns a function that syncs the log of etcd's storage, or nil. The storage's own Sync must not run beside
+// walSyncOf returns a function that syncs the log of etcd's storage, or nil. The storage's own Sync must not run beside
 // a write.
-func syncOf(onDisk reflect.Value) func() error {
+func walSyncOf(onDisk reflect.Value) func() error {
 	mu := fieldOf[sync.RWMutex](onDisk, "mux")
 	log := fieldOf[*wal.WAL](onDisk, "w")
 	if mu == nil || log == nil {
@@ -160,14 +160,14 @@ func applyHook(be backend.Backend) *func() {
 	return fieldOf[func()](reflect.Indirect(reflect.ValueOf(be)), "txPostLockInsideApplyHook")
 }
 
-// supplyOf returns what prepares the segments of a log, or nil.
-func supplyOf(w *wal.WAL) *SegmentSupply {
+// pipelineOf returns what prepares the segments of a log, or nil.
+func pipelineOf(w *wal.WAL) *FilePipeline {
 	if w == nil {
 		return nil
 	}
 	log := reflect.ValueOf(w).Elem()
 	fp := reflect.Indirect(log.FieldByName("fp"))
-	s := &SegmentSupply{
+	s := &FilePipeline{
 		mu: fieldOf[sync.Mutex](log, "mu"), Files: valueOf[chan *fileutil.LockedFile](fp, "filec"), failed: fieldOf[chan error](fp, "errc"),
 		Closed: valueOf[chan struct{}](fp, "donec"), dir: valueOf[string](fp, "dir"), size: valueOf[int64](fp, "size"), count: fieldOf[int](fp, "count"),
 	}
@@ -233,11 +233,11 @@ func (p Private) StreamBodies(id uint64) (bodies []io.Closer, ok bool) {
 
 // fieldOf returns a pointer to a field of a struct, or nil if no field has that name and
 // type.
-func fieldOf[T any](of reflect.Value, name string) *T {
-	if of.Kind() != reflect.Struct {
+func fieldOf[T any](parent reflect.Value, name string) *T {
+	if parent.Kind() != reflect.Struct {
 		return nil
 	}
-	f := of.FieldByName(name)
+	f := parent.FieldByName(name)
 	if !f.IsValid() || f.Type() != reflect.TypeFor[T]() {
 		return nil
 	}
@@ -245,8 +245,8 @@ func fieldOf[T any](of reflect.Value, name string) *T {
 }
 
 // valueOf returns the value of the field that fieldOf finds, or the zero value.
-func valueOf[T any](of reflect.Value, name string) (v T) {
-	if p := fieldOf[T](of, name); p != nil {
+func valueOf[T any](parent reflect.Value, name string) (v T) {
+	if p := fieldOf[T](parent, name); p != nil {
 		return *p
 	}
 	return v

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// A SegmentSupply has the fields of etcd's filePipeline.
-type SegmentSupply struct {
+// A FilePipeline has the fields of etcd's filePipeline.
+type FilePipeline struct {
 	mu     *sync.Mutex // the log holds it while it uses the channels
 	Files  chan *fileutil.LockedFile
 	failed *chan error // etcd's has room for one error; it is closed when the supply has ended
@@ -23,47 +23,47 @@ type SegmentSupply struct {
 }
 
 // Failed reports whether etcd's goroutine has given up. It leaves the error to the log.
-func (s *SegmentSupply) Failed() bool { return len(*s.failed) > 0 }
+func (p *FilePipeline) Failed() bool { return len(*p.failed) > 0 }
 
 // TakeOver makes the log take its errors from failed. It returns the error of etcd's goroutine, or nil
 // if the log has taken that, and has ended.
-func (s *SegmentSupply) TakeOver(failed chan error) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	err := <-*s.failed
-	*s.failed = failed
+func (p *FilePipeline) TakeOver(failed chan error) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	err := <-*p.failed
+	*p.failed = failed
 	return err
 }
 
 // nextPath returns the file to prepare. The name alternates, since the WAL may not have renamed the last file yet.
-func (s *SegmentSupply) nextPath() string {
-	return filepath.Join(s.dir, fmt.Sprintf("%d.tmp", *s.count%2))
+func (p *FilePipeline) nextPath() string {
+	return filepath.Join(p.dir, fmt.Sprintf("%d.tmp", *p.count%2))
 }
 
 // RemovePartial removes the file of a failed allocation. On ext4 that file holds all the space that was free.
-func (s *SegmentSupply) RemovePartial() { os.Remove(s.nextPath()) }
+func (p *FilePipeline) RemovePartial() { os.Remove(p.nextPath()) }
 
 // Fits reports whether the disk may have space for a segment. An allocation that fails would briefly fill the disk.
-func (s *SegmentSupply) Fits() bool {
-	free, err := disk.Look(s.dir)
-	return err != nil || free.Bytes > s.size
+func (p *FilePipeline) Fits() bool {
+	free, err := disk.Look(p.dir)
+	return err != nil || free.Bytes > p.size
 }
 
 // Run prepares one segment after the other, as etcd does. It returns nil when the log is closed or dead.
-func (s *SegmentSupply) Run(dead <-chan struct{}) error {
-	for ; ; *s.count++ {
-		f, err := fileutil.LockFile(s.nextPath(), os.O_WRONLY|os.O_CREATE, fileutil.PrivateFileMode)
+func (p *FilePipeline) Run(dead <-chan struct{}) error {
+	for ; ; *p.count++ {
+		f, err := fileutil.LockFile(p.nextPath(), os.O_WRONLY|os.O_CREATE, fileutil.PrivateFileMode)
 		if err != nil {
 			return err
 		}
-		if err := fileutil.Preallocate(f.File, s.size, true); err != nil {
+		if err := fileutil.Preallocate(f.File, p.size, true); err != nil {
 			f.Close()
 			return err
 		}
 		select {
-		case s.Files <- f:
+		case p.Files <- f:
 			continue
-		case <-s.Closed:
+		case <-p.Closed:
 		case <-dead:
 		}
 		os.Remove(f.Name())

@@ -14,8 +14,8 @@ func Panicking() bool { return onStack("runtime.gopanic") }
 // functions through which a panic has passed.
 func InStore() bool { return onStack("go.etcd.io/bbolt", "go.etcd.io/etcd/server/v3/storage") }
 
-// InCallersRead reports whether this goroutine reads keys for inprocess.Call, which recovers a panic.
-func InCallersRead() bool {
+// InClientRead reports whether this goroutine reads keys for inprocess.Call, which recovers a panic.
+func InClientRead() bool {
 	readsKeys := onStack("go.etcd.io/etcd/server/v3/storage/mvcc.(*storeTxnCommon).rangeKeys")
 	return readsKeys && onStack("github.com/quorate/quorate/embed/internal/inprocess.Call[")
 }
