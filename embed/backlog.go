@@ -8,18 +8,18 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A member stores each entry that the leader sends, however far it is behind with applying them, and keeps the entries
-// in memory until then. The admission control of another member does not notice that. So a member that has too much to
-// apply stops listening for a while. It later gets the entries that it has missed, or a copy of the data.
+// A member accepts every entry that the leader sends, and holds it in memory until it is applied. Admission control on
+// other members does not see that backlog. So a member with too much to apply pauses its raft transport. It later gets
+// the missed entries, or a raft snapshot.
 //
-// A voter that stops listening is lost to the majority. So it needs the leader's permission, and asks for it again each
-// second. A voter that must go on listening is spared in another way: see applyNotices.
+// A paused voter does not count towards the quorum, so it needs the leader's permission, renewed every second. A voter
+// that may not pause is protected by applyNotices instead.
 
-// maxBacklogBytes is how many bytes of entries may wait to be applied.
+// maxBacklogBytes limits the entries that are committed but not yet applied.
 const maxBacklogBytes = 64 << 20
 
-// grantPause reports whether the voters that listen are a majority without that member. If so, the member counts as deaf
-// from now on, so no other one gets the same permission.
+// grantPause reports whether the unpaused voters are a majority without id. If so, id counts as paused from now on, so
+// that the same permission is not granted twice.
 func (m *Member) grantPause(id uint64) bool {
 	m.notices.evalMu.Lock()
 	defer m.notices.evalMu.Unlock()
@@ -29,8 +29,8 @@ func (m *Member) grantPause(id uint64) bool {
 	return granted
 }
 
-// mayPause reads the answers to the notice of a voter that is behind. A leader of an older version gives no permission,
-// so the voter then judges by what the others have told it.
+// mayPause finds the leader's permission in the responses to a backlog notice. A leader of an older version sends
+// none, so the voter then decides from the notices that it has received.
 func (m *Member) mayPause(responses []*http.Response) bool {
 	if i := slices.IndexFunc(responses, func(r *http.Response) bool { return r.Header.Get(mayPauseHeader) != "" }); i >= 0 {
 		return responses[i].Header.Get(mayPauseHeader) == "true"
@@ -39,11 +39,11 @@ func (m *Member) mayPause(responses []*http.Response) bool {
 	return older && m.grantPause(uint64(m.srv.MemberID()))
 }
 
-// limitBacklog looks at the backlog once, and returns whether the member has stopped listening. It
-// listens again at half of the limit.
+// limitBacklog checks the backlog once, and reports whether the transport is now paused. It resumes at half the limit.
 func (m *Member) limitBacklog(paused bool, maxBytes int) bool {
 	backlog := committedBytes(m.private.Log, m.srv.AppliedIndex(), m.srv.CommittedIndex(), maxBytes)
-	lags, leads := backlog >= maxBytes || (paused && backlog >= maxBytes/2), m.srv.Leader() == m.srv.MemberID()
+	lags := backlog >= maxBytes || (paused && backlog >= maxBytes/2)
+	leads := m.srv.Leader() == m.srv.MemberID()
 	if leads && lags {
 		m.Yield("it applies the log more slowly than the others")
 	}
@@ -55,17 +55,17 @@ func (m *Member) limitBacklog(paused bool, maxBytes int) bool {
 		m.srv.PauseSending()
 	case paused && !pause:
 		m.srv.ResumeSending()
-		if m.ctx.Err() != nil { // a dead member stays silent; see die
+		if m.ctx.Err() != nil { // a dead member must stay paused; see die
 			m.srv.PauseSending()
 		}
 	}
 	return pause
 }
 
-// committedBytes returns the size of the entries after applied up to committed. It stops counting at
-// most. Only committed entries count, since a member that hears nothing never applies the others.
+// committedBytes returns the size of the entries in (applied, committed], and stops counting at maxBytes. Uncommitted
+// entries do not count, since a paused member never applies them.
 func committedBytes(log *raft.MemoryStorage, applied, committed uint64, maxBytes int) (size int) {
-	first, _ := log.FirstIndex() // later than applied while the member installs a copy of the database
+	first, _ := log.FirstIndex() // beyond applied while the member installs a raft snapshot
 	for from := max(applied+1, first); size < maxBytes; {
 		last, _ := log.LastIndex()
 		last = min(last, committed)
@@ -73,7 +73,7 @@ func committedBytes(log *raft.MemoryStorage, applied, committed uint64, maxBytes
 			break
 		}
 		entries, err := log.Entries(from, last+1, uint64(maxBytes))
-		if err != nil { // a copy of the database has replaced them
+		if err != nil { // a raft snapshot has replaced them
 			break
 		}
 		for _, e := range entries {

@@ -14,8 +14,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// classifyFatal turns etcd's fatal log message into our error. dir is the directory
-// in which etcd writes the most data.
+// classifyFatal turns etcd's fatal log entry into an error. dir is where etcd writes the most data.
 func classifyFatal(msg string, cause error, dir string) error {
 	why := msg
 	if cause != nil {
@@ -25,7 +24,7 @@ func classifyFatal(msg string, cause error, dir string) error {
 	case disk.IsFull(cause):
 		return problem.RefuseCause(ErrNoSpace, cause, "disk-full", "the member died because the disk is full", why,
 			disk.Room(dir, cause)+", then restart the process")
-	case failure.IsNoFiles(cause): // must come before the WAL cases: the data is not damaged
+	case failure.IsNoFiles(cause): // must come before the WAL cases: the data is intact
 		return problem.RefuseCause(ErrFatal, cause, "too-many-files", "the member died because its process has too many open files", why,
 			failure.MoreFiles+", then restart the process")
 	case errors.Is(cause, syscall.ENOMEM):
@@ -72,7 +71,7 @@ func classifyStart(err error, c Config) error {
 		return failure.NewerVersion(msg, err)
 	case strings.Contains(msg, "database file"), strings.Contains(msg, "wal: "), strings.Contains(msg, "walpb: "), strings.Contains(msg, "snap: "):
 		return failure.Damaged(msg, err)
-	case errors.Is(err, proto.Error): // a record in an older segment of the log cannot be decoded
+	case errors.Is(err, proto.Error): // a record in an older WAL segment cannot be decoded
 		return failure.Damaged(msg, err)
 	}
 	return problem.RefuseCause(ErrConfig, err, "start-refused", "etcd refused to start the member", msg, "correct the configuration and start again")

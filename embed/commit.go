@@ -16,19 +16,19 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A commit of the database writes some eight pages and syncs twice, however little has changed. No write depends on it:
-// the log has each write before it is acknowledged, and a start applies what the database lacks. So etcd's timer
-// commits seldom, and the member commits sooner by the amount of work.
+// A backend commit writes about eight pages and syncs twice, however little has changed. Durability does not depend on
+// it: each write is in the WAL before it is acknowledged, and a restart replays what the database lacks. So etcd's
+// timer commits rarely, and the member commits sooner depending on the amount of work.
 const (
-	backendBatchInterval = 10 * time.Second       // etcd's timer; a start cannot notice that the log has lost less than this
-	commitPollInterval   = 500 * time.Millisecond // between two decisions; commitLag in package inprocess relies on it
-	commitEntries        = 100                    // a commit then adds less than a tenth to what their log has cost
-	commitBurst          = 16                     // entries without a quiet look between them; the commit follows when the burst ends
+	backendBatchInterval = 10 * time.Second       // etcd's timer; a restart cannot detect a smaller loss from the WAL
+	commitPollInterval   = 500 * time.Millisecond // the quota check of package inprocess relies on this bound
+	commitEntries        = 100                    // a commit then adds less than a tenth to their WAL writes
+	commitBurst          = 16                     // entries without an idle poll in between; committed after the burst
 	commitBytes          = 256 << 10              // the database's sizes show only committed writes
-	commitQuotaMargin    = 64 << 20               // with less room below the quota, the reserve needs exact sizes
+	commitQuotaMargin    = 64 << 20               // closer to the quota, the reserve needs exact sizes
 
-	// raft writes its commit index to the disk only with the next entry, and a member that starts without a majority
-	// applies its log only up to that index. So the log is synced after this many looks without a write.
+	// raft persists its commit index only with the next entry, and a member that starts without a majority replays its
+	// WAL only up to that index. So the WAL is synced after this many polls without a write.
 	idlePollsBeforeSync = 4
 
 	// A start loads all entries after the last raft snapshot into memory, and the disk must keep them. etcd saves a
@@ -38,7 +38,7 @@ const (
 	replayTimeout = time.Second // see awaitReplay
 )
 
-// appliedWork describes applied entries of the log.
+// appliedWork summarizes applied log entries.
 type appliedWork struct {
 	entries, bytes int
 	urgent         bool // the database must have them soon, however few they are
@@ -48,19 +48,19 @@ func (w appliedWork) needsCommit() bool {
 	return w.urgent || w.entries >= commitEntries || w.bytes >= commitBytes
 }
 
-// flushPlan says what a member writes to its disk after a look.
+// A flushPlan lists what to write to disk after a poll.
 type flushPlan struct{ database, wal, snapshot bool }
 
-// commitPolicy decides on the flushes. It reads no clock and has no side effects. It does not see etcd's own commits and
-// snapshots, so it may ask for one early, but never late.
+// commitPolicy decides when to flush. It reads no clock and does no I/O. It does not see etcd's own commits and
+// snapshots, so it may request one early, but never late.
 type commitPolicy struct {
 	uncommitted   appliedWork
 	sinceSnapshot int // bytes
-	burst         int // uncommitted entries since the last look that found no work
-	idlePolls     int // looks since the last one that found work
+	burst         int // uncommitted entries since the last idle poll
+	idlePolls     int // consecutive polls without work
 }
 
-// decide takes the work since the last look.
+// decide is called with the work since the previous poll.
 func (c *commitPolicy) decide(w appliedWork) (f flushPlan) {
 	if w.entries == 0 {
 		c.idlePolls++
@@ -89,7 +89,7 @@ func (c *commitPolicy) decide(w appliedWork) (f flushPlan) {
 	return f
 }
 
-// runCommitter carries out what the committer decides, until the member ends.
+// runCommitter commits the backend, syncs the WAL and triggers raft snapshots as commitPolicy decides.
 func (m *Member) runCommitter() {
 	var c commitPolicy
 	var seen uint64
@@ -97,7 +97,7 @@ func (m *Member) runCommitter() {
 		var w appliedWork
 		w, seen = m.appliedSince(seen)
 		if f := c.decide(w); f != (flushPlan{}) {
-			_ = m.runAttached(func() error { m.flush(f); return nil }) // it fails only if the member has ended
+			_ = m.runAttached(func() error { m.flush(f); return nil }) // fails only if the member has stopped
 		}
 	}
 }
@@ -116,7 +116,7 @@ func (m *Member) flush(f flushPlan) {
 	}
 }
 
-// appliedSince describes the entries that were applied after that index, and returns the index of the last one. Entries
+// appliedSince summarizes the entries applied after the index seen, and returns the index of the last one. Entries
 // that it cannot read are urgent.
 func (m *Member) appliedSince(seen uint64) (w appliedWork, last uint64) {
 	last = m.srv.AppliedIndex()
@@ -125,7 +125,7 @@ func (m *Member) appliedSince(seen uint64) (w appliedWork, last uint64) {
 		return appliedWork{entries: int(last - seen), urgent: true}, last
 	}
 	stored, _ := log.LastIndex()
-	last = min(last, stored) // etcd may apply an entry before its log in memory has it
+	last = min(last, stored) // etcd may apply an entry before it is in the in-memory log
 	if last <= seen {
 		return appliedWork{}, seen
 	}
@@ -151,8 +151,8 @@ func (m *Member) nearQuota() bool {
 	return sizes.Quota > 0 && sizes.Room(false) < commitQuotaMargin
 }
 
-// changesClusterMetadata reports whether an entry changes the members, their names, their version or their own keys. Starts
-// and repairs read these from the database of a stopped member, without its log.
+// changesClusterMetadata reports whether e changes the members, their names, their version or their own keys. Startup
+// and repairs read these from the database of a stopped member, without its WAL.
 func changesClusterMetadata(e *raftpb.Entry) bool {
 	var r pb.InternalRaftRequest
 	if e.GetType() != raftpb.EntryNormal || proto.Unmarshal(e.GetData(), &r) != nil {
@@ -162,15 +162,15 @@ func changesClusterMetadata(e *raftpb.Entry) bool {
 	return namesMembersKey || r.ClusterMemberAttrSet != nil || r.ClusterVersionSet != nil
 }
 
-// awaitReplay waits until a member that has just started has applied the committed entries of its log. Until then,
-// local reads show the database as of its last commit. A member with a large backlog starts without that.
+// awaitReplay waits until a restarted member has applied the committed entries of its WAL. Until then, local reads
+// show the database as of its last commit. With a large backlog the wait times out.
 func (m *Member) awaitReplay(ctx context.Context) {
 	if m.fresh || m.private.Raft == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
-	_ = m.runAttached(func() error { // it fails only if the member has ended, and Done reports that
+	_ = m.runAttached(func() error { // fails only if the member has stopped, which Done reports
 		status := m.private.Raft.Status()
 		for m.srv.AppliedIndex() < status.GetCommit() {
 			if !wait.Sleep(ctx, time.Millisecond) {

@@ -9,29 +9,25 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// etcd keeps every revision until it is compacted. etcd's own compactor runs at most
-// once every five minutes, and a busy queue fills the default quota in two minutes.
-// This compactor runs every ten seconds and keeps at least thirty seconds of history,
-// for watches that resume. Subtract the live data from the quota: while history takes
-// more than an eighth of the rest, the compactor runs every second and keeps at least
-// five seconds of history. If the live data alone take most of the quota, the
-// compactor runs every five seconds and keeps five seconds of history.
+// etcd's own compactor runs at most once every five minutes, and a busy queue fills the default quota in two. This one
+// adapts to the space that is left:
+//   - Normally it runs every 10 s and retains at least 30 s of history, for watches that resume.
+//   - While history takes more than an eighth of the quota minus the live data, it runs every second and retains 5 s.
+//   - If the live data alone takes most of the quota, it runs every 5 s and retains 5 s.
 //
-// Each compaction reads the whole database, one batch at a time, and blocks all
-// writes meanwhile. That takes seconds if values are large and must be read from disk.
-// So large databases are compacted less often, and size alone never makes compaction
-// more frequent.
+// A compaction reads the whole database, and blocks all writes during each batch. That takes seconds if large values
+// must be read from disk. So large databases are compacted less often, and size alone never raises the frequency.
 //
-// Software for etcd expects long history: it resumes a watch that was quiet for minutes. So while an
-// application has keys and at most half of the quota is in use, the compactor waits for many revisions,
-// for an hour, or for that eighth. Then it drops only the older half, and never the last thirty seconds.
+// etcd applications expect long history: they resume watches that were idle for minutes. So while an application has
+// keys and at most half of the quota is in use, the compactor waits for many revisions, for an hour, or for that
+// eighth. Then it drops only the older half, and never the last 30 s.
 const (
 	longHistoryRevisions = 200_000
-	longHistoryInterval  = time.Hour // so deleted data goes, and the members' hashes are compared
+	longHistoryInterval  = time.Hour // so deleted data is dropped, and the members' hashes are compared
 )
 
 // A compaction costs each member a write and several commits, however little it frees. So while space is ample and no
-// application has keys, a little history stays for longer.
+// application has keys, a small history is retained for longer.
 const (
 	smallHistoryRevisions = 2000
 	smallHistoryBytes     = 1 << 20
@@ -44,20 +40,19 @@ const (
 	historyRetention   = 30 * time.Second
 	pressureInterval   = time.Second
 	pressureRetention  = 5 * time.Second
-	maxCompactReadRate = 4 << 20 // limit on the average read rate of compactions, in bytes
+	maxCompactReadRate = 4 << 20 // average, in bytes per second
 )
 
-// compactPolicy decides what to compact. It reads no clock and has no side effects.
-// Every member passes samples to its compactor, so that a new leader already knows
-// when each revision was reached.
+// compactPolicy decides what to compact. It reads no clock and does no I/O. Followers feed it samples too, so that a
+// new leader already knows when each revision was reached.
 type compactPolicy struct {
 	seen         []revisionAt // oldest first; only the first may be older than historyRetention
-	lastRequest  time.Time    // the time of the last decision to compact
-	requestedRev int64        // the revision of that compaction
-	liveBytes    int64        // the live data: the fewest bytes in use since the last compaction of any member
+	lastRequest  time.Time    // when decide last returned a revision
+	requestedRev int64        // the revision that it returned
+	liveBytes    int64        // the fewest bytes in use since the last compaction by any member
 
-	compactRev    int64     // look.compactRev of the previous look
-	compactedAt   time.Time // since when it has been that
+	compactRev    int64     // from the previous sample
+	compactedAt   time.Time // when compactRev was first seen
 	sawCompaction bool      // this member saw that compaction happen, so it knows the age of the history
 }
 
@@ -66,26 +61,23 @@ type revisionAt struct {
 	rev int64
 }
 
-// storeSample is one sample of the member, for the compactor.
+// A storeSample is the input of compactPolicy.
 type storeSample struct {
 	at             time.Time
 	rev            int64 // the store's current revision
 	inUse, quota   int64 // bytes; quota is negative if there is none
-	leader         bool  // this member leads
+	leader         bool
 	compactRev     int64 // the revision of the last compaction, whichever member began it
 	hasApps        bool  // an application has keys
 	appRemovedRev  int64 // the revision at which an application was last removed
 	disksHaveSpace bool  // the member has a real disk, and no member's disk is nearly full
 }
 
-// decide returns the revision to compact at, or 0.
-//
-// Some seconds of history before l.at are promised to watches. decide never
-// compacts that history: it returns a revision that the store had already
-// reached when those seconds began.
+// decide returns the revision to compact at, or 0. It never compacts the history that is promised to watches: the
+// store had already reached the revision when the retention period before s.at began.
 func (c *compactPolicy) decide(s storeSample) int64 {
 	c.recordRevision(s)
-	if s.compactRev != c.compactRev { // else a new leader would take all data for history
+	if s.compactRev != c.compactRev { // otherwise a new leader would count all data as history
 		c.sawCompaction = !c.compactedAt.IsZero()
 		c.compactRev, c.compactedAt, c.liveBytes = s.compactRev, s.at, s.inUse
 	} else if c.compactedAt.IsZero() {
@@ -130,7 +122,7 @@ func (c *compactPolicy) canDefer(s storeSample) bool {
 	return ample && small && young
 }
 
-// longHistoryTarget returns the newest revision to compact at while history is kept long, or 0.
+// longHistoryTarget returns the newest revision to compact at while applications have keys, or 0.
 func (c *compactPolicy) longHistoryTarget(s storeSample, underPressure bool) (target int64) {
 	if underPressure || s.rev-s.compactRev >= longHistoryRevisions || s.at.Sub(c.compactedAt) >= longHistoryInterval {
 		target = (s.compactRev + s.rev + 1) / 2
@@ -142,8 +134,7 @@ func (c *compactPolicy) longHistoryTarget(s storeSample, underPressure bool) (ta
 	return target
 }
 
-// compactInterval is the usual time between two compactions of a database with inUse bytes
-// in use.
+// compactInterval returns the normal interval for a database with inUse bytes in use.
 func compactInterval(inUse int64) time.Duration {
 	return max(minCompactInterval, time.Duration(inUse/maxCompactReadRate)*time.Second)
 }
@@ -153,7 +144,7 @@ func compactInterval(inUse int64) time.Duration {
 // history is compacted.
 func (c *compactPolicy) recordFailure() { c.requestedRev, c.liveBytes = 0, 0 }
 
-// recordRevision records when a revision was first seen.
+// recordRevision records when a revision was first seen, and drops records that are no longer needed.
 func (c *compactPolicy) recordRevision(s storeSample) {
 	if n := len(c.seen); n == 0 || c.seen[n-1].rev != s.rev {
 		c.seen = append(c.seen, revisionAt{s.at, s.rev})
@@ -165,7 +156,7 @@ func (c *compactPolicy) recordRevision(s storeSample) {
 	c.seen = append(c.seen[:0], c.seen[old:]...)
 }
 
-// revisionBefore is the newest revision seen at t or earlier, or 0.
+// revisionBefore returns the newest revision seen at t or earlier, or 0.
 func (c *compactPolicy) revisionBefore(t time.Time) int64 {
 	for i := len(c.seen) - 1; i >= 0; i-- {
 		if !c.seen[i].at.After(t) {
@@ -186,7 +177,7 @@ func (m *Member) readAppState() (exist bool, removed int64) {
 	return err == nil && len(r.KVs) > 0, removed
 }
 
-// runCompactor runs the compactions that the compactor decides on, until the member ends.
+// runCompactor compacts the key-value history as compactPolicy decides.
 func (m *Member) runCompactor() {
 	t := time.NewTicker(pollInterval)
 	defer t.Stop()

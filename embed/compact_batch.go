@@ -74,7 +74,7 @@ func (s *batchSizer) adjust(configured mvcc.StoreConfig) mvcc.StoreConfig {
 	return mvcc.StoreConfig{CompactionBatchLimit: limit, CompactionSleepInterval: min(max(scaled, minBatchPause), pause)}
 }
 
-// runBatchTuner adjusts the batch size after each compaction, and as the database grows, until the member stops.
+// runBatchTuner adjusts the compaction batch size after each compaction, and as the database grows.
 func (m *Member) runBatchTuner() {
 	compactor := m.private.Compactor
 	if compactor == nil {

@@ -21,21 +21,20 @@ import (
 // EtcdConfig is etcd's own configuration, which the field EtcdConfig of [Config] may change.
 type EtcdConfig = etcdembed.Config
 
-// Config is what a member needs to know. [Start] requires Name, Dir and PeerURL.
-// [StartVirtual] requires Name and Dir, and uses only the fields that its comment
-// lists.
+// Config configures a member. [Start] requires Name, Dir and PeerURL. [StartVirtual] requires Name and Dir, and uses
+// only the fields that its comment lists.
 type Config struct {
 	// Name is the member's name in the cluster, unique and never reused. The name
 	// identifies the owner of a data directory: a directory that holds a member
 	// with a different name is refused.
 	Name string
 
-	// Dir holds the database, and also the log if WALDir is empty. It is made with
-	// mode 0700, locked while the member runs, and never shared.
+	// Dir holds the database, and also the write-ahead log (WAL) if WALDir is empty. It is created with mode 0700,
+	// locked while the member runs, and never shared.
 	Dir string
 
-	// WALDir is a directory for the log, preferably on a separate disk. Like Dir,
-	// it is locked and never shared. If empty, the log is kept in Dir.
+	// WALDir is a directory for the WAL, preferably on a separate disk. Like Dir, it is locked and never shared. If
+	// empty, the WAL is in Dir.
 	WALDir string
 
 	// PeerURL is the address that other members use, such as "https://10.0.0.1:4782". It
@@ -51,10 +50,9 @@ type Config struct {
 	// member founds a cluster alone. It is ignored when Dir holds a member.
 	InitialCluster map[string]string
 
-	// RaftID is set for a member that joins a running cluster. It is the member's ID on
-	// that cluster's list; see [Member.Admit]. InitialCluster must then list members of
-	// that cluster, and at least one of them must answer. If Dir already holds a member,
-	// that member must have this ID.
+	// RaftID is set for a member that joins a running cluster. It is the member's ID in the member list; see
+	// [Member.Admit]. InitialCluster must then list members of that cluster, and at least one must be reachable. If Dir
+	// already holds a member, that member must have this ID.
 	RaftID uint64
 	// Token distinguishes clusters founded with equal names and addresses. If
 	// empty, "quorate". It is ignored when Dir holds a member.
@@ -72,8 +70,8 @@ type Config struct {
 	// SocketMode is the mode of Socket. If zero, 0600.
 	SocketMode fs.FileMode
 
-	// Meanwhile is a router that serves the requests on Socket while its target is a [clientslot.Uplink]. Otherwise, or
-	// if Meanwhile is nil, the member serves them, and they wait for its first quorum.
+	// Meanwhile is a router to which requests on Socket are proxied while its target is a [clientslot.Uplink].
+	// Otherwise, or if Meanwhile is nil, the member serves them, and they wait for its first quorum.
 	Meanwhile *clientslot.Slot
 
 	// Tick is the interval of raft's clock and heartbeats. Election is the time without
@@ -84,7 +82,7 @@ type Config struct {
 
 	// QuotaBytes limits the size of the database. Above that size, etcd raises an
 	// alarm and refuses writes until the alarm is cleared. If zero, 512 MiB. A
-	// higher limit counts only as far as all members have it; see [QuotasKey].
+	// higher limit takes effect only once all members have it; see [QuotasKey].
 	QuotaBytes int64
 
 	// LargeRequests lets requests on the keys of applications be as large as any application may allow; see
@@ -104,10 +102,10 @@ type Config struct {
 	// refused with [ErrGoverned]. If Governed is nil, etcd's clients may change the
 	// member list, and etcd's check applies.
 	Governed func(ctx context.Context, remove uint64) error
-	// BeforeCopy, if set, is called before a copy from the leader replaces data that this member has. The
-	// copy is refused if the member has been stopped by the time that it returns. ctx ends with the member.
+	// BeforeCopy, if set, is called before a raft snapshot from the leader replaces this member's data. The snapshot
+	// is rejected if the member has been stopped when BeforeCopy returns. ctx is cancelled when the member stops.
 	BeforeCopy func(ctx context.Context)
-	// NoFsync makes the member never wait for the disk. A crash of the machine
+	// NoFsync disables fsync. A crash of the machine
 	// then loses acknowledged writes, so use NoFsync only in tests.
 	NoFsync bool
 
@@ -116,13 +114,12 @@ type Config struct {
 	Logger *slog.Logger
 
 	// OnFatal is called once when the member dies, with the error that [Member.Err]
-	// returns. OnFatal must not block for long: when etcd panics, the process ends as
+	// returns. OnFatal must not block for long: when etcd panics, the process exits as
 	// soon as OnFatal returns, or after one second.
 	OnFatal func(error)
 
-	// AllowUntestedEtcd lets the member run although the program is linked with a version of etcd in
-	// which it cannot correct the expiry of leases. A leader that was paused may then end leases early.
-	// If false, Start refuses such a version with [ErrConfig].
+	// AllowUntestedEtcd lets the member run with an etcd version whose lease expiry it cannot fix. A leader that was
+	// paused may then expire leases early. If false, Start refuses such a version with [ErrConfig].
 	AllowUntestedEtcd bool
 
 	// EtcdConfig may change etcd's configuration and is applied last. Nothing is
@@ -176,7 +173,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// validate refuses an invalid configuration. It looks only at the values, not at files or ports.
+// validate checks only the values, not files or ports.
 func (c Config) validate(virtual bool) error {
 	if err := process.CheckFIPS(); err != nil {
 		return &problem.Error{Problem: err.(*problem.Error).Problem, Err: errors.Join(ErrConfig, err)}
@@ -210,7 +207,7 @@ func (c Config) validate(virtual bool) error {
 	return nil
 }
 
-// resolvePaths makes the paths independent of later changes of the working directory.
+// resolvePaths makes the paths absolute, since the working directory may change.
 func (c *Config) resolvePaths() error {
 	for _, p := range []*string{&c.Dir, &c.WALDir, &c.Socket} {
 		if *p == "" {

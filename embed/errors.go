@@ -13,7 +13,7 @@ var (
 	ErrRestartProcess = failure.ErrRestartProcess // member died in this process
 	ErrDirInUse       = failure.ErrDirInUse       // another process uses the directory
 	ErrDir            = failure.ErrDir            // data directory cannot be used
-	ErrDamaged        = failure.ErrDamaged        // data is damaged
+	ErrDamaged        = failure.ErrDamaged        // data is corrupt
 	ErrOtherMember    = failure.ErrOtherMember    // data belongs to another member
 	ErrVersion        = failure.ErrVersion        // data was written by a newer version
 	ErrPortInUse      = failure.ErrPortInUse      // address is in use
@@ -21,7 +21,7 @@ var (
 	ErrAuthRefused    = failure.ErrAuthRefused    // etcd's own users and roles are not supported
 	ErrRemoved        = failure.ErrRemoved        // member was removed from the cluster
 	ErrFatal          = failure.ErrFatal          // member died
-	ErrNoAnswer       = failure.ErrNoAnswer       // no member of the cluster answers
+	ErrNoAnswer       = failure.ErrNoAnswer       // no member of the cluster is reachable
 	ErrGoverned       = failure.ErrGoverned       // etcd clients may not change the member list
 	ErrSnapshot       = failure.ErrSnapshot       // snapshot cannot be used
 
@@ -29,7 +29,6 @@ var (
 	// a full database, so code that handles etcd's error also handles this one.
 	ErrNoSpace = failure.ErrNoSpace
 
-	// ErrNoMember means that the context of a call ended while the call waited for a member to
-	// occupy the [clientslot.Slot].
+	// ErrNoMember means that a call's context was done before a member occupied the [clientslot.Slot].
 	ErrNoMember = clientslot.ErrNoMember
 )

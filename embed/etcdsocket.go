@@ -30,7 +30,7 @@ type etcdSocket struct {
 	server   *grpc.Server   // nil until the member runs
 	closed   bool
 
-	connCtx    context.Context // its end closes all connections; set together with calls
+	connCtx    context.Context // cancelling it closes all connections; set together with server
 	closeConns context.CancelFunc
 }
 
@@ -49,7 +49,7 @@ func (s *etcdSocket) open(c Config) error {
 	return nil
 }
 
-// closeListener stops listening. If another process has replaced the socket file, that file stays.
+// closeListener leaves the socket file alone if another process has replaced it.
 func (s *etcdSocket) closeListener() {
 	if s.listener != nil {
 		s.listener.Close()
@@ -64,13 +64,13 @@ func (s *etcdSocket) close() {
 	s.closeListener()
 }
 
-// stopServer closes the socket's connections. By then etcd's server has stopped, and all calls have ended.
+// stopServer closes the socket's connections. By then etcd has stopped, and all calls have returned.
 func (s *etcdSocket) stopServer() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.server != nil {
 		defer s.closeConns()                                // gRPC does not know the connections that have sent nothing
-		t := time.AfterFunc(inprocess.DeadTimeout, func() { // a client is silent, or never reads its answer
+		t := time.AfterFunc(inprocess.DeadTimeout, func() { // a client sends nothing, or never reads its response
 			s.closeConns()
 			s.server.Stop()
 		})
@@ -82,7 +82,7 @@ func (s *etcdSocket) stopServer() {
 // KeepSocket creates Config.Socket again if its file is gone, and reports whether it
 // did. It returns ErrSocket if it cannot create the socket, for example because the
 // directory is gone too or another process uses the path. A program with a Socket
-// should call it now and then.
+// should call it periodically.
 func (m *Member) KeepSocket() (again bool, err error) {
 	s := &m.socket
 	s.mu.Lock()
@@ -102,7 +102,7 @@ func (m *Member) KeepSocket() (again bool, err error) {
 	return true, nil
 }
 
-// serveSocket answers on the socket from now on, even without a quorum: see awaitQuorum.
+// serveSocket starts serving on the socket, even without a quorum; see awaitQuorum.
 func (m *Member) serveSocket() {
 	m.socket.mu.Lock()
 	defer m.socket.mu.Unlock()

@@ -9,15 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A leader that was paused finds all leases overdue, although its successor has renewed them. etcd
-// lists them once and then revokes sixteen at a time, and each lost revocation takes seconds to time
-// out. If the member leads again meanwhile, the rest of the list ends leases whose holders still
-// work under them.
-//
-// So the member ends overdue leases itself. A lease is overdue only in the raft term in which the
-// leader found it so, and the revocation carries that term.
-
-// expireLeases takes the expiry of leases over from etcd, and ends overdue ones until the member stops.
+// expireLeases takes lease expiry over from etcd, and revokes the leases that the lessor reports as expired.
 func (m *Member) expireLeases() {
 	if !m.private.CanGuardLeases() {
 		return
@@ -39,7 +31,7 @@ func (m *Member) expireLeases() {
 			return
 		}
 		select {
-		case <-m.srv.ApplyWaitCommit(): // a member that lags would propose the same revocations again and again
+		case <-m.srv.ApplyWaitCommit(): // a lagging member would propose the same revocations repeatedly
 		case <-m.ctx.Done():
 			return
 		}
@@ -48,7 +40,7 @@ func (m *Member) expireLeases() {
 	}
 }
 
-// revokeExpired is revokeInTerm for callers that will find the leases overdue again.
+// revokeExpired is revokeInTerm for callers that retry by finding the leases expired again.
 func (m *Member) revokeExpired(term uint64, ids []lease.LeaseID) {
 	if err := m.revokeInTerm(term, ids); err != nil && m.ctx.Err() == nil {
 		m.log.Warn("expired leases were not revoked; the member retries", "err", err)
@@ -61,10 +53,10 @@ func (m *Member) leaderTerm() (term uint64, leads bool) {
 	return s.GetTerm(), s.RaftState == raft.StateLeader
 }
 
-// filterExpired returns those of the listed leases that are overdue in a term in which this member leads.
+// filterExpired returns the listed leases that are expired in a term in which this member leads.
 //
-// It reads the term first. A member forgets when leases expire as soon as it stops leading, and so before
-// it can ask for votes again. Thus no expiry that it reads afterwards is from an earlier term.
+// It reads the term first. The lessor clears all expiry times as soon as the member steps down, and thus before it can
+// campaign again. So no expiry time that is read afterwards is from an earlier term.
 func (m *Member) filterExpired(listed []*lease.Lease) (term uint64, ids []lease.LeaseID) {
 	term, leads := m.leaderTerm()
 	if !leads {
@@ -78,9 +70,9 @@ func (m *Member) filterExpired(listed []*lease.Lease) (term uint64, ids []lease.
 	return term, ids
 }
 
-// revokeInTerm proposes the end of the leases. This member must have led in that term. raft ignores a
-// message of an earlier term than its own, so the revocations enter the log in that term or never. If
-// another leader has renewed the leases meanwhile, its entries replace them.
+// revokeInTerm proposes the revocation of the leases. This member must have led in that term. raft ignores messages
+// from earlier terms, so the revocations enter the log in that term or never. If another leader has renewed the leases
+// meanwhile, its entries replace them.
 func (m *Member) revokeInTerm(term uint64, ids []lease.LeaseID) error {
 	if len(ids) == 0 {
 		return nil

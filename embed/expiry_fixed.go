@@ -15,25 +15,25 @@ import (
 	"github.com/quorate/quorate/internal/leasemark"
 )
 
-// A lease with a fixed mark ends when the mark is as old as its TTL, whoever has led meanwhile. No date
-// is compared for that. Each member measures on its monotonic clock how long it has had each revision, and
-// the leader stores these ages now and then, for members that start later. "Revision r is at least a old"
-// stays true for ever. So an age that is stored late, twice or never can only end a lease later.
+// A lease with a fixed mark expires when the mark is as old as its TTL, regardless of leader changes. No wall clock is
+// involved. Each member measures on its monotonic clock how long it has had each revision, and the leader periodically
+// saves these ages for members that start later. A lower bound on an age stays true forever, so an age that is saved
+// late, twice or never can only delay an expiry.
 
 const (
 	agesKey = leasemark.Root + "ages"
 
-	fixedPollInterval   = 500 * time.Millisecond // between two looks, as etcd's own
-	maxRevokesPerPoll   = 500                    // revocations in one look, as etcd's own
-	maxAgesSaveInterval = 10 * time.Minute       // between two writes of the ages
-	agesPrecision       = 16                     // this part of an age is lost by thinning, and of a TTL by a start
+	fixedPollInterval   = 500 * time.Millisecond // as in etcd's lessor
+	maxRevokesPerPoll   = 500                    // as in etcd's lessor
+	maxAgesSaveInterval = 10 * time.Minute
+	agesPrecision       = 16 // downsampling loses 1/16 of an age, and a restart 1/16 of a TTL
 )
 
-// fixedLeases is a member's copy of the fixed marks in its store.
+// fixedLeases caches the fixed marks in the store.
 type fixedLeases struct {
 	marks   map[string]fixedLease // by the key of the mark
 	ages    revisionAges
-	savedAt time.Time // when the ages were last stored, or there was no need to
+	savedAt time.Time // when the ages were last saved, or did not need to be
 }
 
 type fixedLease struct {
@@ -49,12 +49,12 @@ func (f *fixedLeases) add(kv *mvccpb.KeyValue, mark leasemark.Mark) {
 	f.ages.record(kv.ModRevision, time.Now())
 }
 
-// expire proposes the end of the overdue leases if m leads, and stores the ages if that is due.
+// expire revokes the expired leases if this member leads, and saves the ages when that is due.
 func (f *fixedLeases) expire(m *Member) {
 	now := time.Now()
 	f.ages.downsample(now)
 	term, leads := m.leaderTerm()
-	// A member that lags would propose the same revocations again and again.
+	// A lagging member would propose the same revocations repeatedly.
 	if !leads || len(f.marks) == 0 || m.srv.CommittedIndex() >= m.srv.AppliedIndex()+maxRevokesPerPoll {
 		return
 	}
@@ -76,7 +76,7 @@ func (f *fixedLeases) expire(m *Member) {
 	}
 }
 
-// revisionAges says since when the store has surely had some revisions. Revisions and times both grow along it.
+// revisionAges records by when the store had reached some revisions. It is sorted by both revision and time.
 type revisionAges []revisionTime
 
 type revisionTime struct {
@@ -84,13 +84,13 @@ type revisionTime struct {
 	by       time.Time
 }
 
-// index returns the first entry that says something about that revision.
+// index returns the position of the first entry at or after revision.
 func (a revisionAges) index(revision int64) int {
 	i, _ := slices.BinarySearchFunc(a, revision, func(r revisionTime, revision int64) int { return cmp.Compare(r.revision, revision) })
 	return i
 }
 
-// minAge returns how old a revision is at least.
+// minAge returns a lower bound on the age of revision.
 func (a revisionAges) minAge(revision int64, now time.Time) time.Duration {
 	if i := a.index(revision); i < len(a) {
 		return now.Sub(a[i].by)
@@ -98,7 +98,7 @@ func (a revisionAges) minAge(revision int64, now time.Time) time.Duration {
 	return 0
 }
 
-// record adds that the store had this revision by that time, and drops the entries that say less.
+// record adds that the store had reached revision by that time, and drops the entries that this implies.
 func (a *revisionAges) record(revision int64, by time.Time) {
 	all, end := *a, a.index(revision)
 	if end < len(all) && !all[end].by.After(by) {
@@ -111,7 +111,7 @@ func (a *revisionAges) record(revision int64, by time.Time) {
 	*a = slices.Replace(all, from, end, revisionTime{revision, by})
 }
 
-// downsample drops each entry whose neighbours are close in time, compared with their age. A few hundred stay at most.
+// downsample drops each entry whose neighbours are close in time, relative to their age. A few hundred remain at most.
 func (a *revisionAges) downsample(now time.Time) {
 	all := *a
 	*a = all[:0]
@@ -124,7 +124,7 @@ func (a *revisionAges) downsample(now time.Time) {
 
 // storedAges is the value of agesKey.
 type storedAges struct {
-	Ages    [][2]int64 `json:"ages"` // a revision, and its least age in milliseconds
+	Ages    [][2]int64 `json:"ages"` // a revision, and its minimum age in milliseconds
 	Version int        `json:"v"`
 }
 

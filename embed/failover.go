@@ -26,10 +26,11 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// When a process dies and its machine lives on, the kernel immediately closes the connections of that process and
-// refuses new ones. A member that sees both happen to its raft leader does not wait for an election timeout. It forgets
-// the leader, and asks for votes in the order of its rank (campaignSchedule). It asks for pre-votes first. Members that
-// still hear from the leader refuse pre-votes, so a member that wrongly suspects the leader cannot depose it.
+// A Failover elects a new leader sooner than raft's election timeout would.
+//
+// When a process dies and its machine stays up, the kernel immediately closes its connections and refuses new ones. A
+// member that sees both happen to its leader forgets that leader, and campaigns in rank order (campaignSchedule). It
+// starts with a pre-vote, which members that still hear from the leader reject. So a false suspicion deposes nobody.
 type failover struct {
 	disabled       bool
 	catchUpEntries uint64 // how many applied log entries stay in memory
@@ -37,9 +38,9 @@ type failover struct {
 	heartbeats heartbeatMonitor
 
 	mu              sync.Mutex
-	streams         map[uint64]int // number of open message streams from each member; 0 if all have ended
-	streamsClosed   chan struct{}  // signals that all streams of some member have ended
-	preVoteRejected chan struct{}  // signals that this member refused a pre-vote
+	streams         map[uint64]int // open raft streams by member; 0 if all have closed
+	streamsClosed   chan struct{}  // signals that all streams of some member have closed
+	preVoteRejected chan struct{}  // signals that this member rejected a pre-vote
 	voteSplit       chan struct{}  // signals that this member refused its vote to a member with a higher ID
 }
 
@@ -47,8 +48,8 @@ func newFailover() *failover {
 	return &failover{heartbeats: heartbeatMonitor{epoch: time.Now()}, streams: map[uint64]int{}, streamsClosed: make(chan struct{}, 1), preVoteRejected: make(chan struct{}, 1), voteSplit: make(chan struct{}, 1)}
 }
 
-// configure reads the relevant settings from etcd's configuration. The quick failover is
-// off if pre-votes are off, because a wrong suspicion would then depose a live leader.
+// Configure reads etcd's settings, and must be called before Start. Fast failover is disabled without pre-votes,
+// because a false suspicion would then depose a live leader.
 func (f *failover) configure(c *etcdembed.Config) {
 	f.disabled, f.catchUpEntries = !c.PreVote, c.SnapshotCatchUpEntries
 }
@@ -59,7 +60,7 @@ func (f *failover) trackStreams(next http.Handler) http.Handler {
 		if strings.HasPrefix(r.URL.Path, rafthttp.RaftStreamPrefix+"/") {
 			if id, err := types.IDFromString(r.Header.Get("X-Server-From")); err == nil {
 				f.addStreams(uint64(id), 1)
-				context.AfterFunc(r.Context(), func() { f.addStreams(uint64(id), -1) }) // the context ends with the connection
+				context.AfterFunc(r.Context(), func() { f.addStreams(uint64(id), -1) }) // cancelled when the connection closes
 			}
 		}
 		next.ServeHTTP(w, r)
@@ -75,8 +76,8 @@ func (f *failover) addStreams(id uint64, n int) {
 	}
 }
 
-// observeSent is called with each raft message that this member sends on a stream. It notes answers
-// to a leader, and signals when the message refuses a pre-vote or a vote.
+// observeSent must be called with each raft message that this member sends on a stream. It records responses to a
+// leader, and rejections of votes and pre-votes.
 func (f *failover) observeSent(message []byte) {
 	kind, ok := raftport.MessageType(message)
 	if ok && (kind == raftpb.MsgHeartbeatResp || kind == raftpb.MsgAppResp) {
@@ -95,7 +96,7 @@ func (f *failover) observeSent(message []byte) {
 	}
 }
 
-// isDisconnected reports whether a member had open streams and all of them have ended.
+// isDisconnected reports whether a member had open streams and all of them have closed.
 func (f *failover) isDisconnected(id uint64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -103,7 +104,7 @@ func (f *failover) isDisconnected(id uint64) bool {
 	return ok && n == 0
 }
 
-// watchLeaderExit watches for the end of the leader's process, for as long as the member lives.
+// watchLeaderExit starts an election whenever the leader's process exits.
 func (m *Member) watchLeaderExit() {
 	for {
 		select {
@@ -119,10 +120,9 @@ func (m *Member) watchLeaderExit() {
 	}
 }
 
-// breakTies ends split votes, for as long as the member lives. Two candidates of one term refuse each other's vote, and
-// raft then waits another election timeout, which no short lease outlasts. The candidate with the lower ID asks again
-// sooner. It asks for pre-votes, so it deposes no leader that a majority hears. It does so once, because members that
-// are far apart could otherwise collide again and again.
+// breakTies resolves split votes. Two candidates of one term reject each other, and raft then waits another election
+// timeout, which no short lease survives. So the candidate with the lower ID campaigns again sooner. Its pre-vote
+// deposes no leader that a majority hears. It retries only once, because distant members could keep colliding.
 func (m *Member) breakTies() {
 	for {
 		select {
@@ -134,7 +134,7 @@ func (m *Member) breakTies() {
 			return
 		}
 		if s := m.private.Raft.Status(); s.Lead == raft.None && s.GetVote() == s.ID {
-			_, _ = m.maybeCampaign(s.GetTerm(), s.Applied) // if it cannot ask, raft's own timer decides
+			_, _ = m.maybeCampaign(s.GetTerm(), s.Applied) // on failure, raft's own timer takes over
 			wait.Sleep(m.ctx, m.cfg.Election)
 		}
 		select {
@@ -144,8 +144,8 @@ func (m *Member) breakTies() {
 	}
 }
 
-// hasExited reports whether a member's machine refuses connections to its raft port.
-// Silence and every other error say nothing about the process.
+// hasExited reports whether a member's machine refuses connections to its raft port. Timeouts and other errors prove
+// nothing about the process.
 func (m *Member) hasExited(id uint64) bool {
 	members := m.Members()
 	i := slices.IndexFunc(members, func(x MemberInfo) bool { return x.ID == id })
@@ -167,8 +167,8 @@ func (m *Member) hasExited(id uint64) bool {
 	return false
 }
 
-// classifyDials judges the results of connecting to all addresses of a member. For a moment, a live process and a process
-// that is closing its files may look alike.
+// classifyDials interprets the results of dialing all addresses of a member. It asks for a retry while a live process
+// cannot be told from one that is still closing its files.
 func classifyDials(errs []error) (exited, retry bool) {
 	exited = true
 	for _, err := range errs {
@@ -205,7 +205,7 @@ func (m *Member) dialPeer(peerURL string) error {
 func (m *Member) replaceLeader(dead uint64) {
 	self := uint64(m.srv.MemberID())
 	schedule := campaignSchedule{dead: dead, rank: rankOf(self, dead, m.Members()), election: m.cfg.Election}
-	var delivered, raftApplied uint64 // see ask
+	var delivered, raftApplied uint64 // see maybeCampaign
 	markDead := sync.OnceFunc(func() { m.gates.Leaderships.Doom(dead) })
 	select {
 	case <-m.failover.preVoteRejected: // drop an old signal
@@ -251,9 +251,8 @@ func (m *Member) replaceLeader(dead uint64) {
 	}
 }
 
-// forgetLeaderMsg and hup build raft messages that are valid only in the dead leader's term.
-// raft drops them once the election of the next term has begun. Otherwise a late
-// request for votes would restart that election.
+// forgetLeaderMsg, like hupMsg, builds a message that is valid only in the dead leader's term. raft drops it once the
+// next election has begun, which a late message would otherwise restart.
 func forgetLeaderMsg(self, term uint64) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgForgetLeader.Enum(), To: &self, From: &self, Term: &term}
 }
@@ -263,19 +262,16 @@ func hupMsg(self, term uint64) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgHup.Enum(), To: &self, From: &local, Term: &term}
 }
 
-// maybeCampaign makes raft ask the other members for pre-votes.
+// maybeCampaign starts a pre-vote if that is safe.
 //
-// raft panics at an election if a log entry was dropped from memory before raft learned
-// that it is applied. runLogTrimmer never drops such an entry: see beyond. etcd drops all
-// applied entries but the last failover.catchUpEntries. So raft must know of nearly all applied
-// entries, and no further entry may be applied before raft has the message. Two facts
+// raft panics at an election if a log entry was dropped from memory before raft learned that it is applied. Package
+// maintenance never trims such an entry, but etcd drops all applied entries except the last catchUpEntries. So raft
+// must know of nearly all applied entries, and no further entry may be applied before raft has the message. Two facts
 // ensure that:
-//   - raft knows that the entries up to settled are applied. Either raft has said so, or
-//     etcd received those entries before it learned that there is no leader, and raft
-//     sends a batch only when the previous one is done.
-//   - No entry can change the database while ask holds the database's write lock. That
-//     lock does not stop entries that are replayed after a start, since they change
-//     nothing. So ask does nothing until the member is ready.
+//   - raft knows that the entries up to raftApplied are applied. Either raft has reported that, or etcd received them
+//     before it learned that there is no leader, and raft delivers a batch only when the previous one is done.
+//   - No entry can change the database while maybeCampaign holds its write lock. The lock does not stop entries that
+//     are replayed after a restart, since they change nothing. So nothing is done until the member is ready.
 func (m *Member) maybeCampaign(term, raftApplied uint64) (started bool, err error) {
 	select {
 	case <-m.srv.ReadyNotify():

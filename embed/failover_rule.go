@@ -5,28 +5,27 @@ import (
 	"time"
 )
 
-// A campaignSchedule says what a member does, and when, after its raft leader's process has
-// ended. All its times scale with the election timeout, which operators choose to suit
-// the network's latency. With fixed times, two distant members would stand for election
-// in the same term again and again.
+// A campaignSchedule decides when a member campaigns after its leader's process has exited. All its times scale with
+// the election timeout, which operators choose to suit the network's latency. With fixed times, two distant members
+// would keep campaigning in the same term.
 type campaignSchedule struct {
 	dead     uint64
-	rank     int // position in the order of asking for votes: 0 is first; negative means never ask
+	rank     int // position in the campaign order: 0 is first; negative means never
 	election time.Duration
 
 	forgotten bool
-	backoff   time.Duration // the pause after the latest request for votes
+	backoff   time.Duration // the delay after the latest campaign
 }
 
-// A campaignStep is what to do now.
+// A campaignStep is the next action of a campaignSchedule.
 type campaignStep struct {
-	done     bool          // nothing is left to do
-	campaign bool          // if true, ask for votes; if false, only forget the leader
-	wait     time.Duration // the time until the next move
+	done     bool
+	campaign bool          // if false, only forget the leader
+	wait     time.Duration // until the next step
 }
 
-// next returns the move to make now. at is the time since the leader's process was
-// found dead. leader is the known leader, or 0. luck is random, from 0 to 1.
+// next returns the step to take now. elapsed is the time since the leader was found dead, leader is the known leader
+// or 0, and jitter is random in [0, 1).
 func (s *campaignSchedule) next(elapsed time.Duration, leader uint64, jitter float64) campaignStep {
 	switch {
 	case elapsed >= s.election: // raft's election timeout takes over
@@ -50,19 +49,17 @@ func (s *campaignSchedule) next(elapsed time.Duration, leader uint64, jitter flo
 	return campaignStep{campaign: true, wait: s.backoff + time.Duration(jitter*float64(s.backoff))}
 }
 
-// resetBackoff is called when this member could not ask for votes yet, which is a short-lived
-// state. unable resets the pause and returns when to try again.
+// resetBackoff is called when the member could not campaign yet, which is transient. It returns the retry delay.
 func (s *campaignSchedule) resetBackoff() (wait time.Duration) {
 	s.backoff = 0
 	return s.election / 200
 }
 
-// moveToFront is called when this member has refused a pre-vote. This member's log is then more up to date than the
-// candidate's, so this member may ask first.
+// moveToFront is called when this member has rejected a pre-vote. Its log is then more up to date than the
+// candidate's, so it may campaign first.
 func (s *campaignSchedule) moveToFront() { s.rank = min(s.rank, 0) }
 
-// rankOf returns a member's position in the order of asking for votes. All voters except the dead leader ask, in the
-// order of their IDs.
+// rankOf returns the position of self among the voters except the dead leader, in ID order, or -1.
 func rankOf(self, dead uint64, members []MemberInfo) int {
 	var ids []uint64
 	for _, m := range members {
@@ -74,8 +71,8 @@ func rankOf(self, dead uint64, members []MemberInfo) int {
 	return slices.Index(ids, self)
 }
 
-// canCampaign reports whether memory still holds all log entries that raft does not know to
-// be applied: see ask. It allows for one more entry that etcd may be applying right now.
+// canCampaign reports whether memory still holds all log entries that raft does not know to be applied; see
+// maybeCampaign. It allows for one more entry that etcd may be applying right now.
 func canCampaign(raftApplied, applied, catchUpEntries uint64) bool {
 	return raftApplied > 0 && applied < raftApplied+catchUpEntries
 }

@@ -10,26 +10,26 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A leader that loses its power or its cable falls silent, and raft waits for a random time of one to two election
-// timeouts. The owner of a short lease needs a leader sooner. So while such a lease exists, the followers ask for
-// pre-votes soon after one election timeout, in the order of their ranks. They do not forget the leader first, so a
-// member that still hears it refuses. raft's own timer could have started the same election.
+// A heartbeatMonitor detects a leader that has become unreachable, as after a power or network failure. raft waits for
+// one to two election timeouts, but the owner of a short lease needs a leader sooner. So while such a lease exists,
+// the followers start a pre-vote soon after one timeout, in rank order. They do not forget the leader first, so a
+// member that still hears it rejects the pre-vote. raft's own timer could have started the same election.
 type heartbeatMonitor struct {
 	epoch        time.Time
-	lastResponse atomic.Int64 // when this member last answered a leader, as the time since began
-	shortLeases  atomic.Int64 // the number of marked leases for which isShortTTL holds
+	lastResponse atomic.Int64 // when this member last responded to a leader, in nanoseconds since epoch
+	shortLeases  atomic.Int64
 }
 
-// isShortTTL reports whether a lease of that TTL may not outlast raft's slowest election.
+// isShortTTL reports whether a lease with that TTL may expire during raft's slowest election.
 func isShortTTL(ttl, election time.Duration) bool { return ttl < 4*election }
 
-// recordResponse is called when this member answers a leader's heartbeat or entries.
+// recordResponse is called when this member responds to a leader's heartbeat or entries.
 func (h *heartbeatMonitor) recordResponse() { h.lastResponse.Store(int64(time.Since(h.epoch))) }
 
-// run calls ask once for each silence of a leader, until ctx ends. rank returns this member's turn to ask, which is
-// negative if it follows nobody or has no vote.
+// run calls campaign once per leader outage, until ctx is done. rank returns this member's turn, which is negative if
+// it has no leader or no vote.
 func (h *heartbeatMonitor) run(ctx context.Context, election time.Duration, rank func() int, campaign func()) {
-	var handled int64 // the last answer before the silence that was handled
+	var handled int64 // the last response before the outage that was handled
 	for left := election; wait.Sleep(ctx, left); {
 		last := h.lastResponse.Load()
 		left = election - time.Since(h.epoch) + time.Duration(last)
@@ -48,7 +48,7 @@ func (h *heartbeatMonitor) run(ctx context.Context, election time.Duration, rank
 	}
 }
 
-// watchHeartbeats watches for a silent leader, for as long as the member lives.
+// watchHeartbeats starts an election whenever the heartbeatMonitor calls for one.
 func (m *Member) watchHeartbeats() {
 	var term uint64
 	rank := func() int {
@@ -60,6 +60,6 @@ func (m *Member) watchHeartbeats() {
 		return rankOf(s.ID, s.Lead, m.Members())
 	}
 	m.failover.heartbeats.run(m.ctx, m.cfg.Election, rank, func() {
-		_, _ = m.maybeCampaign(term, m.private.Raft.Status().Applied) // if it cannot ask, raft's own timer decides
+		_, _ = m.maybeCampaign(term, m.private.Raft.Status().Applied) // on failure, raft's own timer takes over
 	})
 }

@@ -10,22 +10,20 @@ import (
 )
 
 // fatalHook is what etcd's logger calls after a Fatal or Panic entry, in place of os.Exit or panic. It records the
-// first such entry and then holds (blocks) the calling goroutine for ever. For the exception, see etcdpatch.IsSurvivable.
+// first such entry and then parks the calling goroutine forever. For the exception, see etcdpatch.IsSurvivable.
 //
-// Holding is safe. To every other goroutine a held goroutine is just slow, which etcd
-// must tolerate anyway. A held goroutine releases no lock and runs no deferred call.
-// runtime.Goexit is not safe: it runs the deferred calls, and etcd's deferred calls
-// assume success. For example, txn.End lets the backend commit half of an entry with
-// the index that marks it as applied. The restarted member would skip the other half.
+// Parking is safe. To other goroutines a parked one is just slow, which etcd must tolerate anyway. It releases no lock
+// and runs no deferred call. runtime.Goexit is not safe: it runs etcd's deferred calls, which assume success. For
+// example, txn.End lets the backend commit half of an entry with the index that marks it as applied. The restarted
+// member would skip the other half.
 //
-// A held goroutine is never freed. That is why a member that died cannot be started
-// again in this process.
+// A parked goroutine is never freed, so a member that died cannot be restarted in this process.
 type fatalHook struct {
 	once  sync.Once
 	dir   string        // the directory of the write-ahead log
 	fired chan struct{} // closed once err is set
 	err   error
-	// onCrash is called, on the panicking goroutine, for a panic that will end the process.
+	// onCrash is called, on the panicking goroutine, for a panic that will crash the process.
 	onCrash func(error)
 	park    func() // never returns
 }
@@ -42,8 +40,8 @@ func (h *fatalHook) OnWrite(ce *zapcore.CheckedEntry, fields []zapcore.Field) {
 	err := classifyFatal(ce.Message, etcdpatch.ErrorField(fields), h.dir)
 	if ce.Level == zapcore.PanicLevel && etcdpatch.Panicking() {
 		// etcd's scheduler recovers a Go panic of the apply loop and logs it with Panic. By
-		// then the loop's deferred calls have run and released their locks, so holding the
-		// goroutine is not safe. The process must end before the backend's next commit.
+		// then the loop's deferred calls have run and released their locks, so parking the
+		// goroutine is not safe. The process must exit before the backend's next commit.
 		h.record(err)
 		if h.onCrash != nil {
 			runWithTimeout(func() { h.onCrash(err) })

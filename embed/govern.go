@@ -23,7 +23,7 @@ func (g governedCluster) MemberRemove(ctx context.Context, in *pb.MemberRemoveRe
 	return g.m.requestRemoval(ctx, in)
 }
 
-// requestRemoval asks the program to remove a member, and answers as etcd would.
+// requestRemoval passes the removal to Config.Governed, and responds as etcd would.
 func (m *Member) requestRemoval(ctx context.Context, in *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
 	return inprocess.Once(ctx, m.caller(), func(ctx context.Context) (*pb.MemberRemoveResponse, error) {
 		if err := m.cfg.Governed(ctx, in.GetID()); err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// logHistory remembers what History has found, since raft keeps only the last entries in memory.
+// logHistory caches the marks that History has found, since raft keeps only the last entries in memory.
 type logHistory struct {
 	mu          sync.Mutex
 	lastApplied uint64          // the applied index at the last call
@@ -19,7 +19,7 @@ type logHistory struct {
 }
 
 // History describes the member's log as [Look] does for a stopped member. Its marks are the brief ones, followed by
-// those of at that are committed and still in memory. It never blocks, and also works after the member has ended.
+// those of at that are committed and still in memory. It never blocks, and also works after the member has stopped.
 // ok is false if this version of etcd hides its log.
 func (m *Member) History(at []uint64) (log memberdir.Directory, ok bool) {
 	if m.private.Log == nil {
@@ -49,7 +49,7 @@ func (m *Member) History(at []uint64) (log memberdir.Directory, ok bool) {
 	return log, true
 }
 
-// membershipUnchanged reports whether there are committed entries after from and up to to, and none of them changes the members.
+// membershipUnchanged reports whether (from, to] has committed entries, and none is a configuration change.
 func (m *Member) membershipUnchanged(from, to uint64) bool {
 	if to <= from {
 		return false
@@ -58,10 +58,10 @@ func (m *Member) membershipUnchanged(from, to uint64) bool {
 	return err == nil && !slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return e.GetType() != raftpb.EntryNormal })
 }
 
-// lastCommittedInMemory returns an index up to which the log in memory has committed entries, or 0. The applied index alone is not
-// enough: etcd applies entries while it stores them, and the log may still have those that they replace. An entry is
-// the right one if it has the term of an applied entry. etcd publishes that term a moment after the index, so the
-// newest entry counts only at the second look.
+// lastCommittedInMemory returns an index up to which the in-memory log has committed entries, or 0. The applied index
+// alone is not enough: etcd applies entries while it stores them, and the log may still have those that they replace.
+// An entry is the right one if it has the term of an applied entry. etcd publishes that term a moment after the index,
+// so the newest entry counts only at the second call.
 func (m *Member) lastCommittedInMemory() uint64 {
 	applied := m.srv.AppliedIndex()
 	index := applied
@@ -85,7 +85,7 @@ func (h *logHistory) extend(m *Member, last uint64) {
 	for from <= last {
 		first, ok := m.markAt(from)
 		if !ok {
-			break // the log was cut meanwhile
+			break // the log was compacted meanwhile
 		}
 		h.brief = append(h.brief, first)
 		from += uint64(sort.Search(int(last-from+1), func(i int) bool {
@@ -111,11 +111,11 @@ func (m *Member) markAt(index uint64) (memberdir.Mark, bool) {
 	return memberdir.Mark{Index: index, Term: term}, true
 }
 
-// ensureRaftSnapshot gives a young log a snapshot, as it gets after 100 entries. A member whose log is longer than the
-// leader's makes raft send one, and raft ends the process if there is none. That happens if the leader's disk was set
-// back. etcd uses only the index of a snapshot in memory, and makes the one that it sends anew.
+// ensureRaftSnapshot gives a new log the in-memory snapshot that it would get only after 100 entries. A follower whose
+// log is longer than the leader's makes raft send one, and raft panics if there is none. That happens if the leader's
+// disk was rolled back. etcd uses only this snapshot's index, and creates the one that it sends from the database.
 func (m *Member) ensureRaftSnapshot() {
-	if log := m.private.Log; log != nil && m.srv.AppliedIndex() > 0 { // etcd has read the snapshot of its start
+	if log := m.private.Log; log != nil && m.srv.AppliedIndex() > 0 { // etcd has read its initial snapshot
 		if _, err := log.Term(1); err == nil {
 			_, _ = log.CreateSnapshot(1, nil, nil) // it fails only if there is one
 		}

@@ -66,7 +66,7 @@ func (m *Member) findChange(first, last int64) int64 {
 		}
 		for rev := last; rev >= from; rev-- {
 			i := sort.Search(len(writes), func(i int) bool { return writes[i].rev >= rev })
-			// A compaction may have removed a part of the revision, so FirstRev is asked after the reading.
+			// A compaction may have removed a part of the revision, so FirstRev is checked after the read.
 			if !m.isTransient(writes[i:]) || rev < m.srv.KV().FirstRev() {
 				return rev
 			}
@@ -117,14 +117,14 @@ func isBookkeeping(key string) bool {
 		setByOperator := strings.HasSuffix(key, "/q/paused") || strings.HasSuffix(key, "/q/limit")
 		return !setByOperator
 	}
-	recordsBackup := key == "/quorate/v1/sys/copied" // else each copy of a snapshot would make the next snapshot due
+	recordsBackup := key == "/quorate/v1/sys/copied" // otherwise replicating a snapshot would make the next one due
 	return recordsBackup || strings.HasPrefix(key, "/quorate/v1/sched/") || strings.HasPrefix(key, leasemark.Root)
 }
 
 // readWrites returns the writes of the revisions from first to last, in order. It returns nil if it cannot read them all.
 func (m *Member) readWrites(first, last int64) []keyWrite {
-	// The read panics if a copy from the leader has just replaced the database, or if a page is damaged. The snapshot
-	// that then becomes due reports the damage.
+	// The read panics if a raft snapshot has just replaced the database, or if a page is corrupt. The backup that then
+	// becomes due reports the corruption.
 	defer func() { _ = recover() }()
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	tx := m.srv.Backend().ReadTx()

@@ -57,13 +57,11 @@ func (m *Member) learnerStream(srv any, ss grpc.ServerStream, info *grpc.StreamS
 	return next(srv, ss)
 }
 
-// socketServices lists the services on the socket.
 var socketServices = []*grpc.ServiceDesc{
 	&pb.KV_ServiceDesc, &pb.Watch_ServiceDesc, &pb.Lease_ServiceDesc, &pb.Cluster_ServiceDesc, &pb.Maintenance_ServiceDesc, &pb.Auth_ServiceDesc,
 	&v3lockpb.Lock_ServiceDesc, &v3electionpb.Election_ServiceDesc,
 }
 
-// isLearner reports whether this member is a learner.
 func (m *Member) isLearner() bool {
 	select {
 	case <-m.running:
@@ -74,8 +72,7 @@ func (m *Member) isLearner() bool {
 	}
 }
 
-// enforceRequireLeader returns the stream. If the stream requires a leader, it also ends when there has been no
-// leader for several election timeouts.
+// enforceRequireLeader makes a stream that requires a leader fail after several election timeouts without one.
 func (m *Member) enforceRequireLeader(ss grpc.ServerStream) grpc.ServerStream {
 	if !inprocess.IncomingRequiresLeader(ss.Context()) {
 		return ss
@@ -84,8 +81,8 @@ func (m *Member) enforceRequireLeader(ss grpc.ServerStream) grpc.ServerStream {
 	return &contextStream{ServerStream: ss, ctx: requireLeaderContext{m.gates.Absences.Bound(metadata.NewOutgoingContext(ss.Context(), md))}}
 }
 
-// requireLeaderContext is a context whose Err returns ErrNoLeader if it ended for lack of a
-// leader. etcd's contexts for streams do the same.
+// requireLeaderContext returns ErrNoLeader from Err if it was cancelled for lack of a leader, as etcd's stream
+// contexts do.
 type requireLeaderContext struct{ context.Context }
 
 func (c requireLeaderContext) Err() error {

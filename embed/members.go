@@ -17,7 +17,7 @@ import (
 )
 
 // The methods in this file change the cluster's member list, for a program that sets
-// Config.Governed. Each change is proposed once. If no answer comes, for example
+// Config.Governed. Each change is proposed once. If no response arrives, for example
 // because the leader was lost, a linearizable read of the list shows the outcome. A nil
 // error means that the list has the change. After an error the change may still take
 // effect.
@@ -37,8 +37,8 @@ func (m *Member) List(ctx context.Context) ([]MemberInfo, error) {
 	}
 }
 
-// Admit puts a member on the list as a learner, which has no vote. x holds the raft ID
-// and the name with which the new member will start, and its single peer URL.
+// Admit adds a member as a learner. x holds the raft ID and the name with which the new member will start, and its
+// single peer URL.
 func (m *Member) Admit(ctx context.Context, x MemberInfo) error {
 	urls, err := types.NewURLs(x.PeerURLs)
 	if err != nil {
@@ -52,24 +52,22 @@ func (m *Member) Admit(ctx context.Context, x MemberInfo) error {
 	}, func(l []MemberInfo) bool { return findMember(l, x.ID) != nil })
 }
 
-// Promote gives a learner its vote. Only the leader can do that, since only the
-// leader knows how far the learner has caught up.
+// Promote makes a learner a voter. Only the leader can do that, since only it knows how far the learner has caught up.
 func (m *Member) Promote(ctx context.Context, id uint64) error {
 	return m.changeMembership(ctx, "promote a learner", func(ctx context.Context) ([]*membership.Member, error) {
 		return m.srv.PromoteMember(ctx, id)
 	}, func(l []MemberInfo) bool { x := findMember(l, id); return x != nil && !x.Learner })
 }
 
-// Remove takes a member off the list permanently: its ID is never admitted again.
+// Remove removes a member permanently: its ID is never admitted again.
 func (m *Member) Remove(ctx context.Context, id uint64) error {
 	return m.changeMembership(ctx, "remove a member", func(ctx context.Context) ([]*membership.Member, error) {
 		return m.srv.RemoveMember(ctx, id)
 	}, func(l []MemberInfo) bool { return findMember(l, id) == nil })
 }
 
-// HandOn transfers leadership to another voter, if this member leads. raft asks that
-// voter once and gives up after an election timeout. The voter may not know yet that it
-// has a vote, so HandOn tries again.
+// HandOn transfers leadership to another voter, if this member leads. raft makes one attempt and aborts it after an
+// election timeout. The target may not know yet that it is a voter, so HandOn retries.
 func (m *Member) HandOn(ctx context.Context, to uint64) error {
 	self := uint64(m.srv.MemberID())
 	for {
@@ -88,8 +86,7 @@ func (m *Member) HandOn(ctx context.Context, to uint64) error {
 	}
 }
 
-// changeMembership proposes one change. It reserves a third of ctx's time to find out the
-// outcome.
+// changeMembership proposes one change. It reserves a third of ctx's time to find out the outcome.
 func (m *Member) changeMembership(ctx context.Context, what string, propose func(context.Context) ([]*membership.Member, error), done func([]MemberInfo) bool) error {
 	try, cancel := ctx, context.CancelFunc(func() {})
 	if deadline, ok := ctx.Deadline(); ok {

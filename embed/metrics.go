@@ -24,8 +24,7 @@ func Gatherer() prometheus.Gatherer {
 	return prometheus.GathererFunc(filterFamilies(isEtcdFamily, prometheus.DefaultGatherer.Gather))
 }
 
-// filterFamilies wraps gather, and drops each family for whose name the function keep
-// returns false.
+// filterFamilies wraps gather, and drops the families whose names keep rejects.
 func filterFamilies[F interface{ GetName() string }](keep func(string) bool, gather func() ([]F, error)) func() ([]F, error) {
 	return func() ([]F, error) {
 		all, err := gather()

@@ -8,14 +8,13 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A goroutine of etcd prepares the next segment of the log. It ends at its first error, and the member dies of
-// that error when it needs the segment, perhaps days later. If the process only lacked a file descriptor or disk space,
-// the member does that goroutine's work from then on.
+// etcd's filePipeline preallocates the next WAL segment. It exits at its first error, and the member dies of that
+// error when it needs the segment, perhaps days later. If the process only lacked a file descriptor or disk space, the
+// member takes the preallocation over.
 
-// openRetryInterval is the time between two tries to open a file.
 const openRetryInterval = 250 * time.Millisecond
 
-// runPreallocator waits until etcd's supply fails, and goes on with it until the log is closed.
+// runPreallocator waits until etcd's filePipeline fails, and then preallocates segments until the WAL is closed.
 func (m *Member) runPreallocator() {
 	s := m.private.Segments
 	if s == nil {
@@ -52,7 +51,7 @@ func (m *Member) runPreallocator() {
 			return
 		case <-s.Closed:
 			return
-		case <-m.fatal.fired: // a dead member never closes its log
+		case <-m.fatal.fired: // a dead member never closes its WAL
 			return
 		}
 	}

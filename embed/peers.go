@@ -20,8 +20,8 @@ func (m *Member) peerHandler() http.Handler {
 	return raftport.OmitRepeats(raftport.AfterData(m.failover.trackStreams(h)), m.cfg.Election)
 }
 
-// queryPeer gets a path from the raft port of another member. It returns nil if there is no answer. The
-// answer's body is closed. Each question has its own connection, so none is left idle, or found dead.
+// queryPeer sends a GET to a peer's raft port. It returns the response with its body closed, or nil on failure. Each
+// request has its own connection, so none is left idle or found dead.
 func (m *Member) queryPeer(ctx context.Context, id uint64, path string) *http.Response {
 	x := findMember(m.Members(), id)
 	if x == nil || len(x.PeerURLs) == 0 || m.private.Requests == nil {
@@ -40,7 +40,6 @@ func (m *Member) queryPeer(ctx context.Context, id uint64, path string) *http.Re
 	return resp
 }
 
-// otherPeerURLs are the addresses of the other members.
 func (m *Member) otherPeerURLs() (urls []string) {
 	for _, x := range m.Members() {
 		if x.ID != uint64(m.srv.MemberID()) {
@@ -50,8 +49,7 @@ func (m *Member) otherPeerURLs() (urls []string) {
 	return urls
 }
 
-// outgoingAckTimeout is how long an outgoing connection may go unacknowledged before it is
-// closed. It is longer than the timeout for incoming connections, because outgoing
-// ones also carry copies of the database. While the receiver waits for its disk, it
+// outgoingAckTimeout is how long an outgoing connection may go unacknowledged before it is closed. It is longer than
+// for incoming connections, because outgoing ones also carry raft snapshots. A receiver that waits for its disk
 // accepts no data, and the kernel counts that time too.
 var outgoingAckTimeout = 10 * time.Second

@@ -12,8 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// initialBytes is how many bytes a new member writes as soon as it starts: a log
-// segment of 64 MB is allocated whole, and a second one is prepared.
+// initialBytes is what a new member writes at once: it preallocates two WAL segments of 64 MB.
 const initialBytes = 160 << 20
 
 // initialFiles is how many files and directories a new member creates.
@@ -117,7 +116,7 @@ func checkInitialSpace(c Config) error {
 // checkData checks the member's data before etcd opens it. If checkData refuses the data, the directory is untouched,
 // so the start can be retried. If it accepts the data, it removes the remains of any interrupted write.
 //
-// The check cannot be left to etcd. etcd panics on many kinds of damage, sometimes on its own goroutines, where we
+// The check cannot be left to etcd. etcd panics on many kinds of corruption, sometimes on its own goroutines, where we
 // cannot recover. etcd would also start on another member's data under our name, and write that name into the data.
 func checkData(c Config) error {
 	switch found, err := memberdir.Inspect(c.dir(), c.owner()); {

@@ -13,15 +13,15 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// etcd removes its old files every 30 s, and dies if it cannot list a directory. That happens whenever the
-// program has no free file descriptor. So the member removes them itself, and tries again after a failure.
+// etcd purges its old files every 30 s, and dies if it cannot list a directory. That happens whenever the program has
+// no free file descriptor. So the member purges them itself, and retries after a failure.
 
 const purgeInterval = 30 * time.Second
 
-// fileRetention says how many of etcd's files of each kind stay. 0 keeps all.
+// fileRetention is the number of raft snapshots and WAL segments to retain. 0 retains all.
 type fileRetention struct{ snapshots, segments int }
 
-// takeOverPurge turns etcd's own removal off, and returns its settings.
+// takeOverPurge disables etcd's own purging, and returns its settings.
 func takeOverPurge(e *etcdembed.Config) fileRetention {
 	keep := fileRetention{int(e.MaxSnapFiles), int(e.MaxWalFiles)}
 	e.MaxSnapFiles, e.MaxWalFiles = 0, 0
@@ -38,15 +38,15 @@ func purgeableFiles(names []string, suffix string, keep int) (old []string) {
 	return old[:max(0, len(old)-keep)]
 }
 
-// parseIndex returns the raft index in the name of a snapshot or of a segment of the log.
+// parseIndex returns the raft index in the file name of a snapshot or WAL segment.
 func parseIndex(name, suffix string) (index uint64, ok bool) {
 	var first uint64
 	_, err := fmt.Sscanf(name, "%016x-%016x", &first, &index)
 	return index, err == nil && strings.HasSuffix(name, suffix)
 }
 
-// purgeableSegments returns the segments of the log that may go. A start reads the log from the last snapshot
-// that was saved, so all entries after that stay. etcd's locks do not say that: see etcdpatch.Outlasts.
+// purgeableSegments returns the WAL segments that can be removed. A restart reads the WAL from the last saved
+// snapshot, so all later entries are retained. etcd's file locks do not ensure that; see etcdpatch.IsSurvivable.
 func purgeableSegments(segments, snapshots []string, keep int) []string {
 	var saved uint64
 	for _, name := range snapshots {
@@ -64,7 +64,7 @@ func purgeableSegments(segments, snapshots []string, keep int) []string {
 	return old[:min(len(old), max(0, begun-1))]
 }
 
-// runPurger removes old files until the member ends.
+// runPurger calls purgeOnce periodically.
 func (m *Member) runPurger() {
 	for {
 		if err := m.purgeOnce(); err != nil {

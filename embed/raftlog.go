@@ -8,9 +8,8 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// maxLogBytes is how many bytes of raft's log stay in memory after the entries were applied, for
-// members that lag behind. etcd keeps 5,000 entries there, however large they are: a value of 1
-// MiB that changes each minute would take 5 GiB after some days.
+// maxLogBytes limits the applied entries that stay in memory for lagging followers. etcd retains 5,000 entries,
+// however large: a value of 1 MiB that changes each minute would take 5 GiB after some days.
 //
 // While a member scans its database, Go's heap grows to nearly three times the live data. With
 // twice this limit, a node with a full database would not fit into 512 MiB.
@@ -19,11 +18,10 @@ const maxLogBytes = 32 << 20
 // minEntryBytes is about how many bytes even a small entry takes in memory.
 const minEntryBytes = 256
 
-// runLogTrimmer drops old log entries from memory once they take more bytes than the given limit. A
-// member that needs a dropped entry gets a copy of the database, as it does with etcd's own
-// bound.
+// runLogTrimmer drops old log entries from memory once they exceed maxBytes. A follower that needs a dropped entry
+// gets a raft snapshot, as it does with etcd's own limit.
 //
-// While the alarm for damaged data stands, the limit is doubled and etcd's bound is paused. A copy could replace the
+// While the CORRUPT alarm is active, the limit is doubled and etcd's limit is suspended. A snapshot could replace the
 // only correct data then, and members of older builds still append the writes that the alarm refuses.
 func (m *Member) runLogTrimmer(maxBytes int) {
 	log, inflight := m.private.Log, m.private.InflightSnapshots
@@ -33,7 +31,7 @@ func (m *Member) runLogTrimmer(maxBytes int) {
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
 	stopped := false
-	var pauses int64 // 1 while etcd's own bound is paused, as if a copy were being sent
+	var pauses int64 // 1 while etcd's own limit is suspended, as if a snapshot were in flight
 	for last := uint64(0); ; {
 		select {
 		case <-t.C:
@@ -50,7 +48,7 @@ func (m *Member) runLogTrimmer(maxBytes int) {
 		}
 		inflight.Add(pauses - before)
 		applied := m.srv.AppliedIndex()
-		if applied == last || inflight.Load() > pauses { // a member that gets a copy of the database needs all later entries
+		if applied == last || inflight.Load() > pauses { // the receiver of a snapshot needs all later entries
 			continue
 		}
 		last = applied
@@ -74,7 +72,7 @@ func trimIndex(log *raft.MemoryStorage, maxBytes int) uint64 {
 		return 0
 	}
 	entries, err := log.Entries(first, last+1, math.MaxUint64)
-	if err != nil { // a copy of the database has replaced the entries
+	if err != nil { // a raft snapshot has replaced the entries
 		return 0
 	}
 	size := 0

@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// remoteClients are the nodes without a member that this member serves, on connections which the caller has accepted.
+// remoteClients are the proxy nodes that this member serves, on connections which the caller has accepted.
 // They get a separate gRPC server: the server on the socket is etcd's, and etcd may run a second server that requires
 // certificates which remote clients lack.
 type remoteClients struct {
@@ -32,12 +32,12 @@ type remoteClients struct {
 // member.
 const maxRemoteClients = 2048
 
-// remoteClientLimit is maxRemoteClients, or less in a process with a low limit of open files. Half of the files stay free:
-// a member that cannot open its next log file dies.
+// remoteClientLimit returns maxRemoteClients, or less in a process with a low limit of open files. Half of the
+// descriptors stay free: a member that cannot open its next WAL segment dies.
 func remoteClientLimit(files uint64) int64 { return int64(min(files/2, maxRemoteClients)) }
 
-// ServeGuest serves etcd's protocol on one connection of another node, until the connection or the
-// member ends. The caller closes c.
+// ServeGuest serves etcd's protocol on a connection from a proxy node, until the connection closes or the member
+// stops. The caller closes c.
 //
 // ServeGuest returns without sending anything if the member has had no quorum yet, or finds no leader within half an
 // election timeout. Otherwise it first calls greet, with full set if the member has too many remote clients. It then
@@ -91,7 +91,7 @@ func (r *remoteClients) tryAcquire() bool {
 	return false
 }
 
-// serveRemoteClients runs the server for remote clients, from the first remote client until the member ends. A remote
+// serveRemoteClients runs the server for remote clients, from the first connection until the member stops. A remote
 // client may arrive during Stop, which already waits for the member's tasks. So only this task starts others.
 func (m *Member) serveRemoteClients() {
 	r := &m.remoteClients
@@ -135,7 +135,7 @@ func (m *Member) remoteStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 	return m.learnerStream(srv, ss, info, next)
 }
 
-// leaderOnlyStream is a stream that ends at the first request which arrives while another member leads.
+// leaderOnlyStream fails at the first request that arrives while this member is not the leader.
 type leaderOnlyStream struct {
 	grpc.ServerStream
 	m *Member
@@ -188,14 +188,14 @@ func (c *closeNotifyConn) Close() error {
 
 // stallDetector detects that this process has stalled: it was paused, or got no CPU time.
 type stallDetector struct {
-	epoch                  time.Time     // began and most are set before any method is called
+	epoch                  time.Time     // epoch and threshold are set before any method is called
 	threshold              time.Duration // longer stalls are detected; shorter ones are too short for an election
-	lastTick, suspectUntil atomic.Int64  // nanoseconds since began
+	lastTick, suspectUntil atomic.Int64  // nanoseconds since epoch
 }
 
 const (
 	maxStallThreshold  = 300 * time.Millisecond
-	stallTicks         = 6 // ticks of run in each period of stallDetector.threshold
+	stallTicks         = 6 // ticks per threshold
 	stallSuspectPeriod = time.Second
 )
 
@@ -211,7 +211,7 @@ func (s *stallDetector) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		now := int64(time.Since(s.epoch))
 		if now-s.lastTick.Load() > int64(s.threshold) {
-			s.suspectUntil.Store(now + int64(stallSuspectPeriod)) // before last, so that a call sees the old last or the new doubt
+			s.suspectUntil.Store(now + int64(stallSuspectPeriod)) // before lastTick, so that a call sees the old tick or this
 		}
 		s.lastTick.Store(now)
 		select {

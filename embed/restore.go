@@ -18,24 +18,22 @@ func Refound(c Config, log string, at int64) (clusterID, memberID uint64, err er
 	return memberdir.NewCluster(c.Dir, memberdir.Founder{Name: c.Name, PeerURL: c.PeerURL, Token: c.Token}, log, at)
 }
 
-// TakeKept writes the data of kept into the new directory dir, for [Refound]; see
-// [memberdir.ImportKept]. A temporary member without a network replays the log of
-// that data.
+// TakeKept imports the retained data directory kept into the new directory dir, for [Refound]; see
+// [memberdir.ImportKept]. A temporary member without a network replays its WAL.
 func TakeKept(ctx context.Context, dir string, kept memberdir.Kept) error {
 	return memberdir.ImportKept(ctx, dir, kept, func(quota int64, end uint64) error {
 		return replayWAL(ctx, Config{Name: "kept", Dir: dir, QuotaBytes: quota, MinFreeBytes: -1, Tick: virtualTick}.withDefaults(), end)
 	})
 }
 
-// replayStallTimeout is how long the replay of a log may make no progress.
+// replayStallTimeout is how long a WAL replay may make no progress.
 const replayStallTimeout = time.Minute
 
-// replayWAL starts a member without a network, and waits until it has applied its log up to the index
-// end.
+// replayWAL starts a member without a network, and waits until it has applied its WAL up to the index end.
 func replayWAL(ctx context.Context, c Config, end uint64) error {
 	m := newMember(c)
 	started := make(chan error, 1)
-	go func() { // etcd may hold this goroutine for ever
+	go func() { // fatalHook may park this goroutine
 		defer func() {
 			if p := recover(); p != nil {
 				started <- m.startPanicError(p)

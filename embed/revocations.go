@@ -7,30 +7,27 @@ import (
 	"github.com/quorate/quorate/embed/internal/etcdpatch"
 )
 
-// etcd commits its database at once after a delete in any bucket, so that readers do not see what
-// was deleted. The end of a lease is such a delete. So each one costs two syncs of the disk, and no
-// other entry of the log is applied meanwhile. A member that lags for this reason loses sessions,
-// their leases end too, and the member never catches up.
+// etcd commits its backend right after a delete in any bucket, so that readers do not see what was deleted. A lease
+// revocation is such a delete. So each one costs two syncs, during which no other entry is applied. A member that lags
+// for this reason loses sessions, their leases expire too, and the member never catches up.
 //
-// The delete can wait for the next regular commit, as a put does. No reader can see the old record:
-// only the write transaction reads the bucket of leases, and a snapshot commits first. A power cut
-// changes nothing either: the index of the last applied entry is in the same commit, so the next
-// start applies the revocation again.
+// The delete can wait for the next regular commit, as a put does. No reader can see the old record: only the write
+// transaction reads the lease bucket, and a snapshot commits first. A power failure changes nothing either: the
+// applied index is in the same commit, so a restart applies the revocation again.
 
-// batchRevocations makes the ends of leases wait for the next regular commit. etcd undoes that when
-// it gets a copy of the data from the leader, so logWatch calls it again at that moment. logWatch
-// runs on the goroutine that applies the log, so no lease is ending meanwhile.
+// batchRevocations makes revocations wait for the next regular commit. etcd undoes that when it installs a raft
+// snapshot. It must then be called again from the apply loop, so that no revocation runs concurrently.
 func (m *Member) batchRevocations() {
 	if !m.serverSet.Load() || m.private.Lessor == nil {
 		return
 	}
 	m.private.Lessor.SetRangeDeleter(func() lease.TxnDelete {
-		deletes := etcdpatch.PendingDeletes(m.srv.Backend()) // before the write lock; see the order of locks in DESIGN.md
+		deletes := etcdpatch.PendingDeletes(m.srv.Backend()) // before the write lock; see the lock order in embed/DESIGN.md
 		return revokeTxn{m.srv.KV().Write(traceutil.TODO()), deletes}
 	})
 }
 
-// revokeTxn is the transaction in which a lease ends. It holds the write lock until End.
+// revokeTxn is the transaction that revokes a lease. It holds the write lock until End.
 type revokeTxn struct {
 	lease.TxnDelete
 	deletes *int

@@ -12,25 +12,21 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// Writes that add are normally refused before the file reaches the quota (inprocess/reserve.go).
-// But a member of an older version, or a fragmented file, can still get there.
+// Writes that add data are normally refused before the file reaches the quota (see package inprocess). But a member of
+// an older version, or a fragmented file, can still get there.
 //
-// When one member's database file reaches the quota, etcd refuses writes in the
-// whole cluster. Deleting keys does not end the refusals: the file does not
-// shrink, and the alarm stays. An operator would have to compact the history,
-// rewrite each member's file, and lift the alarm, in that order. Here deleting
-// is enough: the compactor drops the history, and the code in this file does
-// the rest.
+// When one member's file reaches the quota, etcd refuses writes in the whole cluster. Deleting keys does not help: the
+// file does not shrink, and the alarm stays. An operator would have to compact, defragment each member, and disarm the
+// alarm, in that order. Here deleting is enough: the compactor drops the history, and this file does the rest.
 
 // QuotaResume returns a size in bytes. After the quota was reached, writes resume
 // when no more than that size is in use.
 func QuotaResume(quota int64) int64 { return quota / 4 * 3 }
 
-// defragRetryInterval is the pause before a failed rewrite of the database file is retried.
 const defragRetryInterval = 30 * time.Second
 
-// runDefragmenter looks at the database each second, until the member ends. It calls relieve while the
-// NOSPACE alarm is raised or about to be, and otherwise rewrites a file that is mostly empty.
+// runDefragmenter checks the database every second. It recovers from a NOSPACE alarm that is raised or imminent, and
+// otherwise defragments a file that is mostly empty.
 func (m *Member) runDefragmenter() {
 	var idle idlePolicy
 	var full quotaPolicy
@@ -82,8 +78,8 @@ func (m *Member) releaseFreedPages(f *freedPages) error {
 	})
 }
 
-// runAttached runs f, and keeps the server from closing the file meanwhile. It returns early if the
-// member ends. A damaged page that f meets ends the member, and not the process.
+// runAttached runs f, and keeps the server from closing the database meanwhile. It returns early if the member stops.
+// If f hits a corrupt page, the member dies, but not the process.
 func (m *Member) runAttached(f func() error) error {
 	done := make(chan error, 1)
 	m.srv.GoAttach(func() { done <- m.catchStorePanic(f) })
@@ -103,8 +99,7 @@ func (m *Member) catchStorePanic(f func() error) (err error) {
 	return f()
 }
 
-// recoverFromQuota checks the database once, and lifts the alarm or rewrites the file as
-// r decides. A rewrite blocks all reads and writes.
+// recoverFromQuota disarms the alarm or defragments, as p decides. Defragmenting blocks all reads and writes.
 func (m *Member) recoverFromQuota(p *quotaPolicy) error {
 	// Pages that a commit frees count as free only after the next commit, and without
 	// writes there is no next commit. This call changes no data and forces a commit.
@@ -133,7 +128,6 @@ func (m *Member) recoverFromQuota(p *quotaPolicy) error {
 	return m.defragment()
 }
 
-// defragment replaces the database's file by one without free pages.
 func (m *Member) defragment() error {
 	if free := m.guard.free.Load(); free >= 0 && free < m.srv.Backend().SizeInUse()+max(0, m.guard.minFree) {
 		return m.guard.lowSpaceError()
@@ -144,8 +138,8 @@ func (m *Member) defragment() error {
 		return err
 	}
 	defer end()
-	// Use the server's Defragment, which accepts no copy from the leader meanwhile.
-	// Otherwise the rewritten file could replace that copy on the disk.
+	// The server's Defragment installs no raft snapshot meanwhile. With the backend's, the defragmented file could
+	// replace such a snapshot on disk.
 	return m.srv.Defragment()
 }
 

@@ -3,46 +3,47 @@ package embed
 import "time"
 
 const (
-	assumedDefragRate = 32 << 20 // bytes; how fast a rewrite is assumed to be, so that members can take turns
+	assumedDefragRate = 32 << 20 // bytes per second; sets the length of a member's turn
 
-	alarmRecurrenceWindow = 3 * time.Second // an alarm that is back so soon was lifted too early
+	alarmRecurrenceWindow = 3 * time.Second // an alarm that recurs this soon was disarmed too early
 	maxDisarmBackoff      = time.Minute
 )
 
-// A quotaSample is one sample of a member whose database is at its quota. Sizes are in bytes.
+// A quotaSample is the input of quotaPolicy. Sizes are in bytes.
 type quotaSample struct {
 	at                 time.Time
 	size, inUse, quota int64
 	leader             bool
-	alarmed            bool // etcd's NOSPACE alarm stands
+	alarmed            bool // etcd's NOSPACE alarm is active
 	rank               int  // how many members have a lower ID
 }
 
 func (s quotaSample) hasHeadroom() bool { return s.size <= s.quota/8*7 }
 func (s quotaSample) isFull() bool      { return s.size >= s.quota-s.quota/64 }
 
-// isFragmented reports whether only free pages have pushed the file to the quota. A compaction does that to a full database,
-// since it copies each page that it changes. A rewritten file has no free pages, so it is not swollen.
+// isFragmented reports whether only free pages have pushed the file to the quota. A compaction does that to a full
+// database, since it copies each page that it changes. It is never true right after a defragmentation.
 func (s quotaSample) isFragmented() bool {
 	halfReserve := s.quota / 32
 	stopsWrites := s.size >= s.quota || (s.alarmed && s.isFull())
 	return stopsWrites && s.size-s.inUse >= halfReserve && s.inUse <= s.quota-halfReserve
 }
 
-// quotaPolicy decides what a member does after the quota was reached. It reads no clock and has no side effects.
+// quotaPolicy decides what a member does after the quota was reached. It reads no clock and does no I/O.
 type quotaPolicy struct {
 	dueSince time.Time
 	yielded  bool
 
-	disarmedAt time.Time     // when this member last lifted the alarm
+	disarmedAt time.Time     // when this member last disarmed the alarm
 	backoff    time.Duration // from then until it may do so again
 	recurred   bool          // the alarm was seen again since then
 }
 
-// decide says whether to rewrite the file now.
+// decide returns whether to defragment now.
 //
-// A swollen file is rewritten because the alarm also refuses locks and the draining of queues. A rewrite blocks its
-// member, and holders need a working majority. The alarm allows no lock, so the members take turns by time.
+// Even a nearly full file is defragmented, because the alarm also refuses locks and the draining of queues.
+// Defragmenting blocks a member, and lock holders need a working majority. The alarm rules out a cluster lock, so the
+// members take turns by time.
 func (p *quotaPolicy) decide(s quotaSample) defragAction {
 	muchWasDeleted := !s.hasHeadroom() && s.inUse <= QuotaResume(s.quota)
 	step := skipDefrag
@@ -65,8 +66,8 @@ func (p *quotaPolicy) decide(s quotaSample) defragAction {
 	return step
 }
 
-// shouldDisarm says whether to lift the alarm now. A member whose file is still too large raises it again, so the leader of a
-// full database waits longer each time.
+// shouldDisarm reports whether to disarm the alarm now. A member whose file is still too large raises it again, so the
+// leader of a full database backs off.
 func (p *quotaPolicy) shouldDisarm(s quotaSample) bool {
 	if !s.leader || !s.alarmed {
 		return false

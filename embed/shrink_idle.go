@@ -9,31 +9,30 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// The database's file never shrinks by itself. After much was deleted it takes disk space, and each snapshot and each
-// new member copies its free pages too. So a member rewrites a file that is mostly empty. A rewrite blocks the member,
-// so only one member rewrites at a time, and a leader first transfers leadership.
+// The database file never shrinks by itself. After a large delete it wastes disk space, and snapshots carry its free
+// pages too. So a member defragments a file that is mostly empty. That blocks the member, so only one defragments at a
+// time, and a leader first transfers leadership.
 
 const (
-	minDefragGain     = 64 << 20       // a rewrite must free at least so many bytes, and half of the file
+	minDefragGain     = 64 << 20       // bytes to be freed, which must also be half of the file
 	minDefragInterval = 24 * time.Hour // a file that grows again is needed at that size
-	quickDefragBytes  = 8 << 20        // rewriting so many bytes in use blocks a member for far less than a TTL
+	quickDefragBytes  = 8 << 20        // with this much in use, a member is blocked for far less than a TTL
 
 	// A file must have been mostly empty for this long. The leader waits longer, so that it transfers leadership to a
-	// member that has already rewritten its file.
+	// member that has already defragmented.
 	followerDefragDelay = 10 * time.Second
 	leaderDefragDelay   = time.Minute
 
-	// defragLockKey is the cluster's mutex for rewrites. It exists while a member rewrites its file. Its lease ends if
-	// that member dies.
+	// defragLockKey is the cluster-wide defragmentation lock. Its lease expires if the holder dies.
 	defragLockKey = "/quorate/v1/sys/shrink"
 	defragLockTTL = 600 // seconds
 )
 
-// A fileSample is one sample of the member, for the shrinker.
+// A fileSample is the input of idlePolicy.
 type fileSample struct {
 	at          time.Time
 	size, inUse int64
-	justStarted bool // the member has just started
+	justStarted bool
 	leader      bool
 	voters      int
 	connected   bool // to all other voters
@@ -48,10 +47,10 @@ const (
 	yieldFirst
 )
 
-// idlePolicy decides when a file that is not full is rewritten. It reads no clock.
+// idlePolicy decides when to defragment a file that is below the quota. It reads no clock.
 type idlePolicy struct {
-	dueSince   time.Time // since when a rewrite would be worth it; zero if it would not
-	lastDefrag time.Time // the last rewrite
+	dueSince   time.Time // since when defragmenting has been worthwhile; zero if it is not
+	lastDefrag time.Time
 }
 
 func (p *idlePolicy) decide(f fileSample) defragAction {
@@ -78,7 +77,7 @@ func (p *idlePolicy) decide(f fileSample) defragAction {
 	return skipDefrag
 }
 
-// maybeDefragment does what s decides. first says that the member has just started.
+// maybeDefragment does what p decides.
 func (m *Member) maybeDefragment(p *idlePolicy, justStarted bool) error {
 	sample := m.samples.last.Load()
 	step := p.decide(fileSample{
@@ -110,7 +109,7 @@ func (m *Member) maybeDefragment(p *idlePolicy, justStarted bool) error {
 	return nil
 }
 
-// tryLockDefrag takes the cluster's mutex for rewriting a file. end is nil if another member holds it.
+// tryLockDefrag acquires the cluster-wide defragmentation lock. unlock is nil if another member holds it.
 func (m *Member) tryLockDefrag() (unlock func(), err error) {
 	reqCtx, cancel := context.WithTimeout(m.ctx, 5*m.cfg.Election)
 	defer cancel()

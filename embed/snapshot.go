@@ -20,25 +20,23 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// SaveSnapshot writes all data of this member into a new file at the given path, as
-// `etcdctl snapshot save` does, but without the free pages of the database. It asks no
-// other member. The file is synced and read back before SaveSnapshot returns; after an
-// error no file is left.
+// SaveSnapshot writes all data of this member into a new file at path, as `etcdctl snapshot save` does, but without
+// the database's free pages. It contacts no peer. The file is synced and read back before SaveSnapshot returns; after
+// an error no file is left.
 //
-// SaveSnapshot fails with [ErrNoSpace] if the file would leave less than twice
-// [Config.MinFreeBytes] free. It stops when ctx or the member ends. It pauses while clients
-// write: under constant writes, a snapshot of 500 MiB takes a minute or two.
+// SaveSnapshot fails with [ErrNoSpace] if the file would leave less than twice [Config.MinFreeBytes] free. It aborts
+// when ctx is done or the member stops. It is throttled while clients write: under constant writes, a snapshot of
+// 500 MiB takes a minute or two.
 func (m *Member) SaveSnapshot(ctx context.Context, path string) (memberdir.SnapshotFacts, error) {
 	return m.createSnapshotFile(ctx, path, m.srv.AppliedIndex)
 }
 
-// SaveSnapshotNow is SaveSnapshot without pauses, so writes are slower meanwhile.
+// SaveSnapshotNow is SaveSnapshot without throttling, so writes are slower meanwhile.
 func (m *Member) SaveSnapshotNow(ctx context.Context, path string) (memberdir.SnapshotFacts, error) {
 	return m.createSnapshotFile(ctx, path, func() uint64 { return 0 })
 }
 
-// createSnapshotFile writes a snapshot to the new file path. writes returns a count of writes; createSnapshotFile
-// pauses while that count grows.
+// createSnapshotFile writes a snapshot to the new file path. It is throttled while the counter writes grows.
 func (m *Member) createSnapshotFile(ctx context.Context, path string, writes func() uint64) (memberdir.SnapshotFacts, error) {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -81,9 +79,8 @@ func (m *Member) isReplaceable() bool {
 	return len(voters) >= 3 || m.Status().Learner
 }
 
-// grewTooMuch reports whether the database has grown so much during a copy that the copy should end soon.
-// Freed pages are not reused until the copy ends. The parameter was is the number of bytes in use
-// when the copy began.
+// grewTooMuch reports whether the database has grown so much during a snapshot that it should finish soon. Freed
+// pages are not reused until then. before and now are bytes in use.
 func grewTooMuch(before, now, quota int64) bool {
 	headroom := quota - before
 	if quota < 0 {
@@ -92,10 +89,9 @@ func grewTooMuch(before, now, quota int64) bool {
 	return now-before > headroom/16
 }
 
-// SendSnapshot writes a snapshot to w straight from the database, for a disk without room for
-// a file. Meanwhile the database file grows with each write, so w should be fast. If w stalls
-// while the database file must be rewritten, SendSnapshot interrupts the write. For that, w
-// needs a SetWriteDeadline method, as connections have.
+// SendSnapshot streams a snapshot to w straight from the database, for a disk without space for a file. Meanwhile the
+// database file grows with each write, so w should be fast. If w stalls while a defragmentation waits, SendSnapshot
+// interrupts the write. For that, w needs a SetWriteDeadline method, as connections have.
 func (m *Member) SendSnapshot(ctx context.Context, w io.Writer) error {
 	ctx, cancel := m.withLifetime(ctx)
 	defer cancel()
@@ -119,7 +115,7 @@ func (m *Member) SendSnapshot(ctx context.Context, w io.Writer) error {
 // Revision returns the store's revision, which grows by one with each write.
 func (m *Member) Revision() int64 { return m.srv.KV().Rev() }
 
-// contextWriter fails once ctx has ended, and calls taken after each write.
+// contextWriter fails once ctx is done, and calls onWrite after each write.
 type contextWriter struct {
 	ctx     context.Context
 	w       io.Writer
@@ -134,22 +130,22 @@ func (c contextWriter) Write(p []byte) (int, error) {
 	return c.w.Write(p)
 }
 
-// withLifetime returns a context that ends with ctx and with the member.
+// withLifetime returns a child of ctx that is also cancelled when the member stops.
 func (m *Member) withLifetime(ctx context.Context) (_ context.Context, cancel func()) {
 	ctx, cancelCause := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(m.ctx, func() { cancelCause(context.Cause(m.ctx)) })
 	return ctx, func() { stop(); cancelCause(nil) }
 }
 
-// snapshotTx is a read transaction on a database, whose file is not rewritten meanwhile.
+// snapshotTx is a read transaction that holds off defragmentation.
 type snapshotTx struct {
 	memberdir.Tx
 	*inprocess.FileCopy
 	db backend.Backend
 }
 
-// withSnapshotTx opens a read transaction that blocks no other call. The function do must return when
-// ctx ends, and ctx must end when the member ends. For cut, see Rewrites.Copying.
+// withSnapshotTx calls do with a read transaction that blocks no other call. do must return when ctx is done, and ctx
+// must be cancelled when the member stops. interrupt, if not nil, aborts a stalled reader that blocks defragmentation.
 func (m *Member) withSnapshotTx(ctx context.Context, interrupt func(), do func(snapshotTx) error) error {
 	c, err := m.gates.Rewrites.Copying(ctx, interrupt)
 	if err != nil {
@@ -177,8 +173,7 @@ func (m *Member) withSnapshotTx(ctx context.Context, interrupt func(), do func(s
 	return do(snapshotTx{tx, c, db})
 }
 
-// snapshotSpaceCheck returns a function that checks whether the disk has room for the rest
-// of a file of size bytes.
+// snapshotSpaceCheck returns a function that checks whether the rest of a file of size bytes fits on the disk.
 func (m *Member) snapshotSpaceCheck(path string, size int64) func(written int64) error {
 	if m.guard.minFree < 0 {
 		return func(int64) error { return nil }

@@ -15,18 +15,17 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// spaceGuard refuses writes before the disk is full, because on a full disk a write
-// to the log fails, and that kills the member.
+// spaceGuard refuses writes before the disk is full, because a failed WAL write kills the member.
 type spaceGuard struct {
 	minFree    int64 // bytes; negative: no guard
 	dirs       []string
 	free       atomic.Int64 // free bytes on the fullest disk, at the last check
 	freeInodes atomic.Int64 // the fewest free inodes on any disk, at the last check
-	inodesLow  atomic.Bool  // inodes are nearly used up
-	low        atomic.Bool  // space or inodes are low
+	inodesLow  atomic.Bool
+	low        atomic.Bool // space or inodes are low
 
-	lowVoters atomic.Pointer[lowVoters] // nil while the voters that have room are a majority
-	written   atomic.Bool               // a write has come since watchDisks last looked
+	lowVoters atomic.Pointer[lowVoters] // nil while the voters with free space are a majority
+	written   atomic.Bool               // a write has arrived since watchDisks last checked
 }
 
 // lowVoters are voters with nearly full disks, without which there is no majority.
@@ -51,8 +50,7 @@ func newSpaceGuard(minFree int64, dirs ...string) *spaceGuard {
 	return g
 }
 
-// measure measures the free space on the disks. If a disk cannot be read, the previous
-// values stay.
+// measure updates the free space. If a disk cannot be read, the previous values remain.
 func (g *spaceGuard) measure() {
 	lowest := int64(-1)
 	files := int64(disk.Unlimited)
@@ -78,9 +76,7 @@ func (g *spaceGuard) measure() {
 	g.low.Store(isSpaceLow(g.low.Load(), lowest, g.minFree) || inodesLow)
 }
 
-// isSpaceLow decides whether writes are refused. Once refusals have begun, they go on
-// until an eighth more than the minimum is free. Otherwise each accepted write
-// would start the refusals again.
+// isSpaceLow has an eighth of minFree as hysteresis. Otherwise each accepted write would restart the refusals.
 func isSpaceLow(wasLow bool, free, minFree int64) bool {
 	if minFree < 0 {
 		return false
@@ -105,8 +101,8 @@ func (g *spaceGuard) checkWrite() error {
 	return nil
 }
 
-// admit is like refusal for one request, and lets a write that frees space use the reserve. It keeps five
-// eighths of the minimum, which by default is still more than the next file of the log takes.
+// admit is like checkWrite for one request, and lets a write that frees space use the reserve. It keeps five eighths
+// of the minimum, which by default is still more than the next WAL segment takes.
 func (g *spaceGuard) admit(r inprocess.Request) error {
 	if !r.TakesSpace {
 		return nil
@@ -133,8 +129,7 @@ func isTombstoneWrite(req any) bool {
 	})
 }
 
-// watchDisks tells the other members while this one's disk is nearly full, and follows what they tell, until the
-// member ends.
+// watchDisks notifies the peers while this member's disk is nearly full, and applies their notices.
 func (m *Member) watchDisks() {
 	for g := m.guard; m.ctx.Err() == nil; wait.Sleep(m.ctx, sampleInterval) {
 		// A voter of an older version does not announce that its disk is nearly full. So a learner beside a single

@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// supervise waits for the event that ends the member.
+// supervise waits until the member is stopped or fails, and handles the failure.
 func (m *Member) supervise() {
 	var listeners, port <-chan error
 	if m.etcd != nil {
@@ -29,7 +29,7 @@ func (m *Member) supervise() {
 		case <-m.fatal.fired:
 			m.die(m.fatal.err)
 			return
-		case <-m.srv.StoppingNotify(): // etcd now waits for open calls, which end only with the member
+		case <-m.srv.StoppingNotify(): // etcd now waits for open calls, which return only once m.ctx is cancelled
 			m.handleServerExit()
 			return
 		case err := <-port:
@@ -67,7 +67,7 @@ func (m *Member) handleServerExit() {
 	m.fail(err)
 }
 
-// fail ends a member whose server can still be closed cleanly.
+// fail shuts down a failed member whose server can still be closed cleanly.
 func (m *Member) fail(err error) {
 	m.finish(err)
 	m.closeEtcd()
@@ -79,18 +79,18 @@ func (m *Member) fail(err error) {
 	}
 }
 
-// die ends a member after a fatal error, when fatalHook holds one of etcd's goroutines.
+// die shuts down a member after fatalHook has parked one of etcd's goroutines.
 func (m *Member) die(err error) {
 	m.markDead(err)
 	m.finish(err)
-	// Stop the member's raft messages: a leader whose apply loop is held would
+	// Stop the member's raft messages: a leader whose apply loop is parked would
 	// otherwise go on sending heartbeats but serve no request.
 	go m.srv.PauseSending()
 	m.closeEtcd()
 	m.notifyFatal(err)
 }
 
-// finish announces the member's end: Done is closed, and calls in flight return err.
+// finish publishes the member's failure: Done is closed, and calls in flight return err.
 func (m *Member) finish(err error) {
 	m.doneOnce.Do(func() {
 		m.err = err
@@ -110,7 +110,7 @@ func (m *Member) notifyFatal(err error) {
 	}
 }
 
-// reportCrash reports the cause before etcd's panic ends the process.
+// reportCrash reports the cause before etcd's panic crashes the process.
 func (m *Member) reportCrash(err error) {
 	if p, ok := errors.AsType[*problem.Error](err); ok {
 		err = &problem.Error{Problem: p.Problem, Err: errors.Join(err, ErrRestartProcess)}
@@ -164,14 +164,12 @@ func (m *Member) stopServer() {
 	<-transferred
 }
 
-// Stop stops the member and keeps its membership and data. It ends calls in
-// flight with ErrStopped, hands leadership to another member if there is one,
-// and returns when everything has ended, or when ctx ends. Further calls of
-// Stop wait for the same shutdown.
+// Stop shuts the member down gracefully, and keeps its membership and data. It fails calls in flight with ErrStopped,
+// transfers leadership if there is another member, and returns when the shutdown is complete or ctx is done. Further
+// calls wait for the same shutdown.
 //
-// Stop normally returns nil. If the member had died, Stop returns the same
-// error as Err. If ctx ends first, the error wraps the cause of ctx. A member
-// that died leaves goroutines behind.
+// Stop normally returns nil. If the member had died, Stop returns the same error as Err. If ctx is done first, the
+// error wraps its cause. A member that died leaves goroutines behind.
 func (m *Member) Stop(ctx context.Context) error {
 	m.stopOnce.Do(func() { close(m.stopping) })
 	m.cancel(ErrStopped)
@@ -204,7 +202,7 @@ func (m *Member) Abandon(ctx context.Context) error {
 }
 
 // closeAll closes the client, the socket and etcd, in that order, and then unlocks
-// the directories. It does not return if a goroutine that it waits for is held.
+// the directories. It does not return if a goroutine that it waits for is parked.
 func (m *Member) closeAll() {
 	m.closeOnce.Do(func() {
 		m.client.Close()
@@ -222,5 +220,5 @@ func (m *Member) closeAll() {
 
 func (m *Member) isStopping() bool { return isClosed(m.stopping) }
 
-// isDead reports whether etcd had a fatal error, so that fatalHook holds one of its goroutines.
+// isDead reports whether etcd had a fatal error.
 func (m *Member) isDead() bool { return isClosed(m.fatal.fired) }

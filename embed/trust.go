@@ -7,10 +7,9 @@ import (
 
 var errFixedTrust = errors.New("embed: this version of etcd cannot change its CA while it runs")
 
-// Retrust reads PeerTLS.CAFile again. All later connections with other members use the authorities that
-// the file has now. With cut, Retrust ends all earlier connections, and raft opens them again within a
-// tenth of a second. Set cut if an authority was removed. After an error, the member must be restarted to
-// trust the right authorities.
+// Retrust reloads PeerTLS.CAFile for all later peer connections. With cut, it also closes the existing ones, which
+// raft reopens within a tenth of a second. Set cut if a CA was removed. After an error, the member must be restarted
+// to trust the right CAs.
 func (m *Member) Retrust(cut bool) error {
 	if _, ok := m.streamBodies(); !ok || m.port == nil {
 		return errFixedTrust
@@ -28,7 +27,7 @@ func (m *Member) routeStreams() {
 	}
 }
 
-// streamBodies returns the bodies from which etcd reads the messages of all other members; see private.StreamBodies.
+// streamBodies returns the bodies from which etcd reads the raft messages of all peers.
 func (m *Member) streamBodies() (all []io.Closer, ok bool) {
 	for _, x := range m.Members() {
 		bodies, ok := m.private.StreamBodies(x.ID)

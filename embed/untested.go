@@ -13,10 +13,10 @@ import (
 
 // A program's go.mod can raise etcd to a version that lacks private fields which the member reads.
 
-// UntestedEtcd says what the member lacks in the version of etcd that the program is linked with.
+// UntestedEtcd describes what the member lacks in the etcd version that the program is linked with.
 type UntestedEtcd struct {
 	Missing     []string // the private fields
-	LocksAtRisk bool     // a leader that was paused may end leases early
+	LocksAtRisk bool     // a leader that was paused may expire leases early
 	Tested      string   // the version of etcd that lacks nothing, such as "3.7.3"
 }
 

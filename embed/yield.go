@@ -13,10 +13,6 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// While a leader waits for its disk it sends nothing, so each read and write of the cluster waits too. raft elects
-// another leader only if one sync takes longer than an election timeout. A leader with a full disk refuses the writes
-// of all served machines. So an unfit leader transfers leadership to a member that reports itself fit.
-
 // Yield asks the member to transfer raft's leadership, if it leads and another voter is fit to lead. why is for the
 // log. Yield does not wait.
 func (m *Member) Yield(why string) {
@@ -26,15 +22,15 @@ func (m *Member) Yield(why string) {
 	}
 }
 
-// slowScore is by how many the samples in which the leader is behind must outnumber the other samples. There are ten
-// samples in an election timeout.
+// slowScore is the margin by which samples with a lagging leader must outnumber the others. There are ten samples per
+// election timeout.
 const slowScore = 10
 
-// slowDiskDetector finds out from raft's progress whether the leader's disk is the slow one. It is then
-// still storing entries that a majority has already stored. Equally slow disks do not count.
+// slowDiskDetector infers from raft's progress that the leader's disk is the slow one: it is still storing entries
+// that a majority has already stored. Equally slow disks do not count.
 type slowDiskDetector struct {
 	score int
-	stuck uint64 // the leader's last stored index at the previous look, if it was behind; else 0
+	stuck uint64 // the leader's last stored index in the previous sample, if it was behind; otherwise 0
 }
 
 // observe takes one sample, and reports whether the leader keeps the others waiting most of the time.
@@ -58,21 +54,21 @@ func (d *slowDiskDetector) observe(st raft.Status) bool {
 	return d.score >= slowScore
 }
 
-// Each new leader gives all leases their whole TTL again. If stalls wandered from one member to the next, and each
-// transferred leadership at once, a dead holder's lock would never end. So a member that has yielded accepts a transfer
-// of leadership only after a pause, which doubles each time.
+// Each new leader resets all leases to their full TTL. If stalls moved from one member to the next, and each
+// transferred leadership at once, a dead holder's lock would never expire. So a member that has yielded accepts a
+// leadership transfer only after a cooldown, which doubles each time.
 const (
 	minCooldown = 30 // election timeouts: three default TTLs
 	maxCooldown = 32 * minCooldown
 )
 
-// cooldown says how long a member that has yielded stays unfit.
+// A cooldown is the period in which a member that has yielded stays unfit.
 type cooldown struct {
 	until  time.Time
 	length time.Duration
 }
 
-// next returns the pauses of a member that yields now. A long calm time resets the doubling.
+// next returns the cooldown of a member that yields now. A long time without yielding resets the doubling.
 func (c cooldown) next(now time.Time, election time.Duration) cooldown {
 	next := minCooldown * election
 	if now.Sub(c.until) < maxCooldown*election {
@@ -81,13 +77,12 @@ func (c cooldown) next(now time.Time, election time.Duration) cooldown {
 	return cooldown{until: now.Add(next), length: next}
 }
 
-// inCooldown reports whether this member has yielded lately.
 func (m *Member) inCooldown() bool {
 	p := m.cooldown.Load()
 	return p != nil && time.Now().Before(p.until)
 }
 
-// yieldWhenUnfit transfers leadership while this member is unfit to lead, until the member ends.
+// yieldWhenUnfit transfers leadership whenever this member is unfit to lead, until ctx is done.
 func (m *Member) yieldWhenUnfit() {
 	if m.private.Raft == nil {
 		return
@@ -96,7 +91,7 @@ func (m *Member) yieldWhenUnfit() {
 	var lastAttempt time.Time
 	for m.ctx.Err() == nil {
 		changed := m.srv.LeaderChangedNotify()
-		var next <-chan time.Time // a follower, and a sole voter, need not look often
+		var next <-chan time.Time // a follower or a sole voter need not poll often
 		switch {
 		case m.srv.Leader() != m.srv.MemberID():
 			slow = slowDiskDetector{}
@@ -123,7 +118,7 @@ func (m *Member) yieldWhenUnfit() {
 		case m.guard.low.Load():
 			reason = "its disk is nearly full"
 		}
-		// A member that was elected during its pause leads until the pause is over.
+		// A member that was elected during its cooldown leads until that is over.
 		if reason != "" && !m.inCooldown() && time.Since(lastAttempt) >= m.cfg.Election {
 			m.transferLeadership(st, reason)
 			lastAttempt = time.Now()
@@ -131,7 +126,7 @@ func (m *Member) yieldWhenUnfit() {
 	}
 }
 
-// transferCandidates returns the other voters that follow the log closely, the one with most of it first.
+// transferCandidates returns the other voters that are caught up, longest log first.
 func transferCandidates(st raft.Status) (ids []uint64) {
 	for id := range st.Config.Voters.IDs() {
 		if p := st.Progress[id]; id != st.ID && p.State == tracker.StateReplicate && p.Match >= min(st.GetCommit(), st.Progress[st.ID].Match) {
@@ -154,7 +149,7 @@ func (m *Member) transferLeadership(st raft.Status, reason string) {
 		cancel()
 		if err != nil && m.srv.Leader() == m.srv.MemberID() {
 			m.log.Warn("failed to transfer raft leadership", "why", reason, "error", err)
-			wait.Sleep(m.ctx, 3*m.cfg.Election) // raft drops all writes during a try
+			wait.Sleep(m.ctx, 3*m.cfg.Election) // raft drops all writes during an attempt
 			return
 		}
 		next := cmp.Or(m.cooldown.Load(), &cooldown{}).next(time.Now(), m.cfg.Election)
@@ -164,15 +159,15 @@ func (m *Member) transferLeadership(st raft.Status, reason string) {
 	}
 }
 
-// fitPath is where a member says on the raft port whether it is fit to lead. raft's progress shows
-// only what a member has stored, not how much space it has, or how fast it applies the log.
+// fitPath is the raft port's endpoint for whether a member is fit to lead. raft's progress shows only what a member
+// has stored, not how much space it has, or how fast it applies the log.
 const fitPath = "/quorate/fit"
 
-// spaceHeader is in the answer of a member whose disk is nearly full.
+// spaceHeader is set in the response of a member whose disk is nearly full.
 const spaceHeader = "Quorate-Space-Low"
 
-// queryFitness reports whether another member is fit to lead, and whether its disk is nearly full. A member of
-// an older version does not know the question, and counts as fit.
+// queryFitness reports whether a peer is fit to lead, and whether its disk is nearly full. ok is false if it is
+// unreachable. A member of an older version lacks the endpoint, and counts as fit.
 func (m *Member) queryFitness(id uint64) (fit, spaceLow, ok bool) {
 	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.Election)
 	defer cancel()
@@ -183,8 +178,8 @@ func (m *Member) queryFitness(id uint64) (fit, spaceLow, ok bool) {
 	return resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotFound, resp.Header.Get(spaceHeader) != "", true
 }
 
-// fitnessHandler serves fitPath, and passes other requests to next. A fit member has space, has not yielded lately, and soon
-// applies all that it knows to be committed.
+// fitnessHandler serves fitPath, and passes other requests to next. A fit member has free space, is not in its
+// cooldown, and soon applies all that it knows to be committed.
 func (m *Member) fitnessHandler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != fitPath {

@@ -22,13 +22,13 @@ func Commit(be backend.Backend) bool {
 // ForceCommit commits the server's database, even if it has no buffered writes. The caller must keep the server from
 // stopping meanwhile, as GoAttach does.
 //
-// Only the goroutine that applies the log may call etcd's KV.Commit. On any other goroutine that call can deadlock.
-// It waits for a running write, and blocks new readers meanwhile. The write waits for the lock of the watchers. A
-// request for a watch's progress holds that lock, and is one of the blocked readers.
+// Only the apply loop may call etcd's KV.Commit. On any other goroutine it can deadlock: it waits for a running write,
+// and blocks new readers meanwhile. The write waits for the watchers' lock. A watch progress request holds that lock,
+// and is one of the blocked readers.
 func ForceCommit(srv *etcdserver.EtcdServer) { WithDatabase(srv, backend.Backend.ForceCommit) }
 
-// WithDatabase calls f with the server's database. No copy from the leader replaces and closes that database until f
-// returns. So f may commit: a commit of a closed database would end the member. f must not call the server's Backend.
+// WithDatabase calls f with the server's database. No raft snapshot replaces and closes that database until f returns.
+// So f may commit, which on a closed database would kill the member. f must not call the server's Backend.
 func WithDatabase(srv *etcdserver.EtcdServer, f func(backend.Backend)) {
 	d := DatabaseOf(srv)
 	if d == nil {
@@ -40,8 +40,8 @@ func WithDatabase(srv *etcdserver.EtcdServer, f func(backend.Backend)) {
 	f(*d.be)
 }
 
-// ScheduleSnapshot makes etcd save a raft snapshot after the next write. etcd allows ForceSnapshot only on the goroutine
-// that applies the log. That goroutine calls the database's hook, so the hook is borrowed for one call.
+// ScheduleSnapshot makes etcd save a raft snapshot after the next write. etcd allows ForceSnapshot only in the apply
+// loop. That loop calls the database's hook, so the hook is borrowed for one call.
 func ScheduleSnapshot(srv *etcdserver.EtcdServer) {
 	be := srv.Backend()
 	hook := applyHook(be)

@@ -1,4 +1,3 @@
-// Package etcdpatch holds what depends on etcd's insides: its private fields, the texts in its log by
-// which a member steers, and the names of its functions on the stack. Look here first after an update
-// of etcd. DESIGN.md lists each correction of etcd.
+// Package etcdpatch holds all code that depends on etcd's internals: its private fields, its log messages, and its
+// function names on the stack. Check it first after upgrading etcd. DESIGN.md lists each workaround.
 package etcdpatch

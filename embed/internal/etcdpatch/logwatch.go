@@ -12,17 +12,15 @@ import (
 	"github.com/quorate/quorate/embed/internal/failure"
 )
 
-// logWatcher reads events from etcd's log that etcd reports nowhere else: this member
-// was removed from the cluster, the connection to another member broke, or a copy of the data
-// from the leader has replaced the database, and then the leases. A member
-// that was offline during its removal is still in its own member list. It learns of the
-// removal only when its peers refuse it.
+// logWatcher detects events that etcd reports only in its log: this member's removal, a broken peer connection, and
+// the steps of installing a raft snapshot. A member that was offline during its removal is still in its own member
+// list, and learns of the removal only when its peers reject it.
 type logWatcher struct {
 	zapcore.LevelEnabler
 	removed           *atomic.Bool
-	peerLost          chan struct{} // is signalled, without blocking, when a connection breaks
-	onSnapshotRenamed func()        // is called when a copy of the data has got the name of the database
-	onLeasesRestored  func()        // is called when a copy of the data has replaced the leases
+	peerLost          chan struct{} // signalled, without blocking, when a connection breaks
+	onSnapshotRenamed func()        // a raft snapshot has been renamed over the database
+	onLeasesRestored  func()        // the lessor has been restored from that snapshot
 }
 
 // NewLogWatcher returns a core for etcd's logger; see logWatcher for its arguments.
@@ -60,9 +58,9 @@ func (w *logWatcher) Write(_ zapcore.Entry, fields []zapcore.Field) error {
 
 func (w *logWatcher) Sync() error { return nil }
 
-// IsSurvivable reports whether etcd may go on after a fatal entry. That is so if it had no file descriptor for work
-// that its next snapshot does again. A snapshot only lets the log get shorter, and the log has every write.
-// etcd then unlocks segments that a start still needs, but purge keeps them.
+// IsSurvivable reports whether etcd may continue after a fatal entry. It may if it lacked a file descriptor for work
+// that its next snapshot repeats. A snapshot only allows truncating the WAL, which has every write. etcd then unlocks
+// segments that a restart still needs, but package maintenance does not purge them.
 func IsSurvivable(msg string, cause error) bool {
 	return failure.IsNoFiles(cause) && (msg == "failed to save snapshot" || msg == "failed to release wal" || msg == "failed to release Raft wal")
 }

@@ -26,27 +26,27 @@ import (
 // then runs without the feature that needs the field, unless locks depend on it. etcd sets each
 // field once before the server starts, or the field is atomic.
 type Private struct {
-	Raft              raft.Node            // takes no lock of etcd's; for the quick failover
-	Log               *raft.MemoryStorage  // for boundLog
-	InflightSnapshots *atomic.Int64        // counts database copies being sent to members; for boundLog
-	Transport         rafthttp.Transporter // to the other members; for Redirect
-	Pipeline          *http.Transport      // sends the copies; for Rewrites, which must track them
-	Requests          *http.Transport      // sends renewals of leases to the leader; for detours
-	Streams           *http.Transport      // opens the streams of raft messages; for Retrust
-	Lessor            lease.Lessor         // for batchRevocations
-	Expired           *ExpiredLeases       // for expireLeases
-	Segments          *FilePipeline        // for supplySegments
-	SyncWAL           func() error         // writes what the log has buffered to the disk; for commit
-	Compactor         *Compactor           // for tuneCompactions
+	Raft              raft.Node            // takes none of etcd's locks
+	Log               *raft.MemoryStorage  // raft's in-memory log
+	InflightSnapshots *atomic.Int64        // etcd does not compact Log while this is positive
+	Transport         rafthttp.Transporter // to the peers
+	Pipeline          *http.Transport      // sends raft snapshots
+	Requests          *http.Transport      // forwards lease renewals to the leader
+	Streams           *http.Transport      // opens the raft streams
+	Lessor            lease.Lessor
+	Expired           *ExpiredLeases
+	Segments          *FilePipeline
+	SyncWAL           func() error
+	Compactor         *Compactor
 }
 
 // TestedVersion is the version of etcd that has all these fields.
 const TestedVersion = "3.7.5"
 
-// CanGuardLeases reports whether the member can keep a paused leader from ending leases early.
+// CanGuardLeases reports whether the member can keep a paused leader from expiring leases early.
 func (p Private) CanGuardLeases() bool { return p.Raft != nil && p.Lessor != nil && p.Expired != nil }
 
-// ExpiredLeases is the channel on which etcd's lessor lists the leases that it finds overdue.
+// ExpiredLeases is the channel on which etcd's lessor reports expired leases.
 type ExpiredLeases struct {
 	mu *sync.RWMutex // the lessor takes it before each use of the channel
 	c  *chan []*lease.Lease
@@ -59,7 +59,7 @@ func (e *ExpiredLeases) Channel() chan []*lease.Lease {
 	return *e.c
 }
 
-// Divert gives the lessor a new channel. etcd's main loop keeps the old one, so it ends no more leases.
+// Divert gives the lessor a new channel. etcd's main loop keeps the old one, so it revokes no more leases.
 func (e *ExpiredLeases) Divert() <-chan []*lease.Lease {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -113,8 +113,8 @@ func Read(srv *etcdserver.EtcdServer) (p Private, missing []string) {
 	return p, missing
 }
 
-// Database is where a server keeps its database. etcd locks that place for a whole rewrite of the file, and while it
-// loads a copy from the leader.
+// Database is a server's backend field with its lock. etcd holds the lock throughout a defragmentation, and while it
+// installs a raft snapshot.
 type Database struct {
 	mu *sync.RWMutex
 	be *backend.Backend
@@ -139,8 +139,8 @@ func (d *Database) Try() backend.Backend {
 	return *d.be
 }
 
-// walSyncOf returns a function that syncs the log of etcd's storage, or nil. The storage's own Sync must not run beside
-// a write.
+// walSyncOf returns a function that syncs the WAL of etcd's storage, or nil. The storage's own Sync must not run
+// concurrently with a write.
 func walSyncOf(onDisk reflect.Value) func() error {
 	mu := fieldOf[sync.RWMutex](onDisk, "mux")
 	log := fieldOf[*wal.WAL](onDisk, "w")
@@ -160,7 +160,7 @@ func applyHook(be backend.Backend) *func() {
 	return fieldOf[func()](reflect.Indirect(reflect.ValueOf(be)), "txPostLockInsideApplyHook")
 }
 
-// pipelineOf returns what prepares the segments of a log, or nil.
+// pipelineOf returns the segment preallocator of w, or nil.
 func pipelineOf(w *wal.WAL) *FilePipeline {
 	if w == nil {
 		return nil

@@ -11,22 +11,22 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// A FilePipeline has the fields of etcd's filePipeline.
+// A FilePipeline exposes the fields of etcd's filePipeline, which preallocates WAL segments.
 type FilePipeline struct {
-	mu     *sync.Mutex // the log holds it while it uses the channels
+	mu     *sync.Mutex // the WAL holds it while it uses the channels
 	Files  chan *fileutil.LockedFile
-	failed *chan error // etcd's has room for one error; it is closed when the supply has ended
+	failed *chan error // etcd's channel buffers one error, and is closed when its goroutine exits
 	Closed chan struct{}
 	dir    string
 	size   int64
 	count  *int // of the files so far
 }
 
-// Failed reports whether etcd's goroutine has given up. It leaves the error to the log.
+// Failed reports whether etcd's goroutine has exited with an error. It does not consume the error.
 func (p *FilePipeline) Failed() bool { return len(*p.failed) > 0 }
 
-// TakeOver makes the log take its errors from failed. It returns the error of etcd's goroutine, or nil
-// if the log has taken that, and has ended.
+// TakeOver makes the WAL receive its errors from failed. It returns the error of etcd's goroutine, or nil if the WAL
+// has already received it and failed.
 func (p *FilePipeline) TakeOver(failed chan error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -49,7 +49,7 @@ func (p *FilePipeline) Fits() bool {
 	return err != nil || free.Bytes > p.size
 }
 
-// Run prepares one segment after the other, as etcd does. It returns nil when the log is closed or dead.
+// Run preallocates one segment after another, as etcd does. It returns nil once the WAL or dead is closed.
 func (p *FilePipeline) Run(dead <-chan struct{}) error {
 	for ; ; *p.count++ {
 		f, err := fileutil.LockFile(p.nextPath(), os.O_WRONLY|os.O_CREATE, fileutil.PrivateFileMode)

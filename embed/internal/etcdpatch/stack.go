@@ -37,8 +37,7 @@ func onStack(prefixes ...string) bool {
 
 const namespaceWatcher = "go.etcd.io/etcd/client/v3/namespace.(*watcherPrefix)."
 
-// OfNamespace reports whether its caller was called by the named method of a clientv3/namespace
-// watcher.
+// CalledByNamespace reports whether its caller was called by the named method of a clientv3/namespace watcher.
 func OfNamespace(method string) bool {
 	var at [4]uintptr
 	frames := runtime.CallersFrames(at[:runtime.Callers(3, at[:])])

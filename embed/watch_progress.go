@@ -11,28 +11,27 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// orderedProgress is a stream of watches that drops outdated progress responses.
+// orderedProgress is a watch stream that drops outdated progress responses.
 //
-// etcd answers a progress request once for all watches of a stream. The created response of a later
-// watch may overtake that answer, because the two wait in different queues. If that watch starts in
-// the past, its client then takes it for current, and may skip its events.
+// etcd sends one progress response for all watches of a stream. The created response of a later watch may overtake it,
+// because the two wait in different queues. If that watch starts in the past, its client then considers it current,
+// and may skip its events.
 //
-// To drop an answer is safe: etcd itself ignores progress requests while a watch is behind.
+// Dropping a response is safe: etcd itself ignores progress requests while a watch is behind.
 type orderedProgress struct {
 	grpc.ServerStream
 	revision func() (int64, error) // of the store
 
 	// Owned by the caller of RecvMsg.
 	pending   bool         // the last request was for progress
-	requested progressMark // no answer to the requests so far has a later mark
+	requested progressMark // no response to the requests so far has a later mark
 
 	mu        sync.Mutex
-	outdated  progressMark // the value of asked when the newest watch with a start revision was requested
+	outdated  progressMark // the value of requested when the newest watch with a start revision was created
 	responded progressMark
 }
 
-// A progressMark names the nth request or answer at a revision. The count tells them apart in a store
-// that does not change.
+// A progressMark identifies the nth request or response at a revision. The count distinguishes them in an idle store.
 type progressMark struct{ revision, n int64 }
 
 func (m *progressMark) advance(revision int64) {
@@ -58,7 +57,7 @@ func (m *Member) orderProgress(ss grpc.ServerStream) grpc.ServerStream {
 }
 
 func (s *orderedProgress) RecvMsg(to any) error {
-	if s.pending { // etcd handles one request at a time, so its answer has no later revision than this
+	if s.pending { // etcd handles one request at a time, so its response has no later revision than this
 		revision, err := s.revision()
 		if err != nil {
 			return err

@@ -16,12 +16,11 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// etcd itself sends copies of its database: to clients that ask for a snapshot, and to members
-// that need entries which the log no longer has. Each copy keeps the file open until its reader
-// has the last byte. The file cannot be rewritten (defragmented) meanwhile, so all copies are
-// registered with inprocess.Rewrites.
+// etcd streams its database to clients that request a snapshot, and to members that need entries which the log no
+// longer has. Each transfer holds the file open until the receiver has the last byte. The file cannot be defragmented
+// meanwhile, so all transfers register with the defragmentation gate.
 
-// trackClientSnapshot answers a process that asks for a snapshot on the socket.
+// trackClientSnapshot wraps the handler of the Snapshot RPC.
 func (m *Member) trackClientSnapshot(next grpc.StreamHandler) grpc.StreamHandler {
 	return func(srv any, ss grpc.ServerStream) error {
 		ctx, cancel := context.WithCancelCause(ss.Context())
@@ -35,8 +34,8 @@ func (m *Member) trackClientSnapshot(next grpc.StreamHandler) grpc.StreamHandler
 	}
 }
 
-// snapshotStream is a stream whose SendMsg returns when the context ends, even if the receiver
-// has stopped reading. gRPC's own SendMsg would keep blocking.
+// snapshotStream is a stream whose SendMsg returns when the context is done, even if the receiver has stopped reading.
+// gRPC's own SendMsg would keep blocking.
 type snapshotStream struct {
 	*contextStream
 	reader *inprocess.FileCopy
@@ -44,7 +43,7 @@ type snapshotStream struct {
 
 func (s *snapshotStream) SendMsg(m any) error {
 	sent := make(chan error, 1)
-	go func() { sent <- s.contextStream.SendMsg(m) }() // ends at the latest when the stream ends
+	go func() { sent <- s.contextStream.SendMsg(m) }() // returns at the latest when the stream closes
 	select {
 	case err := <-sent:
 		s.reader.GoesOn()
@@ -54,19 +53,18 @@ func (s *snapshotStream) SendMsg(m any) error {
 	}
 }
 
-// snapshotTransport wraps the HTTP client by which etcd sends to other members.
+// snapshotTransport intercepts the raft snapshots that etcd sends to its peers.
 type snapshotTransport struct {
 	defrags *inprocess.Rewrites
 	next    http.RoundTripper
 
-	// database returns nil while etcd rewrites or replaces the database. It does not wait, because etcd may itself be
-	// waiting for the copy's read transaction.
+	// database returns nil while etcd defragments or replaces the database. It does not block, because etcd may itself
+	// be waiting for the snapshot's read transaction.
 	database func() backend.Backend
 }
 
-// trackRaftSnapshots registers the copies for other members with Rewrites. That needs etcd's private HTTP
-// client. If this version of etcd lacks that field, a rewrite does not see those copies, and blocks
-// all calls until the copies end.
+// trackRaftSnapshots installs a snapshotTransport in etcd's private HTTP client. If this etcd version lacks that
+// field, a defragmentation does not see raft snapshots, and blocks all calls until they are sent.
 func (m *Member) trackRaftSnapshots() {
 	if t := m.private.Pipeline; t != nil {
 		c := &snapshotTransport{&m.gates.Rewrites, t, m.srv.Backend}
@@ -83,9 +81,8 @@ type trackedKey struct{}
 // RoundTrip is called by etcd's own client, which sends the request unchanged if RoundTrip
 // returns ErrSkipAltProtocol.
 //
-// When RoundTrip is called, the copy is already reading the database file. A rewrite that has just
-// begun would wait for the copy while holding all of etcd's locks. So during a rewrite the copy is
-// aborted, and raft asks for a new one.
+// The snapshot is already reading the database file by now. A defragmentation that has just begun would wait for it
+// while holding all of etcd's locks. So the snapshot is aborted in that case, and raft requests a new one.
 func (t *snapshotTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL.Path != rafthttp.RaftSnapshotPrefix || req.Context().Value(trackedKey{}) != nil {
 		return nil, http.ErrSkipAltProtocol

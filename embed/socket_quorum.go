@@ -12,18 +12,17 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Before its first quorum, for example after a power cut, a member answers some requests on its socket
-// from its own disk. These are serializable reads (clientv3.WithSerializable, or --consistency=s in
-// etcdctl), its status, and a snapshot. All other requests wait for the quorum, as in-process calls
-// do.
+// Before its first quorum, such as after a power failure, a member serves some socket requests from its own disk:
+// serializable reads (clientv3.WithSerializable, or --consistency=s in etcdctl), its status, and snapshots. All other
+// requests wait for the quorum, as in-process calls do.
 
 // errNoQuorumYet has a gRPC code that clients do not retry automatically, and do not treat as a permanent
 // refusal.
 var errNoQuorumYet = status.Error(codes.Aborted, rpctypes.ErrNoLeader.Error()+
 	": this member has had no quorum since it started, so the request had no effect; serializable reads still work (etcdctl get --consistency=s)")
 
-// awaitQuorum waits until the member can answer a request on the socket. It gives up before the
-// caller's deadline, so that the caller learns the reason.
+// awaitQuorum waits until the member can serve req. It gives up before the caller's deadline, so that the caller
+// learns the reason.
 func (m *Member) awaitQuorum(ctx context.Context, req any) error {
 	if m.hadQuorum() || isLocal(req) {
 		return nil
@@ -67,7 +66,7 @@ func (m *Member) hadQuorum() bool {
 	return s == nil || isClosed(s.ReadyNotify())
 }
 
-// isLocal reports whether a member can answer a request without other members.
+// isLocal reports whether a member can serve req without its peers.
 func isLocal(req any) bool {
 	switch r := req.(type) {
 	case *pb.RangeRequest:

@@ -17,29 +17,29 @@ import (
 // the leader, to a majority, and through this member's log. The member's own writes confirm the quorum in between.
 type quorumChecker struct {
 	record        majority.Record
-	sawHeartbeat  atomic.Bool               // a heartbeat was sent or answered since the last look
-	lastHeartbeat atomic.Pointer[time.Time] // when that last happened
-	resumedAt     atomic.Pointer[time.Time] // when heartbeats last came back after an outage
+	sawHeartbeat  atomic.Bool // a heartbeat was sent or acknowledged since the last check
+	lastHeartbeat atomic.Pointer[time.Time]
+	resumedAt     atomic.Pointer[time.Time] // when heartbeats last resumed after an outage
 	slowReads     atomic.Pointer[slowPeriod]
 	lastVote      atomic.Pointer[time.Time] // see Voted
 }
 
-// A slowPeriod measures how slow the member is. It adds up the durations of the late reads in one slow period. The
-// constants slowReadThreshold and slowPeriodTimeout define "late" and "slow period". Failed elections count too; see afterVote.
+// A slowPeriod adds up the durations of slow reads that follow each other closely. Failed elections count too; see
+// afterVote.
 //
 // The quorum check alone does not reveal a slow member. If every read takes two seconds, the quorum stays confirmed,
 // yet most calls of the process fail.
 type slowPeriod struct {
 	total time.Duration
-	last  time.Time // when the last of them ended
+	last  time.Time // when the last slow read returned
 }
 
 const (
-	slowReadThreshold = time.Second      // a read that takes so long is late
-	slowPeriodTimeout = 10 * time.Second // a slow period ends after this time without a late read
+	slowReadThreshold = time.Second
+	slowPeriodTimeout = 10 * time.Second // a slow period ends after this time without a slow read
 )
 
-// afterRead returns the lateness after a read that took so long. l may be nil.
+// afterRead returns the period updated with a read of that duration. p may be nil.
 func (p *slowPeriod) afterRead(took time.Duration, now time.Time) *slowPeriod {
 	switch {
 	case took < slowReadThreshold:
@@ -50,11 +50,11 @@ func (p *slowPeriod) afterRead(took time.Duration, now time.Time) *slowPeriod {
 	return &slowPeriod{p.total + took, now}
 }
 
-// afterVote returns the lateness after this member has voted. If the quorum has not been confirmed since the member's
-// previous vote, the previous election has failed. That failure counts as one late read.
+// afterVote returns the period updated with a vote of this member. If the quorum has not been confirmed since the
+// previous vote, that election has failed, which counts as one slow read.
 //
-// This rule is for very slow disks, which make the leader change during every read. A read that spans a change of
-// leader never counts as late. So without the rule, the member would stop counting as slow just when it is slowest.
+// This rule is for very slow disks, which make the leader change during every read. A read that spans a leader change
+// never counts as slow. So without the rule, the member would stop counting as slow just when it is slowest.
 func (p *slowPeriod) afterVote(vote, formerVote, confirmed time.Time) *slowPeriod {
 	if !confirmed.Before(formerVote) {
 		return p
@@ -71,8 +71,8 @@ func (p *slowPeriod) isSlow(now time.Time) bool {
 func (m *Member) Slow() bool { return m.quorumChecker.slowReads.Load().isSlow(time.Now()) }
 
 const (
-	minQuorumCheckInterval = 250 * time.Millisecond // the shortest time between two looks
-	// maxQuorumReadInterval is the longest time between two reads. A member may answer heartbeats on a connection that
+	minQuorumCheckInterval = 250 * time.Millisecond
+	// maxQuorumReadInterval forces a periodic read, since a member may acknowledge heartbeats on a connection that
 	// delivers nothing.
 	maxQuorumReadInterval = 5 * time.Second
 
@@ -101,9 +101,9 @@ func (c *quorumChecker) observeSent(message []byte) {
 	}
 }
 
-// inOutage reports whether heartbeats are missing, or have come back only lately. Heartbeats still arrive over a link
-// that is cut one way, so an unanswered read counts too. Load does not delay a read for that long, because admission
-// control keeps the backlog of the log shorter than an election timeout.
+// inOutage reports whether heartbeats are missing or have only just resumed. Heartbeats still arrive during a one-way
+// partition, so a pending read counts too. Load does not delay a read for that long, because admission control keeps
+// the log's backlog shorter than an election timeout.
 func (c *quorumChecker) inOutage(election time.Duration) bool {
 	heard := c.lastHeartbeat.Load()
 	missing := heard != nil && time.Since(*heard) > 2*election
@@ -111,7 +111,7 @@ func (c *quorumChecker) inOutage(election time.Duration) bool {
 	return missing || unanswered || c.isRecovering()
 }
 
-// isRecovering reports whether heartbeats or the quorum have come back only lately.
+// isRecovering reports whether heartbeats or the quorum returned within recoveryPeriod.
 func (c *quorumChecker) isRecovering() bool {
 	resumed := c.resumedAt.Load()
 	heartbeatsBack := resumed != nil && time.Since(*resumed) < recoveryPeriod
@@ -127,11 +127,11 @@ func (m *Member) Voted() time.Time {
 	return time.Time{}
 }
 
-// run looks twice in an election timeout, for as long as the member lives.
+// run checks the quorum twice per election timeout, until the member stops.
 func (c *quorumChecker) run(m *Member) {
 	t := time.NewTicker(max(m.cfg.Election/2, minQuorumCheckInterval))
 	defer t.Stop()
-	var committed uint64 // at the look before
+	var committed uint64 // at the previous check
 	var lastRead, voted time.Time
 	for m.ctx.Err() == nil {
 		if vote := m.Voted(); vote.Sub(voted) >= slowReadThreshold { // votes in quick succession may be for one election
@@ -162,7 +162,7 @@ func (c *quorumChecker) run(m *Member) {
 	}
 }
 
-// confirmByRead makes one linearizable read.
+// confirmByRead makes one linearizable read, and records the result.
 func (c *quorumChecker) confirmByRead(m *Member) {
 	c.record.Asked()
 	ctx, cancel := context.WithTimeout(m.ctx, majority.Timeout)
@@ -171,15 +171,15 @@ func (c *quorumChecker) confirmByRead(m *Member) {
 		c.record.Proved()
 		return
 	}
-	// A voter forgets a silent leader when it stands for election. A learner never stands, so it would
-	// name that leader for ever. Forgetting is always safe: the leader's next message undoes it.
+	// A voter forgets an unreachable leader when it campaigns. A learner never campaigns, so it would report that
+	// leader forever. Forgetting is always safe: the leader's next message undoes it.
 	if m.isLearner() && !c.sawHeartbeat.Load() && c.record.Look().Waiting() >= 2*m.cfg.Election {
 		m.srv.Process(m.ctx, forgetLeaderMsg(uint64(m.srv.MemberID()), 0))
 	}
 }
 
-// Prove returns nil once a majority has answered, the member has caught up, and its store answers. Unlike
-// a read of Client, it ends with ctx also while the disk hangs.
+// Prove is a quorum check: it returns nil once a majority has responded, the member has caught up, and its store has
+// served a read. Unlike a read through Client, it honours ctx even while the disk hangs.
 func (m *Member) Prove(ctx context.Context) error {
 	if err := m.srv.LinearizableReadNotify(ctx); err != nil {
 		return err

@@ -14,13 +14,13 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// When a member lags or is cut off, the members of other nodes serve the socket's new calls. Open
-// watches and renewals would stay behind. So the member ends those streams as a broken connection
-// would, and their clients open them again.
+// When a member lags or is partitioned, new calls on its socket are proxied to other members. Open watch and
+// keep-alive streams would stay behind. So the member drains them: they fail as on a broken connection, and their
+// clients reopen them.
 
 var errDrained = status.Error(codes.Unavailable, "quorate: another member serves this socket now")
 
-// finalProgressTimeout is how long the end of a watch stream waits for its last progress response.
+// finalProgressTimeout is how long a draining watch stream waits for its last progress response.
 const finalProgressTimeout = time.Second
 
 // awaitFirstLeader holds back a stream that requires a leader for the time of an election, if the member has only
@@ -34,7 +34,7 @@ func (m *Member) awaitFirstLeader(ctx context.Context) {
 	_ = m.awaitQuorum(ctx, nil) // without a leader the stream is refused as usual
 }
 
-// serveUntilDrained serves a stream of watches or renewals until the channel is closed.
+// serveUntilDrained serves a watch or keep-alive stream until drain is closed. Other streams are not drained.
 func serveUntilDrained(drain <-chan struct{}, ss grpc.ServerStream, method string, serve func(grpc.ServerStream) error) error {
 	if method != pb.Watch_Watch_FullMethodName && method != pb.Lease_LeaseKeepAlive_FullMethodName {
 		return serve(ss)
@@ -44,7 +44,7 @@ func serveUntilDrained(drain <-chan struct{}, ss grpc.ServerStream, method strin
 	progressSent := make(chan struct{}, 1)
 	if method == pb.Watch_Watch_FullMethodName {
 		w := &drainingWatchStream{ServerStream: bound, drain: drain, progressSent: progressSent, requests: make(chan watchRequest)}
-		go w.receive() // ends with the stream, which gRPC ends when this call returns
+		go w.receive() // exits with the stream, which gRPC closes when this call returns
 		bound = w
 	} else {
 		wait.Signal(progressSent)
@@ -72,13 +72,13 @@ func serveUntilDrained(drain <-chan struct{}, ss grpc.ServerStream, method strin
 	return err
 }
 
-// drainingWatchStream is a stream of watches that asks for progress before it is dismissed. Otherwise a
-// quiet watch would resume at its last event, which may be compacted.
+// drainingWatchStream requests progress before it is drained. Otherwise an idle watch would resume at its last event,
+// which may be compacted.
 type drainingWatchStream struct {
 	grpc.ServerStream
 	drain        <-chan struct{}
 	requested    bool          // owned by the caller of RecvMsg
-	progressSent chan struct{} // signals a progress response after the dismissal
+	progressSent chan struct{} // signals a progress response after drain was closed
 	requests     chan watchRequest
 }
 

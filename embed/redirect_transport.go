@@ -13,23 +13,21 @@ import (
 	"github.com/quorate/quorate/embed/internal/raftport"
 )
 
-// redirectTransport redirects etcd's HTTP requests to a member's current address while the member list has a
-// stale one. It handles the requests that are not raft messages, such as lease renewals. At an
-// address that does not answer, a renewal would hang for longer than the TTL of a short lease.
+// redirectTransport sends etcd's peer requests to a member's current address while the member list has a stale one.
+// It handles the requests that are not raft messages, such as lease renewals. At an unreachable address, a renewal
+// would hang for longer than the TTL of a short lease.
 //
-// When this member stops, detours also cancels etcd's requests for the versions of other members.
-// etcd's stop waits for those requests, and each unresponsive member would delay the stop by seven
-// seconds.
+// It also cancels etcd's version queries when this member stops. etcd's shutdown waits for them, and each unreachable
+// peer would delay it by seven seconds.
 type redirectTransport struct {
 	mu      sync.Mutex
 	members map[types.ID]redirect
-	srv     *etcdserver.EtcdServer // nil until the first detour is added
+	srv     *etcdserver.EtcdServer // nil until the first redirect is added
 	next    http.RoundTripper
-	ctx     context.Context // of the member
+	ctx     context.Context // the member's lifetime
 }
 
-// attach makes etcd's transport pass its requests to d. via is nil if a later version of etcd uses
-// another type of transport.
+// attach routes the requests of next through t. next is nil if a later etcd version uses another transport type.
 func (t *redirectTransport) attach(ctx context.Context, next *http.Transport, port *raftport.Port) {
 	if next != nil {
 		t.ctx, t.next = ctx, next
@@ -73,7 +71,7 @@ func (t *redirectTransport) find(host string) (id types.ID, newHost string, ok b
 	for id, x := range t.members {
 		m := t.srv.Cluster().Member(id)
 		if m == nil || !slices.Equal(m.PeerURLs, x.listed) {
-			delete(t.members, id) // the member's entry has changed since the detour was added
+			delete(t.members, id) // the member's entry has changed since the redirect was added
 			continue
 		}
 		for _, listed := range x.listed {
@@ -112,8 +110,7 @@ func (t *redirectTransport) RoundTrip(req *http.Request) (*http.Response, error)
 	return resp, err
 }
 
-// roundTripUntilStopped sends a request that is cancelled when the member ends. That is safe because a GET changes
-// nothing.
+// roundTripUntilStopped cancels req when the member stops. That is safe because a GET changes nothing.
 func (t *redirectTransport) roundTripUntilStopped(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(context.WithValue(req.Context(), cancelableKey{}, true))
 	stop := context.AfterFunc(t.ctx, func() { cancel(context.Cause(t.ctx)) })

@@ -11,14 +11,14 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A member whose file reaches its own quota stops the writes of all members. So a quota above the default counts
-// only as far as all members have it.
+// A member whose file reaches its own quota stops the writes of all members. So a quota above the default takes effect
+// only once all members have it.
 
 // QuotasKey has one line "NAME BYTES" for each member, with its Config.QuotaBytes. The program keeps it up to
 // date. Without the key, all members count as having the default.
 const QuotasKey = "/quorate/v1/members/database"
 
-// commonQuota returns the quota that counts for a member with its own quota, on a list of that many members.
+// commonQuota returns the effective quota, given the member's own, the cluster size and the value of QuotasKey.
 func commonQuota(own int64, members int, quotas string) int64 {
 	if members <= 1 {
 		return own
@@ -29,21 +29,21 @@ func commonQuota(own int64, members int, quotas string) int64 {
 	for line := range strings.Lines(quotas) {
 		var name string
 		var bytes int64
-		fmt.Sscan(line, &name, &bytes) // what cannot be read counts as the default
+		fmt.Sscan(line, &name, &bytes) // a malformed line counts as the default
 		own = min(own, max(bytes, defaultQuota))
 	}
 	return own
 }
 
-// quota returns the size that bounds writes now. It is negative if there is none.
+// quota returns the effective quota, which is negative if there is none.
 func (m *Member) quota() int64 { return m.gates.Quota.Bound(m.cfg.QuotaBytes) }
 
-// pollQuotas keeps the common quota up to date, until the member ends.
+// pollQuotas keeps the common quota up to date.
 func (m *Member) pollQuotas() {
 	for ok := true; ok; ok = wait.Sleep(m.ctx, pollInterval) {
-		_ = m.runAttached(func() error { // after an error the last value stands
+		_ = m.runAttached(func() error { // after an error the last value remains
 			r, err := m.readStore([]byte(QuotasKey), nil, mvcc.RangeOptions{})
-			if err != nil || r.Rev <= 1 { // a new member has no copy yet
+			if err != nil || r.Rev <= 1 { // a new member has no data yet
 				return err
 			}
 			quotas := ""
@@ -56,7 +56,7 @@ func (m *Member) pollQuotas() {
 	}
 }
 
-// checkAndSaveQuota refuses a quota that was lowered below the data, such as by a forgotten line in a configuration.
+// checkAndSaveQuota refuses a quota that was lowered below the data, such as by a forgotten configuration line.
 func checkAndSaveQuota(c Config) error {
 	previous, quota := c.dir().Quota(), c.QuotaBytes
 	if fi, err := os.Stat(c.dir().DB()); err == nil && previous > quota && fi.Size() > quota/8*7 {

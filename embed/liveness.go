@@ -8,8 +8,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// readProber runs the reads that show whether a member answers. One read runs at a time,
-// on its own goroutine, since a read that waits for the disk ignores its context.
+// A readProber runs liveness reads, one at a time. Each has its own goroutine, since a read that blocks on the disk
+// ignores its context.
 type readProber struct {
 	mu   sync.Mutex
 	last *readProbe
@@ -39,9 +39,8 @@ func (p *readProber) startOrJoin(read func() error) *readProbe {
 	return probe
 }
 
-// Answers returns nil if the member answers a read from its own disk within ctx. It
-// also returns nil while the database file is being rewritten, which can take a
-// minute on a slow disk. Answers asks no other member.
+// Answers is a liveness check: it returns nil if the member serves a local read before ctx is done. It also returns
+// nil during defragmentation, which can take a minute on a slow disk. It contacts no peer.
 func (m *Member) Answers(ctx context.Context) error {
 	defragCount := m.gates.Rewrites.Count()
 	probe := m.prober.startOrJoin(func() error {

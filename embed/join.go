@@ -16,18 +16,15 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// joinTimeout is the timeout for asking other members for the cluster ID.
+// joinTimeout bounds the query for the cluster ID.
 const joinTimeout = 5 * time.Second
 
-// createJoinWAL creates the log of a member that was admitted to a running cluster, if the
-// member has no log yet. The log's header holds the member ID and the cluster ID. The
-// leader sends the rest of the log.
+// createJoinWAL creates the WAL of a member that was admitted to a running cluster, unless it has one. The WAL's
+// header holds the member ID and the cluster ID; the leader sends the rest.
 //
-// etcd would ask the other members for this member's ID, and take the first answer. A
-// lagging member may still list this address with an old raft ID that has voted.
-// Voting again under that ID with an empty log would break raft's safety. Here the
-// caller sets the ID. The other members are only asked for the cluster ID, which
-// never changes.
+// etcd would query its peers for this member's ID, and take the first response. A lagging peer may still list this
+// address with an old raft ID that has voted. Voting again under that ID with an empty log would break raft's safety.
+// Here the caller sets the ID. The peers are queried only for the cluster ID, which never changes.
 func createJoinWAL(ctx context.Context, c Config) error {
 	if c.RaftID == 0 {
 		return nil
@@ -44,8 +41,8 @@ func createJoinWAL(ctx context.Context, c Config) error {
 	return c.dir().CreateLog(c.RaftID, uint64(cluster))
 }
 
-// discoverClusterID returns the cluster ID from the first member that answers. All are
-// asked at the same time, so a member that drops packets causes no delay.
+// discoverClusterID returns the cluster ID from the first peer that responds. All are queried concurrently, so one
+// that drops packets causes no delay.
 func discoverClusterID(ctx context.Context, c Config) (types.ID, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()

@@ -25,25 +25,25 @@ const (
 	checksumBatchKeys  = 1000
 	checksumBatchBytes = 4 << 20
 
-	checksumFutureRev = 1 // the sum of data that lacks the revision
+	checksumFutureRev = 1 // the checksum of a store that lacks the revision
 )
 
-// witnessState orders the copies from the leader with the writes of the witness file; see [memberdir.Dir.Witness].
+// witnessState orders incoming raft snapshots with writes of the witness file; see [memberdir.Dir.Witness].
 type witnessState struct {
 	mu         sync.Mutex
-	generation uint64 // how often a copy has begun or ended
+	generation uint64 // incremented when a snapshot transfer begins or finishes
 	receiving  int
-	checkedGen uint64 // changes when Sum last began, plus one; 0 if Agreed has nothing to do
+	checkedGen uint64 // generation when Sum last began, plus one; 0 if Agreed has nothing to do
 
-	snapshotRev int64  // the first revision that the member was seen to have since its start, or since its last copy
-	snapshotGen uint64 // changes at that time, plus one
+	snapshotRev int64  // the first revision seen since the start, or since the last snapshot
+	snapshotGen uint64 // generation at that time, plus one
 }
 
-// A Checked is what [Member.Check] has found.
+// Checked is the result of [Member.Check].
 type Checked struct {
 	Sum     uint64 // see [Member.Sum]; 0 if it has failed
-	Witness bool   // the data was not copied from another member since [Member.Agreed]
-	Copied  int64  // the highest revision that may have come with such a copy; 0 for a witness
+	Witness bool   // no raft snapshot has replaced the data since [Member.Agreed]
+	Copied  int64  // the highest revision that may have come from such a snapshot; 0 for a witness
 
 	// The data had Revision at some index of the log between From and To, both included.
 	Revision int64
@@ -54,7 +54,7 @@ type Checked struct {
 // data return the same sum, which is never 0. Sum needs a quorum, and fails if the revision is compacted. It reads
 // the whole database and writes nothing. If the database cannot be read, the member dies with ErrDamaged.
 //
-// witness says that the data was not copied from another member since [Member.Agreed].
+// witness reports that no raft snapshot has replaced the data since [Member.Agreed].
 func (m *Member) Sum(ctx context.Context, revision int64) (sum uint64, witness bool, err error) {
 	c, err := m.Check(ctx, revision)
 	if err != nil {
@@ -63,8 +63,8 @@ func (m *Member) Sum(ctx context.Context, revision int64) (sum uint64, witness b
 	return c.Sum, c.Witness, nil
 }
 
-// Check is like [Member.Sum], and also says how far the data has got. If the member catches up and only the checksum
-// fails, Check returns the rest along with the error.
+// Check is like [Member.Sum], and also reports the store's revision and log position. If the member catches up and
+// only the checksum fails, Check returns the rest along with the error.
 func (m *Member) Check(ctx context.Context, revision int64) (c Checked, err error) {
 	if err := m.srv.LinearizableReadNotify(ctx); err != nil {
 		return c, fmt.Errorf("catch up for a checksum: %w", err)
@@ -101,7 +101,7 @@ func (m *Member) Check(ctx context.Context, revision int64) (c Checked, err erro
 func (m *Member) checksum(ctx context.Context, revision int64) (_ uint64, err error) {
 	m.cfg.dir().ReadAhead(ctx, nil)
 
-	// The reader has its own goroutine, since etcd holds that for ever if it finds damage.
+	// The reader has its own goroutine, since fatalHook parks it if it finds corruption.
 	result := make(chan error, 1)
 	h := crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	m.srv.GoAttach(func() { result <- m.hashKeys(ctx, revision, h) })
@@ -137,15 +137,15 @@ func (m *Member) hashKeys(ctx context.Context, revision int64, h hash.Hash) (err
 	return err
 }
 
-// unreadableDB is the message with which a member dies if a page of its database is damaged.
+// unreadableDB is the message with which a member dies if a database page is corrupt.
 const unreadableDB = "failed to read the database"
 
-// onStorePanic ends the member after a call has panicked in the store.
+// onStorePanic kills the member after a call has panicked in the store.
 func (m *Member) onStorePanic(p any) {
 	m.fatal.record(classifyFatal(unreadableDB, fmt.Errorf("%v", p), m.fatal.dir))
 }
 
-// readStore reads keys for one of the member's own goroutines. A damaged page ends the member, as in a caller's read.
+// readStore reads keys for one of the member's own goroutines. A corrupt page kills the member, as in a client's read.
 func (m *Member) readStore(key, end []byte, o mvcc.RangeOptions) (*mvcc.RangeResult, error) {
 	return inprocess.Call(m.ctx, m.caller(), func(ctx context.Context) (*mvcc.RangeResult, error) {
 		return m.srv.KV().Range(ctx, key, end, o)
@@ -183,8 +183,8 @@ func (m *Member) hashBatch(ctx context.Context, revision int64, from []byte, h h
 	return nil, nil
 }
 
-// Agreed says that all members have the data that the last call of Sum covered. The member is then a witness, unless it
-// has got a copy since, or its copy has later revisions than that call covered.
+// Agreed records that all members have the data that the last call of Sum covered. The member is then a witness,
+// unless it has received a raft snapshot since, or its last snapshot has later revisions than that call covered.
 func (m *Member) Agreed() {
 	w := &m.witness
 	w.mu.Lock()
@@ -201,8 +201,8 @@ func (m *Member) recordWitness() {
 	}
 }
 
-// snapshotHandler wraps the handler of the raft port. A copy from the leader replaces all data, so Config.BeforeCopy
-// may stop the member first.
+// snapshotHandler intercepts incoming raft snapshots. They replace all data, so Config.BeforeCopy may stop the member
+// first.
 func (m *Member) snapshotHandler(h http.Handler) http.Handler {
 	w := &m.witness
 	count := func(n int) {

@@ -11,14 +11,13 @@ import (
 	"github.com/quorate/quorate/embed/clientslot"
 )
 
-// A served node may later get its own member. The new member has to copy the data first, which may take minutes. Until
-// then, calls on the socket are still relayed to the other members. Otherwise the socket's clients would lose their
-// locks.
+// A proxy node may later get its own member, which may take minutes to catch up. Until then, calls on the socket are
+// still proxied to other members. Otherwise the socket's clients would lose their locks.
 
-// The same holds whenever the members of other nodes serve the process because this member is cut off,
-// lags or has no space. Only questions about the member itself stay here then.
+// The same holds whenever remote members serve the process because this one is partitioned, lags or has no space. Only
+// requests about the member itself stay local then.
 
-// proxyFor returns the router that answers the method on the socket, or nil if this member answers.
+// proxyFor returns the router to proxy method to, or nil if this member serves it.
 func (m *Member) proxyFor(method string) *clientslot.Slot {
 	s := m.cfg.Meanwhile
 	if s == nil || !s.Remote() || (m.hadQuorum() && !isDataMethod(method)) {
@@ -27,7 +26,7 @@ func (m *Member) proxyFor(method string) *clientslot.Slot {
 	return s
 }
 
-// isDataMethod reports whether each member gives the same answer to the method.
+// isDataMethod reports whether every member gives the same response to method.
 func isDataMethod(method string) bool {
 	service, _, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
 	return slices.Contains([]string{"etcdserverpb.KV", "etcdserverpb.Watch", "etcdserverpb.Lease", "v3lockpb.Lock", "v3electionpb.Election"}, service)
@@ -74,7 +73,7 @@ func (m *Member) socketStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 	})
 }
 
-// callUntilStopped makes a call that ends with the member. Otherwise Stop would wait for the call.
+// callUntilStopped cancels f when the member stops. Otherwise Stop would wait for it.
 func (m *Member) callUntilStopped(ctx context.Context, f func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -11,16 +11,16 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// raft commits what a majority has stored, and admission control waits only until this member has applied it. Members
-// that lag let the leader serve their processes, so their own admission control holds nothing back. A leader that is
-// faster than the others would leave them ever further behind, and its death would stop the cluster until one of them
-// has caught up. So the leader slows its writes while no majority keeps up. A minority that lags slows nobody.
+// raft commits what a majority has stored, and admission control waits only until this member has applied it. Lagging
+// members proxy their clients to the leader, so their own admission control throttles nothing. A faster leader would
+// leave them ever further behind, and its failure would stall the cluster until one of them caught up. So the leader
+// delays its writes while no majority keeps up. A lagging minority causes no delay.
 
-// minBusyEntries is how many entries in an election timeout are not worth a look. The strongest brake lets
-// about that many pass.
+// minBusyEntries is the number of entries per election timeout below which the voters are not polled. The longest
+// delay lets about that many through.
 const minBusyEntries = 64
 
-// A applyState says how a voter follows the leader.
+// An applyState describes a voter's apply progress relative to the leader's.
 type applyState uint8
 
 const (
@@ -29,8 +29,8 @@ const (
 	voterCaughtUp
 )
 
-// nextWriteDelay returns how long each write waits from now on. others are the voters beside the leader.
-// The brake loosens more slowly than it tightens, so the voters get time without a backlog.
+// nextWriteDelay returns the new delay for each write. others are the voters except the leader. The delay falls more
+// slowly than it rises, so the voters get time without a backlog.
 func nextWriteDelay(delay, election time.Duration, others []applyState) time.Duration {
 	count := map[applyState]int{voterCaughtUp: 1} // the leader
 	for _, p := range others {
@@ -46,7 +46,7 @@ func nextWriteDelay(delay, election time.Duration, others []applyState) time.Dur
 	return delay / 2
 }
 
-// runBackpressure sets the brake of admission control while this member leads, until the member ends.
+// runBackpressure adjusts the write delay of admission control while this member leads.
 func (m *Member) runBackpressure() {
 	if m.private.Raft == nil {
 		return
@@ -69,7 +69,7 @@ func (m *Member) runBackpressure() {
 	}
 }
 
-// queryApplyStates asks the other voters whether they have applied the log up to mark.
+// queryApplyStates checks whether the other voters have applied the log up to index.
 func (m *Member) queryApplyStates(st raft.Status, index uint64) (all []applyState) {
 	for id := range st.Config.Voters.IDs() {
 		if id != st.ID {
@@ -79,13 +79,13 @@ func (m *Member) queryApplyStates(st raft.Status, index uint64) (all []applyStat
 	return all
 }
 
-// appliedPath is where a member says on the raft port how far it has applied the log.
+// appliedPath is the raft port's endpoint for the applied index.
 const (
 	appliedPath   = "/quorate/applied"
 	appliedHeader = "Quorate-Applied"
 )
 
-// queryApplyState asks one member. A member of an older version does not know the question, and slows nobody.
+// queryApplyState treats a member of an older version, which lacks the endpoint, as caught up.
 func (m *Member) queryApplyState(id, index uint64) applyState {
 	ctx, cancel := context.WithTimeout(m.ctx, m.cfg.Election/2)
 	defer cancel()
