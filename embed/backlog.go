@@ -39,6 +39,13 @@ func (m *Member) mayPause(responses []*http.Response) bool {
 	return older && m.grantPause(uint64(m.srv.MemberID()))
 }
 
+// limitLog bounds raft's in-memory log until the member stops: the applied entries to maxBytes, and the backlog to
+// maxBacklogBytes.
+func (m *Member) limitLog(maxBytes int) {
+	paused := false
+	m.maintainer.RunLogTrimmer(m.ctx, maxBytes, func() { paused = m.limitBacklog(paused, maxBacklogBytes) })
+}
+
 // limitBacklog checks the backlog once, and reports whether the transport is now paused. It resumes at half the limit.
 func (m *Member) limitBacklog(paused bool, maxBytes int) bool {
 	backlog := committedBytes(m.private.Log, m.srv.AppliedIndex(), m.srv.CommittedIndex(), maxBytes)

@@ -7,16 +7,12 @@ import (
 	"fmt"
 	"hash"
 	"hash/crc32"
-	"net/http"
 	"runtime/debug"
 	"sync"
 
 	"go.etcd.io/etcd/pkg/v3/traceutil"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.uber.org/zap"
-
-	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
 // etcd's own hash covers the history too, so it depends on when a member has compacted. It also blocks all writes while
@@ -137,21 +133,6 @@ func (m *Member) hashKeys(ctx context.Context, revision int64, h hash.Hash) (err
 	return err
 }
 
-// unreadableDB is the message with which a member dies if a database page is corrupt.
-const unreadableDB = "failed to read the database"
-
-// onStorePanic kills the member after a call has panicked in the store.
-func (m *Member) onStorePanic(p any) {
-	m.fatal.record(classifyFatal(unreadableDB, fmt.Errorf("%v", p), m.fatal.dir))
-}
-
-// readStore reads keys for one of the member's own goroutines. A corrupt page kills the member, as in a client's read.
-func (m *Member) readStore(key, end []byte, o mvcc.RangeOptions) (*mvcc.RangeResult, error) {
-	return inprocess.Call(m.ctx, m.caller(), func(ctx context.Context) (*mvcc.RangeResult, error) {
-		return m.srv.KV().Range(ctx, key, end, o)
-	})
-}
-
 // hashBatch adds the keys that begin at from to h. It returns the next key, or nil after the last.
 func (m *Member) hashBatch(ctx context.Context, revision int64, from []byte, h hash.Hash) ([]byte, error) {
 	txn := m.srv.KV().Read(mvcc.ConcurrentReadTxMode, traceutil.TODO())
@@ -199,39 +180,4 @@ func (m *Member) recordWitness() {
 	if err := m.cfg.dir().NoteWitness(); err != nil {
 		m.log.Warn("record that the data is not from a raft snapshot", "err", err)
 	}
-}
-
-// snapshotHandler intercepts incoming raft snapshots. They replace all data, so Config.BeforeCopy may stop the member
-// first.
-func (m *Member) snapshotHandler(h http.Handler) http.Handler {
-	w := &m.witness
-	count := func(n int) {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.generation++
-		w.receiving += n
-	}
-	return http.HandlerFunc(func(out http.ResponseWriter, req *http.Request) {
-		if req.URL.Path != rafthttp.RaftSnapshotPrefix {
-			h.ServeHTTP(out, req)
-			return
-		}
-		if m.maybeRejectSnapshot(out, req) {
-			return
-		}
-		if m.cfg.BeforeCopy != nil && m.srv.AppliedIndex() > 0 {
-			m.cfg.BeforeCopy(m.ctx)
-		}
-		count(1)
-		defer count(-1)
-		err := m.ctx.Err()
-		if err == nil {
-			err = m.cfg.dir().ForgetWitness()
-		}
-		if err != nil {
-			http.Error(out, err.Error(), http.StatusServiceUnavailable)
-			return
-		}
-		h.ServeHTTP(out, req)
-	})
 }

@@ -6,6 +6,7 @@ import (
 	"math"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -41,13 +42,16 @@ func (m *Member) ListAsExpired(ids ...int64) {
 
 // LeaderTerm returns the term if the member leads, or 0.
 func (m *Member) LeaderTerm() uint64 {
-	term, _ := m.filterExpired(nil)
+	term, leads := m.expirer.LeaderTerm()
+	if !leads {
+		return 0
+	}
 	return term
 }
 
 // RevokeInTerm proposes the end of a lease that the member found overdue in that term.
 func (m *Member) RevokeInTerm(term uint64, id int64) error {
-	return m.revokeInTerm(term, []lease.LeaseID{lease.LeaseID(id)})
+	return m.expirer.RevokeInTerm(m.ctx, term, []lease.LeaseID{lease.LeaseID(id)})
 }
 
 // ServePeerRequest answers a request of another member, also when the raft port is closed.
@@ -58,7 +62,7 @@ func (m *Member) ServePeerRequest(path string) (status int) {
 }
 
 // ReplaceLeader has the member do what it does when the process of that one has ended.
-func (m *Member) ReplaceLeader(id uint64) { m.replaceLeader(id) }
+func (m *Member) ReplaceLeader(id uint64) { m.failover.ReplaceLeader(m.ctx, id) }
 
 // ForceCampaign makes the member a candidate of the term after that one, without pre-votes.
 func (m *Member) ForceCampaign(after uint64) error {
@@ -68,19 +72,17 @@ func (m *Member) ForceCampaign(after uint64) error {
 
 // HasStreams says whether that member has opened both of its streams at this one.
 func (m *Member) HasStreams(id uint64) bool {
-	m.failover.mu.Lock()
-	defer m.failover.mu.Unlock()
-	return m.failover.streams[id] >= 2
+	return m.failover.OpenStreams(id) >= 2
 }
 
 // StreamClient returns the client by which etcd opens streams and probes other members.
 func (m *Member) StreamClient() http.RoundTripper { return m.private.Streams }
 
 // HasExited says whether the member would take the process of that one to have ended.
-func (m *Member) HasExited(id uint64) bool { return m.hasExited(id) }
+func (m *Member) HasExited(id uint64) bool { return m.failover.HasExited(m.ctx, id) }
 
 // LimitLog has the member keep that much of raft's log in memory, not 32 MiB.
-func (m *Member) LimitLog(limit int) { m.tasks.Go(func() { m.runLogTrimmer(limit) }) }
+func (m *Member) LimitLog(limit int) { m.tasks.Go(func() { m.limitLog(limit) }) }
 
 // LogSize is how many bytes of raft's log are in memory.
 func (m *Member) LogSize() (size int) {
@@ -120,7 +122,7 @@ func (m *Member) SimulatePause() { m.remoteClients.stalls.suspectUntil.Store(mat
 func (m *Member) LimitBacklog(stopped bool, limit int) bool { return m.limitBacklog(stopped, limit) }
 
 // TryLockDefrag takes the cluster's mutex for rewriting a database file.
-func (m *Member) TryLockDefrag() (end func(), err error) { return m.tryLockDefrag() }
+func (m *Member) TryLockDefrag() (end func(), err error) { return m.maintainer.TryLockDefrag(m.ctx) }
 
 // Stall keeps the member from applying its log until the result is called.
 func (m *Member) Stall() (resume func()) {
@@ -156,10 +158,23 @@ func (m *Member) HasInLog(text string) bool {
 }
 
 // ShortLeases returns the number of leases for which the member hurries an election.
-func (m *Member) ShortLeases() int64 { return m.failover.heartbeats.shortLeases.Load() }
+func (m *Member) ShortLeases() int64 { return m.expirer.ShortLeases() }
 
 // LogCompactionPaused reports whether etcd's own bound on the log in memory is paused.
 func (m *Member) LogCompactionPaused() bool { return m.private.InflightSnapshots.Load() > 0 }
 
 // HasCorruptAlarm reports whether the member refuses writes before they reach the log.
 func (m *Member) HasCorruptAlarm() bool { return m.gates.Quota.Corrupt() }
+
+// Name is the member's name.
+func (m *Member) Name() string { return m.cfg.Name }
+
+// Purge removes old files once.
+func (m *Member) Purge() error { return m.maintainer.Purge() }
+
+// TakeNextSegment takes the prepared segment away, so that etcd prepares another. The file stays open.
+func (m *Member) TakeNextSegment() *os.File {
+	f := <-m.private.Segments.Files
+	os.Remove(f.Name())
+	return f.File
+}

@@ -86,6 +86,10 @@ func (m *Member) HandOn(ctx context.Context, to uint64) error {
 	}
 }
 
+// Yield asks the member to transfer raft leadership, if it leads and another voter is fit to lead. why is logged.
+// Yield does not wait.
+func (m *Member) Yield(why string) { m.yielder.Yield(why) }
+
 // changeMembership proposes one change. It reserves a third of ctx's time to find out the outcome.
 func (m *Member) changeMembership(ctx context.Context, what string, propose func(context.Context) ([]*membership.Member, error), done func([]MemberInfo) bool) error {
 	try, cancel := ctx, context.CancelFunc(func() {})

@@ -14,10 +14,13 @@ import (
 // wrapped in ours.
 func (m *Member) peerHandler() http.Handler {
 	h := m.gates.Store.WhileOpen(raftport.Comparable(etcdhttp.NewPeerHandler(m.etcd.GetLogger(), m.srv), m.srv.KV))
-	h = m.noticeHandler(m.appliedHandler(m.fitnessHandler(m.snapshotHandler(h))))
-	sent := func(message []byte) { m.failover.observeSent(message); m.quorumChecker.observeSent(message) }
+	h = m.noticeHandler(m.appliedHandler(m.yielder.FitnessHandler(m.snapshotHandler(h))))
+	sent := func(message []byte) {
+		m.failover.ObserveSent(message)
+		m.quorumChecker.observeSent(message)
+	}
 	h = raftport.KeepLeases(h, m.gates.Revocations.IsAsked, sent, m.log)
-	return raftport.OmitRepeats(raftport.AfterData(m.failover.trackStreams(h)), m.cfg.Election)
+	return raftport.OmitRepeats(raftport.AfterData(m.failover.TrackStreams(h)), m.cfg.Election)
 }
 
 // queryPeer sends a GET to a peer's raft port. It returns the response with its body closed, or nil on failure. Each

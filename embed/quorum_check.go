@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/quorate/quorate/embed/internal/leadership"
 	"github.com/quorate/quorate/embed/internal/raftport"
 	"github.com/quorate/quorate/internal/majority"
 )
@@ -174,7 +175,7 @@ func (c *quorumChecker) confirmByRead(m *Member) {
 	// A voter forgets an unreachable leader when it campaigns. A learner never campaigns, so it would report that
 	// leader forever. Forgetting is always safe: the leader's next message undoes it.
 	if m.isLearner() && !c.sawHeartbeat.Load() && c.record.Look().Waiting() >= 2*m.cfg.Election {
-		m.srv.Process(m.ctx, forgetLeaderMsg(uint64(m.srv.MemberID()), 0))
+		m.srv.Process(m.ctx, leadership.ForgetLeaderMsg(uint64(m.srv.MemberID()), 0))
 	}
 }
 

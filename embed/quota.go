@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
+	"github.com/quorate/quorate/embed/internal/maintenance"
 	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/wait"
 )
@@ -40,7 +41,7 @@ func (m *Member) quota() int64 { return m.gates.Quota.Bound(m.cfg.QuotaBytes) }
 
 // pollQuotas keeps the common quota up to date.
 func (m *Member) pollQuotas() {
-	for ok := true; ok; ok = wait.Sleep(m.ctx, pollInterval) {
+	for ok := true; ok; ok = wait.Sleep(m.ctx, sampleInterval) {
 		_ = m.runAttached(func() error { // after an error the last value remains
 			r, err := m.readStore([]byte(QuotasKey), nil, mvcc.RangeOptions{})
 			if err != nil || r.Rev <= 1 { // a new member has no data yet
@@ -72,3 +73,7 @@ func checkAndSaveQuota(c Config) error {
 	}
 	return nil
 }
+
+// QuotaResume returns a size in bytes. After the quota was reached, writes resume
+// when no more than that size is in use.
+func QuotaResume(quota int64) int64 { return maintenance.QuotaResume(quota) }

@@ -2,9 +2,15 @@ package embed
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
 func TestCommonQuota(t *testing.T) {
@@ -53,4 +59,34 @@ func TestQuotaLowered(t *testing.T) {
 			t.Errorf("step %d, %+v: %v", i, step, err)
 		}
 	}
+}
+
+func TestCompactionStaysBelowQuota(t *testing.T) {
+	const quota = 24 << 20
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		m, err := StartVirtual(ctx, Config{Name: "v", Dir: dir, QuotaBytes: quota})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer m.Stop(ctx)
+		<-m.Ready()
+		for i := range 600 {
+			if _, err := m.Client().Put(ctx, fmt.Sprint(i%2, "/", i), strings.Repeat("x", 30_000)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(3 * time.Second)
+		deleted, err := m.Client().Delete(ctx, "1/", clientv3.WithPrefix())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := m.Client().Compact(ctx, deleted.Header.Revision, clientv3.WithCompactPhysical()); err != nil {
+			t.Fatal(err)
+		}
+		if size := m.srv.Backend().Size(); size >= quota {
+			t.Errorf("the file has grown to %d MiB", size>>20)
+		}
+	})
 }

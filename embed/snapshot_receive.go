@@ -2,8 +2,12 @@ package embed
 
 import (
 	"net/http"
+	"path/filepath"
 	"strconv"
 	"time"
+
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.uber.org/zap"
 
 	"github.com/quorate/quorate/internal/disk"
 	"github.com/quorate/quorate/internal/wait"
@@ -45,4 +49,58 @@ func (m *Member) NeedsRoom() int64 {
 		return r.requiredBytes
 	}
 	return 0
+}
+
+// snapshotHandler intercepts incoming raft snapshots. They replace all data, so Config.BeforeCopy may stop the member
+// first.
+func (m *Member) snapshotHandler(h http.Handler) http.Handler {
+	w := &m.witness
+	count := func(n int) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.generation++
+		w.receiving += n
+	}
+	return http.HandlerFunc(func(out http.ResponseWriter, req *http.Request) {
+		if req.URL.Path != rafthttp.RaftSnapshotPrefix {
+			h.ServeHTTP(out, req)
+			return
+		}
+		if m.maybeRejectSnapshot(out, req) {
+			return
+		}
+		if m.cfg.BeforeCopy != nil && m.srv.AppliedIndex() > 0 {
+			m.cfg.BeforeCopy(m.ctx)
+		}
+		count(1)
+		defer count(-1)
+		err := m.ctx.Err()
+		if err == nil {
+			err = m.cfg.dir().ForgetWitness()
+		}
+		if err != nil {
+			http.Error(out, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		h.ServeHTTP(out, req)
+	})
+}
+
+// syncDatabaseDir is called when etcd installs a raft snapshot, after it has renamed the snapshot over the database.
+//
+// etcd does not fsync that rename. After the rename, etcd writes the snapshot's raft index into the old database file,
+// which is still open. If a power cut undid the rename, the old database would come back with the new index. The
+// database would look up to date, and the member would silently lack writes.
+func (m *Member) syncDatabaseDir() {
+	if err := disk.SyncDir(filepath.Dir(m.cfg.dir().DB())); err != nil {
+		m.etcdLogger().Fatal("failed to sync the directory of the database", zap.Error(err))
+	}
+}
+
+// onLeasesRestored is called from etcd's apply loop, possibly before the start has returned, when a raft snapshot has
+// reset the lessor.
+func (m *Member) onLeasesRestored() {
+	if m.serverSet.Load() {
+		m.expirer.BatchRevocations()
+	}
 }

@@ -139,7 +139,7 @@ func (m *Member) watchDisks() {
 		learnerOfPair := sample.learner && sample.voterCount() == 1
 		if learnerOfPair && (g.written.Swap(false) || g.lowVoters.Load() != nil) {
 			voter := uint64(m.srv.Leader())
-			if _, low, answered := m.queryFitness(voter); answered {
+			if _, low, ok := m.yielder.QueryFitness(m.ctx, voter); ok {
 				m.notices.set(voter, condLowDisk, low)
 			}
 		}

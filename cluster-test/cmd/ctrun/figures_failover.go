@@ -53,9 +53,9 @@ const noHeirs = `
 [no-heirs]
 promise  a leader whose process has ended is followed at once
 run      figures
-file     embed/failover.go
--	h.off, h.kept = !c.PreVote, c.SnapshotCatchUpEntries
-+	h.off, h.kept = true, c.SnapshotCatchUpEntries
+file     embed/internal/leadership/failover.go
+-	f.disabled, f.catchUpEntries = !c.PreVote, c.SnapshotCatchUpEntries
++	f.disabled, f.catchUpEntries = true, c.SnapshotCatchUpEntries
 `
 
 // withoutHeirs builds this program anew, so that its nodes wait for raft's own clock.

@@ -1,0 +1,61 @@
+package leadership
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+func TestUnreachableLeader(t *testing.T) {
+	const ms = time.Millisecond
+	for name, tt := range map[string]struct {
+		rank    int
+		leases  int64
+		answers []time.Duration
+		want    []time.Duration
+	}{
+		"the first in rank":      {0, 1, []time.Duration{100 * ms}, []time.Duration{1150 * ms}},
+		"the second":             {1, 1, []time.Duration{100 * ms}, []time.Duration{1350 * ms}},
+		"a learner":              {-1, 1, []time.Duration{100 * ms}, nil},
+		"no short lease":         {0, 0, []time.Duration{100 * ms}, nil},
+		"no leader yet":          {0, 1, nil, nil},
+		"the leader is slow":     {0, 1, []time.Duration{100 * ms, 1090 * ms, 2080 * ms}, []time.Duration{3130 * ms}},
+		"it returns in the turn": {1, 1, []time.Duration{100 * ms, 1300 * ms}, []time.Duration{2550 * ms}},
+		"it falls silent twice":  {0, 1, []time.Duration{100 * ms, 1200 * ms}, []time.Duration{1150 * ms, 2250 * ms}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &heartbeatMonitor{epoch: time.Now()}
+			s.shortLeases = func() int64 { return tt.leases }
+			for _, at := range tt.answers {
+				time.AfterFunc(at, s.recordResponse)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			var asks []time.Duration
+			s.run(ctx, time.Second, func() int { return tt.rank }, func() { asks = append(asks, time.Since(s.epoch)) })
+			if !slices.Equal(asks, tt.want) {
+				t.Errorf("%s: it asks at %v, want %v", name, asks, tt.want)
+			}
+		})
+	}
+}
+
+func TestResponsesResetHeartbeatMonitor(t *testing.T) {
+	for kind, want := range map[raftpb.MessageType]bool{raftpb.MsgHeartbeatResp: true, raftpb.MsgAppResp: true, raftpb.MsgReadIndex: false, raftpb.MsgProp: false} {
+		h := NewFailover(Config{}, nil)
+		h.heartbeats.epoch = h.heartbeats.epoch.Add(-time.Second)
+		message, err := proto.Marshal(&raftpb.Message{Type: kind.Enum()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		h.ObserveSent(message)
+		if h.heartbeats.lastResponse.Load() > 0 != want {
+			t.Errorf("%v counts as an answer: %t", kind, !want)
+		}
+	}
+}

@@ -1,0 +1,219 @@
+package leadership
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/quorate/quorate/internal/wait"
+)
+
+// A Yielder transfers leadership from an unfit leader to a voter that reports itself fit.
+//
+// While a leader waits for its disk it sends nothing, so every read and write in the cluster waits too. raft elects
+// another leader only if one sync takes longer than an election timeout. And a leader with a full disk refuses the
+// writes of all proxy nodes.
+type Yielder struct {
+	deps
+
+	requests chan string              // reasons passed to Yield
+	cooldown atomic.Pointer[cooldown] // nil until the first transfer
+}
+
+// NewYielder returns a Yielder. It starts no goroutine; see Run.
+func NewYielder(c Config) *Yielder {
+	return &Yielder{deps: newDeps(c), requests: make(chan string, 1)}
+}
+
+// Yield requests a transfer, if this member leads and another voter is fit. It does not block. reason is logged.
+func (y *Yielder) Yield(reason string) {
+	select {
+	case y.requests <- reason:
+	default:
+	}
+}
+
+// slowScore is the margin by which samples with a lagging leader must outnumber the others. There are ten samples per
+// election timeout.
+const slowScore = 10
+
+// slowDiskDetector infers from raft's progress that the leader's disk is the slow one: it is still storing entries
+// that a majority has already stored. Equally slow disks do not count.
+type slowDiskDetector struct {
+	score int
+	stuck uint64 // the leader's last stored index in the previous sample, if it was behind; otherwise 0
+}
+
+// observe takes one sample, and reports whether the leader keeps the others waiting most of the time.
+func (d *slowDiskDetector) observe(st raft.Status) bool {
+	own, voters, ahead := st.Progress[st.ID].Match, st.Config.Voters.IDs(), 0
+	for id := range voters {
+		if st.Progress[id].Match > own {
+			ahead++
+		}
+	}
+	behind := ahead > len(voters)/2
+	if behind && own == d.stuck {
+		d.score = min(d.score+1, 2*slowScore)
+	} else {
+		d.score = max(d.score-1, 0)
+	}
+	d.stuck = 0
+	if behind {
+		d.stuck = own
+	}
+	return d.score >= slowScore
+}
+
+// Each new leader resets all leases to their full TTL. If stalls moved from one member to the next, and each
+// transferred leadership at once, a dead holder's lock would never expire. So a member that has yielded accepts a
+// leadership transfer only after a cooldown, which doubles each time.
+const (
+	minCooldown = 30 // election timeouts: three default TTLs
+	maxCooldown = 32 * minCooldown
+)
+
+// A cooldown is the period in which a member that has yielded stays unfit.
+type cooldown struct {
+	until  time.Time
+	length time.Duration
+}
+
+// next returns the cooldown of a member that yields now. A long time without yielding resets the doubling.
+func (c cooldown) next(now time.Time, election time.Duration) cooldown {
+	next := minCooldown * election
+	if now.Sub(c.until) < maxCooldown*election {
+		next = min(max(2*c.length, next), maxCooldown*election)
+	}
+	return cooldown{until: now.Add(next), length: next}
+}
+
+func (y *Yielder) inCooldown() bool {
+	p := y.cooldown.Load()
+	return p != nil && time.Now().Before(p.until)
+}
+
+// Run transfers leadership whenever this member is unfit to lead, until ctx is done.
+func (y *Yielder) Run(ctx context.Context) {
+	if y.raft == nil {
+		return
+	}
+	var slow slowDiskDetector
+	var lastAttempt time.Time
+	for ctx.Err() == nil {
+		changed := y.srv.LeaderChangedNotify()
+		var next <-chan time.Time // a follower or a sole voter need not poll often
+		switch {
+		case y.srv.Leader() != y.srv.MemberID():
+			slow = slowDiskDetector{}
+		case len(y.member.Voters()) < 2:
+			next = time.After(10 * y.election)
+		default:
+			next = time.After(y.election / 10)
+		}
+		reason := ""
+		select {
+		case <-next:
+		case reason = <-y.requests:
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+		st := y.raft.Status()
+		if st.RaftState != raft.StateLeader {
+			continue
+		}
+		switch {
+		case slow.observe(st):
+			reason = "it writes its WAL much more slowly than the others: its disk or its CPUs are slow"
+		case y.member.SpaceLow():
+			reason = "its disk is nearly full"
+		}
+		// A member that was elected during its cooldown leads until that is over.
+		if reason != "" && !y.inCooldown() && time.Since(lastAttempt) >= y.election {
+			y.transferLeadership(ctx, st, reason)
+			lastAttempt = time.Now()
+		}
+	}
+}
+
+// transferCandidates returns the other voters that are caught up, longest log first.
+func transferCandidates(st raft.Status) (ids []uint64) {
+	for id := range st.Config.Voters.IDs() {
+		if p := st.Progress[id]; id != st.ID && p.State == tracker.StateReplicate && p.Match >= min(st.GetCommit(), st.Progress[st.ID].Match) {
+			ids = append(ids, id)
+		}
+	}
+	slices.SortFunc(ids, func(a, b uint64) int {
+		return cmp.Or(cmp.Compare(st.Progress[b].Match, st.Progress[a].Match), cmp.Compare(a, b))
+	})
+	return ids
+}
+
+func (y *Yielder) transferLeadership(ctx context.Context, st raft.Status, reason string) {
+	for _, id := range transferCandidates(st) {
+		if fit, _, _ := y.QueryFitness(ctx, id); !fit {
+			continue
+		}
+		transferCtx, cancel := context.WithTimeout(ctx, 3*y.election)
+		err := y.member.HandOn(transferCtx, id)
+		cancel()
+		if err != nil && y.srv.Leader() == y.srv.MemberID() {
+			y.log.Warn("failed to transfer raft leadership", "why", reason, "error", err)
+			wait.Sleep(ctx, 3*y.election) // raft drops all writes during an attempt
+			return
+		}
+		next := cmp.Or(y.cooldown.Load(), &cooldown{}).next(time.Now(), y.election)
+		y.cooldown.Store(&next)
+		y.log.Warn("transferred raft leadership", "why", reason)
+		return
+	}
+}
+
+// fitPath is the raft port's endpoint for whether a member is fit to lead. raft's progress shows only what a member
+// has stored, not how much space it has, or how fast it applies the log.
+const fitPath = "/quorate/fit"
+
+// spaceHeader is set in the response of a member whose disk is nearly full.
+const spaceHeader = "Quorate-Space-Low"
+
+// QueryFitness reports whether a peer is fit to lead, and whether its disk is nearly full. ok is false if it is
+// unreachable. A member of an older version lacks the endpoint, and counts as fit.
+func (y *Yielder) QueryFitness(ctx context.Context, id uint64) (fit, spaceLow, ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, y.election)
+	defer cancel()
+	resp := y.member.QueryPeer(ctx, id, fitPath)
+	if resp == nil {
+		return false, false, false
+	}
+	return resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotFound, resp.Header.Get(spaceHeader) != "", true
+}
+
+// FitnessHandler serves fitPath, and passes other requests to next. A fit member has free space, is not in its
+// cooldown, and soon applies all that it knows to be committed.
+func (y *Yielder) FitnessHandler(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != fitPath {
+			next.ServeHTTP(w, r)
+			return
+		}
+		status := http.StatusServiceUnavailable
+		if y.member.SpaceLow() {
+			w.Header().Set(spaceHeader, "1")
+		} else if !y.inCooldown() && !y.member.IsStopping() && !y.gates.Rewrites.Running() {
+			select {
+			case <-y.srv.ApplyWaitCommit():
+				status = http.StatusNoContent
+			case <-time.After(y.election / 2):
+			case <-r.Context().Done():
+			}
+		}
+		w.WriteHeader(status)
+	})
+}

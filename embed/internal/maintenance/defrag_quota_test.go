@@ -1,0 +1,56 @@
+package maintenance
+
+import (
+	"testing"
+	"time"
+)
+
+func TestFragmentedFilesTakeTurns(t *testing.T) {
+	for rank, want := range []int64{0, 16, 30} { // the second one leads, and first transfers its leadership
+		var r quotaPolicy
+		l := quotaSample{at: time.Unix(0, 0), size: 530 << 20, inUse: 480 << 20, quota: 512 << 20, rank: rank, leader: rank == 1}
+		for r.decide(l) != defragNow && l.at.Unix() < 100 {
+			l.at = l.at.Add(time.Second)
+		}
+		if l.at.Unix() != want {
+			t.Errorf("member %d rewrites after %d s, want %d", rank, l.at.Unix(), want)
+		}
+		l.size = l.inUse
+		l.alarmed = true
+		if r.decide(l) != skipDefrag {
+			t.Errorf("member %d rewrites again", rank)
+		}
+	}
+}
+
+func TestMembersDefragmentInTurnAfterLargeDelete(t *testing.T) {
+	for rank, want := range []int64{0, 10, 20} {
+		var r quotaPolicy
+		l := quotaSample{at: time.Unix(0, 0), size: 510 << 20, inUse: 320 << 20, quota: 512 << 20, rank: rank}
+		for r.decide(l) != defragNow && l.at.Unix() < 100 {
+			l.at = l.at.Add(time.Second)
+		}
+		if l.at.Unix() != want {
+			t.Errorf("member %d defragments after %d s, want %d", rank, l.at.Unix(), want)
+		}
+	}
+}
+
+func TestRecurringAlarmBacksOff(t *testing.T) {
+	var r quotaPolicy
+	l := quotaSample{size: 480 << 20, inUse: 480 << 20, quota: 512 << 20, leader: true, alarmed: true}
+	lifts := 0
+	for second := range int64(3600) {
+		l.at = time.Unix(second, 0)
+		if r.shouldDisarm(l) {
+			lifts++
+		}
+	}
+	if lifts < 60 || lifts > 100 {
+		t.Errorf("the alarm is lifted %d times in an hour", lifts)
+	}
+	l.size = 300 << 20
+	if !r.shouldDisarm(l) {
+		t.Error("the alarm stays although much was deleted")
+	}
+}
