@@ -21,6 +21,7 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // failingKV answers the first n calls of each kind with err, after making them.
@@ -172,7 +173,7 @@ func TestKeepAlive(t *testing.T) {
 func TestAuthIsRefused(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)
-	cfg.Socket = shortDir(t) + "/s"
+	cfg.Socket = testenv.ShortDir(t) + "/s"
 	m := startReady(t, cfg)
 	_, err := m.Client().AuthEnable(t.Context())
 	var p *problem.Error
@@ -192,7 +193,7 @@ func TestSocket(t *testing.T) {
 	checkLeaks(t)
 	for _, mode := range []fs.FileMode{0, 0o660} {
 		cfg := fastConfig(t)
-		cfg.Socket, cfg.SocketMode = shortDir(t)+"/s", mode
+		cfg.Socket, cfg.SocketMode = testenv.ShortDir(t)+"/s", mode
 		m := startReady(t, cfg)
 		want := mode
 		if want == 0 {
@@ -225,7 +226,7 @@ func TestSocket(t *testing.T) {
 // itself would take it away from whoever was first.
 func TestOneTakesSocket(t *testing.T) {
 	t.Parallel()
-	socket := shortDir(t) + "/s"
+	socket := testenv.ShortDir(t) + "/s"
 	for range 5 {
 		var got [3]*embed.Member
 		var errs [3]error

@@ -14,6 +14,7 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // What clientv3 makes of a client in process does what the client itself does.
@@ -180,7 +181,7 @@ func TestSharedClientIsClosed(t *testing.T) {
 func TestRecipesOfEtcd(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)
-	cfg.Socket = shortDir(t) + "/s"
+	cfg.Socket = testenv.ShortDir(t) + "/s"
 	m := startReady(t, cfg)
 	for i, c := range []*clientv3.Client{m.Client(), dial(t, cfg.Socket)} {
 		ctx := t.Context()

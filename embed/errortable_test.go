@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 
 	"github.com/quorate/quorate/internal/etcderr"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // The real server keeps to the table of package refusal: an error means "no effect" exactly if the
@@ -25,7 +26,7 @@ func TestErrorTable(t *testing.T) {
 
 func errorsWithoutEffect(t *testing.T) {
 	c := fastConfig(t)
-	c.Socket = shortDir(t) + "/s"
+	c.Socket = testenv.ShortDir(t) + "/s"
 	m := startReady(t, c)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

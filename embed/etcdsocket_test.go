@@ -17,13 +17,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // Whoever tidies up /run takes etcd's socket along; its clients come back to a new one.
 func TestSocketIsServedAgain(t *testing.T) {
 	t.Parallel()
 	c := fastConfig(t)
-	dir := filepath.Join(shortDir(t), "run")
+	dir := filepath.Join(testenv.ShortDir(t), "run")
 	c.Socket = filepath.Join(dir, "etcd.sock")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
@@ -85,7 +86,7 @@ func TestSocketIsServedAgain(t *testing.T) {
 func TestSocketBesidePort(t *testing.T) {
 	t.Parallel()
 	c := fastConfig(t)
-	c.Socket = filepath.Join(shortDir(t), "s")
+	c.Socket = filepath.Join(testenv.ShortDir(t), "s")
 	port := strings.Replace(freeURL(t), "http:", "https:", 1)
 	c.EtcdConfig = func(e *embed.EtcdConfig) {
 		u, err := url.Parse(port)

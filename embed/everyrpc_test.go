@@ -164,7 +164,7 @@ func TestEveryRPC(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	cfg := fastConfig(t)
-	cfg.Socket = filepath.Join(shortDir(t), "s")
+	cfg.Socket = filepath.Join(testenv.ShortDir(t), "s")
 	cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	cfg.EtcdConfig = quickHash
 	cfg.Governed = func(context.Context, uint64) error { return errors.New("no member is removed here") }
@@ -235,7 +235,7 @@ func TestEveryRPCInEachState(t *testing.T) {
 	}
 	single := func(t *testing.T) embed.Config {
 		c := fastConfig(t)
-		c.Socket = filepath.Join(shortDir(t), "s")
+		c.Socket = filepath.Join(testenv.ShortDir(t), "s")
 		c.EtcdConfig = quickHash
 		c.Governed = func(context.Context, uint64) error { return errors.New("no member is removed here") }
 		return c

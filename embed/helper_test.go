@@ -3,7 +3,6 @@ package embed_test
 import (
 	"context"
 	"fmt"
-	"os"
 	"testing"
 	"time"
 
@@ -23,17 +22,6 @@ func freeURL(t testing.TB) string {
 	}
 	t.Cleanup(release)
 	return fmt.Sprint("http://127.0.0.1:", port)
-}
-
-// shortDir is a directory whose path leaves room for a socket's name.
-func shortDir(t testing.TB) string {
-	t.Helper()
-	d, err := os.MkdirTemp("", "q")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(d) })
-	return d
 }
 
 // fastConfig is a single member with fast ticks and no fsync.
@@ -85,11 +73,7 @@ func waitFor(t testing.TB, what string, c <-chan struct{}) {
 // eventually polls, for what no channel tells of.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(testTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("timed out waiting until", what)
-		}
-	}
+	testenv.Eventually(t, testTimeout, what, ok)
 }
 
 // checkLeaks fails the test if a goroutine is left when it ends. Such a test runs with no other,

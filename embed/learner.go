@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // In etcd, a learner refuses everything on its socket except local reads. Here a learner
@@ -63,13 +64,8 @@ var socketServices = []*grpc.ServiceDesc{
 }
 
 func (m *Member) isLearner() bool {
-	select {
-	case <-m.running:
-		// The order matters: IsLearner panics while the member is not in its own list.
-		return m.srv.IsMemberExist(m.srv.MemberID()) && m.srv.IsLearner()
-	default:
-		return false
-	}
+	// The order matters: IsLearner panics while the member is not in its own list.
+	return wait.Closed(m.running) && m.srv.IsMemberExist(m.srv.MemberID()) && m.srv.IsLearner()
 }
 
 // enforceRequireLeader makes a stream that requires a leader fail after several election timeouts without one.

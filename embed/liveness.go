@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // A readProber runs liveness reads, one at a time. Each has its own goroutine, since a read that blocks on the disk
@@ -23,12 +25,8 @@ type readProbe struct {
 func (p *readProber) startOrJoin(read func() error) *readProbe {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.last != nil {
-		select {
-		case <-p.last.done:
-		default:
-			return p.last
-		}
+	if p.last != nil && !wait.Closed(p.last.done) {
+		return p.last
 	}
 	probe := &readProbe{done: make(chan struct{})}
 	p.last = probe
@@ -43,10 +41,7 @@ func (p *readProber) startOrJoin(read func() error) *readProbe {
 // nil during defragmentation, which can take a minute on a slow disk. It contacts no peer.
 func (m *Member) Answers(ctx context.Context) error {
 	defragCount := m.gates.Rewrites.Count()
-	probe := m.prober.startOrJoin(func() error {
-		_, err := m.client.Get(m.ctx, "\x00", clientv3.WithCountOnly(), clientv3.WithSerializable())
-		return err
-	})
+	probe := m.prober.startOrJoin(m.readLocally)
 	select {
 	case <-probe.done:
 		return probe.err
@@ -56,4 +51,10 @@ func (m *Member) Answers(ctx context.Context) error {
 		return nil
 	}
 	return fmt.Errorf("no response: %w", context.Cause(ctx))
+}
+
+// readLocally makes the cheapest read that passes through the store.
+func (m *Member) readLocally() error {
+	_, err := m.client.Get(m.ctx, "\x00", clientv3.WithCountOnly(), clientv3.WithSerializable())
+	return err
 }

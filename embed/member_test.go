@@ -11,6 +11,7 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 func TestPutGetWatch(t *testing.T) {
@@ -60,7 +61,7 @@ func TestStopBeforeReady(t *testing.T) {
 	t.Parallel()
 	c := fastConfig(t)
 	c.InitialCluster = map[string]string{"a": c.PeerURL, "b": freeURL(t)} // never a quorum
-	c.Socket = shortDir(t) + "/s"
+	c.Socket = testenv.ShortDir(t) + "/s"
 	m, err := embed.Start(t.Context(), c)
 	if err != nil {
 		t.Fatal(err)

@@ -86,7 +86,7 @@ func TestJoin(t *testing.T) {
 	c.InitialCluster = was
 	c.RaftID = id
 	c.Governed = refuseRemoval
-	c.Socket = shortDir(t) + "/s"
+	c.Socket = testenv.ShortDir(t) + "/s"
 	c.Tick = 50 * time.Millisecond
 	c.Election = time.Second
 	var copied atomic.Bool
@@ -212,7 +212,7 @@ func TestGoverned(t *testing.T) {
 	t.Parallel()
 	asked := make(chan uint64, 2)
 	c := fastConfig(t)
-	c.Socket = filepath.Join(shortDir(t), "s")
+	c.Socket = filepath.Join(testenv.ShortDir(t), "s")
 	c.Governed = func(_ context.Context, id uint64) error {
 		asked <- id
 		if id == 1 {

@@ -14,29 +14,29 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// raft sends each write to every voter, whether or not it has room on its disk and in its memory. So a member
-// that lacks room tells all others, once a second. Each member then refuses its own writes unless the voters
-// with room are a majority. A healthy cluster sends no notice.
+// raft sends each write to every voter, whether or not it has the disk space and memory. So a member that is short of
+// either notifies its peers once a second. Each member then refuses its own writes unless the voters with capacity are
+// a majority. A healthy cluster sends no notices.
 
-// A condition is what a member may tell the others. The values are on the wire.
+// A condition is a state that a member reports to its peers. The values are part of the wire format.
 type condition string
 
 const (
 	condLowDisk condition = "disk"    // its disk is nearly full
 	condBacklog condition = "backlog" // it has too much of the log to apply
-	condPaused  condition = "deaf"    // it has stopped listening, or the leader has allowed that
+	condPaused  condition = "deaf"    // it has paused its transport, or the leader has allowed that
 
-	condReachable condition = "" // no lack, and never sent: it has answered, although etcd calls it unreachable
+	condReachable condition = "" // never sent: it responded to a probe, although etcd considers it inactive
 )
 
-// noticeTTL is how long a notice counts unless it is repeated. It outlasts a few lost ones.
+// noticeTTL is how long a notice is valid unless it is repeated. It tolerates a few lost ones.
 const noticeTTL = 5 * sampleInterval
 
-// notices is what the members lack, this one included. The zero value is ready to use.
+// notices holds the conditions of all members, including this one. The zero value is ready to use.
 type notices struct {
 	mu      sync.Mutex
 	expires map[notice]time.Time
-	evalMu  sync.Mutex // held from a look at all voters until the result is in force
+	evalMu  sync.Mutex // held from evaluating the voters until the result is in effect
 }
 
 type notice struct {
@@ -63,7 +63,7 @@ func (n *notices) has(member uint64, cond condition) bool {
 	return time.Now().Before(n.expires[notice{member, cond}])
 }
 
-// anyHas reports whether any member has that lack.
+// anyHas reports whether any member has the condition.
 func (n *notices) anyHas(cond condition) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -75,7 +75,7 @@ func (n *notices) anyHas(cond condition) bool {
 	return false
 }
 
-// votersBlockingQuorum returns the voters that lack something, if the other connected voters are no majority.
+// votersBlockingQuorum returns the voters that have cond, if the other connected voters are not a majority.
 func (m *Member) votersBlockingQuorum(cond condition) (affected []uint64) {
 	var voters []space.Voter
 	for _, id := range m.voterIDs() {
@@ -94,7 +94,7 @@ func (m *Member) votersBlockingQuorum(cond condition) (affected []uint64) {
 	return affected
 }
 
-// voterIDs asks etcd, since a notice may come before the first sample is taken.
+// voterIDs reads etcd's list directly, since a notice may arrive before the first sample is taken.
 func (m *Member) voterIDs() (ids []types.ID) {
 	for _, x := range m.srv.Cluster().Members() {
 		if !x.IsLearner {
@@ -104,18 +104,18 @@ func (m *Member) voterIDs() (ids []types.ID) {
 	return ids
 }
 
-// isConnected reports whether this member is connected to another one.
 func (m *Member) isConnected(id types.ID) bool {
 	return m.private.Transport != nil && !m.private.Transport.ActiveSince(id).IsZero()
 }
 
-// probeInactiveVoters asks the voters that etcd calls unreachable, while any voter lacks something. After one failed
-// request etcd may call a member so for good, although all its streams work.
+// probeInactiveVoters probes the voters that etcd considers inactive, while any voter is short of capacity. After one
+// failed request etcd may consider a peer inactive permanently, although all its streams work.
 func (m *Member) probeInactiveVoters() {
 	voters := m.voterIDs()
-	if !slices.ContainsFunc(voters, func(id types.ID) bool {
+	isShort := func(id types.ID) bool {
 		return m.notices.has(uint64(id), condLowDisk) || m.notices.has(uint64(id), condBacklog)
-	}) {
+	}
+	if !slices.ContainsFunc(voters, isShort) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, sampleInterval)
@@ -129,7 +129,7 @@ func (m *Member) probeInactiveVoters() {
 	wg.Wait()
 }
 
-// applyNotices makes this member's writes follow the notices.
+// applyNotices updates the space guard and admission control from the notices.
 func (m *Member) applyNotices() {
 	m.notices.evalMu.Lock()
 	defer m.notices.evalMu.Unlock()
@@ -141,15 +141,15 @@ func (m *Member) applyNotices() {
 	m.gates.Quota.Admission.Shut(m.votersBlockingQuorum(condBacklog) != nil)
 }
 
-// noticePath takes a notice on the raft port. Its parameters are the sender's ID, and true or false for some
-// lacks. The leader's answer to a member that is behind has mayPauseHeader, with true or false.
+// noticePath is the raft port's endpoint for notices. Its parameters are the sender's ID, and true or false for some
+// conditions. The leader's response to a backlog notice has mayPauseHeader, with true or false.
 const (
 	noticePath     = "/quorate/notice"
 	mayPauseHeader = "Quorate-May-Stop"
 )
 
-// broadcastNotice sends a notice to all other members, and returns the answers that came. It sends nothing if this member
-// has none of these lacks, and had none at its last notice.
+// broadcastNotice sends conds to all peers, and returns the responses that arrived. It sends nothing if none of the
+// conditions is active now or was in the previous notice.
 func (m *Member) broadcastNotice(conds map[condition]bool) (responses []*http.Response) {
 	self := uint64(m.srv.MemberID())
 	path, needed := fmt.Sprint(noticePath, "?member=", self), false

@@ -187,7 +187,7 @@ func awaitStart(t *testing.T, m *embed.Member) {
 func TestRejectedWriteHasNoEffect(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)
-	cfg.Socket = shortDir(t) + "/s"
+	cfg.Socket = testenv.ShortDir(t) + "/s"
 	m := startReady(t, cfg)
 	router := clientslot.New()
 	defer router.Close()

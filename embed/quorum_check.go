@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/quorate/quorate/embed/internal/leadership"
@@ -185,10 +184,7 @@ func (m *Member) Prove(ctx context.Context) error {
 	if err := m.srv.LinearizableReadNotify(ctx); err != nil {
 		return err
 	}
-	probe := m.prober.startOrJoin(func() error {
-		_, err := m.client.Get(m.ctx, "\x00", clientv3.WithCountOnly(), clientv3.WithSerializable())
-		return err
-	})
+	probe := m.prober.startOrJoin(m.readLocally)
 	select {
 	case <-probe.done:
 		return probe.err

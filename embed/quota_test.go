@@ -43,7 +43,7 @@ func TestQuotaRefuses(t *testing.T) {
 	t.Run("over the socket", func(t *testing.T) {
 		for range testenv.Cases(5) { // on a busy machine the file may grow while no write is under way
 			c := fastConfig(t)
-			c.Socket, c.QuotaBytes = shortDir(t)+"/s", smallQuota/4
+			c.Socket, c.QuotaBytes = testenv.ShortDir(t)+"/s", smallQuota/4
 			startReady(t, c)
 			writeUntilFull(t, dial(t, c.Socket))
 		}
@@ -59,7 +59,7 @@ func TestQuotaAfterRaftSnapshot(t *testing.T) {
 	}
 	t.Parallel()
 	const quota = 1 << 20
-	socket := shortDir(t) + "/"
+	socket := testenv.ShortDir(t) + "/"
 	ms := startCluster(t, 3, func(c *embed.Config) {
 		c.QuotaBytes, c.Socket = quota, socket+c.Name
 		c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.SnapshotCatchUpEntries = 50, 10 }

@@ -22,10 +22,10 @@ import (
 // They get a separate gRPC server: the server on the socket is etcd's, and etcd may run a second server that requires
 // certificates which remote clients lack.
 type remoteClients struct {
-	conns  chan net.Conn // to serveRemoteClients
-	count  atomic.Int64
-	limit  atomic.Int64 // see remoteClientLimit
-	stalls stallDetector
+	listener *listen.Handoff
+	count    atomic.Int64
+	limit    atomic.Int64 // see remoteClientLimit
+	stalls   stallDetector
 }
 
 // maxRemoteClients is the maximum number of remote clients' connections on a member. A refused client tries the next
@@ -54,11 +54,9 @@ func (m *Member) ServeGuest(c net.Conn, greet func(full bool) error) {
 	if greet(false) != nil {
 		return
 	}
-	h := &closeNotifyConn{Conn: c, closed: make(chan struct{})}
-	select {
-	case m.remoteClients.conns <- h:
-		<-h.closed
-	case <-m.ctx.Done():
+	conn := &closeNotifyConn{Conn: c, closed: make(chan struct{})}
+	if m.remoteClients.listener.Deliver(conn) {
+		<-conn.closed
 	}
 }
 
@@ -95,13 +93,13 @@ func (r *remoteClients) tryAcquire() bool {
 // client may arrive during Stop, which already waits for the member's tasks. So only this task starts others.
 func (m *Member) serveRemoteClients() {
 	r := &m.remoteClients
-	l := &handedListener{conns: r.conns, life: m.ctx}
+	l := r.listener
 	first, err := l.Accept()
 	if err != nil {
 		return
 	}
 	defer first.Close() // a server that is stopped at once accepts nothing
-	l.first = first
+	m.tasks.Go(func() { l.Deliver(first) })
 	s := v3rpc.Server(m.srv, nil, nil, append(m.chainedInterceptors(), grpc.UnaryInterceptor(m.remoteUnary), grpc.StreamInterceptor(m.remoteStream),
 		grpc.StaticStreamWindowSize(clientslot.Window), grpc.StaticConnWindowSize(clientslot.Window))...)
 	defer s.Stop()
@@ -150,29 +148,6 @@ func (s leaderOnlyStream) RecvMsg(req any) error {
 	}
 	return nil
 }
-
-// handedListener takes connections that were accepted elsewhere.
-type handedListener struct {
-	first net.Conn // comes before conns, if set
-	conns chan net.Conn
-	life  context.Context
-}
-
-func (l *handedListener) Accept() (net.Conn, error) {
-	if c := l.first; c != nil {
-		l.first = nil
-		return c, nil
-	}
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.life.Done():
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *handedListener) Close() error   { return nil }
-func (l *handedListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 // closeNotifyConn is a connection that signals when it is closed.
 type closeNotifyConn struct {

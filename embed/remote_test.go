@@ -18,12 +18,13 @@ import (
 
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // remoteSocketOf serves a member's remote clients at a socket, and returns how to connect to it.
 func remoteSocketOf(t *testing.T, m *embed.Member) func(context.Context) (net.Conn, error) {
 	t.Helper()
-	path := filepath.Join(shortDir(t), "g")
+	path := filepath.Join(testenv.ShortDir(t), "g")
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		t.Fatal(err)

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // The services of etcd's that write by themselves are held to the guard for free
@@ -77,7 +78,7 @@ func TestServicesInProcess(t *testing.T) {
 func TestHealthService(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)
-	cfg.Socket = filepath.Join(shortDir(t), "s")
+	cfg.Socket = filepath.Join(testenv.ShortDir(t), "s")
 	seat := clientslot.New()
 	t.Cleanup(seat.Close)
 	m := startReady(t, cfg)

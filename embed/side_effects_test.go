@@ -17,6 +17,8 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // A process that starts a member keeps its own signals, loggers, handlers and
@@ -25,7 +27,7 @@ import (
 func TestNoSideEffectsOnHost(t *testing.T) {
 	t.Parallel()
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
-	cmd.Env = append(os.Environ(), childEnv+"=manners", dirEnv+"="+shortDir(t))
+	cmd.Env = append(os.Environ(), childEnv+"=manners", dirEnv+"="+testenv.ShortDir(t))
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err := cmd.Run()

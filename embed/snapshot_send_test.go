@@ -54,7 +54,7 @@ func TestDefragDuringClientSnapshot(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	cfg := fastConfig(t)
-	cfg.Socket = filepath.Join(shortDir(t), "s")
+	cfg.Socket = filepath.Join(testenv.ShortDir(t), "s")
 	m := startReady(t, cfg)
 	if _, err := m.Client().Put(t.Context(), "k", strings.Repeat("x", 1<<20)); err != nil {
 		t.Fatal(err)

@@ -123,7 +123,7 @@ func (w *drainingWatchStream) RecvMsg(to any) error {
 
 func (w *drainingWatchStream) SendMsg(m any) error {
 	err := w.ServerStream.SendMsg(m)
-	if r, ok := m.(*pb.WatchResponse); ok && isStreamProgress(r) && isClosed(w.drain) {
+	if r, ok := m.(*pb.WatchResponse); ok && isStreamProgress(r) && wait.Closed(w.drain) {
 		wait.Signal(w.progressSent)
 	}
 	return err

@@ -22,7 +22,7 @@ func TestSocketReadsMove(t *testing.T) {
 	router := clientslot.New()
 	t.Cleanup(func() { router.Close(); u.Close() })
 	own := fastConfig(t)
-	own.Socket, own.Meanwhile = filepath.Join(shortDir(t), "s"), router
+	own.Socket, own.Meanwhile = filepath.Join(testenv.ShortDir(t), "s"), router
 	own.InitialCluster = map[string]string{own.Name: own.PeerURL, "b": freeURL(t)} // that one never comes
 	m := start(t, own)
 	c := dial(t, own.Socket)
@@ -52,7 +52,7 @@ func TestSocketWatchAwaitsFirstLeader(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	a, b := fastConfig(t), fastConfig(t)
-	a.Socket, b.Name = filepath.Join(shortDir(t), "s"), "b"
+	a.Socket, b.Name = filepath.Join(testenv.ShortDir(t), "s"), "b"
 	a.Tick, a.Election = 200*time.Millisecond, 2*time.Second // the watch waits for five such timeouts
 	a.InitialCluster = map[string]string{a.Name: a.PeerURL, b.Name: b.PeerURL}
 	b.InitialCluster = a.InitialCluster

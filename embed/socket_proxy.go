@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // A proxy node may later get its own member, which may take minutes to catch up. Until then, calls on the socket are
@@ -34,7 +35,7 @@ func isDataMethod(method string) bool {
 
 func (m *Member) socketUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (resp any, err error) {
 	local := func(ctx context.Context) (any, error) { return m.learnerUnary(ctx, req, info, next) }
-	if m.cfg.Meanwhile == nil || !isClosed(m.running) {
+	if m.cfg.Meanwhile == nil || !wait.Closed(m.running) {
 		return local(ctx)
 	}
 	if err := m.cfg.Meanwhile.CheckSocketCall(ctx); err != nil {

@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // Other processes of a machine that gets a member of its own go on by the members of others, with
@@ -23,7 +24,7 @@ func TestSocketProxy(t *testing.T) {
 	t.Cleanup(func() { seat.Close(); u.Close() })
 	seat.PutUplink(u)
 	own := fastConfig(t)
-	own.Socket = filepath.Join(shortDir(t), "s")
+	own.Socket = filepath.Join(testenv.ShortDir(t), "s")
 	own.InitialCluster = map[string]string{own.Name: own.PeerURL, "b": freeURL(t), "c": freeURL(t)} // these two never come
 	own.Meanwhile = seat
 	start(t, own)

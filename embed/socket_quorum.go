@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // Before its first quorum, such as after a power failure, a member serves some socket requests from its own disk:
@@ -63,7 +65,7 @@ func (s quorumGatedStream) RecvMsg(req any) error {
 // that early, and they serve only after a quorum.
 func (m *Member) hadQuorum() bool {
 	s := m.gates.Quota.Srv.Load()
-	return s == nil || isClosed(s.ReadyNotify())
+	return s == nil || wait.Closed(s.ReadyNotify())
 }
 
 // isLocal reports whether a member can serve req without its peers.

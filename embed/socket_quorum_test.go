@@ -23,7 +23,7 @@ func TestSocketWithoutQuorum(t *testing.T) {
 	t.Parallel()
 	cfgs := map[string]embed.Config{}
 	ms := startCluster(t, 3, func(c *embed.Config) {
-		c.Socket = filepath.Join(shortDir(t), "s")
+		c.Socket = filepath.Join(testenv.ShortDir(t), "s")
 		cfgs[c.Name] = *c
 	})
 	if _, err := ms[0].Client().Put(t.Context(), "k", "v"); err != nil {

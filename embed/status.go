@@ -15,6 +15,7 @@ import (
 
 	"github.com/quorate/quorate/embed/internal/failure"
 	"github.com/quorate/quorate/embed/internal/inprocess"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // Status describes a member. Sizes are in bytes. Sizes, alarms and members are
@@ -24,13 +25,13 @@ type Status struct {
 	ID, ClusterID uint64
 	Leader        uint64 // 0 if no leader is known
 	Term          uint64
-	Applied       uint64 // index of the last log entry that took effect here
+	Applied       uint64 // index of the last applied log entry
 	Committed     uint64
 	DBSize        int64 // the size of the file, which deleting keys does not reduce
 	DBInUse       int64
 	Quota         int64 // 0: Config.EtcdConfig disabled the quota
 	FreeBytes     int64 // on the fullest of the member's disks; -1: not measured
-	FreeFiles     int64 // how many more files can be made there: free inodes; -1: not measured
+	FreeFiles     int64 // free inodes on the member's disks; -1: not measured
 	SpaceLow      bool  // writes are refused for lack of FreeBytes or FreeFiles
 	VoterSpaceLow bool  // writes are refused because other voters lack space, and the rest are no majority
 	Learner       bool
@@ -75,8 +76,7 @@ func (m *Member) Status() Status {
 	return s
 }
 
-// Members returns this member's copy of the member list, sorted by ID. It never
-// blocks.
+// Members returns this member's cached member list, sorted by ID. It never blocks.
 func (m *Member) Members() []MemberInfo {
 	sample := m.samples.last.Load()
 	if sample == nil {
@@ -89,13 +89,13 @@ func (m *Member) Members() []MemberInfo {
 	return out
 }
 
-// Load says how many writes wait before the log, and how many were refused.
+// Load reports how many writes are waiting for admission, and how many were rejected.
 type Load = inprocess.Load
 
 // Load returns how busy the member is. It never blocks.
 func (m *Member) Load() Load {
 	l := m.gates.Quota.Admission.Load()
-	// A follower names a leader that has gone for a while. Writes then wait for that leader, and not for load.
+	// A follower still reports a lost leader for a while. Writes then wait for that leader, not because of load.
 	// After an outage the waiting writes arrive all at once, also if this member has become the leader meanwhile.
 	follows := m.srv.Leader() != m.srv.MemberID()
 	if m.quorumChecker.isRecovering() || (follows && m.quorumChecker.inOutage(m.cfg.Election)) {
@@ -110,16 +110,13 @@ func (m *Member) HeldUp() bool { return m.gates.Workers.HeldUp() }
 // LeaderChanged is closed when this member next learns of a new leader.
 func (m *Member) LeaderChanged() <-chan struct{} { return m.srv.LeaderChangedNotify() }
 
-// PeerLost gets a value when a connection to another member broke: that member's process
-// ended, or the network failed. This is the earliest sign of either fault. Only one
-// goroutine may read the channel.
+// PeerLost receives a value when a connection to a peer breaks, because its process exited or the network failed.
+// This is the earliest sign of either fault. Only one goroutine may read the channel.
 func (m *Member) PeerLost() <-chan struct{} { return m.peerLost }
 
-// CheckCorruption compares this member's data with the others'. It needs a quorum.
-// The error wraps ErrDamaged if this member differs. If the member ends before the
-// answer, CheckCorruption returns ErrStopped or the error from Err. Start does not
-// run this check: each member that does not answer delays the check by seconds,
-// and also delays a concurrent Stop.
+// CheckCorruption compares this member's data with its peers'. It needs a quorum. The error wraps ErrDamaged if this
+// member differs. If the member stops first, CheckCorruption returns ErrStopped or the error from Err. Start does not
+// run this check: each unreachable peer delays it by seconds, and also delays a concurrent Stop.
 func (m *Member) CheckCorruption() error {
 	result := make(chan error, 1)
 	// GoAttach keeps the server from closing its store while the check reads it, which
@@ -195,10 +192,10 @@ func newSampler(s *etcdserver.EtcdServer) *sampler {
 }
 
 func (s *sampler) refresh() {
-	ready := isClosed(s.srv.ReadyNotify())
+	ready := wait.Closed(s.srv.ReadyNotify())
 	be := s.srv.Backend()
 	sample := &statusSample{ready: ready, dbSize: be.Size(), dbInUse: be.SizeInUse(), alarms: s.last.Load().alarms, applied: s.srv.AppliedIndex()}
-	if ready { // before that, the member replays alarms that may have been lifted long ago
+	if ready { // before that, the member replays alarms that may have been disarmed long ago
 		sample.alarms = s.alarms()
 	}
 	sample.members = toMemberInfos(s.srv.Cluster().Members())
@@ -243,7 +240,7 @@ func (m *Member) runSampler() {
 	}
 }
 
-// Misplaced returns the path of the log or the database if it was removed or moved while
-// the member runs. The member goes on with its open files, but the next start would not
-// find them. Misplaced returns "" if both are in place. It accesses the file system.
+// Misplaced returns the path of the WAL or the database if it was removed or moved while the member runs. The member
+// continues with its open files, but a restart would not find them. Misplaced returns "" if both are in place. It
+// accesses the file system.
 func (m *Member) Misplaced() string { return m.cfg.dir().Misplaced() }

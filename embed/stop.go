@@ -9,6 +9,7 @@ import (
 
 	"github.com/quorate/quorate/embed/internal/inprocess"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // supervise waits until the member is stopped or fails, and handles the failure.
@@ -218,7 +219,7 @@ func (m *Member) closeAll() {
 	})
 }
 
-func (m *Member) isStopping() bool { return isClosed(m.stopping) }
+func (m *Member) isStopping() bool { return wait.Closed(m.stopping) }
 
 // isDead reports whether etcd had a fatal error.
-func (m *Member) isDead() bool { return isClosed(m.fatal.fired) }
+func (m *Member) isDead() bool { return wait.Closed(m.fatal.fired) }

@@ -10,11 +10,12 @@ import (
 
 	"github.com/quorate/quorate/embed/appwall"
 	"github.com/quorate/quorate/embed/clientslot"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 func listenUnix(t *testing.T) net.Listener {
 	t.Helper()
-	l, err := net.Listen("unix", filepath.Join(shortDir(t), "s"))
+	l, err := net.Listen("unix", filepath.Join(testenv.ShortDir(t), "s"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +67,7 @@ func TestStopWithSilentRemoteClient(t *testing.T) {
 func TestStopWithSilentSocket(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)
-	cfg.Socket = filepath.Join(shortDir(t), "s")
+	cfg.Socket = filepath.Join(testenv.ShortDir(t), "s")
 	m := startReady(t, cfg)
 	connectUnix(t, cfg.Socket) // this client does not even show which protocol it speaks
 	stopsDespite(t, connectUnix(t, cfg.Socket), func() { m.Stop(t.Context()) })

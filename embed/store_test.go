@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/embed"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // A server that ends by itself, as that of a member that was removed, closes its store under
@@ -48,7 +49,7 @@ func TestReadsWhileServerEnds(t *testing.T) {
 func TestStopWhileSnapshotIsSent(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)
-	cfg.Socket = shortDir(t) + "/s"
+	cfg.Socket = testenv.ShortDir(t) + "/s"
 	m := startReady(t, cfg)
 	for i := range 32 { // more than is on its way unasked
 		if _, err := m.Client().Put(t.Context(), fmt.Sprint(i), strings.Repeat("x", 1<<20)); err != nil {

@@ -117,7 +117,7 @@ func checkRow(t *testing.T, name string, r row) {
 	ctx, cancel := context.WithTimeout(t.Context(), rowTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, os.Args[0])
-	cmd.Env = append(os.Environ(), childEnv+"="+name, dirEnv+"="+shortDir(t))
+	cmd.Env = append(os.Environ(), childEnv+"="+name, dirEnv+"="+testenv.ShortDir(t))
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	err := cmd.Run()

@@ -9,6 +9,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // A watch that starts in the past hears of no progress before its events. Afterwards one request for
@@ -24,7 +26,7 @@ func TestProgressAfterEvents(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	cfg := fastConfig(t)
-	cfg.Socket = shortDir(t) + "/s"
+	cfg.Socket = testenv.ShortDir(t) + "/s"
 	put, err := startReady(t, cfg).Client().Put(ctx, "k", "v")
 	check(err)
 	conn, err := grpc.NewClient("unix://"+cfg.Socket, grpc.WithTransportCredentials(insecure.NewCredentials()))

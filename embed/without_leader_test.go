@@ -19,7 +19,7 @@ import (
 func TestRequireLeader(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ms := startCluster(t, 2, func(c *embed.Config) { c.Socket = shortDir(t) + "/s" })
+	ms := startCluster(t, 2, func(c *embed.Config) { c.Socket = testenv.ShortDir(t) + "/s" })
 	m := without(ms, leader(t, ms))[0]
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

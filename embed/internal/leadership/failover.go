@@ -301,9 +301,7 @@ func hupMsg(self, term uint64) *raftpb.Message {
 //   - No entry can change the database while MaybeCampaign holds its write lock. The lock does not stop entries that
 //     are replayed after a restart, since they change nothing. So nothing is done until the member is ready.
 func (f *Failover) MaybeCampaign(ctx context.Context, term, raftApplied uint64) (started bool, err error) {
-	select {
-	case <-f.srv.ReadyNotify():
-	default:
+	if !wait.Closed(f.srv.ReadyNotify()) {
 		return false, nil
 	}
 	node := f.raft
