@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// The entries that arrive while a member installs a copy of the database are a backlog too.
+// Entries that arrive while a member installs a raft snapshot count as backlog too.
 func TestBacklogDuringRaftSnapshot(t *testing.T) {
 	const applied, copied, size = 5, 100, 1000
 	log := raft.NewMemoryStorage()

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// Of two followers that apply nothing, only one stops listening. The leader refuses writes for the other's sake.
+// Of two followers that apply nothing, only one pauses. The leader refuses writes to protect the other.
 func TestOnlyOneFollowerPauses(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

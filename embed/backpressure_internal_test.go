@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// With up to five voters in all states, the brake tightens exactly if one lags and no majority keeps up.
+// With up to five voters in all states, the delay rises exactly if one lags and no majority keeps up.
 func TestWriteDelayFollowsMajority(t *testing.T) {
 	const brake = 16 * time.Millisecond
 	var search func(others []applyState, lag, keep int)

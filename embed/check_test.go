@@ -10,8 +10,7 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// A check that runs when the member is stopped, or comes after, would read a
-// closed store, which ends the process.
+// A check during or after Stop must not read the closed store, which would crash the process.
 func TestCheckCorruptionWhileStopping(t *testing.T) {
 	checkLeaks(t)
 	for range 20 {
@@ -44,8 +43,7 @@ func TestCheckCorruptionWhileStopping(t *testing.T) {
 	}
 }
 
-// Members ask each other for their versions all the time, and a member that stops ends
-// all the same: nobody reads a store that is closed, and waits for ever.
+// Members query each other's versions constantly. Stop must still finish: no handler may block on the closed store.
 func TestStopDuringPeerRequests(t *testing.T) {
 	checkLeaks(t)
 	for range 10 {

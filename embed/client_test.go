@@ -99,7 +99,8 @@ func TestReadsAreRepeatedWritesAreNot(t *testing.T) {
 			return err
 		}, false},
 	} {
-		for _, passing := range []error{rpctypes.ErrGRPCLeaderChanged, rpctypes.ErrGRPCNoLeader, rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCTimeoutDueToLeaderFail} {
+		for _, passing := range []error{rpctypes.ErrGRPCLeaderChanged, rpctypes.ErrGRPCNoLeader,
+			rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCTimeoutDueToLeaderFail} {
 			f := &failingKV{n: 3, err: passing}
 			c := m.NewClient(embed.Seam{KV: func(kv pb.KVClient) pb.KVClient { f.KVClient = kv; return f }})
 			err := tt.do(t.Context(), c)
@@ -135,8 +136,8 @@ func TestReadEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// Whatever the answer to a renewal says about revision and term was so before
-// the renewal: a header from after it could name a later leader's term.
+// A renewal's header has the revision and term from before the renewal. A later header could name the next
+// leader's term.
 func TestKeepAlive(t *testing.T) {
 	t.Parallel()
 	m := startReady(t, fastConfig(t))
@@ -222,8 +223,8 @@ func TestSocket(t *testing.T) {
 	}
 }
 
-// Of members that start at the same moment and are to have the same socket one gets it: etcd
-// itself would take it away from whoever was first.
+// Of members that start concurrently with the same socket path, exactly one gets it. etcd itself would take it away
+// from the first.
 func TestOneTakesSocket(t *testing.T) {
 	t.Parallel()
 	socket := testenv.ShortDir(t) + "/s"
@@ -255,8 +256,7 @@ func TestOneTakesSocket(t *testing.T) {
 	}
 }
 
-// slowStop is what a stop takes that waits for open streams, as etcd's does. Ours
-// takes milliseconds on a quiet machine.
+// slowStop is the duration of a stop that waits for open streams, as etcd's does. Ours takes milliseconds.
 const slowStop = 7 * time.Second
 
 func dial(t *testing.T, socket string) *clientv3.Client {

@@ -63,7 +63,7 @@ func leader(t *testing.T, ms []*embed.Member) *embed.Member {
 	return l
 }
 
-// A member that stops hands over, and a read on another one outlives that.
+// A leader that stops transfers leadership, and a read on another member survives that.
 func TestStopTransfersLeadership(t *testing.T) {
 	checkLeaks(t)
 	ms := startCluster(t, 3)
@@ -167,7 +167,7 @@ func TestNoQuorum(t *testing.T) {
 	}
 }
 
-// A write that gets lost with its leader is not waited for once there is another.
+// A write that is lost with its leader fails as soon as there is a new one.
 func TestLostWrites(t *testing.T) {
 	checkLeaks(t)
 	ms := startCluster(t, 3)

@@ -195,9 +195,11 @@ func (c Config) validateServer() error {
 	case c.Dir == "":
 		return configError("the member has no data directory", "Config.Dir is empty", "set a directory that only this member uses")
 	case c.Tick < time.Millisecond || c.Tick%time.Millisecond != 0 || c.Election%time.Millisecond != 0:
-		return configError(fmt.Sprintf("tick %v and election %v are invalid", c.Tick, c.Election), "both must be whole numbers of milliseconds", "set them to 100ms and 1s, for example")
+		return configError(fmt.Sprintf("tick %v and election %v are invalid", c.Tick, c.Election),
+			"both must be whole numbers of milliseconds", "set them to 100ms and 1s, for example")
 	case c.Election < 5*c.Tick || c.Election > maxElection:
-		return configError(fmt.Sprintf("election %v is invalid", c.Election), fmt.Sprintf("it must be between five ticks (%v) and %v", 5*c.Tick, maxElection), "set it to ten ticks, for example")
+		return configError(fmt.Sprintf("election %v is invalid", c.Election),
+			fmt.Sprintf("it must be between five ticks (%v) and %v", 5*c.Tick, maxElection), "set it to ten ticks, for example")
 	case c.QuotaBytes < 0:
 		return configError("the database quota is invalid", "it is negative", "leave it 0 for 512 MiB")
 	}
@@ -207,11 +209,13 @@ func (c Config) validateServer() error {
 func (c Config) validatePeers() error {
 	u, err := url.Parse(c.PeerURL)
 	if err != nil || u.Host == "" || (u.Scheme != "https" && u.Scheme != "http") {
-		return configError(fmt.Sprintf("the peer URL %q is invalid", c.PeerURL), "it is not of the form https://host:port", "set a URL such as https://127.0.0.1:2380")
+		return configError(fmt.Sprintf("the peer URL %q is invalid", c.PeerURL),
+			"it is not of the form https://host:port", "set a URL such as https://127.0.0.1:2380")
 	}
 	hasCerts := c.PeerTLS.CertFile != "" && c.PeerTLS.KeyFile != "" && c.PeerTLS.CAFile != ""
 	if u.Scheme == "https" && !hasCerts {
-		return configError("the peer URL uses https, but certificates are missing", "PeerTLS needs CertFile, KeyFile and CAFile", "set them, or use http on loopback")
+		return configError("the peer URL uses https, but certificates are missing",
+			"PeerTLS needs CertFile, KeyFile and CAFile", "set them, or use http on loopback")
 	}
 	if c.InitialCluster != nil && c.InitialCluster[c.Name] == "" && c.RaftID == 0 {
 		return configError("this member is not among the founding members", fmt.Sprintf("InitialCluster does not name %q", c.Name), "add it with its peer URL")

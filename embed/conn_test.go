@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// What clientv3 makes of a client in process does what the client itself does.
+// Services that clientv3 derives from an in-process client behave like the client's own.
 func TestMadeOfClient(t *testing.T) {
 	t.Parallel()
 	seat := clientslot.New()
@@ -142,7 +142,7 @@ func TestGetStream(t *testing.T) {
 	}
 }
 
-// Who closes the client that all of a process share ends nothing of the others'.
+// Closing the process's shared client does not affect its other users.
 func TestSharedClientIsClosed(t *testing.T) {
 	t.Parallel()
 	seat := clientslot.New()

@@ -55,7 +55,7 @@ func corruptPage(t *testing.T, m *Member, offset int) {
 	}
 }
 
-// No snapshot is saved of a damaged database, and the process goes on.
+// No snapshot is saved of a corrupt database, and the process survives.
 func TestSnapshotHitsCorruptPage(t *testing.T) {
 	for name, offset := range pageFields {
 		m := startWithPages(t)
@@ -66,7 +66,7 @@ func TestSnapshotHitsCorruptPage(t *testing.T) {
 	}
 }
 
-// A snapshot that was sent page by page has the damage of its database, under a correct checksum.
+// A streamed snapshot carries its database's corruption under a valid checksum.
 func TestSnapshotOfCorruptDatabase(t *testing.T) {
 	var sent bytes.Buffer
 	if err := startWithPages(t).SendSnapshot(t.Context(), &sent); err != nil {
@@ -96,7 +96,7 @@ func TestSnapshotOfCorruptDatabase(t *testing.T) {
 	}
 }
 
-// The member's own work on its database, such as a commit, survives a damaged page as a caller's read does.
+// Maintenance, such as a commit, survives a corrupt page as a client's read does.
 func TestMaintenanceHitsCorruptPage(t *testing.T) {
 	m := startWithPages(t)
 	corruptPage(t, m, pageFields["its type"])
@@ -106,7 +106,7 @@ func TestMaintenanceHitsCorruptPage(t *testing.T) {
 	}
 }
 
-// A damaged page that a read meets ends the member. The caller gets an error, and the process goes on.
+// A read that hits a corrupt page kills the member. The caller gets an error, and the process survives.
 func TestReadHitsCorruptPage(t *testing.T) {
 	for name, offset := range pageFields {
 		t.Run(name, func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestReadHitsCorruptPage(t *testing.T) {
 	}
 }
 
-// An agreement at a revision before a member's copy does not make it a witness.
+// Agreement at a revision before a member's raft snapshot does not make it a witness.
 func TestRaftSnapshotClearsWitness(t *testing.T) {
 	m := startWithPages(t)
 	now := m.Revision()
@@ -139,7 +139,8 @@ func TestRaftSnapshotClearsWitness(t *testing.T) {
 func TestRaftSnapshotMustFit(t *testing.T) {
 	t.Parallel()
 	m := startWithPages(t)
-	// A member that applies an entry needs no copy. So the last put and etcd's own first entries must be applied before.
+	// A member that applies an entry needs no copy. So the last put and etcd's own first entries must be applied
+	// before.
 	for m.srv.ClusterVersion() == nil || m.srv.AppliedIndex() < m.srv.CommittedIndex() {
 		time.Sleep(time.Millisecond)
 	}

@@ -12,9 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// When the network between members swallows all packets, their connections end
-// within seconds, and when it is back they have a quorum at once. Left to TCP
-// they would hang as long again as they were cut.
+// When the network drops all packets, peer connections close within seconds, so the quorum returns as soon as the
+// network does. With TCP's backoff they would hang for as long again as the partition lasted.
 func TestDeadConnectionsAreClosed(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -54,7 +54,7 @@ func TestDeadlinesWhileTheDiskHangs(t *testing.T) {
 	eventually(t, "the stuck calls end", func() bool { return !m.HeldUp() })
 }
 
-// A write that gives up during a rewrite is not sent later.
+// A write that times out during a defragmentation is not sent later.
 func TestDeadlinesDuringDefrag(t *testing.T) {
 	cfg := fastConfig(t)
 	m := startReady(t, cfg)

@@ -17,8 +17,7 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// After the quota was reached it is enough to delete: that is what Status tells
-// a person to do.
+// After the quota was reached, deleting keys is enough, as Status advises the operator.
 func TestVirtualQuota(t *testing.T) {
 	const quota = 16 << 20
 	dir := t.TempDir()
@@ -96,9 +95,8 @@ func TestReserveOutlastsCompaction(t *testing.T) {
 	})
 }
 
-// A leader's copy of the data replaces the file of a member that was away for long. The copy waits until the file is
-// rewritten, like every caller that asks the server for its database. A file that is renamed later would be the old one
-// again at the next start.
+// A raft snapshot waits for a running defragmentation, like every user of the server's backend. If the defragmented
+// file were renamed after the snapshot, the next start would find the old data.
 func TestDefragExcludesRaftSnapshots(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)

@@ -72,7 +72,7 @@ func errorsWithoutEffect(t *testing.T) {
 	}
 }
 
-// These writes go to etcd's own service, and end with an error while their entries are in the log.
+// errorsAfterTheProposal sends writes to etcd's own service that fail while their entries are in the log.
 func errorsAfterTheProposal(t *testing.T) {
 	m := startReady(t, fastConfig(t))
 	srv := m.Server()

@@ -87,7 +87,8 @@ func (m *Member) KeepSocket() (again bool, err error) {
 	s := &m.socket
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed || s.listener == nil || m.ctx.Err() != nil || s.listener.Found() {
+	serving := !s.closed && s.listener != nil && m.ctx.Err() == nil
+	if !serving || s.listener.Found() {
 		return false, nil
 	}
 	unlock, err := prepareSocket(m.cfg.Socket)

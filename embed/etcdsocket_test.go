@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// Whoever tidies up /run takes etcd's socket along; its clients come back to a new one.
+// Cleaning /run removes the socket. It is recreated, and its clients reconnect.
 func TestSocketIsServedAgain(t *testing.T) {
 	t.Parallel()
 	c := fastConfig(t)

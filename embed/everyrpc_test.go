@@ -26,8 +26,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// everyRPC sends all that a stock client of etcd can send, with empty, huge and odd fields. What of
-// it ends the process ends the test.
+// everyRPC sends every request that a stock etcd client can, with empty, huge and odd fields. A crash fails the test.
 func everyRPC(ctx context.Context, conn grpc.ClientConnInterface, seed uint64, rounds int) error {
 	var all []protoreflect.MethodDescriptor
 	for _, name := range []string{
@@ -60,7 +59,7 @@ func everyRPC(ctx context.Context, conn grpc.ClientConnInterface, seed uint64, r
 	return nil
 }
 
-// send makes one call. Its answer is not judged.
+// send makes one call, and ignores the response.
 func send(ctx context.Context, conn grpc.ClientConnInterface, method protoreflect.MethodDescriptor, r *rand.Rand, empty bool) {
 	path := fmt.Sprintf("/%s/%s", method.Parent().FullName(), method.Name())
 	request := func() proto.Message {
@@ -158,8 +157,7 @@ func odd(r *rand.Rand, f protoreflect.FieldDescriptor) protoreflect.Value {
 // usual cost would keep all processors from the other tests for half a minute.
 func quickHash(c *embed.EtcdConfig) { c.BcryptCost = 4 }
 
-// No request of a stock client ends the process or the member, and none leaves an entry in the log
-// of which a later start dies.
+// No request of a stock client kills the process or the member, or leaves a log entry that crashes a restart.
 func TestEveryRPC(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -268,7 +266,8 @@ func TestEveryRPCInEachState(t *testing.T) {
 		t.Parallel()
 		first := startReady(t, single(t))
 		c := single(t)
-		c.Name, c.RaftID, c.InitialCluster = "b", 77, map[string]string{"a": first.Members()[0].PeerURLs[0]}
+		c.Name, c.RaftID = "b", 77
+		c.InitialCluster = map[string]string{"a": first.Members()[0].PeerURLs[0]}
 		if err := first.Admit(t.Context(), embed.MemberInfo{ID: 77, Name: "b", PeerURLs: []string{c.PeerURL}}); err != nil {
 			t.Fatal(err)
 		}

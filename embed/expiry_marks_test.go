@@ -143,8 +143,8 @@ func TestMarksWithCheckpoints(t *testing.T) {
 	}
 }
 
-// A fixed lease ends after its TTL, and before twice that, however often a new leader comes who knows only
-// what is stored. Other leases begin anew each time.
+// A fixed lease expires after its TTL, and before twice that, however often a new leader starts from the stored ages
+// alone. Other leases restart each time.
 func TestFixedLease(t *testing.T) {
 	const ttl = 30 * time.Second
 	for _, term := range []time.Duration{ttl / 8, ttl / 3, ttl - time.Second} {

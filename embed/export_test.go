@@ -20,7 +20,7 @@ import (
 
 func init() { outgoingAckTimeout = 3 * time.Second } // tests have less time, and no slow disks
 
-// RevokeOnServer is what the server does by itself with a lease that it finds overdue.
+// RevokeOnServer does what etcd's main loop does with an expired lease.
 func (m *Member) RevokeOnServer(ctx context.Context, lease int64) error {
 	_, err := m.srv.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease})
 	return err
@@ -49,7 +49,7 @@ func (m *Member) LeaderTerm() uint64 {
 	return term
 }
 
-// RevokeInTerm proposes the end of a lease that the member found overdue in that term.
+// RevokeInTerm proposes the revocation of a lease that the member found expired in that term.
 func (m *Member) RevokeInTerm(term uint64, id int64) error {
 	return m.expirer.RevokeInTerm(m.ctx, term, []lease.LeaseID{lease.LeaseID(id)})
 }
@@ -61,7 +61,7 @@ func (m *Member) ServePeerRequest(path string) (status int) {
 	return w.Code
 }
 
-// ReplaceLeader has the member do what it does when the process of that one has ended.
+// ReplaceLeader acts as if the process of leader id had exited.
 func (m *Member) ReplaceLeader(id uint64) { m.failover.ReplaceLeader(m.ctx, id) }
 
 // ForceCampaign makes the member a candidate of the term after that one, without pre-votes.
@@ -70,7 +70,7 @@ func (m *Member) ForceCampaign(after uint64) error {
 	return m.private.Raft.Step(m.ctx, &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), To: &self, From: &local, Term: &after})
 }
 
-// HasStreams says whether that member has opened both of its streams at this one.
+// HasStreams reports whether peer id has opened both of its streams to this member.
 func (m *Member) HasStreams(id uint64) bool {
 	return m.failover.OpenStreams(id) >= 2
 }
@@ -78,7 +78,7 @@ func (m *Member) HasStreams(id uint64) bool {
 // StreamClient returns the client by which etcd opens streams and probes other members.
 func (m *Member) StreamClient() http.RoundTripper { return m.private.Streams }
 
-// HasExited says whether the member would take the process of that one to have ended.
+// HasExited reports whether the member would consider the process of peer id to have exited.
 func (m *Member) HasExited(id uint64) bool { return m.failover.HasExited(m.ctx, id) }
 
 // LimitLog has the member keep that much of raft's log in memory, not 32 MiB.
@@ -118,10 +118,10 @@ func (m *Member) LimitRemoteClients(limit int64) { m.remoteClients.limit.Store(l
 // SimulatePause has the member believe from now on that its process was paused a moment ago.
 func (m *Member) SimulatePause() { m.remoteClients.stalls.suspectUntil.Store(math.MaxInt64) }
 
-// LimitBacklog looks once at what the member has to apply, with that limit instead of 64 MiB.
+// LimitBacklog checks the backlog once, with that limit instead of 64 MiB.
 func (m *Member) LimitBacklog(stopped bool, limit int) bool { return m.limitBacklog(stopped, limit) }
 
-// TryLockDefrag takes the cluster's mutex for rewriting a database file.
+// TryLockDefrag acquires the cluster-wide defragmentation lock.
 func (m *Member) TryLockDefrag() (end func(), err error) { return m.maintainer.TryLockDefrag(m.ctx) }
 
 // Stall keeps the member from applying its log until the result is called.

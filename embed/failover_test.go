@@ -18,11 +18,10 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A member that ends without handing over is followed by another long before an election
-// timeout is over, and what got lost with it is soon known to be.
+// A leader that exits without a transfer is replaced well within an election timeout, and its lost writes fail early.
 //
-// It runs with no other test: a member in this process ends bit by bit, and on a busy machine so
-// slowly that it seems to live.
+// The test is not parallel: an in-process member shuts down step by step, on a busy machine so slowly that it seems
+// alive.
 func TestNextLeaderAtOnce(t *testing.T) {
 	testenv.Long(t)                       // a lost write waits for ten seconds
 	const slowElection = 20 * time.Second // which nobody waits for
@@ -74,7 +73,6 @@ func TestNextLeaderAtOnce(t *testing.T) {
 	}
 }
 
-// Who wrongly takes the leader for dead deposes nobody.
 func TestFalseSuspicionKeepsLeader(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3)
@@ -126,7 +124,7 @@ func TestSplitVote(t *testing.T) {
 	t.Error("no vote was split")
 }
 
-// A process that is stopped or busy is not taken for dead: its kernel answers.
+// A stopped or busy process is not considered dead: its kernel accepts connections.
 func TestPausedIsNotExited(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0") // nobody accepts
@@ -154,9 +152,8 @@ func TestPausedIsNotExited(t *testing.T) {
 	}
 }
 
-// raft panics if it is to stand in the wrong moment (see ask): so followers that write, or
-// read their log again, lose their leader. etcd keeps few entries here, to have more such
-// moments. QUORATE_HEIR=200 goes on for that many times.
+// raft panics if it campaigns at the wrong moment; see MaybeCampaign. So followers lose their leader here while they
+// apply or replay entries. etcd retains few entries, to make such moments likelier. QUORATE_HEIR=200 sets the rounds.
 func TestCampaignDuringReplay(t *testing.T) {
 	t.Parallel()
 	times, _ := strconv.Atoi(cmp.Or(os.Getenv("QUORATE_HEIR"), "1"))

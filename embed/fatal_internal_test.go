@@ -20,9 +20,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A Fatal or Panic entry holds its goroutine: nothing after it runs, and no
-// deferred call either, since one that unlocks would let others go on with what
-// the goroutine left half done.
+// A Fatal or Panic entry parks its goroutine. Not even deferred calls run, since an unlock would expose half-done work.
 func TestFatalHookParks(t *testing.T) {
 	for _, name := range []string{"fatal", "panic"} {
 		t.Run(name, func(t *testing.T) {
@@ -55,8 +53,7 @@ func TestFatalHookParks(t *testing.T) {
 	}
 }
 
-// A Go panic that etcd recovered and logs goes on: the deferred calls between
-// have already run, so the member must not live.
+// A Go panic that etcd recovered and logged is raised again: the deferred calls have run, so the member must not live.
 func TestFatalHookRepanics(t *testing.T) {
 	w := newFatalHook()
 	told := make(chan error, 1)
@@ -110,7 +107,7 @@ func TestClassify(t *testing.T) {
 	}
 }
 
-// A panic of a start is damage only where there was data, and nothing else was wanting.
+// A panic during the start means corruption only if there was data, and no resource was exhausted.
 func TestPanicOfAStart(t *testing.T) {
 	for _, tt := range []struct {
 		fresh   bool
@@ -166,7 +163,7 @@ func TestClassifyStart(t *testing.T) {
 	}
 }
 
-// What a process lacks is no damage: nobody must take a sound disk for a broken one.
+// An intact disk must not be reported as corrupt because the process lacks a resource.
 func TestResourceExhaustionIsNotCorruption(t *testing.T) {
 	for _, cause := range []error{syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE} {
 		cause := fmt.Errorf("open the database file: %w", cause)

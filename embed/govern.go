@@ -63,7 +63,8 @@ func errGoverned(req any) error {
 	case *pb.MemberAddRequest:
 		return refused("members cannot be added manually", "start the new machine with the configuration of the others: it joins automatically")
 	case *pb.MemberPromoteRequest:
-		return refused("a learner cannot be promoted manually", "wait: a learner becomes a voter as soon as the cluster needs one; peer member ls shows the roles")
+		return refused("a learner cannot be promoted manually",
+			"wait: a learner becomes a voter as soon as the cluster needs one; peer member ls shows the roles")
 	case *pb.MemberUpdateRequest:
 		return refused("a member's address cannot be changed manually", "restart the node on the machine whose address changed: it announces its new address")
 	}

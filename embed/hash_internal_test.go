@@ -17,8 +17,7 @@ import (
 	"github.com/quorate/quorate/embed/internal/raftport"
 )
 
-// Members with equal data never seem to differ to the comparison that would stop their
-// writes, though one has made a compaction that is still to come to the other.
+// The hash check raises no alarm for members with equal data, even if only one has applied a compaction yet.
 func TestHashesOfEqualData(t *testing.T) {
 	dirs := []string{t.TempDir(), t.TempDir()}
 	synctest.Test(t, func(t *testing.T) {
@@ -93,7 +92,8 @@ func TestHashesOfEqualData(t *testing.T) {
 func queryHash(t *testing.T, m *Member, rev int64) *pb.HashKVResponse {
 	t.Helper()
 	w := httptest.NewRecorder()
-	raftport.Comparable(m.srv.HashKVHandler(), m.srv.KV).ServeHTTP(w, httptest.NewRequest(http.MethodGet, etcdserver.PeerHashKVPath, strings.NewReader(fmt.Sprintf(`{"revision":%d}`, rev))))
+	req := httptest.NewRequest(http.MethodGet, etcdserver.PeerHashKVPath, strings.NewReader(fmt.Sprintf(`{"revision":%d}`, rev)))
+	raftport.Comparable(m.srv.HashKVHandler(), m.srv.KV).ServeHTTP(w, req)
 	if w.Code == http.StatusBadRequest {
 		return nil
 	}

@@ -70,7 +70,7 @@ func waitFor(t testing.TB, what string, c <-chan struct{}) {
 	}
 }
 
-// eventually polls, for what no channel tells of.
+// eventually polls ok for up to testTimeout.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	testenv.Eventually(t, testTimeout, what, ok)

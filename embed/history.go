@@ -29,7 +29,12 @@ func (m *Member) History(at []uint64) (log memberdir.Directory, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.extend(m, m.lastCommittedInMemory())
-	log = memberdir.Directory{Log: true, ClusterID: uint64(m.srv.Cluster().ID()), MemberID: uint64(m.srv.MemberID()), Marks: append(memberdir.Marks(nil), h.brief...)}
+	log = memberdir.Directory{
+		Log:       true,
+		ClusterID: uint64(m.srv.Cluster().ID()),
+		MemberID:  uint64(m.srv.MemberID()),
+		Marks:     append(memberdir.Marks(nil), h.brief...),
+	}
 	for _, index := range at {
 		if n := len(h.brief); n > 0 && index < h.brief[n-1].Index {
 			if mark, ok := m.markAt(index); ok {

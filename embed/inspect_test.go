@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// What cannot be read is not taken for nothing: a node would begin anew on it.
+// An unreadable directory is not reported as empty: a node would start from scratch on it.
 func TestLookAtWhatCannotBeRead(t *testing.T) {
 	cfg := fastConfig(t)
 	cfg.WALDir = t.TempDir()
@@ -23,7 +23,7 @@ func TestLookAtWhatCannotBeRead(t *testing.T) {
 	}
 }
 
-// Nor is a database of which the log is missing, as where its disk is not mounted.
+// Nor is a database whose WAL is missing, as when that disk is not mounted.
 func TestLookWithoutLog(t *testing.T) {
 	cfg := fastConfig(t)
 	cfg.WALDir = t.TempDir()

@@ -12,7 +12,6 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// A write that came by the socket ends with the leadership of its leader too.
 func TestSocketWriteFailsOnLeaderChange(t *testing.T) {
 	m := newMember(Config{Dir: t.TempDir(), MinFreeBytes: -1})
 	defer m.cancel(ErrStopped)

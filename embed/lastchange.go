@@ -121,7 +121,8 @@ func isBookkeeping(key string) bool {
 	return recordsBackup || strings.HasPrefix(key, "/quorate/v1/sched/") || strings.HasPrefix(key, leasemark.Root)
 }
 
-// readWrites returns the writes of the revisions from first to last, in order. It returns nil if it cannot read them all.
+// readWrites returns the writes of the revisions from first to last, in order. It returns nil if it cannot read them
+// all.
 func (m *Member) readWrites(first, last int64) []keyWrite {
 	// The read panics if a raft snapshot has just replaced the database, or if a page is corrupt. The backup that then
 	// becomes due reports the corruption.

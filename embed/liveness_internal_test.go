@@ -6,8 +6,7 @@ import (
 	"time"
 )
 
-// A member that rewrites its database's file answers nobody, and is well: a
-// watchdog that took it for stuck would end it in the middle, again and again.
+// A defragmenting member serves no reads, but is healthy. Otherwise a watchdog would kill it midway, every time.
 func TestAnswersDuringDefrag(t *testing.T) {
 	m, err := StartVirtual(t.Context(), Config{Name: "a", Dir: t.TempDir()})
 	if err != nil {

@@ -108,7 +108,7 @@ func TestCallsEndWithTheMember(t *testing.T) {
 	}
 }
 
-// The start of a member whose starter gave up is cleared away, and the next one waits for that.
+// An abandoned start is cleaned up, and the next start waits for that.
 func TestAbandonedStart(t *testing.T) {
 	t.Parallel()
 	c := fastConfig(t)

@@ -91,7 +91,8 @@ func (m *Member) HandOn(ctx context.Context, to uint64) error {
 func (m *Member) Yield(why string) { m.yielder.Yield(why) }
 
 // changeMembership proposes one change. It reserves a third of ctx's time to find out the outcome.
-func (m *Member) changeMembership(ctx context.Context, what string, propose func(context.Context) ([]*membership.Member, error), done func([]MemberInfo) bool) error {
+func (m *Member) changeMembership(ctx context.Context, what string,
+	propose func(context.Context) ([]*membership.Member, error), done func([]MemberInfo) bool) error {
 	try, cancel := ctx, context.CancelFunc(func() {})
 	if deadline, ok := ctx.Deadline(); ok {
 		try, cancel = context.WithTimeout(ctx, time.Until(deadline)*2/3)

@@ -23,17 +23,17 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// refuseRemoval refuses what an etcd client wants removed.
+// refuseRemoval is a Config.Governed that refuses every removal.
 func refuseRemoval(context.Context, uint64) error { return errors.New("nobody goes") }
 
 func governed(c *embed.Config) { c.Governed = refuseRemoval }
 
-// withShortLog members keep so little of their log that who comes needs a copy of the data.
+// withShortLog retains so few entries that a joining member needs a raft snapshot.
 func withShortLog(c *embed.Config) {
 	c.EtcdConfig = func(e *embed.EtcdConfig) { e.SnapshotCount, e.SnapshotCatchUpEntries = 10, 5 }
 }
 
-// urls are the members' peer URLs by name, as a member is told that comes to them.
+// urls returns the members' peer URLs by name, for a joining member's InitialCluster.
 func urls(t *testing.T, m *embed.Member) map[string]string {
 	t.Helper()
 	l, err := m.List(t.Context())
@@ -128,8 +128,7 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-// checkSocketServes demands that other processes of a learner's machine can do there what they do on
-// any member.
+// checkSocketServes checks that a learner's socket serves what any member's does.
 func checkSocketServes(t *testing.T, m *embed.Member) {
 	t.Helper()
 	eventually(t, "it says that it is a learner", func() bool { return m.Status().Learner })
@@ -167,8 +166,7 @@ func silentURL(t *testing.T) string {
 	return s.URL
 }
 
-// A member to which nobody answers does not start, and leaves nothing behind that
-// would keep it from starting later.
+// A member that reaches no peer does not start, and leaves nothing behind that would block a later start.
 func TestJoinUnreachableCluster(t *testing.T) {
 	t.Parallel()
 	c := fastConfig(t)
@@ -189,7 +187,7 @@ func TestJoinUnreachableCluster(t *testing.T) {
 	}
 }
 
-// A member that nobody has spoken to yet has no past: it may start under another ID.
+// A member that has received no raft message has no state, so it may restart under another ID.
 func TestJoinAgain(t *testing.T) {
 	t.Parallel()
 	one := startReady(t, fastConfig(t))
@@ -207,7 +205,7 @@ func TestJoinAgain(t *testing.T) {
 	}
 }
 
-// Etcd's clients read who is a member, and change it only by the program's own rules.
+// etcd clients can read the member list, but change it only through Config.Governed.
 func TestGoverned(t *testing.T) {
 	t.Parallel()
 	asked := make(chan uint64, 2)
@@ -268,7 +266,7 @@ func TestGoverned(t *testing.T) {
 	}
 }
 
-// A change whose answer is lost is found out about, and not made twice.
+// If the response to a change is lost, its outcome is read back, and it is not proposed twice.
 func TestMembershipChangeWithoutResponse(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3, governed)

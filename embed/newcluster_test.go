@@ -167,7 +167,7 @@ func TestRefound(t *testing.T) {
 	}
 }
 
-// What a member left behind has all that was acknowledged, though much of it is in its log alone.
+// A retained directory has every acknowledged write, though many are only in its WAL.
 func TestTakeKept(t *testing.T) {
 	t.Parallel()
 	for _, apart := range []bool{false, true} {
@@ -293,7 +293,7 @@ func TestNextRevision(t *testing.T) {
 	}
 }
 
-// What a kill has left says who may hold something, though the last 100 ms are in the log alone.
+// The files of a killed member show the possible holders, though the last 100 ms are only in the WAL.
 func TestReadAtRest(t *testing.T) {
 	t.Parallel()
 	c := fastConfig(t)

@@ -81,7 +81,8 @@ func (m *Member) votersBlockingQuorum(cond condition) (affected []uint64) {
 	for _, id := range m.voterIDs() {
 		switch {
 		case m.notices.has(uint64(id), cond):
-			voters, affected = append(voters, space.Short), append(affected, uint64(id))
+			voters = append(voters, space.Short)
+			affected = append(affected, uint64(id))
 		case id != m.srv.MemberID() && !m.isConnected(id) && !m.notices.has(uint64(id), condReachable):
 			voters = append(voters, space.Absent)
 		default:
@@ -152,7 +153,8 @@ const (
 // conditions is active now or was in the previous notice.
 func (m *Member) broadcastNotice(conds map[condition]bool) (responses []*http.Response) {
 	self := uint64(m.srv.MemberID())
-	path, needed := fmt.Sprint(noticePath, "?member=", self), false
+	path := fmt.Sprint(noticePath, "?member=", self)
+	needed := false
 	for cond, active := range conds {
 		needed = needed || active || m.notices.has(self, cond)
 		m.notices.set(self, cond, active)

@@ -102,8 +102,7 @@ func TestCompactionMakesFewCommits(t *testing.T) {
 	}
 }
 
-// A member that is stalled takes no more of the log. It later gets a copy of the data, and its
-// leases still end together.
+// A stalled member accepts no more entries. It later gets a raft snapshot, and still batches its revocations.
 func TestBacklogAndRaftSnapshot(t *testing.T) {
 	testenv.Long(t)
 	if raceDetector {
@@ -142,7 +141,7 @@ func TestBacklogAndRaftSnapshot(t *testing.T) {
 	revokeMany(t, lead.Client(), slow)
 }
 
-// The leader brakes while both followers store the log and apply none of it, and not for one of them.
+// The leader throttles writes while both followers store entries without applying them, but not for just one.
 func TestLeaderThrottlesForMajority(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -225,7 +224,7 @@ func TestRejectedWriteHasNoEffect(t *testing.T) {
 	}
 }
 
-// A leader hands on to a member that is fit. One that has just handed on is not.
+// A leader transfers leadership to a fit member. One that has just yielded is not fit.
 func TestYield(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -281,8 +280,10 @@ func TestReserve(t *testing.T) {
 				if _, err := c.Put(ctx, fmt.Sprint(prefix, n), value); errors.Is(err, rpctypes.ErrNoSpace) {
 					refused++
 					time.Sleep(time.Second)
-				} else if n++; err != nil {
+				} else if err != nil {
 					t.Fatal(err)
+				} else {
+					n++
 				}
 			}
 			return n

@@ -75,7 +75,7 @@ func TestRaftPort(t *testing.T) {
 	}
 }
 
-// A member that no other can reach any more, for good, ends and says so.
+// A member whose raft port has failed permanently exits with an error.
 func TestRaftPortBroken(t *testing.T) {
 	t.Parallel()
 	m, err := embed.Start(t.Context(), fastConfig(t))

@@ -30,7 +30,8 @@ func TestPrivateFields(t *testing.T) {
 	for _, name := range missing {
 		t.Errorf("etcd %s has no %s; see internal/etcdpatch/private.go for what needs it", version.Version, name)
 	}
-	if p, missing := etcdpatch.Read(&etcdserver.EtcdServer{}); len(missing) != reflect.TypeOf(p).NumField()+1 { // the counter is no pointer; pendingDeletes and applyHook are no fields
+	// The counter is no pointer; PendingDeletes and applyHook are no fields.
+	if p, missing := etcdpatch.Read(&etcdserver.EtcdServer{}); len(missing) != reflect.TypeOf(p).NumField()+1 {
 		t.Errorf("a server whose fields are empty lacks only %q", missing)
 	}
 }

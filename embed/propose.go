@@ -34,7 +34,8 @@ func (m *Member) Propose(ctx context.Context, txn *pb.TxnRequest) error {
 	defer cancel()
 	defer context.AfterFunc(m.ctx, cancel)()
 	self := uint64(m.srv.MemberID())
-	if err := m.srv.Process(ctx, &raftpb.Message{Type: raftpb.MsgProp.Enum(), To: &self, From: &self, Entries: []*raftpb.Entry{{Data: data}}}); err != nil {
+	proposal := &raftpb.Message{Type: raftpb.MsgProp.Enum(), To: &self, From: &self, Entries: []*raftpb.Entry{{Data: data}}}
+	if err := m.srv.Process(ctx, proposal); err != nil {
 		return fmt.Errorf("propose a transaction: %w", err)
 	}
 	return nil

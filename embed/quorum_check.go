@@ -150,7 +150,8 @@ func (c *quorumChecker) run(m *Member) {
 		default:
 			lastRead = time.Now()
 			term := m.srv.Term()
-			if c.confirmByRead(m); m.srv.Leader() != 0 && m.srv.Term() == term { // else it has waited for an election
+			c.confirmByRead(m)
+			if m.srv.Leader() != 0 && m.srv.Term() == term { // otherwise it has waited for an election
 				c.slowReads.Store(c.slowReads.Load().afterRead(time.Since(lastRead), time.Now()))
 			}
 		}

@@ -61,7 +61,8 @@ func (m *Member) pollQuotas() {
 func checkAndSaveQuota(c Config) error {
 	previous, quota := c.dir().Quota(), c.QuotaBytes
 	if fi, err := os.Stat(c.dir().DB()); err == nil && previous > quota && fi.Size() > quota/8*7 {
-		return problem.Refuse(ErrConfig, "database-lowered", fmt.Sprintf("the database may hold only %d MiB, and its file has %d MiB", quota>>20, fi.Size()>>20),
+		return problem.Refuse(ErrConfig, "database-lowered",
+			fmt.Sprintf("the database may hold only %d MiB, and its file has %d MiB", quota>>20, fi.Size()>>20),
 			"the data grew under a higher limit; with this one, the member would stop the writes of the whole cluster",
 			fmt.Sprintf("set Database to %dMiB again; to lower it, delete data first, and wait until peer status shows a smaller file", previous>>20))
 	}

@@ -22,8 +22,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// What is refused for want of space is not there, also where the quota is reached
-// while it is under way.
+// A write refused for lack of space has no effect, even if the quota is reached while it is in flight.
 func TestQuotaRefuses(t *testing.T) {
 	testenv.Long(t)
 	t.Run("in process", func(t *testing.T) {
@@ -50,8 +49,7 @@ func TestQuotaRefuses(t *testing.T) {
 	})
 }
 
-// A member whose file was full when it was cut off gets a copy of the leader's, which is
-// not, and goes by that.
+// A member whose file was full before a partition checks the quota against the raft snapshot that replaces it.
 func TestQuotaAfterRaftSnapshot(t *testing.T) {
 	testenv.Long(t)
 	if raceDetector {

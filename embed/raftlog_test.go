@@ -60,7 +60,7 @@ func putLikeOlderBuild(t *testing.T, m *embed.Member, size int) error {
 	return err
 }
 
-// The log stands still during the alarm, so that a member may be away for long without needing a copy.
+// The log does not grow during the alarm, so a member may be offline for long without needing a raft snapshot.
 func TestAlarmStopsLog(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -122,7 +122,7 @@ func TestAlarmStopsLog(t *testing.T) {
 	}
 }
 
-// Until a person has chosen a side, a copy must not replace the data of a member that was only away.
+// Until an operator has chosen a side, no raft snapshot may replace the data of a member that was only offline.
 func TestAlarmKeepsLog(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

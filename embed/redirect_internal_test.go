@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// etcd's stop waits for its question to a member that is silent, so that question ends with the member.
+// etcd's shutdown waits for its requests to an unreachable peer, so Stop cancels them.
 func TestStopCancelsPeerRequests(t *testing.T) {
 	t.Parallel()
 	port, release, err := listen.ReservePorts(1)

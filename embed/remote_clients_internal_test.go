@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A process that stood still knows it for a second after it goes on.
+// A stall is reported for a second after the process resumes.
 func TestStallDetector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := stallDetector{epoch: time.Now().Add(-time.Minute), threshold: maxStallThreshold}

@@ -48,7 +48,7 @@ func remoteSocketOf(t *testing.T, m *embed.Member) func(context.Context) (net.Co
 
 type leaderQuery = func(context.Context) (uint64, error)
 
-// singleRoute is the way to a single member, which can be cut again and again.
+// singleRoute leads to one member. Its connection can be cut repeatedly.
 type singleRoute struct {
 	dial func(context.Context) (net.Conn, error)
 	mu   sync.Mutex
@@ -82,7 +82,7 @@ func (o *singleRoute) Return(context.Context, func(net.Conn) bool)              
 func (o *singleRoute) Lead(ctx context.Context, _ leaderQuery) (net.Conn, error) { return o.dial(ctx) }
 func (o *singleRoute) Look(context.Context, bool)                                {}
 
-// hangingConn is a connection on which nothing comes any more once the member hangs.
+// hangingConn delivers nothing once the member hangs.
 type hangingConn struct {
 	net.Conn
 	hangs *atomic.Bool
@@ -104,7 +104,7 @@ func (c *hangingConn) Close() error {
 	return c.Conn.Close()
 }
 
-// hangingRoute is the way to a member that may hang, and notes who asks whether it still leads.
+// hangingRoute leads to a member that may hang, and records leader queries.
 type hangingRoute struct {
 	singleRoute
 	hangs  atomic.Bool
@@ -126,7 +126,7 @@ func (h *hangingRoute) Look(context.Context, bool) {
 	}
 }
 
-// A process that only renews a lease notices that the member hangs which led.
+// A process that only renews a lease notices when the leader hangs.
 func TestUplinkRenewal(t *testing.T) {
 	t.Run("on the shared stream", func(t *testing.T) { renewalNoticesHang(t.Context(), t) })
 	t.Run("on a stream of its own", func(t *testing.T) { renewalNoticesHang(clientv3.WithRequireLeader(t.Context()), t) })
@@ -165,8 +165,7 @@ func renewalNoticesHang(ctx context.Context, t *testing.T) {
 	}
 }
 
-// Of what others write a watch tells each event once and in order, however often the way to the
-// member breaks, and when the process gets a member of its own.
+// A watch delivers each event once and in order, across broken connections and the switch to a local member.
 func TestUplinkWatch(t *testing.T) {
 	m := startReady(t, fastConfig(t))
 	way := &singleRoute{dial: remoteSocketOf(t, m)}
@@ -227,7 +226,7 @@ func TestUplinkWatch(t *testing.T) {
 	}
 }
 
-// A write of another node's is refused before anything has happened, except by the member that leads.
+// A follower refuses a proxy node's write before it has any effect.
 func TestRemoteClientWrites(t *testing.T) {
 	ms := startCluster(t, 3)
 	leads := leader(t, ms)
@@ -249,7 +248,7 @@ func TestRemoteClientWrites(t *testing.T) {
 	}
 }
 
-// followerFirstRoute is a way that leads to a follower first.
+// followerFirstRoute leads to a follower first.
 type followerFirstRoute struct {
 	singleRoute
 	follower, leader func(context.Context) (net.Conn, error)

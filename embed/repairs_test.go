@@ -32,7 +32,7 @@ func TestTornWriteIsTruncatedFirst(t *testing.T) {
 	}
 }
 
-// An unreadable record that is no torn write is damage, even if the database does not have its entry yet.
+// An unreadable record that is no torn write is corruption, even if the database does not have its entry yet.
 func TestUnreadableRecordIsCorrupt(t *testing.T) {
 	c, segment, whole := stoppedMember(t)
 	for name, record := range map[string]string{

@@ -68,7 +68,8 @@ func replayWAL(ctx context.Context, c Config, end uint64) error {
 		case <-time.After(time.Millisecond):
 		}
 		if time.Since(lastProgress) > replayStallTimeout {
-			return problem.Refuse(ErrFatal, "kept-unplayed", "the WAL of the old data directory was not replayed to its end", fmt.Sprintf("the replay reached entry %d of %d, and then made no progress for %v", applied, end, replayStallTimeout),
+			return problem.Refuse(ErrFatal, "kept-unplayed", "the WAL of the old data directory was not replayed to its end",
+				fmt.Sprintf("the replay reached entry %d of %d, and then made no progress for %v", applied, end, replayStallTimeout),
 				"check whether the disk and the CPUs are busy (iostat, top), then try again; if the replay stops at the same entry, restore a snapshot")
 		}
 	}

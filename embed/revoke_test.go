@@ -11,8 +11,7 @@ import (
 	"github.com/quorate/quorate/embed"
 )
 
-// A member that does not lead ends no lease by itself, although it may think that it
-// should: it was stopped for a while, and led before. Who asks it to is served.
+// A former leader that was paused revokes no lease on its own. It still forwards its clients' revocations.
 func TestOverdueLeaseOfFormerLeader(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3)
@@ -49,12 +48,14 @@ func TestOverdueLeaseOfFormerLeader(t *testing.T) {
 	}
 }
 
-// A member that leads again ends no lease that it found overdue when it led before.
+// A re-elected leader revokes no lease that it found expired in an earlier term.
 func TestExpiryOfEarlierTerm(t *testing.T) {
 	t.Parallel()
 	ms := startCluster(t, 3)
 	l := leader(t, ms)
-	c, other, before := l.Client(), without(ms, l)[0], l.Status().Term
+	c := l.Client()
+	other := without(ms, l)[0]
+	before := l.Status().Term
 	listed := grant(t, c)
 	proposed := grant(t, c)
 	overdue := grant(t, c)

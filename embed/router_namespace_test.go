@@ -10,8 +10,7 @@ import (
 	"github.com/quorate/quorate/embed/clientslot"
 )
 
-// Closing a namespace's watcher ends its own watches, whether somebody reads them or not, and
-// refuseRemoval else's.
+// Closing a namespace's watcher closes its own watches, read or not, and no others.
 func TestNamespaceWatcherCloses(t *testing.T) {
 	t.Parallel()
 	seat := clientslot.New()

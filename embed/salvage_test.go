@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// The database has 10 of 30 writes. It comes back with those that can be read of its damaged log.
+// The database has 10 of 30 writes. Salvage adds those that are readable in its corrupt WAL.
 func TestSalvage(t *testing.T) {
 	t.Parallel()
 	must := func(err error) {

@@ -85,7 +85,8 @@ func checkHostSideEffects(dir string) {
 // hostState is what of the host's a member could have changed.
 func hostState() string {
 	var b strings.Builder
-	for _, path := range []string{"/", "/metrics", "/health", "/livez", "/readyz", "/version", "/v3/kv/put", "/debug/pprof/", "/debug/vars", "/debug/requests"} {
+	for _, path := range []string{"/", "/metrics", "/health", "/livez", "/readyz", "/version",
+		"/v3/kv/put", "/debug/pprof/", "/debug/vars", "/debug/requests"} {
 		_, pattern := http.DefaultServeMux.Handler(httptest.NewRequest(http.MethodGet, path, nil))
 		fmt.Fprintf(&b, "%s=%s ", path, pattern)
 	}

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Who would rewrite the database's file waits for who copies it before it takes any lock of
-// etcd's, so reads and writes go on; and the other way round.
+// A defragmentation waits for a snapshot before it takes any of etcd's locks, so reads and writes continue; and vice
+// versa.
 func TestSnapshotAndDefragExcludeEachOther(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -61,7 +61,7 @@ func TestSnapshotAndDefragExcludeEachOther(t *testing.T) {
 	})
 }
 
-// A copy of the database rests no longer once that grows: it would reach its quota.
+// A snapshot is no longer throttled once the database grows, since that could reach its quota.
 func TestGrewTooMuch(t *testing.T) {
 	const mib = 1 << 20
 	for _, c := range []struct {

@@ -18,8 +18,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// checkProgressDuring fails the test if a member reads and writes nothing while its file is to be rewritten
-// and somebody reads a copy of it.
+// checkProgressDuring fails the test if reads and writes stall while a defragmentation waits for a snapshot.
 func checkProgressDuring(t *testing.T, m *embed.Member, rewritten <-chan error) {
 	t.Helper()
 	answered := make(chan error, 1)
@@ -40,7 +39,7 @@ func checkProgressDuring(t *testing.T, m *embed.Member, rewritten <-chan error) 
 	}
 }
 
-// startDefrag asks for the file of the database to be rewritten, and returns once the member knows.
+// startDefrag requests a defragmentation, and returns once the member has the request.
 func startDefrag(ctx context.Context, m *embed.Member) <-chan error {
 	done := make(chan error, 1)
 	go func() { _, err := m.Client().Defragment(ctx, ""); done <- err }()
@@ -48,8 +47,8 @@ func startDefrag(ctx context.Context, m *embed.Member) <-chan error {
 	return done
 }
 
-// etcd closes no file that somebody reads, and takes all its locks before it tries. So a rewrite
-// waits for who reads a snapshot, and all others go on. A reader that has stopped is cut off.
+// etcd cannot close a file that is being read, and takes all its locks before it tries. So a defragmentation first
+// waits for snapshot readers, while other calls continue. A stalled reader is disconnected.
 func TestDefragDuringClientSnapshot(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -89,8 +88,7 @@ func TestDefragDuringClientSnapshot(t *testing.T) {
 	}
 }
 
-// A member that was away for long is sent a copy, which may take minutes. The others go on
-// meanwhile, also if the file of the one that sends it is to be rewritten.
+// A raft snapshot may take minutes. The cluster keeps working meanwhile, even if the sender is due to defragment.
 func TestDefragDuringRaftSnapshot(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -131,8 +129,7 @@ func TestDefragDuringRaftSnapshot(t *testing.T) {
 	})
 }
 
-// slowProxy passes connections on to a raft port, and while hold is set those slowly by which a copy of
-// the database is sent.
+// slowProxy forwards connections to a raft port. While hold is set, it throttles those that carry a snapshot.
 type slowProxy struct {
 	to      string
 	hold    atomic.Bool

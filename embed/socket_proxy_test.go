@@ -12,8 +12,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// Other processes of a machine that gets a member of its own go on by the members of others, with
-// their leases, until that one has had a quorum.
+// When a proxy node gets its own member, socket clients keep their leases through remote members until it has had a
+// quorum.
 func TestSocketProxy(t *testing.T) {
 	t.Parallel()
 	u, err := clientslot.NewUplink(&singleRoute{dial: remoteSocketOf(t, startReady(t, fastConfig(t)))})

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// After a power cut one of three machines is back. Other processes on it read what it had, and hear
-// why the rest has to wait; once another one is back, all is as before.
+// After a power failure one of three machines is back. Its socket serves local reads, and explains why other requests
+// wait. Once a second machine is back, everything works again.
 func TestSocketWithoutQuorum(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -124,14 +124,17 @@ func isTombstoneWrite(req any) bool {
 		return false
 	}
 	put := t.Success[0].GetRequestPut()
-	return put != nil && put.Lease == 0 && len(put.Value) <= 1<<10 && slices.ContainsFunc(t.Compare, func(c *pb.Compare) bool {
-		return c.Result == pb.Compare_EQUAL && c.Target == pb.Compare_MOD && c.GetModRevision() > 0 && bytes.Equal(c.Key, put.Key)
+	isSmallPut := put != nil && put.Lease == 0 && len(put.Value) <= 1<<10
+	return isSmallPut && slices.ContainsFunc(t.Compare, func(c *pb.Compare) bool {
+		requiresExisting := c.Result == pb.Compare_EQUAL && c.Target == pb.Compare_MOD && c.GetModRevision() > 0
+		return requiresExisting && bytes.Equal(c.Key, put.Key)
 	})
 }
 
 // watchDisks notifies the peers while this member's disk is nearly full, and applies their notices.
 func (m *Member) watchDisks() {
-	for g := m.guard; m.ctx.Err() == nil; wait.Sleep(m.ctx, sampleInterval) {
+	g := m.guard
+	for ; m.ctx.Err() == nil; wait.Sleep(m.ctx, sampleInterval) {
 		// A voter of an older version does not announce that its disk is nearly full. So a learner beside a single
 		// voter polls that voter. It polls only while writes arrive, or while it refuses them because of the voter's
 		// disk.

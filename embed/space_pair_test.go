@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// The copy of a pair has room, and its only voter has none.
+// The learner of a pair has free space, and its only voter has none.
 func TestLearnerRespectsVoterDiskSpace(t *testing.T) {
 	t.Parallel()
 	testenv.Long(t)

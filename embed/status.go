@@ -54,18 +54,27 @@ type MemberInfo struct {
 // Status returns the member's current state. It never blocks.
 func (m *Member) Status() Status {
 	s := Status{
-		ID: uint64(m.srv.MemberID()), ClusterID: uint64(m.srv.Cluster().ID()),
-		Leader: uint64(m.srv.Leader()), Term: m.srv.Term(),
-		Applied: m.srv.AppliedIndex(), Committed: m.srv.CommittedIndex(),
-		Quota: max(0, m.quota()), FreeBytes: m.guard.free.Load(), FreeFiles: m.guard.freeInodes.Load(), SpaceLow: m.guard.low.Load(),
-		Version: version.Version, Untested: m.untested(),
+		ID:        uint64(m.srv.MemberID()),
+		ClusterID: uint64(m.srv.Cluster().ID()),
+		Leader:    uint64(m.srv.Leader()),
+		Term:      m.srv.Term(),
+		Applied:   m.srv.AppliedIndex(),
+		Committed: m.srv.CommittedIndex(),
+		Quota:     max(0, m.quota()),
+		FreeBytes: m.guard.free.Load(),
+		FreeFiles: m.guard.freeInodes.Load(),
+		SpaceLow:  m.guard.low.Load(),
+		Version:   version.Version,
+		Untested:  m.untested(),
 	}
 	if low := m.guard.lowVoters.Load(); low != nil {
 		s.LowVoters = slices.Clone(low.ids)
 		s.VoterSpaceLow = slices.ContainsFunc(low.ids, func(id uint64) bool { return id != s.ID })
 	}
 	if sample := m.samples.last.Load(); sample != nil {
-		s.DBSize, s.DBInUse, s.Learner, s.Alarms = sample.dbSize, sample.dbInUse, sample.learner, slices.Clone(sample.alarms)
+		s.DBSize, s.DBInUse = sample.dbSize, sample.dbInUse
+		s.Learner = sample.learner
+		s.Alarms = slices.Clone(sample.alarms)
 		full := pb.AlarmType_NOSPACE.String()
 		if !sample.ready {
 			s.Alarms = slices.DeleteFunc(s.Alarms, func(alarm string) bool { return alarm == full })
@@ -104,7 +113,8 @@ func (m *Member) Load() Load {
 	return l
 }
 
-// HeldUp reports whether calls are stuck inside this member beyond their deadlines, as on a disk that hangs. It never blocks.
+// HeldUp reports whether calls are stuck inside this member beyond their deadlines, as on a disk that hangs. It never
+// blocks.
 func (m *Member) HeldUp() bool { return m.gates.Workers.HeldUp() }
 
 // LeaderChanged is closed when this member next learns of a new leader.
@@ -194,7 +204,13 @@ func newSampler(s *etcdserver.EtcdServer) *sampler {
 func (s *sampler) refresh() {
 	ready := wait.Closed(s.srv.ReadyNotify())
 	be := s.srv.Backend()
-	sample := &statusSample{ready: ready, dbSize: be.Size(), dbInUse: be.SizeInUse(), alarms: s.last.Load().alarms, applied: s.srv.AppliedIndex()}
+	sample := &statusSample{
+		ready:   ready,
+		dbSize:  be.Size(),
+		dbInUse: be.SizeInUse(),
+		alarms:  s.last.Load().alarms,
+		applied: s.srv.AppliedIndex(),
+	}
 	if ready { // before that, the member replays alarms that may have been disarmed long ago
 		sample.alarms = s.alarms()
 	}

@@ -130,7 +130,8 @@ func TestGatherer(t *testing.T) {
 	}
 	// etcd's start, with its /metrics handler, brings promhttp's two.
 	for _, n := range before {
-		if !slices.ContainsFunc([]string{"etcd_", "grpc_server_", "os_fd_", "go_", "process_", "promhttp_metric_handler_"}, func(p string) bool { return strings.HasPrefix(n, p) }) {
+		if !slices.ContainsFunc([]string{"etcd_", "grpc_server_", "os_fd_", "go_", "process_", "promhttp_metric_handler_"},
+			func(p string) bool { return strings.HasPrefix(n, p) }) {
 			t.Errorf("%s is neither etcd's nor the registry's own", n)
 		}
 	}

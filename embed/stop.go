@@ -60,7 +60,8 @@ func (m *Member) handleServerExit() {
 		m.die(m.fatal.err)
 		return
 	}
-	err := problem.Refuse(ErrFatal, "member-died", "the member stopped unexpectedly", "the etcd server exited", "restart the process; etcd's log has the reason")
+	err := problem.Refuse(ErrFatal, "member-died", "the member stopped unexpectedly", "the etcd server exited",
+		"restart the process; etcd's log has the reason")
 	if m.removed.Load() || m.srv.IsIDRemoved(uint64(m.srv.MemberID())) {
 		err = problem.Refuse(ErrRemoved, "member-removed", "this member was removed from the cluster",
 			"another node or an operator removed it", "add the member again under a new raft ID, without its data")

@@ -15,8 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// A server that ends by itself, as that of a member that was removed, closes its store under
-// refuseRemoval: etcd would end the process of who reads then.
+// A server that stops by itself, as after its removal, does not close its store under a reader, which would crash.
 func TestReadsWhileServerEnds(t *testing.T) {
 	checkLeaks(t)
 	m, err := embed.Start(t.Context(), fastConfig(t))
@@ -44,8 +43,7 @@ func TestReadsWhileServerEnds(t *testing.T) {
 	}
 }
 
-// Another process that asked for a snapshot and takes nothing any more, as one that is
-// stopped, does not keep the member from ending.
+// A client that stops reading its snapshot does not block the shutdown.
 func TestStopWhileSnapshotIsSent(t *testing.T) {
 	t.Parallel()
 	cfg := fastConfig(t)

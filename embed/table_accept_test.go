@@ -21,8 +21,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// acceptWithoutDescriptors: the process may open no more files when another member calls. That is
-// told, and the next one is heard as soon as files can be opened again.
+// acceptWithoutDescriptors has a peer connect while the process is out of file descriptors. That is logged, and
+// connections are accepted again as soon as descriptors are free.
 func acceptWithoutDescriptors(dir string) error {
 	keys, err := pki.Derive(pki.NewSecret(), "test")
 	must(err)
@@ -125,7 +125,7 @@ func outOfFiles(dir string) error {
 	return m.stop()
 }
 
-// logRecorder hears a log for a text.
+// logRecorder watches a log for a text.
 type logRecorder struct {
 	text  string
 	heard chan struct{}

@@ -36,5 +36,6 @@ func (m *Member) checkEtcd() error {
 	}
 	return problem.Refuse(ErrConfig, "etcd-untested", fmt.Sprintf("this program is linked with etcd %s, in which locks are not safe", version.Version),
 		"a leader that was paused could expire leases early, since this library cannot find "+strings.Join(m.missingFields, "; "),
-		"build the program with the tested version: go get go.etcd.io/etcd/server/v3@v"+etcdpatch.TestedVersion+" go.etcd.io/etcd/api/v3@v"+etcdpatch.TestedVersion+"; to accept the risk, set Config.AllowUntestedEtcd")
+		"build the program with the tested version: go get go.etcd.io/etcd/server/v3@v"+etcdpatch.TestedVersion+
+			" go.etcd.io/etcd/api/v3@v"+etcdpatch.TestedVersion+"; to accept the risk, set Config.AllowUntestedEtcd")
 }

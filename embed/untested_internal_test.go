@@ -27,7 +27,10 @@ func TestUntestedEtcd(t *testing.T) {
 	}
 	defer release()
 	// All starts share the directory and the port, so a refused one must have freed them.
-	cfg := Config{Name: "a", Dir: t.TempDir(), PeerURL: fmt.Sprint("http://127.0.0.1:", port), Tick: 10 * time.Millisecond, Election: 100 * time.Millisecond, NoFsync: true, MinFreeBytes: -1}
+	cfg := Config{
+		Name: "a", Dir: t.TempDir(), PeerURL: fmt.Sprint("http://127.0.0.1:", port),
+		Tick: 10 * time.Millisecond, Election: 100 * time.Millisecond, NoFsync: true, MinFreeBytes: -1,
+	}
 	for _, c := range []struct {
 		field string
 		drop  func(*etcdpatch.Private)

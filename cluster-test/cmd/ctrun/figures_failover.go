@@ -22,7 +22,7 @@ import (
 type failure struct {
 	name string
 	failover.Loss
-	off    bool // beside our own cluster as it is without embed/failover.go, and not beside stock etcd
+	off    bool // beside our own cluster as it is without fast failover, and not beside stock etcd
 	demand func(what string, ours, other failover.Samples) []figure.Row
 }
 

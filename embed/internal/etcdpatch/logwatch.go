@@ -25,7 +25,13 @@ type logWatcher struct {
 
 // NewLogWatcher returns a core for etcd's logger; see logWatcher for its arguments.
 func NewLogWatcher(removed *atomic.Bool, peerLost chan struct{}, onSnapshotRenamed, onLeasesRestored func()) zapcore.Core {
-	return &logWatcher{LevelEnabler: zapcore.InfoLevel, removed: removed, peerLost: peerLost, onSnapshotRenamed: onSnapshotRenamed, onLeasesRestored: onLeasesRestored}
+	return &logWatcher{
+		LevelEnabler:      zapcore.InfoLevel,
+		removed:           removed,
+		peerLost:          peerLost,
+		onSnapshotRenamed: onSnapshotRenamed,
+		onLeasesRestored:  onLeasesRestored,
+	}
 }
 
 func (w *logWatcher) With([]zapcore.Field) zapcore.Core { return w }
@@ -62,7 +68,11 @@ func (w *logWatcher) Sync() error { return nil }
 // that its next snapshot repeats. A snapshot only allows truncating the WAL, which has every write. etcd then unlocks
 // segments that a restart still needs, but package maintenance does not purge them.
 func IsSurvivable(msg string, cause error) bool {
-	return failure.IsNoFiles(cause) && (msg == "failed to save snapshot" || msg == "failed to release wal" || msg == "failed to release Raft wal")
+	switch msg {
+	case "failed to save snapshot", "failed to release wal", "failed to release Raft wal":
+		return failure.IsNoFiles(cause)
+	}
+	return false
 }
 
 // ErrorField returns the cause in an entry of etcd's log, or nil.

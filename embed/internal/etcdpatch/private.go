@@ -168,10 +168,17 @@ func pipelineOf(w *wal.WAL) *FilePipeline {
 	log := reflect.ValueOf(w).Elem()
 	fp := reflect.Indirect(log.FieldByName("fp"))
 	s := &FilePipeline{
-		mu: fieldOf[sync.Mutex](log, "mu"), Files: valueOf[chan *fileutil.LockedFile](fp, "filec"), failed: fieldOf[chan error](fp, "errc"),
-		Closed: valueOf[chan struct{}](fp, "donec"), dir: valueOf[string](fp, "dir"), size: valueOf[int64](fp, "size"), count: fieldOf[int](fp, "count"),
+		mu:     fieldOf[sync.Mutex](log, "mu"),
+		Files:  valueOf[chan *fileutil.LockedFile](fp, "filec"),
+		failed: fieldOf[chan error](fp, "errc"),
+		Closed: valueOf[chan struct{}](fp, "donec"),
+		dir:    valueOf[string](fp, "dir"),
+		size:   valueOf[int64](fp, "size"),
+		count:  fieldOf[int](fp, "count"),
 	}
-	if s.mu == nil || s.Files == nil || s.failed == nil || s.Closed == nil || s.dir == "" || s.size == 0 || s.count == nil {
+	hasChannels := s.Files != nil && s.failed != nil && s.Closed != nil
+	hasSettings := s.dir != "" && s.size != 0 && s.count != nil
+	if s.mu == nil || !hasChannels || !hasSettings {
 		return nil
 	}
 	return s

@@ -62,7 +62,8 @@ func (f *fixedLeases) expire(ctx context.Context, e *Expirer) {
 	var expired []lease.LeaseID
 	saveInterval, oldest := maxAgesSaveInterval, int64(math.MaxInt64)
 	for key, l := range f.marks {
-		saveInterval, oldest = min(saveInterval, l.TTL/agesPrecision), min(oldest, l.revision)
+		saveInterval = min(saveInterval, l.TTL/agesPrecision)
+		oldest = min(oldest, l.revision)
 		if len(expired) < maxRevokesPerPoll && f.ages.minAge(l.revision, now) >= l.TTL && e.isMarked(key, l.Mark) {
 			expired = append(expired, lease.LeaseID(l.Lease))
 		}
@@ -71,7 +72,8 @@ func (f *fixedLeases) expire(ctx context.Context, e *Expirer) {
 	if now.Sub(f.savedAt) >= saveInterval {
 		f.savedAt = now
 		put := &pb.PutRequest{Key: []byte(agesKey), Value: f.ages[f.ages.index(oldest):].encode(now)}
-		if err := e.member.Propose(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}}); err != nil {
+		txn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}}
+		if err := e.member.Propose(ctx, txn); err != nil {
 			e.log.Debug("the ages of keys with a TTL were not stored", "err", err)
 		}
 	}
@@ -117,7 +119,9 @@ func (a *revisionAges) downsample(now time.Time) {
 	all := *a
 	*a = all[:0]
 	for i, r := range all {
-		if n := len(*a); n == 0 || i == len(all)-1 || all[i+1].by.Sub((*a)[n-1].by) > now.Sub(all[i+1].by)/agesPrecision {
+		n := len(*a)
+		firstOrLast := n == 0 || i == len(all)-1
+		if firstOrLast || all[i+1].by.Sub((*a)[n-1].by) > now.Sub(all[i+1].by)/agesPrecision {
 			*a = append(*a, r)
 		}
 	}
@@ -142,7 +146,10 @@ func (a revisionAges) encode(now time.Time) []byte {
 // from another cluster.
 func (a *revisionAges) merge(kv *mvccpb.KeyValue, now time.Time) {
 	var s storedAges
-	if json.Unmarshal(kv.Value, &s) != nil || s.Version != 1 || slices.ContainsFunc(s.Ages, func(r [2]int64) bool { return r[0] >= kv.ModRevision }) {
+	if json.Unmarshal(kv.Value, &s) != nil || s.Version != 1 {
+		return
+	}
+	if slices.ContainsFunc(s.Ages, func(r [2]int64) bool { return r[0] >= kv.ModRevision }) {
 		return
 	}
 	for _, r := range s.Ages {

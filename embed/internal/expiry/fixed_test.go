@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
 
-// For each sequence of five notes, ages says the most that the notes imply, and no more.
+// For each sequence of five records, minAge returns exactly what they imply.
 func TestAgesOfAllOrders(t *testing.T) {
 	const revisions, times, notes = 3, 3, 5
 	now := time.Now()
@@ -31,7 +31,7 @@ func TestAgesOfAllOrders(t *testing.T) {
 	search(nil, [revisions + 1]time.Duration{}, 0)
 }
 
-// Thinning keeps the list short. It never adds to an age, and its losses do not add up.
+// Downsampling keeps the list short. It never adds to an age, and its losses do not accumulate.
 func TestAgesAreDownsampled(t *testing.T) {
 	var a revisionAges
 	var written []time.Time

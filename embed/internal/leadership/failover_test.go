@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// playSchedule plays a succession in which a leader is known as leaders says.
+// playSchedule runs a campaignSchedule. leader returns the known leader at each time.
 func playSchedule(rank int, election time.Duration, jitter float64, leader func(at time.Duration) uint64) (asks, looks []time.Duration, end time.Duration) {
 	s := campaignSchedule{dead: 1, rank: rank, election: election}
 	for at := time.Duration(0); ; {
@@ -73,7 +73,7 @@ func TestCampaignSchedule(t *testing.T) {
 	}
 }
 
-// It ends when there is another leader, and when the forgotten one is heard from again.
+// The schedule stops when there is a new leader, or the forgotten one is heard from again.
 func TestCampaignScheduleStops(t *testing.T) {
 	const election = time.Second
 	for _, c := range []struct {
@@ -107,7 +107,7 @@ func TestCampaignScheduleStops(t *testing.T) {
 	}
 }
 
-// Only a port that refuses shows that the process has ended.
+// Only a refused connection proves that the process has exited.
 func TestClassifyDials(t *testing.T) {
 	dial := func(err error) error { return &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", err)} }
 	refused, reset := dial(syscall.ECONNREFUSED), dial(syscall.ECONNRESET)
@@ -133,7 +133,7 @@ func TestClassifyDials(t *testing.T) {
 	}
 }
 
-// A member is lost when the last of its streams has ended, and not before.
+// A peer is disconnected when its last stream has closed, and not before.
 func TestTrackStreams(t *testing.T) {
 	h := NewFailover(Config{}, nil)
 	open, release := make(chan struct{}), make(chan struct{})
@@ -177,7 +177,7 @@ func TestTrackStreams(t *testing.T) {
 	}
 }
 
-// Who cannot ask yet, for the disk is slow, tries again after the shortest pause.
+// A member that cannot campaign yet, because its disk is slow, retries after the shortest delay.
 func TestCampaignBackoffResets(t *testing.T) {
 	s := campaignSchedule{dead: 1, election: time.Second}
 	at := time.Duration(0)
@@ -190,7 +190,7 @@ func TestCampaignBackoffResets(t *testing.T) {
 	}
 }
 
-// A member that refuses another its vote has the better log, and asks at once, whatever its rank.
+// A member that rejects a pre-vote has the better log, and campaigns at once, whatever its rank.
 func TestBetterLogCampaignsAtOnce(t *testing.T) {
 	h := NewFailover(Config{}, nil)
 	message := func(kind raftpb.MessageType, reject bool) []byte {
@@ -220,7 +220,7 @@ func TestBetterLogCampaignsAtOnce(t *testing.T) {
 	}
 }
 
-// Without pre-votes who asks for votes deposes a leader that lives.
+// Without pre-votes, a campaign would depose a live leader.
 func TestFailoverRequiresPreVote(t *testing.T) {
 	for _, preVote := range []bool{true, false} {
 		c := etcdembed.NewConfig()
@@ -244,9 +244,8 @@ func TestRankOf(t *testing.T) {
 	}
 }
 
-// raft panics if it is to stand while entries are gone from memory that it does not know
-// to have taken effect. canCampaign leaves out each such case, also where one more entry takes
-// effect meanwhile, and otherwise few.
+// raft panics if it campaigns after entries that it does not know to be applied were dropped from memory. canCampaign
+// excludes every such case, even if one more entry is applied meanwhile, and few others.
 func TestCanCampaign(t *testing.T) {
 	const kept = 3
 	allowed := 0
@@ -277,8 +276,8 @@ func TestCanCampaign(t *testing.T) {
 	}
 }
 
-// campaignPanic has a raft stand whose log is committed up to end, applied up to known, and gone
-// from memory up to gone. It returns the panic.
+// campaignPanic campaigns with a log that is committed up to end, applied up to known, and compacted up to gone. It
+// returns the panic, if any.
 func campaignPanic(t *testing.T, known, end, gone uint64) (panicked any) {
 	t.Helper()
 	s := raft.NewMemoryStorage()
@@ -312,7 +311,6 @@ func newRaft(t *testing.T, s *raft.MemoryStorage, applied uint64) *raft.RawNode 
 	return n
 }
 
-// threeVoterStorage is a storage that knows three of them.
 type threeVoterStorage struct{ *raft.MemoryStorage }
 
 func (v threeVoterStorage) InitialState() (*raftpb.HardState, *raftpb.ConfState, error) {
@@ -320,7 +318,7 @@ func (v threeVoterStorage) InitialState() (*raftpb.HardState, *raftpb.ConfState,
 	return h, &raftpb.ConfState{Voters: []uint64{1, 2, 3}}, err
 }
 
-// What succeed relies on, which an update of raft may change.
+// ReplaceLeader relies on this behaviour, which a raft upgrade may change.
 func TestRaftAcceptsFailoverMessages(t *testing.T) {
 	s := raft.NewMemoryStorage()
 	s.SetHardState(&raftpb.HardState{Term: new(uint64(5))})

@@ -46,7 +46,8 @@ func TestUnreachableLeader(t *testing.T) {
 }
 
 func TestResponsesResetHeartbeatMonitor(t *testing.T) {
-	for kind, want := range map[raftpb.MessageType]bool{raftpb.MsgHeartbeatResp: true, raftpb.MsgAppResp: true, raftpb.MsgReadIndex: false, raftpb.MsgProp: false} {
+	isResponse := map[raftpb.MessageType]bool{raftpb.MsgHeartbeatResp: true, raftpb.MsgAppResp: true, raftpb.MsgReadIndex: false, raftpb.MsgProp: false}
+	for kind, want := range isResponse {
 		h := NewFailover(Config{}, nil)
 		h.heartbeats.epoch = h.heartbeats.epoch.Add(-time.Second)
 		message, err := proto.Marshal(&raftpb.Message{Type: kind.Enum()})

@@ -52,7 +52,9 @@ type slowDiskDetector struct {
 
 // observe takes one sample, and reports whether the leader keeps the others waiting most of the time.
 func (d *slowDiskDetector) observe(st raft.Status) bool {
-	own, voters, ahead := st.Progress[st.ID].Match, st.Config.Voters.IDs(), 0
+	own := st.Progress[st.ID].Match
+	voters := st.Config.Voters.IDs()
+	ahead := 0
 	for id := range voters {
 		if st.Progress[id].Match > own {
 			ahead++
@@ -192,7 +194,8 @@ func (y *Yielder) QueryFitness(ctx context.Context, id uint64) (fit, spaceLow, o
 	if resp == nil {
 		return false, false, false
 	}
-	return resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotFound, resp.Header.Get(spaceHeader) != "", true
+	fit = resp.StatusCode == http.StatusNoContent || resp.StatusCode == http.StatusNotFound
+	return fit, resp.Header.Get(spaceHeader) != "", true
 }
 
 // FitnessHandler serves fitPath, and passes other requests to next. A fit member has free space, is not in its

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// In each sequence of looks, little work stays uncommitted, little work alone is never committed, and the last write
+// In each sequence of polls, little work stays uncommitted, little work alone is never committed, and the last write
 // is followed by exactly one flush within three seconds.
 func TestCommitterInAllSequences(t *testing.T) {
 	kinds := []appliedWork{{}, {entries: 1, bytes: 100}, {entries: 60}, {entries: 1, bytes: 200 << 10}, {entries: 1, urgent: true}}

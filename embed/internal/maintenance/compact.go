@@ -192,9 +192,12 @@ func (m *Maintainer) RunCompactor(ctx context.Context) {
 			continue
 		}
 		s := storeSample{
-			at: time.Now(), rev: m.srv.KV().Rev(),
-			inUse: m.srv.Backend().SizeInUse(), quota: m.quota(),
-			leader: m.srv.Leader() == m.srv.MemberID(), compactRev: m.srv.KV().FirstRev(),
+			at:         time.Now(),
+			rev:        m.srv.KV().Rev(),
+			inUse:      m.srv.Backend().SizeInUse(),
+			quota:      m.quota(),
+			leader:     m.srv.Leader() == m.srv.MemberID(),
+			compactRev: m.srv.KV().FirstRev(),
 		}
 		if s.leader {
 			s.hasApps, s.appRemovedRev = m.readAppState(ctx)

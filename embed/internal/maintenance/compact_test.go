@@ -45,8 +45,7 @@ func TestCompactorDecides(t *testing.T) {
 	}
 }
 
-// What hurries is history, which a compaction frees, and not the data. A large database is
-// read less often.
+// Only history, which a compaction frees, raises the frequency. A large database is compacted less often.
 func TestCompactorUnderPressure(t *testing.T) {
 	for _, tt := range []struct {
 		live, grows int64 // MiB, and MiB a second
@@ -101,7 +100,7 @@ func TestCompactorSkipsWhenNothingMoved(t *testing.T) {
 	}
 }
 
-// What was refused is asked for again, though nothing was written since.
+// A failed compaction is retried, even without a new write.
 func TestCompactorRetries(t *testing.T) {
 	var c compactPolicy
 	l := storeSample{at: epoch, rev: 5, quota: 1000, leader: true}

@@ -84,8 +84,13 @@ func (m *Maintainer) recoverFromQuota(ctx context.Context, p *quotaPolicy) error
 	be := m.srv.Backend()
 	sample := m.member.Sample()
 	s := quotaSample{
-		at: time.Now(), size: be.Size(), inUse: be.SizeInUse(), quota: m.ownQuota,
-		leader: m.srv.Leader() == m.srv.MemberID(), alarmed: sample.NoSpaceAlarm, rank: sample.Rank,
+		at:      time.Now(),
+		size:    be.Size(),
+		inUse:   be.SizeInUse(),
+		quota:   m.ownQuota,
+		leader:  m.srv.Leader() == m.srv.MemberID(),
+		alarmed: sample.NoSpaceAlarm,
+		rank:    sample.Rank,
 	}
 	if p.shouldDisarm(s) {
 		m.disarmNoSpace(ctx)

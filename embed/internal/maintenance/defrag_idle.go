@@ -80,8 +80,13 @@ func (p *idlePolicy) decide(f fileSample) defragAction {
 func (m *Maintainer) maybeDefragment(ctx context.Context, p *idlePolicy, justStarted bool) error {
 	sample := m.member.Sample()
 	step := p.decide(fileSample{
-		at: time.Now(), size: sample.DBSize, inUse: sample.DBInUse, justStarted: justStarted,
-		leader: m.srv.Leader() == m.srv.MemberID(), voters: sample.Voters, connected: m.member.ConnectedToVoters(),
+		at:          time.Now(),
+		size:        sample.DBSize,
+		inUse:       sample.DBInUse,
+		justStarted: justStarted,
+		leader:      m.srv.Leader() == m.srv.MemberID(),
+		voters:      sample.Voters,
+		connected:   m.member.ConnectedToVoters(),
 	})
 	switch step {
 	case skipDefrag:

@@ -12,9 +12,10 @@ func TestIdleDefragPolicy(t *testing.T) {
 		step  defragAction
 		after time.Duration
 	}{
-		"a follower":                    {fileSample{size: 200 * mib, inUse: 100 * mib, voters: 3, connected: true}, defragWithLock, followerDefragDelay},
-		"the copy of a pair":            {fileSample{size: 200 * mib, inUse: 100 * mib, voters: 1, connected: true}, defragWithLock, followerDefragDelay},
-		"the leader":                    {fileSample{size: 200 * mib, inUse: mib, voters: 3, connected: true, leader: true, justStarted: true}, yieldFirst, leaderDefragDelay},
+		"a follower":         {fileSample{size: 200 * mib, inUse: 100 * mib, voters: 3, connected: true}, defragWithLock, followerDefragDelay},
+		"the copy of a pair": {fileSample{size: 200 * mib, inUse: 100 * mib, voters: 1, connected: true}, defragWithLock, followerDefragDelay},
+		"the leader": {fileSample{size: 200 * mib, inUse: mib, voters: 3, connected: true, leader: true, justStarted: true},
+			yieldFirst, leaderDefragDelay},
 		"a voter is missing":            {fileSample{size: 200 * mib, inUse: mib, voters: 3}, skipDefrag, 0},
 		"less than half is free":        {fileSample{size: 400 * mib, inUse: 201 * mib, voters: 3, connected: true}, skipDefrag, 0},
 		"little is free":                {fileSample{size: 64 * mib, inUse: mib, voters: 3, connected: true}, skipDefrag, 0},
