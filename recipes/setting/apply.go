@@ -16,22 +16,22 @@ import (
 )
 
 const (
-	longestWhy = 200              // bytes of an error that an agent tells
-	mostNamed  = 10               // agents in an error
-	lookAgain  = 5 * time.Second  // how long Applied relies on its copy of the service
-	retryMost  = 30 * time.Second // the longest pause after an error of an agent
+	maxErrorLen     = 200              // bytes of an error that an agent tells
+	maxListedAgents = 10               // agents in an error
+	recheckInterval = 5 * time.Second  // how long Applied relies on its copy of the service
+	maxRetryDelay   = 30 * time.Second // the longest pause after an error of an agent
 )
 
-// A stamp tells a version from all others, also from one of the same number in a store that was
+// A versionID tells a version from all others, also from one of the same number in a store that was
 // lost.
-type stamp struct {
+type versionID struct {
 	version int64
 	write   string
 }
 
-func stampOf(value []byte) stamp {
+func versionIDOf(value []byte) versionID {
 	h, _, _ := settingform.Decode(value) // of a format that this build does not know it has these too
-	return stamp{h.Version, h.Write}
+	return versionID{h.Version, h.Write}
 }
 
 // Apply calls f for the newest version of the setting, now and after each change, and reports the
@@ -50,35 +50,35 @@ func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func
 	if s.err != nil {
 		return s.err
 	}
-	var tried stamp // the newest version at the last iteration
-	var done int64  // the version that f returned nil for
+	var tried versionID // the newest version at the last iteration
+	var done int64      // the version that f returned nil for
 	for fails := 0; ; {
-		now, err := s.due(ctx, tried, fails)
+		cur, err := s.awaitNextAttempt(ctx, tried, fails)
 		if err != nil {
 			return err
 		}
-		if now.newest != tried {
-			tried, fails = now.newest, 0
+		if cur.newest != tried {
+			tried, fails = cur.newest, 0
 		}
-		why := now.err // if that is set, the last good version is shown
-		if why == nil || (now.Number != 0 && now.Number != done) {
-			if err := s.call(ctx, f, now.Version); err != nil {
+		cause := cur.err // if that is set, the last good version is shown
+		if cause == nil || (cur.Number != 0 && cur.Number != done) {
+			if err := s.call(ctx, f, cur.Version); err != nil {
 				if ctx.Err() != nil {
 					return ctx.Err()
 				}
-				err = s.discreet(err)
-				fails, why = fails+1, err
-				if now.err == nil {
-					s.c.NoteSetting(s.label(), reportOf(now.newest, err))
+				err = s.redactIfSecret(err)
+				fails, cause = fails+1, err
+				if cur.err == nil {
+					s.c.NoteSetting(s.label(), reportOf(cur.newest, err))
 				}
 			} else {
-				if fails > 0 && now.err == nil {
+				if fails > 0 && cur.err == nil {
 					s.c.NoteSetting(s.label(), recipes.Applied{}) // f may have refused this version before
 				}
-				fails, done = 0, now.Number
+				fails, done = 0, cur.Number
 			}
 		}
-		if err := s.say(me, now.newest, why); err != nil {
+		if err := s.reportResult(me, cur.newest, cause); err != nil {
 			return err
 		}
 	}
@@ -90,66 +90,68 @@ func (s *Setting[T]) call(ctx context.Context, f func(context.Context, Version[T
 	return f(ctx, v)
 }
 
-// due waits for a version other than the one that was tried. After failures it also returns when
+// awaitNextAttempt waits for a version other than the one that was tried. After failures it also returns when
 // the next retry is due.
-func (s *Setting[T]) due(ctx context.Context, tried stamp, fails int) (*shown[T], error) {
+func (s *Setting[T]) awaitNextAttempt(ctx context.Context, tried versionID, fails int) (*view[T], error) {
 	if fails > 0 {
-		tctx, cancel := context.WithTimeout(ctx, min(time.Second<<min(fails-1, 10), retryMost))
-		now, err := s.standing(tctx, tried)
+		tctx, cancel := context.WithTimeout(ctx, min(time.Second<<min(fails-1, 10), maxRetryDelay))
+		cur, err := s.awaitNewVersion(tctx, tried)
 		cancel()
 		if err == nil || ctx.Err() != nil || errors.Is(err, recipes.ErrClosed) {
-			return now, err
+			return cur, err
 		}
-		tried = stamp{}
+		tried = versionID{}
 	}
-	return s.standing(ctx, tried)
+	return s.awaitNewVersion(ctx, tried)
 }
 
-// standing waits until the cluster has another version than that. It ignores a stale copy, and a
+// awaitNewVersion waits until the cluster has another version than that. It ignores a stale copy, and a
 // store that was emptied.
-func (s *Setting[T]) standing(ctx context.Context, but stamp) (*shown[T], error) {
+func (s *Setting[T]) awaitNewVersion(ctx context.Context, except versionID) (*view[T], error) {
 	for _, fresh := range s.keys.Watch(ctx) {
 		if errors.Is(fresh.Err, recipes.ErrClosed) {
 			return nil, fresh.Err
 		}
 		_, rev := s.keys.Get(s.key)
-		if now := s.look(); fresh.StaleSince.IsZero() && rev != 0 && now.newest != but {
-			return now, nil
+		if cur := s.load(); fresh.StaleSince.IsZero() && rev != 0 && cur.newest != except {
+			return cur, nil
 		}
 	}
 	return nil, ctx.Err()
 }
 
-// say reports the result for a version in the registration.
-func (s *Setting[T]) say(me *recipes.Registration, v stamp, why error) error {
+// reportResult reports the result for a version in the registration.
+func (s *Setting[T]) reportResult(me *recipes.Registration, v versionID, cause error) error {
 	if me == nil {
 		return nil
 	}
-	a := reportOf(v, why)
+	a := reportOf(v, cause)
 	err := me.SetApplied(s.label(), a)
-	if why != nil && errors.Is(err, recipes.ErrInstance) { // too many settings with long errors
+	if cause != nil && errors.Is(err, recipes.ErrInstance) { // too many settings with long errors
 		a.Error = "failed"
 		err = me.SetApplied(s.label(), a)
 	}
 	return err
 }
 
-func reportOf(v stamp, why error) recipes.Applied {
+func reportOf(v versionID, cause error) recipes.Applied {
 	a := recipes.Applied{Version: v.version, Write: v.write}
-	if why == nil {
+	if cause == nil {
 		return a
 	}
-	a.Refused = errors.Is(why, ErrRefused)
-	a.Error = strings.ToValidUTF8(why.Error(), "\uFFFD")
-	a.Error = strings.ToValidUTF8(a.Error[:min(len(a.Error), longestWhy)], "")
+	a.Refused = errors.Is(cause, ErrRefused)
+	a.Error = strings.ToValidUTF8(cause.Error(), "\uFFFD")
+	a.Error = strings.ToValidUTF8(a.Error[:min(len(a.Error), maxErrorLen)], "")
 	if a.Error == "" {
 		a.Error = "failed"
 	}
 	return a
 }
 
-// told returns the error in an agent's report. The agent may be older than marks, or have reported before the mark.
-func (s *Setting[T]) told(a recipes.Applied) string { return s.discreet(errors.New(a.Error)).Error() }
+// reportedError returns the error in an agent's report. The agent may be older than marks, or have reported before the mark.
+func (s *Setting[T]) reportedError(a recipes.Applied) string {
+	return s.redactIfSecret(errors.New(a.Error)).Error()
+}
 
 // label is the setting's name as text.
 func (s *Setting[T]) label() string {
@@ -173,7 +175,7 @@ func (s *Setting[T]) label() string {
 // Applied also waits for agents that refuse the version, since a person may fix them, or set a
 // later version; Settled does not.
 func (s *Setting[T]) Applied(ctx context.Context, service *recipes.Service, version int64) error {
-	return s.follow(ctx, service, version, false)
+	return s.awaitApplied(ctx, service, version, false)
 }
 
 // Settled is [Setting.Applied] for a controller that rolls back versions which agents cannot use.
@@ -189,11 +191,11 @@ func (s *Setting[T]) Applied(ctx context.Context, service *recipes.Service, vers
 // since a dead agent looks like a silent one. After you have replaced such an agent, set the value
 // again: the new version can only be refused by live agents.
 func (s *Setting[T]) Settled(ctx context.Context, service *recipes.Service, version int64) error {
-	return s.follow(ctx, service, version, true)
+	return s.awaitApplied(ctx, service, version, true)
 }
 
-// follow waits until all have applied the version; if settled, at most until one refuses it.
-func (s *Setting[T]) follow(ctx context.Context, service *recipes.Service, version int64, settled bool) error {
+// awaitApplied waits until all have applied the version; if settled, at most until one refuses it.
+func (s *Setting[T]) awaitApplied(ctx context.Context, service *recipes.Service, version int64, settled bool) error {
 	if s.err != nil {
 		return s.err
 	}
@@ -201,26 +203,26 @@ func (s *Setting[T]) follow(ctx context.Context, service *recipes.Service, versi
 		return fmt.Errorf("setting %q has no version %d; the first is 1: %w", s.name, version, ErrChanged)
 	}
 	for try := 0; ; try++ {
-		behind, err := s.behind(ctx, service, version, settled)
+		behind, err := s.fetchLagging(ctx, service, version, settled)
 		if err != nil || len(behind) == 0 {
 			return err
 		}
-		if try == 0 || pause(ctx, try) {
-			s.awaitCopy(ctx, service, version, settled)
+		if try == 0 || backoff(ctx, try) {
+			s.awaitCachedReports(ctx, service, version, settled)
 		}
 		if ctx.Err() != nil {
-			return s.notApplied(ctx, version, behind)
+			return s.notAppliedError(ctx, version, behind)
 		}
 	}
 }
 
-// awaitCopy waits until this process's copy of the service says that it is worth asking the cluster, but not for long.
+// awaitCachedReports waits until this process's copy of the service says that it is worth asking the cluster, but not for long.
 // The copy shows two instances with one ID as one, and may lack a new instance.
-func (s *Setting[T]) awaitCopy(ctx context.Context, service *recipes.Service, version int64, settled bool) {
-	ctx, cancel := context.WithTimeout(ctx, lookAgain)
+func (s *Setting[T]) awaitCachedReports(ctx context.Context, service *recipes.Service, version int64, settled bool) {
+	ctx, cancel := context.WithTimeout(ctx, recheckInterval)
 	defer cancel()
 	for all := range service.Watch(ctx) {
-		if (len(all) > 0 && len(s.late(all, version)) == 0) || (settled && slices.ContainsFunc(all, s.refuses(version))) {
+		if (len(all) > 0 && len(s.describeLagging(all, version)) == 0) || (settled && slices.ContainsFunc(all, s.refuses(version))) {
 			return
 		}
 	}
@@ -234,101 +236,101 @@ func (s *Setting[T]) refuses(version int64) func(recipes.Instance) bool {
 	}
 }
 
-// refusal returns an error if any instance refuses the version, and the refused write is still in
+// checkRefusals returns an error if any instance refuses the version, and the refused write is still in
 // the store.
-func (s *Setting[T]) refusal(all []recipes.Instance, version int64, stands func(recipes.Applied) (bool, error)) error {
-	var who []string
+func (s *Setting[T]) checkRefusals(all []recipes.Instance, version int64, isStored func(recipes.Applied) (bool, error)) error {
+	var agents []string
 	for _, in := range all {
 		if !s.refuses(version)(in) {
 			continue
 		}
 		a := in.Applied[s.label()]
-		switch is, err := stands(a); {
+		switch stored, err := isStored(a); {
 		case err != nil:
 			return err
-		case is:
-			who = append(who, fmt.Sprintf("%s rejects version %d: %s", in.ID, a.Version, s.told(a)))
+		case stored:
+			agents = append(agents, fmt.Sprintf("%s rejects version %d: %s", in.ID, a.Version, s.reportedError(a)))
 		}
 	}
-	if len(who) == 0 {
+	if len(agents) == 0 {
 		return nil
 	}
 	return &problem.Error{Problem: problem.Problem{
 		Code: "not-applied",
 		What: fmt.Sprintf("version %d of setting %q will not be applied everywhere", version, s.name),
-		Why:  some(who), Do: "roll back, or set a value that all can use",
+		Why:  joinAgents(agents), Do: "roll back, or set a value that all can use",
 	}, Err: ErrRefused}
 }
 
-// late lists the instances that have not applied the version, going by their reports.
-func (s *Setting[T]) late(all []recipes.Instance, version int64) (who []string) {
+// describeLagging lists the instances that have not applied the version, going by their reports.
+func (s *Setting[T]) describeLagging(all []recipes.Instance, version int64) (agents []string) {
 	for _, in := range all {
-		switch a, told := in.Applied[s.label()]; {
-		case !told:
-			who = append(who, in.ID+" has not applied any version")
+		switch a, reported := in.Applied[s.label()]; {
+		case !reported:
+			agents = append(agents, in.ID+" has not applied any version")
 		case a.Error != "":
-			who = append(who, fmt.Sprintf("%s failed at version %d: %s", in.ID, a.Version, s.told(a)))
+			agents = append(agents, fmt.Sprintf("%s failed at version %d: %s", in.ID, a.Version, s.reportedError(a)))
 		case a.Version < version:
-			who = append(who, fmt.Sprintf("%s is at version %d", in.ID, a.Version))
+			agents = append(agents, fmt.Sprintf("%s is at version %d", in.ID, a.Version))
 		}
 	}
-	return who
+	return agents
 }
 
-// behind asks the cluster who has not applied the version. It reads the instances' reports first,
+// fetchLagging asks the cluster who has not applied the version. It reads the instances' reports first,
 // and then the store.
-func (s *Setting[T]) behind(ctx context.Context, service *recipes.Service, version int64, settled bool) (who []string, err error) {
+func (s *Setting[T]) fetchLagging(ctx context.Context, service *recipes.Service, version int64, settled bool) (agents []string, err error) {
 	info, err := service.Info(ctx)
 	if err != nil {
 		return nil, err
 	}
-	stands := s.standingWrites(ctx, version)
+	isStored := s.storedWriteChecker(ctx, version)
 	if settled {
-		if err := s.refusal(info.All, version, stands); err != nil {
+		if err := s.checkRefusals(info.All, version, isStored); err != nil {
 			return nil, err
 		}
 	}
-	if who = s.late(info.All, version); len(info.All) == 0 {
-		who = []string{"no instance of service " + info.Name + " is registered"}
+	if agents = s.describeLagging(info.All, version); len(info.All) == 0 {
+		agents = []string{"no instance of service " + info.Name + " is registered"}
 	}
-	who = append(who, absent(service, info.All)...)
-	if _, err := stands(recipes.Applied{Version: version}); err != nil || len(who) > 0 {
-		return who, err
+	agents = append(agents, describeUnregistered(service, info.All)...)
+	if _, err := isStored(recipes.Applied{Version: version}); err != nil || len(agents) > 0 {
+		return agents, err
 	}
 	for _, in := range info.All {
 		a := in.Applied[s.label()]
-		is, err := stands(a)
+		stored, err := isStored(a)
 		if err != nil {
 			return nil, err
 		}
-		if !is {
-			who = append(who, fmt.Sprintf("%s applied a version %d that the cluster does not have any more", in.ID, a.Version))
+		if !stored {
+			agents = append(agents, fmt.Sprintf("%s applied a version %d that the cluster does not have any more", in.ID, a.Version))
 		}
 	}
-	return who, nil
+	return agents, nil
 }
 
-// standingWrites returns whether the exact write that an instance reports is in the store: in a
+// storedWriteChecker returns whether the exact write that an instance reports is in the store: in a
 // store that was lost, versions begin at 1 again. It reads each version once, however many
 // instances report it. See written for its error.
-func (s *Setting[T]) standingWrites(ctx context.Context, least int64) func(recipes.Applied) (bool, error) {
-	known := map[int64]stamp{}
+func (s *Setting[T]) storedWriteChecker(ctx context.Context, minVersion int64) func(recipes.Applied) (bool, error) {
+	known := map[int64]versionID{}
 	return func(a recipes.Applied) (bool, error) {
-		that, read := known[a.Version]
+		stored, read := known[a.Version]
 		if !read {
 			var err error
-			if that, err = s.written(ctx, a.Version, least); err != nil {
+			if stored, err = s.fetchVersionID(ctx, a.Version, minVersion); err != nil {
 				return false, err
 			}
-			known[a.Version] = that
+			known[a.Version] = stored
 		}
-		return that == stamp{a.Version, a.Write}, nil
+		return stored == versionID{a.Version, a.Write}, nil
 	}
 }
 
-// absent names the instances that this process still lists, but that are not registered. In a
+// describeUnregistered names the instances that this process still lists, but that are not registered. In a
 // recreated cluster, live agents register again one after the other.
-func absent(service *recipes.Service, all []recipes.Instance) (who []string) {
+func describeUnregistered(service *recipes.Service, all []recipes.Instance) (agents []string) {
 	registered := map[string]bool{}
 	for _, in := range all {
 		registered[in.ID] = true
@@ -336,45 +338,45 @@ func absent(service *recipes.Service, all []recipes.Instance) (who []string) {
 	known, _ := service.List()
 	for _, in := range known {
 		if !registered[in.ID] {
-			who = append(who, in.ID+" has gone, or has not registered again yet")
+			agents = append(agents, in.ID+" has gone, or has not registered again yet")
 		}
 	}
-	return who
+	return agents
 }
 
-// written returns the version of that number in the store; none if it is not there. It is an
+// fetchVersionID returns the version of that number in the store; none if it is not there. It is an
 // error if the setting has not come to version least.
-func (s *Setting[T]) written(ctx context.Context, version, least int64) (stamp, error) {
-	var newest, that stamp
-	err := ask(ctx, s.c, fmt.Sprintf("read setting %q", s.name), func(ctx context.Context) error {
-		now, was, err := s.stands(ctx, version)
-		if now != nil {
-			newest = stampOf(now.Value)
+func (s *Setting[T]) fetchVersionID(ctx context.Context, version, minVersion int64) (versionID, error) {
+	var newest, stored versionID
+	err := retryRequest(ctx, s.c, fmt.Sprintf("read setting %q", s.name), func(ctx context.Context) error {
+		cur, former, err := s.fetchVersions(ctx, version)
+		if cur != nil {
+			newest = versionIDOf(cur.Value)
 		}
-		that = newest
-		if was != nil && newest.version != version {
-			that = stampOf(was.Value)
+		stored = newest
+		if former != nil && newest.version != version {
+			stored = versionIDOf(former.Value)
 		}
 		return err
 	})
-	if err == nil && newest.version < least {
-		err = fmt.Errorf("setting %q is at version %d, not %d: %w", s.name, newest.version, least, ErrChanged)
+	if err == nil && newest.version < minVersion {
+		err = fmt.Errorf("setting %q is at version %d, not %d: %w", s.name, newest.version, minVersion, ErrChanged)
 	}
-	return that, err
+	return stored, err
 }
 
-func (s *Setting[T]) notApplied(ctx context.Context, version int64, who []string) error {
+func (s *Setting[T]) notAppliedError(ctx context.Context, version int64, agents []string) error {
 	return &problem.Error{Problem: problem.Problem{
 		Code: "not-applied",
 		What: fmt.Sprintf("version %d of setting %q is not applied everywhere (%v)", version, s.name, ctx.Err()),
-		Why:  some(who), Do: "wait longer, or roll back",
+		Why:  joinAgents(agents), Do: "wait longer, or roll back",
 	}, Err: ctx.Err()}
 }
 
-// some joins the texts about agents. If there are many, it takes only the first ones.
-func some(who []string) string {
-	if more := len(who) - mostNamed; more > 0 {
-		who = append(who[:mostNamed:mostNamed], fmt.Sprintf("and %d more", more))
+// joinAgents joins the texts about agents. If there are many, it takes only the first ones.
+func joinAgents(agents []string) string {
+	if more := len(agents) - maxListedAgents; more > 0 {
+		agents = append(agents[:maxListedAgents:maxListedAgents], fmt.Sprintf("and %d more", more))
 	}
-	return strings.Join(who, "; ")
+	return strings.Join(agents, "; ")
 }

@@ -108,7 +108,7 @@ func TestApplied(t *testing.T) {
 
 // Every registration counts: also the older one of two with the same ID.
 func TestAppliedSeesEveryone(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "limits/eu", limits{})
 		agents := v.Recipes().Service("agents")
 		n := must(s.Set(ctx, limits{N: 1}))
@@ -160,7 +160,7 @@ func TestAppliedSeesEveryone(t *testing.T) {
 // Settled returns as soon as an agent says that it will never take the version, and waits for one
 // that only fails. Applied waits for both.
 func TestSettled(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		agents := v.Recipes().Service("agents")
 		actx, stop := context.WithCancel(ctx)
 		var applying sync.WaitGroup
@@ -185,8 +185,8 @@ func TestSettled(t *testing.T) {
 		bound, cancel := context.WithTimeout(ctx, 10*time.Minute)
 		defer cancel()
 
-		one := must(loose.Set(ctx, map[string]any{"N": 1}))
-		if err := loose.Settled(bound, agents, one); err != nil || took() < 3*time.Second {
+		info := must(loose.Set(ctx, map[string]any{"N": 1}))
+		if err := loose.Settled(bound, agents, info); err != nil || took() < 3*time.Second {
 			t.Errorf("one fails at first: %v", err)
 		}
 		two := must(loose.Set(ctx, map[string]any{"N": 2}))
@@ -199,7 +199,7 @@ func TestSettled(t *testing.T) {
 		if err := loose.Applied(few, agents, two); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, setting.ErrRefused) || took() < 30*time.Second {
 			t.Errorf("Applied waits until its context ends: %v", err)
 		}
-		if err := loose.Settled(bound, agents, one); !errors.Is(err, setting.ErrRefused) {
+		if err := loose.Settled(bound, agents, info); !errors.Is(err, setting.ErrRefused) {
 			t.Errorf("nobody goes back to the version before: %v", err)
 		}
 		took()
@@ -227,7 +227,7 @@ func TestSettled(t *testing.T) {
 // Nobody can know that a silent agent is dead, so what it refused stands until its registration
 // ends. Who has replaced it sets the value again: only those who live can refuse the new version.
 func TestSettledAfterReplacement(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		agents := v.Recipes().Service("agents")
 		var applying sync.WaitGroup
 		start := func(id string, refuses error) {
@@ -258,7 +258,7 @@ func TestSettledAfterReplacement(t *testing.T) {
 
 // In a store that was lost versions begin at 1 again: what was applied before says nothing.
 func TestAppliedAfterLoss(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "limits/eu", limits{})
 		agents := v.Recipes().Service("agents")
 		p := v.Process("gw")
@@ -300,8 +300,8 @@ func TestAppliedAfterLoss(t *testing.T) {
 
 // An agent goes on with what it has while nothing is set, nothing good is, nobody answers, or
 // the store was emptied.
-func TestApplyLeavesAlone(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+func TestApplyKeepsCurrentValue(t *testing.T) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		var mu sync.Mutex
 		calls := map[string][]int64{}
 		fail := true
@@ -365,8 +365,8 @@ func TestApplyLeavesAlone(t *testing.T) {
 }
 
 // After an error an agent tries again, ever more rarely, and at once if there is a newer version.
-func TestApplyTriesAgain(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+func TestApplyRetries(t *testing.T) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "x", 0)
 		must(s.Set(ctx, 1))
 		began := time.Now()
@@ -427,8 +427,8 @@ func (k countingKV) Txn(ctx context.Context) clientv3.Txn {
 }
 
 // A thousand agents refuse a version: Settled reads that version once, not for each of them.
-func TestSettledAsksOnce(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+func TestSettledReadsVersionOnce(t *testing.T) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		version := must(setting.New(v, "limits", limits{}).Set(ctx, limits{N: 1}))
 		var head struct{ Write string }
 		value := must(v.Server().Get(ctx, "/quorate/v1/set/", clientv3.WithPrefix())).Kvs[0].Value

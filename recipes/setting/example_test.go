@@ -42,12 +42,12 @@ func Example() {
 
 func ExampleSetting_Watch() {
 	limits := setting.New(n, "limits", Limits{RPS: 100})
-	for now, err := range limits.Watch(context.Background()) {
+	for cur, err := range limits.Watch(context.Background()) {
 		if err != nil {
 			log.Print(err) // the last good value stays
 			continue
 		}
-		fmt.Println("version", now.Number, "by", now.By, "allows", now.Value.RPS)
+		fmt.Println("version", cur.Number, "by", cur.By, "allows", cur.Value.RPS)
 	}
 }
 

@@ -38,7 +38,7 @@ func TestFormat(t *testing.T) {
 
 // Nobody is told to write over what a newer build has set.
 func TestVersionOfNewerBuild(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		c := v.Process("old").Recipes()
 		must(c.Etcd().Put(ctx, settingform.NowRoot+"limits/now", `{"v":2,"version":7}`+"\n1"))
 		_, err := setting.Get(ctx, c, "limits")

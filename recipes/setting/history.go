@@ -12,27 +12,27 @@ import (
 // History returns the versions that are kept, the newest first: the present one, and up to 20
 // before. Invalid versions are left out.
 func (s *Setting[T]) History(ctx context.Context) ([]Version[T], error) {
-	kvs, err := s.stored(ctx)
+	kvs, err := s.fetchHistory(ctx)
 	if err != nil {
 		return nil, err
 	}
 	all := []Version[T]{}
 	for _, kv := range kvs {
-		if v, err := s.read(kv.Value); err == nil {
+		if v, err := s.decodeVersion(kv.Value); err == nil {
 			all = append(all, v)
 		}
 	}
 	return all, nil
 }
 
-// stored reads all versions from the cluster, the newest first.
-func (s *Setting[T]) stored(ctx context.Context) (all []*mvccpb.KeyValue, err error) {
+// fetchHistory reads all versions from the cluster, the newest first.
+func (s *Setting[T]) fetchHistory(ctx context.Context) (all []*mvccpb.KeyValue, err error) {
 	if s.err != nil {
 		return nil, s.err
 	}
-	err = ask(ctx, s.c, fmt.Sprintf("read the versions of setting %q", s.name), func(ctx context.Context) error {
+	err = retryRequest(ctx, s.c, fmt.Sprintf("read the versions of setting %q", s.name), func(ctx context.Context) error {
 		r, err := s.c.Etcd().Txn(ctx).Then(clientv3.OpGet(s.key),
-			clientv3.OpGet(s.was, clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByKey, clientv3.SortDescend))).Commit()
+			clientv3.OpGet(s.historyPrefix, clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByKey, clientv3.SortDescend))).Commit()
 		if err == nil {
 			all = slices.Concat(r.Responses[0].GetResponseRange().Kvs, r.Responses[1].GetResponseRange().Kvs)
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// page is how many settings one request reads: they may be large.
-const page = 50
+// pageSize is how many settings one request reads: they may be large.
+const pageSize = 50
 
 // Info is one setting, whatever its type.
 type Info struct {
@@ -41,11 +41,11 @@ type Refusal struct {
 	Why   string `json:"why"`
 }
 
-// refusals asks the cluster who refuses that very write.
-func (s *Setting[T]) refusals(ctx context.Context, v stamp) (all []Refusal, err error) {
+// fetchRefusals asks the cluster who refuses that very write.
+func (s *Setting[T]) fetchRefusals(ctx context.Context, v versionID) (all []Refusal, err error) {
 	refusers, err := s.c.Service(settingform.Refusers).Info(ctx)
 	for _, in := range refusers.All {
-		if a := in.Applied[s.label()]; a.Refused && v == (stamp{a.Version, a.Write}) {
+		if a := in.Applied[s.label()]; a.Refused && v == (versionID{a.Version, a.Write}) {
 			all = append(all, Refusal{Owner: in.Metadata["owner"], Node: in.Node, Why: a.Error})
 		}
 	}
@@ -53,48 +53,48 @@ func (s *Setting[T]) refusals(ctx context.Context, v stamp) (all []Refusal, err 
 	return all, err
 }
 
-// infoOf reads a key below nowRoot. It returns false unless that has a valid present version.
+// infoOf reads a key below currentRoot. It returns false unless that has a valid present version.
 func infoOf(key string, value []byte) (Info, bool) {
 	name, ok := nameOf(key)
-	v, err := (&Setting[json.RawMessage]{name: name}).read(value)
+	v, err := (&Setting[json.RawMessage]{name: name}).decodeVersion(value)
 	return Info{Name: name, Version: v}, ok && err == nil
 }
 
 // Get asks the cluster for one setting, whatever its type. Its Number is 0 if it was never set.
 func Get(ctx context.Context, src recipes.Source, name string) (Info, error) {
 	s := New[json.RawMessage](src, name, nil)
-	all := Info{Name: name}
+	info := Info{Name: name}
 	if s.err != nil {
-		return all, s.err
+		return info, s.err
 	}
 	var value []byte
-	err := ask(ctx, src, fmt.Sprintf("read setting %q", name), func(ctx context.Context) error {
-		r, err := s.c.Etcd().Txn(ctx).Then(clientv3.OpGet(s.key), clientv3.OpGet(s.mark())).Commit()
+	err := retryRequest(ctx, src, fmt.Sprintf("read setting %q", name), func(ctx context.Context) error {
+		r, err := s.c.Etcd().Txn(ctx).Then(clientv3.OpGet(s.key), clientv3.OpGet(s.secretKey())).Commit()
 		if err != nil {
 			return err
 		}
-		for _, now := range r.Responses[0].GetResponseRange().Kvs {
-			value = now.Value
+		for _, cur := range r.Responses[0].GetResponseRange().Kvs {
+			value = cur.Value
 		}
-		all.Secret = len(r.Responses[1].GetResponseRange().Kvs) > 0
+		info.Secret = len(r.Responses[1].GetResponseRange().Kvs) > 0
 		return nil
 	})
 	if err == nil && value != nil {
-		all.Version, err = s.read(value)
+		info.Version, err = s.decodeVersion(value)
 	}
 	if err == nil && value != nil {
-		all.RefusedBy, err = s.refusals(ctx, stampOf(value))
+		info.RefusedBy, err = s.fetchRefusals(ctx, versionIDOf(value))
 	}
-	return all, err
+	return info, err
 }
 
 // List asks the cluster for all settings whose names begin with prefix, by name; "" for all.
 func List(ctx context.Context, src recipes.Source, prefix string) ([]Info, error) {
-	root := nowRoot + url.PathEscape(prefix)
+	root := currentRoot + url.PathEscape(prefix)
 	key, end, all := root, clientv3.GetPrefixRangeEnd(root), []Info{}
 	for more := true; more; {
-		err := ask(ctx, src, "list the settings", func(ctx context.Context) error {
-			r, err := src.Recipes().Etcd().Get(ctx, key, clientv3.WithRange(end), clientv3.WithLimit(page))
+		err := retryRequest(ctx, src, "list the settings", func(ctx context.Context) error {
+			r, err := src.Recipes().Etcd().Get(ctx, key, clientv3.WithRange(end), clientv3.WithLimit(pageSize))
 			if err != nil {
 				return err
 			}
@@ -104,9 +104,9 @@ func List(ctx context.Context, src recipes.Source, prefix string) ([]Info, error
 			}
 			for i, kv := range kvs {
 				key = string(kv.Key) + "\x00"
-				if one, ok := infoOf(string(kv.Key), kv.Value); ok {
-					one.Secret = i+1 < len(kvs) && string(kvs[i+1].Key) == settingform.Mark(string(kv.Key))
-					all = append(all, one)
+				if info, ok := infoOf(string(kv.Key), kv.Value); ok {
+					info.Secret = i+1 < len(kvs) && string(kvs[i+1].Key) == settingform.Mark(string(kv.Key))
+					all = append(all, info)
 				}
 			}
 			more = r.More && len(r.Kvs) > 0

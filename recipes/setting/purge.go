@@ -29,29 +29,29 @@ func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 		o = SetOptions{IfVersion: opts[0].IfVersion, Guard: opts[0].Guard}
 	}
 	var declined error
-	doubt := false // a try had no answer
-	err := ask(ctx, s.c, fmt.Sprintf("purge setting %q", s.name), func(ctx context.Context) error {
-		now, _, err := s.stands(ctx, 0)
-		if err != nil || (now == nil && doubt) {
+	unconfirmed := false // a try had no answer
+	err := retryRequest(ctx, s.c, fmt.Sprintf("purge setting %q", s.name), func(ctx context.Context) error {
+		cur, _, err := s.fetchVersions(ctx, 0)
+		if err != nil || (cur == nil && unconfirmed) {
 			return err
 		}
-		h, _, _ := settingform.Decode(now.GetValue()) // a version that cannot be read is purged too
-		_, declined = o.decide(s.name, h)
+		h, _, _ := settingform.Decode(cur.GetValue()) // a version that cannot be read is purged too
+		_, declined = o.shouldSkip(s.name, h)
 		if declined != nil {
 			return nil
 		}
 		// A request that arrives late finds another revision, and leaves a newer setting alone.
-		same := clientv3.Compare(clientv3.ModRevision(s.key), "=", now.GetModRevision())
+		same := clientv3.Compare(clientv3.ModRevision(s.key), "=", cur.GetModRevision())
 		guards := []clientv3.Cmp(nil)
 		if o.Guard != nil {
 			guards = append(guards, o.Guard.Guard())
 		}
 		r, err := s.c.Etcd().Txn(ctx).If(append(guards, same)...).
-			Then(clientv3.OpDelete(s.key), clientv3.OpDelete(s.mark()), clientv3.OpDelete(s.was, clientv3.WithPrefix())).
+			Then(clientv3.OpDelete(s.key), clientv3.OpDelete(s.secretKey()), clientv3.OpDelete(s.historyPrefix, clientv3.WithPrefix())).
 			Else(clientv3.OpTxn(guards, nil, nil)).Commit()
 		switch {
 		case err != nil:
-			doubt = doubt || !etcderr.NoEffect(err)
+			unconfirmed = unconfirmed || !etcderr.NoEffect(err)
 			return err
 		case r.Succeeded:
 			return nil
@@ -61,7 +61,7 @@ func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 		}
 		return errors.New("it keeps being modified")
 	})
-	if err != nil && doubt {
+	if err != nil && unconfirmed {
 		return fmt.Errorf("%w: %w", recipes.ErrUnknownOutcome, err)
 	}
 	return errors.Join(err, declined)

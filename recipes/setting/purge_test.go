@@ -12,7 +12,7 @@ import (
 )
 
 func TestPurge(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "limits", limits{})
 		must(s.Set(ctx, limits{N: 1}))
 		must(s.Set(ctx, limits{N: 2}))

@@ -18,7 +18,7 @@ import (
 
 // A refusal is told once, and Get shows it for as long as the version stands and the process lives.
 func TestRefusedBy(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		var mu sync.Mutex
 		var told []string
 		o := recipes.Options{Notify: func(e recipes.Event) {

@@ -21,12 +21,12 @@ func (s *Setting[T]) MarkSecret(ctx context.Context, secret bool) error {
 	if s.err != nil {
 		return s.err
 	}
-	op := clientv3.OpDelete(s.mark())
+	op := clientv3.OpDelete(s.secretKey())
 	if secret {
-		op = s.marking()
+		op = s.markSecretOp()
 	}
 	var rev int64
-	err := ask(ctx, s.c, fmt.Sprintf("mark setting %q", s.name), func(ctx context.Context) error {
+	err := retryRequest(ctx, s.c, fmt.Sprintf("mark setting %q", s.name), func(ctx context.Context) error {
 		r, err := s.c.Etcd().Txn(ctx).Then(op).Commit()
 		if err == nil && (secret || r.Responses[0].GetResponseDeleteRange().GetDeleted() > 0) {
 			rev = r.Header.Revision
@@ -36,40 +36,42 @@ func (s *Setting[T]) MarkSecret(ctx context.Context, secret bool) error {
 	if err != nil || rev == 0 {
 		return err
 	}
-	return s.await(ctx, rev)
+	return s.awaitRevision(ctx, rev)
 }
 
-func (s *Setting[T]) mark() string { return settingform.Mark(s.key) }
+func (s *Setting[T]) secretKey() string { return settingform.Mark(s.key) }
 
-func (s *Setting[T]) marking() clientv3.Op { return clientv3.OpPut(s.mark(), settingform.Marked) }
+func (s *Setting[T]) markSecretOp() clientv3.Op {
+	return clientv3.OpPut(s.secretKey(), settingform.Marked)
+}
 
-// marked looks into this process's copy. Call it after the value was read: the mark is then as new as the value.
-func (s *Setting[T]) marked() bool {
-	_, rev := s.keys.Get(s.mark())
+// isSecret looks into this process's copy. Call it after the value was read: the mark is then as new as the value.
+func (s *Setting[T]) isSecret() bool {
+	_, rev := s.keys.Get(s.secretKey())
 	return rev != 0
 }
 
-// discreet returns why, without its text if the setting is secret. A copy that has read nothing cannot
+// redactIfSecret returns why, without its text if the setting is secret. A copy that has read nothing cannot
 // rule that out.
-func (s *Setting[T]) discreet(why error) error {
-	if why == nil || (s.keys != nil && s.keys.Fresh().Revision != 0 && !s.marked()) {
-		return why
+func (s *Setting[T]) redactIfSecret(cause error) error {
+	if cause == nil || (s.keys != nil && s.keys.Fresh().Revision != 0 && !s.isSecret()) {
+		return cause
 	}
-	return withhold(why)
+	return redact(cause)
 }
 
-func withhold(why error) error {
-	if _, own := why.(harmless); own || errors.Is(why, settingform.ErrNewer) {
-		return why
+func redact(cause error) error {
+	if _, own := cause.(safeError); own || errors.Is(cause, settingform.ErrNewer) {
+		return cause
 	}
-	return withheld{why}
+	return redactedError{cause}
 }
 
-// withheld is an error whose text may quote a secret value.
-type withheld struct{ cause error }
+// redactedError is an error whose text may quote a secret value.
+type redactedError struct{ cause error }
 
-func (withheld) Error() string   { return settingform.Withheld }
-func (w withheld) Unwrap() error { return w.cause }
+func (redactedError) Error() string   { return settingform.Withheld }
+func (e redactedError) Unwrap() error { return e.cause }
 
-// harmless is an error of this package that quotes no value.
-type harmless struct{ error }
+// safeError is an error of this package that quotes no value.
+type safeError struct{ error }

@@ -28,7 +28,7 @@ func (p password) Validate() error {
 
 // No error, event or report quotes a secret value, and reads still return it.
 func TestSecret(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		var mu sync.Mutex
 		var said []string
 		say := func(what any) {
@@ -94,7 +94,7 @@ func TestSecret(t *testing.T) {
 
 // A list is read in pages, which may end between a value and its mark.
 func TestSecretInLists(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		for i := range 30 {
 			must(setting.New(v, fmt.Sprintf("s%02d", i), 0).Set(ctx, i, setting.SetOptions{Secret: i > 0}))
 		}

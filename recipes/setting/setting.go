@@ -40,24 +40,24 @@ var (
 )
 
 const (
-	nowRoot = settingform.NowRoot
-	wasRoot = settingform.WasRoot
+	currentRoot = settingform.NowRoot
+	historyRoot = settingform.WasRoot
 )
 
 // A Setting is one value of type T, which is kept as JSON. If T has a method Validate() error,
 // no value that it refuses is written or shown. All methods may be called by many goroutines.
 // Make a Setting once and keep it: it remembers the last good value.
 type Setting[T any] struct {
-	c    *recipes.Client
-	name string
-	err  error  // what is wrong with the name
-	key  string // of the present version
-	was  string // prefix of the former ones
-	form form[T]
-	keys *recipes.Keys
+	c             *recipes.Client
+	name          string
+	err           error  // what is wrong with the name
+	key           string // of the present version
+	historyPrefix string // prefix of the former ones
+	codec         codec[T]
+	keys          *recipes.Keys
 
-	now atomic.Pointer[shown[T]]
-	mu  sync.Mutex // held while now is replaced
+	current atomic.Pointer[view[T]]
+	mu      sync.Mutex // held while now is replaced
 }
 
 // A Version is one value in the history of a setting.
@@ -70,53 +70,53 @@ type Version[T any] struct {
 	By      string    `json:"by,omitempty"`      // the writer, for people
 }
 
-// shown is what readers see. It never changes.
-type shown[T any] struct {
+// view is what readers see. It never changes.
+type view[T any] struct {
 	Version[T]
-	raw    []byte // what was read last, whether it is shown or not
-	newest stamp  // of raw
-	epoch  uint64 // of the copy that it was read from
-	change int    // changes whenever Watch must yield
-	known  bool   // a copy that followed the cluster has said that this is the value
-	away   error  // why it is not known
-	err    error  // why the newest version is not shown
+	raw        []byte    // what was read last, whether it is shown or not
+	newest     versionID // of raw
+	epoch      uint64    // of the copy that it was read from
+	generation int       // changes whenever Watch must yield
+	known      bool      // a copy that followed the cluster has said that this is the value
+	loadErr    error     // why it is not known
+	err        error     // why the newest version is not shown
 }
 
 // New returns the setting of that name, any 1 to 255 bytes. While it has no value, and once it
 // was deleted, it is def. A bad name is reported by Now and by all methods that write.
 func New[T any](src recipes.Source, name string, def T) *Setting[T] {
 	esc := url.PathEscape(name)
-	s := &Setting[T]{c: src.Recipes(), name: name, key: nowRoot + esc + "/now", was: wasRoot + esc + "/", form: newForm(def)}
+	s := &Setting[T]{c: src.Recipes(), name: name, key: currentRoot + esc + "/now", historyPrefix: historyRoot + esc + "/", codec: newCodec(def)}
 	if name == "" || len(name) > 255 {
 		s.err = &problem.Error{Problem: problem.Problem{Code: "name", What: fmt.Sprintf("a setting's name of %d bytes is invalid", len(name)),
 			Why: "it is part of a key", Do: "use a name of 1 to 255 bytes"}, Err: recipes.ErrName}
 	}
-	s.keys = s.c.Keys(nowRoot + esc + "/")
-	s.now.Store(&shown[T]{Version: Version[T]{Value: def}})
+	s.keys = s.c.Keys(currentRoot + esc + "/")
+	s.current.Store(&view[T]{Version: Version[T]{Value: def}})
 	return s
 }
 
 // Load returns the value from memory. Do not change what it refers to. The very first call waits
 // for the cluster, up to a second. Load cannot tell that the value is not known yet; ask Now if
 // the default would be wrong then.
-func (s *Setting[T]) Load() T { return s.look().Value }
+func (s *Setting[T]) Load() T { return s.load().Value }
 
 // Now returns the value with its version. It returns an error while it is not known whether there
 // is a value, and if the newest version is invalid. With the error it returns the last good version
 // or the default.
 func (s *Setting[T]) Now() (Version[T], error) {
 	if s.err != nil {
-		return s.now.Load().Version, s.err
+		return s.current.Load().Version, s.err
 	}
-	n := s.look()
-	return n.Version, s.trouble(n)
+	n := s.load()
+	return n.Version, s.viewError(n)
 }
 
-func (s *Setting[T]) trouble(n *shown[T]) error {
+func (s *Setting[T]) viewError(n *view[T]) error {
 	if n.err != nil || n.known {
 		return n.err
 	}
-	return fmt.Errorf("setting %q is not loaded yet: %w", s.name, n.away)
+	return fmt.Errorf("setting %q is not loaded yet: %w", s.name, n.loadErr)
 }
 
 // Fresh says how current this process's copy is.
@@ -130,11 +130,11 @@ func (s *Setting[T]) Watch(ctx context.Context) iter.Seq2[Version[T], error] {
 			yield(s.Now())
 			return
 		}
-		told := -1
+		yielded := -1
 		for range s.keys.Watch(ctx) {
-			if now := s.look(); now.change != told {
-				told = now.change
-				if !yield(now.Version, s.trouble(now)) {
+			if cur := s.load(); cur.generation != yielded {
+				yielded = cur.generation
+				if !yield(cur.Version, s.viewError(cur)) {
 					return
 				}
 			}

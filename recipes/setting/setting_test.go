@@ -39,7 +39,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func virtually(t *testing.T, f func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context)) {
+func runVirtual(t *testing.T, f func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context)) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 		defer cancel()
@@ -62,13 +62,13 @@ func TestUpdates(t *testing.T) {
 			s := setting.New(p, "limits/eu", limits{})
 			reading.Go(func() {
 				last := int64(-1)
-				for now := range s.Watch(rctx) {
-					if now.Number < last {
-						t.Errorf("%s went back from %d to %d", p.Name(), last, now.Number)
+				for cur := range s.Watch(rctx) {
+					if cur.Number < last {
+						t.Errorf("%s went back from %d to %d", p.Name(), last, cur.Number)
 					}
-					last = now.Number
-					if now.Value.N != int(now.Number) {
-						t.Errorf("version %d has %+v", now.Number, now.Value)
+					last = cur.Number
+					if cur.Value.N != int(cur.Number) {
+						t.Errorf("version %d has %+v", cur.Number, cur.Value)
 					}
 				}
 			})
@@ -97,9 +97,9 @@ func TestUpdates(t *testing.T) {
 		v.Heal()
 		time.Sleep(10 * time.Second)
 		for i := range 4 {
-			now, err := setting.New(v.Process(fmt.Sprint("p", i)), "limits/eu", limits{}).Now()
-			if err != nil || now.Value.N < sure || now.Value.N > sure+doubt || sure < 50 {
-				t.Errorf("%+v, %v after %d updates and %d of unknown outcome", now, err, sure, doubt)
+			cur, err := setting.New(v.Process(fmt.Sprint("p", i)), "limits/eu", limits{}).Now()
+			if err != nil || cur.Value.N < sure || cur.Value.N > sure+doubt || sure < 50 {
+				t.Errorf("%+v, %v after %d updates and %d of unknown outcome", cur, err, sure, doubt)
 			}
 		}
 		stop()
@@ -118,10 +118,10 @@ func TestUpdates(t *testing.T) {
 
 // Load after Set is never older; deletion and roll-back are versions like any other.
 func TestLoadAfterSet(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "limits/eu", limits{N: 7})
-		if now, err := s.Now(); now.Value.N != 7 || now.Number != 0 || err != nil {
-			t.Errorf("at first: %+v, %v", now, err)
+		if cur, err := s.Now(); cur.Value.N != 7 || cur.Number != 0 || err != nil {
+			t.Errorf("at first: %+v, %v", cur, err)
 		}
 		for i := range 5 {
 			if n := must(s.Set(ctx, limits{N: i})); n != int64(i+1) || s.Load().N != i {
@@ -157,15 +157,15 @@ func TestLoadAfterSet(t *testing.T) {
 
 // An emptied store changes nothing for who runs, and nothing is built on the default.
 func TestStoreLost(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "limits/eu", limits{N: -1})
 		for i := range 3 {
 			must(s.Set(ctx, limits{N: i}))
 		}
 		must(v.Server().Delete(ctx, "/quorate/v1/", clientv3.WithPrefix()))
 		synctest.Wait()
-		if now, err := s.Now(); now.Number != 3 || now.Value.N != 2 || err != nil {
-			t.Errorf("emptied: %+v, %v", now, err)
+		if cur, err := s.Now(); cur.Number != 3 || cur.Value.N != 2 || err != nil {
+			t.Errorf("emptied: %+v, %v", cur, err)
 		}
 		if _, err := s.Update(ctx, func(l *limits) error { l.N++; return nil }); !errors.Is(err, setting.ErrChanged) {
 			t.Errorf("an update of nothing: %v", err)
@@ -178,7 +178,7 @@ func TestStoreLost(t *testing.T) {
 
 // Seeding from another store may be repeated, and does not undo what came later.
 func TestAs(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "limits/eu", limits{})
 		seed := func(as int64, n int, want int64) {
 			t.Helper()
@@ -191,8 +191,8 @@ func TestAs(t *testing.T) {
 		seed(18, 2, 2)
 		must(s.Rollback(ctx, 1))
 		seed(18, 2, 3)
-		if now := must(s.Now()); now.Value.N != 1 || now.As != 18 {
-			t.Errorf("a roll-back was undone: %+v", now)
+		if cur := must(s.Now()); cur.Value.N != 1 || cur.As != 18 {
+			t.Errorf("a roll-back was undone: %+v", cur)
 		}
 		if n := must(s.Set(ctx, limits{N: 5}, setting.SetOptions{As: 4, IfVersion: 3})); n != 4 || must(s.Now()).As != 4 {
 			t.Errorf("from a restored store: version %d", n)
@@ -201,25 +201,25 @@ func TestAs(t *testing.T) {
 }
 
 // While nobody answers, the default comes with an error; what is known stays.
-func TestNobodyAnswers(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+func TestClusterUnreachable(t *testing.T) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		must(setting.New(v, "limits/eu", limits{}).Set(ctx, limits{N: 5}))
 		p := v.Process("late")
 		p.LoseLeader(time.Minute)
 		s := setting.New(p, "limits/eu", limits{N: 1})
-		if now, err := s.Now(); err == nil {
-			t.Errorf("without a majority: %+v, and no error", now)
+		if cur, err := s.Now(); err == nil {
+			t.Errorf("without a majority: %+v, and no error", cur)
 		}
 		time.Sleep(2 * time.Minute)
-		if now, err := s.Now(); err != nil || now.Value.N != 5 {
-			t.Errorf("later: %+v, %v", now, err)
+		if cur, err := s.Now(); err != nil || cur.Value.N != 5 {
+			t.Errorf("later: %+v, %v", cur, err)
 		}
 	})
 }
 
 // Whoever calls with a context that has ended is told that, and nothing of the cluster.
 func TestCancelledBefore(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "x", 0)
 		gone, cancel := context.WithCancel(ctx)
 		cancel()
@@ -235,7 +235,7 @@ func TestCancelledBefore(t *testing.T) {
 
 // What is not good is not shown: the last good one stays, also for who starts later.
 func TestStartsAfterABadVersion(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "limits/eu", limits{})
 		must(s.Set(ctx, limits{N: 1}))
 		must(s.Set(ctx, limits{N: 2}))
@@ -243,16 +243,16 @@ func TestStartsAfterABadVersion(t *testing.T) {
 		must(loose.Set(ctx, map[string]any{"N": 5000}))
 		must(loose.Set(ctx, map[string]any{"N": "many"}))
 		for name, s := range map[string]*setting.Setting[limits]{"running": s, "started later": setting.New(v, "limits/eu", limits{N: -1})} {
-			if now, err := s.Now(); now.Value.N != 2 || now.Number != 2 || !errors.Is(err, setting.ErrRefused) {
-				t.Errorf("%s: %+v, %v", name, now, err)
+			if cur, err := s.Now(); cur.Value.N != 2 || cur.Number != 2 || !errors.Is(err, setting.ErrRefused) {
+				t.Errorf("%s: %+v, %v", name, cur, err)
 			}
 		}
 		if _, err := s.Rollback(ctx, 3); !errors.Is(err, setting.ErrRefused) {
 			t.Errorf("back to a bad one: %v", err)
 		}
 		must(s.Set(ctx, limits{N: 3}))
-		if now, err := s.Now(); now.Number != 5 || err != nil {
-			t.Errorf("mended: %+v, %v", now, err)
+		if cur, err := s.Now(); cur.Number != 5 || err != nil {
+			t.Errorf("mended: %+v, %v", cur, err)
 		}
 	})
 }
@@ -265,16 +265,16 @@ func TestFields(t *testing.T) {
 		Wait  time.Duration
 		Block []string `json:",omitempty"`
 	}
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		old, young := setting.New(v, "x", older{1}), setting.New(v, "x", newer{Wait: 5, Block: []string{"a"}})
 		must(old.Set(ctx, older{10}))
-		if now := young.Load(); now.RPS != 10 || now.Wait != 5 || len(now.Block) != 1 {
-			t.Errorf("a new field does not take its default: %+v", now)
+		if cur := young.Load(); cur.RPS != 10 || cur.Wait != 5 || len(cur.Block) != 1 {
+			t.Errorf("a new field does not take its default: %+v", cur)
 		}
 		must(young.Update(ctx, func(n *newer) error { n.Wait, n.Block = 7, []string{"b"}; return nil }))
 		must(old.Update(ctx, func(o *older) error { o.RPS++; return nil }))
-		if now := young.Load(); now.RPS != 11 || now.Wait != 7 || len(now.Block) != 1 || now.Block[0] != "b" {
-			t.Errorf("an older build's update lost a field: %+v", now)
+		if cur := young.Load(); cur.RPS != 11 || cur.Wait != 7 || len(cur.Block) != 1 || cur.Block[0] != "b" {
+			t.Errorf("an older build's update lost a field: %+v", cur)
 		}
 		if _, err := young.Set(ctx, newer{}); !errors.Is(err, setting.ErrRefused) || !strings.Contains(err.Error(), "omitempty") {
 			t.Errorf("a value that would read back as another: %v", err)
@@ -283,8 +283,8 @@ func TestFields(t *testing.T) {
 }
 
 // The largest value can be changed, since the old one and the new one share a transaction.
-func TestLargest(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+func TestMaxValueSize(t *testing.T) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "x", "")
 		most := strings.Repeat("x", 700<<10-2)
 		must(s.Set(ctx, most))
@@ -297,7 +297,7 @@ func TestLargest(t *testing.T) {
 
 // Who has lost the lock writes nothing.
 func TestGuard(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		s := setting.New(v, "x", 0)
 		h := must(v.Recipes().Mutex("x").Lock(ctx))
 		must(s.Set(ctx, 1, setting.SetOptions{Guard: h}))
@@ -321,28 +321,28 @@ func BenchmarkLoad(b *testing.B) {
 
 // One watch follows a whole family of settings.
 func TestWatchAll(t *testing.T) {
-	virtually(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
+	runVirtual(t, func(t *testing.T, v *nodetest.VirtualNode, ctx context.Context) {
 		for _, name := range []string{"ingress/eu", "ingress/us", "ingressed", "other"} {
 			must(setting.New(v, name, limits{}).Set(ctx, limits{N: 1}))
 		}
 		turn := 0
-		for now, err := range setting.WatchAll(ctx, v, "ingress/", limits{N: -1}) {
+		for cur, err := range setting.WatchAll(ctx, v, "ingress/", limits{N: -1}) {
 			switch turn++; turn {
 			case 1:
-				if len(now) != 2 || now["ingress/eu"].Value.N != 1 || err != nil {
-					t.Errorf("at first: %+v, %v", now, err)
+				if len(cur) != 2 || cur["ingress/eu"].Value.N != 1 || err != nil {
+					t.Errorf("at first: %+v, %v", cur, err)
 				}
 				must(setting.New(v, "ingress/us", limits{}).Delete(ctx))
 				continue
 			case 2:
-				if us := now["ingress/us"]; len(now) != 1 || !us.Deleted || us.Value.N != -1 || err != nil {
-					t.Errorf("deleted: %+v, %v", now, err)
+				if us := cur["ingress/us"]; len(cur) != 1 || !us.Deleted || us.Value.N != -1 || err != nil {
+					t.Errorf("deleted: %+v, %v", cur, err)
 				}
 				must(setting.New(v, "ingress/eu", map[string]int{}).Set(ctx, map[string]int{"N": 5000}))
 				continue
 			}
-			if len(now) != 0 || !errors.Is(err, setting.ErrRefused) {
-				t.Errorf("a bad one: %+v, %v", now, err)
+			if len(cur) != 0 || !errors.Is(err, setting.ErrRefused) {
+				t.Errorf("a bad one: %+v, %v", cur, err)
 			}
 			break
 		}

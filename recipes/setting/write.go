@@ -45,54 +45,54 @@ type SetOptions struct {
 // known to have been written. The error wraps recipes.ErrUnknownOutcome if the value may still be
 // written.
 func (s *Setting[T]) Set(ctx context.Context, v T, opts ...SetOptions) (int64, error) {
-	body, err := s.form.encode(v)
+	body, err := s.codec.encode(v)
 	if err != nil {
-		return 0, s.refuse(err, opts)
+		return 0, s.invalidValueError(err, opts)
 	}
-	return s.write(ctx, opts, func(*mvccpb.KeyValue, head, []byte) ([]byte, bool, error) { return body, false, nil })
+	return s.write(ctx, opts, func(*mvccpb.KeyValue, header, []byte) ([]byte, bool, error) { return body, false, nil })
 }
 
 // Update changes the value by f, which is called again if another process has changed it
 // meanwhile. An error of f ends it. It returns as Set does. Fields that T does not have are kept.
 func (s *Setting[T]) Update(ctx context.Context, f func(*T) error, opts ...SetOptions) (int64, error) {
-	return s.write(ctx, opts, func(now *mvccpb.KeyValue, h head, old []byte) ([]byte, bool, error) {
-		if n := s.now.Load().Number; now == nil && n > 0 {
+	return s.write(ctx, opts, func(cur *mvccpb.KeyValue, h header, old []byte) ([]byte, bool, error) {
+		if n := s.current.Load().Number; cur == nil && n > 0 {
 			return nil, false, fmt.Errorf("setting %q was at version %d, and the cluster has none now: %w", s.name, n, ErrChanged)
 		}
-		if now == nil || h.Deleted {
+		if cur == nil || h.Deleted {
 			old = nil
 		}
 		// Always a value of its own, which f may change.
-		was, err := values.Marshal(s.form.def)
+		was, err := values.Marshal(s.codec.def)
 		if old != nil {
-			was = over(old, s.form.fields)
+			was = fillMissing(old, s.codec.fields)
 		}
 		var v T
 		if err == nil {
 			err = json.Unmarshal(was, &v)
 		}
 		if err != nil {
-			return nil, false, s.refuse(err, opts)
+			return nil, false, s.invalidValueError(err, opts)
 		}
 		own, _ := values.Marshal(v) // it came from JSON
 		if err := f(&v); err != nil {
 			return nil, false, err
 		}
-		next, err := s.form.encode(v)
+		next, err := s.codec.encode(v)
 		if err != nil {
-			return nil, false, s.refuse(err, opts)
+			return nil, false, s.invalidValueError(err, opts)
 		}
-		return s.form.keep(old, own, next), false, nil
+		return s.codec.preserveUnknown(old, own, next), false, nil
 	})
 }
 
-// keptWhenFull is the size in bytes up to which a deleted version is kept while the store is full.
-const keptWhenFull = 4 << 10
+// maxRetainedWhenFull is the size in bytes up to which a deleted version is kept while the store is full.
+const maxRetainedWhenFull = 4 << 10
 
 // Delete makes the default apply again. That is a version too, and can be rolled back. It also works
 // while the store is full, but then a value of more than 4 KiB is not kept. To free space, use Purge.
 func (s *Setting[T]) Delete(ctx context.Context, opts ...SetOptions) (int64, error) {
-	return s.write(ctx, opts, func(*mvccpb.KeyValue, head, []byte) ([]byte, bool, error) { return nil, true, nil })
+	return s.write(ctx, opts, func(*mvccpb.KeyValue, header, []byte) ([]byte, bool, error) { return nil, true, nil })
 }
 
 // Rollback writes a new version with the value of a former one, which must be good. The error
@@ -100,13 +100,13 @@ func (s *Setting[T]) Delete(ctx context.Context, opts ...SetOptions) (int64, err
 func (s *Setting[T]) Rollback(ctx context.Context, version int64, opts ...SetOptions) (int64, error) {
 	var body []byte
 	deleted, found := false, false
-	kvs, err := s.stored(ctx)
+	kvs, err := s.fetchHistory(ctx)
 	if err != nil {
 		return 0, err
 	}
 	for _, kv := range kvs {
 		if h, b, err := settingform.Decode(kv.Value); err == nil && h.Version == version {
-			if _, err := s.read(kv.Value); err != nil {
+			if _, err := s.decodeVersion(kv.Value); err != nil {
 				return 0, err
 			}
 			body = b
@@ -117,25 +117,25 @@ func (s *Setting[T]) Rollback(ctx context.Context, version int64, opts ...SetOpt
 	if !found {
 		return 0, fmt.Errorf("setting %q: version %d is not retained; History returns the retained versions: %w", s.name, version, ErrChanged)
 	}
-	return s.write(ctx, opts, func(*mvccpb.KeyValue, head, []byte) ([]byte, bool, error) { return body, deleted, nil })
+	return s.write(ctx, opts, func(*mvccpb.KeyValue, header, []byte) ([]byte, bool, error) { return body, deleted, nil })
 }
 
-func (s *Setting[T]) refuse(why error, opts []SetOptions) error {
+func (s *Setting[T]) invalidValueError(cause error, opts []SetOptions) error {
 	if len(opts) > 0 && opts[0].Secret {
-		why = withhold(why)
+		cause = redact(cause)
 	} else {
-		why = s.discreet(why)
+		cause = s.redactIfSecret(cause)
 	}
-	return refused(fmt.Sprintf("the value for setting %q is invalid", s.name), why, "use another value")
+	return refusedError(fmt.Sprintf("the value for setting %q is invalid", s.name), cause, "use another value")
 }
 
-// A change decides on the next version from the present one.
-type change func(now *mvccpb.KeyValue, h head, body []byte) (next []byte, deleted bool, err error)
+// A updateFunc decides on the next version from the present one.
+type updateFunc func(now *mvccpb.KeyValue, h header, body []byte) (next []byte, deleted bool, err error)
 
 // write adds exactly one version, even if answers are lost. Each try demands the revision that it
 // was based on. After a lost answer, write reads the version that the try would have made. That
 // version's writer shows whether the try got through.
-func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) (int64, error) {
+func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next updateFunc) (int64, error) {
 	observe.WarnExtraOptions(opts, s.c.Warn)
 	if s.err != nil {
 		return 0, s.err
@@ -161,33 +161,33 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 		return fail(err) // nobody was asked, so that says nothing of the cluster
 	}
 	for try := 1; ; try++ {
-		if try > 1 && !pause(ctx, try) {
+		if try > 1 && !backoff(ctx, try) {
 			if refusal != nil && (etcderr.Corrupt(refusal) || s.c.Majority().Err == nil) {
 				last = refusal
 			}
 			if last != nil {
-				return fail(unanswered(ctx, s.c, began, last))
+				return fail(explainTimeout(ctx, s.c, began, last))
 			}
 			return fail(ctx.Err())
 		}
-		var now, was *mvccpb.KeyValue
-		now, was, last = s.stands(ctx, doubt)
+		var cur, was *mvccpb.KeyValue
+		cur, was, last = s.fetchVersions(ctx, doubt)
 		if last != nil {
-			last = orClosed(s.c, last)
+			last = wrapIfClosed(s.c, last)
 			if isFinal(last) {
 				return fail(last)
 			}
 			continue
 		}
-		h := head{}
+		h := header{}
 		body := []byte(nil)
 		mod := int64(0)
-		if now != nil {
+		if cur != nil {
 			var err error
-			if h, body, err = settingform.Decode(now.Value); err != nil {
+			if h, body, err = settingform.Decode(cur.Value); err != nil {
 				return fail(fmt.Errorf("the current version cannot be read, and was not changed: %w", err))
 			}
-			mod = now.ModRevision
+			mod = cur.ModRevision
 		}
 		switch {
 		case doubt == 0 || mod == doubtMod: // nobody has written yet: what is sent again succeeds once
@@ -202,17 +202,17 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 				then, _, _ = settingform.Decode(was.Value)
 			}
 			if then.Write == id {
-				return doubt, s.await(ctx, mod)
+				return doubt, s.awaitRevision(ctx, mod)
 			}
 			doubt = 0 // it demands what is not there any more
 		}
-		if stop, err := o.decide(s.name, h); stop {
-			if err == nil && o.Secret && !s.marked() { // an earlier build may have seeded it
+		if stop, err := o.shouldSkip(s.name, h); stop {
+			if err == nil && o.Secret && !s.isSecret() { // an earlier build may have seeded it
 				err = s.MarkSecret(ctx, true)
 			}
 			return h.Version, err
 		}
-		value, deleted, err := next(now, h, body)
+		value, deleted, err := next(cur, h, body)
 		if err != nil {
 			if doubt != 0 {
 				return fail(err)
@@ -220,17 +220,17 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 			return 0, err
 		}
 		n := h.Version + 1
-		line := head{As: max(o.As, 0), At: time.Now().UTC().Truncate(time.Second), By: s.c.Owner(), Deleted: deleted, Format: settingform.Format, Version: n, Write: id}
+		line := header{As: max(o.As, 0), At: time.Now().UTC().Truncate(time.Second), By: s.c.Owner(), Deleted: deleted, Format: settingform.Format, Version: n, Write: id}
 		if o.As == 0 {
 			line.As = h.As
 		}
-		rev, guarded, err := s.put(ctx, o, now, mod, h.Version, line.Encode(value))
+		rev, guarded, err := s.put(ctx, o, cur, mod, h.Version, line.Encode(value))
 		if deleted && space.Cause(err) != nil {
 			// A deletion may use the reserve of a full store. A large value has no room there, and is not kept.
-			if len(now.GetValue()) > keptWhenFull {
-				now = nil
+			if len(cur.GetValue()) > maxRetainedWhenFull {
+				cur = nil
 			}
-			rev, guarded, err = s.put(space.Reserve(ctx), o, now, mod, h.Version, line.Encode(value))
+			rev, guarded, err = s.put(space.Reserve(ctx), o, cur, mod, h.Version, line.Encode(value))
 		}
 		if !etcderr.Corrupt(refusal) || err == nil { // a try without an answer does not show that the damage has ended
 			refusal = nil
@@ -250,13 +250,13 @@ func (s *Setting[T]) write(ctx context.Context, opts []SetOptions, next change) 
 			doubt = 0
 			return fail(recipes.ErrLost)
 		case rev != 0:
-			return n, s.await(ctx, rev)
+			return n, s.awaitRevision(ctx, rev)
 		}
 	}
 }
 
-// decide reports whether the write must be skipped, given the version in h.
-func (o SetOptions) decide(name string, h head) (stop bool, err error) {
+// shouldSkip reports whether the write must be skipped, given the version in h.
+func (o SetOptions) shouldSkip(name string, h header) (stop bool, err error) {
 	if o.IfVersion != 0 && max(o.IfVersion, 0) != h.Version {
 		return true, fmt.Errorf("setting %q is at version %d, not %d: %w", name, h.Version, max(o.IfVersion, 0), ErrChanged)
 	}
@@ -265,16 +265,16 @@ func (o SetOptions) decide(name string, h head) (stop bool, err error) {
 
 // put returns the revision of the write; 0 if another has written before, and guarded if only
 // the guard refused it.
-func (s *Setting[T]) put(ctx context.Context, o SetOptions, now *mvccpb.KeyValue, mod, version int64, value string) (rev int64, guarded bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
+func (s *Setting[T]) put(ctx context.Context, o SetOptions, cur *mvccpb.KeyValue, mod, version int64, value string) (rev int64, guardLost bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	conds := []clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(s.key), "=", mod)}
 	if o.Guard != nil {
 		conds = append(conds, o.Guard.Guard())
 	}
-	ops := settingform.Replace(s.key, now.GetValue(), version, value)
+	ops := settingform.Replace(s.key, cur.GetValue(), version, value)
 	if o.Secret {
-		ops = append(ops, s.marking())
+		ops = append(ops, s.markSecretOp())
 	}
 	r, err := s.c.Etcd().Txn(ctx).If(conds...).Then(ops...).Else(clientv3.OpGet(s.key, clientv3.WithKeysOnly())).Commit()
 	switch {
@@ -283,35 +283,35 @@ func (s *Setting[T]) put(ctx context.Context, o SetOptions, now *mvccpb.KeyValue
 	case r.Succeeded:
 		return r.Header.Revision, false, nil
 	}
-	stands := int64(0)
+	currentRev := int64(0)
 	if kvs := r.Responses[0].GetResponseRange().Kvs; len(kvs) > 0 {
-		stands = kvs[0].ModRevision
+		currentRev = kvs[0].ModRevision
 	}
-	return 0, stands == mod, nil
+	return 0, currentRev == mod, nil
 }
 
-// stands reads the present version, and the former one of that number, at one revision.
-func (s *Setting[T]) stands(ctx context.Context, version int64) (now, was *mvccpb.KeyValue, err error) {
-	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
+// fetchVersions reads the present version, and the former one of that number, at one revision.
+func (s *Setting[T]) fetchVersions(ctx context.Context, version int64) (cur, former *mvccpb.KeyValue, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	r, err := s.c.Etcd().Txn(ctx).Then(clientv3.OpGet(s.key), clientv3.OpGet(settingform.Former(s.key, version))).Commit()
 	if err != nil {
 		return nil, nil, err
 	}
 	if kvs := r.Responses[0].GetResponseRange().Kvs; len(kvs) > 0 {
-		now = kvs[0]
+		cur = kvs[0]
 	}
 	if kvs := r.Responses[1].GetResponseRange().Kvs; len(kvs) > 0 {
-		was = kvs[0]
+		former = kvs[0]
 	}
-	return now, was, nil
+	return cur, former, nil
 }
 
-// await returns when this process's copy has what was written at rev.
-func (s *Setting[T]) await(ctx context.Context, rev int64) error {
+// awaitRevision returns when this process's copy has what was written at rev.
+func (s *Setting[T]) awaitRevision(ctx context.Context, rev int64) error {
 	for _, fresh := range s.keys.Watch(ctx) {
 		if fresh.Revision >= rev {
-			s.look()
+			s.load()
 			return nil
 		}
 		if errors.Is(fresh.Err, recipes.ErrClosed) {

@@ -34,7 +34,7 @@ func (kv expiringKV) Txn(ctx context.Context, _ *pb.TxnRequest, _ ...grpc.CallOp
 }
 
 // A call that times out beside successful writes does not blame the majority.
-func TestWritesShowTheMajority(t *testing.T) {
+func TestWritesProveQuorum(t *testing.T) {
 	began := time.Now()
 	before, after := began.Add(-time.Second), began.Add(time.Hour)
 	for fact, blames := range map[fixedNode]bool{

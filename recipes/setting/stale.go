@@ -14,35 +14,35 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// askFirst is how long Known waits for a majority before it takes this machine's copy.
-const askFirst = time.Second
+// quorumReadTimeout is how long Known waits for a majority before it takes this machine's copy.
+const quorumReadTimeout = time.Second
 
 // Known is Get for callers that prefer an old value to none. If no majority answers within a second, it
 // returns the version that this machine knew last, with Stale set.
 func Known(ctx context.Context, src recipes.Source, name string) (Info, error) {
-	one, stale, err := known(ctx, src, func(ctx context.Context) (Info, error) { return Get(ctx, src, name) }, Follow(ctx, src, name))
-	one.Stale = stale
-	return one, err
+	info, stale, err := readOrCached(ctx, src, func(ctx context.Context) (Info, error) { return Get(ctx, src, name) }, Follow(ctx, src, name))
+	info.Stale = stale
+	return info, err
 }
 
 // KnownAll is to List what Known is to Get. It returns all settings.
 func KnownAll(ctx context.Context, src recipes.Source) ([]Info, error) {
-	all, stale, err := known(ctx, src, func(ctx context.Context) ([]Info, error) { return List(ctx, src, "") }, FollowAll(ctx, src))
+	all, stale, err := readOrCached(ctx, src, func(ctx context.Context) ([]Info, error) { return List(ctx, src, "") }, FollowAll(ctx, src))
 	for i := range all {
 		all[i].Stale = stale
 	}
 	return all, err
 }
 
-// known asks the cluster, and else takes the first of copies. That counts as stale whatever the copy says: a
+// readOrCached asks the cluster, and else takes the first of copies. That counts as stale whatever the copy says: a
 // process needs some seconds to notice that it is cut off.
-func known[V any](ctx context.Context, src recipes.Source, ask func(context.Context) (V, error), copies iter.Seq2[V, error]) (v V, stale bool, err error) {
-	tctx, cancel := context.WithTimeout(ctx, askFirst)
+func readOrCached[V any](ctx context.Context, src recipes.Source, read func(context.Context) (V, error), cached iter.Seq2[V, error]) (v V, stale bool, err error) {
+	tctx, cancel := context.WithTimeout(ctx, quorumReadTimeout)
 	defer cancel()
-	if v, err = ask(tctx); err == nil || tctx.Err() == nil {
+	if v, err = read(tctx); err == nil || tctx.Err() == nil {
 		return v, false, err
 	}
-	for v, err = range copies {
+	for v, err = range cached {
 		break
 	}
 	if err != nil && errors.Is(err, ctx.Err()) {
@@ -59,26 +59,26 @@ func Follow(ctx context.Context, src recipes.Source, name string) iter.Seq2[Info
 	if s.err != nil {
 		return func(yield func(Info, error) bool) { yield(Info{}, s.err) }
 	}
-	return follow(ctx, s.keys, func(stale bool) (one Info, err error) {
-		one = Info{Name: name, Stale: stale}
+	return follow(ctx, s.keys, func(stale bool) (info Info, err error) {
+		info = Info{Name: name, Stale: stale}
 		if b, _ := s.keys.Get(s.key); b != nil {
-			one.Version, err = s.read(b)
+			info.Version, err = s.decodeVersion(b)
 		}
-		one.Secret = s.marked()
-		return one, err
+		info.Secret = s.isSecret()
+		return info, err
 	})
 }
 
 // FollowAll is Follow for the list of all settings. It keeps a copy of them in memory.
 func FollowAll(ctx context.Context, src recipes.Source) iter.Seq2[[]Info, error] {
-	keys := src.Recipes().Keys(nowRoot)
+	keys := src.Recipes().Keys(currentRoot)
 	return follow(ctx, keys, func(stale bool) ([]Info, error) {
 		all := []Info{}
 		for key, b := range keys.All() {
-			if one, ok := infoOf(key, b); ok {
+			if info, ok := infoOf(key, b); ok {
 				_, marked := keys.Get(settingform.Mark(key))
-				one.Stale, one.Secret = stale, marked != 0
-				all = append(all, one)
+				info.Stale, info.Secret = stale, marked != 0
+				all = append(all, info)
 			}
 		}
 		slices.SortFunc(all, func(a, b Info) int { return strings.Compare(a.Name, b.Name) })
@@ -89,7 +89,7 @@ func FollowAll(ctx context.Context, src recipes.Source) iter.Seq2[[]Info, error]
 func follow[V any](ctx context.Context, keys *recipes.Keys, read func(stale bool) (V, error)) iter.Seq2[V, error] {
 	return func(yield func(V, error) bool) {
 		var none V
-		told, wasStale := false, false
+		yielded, wasStale := false, false
 		for changed, fresh := range keys.Watch(ctx) {
 			stale := fresh.Err != nil
 			switch {
@@ -97,8 +97,8 @@ func follow[V any](ctx context.Context, keys *recipes.Keys, read func(stale bool
 				yield(none, fresh.Err)
 				return
 			case fresh.Revision == 0: // the copy has read nothing yet, which does not mean "never set"
-			case !told || len(changed) > 0 || stale != wasStale:
-				told, wasStale = true, stale
+			case !yielded || len(changed) > 0 || stale != wasStale:
+				yielded, wasStale = true, stale
 				if v, err := read(stale); err == nil && !yield(v, nil) {
 					return
 				}

@@ -19,8 +19,8 @@ import (
 func WatchAll[T any](ctx context.Context, src recipes.Source, prefix string, def T) iter.Seq2[map[string]Version[T], error] {
 	return func(yield func(map[string]Version[T], error) bool) {
 		known := map[string]int64{} // revisions
-		f := newForm(def)
-		keys := src.Recipes().Keys(nowRoot + url.PathEscape(prefix))
+		f := newCodec(def)
+		keys := src.Recipes().Keys(currentRoot + url.PathEscape(prefix))
 		for changed, fresh := range keys.Watch(ctx) {
 			all, errs := map[string]Version[T]{}, []error{}
 			if fresh.Err != nil {
@@ -32,8 +32,8 @@ func WatchAll[T any](ctx context.Context, src recipes.Source, prefix string, def
 					continue
 				}
 				known[name] = c.Revision
-				s := Setting[T]{name: name, key: c.Key, form: f, keys: keys}
-				if v, err := s.read(c.Value); err != nil {
+				s := Setting[T]{name: name, key: c.Key, codec: f, keys: keys}
+				if v, err := s.decodeVersion(c.Value); err != nil {
 					errs = append(errs, err)
 				} else {
 					all[name] = v
@@ -48,7 +48,7 @@ func WatchAll[T any](ctx context.Context, src recipes.Source, prefix string, def
 
 // nameOf returns the name of the setting whose present version is in key.
 func nameOf(key string) (string, bool) {
-	esc, isNow := strings.CutSuffix(strings.TrimPrefix(key, nowRoot), "/now")
+	esc, isNow := strings.CutSuffix(strings.TrimPrefix(key, currentRoot), "/now")
 	name, err := url.PathUnescape(esc)
 	return name, isNow && err == nil
 }

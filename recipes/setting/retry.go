@@ -13,29 +13,29 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-const tryTimeout = 5 * time.Second // of one request
+const requestTimeout = 5 * time.Second // of one request
 
-// ask repeats a read until it succeeds, ctx ends, or asking again is useless.
-func ask(ctx context.Context, src recipes.Source, what string, read func(context.Context) error) error {
+// retryRequest repeats a read until it succeeds, ctx ends, or asking again is useless.
+func retryRequest(ctx context.Context, src recipes.Source, what string, read func(context.Context) error) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("%s: %w", what, err) // nobody was asked, so that says nothing of the cluster
 	}
 	began := time.Now()
 	for try := 1; ; try++ {
-		tctx, cancel := context.WithTimeout(ctx, tryTimeout)
+		tctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		err := read(tctx)
 		cancel()
-		switch err = orClosed(src, err); {
+		switch err = wrapIfClosed(src, err); {
 		case err == nil:
 			return nil
-		case isFinal(err) || !pause(ctx, try):
-			return fmt.Errorf("%s: %w", what, unanswered(ctx, src, began, err))
+		case isFinal(err) || !backoff(ctx, try):
+			return fmt.Errorf("%s: %w", what, explainTimeout(ctx, src, began, err))
 		}
 	}
 }
 
-// orClosed returns ErrClosed in place of a failure of a closed client, which no further try would mend.
-func orClosed(src recipes.Source, err error) error {
+// wrapIfClosed returns ErrClosed in place of a failure of a closed client, which no further try would mend.
+func wrapIfClosed(src recipes.Source, err error) error {
 	if err == nil || isFinal(err) {
 		return err
 	}
@@ -45,8 +45,8 @@ func orClosed(src recipes.Source, err error) error {
 	return err
 }
 
-// unanswered adds to the error of a last try that the cluster did not answer, if that is so.
-func unanswered(ctx context.Context, src recipes.Source, began time.Time, last error) error {
+// explainTimeout adds to the error of a last try that the cluster did not answer, if that is so.
+func explainTimeout(ctx context.Context, src recipes.Source, began time.Time, last error) error {
 	switch {
 	case ctx.Err() == nil:
 		return last
@@ -56,7 +56,7 @@ func unanswered(ctx context.Context, src recipes.Source, began time.Time, last e
 		return fmt.Errorf("%w: %w", ctx.Err(), last)
 	}
 	own := src.Recipes().OwnFault()
-	if factOf(src.Recipes()).AnsweredWithin(min(time.Since(began), majority.Timeout)) {
+	if quorumState(src.Recipes()).AnsweredWithin(min(time.Since(began), majority.Timeout)) {
 		return fmt.Errorf("%s: %w", cmp.Or(own, "the cluster has quorum, but is slow to respond"), ctx.Err())
 	}
 	if own != "" {
@@ -65,8 +65,8 @@ func unanswered(ctx context.Context, src recipes.Source, began time.Time, last e
 	return fmt.Errorf("%w: %w: %w", recipes.ErrNoQuorum, ctx.Err(), last)
 }
 
-// factOf returns what c knows of the majority. On a served machine, only the node knows of its last write.
-func factOf(c *recipes.Client) majority.Fact {
+// quorumState returns what c knows of the majority. On a served machine, only the node knows of its last write.
+func quorumState(c *recipes.Client) majority.Fact {
 	m := c.Majority()
 	fact := majority.Fact{Proven: m.Proven, Lost: m.Err}
 	if ctx := c.Etcd().Ctx(); ctx != nil && majority.SourceOf(ctx) != nil {
@@ -79,7 +79,7 @@ func factOf(c *recipes.Client) majority.Fact {
 // isFinal reports whether asking again is useless.
 func isFinal(err error) bool { return etcderr.Final(err) || errors.Is(err, recipes.ErrClosed) }
 
-func pause(ctx context.Context, try int) bool {
+func backoff(ctx context.Context, try int) bool {
 	t := time.NewTimer(min(time.Duration(try)*25*time.Millisecond, time.Second))
 	defer t.Stop()
 	select {

@@ -1,0 +1,156 @@
+package setting
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"strings"
+
+	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/settingform"
+	"github.com/quorate/quorate/internal/values"
+)
+
+const maxValueSize = 700 << 10 // bytes of a value: two of them share a transaction
+
+type header = settingform.Head
+
+// decodeVersion returns the version in a key. The error wraps ErrRefused if it is not good.
+func (s *Setting[T]) decodeVersion(b []byte) (Version[T], error) {
+	h, body, err := settingform.Decode(b)
+	v := Version[T]{Value: s.codec.def, Number: h.Version, As: h.As, Deleted: h.Deleted, At: h.At, By: h.By}
+	if err == nil && !h.Deleted {
+		v.Value, err = s.codec.decode(body)
+	}
+	if errors.Is(err, settingform.ErrNewer) { // writes are refused too
+		return v, refusedError(fmt.Sprintf("version %d of setting %q is not used", h.Version, s.name), err, "update this program")
+	}
+	if err != nil {
+		return v, refusedError(fmt.Sprintf("version %d of setting %q is not used", h.Version, s.name), s.redactIfSecret(err), "set a valid value, or roll back to one")
+	}
+	return v, nil
+}
+
+func refusedError(what string, cause error, do string) error {
+	return &problem.Error{Problem: problem.Problem{Code: "setting", What: what, Why: cause.Error(), Do: do}, Err: errors.Join(ErrRefused, cause)}
+}
+
+// A codec converts values of type T. Fields that a struct's JSON lacks take the default's, so a
+// field that a new build adds does not read as zero.
+type codec[T any] struct {
+	def    T
+	fields map[string]json.RawMessage // of the default; nil unless T is a struct
+}
+
+func newCodec[T any](def T) codec[T] {
+	f := codec[T]{def: def}
+	t := reflect.TypeFor[T]()
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	marshal := values.Marshal
+	if _, custom := any(&def).(json.Unmarshaler); custom {
+		marshal = json.Marshal // the members of a custom form must not be merged into a value that is stored without it
+	}
+	if b, err := marshal(def); err == nil && t.Kind() == reflect.Struct {
+		f.fields = fieldsOf(b)
+	}
+	return f
+}
+
+// fieldsOf returns the fields of a JSON object; nil if b is none.
+func fieldsOf(b []byte) (m map[string]json.RawMessage) {
+	if json.Unmarshal(b, &m) != nil {
+		return nil
+	}
+	return m
+}
+
+// hasField reports whether m has a field that JSON takes for name.
+func hasField(m map[string]json.RawMessage, name string) bool {
+	if _, ok := m[name]; ok {
+		return true
+	}
+	for k := range m {
+		if strings.EqualFold(k, name) {
+			return true
+		}
+	}
+	return false
+}
+
+// fillMissing returns the JSON object body, with its missing fields filled in.
+func fillMissing(body []byte, fields map[string]json.RawMessage) []byte {
+	own := fieldsOf(body)
+	if own == nil || len(fields) == 0 {
+		return body
+	}
+	all := maps.Clone(own)
+	for name, x := range fields {
+		if !hasField(own, name) {
+			all[name] = x
+		}
+	}
+	b, err := json.Marshal(all)
+	if err != nil {
+		return body
+	}
+	return b
+}
+
+func (c codec[T]) decode(body []byte) (v T, err error) {
+	if err := json.Unmarshal(fillMissing(body, c.fields), &v); err != nil {
+		return c.def, err
+	}
+	if err := validate(&v); err != nil {
+		return c.def, err
+	}
+	return v, nil
+}
+
+func validate[T any](v *T) error {
+	type validator interface{ Validate() error }
+	if x, ok := any(*v).(validator); ok {
+		return x.Validate()
+	}
+	if x, ok := any(v).(validator); ok {
+		return x.Validate()
+	}
+	return nil
+}
+
+// encode returns v as JSON that reads back as v.
+func (c codec[T]) encode(v T) ([]byte, error) {
+	b, err := values.Marshal(v)
+	if err != nil {
+		return nil, err
+	}
+	if len(b) > maxValueSize {
+		return nil, safeError{fmt.Errorf("it takes %d bytes, and the limit is %d", len(b), maxValueSize)}
+	}
+	if d := values.Depth(b); d > values.MaxDepth {
+		return nil, safeError{fmt.Errorf("it has %d levels of lists and objects, and the limit is %d", d, values.MaxDepth)}
+	}
+	back, err := c.decode(b)
+	if err != nil {
+		return nil, err
+	}
+	if again, err := values.Marshal(back); err != nil || !bytes.Equal(again, b) {
+		return nil, safeError{errors.New("it would read back as another value: an empty field with omitempty is left out, and then takes the default")}
+	}
+	return b, nil
+}
+
+// preserveUnknown adds to next the fields of old that T does not have, so that an older build's update
+// does not lose fields that a newer build has set. was is old's value as this build writes it.
+func (c codec[T]) preserveUnknown(old, was, next []byte) []byte {
+	foreign, known := fieldsOf(old), fieldsOf(was)
+	if c.fields == nil || foreign == nil {
+		return next
+	}
+	maps.DeleteFunc(foreign, func(name string, _ json.RawMessage) bool { return hasField(known, name) || hasField(c.fields, name) })
+	return fillMissing(next, foreign)
+}
