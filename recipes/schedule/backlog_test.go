@@ -22,7 +22,7 @@ func TestPausedKeepsTheNewest(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		s, seen := &site{t: t, v: v}, 0
 		begin := time.Now().Truncate(time.Second).Add(time.Second)
-		until(begin.Add(100 * time.Millisecond))
+		sleepUntil(begin.Add(100 * time.Millisecond))
 		p := s.start("a", schedule.Every(time.Second), time.Now)
 		defer s.stop("a")
 		q := queueOf(p)
@@ -34,7 +34,7 @@ func TestPausedKeepsTheNewest(t *testing.T) {
 		if err := schedule.Trigger(t.Context(), p, "report"); err != nil {
 			t.Fatal(err)
 		}
-		until(begin.Add(25500 * time.Millisecond))
+		sleepUntil(begin.Add(25500 * time.Millisecond))
 		if n, err := q.Len(t.Context()); n != 2 {
 			t.Errorf("the paused schedule has %d items: %v", n, err)
 		}
@@ -80,7 +80,7 @@ func TestOnlyTheNewestOfABacklog(t *testing.T) {
 func TestJobThatPanics(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		p, runs := v.Process("a"), 0
-		until(time.Now().Truncate(time.Second).Add(1100 * time.Millisecond))
+		sleepUntil(time.Now().Truncate(time.Second).Add(1100 * time.Millisecond))
 		ctx, cancel := context.WithTimeout(t.Context(), 3500*time.Millisecond)
 		defer cancel()
 		schedule.Run(ctx, p, "report", schedule.Every(time.Second), func(context.Context, *schedule.Job) error {

@@ -25,22 +25,22 @@ type clocks struct {
 // A machine is where a process runs: the ID of the node that it uses, and the name of the machine.
 type machine struct{ node, name string }
 
-// is compares names only if one of the two has no ID: machines may share a name.
-func (m machine) is(o machine) bool {
+// equal compares names only if one of the two has no ID: machines may share a name.
+func (m machine) equal(o machine) bool {
 	if m.node != "" && o.node != "" {
 		return m.node == o.node
 	}
 	return m.name == o.name
 }
 
-// near is the largest difference between correct clocks.
-const near = time.Minute
+// maxClockSkew is the largest difference between correct clocks.
+const maxClockSkew = time.Minute
 
-// reach returns the record as a machine updates it. now is the machine's clock. due is its newest due time, or the zero
+// advance returns the record as a machine updates it. now is the machine's clock. due is its newest due time, or the zero
 // time if it waits for none. It returns c itself if nothing changes.
-func (c clocks) reach(me machine, now, due time.Time) clocks {
-	other := c.claimedBeside(me)
-	ahead := c.Agreed.Sub(now) > near
+func (c clocks) advance(me machine, now, due time.Time) clocks {
+	other := c.claimedByOther(me)
+	ahead := c.Agreed.Sub(now) > maxClockSkew
 	if other && !c.Slot.After(now) && (ahead || c.Slot.After(c.Agreed)) {
 		// Both have reached it. If it is before Agreed, neither has reached that: the clocks that
 		// agreed were wrong.
@@ -62,26 +62,28 @@ func (c clocks) reach(me machine, now, due time.Time) clocks {
 	return c
 }
 
-// claimedBeside reports whether the claim is of another machine.
-func (c clocks) claimedBeside(me machine) bool {
-	return c.By != "" && !me.is(machine{c.Node, c.By})
+// claimedByOther reports whether the claim is of another machine.
+func (c clocks) claimedByOther(me machine) bool {
+	return c.By != "" && !me.equal(machine{c.Node, c.By})
 }
 
-// begins reports whether the run for a due time may begin. It may not if that time is long before Agreed: a later one
+// mayStart reports whether the run for a due time may begin. It may not if that time is long before Agreed: a later one
 // has replaced it, and the clock that reaches it now is late.
-func (c clocks) begins(due time.Time) bool {
-	return !due.After(c.Agreed) && c.Agreed.Sub(due) <= near
+func (c clocks) mayStart(due time.Time) bool {
+	return !due.After(c.Agreed) && c.Agreed.Sub(due) <= maxClockSkew
 }
 
-var pid = regexp.MustCompile(`:[0-9]+$`)
+var pidSuffix = regexp.MustCompile(`:[0-9]+$`)
 
 // machineOf returns where the process of that owner runs. The part of the owner before the process
 // ID is the name of its machine.
-func machineOf(node, owner string) machine { return machine{node, pid.ReplaceAllString(owner, "")} }
+func machineOf(node, owner string) machine {
+	return machine{node, pidSuffix.ReplaceAllString(owner, "")}
+}
 
-// agreed reports whether the run for due may begin: the clocks of two machines have reached that time, or no other
+// syncClocks reports whether the run for due may begin: the clocks of two machines have reached that time, or no other
 // machine runs the schedule. due is the zero time if this machine waits for none.
-func (r *runner) agreed(ctx context.Context, now, due time.Time) (bool, error) {
+func (r *runner) syncClocks(ctx context.Context, now, due time.Time) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	got, err := r.c.Etcd().Get(ctx, clocksKey(r.name))
@@ -89,23 +91,23 @@ func (r *runner) agreed(ctx context.Context, now, due time.Time) (bool, error) {
 		return false, err
 	}
 	me := machineOf(r.c.Node(), r.c.Owner())
-	was, mod := readClocks(got.Kvs)
-	other := was.claimedBeside(me) // else there is probably none, and nothing need be written
-	if !other && !due.IsZero() && !was.reach(me, now, due).begins(due) {
-		if alone, err := r.alone(ctx); alone || err != nil {
+	old, mod := readClocks(got.Kvs)
+	other := old.claimedByOther(me) // else there is probably none, and nothing need be written
+	if !other && !due.IsZero() && !old.advance(me, now, due).mayStart(due) {
+		if alone, err := r.isOnlyMachine(ctx); alone || err != nil {
 			return alone, err
 		}
 	}
-	is := was
+	updated := old
 	for {
-		is = was.reach(me, now, due)
-		is.Version = 1
-		if is == was {
+		updated = old.advance(me, now, due)
+		updated.Version = 1
+		if updated == old {
 			break
 		}
 		get := clientv3.OpGet(clocksKey(r.name))
 		t, err := r.c.Etcd().Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(clocksKey(r.name)), "=", mod)).
-			Then(clientv3.OpPut(clocksKey(r.name), encode(is))).Else(get).Commit()
+			Then(clientv3.OpPut(clocksKey(r.name), encode(updated))).Else(get).Commit()
 		if err != nil {
 			return false, err
 		}
@@ -113,12 +115,12 @@ func (r *runner) agreed(ctx context.Context, now, due time.Time) (bool, error) {
 			break
 		}
 		// Again at once: where answers are slow, the next run would be due.
-		was, mod = readClocks(t.Responses[0].GetResponseRange().Kvs)
+		old, mod = readClocks(t.Responses[0].GetResponseRange().Kvs)
 	}
-	if due.IsZero() || is.begins(due) || !other {
-		return is.begins(due), nil
+	if due.IsZero() || updated.mayStart(due) || !other {
+		return updated.mayStart(due), nil
 	}
-	return r.alone(ctx)
+	return r.isOnlyMachine(ctx)
 }
 
 // readClocks returns the record and its revision. An unreadable record counts as no claim.
@@ -130,15 +132,15 @@ func readClocks(kvs []*mvccpb.KeyValue) (c clocks, mod int64) {
 	return c, mod
 }
 
-// alone reports whether all processes that run the schedule are on this machine.
-func (r *runner) alone(ctx context.Context) (bool, error) {
+// isOnlyMachine reports whether all processes that run the schedule are on this machine.
+func (r *runner) isOnlyMachine(ctx context.Context) (bool, error) {
 	info, err := r.queue(recipes.QueueOptions{}).Info(ctx)
 	if err != nil {
 		return false, err
 	}
 	me := machineOf(r.c.Node(), r.c.Owner())
 	for _, c := range info.Consumers {
-		if !me.is(machineOf(c.Node, c.Owner)) {
+		if !me.equal(machineOf(c.Node, c.Owner)) {
 			return false, nil
 		}
 	}

@@ -24,10 +24,10 @@ func Cron(line string) (When, error) {
 	line = strings.Trim(strings.Join(strings.Fields(plainText.Replace(line)), " "), "'\"` ")
 	zone := time.UTC
 	for _, name := range []string{"CRON_TZ=", "TZ="} {
-		if rest, is := strings.CutPrefix(line, name); is {
+		if rest, ok := strings.CutPrefix(line, name); ok {
 			var err error
 			name, rest, _ := strings.Cut(rest, " ")
-			if zone, err = zoneOf(strings.Trim(name, "'\"")); err != nil {
+			if zone, err = loadZone(strings.Trim(name, "'\"")); err != nil {
 				return nil, err
 			}
 			line = strings.TrimSpace(rest)
@@ -35,8 +35,8 @@ func Cron(line string) (When, error) {
 		}
 	}
 	if strings.HasPrefix(line, "@") {
-		short, is := shorthands[strings.ToLower(line)]
-		if !is {
+		short, ok := shorthands[strings.ToLower(line)]
+		if !ok {
 			return nil, fmt.Errorf("there is no %s; write @yearly, @monthly, @weekly, @daily, @hourly or five fields", line)
 		}
 		line = short
@@ -54,14 +54,14 @@ func Cron(line string) (When, error) {
 	var sets [5]uint64
 	for i, f := range fields {
 		var err error
-		if sets[i], err = f.read(texts[i]); err != nil {
+		if sets[i], err = f.parse(texts[i]); err != nil {
 			return nil, fmt.Errorf("the field for the %s is %q: %w", f.name, texts[i], err)
 		}
 	}
-	open := func(i int) bool { return texts[i][0] == '*' || texts[i][0] == '?' }
+	isWildcard := func(i int) bool { return texts[i][0] == '*' || texts[i][0] == '?' }
 	c := cron{
 		zone: zone, minutes: sets[0], hours: sets[1], days: sets[2], months: sets[3], weekdays: sets[4]&0x7f | sets[4]>>7,
-		either: !open(2) && !open(4), moving: open(0) || open(1),
+		eitherDay: !isWildcard(2) && !isWildcard(4), wildcardTime: isWildcard(0) || isWildcard(1),
 	}
 	if c.Next(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)).IsZero() {
 		return nil, errors.New("there is no such day in any year; check the fields for the day and the month")
@@ -77,7 +77,7 @@ var shorthands = map[string]string{
 	"@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@hourly": "0 * * * *",
 }
 
-func zoneOf(name string) (*time.Location, error) {
+func loadZone(name string) (*time.Location, error) {
 	if strings.EqualFold(name, "local") {
 		return nil, errors.New("the zone Local may differ between machines; write its name, such as Europe/Berlin")
 	}
@@ -90,23 +90,23 @@ func zoneOf(name string) (*time.Location, error) {
 
 // A field is one part of a line.
 type field struct {
-	name     string
-	low      int
-	high     int
-	names    []string // of the numbers from low on
-	anywhere bool     // a range may go over the end, as FRI-MON
+	name  string
+	low   int
+	high  int
+	names []string // of the numbers from low on
+	wraps bool     // a range may go over the end, as FRI-MON
 }
 
 var fields = [5]field{
-	{name: "minute", high: 59, anywhere: true},
-	{name: "hour", high: 23, anywhere: true},
+	{name: "minute", high: 59, wraps: true},
+	{name: "hour", high: 23, wraps: true},
 	{name: "day of the month", low: 1, high: 31},
-	{name: "month", low: 1, high: 12, anywhere: true, names: []string{"january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november", "december"}},
-	{name: "day of the week", high: 7, anywhere: true, names: []string{"sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"}},
+	{name: "month", low: 1, high: 12, wraps: true, names: []string{"january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november", "december"}},
+	{name: "day of the week", high: 7, wraps: true, names: []string{"sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"}},
 }
 
-// read returns the numbers that a field means, as bits.
-func (f field) read(text string) (set uint64, err error) {
+// parse returns the numbers that a field means, as bits.
+func (f field) parse(text string) (set uint64, err error) {
 	for part := range strings.SplitSeq(text, ",") {
 		span, every, stepped := strings.Cut(part, "/")
 		from, to, ranged := strings.Cut(span, "-")
@@ -118,24 +118,24 @@ func (f field) read(text string) (set uint64, err error) {
 		}
 		last := high
 		if stepped {
-			if step, err = number(every); err != nil || step == 0 {
+			if step, err = parseNumber(every); err != nil || step == 0 {
 				return 0, fmt.Errorf("after / comes a number from 1, as in */5")
 			}
 		}
 		if span != "*" && span != "?" {
-			if low, err = f.value(from); err != nil {
+			if low, err = f.parseValue(from); err != nil {
 				return 0, err
 			}
 			switch {
 			case ranged:
-				if high, err = f.value(to); err != nil {
+				if high, err = f.parseValue(to); err != nil {
 					return 0, err
 				}
 			case !stepped:
 				high = low
 			}
 		}
-		if low > high && !f.anywhere {
+		if low > high && !f.wraps {
 			return 0, fmt.Errorf("the range %s is backwards; write the lower number first", span)
 		}
 		if low > high {
@@ -152,9 +152,9 @@ func (f field) read(text string) (set uint64, err error) {
 	return set, nil
 }
 
-// value reads a number or a name.
-func (f field) value(text string) (int, error) {
-	if n, err := number(text); err == nil {
+// parseValue reads a number or a name.
+func (f field) parseValue(text string) (int, error) {
+	if n, err := parseNumber(text); err == nil {
 		if n < f.low || n > f.high {
 			return 0, fmt.Errorf("%s is not between %d and %d", text, f.low, f.high)
 		}
@@ -169,7 +169,7 @@ func (f field) value(text string) (int, error) {
 	for _, name := range f.names {
 		mark = strings.TrimPrefix(mark, strings.ToUpper(name[:3])) // as in FRIL
 	}
-	for _, other := range elsewhere {
+	for _, other := range unsupportedSyntax {
 		if mark == other.mark { // a mistyped name, such as THR, only has such a letter in it
 			return 0, fmt.Errorf("cron does not support %s, which means %s elsewhere; %s", other.mark, other.means, other.instead)
 		}
@@ -184,8 +184,8 @@ func (f field) value(text string) (int, error) {
 	return 0, fmt.Errorf("%q is unknown; write %d to %d%s", text, f.low, f.high, names)
 }
 
-// elsewhere lists the special characters of other schedulers.
-var elsewhere = []struct{ mark, means, instead string }{
+// unsupportedSyntax lists the special characters of other schedulers.
+var unsupportedSyntax = []struct{ mark, means, instead string }{
 	{"#", "the first, second … such day of a month", "name the weekday alone, and have the job check the date"},
 	{"L", "the last day", "write 28, which all months have, or 1 for the day after"},
 	{"LW", "the last working day", "write 1-5 for the day of the week, and have the job check the date"},
@@ -194,8 +194,8 @@ var elsewhere = []struct{ mark, means, instead string }{
 	{"~", "any number of a range", "choose one"},
 }
 
-// number reads digits alone, without a sign.
-func number(text string) (n int, err error) {
+// parseNumber reads digits alone, without a sign.
+func parseNumber(text string) (n int, err error) {
 	if text == "" || len(text) > 4 || strings.Trim(text, "0123456789") != "" {
 		return 0, errors.New("no number")
 	}
@@ -210,13 +210,13 @@ type cron struct {
 	zone                                   *time.Location
 	minutes, hours, days, months, weekdays uint64
 
-	either bool // one of the two fields for days is enough
-	moving bool // it goes by what the clock shows, however often it shows that
+	eitherDay    bool // one of the two fields for days is enough
+	wildcardTime bool // it goes by what the clock shows, however often it shows that
 }
 
 // A larger change of the clock, as when a country moves across the date line, is not daylight
 // saving time: the date itself changes.
-const longestChange = 3 * time.Hour
+const maxDSTShift = 3 * time.Hour
 
 // horizon is longer than the gap between any two matching days, such as two Mondays on 29 February.
 const horizon = 45 * 366 * 24 * time.Hour
@@ -231,7 +231,7 @@ func (c cron) Next(t time.Time) time.Time {
 		if change.IsZero() || change.After(end) {
 			until = end
 		}
-		if next := c.between(from, until, start); !next.IsZero() {
+		if next := c.nextInPeriod(from, until, start); !next.IsZero() {
 			return next.UTC()
 		}
 		from = until
@@ -251,32 +251,32 @@ func zoneBounds(t time.Time) (start, end time.Time) {
 	return start, end
 }
 
-// between returns the first time in [from, until), where no clock is changed since start.
-func (c cron) between(from, until, start time.Time) time.Time {
+// nextInPeriod returns the first time in [from, until), where no clock is changed since start.
+func (c cron) nextInPeriod(from, until, start time.Time) time.Time {
 	_, offset := from.Zone()
 	shift := time.Duration(offset) * time.Second
-	shown, end := from.UTC().Add(shift), until.UTC().Add(shift)
-	if !start.IsZero() && !c.moving {
+	wall, end := from.UTC().Add(shift), until.UTC().Add(shift)
+	if !start.IsZero() && !c.wildcardTime {
 		_, offset := start.Add(-1).Zone()
 		before := start.UTC().Add(time.Duration(offset) * time.Second) // what the clock would show at start
 		switch ahead := start.UTC().Add(shift).Sub(before); {
-		case ahead > 0 && ahead < longestChange && !from.After(start):
-			if !c.find(before, before.Add(ahead)).IsZero() {
+		case ahead > 0 && ahead < maxDSTShift && !from.After(start):
+			if !c.firstMatch(before, before.Add(ahead)).IsZero() {
 				return start
 			}
-		case ahead < 0 && ahead >= -longestChange && shown.Before(before):
-			shown = before // the clock has shown this before
+		case ahead < 0 && ahead >= -maxDSTShift && wall.Before(before):
+			wall = before // the clock has shown this before
 		}
 	}
-	next := c.find(shown, end)
+	next := c.firstMatch(wall, end)
 	if next.IsZero() {
 		return next
 	}
 	return next.Add(-shift)
 }
 
-// find returns the first time of the fields in [from, until), or the zero time.
-func (c cron) find(from, until time.Time) time.Time {
+// firstMatch returns the first time of the fields in [from, until), or the zero time.
+func (c cron) firstMatch(from, until time.Time) time.Time {
 	if whole := from.Truncate(time.Minute); whole.Before(from) {
 		from = whole.Add(time.Minute)
 	}
@@ -286,7 +286,7 @@ func (c cron) find(from, until time.Time) time.Time {
 			at = time.Date(at.Year(), at.Month()+1, 0, 0, 0, 0, 0, time.UTC) // its last day
 			continue
 		}
-		if !c.on(at) {
+		if !c.matchesDay(at) {
 			continue
 		}
 		for hours := c.hours; hours != 0; hours &= hours - 1 {
@@ -308,10 +308,10 @@ func (c cron) find(from, until time.Time) time.Time {
 	return time.Time{}
 }
 
-// on reports whether the job is due on a day of its months.
-func (c cron) on(day time.Time) bool {
+// matchesDay reports whether the job is due on a day of its months.
+func (c cron) matchesDay(day time.Time) bool {
 	date, weekday := c.days&(1<<day.Day()) != 0, c.weekdays&(1<<day.Weekday()) != 0
-	if c.either {
+	if c.eitherDay {
 		return date || weekday
 	}
 	return date && weekday

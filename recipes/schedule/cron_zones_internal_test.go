@@ -43,21 +43,21 @@ func goZones(t *testing.T) (zones []*time.Location) {
 	return zones
 }
 
-// minuteShown returns what the zone's clock shows at a minute. Both count from 1970.
-func minuteShown(zone *time.Location, minute int64) int64 {
+// wallMinute returns what the zone's clock shows at a minute. Both count from 1970.
+func wallMinute(zone *time.Location, minute int64) int64 {
 	_, offset := time.Unix(minute*60, 0).In(zone).Zone()
 	return minute + int64(offset/60)
 }
 
-// plainSearch returns the minutes at which a daemon would run c, if it read the clock once a minute. shown has the
+// bruteForceSearch returns the minutes at which a daemon would run c, if it read the clock once a minute. shown has the
 // readings from the minute first on.
-func plainSearch(c cron, first int64, shown []int64) (due []int64) {
+func bruteForceSearch(c cron, first int64, shown []int64) (due []int64) {
 	matches := func(m int64) bool {
 		if c.minutes&(1<<(m%60)) == 0 || c.hours&(1<<(m/60%24)) == 0 {
 			return false
 		}
 		day := time.Unix(m*60, 0).UTC()
-		return c.months&(1<<day.Month()) != 0 && c.on(day)
+		return c.months&(1<<day.Month()) != 0 && c.matchesDay(day)
 	}
 	reached := shown[0]
 	for i, now := range shown {
@@ -65,7 +65,7 @@ func plainSearch(c cron, first int64, shown []int64) (due []int64) {
 		for ; reached < now; reached++ {
 			runs = runs || matches(reached+1)
 		}
-		if c.moving {
+		if c.wildcardTime {
 			runs = matches(now)
 		}
 		if runs && i > 0 {
@@ -79,7 +79,7 @@ func plainSearch(c cron, first int64, shown []int64) (due []int64) {
 func compareAround(t *testing.T, zone *time.Location, lines map[string]cron, first, last int64) {
 	shown := make([]int64, last-first+1)
 	for i := range shown {
-		shown[i] = minuteShown(zone, first+int64(i))
+		shown[i] = wallMinute(zone, first+int64(i))
 	}
 	from := time.Unix(first*60, 0).UTC()
 	for line, c := range lines {
@@ -88,7 +88,7 @@ func compareAround(t *testing.T, zone *time.Location, lines map[string]cron, fir
 		for at := c.Next(from); !at.IsZero() && at.Unix() <= last*60; at = c.Next(at) {
 			got = append(got, at.Unix()/60)
 		}
-		if want := plainSearch(c, first, shown); !slices.Equal(got, want) {
+		if want := bruteForceSearch(c, first, shown); !slices.Equal(got, want) {
 			t.Fatalf("%q in %v after %v: the minutes %v, want %v", line, zone, from, got, want)
 		}
 	}
@@ -119,7 +119,7 @@ func TestCronInEachZone(t *testing.T) {
 			end := newYear(year + 1)
 			compareAround(t, zone, lines, end-2*day, end+day)
 			for at := newYear(year); at < end; at += day {
-				if minuteShown(zone, at+day)-minuteShown(zone, at) != day {
+				if wallMinute(zone, at+day)-wallMinute(zone, at) != day {
 					compareAround(t, zone, lines, at-day/4, at+day+day/4)
 				}
 			}
@@ -128,7 +128,7 @@ func TestCronInEachZone(t *testing.T) {
 }
 
 // The search for a day that never comes passes the ends of many leap years.
-func TestCronOfNoDayEnds(t *testing.T) {
+func TestCronRejectsImpossibleDate(t *testing.T) {
 	refused := make(chan error, 1)
 	go func() {
 		_, err := Cron("TZ=Europe/Berlin 0 0 30 2 *")

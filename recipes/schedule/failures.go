@@ -94,7 +94,7 @@ func (r *runner) reportOverrun(running context.Context, job *Job, last lastRun, 
 	defer alert.Set()
 	for recorded := false; ; {
 		if !recorded {
-			recorded = r.tellBegin(running, job.d, last)
+			recorded = r.recordStart(running, job.d, last)
 		}
 		sleep(running, overrunGrace)
 		if running.Err() != nil {

@@ -12,18 +12,18 @@ import (
 )
 
 const (
-	wakeEvery      = 10 * time.Second // clocks are set and machines sleep: look again
+	wakeInterval   = 10 * time.Second // clocks are set and machines sleep: look again
 	requestTimeout = 5 * time.Second  // of one request
-	disagree       = 24 * time.Hour   // by how much clocks may differ without causing a second run
-	mostDead       = 100              // dead letters that are kept
-	firstPause     = 20 * time.Millisecond
+	dedupMargin    = 24 * time.Hour   // by how much clocks may differ without causing a second run
+	maxDeadLetters = 100              // dead letters that are kept
+	minRetryDelay  = 20 * time.Millisecond
 )
 
 // feed puts each due time into the queue when it has come, until ctx ends or there are no more. It reports whether the
 // due times have run out. All processes do the same: the due time is the item's ID, so the queue has it once.
-func (r *runner) feed(ctx context.Context) (over bool) {
-	seen := r.begin(ctx)
-	pause := firstPause
+func (r *runner) feed(ctx context.Context) (exhausted bool) {
+	seen := r.loadCursor(ctx)
+	delay := minRetryDelay
 	for ctx.Err() == nil {
 		now := r.now()
 		if now.Before(seen) {
@@ -34,27 +34,27 @@ func (r *runner) feed(ctx context.Context) (over bool) {
 			return true
 		}
 		if now.Before(next) {
-			r.agreed(ctx, now, time.Time{}) // others may wait for a second clock
-			sleep(ctx, min(next.Sub(r.now()), wakeEvery))
-			pause = firstPause
+			r.syncClocks(ctx, now, time.Time{}) // others may wait for a second clock
+			sleep(ctx, min(next.Sub(r.now()), wakeInterval))
+			delay = minRetryDelay
 			continue
 		}
-		due := r.newest(seen, now)
-		if ok, err := r.agreed(ctx, now, due); ok && err == nil && r.enqueue(ctx, due) {
+		due := r.newestDue(seen, now)
+		if ok, err := r.syncClocks(ctx, now, due); ok && err == nil && r.enqueue(ctx, due) {
 			if err := r.prune(ctx); err != nil {
 				r.opt.Logger.Debug("older due times stay in the queue until the next one", "schedule", r.name, "error", err)
 			}
-			seen, pause = due, firstPause
+			seen, delay = due, minRetryDelay
 			continue
 		}
-		sleep(ctx, pause)
-		pause = min(pause*5/4, wakeEvery) // so a run is late by a quarter more than the second clock
+		sleep(ctx, delay)
+		delay = min(delay*5/4, wakeInterval) // so a run is late by a quarter more than the second clock
 	}
 	return false
 }
 
-// newest returns the last due time after seen, up to now. It looks close to now first, since there may be many.
-func (r *runner) newest(seen, now time.Time) (due time.Time) {
+// newestDue returns the last due time after seen, up to now. It looks close to now first, since there may be many.
+func (r *runner) newestDue(seen, now time.Time) (due time.Time) {
 	for back := time.Second; ; back *= 4 {
 		from := now.Add(-back)
 		last := !from.After(seen) || back > 1e6*time.Hour
@@ -79,60 +79,60 @@ func (r *runner) enqueue(ctx context.Context, due time.Time) bool {
 	if next := r.next(due); !next.IsZero() {
 		gap = next.Sub(due)
 	}
-	window := (gap + disagree).Truncate(time.Hour) + time.Hour // few different ones, since each has a lease
+	window := (gap + dedupMargin).Truncate(time.Hour) + time.Hour // few different ones, since each has a lease
 	_, err := r.queue(recipes.QueueOptions{Window: window}).Enqueue(ctx, task{Slot: due}, recipes.ItemOptions{ID: due.Format(time.RFC3339Nano)})
 	return err == nil
 }
 
-// begin returns the time after which runs are due: the due time of the last run, or now if the schedule is new or its
+// loadCursor returns the time after which runs are due: the due time of the last run, or now if the schedule is new or its
 // times were changed.
-func (r *runner) begin(ctx context.Context) time.Time {
+func (r *runner) loadCursor(ctx context.Context) time.Time {
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
-		if seen, err := r.tryBegin(ctx); err == nil {
+		if seen, err := r.tryLoadCursor(ctx); err == nil {
 			return seen
 		}
 	}
 	return r.now()
 }
 
-var errMeanwhile = errors.New("another process has changed it")
+var errConflict = errors.New("another process has changed it")
 
-func (r *runner) tryBegin(ctx context.Context) (seen time.Time, err error) {
+func (r *runner) tryLoadCursor(ctx context.Context) (seen time.Time, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if err := r.dropOld(ctx); err != nil {
+	if err := r.trimDeadLetters(ctx); err != nil {
 		return seen, err
 	}
 	got, err := r.c.Etcd().Get(ctx, dueKey(r.name))
 	if err != nil {
 		return seen, err
 	}
-	var was dueAfter
+	var old cursor
 	var mod int64
 	if len(got.Kvs) > 0 {
 		mod = got.Kvs[0].ModRevision
-		if json.Unmarshal(got.Kvs[0].Value, &was) == nil && r.next(was.After).Equal(was.Next) {
-			return was.After, nil
+		if json.Unmarshal(got.Kvs[0].Value, &old) == nil && r.next(old.After).Equal(old.Next) {
+			return old.After, nil
 		}
 	}
 	now := r.now()
-	is := dueAfter{Version: 1, After: now, Next: r.next(now)}
+	updated := cursor{Version: 1, After: now, Next: r.next(now)}
 	t, err := r.c.Etcd().Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(dueKey(r.name)), "=", mod)).
-		Then(clientv3.OpPut(dueKey(r.name), encode(is))).Commit()
+		Then(clientv3.OpPut(dueKey(r.name), encode(updated))).Commit()
 	if err == nil && !t.Succeeded {
-		err = errMeanwhile
+		err = errConflict
 	}
 	return now, err
 }
 
-// dropOld deletes the oldest dead letters: runs in which processes died.
-func (r *runner) dropOld(ctx context.Context) error {
+// trimDeadLetters deletes the oldest dead letters: runs in which processes died.
+func (r *runner) trimDeadLetters(ctx context.Context) error {
 	q := r.queue(recipes.QueueOptions{})
-	dead, err := q.DeadLetters(ctx, 2*mostDead)
+	dead, err := q.DeadLetters(ctx, 2*maxDeadLetters)
 	if err != nil {
 		return err
 	}
-	for _, d := range dead[min(len(dead), mostDead):] {
+	for _, d := range dead[min(len(dead), maxDeadLetters):] {
 		if err := q.Drop(ctx, d.ID); err != nil && !errors.Is(err, recipes.ErrNoItem) {
 			return err
 		}
@@ -140,8 +140,8 @@ func (r *runner) dropOld(ctx context.Context) error {
 	return nil
 }
 
-// drained waits until the queue is empty.
-func (r *runner) drained(ctx context.Context) bool {
+// awaitDrained waits until the queue is empty.
+func (r *runner) awaitDrained(ctx context.Context) bool {
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
 		tctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		n, err := r.queue(recipes.QueueOptions{}).Len(tctx)

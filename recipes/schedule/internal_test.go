@@ -14,7 +14,7 @@ func TestFormats(t *testing.T) {
 		{clocksKey("a/b"), "/quorate/v1/sched/a%2Fb/clocks"},
 		{encode(task{Slot: at}), `{"slot":"2026-03-01T03:00:00Z"}`},
 		{encode(task{Slot: at, Triggered: true}), `{"slot":"2026-03-01T03:00:00Z","triggered":true}`},
-		{encode(dueAfter{1, at, at.Add(time.Hour)}), `{"v":1,"after":"2026-03-01T03:00:00Z","next":"2026-03-01T04:00:00Z"}`},
+		{encode(cursor{1, at, at.Add(time.Hour)}), `{"v":1,"after":"2026-03-01T03:00:00Z","next":"2026-03-01T04:00:00Z"}`},
 		{encode(clocks{1, "box1", at, at, ""}), `{"v":1,"by":"box1","slot":"2026-03-01T03:00:00Z","agreed":"2026-03-01T03:00:00Z"}`},
 		{encode(clocks{1, "box1", at, at, "1f"}), `{"v":1,"by":"box1","slot":"2026-03-01T03:00:00Z","agreed":"2026-03-01T03:00:00Z","node":"1f"}`},
 		{encode(lastRun{1, at, false, "box1:7", at, at, "no paper", 0, ""}), `{"v":1,"slot":"2026-03-01T03:00:00Z","by":"box1:7","began":"2026-03-01T03:00:00Z","ended":"2026-03-01T03:00:00Z","error":"no paper"}`},
@@ -28,7 +28,7 @@ func TestFormats(t *testing.T) {
 // All ways in which two machines with the right time and one with any can reach their slots. What
 // was agreed on is never ahead of the right clocks, the wrong one never takes it back, and two
 // right clocks that wait for a slot agree on it.
-func TestReach(t *testing.T) {
+func TestClocksAdvance(t *testing.T) {
 	at := func(hour int) time.Time { return time.Unix(int64(hour)*3600, 0).UTC() }
 	type state struct {
 		c   clocks
@@ -52,18 +52,18 @@ func TestReach(t *testing.T) {
 		s := todo[0]
 		todo = todo[1:]
 		now := at(s.now)
-		if both := s.c.reach(a, now, now).reach(b, now, now).reach(a, now, now); !both.begins(now) {
+		if both := s.c.advance(a, now, now).advance(b, now, now).advance(a, now, now); !both.mayStart(now) {
 			t.Fatalf("at %d: %+v became %+v, and a and b do not agree", s.now, s.c, both)
 		}
 		if s.now < end {
 			add(s, s.c, s.now+1)
 		}
-		add(s, s.c.reach(a, now, now), s.now)
-		add(s, s.c.reach(b, now, now), s.now)
-		add(s, s.c.reach(b, now, time.Time{}), s.now)
+		add(s, s.c.advance(a, now, now), s.now)
+		add(s, s.c.advance(b, now, now), s.now)
+		add(s, s.c.advance(b, now, time.Time{}), s.now)
 		for wrong := range end + 3 {
 			for slot := range wrong + 1 {
-				add(s, s.c.reach(c, at(wrong), at(slot)), s.now)
+				add(s, s.c.advance(c, at(wrong), at(slot)), s.now)
 			}
 		}
 	}

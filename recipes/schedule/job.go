@@ -18,10 +18,10 @@ import (
 func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 	due, triggered := d.Value.Slot, d.Value.Triggered
 	if !triggered {
-		if left, err := r.leftOut(ctx, due); left || err != nil {
+		if skip, err := r.shouldSkip(ctx, due); skip || err != nil {
 			return err
 		}
-		if over, err := r.overtaken(ctx, due); over || err != nil {
+		if skip, err := r.isOvertaken(ctx, due); skip || err != nil {
 			return err
 		}
 	}
@@ -29,21 +29,21 @@ func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 	if err != nil {
 		return err
 	}
-	notes := func() []clientv3.Op {
+	recordOps := func() []clientv3.Op {
 		ops := []clientv3.Op{clientv3.OpPut(lastKey(r.name), encode(last))}
 		if !triggered {
-			ops = append(ops, clientv3.OpPut(dueKey(r.name), encode(dueAfter{Version: 1, After: due, Next: r.next(due)})))
+			ops = append(ops, clientv3.OpPut(dueKey(r.name), encode(cursor{Version: 1, After: due, Next: r.next(due)})))
 		}
 		return ops
 	}
 	if last.Overrun == d.ID { // it exceeded its time limit, and then its process died
 		last.Overrun = ""
-		d.OnAck(notes()...)
+		d.OnAck(recordOps()...)
 		return nil
 	}
 	failures := last.Failures
 	last = lastRun{Version: 1, Slot: due, Triggered: triggered, By: r.c.Owner(), Began: r.now(), Failures: failures}
-	r.tellBegin(ctx, d, last)
+	r.recordStart(ctx, d, last)
 	job := &Job{Slot: due, Attempt: d.Attempt, Triggered: triggered, d: d}
 	exceeded, err := r.callWithLimit(ctx, job, last)
 	if err != nil && ctx.Err() != nil && !r.opt.Once && !exceeded {
@@ -52,9 +52,9 @@ func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 	last.Ended = r.now()
 	last.Failures = 0
 	if err == nil && len(job.ops) > 0 {
-		with := *d
-		with.OnAck(append(notes(), job.ops...)...)
-		err = with.Settle(nil)
+		withOps := *d
+		withOps.OnAck(append(recordOps(), job.ops...)...)
+		err = withOps.Settle(nil)
 		switch lost := errors.Is(err, recipes.ErrLost) || errors.Is(err, recipes.ErrUnknownOutcome); {
 		case lost && r.opt.Once:
 			// The lease may still live on the server. Any other error would give the item back without
@@ -70,11 +70,11 @@ func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 		if exceeded || (ctx.Err() == nil && full == "") { // a shutdown or a full database is not the job's fault
 			last.Failures++
 		}
-		last.Error = shorten(err.Error())
+		last.Error = truncateError(err.Error())
 		r.opt.Logger.Warn("a scheduled job failed", "schedule", r.name, "slot", due, "error", err)
 		r.c.Warn(recipes.Event{Type: "run_failed", Name: r.name, Text: "the run of " + due.Format(time.RFC3339) + " has failed", Fence: d.Fence(), Error: last.Error})
 	}
-	d.OnAck(notes()...)
+	d.OnAck(recordOps()...)
 	return nil
 }
 
@@ -85,8 +85,8 @@ func (r *runner) call(ctx context.Context, job *Job) (err error) {
 	return r.do(ctx, job)
 }
 
-// tellBegin notes for List that a run is under way. The run does not depend on it.
-func (r *runner) tellBegin(ctx context.Context, d *recipes.Delivery[task], last lastRun) (recorded bool) {
+// recordStart notes for List that a run is under way. The run does not depend on it.
+func (r *runner) recordStart(ctx context.Context, d *recipes.Delivery[task], last lastRun) (recorded bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if _, err := r.c.Etcd().Txn(ctx).If(d.Guard()).Then(clientv3.OpPut(lastKey(r.name), encode(last))).Commit(); err != nil {
@@ -96,14 +96,14 @@ func (r *runner) tellBegin(ctx context.Context, d *recipes.Delivery[task], last 
 	return true
 }
 
-// overtaken reports whether a later due time was run already: two processes may put theirs into the queue at the same
+// isOvertaken reports whether a later due time was run already: two processes may put theirs into the queue at the same
 // time. A much later due time is ignored, since wrong clocks caused it. It asks until it has an answer, and returns an
 // error only if ctx ends first.
-func (r *runner) overtaken(ctx context.Context, due time.Time) (bool, error) {
+func (r *runner) isOvertaken(ctx context.Context, due time.Time) (bool, error) {
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
 		if last, err := r.lastDue(ctx); err == nil {
 			by := last.Sub(due)
-			return by > 0 && by <= near, nil
+			return by > 0 && by <= maxClockSkew, nil
 		}
 	}
 	return false, context.Cause(ctx)
@@ -114,61 +114,61 @@ func (r *runner) lastDue(ctx context.Context) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	got, err := r.c.Etcd().Get(ctx, dueKey(r.name))
-	var last dueAfter
+	var last cursor
 	if err != nil || len(got.Kvs) == 0 || json.Unmarshal(got.Kvs[0].Value, &last) != nil {
 		return time.Time{}, err
 	}
 	return last.After, nil
 }
 
-// leftOut reports whether a due time must be skipped: it is too late, or a later one waits in the queue. It asks the
+// shouldSkip reports whether a due time must be skipped: it is too late, or a later one waits in the queue. It asks the
 // queue for that, because a clock may be wrong. If due times come as fast as they are skipped, a later one always
 // waits. So the process runs the due time that was the newest when it began to skip.
 // That choice ends with any run, since the run may have been long.
 //
-// leftOut asks until it has an answer, and returns an error only if ctx ends first.
-func (r *runner) leftOut(ctx context.Context, due time.Time) (bool, error) {
+// shouldSkip asks until it has an answer, and returns an error only if ctx ends first.
+func (r *runner) shouldSkip(ctx context.Context, due time.Time) (bool, error) {
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
 		if r.opt.Late > 0 && r.now().Sub(due) > r.opt.Late {
 			return true, nil
 		}
-		if left, err := r.replaced(ctx, due); err == nil {
-			return left, nil
+		if skip, err := r.isSuperseded(ctx, due); err == nil {
+			return skip, nil
 		}
 	}
 	return false, context.Cause(ctx)
 }
 
-// replaced reports whether a later due time is run in the place of this one.
-func (r *runner) replaced(ctx context.Context, due time.Time) (bool, error) {
+// isSuperseded reports whether a later due time is run in the place of this one.
+func (r *runner) isSuperseded(ctx context.Context, due time.Time) (bool, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	recent := time.Since(r.since) < near // else another process may have run it long ago
-	if !r.instead.IsZero() && (recent || due.Equal(r.instead)) {
-		if due.Before(r.instead) {
+	recent := time.Since(r.skipDecidedAt) < maxClockSkew // else another process may have run it long ago
+	if !r.skipTo.IsZero() && (recent || due.Equal(r.skipTo)) {
+		if due.Before(r.skipTo) {
 			return true, nil
 		}
-		r.instead = time.Time{}
-		if lastRun, err := r.lastRevision(ctx); err != nil || lastRun == r.lastRun {
+		r.skipTo = time.Time{}
+		if lastRun, err := r.lastRevision(ctx); err != nil || lastRun == r.lastRunRev {
 			return false, err
 		}
 	}
 	its, err := r.queue(recipes.QueueOptions{}).Peek(ctx, math.MaxInt)
-	r.since = time.Now()
-	chosenWaits := slices.ContainsFunc(its, func(it recipes.Item[task]) bool { return it.Value.Slot.Equal(r.instead) })
-	if chosenWaits && due.Before(r.instead) { // a new choice each minute might never be reached
+	r.skipDecidedAt = time.Now()
+	chosenWaits := slices.ContainsFunc(its, func(it recipes.Item[task]) bool { return it.Value.Slot.Equal(r.skipTo) })
+	if chosenWaits && due.Before(r.skipTo) { // a new choice each minute might never be reached
 		return true, nil
 	}
-	r.instead = time.Time{}
+	r.skipTo = time.Time{}
 	for _, it := range its {
-		if !it.Value.Triggered && it.Value.Slot.After(due) && it.Value.Slot.After(r.instead) {
-			r.instead = it.Value.Slot
+		if !it.Value.Triggered && it.Value.Slot.After(due) && it.Value.Slot.After(r.skipTo) {
+			r.skipTo = it.Value.Slot
 		}
 	}
-	if r.instead.IsZero() {
+	if r.skipTo.IsZero() {
 		return false, err
 	}
-	r.lastRun, err = r.lastRevision(ctx)
+	r.lastRunRev, err = r.lastRevision(ctx)
 	return true, err
 }
 

@@ -15,11 +15,11 @@ import (
 	"github.com/quorate/quorate/recipes/schedule"
 )
 
-// only is due at set times.
-type only []time.Time
+// fixedTimes is due at set times.
+type fixedTimes []time.Time
 
-func (o only) Next(t time.Time) time.Time {
-	for _, at := range o {
+func (f fixedTimes) Next(t time.Time) time.Time {
+	for _, at := range f {
 		if at.After(t) {
 			return at
 		}
@@ -31,7 +31,7 @@ func (o only) Next(t time.Time) time.Time {
 func TestWhenEnds(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		first := time.Now().Truncate(time.Minute).Add(time.Minute)
-		when := only{first, first.Add(time.Minute)}
+		when := fixedTimes{first, first.Add(time.Minute)}
 		runs, ended := make(chan time.Time, 10), make(chan error, 3)
 		start := func(name string) {
 			p := v.Process(name)
@@ -45,7 +45,7 @@ func TestWhenEnds(t *testing.T) {
 		}
 		start("a")
 		start("b")
-		until(first.Add(70 * time.Second))
+		sleepUntil(first.Add(70 * time.Second))
 		if len(ended) > 0 {
 			t.Error("Run returned while the last run was under way")
 		}
@@ -100,7 +100,7 @@ func TestJob(t *testing.T) {
 			}
 			return string(r.Kvs[0].Value)
 		}
-		until(time.Now().Truncate(time.Minute).Add(90 * time.Second))
+		sleepUntil(time.Now().Truncate(time.Minute).Add(90 * time.Second))
 		if s := last(); !strings.Contains(s, `"error":"no paper"`) {
 			t.Errorf("after an error: %s", s)
 		}
@@ -132,12 +132,12 @@ func TestLate(t *testing.T) {
 		s, seen := &site{t: t, v: v}, 0
 		hour := time.Now().Truncate(time.Hour).Add(time.Hour)
 		s.start("a", schedule.Every(time.Hour), time.Now)
-		until(hour.Add(time.Minute))
+		sleepUntil(hour.Add(time.Minute))
 		s.expect("in time", &seen, hour)
 		s.stop("a")
-		until(hour.Add(90 * time.Minute))
+		sleepUntil(hour.Add(90 * time.Minute))
 		s.start("a", schedule.Every(time.Hour), time.Now, schedule.Options{Late: 20 * time.Minute})
-		until(hour.Add(2*time.Hour + time.Minute))
+		sleepUntil(hour.Add(2*time.Hour + time.Minute))
 		s.expect("half an hour late", &seen, hour.Add(2*time.Hour))
 		s.stop("a")
 	})

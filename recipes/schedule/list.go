@@ -37,7 +37,7 @@ type Info struct {
 
 // List asks the server for all schedules that were ever run, by name.
 func List(ctx context.Context, src recipes.Source) ([]Info, error) {
-	got, err := read(ctx, src.Recipes(), root, clientv3.WithPrefix())
+	got, err := getWithRetry(ctx, src.Recipes(), root, clientv3.WithPrefix())
 	if err != nil {
 		return nil, fmt.Errorf("list the schedules: %w", err)
 	}
@@ -54,7 +54,7 @@ func List(ctx context.Context, src recipes.Source) ([]Info, error) {
 		in := &all[len(all)-1]
 		switch part {
 		case "due":
-			var due dueAfter
+			var due cursor
 			json.Unmarshal(kv.Value, &due) // what cannot be read is not known
 			in.Next = due.Next
 		case "last":
@@ -78,7 +78,7 @@ func List(ctx context.Context, src recipes.Source) ([]Info, error) {
 // disks of a majority. The error wraps ErrNotFound if nobody has ever run that schedule.
 func Trigger(ctx context.Context, src recipes.Source, name string) error {
 	r := &runner{c: src.Recipes(), name: name}
-	got, err := read(ctx, r.c, dueKey(name), clientv3.WithKeysOnly())
+	got, err := getWithRetry(ctx, r.c, dueKey(name), clientv3.WithKeysOnly())
 	if err != nil {
 		return fmt.Errorf("trigger schedule %q: %w", name, err)
 	}

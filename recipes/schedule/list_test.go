@@ -25,7 +25,7 @@ func TestTrigger(t *testing.T) {
 			t.Errorf("before anybody ran it: %v, %v", all, err)
 		}
 		hour := time.Now().Truncate(time.Hour).Add(time.Hour)
-		until(hour.Add(-30 * time.Minute))
+		sleepUntil(hour.Add(-30 * time.Minute))
 		type begun struct {
 			job schedule.Job
 			at  time.Time
@@ -67,11 +67,11 @@ func TestTrigger(t *testing.T) {
 		if in := show(); in.Ended.IsZero() || in.Error != "no paper" || !in.Next.Equal(hour) {
 			t.Errorf("after a triggered run: %+v", in)
 		}
-		until(hour.Add(-2 * time.Second))
+		sleepUntil(hour.Add(-2 * time.Second))
 		trigger()
-		until(hour.Add(time.Second)) // the slot waits
+		sleepUntil(hour.Add(time.Second)) // the slot waits
 		trigger()
-		until(hour.Add(time.Minute))
+		sleepUntil(hour.Add(time.Minute))
 		mu.Lock()
 		runs = slices.Clone(runs)
 		mu.Unlock()

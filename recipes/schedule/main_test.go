@@ -101,10 +101,10 @@ func (s *site) expect(what string, seen *int, want ...time.Time) {
 	}
 }
 
-func until(t time.Time) { time.Sleep(time.Until(t)) }
+func sleepUntil(t time.Time) { time.Sleep(time.Until(t)) }
 
-// ahead is a clock that differs by d.
-func ahead(d time.Duration) func() time.Time {
+// skewedClock is a clock that differs by d.
+func skewedClock(d time.Duration) func() time.Time {
 	return func() time.Time { return time.Now().Add(d) }
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-const mostPruned = 1000 // items that one call of prune looks at
+const maxPruned = 1000 // items that one call of prune looks at
 
 // prune removes the waiting due times but the newest, while the schedule is paused or a run is under way. At other
 // times a process is about to take the oldest, and a slow process would lose each of them to prune.
@@ -16,7 +16,7 @@ func (r *runner) prune(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	q := r.queue(recipes.QueueOptions{})
-	waiting, err := q.Peek(ctx, mostPruned)
+	waiting, err := q.Peek(ctx, maxPruned)
 	waiting = slices.DeleteFunc(waiting, func(it recipes.Item[task]) bool { return it.Value.Triggered })
 	if len(waiting) < 2 {
 		return err

@@ -11,9 +11,9 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// read repeats a read until the server answers, ctx ends, or the client is closed. So the caller
+// getWithRetry repeats a read until the server answers, ctx ends, or the client is closed. So the caller
 // does not see the failure of one member: another member serves it, or its node ends.
-func read(ctx context.Context, c *recipes.Client, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+func getWithRetry(ctx context.Context, c *recipes.Client, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
 	for {
 		got, err := c.Etcd().Get(ctx, key, opts...)
 		if err == nil || ctx.Err() != nil || etcderr.Final(err) {

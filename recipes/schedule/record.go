@@ -15,15 +15,15 @@ func dueKey(name string) string    { return root + url.PathEscape(name) + "/due"
 func lastKey(name string) string   { return root + url.PathEscape(name) + "/last" }
 func clocksKey(name string) string { return root + url.PathEscape(name) + "/clocks" }
 
-// dueAfter says which due time was to follow. If a schedule has another one after the same time, its times were
+// cursor says which due time was to follow. If a schedule has another one after the same time, its times were
 // changed.
-type dueAfter struct {
+type cursor struct {
 	Version int       `json:"v"`
 	After   time.Time `json:"after"` // the due time of the last run, or when the schedule was first seen
 	Next    time.Time `json:"next,omitzero"`
 }
 
-// lastRun is what is known of the run that began last.
+// lastRunRev is what is known of the run that began last.
 type lastRun struct {
 	Version   int       `json:"v"`
 	Slot      time.Time `json:"slot"`
@@ -36,9 +36,9 @@ type lastRun struct {
 	Overrun   string    `json:"overrun,omitempty"`  // ID of its item, while the job runs past its time limit
 }
 
-const mostError = 500 // bytes kept of an error's text
+const maxErrorLen = 500 // bytes kept of an error's text
 
-func shorten(s string) string { return strings.ToValidUTF8(s[:min(len(s), mostError)], "") }
+func truncateError(s string) string { return strings.ToValidUTF8(s[:min(len(s), maxErrorLen)], "") }
 
 func encode(v any) string {
 	b, err := json.Marshal(v)

@@ -30,7 +30,7 @@ func Remove(ctx context.Context, src recipes.Source, name string) error {
 
 func (r *runner) remove(ctx context.Context) error {
 	prefix := strings.TrimSuffix(dueKey(r.name), "due")
-	got, err := read(ctx, r.c, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	got, err := getWithRetry(ctx, r.c, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
 		return err
 	}
@@ -43,11 +43,11 @@ func (r *runner) remove(ctx context.Context) error {
 		return err
 	}
 	if len(info.Consumers) > 0 {
-		var who []string
+		var owners []string
 		for _, c := range info.Consumers[:min(len(info.Consumers), 5)] {
-			who = append(who, c.Owner)
+			owners = append(owners, c.Owner)
 		}
-		return fmt.Errorf("%w by %d processes: %s", ErrRunning, len(info.Consumers), strings.Join(who, ", "))
+		return fmt.Errorf("%w by %d processes: %s", ErrRunning, len(info.Consumers), strings.Join(owners, ", "))
 	}
 	if err := q.Delete(ctx); err != nil {
 		return err

@@ -92,7 +92,7 @@ type task struct {
 	Triggered bool      `json:"triggered,omitempty"`
 }
 
-const mostStarts = 3 // of one due time, by processes that died in its run
+const maxAttempts = 3 // of one due time, by processes that died in its run
 
 // Run calls do for each due time of the schedule of that name, on one of the processes that call Run, until ctx ends or
 // the client is closed. The error says which. It returns nil if when has no more times and the last run is over.
@@ -122,25 +122,25 @@ func Run(ctx context.Context, src recipes.Source, name string, when When, do fun
 	fed := make(chan struct{})
 	go func() {
 		defer close(fed)
-		if r.feed(ctx) && r.drained(ctx) {
-			cancel(errOver)
+		if r.feed(ctx) && r.awaitDrained(ctx) {
+			cancel(errExhausted)
 		}
 	}()
-	starts := mostStarts
+	starts := maxAttempts
 	if r.opt.Once {
 		starts = 1
 	}
 	err = r.queue(recipes.QueueOptions{MaxAttempts: starts, TTL: r.opt.TTL}).Consume(ctx, 1, r.run)
-	over := errors.Is(context.Cause(ctx), errOver)
+	exhausted := errors.Is(context.Cause(ctx), errExhausted)
 	cancel(nil)
 	<-fed
-	if over {
+	if exhausted {
 		return nil
 	}
 	return fmt.Errorf("schedule %q: %w", name, err)
 }
 
-var errOver = errors.New("the schedule has no more times")
+var errExhausted = errors.New("the schedule has no more times")
 
 // A runner is one call of Run.
 type runner struct {
@@ -150,10 +150,10 @@ type runner struct {
 	do   func(context.Context, *Job) error
 	opt  Options
 
-	mu      sync.Mutex
-	instead time.Time // the due time for which earlier ones are left out, or zero
-	since   time.Time // when that was decided
-	lastRun int64     // the revision of the key last at that time
+	mu            sync.Mutex
+	skipTo        time.Time // the due time for which earlier ones are left out, or zero
+	skipDecidedAt time.Time // when that was decided
+	lastRunRev    int64     // the revision of the key last at that time
 }
 
 func newRunner(c *recipes.Client, name string, when When, opts []Options) (*runner, error) {

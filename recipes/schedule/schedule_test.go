@@ -37,7 +37,7 @@ func testSlots(t *testing.T, v *nodetest.VirtualNode, once bool) {
 		return time.Duration(r.IntN(8000)) * time.Millisecond
 	}
 	start := func(name string) {
-		s.start(name, schedule.Every(period), ahead(clockOf[name]), schedule.Options{Once: once, TTL: recipes.MinTTL})
+		s.start(name, schedule.Every(period), skewedClock(clockOf[name]), schedule.Options{Once: once, TTL: recipes.MinTTL})
 	}
 	for name := range clockOf {
 		start(name)
@@ -52,11 +52,11 @@ func testSlots(t *testing.T, v *nodetest.VirtualNode, once bool) {
 	}
 	end := time.Now()
 	s.stop("a", "b", "c")
-	s.judge(began.Add(2*period), end.Add(-3*period), period, once)
+	s.checkGuarantees(began.Add(2*period), end.Add(-3*period), period, once)
 }
 
-// judge holds what is promised of the slots between two times.
-func (s *site) judge(from, to time.Time, period time.Duration, once bool) {
+// checkGuarantees holds what is promised of the slots between two times.
+func (s *site) checkGuarantees(from, to time.Time, period time.Duration, once bool) {
 	begun, ended := map[int64]int{}, map[int64]int{}
 	newest := time.Time{}
 	for _, x := range s.runs {
@@ -94,7 +94,7 @@ func TestFaults(t *testing.T) {
 		s := &site{t: t, v: v, took: func() time.Duration { return time.Second }}
 		v.Faults()
 		for name, d := range clockOf {
-			s.start(name, schedule.Every(period), ahead(d))
+			s.start(name, schedule.Every(period), skewedClock(d))
 		}
 		began := time.Now()
 		time.Sleep(40 * period)
@@ -123,7 +123,7 @@ func TestFaults(t *testing.T) {
 
 // Where answers take longer than from one slot to the next, a later one is always due. Slots are
 // run all the same.
-func TestSlowAnswers(t *testing.T) {
+func TestSlowResponses(t *testing.T) {
 	testenv.Long(t)
 	nodetest.Virtual(t, *seeds, func(t *testing.T, v *nodetest.VirtualNode) {
 		s := &site{t: t, v: v}
@@ -154,7 +154,7 @@ func TestOvertaken(t *testing.T) {
 		s, seen := &site{t: t, v: v}, 0
 		minute := time.Now().Truncate(time.Minute).Add(time.Minute)
 		s.start("a", schedule.Every(30*time.Second), time.Now)
-		until(minute.Add(10 * time.Second))
+		sleepUntil(minute.Add(10 * time.Second))
 		s.expect("at its time", &seen, minute.Add(-30*time.Second), minute)
 		late := struct {
 			Slot time.Time `json:"slot"`
@@ -163,7 +163,7 @@ func TestOvertaken(t *testing.T) {
 		if _, err := q.Enqueue(t.Context(), late, recipes.ItemOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		until(minute.Add(31 * time.Second))
+		sleepUntil(minute.Add(31 * time.Second))
 		s.expect("later", &seen, minute.Add(30*time.Second))
 		s.stop("a")
 	})
@@ -186,19 +186,19 @@ func oneWrongClock(s *site) {
 	for _, name := range []string{"a", "b"} {
 		s.start(name, schedule.Every(period), time.Now)
 	}
-	until(first.Add(10 * time.Minute))
+	sleepUntil(first.Add(10 * time.Minute))
 	s.expect("before", &seen, first)
 	var off atomic.Int64
 	off.Store(int64(15 * time.Minute))
 	s.start("c", schedule.Every(period), func() time.Time { return time.Now().Add(time.Duration(off.Load())) })
 	time.Sleep(30 * time.Second)
 	off.Store(0)
-	until(first.Add(period - time.Second))
+	sleepUntil(first.Add(period - time.Second))
 	s.expect("ahead", &seen)
-	until(first.Add(period + time.Second))
+	sleepUntil(first.Add(period + time.Second))
 	s.expect("at its time", &seen, first.Add(period))
 	off.Store(int64(-8 * time.Hour))
-	until(first.Add(3*period + time.Second))
+	sleepUntil(first.Add(3*period + time.Second))
 	s.expect("behind", &seen, first.Add(2*period), first.Add(3*period))
 	s.stop("a", "b", "c")
 }
@@ -214,10 +214,10 @@ func TestAllClocksWrong(t *testing.T) {
 		for _, name := range []string{"a", "b"} {
 			s.start(name, schedule.Every(time.Hour), func() time.Time { return time.Now().Add(time.Duration(off.Load())) })
 		}
-		until(hour.Add(time.Minute))
+		sleepUntil(hour.Add(time.Minute))
 		s.expect("a year ahead", &seen, hour.Add(365*24*time.Hour))
 		off.Store(0)
-		until(hour.Add(time.Hour + 10*time.Second))
+		sleepUntil(hour.Add(time.Hour + 10*time.Second))
 		s.expect("right again", &seen, hour.Add(time.Hour))
 		s.stop("a", "b")
 	})
@@ -236,20 +236,20 @@ func TestMissed(t *testing.T) {
 			s.start("a", when, time.Now)
 			time.Sleep(time.Minute)
 		}
-		until(at(1, 30))
+		sleepUntil(at(1, 30))
 		restart(schedule.Every(time.Hour))
 		s.expect("new", &seen)
-		until(at(2, 31))
+		sleepUntil(at(2, 31))
 		s.expect("an hour on", &seen, at(2, 0))
 		s.stop("a")
-		until(at(4, 31))
+		sleepUntil(at(4, 31))
 		restart(schedule.Every(time.Hour))
 		s.expect("after an outage", &seen, at(4, 0))
 		restart(schedule.Every(time.Hour))
 		s.expect("started again", &seen)
 		restart(schedule.Every(10 * time.Minute))
 		s.expect("other times", &seen)
-		until(at(4, 41))
+		sleepUntil(at(4, 41))
 		s.expect("other times, later", &seen, at(4, 40))
 		s.stop("a")
 	})
@@ -265,14 +265,14 @@ func TestClockIsSet(t *testing.T) {
 		now := func() time.Time { return time.Now().Add(time.Duration(off.Load())) }
 		hour := time.Now().Truncate(time.Hour).Add(time.Hour)
 		at := func(m int) time.Time { return hour.Add(time.Duration(m) * time.Minute) }
-		until(at(0).Add(time.Second))
+		sleepUntil(at(0).Add(time.Second))
 		s.start("a", schedule.Every(time.Minute), now)
-		until(at(3).Add(time.Second))
+		sleepUntil(at(3).Add(time.Second))
 		s.expect("at first", &seen, at(1), at(2), at(3))
 		off.Store(int64(-2 * time.Minute))
-		until(at(5).Add(time.Second))
+		sleepUntil(at(5).Add(time.Second))
 		s.expect("set back", &seen)
-		until(at(6).Add(time.Second))
+		sleepUntil(at(6).Add(time.Second))
 		s.expect("set back, later", &seen, at(4))
 		off.Store(int64(time.Hour))
 		time.Sleep(15 * time.Second)
@@ -282,7 +282,7 @@ func TestClockIsSet(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		s.expect("a year ahead", &seen, at(6).Add(year))
 		off.Store(0)
-		until(at(8).Add(time.Second))
+		sleepUntil(at(8).Add(time.Second))
 		s.expect("right again", &seen, at(7), at(8))
 		s.stop("a")
 	})
@@ -298,9 +298,9 @@ func TestFailover(t *testing.T) {
 		}
 		slot := time.Now().Truncate(time.Minute).Add(2 * time.Minute)
 		for i := range 9 {
-			until(slot.Add(-2 * time.Second)) // less than the TTL
+			sleepUntil(slot.Add(-2 * time.Second)) // less than the TTL
 			v.Process(names[i%3]).Crash()
-			until(slot.Add(30 * time.Second))
+			sleepUntil(slot.Add(30 * time.Second))
 			s.start(names[i%3], schedule.Every(time.Minute), time.Now)
 			slot = slot.Add(time.Minute)
 		}
@@ -325,11 +325,11 @@ func TestNoMajority(t *testing.T) {
 		for _, name := range []string{"a", "b"} {
 			s.start(name, schedule.Every(time.Hour), time.Now)
 		}
-		until(hour.Add(-time.Second))
+		sleepUntil(hour.Add(-time.Second))
 		v.LoseLeader(time.Minute)
-		until(hour.Add(50 * time.Second))
+		sleepUntil(hour.Add(50 * time.Second))
 		s.expect("no majority", &seen)
-		until(hour.Add(2 * time.Minute))
+		sleepUntil(hour.Add(2 * time.Minute))
 		s.expect("a majority again", &seen, hour)
 		s.stop("a", "b")
 	})
@@ -353,21 +353,21 @@ func TestTwoBuilds(t *testing.T) {
 		s, seen := &site{t: t, v: v}, 0
 		hour := time.Now().Truncate(time.Hour).Add(time.Hour)
 		at := func(m int) time.Time { return hour.Add(time.Duration(m) * time.Minute) }
-		until(hour)
+		sleepUntil(hour)
 		s.start("a", hourly(3), time.Now)
 		s.start("b", hourly(8), time.Now)
-		until(at(3).Add(12 * time.Second))
+		sleepUntil(at(3).Add(12 * time.Second))
 		s.expect("the first build's", &seen, at(3))
-		until(at(8).Add(12 * time.Second))
+		sleepUntil(at(8).Add(12 * time.Second))
 		s.expect("the second build's", &seen, at(8))
-		until(at(64))
+		sleepUntil(at(64))
 		s.expect("an hour later", &seen, at(63))
 		s.stop("a", "b")
 	})
 }
 
 // An older slot is left out also if the process cannot read which slot was run last.
-func TestOvertakenWithoutAnswers(t *testing.T) {
+func TestOvertakenWhileUnreachable(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		hour := time.Now().Truncate(time.Hour).Add(time.Hour)
 		p := v.Process("a")
@@ -385,7 +385,7 @@ func TestOvertakenWithoutAnswers(t *testing.T) {
 				return nil
 			})
 		})
-		until(hour.Add(10 * time.Second))
+		sleepUntil(hour.Add(10 * time.Second))
 		if runs.Load() != 1 {
 			t.Fatalf("%d runs in the first hour", runs.Load())
 		}
