@@ -2,46 +2,46 @@ package lockexec
 
 import "time"
 
-// A situation is everything that decide needs to know.
-type situation struct {
+// A runState is everything that decide needs to know.
+type runState struct {
 	now       time.Time
 	deadline  time.Time     // until when the lock is held if the cluster stops answering
 	grace     time.Duration // between TERM and KILL
 	lost      bool          // the lock is lost already
 	cancelled bool          // the caller wants the command to end
-	termed    time.Time     // when TERM was sent; zero if it was not
+	termSent  time.Time     // when TERM was sent; zero if it was not
 }
 
-// A step is what to do to the whole process group.
-type step int
+// A action is what to do to the whole process group.
+type action int
 
 const (
-	wait step = iota // until the given time, or until something happens
+	wait action = iota // until the given time, or until something happens
 	term
 	kill // again and again, until no process is left
 )
 
-// wakeEvery is how often the deadline is checked while nothing happens, since timers stand still while the machine
+// wakeInterval is how often the deadline is checked while nothing happens, since timers stand still while the machine
 // sleeps.
-const wakeEvery = 500 * time.Millisecond
+const wakeInterval = 500 * time.Millisecond
 
 // decide returns what to do now, and when to decide again. TERM comes a grace before the
 // deadline. KILL comes a grace after TERM, and by the deadline in any case. After TERM the
 // group always ends, even if the lock turns out to be safe.
-func decide(s situation) (step, time.Time) {
+func decide(s runState) (action, time.Time) {
 	end := s.deadline
-	if !s.termed.IsZero() {
-		end = earlier(end, s.termed.Add(s.grace))
+	if !s.termSent.IsZero() {
+		end = earlier(end, s.termSent.Add(s.grace))
 	}
 	switch {
-	case s.termed.IsZero() && (s.lost || s.cancelled || !s.now.Before(s.deadline.Add(-s.grace))):
+	case s.termSent.IsZero() && (s.lost || s.cancelled || !s.now.Before(s.deadline.Add(-s.grace))):
 		return term, s.now
-	case !s.termed.IsZero() && !s.now.Before(end):
-		return kill, s.now.Add(wakeEvery / 10)
-	case !s.termed.IsZero():
-		return wait, earlier(end, s.now.Add(wakeEvery))
+	case !s.termSent.IsZero() && !s.now.Before(end):
+		return kill, s.now.Add(wakeInterval / 10)
+	case !s.termSent.IsZero():
+		return wait, earlier(end, s.now.Add(wakeInterval))
 	}
-	return wait, earlier(s.deadline.Add(-s.grace), s.now.Add(wakeEvery))
+	return wait, earlier(s.deadline.Add(-s.grace), s.now.Add(wakeInterval))
 }
 
 func earlier(a, b time.Time) time.Time {

@@ -12,25 +12,25 @@ func TestDecide(t *testing.T) {
 	const grace = 2 * time.Second
 	for _, tc := range []struct {
 		name string
-		s    situation
-		step step
+		s    runState
+		step action
 		next time.Time
 	}{
-		{"all is well", situation{now: at(0), deadline: at(9)}, wait, at(0.5)},
-		{"doubt is near", situation{now: at(6.8), deadline: at(9)}, wait, at(7)},
-		{"in doubt", situation{now: at(7), deadline: at(9)}, term, at(7)},
-		{"lost with time left", situation{now: at(1), deadline: at(9), lost: true}, term, at(1)},
-		{"lost at once", situation{now: at(1), deadline: at(1), lost: true}, term, at(1)},
-		{"cancelled", situation{now: at(1), deadline: at(9), cancelled: true}, term, at(1)},
-		{"after a pause", situation{now: at(30), deadline: at(9)}, term, at(30)},
-		{"in the grace", situation{now: at(8), deadline: at(9), termed: at(7)}, wait, at(8.5)},
-		{"the grace ends", situation{now: at(8.9), deadline: at(9), termed: at(7)}, wait, at(9)},
-		{"at the deadline", situation{now: at(9), deadline: at(9), termed: at(7)}, kill, at(9.05)},
-		{"TERM came late", situation{now: at(9), deadline: at(9), termed: at(8.9)}, kill, at(9.05)},
-		{"after a pause, termed", situation{now: at(30), deadline: at(9), termed: at(30)}, kill, at(30.05)},
-		{"cancelled, grace over", situation{now: at(3), deadline: at(9), cancelled: true, termed: at(1)}, kill, at(3.05)},
-		{"lost at once, termed", situation{now: at(1), deadline: at(1), lost: true, termed: at(1)}, kill, at(1.05)},
-		{"safe again, TERM stands", situation{now: at(9), deadline: at(15), termed: at(7)}, kill, at(9.05)},
+		{"all is well", runState{now: at(0), deadline: at(9)}, wait, at(0.5)},
+		{"doubt is near", runState{now: at(6.8), deadline: at(9)}, wait, at(7)},
+		{"in doubt", runState{now: at(7), deadline: at(9)}, term, at(7)},
+		{"lost with time left", runState{now: at(1), deadline: at(9), lost: true}, term, at(1)},
+		{"lost at once", runState{now: at(1), deadline: at(1), lost: true}, term, at(1)},
+		{"cancelled", runState{now: at(1), deadline: at(9), cancelled: true}, term, at(1)},
+		{"after a pause", runState{now: at(30), deadline: at(9)}, term, at(30)},
+		{"in the grace", runState{now: at(8), deadline: at(9), termSent: at(7)}, wait, at(8.5)},
+		{"the grace ends", runState{now: at(8.9), deadline: at(9), termSent: at(7)}, wait, at(9)},
+		{"at the deadline", runState{now: at(9), deadline: at(9), termSent: at(7)}, kill, at(9.05)},
+		{"TERM came late", runState{now: at(9), deadline: at(9), termSent: at(8.9)}, kill, at(9.05)},
+		{"after a pause, termed", runState{now: at(30), deadline: at(9), termSent: at(30)}, kill, at(30.05)},
+		{"cancelled, grace over", runState{now: at(3), deadline: at(9), cancelled: true, termSent: at(1)}, kill, at(3.05)},
+		{"lost at once, termed", runState{now: at(1), deadline: at(1), lost: true, termSent: at(1)}, kill, at(1.05)},
+		{"safe again, TERM stands", runState{now: at(9), deadline: at(15), termSent: at(7)}, kill, at(9.05)},
 	} {
 		tc.s.grace = grace
 		step, next := decide(tc.s)
@@ -49,7 +49,7 @@ func TestDecideNeverLate(t *testing.T) {
 			var termed time.Time
 			killed := false
 			for now := base; !now.After(base.Add(4 * time.Second)); {
-				s := situation{now: now, deadline: base.Add(deadline), grace: grace, termed: termed,
+				s := runState{now: now, deadline: base.Add(deadline), grace: grace, termSent: termed,
 					lost: lostAt >= 0 && now.Sub(base) >= lostAt}
 				step, next := decide(s)
 				switch step {

@@ -13,7 +13,7 @@ import (
 )
 
 type fenced struct {
-	*fake
+	*fakeLock
 	fence int64
 }
 
@@ -26,7 +26,7 @@ func TestSharedEnvironment(t *testing.T) {
 	for fence := range int64(2) {
 		cmd := exec.Command("true")
 		cmd.Env = env
-		prepare(cmd, fenced{newFake(time.Minute), fence})
+		addLockEnv(cmd, fenced{newFakeLock(time.Minute), fence})
 		cmds = append(cmds, cmd)
 	}
 	for fence, cmd := range cmds {
@@ -42,7 +42,7 @@ func TestSharedAttributes(t *testing.T) {
 	attr := &syscall.SysProcAttr{Chroot: "/", Pgid: 7}
 	cmd := exec.Command("true")
 	cmd.SysProcAttr = attr
-	ownGroup(cmd)
+	setProcessGroup(cmd)
 	if !reflect.DeepEqual(attr, &syscall.SysProcAttr{Chroot: "/", Pgid: 7}) {
 		t.Errorf("the caller's became %+v", attr)
 	}

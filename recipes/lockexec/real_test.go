@@ -22,22 +22,22 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// deaf lets no renewal through while it is set, as a network that is gone.
-type deaf struct {
+// partitionedLease lets no renewal through while it is set, as a network that is gone.
+type partitionedLease struct {
 	pb.LeaseClient
 	is *atomic.Bool
 }
 
-func (d deaf) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
-	if d.is.Load() {
+func (p partitionedLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
+	if p.is.Load() {
 		return nil, rpctypes.ErrGRPCNotLeader
 	}
-	return d.LeaseClient.LeaseKeepAlive(ctx, o...)
+	return p.LeaseClient.LeaseKeepAlive(ctx, o...)
 }
 
-// held is a lock on a real member and in real time, and vanished gets the moment at
+// acquireRealLock is a lock on a real member and in real time, and vanished gets the moment at
 // which it is free.
-func held(t *testing.T, ttl time.Duration, cut *atomic.Bool) (c *recipes.Client, h *recipes.Held, vanished <-chan time.Time) {
+func acquireRealLock(t *testing.T, ttl time.Duration, cut *atomic.Bool) (c *recipes.Client, h *recipes.Held, vanished <-chan time.Time) {
 	ctx := t.Context()
 	port, release, err := listen.ReservePorts(1)
 	if err != nil {
@@ -54,7 +54,7 @@ func held(t *testing.T, ttl time.Duration, cut *atomic.Bool) (c *recipes.Client,
 	t.Cleanup(func() { m.Stop(context.Background()) })
 	<-m.Ready()
 	c, err = recipes.New(m.NewClient(embed.Seam{
-		Lease: func(l pb.LeaseClient) pb.LeaseClient { return deaf{l, cut} },
+		Lease: func(l pb.LeaseClient) pb.LeaseClient { return partitionedLease{l, cut} },
 	}), recipes.Options{TTL: ttl, CloseEtcd: true})
 	if err != nil {
 		t.Fatal(err)
@@ -78,17 +78,19 @@ func held(t *testing.T, ttl time.Duration, cut *atomic.Bool) (c *recipes.Client,
 	return c, h, at
 }
 
-// hurried is a lock whose clock has jumped ahead, once skip is set.
-type hurried struct {
+// skewedLock is a lock whose clock has jumped ahead, once skip is set.
+type skewedLock struct {
 	*recipes.Held
 	etcd  *clientv3.Client
 	skip  atomic.Int64
 	spare time.Duration // what was left of the lease, in whole seconds, when no process was
 }
 
-func (h *hurried) Deadline() time.Time { return h.Held.Deadline().Add(-time.Duration(h.skip.Load())) }
+func (h *skewedLock) Deadline() time.Time {
+	return h.Held.Deadline().Add(-time.Duration(h.skip.Load()))
+}
 
-func (h *hurried) Busy() (func(), error) {
+func (h *skewedLock) Busy() (func(), error) {
 	done, err := h.Held.Busy()
 	return func() {
 		defer done() // which gives the lock back
@@ -105,13 +107,13 @@ func (h *hurried) Busy() (func(), error) {
 // The whole promise, on a real member and in real time: the holder's renewals
 // stop, and the stubborn command is gone before its lock is anybody else's. Most of the time
 // before the first signal is skipped; the member still counts it.
-func TestGoneBeforeTheLockIsAnothers(t *testing.T) {
+func TestKilledBeforeLeaseExpires(t *testing.T) {
 	t.Parallel()
 	var cut atomic.Bool
-	c, real, _ := held(t, 40*time.Second, &cut) // long, for busy machines
-	h := &hurried{Held: real, etcd: c.Etcd(), spare: -1}
+	c, real, _ := acquireRealLock(t, 40*time.Second, &cut) // long, for busy machines
+	h := &skewedLock{Held: real, etcd: c.Etcd(), spare: -1}
 	const grace = time.Second
-	cmd, notes := self(t, "stubborn")
+	cmd, notes := selfCommand(t, "stubborn")
 	go func() {
 		await(t, notes, "started")
 		cut.Store(true)
@@ -130,10 +132,10 @@ func TestGoneBeforeTheLockIsAnothers(t *testing.T) {
 }
 
 // The same where the client is closed under the command, by a program that ends, say.
-func TestGoneBeforeTheClient(t *testing.T) {
+func TestKilledBeforeClientCloses(t *testing.T) {
 	t.Parallel()
-	c, h, vanished := held(t, 10*time.Second, new(atomic.Bool))
-	cmd, notes := self(t, "stubborn")
+	c, h, vanished := acquireRealLock(t, 10*time.Second, new(atomic.Bool))
+	cmd, notes := selfCommand(t, "stubborn")
 	closed := make(chan time.Time, 1)
 	go func() {
 		await(t, notes, "started")
@@ -158,29 +160,29 @@ func TestGoneBeforeTheClient(t *testing.T) {
 // A lock that was given back, as Run does, protects no second command.
 func TestRunAfterRelease(t *testing.T) {
 	t.Parallel()
-	_, h, _ := held(t, 10*time.Second, new(atomic.Bool))
-	cmd, _ := self(t, "exit 3")
+	_, h, _ := acquireRealLock(t, 10*time.Second, new(atomic.Bool))
+	cmd, _ := selfCommand(t, "exit 3")
 	if exit, err := Run(t.Context(), h, cmd); exit != 3 || err != nil {
 		t.Errorf("exit %d, %v", exit, err)
 	}
-	cmd, _ = self(t, "exit 3")
+	cmd, _ = selfCommand(t, "exit 3")
 	if exit, err := Run(t.Context(), h, cmd); exit != -1 || !errors.Is(err, recipes.ErrReleased) {
 		t.Errorf("without a lock: exit %d, %v", exit, err)
 	}
 }
 
 // The end of one command releases the lock, so no other may run under it meanwhile.
-func TestTwoAtOnce(t *testing.T) {
+func TestConcurrentRunIsRejected(t *testing.T) {
 	t.Parallel()
-	_, h, _ := held(t, 10*time.Second, new(atomic.Bool))
-	first, notes := self(t, "obedient")
-	signals, ended := make(chan os.Signal, 1), make(chan error)
+	_, h, _ := acquireRealLock(t, 10*time.Second, new(atomic.Bool))
+	first, notes := selfCommand(t, "obedient")
+	signals, exited := make(chan os.Signal, 1), make(chan error)
 	go func() {
 		_, err := Run(t.Context(), h, first, Options{Signals: signals})
-		ended <- err
+		exited <- err
 	}()
 	await(t, notes, "started")
-	second, more := self(t, "env")
+	second, more := selfCommand(t, "env")
 	if exit, err := Run(t.Context(), h, second); exit != -1 || err == nil || len(more()) != 0 {
 		t.Errorf("a second command: exit %d, %v, %v", exit, err, more())
 	}
@@ -188,7 +190,7 @@ func TestTwoAtOnce(t *testing.T) {
 		t.Error("the lock was released under the first command")
 	}
 	signals <- syscall.SIGTERM
-	if err := <-ended; err != nil || !errors.Is(context.Cause(h.Context(t.Context())), recipes.ErrReleased) {
+	if err := <-exited; err != nil || !errors.Is(context.Cause(h.Context(t.Context())), recipes.ErrReleased) {
 		t.Errorf("the first command: %v, and the lock: %v", err, context.Cause(h.Context(t.Context())))
 	}
 }

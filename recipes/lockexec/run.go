@@ -41,13 +41,13 @@ type Options struct {
 }
 
 const (
-	releaseTimeout = 5 * time.Second
-	linger         = 5 * time.Second       // how long to wait for pipes that processes outside the group keep open
-	poll           = 20 * time.Millisecond // how often to look for the rest of the group at first, after the command itself has ended
+	releaseTimeout  = 5 * time.Second
+	pipeWaitDelay   = 5 * time.Second       // how long to wait for pipes that processes outside the group keep open
+	minPollInterval = 20 * time.Millisecond // how often to look for the rest of the group at first, after the command itself has ended
 )
 
-// hold is what a command runs under. Its deadline moves on.
-type hold interface {
+// lease is what a command runs under. Its deadline moves on.
+type lease interface {
 	Deadline() time.Time
 	Lost() <-chan struct{}
 	Err() error
@@ -55,7 +55,7 @@ type hold interface {
 
 // lock is the part of *recipes.Held that Run needs.
 type lock interface {
-	hold
+	lease
 	Key() string
 	Fence() int64
 	TTL() time.Duration
@@ -111,19 +111,19 @@ func run(ctx context.Context, h lock, cmd *exec.Cmd, opts ...Options) (exit int,
 	if err := ctx.Err(); err != nil {
 		return -1, fmt.Errorf("run %s: %w", cmd.Path, err)
 	}
-	prepare(cmd, h)
-	if most := h.TTL() / 4; o.Grace <= 0 || o.Grace > most {
-		o.Grace = most
+	addLockEnv(cmd, h)
+	if maxGrace := h.TTL() / 4; o.Grace <= 0 || o.Grace > maxGrace {
+		o.Grace = maxGrace
 	}
-	exit, doubted, err := execute(ctx, h, cmd, o)
-	if doubted { // nobody answers, and the lease ends soon after the deadline
+	exit, unconfirmed, err := execute(ctx, h, cmd, o)
+	if unconfirmed { // nobody answers, and the lease ends soon after the deadline
 		limit = min(limit, max(0, time.Until(h.Deadline()))+h.TTL()/10)
 	}
 	return exit, err
 }
 
 // execute runs cmd under h. doubted says that the run was ended because h was in doubt.
-func execute(ctx context.Context, h hold, cmd *exec.Cmd, o Options) (exit int, doubted bool, err error) {
+func execute(ctx context.Context, h lease, cmd *exec.Cmd, o Options) (exit int, unconfirmed bool, err error) {
 	// The first call of Deadline may wait for the disk. A command that runs already would
 	// outlive its lock meanwhile.
 	deadline := h.Deadline()
@@ -132,17 +132,17 @@ func execute(ctx context.Context, h hold, cmd *exec.Cmd, o Options) (exit int, d
 	}
 	g := group{grace: o.Grace, stopGrace: o.StopGrace, background: o.background, unwatched: o.Unwatched}
 	g.Run, cmd.Env = reexec.NewRun(environment(cmd))
-	ownGroup(cmd)
-	g.dog, err = reexec.Watch(g.Run)
+	setProcessGroup(cmd)
+	g.watchdog, err = reexec.Watch(g.Run)
 	if err != nil && o.Unwatched != nil {
 		g.unwatched = nil
 		o.Unwatched(err)
 	}
 	defer g.reporting.Wait()
-	defer g.dog.Stop()
+	defer g.watchdog.Stop()
 	// This process may be paused as soon as the command runs. The watchdog then finds it by its mark.
-	g.tell(situation{deadline: deadline})
-	ended, err := start(cmd)
+	g.updateWatchdog(runState{deadline: deadline})
+	exited, err := start(cmd)
 	if err != nil {
 		return -1, false, fmt.Errorf("run %s: %w", cmd.Path, err)
 	}
@@ -151,16 +151,16 @@ func execute(ctx context.Context, h hold, cmd *exec.Cmd, o Options) (exit int, d
 	if !cmd.SysProcAttr.Setsid {
 		g.Session, _ = unix.Getsid(0)
 	}
-	waitErr := g.watch(ctx, h, cmd, ended, o.Signals)
-	if g.dog.Stop() { // while this process stood still
-		g.doubted = true
+	waitErr := g.supervise(ctx, h, cmd, exited, o.Signals)
+	if g.watchdog.Stop() { // while this process stood still
+		g.unconfirmed = true
 	}
 	exit = exitCode(cmd.ProcessState)
 	var exitErr *exec.ExitError
 	switch {
 	case h.Err() != nil:
-		return exit, g.doubted, h.Err()
-	case g.doubted: // in time, but by a signal of ours: its exit code says nothing
+		return exit, g.unconfirmed, h.Err()
+	case g.unconfirmed: // in time, but by a signal of ours: its exit code says nothing
 		return exit, true, fmt.Errorf("%s was terminated because its lease could not be confirmed: %w", cmd.Path, recipes.ErrLost)
 	case ctx.Err() != nil && g.cancelled:
 		return exit, false, fmt.Errorf("run %s: %w", cmd.Path, ctx.Err())
@@ -177,12 +177,12 @@ func environment(cmd *exec.Cmd) []string {
 	return cmd.Env
 }
 
-func prepare(cmd *exec.Cmd, h lock) {
+func addLockEnv(cmd *exec.Cmd, h lock) {
 	// Never append to the caller's own array: another command may use the same one.
 	cmd.Env = slices.Concat(environment(cmd), []string{"PEER_LOCK_KEY=" + h.Key(), "PEER_FENCE=" + strconv.FormatInt(h.Fence(), 10)})
 }
 
-func ownGroup(cmd *exec.Cmd) {
+func setProcessGroup(cmd *exec.Cmd) {
 	attr := syscall.SysProcAttr{} // never the caller's own: another command may use the same ones
 	if cmd.SysProcAttr != nil {
 		attr = *cmd.SysProcAttr
@@ -193,7 +193,7 @@ func ownGroup(cmd *exec.Cmd) {
 	dieWithParent(&attr)
 	cmd.SysProcAttr = &attr
 	if cmd.WaitDelay == 0 {
-		cmd.WaitDelay = linger
+		cmd.WaitDelay = pipeWaitDelay
 	}
 }
 
@@ -201,78 +201,78 @@ func ownGroup(cmd *exec.Cmd) {
 // the command (see dieWithParent) when the thread that started it ends, and Go's threads come
 // and go.
 func start(cmd *exec.Cmd) (<-chan error, error) {
-	started, ended := make(chan error, 1), make(chan error, 1)
+	started, exited := make(chan error, 1), make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()
 		started <- err
 		if err == nil {
-			ended <- cmd.Wait()
+			exited <- cmd.Wait()
 		}
 	}()
-	return ended, <-started
+	return exited, <-started
 }
 
 // group is the command and what it starts.
 type group struct {
 	reexec.Run
-	dog        *reexec.Watchdog
-	unwatched  func(error) // Options.Unwatched, until it has been called
-	grace      time.Duration
-	reporting  sync.WaitGroup // the call of unwatched
-	stopGrace  time.Duration  // 0: grace
-	background bool           // what outlives the command is left alone
-	cancelled  bool           // ctx ended before the group did
-	doubted    bool           // the group was ended because its lease was in doubt
+	watchdog    *reexec.Watchdog
+	unwatched   func(error) // Options.Unwatched, until it has been called
+	grace       time.Duration
+	reporting   sync.WaitGroup // the call of unwatched
+	stopGrace   time.Duration  // 0: grace
+	background  bool           // what outlives the command is left alone
+	cancelled   bool           // ctx ended before the group did
+	unconfirmed bool           // the group was ended because its lease was in doubt
 }
 
-// watch does what decide says until no process of the group is left. It returns the result of
+// supervise does what decide says until no process of the group is left. It returns the result of
 // waiting for the command.
-func (g *group) watch(ctx context.Context, h hold, cmd *exec.Cmd, ended <-chan error, signals <-chan os.Signal) (err error) {
-	var termed, killed time.Time
+func (g *group) supervise(ctx context.Context, h lease, cmd *exec.Cmd, exited <-chan error, signals <-chan os.Signal) (err error) {
+	var termSent, killSent time.Time
 	lost := h.Lost()
 	done := ctx.Done()
-	rest := poll
+	pollInterval := minPollInterval
 	for {
-		if ended == nil && g.over(!termed.IsZero()) {
+		if exited == nil && g.isFinished(!termSent.IsZero()) {
 			return err
 		}
-		s := situation{now: time.Now(), deadline: h.Deadline(), grace: g.grace, lost: lost == nil, cancelled: g.cancelled, termed: termed}
-		if !termed.IsZero() && !g.doubted && g.stopGrace > 0 {
+		s := runState{now: time.Now(), deadline: h.Deadline(), grace: g.grace, lost: lost == nil, cancelled: g.cancelled, termSent: termSent}
+		if !termSent.IsZero() && !g.unconfirmed && g.stopGrace > 0 {
 			s.grace = g.stopGrace
 		}
-		what, again := decide(s)
-		switch what {
+		act, wakeAt := decide(s)
+		switch act {
 		case term:
-			termed, g.doubted = s.now, !s.cancelled
+			termSent, g.unconfirmed = s.now, !s.cancelled
 			g.Signal(syscall.SIGTERM)
 			continue
 		case kill:
 			g.Signal(syscall.SIGKILL)
-			if killed.IsZero() {
-				killed = s.now
+			if killSent.IsZero() {
+				killSent = s.now
 			}
-			if s.now.Sub(killed) > time.Second { // it hangs in the kernel, and each look at all processes costs time
-				again = s.now.Add(wakeEvery)
+			if s.now.Sub(killSent) > time.Second { // it hangs in the kernel, and each look at all processes costs time
+				wakeAt = s.now.Add(wakeInterval)
 			}
 		}
-		g.tell(s)
-		nap := min(time.Until(again), g.grace/4) // so the watchdog hears of a new deadline in time
-		if ended == nil {
-			nap = min(nap, rest)
-			rest = min(rest*5/4, wakeEvery)
+		g.updateWatchdog(s)
+		delay := min(time.Until(wakeAt), g.grace/4) // so the watchdog hears of a new deadline in time
+		if exited == nil {
+			delay = min(delay, pollInterval)
+			pollInterval = min(pollInterval*5/4, wakeInterval)
 		}
-		if !termed.IsZero() { // a stopped process cannot end, also one that stopped after TERM
+		if !termSent.IsZero() { // a stopped process cannot end, also one that stopped after TERM
 			g.SignalGroup(syscall.SIGCONT)
-			nap = min(nap, time.Second)
+			delay = min(delay, time.Second)
 		}
-		t := time.NewTimer(nap)
+		t := time.NewTimer(delay)
 		select {
 		case <-t.C:
-		case err = <-ended:
-			ended = nil
-			if s := endedBy(cmd.ProcessState); s == syscall.SIGINT || s == syscall.SIGQUIT { // from a terminal: other groups hear nothing of it
+		case err = <-exited:
+			exited = nil
+			if s := exitSignal(cmd.ProcessState); s == syscall.SIGINT || s == syscall.SIGQUIT { // from a terminal: other groups hear nothing of it
 				g.SignalStrays(s)
 			}
 		case <-lost:
@@ -281,7 +281,7 @@ func (g *group) watch(ctx context.Context, h hold, cmd *exec.Cmd, ended <-chan e
 			done, g.cancelled = nil, true
 		case sig, ok := <-signals:
 			if n, is := sig.(syscall.Signal); ok && is {
-				g.pass(n)
+				g.forwardSignal(n)
 			}
 			if !ok {
 				signals = nil
@@ -291,31 +291,31 @@ func (g *group) watch(ctx context.Context, h hold, cmd *exec.Cmd, ended <-chan e
 	}
 }
 
-// tell gives the watchdog the later steps of decide, in case this process is paused. Its TERM comes
+// updateWatchdog gives the watchdog the later steps of decide, in case this process is paused. Its TERM comes
 // half a grace after ours, so that the command does not get two.
-func (g *group) tell(s situation) {
+func (g *group) updateWatchdog(s runState) {
 	var term time.Time
-	if s.termed.IsZero() {
+	if s.termSent.IsZero() {
 		term = s.deadline.Add(-g.grace / 2)
 	}
-	if err := g.dog.Tell(g.Group, term, s.deadline); err != nil {
-		g.report(err)
+	if err := g.watchdog.Tell(g.Group, term, s.deadline); err != nil {
+		g.reportUnwatched(err)
 	}
 }
 
-// report tells the caller once that there is no watchdog. The caller's function may block, as a write to a full
+// reportUnwatched tells the caller once that there is no watchdog. The caller's function may block, as a write to a full
 // pipe does. So it runs apart from the loop that ends the command in time.
-func (g *group) report(err error) {
+func (g *group) reportUnwatched(err error) {
 	if unwatched := g.unwatched; unwatched != nil {
 		g.unwatched = nil
 		g.reporting.Go(func() { unwatched(err) })
 	}
 }
 
-// pass forwards a signal from the caller. A signal that ends the command also goes to its other
+// forwardSignal forwards a signal from the caller. A signal that ends the command also goes to its other
 // processes. The command gets it first: a shell whose step ends before it hears of the signal
 // begins the next step.
-func (g *group) pass(s syscall.Signal) {
+func (g *group) forwardSignal(s syscall.Signal) {
 	g.SignalGroup(s)
 	switch s {
 	case syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT:
@@ -323,9 +323,9 @@ func (g *group) pass(s syscall.Signal) {
 	}
 }
 
-// over reports whether the run is over, after the end of the command itself. What has a session of its
+// isFinished reports whether the run is over, after the end of the command itself. What has a session of its
 // own may go on then, as a daemon does. But if the run had to be ended, all of it has to.
-func (g *group) over(forced bool) bool {
+func (g *group) isFinished(forced bool) bool {
 	if forced {
 		return g.Over()
 	}
@@ -336,14 +336,14 @@ func exitCode(st *os.ProcessState) int {
 	if st == nil {
 		return -1
 	}
-	if s := endedBy(st); s != 0 {
+	if s := exitSignal(st); s != 0 {
 		return 128 + int(s)
 	}
 	return st.ExitCode()
 }
 
-// endedBy returns the signal that ended the process, or 0.
-func endedBy(st *os.ProcessState) syscall.Signal {
+// exitSignal returns the signal that ended the process, or 0.
+func exitSignal(st *os.ProcessState) syscall.Signal {
 	if ws, ok := st.Sys().(syscall.WaitStatus); ok && ws.Signaled() {
 		return ws.Signal()
 	}

@@ -72,8 +72,8 @@ func child(how string) int {
 	return code
 }
 
-// fake is a lock whose deadline does what the test wants.
-type fake struct {
+// fakeLock is a lock whose deadline does what the test wants.
+type fakeLock struct {
 	mu       sync.Mutex
 	ttl      time.Duration
 	deadline time.Time
@@ -84,26 +84,26 @@ type fake struct {
 	pid      func() int
 }
 
-func newFake(ttl time.Duration) *fake {
-	return &fake{ttl: ttl, deadline: time.Now().Add(time.Hour), lost: make(chan struct{})}
+func newFakeLock(ttl time.Duration) *fakeLock {
+	return &fakeLock{ttl: ttl, deadline: time.Now().Add(time.Hour), lost: make(chan struct{})}
 }
 
-func (f *fake) Key() string           { return "/quorate/v1/lock/x/1.1" }
-func (f *fake) Fence() int64          { return 42 }
-func (f *fake) TTL() time.Duration    { return f.ttl }
-func (f *fake) Lost() <-chan struct{} { return f.lost }
-func (f *fake) Busy() (func(), error) { return func() {}, nil }
-func (f *fake) Deadline() time.Time {
+func (f *fakeLock) Key() string           { return "/quorate/v1/lock/x/1.1" }
+func (f *fakeLock) Fence() int64          { return 42 }
+func (f *fakeLock) TTL() time.Duration    { return f.ttl }
+func (f *fakeLock) Lost() <-chan struct{} { return f.lost }
+func (f *fakeLock) Busy() (func(), error) { return func() {}, nil }
+func (f *fakeLock) Deadline() time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.deadline
 }
-func (f *fake) Err() error {
+func (f *fakeLock) Err() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.err
 }
-func (f *fake) Release(context.Context) error {
+func (f *fakeLock) Release(context.Context) error {
 	f.released = time.Now()
 	if f.pid != nil {
 		run := reexec.Run{Group: f.pid()}
@@ -111,15 +111,15 @@ func (f *fake) Release(context.Context) error {
 	}
 	return f.Err()
 }
-func (f *fake) lose(deadline time.Time) {
+func (f *fakeLock) lose(deadline time.Time) {
 	f.mu.Lock()
 	f.deadline, f.err = deadline, recipes.ErrLost
 	f.mu.Unlock()
 	close(f.lost)
 }
 
-// self is the test binary as a command; notes reads what it noted.
-func self(t *testing.T, how string) (*exec.Cmd, func() map[string]time.Time) {
+// selfCommand is the test binary as a command; notes reads what it noted.
+func selfCommand(t *testing.T, how string) (*exec.Cmd, func() map[string]time.Time) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "notes")
 	cmd := exec.Command(os.Args[0])
@@ -149,8 +149,8 @@ func await(t *testing.T, notes func() map[string]time.Time, what string) {
 
 func TestExitCodes(t *testing.T) {
 	for how, want := range map[string]int{"exit 0": 0, "exit 5": 5, "exit 200": 200} {
-		cmd, _ := self(t, how)
-		f := newFake(10 * time.Second)
+		cmd, _ := selfCommand(t, how)
+		f := newFakeLock(10 * time.Second)
 		if got, err := run(t.Context(), f, cmd); got != want || err != nil {
 			t.Errorf("%s: exit %d, %v", how, got, err)
 		}
@@ -158,22 +158,22 @@ func TestExitCodes(t *testing.T) {
 			t.Errorf("%s: not released", how)
 		}
 	}
-	f := newFake(10 * time.Second)
+	f := newFakeLock(10 * time.Second)
 	got, err := run(t.Context(), f, exec.Command("/nowhere/at/all"))
 	if got != -1 || !errors.Is(err, os.ErrNotExist) || f.released.IsZero() {
 		t.Errorf("no such command: exit %d, %v, released %v", got, err, f.released)
 	}
-	f = newFake(10 * time.Second)
+	f = newFakeLock(10 * time.Second)
 	f.lose(time.Now())
-	cmd, notes := self(t, "env")
+	cmd, notes := selfCommand(t, "env")
 	if got, err := run(t.Context(), f, cmd); got != -1 || !errors.Is(err, recipes.ErrLost) || len(notes()) != 0 {
 		t.Errorf("lost before the start: exit %d, %v, %v", got, err, notes())
 	}
 }
 
 func TestEnvironment(t *testing.T) {
-	cmd, notes := self(t, "env")
-	if got, err := run(t.Context(), newFake(10*time.Second), cmd); got != 0 || err != nil {
+	cmd, notes := selfCommand(t, "env")
+	if got, err := run(t.Context(), newFakeLock(10*time.Second), cmd); got != 0 || err != nil {
 		t.Fatal(got, err)
 	}
 	if _, ok := notes()["/quorate/v1/lock/x/1.1=42"]; !ok {
@@ -183,14 +183,14 @@ func TestEnvironment(t *testing.T) {
 
 // A lock in doubt: TERM a grace before the deadline, KILL by the deadline, and
 // the release after the last process of the group, the children's included.
-func TestInDoubt(t *testing.T) {
+func TestUnconfirmedLock(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"stubborn", "grandchild"} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
 			const ttl, grace = 40 * time.Second, 10 * time.Second // long, for busy machines
-			cmd, notes := self(t, how)
-			f := newFake(ttl)
+			cmd, notes := selfCommand(t, how)
+			f := newFakeLock(ttl)
 			f.pid = func() int { return cmd.Process.Pid }
 			var deadline, passed time.Time // passed is when the deadline was over: the clock jumps
 			go func() {
@@ -230,8 +230,8 @@ func TestInDoubt(t *testing.T) {
 
 // Lost fires at once: no time is left, and none is taken.
 func TestLostAtOnce(t *testing.T) {
-	cmd, notes := self(t, "stubborn")
-	f := newFake(time.Minute)
+	cmd, notes := selfCommand(t, "stubborn")
+	f := newFakeLock(time.Minute)
 	lostAt := make(chan time.Time, 1)
 	go func() {
 		await(t, notes, "started")
@@ -256,8 +256,8 @@ func TestCancelled(t *testing.T) {
 	}{{"obedient", time.Minute, 7}, {"stubborn", 3 * time.Second, 137}, {"stopped", time.Minute, 9}} {
 		t.Run(tc.how, func(t *testing.T) {
 			t.Parallel()
-			cmd, notes := self(t, tc.how)
-			f := newFake(4 * time.Minute)
+			cmd, notes := selfCommand(t, tc.how)
+			f := newFakeLock(4 * time.Minute)
 			ctx, cancel := context.WithCancel(t.Context())
 			go func() { await(t, notes, "started"); cancel() }()
 			exit, err := run(ctx, f, cmd, Options{Grace: tc.grace})
@@ -273,10 +273,10 @@ func TestCancelled(t *testing.T) {
 
 // A command that obeys TERM ends before the lock is lost, and it is told apart
 // from one that ended by itself.
-func TestObedientInDoubt(t *testing.T) {
+func TestUnconfirmedLockGracefulExit(t *testing.T) {
 	t.Parallel()
-	cmd, notes := self(t, "obedient")
-	f := newFake(4 * time.Minute)
+	cmd, notes := selfCommand(t, "obedient")
+	f := newFakeLock(4 * time.Minute)
 	go func() {
 		await(t, notes, "started")
 		f.mu.Lock()
@@ -289,11 +289,11 @@ func TestObedientInDoubt(t *testing.T) {
 	}
 }
 
-func TestSignalsArePassedOn(t *testing.T) {
-	cmd, notes := self(t, "obedient")
+func TestSignalsAreForwarded(t *testing.T) {
+	cmd, notes := selfCommand(t, "obedient")
 	signals := make(chan os.Signal, 1)
 	go func() { await(t, notes, "started"); signals <- syscall.SIGUSR1; close(signals) }()
-	exit, err := run(t.Context(), newFake(40*time.Second), cmd, Options{Signals: signals})
+	exit, err := run(t.Context(), newFakeLock(40*time.Second), cmd, Options{Signals: signals})
 	if exit != 7 || err != nil {
 		t.Errorf("exit %d, %v", exit, err)
 	}
@@ -302,9 +302,9 @@ func TestSignalsArePassedOn(t *testing.T) {
 // A disk that does not answer keeps the lock from saying until when it lasts: the
 // command could outlive it, so it is not started.
 func TestNoDeadline(t *testing.T) {
-	f := newFake(10 * time.Second)
+	f := newFakeLock(10 * time.Second)
 	f.deadline = time.Now()
-	cmd, notes := self(t, "env")
+	cmd, notes := selfCommand(t, "env")
 	if got, err := run(t.Context(), f, cmd); got != -1 || !errors.Is(err, recipes.ErrLost) || len(notes()) != 0 {
 		t.Errorf("without a deadline: exit %d, %v, %v", got, err, notes())
 	}

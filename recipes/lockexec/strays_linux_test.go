@@ -42,7 +42,7 @@ func TestStrays(t *testing.T) {
 				}
 			}()
 			began := time.Now()
-			exit, err := run(t.Context(), newFake(10*time.Second), cmd, Options{Signals: signals})
+			exit, err := run(t.Context(), newFakeLock(10*time.Second), cmd, Options{Signals: signals})
 			if text, err := os.ReadFile(begun); err == nil {
 				if daemon, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil && syscall.Kill(daemon, syscall.SIGKILL) != nil {
 					t.Error("the daemon was ended")

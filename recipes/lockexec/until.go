@@ -33,19 +33,19 @@ func RunUntil(ctx context.Context, deadline func() time.Time, cmd *exec.Cmd, opt
 		never := time.Now().Add(100 * 365 * 24 * time.Hour)
 		deadline = func() time.Time { return never }
 		if o.Grace <= 0 {
-			o.Grace = linger
+			o.Grace = pipeWaitDelay
 		}
 	}
 	if o.Grace <= 0 {
 		o.Grace = max(time.Until(deadline())/4, time.Millisecond)
 	}
-	exit, _, err = execute(ctx, until(deadline), cmd, o)
+	exit, _, err = execute(ctx, deadlineFunc(deadline), cmd, o)
 	return exit, err
 }
 
-// until is a hold that is known by its deadline alone.
-type until func() time.Time
+// deadlineFunc is a hold that is known by its deadline alone.
+type deadlineFunc func() time.Time
 
-func (u until) Deadline() time.Time { return u() }
-func (until) Lost() <-chan struct{} { return make(chan struct{}) }
-func (until) Err() error            { return nil }
+func (f deadlineFunc) Deadline() time.Time { return f() }
+func (deadlineFunc) Lost() <-chan struct{} { return make(chan struct{}) }
+func (deadlineFunc) Err() error            { return nil }

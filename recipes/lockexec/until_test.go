@@ -17,7 +17,7 @@ import (
 // itself.
 func TestRunUntil(t *testing.T) {
 	t.Parallel()
-	cmd, notes := self(t, "obedient")
+	cmd, notes := selfCommand(t, "obedient")
 	var deadline atomic.Pointer[time.Time]
 	set := func(d time.Duration) { at := time.Now().Add(d); deadline.Store(&at) }
 	set(time.Hour)
@@ -29,7 +29,7 @@ func TestRunUntil(t *testing.T) {
 	if _, ok := notes()["terminated"]; !ok {
 		t.Errorf("it got no TERM: %v", notes())
 	}
-	late, more := self(t, "env")
+	late, more := selfCommand(t, "env")
 	past := time.Now()
 	if exit, err := RunUntil(t.Context(), func() time.Time { return past }, late); exit != -1 || !errors.Is(err, recipes.ErrLost) || len(more()) != 0 {
 		t.Errorf("after the deadline: exit %d, %v, %v", exit, err, more())
