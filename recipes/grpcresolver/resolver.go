@@ -54,30 +54,30 @@ func (builder) Scheme() string { return Scheme }
 // Build is called by gRPC when a connection is first used.
 func (b builder) Build(target resolver.Target, cc resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
 	ctx, cancel := context.WithCancel(context.Background())
-	f := &follower{cancel: cancel, done: make(chan struct{})}
+	w := &watcher{cancel: cancel, done: make(chan struct{})}
 	service := b.source.Recipes().Service(target.Endpoint(), b.opt)
 	go func() {
-		defer close(f.done)
-		f.follow(ctx, cc, service, b.opt.Zone)
+		defer close(w.done)
+		w.watch(ctx, cc, service, b.opt.Zone)
 	}()
-	return f, nil
+	return w, nil
 }
 
-// A follower keeps one gRPC connection up to date.
-type follower struct {
+// A watcher keeps one gRPC connection up to date.
+type watcher struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 }
 
 // ResolveNow does nothing, since changes are reported at once.
-func (*follower) ResolveNow(resolver.ResolveNowOptions) {}
+func (*watcher) ResolveNow(resolver.ResolveNowOptions) {}
 
-func (f *follower) Close() {
-	f.cancel()
-	<-f.done
+func (w *watcher) Close() {
+	w.cancel()
+	<-w.done
 }
 
-func (*follower) follow(ctx context.Context, cc resolver.ClientConn, s *recipes.Service, zone string) {
+func (*watcher) watch(ctx context.Context, cc resolver.ClientConn, s *recipes.Service, zone string) {
 	for all, fresh := range s.Watch(ctx) {
 		if len(all) == 0 && fresh.Err != nil {
 			cc.ReportError(fresh.Err) // no instance was ever known
@@ -85,31 +85,31 @@ func (*follower) follow(ctx context.Context, cc resolver.ClientConn, s *recipes.
 		}
 		// gRPC returns an error if it cannot use the list, for example an empty one. The list is
 		// still correct.
-		_ = cc.UpdateState(state(serving(all, zone)))
+		_ = cc.UpdateState(resolverState(selectInstances(all, zone)))
 	}
 }
 
-// serving returns the instances to connect to: those in the zone while any of them serves, else
+// selectInstances returns the instances to connect to: those in the zone while any of them serves, else
 // all.
-func serving(all []recipes.Instance, zone string) []recipes.Instance {
+func selectInstances(all []recipes.Instance, zone string) []recipes.Instance {
 	all = slices.DeleteFunc(all, func(in recipes.Instance) bool { return !in.Serves() })
-	near := slices.DeleteFunc(slices.Clone(all), func(in recipes.Instance) bool { return in.Zone != zone })
-	if zone != "" && len(near) > 0 {
-		return near
+	local := slices.DeleteFunc(slices.Clone(all), func(in recipes.Instance) bool { return in.Zone != zone })
+	if zone != "" && len(local) > 0 {
+		return local
 	}
 	return all
 }
 
-func state(instances []recipes.Instance) resolver.State {
+func resolverState(instances []recipes.Instance) resolver.State {
 	s := resolver.State{Addresses: []resolver.Address{}, Endpoints: []resolver.Endpoint{}}
 	for _, in := range instances {
-		about := attributes.New(instanceKey{}, instance{in})
+		attrs := attributes.New(instanceKey{}, instance{in})
 		a := resolver.Address{Addr: in.Addr}
 		// Data for balancers are not part of the address: a new weight must not cost the
 		// connection.
-		s.Endpoints = append(s.Endpoints, resolver.Endpoint{Addresses: []resolver.Address{a}, Attributes: about})
+		s.Endpoints = append(s.Endpoints, resolver.Endpoint{Addresses: []resolver.Address{a}, Attributes: attrs})
 		//lint:ignore SA1019 balancers that know no endpoints, as those of package base, read it there
-		a.BalancerAttributes = about
+		a.BalancerAttributes = attrs
 		s.Addresses = append(s.Addresses, a)
 	}
 	return s

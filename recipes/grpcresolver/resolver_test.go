@@ -77,9 +77,9 @@ func dial(t *testing.T, target, policy string, b resolver.Builder) *grpc.ClientC
 	return conn
 }
 
-// ask returns who answered, or the error: a call that a dying replica had got is
+// callReplica returns who answered, or the error: a call that a dying replica had got is
 // lost, and gRPC does not know whether it may be repeated.
-func ask(t *testing.T, conn *grpc.ClientConn) string {
+func callReplica(t *testing.T, conn *grpc.ClientConn) string {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var who wrapperspb.StringValue
@@ -89,13 +89,13 @@ func ask(t *testing.T, conn *grpc.ClientConn) string {
 	return who.Value
 }
 
-// until asks until the last ten answers came from these, and all of them.
-func until(t *testing.T, conn *grpc.ClientConn, ids ...string) {
+// awaitReplicas asks until the last ten answers came from these, and all of them.
+func awaitReplicas(t *testing.T, conn *grpc.ClientConn, ids ...string) {
 	t.Helper()
 	for began := time.Now(); ; {
 		got := map[string]bool{}
 		for range 10 {
-			got[ask(t, conn)] = true
+			got[callReplica(t, conn)] = true
 		}
 		all := len(got) == len(ids)
 		for _, id := range ids {
@@ -126,17 +126,17 @@ func TestReplicas(t *testing.T) {
 	register(t, n.Recipes(), recipes.Instance{ID: "a", Addr: a.addr})
 	rb := register(t, n.Recipes(), recipes.Instance{ID: "b", Addr: b.addr})
 	conn := dial(t, "peer:///who", "round_robin", grpcresolver.New(n))
-	until(t, conn, "a", "b")
+	awaitReplicas(t, conn, "a", "b")
 	register(t, n.Recipes(), recipes.Instance{ID: "c", Addr: c.addr})
-	until(t, conn, "a", "b", "c")
+	awaitReplicas(t, conn, "a", "b", "c")
 	rb.SetServing(false)
-	until(t, conn, "a", "c")
+	awaitReplicas(t, conn, "a", "c")
 	rb.SetServing(true)
-	until(t, conn, "a", "b", "c")
+	awaitReplicas(t, conn, "a", "b", "c")
 	c.s.Stop() // killed: still registered, and nobody there
-	until(t, conn, "a", "b")
+	awaitReplicas(t, conn, "a", "b")
 	start(t, "c", c.addr)
-	until(t, conn, "a", "b", "c")
+	awaitReplicas(t, conn, "a", "b", "c")
 }
 
 // With the cluster gone, calls go to those who were known last.
@@ -148,11 +148,11 @@ func TestClusterGone(t *testing.T) {
 		}
 	}
 	conn := dial(t, "peer:///who", "round_robin", grpcresolver.New(n))
-	until(t, conn, "a", "b")
+	awaitReplicas(t, conn, "a", "b")
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
-	until(t, conn, "a", "b")
+	awaitReplicas(t, conn, "a", "b")
 }
 
 func TestZone(t *testing.T) {
@@ -161,9 +161,9 @@ func TestZone(t *testing.T) {
 	ra := register(t, n.Recipes(), recipes.Instance{ID: "a", Addr: a.addr, Zone: "here"})
 	register(t, n.Recipes(), recipes.Instance{ID: "b", Addr: b.addr, Zone: "there"})
 	conn := dial(t, "peer:///who", "round_robin", grpcresolver.New(n, recipes.ServiceOptions{Zone: "here"}))
-	until(t, conn, "a")
+	awaitReplicas(t, conn, "a")
 	ra.SetServing(false)
-	until(t, conn, "b")
+	awaitReplicas(t, conn, "b")
 }
 
 // A client that is built as the documentation shows goes to the instances directly,
@@ -199,7 +199,7 @@ func TestInstanceOf(t *testing.T) {
 	register(t, n.Recipes(), recipes.Instance{ID: "a", Addr: a.addr, Weight: 3})
 	register(t, n.Recipes(), recipes.Instance{ID: "b", Addr: b.addr, Weight: 5})
 	conn := dial(t, "peer:///who", "heaviest", grpcresolver.New(n))
-	until(t, conn, "b")
+	awaitReplicas(t, conn, "b")
 }
 
 // heaviest picks the instance of the greatest weight.
@@ -226,7 +226,7 @@ func (p picked) Pick(balancer.PickInfo) (balancer.PickResult, error) {
 }
 
 // Nobody registered, and nobody to ask, are errors a person understands.
-func TestNobody(t *testing.T) {
+func TestNoInstances(t *testing.T) {
 	n := nodetest.New(t)
 	for _, target := range []string{"peer:///nobody", "peer:///"} {
 		conn := dial(t, target, "round_robin", grpcresolver.New(n))
@@ -244,7 +244,7 @@ func TestNoAddr(t *testing.T) {
 	register(t, c, recipes.Instance{ID: "agent", Addr: recipes.NoAddr})
 	register(t, c, recipes.Instance{ID: "a", Addr: "10.0.0.1:1"})
 	got := make(chan resolver.State, 1)
-	r, err := grpcresolver.New(c).Build(resolver.Target{URL: url.URL{Scheme: grpcresolver.Scheme, Path: "/who"}}, told{states: got}, resolver.BuildOptions{})
+	r, err := grpcresolver.New(c).Build(resolver.Target{URL: url.URL{Scheme: grpcresolver.Scheme, Path: "/who"}}, recordingConn{states: got}, resolver.BuildOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -254,13 +254,13 @@ func TestNoAddr(t *testing.T) {
 	}
 }
 
-// told is a connection of gRPC that keeps the first state.
-type told struct {
+// recordingConn is a connection of gRPC that keeps the first state.
+type recordingConn struct {
 	resolver.ClientConn
 	states chan resolver.State
 }
 
-func (c told) UpdateState(s resolver.State) error {
+func (c recordingConn) UpdateState(s resolver.State) error {
 	select {
 	case c.states <- s:
 	default:
