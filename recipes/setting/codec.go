@@ -14,11 +14,11 @@ import (
 	"github.com/quorate/quorate/internal/values"
 )
 
-const maxValueSize = 700 << 10 // bytes of a value: two of them share a transaction
+const maxValueSize = 700 << 10 // bytes; the old and the new value share a transaction
 
 type header = settingform.Head
 
-// decodeVersion returns the version in a key. The error wraps ErrRefused if it is not good.
+// decodeVersion decodes a stored version. The error wraps ErrRefused if it is invalid.
 func (s *Setting[T]) decodeVersion(b []byte) (Version[T], error) {
 	h, body, err := settingform.Decode(b)
 	v := Version[T]{Value: s.codec.def, Number: h.Version, As: h.As, Deleted: h.Deleted, At: h.At, By: h.By}
@@ -53,7 +53,7 @@ func newCodec[T any](def T) codec[T] {
 	}
 	marshal := values.Marshal
 	if _, custom := any(&def).(json.Unmarshaler); custom {
-		marshal = json.Marshal // the members of a custom form must not be merged into a value that is stored without it
+		marshal = json.Marshal // the fields of a custom encoding must not be merged into a value that is stored without it
 	}
 	if b, err := marshal(def); err == nil && t.Kind() == reflect.Struct {
 		f.fields = fieldsOf(b)
@@ -61,7 +61,7 @@ func newCodec[T any](def T) codec[T] {
 	return f
 }
 
-// fieldsOf returns the fields of a JSON object; nil if b is none.
+// fieldsOf returns the fields of b, or nil if b is not a JSON object.
 func fieldsOf(b []byte) (m map[string]json.RawMessage) {
 	if json.Unmarshal(b, &m) != nil {
 		return nil
@@ -69,7 +69,7 @@ func fieldsOf(b []byte) (m map[string]json.RawMessage) {
 	return m
 }
 
-// hasField reports whether m has a field that JSON takes for name.
+// hasField reports whether m has the field, ignoring case as encoding/json does.
 func hasField(m map[string]json.RawMessage, name string) bool {
 	if _, ok := m[name]; ok {
 		return true
@@ -122,7 +122,7 @@ func validate[T any](v *T) error {
 	return nil
 }
 
-// encode returns v as JSON that reads back as v.
+// encode returns v as JSON, and checks that it round-trips.
 func (c codec[T]) encode(v T) ([]byte, error) {
 	b, err := values.Marshal(v)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// History returns the versions that are kept, the newest first: the present one, and up to 20
-// before. Invalid versions are left out.
+// History returns the retained versions, newest first: the current one, and up to 20 earlier ones. Invalid versions
+// are omitted.
 func (s *Setting[T]) History(ctx context.Context) ([]Version[T], error) {
 	kvs, err := s.fetchHistory(ctx)
 	if err != nil {

@@ -25,8 +25,7 @@ type Info struct {
 	// Secret says that the setting is marked as secret: do not show Value to people who have not asked for it.
 	Secret bool `json:"secret,omitempty"`
 
-	// Stale says that no majority has confirmed it, so there may be a newer version. Get and List never
-	// set it.
+	// Stale says that no quorum has confirmed this version, so there may be a newer one. Get and List never set it.
 	Stale bool `json:"stale,omitempty"`
 
 	// RefusedBy lists the live processes that refuse this version, and keep an earlier one. A process
@@ -41,7 +40,7 @@ type Refusal struct {
 	Why   string `json:"why"`
 }
 
-// fetchRefusals asks the cluster who refuses that very write.
+// fetchRefusals returns the processes that refuse the write v.
 func (s *Setting[T]) fetchRefusals(ctx context.Context, v versionID) (all []Refusal, err error) {
 	refusers, err := s.c.Service(settingform.Refusers).Info(ctx)
 	for _, in := range refusers.All {
@@ -53,14 +52,14 @@ func (s *Setting[T]) fetchRefusals(ctx context.Context, v versionID) (all []Refu
 	return all, err
 }
 
-// infoOf reads a key below currentRoot. It returns false unless that has a valid present version.
+// infoOf decodes a key below currentRoot. It returns false unless the key holds a valid current version.
 func infoOf(key string, value []byte) (Info, bool) {
 	name, ok := nameOf(key)
 	v, err := (&Setting[json.RawMessage]{name: name}).decodeVersion(value)
 	return Info{Name: name, Version: v}, ok && err == nil
 }
 
-// Get asks the cluster for one setting, whatever its type. Its Number is 0 if it was never set.
+// Get reads one setting from the cluster, whatever its type. Its Number is 0 if it was never set.
 func Get(ctx context.Context, src recipes.Source, name string) (Info, error) {
 	s := New[json.RawMessage](src, name, nil)
 	info := Info{Name: name}
@@ -88,7 +87,7 @@ func Get(ctx context.Context, src recipes.Source, name string) (Info, error) {
 	return info, err
 }
 
-// List asks the cluster for all settings whose names begin with prefix, by name; "" for all.
+// List reads the settings whose names begin with prefix from the cluster, sorted by name. An empty prefix selects all.
 func List(ctx context.Context, src recipes.Source, prefix string) ([]Info, error) {
 	root := currentRoot + url.PathEscape(prefix)
 	key, end, all := root, clientv3.GetPrefixRangeEnd(root), []Info{}

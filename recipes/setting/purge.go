@@ -17,7 +17,7 @@ import (
 // deletes, so it also works while the database is full. It cannot be rolled back, and later versions begin
 // at 1 again.
 //
-// A process that runs keeps the value that it has, as when the store was emptied. If such processes
+// A running process keeps its current value, as when the store was emptied. If such processes
 // should use their default, call Delete first, and let them read that version.
 func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 	observe.WarnExtraOptions(opts, s.c.Warn)
@@ -29,7 +29,7 @@ func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 		o = SetOptions{IfVersion: opts[0].IfVersion, Guard: opts[0].Guard}
 	}
 	var declined error
-	unconfirmed := false // a try had no answer
+	unconfirmed := false // an attempt got no response
 	err := retryRequest(ctx, s.c, fmt.Sprintf("purge setting %q", s.name), func(ctx context.Context) error {
 		cur, _, err := s.fetchVersions(ctx, 0)
 		if err != nil || (cur == nil && unconfirmed) {
@@ -40,7 +40,7 @@ func (s *Setting[T]) Purge(ctx context.Context, opts ...SetOptions) error {
 		if declined != nil {
 			return nil
 		}
-		// A request that arrives late finds another revision, and leaves a newer setting alone.
+		// A delayed request fails this comparison, and so cannot delete a newer setting.
 		same := clientv3.Compare(clientv3.ModRevision(s.key), "=", cur.GetModRevision())
 		guards := []clientv3.Cmp(nil)
 		if o.Guard != nil {

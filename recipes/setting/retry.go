@@ -13,12 +13,12 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-const requestTimeout = 5 * time.Second // of one request
+const requestTimeout = 5 * time.Second
 
-// retryRequest repeats a read until it succeeds, ctx ends, or asking again is useless.
+// retryRequest calls read until it succeeds, fails permanently, or ctx is done.
 func retryRequest(ctx context.Context, src recipes.Source, what string, read func(context.Context) error) error {
 	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("%s: %w", what, err) // nobody was asked, so that says nothing of the cluster
+		return fmt.Errorf("%s: %w", what, err) // no request was sent, so do not blame the cluster
 	}
 	began := time.Now()
 	for try := 1; ; try++ {
@@ -34,7 +34,7 @@ func retryRequest(ctx context.Context, src recipes.Source, what string, read fun
 	}
 }
 
-// wrapIfClosed returns ErrClosed in place of a failure of a closed client, which no further try would mend.
+// wrapIfClosed adds ErrClosed to the error of a closed client, so that it is not retried.
 func wrapIfClosed(src recipes.Source, err error) error {
 	if err == nil || isFinal(err) {
 		return err
@@ -45,14 +45,14 @@ func wrapIfClosed(src recipes.Source, err error) error {
 	return err
 }
 
-// explainTimeout adds to the error of a last try that the cluster did not answer, if that is so.
+// explainTimeout adds the likely cause to the last attempt's error, if ctx is done.
 func explainTimeout(ctx context.Context, src recipes.Source, began time.Time, last error) error {
 	switch {
 	case ctx.Err() == nil:
 		return last
 	case etcderr.Corrupt(last):
 		return fmt.Errorf("%s: %w: %w", etcderr.Damaged().Why, ctx.Err(), last)
-	case etcderr.Busy(last): // that is an answer
+	case etcderr.Busy(last): // the cluster did respond
 		return fmt.Errorf("%w: %w", ctx.Err(), last)
 	}
 	own := src.Recipes().OwnFault()
@@ -65,7 +65,7 @@ func explainTimeout(ctx context.Context, src recipes.Source, began time.Time, la
 	return fmt.Errorf("%w: %w: %w", recipes.ErrNoQuorum, ctx.Err(), last)
 }
 
-// quorumState returns what c knows of the majority. On a served machine, only the node knows of its last write.
+// quorumState returns what c knows about quorum. On a proxy node, only the node knows the time of its last write.
 func quorumState(c *recipes.Client) majority.Fact {
 	m := c.Majority()
 	fact := majority.Fact{Proven: m.Proven, Lost: m.Err}
@@ -76,7 +76,7 @@ func quorumState(c *recipes.Client) majority.Fact {
 	return fact
 }
 
-// isFinal reports whether asking again is useless.
+// isFinal reports whether a retry cannot succeed.
 func isFinal(err error) bool { return etcderr.Final(err) || errors.Is(err, recipes.ErrClosed) }
 
 func backoff(ctx context.Context, try int) bool {

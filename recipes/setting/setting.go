@@ -1,16 +1,15 @@
-// Package setting keeps values that all processes of a program share: limits, switches, the
-// configuration of a fleet. Each process has a copy, so reading one costs nothing, and sees a
-// change at once. Every change is a version: it can be looked up, and rolled back.
+// Package setting stores values that all processes of a program share: limits, feature flags, the configuration of a
+// fleet. Each process caches them, so it reads from memory and sees a change at once. Every change creates a version,
+// which can be looked up and rolled back.
 //
-// Promised: versions of a setting grow by one, whichever process writes, and even if answers are
-// lost. A running process never falls back to the default because the cluster is unreachable, or
-// because its store was emptied: only Delete does that. A value that does not decode, or that
-// Validate refuses, is not shown; the last good one stays.
+// Guaranteed: the versions of a setting grow by one, whichever process writes, and even if responses are lost. A
+// running process never falls back to the default because the cluster is unreachable or its store was emptied: only
+// Delete does that. A value that does not decode, or that Validate rejects, is ignored; the last valid one stays.
 //
-// Not promised: that all processes change at the same moment; that a value is kept from those who
-// may read settings. [Setting.MarkSecret] only keeps it off the status page and out of errors and logs.
+// Not guaranteed: that all processes change at the same moment; that a value is hidden from those who may read
+// settings. [Setting.MarkSecret] only keeps it off the status page and out of errors and logs.
 //
-// It is for up to 700 KiB a value, and 20 former versions are kept.
+// A value may have up to 700 KiB, and 20 earlier versions are retained.
 package setting
 
 import (
@@ -29,13 +28,13 @@ import (
 )
 
 var (
-	// ErrChanged: the setting has another version than the one that the change was meant for.
-	// Why: another process has changed it, the version is no longer kept, or the store was emptied.
-	// Do: look at Now and History, and decide again.
+	// ErrChanged: the setting is not at the expected version.
+	// Why: another process has changed it, the version is no longer retained, or the store was emptied.
+	// Do: check Now and History, and decide again.
 	ErrChanged = errors.New("the setting has a different version")
 	// ErrRefused: a value is neither written nor shown, or an agent will not apply it.
-	// Why: Validate refuses it, it is too large, or it does not read back as it was; or the agent says why.
-	// Do: set a good value, or roll back to one; the last good one stays meanwhile.
+	// Why: Validate rejects it, it is too large, or it does not round-trip through JSON; or the agent gives the reason.
+	// Do: set a valid value, or roll back to one; the last valid one stays in use meanwhile.
 	ErrRefused = errors.New("value not acceptable")
 )
 
@@ -44,20 +43,20 @@ const (
 	historyRoot = settingform.WasRoot
 )
 
-// A Setting is one value of type T, which is kept as JSON. If T has a method Validate() error,
-// no value that it refuses is written or shown. All methods may be called by many goroutines.
-// Make a Setting once and keep it: it remembers the last good value.
+// A Setting is one value of type T, stored as JSON. If T has a method Validate() error, a value that it rejects is
+// neither written nor returned. A Setting is safe for concurrent use. Create it once and reuse it: it remembers the
+// last valid value.
 type Setting[T any] struct {
 	c             *recipes.Client
 	name          string
-	err           error  // what is wrong with the name
-	key           string // of the present version
-	historyPrefix string // prefix of the former ones
+	err           error  // set if the name is invalid
+	key           string // of the current version
+	historyPrefix string
 	codec         codec[T]
 	keys          *recipes.Keys
 
 	current atomic.Pointer[view[T]]
-	mu      sync.Mutex // held while now is replaced
+	mu      sync.Mutex // serializes updates of current
 }
 
 // A Version is one value in the history of a setting.
@@ -67,19 +66,19 @@ type Version[T any] struct {
 	As      int64     `json:"as,omitempty"`      // its number elsewhere; see SetOptions.As
 	Deleted bool      `json:"deleted,omitempty"` // since then the default applies
 	At      time.Time `json:"at,omitzero"`       // by the writer's clock
-	By      string    `json:"by,omitempty"`      // the writer, for people
+	By      string    `json:"by,omitempty"`      // the writer, for display
 }
 
-// view is what readers see. It never changes.
+// A view is the immutable state that readers see.
 type view[T any] struct {
 	Version[T]
-	raw        []byte    // what was read last, whether it is shown or not
+	raw        []byte    // the newest stored version, valid or not
 	newest     versionID // of raw
-	epoch      uint64    // of the copy that it was read from
+	epoch      uint64    // of the cache that it was read from
 	generation int       // changes whenever Watch must yield
-	known      bool      // a copy that followed the cluster has said that this is the value
-	loadErr    error     // why it is not known
-	err        error     // why the newest version is not shown
+	known      bool      // an up-to-date cache has confirmed the value
+	loadErr    error     // why known is false
+	err        error     // why the newest version is invalid
 }
 
 // New returns the setting of that name, any 1 to 255 bytes. While it has no value, and once it
@@ -96,14 +95,12 @@ func New[T any](src recipes.Source, name string, def T) *Setting[T] {
 	return s
 }
 
-// Load returns the value from memory. Do not change what it refers to. The very first call waits
-// for the cluster, up to a second. Load cannot tell that the value is not known yet; ask Now if
-// the default would be wrong then.
+// Load returns the value from memory. Do not modify what it refers to. The first call waits up to a second for the
+// cluster. Load cannot report that the value is not loaded yet; use Now if the default would be wrong then.
 func (s *Setting[T]) Load() T { return s.load().Value }
 
-// Now returns the value with its version. It returns an error while it is not known whether there
-// is a value, and if the newest version is invalid. With the error it returns the last good version
-// or the default.
+// Now returns the value with its version. It returns an error until the setting is loaded, and if the newest version
+// is invalid. With the error it returns the last valid version or the default.
 func (s *Setting[T]) Now() (Version[T], error) {
 	if s.err != nil {
 		return s.current.Load().Version, s.err
@@ -119,11 +116,11 @@ func (s *Setting[T]) viewError(n *view[T]) error {
 	return fmt.Errorf("setting %q is not loaded yet: %w", s.name, n.loadErr)
 }
 
-// Fresh says how current this process's copy is.
+// Fresh reports how up to date this process's cache is.
 func (s *Setting[T]) Fresh() recipes.Freshness { return s.keys.Fresh() }
 
 // Watch yields what Now returns, now and after each change. If changes follow quickly it may
-// skip all but the last. It ends with ctx, or when the client is closed.
+// skip all but the last. The sequence ends when ctx is done or the client is closed.
 func (s *Setting[T]) Watch(ctx context.Context) iter.Seq2[Version[T], error] {
 	return func(yield func(Version[T], error) bool) {
 		if s.err != nil {

@@ -14,11 +14,11 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// quorumReadTimeout is how long Known waits for a majority before it takes this machine's copy.
+// quorumReadTimeout is how long Known waits for quorum before it falls back to the cache.
 const quorumReadTimeout = time.Second
 
-// Known is Get for callers that prefer an old value to none. If no majority answers within a second, it
-// returns the version that this machine knew last, with Stale set.
+// Known is Get for callers that prefer a stale value to none. If there is no quorum within a second, it returns this
+// machine's cached version, with Stale set.
 func Known(ctx context.Context, src recipes.Source, name string) (Info, error) {
 	info, stale, err := readOrCached(ctx, src, func(ctx context.Context) (Info, error) { return Get(ctx, src, name) }, Follow(ctx, src, name))
 	info.Stale = stale
@@ -34,8 +34,8 @@ func KnownAll(ctx context.Context, src recipes.Source) ([]Info, error) {
 	return all, err
 }
 
-// readOrCached asks the cluster, and else takes the first of copies. That counts as stale whatever the copy says: a
-// process needs some seconds to notice that it is cut off.
+// readOrCached reads from the cluster, and falls back to the first cached value. That value always counts as stale,
+// because the cache needs some seconds to detect a partition.
 func readOrCached[V any](ctx context.Context, src recipes.Source, read func(context.Context) (V, error), cached iter.Seq2[V, error]) (v V, stale bool, err error) {
 	tctx, cancel := context.WithTimeout(ctx, quorumReadTimeout)
 	defer cancel()
@@ -51,9 +51,9 @@ func readOrCached[V any](ctx context.Context, src recipes.Source, read func(cont
 	return v, err == nil, err
 }
 
-// Follow yields one setting, whatever its type: now, after each change, and when Stale changes. Without
-// a majority it begins with the version that this machine knew last. It skips invalid versions. Its last
-// element has an error that says why it ended.
+// Follow yields one setting, whatever its type: now, after each change, and when Stale changes. Without quorum it
+// begins with this machine's cached version. It skips invalid versions. Its last element has an error that says why
+// the sequence ended.
 func Follow(ctx context.Context, src recipes.Source, name string) iter.Seq2[Info, error] {
 	s := New[json.RawMessage](src, name, nil)
 	if s.err != nil {
@@ -69,7 +69,7 @@ func Follow(ctx context.Context, src recipes.Source, name string) iter.Seq2[Info
 	})
 }
 
-// FollowAll is Follow for the list of all settings. It keeps a copy of them in memory.
+// FollowAll is Follow for the list of all settings. It caches them in memory.
 func FollowAll(ctx context.Context, src recipes.Source) iter.Seq2[[]Info, error] {
 	keys := src.Recipes().Keys(currentRoot)
 	return follow(ctx, keys, func(stale bool) ([]Info, error) {
@@ -96,7 +96,7 @@ func follow[V any](ctx context.Context, keys *recipes.Keys, read func(stale bool
 			case errors.Is(fresh.Err, recipes.ErrClosed):
 				yield(none, fresh.Err)
 				return
-			case fresh.Revision == 0: // the copy has read nothing yet, which does not mean "never set"
+			case fresh.Revision == 0: // the cache is not loaded yet, which does not mean "never set"
 			case !yielded || len(changed) > 0 || stale != wasStale:
 				yielded, wasStale = true, stale
 				if v, err := read(stale); err == nil && !yield(v, nil) {

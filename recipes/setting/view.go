@@ -9,13 +9,13 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// searchTimeout is how long a process that starts with a bad version looks for a good one.
+// searchTimeout bounds the search for a valid version by a process that starts with an invalid one.
 const searchTimeout = time.Second
 
-// sameSlice reports whether both are the very same bytes of the copy.
+// sameSlice reports whether a and b begin at the same address.
 func sameSlice(a, b []byte) bool { return len(a) > 0 && len(b) > 0 && &a[0] == &b[0] }
 
-// load returns what to show. This is the hot path of Load.
+// load returns the current view. This is the hot path of Load.
 func (s *Setting[T]) load() *view[T] {
 	if s.err != nil {
 		return s.current.Load()
@@ -26,7 +26,7 @@ func (s *Setting[T]) load() *view[T] {
 	return s.refresh()
 }
 
-// refresh shows the newest version if it is good, else the last good one.
+// refresh rebuilds the view from the cache, with the newest version if it is valid, else the last valid one.
 func (s *Setting[T]) refresh() *view[T] {
 	var report *recipes.Applied
 	defer func() { // without the lock, since the program's logger may read this setting
@@ -63,7 +63,7 @@ func (s *Setting[T]) refresh() *view[T] {
 	return &next
 }
 
-// newestValid returns the newest former version that is good, for a process that has seen none.
+// newestValid returns the newest valid version in the history, for a process that has seen none.
 func (s *Setting[T]) newestValid(def Version[T]) Version[T] {
 	ctx, cancel := context.WithTimeout(context.Background(), searchTimeout)
 	defer cancel()

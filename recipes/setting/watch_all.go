@@ -11,11 +11,10 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// WatchAll yields all settings whose names begin with prefix, by one watch: first all of them,
-// then those that have changed, by name. The prefix ends in a separator, as "ingress/". Invalid
-// values are left out, and the error says why; it also says so while the cluster does not answer. A
-// setting whose key vanished is not mentioned: only a version with Deleted ends one. It ends with
-// ctx, or when the client is closed.
+// WatchAll yields the settings whose names begin with prefix, keyed by name and using a single watch: first all of
+// them, then those that have changed. The prefix ends in a separator, as in "ingress/". Invalid values are omitted and
+// reported in the error, as is an unreachable cluster. A setting whose key vanished is not reported: only a version
+// with Deleted removes one. The sequence ends when ctx is done or the client is closed.
 func WatchAll[T any](ctx context.Context, src recipes.Source, prefix string, def T) iter.Seq2[map[string]Version[T], error] {
 	return func(yield func(map[string]Version[T], error) bool) {
 		known := map[string]int64{} // revisions
@@ -46,7 +45,7 @@ func WatchAll[T any](ctx context.Context, src recipes.Source, prefix string, def
 	}
 }
 
-// nameOf returns the name of the setting whose present version is in key.
+// nameOf returns the name of the setting whose current version is stored at key.
 func nameOf(key string) (string, bool) {
 	esc, isNow := strings.CutSuffix(strings.TrimPrefix(key, currentRoot), "/now")
 	name, err := url.PathUnescape(esc)

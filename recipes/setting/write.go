@@ -22,7 +22,7 @@ import (
 
 // SetOptions are for all methods that write; the zero value is usable.
 type SetOptions struct {
-	// IfVersion is the version that the change was meant for; -1 if there must be none. If the
+	// IfVersion is the expected current version; -1 if there must be none. If the
 	// setting has another one, nothing is written, and the error wraps ErrChanged.
 	IfVersion int64
 
@@ -41,7 +41,7 @@ type SetOptions struct {
 }
 
 // Set gives the setting a value, and returns its version once Load returns it, or a later one.
-// If ctx ends before that, it returns the version with ctx's error; version 0 says that nothing is
+// If ctx is done first, it returns the version with ctx's error; version 0 means that nothing is
 // known to have been written. The error wraps recipes.ErrUnknownOutcome if the value may still be
 // written.
 func (s *Setting[T]) Set(ctx context.Context, v T, opts ...SetOptions) (int64, error) {
@@ -52,8 +52,8 @@ func (s *Setting[T]) Set(ctx context.Context, v T, opts ...SetOptions) (int64, e
 	return s.write(ctx, opts, func(*mvccpb.KeyValue, header, []byte) ([]byte, bool, error) { return body, false, nil })
 }
 
-// Update changes the value by f, which is called again if another process has changed it
-// meanwhile. An error of f ends it. It returns as Set does. Fields that T does not have are kept.
+// Update modifies the value with f, which is called again after a concurrent change. An error from f aborts the
+// update. The results are those of Set. Fields that T does not have are preserved.
 func (s *Setting[T]) Update(ctx context.Context, f func(*T) error, opts ...SetOptions) (int64, error) {
 	return s.write(ctx, opts, func(cur *mvccpb.KeyValue, h header, old []byte) ([]byte, bool, error) {
 		if n := s.current.Load().Number; cur == nil && n > 0 {
@@ -62,7 +62,7 @@ func (s *Setting[T]) Update(ctx context.Context, f func(*T) error, opts ...SetOp
 		if cur == nil || h.Deleted {
 			old = nil
 		}
-		// Always a value of its own, which f may change.
+		// Decode a private value, which f may modify.
 		was, err := values.Marshal(s.codec.def)
 		if old != nil {
 			was = fillMissing(old, s.codec.fields)
@@ -86,17 +86,17 @@ func (s *Setting[T]) Update(ctx context.Context, f func(*T) error, opts ...SetOp
 	})
 }
 
-// maxRetainedWhenFull is the size in bytes up to which a deleted version is kept while the store is full.
+// maxRetainedWhenFull is the size in bytes up to which a deleted version is retained while the store is full.
 const maxRetainedWhenFull = 4 << 10
 
 // Delete makes the default apply again. That is a version too, and can be rolled back. It also works
-// while the store is full, but then a value of more than 4 KiB is not kept. To free space, use Purge.
+// while the store is full, but then a value of more than 4 KiB is not retained. To free space, use Purge.
 func (s *Setting[T]) Delete(ctx context.Context, opts ...SetOptions) (int64, error) {
 	return s.write(ctx, opts, func(*mvccpb.KeyValue, header, []byte) ([]byte, bool, error) { return nil, true, nil })
 }
 
-// Rollback writes a new version with the value of a former one, which must be good. The error
-// wraps ErrChanged if that one is not kept any more.
+// Rollback writes a new version with the value of an earlier one, which must be valid. The error wraps ErrChanged if
+// that version is no longer retained.
 func (s *Setting[T]) Rollback(ctx context.Context, version int64, opts ...SetOptions) (int64, error) {
 	var body []byte
 	deleted, found := false, false
@@ -129,7 +129,7 @@ func (s *Setting[T]) invalidValueError(cause error, opts []SetOptions) error {
 	return refusedError(fmt.Sprintf("the value for setting %q is invalid", s.name), cause, "use another value")
 }
 
-// A updateFunc decides on the next version from the present one.
+// An updateFunc computes the next version from the current one.
 type updateFunc func(now *mvccpb.KeyValue, h header, body []byte) (next []byte, deleted bool, err error)
 
 // write adds exactly one version, even if answers are lost. Each try demands the revision that it
@@ -263,8 +263,8 @@ func (o SetOptions) shouldSkip(name string, h header) (stop bool, err error) {
 	return o.IfVersion == 0 && o.As != 0 && o.As <= h.As, nil
 }
 
-// put returns the revision of the write; 0 if another has written before, and guarded if only
-// the guard refused it.
+// put commits a compare-and-swap on the revision mod. It returns the revision of the write, or 0 if it was not applied.
+// guardLost means that only the guard's comparison failed.
 func (s *Setting[T]) put(ctx context.Context, o SetOptions, cur *mvccpb.KeyValue, mod, version int64, value string) (rev int64, guardLost bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -290,7 +290,7 @@ func (s *Setting[T]) put(ctx context.Context, o SetOptions, cur *mvccpb.KeyValue
 	return 0, currentRev == mod, nil
 }
 
-// fetchVersions reads the present version, and the former one of that number, at one revision.
+// fetchVersions reads the current version and the given earlier one at the same revision.
 func (s *Setting[T]) fetchVersions(ctx context.Context, version int64) (cur, former *mvccpb.KeyValue, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -307,7 +307,7 @@ func (s *Setting[T]) fetchVersions(ctx context.Context, version int64) (cur, for
 	return cur, former, nil
 }
 
-// awaitRevision returns when this process's copy has what was written at rev.
+// awaitRevision waits until this process's cache has reached rev.
 func (s *Setting[T]) awaitRevision(ctx context.Context, rev int64) error {
 	for _, fresh := range s.keys.Watch(ctx) {
 		if fresh.Revision >= rev {
