@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Cron reads a cron line: five fields for the minute, the hour, the day of the month, the month and
+// Cron parses a cron expression: five fields for the minute, the hour, the day of the month, the month and
 // the day of the week, or @yearly, @monthly, @weekly, @daily or @hourly. Times are in UTC. With a
 // zone before it, as in "TZ=Europe/Berlin 30 2 * * *", they are in that zone.
 //
@@ -16,10 +16,9 @@ import (
 // that begins with * is not restricted, so "*/2" for the day and "1" for the weekday mean the
 // Mondays with an odd date.
 //
-// The nights when clocks change also work as in Debian's cron. A job at set hours and minutes runs
-// once in each night: the first time that its hour comes, or right after an hour that is left out.
-// If the field for hours or minutes begins with *, the job runs whenever the clock shows such a
-// time.
+// Daylight saving transitions also work as in Debian's cron. A job at fixed hours and minutes runs once in such a
+// night: at the first occurrence of a repeated hour, or right after a skipped one. If the field for hours or minutes
+// begins with *, the job runs whenever the wall clock matches.
 func Cron(line string) (When, error) {
 	line = strings.Trim(strings.Join(strings.Fields(plainText.Replace(line)), " "), "'\"` ")
 	zone := time.UTC
@@ -88,13 +87,13 @@ func loadZone(name string) (*time.Location, error) {
 	return zone, nil
 }
 
-// A field is one part of a line.
+// A field is one of the five parts of a cron expression.
 type field struct {
 	name  string
 	low   int
 	high  int
 	names []string // of the numbers from low on
-	wraps bool     // a range may go over the end, as FRI-MON
+	wraps bool     // a range may wrap around, as in FRI-MON
 }
 
 var fields = [5]field{
@@ -105,7 +104,7 @@ var fields = [5]field{
 	{name: "day of the week", high: 7, wraps: true, names: []string{"sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"}},
 }
 
-// parse returns the numbers that a field means, as bits.
+// parse returns the numbers that text selects, as a bit set.
 func (f field) parse(text string) (set uint64, err error) {
 	for part := range strings.SplitSeq(text, ",") {
 		span, every, stepped := strings.Cut(part, "/")
@@ -152,7 +151,7 @@ func (f field) parse(text string) (set uint64, err error) {
 	return set, nil
 }
 
-// parseValue reads a number or a name.
+// parseValue parses a number or a name.
 func (f field) parseValue(text string) (int, error) {
 	if n, err := parseNumber(text); err == nil {
 		if n < f.low || n > f.high {
@@ -194,7 +193,7 @@ var unsupportedSyntax = []struct{ mark, means, instead string }{
 	{"~", "any number of a range", "choose one"},
 }
 
-// parseNumber reads digits alone, without a sign.
+// parseNumber accepts only digits, without a sign.
 func parseNumber(text string) (n int, err error) {
 	if text == "" || len(text) > 4 || strings.Trim(text, "0123456789") != "" {
 		return 0, errors.New("no number")
@@ -205,24 +204,23 @@ func parseNumber(text string) (n int, err error) {
 	return n, nil
 }
 
-// cron has the numbers of each field as bits.
+// cron holds each field as a bit set.
 type cron struct {
 	zone                                   *time.Location
 	minutes, hours, days, months, weekdays uint64
 
-	eitherDay    bool // one of the two fields for days is enough
-	wildcardTime bool // it goes by what the clock shows, however often it shows that
+	eitherDay    bool // a match of the date or of the weekday is enough
+	wildcardTime bool // the job follows the wall clock, even through repeated and skipped hours
 }
 
-// A larger change of the clock, as when a country moves across the date line, is not daylight
-// saving time: the date itself changes.
+// maxDSTShift bounds daylight saving transitions. A larger shift, as when a country moves across the date line, changes
+// the date itself.
 const maxDSTShift = 3 * time.Hour
 
 // horizon is longer than the gap between any two matching days, such as two Mondays on 29 February.
 const horizon = 45 * 366 * 24 * time.Hour
 
-// Next looks through the times between two changes of the clock, in which one offset holds. There
-// the time that the clock shows is that of UTC and the offset.
+// Next searches the periods between zone transitions in turn. Within a period, wall time is UTC plus a fixed offset.
 func (c cron) Next(t time.Time) time.Time {
 	end := t.Add(horizon)
 	for from := t.Add(1).In(c.zone); from.Before(end); {
@@ -251,21 +249,21 @@ func zoneBounds(t time.Time) (start, end time.Time) {
 	return start, end
 }
 
-// nextInPeriod returns the first time in [from, until), where no clock is changed since start.
+// nextInPeriod returns the first match in [from, until). The zone's offset is constant from start to until.
 func (c cron) nextInPeriod(from, until, start time.Time) time.Time {
 	_, offset := from.Zone()
 	shift := time.Duration(offset) * time.Second
 	wall, end := from.UTC().Add(shift), until.UTC().Add(shift)
 	if !start.IsZero() && !c.wildcardTime {
 		_, offset := start.Add(-1).Zone()
-		before := start.UTC().Add(time.Duration(offset) * time.Second) // what the clock would show at start
+		before := start.UTC().Add(time.Duration(offset) * time.Second) // the wall time at start, with the old offset
 		switch ahead := start.UTC().Add(shift).Sub(before); {
 		case ahead > 0 && ahead < maxDSTShift && !from.After(start):
 			if !c.firstMatch(before, before.Add(ahead)).IsZero() {
 				return start
 			}
 		case ahead < 0 && ahead >= -maxDSTShift && wall.Before(before):
-			wall = before // the clock has shown this before
+			wall = before // skip the repeated interval
 		}
 	}
 	next := c.firstMatch(wall, end)
@@ -275,7 +273,7 @@ func (c cron) nextInPeriod(from, until, start time.Time) time.Time {
 	return next.Add(-shift)
 }
 
-// firstMatch returns the first time of the fields in [from, until), or the zero time.
+// firstMatch returns the first matching wall time in [from, until), or the zero time.
 func (c cron) firstMatch(from, until time.Time) time.Time {
 	if whole := from.Truncate(time.Minute); whole.Before(from) {
 		from = whole.Add(time.Minute)
@@ -308,7 +306,7 @@ func (c cron) firstMatch(from, until time.Time) time.Time {
 	return time.Time{}
 }
 
-// matchesDay reports whether the job is due on a day of its months.
+// matchesDay checks the date and the weekday, but not the month.
 func (c cron) matchesDay(day time.Time) bool {
 	date, weekday := c.days&(1<<day.Day()) != 0, c.weekdays&(1<<day.Weekday()) != 0
 	if c.eitherDay {

@@ -12,22 +12,22 @@ import (
 )
 
 const (
-	wakeInterval   = 10 * time.Second // clocks are set and machines sleep: look again
+	wakeInterval   = 10 * time.Second // the clock may be stepped, and the machine suspended
 	requestTimeout = 5 * time.Second  // of one request
-	dedupMargin    = 24 * time.Hour   // by how much clocks may differ without causing a second run
-	maxDeadLetters = 100              // dead letters that are kept
+	dedupMargin    = 24 * time.Hour   // the clock skew that causes no duplicate run
+	maxDeadLetters = 100
 	minRetryDelay  = 20 * time.Millisecond
 )
 
-// feed puts each due time into the queue when it has come, until ctx ends or there are no more. It reports whether the
-// due times have run out. All processes do the same: the due time is the item's ID, so the queue has it once.
+// feed enqueues each due time when it arrives, until ctx is done or the due times are exhausted. All processes do so:
+// the due time is the item's ID, so the queue deduplicates it.
 func (r *runner) feed(ctx context.Context) (exhausted bool) {
 	seen := r.loadCursor(ctx)
 	delay := minRetryDelay
 	for ctx.Err() == nil {
 		now := r.now()
 		if now.Before(seen) {
-			seen = now // the clock was set back; the queue knows what was run
+			seen = now // the clock was stepped back; the queue drops duplicates
 		}
 		next := r.next(seen)
 		if next.IsZero() {
@@ -53,7 +53,7 @@ func (r *runner) feed(ctx context.Context) (exhausted bool) {
 	return false
 }
 
-// newestDue returns the last due time after seen, up to now. It looks close to now first, since there may be many.
+// newestDue returns the last due time in (seen, now]. It searches backwards from now, since there may be many.
 func (r *runner) newestDue(seen, now time.Time) (due time.Time) {
 	for back := time.Second; ; back *= 4 {
 		from := now.Add(-back)
@@ -84,8 +84,8 @@ func (r *runner) enqueue(ctx context.Context, due time.Time) bool {
 	return err == nil
 }
 
-// loadCursor returns the time after which runs are due: the due time of the last run, or now if the schedule is new or its
-// times were changed.
+// loadCursor returns the time after which runs are due: the due time of the last run, or now if the schedule is new or
+// its times were changed.
 func (r *runner) loadCursor(ctx context.Context) time.Time {
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
 		if seen, err := r.tryLoadCursor(ctx); err == nil {
@@ -140,7 +140,6 @@ func (r *runner) trimDeadLetters(ctx context.Context) error {
 	return nil
 }
 
-// awaitDrained waits until the queue is empty.
 func (r *runner) awaitDrained(ctx context.Context) bool {
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
 		tctx, cancel := context.WithTimeout(ctx, requestTimeout)

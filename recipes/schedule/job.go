@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// run handles an item of the queue. An error gives it back, for this process or another.
+// run handles a queue item. An error returns the item to the queue.
 func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 	due, triggered := d.Value.Slot, d.Value.Triggered
 	if !triggered {
@@ -85,7 +85,7 @@ func (r *runner) call(ctx context.Context, job *Job) (err error) {
 	return r.do(ctx, job)
 }
 
-// recordStart notes for List that a run is under way. The run does not depend on it.
+// recordStart records for List that a run is in progress. The run does not depend on it.
 func (r *runner) recordStart(ctx context.Context, d *recipes.Delivery[task], last lastRun) (recorded bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -96,9 +96,8 @@ func (r *runner) recordStart(ctx context.Context, d *recipes.Delivery[task], las
 	return true
 }
 
-// isOvertaken reports whether a later due time was run already: two processes may put theirs into the queue at the same
-// time. A much later due time is ignored, since wrong clocks caused it. It asks until it has an answer, and returns an
-// error only if ctx ends first.
+// isOvertaken reports whether a later due time has run already: two processes may enqueue theirs concurrently. A much
+// later due time is ignored, since wrong clocks caused it. It retries, and returns an error only if ctx is done first.
 func (r *runner) isOvertaken(ctx context.Context, due time.Time) (bool, error) {
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
 		if last, err := r.lastDue(ctx); err == nil {
@@ -121,12 +120,11 @@ func (r *runner) lastDue(ctx context.Context) (time.Time, error) {
 	return last.After, nil
 }
 
-// shouldSkip reports whether a due time must be skipped: it is too late, or a later one waits in the queue. It asks the
-// queue for that, because a clock may be wrong. If due times come as fast as they are skipped, a later one always
-// waits. So the process runs the due time that was the newest when it began to skip.
-// That choice ends with any run, since the run may have been long.
+// shouldSkip reports whether a due time is too late, or a later one waits in the queue. It checks the queue because a
+// clock may be wrong. If due times arrive as fast as they are skipped, a later one always waits, so the process runs
+// the one that was the newest when it began to skip. Any run invalidates that choice, since it may have been long.
 //
-// shouldSkip asks until it has an answer, and returns an error only if ctx ends first.
+// shouldSkip retries, and returns an error only if ctx is done first.
 func (r *runner) shouldSkip(ctx context.Context, due time.Time) (bool, error) {
 	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
 		if r.opt.Late > 0 && r.now().Sub(due) > r.opt.Late {

@@ -18,11 +18,11 @@ import (
 
 // ErrNotFound: there is no schedule of that name.
 // Why: no process has run it yet, or it has another name.
-// Do: look at List, or start a program that runs it.
+// Do: check List, or start a program that runs it.
 var ErrNotFound = errors.New("no such schedule")
 
-// Info is what is known of a schedule. By, Began, Ended and Error are those of the run that
-// began last; they are empty if there was none yet.
+// Info describes a schedule. By, Began, Ended and Error belong to the most recently started run, and are empty if
+// there was none yet.
 type Info struct {
 	Name      string    `json:"name"`
 	Next      time.Time `json:"next,omitzero"`      // the due time after that of the last run; in the past if it is overdue
@@ -35,7 +35,7 @@ type Info struct {
 	Failures  int       `json:"failures,omitzero"`  // consecutive failed runs; three are the problem schedule-failing
 }
 
-// List asks the server for all schedules that were ever run, by name.
+// List returns all schedules that were ever run, sorted by name.
 func List(ctx context.Context, src recipes.Source) ([]Info, error) {
 	got, err := getWithRetry(ctx, src.Recipes(), root, clientv3.WithPrefix())
 	if err != nil {
@@ -55,7 +55,7 @@ func List(ctx context.Context, src recipes.Source) ([]Info, error) {
 		switch part {
 		case "due":
 			var due cursor
-			json.Unmarshal(kv.Value, &due) // what cannot be read is not known
+			json.Unmarshal(kv.Value, &due) // an unreadable record leaves the fields zero
 			in.Next = due.Next
 		case "last":
 			var last lastRun
@@ -73,9 +73,9 @@ func List(ctx context.Context, src recipes.Source) ([]Info, error) {
 	return all, nil
 }
 
-// Trigger runs the job of a schedule now, once, on one of the processes that run it. If a run is under way, or none of
-// these processes lives, it begins later. The due times stay as they are. If Trigger returns nil, the run is on the
-// disks of a majority. The error wraps ErrNotFound if nobody has ever run that schedule.
+// Trigger runs the job of a schedule now, once, on one of the processes that run it. If a run is in progress, or none
+// of these processes is alive, it starts later. The due times do not change. If Trigger returns nil, the run is
+// durably stored on a quorum. The error wraps ErrNotFound if no process has ever run that schedule.
 func Trigger(ctx context.Context, src recipes.Source, name string) error {
 	r := &runner{c: src.Recipes(), name: name}
 	got, err := getWithRetry(ctx, r.c, dueKey(name), clientv3.WithKeysOnly())

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-const maxPruned = 1000 // items that one call of prune looks at
+const maxPruned = 1000 // items that one call of prune inspects
 
 // prune removes the waiting due times but the newest, while the schedule is paused or a run is under way. At other
 // times a process is about to take the oldest, and a slow process would lose each of them to prune.
@@ -28,7 +28,7 @@ func (r *runner) prune(ctx context.Context) error {
 	slices.SortFunc(waiting, func(a, b recipes.Item[task]) int { return a.Value.Slot.Compare(b.Value.Slot) })
 	newest := waiting[len(waiting)-1]
 	for _, it := range waiting {
-		if it.ID == newest.ID { // two items have one ID if a clock was set back by days
+		if it.ID == newest.ID { // two items share an ID if a clock was stepped back by days
 			continue
 		}
 		if err := q.Remove(ctx, it.ID); err != nil && !errors.Is(err, recipes.ErrNoItem) {

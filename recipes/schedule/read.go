@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// getWithRetry repeats a read until the server answers, ctx ends, or the client is closed. So the caller
-// does not see the failure of one member: another member serves it, or its node ends.
+// getWithRetry retries a read until the server responds, ctx is done, or the client is closed. This hides the failure
+// of one member: either another member takes over, or the node shuts down.
 func getWithRetry(ctx context.Context, c *recipes.Client, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
 	for {
 		got, err := c.Etcd().Get(ctx, key, opts...)

@@ -7,23 +7,22 @@ import (
 	"time"
 )
 
-// The keys of a schedule, below root + its escaped name. They are formats: a build reads what
-// its predecessors wrote.
+// root is the prefix of all schedules' keys. The keys are a stored format: each build reads what older ones wrote.
 const root = "/quorate/v1/sched/"
 
 func dueKey(name string) string    { return root + url.PathEscape(name) + "/due" }
 func lastKey(name string) string   { return root + url.PathEscape(name) + "/last" }
 func clocksKey(name string) string { return root + url.PathEscape(name) + "/clocks" }
 
-// cursor says which due time was to follow. If a schedule has another one after the same time, its times were
-// changed.
+// A cursor records the last due time and the one expected next. If the schedule now computes a different next time, its
+// times were changed.
 type cursor struct {
 	Version int       `json:"v"`
 	After   time.Time `json:"after"` // the due time of the last run, or when the schedule was first seen
 	Next    time.Time `json:"next,omitzero"`
 }
 
-// lastRunRev is what is known of the run that began last.
+// lastRun describes the most recently started run.
 type lastRun struct {
 	Version   int       `json:"v"`
 	Slot      time.Time `json:"slot"`
@@ -36,7 +35,7 @@ type lastRun struct {
 	Overrun   string    `json:"overrun,omitempty"`  // ID of its item, while the job runs past its time limit
 }
 
-const maxErrorLen = 500 // bytes kept of an error's text
+const maxErrorLen = 500 // bytes
 
 func truncateError(s string) string { return strings.ToValidUTF8(s[:min(len(s), maxErrorLen)], "") }
 

@@ -12,14 +12,14 @@ import (
 )
 
 // ErrRunning: processes still run the schedule that is to be removed.
-// Why: each of them would bring it back with its next slot.
-// Do: end these processes, or have them run it under another name, and remove it then.
+// Why: each of them would recreate it at its next due time.
+// Do: stop these processes, or have them run it under another name, and then remove it.
 var ErrRunning = errors.New("schedule still run")
 
 // Remove forgets a schedule that no process runs any more, for example after it was renamed. It
 // deletes its times, its last run, and the queue schedule/<name> with all items. The error wraps
 // ErrRunning if a process runs it, and ErrNotFound if there is none of that name. A dead process
-// counts as running it until its lease has ended.
+// counts as running it until its lease has expired.
 func Remove(ctx context.Context, src recipes.Source, name string) error {
 	r := &runner{c: src.Recipes(), name: name}
 	if err := r.remove(ctx); err != nil {
@@ -52,6 +52,6 @@ func (r *runner) remove(ctx context.Context) error {
 	if err := q.Delete(ctx); err != nil {
 		return err
 	}
-	_, err = r.c.Etcd().Delete(ctx, prefix, clientv3.WithPrefix()) // last, so that a removal that was cut short can be repeated
+	_, err = r.c.Etcd().Delete(ctx, prefix, clientv3.WithPrefix()) // last, so that an interrupted removal can be retried
 	return err
 }

@@ -17,7 +17,7 @@ import (
 // When says at which times a job is due.
 type When interface {
 	// Next returns the first time after t; the zero time if there is none. All processes must
-	// get the same times, whenever they ask. So "every five minutes from now on" is refused.
+	// get the same times, whenever they call it. So "every five minutes from now on" is rejected.
 	// Two times must be at least a second apart.
 	Next(t time.Time) time.Time
 }
@@ -34,9 +34,8 @@ func (e every) Next(t time.Time) time.Time {
 
 // Options for Run; the zero value is usable. All processes should use the same.
 type Options struct {
-	// Once says that a run whose process died or stopped is not begun again, even if it died right before the job's
-	// first line. Without Once, a run is given up when three processes have died in it. It is a dead letter of the
-	// queue then.
+	// Once prevents the restart of a run whose process died or stopped, even if that happened right before the job's
+	// first line. Without Once, a run becomes a dead letter of the queue after three processes have died in it.
 	Once bool
 
 	// Late is how late a run may begin, by the clock of the process that has it. If zero, until the next run is due.
@@ -46,11 +45,11 @@ type Options struct {
 	// client's.
 	TTL time.Duration
 
-	// Logger is told of each run that failed, beside the logger of the node or client. It may be nil.
+	// Logger logs each failed run, in addition to the logger of the node or client. It may be nil.
 	Logger *slog.Logger
 
 	// RecoverPanics turns a panic in the job into the job's error. The logger of the node or client gets its
-	// stack. If false, the panic ends the program. A panic on another goroutine always does.
+	// stack. If false, the panic crashes the program. A panic on another goroutine always does.
 	RecoverPanics bool
 
 	// TimeLimit is how long a run may take. Then its context is cancelled, and the run has failed whatever the job
@@ -64,7 +63,7 @@ type Options struct {
 type Job struct {
 	Slot      time.Time // when it was due, in UTC; not when it began
 	Attempt   int       // 1, and one more for each process that died in a run for this due time
-	Triggered bool      // Trigger asked for it, and Slot is the time of that call
+	Triggered bool      // the run came from Trigger, and Slot is the time of that call
 
 	d   *recipes.Delivery[task]
 	ops []clientv3.Op
@@ -73,15 +72,14 @@ type Job struct {
 // Fence returns the fencing token: later runs have higher ones.
 func (j *Job) Fence() int64 { return j.d.Fence() }
 
-// Guard returns a condition for any etcd transaction: that this run is not over, and nobody
-// else has it.
+// Guard returns a condition for any etcd transaction. It holds while this run is unfinished and owned by this process.
 func (j *Job) Guard() clientv3.Cmp { return j.d.Guard() }
 
-// Deadline returns until when this process has the run if the cluster stops answering; see
-// recipes.Held. A job that runs a command gives it to lockexec.RunUntil.
+// Deadline returns until when this process owns the run if the cluster becomes unreachable; see [recipes.Held]. A job
+// that runs a command passes it to lockexec.RunUntil.
 func (j *Job) Deadline() time.Time { return j.d.Deadline() }
 
-// OnAck adds operations to the transaction that ends the run, if the job returns nil. Either all
+// OnAck adds operations to the transaction that completes the run, if the job returns nil. Either all
 // take effect, or none. If the server refuses them, that is the run's error, and the job is not
 // run again. There may be up to 90, and none may touch a key twice.
 func (j *Job) OnAck(ops ...clientv3.Op) { j.ops = append(j.ops, ops...) }
@@ -92,19 +90,19 @@ type task struct {
 	Triggered bool      `json:"triggered,omitempty"`
 }
 
-const maxAttempts = 3 // of one due time, by processes that died in its run
+const maxAttempts = 3 // per due time, if processes die during the run
 
-// Run calls do for each due time of the schedule of that name, on one of the processes that call Run, until ctx ends or
-// the client is closed. The error says which. It returns nil if when has no more times and the last run is over.
+// Run calls do for each due time of the named schedule, on one of the processes that call Run, until ctx is done or the
+// client is closed. The error says which. It returns nil if when has no more times and the last run has finished.
 //
-// The context of do ends with ctx, and when this process may lose the run. An error of do is logged and noted, and the
-// run is over: a job that wants another try has to do that itself. Only if the context of do had ended by then does the
-// run go to another process. recipes.Options.Drain lets a run finish after ctx has ended.
+// The context of do is cancelled with ctx, and when this process may lose the run. An error from do is logged and
+// recorded, and completes the run: a job must do its own retries. The run moves to another process only if the context
+// of do was already cancelled. recipes.Options.Drain lets a run finish after ctx is done.
 //
 // The context outlives the call of do; derive one with context.WithCancel for work that must end with the run.
 //
-// src is a node or a *recipes.Client. The error wraps recipes.ErrOption if the times of when depend on the moment of
-// asking, or come more often than once a second.
+// src is a node or a *recipes.Client. The error wraps recipes.ErrOption if the times of when depend on when they are
+// computed, or are less than a second apart.
 func Run(ctx context.Context, src recipes.Source, name string, when When, do func(ctx context.Context, job *Job) error, opts ...Options) error {
 	r, err := newRunner(src.Recipes(), name, when, opts)
 	if err != nil {
@@ -151,9 +149,9 @@ type runner struct {
 	opt  Options
 
 	mu            sync.Mutex
-	skipTo        time.Time // the due time for which earlier ones are left out, or zero
-	skipDecidedAt time.Time // when that was decided
-	lastRunRev    int64     // the revision of the key last at that time
+	skipTo        time.Time // earlier due times are skipped in favour of this one; may be zero
+	skipDecidedAt time.Time
+	lastRunRev    int64 // the revision of lastKey at skipDecidedAt
 }
 
 func newRunner(c *recipes.Client, name string, when When, opts []Options) (*runner, error) {
@@ -181,8 +179,7 @@ func newRunner(c *recipes.Client, name string, when When, opts []Options) (*runn
 	return r, r.checkTimes()
 }
 
-// checkTimes refuses times on which processes would not agree, or that come too often for a log
-// on disk.
+// checkTimes rejects times on which processes would disagree, or that are too frequent for a log on disk.
 func (r *runner) checkTimes() error {
 	now := r.now()
 	next := r.when.Next(now)
@@ -201,11 +198,10 @@ func (r *runner) checkTimes() error {
 	return nil
 }
 
-// now is the time of day. Without Round, differences would come from the monotonic clock, which
-// does not show that the clock was set.
+// now returns the wall time. Round strips the monotonic reading, which would hide clock steps.
 func (r *runner) now() time.Time { return r.opt.now().UTC().Round(0) }
 
-// next returns the zero time also if a When does not move on.
+// next returns the zero time also if a When does not advance.
 func (r *runner) next(t time.Time) time.Time {
 	n := r.when.Next(t.UTC()).UTC().Round(0)
 	if !n.After(t) {
