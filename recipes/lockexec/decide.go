@@ -2,32 +2,31 @@ package lockexec
 
 import "time"
 
-// A runState is everything that decide needs to know.
+// A runState is the input of decide.
 type runState struct {
 	now       time.Time
-	deadline  time.Time     // until when the lock is held if the cluster stops answering
+	deadline  time.Time     // until when the lock is held if the cluster becomes unreachable
 	grace     time.Duration // between TERM and KILL
 	lost      bool          // the lock is lost already
-	cancelled bool          // the caller wants the command to end
-	termSent  time.Time     // when TERM was sent; zero if it was not
+	cancelled bool          // the caller wants the command to stop
+	termSent  time.Time     // zero until TERM is sent
 }
 
-// A action is what to do to the whole process group.
+// An action applies to the whole process group.
 type action int
 
 const (
 	wait action = iota // until the given time, or until something happens
 	term
-	kill // again and again, until no process is left
+	kill // repeatedly, until no process is left
 )
 
-// wakeInterval is how often the deadline is checked while nothing happens, since timers stand still while the machine
-// sleeps.
+// wakeInterval is how often the deadline is polled, since timers stop while the machine is suspended.
 const wakeInterval = 500 * time.Millisecond
 
-// decide returns what to do now, and when to decide again. TERM comes a grace before the
-// deadline. KILL comes a grace after TERM, and by the deadline in any case. After TERM the
-// group always ends, even if the lock turns out to be safe.
+// decide returns the next action, and when to decide again. TERM is due one grace period before the deadline. KILL is
+// due one grace period after TERM, and at the deadline at the latest. After TERM the group is always terminated, even
+// if the lock turns out to be safe.
 func decide(s runState) (action, time.Time) {
 	end := s.deadline
 	if !s.termSent.IsZero() {

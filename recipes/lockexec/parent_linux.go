@@ -3,5 +3,5 @@ package lockexec
 import "syscall"
 
 // dieWithParent makes the kernel kill the command when this process dies, even by SIGKILL. The
-// watchdog ends the rest of its group.
+// watchdog kills the rest of its group.
 func dieWithParent(a *syscall.SysProcAttr) { a.Pdeathsig = syscall.SIGKILL }

@@ -4,5 +4,5 @@ package lockexec
 
 import "syscall"
 
-// dieWithParent does nothing: this system has no such signal. The watchdog ends the command.
+// dieWithParent does nothing: this system has no parent-death signal. The watchdog kills the command.
 func dieWithParent(*syscall.SysProcAttr) {}

@@ -24,29 +24,29 @@ import (
 // Options are options for Run. The zero value is ready to use.
 type Options struct {
 	// Grace is the time between TERM and KILL. If zero, or more than a quarter of the lock's TTL, it is that quarter:
-	// with a longer one, a command would end although its lock only waits for its next renewal.
+	// a longer one would terminate a command whose lock is merely due for renewal.
 	Grace time.Duration
 
-	// StopGrace is the time between TERM and KILL if ctx ends while the lock is safe. If zero, Grace.
+	// StopGrace is the time between TERM and KILL if ctx is done while the lock is safe. If zero, Grace.
 	StopGrace time.Duration
 
-	// Signals are passed on to the process group.
+	// Signals are forwarded to the process group.
 	Signals <-chan os.Signal
 
-	// Unwatched, if not nil, is told why there is no watchdog: then some of what cmd starts goes on
-	// if this process is killed. It is called once at most, also if the watchdog is lost while cmd runs.
+	// Unwatched, if not nil, is called with the reason why there is no watchdog. Descendants of cmd may then survive if
+	// this process is killed. It is called at most once, also if the watchdog is lost while cmd runs.
 	Unwatched func(error)
 
-	background bool // what outlives the command is left alone
+	background bool // ignore processes that outlive the command
 }
 
 const (
 	releaseTimeout  = 5 * time.Second
-	pipeWaitDelay   = 5 * time.Second       // how long to wait for pipes that processes outside the group keep open
-	minPollInterval = 20 * time.Millisecond // how often to look for the rest of the group at first, after the command itself has ended
+	pipeWaitDelay   = 5 * time.Second       // for pipes that processes outside the group keep open
+	minPollInterval = 20 * time.Millisecond // for the rest of the group, after the command has exited
 )
 
-// lease is what a command runs under. Its deadline moves on.
+// A lease is what a command runs under. Renewals extend its deadline.
 type lease interface {
 	Deadline() time.Time
 	Lost() <-chan struct{}
@@ -63,22 +63,22 @@ type lock interface {
 	Release(context.Context) error
 }
 
-// Run starts cmd in a process group of its own, waits until the whole group has ended, and then
+// Run starts cmd in a process group of its own, waits until the whole group has exited, and then
 // releases h. It adds PEER_LOCK_KEY and PEER_FENCE (decimal) to the environment of cmd, and a mark by
 // which its processes are found. While it runs, another Run with h is refused.
 //
-// If the lock is in doubt, or if ctx ends, Run ends the group by TERM and then KILL, before the
-// lease can expire, and on Linux what left the group too. It also waits for processes of the group
-// that outlive cmd, since they work under the lock too. Make cmd by exec.Command, not by exec.CommandContext: package exec kills
-// that one as soon as its context ends, and it has no time to tidy up.
+// If the lock cannot be confirmed, or if ctx is done, Run terminates the group with TERM and then KILL before the lease
+// can expire. On Linux that includes processes that left the group. It also waits for processes of the group that
+// outlive cmd, since they work under the lock too. Create cmd with exec.Command: exec.CommandContext would kill it as
+// soon as its context is done, with no time to clean up.
 //
-// exit is the exit code of cmd, 128+n if signal n ended it, and -1 if it did not start. err is
-// nil if cmd ended by itself, with any exit code. It wraps
+// exit is the exit code of cmd, 128+n if signal n terminated it, and -1 if it did not start. err is
+// nil if cmd exited on its own, with any exit code. It wraps
 //
 //   - recipes.ErrLost or recipes.ErrClosed, if the lock was lost before the group had
-//     ended, or if Run ended the group because the lock was in doubt;
+//     exited, or if Run terminated the group because the lock could not be confirmed;
 //   - recipes.ErrReleased, if h had been released already, for example by an earlier Run;
-//   - the error of ctx, if that ended the group;
+//   - the error of ctx, if that terminated the group;
 //   - whatever kept cmd from starting.
 //
 // If cmd.Stdout or cmd.Stderr is not an *os.File and cmd.WaitDelay is zero, Run sets WaitDelay
@@ -92,7 +92,7 @@ func run(ctx context.Context, h lock, cmd *exec.Cmd, opts ...Options) (exit int,
 	if len(opts) > 0 {
 		o = opts[0]
 	}
-	done, err := h.Busy() // so Client.Close waits until the group has ended
+	done, err := h.Busy() // makes Client.Close wait until the group has exited
 	if err != nil {
 		return -1, err
 	}
@@ -116,13 +116,13 @@ func run(ctx context.Context, h lock, cmd *exec.Cmd, opts ...Options) (exit int,
 		o.Grace = maxGrace
 	}
 	exit, unconfirmed, err := execute(ctx, h, cmd, o)
-	if unconfirmed { // nobody answers, and the lease ends soon after the deadline
+	if unconfirmed { // the cluster is unreachable, and the lease expires soon after the deadline
 		limit = min(limit, max(0, time.Until(h.Deadline()))+h.TTL()/10)
 	}
 	return exit, err
 }
 
-// execute runs cmd under h. doubted says that the run was ended because h was in doubt.
+// execute runs cmd under h. unconfirmed means that cmd was terminated because h could not be confirmed.
 func execute(ctx context.Context, h lease, cmd *exec.Cmd, o Options) (exit int, unconfirmed bool, err error) {
 	// The first call of Deadline may wait for the disk. A command that runs already would
 	// outlive its lock meanwhile.
@@ -152,7 +152,7 @@ func execute(ctx context.Context, h lease, cmd *exec.Cmd, o Options) (exit int, 
 		g.Session, _ = unix.Getsid(0)
 	}
 	waitErr := g.supervise(ctx, h, cmd, exited, o.Signals)
-	if g.watchdog.Stop() { // while this process stood still
+	if g.watchdog.Stop() { // the watchdog fired while this process was paused
 		g.unconfirmed = true
 	}
 	exit = exitCode(cmd.ProcessState)
@@ -160,7 +160,7 @@ func execute(ctx context.Context, h lease, cmd *exec.Cmd, o Options) (exit int, 
 	switch {
 	case h.Err() != nil:
 		return exit, g.unconfirmed, h.Err()
-	case g.unconfirmed: // in time, but by a signal of ours: its exit code says nothing
+	case g.unconfirmed: // it exited in time, but on our signal, so its exit code is meaningless
 		return exit, true, fmt.Errorf("%s was terminated because its lease could not be confirmed: %w", cmd.Path, recipes.ErrLost)
 	case ctx.Err() != nil && g.cancelled:
 		return exit, false, fmt.Errorf("run %s: %w", cmd.Path, ctx.Err())
@@ -183,7 +183,7 @@ func addLockEnv(cmd *exec.Cmd, h lock) {
 }
 
 func setProcessGroup(cmd *exec.Cmd) {
-	attr := syscall.SysProcAttr{} // never the caller's own: another command may use the same ones
+	attr := syscall.SysProcAttr{} // a copy, since another command may share the caller's
 	if cmd.SysProcAttr != nil {
 		attr = *cmd.SysProcAttr
 	}
@@ -197,9 +197,8 @@ func setProcessGroup(cmd *exec.Cmd) {
 	}
 }
 
-// start starts cmd and waits for it, both on one locked operating system thread. Linux kills
-// the command (see dieWithParent) when the thread that started it ends, and Go's threads come
-// and go.
+// start starts cmd and waits for it on one locked OS thread. Linux kills the command (see dieWithParent) when the
+// thread that started it exits, which an unlocked thread may do at any time.
 func start(cmd *exec.Cmd) (<-chan error, error) {
 	started, exited := make(chan error, 1), make(chan error, 1)
 	go func() {
@@ -214,7 +213,7 @@ func start(cmd *exec.Cmd) (<-chan error, error) {
 	return exited, <-started
 }
 
-// group is the command and what it starts.
+// A group is the command and its descendants.
 type group struct {
 	reexec.Run
 	watchdog    *reexec.Watchdog
@@ -222,13 +221,12 @@ type group struct {
 	grace       time.Duration
 	reporting   sync.WaitGroup // the call of unwatched
 	stopGrace   time.Duration  // 0: grace
-	background  bool           // what outlives the command is left alone
-	cancelled   bool           // ctx ended before the group did
-	unconfirmed bool           // the group was ended because its lease was in doubt
+	background  bool           // ignore processes that outlive the command
+	cancelled   bool           // ctx was done before the group exited
+	unconfirmed bool           // the group was terminated because its lease could not be confirmed
 }
 
-// supervise does what decide says until no process of the group is left. It returns the result of
-// waiting for the command.
+// supervise carries out the actions of decide until the group is empty. It returns the result of cmd.Wait.
 func (g *group) supervise(ctx context.Context, h lease, cmd *exec.Cmd, exited <-chan error, signals <-chan os.Signal) (err error) {
 	var termSent, killSent time.Time
 	lost := h.Lost()
@@ -253,17 +251,17 @@ func (g *group) supervise(ctx context.Context, h lease, cmd *exec.Cmd, exited <-
 			if killSent.IsZero() {
 				killSent = s.now
 			}
-			if s.now.Sub(killSent) > time.Second { // it hangs in the kernel, and each look at all processes costs time
+			if s.now.Sub(killSent) > time.Second { // it is stuck in the kernel, and scanning all processes is expensive
 				wakeAt = s.now.Add(wakeInterval)
 			}
 		}
 		g.updateWatchdog(s)
-		delay := min(time.Until(wakeAt), g.grace/4) // so the watchdog hears of a new deadline in time
+		delay := min(time.Until(wakeAt), g.grace/4) // so that the watchdog gets a new deadline in time
 		if exited == nil {
 			delay = min(delay, pollInterval)
 			pollInterval = min(pollInterval*5/4, wakeInterval)
 		}
-		if !termSent.IsZero() { // a stopped process cannot end, also one that stopped after TERM
+		if !termSent.IsZero() { // a stopped process cannot exit, even if it stopped after TERM
 			g.SignalGroup(syscall.SIGCONT)
 			delay = min(delay, time.Second)
 		}
@@ -272,7 +270,7 @@ func (g *group) supervise(ctx context.Context, h lease, cmd *exec.Cmd, exited <-
 		case <-t.C:
 		case err = <-exited:
 			exited = nil
-			if s := exitSignal(cmd.ProcessState); s == syscall.SIGINT || s == syscall.SIGQUIT { // from a terminal: other groups hear nothing of it
+			if s := exitSignal(cmd.ProcessState); s == syscall.SIGINT || s == syscall.SIGQUIT { // a terminal does not signal other groups
 				g.SignalStrays(s)
 			}
 		case <-lost:
@@ -291,8 +289,8 @@ func (g *group) supervise(ctx context.Context, h lease, cmd *exec.Cmd, exited <-
 	}
 }
 
-// updateWatchdog gives the watchdog the later steps of decide, in case this process is paused. Its TERM comes
-// half a grace after ours, so that the command does not get two.
+// updateWatchdog sends the watchdog the times for TERM and KILL, in case this process is paused. Its TERM comes half a
+// grace period after ours, so that the command does not get two.
 func (g *group) updateWatchdog(s runState) {
 	var term time.Time
 	if s.termSent.IsZero() {
@@ -303,8 +301,8 @@ func (g *group) updateWatchdog(s runState) {
 	}
 }
 
-// reportUnwatched tells the caller once that there is no watchdog. The caller's function may block, as a write to a full
-// pipe does. So it runs apart from the loop that ends the command in time.
+// reportUnwatched calls Options.Unwatched once, on another goroutine. The callback may block, as on a full pipe, and
+// must not delay the termination of the command.
 func (g *group) reportUnwatched(err error) {
 	if unwatched := g.unwatched; unwatched != nil {
 		g.unwatched = nil
@@ -312,9 +310,8 @@ func (g *group) reportUnwatched(err error) {
 	}
 }
 
-// forwardSignal forwards a signal from the caller. A signal that ends the command also goes to its other
-// processes. The command gets it first: a shell whose step ends before it hears of the signal
-// begins the next step.
+// forwardSignal forwards a signal from the caller. A terminating signal also goes to processes that left the group. The
+// command gets it first: a shell whose child exits before the signal arrives would start its next step.
 func (g *group) forwardSignal(s syscall.Signal) {
 	g.SignalGroup(s)
 	switch s {
@@ -323,8 +320,8 @@ func (g *group) forwardSignal(s syscall.Signal) {
 	}
 }
 
-// isFinished reports whether the run is over, after the end of the command itself. What has a session of its
-// own may go on then, as a daemon does. But if the run had to be ended, all of it has to.
+// isFinished reports whether the run is complete, once the command itself has exited. Daemons, which have their own
+// session, may keep running unless the termination was forced.
 func (g *group) isFinished(forced bool) bool {
 	if forced {
 		return g.Over()
@@ -342,7 +339,7 @@ func exitCode(st *os.ProcessState) int {
 	return st.ExitCode()
 }
 
-// exitSignal returns the signal that ended the process, or 0.
+// exitSignal returns the signal that terminated the process, or 0.
 func exitSignal(st *os.ProcessState) syscall.Signal {
 	if ws, ok := st.Sys().(syscall.WaitStatus); ok && ws.Signaled() {
 		return ws.Signal()

@@ -10,16 +10,15 @@ import (
 )
 
 // RunUntil runs cmd as Run does, but for a scheduled job or an item of a queue, not for a lock.
-// deadline returns until when this process has the job or item. It is asked again and again, since
-// the time moves on:
+// deadline returns until when this process owns the job or item. It is polled, since renewals extend it:
 //
 //	exit, err := lockexec.RunUntil(ctx, job.Deadline, exec.Command("backup"))
 //
-// If deadline is nil, nothing is held, and only the end of ctx ends cmd. RunUntil returns then as soon
-// as cmd has ended, and what cmd left in the background goes on.
+// If deadline is nil, nothing is held, and cmd is terminated only when ctx is done. RunUntil then returns as soon as
+// cmd has exited, and leaves its background processes running.
 //
 // If Options.Grace is zero, it is a quarter of the time that is left at the beginning, or 5 s without
-// a deadline. With more than a quarter of the lease's TTL, cmd may be ended without need.
+// a deadline. With more than a quarter of the lease's TTL, cmd may be terminated needlessly.
 func RunUntil(ctx context.Context, deadline func() time.Time, cmd *exec.Cmd, opts ...Options) (exit int, err error) {
 	var o Options
 	if len(opts) > 0 {
@@ -43,7 +42,7 @@ func RunUntil(ctx context.Context, deadline func() time.Time, cmd *exec.Cmd, opt
 	return exit, err
 }
 
-// deadlineFunc is a hold that is known by its deadline alone.
+// deadlineFunc is a lease of which only the deadline is known.
 type deadlineFunc func() time.Time
 
 func (f deadlineFunc) Deadline() time.Time { return f() }
