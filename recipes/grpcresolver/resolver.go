@@ -105,8 +105,7 @@ func resolverState(instances []recipes.Instance) resolver.State {
 	for _, in := range instances {
 		attrs := attributes.New(instanceKey{}, instance{in})
 		a := resolver.Address{Addr: in.Addr}
-		// Data for balancers are not part of the address: a new weight must not cost the
-		// connection.
+		// Balancer data is not part of the address, so that a new weight causes no reconnect.
 		s.Endpoints = append(s.Endpoints, resolver.Endpoint{Addresses: []resolver.Address{a}, Attributes: attrs})
 		//lint:ignore SA1019 balancers that know no endpoints, as those of package base, read it there
 		a.BalancerAttributes = attrs
