@@ -19,7 +19,7 @@ func TestInstalledPages(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(docDir, "docs/operations.md"), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	l := line{cmdline.Line{Path: []cmdline.Level{{Name: "peer"}}}}
+	l := commandLine{cmdline.Line{Path: []cmdline.Level{{Name: "peer"}}}}
 	want := "see " + docDir + "/docs/operations.md, and docs/recipes.md"
 	if got := l.rewriteCommands("see docs/operations.md, and docs/recipes.md", ""); got != want {
 		t.Errorf("got %q, want %q", got, want)

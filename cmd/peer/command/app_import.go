@@ -49,7 +49,7 @@ func runAppImport(c *call) error {
 	if err != nil {
 		return err
 	}
-	from := givenPath(c.arg(1))
+	from := expandPathArg(c.arg(1))
 	switch {
 	case c.flags.IsSet("zookeeper"):
 		return c.importZooKeeper(name)
@@ -60,14 +60,14 @@ func runAppImport(c *call) error {
 	case from == "":
 		return c.usage("FROM is empty", "it names the data directory of an etcd, and --zookeeper names a ZooKeeper; an unset variable may be the cause")
 	case isZooKeeperData(from):
-		return configError(plain(from)+" has the data of a ZooKeeper, not of an etcd", "a tree is imported from a ZooKeeper that runs, not from its files",
+		return configError(printable(from)+" has the data of a ZooKeeper, not of an etcd", "a tree is imported from a ZooKeeper that runs, not from its files",
 			"start a ZooKeeper on that data and the node, and run: peer app import "+name+" --zookeeper HOST:PORT")
 	}
-	s, err := c.importSettings(name)
+	s, err := c.loadImportConfig(name)
 	if err != nil {
 		return err
 	}
-	c.warnOfMove(s)
+	c.warnOfMigration(s)
 	input, err := c.openSnapshot(from)
 	if err != nil {
 		return err
@@ -78,25 +78,25 @@ func runAppImport(c *call) error {
 	if fi, err := os.Stat(from); err == nil && !fi.IsDir() && !o.DryRun && !o.NoWait {
 		dry := o
 		dry.DryRun = true
-		if did, err := node.Restore(c.ctx, s.Config, from, dry); err == nil && did.Wait > 0 {
-			c.note("waiting %v, until all leases of that etcd have expired; use --no-wait if all its clients have exited", did.Wait.Round(time.Second))
+		if result, err := node.Restore(c.ctx, s.Config, from, dry); err == nil && result.Wait > 0 {
+			c.logf("waiting %v, until all leases of that etcd have expired; use --no-wait if all its clients have exited", result.Wait.Round(time.Second))
 		}
 	}
-	if !o.DryRun && (s.base == defaultConfig || s.DataDir == defaultDataDir) {
-		makeForService(s.DataDir, s.WALDir)
+	if !o.DryRun && (s.configFile == defaultConfig || s.DataDir == defaultDataDir) {
+		mkdirForService(s.DataDir, s.WALDir)
 	}
-	did, err := node.Restore(c.ctx, s.Config, from, o)
-	err = input.relabel(&did.From, err)
+	result, err := node.Restore(c.ctx, s.Config, from, o)
+	err = input.relabel(&result.From, err)
 	if err != nil {
 		return err
 	}
-	for _, note := range did.Imported.Notes {
-		c.note("%s", note)
+	for _, note := range result.Imported.Notes {
+		c.logf("%s", note)
 	}
 	if c.format() != "table" {
-		return c.print(did, nil)
+		return c.print(result, nil)
 	}
-	return c.printf("%s\n", importedText(name, did.Imported, o.DryRun))
+	return c.printf("%s\n", importedText(name, result.Imported, o.DryRun))
 }
 
 // isZooKeeperData reports whether path is ZooKeeper's directory version-2, a file in it, or up to two levels above it.
@@ -105,15 +105,15 @@ func isZooKeeperData(path string) bool {
 		return false
 	}
 	path, _ = filepath.Abs(path)
-	below, _ := fs.Glob(os.DirFS(path), "*/version-2")
+	sub, _ := fs.Glob(os.DirFS(path), "*/version-2")
 	_, err := os.Stat(filepath.Join(path, "version-2"))
-	return err == nil || len(below) > 0 || slices.Contains([]string{filepath.Base(path), filepath.Base(filepath.Dir(path))}, "version-2")
+	return err == nil || len(sub) > 0 || slices.Contains([]string{filepath.Base(path), filepath.Base(filepath.Dir(path))}, "version-2")
 }
 
-// importSettings returns the configuration of the node that will have the data. With nothing but --data-dir, the
+// loadImportConfig returns the configuration of the node that will have the data. With nothing but --data-dir, the
 // name and the size cannot be checked here; the node's start then refuses a mismatch.
-func (c *call) importSettings(name string) (*settings, error) {
-	s, err := c.settings("wal-dir") // here --wal-dir names etcd's directory, not the node's
+func (c *call) loadImportConfig(name string) (*daemonConfig, error) {
+	s, err := c.loadConfig("wal-dir") // here --wal-dir names etcd's directory, not the node's
 	if err != nil {
 		return nil, err
 	}
@@ -121,8 +121,8 @@ func (c *call) importSettings(name string) (*settings, error) {
 		return nil, err
 	}
 	if c.flags.IsSet("data-dir") && !c.flags.IsSet("config") && s.origins["apps"] == "" {
-		c.note("no configuration has apps, so the name and the quota are not checked; --config names one")
-		s.Apps, s.Database = []node.App{{Name: name, Quota: mostDatabase}}, mostDatabase
+		c.logf("no configuration has apps, so the name and the quota are not checked; --config names one")
+		s.Apps, s.Database = []node.App{{Name: name, Quota: maxDatabase}}, maxDatabase
 	}
 	if err := s.complete(); err != nil {
 		return nil, err
@@ -133,9 +133,9 @@ func (c *call) importSettings(name string) (*settings, error) {
 	return s, nil
 }
 
-// makeForService lets root create the missing directories for the service's user, who then gets the data. If that
+// mkdirForService lets root create the missing directories for the service's user, who then gets the data. If that
 // fails, the import creates them, and systemd hands over the data directory.
-func makeForService(dirs ...string) {
+func mkdirForService(dirs ...string) {
 	u, err := user.Lookup(serviceUser)
 	if err != nil || os.Geteuid() != 0 {
 		return
@@ -164,14 +164,14 @@ func importedText(name string, in *node.Imported, dry bool) string {
 	return text
 }
 
-const mostZooKeeperRequest = 16 << 20
+const maxZooKeeperRequest = 16 << 20
 
 // zooKeeperImportFlags are the flags of app import that copy a ZooKeeper. They need a running node.
 func zooKeeperImportFlags(o Options) []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "zookeeper", Usage: "copy the tree of the running ZooKeeper at `HOST:PORT` into this running node; stop its clients first"},
-		manyFlag{&cli.GenericFlag{Name: "digest", Usage: "with --zookeeper: log in as `USER:PASSWORD`, for znodes that not everybody may read; may be repeated"}},
-		manyFlag{&cli.GenericFlag{Name: "replace-acl", Usage: "with --zookeeper: by `OLD=NEW`, give the rights of sasl:NAME, or of a whole scheme that the port lacks, to digest:USER:PASSWORD, ip:NETWORK or world:anyone; may be repeated"}},
+		repeatedFlag{&cli.GenericFlag{Name: "digest", Usage: "with --zookeeper: log in as `USER:PASSWORD`, for znodes that not everybody may read; may be repeated"}},
+		repeatedFlag{&cli.GenericFlag{Name: "replace-acl", Usage: "with --zookeeper: by `OLD=NEW`, give the rights of sasl:NAME, or of a whole scheme that the port lacks, to digest:USER:PASSWORD, ip:NETWORK or world:anyone; may be repeated"}},
 		socketFlag(o),
 		timeoutFlag("with --zookeeper: give up after `D`; 0 means no limit", 10*time.Minute),
 	}
@@ -186,18 +186,18 @@ func (c *call) importZooKeeper(name string) error {
 			return c.usage("--"+flag+" is for an etcd", "a ZooKeeper is copied into the running node that --socket names")
 		}
 	}
-	var done zookeeper.Imported
+	var imported zookeeper.Imported
 	var app node.AppInfo
 	var largest int64
-	if err := c.askApps("import the ZooKeeper", func(ctx context.Context, r node.Remote) error {
+	if err := c.appRequest("import the ZooKeeper", func(ctx context.Context, r node.Remote) error {
 		all, err := r.Apps(ctx)
 		if err != nil {
 			return err
 		}
 		i := slices.IndexFunc(all, func(a node.AppInfo) bool { return a.Name == name && a.ZooKeeper != "" })
 		if i < 0 { // a mistyped name must not get the tree
-			return &problem.Error{Problem: problem.Problem{What: "this node has no ZooKeeper port for an application " + shown(name), Why: "its configuration does not have that name under apps, or without the key zookeeper",
-				Do: "see " + c.self("app ls") + "; or add it, as in apps: {NAME: {zookeeper: 2181}}, and restart the node"}}
+			return &problem.Error{Problem: problem.Problem{What: "this node has no ZooKeeper port for an application " + quoteRedacted(name), Why: "its configuration does not have that name under apps, or without the key zookeeper",
+				Do: "see " + c.commandText("app ls") + "; or add it, as in apps: {NAME: {zookeeper: 2181}}, and restart the node"}}
 		}
 		app = all[i]
 		client, err := node.Dial(ctx, app.Socket)
@@ -205,10 +205,10 @@ func (c *call) importZooKeeper(name string) error {
 			return err
 		}
 		defer client.Close(ctx) // the client holds no locks
-		done, err = zookeeper.Import(ctx, client.Etcd(), trimmed(c.flags.String("zookeeper")), zookeeper.ImportOptions{
-			Digests: *c.flags.Generic("digest").(*many), ReplaceACLs: *c.flags.Generic("replace-acl").(*many), Quota: app.Quota, MaxRequest: app.ZooKeeperMaxRequest,
+		imported, err = zookeeper.Import(ctx, client.Etcd(), trimInput(c.flags.String("zookeeper")), zookeeper.ImportOptions{
+			Digests: *c.flags.Generic("digest").(*stringList), ReplaceACLs: *c.flags.Generic("replace-acl").(*stringList), Quota: app.Quota, MaxRequest: app.ZooKeeperMaxRequest,
 			Oversized: func(path string, request int64) {
-				c.note("the znode %q can be read, but not written again: that takes a request of %s", path, roundBytes(request))
+				c.logf("the znode %q can be read, but not written again: that takes a request of %s", path, roundBytes(request))
 				largest = max(largest, request)
 			},
 		})
@@ -216,21 +216,21 @@ func (c *call) importZooKeeper(name string) error {
 	}); err != nil {
 		return err
 	}
-	if done.Restricted > 0 {
-		c.note("znodes whose ACLs do not let everybody do everything: %d, such as %q; the port enforces ACLs, so if that ZooKeeper has skipACL=yes or a super user, see that its clients have the logins that the ACLs name",
-			done.Restricted, done.FirstRestricted)
+	if imported.Restricted > 0 {
+		c.logf("znodes whose ACLs do not let everybody do everything: %d, such as %q; the port enforces ACLs, so if that ZooKeeper has skipACL=yes or a super user, see that its clients have the logins that the ACLs name",
+			imported.Restricted, imported.FirstRestricted)
 	}
-	if done.Replaced > 0 {
-		c.note("znodes whose ACLs were replaced: %d", done.Replaced)
+	if imported.Replaced > 0 {
+		c.logf("znodes whose ACLs were replaced: %d", imported.Replaced)
 	}
-	if limit := (largest>>20 + 1) << 20; limit > mostZooKeeperRequest {
-		c.note("zookeeper_max_request in apps can be %s at most, so clients must store less in the larger znodes", exactBytes(mostZooKeeperRequest))
+	if limit := (largest>>20 + 1) << 20; limit > maxZooKeeperRequest {
+		c.logf("zookeeper_max_request in apps can be %s at most, so clients must store less in the larger znodes", exactBytes(maxZooKeeperRequest))
 	} else if largest > 0 {
-		c.note("to write them, set zookeeper_max_request of %s in apps to %s and its quota to at least %s on all nodes, and restart the nodes one at a time",
+		c.logf("to write them, set zookeeper_max_request of %s in apps to %s and its quota to at least %s on all nodes, and restart the nodes one at a time",
 			name, exactBytes(limit), exactBytes(max(app.Quota, 8*limit)))
 	}
 	if c.format() != "table" {
-		return c.print(done, nil)
+		return c.print(imported, nil)
 	}
-	return c.printf("imported as %s: znodes: %d (%s), ephemerals left out: %d; clients can now use %s\n", name, done.Znodes, roundBytes(done.Bytes), done.Ephemerals, app.ZooKeeper)
+	return c.printf("imported as %s: znodes: %d (%s), ephemerals left out: %d; clients can now use %s\n", name, imported.Znodes, roundBytes(imported.Bytes), imported.Ephemerals, app.ZooKeeper)
 }

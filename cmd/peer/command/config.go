@@ -52,28 +52,28 @@ func configCommand() *cli.Command {
 }
 
 func runConfigShow(c *call) error {
-	s, err := c.settings()
+	s, err := c.loadConfig()
 	if err != nil {
 		return err
 	}
 	// A configuration that contradicts itself is shown too, since users need to see it to find the
 	// mistake.
 	if err := s.complete(); err != nil {
-		c.note("%v", err)
+		c.logf("%v", err)
 	}
-	c.notes(s)
+	c.printWarnings(s)
 	return c.printf("%s", s.yaml(c.flags.Bool("origin")))
 }
 
-// notes prints the warnings about a configuration that is accepted.
-func (c *call) notes(s *settings) {
-	for _, note := range s.notes() {
-		c.note("%s", note)
+// printWarnings prints the warnings about a configuration that is accepted.
+func (c *call) printWarnings(s *daemonConfig) {
+	for _, note := range s.warnings() {
+		c.logf("%s", note)
 	}
 }
 
 func runConfigCheck(c *call) error {
-	s, err := c.settings()
+	s, err := c.loadConfig()
 	if err != nil {
 		return err
 	}
@@ -83,13 +83,13 @@ func runConfigCheck(c *call) error {
 	if err := s.complete(); err != nil {
 		return err
 	}
-	if err := s.readSecrets(); err != nil {
+	if err := s.checkSecrets(); err != nil {
 		return err
 	}
 	if err := c.checkAlsoTrust(s); err != nil {
 		return err
 	}
-	if err := s.checkCopying(c.ctx); err != nil {
+	if err := s.checkSnapshotCopy(c.ctx); err != nil {
 		return err
 	}
 	if err := s.Preflight(); err != nil {
@@ -101,45 +101,45 @@ func runConfigCheck(c *call) error {
 	if err := s.checkMetricsPort(); err != nil {
 		return err
 	}
-	c.notes(s)
-	c.warnOfMove(s)
+	c.printWarnings(s)
+	c.warnOfMigration(s)
 	c.warnOfNetwork(s)
 	if len(s.Join) == 0 {
-		return c.printf("OK: %s, a single node\n", plain(s.Name))
+		return c.printf("OK: %s, a single node\n", printable(s.Name))
 	}
 	if s.Client {
-		return c.printf("OK: %s, a client of cluster %s\n", plain(s.Name), s.Cluster)
+		return c.printf("OK: %s, a client of cluster %s\n", printable(s.Name), s.Cluster)
 	}
 	voters := "1 voter"
 	if s.Voters != 1 {
 		voters = fmt.Sprintf("%d voters", s.Voters)
 	}
-	return c.printf("OK: %s, a node of cluster %s with %s\n", plain(s.Name), s.Cluster, voters)
+	return c.printf("OK: %s, a node of cluster %s with %s\n", printable(s.Name), s.Cluster, voters)
 }
 
 // requireConfigured returns an error if nothing is configured, so that a daemon does not start on defaults alone.
-func (s *settings) requireConfigured() error {
+func (s *daemonConfig) requireConfigured() error {
 	auxiliary := []string{"socket", "files.dir", "log_level", "log_format", "metrics_listen"} // the systemd unit always sets files.dir
 	why := defaultConfig + " does not exist"
-	if s.base != "" {
-		why = plain(s.base) + " sets no keys"
+	if s.configFile != "" {
+		why = printable(s.configFile) + " sets no keys"
 	}
 	for path, origin := range s.origins {
 		if origin != "" && !slices.Contains(auxiliary, path) {
 			return nil
 		}
-		if strings.HasPrefix(origin, s.base+":") {
-			why = plain(s.base) + " sets neither join nor data_dir"
+		if strings.HasPrefix(origin, s.configFile+":") {
+			why = printable(s.configFile) + " sets neither join nor data_dir"
 		}
 	}
 	return configError("there is no configuration", why+", and no PEER_ variable or flag configures this node",
-		"write into "+plain(cmp.Or(s.base, defaultConfig))+", with the same content on every machine:\n  cluster: acme\n  join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]\n"+
+		"write into "+printable(cmp.Or(s.configFile, defaultConfig))+", with the same content on every machine:\n  cluster: acme\n  join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]\n"+
 			"and copy "+defaultSecret+" to every machine; create it only once: (umask 077; peer secret new >"+defaultSecret+")\n"+
 			"a single node needs only data_dir; for experiments, peer dev needs no configuration")
 }
 
-// readSecrets checks the secret, keys and certificates that node.Start would read.
-func (s *settings) readSecrets() error {
+// checkSecrets checks the secret, keys and certificates that node.Start would read.
+func (s *daemonConfig) checkSecrets() error {
 	switch {
 	case s.secretFile == "":
 	case s.origins["secret_file"] == fromCredential:
@@ -148,41 +148,41 @@ func (s *settings) readSecrets() error {
 			_, err = pki.ParseSecret(string(text))
 		}
 		if err != nil {
-			return s.explain(err)
+			return s.translateError(err)
 		}
 	default:
 		if _, err := pki.ReadSecretFile(s.secretFile); err != nil {
-			return s.explain(err)
+			return s.translateError(err)
 		}
 	}
 	if t := s.TLS; t.CAFile+t.CertFile+t.KeyFile+t.ClientCertFile+t.ClientKeyFile+t.ServerName != "" || len(t.AllowedCNs) > 0 {
 		_, problems, err := pki.CheckOwn(pki.Own{CAFile: t.CAFile, CertFile: t.CertFile, KeyFile: t.KeyFile, ClientCertFile: t.ClientCertFile,
 			ClientKeyFile: t.ClientKeyFile, ServerName: t.ServerName, AllowedCNs: t.AllowedCNs}, time.Now())
 		if err != nil {
-			return s.explain(err)
+			return s.translateError(err)
 		}
 		for _, p := range problems {
-			return s.explain(&problem.Error{Problem: p})
+			return s.translateError(&problem.Error{Problem: p})
 		}
 	}
 	return nil
 }
 
 // yaml returns the configuration as the text of a file.
-func (s *settings) yaml(origins bool) string {
+func (s *daemonConfig) yaml(origins bool) string {
 	var lines, from []string
-	width, was := 0, ""
-	for _, k := range keys {
+	width, lastGroup := 0, ""
+	for _, k := range configKeys {
 		value := k.get(*s)
 		if value == "" {
 			continue
 		}
 		name := k.path
 		if g := k.group(); g != k.path {
-			if g != was {
+			if g != lastGroup {
 				lines, from = append(lines, g+":"), append(from, "")
 			}
-			was, name = g, "  "+strings.TrimPrefix(k.path, g+".")
+			lastGroup, name = g, "  "+strings.TrimPrefix(k.path, g+".")
 		}
 		origin := s.origins[k.path]
 		if origin == "" {
@@ -201,12 +201,12 @@ func (s *settings) yaml(origins bool) string {
 	return b.String()
 }
 
-// fields maps the field names in errors of package node, such as DataDir, to keys of the
+// keysByField maps the field names in errors of package node, such as DataDir, to keys of the
 // configuration file. Most pairs are derived from the key. The other pairs, such as Secret for
 // secret_file, are listed here.
-var fields = func() map[string]string {
+var keysByField = func() map[string]string {
 	m := map[string]string{"Secret": "secret_file", "Ports": "ports", "Files": "files", "Dir": "dir", "Rate": "rate", "TLS": "tls", "Timing": "timing", "Tick": "timing.tick", "Election": "timing.election", "CloseTimeout": "CloseTimeout"}
-	for _, k := range keys {
+	for _, k := range configKeys {
 		if k.group() != k.path {
 			continue
 		}
@@ -221,69 +221,69 @@ var fields = func() map[string]string {
 
 var fieldWord = regexp.MustCompile(`\b[A-Z][A-Za-z]+\b`)
 
-// explain rewrites an error of package node for the author of the configuration file. It replaces
+// translateError rewrites an error of package node for the author of the configuration file. It replaces
 // Go field names with the file's keys, and adds where each of these keys was set.
-func (s *settings) explain(err error) error {
+func (s *daemonConfig) translateError(err error) error {
 	var p *problem.Error
 	if !errors.As(err, &p) {
 		return err
 	}
-	told := *p
+	rewritten := *p
 	var where []string
-	for _, text := range []*string{&told.What, &told.Why, &told.Do} {
+	for _, text := range []*string{&rewritten.What, &rewritten.Why, &rewritten.Do} {
 		*text = fieldWord.ReplaceAllStringFunc(*text, func(word string) string {
-			path, ok := fields[word]
+			path, ok := keysByField[word]
 			if !ok {
 				return word
 			}
 			return path
 		})
 	}
-	for _, k := range keys {
-		if origin := s.origins[k.path]; origin != "" && strings.Contains(" "+told.What+" ", " "+k.group()+" ") {
+	for _, k := range configKeys {
+		if origin := s.origins[k.path]; origin != "" && strings.Contains(" "+rewritten.What+" ", " "+k.group()+" ") {
 			where = append(where, k.path+" is set in "+origin)
 		}
 	}
 	if len(where) > 0 {
-		told.Why += " (" + strings.Join(where, ", ") + ")"
+		rewritten.Why += " (" + strings.Join(where, ", ") + ")"
 	}
-	return &coded{codeConfig, &problem.Error{Problem: told.Problem, Err: err}}
+	return &codedError{codeConfig, &problem.Error{Problem: rewritten.Problem, Err: err}}
 }
 
-// A remark is a warning about a configured value.
-type remark struct {
+// A configWarning is a warning about a configured value.
+type configWarning struct {
 	path string // of the key
 	text string
-	err  error // set instead of text if a new node must refuse the value; see refuseDoubtful
+	err  error // set instead of text if a new node must refuse the value; see rejectSuspect
 }
 
-func (s *settings) doubt(k key, err error) {
-	s.remarks = append(s.remarks, remark{path: k.path, err: err})
+func (s *daemonConfig) markSuspect(k configKey, err error) {
+	s.valueWarnings = append(s.valueWarnings, configWarning{path: k.path, err: err})
 }
 
-// refuseDoubtful refuses values that are almost certainly mistakes, if the node is new. A node that already has data
+// rejectSuspect refuses values that are almost certainly mistakes, if the node is new. A node that already has data
 // gets just a warning, because it ran with this configuration before.
-func (s *settings) refuseDoubtful() error {
+func (s *daemonConfig) rejectSuspect() error {
 	old := hasData(s.DataDir)
-	for i, r := range s.remarks {
+	for i, r := range s.valueWarnings {
 		switch {
 		case r.err != nil && !old:
 			return r.err
 		case r.err != nil:
-			s.remarks[i] = remark{path: r.path, text: r.err.Error()}
+			s.valueWarnings[i] = configWarning{path: r.path, text: r.err.Error()}
 		}
 	}
 	return nil
 }
 
-// notes returns the warnings about a configuration that is accepted.
-func (s *settings) notes() (texts []string) {
-	for _, r := range s.remarks {
+// warnings returns the warnings about a configuration that is accepted.
+func (s *daemonConfig) warnings() (texts []string) {
+	for _, r := range s.valueWarnings {
 		if r.err == nil {
 			texts = append(texts, r.text)
 		}
 	}
-	if note := s.quotasNote(); note != "" {
+	if note := s.quotaWarning(); note != "" {
 		texts = append(texts, note)
 	}
 	return texts
@@ -303,10 +303,10 @@ func hasData(dir string) bool {
 	return err == nil && bytes.Contains(state, []byte(`"pledge"`))
 }
 
-// resolvePath returns the path that the user meant by the text given; see pathOf. But if the literal path is already in
+// resolvePath returns the path that the user meant by the text given; see expandPath. But if the literal path is already in
 // use, such as a directory called ~, resolvePath returns that path and adds a warning.
-func (s *settings) resolvePath(k key, origin, given string) string {
-	path, err := pathOf(given)
+func (s *daemonConfig) resolvePath(k configKey, origin, given string) string {
+	path, err := expandPath(given)
 	if path == given && err == nil {
 		return path
 	}
@@ -322,11 +322,11 @@ func (s *settings) resolvePath(k key, origin, given string) string {
 		used = serr == nil
 	}
 	if abs, aerr := filepath.Abs(given); used && aerr == nil {
-		s.remarks = append(s.remarks, remark{path: k.path, text: fmt.Sprintf("%s: %s is %s, and a path with exactly that name exists; if %s was meant, stop this node, move the existing path there, and start the node again", origin, k.path, plain(abs), plain(path))})
+		s.valueWarnings = append(s.valueWarnings, configWarning{path: k.path, text: fmt.Sprintf("%s: %s is %s, and a path with exactly that name exists; if %s was meant, stop this node, move the existing path there, and start the node again", origin, k.path, printable(abs), printable(path))})
 		return abs
 	}
 	if err != nil {
-		s.doubt(k, k.fault(origin, "is "+shown(given), err.Error()))
+		s.markSuspect(k, k.valueError(origin, "is "+quoteRedacted(given), err.Error()))
 	}
 	return path
 }
@@ -349,8 +349,8 @@ func configFromEtcdCommand() *cli.Command {
 }
 
 func runConfigFromEtcd(c *call) error {
-	file := givenPath(c.arg(0))
-	app := trimmed(c.flags.String("app"))
+	file := expandPathArg(c.arg(0))
+	app := trimInput(c.flags.String("app"))
 	pid := c.flags.Int("pid")
 	switch {
 	case file == "" && len(c.line.Operands) > 0:
@@ -358,7 +358,7 @@ func runConfigFromEtcd(c *call) error {
 	case c.flags.IsSet("pid") && (file != "" || pid < 1):
 		return c.usage("--pid takes the ID of etcd's process, and no FILE", "name one of the two, or neither")
 	case !appName.MatchString(app):
-		return c.usage("no application can be called "+shown(app), "--app takes 1 to 32 characters from a-z, 0-9 and -")
+		return c.usage("no application can be called "+quoteRedacted(app), "--app takes 1 to 32 characters from a-z, 0-9 and -")
 	}
 	var settings *etcdconf.Settings
 	var err error
@@ -373,12 +373,12 @@ func runConfigFromEtcd(c *call) error {
 		yaml, warnings, err = settings.Translate(app)
 	}
 	if errors.Is(err, etcdconf.ErrConfig) {
-		return &coded{codeConfig, err}
+		return &codedError{codeConfig, err}
 	} else if err != nil {
 		return err
 	}
 	for _, w := range warnings {
-		c.note("%s", w)
+		c.logf("%s", w)
 	}
 	return c.printf("%s", yaml)
 }
@@ -393,7 +393,7 @@ func (c *call) readEtcdFile(file string) (*etcdconf.Settings, error) {
 		text, err = c.readConfig(file)
 	}
 	if err != nil {
-		return nil, c.unlessInterrupted(configError(plain(file)+" cannot be read", err.Error(),
+		return nil, c.unlessInterrupted(configError(printable(file)+" cannot be read", err.Error(),
 			"name etcd's configuration, and run the command as a user who may read it"))
 	}
 	host, _ := os.Hostname() // only for %H and $HOSTNAME

@@ -23,22 +23,22 @@ var appFields = []string{"port", "listen", "group", "quota", "files", "ca_file",
 const (
 	defaultAppQuota = 64 << 20
 	defaultDatabase = 512 << 20
-	mostDatabase    = 8 << 30
+	maxDatabase     = 8 << 30
 )
 
 // setApps reads the applications from a YAML mapping whose keys are their names. The function at
 // returns the position of a YAML node, for error messages.
-func (k key) setApps(s *settings, origin string, all *yaml.Node, at func(*yaml.Node) string) error {
+func (k configKey) setApps(s *daemonConfig, origin string, all *yaml.Node, at func(*yaml.Node) string) error {
 	if all.Kind != yaml.MappingNode {
-		return k.fault(origin, "has the wrong type", "it takes the names of applications, each followed by its keys or by {}")
+		return k.valueError(origin, "has the wrong type", "it takes the names of applications, each followed by its keys or by {}")
 	}
 	var apps []node.App
 	for i := 0; i+1 < len(all.Content); i += 2 {
 		name, fields := all.Content[i], all.Content[i+1]
 		if name.Kind != yaml.ScalarNode || (fields.Kind != yaml.MappingNode && fields.Tag != "!!null") {
-			return k.fault(at(name), "has "+shown(name.Value)+" with the wrong type", "an application takes the keys "+strings.Join(appFields, ", "))
+			return k.valueError(at(name), "has "+quoteRedacted(name.Value)+" with the wrong type", "an application takes the keys "+strings.Join(appFields, ", "))
 		}
-		a, seen := node.App{Name: trimmed(name.Value)}, map[string]bool{}
+		a, seen := node.App{Name: trimInput(name.Value)}, map[string]bool{}
 		for j := 0; j+1 < len(fields.Content); j += 2 {
 			field, value := fields.Content[j], fields.Content[j+1]
 			text := value.Value
@@ -63,14 +63,14 @@ func (k key) setApps(s *settings, origin string, all *yaml.Node, at func(*yaml.N
 
 // setAppsText reads the applications from a variable or a flag. The text is like "patroni port=2379
 // group=postgres,shop", or is the file's YAML in one line.
-func (k key) setAppsText(s *settings, origin, text string) error {
+func (k configKey) setAppsText(s *daemonConfig, origin, text string) error {
 	if !utf8.ValidString(text) {
-		return k.fault(origin, "is "+shown(text), "it is not UTF-8; convert it with iconv")
+		return k.valueError(origin, "is "+quoteRedacted(text), "it is not UTF-8; convert it with iconv")
 	}
 	if strings.HasPrefix(text, "{") {
 		var doc yaml.Node
 		if err := yaml.Unmarshal([]byte(text), &doc); err != nil || len(doc.Content) != 1 {
-			return k.fault(origin, "is "+shown(text), "it begins like YAML, but is not valid YAML")
+			return k.valueError(origin, "is "+quoteRedacted(text), "it begins like YAML, but is not valid YAML")
 		}
 		return k.setApps(s, origin, doc.Content[0], func(*yaml.Node) string { return origin })
 	}
@@ -84,7 +84,7 @@ func (k key) setAppsText(s *settings, origin, text string) error {
 			return configError(origin+": apps has an application without a name", "commas separate applications, and spaces separate their keys",
 				`write it as in "patroni port=2379 group=postgres,shop"`)
 		}
-		a, seen := node.App{Name: trimmed(words[0])}, map[string]bool{}
+		a, seen := node.App{Name: trimInput(words[0])}, map[string]bool{}
 		for _, word := range words[1:] {
 			field, value, _ := strings.Cut(word, "=")
 			if err := k.setAppField(&a, seen, origin, field, value); err != nil {
@@ -99,12 +99,14 @@ func (k key) setAppsText(s *settings, origin, text string) error {
 
 // setAppField sets one field of a. It refuses an empty value: an empty group, for example, would
 // open the port to all users.
-func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text string) (err error) {
-	text = trimmed(text)
-	bad := func(what, why string) error { return k.fault(origin, "has "+shown(a.Name)+" with "+what, why) }
+func (k configKey) setAppField(a *node.App, seen map[string]bool, origin, field, text string) (err error) {
+	text = trimInput(text)
+	bad := func(what, why string) error {
+		return k.valueError(origin, "has "+quoteRedacted(a.Name)+" with "+what, why)
+	}
 	switch {
 	case !slices.Contains(appFields, field):
-		return bad("the unknown key "+shown(field), cmdline.SuggestOrList(field, appFields))
+		return bad("the unknown key "+quoteRedacted(field), cmdline.SuggestOrList(field, appFields))
 	case seen[field]:
 		return bad(field+" twice", "each key may be given only once")
 	case text == "":
@@ -114,25 +116,25 @@ func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text 
 	switch field {
 	case "port":
 		if a.Port, err = strconv.Atoi(text); err != nil || a.Port == 0 {
-			return bad("the port "+shown(text), "it takes a number from 1 to 65535; an address belongs in listen")
+			return bad("the port "+quoteRedacted(text), "it takes a number from 1 to 65535; an address belongs in listen")
 		}
 	case "zookeeper":
 		if a.ZooKeeper, err = strconv.Atoi(text); err != nil || a.ZooKeeper == 0 {
-			return bad("the port "+shown(text), "zookeeper takes a number from 1 to 65535; an address belongs in listen")
+			return bad("the port "+quoteRedacted(text), "zookeeper takes a number from 1 to 65535; an address belongs in listen")
 		}
 	case "zookeeper_max_request":
 		var ok bool
 		if a.ZooKeeperMaxRequest, ok = parseBytes(text); !ok {
-			return bad(field+" "+shown(text), "it takes an integer above 0 and a unit, such as 4MiB")
+			return bad(field+" "+quoteRedacted(text), "it takes an integer above 0 and a unit, such as 4MiB")
 		}
 	case "zookeeper_max_session":
 		if a.ZooKeeperMaxSession, err = values.ParseDuration(text); err != nil || a.ZooKeeperMaxSession <= 0 {
-			return bad(field+" "+shown(text), "it takes a number above 0 and a unit, such as 90s; ZooKeeper's maxSessionTimeout is in ms")
+			return bad(field+" "+quoteRedacted(text), "it takes a number above 0 and a unit, such as 90s; ZooKeeper's maxSessionTimeout is in ms")
 		}
 	case "ca_file", "cert_file", "key_file", "password_file":
 		to := map[string]*string{"ca_file": &a.CAFile, "cert_file": &a.CertFile, "key_file": &a.KeyFile, "password_file": &a.PasswordFile}[field]
-		if *to, err = pathOf(text); err != nil || *to == "" {
-			return bad(field+" "+shown(text), "it takes the path of a file")
+		if *to, err = expandPath(text); err != nil || *to == "" {
+			return bad(field+" "+quoteRedacted(text), "it takes the path of a file")
 		}
 	case "plain":
 		a.Plain = text
@@ -140,17 +142,17 @@ func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text 
 		a.Advertise = text
 	case "moving":
 		var ok bool
-		if a.Moving, ok = parseSwitch(text); !ok {
-			return bad("moving "+shown(text), "it takes true or false")
+		if a.Moving, ok = parseBool(text); !ok {
+			return bad("moving "+quoteRedacted(text), "it takes true or false")
 		}
 	case "max_request":
 		var ok bool
 		if a.MaxRequest, ok = parseBytes(text); !ok {
-			return bad("max_request "+shown(text), "it takes an integer and a unit, such as 4MiB")
+			return bad("max_request "+quoteRedacted(text), "it takes an integer and a unit, such as 4MiB")
 		}
 	case "max_txn_ops":
 		if a.MaxTxnOps, err = strconv.Atoi(text); err != nil || a.MaxTxnOps == 0 {
-			return bad("max_txn_ops "+shown(text), "it takes a number from 128 to 16384")
+			return bad("max_txn_ops "+quoteRedacted(text), "it takes a number from 128 to 16384")
 		}
 	case "listen":
 		a.Listen = unbracketed(text)
@@ -158,18 +160,18 @@ func (k key) setAppField(a *node.App, seen map[string]bool, origin, field, text 
 		a.Group = text
 	case "files":
 		if !(*byteSize)(&a.Files).set(text) {
-			return bad("files of "+shown(text), "it takes a number above 0 and a unit, such as 2GiB")
+			return bad("files of "+quoteRedacted(text), "it takes a number above 0 and a unit, such as 2GiB")
 		}
 	case "quota":
 		var ok bool
 		if a.Quota, ok = parseBytes(text); !ok {
-			return bad("the quota "+shown(text), "it takes an integer above 0 and a unit, such as 64MiB")
+			return bad("the quota "+quoteRedacted(text), "it takes an integer above 0 and a unit, such as 64MiB")
 		}
 	}
 	return nil
 }
 
-func parseSwitch(text string) (on, ok bool) {
+func parseBool(text string) (on, ok bool) {
 	i := slices.Index([]string{"false", "true", "no", "yes", "off", "on", "0", "1"}, strings.ToLower(text))
 	return i%2 == 1, i >= 0
 }
@@ -184,19 +186,19 @@ func unbracketed(address string) string {
 
 var bracketed = regexp.MustCompile(`^\[([0-9a-fA-F:.]+)\]$`)
 
-func (s *settings) storeApps(origin string, apps []node.App) {
+func (s *daemonConfig) storeApps(origin string, apps []node.App) {
 	s.Apps, s.origins["apps"] = apps, origin
 }
 
-// quotasNote returns a warning if the applications' quotas do not fit into the database, or "".
-func (s *settings) quotasNote() string {
+// quotaWarning returns a warning if the applications' quotas do not fit into the database, or "".
+func (s *daemonConfig) quotaWarning() string {
 	var sum float64
 	for _, a := range s.Apps {
 		sum += float64(cmp.Or(a.Quota, defaultAppQuota))
 	}
-	if room := cmp.Or(s.Database, defaultDatabase) / 4 * 3; sum > float64(room) && s.origins["apps"] != "" {
+	if capacity := cmp.Or(s.Database, defaultDatabase) / 4 * 3; sum > float64(capacity) && s.origins["apps"] != "" {
 		return fmt.Sprintf("%s: the quotas of apps add up to %.0f MiB, and the database has %d MiB for applications; once that space is full, no application can write, unless you raise database",
-			s.origins["apps"], sum/(1<<20), room>>20)
+			s.origins["apps"], sum/(1<<20), capacity>>20)
 	}
 	return ""
 }
@@ -210,10 +212,10 @@ func appsText(apps []node.App) string {
 			fields = append(fields, "port: "+strconv.Itoa(a.Port))
 		}
 		if a.Listen != "" {
-			fields = append(fields, "listen: "+scalar(a.Listen))
+			fields = append(fields, "listen: "+yamlScalar(a.Listen))
 		}
 		if a.Group != "" {
-			fields = append(fields, "group: "+scalar(a.Group))
+			fields = append(fields, "group: "+yamlScalar(a.Group))
 		}
 		if a.Quota != 0 {
 			fields = append(fields, "quota: "+exactBytes(a.Quota))
@@ -223,7 +225,7 @@ func appsText(apps []node.App) string {
 		}
 		for _, f := range [][2]string{{"ca_file", a.CAFile}, {"cert_file", a.CertFile}, {"key_file", a.KeyFile}, {"password_file", a.PasswordFile}, {"plain", a.Plain}, {"advertise", a.Advertise}} {
 			if f[1] != "" {
-				fields = append(fields, f[0]+": "+scalar(f[1]))
+				fields = append(fields, f[0]+": "+yamlScalar(f[1]))
 			}
 		}
 		if a.Moving {
@@ -244,7 +246,7 @@ func appsText(apps []node.App) string {
 		if a.ZooKeeperMaxSession != 0 {
 			fields = append(fields, "zookeeper_max_session: "+a.ZooKeeperMaxSession.String())
 		}
-		all = append(all, scalar(a.Name)+": {"+strings.Join(fields, ", ")+"}")
+		all = append(all, yamlScalar(a.Name)+": {"+strings.Join(fields, ", ")+"}")
 	}
 	return "{" + strings.Join(all, ", ") + "}"
 }

@@ -44,10 +44,10 @@ func TestAppsKey(t *testing.T) {
 		"{a: 2379}":                "wrong type",
 		"{a: ":                     "is not valid YAML",
 	} {
-		s := fresh()
+		s := emptyConfig()
 		got := ""
 		if err := s.readEnv([]string{"PEER_APPS=" + text, "PEER_APP=ignored"}); err != nil {
-			got = whole(err)
+			got = problemText(err)
 		} else {
 			got = appsText(s.Apps)
 		}
@@ -56,9 +56,9 @@ func TestAppsKey(t *testing.T) {
 		}
 	}
 	for text, warned := range map[string]bool{"a,b,c,d,e,f": false, "a,b,c,d,e,f,g": true} {
-		s := fresh()
-		if err := s.readEnv([]string{"PEER_APPS=" + text}); err != nil || (len(s.notes()) > 0) != warned {
-			t.Errorf("%q: %v, %q", text, err, s.notes())
+		s := emptyConfig()
+		if err := s.readEnv([]string{"PEER_APPS=" + text}); err != nil || (len(s.warnings()) > 0) != warned {
+			t.Errorf("%q: %v, %q", text, err, s.warnings())
 		}
 	}
 }
@@ -70,7 +70,7 @@ func FuzzAppsKey(f *testing.F) {
 	f.Add("\x80")
 	f.Add(`""",00`)
 	f.Fuzz(func(t *testing.T, text string) {
-		s, again := fresh(), fresh()
+		s, again := emptyConfig(), emptyConfig()
 		if err := s.readEnv([]string{"PEER_APPS=" + text}); err != nil {
 			if codeOf(err) != codeConfig {
 				t.Fatalf("code %d: %v", codeOf(err), err)

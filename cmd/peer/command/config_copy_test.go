@@ -27,14 +27,14 @@ func TestCopyTarget(t *testing.T) {
 		"gzip -c {} > /mnt/backups/last.gz": "no shell reads",
 		"scp {} 'host:a":                    "is not closed",
 	} {
-		dir, argv, err := copyTarget(text)
+		dir, argv, err := parseCopyTarget(text)
 		if got := fmt.Sprintf("%s %q", dir, argv); (err == nil && got != want) || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s is read as %s, %v; want %s", text, got, err, want)
 		}
 	}
 }
 
-func TestCopying(t *testing.T) {
+func TestSnapshotCopy(t *testing.T) {
 	t.Parallel()
 	data, vault := t.TempDir(), t.TempDir()
 	in := node.SnapshotInfo{Name: "a $b.db", Path: filepath.Join(data, "a $b.db")}
@@ -50,8 +50,8 @@ func TestCopying(t *testing.T) {
 		"cp {} " + vault + "/no/x": "cp: exit status 1: cp: ",
 		data + "/copies":           "inside data_dir",
 	} {
-		s := settings{Config: node.Config{DataDir: data}, copyTo: target}
-		err := s.setUpCopying()
+		s := daemonConfig{Config: node.Config{DataDir: data}, copyTo: target}
+		err := s.setUpSnapshotCopy()
 		if err == nil {
 			err = s.CopySnapshot(t.Context(), in)
 		}
@@ -67,11 +67,11 @@ func TestCopying(t *testing.T) {
 // A look at a dead mount waits for ever, so a start must not look at the target. Here a look would find a mistake.
 func TestStartLeavesTargetAlone(t *testing.T) {
 	t.Parallel()
-	s := settings{copyTo: "/bin/sh -c true"}
-	if err := s.setUpCopying(); err != nil {
+	s := daemonConfig{copyTo: "/bin/sh -c true"}
+	if err := s.setUpSnapshotCopy(); err != nil {
 		t.Fatalf("the start has looked: %v", err)
 	}
-	for _, err := range []error{s.checkCopying(t.Context()), s.CopySnapshot(t.Context(), node.SnapshotInfo{})} {
+	for _, err := range []error{s.checkSnapshotCopy(t.Context()), s.CopySnapshot(t.Context(), node.SnapshotInfo{})} {
 		if err == nil || !strings.Contains(err.Error(), "no {} says") {
 			t.Errorf("a check or a copy says %v", err)
 		}
@@ -80,12 +80,12 @@ func TestStartLeavesTargetAlone(t *testing.T) {
 
 func TestKeepCopiesIsChecked(t *testing.T) {
 	t.Parallel()
-	for want, s := range map[string]settings{
+	for want, s := range map[string]daemonConfig{
 		"is -1":                  {copyTo: "/mnt", keepCopies: -1},
 		"without snapshots.copy": {keepCopies: 3},
 		"is a command":           {copyTo: "cp {} /mnt", keepCopies: 3},
 	} {
-		if err := s.setUpCopying(); err == nil || !strings.Contains(err.Error(), want) {
+		if err := s.setUpSnapshotCopy(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 // In a flag or a variable a command takes the rest of the text.
 func TestJoinWithCommand(t *testing.T) {
-	join := keys[slices.IndexFunc(keys, func(k key) bool { return k.path == "join" })]
+	join := configKeys[slices.IndexFunc(configKeys, func(k configKey) bool { return k.path == "join" })]
 	for text, want := range map[string][]string{
 		"exec:peers --filter a=1,b=2":       {"exec:peers --filter a=1,b=2"},
 		"n1, n2 exec:getent hosts n1 n2":    {"n1", "n2", "exec:getent hosts n1 n2"},
@@ -31,7 +31,7 @@ func TestCommandFindsMachines(t *testing.T) {
 		{`exec:sh -c "echo n1; echo no credentials >&2; exit 2"`, "n1", "exit status 2: no credentials"},
 		{`exec:/nowhere/peers`, "", "no such file"},
 	} {
-		s := &settings{}
+		s := &daemonConfig{}
 		s.Join = []string{"n7", tt.entry}
 		if err := s.setUpDiscovery(); err != nil || !slices.Equal(s.Join, []string{"n7"}) || !strings.Contains(s.yaml(false), "exec:") {
 			t.Fatalf("%s: join is %q, %v; shown as\n%s", tt.entry, s.Join, err, s.yaml(false))
@@ -47,7 +47,7 @@ func TestCommandFindsMachines(t *testing.T) {
 		t.Errorf("a command that hangs finds %q, %v", found, err)
 	}
 	for entry, why := range map[string]string{"exec:": "no command", "exec:peers | sort": "no shell", "exec:peers 'a": "is not closed"} {
-		s := &settings{}
+		s := &daemonConfig{}
 		s.Join = []string{entry}
 		if err := s.setUpDiscovery(); err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("%s: %v", entry, err)
@@ -60,7 +60,7 @@ func FuzzCommandWords(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, line string) {
-		if argv, err := commandWords(line); err == nil && (len(argv) == 0 || argv[0] == "") {
+		if argv, err := splitCommand(line); err == nil && (len(argv) == 0 || argv[0] == "") {
 			t.Errorf("%q is taken without a program: %q", line, argv)
 		}
 	})

@@ -17,18 +17,18 @@ import (
 const proxyLookupTimeout = 2 * time.Second
 
 // warnOfNetwork warns of network settings with which the node would start, but not reach the other nodes.
-func (c *call) warnOfNetwork(s *settings) {
+func (c *call) warnOfNetwork(s *daemonConfig) {
 	if selector := hostaddr.ParseSelector(s.Advertise); selector.IsValid() && len(selector.Addrs()) == 0 {
-		c.note("warning: this machine has no usable address %s, which advertise names; the node will wait for one", selector)
+		c.logf("warning: this machine has no usable address %s, which advertise names; the node will wait for one", selector)
 	}
 	if warning := listenWarning(s.Listen, s.Advertise); warning != "" {
-		c.note("warning: %s", warning)
+		c.logf("warning: %s", warning)
 	}
 	if len(s.Join) == 0 || s.Client {
 		return
 	}
 	if warning := proxyWarning(c.ctx, httpproxy.FromEnvironment(), s.Join, bootstrap.Search{}); warning != "" {
-		c.note("warning: %s", warning)
+		c.logf("warning: %s", warning)
 	}
 }
 

@@ -34,8 +34,8 @@ const maxConfig = 1 << 20
 // configFlags are the flags of the commands that read a configuration.
 func configFlags() []cli.Flag {
 	flags := []cli.Flag{&cli.StringFlag{Name: "config", Usage: "read the configuration `FILE`", DefaultText: defaultConfig + ", if it exists", TakesFile: true}}
-	for _, k := range keys {
-		if k.takes == "" {
+	for _, k := range configKeys {
+		if k.placeholder == "" {
 			flags = append(flags, &cli.BoolFlag{Name: k.flag(), Usage: k.usage, DisableDefaultText: true})
 			continue
 		}
@@ -47,22 +47,22 @@ func configFlags() []cli.Flag {
 // A keyFlag is the command-line flag for a configuration key.
 type keyFlag struct {
 	*cli.StringFlag
-	key key
+	key configKey
 }
 
 // String is the flag's line in the help.
 func (f keyFlag) String() string {
-	line := "--" + f.Name + " " + f.key.takes + "\t" + f.Usage
+	line := "--" + f.Name + " " + f.key.placeholder + "\t" + f.Usage
 	if f.key.fallback != "" {
 		line += " (default: " + f.key.fallback + ")"
 	}
 	return line
 }
 
-// settings reads the configuration: the file, then the environment, then the flags. Later sources
+// loadConfig reads the configuration: the file, then the environment, then the flags. Later sources
 // override earlier ones. The flags in others mean something else in this command.
-func (c *call) settings(others ...string) (*settings, error) {
-	s := &settings{origins: map[string]string{}}
+func (c *call) loadConfig(ignoredFlags ...string) (*daemonConfig, error) {
+	s := &daemonConfig{origins: map[string]string{}}
 	file, chosen := defaultConfig, c.flags.IsSet("config")
 	if chosen {
 		file = c.path("config")
@@ -70,7 +70,7 @@ func (c *call) settings(others ...string) (*settings, error) {
 	text, err := c.readConfig(file)
 	switch {
 	case err == nil:
-		s.base = file
+		s.configFile = file
 		if err := s.readFile(file, text); err != nil {
 			return nil, err
 		}
@@ -83,8 +83,8 @@ func (c *call) settings(others ...string) (*settings, error) {
 		return nil, err
 	}
 	moved := s.origins["socket"] == envSocket && s.Socket != before
-	for _, k := range keys {
-		if !c.flags.IsSet(k.flag()) || slices.Contains(others, k.flag()) {
+	for _, k := range configKeys {
+		if !c.flags.IsSet(k.flag()) || slices.Contains(ignoredFlags, k.flag()) {
 			continue
 		}
 		text := c.flags.String(k.flag())
@@ -93,7 +93,7 @@ func (c *call) settings(others ...string) (*settings, error) {
 		}
 	}
 	if moved && s.origins["socket"] == envSocket {
-		s.remarks = append(s.remarks, remark{path: "socket", text: envSocket + " puts the control socket of this node at " + plain(s.Socket) + " instead of " + plain(before) + "; if you set it only for other commands, unset it"})
+		s.valueWarnings = append(s.valueWarnings, configWarning{path: "socket", text: envSocket + " puts the control socket of this node at " + printable(s.Socket) + " instead of " + printable(before) + "; if you set it only for other commands, unset it"})
 	}
 	return s, nil
 }
@@ -123,10 +123,10 @@ func readConfig(file string) ([]byte, error) {
 }
 
 // readEnv reads the variables that begin with PEER_ into s. An empty variable counts as not set.
-func (s *settings) readEnv(environ []string) error {
+func (s *daemonConfig) readEnv(environ []string) error {
 	env := map[string]string{}
 	for _, pair := range environ {
-		if name, value, _ := strings.Cut(pair, "="); strings.HasPrefix(name, envPrefix) && trimmed(value) != "" && !serviceLink(name, value) {
+		if name, value, _ := strings.Cut(pair, "="); strings.HasPrefix(name, envPrefix) && trimInput(value) != "" && !isServiceLink(name, value) {
 			env[name] = value
 		}
 	}
@@ -139,7 +139,7 @@ func (s *settings) readEnv(environ []string) error {
 	delete(env, envFence)
 	delete(env, envApp) // PEER_APP is for other commands, and does not configure a daemon
 	var names []string
-	for _, k := range keys {
+	for _, k := range configKeys {
 		names = append(names, k.env())
 		if text, ok := env[k.env()]; ok {
 			delete(env, k.env())
@@ -157,7 +157,7 @@ func (s *settings) readEnv(environ []string) error {
 	}
 	name := slices.Min(unknown)
 	why := cmp.Or(cmdline.Suggest(name, names), "docs/configuration.md lists the keys")
-	if text, ok := notKeys[strings.ToLower(strings.TrimPrefix(name, envPrefix))]; ok {
+	if text, ok := keyHints[strings.ToLower(strings.TrimPrefix(name, envPrefix))]; ok {
 		why = text
 	}
 	return configError("the environment has the unknown variable "+name, why, "correct it, or unset "+name)
@@ -167,20 +167,20 @@ func (s *settings) readEnv(environ []string) error {
 // other services.
 var linkName = regexp.MustCompile(`_SERVICE_(HOST|PORT(_.*)?)$|_PORT_[0-9]+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?$`)
 
-// serviceLink reports whether Kubernetes or Docker set the variable, to describe a service called
+// isServiceLink reports whether Kubernetes or Docker set the variable, to describe a service called
 // peer or peer-something. Such a variable begins with PEER_, but is not part of our configuration.
-func serviceLink(name, value string) bool {
+func isServiceLink(name, value string) bool {
 	scheme, _, ok := strings.Cut(value, "://")
 	return linkName.MatchString(name) || (strings.HasSuffix(name, "_PORT") && ok && slices.Contains([]string{"tcp", "udp", "sctp"}, scheme))
 }
 
 // split splits the value of a variable or a flag into list items. If the key takes no list, the
 // result is the whole text.
-func (k key) split(text string) []string {
+func (k configKey) split(text string) []string {
 	if !k.isList() {
 		return []string{text}
 	}
-	text = trimBrackets(trimmed(text))
+	text = trimBrackets(trimInput(text))
 	if k.path != "join" {
 		return strings.Split(text, ",")
 	}
@@ -217,8 +217,8 @@ func trimBrackets(text string) string {
 }
 
 // complete adds the defaults, and refuses keys that contradict each other.
-func (s *settings) complete() error {
-	for _, k := range keys {
+func (s *daemonConfig) complete() error {
+	for _, k := range configKeys {
 		if k.fallback == "" || s.origins[k.path] != "" || (k.path == "base_port" && (len(s.Join) == 0 || s.Ports != nil)) || (k.path == "data_dir" && s.Client) {
 			continue
 		}
@@ -226,24 +226,24 @@ func (s *settings) complete() error {
 			return err
 		}
 	}
-	if err := s.refuseDoubtful(); err != nil {
+	if err := s.rejectSuspect(); err != nil {
 		return err
 	}
 	if len(s.Join) > 0 || s.secretFile != "" {
-		if err := s.secret(); err != nil {
+		if err := s.resolveSecret(); err != nil {
 			return err
 		}
 	}
 	if err := s.setUpDiscovery(); err != nil {
 		return err
 	}
-	if err := s.setUpCopying(); err != nil {
+	if err := s.setUpSnapshotCopy(); err != nil {
 		return err
 	}
 	s.ZooKeeper = zookeeper.Serve
 	filled, err := s.Config.Check()
 	if err != nil {
-		return s.explain(err)
+		return s.translateError(err)
 	}
 	s.Config = filled
 	metrics, err := s.metricsAddr()
@@ -251,9 +251,9 @@ func (s *settings) complete() error {
 	return cmp.Or(err, s.checkPortConflict("dns", dns), s.checkPortConflict("metrics_listen", metrics))
 }
 
-// secret finds the cluster secret: in the configured file, else in systemd's
+// resolveSecret finds the cluster secret: in the configured file, else in systemd's
 // credential, else in the default file.
-func (s *settings) secret() error {
+func (s *daemonConfig) resolveSecret() error {
 	if dir := os.Getenv("CREDENTIALS_DIRECTORY"); s.secretFile == "" && dir != "" {
 		file := filepath.Join(dir, credential)
 		text, err := readConfig(file)
@@ -280,8 +280,8 @@ func (s *settings) secret() error {
 
 // readFile reads the keys of a configuration file into s. An unknown or repeated key is an error:
 // otherwise a misspelt key would be noticed only when the cluster needs it.
-func (s *settings) readFile(file string, text []byte) error {
-	text, err := inUTF8(file, text)
+func (s *daemonConfig) readFile(file string, text []byte) error {
+	text, err := toUTF8(file, text)
 	if err != nil {
 		return err
 	}
@@ -296,21 +296,21 @@ func (s *settings) readFile(file string, text []byte) error {
 			if known := findTypo(file, text); known != nil {
 				return known
 			}
-			return configError(file+" is not YAML", strings.TrimPrefix(err.Error(), "yaml: "), "correct it, and check the file with "+checkOf(file))
+			return configError(file+" is not YAML", strings.TrimPrefix(err.Error(), "yaml: "), "correct it, and check the file with "+checkCommandFor(file))
 		case !first:
-			return configError(r.at(&doc)+": a second document begins here", "the file must have a single YAML document", "remove the line of dashes")
+			return configError(r.position(&doc)+": a second document begins here", "the file must have a single YAML document", "remove the line of dashes")
 		case len(doc.Content) == 1 && doc.Content[0].Kind == yaml.ScalarNode && findTypo(file, text) != nil:
 			return findTypo(file, text)
 		case len(doc.Content) == 1:
-			if err := r.group("", doc.Content[0]); err != nil {
+			if err := r.readMapping("", doc.Content[0]); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// checkOf is the command that checks a configuration file.
-func checkOf(file string) string {
+// checkCommandFor is the command that checks a configuration file.
+func checkCommandFor(file string) string {
 	if file == defaultConfig {
 		return "peer config check"
 	}
@@ -318,53 +318,53 @@ func checkOf(file string) string {
 }
 
 type fileReader struct {
-	s     *settings
+	s     *daemonConfig
 	file  string
 	lines map[string]int // where each key is, by its path
 }
 
-func (r fileReader) at(n *yaml.Node) string { return fmt.Sprintf("%s:%d", r.file, n.Line) }
+func (r fileReader) position(n *yaml.Node) string { return fmt.Sprintf("%s:%d", r.file, n.Line) }
 
-// group reads the YAML mapping n. prefix is "" at the top level of the file, and for example
+// readMapping reads the YAML mapping n. prefix is "" at the top level of the file, and for example
 // "timing." in a nested mapping.
-func (r fileReader) group(prefix string, n *yaml.Node) error {
+func (r fileReader) readMapping(prefix string, n *yaml.Node) error {
 	name := strings.TrimSuffix(prefix, ".")
 	if n.Kind != yaml.MappingNode {
 		if name == "" {
-			return configError(r.at(n)+": there are no keys here", "the file must consist of lines of the form key: value", "write it as in cluster: acme")
+			return configError(r.position(n)+": there are no keys here", "the file must consist of lines of the form key: value", "write it as in cluster: acme")
 		}
-		return configError(fmt.Sprintf("%s: %s has the wrong type", r.at(n), name), "it takes the keys "+strings.Join(names(prefix), ", "), fmt.Sprintf("write it as in %s: {%s: …}", name, names(prefix)[0]))
+		return configError(fmt.Sprintf("%s: %s has the wrong type", r.position(n), name), "it takes the keys "+strings.Join(keyNames(prefix), ", "), fmt.Sprintf("write it as in %s: {%s: …}", name, keyNames(prefix)[0]))
 	}
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		word, value := n.Content[i], n.Content[i+1]
 		if before := r.lines[prefix+word.Value]; before > 0 {
-			return configError(fmt.Sprintf("%s: the key %s is duplicated", r.at(word), shown(prefix+word.Value)), fmt.Sprintf("it was set in line %d already", before), "remove one of the two")
+			return configError(fmt.Sprintf("%s: the key %s is duplicated", r.position(word), quoteRedacted(prefix+word.Value)), fmt.Sprintf("it was set in line %d already", before), "remove one of the two")
 		}
 		r.lines[prefix+word.Value] = word.Line
-		if err := r.key(prefix, word, value); err != nil {
+		if err := r.readKey(prefix, word, value); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r fileReader) key(prefix string, word, value *yaml.Node) error {
+func (r fileReader) readKey(prefix string, word, value *yaml.Node) error {
 	path := prefix + word.Value
-	i := slices.IndexFunc(keys, func(k key) bool { return k.path == path }) // also finds files.space, as messages spell it
-	if word.Kind != yaml.ScalarNode || (i < 0 && !slices.Contains(names(prefix), word.Value)) {
-		return r.unknown(prefix, word)
+	i := slices.IndexFunc(configKeys, func(k configKey) bool { return k.path == path }) // also finds files.space, as messages spell it
+	if word.Kind != yaml.ScalarNode || (i < 0 && !slices.Contains(keyNames(prefix), word.Value)) {
+		return r.unknownKeyError(prefix, word)
 	}
 	if i < 0 {
-		return r.group(path+".", value)
+		return r.readMapping(path+".", value)
 	}
-	k, origin := keys[i], r.at(word)
+	k, origin := configKeys[i], r.position(word)
 	switch {
 	case value.Kind == yaml.AliasNode:
-		return k.fault(origin, "is an alias", "YAML aliases are not supported")
+		return k.valueError(origin, "is an alias", "YAML aliases are not supported")
 	case value.Kind == yaml.ScalarNode && (value.Tag == "!!null" || value.Value == ""):
-		return k.fault(origin, "has no value", "leave the key out if you do not want to set it")
+		return k.valueError(origin, "has no value", "leave the key out if you do not want to set it")
 	case k.path == "apps":
-		return k.setApps(r.s, origin, value, r.at)
+		return k.setApps(r.s, origin, value, r.position)
 	case value.Kind == yaml.ScalarNode && !k.isList():
 		return k.set(r.s, origin, []string{value.Value})
 	case value.Kind != yaml.SequenceNode || !k.isList():
@@ -372,36 +372,36 @@ func (r fileReader) key(prefix string, word, value *yaml.Node) error {
 		if k.isList() {
 			kind = "a list"
 		}
-		return k.fault(origin, "has the wrong type", "it takes "+kind)
+		return k.valueError(origin, "has the wrong type", "it takes "+kind)
 	}
 	items := make([]string, len(value.Content))
 	for i, item := range value.Content {
 		if item.Kind != yaml.ScalarNode || item.Tag == "!!null" {
-			return k.fault(r.at(item), "has the wrong type", "it takes a list of single values; what begins with [ needs quotes")
+			return k.valueError(r.position(item), "has the wrong type", "it takes a list of single values; what begins with [ needs quotes")
 		}
 		items[i] = item.Value
 	}
 	return k.set(r.s, origin, items)
 }
 
-func (r fileReader) unknown(prefix string, word *yaml.Node) error {
-	near := names(prefix)
-	for _, k := range keys {
+func (r fileReader) unknownKeyError(prefix string, word *yaml.Node) error {
+	candidates := keyNames(prefix)
+	for _, k := range configKeys {
 		if prefix == "" && strings.Contains(k.path, ".") {
-			near = append(near, k.path)
+			candidates = append(candidates, k.path)
 		}
 	}
-	why := cmp.Or(cmdline.Suggest(word.Value, near), "docs/configuration.md lists the keys")
-	if text, ok := notKeys[prefix+word.Value]; ok {
+	why := cmp.Or(cmdline.Suggest(word.Value, candidates), "docs/configuration.md lists the keys")
+	if text, ok := keyHints[prefix+word.Value]; ok {
 		why = text
 	}
-	return configError(fmt.Sprintf("%s: unknown key %s", r.at(word), shown(prefix+word.Value)), why, "correct or remove it, and check the file with "+checkOf(r.file))
+	return configError(fmt.Sprintf("%s: unknown key %s", r.position(word), quoteRedacted(prefix+word.Value)), why, "correct or remove it, and check the file with "+checkCommandFor(r.file))
 }
 
-// names returns the names of the keys directly below prefix, as they are written in the file.
-func names(prefix string) []string {
+// keyNames returns the names of the keys directly below prefix, as they are written in the file.
+func keyNames(prefix string) []string {
 	var out []string
-	for _, k := range keys {
+	for _, k := range configKeys {
 		rest, ok := strings.CutPrefix(k.path, prefix)
 		name, _, _ := strings.Cut(rest, ".")
 		if ok && !slices.Contains(out, name) {
@@ -411,29 +411,29 @@ func names(prefix string) []string {
 	return out
 }
 
-// comment matches a line up to the # that begins its comment. It does not match if a quote comes
+// commentStart matches a line up to the # that begins its comment. It does not match if a quote comes
 // before the #.
-var comment = regexp.MustCompile(`^([^"'#]*[ \t])?#`)
+var commentStart = regexp.MustCompile(`^([^"'#]*[ \t])?#`)
 
-// code returns a line of a configuration file without its comment.
-func code(line string) string {
-	if at := comment.FindStringIndex(line); at != nil {
+// stripComment returns a line of a configuration file without its comment.
+func stripComment(line string) string {
+	if at := commentStart.FindStringIndex(line); at != nil {
 		return line[:at[1]-1]
 	}
 	return line
 }
 
-// inUTF8 returns the text of a configuration file as UTF-8. Bytes that are not valid UTF-8 are
+// toUTF8 returns the text of a configuration file as UTF-8. Bytes that are not valid UTF-8 are
 // replaced in comments, and are an error in values. UTF-16 needs no conversion, since the YAML
 // parser understands it.
-func inUTF8(file string, text []byte) ([]byte, error) {
+func toUTF8(file string, text []byte) ([]byte, error) {
 	if utf8.Valid(text) || bytes.HasPrefix(text, []byte("\xff\xfe")) || bytes.HasPrefix(text, []byte("\xfe\xff")) {
 		return text, nil
 	}
 	for i, line := range strings.Split(string(text), "\n") {
-		if c := code(line); !utf8.ValidString(c) {
+		if c := stripComment(line); !utf8.ValidString(c) {
 			bad := strings.IndexFunc(c, func(r rune) bool { return r == utf8.RuneError })
-			return nil, configError(fmt.Sprintf("%s:%d: the byte %#x is not UTF-8", file, i+1, c[bad]), "the file was saved in another encoding, so its meaning is unclear", "save it as UTF-8, and check the file with "+checkOf(file))
+			return nil, configError(fmt.Sprintf("%s:%d: the byte %#x is not UTF-8", file, i+1, c[bad]), "the file was saved in another encoding, so its meaning is unclear", "save it as UTF-8, and check the file with "+checkCommandFor(file))
 		}
 	}
 	return bytes.ToValidUTF8(text, []byte("\ufffd")), nil
@@ -444,17 +444,17 @@ func inUTF8(file string, text []byte) ([]byte, error) {
 var lookalikes = map[rune]string{'：': ":", '，': ",", '、': ",", '＃': "#", '［': "[", '］': "]", '－': "-", '–': "-", '—': "-", '•': "-"}
 
 var (
-	tight = regexp.MustCompile(`^\s*(?:- )?([a-z_]+):[^\s]`)
-	equal = regexp.MustCompile(`^\s*([a-z_]+)\s*=`)
+	colonWithoutSpace = regexp.MustCompile(`^\s*(?:- )?([a-z_]+):[^\s]`)
+	keyWithEquals     = regexp.MustCompile(`^\s*([a-z_]+)\s*=`)
 )
 
 // findTypo looks for the reason why a file is not YAML or has no keys. It returns an error for the first mistake that
 // is hard to see, such as a tab or a lookalike character, or nil if it finds none.
 func findTypo(file string, text []byte) error {
 	for i, line := range strings.Split(string(text), "\n") {
-		c := code(line)
+		c := stripComment(line)
 		found := func(what, why, do string) error {
-			return configError(fmt.Sprintf("%s:%d: %s", file, i+1, what), why, do+", and check the file with "+checkOf(file))
+			return configError(fmt.Sprintf("%s:%d: %s", file, i+1, what), why, do+", and check the file with "+checkCommandFor(file))
 		}
 		indent := c[:len(c)-len(strings.TrimLeft(c, " \t"))]
 		switch {
@@ -471,10 +471,10 @@ func findTypo(file string, text []byte) error {
 				return found(fmt.Sprintf("the invisible character %U is not a space", r), "text copied from a web page or a chat often has such characters", "type the line again")
 			}
 		}
-		if m := tight.FindStringSubmatch(c); m != nil && len(pathsUnder(m[1])) > 0 {
+		if m := colonWithoutSpace.FindStringSubmatch(c); m != nil && len(pathsUnder(m[1])) > 0 {
 			return found("there is no space after "+m[1]+":", "without a space, YAML reads key and value as one word", "put one there")
 		}
-		if m := equal.FindStringSubmatch(c); m != nil && len(pathsUnder(m[1])) > 0 {
+		if m := keyWithEquals.FindStringSubmatch(c); m != nil && len(pathsUnder(m[1])) > 0 {
 			return found(m[1]+" is followed by =", "YAML needs a colon and a space between a key and its value", "write "+m[1]+": …")
 		}
 	}
@@ -483,7 +483,7 @@ func findTypo(file string, text []byte) error {
 
 // pathsUnder returns the paths of the keys that a name in the file can mean.
 func pathsUnder(name string) (paths []string) {
-	for _, k := range keys {
+	for _, k := range configKeys {
 		if k.group() == name || strings.HasSuffix(k.path, "."+name) {
 			paths = append(paths, k.path)
 		}

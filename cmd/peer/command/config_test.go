@@ -15,10 +15,10 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-func fresh() *settings { return &settings{origins: map[string]string{}} }
+func emptyConfig() *daemonConfig { return &daemonConfig{origins: map[string]string{}} }
 
-// whole is the problem of err as a person reads it.
-func whole(err error) string {
+// problemText is the problem of err as a person reads it.
+func problemText(err error) string {
 	var p *problem.Error
 	if !errors.As(err, &p) {
 		return fmt.Sprint(err)
@@ -27,7 +27,7 @@ func whole(err error) string {
 }
 
 // inFile is the key with its sample as the file has it.
-func (k key) inFile(value string) string {
+func (k configKey) inFile(value string) string {
 	if g := k.group(); g != k.path {
 		return fmt.Sprintf("%s:\n  %s: %s\n", g, strings.TrimPrefix(k.path, g+"."), value)
 	}
@@ -36,12 +36,12 @@ func (k key) inFile(value string) string {
 
 // Every key can be set in the file and in the environment, and means the same.
 func TestEveryKey(t *testing.T) {
-	for _, k := range keys {
+	for _, k := range configKeys {
 		var sample any
 		if err := yaml.Unmarshal([]byte(k.sample), &sample); err != nil {
 			t.Fatal(err)
 		}
-		file, env := fresh(), fresh()
+		file, env := emptyConfig(), emptyConfig()
 		if err := file.readFile("f", []byte(k.inFile(k.sample))); err != nil {
 			t.Errorf("%s in the file: %v", k.path, err)
 			continue
@@ -57,7 +57,7 @@ func TestEveryKey(t *testing.T) {
 			t.Errorf("%s comes from %q and %q", k.path, file.origins[k.path], env.origins[k.path])
 		}
 		// What is shown can be read again.
-		again := fresh()
+		again := emptyConfig()
 		if err := again.readFile("g", []byte(file.yaml(true))); err != nil || again.yaml(false) != file.yaml(false) {
 			t.Errorf("%s is shown as\n%swhich reads as\n%s(%v)", k.path, file.yaml(false), again.yaml(false), err)
 		}
@@ -66,10 +66,10 @@ func TestEveryKey(t *testing.T) {
 
 // The names that node's texts have for keys are all known.
 func TestFieldNames(t *testing.T) {
-	for _, k := range keys {
+	for _, k := range configKeys {
 		if k.group() == k.path && !slices.ContainsFunc([]string{"secret_file"}, func(p string) bool { return p == k.path }) {
 			found := false
-			for _, path := range fields {
+			for _, path := range keysByField {
 				found = found || path == k.path
 			}
 			if !found {
@@ -78,8 +78,8 @@ func TestFieldNames(t *testing.T) {
 		}
 	}
 	for field, want := range map[string]string{"DataDir": "data_dir", "WALDir": "wal_dir", "TTL": "ttl", "Secret": "secret_file", "BasePort": "base_port", "SocketGroup": "socket_group"} {
-		if fields[field] != want {
-			t.Errorf("%s is %q", field, fields[field])
+		if keysByField[field] != want {
+			t.Errorf("%s is %q", field, keysByField[field])
 		}
 	}
 }
@@ -123,8 +123,8 @@ func TestConfigFileRefused(t *testing.T) {
 		{"cluster: a\njoin： [a]\n", `f:2: '：' (U+FF1A) stands where : belongs`},
 		{"cluster: a\nname: K\xf6ln\n", `f:2: the byte 0xf6 is not UTF-8 | the file was saved in another encoding`},
 	} {
-		err := fresh().readFile("f", []byte(tt.file))
-		if got := whole(err); !strings.HasPrefix(got, tt.want) || strings.Contains(got, secret) || codeOf(err) != codeConfig {
+		err := emptyConfig().readFile("f", []byte(tt.file))
+		if got := problemText(err); !strings.HasPrefix(got, tt.want) || strings.Contains(got, secret) || codeOf(err) != codeConfig {
 			t.Errorf("%q: %q (code %d), want %q", tt.file, got, codeOf(err), tt.want)
 		}
 	}
@@ -149,10 +149,10 @@ func TestEnvironment(t *testing.T) {
 		{"PEER_SECRET_FILE=quorate1-abc", "PEER_SECRET_FILE: secret_file holds a secret"},
 		{"PEER_VOTERS=x", `PEER_VOTERS: voters is "x"`},
 	} {
-		s := fresh()
+		s := emptyConfig()
 		err := s.readEnv(strings.Fields(tt.env))
 		if err != nil {
-			if got := whole(err); tt.want == "" || !strings.HasPrefix(got, tt.want) || strings.Contains(got, "quorate1-") || codeOf(err) != codeConfig {
+			if got := problemText(err); tt.want == "" || !strings.HasPrefix(got, tt.want) || strings.Contains(got, "quorate1-") || codeOf(err) != codeConfig {
 				t.Errorf("%s: %s", tt.env, got)
 			}
 			continue
@@ -164,7 +164,7 @@ func TestEnvironment(t *testing.T) {
 }
 
 // What node refuses is told with the keys of the file, and where they were set.
-func TestExplain(t *testing.T) {
+func TestTranslateError(t *testing.T) {
 	for _, tt := range []struct{ file, want string }{
 		{"cluster: acme\n", "cluster is set without join | a node without join is standalone, so three such nodes would be three separate clusters (cluster is set in f:1) | set join to the addresses of all nodes, or remove cluster"},
 		{"join: [10.0.0.1]\n", "join is set without cluster | "},
@@ -175,12 +175,12 @@ func TestExplain(t *testing.T) {
 		{"cluster: Acme\njoin: [10.0.0.1]\n", ""},
 		{"cluster: acme\njoin: [gw-a]\n", "join has only the host name gw-a | "},
 	} {
-		s := fresh()
+		s := emptyConfig()
 		if err := s.readFile("f", []byte(tt.file)); err != nil {
 			t.Fatal(err)
 		}
 		err := s.complete()
-		if got := whole(err); !strings.HasPrefix(got, tt.want) || codeOf(err) != codeConfig {
+		if got := problemText(err); !strings.HasPrefix(got, tt.want) || codeOf(err) != codeConfig {
 			t.Errorf("%q: got  %s\nwant %s", tt.file, got, tt.want)
 		}
 	}
@@ -206,15 +206,15 @@ func TestCheckRefuses(t *testing.T) {
 		{"socket: /run/x/etcd.sock\n", "socket is /run/x/etcd.sock"},
 		{"tls: {server_name: peer.acme}\n", "the tls configuration is incomplete"},
 	} {
-		s := fresh()
+		s := emptyConfig()
 		err := s.readFile("f", []byte(tt.file))
 		if err == nil {
 			err = s.complete()
 		}
 		if err == nil {
-			err = s.readSecrets()
+			err = s.checkSecrets()
 		}
-		if got := whole(err); !strings.HasPrefix(got, tt.want) || (err != nil && codeOf(err) != codeConfig) {
+		if got := problemText(err); !strings.HasPrefix(got, tt.want) || (err != nil && codeOf(err) != codeConfig) {
 			t.Errorf("%q: got  %s\nwant %s", tt.file, got, tt.want)
 		}
 	}
@@ -229,9 +229,9 @@ func TestCredential(t *testing.T) {
 	if err := os.WriteFile(file, []byte(node.NewSecret()+"\n"), 0o440); err != nil {
 		t.Fatal(err)
 	}
-	s := fresh()
-	if err := errors.Join(s.readFile("f", []byte("cluster: acme\njoin: [10.0.0.1]\n")), s.complete(), s.readSecrets()); err != nil {
-		t.Fatal(whole(err))
+	s := emptyConfig()
+	if err := errors.Join(s.readFile("f", []byte("cluster: acme\njoin: [10.0.0.1]\n")), s.complete(), s.checkSecrets()); err != nil {
+		t.Fatal(problemText(err))
 	}
 	if want := "secret_file: " + file + " # LoadCredential\n"; !strings.Contains(strings.Join(strings.Fields(s.yaml(true)), " "), strings.TrimSpace(want)) {
 		t.Errorf("shown is\n%s", s.yaml(true))
@@ -242,24 +242,24 @@ func TestCredential(t *testing.T) {
 	if err := os.WriteFile(file, []byte("hunter2"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.readSecrets(); err == nil || strings.Contains(whole(err), "hunter2") {
+	if err := s.checkSecrets(); err == nil || strings.Contains(problemText(err), "hunter2") {
 		t.Errorf("a password is taken for a secret, or shown: %v", err)
 	}
 	named := filepath.Join(t.TempDir(), "s")
-	s = fresh()
+	s = emptyConfig()
 	if err := errors.Join(s.readFile("f", []byte("cluster: acme\njoin: [10.0.0.1]\nsecret_file: "+named+"\n")), s.complete()); err != nil {
-		t.Fatal(whole(err))
+		t.Fatal(problemText(err))
 	}
-	if err := s.readSecrets(); err == nil || !strings.Contains(whole(err), named) {
+	if err := s.checkSecrets(); err == nil || !strings.Contains(problemText(err), named) {
 		t.Errorf("the file that is named is not read: %v", err)
 	}
 	for _, none := range []func() error{func() error { return os.WriteFile(file, []byte("none"), 0o600) }, func() error { return os.Remove(file) }} {
 		if err := none(); err != nil {
 			t.Fatal(err)
 		}
-		s = fresh()
+		s = emptyConfig()
 		if err := errors.Join(s.readFile("f", []byte("cluster: acme\njoin: [10.0.0.1]\n")), s.complete()); err != nil {
-			t.Fatal(whole(err))
+			t.Fatal(problemText(err))
 		}
 		if s.secretFile != defaultSecret {
 			t.Errorf("without a credential the secret is in %s", s.secretFile)
@@ -270,14 +270,14 @@ func TestCredential(t *testing.T) {
 // Any file is read or refused with a reason, and what is read is shown so that
 // it reads the same.
 func FuzzConfigFile(f *testing.F) {
-	for _, k := range keys {
+	for _, k := range configKeys {
 		f.Add([]byte(k.inFile(k.sample)))
 	}
 	f.Add([]byte("name: \"a\\nb\"\njoin: []\nvoters: 0x3\n"))
 	f.Add([]byte("? [a]\n: b\n"))
 	f.Add([]byte("a: &a [*a]\n---\nb: c\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		s := fresh()
+		s := emptyConfig()
 		if err := s.readFile("f", text); err != nil {
 			if codeOf(err) != codeConfig {
 				t.Fatalf("code %d: %v", codeOf(err), err)
@@ -285,9 +285,9 @@ func FuzzConfigFile(f *testing.F) {
 			return
 		}
 		shown := s.yaml(true)
-		again := fresh()
+		again := emptyConfig()
 		if err := again.readFile("g", []byte(shown)); err != nil {
-			t.Fatalf("%q is shown as\n%swhich is refused: %v", text, shown, whole(err))
+			t.Fatalf("%q is shown as\n%swhich is refused: %v", text, shown, problemText(err))
 		}
 		if a, b := s.yaml(false), again.yaml(false); a != b {
 			t.Fatalf("%q is shown as\n%sand then as\n%s", text, a, b)

@@ -46,7 +46,7 @@ func runCommand() *cli.Command {
 func runRun(c *call) error {
 	defer reexec.ReapOrphans()()
 	c.app.ErrWriter = forJournal(c.app.ErrWriter)
-	s, err := c.settings()
+	s, err := c.loadConfig()
 	if err != nil {
 		return err
 	}
@@ -73,14 +73,14 @@ func (c *call) logShutdown(log *slog.Logger) {
 	log.Handler().Handle(c.ctx, record)
 }
 
-func (c *call) runDaemon(s *settings, log *slog.Logger) error {
+func (c *call) runDaemon(s *daemonConfig, log *slog.Logger) error {
 	if err := s.requireConfigured(); err != nil {
 		return err
 	}
 	if err := s.complete(); err != nil {
 		return err
 	}
-	for _, note := range s.notes() {
+	for _, note := range s.warnings() {
 		log.Warn(note)
 	}
 	if err := s.checkDNS(c.ctx); err != nil { // check this before the node joins a cluster
@@ -94,8 +94,8 @@ func (c *call) runDaemon(s *settings, log *slog.Logger) error {
 		return err
 	}
 	defer stopMetrics()
-	up := supervisor{log: log}
-	started := up.starting()
+	sup := supervisor{log: log}
+	started := sup.extendStartTimeout()
 	n, err := node.Start(c.ctx, s.Config)
 	started()
 	switch {
@@ -114,15 +114,15 @@ func (c *call) runDaemon(s *settings, log *slog.Logger) error {
 	}
 	defer stopDNS()
 	log.Info("started", "name", s.Name, "cluster", n.Status().Cluster, "data_dir", n.DataDir(), "socket", n.Socket())
-	return c.serve(n, up)
+	return c.serve(n, sup)
 }
 
 // serve runs the node until a signal stops it, or until the node stops on its own.
-func (c *call) serve(n *node.Node, up supervisor) error {
-	up.tell("READY=1", "STATUS="+headline(n.Status()))
-	interval, err := watchdog()
+func (c *call) serve(n *node.Node, sup supervisor) error {
+	sup.notify("READY=1", "STATUS="+headline(n.Status()))
+	interval, err := watchdogTimeout()
 	if err != nil {
-		up.log.Error("cannot read the watchdog's interval, so the watchdog is not notified", "err", err)
+		sup.log.Error("cannot read the watchdog's interval, so the watchdog is not notified", "err", err)
 	}
 	var pingWatchdog <-chan time.Time
 	if interval > 0 {
@@ -132,71 +132,71 @@ func (c *call) serve(n *node.Node, up supervisor) error {
 	}
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
-	was, last := "", ""
-	var alone socketWatch
+	reported, last := "", ""
+	var socketCheck socketWatch
 	watched, cancel := context.WithCancel(c.ctx)
 	hangs := make(chan error, 1)
 	var watch sync.WaitGroup
-	watch.Go(func() { hangs <- hung(watched, n.Healthy) })
+	watch.Go(func() { hangs <- detectHang(watched, n.Healthy) })
 	defer watch.Wait()
 	defer cancel()
 	for {
 		select {
 		case <-c.ctx.Done():
-			c.logShutdown(up.log)
-			up.tell("STOPPING=1", "STATUS=stopping")
+			c.logShutdown(sup.log)
+			sup.notify("STOPPING=1", "STATUS=stopping")
 			if err := n.Close(); err != nil {
-				return &coded{codeError, fmt.Errorf("stop the node: %w", err)} // exit with 1, not with the signal's code
+				return &codedError{codeError, fmt.Errorf("stop the node: %w", err)} // exit with 1, not with the signal's code
 			}
 			return nil
 		case <-n.Done():
-			up.tell("STOPPING=1", "STATUS=the node exited")
+			sup.notify("STOPPING=1", "STATUS=the node exited")
 			err := n.Err()
 			n.Close()
-			return endError(err)
+			return nodeExitError(err)
 		case err := <-hangs:
 			if err == nil { // a signal is stopping the daemon
 				continue
 			}
-			up.tell("STOPPING=1", "STATUS=the node hangs")
+			sup.notify("STOPPING=1", "STATUS=the node hangs")
 			n.Close()
 			return failure(codeError, "the node hangs", err.Error(), "no action is needed if the node is restarted automatically; if this happens again, look for disk errors: dmesg")
 		case <-ticker.C:
 			s := n.Status()
-			if err := alone.check(n.Socket(), s); err != nil {
-				up.tell("STOPPING=1", "STATUS=the control socket is unreachable")
+			if err := socketCheck.check(n.Socket(), s); err != nil {
+				sup.notify("STOPPING=1", "STATUS=the control socket is unreachable")
 				n.Close()
 				return err
 			}
-			now := headline(s)
-			stays := now == last // report a change only if it is seen twice: one request may go unanswered
-			last = now
-			if now != was && (stays || was == "") {
-				was = now
-				up.tell("STATUS=" + now)
+			current := headline(s)
+			stable := current == last // report a change only if it is seen twice: one request may go unanswered
+			last = current
+			if current != reported && (stable || reported == "") {
+				reported = current
+				sup.notify("STATUS=" + current)
 				if s.Phase == node.Running { // in earlier phases, the logged problems say what the node waits for
-					up.log.Info(now)
+					sup.log.Info(current)
 				}
 			}
 		case <-pingWatchdog:
-			up.pingWatchdog(c.ctx, interval/3, n.Healthy)
+			sup.pingWatchdog(c.ctx, interval/3, n.Healthy)
 		}
 	}
 }
 
 // startError adds the exit code to an error of node.Start. If the cause may be temporary, the code
 // is 1, and systemd restarts the node.
-func (s *settings) startError(err error) error {
+func (s *daemonConfig) startError(err error) error {
 	var p *problem.Error
 	switch {
 	case errors.Is(err, node.ErrRestartProcess):
 		return err
 	case errors.Is(err, syscall.EADDRNOTAVAIL), errors.Is(err, bootstrap.ErrAdvertise) && !errors.Is(err, bootstrap.ErrJoin) && s.Advertise == "" && s.Listen == "":
-		return &coded{codeError, err} // the network may not be up yet, so a restart can help
+		return &codedError{codeError, err} // the network may not be up yet, so a restart can help
 	case lacksResources(err):
-		return &coded{codeError, err}
+		return &codedError{codeError, err}
 	case errors.As(err, &p):
-		return s.explain(err)
+		return s.translateError(err)
 	}
 	return err
 }
@@ -213,31 +213,31 @@ func lacksResources(err error) bool {
 // watchdog and the probes of Kubernetes restart a hung node too. But Docker does not restart a
 // container whose health check fails.
 const (
-	hungEvery  = 10 * time.Second
-	hungChecks = 6
+	healthCheckInterval = 10 * time.Second
+	maxFailedChecks     = 6
 )
 
-// hung calls healthy periodically. It returns the last error after hungChecks failures in a row, or nil when ctx ends.
+// detectHang calls healthy periodically. It returns the last error after maxFailedChecks failures in a row, or nil when ctx ends.
 // Node.Healthy contacts no other node, so a lost quorum does not stop the daemon.
-func hung(ctx context.Context, healthy func(context.Context) error) error {
-	t := time.NewTicker(hungEvery)
+func detectHang(ctx context.Context, healthy func(context.Context) error) error {
+	t := time.NewTicker(healthCheckInterval)
 	defer t.Stop()
-	for bad := 0; ; {
+	for failed := 0; ; {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-t.C:
 		}
-		try, cancel := context.WithTimeout(ctx, hungEvery/2)
-		err := healthy(try)
+		attemptCtx, cancel := context.WithTimeout(ctx, healthCheckInterval/2)
+		err := healthy(attemptCtx)
 		cancel()
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case err == nil:
-			bad = 0
+			failed = 0
 		default:
-			if bad++; bad == hungChecks {
+			if failed++; failed == maxFailedChecks {
 				return err
 			}
 		}
@@ -253,8 +253,8 @@ const socketGoneChecks = 5
 // running.
 type socketWatch int
 
-func (s *socketWatch) check(socket string, now node.Status) error {
-	at := slices.IndexFunc(now.Problems, func(p node.Problem) bool { return p.Code == "socket-gone" })
+func (s *socketWatch) check(socket string, status node.Status) error {
+	at := slices.IndexFunc(status.Problems, func(p node.Problem) bool { return p.Code == "socket-gone" })
 	if at < 0 || !slices.Contains(filepath.SplitList(os.Getenv("RUNTIME_DIRECTORY")), filepath.Dir(socket)) {
 		*s = 0
 		return nil
@@ -263,20 +263,20 @@ func (s *socketWatch) check(socket string, now node.Status) error {
 	if *s < socketGoneChecks {
 		return nil
 	}
-	p := now.Problems[at]
+	p := status.Problems[at]
 	p.Do = "no action is needed: systemd creates the socket's directory when it restarts the node"
-	return &coded{codeError, &problem.Error{Problem: p}}
+	return &codedError{codeError, &problem.Error{Problem: p}}
 }
 
-// While node.Start runs, the daemon asks systemd every startBeat to extend the start timeout by
-// startMore. Otherwise systemd would kill a node that is replaying a long log.
+// While node.Start runs, the daemon asks systemd every startExtendInterval to extend the start timeout by
+// startExtension. Otherwise systemd would kill a node that is replaying a long log.
 const (
-	startBeat = 10 * time.Second
-	startMore = 30 * time.Second
+	startExtendInterval = 10 * time.Second
+	startExtension      = 30 * time.Second
 )
 
-// tell sends lines to the supervisor.
-func (s supervisor) tell(lines ...string) {
+// notify sends lines to the supervisor.
+func (s supervisor) notify(lines ...string) {
 	for i, l := range lines {
 		lines[i] = strings.ReplaceAll(l, "\n", " ") // a newline would begin another message
 	}
@@ -285,21 +285,21 @@ func (s supervisor) tell(lines ...string) {
 	}
 }
 
-// starting extends the supervisor's start timeout until the returned function is called.
-func (s supervisor) starting() (started func()) {
-	more := fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", startMore.Microseconds())
-	s.tell("STATUS=starting", more)
+// extendStartTimeout extends the supervisor's start timeout until the returned function is called.
+func (s supervisor) extendStartTimeout() (started func()) {
+	extend := fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", startExtension.Microseconds())
+	s.notify("STATUS=starting", extend)
 	done := make(chan struct{})
 	var beat sync.WaitGroup
 	beat.Go(func() {
-		t := time.NewTicker(startBeat)
+		t := time.NewTicker(startExtendInterval)
 		defer t.Stop()
 		for {
 			select {
 			case <-done:
 				return
 			case <-t.C:
-				s.tell(more)
+				s.notify(extend)
 			}
 		}
 	})
@@ -311,17 +311,17 @@ func (s supervisor) starting() (started func()) {
 
 // pingWatchdog tells the watchdog that the node is alive, if the node's health check passes within limit.
 func (s supervisor) pingWatchdog(ctx context.Context, limit time.Duration, healthy func(context.Context) error) {
-	try, cancel := context.WithTimeout(ctx, limit)
+	attemptCtx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	if err := healthy(try); err == nil {
-		s.tell("WATCHDOG=1")
+	if err := healthy(attemptCtx); err == nil {
+		s.notify("WATCHDOG=1")
 	} else if ctx.Err() == nil {
 		s.log.Error("not healthy: the watchdog is not notified", "err", err)
 	}
 }
 
-// watchdog returns the timeout of systemd's watchdog, or 0 if there is no watchdog.
-func watchdog() (time.Duration, error) { return daemon.SdWatchdogEnabled(false) }
+// watchdogTimeout returns the timeout of systemd's watchdog, or 0 if there is no watchdog.
+func watchdogTimeout() (time.Duration, error) { return daemon.SdWatchdogEnabled(false) }
 
 // supervisor reports the node's state to systemd. Without systemd the reports go nowhere.
 type supervisor struct{ log *slog.Logger }

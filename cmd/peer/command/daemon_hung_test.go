@@ -10,7 +10,7 @@ import (
 
 // A node that hangs is ended after a minute. One that hangs for less, again and again, is not, nor is
 // one that is well.
-func TestHungNodeEnds(t *testing.T) {
+func TestHungNodeExits(t *testing.T) {
 	stuck := errors.New("no answer from the disk")
 	for name, tt := range map[string]struct {
 		sick func(time.Duration) bool
@@ -25,7 +25,7 @@ func TestHungNodeEnds(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 				defer cancel()
 				began := time.Now()
-				err := hung(ctx, func(ctx context.Context) error {
+				err := detectHang(ctx, func(ctx context.Context) error {
 					if !tt.sick(time.Since(began)) {
 						return nil
 					}

@@ -21,8 +21,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// systemd returns what has been said to it so far, a message a line.
-func systemd(t *testing.T) (supervisor, func() string) {
+// fakeSystemd returns what has been said to it so far, a message a line.
+func fakeSystemd(t *testing.T) (supervisor, func() string) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "q") // a socket's path has at most 107 bytes
 	if err != nil {
@@ -37,7 +37,7 @@ func systemd(t *testing.T) (supervisor, func() string) {
 	t.Setenv("NOTIFY_SOCKET", filepath.Join(dir, "n"))
 	s := supervisor{log: slog.New(slog.DiscardHandler)}
 	return s, func() string {
-		s.tell("END=1") // what was sent before it is there before it
+		s.notify("END=1") // what was sent before it is there before it
 		var all strings.Builder
 		buf := make([]byte, 4096)
 		for conn.SetReadDeadline(time.Now().Add(10 * time.Second)); ; {
@@ -54,8 +54,8 @@ func systemd(t *testing.T) (supervisor, func() string) {
 }
 
 // The watchdog is fed by a healthy node, and by nothing else.
-func TestWatchdogFood(t *testing.T) {
-	up, said := systemd(t)
+func TestWatchdogPing(t *testing.T) {
+	up, said := fakeSystemd(t)
 	up.pingWatchdog(t.Context(), time.Second, func(context.Context) error { return errors.New("the state loop is stuck") })
 	up.pingWatchdog(t.Context(), time.Millisecond, func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 	if got := said(); got != "" {
@@ -68,10 +68,10 @@ func TestWatchdogFood(t *testing.T) {
 }
 
 // While Start runs, systemd is asked for more time before the last one is over.
-func TestPatience(t *testing.T) {
-	up, said := systemd(t)
+func TestStartTimeoutIsExtended(t *testing.T) {
+	up, said := fakeSystemd(t)
 	synctest.Test(t, func(*testing.T) {
-		started := up.starting()
+		started := up.extendStartTimeout()
 		time.Sleep(25 * time.Second)
 		started()
 		time.Sleep(time.Minute)
@@ -82,9 +82,9 @@ func TestPatience(t *testing.T) {
 }
 
 // A line end in a status would begin another message.
-func TestTellOneLine(t *testing.T) {
-	up, said := systemd(t)
-	up.tell("STATUS=waiting\nREADY=1")
+func TestNotifyOneLine(t *testing.T) {
+	up, said := fakeSystemd(t)
+	up.notify("STATUS=waiting\nREADY=1")
 	if got := said(); got != "STATUS=waiting READY=1\n" {
 		t.Errorf("said was %q", got)
 	}
@@ -92,26 +92,26 @@ func TestTellOneLine(t *testing.T) {
 
 // 78 stays down until a person has mended something; 1 is started again.
 func TestStartErrorCode(t *testing.T) {
-	told := func(err error) error {
+	rewritten := func(err error) error {
 		return &problem.Error{Problem: problem.Problem{Code: "x", What: "it is wrong", Why: "so", Do: "fix it"}, Err: err}
 	}
 	for _, tt := range []struct {
 		name string
-		s    settings
+		s    daemonConfig
 		err  error
 		code int
 	}{
-		{"a configuration", settings{}, told(node.ErrConfig), 78},
-		{"a data directory", settings{}, told(node.ErrDataDir), 78},
-		{"a port in use", settings{}, told(syscall.EADDRINUSE), 78},
-		{"a network that is not up", settings{}, told(bootstrap.ErrAdvertise), 1},
-		{"an own address that cannot be", settings{Config: node.Config{Advertise: "::"}}, told(bootstrap.ErrAdvertise), 78},
-		{"an address that is not up", settings{Config: node.Config{Listen: "10.0.0.1"}}, told(syscall.EADDRNOTAVAIL), 1},
-		{"a full disk", settings{}, told(syscall.ENOSPC), 1},
-		{"a machine without files", settings{}, told(syscall.ENFILE), 1},
-		{"a disk without room for a new member", settings{}, told(embed.ErrNoSpace), 1},
-		{"a process that is worn out", settings{}, told(node.ErrRestartProcess), 1},
-		{"anything else", settings{}, errors.New("no luck"), 1},
+		{"a configuration", daemonConfig{}, rewritten(node.ErrConfig), 78},
+		{"a data directory", daemonConfig{}, rewritten(node.ErrDataDir), 78},
+		{"a port in use", daemonConfig{}, rewritten(syscall.EADDRINUSE), 78},
+		{"a network that is not up", daemonConfig{}, rewritten(bootstrap.ErrAdvertise), 1},
+		{"an own address that cannot be", daemonConfig{Config: node.Config{Advertise: "::"}}, rewritten(bootstrap.ErrAdvertise), 78},
+		{"an address that is not up", daemonConfig{Config: node.Config{Listen: "10.0.0.1"}}, rewritten(syscall.EADDRNOTAVAIL), 1},
+		{"a full disk", daemonConfig{}, rewritten(syscall.ENOSPC), 1},
+		{"a machine without files", daemonConfig{}, rewritten(syscall.ENFILE), 1},
+		{"a disk without room for a new member", daemonConfig{}, rewritten(embed.ErrNoSpace), 1},
+		{"a process that is worn out", daemonConfig{}, rewritten(node.ErrRestartProcess), 1},
+		{"anything else", daemonConfig{}, errors.New("no luck"), 1},
 	} {
 		if got := codeOf(tt.s.startError(tt.err)); got != tt.code {
 			t.Errorf("%s: code %d, want %d", tt.name, got, tt.code)
@@ -120,7 +120,7 @@ func TestStartErrorCode(t *testing.T) {
 }
 
 // systemd makes a lost RuntimeDirectory= anew if the node ends, and nobody else does.
-func TestStranded(t *testing.T) {
+func TestExitsWithoutSocketDir(t *testing.T) {
 	gone := node.Status{Problems: []node.Problem{{Code: "voter-missing"}, {Code: "socket-gone", What: "nobody can reach it"}}}
 	for _, tt := range []struct {
 		dirs string
@@ -150,7 +150,7 @@ func TestStranded(t *testing.T) {
 
 func TestJournal(t *testing.T) {
 	var out bytes.Buffer
-	j := &journal{w: &out}
+	j := &journalWriter{w: &out}
 	log := slog.New(slog.NewTextHandler(j, &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey {
 			return slog.Attr{}

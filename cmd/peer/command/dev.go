@@ -76,12 +76,12 @@ func runDev(c *call) error {
 		return err
 	}
 	defer stopDNS()
-	return c.hold(n, func() { c.printf("%s%s", dns, c.welcome(n, time.Since(begin))) }) // a failed print must not stop the node
+	return c.serveDevNode(n, func() { c.printf("%s%s", dns, c.welcome(n, time.Since(begin))) }) // a failed print must not stop the node
 }
 
-// hold lets n run until the command is stopped or the node stops on its own. It calls ready once
+// serveDevNode lets n run until the command is stopped or the node stops on its own. It calls ready once
 // the node has quorum.
-func (c *call) hold(n *node.Node, ready func()) error {
+func (c *call) serveDevNode(n *node.Node, ready func()) error {
 	first := make(chan error, 1)
 	wait, cancel := context.WithCancel(c.ctx)
 	defer cancel()
@@ -95,13 +95,13 @@ func (c *call) hold(n *node.Node, ready func()) error {
 			}
 		case <-c.ctx.Done():
 			if err := n.Close(); err != nil {
-				return &coded{codeError, fmt.Errorf("stop the node: %w", err)} // exit with 1, not with the signal's code
+				return &codedError{codeError, fmt.Errorf("stop the node: %w", err)} // exit with 1, not with the signal's code
 			}
 			return nil
 		case <-n.Done():
 			err := n.Err()
 			n.Close()
-			return endError(err)
+			return nodeExitError(err)
 		}
 	}
 }
@@ -115,20 +115,20 @@ func (c *call) startError(err error) error {
 	case errors.Is(err, node.ErrRestartProcess), !errors.As(err, &p):
 		return err
 	}
-	told := p.Problem
-	told.Do = strings.NewReplacer("DataDir", "--dir", // name this command's flag instead of the Go field
-		"set Cluster, Join and Secret as they were", "run it as before, with peer run, dev --nodes or its own program", "; to start with no data: ", "; or name another --dir; to start with no data: ").Replace(told.Do)
-	return &coded{codeConfig, &problem.Error{Problem: told, Err: err}}
+	rewritten := p.Problem
+	rewritten.Do = strings.NewReplacer("DataDir", "--dir", // name this command's flag instead of the Go field
+		"set Cluster, Join and Secret as they were", "run it as before, with peer run, dev --nodes or its own program", "; to start with no data: ", "; or name another --dir; to start with no data: ").Replace(rewritten.Do)
+	return &codedError{codeConfig, &problem.Error{Problem: rewritten, Err: err}}
 }
 
-// endError wraps the error with which a node stopped on its own. A restart fixes most causes. The
+// nodeExitError wraps the error with which a node stopped on its own. A restart fixes most causes. The
 // causes listed here need an operator, so they get exit code 78.
-func endError(err error) error {
+func nodeExitError(err error) error {
 	var p *problem.Error
 	if errors.As(err, &p) {
 		switch p.Code {
 		case "data-damaged", "data-newer", "member-removed":
-			return &coded{codeConfig, err}
+			return &codedError{codeConfig, err}
 		}
 	}
 	if err == nil {
@@ -140,24 +140,24 @@ func endError(err error) error {
 // welcome says where the node is and what to do with it. The commands can be
 // pasted as they are.
 func (c *call) welcome(n *node.Node, took time.Duration) string {
-	kept := "Ctrl-C stops it and leaves nothing behind"
+	stopHint := "Ctrl-C stops it and leaves nothing behind"
 	if c.path("dir") != "" {
-		kept = "Ctrl-C stops it; the data stays in " + n.DataDir()
+		stopHint = "Ctrl-C stops it; the data stays in " + n.DataDir()
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "ready in %v\nsocket: %s\n\n", took.Round(time.Millisecond), n.Socket())
-	fmt.Fprintf(&b, "try, in another terminal:\n\n   export PEER_SOCKET=%s%s\n", problem.Word(n.Socket()), pathWord(c.app.Name))
+	fmt.Fprintf(&b, "try, in another terminal:\n\n   export PEER_SOCKET=%s%s\n", problem.Word(n.Socket()), pathAssignment(c.app.Name))
 	for _, words := range []string{"lock demo -- sleep 30", "kv put greeting hello", "status"} {
-		fmt.Fprintf(&b, "   %s\n", c.self(words))
+		fmt.Fprintf(&b, "   %s\n", c.commandText(words))
 	}
-	fmt.Fprintf(&b, "\n%s\n", kept)
+	fmt.Fprintf(&b, "\n%s\n", stopHint)
 	return b.String()
 }
 
-// pathWord returns a PATH assignment for the export line that welcome prints. The assignment is
-// needed if the shell would not find this program by name, as after go run. Otherwise pathWord
+// pathAssignment returns a PATH assignment for the export line that welcome prints. The assignment is
+// needed if the shell would not find this program by name, as after go run. Otherwise pathAssignment
 // returns "".
-func pathWord(program string) string {
+func pathAssignment(program string) string {
 	exe, err := os.Executable()
 	if err != nil || filepath.Base(exe) != program {
 		return ""
@@ -172,9 +172,9 @@ func pathWord(program string) string {
 	return " PATH=" + problem.Word(filepath.Dir(exe)) + `:"$PATH"`
 }
 
-// A child is the configuration that dev --nodes sends to the process of one node. It is sent
+// A childConfig is the configuration that dev --nodes sends to the process of one node. It is sent
 // through stdin, because the secret must not appear in a process list.
-type child struct {
+type childConfig struct {
 	Name string
 	Dir  string
 	Base int
@@ -199,10 +199,10 @@ func childCommand() *cli.Command {
 // runChild runs one node, as long as its stdin is open. So the node ends with its parent, even
 // if the parent is killed.
 func runChild(c *call) error {
-	var in child
+	var in childConfig
 	d := json.NewDecoder(c.app.Reader)
 	if err := d.Decode(&in); err != nil {
-		return failure(codeUsage, "this command is called by dev --nodes", fmt.Sprintf("it expects its instructions on stdin: %v", err), "use "+c.self("dev --nodes 3"))
+		return failure(codeUsage, "this command is called by dev --nodes", fmt.Sprintf("it expects its instructions on stdin: %v", err), "use "+c.commandText("dev --nodes 3"))
 	}
 	log, err := c.logger()
 	if err != nil {
@@ -222,7 +222,7 @@ func runChild(c *call) error {
 	if err != nil {
 		return c.startError(err)
 	}
-	return c.hold(n, func() {})
+	return c.serveDevNode(n, func() {})
 }
 
 // A plan holds the settings that the nodes of dev --nodes share. It is kept in
@@ -330,9 +330,9 @@ func loadPlan(dir string, n int) (plan, error) {
 	return p, nil
 }
 
-// again returns the current command line with word appended as a subcommand. It keeps the flags of
+// argvWithSubcommand returns the current command line with word appended as a subcommand. It keeps the flags of
 // the program in which the command is mounted, and drops the flags of the command itself.
-func (c *call) again(word string) []string {
+func (c *call) argvWithSubcommand(word string) []string {
 	last := 0
 	for i, w := range c.line.Argv {
 		if !strings.HasPrefix(w, "-") {

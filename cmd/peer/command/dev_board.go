@@ -17,10 +17,10 @@ import (
 // A board shows the nodes. On a terminal it is a live table below the messages. Otherwise
 // it prints a line for each change.
 type board struct {
-	w       io.Writer
-	columns func() int // the terminal's width; nil if the output is not a terminal
-	shown   int        // how many lines of the table are on the terminal
-	was     []row
+	w          io.Writer
+	columns    func() int // the terminal's width; nil if the output is not a terminal
+	drawnLines int        // how many lines of the table are on the terminal
+	lastRows   []row
 }
 
 // A row is one node.
@@ -28,29 +28,29 @@ type row struct{ name, process, pid, status string }
 
 func newBoard(w io.Writer) *board {
 	b := &board{w: w}
-	if f, ok := w.(*os.File); ok && columns(f) > 0 {
-		b.columns = func() int { return columns(f) }
+	if f, ok := w.(*os.File); ok && terminalWidth(f) > 0 {
+		b.columns = func() int { return terminalWidth(f) }
 	}
 	return b
 }
 
-// say prints a message above the table, where redrawing does not erase it.
-func (b *board) say(text string) {
-	b.wipe()
+// printMessage prints a message above the table, where redrawing does not erase it.
+func (b *board) printMessage(text string) {
+	b.erase()
 	fmt.Fprintln(b.w, strings.TrimRight(text, "\n"))
-	b.paint()
+	b.draw()
 }
 
-// rows shows what has changed. Errors are ignored: the nodes keep running if the output is closed.
-func (b *board) rows(now []row) {
-	if slices.Equal(now, b.was) {
+// update shows what has changed. Errors are ignored: the nodes keep running if the output is closed.
+func (b *board) update(now []row) {
+	if slices.Equal(now, b.lastRows) {
 		return
 	}
-	before := b.was
-	b.was = now
+	before := b.lastRows
+	b.lastRows = now
 	if b.columns != nil {
-		b.wipe()
-		b.paint()
+		b.erase()
+		b.draw()
 		return
 	}
 	for i, r := range now {
@@ -67,21 +67,21 @@ func (r row) text() string {
 	return r.process + ", " + r.status
 }
 
-func (b *board) wipe() {
-	if b.shown > 0 {
-		fmt.Fprintf(b.w, "\x1b[%dA\x1b[J", b.shown)
+func (b *board) erase() {
+	if b.drawnLines > 0 {
+		fmt.Fprintf(b.w, "\x1b[%dA\x1b[J", b.drawnLines)
 	}
-	b.shown = 0
+	b.drawnLines = 0
 }
 
-func (b *board) paint() {
-	if b.columns == nil || b.was == nil {
+func (b *board) draw() {
+	if b.columns == nil || b.lastRows == nil {
 		return
 	}
 	var text strings.Builder
 	t := newTable(&text)
 	fmt.Fprintln(t, "\nNODE\tPROCESS\tPID\tSTATUS")
-	for _, r := range b.was {
+	for _, r := range b.lastRows {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", r.name, r.process, r.pid, r.status)
 	}
 	t.Flush()
@@ -93,7 +93,7 @@ func (b *board) paint() {
 			line = string(runes[:width]) // a line that wraps would not be erased completely on a redraw
 		}
 		out.WriteString(line + "\n")
-		b.shown++
+		b.drawnLines++
 	}
 	io.WriteString(b.w, out.String())
 }
@@ -115,14 +115,14 @@ func (f *fleet) rows() []row {
 		}
 		switch {
 		case n.cmd == nil || n.state != "running":
-		case n.seen.Version == 0:
+		case n.status.Version == 0:
 			r.status = "starting"
-		case n.fault != nil:
+		case n.pollErr != nil:
 			r.status = "does not answer"
 		default:
-			r.status = headline(n.seen)
-			if p := withoutMissing(n.seen.Problems); len(p) > 0 && n.seen.Phase == node.Running {
-				r.status += "; problem: " + plain(p[0].What)
+			r.status = headline(n.status)
+			if p := withoutMissing(n.status.Problems); len(p) > 0 && n.status.Phase == node.Running {
+				r.status += "; problem: " + printable(p[0].What)
 			}
 		}
 		out[i] = r
@@ -131,17 +131,17 @@ func (f *fleet) rows() []row {
 }
 
 const (
-	pollPeriod  = 200 * time.Millisecond // the interval between two polls of a node's status
-	pollTimeout = 2 * time.Second        // the timeout of one poll: the polled node may have to wait for a paused node
+	pollInterval = 200 * time.Millisecond // the interval between two polls of a node's status
+	pollTimeout  = 2 * time.Second        // the timeout of one poll: the polled node may have to wait for a paused node
 )
 
-// watch polls a node's status.
-func (f *fleet) watch(ctx context.Context, n *devNode) {
-	t := time.NewTicker(pollPeriod)
+// pollStatus polls a node's status.
+func (f *fleet) pollStatus(ctx context.Context, n *devNode) {
+	t := time.NewTicker(pollInterval)
 	defer t.Stop()
 	for {
-		try, cancel := context.WithTimeout(ctx, pollTimeout)
-		s, err := node.Remote{Socket: n.socket()}.Status(try)
+		attemptCtx, cancel := context.WithTimeout(ctx, pollTimeout)
+		s, err := node.Remote{Socket: n.socket()}.Status(attemptCtx)
 		cancel()
 		select {
 		case <-ctx.Done():
@@ -156,37 +156,37 @@ func (f *fleet) watch(ctx context.Context, n *devNode) {
 	}
 }
 
-func (f *fleet) notePoll(l pollResult) {
-	l.n.fault = l.err
-	if l.err == nil {
-		l.n.seen = l.status
+func (f *fleet) handlePoll(r pollResult) {
+	r.n.pollErr = r.err
+	if r.err == nil {
+		r.n.status = r.status
 	}
-	if f.ready || f.ending {
+	if f.ready || f.stopping {
 		return
 	}
 	for _, n := range f.nodes {
-		if n.state != "running" || n.fault != nil || n.seen.Phase != node.Running || !n.seen.Quorum {
+		if n.state != "running" || n.pollErr != nil || n.status.Phase != node.Running || !n.status.Quorum {
 			return
 		}
 	}
 	f.ready = true
-	f.board.rows(f.rows())
-	f.board.say(f.welcome())
+	f.board.update(f.rows())
+	f.board.printMessage(f.welcome())
 }
 
 func (f *fleet) welcome() string {
-	kept := "Ctrl-C stops them all and leaves nothing behind"
+	stopHint := "Ctrl-C stops them all and leaves nothing behind"
 	if f.c.flags.String("dir") != "" {
-		kept = "Ctrl-C stops them all; the data stays in " + f.dir
+		stopHint = "Ctrl-C stops them all; the data stays in " + f.dir
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "ready in %v\n\ntry, in another terminal:\n\n", time.Since(f.begin).Round(time.Millisecond))
-	fmt.Fprintf(&b, "   export PEER_SOCKET=%s%s\n", problem.Word(f.nodes[0].socket()), pathWord(f.c.app.Name))
+	fmt.Fprintf(&b, "ready in %v\n\ntry, in another terminal:\n\n", time.Since(f.startedAt).Round(time.Millisecond))
+	fmt.Fprintf(&b, "   export PEER_SOCKET=%s%s\n", problem.Word(f.nodes[0].socket()), pathAssignment(f.c.app.Name))
 	for _, words := range []string{"status", "lock demo -- sleep 30"} {
-		fmt.Fprintf(&b, "   %s\n", f.c.self(words))
+		fmt.Fprintf(&b, "   %s\n", f.c.commandText(words))
 	}
-	fmt.Fprintf(&b, "   %s\n", f.c.self("dev kill n2 --dir "+problem.Word(f.dir)))
-	fmt.Fprintf(&b, "   %s\n", f.c.self("dev restart n2 --dir "+problem.Word(f.dir)))
-	fmt.Fprintf(&b, "\n%s\n", kept)
+	fmt.Fprintf(&b, "   %s\n", f.c.commandText("dev kill n2 --dir "+problem.Word(f.dir)))
+	fmt.Fprintf(&b, "   %s\n", f.c.commandText("dev restart n2 --dir "+problem.Word(f.dir)))
+	fmt.Fprintf(&b, "\n%s\n", stopHint)
 	return b.String()
 }

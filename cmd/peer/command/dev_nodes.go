@@ -26,29 +26,29 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// stopLimit is the time after which a node that was asked to stop is killed.
-const stopLimit = 20 * time.Second
+// stopTimeout is the time after which a node that was asked to stop is killed.
+const stopTimeout = 20 * time.Second
 
 // A fleet is the set of node processes that dev --nodes starts. Only the goroutine of run changes
 // the fleet's state. Other goroutines send to the fleet's channels.
 type fleet struct {
-	c     *call
-	dir   string
-	plan  plan
-	exe   string
-	args  []string // the arguments of each process
-	nodes []*devNode
-	board *board
-	begin time.Time
+	c         *call
+	dir       string
+	plan      plan
+	exe       string
+	args      []string // the arguments of each process
+	nodes     []*devNode
+	board     *board
+	startedAt time.Time
 
-	spawner chan func() // see startOn
-	exits   chan exited
-	polls   chan pollResult
-	asks    chan ask
+	spawner  chan func() // see runSpawner
+	exits    chan exitResult
+	polls    chan pollResult
+	requests chan fleetRequest
 
-	ready  bool // all nodes have reached quorum since the start
-	ending bool
-	failed error
+	ready    bool // all nodes have reached quorum since the start
+	stopping bool
+	err      error
 }
 
 // A devNode is one node of the fleet.
@@ -56,18 +56,18 @@ type devNode struct {
 	name, dir string
 	base      int
 
-	cmd      *exec.Cmd // nil if no process runs
-	kill     *time.Timer
-	state    string // shown to the user: running, paused, stopping, killed, …
-	endState string // the state once the process has ended
-	again    bool   // restart the node once the process has ended
-	waiting  []chan error
-	seen     node.Status
-	fault    error // the error of the last poll; if set, the field seen is from an earlier poll
+	cmd       *exec.Cmd // nil if no process runs
+	killTimer *time.Timer
+	state     string // shown to the user: running, paused, stopping, killed, …
+	exitState string // the state once the process has ended
+	restart   bool   // restart the node once the process has ended
+	waiters   []chan error
+	status    node.Status
+	pollErr   error // the error of the last poll; if set, the field seen is from an earlier poll
 }
 
 type (
-	exited struct {
+	exitResult struct {
 		n   *devNode
 		err error
 	}
@@ -84,9 +84,9 @@ func newFleet(c *call, dir string, p plan) (*fleet, error) {
 		return nil, fmt.Errorf("find this program: %w", err)
 	}
 	f := &fleet{
-		c: c, dir: dir, plan: p, exe: exe, args: append(c.again("node"), "--log-level="+c.flags.String("log-level")),
-		board: newBoard(c.app.Writer), begin: time.Now(),
-		spawner: make(chan func()), exits: make(chan exited), polls: make(chan pollResult), asks: make(chan ask),
+		c: c, dir: dir, plan: p, exe: exe, args: append(c.argvWithSubcommand("node"), "--log-level="+c.flags.String("log-level")),
+		board: newBoard(c.app.Writer), startedAt: time.Now(),
+		spawner: make(chan func()), exits: make(chan exitResult), polls: make(chan pollResult), requests: make(chan fleetRequest),
 	}
 	for i, base := range p.Bases {
 		name := "n" + strconv.Itoa(i+1)
@@ -105,41 +105,41 @@ func (f *fleet) run() error {
 	var helpers sync.WaitGroup
 	defer helpers.Wait()
 	defer cancel()
-	helpers.Go(func() { f.startOn(ctx) })
+	helpers.Go(func() { f.runSpawner(ctx) })
 	helpers.Go(func() { f.serve(ctx, control) })
 	for _, n := range f.nodes {
-		helpers.Go(func() { f.watch(ctx, n) })
+		helpers.Go(func() { f.pollStatus(ctx, n) })
 	}
-	f.board.say(fmt.Sprintf("starting %d nodes in %s", len(f.nodes), f.dir))
+	f.board.printMessage(fmt.Sprintf("starting %d nodes in %s", len(f.nodes), f.dir))
 	for _, n := range f.nodes {
 		if err := f.start(n); err != nil {
-			f.failed = err
-			f.end()
+			f.err = err
+			f.stopAll()
 			break
 		}
 	}
-	asked := f.c.ctx.Done()
-	for f.alive() || !f.ending {
-		f.board.rows(f.rows())
+	stopRequested := f.c.ctx.Done()
+	for f.anyRunning() || !f.stopping {
+		f.board.update(f.rows())
 		select {
-		case <-asked:
-			asked = nil
-			f.end()
+		case <-stopRequested:
+			stopRequested = nil
+			f.stopAll()
 		case x := <-f.exits:
-			f.ended(x)
-		case l := <-f.polls:
-			f.notePoll(l)
-		case a := <-f.asks:
-			a.reply(f.do(a))
+			f.handleExit(x)
+		case r := <-f.polls:
+			f.handlePoll(r)
+		case req := <-f.requests:
+			req.reply(f.handleRequest(req))
 		}
 	}
-	f.board.rows(f.rows())
-	return f.failed
+	f.board.update(f.rows())
+	return f.err
 }
 
-// startOn starts all processes on one thread that lives as long as the fleet. This is needed
+// runSpawner starts all processes on one thread that lives as long as the fleet. This is needed
 // because on Linux a child is killed when the thread that started it exits; see childAttr.
-func (f *fleet) startOn(ctx context.Context) {
+func (f *fleet) runSpawner(ctx context.Context) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	for {
@@ -157,9 +157,9 @@ func (f *fleet) start(n *devNode) error {
 	if err := os.MkdirAll(n.dir, 0o700); err != nil {
 		return failure(codeConfig, n.dir+" cannot be created", err.Error(), "name another directory with --dir")
 	}
-	log, err := os.OpenFile(n.log(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	log, err := os.OpenFile(n.logPath(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
-		return failure(codeConfig, n.log()+" cannot be opened", err.Error(), "name another directory with --dir")
+		return failure(codeConfig, n.logPath()+" cannot be opened", err.Error(), "name another directory with --dir")
 	}
 	defer log.Close()
 	cmd := exec.Command(f.exe)
@@ -175,24 +175,24 @@ func (f *fleet) start(n *devNode) error {
 	}
 	n.cmd = cmd
 	n.state = "running"
-	n.endState = ""
-	n.again = false
-	n.seen = node.Status{}
-	n.fault = nil
+	n.exitState = ""
+	n.restart = false
+	n.status = node.Status{}
+	n.pollErr = nil
 	// If the process has already ended, this write fails, and Wait reports the exit.
-	json.NewEncoder(stdin).Encode(child{Name: n.name, Dir: n.dir, Base: n.base, plan: f.plan})
-	go func() { f.exits <- exited{n, cmd.Wait()} }()
+	json.NewEncoder(stdin).Encode(childConfig{Name: n.name, Dir: n.dir, Base: n.base, plan: f.plan})
+	go func() { f.exits <- exitResult{n, cmd.Wait()} }()
 	return nil
 }
 
-// stop asks the node's process to shut down cleanly, and kills it after stopLimit.
-func (n *devNode) stop(endState string) {
-	n.state, n.endState = "stopping", endState
+// stop asks the node's process to shut down cleanly, and kills it after stopTimeout.
+func (n *devNode) stop(exitState string) {
+	n.state, n.exitState = "stopping", exitState
 	process := n.cmd.Process
 	n.signal(syscall.SIGTERM)
 	n.signal(syscall.SIGCONT) // a paused process handles no signal
-	if n.kill == nil {
-		n.kill = time.AfterFunc(stopLimit, func() { process.Kill() })
+	if n.killTimer == nil {
+		n.killTimer = time.AfterFunc(stopTimeout, func() { process.Kill() })
 	}
 }
 
@@ -205,20 +205,20 @@ func (n *devNode) signal(s os.Signal) error {
 	return nil
 }
 
-func (f *fleet) end() {
-	f.ending = true
+func (f *fleet) stopAll() {
+	f.stopping = true
 	for _, n := range f.nodes {
-		if n.again {
-			n.answer(errStopping)
+		if n.restart {
+			n.notifyWaiters(errStopping)
 		}
-		n.again = false
+		n.restart = false
 		if n.cmd != nil {
 			n.stop("stopped")
 		}
 	}
 }
 
-func (f *fleet) alive() bool {
+func (f *fleet) anyRunning() bool {
 	for _, n := range f.nodes {
 		if n.cmd != nil {
 			return true
@@ -227,50 +227,50 @@ func (f *fleet) alive() bool {
 	return false
 }
 
-// ended records that a process has exited.
-func (f *fleet) ended(x exited) {
+// handleExit records that a process has exited.
+func (f *fleet) handleExit(x exitResult) {
 	n := x.n
 	n.cmd = nil
-	if n.kill != nil {
-		n.kill.Stop()
-		n.kill = nil
+	if n.killTimer != nil {
+		n.killTimer.Stop()
+		n.killTimer = nil
 	}
-	n.state = n.endState
+	n.state = n.exitState
 	var err error
 	switch {
-	case n.again:
+	case n.restart:
 		err = f.start(n)
-	case n.endState == "":
+	case n.exitState == "":
 		n.state = "ended"
-		words := fmt.Sprintf("%s exited unexpectedly: %v", n.name, x.err)
+		message := fmt.Sprintf("%s exited unexpectedly: %v", n.name, x.err)
 		if x.err == nil {
-			words = n.name + " exited unexpectedly"
+			message = n.name + " exited unexpectedly"
 		}
-		if last := finalMessages(n.log(), f.c.app.Name); last != "" {
-			words += "\n" + last
+		if last := finalMessages(n.logPath(), f.c.app.Name); last != "" {
+			message += "\n" + last
 		}
-		f.board.say(words)
-		if !f.ready && !f.ending {
-			f.failed = failure(codeError, n.name+" exited before the cluster was ready", fmt.Sprint(x.err), "read the node's output above")
-			f.end()
+		f.board.printMessage(message)
+		if !f.ready && !f.stopping {
+			f.err = failure(codeError, n.name+" exited before the cluster was ready", fmt.Sprint(x.err), "read the node's output above")
+			f.stopAll()
 		}
 	}
 	if err != nil {
 		n.state = "killed"
 	}
-	n.answer(err)
+	n.notifyWaiters(err)
 }
 
-// answer sends err to the requests that wait for the end of the process.
-func (n *devNode) answer(err error) {
-	for _, w := range n.waiting {
+// notifyWaiters sends err to the requests that wait for the end of the process.
+func (n *devNode) notifyWaiters(err error) {
+	for _, w := range n.waiters {
 		w <- err
 	}
-	n.waiting = nil
+	n.waiters = nil
 }
 
-func (n *devNode) log() string    { return filepath.Join(n.dir, "log") }
-func (n *devNode) socket() string { return filepath.Join(n.dir, "peer.sock") }
+func (n *devNode) logPath() string { return filepath.Join(n.dir, "log") }
+func (n *devNode) socket() string  { return filepath.Join(n.dir, "peer.sock") }
 
 // finalMessages returns the user-facing messages that are at the end of a log file. These are the lines that begin with
 // the program's name.
@@ -287,8 +287,8 @@ func finalMessages(file, program string) string {
 	return strings.Join(lines[from:], "\n")
 }
 
-// verbs are the commands that act on a node of dev --nodes, with their help texts.
-var verbs = []struct{ name, usage, text string }{
+// fleetVerbs are the commands that act on a node of dev --nodes, with their help texts.
+var fleetVerbs = []struct{ name, usage, text string }{
 	{"kill", "kill a node of dev --nodes, as a power cut would", "Sends KILL to the node. What the node held is released when its leases expire."},
 	{"restart", "start a node of dev --nodes again", "A running node is first shut down gracefully. A paused node is first killed."},
 	{"pause", "freeze a node of dev --nodes", "Sends STOP to the node. As when a machine hangs, its connections stay open but\nit does not answer."},
@@ -298,62 +298,62 @@ var verbs = []struct{ name, usage, text string }{
 // fleetCommands returns the subcommands of dev.
 func fleetCommands() []*cli.Command {
 	all := []*cli.Command{childCommand()}
-	for _, v := range verbs {
+	for _, v := range fleetVerbs {
 		all = append(all, command(&cli.Command{
 			Name: v.name, Usage: v.usage, ArgsUsage: "NODE", Description: v.text,
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "dir", Usage: "use the `DIR` that dev --nodes printed; by default it is derived from PEER_SOCKET", TakesFile: true},
 				timeoutFlag("give up after `D`", 30*time.Second),
 			},
-		}, func(c *call) error { return askFleet(c, v.name) }))
+		}, func(c *call) error { return sendFleetRequest(c, v.name) }))
 	}
 	return all
 }
 
-// An ask is a request that another process sends to the fleet, such as to kill a node.
-type ask struct {
+// An fleetRequest is a request that another process sends to the fleet, such as to kill a node.
+type fleetRequest struct {
 	verb, node string
 	result     chan error
 }
 
-// errLater means that the request will be answered later, when the node's process has exited.
-var errLater = errors.New("later")
+// errReplyDeferred means that the request will be answered later, when the node's process has exited.
+var errReplyDeferred = errors.New("later")
 
 var errStopping = errors.New("the nodes are being stopped")
 
-func (a ask) reply(err error) {
-	if err != errLater {
-		a.result <- err
+func (req fleetRequest) reply(err error) {
+	if err != errReplyDeferred {
+		req.result <- err
 	}
 }
 
-// do carries out a request. It affects only processes of the fleet.
-func (f *fleet) do(a ask) error {
+// handleRequest carries out a request. It affects only processes of the fleet.
+func (f *fleet) handleRequest(req fleetRequest) error {
 	var n *devNode
 	var names []string
 	for _, one := range f.nodes {
 		names = append(names, one.name)
-		if one.name == a.node {
+		if one.name == req.node {
 			n = one
 		}
 	}
 	switch {
 	case n == nil:
-		return fmt.Errorf("there is no node %s: %s", quote(a.node), cmdline.SuggestOrList(a.node, names))
-	case f.ending:
+		return fmt.Errorf("there is no node %s: %s", quote(req.node), cmdline.SuggestOrList(req.node, names))
+	case f.stopping:
 		return errStopping
 	case n.state == "stopping":
 		return fmt.Errorf("%s is being stopped", n.name)
-	case a.verb == "restart" && n.cmd == nil:
+	case req.verb == "restart" && n.cmd == nil:
 		return f.start(n)
 	case n.cmd == nil:
 		return fmt.Errorf("%s does not run: it was %s", n.name, n.state)
-	case a.verb == "pause" && n.state == "paused":
+	case req.verb == "pause" && n.state == "paused":
 		return fmt.Errorf("%s is paused already", n.name)
-	case a.verb == "resume" && n.state != "paused":
+	case req.verb == "resume" && n.state != "paused":
 		return fmt.Errorf("%s is not paused: it is %s", n.name, n.state)
 	}
-	switch a.verb {
+	switch req.verb {
 	case "pause":
 		n.state = "paused"
 		return n.signal(syscall.SIGSTOP)
@@ -361,22 +361,22 @@ func (f *fleet) do(a ask) error {
 		n.state = "running"
 		return n.signal(syscall.SIGCONT)
 	case "restart":
-		n.again = true
+		n.restart = true
 		if n.state != "paused" {
 			n.stop("killed")
 			break
 		}
 		fallthrough
 	case "kill":
-		n.state, n.endState = "stopping", "killed"
+		n.state, n.exitState = "stopping", "killed"
 		if err := n.signal(syscall.SIGKILL); err != nil {
 			return err
 		}
 	default:
-		return fmt.Errorf("unknown request %s", quote(a.verb))
+		return fmt.Errorf("unknown request %s", quote(req.verb))
 	}
-	n.waiting = append(n.waiting, a.result)
-	return errLater
+	n.waiters = append(n.waiters, req.result)
+	return errReplyDeferred
 }
 
 // listen opens the fleet's control socket. The directory is locked, so an
@@ -401,12 +401,12 @@ func (f *fleet) listen() (net.Listener, error) {
 func (f *fleet) serve(ctx context.Context, l net.Listener) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /v1/{verb}", func(w http.ResponseWriter, r *http.Request) {
-		a := ask{r.PathValue("verb"), r.URL.Query().Get("node"), make(chan error, 1)}
+		req := fleetRequest{r.PathValue("verb"), r.URL.Query().Get("node"), make(chan error, 1)}
 		var err error
 		select {
-		case f.asks <- a:
+		case f.requests <- req:
 			select {
-			case err = <-a.result:
+			case err = <-req.result:
 			case <-ctx.Done():
 				err = errors.New("the nodes were stopped")
 			}
@@ -423,8 +423,8 @@ func (f *fleet) serve(ctx context.Context, l net.Listener) {
 	server.Serve(l) // returns after Close, which also removes the socket
 }
 
-// askFleet sends a request, such as kill, to the dev --nodes process that started the nodes.
-func askFleet(c *call, verb string) error {
+// sendFleetRequest sends a request, such as kill, to the dev --nodes process that started the nodes.
+func sendFleetRequest(c *call, verb string) error {
 	if c.arg(0) == "" {
 		return c.usage("NODE is empty", "an unset variable may be the cause")
 	}
@@ -446,7 +446,7 @@ func askFleet(c *call, verb string) error {
 	var op *net.OpError
 	switch {
 	case errors.As(err, &op) && op.Op == "dial" && ctx.Err() == nil:
-		return failure(codeError, "no nodes are run from "+dir, op.Err.Error(), "see what "+c.self("dev --nodes 3")+" says, and name its directory with --dir")
+		return failure(codeError, "no nodes are run from "+dir, op.Err.Error(), "see what "+c.commandText("dev --nodes 3")+" says, and name its directory with --dir")
 	case err != nil:
 		return fmt.Errorf("%s %s: %w", verb, c.arg(0), err)
 	}
@@ -463,7 +463,7 @@ func askFleet(c *call, verb string) error {
 func (c *call) fleetDir() (string, error) {
 	for _, l := range c.flags.Lineage() {
 		if l.Command != nil && l.String("dir") != "" {
-			return givenPath(l.String("dir")), nil
+			return expandPathArg(l.String("dir")), nil
 		}
 	}
 	if s := os.Getenv(envSocket); s != "" {

@@ -6,12 +6,12 @@ import "testing"
 func TestRestartWhileStopping(t *testing.T) {
 	restart, kill := make(chan error, 1), make(chan error, 1)
 	f := &fleet{nodes: []*devNode{
-		{name: "n1", state: "stopping", endState: "killed", again: true, waiting: []chan error{restart}},
-		{name: "n2", state: "stopping", endState: "killed", waiting: []chan error{kill}},
+		{name: "n1", state: "stopping", exitState: "killed", restart: true, waiters: []chan error{restart}},
+		{name: "n2", state: "stopping", exitState: "killed", waiters: []chan error{kill}},
 	}}
-	f.end()
+	f.stopAll()
 	for _, n := range f.nodes {
-		f.ended(exited{n: n})
+		f.handleExit(exitResult{n: n})
 	}
 	if err := <-restart; err == nil {
 		t.Error("a node that was stopped is said to have been restarted")

@@ -13,20 +13,20 @@ import (
 
 // dnsAddr returns the listen address from the configuration key dns. It returns the zero address if
 // the key is empty or not set.
-func (s *settings) dnsAddr() (netip.AddrPort, error) {
+func (s *daemonConfig) dnsAddr() (netip.AddrPort, error) {
 	if s.dns == "" {
 		return netip.AddrPort{}, nil
 	}
 	addr, err := nameserver.ParseAddr(s.dns)
 	if err != nil {
-		return addr, configError(s.origins["dns"]+": dns is "+shown(s.dns), err.Error(), "write it as in dns: 127.0.0.1:8600, or leave it out")
+		return addr, configError(s.origins["dns"]+": dns is "+quoteRedacted(s.dns), err.Error(), "write it as in dns: 127.0.0.1:8600, or leave it out")
 	}
 	return addr, nil
 }
 
 // checkDNS returns an error if the DNS server could not listen on its address. A port in use is not
 // an error if the node of this configuration already runs and answers there.
-func (s *settings) checkDNS(ctx context.Context) error {
+func (s *daemonConfig) checkDNS(ctx context.Context) error {
 	addr, err := s.dnsAddr()
 	if !addr.IsValid() {
 		return err
@@ -39,7 +39,7 @@ func (s *settings) checkDNS(ctx context.Context) error {
 }
 
 // startDNS answers DNS queries for n until stop is called, if the key dns is set.
-func (s *settings) startDNS(n *node.Node) (stop func(), err error) {
+func (s *daemonConfig) startDNS(n *node.Node) (stop func(), err error) {
 	addr, err := s.dnsAddr()
 	if !addr.IsValid() {
 		return func() {}, err
@@ -61,13 +61,13 @@ func startNameserver(n *node.Node, addr netip.AddrPort, log *slog.Logger) (*name
 
 // devDNS starts the DNS server if peer dev has the flag --dns. The result says is a line for the
 // welcome text, or empty.
-func (c *call) devDNS(n *node.Node, log *slog.Logger) (says string, stop func(), err error) {
+func (c *call) devDNS(n *node.Node, log *slog.Logger) (banner string, stop func(), err error) {
 	if !c.flags.IsSet("dns") {
 		return "", func() {}, nil
 	}
-	addr, err := nameserver.ParseAddr(trimmed(c.flags.String("dns")))
+	addr, err := nameserver.ParseAddr(trimInput(c.flags.String("dns")))
 	if err != nil {
-		return "", nil, c.usage("--dns is "+shown(c.flags.String("dns")), err.Error())
+		return "", nil, c.usage("--dns is "+quoteRedacted(c.flags.String("dns")), err.Error())
 	}
 	server, err := startNameserver(n, addr, log)
 	if err != nil {

@@ -29,21 +29,21 @@ func electionCommand(o Options) *cli.Command {
 		Name:        "election",
 		Usage:       "run a command on the leader; show or change the leader",
 		Description: "Among all candidates of the election NAME, one is the leader.",
-	}, append(electionNoun.commands(o),
+	}, append(electionResource.commands(o),
 		electionRunCommand(o),
 		electionStandCommand(o),
 		command(&cli.Command{
 			Name: "resign", Usage: "make the leader resign", ArgsUsage: "NAME",
 			Description: "Asks the leader to resign and waits until it has resigned. The next waiting candidate\n" +
 				"then becomes the leader.",
-			Flags: askFlags(o),
+			Flags: requestFlags(o),
 		}, runElectionTransfer),
 		command(&cli.Command{
 			Name: "transfer", Usage: "transfer leadership to a given candidate", ArgsUsage: "NAME TO",
 			Description: "TO names a waiting candidate by its key, or by its owner's name as show prints it. You\n" +
 				"may leave out the last colon of that name and the text after it. If there is no such\n" +
 				"candidate, the command exits with 3 and the leader does not change.",
-			Flags: askFlags(o),
+			Flags: requestFlags(o),
 		}, runElectionTransfer),
 	)...)
 }
@@ -62,14 +62,14 @@ func runElectionTransfer(c *call) error {
 	})
 }
 
-// electionNoun defines how elections are shown.
-var electionNoun = noun[recipes.ElectionInfo]{
-	name:  "election",
-	about: "elections that have candidates",
-	heads: []string{"NAME", "LEADER", "FENCE", "REQUEST-AGE", "WAITING", "VALUE"},
+// electionResource defines how elections are shown.
+var electionResource = resource[recipes.ElectionInfo]{
+	name:     "election",
+	listDesc: "elections that have candidates",
+	headers:  []string{"NAME", "LEADER", "FENCE", "REQUEST-AGE", "WAITING", "VALUE"},
 	cells: func(e recipes.ElectionInfo, now time.Time) []string {
 		l := e.Leader
-		return []string{plain(e.Name), owner(l.Contender), strconv.FormatInt(l.Fence, 10), since(l.Since, now), strconv.Itoa(len(e.Waiters)), plain(l.Value)}
+		return []string{printable(e.Name), owner(l.Contender), strconv.FormatInt(l.Fence, 10), since(l.Since, now), strconv.Itoa(len(e.Waiters)), printable(l.Value)}
 	},
 	text:  electionText,
 	list:  kinds.Elections.List,
@@ -80,10 +80,10 @@ var electionNoun = noun[recipes.ElectionInfo]{
 func electionText(e recipes.ElectionInfo, now time.Time) string {
 	var b strings.Builder
 	if e.Leader == nil {
-		fmt.Fprintf(&b, "%s has no leader", plain(e.Name))
+		fmt.Fprintf(&b, "%s has no leader", printable(e.Name))
 		return b.String()
 	}
-	fmt.Fprintf(&b, "%s is led by %s (fence %d)", plain(e.Name), owner(e.Leader.Contender), e.Leader.Fence)
+	fmt.Fprintf(&b, "%s is led by %s (fence %d)", printable(e.Name), owner(e.Leader.Contender), e.Leader.Fence)
 	if n := len(e.Waiters); n > 0 {
 		fmt.Fprintf(&b, ", %d waiting", n)
 	}
@@ -91,7 +91,7 @@ func electionText(e recipes.ElectionInfo, now time.Time) string {
 	t := newTable(&b)
 	fmt.Fprintln(t, "\tOWNER\tFENCE\tREQUEST-AGE\tPRIORITY\tVALUE\tKEY")
 	row := func(what string, c recipes.Candidate) {
-		fmt.Fprintf(t, "%s\t%s\t%d\t%s\t%d\t%s\t%s\n", what, owner(c.Contender), c.Fence, since(c.Since, now), c.Priority, plain(c.Value), plain(c.Key))
+		fmt.Fprintf(t, "%s\t%s\t%d\t%s\t%d\t%s\t%s\n", what, owner(c.Contender), c.Fence, since(c.Since, now), c.Priority, printable(c.Value), printable(c.Key))
 	}
 	row("leads", *e.Leader)
 	for _, c := range e.Waiters {
@@ -123,36 +123,36 @@ func electionRunCommand(o Options) *cli.Command {
 }
 
 func runElectionRun(c *call) error {
-	name, ttl, path, err := c.toRun(recipes.MinLockTTL)
+	name, ttl, path, err := c.leaseArgs(recipes.MinLockTTL)
 	if err != nil {
 		return err
 	}
 	defer reexec.ReapOrphans()()
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
-		return c.reach(c.ctx, "campaign in election "+quote(name), err)
+		return c.dialError(c.ctx, "campaign in election "+quote(name), err)
 	}
 	defer done()
 	x := client.Election(name, recipes.ElectionOptions{TTL: ttl, Priority: c.flags.Int("priority")})
-	var ended error // the result of CMD, if it exited on its own
+	var cmdErr error // the result of CMD, if it exited on its own
 	err = x.Run(c.ctx, c.flags.String("value"), func(ctx context.Context, l *recipes.Leadership) error {
-		c.note("leading %s (fence %d)", quote(name), l.Fence())
-		code, err := c.holding(ctx, l.Held, c.child(path))
+		c.logf("leading %s (fence %d)", quote(name), l.Fence())
+		code, err := c.execUnderLock(ctx, l.Held, c.newChildCmd(path))
 		switch {
 		case errors.Is(err, recipes.ErrLost), errors.Is(err, recipes.ErrClosed), errors.Is(err, context.Canceled): // CMD was ended
-			c.note("no longer leading %s: %v", quote(name), context.Cause(ctx))
+			c.logf("no longer leading %s: %v", quote(name), context.Cause(ctx))
 			return err
 		case code < 0:
-			ended = execError(c.line.Cmd[0], err)
+			cmdErr = execError(c.line.Cmd[0], err)
 		case code > 0:
-			ended = exit(code)
+			cmdErr = exit(code)
 		}
 		return recipes.ErrStandDown
 	})
 	if err != nil {
 		return c.recipeError(err)
 	}
-	return ended
+	return cmdErr
 }
 
 func electionStandCommand(o Options) *cli.Command {
@@ -193,7 +193,7 @@ func runElectionStand(c *call) error {
 	}
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
-		return c.reach(c.ctx, "campaign in election "+quote(name), err)
+		return c.dialError(c.ctx, "campaign in election "+quote(name), err)
 	}
 	defer done()
 	l, err := net.Listen("tcp", addr)
@@ -212,12 +212,12 @@ func runElectionStand(c *call) error {
 		cancel(server.Serve(l)) // a candidate whose port does not answer must not lead
 	}()
 	defer func() { server.Close(); <-served }()
-	c.note("campaigning in %s; http://%s reports the leader", quote(name), l.Addr())
+	c.logf("campaigning in %s; http://%s reports the leader", quote(name), l.Addr())
 
 	err = client.Election(name, recipes.ElectionOptions{TTL: ttl, Priority: c.flags.Int("priority")}).Run(ctx, c.flags.String("value"), func(ctx context.Context, l *recipes.Leadership) error {
-		c.note("leading %s (fence %d)", quote(name), l.Fence())
+		c.logf("leading %s (fence %d)", quote(name), l.Fence())
 		<-ctx.Done()
-		c.note("no longer leading %s: %v", quote(name), context.Cause(ctx))
+		c.logf("no longer leading %s: %v", quote(name), context.Cause(ctx))
 		return nil
 	})
 	if c.ctx.Err() == nil && ctx.Err() != nil {
@@ -249,7 +249,7 @@ func listenAddress(s string) (string, error) {
 // majority for the leader each time. addr is the listen address. If addr has a host name, that name
 // is allowed in a request's Host header.
 func (c *call) leaderHandler(election, addr string) http.Handler {
-	ask, err := url.Parse("http://node/v1/elections/" + strings.ReplaceAll(url.PathEscape(election), ".", "%2E") + "/leader") // a bare . cannot be a path segment
+	target, err := url.Parse("http://node/v1/elections/" + strings.ReplaceAll(url.PathEscape(election), ".", "%2E") + "/leader") // a bare . cannot be a path segment
 	if err != nil {
 		panic(err) // cannot happen: the name was escaped
 	}
@@ -257,7 +257,7 @@ func (c *call) leaderHandler(election, addr string) http.Handler {
 	socket.MaxConnsPerHost = 8 // leave connections for the node's other callers
 	leader := &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
-			u := *ask
+			u := *target
 			r.Out.URL = &u
 			r.Out.Host = "node"
 			r.Out.Header = http.Header{}

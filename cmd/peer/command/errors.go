@@ -38,50 +38,50 @@ const (
 	codeSignal   = 128
 )
 
-// coded is an error that decides the exit code. It must not have a method named ExitCode, because
+// codedError is an error that decides the exit code. It must not have a method named ExitCode, because
 // urfave/cli would then exit the process itself.
-type coded struct {
+type codedError struct {
 	code int
 	err  error
 }
 
-func (e *coded) Error() string {
+func (e *codedError) Error() string {
 	if e.err == nil {
 		return "exit code " + strconv.Itoa(e.code)
 	}
 	return e.err.Error()
 }
 
-func (e *coded) Unwrap() error { return e.err }
+func (e *codedError) Unwrap() error { return e.err }
 
 // failure returns an error with an exit code: what is wrong, why, and what to do.
 func failure(code int, what, why, do string) error {
-	return &coded{code, &problem.Error{Problem: problem.Problem{Code: "cli", What: what, Why: why, Do: do}}}
+	return &codedError{code, &problem.Error{Problem: problem.Problem{Code: "cli", What: what, Why: why, Do: do}}}
 }
 
 // exit returns an exit code without a message, such as CMD's own code.
-func exit(code int) error { return &coded{code, nil} }
+func exit(code int) error { return &codedError{code, nil} }
 
 // usage is a usage error of a command that is already running.
 func (c *call) usage(what, why string) error { return cmdline.Usage(c.line.Path, what, why) }
 
-// libraryUsage turns an error of urfave/cli about a flag's value into our usage error.
-func libraryUsage(lib *cli.Context, err error, _ bool) error {
+// onUsageError turns an error of urfave/cli about a flag's value into our usage error.
+func onUsageError(cliCtx *cli.Context, err error, _ bool) error {
 	var path []cmdline.Level
-	if in, ok := lib.Context.Value(callKey{}).(*call); ok {
+	if in, ok := cliCtx.Context.Value(callKey{}).(*call); ok {
 		path = in.line.Path
 	}
 	text := err.Error()
 	if i := strings.LastIndex(text, " for flag -"); i >= 0 {
 		name, why, _ := strings.Cut(text[i+len(" for flag -"):], ": ")
-		text = text[:i] + " for --" + name + ": " + cmp.Or(form(path, name), why)
+		text = text[:i] + " for --" + name + ": " + cmp.Or(flagSyntax(path, name), why)
 	}
 	return cmdline.Usage(path, text, "")
 }
 
-// form describes the valid values of a flag, or returns "". urfave/cli itself only reports that it
+// flagSyntax describes the valid values of a flag, or returns "". urfave/cli itself only reports that it
 // could not parse the value.
-func form(path []cmdline.Level, name string) string {
+func flagSyntax(path []cmdline.Level, name string) string {
 	for _, l := range path {
 		switch cmdline.FlagOf(l.Flags, name).(type) {
 		case *cli.IntFlag, *cli.Int64Flag:
@@ -106,17 +106,17 @@ func (e signalError) code() int {
 // codeOf maps an error to the exit code.
 func codeOf(err error) int {
 	var (
-		own    *coded
-		bad    *cmdline.UsageError
-		sig    signalError
-		theirs cli.ExitCoder
+		coded     *codedError
+		usageErr  *cmdline.UsageError
+		sig       signalError
+		exitCoder cli.ExitCoder
 	)
 	switch {
 	case err == nil:
 		return 0
-	case errors.As(err, &own):
-		return own.code
-	case errors.As(err, &bad):
+	case errors.As(err, &coded):
+		return coded.code
+	case errors.As(err, &usageErr):
 		return codeUsage
 	case errors.As(err, &sig):
 		return sig.code()
@@ -132,23 +132,23 @@ func codeOf(err error) int {
 		return codeFalse
 	case errors.Is(err, context.Canceled): // the product's main cancelled ctx
 		return codeSignal + int(syscall.SIGINT)
-	case errors.As(err, &theirs): // the error is from one of the product's own commands
-		return theirs.ExitCode()
+	case errors.As(err, &exitCoder): // the error is from one of the product's own commands
+		return exitCoder.ExitCode()
 	}
 	return codeError
 }
 
-// refused reports whether the cluster refused a write for lack of space, for overload or for damaged data.
-func refused(err error) bool {
+// isRejectedWrite reports whether the cluster refused a write for lack of space, for overload or for damaged data.
+func isRejectedWrite(err error) bool {
 	if space.Cause(err) != nil {
 		return true
 	}
 	return (etcderr.Busy(err) || etcderr.Corrupt(err)) && !errors.Is(err, recipes.ErrUnknownOutcome)
 }
 
-// explainRefusal describes such a refusal with the same problem as the HTTP API, for any command.
-func explainRefusal(err error) error {
-	if own := (*coded)(nil); errors.As(err, &own) || !refused(err) {
+// explainRejection describes such a refusal with the same problem as the HTTP API, for any command.
+func explainRejection(err error) error {
+	if coded := (*codedError)(nil); errors.As(err, &coded) || !isRejectedWrite(err) {
 		return err
 	}
 	full, p := etcderr.Full(err)
@@ -161,40 +161,40 @@ func explainRefusal(err error) error {
 	return &problem.Error{Problem: p, Err: err}
 }
 
-// report prints err for the user.
-func report(w io.Writer, program string, err error) {
+// reportError prints err for the user.
+func reportError(w io.Writer, program string, err error) {
 	var (
-		own *coded
-		bad *cmdline.UsageError
-		p   *problem.Error
+		coded    *codedError
+		usageErr *cmdline.UsageError
+		p        *problem.Error
 	)
-	if errors.As(err, &own) && (own.err == nil || own == errReaderClosed) {
+	if errors.As(err, &coded) && (coded.err == nil || coded == errReaderClosed) {
 		return
 	}
-	say := func(format string, args ...any) { say(w, program, format, args...) }
+	printf := func(format string, args ...any) { printMessage(w, program, format, args...) }
 	switch {
-	case errors.As(err, &bad):
-		say("%s", bad)
-		if len(bad.Path) > 0 {
-			say("usage: %s", cmdline.UsageLine(bad.Path))
-			say("help: %s -h", cmdline.PathName(bad.Path))
+	case errors.As(err, &usageErr):
+		printf("%s", usageErr)
+		if len(usageErr.Path) > 0 {
+			printf("usage: %s", cmdline.UsageLine(usageErr.Path))
+			printf("help: %s -h", cmdline.PathName(usageErr.Path))
 		}
 	case errors.As(err, &p):
-		say("%s", p.What)
+		printf("%s", p.What)
 		if p.Why != "" {
-			say("why: %s", p.Why)
+			printf("why: %s", p.Why)
 		}
 		if p.Do != "" {
-			say("do: %s", p.Do)
+			printf("do: %s", p.Do)
 		}
 	default:
-		say("%v", err)
+		printf("%v", err)
 	}
 }
 
-// inProduct replaces the advice in a socket error if app is a product. The original advice applies
+// withProductAdvice replaces the advice in a socket error if app is a product. The original advice applies
 // only to the peer binary.
-func inProduct(app *cli.App, err error) error {
+func withProductAdvice(app *cli.App, err error) error {
 	var p *problem.Error
 	if cmdline.Marked(app.Flags) || !errors.Is(err, node.ErrSocket) || errors.Is(err, fs.ErrPermission) || !errors.As(err, &p) {
 		return err
@@ -202,34 +202,34 @@ func inProduct(app *cli.App, err error) error {
 	return failure(codeOf(err), p.What, p.Why, "make sure that "+app.Name+" runs, or name its socket with --socket or PEER_SOCKET")
 }
 
-// say writes to stderr, and begins every line with the program's name. Messages quote names and owners that other
+// printMessage writes to stderr, and begins every line with the program's name. Messages quote names and owners that other
 // processes chose, so say escapes control characters.
-func say(w io.Writer, program, format string, args ...any) {
-	text := controls.ReplaceAllStringFunc(strings.TrimRight(fmt.Sprintf(format, args...), "\n"), func(c string) string {
+func printMessage(w io.Writer, program, format string, args ...any) {
+	text := controlChars.ReplaceAllStringFunc(strings.TrimRight(fmt.Sprintf(format, args...), "\n"), func(c string) string {
 		return strings.Trim(strconv.Quote(c), `"`)
 	})
 	fmt.Fprintf(w, "%s: %s\n", program, strings.ReplaceAll(text, "\n", "\n"+program+": "))
 }
 
-// controls matches a control character other than a tab or a line feed.
-var controls = regexp.MustCompile(`[\x00-\x08\x0b-\x1f\x7f-\x9f]`)
+// controlChars matches a control character other than a tab or a line feed.
+var controlChars = regexp.MustCompile(`[\x00-\x08\x0b-\x1f\x7f-\x9f]`)
 
 func quote(s string) string { return strconv.Quote(s) }
 
 // errReaderClosed ends a command if the reader of its stdout has closed the pipe, as with "| head". The command prints
 // no message, and exits with the code of SIGPIPE.
-var errReaderClosed = &coded{codeSignal + int(syscall.SIGPIPE), errors.New("broken pipe")}
+var errReaderClosed = &codedError{codeSignal + int(syscall.SIGPIPE), errors.New("broken pipe")}
 
-// A line is the command line of a call. It rewrites advice to use the command names of this
+// A commandLine is the command line of a call. It rewrites advice to use the command names of this
 // program.
-type line struct{ cmdline.Line }
+type commandLine struct{ cmdline.Line }
 
 // rewriteCommands rewrites the commands that text mentions, so that the user can type them in this program. Quorate's
 // messages say "peer status", but a product may have mounted that command as "acme cluster status". The parameter flags
 // is appended to each command that talks to a node, unless --socket already follows that command.
-func (l line) rewriteCommands(text, flags string) string {
+func (l commandLine) rewriteCommands(text, flags string) string {
 	commands := Commands()
-	text = docPages.ReplaceAllStringFunc(text, installed)
+	text = docPages.ReplaceAllStringFunc(text, installedDocPath)
 	names := regexp.MustCompile(`\b(?:peer|` + regexp.QuoteMeta(cmdline.PathName(l.Mounted())) + `) ([a-z-]+)( --socket| (?:new|show)\b)?`)
 	return names.ReplaceAllStringFunc(text, func(found string) string {
 		m := names.FindStringSubmatch(found)
@@ -238,17 +238,17 @@ func (l line) rewriteCommands(text, flags string) string {
 		switch {
 		case i < 0:
 			return found
-		case flags != "" && next != " --socket" && word != "dev" && asksNode(commands[i], strings.TrimSpace(next)):
+		case flags != "" && next != " --socket" && word != "dev" && needsNode(commands[i], strings.TrimSpace(next)):
 			return l.Beside(flags+" "+word) + next
 		}
 		return l.Beside(word) + next
 	})
 }
 
-// asksNode reports whether a command takes --socket. Some subcommands need no node, such as secret new.
-func asksNode(c *cli.Command, sub string) bool {
-	if below := c.Command(sub); below != nil && cmdline.FlagOf(c.Flags, "socket") == nil {
-		c = below
+// needsNode reports whether a command takes --socket. Some subcommands need no node, such as secret new.
+func needsNode(c *cli.Command, sub string) bool {
+	if sub := c.Command(sub); sub != nil && cmdline.FlagOf(c.Flags, "socket") == nil {
+		c = sub
 	}
 	return cmdline.CommandLevel(c).Knows("socket")
 }
@@ -259,9 +259,9 @@ var docPages = regexp.MustCompile(`\bdocs/[a-z-]+\.md\b`)
 // docDir is where the packages of peer install the documentation.
 var docDir = "/usr/share/doc/peer"
 
-// installed returns the path of a documentation page on this machine. If the page is not installed,
+// installedDocPath returns the path of a documentation page on this machine. If the page is not installed,
 // it returns the page's name in the repository.
-func installed(page string) string {
+func installedDocPath(page string) string {
 	path := filepath.Join(docDir, page)
 	if _, err := os.Stat(path); err != nil {
 		return page
@@ -271,7 +271,7 @@ func installed(page string) string {
 
 // withAdvice rewrites the commands in an error's advice. If the user gave --socket, these commands
 // get the same flag, so that they talk to the same node.
-func (l line) withAdvice(err error) error {
+func (l commandLine) withAdvice(err error) error {
 	var p *problem.Error
 	if !errors.As(err, &p) {
 		return err
@@ -282,10 +282,10 @@ func (l line) withAdvice(err error) error {
 			flags = "--socket " + problem.Word(socket)
 		}
 	}
-	told := p.Problem
-	told.Why, told.Do = l.rewriteCommands(told.Why, flags), l.rewriteCommands(told.Do, flags)
-	if told == p.Problem {
+	rewritten := p.Problem
+	rewritten.Why, rewritten.Do = l.rewriteCommands(rewritten.Why, flags), l.rewriteCommands(rewritten.Do, flags)
+	if rewritten == p.Problem {
 		return err
 	}
-	return &coded{codeOf(err), &problem.Error{Problem: told, Err: err}}
+	return &codedError{codeOf(err), &problem.Error{Problem: rewritten, Err: err}}
 }

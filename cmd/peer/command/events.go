@@ -49,7 +49,7 @@ func runEvents(c *call) error {
 	opts := node.EventOptions{After: last, Backlog: !c.flags.Bool("follow")}
 	for e, err := range c.remote().Events(c.ctx, opts) {
 		if errors.Is(err, io.EOF) {
-			resume := c.self("events") + " -f"
+			resume := c.commandText("events") + " -f"
 			if last != "" {
 				resume += " --after " + last
 			}
@@ -78,19 +78,19 @@ func eventLine(e node.Event) string {
 }
 
 func eventText(e node.Event) string {
-	line := fmt.Sprintf("%-16s  ", plain(e.Type))
+	line := fmt.Sprintf("%-16s  ", printable(e.Type))
 	if e.Name != "" {
-		line += plain(e.Name) + ": "
+		line += printable(e.Name) + ": "
 	}
-	line += plain(e.Text)
+	line += printable(e.Text)
 	if !strings.HasSuffix(e.Text, e.Error) {
-		line += ": " + plain(e.Error)
+		line += ": " + printable(e.Error)
 	}
 	if e.Fence != 0 {
 		line += fmt.Sprintf(" (fence %d)", e.Fence)
 	}
 	if e.By != "" {
-		line += ", by " + plain(e.By)
+		line += ", by " + printable(e.By)
 	}
 	return line
 }
@@ -111,7 +111,7 @@ func runJournal(c *call) error {
 	case c.flags.IsSet("since"):
 		o.Since = time.Now().Add(-ago)
 	}
-	j, err := c.journal(dir, o)
+	j, err := c.readJournal(dir, o)
 	if err != nil {
 		return err
 	}
@@ -130,14 +130,14 @@ func runJournal(c *call) error {
 		}
 	}
 	for _, m := range j.Missing {
-		c.note("missing: %s: %s", plain(m.Name), plain(m.Why))
+		c.logf("missing: %s: %s", printable(m.Name), printable(m.Why))
 	}
 	return nil
 }
 
-// journal reads the directory, if one is given. Otherwise it asks the node. If no node answers, it tries
+// readJournal reads the directory, if one is given. Otherwise it asks the node. If no node answers, it tries
 // the directory that usually belongs to the socket.
-func (c *call) journal(dir string, o node.JournalOptions) (node.Journal, error) {
+func (c *call) readJournal(dir string, o node.JournalOptions) (node.Journal, error) {
 	if dir != "" {
 		return node.ReadJournal(dir, o.Since)
 	}
@@ -148,9 +148,9 @@ func (c *call) journal(dir string, o node.JournalOptions) (node.Journal, error) 
 	defer cancel()
 	j, err := c.remote().Journal(ctx, o)
 	if !errors.Is(err, node.ErrSocket) || errors.Is(err, fs.ErrPermission) {
-		return j, c.reach(ctx, "read the journal", err)
+		return j, c.dialError(ctx, "read the journal", err)
 	}
-	dir = c.usualDataDir()
+	dir = c.guessDataDir()
 	j, err = node.ReadJournal(dir, o.Since)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
@@ -161,12 +161,12 @@ func (c *call) journal(dir string, o node.JournalOptions) (node.Journal, error) 
 	case o.All:
 		j.Missing = []node.MissingMachine{{Name: "all other machines", Why: "a stopped node cannot ask them; run this command on one that runs"}}
 	}
-	c.note("no node answers on %s; this is the journal in %s", plain(c.socket()), plain(dir))
+	c.logf("no node answers on %s; this is the journal in %s", printable(c.socket()), printable(dir))
 	return j, nil
 }
 
-// usualDataDir returns the directory that usually belongs to the socket.
-func (c *call) usualDataDir() string {
+// guessDataDir returns the directory that usually belongs to the socket.
+func (c *call) guessDataDir() string {
 	if c.socket() == DefaultSocket {
 		return defaultDataDir
 	}
@@ -176,7 +176,7 @@ func (c *call) usualDataDir() string {
 // machineWidth returns the width of the column of machines.
 func machineWidth(all []node.Event) (width int) {
 	for _, e := range all {
-		width = max(width, utf8.RuneCountInString(plain(e.Machine)))
+		width = max(width, utf8.RuneCountInString(printable(e.Machine)))
 	}
 	return min(width, 32)
 }
@@ -185,7 +185,7 @@ func machineWidth(all []node.Event) (width int) {
 func journalLine(e node.Event, zone *time.Location, width int) string {
 	line := e.Time.In(zone).Format(time.DateTime+".000") + "  "
 	if width > 0 {
-		line += fmt.Sprintf("%-*s  ", width, plain(e.Machine))
+		line += fmt.Sprintf("%-*s  ", width, printable(e.Machine))
 	}
 	return strings.TrimRight(line+eventText(e), ": ") // a report may lack the text
 }
@@ -201,22 +201,22 @@ var journaled = map[string]int{
 	"topic forget": 0, "topic purge": 0, "topic rm": 0, "schedule trigger": 0, "schedule remove": 0,
 }
 
-// recordWait bounds the request that reports a change to the node.
-const recordWait = 5 * time.Second
+// recordTimeout bounds the request that reports a change to the node.
+const recordTimeout = 5 * time.Second
 
 // withJournal makes the commands in journaled record who has run them. above holds the parent command words.
-func withJournal(above string, commands []*cli.Command) []*cli.Command {
+func withJournal(parents string, commands []*cli.Command) []*cli.Command {
 	for _, cmd := range commands {
-		words := above + cmd.Name
+		words := parents + cmd.Name
 		withJournal(words+" ", cmd.Subcommands)
 		if _, ok := journaled[words]; !ok {
 			continue
 		}
 		run := cmd.Action
-		cmd.Action = func(lib *cli.Context) error {
-			err := run(lib)
-			if in, ok := lib.Context.Value(callKey{}).(*call); ok && err == nil {
-				(&call{flags: lib, ctx: lib.Context, app: lib.App, line: in.line}).record(words)
+		cmd.Action = func(cliCtx *cli.Context) error {
+			err := run(cliCtx)
+			if in, ok := cliCtx.Context.Value(callKey{}).(*call); ok && err == nil {
+				(&call{flags: cliCtx, ctx: cliCtx.Context, app: cliCtx.App, line: in.line}).recordChange(words)
 			}
 			return err
 		}
@@ -224,9 +224,9 @@ func withJournal(above string, commands []*cli.Command) []*cli.Command {
 	return commands
 }
 
-// record reports a change to the node's journal. It ignores errors: the change is done, and an older node keeps no
+// recordChange reports a change to the node's journal. It ignores errors: the change is done, and an older node keeps no
 // journal.
-func (c *call) record(words string) {
+func (c *call) recordChange(words string) {
 	if (words == "semaphore limit" && c.arg(1) == "") || (words == "queue limit" && !slices.ContainsFunc([]string{"at-once", "per-second", "clear"}, c.flags.IsSet)) {
 		return // it has only printed the limit
 	}
@@ -243,7 +243,7 @@ func (c *call) record(words string) {
 	if app := c.chosenApp(); app != "" { // the socket is apps/NAME/peer.sock beside the node's own
 		socket, text = filepath.Join(socket, "..", "..", "..", "peer.sock"), text+" --app "+app
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), recordWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), recordTimeout)
 	defer cancel()
 	node.Remote{Socket: socket}.RecordChange(ctx, text, c.arg(0))
 }

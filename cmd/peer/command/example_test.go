@@ -21,7 +21,7 @@ func example() string {
 
 `)
 	was := ""
-	for _, k := range keys {
+	for _, k := range configKeys {
 		switch g := k.group(); {
 		case k.path == "cluster" || k.path == "join":
 			fmt.Fprintf(&b, "# %s.\n%s\n", upper(k.usage), k.inFile(k.sample))
@@ -33,7 +33,7 @@ func example() string {
 			}
 			was = g
 			fmt.Fprintf(&b, "#  %-36s # %s\n", strings.TrimPrefix(k.path, g+".")+": "+k.sample, k.usage)
-			if i := index(k.path); i+1 == len(keys) || keys[i+1].group() != g {
+			if i := index(k.path); i+1 == len(configKeys) || configKeys[i+1].group() != g {
 				b.WriteString("\n")
 			}
 		}
@@ -42,7 +42,7 @@ func example() string {
 }
 
 func index(path string) int {
-	for i, k := range keys {
+	for i, k := range configKeys {
 		if k.path == path {
 			return i
 		}
@@ -71,12 +71,12 @@ func TestPagesExample(t *testing.T) {
 	if string(got) != want {
 		t.Errorf("%s is not what the table of keys says; run `go test -run TestPages ./cmd/peer/command -update`", exampleFile)
 	}
-	s := fresh()
+	s := emptyConfig()
 	if err := s.readFile("example", got); err != nil {
-		t.Fatal(whole(err))
+		t.Fatal(problemText(err))
 	}
 	if err := s.complete(); err != nil {
-		t.Error(whole(err))
+		t.Error(problemText(err))
 	}
 
 	// With every key in use it can still be read; that some exclude each other is
@@ -88,11 +88,11 @@ func TestPagesExample(t *testing.T) {
 		}
 		all.WriteString(line)
 	}
-	s = fresh()
+	s = emptyConfig()
 	if err := s.readFile("example", []byte(all.String())); err != nil {
-		t.Fatal(whole(err))
+		t.Fatal(problemText(err))
 	}
-	for _, k := range keys {
+	for _, k := range configKeys {
 		if s.origins[k.path] == "" {
 			t.Errorf("the example does not have %s", k.path)
 		}

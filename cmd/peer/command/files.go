@@ -29,7 +29,7 @@ func filesCommand(o Options) *cli.Command {
 	guarded := func() cli.Flag {
 		return &cli.BoolFlag{Name: "guarded", Usage: "make the change only if the lock or leadership under which this command runs is still held", DisableDefaultText: true}
 	}
-	changing := func() []cli.Flag {
+	changeFlags := func() []cli.Flag {
 		return []cli.Flag{
 			&cli.IntFlag{Name: "copies", Usage: "make the version current once `N` machines have it, or all that run and have free space; 1 accepts a single copy while the others are down", Value: 2},
 			guarded(), outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`; 0 means no limit", 0), socketFlag(o),
@@ -40,17 +40,17 @@ func filesCommand(o Options) *cli.Command {
 		Description: "A machine keeps the old version until the new version has arrived completely. Each\n" +
 			"machine has its newest version at NAME/current in its files.dir. A name has 1 to 63\n" +
 			"characters from a-z, 0-9, - and _.",
-	}, append(filesNoun.commands(o),
+	}, append(filesResource.commands(o),
 		command(&cli.Command{
 			Name: "put", Usage: "store a copy of a directory as the next version", ArgsUsage: "NAME DIR",
 			Description: "Exits once enough machines have the new version; the other machines get it later.\n" +
 				"Nobody may write to DIR while the command runs. Unchanged content makes no new\n" +
 				"version. Put the directory itself, not an archive of it: then only the changes are\n" +
 				"transferred.",
-			Flags: changing(),
+			Flags: changeFlags(),
 		}, func(c *call) error {
 			return c.changeFiles("put", func(ctx context.Context, f *recipes.Files, o recipes.PutOptions) (recipes.FilesVersion, error) {
-				return f.Put(ctx, givenPath(c.arg(1)), o)
+				return f.Put(ctx, expandPathArg(c.arg(1)), o)
 			})
 		}),
 		command(&cli.Command{
@@ -67,7 +67,7 @@ func filesCommand(o Options) *cli.Command {
 			Name: "back", Usage: "make the previous version current again", ArgsUsage: "NAME",
 			Description: "The restored version gets the next version number, and the files that change get later\n" +
 				"times. Running back a second time undoes the first run.",
-			Flags: changing(),
+			Flags: changeFlags(),
 		}, func(c *call) error {
 			return c.changeFiles("roll back", func(ctx context.Context, f *recipes.Files, o recipes.PutOptions) (recipes.FilesVersion, error) {
 				return f.Back(ctx, o)
@@ -76,7 +76,7 @@ func filesCommand(o Options) *cli.Command {
 		command(&cli.Command{
 			Name: "rm", Usage: "remove the files from all machines", ArgsUsage: "NAME",
 			Description: "All versions are removed, except those that a program still follows.",
-			Flags:       askFlags(o, guarded()),
+			Flags:       requestFlags(o, guarded()),
 		}, runFilesRemove),
 	)...)
 }
@@ -100,7 +100,7 @@ func (c *call) putOptions() (o recipes.PutOptions, err error) {
 	if c.flags.Bool("guarded") {
 		g := filesGuard{key: os.Getenv(envKey)}
 		if g.fence, err = strconv.ParseInt(os.Getenv(envFence), 10, 64); err != nil || g.key == "" {
-			return o, c.usage("--guarded is given, and nothing is held", envKey+" and "+envFence+" are not set; they are set for CMD by "+c.self("lock NAME -- CMD")+" and "+c.self("election run NAME -- CMD"))
+			return o, c.usage("--guarded is given, and nothing is held", envKey+" and "+envFence+" are not set; they are set for CMD by "+c.commandText("lock NAME -- CMD")+" and "+c.commandText("election run NAME -- CMD"))
 		}
 		o.Guard = g
 	}
@@ -118,16 +118,16 @@ func (c *call) changeFiles(verb string, change func(context.Context, *recipes.Fi
 	}
 	return c.withClient(verb+" the files "+quote(name), func(ctx context.Context, client *recipes.Client) error {
 		// A transfer of files has no time limit. But the user should learn soon if there is no majority.
-		ask, cancel := context.WithTimeout(ctx, defaultTimeout)
+		infoCtx, cancel := context.WithTimeout(ctx, defaultTimeout)
 		defer cancel()
 		f := client.Files(name)
-		if _, err := f.Info(ask); err != nil && ask.Err() != nil && ctx.Err() == nil {
-			c.note("waiting: the cluster is unreachable; see %s", c.self("status"))
+		if _, err := f.Info(infoCtx); err != nil && infoCtx.Err() != nil && ctx.Err() == nil {
+			c.logf("waiting: the cluster is unreachable; see %s", c.commandText("status"))
 		}
 		v, err := change(ctx, f, o)
 		switch {
 		case errors.Is(err, recipes.ErrUnknownOutcome) && ctx.Err() != nil && c.ctx.Err() == nil:
-			return &coded{codeFalse, err}
+			return &codedError{codeFalse, err}
 		case err != nil:
 			return err
 		}
@@ -151,10 +151,10 @@ func runFilesRemove(c *call) error {
 			return err
 		}
 		if was.Number == 0 {
-			c.note("the cluster knows no files %s; machines that still have such files from a former cluster remove them", name)
+			c.logf("the cluster knows no files %s; machines that still have such files from a former cluster remove them", name)
 		}
 		if err = f.Remove(ctx, o); errors.Is(err, recipes.ErrLost) {
-			return &coded{codeLost, err}
+			return &codedError{codeLost, err}
 		}
 		return err
 	})
@@ -188,7 +188,7 @@ func runFilesFollow(c *call) error {
 	return c.followFiles(c.ctx, name, func(ctx context.Context, v recipes.FilesVersion) error {
 		err := c.runJob(ctx, job{path: path, env: []string{envFiles + "=" + v.Dir, envFilesVersion + "=" + strconv.FormatInt(v.Number, 10)}})
 		if err != nil && ctx.Err() == nil {
-			c.note("version %d of the files %s failed, and will be retried: %v", v.Number, name, err)
+			c.logf("version %d of the files %s failed, and will be retried: %v", v.Number, name, err)
 		}
 		return err
 	})
@@ -197,33 +197,33 @@ func runFilesFollow(c *call) error {
 func (c *call) followFiles(ctx context.Context, name string, use func(context.Context, recipes.FilesVersion) error) error {
 	client, done, err := c.dial(ctx)
 	if err != nil {
-		return c.reach(ctx, "follow the files "+name, err)
+		return c.dialError(ctx, "follow the files "+name, err)
 	}
 	defer done()
 	f := client.Files(name)
-	ask, cancel := context.WithTimeout(ctx, time.Second)
-	if in, err := f.Info(ask); err == nil && (in.Number == 0 || in.Deleted) {
-		c.note("waiting: %s", filesText(in, time.Now()))
+	infoCtx, cancel := context.WithTimeout(ctx, time.Second)
+	if in, err := f.Info(infoCtx); err == nil && (in.Number == 0 || in.Deleted) {
+		c.logf("waiting: %s", filesText(in, time.Now()))
 	}
 	cancel()
 	return f.Follow(ctx, use)
 }
 
-// filesNoun defines how files are shown.
-var filesNoun = noun[recipes.FilesInfo]{
-	name:  "name of files",
-	about: "files, and the machines that have them",
-	heads: []string{"NAME", "VERSION", "SIZE", "MACHINES", "MISSING"},
+// filesResource defines how files are shown.
+var filesResource = resource[recipes.FilesInfo]{
+	name:     "name of files",
+	listDesc: "files, and the machines that have them",
+	headers:  []string{"NAME", "VERSION", "SIZE", "MACHINES", "MISSING"},
 	cells: func(f recipes.FilesInfo, _ time.Time) []string {
 		var on, missing []string
 		for _, m := range f.Machines {
 			if m.Current {
-				on = append(on, plain(m.Name))
+				on = append(on, printable(m.Name))
 			} else {
-				missing = append(missing, plain(m.Name)+": "+plain(machineLacks(m)))
+				missing = append(missing, printable(m.Name)+": "+printable(missingReason(m)))
 			}
 		}
-		return []string{f.Name, strconv.FormatInt(f.Number, 10), filekeys.Bytes(f.Size), orDash(fewOf(on, 8, " ")), orDash(fewOf(missing, 3, "; "))}
+		return []string{f.Name, strconv.FormatInt(f.Number, 10), filekeys.Bytes(f.Size), orDash(joinFirst(on, 8, " ")), orDash(joinFirst(missing, 3, "; "))}
 	},
 	text:  filesText,
 	list:  kinds.Files.List,
@@ -231,15 +231,15 @@ var filesNoun = noun[recipes.FilesInfo]{
 	watch: kinds.Files.Watch,
 }
 
-// fewOf joins the first few texts, and says how many were left out.
-func fewOf(texts []string, most int, between string) string {
-	if len(texts) > most {
-		texts = append(texts[:most:most], fmt.Sprintf("and %d more", len(texts)-most))
+// joinFirst joins the first few texts, and says how many were left out.
+func joinFirst(texts []string, limit int, sep string) string {
+	if len(texts) > limit {
+		texts = append(texts[:limit:limit], fmt.Sprintf("and %d more", len(texts)-limit))
 	}
-	return strings.Join(texts, between)
+	return strings.Join(texts, sep)
 }
 
-func machineLacks(m recipes.FilesMachine) string {
+func missingReason(m recipes.FilesMachine) string {
 	if m.Why == "" {
 		return "fetching"
 	}
@@ -266,21 +266,21 @@ func filesText(f recipes.FilesInfo, now time.Time) string {
 		t := newTable(&rows)
 		fmt.Fprintln(t, "MACHINE\tVERSION\tMISSING")
 		for _, m := range f.Machines {
-			lacks := plain(machineLacks(m))
+			lacks := printable(missingReason(m))
 			if m.Current {
 				on, lacks = on+1, "-"
 			}
-			fmt.Fprintf(t, "%s\t%d\t%s\n", plain(m.Name), m.Number, lacks)
+			fmt.Fprintf(t, "%s\t%d\t%s\n", printable(m.Name), m.Number, lacks)
 		}
 		t.Flush()
-		fmt.Fprintf(&b, "%s, on %d of %d machines\n\nput %s ago by %s\n", versionText(f.Name, f.FilesVersion), on, len(f.Machines), since(f.At, now), orDash(plain(f.By)))
+		fmt.Fprintf(&b, "%s, on %d of %d machines\n\nput %s ago by %s\n", versionText(f.Name, f.FilesVersion), on, len(f.Machines), since(f.At, now), orDash(printable(f.By)))
 		if f.Dir != "" {
-			fmt.Fprintf(&b, "here in %s\n", plain(f.Dir))
+			fmt.Fprintf(&b, "here in %s\n", printable(f.Dir))
 		}
 		b.WriteString("\n" + strings.TrimSuffix(rows.String(), "\n"))
 	}
 	if f.Next != nil {
-		fmt.Fprintf(&b, "\n\na version of %s is being uploaded from %s", filekeys.Bytes(f.Next.Size), orDash(plain(f.Next.By)))
+		fmt.Fprintf(&b, "\n\na version of %s is being uploaded from %s", filekeys.Bytes(f.Next.Size), orDash(printable(f.Next.By)))
 	}
 	return b.String()
 }

@@ -37,8 +37,8 @@ func guardCommand() *cli.Command {
 	}, runGuard)
 }
 
-// guardWait is how long the other nodes may take to revoke the leases, including an election.
-const guardWait = 10 * time.Second
+// guardReleaseTimeout is how long the other nodes may take to revoke the leases, including an election.
+const guardReleaseTimeout = 10 * time.Second
 
 func runGuard(c *call) error {
 	dir, ended := c.path("data-dir"), c.flags.Bool("ended")
@@ -55,24 +55,24 @@ func runGuard(c *call) error {
 	if !ended {
 		return c.guard(g)
 	}
-	if err := aloneInGroup(c.ctx); err != nil {
+	if err := checkAloneInCgroup(c.ctx); err != nil {
 		return failure(1, "nothing is freed early", err.Error(), "see KillMode= in systemd.kill(5); the program's locks expire after their TTL")
 	}
 	legacy, err := g.Take()
 	if err != nil {
-		return c.notFreed(err)
+		return c.notFreedError(err)
 	}
 	return c.release(legacy)
 }
 
-// notFreed explains why the leases of a dead program cannot be determined.
-func (c *call) notFreed(err error) error {
+// notFreedError explains why the leases of a dead program cannot be determined.
+func (c *call) notFreedError(err error) error {
 	const what, wait = "nothing is freed early", "the program's locks expire after their TTL"
 	dir := problem.Word(c.path("data-dir"))
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
 		return failure(1, what, "the program has started no node on "+dir, "if the program did run a node, name its data directory with --data-dir")
-	case inUse(err):
+	case isDirInUse(err):
 		return failure(1, what, "another process has "+dir, wait)
 	}
 	return failure(1, what, err.Error(), wait)
@@ -85,7 +85,7 @@ func (c *call) release(l *node.Legacy) error {
 		l.Drop()
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), guardWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), guardReleaseTimeout)
 	defer cancel()
 	if err := l.Release(ctx); err != nil {
 		return failure(1, "no other node freed the program's locks", err.Error(), "they expire after their TTL")
@@ -93,6 +93,6 @@ func (c *call) release(l *node.Legacy) error {
 	return nil
 }
 
-// inUse reports whether err says that a process has locked the data directory. That process is a
+// isDirInUse reports whether err says that a process has locked the data directory. That process is a
 // successor of CMD, or an unrelated process.
-func inUse(err error) bool { return errors.Is(err, node.ErrInUse) }
+func isDirInUse(err error) bool { return errors.Is(err, node.ErrInUse) }

@@ -21,8 +21,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// warmEvery is how often the guard uses its connections to the other nodes, to keep them open.
-const warmEvery = 20 * time.Second
+// keepWarmInterval is how often the guard uses its connections to the other nodes, to keep them open.
+const keepWarmInterval = 20 * time.Second
 
 // guard makes this process a subreaper, and runs CMD. Every process that CMD starts, even a daemon,
 // then becomes a child of this process when its own parent ends. So wait(2) reports when all of
@@ -44,7 +44,7 @@ func (c *call) guard(g *node.Guard) error {
 	c.signals.forwardTo(func(s os.Signal) {
 		n, ok := s.(syscall.Signal)
 		if ok && !(fromTerminal(n) && inForeground(os.Stdin)) {
-			c.pass(cmd, n)
+			c.forwardSignal(cmd, n)
 		}
 		if n == syscall.SIGTSTP { // suspend this process too; otherwise the shell would keep waiting for it
 			syscall.Kill(syscall.Getpid(), syscall.SIGSTOP)
@@ -58,7 +58,7 @@ func (c *call) guard(g *node.Guard) error {
 				s = n
 			}
 		}
-		c.pass(cmd, s)
+		c.forwardSignal(cmd, s)
 	})()
 	warm, cancel := context.WithCancel(context.Background())
 	warmed := make(chan struct{})
@@ -66,12 +66,12 @@ func (c *call) guard(g *node.Guard) error {
 		defer close(warmed)
 		c.keepWarm(warm, g.Warm)
 	}()
-	code, left := c.await(cmd, g)
+	code, leases := c.awaitProgram(cmd, g)
 	cancel()
 	<-warmed
-	if left != nil {
-		if err := c.release(left); err != nil {
-			c.note("%v", err) // CMD's exit code is kept
+	if leases != nil {
+		if err := c.release(leases); err != nil {
+			c.logf("%v", err) // CMD's exit code is kept
 		}
 	}
 	if code != 0 {
@@ -85,8 +85,8 @@ func fromTerminal(s syscall.Signal) bool {
 	return s == syscall.SIGINT || s == syscall.SIGQUIT || s == syscall.SIGTSTP
 }
 
-// pass sends a signal to CMD. If CMD has ended, it sends the signal to all children of this process.
-func (c *call) pass(cmd int, s syscall.Signal) {
+// forwardSignal sends a signal to CMD. If CMD has ended, it sends the signal to all children of this process.
+func (c *call) forwardSignal(cmd int, s syscall.Signal) {
 	children := childrenOf(os.Getpid())
 	if slices.Contains(children, cmd) {
 		children = []int{cmd}
@@ -107,31 +107,31 @@ func (c *call) keepWarm(ctx context.Context, warm func(context.Context) error) {
 		case <-ctx.Done():
 			return
 		}
-		try, cancel := context.WithTimeout(ctx, 5*time.Second)
-		err := warm(try) // perhaps there is no node yet
+		attemptCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		err := warm(attemptCtx) // perhaps there is no node yet
 		cancel()
 		if i == 3 && errors.Is(err, fs.ErrNotExist) {
-			c.note("no node runs on %s yet: if CMD has one, --data-dir does not name that node's data directory", c.path("data-dir"))
+			c.logf("no node runs on %s yet: if CMD has one, --data-dir does not name that node's data directory", c.path("data-dir"))
 		}
-		wait = warmEvery
+		wait = keepWarmInterval
 	}
 }
 
-// await waits for CMD, and for any successor that took over CMD's data directory. It returns the
+// awaitProgram waits for CMD, and for any successor that took over CMD's data directory. It returns the
 // exit code of the last of these processes. If that process left leases behind, await kills all
 // remaining descendants, waits for their end, and returns the leases too.
-func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
-	var foreign error // why Take failed; reported if no descendant is left to take over
+func (c *call) awaitProgram(cmd int, g *node.Guard) (code int, leases *node.Legacy) {
+	var takeErr error // why Take failed; reported if no descendant is left to take over
 	for program := cmd; ; {
 		pid, status, err := reap(0)
 		if err != nil { // no child is left
-			if foreign != nil {
-				c.reportNotFreed(foreign)
+			if takeErr != nil {
+				c.reportNotFreed(takeErr)
 			}
 			return code, nil
 		}
 		if program == unknownPID {
-			program = c.successor(g)
+			program = c.findSuccessor(g)
 		}
 		if program != unknownPID && pid != program {
 			continue // an orphan has ended; its exit code is not the program's
@@ -139,41 +139,43 @@ func (c *call) await(cmd int, g *node.Guard) (code int, left *node.Legacy) {
 		code = statusCode(status)
 		killed := code > 128 // a killed program has not handed over to a successor
 		failed := killed || (program == cmd && code != 0)
-		left, background, err := awaitLegacy(g)
-		if killed && inUse(err) && unlocksSoon(g) {
-			left, _, err = awaitLegacy(g)
+		leases, background, err := awaitOrphanedLeases(g)
+		if killed && isDirInUse(err) && unlocksSoon(g) {
+			leases, _, err = awaitOrphanedLeases(g)
 		}
 		switch {
-		case inUse(err):
+		case isDirInUse(err):
 			// Remember the PID now: the successor unlocks the directory some time before it exits.
-			program, foreign = c.successor(g), err
+			program, takeErr = c.findSuccessor(g), err
 		case errors.Is(err, fs.ErrNotExist) && !failed: // perhaps it went into the background, and has not started its node yet
-			program, foreign = unknownPID, err
+			program, takeErr = unknownPID, err
 			if code == 0 {
 				code = background
 			}
 		case err != nil:
 			c.reportNotFreed(err)
 			return code, nil
-		case left == nil:
+		case leases == nil:
 			return code, nil
 		default:
-			killRest()
-			return code, left
+			killDescendants()
+			return code, leases
 		}
 	}
 }
 
 // reportNotFreed tells the user why the program's locks are not freed early.
-func (c *call) reportNotFreed(err error) { report(c.app.ErrWriter, c.app.Name, c.notFreed(err)) }
+func (c *call) reportNotFreed(err error) {
+	reportError(c.app.ErrWriter, c.app.Name, c.notFreedError(err))
+}
 
 // unknownPID stands for a successor of CMD that has not been identified. Any child that ends may then be the program.
 const unknownPID = 0
 
-// successor returns the PID of the child that has the data directory, or unknownPID. Only this process can reap that
+// findSuccessor returns the PID of the child that has the data directory, or unknownPID. Only this process can reap that
 // child, so the PID stays valid, and the child's end is not missed.
-func (c *call) successor(g *node.Guard) int {
-	if !locked(g) { // the directory may still name a process from before a reboot
+func (c *call) findSuccessor(g *node.Guard) int {
+	if !isDirLocked(g) { // the directory may still name a process from before a reboot
 		return unknownPID
 	}
 	holder := disk.DirHolder(c.path("data-dir")) // first, since the search for children is slow
@@ -183,33 +185,33 @@ func (c *call) successor(g *node.Guard) int {
 	return holder
 }
 
-// successorWait is how long a process that CMD has started may need to replace CMD.
-const successorWait = 5 * time.Second
+// successorTimeout is how long a process that CMD has started may need to replace CMD.
+const successorTimeout = 5 * time.Second
 
-// awaitLegacy returns the leases that the dead program held, or nil if it held none. A program that closed its node, or
-// never had one, may have started a successor. So while descendants still run, awaitLegacy waits, for at most
-// successorWait. If a successor locks the data directory meanwhile, the error wraps node.ErrInUse. code is the exit
+// awaitOrphanedLeases returns the leases that the dead program held, or nil if it held none. A program that closed its node, or
+// never had one, may have started a successor. So while descendants still run, awaitOrphanedLeases waits, for at most
+// successorTimeout. If a successor locks the data directory meanwhile, the error wraps node.ErrInUse. code is the exit
 // code of the last descendant that ended during the wait.
-func awaitLegacy(g *node.Guard) (left *node.Legacy, code int, err error) {
-	for end := time.Now().Add(successorWait); ; time.Sleep(20 * time.Millisecond) {
-		pid, status, none := reap(syscall.WNOHANG)
+func awaitOrphanedLeases(g *node.Guard) (leases *node.Legacy, code int, err error) {
+	for deadline := time.Now().Add(successorTimeout); ; time.Sleep(20 * time.Millisecond) {
+		pid, status, reapErr := reap(syscall.WNOHANG)
 		for pid > 0 { // a process that has ended is not a successor
 			code = statusCode(status)
-			pid, status, none = reap(syscall.WNOHANG)
+			pid, status, reapErr = reap(syscall.WNOHANG)
 		}
-		last := none != nil || time.Now().After(end)
-		left, err = g.Take()
+		last := reapErr != nil || time.Now().After(deadline)
+		leases, err = g.Take()
 		switch {
-		case err == nil && left.Empty():
-			left.Drop()
-			left = nil
-		case err == nil && left.Closed() && !last:
-			left.Drop()
+		case err == nil && leases.Empty():
+			leases.Drop()
+			leases = nil
+		case err == nil && leases.Closed() && !last:
+			leases.Drop()
 		case !errors.Is(err, fs.ErrNotExist):
-			return left, code, err
+			return leases, code, err
 		}
 		if last {
-			return left, code, err
+			return leases, code, err
 		}
 	}
 }
@@ -217,21 +219,21 @@ func awaitLegacy(g *node.Guard) (left *node.Legacy, code int, err error) {
 // unlocksSoon reports whether the data directory becomes unlocked within a second. The lock can briefly outlive a
 // killed process: between fork and exec, a child still holds its parent's open files and their locks.
 func unlocksSoon(g *node.Guard) bool {
-	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if !locked(g) {
+	for deadline := time.Now().Add(time.Second); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+		if !isDirLocked(g) {
 			return true
 		}
 	}
 	return false
 }
 
-// locked reports whether a process has the data directory.
-func locked(g *node.Guard) bool {
-	left, err := g.Take()
+// isDirLocked reports whether a process has the data directory.
+func isDirLocked(g *node.Guard) bool {
+	leases, err := g.Take()
 	if err == nil {
-		left.Drop()
+		leases.Drop()
 	}
-	return inUse(err)
+	return isDirInUse(err)
 }
 
 // reap waits for a child. An error means that there is no child.
@@ -243,9 +245,9 @@ func reap(options int) (pid int, status syscall.WaitStatus, err error) {
 	}
 }
 
-// killRest kills all descendants. The children of a killed process become children
+// killDescendants kills all descendants. The children of a killed process become children
 // of this process. So no descendant is left once this process has no child.
-func killRest() {
+func killDescendants() {
 	for {
 		for _, p := range childrenOf(os.Getpid()) {
 			syscall.Kill(p, syscall.SIGKILL)
@@ -278,8 +280,8 @@ func childrenOf(parent int) (children []int) {
 	return children
 }
 
-// aloneInGroup returns nil if this process is the only one in its control group.
-func aloneInGroup(ctx context.Context) error {
+// checkAloneInCgroup returns nil if this process is the only one in its control group.
+func checkAloneInCgroup(ctx context.Context) error {
 	self, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
 		return err
@@ -292,7 +294,7 @@ func aloneInGroup(ctx context.Context) error {
 		path = filepath.Dir(path)
 	}
 	group := filepath.Join("/sys/fs/cgroup", path)
-	for end := time.Now().Add(time.Second); ; { // a killed process may need a moment to exit
+	for deadline := time.Now().Add(time.Second); ; { // a killed process may need a moment to exit
 		others, err := processesIn(group)
 		if err != nil {
 			return err
@@ -300,7 +302,7 @@ func aloneInGroup(ctx context.Context) error {
 		if len(others) == 0 {
 			return nil
 		}
-		if ctx.Err() != nil || time.Now().After(end) {
+		if ctx.Err() != nil || time.Now().After(deadline) {
 			return fmt.Errorf("%d other processes run in the control group %s, one of them is %s", len(others), path, others[0])
 		}
 		time.Sleep(5 * time.Millisecond)

@@ -18,7 +18,7 @@ import (
 )
 
 // Who gives guard a wrong directory learns it while the program lives.
-func TestGuardSaysThatNoNodeRuns(t *testing.T) {
+func TestGuardWarnsOfMissingNode(t *testing.T) {
 	for want, err := range map[int]error{0: nil, 1: fmt.Errorf("warm: %w", fs.ErrNotExist)} {
 		synctest.Test(t, func(t *testing.T) {
 			flags := flag.NewFlagSet("", flag.PanicOnError)

@@ -15,4 +15,4 @@ func (c *call) guard(*node.Guard) error {
 	return failure(1, "CMD cannot be guarded", errNotLinux.Error(), "run it without peer guard")
 }
 
-func aloneInGroup(context.Context) error { return errNotLinux }
+func checkAloneInCgroup(context.Context) error { return errNotLinux }

@@ -25,11 +25,11 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// trimmed returns a value without the white space and quotes around it. Docker's --env-file keeps
+// trimInput returns a value without the white space and quotes around it. Docker's --env-file keeps
 // them, and pasted text often has them.
-func trimmed(text string) string {
+func trimInput(text string) string {
 	for {
-		was := text
+		prev := text
 		text = strings.TrimSpace(text)
 		for _, pair := range []string{`""`, `''`, "“”", "‘’", "„“", "«»", "``"} {
 			marks := []rune(pair)
@@ -39,7 +39,7 @@ func trimmed(text string) string {
 				}
 			}
 		}
-		if text == was {
+		if text == prev {
 			return text
 		}
 	}
@@ -48,14 +48,14 @@ func trimmed(text string) string {
 // unexpanded matches shell syntax that no shell has expanded, such as $HOME in a configuration value.
 var unexpanded = regexp.MustCompile(`\$[A-Z_][A-Z0-9_]*|\$[({][^)}]*[)}]?|\\[ '"()&$]`)
 
-// pathOf converts text, which no shell has expanded, to the path that the user meant. It expands ~
+// expandPath converts text, which no shell has expanded, to the path that the user meant. It expands ~
 // to a home directory, and removes a URL scheme.
-func pathOf(text string) (string, error) {
+func expandPath(text string) (string, error) {
 	path := text
-	for was := ""; path != was; {
-		was = path
+	for prev := ""; path != prev; {
+		prev = path
 		for _, scheme := range []string{"unix://", "file://", "unix:"} {
-			path = strings.TrimPrefix(trimmed(path), scheme)
+			path = strings.TrimPrefix(trimInput(path), scheme)
 		}
 	}
 	if !strings.HasPrefix(path, "~") {
@@ -84,20 +84,20 @@ func homeOf(name string) (string, error) {
 	return u.HomeDir, nil
 }
 
-// givenPath is like pathOf, for a path on the command line. But if a file named exactly text
-// exists, givenPath returns text unchanged.
-func givenPath(text string) string {
+// expandPathArg is like expandPath, for a path on the command line. But if a file named exactly text
+// exists, expandPathArg returns text unchanged.
+func expandPathArg(text string) string {
 	if _, err := os.Lstat(text); err == nil {
 		return text
 	}
-	if path, err := pathOf(text); err == nil {
+	if path, err := expandPath(text); err == nil {
 		return path
 	}
 	return text
 }
 
-// mostWarnings is the maximum number of warnings about values in one command. A log file may cause thousands.
-const mostWarnings = 3
+// maxWarnings is the maximum number of warnings about values in one command. A log file may cause thousands.
+const maxWarnings = 3
 
 // valueHelp describes VALUE, for the help of the commands that use a valueParser.
 const valueHelp = "VALUE is JSON, and keeps its bytes. Anything else is stored as a string, with a warning\n" +
@@ -112,19 +112,19 @@ func textFlag() cli.Flag {
 type valueParser struct {
 	noun   string // "item" or "message"
 	text   bool   // the flag --text
-	note   func(format string, args ...any)
+	logf   func(format string, args ...any)
 	warned int
 	ctx    context.Context // interrupts the reads of lines; may be nil
 }
 
 // valueParser returns the parser for VALUE. The command must have textFlag.
 func (c *call) valueParser(noun string) *valueParser {
-	return &valueParser{noun: noun, text: c.flags.Bool("text"), note: c.note, ctx: c.ctx}
+	return &valueParser{noun: noun, text: c.flags.Bool("text"), logf: c.logf, ctx: c.ctx}
 }
 
-// one converts a text to a value. It refuses text that is not UTF-8. JSON encoding would replace the
+// parse converts a text to a value. It refuses text that is not UTF-8. JSON encoding would replace the
 // invalid bytes, and so corrupt a file name, for example.
-func (p *valueParser) one(word string) (json.RawMessage, error) {
+func (p *valueParser) parse(word string) (json.RawMessage, error) {
 	if !utf8.ValidString(word) {
 		return nil, failure(codeError, "the "+p.noun+" "+quote(word[:min(len(word), 100)])+" is not UTF-8", p.noun+"s are JSON, which allows only UTF-8", "convert it with iconv, or send it as base64")
 	}
@@ -140,18 +140,18 @@ func (p *valueParser) one(word string) (json.RawMessage, error) {
 	if json.Valid(bare) {
 		return bare, nil
 	}
-	if p.warned < mostWarnings {
-		if what, do := suspect(word); what != "" {
+	if p.warned < maxWarnings {
+		if what, do := diagnoseNonJSON(word); what != "" {
 			p.warned++
-			p.note("warning: the %s %.60q %s, and is stored as a string; %s, or add --text if it is meant to be text", p.noun, word, what, do)
+			p.logf("warning: the %s %.60q %s, and is stored as a string; %s, or add --text if it is meant to be text", p.noun, word, what, do)
 		}
 	}
 	return values.Encode(word)
 }
 
-// suspect is called for a text that is not JSON. It says what the text was probably meant to be, and how to fix it. Log
+// diagnoseNonJSON is called for a text that is not JSON. It says what the text was probably meant to be, and how to fix it. Log
 // lines often begin with "[", so that alone is no sign.
-func suspect(s string) (what, do string) {
+func diagnoseNonJSON(s string) (what, do string) {
 	s = strings.TrimSpace(s)
 	switch {
 	case s == "":
@@ -162,34 +162,34 @@ func suspect(s string) (what, do string) {
 	return guessMistake(s, "")
 }
 
-// word converts VALUE itself.
-func (p *valueParser) word(word string) (json.RawMessage, error) {
+// parseArg converts VALUE itself.
+func (p *valueParser) parseArg(word string) (json.RawMessage, error) {
 	if !p.text && strings.TrimSpace(word) == "" {
-		p.note("warning: the %s is empty; an unset variable or a failed command may be the cause; add --text if it is meant to be empty", p.noun)
+		p.logf("warning: the %s is empty; an unset variable or a failed command may be the cause; add --text if it is meant to be empty", p.noun)
 	}
-	return p.one(word)
+	return p.parse(word)
 }
 
-// lines yields a value for each line of r, as soon as that line is read. Until the first line of plain text, it holds
+// parseLines yields a value for each line of r, as soon as that line is read. Until the first line of plain text, it holds
 // back empty lines, and a line that may begin an indented JSON document. After that the input counts as text, such as a
 // log, and an indented document in it is not an error.
 //
 // The last pair may have an error. It wraps bufio.ErrTooLong for a line that is too long.
-func (p *valueParser) lines(r io.Reader) iter.Seq2[json.RawMessage, error] {
+func (p *valueParser) parseLines(r io.Reader) iter.Seq2[json.RawMessage, error] {
 	if p.ctx != nil {
 		r = interruptibleReader{p.ctx, r}
 	}
 	return func(yield func(json.RawMessage, error) bool) {
-		var held []string
-		begun := ""                  // the held line that may begin a document
-		plain, some := p.text, false // plain: a line of text was seen; some: a line of JSON was seen
+		var pending []string
+		docStart := ""                    // the held line that may begin a document
+		sawText, sawJSON := p.text, false // plain: a line of text was seen; some: a line of JSON was seen
 		flush := func() bool {
-			for _, line := range held {
-				if v, err := p.one(line); !yield(v, err) || err != nil {
+			for _, line := range pending {
+				if v, err := p.parse(line); !yield(v, err) || err != nil {
 					return false
 				}
 			}
-			held, begun = held[:0], ""
+			pending, docStart = pending[:0], ""
 			return true
 		}
 		in := bufio.NewScanner(r)
@@ -200,21 +200,21 @@ func (p *valueParser) lines(r io.Reader) iter.Seq2[json.RawMessage, error] {
 			if n == 1 {
 				line = strings.TrimPrefix(line, "\ufeff") // editors on Windows write a byte order mark
 			}
-			held = append(held, line)
+			pending = append(pending, line)
 			switch {
-			case plain:
+			case sawText:
 			case strings.TrimSpace(line) == "":
 				continue
-			case begun != "" && (json.Valid([]byte(begun+"\n"+line)) || beginsDocument(begun+"\n"+line)):
+			case docStart != "" && (json.Valid([]byte(docStart+"\n"+line)) || beginsDocument(docStart+"\n"+line)):
 				yield(nil, p.indentedError(n))
 				return
-			case begun == "" && json.Valid([]byte(line)):
-				held, some = held[len(held)-1:], true
-			case begun == "" && beginsDocument(line):
-				begun = line
+			case docStart == "" && json.Valid([]byte(line)):
+				pending, sawJSON = pending[len(pending)-1:], true
+			case docStart == "" && beginsDocument(line):
+				docStart = line
 				continue
 			default:
-				plain = true
+				sawText = true
 			}
 			if !flush() {
 				return
@@ -223,9 +223,9 @@ func (p *valueParser) lines(r io.Reader) iter.Seq2[json.RawMessage, error] {
 		switch err := in.Err(); {
 		case err != nil:
 			yield(nil, &lineError{n, err})
-		case begun != "" || !some:
-			if len(held) > 0 && begun == "" {
-				p.note("warning: stdin has only empty lines; a failed command may be the cause; add --text if they are meant")
+		case docStart != "" || !sawJSON:
+			if len(pending) > 0 && docStart == "" {
+				p.logf("warning: stdin has only empty lines; a failed command may be the cause; add --text if they are meant")
 			}
 			flush()
 		}
@@ -272,35 +272,35 @@ func (c *call) stdinOf(value json.RawMessage) io.Reader {
 	return strings.NewReader(string(value) + "\n")
 }
 
-// timeFlag is a duration flag that accepts the same syntax as the configuration file.
+// durationFlag is a duration flag that accepts the same syntax as the configuration file.
 // cli.DurationFlag accepts neither days nor spaces.
-type timeFlag struct{ *cli.DurationFlag }
+type durationFlag struct{ *cli.DurationFlag }
 
-// timeFlags replaces each cli.DurationFlag in flags with a timeFlag.
-func timeFlags(flags []cli.Flag) []cli.Flag {
+// wrapDurationFlags replaces each cli.DurationFlag in flags with a durationFlag.
+func wrapDurationFlags(flags []cli.Flag) []cli.Flag {
 	for i, f := range flags {
 		if f, is := f.(*cli.DurationFlag); is {
-			flags[i] = timeFlag{f}
+			flags[i] = durationFlag{f}
 		}
 	}
 	return flags
 }
 
-func (f timeFlag) Apply(set *flag.FlagSet) error {
+func (f durationFlag) Apply(set *flag.FlagSet) error {
 	if err := f.DurationFlag.Apply(set); err != nil {
 		return err
 	}
 	for _, name := range f.Names() {
 		given := set.Lookup(name)
-		given.Value = timeValue{given.Value}
+		given.Value = durationValue{given.Value}
 	}
 	return nil
 }
 
-// timeValue converts a duration to the syntax that cli.DurationFlag accepts.
-type timeValue struct{ flag.Value }
+// durationValue converts a duration to the syntax that cli.DurationFlag accepts.
+type durationValue struct{ flag.Value }
 
-func (v timeValue) Set(text string) error {
+func (v durationValue) Set(text string) error {
 	d, err := values.ParseDuration(text)
 	if err != nil {
 		return err
@@ -311,7 +311,7 @@ func (v timeValue) Set(text string) error {
 // A byteSize is a number of bytes in the configuration; -1 stands for the value "none".
 type byteSize int64
 
-var sizeForm = regexp.MustCompile(`^(\d+(?:\.\d+)?) *(?:([kmgt])(i?)b?|b)(/s)?$`)
+var sizePattern = regexp.MustCompile(`^(\d+(?:\.\d+)?) *(?:([kmgt])(i?)b?|b)(/s)?$`)
 
 // set reads a size such as 20GiB, 1.5 GB or none. A bare number is refused, since its unit is
 // unclear.
@@ -321,7 +321,7 @@ func (b *byteSize) set(text string) bool {
 		*b = -1
 		return true
 	}
-	m := sizeForm.FindStringSubmatch(text)
+	m := sizePattern.FindStringSubmatch(text)
 	if m == nil {
 		return false
 	}
@@ -357,12 +357,12 @@ func (b byteSize) String() string {
 	return fmt.Sprint(n, unit)
 }
 
-// noteWildcard warns if a name or key looks like a pattern. Names may have any bytes, so the command continues. The
+// warnOfWildcard warns if a name or key looks like a pattern. Names may have any bytes, so the command continues. The
 // parameter instead tells the user how to select several.
-func (c *call) noteWildcard(name, instead string) {
+func (c *call) warnOfWildcard(name, hint string) {
 	if w := values.FindWildcard(name); w != "" {
-		c.note("%s is not a wildcard here, so %s is taken literally; %s", quote(w), quote(name), instead)
+		c.logf("%s is not a wildcard here, so %s is taken literally; %s", quote(w), quote(name), hint)
 	}
 }
 
-const byPrefix = "to select several keys, use kv ls PREFIX or --prefix"
+const prefixHint = "to select several keys, use kv ls PREFIX or --prefix"

@@ -20,8 +20,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// ownKeys is the prefix of the keys that the recipes keep.
-const ownKeys = plainkeys.Reserved
+// reservedPrefix is the prefix of the keys that the recipes keep.
+const reservedPrefix = plainkeys.Reserved
 
 // maxValue is etcd's limit for a request, minus some room for the key.
 const maxValue = 3<<19 - 4<<10
@@ -41,28 +41,28 @@ func kvCommand(o Options) *cli.Command {
 	return group(&cli.Command{
 		Name:        "kv",
 		Usage:       "read and write keys",
-		Description: "Keys under " + ownKeys + " are reserved for locks, queues and other recipes, and are read-only here.",
+		Description: "Keys under " + reservedPrefix + " are reserved for locks, queues and other recipes, and are read-only here.",
 	},
 		command(&cli.Command{
 			Name: "get", Usage: "print the value of a key", ArgsUsage: "KEY",
 			Description: "Prints the value and a newline; -o raw omits the newline. Exits with 3 if there is no\n" +
 				"such key.",
-			Flags: askFlags(o, prefix("print all keys that begin with KEY, each followed by its value"), outputFlag("text", "raw", "json")),
+			Flags: requestFlags(o, prefix("print all keys that begin with KEY, each followed by its value"), outputFlag("text", "raw", "json")),
 		}, runKVGet),
 		command(&cli.Command{
 			Name: "put", Usage: "set a key", ArgsUsage: "KEY VALUE",
 			Description: "If VALUE is -, the value is read from stdin, byte for byte.",
-			Flags:       askFlags(o, &cli.DurationFlag{Name: "ttl", Usage: "delete the key after `D`, unless it is set again", DefaultText: "never"}, ifRevision()),
+			Flags:       requestFlags(o, &cli.DurationFlag{Name: "ttl", Usage: "delete the key after `D`, unless it is set again", DefaultText: "never"}, ifRevision()),
 		}, runKVPut),
 		command(&cli.Command{
 			Name: "del", Usage: "delete a key", ArgsUsage: "KEY",
 			Description: "Prints how many keys were deleted.",
-			Flags:       askFlags(o, prefix("delete all keys that begin with KEY"), ifRevision()),
+			Flags:       requestFlags(o, prefix("delete all keys that begin with KEY"), ifRevision()),
 		}, runKVDel),
 		command(&cli.Command{
 			Name: "ls", Usage: "list keys", ArgsUsage: "[PREFIX]",
 			Description: "Prints one key per line, in order; -o json prints the values too.",
-			Flags:       askFlags(o, outputFlag("text", "json")),
+			Flags:       requestFlags(o, outputFlag("text", "json")),
 		}, runKVLs),
 		command(&cli.Command{
 			Name: "watch", Usage: "print changes as they happen", ArgsUsage: "[KEY]",
@@ -85,14 +85,14 @@ func runKVGet(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.withEtcd("read "+quote(key), func(kv clientv3.KV, ask etcdCall) error {
-		resp, err := kv.Get(ask, key)
+	return c.withEtcd("read "+quote(key), func(kv clientv3.KV, ctx etcdCall) error {
+		resp, err := kv.Get(ctx, key)
 		if err != nil {
 			return err
 		}
 		if len(resp.Kvs) == 0 {
-			c.noteWildcard(key, byPrefix)
-			return failure(codeFalse, "no key "+quote(key), "", c.self("kv ls")+" lists the existing ones")
+			c.warnOfWildcard(key, prefixHint)
+			return failure(codeFalse, "no key "+quote(key), "", c.commandText("kv ls")+" lists the existing ones")
 		}
 		switch c.format() {
 		case "json":
@@ -109,7 +109,7 @@ func runKVPut(c *call) error {
 	if err != nil {
 		return err
 	}
-	if err := c.refuseOwn(key, false); err != nil {
+	if err := c.rejectReserved(key, false); err != nil {
 		return err
 	}
 	ttl := c.flags.Duration("ttl")
@@ -130,8 +130,8 @@ func runKVPut(c *call) error {
 	if ttl != 0 || c.flags.IsSet("if-revision") {
 		return c.writeKey("write", plainkeys.Write{Key: key, Value: value, TTL: ttl})
 	}
-	return c.withEtcd("write "+quote(key), func(kv clientv3.KV, ask etcdCall) error {
-		_, err := kv.Put(ask, key, value)
+	return c.withEtcd("write "+quote(key), func(kv clientv3.KV, ctx etcdCall) error {
+		_, err := kv.Put(ctx, key, value)
 		return err
 	})
 }
@@ -145,7 +145,7 @@ func runKVDel(c *call) error {
 			return err
 		}
 	}
-	if err := c.refuseOwn(key, prefix); err != nil {
+	if err := c.rejectReserved(key, prefix); err != nil {
 		return err
 	}
 	if c.flags.IsSet("if-revision") {
@@ -154,17 +154,17 @@ func runKVDel(c *call) error {
 		}
 		return c.writeKey("delete", plainkeys.Write{Key: key, Delete: true})
 	}
-	return c.withEtcd("delete "+quote(key), func(kv clientv3.KV, ask etcdCall) error {
+	return c.withEtcd("delete "+quote(key), func(kv clientv3.KV, ctx etcdCall) error {
 		var opts []clientv3.OpOption
 		if prefix {
 			opts = append(opts, clientv3.WithPrefix())
 		}
-		resp, err := kv.Delete(ask, key, opts...)
+		resp, err := kv.Delete(ctx, key, opts...)
 		if err != nil {
 			return err
 		}
 		if resp.Deleted == 0 {
-			c.noteWildcard(key, byPrefix)
+			c.warnOfWildcard(key, prefixHint)
 		}
 		return c.printf("%d\n", resp.Deleted)
 	})
@@ -180,7 +180,7 @@ func (c *call) writeKey(verb string, w plainkeys.Write) error {
 		w.IfRevision = cmp.Or(revision, -1)
 	}
 	what := verb + " " + quote(w.Key)
-	do := "read it again: " + c.self("kv get -o json "+problem.Name(w.Key))
+	do := "read it again: " + c.commandText("kv get -o json "+problem.Name(w.Key))
 	var result plainkeys.Result
 	err := c.withClient(what, func(ctx context.Context, client *recipes.Client) (err error) {
 		result, err = w.Apply(ctx, client.Etcd())
@@ -205,21 +205,21 @@ func runKVLs(c *call) error { return c.listKeys(c.format() == "json") }
 
 // listKeys prints the keys that begin with the first argument.
 func (c *call) listKeys(withValues bool) error {
-	return c.withEtcd("list keys", func(kv clientv3.KV, ask etcdCall) error {
-		entries := []entry{}
-		for kvs, err := range pages(ask, kv, c.arg(0), !withValues) {
+	return c.withEtcd("list keys", func(kv clientv3.KV, ctx etcdCall) error {
+		entries := []kvEntry{}
+		for kvs, err := range readPages(ctx, kv, c.arg(0), !withValues) {
 			if err != nil {
 				return err
 			}
 			if len(kvs) == 0 {
-				c.noteWildcard(c.arg(0), byPrefix)
+				c.warnOfWildcard(c.arg(0), prefixHint)
 			}
 			for _, e := range kvs {
 				if c.format() == "json" {
 					entries = append(entries, entryOf(e))
 					continue
 				}
-				text := plain(string(e.Key))
+				text := printable(string(e.Key))
 				if withValues {
 					text += "\n" + string(e.Value)
 				}
@@ -243,23 +243,23 @@ func (c *call) key() (string, error) {
 	return c.arg(0), nil
 }
 
-// refuseOwn returns an error if key belongs to the recipes. If prefix is true, key is a prefix, and
+// rejectReserved returns an error if key belongs to the recipes. If prefix is true, key is a prefix, and
 // is also refused if it covers the recipes' keys.
-func (c *call) refuseOwn(key string, prefix bool) error {
+func (c *call) rejectReserved(key string, prefix bool) error {
 	switch {
-	case strings.HasPrefix(key, ownKeys):
-		return failure(codeError, "keys under "+ownKeys+" are read-only",
+	case strings.HasPrefix(key, reservedPrefix):
+		return failure(codeError, "keys under "+reservedPrefix+" are read-only",
 			"/quorate/ is reserved; changing a lock's key could give it two holders", "stop the holder instead, or use another key")
-	case prefix && strings.HasPrefix(ownKeys, key):
-		return failure(codeError, "the prefix "+quote(key)+" contains the keys under "+ownKeys,
+	case prefix && strings.HasPrefix(reservedPrefix, key):
+		return failure(codeError, "the prefix "+quote(key)+" contains the keys under "+reservedPrefix,
 			"/quorate/ is reserved", "name a longer prefix")
 	}
 	return nil
 }
 
-// An entry is a key with its value, for JSON output. A key or value that is not valid UTF-8 is
+// An kvEntry is a key with its value, for JSON output. A key or value that is not valid UTF-8 is
 // given in key_base64 or value_base64 instead.
-type entry struct {
+type kvEntry struct {
 	Key         string `json:"key,omitempty"`
 	KeyBase64   string `json:"key_base64,omitempty"`
 	Value       any    `json:"value,omitempty"` // a string, perhaps empty; absent if the key was deleted
@@ -270,8 +270,8 @@ type entry struct {
 	Lease       string `json:"lease,omitempty"`
 }
 
-func entryOf(kv *mvccpb.KeyValue) entry {
-	e := entry{Created: kv.CreateRevision, Modified: kv.ModRevision, Version: kv.Version}
+func entryOf(kv *mvccpb.KeyValue) kvEntry {
+	e := kvEntry{Created: kv.CreateRevision, Modified: kv.ModRevision, Version: kv.Version}
 	if utf8.Valid(kv.Key) {
 		e.Key = string(kv.Key)
 	} else {
@@ -299,8 +299,8 @@ func (c *call) withEtcd(what string, do func(clientv3.KV, etcdCall) error) error
 	return c.withClient(what, func(ctx context.Context, client *recipes.Client) error { return do(client.Etcd(), ctx) })
 }
 
-// pages reads all keys with the prefix, one page at a time. All pages are read at the same revision.
-func pages(ctx context.Context, kv clientv3.KV, prefix string, keysOnly bool) iter.Seq2[[]*mvccpb.KeyValue, error] {
+// readPages reads all keys with the prefix, one page at a time. All pages are read at the same revision.
+func readPages(ctx context.Context, kv clientv3.KV, prefix string, keysOnly bool) iter.Seq2[[]*mvccpb.KeyValue, error] {
 	return func(yield func([]*mvccpb.KeyValue, error) bool) {
 		from, end := prefix, clientv3.GetPrefixRangeEnd(prefix)
 		if prefix == "" {
@@ -327,10 +327,10 @@ func pages(ctx context.Context, kv clientv3.KV, prefix string, keysOnly bool) it
 	}
 }
 
-// A change is one event of kv watch, for JSON output.
-type change struct {
+// A kvEvent is one event of kv watch, for JSON output.
+type kvEvent struct {
 	Type string `json:"type"` // put or delete
-	entry
+	kvEntry
 }
 
 func runKVWatch(c *call) error {
@@ -339,7 +339,7 @@ func runKVWatch(c *call) error {
 	if key == "" && !prefix {
 		return c.usage("KEY is empty", "leave it out to watch all keys")
 	}
-	c.noteWildcard(key, byPrefix)
+	c.warnOfWildcard(key, prefixHint)
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
 		return err
@@ -358,10 +358,10 @@ func runKVWatch(c *call) error {
 	}
 	for resp := range client.Etcd().Watch(clientv3.WithRequireLeader(c.ctx), key, opts...) {
 		if err := resp.Err(); err != nil {
-			return c.watchEnded(name, err)
+			return c.watchClosedError(name, err)
 		}
 		if resp.Created {
-			c.note("watching %s from revision %d on", name, resp.Header.Revision+1)
+			c.logf("watching %s from revision %d on", name, resp.Header.Revision+1)
 		}
 		for _, ev := range resp.Events {
 			if err := c.printChange(ev); err != nil {
@@ -372,16 +372,16 @@ func runKVWatch(c *call) error {
 	if c.ctx.Err() != nil {
 		return c.ctx.Err()
 	}
-	return c.watchEnded(name, errWatch)
+	return c.watchClosedError(name, errWatch)
 }
 
-func (c *call) watchEnded(name string, err error) error {
+func (c *call) watchClosedError(name string, err error) error {
 	return failure(codeError, "watch "+name+": changes may be missed from here on", err.Error(),
-		"see "+c.self("status")+", read the keys again, and restart the watch")
+		"see "+c.commandText("status")+", read the keys again, and restart the watch")
 }
 
 func (c *call) printChange(ev *clientv3.Event) error {
-	ch := change{"put", entryOf(ev.Kv)}
+	ch := kvEvent{"put", entryOf(ev.Kv)}
 	if ev.Type == clientv3.EventTypeDelete {
 		ch.Type = "delete"
 		ch.Value = nil
@@ -390,9 +390,9 @@ func (c *call) printChange(ev *clientv3.Event) error {
 	if c.format() == "json" {
 		return c.jsonLine(ch)
 	}
-	line := fmt.Sprintf("%-6s %s", ch.Type, plain(string(ev.Kv.Key)))
+	line := fmt.Sprintf("%-6s %s", ch.Type, printable(string(ev.Kv.Key)))
 	if ch.Type == "put" {
-		line += " " + plain(string(ev.Kv.Value))
+		line += " " + printable(string(ev.Kv.Value))
 	}
 	return c.printf("%s\n", line)
 }

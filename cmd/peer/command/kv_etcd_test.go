@@ -11,14 +11,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// busy is a store to which others write between any two pages.
-type busy struct {
+// busyKV is a store to which others write between any two pages.
+type busyKV struct {
 	clientv3.KV
 	now  int64
 	read []int64
 }
 
-func (b *busy) Get(_ context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+func (b *busyKV) Get(_ context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
 	rev := clientv3.OpGet(key, opts...).Rev()
 	b.now++
 	if rev == 0 {
@@ -31,8 +31,8 @@ func (b *busy) Get(_ context.Context, key string, opts ...clientv3.OpOption) (*c
 // All pages of a list are of one moment, whatever others write meanwhile.
 func TestPagesOfOneRevision(t *testing.T) {
 	for _, keysOnly := range []bool{false, true} {
-		kv := &busy{now: 7}
-		for _, err := range pages(t.Context(), kv, "", keysOnly) {
+		kv := &busyKV{now: 7}
+		for _, err := range readPages(t.Context(), kv, "", keysOnly) {
 			if err != nil {
 				t.Fatal(err)
 			}

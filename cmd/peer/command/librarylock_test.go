@@ -29,7 +29,7 @@ func TestRunWithinTheSameApp(t *testing.T) {
 }
 
 // So does a function of the product that the library calls while it reads a line.
-func TestRunWithinTheReadingOfALine(t *testing.T) {
+func TestRunDuringParsing(t *testing.T) {
 	for _, tt := range []struct {
 		line string
 		code int

@@ -38,7 +38,7 @@ func TestPastEachLimit(t *testing.T) {
 		t.Run(l.source, func(t *testing.T) {
 			n := source.number(t, l.source)
 			w.t = t
-			w.begin()
+			w.resetBudget()
 			said := l.past(w, int(n))
 			if spent := allocated() - w.before; spent > refusalMemory {
 				t.Errorf("the refusal took %d MiB", spent>>20)
@@ -64,8 +64,8 @@ type world struct {
 	before uint64
 }
 
-// begin starts both caps anew.
-func (w *world) begin() {
+// resetBudget starts both caps anew.
+func (w *world) resetBudget() {
 	ctx, cancel := context.WithTimeout(w.t.Context(), refusalTime)
 	w.t.Cleanup(cancel)
 	w.ctx, w.before = ctx, allocated()
@@ -83,8 +83,8 @@ func (w *world) send(ctx context.Context, request, body string) (*http.Response,
 	return web.Unix(w.n.Socket()).RoundTrip(r)
 }
 
-// refused sends the requests, which must all get that status. It returns the last answer.
-func (w *world) refused(status int, body string, requests ...string) (said string) {
+// wantRejected sends the requests, which must all get that status. It returns the last answer.
+func (w *world) wantRejected(status int, body string, requests ...string) (response string) {
 	for _, request := range requests {
 		r, err := w.send(w.ctx, request, body)
 		if err != nil {
@@ -92,16 +92,16 @@ func (w *world) refused(status int, body string, requests ...string) (said strin
 		}
 		b, _ := io.ReadAll(r.Body)
 		r.Body.Close()
-		said = string(b)
+		response = string(b)
 		if r.StatusCode != status {
-			w.t.Errorf("%.60s: %d, want %d: %.300s", request, r.StatusCode, status, said)
+			w.t.Errorf("%.60s: %d, want %d: %.300s", request, r.StatusCode, status, response)
 		}
 	}
-	return said
+	return response
 }
 
-// crowd keeps n such requests open, and sends one more.
-func (w *world) crowd(n int, request string) string {
+// saturate keeps n such requests open, and sends one more.
+func (w *world) saturate(n int, request string) string {
 	var all sync.WaitGroup
 	for range n {
 		all.Go(func() {
@@ -117,8 +117,8 @@ func (w *world) crowd(n int, request string) string {
 		})
 	}
 	all.Wait()
-	w.begin()
-	return w.refused(503, "", request)
+	w.resetBudget()
+	return w.wantRejected(503, "", request)
 }
 
 func xs(n int) string { return strings.Repeat("x", n) }
@@ -127,7 +127,7 @@ func xs(n int) string { return strings.Repeat("x", n) }
 func quoted(n int) string { return `"` + xs(n-2) + `"` }
 
 func pastName(w *world, n int) string {
-	return w.refused(400, "1", "POST queues/q/items?key="+xs(n+1), "PUT settings/"+xs(n+1), "POST topics/"+xs(n+1)+"/messages", "GET locks/"+xs(n+1))
+	return w.wantRejected(400, "1", "POST queues/q/items?key="+xs(n+1), "PUT settings/"+xs(n+1), "POST topics/"+xs(n+1)+"/messages", "GET locks/"+xs(n+1))
 }
 
 func pastDepth(w *world, n int) string {
@@ -140,24 +140,24 @@ func pastDepth(w *world, n int) string {
 	if item == nil || message == nil {
 		w.t.Errorf("in Go: %v, %v", item, message)
 	}
-	return w.refused(400, strings.Repeat("[", n+1)+strings.Repeat("]", n+1), "POST queues/q/items", "POST topics/t/messages", "PUT settings/s")
+	return w.wantRejected(400, strings.Repeat("[", n+1)+strings.Repeat("]", n+1), "POST queues/q/items", "POST topics/t/messages", "PUT settings/s")
 }
 
 func pastWrite(w *world, n int) string {
-	return w.refused(413, quoted(n+1), "POST topics/t/messages", "POST queues/q/items")
+	return w.wantRejected(413, quoted(n+1), "POST topics/t/messages", "POST queues/q/items")
 }
 
-func pastKey(w *world, n int) string     { return w.refused(413, xs(n+1), "PUT keys/k") }
-func pastBody(w *world, n int) string    { return w.refused(413, quoted(n+1), "PUT settings/s") }
-func pastSetting(w *world, n int) string { return w.refused(400, quoted(n+1), "PUT settings/s") }
-func pastStreams(w *world, n int) string { return w.crowd(n, "FOLLOW settings/s") }
-func pastHolds(w *world, n int) string   { return w.crowd(n, "POST locks/l") }
+func pastKey(w *world, n int) string     { return w.wantRejected(413, xs(n+1), "PUT keys/k") }
+func pastBody(w *world, n int) string    { return w.wantRejected(413, quoted(n+1), "PUT settings/s") }
+func pastSetting(w *world, n int) string { return w.wantRejected(400, quoted(n+1), "PUT settings/s") }
+func pastStreams(w *world, n int) string { return w.saturate(n, "FOLLOW settings/s") }
+func pastHolds(w *world, n int) string   { return w.saturate(n, "POST locks/l") }
 
-func pastLeastTTL(w *world, _ int) string {
-	return w.refused(400, "", fmt.Sprint("PUT keys/k?ttl=", recipes.MinTTL-time.Millisecond))
+func pastMinTTL(w *world, _ int) string {
+	return w.wantRejected(400, "", fmt.Sprint("PUT keys/k?ttl=", recipes.MinTTL-time.Millisecond))
 }
 
-func pastKeyTTL(w *world, _ int) string { return w.refused(400, "", "PUT keys/k?ttl=876001h") }
+func pastKeyTTL(w *world, _ int) string { return w.wantRejected(400, "", "PUT keys/k?ttl=876001h") }
 
 func pastCandidate(w *world, n int) string {
 	_, err := w.n.Recipes().Election("e").Campaign(w.ctx, xs(n+1))
@@ -165,15 +165,15 @@ func pastCandidate(w *world, n int) string {
 }
 
 func pastInstance(w *world, n int) string {
-	return w.refused(400, `{"addr":"-","metadata":{"a":`+quoted(n)+`}}`, "POST services/web")
+	return w.wantRejected(400, `{"addr":"-","metadata":{"a":`+quoted(n)+`}}`, "POST services/web")
 }
 
 func pastWeight(w *world, n int) string {
-	return w.refused(400, fmt.Sprintf(`{"addr":"-","weight":%d}`, n+1), "POST services/web")
+	return w.wantRejected(400, fmt.Sprintf(`{"addr":"-","weight":%d}`, n+1), "POST services/web")
 }
 
 func pastAfter(w *world, n int) string {
-	return w.refused(400, "1", "POST queues/q/items?after=a"+strings.Repeat(",a", n))
+	return w.wantRejected(400, "1", "POST queues/q/items?after=a"+strings.Repeat(",a", n))
 }
 
 func pastTopicBound(w *world, n int) string {
@@ -187,15 +187,15 @@ func pastTopicBytes(w *world, n int) string {
 }
 
 func pastPath(w *world, n int) string {
-	return w.refused(400, "1", "GET topics/t/messages?only="+xs(n+1), "POST topics/t/messages?path="+xs(n+1))
+	return w.wantRejected(400, "1", "GET topics/t/messages?only="+xs(n+1), "POST topics/t/messages?path="+xs(n+1))
 }
 
 func pastMessages(w *world, n int) string {
-	return w.refused(400, "", fmt.Sprint("GET topics/t/messages?max=", n+1))
+	return w.wantRejected(400, "", fmt.Sprint("GET topics/t/messages?max=", n+1))
 }
 
 func pastConsumer(w *world, n int) string {
-	return w.refused(400, "", fmt.Sprint("POST queues/q/consumers?max=", n+1))
+	return w.wantRejected(400, "", fmt.Sprint("POST queues/q/consumers?max=", n+1))
 }
 
 func pastFileName(w *world, n int) string { return w.putFile(xs(n + 1)) }
@@ -206,7 +206,7 @@ func (w *world) putFile(name string) string {
 	files := tar.NewWriter(&b)
 	files.WriteHeader(&tar.Header{Name: name, Mode: 0o644})
 	files.Close()
-	return w.refused(400, b.String(), "PUT files/f")
+	return w.wantRejected(400, b.String(), "PUT files/f")
 }
 
 // check returns what config check says about a file.
@@ -226,7 +226,7 @@ func (w *world) check(text string) string {
 func pastConfig(w *world, n int) string { return w.check("#" + xs(n)) }
 func pastSocket(w *world, n int) string { return w.check("name: a\nsocket: /" + xs(n)) }
 
-func pastLeastQuota(w *world, n int) string {
+func pastMinQuota(w *world, n int) string {
 	return w.check(fmt.Sprintf("apps: {a: {quota: %d}}", n-1))
 }
 

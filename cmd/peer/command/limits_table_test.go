@@ -25,7 +25,7 @@ var limits = []limit{
 	{"internal/values MaxDepth", plainNumber, "levels of lists and objects in an item, a message or a setting", "`ErrValue` or `setting.ErrRefused`, 400", pastDepth},
 	{"node/internal/api maxWrite", inBytes, "one write, such as an item or a message, with its names", "refused, 413", pastWrite},
 	{"node/internal/api maxKeyValue", inBytes, "the value of a key", "refused, 413", pastKey},
-	{"recipes MinTTL", inTime, "the least TTL", "`ErrTTL`, 400", pastLeastTTL},
+	{"recipes MinTTL", inTime, "the least TTL", "`ErrTTL`, 400", pastMinTTL},
 	{"recipes MinLockTTL", inTime, "the least TTL of a lock, a semaphore or an election", "`ErrTTL`", nil},
 	{"internal/plainkeys maxTTL", inTime, "the `ttl` of a key", "400", pastKeyTTL},
 	{"recipes maxValue", inBytes, "the value of a candidate", "`ErrValue`", pastCandidate},
@@ -75,7 +75,7 @@ var limits = []limit{
 	{"cmd/peer/internal/nameserver mostConnections", plainNumber, "DNS: connections over TCP", "further ones are closed", nil},
 
 	{"node/internal/apps defaultQuota", inBytes, "application: its data, unless `quota` is set", "`ErrQuotaFull`, 507", nil},
-	{"node/internal/apps minQuota", inBytes, "application: the least `quota`", "`ErrConfig`", pastLeastQuota},
+	{"node/internal/apps minQuota", inBytes, "application: the least `quota`", "`ErrConfig`", pastMinQuota},
 	{"internal/bounds UsualRequest", inBytes, "application: a request, unless `max_request` is set", "etcd's \"request is too large\"", nil},
 	{"internal/bounds MostRequest", inBytes, "application: the highest `max_request`", "`ErrConfig`", nil},
 	{"internal/bounds UsualTxnOps", plainNumber, "application: operations in one part of a transaction, unless `max_txn_ops` is set", "etcd's \"too many operations\"", nil},

@@ -38,9 +38,9 @@ func lockCommand(o Options) *cli.Command {
 			"command line with -- always runs CMD, even if the lock has the same name as a\n" +
 			"subcommand. The exception is when the word after -- begins with -. So\n" +
 			"lock show -- --odd shows the lock named --odd.",
-		Flags: holdingFlags(o,
+		Flags: acquireFlags(o,
 			&cli.BoolFlag{Name: "shared", Usage: "take a read lock, shared with other processes that use --shared", DisableDefaultText: true}),
-	}, runLock, append(lockNoun.commands(o), breakCommand(o, lockNoun,
+	}, runLock, append(lockResource.commands(o), breakCommand(o, lockResource,
 		func(l recipes.LockInfo) []recipes.Contender { return slices.Concat(l.Holders, l.Waiters) },
 		func(ctx context.Context, c *recipes.Client, name string, fence int64) error {
 			return c.Mutex(name).Break(ctx, fence)
@@ -62,18 +62,18 @@ func runLock(c *call) error {
 	})
 }
 
-// lockNoun defines how locks are shown.
-var lockNoun = noun[recipes.LockInfo]{
-	name:  "lock",
-	about: "held locks",
-	heads: []string{"NAME", "HOLDER", "FENCE", "REQUEST-AGE", "WAITING"},
+// lockResource defines how locks are shown.
+var lockResource = resource[recipes.LockInfo]{
+	name:     "lock",
+	listDesc: "held locks",
+	headers:  []string{"NAME", "HOLDER", "FENCE", "REQUEST-AGE", "WAITING"},
 	cells: func(l recipes.LockInfo, now time.Time) []string {
 		first := l.Holders[0]
 		holder := owner(first)
 		if more := len(l.Holders) - 1; more > 0 {
 			holder += fmt.Sprintf(" and %d more", more)
 		}
-		return []string{plain(l.Name), holder, strconv.FormatInt(first.Fence, 10), since(first.Since, now), strconv.Itoa(len(l.Waiters))}
+		return []string{printable(l.Name), holder, strconv.FormatInt(first.Fence, 10), since(first.Since, now), strconv.Itoa(len(l.Waiters))}
 	},
 	text:  lockText,
 	list:  kinds.Locks.List,
@@ -83,10 +83,10 @@ var lockNoun = noun[recipes.LockInfo]{
 
 func lockText(l recipes.LockInfo, now time.Time) string {
 	if len(l.Holders) == 0 {
-		return plain(l.Name) + " is free"
+		return printable(l.Name) + " is free"
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s is held by %s (fence %d)", plain(l.Name), owner(l.Holders[0]), l.Holders[0].Fence)
+	fmt.Fprintf(&b, "%s is held by %s (fence %d)", printable(l.Name), owner(l.Holders[0]), l.Holders[0].Fence)
 	if n := len(l.Holders) - 1; n > 0 {
 		fmt.Fprintf(&b, " and %d more", n)
 	}
@@ -112,7 +112,7 @@ func contenderTable(b *strings.Builder, holders, waiters []recipes.Contender, no
 		case c.Weight > 1:
 			what += fmt.Sprintf(" %d", c.Weight)
 		}
-		fmt.Fprintf(t, "\n%s\t%s\t%d\t%s\t%s", what, owner(c), c.Fence, since(c.Since, now), plain(c.Key))
+		fmt.Fprintf(t, "\n%s\t%s\t%d\t%s\t%s", what, owner(c), c.Fence, since(c.Since, now), printable(c.Key))
 	}
 	for _, c := range holders {
 		row("holds", c)
@@ -125,14 +125,14 @@ func contenderTable(b *strings.Builder, holders, waiters []recipes.Contender, no
 
 // breakCommand returns the subcommand break for locks or semaphores. It calls the function do to
 // evict the holder that has a given fence. The function all returns the holders and waiters.
-func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, do func(ctx context.Context, c *recipes.Client, name string, fence int64) error) *cli.Command {
+func breakCommand[T any](o Options, r resource[T], all func(T) []recipes.Contender, do func(ctx context.Context, c *recipes.Client, name string, fence int64) error) *cli.Command {
 	return command(&cli.Command{
-		Name: "break", Usage: "take a " + n.name + " away from its holder", ArgsUsage: "NAME FENCE",
+		Name: "break", Usage: "take a " + r.name + " away from its holder", ArgsUsage: "NAME FENCE",
 		Description: "Use this for a holder that hangs. First make sure that the holder can do no more harm.\n" +
 			"The holder is told at once that it no longer holds NAME, and the next waiter takes\n" +
 			"over. FENCE is the number that show prints. A waiter's fence sends that waiter to the\n" +
 			"end of the wait queue. If nobody has FENCE, nothing happens, and the exit code is 3.",
-		Flags: askFlags(o),
+		Flags: requestFlags(o),
 	}, func(c *call) error {
 		name, err := c.name()
 		if err != nil {
@@ -140,31 +140,31 @@ func breakCommand[T any](o Options, n noun[T], all func(T) []recipes.Contender, 
 		}
 		fence, err := strconv.ParseInt(c.arg(1), 10, 64)
 		if err != nil || fence < 1 {
-			return c.usage("FENCE is "+quote(c.arg(1)), "it must be the number that "+c.self(n.name+" show")+" prints")
+			return c.usage("FENCE is "+quote(c.arg(1)), "it must be the number that "+c.commandText(r.name+" show")+" prints")
 		}
-		return c.withClient("break the "+n.name+" "+quote(name), func(ctx context.Context, client *recipes.Client) error {
-			info, err := n.get(ctx, client, name)
+		return c.withClient("break the "+r.name+" "+quote(name), func(ctx context.Context, client *recipes.Client) error {
+			info, err := r.get(ctx, client, name)
 			if err != nil {
 				return err
 			}
 			if !slices.ContainsFunc(all(info), func(c recipes.Contender) bool { return c.Fence == fence }) {
-				return failure(codeFalse, fmt.Sprintf("nobody has fence %d of the %s %s", fence, n.name, quote(name)),
-					"perhaps it was released or lost meanwhile", c.self(n.name+" show "+problem.Name(name))+" shows who holds it now")
+				return failure(codeFalse, fmt.Sprintf("nobody has fence %d of the %s %s", fence, r.name, quote(name)),
+					"perhaps it was released or lost meanwhile", c.commandText(r.name+" show "+problem.Name(name))+" shows who holds it now")
 			}
 			return do(ctx, client, name, fence)
 		})
 	})
 }
 
-// holding runs cmd under held, which is a lock or a leadership, as lockexec.Run does, until ctx
+// execUnderLock runs cmd under held, which is a lock or a leadership, as lockexec.Run does, until ctx
 // ends. Meanwhile all signals except SIGTSTP are passed on to cmd.
-func (c *call) holding(ctx context.Context, held *recipes.Held, cmd *exec.Cmd) (int, error) {
+func (c *call) execUnderLock(ctx context.Context, held *recipes.Held, cmd *exec.Cmd) (int, error) {
 	signals := make(chan os.Signal, 16)
 	c.signals.forwardTo(func(s os.Signal) {
 		if s == syscall.SIGTSTP {
 			// A suspended holder does not renew its lock, and a suspended CMD would make others wait until a
 			// user resumes it.
-			c.note("not suspended: the lock is held")
+			c.logf("not suspended: the lock is held")
 			return
 		}
 		select {
@@ -173,24 +173,24 @@ func (c *call) holding(ctx context.Context, held *recipes.Held, cmd *exec.Cmd) (
 		}
 	})
 	defer c.signals.forwardTo(nil)
-	takeBack := lendTerminal(cmd, c.note)
+	takeBack := lendTerminal(cmd, c.logf)
 	defer takeBack()
 	return lockexec.Run(ctx, held, cmd, lockexec.Options{Signals: signals, Unwatched: c.warnUnwatched})
 }
 
-// runHolding runs CMD under the lock and exits with CMD's code.
-func (c *call) runHolding(held *recipes.Held, cmd *exec.Cmd) error {
-	code, err := c.holding(c.ctx, held, cmd)
+// runUnderLock runs CMD under the lock and exits with CMD's code.
+func (c *call) runUnderLock(held *recipes.Held, cmd *exec.Cmd) error {
+	code, err := c.execUnderLock(c.ctx, held, cmd)
 	switch {
 	case errors.Is(err, recipes.ErrLost), errors.Is(err, recipes.ErrClosed):
 		c.lost = true
-		return failure(codeLost, "the lock was lost, and CMD was terminated", err.Error(), "see "+c.self("status")+" and "+c.self("events")+"; if the lease has expired, a longer --ttl survives longer pauses")
+		return failure(codeLost, "the lock was lost, and CMD was terminated", err.Error(), "see "+c.commandText("status")+" and "+c.commandText("events")+"; if the lease has expired, a longer --ttl survives longer pauses")
 	case code < 0 && c.ctx.Err() != nil:
 		return err
 	case code < 0:
 		return execError(c.line.Cmd[0], err)
 	case err != nil && c.ctx.Err() == nil:
-		c.note("%v", err) // CMD exited on its own while the lock was held, so its exit code is used
+		c.logf("%v", err) // CMD exited on its own while the lock was held, so its exit code is used
 	}
 	if code != 0 {
 		return exit(code)

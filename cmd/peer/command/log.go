@@ -38,7 +38,7 @@ func newLogger(w io.Writer, levelName string, asJSON bool) *slog.Logger {
 	var level slog.Level
 	level.UnmarshalText([]byte(cmp.Or(levelName, "info")))
 	opts := &slog.HandlerOptions{Level: level}
-	if _, ok := w.(*journal); ok {
+	if _, ok := w.(*journalWriter); ok {
 		opts.ReplaceAttr = func(groups []string, a slog.Attr) slog.Attr {
 			if a.Key == slog.TimeKey && len(groups) == 0 {
 				return slog.Attr{} // the journal adds its own timestamp
@@ -63,17 +63,17 @@ func forJournal(w io.Writer) io.Writer {
 	if syscall.Fstat(int(f.Fd()), &st) != nil || os.Getenv("JOURNAL_STREAM") != fmt.Sprintf("%d:%d", st.Dev, st.Ino) {
 		return w
 	}
-	return &journal{w: w}
+	return &journalWriter{w: w}
 }
 
-// journal prefixes each line with its log level, in the form that journald reads. Each write must
+// journalWriter prefixes each line with its log level, in the form that journald reads. Each write must
 // consist of whole lines. A line without a level is a message for the user, and is logged as an
 // error.
-type journal struct{ w io.Writer }
+type journalWriter struct{ w io.Writer }
 
 var journalLevels = map[string]string{"DEBUG": "<7>", "INFO": "<6>", "WARN": "<4>", "ERROR": "<3>"}
 
-func (j *journal) Write(text []byte) (int, error) {
+func (j *journalWriter) Write(text []byte) (int, error) {
 	var out bytes.Buffer
 	for line := range bytes.Lines(text) {
 		prefix := "<3>"

@@ -25,7 +25,7 @@ func memberCommand(o Options) *cli.Command {
 		command(&cli.Command{
 			Name: "ls", Usage: "list the members, and the other nodes",
 			Description: "A member is safe to stop if the cluster keeps quorum without it.",
-			Flags:       askFlags(o, outputFlag("table", "json", "yaml")),
+			Flags:       requestFlags(o, outputFlag("table", "json", "yaml")),
 		}, runMemberLs),
 		command(&cli.Command{
 			Name: "remove", Usage: "remove a member that is permanently lost", ArgsUsage: "NAME",
@@ -58,9 +58,9 @@ func leaveCommand(o Options) *cli.Command {
 			timeoutFlag("wait at most `D`; after that the node still leaves as soon as it can", changeTimeout), socketFlag(o),
 		},
 	}, func(c *call) error {
-		return c.change("leave the cluster", func(ctx context.Context) error {
+		return c.changeMembership("leave the cluster", func(ctx context.Context) error {
 			return c.remote().Leave(ctx, node.LeaveOptions{Force: c.flags.Bool("force")})
-		}, "this node has left its cluster; "+c.self("join")+" brings it back")
+		}, "this node has left its cluster; "+c.commandText("join")+" brings it back")
 	})
 }
 
@@ -72,12 +72,12 @@ func joinCommand(o Options) *cli.Command {
 			"With --give-up-data the node gets a fresh replica from the cluster. The node's old data is\n" +
 			"renamed and stays in its data directory. Use this for corrupt data, or to move a node\n" +
 			"from another cluster into this one. For a node that does not start, use reset.",
-		Flags: append(askFlags(o), &cli.BoolFlag{Name: "give-up-data", Usage: "join without the node's data, which is retained on disk", DisableDefaultText: true}),
+		Flags: append(requestFlags(o), &cli.BoolFlag{Name: "give-up-data", Usage: "join without the node's data, which is retained on disk", DisableDefaultText: true}),
 	}, func(c *call) error {
 		if c.flags.Bool("give-up-data") {
-			return c.change("join without its data", c.remote().GiveUpData, "join requested; the old data is retained")
+			return c.changeMembership("join without its data", c.remote().GiveUpData, "join requested; the old data is retained")
 		}
-		return c.change("join the cluster", c.remote().Join, "join requested")
+		return c.changeMembership("join the cluster", c.remote().Join, "join requested")
 	})
 }
 
@@ -86,7 +86,7 @@ func runMemberRemove(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.change("remove "+quote(name), func(ctx context.Context) error { return c.remote().Remove(ctx, name) }, plain(name)+" is no longer a member")
+	return c.changeMembership("remove "+quote(name), func(ctx context.Context) error { return c.remote().Remove(ctx, name) }, printable(name)+" is no longer a member")
 }
 
 func runMemberPause(c *call) error {
@@ -95,11 +95,11 @@ func runMemberPause(c *call) error {
 	if d == 0 {
 		done = "replacement of unreachable members is resumed"
 	}
-	return c.change("pause", func(ctx context.Context) error { return c.remote().Pause(ctx, d) }, done)
+	return c.changeMembership("pause", func(ctx context.Context) error { return c.remote().Pause(ctx, d) }, done)
 }
 
-// change asks the node to change the members, and prints the result.
-func (c *call) change(what string, do func(context.Context) error, done string) error {
+// changeMembership asks the node to change the members, and prints the result.
+func (c *call) changeMembership(what string, do func(context.Context) error, done string) error {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {
 		return err
@@ -108,17 +108,17 @@ func (c *call) change(what string, do func(context.Context) error, done string) 
 	var p *node.Error
 	switch err := do(ctx); {
 	case err == nil:
-		c.note("%s", done)
+		c.logf("%s", done)
 		return nil
 	case errors.As(err, &p) && p.Code == "socket", errors.Is(err, node.ErrMembers) && ctx.Err() == nil:
 		return err
 	default:
-		return c.explain(ctx, what, err)
+		return c.requestError(ctx, what, err)
 	}
 }
 
 func runMemberLs(c *call) error {
-	s, err := c.status("list the members")
+	s, err := c.fetchStatus("list the members")
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func membersTable(w io.Writer, all []node.MemberStatus) {
 	t := newTable(w)
 	fmt.Fprintln(t, "NAME\tROLE\tADDRESS\tSTATE\tSAFE TO STOP")
 	for _, m := range all {
-		name, safe := plain(displayName(m)), "yes"
+		name, safe := printable(displayName(m)), "yes"
 		if m.Self {
 			name += " (this)"
 		}
@@ -141,10 +141,10 @@ func membersTable(w io.Writer, all []node.MemberStatus) {
 		default:
 			safe = "no"
 			if m.Needed != "" {
-				safe += ": " + plain(m.Needed)
+				safe += ": " + printable(m.Needed)
 			}
 		}
-		fmt.Fprintln(t, strings.Join([]string{name, roleOf(m), orDash(m.Address), orDash(plain(problem.DisplayState(m.State))), safe}, "\t"))
+		fmt.Fprintln(t, strings.Join([]string{name, roleOf(m), orDash(m.Address), orDash(printable(problem.DisplayState(m.State))), safe}, "\t"))
 	}
 	t.Flush()
 }
@@ -182,26 +182,26 @@ func runTakeOver(c *call) error {
 		return err
 	}
 	defer cancel()
-	did, err := c.remote().TakeOver(ctx, opts)
+	result, err := c.remote().TakeOver(ctx, opts)
 	var p *node.Error
 	switch {
 	case err != nil && ctx.Err() != nil && c.ctx.Err() == nil:
-		return failure(codeFalse, "timed out after "+c.flags.Duration("timeout").String(), "a take-over that has begun continues", "see whether the node serves: "+c.self("status"))
+		return failure(codeFalse, "timed out after "+c.flags.Duration("timeout").String(), "a take-over that has begun continues", "see whether the node serves: "+c.commandText("status"))
 	case errors.As(err, &p):
 		return err
 	case err != nil:
-		return c.explain(ctx, "take over", err)
+		return c.requestError(ctx, "take over", err)
 	}
-	return c.print(did, func(w io.Writer) {
-		for i, text := range did.Text {
+	return c.print(result, func(w io.Writer) {
+		for i, text := range result.Text {
 			if i > 0 {
 				fmt.Fprintln(w)
 			}
 			fmt.Fprintln(w, wrapWords(text))
 		}
-		if !did.Done {
-			fmt.Fprintf(w, "\n%s\n  %s --lost %s\n", wrapWords(`Nothing has changed yet. Type the next line only if you can say: "`+did.Confirm+`"`),
-				c.self("take-over"), problem.Word(strings.Join(did.Lost, ",")))
+		if !result.Done {
+			fmt.Fprintf(w, "\n%s\n  %s --lost %s\n", wrapWords(`Nothing has changed yet. Type the next line only if you can say: "`+result.Confirm+`"`),
+				c.commandText("take-over"), problem.Word(strings.Join(result.Lost, ",")))
 		}
 	})
 }

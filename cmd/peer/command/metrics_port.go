@@ -39,7 +39,7 @@ var metricsRoutes = map[string]string{
 }
 
 // metricsAddr returns the address of metrics_listen, or the zero address if the key is not set.
-func (s *settings) metricsAddr() (netip.AddrPort, error) {
+func (s *daemonConfig) metricsAddr() (netip.AddrPort, error) {
 	if s.metricsListen == "" {
 		return netip.AddrPort{}, nil
 	}
@@ -50,14 +50,14 @@ func (s *settings) metricsAddr() (netip.AddrPort, error) {
 	_, _, noPort := net.SplitHostPort(text)
 	addr, err := nameserver.ParseAddr(text)
 	if err != nil || noPort != nil {
-		return addr, configError(s.origins["metrics_listen"]+": metrics_listen is "+shown(s.metricsListen),
+		return addr, configError(s.origins["metrics_listen"]+": metrics_listen is "+quoteRedacted(s.metricsListen),
 			"it takes an IP address of this machine and a port, and serves plain HTTP", "write it as in metrics_listen: 0.0.0.0:4783")
 	}
 	return addr, nil
 }
 
 // listenMetrics opens the metrics port. It returns no listener if metrics_listen is not set.
-func (s *settings) listenMetrics() (net.Listener, error) {
+func (s *daemonConfig) listenMetrics() (net.Listener, error) {
 	addr, err := s.metricsAddr()
 	if err != nil || !addr.IsValid() {
 		return nil, err
@@ -71,7 +71,7 @@ func (s *settings) listenMetrics() (net.Listener, error) {
 }
 
 // checkMetricsPort returns an error if the port cannot be opened. It may be in use while this node runs.
-func (s *settings) checkMetricsPort() error {
+func (s *daemonConfig) checkMetricsPort() error {
 	l, err := s.listenMetrics()
 	if l != nil {
 		return l.Close()
@@ -83,7 +83,7 @@ func (s *settings) checkMetricsPort() error {
 }
 
 // serveMetrics serves the metrics port until stop is called. socket returns the path of the control socket.
-func (s *settings) serveMetrics(socket func() string) (stop func(), err error) {
+func (s *daemonConfig) serveMetrics(socket func() string) (stop func(), err error) {
 	l, err := s.listenMetrics()
 	if l == nil {
 		return func() {}, err

@@ -41,7 +41,7 @@ func TestMetricsAddr(t *testing.T) {
 		":4783": "[::]:4783", "4783": "127.0.0.1:4783", "http://localhost:2381/": "127.0.0.1:2381", "[::1]:1": "[::1]:1",
 		"true": "", "10.0.0.1": "", "::1": "", "https://10.0.0.1:1": "", ":70000": "",
 	} {
-		addr, err := (&settings{metricsListen: text}).metricsAddr()
+		addr, err := (&daemonConfig{metricsListen: text}).metricsAddr()
 		if (err != nil) != (want == "") || (err == nil && addr.String() != want) {
 			t.Errorf("%s: %v, %v; want %q", text, addr, err, want)
 		}

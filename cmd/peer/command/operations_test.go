@@ -44,16 +44,16 @@ func TestOperations(t *testing.T) {
 	t.Run("of several", func(t *testing.T) {
 		t.Parallel()
 		h := &hosts{T: t, c: nodetest.Cluster(t, 3), count: 3}
-		h.follow(slices.Concat(sections[:from], sections[to:]))
+		h.runSections(slices.Concat(sections[:from], sections[to:]))
 	})
 	t.Run("of one", func(t *testing.T) {
 		t.Parallel()
-		grown(t).follow(sections[from:to])
+		formerSingleNode(t).runSections(sections[from:to])
 	})
 }
 
-// follow does what the sections say.
-func (h *hosts) follow(sections []string) {
+// runSections does what the sections say.
+func (h *hosts) runSections(sections []string) {
 	// What has happened before a section's commands are of use, and what they must do.
 	before := map[string]func(){
 		"Replace a machine, or its disk": func() { h.c.Wipe(1) },
@@ -66,8 +66,8 @@ func (h *hosts) follow(sections []string) {
 		},
 		"Most machines are lost": h.loseTheVoter,
 		"All machines are lost":  h.loseAll,
-		"Set a whole cluster":    func() { h.spoil(0) },
-		"Set keys and settings":  func() { h.spoil(1) },
+		"Set a whole cluster":    func() { h.snapshotThenWrite(0) },
+		"Set keys and settings":  func() { h.snapshotThenWrite(1) },
 	}
 	after := map[string]string{
 		"See who":               "n1 voter, n2 voter, n3 voter",
@@ -109,7 +109,7 @@ func (h *hosts) follow(sections []string) {
 		}
 		for begins, want := range after {
 			if strings.HasPrefix(title, begins) {
-				h.until(title, want)
+				h.awaitMembers(title, want)
 			}
 		}
 		if h.saved != "" {
@@ -124,7 +124,7 @@ func (h *hosts) follow(sections []string) {
 func (h *hosts) loseTheVoter() {
 	if slices.ContainsFunc(h.c.Node(1).Status().Members, func(m node.MemberStatus) bool { return m.Self && m.Role == "voter" }) {
 		h.run("# on n2\npeer leave\npeer join")
-		h.until("n1 gets the vote", "n1 voter, n2 learner")
+		h.awaitMembers("n1 gets the vote", "n1 voter, n2 learner")
 	}
 	h.run("# on n2\npeer wait-ready --quorum")
 	h.c.Kill(0)
@@ -132,7 +132,7 @@ func (h *hosts) loseTheVoter() {
 
 // loseAll leaves nothing of two machines but a snapshot.
 func (h *hosts) loseAll() {
-	h.spoil(0)
+	h.snapshotThenWrite(0)
 	backup := filepath.Join(h.TempDir(), "backup.db")
 	if err := os.Rename(h.saved, backup); err != nil {
 		h.Fatal(err)
@@ -158,8 +158,8 @@ func (h *hosts) bringBack(i int) {
 	h.run(fmt.Sprintf("# on n%d\npeer wait-ready --quorum", i+1))
 }
 
-// spoil takes a snapshot on that machine, and then changes a key.
-func (h *hosts) spoil(on int) {
+// snapshotThenWrite takes a snapshot on that machine, and then changes a key.
+func (h *hosts) snapshotThenWrite(on int) {
 	h.on = on
 	h.peer([]string{"peer", "kv", "put", "greeting", "hello"})
 	h.saved = strings.TrimSpace(h.peer([]string{"peer", "snapshot", "save"}))
@@ -241,8 +241,8 @@ func (h *hosts) peer(words []string) string {
 	return out.String()
 }
 
-// grown is a machine that was alone and has data, with the configuration of a cluster.
-func grown(t *testing.T) *hosts {
+// formerSingleNode is a machine that was alone and has data, with the configuration of a cluster.
+func formerSingleNode(t *testing.T) *hosts {
 	dir := t.TempDir()
 	n, err := node.Start(t.Context(), node.Config{DataDir: filepath.Join(dir, "n1")})
 	if err == nil {
@@ -254,8 +254,8 @@ func grown(t *testing.T) *hosts {
 	return &hosts{T: t, c: nodetest.Cluster(t, 1, node.Config{DataDir: dir, StartAlone: true, Voters: 3}), count: 1}
 }
 
-// until waits until member ls shows these members, or those after a |.
-func (h *hosts) until(title, want string) {
+// awaitMembers waits until member ls shows these members, or those after a |.
+func (h *hosts) awaitMembers(title, want string) {
 	h.Helper()
 	h.on = 1
 	var got []string

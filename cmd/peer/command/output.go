@@ -29,16 +29,16 @@ func outputFlag(formats ...string) cli.Flag {
 	return &cli.StringFlag{
 		Name: "output", Aliases: []string{"o"}, Value: formats[0],
 		Usage: "print as `FORMAT`: " + strings.Join(formats, ", "),
-		Action: func(lib *cli.Context, format string) error {
+		Action: func(cliCtx *cli.Context, format string) error {
 			for _, f := range formats {
 				if f == format {
 					return nil
 				}
 			}
 			if slices.Contains([]string{"table", "text", "simple", "pretty"}, format) { // other tools' names for the default
-				return lib.Set("output", formats[0])
+				return cliCtx.Set("output", formats[0])
 			}
-			return libraryUsage(lib, fmt.Errorf("unknown format %q: %s", format, cmdline.SuggestOrList(format, formats)), true)
+			return onUsageError(cliCtx, fmt.Errorf("unknown format %q: %s", format, cmdline.SuggestOrList(format, formats)), true)
 		},
 	}
 }
@@ -49,16 +49,16 @@ func (c *call) format() string { return c.flags.String("output") }
 // Otherwise half an answer with exit code 0 would look complete.
 func (c *call) printf(format string, args ...any) error {
 	if _, err := fmt.Fprintf(c.app.Writer, format, args...); err != nil {
-		return printError(err)
+		return stdoutError(err)
 	}
 	return nil
 }
 
-func printError(err error) error {
+func stdoutError(err error) error {
 	if errors.Is(err, syscall.EPIPE) {
 		return errReaderClosed
 	}
-	return &coded{codeError, fmt.Errorf("print: %w", err)} // set the exit code here, so that the error does not look like a failure of the node
+	return &codedError{codeError, fmt.Errorf("print: %w", err)} // set the exit code here, so that the error does not look like a failure of the node
 }
 
 // cancelOnClosedPipe wraps a command that prints a stream. It cancels the command as soon as the reader of stdout has
@@ -85,8 +85,10 @@ func cancelOnClosedPipe(run func(*call) error) func(*call) error {
 	}
 }
 
-// note prints a message for the user to stderr.
-func (c *call) note(format string, args ...any) { say(c.app.ErrWriter, c.app.Name, format, args...) }
+// logf prints a message for the user to stderr.
+func (c *call) logf(format string, args ...any) {
+	printMessage(c.app.ErrWriter, c.app.Name, format, args...)
+}
 
 // json prints v, indented.
 func (c *call) json(v any) error { return writeJSON(c.app.Writer, v, "  ") }
@@ -97,13 +99,13 @@ func (c *call) jsonLine(v any) error { return writeJSON(c.app.Writer, v, "") }
 func writeJSON(w io.Writer, v any, indent string) error {
 	text, err := jsonvalues.Line(v)
 	if err != nil {
-		return printError(err)
+		return stdoutError(err)
 	}
 	if indent != "" {
 		text = jsonvalues.Indent(text)
 	}
 	if _, err := w.Write(append(text, '\n')); err != nil {
-		return printError(err)
+		return stdoutError(err)
 	}
 	return nil
 }
@@ -139,9 +141,9 @@ func toYAML(v any) ([]byte, error) {
 	return b.Bytes(), enc.Close()
 }
 
-// yamlLevels is how many levels of YAML are indented. Deeper levels share a line, since indentation grows with size
+// maxYAMLIndent is how many levels of YAML are indented. Deeper levels share a line, since indentation grows with size
 // times depth.
-const yamlLevels = 16
+const maxYAMLIndent = 16
 
 // yamlNode converts a decoded JSON value to a YAML node. Numbers keep their original text.
 func yamlNode(v any, depth int) *yaml.Node {
@@ -164,20 +166,20 @@ func yamlNode(v any, depth int) *yaml.Node {
 		// quote <<. It also writes multi-line texts as blocks, and some of those blocks cannot be read
 		// back.
 		n.Encode(v)
-		if plain(v) != v || v == "<<" {
+		if printable(v) != v || v == "<<" {
 			n = &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Style: yaml.DoubleQuotedStyle, Value: v}
 		}
 	default: // true, false and null
 		n.Encode(v)
 	}
-	if depth == yamlLevels && n.Kind != yaml.ScalarNode {
+	if depth == maxYAMLIndent && n.Kind != yaml.ScalarNode {
 		n.Style = yaml.FlowStyle
 	}
 	return n
 }
 
-// plain makes s safe to print in one line. It quotes s if s has unprintable characters or is not UTF-8.
-func plain(s string) string {
+// printable makes s safe to print in one line. It quotes s if s has unprintable characters or is not UTF-8.
+func printable(s string) string {
 	if !utf8.ValidString(s) {
 		return strconv.Quote(s)
 	}
@@ -231,8 +233,8 @@ func newTable(w io.Writer) *table { return &table{w: w} }
 func (t *table) Write(b []byte) (int, error) { return t.text.Write(b) }
 
 const (
-	tableGap  = 2  // blanks between two columns
-	tableLong = 40 // a cell up to this length never counts as overlong
+	tableGap      = 2  // blanks between two columns
+	longCellWidth = 40 // a cell up to this length never counts as overlong
 )
 
 // Flush prints the table. A cell that is far longer than the other cells in its column does not
@@ -253,7 +255,7 @@ func (t *table) Flush() error {
 	}
 	widths := make([]int, len(lengths))
 	for j := range widths {
-		widths[j] = usual(lengths[j])
+		widths[j] = columnWidth(lengths[j])
 	}
 	var out strings.Builder
 	for i, row := range rows {
@@ -278,10 +280,10 @@ func (t *table) Flush() error {
 	return err
 }
 
-// usual returns the length of the longest cell that is not overlong for its column.
-func usual(lengths []int) int {
+// columnWidth returns the length of the longest cell that is not overlong for its column.
+func columnWidth(lengths []int) int {
 	sorted := slices.Sorted(slices.Values(lengths))
-	limit := max(tableLong, 2*sorted[len(sorted)/2])
+	limit := max(longCellWidth, 2*sorted[len(sorted)/2])
 	longest := 0
 	for _, n := range sorted {
 		if n <= limit {
@@ -304,7 +306,7 @@ func owner(c recipes.Contender) string {
 	if c.Owner == "" {
 		return "(foreign)"
 	}
-	return plain(c.Owner)
+	return printable(c.Owner)
 }
 
 // since formats how long ago t was, or returns "-" if t is zero. t may come from another machine's

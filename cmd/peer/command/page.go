@@ -38,9 +38,9 @@ func runPage(c *call) error {
 	if port < 0 || port > 65535 {
 		return c.usage(fmt.Sprintf("--port is %d", port), "ports go from 1 to 65535; 0 picks a free port")
 	}
-	ask, cancel := context.WithTimeout(c.ctx, defaultTimeout)
+	statusCtx, cancel := context.WithTimeout(c.ctx, defaultTimeout)
 	defer cancel()
-	if _, err := c.remote().Status(ask); err != nil {
+	if _, err := c.remote().Status(statusCtx); err != nil {
 		return err
 	}
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
@@ -59,7 +59,7 @@ func runPage(c *call) error {
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
 	if err = c.printf("http://%s%s/\n", l.Addr(), path); err == nil {
-		c.note("the page is served until Ctrl-C")
+		c.logf("the page is served until Ctrl-C")
 		select {
 		case err = <-served:
 			return fmt.Errorf("serve the page: %w", err)
@@ -67,9 +67,9 @@ func runPage(c *call) error {
 			err = context.Cause(c.ctx)
 		}
 	}
-	end, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), time.Second)
+	shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), time.Second)
 	defer cancel()
-	if server.Shutdown(end) != nil {
+	if server.Shutdown(shutdownCtx) != nil {
 		server.Close()
 	}
 	<-served
@@ -87,12 +87,12 @@ func (c *call) pageHandler(path string) http.Handler {
 		Transport: web.Unix(c.socket()),
 		ModifyResponse: func(r *http.Response) error {
 			if r.StatusCode == http.StatusNotFound {
-				return failure(codeError, "the node has no page", "its program is older than the program that runs this command", "update the node; until then "+c.self("status")+" shows the same facts")
+				return failure(codeError, "the node has no page", "its program is older than the program that runs this command", "update the node; until then "+c.commandText("status")+" shows the same facts")
 			}
 			return nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
-			page.Refuse(w, http.StatusBadGateway, c.silence(r.Context(), err))
+			page.Refuse(w, http.StatusBadGateway, c.explainProxyError(r.Context(), err))
 		},
 		ErrorLog: log.New(io.Discard, "", 0),
 	}
@@ -102,17 +102,17 @@ func (c *call) pageHandler(path string) http.Handler {
 	return page.Linked(path+"/", web.Guard([]string{"localhost", "127.0.0.1", "::1"}, mux))
 }
 
-// silence explains why the node did not deliver the page. It uses the same messages as the other
+// explainProxyError explains why the node did not deliver the page. It uses the same messages as the other
 // commands.
-func (c *call) silence(ctx context.Context, err error) problem.Problem {
+func (c *call) explainProxyError(ctx context.Context, err error) problem.Problem {
 	var p *problem.Error
 	if !errors.As(err, &p) {
-		if _, now := c.remote().Status(ctx); now != nil {
-			err = now
+		if _, statusErr := c.remote().Status(ctx); statusErr != nil {
+			err = statusErr
 		}
 	}
 	if errors.As(c.line.withAdvice(err), &p) {
 		return p.Problem
 	}
-	return problem.Problem{Code: "no-answer", What: "the node did not respond", Why: err.Error(), Do: "wait a moment; " + c.self("status") + " shows the node's state"}
+	return problem.Problem{Code: "no-answer", What: "the node did not respond", Why: err.Error(), Do: "wait a moment; " + c.commandText("status") + " shows the node's state"}
 }

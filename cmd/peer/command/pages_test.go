@@ -47,7 +47,7 @@ This page is made from the source.
 | key | environment | flag | what | example |
 |---|---|---|---|---|
 `)
-	for _, k := range keys {
+	for _, k := range configKeys {
 		fmt.Fprintf(&b, "| `%s` | `%s` | `--%s` | %s | `%s` |\n", k.path, k.env(), k.flag(), cell(k.usage), cell(k.sample))
 	}
 	return b.String()

@@ -50,17 +50,17 @@ func unpairCommand(o Options) *cli.Command {
 			"node, run leave first.",
 		Flags: []cli.Flag{timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
 	}, func(c *call) error {
-		if err := c.pair("unpair", c.remote().Unpair); err != nil {
+		if err := c.pairingRequest("unpair", c.remote().Unpair); err != nil {
 			return err
 		}
-		c.note("this node now runs alone")
+		c.logf("this node now runs alone")
 		return nil
 	})
 }
 
 func runInvite(c *call) error {
 	var i node.Invitation
-	if err := c.pair("invite", func(ctx context.Context) (err error) {
+	if err := c.pairingRequest("invite", func(ctx context.Context) (err error) {
 		i, err = c.remote().Invite(ctx)
 		return err
 	}); err != nil {
@@ -70,10 +70,10 @@ func runInvite(c *call) error {
 		return err
 	}
 	if c.format() == "table" {
-		c.note("on the other machine, within ten minutes: %s %s", c.self("accept"), i.Code)
-		c.note("if that machine is on another network: %s %s", c.self("accept"), problem.Word(i.Link))
+		c.logf("on the other machine, within ten minutes: %s %s", c.commandText("accept"), i.Code)
+		c.logf("if that machine is on another network: %s %s", c.commandText("accept"), problem.Word(i.Link))
 		if isLoopbackLink(i.Link) {
-			c.note("no other machine can reach that loopback address: check this machine's network first")
+			c.logf("no other machine can reach that loopback address: check this machine's network first")
 		}
 	}
 	return nil
@@ -92,7 +92,7 @@ func runAccept(c *call) error {
 		return c.usage("CODE is empty", "an unset variable may be the cause")
 	}
 	var was, p node.Pairing
-	if err := c.pair("accept the code", func(ctx context.Context) (err error) {
+	if err := c.pairingRequest("accept the code", func(ctx context.Context) (err error) {
 		if was, err = c.remote().Pairing(ctx); err != nil {
 			return err
 		}
@@ -105,16 +105,16 @@ func runAccept(c *call) error {
 		return err
 	}
 	if p.Kept == was.Kept {
-		c.note("paired with %s; this node keeps its data", plain(p.With))
+		c.logf("paired with %s; this node keeps its data", printable(p.With))
 	} else {
-		c.note("paired with %s; its previous data is in %s", plain(p.With), plain(p.Kept))
+		c.logf("paired with %s; its previous data is in %s", printable(p.With), printable(p.Kept))
 	}
 	return nil
 }
 
-// pair calls the function do, which makes a pairing request, bounded by --timeout. The parameter
+// pairingRequest calls the function do, which makes a pairing request, bounded by --timeout. The parameter
 // what names the operation in errors.
-func (c *call) pair(what string, do func(context.Context) error) error {
+func (c *call) pairingRequest(what string, do func(context.Context) error) error {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {
 		return err
@@ -124,5 +124,5 @@ func (c *call) pair(what string, do func(context.Context) error) error {
 	if err = do(ctx); err == nil || (errors.As(err, &p) && ctx.Err() == nil) {
 		return err
 	}
-	return c.explain(ctx, what, err)
+	return c.requestError(ctx, what, err)
 }

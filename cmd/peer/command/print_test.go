@@ -51,7 +51,7 @@ func TestBuild(t *testing.T) {
 	}
 }
 
-func TestOwnKeys(t *testing.T) {
+func TestReservedKeys(t *testing.T) {
 	c := &call{}
 	for _, tt := range []struct {
 		key    string
@@ -61,7 +61,7 @@ func TestOwnKeys(t *testing.T) {
 		{"a", false, true}, {"/quorate", false, true}, {"/quorated/x", true, true}, {"a", true, true}, {"/quorate/v1", false, false},
 		{"/quorate/", false, false}, {"/quorate/v1/lock/", true, false}, {"/quorate", true, false}, {"/", true, false}, {"", true, false},
 	} {
-		if err := c.refuseOwn(tt.key, tt.prefix); (err == nil) != tt.ok {
+		if err := c.rejectReserved(tt.key, tt.prefix); (err == nil) != tt.ok {
 			t.Errorf("%q, prefix %v: %v", tt.key, tt.prefix, err)
 		}
 	}

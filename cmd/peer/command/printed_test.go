@@ -26,7 +26,7 @@ func TestPrintedCommands(t *testing.T) {
 	for place, text := range sourceTexts(t, "../../..") {
 		for _, printed := range commandsIn(root, text) {
 			found++
-			if err := typeable(root, printed); err != nil {
+			if err := checkParses(root, printed); err != nil {
 				t.Errorf("%s: %q: %v\n\tin %q", place, printed, err, text)
 			}
 		}
@@ -35,7 +35,7 @@ func TestPrintedCommands(t *testing.T) {
 		t.Errorf("only %d commands were found", found)
 	}
 	for _, text := range []string{"see peer staus", "run peer queue show", "then peer status --all", "stop it, and type peer reset there", "run peer queue limit -- -x --clear"} {
-		if all := commandsIn(root, text); len(all) != 1 || typeable(root, all[0]) == nil {
+		if all := commandsIn(root, text); len(all) != 1 || checkParses(root, all[0]) == nil {
 			t.Errorf("%q is accepted: %q", text, all)
 		}
 	}
@@ -43,8 +43,8 @@ func TestPrintedCommands(t *testing.T) {
 
 var shellWord = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|\S)+`)
 
-func typeable(root cmdline.Level, printed string) error {
-	for _, text := range []string{printed, line{cmdline.Line{Path: []cmdline.Level{root}}}.rewriteCommands(printed, "--socket s")} {
+func checkParses(root cmdline.Level, printed string) error {
+	for _, text := range []string{printed, commandLine{cmdline.Line{Path: []cmdline.Level{root}}}.rewriteCommands(printed, "--socket s")} {
 		words := shellWord.FindAllString(text, -1)
 		if i := slices.IndexFunc(words, func(w string) bool { return strings.ContainsRune("<>|&", rune(w[0])) }); i >= 0 {
 			words = words[:i]
@@ -94,7 +94,7 @@ func sourceTexts(t *testing.T, root string) map[string]string {
 			return err
 		}
 		ast.Inspect(file, func(n ast.Node) bool {
-			if v, ok := n.(*ast.ValueSpec); ok && file.Name.Name == "command" && v.Names[0].Name == "keys" {
+			if v, ok := n.(*ast.ValueSpec); ok && file.Name.Name == "command" && v.Names[0].Name == "configKeys" {
 				return false // the help of the configuration
 			}
 			if kv, ok := n.(*ast.KeyValueExpr); ok {
@@ -135,14 +135,14 @@ func textOf(e ast.Expr) string {
 		}
 		args := e.Args
 		switch f.Sel.Name {
-		case "self", "Beside":
+		case "commandText", "Beside":
 			return "peer " + textOf(args[0])
 		case "Name":
 			return "-- -x"
 		case "Fprintf":
 			args = args[1:]
 			fallthrough
-		case "Sprintf", "Errorf", "note", "printf":
+		case "Sprintf", "Errorf", "logf", "addNote", "note", "printf":
 			return formatVerb.ReplaceAllStringFunc(textOf(args[0]), func(string) string {
 				args = args[min(1, len(args)):]
 				if len(args) == 0 {

@@ -22,15 +22,15 @@ import (
 )
 
 func queueCommand(o Options) *cli.Command {
-	most := &cli.IntFlag{Name: "max", Usage: "print at most `N` items", Value: 20}
+	maxFlag := &cli.IntFlag{Name: "max", Usage: "print at most `N` items", Value: 20}
 	simple := func(name, usage, takes string, do func(context.Context, *rawQueue, string) error) *cli.Command {
-		return command(&cli.Command{Name: name, Usage: usage, ArgsUsage: takes, Flags: askFlags(o)}, func(c *call) error {
-			return c.withQueue(name, func(ctx context.Context, q *rawQueue) error { return do(ctx, q, idOf(c.arg(1))) })
+		return command(&cli.Command{Name: name, Usage: usage, ArgsUsage: takes, Flags: requestFlags(o)}, func(c *call) error {
+			return c.withQueue(name, func(ctx context.Context, q *rawQueue) error { return do(ctx, q, parseID(c.arg(1))) })
 		})
 	}
 	// oneOrAll is a command for the item ID, or with --all for all of them.
 	oneOrAll := func(name, usage, allUsage string, one func(*rawQueue, context.Context, string) error, all func(context.Context, *call, *rawQueue) error) *cli.Command {
-		flags := askFlags(o, &cli.BoolFlag{Name: "all", Usage: allUsage, DisableDefaultText: true})
+		flags := requestFlags(o, &cli.BoolFlag{Name: "all", Usage: allUsage, DisableDefaultText: true})
 		return command(&cli.Command{Name: name, Usage: usage, ArgsUsage: "NAME [ID]", Flags: flags}, func(c *call) error {
 			switch given := len(c.line.Operands) > 1; {
 			case given && c.flags.Bool("all"):
@@ -38,7 +38,7 @@ func queueCommand(o Options) *cli.Command {
 			case !given && !c.flags.Bool("all"):
 				return c.usage("ID is missing", "give it, or add --all to "+allUsage)
 			case given:
-				return c.withQueue(name, func(ctx context.Context, q *rawQueue) error { return one(q, ctx, idOf(c.arg(1))) })
+				return c.withQueue(name, func(ctx context.Context, q *rawQueue) error { return one(q, ctx, parseID(c.arg(1))) })
 			}
 			return c.withQueue(name, func(ctx context.Context, q *rawQueue) error { return all(ctx, c, q) })
 		})
@@ -60,7 +60,7 @@ func queueCommand(o Options) *cli.Command {
 				"other generated ID that the queue does not have counts as done.\n\n" +
 				"With --wait, it prints the item's result instead of its ID, and exits as queue wait does.\n" +
 				"The wait has no limit unless --timeout is given.",
-			Flags: askFlags(o, textFlag(),
+			Flags: requestFlags(o, textFlag(),
 				&cli.StringFlag{Name: "id", Usage: "enqueue nothing if `ID` was enqueued in the last ten minutes"},
 				&cli.IntFlag{Name: "priority", Usage: "deliver items with the highest `N` first"},
 				&cli.StringFlag{Name: "key", Usage: "deliver all items with this `KEY` in order"},
@@ -76,7 +76,7 @@ func queueCommand(o Options) *cli.Command {
 		queueCancelCommand(o),
 		command(&cli.Command{
 			Name: "peek", Usage: "print the next items and leave them where they are", ArgsUsage: "NAME",
-			Flags: askFlags(o, most, outputFlag("table", "json", "yaml")),
+			Flags: requestFlags(o, maxFlag, outputFlag("table", "json", "yaml")),
 		}, func(c *call) error {
 			return c.printItems("peek into", func(ctx context.Context, q *rawQueue) ([]recipes.Item[json.RawMessage], error) {
 				return q.Peek(ctx, c.flags.Int("max"))
@@ -85,7 +85,7 @@ func queueCommand(o Options) *cli.Command {
 		command(&cli.Command{
 			Name: "len", Usage: "print how many items there are", ArgsUsage: "NAME",
 			Description: "The count includes items that are delayed, waiting or being handled. It does not\n" +
-				"include dead letters.", Flags: askFlags(o),
+				"include dead letters.", Flags: requestFlags(o),
 		}, func(c *call) error {
 			return c.withQueue("count", func(ctx context.Context, q *rawQueue) error {
 				n, err := q.Len(ctx)
@@ -99,7 +99,7 @@ func queueCommand(o Options) *cli.Command {
 			(*rawQueue).Remove, func(ctx context.Context, _ *call, q *rawQueue) error { return q.Delete(ctx) }),
 		command(&cli.Command{
 			Name: "purge", Usage: "remove all items that are not being handled, and print how many", ArgsUsage: "NAME",
-			Description: "Dead letters stay. Consumers may keep running.", Flags: askFlags(o),
+			Description: "Dead letters stay. Consumers may keep running.", Flags: requestFlags(o),
 		}, func(c *call) error {
 			return c.withQueue("purge", func(ctx context.Context, q *rawQueue) error { return c.printCount(q.Purge(ctx)) })
 		}),
@@ -107,7 +107,7 @@ func queueCommand(o Options) *cli.Command {
 			Name: "break", Usage: "take an item away from a handler that hangs", ArgsUsage: "NAME ID FENCE",
 			Description: "queue show prints ID and FENCE. The handler is told to stop, and its result does not\n" +
 				"count. The attempt has failed. The item is delivered again as soon as the handler has\n" +
-				"returned, or else after its consumer's TTL.", Flags: askFlags(o),
+				"returned, or else after its consumer's TTL.", Flags: requestFlags(o),
 		}, runQueueBreak),
 		queueLimitCommand(o),
 		simple("pause", "make all consumers stop taking items", "NAME", func(ctx context.Context, q *rawQueue, _ string) error { return q.Pause(ctx) }),
@@ -115,7 +115,7 @@ func queueCommand(o Options) *cli.Command {
 		group(&cli.Command{Name: "dead", Usage: "see and change the dead letters"},
 			command(&cli.Command{
 				Name: "ls", Usage: "print the latest dead letters", ArgsUsage: "NAME",
-				Flags: askFlags(o, most, outputFlag("table", "json", "yaml")),
+				Flags: requestFlags(o, maxFlag, outputFlag("table", "json", "yaml")),
 			}, func(c *call) error {
 				return c.printItems("read the dead letters of", func(ctx context.Context, q *rawQueue) ([]recipes.Item[json.RawMessage], error) {
 					return q.DeadLetters(ctx, c.flags.Int("max"))
@@ -126,7 +126,7 @@ func queueCommand(o Options) *cli.Command {
 			simple("waive", "delete a dead letter, and release the items that wait for it", "NAME ID", func(ctx context.Context, q *rawQueue, id string) error { return q.Waive(ctx, id) }),
 			oneOrAll("drop", "delete a dead letter, and all items that wait for it", "drop all dead letters, and print how many items are gone",
 				(*rawQueue).Drop, func(ctx context.Context, c *call, q *rawQueue) error { return c.printCount(q.DropAll(ctx)) })),
-	}, queueNoun.commands(o)...)...)
+	}, queueResource.commands(o)...)...)
 }
 
 // rawQueue is a queue of raw JSON values, which is the type that the queue commands use.
@@ -139,12 +139,12 @@ func (c *call) withQueue(verb string, do func(context.Context, *rawQueue) error)
 		return err
 	}
 	if verb != "enqueue into" {
-		c.notePattern(name)
+		c.warnOfQueuePattern(name)
 	}
 	return c.withClient(verb+" queue "+quote(name), func(ctx context.Context, client *recipes.Client) error {
 		err := do(ctx, recipes.NewQueue[json.RawMessage](client, name))
 		var p *problem.Error
-		var final *coded
+		var final *codedError
 		switch {
 		case errors.As(err, &final), !errors.As(err, &p):
 			return err
@@ -155,25 +155,25 @@ func (c *call) withQueue(verb string, do func(context.Context, *rawQueue) error)
 		case p.Code == "cancel-unconfirmed" && !errors.Is(err, recipes.ErrNoQuorum):
 			return failure(codeJobUnknown, p.What, p.Why, p.Do)
 		case errors.Is(err, recipes.ErrNoItem):
-			return failure(codeFalse, p.What, p.Why, c.self("queue show "+problem.Name(name))+" shows the queue's state")
+			return failure(codeFalse, p.What, p.Why, c.commandText("queue show "+problem.Name(name))+" shows the queue's state")
 		case errors.Is(err, recipes.ErrUnknownOutcome): // repeating the command could enqueue the item twice
-			told := p.Problem
-			told.Do = strings.Replace(told.Do, "an ItemOptions.ID", "--id", 1)
-			why := c.explain(ctx, verb+" queue "+quote(name), err)
+			rewritten := p.Problem
+			rewritten.Do = strings.Replace(rewritten.Do, "an ItemOptions.ID", "--id", 1)
+			why := c.requestError(ctx, verb+" queue "+quote(name), err)
 			if errors.As(why, &p) {
-				told.Why = p.What + ": " + p.Why
+				rewritten.Why = p.What + ": " + p.Why
 			}
-			return &coded{codeOf(why), &problem.Error{Problem: told, Err: err}}
+			return &codedError{codeOf(why), &problem.Error{Problem: rewritten, Err: err}}
 		}
 		return err
 	})
 }
 
-// notePattern warns about a queue name that other systems would treat as a pattern. The name is valid, but probably not
+// warnOfQueuePattern warns about a queue name that other systems would treat as a pattern. The name is valid, but probably not
 // what the user means.
-func (c *call) notePattern(name string) {
+func (c *call) warnOfQueuePattern(name string) {
 	if values.FindWildcard(name) != "" {
-		c.note("warning: %s is the name of one queue, and matches no others; %s lists the queues", quote(name), c.self("queue ls"))
+		c.logf("warning: %s is the name of one queue, and matches no others; %s lists the queues", quote(name), c.commandText("queue ls"))
 	}
 }
 
@@ -188,25 +188,25 @@ func (c *call) printCount(n int, err error) error {
 func runQueueBreak(c *call) error {
 	fence, err := strconv.ParseInt(strings.TrimSpace(c.arg(2)), 10, 64)
 	if err != nil || fence <= 0 {
-		return c.usage("FENCE is "+quote(c.arg(2)), "it is the number that "+c.self("queue show "+problem.Name(c.arg(0)))+" prints beside the item")
+		return c.usage("FENCE is "+quote(c.arg(2)), "it is the number that "+c.commandText("queue show "+problem.Name(c.arg(0)))+" prints beside the item")
 	}
-	return c.withQueue("break an item of", func(ctx context.Context, q *rawQueue) error { return q.Break(ctx, idOf(c.arg(1)), fence) })
+	return c.withQueue("break an item of", func(ctx context.Context, q *rawQueue) error { return q.Break(ctx, parseID(c.arg(1)), fence) })
 }
 
 func runEnqueue(c *call) error {
-	o := recipes.ItemOptions{ID: idOf(c.flags.String("id")), Priority: c.flags.Int("priority"), Key: c.flags.String("key"), Delay: c.flags.Duration("delay")}
+	o := recipes.ItemOptions{ID: parseID(c.flags.String("id")), Priority: c.flags.Int("priority"), Key: c.flags.String("key"), Delay: c.flags.Duration("delay")}
 	if o.Delay < 0 {
 		return c.usage("a negative delay is refused", "an item cannot be ready before it is enqueued")
 	}
 	o.Retain = c.flags.Duration("retain")
 	for _, ids := range c.flags.StringSlice("after") {
 		for id := range strings.SplitSeq(ids, "\n") { // enqueue prints one ID per line
-			o.After = append(o.After, idOf(strings.TrimSpace(id)))
+			o.After = append(o.After, parseID(strings.TrimSpace(id)))
 		}
 	}
 	in := c.valueParser("item")
 	if c.arg(1) != "-" {
-		v, err := in.word(c.arg(1))
+		v, err := in.parseArg(c.arg(1))
 		if err != nil {
 			return err
 		}
@@ -222,7 +222,7 @@ func runEnqueue(c *call) error {
 		return err
 	}
 	var vs []json.RawMessage // read all items first, so that a slow writer of stdin does not use up --timeout
-	for v, err := range in.lines(c.app.Reader) {
+	for v, err := range in.parseLines(c.app.Reader) {
 		var at *lineError
 		if errors.Is(err, bufio.ErrTooLong) && errors.As(err, &at) {
 			return failure(codeError, fmt.Sprintf("line %d is too large for an item, and nothing was enqueued", at.line), fmt.Sprintf("each line is an item, which may have at most %d bytes", maxValue),
@@ -244,27 +244,27 @@ func runEnqueue(c *call) error {
 	})
 }
 
-// idOf returns the ID that a word names. This program prints an ID with unprintable bytes in quotes, and no command
+// parseID returns the ID that a word names. This program prints an ID with unprintable bytes in quotes, and no command
 // line can hold a zero byte. So the user passes such an ID as it was printed.
-func idOf(word string) string {
-	if id, err := strconv.Unquote(word); err == nil && plain(id) == word {
+func parseID(word string) string {
+	if id, err := strconv.Unquote(word); err == nil && printable(id) == word {
 		return id
 	}
 	return word
 }
 
-func (c *call) printReceipts(some bool, err error, rs ...recipes.Receipt) error {
+func (c *call) printReceipts(enqueued bool, err error, rs ...recipes.Receipt) error {
 	for _, r := range rs {
-		if !some {
+		if !enqueued {
 			break
 		}
 		if r.Duplicate {
-			c.note("%s was enqueued before", plain(r.ID))
+			c.logf("%s was enqueued before", printable(r.ID))
 		}
 		if c.flags.Bool("ref") {
 			r.ID = r.Ref
 		}
-		if err := c.printf("%s\n", plain(r.ID)); err != nil {
+		if err := c.printf("%s\n", printable(r.ID)); err != nil {
 			return err
 		}
 	}
@@ -295,7 +295,7 @@ func queueLimitCommand(o Options) *cli.Command {
 		Description: "The limits hold for all consumers together, also for those that run already. If a\n" +
 			"consumer has a limit of its own, the lower one wins. A limit that is not given stays\n" +
 			"as it is, and 0 clears it. Prints the limits, and warns of consumers that ignore them.",
-		Flags: askFlags(o,
+		Flags: requestFlags(o,
 			&cli.IntFlag{Name: "at-once", Usage: "let all consumers together work on at most `N` items at a time", DefaultText: "unchanged"},
 			&cli.Float64Flag{Name: "per-second", Usage: "let all consumers together begin at most `N` items per second", DefaultText: "unchanged"},
 			&cli.BoolFlag{Name: "clear", Usage: "clear both limits", DisableDefaultText: true}),
@@ -328,7 +328,7 @@ func runQueueLimit(c *call) error {
 		}
 		for _, k := range i.Consumers {
 			if k.IgnoresLimits {
-				c.note("warning: the consumer %s ignores a limit; see %s", plain(k.Owner), c.self("queue show "+problem.Name(i.Name)))
+				c.logf("warning: the consumer %s ignores a limit; see %s", printable(k.Owner), c.commandText("queue show "+problem.Name(i.Name)))
 			}
 		}
 		return c.printf("%s\n", queueLimitsText(i.Limits, "no limit"))
@@ -349,13 +349,13 @@ func queueLimitsText(l recipes.QueueLimits, none string) string {
 	return strings.Join(parts, ", ")
 }
 
-// queueNoun defines how queues are shown.
-var queueNoun = noun[recipes.QueueInfo]{
-	name:  "queue",
-	about: "queues that have items or a consumer",
-	heads: []string{"NAME", "READY", "DELAYED", "TAKEN", "DEAD", "CONSUMERS"},
+// queueResource defines how queues are shown.
+var queueResource = resource[recipes.QueueInfo]{
+	name:     "queue",
+	listDesc: "queues that have items or a consumer",
+	headers:  []string{"NAME", "READY", "DELAYED", "TAKEN", "DEAD", "CONSUMERS"},
 	cells: func(q recipes.QueueInfo, _ time.Time) []string {
-		name := plain(q.Name)
+		name := printable(q.Name)
 		if q.Paused {
 			name += " (paused)"
 		}
@@ -372,7 +372,7 @@ var queueNoun = noun[recipes.QueueInfo]{
 
 func queueText(q recipes.QueueInfo, now time.Time) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: %d ready, %d delayed, ", plain(q.Name), q.Ready, q.Delayed)
+	fmt.Fprintf(&b, "%s: %d ready, %d delayed, ", printable(q.Name), q.Ready, q.Delayed)
 	if q.Waiting > 0 {
 		fmt.Fprintf(&b, "%d waiting, ", q.Waiting)
 	}
@@ -404,7 +404,7 @@ func queueText(q recipes.QueueInfo, now time.Time) string {
 		fmt.Fprint(t, "\tOWN LIMITS")
 	}
 	for _, k := range q.Consumers {
-		fmt.Fprintf(t, "\n%s\t%d\t%s", plain(k.Owner), k.Taken, since(k.Since, now))
+		fmt.Fprintf(t, "\n%s\t%d\t%s", printable(k.Owner), k.Taken, since(k.Since, now))
 		if limited {
 			fmt.Fprint(t, "\t"+queueLimitsText(k.Limits, "none"))
 		}
@@ -429,12 +429,12 @@ func workingTable(w io.Writer, its []recipes.TakenItem, now time.Time) {
 	for _, it := range its {
 		var waiting []string
 		if it.Key != "" {
-			waiting = append(waiting, "key "+plain(it.Key))
+			waiting = append(waiting, "key "+printable(it.Key))
 		}
 		for _, id := range it.Followers {
-			waiting = append(waiting, plain(id))
+			waiting = append(waiting, printable(id))
 		}
-		id := plain(it.ID)
+		id := printable(it.ID)
 		switch {
 		case it.Cancelled:
 			id += " (cancelled)"
@@ -443,7 +443,7 @@ func workingTable(w io.Writer, its []recipes.TakenItem, now time.Time) {
 		case it.Isolated:
 			id += " (isolated)"
 		}
-		fmt.Fprintf(t, "\n%s\t%d\t%s\t%s\t%d\t%s", id, it.Fence, plain(it.Owner), since(it.Since, now), it.Attempt, cmp.Or(strings.Join(waiting, ", "), "-"))
+		fmt.Fprintf(t, "\n%s\t%d\t%s\t%s\t%d\t%s", id, it.Fence, printable(it.Owner), since(it.Since, now), it.Attempt, cmp.Or(strings.Join(waiting, ", "), "-"))
 	}
 	t.Flush()
 }
@@ -452,7 +452,7 @@ func workingTable(w io.Writer, its []recipes.TakenItem, now time.Time) {
 func waitsText(dead []string) string {
 	ids, letters := make([]string, len(dead)), "letters"
 	for i, id := range dead {
-		ids[i] = plain(id)
+		ids[i] = printable(id)
 	}
 	if len(ids) == 1 {
 		letters = "letter"
@@ -471,9 +471,9 @@ func itemTable(w io.Writer, its []recipes.Item[json.RawMessage]) {
 	for _, it := range its {
 		why := "-"
 		if it.Why != "" {
-			why = plain(it.Why)
+			why = printable(it.Why)
 		}
-		fmt.Fprintf(t, "%s\t%d\t%s\t%s\t%s\n", plain(it.ID), it.Attempt, since(it.Enqueued, now), why, plain(string(it.Value)))
+		fmt.Fprintf(t, "%s\t%d\t%s\t%s\t%s\n", printable(it.ID), it.Attempt, since(it.Enqueued, now), why, printable(string(it.Value)))
 	}
 	t.Flush()
 }

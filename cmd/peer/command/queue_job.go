@@ -34,10 +34,10 @@ func queueLookupCommand(o Options) *cli.Command {
 		Name: "lookup", Usage: "print the state of one item", ArgsUsage: "NAME REF",
 		Description: "The state is ready, delayed, blocked, running, dead or not_found; with enqueue --retain\n" +
 			"also done or cancelled. Exits with 3 if the item is not found.\n\n" + refHelp,
-		Flags: askFlags(o, outputFlag("table", "json", "yaml")),
+		Flags: requestFlags(o, outputFlag("table", "json", "yaml")),
 	}, func(c *call) error {
 		return c.withQueue("look up an item of", func(ctx context.Context, q *rawQueue) error {
-			job, err := q.Lookup(ctx, idOf(c.arg(1)))
+			job, err := q.Lookup(ctx, parseID(c.arg(1)))
 			if err != nil {
 				return err
 			}
@@ -53,7 +53,7 @@ func queueLookupCommand(o Options) *cli.Command {
 func jobTable(w io.Writer, job recipes.JobInfo) {
 	t := newTable(w)
 	fmt.Fprintln(t, "STATE\tATTEMPTS\tCONSUMER\tLAST ERROR\tRESULT")
-	fmt.Fprintf(t, "%s\t%d\t%s\t%s\t%s\n", job.State, job.Attempt, orDash(plain(job.Owner)), orDash(plain(job.Why)), orDash(plain(string(job.Result))))
+	fmt.Fprintf(t, "%s\t%d\t%s\t%s\t%s\n", job.State, job.Attempt, orDash(printable(job.Owner)), orDash(printable(job.Why)), orDash(printable(string(job.Result))))
 	t.Flush()
 }
 
@@ -66,7 +66,7 @@ func queueCancelCommand(o Options) *cli.Command {
 			"cancellation is unconfirmed at the timeout, and is safe to repeat.\n\n" + refHelp,
 		Flags: []cli.Flag{timeoutFlag("give up after `D`", 3*recipes.DefaultTTL), socketFlag(o)},
 	}, func(c *call) error {
-		return c.withQueue("cancel an item of", func(ctx context.Context, q *rawQueue) error { return q.Cancel(ctx, idOf(c.arg(1))) })
+		return c.withQueue("cancel an item of", func(ctx context.Context, q *rawQueue) error { return q.Cancel(ctx, parseID(c.arg(1))) })
 	})
 }
 
@@ -78,7 +78,7 @@ func queueWaitCommand(o Options) *cli.Command {
 			"only if it was enqueued with --retain.\n\n" + refHelp,
 		Flags: []cli.Flag{unquoteFlag(), timeoutFlag("exit with 3 after waiting for `D`; 0 means no limit", 0), socketFlag(o)},
 	}, func(c *call) error {
-		return c.withQueue("wait for an item of", func(ctx context.Context, q *rawQueue) error { return c.printOutcome(ctx, q, idOf(c.arg(1))) })
+		return c.withQueue("wait for an item of", func(ctx context.Context, q *rawQueue) error { return c.printOutcome(ctx, q, parseID(c.arg(1))) })
 	})
 }
 
@@ -92,7 +92,7 @@ func (c *call) enqueueAndWait(value json.RawMessage, o recipes.ItemOptions) erro
 		if err != nil {
 			return err
 		}
-		c.note("waiting for item %s", receipt.Ref)
+		c.logf("waiting for item %s", receipt.Ref)
 		if !c.flags.IsSet("timeout") { // its default is meant for the enqueue
 			ctx = c.ctx
 		}
@@ -105,11 +105,11 @@ func (c *call) printOutcome(ctx context.Context, q *rawQueue, ref string) error 
 	job, err := q.Wait(ctx, ref)
 	switch {
 	case errors.Is(err, recipes.ErrDead):
-		return &coded{codeJobDead, err}
+		return &codedError{codeJobDead, err}
 	case errors.Is(err, recipes.ErrCancelled):
-		return &coded{codeJobCancelled, err}
+		return &codedError{codeJobCancelled, err}
 	case errors.Is(err, recipes.ErrNoItem):
-		return &coded{codeJobUnknown, err}
+		return &codedError{codeJobUnknown, err}
 	case errors.Is(err, context.DeadlineExceeded):
 		code := codeFalse
 		why := ""
@@ -117,8 +117,8 @@ func (c *call) printOutcome(ctx context.Context, q *rawQueue, ref string) error 
 			code = codeNoQuorum
 			why = "the cluster has no quorum"
 		}
-		return failure(code, "item "+plain(ref)+" did not finish within "+c.flags.Duration("timeout").String(), why,
-			"it is not cancelled; to keep waiting: "+c.self("queue wait "+problem.Name(c.arg(0))+" "+problem.Word(ref)))
+		return failure(code, "item "+printable(ref)+" did not finish within "+c.flags.Duration("timeout").String(), why,
+			"it is not cancelled; to keep waiting: "+c.commandText("queue wait "+problem.Name(c.arg(0))+" "+problem.Word(ref)))
 	case err != nil || len(job.Result) == 0:
 		return err
 	}
@@ -159,7 +159,7 @@ func (c *call) attachOutput(d *recipes.Delivery[json.RawMessage], output []byte)
 	case !utf8.Valid(output): // the parser's error would quote it, and the reason for a dead letter is logged
 		return failure(codeError, "the output of CMD is not UTF-8", "a result is JSON", "print it as base64")
 	}
-	result, err := c.valueParser("result").one(strings.TrimSuffix(string(output), "\n"))
+	result, err := c.valueParser("result").parse(strings.TrimSuffix(string(output), "\n"))
 	if err != nil {
 		return err
 	}

@@ -56,7 +56,7 @@ func receiveCommand(o Options) *cli.Command {
 }
 
 func runReceive(c *call) error {
-	name, ttl, path, err := c.toRun(recipes.MinTTL)
+	name, ttl, path, err := c.leaseArgs(recipes.MinTTL)
 	if err != nil {
 		return err
 	}
@@ -64,11 +64,11 @@ func runReceive(c *call) error {
 	if o.PerSecond > 0 && o.PerSecond < 1 && !c.flags.Bool("loop") {
 		return c.usage("--per-second below 1 needs --loop", "a new process does not know when work on the previous item began")
 	}
-	c.notePattern(name)
+	c.warnOfQueuePattern(name)
 	defer reexec.ReapOrphans()()
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
-		return c.reach(c.ctx, "receive from queue "+quote(name), err)
+		return c.dialError(c.ctx, "receive from queue "+quote(name), err)
 	}
 	defer done()
 	q := recipes.NewQueue[json.RawMessage](client, name, o)
@@ -77,7 +77,7 @@ func runReceive(c *call) error {
 		if err != nil {
 			return err
 		}
-		if err := c.handle(d, path, ttl); err != nil || !c.flags.Bool("loop") {
+		if err := c.handleItem(d, path, ttl); err != nil || !c.flags.Bool("loop") {
 			return err
 		}
 	}
@@ -101,17 +101,17 @@ func (c *call) nextItem(q *rawQueue, name string) (*recipes.Delivery[json.RawMes
 		return nil, c.recipeError(err)
 	}
 	none := "no item in queue " + quote(name) + " within " + c.flags.Duration("timeout").String()
-	infoCtx, end := context.WithTimeout(c.ctx, 3*time.Second)
-	defer end()
+	infoCtx, cancelInfo := context.WithTimeout(c.ctx, 3*time.Second)
+	defer cancelInfo()
 	if i, err := q.Info(infoCtx); err == nil && i.Paused {
-		return nil, failure(codeFalse, none, "the queue is paused", c.self("queue resume "+problem.Name(name)))
+		return nil, failure(codeFalse, none, "the queue is paused", c.commandText("queue resume "+problem.Name(name)))
 	}
-	return nil, failure(codeFalse, none, "", "wait longer, or see "+c.self("queue show "+problem.Name(name)))
+	return nil, failure(codeFalse, none, "", "wait longer, or see "+c.commandText("queue show "+problem.Name(name)))
 }
 
-// handle runs CMD on one item, and marks the item as done or failed according to CMD's exit code. A
+// handleItem runs CMD on one item, and marks the item as done or failed according to CMD's exit code. A
 // non-nil result ends the command, even with --loop.
-func (c *call) handle(d *recipes.Delivery[json.RawMessage], path string, ttl time.Duration) error {
+func (c *call) handleItem(d *recipes.Delivery[json.RawMessage], path string, ttl time.Duration) error {
 	ctx := d.Context(c.ctx)
 	env := []string{envItem + "=" + d.ID, envFence + "=" + strconv.FormatInt(d.Fence(), 10)}
 	run := job{path: path, env: env, stdin: c.stdinOf(d.Value), deadline: d.Deadline, ttl: ttl}
@@ -120,7 +120,7 @@ func (c *call) handle(d *recipes.Delivery[json.RawMessage], path string, ttl tim
 		run.stdout = &result
 	}
 	err := c.runJob(ctx, run)
-	var ended *exec.ExitError
+	var exitErr *exec.ExitError
 	switch {
 	case err == nil:
 		return c.complete(d, result.output)
@@ -130,13 +130,13 @@ func (c *call) handle(d *recipes.Delivery[json.RawMessage], path string, ttl tim
 			return unsettled // only this item is lost; go on with the next
 		}
 		return errors.Join(err, unsettled)
-	case !errors.As(err, &ended):
+	case !errors.As(err, &exitErr):
 		return errors.Join(err, c.settle(d, recipes.RetryAfter(0)))
 	}
 	if err := c.settle(d, err); err != nil || c.flags.Bool("loop") {
 		return err
 	}
-	return exit(statusCode(ended.Sys().(syscall.WaitStatus)))
+	return exit(statusCode(exitErr.Sys().(syscall.WaitStatus)))
 }
 
 // complete acknowledges an item. If the output cannot be its result, a retry would not help, so it is rejected.
@@ -147,7 +147,7 @@ func (c *call) complete(d *recipes.Delivery[json.RawMessage], output []byte) err
 	}
 	err := c.settle(d, recipes.Reject(invalid.Error()))
 	if c.flags.Bool("loop") {
-		c.note("item %s is rejected: %v", plain(d.ID), invalid)
+		c.logf("item %s is rejected: %v", printable(d.ID), invalid)
 		return err
 	}
 	return errors.Join(invalid, err)
@@ -156,11 +156,11 @@ func (c *call) complete(d *recipes.Delivery[json.RawMessage], output []byte) err
 func (c *call) settle(d *recipes.Delivery[json.RawMessage], result error) error {
 	err := d.Settle(result)
 	if errors.Is(err, recipes.ErrCancelled) {
-		c.note("item %s was cancelled", plain(d.ID))
+		c.logf("item %s was cancelled", printable(d.ID))
 		return nil
 	}
 	if errors.Is(err, recipes.ErrLost) {
-		c.note("item %s may be handled again: %v", plain(d.ID), err)
+		c.logf("item %s may be handled again: %v", printable(d.ID), err)
 		return nil
 	}
 	return err

@@ -12,9 +12,9 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// silent is a node whose etcd accepts and never answers. It returns the path of
+// unresponsiveNode is a node whose etcd accepts and never answers. It returns the path of
 // its control socket.
-func silent(t *testing.T, quorum bool) string {
+func unresponsiveNode(t *testing.T, quorum bool) string {
 	return nodeWith(t, quorum, func(net.Listener) {})
 }
 
@@ -58,7 +58,7 @@ func nodeWith(t *testing.T, quorum bool, serve func(net.Listener), edits ...func
 
 // Without quorum nothing answers: that has a code of its own, and names who is
 // missing. With quorum it is a time-out.
-func TestNoAnswer(t *testing.T) {
+func TestNoResponse(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		args   string
@@ -78,7 +78,7 @@ func TestNoAnswer(t *testing.T) {
 	} {
 		t.Run(tt.args, func(t *testing.T) {
 			t.Parallel()
-			o, ok := timedOut(t, "acme --socket "+silent(t, tt.quorum)+" cluster "+tt.args, func(o outcome) bool {
+			o, ok := timedOut(t, "acme --socket "+unresponsiveNode(t, tt.quorum)+" cluster "+tt.args, func(o outcome) bool {
 				named := o.code != 3 || strings.Contains(o.errs, "timed out after "+o.timeout)
 				return o.code == tt.code && named && strings.Contains(o.errs, tt.err) && (tt.err != "" || o.errs == "")
 			})
@@ -93,7 +93,7 @@ func TestNoAnswer(t *testing.T) {
 func TestWaitReadySaysWhy(t *testing.T) {
 	t.Parallel()
 	for quorum, why := range map[bool]string{false: "no raft leader is known: gw-b is down", true: "a majority of the members is unreachable"} {
-		socket := silent(t, quorum)
+		socket := unresponsiveNode(t, quorum)
 		want := func(o outcome) string {
 			return "acme: the node had no quorum within " + o.timeout + "\nacme: why: " + why + "\nacme: do: acme cluster status --socket " + socket + " shows its problems\n"
 		}
@@ -107,7 +107,7 @@ func TestWaitReadySaysWhy(t *testing.T) {
 // the node that was named.
 func TestCommandsToPaste(t *testing.T) {
 	t.Parallel()
-	socket := silent(t, false)
+	socket := unresponsiveNode(t, false)
 	for _, tt := range []struct{ args, want string }{
 		{"lock x --timeout LIMIT -- true", "acme: do: see who is missing: acme cluster --socket " + socket + " status\n"},
 		{"kv get k --timeout LIMIT", "acme: do: see which members are down: acme cluster status --socket " + socket + "\n"},

@@ -105,7 +105,7 @@ func TestRestartWithoutMajority(t *testing.T) {
 }
 
 // A machine without a member holds a request until some member answers. So the timeout of a recipe expires first.
-func TestServedWithoutMajority(t *testing.T) {
+func TestProxyNodeWithoutQuorum(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	machines := nodetest.Cluster(t, 3)

@@ -59,7 +59,7 @@ func runReport(c *call) error {
 	}
 	file = cmp.Or(file, time.Now().Format("report-20060102-150405.zip"))
 	if fi, err := os.Lstat(file); file != "-" && err == nil && !fi.Mode().IsRegular() { // the rename would replace it
-		return fileProblem(file, errors.New("it is a directory, a link or a device; --file - writes to stdout"))
+		return fileWriteError(file, errors.New("it is a directory, a link or a device; --file - writes to stdout"))
 	}
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {
@@ -67,41 +67,41 @@ func runReport(c *call) error {
 	}
 	defer cancel()
 	var archive bytes.Buffer // in memory, since the disk may be full
-	if err := c.report(ctx, &archive); err != nil {
+	if err := c.collectReport(ctx, &archive); err != nil {
 		return err
 	}
 	if r, err := node.ReadReport(bytes.NewReader(archive.Bytes()), int64(archive.Len())); err == nil {
 		for _, m := range r.Machines {
 			if m.Missing != "" {
-				c.note("missing: %s: %s", plain(m.Name), plain(m.Missing))
+				c.logf("missing: %s: %s", printable(m.Name), printable(m.Missing))
 			}
 		}
 	}
 	if file == "-" {
-		_, err := archive.WriteTo(printer{c.app.Writer})
+		_, err := archive.WriteTo(stdoutWriter{c.app.Writer})
 		return err
 	}
 	if err := disk.WriteFile(file, archive.Bytes(), 0o600); err != nil {
-		return fileProblem(file, causeOf(err))
+		return fileWriteError(file, causeOf(err))
 	}
 	return c.printf("%s\n", file)
 }
 
-// report asks the node. If a directory is given, or no node answers, it reads the data directory.
-func (c *call) report(ctx context.Context, archive *bytes.Buffer) error {
+// collectReport asks the node. If a directory is given, or no node answers, it reads the data directory.
+func (c *call) collectReport(ctx context.Context, archive *bytes.Buffer) error {
 	dir, remote := c.path("data-dir"), c.remote()
 	if c.flags.IsSet("data-dir") && dir == "" {
 		return c.usage("--data-dir is empty", "an unset variable may be the cause")
 	}
-	s, bad := c.settings("data-dir", "socket")
-	if bad != nil && c.flags.IsSet("config") && dir == "" {
-		return bad
+	s, configErr := c.loadConfig("data-dir", "socket")
+	if configErr != nil && c.flags.IsSet("config") && dir == "" {
+		return configErr
 	}
-	if c.flags.IsSet("config") && !c.flags.IsSet("socket") && bad == nil {
+	if c.flags.IsSet("config") && !c.flags.IsSet("socket") && configErr == nil {
 		remote.Socket = cmp.Or(s.Socket, DefaultSocket)
 	}
-	asked := dir == ""
-	if asked {
+	online := dir == ""
+	if online {
 		err := remote.Report(ctx, archive)
 		if ctx.Err() != nil && c.ctx.Err() == nil {
 			return failure(codeFalse, "make the report: timed out after "+c.flags.Duration("timeout").String(), "the node on "+remote.Socket+" accepts connections but does not respond",
@@ -111,22 +111,22 @@ func (c *call) report(ctx context.Context, archive *bytes.Buffer) error {
 			return err
 		}
 		archive.Reset()
-		dir = c.usualDataDir()
-		if bad == nil && (c.flags.IsSet("config") || (s.DataDir != "" && cmp.Or(s.Socket, DefaultSocket) == remote.Socket)) {
+		dir = c.guessDataDir()
+		if configErr == nil && (c.flags.IsSet("config") || (s.DataDir != "" && cmp.Or(s.Socket, DefaultSocket) == remote.Socket)) {
 			dir = cmp.Or(s.DataDir, defaultDataDir)
 		}
 	}
 	var cfg *node.Config // stays nil if the configuration is another node's, or is refused
-	if abs, _ := filepath.Abs(dir); bad == nil && s.requireConfigured() == nil && s.complete() == nil && s.DataDir == abs {
+	if abs, _ := filepath.Abs(dir); configErr == nil && s.requireConfigured() == nil && s.complete() == nil && s.DataDir == abs {
 		cfg = &s.Config
 	}
 	err := node.ReportStopped(ctx, archive, dir, cfg)
 	switch {
-	case asked && errors.Is(err, fs.ErrNotExist):
+	case online && errors.Is(err, fs.ErrNotExist):
 		return failure(codeError, "no node answers on "+remote.Socket, "it is stopped, and no node has used "+dir,
 			"name the node's data directory with --data-dir, or its socket with --socket")
-	case asked && err == nil:
-		c.note("no node answers on %s; this is the report of %s", plain(remote.Socket), plain(dir))
+	case online && err == nil:
+		c.logf("no node answers on %s; this is the report of %s", printable(remote.Socket), printable(dir))
 	}
 	return err
 }
@@ -140,7 +140,7 @@ func causeOf(err error) error {
 }
 
 func runReportShow(c *call) error {
-	file := givenPath(c.arg(0))
+	file := expandPathArg(c.arg(0))
 	if file == "" {
 		return c.usage("FILE is empty", "an unset variable may be the cause")
 	}
@@ -153,17 +153,17 @@ func runReportShow(c *call) error {
 		f, err = os.Open(file)
 	}
 	if err != nil {
-		return failure(codeError, "the file "+plain(file)+" cannot be read", causeOf(err).Error(), "name the zip file that "+c.self("report")+" has written")
+		return failure(codeError, "the file "+printable(file)+" cannot be read", causeOf(err).Error(), "name the zip file that "+c.commandText("report")+" has written")
 	}
 	defer f.Close()
 	r, err := node.ReadReport(f, fi.Size())
 	if p := (*problem.Error)(nil); errors.As(err, &p) {
-		return failure(codeError, plain(file)+" is not a report that this program can read", p.Why, c.line.rewriteCommands(p.Do, ""))
+		return failure(codeError, printable(file)+" is not a report that this program can read", p.Why, c.line.rewriteCommands(p.Do, ""))
 	}
 	if c.format() == "json" || c.format() == "yaml" {
 		return c.print(r, nil)
 	}
-	out := bufio.NewWriter(printer{c.app.Writer}) // the text of a large report is never all in memory
+	out := bufio.NewWriter(stdoutWriter{c.app.Writer}) // the text of a large report is never all in memory
 	printReport(out, r)
 	return out.Flush()
 }
@@ -175,44 +175,44 @@ const clockSlack = 15 * time.Second
 func printReport(w io.Writer, r node.Report) {
 	_, offset := r.Time.Zone()
 	zone := time.FixedZone("", offset)
-	fmt.Fprintf(w, "Report of cluster %s, made at %s\n", plain(r.Cluster), r.Time.Format(time.DateTime+" -07:00"))
-	var now, machines []string
+	fmt.Fprintf(w, "Report of cluster %s, made at %s\n", printable(r.Cluster), r.Time.Format(time.DateTime+" -07:00"))
+	var problems, machines []string
 	for _, m := range r.Machines {
-		say := func(text string) { now = append(now, plain(m.Name)+": "+text) }
-		versions := plain(cmp.Or(m.Version, "missing"))
+		addProblem := func(text string) { problems = append(problems, printable(m.Name)+": "+text) }
+		versions := printable(cmp.Or(m.Version, "missing"))
 		if m.Quorate != "" {
-			versions += ", with Quorate " + plain(m.Quorate)
+			versions += ", with Quorate " + printable(m.Quorate)
 		}
-		machines = append(machines, fmt.Sprintf("%s  %s  %s", plain(m.Name), plain(m.ID), versions))
+		machines = append(machines, fmt.Sprintf("%s  %s  %s", printable(m.Name), printable(m.ID), versions))
 		if m.Missing != "" {
-			say("missing from this report: " + plain(m.Missing))
+			addProblem("missing from this report: " + printable(m.Missing))
 		}
 		for _, p := range m.Problems {
-			say(plain(p.Code) + ": " + plain(p.String()))
+			addProblem(printable(p.Code) + ": " + printable(p.String()))
 		}
 		if off := m.Time.Sub(r.Time); !m.Time.IsZero() && off.Abs() > clockSlack {
-			say(fmt.Sprintf("its clock differs by %v, and so do its times below", off.Round(time.Second)))
+			addProblem(fmt.Sprintf("its clock differs by %v, and so do its times below", off.Round(time.Second)))
 		}
 		for _, text := range m.Trouble {
-			say(plain(text))
+			addProblem(printable(text))
 		}
 	}
 	width := max(machineWidth(r.Events), 1)
-	section(w, "Incidents", r.Incidents, func(in node.Incident) string { return incidentLine(in, zone, width) })
-	section(w, "Current problems", now, strings.Clone)
-	section(w, "Other failures", failures(r.Events), func(f repeated) string {
+	printSection(w, "Incidents", r.Incidents, func(in node.Incident) string { return incidentLine(in, zone, width) })
+	printSection(w, "Current problems", problems, strings.Clone)
+	printSection(w, "Other failures", groupFailures(r.Events), func(f failureGroup) string {
 		line := journalLine(*f.last, zone, width)
-		if f.times > 1 {
-			line += fmt.Sprintf(" [%d times since %s]", f.times, f.since.In(zone).Format(time.DateTime))
+		if f.count > 1 {
+			line += fmt.Sprintf(" [%d times since %s]", f.count, f.since.In(zone).Format(time.DateTime))
 		}
 		return line
 	})
-	section(w, "Machines", machines, strings.Clone)
-	section(w, "Left out", leftOut(r, zone), strings.Clone)
-	section(w, "Timeline", r.Events, func(e node.Event) string { return journalLine(e, zone, width) })
+	printSection(w, "Machines", machines, strings.Clone)
+	printSection(w, "Left out", omissions(r, zone), strings.Clone)
+	printSection(w, "Timeline", r.Events, func(e node.Event) string { return journalLine(e, zone, width) })
 }
 
-func section[T any](w io.Writer, title string, all []T, line func(T) string) {
+func printSection[T any](w io.Writer, title string, all []T, line func(T) string) {
 	fmt.Fprintf(w, "\n%s\n", title)
 	for _, one := range all {
 		fmt.Fprintf(w, "  %s\n", line(one))
@@ -230,17 +230,17 @@ func incidentLine(in node.Incident, zone *time.Location, width int) string {
 		lasted = "until " + in.End.In(zone).Format(time.DateTime)
 	}
 	main := in.Causes[0]
-	line := fmt.Sprintf("%s  %-25s  %-*s  %s: %s", in.Start.In(zone).Format(time.DateTime), lasted, width, plain(in.Machine), plain(main.Code), plain(main.Text))
+	line := fmt.Sprintf("%s  %-25s  %-*s  %s: %s", in.Start.In(zone).Format(time.DateTime), lasted, width, printable(in.Machine), printable(main.Code), printable(main.Text))
 	var notes []string
 	if in.Unseen {
 		notes = append(notes, "it may have begun later")
 	}
 	if main.SeenBy != in.Machine {
-		notes = append(notes, "says "+plain(main.SeenBy))
+		notes = append(notes, "says "+printable(main.SeenBy))
 	}
 	var codes []string
 	for _, c := range in.Causes[1:] {
-		if code := plain(c.Code); c.Code != main.Code && !slices.Contains(codes, code) {
+		if code := printable(c.Code); c.Code != main.Code && !slices.Contains(codes, code) {
 			codes = append(codes, code)
 		}
 	}
@@ -253,19 +253,19 @@ func incidentLine(in node.Incident, zone *time.Location, width int) string {
 	return line
 }
 
-// A repeated failure is one kind of failure on one machine.
-type repeated struct {
+// A failureGroup failure is one kind of failure on one machine.
+type failureGroup struct {
 	last  *node.Event
-	times int
+	count int
 	since time.Time
 }
 
-// inIncidents are the types of events that the incidents tell. Those know which machine had the fault, and an event
+// incidentEventTypes are the types of events that the incidents tell. Those know which machine had the fault, and an event
 // knows only which one saw it.
-var inIncidents = []string{"problem", "crashed", "stopped", "blocked", "quorum_lost"}
+var incidentEventTypes = []string{"problem", "crashed", "stopped", "blocked", "quorum_lost"}
 
-// leftOut says what the report does not have.
-func leftOut(r node.Report, zone *time.Location) []string {
+// omissions says what the report does not have.
+func omissions(r node.Report, zone *time.Location) []string {
 	lines := []string{
 		"secrets, stored values, and the advice of problems",
 		"texts that may quote a program or a command; the status page and the journal at the site have them",
@@ -274,24 +274,24 @@ func leftOut(r node.Report, zone *time.Location) []string {
 	for _, e := range r.Events {
 		if !seen[e.Machine] {
 			seen[e.Machine] = true
-			lines = append(lines, fmt.Sprintf("%s: all before %s, where its journal begins", plain(e.Machine), e.Time.In(zone).Format(time.DateTime)))
+			lines = append(lines, fmt.Sprintf("%s: all before %s, where its journal begins", printable(e.Machine), e.Time.In(zone).Format(time.DateTime)))
 		}
 	}
 	return lines
 }
 
-// failures returns each other kind of failure on each machine, ordered by its last occurrence.
-func failures(all []node.Event) (found []repeated) {
+// groupFailures returns each other kind of failure on each machine, ordered by its last occurrence.
+func groupFailures(all []node.Event) (found []failureGroup) {
 	kind := func(e node.Event) [3]string { return [3]string{e.Machine, e.Type, e.Name} }
 	seen := map[[3]string][]int{}
 	for i, e := range all {
-		if e.Failure() && !slices.Contains(inIncidents, e.Type) {
+		if e.Failure() && !slices.Contains(incidentEventTypes, e.Type) {
 			seen[kind(e)] = append(seen[kind(e)], i)
 		}
 	}
 	for i, e := range all {
 		if at := seen[kind(e)]; len(at) > 0 && at[len(at)-1] == i {
-			found = append(found, repeated{&all[i], len(at), all[at[0]].Time})
+			found = append(found, failureGroup{&all[i], len(at), all[at[0]].Time})
 		}
 	}
 	return found

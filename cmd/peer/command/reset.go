@@ -49,20 +49,20 @@ func runReset(c *call) error {
 			return c.usage("--"+flag+" is given without --erase", "a reset without --erase deletes nothing, and leaves the files")
 		}
 	}
-	kept, err := node.Reset(cfg)
+	retained, err := node.Reset(cfg)
 	switch {
 	case err != nil:
-		return stopFirst(err)
-	case kept == "":
-		c.note("there was nothing in %s: its node is already reset", plain(dir))
+		return withStopAdvice(err)
+	case retained == "":
+		c.logf("there was nothing in %s: its node is already reset", printable(dir))
 		return nil
 	}
-	c.note("the node in %s will start without data; its old data is retained in:", plain(dir))
-	return c.printf("%s\n", kept)
+	c.logf("the node in %s will start without data; its old data is retained in:", printable(dir))
+	return c.printf("%s\n", retained)
 }
 
-// stopFirst gives the advice for a node that still runs.
-func stopFirst(err error) error {
+// withStopAdvice gives the advice for a node that still runs.
+func withStopAdvice(err error) error {
 	if p := (*problem.Error)(nil); errors.Is(err, node.ErrInUse) && errors.As(err, &p) {
 		return failure(codeError, p.What, p.Why, "stop that node first (systemctl stop peer, if systemd runs it)")
 	}
@@ -70,36 +70,36 @@ func stopFirst(err error) error {
 }
 
 func (c *call) erase(cfg node.Config) error {
-	again := "reset --erase --yes"
+	confirmCmd := "reset --erase --yes"
 	for _, flag := range []string{"data-dir", "wal-dir", "files-dir"} {
 		switch path := c.path(flag); {
 		case path != "":
-			again += " --" + flag + "=" + problem.Word(path)
+			confirmCmd += " --" + flag + "=" + problem.Word(path)
 		case c.flags.IsSet(flag):
 			return c.usage("--"+flag+" is empty", "an unset variable may be the cause")
 		}
 	}
 	cfg.Files.Dir = cmp.Or(c.path("files-dir"), configuredFiles(defaultConfig, cfg.DataDir))
 	yes := c.flags.Bool("yes")
-	did, err := node.Erase(cfg, node.EraseOptions{Confirmed: yes})
+	result, err := node.Erase(cfg, node.EraseOptions{Confirmed: yes})
 	if err != nil {
-		return stopFirst(err)
+		return withStopAdvice(err)
 	}
-	for _, path := range did.Paths {
-		if err := c.printf("%s\n", plain(path)); err != nil {
+	for _, path := range result.Paths {
+		if err := c.printf("%s\n", printable(path)); err != nil {
 			return err
 		}
 	}
-	for _, path := range did.Left {
-		c.note("%s was skipped: it may not belong to the node", plain(path))
+	for _, path := range result.Left {
+		c.logf("%s was skipped: it may not belong to the node", printable(path))
 	}
 	switch {
-	case len(did.Paths) == 0:
-		c.note("no node data found in %s", plain(cfg.DataDir))
+	case len(result.Paths) == 0:
+		c.logf("no node data found in %s", printable(cfg.DataDir))
 	case yes:
-		c.note("the node in %s is erased; its next start is like the first", plain(cfg.DataDir))
+		c.logf("the node in %s is erased; its next start is like the first", printable(cfg.DataDir))
 	default:
-		return failure(codeFalse, "nothing is erased yet", "the paths above would be deleted, and that cannot be undone", "to delete them: "+c.self(again))
+		return failure(codeFalse, "nothing is erased yet", "the paths above would be deleted, and that cannot be undone", "to delete them: "+c.commandText(confirmCmd))
 	}
 	return nil
 }
@@ -107,7 +107,7 @@ func (c *call) erase(cfg node.Config) error {
 // configuredFiles returns files.dir from a configuration file, if the file belongs to the node in dir. The node does
 // not record that directory. A bad configuration is not an error: a node that cannot start must still be erasable.
 func configuredFiles(file, dir string) string {
-	s := &settings{origins: map[string]string{}, base: file}
+	s := &daemonConfig{origins: map[string]string{}, configFile: file}
 	text, err := readConfig(file)
 	if err != nil || s.readFile(file, text) != nil {
 		return ""
@@ -133,7 +133,7 @@ func inspectCommand() *cli.Command {
 }
 
 func runInspect(c *call) error {
-	s, err := c.settings()
+	s, err := c.loadConfig()
 	if err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func runInspect(c *call) error {
 		if in.ID != "" {
 			what = "node " + in.ID
 			if in.Etcd != "" {
-				what += ", data of etcd " + plain(in.Etcd)
+				what += ", data of etcd " + printable(in.Etcd)
 			}
 			if in.Running {
 				what += ", in use"
@@ -160,13 +160,13 @@ func runInspect(c *call) error {
 		}
 		fmt.Fprintf(w, "OK: %s\n", what)
 		if in.Missing {
-			fmt.Fprintf(w, "the directory %s does not exist: peer run makes it; if there should be data, check data_dir\n", plain(s.DataDir))
+			fmt.Fprintf(w, "the directory %s does not exist: peer run makes it; if there should be data, check data_dir\n", printable(s.DataDir))
 		}
 	}); err != nil {
 		return err
 	}
 	if len(in.Problems) > 0 {
-		return &coded{codeConfig, nil}
+		return &codedError{codeConfig, nil}
 	}
 	return nil
 }

@@ -59,7 +59,7 @@ func TestRollingUpgradeStopsAtDeadVoter(t *testing.T) {
 // serveStatuses returns a socket that responds with the statuses in turn, and repeats the last.
 func serveStatuses(t *testing.T, statuses ...node.Status) string {
 	var requests atomic.Int64
-	return served(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	return serveSocket(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		s := statuses[min(int(requests.Add(1)), len(statuses))-1]
 		s.Version = node.StatusVersion
 		json.NewEncoder(w).Encode(s)

@@ -214,7 +214,7 @@ func TestSignalsAtOnce(t *testing.T) {
 }
 
 // A command of the product's that a signal ended keeps its own error.
-func TestProductsErrorStands(t *testing.T) {
+func TestProductErrorIsPreserved(t *testing.T) {
 	app, _, errs := acme(&cli.Command{Name: "own", Action: func(c *cli.Context) error {
 		<-c.Context.Done()
 		return io.ErrUnexpectedEOF
@@ -228,7 +228,7 @@ func TestProductsErrorStands(t *testing.T) {
 
 func TestFullDisk(t *testing.T) {
 	app, _, errs := acme()
-	app.Writer = full{}
+	app.Writer = fullDisk{}
 	if code := command.Run(t.Context(), app, []string{"acme", "cluster", "version"}); code != 1 {
 		t.Errorf("code is %d", code)
 	}
@@ -237,6 +237,6 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-type full struct{}
+type fullDisk struct{}
 
-func (full) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
+func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }

@@ -7,7 +7,7 @@ import (
 )
 
 // What people write for times, and the first two after Thursday, 1 January 2026, 10:07 UTC.
-func TestTimes(t *testing.T) {
+func TestParseSpec(t *testing.T) {
 	from := time.Date(2026, 1, 1, 10, 7, 0, 0, time.UTC)
 	for spec, want := range map[string][2]string{
 		"15m":                          {"01-01 10:15", "01-01 10:30"},
@@ -27,7 +27,7 @@ func TestTimes(t *testing.T) {
 		"CRON_TZ=Asia/Tokyo 0 3 * * *": {"01-01 18:00", "01-02 18:00"},
 		"TZ=Europe/Berlin\t0\t3 * * *": {"01-02 02:00", "01-03 02:00"},
 	} {
-		when, err := timesOf(spec)
+		when, err := parseSpec(spec)
 		if err != nil {
 			t.Errorf("%q: %v", spec, err)
 			continue
@@ -40,7 +40,7 @@ func TestTimes(t *testing.T) {
 		}
 	}
 	for _, spec := range []string{"", "0", "-1h", "1ms", "0 3 * *", "60 * * * *", "0 0 30 2 *", "TZ=UTC", "TZ=Nowhere/Town 0 3 * * *", "@every", "@every x", "3:00", "@reboot"} {
-		if when, err := timesOf(spec); err == nil {
+		if when, err := parseSpec(spec); err == nil {
 			t.Errorf("%q was taken: next %v", spec, when.Next(from))
 		}
 	}
@@ -65,7 +65,7 @@ func TestTimes(t *testing.T) {
 		"@reboot":              "there is no @reboot",
 		"@every":               "@every is not followed by a duration",
 	} {
-		if _, err := timesOf(spec); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := parseSpec(spec); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", spec, err, want)
 		}
 	}

@@ -48,11 +48,11 @@ func secretCommand(o Options) *cli.Command {
 func runSecretChange(c *call) error {
 	opts := node.ChangeSecretOptions{ByCode: c.flags.Bool("by-code"), Progress: func(s node.SecretStep) {
 		if s.Code == "" {
-			c.note("round %d of 3: %s", s.Round, plain(s.Text))
+			c.logf("round %d of 3: %s", s.Round, printable(s.Text))
 			return
 		}
-		c.note("round %d of 3: on %s, within ten minutes: %s %s", s.Round, plain(strings.Join(s.Waiting, " or ")), c.self("accept"), s.Code)
-		c.note("if that machine is on another network: %s %s", c.self("accept"), problem.Word(s.Link))
+		c.logf("round %d of 3: on %s, within ten minutes: %s %s", s.Round, printable(strings.Join(s.Waiting, " or ")), c.commandText("accept"), s.Code)
+		c.logf("if that machine is on another network: %s %s", c.commandText("accept"), problem.Word(s.Link))
 	}}
 	for _, names := range c.flags.StringSlice("without") {
 		for name := range strings.SplitSeq(names, ",") {
@@ -73,69 +73,69 @@ func runSecretChange(c *call) error {
 		return err
 	}
 	if err != nil {
-		return c.explain(ctx, "change the secret", err)
+		return c.requestError(ctx, "change the secret", err)
 	}
 	return c.print(done, func(w io.Writer) {
-		fmt.Fprintf(w, "the secret is now %s, on %s\n", done.Fingerprint, plain(strings.Join(done.Machines, ", ")))
+		fmt.Fprintf(w, "the secret is now %s, on %s\n", done.Fingerprint, printable(strings.Join(done.Machines, ", ")))
 		for _, name := range done.Without {
 			fmt.Fprintf(w, "%s is excluded; to readmit it: %s here, and %s there; if it is lost: %s %s\n",
-				plain(name), c.self("invite"), c.self("accept CODE"), c.self("member remove"), plain(problem.Word(name)))
+				printable(name), c.commandText("invite"), c.commandText("accept CODE"), c.commandText("member remove"), printable(problem.Word(name)))
 		}
 		for _, app := range done.Apps {
-			fmt.Fprintf(w, "application %s needs a new certificate: see %s\n", app, c.self("app cert --help"))
+			fmt.Fprintf(w, "application %s needs a new certificate: see %s\n", app, c.commandText("app cert --help"))
 		}
 	})
 }
 
-// The systemd unit passes the file defaultAlso to the daemon as a credential. So the file can be
+// The systemd unit passes the file defaultAlsoTrust to the daemon as a credential. So the file can be
 // readable by root only, like the file of the main secret.
 const (
-	defaultAlso    = "/etc/peer/also.secret"
-	alsoCredential = "also.secret"
+	defaultAlsoTrust    = "/etc/peer/also.secret"
+	alsoTrustCredential = "also.secret"
 )
 
-// alsoText returns systemd's copy of the file that also_trust names, if there is such a copy.
-func (s *settings) alsoText() (string, bool) {
+// readAlsoTrustCredential returns systemd's copy of the file that also_trust names, if there is such a copy.
+func (s *daemonConfig) readAlsoTrustCredential() (string, bool) {
 	dir := os.Getenv("CREDENTIALS_DIRECTORY")
-	if s.alsoFile != defaultAlso || dir == "" {
+	if s.alsoTrustFile != defaultAlsoTrust || dir == "" {
 		return "", false
 	}
-	text, err := readConfig(filepath.Join(dir, alsoCredential))
+	text, err := readConfig(filepath.Join(dir, alsoTrustCredential))
 	return string(text), err == nil && string(text) != noCredential
 }
 
 // alsoTrust returns the second secret, from the file that the key also_trust names.
-func (s *settings) alsoTrust() node.Secret {
-	if text, ok := s.alsoText(); ok {
+func (s *daemonConfig) alsoTrust() node.Secret {
+	if text, ok := s.readAlsoTrustCredential(); ok {
 		return node.SecretText(text)
 	}
-	if s.alsoFile == "" {
+	if s.alsoTrustFile == "" {
 		return node.Secret{}
 	}
-	return node.SecretFile(s.alsoFile)
+	return node.SecretFile(s.alsoTrustFile)
 }
 
 // checkAlsoTrust reads the file that also_trust names, and prints which secrets the node would use.
-func (c *call) checkAlsoTrust(s *settings) error {
-	if s.alsoFile == "" {
+func (c *call) checkAlsoTrust(s *daemonConfig) error {
+	if s.alsoTrustFile == "" {
 		return nil
 	}
 	also, err := s.AlsoTrust.Fingerprint()
 	if errors.Is(err, fs.ErrNotExist) {
-		return configError("also_trust names "+s.alsoFile+", which does not exist", "also_trust is set in "+s.origins["also_trust"],
+		return configError("also_trust names "+s.alsoTrustFile+", which does not exist", "also_trust is set in "+s.origins["also_trust"],
 			"put the second secret there; if the secret rotation is over, remove also_trust")
 	}
 	if err != nil {
-		return s.explain(err)
+		return s.translateError(err)
 	}
-	shows, err := s.Secret.Fingerprint()
+	active, err := s.Secret.Fingerprint()
 	switch {
 	case err != nil:
-		return s.explain(err)
-	case shows == also:
-		c.note("also_trust holds the same secret as secret_file, %s, so this node trusts no second secret; in round 2 of a change, exchange the two files", shows)
+		return s.translateError(err)
+	case active == also:
+		c.logf("also_trust holds the same secret as secret_file, %s, so this node trusts no second secret; in round 2 of a change, exchange the two files", active)
 	default:
-		c.note("this node uses secret %s, and also trusts %s", shows, also)
+		c.logf("this node uses secret %s, and also trusts %s", active, also)
 	}
 	return nil
 }
@@ -154,11 +154,11 @@ func secretsTable(all []node.MemberStatus) string {
 	t := newTable(&b)
 	fmt.Fprintln(t, "NAME\tACTIVE SECRET\tALSO TRUSTS")
 	for _, m := range all {
-		shows, also := m.Shows, orDash(m.AlsoTrusts)
-		if shows == "" {
-			shows, also = "unknown", "unknown"
+		active, also := m.Shows, orDash(m.AlsoTrusts)
+		if active == "" {
+			active, also = "unknown", "unknown"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\n", displayName(m), shows, also)
+		fmt.Fprintf(t, "%s\t%s\t%s\n", displayName(m), active, also)
 	}
 	t.Flush()
 	return b.String() + secretsAdvice(all) + "\n" +

@@ -33,13 +33,13 @@ func TestStatusOfSecrets(t *testing.T) {
 // Under systemd the service cannot read root's file, and gets a copy.
 func TestAlsoTrustCredential(t *testing.T) {
 	dir, text := t.TempDir(), node.NewSecret()
-	if err := os.WriteFile(filepath.Join(dir, alsoCredential), []byte(text), 0o440); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, alsoTrustCredential), []byte(text), 0o440); err != nil {
 		t.Fatal(err)
 	}
 	t.Setenv("CREDENTIALS_DIRECTORY", dir)
 	want, _ := node.SecretText(text).Fingerprint()
-	for file, want := range map[string]string{defaultAlso: want, "": ""} {
-		if got, err := (&settings{alsoFile: file}).alsoTrust().Fingerprint(); got != want || err != nil {
+	for file, want := range map[string]string{defaultAlsoTrust: want, "": ""} {
+		if got, err := (&daemonConfig{alsoTrustFile: file}).alsoTrust().Fingerprint(); got != want || err != nil {
 			t.Errorf("also_trust %q: got %q, %v, want %q", file, got, err, want)
 		}
 	}

@@ -21,27 +21,27 @@ func semaphoreCommand(o Options) *cli.Command {
 		Description: "Waits until enough units of the semaphore NAME are free. Waiters are served in the\n" +
 			"order in which they arrived. Everything else works as in the lock command; see its\n" +
 			"help.",
-		Flags: holdingFlags(o,
+		Flags: acquireFlags(o,
 			&cli.IntFlag{Name: "limit", Usage: "the semaphore has `N` units, unless a limit is stored for it", Value: 1},
 			&cli.IntFlag{Name: "weight", Usage: "take `N` units", Value: 1}),
-	}, runSemaphore, append(semaphoreNoun.commands(o),
+	}, runSemaphore, append(semaphoreResource.commands(o),
 		command(&cli.Command{
 			Name: "limit", Usage: "set the limit of a semaphore for all its users", ArgsUsage: "NAME N",
 			Description: "The limit applies until it is set again, whatever --limit says. A lower limit takes\n" +
 				"nothing away from current holders. A limit of 0 admits no new holder.",
-			Flags: askFlags(o),
+			Flags: requestFlags(o),
 		}, runSemaphoreLimit),
 		command(&cli.Command{
 			Name: "rm", Usage: "delete the stored limit of a semaphore that nobody uses", ArgsUsage: "NAME",
 			Description: "Then --limit applies again. Exits with 3 while somebody holds the semaphore or waits\n" +
 				"for it.",
-			Flags: askFlags(o),
+			Flags: requestFlags(o),
 		}, func(c *call) error {
 			return c.withClient("remove semaphore "+quote(c.arg(0)), func(ctx context.Context, client *recipes.Client) error {
 				return client.Semaphore(c.arg(0), 1).Remove(ctx)
 			})
 		}),
-		breakCommand(o, semaphoreNoun,
+		breakCommand(o, semaphoreResource,
 			func(s recipes.SemaphoreInfo) []recipes.Contender { return slices.Concat(s.Holders, s.Waiters) },
 			func(ctx context.Context, c *recipes.Client, name string, fence int64) error {
 				return c.Semaphore(name, 1).Break(ctx, fence)
@@ -78,17 +78,17 @@ func runSemaphoreLimit(c *call) error {
 	})
 }
 
-// semaphoreNoun defines how semaphores are shown.
-var semaphoreNoun = noun[recipes.SemaphoreInfo]{
-	name:  "semaphore",
-	about: "semaphores that are held or have a limit set",
-	heads: []string{"NAME", "USED", "LIMIT", "HOLDERS", "WAITING"},
+// semaphoreResource defines how semaphores are shown.
+var semaphoreResource = resource[recipes.SemaphoreInfo]{
+	name:     "semaphore",
+	listDesc: "semaphores that are held or have a limit set",
+	headers:  []string{"NAME", "USED", "LIMIT", "HOLDERS", "WAITING"},
 	cells: func(s recipes.SemaphoreInfo, _ time.Time) []string {
-		return []string{plain(s.Name), strconv.Itoa(s.Used), strconv.Itoa(s.Limit), strconv.Itoa(len(s.Holders)), strconv.Itoa(len(s.Waiters))}
+		return []string{printable(s.Name), strconv.Itoa(s.Used), strconv.Itoa(s.Limit), strconv.Itoa(len(s.Holders)), strconv.Itoa(len(s.Waiters))}
 	},
 	text: func(s recipes.SemaphoreInfo, now time.Time) string {
 		var b strings.Builder
-		fmt.Fprintf(&b, "%s: %d of %d used", plain(s.Name), s.Used, s.Limit)
+		fmt.Fprintf(&b, "%s: %d of %d used", printable(s.Name), s.Used, s.Limit)
 		if n := len(s.Waiters); n > 0 {
 			fmt.Fprintf(&b, ", %d waiting", n)
 		}

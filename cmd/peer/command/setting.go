@@ -27,7 +27,7 @@ import (
 )
 
 func settingCommand(o Options) *cli.Command {
-	readCommands := settingNoun.commands(o) // ls, show and watch
+	readCommands := settingResource.commands(o) // ls, show and watch
 	ifVersion := &cli.IntFlag{Name: "if-version", Usage: "change the setting only if it is at version `N`, else exit with 3; 0 means never set", DefaultText: "any"}
 	return group(&cli.Command{
 		Name:  "setting",
@@ -42,7 +42,7 @@ func settingCommand(o Options) *cli.Command {
 				"refused unless you give --text. Examples are JSON with a comment, the word True, or a\n" +
 				"YAML file. If VALUE is -, the value is read from stdin. Prints the new version number.\n" +
 				"A program that cannot use the value keeps its last valid value, and reports why.",
-			Flags: askFlags(o,
+			Flags: requestFlags(o,
 				&cli.StringFlag{Name: "file", Usage: "read the value from `FILE`", TakesFile: true},
 				&cli.BoolFlag{Name: "text", Usage: "the value is text, even if it looks like JSON", DisableDefaultText: true},
 				&cli.BoolFlag{Name: "secret", Usage: "also mark the setting as secret; see setting secret", DisableDefaultText: true},
@@ -52,9 +52,9 @@ func settingCommand(o Options) *cli.Command {
 			Name: "secret", Usage: "keep a setting's value off the status page, and out of errors and logs", ArgsUsage: "NAME",
 			Description: "The mark stays through all later versions. It is no protection: commands, programs and\n" +
 				"HTTP still read the value, and snapshots have it.",
-			Flags: askFlags(o, &cli.BoolFlag{Name: "clear", Usage: "take the mark away", DisableDefaultText: true}),
+			Flags: requestFlags(o, &cli.BoolFlag{Name: "clear", Usage: "take the mark away", DisableDefaultText: true}),
 		}, func(c *call) error {
-			return c.changeSetting("mark", func(ctx context.Context, _ *recipes.Client, s *anySetting, _ setting.SetOptions) (int64, error) {
+			return c.changeSetting("mark", func(ctx context.Context, _ *recipes.Client, s *rawSetting, _ setting.SetOptions) (int64, error) {
 				return 0, s.MarkSecret(ctx, !c.flags.Bool("clear"))
 			})
 		}),
@@ -65,9 +65,9 @@ func settingCommand(o Options) *cli.Command {
 				"--purge removes the setting with all its versions instead, and frees their space. That\n" +
 				"cannot be undone. Programs that run keep the value that they have, so delete it first\n" +
 				"if they should use their default.",
-			Flags: askFlags(o, ifVersion, &cli.BoolFlag{Name: "purge", Usage: "remove all versions, as if it had never been set", DisableDefaultText: true}),
+			Flags: requestFlags(o, ifVersion, &cli.BoolFlag{Name: "purge", Usage: "remove all versions, as if it had never been set", DisableDefaultText: true}),
 		}, func(c *call) error {
-			return c.changeSetting("delete", func(ctx context.Context, _ *recipes.Client, s *anySetting, o setting.SetOptions) (int64, error) {
+			return c.changeSetting("delete", func(ctx context.Context, _ *recipes.Client, s *rawSetting, o setting.SetOptions) (int64, error) {
 				if c.flags.Bool("purge") {
 					return 0, s.Purge(ctx, o)
 				}
@@ -76,21 +76,21 @@ func settingCommand(o Options) *cli.Command {
 		}),
 		command(&cli.Command{
 			Name: "history", Usage: "list the versions of a setting, the newest first", ArgsUsage: "NAME",
-			Flags: askFlags(o, outputFlag("table", "json", "yaml")),
+			Flags: requestFlags(o, outputFlag("table", "json", "yaml")),
 		}, runSettingHistory),
 		command(&cli.Command{
 			Name: "rollback", Usage: "give a setting the value of an earlier version", ArgsUsage: "NAME VERSION",
-			Description: "A rollback makes a new version. Prints the number of that version.", Flags: askFlags(o, ifVersion),
+			Description: "A rollback makes a new version. Prints the number of that version.", Flags: requestFlags(o, ifVersion),
 		}, runSettingRollback),
 		settingWatchCommand(o, readCommands[2]))
 }
 
-// anySetting is a setting with a raw JSON value, which is the type that the setting commands use.
-type anySetting = setting.Setting[json.RawMessage]
+// rawSetting is a setting with a raw JSON value, which is the type that the setting commands use.
+type rawSetting = setting.Setting[json.RawMessage]
 
 // changeSetting calls the function do on the setting that the command names, and prints the new
 // version.
-func (c *call) changeSetting(verb string, do func(context.Context, *recipes.Client, *anySetting, setting.SetOptions) (int64, error)) error {
+func (c *call) changeSetting(verb string, do func(context.Context, *recipes.Client, *rawSetting, setting.SetOptions) (int64, error)) error {
 	name, err := c.name()
 	if err != nil {
 		return err
@@ -109,12 +109,12 @@ func (c *call) changeSetting(verb string, do func(context.Context, *recipes.Clie
 	return c.withClient(verb+" setting "+quote(name), func(ctx context.Context, client *recipes.Client) error {
 		if verb != "set" { // a mistyped name must not make a new setting
 			if now, err := setting.Get(ctx, client, name); err == nil && now.Number == 0 {
-				return failure(codeFalse, "setting "+quote(name)+" was never set", "", c.self("setting ls")+" lists the existing ones")
+				return failure(codeFalse, "setting "+quote(name)+" was never set", "", c.commandText("setting ls")+" lists the existing ones")
 			}
 		}
 		n, err := do(ctx, client, setting.New[json.RawMessage](client, name, nil), o)
 		if errors.Is(err, setting.ErrChanged) {
-			return failure(codeFalse, "setting "+quote(name)+" was not changed", err.Error(), "see "+c.self("setting history "+problem.Name(name)))
+			return failure(codeFalse, "setting "+quote(name)+" was not changed", err.Error(), "see "+c.commandText("setting history "+problem.Name(name)))
 		}
 		if n == 0 {
 			return err
@@ -132,11 +132,11 @@ func runSettingSet(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.changeSetting("set", func(ctx context.Context, client *recipes.Client, s *anySetting, o setting.SetOptions) (int64, error) {
+	return c.changeSetting("set", func(ctx context.Context, client *recipes.Client, s *rawSetting, o setting.SetOptions) (int64, error) {
 		o.Secret = c.flags.Bool("secret")
 		n, err := s.Set(ctx, value, o)
-		if doubt := doubtAboutSecret(value); n > 0 && doubt != "" && (o.Secret || isSecret(ctx, client, name)) {
-			c.note("warning: %s", doubt)
+		if warning := secretValueWarning(value); n > 0 && warning != "" && (o.Secret || isSecret(ctx, client, name)) {
+			c.logf("warning: %s", warning)
 		}
 		return n, err
 	})
@@ -147,8 +147,8 @@ func isSecret(ctx context.Context, client *recipes.Client, name string) bool {
 	return err == nil && now.Secret
 }
 
-// doubtAboutSecret says why the value will hardly be what was meant, if it is a secret. It never quotes the value.
-func doubtAboutSecret(value json.RawMessage) string {
+// secretValueWarning says why the value will hardly be what was meant, if it is a secret. It never quotes the value.
+func secretValueWarning(value json.RawMessage) string {
 	switch value[0] {
 	case '{', '[':
 		return ""
@@ -182,7 +182,7 @@ func runSettingHistory(c *call) error {
 			t, now := newTable(w), time.Now()
 			fmt.Fprintln(t, "VERSION\tAGE\tBY\tVALUE")
 			for _, v := range all {
-				fmt.Fprintf(t, "%d\t%s\t%s\t%s\n", v.Number, since(v.At, now), orDash(plain(v.By)), valueCell(v))
+				fmt.Fprintf(t, "%d\t%s\t%s\t%s\n", v.Number, since(v.At, now), orDash(printable(v.By)), valueCell(v))
 			}
 			t.Flush()
 		})
@@ -192,20 +192,20 @@ func runSettingHistory(c *call) error {
 func runSettingRollback(c *call) error {
 	version, err := strconv.ParseInt(c.arg(1), 10, 64)
 	if err != nil || version < 1 {
-		return c.usage("VERSION is "+quote(c.arg(1)), "it must be a number that "+c.self("setting history "+problem.Name(c.arg(0)))+" prints")
+		return c.usage("VERSION is "+quote(c.arg(1)), "it must be a number that "+c.commandText("setting history "+problem.Name(c.arg(0)))+" prints")
 	}
-	return c.changeSetting("roll back", func(ctx context.Context, _ *recipes.Client, s *anySetting, o setting.SetOptions) (int64, error) {
+	return c.changeSetting("roll back", func(ctx context.Context, _ *recipes.Client, s *rawSetting, o setting.SetOptions) (int64, error) {
 		return s.Rollback(ctx, version, o)
 	})
 }
 
-// settingNoun defines how settings are shown.
-var settingNoun = noun[setting.Info]{
-	name:  "setting",
-	about: "settings",
-	heads: []string{"NAME", "VERSION", "AGE", "BY", "VALUE"},
+// settingResource defines how settings are shown.
+var settingResource = resource[setting.Info]{
+	name:     "setting",
+	listDesc: "settings",
+	headers:  []string{"NAME", "VERSION", "AGE", "BY", "VALUE"},
 	cells: func(s setting.Info, now time.Time) []string {
-		return []string{plain(s.Name), strconv.FormatInt(s.Number, 10) + staleMark(s), since(s.At, now), orDash(plain(s.By)), valueCell(s.Version)}
+		return []string{printable(s.Name), strconv.FormatInt(s.Number, 10) + staleMark(s), since(s.At, now), orDash(printable(s.By)), valueCell(s.Version)}
 	},
 	text: settingText,
 	list: kinds.Settings.List,
@@ -224,7 +224,7 @@ var settingNoun = noun[setting.Info]{
 			}
 		}
 	},
-	stale: &noun[setting.Info]{
+	stale: &resource[setting.Info]{
 		list: func(ctx context.Context, c *recipes.Client) ([]setting.Info, error) { return setting.KnownAll(ctx, c) },
 		get: func(ctx context.Context, c *recipes.Client, name string) (setting.Info, error) {
 			return setting.Known(ctx, c, name)
@@ -243,35 +243,35 @@ func staleMark(s setting.Info) string {
 func settingText(s setting.Info, now time.Time) string {
 	switch {
 	case s.Number == 0:
-		return plain(s.Name) + " was never set" + staleMark(s)
+		return printable(s.Name) + " was never set" + staleMark(s)
 	case s.Deleted:
-		return fmt.Sprintf("%s was deleted by version %d%s, %s ago", plain(s.Name), s.Number, staleMark(s), since(s.At, now))
+		return fmt.Sprintf("%s was deleted by version %d%s, %s ago", printable(s.Name), s.Number, staleMark(s), since(s.At, now))
 	}
-	text := fmt.Sprintf("%s is at version %d%s: %s", plain(s.Name), s.Number, staleMark(s), valueCell(s.Version))
-	text += fmt.Sprintf("\n\nset %s ago by %s\n", since(s.At, now), orDash(plain(s.By)))
+	text := fmt.Sprintf("%s is at version %d%s: %s", printable(s.Name), s.Number, staleMark(s), valueCell(s.Version))
+	text += fmt.Sprintf("\n\nset %s ago by %s\n", since(s.At, now), orDash(printable(s.By)))
 	if s.Secret {
 		text += "marked as secret: the status page, errors and logs do not show it\n"
 	}
 	for _, r := range s.RefusedBy {
-		text += fmt.Sprintf("refused by %s: %s\n", plain(r.Owner), plain(r.Why))
+		text += fmt.Sprintf("refused by %s: %s\n", printable(r.Owner), printable(r.Why))
 	}
 	text += "\n" + valueText(s.Value)
 	return strings.TrimSuffix(text, "\n")
 }
 
-// longestCell is how many characters of a value a table shows.
-const longestCell = 60
+// maxCellLen is how many characters of a value a table shows.
+const maxCellLen = 60
 
-// valueCell formats a value for one line of text, cut off after longestCell characters.
+// valueCell formats a value for one line of text, cut off after maxCellLen characters.
 func valueCell(v setting.Version[json.RawMessage]) string {
 	if v.Deleted {
 		return "(deleted)"
 	}
 	text := []rune(unescaped.Replace(string(v.Value)))
-	if len(text) > longestCell {
-		text = append(text[:longestCell:longestCell], '…')
+	if len(text) > maxCellLen {
+		text = append(text[:maxCellLen:maxCellLen], '…')
 	}
-	return plain(string(text))
+	return printable(string(text))
 }
 
 // unescaped undoes the HTML escaping of Go's JSON encoder.
@@ -292,7 +292,7 @@ func contentOf(v json.RawMessage) string {
 func valueText(v json.RawMessage) string {
 	text := contentOf(v)
 	if strings.ContainsFunc(text, func(r rune) bool { return r != '\n' && r != '\t' && !unicode.IsPrint(r) }) {
-		return plain(string(v))
+		return printable(string(v))
 	}
 	return text
 }
@@ -356,13 +356,13 @@ func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
 	return b, nil
 }
 
-// foreign maps literals of other languages to their spelling in JSON.
-var foreign = map[string]string{"True": "true", "TRUE": "true", "False": "false", "FALSE": "false", "None": "null", "Null": "null", "NULL": "null", "undefined": "null"}
+// foreignLiterals maps literals of other languages to their spelling in JSON.
+var foreignLiterals = map[string]string{"True": "true", "TRUE": "true", "False": "false", "FALSE": "false", "None": "null", "Null": "null", "NULL": "null", "undefined": "null"}
 
 var (
-	remarks = regexp.MustCompile(`^\s*(?://[^\n]*|#[^\n]*|/\*(?s:.*?)\*/)`)
+	leadingComment = regexp.MustCompile(`^\s*(?://[^\n]*|#[^\n]*|/\*(?s:.*?)\*/)`)
 	// likeJSON matches the start of a JSON object or list, but not of other formats, such as
-	// "[section]" or "{ email".
+	// "[printSection]" or "{ email".
 	likeJSON = regexp.MustCompile(`^(?:\{\s*["}]|\[\s*[\[{"\]])`)
 	fraction = regexp.MustCompile(`^-?(?:\.[0-9]+|[0-9]+\.)$`)
 	plainKey = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]*$`)
@@ -371,14 +371,14 @@ var (
 // guessMistake is called for a text s that is not JSON. It guesses what the user meant, and says how to fix s. The
 // results are empty for plain text, such as a sentence, a name, an address or a program's configuration.
 func guessMistake(s, file string) (what, do string) {
-	if v, ok := foreign[s]; ok {
+	if v, ok := foreignLiterals[s]; ok {
 		return "is " + quote(s) + ", which JSON does not know", "write " + v
 	}
 	if fraction.MatchString(s) || s == "NaN" {
 		return "is not a number in JSON", "write it with digits on both sides of the point"
 	}
 	rest := s
-	for at := remarks.FindStringIndex(rest); at != nil; at = remarks.FindStringIndex(rest) {
+	for at := leadingComment.FindStringIndex(rest); at != nil; at = leadingComment.FindStringIndex(rest) {
 		rest = rest[at[1]:]
 	}
 	rest = strings.TrimSpace(rest)

@@ -55,7 +55,7 @@ func settingWatchCommand(o Options, plainWatch *cli.Command) *cli.Command {
 		case c.flags.IsSet("service"), c.flags.IsSet("id"):
 			return c.usage("--service and --id need --file or CMD", "nothing is applied without them")
 		}
-		return cancelOnClosedPipe(settingNoun.runWatch)(c)
+		return cancelOnClosedPipe(settingResource.runWatch)(c)
 	})
 }
 
@@ -88,7 +88,7 @@ func (c *call) applySetting() error {
 	defer reexec.ReapOrphans()()
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
-		return c.reach(c.ctx, "watch setting "+quote(a.name), err)
+		return c.dialError(c.ctx, "watch setting "+quote(a.name), err)
 	}
 	defer done()
 	me, err := c.registerAgent(client)
@@ -100,10 +100,10 @@ func (c *call) applySetting() error {
 	case errors.Is(err, recipes.ErrName):
 		return c.usage("NAME is refused", err.Error())
 	case err != nil:
-		c.note("waiting: %v", err)
+		c.logf("waiting: %v", err)
 		a.applyStale(client)
 	case now.Number == 0:
-		c.note("waiting: setting %s was never set", plain(a.name))
+		c.logf("waiting: setting %s was never set", printable(a.name))
 	}
 	return s.Apply(c.ctx, me, a.apply)
 }
@@ -115,7 +115,7 @@ func (a applier) applyStale(client *recipes.Client) {
 		return
 	}
 	a.stale = true
-	for pause := time.Second; ; pause = min(2*pause, 30*time.Second) {
+	for delay := time.Second; ; delay = min(2*delay, 30*time.Second) {
 		var known setting.Info
 		for known = range setting.Follow(a.c.ctx, client, a.name) {
 			break
@@ -123,8 +123,8 @@ func (a applier) applyStale(client *recipes.Client) {
 		if !known.Stale || known.Number == 0 {
 			return
 		}
-		a.c.note("no quorum: version %d of setting %s is used, which may be stale", known.Number, plain(a.name))
-		if a.apply(a.c.ctx, known.Version) == nil || !wait.Sleep(a.c.ctx, pause) {
+		a.c.logf("no quorum: version %d of setting %s is used, which may be stale", known.Number, printable(a.name))
+		if a.apply(a.c.ctx, known.Version) == nil || !wait.Sleep(a.c.ctx, delay) {
 			return
 		}
 	}
@@ -157,14 +157,14 @@ func (c *call) fileToWrite() (string, error) {
 	in, err := os.Stat(file)
 	switch {
 	case err == nil && !in.Mode().IsRegular():
-		return "", fileProblem(file, errors.New("it is not a regular file, so it cannot be replaced"))
+		return "", fileWriteError(file, errors.New("it is not a regular file, so it cannot be replaced"))
 	case errors.Is(err, fs.ErrNotExist):
 		if in, err = os.Stat(filepath.Dir(file)); err == nil && !in.IsDir() {
 			err = syscall.ENOTDIR
 		}
 	}
 	if err != nil {
-		return "", fileProblem(file, err)
+		return "", fileWriteError(file, err)
 	}
 	return filepath.Abs(file)
 }
@@ -174,9 +174,9 @@ func (a applier) apply(ctx context.Context, v setting.Version[json.RawMessage]) 
 	if v.Deleted {
 		left := "CMD does not run"
 		if a.file != "" {
-			left = plain(a.file) + " stays as it is"
+			left = printable(a.file) + " stays as it is"
 		}
-		a.c.note("setting %s was deleted by version %d: %s", plain(a.name), v.Number, left)
+		a.c.logf("setting %s was deleted by version %d: %s", printable(a.name), v.Number, left)
 		return nil
 	}
 	err := a.write(contentOf(v.Value))
@@ -184,7 +184,7 @@ func (a applier) apply(ctx context.Context, v setting.Version[json.RawMessage]) 
 		err = a.run(ctx, v)
 	}
 	if err != nil && ctx.Err() == nil {
-		a.c.note("version %d of setting %s failed, and will be retried: %v", v.Number, plain(a.name), err)
+		a.c.logf("version %d of setting %s failed, and will be retried: %v", v.Number, printable(a.name), err)
 	}
 	return err
 }
@@ -214,7 +214,7 @@ func (a applier) write(content string) error {
 	if inPlace := overwrite(a.file, content); inPlace != nil {
 		return errors.Join(err, inPlace)
 	}
-	a.c.note("%s is written in place, since it cannot be replaced (%v): a program that reads it at that moment may see half of a change", plain(a.file), err)
+	a.c.logf("%s is written in place, since it cannot be replaced (%v): a program that reads it at that moment may see half of a change", printable(a.file), err)
 	return nil
 }
 

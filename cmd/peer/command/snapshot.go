@@ -37,7 +37,7 @@ func snapshotCommand(o Options) *cli.Command {
 		}, runSnapshotSave),
 		command(&cli.Command{
 			Name: "ls", Usage: "list the node's snapshots, newest first",
-			Flags: askFlags(o, formats()),
+			Flags: requestFlags(o, formats()),
 		}, runSnapshotLs),
 		command(&cli.Command{
 			Name: "show", Usage: "verify a snapshot's checksum, and print its revision and size", ArgsUsage: "FILE",
@@ -48,7 +48,7 @@ func snapshotCommand(o Options) *cli.Command {
 		command(&cli.Command{
 			Name: "rm", Usage: "remove one of the node's snapshots", ArgsUsage: "NAME",
 			Description: "NAME is a snapshot, or a name like kept-…, which is the data from before a restore.",
-			Flags:       askFlags(o),
+			Flags:       requestFlags(o),
 		}, runSnapshotRm),
 		snapshotRestoreCommand(o),
 	)
@@ -66,19 +66,19 @@ func runSnapshotSave(c *call) error {
 		}
 		return c.printf("%s\n", in.Path)
 	case "-":
-		return c.remote().Snapshot(c.ctx, printer{c.app.Writer})
+		return c.remote().Snapshot(c.ctx, stdoutWriter{c.app.Writer})
 	default:
 		return c.fetchSnapshot(file)
 	}
 }
 
-// printer wraps its write errors with printError, so that they do not look like failures of the node.
-type printer struct{ w io.Writer }
+// stdoutWriter wraps its write errors with stdoutError, so that they do not look like failures of the node.
+type stdoutWriter struct{ w io.Writer }
 
-func (p printer) Write(b []byte) (int, error) {
-	n, err := p.w.Write(b)
+func (s stdoutWriter) Write(b []byte) (int, error) {
+	n, err := s.w.Write(b)
 	if err != nil {
-		return n, printError(err)
+		return n, stdoutError(err)
 	}
 	return n, nil
 }
@@ -87,7 +87,7 @@ func (p printer) Write(b []byte) (int, error) {
 func (c *call) fetchSnapshot(file string) error {
 	f, err := os.CreateTemp(filepath.Dir(file), "."+filepath.Base(file)+".*")
 	if err != nil {
-		return fileProblem(file, err)
+		return fileWriteError(file, err)
 	}
 	defer os.Remove(f.Name()) // a no-op after the rename
 	err = c.remote().Snapshot(c.ctx, f)
@@ -99,7 +99,7 @@ func (c *call) fetchSnapshot(file string) error {
 	}
 	var onDisk *fs.PathError
 	if errors.As(err, &onDisk) {
-		return fileProblem(file, onDisk.Err)
+		return fileWriteError(file, onDisk.Err)
 	}
 	if err != nil {
 		return err
@@ -108,17 +108,17 @@ func (c *call) fetchSnapshot(file string) error {
 		return err
 	}
 	if err := os.Rename(f.Name(), file); err != nil {
-		return fileProblem(file, err)
+		return fileWriteError(file, err)
 	}
 	switch filepath.Ext(file) {
 	case ".gz", ".bz2", ".zst", ".xz", ".lz4":
-		c.note("%s is not compressed, despite its name; to compress a snapshot, use a pipe: %s | gzip >FILE", plain(file), c.self("snapshot save -"))
+		c.logf("%s is not compressed, despite its name; to compress a snapshot, use a pipe: %s | gzip >FILE", printable(file), c.commandText("snapshot save -"))
 	}
 	return disk.SyncDir(filepath.Dir(file))
 }
 
-func fileProblem(file string, err error) error {
-	return failure(codeError, "the file "+plain(file)+" cannot be written", err.Error(), "name a file that this user can write, on a disk with free space")
+func fileWriteError(file string, err error) error {
+	return failure(codeError, "the file "+printable(file)+" cannot be written", err.Error(), "name a file that this user can write, on a disk with free space")
 }
 
 func runSnapshotLs(c *call) error {
@@ -169,12 +169,12 @@ func runSnapshotShow(c *call) error {
 		return err
 	}
 	return c.print(in, func(w io.Writer) {
-		fmt.Fprintf(w, "%s: checksum OK, revision %d, %s", plain(in.Name), in.Revision, mib(in.Size))
+		fmt.Fprintf(w, "%s: checksum OK, revision %d, %s", printable(in.Name), in.Revision, mib(in.Size))
 		if !in.Time.IsZero() {
 			fmt.Fprintf(w, ", taken %s", in.Time.Local().Format(time.DateTime))
 		}
 		if in.Etcd != "" {
-			fmt.Fprintf(w, ", etcd %s", plain(in.Etcd))
+			fmt.Fprintf(w, ", etcd %s", printable(in.Etcd))
 		}
 		fmt.Fprintln(w)
 	})
@@ -236,52 +236,52 @@ func runSnapshotRestore(c *call) error {
 		return err
 	}
 	defer input.close()
-	did, err := restore(input.path, node.RestoreOptions{DryRun: true, NoWait: noWait})
-	err = input.relabel(&did.From, err)
+	result, err := restore(input.path, node.RestoreOptions{DryRun: true, NoWait: noWait})
+	err = input.relabel(&result.From, err)
 	if err != nil {
 		return err
 	}
-	if did.Warning != "" {
-		c.note("%s", did.Warning)
+	if result.Warning != "" {
+		c.logf("%s", result.Warning)
 	}
 	if !dry {
-		if did.Wait > 0 {
-			c.note("waiting %v, until all locks that programs may still hold are free; use --no-wait if all those programs have exited", did.Wait.Round(time.Second))
+		if result.Wait > 0 {
+			c.logf("waiting %v, until all locks that programs may still hold are free; use --no-wait if all those programs have exited", result.Wait.Round(time.Second))
 		}
-		did, err = restore(input.path, node.RestoreOptions{NoWait: noWait})
-		err = input.relabel(&did.From, err)
+		result, err = restore(input.path, node.RestoreOptions{NoWait: noWait})
+		err = input.relabel(&result.From, err)
 		if err != nil {
 			return err
 		}
 	}
 	if c.format() != "table" {
-		return c.print(did, nil)
+		return c.print(result, nil)
 	}
-	return c.printf("%s\n", c.line.rewriteCommands(restoredText(did, dry), ""))
+	return c.printf("%s\n", c.line.rewriteCommands(restoredText(result, dry), ""))
 }
 
 // restoredText summarizes the result of a restore in one line.
-func restoredText(did node.Restored, dry bool) string {
+func restoredText(result node.Restored, dry bool) string {
 	verb := "restored"
 	if dry {
 		verb = "would restore"
 	}
 	text := verb + " the data"
-	if !did.From.Time.IsZero() {
-		text += " of " + did.From.Time.Local().Format(time.DateTime)
+	if !result.From.Time.IsZero() {
+		text += " of " + result.From.Time.Local().Format(time.DateTime)
 	}
-	text += " from " + plain(did.From.Name)
-	if did.Spared != "" {
-		text += fmt.Sprintf("; keys: %d, settings: %d; unchanged: %s", did.Keys, did.Settings, did.Spared)
+	text += " from " + printable(result.From.Name)
+	if result.Spared != "" {
+		text += fmt.Sprintf("; keys: %d, settings: %d; unchanged: %s", result.Keys, result.Settings, result.Spared)
 	}
-	if did.Lost > 0 {
-		text += fmt.Sprintf("; lost: %d revisions since", did.Lost)
+	if result.Lost > 0 {
+		text += fmt.Sprintf("; lost: %d revisions since", result.Lost)
 	}
-	if dry && did.Wait > 0 {
-		text += fmt.Sprintf("; nothing would be served for %v, since locks may be held", did.Wait.Round(time.Second))
+	if dry && result.Wait > 0 {
+		text += fmt.Sprintf("; nothing would be served for %v, since locks may be held", result.Wait.Round(time.Second))
 	}
-	if did.Kept != "" {
-		text += "; to undo it: peer snapshot restore " + did.Kept
+	if result.Kept != "" {
+		text += "; to undo it: peer snapshot restore " + result.Kept
 	}
 	return text
 }
@@ -306,9 +306,9 @@ func (c *call) remoteRestore(from string, opts node.RestoreOptions) (node.Restor
 		return node.Restored{}, err
 	}
 	defer f.Close()
-	did, err := c.remote().RestoreFrom(context.WithoutCancel(c.ctx), f, opts)
-	did.From.Name = in.Name
-	did.From.Path = in.Path
-	did.From.Time = in.Time
-	return did, err
+	result, err := c.remote().RestoreFrom(context.WithoutCancel(c.ctx), f, opts)
+	result.From.Name = in.Name
+	result.From.Path = in.Path
+	result.From.Time = in.Time
+	return result, err
 }

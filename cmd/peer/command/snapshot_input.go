@@ -64,8 +64,8 @@ func (c *call) openSnapshot(arg string) (snapshotInput, error) {
 	}
 	if err := in.unpack(c.ctx, r, format); err != nil {
 		in.close()
-		return in, c.unlessInterrupted(failure(codeError, "cannot read the snapshot "+plain(arg), err.Error(),
-			"use a file from "+c.self("snapshot save")+", plain or compressed; it is unpacked in TMPDIR"))
+		return in, c.unlessInterrupted(failure(codeError, "cannot read the snapshot "+printable(arg), err.Error(),
+			"use a file from "+c.commandText("snapshot save")+", plain or compressed; it is unpacked in TMPDIR"))
 	}
 	if !in.piped {
 		os.Chtimes(in.path, time.Time{}, fi.ModTime()) // only for display
@@ -110,7 +110,7 @@ func (in *snapshotInput) unpack(ctx context.Context, r io.Reader, format string)
 func unpackWithProgram(ctx context.Context, program, path string, r io.Reader) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var stderr outputHead
+	var stderr limitedBuffer
 	cmd := exec.CommandContext(ctx, program, "-dc")
 	cmd.Stdin = interruptibleReader{ctx, r}
 	cmd.Stderr = &stderr
@@ -126,8 +126,8 @@ func unpackWithProgram(ctx context.Context, program, path string, r io.Reader) e
 		cancel()
 	}
 	err = cmd.Wait()
-	if err != nil && len(stderr.kept) > 0 {
-		return fmt.Errorf("%s: %s", program, bytes.TrimSpace(stderr.kept))
+	if err != nil && len(stderr.data) > 0 {
+		return fmt.Errorf("%s: %s", program, bytes.TrimSpace(stderr.data))
 	}
 	return cmp.Or(spoolErr, err)
 }

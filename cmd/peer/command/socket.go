@@ -30,9 +30,9 @@ const (
 	lostTimeout  = 250 * time.Millisecond
 )
 
-// whyTimeout bounds the request that asks the node why a command got no answer. A live node answers
+// diagnoseTimeout bounds the request that asks the node why a command got no answer. A live node answers
 // at once, or soon on a busy machine.
-const whyTimeout = 5 * time.Second
+const diagnoseTimeout = 5 * time.Second
 
 func socketFlag(o Options) cli.Flag {
 	return &cli.StringFlag{
@@ -72,7 +72,7 @@ func (c *call) socket() string {
 }
 
 // path is the value of a flag that takes a file or directory.
-func (c *call) path(flag string) string { return givenPath(c.flags.String(flag)) }
+func (c *call) path(flag string) string { return expandPathArg(c.flags.String(flag)) }
 
 func (c *call) remote() node.Remote { return node.Remote{Socket: c.socket()} }
 
@@ -83,7 +83,7 @@ func (c *call) dial(ctx context.Context, opts ...recipes.Options) (*recipes.Clie
 	notify := o.Notify
 	o.Notify = func(e recipes.Event) {
 		if e.Type == "ttl_short" {
-			c.note("warning: %s", e.Text)
+			c.logf("warning: %s", e.Text)
 		}
 		if notify != nil {
 			notify(e)
@@ -104,20 +104,20 @@ func (c *call) dial(ctx context.Context, opts ...recipes.Options) (*recipes.Clie
 	}, nil
 }
 
-// explain turns the error of a failed request into a message for the user. If the request timed
+// requestError turns the error of a failed request into a message for the user. If the request timed
 // out, here or in the node, explain asks the node for its status. If the cluster has no quorum, the
 // message and the exit code say so.
-func (c *call) explain(ctx context.Context, what string, err error) error {
-	do := c.self("status") + " --socket " + problem.Word(c.socket())
+func (c *call) requestError(ctx context.Context, what string, err error) error {
+	do := c.commandText("status") + " --socket " + problem.Word(c.socket())
 	switch {
-	case c.ctx.Err() != nil, refused(err):
+	case c.ctx.Err() != nil, isRejectedWrite(err):
 		return err
-	case ctx.Err() == nil && !unanswered(err):
-		return failure(codeError, what, whyFailed(err), "see "+do)
+	case ctx.Err() == nil && !isTimeout(err):
+		return failure(codeError, what, failureReason(err), "see "+do)
 	}
-	ask, cancel := context.WithTimeout(c.ctx, whyTimeout)
+	statusCtx, cancel := context.WithTimeout(c.ctx, diagnoseTimeout)
 	defer cancel()
-	s, serr := c.remote().Status(ask)
+	s, serr := c.remote().Status(statusCtx)
 	if serr != nil {
 		return serr
 	}
@@ -130,31 +130,31 @@ func (c *call) explain(ctx context.Context, what string, err error) error {
 	case s.Phase == node.Starting:
 		return failure(codeNoQuorum, what+": no quorum", headline(s), "see what the node waits for: "+do)
 	}
-	return failure(codeNoQuorum, what+": no quorum", whyNoQuorum(s, "no raft leader"), "see which members are down: "+do)
+	return failure(codeNoQuorum, what+": no quorum", noQuorumReason(s, "no raft leader"), "see which members are down: "+do)
 }
 
-// whyFailed returns the text of err. If the connection broke, whyFailed adds a warning that a write may have taken
+// failureReason returns the text of err. If the connection broke, failureReason adds a warning that a write may have taken
 // effect. gRPC's own message does not say so.
-func whyFailed(err error) string {
+func failureReason(err error) string {
 	if etcderr.Code(err) == codes.Unavailable && !etcderr.NoEffect(err) {
 		return "the connection broke, and a write may still have taken effect: " + err.Error()
 	}
 	return err.Error()
 }
 
-// unanswered reports whether a request was given up because the members did not answer. The node and
+// isTimeout reports whether a request was given up because the members did not answer. The node and
 // the recipes have their own timeouts of some seconds, which may expire before the caller's timeout.
 // A member that has had no majority since its start also gives up early, with the code Aborted.
-func unanswered(err error) bool {
+func isTimeout(err error) bool {
 	var e rpctypes.EtcdError
 	memberTimedOut := errors.As(err, &e) && e.Code() == codes.Unavailable
 	timedOut := memberTimedOut || errors.Is(err, context.DeadlineExceeded) || etcderr.Code(err) == codes.DeadlineExceeded
 	return timedOut || etcderr.Code(err) == codes.Aborted
 }
 
-// whyNoQuorum returns the node's own explanation of why it has no quorum. If the status has no
+// noQuorumReason returns the node's own explanation of why it has no quorum. If the status has no
 // explanation, it returns the parameter known.
-func whyNoQuorum(s node.Status, known string) string {
+func noQuorumReason(s node.Status, fallback string) string {
 	for _, p := range s.Problems {
 		if p.Code == "no-quorum" {
 			return p.What + ": " + p.Why
@@ -163,11 +163,11 @@ func whyNoQuorum(s node.Status, known string) string {
 	if s.Phase != node.Running {
 		return headline(s)
 	}
-	return known
+	return fallback
 }
 
-// self returns the command line for another of our commands, such as "acme cluster status" for "status".
-func (c *call) self(words string) string { return c.line.Beside(words) }
+// commandText returns the command line for another of our commands, such as "acme cluster status" for "status".
+func (c *call) commandText(words string) string { return c.line.Beside(words) }
 
 // defaultTimeout is the default of --timeout for commands that make one short request.
 const defaultTimeout = 10 * time.Second
@@ -176,8 +176,8 @@ const defaultTimeout = 10 * time.Second
 // the data.
 const changeTimeout = time.Minute
 
-// askFlags appends --timeout and --socket to flags. It is for commands that make one request and exit.
-func askFlags(o Options, flags ...cli.Flag) []cli.Flag {
+// requestFlags appends --timeout and --socket to flags. It is for commands that make one request and exit.
+func requestFlags(o Options, flags ...cli.Flag) []cli.Flag {
 	return append(flags, timeoutFlag("give up after `D`", defaultTimeout), socketFlag(o))
 }
 
@@ -192,34 +192,34 @@ func (c *call) withClient(what string, do func(context.Context, *recipes.Client)
 	defer cancel()
 	client, done, err := c.dial(ctx)
 	if err != nil {
-		return c.reach(ctx, what, err)
+		return c.dialError(ctx, what, err)
 	}
 	defer done()
 	err = do(ctx, client)
 	var (
-		own *coded
-		bad *cmdline.UsageError
-		p   *problem.Error
+		coded    *codedError
+		usageErr *cmdline.UsageError
+		p        *problem.Error
 	)
 	switch {
-	case err == nil || errors.As(err, &own) || errors.As(err, &bad):
+	case err == nil || errors.As(err, &coded) || errors.As(err, &usageErr):
 		return err
 	case errors.Is(err, recipes.ErrName):
 		if errors.As(err, &p) {
 			return c.usage(p.What, p.Why)
 		}
-	case refused(err):
-		return err // see explainRefusal
+	case isRejectedWrite(err):
+		return err // see explainRejection
 	case etcderr.Corrupt(err): // with an unknown outcome, which err explains
 		return err
 	case ctx.Err() == nil && errors.As(err, &p):
 		return err
 	}
-	return c.explain(ctx, what, err)
+	return c.requestError(ctx, what, err)
 }
 
-// reach explains an error from dialling the node.
-func (c *call) reach(ctx context.Context, what string, err error) error {
+// dialError explains an error from dialling the node.
+func (c *call) dialError(ctx context.Context, what string, err error) error {
 	if ctx.Err() != nil && c.ctx.Err() == nil {
 		return failure(codeFalse, what+": timed out after "+c.flags.Duration("timeout").String(), "the node on "+c.socket()+" accepts connections but does not respond",
 			"try a longer --timeout, or restart the node")
@@ -244,24 +244,24 @@ func withClientFlag(commands []*cli.Command) []*cli.Command {
 		}
 		c.Flags = append(c.Flags, &cli.StringFlag{Name: "config", Hidden: true, TakesFile: true})
 		run := c.Action
-		c.Action = func(lib *cli.Context) error {
-			in, ok := lib.Context.Value(callKey{}).(*call)
-			if !ok || !lib.IsSet("config") {
-				return run(lib)
+		c.Action = func(cliCtx *cli.Context) error {
+			in, ok := cliCtx.Context.Value(callKey{}).(*call)
+			if !ok || !cliCtx.IsSet("config") {
+				return run(cliCtx)
 			}
-			c := &call{flags: lib, ctx: lib.Context, app: lib.App, line: in.line}
-			return c.asClient(func() error { return run(lib) })
+			c := &call{flags: cliCtx, ctx: cliCtx.Context, app: cliCtx.App, line: in.line}
+			return c.runAsClient(func() error { return run(cliCtx) })
 		}
 	}
 	return commands
 }
 
-// asClient runs a command on a client node.
-func (c *call) asClient(run func() error) error {
+// runAsClient runs a command on a client node.
+func (c *call) runAsClient(run func() error) error {
 	if slices.ContainsFunc(c.line.Argv, func(w string) bool { return strings.HasPrefix(w, "--socket=") }) {
 		return c.usage("--config is given together with --socket", "with --config the command connects to the cluster directly, and uses no node on this machine")
 	}
-	s, err := c.clientSettings()
+	s, err := c.loadClientConfig()
 	if err != nil {
 		return err
 	}
@@ -280,14 +280,14 @@ func (c *call) asClient(run func() error) error {
 	if !errors.As(err, &p) {
 		return err
 	}
-	told := p.Problem // the advice must not name the socket, which disappears with this command
-	told.Do = strings.ReplaceAll(told.Do, "--socket "+problem.Word(n.Socket()), "--config "+problem.Word(s.base))
-	return &coded{codeOf(err), &problem.Error{Problem: told, Err: err}}
+	rewritten := p.Problem // the advice must not name the socket, which disappears with this command
+	rewritten.Do = strings.ReplaceAll(rewritten.Do, "--socket "+problem.Word(n.Socket()), "--config "+problem.Word(s.configFile))
+	return &codedError{codeOf(err), &problem.Error{Problem: rewritten, Err: err}}
 }
 
-// clientSettings reads only those keys of the configuration file that say how to reach the cluster.
+// loadClientConfig reads only those keys of the configuration file that say how to reach the cluster.
 // The other keys are meant for the daemons, whose data directory and socket may be on this machine.
-func (c *call) clientSettings() (*settings, error) {
+func (c *call) loadClientConfig() (*daemonConfig, error) {
 	file := c.path("config")
 	if file == "" {
 		return nil, c.usage("--config is empty", "an unset variable may be the cause")
@@ -297,7 +297,7 @@ func (c *call) clientSettings() (*settings, error) {
 		return nil, c.unlessInterrupted(configError("the configuration "+file+" cannot be read", err.Error(),
 			"make it readable for this user, or name another file with --config"))
 	}
-	s := &settings{origins: map[string]string{}, base: file}
+	s := &daemonConfig{origins: map[string]string{}, configFile: file}
 	if err := s.readFile(file, text); err != nil {
 		return nil, err
 	}
@@ -309,11 +309,11 @@ func (c *call) clientSettings() (*settings, error) {
 	}
 	s.Config = node.Config{Client: true, Cluster: s.Cluster, Join: s.Join, Voters: s.Voters, BasePort: s.BasePort, Ports: s.Ports, TLS: s.TLS, AlsoTrust: s.AlsoTrust, Apps: c.clientApps(s.Apps),
 		Logger: slog.New(slog.DiscardHandler)}
-	s.remarks = slices.DeleteFunc(s.remarks, func(r remark) bool { return r.path != "join" && r.path != "cluster" })
-	if err := s.refuseDoubtful(); err != nil {
+	s.valueWarnings = slices.DeleteFunc(s.valueWarnings, func(r configWarning) bool { return r.path != "join" && r.path != "cluster" })
+	if err := s.rejectSuspect(); err != nil {
 		return nil, err
 	}
-	return s, s.secret()
+	return s, s.resolveSecret()
 }
 
 // secretEnv returns the only two environment variables that override the file. Both name secret
@@ -333,7 +333,7 @@ func (c *call) awaitCluster(n *node.Node) error {
 		maxWait = min(maxWait, d)
 	}
 	diagnoses := slices.Contains([]string{"status", "page", "wait-ready"}, c.line.Last().Name)
-	for end := time.Now().Add(maxWait); ; {
+	for deadline := time.Now().Add(maxWait); ; {
 		ctx, cancel := context.WithTimeout(c.ctx, 100*time.Millisecond)
 		err := n.Ready(ctx)
 		cancel()
@@ -343,15 +343,15 @@ func (c *call) awaitCluster(n *node.Node) error {
 		problems := slices.DeleteFunc(n.Status().Problems, func(p node.Problem) bool {
 			return p.Code == "client-listed" || problem.Is(p.Code, problem.Advisory)
 		})
-		switch late := time.Now().After(end); {
+		switch late := time.Now().After(deadline); {
 		case diagnoses && (late || len(problems) > 0):
 			return nil
 		case len(problems) > 0 && problems[0].Code == "client-refused":
-			return &coded{codeConfig, &problem.Error{Problem: problems[0]}}
+			return &codedError{codeConfig, &problem.Error{Problem: problems[0]}}
 		case late && len(problems) > 0:
-			return &coded{codeNoQuorum, &problem.Error{Problem: problems[0]}}
+			return &codedError{codeNoQuorum, &problem.Error{Problem: problems[0]}}
 		case late:
-			return failure(codeNoQuorum, "the cluster did not respond within "+maxWait.String(), err.Error(), "see "+c.self("status")+" --socket "+problem.Word(n.Socket()))
+			return failure(codeNoQuorum, "the cluster did not respond within "+maxWait.String(), err.Error(), "see "+c.commandText("status")+" --socket "+problem.Word(n.Socket()))
 		}
 	}
 }

@@ -11,13 +11,13 @@ import (
 )
 
 // Only a broken connection gets the warning that a write may still have taken effect.
-func TestWhyFailed(t *testing.T) {
+func TestFailureReason(t *testing.T) {
 	for err, warns := range map[error]bool{
 		status.Error(codes.Unavailable, "error reading from server: use of closed network connection"): true,
 		rpctypes.ErrTooManyOps:     false,
 		errors.New("no such item"): false,
 	} {
-		why := whyFailed(err)
+		why := failureReason(err)
 		if !strings.HasSuffix(why, err.Error()) || strings.Contains(why, "may still have taken effect") != warns {
 			t.Errorf("%v is explained as %q", err, why)
 		}

@@ -21,28 +21,28 @@ func statusCommand(o Options) *cli.Command {
 		Usage: "show the node's state, and the problems of all machines",
 		Description: "The first line is a summary. Every problem comes with its cause and what to do. Exits\n" +
 			"with 0 whenever the node responds, unless --check is given.",
-		Flags: askFlags(o,
+		Flags: requestFlags(o,
 			&cli.BoolFlag{Name: "check", Usage: "exit with 0 if healthy, 3 if something needs attention, 4 without quorum", DisableDefaultText: true},
 			outputFlag("table", "json", "yaml")),
 	}, runStatus)
 }
 
-// status asks the node for its status, bounded by --timeout. The parameter what names the operation
+// fetchStatus asks the node for its status, bounded by --timeout. The parameter what names the operation
 // in errors.
-func (c *call) status(what string) (s node.Status, err error) {
+func (c *call) fetchStatus(what string) (s node.Status, err error) {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {
 		return s, err
 	}
 	defer cancel()
 	if s, err = c.remote().Status(ctx); err != nil {
-		return s, c.reach(ctx, what, err)
+		return s, c.dialError(ctx, what, err)
 	}
 	return s, nil
 }
 
 func runStatus(c *call) error {
-	s, err := c.status("get the status")
+	s, err := c.fetchStatus("get the status")
 	if err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func runStatus(c *call) error {
 // statusTable formats the status in human-readable form. Ages are relative to now.
 func statusTable(s node.Status, now time.Time) string {
 	var b strings.Builder
-	fmt.Fprintln(&b, verdict(s, now))
+	fmt.Fprintln(&b, statusSummary(s, now))
 	if len(s.Members) > 0 {
 		b.WriteByte('\n')
 		memberTable(&b, s, now)
@@ -77,17 +77,17 @@ func statusTable(s node.Status, now time.Time) string {
 		b.WriteString("\nold data is retained; to delete it: peer snapshot rm NAME\n")
 	}
 	for _, k := range s.KeptData {
-		fmt.Fprintf(&b, "  %s  %s\n", plain(k.Name), mib(k.Bytes))
+		fmt.Fprintf(&b, "  %s  %s\n", printable(k.Name), mib(k.Bytes))
 	}
 	for _, m := range s.Others {
 		if m.Healed != nil {
-			fmt.Fprintf(&b, "\n%s healed itself and retained its old data %v ago; check its disk: dmesg there\n", plain(m.Name), now.Sub(*m.Healed).Abs().Round(time.Second))
+			fmt.Fprintf(&b, "\n%s healed itself and retained its old data %v ago; check its disk: dmesg there\n", printable(m.Name), now.Sub(*m.Healed).Abs().Round(time.Second))
 		}
 	}
 	if a := s.Certificates.Authority; a != "" {
-		fmt.Fprintf(&b, "\nCA %s, %s\n", a, ending(s.Certificates.Ends, now))
+		fmt.Fprintf(&b, "\nCA %s, %s\n", a, expiryText(s.Certificates.Ends, now))
 	} else if s.Certificates.Ends != nil {
-		fmt.Fprintf(&b, "\ncustom certificate, %s\n", ending(s.Certificates.Ends, now))
+		fmt.Fprintf(&b, "\ncustom certificate, %s\n", expiryText(s.Certificates.Ends, now))
 	}
 	if secretsDiffer(s.Members) {
 		b.WriteString("\n" + secretsTable(s.Members))
@@ -100,12 +100,12 @@ func statusTable(s node.Status, now time.Time) string {
 		fmt.Fprintf(&b, "\netcd %s, %s used, on %s\n", s.Etcd.Version, used, s.Etcd.Socket)
 	}
 	if s.Quorate != "" {
-		fmt.Fprintf(&b, "\nquorate %s\n", plain(s.Quorate))
+		fmt.Fprintf(&b, "\nquorate %s\n", printable(s.Quorate))
 	}
-	for _, m := range unreported(s) {
-		fmt.Fprintf(&b, "\nmissing %s%s: %s\n  do:  start it, or check its logs\n", displayName(m), at(m), silence(m, now))
+	for _, m := range unreportedMissing(s) {
+		fmt.Fprintf(&b, "\nmissing %s%s: %s\n  do:  start it, or check its logs\n", displayName(m), addressSuffix(m), unreachableReason(m, now))
 	}
-	siteProblems(&b, s)
+	printSiteProblems(&b, s)
 	return b.String()
 }
 
@@ -113,14 +113,14 @@ func statusTable(s node.Status, now time.Time) string {
 // single node, the columns for gossip and the cluster RPC are left out.
 func memberTable(w io.Writer, s node.Status, now time.Time) {
 	t := newTable(w)
-	several := isSeveral(s)
+	multiNode := isMultiNode(s)
 	head := "NAME\tID\tROLE\tLEADER\tRAFT"
-	if several {
+	if multiNode {
 		head = "NAME\tID\tROLE\tLEADER\tGOSSIP\tRPC\tRAFT"
 	}
 	fmt.Fprintln(t, head)
 	for _, m := range s.Members {
-		name, leader := plain(m.Name), "-"
+		name, leader := printable(m.Name), "-"
 		if m.Self {
 			name = orDash(name) + " (this)"
 		}
@@ -128,8 +128,8 @@ func memberTable(w io.Writer, s node.Status, now time.Time) {
 			leader = "yes"
 		}
 		cells := []string{orDash(name), m.ID, roleOf(m), leader, orDash(m.PeerURL)}
-		if several {
-			gossip, rpc := orDash(m.Gossip), shortened(orDash(plain(m.RPC)))
+		if multiNode {
+			gossip, rpc := orDash(m.Gossip), truncateCell(orDash(printable(m.RPC)))
 			if m.Gossip == "dead" && m.Since != nil {
 				gossip += " for " + age(*m.Since, now)
 			}
@@ -148,17 +148,17 @@ func roleOf(m node.MemberStatus) string {
 	return orDash(m.Role)
 }
 
-// shortened cuts a long cell, such as the reason for a failure, so that its row fits on a screen.
+// truncateCell cuts a long cell, such as the reason for a failure, so that its row fits on a screen.
 // The full text is printed below the table.
-func shortened(cell string) string {
-	if r := []rune(cell); len(r) > 2*tableLong {
-		return string(r[:2*tableLong-1]) + "…"
+func truncateCell(cell string) string {
+	if r := []rune(cell); len(r) > 2*longCellWidth {
+		return string(r[:2*longCellWidth-1]) + "…"
 	}
 	return cell
 }
 
-// verdict summarizes the status in one line.
-func verdict(s node.Status, now time.Time) string {
+// statusSummary summarizes the status in one line.
+func statusSummary(s node.Status, now time.Time) string {
 	h := s.Health()
 	quorum := "yes"
 	switch {
@@ -167,12 +167,12 @@ func verdict(s node.Status, now time.Time) string {
 	case h.Doubt:
 		quorum = "in doubt"
 	}
-	is := string(s.Phase)
+	state := string(s.Phase)
 	if s.ServedBy != "" {
-		is = "served by " + plain(s.ServedBy)
+		state = "served by " + printable(s.ServedBy)
 	}
-	parts := []string{fmt.Sprintf("%s: node %s of cluster %s is %s", h.Text, plain(s.Name), s.Cluster, is), "quorum " + quorum}
-	if isSeveral(s) && s.Phase == node.Running {
+	parts := []string{fmt.Sprintf("%s: node %s of cluster %s is %s", h.Text, printable(s.Name), s.Cluster, state), "quorum " + quorum}
+	if isMultiNode(s) && s.Phase == node.Running {
 		parts = append(parts, memberCount(s, h))
 	}
 	for _, m := range h.Missing {
@@ -191,14 +191,14 @@ func verdict(s node.Status, now time.Time) string {
 		parts = append(parts, "no problems")
 	}
 	if len(h.Elsewhere) > 0 {
-		parts = append(parts, "problems on "+fewNames(h.Elsewhere))
+		parts = append(parts, "problems on "+abbreviateNames(h.Elsewhere))
 	}
 	return strings.Join(parts, ", ")
 }
 
-// unreported returns the missing members that no problem mentions yet. A node of an older version reports a missing
+// unreportedMissing returns the missing members that no problem mentions yet. A node of an older version reports a missing
 // member only after ten seconds.
-func unreported(s node.Status) []node.MemberStatus {
+func unreportedMissing(s node.Status) []node.MemberStatus {
 	return slices.DeleteFunc(s.Health().Missing, func(m node.MemberStatus) bool {
 		return slices.ContainsFunc(s.Problems, func(p node.Problem) bool {
 			name := cmp.Or(m.Name, m.ID)
@@ -207,13 +207,13 @@ func unreported(s node.Status) []node.MemberStatus {
 	})
 }
 
-// isSeveral reports whether the status lists any node besides the local one.
-func isSeveral(s node.Status) bool {
+// isMultiNode reports whether the status lists any node besides the local one.
+func isMultiNode(s node.Status) bool {
 	return slices.ContainsFunc(s.Members, func(m node.MemberStatus) bool { return !m.Self })
 }
 
-// silence says what is known about a missing member.
-func silence(m node.MemberStatus, now time.Time) string {
+// unreachableReason says what is known about a missing member.
+func unreachableReason(m node.MemberStatus, now time.Time) string {
 	text := "never seen by gossip since this node started"
 	switch m.Gossip {
 	case "alive":
@@ -225,19 +225,19 @@ func silence(m node.MemberStatus, now time.Time) string {
 		}
 	}
 	if m.RPC != "" {
-		text += "; cluster RPC: " + plain(m.RPC)
+		text += "; cluster RPC: " + printable(m.RPC)
 	}
 	return text
 }
 
-func at(m node.MemberStatus) string {
+func addressSuffix(m node.MemberStatus) string {
 	if m.Address == "" {
 		return ""
 	}
 	return " at " + m.Address
 }
 
-func ending(end *time.Time, now time.Time) string {
+func expiryText(end *time.Time, now time.Time) string {
 	switch {
 	case end == nil:
 		return "never expires"
@@ -247,13 +247,13 @@ func ending(end *time.Time, now time.Time) string {
 	return "expires in " + age(now, *end) + ", on " + end.UTC().Format(time.DateOnly)
 }
 
-// siteProblems prints the problems of all machines. Only the lines for this node's problems begin with "problem", as
+// printSiteProblems prints the problems of all machines. Only the lines for this node's problems begin with "problem", as
 // scripts expect.
-func siteProblems(w io.Writer, s node.Status) {
+func printSiteProblems(w io.Writer, s node.Status) {
 	for _, site := range s.SiteProblems() {
-		p, where := site.Problem, plain(site.Where())
+		p, where := site.Problem, printable(site.Where())
 		if !site.Here {
-			fmt.Fprintf(w, "\non %s: problem %s: %s\n  why: %s\n  do:  on %[1]s: %[5]s\n", where, plain(p.Code), plain(p.What), plain(p.Why), plain(p.Do))
+			fmt.Fprintf(w, "\non %s: problem %s: %s\n  why: %s\n  do:  on %[1]s: %[5]s\n", where, printable(p.Code), printable(p.What), printable(p.Why), printable(p.Do))
 			continue
 		}
 		fmt.Fprintf(w, "\nproblem %s: %s\n  why: %s\n  do:  %s\n", p.Code, p.What, p.Why, p.Do)
@@ -265,7 +265,7 @@ func siteProblems(w io.Writer, s node.Status) {
 	missing := s.Health().Missing
 	for _, m := range s.Others {
 		if m.More > 0 {
-			fmt.Fprintf(w, "\non %s: %d more; see them there: peer status\n", plain(m.Name), m.More)
+			fmt.Fprintf(w, "\non %s: %d more; see them there: peer status\n", printable(m.Name), m.More)
 		}
 		named := slices.Contains(unknown, m.Name) // list a name once; a machine and its replacement share it
 		if !m.Known && !named && !slices.ContainsFunc(missing, func(x node.MemberStatus) bool { return x.ID == m.ID }) {
@@ -273,19 +273,21 @@ func siteProblems(w io.Writer, s node.Status) {
 		}
 	}
 	if unknown != nil {
-		fmt.Fprintf(w, "\nstatus unknown: %s (older version, or unreachable)\n", fewNames(unknown))
+		fmt.Fprintf(w, "\nstatus unknown: %s (older version, or unreachable)\n", abbreviateNames(unknown))
 	}
 }
 
-// fewNames names machines in a few words.
-func fewNames(names []string) string { return plain(node.SiteProblem{Others: names}.Where()) }
+// abbreviateNames names machines in a few words.
+func abbreviateNames(names []string) string {
+	return printable(node.SiteProblem{Others: names}.Where())
+}
 
 // showHung prints a recipe's callbacks that hang on any machine. The recipe's keys do not show them, since these
 // callbacks have lost their items and locks. An empty name selects all recipes of that kind.
 func (c *call) showHung(ctx context.Context, w io.Writer, kind, name string) {
 	s, err := c.remote().Status(ctx)
 	if err != nil {
-		c.note("warning: cannot check for hung callbacks: %v", err)
+		c.logf("warning: cannot check for hung callbacks: %v", err)
 	}
 	hungTable(w, s.Hung, kind, name, time.Now())
 }
@@ -299,7 +301,7 @@ func hungTable(w io.Writer, all []node.HungCallback, kind, name string, now time
 	t := newTable(w)
 	fmt.Fprintln(t, "\nHUNG CALLBACKS\tNAME\tMACHINE\tPROCESS\tDURATION")
 	for _, h := range all {
-		fmt.Fprintf(t, "%d\t%s\t%s\t%s\t%s\n", h.Count, plain(h.Name), plain(h.Machine), plain(h.Owner), age(h.Since, now))
+		fmt.Fprintf(t, "%d\t%s\t%s\t%s\t%s\n", h.Count, printable(h.Name), printable(h.Machine), printable(h.Owner), age(h.Since, now))
 	}
 	t.Flush()
 	fmt.Fprintln(w, "\nthey ignore their contexts and block other work: restart these processes")
@@ -312,7 +314,7 @@ func headline(s node.Status) string {
 		if len(s.Problems) == 0 {
 			return string(s.Phase)
 		}
-		what := plain(s.Problems[0].What)
+		what := printable(s.Problems[0].What)
 		if strings.HasPrefix(what, string(s.Phase)) {
 			return what
 		}
@@ -320,7 +322,7 @@ func headline(s node.Status) string {
 	}
 	role := "follower"
 	if s.ServedBy != "" {
-		role = "served by " + plain(s.ServedBy)
+		role = "served by " + printable(s.ServedBy)
 	}
 	for _, m := range s.Members {
 		switch {
@@ -345,7 +347,7 @@ func headline(s node.Status) string {
 		}
 		line += ", missing " + strings.Join(names, ", ")
 	} else if len(h.Elsewhere) > 0 {
-		line += ", problems on " + fewNames(h.Elsewhere)
+		line += ", problems on " + abbreviateNames(h.Elsewhere)
 	}
 	return line
 }
@@ -353,7 +355,7 @@ func headline(s node.Status) string {
 // displayName returns a member's display name.
 func displayName(m node.MemberStatus) string {
 	if m.Name != "" {
-		return plain(m.Name)
+		return printable(m.Name)
 	}
 	return m.ID
 }

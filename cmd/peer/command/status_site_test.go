@@ -13,7 +13,7 @@ func TestStatusOfTheSite(t *testing.T) {
 	s := node.Status{Name: "a", Cluster: "acme", Phase: node.Running, Quorum: true, Others: []node.MachineProblems{
 		{Name: "b", Known: true, Problems: []node.Problem{low, clock}, More: 2}, {Name: "c", Known: true, Problems: []node.Problem{clock}}, {Name: "d"}, {Name: "e", Known: true},
 	}}
-	if got := verdict(s, testNow); got != "needs attention: node a of cluster acme is running, quorum yes, problems on b, c" || !s.Health().Well || !strings.HasSuffix(headline(s), ", problems on b, c") {
+	if got := statusSummary(s, testNow); got != "needs attention: node a of cluster acme is running, quorum yes, problems on b, c" || !s.Health().Well || !strings.HasSuffix(headline(s), ", problems on b, c") {
 		t.Errorf("%s; %s; %+v", got, headline(s), s.Health())
 	}
 	s.Problems = []node.Problem{clock}
@@ -36,7 +36,7 @@ status unknown: d (older version, or unreachable)
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}
 	s.Problems, s.Others = nil, s.Others[2:]
-	if got := verdict(s, testNow); !strings.HasPrefix(got, "in order: ") {
+	if got := statusSummary(s, testNow); !strings.HasPrefix(got, "in order: ") {
 		t.Errorf("beside an older version: %s", got)
 	}
 }
@@ -49,7 +49,7 @@ func TestStatusNamesAReplacedMachineOnce(t *testing.T) {
 }
 
 // A machine that has healed may be a served node, which has no copy of the data.
-func TestStatusClaimsNoCopyAfterHealing(t *testing.T) {
+func TestStatusClaimsNoReplicaAfterHealing(t *testing.T) {
 	s := node.Status{ServedBy: "n1", Healed: &testNow, Others: []node.MachineProblems{{Name: "n2", Healed: &testNow}}}
 	if got := statusTable(s, testNow); strings.Count(got, "healed itself") != 2 || strings.Contains(got, "copy") {
 		t.Error(got)

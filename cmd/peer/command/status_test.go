@@ -78,7 +78,7 @@ gw-a (this)  aaaa  voter  yes     https://127.0.0.1:4782
 }
 
 // The verdict, and the one line that systemd and dev --nodes show.
-func TestVerdict(t *testing.T) {
+func TestStatusSummary(t *testing.T) {
 	self := node.MemberStatus{ID: "aaaa", Role: "voter", Self: true}
 	leader, learner := self, self
 	leader.Leader, learner.Role = true, "learner"
@@ -105,7 +105,7 @@ func TestVerdict(t *testing.T) {
 		{"needs attention: ", "leader, 1 of 2 members, quorum in doubt, missing gw-d", node.Status{Phase: node.Running, Quorum: true, Members: []node.MemberStatus{leader, killed}, Problems: []node.Problem{{Code: "no-quorum"}}}},
 		{"needs attention: ", "leader, 1 of 1 members, quorum", node.Status{Phase: node.Running, Quorum: true, Members: []node.MemberStatus{leader}, Problems: waits}},
 	} {
-		if got := verdict(tt.s, testNow); !strings.HasPrefix(got, tt.verdict) {
+		if got := statusSummary(tt.s, testNow); !strings.HasPrefix(got, tt.verdict) {
 			t.Errorf("the verdict is %q, want %q", got, tt.verdict)
 		}
 		if got := headline(tt.s); got != tt.headline {
@@ -124,7 +124,7 @@ func TestAge(t *testing.T) {
 	}
 	later := testNow.Add(100 * 24 * time.Hour)
 	for end, want := range map[*time.Time]string{nil: "never expires", before(2 * time.Hour): "expired 2h0m ago", &later: "expires in 100 days, on 2026-06-12"} {
-		if got := ending(end, testNow); got != want {
+		if got := expiryText(end, testNow); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

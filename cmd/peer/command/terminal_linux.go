@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// suspendPoll is how often lendTerminal checks whether CMD was suspended, for example by Ctrl-Z.
-const suspendPoll = 100 * time.Millisecond
+// suspendPollInterval is how often lendTerminal checks whether CMD was suspended, for example by Ctrl-Z.
+const suspendPollInterval = 100 * time.Millisecond
 
 // lendTerminal makes CMD's process group the terminal's foreground group, so that an editor or a
 // shell under a lock can read keys, and gets Ctrl-C itself. It does so only if peer is in the
@@ -22,7 +22,7 @@ const suspendPoll = 100 * time.Millisecond
 //
 // Ctrl-Z would suspend CMD, and no shell would resume its group. So a suspended CMD is resumed at
 // once.
-func lendTerminal(cmd *exec.Cmd, note func(string, ...any)) (takeBack func()) {
+func lendTerminal(cmd *exec.Cmd, logf func(string, ...any)) (takeBack func()) {
 	in, ok := cmd.Stdin.(*os.File)
 	out, ok2 := cmd.Stdout.(*os.File)
 	if !ok || !ok2 || !inForeground(in) || !inForeground(out) {
@@ -34,7 +34,7 @@ func lendTerminal(cmd *exec.Cmd, note func(string, ...any)) (takeBack func()) {
 	done := make(chan struct{})
 	var watch sync.WaitGroup
 	watch.Go(func() {
-		tick := time.NewTicker(suspendPoll)
+		tick := time.NewTicker(suspendPollInterval)
 		defer tick.Stop()
 		for gone := 0; ; {
 			select {
@@ -57,7 +57,7 @@ func lendTerminal(cmd *exec.Cmd, note func(string, ...any)) (takeBack func()) {
 				continue // no process is stopped
 			}
 			if front, err := unix.IoctlGetInt(tty, unix.TIOCGPGRP); err == nil && front != unix.Getpgrp() {
-				note("not suspended: the lock is held")
+				logf("not suspended: the lock is held")
 				unix.Kill(-front, unix.SIGCONT)
 			}
 		}
@@ -90,8 +90,8 @@ func setForeground(tty int) {
 	unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
 }
 
-// columns returns the width of the terminal f, or 0 if f is not a terminal.
-func columns(f *os.File) int {
+// terminalWidth returns the width of the terminal f, or 0 if f is not a terminal.
+func terminalWidth(f *os.File) int {
 	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
 	if err != nil {
 		return 0

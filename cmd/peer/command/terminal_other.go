@@ -12,8 +12,8 @@ import (
 // lendTerminal does nothing on this system: CMD runs in a background group and cannot read the terminal.
 func lendTerminal(*exec.Cmd, func(string, ...any)) (takeBack func()) { return func() {} }
 
-// columns returns 0: terminals are not detected on this system.
-func columns(*os.File) int { return 0 }
+// terminalWidth returns 0: terminals are not detected on this system.
+func terminalWidth(*os.File) int { return 0 }
 
 // readerClosed returns false: on this system only a write shows that the reader has closed the pipe.
 func readerClosed(context.Context, *os.File) bool { return false }

@@ -31,32 +31,32 @@ func topicCommand(o Options) *cli.Command {
 			Name: "forget", Usage: "delete the stored position of a named subscriber", ArgsUsage: "NAME SUBSCRIBER",
 			Description: "Use this for a subscriber that will not come back. Exits with 3 if there is no such\n" +
 				"subscriber, or if a process is using its name.",
-			Flags: askFlags(o),
+			Flags: requestFlags(o),
 		}, runForget),
 		command(&cli.Command{
 			Name: "purge", Usage: "drop all messages of a topic", ArgsUsage: "NAME",
 			Description: "The limits and the subscribers stay. A subscriber is told how many messages it had not\n" +
 				"read. Exits with 3 if there is no such topic.",
-			Flags: askFlags(o),
-		}, onTopic("purge topic ", (*messages).Purge)),
+			Flags: requestFlags(o),
+		}, onTopic("purge topic ", (*rawTopic).Purge)),
 		command(&cli.Command{
 			Name: "rm", Usage: "remove a topic with its messages, limits and subscribers", ArgsUsage: "NAME",
 			Description: "The next publish begins a new topic of that name. Exits with 3 if there is no such\n" +
 				"topic, or if a process is using the name of a subscriber.",
-			Flags: askFlags(o),
-		}, onTopic("remove topic ", (*messages).Remove)),
-	}, topicNoun.commands(o)...)...)
+			Flags: requestFlags(o),
+		}, onTopic("remove topic ", (*rawTopic).Remove)),
+	}, topicResource.commands(o)...)...)
 }
 
-// messages is a topic of raw JSON values, which is the type that the topic commands use.
-type messages = recipes.Topic[json.RawMessage]
+// rawTopic is a topic of raw JSON values, which is the type that the topic commands use.
+type rawTopic = recipes.Topic[json.RawMessage]
 
 func runForget(c *call) error {
-	return onTopic("forget a subscriber of topic ", func(t *messages, ctx context.Context) error { return t.Forget(ctx, c.arg(1)) })(c)
+	return onTopic("forget a subscriber of topic ", func(t *rawTopic, ctx context.Context) error { return t.Forget(ctx, c.arg(1)) })(c)
 }
 
 // onTopic returns the action of a command that makes one call on the topic NAME.
-func onTopic(purpose string, do func(*messages, context.Context) error) func(*call) error {
+func onTopic(purpose string, do func(*rawTopic, context.Context) error) func(*call) error {
 	return func(c *call) error {
 		name, err := c.name()
 		if err != nil {
@@ -77,22 +77,22 @@ func (c *call) topicError(name string, err error) error {
 	case errors.Is(err, recipes.ErrName), errors.Is(err, recipes.ErrOption):
 		return c.usage(p.What, p.Why+"; "+p.Do)
 	case errors.Is(err, recipes.ErrNoSubscriber):
-		return failure(codeFalse, p.What, p.Why, "list the subscribers: "+c.self("topic show "+problem.Name(name)))
+		return failure(codeFalse, p.What, p.Why, "list the subscribers: "+c.commandText("topic show "+problem.Name(name)))
 	case errors.Is(err, recipes.ErrNoTopic):
-		return failure(codeFalse, p.What, p.Why, "list the topics: "+c.self("topic ls"))
+		return failure(codeFalse, p.What, p.Why, "list the topics: "+c.commandText("topic ls"))
 	case p.Code == "topic-in-use":
-		return failure(codeFalse, p.What, p.Why, "stop that process first, or drop only the messages: "+c.self("topic purge "+problem.Name(name)))
+		return failure(codeFalse, p.What, p.Why, "stop that process first, or drop only the messages: "+c.commandText("topic purge "+problem.Name(name)))
 	case errors.Is(err, recipes.ErrTaken):
 		return failure(codeFalse, p.What, p.Why, p.Do)
 	case errors.Is(err, recipes.ErrFull):
-		return failure(codeError, p.What, p.Why, "publish less, give topics lower limits, or purge one: "+c.self("topic ls"))
+		return failure(codeError, p.What, p.Why, "publish less, give topics lower limits, or purge one: "+c.commandText("topic ls"))
 	}
 	return err
 }
 
-// refuseEmpty returns a usage error if one of the flags was given with an empty value. Otherwise
+// rejectEmpty returns a usage error if one of the flags was given with an empty value. Otherwise
 // the command would silently act as if the flag were not given.
-func (c *call) refuseEmpty(flags ...string) error {
+func (c *call) rejectEmpty(flags ...string) error {
 	for _, f := range flags {
 		if c.flags.IsSet(f) && strings.TrimSpace(c.flags.String(f)) == "" {
 			return c.usage("--"+f+" is empty", "an unset variable may be the cause")
@@ -101,13 +101,13 @@ func (c *call) refuseEmpty(flags ...string) error {
 	return nil
 }
 
-// topicNoun defines how topics are shown.
-var topicNoun = noun[recipes.TopicInfo]{
-	name:  "topic",
-	about: "topics that have had a message or have a named subscriber",
-	heads: []string{"NAME", "MESSAGES", "SIZE", "IDLE", "SUBSCRIBERS", "MAX-LAG"},
+// topicResource defines how topics are shown.
+var topicResource = resource[recipes.TopicInfo]{
+	name:     "topic",
+	listDesc: "topics that have had a message or have a named subscriber",
+	headers:  []string{"NAME", "MESSAGES", "SIZE", "IDLE", "SUBSCRIBERS", "MAX-LAG"},
 	cells: func(t recipes.TopicInfo, now time.Time) []string {
-		return []string{plain(t.Name), strconv.Itoa(t.Messages), byteText(t.Bytes), since(t.Newest, now), strconv.Itoa(len(t.Subscribers)), strconv.Itoa(mostBehind(t))}
+		return []string{printable(t.Name), strconv.Itoa(t.Messages), byteText(t.Bytes), since(t.Newest, now), strconv.Itoa(len(t.Subscribers)), strconv.Itoa(maxLag(t))}
 	},
 	text:  topicText,
 	list:  kinds.Topics.List,
@@ -115,7 +115,7 @@ var topicNoun = noun[recipes.TopicInfo]{
 	watch: kinds.Topics.Watch,
 }
 
-func mostBehind(t recipes.TopicInfo) (n int) {
+func maxLag(t recipes.TopicInfo) (n int) {
 	for _, s := range t.Subscribers {
 		n = max(n, s.Behind)
 	}
@@ -135,9 +135,9 @@ func topicText(i recipes.TopicInfo, _ time.Time) string {
 	if i.Messages == 1 {
 		word = "message"
 	}
-	fmt.Fprintf(&b, "%s: %d %s, %s", plain(i.Name), i.Messages, word, byteText(i.Bytes))
+	fmt.Fprintf(&b, "%s: %d %s, %s", printable(i.Name), i.Messages, word, byteText(i.Bytes))
 	if len(i.Subscribers) > 0 {
-		fmt.Fprintf(&b, "; the slowest subscriber is %d behind", mostBehind(i))
+		fmt.Fprintf(&b, "; the slowest subscriber is %d behind", maxLag(i))
 	}
 	keep := (time.Duration(i.Limits.KeepSeconds) * time.Second).String()
 	if day := int64(24 * 3600); i.Limits.KeepSeconds%day == 0 {
@@ -154,12 +154,12 @@ func topicText(i recipes.TopicInfo, _ time.Time) string {
 	for _, s := range i.Subscribers {
 		who := "nobody"
 		if s.Owner != "" {
-			who = plain(s.Owner)
+			who = printable(s.Owner)
 		}
 		if s.Waiting > 0 {
 			who += fmt.Sprintf(" (%d waiting)", s.Waiting)
 		}
-		fmt.Fprintf(t, "\n%s\t%s\t%d\t%d\t%d", plain(s.Name), who, s.Behind, s.Missed, s.Rejected)
+		fmt.Fprintf(t, "\n%s\t%s\t%d\t%d\t%d", printable(s.Name), who, s.Behind, s.Missed, s.Rejected)
 		unattended = unattended || (s.Owner == "" && s.Behind > 0)
 	}
 	t.Flush()
@@ -174,7 +174,7 @@ func publishCommand(o Options) *cli.Command {
 		Name: "publish", Usage: "add a message to a topic", ArgsUsage: "NAME VALUE",
 		Description: valueHelp + "\nA line is published as soon as it is read. Prints the ID of each message.\n\n" +
 			"--keep, --bound and --bytes are stored, and apply to all publishers from then on.",
-		Flags: askFlags(o, textFlag(),
+		Flags: requestFlags(o, textFlag(),
 			&cli.StringFlag{Name: "path", Usage: "publish the message under `PATH` within the topic, such as web/box1/errors"},
 			&cli.StringFlag{Name: "id", Usage: "publish nothing if `ID` was published in the last ten minutes"},
 			&cli.BoolFlag{Name: "wait", Usage: "wait until all named subscribers have handled the message; else exit with 3", DisableDefaultText: true},
@@ -189,7 +189,7 @@ func runPublish(c *call) error {
 	if err != nil {
 		return err
 	}
-	if err := c.refuseEmpty("path", "id", "bytes"); err != nil {
+	if err := c.rejectEmpty("path", "id", "bytes"); err != nil {
 		return err
 	}
 	limits := recipes.TopicOptions{Keep: c.flags.Duration("keep"), Bound: c.flags.Int("bound")}
@@ -206,7 +206,7 @@ func runPublish(c *call) error {
 	defer cancel()
 	client, done, err := c.dial(ctx)
 	if err != nil {
-		return c.reach(ctx, "publish in topic "+quote(name), err)
+		return c.dialError(ctx, "publish in topic "+quote(name), err)
 	}
 	defer done()
 	t := recipes.NewTopic[json.RawMessage](client, name, limits)
@@ -216,7 +216,7 @@ func runPublish(c *call) error {
 		id, err = c.publishLines(t, o)
 	} else {
 		var v json.RawMessage
-		if v, err = c.valueParser("message").word(c.arg(1)); err == nil {
+		if v, err = c.valueParser("message").parseArg(c.arg(1)); err == nil {
 			id, err = c.publish(t, v, o)
 		}
 	}
@@ -242,7 +242,7 @@ func byteCount(text string) int {
 }
 
 // publish publishes v as one message within --timeout, and prints the message's ID.
-func (c *call) publish(t *messages, v json.RawMessage, o recipes.PublishOptions) (string, error) {
+func (c *call) publish(t *rawTopic, v json.RawMessage, o recipes.PublishOptions) (string, error) {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {
 		return "", err
@@ -260,7 +260,7 @@ func (c *call) publish(t *messages, v json.RawMessage, o recipes.PublishOptions)
 }
 
 // publishLines publishes each line of stdin, one after the other, and returns the last ID.
-func (c *call) publishLines(t *messages, o recipes.PublishOptions) (id string, err error) {
+func (c *call) publishLines(t *rawTopic, o recipes.PublishOptions) (id string, err error) {
 	type line struct {
 		value json.RawMessage
 		err   error
@@ -269,7 +269,7 @@ func (c *call) publishLines(t *messages, o recipes.PublishOptions) (id string, e
 	defer close(ended)
 	go func() { // a read of stdin cannot be interrupted; this goroutine may end only with the process
 		defer close(lines)
-		for v, err := range c.valueParser("message").lines(c.app.Reader) {
+		for v, err := range c.valueParser("message").parseLines(c.app.Reader) {
 			select {
 			case lines <- line{v, err}:
 			case <-ended:
@@ -305,7 +305,7 @@ func linesError(err error) error {
 	return err
 }
 
-func (c *call) awaitHandled(t *messages, id string) error {
+func (c *call) awaitHandled(t *rawTopic, id string) error {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {
 		return err
@@ -315,7 +315,7 @@ func (c *call) awaitHandled(t *messages, id string) error {
 	var p *problem.Error
 	if errors.As(err, &p) && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, recipes.ErrNoQuorum) {
 		return failure(codeFalse, "the message is published, but was not handled by all subscribers within "+c.flags.Duration("timeout").String(), p.Why,
-			"check that the subscribers run: "+c.self("topic show "+problem.Name(c.arg(0))))
+			"check that the subscribers run: "+c.commandText("topic show "+problem.Name(c.arg(0))))
 	}
 	return c.topicError(c.arg(0), err)
 }

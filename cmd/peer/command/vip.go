@@ -60,10 +60,10 @@ func runVIP(c *call) error {
 	}
 	client, done, err := c.dial(c.ctx)
 	if err != nil {
-		return c.reach(c.ctx, "campaign for the virtual IP "+quote(name), err)
+		return c.dialError(c.ctx, "campaign for the virtual IP "+quote(name), err)
 	}
 	defer done()
-	var ended error // the result of CMD, if it exited on its own
+	var cmdErr error // the result of CMD, if it exited on its own
 	if path != "" {
 		o.While = func(ctx context.Context, t vip.Term) error {
 			env := []string{"PEER_LOCK_KEY=" + t.Key(), "PEER_FENCE=" + strconv.FormatInt(t.Fence(), 10)}
@@ -74,20 +74,20 @@ func runVIP(c *call) error {
 			if failed := (*exec.ExitError)(nil); errors.As(err, &failed) {
 				err = exit(statusCode(failed.Sys().(syscall.WaitStatus)))
 			}
-			ended = err
+			cmdErr = err
 			return recipes.ErrStandDown
 		}
 	}
 	var p *problem.Error
 	switch err := vip.Hold(c.ctx, client, name, o); {
 	case err == nil:
-		return ended
+		return cmdErr
 	case errors.Is(err, vip.ErrAddress) && errors.As(err, &p):
 		return c.usage(p.What, p.Why)
 	case errors.Is(err, vip.ErrDevice) && errors.As(err, &p): // the network may still be coming up, so a restart can help
 		return failure(codeError, p.What, p.Why, "add --wait-for-device if the network comes up later, or give --device one of those that this shows: ip -brief address")
 	case errors.Is(err, vip.ErrUnsupported):
-		return &coded{codeConfig, err}
+		return &codedError{codeConfig, err}
 	default:
 		return c.recipeError(err)
 	}
@@ -97,7 +97,7 @@ func (c *call) vipOptions() (o vip.Options, err error) {
 	if _, err := parseAddress(c.arg(0)); err == nil {
 		return o, c.usage("NAME is the address "+c.arg(0), "the name of the election comes first, such as web")
 	}
-	o = vip.Options{Device: c.flags.String("device"), WaitForDevice: c.flags.Bool("wait-for-device"), Priority: c.flags.Int("priority"), Logger: slog.New(vipNotes{c})}
+	o = vip.Options{Device: c.flags.String("device"), WaitForDevice: c.flags.Bool("wait-for-device"), Priority: c.flags.Int("priority"), Logger: slog.New(vipLogHandler{c})}
 	for _, word := range c.line.Operands[1:] {
 		p, err := parseAddress(word)
 		if err != nil {
@@ -134,23 +134,23 @@ func parseAddress(word string) (netip.Prefix, error) {
 	return p, nil
 }
 
-// vipNotes prints the log of package vip as notes.
-type vipNotes struct{ c *call }
+// vipLogHandler prints the log of package vip as notes.
+type vipLogHandler struct{ c *call }
 
-func (vipNotes) Enabled(context.Context, slog.Level) bool { return true }
-func (n vipNotes) WithAttrs([]slog.Attr) slog.Handler     { return n }
-func (n vipNotes) WithGroup(string) slog.Handler          { return n }
+func (vipLogHandler) Enabled(context.Context, slog.Level) bool { return true }
+func (h vipLogHandler) WithAttrs([]slog.Attr) slog.Handler     { return h }
+func (h vipLogHandler) WithGroup(string) slog.Handler          { return h }
 
-func (n vipNotes) Handle(_ context.Context, r slog.Record) error {
+func (h vipLogHandler) Handle(_ context.Context, r slog.Record) error {
 	text := r.Message
 	r.Attrs(func(a slog.Attr) bool {
 		if a.Key == "why" {
-			text += ": " + plain(a.Value.String())
+			text += ": " + printable(a.Value.String())
 		} else {
 			text += " (" + a.Key + " " + a.Value.String() + ")"
 		}
 		return true
 	})
-	n.c.note("%s", text)
+	h.c.logf("%s", text)
 	return nil
 }

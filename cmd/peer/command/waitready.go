@@ -66,31 +66,31 @@ func runWaitReady(c *call) error {
 	if err == nil || c.ctx.Err() != nil || ctx.Err() == nil {
 		return err
 	}
-	silent := errors.Is(err, node.ErrNoQuorum)
+	noQuorum := errors.Is(err, node.ErrNoQuorum)
 	// The timeout interrupted the final attempt, so ask once more why the node is not ready.
-	ask, cancel := context.WithTimeout(c.ctx, whyTimeout)
+	statusCtx, cancel := context.WithTimeout(c.ctx, diagnoseTimeout)
 	defer cancel()
-	s, serr := c.remote().Status(ask)
-	limit, do := c.flags.Duration("timeout"), c.self("status")+" --socket "+problem.Word(c.socket())+" shows its problems"
+	s, serr := c.remote().Status(statusCtx)
+	limit, do := c.flags.Duration("timeout"), c.commandText("status")+" --socket "+problem.Word(c.socket())+" shows its problems"
 	switch {
-	case silent && serr != nil:
-		return &coded{codeNoQuorum, err}
-	case silent:
-		return failure(codeNoQuorum, fmt.Sprintf("the node had no quorum within %v", limit), whyNoQuorum(s, "a majority of the members is unreachable"), do)
+	case noQuorum && serr != nil:
+		return &codedError{codeNoQuorum, err}
+	case noQuorum:
+		return failure(codeNoQuorum, fmt.Sprintf("the node had no quorum within %v", limit), noQuorumReason(s, "a majority of the members is unreachable"), do)
 	case serr != nil:
-		return &coded{codeFalse, serr}
+		return &codedError{codeFalse, serr}
 	case hangs:
 		return failure(codeFalse, fmt.Sprintf("the node hangs, or did not respond within %v", limit), err.Error(), "if this continues, restart the node, and look for disk errors: dmesg")
 	case s.Phase == node.Running && s.Quorum && missingFiles(s) != "":
-		return failure(codeFalse, fmt.Sprintf("do not stop another node: this node did not receive its files within %v", limit), plain(missingFiles(s)),
-			"wait again, with a longer --timeout; "+c.self("files ls")+" shows which machines have them")
+		return failure(codeFalse, fmt.Sprintf("do not stop another node: this node did not receive its files within %v", limit), printable(missingFiles(s)),
+			"wait again, with a longer --timeout; "+c.commandText("files ls")+" shows which machines have them")
 	case s.Phase == node.Running && s.Quorum:
-		return failure(codeFalse, fmt.Sprintf("do not stop another node: this node did not reach its final role within %v", limit), whyUnsettled(s),
-			"wait again, with a longer --timeout; "+c.self("member ls")+" shows which members are safe to stop")
+		return failure(codeFalse, fmt.Sprintf("do not stop another node: this node did not reach its final role within %v", limit), unsettledReason(s),
+			"wait again, with a longer --timeout; "+c.commandText("member ls")+" shows which members are safe to stop")
 	}
 	why := fmt.Sprintf("it is %s, quorum %v", s.Phase, s.Quorum)
 	if len(s.Problems) > 0 {
-		why += ": " + plain(s.Problems[0].What)
+		why += ": " + printable(s.Problems[0].What)
 	}
 	return failure(codeFalse, fmt.Sprintf("the node was not ready within %v", limit), why, do)
 }
@@ -113,7 +113,7 @@ func (c *call) waitSafeToStop(ctx context.Context) error {
 				return failure(codeFalse, what, "with fewer than three voters, stopping a voter loses quorum",
 					"plan for downtime and skip this check, or add machines; see docs/upgrading.md")
 			}
-			c.note("waiting: %v", err)
+			c.logf("waiting: %v", err)
 		}
 		reason = err
 		wait.Sleep(ctx, 250*time.Millisecond)
@@ -122,7 +122,7 @@ func (c *call) waitSafeToStop(ctx context.Context) error {
 	if errors.Is(reason, node.ErrNoQuorum) {
 		code = codeNoQuorum
 	}
-	return c.unlessInterrupted(failure(code, what, reason.Error(), "keep it running until the other members are healthy; see "+c.self("member ls")))
+	return c.unlessInterrupted(failure(code, what, reason.Error(), "keep it running until the other members are healthy; see "+c.commandText("member ls")))
 }
 
 // isVoterOfSmallCluster reports whether this node votes in a working cluster of one or two machines.
@@ -134,7 +134,7 @@ func isVoterOfSmallCluster(s node.Status) bool {
 func (c *call) warnOfMissingVoters(ctx context.Context) {
 	s, err := c.remote().Status(ctx)
 	if missing := missingVoters(s); err == nil && len(missing) > 0 {
-		c.note("warning: cannot reach %s; before you stop a node, run %s on it", strings.Join(missing, ", "), c.self("wait-ready --safe-to-stop"))
+		c.logf("warning: cannot reach %s; before you stop a node, run %s on it", strings.Join(missing, ", "), c.commandText("wait-ready --safe-to-stop"))
 	}
 }
 
@@ -155,17 +155,17 @@ func missingFiles(s node.Status) (all string) {
 	return all
 }
 
-// whyUnsettled says why it is not yet safe to stop the next machine, although the node has quorum.
-func whyUnsettled(s node.Status) string {
-	gone := missingVoters(s)
-	learns := false
+// unsettledReason says why it is not yet safe to stop the next machine, although the node has quorum.
+func unsettledReason(s node.Status) string {
+	missing := missingVoters(s)
+	isLearner := false
 	for _, m := range s.Members {
-		learns = learns || (m.Self && m.Role == "learner")
+		isLearner = isLearner || (m.Self && m.Role == "learner")
 	}
 	switch {
-	case len(gone) > 0:
-		return "the cluster would lose quorum if another node stopped: " + strings.Join(gone, ", ") + " is missing already"
-	case learns:
+	case len(missing) > 0:
+		return "the cluster would lose quorum if another node stopped: " + strings.Join(missing, ", ") + " is missing already"
+	case isLearner:
 		return "it is a learner, and has not been promoted yet"
 	}
 	return "not all voters are known to be up to date"

@@ -13,9 +13,9 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// answering is a node that serves, and has these members and no place in the cluster yet. It returns
+// unsettledNode is a node that serves, and has these members and no place in the cluster yet. It returns
 // the path of its control socket.
-func answering(t *testing.T, members ...node.MemberStatus) string {
+func unsettledNode(t *testing.T, members ...node.MemberStatus) string {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
 		json.NewEncoder(w).Encode(node.Status{Version: node.StatusVersion, Phase: node.Running, Quorum: true, Members: members})
@@ -25,11 +25,11 @@ func answering(t *testing.T, members ...node.MemberStatus) string {
 			http.Error(w, "not yet", http.StatusServiceUnavailable)
 		}
 	})
-	return served(t, mux)
+	return serveSocket(t, mux)
 }
 
-// served is the path of a socket at which mux answers.
-func served(t *testing.T, mux http.Handler) string {
+// serveSocket is the path of a socket at which mux answers.
+func serveSocket(t *testing.T, mux http.Handler) string {
 	dir, err := os.MkdirTemp("", "q") // a socket's path has at most 107 bytes
 	if err != nil {
 		t.Fatal(err)
@@ -45,9 +45,9 @@ func served(t *testing.T, mux http.Handler) string {
 	return l.Addr().String()
 }
 
-// hanging is a node that answers, is in that phase, and whose own parts do not work any more, or have no
+// hungNode is a node that answers, is in that phase, and whose own parts do not work any more, or have no
 // quorum.
-func hanging(t *testing.T, phase node.Phase, live int) string {
+func hungNode(t *testing.T, phase node.Phase, live int) string {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
 		json.NewEncoder(w).Encode(node.Status{Version: node.StatusVersion, Phase: phase})
@@ -56,7 +56,7 @@ func hanging(t *testing.T, phase node.Phase, live int) string {
 		w.WriteHeader(live)
 		io.WriteString(w, "the state loop has been stuck for 20s")
 	})
-	return served(t, mux)
+	return serveSocket(t, mux)
 }
 
 // A probe restarts a node that hangs, and none that still starts or lacks a majority.
@@ -75,7 +75,7 @@ func TestWaitReadyNoticesAHang(t *testing.T) {
 		{"--live", node.Running, 503, 3},
 		{"--live", node.Starting, 200, 0},
 	} {
-		o, ok := timedOut(t, "acme cluster wait-ready --timeout LIMIT --socket "+hanging(t, tt.phase, tt.live)+" "+tt.args, func(o outcome) bool {
+		o, ok := timedOut(t, "acme cluster wait-ready --timeout LIMIT --socket "+hungNode(t, tt.phase, tt.live)+" "+tt.args, func(o outcome) bool {
 			return o.code == tt.code && (tt.live != 503 || strings.Contains(o.errs, "the state loop has been stuck"))
 		})
 		if !ok {
@@ -103,7 +103,7 @@ func TestWaitReadyForTheNextMachine(t *testing.T) {
 	} {
 		t.Run(tt.flag, func(t *testing.T) {
 			t.Parallel()
-			o, ok := timedOut(t, "acme cluster wait-ready --timeout LIMIT --socket "+answering(t, tt.members...)+" "+tt.flag, func(o outcome) bool {
+			o, ok := timedOut(t, "acme cluster wait-ready --timeout LIMIT --socket "+unsettledNode(t, tt.members...)+" "+tt.flag, func(o outcome) bool {
 				return o.code == tt.code && strings.Contains(o.errs, tt.why) && (tt.why != "" || o.errs == "")
 			})
 			if !ok {

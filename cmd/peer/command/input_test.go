@@ -8,15 +8,15 @@ import (
 )
 
 // readPasted returns the values of stdin with "|" between them, and all that was said.
-func readPasted(stdin string, text bool) (values, said string, err error) {
-	p := &valueParser{noun: "item", text: text, note: func(format string, args ...any) { said += fmt.Sprintf(format+"\n", args...) }}
+func readPasted(stdin string, text bool) (values, warnings string, err error) {
+	p := &valueParser{noun: "item", text: text, logf: func(format string, args ...any) { warnings += fmt.Sprintf(format+"\n", args...) }}
 	var vs []string
-	for v, e := range p.lines(strings.NewReader(stdin)) {
+	for v, e := range p.parseLines(strings.NewReader(stdin)) {
 		if err = e; err == nil {
 			vs = append(vs, string(v))
 		}
 	}
-	return strings.Join(vs, "|"), said, err
+	return strings.Join(vs, "|"), warnings, err
 }
 
 func TestPastedLines(t *testing.T) {
@@ -54,7 +54,7 @@ func TestPastedLines(t *testing.T) {
 			t.Errorf("%q is read as %s, and it said %q", c.stdin, got, said)
 		}
 	}
-	if _, said, _ := readPasted(strings.Repeat("{,\n", 100), false); strings.Count(said, "\n") != mostWarnings {
+	if _, said, _ := readPasted(strings.Repeat("{,\n", 100), false); strings.Count(said, "\n") != maxWarnings {
 		t.Errorf("it said:\n%s", said)
 	}
 }
@@ -65,8 +65,8 @@ func FuzzPasted(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, stdin string) {
-		p := &valueParser{note: func(string, ...any) {}}
-		for v, err := range p.lines(strings.NewReader(stdin)) {
+		p := &valueParser{logf: func(string, ...any) {}}
+		for v, err := range p.parseLines(strings.NewReader(stdin)) {
 			if err == nil && !json.Valid(v) {
 				t.Errorf("%q gives %q", stdin, v)
 			}
@@ -82,8 +82,8 @@ func FuzzPasted(f *testing.F) {
 // An ID can be given as it was printed.
 func TestPrintedID(t *testing.T) {
 	for _, id := range []string{"plain", `"quoted"`, "a\x00b", "caf\xe9", "two\nlines"} {
-		if got := idOf(plain(id)); got != id {
-			t.Errorf("%q is printed as %s, which names %q", id, plain(id), got)
+		if got := parseID(printable(id)); got != id {
+			t.Errorf("%q is printed as %s, which names %q", id, printable(id), got)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func TestPrintedID(t *testing.T) {
 // What others have named does not reach the terminal as a command.
 func TestNamesStayText(t *testing.T) {
 	var said strings.Builder
-	say(&said, "peer", "held by %s", "a\x00\x1b[2J\r\u009bé\nb")
+	printMessage(&said, "peer", "held by %s", "a\x00\x1b[2J\r\u009bé\nb")
 	if want := "peer: held by a\\x00\\x1b[2J\\r\\u009bé\npeer: b\n"; said.String() != want {
 		t.Errorf("it said %q", said.String())
 	}

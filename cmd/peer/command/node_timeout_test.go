@@ -13,9 +13,9 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// giveUp is a node whose etcd ends each call by itself, as it does after some seconds without the
+// timingOutNode is a node whose etcd ends each call by itself, as it does after some seconds without the
 // others. It returns the path of its control socket.
-func giveUp(t *testing.T, quorum bool) string {
+func timingOutNode(t *testing.T, quorum bool) string {
 	return nodeWith(t, quorum, func(etcd net.Listener) {
 		g := grpc.NewServer(grpc.UnknownServiceHandler(func(any, grpc.ServerStream) error { return rpctypes.ErrGRPCTimeout }))
 		go g.Serve(etcd)
@@ -24,7 +24,7 @@ func giveUp(t *testing.T, quorum bool) string {
 }
 
 // A node gives up before the default --timeout ends. That is no quorum too, with its exit code.
-func TestNodeGivesUp(t *testing.T) {
+func TestNodeTimesOutFirst(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		args   string
@@ -37,7 +37,7 @@ func TestNodeGivesUp(t *testing.T) {
 		{"kv put k v", true, 1, "request timed out"},
 	} {
 		app, _, errs := acme()
-		args := append([]string{"acme", "--socket", giveUp(t, tt.quorum), "cluster"}, strings.Fields(tt.args)...)
+		args := append([]string{"acme", "--socket", timingOutNode(t, tt.quorum), "cluster"}, strings.Fields(tt.args)...)
 		if code := command.Run(t.Context(), app, args); code != tt.code || !strings.Contains(errs.String(), tt.err) {
 			t.Errorf("%s ended with %d, want %d and %q; stderr: %s", tt.args, code, tt.code, tt.err, errs)
 		}
@@ -52,7 +52,7 @@ func TestLockWithoutQuorum(t *testing.T) {
 		t.Parallel()
 		app, _, errs := acme()
 		begun := time.Now()
-		code := command.Run(t.Context(), app, []string{"acme", "--socket", silent(t, false), "cluster", "lock", "x", "--try", "--", "true"})
+		code := command.Run(t.Context(), app, []string{"acme", "--socket", unresponsiveNode(t, false), "cluster", "lock", "x", "--try", "--", "true"})
 		if code != 4 || time.Since(begun) > time.Minute {
 			t.Errorf("ended with %d after %v; stderr: %s", code, time.Since(begun), errs)
 		}
@@ -60,7 +60,7 @@ func TestLockWithoutQuorum(t *testing.T) {
 	t.Run("wait", func(t *testing.T) {
 		t.Parallel()
 		app, _, errs := acme()
-		command.Run(t.Context(), app, []string{"acme", "--socket", silent(t, false), "cluster", "lock", "x", "--timeout", "6s", "--", "true"})
+		command.Run(t.Context(), app, []string{"acme", "--socket", unresponsiveNode(t, false), "cluster", "lock", "x", "--timeout", "6s", "--", "true"})
 		if want := "waiting: no quorum: no raft leader is known: gw-b is down"; !strings.Contains(errs.String(), want) {
 			t.Errorf("stderr is %s, want %q", errs, want)
 		}

@@ -13,30 +13,30 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// warnOfMove says what would keep a move from working. It only warns, since each of these may be meant: a
+// warnOfMigration says what would keep a move from working. It only warns, since each of these may be meant: a
 // further machine, for one, need not be on the join list.
-func (c *call) warnOfMove(s *settings) {
+func (c *call) warnOfMigration(s *daemonConfig) {
 	moving := slices.DeleteFunc(slices.Clone(s.Apps), func(a node.App) bool { return !a.Moving })
 	if len(moving) == 0 || hasData(s.DataDir) {
 		return
 	}
 	if len(s.Join) > 0 && !s.StartAlone {
-		c.note("warning: join is set and start_alone is not, so the nodes would form a cluster without the import; set start_alone: true on all of them")
+		c.logf("warning: join is set and start_alone is not, so the nodes would form a cluster without the import; set start_alone: true on all of them")
 	}
-	if why := s.unlisted(); why != "" {
-		c.note("warning: %s; no application is served until most machines of join have joined", why)
+	if why := s.notInJoinWarning(); why != "" {
+		c.logf("warning: %s; no application is served until most machines of join have joined", why)
 	}
 	for _, a := range moving {
 		listen, err := netip.ParseAddr(a.Listen)
 		public := err == nil && !listen.IsLoopback()
 		if public && a.Plain == "" && a.CertFile == "" {
-			c.note("warning: the port of application %s demands the cluster's certificates, which the old clients lack; set plain to their network, or set cert_file, key_file and ca_file", a.Name)
+			c.logf("warning: the port of application %s demands the cluster's certificates, which the old clients lack; set plain to their network, or set cert_file, key_file and ca_file", a.Name)
 		}
 	}
 }
 
-// unlisted says why this machine will count as none of the join list, and what to do. It returns "" if it will count.
-func (s *settings) unlisted() string {
+// notInJoinWarning says why this machine will count as none of the join list, and what to do. It returns "" if it will count.
+func (s *daemonConfig) notInJoinWarning() string {
 	port := cmp.Or(s.BasePort, bootstrap.BasePort)
 	if s.Ports != nil {
 		port = s.Ports.Gossip
@@ -47,16 +47,16 @@ func (s *settings) unlisted() string {
 	}
 	host, _ := os.Hostname() // if this fails, the node compares only its name too
 	switch {
-	case list.Is(port, s.Name, host) != "", slices.ContainsFunc(list.Addrs, s.isOwn):
+	case list.Is(port, s.Name, host) != "", slices.ContainsFunc(list.Addrs, s.isLocalAddr):
 		return ""
 	case len(list.Names) == 0:
 		return "join has no address of this machine: correct join on all nodes, or set advertise"
 	}
-	return fmt.Sprintf("neither the name %s nor the host name %s is in join: set name to this machine's entry, one of %s", plain(s.Name), plain(host), plain(strings.Join(s.Join, ", ")))
+	return fmt.Sprintf("neither the name %s nor the host name %s is in join: set name to this machine's entry, one of %s", printable(s.Name), printable(host), printable(strings.Join(s.Join, ", ")))
 }
 
-// isOwn reports whether that entry of the join list may be an address of this machine.
-func (s *settings) isOwn(entry netip.AddrPort) bool {
+// isLocalAddr reports whether that entry of the join list may be an address of this machine.
+func (s *daemonConfig) isLocalAddr(entry netip.AddrPort) bool {
 	if entry.Addr().IsLoopback() || entry.Addr().String() == s.Advertise {
 		return true
 	}

@@ -31,12 +31,12 @@ func TestCleanInput(t *testing.T) {
 		{`PEER_JOIN=[[fd00::1]:1,[fd00::2]]`, "join: [\"[fd00::1]:1\", \"[fd00::2]\"]\n"},
 		{`PEER_TLS_ALLOWED_CNS=Peer One, Peer Two`, "tls:\n  allowed_cns: [\"Peer One\", \"Peer Two\"]\n"},
 	} {
-		s := fresh()
-		if err := errors.Join(s.readEnv([]string{tt.env}), s.refuseDoubtful()); err != nil || s.yaml(false) != tt.want {
+		s := emptyConfig()
+		if err := errors.Join(s.readEnv([]string{tt.env}), s.rejectSuspect()); err != nil || s.yaml(false) != tt.want {
 			t.Errorf("%s: %v, %q, want %q", tt.env, err, s.yaml(false), tt.want)
 		}
 	}
-	s := fresh()
+	s := emptyConfig()
 	if err := s.readFile("f", []byte("# K\xf6ln\ncluster: acme # f\xfcr alle\n")); err != nil || s.Cluster != "acme" {
 		t.Errorf("a comment in another encoding: %v, %q", err, s.Cluster)
 	}
@@ -48,18 +48,18 @@ func TestServiceLinks(t *testing.T) {
 	links := "PEER_SERVICE_HOST=10.96.0.10 PEER_SERVICE_PORT=4780 PEER_SERVICE_PORT_GOSSIP=4780 PEER_PORT=tcp://10.96.0.10:4780 " +
 		"PEER_PORT_4780_TCP=tcp://10.96.0.10:4780 PEER_PORT_4780_UDP_PROTO=udp PEER_PORT_4780_TCP_PORT=4780 PEER_PORT_4780_TCP_ADDR=10.96.0.10 " +
 		"PEER_BASE_SERVICE_HOST=10.96.0.11 PEER_BASE_PORT=tcp://10.96.0.11:4780 PEER_BASE_PORT_4780_TCP=tcp://10.96.0.11:4780"
-	s := fresh()
+	s := emptyConfig()
 	if err := s.readEnv(strings.Fields(links + " PEER_CLUSTER=acme")); err != nil || s.yaml(false) != "cluster: acme\n" {
 		t.Errorf("%v, %q", err, s.yaml(false))
 	}
-	if err := fresh().readEnv([]string{"PEER_PORT=4780"}); !strings.Contains(whole(err), "base_port") {
+	if err := emptyConfig().readEnv([]string{"PEER_PORT=4780"}); !strings.Contains(problemText(err), "base_port") {
 		t.Errorf("a port that a person has set: %v", err)
 	}
 }
 
 // What can hardly have been meant is refused where a node is to begin, and taken
 // with a word about it where it has run before.
-func TestDoubts(t *testing.T) {
+func TestSuspectValues(t *testing.T) {
 	t.Setenv("HOME", "/home/ann")
 	old := t.TempDir()
 	if err := os.Mkdir(filepath.Join(old, "etcd"), 0o700); err != nil {
@@ -73,44 +73,44 @@ func TestDoubts(t *testing.T) {
 		{"PEER_WAL_DIR=${FAST}/peer", `PEER_WAL_DIR: wal_dir has "${FAST}" in it`},
 		{"PEER_WAL_DIR=~nobody-of-that-name/peer", `PEER_WAL_DIR: wal_dir is "~nobody-of-that-name/peer" | ~nobody-of-that-name is not a home directory`},
 	} {
-		s := fresh()
+		s := emptyConfig()
 		s.DataDir = t.TempDir()
 		if err := os.WriteFile(filepath.Join(s.DataDir, "state.json"), []byte(`{"format":2,"id":"a44fb4ce062e4acd"}`), 0o600); err != nil {
 			t.Fatal(err) // what a refused start leaves
 		}
 		err := s.readEnv([]string{tt.env})
 		if err == nil {
-			err = s.refuseDoubtful()
+			err = s.rejectSuspect()
 		}
-		if got := whole(err); !strings.HasPrefix(got, tt.want) || codeOf(err) != codeConfig {
+		if got := problemText(err); !strings.HasPrefix(got, tt.want) || codeOf(err) != codeConfig {
 			t.Errorf("%s: %s", tt.env, got)
 		}
 		s.DataDir = old
-		if err := s.refuseDoubtful(); err != nil || len(s.notes()) != 1 {
-			t.Errorf("%s, with data: %v, %q", tt.env, err, s.notes())
+		if err := s.rejectSuspect(); err != nil || len(s.warnings()) != 1 {
+			t.Errorf("%s, with data: %v, %q", tt.env, err, s.warnings())
 		}
 		// What another place says otherwise is no matter any more.
-		if k := tt.env[:strings.Index(tt.env, "=")]; s.readEnv([]string{k + "=10.0.0.1"}) != nil || len(s.notes()) != 0 {
-			t.Errorf("%s, then replaced: %q", tt.env, s.notes())
+		if k := tt.env[:strings.Index(tt.env, "=")]; s.readEnv([]string{k + "=10.0.0.1"}) != nil || len(s.warnings()) != 0 {
+			t.Errorf("%s, then replaced: %q", tt.env, s.warnings())
 		}
 	}
 }
 
 // A node whose data lie in a directory that is called ~ goes on there.
-func TestOldPlace(t *testing.T) {
+func TestLiteralTildeDataDir(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	cwd := t.TempDir()
 	t.Chdir(cwd)
 	file := []byte("data_dir: ~/peer\n")
-	s := fresh()
-	if err := s.readFile("f", file); err != nil || s.DataDir != filepath.Join(os.Getenv("HOME"), "peer") || len(s.notes()) != 0 {
-		t.Errorf("a new node: %v, %s, %q", err, s.DataDir, s.notes())
+	s := emptyConfig()
+	if err := s.readFile("f", file); err != nil || s.DataDir != filepath.Join(os.Getenv("HOME"), "peer") || len(s.warnings()) != 0 {
+		t.Errorf("a new node: %v, %s, %q", err, s.DataDir, s.warnings())
 	}
 	if err := os.MkdirAll("~/peer/etcd", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	s = fresh()
-	if err := s.readFile("f", file); err != nil || s.DataDir != filepath.Join(cwd, "~/peer") || len(s.notes()) != 1 {
-		t.Errorf("one that has data there: %v, %s, %q", err, s.DataDir, s.notes())
+	s = emptyConfig()
+	if err := s.readFile("f", file); err != nil || s.DataDir != filepath.Join(cwd, "~/peer") || len(s.warnings()) != 1 {
+		t.Errorf("one that has data there: %v, %s, %q", err, s.DataDir, s.warnings())
 	}
 }

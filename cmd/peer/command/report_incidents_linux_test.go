@@ -33,7 +33,7 @@ func (r rate) Validate() error {
 }
 
 // Five things go wrong on three machines, and all machines restart. In the morning, one file tells it all.
-func TestNight(t *testing.T) {
+func TestReportAfterIncidents(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	if !testenv.InOwnMounts(t) {

@@ -19,8 +19,8 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// alarmed returns a node on which the alarm for damaged data stands.
-func alarmed(t *testing.T) *node.Node {
+// corruptNode returns a node on which the alarm for damaged data stands.
+func corruptNode(t *testing.T) *node.Node {
 	n := nodetest.New(t)
 	conn, err := grpc.NewClient("unix:"+n.Status().Etcd.Socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
@@ -35,10 +35,10 @@ func alarmed(t *testing.T) *node.Node {
 }
 
 // A script must not take damaged data for a held lock, an empty queue or an overload.
-func TestDamageIsNamedEverywhere(t *testing.T) {
+func TestCorruptionIsReportedEverywhere(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	n := alarmed(t)
+	n := corruptNode(t)
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	const damaged = "the data of a member is corrupt"
