@@ -58,7 +58,7 @@ func command(c *cli.Command, run func(*call) error) *cli.Command {
 // commandWithSubcommands is like command, for a command that has both an action and subcommands.
 func commandWithSubcommands(c *cli.Command, run func(*call) error, commands ...*cli.Command) *cli.Command {
 	c = command(c, run)
-	c.Flags[len(c.Flags)-1] = cmdline.Mark{Acts: true}
+	c.Flags[len(c.Flags)-1] = cmdline.Mark{HasAction: true}
 	c.Subcommands = commands
 	return c
 }

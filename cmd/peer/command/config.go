@@ -363,7 +363,7 @@ func runConfigFromEtcd(c *call) error {
 	var settings *etcdconf.Settings
 	var err error
 	if file == "" {
-		settings, err = etcdconf.Ask(c.ctx, pid)
+		settings, err = etcdconf.ReadProcess(c.ctx, pid)
 	} else {
 		settings, err = c.readEtcdFile(file)
 	}

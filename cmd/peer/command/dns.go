@@ -32,7 +32,7 @@ func (s *daemonConfig) checkDNS(ctx context.Context) error {
 		return err
 	}
 	err = nameserver.Check(addr)
-	if errors.Is(err, syscall.EADDRINUSE) && (s.Client || node.Inspect(s.Config).Running) && nameserver.Answers(ctx, addr) {
+	if errors.Is(err, syscall.EADDRINUSE) && (s.Client || node.Inspect(s.Config).Running) && nameserver.IsServing(ctx, addr) {
 		return nil
 	}
 	return s.startError(err)

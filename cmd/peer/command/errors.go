@@ -230,7 +230,7 @@ type commandLine struct{ cmdline.Line }
 func (l commandLine) rewriteCommands(text, flags string) string {
 	commands := Commands()
 	text = docPages.ReplaceAllStringFunc(text, installedDocPath)
-	names := regexp.MustCompile(`\b(?:peer|` + regexp.QuoteMeta(cmdline.PathName(l.Mounted())) + `) ([a-z-]+)( --socket| (?:new|show)\b)?`)
+	names := regexp.MustCompile(`\b(?:peer|` + regexp.QuoteMeta(cmdline.PathName(l.MountPath())) + `) ([a-z-]+)( --socket| (?:new|show)\b)?`)
 	return names.ReplaceAllStringFunc(text, func(found string) string {
 		m := names.FindStringSubmatch(found)
 		word, next := m[1], m[2]
@@ -239,9 +239,9 @@ func (l commandLine) rewriteCommands(text, flags string) string {
 		case i < 0:
 			return found
 		case flags != "" && next != " --socket" && word != "dev" && needsNode(commands[i], strings.TrimSpace(next)):
-			return l.Beside(flags+" "+word) + next
+			return l.SiblingCommand(flags+" "+word) + next
 		}
-		return l.Beside(word) + next
+		return l.SiblingCommand(word) + next
 	})
 }
 
@@ -250,7 +250,7 @@ func needsNode(c *cli.Command, sub string) bool {
 	if sub := c.Command(sub); sub != nil && cmdline.FlagOf(c.Flags, "socket") == nil {
 		c = sub
 	}
-	return cmdline.CommandLevel(c).Knows("socket")
+	return cmdline.CommandLevel(c).AcceptsFlag("socket")
 }
 
 // docPages matches the documentation pages that a text names.

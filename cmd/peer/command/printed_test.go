@@ -135,7 +135,7 @@ func textOf(e ast.Expr) string {
 		}
 		args := e.Args
 		switch f.Sel.Name {
-		case "commandText", "Beside":
+		case "commandText", "SiblingCommand":
 			return "peer " + textOf(args[0])
 		case "Name":
 			return "-- -x"

@@ -167,7 +167,7 @@ func noQuorumReason(s node.Status, fallback string) string {
 }
 
 // commandText returns the command line for another of our commands, such as "acme cluster status" for "status".
-func (c *call) commandText(words string) string { return c.line.Beside(words) }
+func (c *call) commandText(words string) string { return c.line.SiblingCommand(words) }
 
 // defaultTimeout is the default of --timeout for commands that make one short request.
 const defaultTimeout = 10 * time.Second

@@ -38,7 +38,7 @@ import (
 //     named --odd.
 //   - -h and --help work everywhere before CMD. The word help works too, but only where a command is expected:
 //     `peer help lock` prints help, but `peer kv get help` reads the key named help.
-//   - A command or flag that is unknown may be an alias, or get a hint: see habits.
+//   - A command or flag that is unknown may be an alias, or get a hint: see compatRules.
 
 // A Line is a parsed command line.
 type Line struct {
@@ -53,202 +53,202 @@ type Line struct {
 // Last is the command that runs.
 func (l Line) Last() Level { return l.Path[len(l.Path)-1] }
 
-// The type given holds one flag as the user wrote it on the command line, before the flag is assigned to a command.
-type given struct {
-	word  string // as it was written: "--ttl"
-	name  string
-	value string
-	has   bool // a value was given
-	takes bool // the parser assumed that the flag takes a value; reader.finish checks the assumption
-	at    int  // the index in Path of the command after which the flag was written
+// A rawFlag is a flag as written on the command line, before it is bound to a command.
+type rawFlag struct {
+	word       string // as it was written: "--ttl"
+	name       string
+	value      string
+	hasValue   bool // a value was given
+	takesValue bool // assumed while parsing; parser.finish checks the assumption
+	level      int  // the index in Path of the command after which the flag was written
 }
 
-type reader struct {
+type parser struct {
 	Line
-	flags   []given
-	err     error // the first error; reported only if the command is ours
-	aliased bool  // a command was given by an alias
-	asked   bool  // the user typed "help" as a command, rather than asking with -h or --help
+	flags       []rawFlag
+	err         error // the first error; reported only if the command is ours
+	aliased     bool  // a command was given by an alias
+	helpCommand bool  // the user typed "help" as a command, rather than asking with -h or --help
 }
 
 // Parse parses args, in which args[0] is the program. Any error is a usage error. Parse has no side
 // effects.
 func Parse(root Level, args []string) (Line, error) {
-	r := &reader{Line: Line{Path: []Level{root}}}
+	p := &parser{Line: Line{Path: []Level{root}}}
 	rest := args[1:]
 	for len(rest) > 0 {
 		word := rest[0]
 		rest = rest[1:]
-		at := r.Last()
+		level := p.Last()
 		// group is true if the parser expects a subcommand at this position.
-		group := len(at.Commands) > 0 && !(shapeOf(at.Takes).cmd && r.isName(word, rest))
+		group := len(level.Commands) > 0 && !(parseArgSpec(level.ArgsUsage).cmd && p.isName(word, rest))
 		switch {
-		case word == "--" && group && !at.ours:
+		case word == "--" && group && !level.ours:
 			return Line{Argv: args, Foreign: true}, nil
 		case word == "--" && group:
-			r.fail("a command must come before --", "")
+			p.fail("a command must come before --", "")
 			rest = nil
 		case word == "--":
-			rest = r.dashes(rest)
+			rest = p.parseAfterDashes(rest)
 		case IsFlag(word):
-			rest = r.flag(word, rest)
+			rest = p.parseFlag(word, rest)
 		case group:
-			c := at.command(word)
-			libraryHelps := at.helps && (word == "help" || word == "h")
+			c := level.command(word)
+			libraryHelps := level.hasHelpCommand && (word == "help" || word == "h")
 			words := append([]string{word}, rest...)
-			expanded := expandCommand(r.Path, words)
+			expanded := expandCommand(p.Path, words)
 			switch {
 			case c != nil:
-				r.Path = append(r.Path, CommandLevel(c))
-			case !at.ours && (at.acts || libraryHelps):
+				p.Path = append(p.Path, CommandLevel(c))
+			case !level.ours && (level.hasAction || libraryHelps):
 				return Line{Argv: args, Foreign: true}, nil
-			case word == "help" && r.err == nil:
-				r.Help = true
-				r.asked = true
+			case word == "help" && p.err == nil:
+				p.Help = true
+				p.helpCommand = true
 			case expanded != nil:
 				rest = expanded
-				r.aliased = true
-			case r.stray() != "": // for `dev --node 3`, report the unknown flag --node, not an unknown command "3"
-				r.fail(unknownFlag(r.Path, r.stray()))
+				p.aliased = true
+			case p.firstUnknownFlag() != "": // for `dev --node 3`, report the unknown flag --node, not an unknown command "3"
+				p.fail(unknownFlag(p.Path, p.firstUnknownFlag()))
 				rest = nil
 			default:
-				r.fail(unknownCommand(r.Path, words))
+				p.fail(unknownCommand(p.Path, words))
 				rest = nil
 			}
-			if !r.Last().leads() {
+			if !p.Last().containsOurs() {
 				return Line{Argv: args, Foreign: true}, nil
 			}
 		default:
-			r.Operands = append(r.Operands, word)
+			p.Operands = append(p.Operands, word)
 		}
 	}
-	if ls := r.Last().command("ls"); ls != nil && r.aliased && !r.Help && len(r.Operands) == 0 && !slices.Contains(args, "--") {
-		r.Path = append(r.Path, CommandLevel(ls)) // as in `peer members`
+	if ls := p.Last().command("ls"); ls != nil && p.aliased && !p.Help && len(p.Operands) == 0 && !slices.Contains(args, "--") {
+		p.Path = append(p.Path, CommandLevel(ls)) // as in `peer members`
 	}
-	return r.finish(args)
+	return p.finish(args)
 }
 
 // isName reports whether word is an argument, such as a lock's name, rather than a subcommand. rest holds the words
 // that follow. isName is called for commands that have subcommands and also take NAME -- CMD, such as `peer lock`.
-func (r *reader) isName(word string, rest []string) bool {
+func (p *parser) isName(word string, rest []string) bool {
 	i := slices.Index(rest, "--")
 	cmdFollows := i >= 0 && (i+1 == len(rest) || !IsFlag(rest[i+1]))
-	isAlias := i < 0 && expandCommand(r.Path, []string{word}) != nil
-	mayBeSubcommand := len(r.Operands) == 0 && (r.Last().command(word) != nil || isAlias)
+	isAlias := i < 0 && expandCommand(p.Path, []string{word}) != nil
+	mayBeSubcommand := len(p.Operands) == 0 && (p.Last().command(word) != nil || isAlias)
 	return word == "--" || cmdFollows || !mayBeSubcommand
 }
 
-// The method stray returns the first unknown flag in r.flags, or "". A flag is known if a command in r.Path defines it,
-// or if a subcommand of the last command does.
-func (r *reader) stray() string {
-	for _, g := range r.flags {
-		if r.find(g) == nil && r.Last().below(g.name) == nil {
-			return g.word
+// firstUnknownFlag returns the first flag that neither a command in Path nor a subcommand of the last one defines,
+// or "".
+func (p *parser) firstUnknownFlag() string {
+	for _, raw := range p.flags {
+		if p.lookupFlag(raw) == nil && p.Last().subcommandFlag(raw.name) == nil {
+			return raw.word
 		}
 	}
 	return ""
 }
 
-// dashes reads the words after a --, and returns those that remain to be parsed.
-func (r *reader) dashes(rest []string) []string {
-	s := shapeOf(r.Last().Takes)
+// parseAfterDashes reads the words after a --, and returns those that remain to be parsed.
+func (p *parser) parseAfterDashes(rest []string) []string {
+	s := parseArgSpec(p.Last().ArgsUsage)
 	switch {
 	case !s.cmd:
-		r.Operands = append(r.Operands, rest...)
-	case len(r.Operands) >= s.min:
-		r.Cmd = rest
+		p.Operands = append(p.Operands, rest...)
+	case len(p.Operands) >= s.min:
+		p.Cmd = rest
 	case len(rest) > 0: // NAME is still missing, so the next word is NAME, even if it begins with a dash
-		r.Operands = append(r.Operands, rest[0])
+		p.Operands = append(p.Operands, rest[0])
 		return rest[1:]
 	}
 	return nil
 }
 
-// The method flag parses word as a flag, and returns the words that remain to be parsed. If the flag needs a value and
-// word has no "=", the value is rest[0].
-func (r *reader) flag(word string, rest []string) []string {
-	g := given{at: len(r.Path) - 1}
-	g.word, g.value, g.has = strings.Cut(word, "=")
-	g.name = strings.TrimPrefix(strings.TrimPrefix(g.word, "-"), "-")
+// parseFlag parses word as a flag, and returns the remaining words. If the flag needs a value and word has no "=", the
+// value is rest[0].
+func (p *parser) parseFlag(word string, rest []string) []string {
+	raw := rawFlag{level: len(p.Path) - 1}
+	raw.word, raw.value, raw.hasValue = strings.Cut(word, "=")
+	raw.name = strings.TrimPrefix(strings.TrimPrefix(raw.word, "-"), "-")
 
-	f := r.find(g)
+	f := p.lookupFlag(raw)
 	if f == nil {
-		f = r.findAhead(g.name, rest)
+		f = p.lookupFlagAhead(raw.name, rest)
 	}
 	if f == nil {
-		switch ours := expandFlag(r.Path, g); ours {
+		switch ours := expandFlag(p.Path, raw); ours {
 		case "":
 		case redundant:
 			return rest
 		default:
-			n := len(r.flags)
-			rest = r.flag(ours, rest)
-			if len(r.flags) > n {
-				r.flags[n].word = g.word // errors quote what was typed
+			n := len(p.flags)
+			rest = p.parseFlag(ours, rest)
+			if len(p.flags) > n {
+				p.flags[n].word = raw.word // errors quote what was typed
 			}
 			return rest
 		}
 	}
-	namedHelp := g.name == "h" || g.name == "help"
+	namedHelp := raw.name == "h" || raw.name == "help"
 	definedByCommand := f != nil && f != cli.HelpFlag
 	switch {
-	case namedHelp && !definedByCommand && !g.has:
-		r.Help = true
+	case namedHelp && !definedByCommand && !raw.hasValue:
+		p.Help = true
 		return rest
-	case f == nil || !TakesValue(f): // an unknown flag is reported later, by the method finish
-	case g.has:
-		g.takes = true
+	case f == nil || !TakesValue(f): // finish reports unknown flags
+	case raw.hasValue:
+		raw.takesValue = true
 	case len(rest) == 0 || rest[0] == "--":
-		r.fail(g.word+" needs a value", "")
+		p.fail(raw.word+" needs a value", "")
 		return rest
 	case IsFlag(rest[0]):
-		r.fail(g.word+" needs a value", "a value that begins with - is written "+g.word+"="+rest[0])
+		p.fail(raw.word+" needs a value", "a value that begins with - is written "+raw.word+"="+rest[0])
 		return rest
 	default:
-		g.takes = true
-		g.has = true
-		g.value = rest[0]
+		raw.takesValue = true
+		raw.hasValue = true
+		raw.value = rest[0]
 		rest = rest[1:]
 	}
-	r.flags = append(r.flags, g)
+	p.flags = append(p.flags, raw)
 	return rest
 }
 
-// findAhead returns the definition of a flag that precedes its command. It prefers a command that rest names, because
+// lookupFlagAhead returns the definition of a flag that precedes its command. It prefers a command that rest names, because
 // --check takes a value only in some commands.
-func (r *reader) findAhead(name string, rest []string) cli.Flag {
-	at := r.Last()
+func (p *parser) lookupFlagAhead(name string, rest []string) cli.Flag {
+	level := p.Last()
 	for _, word := range rest {
-		if c := at.command(word); c != nil && CommandLevel(c).Knows(name) {
-			at = CommandLevel(c)
-			if f := FlagOf(at.Flags, name); f != nil && at.ours {
+		if c := level.command(word); c != nil && CommandLevel(c).AcceptsFlag(name) {
+			level = CommandLevel(c)
+			if f := FlagOf(level.Flags, name); f != nil && level.ours {
 				return f
 			}
 		}
 	}
-	return r.Last().below(name)
+	return p.Last().subcommandFlag(name)
 }
 
-// find returns the definition of the flag g, or nil if no command in r.Path defines it. The rules at the top of this
-// file give the order of the search.
-func (r *reader) find(g given) cli.Flag {
-	f, _ := r.bind(g)
+// lookupFlag returns the definition of a flag, or nil if no command in Path defines it. The rules at the top of this
+// file give the search order.
+func (p *parser) lookupFlag(raw rawFlag) cli.Flag {
+	f, _ := p.bind(raw)
 	return f
 }
 
-func (r *reader) bind(g given) (cli.Flag, int) {
-	for i := g.at; i < len(r.Path); i++ {
-		if f := FlagOf(r.Path[i].Flags, g.name); f != nil {
-			if last := len(r.Path) - 1; r.Path[i].runs && i < last {
-				if under := FlagOf(r.Path[last].Flags, g.name); under != nil {
+func (p *parser) bind(raw rawFlag) (cli.Flag, int) {
+	for i := raw.level; i < len(p.Path); i++ {
+		if f := FlagOf(p.Path[i].Flags, raw.name); f != nil {
+			if last := len(p.Path) - 1; p.Path[i].runnableGroup && i < last {
+				if under := FlagOf(p.Path[last].Flags, raw.name); under != nil {
 					return under, last // parent and subcommand define the flag, but only the subcommand runs
 				}
 			}
 			return f, i
 		}
 	}
-	for i := g.at - 1; i >= 0; i-- {
-		if f := FlagOf(r.Path[i].Flags, g.name); f != nil {
+	for i := raw.level - 1; i >= 0; i-- {
+		if f := FlagOf(p.Path[i].Flags, raw.name); f != nil {
 			return f, i
 		}
 	}
@@ -256,84 +256,84 @@ func (r *reader) bind(g given) (cli.Flag, int) {
 }
 
 // fail records a usage error, unless there is one already.
-func (r *reader) fail(what, why string) {
-	if r.err == nil {
-		r.err = Usage(r.Path, what, why)
+func (p *parser) fail(what, why string) {
+	if p.err == nil {
+		p.err = Usage(p.Path, what, why)
 	}
 }
 
 // finish assigns every flag to its command and checks the arguments.
-func (r *reader) finish(args []string) (Line, error) {
-	if r.Help {
-		if !r.Last().ours { // urfave/cli prints the help for the host's commands
+func (p *parser) finish(args []string) (Line, error) {
+	if p.Help {
+		if !p.Last().ours { // urfave/cli prints the help for the host's commands
 			return Line{Argv: args, Foreign: true}, nil
 		}
-		if r.asked {
-			return r.Line, r.err
+		if p.helpCommand {
+			return p.Line, p.err
 		}
-		return r.Line, nil
+		return p.Line, nil
 	}
-	if r.err == nil && len(r.Last().Commands) > 0 && !r.Last().ours {
+	if p.err == nil && len(p.Last().Commands) > 0 && !p.Last().ours {
 		return Line{Argv: args, Foreign: true}, nil
 	}
-	words := make([][]string, len(r.Path))
+	words := make([][]string, len(p.Path))
 	version := false
-	for _, g := range r.flags {
-		f, i := r.bind(g)
+	for _, raw := range p.flags {
+		f, i := p.bind(raw)
 		if f == nil {
-			r.fail(unknownFlag(r.Path, g.word))
+			p.fail(unknownFlag(p.Path, raw.word))
 			break
 		}
-		if TakesValue(f) != g.takes {
-			r.fail(g.word+" comes before the command it belongs to", "write it after "+PathName(r.Path))
+		if TakesValue(f) != raw.takesValue {
+			p.fail(raw.word+" comes before the command it belongs to", "write it after "+PathName(p.Path))
 		}
 		version = version || f == cli.VersionFlag
 		word := "--" + f.Names()[0]
-		if g.has {
-			word += "=" + g.value
+		if raw.hasValue {
+			word += "=" + raw.value
 		}
 		words[i] = append(words[i], word)
 	}
 	if !version {
-		r.check()
+		p.checkArgs()
 	}
-	r.Argv = []string{args[0]}
-	for i, l := range r.Path {
+	p.Argv = []string{args[0]}
+	for i, l := range p.Path {
 		if i > 0 {
-			r.Argv = append(r.Argv, l.Name)
+			p.Argv = append(p.Argv, l.Name)
 		}
-		r.Argv = append(r.Argv, words[i]...)
+		p.Argv = append(p.Argv, words[i]...)
 	}
-	return r.Line, r.err
+	return p.Line, p.err
 }
 
-// check compares the arguments with what the command takes.
-func (r *reader) check() {
-	at := r.Last()
-	if len(at.Commands) > 0 && !at.runs {
-		r.fail("a command is missing", "it is one of "+strings.Join(commandNames(at), ", "))
+// checkArgs compares the arguments with what the command takes.
+func (p *parser) checkArgs() {
+	level := p.Last()
+	if len(level.Commands) > 0 && !level.runnableGroup {
+		p.fail("a command is missing", "it is one of "+strings.Join(commandNames(level), ", "))
 		return
 	}
-	s := shapeOf(at.Takes)
-	advice := findHint(r.Path, wrongArguments)
-	switch n := len(r.Operands); {
+	s := parseArgSpec(level.ArgsUsage)
+	advice := findHint(p.Path, wrongArguments)
+	switch n := len(p.Operands); {
 	case n < s.min:
-		r.fail(s.names[n]+" is missing", advice)
-	case n > s.max && s.cmd && r.Cmd == nil:
-		r.fail("CMD must come after --", cmp.Or(advice, "only -- separates its flags from those of "+PathName(r.Path)))
+		p.fail(s.names[n]+" is missing", advice)
+	case n > s.max && s.cmd && p.Cmd == nil:
+		p.fail("CMD must come after --", cmp.Or(advice, "only -- separates its flags from those of "+PathName(p.Path)))
 	case n > s.max:
-		r.fail("unexpected argument: "+strconv.Quote(r.Operands[s.max]), advice)
-	case s.cmd && len(r.Cmd) == 0 && !s.noCmd:
-		r.fail("CMD is missing", cmp.Or(advice, "it comes after --"))
+		p.fail("unexpected argument: "+strconv.Quote(p.Operands[s.max]), advice)
+	case s.cmd && len(p.Cmd) == 0 && !s.cmdOptional:
+		p.fail("CMD is missing", cmp.Or(advice, "it comes after --"))
 	}
 }
 
 // IsFlag reports whether a word of a command line is a flag.
 func IsFlag(word string) bool { return len(word) > 1 && word[0] == '-' && word != "--" }
 
-// Mounted returns the leading part of l.Path that belongs to the host, the program that mounts peer's commands. For
+// MountPath returns the leading part of l.Path that belongs to the host, the program that mounts peer's commands. For
 // `acme cluster lock show`, it returns the levels "acme" and "cluster".
-func (l Line) Mounted() []Level {
+func (l Line) MountPath() []Level {
 	path := l.Path
 	for len(path) > 1 && path[len(path)-1].ours {
 		path = path[:len(path)-1]
@@ -341,6 +341,6 @@ func (l Line) Mounted() []Level {
 	return path
 }
 
-// Beside returns the full command line for another of peer's commands. For example, if the commands are mounted under
+// SiblingCommand returns the full command line for another of peer's commands. For example, if the commands are mounted under
 // `acme cluster`, Beside("status") returns "acme cluster status".
-func (l Line) Beside(words string) string { return PathName(l.Mounted()) + " " + words }
+func (l Line) SiblingCommand(words string) string { return PathName(l.MountPath()) + " " + words }

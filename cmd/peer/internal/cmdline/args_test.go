@@ -334,7 +334,7 @@ func FuzzParse(f *testing.F) {
 			t.Fatalf("CMD %q is not the end of %q", l.Cmd, args)
 		}
 		canonical := slices.Clone(l.Argv)
-		if above := l.Path[max(0, len(l.Path)-2)]; !strings.Contains(above.Takes, "-- ") { // lock ls -- x runs x
+		if above := l.Path[max(0, len(l.Path)-2)]; !strings.Contains(above.ArgsUsage, "-- ") { // lock ls -- x runs x
 			canonical = append(canonical, "--")
 		}
 		canonical = append(canonical, l.Operands...)
@@ -365,7 +365,7 @@ func subsequence(a, b []string) bool {
 }
 
 // No word or flag that is mistyped is answered with one that destroys. The help says which commands do.
-func TestGuessesDestroyNothing(t *testing.T) {
+func TestSuggestionsAreNotDestructive(t *testing.T) {
 	for line, want := range map[string]string{
 		"peer leaves": "", "peer rest": "", "peer leave --forse": "", "peer reset --eras": "", "peer join --give-up-dat": "",
 	} {

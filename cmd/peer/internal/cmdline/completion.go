@@ -101,10 +101,10 @@ func Complete(ctx context.Context, app *cli.App, args []string) error {
 		}
 		next = append(next, "--help", "-h")
 	}
-	told := map[string]bool{}
+	seen := map[string]bool{}
 	for _, word := range next {
-		if strings.HasPrefix(word, typed) && !told[word] && !slices.Contains(before, word) {
-			told[word] = true
+		if strings.HasPrefix(word, typed) && !seen[word] && !slices.Contains(before, word) {
+			seen[word] = true
 			fmt.Fprintln(app.Writer, word)
 		}
 	}

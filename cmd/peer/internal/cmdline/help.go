@@ -16,26 +16,26 @@ const helpWidth = 100
 
 // ShowHelp prints the help of the last command of the path.
 func ShowHelp(w io.Writer, path []Level) {
-	at := path[len(path)-1]
-	writeWrapped(w, "", strings.TrimSuffix(PathName(path)+" - "+at.about, " - "))
+	level := path[len(path)-1]
+	writeWrapped(w, "", strings.TrimSuffix(PathName(path)+" - "+level.usage, " - "))
 	fmt.Fprintf(w, "\nusage: %s\n", UsageLine(path))
-	if at.text != "" {
+	if level.description != "" {
 		fmt.Fprintln(w)
-		for line := range strings.SplitSeq(at.text, "\n") {
+		for line := range strings.SplitSeq(level.description, "\n") {
 			writeWrapped(w, "", line)
 		}
 	}
-	for _, g := range groups(at.Commands) {
+	for _, raw := range groupByCategory(level.Commands) {
 		var rows []string
-		for _, c := range g.Commands {
+		for _, c := range raw.Commands {
 			rows = append(rows, c.Name+"\t"+c.Usage)
 		}
-		writeList(w, g.Title, rows)
+		writeList(w, raw.Title, rows)
 	}
-	if at.examples != "" {
-		fmt.Fprintf(w, "\nexamples:\n   %s\n", strings.ReplaceAll(withProgramName(path, at.examples), "\n", "\n   "))
+	if level.examples != "" {
+		fmt.Fprintf(w, "\nexamples:\n   %s\n", strings.ReplaceAll(withProgramName(path, level.examples), "\n", "\n   "))
 	}
-	writeList(w, "flags", append(flagLines(at.Flags), "--help, -h\tshow help"))
+	writeList(w, "flags", append(flagLines(level.Flags), "--help, -h\tshow help"))
 }
 
 // writeList prints rows in two columns, which a tab separates.
@@ -75,14 +75,14 @@ type group struct {
 	Commands []*cli.Command
 }
 
-// groups returns the visible commands by category, in the order in which they are defined.
-func groups(commands []*cli.Command) (all []group) {
+// groupByCategory returns the visible commands by category, in the order in which they are defined.
+func groupByCategory(commands []*cli.Command) (all []group) {
 	for _, c := range commands {
 		if c.Hidden {
 			continue
 		}
 		title := cmp.Or(c.Category, "commands")
-		i := slices.IndexFunc(all, func(g group) bool { return g.Title == title })
+		i := slices.IndexFunc(all, func(raw group) bool { return raw.Title == title })
 		if i < 0 {
 			i, all = len(all), append(all, group{Title: title})
 		}
@@ -93,18 +93,18 @@ func groups(commands []*cli.Command) (all []group) {
 
 // UsageLine returns the one-line synopsis of the last command of the path.
 func UsageLine(path []Level) string {
-	at := path[len(path)-1]
+	level := path[len(path)-1]
 	words := []string{PathName(path)}
 	switch {
-	case at.runs && at.Takes == "":
+	case level.runnableGroup && level.ArgsUsage == "":
 		words = append(words, "[FLAGS] [COMMAND]")
-	case len(at.Commands) > 0 && !at.runs:
+	case len(level.Commands) > 0 && !level.runnableGroup:
 		words = append(words, "COMMAND")
-	case len(flagLines(at.Flags)) > 0:
+	case len(flagLines(level.Flags)) > 0:
 		words = append(words, "[FLAGS]")
 	}
-	if at.Takes != "" {
-		words = append(words, at.Takes)
+	if level.ArgsUsage != "" {
+		words = append(words, level.ArgsUsage)
 	}
 	return strings.Join(words, " ")
 }

@@ -9,30 +9,30 @@ import (
 
 // A Level is the app, a group, or a command.
 type Level struct {
-	Name     string
-	about    string // one line
-	text     string // the long description
-	examples string // command lines, from UsageText
-	Takes    string // the arguments: "NAME -- CMD [ARG…]"
-	Flags    []cli.Flag
-	Commands []*cli.Command
-	ours     bool // the command has a Mark, so this package parses its command line
-	runs     bool // a command of ours that has subcommands and also its own action
-	acts     bool // the level has an action; a host's action may accept an unknown word
-	helps    bool // urfave/cli adds the subcommands help and h to this level
+	Name           string
+	usage          string // one line
+	description    string // the long description
+	examples       string // command lines, from UsageText
+	ArgsUsage      string // the arguments: "NAME -- CMD [ARG…]"
+	Flags          []cli.Flag
+	Commands       []*cli.Command
+	ours           bool // the command has a Mark, so this package parses its command line
+	runnableGroup  bool // a command of ours that has subcommands and also its own action
+	hasAction      bool // the level has an action; a host's action may accept an unknown word
+	hasHelpCommand bool // urfave/cli adds the subcommands help and h to this level
 }
 
 // AppLevel returns the top level, which stands for the app a itself.
 func AppLevel(a *cli.App) Level {
-	return Level{Name: a.Name, about: a.Usage, text: a.Description, Takes: a.ArgsUsage, Flags: a.Flags, Commands: a.Commands, ours: Marked(a.Flags), acts: true}
+	return Level{Name: a.Name, usage: a.Usage, description: a.Description, ArgsUsage: a.ArgsUsage, Flags: a.Flags, Commands: a.Commands, ours: Marked(a.Flags), hasAction: true}
 }
 
 // CommandLevel is the level of c.
 func CommandLevel(c *cli.Command) Level {
 	own, ours := markOf(c.Flags)
 	return Level{
-		Name: c.Name, about: c.Usage, text: c.Description, examples: c.UsageText, Takes: c.ArgsUsage, Flags: c.Flags, Commands: c.Subcommands,
-		ours: ours, runs: own.Acts, acts: c.Action != nil, helps: !c.HideHelp && !c.HideHelpCommand,
+		Name: c.Name, usage: c.Usage, description: c.Description, examples: c.UsageText, ArgsUsage: c.ArgsUsage, Flags: c.Flags, Commands: c.Subcommands,
+		ours: ours, runnableGroup: own.HasAction, hasAction: c.Action != nil, hasHelpCommand: !c.HideHelp && !c.HideHelpCommand,
 	}
 }
 
@@ -44,31 +44,31 @@ func (l Level) command(word string) *cli.Command {
 	}
 	// Any word for deleting finds our command for it. If there are two, they do different things, and a
 	// guess could delete the wrong one.
-	same := slices.DeleteFunc(slices.Clone(l.Commands), func(c *cli.Command) bool { return !slices.Contains(deleting, c.Name) })
-	if l.ours && slices.Contains(deleting, word) && len(same) == 1 {
+	same := slices.DeleteFunc(slices.Clone(l.Commands), func(c *cli.Command) bool { return !slices.Contains(deleteSynonyms, c.Name) })
+	if l.ours && slices.Contains(deleteSynonyms, word) && len(same) == 1 {
 		return same[0]
 	}
 	return nil
 }
 
-var deleting = []string{"rm", "remove", "del", "delete"}
+var deleteSynonyms = []string{"rm", "remove", "del", "delete"}
 
-// leads reports whether the level is, or contains, a command of ours.
-func (l Level) leads() bool {
+// containsOurs reports whether the level is, or contains, a command of ours.
+func (l Level) containsOurs() bool {
 	if l.ours {
 		return true
 	}
 	for _, c := range l.Commands {
-		if CommandLevel(c).leads() {
+		if CommandLevel(c).containsOurs() {
 			return true
 		}
 	}
 	return false
 }
 
-// below searches all our commands below l for the flag with the given name. It returns nil if there
+// subcommandFlag searches all our commands below l for the flag with the given name. It returns nil if there
 // is no such flag.
-func (l Level) below(name string) cli.Flag {
+func (l Level) subcommandFlag(name string) cli.Flag {
 	for _, c := range l.Commands {
 		next := CommandLevel(c)
 		if next.ours {
@@ -76,7 +76,7 @@ func (l Level) below(name string) cli.Flag {
 				return f
 			}
 		}
-		if f := next.below(name); f != nil {
+		if f := next.subcommandFlag(name); f != nil {
 			return f
 		}
 	}
@@ -110,5 +110,7 @@ func PathName(path []Level) string {
 	return strings.Join(names, " ")
 }
 
-// Knows says whether the level, or a command below it, has that flag.
-func (l Level) Knows(flag string) bool { return FlagOf(l.Flags, flag) != nil || l.below(flag) != nil }
+// AcceptsFlag reports whether the level, or a command below it, has that flag.
+func (l Level) AcceptsFlag(flag string) bool {
+	return FlagOf(l.Flags, flag) != nil || l.subcommandFlag(flag) != nil
+}

@@ -9,69 +9,62 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// reading is held while urfave/cli parses a command line. During parsing, urfave/cli writes to
-// global flags and to a global command, which all apps of the process share. reading is not held
-// while the product's Before, Action or After runs, since those may take long. The mutex is also
-// released if a callback of the product calls command.Run; that nested call would otherwise
-// deadlock.
-var reading sync.Mutex
+// parseMu is held while urfave/cli parses a command line, because it then writes to global flags and to a global
+// command that all apps share. It is released while the product's Before, Action or After runs, since those may take
+// long, and when a callback of the product calls command.Run, which would otherwise deadlock.
+var parseMu sync.Mutex
 
-// Each RunLibrary call has a variable named held. holder points to that variable of the call that
-// has locked the mutex reading. The same mutex guards holder.
+// holder points to the held variable of the RunLibrary call that has locked parseMu. It is guarded by parseMu.
 var holder *bool
 
 // RunLibrary is like app.RunContext, but several apps may use it concurrently.
 func RunLibrary(ctx context.Context, app *cli.App, args []string) error {
 	held := new(bool)
-	read(held)
-	defer reading.Unlock()
-	defer func(was cli.App) {
-		app.Before = was.Before
-		app.Action = was.Action
-		app.After = was.After
-		app.Commands = was.Commands
+	lockParser(held)
+	defer parseMu.Unlock()
+	defer func(saved cli.App) {
+		app.Before = saved.Before
+		app.Action = saved.Action
+		app.After = saved.After
+		app.Commands = saved.Commands
 	}(*app)
-	app.Before, app.Action, app.After = apart(held, app.Before), apart(held, app.Action), apart(held, app.After)
-	app.Commands = allApart(held, app.Commands)
+	app.Before, app.Action, app.After = wrapUnlocked(held, app.Before), wrapUnlocked(held, app.Action), wrapUnlocked(held, app.After)
+	app.Commands = wrapCommands(held, app.Commands)
 	return app.RunContext(ctx, args)
 }
 
-func read(held *bool) {
-	reading.Lock()
+func lockParser(held *bool) {
+	parseMu.Lock()
 	holder, *held = held, true
 }
 
-// rest releases the mutex reading until resume is called, so that other command lines can be
-// parsed. The caller must hold the mutex.
-func rest(held *bool) (resume func()) {
+// unlockParser releases parseMu until resume is called. The caller must hold it.
+func unlockParser(held *bool) (resume func()) {
 	*held = false
-	reading.Unlock()
-	return func() { read(held) }
+	parseMu.Unlock()
+	return func() { lockParser(held) }
 }
 
-// outside runs f with the mutex reading released. readsHere looks for this function's name on the
-// stack.
-func outside(held *bool, f func() error) error {
-	defer rest(held)()
+// runUnlocked runs f with parseMu released. holdsParseLock looks for this function's name on the stack.
+func runUnlocked(held *bool, f func() error) error {
+	defer unlockParser(held)()
 	return f()
 }
 
-// RestHere releases the parser's lock, reading, until resume is called. It does nothing unless this
-// goroutine holds the lock. A goroutine holds it inside the callbacks that urfave/cli calls while
-// it parses: the Action of a flag, OnUsageError, CommandNotFound, or the Set of a value.
-func RestHere() (resume func()) {
-	if !readsHere() {
+// UnlockIfHeld releases parseMu until resume is called, if this goroutine holds it. That is the case inside the
+// callbacks that urfave/cli calls while it parses: a flag's Action, OnUsageError, CommandNotFound, or a value's Set.
+func UnlockIfHeld() (resume func()) {
+	if !holdsParseLock() {
 		return func() {}
 	}
-	return rest(holder)
+	return unlockParser(holder)
 }
 
-// readsHere reports whether this goroutine holds the mutex reading. That is the case if RunLibrary
-// is on its stack, and the function named outside is not on the stack above that call. The answer
-// cannot be stored in a context, since the product may pass any context.
-func readsHere() bool {
+// holdsParseLock reports whether this goroutine holds parseMu: RunLibrary is on its stack, with no runUnlocked above
+// it. A context cannot carry this, since the product may pass any context.
+func holdsParseLock() bool {
 	var pcs [64]uintptr
-	own := ""
+	pkgPrefix := ""
 	for skip := 1; ; skip += len(pcs) {
 		n := runtime.Callers(skip, pcs[:])
 		if n == 0 {
@@ -81,36 +74,34 @@ func readsHere() bool {
 		for more := true; more; {
 			var f runtime.Frame
 			f, more = frames.Next()
-			if own == "" {
-				own = strings.TrimSuffix(f.Function, "readsHere")
+			if pkgPrefix == "" {
+				pkgPrefix = strings.TrimSuffix(f.Function, "holdsParseLock")
 			}
-			switch name, ours := strings.CutPrefix(f.Function, own); {
+			switch name, ours := strings.CutPrefix(f.Function, pkgPrefix); {
 			case ours && name == "RunLibrary":
 				return true
-			case ours && name == "outside":
+			case ours && name == "runUnlocked":
 				return false
 			}
 		}
 	}
 }
 
-// allApart returns copies of the commands, in which Before, Action and After are wrapped by apart.
-func allApart(held *bool, commands []*cli.Command) []*cli.Command {
+// wrapCommands returns copies of the commands, with wrapUnlocked applied to Before, Action and After.
+func wrapCommands(held *bool, commands []*cli.Command) []*cli.Command {
 	all := make([]*cli.Command, len(commands))
 	for i, c := range commands {
-		own := *c
-		own.Before, own.Action, own.After = apart(held, c.Before), apart(held, c.Action), apart(held, c.After)
-		own.Subcommands = allApart(held, c.Subcommands)
-		all[i] = &own
+		wrapped := *c
+		wrapped.Before, wrapped.Action, wrapped.After = wrapUnlocked(held, c.Before), wrapUnlocked(held, c.Action), wrapUnlocked(held, c.After)
+		wrapped.Subcommands = wrapCommands(held, c.Subcommands)
+		all[i] = &wrapped
 	}
 	return all
 }
 
-// apart wraps f so that it runs with the mutex reading released. held says whether this RunLibrary
-// call holds the mutex. The wrapper must check held, because f may run another command line on the
-// same app. That nested run finds functions that are already wrapped, and the mutex must not be
-// released twice.
-func apart[F ~func(*cli.Context) error](held *bool, f F) F {
+// wrapUnlocked makes f run with parseMu released. The wrapper must check held, because f may run another command line
+// on the same app. That nested run finds functions that are already wrapped, and must not unlock twice.
+func wrapUnlocked[F ~func(*cli.Context) error](held *bool, f F) F {
 	if f == nil {
 		return nil
 	}
@@ -118,6 +109,6 @@ func apart[F ~func(*cli.Context) error](held *bool, f F) F {
 		if !*held {
 			return f(c)
 		}
-		return outside(held, func() error { return f(c) })
+		return runUnlocked(held, func() error { return f(c) })
 	}
 }

@@ -8,23 +8,23 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// A shape says how many arguments a command takes. It is parsed from the command's ArgsUsage, so
+// A argSpec says how many arguments a command takes. It is parsed from the command's ArgsUsage, so
 // the help and the parser cannot disagree. In ArgsUsage, a bare word is required, and a word in
 // brackets is optional. The last argument can be repeated if it ends in "...". "--" says that CMD follows,
 // and "[--" says that CMD may follow.
-type shape struct {
-	names    []string
-	min, max int
-	cmd      bool
-	noCmd    bool // CMD may be left out
+type argSpec struct {
+	names       []string
+	min, max    int
+	cmd         bool
+	cmdOptional bool // CMD may be left out
 }
 
-func shapeOf(takes string) shape {
-	var s shape
-	for _, word := range strings.Fields(takes) {
+func parseArgSpec(argsUsage string) argSpec {
+	var s argSpec
+	for _, word := range strings.Fields(argsUsage) {
 		switch {
 		case word == "--", word == "[--":
-			s.cmd, s.noCmd = true, word == "[--"
+			s.cmd, s.cmdOptional = true, word == "[--"
 			return s
 		case strings.HasPrefix(word, "["):
 			s.max++
@@ -45,7 +45,7 @@ func shapeOf(takes string) shape {
 // kept among the flags, since a cli.Command has no other place for it. This flag has no name, so a
 // user cannot set it.
 type Mark struct {
-	Acts bool // the command has its own action, in addition to subcommands
+	HasAction bool // the command has its own action, in addition to subcommands
 }
 
 func (Mark) String() string            { return "" }

@@ -1,10 +1,10 @@
 package cmdline
 
-// habits is the table of aliases and hints for users of etcdctl, Consul and similar tools. It is consulted only for a
+// compatRules is the table of aliases and hints for users of etcdctl, Consul and similar tools. It is consulted only for a
 // command line that would otherwise fail. The first row that applies wins.
 //
 // An alias must do what the other tool does. Where the meaning differs, the row is a hint.
-var habits = []habit{
+var compatRules = []compatRule{
 	// Synonyms, in every group that has the target.
 	alias(anyGroup, "list", "ls"),
 	alias(anyGroup, "get|info|inspect|describe|status|stats|cat", "show"),

@@ -18,34 +18,34 @@ func unknownCommand(path []Level, words []string) (what, why string) {
 
 // suggestCommand searches the commands, their aliases and their subcommands for word.
 func suggestCommand(path []Level, word string) string {
-	at := path[len(path)-1]
-	names := commandNames(at)
-	meant := map[string][]string{} // the commands that each name stands for
+	level := path[len(path)-1]
+	names := commandNames(level)
+	targets := map[string][]string{} // the commands that each name stands for
 	for _, name := range names {
-		meant[name] = []string{name}
+		targets[name] = []string{name}
 	}
-	for _, h := range habitsAt(path) {
-		for typed := range strings.SplitSeq(h.typed, "|") {
-			if h.target(at) != nil && meant[typed] == nil {
+	for _, r := range rulesAt(path) {
+		for typed := range strings.SplitSeq(r.typed, "|") {
+			if r.target(level) != nil && targets[typed] == nil {
 				names = append(names, typed)
-				meant[typed] = []string{h.alias}
+				targets[typed] = []string{r.alias}
 			}
 		}
 	}
 	direct := names
-	for _, parent := range commandNames(at) {
-		for _, name := range commandNames(CommandLevel(at.command(parent))) {
+	for _, parent := range commandNames(level) {
+		for _, name := range commandNames(CommandLevel(level.command(parent))) {
 			if !slices.Contains(direct, name) {
 				names = append(names, name)
-				meant[name] = append(meant[name], parent+" "+name)
+				targets[name] = append(targets[name], parent+" "+name)
 			}
 		}
 	}
 	name := findSimilar(word, names)
-	if name == "" || (name != word && !safeToSuggest(word, name, meant[name][0])) {
+	if name == "" || (name != word && !safeToSuggest(word, name, targets[name][0])) {
 		return ""
 	}
-	return "did you mean " + strings.Join(meant[name], ", or ") + "?"
+	return "did you mean " + strings.Join(targets[name], ", or ") + "?"
 }
 
 // safeToSuggest reports whether command may be suggested for word, a misspelling of name. People type a suggestion
@@ -65,7 +65,7 @@ var overwriting = strings.Fields("put set save limit change cert begin transfer 
 // destructive lists the commands and flags that delete or replace data, take away what another process holds, or remove
 // a machine from its cluster.
 var destructive = append(strings.Fields(`leave unpair accept take-over reset restore import rollback back purge drop waive forget
-	break cancel resign revoke kill --force --give-up-data --erase --yes --purge --all --clear --lost --no-wait --without --without-users`), deleting...)
+	break cancel resign revoke kill --force --give-up-data --erase --yes --purge --all --clear --lost --no-wait --without --without-users`), deleteSynonyms...)
 
 // unknownFlag names the unknown flag, and suggests the nearest flag that this command line accepts.
 func unknownFlag(path []Level, word string) (what, why string) {
@@ -78,7 +78,7 @@ func unknownFlag(path []Level, word string) (what, why string) {
 	for _, l := range path {
 		names = append(names, flagNames(l.Flags)...)
 	}
-	if last := path[len(path)-1]; last.ours && !last.runs {
+	if last := path[len(path)-1]; last.ours && !last.runnableGroup {
 		for _, c := range last.Commands { // the user may have left out the subcommand
 			names = append(names, flagNames(c.Flags)...)
 		}
@@ -98,7 +98,7 @@ func unknownFlag(path []Level, word string) (what, why string) {
 		return what, "it belongs to a subcommand"
 	case near != "" && !slices.Contains(destructive, dashed(near)):
 		return what, "did you mean " + dashed(near) + "?"
-	case shapeOf(path[len(path)-1].Takes).max > 0:
+	case parseArgSpec(path[len(path)-1].ArgsUsage).max > 0:
 		why = "an argument that begins with - comes after --"
 	}
 	return what, cmp.Or(findHint(path, otherFlags), why)
@@ -120,9 +120,9 @@ func dashed(name string) string {
 	return "--" + name
 }
 
-func commandNames(at Level) []string {
+func commandNames(level Level) []string {
 	var names []string
-	for _, c := range at.Commands {
+	for _, c := range level.Commands {
 		if !c.Hidden {
 			names = append(names, c.Name)
 		}
@@ -150,7 +150,7 @@ func findSimilar(word string, names []string) string {
 	maxEdits := min(2, (len(word)+2)/5)
 	for limit := range maxEdits + 1 {
 		for _, name := range names {
-			if len(word) <= len(name)+limit && edits(word, normalize(name)) <= limit {
+			if len(word) <= len(name)+limit && editDistance(word, normalize(name)) <= limit {
 				return name
 			}
 		}
@@ -163,7 +163,7 @@ func findSimilar(word string, names []string) string {
 	return ""
 }
 
-// normalize normalizes a name, so that dataDir, data-dir and DATA_DIR are the same.
+// normalize maps dataDir, data-dir and DATA_DIR to the same name.
 func normalize(name string) string {
 	var b strings.Builder
 	for i, r := range name {
@@ -175,9 +175,9 @@ func normalize(name string) string {
 	return strings.ReplaceAll(b.String(), "_", "-")
 }
 
-// edits is the Levenshtein distance, where swapping two neighbours is one edit
+// editDistance is the Levenshtein distance, where swapping two neighbours is one edit
 // (optimal string alignment).
-func edits(a, b string) int {
+func editDistance(a, b string) int {
 	var before []int
 	row := make([]int, len(b)+1)
 	for j := range row {

@@ -13,15 +13,15 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A habit is something that users of other tools type. It has either an alias or a hint.
-type habit struct {
+// A compatRule matches something that users of other tools type. It has either an alias or a hint.
+type compatRule struct {
 	under string // the commands after which it applies, separated by |
 	typed string // command words or flags, separated by |
 	alias string // our words for it
 	hint  string // advice; ETCDCTL stands for etcdctl with the node's endpoint
 }
 
-// Special values of the fields of a habit.
+// Special values of the fields of a compatRule.
 const (
 	top            = ""            // under: before any command
 	anyGroup       = "(group)"     // under: after any command
@@ -31,27 +31,31 @@ const (
 	redundant      = "(redundant)" // alias: the flag asks for what the command does anyway
 )
 
-func alias(under, typed, ours string) habit { return habit{under: under, typed: typed, alias: ours} }
-func hint(under, typed, text string) habit  { return habit{under: under, typed: typed, hint: text} }
+func alias(under, typed, ours string) compatRule {
+	return compatRule{under: under, typed: typed, alias: ours}
+}
+func hint(under, typed, text string) compatRule {
+	return compatRule{under: under, typed: typed, hint: text}
+}
 
-// habitsAt returns the habits that apply after the last command of path.
-func habitsAt(path []Level) (found []habit) {
-	mount := Line{Path: path}.Mounted()
+// rulesAt returns the rules that apply after the last command of path.
+func rulesAt(path []Level) (found []compatRule) {
+	mount := Line{Path: path}.MountPath()
 	if !slices.ContainsFunc(mount[len(mount)-1].Commands, func(c *cli.Command) bool { return Marked(c.Flags) }) {
 		return nil // our commands are mounted further down
 	}
-	at := PathName(path[len(mount):])
-	for _, h := range habits {
-		if h.under == anywhere || (h.under == anyGroup && at != top) || slices.Contains(strings.Split(h.under, "|"), at) {
-			found = append(found, h)
+	level := PathName(path[len(mount):])
+	for _, r := range compatRules {
+		if r.under == anywhere || (r.under == anyGroup && level != top) || slices.Contains(strings.Split(r.under, "|"), level) {
+			found = append(found, r)
 		}
 	}
 	return found
 }
 
-// match returns how many of the leading words the habit covers, or 0.
-func (h habit) match(words ...string) int {
-	for typed := range strings.SplitSeq(h.typed, "|") {
+// match returns how many of the leading words the rule covers, or 0.
+func (r compatRule) match(words ...string) int {
+	for typed := range strings.SplitSeq(r.typed, "|") {
 		want := strings.Fields(typed)
 		if len(want) <= len(words) && slices.Equal(want, words[:len(want)]) {
 			return len(want)
@@ -61,9 +65,9 @@ func (h habit) match(words ...string) int {
 }
 
 // target returns the command of ours with which the alias begins, or nil if the level has none.
-func (h habit) target(at Level) *cli.Command {
-	name, _, _ := strings.Cut(h.alias, " ")
-	if c := at.command(name); c != nil && Marked(c.Flags) {
+func (r compatRule) target(level Level) *cli.Command {
+	name, _, _ := strings.Cut(r.alias, " ")
+	if c := level.command(name); c != nil && Marked(c.Flags) {
 		return c
 	}
 	return nil
@@ -71,27 +75,27 @@ func (h habit) target(at Level) *cli.Command {
 
 // expandCommand replaces an alias at the beginning of words. It returns nil if there is none.
 func expandCommand(path []Level, words []string) []string {
-	for _, h := range habitsAt(path) {
-		if n := h.match(words...); n > 0 && h.target(path[len(path)-1]) != nil {
-			return slices.Concat(strings.Fields(h.alias), words[n:])
+	for _, r := range rulesAt(path) {
+		if n := r.match(words...); n > 0 && r.target(path[len(path)-1]) != nil {
+			return slices.Concat(strings.Fields(r.alias), words[n:])
 		}
 	}
 	return nil
 }
 
 // expandFlag returns our form of an unknown flag, or redundant, or "".
-func expandFlag(path []Level, g given) string {
-	for _, h := range habitsAt(path) {
-		if h.alias == "" || h.match("-"+g.name) == 0 {
+func expandFlag(path []Level, raw rawFlag) string {
+	for _, r := range rulesAt(path) {
+		if r.alias == "" || r.match("-"+raw.name) == 0 {
 			continue
 		}
-		name, _, hasValue := strings.Cut(strings.TrimPrefix(h.alias, "--"), "=")
-		known := path[len(path)-1].Knows(name)
+		name, _, hasValue := strings.Cut(strings.TrimPrefix(r.alias, "--"), "=")
+		known := path[len(path)-1].AcceptsFlag(name)
 		switch {
-		case !g.has && (known || h.alias == redundant):
-			return h.alias
+		case !raw.hasValue && (known || r.alias == redundant):
+			return r.alias
 		case known && !hasValue:
-			return h.alias + "=" + g.value
+			return r.alias + "=" + raw.value
 		}
 	}
 	return ""
@@ -99,9 +103,9 @@ func expandFlag(path []Level, g given) string {
 
 // findHint returns the advice for words, or "".
 func findHint(path []Level, words ...string) string {
-	for _, h := range habitsAt(path) {
-		if h.hint != "" && h.match(words...) > 0 {
-			return strings.ReplaceAll(withProgramName(path, h.hint), "ETCDCTL", etcdctlCommand(path[0]))
+	for _, r := range rulesAt(path) {
+		if r.hint != "" && r.match(words...) > 0 {
+			return strings.ReplaceAll(withProgramName(path, r.hint), "ETCDCTL", etcdctlCommand(path[0]))
 		}
 	}
 	return ""
@@ -111,7 +115,7 @@ var peerCommand = regexp.MustCompile(`\bpeer [a-z-]+`)
 
 // withProgramName rewrites the commands in text for the program that has mounted them.
 func withProgramName(path []Level, text string) string {
-	mount := Line{Path: path}.Mounted()
+	mount := Line{Path: path}.MountPath()
 	return peerCommand.ReplaceAllStringFunc(text, func(found string) string {
 		name := strings.TrimPrefix(found, "peer ")
 		if mount[len(mount)-1].command(name) == nil {
