@@ -173,7 +173,7 @@ func TestTranslations(t *testing.T) {
 }
 
 // A file that leaves open where the data is says what could not be seen, and prints no import.
-func TestNoGuess(t *testing.T) {
+func TestUncertainDataDir(t *testing.T) {
 	const unit, pod = "[Service]\nEnvironment=ETCD_DATA_DIR=/d\n", "kind: Pod\nspec:\n  volumes: [{name: v, hostPath: {path: /v}}, {name: e, emptyDir: {}}]\n  containers:\n  - "
 	const mounted = "\n    volumeMounts: [{name: v, mountPath: /d}, {name: e, mountPath: /d/e}]"
 	host := map[string]string{"/usr/local/bin/etcd": "#!/bin/bash\ndocker run"}
@@ -241,7 +241,7 @@ func FuzzTranslate(f *testing.F) {
 }
 
 // What would keep the cluster from forming, or the old clients from working, is mended or said.
-func TestMoveIsWarned(t *testing.T) {
+func TestMigrationWarnings(t *testing.T) {
 	const aliases = " --initial-cluster etcd1=http://etcd-a.acme.test:2380,etcd2=http://etcd2.acme.test:2380"
 	const secure = "--listen-client-urls https://10.0.0.1:2379 --cert-file /c --key-file /k --trusted-ca-file /ca"
 	for text, want := range map[string]string{

@@ -20,19 +20,19 @@ import (
 	"time"
 )
 
-const answerWithin = 5 * time.Second
+const requestTimeout = 5 * time.Second
 
-// A member is an entry of etcd's list.
+// A member is an entry of etcd's member list.
 type member struct {
 	ID       uint64
 	Name     string // empty until it has started
 	PeerURLs []string
 }
 
-// readMembers asks the etcd process for its members, and records its addresses as this host sees them.
+// readMembers fetches the member list of the etcd process, and records its addresses as this host sees them.
 func (s *Settings) readMembers(ctx context.Context, p process) error {
 	var addresses []netip.Addr // of etcd's own network
-	err := inNetworkOf(p, func() error {
+	err := inNetnsOf(p, func() error {
 		all, err := net.InterfaceAddrs()
 		for _, a := range all {
 			if prefix, err := netip.ParsePrefix(a.String()); err == nil && !prefix.Addr().IsLinkLocalUnicast() {
@@ -43,14 +43,14 @@ func (s *Settings) readMembers(ctx context.Context, p process) error {
 	})
 	var members []member
 	if err == nil {
-		members, err = s.askMembers(ctx, p, addresses)
+		members, err = s.fetchMembers(ctx, p, addresses)
 	}
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	s.asked = err == nil
+	s.liveMembers = err == nil
 	if err != nil {
-		s.note("cannot list etcd's members on its peer port: %v", err)
+		s.addNote("cannot list etcd's members on its peer port: %v", err)
 	}
 	var list []string
 	for _, m := range members {
@@ -62,24 +62,23 @@ func (s *Settings) readMembers(ctx context.Context, p process) error {
 		}
 	}
 	slices.Sort(list)
-	if s.asked {
+	if s.liveMembers {
 		s.set("initial-cluster", strings.Join(list, ","), "etcd's list of members")
 	}
-	if ownNetwork(p) {
-		s.leaveNetwork(addresses)
+	if hasOwnNetns(p) {
+		s.mapContainerAddrs(addresses)
 	}
 	return nil
 }
 
-func ownNetwork(p process) bool {
+func hasOwnNetns(p process) bool {
 	ours, _ := os.Readlink("/proc/thread-self/ns/net")
-	theirs, _ := os.Readlink(p.proc("ns", "net"))
+	theirs, _ := os.Readlink(p.procPath("ns", "net"))
 	return ours != theirs
 }
 
-// askMembers asks at etcd's peer port. Unlike the client port, the peer port needs no user, and accepts etcd's own
-// certificate.
-func (s *Settings) askMembers(ctx context.Context, p process, addresses []netip.Addr) (members []member, err error) {
+// fetchMembers queries etcd's peer port. Unlike the client port, it needs no user, and accepts etcd's own certificate.
+func (s *Settings) fetchMembers(ctx context.Context, p process, addresses []netip.Addr) (members []member, err error) {
 	t := translation{Settings: s}
 	listeners := t.endpoints("listen-peer-urls")
 	if s.get("listen-peer-urls").Value == "" {
@@ -93,7 +92,7 @@ func (s *Settings) askMembers(ctx context.Context, p process, addresses []netip.
 			hosts = []netip.Addr{cmp.Or(ip, netip.AddrFrom4([4]byte{127, 0, 0, 1}))}
 		}
 		for _, host := range hosts {
-			if members, err = s.membersAt(ctx, p, netip.AddrPortFrom(host, uint16(l.port)), l.tls); err == nil {
+			if members, err = s.fetchMembersFrom(ctx, p, netip.AddrPortFrom(host, uint16(l.port)), l.tls); err == nil {
 				return members, nil
 			}
 		}
@@ -101,11 +100,11 @@ func (s *Settings) askMembers(ctx context.Context, p process, addresses []netip.
 	return nil, err
 }
 
-func (s *Settings) membersAt(ctx context.Context, p process, at netip.AddrPort, secure bool) (members []member, err error) {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+func (s *Settings) fetchMembersFrom(ctx context.Context, p process, at netip.AddrPort, secure bool) (members []member, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	var raw net.Conn
-	if err := inNetworkOf(p, func() (err error) {
+	if err := inNetnsOf(p, func() (err error) {
 		raw, err = new(net.Dialer).DialContext(ctx, "tcp", at.String())
 		return err
 	}); err != nil {
@@ -123,37 +122,37 @@ func (s *Settings) membersAt(ctx context.Context, p process, at netip.AddrPort, 
 		conn = tls.Client(raw, &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }})
 	}
 	fmt.Fprintf(conn, "GET /members HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", at) // a write error shows in the read
-	answer, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 1<<20)), nil)
+	resp, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 1<<20)), nil)
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Body.Close()
-	if json.NewDecoder(answer.Body).Decode(&members) != nil || len(members) == 0 {
-		return nil, fmt.Errorf("%s answered %s, without members", at, answer.Status)
+	defer resp.Body.Close()
+	if json.NewDecoder(resp.Body).Decode(&members) != nil || len(members) == 0 {
+		return nil, fmt.Errorf("%s answered %s, without members", at, resp.Status)
 	}
 	return members, nil
 }
 
 // peerCertificate returns the certificate that etcd presents to its peers.
 func (s *Settings) peerCertificate(p process) (tls.Certificate, error) {
-	read := func(name, made string) ([]byte, error) {
-		return p.readFile(s.path(cmp.Or(s.get("peer-client-"+name).Value, s.get("peer-"+name).Value, filepath.Join(s.dataDir(), "fixtures", "peer", made))))
+	read := func(name, generated string) ([]byte, error) {
+		return p.readFile(s.path(cmp.Or(s.get("peer-client-"+name).Value, s.get("peer-"+name).Value, filepath.Join(s.dataDir(), "fixtures", "peer", generated))))
 	}
 	cert, err := read("cert-file", "cert.pem")
-	key, other := read("key-file", "key.pem")
-	if err = cmp.Or(err, other); err != nil {
+	key, keyErr := read("key-file", "key.pem")
+	if err = cmp.Or(err, keyErr); err != nil {
 		return tls.Certificate{}, err
 	}
 	return tls.X509KeyPair(cert, key)
 }
 
-// leaveNetwork replaces the addresses in inner, which belong to a container's network. Only the advertised URLs show
+// mapContainerAddrs replaces the addresses in inner, which belong to a container's network. Only the advertised URLs show
 // how the host forwards ports to the container.
-func (s *Settings) leaveNetwork(inner []netip.Addr) {
+func (s *Settings) mapContainerAddrs(inner []netip.Addr) {
 	t := translation{Settings: s}
 	isInner := func(e endpoint) bool {
 		ip, _ := netip.ParseAddr(e.host)
-		return !e.loopback() && slices.Contains(inner, ip)
+		return !e.isLoopback() && slices.Contains(inner, ip)
 	}
 	var outer, listen []string
 	advertised := slices.DeleteFunc(t.endpoints("advertise-client-urls"), isInner)
@@ -161,7 +160,7 @@ func (s *Settings) leaveNetwork(inner []netip.Addr) {
 		outer = append(outer, e.String())
 	}
 	for _, l := range t.endpoints("listen-client-urls") {
-		if !l.loopback() {
+		if !l.isLoopback() {
 			l.host = "0.0.0.0"
 			if i := slices.IndexFunc(advertised, func(e endpoint) bool { return e.tls == l.tls }); i >= 0 {
 				l.port = advertised[i].port
@@ -171,8 +170,8 @@ func (s *Settings) leaveNetwork(inner []netip.Addr) {
 	}
 	s.set("listen-client-urls", strings.Join(listen, ","), "")
 	s.set("advertise-client-urls", strings.Join(outer, ","), "")
-	s.note("etcd runs in a container with a network of its own, and the ports that this host forwards to it cannot be seen: compare port and listen with what its clients use")
+	s.addNote("etcd runs in a container with a network of its own, and the ports that this host forwards to it cannot be seen: compare port and listen with what its clients use")
 	if members := t.endpoints("initial-cluster"); len(members) > 1 && slices.ContainsFunc(members, isInner) {
-		s.note("etcd's members know each other by the addresses of their containers: put the addresses of their hosts into join")
+		s.addNote("etcd's members know each other by the addresses of their containers: put the addresses of their hosts into join")
 	}
 }

@@ -11,11 +11,11 @@ import (
 )
 
 // A mount is a line of /proc/PID/mountinfo: it shows the directory root of a device at a mount point.
-type mount struct{ device, root, at, kind string }
+type mount struct{ device, root, mountPoint, fsType string }
 
 var unescapeMount = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
 
-func mountsIn(file string) (all []mount) {
+func readMounts(file string) (all []mount) {
 	text, _ := os.ReadFile(file) // without it, only the paths that are the same on the host are found
 	for line := range strings.Lines(string(text)) {
 		f := strings.Split(line, " ")
@@ -26,47 +26,47 @@ func mountsIn(file string) (all []mount) {
 	return all
 }
 
-// below returns path relative to dir, and whether path is dir or lies inside it.
-func below(dir, path string) (rest string, ok bool) {
+// relativeTo returns path relative to dir, and whether path is dir or lies inside it.
+func relativeTo(dir, path string) (rest string, ok bool) {
 	rest, err := filepath.Rel(dir, path)
 	return rest, err == nil && filepath.IsLocal(rest)
 }
 
 func sameFile(a, b string) bool {
 	x, err := os.Stat(a)
-	y, other := os.Stat(b)
-	return err == nil && other == nil && os.SameFile(x, y)
+	y, errB := os.Stat(b)
+	return err == nil && errB == nil && os.SameFile(x, y)
 }
 
-// seenAs returns the target of one of the process's links below /proc, as the process itself sees that path.
-func (p process) seenAs(link string) (string, error) {
-	root, err := os.Readlink(p.proc("root"))
-	path, other := os.Readlink(link)
-	if rest, ok := below(root, path); ok {
+// readLink returns the target of one of the process's links below /proc, as the process itself sees that path.
+func (p process) readLink(link string) (string, error) {
+	root, err := os.Readlink(p.procPath("root"))
+	path, linkErr := os.Readlink(link)
+	if rest, ok := relativeTo(root, path); ok {
 		path = filepath.Join("/", rest)
 	}
-	return path, cmp.Or(err, other)
+	return path, cmp.Or(err, linkErr)
 }
 
 // resolve translates an absolute path of the process p into a path that this process can open. It follows symbolic
 // links itself, since the kernel would resolve an absolute link from this process's root.
 func (p process) resolve(path string) string {
-	const mostLinks = 40
-	done, left := "/", strings.Split(path, "/")
-	for links := 0; len(left) > 0; {
-		next := filepath.Join(done, left[0])
-		to, err := os.Readlink(p.proc("root", next))
-		left = left[1:]
-		if err != nil || next == "/" || links == mostLinks {
-			done = next
+	const maxLinks = 40
+	resolved, rest := "/", strings.Split(path, "/")
+	for links := 0; len(rest) > 0; {
+		next := filepath.Join(resolved, rest[0])
+		to, err := os.Readlink(p.procPath("root", next))
+		rest = rest[1:]
+		if err != nil || next == "/" || links == maxLinks {
+			resolved = next
 			continue
 		}
-		links, left = links+1, append(strings.Split(to, "/"), left...)
+		links, rest = links+1, append(strings.Split(to, "/"), rest...)
 		if filepath.IsAbs(to) {
-			done = "/"
+			resolved = "/"
 		}
 	}
-	return p.proc("root", done)
+	return p.procPath("root", resolved)
 }
 
 func (p process) readFile(path string) ([]byte, error) {
@@ -81,17 +81,17 @@ func (p process) readFile(path string) ([]byte, error) {
 // hostPath translates a path of the process p into a path on this host, or returns "" if there is none. The result is
 // never a guess: it names the same file as the parameter same.
 func (p process) hostPath(path, same string) string {
-	root, _ := os.Readlink(p.proc("root"))
-	candidates, ours := []string{path, filepath.Join(root, path)}, mountsIn("/proc/self/mountinfo")
+	root, _ := os.Readlink(p.procPath("root"))
+	candidates, ours := []string{path, filepath.Join(root, path)}, readMounts("/proc/self/mountinfo")
 	slices.SortStableFunc(ours, func(a, b mount) int { return len(a.root) - len(b.root) }) // a disk's own mount outlasts those made for a container
-	for _, theirs := range mountsIn(p.proc("mountinfo")) {
-		rest, ok := below(theirs.at, path)
-		if !ok || (theirs.at == "/" && strings.Contains(theirs.kind, "overlay")) { // a container's own files go when it stops
+	for _, theirs := range readMounts(p.procPath("mountinfo")) {
+		rest, ok := relativeTo(theirs.mountPoint, path)
+		if !ok || (theirs.mountPoint == "/" && strings.Contains(theirs.fsType, "overlay")) { // a container's own files vanish when it stops
 			continue
 		}
 		for _, m := range ours {
-			if rest, ok := below(m.root, filepath.Join(theirs.root, rest)); ok && m.device == theirs.device {
-				candidates = append(candidates, filepath.Join(m.at, rest))
+			if rest, ok := relativeTo(m.root, filepath.Join(theirs.root, rest)); ok && m.device == theirs.device {
+				candidates = append(candidates, filepath.Join(m.mountPoint, rest))
 			}
 		}
 	}
@@ -103,11 +103,11 @@ func (p process) hostPath(path, same string) string {
 	return ""
 }
 
-// onHost returns the host's path of a file. It keeps a symbolic link if it can, since certificate renewals repoint such
+// toHostPath returns the host's path of a file. It keeps a symbolic link if it can, since certificate renewals repoint such
 // links.
-func (p process) onHost(path string) (string, error) {
+func (p process) toHostPath(path string) (string, error) {
 	file := p.resolve(path)
-	if host := cmp.Or(p.hostPath(path, file), p.hostPath(strings.TrimPrefix(file, p.proc("root")), file)); host != "" {
+	if host := cmp.Or(p.hostPath(path, file), p.hostPath(strings.TrimPrefix(file, p.procPath("root")), file)); host != "" {
 		return host, nil
 	}
 	return "", errors.New("no directory of this host is mounted there; copy it from " + file)

@@ -8,16 +8,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inNetworkOf calls do on a thread that is in the network namespace of p. Sockets that the function do creates stay in
+// inNetnsOf calls do on a thread that is in the network namespace of p. Sockets that the function do creates stay in
 // that namespace.
-func inNetworkOf(p process, do func() error) error {
-	if !ownNetwork(p) {
+func inNetnsOf(p process, do func() error) error {
+	if !hasOwnNetns(p) {
 		return do()
 	}
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so the thread ends with this goroutine and runs no other goroutine
-		theirs, err := os.Open(p.proc("ns", "net"))
+		theirs, err := os.Open(p.procPath("ns", "net"))
 		if err == nil {
 			defer theirs.Close()
 			err = unix.Setns(int(theirs.Fd()), unix.CLONE_NEWNET)

@@ -2,5 +2,5 @@
 
 package etcdconf
 
-// inNetworkOf calls do. Only Linux has network namespaces.
-func inNetworkOf(_ process, do func() error) error { return do() }
+// inNetnsOf calls do. Only Linux has network namespaces.
+func inNetnsOf(_ process, do func() error) error { return do() }

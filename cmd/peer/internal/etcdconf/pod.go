@@ -36,36 +36,36 @@ type container struct {
 
 var podVariable = regexp.MustCompile(`\$\((\w+)\)`)
 
-func (r *reader) pod(file string, p pod) {
+func (r *reader) readPod(file string, p pod) {
 	for _, c := range p.Spec.Containers {
 		for _, e := range c.Env {
-			r.assign(e.Name+"="+cmp.Or(e.Value, unset(e.Name)), file)
+			r.assign(e.Name+"="+cmp.Or(e.Value, markUnset(e.Name)), file)
 		}
 		words := slices.Concat(c.Command, c.Args)
 		for i, w := range words {
 			words[i] = expand(podVariable.ReplaceAllString(w, "$${$1}"), r.lookup)
 		}
-		if !r.command(words, file, 0) {
+		if !r.readCommand(words, file, 0) {
 			continue
 		}
-		r.env.dir, r.onHost = c.WorkingDir, func(path string) (string, error) { return p.onHost(c, path) }
+		r.env.dir, r.toHostPath = c.WorkingDir, func(path string) (string, error) { return p.toHostPath(c, path) }
 		if len(c.Command) == 0 || len(c.EnvFrom) > 0 {
-			r.env.doubt("%s: the container's image or envFrom has settings that cannot be seen", file)
+			r.env.markUncertain("%s: the container's image or envFrom has settings that cannot be seen", file)
 		}
 	}
-	if r.onHost == nil {
-		r.env.doubt("%s: no container runs etcd directly, and what an image or wrapper changes cannot be seen", file)
+	if r.toHostPath == nil {
+		r.env.markUncertain("%s: no container runs etcd directly, and what an image or wrapper changes cannot be seen", file)
 	}
 	if !p.Spec.HostNetwork {
-		r.env.note("%s: the pod has a network of its own, so port and listen are those of its container: compare them with what its clients use", file)
+		r.env.addNote("%s: the pod has a network of its own, so port and listen are those of its container: compare them with what its clients use", file)
 	}
 }
 
-// onHost returns the host's path for one inside the container.
-func (p pod) onHost(c container, path string) (host string, err error) {
+// toHostPath returns the host's path for one inside the container.
+func (p pod) toHostPath(c container, path string) (host string, err error) {
 	deepest := -1
 	for _, m := range c.VolumeMounts {
-		rest, ok := below(m.MountPath, path)
+		rest, ok := relativeTo(m.MountPath, path)
 		if !ok || len(filepath.Clean(m.MountPath)) < deepest {
 			continue
 		}
@@ -82,15 +82,15 @@ func (p pod) onHost(c container, path string) (host string, err error) {
 	return host, nil
 }
 
-// leavePod replaces the paths of a pod by those of the host.
-func (r *reader) leavePod() {
-	r.env.certificatesAt(r.onHost)
+// mapPodPaths replaces the paths of a pod by those of the host.
+func (r *reader) mapPodPaths() {
+	r.env.mapCertPaths(r.toHostPath)
 	for _, x := range []Setting{r.env.get("data-dir"), r.env.get("wal-dir")} {
-		if x.Value == "" || x.known() != nil {
+		if x.Value == "" || x.checkExpanded() != nil {
 			continue
 		}
-		if host, err := r.onHost(r.env.path(x.Value)); err != nil {
-			r.env.doubt("%s is the directory %s inside etcd's container: %v", x.Name, x.Value, err)
+		if host, err := r.toHostPath(r.env.path(x.Value)); err != nil {
+			r.env.markUncertain("%s is the directory %s inside etcd's container: %v", x.Name, x.Value, err)
 		} else {
 			r.env.set(x.Name, host, x.Where)
 		}

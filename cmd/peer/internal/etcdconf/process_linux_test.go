@@ -103,7 +103,7 @@ func startEtcd(t *testing.T, dir string, env []string, args ...string) (pid, por
 	return cmd.Process.Pid, port
 }
 
-func says(t *testing.T, s *Settings, err error, wants ...string) {
+func wantOutput(t *testing.T, s *Settings, err error, wants ...string) {
 	t.Helper()
 	check(err)
 	got, _, err := s.Translate("k8s")
@@ -123,33 +123,33 @@ func staleData(t *testing.T) string {
 }
 
 // The process tells its directory and its present members, which its flags do not.
-func TestAskProcess(t *testing.T) {
+func TestReadProcess(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	dir, err := filepath.EvalSymlinks(t.TempDir())
 	check(err)
 	pid, port := startEtcd(t, dir, []string{"ETCD_MAX_TXN_OPS=1000", "ETCD_WAL_DIR=$log"})
-	s, err := Ask(t.Context(), pid)
-	says(t, s, err, "join: [127.0.0.2, 127.0.0.1]\n", fmt.Sprintf("port: %d\n    advertise: [\"etcd1.acme.test:%[1]d\"]\n", port), "max_txn_ops: 1000\n    moving: true",
+	s, err := ReadProcess(t.Context(), pid)
+	wantOutput(t, s, err, "join: [127.0.0.2, 127.0.0.1]\n", fmt.Sprintf("port: %d\n    advertise: [\"etcd1.acme.test:%[1]d\"]\n", port), "max_txn_ops: 1000\n    moving: true",
 		"import k8s "+dir+"/cp1.etcd --wal-dir '"+dir+"/$log'\n", "!Decide")
 
 	check(os.Rename(filepath.Join(dir, "cp1.etcd"), filepath.Join(dir, "moved")))
 	check(os.Symlink(staleData(t), filepath.Join(dir, "cp1.etcd")))
-	s, err = Ask(t.Context(), pid)
-	says(t, s, err, "import k8s "+dir+"/moved ")
+	s, err = ReadProcess(t.Context(), pid)
+	wantOutput(t, s, err, "import k8s "+dir+"/moved ")
 
 	for data, want := range map[string]string{dir + "/moved": "peer app import", dir + "/cp1.etcd": "!peer app import"} {
 		s, err = read("ETCD_DATA_DIR="+data, nil)
 		s.CompareWithRunning()
-		says(t, s, err, want)
+		wantOutput(t, s, err, want)
 	}
-	if _, err := Ask(t.Context(), os.Getpid()); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), fmt.Sprint("process ", pid, " has")) {
+	if _, err := ReadProcess(t.Context(), os.Getpid()); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), fmt.Sprint("process ", pid, " has")) {
 		t.Errorf("of a process that is no etcd: %v", err)
 	}
 }
 
 // In a container, etcd's paths lead to other data on the host, and its ports cannot be reached from there.
-func TestAskContainer(t *testing.T) {
+func TestReadProcessInContainer(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	host := t.TempDir()
@@ -159,13 +159,13 @@ func TestAskContainer(t *testing.T) {
 	check(errors.Join(os.Mkdir(volume, 0o700), os.Mkdir(certs, 0o700), os.WriteFile(certs+"/new.pem", nil, 0o600), os.Symlink(pki+"/new.pem", certs+"/cert.pem")))
 	pid, _ := startEtcd(t, "/", []string{"VOLUMES=" + volume + ":" + inside + "," + certs + ":" + pki, "ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379", "ETCD_ADVERTISE_CLIENT_URLS=http://etcd1.acme.test:12379"},
 		"--data-dir", inside, "--cert-file", pki+"/cert.pem")
-	s, err := Ask(t.Context(), pid)
-	says(t, s, err, "import k8s '"+volume+"'\n", "join: [127.0.0.2, 127.0.0.1]\n", "port: 12379\n    listen: 0.0.0.0\n", "a network of its own")
+	s, err := ReadProcess(t.Context(), pid)
+	wantOutput(t, s, err, "import k8s '"+volume+"'\n", "join: [127.0.0.2, 127.0.0.1]\n", "port: 12379\n    listen: 0.0.0.0\n", "a network of its own")
 	if got := s.get("cert-file").Value; got != certs+"/new.pem" {
 		t.Errorf("the certificate is at %s", got)
 	}
 
 	pid, _ = startEtcd(t, "/", []string{"VOLUMES=tmpfs:" + inside}, "--data-dir", inside)
-	s, err = Ask(t.Context(), pid)
-	says(t, s, err, "inside its container", "!peer app import")
+	s, err = ReadProcess(t.Context(), pid)
+	wantOutput(t, s, err, "inside its container", "!peer app import")
 }

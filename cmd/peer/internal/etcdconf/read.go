@@ -1,6 +1,6 @@
 // Package etcdconf reads the configuration of an etcd, and writes the peer.yaml that corresponds to it.
 //
-// [Ask] reads a running etcd. [Read] reads environment files, systemd units, shell scripts, etcd's YAML and the
+// [ReadProcess] reads a running etcd. [Read] reads environment files, systemd units, shell scripts, etcd's YAML and the
 // manifests of static pods, and says what they leave out. Neither runs or changes anything.
 package etcdconf
 
@@ -39,9 +39,9 @@ type Settings struct {
 	all []Setting
 	dir string // etcd's working directory, if it is known
 
-	asked bool     // initial-cluster is the present list of members
-	guess bool     // the data's location on this host is not certain
-	notes []string // what needs a decision
+	liveMembers bool     // initial-cluster is the live member list
+	uncertain   bool     // the data's location on this host is not certain
+	notes       []string // what needs a decision
 }
 
 func (s *Settings) set(name, value, where string) {
@@ -62,62 +62,64 @@ func (s *Settings) get(name string) Setting {
 // ErrConfig is wrapped by all errors of this package.
 var ErrConfig = errors.New("etcd's configuration cannot be translated")
 
-func refuse(what, why, do string) error { return problem.Refuse(ErrConfig, "config", what, why, do) }
+func configError(what, why, do string) error {
+	return problem.Refuse(ErrConfig, "config", what, why, do)
+}
 
 // Read returns the settings in text, which is the content of file. It follows EnvironmentFile=, the drop-ins beside
 // a unit, and --config-file.
 func Read(file string, text []byte, m Machine) (*Settings, error) {
 	r := &reader{Machine: m, vars: map[string]string{}}
-	if err := r.read(file, clean(text)); err != nil {
+	if err := r.read(file, normalizeText(text)); err != nil {
 		return nil, err
 	}
 	config, err := r.finish()
 	if err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc(r.env.all, func(s Setting) bool { return slices.Contains(used, s.Name) }) {
-		return nil, refuse(cmp.Or(config, file)+" has no settings of etcd", "it sets none of name, data-dir, listen-client-urls and the like",
+	if !slices.ContainsFunc(r.env.all, func(s Setting) bool { return slices.Contains(usedSettings, s.Name) }) {
+		return nil, configError(cmp.Or(config, file)+" has no settings of etcd", "it sets none of name, data-dir, listen-client-urls and the like",
 			"while etcd runs, ask it: peer config from-etcd; or name its environment file, its unit, its YAML or its pod's manifest")
 	}
-	switch dir, log := r.env.get("data-dir").Value, r.env.get("wal-dir").Value; {
+	switch dir, wal := r.env.get("data-dir").Value, r.env.get("wal-dir").Value; {
 	case dir == "":
-		r.env.doubt("%s does not name the data directory; a unit or wrapper may set it", file)
-	case !filepath.IsAbs(r.env.path(dir)), log != "" && !filepath.IsAbs(r.env.path(log)):
-		r.env.doubt("%s names a directory relative to etcd's working directory, which cannot be seen", file)
-	case !r.starts:
-		r.env.note("%s does not show the unit, container or wrapper that starts etcd: check that it changes no path or port", file)
+		r.env.markUncertain("%s does not name the data directory; a unit or wrapper may set it", file)
+	case !filepath.IsAbs(r.env.path(dir)), wal != "" && !filepath.IsAbs(r.env.path(wal)):
+		r.env.markUncertain("%s names a directory relative to etcd's working directory, which cannot be seen", file)
+	case !r.startsEtcd:
+		r.env.addNote("%s does not show the unit, container or wrapper that starts etcd: check that it changes no path or port", file)
 	}
-	if r.onHost != nil {
-		r.leavePod()
+	if r.toHostPath != nil {
+		r.mapPodPaths()
 	}
-	if r.env.guess {
-		r.env.note("while etcd runs, peer config from-etcd without FILE asks it for all of that")
+	if r.env.uncertain {
+		r.env.addNote("while etcd runs, peer config from-etcd without FILE asks it for all of that")
 	}
 	return &r.env, nil
 }
 
-// finish settles which settings count, as etcd does. It returns the path of --config-file, if there is one.
+// finish applies etcd's order of precedence. It returns the path of --config-file, if there is one.
 func (r *reader) finish() (file string, err error) {
 	for _, s := range r.flags.all { // flags win over variables
 		r.env.set(s.Name, s.Value, s.Where)
 	}
 	s := r.env.get("config-file")
-	if err := s.known(); err != nil || s.Value == "" {
+	if err := s.checkExpanded(); err != nil || s.Value == "" {
 		return "", err
 	}
 	file = r.env.path(s.Value)
-	if r.onHost != nil {
-		file, err = r.onHost(file)
+	if r.toHostPath != nil {
+		file, err = r.toHostPath(file)
 	}
 	var text []byte
 	if err == nil {
 		text, err = r.ReadFile(file)
 	}
 	if err != nil {
-		return "", refuse(s.Where+": etcd's --config-file cannot be read", err.Error(), "run this command on etcd's host, as root; or name that file itself")
+		return "", configError(s.Where+": etcd's --config-file cannot be read", err.Error(), "run this command on etcd's host, as root; or name that file itself")
 	}
 	r.env.all = nil // etcd ignores everything else
-	return file, r.yaml(file, clean(text))
+	return file, r.readYAML(file, normalizeText(text))
 }
 
 // path resolves a path as etcd did, if its working directory is known.
@@ -128,7 +130,7 @@ func (s *Settings) path(p string) string {
 	return filepath.Join(s.dir, p)
 }
 
-func clean(text []byte) string {
+func normalizeText(text []byte) string {
 	return strings.NewReplacer("\ufeff", "", "\r\n", "\n", "\u00a0", " ", unsetMark, "").Replace(strings.ToValidUTF8(string(text), "\ufffd"))
 }
 
@@ -137,11 +139,11 @@ type reader struct {
 	vars       map[string]string
 	env, flags Settings
 
-	starts  bool                              // a command that starts etcd was read
-	wrapper string                            // the program of a unit, after a space
-	inUnit  bool                              // a variable that no file sets is empty
-	literal bool                              // values have no variables in them
-	onHost  func(path string) (string, error) // nil unless etcd runs in a pod
+	startsEtcd bool                              // a command that starts etcd was read
+	wrapper    string                            // the program of a unit, after a space
+	inUnit     bool                              // a variable that no file sets is empty
+	literal    bool                              // values have no variables in them
+	toHostPath func(path string) (string, error) // nil unless etcd runs in a pod
 }
 
 var (
@@ -156,26 +158,26 @@ var (
 func (r *reader) read(file, text string) error {
 	switch {
 	case unitSection.MatchString(text):
-		return r.unit(file, text)
+		return r.readUnit(file, text)
 	case yamlStart.MatchString(text):
-		return r.yaml(file, text)
+		return r.readYAML(file, text)
 	}
-	return r.script(file, text, true)
+	return r.readScript(file, text, true)
 }
 
-// script reads an environment file or a shell script. alone says that no unit's command will use its variables.
-func (r *reader) script(file, text string, alone bool) error {
+// readScript reads an environment file or a shell script. standalone means that no unit uses its variables.
+func (r *reader) readScript(file, text string, standalone bool) error {
 	for s := (&scanner{text: spacedName.ReplaceAllString(text, "$1="), line: 1, lookup: r.lookup}); s.text != ""; {
 		where := fmt.Sprintf("%s:%d", file, s.line)
-		words, err := s.statement()
+		words, err := s.nextStatement()
 		if err != nil {
-			return refuse(where+": "+err.Error(), "so it is unclear where the value ends", "correct that line")
+			return configError(where+": "+err.Error(), "so it is unclear where the value ends", "correct that line")
 		}
 		if len(words) > 0 && words[0] == "export" {
 			words = words[1:]
 		}
 		r.checkStatement(where, words)
-		if r.command(words, where, 0) || len(words) == 0 || !assignment.MatchString(words[0]) {
+		if r.readCommand(words, where, 0) || len(words) == 0 || !assignment.MatchString(words[0]) {
 			continue
 		}
 		for i := len(words) - 1; i > 0; i-- { // systemd needs no quotes around spaces
@@ -184,8 +186,8 @@ func (r *reader) script(file, text string, alone bool) error {
 			}
 		}
 		for _, w := range words {
-			if name, value := r.assign(w, where); alone && flagsName.MatchString(name) {
-				r.takeFlags(split(value, r.lookup), where)
+			if name, value := r.assign(w, where); standalone && flagsName.MatchString(name) {
+				r.readFlags(splitWords(value, r.lookup), where)
 			}
 		}
 	}
@@ -202,7 +204,7 @@ func (r *reader) lookup(name string) (string, bool) {
 	return r.Hostname, true
 }
 
-// assign takes a word of the form NAME=VALUE, and ignores any other.
+// assign records a word of the form NAME=VALUE, and ignores any other.
 func (r *reader) assign(word, where string) (name, value string) {
 	m := assignment.FindStringSubmatch(word)
 	if m == nil {
@@ -215,12 +217,12 @@ func (r *reader) assign(word, where string) (name, value string) {
 	return m[1], m[2]
 }
 
-// command takes the flags of a command that runs etcd, also through a shell or in a container. It reports whether
+// readCommand records the flags of a command that runs etcd, also through a shell or in a container. It reports whether
 // words are such a command.
-func (r *reader) command(words []string, where string, depth int) bool {
+func (r *reader) readCommand(words []string, where string, depth int) bool {
 	if i := slices.Index(words, "-c"); i > 0 && i+1 < len(words) && strings.HasSuffix(words[i-1], "sh") && depth < 2 {
-		inner := split(words[i+1], r.lookup)
-		if !r.command(inner, where, depth+1) {
+		inner := splitWords(words[i+1], r.lookup)
+		if !r.readCommand(inner, where, depth+1) {
 			return false
 		}
 		r.checkStart(where, words[:i-1], "", nil)
@@ -238,17 +240,17 @@ func (r *reader) command(words []string, where string, depth int) bool {
 		return false
 	}
 	if start >= 0 {
-		r.starts = true
+		r.startsEtcd = true
 		r.checkStart(where, words[:start], words[start], words[start+1:])
 	}
 	for _, w := range words[:max(0, start)] {
 		r.assign(strings.TrimPrefix(w, "--env="), where)
 	}
-	r.takeFlags(words[start+1:], where)
+	r.readFlags(words[start+1:], where)
 	return true
 }
 
-func (r *reader) takeFlags(words []string, where string) {
+func (r *reader) readFlags(words []string, where string) {
 	for i := 0; i < len(words); i++ {
 		if !strings.HasPrefix(words[i], "-") {
 			continue
@@ -271,7 +273,7 @@ func (r *reader) takeFlags(words []string, where string) {
 // A directive is one line of a unit.
 type directive struct{ key, value, where string }
 
-func directives(file, text string) (all []directive) {
+func parseDirectives(file, text string) (all []directive) {
 	continues := false
 	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)
@@ -291,16 +293,16 @@ func directives(file, text string) (all []directive) {
 
 var continued = regexp.MustCompile(`\\(\s+#.*)?$`)
 
-// unit reads a unit in systemd's order: its variables, then its files of variables, then its last command.
-func (r *reader) unit(file, text string) error {
-	all := directives(file, text)
+// readUnit reads a unit in systemd's order: Environment, then EnvironmentFile, then the last ExecStart.
+func (r *reader) readUnit(file, text string) error {
+	all := parseDirectives(file, text)
 	dropIns, _ := r.Glob(file + ".d/*.conf")
 	for _, name := range dropIns {
 		more, err := r.ReadFile(name)
 		if err != nil {
-			return refuse("the drop-in "+name+" cannot be read", err.Error(), "run this command as root")
+			return configError("the drop-in "+name+" cannot be read", err.Error(), "run this command as root")
 		}
-		all, text = append(all, directives(name, clean(more))...), text+clean(more)
+		all, text = append(all, parseDirectives(name, normalizeText(more))...), text+normalizeText(more)
 	}
 	name := "etcd"
 	if base, ok := strings.CutSuffix(filepath.Base(file), ".service"); ok {
@@ -309,28 +311,28 @@ func (r *reader) unit(file, text string) error {
 	r.inUnit = true
 	r.checkUnit(name, file, text, all)
 	short, _, _ := strings.Cut(r.Hostname, ".")
-	specifiers := strings.NewReplacer("%%", "%", "%H", r.Hostname, "%l", short, "%p", name, "%N", name, "%S", "/var/lib", "%E", "/etc", "%i", unset("%i"), "%m", unset("%m"))
+	specifiers := strings.NewReplacer("%%", "%", "%H", r.Hostname, "%l", short, "%p", name, "%N", name, "%S", "/var/lib", "%E", "/etc", "%i", markUnset("%i"), "%m", markUnset("%m"))
 	for _, key := range []string{"WorkingDirectory", "Environment", "EnvironmentFile", "ExecStart"} {
 		for _, d := range all {
 			if d.key != key {
 				continue
 			}
-			words, err := (&scanner{text: specifiers.Replace(d.value), lookup: r.lookup, unit: true}).statement()
+			words, err := (&scanner{text: specifiers.Replace(d.value), lookup: r.lookup, unit: true}).nextStatement()
 			if err != nil {
-				return refuse(d.where+": "+err.Error(), "so it is unclear where the value ends", "correct that line")
+				return configError(d.where+": "+err.Error(), "so it is unclear where the value ends", "correct that line")
 			}
-			if err := r.follow(d, words); err != nil {
+			if err := r.applyDirective(d, words); err != nil {
 				return err
 			}
 		}
 	}
-	if !r.starts {
-		r.env.doubt("%s does not start etcd directly, and what its wrapper or container%s changes cannot be seen", file, r.wrapper)
+	if !r.startsEtcd {
+		r.env.markUncertain("%s does not start etcd directly, and what its wrapper or container%s changes cannot be seen", file, r.wrapper)
 	}
 	return nil
 }
 
-func (r *reader) follow(d directive, words []string) error {
+func (r *reader) applyDirective(d directive, words []string) error {
 	first, optional := strings.CutPrefix(append(words, "")[0], "-")
 	switch d.key {
 	case "WorkingDirectory":
@@ -344,44 +346,44 @@ func (r *reader) follow(d directive, words []string) error {
 		if first == "" || (optional && errors.Is(err, fs.ErrNotExist)) {
 			return nil
 		} else if err != nil {
-			return refuse(d.where+": the EnvironmentFile cannot be read", err.Error(), "run this command on etcd's host, as root; or name that file itself")
+			return configError(d.where+": the EnvironmentFile cannot be read", err.Error(), "run this command on etcd's host, as root; or name that file itself")
 		}
-		return r.script(first, clean(text), false)
+		return r.readScript(first, normalizeText(text), false)
 	case "ExecStart":
-		r.flags, r.starts = Settings{}, false
+		r.flags, r.startsEtcd = Settings{}, false
 		if len(words) > 0 {
 			words[0] = strings.TrimLeft(words[0], "-+!:") // these say how systemd runs it
 			r.wrapper = " " + words[0]
 		}
-		r.command(words, d.where, 0)
+		r.readCommand(words, d.where, 0)
 	}
 	return nil
 }
 
-// yaml reads etcd's own file, or the manifest of a pod.
-func (r *reader) yaml(file, text string) error {
+// readYAML reads etcd's own file, or the manifest of a pod.
+func (r *reader) readYAML(file, text string) error {
 	var doc yaml.Node
 	if err := yaml.Unmarshal([]byte(text), &doc); err != nil {
-		return refuse(file+" is not YAML", strings.TrimPrefix(err.Error(), "yaml: "), "correct it")
+		return configError(file+" is not YAML", strings.TrimPrefix(err.Error(), "yaml: "), "correct it")
 	}
 	if p := (pod{}); !r.literal && doc.Decode(&p) == nil && p.Kind == "Pod" {
-		r.pod(file, p)
+		r.readPod(file, p)
 		return nil
 	}
 	for _, top := range doc.Content {
-		r.mapping(file, "", top)
+		r.readMapping(file, "", top)
 	}
 	return nil
 }
 
-func (r *reader) mapping(file, prefix string, n *yaml.Node) {
+func (r *reader) readMapping(file, prefix string, n *yaml.Node) {
 	for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
 		name, value := n.Content[i].Value, n.Content[i+1]
 		if value.Alias != nil {
 			value = value.Alias
 		}
 		if inner, ok := map[string]string{"client-transport-security": "", "peer-transport-security": "peer-"}[name]; ok && value == n.Content[i+1] {
-			r.mapping(file, inner, value)
+			r.readMapping(file, inner, value)
 			continue
 		}
 		var texts []string

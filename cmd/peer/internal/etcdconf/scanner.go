@@ -9,29 +9,29 @@ import (
 // unsetMark encloses a part of a value that could not be expanded. Such a value is refused only if it is needed.
 const unsetMark = "\x00"
 
-func unset(name string) string { return unsetMark + name + unsetMark }
+func markUnset(name string) string { return unsetMark + name + unsetMark }
 
-// known refuses a value with a part that could not be expanded.
-func (s Setting) known() error {
+// checkExpanded refuses a value with a part that could not be expanded.
+func (s Setting) checkExpanded() error {
 	_, rest, found := strings.Cut(s.Value, unsetMark)
 	name, _, _ := strings.Cut(rest, unsetMark)
 	switch {
 	case !found:
 		return nil
 	case assignment.MatchString(name + "="):
-		return refuse(s.Where+": "+s.Name+" has the variable "+name+" in it", "neither the file nor the environment sets it", "give its value: "+name+"=… peer config from-etcd FILE")
+		return configError(s.Where+": "+s.Name+" has the variable "+name+" in it", "neither the file nor the environment sets it", "give its value: "+name+"=… peer config from-etcd FILE")
 	}
-	return refuse(s.Where+": "+s.Name+" has "+shown(name)+" in it", "nothing is run, so its value is not known", "put the value there, in a copy of the file")
+	return configError(s.Where+": "+s.Name+" has "+quoteTruncated(name)+" in it", "nothing is run, so its value is not known", "put the value there, in a copy of the file")
 }
 
 // reference matches $NAME, ${NAME}, ${NAME:-default}, and the commands in $(…) and in backquotes.
 var reference = regexp.MustCompile("^(?:\\$([A-Za-z_]\\w*)|\\$\\{(\\w+)(?:(:?)[-=]([^{}]*))?\\}|\\$\\{[^\n]*\\}|\\$\\([^)\n]*\\)|`[^`\n]*`)")
 
-// mostValue bounds what a variable expands to, since variables can double each other.
-const mostValue = 64 << 10
+// maxValueLen bounds what a variable expands to, since variables can double each other.
+const maxValueLen = 64 << 10
 
-// variable expands the reference at the beginning of text, and returns its length. That is 0 if there is none.
-func variable(text string, lookup func(string) (string, bool)) (value string, length int) {
+// expandReference expands the reference at the beginning of text, and returns its length. That is 0 if there is none.
+func expandReference(text string, lookup func(string) (string, bool)) (value string, length int) {
 	m := reference.FindStringSubmatchIndex(text)
 	if m == nil {
 		return "", 0
@@ -44,14 +44,14 @@ func variable(text string, lookup func(string) (string, bool)) (value string, le
 	}
 	name := part(1) + part(2)
 	if name == "" {
-		return unset(part(0)), m[1]
+		return markUnset(part(0)), m[1]
 	}
 	value, ok := lookup(name)
 	switch {
 	case m[8] >= 0 && (!ok || (value == "" && part(3) == ":")):
 		value = expand(part(4), lookup)
-	case !ok || len(value) > mostValue:
-		value = unset(name)
+	case !ok || len(value) > maxValueLen:
+		value = markUnset(name)
 	}
 	return value, m[1]
 }
@@ -62,7 +62,7 @@ func expand(text string, lookup func(string) (string, bool)) string {
 	for text != "" {
 		value, n := "", 0
 		if text[0] == '$' {
-			value, n = variable(text, lookup)
+			value, n = expandReference(text, lookup)
 		}
 		if n == 0 {
 			value, n = text[:1], 1
@@ -73,58 +73,58 @@ func expand(text string, lookup func(string) (string, bool)) string {
 	return b.String()
 }
 
-// A scanner cuts text into statements and words, as a shell does.
+// A scanner splits text into statements and words, as a shell does.
 type scanner struct {
-	text   string // what is left
+	text   string // the unread input
 	line   int
 	lookup func(string) (string, bool)
 	unit   bool // systemd expands variables in single quotes too
 }
 
-// split returns the words in the value of a variable, over all its lines. Open quotes end with it.
-func split(text string, lookup func(string) (string, bool)) (all []string) {
+// splitWords returns the words in the value of a variable, over all its lines. Open quotes end with it.
+func splitWords(text string, lookup func(string) (string, bool)) (all []string) {
 	for s := (&scanner{text: text, lookup: lookup}); s.text != ""; {
-		words, _ := s.statement()
+		words, _ := s.nextStatement()
 		all = append(all, words...)
 	}
 	return all
 }
 
-// lineGoesOn matches a backslash at the end of a line. People put spaces or a comment after it, and comments on the next lines.
-var lineGoesOn = regexp.MustCompile(`^\\(?:[ \t]+(?:#.*)?)?(?:\n(?:[ \t]*#.*\n)*|$)`)
+// lineContinuation matches a backslash at the end of a line. People put spaces or a comment after it, and comments on the next lines.
+var lineContinuation = regexp.MustCompile(`^\\(?:[ \t]+(?:#.*)?)?(?:\n(?:[ \t]*#.*\n)*|$)`)
 
-// statement returns the words up to the end of the line, without a comment.
-func (s *scanner) statement() (words []string, err error) {
+// nextStatement returns the words up to the end of the line, without a comment.
+func (s *scanner) nextStatement() (words []string, err error) {
 	var word strings.Builder
-	begun, quote := false, byte(0)
-	end := func() {
-		if begun {
+	inWord, quote := false, byte(0)
+	endWord := func() {
+		if inWord {
 			words = append(words, word.String())
 		}
-		begun = false
+		inWord = false
 		word.Reset()
 	}
-	add := func(text string) { word.WriteString(text); begun = true }
+	add := func(text string) { word.WriteString(text); inWord = true }
 	for s.text != "" {
 		c, n := s.text[0], 1
 		value, length := "", 0
 		if (c == '$' || c == '`') && (quote != '\'' || s.unit) {
-			value, length = variable(s.text, s.lookup)
+			value, length = expandReference(s.text, s.lookup)
 		}
 		switch {
-		case length > 0 && (quote != 0 || begun):
+		case length > 0 && (quote != 0 || inWord):
 			add(value)
 			n = length
 		case length > 0: // a variable may hold several flags
 			for i, field := range strings.Fields(value) {
 				if i > 0 {
-					end()
+					endWord()
 				}
 				add(field)
 			}
 			n = length
-		case c == '\\' && lineGoesOn.MatchString(s.text):
-			n = len(lineGoesOn.FindString(s.text))
+		case c == '\\' && lineContinuation.MatchString(s.text):
+			n = len(lineContinuation.FindString(s.text))
 		case c == '\\' && (quote == 0 || (quote == '"' && strings.ContainsRune("\"\\$`", rune(s.text[1])))):
 			add(s.text[1:2])
 			n = 2
@@ -133,21 +133,21 @@ func (s *scanner) statement() (words []string, err error) {
 		case quote != 0:
 			add(s.text[:1])
 		case c == '"' || c == '\'':
-			quote, begun = c, true
-		case (c == '#' || (c == ';' && len(words) == 0)) && !begun:
+			quote, inWord = c, true
+		case (c == '#' || (c == ';' && len(words) == 0)) && !inWord:
 			n = strings.IndexByte(s.text+"\n", '\n')
 		case c == '\n', c == ';':
 			s.skip(1)
-			end()
+			endWord()
 			return words, nil
 		case c == ' ' || c == '\t':
-			end()
+			endWord()
 		default:
 			add(s.text[:1])
 		}
 		s.skip(n)
 	}
-	end()
+	endWord()
 	if quote != 0 {
 		return words, errors.New("a quote is not closed")
 	}

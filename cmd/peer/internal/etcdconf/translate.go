@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// used are the settings that Translate reads.
-var used = []string{"name", "data-dir", "wal-dir", "initial-cluster", "initial-advertise-peer-urls", "listen-client-urls", "cert-file", "key-file",
+// usedSettings are the settings that Translate reads.
+var usedSettings = []string{"name", "data-dir", "wal-dir", "initial-cluster", "initial-advertise-peer-urls", "listen-client-urls", "cert-file", "key-file",
 	"trusted-ca-file", "ca-file", "client-cert-auth", "quota-backend-bytes", "heartbeat-interval", "election-timeout", "advertise-client-urls", "max-request-bytes", "max-txn-ops",
 	"listen-metrics-urls"}
 
@@ -35,8 +35,8 @@ var unenforced = map[string]string{
 // otherPorts are the settings by which etcd serves a part of its clients on ports of their own.
 var otherPorts = []string{"listen-client-http-urls"}
 
-// meaningless says why settings are not needed, by the beginnings of their names. The first match counts.
-var meaningless = []struct{ prefixes, why string }{
+// ignoredSettings says why settings are not needed, by name prefix. The first match counts.
+var ignoredSettings = []struct{ prefixes, why string }{
 	{"peer- listen-peer-urls", "the nodes use ports 4780 to 4782, with TLS from the cluster's secret"},
 	{"initial-cluster- force-new-cluster strict-reconfig-check", "the nodes form the cluster and change its members themselves"},
 	{"discovery", "list the hosts in join, or write dns:NAME there"},
@@ -50,9 +50,9 @@ var meaningless = []struct{ prefixes, why string }{
 }
 
 const (
-	etcdQuota               = 2 << 30
-	leastQuota, mostQuota   = 512 << 20, 8 << 30
-	basePort, portsEachNode = 4780, 10
+	etcdQuota              = 2 << 30
+	minQuota, maxQuota     = 512 << 20, 8 << 30
+	basePort, portsPerNode = 4780, 10
 )
 
 // A translation is a peer.yaml that is being written. It keeps its first error.
@@ -69,27 +69,27 @@ func (s *Settings) Translate(app string) (text string, warnings []string, err er
 	for _, note := range s.notes {
 		t.warn("%s", strings.ReplaceAll(note, unsetMark, ""))
 	}
-	t.cluster()
-	t.timing()
-	t.metrics()
-	database := t.database()
+	t.writeCluster()
+	t.writeTiming()
+	t.writeMetrics()
+	database := t.writeDatabase()
 	t.add("apps:")
-	t.add("  %s:", scalar(app))
-	t.port(app)
+	t.add("  %s:", yamlScalar(app))
+	t.writePort(app)
 	t.add("    quota: %dMiB", database/4*3>>20)
-	t.limits()
+	t.writeLimits()
 	t.add("    moving: true  # no client is served until the cluster has the import")
 
 	command := "peer app import " + app + " " + problem.Word(s.path(t.value("data-dir")))
 	if wal := t.value("wal-dir"); wal != "" {
 		command += " --wal-dir " + problem.Word(s.path(wal))
 	}
-	if s.guess {
+	if s.uncertain {
 		t.add("\n# It is not certain where etcd's data is on this host, so there is no command for the import.")
 	} else {
 		t.add("\n# Stop etcd on all hosts, the leader last. Then, on that last host only:\n#   %s", oneLine(command))
 	}
-	t.rest()
+	t.writeUnused()
 	if len(t.warnings) > 0 {
 		t.add("\n# Decide before the move:")
 	}
@@ -109,23 +109,23 @@ func (t *translation) warn(format string, args ...any) {
 
 func (t *translation) value(name string) string {
 	s := t.get(name)
-	if err := s.known(); err != nil {
+	if err := s.checkExpanded(); err != nil {
 		t.err = cmp.Or(t.err, err)
 		return ""
 	}
 	return s.Value
 }
 
-func (t *translation) bad(name, why string) {
+func (t *translation) reject(name, why string) {
 	s := t.get(name)
-	t.err = cmp.Or(t.err, refuse(fmt.Sprintf("%s: %s is %s", s.Where, name, shown(s.Value)), why, "correct it, in a copy of the file if need be"))
+	t.err = cmp.Or(t.err, configError(fmt.Sprintf("%s: %s is %s", s.Where, name, quoteTruncated(s.Value)), why, "correct it, in a copy of the file if need be"))
 }
 
-// number returns a setting that is a whole number, or 0 if it is not set.
-func (t *translation) number(name string) int64 {
+// intValue returns an integer setting, or 0 if it is not set.
+func (t *translation) intValue(name string) int64 {
 	n, err := strconv.ParseInt(cmp.Or(t.value(name), "0"), 0, 64)
 	if err != nil {
-		t.bad(name, "etcd takes a whole number there")
+		t.reject(name, "etcd takes a whole number there")
 	}
 	return n
 }
@@ -141,7 +141,7 @@ func (e endpoint) String() string {
 	return map[bool]string{false: "http://", true: "https://"}[e.tls] + net.JoinHostPort(e.host, strconv.Itoa(e.port))
 }
 
-func (e endpoint) loopback() bool {
+func (e endpoint) isLoopback() bool {
 	ip, _ := netip.ParseAddr(e.host)
 	return e.host == "localhost" || ip.IsLoopback()
 }
@@ -162,7 +162,7 @@ func (t *translation) endpoints(setting string) (all []endpoint) {
 			port, _ = strconv.Atoi(u.Port())
 		}
 		if port < 1 || port > 65535 || (u.Scheme != "http" && u.Scheme != "https") {
-			t.bad(setting, shown(text)+" is not of the form https://HOST:PORT")
+			t.reject(setting, quoteTruncated(text)+" is not of the form https://HOST:PORT")
 			return nil
 		}
 		all = append(all, endpoint{name, cmp.Or(u.Hostname(), "0.0.0.0"), port, u.Scheme == "https"})
@@ -170,8 +170,8 @@ func (t *translation) endpoints(setting string) (all []endpoint) {
 	return all
 }
 
-// cluster writes the list of nodes. Members that share a host get ports of their own.
-func (t *translation) cluster() {
+// writeCluster writes the list of nodes. Members that share a host get ports of their own.
+func (t *translation) writeCluster() {
 	var members []endpoint
 	for _, e := range t.endpoints("initial-cluster") {
 		if !slices.ContainsFunc(members, func(m endpoint) bool { return m.name == e.name }) {
@@ -180,10 +180,10 @@ func (t *translation) cluster() {
 	}
 	own := t.ownMember(members)
 	if name := t.nodeName(members, own); name != "" && name != "default" {
-		t.add("name: %s", scalar(name))
+		t.add("name: %s", yamlScalar(name))
 	}
 	switch {
-	case t.asked:
+	case t.liveMembers:
 	case len(members) < 2:
 		t.warn("initial-cluster names no other member, so this is a single node; if etcdctl member list shows more, add cluster, join and start_alone")
 	default:
@@ -201,23 +201,23 @@ func (t *translation) cluster() {
 		if m.host == "localhost" {
 			m.host = "127.0.0.1"
 		}
-		join = append(join, scalar(m.host))
+		join = append(join, yamlScalar(m.host))
 		if len(hosts) < len(members) {
-			join[i] = scalar(net.JoinHostPort(m.host, strconv.Itoa(basePort+i*portsEachNode)))
+			join[i] = yamlScalar(net.JoinHostPort(m.host, strconv.Itoa(basePort+i*portsPerNode)))
 		}
 	}
 	t.add("cluster: etcd")
 	t.add("join: [%s]", strings.Join(join, ", "))
 	t.add("start_alone: true")
 	if len(hosts) < len(members) {
-		t.add("base_port: %d", basePort+max(own, 0)*portsEachNode)
+		t.add("base_port: %d", basePort+max(own, 0)*portsPerNode)
 		t.warn("several members share a host: give each node a data_dir and a socket of its own")
-	} else if !members[0].loopback() {
+	} else if !members[0].isLoopback() {
 		t.warn("the nodes do not use etcd's peer port: open TCP 4780 to 4782 and UDP 4780 between the hosts")
 	}
 	for _, e := range t.endpoints("initial-advertise-peer-urls") {
-		if ip, err := netip.ParseAddr(e.host); err == nil && !ip.IsUnspecified() && !e.loopback() && !hosts[e.host] {
-			t.add("advertise: %s", scalar(e.host))
+		if ip, err := netip.ParseAddr(e.host); err == nil && !ip.IsUnspecified() && !e.isLoopback() && !hosts[e.host] {
+			t.add("advertise: %s", yamlScalar(e.host))
 			break
 		}
 	}
@@ -256,16 +256,16 @@ func (t *translation) nodeName(members []endpoint, own int) string {
 
 // dnsName returns the host as an entry of a join list. The result is empty unless the host is a name in DNS.
 func (e endpoint) dnsName() bootstrap.Name {
-	if _, err := netip.ParseAddr(e.host); err == nil || e.loopback() {
+	if _, err := netip.ParseAddr(e.host); err == nil || e.isLoopback() {
 		return bootstrap.Name{}
 	}
 	return bootstrap.Name{Host: strings.TrimSuffix(strings.ToLower(e.host), "."), Port: basePort}
 }
 
-func (t *translation) timing() {
-	tick, election := cmp.Or(t.number("heartbeat-interval"), 100), cmp.Or(t.number("election-timeout"), 1000)
+func (t *translation) writeTiming() {
+	tick, election := cmp.Or(t.intValue("heartbeat-interval"), 100), cmp.Or(t.intValue("election-timeout"), 1000)
 	if tick < 1 || election > 50_000 || tick > election/5 {
-		t.bad(map[bool]string{false: "heartbeat-interval", true: "election-timeout"}[t.get("election-timeout").Value != ""], "an election takes at least five heartbeats, and at most 50000 ms")
+		t.reject(map[bool]string{false: "heartbeat-interval", true: "election-timeout"}[t.get("election-timeout").Value != ""], "an election takes at least five heartbeats, and at most 50000 ms")
 	}
 	if tick != 100 || election != 1000 {
 		t.add("timing: {tick: %v, election: %v}", time.Duration(tick)*time.Millisecond, time.Duration(election)*time.Millisecond)
@@ -275,17 +275,17 @@ func (t *translation) timing() {
 	}
 }
 
-// metrics writes metrics_listen. That port has no TLS, so it never replaces an https URL.
-func (t *translation) metrics() {
+// writeMetrics writes metrics_listen. That port has no TLS, so it never replaces an https URL.
+func (t *translation) writeMetrics() {
 	all := t.endpoints("listen-metrics-urls")
 	var chosen endpoint
 	for _, e := range all {
-		if !e.tls && e.dnsName().Host == "" && (chosen.port == 0 || chosen.loopback()) {
+		if !e.tls && e.dnsName().Host == "" && (chosen.port == 0 || chosen.isLoopback()) {
 			chosen = e
 		}
 	}
 	if chosen.port != 0 {
-		t.add("metrics_listen: %s  # probes of /health must use /livez or /readyz", scalar(net.JoinHostPort(chosen.host, strconv.Itoa(chosen.port))))
+		t.add("metrics_listen: %s  # probes of /health must use /livez or /readyz", yamlScalar(net.JoinHostPort(chosen.host, strconv.Itoa(chosen.port))))
 	}
 	for _, e := range all {
 		if e != chosen {
@@ -294,13 +294,13 @@ func (t *translation) metrics() {
 	}
 }
 
-func (t *translation) database() int64 {
-	size := cmp.Or(t.number("quota-backend-bytes"), etcdQuota)
-	if size < 0 || size > mostQuota {
-		size = mostQuota
+func (t *translation) writeDatabase() int64 {
+	size := cmp.Or(t.intValue("quota-backend-bytes"), etcdQuota)
+	if size < 0 || size > maxQuota {
+		size = maxQuota
 		t.warn("quota-backend-bytes allows more than 8 GiB, which is the maximum here")
 	}
-	size = (max(size, leastQuota) + 1<<20 - 1) >> 20 << 20
+	size = (max(size, minQuota) + 1<<20 - 1) >> 20 << 20
 	if size%(1<<30) == 0 {
 		t.add("database: %dGiB", size>>30)
 	} else {
@@ -309,9 +309,9 @@ func (t *translation) database() int64 {
 	return size
 }
 
-// limits writes the limits of a request that etcd had raised.
-func (t *translation) limits() {
-	size, ops := t.number("max-request-bytes"), t.number("max-txn-ops")
+// writeLimits writes the request limits that etcd had raised.
+func (t *translation) writeLimits() {
+	size, ops := t.intValue("max-request-bytes"), t.intValue("max-txn-ops")
 	if size > bounds.MostRequest {
 		t.warn("max-request-bytes allows more than 10 MiB, which is the maximum here")
 	}
@@ -326,14 +326,14 @@ func (t *translation) limits() {
 	}
 }
 
-// advertise writes the client addresses that etcd advertised for main, which is one of the listeners.
-func (t *translation) advertise(main endpoint, listeners []endpoint) {
+// writeAdvertise writes the client addresses that etcd advertised for main, which is one of the listeners.
+func (t *translation) writeAdvertise(main endpoint, listeners []endpoint) {
 	var all []string
 	for _, e := range t.endpoints("advertise-client-urls") {
 		ip, _ := netip.ParseAddr(e.host)
 		ofAnother := e.port != main.port && slices.ContainsFunc(listeners, func(l endpoint) bool { return l.port == e.port })
 		if e.tls == main.tls && !ofAnother && !ip.IsUnspecified() {
-			all = append(all, scalar(net.JoinHostPort(e.host, strconv.Itoa(e.port))))
+			all = append(all, yamlScalar(net.JoinHostPort(e.host, strconv.Itoa(e.port))))
 		} else if !slices.Contains(listeners, e) && !ip.IsUnspecified() {
 			t.warn("advertise-client-urls has %s, which is not of the application's port: those clients must use %s", e, main)
 		}
@@ -343,9 +343,9 @@ func (t *translation) advertise(main endpoint, listeners []endpoint) {
 	}
 }
 
-// port writes the keys of the application's port. It never opens a port without TLS to the network: etcd's
+// writePort writes the keys of the application's port. It never opens a port without TLS to the network: etcd's
 // settings do not say which network that should be.
-func (t *translation) port(app string) {
+func (t *translation) writePort(app string) {
 	all := t.endpoints("listen-client-urls")
 	if len(all) == 0 {
 		all = []endpoint{{host: "localhost", port: 2379}}
@@ -353,7 +353,7 @@ func (t *translation) port(app string) {
 	// Prefer an endpoint on the network to one on loopback, and then one with TLS to one without.
 	rank := func(e endpoint) int {
 		points := 0
-		if !e.loopback() {
+		if !e.isLoopback() {
 			points += 2
 		}
 		if e.tls {
@@ -367,28 +367,28 @@ func (t *translation) port(app string) {
 		switch {
 		case e.port != main.port || e.tls != main.tls:
 			t.warn("listen-client-urls has %s too: an application has one port, so those clients must use %s", e, main)
-		case e.host != main.host && !main.loopback():
+		case e.host != main.host && !main.isLoopback():
 			listen = "0.0.0.0"
 		}
 	}
 	t.add("    port: %d", main.port)
 	if ip, err := netip.ParseAddr(listen); err != nil && listen != "localhost" {
-		t.bad("listen-client-urls", "etcd listens only on IP addresses and on localhost")
+		t.reject("listen-client-urls", "etcd listens only on IP addresses and on localhost")
 	} else if listen != main.host && !slices.ContainsFunc(all, func(e endpoint) bool { return e.host == listen }) {
 		t.add("    listen: 0.0.0.0  # etcd had several addresses; this is all of the host's")
 	} else if listen != "localhost" && ip != netip.AddrFrom4([4]byte{127, 0, 0, 1}) {
-		t.add("    listen: %s", scalar(listen))
+		t.add("    listen: %s", yamlScalar(listen))
 	}
-	t.advertise(main, all)
+	t.writeAdvertise(main, all)
 	cert := t.value("cert-file")
 	key := t.value("key-file")
 	ca := cmp.Or(t.value("trusted-ca-file"), t.value("ca-file"))
 	password := "    # password_file: /etc/peer/" + app + ".password  # if etcd has users"
 	switch {
 	case main.tls && cert != "" && key != "":
-		t.file("cert_file", cert)
-		t.file("key_file", key)
-		t.file("ca_file", ca)
+		t.writePath("cert_file", cert)
+		t.writePath("key_file", key)
+		t.writePath("ca_file", ca)
 		if ca == "" {
 			password = "    password_file: /etc/peer/" + app + ".password"
 			t.warn("etcd had no CA for its clients' certificates, so the port needs a password: write it into /etc/peer/%s.password, or set ca_file", app)
@@ -397,14 +397,14 @@ func (t *translation) port(app string) {
 		}
 	case main.tls:
 		t.warn("etcd had no cert-file with a key-file: the port has the cluster's certificates, and clients need those of peer app cert NAME DIR")
-	case !main.loopback():
+	case !main.isLoopback():
 		t.add("    # plain: 10.0.0.0/24  # the network of the clients")
 		t.warn("etcd served the network without TLS: set plain to the network of its clients, or they will need certificates")
 	}
 	t.add("%s", password)
 }
 
-func (t *translation) file(key, path string) {
+func (t *translation) writePath(key, path string) {
 	if path == "" {
 		return
 	}
@@ -413,17 +413,17 @@ func (t *translation) file(key, path string) {
 		t.warn("%s is %s, which was relative to etcd's working directory: make it absolute", key, path)
 	}
 	if key == "key_file" {
-		t.add("    %s: %s  # the node's user must be able to read it", key, scalar(path))
+		t.add("    %s: %s  # the node's user must be able to read it", key, yamlScalar(path))
 		return
 	}
-	t.add("    %s: %s", key, scalar(path))
+	t.add("    %s: %s", key, yamlScalar(path))
 }
 
-// rest names the settings that were not used.
-func (t *translation) rest() {
+// writeUnused names the settings that were not used.
+func (t *translation) writeUnused() {
 	first := true
 	for _, s := range t.all {
-		if slices.Contains(used, s.Name) || s.Value == "" {
+		if slices.Contains(usedSettings, s.Name) || s.Value == "" {
 			continue
 		}
 		if why := unenforced[s.Name]; why != "" {
@@ -438,7 +438,7 @@ func (t *translation) rest() {
 			first = false
 			t.add("\n# These settings of etcd have no meaning here:")
 		}
-		for _, m := range meaningless {
+		for _, m := range ignoredSettings {
 			if slices.ContainsFunc(strings.Split(m.prefixes, " "), func(p string) bool { return strings.HasPrefix(s.Name, p) }) {
 				t.add("#   %s: %s", oneLine(s.Name), m.why)
 				break
@@ -447,11 +447,11 @@ func (t *translation) rest() {
 	}
 }
 
-var bare = regexp.MustCompile(`^(?:[a-zA-Z/][\w./-]*|\d+\.\d+\.\d+\.\d+)$`)
+var plainScalar = regexp.MustCompile(`^(?:[a-zA-Z/][\w./-]*|\d+\.\d+\.\d+\.\d+)$`)
 
-// scalar formats text as a YAML string.
-func scalar(text string) string {
-	if bare.MatchString(text) && !slices.Contains([]string{"null", "true", "false"}, strings.ToLower(text)) {
+// yamlScalar formats text as a YAML string.
+func yamlScalar(text string) string {
+	if plainScalar.MatchString(text) && !slices.Contains([]string{"null", "true", "false"}, strings.ToLower(text)) {
 		return text
 	}
 	return strconv.Quote(strings.ToValidUTF8(text, "\ufffd"))
@@ -467,4 +467,4 @@ func oneLine(text string) string {
 	}, text)
 }
 
-func shown(text string) string { return fmt.Sprintf("%.200q", text) }
+func quoteTruncated(text string) string { return fmt.Sprintf("%.200q", text) }
