@@ -16,9 +16,9 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// pretend gives the service web these instances, without a registration for each. One real instance makes
+// fakeInstances gives the service web these instances, without a registration for each. One real instance makes
 // the name exist.
-func (c client) pretend(addrs ...string) {
+func (c client) fakeInstances(addrs ...string) {
 	var all []recipes.Instance
 	for _, addr := range addrs {
 		all = append(all, recipes.Instance{Addr: addr})
@@ -29,7 +29,7 @@ func (c client) pretend(addrs ...string) {
 		}
 		return nil
 	})
-	s := c.zone.cluster.copyOf("web", "web")
+	s := c.zone.cluster.cacheFor("web", "web")
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.service, s.epoch = fixed(all), 0
@@ -40,13 +40,13 @@ type fixed []recipes.Instance
 func (fixed) Turn() uint64                                    { return 1 }
 func (f fixed) List() ([]recipes.Instance, recipes.Freshness) { return f, recipes.Freshness{} }
 
-// knows makes the result of a lookup known for longer than a test takes.
-func (c client) knows(name string, ip netip.Addr) {
-	h := &host{done: make(chan struct{}), ips: []netip.Addr{ip}, ended: time.Now().Add(time.Hour)}
+// cacheHost makes the result of a lookup known for longer than a test takes.
+func (c client) cacheHost(name string, ip netip.Addr) {
+	h := &hostLookup{done: make(chan struct{}), ips: []netip.Addr{ip}, finishedAt: time.Now().Add(time.Hour)}
 	close(h.done)
 	c.zone.hosts.mu.Lock()
 	defer c.zone.hosts.mu.Unlock()
-	c.zone.hosts.known[name] = h
+	c.zone.hosts.entries[name] = h
 }
 
 func serveWeb(t *testing.T) client {
@@ -55,11 +55,11 @@ func serveWeb(t *testing.T) client {
 	return serve(t, n)
 }
 
-// from answers as if the query had come by UDP from that address.
-func (c client) from(addr string, kind, size uint16) (r *dns.Msg, bytes int) {
+// queryFrom answers as if the query had come by UDP from that address.
+func (c client) queryFrom(addr string, kind, size uint16) (r *dns.Msg, bytes int) {
 	c.t.Helper()
 	q := question("web.service.peer", kind).SetEdns0(size, false)
-	r = c.reply(q, askerOf(net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(addr), 5)), q))
+	r = c.reply(q, newQuerier(net.UDPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(addr), 5)), q))
 	b, err := r.Pack()
 	if err != nil {
 		c.t.Fatal(err)
@@ -74,48 +74,48 @@ func TestDatagramSizes(t *testing.T) {
 	t.Parallel()
 	c := serveWeb(t)
 	for _, byName := range []bool{false, true} {
-		for _, n := range []int{1, 40, mostTold, mostTold + 1} {
+		for _, n := range []int{1, 40, maxRecords, maxRecords + 1} {
 			var addrs []string
 			for i := range n {
 				host := ipOf(i).String()
 				if byName {
 					host = fmt.Sprint("box", i, ".example")
-					c.knows(host, ipOf(i))
+					c.cacheHost(host, ipOf(i))
 				}
 				addrs = append(addrs, host+":80")
 			}
-			c.pretend(addrs...)
-			told := min(n, mostTold)
-			if r, _ := c.from("10.0.0.9", dns.TypeA, 8192); len(r.Answer) != told || r.Truncated {
+			c.fakeInstances(addrs...)
+			told := min(n, maxRecords)
+			if r, _ := c.queryFrom("10.0.0.9", dns.TypeA, 8192); len(r.Answer) != told || r.Truncated {
 				t.Errorf("%d instances, by name %t: %d A records, truncated %t", n, byName, len(r.Answer), r.Truncated)
 			}
-			if r, _ := c.from("10.0.0.9", dns.TypeAAAA, 8192); text(r) != "NOERROR" {
+			if r, _ := c.queryFrom("10.0.0.9", dns.TypeAAAA, 8192); text(r) != "NOERROR" {
 				t.Errorf("%d instances, by name %t: AAAA %s", n, byName, text(r))
 			}
-			r, bytes := c.from("10.0.0.9", dns.TypeSRV, 8192)
+			r, bytes := c.queryFrom("10.0.0.9", dns.TypeSRV, 8192)
 			if bytes > 8192 || r.Truncated != (n > 40) || len(r.Answer) < min(n, 100) || (byName && len(r.Extra) != len(r.Answer)+1) {
 				t.Errorf("%d instances, by name %t: %d SRV records and %d more in %d bytes, truncated %t", n, byName, len(r.Answer), len(r.Extra), bytes, r.Truncated)
 			}
-			if again, _ := c.from("10.0.0.9", dns.TypeSRV, 8192); n <= mostTold && text(again) != text(r) {
+			if again, _ := c.queryFrom("10.0.0.9", dns.TypeSRV, 8192); n <= maxRecords && text(again) != text(r) {
 				t.Errorf("%d instances, by name %t: a truncated answer has other instances each time", n, byName)
 			}
 			for _, kind := range []uint16{dns.TypeA, dns.TypeSRV} {
-				if r, bytes := c.from("192.0.2.1", kind, 65535); bytes > publicDatagram || r.Truncated != (len(r.Answer) < told) {
+				if r, bytes := c.queryFrom("192.0.2.1", kind, 65535); bytes > maxPublicUDPSize || r.Truncated != (len(r.Answer) < told) {
 					t.Errorf("%d instances: %d records in %d bytes for a public address, truncated %t", n, len(r.Answer), bytes, r.Truncated)
 				}
-				if _, bytes := c.from("::1", kind, 65535); bytes > privateDatagram {
+				if _, bytes := c.queryFrom("::1", kind, 65535); bytes > maxPrivateUDPSize {
 					t.Errorf("%d instances: %d bytes", n, bytes)
 				}
-				if r := c.exchange("tcp", question("web.service.peer", kind)); len(r.Answer) != told || (told == mostTold && len(r.Extra) > 0) {
+				if r := c.exchange("tcp", question("web.service.peer", kind)); len(r.Answer) != told || (told == maxRecords && len(r.Extra) > 0) {
 					t.Errorf("%d instances, by name %t: %d records over TCP", n, byName, len(r.Answer))
 				}
 			}
 		}
 	}
-	for i := range mostHosts {
-		c.knows(fmt.Sprint("box", i, ".example"), ipOf(i))
+	for i := range maxHosts {
+		c.cacheHost(fmt.Sprint("box", i, ".example"), ipOf(i))
 	}
-	if c.zone.hosts.lookUp("box1.more") != nil {
+	if c.zone.hosts.lookup("box1.more") != nil {
 		t.Error("it keeps more host names than the limit")
 	}
 }
@@ -124,24 +124,24 @@ func TestLoopback(t *testing.T) {
 	t.Parallel()
 	const machine, container = "172.17.0.1", "172.17.0.2"
 	c := serveWeb(t)
-	c.zone.facing = func(ip netip.Addr) netip.Addr {
+	c.zone.sourceAddrFor = func(ip netip.Addr) netip.Addr {
 		if ip.IsLoopback() {
 			return ip
 		}
 		return netip.MustParseAddr(machine)
 	}
-	c.knows("box1", netip.MustParseAddr("127.0.1.1"))
-	c.knows("localhost", loopback)
+	c.cacheHost("box1", netip.MustParseAddr("127.0.1.1"))
+	c.cacheHost("localhost", loopback)
 	for _, tc := range []struct{ addr, asker, want string }{
 		{"box1:80", container, machine}, {"box1:80", "127.0.0.1", "127.0.1.1"},
 		{"localhost:80", container, ""}, {"localhost:80", "127.0.0.1", "127.0.0.1"},
 		{"127.0.0.1:80", container, ""}, {"127.0.0.1:80", machine, "127.0.0.1"},
 	} {
-		c.pretend(tc.addr)
-		if r, _ := c.from(tc.asker, dns.TypeA, 1232); text(r) != strings.TrimSpace("NOERROR "+tc.want) {
+		c.fakeInstances(tc.addr)
+		if r, _ := c.queryFrom(tc.asker, dns.TypeA, 1232); text(r) != strings.TrimSpace("NOERROR "+tc.want) {
 			t.Errorf("%+v: %s", tc, text(r))
 		}
-		if r, _ := c.from(tc.asker, dns.TypeSRV, 1232); tc.asker == container && strings.Contains(r.String(), "127.0.") {
+		if r, _ := c.queryFrom(tc.asker, dns.TypeSRV, 1232); tc.asker == container && strings.Contains(r.String(), "127.0.") {
 			t.Errorf("%+v: %v", tc, r)
 		}
 	}
@@ -151,7 +151,7 @@ func TestLoopback(t *testing.T) {
 func TestEveryType(t *testing.T) {
 	t.Parallel()
 	c := serveWeb(t)
-	c.pretend("10.0.0.1:80", "broken.example:80")
+	c.fakeInstances("10.0.0.1:80", "broken.example:80")
 	for kind := range dns.TypeToString {
 		for _, class := range []uint16{dns.ClassINET, dns.ClassANY, dns.ClassCHAOS} {
 			q, want := question("web.service.peer", kind), dns.RcodeSuccess
@@ -159,7 +159,7 @@ func TestEveryType(t *testing.T) {
 			if class == dns.ClassCHAOS || kind == dns.TypeAXFR || kind == dns.TypeIXFR {
 				want = dns.RcodeRefused
 			}
-			if r := c.reply(q, asker{addr: loopback, room: 512}); r.Rcode != want {
+			if r := c.reply(q, querier{addr: loopback, maxSize: 512}); r.Rcode != want {
 				t.Errorf("%v: %s", q.Question, text(r))
 			}
 		}
@@ -170,9 +170,9 @@ func TestEveryType(t *testing.T) {
 func TestQueryReusesTheTable(t *testing.T) {
 	t.Parallel()
 	c := serveWeb(t)
-	c.pretend("10.0.0.1:80")
-	s := c.zone.cluster.copyOf("web", "web")
-	if first, second := s.look(), s.look(); &first.all[0] != &second.all[0] {
+	c.fakeInstances("10.0.0.1:80")
+	s := c.zone.cluster.cacheFor("web", "web")
+	if first, second := s.load(), s.load(); &first.all[0] != &second.all[0] {
 		t.Error("each query makes a table")
 	}
 	var many []endpoint
@@ -181,7 +181,7 @@ func TestQueryReusesTheTable(t *testing.T) {
 	}
 	late := 0
 	for range 400 {
-		if got := draw(many, 10); !got[0].ip.Less(ipOf(2500)) {
+		if got := weightedSample(many, 10); !got[0].ip.Less(ipOf(2500)) {
 			late++
 		}
 	}
@@ -189,7 +189,7 @@ func TestQueryReusesTheTable(t *testing.T) {
 		t.Errorf("the second half came first %d times of 400", late)
 	}
 	many[4999].weight = 1 << 50
-	if got := draw(many, 30); len(got) != 30 || got[0] != many[4999] || !slices.ContainsFunc(got[1:], func(e endpoint) bool { return ipOf(500).Less(e.ip) }) {
+	if got := weightedSample(many, 30); len(got) != 30 || got[0] != many[4999] || !slices.ContainsFunc(got[1:], func(e endpoint) bool { return ipOf(500).Less(e.ip) }) {
 		t.Errorf("drawn are %v", got)
 	}
 }
@@ -214,20 +214,20 @@ func FuzzNames(f *testing.F) {
 			}
 			wire = append(append(wire, byte(len(label))), label...)
 		}
-		asked, _, err := dns.UnpackDomainName(append(wire, 0), 0)
+		qname, _, err := dns.UnpackDomainName(append(wire, 0), 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		ns := newNames()
-		ns.change(name, "key", false)
-		for _, asked := range []string{asked, strings.ToUpper(asked), plain(name) + "."} {
-			if m := ns.find(strings.Join(labelsOf(asked), ".")); !slices.Equal(m.names, []string{name}) {
-				t.Errorf("%q finds %q, not %q", asked, m.names, name)
+		idx := newNameIndex()
+		idx.applyChange(name, "key", false)
+		for _, qname := range []string{qname, strings.ToUpper(qname), sanitize(name) + "."} {
+			if m := idx.find(strings.Join(labelsOf(qname), ".")); !slices.Equal(m.names, []string{name}) {
+				t.Errorf("%q finds %q, not %q", qname, m.names, name)
 			}
 		}
-		ns.change(name, "key", true)
-		if len(ns.keys)+len(ns.spelled)+len(ns.parents) > 0 {
-			t.Errorf("%q leaves %v, %v", name, ns.spelled, ns.parents)
+		idx.applyChange(name, "key", true)
+		if len(idx.keys)+len(idx.spellings)+len(idx.parents) > 0 {
+			t.Errorf("%q leaves %v, %v", name, idx.spellings, idx.parents)
 		}
 	})
 }

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	mostCopies = 1000            // how many services may have a local copy; for the others, each query reads the cluster
-	copyLasts  = 2 * time.Minute // package recipes closes an unused copy within this time
-	mostAsks   = 256             // how many queries may wait for the cluster at once
+	maxCachedServices = 1000            // for other services, each query reads the cluster
+	cacheIdleTimeout  = 2 * time.Minute // package recipes closes an unused cache within this time
+	maxQuorumReads    = 256             // queries that may wait for the cluster at once
 )
 
-// found is the result of looking up a service or an election.
-type found struct {
+// lookupResult is the result of looking up a service or an election.
+type lookupResult struct {
 	table        // the endpoints that may appear in an answer
 	exists bool  // an instance is registered, or the election has a leader
 	stale  bool  // the result may be outdated
@@ -29,129 +29,128 @@ type found struct {
 
 // cluster reads services and elections.
 type cluster struct {
-	node Node
-	asks chan struct{} // holds one value for each query that waits for the cluster
+	node  Node
+	reads chan struct{} // semaphore for quorum reads
 
-	mu     sync.Mutex
-	most   int
-	copies map[string]*serviceCopy // keyed by the name in the query
+	mu        sync.Mutex
+	maxCaches int
+	caches    map[string]*serviceCache // keyed by the name in the query
 }
 
-// instances is what a serviceCopy uses of a recipes.Service.
-type instances interface {
+// instanceLister is what a serviceCache uses of a recipes.Service.
+type instanceLister interface {
 	Turn() uint64
 	List() ([]recipes.Instance, recipes.Freshness)
 }
 
-type serviceCopy struct {
-	name    string
-	service instances
-	read    time.Time // guarded by cluster.mu
+type serviceCache struct {
+	name     string
+	service  instanceLister
+	lastUsed time.Time // guarded by cluster.mu
 
-	mu    sync.Mutex
-	epoch uint64 // the epoch of the service that found reflects; 0 before the first query
-	found found
+	mu     sync.Mutex
+	epoch  uint64 // the service's epoch that result reflects; 0 before the first query
+	result lookupResult
 }
 
-// look returns the instances. It reads them only if they have changed, since a service may have thousands.
-func (s *serviceCopy) look() found {
+// load returns the instances. It reads them only if they have changed, since a service may have thousands.
+func (s *serviceCache) load() lookupResult {
 	epoch := s.service.Turn() // before List, so that a change in between is read again
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if epoch != s.epoch || epoch == 0 {
 		all, fresh := s.service.List()
-		s.epoch, s.found = epoch, found{table: tableOf(all), exists: len(all) > 0, stale: !fresh.StaleSince.IsZero()}
+		s.epoch, s.result = epoch, lookupResult{table: tableOf(all), exists: len(all) > 0, stale: !fresh.StaleSince.IsZero()}
 	}
-	return s.found
+	return s.result
 }
 
 func newCluster(n Node) *cluster {
-	return &cluster{node: n, asks: make(chan struct{}, mostAsks), most: mostCopies, copies: map[string]*serviceCopy{}}
+	return &cluster{node: n, reads: make(chan struct{}, maxQuorumReads), maxCaches: maxCachedServices, caches: map[string]*serviceCache{}}
 }
 
-// service returns the instances of a service. It reads them from a local copy, which also works
-// without a majority. If the limit of copies is reached, it reads from the cluster instead.
-func (c *cluster) service(ctx context.Context, asked, name string) (f found) {
-	if s := c.copyOf(asked, name); s != nil {
-		return s.look()
+// lookupService returns the instances of a service from the cache, which also works without quorum. If the cache is
+// full, it reads from the cluster instead.
+func (c *cluster) lookupService(ctx context.Context, qname, name string) (res lookupResult) {
+	if s := c.cacheFor(qname, name); s != nil {
+		return s.load()
 	}
 	if name != "" {
-		f.err = c.ask(ctx, func() error {
+		res.err = c.quorumRead(ctx, func() error {
 			info, err := c.node.Recipes().Service(name).Info(ctx)
-			f.table, f.exists = tableOf(info.Instances), len(info.Instances) > 0
+			res.table, res.exists = tableOf(info.Instances), len(info.Instances) > 0
 			return err
 		})
 	}
-	return f
+	return res
 }
 
-// copyOf returns the local copy of a service, or nil. asked is the name in the query, and name is
-// the matching service, or "" if there is none. A new copy is made only for a service that exists.
-// An existing copy is still used after the service's keys have gone: after a restore, the copy
-// keeps the instances until they have registered again.
-func (c *cluster) copyOf(asked, name string) *serviceCopy {
+// cacheFor returns the cache of a service, or nil. name is the service that matches qname, or "" if there is none. A
+// cache is created only for a service that exists, but is still used after the service's keys are gone: after a
+// restore, it keeps the instances until they have registered again.
+func (c *cluster) cacheFor(qname, name string) *serviceCache {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	s := c.copies[asked]
+	s := c.caches[qname]
 	if s == nil || (name != "" && name != s.name) {
 		if name == "" {
 			return nil
 		}
-		if s == nil && len(c.copies) >= c.most {
-			maps.DeleteFunc(c.copies, func(_ string, s *serviceCopy) bool { return now.Sub(s.read) > copyLasts })
-			if len(c.copies) >= c.most {
+		if s == nil && len(c.caches) >= c.maxCaches {
+			maps.DeleteFunc(c.caches, func(_ string, s *serviceCache) bool { return now.Sub(s.lastUsed) > cacheIdleTimeout })
+			if len(c.caches) >= c.maxCaches {
 				return nil
 			}
 		}
-		s = &serviceCopy{name: name, service: c.node.Recipes().Service(name)}
-		c.copies[asked] = s
+		s = &serviceCache{name: name, service: c.node.Recipes().Service(name)}
+		c.caches[qname] = s
 	}
-	s.read = now
+	s.lastUsed = now
 	return s
 }
 
-// leader returns the leader of an election. It asks a majority each time, because a node that is
-// cut off must not send clients to a former leader.
-func (c *cluster) leader(ctx context.Context, _, name string) (f found) {
+// lookupLeader returns the leader of an election. It makes a quorum read each time, because a partitioned node must not
+// send clients to a former leader.
+func (c *cluster) lookupLeader(ctx context.Context, _, name string) (res lookupResult) {
 	if name == "" {
-		return f
+		return res
 	}
 	var info recipes.ElectionInfo
-	f.err = c.ask(ctx, func() (err error) {
+	res.err = c.quorumRead(ctx, func() (err error) {
 		info, err = c.node.Recipes().Election(name).Info(ctx)
 		return err
 	})
-	f.exists = info.Leader != nil
-	if !f.exists {
-		return f
+	res.exists = info.Leader != nil
+	if !res.exists {
+		return res
 	}
-	e := endpointIn(info.Leader.Value)
+	e := parseEndpoint(info.Leader.Value)
 	if !e.hasHost() {
 		e.ip, e.machine = addressOf(c.node.Status(), info.Leader.Node), true
 	}
 	if e.hasHost() {
-		f.table = newTable([]endpoint{e})
+		res.table = newTable([]endpoint{e})
 	}
-	return f
+	return res
 }
 
-// cutOff reports whether the node's quorum check has lapsed. The call also renews that check, so an otherwise idle node
+// isPartitioned reports whether the node's quorum check has lapsed. The call also renews that check, so an otherwise idle node
 // notices a partition sooner.
-func (c *cluster) cutOff() bool {
+func (c *cluster) isPartitioned() bool {
 	m := c.node.Recipes().Majority()
 	return m.Err != nil && !m.Proven.IsZero() // until the first quorum check succeeds, reads wait for it
 }
 
-// ask runs a read that needs a majority. Such reads block while there is no majority. So ask limits
-// their number, to leave capacity for the queries that a local copy can answer.
-func (c *cluster) ask(ctx context.Context, read func() error) error {
-	if c.cutOff() {
-		return errors.New(noMajority)
+// quorumRead runs a read that needs quorum. Such reads block during an outage, so it limits their number, to leave
+// capacity for queries that the cache can answer.
+func (c *cluster) quorumRead(ctx context.Context, read func() error) error {
+	if c.isPartitioned() {
+		return errors.New(noQuorumNote)
 	}
 	select {
-	case c.asks <- struct{}{}:
-		defer func() { <-c.asks }()
+	case c.reads <- struct{}{}:
+		defer func() { <-c.reads }()
 	default:
 		return errors.New("too many queries wait for the cluster")
 	}
@@ -159,7 +158,7 @@ func (c *cluster) ask(ctx context.Context, read func() error) error {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return errors.New(noMajority)
+		return errors.New(noQuorumNote)
 	}
 	return errors.New("the cluster cannot be read; see peer status")
 }

@@ -20,7 +20,7 @@ type endpoint struct {
 	weight int
 
 	rank    uint64 // decides which endpoints a truncated answer has
-	machine bool   // ip stands for a node's machine, at whatever address the asker reaches it
+	machine bool   // ip stands for a node's machine, at whatever address the querier reaches it
 }
 
 // addresses returns the IP addresses of e. named holds the addresses of host names.
@@ -35,12 +35,12 @@ func (e endpoint) hasHost() bool { return e.ip.IsValid() || e.host != "" }
 
 var hostName = regexp.MustCompile(`^([a-z0-9_-]{1,63}\.)*[a-z0-9_-]{1,63}\.?$`)
 
-// at returns the endpoint of a host. If other machines could not use that host, as with 0.0.0.0,
+// newEndpoint returns the endpoint of a host. If other machines could not use that host, as with 0.0.0.0,
 // the endpoint has neither an IP address nor a host name.
-func at(host string, port uint16) endpoint {
+func newEndpoint(host string, port uint16) endpoint {
 	e := endpoint{port: port, weight: 1}
 	ip, err := netip.ParseAddr(host)
-	switch host = lower(host); {
+	switch host = lowerASCII(host); {
 	case err == nil && !ip.IsUnspecified() && ip.Zone() == "":
 		e.ip = ip.Unmap()
 	case err != nil && len(host) <= 253 && hostName.MatchString(host):
@@ -60,17 +60,17 @@ func endpointOf(in recipes.Instance) (endpoint, bool) {
 		return endpoint{}, false
 	}
 	port, _ := net.LookupPort("tcp", service) // a number, or a name such as http
-	e := at(host, uint16(port))
+	e := newEndpoint(host, uint16(port))
 	e.weight = max(in.Weight, 1)
 	return e, e.hasHost()
 }
 
-// endpointIn extracts an endpoint from a leader's value, which may be any text. The endpoint has a
+// parseEndpoint extracts an endpoint from a leader's value, which may be any text. The endpoint has a
 // host only if the value is an IP address, host:port, or a URL.
-func endpointIn(value string) endpoint {
+func parseEndpoint(value string) endpoint {
 	value = strings.TrimSpace(value)
 	if _, err := netip.ParseAddr(value); err == nil {
-		return at(value, 0)
+		return newEndpoint(value, 0)
 	}
 	host, port, _ := net.SplitHostPort(value)
 	u, err := url.Parse(value)
@@ -81,9 +81,9 @@ func endpointIn(value string) endpoint {
 	n, err := strconv.ParseUint(port, 10, 16)
 	switch {
 	case err == nil:
-		return at(host, uint16(n))
+		return newEndpoint(host, uint16(n))
 	case isURL:
-		return at(host, 0)
+		return newEndpoint(host, 0)
 	}
-	return at("", 0)
+	return newEndpoint("", 0)
 }

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	testenv.Main(testenv.Parallel{M: m}, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 
-const long = 45 * time.Second // for what takes a moment on an idle machine
+const testTimeout = 45 * time.Second // for what takes a moment on an idle machine
 
 var anyPort = netip.AddrPortFrom(loopback, 0)
 
@@ -78,7 +78,7 @@ func question(name string, kind uint16) *dns.Msg {
 
 func (c client) exchange(network string, q *dns.Msg) *dns.Msg {
 	c.t.Helper()
-	r, _, err := (&dns.Client{Net: network, Timeout: long}).Exchange(q, c.Addr().String())
+	r, _, err := (&dns.Client{Net: network, Timeout: testTimeout}).Exchange(q, c.Addr().String())
 	if err != nil {
 		c.t.Fatalf("%v: %v", q.Question, err)
 	}
@@ -120,7 +120,7 @@ func (c client) expect(name string, kind uint16, want string) *dns.Msg {
 
 func (c client) eventually(ok func() error) {
 	c.t.Helper()
-	for end := time.Now().Add(long); ; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); ; time.Sleep(10 * time.Millisecond) {
 		err := ok()
 		if err == nil {
 			return
@@ -141,7 +141,7 @@ func noteOf(r *dns.Msg) string {
 // register and lead give their leases so long a life that no busy machine ends them.
 func register(t *testing.T, n *node.Node, in recipes.Instance) *recipes.Registration {
 	t.Helper()
-	r, err := n.Register(t.Context(), in, recipes.RegisterOptions{TTL: 10 * long})
+	r, err := n.Register(t.Context(), in, recipes.RegisterOptions{TTL: 10 * testTimeout})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +150,7 @@ func register(t *testing.T, n *node.Node, in recipes.Instance) *recipes.Registra
 
 func lead(t *testing.T, n *node.Node, name, value string) *recipes.Leadership {
 	t.Helper()
-	l, err := n.Election(name, recipes.ElectionOptions{TTL: 10 * long}).Campaign(t.Context(), value)
+	l, err := n.Election(name, recipes.ElectionOptions{TTL: 10 * testTimeout}).Campaign(t.Context(), value)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,65 +9,64 @@ import (
 	"github.com/miekg/dns"
 )
 
-// The largest answers over UDP, in bytes. The sender of a datagram may be forged, so that the answer hits
-// somebody else. Large answers therefore go only to addresses that the internet does not route. HAProxy
-// needs them, since it never asks again over TCP.
+// Maximum sizes of UDP responses, in bytes. A source address may be spoofed for an amplification attack, so large
+// responses go only to addresses that the internet does not route. HAProxy needs them, since it never retries over TCP.
 const (
-	publicDatagram  = 1232
-	privateDatagram = 16 << 10
+	maxPublicUDPSize  = 1232
+	maxPrivateUDPSize = 16 << 10
 )
 
 var sharedRange = netip.MustParsePrefix("100.64.0.0/10") // not routed either; VPNs use it
 
-// An asker is the sender of a query.
-type asker struct {
-	addr netip.Addr
-	udp  bool
-	room int // how many bytes the answer may have
+// A querier is the sender of a query.
+type querier struct {
+	addr    netip.Addr
+	udp     bool
+	maxSize int // of the response, in bytes
 }
 
-func askerOf(from net.Addr, r *dns.Msg) asker {
+func newQuerier(from net.Addr, r *dns.Msg) querier {
 	udp, ok := from.(*net.UDPAddr)
 	if !ok {
-		return asker{addr: from.(*net.TCPAddr).AddrPort().Addr().Unmap(), room: dns.MaxMsgSize}
+		return querier{addr: from.(*net.TCPAddr).AddrPort().Addr().Unmap(), maxSize: dns.MaxMsgSize}
 	}
-	a := asker{addr: udp.AddrPort().Addr().Unmap(), udp: true, room: dns.MinMsgSize}
+	q := querier{addr: udp.AddrPort().Addr().Unmap(), udp: true, maxSize: dns.MinMsgSize}
 	if opt := r.IsEdns0(); opt != nil {
-		most := publicDatagram
-		if a.addr.IsLoopback() || a.addr.IsPrivate() || a.addr.IsLinkLocalUnicast() || sharedRange.Contains(a.addr) {
-			most = privateDatagram
+		limit := maxPublicUDPSize
+		if q.addr.IsLoopback() || q.addr.IsPrivate() || q.addr.IsLinkLocalUnicast() || sharedRange.Contains(q.addr) {
+			limit = maxPrivateUDPSize
 		}
-		a.room = max(a.room, min(int(opt.UDPSize()), most))
+		q.maxSize = max(q.maxSize, min(int(opt.UDPSize()), limit))
 	}
-	return a
+	return q
 }
 
-// A viewpoint translates loopback addresses for one asker. On another machine, or in a container, such an
-// address would lead to the asker itself.
-type viewpoint struct {
-	local   func() bool       // the asker is on this machine, and has its loopback interface
-	machine func() netip.Addr // this machine's address for the asker; loopback or invalid if it has no other
+// A clientView translates loopback addresses for one querier. On another machine, or in a container, such an address
+// would lead to the querier itself.
+type clientView struct {
+	isLocal     func() bool       // the querier is on this machine, and has its loopback interface
+	machineAddr func() netip.Addr // this machine's address for the querier; loopback or invalid if it has no other
 }
 
-func (z *zone) viewpointOf(a asker) viewpoint {
-	facing := sync.OnceValue(func() netip.Addr { return z.facing(a.addr) })
-	return viewpoint{
-		local: func() bool { return a.addr.IsLoopback() || facing() == a.addr.WithZone("") },
-		machine: sync.OnceValue(func() netip.Addr {
+func (z *zone) viewFor(q querier) clientView {
+	source := sync.OnceValue(func() netip.Addr { return z.sourceAddrFor(q.addr) })
+	return clientView{
+		isLocal: func() bool { return q.addr.IsLoopback() || source() == q.addr.WithZone("") },
+		machineAddr: sync.OnceValue(func() netip.Addr {
 			// A forwarder on loopback may ask for a container, so prefer an address that works for all.
 			for _, ip := range []netip.Addr{z.cluster.ownAddress(), z.self} {
 				if ip.IsValid() && !ip.IsLoopback() {
 					return ip
 				}
 			}
-			return facing()
+			return source()
 		}),
 	}
 }
 
-// facing returns the address from which this machine would send to ip. It sends nothing.
-func facing(ip netip.Addr) netip.Addr {
-	c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, usualPort)))
+// sourceAddrFor returns the address from which this machine would send to ip. It sends nothing.
+func sourceAddrFor(ip netip.Addr) netip.Addr {
+	c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, defaultPort)))
 	if err != nil {
 		return netip.Addr{}
 	}
@@ -75,20 +74,20 @@ func facing(ip netip.Addr) netip.Addr {
 	return c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap().WithZone("")
 }
 
-// tell returns what the asker is told for ip, an address of the endpoint e. It returns false if the asker
-// cannot reach the endpoint.
+// translate returns the address to publish for ip, an address of the endpoint e. It returns false if the querier cannot
+// reach the endpoint.
 //
 // Debian's /etc/hosts gives a machine's own name the address 127.0.1.1. Such a name means the machine. But an
 // instance that is registered as 127.0.0.1 or localhost listens only there.
-func (v viewpoint) translate(e endpoint, ip netip.Addr) (netip.Addr, bool) {
+func (v clientView) translate(e endpoint, ip netip.Addr) (netip.Addr, bool) {
 	if !ip.IsLoopback() {
 		return ip, true
 	}
 	host := strings.TrimSuffix(e.host, ".")
 	if e.machine || (host != "" && !strings.Contains("."+host+".", "localhost.")) {
-		if own := v.machine(); own.IsValid() && !own.IsLoopback() {
+		if own := v.machineAddr(); own.IsValid() && !own.IsLoopback() {
 			return own, true
 		}
 	}
-	return ip, v.local()
+	return ip, v.isLocal()
 }

@@ -14,49 +14,49 @@ import (
 )
 
 const (
-	// mostTold is the maximum number of endpoints in one answer. That many endpoints fit into a DNS
+	// maxRecords is the maximum number of endpoints in one answer. That many endpoints fit into a DNS
 	// message over TCP.
-	mostTold = 500
+	maxRecords = 500
 
-	smallestRecord = 16 // bytes of an A record in a message
+	minRecordSize = 16 // bytes of an A record in a message
 
 	// A name can be compressed only if its first use is within this many bytes. systemd-resolved 252 drops an
 	// answer that repeats a later name, so a longer answer has no addresses beside its SRV records.
-	compressible = 1<<14 - 1
+	maxCompressionOffset = 1<<14 - 1
 )
 
-// records answers q from the table t, which must not be empty.
-func (z *zone) records(ctx context.Context, q dns.Question, from asker, t table) answer {
+// answerFromTable answers q from the table t, which must not be empty.
+func (z *zone) answerFromTable(ctx context.Context, q dns.Question, from querier, t table) answer {
 	switch q.Qtype {
 	case dns.TypeSRV:
-		n := mostTold
+		n := maxRecords
 		if len(t.ports) > n { // the selection is random anyway
-			n = from.enough()
+			n = from.sampleSize()
 		}
-		return z.serviceAnswer(ctx, q, from, draw(t.ports, n))
+		return z.serviceAnswer(ctx, q, from, weightedSample(t.ports, n))
 	case dns.TypeA, dns.TypeAAAA, dns.TypeANY:
 		return z.addressAnswer(ctx, q, from, t)
 	}
 	return answer{}
 }
 
-// enough returns how many endpoints to draw: more than fit, so that the answer is still marked as truncated.
-func (a asker) enough() int { return min(mostTold, 2*a.room/smallestRecord) }
+// sampleSize returns how many endpoints to sample: more than fit, so that the answer is still marked as truncated.
+func (q querier) sampleSize() int { return min(maxRecords, 2*q.maxSize/minRecordSize) }
 
-func (z *zone) addressAnswer(ctx context.Context, q dns.Question, from asker, t table) answer {
-	n := mostTold
-	if !t.named {
-		n = from.enough()
+func (z *zone) addressAnswer(ctx context.Context, q dns.Question, from querier, t table) answer {
+	n := maxRecords
+	if !t.hasHostNames {
+		n = from.sampleSize()
 	}
-	es := draw(t.hosts(q.Qtype), n)
-	named, whole := z.hosts.addresses(ctx, es, hostMaxWait)
-	view := z.viewpointOf(from)
+	es := weightedSample(t.hosts(q.Qtype), n)
+	named, complete := z.hosts.addresses(ctx, es, hostMaxWait)
+	view := z.viewFor(from)
 	var ips []netip.Addr
 	hidden := false
 	for _, e := range es {
 		for _, ip := range e.addresses(named) {
-			if told, ok := view.translate(e, ip); ok {
-				ips = append(ips, told)
+			if translated, ok := view.translate(e, ip); ok {
+				ips = append(ips, translated)
 			} else {
 				hidden = true
 			}
@@ -67,22 +67,22 @@ func (z *zone) addressAnswer(ctx context.Context, q dns.Question, from asker, t 
 	case len(a.records) > 0:
 	case hidden:
 		a.note = &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeOther, ExtraText: "the instances are registered with loopback addresses, which only this machine reaches"}
-	case !whole && len(ips) == 0 && len(t.hosts(q.Qtype)) == len(t.all):
+	case !complete && len(ips) == 0 && len(t.hosts(q.Qtype)) == len(t.all):
 		// If the service has addresses of the other type, the answer is empty instead. musl and nginx
 		// ask for both types, and use neither if one query fails.
-		return cannotKnow("this node's resolver does not answer for the host names of the instances")
+		return serverFailure("this node's resolver does not answer for the host names of the instances")
 	}
 	return a
 }
 
 // addressRecords returns a record for each distinct address that has the queried type.
 func addressRecords(q dns.Question, ips []netip.Addr) (rs []dns.RR) {
-	told := make(map[netip.Addr]bool, len(ips))
+	seen := make(map[netip.Addr]bool, len(ips))
 	for _, ip := range ips {
-		if told[ip] || len(rs) == mostTold {
+		if seen[ip] || len(rs) == maxRecords {
 			continue
 		}
-		told[ip] = true
+		seen[ip] = true
 		if r := addressRecord(q.Name, ip); q.Qtype == r.Header().Rrtype || q.Qtype == dns.TypeANY {
 			rs = append(rs, r)
 		}
@@ -99,8 +99,8 @@ func addressRecord(name string, ip netip.Addr) dns.RR {
 
 // serviceAnswer returns SRV records, with the addresses of their targets. The addresses of host names must fit too.
 // Otherwise HAProxy would ask this server for them, and this server answers only for its own zone.
-func (z *zone) serviceAnswer(ctx context.Context, q dns.Question, from asker, es []endpoint) answer {
-	view := z.viewpointOf(from)
+func (z *zone) serviceAnswer(ctx context.Context, q dns.Question, from querier, es []endpoint) answer {
+	view := z.viewFor(from)
 	named, _ := z.hosts.addresses(ctx, es, targetMaxWait)
 	reached := es[:0]
 	targets := map[string][]netip.Addr{}
@@ -122,40 +122,40 @@ func (z *zone) serviceAnswer(ctx context.Context, q dns.Question, from asker, es
 	es = reached
 	if !from.udp {
 		a := serviceRecords(q, es, targets)
-		if !(answer{records: a.records}).fits(q, compressible) {
-			a.extra, a.needed = nil, 0
+		if !(answer{records: a.records}).fits(q, maxCompressionOffset) {
+			a.extra, a.requiredExtra = nil, 0
 		}
 		return a
 	}
-	if len(es)*smallestRecord < from.room {
-		if a := serviceRecords(q, es, targets); a.fits(q, from.room) {
+	if len(es)*minRecordSize < from.maxSize {
+		if a := serviceRecords(q, es, targets); a.fits(q, from.maxSize) {
 			return a
 		}
 	}
-	// HAProxy uses a truncated answer as it is, and drops the servers that it misses. So each asker
+	// HAProxy uses a truncated answer as it is, and drops the servers that it misses. So each querier
 	// gets the same instances each time.
 	for i := range es {
 		es[i].rank = rank(from.addr, es[i])
 	}
 	slices.SortFunc(es, func(x, y endpoint) int { return cmp.Compare(x.rank, y.rank) })
-	n := sort.Search(min(len(es), from.room/smallestRecord), func(n int) bool { return !serviceRecords(q, es[:n+1], targets).fits(q, from.room) })
-	a := serviceRecords(q, draw(es[:n], mostTold), targets)
-	a.cut = true
+	n := sort.Search(min(len(es), from.maxSize/minRecordSize), func(n int) bool { return !serviceRecords(q, es[:n+1], targets).fits(q, from.maxSize) })
+	a := serviceRecords(q, weightedSample(es[:n], maxRecords), targets)
+	a.truncated = true
 	return a
 }
 
-func rank(asker netip.Addr, e endpoint) uint64 {
+func rank(from netip.Addr, e endpoint) uint64 {
 	h := fnv.New64a()
-	h.Write(slices.Concat(e.ip.AsSlice(), []byte(e.host), []byte{byte(e.port >> 8), byte(e.port)}, asker.AsSlice()))
+	h.Write(slices.Concat(e.ip.AsSlice(), []byte(e.host), []byte{byte(e.port >> 8), byte(e.port)}, from.AsSlice()))
 	return h.Sum64()
 }
 
-// fits reports whether a message with all that the answer needs has at most room bytes. It leaves room for
+// fits reports whether a message with the answer's required records has at most maxSize bytes. It reserves space for
 // EDNS with the note on a stale answer.
-func (a answer) fits(q dns.Question, room int) bool {
+func (a answer) fits(q dns.Question, maxSize int) bool {
 	const edns = 17 + len(staleNote)
-	m := dns.Msg{Compress: true, Question: []dns.Question{q}, Answer: a.records, Extra: a.extra[:a.needed]}
-	return m.Len()+edns <= room
+	m := dns.Msg{Compress: true, Question: []dns.Question{q}, Answer: a.records, Extra: a.extra[:a.requiredExtra]}
+	return m.Len()+edns <= maxSize
 }
 
 // serviceRecords returns SRV records, and the addresses of their targets. targets holds the addresses of host names.
@@ -183,7 +183,7 @@ func serviceRecords(q dns.Question, es []endpoint, targets map[string][]netip.Ad
 			a.extra = append(a.extra, addressRecords(dns.Question{Name: r.Target, Qtype: dns.TypeANY}, targets[e.host])...)
 		}
 	}
-	a.needed, a.extra = len(a.extra), append(a.extra, optional...)
+	a.requiredExtra, a.extra = len(a.extra), append(a.extra, optional...)
 	return a
 }
 

@@ -2,8 +2,7 @@
 // zone "peer." and refuses all other names. docs/dns.md says what it answers.
 //
 // Queries cannot make the server's memory grow without limit. It keeps the names of the existing
-// services and elections, a bounded number of copies of services, and a bounded cache of host
-// lookups.
+// services and elections, and bounded caches of services and of host lookups.
 package nameserver
 
 import (
@@ -23,11 +22,11 @@ import (
 )
 
 const (
-	mostQuestions   = 2048 // how many queries may be in progress at once; further queries get SERVFAIL immediately
-	mostConnections = 512
-	largestQuestion = 1232                    // bytes over UDP
-	answerTimeout   = 1500 * time.Millisecond // the timeout for one answer; resolvers give up after two seconds or more
-	writeTimeout    = 2 * time.Second
+	maxQueries     = 2048 // further queries get SERVFAIL immediately
+	maxConnections = 512
+	maxQuerySize   = 1232                    // bytes over UDP
+	answerTimeout  = 1500 * time.Millisecond // the timeout for one answer; resolvers give up after two seconds or more
+	writeTimeout   = 2 * time.Second
 )
 
 // A Node is the node whose cluster the server answers for. *node.Node implements it.
@@ -45,11 +44,11 @@ type Config struct {
 
 // A Server answers until it is closed.
 type Server struct {
-	addr    netip.AddrPort
-	log     *slog.Logger
-	zone    *zone
-	busy    chan struct{} // holds one value for each query in progress
-	servers []*dns.Server
+	addr     netip.AddrPort
+	log      *slog.Logger
+	zone     *zone
+	inFlight chan struct{} // semaphore for queries in flight
+	servers  []*dns.Server
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -65,15 +64,15 @@ func Start(n Node, cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		addr: netip.AddrPortFrom(cfg.Addr.Addr(), uint16(tcp.Addr().(*net.TCPAddr).Port)),
-		log:  cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)), busy: make(chan struct{}, mostQuestions),
+		log:  cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)), inFlight: make(chan struct{}, maxQueries),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.zone = newZone(s.ctx, n, reachable(s.addr).Addr(), cmp.Or(cfg.Resolver, net.DefaultResolver), &s.running)
+	s.zone = newZone(s.ctx, n, dialAddr(s.addr).Addr(), cmp.Or(cfg.Resolver, net.DefaultResolver), &s.running)
 	bounded := &listener{
 		Listener: listen.Steady{Listener: tcp, Log: s.log, Says: "DNS over TCP is unavailable"},
-		permits:  listen.Capacity{Total: mostConnections, PerHost: mostConnections / 2},
+		permits:  listen.Capacity{Total: maxConnections, PerHost: maxConnections / 2},
 	}
-	for _, d := range []*dns.Server{{PacketConn: udp, UDPSize: largestQuestion}, {Listener: bounded}} {
+	for _, d := range []*dns.Server{{PacketConn: udp, UDPSize: maxQuerySize}, {Listener: bounded}} {
 		if err := s.serve(d); err != nil {
 			s.Close()
 			udp.Close()
@@ -112,14 +111,14 @@ func (s *Server) Close() {
 }
 
 func (s *Server) handle(w dns.ResponseWriter, r *dns.Msg) {
-	if err := w.WriteMsg(s.reply(r, askerOf(w.RemoteAddr(), r))); err != nil {
+	if err := w.WriteMsg(s.reply(r, newQuerier(w.RemoteAddr(), r))); err != nil {
 		s.log.Debug("DNS response not sent", "to", w.RemoteAddr().String(), "error", err)
 		w.Close() // a partial answer may have been written to the connection
 	}
 }
 
 // reply returns the message that answers r.
-func (s *Server) reply(r *dns.Msg, from asker) *dns.Msg {
+func (s *Server) reply(r *dns.Msg, from querier) *dns.Msg {
 	a := s.answer(r, from)
 	m := new(dns.Msg).SetRcode(r, a.code)
 	m.Answer, m.Extra = a.records, a.extra
@@ -128,19 +127,19 @@ func (s *Server) reply(r *dns.Msg, from asker) *dns.Msg {
 		m.Ns = []dns.RR{s.zone.soa()} // says how long a resolver may cache the empty answer
 	}
 	if opt := r.IsEdns0(); opt != nil {
-		m.SetEdns0(largestQuestion, opt.Do())
+		m.SetEdns0(maxQuerySize, opt.Do())
 		if a.note != nil {
 			m.IsEdns0().Option = []dns.EDNS0{a.note}
 		}
 	}
-	m.Truncate(from.room)
-	// Ask for a retry over TCP only if more is missing than addresses, which the asker can look up by name. An answer
+	m.Truncate(from.maxSize)
+	// Ask for a retry over TCP only if more is missing than addresses, which the querier can look up by name. An answer
 	// over TCP is never marked: a retry would get no more records, and the records are a random sample.
-	m.Truncated = from.udp && (a.cut || len(m.Answer) < len(a.records))
+	m.Truncated = from.udp && (a.truncated || len(m.Answer) < len(a.records))
 	return m
 }
 
-func (s *Server) answer(r *dns.Msg, from asker) answer {
+func (s *Server) answer(r *dns.Msg, from querier) answer {
 	switch opt := r.IsEdns0(); {
 	case r.Opcode != dns.OpcodeQuery:
 		return answer{code: dns.RcodeNotImplemented}
@@ -150,10 +149,10 @@ func (s *Server) answer(r *dns.Msg, from asker) answer {
 		return answer{code: dns.RcodeBadVers}
 	}
 	select {
-	case s.busy <- struct{}{}:
-		defer func() { <-s.busy }()
+	case s.inFlight <- struct{}{}:
+		defer func() { <-s.inFlight }()
 	default:
-		return cannotKnow("too many queries in flight")
+		return serverFailure("too many queries in flight")
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, answerTimeout)
 	defer cancel()
@@ -176,8 +175,8 @@ func (l *listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if leave, ok := l.permits.Take(c); ok {
-			return &conn{c, leave}, nil
+		if release, ok := l.permits.Take(c); ok {
+			return &conn{c, release}, nil
 		}
 		c.Close()
 	}
@@ -187,7 +186,7 @@ func (l *listener) Accept() (net.Conn, error) {
 // dns sets only read timeouts.
 type conn struct {
 	net.Conn
-	leave func()
+	release func()
 }
 
 func (c *conn) Write(b []byte) (int, error) {
@@ -196,6 +195,6 @@ func (c *conn) Write(b []byte) (int, error) {
 }
 
 func (c *conn) Close() error {
-	c.leave()
+	c.release()
 	return c.Conn.Close()
 }

@@ -38,7 +38,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// What does not fit into the datagram that the asker accepts is cut, and a resolver gets all of it by TCP.
+// What does not fit into the datagram that the querier accepts is cut, and a resolver gets all of it by TCP.
 func TestLargeAnswers(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
@@ -78,7 +78,7 @@ func TestBounded(t *testing.T) {
 	copies := func() int {
 		cl.mu.Lock()
 		defer cl.mu.Unlock()
-		return len(cl.copies)
+		return len(cl.caches)
 	}
 	c.expect("none.service.peer", dns.TypeA, "NXDOMAIN")
 	for i := range 200 {
@@ -88,7 +88,7 @@ func TestBounded(t *testing.T) {
 		t.Errorf("%d copies of services that do not exist", copies())
 	}
 	cl.mu.Lock()
-	cl.most = 2
+	cl.maxCaches = 2
 	cl.mu.Unlock()
 	for i := range 4 {
 		register(t, n, recipes.Instance{Service: fmt.Sprint("s", i), Addr: "10.0.0.1:80"})
@@ -100,13 +100,13 @@ func TestBounded(t *testing.T) {
 
 	lead(t, n, "nightly", "10.0.0.2")
 	c.expect("nightly.leader.peer", dns.TypeA, "NOERROR 10.0.0.2")
-	for range mostAsks {
-		cl.asks <- struct{}{}
+	for range maxQuorumReads {
+		cl.reads <- struct{}{}
 	}
 	c.expect("nightly.leader.peer", dns.TypeA, "SERVFAIL")
 	c.expect("s0.service.peer", dns.TypeA, "NOERROR 10.0.0.1")
-	for range mostQuestions {
-		c.busy <- struct{}{}
+	for range maxQueries {
+		c.inFlight <- struct{}{}
 	}
 	c.expect("s0.service.peer", dns.TypeA, "SERVFAIL")
 }
@@ -115,7 +115,7 @@ func TestPortInUse(t *testing.T) {
 	t.Parallel()
 	c := serve(t, nodetest.New(t))
 	c.eventually(func() error {
-		if !Answers(t.Context(), c.Addr()) {
+		if !IsServing(t.Context(), c.Addr()) {
 			return errors.New("the server is not known as one")
 		}
 		return nil
@@ -178,7 +178,7 @@ func FuzzReply(f *testing.F) {
 		if q.Unpack(b) != nil {
 			return
 		}
-		if out, err := s.reply(&q, asker{addr: loopback, udp: true, room: 512}).Pack(); err != nil || len(out) > 512 {
+		if out, err := s.reply(&q, querier{addr: loopback, udp: true, maxSize: 512}).Pack(); err != nil || len(out) > 512 {
 			t.Errorf("%v: %d bytes, %v", &q, len(out), err)
 		}
 	})
@@ -190,7 +190,7 @@ func FuzzLeaderValue(f *testing.F) {
 		f.Add(v)
 	}
 	f.Fuzz(func(t *testing.T, value string) {
-		if e := endpointIn(value); e.hasHost() {
+		if e := parseEndpoint(value); e.hasHost() {
 			a := serviceRecords(dns.Question{Name: "a.leader.peer."}, []endpoint{e}, nil)
 			if _, err := (&dns.Msg{Answer: a.records, Extra: a.extra}).Pack(); err != nil {
 				t.Errorf("%q: %v", value, err)

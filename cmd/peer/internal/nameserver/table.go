@@ -14,9 +14,9 @@ import (
 // A table has the endpoints of a service, prepared for each type of query. It is made once for each state of
 // the service, and never changes.
 type table struct {
-	v4, v6, all []endpoint // one for each host, with the sum of its weights; host names are in all three
-	ports       []endpoint // one for each host and port
-	named       bool       // some endpoint has a host name
+	v4, v6, all  []endpoint // one for each host, with the sum of its weights; host names are in all three
+	ports        []endpoint // one for each host and port
+	hasHostNames bool       // some endpoint has a host name
 }
 
 func tableOf(all []recipes.Instance) table {
@@ -32,19 +32,19 @@ func tableOf(all []recipes.Instance) table {
 func newTable(es []endpoint) (t table) {
 	hosts, ports := make(map[endpoint]int, len(es)), make(map[endpoint]bool, len(es))
 	for _, e := range es {
-		same := endpoint{ip: e.ip, host: e.host, port: e.port}
-		if e.port != 0 && !ports[same] {
-			ports[same], t.ports = true, append(t.ports, e)
+		key := endpoint{ip: e.ip, host: e.host, port: e.port}
+		if e.port != 0 && !ports[key] {
+			ports[key], t.ports = true, append(t.ports, e)
 		}
-		same.port = 0
-		if i, seen := hosts[same]; seen {
+		key.port = 0
+		if i, seen := hosts[key]; seen {
 			t.all[i].weight += e.weight
 		} else {
-			hosts[same], t.all = len(t.all), append(t.all, e)
+			hosts[key], t.all = len(t.all), append(t.all, e)
 		}
 	}
 	for _, e := range t.all {
-		t.named = t.named || e.host != ""
+		t.hasHostNames = t.hasHostNames || e.host != ""
 		if !e.ip.Is6() {
 			t.v4 = append(t.v4, e)
 		}
@@ -66,20 +66,20 @@ func (t table) hosts(kind uint16) []endpoint {
 	return t.all
 }
 
-// draw returns up to n of the endpoints, in a random order. An endpoint's chance to come first is
+// weightedSample returns up to n of the endpoints, in a random order. An endpoint's chance to come first is
 // proportional to its weight, since most programs take the first address.
-func draw(es []endpoint, n int) []endpoint {
-	type lot struct {
+func weightedSample(es []endpoint, n int) []endpoint {
+	type entry struct {
 		value float64
 		index int
 	}
-	lots := make([]lot, 0, min(len(es), 2*n))
+	reservoir := make([]entry, 0, min(len(es), 2*n))
 	keepLowest := func() {
-		slices.SortFunc(lots, func(a, b lot) int { return cmp.Compare(a.value, b.value) })
-		lots = lots[:min(len(lots), n)]
+		slices.SortFunc(reservoir, func(a, b entry) int { return cmp.Compare(a.value, b.value) })
+		reservoir = reservoir[:min(len(reservoir), n)]
 	}
-	// Each endpoint draws an exponential lot, with its weight as the rate. Once n lots are kept, only lower
-	// ones count. The distance to the next such lot is exponential too, so most endpoints need no draw.
+	// Each endpoint draws an exponentially distributed key, with its weight as the rate. Once the reservoir has n keys,
+	// only lower ones count. The distance to the next such key is exponential too, so most endpoints need no draw.
 	highest, skip := math.Inf(1), 0.0
 	for i := range es {
 		weight := float64(es[i].weight)
@@ -88,17 +88,17 @@ func draw(es []endpoint, n int) []endpoint {
 			continue
 		}
 		value := -math.Log1p(rand.Float64()*math.Expm1(-weight*highest)) / weight
-		lots = append(lots, lot{value, i})
-		if len(lots) == 2*n {
+		reservoir = append(reservoir, entry{value, i})
+		if len(reservoir) == 2*n {
 			keepLowest()
-			highest = lots[n-1].value
+			highest = reservoir[n-1].value
 		}
 		skip = rand.ExpFloat64()
 	}
 	keepLowest()
-	out := make([]endpoint, len(lots))
-	for i, l := range lots {
-		out[i] = es[l.index]
+	out := make([]endpoint, len(reservoir))
+	for i, e := range reservoir {
+		out[i] = es[e.index]
 	}
 	return out
 }

@@ -25,46 +25,46 @@ const (
 // An answer is the content of a DNS message. The zero value says that the name exists, and has
 // no records of that type.
 type answer struct {
-	code    int
-	records []dns.RR
-	extra   []dns.RR
-	needed  int            // how many of the first extra records the asker cannot do without
-	cut     bool           // records were left out, since they do not fit
-	note    *dns.EDNS0_EDE // an explanation for humans; dig shows it
+	code          int
+	records       []dns.RR
+	extra         []dns.RR
+	requiredExtra int            // how many of the first extra records the querier cannot do without
+	truncated     bool           // records were left out, since they do not fit
+	note          *dns.EDNS0_EDE // an explanation for humans; dig shows it
 }
 
-var noName = answer{code: dns.RcodeNameError}
+var nxDomain = answer{code: dns.RcodeNameError}
 
-const longestNote = 150 // in bytes; such a note fits into a datagram together with any question
+const maxNoteLen = 150 // in bytes; such a note fits into a datagram together with any question
 
-func cannotKnow(why string) answer {
-	why = strings.ToValidUTF8(why[:min(len(why), longestNote)], "")
+func serverFailure(why string) answer {
+	why = strings.ToValidUTF8(why[:min(len(why), maxNoteLen)], "")
 	return answer{code: dns.RcodeServerFailure, note: &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeOther, ExtraText: why}}
 }
 
 const (
-	noMajority = "no quorum; see peer status"
-	staleNote  = "the last known instances"
+	noQuorumNote = "no quorum; see peer status"
+	staleNote    = "the last known instances"
 )
 
 // A zone answers questions.
 type zone struct {
 	self                netip.Addr // the address of this name server
-	services, elections *names
+	services, elections *nameIndex
 	cluster             *cluster
-	hosts               *hosts
-	facing              func(netip.Addr) netip.Addr
+	hosts               *hostCache
+	sourceAddrFor       func(netip.Addr) netip.Addr
 }
 
 // newZone returns a zone that works until ctx ends. The zone's goroutines are added to running.
 func newZone(ctx context.Context, n Node, self netip.Addr, r *net.Resolver, running *sync.WaitGroup) *zone {
-	z := &zone{self: self, services: newNames(), elections: newNames(), cluster: newCluster(n), hosts: newHosts(ctx, r, running), facing: facing}
-	running.Go(func() { z.services.follow(ctx, n.Recipes(), serviceKeys) })
-	running.Go(func() { z.elections.follow(ctx, n.Recipes(), electionKeys) })
+	z := &zone{self: self, services: newNameIndex(), elections: newNameIndex(), cluster: newCluster(n), hosts: newHostCache(ctx, r, running), sourceAddrFor: sourceAddrFor}
+	running.Go(func() { z.services.watch(ctx, n.Recipes(), serviceKeys) })
+	running.Go(func() { z.elections.watch(ctx, n.Recipes(), electionKeys) })
 	return z
 }
 
-func (z *zone) answer(ctx context.Context, q dns.Question, from asker) answer {
+func (z *zone) answer(ctx context.Context, q dns.Question, from querier) answer {
 	labels := labelsOf(q.Name)
 	n := len(labels)
 	if n == 0 || labels[n-1]+"." != origin {
@@ -74,23 +74,23 @@ func (z *zone) answer(ctx context.Context, q dns.Question, from asker) answer {
 		return answer{code: dns.RcodeRefused}
 	}
 	if n == 1 {
-		return z.apex(q)
+		return z.answerForApex(q)
 	}
-	asked := strings.Join(labels[:n-2], ".")
+	qname := strings.Join(labels[:n-2], ".")
 	switch kind := labels[n-2]; {
 	case kind != "service" && kind != "leader" && kind != "addr":
-		return noName
+		return nxDomain
 	case n == 2:
 		return answer{}
 	case kind == "service":
-		return z.named(ctx, q, from, z.services, asked, z.cluster.service)
+		return z.answerForName(ctx, q, from, z.services, qname, z.cluster.lookupService)
 	case kind == "leader":
-		return z.named(ctx, q, from, z.elections, asked, z.cluster.leader)
+		return z.answerForName(ctx, q, from, z.elections, qname, z.cluster.lookupLeader)
 	}
-	b, err := hex.DecodeString(asked)
+	b, err := hex.DecodeString(qname)
 	ip, ok := netip.AddrFromSlice(b)
 	if err != nil || !ok {
-		return noName
+		return nxDomain
 	}
 	return answer{records: addressRecords(q, []netip.Addr{ip})}
 }
@@ -103,12 +103,12 @@ func labelsOf(name string) (labels []string) {
 		return nil
 	}
 	for at := 0; at < len(wire) && wire[at] != 0; at += 1 + int(wire[at]) {
-		labels = append(labels, lower(string(wire[at+1:][:wire[at]])))
+		labels = append(labels, lowerASCII(string(wire[at+1:][:wire[at]])))
 	}
 	return labels
 }
 
-func (z *zone) apex(q dns.Question) answer {
+func (z *zone) answerForApex(q dns.Question) answer {
 	switch q.Qtype {
 	case dns.TypeSOA, dns.TypeANY:
 		return answer{records: []dns.RR{z.soa()}}
@@ -122,43 +122,43 @@ func (z *zone) soa() dns.RR {
 	return &dns.SOA{Hdr: header(origin, dns.TypeSOA), Ns: nameOf(z.self), Mbox: mailbox, Serial: 1, Refresh: 3600, Retry: 600, Expire: 86400, Minttl: ttl}
 }
 
-// A lookup reads a service or an election from the cluster. asked is the name in the query. name is
+// A lookupFunc reads a service or an election from the cluster. qname is the name in the query. name is
 // the matching name in the store, or "" if none matches.
-type lookup func(ctx context.Context, asked, name string) found
+type lookupFunc func(ctx context.Context, asked, name string) lookupResult
 
-// named answers for a service or an election.
-func (z *zone) named(ctx context.Context, q dns.Question, from asker, ns *names, asked string, look lookup) answer {
-	m := ns.find(asked)
+// answerForName answers for a service or an election.
+func (z *zone) answerForName(ctx context.Context, q dns.Question, from querier, idx *nameIndex, qname string, lookup lookupFunc) answer {
+	m := idx.find(qname)
 	if len(m.names) == 0 && !m.parent {
-		if asked == "_tcp" || asked == "_udp" {
+		if qname == "_tcp" || qname == "_udp" {
 			return answer{}
 		}
-		if name, ok := withoutProtocol(asked); ok {
-			asked, m = name, ns.find(name)
+		if name, ok := withoutProtocol(qname); ok {
+			qname, m = name, idx.find(name)
 		}
 	}
 	name := ""
 	switch {
 	case len(m.names) > 1:
-		return cannotKnow(fmt.Sprintf("DNS cannot tell %.40q from %.40q; rename one", m.names[0], m.names[1]))
+		return serverFailure(fmt.Sprintf("DNS cannot tell %.40q from %.40q; rename one", m.names[0], m.names[1]))
 	case len(m.names) == 1:
 		name = m.names[0]
 	}
-	f := look(ctx, asked, name)
-	f.stale = f.stale || z.cluster.cutOff()
+	res := lookup(ctx, qname, name)
+	res.stale = res.stale || z.cluster.isPartitioned()
 	switch {
-	case f.err != nil:
-		return cannotKnow(f.err.Error())
-	case len(f.all) > 0:
-	case f.stale || (!f.exists && !m.current):
-		return cannotKnow(noMajority)
-	case f.exists || m.parent: // NXDOMAIN would also deny that names below this one exist
+	case res.err != nil:
+		return serverFailure(res.err.Error())
+	case len(res.all) > 0:
+	case res.stale || (!res.exists && !m.current):
+		return serverFailure(noQuorumNote)
+	case res.exists || m.parent: // NXDOMAIN would also deny that names below this one exist
 		return answer{}
 	default:
-		return noName
+		return nxDomain
 	}
-	a := z.records(ctx, q, from, f.table)
-	if f.stale && a.code == dns.RcodeSuccess {
+	a := z.answerFromTable(ctx, q, from, res.table)
+	if res.stale && a.code == dns.RcodeSuccess {
 		a.note = &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeStaleAnswer, ExtraText: staleNote}
 	}
 	return a
@@ -166,9 +166,9 @@ func (z *zone) named(ctx context.Context, q dns.Question, from asker, ns *names,
 
 // withoutProtocol returns web for _web._tcp. Libraries use the latter form when they ask for SRV
 // records.
-func withoutProtocol(asked string) (name string, ok bool) {
+func withoutProtocol(qname string) (name string, ok bool) {
 	for _, protocol := range []string{"._tcp", "._udp"} {
-		if name, ok := strings.CutSuffix(asked, protocol); ok {
+		if name, ok := strings.CutSuffix(qname, protocol); ok {
 			return strings.CutPrefix(name, "_")
 		}
 	}

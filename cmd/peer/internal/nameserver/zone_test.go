@@ -110,11 +110,11 @@ func TestNames(t *testing.T) {
 		}
 	}
 	c.eventually(func() error {
-		ns := c.zone.services
-		ns.mu.RLock()
-		defer ns.mu.RUnlock()
-		if len(ns.keys)+len(ns.spelled)+len(ns.parents) > 0 {
-			return fmt.Errorf("left are %v, %v, %v", ns.keys, ns.spelled, ns.parents)
+		idx := c.zone.services
+		idx.mu.RLock()
+		defer idx.mu.RUnlock()
+		if len(idx.keys)+len(idx.spellings)+len(idx.parents) > 0 {
+			return fmt.Errorf("left are %v, %v, %v", idx.keys, idx.spellings, idx.parents)
 		}
 		return nil
 	})
@@ -173,7 +173,7 @@ func TestLeaders(t *testing.T) {
 
 // A node with a member and one without tell the same. Without a majority both tell the instances
 // that they knew, and say that they cannot know anything else.
-func TestWithoutMajority(t *testing.T) {
+func TestWithoutQuorum(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	m := nodetest.Cluster(t, 3, node.Config{CloseTimeout: time.Second})
@@ -208,12 +208,12 @@ func TestWithoutMajority(t *testing.T) {
 }
 
 // Only a current list of names can show that a name does not exist.
-func TestNamesThatAreNotCurrent(t *testing.T) {
+func TestStaleNameIndex(t *testing.T) {
 	t.Parallel()
 	z := &zone{cluster: newCluster(nodetest.New(t))}
-	nothing := func(context.Context, string, string) found { return found{} }
+	nothing := func(context.Context, string, string) lookupResult { return lookupResult{} }
 	for current, want := range map[bool]int{true: dns.RcodeNameError, false: dns.RcodeServerFailure} {
-		if got := z.named(t.Context(), dns.Question{}, asker{}, &names{current: current}, "web", nothing); got.code != want {
+		if got := z.answerForName(t.Context(), dns.Question{}, querier{}, &nameIndex{current: current}, "web", nothing); got.code != want {
 			t.Errorf("the names are current: %t; the answer is %s", current, dns.RcodeToString[got.code])
 		}
 	}
