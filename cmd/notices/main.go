@@ -22,7 +22,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: notices [BUILD FLAGS] PACKAGE... >NOTICES\nName your program's main package, such as ./cmd/acme.")
 		os.Exit(2)
 	}
-	modules, err := linked(context.Background(), args)
+	modules, err := linkedModules(context.Background(), args)
 	if err == nil {
 		err = write(os.Stdout, os.Stderr, modules)
 	}

@@ -22,8 +22,8 @@ type module struct {
 	files  []string
 }
 
-// A listed is a package as go list prints it.
-type listed struct {
+// A listedPackage is a package as go list prints it.
+type listedPackage struct {
 	ImportPath, Dir, Root string
 	DepOnly               bool // it is not named on the command line
 	Module                *struct {
@@ -33,21 +33,21 @@ type listed struct {
 	}
 }
 
-// linked returns the modules that the packages in args link, sorted by name.
-func linked(ctx context.Context, args []string) ([]module, error) {
-	var said bytes.Buffer
+// linkedModules returns the modules that the packages in args link, sorted by name.
+func linkedModules(ctx context.Context, args []string) ([]module, error) {
+	var stderr bytes.Buffer
 	list := exec.CommandContext(ctx, "go", append([]string{"list", "-deps", "-json=ImportPath,Dir,Root,Module,DepOnly"}, args...)...)
-	list.Stderr = &said
+	list.Stderr = &stderr
 	out, err := list.Output()
 	if err != nil {
-		return nil, fmt.Errorf("ask go list for the linked packages: %w\n%sRun this in your program's module, where go build works", err, &said)
+		return nil, fmt.Errorf("ask go list for the linked packages: %w\n%sRun this in your program's module, where go build works", err, &stderr)
 	}
 	if len(out) == 0 {
 		return nil, fmt.Errorf("%q matches no package; name your program's main package, such as ./cmd/acme", args)
 	}
-	var packages []listed
+	var packages []listedPackage
 	for decoder := json.NewDecoder(bytes.NewReader(out)); decoder.More(); {
-		var p listed
+		var p listedPackage
 		if err := decoder.Decode(&p); err != nil {
 			return nil, fmt.Errorf("read what go list has printed: %w", err)
 		}
@@ -74,7 +74,7 @@ func linked(ctx context.Context, args []string) ([]module, error) {
 
 // ownModuleDirs returns the root directories of the modules that contain the named packages. In a workspace, go list
 // calls every module a main module.
-func ownModuleDirs(packages []listed) map[string]bool {
+func ownModuleDirs(packages []listedPackage) map[string]bool {
 	own := map[string]bool{}
 	for _, p := range packages {
 		if p.DepOnly {
@@ -91,7 +91,7 @@ func ownModuleDirs(packages []listed) map[string]bool {
 }
 
 // module returns the package's module, without files. foreign is false for the program's own packages.
-func (p listed) module(own map[string]bool) (m module, foreign bool) {
+func (p listedPackage) module(own map[string]bool) (m module, foreign bool) {
 	if p.Module == nil { // files that are named on the command line have no module either, and no root
 		return module{name: "Go and its standard library", source: "https://go.dev/dl/", root: p.Root}, p.Root != ""
 	}

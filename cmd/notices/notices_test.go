@@ -35,7 +35,7 @@ func TestProduct(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	for _, args := range []string{"-mod=mod .", "-mod=vendor .", "main.go"} {
-		modules, err := linked(t.Context(), strings.Fields(args))
+		modules, err := linkedModules(t.Context(), strings.Fields(args))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -56,7 +56,7 @@ func TestProduct(t *testing.T) {
 		}
 	}
 	for _, wrong := range []string{"./missing", "acme/missing/..."} {
-		if _, err := linked(t.Context(), []string{wrong}); err == nil || !strings.Contains(err.Error(), "missing") {
+		if _, err := linkedModules(t.Context(), []string{wrong}); err == nil || !strings.Contains(err.Error(), "missing") {
 			t.Errorf("%s: %v", wrong, err)
 		}
 	}
@@ -71,7 +71,7 @@ func TestManualNamesTheMPL(t *testing.T) {
 	if _, err := os.ReadFile("../../go.mod"); err != nil { // so Go's cache repeats this test for a new dependency
 		t.Fatal(err)
 	}
-	modules, err := linked(t.Context(), []string{"../peer"})
+	modules, err := linkedModules(t.Context(), []string{"../peer"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func TestWorkspace(t *testing.T) {
 	t.Chdir(dir)
 	t.Setenv("GOWORK", "auto")
 	for _, arg := range []string{".", "main.go"} {
-		modules, err := linked(t.Context(), []string{arg})
+		modules, err := linkedModules(t.Context(), []string{arg})
 		if err != nil || len(modules) != 2 || modules[1].name != "lib" {
 			t.Errorf("%s: %v, %v; want Go and lib", arg, modules, err)
 		}
