@@ -43,7 +43,7 @@ func write(dir string) error {
 		}
 		files[file] = text
 	}
-	pages, err := manual()
+	pages, err := manPages()
 	if err != nil {
 		return err
 	}
@@ -74,11 +74,11 @@ func run(args ...string) (string, error) {
 }
 
 // visible are the commands that help shows.
-func visible(all []*cli.Command) (some []*cli.Command) {
+func visible(all []*cli.Command) (commands []*cli.Command) {
 	for _, c := range all {
 		if !c.Hidden {
-			some = append(some, c)
+			commands = append(commands, c)
 		}
 	}
-	return some
+	return commands
 }

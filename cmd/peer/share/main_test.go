@@ -39,11 +39,11 @@ func TestManual(t *testing.T) {
 		}
 		all := append([]*cli.Command{c}, visible(c.Subcommands)...)
 		for _, one := range all {
-			if !strings.Contains(page, roff(one.Usage)) {
+			if !strings.Contains(page, escapeRoff(one.Usage)) {
 				t.Errorf("the page of %s does not say: %s", c.Name, one.Usage)
 			}
 			for _, f := range one.Flags {
-				if v, ok := f.(cli.VisibleFlag); ok && v.IsVisible() && !strings.Contains(page, roff("--"+f.Names()[0])) {
+				if v, ok := f.(cli.VisibleFlag); ok && v.IsVisible() && !strings.Contains(page, escapeRoff("--"+f.Names()[0])) {
 					t.Errorf("the page of %s lacks --%s of %s", c.Name, f.Names()[0], one.Name)
 				}
 			}

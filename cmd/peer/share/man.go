@@ -10,37 +10,37 @@ import (
 	"github.com/quorate/quorate/cmd/peer/command"
 )
 
-// manual returns a man page for peer and one for each of its commands. A command's page includes
+// manPages returns a man page for peer and one for each of its commands. A command's page includes
 // its subcommands. The pages have the text of --help.
-func manual() (map[string]string, error) {
+func manPages() (map[string]string, error) {
 	app := command.App()
 	top := visible(app.Commands)
-	also := make([]string, len(top))
+	seeAlso := make([]string, len(top))
 	for i, c := range top {
-		also[i] = "peer-" + c.Name
+		seeAlso[i] = "peer-" + c.Name
 	}
 	pages := map[string]string{}
-	page := func(name string, about string, path []string, below []*cli.Command, also []string) error {
+	page := func(name string, about string, path []string, subcommands []*cli.Command, seeAlso []string) error {
 		var b strings.Builder
-		fmt.Fprintf(&b, ".TH %s 1 \"\" Quorate\n.SH NAME\n%s \\- %s\n.ad l\n", strings.ToUpper(name), name, roff(about))
-		if err := section(&b, "SYNOPSIS", path); err != nil {
+		fmt.Fprintf(&b, ".TH %s 1 \"\" Quorate\n.SH NAME\n%s \\- %s\n.ad l\n", strings.ToUpper(name), name, escapeRoff(about))
+		if err := writeSection(&b, "SYNOPSIS", path); err != nil {
 			return err
 		}
-		for _, c := range below {
-			if err := section(&b, "peer "+strings.Join(append(path, c.Name), " "), append(path, c.Name)); err != nil {
+		for _, c := range subcommands {
+			if err := writeSection(&b, "peer "+strings.Join(append(path, c.Name), " "), append(path, c.Name)); err != nil {
 				return err
 			}
 			for _, d := range visible(c.Subcommands) {
-				if err := section(&b, "peer "+strings.Join(append(path, c.Name, d.Name), " "), append(path, c.Name, d.Name)); err != nil {
+				if err := writeSection(&b, "peer "+strings.Join(append(path, c.Name, d.Name), " "), append(path, c.Name, d.Name)); err != nil {
 					return err
 				}
 			}
 		}
-		b.WriteString(".SH SEE ALSO\n.BR " + strings.Join(also, " \"(1), \" ") + " (1)\n")
+		b.WriteString(".SH SEE ALSO\n.BR " + strings.Join(seeAlso, " \"(1), \" ") + " (1)\n")
 		pages[name] = b.String()
 		return nil
 	}
-	if err := page("peer", app.Usage, nil, nil, also); err != nil {
+	if err := page("peer", app.Usage, nil, nil, seeAlso); err != nil {
 		return nil, err
 	}
 	for _, c := range top {
@@ -60,15 +60,15 @@ var continuation = regexp.MustCompile(`\n {6,}`)
 // listHeading is the line above such a list.
 var listHeading = regexp.MustCompile(`^[a-z ]+:$`)
 
-// section writes the help of one command under that heading.
-func section(b *strings.Builder, heading string, path []string) error {
+// writeSection writes the help of one command under that heading.
+func writeSection(b *strings.Builder, heading string, path []string) error {
 	help, err := run(append(path, "--help")...)
 	if err != nil {
 		return err
 	}
 	_, rest, _ := strings.Cut(help, "\nusage: ")
 	usage, rest, _ := strings.Cut(rest, "\n")
-	fmt.Fprintf(b, ".SH \"%s\"\n.B %s\n", roff(heading), roff(usage))
+	fmt.Fprintf(b, ".SH \"%s\"\n.B %s\n", escapeRoff(heading), escapeRoff(usage))
 	list := false
 	for line := range strings.Lines(continuation.ReplaceAllString(rest, " ")) {
 		line = strings.TrimSuffix(line, "\n")
@@ -80,18 +80,18 @@ func section(b *strings.Builder, heading string, path []string) error {
 		case line == "":
 			b.WriteString(".PP\n")
 		case list && m != nil && m[2] == "": // an example
-			fmt.Fprintf(b, ".IP\n%s\n", roff(m[1]))
+			fmt.Fprintf(b, ".IP\n%s\n", escapeRoff(m[1]))
 		case list && m != nil:
-			fmt.Fprintf(b, ".TP\n.B %s\n%s\n", roff(m[1]), roff(m[2]))
+			fmt.Fprintf(b, ".TP\n.B %s\n%s\n", escapeRoff(m[1]), escapeRoff(m[2]))
 		default:
-			b.WriteString(roff(line) + "\n")
+			b.WriteString(escapeRoff(line) + "\n")
 		}
 	}
 	return nil
 }
 
-// roff escapes a line of text for the man page formatter.
-func roff(line string) string {
+// escapeRoff escapes a line of text for the man page formatter.
+func escapeRoff(line string) string {
 	line = strings.NewReplacer(`\`, `\e`, "-", `\-`).Replace(line)
 	if strings.HasPrefix(line, ".") || strings.HasPrefix(line, "'") {
 		line = `\&` + line
