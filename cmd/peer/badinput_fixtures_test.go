@@ -27,7 +27,7 @@ import (
 )
 
 // occupy takes a port of loopback until the returned function is called.
-func (s *scene) occupy(network string, port int) (free func()) {
+func (s *scenario) occupy(network string, port int) (free func()) {
 	s.Helper()
 	var c io.Closer
 	var err error
@@ -41,9 +41,9 @@ func (s *scene) occupy(network string, port int) (free func()) {
 	return func() { c.Close() }
 }
 
-// stranger is a web server where a node's cluster RPC should be. It returns the
+// foreignServer is a web server where a node's cluster RPC should be. It returns the
 // gossip address that goes with it.
-func (s *scene) stranger(c *tls.Config) string {
+func (s *scenario) foreignServer(c *tls.Config) string {
 	s.Helper()
 	base := freePorts(s.T)
 	l, err := net.Listen("tcp", loopAddr(base+1))
@@ -60,8 +60,8 @@ func (s *scene) stranger(c *tls.Config) string {
 	return loopAddr(base)
 }
 
-// virtual is an address that leads to b, as a balancer or a virtual IP does.
-func (s *scene) virtual(b *box) string {
+// forwardingAddr is an address that leads to b, as a balancer or a virtual IP does.
+func (s *scenario) forwardingAddr(b *testNode) string {
 	s.Helper()
 	base := freePorts(s.T)
 	l, err := net.Listen("tcp", loopAddr(base+1))
@@ -93,13 +93,13 @@ func (s *scene) virtual(b *box) string {
 
 // authority is somebody's own CA.
 type authority struct {
-	s    *scene
+	s    *scenario
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 	pem  string
 }
 
-func (s *scene) authority(name string) *authority {
+func (s *scenario) authority(name string) *authority {
 	s.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	s.ok(err)
@@ -130,21 +130,21 @@ func (a *authority) leaf(end time.Time) (cert, key string) {
 	return pemOf("CERTIFICATE", der), pemOf("PRIVATE KEY", kder)
 }
 
-// certify gives b certificates of its own: a leaf of signer, and ca to check
+// certify gives the node certificates of its own: a leaf of signer, and ca to check
 // others against.
-func (b *box) certify(ca, signer *authority, end time.Time) {
-	b.s.Helper()
+func (tn *testNode) certify(ca, signer *authority, end time.Time) {
+	tn.s.Helper()
 	cert, key := signer.leaf(end)
-	b.conf["tls"] = fmt.Sprintf("{ca_file: %s, cert_file: %s, key_file: %s, server_name: peer.example}",
-		b.write("ca.pem", ca.pem, 0o644), b.write("cert.pem", cert, 0o644), b.write("key.pem", key, 0o600))
-	b.s.vars["cert"], b.s.vars["key"] = filepath.Join(b.dir, "cert.pem"), filepath.Join(b.dir, "key.pem")
+	tn.conf["tls"] = fmt.Sprintf("{ca_file: %s, cert_file: %s, key_file: %s, server_name: peer.example}",
+		tn.write("ca.pem", ca.pem, 0o644), tn.write("cert.pem", cert, 0o644), tn.write("key.pem", key, 0o600))
+	tn.s.vars["cert"], tn.s.vars["key"] = filepath.Join(tn.dir, "cert.pem"), filepath.Join(tn.dir, "key.pem")
 }
 
-// later is when certificates end that are in order.
-func later() time.Time { return time.Now().Add(24000 * time.Hour) }
+// farExpiry is when valid certificates expire.
+func farExpiry() time.Time { return time.Now().Add(24000 * time.Hour) }
 
-// foreign is a TLS configuration with a certificate that is not the cluster's.
-func (s *scene) foreign() *tls.Config {
+// foreignTLS is a TLS configuration with a certificate that is not the cluster's.
+func (s *scenario) foreignTLS() *tls.Config {
 	web := httptest.NewUnstartedServer(nil)
 	defer web.Close()
 	web.StartTLS()
@@ -152,7 +152,7 @@ func (s *scene) foreign() *tls.Config {
 }
 
 // copyData makes to's data directory a copy of from's.
-func (s *scene) copyData(from, to string) {
+func (s *scenario) copyData(from, to string) {
 	s.Helper()
 	s.ok(os.RemoveAll(to))
 	s.ok(os.CopyFS(to, os.DirFS(from)))

@@ -22,18 +22,18 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// scene is what a row plays with: boxes that would form one cluster if nobody
+// scenario is what a row plays with: nodes that would form one cluster if nobody
 // spoiled anything.
-type scene struct {
+type scenario struct {
 	*testing.T
-	boxes []*box
+	nodes []*testNode
 	vars  map[string]string // for the patterns of a row
 }
 
-// box is one machine: a configuration, a secret, a data directory and three
+// testNode is one machine: a configuration, a secret, a data directory and three
 // ports of its own on loopback, and the daemon while it runs.
-type box struct {
-	s       *scene
+type testNode struct {
+	s       *scenario
 	dir     string
 	name    string
 	port    int               // gossip; cluster RPC and raft follow
@@ -48,32 +48,32 @@ type box struct {
 	telling *net.UnixConn
 }
 
-// rowGrace is for one wait on a busy machine; a whole row takes under 10 s on a
+// rowTimeout is for one wait on a busy machine; a whole row takes under 10 s on a
 // quiet one.
-const rowGrace = 90 * time.Second
+const rowTimeout = 90 * time.Second
 
-func newScene(t *testing.T, n int) *scene {
-	s := &scene{T: t, vars: map[string]string{}}
+func newScenario(t *testing.T, n int) *scenario {
+	s := &scenario{T: t, vars: map[string]string{}}
 	secret := node.NewSecret()
 	for i := range n {
 		s.add(string(rune('a'+i)), secret)
 	}
 	var join []string
-	for _, b := range s.boxes {
+	for _, b := range s.nodes {
 		join = append(join, b.addr())
 	}
-	for _, b := range s.boxes {
+	for _, b := range s.nodes {
 		b.conf["join"] = list(join...)
 	}
 	return s
 }
 
-// add adds a box that is on nobody's join list.
-func (s *scene) add(name, secret string) *box {
+// add adds a node that is on nobody's join list.
+func (s *scenario) add(name, secret string) *testNode {
 	dir, err := os.MkdirTemp("", "q") // short, for the sockets
 	s.ok(err)
-	b := &box{s: s, dir: dir, name: name, port: freePorts(s.T)}
-	s.boxes = append(s.boxes, b)
+	b := &testNode{s: s, dir: dir, name: name, port: freePorts(s.T)}
+	s.nodes = append(s.nodes, b)
 	s.Cleanup(func() {
 		b.kill()
 		os.RemoveAll(dir)
@@ -86,7 +86,7 @@ func (s *scene) add(name, secret string) *box {
 	return b
 }
 
-func (s *scene) ok(err error) {
+func (s *scenario) ok(err error) {
 	s.Helper()
 	if err != nil {
 		s.Fatal(err)
@@ -95,80 +95,80 @@ func (s *scene) ok(err error) {
 
 func list(items ...string) string { return "[\"" + strings.Join(items, "\", \"") + "\"]" }
 
-func (b *box) addr() string   { return loopAddr(b.port) }
-func (b *box) socket() string { return filepath.Join(b.dir, "run", "peer.sock") }
-func (b *box) data() string   { return b.conf["data_dir"] }
+func (tn *testNode) addr() string   { return loopAddr(tn.port) }
+func (tn *testNode) socket() string { return filepath.Join(tn.dir, "run", "peer.sock") }
+func (tn *testNode) data() string   { return tn.conf["data_dir"] }
 
 func loopAddr(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }
 
-func (b *box) write(name, text string, mode fs.FileMode) string {
-	b.s.Helper()
-	path := filepath.Join(b.dir, name)
-	b.s.ok(os.WriteFile(path, []byte(text), mode))
-	b.s.ok(os.Chmod(path, mode))
+func (tn *testNode) write(name, text string, mode fs.FileMode) string {
+	tn.s.Helper()
+	path := filepath.Join(tn.dir, name)
+	tn.s.ok(os.WriteFile(path, []byte(text), mode))
+	tn.s.ok(os.Chmod(path, mode))
 	return path
 }
 
 // command is a command of the peer binary, with nothing in the environment that
 // could configure it but what the row says.
-func (b *box) command(args ...string) *exec.Cmd {
+func (tn *testNode) command(args ...string) *exec.Cmd {
 	c := exec.Command("peer", args...)
 	c.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
 		return strings.HasPrefix(v, "PEER_") || strings.HasPrefix(v, "NOTIFY_") || strings.HasPrefix(v, "CREDENTIALS_")
 	})
-	c.Env = append(c.Env, b.env...)
+	c.Env = append(c.Env, tn.env...)
 	return c
 }
 
-// runCommand is peer run with the box's configuration file.
-func (b *box) runCommand() *exec.Cmd {
+// runCommand is peer run with the node's configuration file.
+func (tn *testNode) runCommand() *exec.Cmd {
 	var text strings.Builder
-	for _, k := range slices.Sorted(maps.Keys(b.conf)) {
-		if b.conf[k] != "" {
-			fmt.Fprintf(&text, "%s: %s\n", k, b.conf[k])
+	for _, k := range slices.Sorted(maps.Keys(tn.conf)) {
+		if tn.conf[k] != "" {
+			fmt.Fprintf(&text, "%s: %s\n", k, tn.conf[k])
 		}
 	}
-	return b.command("run", "--config", b.write("peer.yaml", text.String(), 0o600))
+	return tn.command("run", "--config", tn.write("peer.yaml", text.String(), 0o600))
 }
 
 // start starts the daemon and waits until it tells systemd that it is ready.
-func (b *box) start() {
-	b.s.Helper()
-	b.launch()
+func (tn *testNode) start() {
+	tn.s.Helper()
+	tn.launch()
 	ready := make([]byte, 4096)
-	for end := time.Now().Add(rowGrace); ; {
-		b.telling.SetReadDeadline(time.Now().Add(50 * time.Millisecond)) // fails once it has ended
-		n, err := b.telling.Read(ready)
+	for end := time.Now().Add(rowTimeout); ; {
+		tn.telling.SetReadDeadline(time.Now().Add(50 * time.Millisecond)) // fails once it has ended
+		n, err := tn.telling.Read(ready)
 		if err == nil && bytes.Contains(ready[:n], []byte("READY=1")) {
 			return
 		}
 		select {
-		case <-b.ended:
-			b.s.Fatalf("%s ended with %d before it was ready:\n%s", b.name, b.daemon.ProcessState.ExitCode(), b.log)
+		case <-tn.ended:
+			tn.s.Fatalf("%s ended with %d before it was ready:\n%s", tn.name, tn.daemon.ProcessState.ExitCode(), tn.log)
 		default:
 		}
 		if time.Now().After(end) {
-			b.s.Fatalf("%s is not ready after %v:\n%s", b.name, rowGrace, b.log)
+			tn.s.Fatalf("%s is not ready after %v:\n%s", tn.name, rowTimeout, tn.log)
 		}
 	}
 }
 
-func (b *box) launch() {
-	b.s.Helper()
-	at := filepath.Join(b.dir, "notify")
+func (tn *testNode) launch() {
+	tn.s.Helper()
+	at := filepath.Join(tn.dir, "notify")
 	os.Remove(at)
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: at, Net: "unixgram"})
-	b.s.ok(err)
-	c := b.runCommand()
+	tn.s.ok(err)
+	c := tn.runCommand()
 	log := &syncBuffer{}
 	ended := make(chan struct{})
 	c.Env = append(c.Env, "NOTIFY_SOCKET="+at)
 	c.Stdout, c.Stderr = log, log
-	b.startAt(c)
-	b.telling = l
-	b.daemon = c
-	b.log = log
-	b.ended = ended
+	tn.startAt(c)
+	tn.telling = l
+	tn.daemon = c
+	tn.log = log
+	tn.ended = ended
 	go func() {
 		c.Wait()
 		l.Close()
@@ -177,88 +177,88 @@ func (b *box) launch() {
 }
 
 // stop asks the daemon to end, which must end with 0.
-func (b *box) stop() {
-	b.s.Helper()
-	if b.daemon != nil {
-		b.daemon.Process.Signal(syscall.SIGTERM)
-		b.awaitEnd()
+func (tn *testNode) stop() {
+	tn.s.Helper()
+	if tn.daemon != nil {
+		tn.daemon.Process.Signal(syscall.SIGTERM)
+		tn.awaitExit()
 	}
 }
 
-func (b *box) awaitEnd() {
-	b.s.Helper()
-	if b.daemon == nil {
+func (tn *testNode) awaitExit() {
+	tn.s.Helper()
+	if tn.daemon == nil {
 		return
 	}
 	select {
-	case <-b.ended:
-	case <-time.After(rowGrace):
-		b.s.Fatalf("%s does not stop:\n%s", b.name, b.log)
+	case <-tn.ended:
+	case <-time.After(rowTimeout):
+		tn.s.Fatalf("%s does not stop:\n%s", tn.name, tn.log)
 	}
-	if code := b.daemon.ProcessState.ExitCode(); code != 0 {
-		b.s.Errorf("%s ended with %d when it was stopped:\n%s", b.name, code, b.log)
+	if code := tn.daemon.ProcessState.ExitCode(); code != 0 {
+		tn.s.Errorf("%s ended with %d when it was stopped:\n%s", tn.name, code, tn.log)
 	}
-	b.daemon = nil
+	tn.daemon = nil
 }
 
-func (b *box) kill() {
-	if b.daemon != nil {
-		b.daemon.Process.Kill()
-		<-b.ended
-		b.daemon = nil
+func (tn *testNode) kill() {
+	if tn.daemon != nil {
+		tn.daemon.Process.Kill()
+		<-tn.ended
+		tn.daemon = nil
 	}
 }
 
-// tell is what a command of peer says about the running daemon.
-func (b *box) tell(args ...string) told {
-	args = append(args, "--socket", b.socket())
+// runPeer is what a command of peer says about the running daemon.
+func (tn *testNode) runPeer(args ...string) commandResult {
+	args = append(args, "--socket", tn.socket())
 	if !testenv.All() {
-		return here(b.socket(), args...)
+		return runInProcess(tn.socket(), args...)
 	}
-	c := b.command(args...)
+	c := tn.command(args...)
 	out, _ := c.Output()
-	return told{code: c.ProcessState.ExitCode(), out: string(out)}
+	return commandResult{code: c.ProcessState.ExitCode(), out: string(out)}
 }
 
 // waitReady is the exit code of peer wait-ready --quorum.
-func (b *box) waitReady(timeout time.Duration) int {
-	return b.tell("wait-ready", "--quorum", "--timeout", timeout.String()).code
+func (tn *testNode) waitReady(timeout time.Duration) int {
+	return tn.runPeer("wait-ready", "--quorum", "--timeout", timeout.String()).code
 }
 
-// form starts all boxes and waits until they are one cluster.
-func (s *scene) form() {
+// formCluster starts all nodes and waits until they are one cluster.
+func (s *scenario) formCluster() {
 	s.Helper()
-	for _, b := range s.boxes {
+	for _, b := range s.nodes {
 		if b.daemon == nil {
 			b.start()
 		}
 	}
-	ctx, cancel := context.WithTimeout(s.Context(), rowGrace)
+	ctx, cancel := context.WithTimeout(s.Context(), rowTimeout)
 	defer cancel()
-	for _, b := range s.boxes {
+	for _, b := range s.nodes {
 		if err := (node.Remote{Socket: b.socket()}).WaitReady(ctx, true); err != nil { // as peer wait-ready does, without another process
 			s.Fatalf("%s is not ready: %v: %s\n%s", b.name, err, b.problems(), b.log)
 		}
 	}
 }
 
-func (s *scene) stop() {
+func (s *scenario) stop() {
 	s.Helper()
-	for _, b := range s.boxes { // all at once
+	for _, b := range s.nodes { // all at once
 		if b.daemon != nil {
 			b.daemon.Process.Signal(syscall.SIGTERM)
 		}
 	}
-	for _, b := range s.boxes {
-		b.awaitEnd()
+	for _, b := range s.nodes {
+		b.awaitExit()
 	}
 }
 
-// problem waits until status has a problem with that code for which ok holds,
+// awaitProblem waits until status has a problem with that code for which ok holds,
 // and returns it as peer status -o json shows it; or in the end the last that it
 // had.
-func (b *box) problem(code string, ok func(node.Problem) bool) node.Problem {
-	b.s.Helper()
+func (tn *testNode) awaitProblem(code string, ok func(node.Problem) bool) node.Problem {
+	tn.s.Helper()
 	var seen *node.Problem
 	find := func(ps []node.Problem) bool {
 		for _, p := range ps {
@@ -273,19 +273,19 @@ func (b *box) problem(code string, ok func(node.Problem) bool) node.Problem {
 		return false
 	}
 	var last string
-	for end := time.Now().Add(rowGrace); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		s, err := b.ask()
+	for end := time.Now().Add(rowTimeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+		s, err := tn.fetchStatus()
 		if err != nil || !find(s.Problems) {
 			last = fmt.Sprintf("%v %v", s.Problems, err)
 			continue
 		}
-		said := b.tell("status", "-o", "json")
+		said := tn.runPeer("status", "-o", "json")
 		if said.code != 0 {
 			last = fmt.Sprint("peer status ended with ", said.code)
 			continue
 		}
 		var shown node.Status
-		b.s.ok(json.Unmarshal([]byte(said.out), &shown))
+		tn.s.ok(json.Unmarshal([]byte(said.out), &shown))
 		if find(shown.Problems) {
 			return *seen
 		}
@@ -293,18 +293,18 @@ func (b *box) problem(code string, ok func(node.Problem) bool) node.Problem {
 	if seen != nil {
 		return *seen
 	}
-	b.s.Fatalf("%s has no problem %s after %v, but %s\n%s", b.name, code, rowGrace, last, b.log)
+	tn.s.Fatalf("%s has no problem %s after %v, but %s\n%s", tn.name, code, rowTimeout, last, tn.log)
 	return node.Problem{}
 }
 
-func (b *box) ask() (node.Status, error) {
+func (tn *testNode) fetchStatus() (node.Status, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	return node.Remote{Socket: b.socket()}.Status(ctx)
+	return node.Remote{Socket: tn.socket()}.Status(ctx)
 }
 
-func (b *box) problems() string {
-	s, err := b.ask()
+func (tn *testNode) problems() string {
+	s, err := tn.fetchStatus()
 	return fmt.Sprint(s.Phase, " ", s.Problems, " ", err)
 }
 
@@ -319,13 +319,13 @@ type peerState struct {
 	Starts int    `json:"starts"`
 }
 
-func (b *box) state() (st state) {
-	b.s.Helper()
-	text, err := os.ReadFile(filepath.Join(b.data(), "state.json"))
+func (tn *testNode) state() (st state) {
+	tn.s.Helper()
+	text, err := os.ReadFile(filepath.Join(tn.data(), "state.json"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return st
 	}
-	b.s.ok(err)
-	b.s.ok(json.Unmarshal(text, &st))
+	tn.s.ok(err)
+	tn.s.ok(json.Unmarshal(text, &st))
 	return st
 }

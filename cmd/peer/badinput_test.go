@@ -22,17 +22,17 @@ import (
 // peer run says so and ends with exit; or waited for, then peer run stays up,
 // status has the problem code, and wait-ready --quorum ends with exit. In both
 // cases the three texts are patterns that what, why and do must contain, with
-// {a} for box a's address and {a.x} for its configuration.
+// {a} for node a's address and {a.x} for its configuration.
 type badRow struct {
 	name          string
-	boxes         int          // 0 is 1; the last is the one that is looked at
-	spoil         func(*scene) // brings the scene to where the last box is to be started
+	boxes         int             // 0 is 1; the last is the one that is looked at
+	spoil         func(*scenario) // brings the scene to where the last box is to be started
 	exit          int
 	code          string // of the problem; "" is a refusal
 	what, why, do string
-	also          func(*scene) // what else must hold while it waits
-	mend          func(*scene) // what a person does then; all boxes must form one cluster after it
-	like          string       // the row that is told by the same rule; a quick run has only that one
+	also          func(*scenario) // what else must hold while it waits
+	fix           func(*scenario) // what a person does then; all boxes must form one cluster after it
+	like          string          // the row that is told by the same rule; a quick run has only that one
 }
 
 // required is what must have a row: the bad inputs that the product's promise
@@ -67,10 +67,10 @@ func TestBadInput(t *testing.T) {
 			if row.like != "" {
 				continue
 			}
-			if row.mend != nil {
+			if row.fix != nil {
 				mended++
 				if mended%5 != 1 {
-					row.mend = nil
+					row.fix = nil
 				}
 			}
 		}
@@ -79,22 +79,22 @@ func TestBadInput(t *testing.T) {
 			atOnce <- struct{}{}
 			defer func() { <-atOnce }()
 			began := time.Now()
-			s := newScene(t, max(row.boxes, 1))
+			s := newScenario(t, max(row.boxes, 1))
 			row.spoil(s)
 			if row.code == "" {
-				row.refused(s)
+				row.checkRejected(s)
 			} else {
-				row.waits(s)
+				row.checkWaits(s)
 			}
 			t.Logf("took %v", time.Since(began).Round(time.Millisecond))
 		})
 	}
 }
 
-// refused runs the last box, which must end by itself, say what, why and do,
+// checkRejected runs the last node, which must end by itself, say what, why and do,
 // and leave what is on its disk.
-func (r badRow) refused(s *scene) {
-	b := s.boxes[len(s.boxes)-1]
+func (r badRow) checkRejected(s *scenario) {
+	b := s.nodes[len(s.nodes)-1]
 	before := b.kept()
 	c := b.runCommand()
 	if b.before != nil {
@@ -111,7 +111,7 @@ func (r badRow) refused(s *scene) {
 		if err != nil && !errors.As(err, &exit) {
 			s.Fatal(err)
 		}
-	case <-time.After(rowGrace):
+	case <-time.After(rowTimeout):
 		c.Process.Kill()
 		s.Fatalf("it runs on:\n%s", &errs)
 	}
@@ -133,39 +133,39 @@ func (r badRow) refused(s *scene) {
 		told[field] += text + "\n"
 	}
 	if r.exit != 2 { // which shows how the command is used instead
-		s.says("why", told[1], r.why)
-		s.says("do", told[2], r.do)
+		s.wantMatch("why", told[1], r.why)
+		s.wantMatch("do", told[2], r.do)
 	}
-	s.says("what", told[0], r.what)
+	s.wantMatch("what", told[0], r.what)
 	b.same(before)
 	if s.Failed() {
 		s.Logf("it said:\n%s", &errs)
 	}
-	if r.mend != nil {
-		r.mendedRuns(s)
+	if r.fix != nil {
+		r.checkFixed(s)
 	}
 }
 
-// waits starts the last box, which must stay up and tell its problem.
-func (r badRow) waits(s *scene) {
-	b := s.boxes[len(s.boxes)-1]
+// checkWaits starts the last node, which must stay up and tell its problem.
+func (r badRow) checkWaits(s *scenario) {
+	b := s.nodes[len(s.nodes)-1]
 	before := b.kept()
-	for _, x := range s.boxes {
+	for _, x := range s.nodes {
 		if x.daemon == nil {
 			x.start()
 		}
 	}
-	p := b.problem(r.code, func(p node.Problem) bool {
+	p := b.awaitProblem(r.code, func(p node.Problem) bool {
 		return len(s.unsaid(p.What, r.what)) == 0 && len(s.unsaid(p.Why, r.why)) == 0 && len(s.unsaid(p.Do, r.do)) == 0
 	})
-	s.says("what", p.What, r.what)
-	s.says("why", p.Why, r.why)
-	s.says("do", p.Do, r.do)
+	s.wantMatch("what", p.What, r.what)
+	s.wantMatch("why", p.Why, r.why)
+	s.wantMatch("do", p.Do, r.do)
 	code, timeout := -1, 400*time.Millisecond
 	if r.exit == 0 {
-		timeout = rowGrace
+		timeout = rowTimeout
 	}
-	for ; code != r.exit && timeout <= rowGrace; timeout *= 3 { // a busy node may take longer to answer at all
+	for ; code != r.exit && timeout <= rowTimeout; timeout *= 3 { // a busy node may take longer to answer at all
 		code = b.waitReady(timeout)
 	}
 	if code != r.exit {
@@ -182,35 +182,35 @@ func (r badRow) waits(s *scene) {
 	if s.Failed() {
 		s.Logf("it said:\n%s", b.log)
 	}
-	ids := map[*box]string{}
-	for _, x := range s.boxes {
+	ids := map[*testNode]string{}
+	for _, x := range s.nodes {
 		ids[x] = x.state().ID
 	}
 	if before.id != "" && ids[b] != before.id {
 		s.Errorf("its identity was %q and is %q", before.id, ids[b])
 	}
 	s.stop()
-	if r.mend == nil {
+	if r.fix == nil {
 		return
 	}
-	r.mendedRuns(s)
-	for _, x := range s.boxes {
+	r.checkFixed(s)
+	for _, x := range s.nodes {
 		if id := x.state().ID; id != ids[x] {
 			s.Errorf("%s was %s and is %s", x.name, ids[x], id)
 		}
 	}
 }
 
-// mendedRuns does what a person was told, after which all is well.
-func (r badRow) mendedRuns(s *scene) {
+// checkFixed follows the advice, after which the node must run.
+func (r badRow) checkFixed(s *scenario) {
 	s.Helper()
-	r.mend(s)
-	s.form()
+	r.fix(s)
+	s.formCluster()
 	s.stop()
 }
 
-// says fails unless text has the pattern's words.
-func (s *scene) says(which, text, pattern string) {
+// wantMatch fails unless text has the pattern's words.
+func (s *scenario) wantMatch(which, text, pattern string) {
 	s.Helper()
 	for _, part := range s.unsaid(text, pattern) {
 		s.Errorf("%s is %q, without %q", which, text, part)
@@ -218,11 +218,11 @@ func (s *scene) says(which, text, pattern string) {
 }
 
 // unsaid are the pattern's words that text does not have.
-func (s *scene) unsaid(text, pattern string) (missing []string) {
+func (s *scenario) unsaid(text, pattern string) (missing []string) {
 	for k, v := range s.vars {
 		pattern = strings.ReplaceAll(pattern, "{"+k+"}", v)
 	}
-	for _, b := range s.boxes {
+	for _, b := range s.nodes {
 		pattern = strings.ReplaceAll(pattern, "{"+b.name+"}", b.addr())
 		for k, v := range b.conf {
 			pattern = strings.ReplaceAll(pattern, "{"+b.name+"."+k+"}", v)
@@ -272,14 +272,14 @@ func content(path string) (uint64, error) {
 	}
 }
 
-func (b *box) kept() disk {
-	b.s.Helper()
+func (tn *testNode) kept() disk {
+	tn.s.Helper()
 	d := disk{files: map[string]uint64{}}
-	if info, err := os.Stat(b.data()); b.data() == "" || err != nil || !info.IsDir() {
+	if info, err := os.Stat(tn.data()); tn.data() == "" || err != nil || !info.IsDir() {
 		return d
 	}
 	for _, root := range []string{"state.json", "etcd"} {
-		b.s.ok(filepath.WalkDir(filepath.Join(b.data(), root), func(path string, e fs.DirEntry, err error) error {
+		tn.s.ok(filepath.WalkDir(filepath.Join(tn.data(), root), func(path string, e fs.DirEntry, err error) error {
 			if errors.Is(err, fs.ErrNotExist) {
 				return nil
 			}
@@ -290,25 +290,25 @@ func (b *box) kept() disk {
 			return err
 		}))
 	}
-	if !b.damaged {
-		d.id = b.state().ID
+	if !tn.damaged {
+		d.id = tn.state().ID
 	}
 	return d
 }
 
 // same fails if anything was lost or changed since; a new state file may have
 // been written where there was none.
-func (b *box) same(before disk) {
-	b.s.Helper()
-	now := b.kept()
+func (tn *testNode) same(before disk) {
+	tn.s.Helper()
+	now := tn.kept()
 	for path, sum := range before.files {
 		if got, ok := now.files[path]; !ok || got != sum {
-			b.s.Errorf("%s was changed by a start that was refused", path)
+			tn.s.Errorf("%s was changed by a start that was refused", path)
 		}
 	}
 	for path := range now.files {
 		if _, ok := before.files[path]; !ok && (filepath.Base(path) != "state.json" || len(before.files) > 0) {
-			b.s.Errorf("%s was made by a start that was refused", path)
+			tn.s.Errorf("%s was made by a start that was refused", path)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func lingering() {
 	fmt.Println("closed")
 	select {
 	case <-term:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 	}
 }
 
@@ -162,10 +162,10 @@ func (p *guarded) ready(t *testing.T) {
 	}
 }
 
-func (p *guarded) wants(lock string) { fmt.Fprintln(p.in, lock) }
+func (p *guarded) requestLock(lock string) { fmt.Fprintln(p.in, lock) }
 
-// holds waits until the program has the lock, and says since when.
-func (p *guarded) holds(t *testing.T) (pid int, since time.Time) {
+// awaitLock waits until the program has the lock, and says since when.
+func (p *guarded) awaitLock(t *testing.T) (pid int, since time.Time) {
 	t.Helper()
 	var nano int64
 	if _, err := fmt.Fscanln(p.out, &pid, &nano); err != nil {
@@ -174,16 +174,16 @@ func (p *guarded) holds(t *testing.T) (pid int, since time.Time) {
 	return pid, time.Unix(0, nano)
 }
 
-// dies kills the program that has the lock, which the next one wants and must have long
+// killHolder kills the program that has the lock, which the next one wants and must have long
 // before the TTL is over.
-func (p *guarded) dies(t *testing.T, pid int, next *guarded, lock string) (since time.Time) {
+func (p *guarded) killHolder(t *testing.T, pid int, next *guarded, lock string) (since time.Time) {
 	t.Helper()
-	next.wants(lock)
+	next.requestLock(lock)
 	killed := time.Now()
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	_, since = next.holds(t)
+	_, since = next.awaitLock(t)
 	if took := since.Sub(killed); took > 20*time.Second {
 		t.Errorf("the next holder came after %v, when the TTL was over", took)
 	}
@@ -200,8 +200,8 @@ func TestGuard(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	all := startGuarded(t)
-	all[0].wants("the lock")
-	pid, _ := all[0].holds(t)
+	all[0].requestLock("the lock")
+	pid, _ := all[0].awaitLock(t)
 	written := filepath.Join(all[0].data, "written")
 	for end := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
 		if _, err := os.Stat(written); err == nil {
@@ -211,7 +211,7 @@ func TestGuard(t *testing.T) {
 			t.Fatal("the daemon writes nothing")
 		}
 	}
-	next := all[0].dies(t, pid, all[1], "the lock")
+	next := all[0].killHolder(t, pid, all[1], "the lock")
 	time.Sleep(50 * time.Millisecond) // for a daemon that should not be there
 	if s, err := os.Stat(written); err != nil || s.ModTime().After(next) {
 		t.Errorf("what the dead one had started went on: %v", err)
@@ -224,11 +224,11 @@ func TestGuardOfASuccessor(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	all := startGuarded(t)
-	all[0].wants("upgrade")
+	all[0].requestLock("upgrade")
 	all[0].ready(t)
-	all[0].wants("the lock")
-	pid, _ := all[0].holds(t)
-	all[0].dies(t, pid, all[1], "the lock")
+	all[0].requestLock("the lock")
+	pid, _ := all[0].awaitLock(t)
+	all[0].killHolder(t, pid, all[1], "the lock")
 }
 
 // A program in the background ends in order, just after one of its orphans was killed. Guard exits
@@ -263,7 +263,7 @@ func killOrphanOfDaemon(t *testing.T, closeFirst bool) {
 		t.Fatal(err)
 	}
 	awaitReaped := func(pid int) {
-		for end := time.Now().Add(patience); syscall.Kill(pid, 0) == nil; time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(testTimeout); syscall.Kill(pid, 0) == nil; time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatalf("guard does not reap process %d", pid)
 			}

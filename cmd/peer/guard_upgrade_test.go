@@ -19,13 +19,13 @@ func TestGuardOfASuccessorWithoutQuorum(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	all := startGuarded(t)
-	all[0].wants("the lock")
-	pid, _ := all[0].holds(t)
+	all[0].requestLock("the lock")
+	pid, _ := all[0].awaitLock(t)
 	for _, p := range all[1:] {
 		p.Process.Signal(syscall.SIGTERM)
 		p.Wait()
 	}
-	all[0].wants("upgrade")
+	all[0].requestLock("upgrade")
 	for syscall.Kill(pid, 0) == nil {
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -43,18 +43,18 @@ func TestGuardOfASuccessorWithoutQuorum(t *testing.T) {
 	all[0].ready(t)
 }
 
-// left is a data directory, and below it, in begun, what a process leaves there that has had a node and
+// abandonedDataDir is a data directory, and below it, in begun, what a process leaves there that has had a node and
 // held a lease; closed says whether it had closed the node.
-func left(t *testing.T, closed bool) string {
+func abandonedDataDir(t *testing.T, closed bool) string {
 	dir := t.TempDir()
 	if err := bootstrap.SaveState(dir, bootstrap.NewState()); err != nil {
 		t.Fatal(err)
 	}
-	leave(t, filepath.Join(dir, "begun"), "one", closed)
+	writeAbandonedState(t, filepath.Join(dir, "begun"), "one", closed)
 	return dir
 }
 
-func leave(t *testing.T, dir, life string, closed bool) {
+func writeAbandonedState(t *testing.T, dir, life string, closed bool) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -68,15 +68,15 @@ func leave(t *testing.T, dir, life string, closed bool) {
 	}
 }
 
-// begin is how a script has a node: descriptor 9 is its lock on the file alive.
-const begin = `exec 9<>"$0/begun/alive"; flock 9; mv "$0"/begun/* "$0"; `
+// startNodeScript is how a script has a node: descriptor 9 is its lock on the file alive.
+const startNodeScript = `exec 9<>"$0/begun/alive"; flock 9; mv "$0"/begun/* "$0"; `
 
 // A successor may read its data for longer than guard waits for one. It has locked the directory by
 // then, and the file alive not yet.
 func TestGuardOfASuccessorThatStarts(t *testing.T) {
 	t.Parallel()
-	c := exec.Command("peer", "guard", "--data-dir", left(t, true), "--", "sh", "-c",
-		begin+`exec 9>&-; flock "$0" sh -c ': >"$0/on"; sleep 0.5; exit 3' "$0" & while [ ! -e "$0/on" ]; do sleep 0.01; done`)
+	c := exec.Command("peer", "guard", "--data-dir", abandonedDataDir(t, true), "--", "sh", "-c",
+		startNodeScript+`exec 9>&-; flock "$0" sh -c ': >"$0/on"; sleep 0.5; exit 3' "$0" & while [ ! -e "$0/on" ]; do sleep 0.01; done`)
 	c.Args = append(c.Args, c.Args[3])
 	if out, err := c.CombinedOutput(); c.ProcessState.ExitCode() != 3 {
 		t.Errorf("guard did not wait for the successor: %v\n%s", err, out)
@@ -89,15 +89,15 @@ func TestGuardWhileAChildStarts(t *testing.T) {
 	t.Parallel()
 	const (
 		killed    = `(sleep 0.2; exec sleep 60 9>&-) >/dev/null 2>&1 & (sleep 0.01) & kill -9 $$`
-		successor = begin + `: >"$0/on"; sleep 0.5; ` + killed
+		successor = startNodeScript + `: >"$0/on"; sleep 0.5; ` + killed
 	)
 	for name, cmd := range map[string]string{
-		"of the program":   begin + killed,
+		"of the program":   startNodeScript + killed,
 		"of its successor": `sh -c '` + successor + `' "$0" & while [ ! -e "$0/on" ]; do sleep 0.01; done`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := exec.Command("peer", "guard", "--data-dir", left(t, false), "--", "sh", "-c", cmd)
+			c := exec.Command("peer", "guard", "--data-dir", abandonedDataDir(t, false), "--", "sh", "-c", cmd)
 			c.Args = append(c.Args, c.Args[3])
 			began := time.Now()
 			out, err := c.CombinedOutput()
@@ -116,8 +116,8 @@ func TestGuardOfADaemonAfterPowerLoss(t *testing.T) {
 	for name, first := range map[string]string{"whole": "", "damaged": "", "slow": "sleep 7"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			dir := left(t, false)
-			leave(t, dir, "before", false)
+			dir := abandonedDataDir(t, false)
+			writeAbandonedState(t, dir, "before", false)
 			if name == "damaged" {
 				if err := os.Truncate(filepath.Join(dir, "alive"), 0); err != nil {
 					t.Fatal(err)
@@ -125,7 +125,7 @@ func TestGuardOfADaemonAfterPowerLoss(t *testing.T) {
 			}
 			c := exec.Command("peer", "guard", "--data-dir", dir, "--", "sh", "-c",
 				`setsid sh -c 'sleep 1; `+first+`
-				`+begin+`sleep 1; exit 3' "$0" >/dev/null 2>&1 &`, dir)
+				`+startNodeScript+`sleep 1; exit 3' "$0" >/dev/null 2>&1 &`, dir)
 			if out, err := c.CombinedOutput(); c.ProcessState.ExitCode() != 3 {
 				t.Errorf("the daemon did not end by itself: %v\n%s", err, out)
 			}

@@ -36,41 +36,41 @@ func inProcess(args []string) bool {
 		!slices.ContainsFunc(args, func(a string) bool { return slices.Contains(apartWords, a) })
 }
 
-// A told is what a command has said in the end.
-type told struct {
+// A commandResult is the output and exit code of a command.
+type commandResult struct {
 	code      int
 	out, errs string
 	kept      bool // the script knows it
 }
 
 // call runs a command for a script.
-func call(ts *testscript.TestScript, args []string) told {
+func call(ts *testscript.TestScript, args []string) commandResult {
 	if inProcess(args) {
-		return here(ts.Getenv("PEER_SOCKET"), args[1:]...)
+		return runInProcess(ts.Getenv("PEER_SOCKET"), args[1:]...)
 	}
 	err := ts.Exec(args[0], args[1:]...)
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		ts.Fatalf("run %q: %v", args, err)
 	}
-	t := told{out: ts.ReadFile("stdout"), errs: ts.ReadFile("stderr"), kept: true}
+	t := commandResult{out: ts.ReadFile("stdout"), errs: ts.ReadFile("stderr"), kept: true}
 	if exit != nil {
 		t.code = exit.ExitCode()
 	}
 	return t
 }
 
-// keep makes it what stdout and stderr look at.
-func (t told) keep(ts *testscript.TestScript) {
-	if !t.kept {
-		io.WriteString(ts.Stdout(), t.out)
-		io.WriteString(ts.Stderr(), t.errs)
+// record makes it what stdout and stderr look at.
+func (r commandResult) record(ts *testscript.TestScript) {
+	if !r.kept {
+		io.WriteString(ts.Stdout(), r.out)
+		io.WriteString(ts.Stderr(), r.errs)
 	}
 }
 
-// here runs a command of peer in this process, on the node with that socket.
-func here(socket string, args ...string) told {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+// runInProcess runs a command of peer in this process, on the node with that socket.
+func runInProcess(socket string, args ...string) commandResult {
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	var out, errs strings.Builder
 	app := command.App()
@@ -79,5 +79,5 @@ func here(socket string, args ...string) told {
 	app.ErrWriter = &errs
 	app.Commands = command.Commands(command.Options{Socket: socket})
 	code := command.Run(ctx, app, append([]string{"peer"}, args...))
-	return told{code: code, out: out.String(), errs: errs.String()}
+	return commandResult{code: code, out: out.String(), errs: errs.String()}
 }

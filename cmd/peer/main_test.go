@@ -69,7 +69,7 @@ func params(p testscript.Params) testscript.Params {
 	return p
 }
 
-const patience = 90 * time.Second
+const testTimeout = 90 * time.Second
 
 // exits N COMMAND… runs the command, which must end with code N.
 func exits(ts *testscript.TestScript, neg bool, args []string) {
@@ -78,7 +78,7 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: exits CODE COMMAND [ARG…]")
 	}
 	said := call(ts, args[1:])
-	said.keep(ts)
+	said.record(ts)
 	if said.code != want {
 		ts.Fatalf("%q ended with %d, want %d", args[1:], said.code, want)
 	}
@@ -91,12 +91,12 @@ func shows(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: shows REGEXP COMMAND [ARG…]")
 	}
 	re := regexp.MustCompile("(?m)" + args[0])
-	for end := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); ; time.Sleep(100 * time.Millisecond) {
 		said := call(ts, args[1:])
 		if shown := said.code == 0 && re.MatchString(said.out); shown || time.Now().After(end) {
-			said.keep(ts)
+			said.record(ts)
 			if !shown {
-				ts.Fatalf("%q does not show %s after %v, and ended with %d", args[1:], args[0], patience, said.code)
+				ts.Fatalf("%q does not show %s after %v, and ended with %d", args[1:], args[0], testTimeout, said.code)
 			}
 			return
 		}
@@ -147,7 +147,7 @@ func gone(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: gone FILE")
 	}
 	left := strings.Fields(ts.ReadFile(args[0]))
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		left = slices.DeleteFunc(left, func(pid string) bool {
 			out, err := exec.Command("ps", "-o", "stat=", "-p", pid).Output()
 			return err != nil || strings.HasPrefix(string(out), "Z") // nobody may be there to wait for it
@@ -157,18 +157,18 @@ func gone(ts *testscript.TestScript, neg bool, args []string) {
 		}
 	}
 	exec.Command("kill", append([]string{"-KILL"}, left...)...).Run()
-	ts.Fatalf("the processes %v are still there after %v", left, patience)
+	ts.Fatalf("the processes %v are still there after %v", left, testTimeout)
 }
 
 func find(ts *testscript.TestScript, file, expr string) []string {
 	re := regexp.MustCompile("(?m)" + expr)
 	var text []byte
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 		text, _ = os.ReadFile(ts.MkAbs(file))
 		if m := re.FindStringSubmatch(string(text)); m != nil {
 			return m
 		}
 	}
-	ts.Fatalf("%s has no match for %s after %v:\n%s", file, expr, patience, text)
+	ts.Fatalf("%s has no match for %s after %v:\n%s", file, expr, testTimeout, text)
 	return nil
 }

@@ -30,12 +30,12 @@ func newManager(t *testing.T, dir string) *manager {
 	return &manager{t, conn, socket}
 }
 
-// until returns what was said up to the first message that has a line with this
+// readUntil returns what was said up to the first message that has a line with this
 // beginning.
-func (m *manager) until(begin string) string {
+func (m *manager) readUntil(begin string) string {
 	m.t.Helper()
 	var all strings.Builder
-	m.conn.SetReadDeadline(time.Now().Add(patience))
+	m.conn.SetReadDeadline(time.Now().Add(testTimeout))
 	buf := make([]byte, 4096)
 	for {
 		n, err := m.conn.Read(buf)
@@ -85,7 +85,7 @@ func TestNotify(t *testing.T) {
 	dir := shortDir(t)
 	m := newManager(t, dir)
 	cmd, errs := daemon(t, m, []string{"WATCHDOG_USEC=150000"}, "--data-dir", filepath.Join(dir, "d"), "--socket", filepath.Join(dir, "peer.sock"))
-	said := m.until("READY=1")
+	said := m.readUntil("READY=1")
 	if !strings.HasPrefix(said, "STATUS=starting\nEXTEND_TIMEOUT_USEC=") {
 		t.Errorf("before it was ready it said\n%s", said)
 	}
@@ -94,14 +94,14 @@ func TestNotify(t *testing.T) {
 	} else {
 		c.Close()
 	}
-	m.until("STATUS=leader, 1 of 1 members, quorum")
+	m.readUntil("STATUS=leader, 1 of 1 members, quorum")
 	for range 3 {
-		m.until("WATCHDOG=1")
+		m.readUntil("WATCHDOG=1")
 	}
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	m.until("STOPPING=1")
+	m.readUntil("STOPPING=1")
 	if err := cmd.Wait(); err != nil {
 		t.Errorf("TERM ended it with %v: %s", err, errs)
 	}
@@ -124,13 +124,13 @@ func TestNotifyWithoutOthers(t *testing.T) {
 	cmd, errs := daemon(t, m, []string{"WATCHDOG_USEC=150000", "PEER_CLUSTER=acme", "PEER_SECRET_FILE=" + filepath.Join(dir, "s")},
 		"--join", loopAddr(port)+","+loopAddr(port+1)+","+loopAddr(port+2), "--ports-gossip", strconv.Itoa(port),
 		"--data-dir", filepath.Join(dir, "d"), "--socket", filepath.Join(dir, "peer.sock"))
-	m.until("READY=1")
-	m.until("STATUS=waiting for 2 of 3 nodes")
-	m.until("WATCHDOG=1")
+	m.readUntil("READY=1")
+	m.readUntil("STATUS=waiting for 2 of 3 nodes")
+	m.readUntil("WATCHDOG=1")
 	if err := cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	m.until("STOPPING=1")
+	m.readUntil("STOPPING=1")
 	if err := cmd.Wait(); err != nil {
 		t.Errorf("TERM ended it with %v: %s", err, errs)
 	}

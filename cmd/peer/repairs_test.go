@@ -91,7 +91,7 @@ func newSite(t *testing.T, n int) *site {
 	binary, err := os.ReadFile(built)
 	secret := filepath.Join(dir, "secret")
 	for _, err := range []error{err, os.Chmod(dir, 0o755), os.Mkdir(filepath.Dir(s.peer), 0o755), os.WriteFile(s.peer, binary, 0o755),
-		os.WriteFile(secret, []byte(node.NewSecret()), 0o600), s.give(secret)} {
+		os.WriteFile(secret, []byte(node.NewSecret()), 0o600), s.chown(secret)} {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -112,7 +112,7 @@ func newSite(t *testing.T, n int) *site {
 			if err := os.Mkdir(d, 0o700); err != nil {
 				t.Fatal(err)
 			}
-			if err := s.give(d); err != nil {
+			if err := s.chown(d); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -128,77 +128,77 @@ func newSite(t *testing.T, n int) *site {
 	return s
 }
 
-const service = 65534 // the user that the nodes run as
+const serviceUID = 65534 // the user that the nodes run as
 
-func (s *site) give(path string) error {
+func (s *site) chown(path string) error {
 	if os.Getuid() != 0 {
 		return nil
 	}
-	return os.Chown(path, service, service)
+	return os.Chown(path, serviceUID, serviceUID)
 }
 
-func (h *machine) data() string   { return filepath.Join(h.dir, "data") }
-func (h *machine) socket() string { return filepath.Join(h.dir, "run", "peer.sock") }
+func (m *machine) data() string   { return filepath.Join(m.dir, "data") }
+func (m *machine) socket() string { return filepath.Join(m.dir, "run", "peer.sock") }
 
-func (h *machine) start(env ...string) {
-	h.t.Helper()
-	cmd := exec.Command(h.peer, "run", "--log-level", "error")
+func (m *machine) start(env ...string) {
+	m.t.Helper()
+	cmd := exec.Command(m.peer, "run", "--log-level", "error")
 	cmd.Env, cmd.Dir = append(os.Environ(), env...), "/"
 	cmd.Stderr = &bytes.Buffer{}
 	if os.Getuid() == 0 {
-		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: service, Gid: service}}
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: serviceUID, Gid: serviceUID}}
 	}
 	if err := cmd.Start(); err != nil {
-		h.t.Fatal(err)
+		m.t.Fatal(err)
 	}
-	h.daemon = cmd
-	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) { // as Type=notify does
-		if c, err := net.Dial("unix", h.socket()); err == nil {
+	m.daemon = cmd
+	for end := time.Now().Add(testTimeout); ; time.Sleep(10 * time.Millisecond) { // as Type=notify does
+		if c, err := net.Dial("unix", m.socket()); err == nil {
 			c.Close()
-			h.shell("peer wait-ready --timeout 90s")
+			m.shell("peer wait-ready --timeout 90s")
 			return
 		}
 		if time.Now().After(end) {
-			h.t.Fatalf("%s does not listen after %v", h.name, patience)
+			m.t.Fatalf("%s does not listen after %v", m.name, testTimeout)
 		}
 	}
 }
 
-// end sends the signal and waits for the end of the daemon.
-func (h *machine) end(sig os.Signal) {
-	if h.daemon == nil {
+// stop sends the signal and waits for the end of the daemon.
+func (m *machine) stop(sig os.Signal) {
+	if m.daemon == nil {
 		return
 	}
-	_ = h.daemon.Process.Signal(sig) // it may have ended
-	_ = h.daemon.Wait()
-	if said := h.daemon.Stderr.(*bytes.Buffer); h.t.Failed() && said.Len() > 0 {
-		h.t.Logf("%s said:\n%s", h.name, said)
+	_ = m.daemon.Process.Signal(sig) // it may have ended
+	_ = m.daemon.Wait()
+	if said := m.daemon.Stderr.(*bytes.Buffer); m.t.Failed() && said.Len() > 0 {
+		m.t.Logf("%s said:\n%s", m.name, said)
 	}
-	h.daemon = nil
+	m.daemon = nil
 }
 
-func (h *machine) kill() { h.end(os.Kill) }
+func (m *machine) kill() { m.stop(os.Kill) }
 
-func (h *machine) systemctl(verb string) {
-	h.t.Helper()
+func (m *machine) systemctl(verb string) {
+	m.t.Helper()
 	if verb == "stop" || verb == "restart" {
-		h.end(syscall.SIGTERM)
+		m.stop(syscall.SIGTERM)
 	}
-	if verb != "stop" && h.daemon == nil {
-		h.start(h.all...)
+	if verb != "stop" && m.daemon == nil {
+		m.start(m.all...)
 	}
 }
 
 // shell runs a line as a shell does in which root has logged in.
-func (h *machine) shell(line string) string {
-	h.t.Helper()
+func (m *machine) shell(line string) string {
+	m.t.Helper()
 	cmd := exec.Command("sh", "-c", line)
-	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(h.peer)+":"+os.Getenv("PATH"), "PEER_SOCKET="+h.socket())
+	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(m.peer)+":"+os.Getenv("PATH"), "PEER_SOCKET="+m.socket())
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	began := time.Now()
 	if err := cmd.Run(); err != nil {
-		h.t.Fatalf("on %s %q ended with %v after %v: %s", h.name, line, err, time.Since(began), &errs)
+		m.t.Fatalf("on %s %q ended with %v after %v: %s", m.name, line, err, time.Since(began), &errs)
 	}
 	return strings.TrimSpace(out.String())
 }
@@ -228,21 +228,21 @@ func (s *site) run(block string) {
 }
 
 // checkOwner finds what the node's user could not use at its next start.
-func (h *machine) checkOwner(after string) {
-	h.t.Helper()
+func (m *machine) checkOwner(after string) {
+	m.t.Helper()
 	if os.Getuid() != 0 {
 		return
 	}
-	err := filepath.WalkDir(h.dir, func(path string, e fs.DirEntry, err error) error {
+	err := filepath.WalkDir(m.dir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil {
 			return nil // the node renames files all the time
 		}
-		if fi, err := e.Info(); err == nil && fi.Sys().(*syscall.Stat_t).Uid != service {
-			h.t.Errorf("after %q %s belongs to root", after, path)
+		if fi, err := e.Info(); err == nil && fi.Sys().(*syscall.Stat_t).Uid != serviceUID {
+			m.t.Errorf("after %q %s belongs to root", after, path)
 		}
 		return nil
 	})
 	if err != nil {
-		h.t.Error(err)
+		m.t.Error(err)
 	}
 }

@@ -162,7 +162,7 @@ func TestUnitRunsOnce(t *testing.T) {
 	for night := 1; night <= 3; night++ {
 		do("timeout 90 sh -c 'until peer schedule trigger backup; do sleep 0.1; done'")
 		want := night
-		for end := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+		for end := time.Now().Add(testTimeout); ; time.Sleep(50 * time.Millisecond) {
 			b, _ := os.ReadFile(runs)
 			if got := strings.Count(string(b), "\n"); got > want || time.Now().After(end) {
 				t.Fatalf("after %d nights it ran %d times", night, got)
