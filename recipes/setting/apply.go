@@ -16,21 +16,20 @@ import (
 )
 
 const (
-	maxErrorLen     = 200              // bytes of an error that an agent tells
-	maxListedAgents = 10               // agents in an error
-	recheckInterval = 5 * time.Second  // how long Applied relies on its copy of the service
-	maxRetryDelay   = 30 * time.Second // the longest pause after an error of an agent
+	maxErrorLen     = 200              // bytes, in an agent's report
+	maxListedAgents = 10               // in one error
+	recheckInterval = 5 * time.Second  // how long Applied relies on the cached instances
+	maxRetryDelay   = 30 * time.Second // after the function of Apply has failed
 )
 
-// A versionID tells a version from all others, also from one of the same number in a store that was
-// lost.
+// A versionID identifies one write. The number alone does not, since it restarts at 1 if the store is lost.
 type versionID struct {
 	version int64
 	write   string
 }
 
 func versionIDOf(value []byte) versionID {
-	h, _, _ := settingform.Decode(value) // of a format that this build does not know it has these too
+	h, _, _ := settingform.Decode(value) // both fields are set even for an unknown format
 	return versionID{h.Version, h.Write}
 }
 
@@ -38,14 +37,14 @@ func versionIDOf(value []byte) versionID {
 // result in the registration me; see [Setting.Applied]. me may be nil. Calls of f come one at a
 // time, and versions that are replaced meanwhile are skipped. After an error f is called again,
 // after 1 s, then 2, 4, up to 30 s, or at once when there is a newer version. An error that wraps
-// ErrRefused tells [Setting.Settled] that f will not take this version.
+// ErrRefused tells [Setting.Settled] that f rejects this version.
 //
-// f is called only for versions that somebody has written, and only while the cluster answers: if
-// nothing was ever set, if the store was emptied, or if there is no majority, this process keeps
-// its current value. A deletion is a version too: Deleted is set then, and Value is the default.
+// f is called only for versions that were written, and only while the cluster is reachable: if nothing was ever set,
+// if the store was emptied, or without quorum, this process keeps its current value. A deletion is a version too:
+// Deleted is set then, and Value is the default.
 //
-// Apply returns when ctx ends or the client is closed; the error says which. It also returns if
-// the registration has no room for the report on one more setting; about 300 fit.
+// Apply returns when ctx is done or the client is closed; the error says which. It also returns if the registration
+// is too large to report on another setting; about 300 fit.
 func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func(ctx context.Context, v Version[T]) error) error {
 	if s.err != nil {
 		return s.err
@@ -60,7 +59,7 @@ func (s *Setting[T]) Apply(ctx context.Context, me *recipes.Registration, f func
 		if cur.newest != tried {
 			tried, fails = cur.newest, 0
 		}
-		cause := cur.err // if that is set, the last good version is shown
+		cause := cur.err // if set, cur holds the last valid version
 		if cause == nil || (cur.Number != 0 && cur.Number != done) {
 			if err := s.call(ctx, f, cur.Version); err != nil {
 				if ctx.Err() != nil {
@@ -90,8 +89,7 @@ func (s *Setting[T]) call(ctx context.Context, f func(context.Context, Version[T
 	return f(ctx, v)
 }
 
-// awaitNextAttempt waits for a version other than the one that was tried. After failures it also returns when
-// the next retry is due.
+// awaitNextAttempt waits for a version other than tried or, after failures, until the backoff has elapsed.
 func (s *Setting[T]) awaitNextAttempt(ctx context.Context, tried versionID, fails int) (*view[T], error) {
 	if fails > 0 {
 		tctx, cancel := context.WithTimeout(ctx, min(time.Second<<min(fails-1, 10), maxRetryDelay))
@@ -105,8 +103,7 @@ func (s *Setting[T]) awaitNextAttempt(ctx context.Context, tried versionID, fail
 	return s.awaitNewVersion(ctx, tried)
 }
 
-// awaitNewVersion waits until the cluster has another version than that. It ignores a stale copy, and a
-// store that was emptied.
+// awaitNewVersion waits for a version other than except. It ignores a stale cache and an emptied store.
 func (s *Setting[T]) awaitNewVersion(ctx context.Context, except versionID) (*view[T], error) {
 	for _, fresh := range s.keys.Watch(ctx) {
 		if errors.Is(fresh.Err, recipes.ErrClosed) {
@@ -120,7 +117,6 @@ func (s *Setting[T]) awaitNewVersion(ctx context.Context, except versionID) (*vi
 	return nil, ctx.Err()
 }
 
-// reportResult reports the result for a version in the registration.
 func (s *Setting[T]) reportResult(me *recipes.Registration, v versionID, cause error) error {
 	if me == nil {
 		return nil
@@ -148,12 +144,13 @@ func reportOf(v versionID, cause error) recipes.Applied {
 	return a
 }
 
-// reportedError returns the error in an agent's report. The agent may be older than marks, or have reported before the mark.
+// reportedError returns the error in an agent's report. It redacts it, since the agent may be a build without secret
+// settings, or may have reported before the setting became secret.
 func (s *Setting[T]) reportedError(a recipes.Applied) string {
 	return s.redactIfSecret(errors.New(a.Error)).Error()
 }
 
-// label is the setting's name as text.
+// label returns the setting's name as valid UTF-8.
 func (s *Setting[T]) label() string {
 	if utf8.ValidString(s.name) {
 		return s.name
@@ -165,14 +162,13 @@ func (s *Setting[T]) label() string {
 // or a later one, by [Setting.Apply]. There must be at least one. Every registered instance counts,
 // so give the agents of a setting a service of their own.
 //
-// If ctx ends first, the error wraps ctx's error and names those that are behind or failed. It
-// wraps ErrChanged if the setting has not reached that version, for example because the store was
-// lost.
+// If ctx is done first, the error wraps ctx's error and names the agents that lag or have failed. It wraps ErrChanged
+// if the setting has not reached that version, for example because the store was lost.
 //
-// An agent that died counts until its registration ends, which takes its TTL. One that is cut off
-// for longer than that may still use an older version.
+// A dead agent counts until its registration expires after its TTL. An agent that is partitioned for longer than that
+// may still use an older version.
 //
-// Applied also waits for agents that refuse the version, since a person may fix them, or set a
+// Applied also waits for agents that refuse the version, since an operator may fix them, or set a
 // later version; Settled does not.
 func (s *Setting[T]) Applied(ctx context.Context, service *recipes.Service, version int64) error {
 	return s.awaitApplied(ctx, service, version, false)
@@ -187,14 +183,14 @@ func (s *Setting[T]) Applied(ctx context.Context, service *recipes.Service, vers
 // other error may be temporary, so Settled keeps waiting. It also keeps waiting for agents of
 // builds that do not have Settled yet.
 //
-// An agent's refusal counts until its registration ends. That is so even if the agent has died,
-// since a dead agent looks like a silent one. After you have replaced such an agent, set the value
-// again: the new version can only be refused by live agents.
+// An agent's refusal counts until its registration is gone, even if the agent has died: a dead agent looks like an
+// unreachable one. After you have replaced such an agent, set the value again: only live agents can refuse the new
+// version.
 func (s *Setting[T]) Settled(ctx context.Context, service *recipes.Service, version int64) error {
 	return s.awaitApplied(ctx, service, version, true)
 }
 
-// awaitApplied waits until all have applied the version; if settled, at most until one refuses it.
+// awaitApplied waits until all agents have applied the version. If settled is true, it also returns on a refusal.
 func (s *Setting[T]) awaitApplied(ctx context.Context, service *recipes.Service, version int64, settled bool) error {
 	if s.err != nil {
 		return s.err
@@ -216,8 +212,8 @@ func (s *Setting[T]) awaitApplied(ctx context.Context, service *recipes.Service,
 	}
 }
 
-// awaitCachedReports waits until this process's copy of the service says that it is worth asking the cluster, but not for long.
-// The copy shows two instances with one ID as one, and may lack a new instance.
+// awaitCachedReports waits up to recheckInterval until the cached instances make a linearizable read worthwhile. The
+// cache is only a hint: it merges instances with the same ID, and may lack a new one.
 func (s *Setting[T]) awaitCachedReports(ctx context.Context, service *recipes.Service, version int64, settled bool) {
 	ctx, cancel := context.WithTimeout(ctx, recheckInterval)
 	defer cancel()
@@ -228,7 +224,7 @@ func (s *Setting[T]) awaitCachedReports(ctx context.Context, service *recipes.Se
 	}
 }
 
-// refuses returns whether an instance says that it will not take the version.
+// refuses returns a predicate for instances that have refused the version or a later one.
 func (s *Setting[T]) refuses(version int64) func(recipes.Instance) bool {
 	return func(in recipes.Instance) bool {
 		a := in.Applied[s.label()]
@@ -277,8 +273,7 @@ func (s *Setting[T]) describeLagging(all []recipes.Instance, version int64) (age
 	return agents
 }
 
-// fetchLagging asks the cluster who has not applied the version. It reads the instances' reports first,
-// and then the store.
+// fetchLagging describes the agents that have not applied the version. It reads their reports before the store.
 func (s *Setting[T]) fetchLagging(ctx context.Context, service *recipes.Service, version int64, settled bool) (agents []string, err error) {
 	info, err := service.Info(ctx)
 	if err != nil {
@@ -310,9 +305,8 @@ func (s *Setting[T]) fetchLagging(ctx context.Context, service *recipes.Service,
 	return agents, nil
 }
 
-// storedWriteChecker returns whether the exact write that an instance reports is in the store: in a
-// store that was lost, versions begin at 1 again. It reads each version once, however many
-// instances report it. See written for its error.
+// storedWriteChecker returns a function that reports whether the write in an agent's report is still stored. It reads
+// each version once, however many agents report it. See fetchVersionID for its error.
 func (s *Setting[T]) storedWriteChecker(ctx context.Context, minVersion int64) func(recipes.Applied) (bool, error) {
 	known := map[int64]versionID{}
 	return func(a recipes.Applied) (bool, error) {
@@ -328,8 +322,8 @@ func (s *Setting[T]) storedWriteChecker(ctx context.Context, minVersion int64) f
 	}
 }
 
-// describeUnregistered names the instances that this process still lists, but that are not registered. In a
-// recreated cluster, live agents register again one after the other.
+// describeUnregistered lists the instances that are still cached but not registered. In a recreated cluster, live
+// agents register again one by one.
 func describeUnregistered(service *recipes.Service, all []recipes.Instance) (agents []string) {
 	registered := map[string]bool{}
 	for _, in := range all {
@@ -344,8 +338,8 @@ func describeUnregistered(service *recipes.Service, all []recipes.Instance) (age
 	return agents
 }
 
-// fetchVersionID returns the version of that number in the store; none if it is not there. It is an
-// error if the setting has not come to version least.
+// fetchVersionID returns the ID of a stored version, or that of the newest if it is not stored. It fails if the
+// setting has not reached minVersion.
 func (s *Setting[T]) fetchVersionID(ctx context.Context, version, minVersion int64) (versionID, error) {
 	var newest, stored versionID
 	err := retryRequest(ctx, s.c, fmt.Sprintf("read setting %q", s.name), func(ctx context.Context) error {
@@ -373,7 +367,6 @@ func (s *Setting[T]) notAppliedError(ctx context.Context, version int64, agents 
 	}, Err: ctx.Err()}
 }
 
-// joinAgents joins the texts about agents. If there are many, it takes only the first ones.
 func joinAgents(agents []string) string {
 	if more := len(agents) - maxListedAgents; more > 0 {
 		agents = append(agents[:maxListedAgents:maxListedAgents], fmt.Sprintf("and %d more", more))

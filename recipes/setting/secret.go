@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/internal/settingform"
 )
 
-// MarkSecret marks the setting as secret, or takes that mark away. It makes no version, and may be called
-// before the first one. The mark stays through all writes, also those of older builds, until Purge.
+// MarkSecret marks the setting as secret, or clears that mark. It creates no version, and may be called before the
+// first one. The mark survives all writes, also those of older builds, until Purge.
 //
 // The status page does not show the value of a secret setting. Errors, logs, events and the journal leave
 // out why a value was refused or not applied, since such a text may quote it; errors.Is and errors.As
@@ -45,14 +45,13 @@ func (s *Setting[T]) markSecretOp() clientv3.Op {
 	return clientv3.OpPut(s.secretKey(), settingform.Marked)
 }
 
-// isSecret looks into this process's copy. Call it after the value was read: the mark is then as new as the value.
+// isSecret reads the cache. Call it after reading the value, so that the mark is at least as new as the value.
 func (s *Setting[T]) isSecret() bool {
 	_, rev := s.keys.Get(s.secretKey())
 	return rev != 0
 }
 
-// redactIfSecret returns why, without its text if the setting is secret. A copy that has read nothing cannot
-// rule that out.
+// redactIfSecret hides the text of cause if the setting is secret, or may be because the cache is not loaded yet.
 func (s *Setting[T]) redactIfSecret(cause error) error {
 	if cause == nil || (s.keys != nil && s.keys.Fresh().Revision != 0 && !s.isSecret()) {
 		return cause
