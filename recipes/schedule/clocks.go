@@ -12,12 +12,12 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// clocks says which due times the clocks of the machines have reached. A machine that waits for a second clock claims
-// its due time here. Another machine agrees to that claim once its own clock has reached that time.
+// clocks records which due times the machines' clocks have reached. A machine that needs a second clock's confirmation
+// claims its due time here. Another machine agrees once its own clock has reached that time.
 type clocks struct {
 	Version int       `json:"v"`
-	By      string    `json:"by"`   // the name of the machine that claims
-	Slot    time.Time `json:"slot"` // what it claims
+	By      string    `json:"by"`   // the name of the claiming machine
+	Slot    time.Time `json:"slot"` // the claimed due time
 	Agreed  time.Time `json:"agreed,omitzero"`
 	Node    string    `json:"node,omitempty"` // of that machine; empty if unknown
 }
@@ -62,13 +62,12 @@ func (c clocks) advance(me machine, now, due time.Time) clocks {
 	return c
 }
 
-// claimedByOther reports whether the claim is of another machine.
 func (c clocks) claimedByOther(me machine) bool {
 	return c.By != "" && !me.equal(machine{c.Node, c.By})
 }
 
-// mayStart reports whether the run for a due time may begin. It may not if that time is long before Agreed: a later one
-// has replaced it, and the clock that reaches it now is late.
+// mayStart reports whether the run for due may start. It may not if due is long before Agreed: a later due time has
+// superseded it, and the clock that reaches it now is behind.
 func (c clocks) mayStart(due time.Time) bool {
 	return !due.After(c.Agreed) && c.Agreed.Sub(due) <= maxClockSkew
 }
@@ -81,8 +80,8 @@ func machineOf(node, owner string) machine {
 	return machine{node, pidSuffix.ReplaceAllString(owner, "")}
 }
 
-// syncClocks reports whether the run for due may begin: the clocks of two machines have reached that time, or no other
-// machine runs the schedule. due is the zero time if this machine waits for none.
+// syncClocks updates the clocks record, and reports whether the run for due may start: the clocks of two machines have
+// reached that time, or no other machine runs the schedule. due is the zero time if this machine waits for none.
 func (r *runner) syncClocks(ctx context.Context, now, due time.Time) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -114,7 +113,7 @@ func (r *runner) syncClocks(ctx context.Context, now, due time.Time) (bool, erro
 		if t.Succeeded {
 			break
 		}
-		// Again at once: where answers are slow, the next run would be due.
+		// Retry without a delay: on a slow cluster the next run would already be due.
 		old, mod = readClocks(t.Responses[0].GetResponseRange().Kvs)
 	}
 	if due.IsZero() || updated.mayStart(due) || !other {
