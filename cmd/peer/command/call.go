@@ -24,7 +24,7 @@ type call struct {
 	app     *cli.App
 	line    commandLine
 	signals *signalRelay
-	lost    bool // a lock was lost or the cluster does not answer; see lostTimeout
+	lost    bool // a lock was lost or the cluster is unreachable; see lostTimeout
 }
 
 // arg returns the argument at index i, or "" if there is none.
@@ -79,7 +79,7 @@ func (c *call) name() (string, error) {
 	return c.arg(0), nil
 }
 
-// A resource describes how to show one kind of recipe, such as locks. All nouns have the same
+// A resource describes how to show one kind of recipe, such as locks. All resources have the same
 // subcommands ls, show and watch. T is the type that describes one object, such as
 // recipes.LockInfo. -o json prints T for other programs, so T's JSON field names must not change.
 type resource[T any] struct {
@@ -97,7 +97,7 @@ type resource[T any] struct {
 	get   func(ctx context.Context, c *recipes.Client, name string) (T, error)
 	watch func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[T, error]
 
-	// stale is the noun for --stale, which answers without a majority too. It may be nil.
+	// stale has the functions for --stale, which also work without quorum. It may be nil.
 	stale *resource[T]
 }
 
@@ -128,7 +128,7 @@ func (r resource[T]) commands(o Options) []*cli.Command {
 	}
 }
 
-// read calls do with the noun n, or with n.stale if --stale is set. An error suggests --stale if that flag would help.
+// read calls do with r, or with r.stale if --stale is set. An error suggests --stale if that flag would help.
 func (r resource[T]) read(c *call, what string, do func(context.Context, *recipes.Client, resource[T]) error) error {
 	if r.stale != nil && c.flags.Bool("stale") {
 		r.list = r.stale.list

@@ -65,7 +65,6 @@ func runConfigShow(c *call) error {
 	return c.printf("%s", s.yaml(c.flags.Bool("origin")))
 }
 
-// printWarnings prints the warnings about a configuration that is accepted.
 func (c *call) printWarnings(s *daemonConfig) {
 	for _, note := range s.warnings() {
 		c.logf("%s", note)
@@ -250,7 +249,7 @@ func (s *daemonConfig) translateError(err error) error {
 	return &codedError{codeConfig, &problem.Error{Problem: rewritten.Problem, Err: err}}
 }
 
-// A configWarning is a warning about a configured value.
+// A configWarning is about one configured value.
 type configWarning struct {
 	path string // of the key
 	text string

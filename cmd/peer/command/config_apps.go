@@ -26,7 +26,7 @@ const (
 	maxDatabase     = 8 << 30
 )
 
-// setApps reads the applications from a YAML mapping whose keys are their names. The function at
+// setApps reads the applications from a YAML mapping whose keys are their names. at
 // returns the position of a YAML node, for error messages.
 func (k configKey) setApps(s *daemonConfig, origin string, all *yaml.Node, at func(*yaml.Node) string) error {
 	if all.Kind != yaml.MappingNode {

@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// warnOfMigration says what would keep a move from working. It only warns, since each of these may be meant: a
-// further machine, for one, need not be on the join list.
+// warnOfMigration reports what would break a migration from etcd. It only warns, since each case may be intended: an
+// additional machine, for example, need not be in the join list.
 func (c *call) warnOfMigration(s *daemonConfig) {
 	moving := slices.DeleteFunc(slices.Clone(s.Apps), func(a node.App) bool { return !a.Moving })
 	if len(moving) == 0 || hasData(s.DataDir) {
@@ -35,7 +35,7 @@ func (c *call) warnOfMigration(s *daemonConfig) {
 	}
 }
 
-// notInJoinWarning says why this machine will count as none of the join list, and what to do. It returns "" if it will count.
+// notInJoinWarning says why this machine matches no entry of the join list, and what to do. It returns "" on a match.
 func (s *daemonConfig) notInJoinWarning() string {
 	port := cmp.Or(s.BasePort, bootstrap.BasePort)
 	if s.Ports != nil {

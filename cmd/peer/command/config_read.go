@@ -60,7 +60,7 @@ func (f keyFlag) String() string {
 }
 
 // loadConfig reads the configuration: the file, then the environment, then the flags. Later sources
-// override earlier ones. The flags in others mean something else in this command.
+// override earlier ones. ignoredFlags have another meaning in this command.
 func (c *call) loadConfig(ignoredFlags ...string) (*daemonConfig, error) {
 	s := &daemonConfig{origins: map[string]string{}}
 	file, chosen := defaultConfig, c.flags.IsSet("config")

@@ -169,7 +169,7 @@ func (c *call) serve(n *node.Node, sup supervisor) error {
 				return err
 			}
 			current := headline(s)
-			stable := current == last // report a change only if it is seen twice: one request may go unanswered
+			stable := current == last // report a change only if it is seen twice, since one probe may time out
 			last = current
 			if current != reported && (stable || reported == "") {
 				reported = current
@@ -217,7 +217,7 @@ const (
 	maxFailedChecks     = 6
 )
 
-// detectHang calls healthy periodically. It returns the last error after maxFailedChecks failures in a row, or nil when ctx ends.
+// detectHang calls healthy periodically. It returns the last error after maxFailedChecks failures in a row, or nil when ctx is done.
 // Node.Healthy contacts no other node, so a lost quorum does not stop the daemon.
 func detectHang(ctx context.Context, healthy func(context.Context) error) error {
 	t := time.NewTicker(healthCheckInterval)
@@ -269,7 +269,7 @@ func (s *socketWatch) check(socket string, status node.Status) error {
 }
 
 // While node.Start runs, the daemon asks systemd every startExtendInterval to extend the start timeout by
-// startExtension. Otherwise systemd would kill a node that is replaying a long log.
+// startExtension. Otherwise systemd would kill a node that is replaying a long WAL.
 const (
 	startExtendInterval = 10 * time.Second
 	startExtension      = 30 * time.Second

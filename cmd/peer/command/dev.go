@@ -312,7 +312,7 @@ func loadPlan(dir string, n int) (plan, error) {
 	p = plan{Cluster: "dev", Secret: node.NewSecret()}
 	for range n {
 		// Reserve three ports: for gossip, the cluster RPC and raft. While this process lives,
-		// package freeport gives them to no other caller, even if the node is down.
+		// package listen gives them to no other caller, even if the node is down.
 		base, _, err := listen.ReservePorts(3)
 		if err != nil {
 			return p, err

@@ -59,11 +59,11 @@ type devNode struct {
 	cmd       *exec.Cmd // nil if no process runs
 	killTimer *time.Timer
 	state     string // shown to the user: running, paused, stopping, killed, …
-	exitState string // the state once the process has ended
-	restart   bool   // restart the node once the process has ended
+	exitState string // the state once the process has exited
+	restart   bool   // restart the node once the process has exited
 	waiters   []chan error
 	status    node.Status
-	pollErr   error // the error of the last poll; if set, the field seen is from an earlier poll
+	pollErr   error // if set, status is from an earlier poll
 }
 
 type (
@@ -179,7 +179,7 @@ func (f *fleet) start(n *devNode) error {
 	n.restart = false
 	n.status = node.Status{}
 	n.pollErr = nil
-	// If the process has already ended, this write fails, and Wait reports the exit.
+	// If the process has already exited, this write fails, and Wait reports the exit.
 	json.NewEncoder(stdin).Encode(childConfig{Name: n.name, Dir: n.dir, Base: n.base, plan: f.plan})
 	go func() { f.exits <- exitResult{n, cmd.Wait()} }()
 	return nil
@@ -227,7 +227,6 @@ func (f *fleet) anyRunning() bool {
 	return false
 }
 
-// handleExit records that a process has exited.
 func (f *fleet) handleExit(x exitResult) {
 	n := x.n
 	n.cmd = nil
@@ -261,7 +260,7 @@ func (f *fleet) handleExit(x exitResult) {
 	n.notifyWaiters(err)
 }
 
-// notifyWaiters sends err to the requests that wait for the end of the process.
+// notifyWaiters sends err to the requests that wait for the process to exit.
 func (n *devNode) notifyWaiters(err error) {
 	for _, w := range n.waiters {
 		w <- err
@@ -310,7 +309,7 @@ func fleetCommands() []*cli.Command {
 	return all
 }
 
-// An fleetRequest is a request that another process sends to the fleet, such as to kill a node.
+// A fleetRequest comes from another process, for example to kill a node.
 type fleetRequest struct {
 	verb, node string
 	result     chan error
@@ -397,7 +396,7 @@ func (f *fleet) listen() (net.Listener, error) {
 	return l, nil
 }
 
-// serve answers on the socket until ctx ends: POST /v1/VERB?node=NODE.
+// serve answers on the socket until ctx is done: POST /v1/VERB?node=NODE.
 func (f *fleet) serve(ctx context.Context, l net.Listener) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /v1/{verb}", func(w http.ResponseWriter, r *http.Request) {

@@ -59,8 +59,7 @@ func startNameserver(n *node.Node, addr netip.AddrPort, log *slog.Logger) (*name
 	return server, err
 }
 
-// devDNS starts the DNS server if peer dev has the flag --dns. The result says is a line for the
-// welcome text, or empty.
+// devDNS starts the DNS server if peer dev has the flag --dns. banner is a line for the welcome text, or empty.
 func (c *call) devDNS(n *node.Node, log *slog.Logger) (banner string, stop func(), err error) {
 	if !c.flags.IsSet("dns") {
 		return "", func() {}, nil

@@ -62,7 +62,6 @@ func runElectionTransfer(c *call) error {
 	})
 }
 
-// electionResource defines how elections are shown.
 var electionResource = resource[recipes.ElectionInfo]{
 	name:     "election",
 	listDesc: "elections that have candidates",
@@ -139,7 +138,7 @@ func runElectionRun(c *call) error {
 		c.logf("leading %s (fence %d)", quote(name), l.Fence())
 		code, err := c.execUnderLock(ctx, l.Held, c.newChildCmd(path))
 		switch {
-		case errors.Is(err, recipes.ErrLost), errors.Is(err, recipes.ErrClosed), errors.Is(err, context.Canceled): // CMD was ended
+		case errors.Is(err, recipes.ErrLost), errors.Is(err, recipes.ErrClosed), errors.Is(err, context.Canceled): // CMD was terminated
 			c.logf("no longer leading %s: %v", quote(name), context.Cause(ctx))
 			return err
 		case code < 0:
@@ -209,7 +208,7 @@ func runElectionStand(c *call) error {
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
-		cancel(server.Serve(l)) // a candidate whose port does not answer must not lead
+		cancel(server.Serve(l)) // a candidate whose port does not respond must not lead
 	}()
 	defer func() { server.Close(); <-served }()
 	c.logf("campaigning in %s; http://%s reports the leader", quote(name), l.Addr())
@@ -245,9 +244,8 @@ func listenAddress(s string) (string, error) {
 	return s, nil
 }
 
-// leaderHandler answers only GET /. It forwards the request to the node's HTTP API, which asks a
-// majority for the leader each time. addr is the listen address. If addr has a host name, that name
-// is allowed in a request's Host header.
+// leaderHandler serves only GET /. It forwards the request to the node's HTTP API, which makes a quorum read each time.
+// If the listen address addr has a host name, that name is allowed in a request's Host header.
 func (c *call) leaderHandler(election, addr string) http.Handler {
 	target, err := url.Parse("http://node/v1/elections/" + strings.ReplaceAll(url.PathEscape(election), ".", "%2E") + "/leader") // a bare . cannot be a path segment
 	if err != nil {

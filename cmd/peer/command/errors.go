@@ -91,7 +91,7 @@ func flagSyntax(path []cmdline.Level, name string) string {
 	return ""
 }
 
-// signalError says which signal ended the command.
+// signalError says which signal terminated the command.
 type signalError struct{ signal os.Signal }
 
 func (e signalError) Error() string { return "terminated by signal: " + e.signal.String() }
@@ -138,7 +138,7 @@ func codeOf(err error) int {
 	return codeError
 }
 
-// isRejectedWrite reports whether the cluster refused a write for lack of space, for overload or for damaged data.
+// isRejectedWrite reports whether the cluster rejected a write for lack of space, overload or corrupt data.
 func isRejectedWrite(err error) bool {
 	if space.Cause(err) != nil {
 		return true
@@ -146,7 +146,7 @@ func isRejectedWrite(err error) bool {
 	return (etcderr.Busy(err) || etcderr.Corrupt(err)) && !errors.Is(err, recipes.ErrUnknownOutcome)
 }
 
-// explainRejection describes such a refusal with the same problem as the HTTP API, for any command.
+// explainRejection describes a rejected write with the same problem as the HTTP API, for any command.
 func explainRejection(err error) error {
 	if coded := (*codedError)(nil); errors.As(err, &coded) || !isRejectedWrite(err) {
 		return err
@@ -202,8 +202,8 @@ func withProductAdvice(app *cli.App, err error) error {
 	return failure(codeOf(err), p.What, p.Why, "make sure that "+app.Name+" runs, or name its socket with --socket or PEER_SOCKET")
 }
 
-// printMessage writes to stderr, and begins every line with the program's name. Messages quote names and owners that other
-// processes chose, so say escapes control characters.
+// printMessage prefixes every line with the program's name. It escapes control characters, since messages quote names
+// and owners that other processes chose.
 func printMessage(w io.Writer, program, format string, args ...any) {
 	text := controlChars.ReplaceAllStringFunc(strings.TrimRight(fmt.Sprintf(format, args...), "\n"), func(c string) string {
 		return strings.Trim(strconv.Quote(c), `"`)
@@ -225,7 +225,7 @@ var errReaderClosed = &codedError{codeSignal + int(syscall.SIGPIPE), errors.New(
 type commandLine struct{ cmdline.Line }
 
 // rewriteCommands rewrites the commands that text mentions, so that the user can type them in this program. Quorate's
-// messages say "peer status", but a product may have mounted that command as "acme cluster status". The parameter flags
+// messages say "peer status", but a product may have mounted that command as "acme cluster status". flags
 // is appended to each command that talks to a node, unless --socket already follows that command.
 func (l commandLine) rewriteCommands(text, flags string) string {
 	commands := Commands()

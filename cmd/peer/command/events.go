@@ -72,7 +72,7 @@ func runEvents(c *call) error {
 	return nil
 }
 
-// eventLine formats an event for people, with the local time to the millisecond.
+// eventLine formats an event as text, with the local time to the millisecond.
 func eventLine(e node.Event) string {
 	return e.Time.Local().Format(time.StampMilli) + "  " + eventText(e)
 }
@@ -135,7 +135,7 @@ func runJournal(c *call) error {
 	return nil
 }
 
-// readJournal reads the directory, if one is given. Otherwise it asks the node. If no node answers, it tries
+// readJournal reads the directory, if one is given. Otherwise it asks the node. If no node responds, it tries
 // the directory that usually belongs to the socket.
 func (c *call) readJournal(dir string, o node.JournalOptions) (node.Journal, error) {
 	if dir != "" {
@@ -204,7 +204,7 @@ var journaled = map[string]int{
 // recordTimeout bounds the request that reports a change to the node.
 const recordTimeout = 5 * time.Second
 
-// withJournal makes the commands in journaled record who has run them. above holds the parent command words.
+// withJournal makes the commands in journaled record who has run them. parents holds the parent command words.
 func withJournal(parents string, commands []*cli.Command) []*cli.Command {
 	for _, cmd := range commands {
 		words := parents + cmd.Name

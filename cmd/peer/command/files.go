@@ -117,7 +117,7 @@ func (c *call) changeFiles(verb string, change func(context.Context, *recipes.Fi
 		return err
 	}
 	return c.withClient(verb+" the files "+quote(name), func(ctx context.Context, client *recipes.Client) error {
-		// A transfer of files has no time limit. But the user should learn soon if there is no majority.
+		// A transfer of files has no time limit. But the user should learn soon if there is no quorum.
 		infoCtx, cancel := context.WithTimeout(ctx, defaultTimeout)
 		defer cancel()
 		f := client.Files(name)
@@ -209,7 +209,6 @@ func (c *call) followFiles(ctx context.Context, name string, use func(context.Co
 	return f.Follow(ctx, use)
 }
 
-// filesResource defines how files are shown.
 var filesResource = resource[recipes.FilesInfo]{
 	name:     "name of files",
 	listDesc: "files, and the machines that have them",

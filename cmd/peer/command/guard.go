@@ -79,7 +79,7 @@ func (c *call) notFreedError(err error) error {
 }
 
 // release frees the locks and other leases of a dead program. All processes of that program must
-// have ended.
+// have exited.
 func (c *call) release(l *node.Legacy) error {
 	if l.Empty() {
 		l.Drop()

@@ -26,7 +26,7 @@ const keepWarmInterval = 20 * time.Second
 
 // guard makes this process a subreaper, and runs CMD. Every process that CMD starts, even a daemon,
 // then becomes a child of this process when its own parent ends. So wait(2) reports when all of
-// them have ended.
+// them have exited.
 func (c *call) guard(g *node.Guard) error {
 	path, err := exec.LookPath(c.line.Cmd[0])
 	if err != nil {
@@ -85,7 +85,7 @@ func fromTerminal(s syscall.Signal) bool {
 	return s == syscall.SIGINT || s == syscall.SIGQUIT || s == syscall.SIGTSTP
 }
 
-// forwardSignal sends a signal to CMD. If CMD has ended, it sends the signal to all children of this process.
+// forwardSignal sends a signal to CMD. If CMD has exited, it sends the signal to all children of this process.
 func (c *call) forwardSignal(cmd int, s syscall.Signal) {
 	children := childrenOf(os.Getpid())
 	if slices.Contains(children, cmd) {
@@ -118,8 +118,8 @@ func (c *call) keepWarm(ctx context.Context, warm func(context.Context) error) {
 }
 
 // awaitProgram waits for CMD, and for any successor that took over CMD's data directory. It returns the
-// exit code of the last of these processes. If that process left leases behind, await kills all
-// remaining descendants, waits for their end, and returns the leases too.
+// exit code of the last of these processes. If that process left leases behind, it kills all
+// remaining descendants, waits for their exit, and returns the leases too.
 func (c *call) awaitProgram(cmd int, g *node.Guard) (code int, leases *node.Legacy) {
 	var takeErr error // why Take failed; reported if no descendant is left to take over
 	for program := cmd; ; {
@@ -134,7 +134,7 @@ func (c *call) awaitProgram(cmd int, g *node.Guard) (code int, leases *node.Lega
 			program = c.findSuccessor(g)
 		}
 		if program != unknownPID && pid != program {
-			continue // an orphan has ended; its exit code is not the program's
+			continue // an orphan has exited; its exit code is not the program's
 		}
 		code = statusCode(status)
 		killed := code > 128 // a killed program has not handed over to a successor
@@ -195,7 +195,7 @@ const successorTimeout = 5 * time.Second
 func awaitOrphanedLeases(g *node.Guard) (leases *node.Legacy, code int, err error) {
 	for deadline := time.Now().Add(successorTimeout); ; time.Sleep(20 * time.Millisecond) {
 		pid, status, reapErr := reap(syscall.WNOHANG)
-		for pid > 0 { // a process that has ended is not a successor
+		for pid > 0 { // a process that has exited is not a successor
 			code = statusCode(status)
 			pid, status, reapErr = reap(syscall.WNOHANG)
 		}

@@ -181,8 +181,8 @@ func (p *valueParser) parseLines(r io.Reader) iter.Seq2[json.RawMessage, error] 
 	}
 	return func(yield func(json.RawMessage, error) bool) {
 		var pending []string
-		docStart := ""                    // the held line that may begin a document
-		sawText, sawJSON := p.text, false // plain: a line of text was seen; some: a line of JSON was seen
+		docStart := "" // the pending line that may begin a document
+		sawText, sawJSON := p.text, false
 		flush := func() bool {
 			for _, line := range pending {
 				if v, err := p.parse(line); !yield(v, err) || err != nil {
@@ -241,7 +241,7 @@ type lineError struct {
 func (e *lineError) Error() string { return fmt.Sprintf("read line %d of stdin: %v", e.line, e.err) }
 func (e *lineError) Unwrap() error { return e.err }
 
-// beginsDocument reports whether s is the beginning of a JSON object or list that goes on in the next
+// beginsDocument reports whether s is the beginning of a JSON object or list that continues on the next
 // line.
 func beginsDocument(s string) bool {
 	s = strings.TrimSpace(s)
@@ -357,8 +357,8 @@ func (b byteSize) String() string {
 	return fmt.Sprint(n, unit)
 }
 
-// warnOfWildcard warns if a name or key looks like a pattern. Names may have any bytes, so the command continues. The
-// parameter instead tells the user how to select several.
+// warnOfWildcard warns if a name or key looks like a pattern. Names may have any bytes, so the command continues. hint
+// tells the user how to select several.
 func (c *call) warnOfWildcard(name, hint string) {
 	if w := values.FindWildcard(name); w != "" {
 		c.logf("%s is not a wildcard here, so %s is taken literally; %s", quote(w), quote(name), hint)

@@ -20,10 +20,10 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// reservedPrefix is the prefix of the keys that the recipes keep.
+// reservedPrefix is the prefix of the recipes' keys.
 const reservedPrefix = plainkeys.Reserved
 
-// maxValue is etcd's limit for a request, minus some room for the key.
+// maxValue is etcd's limit for a request, minus some space for the key.
 const maxValue = 3<<19 - 4<<10
 
 // pageSize is how many keys kv ls reads in one request. This limit keeps a response below the size
@@ -293,8 +293,7 @@ var errWatch = errors.New("the watch was closed")
 // etcdCall is the context for the etcd requests of one command.
 type etcdCall = context.Context
 
-// withEtcd calls the function do on the node's etcd, bounded by --timeout. The parameter what names
-// the operation in errors.
+// withEtcd is withClient for commands that need only etcd's KV.
 func (c *call) withEtcd(what string, do func(clientv3.KV, etcdCall) error) error {
 	return c.withClient(what, func(ctx context.Context, client *recipes.Client) error { return do(client.Etcd(), ctx) })
 }

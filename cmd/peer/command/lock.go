@@ -62,7 +62,6 @@ func runLock(c *call) error {
 	})
 }
 
-// lockResource defines how locks are shown.
 var lockResource = resource[recipes.LockInfo]{
 	name:     "lock",
 	listDesc: "held locks",
@@ -123,8 +122,8 @@ func contenderTable(b *strings.Builder, holders, waiters []recipes.Contender, no
 	t.Flush()
 }
 
-// breakCommand returns the subcommand break for locks or semaphores. It calls the function do to
-// evict the holder that has a given fence. The function all returns the holders and waiters.
+// breakCommand returns the subcommand break for locks or semaphores. do evicts the holder that has a given fence, and
+// all returns the holders and waiters.
 func breakCommand[T any](o Options, r resource[T], all func(T) []recipes.Contender, do func(ctx context.Context, c *recipes.Client, name string, fence int64) error) *cli.Command {
 	return command(&cli.Command{
 		Name: "break", Usage: "take a " + r.name + " away from its holder", ArgsUsage: "NAME FENCE",
@@ -157,7 +156,7 @@ func breakCommand[T any](o Options, r resource[T], all func(T) []recipes.Contend
 }
 
 // execUnderLock runs cmd under held, which is a lock or a leadership, as lockexec.Run does, until ctx
-// ends. Meanwhile all signals except SIGTSTP are passed on to cmd.
+// ends. Meanwhile all signals except SIGTSTP are forwarded to cmd.
 func (c *call) execUnderLock(ctx context.Context, held *recipes.Held, cmd *exec.Cmd) (int, error) {
 	signals := make(chan os.Signal, 16)
 	c.signals.forwardTo(func(s os.Signal) {

@@ -46,7 +46,7 @@ func outputFlag(formats ...string) cli.Flag {
 func (c *call) format() string { return c.flags.String("output") }
 
 // printf writes to stdout. If the write fails, for example on a full disk, the command fails.
-// Otherwise half an answer with exit code 0 would look complete.
+// Otherwise truncated output with exit code 0 would look complete.
 func (c *call) printf(format string, args ...any) error {
 	if _, err := fmt.Fprintf(c.app.Writer, format, args...); err != nil {
 		return stdoutError(err)

@@ -112,8 +112,7 @@ func runAccept(c *call) error {
 	return nil
 }
 
-// pairingRequest calls the function do, which makes a pairing request, bounded by --timeout. The parameter
-// what names the operation in errors.
+// pairingRequest calls do, bounded by --timeout. what names the operation in errors.
 func (c *call) pairingRequest(what string, do func(context.Context) error) error {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {

@@ -132,7 +132,7 @@ func queueCommand(o Options) *cli.Command {
 // rawQueue is a queue of raw JSON values, which is the type that the queue commands use.
 type rawQueue = recipes.Queue[json.RawMessage]
 
-// withQueue calls the function do on the queue that the command names.
+// withQueue calls do on the queue that the command names.
 func (c *call) withQueue(verb string, do func(context.Context, *rawQueue) error) error {
 	name, err := c.name()
 	if err != nil {
@@ -349,7 +349,6 @@ func queueLimitsText(l recipes.QueueLimits, none string) string {
 	return strings.Join(parts, ", ")
 }
 
-// queueResource defines how queues are shown.
 var queueResource = resource[recipes.QueueInfo]{
 	name:     "queue",
 	listDesc: "queues that have items or a consumer",

@@ -127,7 +127,7 @@ func (c *call) handleItem(d *recipes.Delivery[json.RawMessage], path string, ttl
 	case ctx.Err() != nil, errors.Is(err, recipes.ErrLost):
 		unsettled := c.settle(d, recipes.RetryAfter(0))
 		if c.ctx.Err() == nil && c.flags.Bool("loop") {
-			return unsettled // only this item is lost; go on with the next
+			return unsettled // only this item is lost; continue with the next
 		}
 		return errors.Join(err, unsettled)
 	case !errors.As(err, &exitErr):

@@ -87,7 +87,7 @@ func runReport(c *call) error {
 	return c.printf("%s\n", file)
 }
 
-// collectReport asks the node. If a directory is given, or no node answers, it reads the data directory.
+// collectReport asks the node. If a directory is given, or no node responds, it reads the data directory.
 func (c *call) collectReport(ctx context.Context, archive *bytes.Buffer) error {
 	dir, remote := c.path("data-dir"), c.remote()
 	if c.flags.IsSet("data-dir") && dir == "" {
@@ -171,7 +171,7 @@ func runReportShow(c *call) error {
 // clockSlack is how far a machine's clock may be from the time of the report, since machines take a while to answer.
 const clockSlack = 15 * time.Second
 
-// printReport prints a report for people. Every text in r is untrusted, and must go through plain.
+// printReport prints a report as text. Every string in r is untrusted, and must go through printable.
 func printReport(w io.Writer, r node.Report) {
 	_, offset := r.Time.Zone()
 	zone := time.FixedZone("", offset)
@@ -253,15 +253,15 @@ func incidentLine(in node.Incident, zone *time.Location, width int) string {
 	return line
 }
 
-// A failureGroup failure is one kind of failure on one machine.
+// A failureGroup counts one kind of failure on one machine.
 type failureGroup struct {
 	last  *node.Event
 	count int
 	since time.Time
 }
 
-// incidentEventTypes are the types of events that the incidents tell. Those know which machine had the fault, and an event
-// knows only which one saw it.
+// incidentEventTypes are the events that incidents already cover. An incident names the machine that had the fault,
+// and an event only the one that observed it.
 var incidentEventTypes = []string{"problem", "crashed", "stopped", "blocked", "quorum_lost"}
 
 // omissions says what the report does not have.

@@ -140,7 +140,7 @@ func (c *call) checkAlsoTrust(s *daemonConfig) error {
 	return nil
 }
 
-// secretsDiffer reports whether a change of the secret is under way: a node trusts two secrets, or
+// secretsDiffer reports whether a secret rotation is under way: a node trusts two secrets, or
 // two nodes present different secrets.
 func secretsDiffer(all []node.MemberStatus) bool {
 	return slices.ContainsFunc(all, func(m node.MemberStatus) bool {
@@ -148,7 +148,7 @@ func secretsDiffer(all []node.MemberStatus) bool {
 	})
 }
 
-// secretsTable shows each node's progress in a change of the secret, and what may be done next.
+// secretsTable shows each node's progress in a secret rotation, and what may be done next.
 func secretsTable(all []node.MemberStatus) string {
 	var b strings.Builder
 	t := newTable(&b)
@@ -165,7 +165,7 @@ func secretsTable(all []node.MemberStatus) string {
 		"on paired machines, peer secret change does all steps; if it was interrupted, run it again\n"
 }
 
-// secretsAdvice says whether a round of the secret's change is complete, and what to do next. A
+// secretsAdvice says whether a round of a secret rotation is complete, and what to do next. A
 // node does not know which of its two secrets is the new one, so the advice covers both cases.
 func secretsAdvice(all []node.MemberStatus) string {
 	first, same := all[0], true

@@ -78,7 +78,6 @@ func runSemaphoreLimit(c *call) error {
 	})
 }
 
-// semaphoreResource defines how semaphores are shown.
 var semaphoreResource = resource[recipes.SemaphoreInfo]{
 	name:     "semaphore",
 	listDesc: "semaphores that are held or have a limit set",

@@ -88,7 +88,7 @@ func settingCommand(o Options) *cli.Command {
 // rawSetting is a setting with a raw JSON value, which is the type that the setting commands use.
 type rawSetting = setting.Setting[json.RawMessage]
 
-// changeSetting calls the function do on the setting that the command names, and prints the new
+// changeSetting calls do on the setting that the command names, and prints the new
 // version.
 func (c *call) changeSetting(verb string, do func(context.Context, *recipes.Client, *rawSetting, setting.SetOptions) (int64, error)) error {
 	name, err := c.name()
@@ -119,7 +119,7 @@ func (c *call) changeSetting(verb string, do func(context.Context, *recipes.Clie
 		if n == 0 {
 			return err
 		}
-		return c.printf("%d\n", n) // the version was written, even if err says that the answer came late
+		return c.printf("%d\n", n) // the version was written, even if err says that the response came late
 	})
 }
 
@@ -147,7 +147,7 @@ func isSecret(ctx context.Context, client *recipes.Client, name string) bool {
 	return err == nil && now.Secret
 }
 
-// secretValueWarning says why the value will hardly be what was meant, if it is a secret. It never quotes the value.
+// secretValueWarning says why a secret value is probably a mistake. It never quotes the value.
 func secretValueWarning(value json.RawMessage) string {
 	switch value[0] {
 	case '{', '[':
@@ -199,7 +199,6 @@ func runSettingRollback(c *call) error {
 	})
 }
 
-// settingResource defines how settings are shown.
 var settingResource = resource[setting.Info]{
 	name:     "setting",
 	listDesc: "settings",
@@ -232,7 +231,7 @@ var settingResource = resource[setting.Info]{
 	},
 }
 
-// staleMark returns the text that is printed after a setting's version if no majority has confirmed that version.
+// staleMark returns the text that is printed after a setting's version if no quorum has confirmed that version.
 func staleMark(s setting.Info) string {
 	if s.Stale {
 		return " (stale)"

@@ -66,7 +66,7 @@ type applier struct {
 	file string // "" for none
 	cmd  string // path of CMD, "" for none
 
-	stale bool // no majority has confirmed the version
+	stale bool // no quorum has confirmed the version
 }
 
 func (c *call) applySetting() error {
@@ -108,8 +108,8 @@ func (c *call) applySetting() error {
 	return s.Apply(c.ctx, me, a.apply)
 }
 
-// applyStale applies the version that this machine knew last, unless a majority answers first. It
-// reports nothing to the service, since that version may be outdated.
+// applyStale applies this machine's cached version, unless quorum returns first. It reports nothing to the service,
+// since that version may be outdated.
 func (a applier) applyStale(client *recipes.Client) {
 	if in, err := os.Stat(a.file); err == nil && in.Size() > 0 && !a.c.flags.Bool("stale") {
 		return

@@ -22,16 +22,14 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// When a command ends, it tries for up to closeTimeout to release what it holds. If the cluster is
-// known not to answer, the limit is lostTimeout. Anything that is not released expires with its
-// lease.
+// When a command exits, it tries for up to closeTimeout to release what it holds, or lostTimeout if the cluster is
+// known to be unreachable. Anything that is not released expires with its lease.
 const (
 	closeTimeout = 5 * time.Second
 	lostTimeout  = 250 * time.Millisecond
 )
 
-// diagnoseTimeout bounds the request that asks the node why a command got no answer. A live node answers
-// at once, or soon on a busy machine.
+// diagnoseTimeout bounds the status request after a timeout. A live node responds at once, or soon on a busy machine.
 const diagnoseTimeout = 5 * time.Second
 
 func socketFlag(o Options) cli.Flag {
@@ -104,9 +102,8 @@ func (c *call) dial(ctx context.Context, opts ...recipes.Options) (*recipes.Clie
 	}, nil
 }
 
-// requestError turns the error of a failed request into a message for the user. If the request timed
-// out, here or in the node, explain asks the node for its status. If the cluster has no quorum, the
-// message and the exit code say so.
+// requestError turns the error of a failed request into a message for the user. After a timeout, here or in the node,
+// it fetches the node's status. If the cluster has no quorum, the message and the exit code say so.
 func (c *call) requestError(ctx context.Context, what string, err error) error {
 	do := c.commandText("status") + " --socket " + problem.Word(c.socket())
 	switch {
@@ -142,9 +139,9 @@ func failureReason(err error) string {
 	return err.Error()
 }
 
-// isTimeout reports whether a request was given up because the members did not answer. The node and
-// the recipes have their own timeouts of some seconds, which may expire before the caller's timeout.
-// A member that has had no majority since its start also gives up early, with the code Aborted.
+// isTimeout reports whether a request was abandoned because the members did not respond. The node and the recipes
+// have their own timeouts of some seconds, which may expire before the caller's. A member that has had no quorum since
+// its start also gives up early, with the code Aborted.
 func isTimeout(err error) bool {
 	var e rpctypes.EtcdError
 	memberTimedOut := errors.As(err, &e) && e.Code() == codes.Unavailable
@@ -152,8 +149,7 @@ func isTimeout(err error) bool {
 	return timedOut || etcderr.Code(err) == codes.Aborted
 }
 
-// noQuorumReason returns the node's own explanation of why it has no quorum. If the status has no
-// explanation, it returns the parameter known.
+// noQuorumReason returns the node's own explanation of why it has no quorum, or else fallback.
 func noQuorumReason(s node.Status, fallback string) string {
 	for _, p := range s.Problems {
 		if p.Code == "no-quorum" {
@@ -172,8 +168,7 @@ func (c *call) commandText(words string) string { return c.line.SiblingCommand(w
 // defaultTimeout is the default of --timeout for commands that make one short request.
 const defaultTimeout = 10 * time.Second
 
-// changeTimeout bounds the commands that change the members: they may have to wait for a copy of
-// the data.
+// changeTimeout bounds membership changes, which may have to wait for a raft snapshot.
 const changeTimeout = time.Minute
 
 // requestFlags appends --timeout and --socket to flags. It is for commands that make one request and exit.
@@ -181,9 +176,8 @@ func requestFlags(o Options, flags ...cli.Flag) []cli.Flag {
 	return append(flags, timeoutFlag("give up after `D`", defaultTimeout), socketFlag(o))
 }
 
-// withClient calls the function do with a client of the node, bounded by --timeout. The parameter
-// what names the operation in errors. Most errors that already carry a problem are returned
-// unchanged.
+// withClient calls do with a client of the node, bounded by --timeout. what names the operation in errors. Most errors
+// that already carry a problem are returned unchanged.
 func (c *call) withClient(what string, do func(context.Context, *recipes.Client) error) error {
 	ctx, cancel, err := c.withTimeout()
 	if err != nil {

@@ -27,7 +27,7 @@ func statusCommand(o Options) *cli.Command {
 	}, runStatus)
 }
 
-// fetchStatus asks the node for its status, bounded by --timeout. The parameter what names the operation
+// fetchStatus asks the node for its status, bounded by --timeout. what names the operation
 // in errors.
 func (c *call) fetchStatus(what string) (s node.Status, err error) {
 	ctx, cancel, err := c.withTimeout()
@@ -352,7 +352,6 @@ func headline(s node.Status) string {
 	return line
 }
 
-// displayName returns a member's display name.
 func displayName(m node.MemberStatus) string {
 	if m.Name != "" {
 		return printable(m.Name)
@@ -360,7 +359,7 @@ func displayName(m node.MemberStatus) string {
 	return m.ID
 }
 
-// memberCount returns a text such as "2 of 3 members", which says how many members answer. Nodes that run no etcd
+// memberCount returns a text such as "2 of 3 members", which says how many members are reachable. Nodes that run no etcd
 // member are not counted.
 func memberCount(s node.Status, h node.Health) string {
 	n := 0

@@ -101,7 +101,6 @@ func (c *call) rejectEmpty(flags ...string) error {
 	return nil
 }
 
-// topicResource defines how topics are shown.
 var topicResource = resource[recipes.TopicInfo]{
 	name:     "topic",
 	listDesc: "topics that have had a message or have a named subscriber",

@@ -68,7 +68,7 @@ func runVIP(c *call) error {
 		o.While = func(ctx context.Context, t vip.Term) error {
 			env := []string{"PEER_LOCK_KEY=" + t.Key(), "PEER_FENCE=" + strconv.FormatInt(t.Fence(), 10)}
 			err := c.runJob(ctx, job{path: path, env: env, deadline: t.Deadline, ttl: o.TTL})
-			if ctx.Err() != nil || errors.Is(err, recipes.ErrLost) { // CMD was ended
+			if ctx.Err() != nil || errors.Is(err, recipes.ErrLost) { // CMD was terminated
 				return nil
 			}
 			if failed := (*exec.ExitError)(nil); errors.As(err, &failed) {
