@@ -79,7 +79,7 @@ func (p process) readFile(path string) ([]byte, error) {
 }
 
 // hostPath translates a path of the process p into a path on this host, or returns "" if there is none. The result is
-// never a guess: it names the same file as the parameter same.
+// never a guess: it names the same file as same.
 func (p process) hostPath(path, same string) string {
 	root, _ := os.Readlink(p.procPath("root"))
 	candidates, ours := []string{path, filepath.Join(root, path)}, readMounts("/proc/self/mountinfo")

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inNetnsOf calls do on a thread that is in the network namespace of p. Sockets that the function do creates stay in
+// inNetnsOf calls do on a thread that is in the network namespace of p. Sockets that do creates stay in
 // that namespace.
 func inNetnsOf(p process, do func() error) error {
 	if !hasOwnNetns(p) {
