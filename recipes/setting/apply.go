@@ -368,8 +368,5 @@ func (s *Setting[T]) notAppliedError(ctx context.Context, version int64, agents 
 }
 
 func joinAgents(agents []string) string {
-	if more := len(agents) - maxListedAgents; more > 0 {
-		agents = append(agents[:maxListedAgents:maxListedAgents], fmt.Sprintf("and %d more", more))
-	}
-	return strings.Join(agents, "; ")
+	return strings.Join(problem.Abbreviate(agents, maxListedAgents), "; ")
 }
