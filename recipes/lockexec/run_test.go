@@ -139,12 +139,9 @@ func selfCommand(t *testing.T, how string) (*exec.Cmd, func() map[string]time.Ti
 
 func await(t *testing.T, notes func() map[string]time.Time, what string) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
-		if _, ok := notes()[what]; ok {
-			return
-		}
+	if !testenv.Poll(time.Minute, func() bool { _, ok := notes()[what]; return ok }) {
+		t.Errorf("the command never noted %q", what)
 	}
-	t.Errorf("the command never noted %q", what)
 }
 
 func TestExitCodes(t *testing.T) {

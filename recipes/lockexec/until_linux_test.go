@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/recipes"
 )
 
@@ -17,11 +18,8 @@ func TestPausedAtTheStart(t *testing.T) {
 	cmd := exec.Command("sleep", "600")
 	at := sync.OnceValue(func() time.Time { return time.Now().Add(time.Second) })
 	standStill := sync.OnceFunc(func() {
-		for end := time.Now().Add(time.Minute); syscall.Kill(cmd.Process.Pid, 0) == nil; time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Error("the command runs a minute after its deadline")
-				return
-			}
+		if !testenv.Poll(time.Minute, func() bool { return syscall.Kill(cmd.Process.Pid, 0) != nil }) {
+			t.Error("the command runs a minute after its deadline")
 		}
 	})
 	deadline := func() time.Time {
