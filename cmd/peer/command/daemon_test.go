@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -18,17 +17,14 @@ import (
 	"github.com/quorate/quorate/bootstrap"
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/internal/problem"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
 // fakeSystemd returns what has been said to it so far, a message a line.
 func fakeSystemd(t *testing.T) (supervisor, func() string) {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "q") // a socket's path has at most 107 bytes
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := testenv.ShortDir(t)
 	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, "n"), Net: "unixgram"})
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quorate/quorate/internal/filekeys"
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/reexec"
 	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"
@@ -232,10 +233,7 @@ var filesResource = resource[recipes.FilesInfo]{
 
 // joinFirst joins the first few texts, and says how many were left out.
 func joinFirst(texts []string, limit int, sep string) string {
-	if len(texts) > limit {
-		texts = append(texts[:limit:limit], fmt.Sprintf("and %d more", len(texts)-limit))
-	}
-	return strings.Join(texts, sep)
+	return strings.Join(problem.Abbreviate(texts, limit), sep)
 }
 
 func missingReason(m recipes.FilesMachine) string {

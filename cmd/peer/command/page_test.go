@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,16 +14,13 @@ import (
 	"time"
 
 	"github.com/quorate/quorate/cmd/peer/command"
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // Of all that the control socket can do, peer page lets a browser on this machine have the
 // page and its events, if it knows the address, and a page of another site nothing.
 func TestPagePort(t *testing.T) {
-	dir, err := os.MkdirTemp("", "q") // a socket's path is short
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer os.RemoveAll(dir)
+	dir := testenv.ShortDir(t)
 	socket := filepath.Join(dir, "s")
 	l, err := net.Listen("unix", socket)
 	if err != nil {

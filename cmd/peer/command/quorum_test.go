@@ -4,11 +4,11 @@ import (
 	"encoding/json"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -20,11 +20,7 @@ func unresponsiveNode(t *testing.T, quorum bool) string {
 
 // nodeWith is a node whose etcd is what serve makes of its socket.
 func nodeWith(t *testing.T, quorum bool, serve func(net.Listener), edits ...func(*node.Status)) string {
-	dir, err := os.MkdirTemp("", "q") // a socket's path has at most 107 bytes
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := testenv.ShortDir(t)
 	listen := func(name string) net.Listener {
 		l, err := net.Listen("unix", filepath.Join(dir, name))
 		if err != nil {

@@ -89,11 +89,7 @@ func TestRestartWithoutMajority(t *testing.T) {
 	machines := nodetest.Cluster(t, 3)
 	machines.Kill(0, 1, 2)
 	n := machines.Restart(0)
-	for end := time.Now().Add(time.Minute); n.Status().Etcd.MemberID == ""; time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the member has not started")
-		}
-	}
+	testenv.Eventually(t, time.Minute, "the member has started", func() bool { return n.Status().Etcd.MemberID != "" })
 	for _, args := range []string{"kv get k", "kv put k v", "kv del k", "kv ls", "files ls", "queue enqueue q 1"} {
 		o, ok := timedOut(t, "acme cluster "+args+" --timeout LIMIT --socket "+n.Socket(), func(o outcome) bool {
 			return strings.Contains(o.errs, "majority") || o.code == 4
@@ -114,11 +110,7 @@ func TestProxyNodeWithoutQuorum(t *testing.T) {
 		t.Fatal(err)
 	}
 	machines.Kill(0, 1, 2)
-	for end := time.Now().Add(time.Minute); n.Status().Quorum; time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the node still reports a quorum")
-		}
-	}
+	testenv.Eventually(t, time.Minute, "the node reports no quorum", func() bool { return !n.Status().Quorum })
 	for _, args := range []string{"files ls", "queue enqueue q 1"} {
 		app, _, errs := acme()
 		code := command.Run(t.Context(), app, strings.Fields("acme cluster "+args+" --socket "+n.Socket()))
@@ -144,11 +136,7 @@ func TestSettingWithoutMajority(t *testing.T) {
 	}
 	await := func(what string, holds func() bool) {
 		t.Helper()
-		for end := time.Now().Add(time.Minute); !holds(); time.Sleep(50 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatal("in vain: " + what)
-			}
-		}
+		testenv.Eventually(t, time.Minute, what, holds)
 	}
 	await("no quorum", func() bool { return !n.Status().Quorum })
 	if code, said := run(t.Context(), "show", "limits", "--timeout", "10s"); code != 4 || !strings.Contains(said, "add --stale") {

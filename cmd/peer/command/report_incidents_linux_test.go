@@ -45,9 +45,7 @@ func TestReportAfterIncidents(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	dir, err := os.MkdirTemp("", "q") // a socket's path has at most 107 bytes
-	must(err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := testenv.ShortDir(t)
 	testenv.Mount(t, filepath.Join(dir, "n2"), "size=400m,mode=0700")
 	m := nodetest.Cluster(t, 3, node.Config{DataDir: dir, TTL: 2 * time.Second})
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

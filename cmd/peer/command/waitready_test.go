@@ -5,11 +5,11 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -30,11 +30,7 @@ func unsettledNode(t *testing.T, members ...node.MemberStatus) string {
 
 // serveSocket is the path of a socket at which mux answers.
 func serveSocket(t *testing.T, mux http.Handler) string {
-	dir, err := os.MkdirTemp("", "q") // a socket's path has at most 107 bytes
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := testenv.ShortDir(t)
 	l, err := net.Listen("unix", filepath.Join(dir, "peer.sock"))
 	if err != nil {
 		t.Fatal(err)
