@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/quorate/quorate/internal/wait"
 )
 
 const (
@@ -53,14 +55,7 @@ func newHostCache(ctx context.Context, r *net.Resolver, running *sync.WaitGroup)
 	return &hostCache{ctx: ctx, resolver: r, running: running, lookups: make(chan struct{}, maxLookups), entries: map[string]*hostLookup{}}
 }
 
-func (h *hostLookup) isDone() bool {
-	select {
-	case <-h.done:
-		return true
-	default:
-		return false
-	}
-}
+func (h *hostLookup) isDone() bool { return wait.Closed(h.done) }
 
 func (h *hostLookup) isExpired() bool { return h.isDone() && time.Since(h.finishedAt) > hostCacheTTL }
 
