@@ -203,14 +203,10 @@ func TestGuard(t *testing.T) {
 	all[0].requestLock("the lock")
 	pid, _ := all[0].awaitLock(t)
 	written := filepath.Join(all[0].data, "written")
-	for end := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		if _, err := os.Stat(written); err == nil {
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatal("the daemon writes nothing")
-		}
-	}
+	testenv.Eventually(t, 30*time.Second, "the daemon writes", func() bool {
+		_, err := os.Stat(written)
+		return err == nil
+	})
 	next := all[0].killHolder(t, pid, all[1], "the lock")
 	time.Sleep(50 * time.Millisecond) // for a daemon that should not be there
 	if s, err := os.Stat(written); err != nil || s.ModTime().After(next) {
@@ -242,11 +238,7 @@ func TestGuardOfADaemonWithAKilledOrphan(t *testing.T) {
 
 func killOrphanOfDaemon(t *testing.T, closeFirst bool) {
 	t.Parallel()
-	dir, err := os.MkdirTemp("", "q") // a socket's path has at most 107 bytes
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer os.RemoveAll(dir)
+	dir := testenv.ShortDir(t)
 	data := filepath.Join(dir, "d")
 	c := exec.Command("peer", "guard", "--data-dir", data, "--", "sh", "-c",
 		`lingering "$0" & node=$!; sleep 100 & peer wait-ready --socket "$0/peer.sock" >&2; echo $$ $node $!`, data)

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // kubeObject has the fields of packaging/kubernetes.yaml that must agree with each other, or with
@@ -89,7 +91,7 @@ func TestKubernetesNodes(t *testing.T) {
 	if set.Spec.Policy != "Parallel" {
 		t.Error("the second pod would wait for the first, which is never ready alone")
 	}
-	secret := filepath.Join(shortDir(t), "secret")
+	secret := filepath.Join(testenv.ShortDir(t), "secret")
 	if out, err := exec.Command("sh", "-c", "umask 077; peer secret new >"+secret).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -152,7 +154,7 @@ func TestKubernetesProbes(t *testing.T) {
 		}
 		args[at] = "1ms"
 		cmd := exec.Command("peer", args[1:]...)
-		cmd.Env = append(os.Environ(), "PEER_SOCKET="+filepath.Join(shortDir(t), "none.sock"))
+		cmd.Env = append(os.Environ(), "PEER_SOCKET="+filepath.Join(testenv.ShortDir(t), "none.sock"))
 		if out, _ := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != 3 {
 			t.Errorf("without a node %v ends with %d, not with 3\n%s", args, cmd.ProcessState.ExitCode(), out)
 		}

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/quorate/quorate/internal/testenv"
 )
 
 // manager is systemd's side of sd_notify.
@@ -51,16 +53,6 @@ func (m *manager) readUntil(begin string) string {
 	}
 }
 
-func shortDir(t *testing.T) string {
-	t.Helper()
-	dir, err := os.MkdirTemp("", "q") // a socket's path has at most 107 bytes
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return dir
-}
-
 // daemon starts peer run and kills it at the end of the test.
 func daemon(t *testing.T, m *manager, env []string, args ...string) (*exec.Cmd, *strings.Builder) {
 	t.Helper()
@@ -82,7 +74,7 @@ func daemon(t *testing.T, m *manager, env []string, args ...string) (*exec.Cmd, 
 // A node says that it starts, asks for time, is ready, is alive, and stops.
 func TestNotify(t *testing.T) {
 	t.Parallel()
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	m := newManager(t, dir)
 	cmd, errs := daemon(t, m, []string{"WATCHDOG_USEC=150000"}, "--data-dir", filepath.Join(dir, "d"), "--socket", filepath.Join(dir, "peer.sock"))
 	said := m.readUntil("READY=1")
@@ -111,7 +103,7 @@ func TestNotify(t *testing.T) {
 // what is missing, and keeps its watchdog quiet.
 func TestNotifyWithoutOthers(t *testing.T) {
 	t.Parallel()
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	m := newManager(t, dir)
 	secret, err := exec.Command("peer", "secret", "new").Output()
 	if err != nil {

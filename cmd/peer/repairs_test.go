@@ -82,7 +82,7 @@ type machine struct {
 }
 
 func newSite(t *testing.T, n int) *site {
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	built, err := exec.LookPath("peer")
 	if err != nil {
 		t.Fatal(err)

@@ -52,7 +52,7 @@ func TestTutorial(t *testing.T) {
 	defer release()
 	ports := strings.NewReplacer("7001", strconv.Itoa(port), "7011", strconv.Itoa(port+3), "7021", strconv.Itoa(port+6))
 
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	out, err := os.Create(filepath.Join(dir, "out"))
 	if err != nil {
 		t.Fatal(err)

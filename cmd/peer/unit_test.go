@@ -137,7 +137,7 @@ func TestUnitRunsOnce(t *testing.T) {
 	if line == nil {
 		t.Fatal("the unit runs no command")
 	}
-	dir := shortDir(t)
+	dir := testenv.ShortDir(t)
 	runs, socket := filepath.Join(dir, "runs"), filepath.Join(dir, "d", "peer.sock")
 	start := func(command string) *exec.Cmd {
 		cmd := exec.Command("sh", "-c", "exec "+command)
@@ -177,7 +177,7 @@ func TestUnitRunsOnce(t *testing.T) {
 // below a directory instead of /, without dpkg and a service manager, as the first of the
 // three machines. ctrun systemd pastes it on real ones.
 func TestUnitReadme(t *testing.T) {
-	root := shortDir(t)
+	root := testenv.ShortDir(t)
 	var script strings.Builder
 	script.WriteString("set -eu\ncd \"$CHECKOUT\"\nsystemctl() { echo systemctl \"$@\"; }\n" +
 		"dpkg() { case $1 in -i) install -m 0644 -D systemd/peer.yaml " + root + "/etc/peer/peer.yaml\n" +
