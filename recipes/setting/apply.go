@@ -285,7 +285,8 @@ func (s *Setting[T]) fetchLagging(ctx context.Context, service *recipes.Service,
 			return nil, err
 		}
 	}
-	if agents = s.describeLagging(info.All, version); len(info.All) == 0 {
+	agents = s.describeLagging(info.All, version)
+	if len(info.All) == 0 {
 		agents = []string{"no instance of service " + info.Name + " is registered"}
 	}
 	agents = append(agents, describeUnregistered(service, info.All)...)

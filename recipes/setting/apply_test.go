@@ -440,7 +440,9 @@ func TestSettledReadsVersionOnce(t *testing.T) {
 			must(v.Server().Put(ctx, fmt.Sprintf("/quorate/v1/svc/agents/%x.1", 1000+i), in))
 		}
 		etcd, txns := clientv3.NewCtxClient(ctx), new(atomic.Int64)
-		etcd.KV, etcd.Lease, etcd.Watcher = countingKV{v.Server(), txns}, v.Server(), v.Server()
+		etcd.KV = countingKV{v.Server(), txns}
+		etcd.Lease = v.Server()
+		etcd.Watcher = v.Server()
 		c := must(recipes.New(etcd, recipes.Options{}))
 		defer c.Close(ctx)
 		err := setting.New(c, "limits", limits{}).Settled(ctx, c.Service("agents"), version)

@@ -90,7 +90,9 @@ func Get(ctx context.Context, src recipes.Source, name string) (Info, error) {
 // List reads the settings whose names begin with prefix from the cluster, sorted by name. An empty prefix selects all.
 func List(ctx context.Context, src recipes.Source, prefix string) ([]Info, error) {
 	root := currentRoot + url.PathEscape(prefix)
-	key, end, all := root, clientv3.GetPrefixRangeEnd(root), []Info{}
+	key := root
+	end := clientv3.GetPrefixRangeEnd(root)
+	all := []Info{}
 	for more := true; more; {
 		err := retryRequest(ctx, src, "list the settings", func(ctx context.Context) error {
 			r, err := src.Recipes().Etcd().Get(ctx, key, clientv3.WithRange(end), clientv3.WithLimit(pageSize))
