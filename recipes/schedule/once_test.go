@@ -20,7 +20,9 @@ func TestOnceWithALateAck(t *testing.T) {
 		var slow atomic.Bool
 		p := v.Process("a")
 		etcd := clientv3.NewCtxClient(p.Context())
-		etcd.KV, etcd.Watcher, etcd.Lease = lateWrites{p.Etcd().KV, &slow}, p.Etcd().Watcher, lateLeases{p.Etcd().Lease, &slow}
+		etcd.KV = lateWrites{p.Etcd().KV, &slow}
+		etcd.Watcher = p.Etcd().Watcher
+		etcd.Lease = lateLeases{p.Etcd().Lease, &slow}
 		c, err := recipes.New(etcd)
 		if err != nil {
 			t.Fatal(err)
