@@ -172,8 +172,13 @@ func (k configKey) setAppField(a *node.App, seen map[string]bool, origin, field,
 }
 
 func parseBool(text string) (on, ok bool) {
-	i := slices.Index([]string{"false", "true", "no", "yes", "off", "on", "0", "1"}, strings.ToLower(text))
-	return i%2 == 1, i >= 0
+	switch strings.ToLower(text) {
+	case "true", "yes", "on", "1":
+		return true, true
+	case "false", "no", "off", "0":
+		return false, true
+	}
+	return false, false
 }
 
 // unbracketed returns fd00::1 for [fd00::1].

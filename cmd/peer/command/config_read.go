@@ -219,7 +219,10 @@ func trimBrackets(text string) string {
 // complete adds the defaults, and refuses keys that contradict each other.
 func (s *daemonConfig) complete() error {
 	for _, k := range configKeys {
-		if k.fallback == "" || s.origins[k.path] != "" || (k.path == "base_port" && (len(s.Join) == 0 || s.Ports != nil)) || (k.path == "data_dir" && s.Client) {
+		needsDefault := k.fallback != "" && s.origins[k.path] == ""
+		unusedPort := k.path == "base_port" && (len(s.Join) == 0 || s.Ports != nil)
+		unusedDir := k.path == "data_dir" && s.Client
+		if !needsDefault || unusedPort || unusedDir {
 			continue
 		}
 		if err := k.set(s, "", []string{k.fallback}); err != nil {

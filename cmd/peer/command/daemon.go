@@ -188,10 +188,12 @@ func (c *call) serve(n *node.Node, sup supervisor) error {
 // is 1, and systemd restarts the node.
 func (s *daemonConfig) startError(err error) error {
 	var p *problem.Error
+	autoAddress := s.Advertise == "" && s.Listen == ""
+	noAddress := errors.Is(err, bootstrap.ErrAdvertise) && !errors.Is(err, bootstrap.ErrJoin)
 	switch {
 	case errors.Is(err, node.ErrRestartProcess):
 		return err
-	case errors.Is(err, syscall.EADDRNOTAVAIL), errors.Is(err, bootstrap.ErrAdvertise) && !errors.Is(err, bootstrap.ErrJoin) && s.Advertise == "" && s.Listen == "":
+	case errors.Is(err, syscall.EADDRNOTAVAIL), autoAddress && noAddress:
 		return &codedError{codeError, err} // the network may not be up yet, so a restart can help
 	case lacksResources(err):
 		return &codedError{codeError, err}
@@ -237,7 +239,8 @@ func detectHang(ctx context.Context, healthy func(context.Context) error) error 
 		case err == nil:
 			failed = 0
 		default:
-			if failed++; failed == maxFailedChecks {
+			failed++
+			if failed == maxFailedChecks {
 				return err
 			}
 		}

@@ -116,8 +116,11 @@ func (c *call) startError(err error) error {
 		return err
 	}
 	rewritten := p.Problem
-	rewritten.Do = strings.NewReplacer("DataDir", "--dir", // name this command's flag instead of the Go field
-		"set Cluster, Join and Secret as they were", "run it as before, with peer run, dev --nodes or its own program", "; to start with no data: ", "; or name another --dir; to start with no data: ").Replace(rewritten.Do)
+	rewritten.Do = strings.NewReplacer(
+		"DataDir", "--dir", // name this command's flag instead of the Go field
+		"set Cluster, Join and Secret as they were", "run it as before, with peer run, dev --nodes or its own program",
+		"; to start with no data: ", "; or name another --dir; to start with no data: ",
+	).Replace(rewritten.Do)
 	return &codedError{codeConfig, &problem.Error{Problem: rewritten, Err: err}}
 }
 

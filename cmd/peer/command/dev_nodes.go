@@ -163,7 +163,10 @@ func (f *fleet) start(n *devNode) error {
 	}
 	defer log.Close()
 	cmd := exec.Command(f.exe)
-	cmd.Args, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = f.args, log, log, childAttr()
+	cmd.Args = f.args
+	cmd.Stdout = log
+	cmd.Stderr = log
+	cmd.SysProcAttr = childAttr()
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return fmt.Errorf("start %s: %w", n.name, err)
@@ -437,7 +440,8 @@ func sendFleetRequest(c *call, verb string) error {
 		return err
 	}
 	socket := filepath.Join(dir, fleetSock)
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, (&url.URL{Scheme: "http", Host: "fleet", Path: "/v1/" + verb, RawQuery: url.Values{"node": {c.arg(0)}}.Encode()}).String(), nil)
+	target := url.URL{Scheme: "http", Host: "fleet", Path: "/v1/" + verb, RawQuery: url.Values{"node": {c.arg(0)}}.Encode()}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, target.String(), nil)
 	if err != nil {
 		return fmt.Errorf("ask the nodes: %w", err)
 	}

@@ -213,7 +213,8 @@ func runElectionStand(c *call) error {
 	defer func() { server.Close(); <-served }()
 	c.logf("campaigning in %s; http://%s reports the leader", quote(name), l.Addr())
 
-	err = client.Election(name, recipes.ElectionOptions{TTL: ttl, Priority: c.flags.Int("priority")}).Run(ctx, c.flags.String("value"), func(ctx context.Context, l *recipes.Leadership) error {
+	election := client.Election(name, recipes.ElectionOptions{TTL: ttl, Priority: c.flags.Int("priority")})
+	err = election.Run(ctx, c.flags.String("value"), func(ctx context.Context, l *recipes.Leadership) error {
 		c.logf("leading %s (fence %d)", quote(name), l.Fence())
 		<-ctx.Done()
 		c.logf("no longer leading %s: %v", quote(name), context.Cause(ctx))

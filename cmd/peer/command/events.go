@@ -227,8 +227,10 @@ func withJournal(parents string, commands []*cli.Command) []*cli.Command {
 // recordChange reports a change to the node's journal. It ignores errors: the change is done, and an older node keeps no
 // journal.
 func (c *call) recordChange(words string) {
-	if (words == "semaphore limit" && c.arg(1) == "") || (words == "queue limit" && !slices.ContainsFunc([]string{"at-once", "per-second", "clear"}, c.flags.IsSet)) {
-		return // it has only printed the limit
+	showsSemaphoreLimit := words == "semaphore limit" && c.arg(1) == ""
+	showsQueueLimit := words == "queue limit" && !slices.ContainsFunc([]string{"at-once", "per-second", "clear"}, c.flags.IsSet)
+	if showsSemaphoreLimit || showsQueueLimit {
+		return
 	}
 	text := words
 	if n, err := strconv.ParseInt(strings.TrimSpace(c.arg(journaled[words])), 10, 64); err == nil && journaled[words] > 0 {

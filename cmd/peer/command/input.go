@@ -153,10 +153,12 @@ func (p *valueParser) parse(word string) (json.RawMessage, error) {
 // lines often begin with "[", so that alone is no sign.
 func diagnoseNonJSON(s string) (what, do string) {
 	s = strings.TrimSpace(s)
-	switch {
-	case s == "":
+	if s == "" {
 		return "", ""
-	case s[0] == '{' || (s[0] == '[' && (s == "[" || likeJSON.MatchString(s) || (s[len(s)-1] == ']' && strings.Contains(s, ",")))):
+	}
+	endsLikeList := strings.HasSuffix(s, "]") && strings.Contains(s, ",")
+	likeList := s[0] == '[' && (s == "[" || likeJSON.MatchString(s) || endsLikeList)
+	if s[0] == '{' || likeList {
 		return "begins like JSON, but is not valid JSON", "fix it"
 	}
 	return guessMistake(s, "")

@@ -85,7 +85,7 @@ func runKVGet(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.withEtcd("read "+quote(key), func(kv clientv3.KV, ctx etcdCall) error {
+	return c.withEtcd("read "+quote(key), func(ctx context.Context, kv clientv3.KV) error {
 		resp, err := kv.Get(ctx, key)
 		if err != nil {
 			return err
@@ -130,7 +130,7 @@ func runKVPut(c *call) error {
 	if ttl != 0 || c.flags.IsSet("if-revision") {
 		return c.writeKey("write", plainkeys.Write{Key: key, Value: value, TTL: ttl})
 	}
-	return c.withEtcd("write "+quote(key), func(kv clientv3.KV, ctx etcdCall) error {
+	return c.withEtcd("write "+quote(key), func(ctx context.Context, kv clientv3.KV) error {
 		_, err := kv.Put(ctx, key, value)
 		return err
 	})
@@ -154,7 +154,7 @@ func runKVDel(c *call) error {
 		}
 		return c.writeKey("delete", plainkeys.Write{Key: key, Delete: true})
 	}
-	return c.withEtcd("delete "+quote(key), func(kv clientv3.KV, ctx etcdCall) error {
+	return c.withEtcd("delete "+quote(key), func(ctx context.Context, kv clientv3.KV) error {
 		var opts []clientv3.OpOption
 		if prefix {
 			opts = append(opts, clientv3.WithPrefix())
@@ -205,7 +205,7 @@ func runKVLs(c *call) error { return c.listKeys(c.format() == "json") }
 
 // listKeys prints the keys that begin with the first argument.
 func (c *call) listKeys(withValues bool) error {
-	return c.withEtcd("list keys", func(kv clientv3.KV, ctx etcdCall) error {
+	return c.withEtcd("list keys", func(ctx context.Context, kv clientv3.KV) error {
 		entries := []kvEntry{}
 		for kvs, err := range readPages(ctx, kv, c.arg(0), !withValues) {
 			if err != nil {
@@ -290,12 +290,9 @@ func entryOf(kv *mvccpb.KeyValue) kvEntry {
 
 var errWatch = errors.New("the watch was closed")
 
-// etcdCall is the context for the etcd requests of one command.
-type etcdCall = context.Context
-
 // withEtcd is withClient for commands that need only etcd's KV.
-func (c *call) withEtcd(what string, do func(clientv3.KV, etcdCall) error) error {
-	return c.withClient(what, func(ctx context.Context, client *recipes.Client) error { return do(client.Etcd(), ctx) })
+func (c *call) withEtcd(what string, do func(context.Context, clientv3.KV) error) error {
+	return c.withClient(what, func(ctx context.Context, client *recipes.Client) error { return do(ctx, client.Etcd()) })
 }
 
 // readPages reads all keys with the prefix, one page at a time. All pages are read at the same revision.

@@ -82,7 +82,10 @@ func runPage(c *call) error {
 func (c *call) pageHandler(path string) http.Handler {
 	node := &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
-			r.Out.URL.Scheme, r.Out.URL.Host, r.Out.Host, r.Out.Header = "http", "node", "node", http.Header{}
+			r.Out.URL.Scheme = "http"
+			r.Out.URL.Host = "node"
+			r.Out.Host = "node"
+			r.Out.Header = http.Header{}
 		},
 		Transport: web.Unix(c.socket()),
 		ModifyResponse: func(r *http.Response) error {

@@ -220,7 +220,8 @@ func (a applier) write(content string) error {
 
 // replace atomically replaces the file with a new one, which gets the old file's mode and owner.
 func (a applier) replace(content string) error {
-	mode, next := fs.FileMode(0o644), filepath.Join(filepath.Dir(a.file), "."+filepath.Base(a.file)+".next")
+	mode := fs.FileMode(0o644)
+	next := filepath.Join(filepath.Dir(a.file), "."+filepath.Base(a.file)+".next")
 	was, err := os.Stat(a.file)
 	if err == nil {
 		mode = was.Mode().Perm()

@@ -77,7 +77,10 @@ func (c *call) remote() node.Remote { return node.Remote{Socket: c.socket()} }
 // dial connects to the node. The returned function closes the client, which releases everything
 // that the client holds.
 func (c *call) dial(ctx context.Context, opts ...recipes.Options) (*recipes.Client, func(), error) {
-	o := append(opts, recipes.Options{})[0]
+	var o recipes.Options
+	if len(opts) > 0 {
+		o = opts[0]
+	}
 	notify := o.Notify
 	o.Notify = func(e recipes.Event) {
 		if e.Type == "ttl_short" {

@@ -39,7 +39,8 @@ func waitReadyCommand(o Options) *cli.Command {
 }
 
 func runWaitReady(c *call) error {
-	if c.flags.Bool("safe-to-stop") && (c.chosenApp() != "" || (cmdline.FlagOf(c.flags.Command.Flags, "config") != nil && c.flags.IsSet("config"))) {
+	asClient := cmdline.FlagOf(c.flags.Command.Flags, "config") != nil && c.flags.IsSet("config")
+	if c.flags.Bool("safe-to-stop") && (c.chosenApp() != "" || asClient) {
 		return c.usage("--safe-to-stop needs the node's own socket", "run it on the machine that you want to stop, without --config and --app")
 	}
 	ctx, cancel, err := c.withTimeout()
@@ -71,7 +72,8 @@ func runWaitReady(c *call) error {
 	statusCtx, cancel := context.WithTimeout(c.ctx, diagnoseTimeout)
 	defer cancel()
 	s, serr := c.remote().Status(statusCtx)
-	limit, do := c.flags.Duration("timeout"), c.commandText("status")+" --socket "+problem.Word(c.socket())+" shows its problems"
+	limit := c.flags.Duration("timeout")
+	do := c.commandText("status") + " --socket " + problem.Word(c.socket()) + " shows its problems"
 	switch {
 	case noQuorum && serr != nil:
 		return &codedError{codeNoQuorum, err}
