@@ -122,7 +122,9 @@ func Parse(root Level, args []string) (Line, error) {
 			p.Operands = append(p.Operands, word)
 		}
 	}
-	if ls := p.Last().command("ls"); ls != nil && p.aliased && !p.Help && len(p.Operands) == 0 && !slices.Contains(args, "--") {
+	noArgs := len(p.Operands) == 0 && !slices.Contains(args, "--")
+	bareAlias := p.aliased && !p.Help && noArgs
+	if ls := p.Last().command("ls"); ls != nil && bareAlias {
 		p.Path = append(p.Path, CommandLevel(ls)) // as in `peer members`
 	}
 	return p.finish(args)

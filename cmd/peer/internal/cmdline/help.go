@@ -84,7 +84,8 @@ func groupByCategory(commands []*cli.Command) (all []group) {
 		title := cmp.Or(c.Category, "commands")
 		i := slices.IndexFunc(all, func(raw group) bool { return raw.Title == title })
 		if i < 0 {
-			i, all = len(all), append(all, group{Title: title})
+			i = len(all)
+			all = append(all, group{Title: title})
 		}
 		all[i].Commands = append(all[i].Commands, c)
 	}

@@ -28,7 +28,9 @@ func RunLibrary(ctx context.Context, app *cli.App, args []string) error {
 		app.After = saved.After
 		app.Commands = saved.Commands
 	}(*app)
-	app.Before, app.Action, app.After = wrapUnlocked(held, app.Before), wrapUnlocked(held, app.Action), wrapUnlocked(held, app.After)
+	app.Before = wrapUnlocked(held, app.Before)
+	app.Action = wrapUnlocked(held, app.Action)
+	app.After = wrapUnlocked(held, app.After)
 	app.Commands = wrapCommands(held, app.Commands)
 	return app.RunContext(ctx, args)
 }
@@ -92,7 +94,9 @@ func wrapCommands(held *bool, commands []*cli.Command) []*cli.Command {
 	all := make([]*cli.Command, len(commands))
 	for i, c := range commands {
 		wrapped := *c
-		wrapped.Before, wrapped.Action, wrapped.After = wrapUnlocked(held, c.Before), wrapUnlocked(held, c.Action), wrapUnlocked(held, c.After)
+		wrapped.Before = wrapUnlocked(held, c.Before)
+		wrapped.Action = wrapUnlocked(held, c.Action)
+		wrapped.After = wrapUnlocked(held, c.After)
 		wrapped.Subcommands = wrapCommands(held, c.Subcommands)
 		all[i] = &wrapped
 	}
