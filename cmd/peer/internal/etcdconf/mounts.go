@@ -82,7 +82,8 @@ func (p process) readFile(path string) ([]byte, error) {
 // never a guess: it names the same file as same.
 func (p process) hostPath(path, same string) string {
 	root, _ := os.Readlink(p.procPath("root"))
-	candidates, ours := []string{path, filepath.Join(root, path)}, readMounts("/proc/self/mountinfo")
+	candidates := []string{path, filepath.Join(root, path)}
+	ours := readMounts("/proc/self/mountinfo")
 	slices.SortStableFunc(ours, func(a, b mount) int { return len(a.root) - len(b.root) }) // a disk's own mount outlasts those made for a container
 	for _, theirs := range readMounts(p.procPath("mountinfo")) {
 		rest, ok := relativeTo(theirs.mountPoint, path)

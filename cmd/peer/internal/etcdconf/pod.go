@@ -48,7 +48,8 @@ func (r *reader) readPod(file string, p pod) {
 		if !r.readCommand(words, file, 0) {
 			continue
 		}
-		r.env.dir, r.toHostPath = c.WorkingDir, func(path string) (string, error) { return p.toHostPath(c, path) }
+		r.env.dir = c.WorkingDir
+		r.toHostPath = func(path string) (string, error) { return p.toHostPath(c, path) }
 		if len(c.Command) == 0 || len(c.EnvFrom) > 0 {
 			r.env.markUncertain("%s: the container's image or envFrom has settings that cannot be seen", file)
 		}

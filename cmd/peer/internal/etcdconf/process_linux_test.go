@@ -62,7 +62,10 @@ func runEtcd() {
 	check(errors.Join(set.Parse(os.Args[1:]), etcdflags.SetFlagsFromEnv(zap.NewNop(), "ETCD", set)))
 	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = etcdflags.UniqueURLsFromFlag(set, "listen-peer-urls"), etcdflags.UniqueURLsFromFlag(set, "initial-advertise-peer-urls")
 	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = etcdflags.UniqueURLsFromFlag(set, "listen-client-urls"), etcdflags.UniqueURLsFromFlag(set, "advertise-client-urls")
-	cfg.UnsafeNoFsync, cfg.LogLevel, cfg.StrictReconfigCheck, cfg.ClientTLSInfo = true, "fatal", false, etcd.NewConfig().ClientTLSInfo
+	cfg.UnsafeNoFsync = true
+	cfg.LogLevel = "fatal"
+	cfg.StrictReconfigCheck = false
+	cfg.ClientTLSInfo = etcd.NewConfig().ClientTLSInfo
 	cfg.Dir = cmp.Or(cfg.Dir, cfg.Name+".etcd") // as etcd's main does
 	e, err := etcd.StartEtcd(cfg)
 	check(err)
@@ -81,7 +84,9 @@ func startEtcd(t *testing.T, dir string, env []string, args ...string) (pid, por
 	t.Cleanup(release)
 	peers := fmt.Sprint("https://127.0.0.1:", port+1)
 	cmd := exec.Command("/proc/self/exe", append(args, "--name", "cp1", "--initial-cluster=cp1="+peers, "--peer-auto-tls", "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers)...)
-	cmd.Args[0], cmd.Dir, cmd.Stderr = "etcd", dir, os.Stderr
+	cmd.Args[0] = "etcd"
+	cmd.Dir = dir
+	cmd.Stderr = os.Stderr
 	cmd.Env = append([]string{fmt.Sprint("ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:", port), fmt.Sprint("ETCD_ADVERTISE_CLIENT_URLS=http://etcd1.acme.test:", port)}, env...)
 	if strings.Contains(strings.Join(env, " "), "VOLUMES=") {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWNET}

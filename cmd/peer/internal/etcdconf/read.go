@@ -232,11 +232,14 @@ func (r *reader) readCommand(words []string, where string, depth int) bool {
 	for i, w := range words {
 		name, _, tagged := strings.Cut(path.Base(w), ":")
 		isValue := i > 0 && strings.HasPrefix(words[i-1], "-") && !strings.Contains(words[i-1], "=")
-		if name == "etcd" && !strings.Contains(w, "=") && !strings.Contains(w, "://") && (tagged || !isValue) {
+		namesEtcd := name == "etcd" && !strings.Contains(w, "=") && !strings.Contains(w, "://")
+		if namesEtcd && (tagged || !isValue) {
 			start = i
 		}
 	}
-	if flags := words[start+1:]; (start < 0 && len(flags) == 0) || (len(flags) > 0 && !strings.HasPrefix(flags[0], "-") && !strings.HasPrefix(flags[0], unsetMark)) {
+	flags := words[start+1:]
+	startsWithOperand := len(flags) > 0 && !strings.HasPrefix(flags[0], "-") && !strings.HasPrefix(flags[0], unsetMark)
+	if len(words) == 0 || startsWithOperand {
 		return false
 	}
 	if start >= 0 {
@@ -302,7 +305,8 @@ func (r *reader) readUnit(file, text string) error {
 		if err != nil {
 			return configError("the drop-in "+name+" cannot be read", err.Error(), "run this command as root")
 		}
-		all, text = append(all, parseDirectives(name, normalizeText(more))...), text+normalizeText(more)
+		all = append(all, parseDirectives(name, normalizeText(more))...)
+		text = text + normalizeText(more)
 	}
 	name := "etcd"
 	if base, ok := strings.CutSuffix(filepath.Base(file), ".service"); ok {
@@ -311,7 +315,9 @@ func (r *reader) readUnit(file, text string) error {
 	r.inUnit = true
 	r.checkUnit(name, file, text, all)
 	short, _, _ := strings.Cut(r.Hostname, ".")
-	specifiers := strings.NewReplacer("%%", "%", "%H", r.Hostname, "%l", short, "%p", name, "%N", name, "%S", "/var/lib", "%E", "/etc", "%i", markUnset("%i"), "%m", markUnset("%m"))
+	specifiers := strings.NewReplacer(
+		"%%", "%", "%H", r.Hostname, "%l", short, "%p", name, "%N", name,
+		"%S", "/var/lib", "%E", "/etc", "%i", markUnset("%i"), "%m", markUnset("%m"))
 	for _, key := range []string{"WorkingDirectory", "Environment", "EnvironmentFile", "ExecStart"} {
 		for _, d := range all {
 			if d.key != key {

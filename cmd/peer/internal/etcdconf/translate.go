@@ -50,9 +50,11 @@ var ignoredSettings = []struct{ prefixes, why string }{
 }
 
 const (
-	etcdQuota              = 2 << 30
-	minQuota, maxQuota     = 512 << 20, 8 << 30
-	basePort, portsPerNode = 4780, 10
+	etcdQuota    = 2 << 30
+	minQuota     = 512 << 20
+	maxQuota     = 8 << 30
+	basePort     = 4780
+	portsPerNode = 10
 )
 
 // A translation is a peer.yaml that is being written. It keeps its first error.
@@ -138,7 +140,11 @@ type endpoint struct {
 }
 
 func (e endpoint) String() string {
-	return map[bool]string{false: "http://", true: "https://"}[e.tls] + net.JoinHostPort(e.host, strconv.Itoa(e.port))
+	scheme := "http://"
+	if e.tls {
+		scheme = "https://"
+	}
+	return scheme + net.JoinHostPort(e.host, strconv.Itoa(e.port))
 }
 
 func (e endpoint) isLoopback() bool {
@@ -265,7 +271,11 @@ func (e endpoint) dnsName() bootstrap.Name {
 func (t *translation) writeTiming() {
 	tick, election := cmp.Or(t.intValue("heartbeat-interval"), 100), cmp.Or(t.intValue("election-timeout"), 1000)
 	if tick < 1 || election > 50_000 || tick > election/5 {
-		t.reject(map[bool]string{false: "heartbeat-interval", true: "election-timeout"}[t.get("election-timeout").Value != ""], "an election takes at least five heartbeats, and at most 50000 ms")
+		culprit := "heartbeat-interval"
+		if t.get("election-timeout").Value != "" {
+			culprit = "election-timeout"
+		}
+		t.reject(culprit, "an election takes at least five heartbeats, and at most 50000 ms")
 	}
 	if tick != 100 || election != 1000 {
 		t.add("timing: {tick: %v, election: %v}", time.Duration(tick)*time.Millisecond, time.Duration(election)*time.Millisecond)

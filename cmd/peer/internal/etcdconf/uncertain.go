@@ -57,7 +57,8 @@ func (r *reader) checkStart(where string, before []string, program string, flags
 	}
 	for i, w := range flags {
 		isValue := i > 0 && strings.HasPrefix(flags[i-1], "-") && !strings.Contains(flags[i-1], "=")
-		if (strings.HasPrefix(w, unsetMark) && !isValue && !r.inUnit) || w == "$@" || w == "$*" {
+		unsetFlags := strings.HasPrefix(w, unsetMark) && !isValue && !r.inUnit
+		if unsetFlags || w == "$@" || w == "$*" {
 			r.env.markUncertain("%s: this wrapper gives etcd flags that cannot be seen, by %s", where, strings.Trim(w, unsetMark))
 		}
 	}
@@ -70,21 +71,28 @@ func (r *reader) checkStatement(where string, words []string) {
 	}
 }
 
+// isolatingDirectives give a unit its own paths or ports.
+var isolatingDirectives = []string{"RootDirectory", "RootImage", "BindPaths", "MountImages", "TemporaryFileSystem", "NetworkNamespacePath", "Image"}
+
+var unitDirs = []string{"/etc/systemd/system", "/etc/systemd/system.control", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"}
+
 // checkUnit calls markUncertain if the unit's etcd sees other paths than the host, or if systemd has files for the unit
 // that were not read. text is what was read; the output of systemctl cat names each of the unit's files.
 func (r *reader) checkUnit(name, file, text string, all []directive) {
 	for _, d := range all {
-		if d.value != "" && slices.Contains([]string{"RootDirectory", "RootImage", "BindPaths", "MountImages", "TemporaryFileSystem", "NetworkNamespacePath", "Image"}, d.key) {
+		if d.value != "" && slices.Contains(isolatingDirectives, d.key) {
 			r.env.markUncertain("%s: %s= makes a container of the unit, whose paths and ports cannot be seen", d.where, d.key)
 		}
 	}
-	for _, dir := range []string{"/etc/systemd/system", "/etc/systemd/system.control", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"} {
+	for _, dir := range unitDirs {
 		others, _ := r.Glob(filepath.Join(dir, name+".service.d", "*.conf"))
 		if !strings.Contains(dir, "/lib/") {
 			others = append(others, filepath.Join(dir, name+".service"))
 		}
 		for _, other := range others {
-			if content, err := r.ReadFile(other); !errors.Is(err, fs.ErrNotExist) && (err != nil || !strings.Contains(text, strings.TrimSpace(normalizeText(content)))) {
+			content, err := r.ReadFile(other)
+			wasRead := err == nil && strings.Contains(text, strings.TrimSpace(normalizeText(content)))
+			if !wasRead && !errors.Is(err, fs.ErrNotExist) {
 				r.env.markUncertain("systemd also has %s, a drop-in or unit that was not read with %s; systemctl cat %s | peer config from-etcd - reads all", other, file, name)
 			}
 		}
