@@ -60,7 +60,8 @@ func (s *serviceCache) load() lookupResult {
 	defer s.mu.Unlock()
 	if epoch != s.epoch || epoch == 0 {
 		all, fresh := s.service.List()
-		s.epoch, s.result = epoch, lookupResult{table: tableOf(all), exists: len(all) > 0, stale: !fresh.StaleSince.IsZero()}
+		s.epoch = epoch
+		s.result = lookupResult{table: tableOf(all), exists: len(all) > 0, stale: !fresh.StaleSince.IsZero()}
 	}
 	return s.result
 }

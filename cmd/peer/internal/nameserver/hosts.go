@@ -128,7 +128,8 @@ func (c *hostCache) lookup(name string) *hostLookup {
 		case c.lookups <- struct{}{}:
 			defer func() { <-c.lookups }()
 		case <-ctx.Done():
-			h.failed, h.finishedAt = true, time.Now()
+			h.failed = true
+			h.finishedAt = time.Now()
 			return
 		}
 		ips, err := c.resolver.LookupNetIP(ctx, "ip", name)
@@ -136,7 +137,8 @@ func (c *hostCache) lookup(name string) *hostLookup {
 			h.ips = append(h.ips, ip.Unmap())
 		}
 		var e *net.DNSError
-		h.failed, h.finishedAt = err != nil && !(errors.As(err, &e) && e.IsNotFound), time.Now()
+		h.failed = err != nil && !(errors.As(err, &e) && e.IsNotFound)
+		h.finishedAt = time.Now()
 	})
 	return h
 }

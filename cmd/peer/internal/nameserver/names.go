@@ -62,8 +62,11 @@ func (idx *nameIndex) updateSpellings(name string, n int) {
 	for _, s := range slices.Compact([]string{lowerASCII(name), sanitize(name)}) {
 		if n > 0 {
 			idx.spellings[s] = append(idx.spellings[s], name)
-		} else if idx.spellings[s] = slices.DeleteFunc(idx.spellings[s], func(o string) bool { return o == name }); len(idx.spellings[s]) == 0 {
-			delete(idx.spellings, s)
+		} else {
+			idx.spellings[s] = slices.DeleteFunc(idx.spellings[s], func(o string) bool { return o == name })
+			if len(idx.spellings[s]) == 0 {
+				delete(idx.spellings, s)
+			}
 		}
 		for _, parent, ok := strings.Cut(s, "."); ok; _, parent, ok = strings.Cut(parent, ".") {
 			idx.parents[parent] += n

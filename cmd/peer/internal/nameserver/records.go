@@ -183,7 +183,8 @@ func serviceRecords(q dns.Question, es []endpoint, targets map[string][]netip.Ad
 			a.extra = append(a.extra, addressRecords(dns.Question{Name: r.Target, Qtype: dns.TypeANY}, targets[e.host])...)
 		}
 	}
-	a.requiredExtra, a.extra = len(a.extra), append(a.extra, optional...)
+	a.requiredExtra = len(a.extra)
+	a.extra = append(a.extra, optional...)
 	return a
 }
 

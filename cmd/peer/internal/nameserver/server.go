@@ -86,7 +86,8 @@ func Start(n Node, cfg Config) (*Server, error) {
 // serve starts d and returns once it is serving, since d cannot be shut down earlier.
 func (s *Server) serve(d *dns.Server) error {
 	started := make(chan error, 2)
-	d.Handler, d.NotifyStartedFunc = dns.HandlerFunc(s.handle), func() { started <- nil }
+	d.Handler = dns.HandlerFunc(s.handle)
+	d.NotifyStartedFunc = func() { started <- nil }
 	s.running.Go(func() {
 		err := d.ActivateAndServe()
 		started <- err

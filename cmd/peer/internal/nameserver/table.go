@@ -34,13 +34,15 @@ func newTable(es []endpoint) (t table) {
 	for _, e := range es {
 		key := endpoint{ip: e.ip, host: e.host, port: e.port}
 		if e.port != 0 && !ports[key] {
-			ports[key], t.ports = true, append(t.ports, e)
+			ports[key] = true
+			t.ports = append(t.ports, e)
 		}
 		key.port = 0
 		if i, seen := hosts[key]; seen {
 			t.all[i].weight += e.weight
 		} else {
-			hosts[key], t.all = len(t.all), append(t.all, e)
+			hosts[key] = len(t.all)
+			t.all = append(t.all, e)
 		}
 	}
 	for _, e := range t.all {

@@ -70,7 +70,9 @@ func (z *zone) answer(ctx context.Context, q dns.Question, from querier) answer 
 	if n == 0 || labels[n-1]+"." != origin {
 		return answer{code: dns.RcodeRefused, note: &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeNotAuthoritative, ExtraText: "only names that end in .peer are answered"}}
 	}
-	if (q.Qclass != dns.ClassINET && q.Qclass != dns.ClassANY) || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
+	supportedClass := q.Qclass == dns.ClassINET || q.Qclass == dns.ClassANY
+	zoneTransfer := q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR
+	if !supportedClass || zoneTransfer {
 		return answer{code: dns.RcodeRefused}
 	}
 	if n == 1 {
