@@ -39,7 +39,8 @@ func TestApplied(t *testing.T) {
 		start := func(name string) {
 			p, a := v.Process(name), &agent{}
 			running.Go(func() {
-				me, err := p.Recipes().Register(p.Context(), recipes.Instance{Service: "agents", ID: name, Addr: recipes.NoAddr}, recipes.RegisterOptions{TTL: time.Minute})
+				me, err := p.Recipes().Register(p.Context(),
+					recipes.Instance{Service: "agents", ID: name, Addr: recipes.NoAddr}, recipes.RegisterOptions{TTL: time.Minute})
 				if err != nil {
 					return // it died
 				}
@@ -191,7 +192,8 @@ func TestSettled(t *testing.T) {
 		}
 		two := must(loose.Set(ctx, map[string]any{"N": 2}))
 		err := loose.Settled(bound, agents, two)
-		if d := took(); !errors.Is(err, setting.ErrRefused) || d > time.Second || !strings.Contains(err.Error(), "refuses rejects version 2: no 2 here") || strings.Contains(err.Error(), "works") {
+		if d := took(); !errors.Is(err, setting.ErrRefused) || d > time.Second ||
+			!strings.Contains(err.Error(), "refuses rejects version 2: no 2 here") || strings.Contains(err.Error(), "works") {
 			t.Errorf("one refuses it: after %v, %v", d, err)
 		}
 		few, end := context.WithTimeout(ctx, 30*time.Second)
@@ -436,7 +438,8 @@ func TestSettledReadsVersionOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i := range 1000 {
-			in := fmt.Sprintf(`{"addr":"-","applied":{"limits":{"version":%d,"write":%q,"error":"no","refused":true}},"id":"a%d","v":1,"weight":1}`, version, head.Write, i)
+			in := fmt.Sprintf(`{"addr":"-","applied":{"limits":{"version":%d,"write":%q,"error":"no","refused":true}},"id":"a%d","v":1,"weight":1}`,
+				version, head.Write, i)
 			must(v.Server().Put(ctx, fmt.Sprintf("/quorate/v1/svc/agents/%x.1", 1000+i), in))
 		}
 		etcd, txns := clientv3.NewCtxClient(ctx), new(atomic.Int64)

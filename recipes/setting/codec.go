@@ -29,7 +29,8 @@ func (s *Setting[T]) decodeVersion(b []byte) (Version[T], error) {
 		return v, refusedError(fmt.Sprintf("version %d of setting %q is not used", h.Version, s.name), err, "update this program")
 	}
 	if err != nil {
-		return v, refusedError(fmt.Sprintf("version %d of setting %q is not used", h.Version, s.name), s.redactIfSecret(err), "set a valid value, or roll back to one")
+		return v, refusedError(fmt.Sprintf("version %d of setting %q is not used", h.Version, s.name),
+			s.redactIfSecret(err), "set a valid value, or roll back to one")
 	}
 	return v, nil
 }

@@ -78,7 +78,8 @@ func TestRefusedBy(t *testing.T) {
 		check("an agent refuses", 4, "c true")
 		v.Elapse(2 * time.Second)
 		check("it has thought better of it", 4)
-		if left := must(v.Recipes().Services(ctx)); len(left) != 0 || !slices.Equal(told[1:], []string{"setting_refused x", "setting_failed x", "setting_refused x"}) {
+		if left := must(v.Recipes().Services(ctx)); len(left) != 0 ||
+			!slices.Equal(told[1:], []string{"setting_refused x", "setting_failed x", "setting_refused x"}) {
 			t.Errorf("still registered: %+v; the events are %q", left, told)
 		}
 	})

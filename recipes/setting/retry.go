@@ -60,7 +60,8 @@ func explainTimeout(ctx context.Context, src recipes.Source, began time.Time, la
 		return fmt.Errorf("%s: %w", cmp.Or(own, "the cluster has quorum, but is slow to respond"), ctx.Err())
 	}
 	if own != "" {
-		return problem.Refuse(errors.Join(recipes.ErrNoQuorum, ctx.Err(), last), "no-answer", ctx.Err().Error(), own, "see the cause on this machine: peer status")
+		return problem.Refuse(errors.Join(recipes.ErrNoQuorum, ctx.Err(), last), "no-answer",
+			ctx.Err().Error(), own, "see the cause on this machine: peer status")
 	}
 	return fmt.Errorf("%w: %w: %w", recipes.ErrNoQuorum, ctx.Err(), last)
 }

@@ -78,7 +78,8 @@ func TestSecret(t *testing.T) {
 			t.Errorf("a refusal shows among the services: %+v", all)
 		}
 		mu.Lock()
-		if text := strings.Join(said, "\n"); strings.Contains(text, "hunter") || !strings.Contains(text, "setting_failed") || !strings.Contains(text, "setting_refused") {
+		if text := strings.Join(said, "\n"); strings.Contains(text, "hunter") ||
+			!strings.Contains(text, "setting_failed") || !strings.Contains(text, "setting_refused") {
 			t.Errorf("this was said:\n%s", text)
 		}
 		mu.Unlock()

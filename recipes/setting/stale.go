@@ -36,7 +36,12 @@ func KnownAll(ctx context.Context, src recipes.Source) ([]Info, error) {
 
 // readOrCached reads from the cluster, and falls back to the first cached value. That value always counts as stale,
 // because the cache needs some seconds to detect a partition.
-func readOrCached[V any](ctx context.Context, src recipes.Source, read func(context.Context) (V, error), cached iter.Seq2[V, error]) (v V, stale bool, err error) {
+func readOrCached[V any](
+	ctx context.Context,
+	src recipes.Source,
+	read func(context.Context) (V, error),
+	cached iter.Seq2[V, error],
+) (v V, stale bool, err error) {
 	tctx, cancel := context.WithTimeout(ctx, quorumReadTimeout)
 	defer cancel()
 	if v, err = read(tctx); err == nil || tctx.Err() == nil {
