@@ -36,8 +36,8 @@ func (m machine) equal(o machine) bool {
 // maxClockSkew is the largest difference between correct clocks.
 const maxClockSkew = time.Minute
 
-// advance returns the record as a machine updates it. now is the machine's clock. due is its newest due time, or the zero
-// time if it waits for none. It returns c itself if nothing changes.
+// advance returns the record as a machine updates it. now is the machine's clock. due is its newest due time, or the
+// zero time if it waits for none. It returns c itself if nothing changes.
 func (c clocks) advance(me machine, now, due time.Time) clocks {
 	other := c.claimedByOther(me)
 	ahead := c.Agreed.Sub(now) > maxClockSkew

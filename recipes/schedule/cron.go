@@ -100,7 +100,10 @@ var fields = [5]field{
 	{name: "minute", high: 59, wraps: true},
 	{name: "hour", high: 23, wraps: true},
 	{name: "day of the month", low: 1, high: 31},
-	{name: "month", low: 1, high: 12, wraps: true, names: []string{"january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november", "december"}},
+	{name: "month", low: 1, high: 12, wraps: true, names: []string{
+		"january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november",
+		"december",
+	}},
 	{name: "day of the week", high: 7, wraps: true, names: []string{"sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"}},
 }
 

@@ -72,7 +72,13 @@ func (r *runner) run(ctx context.Context, d *recipes.Delivery[task]) error {
 		}
 		last.Error = truncateError(err.Error())
 		r.opt.Logger.Warn("a scheduled job failed", "schedule", r.name, "slot", due, "error", err)
-		r.c.Warn(recipes.Event{Type: "run_failed", Name: r.name, Text: "the run of " + due.Format(time.RFC3339) + " has failed", Fence: d.Fence(), Error: last.Error})
+		r.c.Warn(recipes.Event{
+			Type:  "run_failed",
+			Name:  r.name,
+			Text:  "the run of " + due.Format(time.RFC3339) + " has failed",
+			Fence: d.Fence(),
+			Error: last.Error,
+		})
 	}
 	d.OnAck(recordOps()...)
 	return nil

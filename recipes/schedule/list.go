@@ -86,7 +86,8 @@ func Trigger(ctx context.Context, src recipes.Source, name string) error {
 		return fmt.Errorf("trigger schedule %q: %w: no process has run it yet; start one, or check the name", name, ErrNotFound)
 	}
 	now := task{Slot: time.Now().UTC().Round(0), Triggered: true}
-	if _, err := r.queue(recipes.QueueOptions{}).Enqueue(ctx, now, recipes.ItemOptions{ID: "trigger-" + rand.Text()}); err != nil { // with an ID it is safe to repeat
+	// With an ID it is safe to repeat.
+	if _, err := r.queue(recipes.QueueOptions{}).Enqueue(ctx, now, recipes.ItemOptions{ID: "trigger-" + rand.Text()}); err != nil {
 		return fmt.Errorf("trigger schedule %q: %w", name, err)
 	}
 	return nil

@@ -81,7 +81,10 @@ func TestTrigger(t *testing.T) {
 		for i, want := range []struct {
 			triggered bool
 			at        time.Time
-		}{{true, hour.Add(-30*time.Minute + time.Second)}, {true, hour.Add(-2 * time.Second)}, {false, hour.Add(8 * time.Second)}, {true, hour.Add(18 * time.Second)}} {
+		}{
+			{true, hour.Add(-30*time.Minute + time.Second)}, {true, hour.Add(-2 * time.Second)},
+			{false, hour.Add(8 * time.Second)}, {true, hour.Add(18 * time.Second)},
+		} {
 			if x := runs[i]; x.job.Triggered != want.triggered || x.at.Sub(want.at).Abs() > time.Second {
 				t.Errorf("run %d began at %v, triggered %v; want %+v", i, x.at, x.job.Triggered, want)
 			}

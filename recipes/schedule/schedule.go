@@ -190,7 +190,8 @@ func (r *runner) checkTimes() error {
 		return fmt.Errorf("schedule %q: %w: the time after %v is %v, which is not later; give Every at least a second", r.name, recipes.ErrOption, now, next)
 	}
 	if !r.next(next.Add(-time.Nanosecond)).Equal(next) {
-		return fmt.Errorf("schedule %q: %w: its times depend on when they are computed, so each process would get different times; use Every or a cron expression with set times", r.name, recipes.ErrOption)
+		return fmt.Errorf("schedule %q: %w: its times depend on when they are computed, so each process would get different times; "+
+			"use Every or a cron expression with set times", r.name, recipes.ErrOption)
 	}
 	if after := r.next(next); !after.IsZero() && after.Sub(next) < time.Second {
 		return fmt.Errorf("schedule %q: %w: it is due every %v; give it at least a second", r.name, recipes.ErrOption, after.Sub(next))
