@@ -128,7 +128,8 @@ func execute(ctx context.Context, h lease, cmd *exec.Cmd, o Options) (exit int, 
 	// outlive its lock meanwhile.
 	deadline := h.Deadline()
 	if !time.Now().Before(deadline) {
-		return -1, false, fmt.Errorf("run %s: no time is left: the lease has expired, or its deadline is unknown, because the disk does not respond or rejects writes: %w", cmd.Path, recipes.ErrLost)
+		return -1, false, fmt.Errorf("run %s: no time is left: the lease has expired, or its deadline is unknown, "+
+			"because the disk does not respond or rejects writes: %w", cmd.Path, recipes.ErrLost)
 	}
 	g := group{grace: o.Grace, stopGrace: o.StopGrace, background: o.background, unwatched: o.Unwatched}
 	g.Run, cmd.Env = reexec.NewRun(environment(cmd))
