@@ -244,7 +244,8 @@ func TestNoAddr(t *testing.T) {
 	register(t, c, recipes.Instance{ID: "agent", Addr: recipes.NoAddr})
 	register(t, c, recipes.Instance{ID: "a", Addr: "10.0.0.1:1"})
 	got := make(chan resolver.State, 1)
-	r, err := grpcresolver.New(c).Build(resolver.Target{URL: url.URL{Scheme: grpcresolver.Scheme, Path: "/who"}}, recordingConn{states: got}, resolver.BuildOptions{})
+	r, err := grpcresolver.New(c).Build(resolver.Target{URL: url.URL{Scheme: grpcresolver.Scheme, Path: "/who"}},
+		recordingConn{states: got}, resolver.BuildOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
