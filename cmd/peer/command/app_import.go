@@ -38,7 +38,11 @@ func appImportCommand(o Options) *cli.Command {
 			&cli.StringFlag{Name: "wal-dir", Usage: "etcd's own --wal-dir was `DIR`", TakesFile: true},
 			&cli.BoolFlag{Name: "without-users", Usage: "import an etcd that has users, and leave them behind", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "dry-run", Usage: "only print what would be imported", DisableDefaultText: true},
-			&cli.BoolFlag{Name: "no-wait", Usage: "with a snapshot, do not wait for leases, because all clients of that etcd have exited", DisableDefaultText: true},
+			&cli.BoolFlag{
+				Name:               "no-wait",
+				Usage:              "with a snapshot, do not wait for leases, because all clients of that etcd have exited",
+				DisableDefaultText: true,
+			},
 			outputFlag("table", "json", "yaml"),
 		}, zooKeeperImportFlags(o)...),
 	}, runAppImport)
@@ -74,7 +78,13 @@ func runAppImport(c *call) error {
 	}
 	defer input.close()
 	from = input.path
-	o := node.RestoreOptions{App: name, EtcdWALDir: c.path("wal-dir"), WithoutUsers: c.flags.Bool("without-users"), NoWait: c.flags.Bool("no-wait"), DryRun: c.flags.Bool("dry-run")}
+	o := node.RestoreOptions{
+		App:          name,
+		EtcdWALDir:   c.path("wal-dir"),
+		WithoutUsers: c.flags.Bool("without-users"),
+		NoWait:       c.flags.Bool("no-wait"),
+		DryRun:       c.flags.Bool("dry-run"),
+	}
 	if fi, err := os.Stat(from); err == nil && !fi.IsDir() && !o.DryRun && !o.NoWait {
 		dry := o
 		dry.DryRun = true
@@ -128,7 +138,9 @@ func (c *call) loadImportConfig(name string) (*daemonConfig, error) {
 		return nil, err
 	}
 	if len(s.Join) > 0 && !s.StartAlone {
-		return nil, configError("the configuration has join, and not start_alone", "the other nodes would form a cluster without the imported data", "set start_alone: true on all nodes")
+		return nil, configError("the configuration has join, and not start_alone",
+			"the other nodes would form a cluster without the imported data",
+			"set start_alone: true on all nodes")
 	}
 	return s, nil
 }
@@ -170,8 +182,15 @@ const maxZooKeeperRequest = 16 << 20
 func zooKeeperImportFlags(o Options) []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "zookeeper", Usage: "copy the tree of the running ZooKeeper at `HOST:PORT` into this running node; stop its clients first"},
-		repeatedFlag{&cli.GenericFlag{Name: "digest", Usage: "with --zookeeper: log in as `USER:PASSWORD`, for znodes that not everybody may read; may be repeated"}},
-		repeatedFlag{&cli.GenericFlag{Name: "replace-acl", Usage: "with --zookeeper: by `OLD=NEW`, give the rights of sasl:NAME, or of a whole scheme that the port lacks, to digest:USER:PASSWORD, ip:NETWORK or world:anyone; may be repeated"}},
+		repeatedFlag{&cli.GenericFlag{
+			Name:  "digest",
+			Usage: "with --zookeeper: log in as `USER:PASSWORD`, for znodes that not everybody may read; may be repeated",
+		}},
+		repeatedFlag{&cli.GenericFlag{
+			Name: "replace-acl",
+			Usage: "with --zookeeper: by `OLD=NEW`, give the rights of sasl:NAME, or of a whole scheme that the port lacks, " +
+				"to digest:USER:PASSWORD, ip:NETWORK or world:anyone; may be repeated",
+		}},
 		socketFlag(o),
 		timeoutFlag("with --zookeeper: give up after `D`; 0 means no limit", 10*time.Minute),
 	}
@@ -196,8 +215,11 @@ func (c *call) importZooKeeper(name string) error {
 		}
 		i := slices.IndexFunc(all, func(a node.AppInfo) bool { return a.Name == name && a.ZooKeeper != "" })
 		if i < 0 { // a mistyped name must not get the tree
-			return &problem.Error{Problem: problem.Problem{What: "this node has no ZooKeeper port for an application " + quoteRedacted(name), Why: "its configuration does not have that name under apps, or without the key zookeeper",
-				Do: "see " + c.commandText("app ls") + "; or add it, as in apps: {NAME: {zookeeper: 2181}}, and restart the node"}}
+			return &problem.Error{Problem: problem.Problem{
+				What: "this node has no ZooKeeper port for an application " + quoteRedacted(name),
+				Why:  "its configuration does not have that name under apps, or without the key zookeeper",
+				Do:   "see " + c.commandText("app ls") + "; or add it, as in apps: {NAME: {zookeeper: 2181}}, and restart the node",
+			}}
 		}
 		app = all[i]
 		client, err := node.Dial(ctx, app.Socket)
@@ -206,7 +228,10 @@ func (c *call) importZooKeeper(name string) error {
 		}
 		defer client.Close(ctx) // the client holds no locks
 		imported, err = zookeeper.Import(ctx, client.Etcd(), trimInput(c.flags.String("zookeeper")), zookeeper.ImportOptions{
-			Digests: *c.flags.Generic("digest").(*stringList), ReplaceACLs: *c.flags.Generic("replace-acl").(*stringList), Quota: app.Quota, MaxRequest: app.ZooKeeperMaxRequest,
+			Digests:     *c.flags.Generic("digest").(*stringList),
+			ReplaceACLs: *c.flags.Generic("replace-acl").(*stringList),
+			Quota:       app.Quota,
+			MaxRequest:  app.ZooKeeperMaxRequest,
 			Oversized: func(path string, request int64) {
 				c.logf("the znode %q can be read, but not written again: that takes a request of %s", path, roundBytes(request))
 				largest = max(largest, request)
@@ -217,7 +242,8 @@ func (c *call) importZooKeeper(name string) error {
 		return err
 	}
 	if imported.Restricted > 0 {
-		c.logf("znodes whose ACLs do not let everybody do everything: %d, such as %q; the port enforces ACLs, so if that ZooKeeper has skipACL=yes or a super user, see that its clients have the logins that the ACLs name",
+		c.logf("znodes whose ACLs do not let everybody do everything: %d, such as %q; the port enforces ACLs, "+
+			"so if that ZooKeeper has skipACL=yes or a super user, see that its clients have the logins that the ACLs name",
 			imported.Restricted, imported.FirstRestricted)
 	}
 	if imported.Replaced > 0 {
@@ -232,5 +258,6 @@ func (c *call) importZooKeeper(name string) error {
 	if c.format() != "table" {
 		return c.print(imported, nil)
 	}
-	return c.printf("imported as %s: znodes: %d (%s), ephemerals left out: %d; clients can now use %s\n", name, imported.Znodes, roundBytes(imported.Bytes), imported.Ephemerals, app.ZooKeeper)
+	return c.printf("imported as %s: znodes: %d (%s), ephemerals left out: %d; clients can now use %s\n",
+		name, imported.Znodes, roundBytes(imported.Bytes), imported.Ephemerals, app.ZooKeeper)
 }

@@ -108,7 +108,11 @@ func (r resource[T]) commands(o Options) []*cli.Command {
 		if r.stale == nil {
 			return requestFlags(o, formats())
 		}
-		return requestFlags(o, formats(), &cli.BoolFlag{Name: "stale", Usage: "without quorum, show this node's cached state, marked as stale", DisableDefaultText: true})
+		return requestFlags(o, formats(), &cli.BoolFlag{
+			Name:               "stale",
+			Usage:              "without quorum, show this node's cached state, marked as stale",
+			DisableDefaultText: true,
+		})
 	}
 	return []*cli.Command{
 		command(&cli.Command{

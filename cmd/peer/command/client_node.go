@@ -48,7 +48,8 @@ func withClientFlag(commands []*cli.Command) []*cli.Command {
 // runAsClient runs a command on a client node.
 func (c *call) runAsClient(run func() error) error {
 	if slices.ContainsFunc(c.line.Argv, func(w string) bool { return strings.HasPrefix(w, "--socket=") }) {
-		return c.usage("--config is given together with --socket", "with --config the command connects to the cluster directly, and uses no node on this machine")
+		return c.usage("--config is given together with --socket",
+			"with --config the command connects to the cluster directly, and uses no node on this machine")
 	}
 	s, err := c.loadClientConfig()
 	if err != nil {
@@ -94,10 +95,22 @@ func (c *call) loadClientConfig() (*daemonConfig, error) {
 		return nil, err
 	}
 	if len(s.Join) == 0 {
-		return nil, configError("the configuration "+file+" has no join", "with --config the command needs the key join to find the cluster", "name the configuration of a cluster; for a single node, use --socket")
+		return nil, configError("the configuration "+file+" has no join",
+			"with --config the command needs the key join to find the cluster",
+			"name the configuration of a cluster; for a single node, use --socket")
 	}
-	s.Config = node.Config{Client: true, Cluster: s.Cluster, Join: s.Join, Voters: s.Voters, BasePort: s.BasePort, Ports: s.Ports, TLS: s.TLS, AlsoTrust: s.AlsoTrust, Apps: c.clientApps(s.Apps),
-		Logger: slog.New(slog.DiscardHandler)}
+	s.Config = node.Config{
+		Client:    true,
+		Cluster:   s.Cluster,
+		Join:      s.Join,
+		Voters:    s.Voters,
+		BasePort:  s.BasePort,
+		Ports:     s.Ports,
+		TLS:       s.TLS,
+		AlsoTrust: s.AlsoTrust,
+		Apps:      c.clientApps(s.Apps),
+		Logger:    slog.New(slog.DiscardHandler),
+	}
 	s.valueWarnings = slices.DeleteFunc(s.valueWarnings, func(r configWarning) bool { return r.path != "join" && r.path != "cluster" })
 	if err := s.rejectSuspect(); err != nil {
 		return nil, err
@@ -140,7 +153,9 @@ func (c *call) awaitCluster(n *node.Node) error {
 		case late && len(problems) > 0:
 			return &codedError{codeNoQuorum, &problem.Error{Problem: problems[0]}}
 		case late:
-			return failure(codeNoQuorum, "the cluster did not respond within "+maxWait.String(), err.Error(), "see "+c.commandText("status")+" --socket "+problem.Word(n.Socket()))
+			return failure(codeNoQuorum, "the cluster did not respond within "+maxWait.String(),
+				err.Error(),
+				"see "+c.commandText("status")+" --socket "+problem.Word(n.Socket()))
 		}
 	}
 }

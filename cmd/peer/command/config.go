@@ -130,7 +130,8 @@ func (s *daemonConfig) requireConfigured() error {
 		}
 	}
 	return configError("there is no configuration", why+", and no PEER_ variable or flag configures this node",
-		"write into "+printable(cmp.Or(s.configFile, defaultConfig))+", with the same content on every machine:\n  cluster: acme\n  join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]\n"+
+		"write into "+printable(cmp.Or(s.configFile, defaultConfig))+", with the same content on every machine:\n"+
+			"  cluster: acme\n  join: [n1.acme.lan, n2.acme.lan, n3.acme.lan]\n"+
 			"and copy "+defaultSecret+" to every machine; create it only once: (umask 077; peer secret new >"+defaultSecret+")\n"+
 			"a single node needs only data_dir; for experiments, peer dev needs no configuration")
 }
@@ -202,7 +203,18 @@ func (s *daemonConfig) yaml(origins bool) string {
 // configuration file. Most pairs are derived from the key. The other pairs, such as Secret for
 // secret_file, are listed here.
 var keysByField = func() map[string]string {
-	m := map[string]string{"Secret": "secret_file", "Ports": "ports", "Files": "files", "Dir": "dir", "Rate": "rate", "TLS": "tls", "Timing": "timing", "Tick": "timing.tick", "Election": "timing.election", "CloseTimeout": "CloseTimeout"}
+	m := map[string]string{
+		"Secret":       "secret_file",
+		"Ports":        "ports",
+		"Files":        "files",
+		"Dir":          "dir",
+		"Rate":         "rate",
+		"TLS":          "tls",
+		"Timing":       "timing",
+		"Tick":         "timing.tick",
+		"Election":     "timing.election",
+		"CloseTimeout": "CloseTimeout",
+	}
 	for _, k := range configKeys {
 		if k.group() != k.path {
 			continue
@@ -300,8 +312,8 @@ func hasData(dir string) bool {
 	return err == nil && bytes.Contains(state, []byte(`"pledge"`))
 }
 
-// resolvePath returns the path that the user meant by the text given; see expandPath. But if the literal path is already in
-// use, such as a directory called ~, resolvePath returns that path and adds a warning.
+// resolvePath returns the path that the user meant by the text given; see expandPath. But if the literal path is
+// already in use, such as a directory called ~, resolvePath returns that path and adds a warning.
 func (s *daemonConfig) resolvePath(k configKey, origin, given string) string {
 	path, err := expandPath(given)
 	if path == given && err == nil {
@@ -319,7 +331,12 @@ func (s *daemonConfig) resolvePath(k configKey, origin, given string) string {
 		used = serr == nil
 	}
 	if abs, aerr := filepath.Abs(given); used && aerr == nil {
-		s.valueWarnings = append(s.valueWarnings, configWarning{path: k.path, text: fmt.Sprintf("%s: %s is %s, and a path with exactly that name exists; if %s was meant, stop this node, move the existing path there, and start the node again", origin, k.path, printable(abs), printable(path))})
+		s.valueWarnings = append(s.valueWarnings, configWarning{
+			path: k.path,
+			text: fmt.Sprintf("%s: %s is %s, and a path with exactly that name exists; "+
+				"if %s was meant, stop this node, move the existing path there, and start the node again",
+				origin, k.path, printable(abs), printable(path)),
+		})
 		return abs
 	}
 	if err != nil {

@@ -18,7 +18,11 @@ import (
 )
 
 // appFields are the keys of one application.
-var appFields = []string{"port", "listen", "group", "quota", "files", "ca_file", "cert_file", "key_file", "password_file", "plain", "advertise", "moving", "max_request", "max_txn_ops", "zookeeper", "zookeeper_max_request", "zookeeper_max_session"}
+var appFields = []string{
+	"port", "listen", "group", "quota", "files", "ca_file", "cert_file", "key_file", "password_file", "plain",
+	"advertise", "moving", "max_request", "max_txn_ops", "zookeeper", "zookeeper_max_request",
+	"zookeeper_max_session",
+}
 
 const (
 	defaultAppQuota = 64 << 20
@@ -36,7 +40,8 @@ func (k configKey) setApps(s *daemonConfig, origin string, all *yaml.Node, at fu
 	for i := 0; i+1 < len(all.Content); i += 2 {
 		name, fields := all.Content[i], all.Content[i+1]
 		if name.Kind != yaml.ScalarNode || (fields.Kind != yaml.MappingNode && fields.Tag != "!!null") {
-			return k.valueError(at(name), "has "+quoteRedacted(name.Value)+" with the wrong type", "an application takes the keys "+strings.Join(appFields, ", "))
+			return k.valueError(at(name), "has "+quoteRedacted(name.Value)+" with the wrong type",
+				"an application takes the keys "+strings.Join(appFields, ", "))
 		}
 		a, seen := node.App{Name: trimInput(name.Value)}, map[string]bool{}
 		for j := 0; j+1 < len(fields.Content); j += 2 {
@@ -202,7 +207,8 @@ func (s *daemonConfig) quotaWarning() string {
 		sum += float64(cmp.Or(a.Quota, defaultAppQuota))
 	}
 	if capacity := cmp.Or(s.Database, defaultDatabase) / 4 * 3; sum > float64(capacity) && s.origins["apps"] != "" {
-		return fmt.Sprintf("%s: the quotas of apps add up to %.0f MiB, and the database has %d MiB for applications; once that space is full, no application can write, unless you raise database",
+		return fmt.Sprintf("%s: the quotas of apps add up to %.0f MiB, and the database has %d MiB for applications; "+
+			"once that space is full, no application can write, unless you raise database",
 			s.origins["apps"], sum/(1<<20), capacity>>20)
 	}
 	return ""
@@ -228,7 +234,10 @@ func appsText(apps []node.App) string {
 		if a.Files != 0 {
 			fields = append(fields, "files: "+byteSize(a.Files).String())
 		}
-		for _, f := range [][2]string{{"ca_file", a.CAFile}, {"cert_file", a.CertFile}, {"key_file", a.KeyFile}, {"password_file", a.PasswordFile}, {"plain", a.Plain}, {"advertise", a.Advertise}} {
+		for _, f := range [][2]string{
+			{"ca_file", a.CAFile}, {"cert_file", a.CertFile}, {"key_file", a.KeyFile},
+			{"password_file", a.PasswordFile}, {"plain", a.Plain}, {"advertise", a.Advertise},
+		} {
 			if f[1] != "" {
 				fields = append(fields, f[0]+": "+yamlScalar(f[1]))
 			}

@@ -14,16 +14,18 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// setUpSnapshotCopy makes Config.CopySnapshot from snapshots.copy. A missing target is not an error, because a node must
-// start while its backup server is down. Even a stat of such a target may block for ever. So each copy, and not the
-// start, checks whether the path names a directory or a program.
+// setUpSnapshotCopy makes Config.CopySnapshot from snapshots.copy. A missing target is not an error, because a node
+// must start while its backup server is down. Even a stat of such a target may block for ever. So each copy, and not
+// the start, checks whether the path names a directory or a program.
 func (s *daemonConfig) setUpSnapshotCopy() error {
 	keeps := s.origins["snapshots.keep_copies"] + ": snapshots.keep_copies is "
 	switch {
 	case s.keepCopies < 0:
 		return configError(fmt.Sprint(keeps, s.keepCopies), "it counts the copies that stay", "write a number such as 24, or leave it out to keep all")
 	case s.keepCopies > 0 && s.copyTo == "":
-		return configError(keeps+"set without snapshots.copy", "there are no copies to keep", "set snapshots.copy to a directory, or drop snapshots.keep_copies")
+		return configError(keeps+"set without snapshots.copy",
+			"there are no copies to keep",
+			"set snapshots.copy to a directory, or drop snapshots.keep_copies")
 	case s.copyTo == "":
 		return nil
 	}
@@ -64,7 +66,8 @@ func (s *daemonConfig) copyCommand() ([]string, error) {
 		return nil, configError(s.origins["snapshots.copy"]+": snapshots.copy cannot be used", err.Error(),
 			"write a directory, as in /mnt/backups, or a command with {} for the file, as in rclone copy {} remote:backups")
 	case argv != nil && s.keepCopies > 0:
-		return nil, configError(s.origins["snapshots.keep_copies"]+": snapshots.keep_copies is set, and snapshots.copy is a command", "the node can delete copies only in a directory",
+		return nil, configError(s.origins["snapshots.keep_copies"]+": snapshots.keep_copies is set, and snapshots.copy is a command",
+			"the node can delete copies only in a directory",
 			"set snapshots.copy to a directory; or drop snapshots.keep_copies, and let the command delete old copies")
 	}
 	return argv, nil
@@ -75,8 +78,8 @@ func (s *daemonConfig) inDataDir(path string) bool {
 	return s.DataDir != "" && strings.HasPrefix(filepath.Clean(path)+"/", data+"/")
 }
 
-// checkSnapshotCopy returns the mistakes in snapshots.copy that a node would find only at its first copy. A target that does
-// not respond is not a mistake.
+// checkSnapshotCopy returns the mistakes in snapshots.copy that a node would find only at its first copy. A target that
+// does not respond is not a mistake.
 func (s *daemonConfig) checkSnapshotCopy(ctx context.Context) error {
 	if s.copyTo == "" {
 		return nil

@@ -58,7 +58,8 @@ func TestSnapshotCopy(t *testing.T) {
 		copied, _ := os.ReadFile(filepath.Join(vault, in.Name))
 		os.Remove(filepath.Join(vault, in.Name))
 		left, _ := os.ReadDir(vault)
-		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) || (string(copied) == content) != (want == "") || len(left) > 0 {
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) ||
+			(string(copied) == content) != (want == "") || len(left) > 0 {
 			t.Errorf("%s: %v, want %q; the copy has %q, and %v is left", target, err, want, copied, left)
 		}
 	}

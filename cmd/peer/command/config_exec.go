@@ -41,7 +41,9 @@ func (s *daemonConfig) setUpDiscovery() error {
 		}
 		argv, err := splitCommand(line)
 		if err != nil {
-			return configError(s.origins["join"]+": join has "+quoteRedacted(entry), err.Error(), "write a program and its arguments, as in exec:/usr/local/bin/peers --zone a; put anything more complex into a script")
+			return configError(s.origins["join"]+": join has "+quoteRedacted(entry),
+				err.Error(),
+				"write a program and its arguments, as in exec:/usr/local/bin/peers --zone a; put anything more complex into a script")
 		}
 		commands = append(commands, argv)
 	}

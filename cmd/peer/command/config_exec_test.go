@@ -43,7 +43,8 @@ func TestCommandFindsMachines(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if found, err := discoverByCommand(ctx, []string{"sh", "-c", "printf 10.0.0.1; sleep 600"}); found != nil || err == nil || !strings.Contains(err.Error(), "timed out") {
+	if found, err := discoverByCommand(ctx, []string{"sh", "-c", "printf 10.0.0.1; sleep 600"}); found != nil ||
+		err == nil || !strings.Contains(err.Error(), "timed out") {
 		t.Errorf("a command that hangs finds %q, %v", found, err)
 	}
 	for entry, why := range map[string]string{"exec:": "no command", "exec:peers | sort": "no shell", "exec:peers 'a": "is not closed"} {

@@ -30,7 +30,8 @@ func (c *call) warnOfMigration(s *daemonConfig) {
 		listen, err := netip.ParseAddr(a.Listen)
 		public := err == nil && !listen.IsLoopback()
 		if public && a.Plain == "" && a.CertFile == "" {
-			c.logf("warning: the port of application %s demands the cluster's certificates, which the old clients lack; set plain to their network, or set cert_file, key_file and ca_file", a.Name)
+			c.logf("warning: the port of application %s demands the cluster's certificates, which the old clients lack; "+
+				"set plain to their network, or set cert_file, key_file and ca_file", a.Name)
 		}
 	}
 }
@@ -52,7 +53,8 @@ func (s *daemonConfig) notInJoinWarning() string {
 	case len(list.Names) == 0:
 		return "join has no address of this machine: correct join on all nodes, or set advertise"
 	}
-	return fmt.Sprintf("neither the name %s nor the host name %s is in join: set name to this machine's entry, one of %s", printable(s.Name), printable(host), printable(strings.Join(s.Join, ", ")))
+	return fmt.Sprintf("neither the name %s nor the host name %s is in join: set name to this machine's entry, one of %s",
+		printable(s.Name), printable(host), printable(strings.Join(s.Join, ", ")))
 }
 
 // isLocalAddr reports whether that entry of the join list may be an address of this machine.

@@ -93,7 +93,11 @@ func (c *call) loadConfig(ignoredFlags ...string) (*daemonConfig, error) {
 		}
 	}
 	if moved && s.origins["socket"] == envSocket {
-		s.valueWarnings = append(s.valueWarnings, configWarning{path: "socket", text: envSocket + " puts the control socket of this node at " + printable(s.Socket) + " instead of " + printable(before) + "; if you set it only for other commands, unset it"})
+		s.valueWarnings = append(s.valueWarnings, configWarning{
+			path: "socket",
+			text: envSocket + " puts the control socket of this node at " + printable(s.Socket) +
+				" instead of " + printable(before) + "; if you set it only for other commands, unset it",
+		})
 	}
 	return s, nil
 }
@@ -334,14 +338,20 @@ func (r fileReader) readMapping(prefix string, n *yaml.Node) error {
 	name := strings.TrimSuffix(prefix, ".")
 	if n.Kind != yaml.MappingNode {
 		if name == "" {
-			return configError(r.position(n)+": there are no keys here", "the file must consist of lines of the form key: value", "write it as in cluster: acme")
+			return configError(r.position(n)+": there are no keys here",
+				"the file must consist of lines of the form key: value",
+				"write it as in cluster: acme")
 		}
-		return configError(fmt.Sprintf("%s: %s has the wrong type", r.position(n), name), "it takes the keys "+strings.Join(keyNames(prefix), ", "), fmt.Sprintf("write it as in %s: {%s: …}", name, keyNames(prefix)[0]))
+		return configError(fmt.Sprintf("%s: %s has the wrong type", r.position(n), name),
+			"it takes the keys "+strings.Join(keyNames(prefix), ", "),
+			fmt.Sprintf("write it as in %s: {%s: …}", name, keyNames(prefix)[0]))
 	}
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		word, value := n.Content[i], n.Content[i+1]
 		if before := r.lines[prefix+word.Value]; before > 0 {
-			return configError(fmt.Sprintf("%s: the key %s is duplicated", r.position(word), quoteRedacted(prefix+word.Value)), fmt.Sprintf("it was set in line %d already", before), "remove one of the two")
+			return configError(fmt.Sprintf("%s: the key %s is duplicated", r.position(word), quoteRedacted(prefix+word.Value)),
+				fmt.Sprintf("it was set in line %d already", before),
+				"remove one of the two")
 		}
 		r.lines[prefix+word.Value] = word.Line
 		if err := r.readKey(prefix, word, value); err != nil {
@@ -398,7 +408,9 @@ func (r fileReader) unknownKeyError(prefix string, word *yaml.Node) error {
 	if text, ok := keyHints[prefix+word.Value]; ok {
 		why = text
 	}
-	return configError(fmt.Sprintf("%s: unknown key %s", r.position(word), quoteRedacted(prefix+word.Value)), why, "correct or remove it, and check the file with "+checkCommandFor(r.file))
+	return configError(fmt.Sprintf("%s: unknown key %s", r.position(word), quoteRedacted(prefix+word.Value)),
+		why,
+		"correct or remove it, and check the file with "+checkCommandFor(r.file))
 }
 
 // keyNames returns the names of the keys directly below prefix, as they are written in the file.
@@ -436,7 +448,9 @@ func toUTF8(file string, text []byte) ([]byte, error) {
 	for i, line := range strings.Split(string(text), "\n") {
 		if c := stripComment(line); !utf8.ValidString(c) {
 			bad := strings.IndexFunc(c, func(r rune) bool { return r == utf8.RuneError })
-			return nil, configError(fmt.Sprintf("%s:%d: the byte %#x is not UTF-8", file, i+1, c[bad]), "the file was saved in another encoding, so its meaning is unclear", "save it as UTF-8, and check the file with "+checkCommandFor(file))
+			return nil, configError(fmt.Sprintf("%s:%d: the byte %#x is not UTF-8", file, i+1, c[bad]),
+				"the file was saved in another encoding, so its meaning is unclear",
+				"save it as UTF-8, and check the file with "+checkCommandFor(file))
 		}
 	}
 	return bytes.ToValidUTF8(text, []byte("\ufffd")), nil
@@ -468,10 +482,14 @@ func findTypo(file string, text []byte) error {
 		}
 		for _, r := range c {
 			if as, ok := lookalikes[r]; ok {
-				return found(fmt.Sprintf("%q (%U) stands where %s belongs", r, r, as), "they look alike, but YAML accepts only the second character", "replace it")
+				return found(fmt.Sprintf("%q (%U) stands where %s belongs", r, r, as),
+					"they look alike, but YAML accepts only the second character",
+					"replace it")
 			}
 			if r != ' ' && r != '\ufeff' && (unicode.Is(unicode.Zs, r) || unicode.Is(unicode.Cf, r)) {
-				return found(fmt.Sprintf("the invisible character %U is not a space", r), "text copied from a web page or a chat often has such characters", "type the line again")
+				return found(fmt.Sprintf("the invisible character %U is not a space", r),
+					"text copied from a web page or a chat often has such characters",
+					"type the line again")
 			}
 		}
 		if m := colonWithoutSpace.FindStringSubmatch(c); m != nil && len(pathsUnder(m[1])) > 0 {

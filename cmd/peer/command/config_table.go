@@ -20,9 +20,11 @@ var configKeys = []configKey{
 	{
 		path:        "join",
 		placeholder: "HOST,…",
-		usage:       "the host names or addresses of the machines that form the cluster, the same list on all of them; dns:NAME or exec:COMMAND discovers machines instead, but then two clusters could form unless there are fewer than twice as many machines as voters",
-		sample:      "[n1.acme.lan, n2.acme.lan, n3.acme.lan]",
-		field:       func(s *daemonConfig) any { return &s.Join },
+		usage: "the host names or addresses of the machines that form the cluster, the same list on all of them; " +
+			"dns:NAME or exec:COMMAND discovers machines instead, " +
+			"but then two clusters could form unless there are fewer than twice as many machines as voters",
+		sample: "[n1.acme.lan, n2.acme.lan, n3.acme.lan]",
+		field:  func(s *daemonConfig) any { return &s.Join },
 	},
 	{
 		path:        "voters",
@@ -176,9 +178,11 @@ var configKeys = []configKey{
 	{
 		path:        "apps",
 		placeholder: "APP,…",
-		usage:       "other applications that use the cluster through this node, each with keys of its own; for each you may set port, listen, group, quota, files, ca_file, cert_file, key_file, password_file, plain, advertise, moving, max_request, max_txn_ops, zookeeper, zookeeper_max_request and zookeeper_max_session",
-		sample:      "{patroni: {port: 2379, group: postgres}}",
-		field:       func(s *daemonConfig) any { return &s.Apps },
+		usage: "other applications that use the cluster through this node, each with keys of its own; " +
+			"for each you may set port, listen, group, quota, files, ca_file, cert_file, key_file, password_file, " +
+			"plain, advertise, moving, max_request, max_txn_ops, zookeeper, zookeeper_max_request and zookeeper_max_session",
+		sample: "{patroni: {port: 2379, group: postgres}}",
+		field:  func(s *daemonConfig) any { return &s.Apps },
 	},
 	{
 		path:        "database",
@@ -239,9 +243,10 @@ var configKeys = []configKey{
 	{
 		path:        "files.space",
 		placeholder: "SIZE",
-		usage:       "how much disk space all versions of files may use, or none to store no files here; 1 GiB of the disk always stays free, or less of a small one",
-		sample:      "20GiB",
-		field:       func(s *daemonConfig) any { return (*byteSize)(&s.Files.Space) },
+		usage: "how much disk space all versions of files may use, or none to store no files here; " +
+			"1 GiB of the disk always stays free, or less of a small one",
+		sample: "20GiB",
+		field:  func(s *daemonConfig) any { return (*byteSize)(&s.Files.Space) },
 	},
 	{
 		path:        "files.rate",

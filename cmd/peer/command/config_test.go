@@ -77,7 +77,14 @@ func TestFieldNames(t *testing.T) {
 			}
 		}
 	}
-	for field, want := range map[string]string{"DataDir": "data_dir", "WALDir": "wal_dir", "TTL": "ttl", "Secret": "secret_file", "BasePort": "base_port", "SocketGroup": "socket_group"} {
+	for field, want := range map[string]string{
+		"DataDir":     "data_dir",
+		"WALDir":      "wal_dir",
+		"TTL":         "ttl",
+		"Secret":      "secret_file",
+		"BasePort":    "base_port",
+		"SocketGroup": "socket_group",
+	} {
 		if keysByField[field] != want {
 			t.Errorf("%s is %q", field, keysByField[field])
 		}
@@ -166,12 +173,14 @@ func TestEnvironment(t *testing.T) {
 // What node refuses is told with the keys of the file, and where they were set.
 func TestTranslateError(t *testing.T) {
 	for _, tt := range []struct{ file, want string }{
-		{"cluster: acme\n", "cluster is set without join | a node without join is standalone, so three such nodes would be three separate clusters (cluster is set in f:1) | set join to the addresses of all nodes, or remove cluster"},
+		{"cluster: acme\n", "cluster is set without join | a node without join is standalone, " +
+			"so three such nodes would be three separate clusters (cluster is set in f:1) | set join to the addresses of all nodes, or remove cluster"},
 		{"join: [10.0.0.1]\n", "join is set without cluster | "},
 		{"ttl: 1s\n", "ttl is 1s | leases last whole seconds, and under 2 s an election alone would expire them (ttl is set in f:1) | set ttl to 2s"},
 		{"timing: {tick: 1s, election: 1s}\n", "timing is 1s and 1s | timing.election must be 5 to 500 times timing.tick"},
 		{"base_port: 4780\n", "base_port is set without join | "},
-		{"cluster: acme\njoin: [10.0.0.1]\nbase_port: 1\nports: {raft: 2}\n", "base_port is set together with ports | both set the same ports (base_port is set in f:3, ports.raft is set in f:4)"},
+		{"cluster: acme\njoin: [10.0.0.1]\nbase_port: 1\nports: {raft: 2}\n",
+			"base_port is set together with ports | both set the same ports (base_port is set in f:3, ports.raft is set in f:4)"},
 		{"cluster: Acme\njoin: [10.0.0.1]\n", ""},
 		{"cluster: acme\njoin: [gw-a]\n", "join has only the host name gw-a | "},
 	} {

@@ -160,7 +160,9 @@ func (c *call) serve(n *node.Node, sup supervisor) error {
 			}
 			sup.notify("STOPPING=1", "STATUS=the node hangs")
 			n.Close()
-			return failure(codeError, "the node hangs", err.Error(), "no action is needed if the node is restarted automatically; if this happens again, look for disk errors: dmesg")
+			return failure(codeError, "the node hangs",
+				err.Error(),
+				"no action is needed if the node is restarted automatically; if this happens again, look for disk errors: dmesg")
 		case <-ticker.C:
 			s := n.Status()
 			if err := socketCheck.check(n.Socket(), s); err != nil {
@@ -219,8 +221,8 @@ const (
 	maxFailedChecks     = 6
 )
 
-// detectHang calls healthy periodically. It returns the last error after maxFailedChecks failures in a row, or nil when ctx is done.
-// Node.Healthy contacts no other node, so a lost quorum does not stop the daemon.
+// detectHang calls healthy periodically. It returns the last error after maxFailedChecks failures in a row, or nil when
+// ctx is done. Node.Healthy contacts no other node, so a lost quorum does not stop the daemon.
 func detectHang(ctx context.Context, healthy func(context.Context) error) error {
 	t := time.NewTicker(healthCheckInterval)
 	defer t.Stop()

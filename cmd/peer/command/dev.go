@@ -205,7 +205,9 @@ func runChild(c *call) error {
 	var in childConfig
 	d := json.NewDecoder(c.app.Reader)
 	if err := d.Decode(&in); err != nil {
-		return failure(codeUsage, "this command is called by dev --nodes", fmt.Sprintf("it expects its instructions on stdin: %v", err), "use "+c.commandText("dev --nodes 3"))
+		return failure(codeUsage, "this command is called by dev --nodes",
+			fmt.Sprintf("it expects its instructions on stdin: %v", err),
+			"use "+c.commandText("dev --nodes 3"))
 	}
 	log, err := c.logger()
 	if err != nil {
@@ -297,7 +299,9 @@ func readPlan(dir string, n int) (p plan, err error) {
 	case json.Unmarshal(text, &p) != nil || len(p.Bases) == 0 || len(p.Bases) != len(p.Join):
 		return p, failure(codeConfig, file+" cannot be read", "it is not what dev --nodes writes there", "name another directory with --dir")
 	case len(p.Bases) != n:
-		return p, failure(codeConfig, fmt.Sprintf("%s holds %d nodes", dir, len(p.Bases)), fmt.Sprintf("--nodes is %d", n), fmt.Sprintf("use --nodes %d, or another --dir", len(p.Bases)))
+		return p, failure(codeConfig, fmt.Sprintf("%s holds %d nodes", dir, len(p.Bases)),
+			fmt.Sprintf("--nodes is %d", n),
+			fmt.Sprintf("use --nodes %d, or another --dir", len(p.Bases)))
 	}
 	return p, nil
 }

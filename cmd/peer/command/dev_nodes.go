@@ -386,7 +386,9 @@ func (f *fleet) handleRequest(req fleetRequest) error {
 func (f *fleet) listen() (net.Listener, error) {
 	path := filepath.Join(f.dir, fleetSock)
 	if len(path) > 104 {
-		return nil, failure(codeConfig, "the path "+path+" is too long for a socket", fmt.Sprintf("it has %d bytes", len(path)), "name a shorter directory with --dir, or set TMPDIR to one")
+		return nil, failure(codeConfig, "the path "+path+" is too long for a socket",
+			fmt.Sprintf("it has %d bytes", len(path)),
+			"name a shorter directory with --dir, or set TMPDIR to one")
 	}
 	os.Remove(path)
 	l, err := net.Listen("unix", path)
@@ -449,7 +451,9 @@ func sendFleetRequest(c *call, verb string) error {
 	var op *net.OpError
 	switch {
 	case errors.As(err, &op) && op.Op == "dial" && ctx.Err() == nil:
-		return failure(codeError, "no nodes are run from "+dir, op.Err.Error(), "see what "+c.commandText("dev --nodes 3")+" says, and name its directory with --dir")
+		return failure(codeError, "no nodes are run from "+dir,
+			op.Err.Error(),
+			"see what "+c.commandText("dev --nodes 3")+" says, and name its directory with --dir")
 	case err != nil:
 		return fmt.Errorf("%s %s: %w", verb, c.arg(0), err)
 	}

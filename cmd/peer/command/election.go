@@ -68,7 +68,10 @@ var electionResource = resource[recipes.ElectionInfo]{
 	headers:  []string{"NAME", "LEADER", "FENCE", "REQUEST-AGE", "WAITING", "VALUE"},
 	cells: func(e recipes.ElectionInfo, now time.Time) []string {
 		l := e.Leader
-		return []string{printable(e.Name), owner(l.Contender), strconv.FormatInt(l.Fence, 10), since(l.Since, now), strconv.Itoa(len(e.Waiters)), printable(l.Value)}
+		return []string{
+			printable(e.Name), owner(l.Contender), strconv.FormatInt(l.Fence, 10), since(l.Since, now),
+			strconv.Itoa(len(e.Waiters)), printable(l.Value),
+		}
 	},
 	text:  electionText,
 	list:  kinds.Elections.List,
@@ -248,7 +251,8 @@ func listenAddress(s string) (string, error) {
 // leaderHandler serves only GET /. It forwards the request to the node's HTTP API, which makes a quorum read each time.
 // If the listen address addr has a host name, that name is allowed in a request's Host header.
 func (c *call) leaderHandler(election, addr string) http.Handler {
-	target, err := url.Parse("http://node/v1/elections/" + strings.ReplaceAll(url.PathEscape(election), ".", "%2E") + "/leader") // a bare . cannot be a path segment
+	// A bare . cannot be a path segment.
+	target, err := url.Parse("http://node/v1/elections/" + strings.ReplaceAll(url.PathEscape(election), ".", "%2E") + "/leader")
 	if err != nil {
 		panic(err) // cannot happen: the name was escaped
 	}
@@ -275,7 +279,12 @@ func (c *call) leaderHandler(election, addr string) http.Handler {
 	}
 	return web.Guard(hosts, web.ReadOnly(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/" {
-			web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "no route for " + r.URL.Path, Why: "this port only reports the leader", Do: "GET /"})
+			web.Answer(w, http.StatusNotFound, problem.Problem{
+				Code: "no-route",
+				What: "no route for " + r.URL.Path,
+				Why:  "this port only reports the leader",
+				Do:   "GET /",
+			})
 			return
 		}
 		leader.ServeHTTP(w, r)

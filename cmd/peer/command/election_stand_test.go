@@ -27,7 +27,10 @@ func TestStandPort(t *testing.T) {
 	code := make(chan int, 1)
 	go func() {
 		defer w.Close()
-		code <- command.Run(ctx, app, []string{"acme", "cluster", "election", "stand", "a/b", "--http", "localhost:0", "--value", "<box1>", "--host", "elector", "--socket", n.Socket()})
+		code <- command.Run(ctx, app, []string{
+			"acme", "cluster", "election", "stand", "a/b", "--http", "localhost:0", "--value", "<box1>", "--host",
+			"elector", "--socket", n.Socket(),
+		})
 	}()
 	said := bufio.NewScanner(r)
 	url := ""
@@ -89,7 +92,8 @@ func TestStandPort(t *testing.T) {
 func TestStandAddress(t *testing.T) {
 	for _, addr := range []string{"", "localhost", "localhost:http", "10.0.0.1:99999", "https://localhost:4040"} {
 		app, _, errs := acme()
-		if code := command.Run(t.Context(), app, []string{"acme", "cluster", "election", "stand", "x", "--http=" + addr}); code != 2 || !strings.Contains(errs.String(), "--http is") {
+		if code := command.Run(t.Context(), app, []string{"acme", "cluster", "election", "stand", "x", "--http=" + addr}); code != 2 ||
+			!strings.Contains(errs.String(), "--http is") {
 			t.Errorf("%q: %d %s", addr, code, errs)
 		}
 	}

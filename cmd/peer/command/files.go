@@ -28,11 +28,20 @@ const (
 
 func filesCommand(o Options) *cli.Command {
 	guarded := func() cli.Flag {
-		return &cli.BoolFlag{Name: "guarded", Usage: "make the change only if the lock or leadership under which this command runs is still held", DisableDefaultText: true}
+		return &cli.BoolFlag{
+			Name:               "guarded",
+			Usage:              "make the change only if the lock or leadership under which this command runs is still held",
+			DisableDefaultText: true,
+		}
 	}
 	changeFlags := func() []cli.Flag {
 		return []cli.Flag{
-			&cli.IntFlag{Name: "copies", Usage: "make the version current once `N` machines have it, or all that run and have free space; 1 accepts a single copy while the others are down", Value: 2},
+			&cli.IntFlag{
+				Name: "copies",
+				Usage: "make the version current once `N` machines have it, or all that run and have free space; " +
+					"1 accepts a single copy while the others are down",
+				Value: 2,
+			},
 			guarded(), outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`; 0 means no limit", 0), socketFlag(o),
 		}
 	}
@@ -101,7 +110,9 @@ func (c *call) putOptions() (o recipes.PutOptions, err error) {
 	if c.flags.Bool("guarded") {
 		g := filesGuard{key: os.Getenv(envKey)}
 		if g.fence, err = strconv.ParseInt(os.Getenv(envFence), 10, 64); err != nil || g.key == "" {
-			return o, c.usage("--guarded is given, and nothing is held", envKey+" and "+envFence+" are not set; they are set for CMD by "+c.commandText("lock NAME -- CMD")+" and "+c.commandText("election run NAME -- CMD"))
+			return o, c.usage("--guarded is given, and nothing is held",
+				envKey+" and "+envFence+" are not set; they are set for CMD by "+
+					c.commandText("lock NAME -- CMD")+" and "+c.commandText("election run NAME -- CMD"))
 		}
 		o.Guard = g
 	}
@@ -270,7 +281,8 @@ func filesText(f recipes.FilesInfo, now time.Time) string {
 			fmt.Fprintf(t, "%s\t%d\t%s\n", printable(m.Name), m.Number, lacks)
 		}
 		t.Flush()
-		fmt.Fprintf(&b, "%s, on %d of %d machines\n\nput %s ago by %s\n", versionText(f.Name, f.FilesVersion), on, len(f.Machines), since(f.At, now), orDash(printable(f.By)))
+		fmt.Fprintf(&b, "%s, on %d of %d machines\n\nput %s ago by %s\n",
+			versionText(f.Name, f.FilesVersion), on, len(f.Machines), since(f.At, now), orDash(printable(f.By)))
 		if f.Dir != "" {
 			fmt.Fprintf(&b, "here in %s\n", printable(f.Dir))
 		}

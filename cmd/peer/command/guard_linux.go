@@ -172,8 +172,8 @@ func (c *call) reportNotFreed(err error) {
 // unknownPID stands for a successor of CMD that has not been identified. Any child that ends may then be the program.
 const unknownPID = 0
 
-// findSuccessor returns the PID of the child that has the data directory, or unknownPID. Only this process can reap that
-// child, so the PID stays valid, and the child's end is not missed.
+// findSuccessor returns the PID of the child that has the data directory, or unknownPID. Only this process can reap
+// that child, so the PID stays valid, and the child's end is not missed.
 func (c *call) findSuccessor(g *node.Guard) int {
 	if !isDirLocked(g) { // the directory may still name a process from before a reboot
 		return unknownPID
@@ -188,10 +188,10 @@ func (c *call) findSuccessor(g *node.Guard) int {
 // successorTimeout is how long a process that CMD has started may need to replace CMD.
 const successorTimeout = 5 * time.Second
 
-// awaitOrphanedLeases returns the leases that the dead program held, or nil if it held none. A program that closed its node, or
-// never had one, may have started a successor. So while descendants still run, awaitOrphanedLeases waits, for at most
-// successorTimeout. If a successor locks the data directory meanwhile, the error wraps node.ErrInUse. code is the exit
-// code of the last descendant that ended during the wait.
+// awaitOrphanedLeases returns the leases that the dead program held, or nil if it held none. A program that closed its
+// node, or never had one, may have started a successor. So while descendants still run, awaitOrphanedLeases waits, for
+// at most successorTimeout. If a successor locks the data directory meanwhile, the error wraps node.ErrInUse. code is
+// the exit code of the last descendant that ended during the wait.
 func awaitOrphanedLeases(g *node.Guard) (leases *node.Legacy, code int, err error) {
 	for deadline := time.Now().Add(successorTimeout); ; time.Sleep(20 * time.Millisecond) {
 		pid, status, reapErr := reap(syscall.WNOHANG)

@@ -126,7 +126,9 @@ func (c *call) valueParser(noun string) *valueParser {
 // invalid bytes, and so corrupt a file name, for example.
 func (p *valueParser) parse(word string) (json.RawMessage, error) {
 	if !utf8.ValidString(word) {
-		return nil, failure(codeError, "the "+p.noun+" "+quote(word[:min(len(word), 100)])+" is not UTF-8", p.noun+"s are JSON, which allows only UTF-8", "convert it with iconv, or send it as base64")
+		return nil, failure(codeError, "the "+p.noun+" "+quote(word[:min(len(word), 100)])+" is not UTF-8",
+			p.noun+"s are JSON, which allows only UTF-8",
+			"convert it with iconv, or send it as base64")
 	}
 	if p.text {
 		return values.Encode(word)
@@ -149,8 +151,8 @@ func (p *valueParser) parse(word string) (json.RawMessage, error) {
 	return values.Encode(word)
 }
 
-// diagnoseNonJSON is called for a text that is not JSON. It says what the text was probably meant to be, and how to fix it. Log
-// lines often begin with "[", so that alone is no sign.
+// diagnoseNonJSON is called for a text that is not JSON. It says what the text was probably meant to be, and how to fix
+// it. Log lines often begin with "[", so that alone is no sign.
 func diagnoseNonJSON(s string) (what, do string) {
 	s = strings.TrimSpace(s)
 	if s == "" {
@@ -172,9 +174,9 @@ func (p *valueParser) parseArg(word string) (json.RawMessage, error) {
 	return p.parse(word)
 }
 
-// parseLines yields a value for each line of r, as soon as that line is read. Until the first line of plain text, it holds
-// back empty lines, and a line that may begin an indented JSON document. After that the input counts as text, such as a
-// log, and an indented document in it is not an error.
+// parseLines yields a value for each line of r, as soon as that line is read. Until the first line of plain text, it
+// holds back empty lines, and a line that may begin an indented JSON document. After that the input counts as text,
+// such as a log, and an indented document in it is not an error.
 //
 // The last pair may have an error. It wraps bufio.ErrTooLong for a line that is too long.
 func (p *valueParser) parseLines(r io.Reader) iter.Seq2[json.RawMessage, error] {

@@ -52,7 +52,11 @@ func kvCommand(o Options) *cli.Command {
 		command(&cli.Command{
 			Name: "put", Usage: "set a key", ArgsUsage: "KEY VALUE",
 			Description: "If VALUE is -, the value is read from stdin, byte for byte.",
-			Flags:       requestFlags(o, &cli.DurationFlag{Name: "ttl", Usage: "delete the key after `D`, unless it is set again", DefaultText: "never"}, ifRevision()),
+			Flags: requestFlags(o, &cli.DurationFlag{
+				Name:        "ttl",
+				Usage:       "delete the key after `D`, unless it is set again",
+				DefaultText: "never",
+			}, ifRevision()),
 		}, runKVPut),
 		command(&cli.Command{
 			Name: "del", Usage: "delete a key", ArgsUsage: "KEY",
@@ -125,7 +129,9 @@ func runKVPut(c *call) error {
 		value = string(b)
 	}
 	if len(value) > maxValue {
-		return failure(codeError, "the value is too large", fmt.Sprintf("it may have at most %d bytes", maxValue), "keep the data in a file, and store the file's name as the value")
+		return failure(codeError, "the value is too large",
+			fmt.Sprintf("it may have at most %d bytes", maxValue),
+			"keep the data in a file, and store the file's name as the value")
 	}
 	if ttl != 0 || c.flags.IsSet("if-revision") {
 		return c.writeKey("write", plainkeys.Write{Key: key, Value: value, TTL: ttl})

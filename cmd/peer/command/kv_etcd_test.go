@@ -25,7 +25,11 @@ func (b *busyKV) Get(_ context.Context, key string, opts ...clientv3.OpOption) (
 		rev = b.now
 	}
 	b.read = append(b.read, rev)
-	return &clientv3.GetResponse{Header: &pb.ResponseHeader{Revision: b.now}, Kvs: []*mvccpb.KeyValue{{Key: fmt.Append(nil, len(b.read))}}, More: len(b.read) < 5}, nil
+	return &clientv3.GetResponse{
+		Header: &pb.ResponseHeader{Revision: b.now},
+		Kvs:    []*mvccpb.KeyValue{{Key: fmt.Append(nil, len(b.read))}},
+		More:   len(b.read) < 5,
+	}, nil
 }
 
 // All pages of a list are of one moment, whatever others write meanwhile.

@@ -124,7 +124,12 @@ func contenderTable(b *strings.Builder, holders, waiters []recipes.Contender, no
 
 // breakCommand returns the subcommand break for locks or semaphores. do evicts the holder that has a given fence, and
 // all returns the holders and waiters.
-func breakCommand[T any](o Options, r resource[T], all func(T) []recipes.Contender, do func(ctx context.Context, c *recipes.Client, name string, fence int64) error) *cli.Command {
+func breakCommand[T any](
+	o Options,
+	r resource[T],
+	all func(T) []recipes.Contender,
+	do func(ctx context.Context, c *recipes.Client, name string, fence int64) error,
+) *cli.Command {
 	return command(&cli.Command{
 		Name: "break", Usage: "take a " + r.name + " away from its holder", ArgsUsage: "NAME FENCE",
 		Description: "Use this for a holder that hangs. First make sure that the holder can do no more harm.\n" +
@@ -183,7 +188,9 @@ func (c *call) runUnderLock(held *recipes.Held, cmd *exec.Cmd) error {
 	switch {
 	case errors.Is(err, recipes.ErrLost), errors.Is(err, recipes.ErrClosed):
 		c.lost = true
-		return failure(codeLost, "the lock was lost, and CMD was terminated", err.Error(), "see "+c.commandText("status")+" and "+c.commandText("events")+"; if the lease has expired, a longer --ttl survives longer pauses")
+		return failure(codeLost, "the lock was lost, and CMD was terminated",
+			err.Error(),
+			"see "+c.commandText("status")+" and "+c.commandText("events")+"; if the lease has expired, a longer --ttl survives longer pauses")
 	case code < 0 && c.ctx.Err() != nil:
 		return err
 	case code < 0:

@@ -13,7 +13,8 @@ import (
 	"github.com/quorate/quorate/cmd/peer/internal/cmdline"
 )
 
-// checkLogKey says why text is not a valid log_level or log_format. It returns "" for a valid value, and for other keys.
+// checkLogKey says why text is not a valid log_level or log_format. It returns "" for a valid value, and for other
+// keys.
 func checkLogKey(key, text string) string {
 	switch {
 	case key == "log_level" && new(slog.Level).UnmarshalText([]byte(text)) != nil:

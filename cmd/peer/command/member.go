@@ -40,7 +40,10 @@ func memberCommand(o Options) *cli.Command {
 			Description: "During the pause no member is replaced for being unreachable. The pause applies to the\n" +
 				"whole cluster, whichever node you ask. A new pause replaces the old one, and --for 0s\n" +
 				"ends the pause.",
-			Flags: []cli.Flag{&cli.DurationFlag{Name: "for", Usage: "pause for `D`, up to 24h", Required: true}, timeoutFlag("give up after `D`", changeTimeout), socketFlag(o)},
+			Flags: []cli.Flag{
+				&cli.DurationFlag{Name: "for", Usage: "pause for `D`, up to 24h", Required: true},
+				timeoutFlag("give up after `D`", changeTimeout), socketFlag(o),
+			},
 		}, runMemberPause),
 	)
 }
@@ -72,7 +75,11 @@ func joinCommand(o Options) *cli.Command {
 			"With --give-up-data the node gets a fresh replica from the cluster. The node's old data is\n" +
 			"renamed and stays in its data directory. Use this for corrupt data, or to move a node\n" +
 			"from another cluster into this one. For a node that does not start, use reset.",
-		Flags: append(requestFlags(o), &cli.BoolFlag{Name: "give-up-data", Usage: "join without the node's data, which is retained on disk", DisableDefaultText: true}),
+		Flags: append(requestFlags(o), &cli.BoolFlag{
+			Name:               "give-up-data",
+			Usage:              "join without the node's data, which is retained on disk",
+			DisableDefaultText: true,
+		}),
 	}, func(c *call) error {
 		if c.flags.Bool("give-up-data") {
 			return c.changeMembership("join without its data", c.remote().GiveUpData, "join requested; the old data is retained")
@@ -86,7 +93,8 @@ func runMemberRemove(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.changeMembership("remove "+quote(name), func(ctx context.Context) error { return c.remote().Remove(ctx, name) }, printable(name)+" is no longer a member")
+	return c.changeMembership("remove "+quote(name),
+		func(ctx context.Context) error { return c.remote().Remove(ctx, name) }, printable(name)+" is no longer a member")
 }
 
 func runMemberPause(c *call) error {
@@ -186,7 +194,9 @@ func runTakeOver(c *call) error {
 	var p *node.Error
 	switch {
 	case err != nil && ctx.Err() != nil && c.ctx.Err() == nil:
-		return failure(codeFalse, "timed out after "+c.flags.Duration("timeout").String(), "a take-over that has begun continues", "see whether the node serves: "+c.commandText("status"))
+		return failure(codeFalse, "timed out after "+c.flags.Duration("timeout").String(),
+			"a take-over that has begun continues",
+			"see whether the node serves: "+c.commandText("status"))
 	case errors.As(err, &p):
 		return err
 	case err != nil:

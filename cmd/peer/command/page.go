@@ -90,7 +90,9 @@ func (c *call) pageHandler(path string) http.Handler {
 		Transport: web.Unix(c.socket()),
 		ModifyResponse: func(r *http.Response) error {
 			if r.StatusCode == http.StatusNotFound {
-				return failure(codeError, "the node has no page", "its program is older than the program that runs this command", "update the node; until then "+c.commandText("status")+" shows the same facts")
+				return failure(codeError, "the node has no page",
+					"its program is older than the program that runs this command",
+					"update the node; until then "+c.commandText("status")+" shows the same facts")
 			}
 			return nil
 		},
@@ -117,5 +119,10 @@ func (c *call) explainProxyError(ctx context.Context, err error) problem.Problem
 	if errors.As(c.line.withAdvice(err), &p) {
 		return p.Problem
 	}
-	return problem.Problem{Code: "no-answer", What: "the node did not respond", Why: err.Error(), Do: "wait a moment; " + c.commandText("status") + " shows the node's state"}
+	return problem.Problem{
+		Code: "no-answer",
+		What: "the node did not respond",
+		Why:  err.Error(),
+		Do:   "wait a moment; " + c.commandText("status") + " shows the node's state",
+	}
 }

@@ -108,7 +108,8 @@ func TestPagePort(t *testing.T) {
 	}
 	old = true
 	mu.Unlock()
-	if got, body := ask("GET", key, "", ""); got != 502 || !strings.Contains(body, "its program is older") || !strings.Contains(body, "until then acme cluster ") {
+	if got, body := ask("GET", key, "", ""); got != 502 || !strings.Contains(body, "its program is older") ||
+		!strings.Contains(body, "until then acme cluster ") {
 		t.Errorf("of an older node it shows %d:\n%s", got, body)
 	}
 	cancel()

@@ -34,7 +34,10 @@ func TestPrintedCommands(t *testing.T) {
 	if found < 200 {
 		t.Errorf("only %d commands were found", found)
 	}
-	for _, text := range []string{"see peer staus", "run peer queue show", "then peer status --all", "stop it, and type peer reset there", "run peer queue limit -- -x --clear"} {
+	for _, text := range []string{
+		"see peer staus", "run peer queue show", "then peer status --all", "stop it, and type peer reset there",
+		"run peer queue limit -- -x --clear",
+	} {
 		if all := commandsIn(root, text); len(all) != 1 || checkParses(root, all[0]) == nil {
 			t.Errorf("%q is accepted: %q", text, all)
 		}

@@ -29,7 +29,11 @@ func queueCommand(o Options) *cli.Command {
 		})
 	}
 	// oneOrAll is a command for the item ID, or with --all for all of them.
-	oneOrAll := func(name, usage, allUsage string, one func(*rawQueue, context.Context, string) error, all func(context.Context, *call, *rawQueue) error) *cli.Command {
+	oneOrAll := func(
+		name, usage, allUsage string,
+		one func(*rawQueue, context.Context, string) error,
+		all func(context.Context, *call, *rawQueue) error,
+	) *cli.Command {
 		flags := requestFlags(o, &cli.BoolFlag{Name: "all", Usage: allUsage, DisableDefaultText: true})
 		return command(&cli.Command{Name: name, Usage: usage, ArgsUsage: "NAME [ID]", Flags: flags}, func(c *call) error {
 			switch given := len(c.line.Operands) > 1; {
@@ -123,7 +127,8 @@ func queueCommand(o Options) *cli.Command {
 			}),
 			oneOrAll("requeue", "put a dead letter back into the queue", "requeue all dead letters, and print how many",
 				(*rawQueue).Requeue, func(ctx context.Context, c *call, q *rawQueue) error { return c.printCount(q.RequeueAll(ctx)) }),
-			simple("waive", "delete a dead letter, and release the items that wait for it", "NAME ID", func(ctx context.Context, q *rawQueue, id string) error { return q.Waive(ctx, id) }),
+			simple("waive", "delete a dead letter, and release the items that wait for it", "NAME ID",
+				func(ctx context.Context, q *rawQueue, id string) error { return q.Waive(ctx, id) }),
 			oneOrAll("drop", "delete a dead letter, and all items that wait for it", "drop all dead letters, and print how many items are gone",
 				(*rawQueue).Drop, func(ctx context.Context, c *call, q *rawQueue) error { return c.printCount(q.DropAll(ctx)) })),
 	}, queueResource.commands(o)...)...)
@@ -169,8 +174,8 @@ func (c *call) withQueue(verb string, do func(context.Context, *rawQueue) error)
 	})
 }
 
-// warnOfQueuePattern warns about a queue name that other systems would treat as a pattern. The name is valid, but probably not
-// what the user means.
+// warnOfQueuePattern warns about a queue name that other systems would treat as a pattern. The name is valid, but
+// probably not what the user means.
 func (c *call) warnOfQueuePattern(name string) {
 	if values.FindWildcard(name) != "" {
 		c.logf("warning: %s is the name of one queue, and matches no others; %s lists the queues", quote(name), c.commandText("queue ls"))
@@ -225,7 +230,8 @@ func runEnqueue(c *call) error {
 	for v, err := range in.parseLines(c.app.Reader) {
 		var at *lineError
 		if errors.Is(err, bufio.ErrTooLong) && errors.As(err, &at) {
-			return failure(codeError, fmt.Sprintf("line %d is too large for an item, and nothing was enqueued", at.line), fmt.Sprintf("each line is an item, which may have at most %d bytes", maxValue),
+			return failure(codeError, fmt.Sprintf("line %d is too large for an item, and nothing was enqueued", at.line),
+				fmt.Sprintf("each line is an item, which may have at most %d bytes", maxValue),
 				"keep it in a file, and enqueue its name")
 		} else if err != nil {
 			return err
@@ -442,7 +448,8 @@ func workingTable(w io.Writer, its []recipes.TakenItem, now time.Time) {
 		case it.Isolated:
 			id += " (isolated)"
 		}
-		fmt.Fprintf(t, "\n%s\t%d\t%s\t%s\t%d\t%s", id, it.Fence, printable(it.Owner), since(it.Since, now), it.Attempt, cmp.Or(strings.Join(waiting, ", "), "-"))
+		fmt.Fprintf(t, "\n%s\t%d\t%s\t%s\t%d\t%s",
+			id, it.Fence, printable(it.Owner), since(it.Since, now), it.Attempt, cmp.Or(strings.Join(waiting, ", "), "-"))
 	}
 	t.Flush()
 }

@@ -53,7 +53,8 @@ func queueLookupCommand(o Options) *cli.Command {
 func jobTable(w io.Writer, job recipes.JobInfo) {
 	t := newTable(w)
 	fmt.Fprintln(t, "STATE\tATTEMPTS\tCONSUMER\tLAST ERROR\tRESULT")
-	fmt.Fprintf(t, "%s\t%d\t%s\t%s\t%s\n", job.State, job.Attempt, orDash(printable(job.Owner)), orDash(printable(job.Why)), orDash(printable(string(job.Result))))
+	fmt.Fprintf(t, "%s\t%d\t%s\t%s\t%s\n",
+		job.State, job.Attempt, orDash(printable(job.Owner)), orDash(printable(job.Why)), orDash(printable(string(job.Result))))
 	t.Flush()
 }
 

@@ -60,7 +60,13 @@ func runReceive(c *call) error {
 	if err != nil {
 		return err
 	}
-	o := recipes.QueueOptions{TTL: ttl, AtOnce: c.flags.Int("at-once"), PerSecond: c.flags.Float64("per-second"), TimeLimit: c.flags.Duration("time-limit"), MaxDead: c.flags.Int("max-dead")}
+	o := recipes.QueueOptions{
+		TTL:       ttl,
+		AtOnce:    c.flags.Int("at-once"),
+		PerSecond: c.flags.Float64("per-second"),
+		TimeLimit: c.flags.Duration("time-limit"),
+		MaxDead:   c.flags.Int("max-dead"),
+	}
 	if o.PerSecond > 0 && o.PerSecond < 1 && !c.flags.Bool("loop") {
 		return c.usage("--per-second below 1 needs --loop", "a new process does not know when work on the previous item began")
 	}

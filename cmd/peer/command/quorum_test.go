@@ -91,7 +91,8 @@ func TestWaitReadySaysWhy(t *testing.T) {
 	for quorum, why := range map[bool]string{false: "no raft leader is known: gw-b is down", true: "a majority of the members is unreachable"} {
 		socket := unresponsiveNode(t, quorum)
 		want := func(o outcome) string {
-			return "acme: the node had no quorum within " + o.timeout + "\nacme: why: " + why + "\nacme: do: acme cluster status --socket " + socket + " shows its problems\n"
+			return "acme: the node had no quorum within " + o.timeout + "\nacme: why: " + why +
+				"\nacme: do: acme cluster status --socket " + socket + " shows its problems\n"
 		}
 		if o, ok := timedOut(t, "acme cluster wait-ready --quorum --timeout LIMIT --socket "+socket, func(o outcome) bool { return o.errs == want(o) }); !ok {
 			t.Errorf("got\n%s\nwant\n%s", o.errs, want(o))

@@ -104,7 +104,8 @@ func (c *call) collectReport(ctx context.Context, archive *bytes.Buffer) error {
 	if online {
 		err := remote.Report(ctx, archive)
 		if ctx.Err() != nil && c.ctx.Err() == nil {
-			return failure(codeFalse, "make the report: timed out after "+c.flags.Duration("timeout").String(), "the node on "+remote.Socket+" accepts connections but does not respond",
+			return failure(codeFalse, "make the report: timed out after "+c.flags.Duration("timeout").String(),
+				"the node on "+remote.Socket+" accepts connections but does not respond",
 				"try a longer --timeout, or name the node's data directory with --data-dir")
 		}
 		if !errors.Is(err, node.ErrSocket) || errors.Is(err, fs.ErrPermission) {
@@ -153,7 +154,9 @@ func runReportShow(c *call) error {
 		f, err = os.Open(file)
 	}
 	if err != nil {
-		return failure(codeError, "the file "+printable(file)+" cannot be read", causeOf(err).Error(), "name the zip file that "+c.commandText("report")+" has written")
+		return failure(codeError, "the file "+printable(file)+" cannot be read",
+			causeOf(err).Error(),
+			"name the zip file that "+c.commandText("report")+" has written")
 	}
 	defer f.Close()
 	r, err := node.ReadReport(f, fi.Size())
@@ -230,7 +233,8 @@ func incidentLine(in node.Incident, zone *time.Location, width int) string {
 		lasted = "until " + in.End.In(zone).Format(time.DateTime)
 	}
 	main := in.Causes[0]
-	line := fmt.Sprintf("%s  %-25s  %-*s  %s: %s", in.Start.In(zone).Format(time.DateTime), lasted, width, printable(in.Machine), printable(main.Code), printable(main.Text))
+	line := fmt.Sprintf("%s  %-25s  %-*s  %s: %s",
+		in.Start.In(zone).Format(time.DateTime), lasted, width, printable(in.Machine), printable(main.Code), printable(main.Text))
 	var notes []string
 	if in.Unseen {
 		notes = append(notes, "it may have begun later")

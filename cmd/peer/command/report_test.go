@@ -26,7 +26,8 @@ func cluster(t *testing.T, args ...string) (stdout, stderr string) {
 // Whatever a report holds, a terminal gets nothing that it would obey, and no text begins a line of its own.
 func FuzzReportShow(f *testing.F) {
 	const index = `{"format": 1, "cluster": "X", "machines": [{"name": "X", "id": "X", "dir": "a"}, {"name": "X", "missing": "X"}]}`
-	const all = `{"time": "2026-01-01T03:00:00Z", "type": "X_failed", "name": "X", "text": "X", "by": "X", "error": "eX", "quorate": "X", "problems": [{"code": "X", "what": "X", "why": "X"}]}`
+	const all = `{"time": "2026-01-01T03:00:00Z", "type": "X_failed", "name": "X", "text": "X", "by": "X", ` +
+		`"error": "eX", "quorate": "X", "problems": [{"code": "X", "what": "X", "why": "X"}]}`
 	for _, text := range []string{`a`, `\u001b[2J`, `\nforged`, `\u202e`, `\r`} {
 		f.Add(strings.ReplaceAll(index, "X", text), strings.ReplaceAll(all, "X", text))
 	}

@@ -30,7 +30,11 @@ func resetCommand() *cli.Command {
 			&cli.StringFlag{Name: "wal-dir", Usage: "the node's wal_dir is `DIR`; needed only if the node did not record it", TakesFile: true},
 			&cli.BoolFlag{Name: "erase", Usage: "delete all that the node has stored", DisableDefaultText: true},
 			&cli.BoolFlag{Name: "yes", Usage: "confirm --erase", DisableDefaultText: true},
-			&cli.StringFlag{Name: "files-dir", Usage: "for --erase: the node's files.dir is `DIR`; needed unless the default configuration file has it", TakesFile: true},
+			&cli.StringFlag{
+				Name:      "files-dir",
+				Usage:     "for --erase: the node's files.dir is `DIR`; needed unless the default configuration file has it",
+				TakesFile: true,
+			},
 		},
 	}, runReset)
 }
@@ -99,7 +103,9 @@ func (c *call) erase(cfg node.Config) error {
 	case yes:
 		c.logf("the node in %s is erased; its next start is like the first", printable(cfg.DataDir))
 	default:
-		return failure(codeFalse, "nothing is erased yet", "the paths above would be deleted, and that cannot be undone", "to delete them: "+c.commandText(confirmCmd))
+		return failure(codeFalse, "nothing is erased yet",
+			"the paths above would be deleted, and that cannot be undone",
+			"to delete them: "+c.commandText(confirmCmd))
 	}
 	return nil
 }

@@ -50,7 +50,8 @@ func TestExitCodes(t *testing.T) {
 		{"the product's code", fails(cli.Exit("no luck", 9)), "own", 9, "acme: no luck\n"},
 		{"two lines", fails(errors.New("no luck\ntoday")), "own", 1, "acme: no luck\nacme: today\n"},
 		{"ours", fails(nil), "cluster secret new", 0, ""},
-		{"usage", fails(nil), "cluster secret old", 2, "acme: unknown command \"old\"\nacme: usage: acme cluster secret COMMAND\nacme: help: acme cluster secret -h\n"},
+		{"usage", fails(nil), "cluster secret old", 2,
+			"acme: unknown command \"old\"\nacme: usage: acme cluster secret COMMAND\nacme: help: acme cluster secret -h\n"},
 		{"ended by the host", fails(context.Canceled), "own", 130, "acme: context canceled\n"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -152,7 +153,8 @@ func TestRunsAtOnce(t *testing.T) {
 				}})
 				app.Version = "1.2.3"
 				for range 2 {
-					if code := command.Run(t.Context(), app, append([]string{"acme"}, strings.Fields(tt.args)...)); code != tt.code || !strings.Contains(out.String(), tt.out) {
+					if code := command.Run(t.Context(), app, append([]string{"acme"}, strings.Fields(tt.args)...)); code != tt.code ||
+						!strings.Contains(out.String(), tt.out) {
 						t.Errorf("%q: code %d, %s%s", tt.args, code, out, errs)
 					}
 				}

@@ -39,7 +39,10 @@ func TestParseSpec(t *testing.T) {
 			}
 		}
 	}
-	for _, spec := range []string{"", "0", "-1h", "1ms", "0 3 * *", "60 * * * *", "0 0 30 2 *", "TZ=UTC", "TZ=Nowhere/Town 0 3 * * *", "@every", "@every x", "3:00", "@reboot"} {
+	for _, spec := range []string{
+		"", "0", "-1h", "1ms", "0 3 * *", "60 * * * *", "0 0 30 2 *", "TZ=UTC", "TZ=Nowhere/Town 0 3 * * *", "@every",
+		"@every x", "3:00", "@reboot",
+	} {
 		if when, err := parseSpec(spec); err == nil {
 			t.Errorf("%q was taken: next %v", spec, when.Next(from))
 		}

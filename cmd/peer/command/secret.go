@@ -39,7 +39,11 @@ func secretCommand(o Options) *cli.Command {
 			"also_trust.",
 		Flags: []cli.Flag{
 			&cli.StringSliceFlag{Name: "without", Usage: "the machine with this `NAME` or ID does not get the new secret; use this if it is off or stolen"},
-			&cli.BoolFlag{Name: "by-code", Usage: "after a leak: send the new secret to nobody, and print a code to type on each other machine", DisableDefaultText: true},
+			&cli.BoolFlag{
+				Name:               "by-code",
+				Usage:              "after a leak: send the new secret to nobody, and print a code to type on each other machine",
+				DisableDefaultText: true,
+			},
 			outputFlag("table", "json", "yaml"), timeoutFlag("give up after `D`", 0), socketFlag(o),
 		},
 	}, runSecretChange))
@@ -133,7 +137,8 @@ func (c *call) checkAlsoTrust(s *daemonConfig) error {
 	case err != nil:
 		return s.translateError(err)
 	case active == also:
-		c.logf("also_trust holds the same secret as secret_file, %s, so this node trusts no second secret; in round 2 of a change, exchange the two files", active)
+		c.logf("also_trust holds the same secret as secret_file, %s, so this node trusts no second secret; "+
+			"in round 2 of a change, exchange the two files", active)
 	default:
 		c.logf("this node uses secret %s, and also trusts %s", active, also)
 	}
@@ -180,7 +185,8 @@ func secretsAdvice(all []node.MemberStatus) string {
 	case len(unknown) > 0:
 		return "the secret is changing; before the next round see peer status on " + strings.Join(unknown, ", ")
 	case same:
-		return fmt.Sprintf("a round is complete: if %s is the new secret, exchange the two on each node; if it is the old one, drop also_trust", first.AlsoTrusts)
+		return fmt.Sprintf("a round is complete: if %s is the new secret, exchange the two on each node; if it is the old one, drop also_trust",
+			first.AlsoTrusts)
 	}
 	return "the secret is changing; begin the next round only when all rows are the same"
 }

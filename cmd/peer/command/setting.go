@@ -23,7 +23,11 @@ import (
 
 func settingCommand(o Options) *cli.Command {
 	readCommands := settingResource.commands(o) // ls, show and watch
-	ifVersion := &cli.IntFlag{Name: "if-version", Usage: "change the setting only if it is at version `N`, else exit with 3; 0 means never set", DefaultText: "any"}
+	ifVersion := &cli.IntFlag{
+		Name:        "if-version",
+		Usage:       "change the setting only if it is at version `N`, else exit with 3; 0 means never set",
+		DefaultText: "any",
+	}
 	return group(&cli.Command{
 		Name:  "setting",
 		Usage: "shared values that can change while programs run",
@@ -60,7 +64,11 @@ func settingCommand(o Options) *cli.Command {
 				"--purge removes the setting with all its versions instead, and frees their space. That\n" +
 				"cannot be undone. Programs that run keep the value that they have, so delete it first\n" +
 				"if they should use their default.",
-			Flags: requestFlags(o, ifVersion, &cli.BoolFlag{Name: "purge", Usage: "remove all versions, as if it had never been set", DisableDefaultText: true}),
+			Flags: requestFlags(o, ifVersion, &cli.BoolFlag{
+				Name:               "purge",
+				Usage:              "remove all versions, as if it had never been set",
+				DisableDefaultText: true,
+			}),
 		}, func(c *call) error {
 			return c.changeSetting("delete", func(ctx context.Context, _ *recipes.Client, s *rawSetting, o setting.SetOptions) (int64, error) {
 				if c.flags.Bool("purge") {
@@ -155,9 +163,11 @@ func secretValueWarning(value json.RawMessage) string {
 		if bare == text || strings.Contains(bare, "\n") { // a key in PEM has several lines, and ends with a line break
 			return ""
 		}
-		return "the secret begins or ends with a line break or a space, which is stored with it; if that is not meant, set it again without, as by printf %s in the place of echo"
+		return "the secret begins or ends with a line break or a space, which is stored with it; " +
+			"if that is not meant, set it again without, as by printf %s in the place of echo"
 	}
-	return "the secret is stored as a number, true or false, so a program that expects text keeps its old one; if text is meant, run the same command with --text"
+	return "the secret is stored as a number, true or false, so a program that expects text keeps its old one; " +
+		"if text is meant, run the same command with --text"
 }
 
 func runSettingHistory(c *call) error {

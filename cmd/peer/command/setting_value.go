@@ -56,7 +56,9 @@ func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
 	err := json.Unmarshal(bare, &v)
 	switch {
 	case len(b) == 0 || (len(bare) == 0 && !text):
-		return nil, failure(codeError, "the value is empty", "an unset variable or a failed command may be the cause", `for an empty text, give '""' without --text`)
+		return nil, failure(codeError, "the value is empty",
+			"an unset variable or a failed command may be the cause",
+			`for an empty text, give '""' without --text`)
 	case !utf8.Valid(b):
 		return nil, failure(codeError, "the value is not UTF-8", "settings are JSON, which allows only UTF-8", "convert it with iconv, or set it as base64")
 	case !text && (bare[0] == '{' || bare[0] == '[') && jsonvalues.Depth(bare) > jsonvalues.MaxDepth:
@@ -67,7 +69,9 @@ func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
 		return nil, failure(codeError, "the value begins like JSON, but is not valid JSON", err.Error(), "fix it, or add --text if it is meant to be text")
 	case !text:
 		if what, do := guessMistake(string(bare), file); what != "" {
-			return nil, failure(codeError, "the value "+what, "it would be stored as text, and a program that expects another type could not use it", do+", or add --text if it is meant to be text")
+			return nil, failure(codeError, "the value "+what,
+				"it would be stored as text, and a program that expects another type could not use it",
+				do+", or add --text if it is meant to be text")
 		}
 	}
 	if b, err = json.Marshal(string(b)); err != nil {
@@ -77,7 +81,16 @@ func jsonOf(b []byte, file string, text bool) (json.RawMessage, error) {
 }
 
 // foreignLiterals maps literals of other languages to their spelling in JSON.
-var foreignLiterals = map[string]string{"True": "true", "TRUE": "true", "False": "false", "FALSE": "false", "None": "null", "Null": "null", "NULL": "null", "undefined": "null"}
+var foreignLiterals = map[string]string{
+	"True":      "true",
+	"TRUE":      "true",
+	"False":     "false",
+	"FALSE":     "false",
+	"None":      "null",
+	"Null":      "null",
+	"NULL":      "null",
+	"undefined": "null",
+}
 
 var (
 	leadingComment = regexp.MustCompile(`^\s*(?://[^\n]*|#[^\n]*|/\*(?s:.*?)\*/)`)

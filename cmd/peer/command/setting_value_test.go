@@ -33,9 +33,11 @@ func TestMistakenValues(t *testing.T) {
 		{"ok", "", ""}, {"on", "", ""}, {"none", "", ""}, {"null and void", "", ""}, {"eu-west-1", "", ""},
 		{"10.0.0.1:80", "", ""}, {"https://acme.example/?a=b#c", "", ""}, {"007", "", ""}, {"+49 30 1234", "", ""}, {"1.2.3", "", ""}, {"12:30", "", ""},
 		{"Error: disk full", "", ""}, {"Dear all: the house is closed on 24 December", "", ""}, {"note: remember the milk", "", ""},
-		{"user app;\n\tport 80;\n", "app.conf", ""}, {"# a comment\n[section]\nx = 1\n", "app.ini", ""}, {"# global\n{\n\temail a@b.example\n}\n", "Caddyfile", ""},
+		{"user app;\n\tport 80;\n", "app.conf", ""}, {"# a comment\n[section]\nx = 1\n", "app.ini", ""},
+		{"# global\n{\n\temail a@b.example\n}\n", "Caddyfile", ""},
 		{"#!/bin/sh\necho hello\n", "", ""}, {"#tag", "", ""}, {"// TODO", "", ""}, {"*/5 * * * *", "", ""}, {"it's 'quoted'", "", ""},
-		{"---\ntitle: x\nby: y\n---\n# Hello\n", "page.md", ""}, {"- milk\n- bread\n", "", ""}, {"-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n", "", ""},
+		{"---\ntitle: x\nby: y\n---\n# Hello\n", "page.md", ""}, {"- milk\n- bread\n", "", ""},
+		{"-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n", "", ""},
 	} {
 		v, err := jsonOf([]byte(tt.value), tt.file, false)
 		if tt.says == "" {

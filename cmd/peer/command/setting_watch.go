@@ -42,7 +42,11 @@ func settingWatchCommand(o Options, plainWatch *cli.Command) *cli.Command {
 			&cli.StringFlag{Name: "file", Usage: "write the value into `FILE`", TakesFile: true},
 			&cli.BoolFlag{Name: "stale", Usage: "without quorum at the start, also replace a FILE that has content", DisableDefaultText: true},
 			&cli.StringFlag{Name: "service", Usage: "register as an instance of `SERVICE`, and report there what was applied"},
-			&cli.StringFlag{Name: "id", Usage: "the `ID` of that instance", DefaultText: "the host's name, with the node's ID if another node has the same host name"},
+			&cli.StringFlag{
+				Name:        "id",
+				Usage:       "the `ID` of that instance",
+				DefaultText: "the host's name, with the node's ID if another node has the same host name",
+			},
 			outputFlag("table", "json", "yaml"), socketFlag(o),
 		},
 	}, func(c *call) error {
@@ -141,7 +145,8 @@ func (c *call) registerAgent(client *recipes.Client) (*recipes.Registration, err
 	if id == "" {
 		id, _ = os.Hostname() // if this fails, the ID is random
 	}
-	return client.Register(c.ctx, recipes.Instance{Service: c.flags.String("service"), ID: id, Addr: recipes.NoAddr}, recipes.RegisterOptions{NoWait: true, Distinct: !c.flags.IsSet("id")})
+	return client.Register(c.ctx, recipes.Instance{Service: c.flags.String("service"), ID: id, Addr: recipes.NoAddr},
+		recipes.RegisterOptions{NoWait: true, Distinct: !c.flags.IsSet("id")})
 }
 
 // fileToWrite returns the absolute path for --file. It resolves symbolic links, so that a write
@@ -214,7 +219,8 @@ func (a applier) write(content string) error {
 	if inPlace := overwrite(a.file, content); inPlace != nil {
 		return errors.Join(err, inPlace)
 	}
-	a.c.logf("%s is written in place, since it cannot be replaced (%v): a program that reads it at that moment may see half of a change", printable(a.file), err)
+	a.c.logf("%s is written in place, since it cannot be replaced (%v): a program that reads it at that moment may see half of a change",
+		printable(a.file), err)
 	return nil
 }
 

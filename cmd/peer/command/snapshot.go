@@ -246,7 +246,8 @@ func runSnapshotRestore(c *call) error {
 	}
 	if !dry {
 		if result.Wait > 0 {
-			c.logf("waiting %v, until all locks that programs may still hold are free; use --no-wait if all those programs have exited", result.Wait.Round(time.Second))
+			c.logf("waiting %v, until all locks that programs may still hold are free; use --no-wait if all those programs have exited",
+				result.Wait.Round(time.Second))
 		}
 		result, err = restore(input.path, node.RestoreOptions{NoWait: noWait})
 		err = input.relabel(&result.From, err)

@@ -129,8 +129,8 @@ func (c *call) requestError(ctx context.Context, what string, err error) error {
 	return failure(codeNoQuorum, what+": no quorum", noQuorumReason(s, "no raft leader"), "see which members are down: "+do)
 }
 
-// failureReason returns the text of err. If the connection broke, failureReason adds a warning that a write may have taken
-// effect. gRPC's own message does not say so.
+// failureReason returns the text of err. If the connection broke, failureReason adds a warning that a write may have
+// taken effect. gRPC's own message does not say so.
 func failureReason(err error) string {
 	if etcderr.Code(err) == codes.Unavailable && !etcderr.NoEffect(err) {
 		return "the connection broke, and a write may still have taken effect: " + err.Error()
@@ -214,7 +214,8 @@ func (c *call) withClient(what string, do func(context.Context, *recipes.Client)
 // dialError explains an error from dialling the node.
 func (c *call) dialError(ctx context.Context, what string, err error) error {
 	if ctx.Err() != nil && c.ctx.Err() == nil {
-		return failure(codeFalse, what+": timed out after "+c.flags.Duration("timeout").String(), "the node on "+c.socket()+" accepts connections but does not respond",
+		return failure(codeFalse, what+": timed out after "+c.flags.Duration("timeout").String(),
+			"the node on "+c.socket()+" accepts connections but does not respond",
 			"try a longer --timeout, or restart the node")
 	}
 	return err

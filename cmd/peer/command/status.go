@@ -81,7 +81,8 @@ func statusTable(s node.Status, now time.Time) string {
 	}
 	for _, m := range s.Others {
 		if m.Healed != nil {
-			fmt.Fprintf(&b, "\n%s healed itself and retained its old data %v ago; check its disk: dmesg there\n", printable(m.Name), now.Sub(*m.Healed).Abs().Round(time.Second))
+			fmt.Fprintf(&b, "\n%s healed itself and retained its old data %v ago; check its disk: dmesg there\n",
+				printable(m.Name), now.Sub(*m.Healed).Abs().Round(time.Second))
 		}
 	}
 	if a := s.Certificates.Authority; a != "" {
@@ -196,8 +197,8 @@ func statusSummary(s node.Status, now time.Time) string {
 	return strings.Join(parts, ", ")
 }
 
-// unreportedMissing returns the missing members that no problem mentions yet. A node of an older version reports a missing
-// member only after ten seconds.
+// unreportedMissing returns the missing members that no problem mentions yet. A node of an older version reports a
+// missing member only after ten seconds.
 func unreportedMissing(s node.Status) []node.MemberStatus {
 	return slices.DeleteFunc(s.Health().Missing, func(m node.MemberStatus) bool {
 		return slices.ContainsFunc(s.Problems, func(p node.Problem) bool {
@@ -247,13 +248,14 @@ func expiryText(end *time.Time, now time.Time) string {
 	return "expires in " + age(now, *end) + ", on " + end.UTC().Format(time.DateOnly)
 }
 
-// printSiteProblems prints the problems of all machines. Only the lines for this node's problems begin with "problem", as
-// scripts expect.
+// printSiteProblems prints the problems of all machines. Only the lines for this node's problems begin with "problem",
+// as scripts expect.
 func printSiteProblems(w io.Writer, s node.Status) {
 	for _, site := range s.SiteProblems() {
 		p, where := site.Problem, printable(site.Where())
 		if !site.Here {
-			fmt.Fprintf(w, "\non %s: problem %s: %s\n  why: %s\n  do:  on %[1]s: %[5]s\n", where, printable(p.Code), printable(p.What), printable(p.Why), printable(p.Do))
+			fmt.Fprintf(w, "\non %s: problem %s: %s\n  why: %s\n  do:  on %[1]s: %[5]s\n",
+				where, printable(p.Code), printable(p.What), printable(p.Why), printable(p.Do))
 			continue
 		}
 		fmt.Fprintf(w, "\nproblem %s: %s\n  why: %s\n  do:  %s\n", p.Code, p.What, p.Why, p.Do)
@@ -359,8 +361,8 @@ func displayName(m node.MemberStatus) string {
 	return m.ID
 }
 
-// memberCount returns a text such as "2 of 3 members", which says how many members are reachable. Nodes that run no etcd
-// member are not counted.
+// memberCount returns a text such as "2 of 3 members", which says how many members are reachable. Nodes that run no
+// etcd member are not counted.
 func memberCount(s node.Status, h node.Health) string {
 	n := 0
 	for _, m := range s.Members {

@@ -9,11 +9,14 @@ import (
 )
 
 func TestStatusOfTheSite(t *testing.T) {
-	low, clock := node.Problem{Code: "space-low", What: "full\x1b[2J", Why: "20 MiB", Do: "free space"}, node.Problem{Code: "clock-wrong", What: "1970", Why: "not set", Do: "set it"}
+	low, clock := node.Problem{Code: "space-low", What: "full\x1b[2J", Why: "20 MiB",
+		Do: "free space"}, node.Problem{Code: "clock-wrong", What: "1970", Why: "not set", Do: "set it"}
 	s := node.Status{Name: "a", Cluster: "acme", Phase: node.Running, Quorum: true, Others: []node.MachineProblems{
-		{Name: "b", Known: true, Problems: []node.Problem{low, clock}, More: 2}, {Name: "c", Known: true, Problems: []node.Problem{clock}}, {Name: "d"}, {Name: "e", Known: true},
+		{Name: "b", Known: true, Problems: []node.Problem{low, clock}, More: 2},
+		{Name: "c", Known: true, Problems: []node.Problem{clock}}, {Name: "d"}, {Name: "e", Known: true},
 	}}
-	if got := statusSummary(s, testNow); got != "needs attention: node a of cluster acme is running, quorum yes, problems on b, c" || !s.Health().Well || !strings.HasSuffix(headline(s), ", problems on b, c") {
+	if got := statusSummary(s, testNow); got != "needs attention: node a of cluster acme is running, quorum yes, problems on b, c" ||
+		!s.Health().Well || !strings.HasSuffix(headline(s), ", problems on b, c") {
 		t.Errorf("%s; %s; %+v", got, headline(s), s.Health())
 	}
 	s.Problems = []node.Problem{clock}

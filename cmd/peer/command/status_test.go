@@ -23,7 +23,8 @@ func TestStatusTable(t *testing.T) {
 		Members: []node.MemberStatus{
 			{ID: "aaaa", Name: "gw-a", Role: "voter", Self: true, PeerURL: "https://10.0.0.1:4782"},
 			{ID: "bbbb", Name: "gw-b", Role: "voter", Leader: true, PeerURL: "https://10.0.0.2:4782", Gossip: "dead", RPC: "ok", Since: before(time.Minute)},
-			{ID: "cccc", Name: "gw\n", Role: "voter", PeerURL: "https://10.0.0.3:4782", Gossip: "dead", RPC: "connection refused", Since: before(187 * time.Second), Address: "10.0.0.3:4780"},
+			{ID: "cccc", Name: "gw\n", Role: "voter", PeerURL: "https://10.0.0.3:4782", Gossip: "dead",
+				RPC: "connection refused", Since: before(187 * time.Second), Address: "10.0.0.3:4780"},
 			{ID: "dddd", Role: "learner", PeerURL: "https://10.0.0.4:4782", Gossip: "never"},
 			{ID: "eeee", Name: "late", Gossip: "alive", RPC: "ok"},
 		},
@@ -91,7 +92,10 @@ func TestStatusSummary(t *testing.T) {
 		s                 node.Status
 	}{
 		{"not running: ", "starting", node.Status{Phase: node.Starting}},
-		{"no quorum: ", "waiting: no member serves this node", node.Status{Phase: node.Waiting, Problems: []node.Problem{{Code: "unserved", What: "no member serves this node"}}}},
+		{"no quorum: ", "waiting: no member serves this node", node.Status{
+			Phase:    node.Waiting,
+			Problems: []node.Problem{{Code: "unserved", What: "no member serves this node"}},
+		}},
 		{"waiting: ", "waiting for 2 of 3 nodes", node.Status{Phase: node.Waiting, Problems: waits}},
 		{"forming: ", "forming: waiting for 2 of 3 nodes", node.Status{Phase: node.Forming, Problems: waits}},
 		{"blocked: ", "blocked", node.Status{Phase: node.Blocked, Members: []node.MemberStatus{self, dead}}},
@@ -99,11 +103,34 @@ func TestStatusSummary(t *testing.T) {
 		{"in order: ", "leader, 1 of 1 members, quorum", node.Status{Phase: node.Running, Quorum: true, Members: []node.MemberStatus{leader}}},
 		{"in order: ", "follower, 2 of 2 members, quorum", node.Status{Phase: node.Running, Quorum: true, Members: []node.MemberStatus{self, alive}}},
 		{"in order: ", "learner, 2 of 2 members, quorum", node.Status{Phase: node.Running, Quorum: true, Members: []node.MemberStatus{learner, alive}}},
-		{"in order: ", "served by gw-b, 1 of 1 members, quorum", node.Status{Phase: node.Running, Quorum: true, ServedBy: "gw-b", Members: []node.MemberStatus{alive, {ID: "eeee", Self: true, Phase: "served"}}}},
-		{"needs attention: ", "leader, 2 of 3 members, quorum, missing gw-c", node.Status{Phase: node.Running, Quorum: true, Members: []node.MemberStatus{leader, alive, dead}}},
-		{"needs attention: ", "leader, 1 of 2 members, quorum, missing gw-d", node.Status{Phase: node.Running, Quorum: true, Members: []node.MemberStatus{leader, killed}}},
-		{"needs attention: ", "leader, 1 of 2 members, quorum in doubt, missing gw-d", node.Status{Phase: node.Running, Quorum: true, Members: []node.MemberStatus{leader, killed}, Problems: []node.Problem{{Code: "no-quorum"}}}},
-		{"needs attention: ", "leader, 1 of 1 members, quorum", node.Status{Phase: node.Running, Quorum: true, Members: []node.MemberStatus{leader}, Problems: waits}},
+		{"in order: ", "served by gw-b, 1 of 1 members, quorum", node.Status{
+			Phase:    node.Running,
+			Quorum:   true,
+			ServedBy: "gw-b",
+			Members:  []node.MemberStatus{alive, {ID: "eeee", Self: true, Phase: "served"}},
+		}},
+		{"needs attention: ", "leader, 2 of 3 members, quorum, missing gw-c", node.Status{
+			Phase:   node.Running,
+			Quorum:  true,
+			Members: []node.MemberStatus{leader, alive, dead},
+		}},
+		{"needs attention: ", "leader, 1 of 2 members, quorum, missing gw-d", node.Status{
+			Phase:   node.Running,
+			Quorum:  true,
+			Members: []node.MemberStatus{leader, killed},
+		}},
+		{"needs attention: ", "leader, 1 of 2 members, quorum in doubt, missing gw-d", node.Status{
+			Phase:    node.Running,
+			Quorum:   true,
+			Members:  []node.MemberStatus{leader, killed},
+			Problems: []node.Problem{{Code: "no-quorum"}},
+		}},
+		{"needs attention: ", "leader, 1 of 1 members, quorum", node.Status{
+			Phase:    node.Running,
+			Quorum:   true,
+			Members:  []node.MemberStatus{leader},
+			Problems: waits,
+		}},
 	} {
 		if got := statusSummary(tt.s, testNow); !strings.HasPrefix(got, tt.verdict) {
 			t.Errorf("the verdict is %q, want %q", got, tt.verdict)
@@ -123,7 +150,9 @@ func TestAge(t *testing.T) {
 		}
 	}
 	later := testNow.Add(100 * 24 * time.Hour)
-	for end, want := range map[*time.Time]string{nil: "never expires", before(2 * time.Hour): "expired 2h0m ago", &later: "expires in 100 days, on 2026-06-12"} {
+	for end, want := range map[*time.Time]string{
+		nil: "never expires", before(2 * time.Hour): "expired 2h0m ago", &later: "expires in 100 days, on 2026-06-12",
+	} {
 		if got := expiryText(end, testNow); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}

@@ -102,8 +102,8 @@ func terminalWidth(f *os.File) int {
 	return int(size.Col)
 }
 
-// readerClosed returns true as soon as the reader of the pipe f has closed its end. If ctx is done first, it returns false
-// within a second.
+// readerClosed returns true as soon as the reader of the pipe f has closed its end. If ctx is done first, it returns
+// false within a second.
 func readerClosed(ctx context.Context, f *os.File) bool {
 	for fds := []unix.PollFd{{Fd: int32(f.Fd())}}; ctx.Err() == nil; {
 		n, err := unix.Poll(fds, 1000)

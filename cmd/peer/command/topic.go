@@ -106,7 +106,10 @@ var topicResource = resource[recipes.TopicInfo]{
 	listDesc: "topics that have had a message or have a named subscriber",
 	headers:  []string{"NAME", "MESSAGES", "SIZE", "IDLE", "SUBSCRIBERS", "MAX-LAG"},
 	cells: func(t recipes.TopicInfo, now time.Time) []string {
-		return []string{printable(t.Name), strconv.Itoa(t.Messages), byteText(t.Bytes), since(t.Newest, now), strconv.Itoa(len(t.Subscribers)), strconv.Itoa(maxLag(t))}
+		return []string{
+			printable(t.Name), strconv.Itoa(t.Messages), byteText(t.Bytes), since(t.Newest, now),
+			strconv.Itoa(len(t.Subscribers)), strconv.Itoa(maxLag(t)),
+		}
 	},
 	text:  topicText,
 	list:  kinds.Topics.List,

@@ -48,7 +48,13 @@ func moduleVersion() string {
 // buildOf reads the build information. It also works in a product's binary, where Quorate is a
 // dependency and the revision is that of the product.
 func buildOf(info *debug.BuildInfo) build {
-	b := build{Version: "(devel)", Quorate: node.QuorateVersion(), Go: runtime.Version(), Etcd: etcdversion.Version, Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	b := build{
+		Version:  "(devel)",
+		Quorate:  node.QuorateVersion(),
+		Go:       runtime.Version(),
+		Etcd:     etcdversion.Version,
+		Platform: runtime.GOOS + "/" + runtime.GOARCH,
+	}
 	if info == nil {
 		return b
 	}

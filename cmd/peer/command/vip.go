@@ -85,7 +85,8 @@ func runVIP(c *call) error {
 	case errors.Is(err, vip.ErrAddress) && errors.As(err, &p):
 		return c.usage(p.What, p.Why)
 	case errors.Is(err, vip.ErrDevice) && errors.As(err, &p): // the network may still be coming up, so a restart can help
-		return failure(codeError, p.What, p.Why, "add --wait-for-device if the network comes up later, or give --device one of those that this shows: ip -brief address")
+		return failure(codeError, p.What, p.Why,
+			"add --wait-for-device if the network comes up later, or give --device one of those that this shows: ip -brief address")
 	case errors.Is(err, vip.ErrUnsupported):
 		return &codedError{codeConfig, err}
 	default:
@@ -97,7 +98,12 @@ func (c *call) vipOptions() (o vip.Options, err error) {
 	if _, err := parseAddress(c.arg(0)); err == nil {
 		return o, c.usage("NAME is the address "+c.arg(0), "the name of the election comes first, such as web")
 	}
-	o = vip.Options{Device: c.flags.String("device"), WaitForDevice: c.flags.Bool("wait-for-device"), Priority: c.flags.Int("priority"), Logger: slog.New(vipLogHandler{c})}
+	o = vip.Options{
+		Device:        c.flags.String("device"),
+		WaitForDevice: c.flags.Bool("wait-for-device"),
+		Priority:      c.flags.Int("priority"),
+		Logger:        slog.New(vipLogHandler{c}),
+	}
 	for _, word := range c.line.Operands[1:] {
 		p, err := parseAddress(word)
 		if err != nil {

@@ -82,7 +82,9 @@ func runWaitReady(c *call) error {
 	case serr != nil:
 		return &codedError{codeFalse, serr}
 	case hangs:
-		return failure(codeFalse, fmt.Sprintf("the node hangs, or did not respond within %v", limit), err.Error(), "if this continues, restart the node, and look for disk errors: dmesg")
+		return failure(codeFalse, fmt.Sprintf("the node hangs, or did not respond within %v", limit),
+			err.Error(),
+			"if this continues, restart the node, and look for disk errors: dmesg")
 	case s.Phase == node.Running && s.Quorum && missingFiles(s) != "":
 		return failure(codeFalse, fmt.Sprintf("do not stop another node: this node did not receive its files within %v", limit), printable(missingFiles(s)),
 			"wait again, with a longer --timeout; "+c.commandText("files ls")+" shows which machines have them")

@@ -75,7 +75,8 @@ func TestWaitReadyNoticesAHang(t *testing.T) {
 			return o.code == tt.code && (tt.live != 503 || strings.Contains(o.errs, "the state loop has been stuck"))
 		})
 		if !ok {
-			t.Errorf("wait-ready %s of a node that is %s, and answers /livez with %d: code %d, want %d; %s", tt.args, tt.phase, tt.live, o.code, tt.code, o.errs)
+			t.Errorf("wait-ready %s of a node that is %s, and answers /livez with %d: code %d, want %d; %s",
+				tt.args, tt.phase, tt.live, o.code, tt.code, o.errs)
 		}
 	}
 }
