@@ -216,8 +216,8 @@ func (p *parser) parseFlag(word string, rest []string) []string {
 	return rest
 }
 
-// lookupFlagAhead returns the definition of a flag that precedes its command. It prefers a command that rest names, because
-// --check takes a value only in some commands.
+// lookupFlagAhead returns the definition of a flag that precedes its command. It prefers a command that rest names,
+// because --check takes a value only in some commands.
 func (p *parser) lookupFlagAhead(name string, rest []string) cli.Flag {
 	level := p.Last()
 	for _, word := range rest {
@@ -343,6 +343,6 @@ func (l Line) MountPath() []Level {
 	return path
 }
 
-// SiblingCommand returns the full command line for another of peer's commands. For example, if the commands are mounted under
-// `acme cluster`, Beside("status") returns "acme cluster status".
+// SiblingCommand returns the full command line for another of peer's commands. For example, if the commands are mounted
+// under `acme cluster`, Beside("status") returns "acme cluster status".
 func (l Line) SiblingCommand(words string) string { return PathName(l.MountPath()) + " " + words }

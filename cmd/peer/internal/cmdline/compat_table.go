@@ -1,7 +1,7 @@
 package cmdline
 
-// compatRules is the table of aliases and hints for users of etcdctl, Consul and similar tools. It is consulted only for a
-// command line that would otherwise fail. The first row that applies wins.
+// compatRules is the table of aliases and hints for users of etcdctl, Consul and similar tools. It is consulted only
+// for a command line that would otherwise fail. The first row that applies wins.
 //
 // An alias must do what the other tool does. Where the meaning differs, the row is a hint.
 var compatRules = []compatRule{
@@ -199,7 +199,8 @@ var compatRules = []compatRule{
 	hint(anywhere, "-debug|-verbose", "use peer status or peer events for details, or log_level: debug for the daemon"),
 	hint(top, "-autocomplete-install", "use peer completion SHELL"),
 	hint("run", otherFlags, "to translate the flags of etcd, use peer config from-etcd"),
-	hint("snapshot restore", otherFlags, "use peer snapshot restore FILE, with --data-dir DIR for a stopped node; names and members come from the node's configuration"),
+	hint("snapshot restore", otherFlags,
+		"use peer snapshot restore FILE, with --data-dir DIR for a stopped node; names and members come from the node's configuration"),
 }
 
 const (

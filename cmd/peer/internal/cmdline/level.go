@@ -24,7 +24,16 @@ type Level struct {
 
 // AppLevel returns the top level, which stands for the app a itself.
 func AppLevel(a *cli.App) Level {
-	return Level{Name: a.Name, usage: a.Usage, description: a.Description, ArgsUsage: a.ArgsUsage, Flags: a.Flags, Commands: a.Commands, ours: Marked(a.Flags), hasAction: true}
+	return Level{
+		Name:        a.Name,
+		usage:       a.Usage,
+		description: a.Description,
+		ArgsUsage:   a.ArgsUsage,
+		Flags:       a.Flags,
+		Commands:    a.Commands,
+		ours:        Marked(a.Flags),
+		hasAction:   true,
+	}
 }
 
 // CommandLevel is the level of c.
