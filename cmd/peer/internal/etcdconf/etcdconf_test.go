@@ -105,10 +105,13 @@ var forms = map[string]string{
 	"flags in a variable": "IP=10.0.0.1\nETCD_OPTS=\"" + flags + "\n--cert-file '/ssl/a #1.pem'\"\n",
 	"script":              "#!/bin/sh\nmkdir -p /var/lib/etcd\nIP=10.0.0.1\nexec /usr/bin/etcd " + flags + "--cert-file \"/ssl/a #1.pem\"\n",
 	"container":           "IP=10.0.0.1\ndocker run --name etcd -e ETCD_CERT_FILE='/ssl/a #1.pem' --rm quay.io/coreos/etcd:v3.5.9 " + flags,
-	"unit":                "[Unit]\nDescription=the site's etcd\n[Service]\nExecStart=/usr/bin/etcd " + flags + "\nEnvironment=\"ETCD_CERT_FILE=/ssl/a #1.pem\" IP=10.0.0.1 ETCD_NAME=loses\n",
-	"unit of Debian":      "[Service]\nEnvironment=ETCD_NAME=%H\nEnvironmentFile=-/etc/default/%p\nEnvironmentFile=-/missing\nExecStart=/usr/bin/etcd $DAEMON_ARGS\n",
-	"unit with a shell":   "[Service]\nEnvironmentFile=/etc/default/etcd\nExecStart=/bin/bash -c \"GOMAXPROCS=$(nproc) /usr/bin/etcd --name=\\\"%l\\\" --data-dir=\\\"${ETCD_DATA_DIR}\\\"\"\n",
-	"unit with YAML":      "[Service]\nWorkingDirectory=/etc\nExecStart=/usr/bin/etcd --name ignored --config-file etcd.yml\n",
+	"unit": "[Unit]\nDescription=the site's etcd\n[Service]\nExecStart=/usr/bin/etcd " +
+		flags + "\nEnvironment=\"ETCD_CERT_FILE=/ssl/a #1.pem\" IP=10.0.0.1 ETCD_NAME=loses\n",
+	"unit of Debian": "[Service]\nEnvironment=ETCD_NAME=%H\nEnvironmentFile=-/etc/default/%p\n" +
+		"EnvironmentFile=-/missing\nExecStart=/usr/bin/etcd $DAEMON_ARGS\n",
+	"unit with a shell": "[Service]\nEnvironmentFile=/etc/default/etcd\nExecStart=/bin/bash -c " +
+		"\"GOMAXPROCS=$(nproc) /usr/bin/etcd --name=\\\"%l\\\" --data-dir=\\\"${ETCD_DATA_DIR}\\\"\"\n",
+	"unit with YAML": "[Service]\nWorkingDirectory=/etc\nExecStart=/usr/bin/etcd --name ignored --config-file etcd.yml\n",
 	"pod": `apiVersion: v1
 kind: Pod
 spec:
@@ -133,7 +136,8 @@ func TestForms(t *testing.T) {
 	for name, text := range forms {
 		want := wanted
 		if name == "container" {
-			want = regexp.MustCompile(`# Stop etcd.*\n.*`).ReplaceAllString(want, "# It is not certain where etcd's data is on this host, so there is no command for the import.")
+			want = regexp.MustCompile(`# Stop etcd.*\n.*`).ReplaceAllString(want,
+				"# It is not certain where etcd's data is on this host, so there is no command for the import.")
 		}
 		if got, err := translate(text, files); err != nil || !strings.HasPrefix(got, want+"\n# Decide") {
 			t.Errorf("%s: %v\n%s", name, err, got)
@@ -148,18 +152,24 @@ func TestForms(t *testing.T) {
 // Nothing is opened that etcd's settings do not say, and what was closed there is named.
 func TestTranslations(t *testing.T) {
 	for text, wants := range map[string][]string{
-		"--listen-client-urls http://0.0.0.0:2379":                                {"listen: 0.0.0.0\n    # plain:", "set plain to the network"},
-		"--listen-client-urls http://127.0.0.1:2379,https://10.0.0.1:2379":        {"listen: 10.0.0.1", "has http://127.0.0.1:2379 too"},
-		"--listen-client-urls https://127.0.0.1:2379,https://10.0.0.1:2379":       {"listen: 0.0.0.0  # etcd had several"},
-		"--listen-client-urls https://[fd00::1]:2379 --cert-file c --key-file /k": {`listen: "fd00::1"`, "\n    password_file:", "cert_file is c, which was relative"},
-		"--name a --client-crl-file /crl --client-cert-allowed-hostname x":        {"client-crl-file is not enforced", "client-cert-allowed-hostname is not enforced"},
-		"name: a\nclient-transport-security: {allowed-cn: x}":                     {"client-cert-allowed-cn is not enforced"},
-		"--data-dir /d --wal-dir '/w w' --election-timeout 9000 --what 1":         {"/d --wal-dir '/w w'", "election: 9s}\nttl: 14s", "what: there is no such setting"},
+		"--listen-client-urls http://0.0.0.0:2379":                          {"listen: 0.0.0.0\n    # plain:", "set plain to the network"},
+		"--listen-client-urls http://127.0.0.1:2379,https://10.0.0.1:2379":  {"listen: 10.0.0.1", "has http://127.0.0.1:2379 too"},
+		"--listen-client-urls https://127.0.0.1:2379,https://10.0.0.1:2379": {"listen: 0.0.0.0  # etcd had several"},
+		"--listen-client-urls https://[fd00::1]:2379 --cert-file c --key-file /k": {`listen: "fd00::1"`,
+			"\n    password_file:", "cert_file is c, which was relative"},
+		"--name a --client-crl-file /crl --client-cert-allowed-hostname x": {"client-crl-file is not enforced",
+			"client-cert-allowed-hostname is not enforced"},
+		"name: a\nclient-transport-security: {allowed-cn: x}": {"client-cert-allowed-cn is not enforced"},
+		"--data-dir /d --wal-dir '/w w' --election-timeout 9000 --what 1": {"/d --wal-dir '/w w'",
+			"election: 9s}\nttl: 14s", "what: there is no such setting"},
 		"--name b --initial-cluster a=http://localhost:1,b=http://localhost:2":    {`["127.0.0.1:4780", "127.0.0.1:4790"]`, "base_port: 4790"},
 		"--quota-backend-bytes 17179869184":                                       {"database: 8GiB", "more than 8 GiB"},
 		"--quota-backend-bytes -1 --max-request-bytes 4194304 --max-txn-ops 1024": {"database: 8GiB", "max_request: 4098KiB\n    max_txn_ops: 1024\n"},
-		"--max-request-bytes 33554432 --max-txn-ops 32768":                        {"max_request: 10240KiB\n    max_txn_ops: 16384\n", "more than 10 MiB", "more than 16384"},
-		"--listen-client-urls http://[::]:2379,http://[::]:4001 --advertise-client-urls http://a.b:2379,http://a.b:4001,http://[fd00::1]:80,http://0.0.0.0:2379": {`advertise: ["a.b:2379", "[fd00::1]:80"]`, "has http://a.b:4001, which"},
+		"--max-request-bytes 33554432 --max-txn-ops 32768": {"max_request: 10240KiB\n    max_txn_ops: 16384\n",
+			"more than 10 MiB", "more than 16384"},
+		"--listen-client-urls http://[::]:2379,http://[::]:4001 --advertise-client-urls " +
+			"http://a.b:2379,http://a.b:4001,http://[fd00::1]:80,http://0.0.0.0:2379": {`advertise: ["a.b:2379", "[fd00::1]:80"]`,
+			"has http://a.b:4001, which"},
 		"--quota-backend-bytes 1000": {"database: 512MiB", "port: 2379\n    # password_file"},
 		"--initial-cluster a=http://a:1,b=http://b:1 --initial-advertise-peer-urls=http://10.0.0.1:1": {"join: [a, b]", "advertise: 10.0.0.1"},
 	} {
@@ -174,7 +184,8 @@ func TestTranslations(t *testing.T) {
 
 // A file that leaves open where the data is says what could not be seen, and prints no import.
 func TestUncertainDataDir(t *testing.T) {
-	const unit, pod = "[Service]\nEnvironment=ETCD_DATA_DIR=/d\n", "kind: Pod\nspec:\n  volumes: [{name: v, hostPath: {path: /v}}, {name: e, emptyDir: {}}]\n  containers:\n  - "
+	const unit, pod = "[Service]\nEnvironment=ETCD_DATA_DIR=/d\n", "kind: Pod\nspec:\n  volumes: " +
+		"[{name: v, hostPath: {path: /v}}, {name: e, emptyDir: {}}]\n  containers:\n  - "
 	const mounted = "\n    volumeMounts: [{name: v, mountPath: /d}, {name: e, mountPath: /d/e}]"
 	host := map[string]string{"/usr/local/bin/etcd": "#!/bin/bash\ndocker run"}
 	for text, want := range map[string]string{
@@ -198,8 +209,12 @@ func TestUncertainDataDir(t *testing.T) {
 		}
 	}
 	const dropIn, override = "/etc/systemd/system/etcd.service.d/override.conf", "[Service]\nEnvironment=ETCD_DATA_DIR=/srv\n"
-	for text, want := range map[string]string{unit + "ExecStart=etcd\n": dropIn + ", a drop-in", unit + "ExecStart=etcd\n# " + dropIn + "\n" + override: "import k8s /srv\n"} {
-		if got, err := translate(text, map[string]string{dropIn: override}); err != nil || !strings.Contains(got, want) || strings.Contains(got, "import k8s /d") {
+	for text, want := range map[string]string{
+		unit + "ExecStart=etcd\n":                              dropIn + ", a drop-in",
+		unit + "ExecStart=etcd\n# " + dropIn + "\n" + override: "import k8s /srv\n",
+	} {
+		if got, err := translate(text, map[string]string{dropIn: override}); err != nil ||
+			!strings.Contains(got, want) || strings.Contains(got, "import k8s /d") {
 			t.Errorf("%s: %v; want %q in\n%s", text, err, want, got)
 		}
 	}
@@ -234,7 +249,9 @@ func FuzzTranslate(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		got, err := translate(text, files)
 		var parsed struct{ Apps map[string]map[string]any }
-		if (err != nil && !errors.Is(err, ErrConfig)) || (err == nil && (yaml.Unmarshal([]byte(got), &parsed) != nil || parsed.Apps["k8s"]["port"] == nil || parsed.Apps["k8s"]["plain"] != nil)) {
+		if (err != nil && !errors.Is(err, ErrConfig)) ||
+			(err == nil && (yaml.Unmarshal([]byte(got), &parsed) != nil ||
+				parsed.Apps["k8s"]["port"] == nil || parsed.Apps["k8s"]["plain"] != nil)) {
 			t.Errorf("%v\n%s", err, got)
 		}
 	})

@@ -119,7 +119,10 @@ func (s *Settings) fetchMembersFrom(ctx context.Context, p process, at netip.Add
 			return nil, err
 		}
 		// The server needs no check: the address is on this host, and the process itself listens there.
-		conn = tls.Client(raw, &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil }})
+		conn = tls.Client(raw, &tls.Config{
+			InsecureSkipVerify:   true,
+			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &pair, nil },
+		})
 	}
 	fmt.Fprintf(conn, "GET /members HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", at) // a write error shows in the read
 	resp, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 1<<20)), nil)
@@ -136,7 +139,8 @@ func (s *Settings) fetchMembersFrom(ctx context.Context, p process, at netip.Add
 // peerCertificate returns the certificate that etcd presents to its peers.
 func (s *Settings) peerCertificate(p process) (tls.Certificate, error) {
 	read := func(name, generated string) ([]byte, error) {
-		return p.readFile(s.path(cmp.Or(s.get("peer-client-"+name).Value, s.get("peer-"+name).Value, filepath.Join(s.dataDir(), "fixtures", "peer", generated))))
+		autoTLS := filepath.Join(s.dataDir(), "fixtures", "peer", generated)
+		return p.readFile(s.path(cmp.Or(s.get("peer-client-"+name).Value, s.get("peer-"+name).Value, autoTLS)))
 	}
 	cert, err := read("cert-file", "cert.pem")
 	key, keyErr := read("key-file", "key.pem")
@@ -146,8 +150,8 @@ func (s *Settings) peerCertificate(p process) (tls.Certificate, error) {
 	return tls.X509KeyPair(cert, key)
 }
 
-// mapContainerAddrs replaces the addresses in inner, which belong to a container's network. Only the advertised URLs show
-// how the host forwards ports to the container.
+// mapContainerAddrs replaces the addresses in inner, which belong to a container's network. Only the advertised URLs
+// show how the host forwards ports to the container.
 func (s *Settings) mapContainerAddrs(inner []netip.Addr) {
 	t := translation{Settings: s}
 	isInner := func(e endpoint) bool {
@@ -170,7 +174,8 @@ func (s *Settings) mapContainerAddrs(inner []netip.Addr) {
 	}
 	s.set("listen-client-urls", strings.Join(listen, ","), "")
 	s.set("advertise-client-urls", strings.Join(outer, ","), "")
-	s.addNote("etcd runs in a container with a network of its own, and the ports that this host forwards to it cannot be seen: compare port and listen with what its clients use")
+	s.addNote("etcd runs in a container with a network of its own, and the ports that this host " +
+		"forwards to it cannot be seen: compare port and listen with what its clients use")
 	if members := t.endpoints("initial-cluster"); len(members) > 1 && slices.ContainsFunc(members, isInner) {
 		s.addNote("etcd's members know each other by the addresses of their containers: put the addresses of their hosts into join")
 	}

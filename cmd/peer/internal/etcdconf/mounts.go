@@ -104,8 +104,8 @@ func (p process) hostPath(path, same string) string {
 	return ""
 }
 
-// toHostPath returns the host's path of a file. It keeps a symbolic link if it can, since certificate renewals repoint such
-// links.
+// toHostPath returns the host's path of a file. It keeps a symbolic link if it can, since certificate renewals repoint
+// such links.
 func (p process) toHostPath(path string) (string, error) {
 	file := p.resolve(path)
 	if host := cmp.Or(p.hostPath(path, file), p.hostPath(strings.TrimPrefix(file, p.procPath("root")), file)); host != "" {

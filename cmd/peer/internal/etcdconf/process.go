@@ -95,9 +95,13 @@ func findProcess(pid int) (p process, err error) {
 	case denied != nil:
 		return p, permissionError(denied)
 	case len(all) == 0:
-		return p, configError("no running etcd was found", "no process of that name has a database open", "start etcd, and run this command on its host, as root; or name its configuration: peer config from-etcd FILE")
+		return p, configError("no running etcd was found",
+			"no process of that name has a database open",
+			"start etcd, and run this command on its host, as root; or name its configuration: peer config from-etcd FILE")
 	case len(all) > 1:
-		return p, configError("several etcds run on this host", describeProcesses(all), fmt.Sprintf("name the one that is meant, as in: peer config from-etcd --pid %d", all[0].pid))
+		return p, configError("several etcds run on this host",
+			describeProcesses(all),
+			fmt.Sprintf("name the one that is meant, as in: peer config from-etcd --pid %d", all[0].pid))
 	default:
 		return all[0], nil
 	}
@@ -109,13 +113,15 @@ func findProcess(pid int) (p process, err error) {
 	case errors.Is(err, fs.ErrPermission):
 		return p, permissionError(err)
 	case p.db == "":
-		return p, configError(fmt.Sprintf("process %d is not a running etcd", pid), "it has exited, or has no database of etcd open; "+describeProcesses(all), "name etcd itself, not a script or container that has started it; or leave out --pid")
+		return p, configError(fmt.Sprintf("process %d is not a running etcd", pid),
+			"it has exited, or has no database of etcd open; "+describeProcesses(all),
+			"name etcd itself, not a script or container that has started it; or leave out --pid")
 	}
 	return p, nil
 }
 
-// ReadProcess returns the settings of the etcd that runs as the process pid, or of the only one on this host if pid is 0.
-// Its paths are those of this host, and its members are those that it lists now.
+// ReadProcess returns the settings of the etcd that runs as the process pid, or of the only one on this host if pid is
+// 0. Its paths are those of this host, and its members are those that it lists now.
 func ReadProcess(ctx context.Context, pid int) (*Settings, error) {
 	p, err := findProcess(pid)
 	if err != nil {
@@ -153,7 +159,9 @@ func (p process) readSettings() (*Settings, error) {
 		return nil, err
 	}
 	if !p.isNamedEtcd() && !slices.ContainsFunc(r.env.all, func(s Setting) bool { return strings.HasSuffix(s.Name, "-client-urls") }) {
-		return nil, configError(where+" has no settings of etcd", "it may be a program with an etcd inside, such as k3s", "name the file in which it keeps that etcd's configuration: peer config from-etcd FILE")
+		return nil, configError(where+" has no settings of etcd",
+			"it may be a program with an etcd inside, such as k3s",
+			"name the file in which it keeps that etcd's configuration: peer config from-etcd FILE")
 	}
 	if fi, err := os.Stat(p.resolve(file)); file != "" && err == nil && fi.ModTime().After(p.startTime()) {
 		r.env.addNote("%s was changed after etcd had started, so its ports and certificates may not be those in use", file)
@@ -181,7 +189,8 @@ func (p process) findData(s *Settings) {
 	opened, _ := p.readLink(p.db)
 	dir, found := strings.CutSuffix(cmp.Or(p.hostPath(s.dataDir()+db, p.db), p.hostPath(opened, p.db)), db)
 	if !found {
-		s.markUncertain("etcd has its data in %s inside its container, and no directory of this host is mounted there: while it runs, save the data with etcdctl snapshot save, and import that file", s.dataDir())
+		s.markUncertain("etcd has its data in %s inside its container, and no directory of this host is mounted there: "+
+			"while it runs, save the data with etcdctl snapshot save, and import that file", s.dataDir())
 		return
 	}
 	s.set("data-dir", cmp.Or(dir, "/"), "")
@@ -192,7 +201,8 @@ func (p process) findData(s *Settings) {
 	case wal != "":
 		s.set("wal-dir", filepath.Dir(wal), "")
 	default:
-		s.markUncertain("etcd has its WAL in %s inside its container, and no directory of this host is mounted there: while it runs, save the data with etcdctl snapshot save, and import that file", filepath.Dir(opened))
+		s.markUncertain("etcd has its WAL in %s inside its container, and no directory of this host is mounted there: "+
+			"while it runs, save the data with etcdctl snapshot save, and import that file", filepath.Dir(opened))
 	}
 }
 

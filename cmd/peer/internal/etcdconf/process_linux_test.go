@@ -60,8 +60,10 @@ func runEtcd() {
 	cfg, set := etcd.NewConfig(), flag.NewFlagSet("etcd", flag.ExitOnError)
 	cfg.AddFlags(set)
 	check(errors.Join(set.Parse(os.Args[1:]), etcdflags.SetFlagsFromEnv(zap.NewNop(), "ETCD", set)))
-	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = etcdflags.UniqueURLsFromFlag(set, "listen-peer-urls"), etcdflags.UniqueURLsFromFlag(set, "initial-advertise-peer-urls")
-	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = etcdflags.UniqueURLsFromFlag(set, "listen-client-urls"), etcdflags.UniqueURLsFromFlag(set, "advertise-client-urls")
+	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = etcdflags.UniqueURLsFromFlag(set, "listen-peer-urls"),
+		etcdflags.UniqueURLsFromFlag(set, "initial-advertise-peer-urls")
+	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = etcdflags.UniqueURLsFromFlag(set, "listen-client-urls"),
+		etcdflags.UniqueURLsFromFlag(set, "advertise-client-urls")
 	cfg.UnsafeNoFsync = true
 	cfg.LogLevel = "fatal"
 	cfg.StrictReconfigCheck = false
@@ -70,7 +72,10 @@ func runEtcd() {
 	e, err := etcd.StartEtcd(cfg)
 	check(err)
 	<-e.Server.ReadyNotify()
-	_, err = e.Server.AddMember(context.Background(), membership.Member{ID: 2, RaftAttributes: membership.RaftAttributes{PeerURLs: []string{"https://127.0.0.2:1"}, IsLearner: true}})
+	_, err = e.Server.AddMember(context.Background(), membership.Member{
+		ID:             2,
+		RaftAttributes: membership.RaftAttributes{PeerURLs: []string{"https://127.0.0.2:1"}, IsLearner: true},
+	})
 	check(err)
 	fmt.Println("ready")
 	os.Stdin.Read(make([]byte, 1))
@@ -83,11 +88,16 @@ func startEtcd(t *testing.T, dir string, env []string, args ...string) (pid, por
 	check(err)
 	t.Cleanup(release)
 	peers := fmt.Sprint("https://127.0.0.1:", port+1)
-	cmd := exec.Command("/proc/self/exe", append(args, "--name", "cp1", "--initial-cluster=cp1="+peers, "--peer-auto-tls", "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers)...)
+	cmd := exec.Command("/proc/self/exe",
+		append(args, "--name", "cp1", "--initial-cluster=cp1="+peers, "--peer-auto-tls",
+			"--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers)...)
 	cmd.Args[0] = "etcd"
 	cmd.Dir = dir
 	cmd.Stderr = os.Stderr
-	cmd.Env = append([]string{fmt.Sprint("ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:", port), fmt.Sprint("ETCD_ADVERTISE_CLIENT_URLS=http://etcd1.acme.test:", port)}, env...)
+	cmd.Env = append([]string{
+		fmt.Sprint("ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:", port),
+		fmt.Sprint("ETCD_ADVERTISE_CLIENT_URLS=http://etcd1.acme.test:", port),
+	}, env...)
 	if strings.Contains(strings.Join(env, " "), "VOLUMES=") {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWNET}
 	}
@@ -135,7 +145,8 @@ func TestReadProcess(t *testing.T) {
 	check(err)
 	pid, port := startEtcd(t, dir, []string{"ETCD_MAX_TXN_OPS=1000", "ETCD_WAL_DIR=$log"})
 	s, err := ReadProcess(t.Context(), pid)
-	wantOutput(t, s, err, "join: [127.0.0.2, 127.0.0.1]\n", fmt.Sprintf("port: %d\n    advertise: [\"etcd1.acme.test:%[1]d\"]\n", port), "max_txn_ops: 1000\n    moving: true",
+	wantOutput(t, s, err, "join: [127.0.0.2, 127.0.0.1]\n",
+		fmt.Sprintf("port: %d\n    advertise: [\"etcd1.acme.test:%[1]d\"]\n", port), "max_txn_ops: 1000\n    moving: true",
 		"import k8s "+dir+"/cp1.etcd --wal-dir '"+dir+"/$log'\n", "!Decide")
 
 	check(os.Rename(filepath.Join(dir, "cp1.etcd"), filepath.Join(dir, "moved")))
@@ -161,8 +172,12 @@ func TestReadProcessInContainer(t *testing.T) {
 	inside := staleData(t)
 	pki := t.TempDir()
 	volume, certs := filepath.Join(host, "from backup"), filepath.Join(host, "certs")
-	check(errors.Join(os.Mkdir(volume, 0o700), os.Mkdir(certs, 0o700), os.WriteFile(certs+"/new.pem", nil, 0o600), os.Symlink(pki+"/new.pem", certs+"/cert.pem")))
-	pid, _ := startEtcd(t, "/", []string{"VOLUMES=" + volume + ":" + inside + "," + certs + ":" + pki, "ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379", "ETCD_ADVERTISE_CLIENT_URLS=http://etcd1.acme.test:12379"},
+	check(errors.Join(os.Mkdir(volume, 0o700), os.Mkdir(certs, 0o700),
+		os.WriteFile(certs+"/new.pem", nil, 0o600), os.Symlink(pki+"/new.pem", certs+"/cert.pem")))
+	pid, _ := startEtcd(t, "/", []string{
+		"VOLUMES=" + volume + ":" + inside + "," + certs + ":" + pki, "ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379",
+		"ETCD_ADVERTISE_CLIENT_URLS=http://etcd1.acme.test:12379",
+	},
 		"--data-dir", inside, "--cert-file", pki+"/cert.pem")
 	s, err := ReadProcess(t.Context(), pid)
 	wantOutput(t, s, err, "import k8s '"+volume+"'\n", "join: [127.0.0.2, 127.0.0.1]\n", "port: 12379\n    listen: 0.0.0.0\n", "a network of its own")

@@ -116,7 +116,9 @@ func (r *reader) finish() (file string, err error) {
 		text, err = r.ReadFile(file)
 	}
 	if err != nil {
-		return "", configError(s.Where+": etcd's --config-file cannot be read", err.Error(), "run this command on etcd's host, as root; or name that file itself")
+		return "", configError(s.Where+": etcd's --config-file cannot be read",
+			err.Error(),
+			"run this command on etcd's host, as root; or name that file itself")
 	}
 	r.env.all = nil // etcd ignores everything else
 	return file, r.readYAML(file, normalizeText(text))
@@ -352,7 +354,9 @@ func (r *reader) applyDirective(d directive, words []string) error {
 		if first == "" || (optional && errors.Is(err, fs.ErrNotExist)) {
 			return nil
 		} else if err != nil {
-			return configError(d.where+": the EnvironmentFile cannot be read", err.Error(), "run this command on etcd's host, as root; or name that file itself")
+			return configError(d.where+": the EnvironmentFile cannot be read",
+				err.Error(),
+				"run this command on etcd's host, as root; or name that file itself")
 		}
 		return r.readScript(first, normalizeText(text), false)
 	case "ExecStart":

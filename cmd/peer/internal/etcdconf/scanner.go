@@ -19,9 +19,13 @@ func (s Setting) checkExpanded() error {
 	case !found:
 		return nil
 	case assignment.MatchString(name + "="):
-		return configError(s.Where+": "+s.Name+" has the variable "+name+" in it", "neither the file nor the environment sets it", "give its value: "+name+"=… peer config from-etcd FILE")
+		return configError(s.Where+": "+s.Name+" has the variable "+name+" in it",
+			"neither the file nor the environment sets it",
+			"give its value: "+name+"=… peer config from-etcd FILE")
 	}
-	return configError(s.Where+": "+s.Name+" has "+quoteTruncated(name)+" in it", "nothing is run, so its value is not known", "put the value there, in a copy of the file")
+	return configError(s.Where+": "+s.Name+" has "+quoteTruncated(name)+" in it",
+		"nothing is run, so its value is not known",
+		"put the value there, in a copy of the file")
 }
 
 // reference matches $NAME, ${NAME}, ${NAME:-default}, and the commands in $(…) and in backquotes.
@@ -90,7 +94,8 @@ func splitWords(text string, lookup func(string) (string, bool)) (all []string) 
 	return all
 }
 
-// lineContinuation matches a backslash at the end of a line. People put spaces or a comment after it, and comments on the next lines.
+// lineContinuation matches a backslash at the end of a line. People put spaces or a comment after it, and comments on
+// the next lines.
 var lineContinuation = regexp.MustCompile(`^\\(?:[ \t]+(?:#.*)?)?(?:\n(?:[ \t]*#.*\n)*|$)`)
 
 // nextStatement returns the words up to the end of the line, without a comment.

@@ -20,7 +20,8 @@ import (
 
 // usedSettings are the settings that Translate reads.
 var usedSettings = []string{"name", "data-dir", "wal-dir", "initial-cluster", "initial-advertise-peer-urls", "listen-client-urls", "cert-file", "key-file",
-	"trusted-ca-file", "ca-file", "client-cert-auth", "quota-backend-bytes", "heartbeat-interval", "election-timeout", "advertise-client-urls", "max-request-bytes", "max-txn-ops",
+	"trusted-ca-file", "ca-file", "client-cert-auth", "quota-backend-bytes", "heartbeat-interval",
+	"election-timeout", "advertise-client-urls", "max-request-bytes", "max-txn-ops",
 	"listen-metrics-urls"}
 
 // unenforced are etcd's access restrictions that an application's port does not enforce.

@@ -74,7 +74,10 @@ func (r *reader) checkStatement(where string, words []string) {
 // isolatingDirectives give a unit its own paths or ports.
 var isolatingDirectives = []string{"RootDirectory", "RootImage", "BindPaths", "MountImages", "TemporaryFileSystem", "NetworkNamespacePath", "Image"}
 
-var unitDirs = []string{"/etc/systemd/system", "/etc/systemd/system.control", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"}
+var unitDirs = []string{
+	"/etc/systemd/system", "/etc/systemd/system.control", "/run/systemd/system", "/usr/local/lib/systemd/system",
+	"/usr/lib/systemd/system", "/lib/systemd/system",
+}
 
 // checkUnit calls markUncertain if the unit's etcd sees other paths than the host, or if systemd has files for the unit
 // that were not read. text is what was read; the output of systemctl cat names each of the unit's files.
@@ -93,7 +96,8 @@ func (r *reader) checkUnit(name, file, text string, all []directive) {
 			content, err := r.ReadFile(other)
 			wasRead := err == nil && strings.Contains(text, strings.TrimSpace(normalizeText(content)))
 			if !wasRead && !errors.Is(err, fs.ErrNotExist) {
-				r.env.markUncertain("systemd also has %s, a drop-in or unit that was not read with %s; systemctl cat %s | peer config from-etcd - reads all", other, file, name)
+				r.env.markUncertain("systemd also has %s, a drop-in or unit that was not read with %s; "+
+					"systemctl cat %s | peer config from-etcd - reads all", other, file, name)
 			}
 		}
 	}
