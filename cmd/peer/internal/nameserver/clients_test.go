@@ -94,7 +94,8 @@ func TestDatagramSizes(t *testing.T) {
 			}
 			r, bytes := c.queryFrom("10.0.0.9", dns.TypeSRV, 8192)
 			if bytes > 8192 || r.Truncated != (n > 40) || len(r.Answer) < min(n, 100) || (byName && len(r.Extra) != len(r.Answer)+1) {
-				t.Errorf("%d instances, by name %t: %d SRV records and %d more in %d bytes, truncated %t", n, byName, len(r.Answer), len(r.Extra), bytes, r.Truncated)
+				t.Errorf("%d instances, by name %t: %d SRV records and %d more in %d bytes, truncated %t",
+					n, byName, len(r.Answer), len(r.Extra), bytes, r.Truncated)
 			}
 			if again, _ := c.queryFrom("10.0.0.9", dns.TypeSRV, 8192); n <= maxRecords && text(again) != text(r) {
 				t.Errorf("%d instances, by name %t: a truncated answer has other instances each time", n, byName)
@@ -189,7 +190,8 @@ func TestQueryReusesTheTable(t *testing.T) {
 		t.Errorf("the second half came first %d times of 400", late)
 	}
 	many[4999].weight = 1 << 50
-	if got := weightedSample(many, 30); len(got) != 30 || got[0] != many[4999] || !slices.ContainsFunc(got[1:], func(e endpoint) bool { return ipOf(500).Less(e.ip) }) {
+	if got := weightedSample(many, 30); len(got) != 30 || got[0] != many[4999] ||
+		!slices.ContainsFunc(got[1:], func(e endpoint) bool { return ipOf(500).Less(e.ip) }) {
 		t.Errorf("drawn are %v", got)
 	}
 }

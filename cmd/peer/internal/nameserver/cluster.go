@@ -136,8 +136,8 @@ func (c *cluster) lookupLeader(ctx context.Context, _, name string) (res lookupR
 	return res
 }
 
-// isPartitioned reports whether the node's quorum check has lapsed. The call also renews that check, so an otherwise idle node
-// notices a partition sooner.
+// isPartitioned reports whether the node's quorum check has lapsed. The call also renews that check, so an otherwise
+// idle node notices a partition sooner.
 func (c *cluster) isPartitioned() bool {
 	m := c.node.Recipes().Majority()
 	return m.Err != nil && !m.Proven.IsZero() // until the first quorum check succeeds, reads wait for it

@@ -66,7 +66,10 @@ func (z *zone) addressAnswer(ctx context.Context, q dns.Question, from querier, 
 	switch {
 	case len(a.records) > 0:
 	case hidden:
-		a.note = &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeOther, ExtraText: "the instances are registered with loopback addresses, which only this machine reaches"}
+		a.note = &dns.EDNS0_EDE{
+			InfoCode:  dns.ExtendedErrorCodeOther,
+			ExtraText: "the instances are registered with loopback addresses, which only this machine reaches",
+		}
 	case !complete && len(ips) == 0 && len(t.hosts(q.Qtype)) == len(t.all):
 		// If the service has addresses of the other type, the answer is empty instead. musl and nginx
 		// ask for both types, and use neither if one query fails.
@@ -168,7 +171,13 @@ func serviceRecords(q dns.Question, es []endpoint, targets map[string][]netip.Ad
 	named := make(map[string]bool, len(es))
 	var optional []dns.RR
 	for _, e := range es {
-		r := &dns.SRV{Hdr: header(q.Name, dns.TypeSRV), Priority: 1, Weight: uint16(max(1, math.Round(float64(e.weight)*scale))), Port: e.port, Target: dns.Fqdn(e.host)}
+		r := &dns.SRV{
+			Hdr:      header(q.Name, dns.TypeSRV),
+			Priority: 1,
+			Weight:   uint16(max(1, math.Round(float64(e.weight)*scale))),
+			Port:     e.port,
+			Target:   dns.Fqdn(e.host),
+		}
 		if e.ip.IsValid() {
 			r.Target = nameOf(e.ip)
 		}

@@ -150,7 +150,8 @@ func TestParseAddr(t *testing.T) {
 	for text, want := range map[string]string{
 		"127.0.0.1:8600": "127.0.0.1:8600", "[::1]:53": "[::1]:53", "localhost:1": "127.0.0.1:1", "8601": "127.0.0.1:8601",
 		"10.0.0.1": "10.0.0.1:8600", "::1": "[::1]:8600", "[::1]": "[::1]:8600", ":8600": "[::]:8600", "0.0.0.0:8600": "0.0.0.0:8600",
-		"": "", "true": "", "off": "", "box1:53": "", "127.0.0.1:": "", "127.0.0.1:65536": "", "127.0.0.1:-1": "", "127.0.0.1#8600": "", "udp://127.0.0.1:53": "", "224.0.0.251:5353": "",
+		"": "", "true": "", "off": "", "box1:53": "", "127.0.0.1:": "", "127.0.0.1:65536": "",
+		"127.0.0.1:-1": "", "127.0.0.1#8600": "", "udp://127.0.0.1:53": "", "224.0.0.251:5353": "",
 	} {
 		if got, err := ParseAddr(text); (err != nil) != (want == "") || (err == nil && got.String() != want) {
 			t.Errorf("%q: %v, %v; want %q", text, got, err, want)
@@ -165,7 +166,10 @@ func FuzzReply(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Cleanup(s.Close)
-	for _, name := range []string{".", "peer", "_a._tcp.service.peer", `\000\.\\.leader.peer`, "0a000001.addr.peer", strings.Repeat(strings.Repeat("x", 59)+".", 4) + "service.peer"} {
+	for _, name := range []string{
+		".", "peer", "_a._tcp.service.peer", `\000\.\\.leader.peer`, "0a000001.addr.peer",
+		strings.Repeat(strings.Repeat("x", 59)+".", 4) + "service.peer",
+	} {
 		b, err := question(name, dns.TypeANY).SetEdns0(4096, true).Pack()
 		if err != nil {
 			f.Fatal(err)

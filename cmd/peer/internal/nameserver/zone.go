@@ -58,7 +58,14 @@ type zone struct {
 
 // newZone returns a zone that works until ctx ends. The zone's goroutines are added to running.
 func newZone(ctx context.Context, n Node, self netip.Addr, r *net.Resolver, running *sync.WaitGroup) *zone {
-	z := &zone{self: self, services: newNameIndex(), elections: newNameIndex(), cluster: newCluster(n), hosts: newHostCache(ctx, r, running), sourceAddrFor: sourceAddrFor}
+	z := &zone{
+		self:          self,
+		services:      newNameIndex(),
+		elections:     newNameIndex(),
+		cluster:       newCluster(n),
+		hosts:         newHostCache(ctx, r, running),
+		sourceAddrFor: sourceAddrFor,
+	}
 	running.Go(func() { z.services.watch(ctx, n.Recipes(), serviceKeys) })
 	running.Go(func() { z.elections.watch(ctx, n.Recipes(), electionKeys) })
 	return z
@@ -68,7 +75,10 @@ func (z *zone) answer(ctx context.Context, q dns.Question, from querier) answer 
 	labels := labelsOf(q.Name)
 	n := len(labels)
 	if n == 0 || labels[n-1]+"." != origin {
-		return answer{code: dns.RcodeRefused, note: &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeNotAuthoritative, ExtraText: "only names that end in .peer are answered"}}
+		return answer{
+			code: dns.RcodeRefused,
+			note: &dns.EDNS0_EDE{InfoCode: dns.ExtendedErrorCodeNotAuthoritative, ExtraText: "only names that end in .peer are answered"},
+		}
 	}
 	supportedClass := q.Qclass == dns.ClassINET || q.Qclass == dns.ClassANY
 	zoneTransfer := q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR

@@ -71,7 +71,8 @@ func TestOrder(t *testing.T) {
 	for i, weight := range []int{800_000, 100_000, 100_000, 1} {
 		register(t, n, recipes.Instance{Service: "web", Addr: fmt.Sprintf("10.0.0.%d:80", i+1), Weight: weight})
 	}
-	c.expect("web.service.peer", dns.TypeSRV, "NOERROR 1 1 80 0a000004.addr.peer., 1 65535 80 0a000001.addr.peer., 1 8192 80 0a000002.addr.peer., 1 8192 80 0a000003.addr.peer.")
+	c.expect("web.service.peer", dns.TypeSRV,
+		"NOERROR 1 1 80 0a000004.addr.peer., 1 65535 80 0a000001.addr.peer., 1 8192 80 0a000002.addr.peer., 1 8192 80 0a000003.addr.peer.")
 	first := map[string]int{}
 	for range 400 {
 		first[c.exchange("udp", question("web.service.peer", dns.TypeA)).Answer[0].(*dns.A).A.String()]++
