@@ -16,7 +16,8 @@ func clockRows() []badRow {
 			s.Skip(err)
 		}
 		s.nodes[1].clock = -time.Since(time.Unix(0, 0)).Truncate(time.Second)
-	}, code: "clock-wrong", what: "the clock of this machine shows 1970-01-01", why: "since the machine lost power", do: "set the clock or start a time service",
+	}, code: "clock-wrong", what: "the clock of this machine shows 1970-01-01",
+		why: "since the machine lost power", do: "set the clock or start a time service",
 		fix: func(s *scenario) { s.nodes[1].clock = 0 }}}
 }
 

@@ -22,7 +22,8 @@ func dataRows() []badRow {
 			c.conf["join"] = b.conf["join"]
 			s.copyData(b.data(), c.data())
 			c.start() // first, or it would find the original and not start
-		}, code: "id-twice", what: "a duplicate of this node is running at 127.0.0.1:", why: "data directory is a copy", do: "keep the data directory whose WAL ends last",
+		}, code: "id-twice", what: "a duplicate of this node is running at 127.0.0.1:",
+			why: "data directory is a copy", do: "keep the data directory whose WAL ends last",
 			also: func(s *scenario) {
 				for _, b := range s.nodes[1:] {
 					b.awaitBlocked()
@@ -45,7 +46,9 @@ func dataRows() []badRow {
 			a.awaitStartRecorded(b)
 			b.stop()
 			s.copyData(old, b.data())
-		}, code: "disk-old", what: "this node's disk was rolled back or cloned", why: "a (127.0.0.1) saw this node's start counter at … , but the disk has … a snapshot or backup was restored", do: "peer take-over on a",
+		}, code: "disk-old", what: "this node's disk was rolled back or cloned",
+			why:  "a (127.0.0.1) saw this node's start counter at … , but the disk has … a snapshot or backup was restored",
+			do:   "peer take-over on a",
 			also: func(s *scenario) { s.nodes[1].awaitBlocked() }},
 		{name: "one data directory twice", boxes: 2, exit: 78, spoil: func(s *scenario) {
 			a, b := s.nodes[0], s.nodes[1]
@@ -53,7 +56,8 @@ func dataRows() []badRow {
 			b.conf["data_dir"] = a.data()
 		}, what: "the data directory {a.data_dir} is in use", why: "holds its lock", do: "stop that process"},
 		{name: "data directory of another cluster", exit: 78, spoil: inSequence(formAndStop, set("cluster", "acne")),
-			what: "{a.data_dir} belongs to cluster acme", why: "configured for cluster acne", do: "set cluster to acme; to join as a new node: peer reset --data-dir", fix: set("cluster", "acme")},
+			what: "{a.data_dir} belongs to cluster acme", why: "configured for cluster acne",
+			do: "set cluster to acme; to join as a new node: peer reset --data-dir", fix: set("cluster", "acme")},
 		{name: "data directory of another secret", like: "another secret", boxes: 2, exit: 4, spoil: inSequence(formAndStop, func(s *scenario) {
 			s.nodes[1].write("secret", node.NewSecret(), 0o600)
 		}), code: "seed-other-secret", what: "{a} has a different cluster secret", why: "not from our secret", do: "compare the secret files", fix: sameSecret},

@@ -44,7 +44,8 @@ func resetJoin(s *scenario) { s.nodes[0].conf["join"] = list(s.nodes[0].addr()) 
 // portInUseRow opens the port that is so far from the base, until the row is fixed.
 func portInUseRow(name, network string, at int, what, like string) badRow {
 	var free func()
-	return badRow{name: name, like: like, exit: 78, what: "the " + what + " port {port} is in use", why: "address already in use", do: "ss -lntup … {port} … base_port or ports",
+	return badRow{name: name, like: like, exit: 78, what: "the " + what + " port {port} is in use",
+		why: "address already in use", do: "ss -lntup … {port} … base_port or ports",
 		spoil: inSequence(formAndStop, func(s *scenario) {
 			s.vars["port"] = fmt.Sprint(s.nodes[0].port + at)
 			free = s.occupy(network, s.nodes[0].port+at)
@@ -76,26 +77,32 @@ func badRows() []badRow {
 			what: "{a.secret_file} is accessible to other users", why: "0640", do: "chmod 0600 {a.secret_file}",
 			fix: func(s *scenario) { s.ok(os.Chmod(s.nodes[0].conf["secret_file"], 0o600)) }},
 		{name: "another cluster name", like: "another secret", boxes: 2, exit: 4, spoil: set("cluster", "acne"),
-			code: "seed-other-secret", what: "{a} has a different cluster secret or cluster name", why: "not from our secret", do: "and cluster in the configuration of both nodes",
+			code: "seed-other-secret", what: "{a} has a different cluster secret or cluster name",
+			why: "not from our secret", do: "and cluster in the configuration of both nodes",
 			also: wantProblemOnFirst("seed-other-secret", "{b} has a different"), fix: set("cluster", "acme")},
 		{name: "voters differ", boxes: 2, exit: 4, spoil: set("voters", "3"),
 			code: "voters-differ", what: "size differs: 3 here, 2 at a (127.0.0.1)", why: "the same on all nodes", do: "the same voters on all nodes",
 			also: wantProblemOnFirst("voters-differ", "size differs: 2 here, 3 at b"), fix: set("voters", "2")},
 		{name: "even voters", boxes: 2, exit: 0, spoil: func(*scenario) {},
-			code: "voters-even", what: "2 machines tolerate no more failures than 1", why: "an even number of voters", do: "start another machine with the same file, then set voters to 3"},
-		{name: "too many voters", exit: 78, spoil: set("voters", "8"), what: "voters is 8", why: "1 to 7 … voters is set in … peer.yaml:", do: "set voters to 3, or 5"},
+			code: "voters-even", what: "2 machines tolerate no more failures than 1", why: "an even number of voters",
+			do: "start another machine with the same file, then set voters to 3"},
+		{name: "too many voters", exit: 78, spoil: set("voters", "8"), what: "voters is 8",
+			why: "1 to 7 … voters is set in … peer.yaml:", do: "set voters to 3, or 5"},
 		{name: "join lists differ", boxes: 2, exit: 4, spoil: func(s *scenario) {
 			a, b := s.nodes[0], s.nodes[1]
 			s.vars["c"] = loopAddr(freePorts(s.T))
 			a.conf["voters"], b.conf["voters"] = "2", "2"
 			b.conf["join"] = list(a.addr(), b.addr(), s.vars["c"])
-		}, code: "join-differs", what: "join lists differ: [ … {c} … ] here, [ … ] at a (127.0.0.1)", why: "if the lists differ", do: "set the same join list on all nodes",
+		}, code: "join-differs", what: "join lists differ: [ … {c} … ] here, [ … ] at a (127.0.0.1)",
+			why: "if the lists differ", do: "set the same join list on all nodes",
 			also: wantProblemOnFirst("join-differs", "at b (127.0.0.1)"), fix: func(s *scenario) { s.nodes[1].conf["join"] = s.nodes[0].conf["join"] }},
 		{name: "join address unreachable", exit: 4, spoil: func(s *scenario) {
 			s.vars["other"] = loopAddr(freePorts(s.T))
 			addToJoin(s.vars["other"])(s)
 		}, code: "seed-silent", what: "{other} unreachable", why: "connection refused", do: "start it, or open its gossip", fix: resetJoin},
-		{name: "join by URL", exit: 78, spoil: addToJoin("https://gw-b.example:4780"), what: `join address "https://gw-b.example:4780" cannot be used`, why: "it is a URL … join is set in", do: "write an IP address or a host name"},
+		{name: "join by URL", exit: 78, spoil: addToJoin("https://gw-b.example:4780"),
+			what: `join address "https://gw-b.example:4780" cannot be used`,
+			why:  "it is a URL … join is set in", do: "write an IP address or a host name"},
 		{name: "stranger at a join address", exit: 4, spoil: func(s *scenario) {
 			s.vars["other"] = s.foreignServer(nil)
 			addToJoin(s.vars["other"])(s)
@@ -103,26 +110,36 @@ func badRows() []badRow {
 		{name: "foreign TLS server at a join address", like: "another secret", exit: 4, spoil: func(s *scenario) {
 			s.vars["other"] = s.foreignServer(s.foreignTLS())
 			addToJoin(s.vars["other"])(s)
-		}, code: "seed-other-secret", what: "{other} has a different cluster secret or cluster name", why: "not peer.acme", do: "compare the secret files", fix: resetJoin},
+		}, code: "seed-other-secret", what: "{other} has a different cluster secret or cluster name",
+			why: "not peer.acme", do: "compare the secret files", fix: resetJoin},
 		{name: "virtual address", boxes: 2, exit: 4, spoil: func(s *scenario) {
 			a, b := s.nodes[0], s.nodes[1]
 			s.vars["vip"] = s.forwardingAddr(a)
 			a.conf["join"], b.conf["join"] = list(s.vars["vip"], b.addr()), list(s.vars["vip"], b.addr())
-		}, code: "seed-not-own", what: "a (127.0.0.1) responds at {vip} but advertises {a}", why: "a virtual address", do: "the nodes' own addresses in the join list",
+		}, code: "seed-not-own", what: "a (127.0.0.1) responds at {vip} but advertises {a}",
+			why: "a virtual address", do: "the nodes' own addresses in the join list",
 			fix: func(s *scenario) {
 				for _, b := range s.nodes {
 					b.conf["join"] = list(s.nodes[0].addr(), s.nodes[1].addr())
 				}
 			}},
-		{name: "loopback beside another address", exit: 78, spoil: addToJoin("10.77.0.1:4780"), what: "loopback address {a} together with 10.77.0.1:4780", why: "a different machine on each node", do: "ip -brief address"},
+		{name: "loopback beside another address", exit: 78, spoil: addToJoin("10.77.0.1:4780"),
+			what: "loopback address {a} together with 10.77.0.1:4780", why: "a different machine on each node", do: "ip -brief address"},
 		{name: "loopback advertised to others", exit: 78, spoil: inSequence(set("join", list("10.77.0.1", "10.77.0.2")), set("advertise", "127.0.0.1")),
-			what: "advertise address 127.0.0.1 cannot be used", why: "the join list has 10.77.0.1: … cannot reach this one's loopback", do: "set advertise to the address"},
-		{name: "link-local join address", exit: 78, spoil: set("join", list("fe80::1%eth0", "fe80::2%eth0")), what: `"fe80::1%eth0" cannot be used`, why: "one link only", do: "static, DHCP or unique local"},
-		{name: "one join address twice", exit: 78, spoil: func(s *scenario) { addToJoin(s.nodes[0].addr())(s) }, what: "names {a} twice", why: "a different machine", do: "remove one of the two"},
-		{name: "this machine twice", exit: 78, spoil: func(s *scenario) { addToJoin(fmt.Sprintf("[::1]:%d", s.nodes[0].port))(s) }, what: "{a} and [::1]: … are both this machine", why: "a different machine", do: "remove one of the two"},
-		{name: "unknown key", exit: 78, spoil: set("clutser", "acme"), what: "peer.yaml: … unknown key \"clutser\"", why: "did you mean cluster", do: "config check"},
-		{name: "value of the wrong type", exit: 78, spoil: set("voters", "three"), what: "peer.yaml: … voters is \"three\"", why: "an integer", do: "voters: 3"},
-		{name: "unknown variable", exit: 78, spoil: func(s *scenario) { s.nodes[0].env = []string{"PEER_CLUTSER=acme"} }, what: "unknown variable PEER_CLUTSER", why: "did you mean PEER_CLUSTER", do: "unset PEER_CLUTSER"},
+			what: "advertise address 127.0.0.1 cannot be used",
+			why:  "the join list has 10.77.0.1: … cannot reach this one's loopback", do: "set advertise to the address"},
+		{name: "link-local join address", exit: 78, spoil: set("join", list("fe80::1%eth0", "fe80::2%eth0")), what: `"fe80::1%eth0" cannot be used`,
+			why: "one link only", do: "static, DHCP or unique local"},
+		{name: "one join address twice", exit: 78, spoil: func(s *scenario) { addToJoin(s.nodes[0].addr())(s) },
+			what: "names {a} twice", why: "a different machine", do: "remove one of the two"},
+		{name: "this machine twice", exit: 78, spoil: func(s *scenario) { addToJoin(fmt.Sprintf("[::1]:%d", s.nodes[0].port))(s) },
+			what: "{a} and [::1]: … are both this machine", why: "a different machine", do: "remove one of the two"},
+		{name: "unknown key", exit: 78, spoil: set("clutser", "acme"),
+			what: "peer.yaml: … unknown key \"clutser\"", why: "did you mean cluster", do: "config check"},
+		{name: "value of the wrong type", exit: 78, spoil: set("voters", "three"),
+			what: "peer.yaml: … voters is \"three\"", why: "an integer", do: "voters: 3"},
+		{name: "unknown variable", exit: 78, spoil: func(s *scenario) { s.nodes[0].env = []string{"PEER_CLUTSER=acme"} },
+			what: "unknown variable PEER_CLUTSER", why: "did you mean PEER_CLUSTER", do: "unset PEER_CLUTSER"},
 		{name: "unknown flag", exit: 2, spoil: func(s *scenario) {
 			s.nodes[0].before = func(c *exec.Cmd) *exec.Cmd { return s.nodes[0].command(append(c.Args[1:], "--clutser=acme")...) }
 		}, what: "unknown flag --clutser … did you mean --cluster … usage: peer run … help: peer run -h"},
@@ -146,8 +163,9 @@ func sameSecret(s *scenario) {
 
 func certificateRows() []badRow {
 	return []badRow{
-		{name: "foreign certificate of one's own", exit: 78, spoil: func(s *scenario) { s.nodes[0].certify(s.authority("ours"), s.authority("theirs"), farExpiry()) },
-			what: "{cert} is not signed by the CA", why: "issued by \"CN=theirs\"", do: "use a certificate of that CA"},
+		{name: "foreign certificate of one's own", exit: 78,
+			spoil: func(s *scenario) { s.nodes[0].certify(s.authority("ours"), s.authority("theirs"), farExpiry()) },
+			what:  "{cert} is not signed by the CA", why: "issued by \"CN=theirs\"", do: "use a certificate of that CA"},
 		{name: "open key of one's own", exit: 78, spoil: func(s *scenario) {
 			a := s.authority("ours")
 			s.nodes[0].certify(a, a, farExpiry())

@@ -74,7 +74,8 @@ func produce(dir string, base int, join []string) error {
 		time.Sleep(time.Millisecond) // as long as that one lives, it has the directory
 	}
 	n, err := node.Start(ctx, node.Config{
-		Name: filepath.Base(dir), Cluster: "guarded", DataDir: dir, Join: join, BasePort: base, Secret: node.SecretFile(filepath.Join(filepath.Dir(dir), "secret")),
+		Name: filepath.Base(dir), Cluster: "guarded", DataDir: dir, Join: join, BasePort: base,
+		Secret: node.SecretFile(filepath.Join(filepath.Dir(dir), "secret")),
 	})
 	if err != nil {
 		return err

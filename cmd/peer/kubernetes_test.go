@@ -85,7 +85,8 @@ func kubeObjects(t *testing.T) (service, budget, set kubeObject) {
 // peer run takes the environment of each pod, and join has the names that the Service gives the pods.
 func TestKubernetesNodes(t *testing.T) {
 	service, budget, set := kubeObjects(t)
-	if s := service.Spec; s.ClusterIP != "None" || !s.NotReady || set.Spec.ServiceName != service.Metadata.Name || !maps.Equal(s.Selector, set.Spec.Template.Metadata.Labels) {
+	if s := service.Spec; s.ClusterIP != "None" || !s.NotReady || set.Spec.ServiceName != service.Metadata.Name ||
+		!maps.Equal(s.Selector, set.Spec.Template.Metadata.Labels) {
 		t.Errorf("the Service gives no names to pods that are not ready: %+v", service)
 	}
 	if set.Spec.Policy != "Parallel" {

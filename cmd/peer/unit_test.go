@@ -109,7 +109,8 @@ func TestUnitPromises(t *testing.T) {
 	unit := strings.Split(systemdFile(t, "peer.service"), "\n")
 	for _, line := range []string{
 		"Type=notify", "Restart=always", "RestartPreventExitStatus=78", "StartLimitIntervalSec=0", "WatchdogSec=30s", "TimeoutStopSec=30s",
-		"ExecStart=/usr/bin/peer run", "User=peer", "StateDirectory=peer", "RuntimeDirectory=peer", "RuntimeDirectoryPreserve=yes", "LoadCredential=cluster.secret:/etc/peer/cluster.secret", "SetCredential=cluster.secret:none",
+		"ExecStart=/usr/bin/peer run", "User=peer", "StateDirectory=peer", "RuntimeDirectory=peer",
+		"RuntimeDirectoryPreserve=yes", "LoadCredential=cluster.secret:/etc/peer/cluster.secret", "SetCredential=cluster.secret:none",
 	} {
 		if !slices.Contains(unit, line) {
 			t.Errorf("peer.service does not say %s", line)

@@ -33,7 +33,8 @@ func TestManual(t *testing.T) {
 	for _, c := range visible(command.App().Commands) {
 		page := read("man/man1/peer-" + c.Name + ".1")
 		for line := range strings.Lines(page) {
-			if word, _, _ := strings.Cut(strings.TrimSpace(line), " "); strings.HasPrefix(line, ".") && !strings.Contains(" .TH .SH .PP .TP .IP .B .BR .ad ", " "+word+" ") {
+			if word, _, _ := strings.Cut(strings.TrimSpace(line), " "); strings.HasPrefix(line, ".") &&
+				!strings.Contains(" .TH .SH .PP .TP .IP .B .BR .ad ", " "+word+" ") {
 				t.Errorf("%s: %q", c.Name, line)
 			}
 		}
