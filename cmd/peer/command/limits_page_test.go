@@ -16,14 +16,13 @@ import (
 
 const limitsHead = `# Limits
 
-The last column says what happens past a limit: the error in Go, and the status over HTTP. This page is made from the
-source.
+The last column gives the Go error and the HTTP status when a limit is exceeded. This page is generated from the source.
 
-| what | limit | past it |
+| resource | limit | when exceeded |
 |---|---|---|
 `
 
-// TestPagesOfLimits holds that docs/limits.md has the numbers of the source.
+// TestPagesOfLimits checks that docs/limits.md has the numbers of the source.
 func TestPagesOfLimits(t *testing.T) {
 	page, source := limitsHead, constants{}
 	for _, l := range limits {

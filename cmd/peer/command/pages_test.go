@@ -16,8 +16,7 @@ var update = flag.Bool("update", false, "rewrite the pages that are made from th
 
 const docs = "../../../docs"
 
-// TestPages holds that the pages of configuration keys and of commands say what the
-// source says:
+// TestPages checks that the configuration and command references match the source:
 //
 //	go test -run TestPages ./cmd/peer/command -update
 func TestPages(t *testing.T) {
@@ -37,14 +36,18 @@ func TestPages(t *testing.T) {
 
 func configurationPage() string {
 	var b strings.Builder
-	b.WriteString(`# Configuration of peer run
+	b.WriteString("# Configuration reference\n\n" +
+		"These keys configure `peer run`. Set each in the file (`" + defaultConfig + "`, or `--config FILE`), in the environment,\n" +
+		"or as a flag. Flags override the environment, which overrides the file. `peer config show --origin` prints the effective\n" +
+		"values and their sources.\n\n" +
+		"In a path, `~` is the home directory. Shell variables are not expanded: a new node rejects a value that contains one,\n" +
+		"and a node with data logs a warning.\n\n" +
+		"A program that embeds a node uses `node.Config` instead. Its fields differ from these keys: for example, `secret_file`\n" +
+		"is `Secret`, `heal: false` is `NoHeal`, and `dns` has no field. See `go doc ./node Config`.\n")
+	b.WriteString(`
+This page is generated from the source.
 
-Each key can stand in the file (` + "`" + defaultConfig + "`" + `, or --config FILE), in the environment, and as a flag. A flag counts before the environment, and that before the
-file. ` + "`peer config show`" + ` says what a daemon would take, and from where. A program that links ` + "`node`" + ` sets the fields of ` + "`node.Config`" + ` of the same names.
-In a path ` + "`~`" + ` is the home directory. No shell reads the file, so variables in it are not replaced: a value that has one is refused where a node is to begin.
-This page is made from the source.
-
-| key | environment | flag | what | example |
+| key | environment | flag | description | example |
 |---|---|---|---|---|
 `)
 	for _, k := range configKeys {
@@ -57,9 +60,9 @@ func cell(text string) string { return strings.NewReplacer("|", `\|`, "<", "&lt;
 
 func commandsPage() string {
 	var b strings.Builder
-	b.WriteString(`# Commands of peer
+	b.WriteString(`# Command reference
 
-What each command says with --help. This page is made from the source.
+The --help output of each peer command. This page is generated from the source.
 `)
 	top := []cmdline.Level{cmdline.AppLevel(App())}
 	writeHelp(&b, top)
