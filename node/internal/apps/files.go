@@ -45,5 +45,5 @@ func (s *app) makeFilesDir(all, dir string) error {
 	if err := os.Chmod(dir, 0o750); err != nil {
 		return err
 	}
-	return store.LetPass(all)
+	return store.AllowTraversal(all)
 }

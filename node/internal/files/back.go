@@ -29,7 +29,7 @@ func (k *Keeper) back(ctx context.Context, name, by string, t filekeys.Terms) (f
 				"put the directory that you want: peer files put "+name+" DIR")
 		}
 		p.back = now.revision
-		if former := (version{name, now.Former.Sum}); !p.store.Whole(name, former.sum) { // the others may just have started
+		if former := (version{name, now.Former.Sum}); !p.store.IsComplete(name, former.sum) { // the others may just have started
 			soon, cancel := context.WithTimeout(ctx, reachTimeout)
 			defer cancel()
 			p.await(soon, func() bool { return p.view.source(p.cfg.ID(), former) })
@@ -43,9 +43,9 @@ func (p *put) retime(ctx context.Context, now record, sum string) error {
 	o := p.others(version{p.name, sum}, 0)
 	all := o.Peers
 	o.Peers = func() []store.Peer { // nobody else fetches that version, so there are no shares
-		return slices.DeleteFunc(all(), func(x store.Peer) bool { return !x.Whole })
+		return slices.DeleteFunc(all(), func(x store.Peer) bool { return !x.Complete })
 	}
-	err := p.take(ctx, now, func(ctx context.Context, base store.Base) (store.Taken, error) {
+	err := p.take(ctx, now, func(ctx context.Context, base store.Base) (store.Imported, error) {
 		base.Undo = p.back != 0
 		return p.store.Retime(ctx, p.name, sum, base, o)
 	})

@@ -86,7 +86,7 @@ func TestWithdrawalConditions(t *testing.T) {
 		s.must(os.WriteFile(filepath.Join(dir, "f"), []byte(text), 0o600))
 		src, err := store.Walk(t.Context(), dir)
 		s.must(err)
-		taken, err := s.store.TakeDir(t.Context(), "x", src, store.Base{})
+		taken, err := s.store.ImportDir(t.Context(), "x", src, store.Base{})
 		s.must(err)
 		taken.Release()
 		sums = append(sums, taken.Sum)
@@ -102,13 +102,13 @@ func TestWithdrawalConditions(t *testing.T) {
 	}
 	revision := s.set(filekeys.Now("x"), "")
 	r.tell("x", seen)
-	if !s.store.Whole("x", sums[0]) {
+	if !s.store.IsComplete("x", sums[0]) {
 		t.Fatal("it has removed a version by an outdated view")
 	}
 	for seen.now.revision = revision; !r.tell("x", seen); {
 	}
 	s.work.Wait()
-	if s.store.Whole("x", sums[0]) {
+	if s.store.IsComplete("x", sums[0]) {
 		t.Error("it keeps a version that nobody needs")
 	}
 }
@@ -122,7 +122,7 @@ func TestRemovalNeedsNoLease(t *testing.T) {
 	s.must(os.WriteFile(filepath.Join(dir, "f"), []byte("large"), 0o600))
 	src, err := store.Walk(t.Context(), dir)
 	s.must(err)
-	taken, err := s.store.TakeDir(t.Context(), "x", src, store.Base{})
+	taken, err := s.store.ImportDir(t.Context(), "x", src, store.Base{})
 	s.must(err)
 	taken.Release()
 	s.view.names["x"] = keys{now: record{filekeys.Record{V: 1, Number: 2, Deleted: true}, s.set(filekeys.Now("x"), "")}}
@@ -144,7 +144,7 @@ func TestStockIsLinked(t *testing.T) {
 	copyInto := func(to *store.Store) (sum string) {
 		src, err := store.Walk(t.Context(), dir)
 		s.must(err)
-		taken, err := to.TakeDir(t.Context(), "x", src, store.Base{})
+		taken, err := to.ImportDir(t.Context(), "x", src, store.Base{})
 		s.must(err)
 		taken.Release()
 		return taken.Sum
@@ -177,7 +177,7 @@ func TestExchange(t *testing.T) {
 	s.must(os.WriteFile(filepath.Join(dir, "f"), []byte("brought"), 0o600))
 	src, err := store.Walk(t.Context(), dir)
 	s.must(err)
-	taken, err := other.TakeDir(t.Context(), "x", src, store.Base{})
+	taken, err := other.ImportDir(t.Context(), "x", src, store.Base{})
 	s.must(err)
 	ended := make(chan error, 1)
 	go func() { _, err := s.Put(t.Context(), "y", dir, filekeys.Terms{}); ended <- err }()
@@ -190,7 +190,7 @@ func TestExchange(t *testing.T) {
 	s.view.filesAt, s.view.hasAt = 1, 1
 	r := round{Keeper: s.Keeper}
 	r.look()
-	if !s.store.Whole("x", taken.Sum) {
+	if !s.store.IsComplete("x", taken.Sum) {
 		t.Error("the files are unknown, or were removed")
 	}
 }

@@ -114,7 +114,7 @@ func (p *put) awaitCopies(ctx context.Context, next record) ([]clientv3.Cmp, err
 	look := time.NewTimer(time.Second)
 	defer look.Stop()
 	for {
-		here := p.store.Whole(p.name, p.record.Sum)
+		here := p.store.IsComplete(p.name, p.record.Sum)
 		var running, others map[string]string
 		if !p.census.taken.IsZero() {
 			running, others = p.Nodes(), p.Known()

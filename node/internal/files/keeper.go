@@ -138,7 +138,7 @@ func newKeeper(life context.Context, cfg Config, own *Keeper) *Keeper {
 		k.busy = own.busy
 		beside = own.store
 	}
-	k.store = store.New(store.Config{Beside: beside, Dir: cfg.Dir, LogDir: cfg.LogDir, Space: cfg.Space, Rate: cfg.Rate, Busy: k.busy.now, Damaged: k.poke, Look: cfg.Look, Log: cfg.Log})
+	k.store = store.New(store.Config{Sibling: beside, Dir: cfg.Dir, WALDir: cfg.LogDir, Space: cfg.Space, Rate: cfg.Rate, Busy: k.busy.now, OnCorrupt: k.poke, StatDisk: cfg.Look, Log: cfg.Log})
 	return k
 }
 
@@ -310,7 +310,7 @@ func (k *Keeper) hasKeys(ctx context.Context) bool {
 // to be damaged, Current returns the zero Version until the files have been fetched again.
 func (k *Keeper) Current(_ context.Context, name string) (filekeys.Version, error) {
 	r := k.store.Current(name)
-	if r.Number == 0 || !k.takes() || !k.store.Whole(name, r.Sum) {
+	if r.Number == 0 || !k.takes() || !k.store.IsComplete(name, r.Sum) {
 		return filekeys.Version{}, nil
 	}
 	return r.Version(k.store.Dir(name, r.Sum)), nil

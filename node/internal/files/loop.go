@@ -122,7 +122,7 @@ func (r *round) look() {
 	}
 	r.endAttempts(wanted)
 	if r.verify { // a container may have mounted the directory of a removed name, but an application must not leave any number of them
-		r.store.Tidy(func(name string) bool { return names[name].now.Sum != "" || (r.app == "" && names[name].now.Deleted) })
+		r.store.PruneEmpty(func(name string) bool { return names[name].now.Sum != "" || (r.app == "" && names[name].now.Deleted) })
 	}
 	if len(names) == 0 {
 		return
@@ -154,7 +154,7 @@ func (r *round) link(name string, now record) {
 		if err = r.store.Unlink(name); err == nil {
 			r.cfg.Event(name, fmt.Sprintf("the files %s were removed by version %d", name, now.Number))
 		}
-	case now.Sum != "" && (current.Sum != now.Sum || current.Number != now.Number) && r.store.Whole(name, now.Sum):
+	case now.Sum != "" && (current.Sum != now.Sum || current.Number != now.Number) && r.store.IsComplete(name, now.Sum):
 		if err = r.store.Switch(name, now.Record); err == nil {
 			r.cfg.Event(name, fmt.Sprintf("this machine has version %d of the files %s", now.Number, name))
 		}
@@ -176,7 +176,7 @@ func (r *round) link(name string, now record) {
 
 // want begins to fetch a version if that is due. It reports whether the version is missing and wanted.
 func (r *round) want(of version, put string, counts bool) bool {
-	if r.store.Whole(of.name, of.sum) {
+	if r.store.IsComplete(of.name, of.sum) {
 		return false
 	}
 	r.mu.Lock()
@@ -277,9 +277,9 @@ func (r *round) endAttempts(wanted map[version]bool) {
 func (r *round) tell(name string, ks keys) bool {
 	now := time.Now()
 	if ks.now.Deleted { // keep no leftovers for a retry
-		now = now.Add(store.LeftoverLife)
+		now = now.Add(store.LeftoverTTL)
 	}
-	whole, drop := r.store.Plan(name, []string{ks.now.Sum, ks.next.Sum}, now)
+	whole, drop := r.store.PlanGC(name, []string{ks.now.Sum, ks.next.Sum}, now)
 	if r.serves() {
 		value := ""
 		if ks.named() {

@@ -49,7 +49,7 @@ func (r *round) takeStock(names map[string]keys, at int64) {
 		if of.sum == "" || !r.serves() {
 			continue
 		}
-		s.whole[of] = r.store.Whole(name, of.sum)
+		s.whole[of] = r.store.IsComplete(name, of.sum)
 		if s.whole[of] {
 			// The fetch may have ended after this round set the links. A program that waits in Settled reads the
 			// link next, so the link must change before the stock does.

@@ -201,7 +201,7 @@ func (rs Routes) serveTar(w http.ResponseWriter, r *http.Request, name string) e
 	k := rs.Keeper
 	for try := 1; ; try++ {
 		current := k.store.Current(name)
-		if current.Number == 0 || !k.takes() || !k.store.Whole(name, current.Sum) {
+		if current.Number == 0 || !k.takes() || !k.store.IsComplete(name, current.Sum) {
 			return problem.Refuse(errAbsent, "not-found", "this machine has no complete version of the files "+name, "no version was put, or this machine has not fetched it yet", "check /v1/files/"+name)
 		}
 		release, err := store.Hold(k.store.Dir(name, current.Sum))

@@ -125,8 +125,8 @@ func (v *view) source(self string, of version) bool {
 }
 
 // others returns the machines from which a version can be fetched.
-func (k *Keeper) others(of version, try int) store.Others {
-	return store.Others{Self: k.cfg.ID(), Try: uint64(try), Web: k.web, Peers: func() (peers []store.Peer) {
+func (k *Keeper) others(of version, try int) store.Sources {
+	return store.Sources{Self: k.cfg.ID(), Attempt: uint64(try), Transport: k.web, Peers: func() (peers []store.Peer) {
 		var addrs map[string]string
 		if k.app != "" {
 			addrs = k.Nodes()
@@ -142,7 +142,7 @@ func (k *Keeper) others(of version, try int) store.Others {
 			// Leave out a machine whose fetch failed, since it would not fetch its share. But keep it if
 			// no machine has the whole version: it may have the last copy of some parts.
 			if _, failed := h.Wrong[of.sum]; node != k.cfg.ID() && m.RPC != "" && !(failed && source) {
-				peers = append(peers, store.Peer{ID: node, Addr: m.RPC, Whole: h.Whole(of.sum)})
+				peers = append(peers, store.Peer{ID: node, Addr: m.RPC, Complete: h.Whole(of.sum)})
 			}
 		}
 		return peers

@@ -16,91 +16,91 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// fewSyncs is the maximum number of files and directories that are synced one by one. With more, the
+// maxFileSyncs is the maximum number of files and directories that are synced one by one. With more, the
 // whole disk is synced, which also waits for what other programs have written.
-const fewSyncs = 128
+const maxFileSyncs = 128
 
 // A builder makes one version in a hidden directory.
 //
 // It uses plain paths. That is safe because each path has been checked, and lies in directories that the
 // builder has made itself. Symbolic links are made last.
 type builder struct {
-	s     *Store
-	name  string
-	dir   string
-	top   *os.File // dir, open since before the first write
-	room  *claim
-	known map[identity]known // files of the whole versions
-	wary  bool               // a whole version is damaged, so files are verified before they are linked
-	kept  bool               // what was written stays on the disk
+	s           *Store
+	name        string
+	dir         string
+	root        *os.File // dir, open since before the first write
+	reserved    *reservation
+	existing    map[identity]storedFile // files of the whole versions
+	verifyLinks bool                    // a whole version is damaged, so files are verified before they are linked
+	retained    bool                    // what was written stays on the disk
 
-	firsts map[identity]string // the paths of the files that this builder writes
-	twins  []*entry            // equal to one of those; finish links them
+	originals  map[identity]string // the paths of the files that this builder writes
+	duplicates []*entry            // equal to one of those; finish links them
 
 	mu      sync.Mutex
 	written []string // files that need a sync
 }
 
-type known struct {
+type storedFile struct {
 	t *tree
 	e *entry
 }
 
-func (k known) path() string { return filepath.Join(k.t.dir, k.e.Path) }
+func (k storedFile) path() string { return filepath.Join(k.t.dir, k.e.Path) }
 
-// build begins a version of name. hidden is the name of the directory in which it is built. The caller
+// newBuilder begins a version of name. hidden is the name of the directory in which it is built. The caller
 // must close the builder. sum is "" if it is not known yet.
-func (s *Store) build(name, sum, hidden string) (_ *builder, err error) {
-	b := &builder{s: s, name: name, dir: s.path(name, hidden), known: map[identity]known{}, firsts: map[identity]string{}}
+func (s *Store) newBuilder(name, sum, tmpName string) (_ *builder, err error) {
+	b := &builder{s: s, name: name, dir: s.path(name, tmpName), existing: map[identity]storedFile{}, originals: map[identity]string{}}
 	defer func() {
 		if err != nil {
-			b.leave()
+			b.unregister()
 		}
 	}()
-	var whole []*tree
-	sh := s.lock(name, true)
-	sh.builders++
-	for _, t := range sh.whole {
-		whole, b.wary = append(whole, t), b.wary || t.damaged
+	var complete []*tree
+	vs := s.lock(name, true)
+	vs.builders++
+	for _, t := range vs.complete {
+		complete, b.verifyLinks = append(complete, t), b.verifyLinks || t.corrupt
 	}
-	current := sh.current.Version.Sum
+	current := vs.current.Version.Sum
 	s.mu.Unlock()
-	for _, t := range whole {
+	for _, t := range complete {
 		for i := range t.list {
-			if e := &t.list[i]; e.isFile() && (t.sum == current || b.known[e.identity()].t == nil) {
-				b.known[e.identity()] = known{t, e}
+			if e := &t.list[i]; e.isFile() && (t.sum == current || b.existing[e.identity()].t == nil) {
+				b.existing[e.identity()] = storedFile{t, e}
 			}
 		}
 	}
-	if err := s.makeShelf(name); err != nil {
+	if err := s.makeNameDir(name); err != nil {
 		return nil, err
 	}
 	if err := makeDir(b.dir, true); err != nil {
 		return nil, err
 	}
-	if b.top, err = os.Open(b.dir); err != nil {
+	if b.root, err = os.Open(b.dir); err != nil {
 		return nil, err
 	}
-	b.room = s.claim(name, sum)
+	b.reserved = s.newReservation(name, sum)
 	return b, nil
 }
 
 func (b *builder) close() {
-	b.room.end(b.kept)
-	b.top.Close()
-	b.leave()
+	b.reserved.release(b.retained)
+	b.root.Close()
+	b.unregister()
 }
 
-// leave lets Tidy remove the directory of the name again.
-func (b *builder) leave() {
-	sh := b.s.lock(b.name, false)
+// unregister lets Tidy remove the directory of the name again.
+func (b *builder) unregister() {
+	vs := b.s.lock(b.name, false)
 	defer b.s.mu.Unlock()
-	sh.builders--
+	vs.builders--
 }
 
 // makeDir makes the directory of e, for which space is reserved.
 func (b *builder) makeDir(e *entry, mayExist bool) error {
-	if err := b.room.spend(block); err != nil {
+	if err := b.reserved.consume(block); err != nil {
 		return err
 	}
 	return makeDir(b.path(e), mayExist)
@@ -122,9 +122,9 @@ func makeDir(dir string, mayExist bool) error {
 	return os.Chmod(dir, 0o755)
 }
 
-// linkable looks in the whole versions for an unmodified file that is equal to e.
-func (b *builder) linkable(e *entry) (known, bool) {
-	k, ok := b.known[e.identity()]
+// findLinkable looks in the whole versions for an unmodified file that is equal to e.
+func (b *builder) findLinkable(e *entry) (storedFile, bool) {
+	k, ok := b.existing[e.identity()]
 	if !ok {
 		return k, false
 	}
@@ -132,11 +132,11 @@ func (b *builder) linkable(e *entry) (known, bool) {
 	if err == nil && !e.matches(fi) {
 		err = fmt.Errorf("%q was changed", k.e.Path)
 	}
-	if err == nil && b.wary {
+	if err == nil && b.verifyLinks {
 		err = verifyFile(k.path(), e)
 	}
 	if err != nil {
-		b.s.damage(k.t, err)
+		b.s.markCorrupt(k.t, err)
 	}
 	return k, err == nil
 }
@@ -147,9 +147,9 @@ func verifyFile(path string, e *entry) error {
 		return err
 	}
 	defer f.Close()
-	buf, giveBack := buffer()
-	defer giveBack()
-	for i := range e.parts() {
+	buf, putBuf := getBuffer()
+	defer putBuf()
+	for i := range e.numParts() {
 		if _, err := e.read(f, i, buf); err != nil {
 			return err
 		}
@@ -161,10 +161,10 @@ func verifyFile(path string, e *entry) error {
 // It returns the indexes of the remaining files, one of each group of equal ones, and reserves disk space for
 // them. resumed says that an earlier try may have left some of these directories and files.
 func (b *builder) layOut(l List, resumed bool) (rest []int, err error) {
-	if err := b.room.addNames(l); err != nil {
+	if err := b.reserved.addNames(l); err != nil {
 		return nil, err
 	}
-	var bytes, there int64
+	var bytes, present int64
 	for i := range l {
 		e := &l[i]
 		if e.Dir {
@@ -175,23 +175,23 @@ func (b *builder) layOut(l List, resumed bool) (rest []int, err error) {
 		if !e.isFile() {
 			continue
 		}
-		if _, twin := b.firsts[e.identity()]; twin {
-			b.twins = append(b.twins, e)
+		if _, dup := b.originals[e.identity()]; dup {
+			b.duplicates = append(b.duplicates, e)
 			if resumed {
 				os.Remove(b.path(e))
 			}
 			continue
 		}
-		if b.share(e) {
+		if b.dedup(e) {
 			continue
 		}
-		b.firsts[e.identity()] = b.path(e)
-		rest, bytes, there = append(rest, i), bytes+e.fileCost(), there+e.fileCost()-blocks(e.Size)
+		b.originals[e.identity()] = b.path(e)
+		rest, bytes, present = append(rest, i), bytes+e.fileCost(), present+e.fileCost()-roundToBlocks(e.Size)
 		if resumed {
-			there += min(allocated(b.path(e)), blocks(e.Size))
+			present += min(allocatedBytes(b.path(e)), roundToBlocks(e.Size))
 		}
 	}
-	return rest, b.room.add(bytes, there, 0)
+	return rest, b.reserved.add(bytes, present, 0)
 }
 
 func (b *builder) create(e *entry) (*os.File, error) {
@@ -217,15 +217,15 @@ func (b *builder) seal(e *entry) error {
 // caller has pinned sum.
 func (b *builder) finish(ctx context.Context, sum string, l List, text []byte) error {
 	s := b.s
-	for _, e := range b.twins {
-		if err := b.shareOrCopy(ctx, e, b.firsts[e.identity()]); err != nil {
+	for _, e := range b.duplicates {
+		if err := b.dedupOrCopy(ctx, e, b.originals[e.identity()]); err != nil {
 			return err
 		}
 	}
 	for i := range l {
 		if e := &l[i]; e.Link != "" {
-			b.room.expectLinks(-1)
-			if err := b.room.spend(block); err != nil {
+			b.reserved.expectLinks(-1)
+			if err := b.reserved.consume(block); err != nil {
 				return err
 			}
 			if to, _ := os.Readlink(b.path(e)); to == e.Link { // an earlier try made it
@@ -236,24 +236,24 @@ func (b *builder) finish(ctx context.Context, sum string, l List, text []byte) e
 			}
 		}
 	}
-	if err := compare(b.dir, l); err != nil {
+	if err := verifyMetadata(b.dir, l); err != nil {
 		return fmt.Errorf("the files read back from disk differ from what was written: %w", err)
 	}
 	if err := b.sync(b.dir, l, b.written); err != nil {
 		return err
 	}
-	t := &tree{name: b.name, sum: sum, list: l, whole: true, dir: s.Dir(b.name, sum), wanted: time.Now()}
+	t := &tree{name: b.name, sum: sum, list: l, complete: true, dir: s.Dir(b.name, sum), lastUsed: time.Now()}
 	t.index()
-	s.finishing.Lock()
-	defer s.finishing.Unlock()
-	if s.Whole(b.name, sum) {
+	s.renameMu.Lock()
+	defer s.renameMu.Unlock()
+	if s.IsComplete(b.name, sum) {
 		return nil // a concurrent put or fetch has made the same version
 	}
 	if err := disk.WriteFile(t.dir+listSuffix, text, 0o444); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(t.dir); err == nil {
-		if err := b.mend(t); err != nil {
+		if err := b.repair(t); err != nil {
 			return err
 		}
 	} else if err := os.Rename(b.dir, t.dir); err != nil {
@@ -262,17 +262,17 @@ func (b *builder) finish(ctx context.Context, sum string, l List, text []byte) e
 	if err := errors.Join(disk.SyncDir(s.path(b.name)), disk.SyncDir(s.cfg.Dir)); err != nil {
 		return err
 	}
-	b.kept = true
-	sh := s.lock(b.name, true)
+	b.retained = true
+	vs := s.lock(b.name, true)
 	defer s.mu.Unlock()
-	sh.whole[sum] = t
-	s.came.Broadcast()
+	vs.complete[sum] = t
+	s.partsArrived.Broadcast()
 	return nil
 }
 
-// mend moves the new files over those of a damaged version, each by one rename. The directory itself is
+// repair moves the new files over those of a damaged version, each by one rename. The directory itself is
 // not replaced, so the locks that readers hold on it stay valid.
-func (b *builder) mend(t *tree) error {
+func (b *builder) repair(t *tree) error {
 	for i := range t.list {
 		e := &t.list[i]
 		to := filepath.Join(t.dir, e.Path)
@@ -302,8 +302,8 @@ func (b *builder) sync(dir string, l List, files []string) error {
 			paths = append(paths, filepath.Join(dir, l[i].Path))
 		}
 	}
-	if len(paths) > fewSyncs {
-		if done, err := syncDisk(b.top); done {
+	if len(paths) > maxFileSyncs {
+		if done, err := syncDisk(b.root); done {
 			return err
 		}
 	}
@@ -315,28 +315,28 @@ func (b *builder) sync(dir string, l List, files []string) error {
 	return nil
 }
 
-// explain turns an error of the disk into one that says what to do.
-func (s *Store) explain(err error) error {
+// wrapDiskError turns an error of the disk into one that says what to do.
+func (s *Store) wrapDiskError(err error) error {
 	var p *problem.Error
 	var op *fs.PathError
 	switch {
 	case errors.As(err, &p):
 		return err
 	case disk.IsFull(err) && !(errors.As(err, &op) && op.Op == "sync"): // in a sync, the file system had room, and the device below it had none
-		return noRoom(legible(err.Error()), disk.Room(s.cfg.Dir, err))
+		return errNoSpace(escapeUnprintable(err.Error()), disk.Room(s.cfg.Dir, err))
 	case errors.Is(err, fs.ErrExist):
-		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the file system cannot tell two file names apart", "they differ only in case: "+legible(err.Error()),
+		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the file system cannot tell two file names apart", "they differ only in case: "+escapeUnprintable(err.Error()),
 			"rename one of them, or set files.dir to another disk")
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "files cannot be written", legible(err.Error()), problem.Writable(s.cfg.Dir, err))
+		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "files cannot be written", escapeUnprintable(err.Error()), problem.Writable(s.cfg.Dir, err))
 	case errors.As(err, &op), errors.As(err, new(*os.LinkError)), errors.Is(err, syscall.EIO):
-		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the disk reports an error", legible(err.Error()), "check for disk errors with dmesg, or set files.dir to another disk")
+		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the disk reports an error", escapeUnprintable(err.Error()), "check for disk errors with dmesg, or set files.dir to another disk")
 	}
 	return err
 }
 
-// allocated returns the bytes that a file occupies on disk; 0 if the file does not exist.
-func allocated(path string) int64 {
+// allocatedBytes returns the bytes that a file occupies on disk; 0 if the file does not exist.
+func allocatedBytes(path string) int64 {
 	fi, err := os.Lstat(path)
 	if err != nil {
 		return 0
@@ -344,5 +344,5 @@ func allocated(path string) int64 {
 	return fi.Sys().(*syscall.Stat_t).Blocks * 512
 }
 
-// names is how many hard links a file has.
-func names(fi fs.FileInfo) uint64 { return uint64(fi.Sys().(*syscall.Stat_t).Nlink) }
+// linkCount is how many hard links a file has.
+func linkCount(fi fs.FileInfo) uint64 { return uint64(fi.Sys().(*syscall.Stat_t).Nlink) }

@@ -18,10 +18,10 @@ const (
 	nameBytes = 1024
 )
 
-func blocks(size int64) int64 { return (size + block - 1) / block * block }
+func roundToBlocks(size int64) int64 { return (size + block - 1) / block * block }
 
 // fileCost is what the file, directory or link of e counts.
-func (e *entry) fileCost() int64 { return max(block, blocks(min(e.Size, 1<<62))) }
+func (e *entry) fileCost() int64 { return max(block, roundToBlocks(min(e.Size, 1<<62))) }
 
 // nameCost is what e counts in each version that lists it.
 func (e *entry) nameCost() int64 {
@@ -45,10 +45,10 @@ func (e *entry) lineBytes() int64 {
 	return n
 }
 
-// A meter refuses a list while it grows, before its entries fill the memory.
-type meter struct{ entries, bytes int64 }
+// A listLimiter refuses a list while it grows, before its entries fill the memory.
+type listLimiter struct{ entries, bytes int64 }
 
-func (m *meter) add(e *entry) error {
+func (m *listLimiter) add(e *entry) error {
 	switch m.entries, m.bytes = m.entries+1, m.bytes+e.lineBytes(); {
 	case m.entries > maxEntries:
 		return errTooMany()
@@ -58,14 +58,14 @@ func (m *meter) add(e *entry) error {
 	return nil
 }
 
-// used returns what all versions count that are not being built, without the partial version butSum
+// usedBytes returns what all versions count that are not being built, without the partial version butSum
 // of butName.
-func (s *Store) used(butName, butSum string) (bytes int64) {
+func (s *Store) usedBytes(exceptName, exceptSum string) (bytes int64) {
 	lists := map[string][]List{}
 	s.lock("", false)
-	for name, sh := range s.names {
-		for _, t := range sh.trees() {
-			if t.whole || (sh.pins[t.sum] == 0 && (name != butName || t.sum != butSum)) {
+	for name, vs := range s.names {
+		for _, t := range vs.trees() {
+			if t.complete || (vs.pins[t.sum] == 0 && (name != exceptName || t.sum != exceptSum)) {
 				lists[name] = append(lists[name], t.list)
 			}
 		}
@@ -87,7 +87,7 @@ func (s *Store) used(butName, butSum string) (bytes int64) {
 }
 
 // addNames reserves what the entries need apart from the contents of their files.
-func (c *claim) addNames(l List) error {
+func (res *reservation) addNames(l List) error {
 	var cost, links int64
 	for i := range l {
 		cost += l[i].nameCost()
@@ -96,20 +96,20 @@ func (c *claim) addNames(l List) error {
 		}
 	}
 	// A name is on the disk twice: in the list, and in its directory. A long target of a link takes a block.
-	err := c.add(cost, int64(len(l))*nameBytes, int64(len(l)))
+	err := res.add(cost, int64(len(l))*nameBytes, int64(len(l)))
 	if err == nil {
-		c.expectLinks(links)
+		res.expectLinks(links)
 	}
 	return err
 }
 
 // addFile reserves the space for a new file.
-func (c *claim) addFile(e *entry) error {
-	return c.add(e.fileCost(), e.fileCost()-blocks(min(e.Size, 1<<62)), 1)
+func (res *reservation) addFile(e *entry) error {
+	return res.add(e.fileCost(), e.fileCost()-roundToBlocks(min(e.Size, 1<<62)), 1)
 }
 
-// mayFit refuses a list that is too large even for an empty store, so that nobody waits for its hashes.
-func (s *Store) mayFit(l List) error {
+// checkMinSize refuses a list that is too large even for an empty store, so that nobody waits for its hashes.
+func (s *Store) checkMinSize(l List) error {
 	var names, largest int64
 	for i := range l {
 		names += l[i].nameCost()
@@ -118,26 +118,26 @@ func (s *Store) mayFit(l List) error {
 		}
 	}
 	if s.cfg.Space > 0 && names+largest > s.cfg.Space {
-		return overLimit(fmt.Sprintf("at least %s are needed", filekeys.Bytes(names+largest)), s.cfg.Space)
+		return errOverLimit(fmt.Sprintf("at least %s are needed", filekeys.Bytes(names+largest)), s.cfg.Space)
 	}
 	return nil
 }
 
-func overLimit(why string, limit int64) error {
-	return noRoom(why+", and the limit is "+filekeys.Bytes(limit), "raise files.space, or the application's setting files; or remove a name: peer files rm NAME")
+func errOverLimit(cause string, limit int64) error {
+	return errNoSpace(cause+", and the limit is "+filekeys.Bytes(limit), "raise files.space, or the application's setting files; or remove a name: peer files rm NAME")
 }
 
-// The most disk space and inodes that files leave free. A small disk keeps less; see keepFree.
+// The most disk space and inodes that files leave free. A small disk keeps less; see minFree.
 const (
 	freeBytes  = 1 << 30
 	freeInodes = 1024
 )
 
-// keepFree returns how many bytes and inodes of a disk must stay free. A member refuses writes when the disk
+// minFree returns how many bytes and inodes of a disk must stay free. A member refuses writes when the disk
 // of raft's log is nearly full, so on that disk files stop well before that.
-func keepFree(f disk.Free, hasLog bool) (bytes, inodes int64) {
+func minFree(f disk.Free, hasWAL bool) (bytes, inodes int64) {
 	share := int64(16)
-	if hasLog {
+	if hasWAL {
 		share = 4
 	}
 	bytes, inodes = freeBytes, freeInodes
@@ -150,12 +150,12 @@ func keepFree(f disk.Free, hasLog bool) (bytes, inodes int64) {
 	return bytes, inodes
 }
 
-// sharesDisk reports whether raft's log may be on the disk of the store. It also compares the sizes, since
+// sharesDiskWithWAL reports whether raft's log may be on the disk of the store. It also compares the sizes, since
 // the subvolumes of one disk have different device numbers.
-func (s *Store) sharesDisk() bool {
+func (s *Store) sharesDiskWithWAL() bool {
 	own, err1 := os.Stat(s.cfg.Dir)
-	log, err2 := os.Stat(s.cfg.LogDir)
+	log, err2 := os.Stat(s.cfg.WALDir)
 	a, err3 := disk.Look(s.cfg.Dir)
-	b, err4 := disk.Look(s.cfg.LogDir)
+	b, err4 := disk.Look(s.cfg.WALDir)
 	return err1 != nil || err2 != nil || err3 != nil || err4 != nil || stampOf(own).device == stampOf(log).device || a.Size == b.Size
 }

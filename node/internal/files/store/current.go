@@ -17,60 +17,60 @@ import (
 
 const (
 	currentName = "current"
-	noteSuffix  = ".now"
+	metaSuffix  = ".now"
 	putPrefix   = ".put-"
-	gonePrefix  = ".gone-"
+	trashPrefix = ".gone-"
 
-	// LeftoverLife is how long the store keeps a version that never became current. A retry may reuse its parts.
-	LeftoverLife = time.Hour
+	// LeftoverTTL is how long the store keeps a version that never became current. A retry may reuse its parts.
+	LeftoverTTL = time.Hour
 )
 
-// A note is the content of the file SUM.now. It is written before the link points to SUM, so a node that
+// A currentMeta is the content of the file SUM.now. It is written before the link points to SUM, so a node that
 // starts without a majority knows which version it has.
-type note struct {
+type currentMeta struct {
 	V       int             `json:"v"`
 	Version filekeys.Record `json:"version"`
 	Former  string          `json:"former,omitempty"` // the sum that the link named before
 }
 
-func (s *Store) loadCurrent(name string) (n note, since time.Time) {
+func (s *Store) loadCurrent(name string) (n currentMeta, since time.Time) {
 	sum, err := os.Readlink(s.path(name, currentName))
 	if err != nil || !filekeys.ValidSum(sum) {
-		return note{}, since
+		return currentMeta{}, since
 	}
 	if fi, err := os.Lstat(s.path(name, currentName)); err == nil {
 		since = fi.ModTime()
 	}
-	text, _ := os.ReadFile(s.path(name, sum+noteSuffix))
+	text, _ := os.ReadFile(s.path(name, sum+metaSuffix))
 	if json.Unmarshal(text, &n) != nil || n.V != filekeys.Format || n.Version.Sum != sum {
-		n = note{Version: filekeys.Record{Sum: sum}} // without a number, until Switch writes the note again
+		n = currentMeta{Version: filekeys.Record{Sum: sum}} // without a number, until Switch writes the note again
 	}
 	return n, since
 }
 
 // Current returns the version that the link names; its Sum is empty if there is none.
 func (s *Store) Current(name string) filekeys.Record {
-	sh := s.lock(name, false)
+	vs := s.lock(name, false)
 	defer s.mu.Unlock()
-	return sh.current.Version
+	return vs.current.Version
 }
 
 // Switch makes a whole version the current one, by one rename. Switch, Unlink, Verify and Remove
 // must not be called concurrently.
 func (s *Store) Switch(name string, r filekeys.Record) error {
-	sh := s.lock(name, true)
-	was := sh.current
+	vs := s.lock(name, true)
+	prev := vs.current
 	s.mu.Unlock()
 	r.Former = nil
-	n := note{V: filekeys.Format, Version: r, Former: was.Version.Sum}
-	if was.Version.Sum == r.Sum {
-		n.Former = was.Former
+	n := currentMeta{V: filekeys.Format, Version: r, Former: prev.Version.Sum}
+	if prev.Version.Sum == r.Sum {
+		n.Former = prev.Former
 	}
 	text, err := json.Marshal(n)
 	if err != nil {
 		return err
 	}
-	if err := disk.WriteFile(s.path(name, r.Sum+noteSuffix), text, 0o444); err != nil {
+	if err := disk.WriteFile(s.path(name, r.Sum+metaSuffix), text, 0o444); err != nil {
 		return err
 	}
 	link := s.path(name, putPrefix+rand.Text())
@@ -82,91 +82,91 @@ func (s *Store) Switch(name string, r filekeys.Record) error {
 		return err
 	}
 	s.mu.Lock()
-	sh.current, sh.switched = n, time.Now()
+	vs.current, vs.switchedAt = n, time.Now()
 	s.mu.Unlock()
 	return disk.SyncDir(s.path(name))
 }
 
 // Unlink removes the link. After that, Plan no longer keeps the current and the former version of name.
 func (s *Store) Unlink(name string) error {
-	sh := s.lock(name, false)
+	vs := s.lock(name, false)
 	s.mu.Unlock()
 	if err := os.Remove(s.path(name, currentName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sh.current, sh.switched = note{}, time.Now()
+	vs.current, vs.switchedAt = currentMeta{}, time.Now()
 	return nil
 }
 
 // Verify checks whether somebody has removed the link or the directory of the current version, and records that.
 func (s *Store) Verify(name string) {
-	sh := s.lock(name, false)
-	t := sh.whole[sh.current.Version.Sum]
+	vs := s.lock(name, false)
+	t := vs.complete[vs.current.Version.Sum]
 	s.mu.Unlock()
 	if t == nil {
 		return
 	}
 	if _, err := os.Stat(t.dir); err != nil {
-		s.damage(t, err)
+		s.markCorrupt(t, err)
 	}
 	if to, _ := os.Readlink(s.path(name, currentName)); to != t.sum {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		sh.current.Version = filekeys.Record{Sum: t.sum}
+		vs.current.Version = filekeys.Record{Sum: t.sum}
 	}
 }
 
-func (sh *shelf) touch(sum string) {
-	for _, t := range []*tree{sh.whole[sum], sh.partial[sum]} {
+func (vs *versionSet) touch(sum string) {
+	for _, t := range []*tree{vs.complete[sum], vs.partial[sum]} {
 		if t != nil {
-			t.wanted = time.Now()
+			t.lastUsed = time.Now()
 		}
 	}
 }
 
-// Plan returns the whole versions of name that stay, and the versions that may be removed. named has the
+// PlanGC returns the whole versions of name that stay, and the versions that may be removed. named has the
 // sums that the cluster's keys name; those versions stay. The current and the former version stay too.
 // The newest of the other versions stays for an hour, or until the link changes.
-func (s *Store) Plan(name string, named []string, now time.Time) (whole, drop []string) {
-	sh := s.lock(name, false)
+func (s *Store) PlanGC(name string, referenced []string, now time.Time) (complete, drop []string) {
+	vs := s.lock(name, false)
 	defer s.mu.Unlock()
-	stays := func(sum string) bool {
-		return slices.Contains(named, sum) || sum == sh.current.Version.Sum || sum == sh.current.Former || sh.pins[sum] > 0
+	retain := func(sum string) bool {
+		return slices.Contains(referenced, sum) || sum == vs.current.Version.Sum || sum == vs.current.Former || vs.pins[sum] > 0
 	}
 	var leftover *tree
-	for _, t := range sh.trees() {
-		if !stays(t.sum) && t.wanted.After(sh.switched) && now.Sub(t.wanted) < LeftoverLife && (leftover == nil || t.wanted.After(leftover.wanted)) {
+	for _, t := range vs.trees() {
+		if !retain(t.sum) && t.lastUsed.After(vs.switchedAt) && now.Sub(t.lastUsed) < LeftoverTTL && (leftover == nil || t.lastUsed.After(leftover.lastUsed)) {
 			leftover = t
 		}
 	}
-	for _, t := range sh.trees() {
+	for _, t := range vs.trees() {
 		switch {
-		case !stays(t.sum) && t != leftover:
+		case !retain(t.sum) && t != leftover:
 			drop = append(drop, t.sum)
-		case t.whole && !t.damaged:
-			whole = append(whole, t.sum)
+		case t.complete && !t.corrupt:
+			complete = append(complete, t.sum)
 		}
 	}
-	slices.Sort(whole)
-	return whole, drop
+	slices.Sort(complete)
+	return complete, drop
 }
 
 // Remove removes a version, unless a reader has locked it, or it is being put or fetched. Remove only renames
 // the directory. The returned erase deletes the files, which is slow. erase is nil if nothing was removed.
 func (s *Store) Remove(name, sum string) (erase func()) {
-	s.finishing.Lock()
-	defer s.finishing.Unlock()
-	sh := s.lock(name, false)
+	s.renameMu.Lock()
+	defer s.renameMu.Unlock()
+	vs := s.lock(name, false)
 	defer s.mu.Unlock()
-	if sh.pins[sum] > 0 {
+	if vs.pins[sum] > 0 {
 		return nil
 	}
 	var gone []string
-	for _, m := range []map[string]*tree{sh.whole, sh.partial} {
-		to := s.path(name, gonePrefix+rand.Text())
-		if t := m[sum]; t != nil && takeAway(t.dir, to) {
+	for _, m := range []map[string]*tree{vs.complete, vs.partial} {
+		to := s.path(name, trashPrefix+rand.Text())
+		if t := m[sum]; t != nil && renameIfUnlocked(t.dir, to) {
 			delete(m, sum)
 			gone = append(gone, to)
 		}
@@ -183,9 +183,9 @@ func (s *Store) Remove(name, sum string) (erase func()) {
 	}
 }
 
-// takeAway renames dir while it holds an exclusive lock on it. So no reader is using dir, and a later
+// renameIfUnlocked renames dir while it holds an exclusive lock on it. So no reader is using dir, and a later
 // reader sees that it is gone.
-func takeAway(dir, to string) bool {
+func renameIfUnlocked(dir, to string) bool {
 	d, err := os.Open(dir)
 	if err == nil {
 		defer d.Close()
@@ -199,7 +199,7 @@ func takeAway(dir, to string) bool {
 		return false
 	}
 	os.Remove(dir + listSuffix)
-	os.Remove(dir + noteSuffix)
+	os.Remove(dir + metaSuffix)
 	return true
 }
 
@@ -224,7 +224,7 @@ func Hold(dir string) (release func(), err error) {
 		return nil, &fs.PathError{Op: "lock", Path: dir, Err: err}
 	}
 	locked, lerr := d.Stat()
-	if there, err := os.Stat(dir); err != nil || lerr != nil || !os.SameFile(locked, there) {
+	if onDisk, err := os.Stat(dir); err != nil || lerr != nil || !os.SameFile(locked, onDisk) {
 		release()
 		return nil, filekeys.ErrGone
 	}

@@ -19,105 +19,105 @@ import (
 )
 
 const (
-	silence  = 10 * time.Second       // a request fails if the peer sends nothing for this long
-	stalled  = time.Minute            // a fetch fails if no part arrives for this long
-	hedge    = 100 * time.Millisecond // after this delay, one more peer is asked for a list
-	lookPace = 20 * time.Millisecond
+	peerTimeout      = 10 * time.Second       // a request fails if the peer sends nothing for this long
+	stallTimeout     = time.Minute            // a fetch fails if no part arrives for this long
+	hedgeDelay       = 100 * time.Millisecond // after this delay, one more peer is asked for a list
+	scheduleInterval = 20 * time.Millisecond
 )
 
 // ErrNoSource says that no machine sent the missing parts. The received parts stay for the next try.
 var ErrNoSource = errors.New("no machine that has the version can be reached")
 
-// Others are the machines from which a version can be fetched.
-type Others struct {
-	Self  string // this machine's ID
-	Try   uint64 // counts the tries; each try may choose other peers
-	Web   http.RoundTripper
-	Peers func() []Peer // called repeatedly, since the peers may change
+// Sources are the machines from which a version can be fetched.
+type Sources struct {
+	Self      string // this machine's ID
+	Attempt   uint64 // counts the tries; each try may choose other peers
+	Transport http.RoundTripper
+	Peers     func() []Peer // called repeatedly, since the peers may change
 }
 
-func (o Others) chosen() []Peer { return choose(o.Self, o.Try, o.Peers()) }
+func (o Sources) choosePeers() []Peer { return choosePeers(o.Self, o.Attempt, o.Peers()) }
 
 // List returns the list of a version, from this machine or another.
-func (s *Store) List(ctx context.Context, name, sum string, o Others) (List, error) {
-	sh := s.lock(name, false)
-	t := sh.whole[sum]
+func (s *Store) List(ctx context.Context, name, sum string, o Sources) (List, error) {
+	vs := s.lock(name, false)
+	t := vs.complete[sum]
 	s.mu.Unlock()
 	if t != nil && t.list != nil {
 		return t.list, nil
 	}
-	text, err := s.getList(ctx, name, sum, o)
+	text, err := s.fetchList(ctx, name, sum, o)
 	if err != nil {
 		return nil, err
 	}
 	return readList(text)
 }
 
-// getList asks one peer after another for a list. It does not wait for a silent peer, which may be dead.
-func (s *Store) getList(ctx context.Context, name, sum string, o Others) ([]byte, error) {
+// fetchList asks one peer after another for a list. It does not wait for a silent peer, which may be dead.
+func (s *Store) fetchList(ctx context.Context, name, sum string, o Sources) ([]byte, error) {
 	if text := s.listText(name, sum); text != nil {
 		return text, nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	var asking sync.WaitGroup
-	defer asking.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer cancel()
-	type answer struct {
+	type result struct {
 		text []byte
 		err  error
 	}
-	peers := o.chosen()
-	answers, why := make(chan answer, len(peers)), ErrNoSource
-	var flowing link // when any peer last sent data, so that a long list is not fetched several times
-	clock := shares{began: time.Now().Add(-2 * lag)}
-	most := int64(maxList)
+	peers := o.choosePeers()
+	results, cause := make(chan result, len(peers)), ErrNoSource
+	var anyPeer peerState // when any peer last sent data, so that a long list is not fetched several times
+	clock := scheduler{start: time.Now().Add(-2 * lagTimeout)}
+	limit := int64(maxList)
 	if s.cfg.Space > 0 { // a version counts more than its list
-		most = min(most, s.cfg.Space)
+		limit = min(limit, s.cfg.Space)
 	}
-	for open := 0; len(peers) > 0 || open > 0; {
-		if len(peers) > 0 && (open == 0 || clock.late(&flowing)) {
+	for inflight := 0; len(peers) > 0 || inflight > 0; {
+		if len(peers) > 0 && (inflight == 0 || clock.isLagging(&anyPeer)) {
 			p := peers[0]
-			peers, open = peers[1:], open+1
-			asking.Go(func() {
-				var a answer
-				a.err = request(ctx, o.Web, http.MethodGet, "http://"+p.Addr+"/list/"+name+"/"+sum, nil, func(body io.Reader, _ func()) (err error) {
-					switch a.text, err = io.ReadAll(io.LimitReader(notifying{body, func() { clock.hear(&flowing) }}, most)); {
-					case err != nil, sumOf(a.text) == sum:
+			peers, inflight = peers[1:], inflight+1
+			wg.Go(func() {
+				var a result
+				a.err = request(ctx, o.Transport, http.MethodGet, "http://"+p.Addr+"/list/"+name+"/"+sum, nil, func(body io.Reader, _ func()) (err error) {
+					switch a.text, err = io.ReadAll(io.LimitReader(notifyReader{body, func() { clock.markActive(&anyPeer) }}, limit)); {
+					case err != nil, checksum(a.text) == sum:
 					case int64(len(a.text)) == s.cfg.Space && s.cfg.Space > 0:
-						err = overLimit("the list of the files alone is too large", s.cfg.Space)
+						err = errOverLimit("the list of the files alone is too large", s.cfg.Space)
 					default:
-						err = fmt.Errorf("the list from %s: %w", p.Addr, errDiffers)
+						err = fmt.Errorf("the list from %s: %w", p.Addr, errHashMismatch)
 					}
 					return err
 				})
-				answers <- a
+				results <- a
 			})
 		}
 		select {
-		case a := <-answers:
-			open--
+		case a := <-results:
+			inflight--
 			if a.err == nil || errors.Is(a.err, filekeys.ErrNoRoom) {
 				return a.text, a.err
 			}
-			why = fmt.Errorf("%w: %v", ErrNoSource, a.err)
-		case <-time.After(hedge):
+			cause = fmt.Errorf("%w: %v", ErrNoSource, a.err)
+		case <-time.After(hedgeDelay):
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
 	}
-	return nil, why
+	return nil, cause
 }
 
-// notifying calls heard after each read.
-type notifying struct {
+// notifyReader calls heard after each read.
+type notifyReader struct {
 	io.Reader
-	heard func()
+	onRead func()
 }
 
-func (n notifying) Read(p []byte) (int, error) {
+func (n notifyReader) Read(p []byte) (int, error) {
 	got, err := n.Reader.Read(p)
 	if got > 0 {
-		n.heard()
+		n.onRead()
 	}
 	return got, err
 }
@@ -125,16 +125,16 @@ func (n notifying) Read(p []byte) (int, error) {
 // request sends a request to a peer, and gives up if the peer is silent for too long. The callback read
 // must call rest before it does anything other than reading. Calling rest suspends the timeout until the
 // callback reads again.
-func request(ctx context.Context, web http.RoundTripper, method, url string, body []byte, read func(body io.Reader, rest func()) error) error {
+func request(ctx context.Context, transport http.RoundTripper, method, url string, body []byte, read func(body io.Reader, pauseTimeout func()) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := time.AfterFunc(silence, func() { cancel(fmt.Errorf("no response for %v", silence)) })
-	defer silent.Stop()
+	timer := time.AfterFunc(peerTimeout, func() { cancel(fmt.Errorf("no response for %v", peerTimeout)) })
+	defer timer.Stop()
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
-	resp, err := web.RoundTrip(req)
+	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return err
 	}
@@ -142,43 +142,43 @@ func request(ctx context.Context, web http.RoundTripper, method, url string, bod
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s responds %s", req.URL.Host, resp.Status)
 	}
-	return read(watched{resp.Body, silent}, func() { silent.Stop() })
+	return read(timeoutReader{resp.Body, timer}, func() { timer.Stop() })
 }
 
-// watched resets the silence timer before each read.
-type watched struct {
+// timeoutReader resets the silence timer before each read.
+type timeoutReader struct {
 	io.Reader
-	silent *time.Timer
+	timer *time.Timer
 }
 
-func (w watched) Read(p []byte) (int, error) {
-	w.silent.Reset(silence)
-	return w.Reader.Read(p)
+func (r timeoutReader) Read(p []byte) (int, error) {
+	r.timer.Reset(peerTimeout)
+	return r.Reader.Read(p)
 }
 
 // A fetch gets one version.
 type fetch struct {
 	*builder
-	t     *tree
-	web   http.RoundTripper
-	moved chan struct{}
+	t         *tree
+	transport http.RoundTripper
+	done      chan struct{}
 
-	mu      sync.Mutex // guards what follows
-	shares  shares
-	missing int   // the number of parts that are not written yet
-	left    []int // the number of such parts, per entry
-	last    time.Time
-	silent  error // the last error of a request to a peer
+	mu           sync.Mutex // guards what follows
+	sched        scheduler
+	missing      int   // the number of parts that are not written yet
+	remaining    []int // the number of such parts, per entry
+	lastProgress time.Time
+	lastErr      error // the last error of a request to a peer
 }
 
-func newFetch(b *builder, t *tree, o Others) *fetch {
-	return &fetch{builder: b, t: t, web: o.Web, moved: make(chan struct{}, 1), shares: shares{self: o.Self}, left: make([]int, len(t.list))}
+func newFetch(b *builder, t *tree, o Sources) *fetch {
+	return &fetch{builder: b, t: t, transport: o.Transport, done: make(chan struct{}, 1), sched: scheduler{self: o.Self}, remaining: make([]int, len(t.list))}
 }
 
 // Fetch gets a version. It asks other machines only for the parts that this machine does not have.
-func (s *Store) Fetch(ctx context.Context, name, sum string, o Others) error {
+func (s *Store) Fetch(ctx context.Context, name, sum string, o Sources) error {
 	defer s.pin(name, sum)()
-	text, err := s.getList(ctx, name, sum, o)
+	text, err := s.fetchList(ctx, name, sum, o)
 	if err != nil {
 		return err
 	}
@@ -186,73 +186,73 @@ func (s *Store) Fetch(ctx context.Context, name, sum string, o Others) error {
 	if err != nil {
 		return err
 	}
-	t := &tree{name: name, sum: sum, list: l, dir: s.path(name, "."+sum), parts: map[hash]position{}, coming: true}
+	t := &tree{name: name, sum: sum, list: l, dir: s.path(name, "."+sum), parts: map[hash]position{}, fetching: true}
 	_, err = os.Lstat(t.dir)
 	resumed := err == nil
-	b, err := s.build(name, sum, "."+sum)
+	b, err := s.newBuilder(name, sum, "."+sum)
 	if err != nil {
-		return s.explain(err)
+		return s.wrapDiskError(err)
 	}
 	defer b.close()
-	sh := s.lock(name, true)
-	sh.partial[sum] = t
+	vs := s.lock(name, true)
+	vs.partial[sum] = t
 	s.mu.Unlock()
 	err = newFetch(b, t, o).run(ctx, text, resumed, o)
 	s.mu.Lock()
-	t.coming = false
+	t.fetching = false
 	s.mu.Unlock()
-	if err != nil && (ctx.Err() != nil || errors.Is(err, ErrNoSource)) && !b.room.failed.Load() {
-		b.kept = true
+	if err != nil && (ctx.Err() != nil || errors.Is(err, ErrNoSource)) && !b.reserved.failed.Load() {
+		b.retained = true
 		return err
 	}
 	// Remove the partial copy: it must not use disk space, which may be short.
 	s.mu.Lock()
-	delete(sh.partial, sum)
+	delete(vs.partial, sum)
 	s.mu.Unlock()
 	os.RemoveAll(t.dir)
 	os.Remove(t.dir + listSuffix)
 	if err != nil {
-		return s.explain(err)
+		return s.wrapDiskError(err)
 	}
 	return nil
 }
 
-func (f *fetch) run(ctx context.Context, text []byte, resumed bool, o Others) error {
+func (f *fetch) run(ctx context.Context, text []byte, resumed bool, o Sources) error {
 	rest, err := f.layOut(f.t.list, resumed)
 	if err != nil {
 		return err
 	}
-	if err := f.keepList(text); err != nil {
+	if err := f.saveList(text); err != nil {
 		return err
 	}
-	buf, giveBack := buffer()
-	defer giveBack()
-	byHash := map[hash]*wanted{}
+	buf, putBuf := getBuffer()
+	defer putBuf()
+	byHash := map[hash]*missingPart{}
 	for _, i := range rest {
-		if err := errors.Join(f.prepare(ctx, i, resumed, byHash, buf), context.Cause(ctx)); err != nil {
+		if err := errors.Join(f.prepareFile(ctx, i, resumed, byHash, buf), context.Cause(ctx)); err != nil {
 			return err
 		}
 	}
-	if err := f.askAll(ctx, o); err != nil {
+	if err := f.fetchMissing(ctx, o); err != nil {
 		return err
 	}
 	return f.finish(ctx, f.t.sum, f.t.list, text)
 }
 
-// keepList stores the list of a partial version, for other machines and for the next try.
-func (f *fetch) keepList(text []byte) error {
+// saveList stores the list of a partial version, for other machines and for the next try.
+func (f *fetch) saveList(text []byte) error {
 	if f.t.dir == "" { // see Retime
 		return nil
 	}
-	if old, _ := f.t.text(); old != nil {
+	if old, _ := f.t.readListFile(); old != nil {
 		return nil
 	}
 	return os.WriteFile(f.t.dir+listSuffix, text, 0o600)
 }
 
-// prepare creates file i from the parts that this machine has, and records the other parts as wanted. It
+// prepareFile creates file i from the parts that this machine has, and records the other parts as wanted. It
 // reuses the parts from an earlier try whose hashes are right.
-func (f *fetch) prepare(ctx context.Context, i int, resumed bool, byHash map[hash]*wanted, buf []byte) error {
+func (f *fetch) prepareFile(ctx context.Context, i int, resumed bool, byHash map[hash]*missingPart, buf []byte) error {
 	e := &f.t.list[i]
 	if resumed {
 		resumed = reopen(f.path(e), e)
@@ -268,35 +268,35 @@ func (f *fetch) prepare(ctx context.Context, i int, resumed bool, byHash map[has
 		return err
 	}
 	defer to.Close()
-	for p := range e.parts() {
-		h, at := e.part(p), position{int32(i), int32(p)}
+	for p := range e.numParts() {
+		h, at := e.partHash(p), position{int32(i), int32(p)}
 		if resumed {
 			if _, err := e.read(to, p, buf); err == nil {
-				f.offer(h, at, 0)
+				f.publishPart(h, at, 0)
 				continue
 			}
 		}
 		if part, ok := f.s.readPart(f.name, h, buf); ok && len(part) == e.partLen(p) {
-			if err := f.room.write(ctx, to, part, int64(p)*partSize); err != nil {
+			if err := f.reserved.write(ctx, to, part, int64(p)*partSize); err != nil {
 				return err
 			}
 			continue
 		}
 		w := byHash[h]
 		if w == nil {
-			w = &wanted{hash: h, size: e.partLen(p)}
-			byHash[h], f.shares.all, f.missing = w, append(f.shares.all, w), f.missing+1
+			w = &missingPart{hash: h, size: e.partLen(p)}
+			byHash[h], f.sched.all, f.missing = w, append(f.sched.all, w), f.missing+1
 		}
 		if w.size != e.partLen(p) {
 			return refuseEntry(e.Path, "one of its parts has the same hash as a part of a different size")
 		}
 		w.positions = append(w.positions, at)
-		f.left[i]++
+		f.remaining[i]++
 	}
 	if err := to.Close(); err != nil {
 		return err
 	}
-	if f.left[i] == 0 {
+	if f.remaining[i] == 0 {
 		return f.seal(e)
 	}
 	return nil
@@ -306,50 +306,50 @@ func (f *fetch) prepare(ctx context.Context, i int, resumed bool, byHash map[has
 // false. For example, a file with a second hard link also belongs to a whole version.
 func reopen(path string, e *entry) bool {
 	fi, err := os.Lstat(path)
-	if err == nil && fi.Mode().IsRegular() && fi.Size() <= e.Size && names(fi) == 1 && os.Chmod(path, 0o600) == nil {
+	if err == nil && fi.Mode().IsRegular() && fi.Size() <= e.Size && linkCount(fi) == 1 && os.Chmod(path, 0o600) == nil {
 		return true
 	}
 	os.RemoveAll(path)
 	return false
 }
 
-// offer lets other machines have a part that is written.
-func (f *fetch) offer(h hash, at position, received int) {
+// publishPart lets other machines have a part that is written.
+func (f *fetch) publishPart(h hash, at position, received int) {
 	f.s.mu.Lock()
 	defer f.s.mu.Unlock()
 	f.t.parts[h] = at
 	f.s.counts.Received += int64(received)
-	f.s.came.Broadcast()
+	f.s.partsArrived.Broadcast()
 }
 
-// askAll keeps one request open to each peer that can send something, until no part is missing.
-func (f *fetch) askAll(ctx context.Context, o Others) error {
+// fetchMissing keeps one request open to each peer that can send something, until no part is missing.
+func (f *fetch) fetchMissing(ctx context.Context, o Sources) error {
 	ctx, fail := context.WithCancelCause(ctx)
-	var asking sync.WaitGroup
-	defer asking.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer fail(nil)
-	f.shares.began, f.last = time.Now(), time.Now()
-	tick := time.NewTicker(lookPace)
+	f.sched.start, f.lastProgress = time.Now(), time.Now()
+	tick := time.NewTicker(scheduleInterval)
 	defer tick.Stop()
 	busy := 0 // guarded by f.mu
 	for {
-		peers := o.chosen()
+		peers := o.choosePeers()
 		f.mu.Lock()
 		missing := f.missing
-		idle := time.Since(f.last)
-		why := f.silent
-		f.shares.update(peers)
-		for _, l := range f.shares.links {
-			if l.busy || missing == 0 || busy == maxPeers || time.Now().Before(l.after) {
+		idle := time.Since(f.lastProgress)
+		cause := f.lastErr
+		f.sched.setPeers(peers)
+		for _, peer := range f.sched.peers {
+			if peer.busy || missing == 0 || busy == maxPeers || time.Now().Before(peer.notBefore) {
 				continue
 			}
-			if batch := f.shares.next(l); batch != nil {
-				l.busy, busy = true, busy+1
-				asking.Go(func() {
-					f.askOn(ctx, l, batch, fail)
+			if batch := f.sched.nextBatch(peer); batch != nil {
+				peer.busy, busy = true, busy+1
+				wg.Go(func() {
+					f.fetchFromPeer(ctx, peer, batch, fail)
 					f.mu.Lock()
 					defer f.mu.Unlock()
-					l.busy, busy = false, busy-1
+					peer.busy, busy = false, busy-1
 				})
 			}
 		}
@@ -357,67 +357,67 @@ func (f *fetch) askAll(ctx context.Context, o Others) error {
 		switch {
 		case missing == 0:
 			return nil
-		case idle > stalled && why != nil:
-			return fmt.Errorf("%w: %v", ErrNoSource, why)
-		case idle > stalled:
+		case idle > stallTimeout && cause != nil:
+			return fmt.Errorf("%w: %v", ErrNoSource, cause)
+		case idle > stallTimeout:
 			return ErrNoSource
 		}
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-tick.C:
-		case <-f.moved:
+		case <-f.done:
 		}
 	}
 }
 
-// askOn keeps requesting parts from one peer while that peer has some to send.
-func (f *fetch) askOn(ctx context.Context, l *link, batch []*wanted, fail func(error)) {
+// fetchFromPeer keeps requesting parts from one peer while that peer has some to send.
+func (f *fetch) fetchFromPeer(ctx context.Context, peer *peerState, batch []*missingPart, fail func(error)) {
 	for batch != nil {
 		f.mu.Lock()
-		if l.Whole { // the peer was not asked until now, so its earlier silence must not count as a delay
-			f.shares.hear(l)
+		if peer.Complete { // the peer was not asked until now, so its earlier silence must not count as a delay
+			f.sched.markActive(peer)
 		}
 		f.mu.Unlock()
-		got, err := f.ask(ctx, l, batch, fail)
+		got, err := f.fetchBatch(ctx, peer, batch, fail)
 		f.mu.Lock()
-		f.shares.answered(l, batch)
+		f.sched.finishBatch(peer, batch)
 		switch batch = nil; {
 		case err != nil:
-			f.silent, l.after = err, time.Now().Add(lag)
-			l.heard.Store(-int64(lag))
+			f.lastErr, peer.notBefore = err, time.Now().Add(lagTimeout)
+			peer.lastActive.Store(-int64(lagTimeout))
 		case got > 0:
-			batch = f.shares.next(l)
-		case l.Whole || !f.shares.source: // pause this peer, so that the other peers are asked
-			l.after = time.Now().Add(partsWait)
+			batch = f.sched.nextBatch(peer)
+		case peer.Complete || !f.sched.hasSource: // pause this peer, so that the other peers are asked
+			peer.notBefore = time.Now().Add(partWaitTimeout)
 		}
 		f.mu.Unlock()
 	}
 }
 
-func (f *fetch) ask(ctx context.Context, l *link, batch []*wanted, fail func(error)) (got int, err error) {
+func (f *fetch) fetchBatch(ctx context.Context, peer *peerState, batch []*missingPart, fail func(error)) (got int, err error) {
 	hashes := make([]byte, 0, len(batch)*sha256.Size)
 	for _, w := range batch {
 		hashes = append(hashes, w.hash[:]...)
 	}
-	buf, giveBack := buffer()
-	defer giveBack()
-	url := "http://" + l.Addr + "/parts/" + f.name
-	var corrupt *wanted
-	err = request(ctx, f.web, http.MethodPost, url+"?unchecked", hashes, func(body io.Reader, rest func()) error {
+	buf, putBuf := getBuffer()
+	defer putBuf()
+	url := "http://" + peer.Addr + "/parts/" + f.name
+	var corrupt *missingPart
+	err = request(ctx, f.transport, http.MethodPost, url+"?unchecked", hashes, func(body io.Reader, pauseTimeout func()) error {
 		in := bufio.NewReader(body)
-		data := notifying{in, func() { f.shares.hear(l) }}
+		data := notifyReader{in, func() { f.sched.markActive(peer) }}
 		for _, w := range batch {
 			var head [4]byte
 			if _, err := io.ReadFull(in, head[:]); err != nil {
 				return err
 			}
 			length := binary.BigEndian.Uint32(head[:])
-			if length == absent {
+			if length == absentLength {
 				continue
 			}
 			if length != uint32(w.size) {
-				return fmt.Errorf("%s sends a part of the wrong size", l.Addr)
+				return fmt.Errorf("%s sends a part of the wrong size", peer.Addr)
 			}
 			part := buf[:w.size]
 			if _, err := io.ReadFull(data, part); err != nil {
@@ -425,14 +425,14 @@ func (f *fetch) ask(ctx context.Context, l *link, batch []*wanted, fail func(err
 			}
 			if sha256.Sum256(part) != w.hash {
 				corrupt = w
-				return fmt.Errorf("%s sends a corrupt part", l.Addr)
+				return fmt.Errorf("%s sends a corrupt part", peer.Addr)
 			}
-			rest()
-			if err := f.store(ctx, w, part); err != nil {
+			pauseTimeout()
+			if err := f.writePart(ctx, w, part); err != nil {
 				fail(err)
 				return err
 			}
-			f.shares.hear(l)
+			f.sched.markActive(peer)
 			got++
 		}
 		_, err := in.Peek(1) // read to the end, so that the connection can be reused
@@ -443,18 +443,18 @@ func (f *fetch) ask(ctx context.Context, l *link, batch []*wanted, fail func(err
 	})
 	if corrupt != nil {
 		// This request makes the peer check its file. If it fails, the next receiver of that part repeats it.
-		_ = request(ctx, f.web, http.MethodPost, url, corrupt.hash[:], func(io.Reader, func()) error { return nil })
+		_ = request(ctx, f.transport, http.MethodPost, url, corrupt.hash[:], func(io.Reader, func()) error { return nil })
 	}
 	return got, err
 }
 
-// store writes a part wherever it belongs, unless another peer was faster.
-func (f *fetch) store(ctx context.Context, w *wanted, part []byte) error {
+// writePart writes a part wherever it belongs, unless another peer was faster.
+func (f *fetch) writePart(ctx context.Context, w *missingPart, part []byte) error {
 	f.mu.Lock()
-	twice := w.done
+	dup := w.done
 	w.done = true
 	f.mu.Unlock()
-	if twice {
+	if dup {
 		return nil
 	}
 	for _, at := range w.positions {
@@ -463,26 +463,26 @@ func (f *fetch) store(ctx context.Context, w *wanted, part []byte) error {
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(f.room.write(ctx, to, part, int64(at.part)*partSize), to.Close()); err != nil {
+		if err := errors.Join(f.reserved.write(ctx, to, part, int64(at.part)*partSize), to.Close()); err != nil {
 			return err
 		}
 		f.mu.Lock()
-		f.left[at.entry]--
-		whole := f.left[at.entry] == 0
-		f.last = time.Now()
+		f.remaining[at.entry]--
+		complete := f.remaining[at.entry] == 0
+		f.lastProgress = time.Now()
 		f.mu.Unlock()
-		if whole {
+		if complete {
 			if err := f.seal(e); err != nil {
 				return err
 			}
 		}
 	}
-	f.offer(w.hash, w.positions[0], len(part))
+	f.publishPart(w.hash, w.positions[0], len(part))
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.missing--
 	if f.missing == 0 {
-		wait.Signal(f.moved)
+		wait.Signal(f.done)
 	}
 	return nil
 }

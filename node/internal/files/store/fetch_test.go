@@ -15,23 +15,23 @@ import (
 	"time"
 )
 
-func TestFilesRotten(t *testing.T) {
+func TestFetchWithCorruptFiles(t *testing.T) {
 	t.Parallel()
-	c := content{"a": noise(1, partSize+1), "d/b": "b", "d/c": "c"}
+	c := content{"a": randomText(1, partSize+1), "d/b": "b", "d/c": "c"}
 	good, bad := newMachine(t, ""), newMachine(t, "")
 	sum := good.put(c)
 	must(t, bad.fetch(t.Context(), sum, good.peer(true)))
 	dir := bad.Dir("x", sum)
-	spoil(t, filepath.Join(dir, "a"), true)
-	spoil(t, filepath.Join(dir, "d/b"), true)
+	corruptFile(t, filepath.Join(dir, "a"), true)
+	corruptFile(t, filepath.Join(dir, "d/b"), true)
 
 	// A machine sends no damaged part, and knows then that it has no copy.
 	e := good.base().List.find("a")
 	resp, err := bad.server.Client().Post(bad.server.URL+"/parts/x", "", bytes.NewReader(e.Parts[32:]))
 	must(t, err)
 	resp.Body.Close()
-	if whole, _ := bad.Plan("x", []string{sum}, time.Now()); bad.Counts().Sent > 0 || len(whole) > 0 {
-		t.Fatalf("it has sent %d bytes, and offers %q", bad.Counts().Sent, whole)
+	if complete, _ := bad.PlanGC("x", []string{sum}, time.Now()); bad.Counts().Sent > 0 || len(complete) > 0 {
+		t.Fatalf("it has sent %d bytes, and offers %q", bad.Counts().Sent, complete)
 	}
 
 	// It mends the version in place, so a reader keeps its lock.
@@ -39,8 +39,8 @@ func TestFilesRotten(t *testing.T) {
 	must(t, os.Remove(filepath.Join(dir, "d/c")))
 	must(t, bad.fetch(t.Context(), sum, good.peer(true)))
 	bad.has(sum, c)
-	if !os.SameFile(was, stat(t, dir)) || len(bad.hidden()) > 0 {
-		t.Errorf("the directory is another one, or it has left %q", bad.hidden())
+	if !os.SameFile(was, stat(t, dir)) || len(bad.tempEntries()) > 0 {
+		t.Errorf("the directory is another one, or it has left %q", bad.tempEntries())
 	}
 
 	// A machine takes no part that was changed on its way.
@@ -55,11 +55,11 @@ func TestFilesRotten(t *testing.T) {
 	}))
 	defer liar.Close()
 	m := newMachine(t, "")
-	must(t, m.fetch(t.Context(), sum, Peer{ID: "liar", Addr: liar.Listener.Addr().String(), Whole: true}))
+	must(t, m.fetch(t.Context(), sum, Peer{ID: "liar", Addr: liar.Listener.Addr().String(), Complete: true}))
 	m.has(sum, c)
 
-	spoil(t, filepath.Join(dir, "d/b"), false)
-	if newMachine(t, bad.cfg.Dir).Whole("x", sum) {
+	corruptFile(t, filepath.Join(dir, "d/b"), false)
+	if newMachine(t, bad.cfg.Dir).IsComplete("x", sum) {
 		t.Error("after a restart a version is whole in which a file was written")
 	}
 }
@@ -67,7 +67,7 @@ func TestFilesRotten(t *testing.T) {
 // A fetch goes on with what an earlier process has left, as far as that is right.
 func TestFilesResumed(t *testing.T) {
 	t.Parallel()
-	c := content{"a": noise(1, 2*partSize), "b": noise(2, 2*partSize), "c": noise(3, 2*partSize), "l": "->a"}
+	c := content{"a": randomText(1, 2*partSize), "b": randomText(2, 2*partSize), "c": randomText(3, 2*partSize), "l": "->a"}
 	source, m := newMachine(t, ""), newMachine(t, "")
 	sum := source.put(c)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -79,10 +79,10 @@ func TestFilesResumed(t *testing.T) {
 		}
 		return writes >= 5
 	}
-	if err := m.fetch(ctx, sum, source.peer(true)); err == nil || m.Whole("x", sum) {
+	if err := m.fetch(ctx, sum, source.peer(true)); err == nil || m.IsComplete("x", sum) {
 		t.Fatal("the fetch was not cut short")
 	}
-	spoil(t, m.path("x", "."+sum, "a"), true)
+	corruptFile(t, m.path("x", "."+sum, "a"), true)
 	m = newMachine(t, m.cfg.Dir)
 	must(t, m.fetch(t.Context(), sum, source.peer(true)))
 	m.has(sum, c)
@@ -92,31 +92,31 @@ func TestFilesResumed(t *testing.T) {
 }
 
 // A machine that is dead holds nobody up, whether it was to bring a share or has everything.
-func TestFilesSilentPeers(t *testing.T) {
+func TestFetchSkipsUnreachablePeers(t *testing.T) {
 	t.Parallel()
 	c := content{}
 	for i := range 50 {
-		c[fmt.Sprint(i)] = noise(byte(i), 100)
+		c[fmt.Sprint(i)] = randomText(byte(i), 100)
 	}
 	source, m := newMachine(t, ""), newMachine(t, "")
 	sum := source.put(c)
 	silent := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
 	t.Cleanup(silent.Close)
 	addr := silent.Listener.Addr().String()
-	must(t, m.fetch(t.Context(), sum, Peer{ID: "dead", Addr: addr, Whole: true}, Peer{ID: "coming", Addr: addr}, source.peer(true)))
+	must(t, m.fetch(t.Context(), sum, Peer{ID: "dead", Addr: addr, Complete: true}, Peer{ID: "coming", Addr: addr}, source.peer(true)))
 	m.has(sum, c)
 }
 
 func TestFilesShares(t *testing.T) {
 	t.Parallel()
-	all := []Peer{{ID: "source", Whole: true}}
+	all := []Peer{{ID: "source", Complete: true}}
 	for i := range 300 {
 		all = append(all, Peer{ID: fmt.Sprint("n", i)})
 	}
 	asked := map[string]int{}
 	for _, self := range all[1:] {
-		chosen := choose(self.ID, 0, all)
-		if len(chosen) != maxPeers || !chosen[0].Whole {
+		chosen := choosePeers(self.ID, 0, all)
+		if len(chosen) != maxPeers || !chosen[0].Complete {
 			t.Fatalf("%s asks %d machines, first %v", self.ID, len(chosen), chosen[0])
 		}
 		for _, p := range chosen[1:] {
@@ -130,15 +130,15 @@ func TestFilesShares(t *testing.T) {
 	const parts = 700
 	fromSource := map[hash]int{}
 	for _, self := range all[1:8] {
-		s := shares{self: self.ID, began: time.Now()}
+		s := scheduler{self: self.ID, start: time.Now()}
 		for i := range parts {
-			s.all = append(s.all, &wanted{hash: hash([]byte(sumOf([]byte{byte(i), byte(i >> 8)}))), size: 1})
+			s.all = append(s.all, &missingPart{hash: hash([]byte(checksum([]byte{byte(i), byte(i >> 8)}))), size: 1})
 		}
-		s.update(slices.DeleteFunc(slices.Clone(all[:8]), func(p Peer) bool { return p == self }))
-		for _, l := range s.links {
-			l.heard.Store(int64(time.Hour)) // nobody is late, however slow this test runs
+		s.setPeers(slices.DeleteFunc(slices.Clone(all[:8]), func(p Peer) bool { return p == self }))
+		for _, l := range s.peers {
+			l.lastActive.Store(int64(time.Hour)) // nobody is late, however slow this test runs
 		}
-		for _, w := range s.next(s.links["source"]) {
+		for _, w := range s.nextBatch(s.peers["source"]) {
 			fromSource[w.hash]++
 		}
 	}
@@ -150,22 +150,22 @@ func TestFilesShares(t *testing.T) {
 // A source does not hash what it sends, yet discovers its corrupt file, even if the receiver turns to another machine.
 func TestSourceDiscoversCorruptFile(t *testing.T) {
 	t.Parallel()
-	c := content{"a": noise(1, 100)}
+	c := content{"a": randomText(1, 100)}
 	good := newMachine(t, "")
 	bad := newMachine(t, "")
 	receiver := newMachine(t, "")
 	sum := bad.put(c)
 	must(t, good.fetch(t.Context(), sum, bad.peer(true)))
-	spoil(t, filepath.Join(bad.Dir("x", sum), "a"), true)
+	corruptFile(t, filepath.Join(bad.Dir("x", sum), "a"), true)
 
 	e := bad.base().List.find("a")
-	l := &link{Peer: bad.peer(true)}
-	f := &fetch{builder: &builder{name: "x"}, web: bad.server.Client().Transport}
-	got, err := f.ask(t.Context(), l, []*wanted{{hash: e.part(0), size: e.partLen(0)}}, nil)
+	l := &peerState{Peer: bad.peer(true)}
+	f := &fetch{builder: &builder{name: "x"}, transport: bad.server.Client().Transport}
+	got, err := f.fetchBatch(t.Context(), l, []*missingPart{{hash: e.partHash(0), size: e.partLen(0)}}, nil)
 	if got != 0 || err == nil {
 		t.Errorf("got %d parts, %v; want the receiver to find the mismatch", got, err)
 	}
-	if bad.Whole("x", sum) {
+	if bad.IsComplete("x", sum) {
 		t.Error("the source still counts its version as intact")
 	}
 	must(t, receiver.fetch(t.Context(), sum, bad.peer(true), good.peer(true)))

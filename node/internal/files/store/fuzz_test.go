@@ -17,9 +17,9 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// oddStream is a tar stream of a few entries that get in each other's way. Some have a changed byte in a
+// randomTar is a tar stream of a few entries that get in each other's way. Some have a changed byte in a
 // header, with a checksum that fits.
-func oddStream(r *rand.Rand) []byte {
+func randomTar(r *rand.Rand) []byte {
 	words := []string{"a", "a", "b", "b", "c", ".", "..", "", "é\n\x1b", "\xff", strings.Repeat("n", 120)}
 	path := func() string {
 		var parts []string
@@ -59,22 +59,22 @@ func oddStream(r *rand.Rand) []byte {
 func FuzzTar(f *testing.F) {
 	r := rand.New(rand.NewPCG(39, 1))
 	for range 250 {
-		f.Add(oddStream(r))
+		f.Add(randomTar(r))
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
 		top := t.TempDir()
 		s := New(Config{Dir: filepath.Join(top, "files"), Space: 1 << 20})
-		taken, err := s.TakeTar(t.Context(), "x", bytes.NewReader(in), Base{})
+		taken, err := s.ImportTar(t.Context(), "x", bytes.NewReader(in), Base{})
 		var want []string
 		switch {
 		case err == nil:
 			want = []string{taken.Sum, taken.Sum + listSuffix}
 			l, err := readList(s.listText("x", taken.Sum))
 			must(t, err)
-			must(t, compare(s.Dir("x", taken.Sum), l))
+			must(t, verifyMetadata(s.Dir("x", taken.Sum), l))
 			var out bytes.Buffer
 			must(t, s.Pack("x", taken.Sum, &out))
-			if again, err := s.TakeTar(t.Context(), "x", &out, Base{}); again.Sum != taken.Sum {
+			if again, err := s.ImportTar(t.Context(), "x", &out, Base{}); again.Sum != taken.Sum {
 				t.Errorf("its own stream gives another version: %v", err)
 			}
 		case !errors.Is(err, filekeys.ErrRefused) && !errors.Is(err, filekeys.ErrNoRoom), errors.As(err, new(*os.PathError)),

@@ -55,9 +55,9 @@ func TestFilesRefused(t *testing.T) {
 		"nothing":          nil,
 		"cut in a file":    stream(file("a"))[:512],
 		"cut between two":  stream(file("a"), file("b"))[:1024],
-		"compressed":       []byte("\x1f\x8b" + noise(1, 2000)),
+		"compressed":       []byte("\x1f\x8b" + randomText(1, 2000)),
 	} {
-		if _, err := m.TakeTar(t.Context(), "x", bytes.NewReader(in), Base{}); !errors.Is(err, filekeys.ErrRefused) {
+		if _, err := m.ImportTar(t.Context(), "x", bytes.NewReader(in), Base{}); !errors.Is(err, filekeys.ErrRefused) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -67,7 +67,7 @@ func TestFilesRefused(t *testing.T) {
 	pipe := content{"a": "b"}.write(t)
 	must(t, syscall.Mkfifo(filepath.Join(pipe, "pipe"), 0o600))
 	for _, dir := range []string{"", pipe, pipe + "/a", pipe + "/none", t.TempDir(), content{"l": "->../x"}.write(t)} {
-		if _, err := m.takeDir(dir); !errors.Is(err, filekeys.ErrRefused) {
+		if _, err := m.importDir(dir); !errors.Is(err, filekeys.ErrRefused) {
 			t.Errorf("the directory %q: %v", dir, err)
 		}
 	}
@@ -76,12 +76,12 @@ func TestFilesRefused(t *testing.T) {
 		`{"path":"../x"}`, `{"path":"l","link":"."}{"path":"l/x"}`, `{"path":"d/x"}`, `{"path":"a"}{"path":"a"}`, `{"path":"a","size":1}`, `{"path":"a","size":-1}`,
 		`{"path":"a","size":9223372036854775807}`, `{"path":"a","dir":true,"link":"b"}`,
 	} {
-		if _, err := readList([]byte(listHead + lines)); err == nil {
+		if _, err := readList([]byte(listHeader + lines)); err == nil {
 			t.Errorf("the list %s is accepted", lines)
 		}
 	}
 	// What tar makes of a directory with hard links, and without the names of its directories.
-	taken, err := m.TakeTar(t.Context(), "x", bytes.NewReader(stream(file("./d/a"), tar.Header{Name: "./b", Typeflag: tar.TypeLink, Linkname: "./d/a"})), Base{})
+	taken, err := m.ImportTar(t.Context(), "x", bytes.NewReader(stream(file("./d/a"), tar.Header{Name: "./b", Typeflag: tar.TypeLink, Linkname: "./d/a"})), Base{})
 	must(t, err)
 	m.has(taken.Sum, content{"d/a": "\x00", "b": "\x00"})
 }
@@ -126,15 +126,15 @@ func TestFilesLinks(t *testing.T) {
 		}
 		accepted++
 		for _, e := range l {
-			if leadsOut(l, e.Path) {
+			if escapesRoot(l, e.Path) {
 				t.Fatalf("%s leads outside: %v", e.Path, l)
 			}
 		}
 	}
 }
 
-// leadsOut resolves a path as the kernel does.
-func leadsOut(l List, path string) bool {
+// escapesRoot resolves a path as the kernel does.
+func escapesRoot(l List, path string) bool {
 	var at []string
 	todo := strings.Split(path, "/")
 	for steps := 0; len(todo) > 0 && steps < 100; steps++ {

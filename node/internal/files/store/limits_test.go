@@ -18,8 +18,8 @@ import (
 	"github.com/quorate/quorate/internal/filekeys"
 )
 
-// endless is a tar stream that never ends by itself.
-func endless(t *testing.T, header func(i int) tar.Header) *countingReader {
+// endlessTar is a tar stream that never ends by itself.
+func endlessTar(t *testing.T, header func(i int) tar.Header) *countingReader {
 	in, out := io.Pipe()
 	t.Cleanup(func() { in.Close() })
 	go func() {
@@ -51,10 +51,10 @@ func TestSpaceCountsEveryEntry(t *testing.T) {
 			return tar.Header{Name: fmt.Sprint(i), Typeflag: tar.TypeLink, Linkname: "0"}
 		},
 	} {
-		m, in := newMachine(t, ""), endless(t, header)
+		m, in := newMachine(t, ""), endlessTar(t, header)
 		m.cfg.Space = 256 << 10
-		_, err := m.TakeTar(t.Context(), "x", in, Base{})
-		if !errors.Is(err, filekeys.ErrNoRoom) || !strings.Contains(err.Error(), "the limit is 256 KiB") || in.n > 256<<10 || len(m.hidden()) > 0 {
+		_, err := m.ImportTar(t.Context(), "x", in, Base{})
+		if !errors.Is(err, filekeys.ErrNoRoom) || !strings.Contains(err.Error(), "the limit is 256 KiB") || in.n > 256<<10 || len(m.tempEntries()) > 0 {
 			t.Errorf("%s: after %d bytes: %v", kind, in.n, err)
 		}
 	}
@@ -73,14 +73,14 @@ func TestSpaceCountsEveryEntry(t *testing.T) {
 	m.cfg.Space = 70 * block
 	must(t, m.fetch(t.Context(), sum, source.peer(true)))
 	c["more"] = "/"
-	if _, err := m.takeDir(c.write(t)); !errors.Is(err, filekeys.ErrNoRoom) {
+	if _, err := m.importDir(c.write(t)); !errors.Is(err, filekeys.ErrNoRoom) {
 		t.Errorf("the directories of a stored version do not count: %v", err)
 	}
 }
 
 func TestJustPastTheLimits(t *testing.T) {
 	t.Parallel()
-	m := meter{entries: maxEntries - 1}
+	m := listLimiter{entries: maxEntries - 1}
 	must(t, m.add(&entry{}))
 	if err := m.add(&entry{}); err == nil || !strings.Contains(err.Error(), fmt.Sprint(maxEntries)) {
 		t.Errorf("one entry too many: %v", err)
@@ -94,7 +94,7 @@ func TestJustPastTheLimits(t *testing.T) {
 	} {
 		var b bytes.Buffer
 		must(t, tar.NewWriter(&b).WriteHeader(&h))
-		if _, err := newMachine(t, "").TakeTar(t.Context(), "x", &b, Base{}); !errors.Is(err, filekeys.ErrRefused) || !strings.Contains(err.Error(), limit) {
+		if _, err := newMachine(t, "").ImportTar(t.Context(), "x", &b, Base{}); !errors.Is(err, filekeys.ErrRefused) || !strings.Contains(err.Error(), limit) {
 			t.Errorf("%s: %v", limit, err)
 		}
 	}
@@ -102,7 +102,7 @@ func TestJustPastTheLimits(t *testing.T) {
 
 func TestOneFileUnderManyNames(t *testing.T) {
 	t.Parallel()
-	c := content{"a": noise(1, 100<<10)}
+	c := content{"a": randomText(1, 100<<10)}
 	dir := c.write(t)
 	for i := range 10 {
 		name := fmt.Sprint("b", i)
@@ -114,7 +114,7 @@ func TestOneFileUnderManyNames(t *testing.T) {
 		must(t, os.WriteFile(filepath.Join(dir, name), []byte(c["a"]), 0o644))
 		must(t, os.Chtimes(filepath.Join(dir, name), time.Time{}, stat(t, dir, "a").ModTime()))
 	}
-	bothWays(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
+	forDirAndTar(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
 		other := newMachine(t, "")
 		m.cfg.Space, other.cfg.Space = 250<<10, 150<<10
 		sum, err := take(dir)
@@ -122,7 +122,7 @@ func TestOneFileUnderManyNames(t *testing.T) {
 		must(t, other.fetch(t.Context(), sum, m.peer(true)))
 		for _, m := range []*machine{m, other} {
 			m.has(sum, c)
-			if n := names(stat(t, m.Dir("x", sum), "a")); n != uint64(len(c)) {
+			if n := linkCount(stat(t, m.Dir("x", sum), "a")); n != uint64(len(c)) {
 				t.Errorf("the file has %d of the %d names", n, len(c))
 			}
 		}
@@ -135,49 +135,49 @@ func TestReserveFollowsTheDisk(t *testing.T) {
 		size, want int64
 		hasLog     bool
 	}{{512 << 20, 32 << 20, false}, {512 << 20, 128 << 20, true}, {1 << 40, 1 << 30, false}, {0, 1 << 30, true}} {
-		if got, _ := keepFree(disk.Free{Size: tc.size}, tc.hasLog); got != tc.want {
+		if got, _ := minFree(disk.Free{Size: tc.size}, tc.hasLog); got != tc.want {
 			t.Errorf("%+v: %d bytes stay free", tc, got)
 		}
 	}
 	m := newMachine(t, "")
-	m.cfg.Look = func(string) (disk.Free, error) {
+	m.cfg.StatDisk = func(string) (disk.Free, error) {
 		return disk.Free{Bytes: 16 << 20, Size: 16 << 20, Files: 500, Inodes: 512}, nil
 	}
 	m.put(content{"a": "hello\n"})
 }
 
 // Linux reports a write error once. If that happens while a write is paced, no later sync reports it.
-func TestWriteErrorIsKept(t *testing.T) {
+func TestPacedWriteErrorIsReported(t *testing.T) {
 	t.Parallel()
-	c := content{"odd\x1b[2J\n": noise(1, slice)}
+	c := content{"odd\x1b[2J\n": randomText(1, pacedWriteSize)}
 	source := newMachine(t, "")
 	sum := source.put(c)
-	bothWays(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
+	forDirAndTar(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
 		m.writeOut = func(*os.File, int64, int, bool) error { return syscall.EIO }
 		for _, busy := range []bool{false, true} {
 			m.cfg.Rate, m.cfg.Busy = 1<<30, func() bool { return busy }
 			_, err := take(c.write(t))
 			for _, err := range []error{err, m.fetch(t.Context(), sum, source.peer(true))} {
-				if !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), `odd\x1b[2J\n`) || len(m.Names())+len(m.hidden()) > 0 {
-					t.Errorf("busy %t: %q; left are %q", busy, err, m.hidden())
+				if !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), `odd\x1b[2J\n`) || len(m.Names())+len(m.tempEntries()) > 0 {
+					t.Errorf("busy %t: %q; left are %q", busy, err, m.tempEntries())
 				}
 			}
 		}
 	})
 }
 
-func TestTidy(t *testing.T) {
+func TestPruneEmpty(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t, "")
 	m.put(content{"f": "1"})
 	for _, name := range []string{"failed", "kept"} {
-		m.TakeTar(t.Context(), name, strings.NewReader(""), Base{})
+		m.ImportTar(t.Context(), name, strings.NewReader(""), Base{})
 	}
-	b, err := m.build("busy", "", putPrefix)
+	b, err := m.newBuilder("busy", "", putPrefix)
 	must(t, err)
 	defer b.close()
 	must(t, os.Remove(b.dir))
-	m.Tidy(func(name string) bool { return name == "kept" })
+	m.PruneEmpty(func(name string) bool { return name == "kept" })
 	if left, _ := fs.Glob(os.DirFS(m.cfg.Dir), "*"); fmt.Sprint(left) != "[busy kept x]" || len(m.names) != 3 {
 		t.Errorf("left are %q, and %d names in memory", left, len(m.names))
 	}
@@ -191,12 +191,12 @@ func TestLinksKeepTheReserve(t *testing.T) {
 		"inodes":   {Bytes: 1 << 40, Files: freeInodes + 100},
 	} {
 		m := newMachine(t, "")
-		m.cfg.Look = func(string) (disk.Free, error) { return free, nil }
-		in := endless(t, func(i int) tar.Header {
+		m.cfg.StatDisk = func(string) (disk.Free, error) { return free, nil }
+		in := endlessTar(t, func(i int) tar.Header {
 			return tar.Header{Name: fmt.Sprint(i), Typeflag: tar.TypeSymlink, Linkname: "0"}
 		})
-		_, err := m.TakeTar(t.Context(), "x", in, Base{})
-		if !errors.Is(err, filekeys.ErrNoRoom) || !strings.Contains(err.Error(), lacking) || in.n > 200*512 || m.room.links != 0 {
+		_, err := m.ImportTar(t.Context(), "x", in, Base{})
+		if !errors.Is(err, filekeys.ErrNoRoom) || !strings.Contains(err.Error(), lacking) || in.n > 200*512 || m.reservations.links != 0 {
 			t.Errorf("%+v: after %d bytes: %v", free, in.n, err)
 		}
 	}

@@ -26,7 +26,7 @@ const (
 	maxList    = 256 << 20 // bytes
 	maxPath    = 2048
 	maxElement = 255 // bytes of one name in a path, as on most disks
-	listHead   = `{"v":1}` + "\n"
+	listHeader = `{"v":1}` + "\n"
 )
 
 // A hash is the SHA-256 of a part.
@@ -43,10 +43,10 @@ type entry struct {
 	Parts []byte `json:"parts,omitempty"` // the hashes of its parts, one after another
 }
 
-func (e *entry) isFile() bool      { return !e.Dir && e.Link == "" }
-func (e *entry) parts() int        { return len(e.Parts) / sha256.Size }
-func (e *entry) part(i int) hash   { return hash(e.Parts[i*sha256.Size:]) }
-func (e *entry) partLen(i int) int { return int(min(partSize, e.Size-int64(i)*partSize)) }
+func (e *entry) isFile() bool        { return !e.Dir && e.Link == "" }
+func (e *entry) numParts() int       { return len(e.Parts) / sha256.Size }
+func (e *entry) partHash(i int) hash { return hash(e.Parts[i*sha256.Size:]) }
+func (e *entry) partLen(i int) int   { return int(min(partSize, e.Size-int64(i)*partSize)) }
 
 // An identity is what two entries must have in common to be hard links to the same file.
 type identity struct {
@@ -75,7 +75,7 @@ func (l List) find(path string) *entry {
 
 // encode returns the text of the list: a line of JSON with the format, then one for each entry.
 func (l List) encode() ([]byte, error) {
-	b := bytes.NewBufferString(listHead)
+	b := bytes.NewBufferString(listHeader)
 	enc := json.NewEncoder(b)
 	enc.SetEscapeHTML(false)
 	for i := range l {
@@ -89,7 +89,7 @@ func (l List) encode() ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-func sumOf(text []byte) string {
+func checksum(text []byte) string {
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:])
 }
@@ -106,7 +106,7 @@ func (l List) totals() (size int64, files int) {
 
 // readList decodes and checks a list. Another machine may have made it.
 func readList(text []byte) (List, error) {
-	rest, ok := bytes.CutPrefix(text, []byte(listHead))
+	rest, ok := bytes.CutPrefix(text, []byte(listHeader))
 	if !ok {
 		return nil, errors.New("its list has a format that this release does not support: update this machine")
 	}
@@ -148,10 +148,10 @@ func (l List) check() error {
 			}
 		}
 		switch {
-		case e.Link != "" && (e.Dir || !staysInside(e.Path, e.Link)):
+		case e.Link != "" && (e.Dir || !isLocalLink(e.Path, e.Link)):
 			return errLink(e)
 		case !e.isFile() && (e.Size != 0 || len(e.Parts) != 0),
-			e.Size < 0 || len(e.Parts)%sha256.Size != 0 || int64(e.parts()) != e.Size/partSize+min(e.Size%partSize, 1):
+			e.Size < 0 || len(e.Parts)%sha256.Size != 0 || int64(e.numParts()) != e.Size/partSize+min(e.Size%partSize, 1):
 			return refuseEntry(e.Path, "its number of hashes does not match its size")
 		case e.Time != clampTime(e.Time):
 			return refuseEntry(e.Path, "not all file systems can store its modification time")
@@ -172,10 +172,10 @@ func checkPath(p string) error {
 	return nil
 }
 
-// staysInside reports whether a link at the path at, with the target to, stays inside the version,
+// isLocalLink reports whether a link at the path at, with the target to, stays inside the version,
 // whatever other links there are. For that, ".." is allowed only at the beginning of the target: a name
 // before ".." could be a link to a higher directory.
-func staysInside(at, to string) bool {
+func isLocalLink(at, to string) bool {
 	if path.IsAbs(to) || len(to) > maxPath || strings.Contains(to, "\x00") || !utf8.ValidString(to) {
 		return false
 	}
@@ -196,12 +196,12 @@ func staysInside(at, to string) bool {
 // clampTime limits a time to the years 1970 to 2106, which common file systems can store.
 func clampTime(t int64) int64 { return min(max(t, 0), 1<<32-1) }
 
-func refuse(what, why, do string) error {
-	return problem.Refuse(filekeys.ErrRefused, "files-refused", what, why, do)
+func refuse(what, cause, do string) error {
+	return problem.Refuse(filekeys.ErrRefused, "files-refused", what, cause, do)
 }
 
-func refuseEntry(path, why string) error {
-	return refuse(fmt.Sprintf("%.255q cannot be replicated to other machines", path), why, "fix it or leave it out, and put the directory again")
+func refuseEntry(path, cause string) error {
+	return refuse(fmt.Sprintf("%.255q cannot be replicated to other machines", path), cause, "fix it or leave it out, and put the directory again")
 }
 
 func errLink(e *entry) error {
@@ -215,9 +215,9 @@ func errListTooLong() error {
 	return refuse("the list of these files is too long", "their names and hashes take more than "+filekeys.Bytes(maxList), "divide the files among several names")
 }
 
-// legible escapes what a terminal or a log would not show as text. Errors of the disk have the names of files
+// escapeUnprintable escapes what a terminal or a log would not show as text. Errors of the disk have the names of files
 // in them, and a name may have any character.
-func legible(text string) string {
+func escapeUnprintable(text string) string {
 	if utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsGraphic(r) }) {
 		return text
 	}

@@ -12,8 +12,8 @@ import (
 // A user who may list the store's directory may read all its files. If other users may only traverse that
 // directory, the mode of each name's subdirectory keeps them out.
 
-// LetPass lets all users traverse the store's directory, so that they can reach a subdirectory of their own.
-func LetPass(dir string) error {
+// AllowTraversal lets all users traverse the store's directory, so that they can reach a subdirectory of their own.
+func AllowTraversal(dir string) error {
 	top, err := os.Stat(dir)
 	if err != nil {
 		return err
@@ -24,7 +24,7 @@ func LetPass(dir string) error {
 	}
 	for _, d := range names {
 		if d.IsDir() && filekeys.ValidName(d.Name()) && top.Mode()&0o004 == 0 {
-			if err := closeToOthers(filepath.Join(dir, d.Name()), top); err != nil {
+			if err := denyOthers(filepath.Join(dir, d.Name()), top); err != nil {
 				return err
 			}
 		}
@@ -32,9 +32,9 @@ func LetPass(dir string) error {
 	return os.Chmod(dir, top.Mode()|0o001)
 }
 
-// closeToOthers closes the directory of a name to other users. The store's group keeps its access, if that
+// denyOthers closes the directory of a name to other users. The store's group keeps its access, if that
 // group may read the store's directory.
-func closeToOthers(dir string, top fs.FileInfo) error {
+func denyOthers(dir string, top fs.FileInfo) error {
 	mode := fs.FileMode(0o700)
 	if top.Mode()&0o040 != 0 && os.Chown(dir, -1, int(top.Sys().(*syscall.Stat_t).Gid)) == nil {
 		mode = 0o750
@@ -42,8 +42,8 @@ func closeToOthers(dir string, top fs.FileInfo) error {
 	return os.Chmod(dir, mode)
 }
 
-// makeShelf makes the directory of a name, and the store's directory if that is missing.
-func (s *Store) makeShelf(name string) error {
+// makeNameDir makes the directory of a name, and the store's directory if that is missing.
+func (s *Store) makeNameDir(name string) error {
 	if err := os.MkdirAll(s.path(name), 0o700); err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func (s *Store) makeShelf(name string) error {
 		return err
 	}
 	if top.Mode()&0o005 == 0o001 {
-		return closeToOthers(s.path(name), top)
+		return denyOthers(s.path(name), top)
 	}
 	return os.Chmod(s.path(name), 0o755)
 }

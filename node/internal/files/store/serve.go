@@ -18,13 +18,13 @@ import (
 // With ?unchecked, the sender need not hash the parts. The receiver then requests a corrupt part again without that
 // parameter, so that the sender discovers its corrupt file.
 const (
-	maxBatch = 512
-	absent   = 1<<32 - 1
+	maxBatch     = 512
+	absentLength = 1<<32 - 1
 
-	// partsWait is how long an answer waits for parts that may be on their way to this machine.
-	partsWait = 300 * time.Millisecond
-	// slowest is the timeout for sending one part to another machine.
-	slowest = 2 * time.Minute
+	// partWaitTimeout is how long an answer waits for parts that may be on their way to this machine.
+	partWaitTimeout = 300 * time.Millisecond
+	// sendTimeout is the timeout for sending one part to another machine.
+	sendTimeout = 2 * time.Minute
 )
 
 // Route adds what other machines may ask for.
@@ -35,7 +35,7 @@ func (s *Store) Route(mux *http.ServeMux) {
 			http.NotFound(w, r)
 			return
 		}
-		http.NewResponseController(w).SetWriteDeadline(time.Now().Add(slowest * time.Duration(1+len(text)/partSize)))
+		http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sendTimeout * time.Duration(1+len(text)/partSize)))
 		w.Write(text)
 	})
 	mux.HandleFunc("POST /parts/{name}", s.serveParts)
@@ -43,18 +43,18 @@ func (s *Store) Route(mux *http.ServeMux) {
 
 // listText returns the list of a version that is here, whole or not; else nil.
 func (s *Store) listText(name, sum string) []byte {
-	sh := s.lock(name, false)
-	both := []*tree{sh.whole[sum], sh.partial[sum]}
+	vs := s.lock(name, false)
+	both := []*tree{vs.complete[sum], vs.partial[sum]}
 	s.mu.Unlock()
 	for _, t := range both {
 		if t == nil {
 			continue
 		}
-		text, err := t.text()
+		text, err := t.readListFile()
 		if err == nil {
 			return text
 		}
-		s.damage(t, err)
+		s.markCorrupt(t, err)
 	}
 	return nil
 }
@@ -65,21 +65,21 @@ func (s *Store) serveParts(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the request is not a list of up to 512 hashes", http.StatusBadRequest)
 		return
 	}
-	buf, giveBack := buffer()
-	defer giveBack()
+	buf, putBuf := getBuffer()
+	defer putBuf()
 	check := checkStored
 	if r.URL.Query().Has("unchecked") {
 		check = checkSuspect
 	}
 	rc := http.NewResponseController(w)
-	until := time.Now().Add(partsWait)
+	until := time.Now().Add(partWaitTimeout)
 	for ; len(hashes) > 0; hashes = hashes[sha256.Size:] {
 		part, ok := s.awaitPart(r.Context(), r.PathValue("name"), hash(hashes), buf, check, until, rc)
-		length := uint32(absent)
+		length := uint32(absentLength)
 		if ok {
-			length, until = uint32(len(part)), time.Now().Add(partsWait)
+			length, until = uint32(len(part)), time.Now().Add(partWaitTimeout)
 		}
-		rc.SetWriteDeadline(time.Now().Add(slowest))
+		rc.SetWriteDeadline(time.Now().Add(sendTimeout))
 		w.Write(binary.BigEndian.AppendUint32(nil, length))
 		if _, err := w.Write(part); err != nil {
 			return
@@ -93,14 +93,14 @@ func (s *Store) serveParts(w http.ResponseWriter, r *http.Request) {
 func (s *Store) awaitPart(ctx context.Context, name string, h hash, buf []byte, check hashCheck, until time.Time, rc *http.ResponseController) ([]byte, bool) {
 	for {
 		s.mu.Lock()
-		came := s.came.Changed()
+		arrived := s.partsArrived.Changed()
 		s.mu.Unlock()
 		if part, ok := s.findPart(name, h, buf, check); ok || time.Now().After(until) {
 			return part, ok
 		}
 		rc.Flush() // send the rest of the previous part before waiting
 		select {
-		case <-came:
+		case <-arrived:
 		case <-time.After(time.Until(until)):
 		case <-ctx.Done():
 			return nil, false

@@ -11,108 +11,108 @@ import (
 )
 
 const (
-	maxPeers  = 30 // the most peers that a machine fetches from
-	mostWhole = 10 // the most of those peers that have the whole version, if there are enough others
-	batchSize = 8 * partSize
+	maxPeers         = 30 // the most peers that a machine fetches from
+	maxCompletePeers = 10 // the most of those peers that have the whole version, if there are enough others
+	batchSize        = 8 * partSize
 
-	// lag is how long a peer may send nothing before its parts are requested from another peer.
-	lag = time.Second
+	// lagTimeout is how long a peer may send nothing before its parts are requested from another peer.
+	lagTimeout = time.Second
 )
 
 // A Peer is another machine that has a version, or is getting it.
 type Peer struct {
 	ID, Addr string
-	Whole    bool
+	Complete bool
 }
 
-// choose returns the peers that self fetches from, those with the whole version first. Each machine
+// choosePeers returns the peers that self fetches from, those with the whole version first. Each machine
 // chooses a different set, so that no peer is asked by all. salt changes the choice, for a retry.
-func choose(self string, salt uint64, all []Peer) []Peer {
+func choosePeers(self string, salt uint64, all []Peer) []Peer {
 	own := rendezvous.Hash(self) + salt
 	all = slices.Clone(all)
 	slices.SortFunc(all, func(a, b Peer) int {
 		return cmp.Compare(rendezvous.Weight(own, rendezvous.Hash(a.ID)), rendezvous.Weight(own, rendezvous.Hash(b.ID)))
 	})
-	var whole, others []Peer
+	var complete, others []Peer
 	for _, p := range all {
-		if p.Whole {
-			whole = append(whole, p)
+		if p.Complete {
+			complete = append(complete, p)
 		} else {
 			others = append(others, p)
 		}
 	}
-	whole = whole[:min(len(whole), max(mostWhole, maxPeers-len(others)))]
-	return append(whole, others[:min(len(others), maxPeers-len(whole))]...)
+	complete = complete[:min(len(complete), max(maxCompletePeers, maxPeers-len(others)))]
+	return append(complete, others[:min(len(others), maxPeers-len(complete))]...)
 }
 
-// A wanted is a part that is missing.
-type wanted struct {
-	hash      hash
-	size      int
-	positions []position
-	asked     *link // the peer that was asked most recently; nil once it has answered
-	done      bool  // the part has arrived, though it may not be written yet
+// A missingPart is a part that is missing.
+type missingPart struct {
+	hash          hash
+	size          int
+	positions     []position
+	requestedFrom *peerState // the peer that was asked most recently; nil once it has answered
+	done          bool       // the part has arrived, though it may not be written yet
 }
 
-// A link is what a fetch knows of one peer.
-type link struct {
+// A peerState is what a fetch knows of one peer.
+type peerState struct {
 	Peer
-	busy  bool         // a goroutine is requesting parts from the peer
-	after time.Time    // the peer is not asked before this time
-	heard atomic.Int64 // when data last came from it, as time since the fetch began
+	busy       bool         // a goroutine is requesting parts from the peer
+	notBefore  time.Time    // the peer is not asked before this time
+	lastActive atomic.Int64 // when data last came from it, as time since the fetch began
 }
 
-// shares decides which peer is asked for which part. The parts are divided into shares, one for each
+// scheduler decides which peer is asked for which part. The parts are divided into shares, one for each
 // fetching machine. Each machine fetches its share from a peer with the whole version, and the other
 // machines fetch that share from it. So the source sends each part about once. Each machine computes the
 // shares from hashes, without a coordinator.
-type shares struct {
-	self   string
-	began  time.Time
-	all    []*wanted
-	links  map[string]*link     // the chosen peers
-	owners []string             // the chosen peers that are fetching too, and so own a share
-	queues map[string][]*wanted // by owner, "" for this machine; in the order of the list
-	source bool                 // a chosen peer has the whole version
+type scheduler struct {
+	self      string
+	start     time.Time
+	all       []*missingPart
+	peers     map[string]*peerState     // the chosen peers
+	owners    []string                  // the chosen peers that are fetching too, and so own a share
+	queues    map[string][]*missingPart // by owner, "" for this machine; in the order of the list
+	hasSource bool                      // a chosen peer has the whole version
 }
 
-func (s *shares) late(l *link) bool {
-	return time.Since(s.began)-time.Duration(l.heard.Load()) > lag
+func (s *scheduler) isLagging(p *peerState) bool {
+	return time.Since(s.start)-time.Duration(p.lastActive.Load()) > lagTimeout
 }
 
-func (s *shares) hear(l *link) { l.heard.Store(int64(time.Since(s.began))) }
+func (s *scheduler) markActive(p *peerState) { p.lastActive.Store(int64(time.Since(s.start))) }
 
-// update replaces the set of chosen peers.
-func (s *shares) update(peers []Peer) {
-	links := map[string]*link{}
+// setPeers replaces the set of chosen peers.
+func (s *scheduler) setPeers(peers []Peer) {
+	states := map[string]*peerState{}
 	var owners []string
-	s.source = false
+	s.hasSource = false
 	for _, p := range peers {
-		l := s.links[p.ID]
-		if l == nil || l.Addr != p.Addr {
-			l = &link{Peer: p}
-			s.hear(l)
+		state := s.peers[p.ID]
+		if state == nil || state.Addr != p.Addr {
+			state = &peerState{Peer: p}
+			s.markActive(state)
 		}
-		l.Whole, links[p.ID] = p.Whole, l
-		s.source = s.source || p.Whole
-		if !p.Whole {
+		state.Complete, states[p.ID] = p.Complete, state
+		s.hasSource = s.hasSource || p.Complete
+		if !p.Complete {
 			owners = append(owners, p.ID)
 		}
 	}
 	slices.Sort(owners)
-	if !s.source {
+	if !s.hasSource {
 		owners = nil // without a source there are no shares, but any peer may have a missing part
 	}
-	s.links = links
+	s.peers = states
 	if s.queues == nil || !slices.Equal(owners, s.owners) {
 		s.owners = owners
-		s.divide()
+		s.assignParts()
 	}
 }
 
-func (s *shares) divide() {
-	s.all = slices.DeleteFunc(s.all, func(w *wanted) bool { return w.done })
-	s.queues = map[string][]*wanted{}
+func (s *scheduler) assignParts() {
+	s.all = slices.DeleteFunc(s.all, func(w *missingPart) bool { return w.done })
+	s.queues = map[string][]*missingPart{}
 	own, hashes := rendezvous.Hash(s.self), make([]uint64, len(s.owners))
 	for i, id := range s.owners {
 		hashes[i] = rendezvous.Hash(id)
@@ -129,16 +129,16 @@ func (s *shares) divide() {
 	}
 }
 
-// next returns the parts to request from l, and marks them as requested.
-func (s *shares) next(l *link) (batch []*wanted) {
-	if s.links[l.ID] != l {
+// nextBatch returns the parts to request from l, and marks them as requested.
+func (s *scheduler) nextBatch(p *peerState) (batch []*missingPart) {
+	if s.peers[p.ID] != p {
 		return nil
 	}
-	from := []string{l.ID}
-	if l.Whole || !s.source {
+	from := []string{p.ID}
+	if p.Complete || !s.hasSource {
 		from = []string{""}
 		for _, id := range s.owners {
-			if s.late(s.links[id]) {
+			if s.isLagging(s.peers[id]) {
 				from = append(from, id)
 			}
 		}
@@ -151,10 +151,10 @@ func (s *shares) next(l *link) (batch []*wanted) {
 		}
 		s.queues[owner] = q
 		for _, w := range q {
-			if w.done || (w.asked != nil && !(l.Whole && s.late(w.asked))) {
+			if w.done || (w.requestedFrom != nil && !(p.Complete && s.isLagging(w.requestedFrom))) {
 				continue
 			}
-			w.asked, batch, size = l, append(batch, w), size+w.size
+			w.requestedFrom, batch, size = p, append(batch, w), size+w.size
 			if len(batch) == maxBatch || size >= batchSize {
 				return batch
 			}
@@ -163,15 +163,15 @@ func (s *shares) next(l *link) (batch []*wanted) {
 	return batch
 }
 
-// answered frees the parts that l has not sent, so they can be requested again. If no peer has the whole
+// finishBatch frees the parts that l has not sent, so they can be requested again. If no peer has the whole
 // version, they move to the end of the queue, since l may have later parts.
-func (s *shares) answered(l *link, batch []*wanted) {
+func (s *scheduler) finishBatch(p *peerState, batch []*missingPart) {
 	for _, w := range batch {
-		if w.asked == l {
-			w.asked = nil
+		if w.requestedFrom == p {
+			w.requestedFrom = nil
 		}
 	}
-	if q := s.queues[""]; !s.source && len(q) > len(batch) {
+	if q := s.queues[""]; !s.hasSource && len(q) > len(batch) {
 		s.queues[""] = append(q[len(batch):], q[:len(batch)]...)
 	}
 }

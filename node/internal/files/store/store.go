@@ -39,60 +39,60 @@ type Config struct {
 	Space int64 // bytes that all versions together may take; 0 for no limit
 	Rate  int64 // the most bytes per second that are written while Busy returns true
 
-	// LogDir is a directory on the disk of raft's log. If it is empty, that is taken to be the disk of Dir.
-	LogDir string
+	// WALDir is a directory on the disk of raft's log. If it is empty, that is taken to be the disk of Dir.
+	WALDir string
 
 	// Busy reports whether others need the disk. It is asked before each write, and may be nil.
 	Busy func() bool
-	// Damaged is called when a whole version turns out to be damaged. It must not block, and may be nil.
-	Damaged func()
-	// Look reads the free space of the disk. If it is nil, disk.Look is used.
-	Look func(dir string) (disk.Free, error)
-	Log  *slog.Logger
-	// Beside is another store on the same disk, or nil. The two share the free space and the rate limit.
-	Beside *Store
+	// OnCorrupt is called when a whole version turns out to be damaged. It must not block, and may be nil.
+	OnCorrupt func()
+	// StatDisk reads the free space of the disk. If it is nil, disk.Look is used.
+	StatDisk func(dir string) (disk.Free, error)
+	Log      *slog.Logger
+	// Sibling is another store on the same disk, or nil. The two share the free space and the rate limit.
+	Sibling *Store
 }
 
 // A Store is safe for concurrent use. It does not touch the disk before its first use.
 type Store struct {
-	cfg       Config
-	load      func()
-	finishing sync.Mutex // held while a version's directory is renamed to its sum, or removed
-	room      *room
-	pace      *pace
-	scanned   scanned
-	writeOut  func(f *os.File, off int64, n int, wait bool) error
+	cfg          Config
+	load         func()
+	renameMu     sync.Mutex // held while a version's directory is renamed to its sum, or removed
+	reservations *reservations
+	pacer        *pacer
+	hashes       hashCache
+	writeOut     func(f *os.File, off int64, n int, wait bool) error
 
-	mu     sync.Mutex
-	names  map[string]*shelf
-	came   wait.Notifier // signals that parts have arrived
-	counts Counts
+	mu           sync.Mutex
+	names        map[string]*versionSet
+	partsArrived wait.Notifier // signals that parts have arrived
+	counts       Counts
 }
 
 // Counts are the bytes that were sent and received since the start.
 type Counts struct{ Sent, Received int64 }
 
-// A shelf is all that the store has of one name.
-type shelf struct {
-	whole    map[string]*tree // by sum; damaged ones too
-	partial  map[string]*tree
-	pins     map[string]int // versions that are being put or fetched
-	builders int
-	current  note
-	switched time.Time // when current last changed
+// A versionSet is all that the store has of one name.
+type versionSet struct {
+	complete   map[string]*tree // by sum; damaged ones too
+	partial    map[string]*tree
+	pins       map[string]int // versions that are being put or fetched
+	builders   int
+	current    currentMeta
+	switchedAt time.Time // when current last changed
 }
 
 // A tree is one version on the disk. The fields below dir are guarded by Store.mu.
 type tree struct {
 	name, sum string
 	list      List
-	whole     bool
+	complete  bool
 	dir       string
 
-	parts   map[hash]position // the parts that are written, or may have been written
-	damaged bool
-	coming  bool      // a fetch is running, and has verified the hash of every part in the map parts
-	wanted  time.Time // when it was last put, fetched or named by a key
+	parts    map[hash]position // the parts that are written, or may have been written
+	corrupt  bool
+	fetching bool      // a fetch is running, and has verified the hash of every part in the map parts
+	lastUsed time.Time // when it was last put, fetched or named by a key
 }
 
 // A position locates a part in a tree.
@@ -100,15 +100,15 @@ type position struct{ entry, part int32 }
 
 // New returns the store in cfg.Dir.
 func New(cfg Config) *Store {
-	if cfg.Look == nil {
-		cfg.Look = disk.Look
+	if cfg.StatDisk == nil {
+		cfg.StatDisk = disk.Look
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	s := &Store{cfg: cfg, names: map[string]*shelf{}, room: &room{}, pace: &pace{}, writeOut: writeOut}
-	if cfg.Beside != nil {
-		s.room, s.pace = cfg.Beside.room, cfg.Beside.pace
+	s := &Store{cfg: cfg, names: map[string]*versionSet{}, reservations: &reservations{}, pacer: &pacer{}, writeOut: writeOut}
+	if cfg.Sibling != nil {
+		s.reservations, s.pacer = cfg.Sibling.reservations, cfg.Sibling.pacer
 	}
 	s.load = sync.OnceFunc(s.loadAll)
 	return s
@@ -123,21 +123,21 @@ func (s *Store) Dir(name, sum string) string { return s.path(name, sum) }
 
 // lock loads the store if necessary, takes mu, and returns the shelf of name. Unless add is set,
 // the shelf of an unknown name is an empty one that is not kept.
-func (s *Store) lock(name string, add bool) *shelf {
+func (s *Store) lock(name string, add bool) *versionSet {
 	s.load()
 	s.mu.Lock()
-	sh := s.names[name]
-	if sh == nil {
-		sh = newShelf()
+	vs := s.names[name]
+	if vs == nil {
+		vs = newVersionSet()
 		if add {
-			s.names[name] = sh
+			s.names[name] = vs
 		}
 	}
-	return sh
+	return vs
 }
 
-func newShelf() *shelf {
-	return &shelf{whole: map[string]*tree{}, partial: map[string]*tree{}, pins: map[string]int{}}
+func newVersionSet() *versionSet {
+	return &versionSet{complete: map[string]*tree{}, partial: map[string]*tree{}, pins: map[string]int{}}
 }
 
 // Reload forgets what the store knows, and reads the disk again. No put or fetch may be running.
@@ -155,24 +155,24 @@ func (s *Store) loadAll() {
 	}
 	for _, d := range names {
 		if d.IsDir() && filekeys.ValidName(d.Name()) {
-			sh := s.loadShelf(d.Name())
+			vs := s.loadVersionSet(d.Name())
 			s.mu.Lock()
-			s.names[d.Name()] = sh
+			s.names[d.Name()] = vs
 			s.mu.Unlock()
 		}
 	}
 }
 
-// loadShelf reads what an earlier process has left, and removes what it was putting or removing.
-func (s *Store) loadShelf(name string) *shelf {
-	sh := newShelf()
+// loadVersionSet reads what an earlier process has left, and removes what it was putting or removing.
+func (s *Store) loadVersionSet(name string) *versionSet {
+	vs := newVersionSet()
 	all, _ := os.ReadDir(s.path(name)) // unreadable versions are fetched again, and the fetch reports the error
 	for _, d := range all {
 		at := s.path(name, d.Name())
 		sum, partial := strings.CutPrefix(d.Name(), ".")
 		base, suffix, _ := strings.Cut(sum, ".")
 		switch {
-		case strings.HasPrefix(d.Name(), putPrefix), strings.HasPrefix(d.Name(), gonePrefix):
+		case strings.HasPrefix(d.Name(), putPrefix), strings.HasPrefix(d.Name(), trashPrefix):
 			os.RemoveAll(at)
 		case !filekeys.ValidSum(base):
 		case suffix != "":
@@ -180,39 +180,39 @@ func (s *Store) loadShelf(name string) *shelf {
 				os.Remove(at)
 			}
 		case partial:
-			sh.partial[sum] = loadTree(name, sum, at, false)
+			vs.partial[sum] = loadTree(name, sum, at, false)
 		default:
-			sh.whole[sum] = loadTree(name, sum, at, true)
+			vs.complete[sum] = loadTree(name, sum, at, true)
 		}
 	}
-	sh.current, sh.switched = s.loadCurrent(name)
-	return sh
+	vs.current, vs.switchedAt = s.loadCurrent(name)
+	return vs
 }
 
-func loadTree(name, sum, dir string, whole bool) *tree {
-	t := &tree{name: name, sum: sum, dir: dir, whole: whole}
+func loadTree(name, sum, dir string, complete bool) *tree {
+	t := &tree{name: name, sum: sum, dir: dir, complete: complete}
 	if fi, err := os.Stat(dir + listSuffix); err == nil {
-		t.wanted = fi.ModTime()
+		t.lastUsed = fi.ModTime()
 	}
-	if text, err := t.text(); err == nil {
+	if text, err := t.readListFile(); err == nil {
 		if l, err := readList(text); err == nil {
 			t.list = l
 		}
 	}
 	t.index()
-	t.damaged = whole && (t.list == nil || compare(dir, t.list) != nil)
+	t.corrupt = complete && (t.list == nil || verifyMetadata(dir, t.list) != nil)
 	return t
 }
 
 const listSuffix = ".list"
 
-var errDiffers = errors.New("its content does not match its hash")
+var errHashMismatch = errors.New("its content does not match its hash")
 
-// text reads the tree's list file, and checks it against the sum.
-func (t *tree) text() ([]byte, error) {
+// readListFile reads the tree's list file, and checks it against the sum.
+func (t *tree) readListFile() ([]byte, error) {
 	text, err := os.ReadFile(t.dir + listSuffix)
-	if err == nil && sumOf(text) != t.sum {
-		return nil, fmt.Errorf("%s: %w", t.dir+listSuffix, errDiffers)
+	if err == nil && checksum(text) != t.sum {
+		return nil, fmt.Errorf("%s: %w", t.dir+listSuffix, errHashMismatch)
 	}
 	return text, err
 }
@@ -221,15 +221,15 @@ func (t *tree) text() ([]byte, error) {
 func (t *tree) index() {
 	t.parts = map[hash]position{}
 	for i := range t.list {
-		for p := range t.list[i].parts() {
-			t.parts[t.list[i].part(p)] = position{int32(i), int32(p)}
+		for p := range t.list[i].numParts() {
+			t.parts[t.list[i].partHash(p)] = position{int32(i), int32(p)}
 		}
 	}
 }
 
-// compare returns an error unless dir has each entry of the list, by its exact name, size and time. It
+// verifyMetadata returns an error unless dir has each entry of the list, by its exact name, size and time. It
 // reads no content.
-func compare(dir string, l List) error {
+func verifyMetadata(dir string, l List) error {
 	found := 0
 	err := fs.WalkDir(os.DirFS(dir), ".", func(path string, d fs.DirEntry, err error) error {
 		e := l.find(path)
@@ -263,8 +263,8 @@ func (e *entry) matches(fi fs.FileInfo) bool {
 }
 
 // trees returns the versions of the shelf, the whole ones first.
-func (sh *shelf) trees() (all []*tree) {
-	for _, m := range []map[string]*tree{sh.whole, sh.partial} {
+func (vs *versionSet) trees() (all []*tree) {
+	for _, m := range []map[string]*tree{vs.complete, vs.partial} {
 		for _, t := range m {
 			all = append(all, t)
 		}
@@ -272,20 +272,20 @@ func (sh *shelf) trees() (all []*tree) {
 	return all
 }
 
-func (sh *shelf) empty() bool {
-	return len(sh.whole)+len(sh.partial) == 0 && sh.current.Version.Sum == ""
+func (vs *versionSet) empty() bool {
+	return len(vs.complete)+len(vs.partial) == 0 && vs.current.Version.Sum == ""
 }
 
-// Tidy forgets the names that have nothing on disk and are not in use, and removes their directories. It
+// PruneEmpty forgets the names that have nothing on disk and are not in use, and removes their directories. It
 // leaves the names for which keep returns true.
-func (s *Store) Tidy(keep func(name string) bool) {
+func (s *Store) PruneEmpty(keep func(name string) bool) {
 	s.lock("", false)
 	defer s.mu.Unlock()
-	for name, sh := range s.names {
-		if !sh.empty() || len(sh.pins) > 0 || sh.builders > 0 {
+	for name, vs := range s.names {
+		if !vs.empty() || len(vs.pins) > 0 || vs.builders > 0 {
 			continue
 		}
-		s.scanned.forget(name)
+		s.hashes.forget(name)
 		if keep(name) {
 			continue
 		}
@@ -299,8 +299,8 @@ func (s *Store) Tidy(keep func(name string) bool) {
 func (s *Store) Names() (names []string) {
 	s.lock("", false)
 	defer s.mu.Unlock()
-	for name, sh := range s.names {
-		if !sh.empty() {
+	for name, vs := range s.names {
+		if !vs.empty() {
 			names = append(names, name)
 		}
 	}
@@ -308,11 +308,11 @@ func (s *Store) Names() (names []string) {
 	return names
 }
 
-// Whole reports whether all of that version is here, with no known damage.
-func (s *Store) Whole(name, sum string) bool {
-	sh := s.lock(name, false)
+// IsComplete reports whether all of that version is here, with no known damage.
+func (s *Store) IsComplete(name, sum string) bool {
+	vs := s.lock(name, false)
 	defer s.mu.Unlock()
-	return sh.whole[sum] != nil && !sh.whole[sum].damaged
+	return vs.complete[sum] != nil && !vs.complete[sum].corrupt
 }
 
 // Counts returns how many bytes were sent and received.
@@ -324,17 +324,17 @@ func (s *Store) Counts() Counts {
 
 // pin keeps a version from being removed until unpin.
 func (s *Store) pin(name, sum string) (unpin func()) {
-	sh := s.lock(name, true)
+	vs := s.lock(name, true)
 	defer s.mu.Unlock()
-	sh.pins[sum]++
+	vs.pins[sum]++
 	return sync.OnceFunc(func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		sh.pins[sum]--
-		if sh.pins[sum] == 0 {
-			delete(sh.pins, sum)
+		vs.pins[sum]--
+		if vs.pins[sum] == 0 {
+			delete(vs.pins, sum)
 		}
-		sh.touch(sum)
+		vs.touch(sum)
 	})
 }
 
@@ -364,10 +364,10 @@ func (s *Store) findPart(name string, h hash, buf []byte, check hashCheck) ([]by
 		intact bool
 	}
 	var all []candidate
-	sh := s.lock(name, false)
-	for _, t := range sh.trees() {
+	vs := s.lock(name, false)
+	for _, t := range vs.trees() {
 		if p, ok := t.parts[h]; ok {
-			all = append(all, candidate{t, p, t.coming, t.whole && !t.damaged})
+			all = append(all, candidate{t, p, t.fetching, t.complete && !t.corrupt})
 		}
 	}
 	s.mu.Unlock()
@@ -388,7 +388,7 @@ func (s *Store) findPart(name string, h hash, buf []byte, check hashCheck) ([]by
 		if err == nil {
 			return b, true
 		}
-		s.damage(c.t, fmt.Errorf("%q: %w", e.Path, err))
+		s.markCorrupt(c.t, fmt.Errorf("%q: %w", e.Path, err))
 	}
 	return nil, false
 }
@@ -399,8 +399,8 @@ func (e *entry) read(f io.ReaderAt, i int, buf []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if sha256.Sum256(b) != e.part(i) {
-		return nil, errDiffers
+	if sha256.Sum256(b) != e.partHash(i) {
+		return nil, errHashMismatch
 	}
 	return b, nil
 }
@@ -411,29 +411,29 @@ func (e *entry) readUnchecked(f io.ReaderAt, i int, buf []byte) ([]byte, error) 
 	return b, err
 }
 
-// damage marks a whole version as damaged. It ignores a lack of file descriptors, memory or space, which says
+// markCorrupt marks a whole version as damaged. It ignores a lack of file descriptors, memory or space, which says
 // nothing about the files.
-func (s *Store) damage(t *tree, why error) {
-	if errors.Is(why, syscall.EMFILE) || errors.Is(why, syscall.ENFILE) || errors.Is(why, syscall.ENOMEM) || disk.IsFull(why) {
+func (s *Store) markCorrupt(t *tree, cause error) {
+	if errors.Is(cause, syscall.EMFILE) || errors.Is(cause, syscall.ENFILE) || errors.Is(cause, syscall.ENOMEM) || disk.IsFull(cause) {
 		return
 	}
-	sh := s.lock(t.name, false)
-	news := sh.whole[t.sum] == t && !t.damaged
-	t.damaged = t.whole
+	vs := s.lock(t.name, false)
+	first := vs.complete[t.sum] == t && !t.corrupt
+	t.corrupt = t.complete
 	s.mu.Unlock()
-	if !news {
+	if !first {
 		return
 	}
-	s.cfg.Log.Warn("files are corrupt on this machine", "dir", t.dir, "why", why)
-	if s.cfg.Damaged != nil {
-		s.cfg.Damaged()
+	s.cfg.Log.Warn("files are corrupt on this machine", "dir", t.dir, "why", cause)
+	if s.cfg.OnCorrupt != nil {
+		s.cfg.OnCorrupt()
 	}
 }
 
 // buffers have room for one part each.
 var buffers = sync.Pool{New: func() any { return new([partSize]byte) }}
 
-func buffer() (buf []byte, giveBack func()) {
+func getBuffer() (buf []byte, putBuf func()) {
 	b := buffers.Get().(*[partSize]byte)
 	return b[:], func() { buffers.Put(b) }
 }

@@ -25,7 +25,7 @@ import (
 // content is a directory: paths and what is in them. "->x" is a link, and "/" a directory.
 type content map[string]string
 
-func noise(seed byte, size int) string {
+func randomText(seed byte, size int) string {
 	b := make([]byte, size)
 	rand.NewChaCha8([32]byte{seed}).Read(b)
 	return string(b)
@@ -92,7 +92,7 @@ func newMachine(t *testing.T, dir string) *machine {
 	if dir == "" {
 		dir = filepath.Join(t.TempDir(), "files")
 	}
-	m.Store = New(Config{Dir: dir, Look: func(string) (disk.Free, error) { return disk.Free{Bytes: m.free.Load(), Files: disk.Unlimited}, nil }})
+	m.Store = New(Config{Dir: dir, StatDisk: func(string) (disk.Free, error) { return disk.Free{Bytes: m.free.Load(), Files: disk.Unlimited}, nil }})
 	mux := http.NewServeMux()
 	m.Route(mux)
 	m.server = httptest.NewServer(mux)
@@ -100,35 +100,35 @@ func newMachine(t *testing.T, dir string) *machine {
 	return m
 }
 
-func (m *machine) peer(whole bool) Peer {
+func (m *machine) peer(complete bool) Peer {
 	addr := m.server.Listener.Addr().String()
-	return Peer{ID: addr, Addr: addr, Whole: whole}
+	return Peer{ID: addr, Addr: addr, Complete: complete}
 }
 
 func (m *machine) base() Base {
-	l, _ := m.List(m.t.Context(), "x", m.Current("x").Sum, nobody)
+	l, _ := m.List(m.t.Context(), "x", m.Current("x").Sum, noSources)
 	return Base{List: l}
 }
 
-var nobody = Others{Peers: func() []Peer { return nil }}
+var noSources = Sources{Peers: func() []Peer { return nil }}
 
-func (m *machine) takeDir(dir string) (string, error) {
+func (m *machine) importDir(dir string) (string, error) {
 	src, err := Walk(m.t.Context(), dir)
 	if err != nil {
 		return "", err
 	}
-	return released(m.TakeDir(m.t.Context(), "x", src, m.base()))
+	return released(m.ImportDir(m.t.Context(), "x", src, m.base()))
 }
 
-func (m *machine) takeTar(dir string) (string, error) {
+func (m *machine) importTar(dir string) (string, error) {
 	src, err := Walk(m.t.Context(), dir)
 	must(m.t, err)
 	var b bytes.Buffer
 	must(m.t, src.Pack(&b))
-	return released(m.TakeTar(m.t.Context(), "x", &b, m.base()))
+	return released(m.ImportTar(m.t.Context(), "x", &b, m.base()))
 }
 
-func released(taken Taken, err error) (string, error) {
+func released(taken Imported, err error) (string, error) {
 	if err == nil {
 		taken.Release()
 	}
@@ -138,7 +138,7 @@ func released(taken Taken, err error) (string, error) {
 // put makes c the current version.
 func (m *machine) put(c content) string {
 	m.t.Helper()
-	sum, err := m.takeDir(c.write(m.t))
+	sum, err := m.importDir(c.write(m.t))
 	must(m.t, err)
 	m.use(sum)
 	return sum
@@ -152,18 +152,18 @@ func (m *machine) use(sum string) {
 func (m *machine) fetch(ctx context.Context, sum string, from ...Peer) error {
 	web := &http.Transport{}
 	defer web.CloseIdleConnections()
-	return m.Fetch(ctx, "x", sum, Others{Self: m.peer(false).ID, Web: web, Peers: func() []Peer { return from }})
+	return m.Fetch(ctx, "x", sum, Sources{Self: m.peer(false).ID, Transport: web, Peers: func() []Peer { return from }})
 }
 
 func (m *machine) has(sum string, want content) {
 	m.t.Helper()
-	if got := read(m.t, m.Dir("x", sum)); !m.Whole("x", sum) || !maps.Equal(got, want) {
-		m.t.Fatalf("the version is not as it was put: whole %t, with %q", m.Whole("x", sum), slices.Sorted(maps.Keys(got)))
+	if got := read(m.t, m.Dir("x", sum)); !m.IsComplete("x", sum) || !maps.Equal(got, want) {
+		m.t.Fatalf("the version is not as it was put: whole %t, with %q", m.IsComplete("x", sum), slices.Sorted(maps.Keys(got)))
 	}
 }
 
 func (m *machine) sweep(now time.Time, named ...string) {
-	_, drop := m.Plan("x", named, now)
+	_, drop := m.PlanGC("x", named, now)
 	for _, sum := range drop {
 		if erase := m.Remove("x", sum); erase != nil {
 			erase()
@@ -171,8 +171,8 @@ func (m *machine) sweep(now time.Time, named ...string) {
 	}
 }
 
-// hidden returns what is on its way, or was left behind.
-func (m *machine) hidden() []string {
+// tempEntries returns what is on its way, or was left behind.
+func (m *machine) tempEntries() []string {
 	all, _ := filepath.Glob(m.path("x", ".*"))
 	return all
 }
@@ -184,8 +184,8 @@ func stat(t *testing.T, path ...string) fs.FileInfo {
 	return fi
 }
 
-// spoil changes a byte of a file. quietly keeps its time, as a bad disk does.
-func spoil(t *testing.T, path string, quietly bool) {
+// corruptFile changes a byte of a file. quietly keeps its time, as a bad disk does.
+func corruptFile(t *testing.T, path string, keepMtime bool) {
 	was := stat(t, path)
 	must(t, os.Chmod(path, 0o644))
 	b, err := os.ReadFile(path)
@@ -193,25 +193,25 @@ func spoil(t *testing.T, path string, quietly bool) {
 	b[len(b)-1]++
 	must(t, os.WriteFile(path, b, 0))
 	at := was.ModTime()
-	if !quietly {
+	if !keepMtime {
 		at = at.Add(time.Microsecond)
 	}
 	must(t, os.Chtimes(path, at, at))
 }
 
-func bothWays(t *testing.T, test func(t *testing.T, m *machine, take func(dir string) (string, error))) {
-	t.Run("directory", func(t *testing.T) { m := newMachine(t, ""); test(t, m, m.takeDir) })
-	t.Run("tar", func(t *testing.T) { m := newMachine(t, ""); test(t, m, m.takeTar) })
+func forDirAndTar(t *testing.T, test func(t *testing.T, m *machine, take func(dir string) (string, error))) {
+	t.Run("directory", func(t *testing.T) { m := newMachine(t, ""); test(t, m, m.importDir) })
+	t.Run("tar", func(t *testing.T) { m := newMachine(t, ""); test(t, m, m.importTar) })
 }
 
-func TestFilesKept(t *testing.T) {
+func TestImportPreservesFiles(t *testing.T) {
 	t.Parallel()
-	c := content{"a/big": noise(1, 2*partSize+5), "a/twin": noise(1, 2*partSize+5), "a-b": "x", "empty": "", "void": "/", "a/up": "->../a-b", "run": "#!", "é \\\"<\n": "odd"}
+	c := content{"a/big": randomText(1, 2*partSize+5), "a/twin": randomText(1, 2*partSize+5), "a-b": "x", "empty": "", "void": "/", "a/up": "->../a-b", "run": "#!", "é \\\"<\n": "odd"}
 	dir := c.write(t)
 	must(t, os.Chmod(filepath.Join(dir, "run"), 0o700))
 	must(t, os.Chtimes(filepath.Join(dir, "a-b"), time.Time{}, time.Unix(1_700_000_000, 5)))
 	sums := map[string]bool{}
-	bothWays(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
+	forDirAndTar(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
 		sum, err := take(dir)
 		must(t, err)
 		sums[sum] = true
@@ -220,8 +220,8 @@ func TestFilesKept(t *testing.T) {
 		for _, m := range []*machine{m, other, newMachine(t, other.cfg.Dir)} {
 			m.has(sum, c)
 			at := m.Dir("x", sum)
-			if run, plain := stat(t, at, "run"), stat(t, at, "a-b"); run.Mode() != 0o555 || plain.Mode() != 0o444 || !plain.ModTime().Equal(time.Unix(1_700_000_000, 0)) || len(m.hidden()) > 0 {
-				t.Errorf("modes %v and %v, time %v, left behind %q", run.Mode(), plain.Mode(), plain.ModTime(), m.hidden())
+			if run, plain := stat(t, at, "run"), stat(t, at, "a-b"); run.Mode() != 0o555 || plain.Mode() != 0o444 || !plain.ModTime().Equal(time.Unix(1_700_000_000, 0)) || len(m.tempEntries()) > 0 {
+				t.Errorf("modes %v and %v, time %v, left behind %q", run.Mode(), plain.Mode(), plain.ModTime(), m.tempEntries())
 			}
 		}
 		if got := other.Counts().Received; got > 2*partSize+100 {
@@ -239,14 +239,14 @@ func TestListFormat(t *testing.T) {
 	dir := content{"d/f": "hello", "l": "->d/f"}.write(t)
 	must(t, os.Chtimes(filepath.Join(dir, "d/f"), time.Time{}, time.Unix(1_700_000_000, 0)))
 	m := newMachine(t, "")
-	sum, err := m.takeDir(dir)
+	sum, err := m.importDir(dir)
 	must(t, err)
 	const want = `{"v":1}
 {"path":"d","dir":true}
 {"path":"d/f","size":5,"time":1700000000,"parts":"LPJNul+wow4m6DsqxbninhsWHlwfp0JecwQzYpOLmCQ="}
 {"path":"l","link":"d/f"}
 `
-	if got := string(m.listText("x", sum)); got != want || sum != sumOf([]byte(want)) {
+	if got := string(m.listText("x", sum)); got != want || sum != checksum([]byte(want)) {
 		t.Errorf("the list is\n%s", got)
 	}
 	if w := rendezvous.Weight(rendezvous.Hash("a"), rendezvous.Hash("b")); w != 0xaab973e67fc1c13c {
@@ -256,14 +256,14 @@ func TestListFormat(t *testing.T) {
 
 func TestFilesShared(t *testing.T) {
 	t.Parallel()
-	bothWays(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
-		old := content{"same": noise(1, 3*partSize), "grows": noise(2, 2*partSize) + "a", "moves": "moving", "spoilt": "good", "flips": "one"}
+	forDirAndTar(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
+		old := content{"same": randomText(1, 3*partSize), "grows": randomText(2, 2*partSize) + "a", "moves": "moving", "spoilt": "good", "flips": "one"}
 		first := m.put(old)
 		other := newMachine(t, "")
 		must(t, other.fetch(t.Context(), first, m.peer(true)))
-		spoil(t, filepath.Join(other.Dir("x", first), "spoilt"), false)
+		corruptFile(t, filepath.Join(other.Dir("x", first), "spoilt"), false)
 
-		c := content{"same": old["same"], "grows": noise(2, 2*partSize) + "b", "moved": "moving", "spoilt": "good", "flips": "two"}
+		c := content{"same": old["same"], "grows": randomText(2, 2*partSize) + "b", "moved": "moving", "spoilt": "good", "flips": "two"}
 		dir := c.write(t)
 		for p := range c {
 			must(t, os.Chtimes(filepath.Join(dir, p), time.Time{}, time.Unix(1000, 0)))
@@ -285,7 +285,7 @@ func TestFilesShared(t *testing.T) {
 				t.Error("another content has no later time")
 			}
 		}
-		if other.Whole("x", first) {
+		if other.IsComplete("x", first) {
 			t.Error("a version counts as whole in which a file was written")
 		}
 		m.use(second)
@@ -299,13 +299,13 @@ func TestFilesShared(t *testing.T) {
 func TestFilesRewritten(t *testing.T) {
 	t.Parallel()
 	m, dir := newMachine(t, ""), content{"f": "one"}.write(t)
-	for !stampOf(stat(t, dir, "f")).settled(time.Now()) && !changeTime(stat(t, dir, "f")).IsZero() {
+	for !stampOf(stat(t, dir, "f")).isStable(time.Now()) && !changeTime(stat(t, dir, "f")).IsZero() {
 		time.Sleep(10 * time.Millisecond)
 	}
-	_, err := m.takeDir(dir)
+	_, err := m.importDir(dir)
 	must(t, err)
-	spoil(t, filepath.Join(dir, "f"), true)
-	sum, err := m.takeDir(dir)
+	corruptFile(t, filepath.Join(dir, "f"), true)
+	sum, err := m.importDir(dir)
 	must(t, err)
 	m.has(sum, content{"f": "onf"})
 
@@ -333,10 +333,10 @@ func TestFilesReader(t *testing.T) {
 	}
 	release()
 	m = newMachine(t, m.cfg.Dir) // it still knows which is the former one
-	m.sweep(time.Now().Add(2 * LeftoverLife))
+	m.sweep(time.Now().Add(2 * LeftoverTTL))
 	m.has(third, content{"f": "3"})
-	if m.Whole("x", first) || m.Current("x").Sum != fourth || m.Current("x").Number != 4 {
-		t.Errorf("the first is whole: %t; current is %v", m.Whole("x", first), m.Current("x"))
+	if m.IsComplete("x", first) || m.Current("x").Sum != fourth || m.Current("x").Number != 4 {
+		t.Errorf("the first is whole: %t; current is %v", m.IsComplete("x", first), m.Current("x"))
 	}
 	must(t, m.Unlink("x"))
 	m.sweep(time.Now())
@@ -371,7 +371,7 @@ func TestFilesLeftovers(t *testing.T) {
 	m := newMachine(t, "")
 	m.put(content{"f": "counts"})
 	try := func(text string) string {
-		sum, err := m.takeDir(content{"f": text}.write(t))
+		sum, err := m.importDir(content{"f": text}.write(t))
 		must(t, err)
 		return sum
 	}
@@ -379,28 +379,28 @@ func TestFilesLeftovers(t *testing.T) {
 	b := try("b")
 	c := try("c")
 	m.sweep(time.Now(), a)
-	if !m.Whole("x", a) || m.Whole("x", b) || !m.Whole("x", c) {
+	if !m.IsComplete("x", a) || m.IsComplete("x", b) || !m.IsComplete("x", c) {
 		t.Error("not the named one and the newest one have stayed")
 	}
-	m.sweep(time.Now().Add(LeftoverLife), a)
-	if !m.Whole("x", a) || m.Whole("x", c) {
+	m.sweep(time.Now().Add(LeftoverTTL), a)
+	if !m.IsComplete("x", a) || m.IsComplete("x", c) {
 		t.Error("after an hour not only the named one has stayed")
 	}
 	m.put(content{"f": "next"})
 	m.sweep(time.Now())
-	if m.Whole("x", a) {
+	if m.IsComplete("x", a) {
 		t.Error("one that never counted has outlived the next version")
 	}
 }
 
-func TestFilesRoom(t *testing.T) {
+func TestSpaceLimits(t *testing.T) {
 	t.Parallel()
-	source, c := newMachine(t, ""), content{"a": noise(1, 3*partSize), "b": noise(2, 3*partSize)}
+	source, c := newMachine(t, ""), content{"a": randomText(1, 3*partSize), "b": randomText(2, 3*partSize)}
 	sum := source.put(c)
 	refused := func(t *testing.T, m *machine, err error) {
 		t.Helper()
-		if !errors.Is(err, filekeys.ErrNoRoom) || len(m.hidden()) > 0 || m.room.bytes != 0 {
-			t.Fatalf("%v; left behind %q, and a claim of %d", err, m.hidden(), m.room.bytes)
+		if !errors.Is(err, filekeys.ErrNoRoom) || len(m.tempEntries()) > 0 || m.reservations.bytes != 0 {
+			t.Fatalf("%v; left behind %q, and a claim of %d", err, m.tempEntries(), m.reservations.bytes)
 		}
 	}
 	m := newMachine(t, "")
@@ -409,32 +409,32 @@ func TestFilesRoom(t *testing.T) {
 	if source.Counts().Sent > 0 {
 		t.Error("it has looked for room after the first byte")
 	}
-	large := m.claim("y", "")
+	large := m.newReservation("y", "")
 	if err := large.add(6*partSize, 0, 0); !errors.Is(err, filekeys.ErrNoRoom) {
 		t.Errorf("it promises more room than there is: %v", err)
 	}
-	large.end(false)
+	large.release(false)
 	m.free.Store(freeBytes + 7*partSize)
-	other := m.claim("y", "")
+	other := m.newReservation("y", "")
 	must(t, other.add(2*partSize, 0, 0))
 	if err := m.fetch(t.Context(), sum, source.peer(true)); !errors.Is(err, filekeys.ErrNoRoom) {
 		t.Errorf("what is to come under another name does not count: %v", err)
 	}
-	other.end(false)
+	other.release(false)
 	m.cfg.Rate, m.cfg.Busy = 1, func() bool { m.free.Store(freeBytes); return false } // another program fills the disk
 	refused(t, m, m.fetch(t.Context(), sum, source.peer(true)))
 	m.cfg.Busy = nil
 	m.free.Store(freeBytes + 7*partSize)
 	must(t, m.fetch(t.Context(), sum, source.peer(true)))
 
-	bothWays(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
+	forDirAndTar(t, func(t *testing.T, m *machine, take func(string) (string, error)) {
 		m.cfg.Space = 8 * partSize
 		m.put(c)
-		_, err := take(content{"a": c["a"], "b": noise(3, 3*partSize)}.write(t))
+		_, err := take(content{"a": c["a"], "b": randomText(3, 3*partSize)}.write(t))
 		refused(t, m, err)
-		_, err = take(content{"a": c["a"], "b": c["b"], "c": noise(3, partSize)}.write(t)) // equal files count once
+		_, err = take(content{"a": c["a"], "b": c["b"], "c": randomText(3, partSize)}.write(t)) // equal files count once
 		must(t, err)
-		m.cfg.Look = func(string) (disk.Free, error) { return disk.Free{Bytes: 1 << 40, Files: freeInodes}, nil }
+		m.cfg.StatDisk = func(string) (disk.Free, error) { return disk.Free{Bytes: 1 << 40, Files: freeInodes}, nil }
 		_, err = take(content{"d": "e"}.write(t))
 		refused(t, m, err)
 	})
@@ -444,20 +444,20 @@ func TestFilesPaced(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t, "")
 	m.cfg.Rate, m.cfg.Busy = 4*partSize, func() bool { return true }
-	began := time.Now()
-	m.put(content{"a": noise(1, partSize), "b": noise(2, partSize)})
-	if took := time.Since(began); took < 400*time.Millisecond {
+	start := time.Now()
+	m.put(content{"a": randomText(1, partSize), "b": randomText(2, partSize)})
+	if took := time.Since(start); took < 400*time.Millisecond {
 		t.Errorf("2 MiB at 4 MiB/s took %v", took)
 	}
 }
 
 // The group of an application passes through the store, and must not get into the node's own files.
-func TestFilesClosedToPassers(t *testing.T) {
+func TestTraversalGrantsNoRead(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t, "")
 	m.put(content{"f": "1"})
 	must(t, os.Chmod(m.cfg.Dir, 0o750))
-	must(t, LetPass(m.cfg.Dir))
+	must(t, AllowTraversal(m.cfg.Dir))
 	before := stat(t, m.path("x")).Mode().Perm()
 	m.put(content{"f": "2"})
 	if top, after := stat(t, m.cfg.Dir).Mode().Perm(), stat(t, m.path("x")).Mode().Perm(); top != 0o751 || before != 0o750 || after != 0o750 {

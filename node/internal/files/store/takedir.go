@@ -21,8 +21,8 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Taken is a version that was made on this machine. It stays on the disk until Release.
-type Taken struct {
+// Imported is a version that was made on this machine. It stays on the disk until Release.
+type Imported struct {
 	Sum     string
 	Size    int64
 	Files   int
@@ -43,9 +43,9 @@ func stampOf(fi fs.FileInfo) stamp {
 	return stamp{uint64(st.Dev), st.Ino, fi.Size(), fi.ModTime().UnixNano(), changeTime(fi)}
 }
 
-// settled reports whether any write after the time now would give the file a different stamp. That is not
+// isStable reports whether any write after the time now would give the file a different stamp. That is not
 // certain right after a change, since file times advance in ticks, or on some file systems in seconds.
-func (s stamp) settled(now time.Time) bool {
+func (s stamp) isStable(now time.Time) bool {
 	tick := 50 * time.Millisecond
 	if s.changed.Nanosecond() == 0 {
 		tick = 3 * time.Second
@@ -53,24 +53,24 @@ func (s stamp) settled(now time.Time) bool {
 	return !s.changed.IsZero() && now.Sub(s.changed) > tick
 }
 
-// scanned has the hashes of the files of the last put of each name.
-type scanned struct {
+// hashCache has the hashes of the files of the last put of each name.
+type hashCache struct {
 	mu    sync.Mutex
 	parts map[string]map[stamp][]byte
 }
 
-func (s *scanned) forget(name string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.parts, name)
+func (c *hashCache) forget(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.parts, name)
 }
 
 // A Source is a directory that is being put.
 type Source struct {
-	dir    string
-	list   List // without hashes at first
-	stamps map[string]stamp
-	firsts map[string]string // for a file with several names: the first of them, by each of the others
+	dir       string
+	list      List // without hashes at first
+	stamps    map[string]stamp
+	hardLinks map[string]string // for a file with several names: the first of them, by each of the others
 }
 
 // Walk lists dir, and refuses what cannot be put. It reads no file.
@@ -80,17 +80,17 @@ func Walk(ctx context.Context, dir string) (*Source, error) {
 	}
 	resolved, err := filepath.EvalSymlinks(dir) // resolve it only once: a link such as current may change
 	if err != nil {
-		return nil, unreadable(err)
+		return nil, errUnreadable(err)
 	}
-	src := &Source{dir: resolved, stamps: map[string]stamp{}, firsts: map[string]string{}}
+	src := &Source{dir: resolved, stamps: map[string]stamp{}, hardLinks: map[string]string{}}
 	linked := map[string]bool{}
-	var m meter
+	var m listLimiter
 	err = filepath.WalkDir(resolved, func(at string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
-			return unreadable(err)
+			return errUnreadable(err)
 		case at == resolved && !d.IsDir():
-			return refuse(legible(dir)+" is no directory", "a version must be a directory, even if it has only one file", "put the directory that the file is in")
+			return refuse(escapeUnprintable(dir)+" is no directory", "a version must be a directory, even if it has only one file", "put the directory that the file is in")
 		case at == resolved:
 			return nil
 		}
@@ -106,14 +106,14 @@ func Walk(ctx context.Context, dir string) (*Source, error) {
 		case d.Type().IsRegular():
 			e.Size, e.Exec, e.Time = fi.Size(), fi.Mode()&0o111 != 0, clampTime(fi.ModTime().Unix())
 			src.stamps[e.Path] = stampOf(fi)
-			if names(fi) > 1 { // inode numbers alone are not unique on all file systems
+			if linkCount(fi) > 1 { // inode numbers alone are not unique on all file systems
 				linked[e.Path] = true
 			}
 		default:
 			return errSpecial(e.Path)
 		}
 		if err != nil {
-			return unreadable(err)
+			return errUnreadable(err)
 		}
 		if err := m.add(&e); err != nil {
 			return err
@@ -131,7 +131,7 @@ func Walk(ctx context.Context, dir string) (*Source, error) {
 	seen := map[stamp]string{}
 	for _, path := range slices.Sorted(maps.Keys(linked)) {
 		if st := src.stamps[path]; seen[st] != "" {
-			src.firsts[path] = seen[st]
+			src.hardLinks[path] = seen[st]
 		} else {
 			seen[st] = path
 		}
@@ -139,40 +139,40 @@ func Walk(ctx context.Context, dir string) (*Source, error) {
 	return src, src.list.check()
 }
 
-func unreadable(err error) error {
-	return problem.RefuseCause(filekeys.ErrRefused, err, "files-refused", "the directory cannot be read", legible(err.Error()), "name a directory that this user can read")
+func errUnreadable(err error) error {
+	return problem.RefuseCause(filekeys.ErrRefused, err, "files-refused", "the directory cannot be read", escapeUnprintable(err.Error()), "name a directory that this user can read")
 }
 
 // read calls use with a file of the source. It returns an error if the file was written since Walk.
 func (src *Source) read(e *entry, use func(f *os.File) error) error {
 	f, err := os.OpenFile(filepath.Join(src.dir, e.Path), os.O_RDONLY|syscall.O_NONBLOCK|syscall.O_NOFOLLOW, 0)
 	if err != nil {
-		return unreadable(err)
+		return errUnreadable(err)
 	}
 	defer f.Close()
 	err = use(f)
 	fi, serr := f.Stat()
 	if serr != nil {
-		return unreadable(serr)
+		return errUnreadable(serr)
 	}
 	now, was := stampOf(fi), src.stamps[e.Path]
 	now.changed = was.changed // ignore ctime: a new hard link changes it too, and this store may be making one
 	if now != was || err == io.EOF {
-		return refuse(legible(filepath.Join(src.dir, e.Path))+" was changed while it was being put", "a version must be a consistent copy of the directory", "put the directory when nothing is writing to it")
+		return refuse(escapeUnprintable(filepath.Join(src.dir, e.Path))+" was changed while it was being put", "a version must be a consistent copy of the directory", "put the directory when nothing is writing to it")
 	}
 	return err
 }
 
-// each calls do for 0 to n-1, on up to eight cores. It returns the first error.
-func each(ctx context.Context, n int, do func(i int, buf []byte) error) error {
+// forEachParallel calls do for 0 to n-1, on up to eight cores. It returns the first error.
+func forEachParallel(ctx context.Context, n int, do func(i int, buf []byte) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var next atomic.Int64
 	var workers sync.WaitGroup
 	for range min(n, runtime.GOMAXPROCS(0), 8) {
 		workers.Go(func() {
-			buf, giveBack := buffer()
-			defer giveBack()
+			buf, putBuf := getBuffer()
+			defer putBuf()
 			for i := int(next.Add(1)) - 1; i < n && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
 				if err := do(i, buf); err != nil {
 					cancel(err)
@@ -187,10 +187,10 @@ func each(ctx context.Context, n int, do func(i int, buf []byte) error) error {
 // hashAll fills in the hashes of the source. It skips files that have not changed since the previous put, and
 // reads a file with several names once.
 func (s *Store) hashAll(ctx context.Context, name string, src *Source) error {
-	s.scanned.mu.Lock()
-	before := s.scanned.parts[name]
-	s.scanned.mu.Unlock()
-	after, began := map[stamp][]byte{}, time.Now()
+	s.hashes.mu.Lock()
+	before := s.hashes.parts[name]
+	s.hashes.mu.Unlock()
+	after, start := map[stamp][]byte{}, time.Now()
 	var todo []position
 	for i := range src.list {
 		e := &src.list[i]
@@ -200,18 +200,18 @@ func (s *Store) hashAll(ctx context.Context, name string, src *Source) error {
 		st := src.stamps[e.Path]
 		if parts, ok := before[st]; ok {
 			e.Parts = parts
-		} else if first := src.firsts[e.Path]; first != "" {
+		} else if first := src.hardLinks[e.Path]; first != "" {
 			e.Parts = src.list.find(first).Parts
 		} else {
-			for p := range e.parts() {
+			for p := range e.numParts() {
 				todo = append(todo, position{int32(i), int32(p)})
 			}
 		}
-		if st.settled(began) {
+		if st.isStable(start) {
 			after[st] = e.Parts
 		}
 	}
-	err := each(ctx, len(todo), func(i int, buf []byte) error {
+	err := forEachParallel(ctx, len(todo), func(i int, buf []byte) error {
 		e, p := &src.list[todo[i].entry], int(todo[i].part)
 		return src.read(e, func(f *os.File) error {
 			b := buf[:e.partLen(p)]
@@ -224,27 +224,27 @@ func (s *Store) hashAll(ctx context.Context, name string, src *Source) error {
 	if err != nil {
 		return err
 	}
-	s.scanned.mu.Lock()
-	defer s.scanned.mu.Unlock()
-	if s.scanned.parts == nil {
-		s.scanned.parts = map[string]map[stamp][]byte{}
+	s.hashes.mu.Lock()
+	defer s.hashes.mu.Unlock()
+	if s.hashes.parts == nil {
+		s.hashes.parts = map[string]map[stamp][]byte{}
 	}
-	s.scanned.parts[name] = after
+	s.hashes.parts[name] = after
 	return nil
 }
 
-// TakeDir makes a version from a directory.
-func (s *Store) TakeDir(ctx context.Context, name string, src *Source, base Base) (Taken, error) {
-	if err := s.mayFit(src.list); err != nil {
-		return Taken{}, err
+// ImportDir makes a version from a directory.
+func (s *Store) ImportDir(ctx context.Context, name string, src *Source, base Base) (Imported, error) {
+	if err := s.checkMinSize(src.list); err != nil {
+		return Imported{}, err
 	}
 	if err := s.hashAll(ctx, name, src); err != nil {
-		return Taken{}, err
+		return Imported{}, err
 	}
-	l, times := src.list, timesOf(base)
-	times.settleAll(l)
-	return s.take(name, l, times, func(sum string, text []byte) error {
-		b, err := s.build(name, "", putPrefix+rand.Text())
+	l, times := src.list, newMtimes(base)
+	times.assignAll(l)
+	return s.importVersion(name, l, times, func(sum string, text []byte) error {
+		b, err := s.newBuilder(name, "", putPrefix+rand.Text())
 		if err != nil {
 			return err
 		}
@@ -254,7 +254,7 @@ func (s *Store) TakeDir(ctx context.Context, name string, src *Source, base Base
 		if err != nil {
 			return err
 		}
-		err = each(ctx, len(rest), func(i int, buf []byte) error {
+		err = forEachParallel(ctx, len(rest), func(i int, buf []byte) error {
 			e := &l[rest[i]]
 			return src.read(e, func(from *os.File) error { return b.copyFile(ctx, e, from, buf) })
 		})
@@ -265,27 +265,27 @@ func (s *Store) TakeDir(ctx context.Context, name string, src *Source, base Base
 	})
 }
 
-// take pins the version with the list l. It calls finish to make that version, unless it is here already.
-func (s *Store) take(name string, l List, times times, finish func(sum string, text []byte) error) (Taken, error) {
+// importVersion pins the version with the list l. It calls finish to make that version, unless it is here already.
+func (s *Store) importVersion(name string, l List, times mtimes, finish func(sum string, text []byte) error) (Imported, error) {
 	text, err := l.encode()
 	if err != nil {
-		return Taken{}, err
+		return Imported{}, err
 	}
-	t := Taken{Sum: sumOf(text), Times: times.after(l)}
+	t := Imported{Sum: checksum(text), Times: times.boundsAfter(l)}
 	t.Size, t.Files = l.totals()
 	t.Release = s.pin(name, t.Sum)
-	sh := s.lock(name, false)
-	same := sh.whole[t.Sum]
+	vs := s.lock(name, false)
+	same := vs.complete[t.Sum]
 	s.mu.Unlock()
 	if same != nil { // a user may put the same files again to repair them, so check for damage
-		if err := compare(same.dir, l); err != nil {
-			s.damage(same, err)
+		if err := verifyMetadata(same.dir, l); err != nil {
+			s.markCorrupt(same, err)
 		}
 	}
-	if !s.Whole(name, t.Sum) {
+	if !s.IsComplete(name, t.Sum) {
 		if err := finish(t.Sum, text); err != nil {
 			t.Release()
-			return Taken{}, s.explain(err)
+			return Imported{}, s.wrapDiskError(err)
 		}
 	}
 	return t, nil
@@ -297,12 +297,12 @@ func (b *builder) copyFile(ctx context.Context, e *entry, from *os.File, buf []b
 		return err
 	}
 	defer to.Close()
-	for p := range e.parts() {
+	for p := range e.numParts() {
 		part, off := buf[:e.partLen(p)], int64(p)*partSize
 		if _, err := from.ReadAt(part, off); err != nil {
 			return err
 		}
-		if err := errors.Join(b.room.write(ctx, to, part, off), context.Cause(ctx)); err != nil {
+		if err := errors.Join(b.reserved.write(ctx, to, part, off), context.Cause(ctx)); err != nil {
 			return err
 		}
 	}

@@ -23,14 +23,14 @@ type Base struct {
 	Undo bool
 }
 
-// times chooses the modification times of a new version's files.
-type times struct {
+// mtimes chooses the modification times of a new version's files.
+type mtimes struct {
 	Base
 	byContent map[string]int64
 }
 
-func timesOf(base Base) times {
-	t := times{base, map[string]int64{}}
+func newMtimes(base Base) mtimes {
+	t := mtimes{base, map[string]int64{}}
 	if base.List == nil { // any path may have existed
 		t.AfterDropped = t.AfterAll
 	}
@@ -46,9 +46,9 @@ func timesOf(base Base) times {
 	return t
 }
 
-// settle adjusts the modification time that e has from its source. A file keeps its time while its
+// assign adjusts the modification time that e has from its source. A file keeps its time while its
 // content is the same, if possible even under a new name.
-func (t times) settle(e *entry) {
+func (t mtimes) assign(e *entry) {
 	old := t.List.find(e.Path)
 	switch moved, known := t.byContent[string(e.Parts)]; {
 	case old != nil && old.isFile() && bytes.Equal(old.Parts, e.Parts):
@@ -66,16 +66,16 @@ func (t times) settle(e *entry) {
 	e.Time = clampTime(e.Time)
 }
 
-func (t times) settleAll(l List) {
+func (t mtimes) assignAll(l List) {
 	for i := range l {
 		if l[i].isFile() {
-			t.settle(&l[i])
+			t.assign(&l[i])
 		}
 	}
 }
 
-// after returns what later versions must know once l has replaced the base.
-func (t times) after(l List) filekeys.Times {
+// boundsAfter returns what later versions must know once l has replaced the base.
+func (t mtimes) boundsAfter(l List) filekeys.Times {
 	next := t.Times
 	for i := range l {
 		if l[i].isFile() {
@@ -93,16 +93,16 @@ func (t times) after(l List) filekeys.Times {
 
 // Retime makes a version with the contents of the version sum, and with times that may follow base. If no
 // time has to change, the result is that version itself. Parts that this machine lacks come from o.
-func (s *Store) Retime(ctx context.Context, name, sum string, base Base, o Others) (Taken, error) {
+func (s *Store) Retime(ctx context.Context, name, sum string, base Base, o Sources) (Imported, error) {
 	defer s.pin(name, sum)()
 	l, err := s.List(ctx, name, sum, o)
 	if err != nil {
-		return Taken{}, err
+		return Imported{}, err
 	}
-	l, times := slices.Clone(l), timesOf(base)
-	times.settleAll(l)
-	return s.take(name, l, times, func(sum string, text []byte) error {
-		b, err := s.build(name, "", putPrefix+rand.Text())
+	l, times := slices.Clone(l), newMtimes(base)
+	times.assignAll(l)
+	return s.importVersion(name, l, times, func(sum string, text []byte) error {
+		b, err := s.newBuilder(name, "", putPrefix+rand.Text())
 		if err != nil {
 			return err
 		}

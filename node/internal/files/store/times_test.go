@@ -8,7 +8,7 @@ import (
 
 // Whatever is put, undone and removed, and whatever times the sources have: a path that gets another content
 // gets a later time.
-func TestTimesGoForward(t *testing.T) {
+func TestMtimesIncrease(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -34,15 +34,15 @@ func TestTimesGoForward(t *testing.T) {
 			if r.IntN(10) == 0 { // no machine supplies the list
 				base.List = nil
 			}
-			times := timesOf(base)
-			times.settleAll(l)
+			times := newMtimes(base)
+			times.assignAll(l)
 			for _, e := range l {
 				if was, had := last[e.Path]; had && (e.Time < was.Time || (e.Time == was.Time && e.Parts[0] != was.Parts[0])) {
 					t.Fatalf("seed %d: %+v follows %+v", seed, e, was)
 				}
 				last[e.Path] = e
 			}
-			former, now = now.List, Base{List: l, Times: times.after(l)}
+			former, now = now.List, Base{List: l, Times: times.boundsAfter(l)}
 		}
 	}
 }
@@ -58,10 +58,10 @@ func TestRetime(t *testing.T) {
 	m.use(second)
 	base := m.base()
 	base.Undo = true
-	sum, err := released(m.Retime(t.Context(), "x", first, base, Others{Web: source.server.Client().Transport, Peers: func() []Peer { return []Peer{source.peer(true)} }}))
+	sum, err := released(m.Retime(t.Context(), "x", first, base, Sources{Transport: source.server.Client().Transport, Peers: func() []Peer { return []Peer{source.peer(true)} }}))
 	must(t, err)
 	m.has(sum, good)
-	if !stat(t, m.Dir("x", sum), "page").ModTime().After(stat(t, m.Dir("x", second), "page").ModTime()) || len(m.hidden()) > 0 {
-		t.Errorf("the page has no later time, or %q is left", m.hidden())
+	if !stat(t, m.Dir("x", sum), "page").ModTime().After(stat(t, m.Dir("x", second), "page").ModTime()) || len(m.tempEntries()) > 0 {
+		t.Errorf("the page has no later time, or %q is left", m.tempEntries())
 	}
 }

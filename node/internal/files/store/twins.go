@@ -14,30 +14,30 @@ import (
 func (b *builder) link(from string, e *entry) bool {
 	err := os.Link(from, b.path(e))
 	if errors.Is(err, fs.ErrExist) {
-		aside := b.dir + ".link"
-		defer os.Remove(aside)
-		if err = os.Link(from, aside); err == nil {
-			err = os.Rename(aside, b.path(e))
+		tmp := b.dir + ".link"
+		defer os.Remove(tmp)
+		if err = os.Link(from, tmp); err == nil {
+			err = os.Rename(tmp, b.path(e))
 		}
 	}
 	return err == nil
 }
 
-// share makes e a hard link to an equal file, if this version or a whole one has such a file.
-func (b *builder) share(e *entry) bool {
-	if from, ok := b.firsts[e.identity()]; ok {
+// dedup makes e a hard link to an equal file, if this version or a whole one has such a file.
+func (b *builder) dedup(e *entry) bool {
+	if from, ok := b.originals[e.identity()]; ok {
 		return b.link(from, e)
 	}
-	k, ok := b.linkable(e)
+	k, ok := b.findLinkable(e)
 	return ok && b.link(k.path(), e)
 }
 
-// shareOrCopy makes e from the file at from, which has the same content.
-func (b *builder) shareOrCopy(ctx context.Context, e *entry, from string) error {
-	if b.share(e) {
+// dedupOrCopy makes e from the file at from, which has the same content.
+func (b *builder) dedupOrCopy(ctx context.Context, e *entry, from string) error {
+	if b.dedup(e) {
 		return nil
 	}
-	if err := b.room.addFile(e); err != nil {
+	if err := b.reserved.addFile(e); err != nil {
 		return err
 	}
 	f, err := os.Open(from)
@@ -45,8 +45,8 @@ func (b *builder) shareOrCopy(ctx context.Context, e *entry, from string) error 
 		return err
 	}
 	defer f.Close()
-	buf, giveBack := buffer()
-	defer giveBack()
-	b.firsts[e.identity()] = b.path(e)
+	buf, putBuf := getBuffer()
+	defer putBuf()
+	b.originals[e.identity()] = b.path(e)
 	return b.copyFile(ctx, e, f, buf)
 }
