@@ -11,52 +11,52 @@ import (
 // only among its own files. Its keys hold no addresses of nodes: an application must not learn them,
 // nor choose where the node connects to.
 
-// hidden replaces the address of a node in an application's keys.
-const hidden = "-"
+// redactedAddr replaces the address of a node in an application's keys.
+const redactedAddr = "-"
 
-// apps are the Keepers of the applications of one node.
-type apps struct {
+// appReplicators are the Keepers of the applications of one node.
+type appReplicators struct {
 	mu  sync.Mutex
 	all map[string]*Keeper
 }
 
 // App returns a Keeper for an application. It shares k's port, and k's accounting of disk space. space
 // is in bytes; if it is not positive, the application has no files here.
-func (k *Keeper) App(name, dir string, space int64) *Keeper {
-	cfg := k.cfg
+func (rep *Keeper) App(name, dir string, space int64) *Keeper {
+	cfg := rep.cfg
 	cfg.Dir, cfg.Space, cfg.Log = dir, space, cfg.Log.With("app", name)
-	cfg.Event = func(files, text string) { k.cfg.Event(files, text+", of application "+name) }
-	if space <= 0 || !k.takes() {
+	cfg.Event = func(files, text string) { rep.cfg.Event(files, text+", of application "+name) }
+	if space <= 0 || !rep.storesFiles() {
 		cfg.Space = -1
 	}
-	app := newKeeper(k.life, cfg, k)
+	app := newReplicator(rep.ctx, cfg, rep)
 	app.app = name
-	k.apps.mu.Lock()
-	defer k.apps.mu.Unlock()
-	if k.apps.all == nil {
-		k.apps.all = map[string]*Keeper{}
+	rep.apps.mu.Lock()
+	defer rep.apps.mu.Unlock()
+	if rep.apps.all == nil {
+		rep.apps.all = map[string]*Keeper{}
 	}
-	k.apps.all[name] = app
+	rep.apps.all[name] = app
 	return app
 }
 
 // Apps returns the Keepers of the applications, by name. It may be called on a nil Keeper.
-func (k *Keeper) Apps() map[string]*Keeper {
-	if k == nil {
+func (rep *Keeper) Apps() map[string]*Keeper {
+	if rep == nil {
 		return nil
 	}
-	k.apps.mu.Lock()
-	defer k.apps.mu.Unlock()
-	return maps.Clone(k.apps.all)
+	rep.apps.mu.Lock()
+	defer rep.apps.mu.Unlock()
+	return maps.Clone(rep.apps.all)
 }
 
-// inApp routes the requests of an application's Keeper to the same application's Keeper on the other node.
-type inApp struct {
+// appTransport routes the requests of an application's Keeper to the same application's Keeper on the other node.
+type appTransport struct {
 	*http.Transport
 	app string
 }
 
-func (t inApp) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t appTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if t.app != "" {
 		r = r.Clone(r.Context())
 		r.URL.Path = "/app/" + t.app + r.URL.Path

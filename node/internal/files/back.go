@@ -11,28 +11,28 @@ import (
 )
 
 // Back implements filekeys.Node.
-func (k *Keeper) Back(ctx context.Context, name string, t filekeys.Terms) (filekeys.Version, error) {
-	return k.back(ctx, name, k.cfg.Name, t)
+func (rep *Keeper) Back(ctx context.Context, name string, t filekeys.Terms) (filekeys.Version, error) {
+	return rep.rollBack(ctx, name, rep.cfg.Name, t)
 }
 
-// back puts the contents of the former version again. Files that change by this get later times, or caches
+// rollBack puts the contents of the former version again. Files that change by this get later times, or caches
 // would keep the version that is being undone.
-func (k *Keeper) back(ctx context.Context, name, by string, t filekeys.Terms) (filekeys.Version, error) {
-	if !k.serves() {
-		return k.forward(ctx, func(ctx context.Context, to Remote) (filekeys.Version, error) {
-			return to.change(ctx, "POST", name+"/back", t, by, nil)
+func (rep *Keeper) rollBack(ctx context.Context, name, by string, t filekeys.Terms) (filekeys.Version, error) {
+	if !rep.servesFiles() {
+		return rep.forward(ctx, func(ctx context.Context, to Remote) (filekeys.Version, error) {
+			return to.sendChange(ctx, "POST", name+"/back", t, by, nil)
 		})
 	}
-	return k.change(ctx, name, by, t, func(ctx context.Context, p *put, now record) error {
+	return rep.runPut(ctx, name, by, t, func(ctx context.Context, p *put, now record) error {
 		if now.Former == nil {
 			return problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+name+" have no previous version", "they were never put, were put only once, or were removed",
 				"put the directory that you want: peer files put "+name+" DIR")
 		}
-		p.back = now.revision
+		p.undoRev = now.revision
 		if former := (version{name, now.Former.Sum}); !p.store.IsComplete(name, former.sum) { // the others may just have started
 			soon, cancel := context.WithTimeout(ctx, reachTimeout)
 			defer cancel()
-			p.await(soon, func() bool { return p.view.source(p.cfg.ID(), former) })
+			p.await(soon, func() bool { return p.view.hasSource(p.cfg.ID(), former) })
 		}
 		return p.retime(ctx, now, now.Former.Sum)
 	})
@@ -40,13 +40,13 @@ func (k *Keeper) back(ctx context.Context, name, by string, t filekeys.Terms) (f
 
 // retime makes the put's version from the contents of the version sum, with times that may follow now.
 func (p *put) retime(ctx context.Context, now record, sum string) error {
-	o := p.others(version{p.name, sum}, 0)
+	o := p.sources(version{p.name, sum}, 0)
 	all := o.Peers
 	o.Peers = func() []store.Peer { // nobody else fetches that version, so there are no shares
 		return slices.DeleteFunc(all(), func(x store.Peer) bool { return !x.Complete })
 	}
-	err := p.take(ctx, now, func(ctx context.Context, base store.Base) (store.Imported, error) {
-		base.Undo = p.back != 0
+	err := p.buildVersion(ctx, now, func(ctx context.Context, base store.Base) (store.Imported, error) {
+		base.Undo = p.undoRev != 0
 		return p.store.Retime(ctx, p.name, sum, base, o)
 	})
 	if errors.Is(err, store.ErrNoSource) {

@@ -36,14 +36,14 @@ func TestFilesCluster(t *testing.T) {
 	// Nobody has a key yet, and the first put must not take itself for alone.
 	first := put(t, n1, "one", recipes.PutOptions{Copies: 3})
 	for _, n := range m.Nodes() {
-		if got := says(filepath.Join(n.DataDir(), "files/x", filepath.Base(first.Dir))); got != "one" {
+		if got := readText(filepath.Join(n.DataDir(), "files/x", filepath.Base(first.Dir))); got != "one" {
 			t.Fatalf("the version counts, and %s has %q", n.Status().Name, got)
 		}
 	}
 
 	var both sync.WaitGroup
 	for i, n := range []*node.Node{n1, n2} {
-		dir, ctx := saying(t, fmt.Sprint("at once ", i)), bounded(t)
+		dir, ctx := dirWithText(t, fmt.Sprint("at once ", i)), testContext(t)
 		both.Go(func() {
 			if _, err := n.Files("x").Put(ctx, dir); err != nil {
 				t.Error(err)
@@ -57,15 +57,15 @@ func TestFilesCluster(t *testing.T) {
 
 	// A machine without room keeps its version, and says so.
 	put(t, n2, "small")
-	allSay(t, "small", n3)
+	awaitText(t, "small", n3)
 	large := strings.Repeat("large", 1<<19)
 	put(t, n1, large, recipes.PutOptions{Copies: 3})
-	allSay(t, large, n1, n2)
+	awaitText(t, large, n1, n2)
 	eventually(t, "n3 says why", func() bool {
 		in := info(t, n1)
 		return hasProblem(n3, "files-behind") && len(in.Machines) == 3 && strings.Contains(in.Machines[2].Why, "not enough space") && in.Machines[2].Number == 4 && in.Machines[0].Current
 	})
-	allSay(t, "small", n3)
+	awaitText(t, "small", n3)
 	for name, n := range map[string]*node.Node{"version": n1, "size_bytes": n1, "sent_bytes_total": n1, "received_bytes_total": n2, "behind": n3} {
 		scraped, registry := httptest.NewRecorder(), prometheus.NewRegistry()
 		registry.MustRegister(n.Collector())
@@ -78,22 +78,22 @@ func TestFilesCluster(t *testing.T) {
 	// A newcomer gets the files with their source dead. A client gets them once it follows, and puts.
 	m.Kill(0)
 	n4 := m.Node(m.Add())
-	allSay(t, large, n4)
+	awaitText(t, large, n4)
 	cfg := m.Config(1)
-	client, err := node.Start(bounded(t), node.Config{Name: "laptop", Client: true, Cluster: cfg.Cluster, Join: cfg.Join, Secret: cfg.Secret})
+	client, err := node.Start(testContext(t), node.Config{Name: "laptop", Client: true, Cluster: cfg.Cluster, Join: cfg.Join, Secret: cfg.Secret})
 	must(t, err)
 	defer client.Close()
-	if v := follow(t, client)(nil); says(v.Dir) != large {
+	if v := follow(t, client)(nil); readText(v.Dir) != large {
 		t.Errorf("the client follows %+v", v)
 	}
 	if v := put(t, client, "from afar"); v.By != "laptop" || slices.ContainsFunc(info(t, n2).Machines, func(m recipes.FilesMachine) bool { return m.Name == "laptop" }) {
 		t.Errorf("the client has put %+v", info(t, n2))
 	}
-	allSay(t, "from afar", n2, n3, n4, client)
+	awaitText(t, "from afar", n2, n3, n4, client)
 	if hasProblem(n3, "files-behind") {
 		t.Error("n3 still says that it is behind")
 	}
-	allSay(t, "from afar", m.Restart(0))
+	awaitText(t, "from afar", m.Restart(0))
 }
 
 func init() {
@@ -110,7 +110,7 @@ func TestFilesOfApplications(t *testing.T) {
 	m := nodetest.Cluster(t, 2, cfg)
 	n1 := m.Node(0)
 	n2 := m.Node(1)
-	ctx := bounded(t)
+	ctx := testContext(t)
 	as := func(n *node.Node, app string) *recipes.Client {
 		c, err := node.Dial(ctx, n.AppSocket(app))
 		must(t, err)
@@ -123,21 +123,21 @@ func TestFilesOfApplications(t *testing.T) {
 		held, err := c.Mutex("builder").Lock(ctx)
 		must(t, err)
 		put(t, c, app, recipes.PutOptions{Guard: held})
-		if v := follow(t, as(n2, app))(nil); v.Number != 1 || says(v.Dir) != app || !strings.Contains(v.Dir, "/files/@"+app+"/x/") {
+		if v := follow(t, as(n2, app))(nil); v.Number != 1 || readText(v.Dir) != app || !strings.Contains(v.Dir, "/files/@"+app+"/x/") {
 			t.Errorf("%s follows %+v", app, v)
 		}
 	}
-	allSay(t, "of the node", n1, n2)
+	awaitText(t, "of the node", n1, n2)
 	n3 := m.Node(m.Add(cfg))
 	must(t, n3.Settled(ctx))
-	if says(filepath.Join(n3.DataDir(), "files/@blog/x/current")) != "blog" {
+	if readText(filepath.Join(n3.DataDir(), "files/@blog/x/current")) != "blog" {
 		t.Error("a new machine is settled without the files of an application")
 	}
 	shop := as(n1, "shop")
-	if _, err := shop.Files("x").Put(ctx, saying(t, strings.Repeat("x", 2<<20))); !errors.Is(err, recipes.ErrNoRoom) {
+	if _, err := shop.Files("x").Put(ctx, dirWithText(t, strings.Repeat("x", 2<<20))); !errors.Is(err, recipes.ErrNoRoom) {
 		t.Errorf("more than its files may take: %v", err)
 	}
-	if _, err := as(n1, "none").Files("x").Put(ctx, saying(t, "a")); !errors.Is(err, recipes.ErrNoRoom) {
+	if _, err := as(n1, "none").Files("x").Put(ctx, dirWithText(t, "a")); !errors.Is(err, recipes.ErrNoRoom) {
 		t.Errorf("an application without files: %v", err)
 	}
 	keys, err := shop.Etcd().Get(ctx, filekeys.HasPrefix, clientv3.WithPrefix())
@@ -149,7 +149,7 @@ func TestFilesOfApplications(t *testing.T) {
 	// It can write its own now, and gets nothing of others by that.
 	_, err = shop.Etcd().Put(ctx, filekeys.Now("x"), filekeys.Encode(filekeys.Record{V: 1, Number: 9, Sum: filepath.Base(own.Dir)}))
 	must(t, err)
-	if v := put(t, shop, "again"); v.Number != 10 || says(filepath.Join(filepath.Dir(v.Dir), filepath.Base(own.Dir))) != "" {
+	if v := put(t, shop, "again"); v.Number != 10 || readText(filepath.Join(filepath.Dir(v.Dir), filepath.Base(own.Dir))) != "" {
 		t.Errorf("it has the files of the node, or has put %+v", v)
 	}
 }

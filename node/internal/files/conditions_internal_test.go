@@ -20,19 +20,19 @@ import (
 // NewEtcd is set by the external tests, which may import nodetest.
 var NewEtcd func(*testing.T) *clientv3.Client
 
-// standing is a Keeper that does nothing by itself, as a process that stands still.
-type standing struct {
+// pausedReplicator is a Keeper that does nothing by itself, as a process that stands still.
+type pausedReplicator struct {
 	*Keeper
 	t *testing.T
 }
 
-func newStanding(t *testing.T) standing {
-	k := New(t.Context(), Config{ID: func() string { return "self" }, Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler), Event: func(_, _ string) {}})
-	k.etcd = NewEtcd(t)
-	return standing{k, t}
+func newPausedReplicator(t *testing.T) pausedReplicator {
+	rep := New(t.Context(), Config{ID: func() string { return "self" }, Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler), Event: func(_, _ string) {}})
+	rep.etcd = NewEtcd(t)
+	return pausedReplicator{rep, t}
 }
 
-func (s standing) must(err error) {
+func (s pausedReplicator) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
@@ -40,7 +40,7 @@ func (s standing) must(err error) {
 }
 
 // set writes a key, and returns its revision. The node beside these tests takes no files.
-func (s standing) set(key, value string) int64 {
+func (s pausedReplicator) set(key, value string) int64 {
 	r, err := s.etcd.Put(s.t.Context(), key, value)
 	s.must(err)
 	return r.Header.Revision
@@ -49,29 +49,29 @@ func (s standing) set(key, value string) int64 {
 // Whatever changes between the look and the commit, the version does not count.
 func TestCommitConditions(t *testing.T) {
 	t.Parallel()
-	s := newStanding(t)
+	s := newPausedReplicator(t)
 	for _, changed := range []string{filekeys.Next("x"), filekeys.Now("x"), filekeys.HasKey("other", "x"), "guard", "nothing"} {
 		guard := clientv3.Compare(clientv3.ModRevision("guard"), "=", s.set("guard", ""))
 		p := &put{Keeper: s.Keeper, name: "x", terms: filekeys.Terms{Guard: &guard}, record: filekeys.Record{V: 1, Sum: strings.Repeat("a", 64), Put: "mine"}}
 		now, next := record{revision: s.set(filekeys.Now("x"), "")}, record{revision: s.set(filekeys.Next("x"), "")}
-		s.view.has["x"] = map[string]has{}
+		s.view.has["x"] = map[string]hasRecord{}
 		for _, node := range []string{"self", "other"} {
 			s.view.machines[node] = filekeys.Machine{}
-			s.view.has["x"][node] = has{filekeys.Has{Sums: []string{p.record.Sum}}, s.set(filekeys.HasKey(node, "x"), "")}
+			s.view.has["x"][node] = hasRecord{filekeys.Has{Sums: []string{p.record.Sum}}, s.set(filekeys.HasKey(node, "x"), "")}
 		}
-		_, copies, _ := p.count(nil, nil)
+		_, copies, _ := p.countReplicas(nil, nil)
 		s.set(changed, "")
-		if _, ok, err := p.commit(t.Context(), now, next, copies); p.unsure == 0 && (err != nil || ok != (changed == "nothing")) {
+		if _, ok, err := p.commit(t.Context(), now, next, copies); p.unconfirmed == 0 && (err != nil || ok != (changed == "nothing")) {
 			t.Errorf("%s has changed, and the version counts: %t (%v)", changed, ok, err)
 		}
 	}
 }
 
-func TestCensusIsAwaited(t *testing.T) {
+func TestPutAwaitsDiscoveredNodes(t *testing.T) {
 	t.Parallel()
-	p := &put{Keeper: New(t.Context(), Config{ID: func() string { return "self" }}), name: "x", census: census{taken: time.Now().Add(time.Hour), awaited: []string{"slow", "dead"}}}
-	p.view.machines["self"], p.view.has["x"] = filekeys.Machine{}, map[string]has{"self": {Has: filekeys.Has{Sums: []string{""}}}}
-	if got, _, _ := p.count(map[string]string{"slow": "address"}, nil); got != (tally{whole: 1, coming: 1}) {
+	p := &put{Keeper: New(t.Context(), Config{ID: func() string { return "self" }}), name: "x", discovery: discovery{first: time.Now().Add(time.Hour), awaited: []string{"slow", "dead"}}}
+	p.view.machines["self"], p.view.has["x"] = filekeys.Machine{}, map[string]hasRecord{"self": {Has: filekeys.Has{Sums: []string{""}}}}
+	if got, _, _ := p.countReplicas(map[string]string{"slow": "address"}, nil); got != (replicaCount{complete: 1, pending: 1}) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -79,7 +79,7 @@ func TestCensusIsAwaited(t *testing.T) {
 // A machine that has stood still removes no version which has come to count meanwhile.
 func TestWithdrawalConditions(t *testing.T) {
 	t.Parallel()
-	s := newStanding(t)
+	s := newPausedReplicator(t)
 	var sums []string
 	for _, text := range []string{"counts soon", "counts"} {
 		dir := t.TempDir()
@@ -93,19 +93,19 @@ func TestWithdrawalConditions(t *testing.T) {
 	}
 	lease, err := s.etcd.Grant(t.Context(), 3600)
 	s.must(err)
-	r := round{Keeper: s.Keeper, during: s.tenure, lease: lease.ID, written: map[string]written{}}
+	r := reconciler{Keeper: s.Keeper, roundEpoch: s.epoch, lease: lease.ID, written: map[string]lastWrite{}}
 	seen := keys{now: record{filekeys.Record{V: 1, Number: 1, Sum: sums[1]}, s.set(filekeys.Now("x"), "")}}
-	r.link("x", seen.now)
-	r.link("x", record{Record: filekeys.Record{V: 1, Number: 2, Sum: strings.Repeat("a", 64)}})
+	r.updateLink("x", seen.now)
+	r.updateLink("x", record{Record: filekeys.Record{V: 1, Number: 2, Sum: strings.Repeat("a", 64)}})
 	if s.store.Current("x").Number != 1 {
 		t.Fatal("the link names a version that is not here")
 	}
 	revision := s.set(filekeys.Now("x"), "")
-	r.tell("x", seen)
+	r.advertiseAndPrune("x", seen)
 	if !s.store.IsComplete("x", sums[0]) {
 		t.Fatal("it has removed a version by an outdated view")
 	}
-	for seen.now.revision = revision; !r.tell("x", seen); {
+	for seen.now.revision = revision; !r.advertiseAndPrune("x", seen); {
 	}
 	s.work.Wait()
 	if s.store.IsComplete("x", sums[0]) {
@@ -116,7 +116,7 @@ func TestWithdrawalConditions(t *testing.T) {
 // A machine that gets no lease, since its disk is full, still frees the space of a removed name.
 func TestRemovalNeedsNoLease(t *testing.T) {
 	t.Parallel()
-	s := newStanding(t)
+	s := newPausedReplicator(t)
 	s.RPC = func() string { return "" }
 	dir := t.TempDir()
 	s.must(os.WriteFile(filepath.Join(dir, "f"), []byte("large"), 0o600))
@@ -126,9 +126,9 @@ func TestRemovalNeedsNoLease(t *testing.T) {
 	s.must(err)
 	taken.Release()
 	s.view.names["x"] = keys{now: record{filekeys.Record{V: 1, Number: 2, Deleted: true}, s.set(filekeys.Now("x"), "")}}
-	s.view.filesAt, s.view.hasAt = 1, 1
-	r := round{Keeper: s.Keeper}
-	r.look()
+	s.view.filesRev, s.view.hasRev = 1, 1
+	r := reconciler{Keeper: s.Keeper}
+	r.reconcile()
 	s.work.Wait()
 	if len(s.store.Names()) > 0 {
 		t.Error("the files are still there")
@@ -136,9 +136,9 @@ func TestRemovalNeedsNoLease(t *testing.T) {
 }
 
 // A version arrives after a round has set the links. Settled must not return before programs can read that version.
-func TestStockIsLinked(t *testing.T) {
+func TestLinkPrecedesInventory(t *testing.T) {
 	t.Parallel()
-	s := newStanding(t)
+	s := newPausedReplicator(t)
 	dir := t.TempDir()
 	s.must(os.WriteFile(filepath.Join(dir, "f"), []byte("late"), 0o600))
 	copyInto := func(to *store.Store) (sum string) {
@@ -151,16 +151,16 @@ func TestStockIsLinked(t *testing.T) {
 	}
 	sum := copyInto(store.New(store.Config{Dir: t.TempDir()}))
 	s.view.names["x"] = keys{now: record{filekeys.Record{V: 1, Number: 1, Sum: sum}, 1}}
-	s.view.filesAt, s.view.hasAt = 1, 1
+	s.view.filesRev, s.view.hasRev = 1, 1
 	s.RPC = func() string { // the round calls this between setting the links and taking stock
 		s.work.Wait() // the round's own fetch finds no source
 		copyInto(s.store)
 		return ""
 	}
-	r := round{Keeper: s.Keeper}
-	r.look()
-	if !s.stock.whole[version{"x", sum}] {
-		t.Fatalf("the version has not arrived during the round: %+v", s.stock)
+	r := reconciler{Keeper: s.Keeper}
+	r.reconcile()
+	if !s.inventory.complete[version{"x", sum}] {
+		t.Fatalf("the version has not arrived during the round: %+v", s.inventory)
 	}
 	if text, err := os.ReadFile(filepath.Join(s.cfg.Dir, "x/current/f")); string(text) != "late" {
 		t.Errorf("the stock has the version, but the link leads to %q (%v)", text, err)
@@ -170,7 +170,7 @@ func TestStockIsLinked(t *testing.T) {
 // Exchange ends a put, and the keys of the former cluster do not change the files that it has brought.
 func TestExchange(t *testing.T) {
 	t.Parallel()
-	s := newStanding(t)
+	s := newPausedReplicator(t)
 	s.RPC = func() string { return "" }
 	close(s.started)
 	dir, other := t.TempDir(), store.New(store.Config{Dir: t.TempDir()})
@@ -187,23 +187,23 @@ func TestExchange(t *testing.T) {
 		t.Errorf("the put: %v", err)
 	}
 	s.view.names["x"] = keys{now: record{Record: filekeys.Record{V: 1, Number: 2, Deleted: true, Put: "of the former cluster"}}}
-	s.view.filesAt, s.view.hasAt = 1, 1
-	r := round{Keeper: s.Keeper}
-	r.look()
+	s.view.filesRev, s.view.hasRev = 1, 1
+	r := reconciler{Keeper: s.Keeper}
+	r.reconcile()
 	if !s.store.IsComplete("x", taken.Sum) {
 		t.Error("the files are unknown, or were removed")
 	}
 }
 
-func TestOneTakeTooManyWaits(t *testing.T) {
+func TestImportConcurrencyLimit(t *testing.T) {
 	t.Parallel()
 	p := &put{Keeper: New(t.Context(), Config{})}
-	for range mostTakes {
-		p.taking <- struct{}{}
+	for range maxConcurrentImports {
+		p.importSem <- struct{}{}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := p.explain(ctx, p.take(ctx, record{}, nil)); err == nil || !strings.Contains(err.Error(), "16 other puts") {
+	if err := p.wrapError(ctx, p.buildVersion(ctx, record{}, nil)); err == nil || !strings.Contains(err.Error(), "16 other puts") {
 		t.Errorf("%v", err)
 	}
 }

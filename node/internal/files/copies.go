@@ -22,84 +22,84 @@ const (
 	helloTimeout = 5 * time.Second
 	// joinTimeout is how long a put waits until a node that may take files has written its machine key. That
 	// node may be restarting, be cut off from the store, or have left the cluster.
-	joinTimeout = 30 * time.Second
-	mostNamed   = 5 // the most machines that one message names
+	joinTimeout       = 30 * time.Second
+	maxListedMachines = 5 // the most machines that one message names
 
-	isAway = ": it is down, or cannot write to the cluster"
+	reasonDown = ": it is down, or cannot write to the cluster"
 )
 
-// A tally counts the machines that take files: how many have a version, are getting it, or have failed to get it.
+// A replicaCount counts the machines that take files: how many have a version, are getting it, or have failed to get it.
 // away counts the nodes that may take files, and have no machine key.
-type tally struct{ whole, coming, failed, away int }
+type replicaCount struct{ complete, pending, failed, down int }
 
 type verdict int
 
 const (
-	waits verdict = iota
-	counts
-	fails
+	verdictWait verdict = iota
+	verdictCommit
+	verdictFail
 )
 
 // decide says whether a version may become the current one. copies is the number of copies that the caller
 // asked for.
-func (t tally) decide(copies int) verdict {
+func (c replicaCount) decide(copies int) verdict {
 	switch {
-	case t.whole >= max(copies, 2):
-		return counts
-	case t.coming > 0:
-		return waits
-	case t.whole >= 2: // no more copies will come soon
-		return counts
-	case t.away > 0:
-		return waits
-	case t.whole == 1 && t.failed == 0: // no other machine takes files
-		return counts
+	case c.complete >= max(copies, 2):
+		return verdictCommit
+	case c.pending > 0:
+		return verdictWait
+	case c.complete >= 2: // no more copies will come soon
+		return verdictCommit
+	case c.down > 0:
+		return verdictWait
+	case c.complete == 1 && c.failed == 0: // no other machine takes files
+		return verdictCommit
 	}
-	return fails
+	return verdictFail
 }
 
-// A census lists the nodes that take files and have no machine key yet. Nodes write their keys only once
+// A discovery lists the nodes that take files and have no machine key yet. Nodes write their keys only once
 // files are used, so the first put must ask the nodes directly.
-type census struct {
-	taken, renewed time.Time
-	awaited        []string // their IDs
+type discovery struct {
+	first, last time.Time
+	awaited     []string // their IDs
 }
 
-// count tallies the machines. It also returns transaction conditions, which check that two of the copies
+// countReplicas tallies the machines. It also returns transaction conditions, which check that two of the copies
 // still exist. lacking has the reason for each machine that has no copy. running and others are the results
 // of Nodes and Known. The caller holds mu.
-func (p *put) count(running, others map[string]string) (t tally, copies []clientv3.Cmp, lacking []string) {
+func (p *put) countReplicas(running, others map[string]string) (t replicaCount, copies []clientv3.Cmp, lacking []string) {
 	for node, m := range p.view.machines {
 		h := p.view.has[p.name][node]
 		switch wrong, failed := h.Wrong[p.record.Sum]; {
 		case h.Whole(p.record.Sum):
-			t.whole++
+			t.complete++
 			if len(copies) < 2 {
 				copies = append(copies, clientv3.Compare(clientv3.ModRevision(filekeys.HasKey(node, p.name)), "=", h.revision))
 			}
 		case failed && wrong.Put == p.record.Put:
 			t.failed, lacking = t.failed+1, append(lacking, m.Name+": "+wrong.Why)
-		case p.mute[node]:
-			t.failed, lacking = t.failed+1, append(lacking, m.Name+isMute)
+		case p.readOnly[node]:
+			t.failed, lacking = t.failed+1, append(lacking, m.Name+reasonReadOnly)
 		default:
-			t.coming, lacking = t.coming+1, append(lacking, m.Name+": not yet")
+			t.pending, lacking = t.pending+1, append(lacking, m.Name+": not yet")
 		}
 	}
 	if _, known := p.view.machines[p.cfg.ID()]; !known {
-		t.coming++
+		t.pending++
 	}
-	for _, node := range p.census.awaited {
-		if _, known := p.view.machines[node]; !known && running[node] != "" && time.Since(p.census.taken) < joinTimeout {
-			t.coming++
+	for _, node := range p.discovery.awaited {
+		if _, known := p.view.machines[node]; !known && running[node] != "" && time.Since(p.discovery.first) < joinTimeout {
+			t.pending++
 		}
 	}
 	for node, name := range others {
-		if _, known := p.view.machines[node]; known || p.takeNone[node] || p.terms.Copies == 1 {
+		if _, known := p.view.machines[node]; known || p.nonStoring[node] || p.terms.Copies == 1 {
 			continue
 		}
-		lacking = append(lacking, name+isAway)
-		if time.Since(p.census.taken) < joinTimeout {
-			t.away++
+		lacking = append(lacking, name+reasonDown)
+		if time.Since(p.discovery.first) < joinTimeout {
+			t.down++
 		} else {
 			t.failed++
 		}
@@ -108,49 +108,49 @@ func (p *put) count(running, others map[string]string) (t tally, copies []client
 	return t, copies, lacking
 }
 
-// awaitCopies waits until enough machines have the version. It returns nil if the caller must read the
+// awaitReplicas waits until enough machines have the version. It returns nil if the caller must read the
 // keys again: the key "next" has changed, or it is time to check the put's guard condition.
-func (p *put) awaitCopies(ctx context.Context, next record) ([]clientv3.Cmp, error) {
-	look := time.NewTimer(time.Second)
-	defer look.Stop()
+func (p *put) awaitReplicas(ctx context.Context, next record) ([]clientv3.Cmp, error) {
+	recheck := time.NewTimer(time.Second)
+	defer recheck.Stop()
 	for {
 		here := p.store.IsComplete(p.name, p.record.Sum)
 		var running, others map[string]string
-		if !p.census.taken.IsZero() {
+		if !p.discovery.first.IsZero() {
 			running, others = p.Nodes(), p.Known()
 		}
 		p.mu.Lock()
-		news, seen := p.news.Changed(), p.view.fresh() && p.view.filesAt >= next.revision
-		stands := p.view.names[p.name].next.revision == next.revision
-		t, copies, lacking := p.count(running, others)
+		changed, seen := p.notifier.Changed(), p.view.isFresh() && p.view.filesRev >= next.revision
+		stillNext := p.view.names[p.name].next.revision == next.revision
+		t, copies, lacking := p.countReplicas(running, others)
 		p.mu.Unlock()
-		p.stage = fmt.Sprintf("%d machines had the new version; %s", t.whole, some(lacking))
+		p.stage = fmt.Sprintf("%d machines had the new version; %s", t.complete, joinReasons(lacking))
 		switch v := t.decide(p.terms.Copies); {
 		case !seen:
-			p.stage = unanswered
-		case !stands:
+			p.stage = stageNoResponse
+		case !stillNext:
 			return nil, nil
-		case t.whole == 0 && !here:
+		case t.complete == 0 && !here:
 			return nil, p.errGone()
-		case v != waits && t.whole < max(p.terms.Copies, 2) && p.census.taken.IsZero(),
-			v == waits && t.away > 0 && t.whole < 2 && time.Since(p.census.renewed) > time.Second: // a node that comes back may take no files
-			p.takeCensus(ctx)
+		case v != verdictWait && t.complete < max(p.terms.Copies, 2) && p.discovery.first.IsZero(),
+			v == verdictWait && t.down > 0 && t.complete < 2 && time.Since(p.discovery.last) > time.Second: // a node that comes back may take no files
+			p.discoverNodes(ctx)
 			continue
-		case v == waits && t.coming <= mostMute && time.Since(p.record.At) > muteAfter && time.Since(p.muteAsked) > 2*time.Second:
-			p.findMute(ctx)
+		case v == verdictWait && t.pending <= maxReadOnlyProbes && time.Since(p.record.At) > readOnlyDelay && time.Since(p.lastProbe) > 2*time.Second:
+			p.probeReadOnly(ctx)
 			continue
-		case v == counts:
+		case v == verdictCommit:
 			return copies, nil
-		case v == fails:
+		case v == verdictFail:
 			do := "fix the problem on one of those machines, and put the files again"
-			if !slices.ContainsFunc(lacking, func(why string) bool { return !strings.HasSuffix(why, isAway) }) {
+			if !slices.ContainsFunc(lacking, func(why string) bool { return !strings.HasSuffix(why, reasonDown) }) {
 				do = "start one of those machines; or accept a single copy, with --copies 1 or PutOptions.Copies; if a member is permanently lost: peer member remove NAME"
 			}
-			return nil, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "the files "+p.name+" were not changed", "no second machine can store the new version; "+some(lacking), do)
+			return nil, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "the files "+p.name+" were not changed", "no second machine can store the new version; "+joinReasons(lacking), do)
 		}
 		select {
-		case <-news:
-		case <-look.C:
+		case <-changed:
+		case <-recheck.C:
 			return nil, nil
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
@@ -158,66 +158,66 @@ func (p *put) awaitCopies(ctx context.Context, next record) ([]clientv3.Cmp, err
 	}
 }
 
-func some(texts []string) string {
-	if len(texts) > mostNamed {
-		texts = append(texts[:mostNamed:mostNamed], fmt.Sprintf("and %d more", len(texts)-mostNamed))
+func joinReasons(texts []string) string {
+	if len(texts) > maxListedMachines {
+		texts = append(texts[:maxListedMachines:maxListedMachines], fmt.Sprintf("and %d more", len(texts)-maxListedMachines))
 	}
 	return strings.Join(texts, "; ")
 }
 
-// takeCensus asks the nodes without a machine key whether they take files. A node that runs an older release
+// discoverNodes asks the nodes without a machine key whether they take files. A node that runs an older release
 // refuses the connection. A node that answers too slowly is assumed to take files, so the put waits for it.
-func (p *put) takeCensus(ctx context.Context) {
+func (p *put) discoverNodes(ctx context.Context) {
 	nodes, others := p.Nodes(), p.Known()
-	p.census.awaited = nil
+	p.discovery.awaited = nil
 	p.mu.Lock()
-	maps.DeleteFunc(p.takeNone, func(id string, _ bool) bool { return others[id] == "" })
+	maps.DeleteFunc(p.nonStoring, func(id string, _ bool) bool { return others[id] == "" })
 	maps.DeleteFunc(nodes, func(id, _ string) bool { _, known := p.view.machines[id]; return known })
 	p.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	permits := make(chan struct{}, 30)
 	for id, addr := range nodes {
 		permits <- struct{}{}
-		asking.Go(func() {
+		wg.Go(func() {
 			defer func() { <-permits }()
-			err := p.hello(ctx, addr)
+			err := p.probe(ctx, addr)
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			switch {
 			case errors.Is(err, errNoFiles):
-				p.takeNone[id] = true
+				p.nonStoring[id] = true
 			case err == nil:
-				delete(p.takeNone, id)
+				delete(p.nonStoring, id)
 				fallthrough
-			case (ctx.Err() != nil || os.IsTimeout(err)) && !p.takeNone[id]:
-				p.census.awaited = append(p.census.awaited, id)
+			case (ctx.Err() != nil || os.IsTimeout(err)) && !p.nonStoring[id]:
+				p.discovery.awaited = append(p.discovery.awaited, id)
 			}
 		})
 	}
-	asking.Wait()
-	p.census.renewed = time.Now()
-	if p.census.taken.IsZero() {
-		p.census.taken = p.census.renewed
+	wg.Wait()
+	p.discovery.last = time.Now()
+	if p.discovery.first.IsZero() {
+		p.discovery.first = p.discovery.last
 	}
 }
 
 var errNoFiles = errors.New("it does not store files")
 
-// hello returns nil if the node at addr takes files.
-func (k *Keeper) hello(ctx context.Context, addr string) error {
-	_, err := k.greet(ctx, addr)
+// probe returns nil if the node at addr takes files.
+func (rep *Keeper) probe(ctx context.Context, addr string) error {
+	_, err := rep.probeStatus(ctx, addr)
 	return err
 }
 
-// greet is like hello, and also reports whether that node is mute.
-func (k *Keeper) greet(ctx context.Context, addr string) (mute bool, err error) {
+// probeStatus is like hello, and also reports whether that node is mute.
+func (rep *Keeper) probeStatus(ctx context.Context, addr string) (readOnly bool, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/hello", nil)
 	if err != nil {
 		return false, err
 	}
-	resp, err := k.web.RoundTrip(req)
+	resp, err := rep.transport.RoundTrip(req)
 	if err != nil && strings.Contains(err.Error(), "tls: no application protocol") { // crypto/tls has no value for this alert
 		return false, fmt.Errorf("%w: it runs an older release", errNoFiles)
 	}
@@ -228,39 +228,39 @@ func (k *Keeper) greet(ctx context.Context, addr string) (mute bool, err error) 
 	if resp.StatusCode != http.StatusNoContent {
 		return false, errNoFiles
 	}
-	return resp.Header.Get(muteHeader) != "", nil
+	return resp.Header.Get(readOnlyHeader) != "", nil
 }
 
 // forward asks another node to make a change, since no machine could fetch the files from this one.
-func (k *Keeper) forward(ctx context.Context, change func(context.Context, Remote) (filekeys.Version, error)) (filekeys.Version, error) {
-	ctx, leave, err := k.enter(ctx)
+func (rep *Keeper) forward(ctx context.Context, change func(context.Context, Remote) (filekeys.Version, error)) (filekeys.Version, error) {
+	ctx, leave, err := rep.enter(ctx)
 	if err != nil {
 		return filekeys.Version{}, err
 	}
 	defer leave()
-	if (k.RPC() == "" && !k.cfg.Client) || (k.app != "" && !k.takes()) {
-		return filekeys.Version{}, errTakesNone()
+	if (rep.RPC() == "" && !rep.cfg.Client) || (rep.app != "" && !rep.storesFiles()) {
+		return filekeys.Version{}, errStorageDisabled()
 	}
-	if _, err := ask(ctx, func(ctx context.Context) (any, error) { // once a read has succeeded, this node knows the members
-		return k.etcd.Get(ctx, filekeys.FilesPrefix, clientv3.WithCountOnly())
+	if _, err := withRetry(ctx, func(ctx context.Context) (any, error) { // once a read has succeeded, this node knows the members
+		return rep.etcd.Get(ctx, filekeys.FilesPrefix, clientv3.WithCountOnly())
 	}); err != nil {
 		return filekeys.Version{}, err
 	}
 	why := []string{}
-	for _, addr := range k.Nodes() {
+	for _, addr := range rep.Nodes() {
 		hctx, cancel := context.WithTimeout(ctx, helloTimeout)
-		err := k.hello(hctx, addr)
+		err := rep.probe(hctx, addr)
 		cancel()
 		if err != nil {
 			why = append(why, addr+": "+err.Error())
 			continue
 		}
-		v, err := change(ctx, Remote{Web: k.web, Host: addr})
+		v, err := change(ctx, Remote{Web: rep.transport, Host: addr})
 		v.Dir = "" // the directory is on the other machine
 		return v, err
 	}
 	if ctx.Err() != nil {
 		return filekeys.Version{}, context.Cause(ctx)
 	}
-	return filekeys.Version{}, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "no other machine accepts the files from this machine", some(why), "update the nodes, and make sure that their files.space is not none")
+	return filekeys.Version{}, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "no other machine accepts the files from this machine", joinReasons(why), "update the nodes, and make sure that their files.space is not none")
 }

@@ -9,15 +9,15 @@ import (
 func TestDecide(t *testing.T) {
 	t.Parallel()
 	for n := range 6 * 6 * 6 * 8 {
-		tl, copies := tally{whole: n % 6, coming: n / 6 % 6, failed: n / 36 % 6}, n/216
+		tl, copies := replicaCount{complete: n % 6, pending: n / 6 % 6, failed: n / 36 % 6}, n/216
 		switch v := tl.decide(copies); {
-		case v == counts && tl.whole < 2 && tl != tally{whole: 1}:
+		case v == verdictCommit && tl.complete < 2 && tl != replicaCount{complete: 1}:
 			t.Errorf("%+v: it counts without a second copy", tl)
-		case v == counts && tl.whole < copies && tl.coming > 0:
+		case v == verdictCommit && tl.complete < copies && tl.pending > 0:
 			t.Errorf("%+v: it counts before %d have it", tl, copies)
-		case v == waits && (tl.coming == 0 || tl.whole >= max(copies, 2)):
+		case v == verdictWait && (tl.pending == 0 || tl.complete >= max(copies, 2)):
 			t.Errorf("%+v, %d copies: it waits for nothing", tl, copies)
-		case v == fails && (tl.coming > 0 || tl.whole >= 2 || tl == tally{whole: 1}):
+		case v == verdictFail && (tl.pending > 0 || tl.complete >= 2 || tl == replicaCount{complete: 1}):
 			t.Errorf("%+v, %d copies: it fails, and need not", tl, copies)
 		}
 	}
@@ -27,16 +27,16 @@ func TestBusy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		revision, member := int64(1000), true
-		b := &busy{revision: func() (int64, bool) { return revision, member }}
+		b := &loadDetector{revision: func() (int64, bool) { return revision, member }}
 		after := func(want bool, what string, others, own int64) {
 			t.Helper()
 			for range 200 {
 				time.Sleep(10 * time.Millisecond)
 				revision += others + own
 				b.own.Add(own)
-				b.now()
+				b.isBusy()
 			}
-			if b.now() != want {
+			if b.isBusy() != want {
 				t.Errorf("busy is %t with %s", !want, what)
 			}
 		}

@@ -11,29 +11,29 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A tenure is the time for which the directory of a Keeper belongs to one cluster. Rounds, fetches and
+// A epoch is the time for which the directory of a Keeper belongs to one cluster. Rounds, fetches and
 // puts run within one tenure.
-type tenure struct {
-	ctx  context.Context
-	end  context.CancelCauseFunc
-	work sync.WaitGroup
+type epoch struct {
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	work   sync.WaitGroup
 }
 
-func newTenure(life context.Context) *tenure {
-	t := &tenure{}
-	t.ctx, t.end = context.WithCancelCause(life)
+func newEpoch(ctx context.Context) *epoch {
+	t := &epoch{}
+	t.ctx, t.cancel = context.WithCancelCause(ctx)
 	return t
 }
 
-// useDisk admits work that changes the disk. The caller must call work.Done of the result.
-func (k *Keeper) useDisk() (*tenure, error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.tenure.ctx.Err() != nil {
+// enterEpoch admits work that changes the disk. The caller must call work.Done of the result.
+func (rep *Keeper) enterEpoch() (*epoch, error) {
+	rep.mu.Lock()
+	defer rep.mu.Unlock()
+	if rep.epoch.ctx.Err() != nil {
 		return nil, errExchanged()
 	}
-	k.tenure.work.Add(1)
-	return k.tenure, nil
+	rep.epoch.work.Add(1)
+	return rep.epoch, nil
 }
 
 func errExchanged() error {
@@ -43,38 +43,38 @@ func errExchanged() error {
 // Exchange ends all fetches and puts, also of applications, calls move, and then reads the disk again. move may
 // rename the directories of names. The Keepers ignore entries whose names begin with a dot. Exchange may be
 // called on a nil Keeper. Calls must not overlap.
-func (k *Keeper) Exchange(move func() error) error {
-	all := k.all()
-	for _, k := range all {
-		k.mu.Lock()
-		t := k.tenure
-		t.end(errExchanged())
-		k.mu.Unlock()
+func (rep *Keeper) Exchange(move func() error) error {
+	all := rep.withApps()
+	for _, rep := range all {
+		rep.mu.Lock()
+		t := rep.epoch
+		t.cancel(errExchanged())
+		rep.mu.Unlock()
 		t.work.Wait()
 	}
 	err := move()
-	for _, k := range all {
-		k.store.Reload()
-		k.doubt.Store(true)
-		k.settled.Store(false)
-		k.mu.Lock()
-		k.tenure, k.stock = newTenure(k.life), stock{}
-		clear(k.attempts)
-		clear(k.stuck)
-		k.news.Broadcast()
-		k.mu.Unlock()
-		k.poke()
+	for _, rep := range all {
+		rep.store.Reload()
+		rep.viewSuspect.Store(true)
+		rep.settled.Store(false)
+		rep.mu.Lock()
+		rep.epoch, rep.inventory = newEpoch(rep.ctx), inventory{}
+		clear(rep.fetches)
+		clear(rep.linkErrs)
+		rep.notifier.Broadcast()
+		rep.mu.Unlock()
+		rep.wake()
 	}
 	return err
 }
 
-// confirm reports whether names are the keys of the cluster that the node belongs to now. After an Exchange,
+// confirmView reports whether names are the keys of the cluster that the node belongs to now. After an Exchange,
 // the view may show the former cluster for a moment, and that cluster must not change the new files.
-func (r *round) confirm(ctx context.Context, names map[string]keys) bool {
-	if !r.doubt.Load() {
+func (r *reconciler) confirmView(ctx context.Context, names map[string]keys) bool {
+	if !r.viewSuspect.Load() {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	got, err := r.etcd.Get(ctx, filekeys.FilesPrefix, clientv3.WithPrefix())
 	if err != nil {
@@ -82,13 +82,13 @@ func (r *round) confirm(ctx context.Context, names map[string]keys) bool {
 	}
 	v := newView()
 	for _, kv := range got.Kvs {
-		v.takeFiles("", recipes.Change{Key: string(kv.Key), Value: kv.Value, Revision: kv.ModRevision})
+		v.applyFiles("", recipes.Change{Key: string(kv.Key), Value: kv.Value, Revision: kv.ModRevision})
 	}
 	for name, ks := range names {
 		if is := v.names[name].now; is.revision != ks.now.revision || is.Put != ks.now.Put {
 			return false
 		}
 	}
-	r.doubt.Store(false)
+	r.viewSuspect.Store(false)
 	return true
 }

@@ -35,7 +35,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func bounded(t *testing.T) context.Context {
+func testContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), reachTimeout)
 	t.Cleanup(cancel)
 	return ctx
@@ -50,14 +50,14 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// saying is a directory whose file f has that text.
-func saying(t *testing.T, text string) string {
+// dirWithText is a directory whose file f has that text.
+func dirWithText(t *testing.T, text string) string {
 	dir := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(dir, "f"), []byte(text), 0o644))
 	return dir
 }
 
-func says(dir string) string {
+func readText(dir string) string {
 	b, _ := os.ReadFile(filepath.Join(dir, "f"))
 	return string(b)
 }
@@ -66,15 +66,15 @@ func current(n *node.Node) string { return filepath.Join(n.DataDir(), "files", "
 
 func put(t *testing.T, c recipes.Source, text string, opts ...recipes.PutOptions) recipes.FilesVersion {
 	t.Helper()
-	v, err := c.Recipes().Files("x").Put(bounded(t), saying(t, text), opts...)
+	v, err := c.Recipes().Files("x").Put(testContext(t), dirWithText(t, text), opts...)
 	must(t, err)
 	return v
 }
 
-func allSay(t *testing.T, text string, nodes ...*node.Node) {
+func awaitText(t *testing.T, text string, nodes ...*node.Node) {
 	t.Helper()
 	for _, n := range nodes {
-		eventually(t, n.Status().Name+" has "+text, func() bool { return says(current(n)) == text })
+		eventually(t, n.Status().Name+" has "+text, func() bool { return readText(current(n)) == text })
 	}
 }
 
@@ -83,7 +83,7 @@ func info(t *testing.T, n *node.Node) recipes.FilesInfo {
 	var in recipes.FilesInfo
 	eventually(t, "an answer", func() bool {
 		var err error
-		in, err = n.Files("x").Info(bounded(t))
+		in, err = n.Files("x").Info(testContext(t))
 		return err == nil
 	})
 	return in
@@ -94,7 +94,7 @@ func hasProblem(n *node.Node, code string) bool {
 }
 
 func dial(t *testing.T, n *node.Node) *recipes.Client {
-	c, err := node.Dial(bounded(t), n.Socket())
+	c, err := node.Dial(testContext(t), n.Socket())
 	must(t, err)
 	t.Cleanup(func() { c.Close(context.Background()) })
 	return c
@@ -105,7 +105,7 @@ func follow(t *testing.T, c recipes.Source) (next func(verdict error) recipes.Fi
 	given := make(chan recipes.FilesVersion)
 	verdicts := make(chan error)
 	ended := make(chan struct{})
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(testContext(t))
 	var why error
 	go func() {
 		defer close(ended)
@@ -132,21 +132,21 @@ func follow(t *testing.T, c recipes.Source) (next func(verdict error) recipes.Fi
 	}
 }
 
-// pretend writes the keys of a machine that nobody can reach.
-func pretend(t *testing.T, n *node.Node, h *filekeys.Has) {
+// fakeMachine writes the keys of a machine that nobody can reach.
+func fakeMachine(t *testing.T, n *node.Node, h *filekeys.Has) {
 	t.Helper()
-	_, err := n.Etcd().Put(bounded(t), filekeys.MachineKey("other"), filekeys.Encode(filekeys.Machine{V: 1, Name: "other"}))
+	_, err := n.Etcd().Put(testContext(t), filekeys.MachineKey("other"), filekeys.Encode(filekeys.Machine{V: 1, Name: "other"}))
 	must(t, err)
 	if h != nil {
 		h.V = 1
-		_, err = n.Etcd().Put(bounded(t), filekeys.HasKey("other", "x"), filekeys.Encode(*h))
+		_, err = n.Etcd().Put(testContext(t), filekeys.HasKey("other", "x"), filekeys.Encode(*h))
 		must(t, err)
 	}
 }
 
 func record(t *testing.T, n *node.Node, key string) (r filekeys.Record) {
 	t.Helper()
-	got, err := n.Etcd().Get(bounded(t), key)
+	got, err := n.Etcd().Get(testContext(t), key)
 	must(t, err)
 	if len(got.Kvs) > 0 {
 		r, _ = filekeys.ReadRecord(got.Kvs[0].Value)
@@ -154,12 +154,12 @@ func record(t *testing.T, n *node.Node, key string) (r filekeys.Record) {
 	return r
 }
 
-// travelling begins a put, and waits until its source offers the version.
-func travelling(t *testing.T, c recipes.Source, n *node.Node, text string, opts ...recipes.PutOptions) (next filekeys.Record, result <-chan error) {
+// startPut begins a put, and waits until its source offers the version.
+func startPut(t *testing.T, c recipes.Source, n *node.Node, text string, opts ...recipes.PutOptions) (next filekeys.Record, result <-chan error) {
 	t.Helper()
 	done := make(chan error, 1)
-	dir := saying(t, text)
-	ctx := bounded(t)
+	dir := dirWithText(t, text)
+	ctx := testContext(t)
 	go func() { _, err := c.Recipes().Files("x").Put(ctx, dir, opts...); done <- err }()
 	eventually(t, "the version travels", func() bool {
 		select {
@@ -177,7 +177,7 @@ func travelling(t *testing.T, c recipes.Source, n *node.Node, text string, opts 
 func TestFilesUnused(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
-	ctx := bounded(t)
+	ctx := testContext(t)
 	if all, err := dial(t, n).AllFiles(ctx); err != nil || len(all) > 0 || info(t, n).Number != 0 {
 		t.Fatal(all, err)
 	}
@@ -191,7 +191,7 @@ func TestFilesUnused(t *testing.T) {
 	plain, err := recipes.New(n.Etcd())
 	must(t, err)
 	defer plain.Close(ctx)
-	if _, err := plain.Files("x").Put(ctx, saying(t, "a")); !errors.Is(err, recipes.ErrNoNode) {
+	if _, err := plain.Files("x").Put(ctx, dirWithText(t, "a")); !errors.Is(err, recipes.ErrNoNode) {
 		t.Errorf("a client without a node: %v", err)
 	}
 }
@@ -202,7 +202,7 @@ func TestFilesFollow(t *testing.T) {
 		t.Run(way, func(t *testing.T) {
 			t.Parallel()
 			n := nodetest.New(t, node.Config{Name: "n1"})
-			c, ctx := n.Recipes(), bounded(t)
+			c, ctx := n.Recipes(), testContext(t)
 			if way == "over the socket" {
 				c = dial(t, n)
 			}
@@ -211,7 +211,7 @@ func TestFilesFollow(t *testing.T) {
 				t.Errorf("back from nothing: %v", err)
 			}
 			first := put(t, c, "one")
-			if got := next(nil); got != first || first.Number != 1 || first.By != "n1" || first.Size != 3 || says(first.Dir) != "one" || info(t, n).Dir != first.Dir {
+			if got := next(nil); got != first || first.Number != 1 || first.By != "n1" || first.Size != 3 || readText(first.Dir) != "one" || info(t, n).Dir != first.Dir {
 				t.Fatalf("put %+v, followed %+v", first, got)
 			}
 			if again := put(t, c, "one"); again != first {
@@ -228,21 +228,21 @@ func TestFilesFollow(t *testing.T) {
 				put(t, c, "four")
 				return len(all) <= 3
 			})
-			if says(first.Dir) != "one" {
+			if readText(first.Dir) != "one" {
 				t.Fatal("a version that is in use was removed")
 			}
-			if v := next(nil); says(v.Dir) != "four" {
+			if v := next(nil); readText(v.Dir) != "four" {
 				t.Fatalf("after an error it got %+v", v)
 			}
 			back, err := f.Back(ctx)
 			must(t, err)
-			if back.Number != 5 || says(back.Dir) != "three" || next(nil) != back {
+			if back.Number != 5 || readText(back.Dir) != "three" || next(nil) != back {
 				t.Errorf("back is %+v", back)
 			}
 			must(t, f.Remove(ctx))
-			eventually(t, "the link goes", func() bool { return says(current(n)) == "" })
-			if all, err := c.AllFiles(ctx); err != nil || len(all) > 0 || !info(t, n).Deleted || says(back.Dir) != "three" {
-				t.Errorf("after Remove there are %v (%v), and the follower reads %q", all, err, says(back.Dir))
+			eventually(t, "the link goes", func() bool { return readText(current(n)) == "" })
+			if all, err := c.AllFiles(ctx); err != nil || len(all) > 0 || !info(t, n).Deleted || readText(back.Dir) != "three" {
+				t.Errorf("after Remove there are %v (%v), and the follower reads %q", all, err, readText(back.Dir))
 			}
 			if v := put(t, c, "anew"); v.Number != 7 || next(nil) != v {
 				t.Errorf("after Remove: %+v", v)
@@ -257,7 +257,7 @@ func TestFilesFollow(t *testing.T) {
 func TestFilesNames(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
-	ctx, v := bounded(t), put(t, n, "one")
+	ctx, v := testContext(t), put(t, n, "one")
 	for _, name := range []string{"", "..", "a/b", "Index", "a b", "a\x00", "é", strings.Repeat("a", 64)} {
 		if _, err := n.Files(name).Put(ctx, v.Dir); !errors.Is(err, recipes.ErrName) {
 			t.Errorf("the name %q: %v", name, err)
@@ -287,7 +287,7 @@ func TestFilesNames(t *testing.T) {
 func TestFilesKeyMissing(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
-	ctx := bounded(t)
+	ctx := testContext(t)
 	former, v := put(t, n, "one"), put(t, n, "two")
 	_, err := n.Etcd().Delete(ctx, filekeys.FilesPrefix, clientv3.WithPrefix())
 	must(t, err)
@@ -297,11 +297,11 @@ func TestFilesKeyMissing(t *testing.T) {
 	})
 	must(t, n.Close())
 	n = nodetest.New(t, node.Config{DataDir: n.DataDir()})
-	if got := follow(t, n)(nil); got != v || says(current(n)) != "two" || says(former.Dir) != "one" {
-		t.Fatalf("it follows %+v, and has %q and %q", got, says(current(n)), says(former.Dir))
+	if got := follow(t, n)(nil); got != v || readText(current(n)) != "two" || readText(former.Dir) != "one" {
+		t.Fatalf("it follows %+v, and has %q and %q", got, readText(current(n)), readText(former.Dir))
 	}
 	must(t, n.Files("x").Remove(ctx))
-	eventually(t, "Remove takes the files of a former cluster", func() bool { return says(former.Dir) == "" })
+	eventually(t, "Remove takes the files of a former cluster", func() bool { return readText(former.Dir) == "" })
 }
 
 // The record names a version that no machine has, as after a restore with all nodes stopped.
@@ -309,7 +309,7 @@ func TestFilesGone(t *testing.T) {
 	testenv.Long(t)
 	n := nodetest.New(t)
 	put(t, n, "one")
-	_, err := n.Etcd().Put(bounded(t), filekeys.Now("x"), filekeys.Encode(filekeys.Record{V: 1, Number: 7, Sum: strings.Repeat("ab", 32)}))
+	_, err := n.Etcd().Put(testContext(t), filekeys.Now("x"), filekeys.Encode(filekeys.Record{V: 1, Number: 7, Sum: strings.Repeat("ab", 32)}))
 	must(t, err)
 	t.Parallel() // only now: the node looks for a source for ten seconds, while the other tests run
 	var gone node.Problem
@@ -321,27 +321,27 @@ func TestFilesGone(t *testing.T) {
 		}
 		return false
 	})
-	if !strings.Contains(gone.What, "version 7 of the files x") || !strings.Contains(gone.Do, "peer files put x ") || !strings.Contains(gone.Do, current(n)) || says(current(n)) != "one" {
-		t.Fatalf("%+v; current says %q", gone, says(current(n)))
+	if !strings.Contains(gone.What, "version 7 of the files x") || !strings.Contains(gone.Do, "peer files put x ") || !strings.Contains(gone.Do, current(n)) || readText(current(n)) != "one" {
+		t.Fatalf("%+v; current says %q", gone, readText(current(n)))
 	}
-	v, err := n.Files("x").Put(bounded(t), current(n))
+	v, err := n.Files("x").Put(testContext(t), current(n))
 	must(t, err)
-	if v.Number != 8 || says(v.Dir) != "one" {
+	if v.Number != 8 || readText(v.Dir) != "one" {
 		t.Errorf("its advice has made %+v", v)
 	}
 	eventually(t, "the problem goes", func() bool { return !hasProblem(n, "files-gone") && !hasProblem(n, "files-behind") })
 }
 
-func TestPutReplacesDamagedRecord(t *testing.T) {
+func TestPutReplacesCorruptRecord(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
-	ctx := bounded(t)
+	ctx := testContext(t)
 	put(t, n, "one")
 	before := put(t, n, "two")
 	_, err := n.Etcd().Put(ctx, filekeys.Now("x"), `{"v":1,"number":2;`)
 	must(t, err)
-	if v := put(t, n, "three"); v.Number <= before.Number || says(current(n)) != "three" {
-		t.Errorf("after version %d the put made %+v, and current says %q", before.Number, v, says(current(n)))
+	if v := put(t, n, "three"); v.Number <= before.Number || readText(current(n)) != "three" {
+		t.Errorf("after version %d the put made %+v, and current says %q", before.Number, v, readText(current(n)))
 	}
 	_, err = n.Etcd().Put(ctx, filekeys.Now("x"), `{"v":2,"number":"five"}`)
 	must(t, err)
@@ -353,7 +353,7 @@ func TestPutReplacesDamagedRecord(t *testing.T) {
 func TestFilesGuard(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
-	ctx := bounded(t)
+	ctx := testContext(t)
 	for i, c := range []*recipes.Client{n.Recipes(), dial(t, n)} {
 		_, err := n.Etcd().Delete(ctx, filekeys.MachineKey("other"), clientv3.WithPrefix())
 		must(t, err)
@@ -361,15 +361,15 @@ func TestFilesGuard(t *testing.T) {
 		must(t, err)
 		text, guarded := fmt.Sprint("held ", i), recipes.PutOptions{Guard: held}
 		put(t, c, text, guarded)
-		pretend(t, n, nil)
-		next, result := travelling(t, c, n, "lost", guarded)
+		fakeMachine(t, n, nil)
+		next, result := startPut(t, c, n, "lost", guarded)
 		// In one step the lock goes and the copy comes, so only the last transaction can notice.
 		guard := held.Guard()
 		_, err = n.Etcd().Txn(ctx).Then(clientv3.OpDelete(string(guard.KeyBytes())),
 			clientv3.OpPut(filekeys.HasKey("other", "x"), filekeys.Encode(filekeys.Has{V: 1, Sums: []string{next.Sum}}))).Commit()
 		must(t, err)
-		if err := <-result; !errors.Is(err, recipes.ErrLost) || says(current(n)) != text || record(t, n, filekeys.Now("x")).Sum == next.Sum {
-			t.Fatalf("%v; current says %q", err, says(current(n)))
+		if err := <-result; !errors.Is(err, recipes.ErrLost) || readText(current(n)) != text || record(t, n, filekeys.Now("x")).Sum == next.Sum {
+			t.Fatalf("%v; current says %q", err, readText(current(n)))
 		}
 		if err := c.Files("x").Remove(ctx, guarded); !errors.Is(err, recipes.ErrLost) {
 			t.Errorf("Remove under a lost guard: %v", err)
@@ -382,13 +382,13 @@ func TestFilesGuard(t *testing.T) {
 func TestFilesCopies(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
-	ctx := bounded(t)
+	ctx := testContext(t)
 	put(t, n, "one")
-	pretend(t, n, nil)
-	next, result := travelling(t, n, n, "two")
-	pretend(t, n, &filekeys.Has{Wrong: map[string]filekeys.Wrong{next.Sum: {Why: "no room", Put: next.Put}}})
-	if err := <-result; !errors.Is(err, recipes.ErrNoRoom) || !strings.Contains(err.Error(), "other: no room") || says(current(n)) != "one" {
-		t.Fatalf("%v; current says %q", err, says(current(n)))
+	fakeMachine(t, n, nil)
+	next, result := startPut(t, n, n, "two")
+	fakeMachine(t, n, &filekeys.Has{Wrong: map[string]filekeys.Wrong{next.Sum: {Why: "no room", Put: next.Put}}})
+	if err := <-result; !errors.Is(err, recipes.ErrNoRoom) || !strings.Contains(err.Error(), "other: no room") || readText(current(n)) != "one" {
+		t.Fatalf("%v; current says %q", err, readText(current(n)))
 	}
 	if !hasProblem(n, "files-copies") {
 		t.Error("the put has failed, and the node does not say why")
@@ -396,7 +396,7 @@ func TestFilesCopies(t *testing.T) {
 	eventually(t, "next goes", func() bool { return record(t, n, filekeys.Next("x")).Sum == "" })
 
 	// The failure of an earlier put does not count. And if another machine is putting, this one waits.
-	next, result = travelling(t, n, n, "two")
+	next, result = startPut(t, n, n, "two")
 	theirs := next
 	theirs.Node, theirs.Put = "other", "theirs"
 	_, err := n.Etcd().Txn(ctx).Then(clientv3.OpPut(filekeys.Next("x"), filekeys.Encode(theirs)),
@@ -404,13 +404,13 @@ func TestFilesCopies(t *testing.T) {
 	must(t, err)
 	short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
-	if _, err := n.Files("x").Put(short, saying(t, "two")); !errors.Is(err, context.DeadlineExceeded) || record(t, n, filekeys.Now("x")).Number != 1 || record(t, n, filekeys.Next("x")).Put != "theirs" {
+	if _, err := n.Files("x").Put(short, dirWithText(t, "two")); !errors.Is(err, context.DeadlineExceeded) || record(t, n, filekeys.Now("x")).Number != 1 || record(t, n, filekeys.Next("x")).Put != "theirs" {
 		t.Fatalf("a put out of turn: %v", err)
 	}
 	_, err = n.Etcd().Delete(ctx, filekeys.Next("x"))
 	must(t, err)
 	must(t, <-result)
-	allSay(t, "two", n)
+	awaitText(t, "two", n)
 }
 
 func TestFilesHTTP(t *testing.T) {
@@ -419,7 +419,7 @@ func TestFilesHTTP(t *testing.T) {
 	client := &http.Client{Transport: web.Unix(n.Socket())}
 	ask := func(method, path string, body io.Reader, want int) *http.Response {
 		t.Helper()
-		req, err := http.NewRequestWithContext(bounded(t), method, "http://localhost/v1/"+path, body)
+		req, err := http.NewRequestWithContext(testContext(t), method, "http://localhost/v1/"+path, body)
 		must(t, err)
 		resp, err := client.Do(req)
 		must(t, err)
@@ -447,7 +447,7 @@ func TestFilesHTTP(t *testing.T) {
 	for _, bad := range []string{"..%2F..%2Fx", "y?hodl=1", "y?copies=", "y?guard=x", "y?hold=1;"} {
 		ask("PUT", "files/"+bad, strings.NewReader(""), 400)
 	}
-	if got := says(filepath.Join(n.DataDir(), "files/y/current")); got != "one" {
+	if got := readText(filepath.Join(n.DataDir(), "files/y/current")); got != "one" {
 		t.Errorf("y says %q", got)
 	}
 	for _, path := range []string{"/v1/files", "/v1/files/x", "/v1/files/x/tar", "/v1/files/x/current"} {
@@ -469,7 +469,7 @@ func TestFilesDirLocked(t *testing.T) {
 	if v := put(t, n, "one"); !strings.HasPrefix(v.Dir, cfg.Files.Dir) {
 		t.Errorf("the files are in %s", v.Dir)
 	}
-	second, err := node.Start(bounded(t), cfg)
+	second, err := node.Start(testContext(t), cfg)
 	if err == nil {
 		second.Close()
 	}
@@ -479,23 +479,23 @@ func TestFilesDirLocked(t *testing.T) {
 }
 
 // A follower does not get a version of which a file was cut while the node was off.
-func TestFilesCutAreWithheld(t *testing.T) {
+func TestTruncatedFilesAreWithheld(t *testing.T) {
 	cfg := node.Config{DataDir: filepath.Join(t.TempDir(), "data")}
-	n, err := node.Start(bounded(t), cfg)
+	n, err := node.Start(testContext(t), cfg)
 	must(t, err)
 	cut := put(t, n, "one")
 	must(t, n.Close())
 	all, _ := filepath.Glob(filepath.Join(cut.Dir, "*"))
 	must(t, errors.Join(os.Chmod(all[0], 0o600), os.Truncate(all[0], 1)))
-	n, err = node.Start(bounded(t), cfg)
+	n, err = node.Start(testContext(t), cfg)
 	must(t, err)
 	t.Cleanup(func() { n.Close() })
 	next := follow(t, n)
 	if dir := info(t, n).Dir; dir != "" {
-		t.Errorf("the node offers %s, which says %q", dir, says(dir))
+		t.Errorf("the node offers %s, which says %q", dir, readText(dir))
 	}
 	put(t, n, "two")
-	if v := next(nil); says(v.Dir) != "two" {
+	if v := next(nil); readText(v.Dir) != "two" {
 		t.Errorf("the follower gets version %d", v.Number)
 	}
 }

@@ -17,87 +17,87 @@ import (
 )
 
 const (
-	lookEvery   = 10 * time.Second // interval of the check for locks that readers released, and for removed files
-	lookAgain   = time.Second      // delay of the next round after a failure
-	retryMost   = 30 * time.Second
-	mostFetches = 8 // at a time
-	longestWhy  = 300
+	verifyInterval       = 10 * time.Second // interval of the check for locks that readers released, and for removed files
+	retryDelay           = time.Second      // delay of the next round after a failure
+	maxRetryDelay        = 30 * time.Second
+	maxConcurrentFetches = 8 // at a time
+	maxReasonLen         = 300
 )
 
-// An attempt is this machine's effort to get one version.
-type attempt struct {
-	cancel context.CancelFunc // nil while no fetch runs
-	put    string             // the ID (Record.Put) of the put for which the last fetch began
-	tries  int
-	source bool // another machine had the whole version when the last fetch began
+// An fetchState is this machine's effort to get one version.
+type fetchState struct {
+	cancel    context.CancelFunc // nil while no fetch runs
+	put       string             // the ID (Record.Put) of the put for which the last fetch began
+	tries     int
+	hadSource bool // another machine had the whole version when the last fetch began
 
 	err       error // the error of the last try
-	why       string
+	reason    string
 	since     time.Time // the time of the first failure
 	notBefore time.Time
 }
 
-// A round is one pass over all names. Only the loop runs rounds, so links and keys change one at a time.
-type round struct {
+// A reconciler is one pass over all names. Only the loop runs rounds, so links and keys change one at a time.
+type reconciler struct {
 	*Keeper
-	lease   clientv3.LeaseID
-	during  *tenure
-	written map[string]written // the last write of each key under this lease
-	verify  bool
-	again   bool // something has failed, or is to be tried later
-	silent  bool // the last write has failed
+	lease       clientv3.LeaseID
+	roundEpoch  *epoch
+	written     map[string]lastWrite // the last write of each key under this lease
+	verify      bool
+	retry       bool // something has failed, or is to be tried later
+	writeFailed bool // the last write has failed
 }
 
-// written is the last write of one of this node's keys.
-type written struct {
+// lastWrite is the last write of one of this node's keys.
+type lastWrite struct {
 	value    string // "" for a deletion
 	revision int64  // 0 if it is not known whether it took effect
 }
 
-func (k *Keeper) loop() {
-	r := round{Keeper: k, written: map[string]written{}}
-	tick := time.NewTicker(lookEvery)
+func (rep *Keeper) reconcileLoop() {
+	r := reconciler{Keeper: rep, written: map[string]lastWrite{}}
+	tick := time.NewTicker(verifyInterval)
 	defer tick.Stop()
 	for {
 		var soon <-chan time.Time
-		if r.again {
-			soon = time.After(lookAgain)
+		if r.retry {
+			soon = time.After(retryDelay)
 		}
-		r.verify, r.again = false, false
+		r.verify, r.retry = false, false
 		select {
-		case <-k.life.Done():
+		case <-rep.ctx.Done():
 			return
-		case <-k.due:
+		case <-rep.wakeup:
 		case <-soon:
 		case <-tick.C:
 			r.verify = true
 		}
-		r.look()
+		r.reconcile()
 	}
 }
 
-func (r *round) look() {
+func (r *reconciler) reconcile() {
 	var err error
-	if r.during, err = r.useDisk(); err != nil {
+	if r.roundEpoch, err = r.enterEpoch(); err != nil {
 		return
 	}
-	defer r.during.work.Done()
+	defer r.roundEpoch.work.Done()
 	onDisk := r.store.Names()
 	r.mu.Lock()
-	fresh := r.view.fresh()
+	fresh := r.view.isFresh()
 	names := maps.Clone(r.view.names)
-	at := r.view.filesAt
+	at := r.view.filesRev
 	r.mu.Unlock()
 	if !fresh {
 		return // an outdated copy of the keys could lead back to an older version
 	}
-	if !r.confirm(r.during.ctx, names) {
-		r.again = true
+	if !r.confirmView(r.roundEpoch.ctx, names) {
+		r.retry = true
 		return
 	}
-	defer r.takeStock(names, at)
+	defer r.updateInventory(names, at)
 	if lease := clientv3.LeaseID(r.Keeper.lease.Load()); lease != r.lease {
-		r.lease, r.written = lease, map[string]written{}
+		r.lease, r.written = lease, map[string]lastWrite{}
 	}
 	for _, name := range onDisk {
 		if _, ok := names[name]; !ok {
@@ -109,18 +109,18 @@ func (r *round) look() {
 		if r.verify {
 			r.store.Verify(name)
 		}
-		r.link(name, ks.now)
+		r.updateLink(name, ks.now)
 		for _, v := range []record{ks.now, ks.next} {
-			if of := (version{name, v.Sum}); v.Sum != "" && !wanted[of] {
+			if ver := (version{name, v.Sum}); v.Sum != "" && !wanted[ver] {
 				put := v.Put
 				if ks.next.Sum == v.Sum {
 					put = ks.next.Put
 				}
-				wanted[of] = r.want(of, put, v.Sum == ks.now.Sum)
+				wanted[ver] = r.maybeFetch(ver, put, v.Sum == ks.now.Sum)
 			}
 		}
 	}
-	r.endAttempts(wanted)
+	r.cancelUnwanted(wanted)
 	if r.verify { // a container may have mounted the directory of a removed name, but an application must not leave any number of them
 		r.store.PruneEmpty(func(name string) bool { return names[name].now.Sum != "" || (r.app == "" && names[name].now.Deleted) })
 	}
@@ -128,25 +128,25 @@ func (r *round) look() {
 		return
 	}
 	// A machine that cannot write its keys still deletes them, and so frees the space of removed names.
-	writes := !r.serves() || r.write(filekeys.MachineKey(r.cfg.ID()), filekeys.Encode(filekeys.Machine{V: filekeys.Format, Name: r.cfg.Name, RPC: r.RPC()}))
+	writes := !r.servesFiles() || r.writeKey(filekeys.MachineKey(r.cfg.ID()), filekeys.Encode(filekeys.Machine{V: filekeys.Format, Name: r.cfg.Name, RPC: r.RPC()}))
 	for name, ks := range names {
-		if !writes && ks.named() {
+		if !writes && ks.hasVersion() {
 			continue
 		}
 		r.dropOrphan(name, ks.next)
-		if r.tell(name, ks) {
+		if r.advertiseAndPrune(name, ks) {
 			continue
 		}
-		if writes = false; !ks.named() && r.silent { // even a delete has failed, so the next one would too
+		if writes = false; !ks.hasVersion() && r.writeFailed { // even a delete has failed, so the next one would too
 			return
 		}
 	}
 	r.dropUnused(names)
 }
 
-// link points this machine's link at the version in the key "now". If that key is missing or unreadable,
+// updateLink points this machine's link at the version in the key "now". If that key is missing or unreadable,
 // the link stays: the store may have been emptied.
-func (r *round) link(name string, now record) {
+func (r *reconciler) updateLink(name string, now record) {
 	current := r.store.Current(name)
 	var err error
 	switch {
@@ -161,129 +161,129 @@ func (r *round) link(name string, now record) {
 	default:
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		delete(r.stuck, name)
+		delete(r.linkErrs, name)
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
-		delete(r.stuck, name)
-	} else if r.again = true; r.stuck[name] == nil {
-		r.stuck[name] = fmt.Errorf("its link cannot be changed: %w", err)
+		delete(r.linkErrs, name)
+	} else if r.retry = true; r.linkErrs[name] == nil {
+		r.linkErrs[name] = fmt.Errorf("its link cannot be changed: %w", err)
 	}
-	r.news.Broadcast()
+	r.notifier.Broadcast()
 }
 
-// want begins to fetch a version if that is due. It reports whether the version is missing and wanted.
-func (r *round) want(of version, put string, counts bool) bool {
-	if r.store.IsComplete(of.name, of.sum) {
+// maybeFetch begins to fetch a version if that is due. It reports whether the version is missing and wanted.
+func (r *reconciler) maybeFetch(ver version, put string, isCurrent bool) bool {
+	if r.store.IsComplete(ver.name, ver.sum) {
 		return false
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.cfg.Client && (r.follows[of.name] == 0 || !counts) {
+	if r.cfg.Client && (r.watchers[ver.name] == 0 || !isCurrent) {
 		return false
 	}
-	a, source := r.attempts[of], r.view.source(r.cfg.ID(), of)
+	a, source := r.fetches[ver], r.view.hasSource(r.cfg.ID(), ver)
 	if a == nil {
-		a = &attempt{}
-		r.attempts[of] = a
+		a = &fetchState{}
+		r.fetches[ver] = a
 	}
 	running := 0
-	for _, other := range r.attempts {
+	for _, other := range r.fetches {
 		if other.cancel != nil {
 			running++
 		}
 	}
 	switch {
-	case a.cancel != nil, running == mostFetches, !source && !counts: // fetch "next" only once a source has it
-	case a.put == put && (a.source || !source) && time.Now().Before(a.notBefore):
-		r.again = true
+	case a.cancel != nil, running == maxConcurrentFetches, !source && !isCurrent: // fetch "next" only once a source has it
+	case a.put == put && (a.hadSource || !source) && time.Now().Before(a.notBefore):
+		r.retry = true
 	default:
 		if a.put != put {
-			*a = attempt{put: put}
+			*a = fetchState{put: put}
 		}
 		var ctx context.Context
-		ctx, a.cancel = context.WithCancel(r.during.ctx)
-		a.source = source
-		k := r.Keeper
+		ctx, a.cancel = context.WithCancel(r.roundEpoch.ctx)
+		a.hadSource = source
+		rep := r.Keeper
 		try := a.tries
-		t := r.during
+		t := r.roundEpoch
 		t.work.Add(1)
 		r.work.Go(func() {
 			defer t.work.Done()
-			k.fetch(ctx, of, a, try)
+			rep.fetch(ctx, ver, a, try)
 		})
 	}
-	if !source && counts && a.since.IsZero() {
+	if !source && isCurrent && a.since.IsZero() {
 		a.since = time.Now()
 	}
 	return true
 }
 
-func (k *Keeper) fetch(ctx context.Context, of version, a *attempt, try int) {
-	err := k.store.Fetch(ctx, of.name, of.sum, k.others(of, try))
-	ended := ctx.Err() != nil
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	defer k.poke()
-	k.news.Broadcast()
+func (rep *Keeper) fetch(ctx context.Context, ver version, a *fetchState, try int) {
+	err := rep.store.Fetch(ctx, ver.name, ver.sum, rep.sources(ver, try))
+	canceled := ctx.Err() != nil
+	rep.mu.Lock()
+	defer rep.mu.Unlock()
+	defer rep.wake()
+	rep.notifier.Broadcast()
 	a.cancel()
 	a.cancel = nil
-	if err == nil || ended {
-		delete(k.attempts, of)
+	if err == nil || canceled {
+		delete(rep.fetches, ver)
 		return
 	}
 	if a.err == nil || errors.Is(a.err, store.ErrNoSource) != errors.Is(err, store.ErrNoSource) {
-		a.why = whyOf(err) // keep the reason stable, since each change costs a write to the store
-		k.cfg.Log.Info("files cannot be fetched", "name", of.name, "err", err)
+		a.reason = reasonOf(err) // keep the reason stable, since each change costs a write to the store
+		rep.cfg.Log.Info("files cannot be fetched", "name", ver.name, "err", err)
 	}
 	if a.since.IsZero() {
 		a.since = time.Now()
 	}
-	a.err, a.notBefore = err, time.Now().Add(min(lookAgain<<min(a.tries, 5), retryMost))
+	a.err, a.notBefore = err, time.Now().Add(min(retryDelay<<min(a.tries, 5), maxRetryDelay))
 	a.tries++
 }
 
-// whyOf returns the text of an error without its advice, for other machines to show.
-func whyOf(err error) string {
+// reasonOf returns the text of an error without its advice, for other machines to show.
+func reasonOf(err error) string {
 	why := err.Error()
 	if p := (*problem.Error)(nil); errors.As(err, &p) {
 		why = p.What + ": " + p.Why
 	}
-	if r := []rune(why); len(r) > longestWhy {
-		why = string(r[:longestWhy]) + "…"
+	if r := []rune(why); len(r) > maxReasonLen {
+		why = string(r[:maxReasonLen]) + "…"
 	}
 	return why
 }
 
-// endAttempts ends the fetches of versions that no key names any more.
-func (r *round) endAttempts(wanted map[version]bool) {
+// cancelUnwanted ends the fetches of versions that no key names any more.
+func (r *reconciler) cancelUnwanted(wanted map[version]bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for of, a := range r.attempts {
+	for ver, a := range r.fetches {
 		switch {
-		case wanted[of]:
+		case wanted[ver]:
 		case a.cancel != nil:
 			a.cancel()
 		default:
-			delete(r.attempts, of)
+			delete(r.fetches, ver)
 		}
 	}
 }
 
-// tell publishes which versions of name this machine has, and then removes the versions that it no
+// advertiseAndPrune publishes which versions of name this machine has, and then removes the versions that it no
 // longer offers. It returns false if the write to the store did not succeed.
-func (r *round) tell(name string, ks keys) bool {
+func (r *reconciler) advertiseAndPrune(name string, ks keys) bool {
 	now := time.Now()
 	if ks.now.Deleted { // keep no leftovers for a retry
 		now = now.Add(store.LeftoverTTL)
 	}
-	whole, drop := r.store.PlanGC(name, []string{ks.now.Sum, ks.next.Sum}, now)
-	if r.serves() {
+	complete, drop := r.store.PlanGC(name, []string{ks.now.Sum, ks.next.Sum}, now)
+	if r.servesFiles() {
 		value := ""
-		if ks.named() {
-			value = filekeys.Encode(r.has(name, whole, ks))
+		if ks.hasVersion() {
+			value = filekeys.Encode(r.buildHas(name, complete, ks))
 		}
 		var unchanged []clientv3.Cmp
 		if len(drop) > 0 || value == "" { // otherwise a put could rely on a version that is being removed here
@@ -292,7 +292,7 @@ func (r *round) tell(name string, ks keys) bool {
 				clientv3.Compare(clientv3.ModRevision(filekeys.Next(name)), "=", ks.next.revision),
 			}
 		}
-		if !r.write(filekeys.HasKey(r.cfg.ID(), name), value, unchanged...) {
+		if !r.writeKey(filekeys.HasKey(r.cfg.ID(), name), value, unchanged...) {
 			return false
 		}
 	}
@@ -304,19 +304,19 @@ func (r *round) tell(name string, ks keys) bool {
 	return true
 }
 
-func (r *round) has(name string, whole []string, ks keys) filekeys.Has {
+func (r *reconciler) buildHas(name string, complete []string, ks keys) filekeys.Has {
 	current := r.store.Current(name)
-	h := filekeys.Has{V: filekeys.Format, Sums: whole, Current: current.Sum, Number: current.Number, Wrong: map[string]filekeys.Wrong{}}
+	h := filekeys.Has{V: filekeys.Format, Sums: complete, Current: current.Sum, Number: current.Number, Wrong: map[string]filekeys.Wrong{}}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, sum := range []string{ks.now.Sum, ks.next.Sum} {
 		// One refused connection is no reason to tell a put that this machine cannot take part.
-		if a := r.attempts[version{name, sum}]; a != nil && a.failed() && !slices.Contains(whole, sum) {
-			h.Wrong[sum] = filekeys.Wrong{Why: a.why, Put: a.put}
+		if a := r.fetches[version{name, sum}]; a != nil && a.failed() && !slices.Contains(complete, sum) {
+			h.Wrong[sum] = filekeys.Wrong{Why: a.reason, Put: a.put}
 		}
 	}
-	if err := r.stuck[name]; err != nil && ks.now.Sum != "" {
-		h.Wrong[ks.now.Sum] = filekeys.Wrong{Why: whyOf(err)}
+	if err := r.linkErrs[name]; err != nil && ks.now.Sum != "" {
+		h.Wrong[ks.now.Sum] = filekeys.Wrong{Why: reasonOf(err)}
 	}
 	return h
 }
@@ -324,18 +324,18 @@ func (r *round) has(name string, whole []string, ks keys) filekeys.Has {
 // reachTimeout is how long a machine tries to reach others before it reports that the fetch has failed.
 const reachTimeout = 10 * time.Second
 
-func (a *attempt) failed() bool {
-	return a.err != nil && (!errors.Is(a.err, store.ErrNoSource) || time.Since(a.since) > reachTimeout)
+func (f *fetchState) failed() bool {
+	return f.err != nil && (!errors.Is(f.err, store.ErrNoSource) || time.Since(f.since) > reachTimeout)
 }
 
-// write sets one of this node's keys to value, unless the key has that value already. The value ""
+// writeKey sets one of this node's keys to value, unless the key has that value already. The value ""
 // deletes the key. write reports whether the key has the value now.
-func (r *round) write(key, value string, conditions ...clientv3.Cmp) bool {
+func (r *reconciler) writeKey(key, value string, conditions ...clientv3.Cmp) bool {
 	if r.lease == 0 && value != "" {
 		return false
 	}
 	r.mu.Lock()
-	seen, seenAt := r.view.own[key], r.view.hasAt
+	seen, seenAt := r.view.own[key], r.view.hasRev
 	r.mu.Unlock()
 	last, wrote := r.written[key]
 	if (!wrote && value == "" && seen == "") || (last.revision > 0 && last.value == value && (seen == value || seenAt < last.revision)) {
@@ -345,44 +345,44 @@ func (r *round) write(key, value string, conditions ...clientv3.Cmp) bool {
 	if value != "" {
 		op = clientv3.OpPut(key, value, clientv3.WithLease(r.lease))
 	}
-	ctx, cancel := context.WithTimeout(r.during.ctx, tryTimeout)
+	ctx, cancel := context.WithTimeout(r.roundEpoch.ctx, requestTimeout)
 	defer cancel()
 	// These keys are few and small. A machine whose disk is full needs them to say so, and to drop versions.
 	resp, err := r.etcd.Txn(space.Reserve(ctx)).If(conditions...).Then(op).Commit()
-	r.noteWrite(err)
-	switch r.silent = err != nil; {
+	r.recordWrite(err)
+	switch r.writeFailed = err != nil; {
 	case err != nil:
-		r.written[key] = written{}
+		r.written[key] = lastWrite{}
 		r.cfg.Log.Debug("report which files this machine has", "err", err)
 	case resp.Succeeded:
-		r.written[key] = written{value, resp.Header.Revision}
+		r.written[key] = lastWrite{value, resp.Header.Revision}
 		return true
 	}
-	r.again = true
+	r.retry = true
 	return false
 }
 
 // dropOrphan deletes the key "next" if this node wrote it for a put that has ended.
-func (r *round) dropOrphan(name string, next record) {
+func (r *reconciler) dropOrphan(name string, next record) {
 	r.mu.Lock()
 	orphan := next.Node == r.cfg.ID() && !r.puts[next.Put]
 	r.mu.Unlock()
 	if !orphan {
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.during.ctx, tryTimeout)
+	ctx, cancel := context.WithTimeout(r.roundEpoch.ctx, requestTimeout)
 	defer cancel()
 	key := filekeys.Next(name)
 	if _, err := r.etcd.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(key), "=", next.revision)).Then(clientv3.OpDelete(key)).Commit(); err != nil {
-		r.again = true
+		r.retry = true
 	}
 }
 
 // dropUnused deletes this node's keys for names that have neither keys nor files.
-func (r *round) dropUnused(names map[string]keys) {
+func (r *reconciler) dropUnused(names map[string]keys) {
 	for key := range r.written {
 		if _, name, _ := filekeys.SplitHas(key); name != "" {
-			if _, used := names[name]; !used && r.tell(name, keys{}) {
+			if _, used := names[name]; !used && r.advertiseAndPrune(name, keys{}) {
 				delete(r.written, key)
 			}
 		}

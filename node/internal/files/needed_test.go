@@ -18,20 +18,20 @@ import (
 )
 
 // Two machines store files, and the third only votes.
-func TestFilesHaveASay(t *testing.T) {
+func TestSoleReplicaBlocksRemoval(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	m := nodetest.Cluster(t, 3, node.Config{}, node.Config{}, node.Config{Files: node.FilesConfig{Space: -1}})
 	n1 := m.Node(0)
 	n3 := m.Node(2)
-	ctx := bounded(t)
-	first := func(asked *node.Node) (of node.MemberStatus) {
+	ctx := testContext(t)
+	first := func(asked *node.Node) (ver node.MemberStatus) {
 		for _, x := range asked.Status().Members {
 			if x.ID == n1.Status().ID {
-				of = x
+				ver = x
 			}
 		}
-		return of
+		return ver
 	}
 	put(t, n1, "one")
 	eventually(t, "n1 may be stopped", func() bool { return first(n1).SafeToStop && first(n3).SafeToStop })
@@ -40,7 +40,7 @@ func TestFilesHaveASay(t *testing.T) {
 	eventually(t, "n2 is not listed", func() bool { return len(info(t, n1).Machines) == 1 })
 	short, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	if v, err := n1.Files("x").Put(short, saying(t, "two")); err == nil {
+	if v, err := n1.Files("x").Put(short, dirWithText(t, "two")); err == nil {
 		t.Fatalf("with one copy: %+v", v)
 	}
 	put(t, n1, "two", recipes.PutOptions{Copies: 1})
@@ -71,7 +71,7 @@ func TestFilesHaveASay(t *testing.T) {
 
 	must(t, os.Remove(inTheWay))
 	must(t, n2.Settled(ctx))
-	if says(current(n2)) != "two" {
+	if readText(current(n2)) != "two" {
 		t.Fatal("n2 is settled without the files")
 	}
 	eventually(t, "n1 may be stopped", func() bool { return first(n3).SafeToStop })
@@ -82,7 +82,7 @@ func TestWipedCopyDoesNotCount(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	m := nodetest.Cluster(t, 3, node.Config{Voters: 1, Files: node.FilesConfig{Space: -1}}, node.Config{Voters: 1}, node.Config{Voters: 1})
-	ctx := bounded(t)
+	ctx := testContext(t)
 	wiped := 1
 	holder := m.Node(2)
 	if slices.ContainsFunc(m.Node(1).Status().Members, func(x node.MemberStatus) bool { return x.Self && x.Role == "voter" }) {
@@ -107,12 +107,12 @@ func TestWipedCopyDoesNotCount(t *testing.T) {
 }
 
 // All builds have one time and one size, so only the node can tell caches that a page has changed.
-func TestFilesTimesGoForward(t *testing.T) {
+func TestFilesMtimesIncrease(t *testing.T) {
 	t.Parallel()
-	n, ctx := nodetest.New(t), bounded(t)
+	n, ctx := nodetest.New(t), testContext(t)
 	f := n.Files("x")
 	built := func(text string) string {
-		dir := saying(t, text)
+		dir := dirWithText(t, text)
 		must(t, os.Chtimes(filepath.Join(dir, "f"), time.Time{}, time.Unix(0, 0)))
 		return dir
 	}

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// peerIdle is how long a connection from another node stays open without a request.
-const peerIdle = time.Minute
+// peerIdleTimeout is how long a connection from another node stays open without a request.
+const peerIdleTimeout = time.Minute
 
 // Serve answers another node on a connection to the RPC port, until the connection ends. That node
 // has already shown its certificate. In addition to the routes of package store, Serve has these:
@@ -20,26 +20,26 @@ const peerIdle = time.Minute
 //	POST /v1/files/NAME/back  likewise
 //
 // The same routes exist below /app/APP, for the files of the application APP.
-func (k *Keeper) Serve(c net.Conn) {
+func (rep *Keeper) Serve(c net.Conn) {
 	select {
-	case <-k.started: // the port opens a moment earlier
-	case <-k.life.Done():
+	case <-rep.started: // the port opens a moment earlier
+	case <-rep.ctx.Done():
 	}
-	ctx, leave, err := k.enter(context.Background())
+	ctx, leave, err := rep.enter(context.Background())
 	if err != nil {
 		return
 	}
 	defer leave()
 	defer context.AfterFunc(ctx, func() { c.SetDeadline(time.Unix(1, 0)); c.Close() })()
-	mux := k.peerRoutes()
-	for name, app := range k.Apps() {
+	mux := rep.peerRoutes()
+	for name, app := range rep.Apps() {
 		mux.Handle("/app/"+name+"/", http.StripPrefix("/app/"+name, app.peerRoutes()))
 	}
 	l := &oneConn{conn: c, closed: make(chan struct{})}
 	(&http.Server{
-		Handler: mux, ReadHeaderTimeout: peerIdle, IdleTimeout: peerIdle, MaxHeaderBytes: 16 << 10,
+		Handler: mux, ReadHeaderTimeout: peerIdleTimeout, IdleTimeout: peerIdleTimeout, MaxHeaderBytes: 16 << 10,
 		BaseContext: func(net.Listener) context.Context { return ctx },
-		ErrorLog:    slog.NewLogLogger(k.cfg.Log.Handler(), slog.LevelDebug),
+		ErrorLog:    slog.NewLogLogger(rep.cfg.Log.Handler(), slog.LevelDebug),
 		ConnState: func(_ net.Conn, s http.ConnState) {
 			if s == http.StateClosed {
 				close(l.closed)
@@ -48,12 +48,12 @@ func (k *Keeper) Serve(c net.Conn) {
 	}).Serve(l)
 }
 
-func (k *Keeper) peerRoutes() *http.ServeMux {
+func (rep *Keeper) peerRoutes() *http.ServeMux {
 	mux := http.NewServeMux()
-	if k.serves() {
-		mux.HandleFunc("GET /hello", k.serveHello)
-		k.store.Route(mux)
-		Routes{Keeper: k, forwarded: true}.routeChanges(mux)
+	if rep.servesFiles() {
+		mux.HandleFunc("GET /hello", rep.serveHello)
+		rep.store.Route(mux)
+		Routes{Keeper: rep, forwarded: true}.routeChanges(mux)
 	}
 	return mux
 }

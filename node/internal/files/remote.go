@@ -46,28 +46,28 @@ func (r Remote) putSource(ctx context.Context, name string, src *store.Source, t
 		out.CloseWithError(err)
 		packed <- err
 	}()
-	v, err := r.change(ctx, http.MethodPut, name, t, by, in)
+	v, err := r.sendChange(ctx, http.MethodPut, name, t, by, in)
 	in.Close()
 	if perr := <-packed; err != nil && perr != nil {
 		if !errors.Is(perr, io.ErrClosedPipe) {
 			return v, perr
 		}
 		if errors.Is(err, recipes.ErrUnknownOutcome) { // the node did not receive all files, so nothing has changed
-			return v, problem.RefuseCause(errBroken, ctx.Err(), "files-late", "the files "+name+" were not changed", "the connection to the node was closed while they were being sent",
+			return v, problem.RefuseCause(errConnClosed, ctx.Err(), "files-late", "the files "+name+" were not changed", "the connection to the node was closed while they were being sent",
 				"try again; peer status shows the node's state")
 		}
 	}
 	return v, err
 }
 
-var errBroken = errors.New("the connection was closed")
+var errConnClosed = errors.New("the connection was closed")
 
 // Back implements filekeys.Node.
 func (r Remote) Back(ctx context.Context, name string, t filekeys.Terms) (filekeys.Version, error) {
-	return r.change(ctx, http.MethodPost, name+"/back", t, "", nil)
+	return r.sendChange(ctx, http.MethodPost, name+"/back", t, "", nil)
 }
 
-func (r Remote) change(ctx context.Context, method, path string, t filekeys.Terms, by string, body io.ReadCloser) (v filekeys.Version, err error) {
+func (r Remote) sendChange(ctx context.Context, method, path string, t filekeys.Terms, by string, body io.ReadCloser) (v filekeys.Version, err error) {
 	q := url.Values{"copies": {strconv.Itoa(t.Copies)}}
 	if by != "" {
 		q.Set("by", by)
@@ -79,7 +79,7 @@ func (r Remote) change(ctx context.Context, method, path string, t filekeys.Term
 		}
 		q.Set("guard", string(guard))
 	}
-	err = r.ask(ctx, method, path+"?"+q.Encode(), body, "", func(in io.Reader) error { return json.NewDecoder(in).Decode(&v) })
+	err = r.do(ctx, method, path+"?"+q.Encode(), body, "", func(in io.Reader) error { return json.NewDecoder(in).Decode(&v) })
 	if p := (*problem.Error)(nil); err == nil || errors.As(err, &p) {
 		return v, err
 	}
@@ -90,19 +90,19 @@ func (r Remote) change(ctx context.Context, method, path string, t filekeys.Term
 
 // Current implements filekeys.Node.
 func (r Remote) Current(ctx context.Context, name string) (v filekeys.Version, err error) {
-	err = r.ask(ctx, http.MethodGet, name+"/current", nil, "", func(in io.Reader) error { return json.NewDecoder(in).Decode(&v) })
+	err = r.do(ctx, http.MethodGet, name+"/current", nil, "", func(in io.Reader) error { return json.NewDecoder(in).Decode(&v) })
 	return v, err
 }
 
 // Watch implements filekeys.Node. The watch continues after a restart of the node.
-func (r Remote) Watch(ctx context.Context, name string, tell func(filekeys.Version)) error {
+func (r Remote) Watch(ctx context.Context, name string, notify func(filekeys.Version)) error {
 	for try := 1; ; try++ {
-		err := r.ask(ctx, http.MethodGet, name+"/current", nil, "text/event-stream", func(in io.Reader) error {
+		err := r.do(ctx, http.MethodGet, name+"/current", nil, "text/event-stream", func(in io.Reader) error {
 			lines := bufio.NewScanner(in)
 			for lines.Scan() {
 				var v filekeys.Version
 				if data, ok := strings.CutPrefix(lines.Text(), "data: "); ok && json.Unmarshal([]byte(data), &v) == nil {
-					tell(v)
+					notify(v)
 					try = 1
 				}
 			}
@@ -120,9 +120,9 @@ func (r Remote) Watch(ctx context.Context, name string, tell func(filekeys.Versi
 // Hold implements filekeys.Node.
 func (r Remote) Hold(dir string) (func(), error) { return store.Hold(dir) }
 
-// ask sends a request, and passes the body of a successful answer to read. If the node has surely
+// do sends a request, and passes the body of a successful answer to read. If the node has surely
 // done nothing, the error is a *problem.Error.
-func (r Remote) ask(ctx context.Context, method, path string, body io.ReadCloser, accept string, read func(io.Reader) error) error {
+func (r Remote) do(ctx context.Context, method, path string, body io.ReadCloser, accept string, read func(io.Reader) error) error {
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+r.Host+"/v1/files/"+path, body)
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func (r Remote) ask(ctx context.Context, method, path string, body io.ReadCloser
 	}
 	resp, err := r.Web.RoundTrip(req)
 	if op := (*net.OpError)(nil); errors.As(err, &op) && op.Op == "dial" {
-		return problem.RefuseCause(errBroken, err, "socket", "the node does not respond", err.Error(), "wait for it with peer wait-ready, and try again")
+		return problem.RefuseCause(errConnClosed, err, "socket", "the node does not respond", err.Error(), "wait for it with peer wait-ready, and try again")
 	} else if err != nil {
 		return err
 	}
@@ -147,9 +147,9 @@ func (r Remote) ask(ctx context.Context, method, path string, body io.ReadCloser
 		}
 		return fmt.Errorf("it responds %s", resp.Status)
 	}
-	for _, k := range kinds {
-		if slices.Contains(k.codes, p.Code) {
-			return &problem.Error{Problem: p, Err: k.err}
+	for _, rep := range errorCodes {
+		if slices.Contains(rep.codes, p.Code) {
+			return &problem.Error{Problem: p, Err: rep.err}
 		}
 	}
 	return &problem.Error{Problem: p}

@@ -41,11 +41,11 @@ func (rs Routes) Route(mux api.Mux) {
 }
 
 func (rs Routes) routeChanges(mux api.Mux) {
-	mux.HandleFunc("PUT /v1/files/{name}", rs.handle(rs.change(func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error) {
+	mux.HandleFunc("PUT /v1/files/{name}", rs.handle(rs.changeHandler(func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error) {
 		return rs.Keeper.putTar(r.Context(), name, by, r.Body, t)
 	})))
-	mux.HandleFunc("POST /v1/files/{name}/back", rs.handle(rs.change(func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error) {
-		return rs.Keeper.back(r.Context(), name, by, t)
+	mux.HandleFunc("POST /v1/files/{name}/back", rs.handle(rs.changeHandler(func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error) {
+		return rs.Keeper.rollBack(r.Context(), name, by, t)
 	})))
 }
 
@@ -56,12 +56,12 @@ func (rs Routes) handle(serve handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name := r.PathValue("name")
 		if err := filekeys.CheckName(name, recipes.ErrName); err != nil {
-			refuse(w, err)
+			writeError(w, err)
 			return
 		}
 		ctx, leave, err := rs.Keeper.enter(r.Context())
 		if err != nil {
-			refuse(w, err)
+			writeError(w, err)
 			return
 		}
 		defer leave()
@@ -69,32 +69,32 @@ func (rs Routes) handle(serve handler) http.HandlerFunc {
 		rc := http.NewResponseController(w)
 		rc.SetReadDeadline(time.Time{})
 		rc.SetWriteDeadline(time.Time{})
-		cut := make(chan struct{})
-		until := rs.Keeper.life
+		aborted := make(chan struct{})
+		until := rs.Keeper.ctx
 		if r.Method == http.MethodPut { // nor from changing to another cluster
 			rs.Keeper.mu.Lock()
-			until = rs.Keeper.tenure.ctx
+			until = rs.Keeper.epoch.ctx
 			rs.Keeper.mu.Unlock()
 		}
 		stop := context.AfterFunc(until, func() {
-			defer close(cut)
+			defer close(aborted)
 			rc.SetReadDeadline(time.Now())
 			rc.SetWriteDeadline(time.Now().Add(time.Second))
 		})
 		defer func() {
 			if !stop() {
-				<-cut
+				<-aborted
 			}
 		}()
 		if err := serve(w, r.WithContext(ctx), name); err != nil {
-			refuse(w, err)
+			writeError(w, err)
 		}
 	}
 }
 
-func (rs Routes) change(do func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error)) handler {
+func (rs Routes) changeHandler(do func(r *http.Request, name, by string, t filekeys.Terms) (filekeys.Version, error)) handler {
 	return func(w http.ResponseWriter, r *http.Request, name string) error {
-		t, err := rs.terms(r)
+		t, err := rs.parseTerms(r)
 		if err != nil {
 			return err
 		}
@@ -114,8 +114,8 @@ func badRequest(what, why, do string) error {
 	return problem.Refuse(recipes.ErrOption, "request", what, why, do)
 }
 
-// terms reads ?copies=, and ?guard= or ?hold=.
-func (rs Routes) terms(r *http.Request) (t filekeys.Terms, err error) {
+// parseTerms reads ?copies=, and ?guard= or ?hold=.
+func (rs Routes) parseTerms(r *http.Request) (t filekeys.Terms, err error) {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return t, badRequest("the query cannot be read", err.Error(), "escape its values")
@@ -160,7 +160,7 @@ type condition struct{ cmp clientv3.Cmp }
 func (c condition) Guard() clientv3.Cmp { return c.cmp }
 
 func (rs Routes) serveRemove(w http.ResponseWriter, r *http.Request, name string) error {
-	t, err := rs.terms(r)
+	t, err := rs.parseTerms(r)
 	if err != nil {
 		return err
 	}
@@ -184,8 +184,8 @@ func (rs Routes) serveCurrent(w http.ResponseWriter, r *http.Request, name strin
 		web.Answer(w, http.StatusOK, v)
 		return nil
 	}
-	if !rs.Keeper.takes() {
-		return errTakesNone()
+	if !rs.Keeper.storesFiles() {
+		return errStorageDisabled()
 	}
 	return rs.Streams.Serve(func() {
 		if s, err := api.NewStream(w, r); err == nil {
@@ -198,13 +198,13 @@ func (rs Routes) serveCurrent(w http.ResponseWriter, r *http.Request, name strin
 
 // serveTar sends the version that this machine has, for programs that cannot read the machine's disk.
 func (rs Routes) serveTar(w http.ResponseWriter, r *http.Request, name string) error {
-	k := rs.Keeper
+	rep := rs.Keeper
 	for try := 1; ; try++ {
-		current := k.store.Current(name)
-		if current.Number == 0 || !k.takes() || !k.store.IsComplete(name, current.Sum) {
-			return problem.Refuse(errAbsent, "not-found", "this machine has no complete version of the files "+name, "no version was put, or this machine has not fetched it yet", "check /v1/files/"+name)
+		current := rep.store.Current(name)
+		if current.Number == 0 || !rep.storesFiles() || !rep.store.IsComplete(name, current.Sum) {
+			return problem.Refuse(errNotFound, "not-found", "this machine has no complete version of the files "+name, "no version was put, or this machine has not fetched it yet", "check /v1/files/"+name)
 		}
-		release, err := store.Hold(k.store.Dir(name, current.Sum))
+		release, err := store.Hold(rep.store.Dir(name, current.Sum))
 		if errors.Is(err, filekeys.ErrGone) && try < 3 {
 			continue
 		} else if err != nil {
@@ -218,17 +218,17 @@ func (rs Routes) serveTar(w http.ResponseWriter, r *http.Request, name string) e
 			return nil
 		}
 		w.Header().Set("Content-Type", "application/x-tar")
-		if k.store.Pack(name, current.Sum, w) != nil {
+		if rep.store.Pack(name, current.Sum, w) != nil {
 			panic(http.ErrAbortHandler) // so that the client does not take the stream for complete
 		}
 		return nil
 	}
 }
 
-var errAbsent = errors.New("no such files")
+var errNotFound = errors.New("no such files")
 
-// kinds maps errors to HTTP statuses and problem codes. A Remote uses the code to restore the error.
-var kinds = []struct {
+// errorCodes maps errors to HTTP statuses and problem codes. A Remote uses the code to restore the error.
+var errorCodes = []struct {
 	err    error
 	status int
 	codes  []string
@@ -241,18 +241,18 @@ var kinds = []struct {
 	{filekeys.ErrNoRoom, http.StatusInsufficientStorage, []string{"files-room", "files-copies", "files-none"}},
 	{rpctypes.ErrNoSpace, http.StatusInsufficientStorage, []string{"no-space"}},
 	{recipes.ErrBusy, http.StatusServiceUnavailable, []string{"busy"}},
-	{errAbsent, http.StatusNotFound, []string{"not-found"}},
+	{errNotFound, http.StatusNotFound, []string{"not-found"}},
 }
 
-func refuse(w http.ResponseWriter, err error) {
+func writeError(w http.ResponseWriter, err error) {
 	if api.Refused(w, err) {
 		return
 	}
 	p := problem.Problem{Code: "failed", What: "the request for files has failed", Why: err.Error(), Do: "try again; peer status shows the node's state"}
 	status := http.StatusServiceUnavailable
-	for _, k := range kinds {
-		if errors.Is(err, k.err) {
-			p.Code, status = k.codes[0], k.status
+	for _, rep := range errorCodes {
+		if errors.Is(err, rep.err) {
+			p.Code, status = rep.codes[0], rep.status
 			break
 		}
 	}

@@ -21,24 +21,24 @@ type Lag struct {
 
 // Lags returns the names that may need an operator's attention. It does no I/O, and may be called on a
 // nil Keeper.
-func (k *Keeper) Lags() (all []Lag) {
-	if k == nil {
+func (rep *Keeper) Lags() (all []Lag) {
+	if rep == nil {
 		return nil
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for name, ks := range k.view.names {
-		of := version{name, ks.now.Sum}
-		lag, a := Lag{Name: name, Number: ks.now.Number}, k.attempts[of]
+	rep.mu.Lock()
+	defer rep.mu.Unlock()
+	for name, ks := range rep.view.names {
+		ver := version{name, ks.now.Sum}
+		lag, a := Lag{Name: name, Number: ks.now.Number}, rep.fetches[ver]
 		switch {
-		case k.stuck[name] != nil:
-			lag.Why = whyOf(k.stuck[name])
+		case rep.linkErrs[name] != nil:
+			lag.Why = reasonOf(rep.linkErrs[name])
 		case a == nil:
 			continue
-		case k.view.fresh() && !k.view.source(k.cfg.ID(), of) && !a.since.IsZero() && time.Since(a.since) > reachTimeout:
+		case rep.view.isFresh() && !rep.view.hasSource(rep.cfg.ID(), ver) && !a.since.IsZero() && time.Since(a.since) > reachTimeout:
 			lag.Gone = true
 		case a.failed():
-			lag.Why = whyOf(a.err)
+			lag.Why = reasonOf(a.err)
 			if p := (*problem.Error)(nil); errors.As(a.err, &p) {
 				lag.Do = p.Do
 			}
@@ -57,25 +57,25 @@ type refusedPut struct {
 	at time.Time
 }
 
-// refusalLasts is how long such a put counts. Only a put can tell whether the cause is still there.
-const refusalLasts = 20 * time.Second
+// refusalTTL is how long such a put counts. Only a put can tell whether the cause is still there.
+const refusalTTL = 20 * time.Second
 
-// notePut records how a put has ended.
-func (k *Keeper) notePut(err error) {
+// recordPut records how a put has ended.
+func (rep *Keeper) recordPut(err error) {
 	if p, ok := errors.AsType[*problem.Error](err); ok && p.Code == "files-copies" {
-		k.uncopied.Store(&refusedPut{p.Problem, time.Now()})
+		rep.lastRefusal.Store(&refusedPut{p.Problem, time.Now()})
 	} else if err == nil {
-		k.uncopied.Store(nil)
+		rep.lastRefusal.Store(nil)
 	}
 }
 
 // Uncopied returns the refusal of the last put, if that has lately found no second machine. The cause is
 // on other machines, so nothing else on this one would show it. It may be called on a nil Keeper.
-func (k *Keeper) Uncopied() []problem.Problem {
-	if k == nil {
+func (rep *Keeper) Uncopied() []problem.Problem {
+	if rep == nil {
 		return nil
 	}
-	if r := k.uncopied.Load(); r != nil && time.Since(r.at) < refusalLasts {
+	if r := rep.lastRefusal.Load(); r != nil && time.Since(r.at) < refusalTTL {
 		return []problem.Problem{r.Problem}
 	}
 	return nil
@@ -83,23 +83,23 @@ func (k *Keeper) Uncopied() []problem.Problem {
 
 // A State is what the metrics report about one name.
 type State struct {
-	Name         string
-	Newest, Here int64 // the numbers of the cluster's current version, and of this machine's version
-	Size         int64 // the size of this machine's version, in bytes
+	Name          string
+	Newest, Local int64 // the numbers of the cluster's current version, and of this machine's version
+	Size          int64 // the size of this machine's version, in bytes
 }
 
 // States returns the names that are in use, and how many bytes were sent and received.
-func (k *Keeper) States() (all []State, counts store.Counts) {
-	k.mu.Lock()
-	for name, ks := range k.view.names {
-		if ks.now.Sum != "" && k.takes() && (!k.cfg.Client || k.follows[name] > 0) {
+func (rep *Keeper) States() (all []State, counts store.Counts) {
+	rep.mu.Lock()
+	for name, ks := range rep.view.names {
+		if ks.now.Sum != "" && rep.storesFiles() && (!rep.cfg.Client || rep.watchers[name] > 0) {
 			all = append(all, State{Name: name, Newest: ks.now.Number})
 		}
 	}
-	k.mu.Unlock()
+	rep.mu.Unlock()
 	for i := range all {
-		here := k.store.Current(all[i].Name)
-		all[i].Here, all[i].Size = here.Number, here.Size
+		here := rep.store.Current(all[i].Name)
+		all[i].Local, all[i].Size = here.Number, here.Size
 	}
-	return all, k.store.Counts()
+	return all, rep.store.Counts()
 }

@@ -27,8 +27,8 @@ func collectFiles(ch chan<- prometheus.Metric, k *files.Keeper) {
 	}
 	all, counts := k.States()
 	for _, s := range all {
-		ch <- prometheus.MustNewConstMetric(filesVersion, prometheus.GaugeValue, float64(s.Here), s.Name)
-		ch <- prometheus.MustNewConstMetric(filesBehind, prometheus.GaugeValue, one(s.Here != s.Newest), s.Name)
+		ch <- prometheus.MustNewConstMetric(filesVersion, prometheus.GaugeValue, float64(s.Local), s.Name)
+		ch <- prometheus.MustNewConstMetric(filesBehind, prometheus.GaugeValue, one(s.Local != s.Newest), s.Name)
 		ch <- prometheus.MustNewConstMetric(filesSize, prometheus.GaugeValue, float64(s.Size), s.Name)
 	}
 	if len(all) > 0 {
