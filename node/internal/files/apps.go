@@ -6,22 +6,20 @@ import (
 	"sync"
 )
 
-// Each application has its own Keeper, with its own directory, and with a client that sees only the
-// application's keys. So whatever an application writes into its keys, a version's sum is looked up
-// only among its own files. Its keys hold no addresses of nodes: an application must not learn them,
-// nor choose where the node connects to.
+// Each application has its own Replicator, directory and namespaced etcd client. Whatever it writes into its keys, a
+// checksum is therefore looked up only among its own files. Its keys hold no node addresses: an application must not
+// learn them, nor choose where the node connects to.
 
 // redactedAddr replaces the address of a node in an application's keys.
 const redactedAddr = "-"
 
-// appReplicators are the Keepers of the applications of one node.
 type appReplicators struct {
 	mu  sync.Mutex
 	all map[string]*Keeper
 }
 
-// App returns a Keeper for an application. It shares k's port, and k's accounting of disk space. space
-// is in bytes; if it is not positive, the application has no files here.
+// App returns a Replicator for an application, which shares rep's port and disk space accounting. space is in bytes;
+// if it is not positive, the application stores no files here.
 func (rep *Keeper) App(name, dir string, space int64) *Keeper {
 	cfg := rep.cfg
 	cfg.Dir, cfg.Space, cfg.Log = dir, space, cfg.Log.With("app", name)

@@ -15,7 +15,7 @@ func (rep *Keeper) Back(ctx context.Context, name string, t filekeys.Terms) (fil
 	return rep.rollBack(ctx, name, rep.cfg.Name, t)
 }
 
-// rollBack puts the contents of the former version again. Files that change by this get later times, or caches
+// rollBack puts the contents of the previous version again. The files that change get later mtimes, or HTTP caches
 // would keep the version that is being undone.
 func (rep *Keeper) rollBack(ctx context.Context, name, by string, t filekeys.Terms) (filekeys.Version, error) {
 	if !rep.servesFiles() {
@@ -38,7 +38,7 @@ func (rep *Keeper) rollBack(ctx context.Context, name, by string, t filekeys.Ter
 	})
 }
 
-// retime makes the put's version from the contents of the version sum, with times that may follow now.
+// retime builds the put's version from the contents of the version sum, with mtimes that are valid after now.
 func (p *put) retime(ctx context.Context, now record, sum string) error {
 	o := p.sources(version{p.name, sum}, 0)
 	all := o.Peers

@@ -24,7 +24,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// TestFilesCluster is one story, since a cluster takes seconds to form.
+// TestFilesCluster is a single scenario, since a cluster takes seconds to form.
 func TestFilesCluster(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

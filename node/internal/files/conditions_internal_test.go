@@ -20,7 +20,7 @@ import (
 // NewEtcd is set by the external tests, which may import nodetest.
 var NewEtcd func(*testing.T) *clientv3.Client
 
-// pausedReplicator is a Keeper that does nothing by itself, as a process that stands still.
+// A pausedReplicator runs no background work, like a suspended process.
 type pausedReplicator struct {
 	*Keeper
 	t *testing.T
@@ -39,14 +39,14 @@ func (s pausedReplicator) must(err error) {
 	}
 }
 
-// set writes a key, and returns its revision. The node beside these tests takes no files.
+// set writes a key, and returns its revision. The node of these tests stores no files.
 func (s pausedReplicator) set(key, value string) int64 {
 	r, err := s.etcd.Put(s.t.Context(), key, value)
 	s.must(err)
 	return r.Header.Revision
 }
 
-// Whatever changes between the look and the commit, the version does not count.
+// Any change between the read and the commit makes the commit fail.
 func TestCommitConditions(t *testing.T) {
 	t.Parallel()
 	s := newPausedReplicator(t)
@@ -76,7 +76,7 @@ func TestPutAwaitsDiscoveredNodes(t *testing.T) {
 	}
 }
 
-// A machine that has stood still removes no version which has come to count meanwhile.
+// A machine that was paused removes no version that has become current meanwhile.
 func TestWithdrawalConditions(t *testing.T) {
 	t.Parallel()
 	s := newPausedReplicator(t)
@@ -135,7 +135,7 @@ func TestRemovalNeedsNoLease(t *testing.T) {
 	}
 }
 
-// A version arrives after a round has set the links. Settled must not return before programs can read that version.
+// A version arrives after the symlinks were updated. Settled must not return before programs can read that version.
 func TestLinkPrecedesInventory(t *testing.T) {
 	t.Parallel()
 	s := newPausedReplicator(t)
@@ -167,7 +167,7 @@ func TestLinkPrecedesInventory(t *testing.T) {
 	}
 }
 
-// Exchange ends a put, and the keys of the former cluster do not change the files that it has brought.
+// Exchange cancels a put, and the keys of the previous cluster do not change the files that it has moved in.
 func TestExchange(t *testing.T) {
 	t.Parallel()
 	s := newPausedReplicator(t)

@@ -20,16 +20,16 @@ import (
 
 const (
 	helloTimeout = 5 * time.Second
-	// joinTimeout is how long a put waits until a node that may take files has written its machine key. That
-	// node may be restarting, be cut off from the store, or have left the cluster.
+	// joinTimeout is how long a put waits for a node that may store files to write its machine key. That node may be
+	// restarting or partitioned, or may have left the cluster.
 	joinTimeout       = 30 * time.Second
-	maxListedMachines = 5 // the most machines that one message names
+	maxListedMachines = 5 // in one message
 
 	reasonDown = ": it is down, or cannot write to the cluster"
 )
 
-// A replicaCount counts the machines that take files: how many have a version, are getting it, or have failed to get it.
-// away counts the nodes that may take files, and have no machine key.
+// A replicaCount counts the machines that store files by the state of their replica of one version. down counts the
+// nodes that may store files but have no machine key.
 type replicaCount struct{ complete, pending, failed, down int }
 
 type verdict int
@@ -40,34 +40,32 @@ const (
 	verdictFail
 )
 
-// decide says whether a version may become the current one. copies is the number of copies that the caller
-// asked for.
+// decide returns whether a version may become current. copies is the number of replicas that the caller requested.
 func (c replicaCount) decide(copies int) verdict {
 	switch {
 	case c.complete >= max(copies, 2):
 		return verdictCommit
 	case c.pending > 0:
 		return verdictWait
-	case c.complete >= 2: // no more copies will come soon
+	case c.complete >= 2: // no more replicas are expected soon
 		return verdictCommit
 	case c.down > 0:
 		return verdictWait
-	case c.complete == 1 && c.failed == 0: // no other machine takes files
+	case c.complete == 1 && c.failed == 0: // no other machine stores files
 		return verdictCommit
 	}
 	return verdictFail
 }
 
-// A discovery lists the nodes that take files and have no machine key yet. Nodes write their keys only once
-// files are used, so the first put must ask the nodes directly.
+// A discovery lists the nodes that store files but have no machine key yet. Nodes write their keys only once files are
+// used, so the first put must probe them directly.
 type discovery struct {
 	first, last time.Time
 	awaited     []string // their IDs
 }
 
-// countReplicas tallies the machines. It also returns transaction conditions, which check that two of the copies
-// still exist. lacking has the reason for each machine that has no copy. running and others are the results
-// of Nodes and Known. The caller holds mu.
+// countReplicas also returns transaction conditions that check that two of the replicas still exist, and a reason for
+// each machine without one. running and others are the results of Nodes and Known. The caller holds mu.
 func (p *put) countReplicas(running, others map[string]string) (t replicaCount, copies []clientv3.Cmp, lacking []string) {
 	for node, m := range p.view.machines {
 		h := p.view.has[p.name][node]
@@ -133,7 +131,7 @@ func (p *put) awaitReplicas(ctx context.Context, next record) ([]clientv3.Cmp, e
 		case t.complete == 0 && !here:
 			return nil, p.errGone()
 		case v != verdictWait && t.complete < max(p.terms.Copies, 2) && p.discovery.first.IsZero(),
-			v == verdictWait && t.down > 0 && t.complete < 2 && time.Since(p.discovery.last) > time.Second: // a node that comes back may take no files
+			v == verdictWait && t.down > 0 && t.complete < 2 && time.Since(p.discovery.last) > time.Second: // a node that comes back may store no files
 			p.discoverNodes(ctx)
 			continue
 		case v == verdictWait && t.pending <= maxReadOnlyProbes && time.Since(p.record.At) > readOnlyDelay && time.Since(p.lastProbe) > 2*time.Second:
@@ -165,8 +163,8 @@ func joinReasons(texts []string) string {
 	return strings.Join(texts, "; ")
 }
 
-// discoverNodes asks the nodes without a machine key whether they take files. A node that runs an older release
-// refuses the connection. A node that answers too slowly is assumed to take files, so the put waits for it.
+// discoverNodes probes the nodes without a machine key. A node that runs an older release refuses the connection. A
+// node that times out is assumed to store files, so the put waits for it.
 func (p *put) discoverNodes(ctx context.Context) {
 	nodes, others := p.Nodes(), p.Known()
 	p.discovery.awaited = nil
@@ -205,13 +203,13 @@ func (p *put) discoverNodes(ctx context.Context) {
 
 var errNoFiles = errors.New("it does not store files")
 
-// probe returns nil if the node at addr takes files.
+// probe returns nil if the node at addr stores files.
 func (rep *Keeper) probe(ctx context.Context, addr string) error {
 	_, err := rep.probeStatus(ctx, addr)
 	return err
 }
 
-// probeStatus is like hello, and also reports whether that node is mute.
+// probeStatus is like probe, and also reports whether that node is read-only.
 func (rep *Keeper) probeStatus(ctx context.Context, addr string) (readOnly bool, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/hello", nil)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A epoch is the time for which the directory of a Keeper belongs to one cluster. Rounds, fetches and
-// puts run within one tenure.
+// An epoch is the period in which a Replicator's directory belongs to one cluster. No reconciliation, fetch or put
+// spans two epochs.
 type epoch struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -40,9 +40,8 @@ func errExchanged() error {
 	return problem.Refuse(recipes.ErrClosed, "closed", "the node has stopped replicating files", "it is being stopped, or changes to another cluster", "wait for it with peer wait-ready, and try again")
 }
 
-// Exchange ends all fetches and puts, also of applications, calls move, and then reads the disk again. move may
-// rename the directories of names. The Keepers ignore entries whose names begin with a dot. Exchange may be
-// called on a nil Keeper. Calls must not overlap.
+// Exchange cancels all fetches and puts, including those of applications, calls move, and reloads the disk. move may
+// rename the per-name directories; entries that begin with a dot are ignored. rep may be nil. Calls must not overlap.
 func (rep *Keeper) Exchange(move func() error) error {
 	all := rep.withApps()
 	for _, rep := range all {

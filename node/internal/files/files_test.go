@@ -378,7 +378,7 @@ func TestFilesGuard(t *testing.T) {
 	}
 }
 
-// A version counts only with a second copy, and only while its next stands.
+// A version is committed only with a second replica, and only while its key "next" exists.
 func TestFilesCopies(t *testing.T) {
 	t.Parallel()
 	n := nodetest.New(t)
@@ -478,7 +478,7 @@ func TestFilesDirLocked(t *testing.T) {
 	}
 }
 
-// A follower does not get a version of which a file was cut while the node was off.
+// A follower does not get a version with a file that was truncated while the node was down.
 func TestTruncatedFilesAreWithheld(t *testing.T) {
 	cfg := node.Config{DataDir: filepath.Join(t.TempDir(), "data")}
 	n, err := node.Start(testContext(t), cfg)

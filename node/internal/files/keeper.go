@@ -2,8 +2,7 @@
 // and etcd has only keys that describe them. Each node has a Keeper, which compares those keys (package filekeys) with
 // the disk (package store), and fetches missing files from other machines.
 //
-// A "put" publishes a new version of a named directory. This package says that a version "counts" once it is the
-// cluster's current version. Each named directory has these keys in etcd:
+// A "put" publishes a new version of a named directory. Each named directory has these keys in etcd:
 //   - The key "now" names the current version.
 //   - The key "next" names a version whose put is in progress.
 //   - Each machine has its own key "has", which lists the versions that are on the disk of that machine.
@@ -14,8 +13,8 @@
 //     "now" and "next" have not changed since the machine read them. So a machine cannot delete a version that has just
 //     become current.
 //
-// One machine is enough in two cases: the put asks for a single copy, or the cluster has no second machine that stores
-// files. If a second machine exists but is down, two copies are still required.
+// One machine is enough if the put requests a single replica, or if no second machine stores files. If a second
+// machine exists but is down, two replicas are still required.
 //
 // Until somebody puts files, a Keeper has one idle watch. It writes nothing and holds no lease.
 package files
@@ -41,20 +40,20 @@ import (
 )
 
 const (
-	requestTimeout = 5 * time.Second // timeout of one request to etcd
-	// rewatchInterval is how often an idle Keeper reopens its etcd watch. If the cluster is created anew, etcd's revision can
-	// go back. The old watch would then get no events, because it waits for a higher revision.
+	requestTimeout = 5 * time.Second // of one etcd request
+	// rewatchInterval is how often an idle Replicator reopens its watch. A recreated cluster may have a lower revision,
+	// and the old watch would then get no events.
 	rewatchInterval = 5 * time.Minute
 )
 
-// Config is what a Keeper knows of its node.
+// Config configures a Replicator.
 type Config struct {
 	ID     func() string // returns the node ID, which changes when the node moves to another cluster
 	Name   string
 	Dir    string
-	LogDir string // any directory on the disk that holds the raft log
-	Space  int64  // the most bytes that files may use; 0 for no limit, negative if this machine stores no files
-	Rate   int64  // the most bytes per second written to disk while programs write to etcd; 0 for no limit
+	LogDir string // any directory on the disk of the WAL
+	Space  int64  // quota in bytes; 0 for no limit, negative if this machine stores no files
+	Rate   int64  // disk write limit in bytes per second while etcd is busy; 0 for no limit
 	Client bool   // the node runs no etcd member and listens on no port, so nobody can fetch files from it
 	TTL    time.Duration
 	Log    *slog.Logger
@@ -81,10 +80,10 @@ type Cluster struct {
 	Known func() map[string]string
 }
 
-// A Keeper keeps the files of one node. It implements filekeys.Node.
+// A Replicator replicates the files of one node or application. It implements filekeys.Node.
 type Keeper struct {
 	cfg    Config
-	app    string // the application (a tenant of this cluster) that owns the files; empty if the node owns them
+	app    string // the application that owns the files; empty if the node does
 	apps   appReplicators
 	store  *store.Store
 	ctx    context.Context
@@ -96,11 +95,11 @@ type Keeper struct {
 	etcd         *clientv3.Client
 	transport    appTransport
 	needed       chan struct{} // signals that somebody on this machine uses files
-	wakeup       chan struct{} // wakes the loop that compares the keys with the disk
+	wakeup       chan struct{} // wakes reconcileLoop
 	moved        chan struct{} // wakes keepAliveLoop, since the node may have moved to another cluster
-	importSem    chan struct{} // a semaphore that limits how many puts copy files at once
+	importSem    chan struct{} // limits concurrent imports
 	load         *loadDetector
-	viewSuspect  atomic.Bool                // k.view may be from the node's previous cluster; see round.confirmView
+	viewSuspect  atomic.Bool                // view may be from the node's previous cluster; see confirmView
 	settled      atomic.Bool                // this machine has caught up with all files; reset if the node moves
 	refusedSince atomic.Pointer[time.Time]  // when etcd began to refuse our writes because a disk is full, or nil
 	lastRefusal  atomic.Pointer[refusedPut] // the last put that found no second machine; nil after a put succeeds
@@ -119,11 +118,10 @@ type Keeper struct {
 	notifier   wait.Notifier // signals a change of the fields above, or of a symlink NAME/current
 }
 
-// New returns a Keeper that stops when the context "life" ends. The Keeper does nothing before Start.
+// New returns a Replicator that stops when ctx is done. It does nothing before Start.
 func New(ctx context.Context, cfg Config) *Keeper { return newReplicator(ctx, cfg, nil) }
 
-// newReplicator makes a Keeper for the node itself, or for an application (a tenant of the cluster). For the node, pass nil
-// as "own". For an application, pass the node's Keeper; the two Keepers then share the disk.
+// newReplicator makes the node's Replicator if parent is nil, and otherwise one that shares parent's disk.
 func newReplicator(ctx context.Context, cfg Config, parent *Keeper) *Keeper {
 	rep := &Keeper{
 		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), wakeup: make(chan struct{}, 1), moved: make(chan struct{}, 1), view: newView(),
@@ -157,13 +155,12 @@ func (rep *Keeper) Moved() {
 	}
 }
 
-// storesFiles reports whether this machine stores files at all.
 func (rep *Keeper) storesFiles() bool { return rep.cfg.Space >= 0 }
 
 // servesFiles reports whether other machines can fetch files from this one.
 func (rep *Keeper) servesFiles() bool { return rep.storesFiles() && !rep.cfg.Client }
 
-// Start begins the Keeper's background work. The Keeper reaches etcd and the other nodes through c.
+// Start starts the background work.
 func (rep *Keeper) Start(c Cluster) {
 	rep.Cluster = c
 	rep.etcd = c.Recipes.Etcd()
@@ -183,16 +180,16 @@ func (rep *Keeper) Start(c Cluster) {
 		DisableCompression: true, MaxIdleConns: 30, MaxIdleConnsPerHost: 2, IdleConnTimeout: peerIdleTimeout / 2,
 	}
 	close(rep.started)
-	// A node that stores no files still watches the etcd keys that describe them. From these keys it learns whether a
-	// machine has the only copy of a current version. The node can then warn against stopping that machine.
+	// A node that stores no files still watches their keys, so that it can warn against stopping a machine that has the
+	// only replica of a current version.
 	reportsCopies := rep.app == "" && !rep.cfg.Client
 	if rep.storesFiles() || reportsCopies {
 		rep.work.Go(rep.run)
 	}
 }
 
-// Close ends all transfers and waits for them. Unless ctx has ended, it then revokes the Keeper's lease, so that the
-// other machines see at once that this one is gone. Close may be called more than once, and on a nil Keeper.
+// Close cancels all transfers and waits for them. Unless ctx is done, it then revokes the lease, so that the other
+// machines see at once that this one is gone. Close is idempotent, and rep may be nil.
 func (rep *Keeper) Close(ctx context.Context) {
 	if rep == nil {
 		return
@@ -216,8 +213,8 @@ func (rep *Keeper) Close(ctx context.Context) {
 	}
 }
 
-// enter registers a call in progress, or fails if the Keeper is not running. The returned context is cancelled when the
-// Keeper stops. The caller must call "leave" when it is done, because Close waits for that.
+// enter registers a call in progress, or fails if the Replicator is not running. The returned context is cancelled
+// when it stops. Close waits until leave is called.
 func (rep *Keeper) enter(ctx context.Context) (_ context.Context, leave func(), err error) {
 	select {
 	case <-rep.started:
@@ -254,7 +251,7 @@ func (rep *Keeper) run() {
 }
 
 // awaitUse waits until etcd has a key for files, or somebody uses files on this node. A client node
-// waits only for local use. awaitUse returns false if the Keeper has ended.
+// waits only for local use. awaitUse returns false if the Replicator has stopped.
 func (rep *Keeper) awaitUse() bool {
 	ctx, cancel := context.WithCancel(rep.ctx)
 	var watching sync.WaitGroup
@@ -306,8 +303,8 @@ func (rep *Keeper) hasKeys(ctx context.Context) bool {
 	return false
 }
 
-// Current implements filekeys.Node. It returns this machine's version of the named directory. If that version is known
-// to be damaged, Current returns the zero Version until the files have been fetched again.
+// Current implements filekeys.Node. It returns the local version of the named directory, or the zero Version while
+// that is known to be corrupt.
 func (rep *Keeper) Current(_ context.Context, name string) (filekeys.Version, error) {
 	r := rep.store.Current(name)
 	if r.Number == 0 || !rep.storesFiles() || !rep.store.IsComplete(name, r.Sum) {
@@ -316,8 +313,8 @@ func (rep *Keeper) Current(_ context.Context, name string) (filekeys.Version, er
 	return r.Version(rep.store.Dir(name, r.Sum)), nil
 }
 
-// Watch implements filekeys.Node. It calls the callback "tell" with the result of Current, at once and after each
-// change. A client node fetches a named directory only while somebody watches that name.
+// Watch implements filekeys.Node. It calls notify with the result of Current, at once and after each change. A client
+// node fetches a named directory only while it is watched.
 func (rep *Keeper) Watch(ctx context.Context, name string, notify func(filekeys.Version)) error {
 	if !rep.storesFiles() {
 		return errStorageDisabled()
@@ -367,6 +364,5 @@ func (rep *Keeper) changed() <-chan struct{} {
 	return rep.notifier.Changed()
 }
 
-// Hold implements filekeys.Node. It protects dir from deletion until the caller calls the returned function. dir is the
-// directory that contains the files of one version.
+// Hold implements filekeys.Node. It protects a version's directory from deletion until the result is called.
 func (rep *Keeper) Hold(dir string) (func(), error) { return store.Hold(dir) }

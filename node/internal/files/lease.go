@@ -13,8 +13,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// keepAliveLoop renews the lease of this node's keys, and replaces a lease that has ended. Safety does not
-// depend on when the lease ends: each transaction checks the keys that it relies on.
+// keepAliveLoop renews the lease of this node's keys, and replaces it if it expires. Safety does not depend on when it
+// expires: each transaction checks the keys that it relies on.
 func (rep *Keeper) keepAliveLoop() {
 	for try := 0; rep.ctx.Err() == nil; {
 		if err := rep.renewLease(); err != nil {

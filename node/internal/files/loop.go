@@ -18,18 +18,18 @@ import (
 
 const (
 	verifyInterval       = 10 * time.Second // interval of the check for locks that readers released, and for removed files
-	retryDelay           = time.Second      // delay of the next round after a failure
+	retryDelay           = time.Second      // after a failed reconciliation
 	maxRetryDelay        = 30 * time.Second
-	maxConcurrentFetches = 8 // at a time
+	maxConcurrentFetches = 8
 	maxReasonLen         = 300
 )
 
-// An fetchState is this machine's effort to get one version.
+// A fetchState tracks the attempts to fetch one version.
 type fetchState struct {
 	cancel    context.CancelFunc // nil while no fetch runs
 	put       string             // the ID (Record.Put) of the put for which the last fetch began
 	tries     int
-	hadSource bool // another machine had the whole version when the last fetch began
+	hadSource bool // another machine had the complete version when the last fetch began
 
 	err       error // the error of the last try
 	reason    string
@@ -37,7 +37,7 @@ type fetchState struct {
 	notBefore time.Time
 }
 
-// A reconciler is one pass over all names. Only the loop runs rounds, so links and keys change one at a time.
+// A reconciler makes the disk match the keys. Only reconcileLoop uses it, so symlinks and keys change one at a time.
 type reconciler struct {
 	*Keeper
 	lease       clientv3.LeaseID
@@ -45,7 +45,7 @@ type reconciler struct {
 	written     map[string]lastWrite // the last write of each key under this lease
 	verify      bool
 	retry       bool // something has failed, or is to be tried later
-	writeFailed bool // the last write has failed
+	writeFailed bool
 }
 
 // lastWrite is the last write of one of this node's keys.
@@ -89,7 +89,7 @@ func (r *reconciler) reconcile() {
 	at := r.view.filesRev
 	r.mu.Unlock()
 	if !fresh {
-		return // an outdated copy of the keys could lead back to an older version
+		return // a stale view could lead back to an older version
 	}
 	if !r.confirmView(r.roundEpoch.ctx, names) {
 		r.retry = true
@@ -144,8 +144,8 @@ func (r *reconciler) reconcile() {
 	r.dropUnused(names)
 }
 
-// updateLink points this machine's link at the version in the key "now". If that key is missing or unreadable,
-// the link stays: the store may have been emptied.
+// updateLink points the symlink at the version in the key "now". If that key is missing or unreadable, the symlink
+// stays: etcd may have been emptied.
 func (r *reconciler) updateLink(name string, now record) {
 	current := r.store.Current(name)
 	var err error
@@ -174,7 +174,7 @@ func (r *reconciler) updateLink(name string, now record) {
 	r.notifier.Broadcast()
 }
 
-// maybeFetch begins to fetch a version if that is due. It reports whether the version is missing and wanted.
+// maybeFetch starts a fetch if one is due. It reports whether the version is missing and wanted.
 func (r *reconciler) maybeFetch(ver version, put string, isCurrent bool) bool {
 	if r.store.IsComplete(ver.name, ver.sum) {
 		return false
@@ -235,7 +235,7 @@ func (rep *Keeper) fetch(ctx context.Context, ver version, a *fetchState, try in
 		return
 	}
 	if a.err == nil || errors.Is(a.err, store.ErrNoSource) != errors.Is(err, store.ErrNoSource) {
-		a.reason = reasonOf(err) // keep the reason stable, since each change costs a write to the store
+		a.reason = reasonOf(err) // keep the reason stable, since each change costs an etcd write
 		rep.cfg.Log.Info("files cannot be fetched", "name", ver.name, "err", err)
 	}
 	if a.since.IsZero() {
@@ -257,7 +257,7 @@ func reasonOf(err error) string {
 	return why
 }
 
-// cancelUnwanted ends the fetches of versions that no key names any more.
+// cancelUnwanted cancels the fetches of versions that no key refers to any more.
 func (r *reconciler) cancelUnwanted(wanted map[version]bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -272,8 +272,8 @@ func (r *reconciler) cancelUnwanted(wanted map[version]bool) {
 	}
 }
 
-// advertiseAndPrune publishes which versions of name this machine has, and then removes the versions that it no
-// longer offers. It returns false if the write to the store did not succeed.
+// advertiseAndPrune publishes which versions of name this machine has, and then removes those that it no longer
+// advertises. It returns false if the etcd write did not succeed.
 func (r *reconciler) advertiseAndPrune(name string, ks keys) bool {
 	now := time.Now()
 	if ks.now.Deleted { // keep no leftovers for a retry
@@ -310,7 +310,7 @@ func (r *reconciler) buildHas(name string, complete []string, ks keys) filekeys.
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, sum := range []string{ks.now.Sum, ks.next.Sum} {
-		// One refused connection is no reason to tell a put that this machine cannot take part.
+		// One refused connection is not reported as a failure.
 		if a := r.fetches[version{name, sum}]; a != nil && a.failed() && !slices.Contains(complete, sum) {
 			h.Wrong[sum] = filekeys.Wrong{Why: a.reason, Put: a.put}
 		}
@@ -347,7 +347,7 @@ func (r *reconciler) writeKey(key, value string, conditions ...clientv3.Cmp) boo
 	}
 	ctx, cancel := context.WithTimeout(r.roundEpoch.ctx, requestTimeout)
 	defer cancel()
-	// These keys are few and small. A machine whose disk is full needs them to say so, and to drop versions.
+	// These keys are few and small. A machine needs them to report that its disk is full, and to drop versions.
 	resp, err := r.etcd.Txn(space.Reserve(ctx)).If(conditions...).Then(op).Commit()
 	r.recordWrite(err)
 	switch r.writeFailed = err != nil; {
@@ -362,7 +362,7 @@ func (r *reconciler) writeKey(key, value string, conditions ...clientv3.Cmp) boo
 	return false
 }
 
-// dropOrphan deletes the key "next" if this node wrote it for a put that has ended.
+// dropOrphan deletes the key "next" if this node wrote it for a put that has returned.
 func (r *reconciler) dropOrphan(name string, next record) {
 	r.mu.Lock()
 	orphan := next.Node == r.cfg.ID() && !r.puts[next.Put]

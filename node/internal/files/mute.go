@@ -9,12 +9,12 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// A machine is mute if its member refuses its writes for a full disk, and no other member serves it. Such a
-// machine cannot say in its key that it has a version, or has no room. So a put that waits asks it directly.
+// A machine is read-only if its member rejects writes because the disk is full, and it proxies to no other member. It
+// cannot report success or failure in its key, so a waiting put probes it directly.
 const (
-	readOnlyHeader    = "Quorate-Files-Mute" // in the answer to /hello
+	readOnlyHeader    = "Quorate-Files-Mute" // in the response to /hello
 	readOnlyDelay     = 3 * time.Second      // another member may take over within this time
-	maxReadOnlyProbes = 8                    // a put asks only if it waits for so few machines
+	maxReadOnlyProbes = 8                    // a put that waits for more machines does not probe
 	reasonReadOnly    = ": its disk is nearly full, so it cannot write to the cluster"
 )
 
@@ -34,7 +34,7 @@ func (rep *Keeper) serveHello(w http.ResponseWriter, _ *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// probeReadOnly asks the machines that the put waits for whether they are mute.
+// probeReadOnly probes the machines that the put waits for.
 func (p *put) probeReadOnly(ctx context.Context) {
 	addrs := p.Nodes()
 	ctx, cancel := context.WithTimeout(ctx, time.Second)

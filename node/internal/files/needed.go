@@ -13,14 +13,14 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// Files are not in the store, so a majority of members does not protect them. This file says whether they
-// allow a machine to go: whether this machine has got its copies, and which machine has the only copy.
+// Files are not in etcd, so a quorum does not protect them. This file decides whether they allow a machine to be
+// stopped or removed: whether this machine has its replicas, and which machine has the only one.
 
-// A inventory is what a round has found on this machine. Keeper.mu guards it.
+// An inventory is what the last reconciliation found on this machine. Replicator.mu guards it.
 type inventory struct {
-	revision int64            // the revision of the keys "now" that the round has seen; 0 before the first round
+	revision int64            // of the keys "now"; 0 before the first reconciliation
 	complete map[version]bool // the current versions that are here
-	missing  string           // what the next machine must wait for; empty if nothing
+	missing  string           // what must arrive before another machine may stop; empty if nothing
 }
 
 // A gap is a current version that this machine does not have.
@@ -29,12 +29,11 @@ type gap struct {
 	hasEarlier bool // this machine has an earlier version, so it is no replacement
 	failed     bool // this machine cannot get it
 	searched   bool // this machine has looked for a holder for a while
-	nodeDown   bool // some node of the cluster does not run, and may have it
+	nodeDown   bool // a node that may have it is down
 }
 
-// isTolerable reports whether another machine may go in spite of the gap. It may if the version has two other
-// copies, or if it is lost already. But a new machine that can get its copy must get it first, since it
-// may be the replacement of a holder.
+// isTolerable reports whether another machine may stop despite the gap. It may if the version has two other replicas,
+// or is lost already. But a new machine that can fetch the version must do so first, since it may replace a holder.
 func (g gap) isTolerable() bool {
 	return (g.holders >= 2 && (g.hasEarlier || g.failed)) || (g.holders == 0 && g.searched && !g.nodeDown)
 }
@@ -51,8 +50,8 @@ func (r *reconciler) updateInventory(names map[string]keys, at int64) {
 		}
 		s.complete[ver] = r.store.IsComplete(name, ver.sum)
 		if s.complete[ver] {
-			// The fetch may have ended after this round set the links. A program that waits in Settled reads the
-			// link next, so the link must change before the stock does.
+			// The fetch may have finished after this pass updated the symlinks. A program that waits in Settled reads the
+			// symlink next, so that must change before the inventory does.
 			r.updateLink(name, names[name].now)
 			continue
 		}
@@ -71,7 +70,7 @@ func (r *reconciler) updateInventory(names map[string]keys, at int64) {
 	r.notifier.Broadcast()
 }
 
-// describeGap describes the gap, or returns "" if it is bearable.
+// describeGap returns "" if the gap is tolerable.
 func (rep *Keeper) describeGap(ver version, g gap, running map[string]string) string {
 	rep.mu.Lock()
 	defer rep.mu.Unlock()
@@ -102,7 +101,7 @@ func (rep *Keeper) displayName(name string) string {
 	return "the files " + name
 }
 
-// withApps returns k and the Keepers of the applications, in a fixed order.
+// withApps returns rep and the applications' Replicators, in a fixed order.
 func (rep *Keeper) withApps() []*Keeper {
 	if rep == nil {
 		return nil
@@ -114,7 +113,7 @@ func (rep *Keeper) withApps() []*Keeper {
 	return all
 }
 
-// Lacks says which files this machine must get before another machine may go, or returns "". It does no I/O.
+// Missing describes the files that this machine needs before another may stop, or returns "". It does no I/O.
 func (rep *Keeper) Lacks() (missing string) {
 	for _, rep := range rep.withApps() {
 		rep.mu.Lock()
@@ -126,8 +125,8 @@ func (rep *Keeper) Lacks() (missing string) {
 	return missing
 }
 
-// Settled waits until this machine lacks no files, also of applications. After that it returns at once, so
-// that a later put does not take a machine's readiness away.
+// Settled waits until no files are missing, including those of applications. From then on it returns at once, so that
+// a later put does not make the machine unready.
 func (rep *Keeper) Settled(ctx context.Context) error {
 	for _, rep := range rep.withApps() {
 		if rep.settled.Load() {
@@ -141,7 +140,7 @@ func (rep *Keeper) Settled(ctx context.Context) error {
 	return nil
 }
 
-// CatchUp waits until Soles knows all that was put before the call.
+// CatchUp waits until SoleReplicas reflects all puts that preceded the call.
 func (rep *Keeper) CatchUp(ctx context.Context) error {
 	for _, rep := range rep.withApps() {
 		if err := rep.awaitInventory(ctx, func(inventory) bool { return true }); err != nil {
@@ -151,7 +150,7 @@ func (rep *Keeper) CatchUp(ctx context.Context) error {
 	return nil
 }
 
-// awaitInventory waits for a stock that is newer than the call, and for which ok returns true.
+// awaitInventory waits for an inventory that is newer than the call and satisfies ok.
 func (rep *Keeper) awaitInventory(ctx context.Context, ok func(inventory) bool) error {
 	if !rep.servesFiles() {
 		return nil
@@ -174,15 +173,14 @@ func (rep *Keeper) awaitInventory(ctx context.Context, ok func(inventory) bool) 
 	return rep.await(ctx, func() bool { return rep.inventory.revision >= last.Kvs[0].ModRevision && ok(rep.inventory) })
 }
 
-// A Sole says that a machine has the only copy of a current version.
+// A SoleReplica is the only replica of a current version.
 type Sole struct {
 	Files  string // such as "the files index"
 	Coming bool   // another machine is fetching that version
 }
 
-// Soles returns, by node ID, the machines that have the only copy of some files. It counts only the machines
-// for which runs returns true. It knows the files of the applications that store files on this machine.
-// It does no I/O.
+// SoleReplicas returns, by node ID, the running machines that have the only replica of some files. It covers the
+// applications that store files on this machine. It does no I/O.
 func (rep *Keeper) Soles(isRunning func(id string) bool) map[string]Sole {
 	soles := map[string]Sole{}
 	for _, rep := range rep.withApps() {

@@ -28,7 +28,7 @@ func TestGap(t *testing.T) {
 	}
 }
 
-// One copy is not enough while a node is down that may take files.
+// One replica is not enough while a node that may store files is down.
 func TestAbsentNodeCounts(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {

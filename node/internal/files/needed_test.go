@@ -77,7 +77,7 @@ func TestSoleReplicaBlocksRemoval(t *testing.T) {
 	eventually(t, "n1 may be stopped", func() bool { return first(n3).SafeToStop })
 }
 
-// A machine is wiped, and comes back at once without room. The keys of its former node still list the files.
+// A machine is wiped, and comes back at once without free space. The keys of its previous node still list the files.
 func TestWipedCopyDoesNotCount(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

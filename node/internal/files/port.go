@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// peerIdleTimeout is how long a connection from another node stays open without a request.
+// peerIdleTimeout applies to connections from other nodes.
 const peerIdleTimeout = time.Minute
 
-// Serve answers another node on a connection to the RPC port, until the connection ends. That node
-// has already shown its certificate. In addition to the routes of package store, Serve has these:
+// Serve serves an authenticated connection from another node until it is closed. In addition to the routes of package
+// store, it has these:
 //
-//	GET  /hello               204 if this machine takes files
+//	GET  /hello               204 if this machine stores files
 //	PUT  /v1/files/NAME       as on the control socket, for nodes that others cannot fetch from
 //	POST /v1/files/NAME/back  likewise
 //

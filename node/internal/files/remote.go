@@ -120,8 +120,8 @@ func (r Remote) Watch(ctx context.Context, name string, notify func(filekeys.Ver
 // Hold implements filekeys.Node.
 func (r Remote) Hold(dir string) (func(), error) { return store.Hold(dir) }
 
-// do sends a request, and passes the body of a successful answer to read. If the node has surely
-// done nothing, the error is a *problem.Error.
+// do sends a request, and passes the body of a successful response to read. If the request certainly had no effect,
+// the error is a *problem.Error.
 func (r Remote) do(ctx context.Context, method, path string, body io.ReadCloser, accept string, read func(io.Reader) error) error {
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+r.Host+"/v1/files/"+path, body)
 	if err != nil {

@@ -51,7 +51,7 @@ func (rs Routes) routeChanges(mux api.Mux) {
 
 type handler func(w http.ResponseWriter, r *http.Request, name string) error
 
-// handle checks the name, and answers an error as a problem.
+// handle validates the name, and writes an error as a problem.
 func (rs Routes) handle(serve handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name := r.PathValue("name")
@@ -177,7 +177,7 @@ func (rs Routes) serveRemove(w http.ResponseWriter, r *http.Request, name string
 	return nil
 }
 
-// serveCurrent answers with the version that this machine has. It needs no majority.
+// serveCurrent responds with the local version. It needs no quorum.
 func (rs Routes) serveCurrent(w http.ResponseWriter, r *http.Request, name string) error {
 	if !strings.Contains(strings.Join(r.Header.Values("Accept"), ","), "text/event-stream") {
 		v, _ := rs.Keeper.Current(r.Context(), name)

@@ -57,10 +57,9 @@ type refusedPut struct {
 	at time.Time
 }
 
-// refusalTTL is how long such a put counts. Only a put can tell whether the cause is still there.
+// refusalTTL is how long a refusedPut is reported. Only another put can show whether the cause persists.
 const refusalTTL = 20 * time.Second
 
-// recordPut records how a put has ended.
 func (rep *Keeper) recordPut(err error) {
 	if p, ok := errors.AsType[*problem.Error](err); ok && p.Code == "files-copies" {
 		rep.lastRefusal.Store(&refusedPut{p.Problem, time.Now()})
@@ -69,8 +68,8 @@ func (rep *Keeper) recordPut(err error) {
 	}
 }
 
-// Uncopied returns the refusal of the last put, if that has lately found no second machine. The cause is
-// on other machines, so nothing else on this one would show it. It may be called on a nil Keeper.
+// ReplicationProblems returns the error of the last put, if it recently found no second machine. The cause is on other
+// machines, so nothing else on this one would show it. rep may be nil.
 func (rep *Keeper) Uncopied() []problem.Problem {
 	if rep == nil {
 		return nil

@@ -10,21 +10,20 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A view is a decoded copy of the keys for files. Keeper.mu guards it.
+// A view caches the decoded keys for files. Replicator.mu guards it.
 type view struct {
 	names    map[string]keys
 	machines map[string]filekeys.Machine     // by node
 	has      map[string]map[string]hasRecord // by name, then by node
 	own      map[string]string               // the values of this node's keys, by key
 
-	// The revisions up to which the two prefixes are known; 0 while the copy is stale.
+	// The revisions up to which the two prefixes are known; 0 while the cache is stale.
 	filesRev, hasRev int64
 }
 
 // keys holds the keys "now" and "next" of one name.
 type keys struct{ now, next record }
 
-// hasVersion reports whether one of the keys names a version.
 func (ks keys) hasVersion() bool { return ks.now.Sum != "" || ks.next.Sum != "" }
 
 // A record is the decoded value of a key "now" or "next". If the value is unreadable, only revision is set.
@@ -38,7 +37,7 @@ type hasRecord struct {
 	revision int64
 }
 
-// A version identifies the files of a name at one point in time, by their sum.
+// A version identifies the contents of a named directory by their checksum.
 type version struct{ name, sum string }
 
 func newView() view {
@@ -140,7 +139,7 @@ func (rep *Keeper) sources(ver version, try int) store.Sources {
 				m.RPC = addrs[node]
 			}
 			// Leave out a machine whose fetch failed, since it would not fetch its share. But keep it if
-			// no machine has the whole version: it may have the last copy of some parts.
+			// no machine has the complete version: it may be the last to have some parts.
 			if _, failed := h.Wrong[ver.sum]; node != rep.cfg.ID() && m.RPC != "" && !(failed && source) {
 				peers = append(peers, store.Peer{ID: node, Addr: m.RPC, Complete: h.Whole(ver.sum)})
 			}
@@ -154,15 +153,15 @@ const (
 	busyWrites = 5 // per busyWindow, to count as busy; even an idle cluster has a few writes
 )
 
-// loadDetector detects whether others write to the store. If this machine has a member, those writes wait for
-// its disk, so a transfer of files would slow them down.
+// A loadDetector detects whether others write to etcd. If this machine has a member, those writes wait for its disk,
+// so a file transfer would slow them down.
 type loadDetector struct {
 	revision func() (int64, bool)
 	own      atomic.Int64 // writes to the keys for files, which do not count
 
 	mu    sync.Mutex
 	since time.Time
-	seen  int64 // how many writes others had made at the time in the field since
+	seen  int64 // the number of other writes at the start of the window
 	until time.Time
 }
 
