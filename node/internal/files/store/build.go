@@ -30,8 +30,8 @@ type builder struct {
 	dir         string
 	root        *os.File // dir, open since before the first write
 	reserved    *reservation
-	existing    map[identity]storedFile // files of the whole versions
-	verifyLinks bool                    // a whole version is damaged, so files are verified before they are linked
+	existing    map[identity]storedFile // the files of complete versions
+	verifyLinks bool                    // a complete version is corrupt, so files are verified before they are linked
 	retained    bool                    // what was written stays on the disk
 
 	originals  map[identity]string // the paths of the files that this builder writes
@@ -48,8 +48,8 @@ type storedFile struct {
 
 func (k storedFile) path() string { return filepath.Join(k.t.dir, k.e.Path) }
 
-// newBuilder begins a version of name. hidden is the name of the directory in which it is built. The caller
-// must close the builder. sum is "" if it is not known yet.
+// newBuilder starts a version of name in the directory tmpName. sum is "" if it is not known yet. The caller must
+// close the builder.
 func (s *Store) newBuilder(name, sum, tmpName string) (_ *builder, err error) {
 	b := &builder{s: s, name: name, dir: s.path(name, tmpName), existing: map[identity]storedFile{}, originals: map[identity]string{}}
 	defer func() {
@@ -91,7 +91,7 @@ func (b *builder) close() {
 	b.unregister()
 }
 
-// unregister lets Tidy remove the directory of the name again.
+// unregister lets PruneEmpty remove the name's directory again.
 func (b *builder) unregister() {
 	vs := b.s.lock(b.name, false)
 	defer b.s.mu.Unlock()
@@ -122,7 +122,7 @@ func makeDir(dir string, mayExist bool) error {
 	return os.Chmod(dir, 0o755)
 }
 
-// findLinkable looks in the whole versions for an unmodified file that is equal to e.
+// findLinkable searches the complete versions for an unmodified file that is equal to e.
 func (b *builder) findLinkable(e *entry) (storedFile, bool) {
 	k, ok := b.existing[e.identity()]
 	if !ok {
@@ -270,8 +270,8 @@ func (b *builder) finish(ctx context.Context, sum string, l List, text []byte) e
 	return nil
 }
 
-// repair moves the new files over those of a damaged version, each by one rename. The directory itself is
-// not replaced, so the locks that readers hold on it stay valid.
+// repair renames the new files over those of a corrupt version. The directory itself is not replaced, so the locks
+// that readers hold on it stay valid.
 func (b *builder) repair(t *tree) error {
 	for i := range t.list {
 		e := &t.list[i]
@@ -315,14 +315,14 @@ func (b *builder) sync(dir string, l List, files []string) error {
 	return nil
 }
 
-// wrapDiskError turns an error of the disk into one that says what to do.
+// wrapDiskError turns a disk error into a problem with advice.
 func (s *Store) wrapDiskError(err error) error {
 	var p *problem.Error
 	var op *fs.PathError
 	switch {
 	case errors.As(err, &p):
 		return err
-	case disk.IsFull(err) && !(errors.As(err, &op) && op.Op == "sync"): // in a sync, the file system had room, and the device below it had none
+	case disk.IsFull(err) && !(errors.As(err, &op) && op.Op == "sync"): // if a sync fails, the underlying device is full, not the file system
 		return errNoSpace(escapeUnprintable(err.Error()), disk.Room(s.cfg.Dir, err))
 	case errors.Is(err, fs.ErrExist):
 		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the file system cannot tell two file names apart", "they differ only in case: "+escapeUnprintable(err.Error()),
@@ -344,5 +344,4 @@ func allocatedBytes(path string) int64 {
 	return fi.Sys().(*syscall.Stat_t).Blocks * 512
 }
 
-// linkCount is how many hard links a file has.
 func linkCount(fi fs.FileInfo) uint64 { return uint64(fi.Sys().(*syscall.Stat_t).Nlink) }

@@ -20,10 +20,10 @@ const (
 
 func roundToBlocks(size int64) int64 { return (size + block - 1) / block * block }
 
-// fileCost is what the file, directory or link of e counts.
+// fileCost is the quota charge for the file, directory or link itself.
 func (e *entry) fileCost() int64 { return max(block, roundToBlocks(min(e.Size, 1<<62))) }
 
-// nameCost is what e counts in each version that lists it.
+// nameCost is the quota charge for e in each version that lists it.
 func (e *entry) nameCost() int64 {
 	if e.isFile() {
 		return nameBytes + 2*e.lineBytes()
@@ -58,8 +58,7 @@ func (m *listLimiter) add(e *entry) error {
 	return nil
 }
 
-// usedBytes returns what all versions count that are not being built, without the partial version butSum
-// of butName.
+// usedBytes returns the quota charge of all versions that are not being built, except the given partial version.
 func (s *Store) usedBytes(exceptName, exceptSum string) (bytes int64) {
 	lists := map[string][]List{}
 	s.lock("", false)
@@ -127,14 +126,14 @@ func errOverLimit(cause string, limit int64) error {
 	return errNoSpace(cause+", and the limit is "+filekeys.Bytes(limit), "raise files.space, or the application's setting files; or remove a name: peer files rm NAME")
 }
 
-// The most disk space and inodes that files leave free. A small disk keeps less; see minFree.
+// Upper bounds of the disk space and inodes that files leave free; see minFree.
 const (
 	freeBytes  = 1 << 30
 	freeInodes = 1024
 )
 
-// minFree returns how many bytes and inodes of a disk must stay free. A member refuses writes when the disk
-// of raft's log is nearly full, so on that disk files stop well before that.
+// minFree returns how many bytes and inodes of a disk must stay free. A member rejects writes when the WAL's disk is
+// nearly full, so on that disk files stop well before that.
 func minFree(f disk.Free, hasWAL bool) (bytes, inodes int64) {
 	share := int64(16)
 	if hasWAL {
@@ -150,8 +149,8 @@ func minFree(f disk.Free, hasWAL bool) (bytes, inodes int64) {
 	return bytes, inodes
 }
 
-// sharesDiskWithWAL reports whether raft's log may be on the disk of the store. It also compares the sizes, since
-// the subvolumes of one disk have different device numbers.
+// sharesDiskWithWAL reports whether the WAL may be on the store's disk. It also compares the sizes, since the
+// subvolumes of one disk have different device numbers.
 func (s *Store) sharesDiskWithWAL() bool {
 	own, err1 := os.Stat(s.cfg.Dir)
 	log, err2 := os.Stat(s.cfg.WALDir)

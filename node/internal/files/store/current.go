@@ -25,12 +25,12 @@ const (
 	LeftoverTTL = time.Hour
 )
 
-// A currentMeta is the content of the file SUM.now. It is written before the link points to SUM, so a node that
-// starts without a majority knows which version it has.
+// currentMeta is the content of the file SUM.now. It is written before the symlink points to SUM, so a node that
+// starts without a quorum knows which version it has.
 type currentMeta struct {
 	V       int             `json:"v"`
 	Version filekeys.Record `json:"version"`
-	Former  string          `json:"former,omitempty"` // the sum that the link named before
+	Former  string          `json:"former,omitempty"` // the symlink's previous target
 }
 
 func (s *Store) loadCurrent(name string) (n currentMeta, since time.Time) {
@@ -43,20 +43,19 @@ func (s *Store) loadCurrent(name string) (n currentMeta, since time.Time) {
 	}
 	text, _ := os.ReadFile(s.path(name, sum+metaSuffix))
 	if json.Unmarshal(text, &n) != nil || n.V != filekeys.Format || n.Version.Sum != sum {
-		n = currentMeta{Version: filekeys.Record{Sum: sum}} // without a number, until Switch writes the note again
+		n = currentMeta{Version: filekeys.Record{Sum: sum}} // without a number, until Switch writes the file again
 	}
 	return n, since
 }
 
-// Current returns the version that the link names; its Sum is empty if there is none.
+// Current returns the version that the symlink points to; its Sum is empty if there is none.
 func (s *Store) Current(name string) filekeys.Record {
 	vs := s.lock(name, false)
 	defer s.mu.Unlock()
 	return vs.current.Version
 }
 
-// Switch makes a whole version the current one, by one rename. Switch, Unlink, Verify and Remove
-// must not be called concurrently.
+// Switch atomically makes a complete version current. Switch, Unlink, Verify and Remove must not run concurrently.
 func (s *Store) Switch(name string, r filekeys.Record) error {
 	vs := s.lock(name, true)
 	prev := vs.current
@@ -87,7 +86,7 @@ func (s *Store) Switch(name string, r filekeys.Record) error {
 	return disk.SyncDir(s.path(name))
 }
 
-// Unlink removes the link. After that, Plan no longer keeps the current and the former version of name.
+// Unlink removes the symlink. PlanGC then no longer retains the current and the previous version of name.
 func (s *Store) Unlink(name string) error {
 	vs := s.lock(name, false)
 	s.mu.Unlock()
@@ -126,9 +125,9 @@ func (vs *versionSet) touch(sum string) {
 	}
 }
 
-// PlanGC returns the whole versions of name that stay, and the versions that may be removed. named has the
-// sums that the cluster's keys name; those versions stay. The current and the former version stay too.
-// The newest of the other versions stays for an hour, or until the link changes.
+// PlanGC returns the complete versions of name that are retained, and the versions that may be removed. It retains the
+// versions that etcd references, the current and the previous one. The newest of the others is retained for
+// LeftoverTTL, or until the symlink changes.
 func (s *Store) PlanGC(name string, referenced []string, now time.Time) (complete, drop []string) {
 	vs := s.lock(name, false)
 	defer s.mu.Unlock()

@@ -25,13 +25,13 @@ const (
 	scheduleInterval = 20 * time.Millisecond
 )
 
-// ErrNoSource says that no machine sent the missing parts. The received parts stay for the next try.
+// ErrNoSource means that no machine sent the missing parts. The received parts are retained for the next attempt.
 var ErrNoSource = errors.New("no machine that has the version can be reached")
 
 // Sources are the machines from which a version can be fetched.
 type Sources struct {
 	Self      string // this machine's ID
-	Attempt   uint64 // counts the tries; each try may choose other peers
+	Attempt   uint64 // each attempt may choose other peers
 	Transport http.RoundTripper
 	Peers     func() []Peer // called repeatedly, since the peers may change
 }
@@ -53,7 +53,7 @@ func (s *Store) List(ctx context.Context, name, sum string, o Sources) (List, er
 	return readList(text)
 }
 
-// fetchList asks one peer after another for a list. It does not wait for a silent peer, which may be dead.
+// fetchList sends hedged requests for a list, so that it does not wait for a dead peer.
 func (s *Store) fetchList(ctx context.Context, name, sum string, o Sources) ([]byte, error) {
 	if text := s.listText(name, sum); text != nil {
 		return text, nil
@@ -71,7 +71,7 @@ func (s *Store) fetchList(ctx context.Context, name, sum string, o Sources) ([]b
 	var anyPeer peerState // when any peer last sent data, so that a long list is not fetched several times
 	clock := scheduler{start: time.Now().Add(-2 * lagTimeout)}
 	limit := int64(maxList)
-	if s.cfg.Space > 0 { // a version counts more than its list
+	if s.cfg.Space > 0 { // a version is charged more than its list
 		limit = min(limit, s.cfg.Space)
 	}
 	for inflight := 0; len(peers) > 0 || inflight > 0; {
@@ -108,7 +108,6 @@ func (s *Store) fetchList(ctx context.Context, name, sum string, o Sources) ([]b
 	return nil, cause
 }
 
-// notifyReader calls heard after each read.
 type notifyReader struct {
 	io.Reader
 	onRead func()
@@ -122,9 +121,8 @@ func (n notifyReader) Read(p []byte) (int, error) {
 	return got, err
 }
 
-// request sends a request to a peer, and gives up if the peer is silent for too long. The callback read
-// must call rest before it does anything other than reading. Calling rest suspends the timeout until the
-// callback reads again.
+// request sends a request to a peer, and fails if no data arrives for peerTimeout. read must call pauseTimeout before
+// it does anything other than reading; the timeout resumes with the next read.
 func request(ctx context.Context, transport http.RoundTripper, method, url string, body []byte, read func(body io.Reader, pauseTimeout func()) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -145,7 +143,7 @@ func request(ctx context.Context, transport http.RoundTripper, method, url strin
 	return read(timeoutReader{resp.Body, timer}, func() { timer.Stop() })
 }
 
-// timeoutReader resets the silence timer before each read.
+// A timeoutReader resets a timer before each read.
 type timeoutReader struct {
 	io.Reader
 	timer *time.Timer
@@ -156,7 +154,7 @@ func (r timeoutReader) Read(p []byte) (int, error) {
 	return r.Reader.Read(p)
 }
 
-// A fetch gets one version.
+// A fetch downloads one version.
 type fetch struct {
 	*builder
 	t         *tree
@@ -205,7 +203,7 @@ func (s *Store) Fetch(ctx context.Context, name, sum string, o Sources) error {
 		b.retained = true
 		return err
 	}
-	// Remove the partial copy: it must not use disk space, which may be short.
+	// Remove the partial version, since disk space may be short.
 	s.mu.Lock()
 	delete(vs.partial, sum)
 	s.mu.Unlock()
@@ -250,8 +248,8 @@ func (f *fetch) saveList(text []byte) error {
 	return os.WriteFile(f.t.dir+listSuffix, text, 0o600)
 }
 
-// prepareFile creates file i from the parts that this machine has, and records the other parts as wanted. It
-// reuses the parts from an earlier try whose hashes are right.
+// prepareFile creates file i from local parts, and records the others as missing. It reuses the parts of an earlier
+// attempt whose hashes match.
 func (f *fetch) prepareFile(ctx context.Context, i int, resumed bool, byHash map[hash]*missingPart, buf []byte) error {
 	e := &f.t.list[i]
 	if resumed {
@@ -303,7 +301,7 @@ func (f *fetch) prepareFile(ctx context.Context, i int, resumed bool, byHash map
 }
 
 // reopen makes the file of an earlier try writable. If that is not safe, it removes the file and returns
-// false. For example, a file with a second hard link also belongs to a whole version.
+// false. For example, a file with a second hard link also belongs to a complete version.
 func reopen(path string, e *entry) bool {
 	fi, err := os.Lstat(path)
 	if err == nil && fi.Mode().IsRegular() && fi.Size() <= e.Size && linkCount(fi) == 1 && os.Chmod(path, 0o600) == nil {
@@ -313,7 +311,7 @@ func reopen(path string, e *entry) bool {
 	return false
 }
 
-// publishPart lets other machines have a part that is written.
+// publishPart makes a written part available to other machines.
 func (f *fetch) publishPart(h hash, at position, received int) {
 	f.s.mu.Lock()
 	defer f.s.mu.Unlock()
@@ -375,7 +373,7 @@ func (f *fetch) fetchMissing(ctx context.Context, o Sources) error {
 func (f *fetch) fetchFromPeer(ctx context.Context, peer *peerState, batch []*missingPart, fail func(error)) {
 	for batch != nil {
 		f.mu.Lock()
-		if peer.Complete { // the peer was not asked until now, so its earlier silence must not count as a delay
+		if peer.Complete { // the peer had no request until now, so its idle time must not count as lag
 			f.sched.markActive(peer)
 		}
 		f.mu.Unlock()

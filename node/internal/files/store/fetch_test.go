@@ -64,7 +64,7 @@ func TestFetchWithCorruptFiles(t *testing.T) {
 	}
 }
 
-// A fetch goes on with what an earlier process has left, as far as that is right.
+// A fetch resumes with the intact parts that an earlier process has left.
 func TestFilesResumed(t *testing.T) {
 	t.Parallel()
 	c := content{"a": randomText(1, 2*partSize), "b": randomText(2, 2*partSize), "c": randomText(3, 2*partSize), "l": "->a"}
@@ -91,7 +91,7 @@ func TestFilesResumed(t *testing.T) {
 	}
 }
 
-// A machine that is dead holds nobody up, whether it was to bring a share or has everything.
+// A dead peer blocks no fetch, whether it owns a share or has the complete version.
 func TestFetchSkipsUnreachablePeers(t *testing.T) {
 	t.Parallel()
 	c := content{}

@@ -86,7 +86,7 @@ func TestFilesRefused(t *testing.T) {
 	m.has(taken.Sum, content{"d/a": "\x00", "b": "\x00"})
 }
 
-// Streams and lists with changed bytes are refused, or give a version that is whole.
+// Streams and lists with changed bytes are rejected, or yield an intact version.
 func TestFilesGarbled(t *testing.T) {
 	t.Parallel()
 	m, r := newMachine(t, ""), rand.New(rand.NewPCG(1, 2))

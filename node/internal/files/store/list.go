@@ -57,8 +57,7 @@ type identity struct {
 
 func (e *entry) identity() identity { return identity{string(e.Parts), e.Exec, e.Time} }
 
-// A List says what is in a version, sorted by path. The hash of its text is called the sum, and
-// identifies the version.
+// A List is the manifest of a version, sorted by path. The checksum of its text ("sum") identifies the version.
 type List []entry
 
 func (l List) sort() {
@@ -215,8 +214,8 @@ func errListTooLong() error {
 	return refuse("the list of these files is too long", "their names and hashes take more than "+filekeys.Bytes(maxList), "divide the files among several names")
 }
 
-// escapeUnprintable escapes what a terminal or a log would not show as text. Errors of the disk have the names of files
-// in them, and a name may have any character.
+// escapeUnprintable makes text safe for a terminal or a log. Disk errors quote file names, which may contain any
+// character.
 func escapeUnprintable(text string) string {
 	if utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsGraphic(r) }) {
 		return text

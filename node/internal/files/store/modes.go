@@ -32,8 +32,8 @@ func AllowTraversal(dir string) error {
 	return os.Chmod(dir, top.Mode()|0o001)
 }
 
-// denyOthers closes the directory of a name to other users. The store's group keeps its access, if that
-// group may read the store's directory.
+// denyOthers makes a name's directory inaccessible to other users. The store's group keeps its access if it may read
+// the store's directory.
 func denyOthers(dir string, top fs.FileInfo) error {
 	mode := fs.FileMode(0o700)
 	if top.Mode()&0o040 != 0 && os.Chown(dir, -1, int(top.Sys().(*syscall.Stat_t).Gid)) == nil {

@@ -14,9 +14,9 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-const pacedWriteSize = 128 << 10 // the size of one write while others need the disk
+const pacedWriteSize = 128 << 10 // the size of one write while the disk is busy
 
-// reservations is the disk space that all builders have reserved, and have not written yet.
+// reservations tracks the disk space that all builders have reserved but not yet written.
 type reservations struct {
 	mu     sync.Mutex
 	bytes  int64
@@ -27,12 +27,12 @@ type reservations struct {
 // A reservation is the disk space that one builder has reserved.
 type reservation struct {
 	s       *Store
-	used    int64 // bytes of whole versions and leftovers when the builder began; 0 without Config.Space
+	used    int64 // bytes of complete versions and leftovers when the builder began; 0 without Config.Space
 	total   int64 // reserved so far
 	pending int64 // the part of total that is not written yet
 	written int64 // bytes written since the last check of the free space
 	links   int64 // that are reserved and not made yet
-	hasWAL  bool  // raft's log may be on the same disk
+	hasWAL  bool  // the WAL may be on the same disk
 
 	failed atomic.Bool // a write has failed, so the disk may not have what a read returns
 }
@@ -53,8 +53,8 @@ func (s *Store) newReservation(name, sum string) *reservation {
 	return c
 }
 
-// add reserves more bytes and inodes for the builder, or returns an error if they do not fit. The
-// argument there says how many of these bytes need no further space on the disk.
+// add reserves more bytes and inodes, or fails if they do not fit. present is the part of bytes that needs no further
+// disk space.
 func (res *reservation) add(bytes, present, inodes int64) error {
 	r := res.s.reservations
 	r.mu.Lock()
@@ -79,14 +79,14 @@ func (res *reservation) add(bytes, present, inodes int64) error {
 	return nil
 }
 
-// expectLinks counts links that will be made. A negative number says that they are there.
+// expectLinks reserves inodes for n symlinks. n is negative once they are created.
 func (res *reservation) expectLinks(n int64) {
 	res.s.reservations.mu.Lock()
 	defer res.s.reservations.mu.Unlock()
 	res.links, res.s.reservations.links = res.links+n, res.s.reservations.links+n
 }
 
-// refund takes back the reservation for a file that was written, and then replaced by a hard link.
+// refund cancels the charge for a file that was written, and then replaced by a hard link.
 func (res *reservation) refund(bytes int64) {
 	res.s.reservations.mu.Lock()
 	defer res.s.reservations.mu.Unlock()
@@ -130,8 +130,8 @@ func (res *reservation) consume(bytes int64) error {
 	return nil
 }
 
-// release releases the reserved space that was not written. If the files are kept, the other builders of
-// this store count them as used from now on.
+// release frees the reserved space that was not written. If the files are retained, the other builders of this store
+// count them as used from now on.
 func (res *reservation) release(retained bool) {
 	r := res.s.reservations
 	r.mu.Lock()
@@ -155,8 +155,8 @@ type pacer struct {
 	due time.Time
 }
 
-// write writes a part. While others need the disk, write limits itself to Config.Rate, and waits until
-// each slice is on disk. So a write to raft's log queues behind one slice at most.
+// write writes a part. While the disk is busy, it limits itself to Config.Rate and waits until each chunk is on disk,
+// so a WAL write queues behind at most one chunk.
 func (res *reservation) write(ctx context.Context, f *os.File, b []byte, off int64) error {
 	if err := res.consume(roundToBlocks(int64(len(b)))); err != nil {
 		return err
@@ -185,7 +185,7 @@ func (res *reservation) write(ctx context.Context, f *os.File, b []byte, off int
 	return nil
 }
 
-// writeOut hands a range of f to the disk. Linux reports a write error only once, so a later sync would not
+// writeOut starts the writeback of a range of f. Linux reports a write error only once, so a later sync would not
 // repeat the error that writeOut returns.
 func (res *reservation) writeOut(f *os.File, off int64, n int, wait bool) error {
 	if err := res.s.writeOut(f, off, n, wait); err != nil {

@@ -12,8 +12,8 @@ import (
 // The routes between machines:
 //
 //	GET  /list/NAME/SUM   the list
-//	POST /parts/NAME      takes up to 512 hashes. For each, the answer has a 4-byte length, and then
-//	                      the part. For a missing part, the length is the constant absent.
+//	POST /parts/NAME      takes up to 512 hashes. For each, the response has a 4-byte length, and then
+//	                      the part. A missing part has the length absentLength.
 //
 // With ?unchecked, the sender need not hash the parts. The receiver then requests a corrupt part again without that
 // parameter, so that the sender discovers its corrupt file.
@@ -21,13 +21,13 @@ const (
 	maxBatch     = 512
 	absentLength = 1<<32 - 1
 
-	// partWaitTimeout is how long an answer waits for parts that may be on their way to this machine.
+	// partWaitTimeout is how long a response waits for parts that this machine may still be fetching.
 	partWaitTimeout = 300 * time.Millisecond
-	// sendTimeout is the timeout for sending one part to another machine.
+	// sendTimeout applies to each part.
 	sendTimeout = 2 * time.Minute
 )
 
-// Route adds what other machines may ask for.
+// Route adds the routes between machines to mux.
 func (s *Store) Route(mux *http.ServeMux) {
 	mux.HandleFunc("GET /list/{name}/{sum}", func(w http.ResponseWriter, r *http.Request) {
 		text := s.listText(r.PathValue("name"), r.PathValue("sum"))
@@ -41,7 +41,7 @@ func (s *Store) Route(mux *http.ServeMux) {
 	mux.HandleFunc("POST /parts/{name}", s.serveParts)
 }
 
-// listText returns the list of a version that is here, whole or not; else nil.
+// listText returns the list of a local version, complete or not; else nil.
 func (s *Store) listText(name, sum string) []byte {
 	vs := s.lock(name, false)
 	both := []*tree{vs.complete[sum], vs.partial[sum]}

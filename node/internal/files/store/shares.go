@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	maxPeers         = 30 // the most peers that a machine fetches from
-	maxCompletePeers = 10 // the most of those peers that have the whole version, if there are enough others
+	maxPeers         = 30 // that one machine fetches from
+	maxCompletePeers = 10 // exceeded only if there are too few other peers
 	batchSize        = 8 * partSize
 
 	// lagTimeout is how long a peer may send nothing before its parts are requested from another peer.
@@ -25,8 +25,8 @@ type Peer struct {
 	Complete bool
 }
 
-// choosePeers returns the peers that self fetches from, those with the whole version first. Each machine
-// chooses a different set, so that no peer is asked by all. salt changes the choice, for a retry.
+// choosePeers returns the peers that self fetches from, those with the complete version first. Each machine chooses a
+// different set, to spread the load. salt changes the choice for a retry.
 func choosePeers(self string, salt uint64, all []Peer) []Peer {
 	own := rendezvous.Hash(self) + salt
 	all = slices.Clone(all)
@@ -45,27 +45,24 @@ func choosePeers(self string, salt uint64, all []Peer) []Peer {
 	return append(complete, others[:min(len(others), maxPeers-len(complete))]...)
 }
 
-// A missingPart is a part that is missing.
 type missingPart struct {
 	hash          hash
 	size          int
 	positions     []position
-	requestedFrom *peerState // the peer that was asked most recently; nil once it has answered
+	requestedFrom *peerState // the peer of the latest request; nil once it has responded
 	done          bool       // the part has arrived, though it may not be written yet
 }
 
-// A peerState is what a fetch knows of one peer.
 type peerState struct {
 	Peer
 	busy       bool         // a goroutine is requesting parts from the peer
-	notBefore  time.Time    // the peer is not asked before this time
+	notBefore  time.Time    // earliest time of the next request
 	lastActive atomic.Int64 // when data last came from it, as time since the fetch began
 }
 
-// scheduler decides which peer is asked for which part. The parts are divided into shares, one for each
-// fetching machine. Each machine fetches its share from a peer with the whole version, and the other
-// machines fetch that share from it. So the source sends each part about once. Each machine computes the
-// shares from hashes, without a coordinator.
+// A scheduler decides which part is requested from which peer. The parts are divided into shares, one for each
+// fetching machine. Each machine fetches its share from a peer with the complete version, and the others fetch that
+// share from it, so the source sends each part about once. Rendezvous hashing assigns the shares without a coordinator.
 type scheduler struct {
 	self      string
 	start     time.Time
@@ -73,7 +70,7 @@ type scheduler struct {
 	peers     map[string]*peerState     // the chosen peers
 	owners    []string                  // the chosen peers that are fetching too, and so own a share
 	queues    map[string][]*missingPart // by owner, "" for this machine; in the order of the list
-	hasSource bool                      // a chosen peer has the whole version
+	hasSource bool                      // a chosen peer has the complete version
 }
 
 func (s *scheduler) isLagging(p *peerState) bool {
@@ -82,7 +79,6 @@ func (s *scheduler) isLagging(p *peerState) bool {
 
 func (s *scheduler) markActive(p *peerState) { p.lastActive.Store(int64(time.Since(s.start))) }
 
-// setPeers replaces the set of chosen peers.
 func (s *scheduler) setPeers(peers []Peer) {
 	states := map[string]*peerState{}
 	var owners []string
@@ -129,7 +125,7 @@ func (s *scheduler) assignParts() {
 	}
 }
 
-// nextBatch returns the parts to request from l, and marks them as requested.
+// nextBatch returns the parts to request from p, and marks them as requested.
 func (s *scheduler) nextBatch(p *peerState) (batch []*missingPart) {
 	if s.peers[p.ID] != p {
 		return nil
@@ -163,8 +159,8 @@ func (s *scheduler) nextBatch(p *peerState) (batch []*missingPart) {
 	return batch
 }
 
-// finishBatch frees the parts that l has not sent, so they can be requested again. If no peer has the whole
-// version, they move to the end of the queue, since l may have later parts.
+// finishBatch releases the parts that p has not sent, so they can be requested again. If no peer has the complete
+// version, they move to the end of the queue, since p may have later parts.
 func (s *scheduler) finishBatch(p *peerState, batch []*missingPart) {
 	for _, w := range batch {
 		if w.requestedFrom == p {

@@ -2,7 +2,7 @@
 // machines. It knows neither the cluster nor its keys.
 //
 //	NAME/current    a link to the version that programs read
-//	NAME/SUM/       a whole version; it never changes
+//	NAME/SUM/       a complete, immutable version; SUM is the checksum of its list
 //	NAME/SUM.list   its list
 //	NAME/SUM.now    its record from the cluster, and which version was current before
 //	NAME/.SUM/      a version that is being fetched, with .SUM.list
@@ -33,18 +33,18 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// Config says where a Store is, and how much disk space and bandwidth it may use.
+// Config configures a Store.
 type Config struct {
 	Dir   string
 	Space int64 // bytes that all versions together may take; 0 for no limit
-	Rate  int64 // the most bytes per second that are written while Busy returns true
+	Rate  int64 // write limit in bytes per second while Busy returns true
 
-	// WALDir is a directory on the disk of raft's log. If it is empty, that is taken to be the disk of Dir.
+	// WALDir is a directory on the WAL's disk. If it is empty, the WAL is assumed to be on the disk of Dir.
 	WALDir string
 
-	// Busy reports whether others need the disk. It is asked before each write, and may be nil.
+	// Busy reports whether others need the disk. It is called before each write, and may be nil.
 	Busy func() bool
-	// OnCorrupt is called when a whole version turns out to be damaged. It must not block, and may be nil.
+	// OnCorrupt is called when a complete version turns out to be corrupt. It must not block, and may be nil.
 	OnCorrupt func()
 	// StatDisk reads the free space of the disk. If it is nil, disk.Look is used.
 	StatDisk func(dir string) (disk.Free, error)
@@ -65,16 +65,16 @@ type Store struct {
 
 	mu           sync.Mutex
 	names        map[string]*versionSet
-	partsArrived wait.Notifier // signals that parts have arrived
+	partsArrived wait.Notifier
 	counts       Counts
 }
 
 // Counts are the bytes that were sent and received since the start.
 type Counts struct{ Sent, Received int64 }
 
-// A versionSet is all that the store has of one name.
+// A versionSet holds the local versions of one name.
 type versionSet struct {
-	complete   map[string]*tree // by sum; damaged ones too
+	complete   map[string]*tree // by checksum; includes corrupt ones
 	partial    map[string]*tree
 	pins       map[string]int // versions that are being put or fetched
 	builders   int
@@ -118,11 +118,11 @@ func (s *Store) path(name string, more ...string) string {
 	return filepath.Join(append([]string{s.cfg.Dir, name}, more...)...)
 }
 
-// Dir returns the directory of a whole version.
+// Dir returns the directory of a complete version.
 func (s *Store) Dir(name, sum string) string { return s.path(name, sum) }
 
-// lock loads the store if necessary, takes mu, and returns the shelf of name. Unless add is set,
-// the shelf of an unknown name is an empty one that is not kept.
+// lock loads the store if necessary, locks mu, and returns the versions of name. An unknown name gets an empty set,
+// which is stored only if add is true.
 func (s *Store) lock(name string, add bool) *versionSet {
 	s.load()
 	s.mu.Lock()
@@ -208,7 +208,7 @@ const listSuffix = ".list"
 
 var errHashMismatch = errors.New("its content does not match its hash")
 
-// readListFile reads the tree's list file, and checks it against the sum.
+// readListFile reads the tree's list, and verifies its checksum.
 func (t *tree) readListFile() ([]byte, error) {
 	text, err := os.ReadFile(t.dir + listSuffix)
 	if err == nil && checksum(text) != t.sum {
@@ -217,7 +217,7 @@ func (t *tree) readListFile() ([]byte, error) {
 	return text, err
 }
 
-// index notes all parts of the list as present.
+// index records all parts of the list as present.
 func (t *tree) index() {
 	t.parts = map[hash]position{}
 	for i := range t.list {
@@ -262,7 +262,7 @@ func (e *entry) matches(fi fs.FileInfo) bool {
 	return fi.Mode().IsRegular() && fi.Size() == e.Size && fi.ModTime().Equal(time.Unix(e.Time, 0))
 }
 
-// trees returns the versions of the shelf, the whole ones first.
+// trees returns all versions, the complete ones first.
 func (vs *versionSet) trees() (all []*tree) {
 	for _, m := range []map[string]*tree{vs.complete, vs.partial} {
 		for _, t := range m {
@@ -308,7 +308,7 @@ func (s *Store) Names() (names []string) {
 	return names
 }
 
-// IsComplete reports whether all of that version is here, with no known damage.
+// IsComplete reports whether all of that version is on disk, with no known corruption.
 func (s *Store) IsComplete(name, sum string) bool {
 	vs := s.lock(name, false)
 	defer s.mu.Unlock()
@@ -411,8 +411,8 @@ func (e *entry) readUnchecked(f io.ReaderAt, i int, buf []byte) ([]byte, error) 
 	return b, err
 }
 
-// markCorrupt marks a whole version as damaged. It ignores a lack of file descriptors, memory or space, which says
-// nothing about the files.
+// markCorrupt marks a complete version as corrupt. It ignores a lack of file descriptors, memory or space, which
+// implies nothing about the files.
 func (s *Store) markCorrupt(t *tree, cause error) {
 	if errors.Is(cause, syscall.EMFILE) || errors.Is(cause, syscall.ENFILE) || errors.Is(cause, syscall.ENOMEM) || disk.IsFull(cause) {
 		return
@@ -430,7 +430,7 @@ func (s *Store) markCorrupt(t *tree, cause error) {
 	}
 }
 
-// buffers have room for one part each.
+// buffers hold one part each.
 var buffers = sync.Pool{New: func() any { return new([partSize]byte) }}
 
 func getBuffer() (buf []byte, putBuf func()) {

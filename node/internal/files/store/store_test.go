@@ -78,7 +78,7 @@ func read(t *testing.T, dir string) content {
 	return c
 }
 
-// A machine is a store with a disk that has as much room as the test says.
+// A machine is a store whose free space the test controls.
 type machine struct {
 	*Store
 	t      *testing.T
@@ -171,7 +171,7 @@ func (m *machine) sweep(now time.Time, named ...string) {
 	}
 }
 
-// tempEntries returns what is on its way, or was left behind.
+// tempEntries returns the partial and leftover directories.
 func (m *machine) tempEntries() []string {
 	all, _ := filepath.Glob(m.path("x", ".*"))
 	return all
@@ -184,7 +184,7 @@ func stat(t *testing.T, path ...string) fs.FileInfo {
 	return fi
 }
 
-// corruptFile changes a byte of a file. quietly keeps its time, as a bad disk does.
+// corruptFile changes a byte of a file. keepMtime simulates a bad disk.
 func corruptFile(t *testing.T, path string, keepMtime bool) {
 	was := stat(t, path)
 	must(t, os.Chmod(path, 0o644))

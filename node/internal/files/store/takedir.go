@@ -70,7 +70,7 @@ type Source struct {
 	dir       string
 	list      List // without hashes at first
 	stamps    map[string]stamp
-	hardLinks map[string]string // for a file with several names: the first of them, by each of the others
+	hardLinks map[string]string // maps each further path of a file to its first path
 }
 
 // Walk lists dir, and refuses what cannot be put. It reads no file.
@@ -277,7 +277,7 @@ func (s *Store) importVersion(name string, l List, times mtimes, finish func(sum
 	vs := s.lock(name, false)
 	same := vs.complete[t.Sum]
 	s.mu.Unlock()
-	if same != nil { // a user may put the same files again to repair them, so check for damage
+	if same != nil { // a user may put the same files again to repair them, so check for corruption
 		if err := verifyMetadata(same.dir, l); err != nil {
 			s.markCorrupt(same, err)
 		}

@@ -29,7 +29,7 @@ func (src *Source) Pack(w io.Writer) error {
 	})
 }
 
-// Pack writes a whole version as a tar stream. It compares each part with its hash.
+// Pack writes a complete version as a tar stream. It verifies the hash of each part.
 func (s *Store) Pack(name, sum string, w io.Writer) error {
 	vs := s.lock(name, false)
 	t := vs.complete[sum]
@@ -51,7 +51,7 @@ func (s *Store) Pack(name, sum string, w io.Writer) error {
 	})
 }
 
-// pack writes a tar stream. firsts has, for each hard link, the earlier path of its file.
+// pack writes a tar stream. hardLinks maps each hard link to the earlier path of its file.
 func pack(w io.Writer, l List, hardLinks map[string]string, content func(to io.Writer, e *entry, buf []byte) error) error {
 	out := bufio.NewWriterSize(w, 256<<10)
 	t := tar.NewWriter(out)
@@ -145,7 +145,7 @@ func (u *unpacker) unpack(ctx context.Context) error {
 		before := counted.n
 		h, err := t.Next()
 		if err == io.EOF {
-			// archive/tar accepts a stream that is cut off between two files. A complete stream ends with two
+			// archive/tar accepts a stream that is truncated between two files. A complete stream ends with two
 			// empty blocks.
 			if counted.n-before < 2*512 {
 				return errNotTar(io.ErrUnexpectedEOF)

@@ -74,7 +74,7 @@ func (t mtimes) assignAll(l List) {
 	}
 }
 
-// boundsAfter returns what later versions must know once l has replaced the base.
+// boundsAfter returns the lower bounds of future mtimes once l has replaced the base.
 func (t mtimes) boundsAfter(l List) filekeys.Times {
 	next := t.Times
 	for i := range l {

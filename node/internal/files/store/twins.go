@@ -23,7 +23,7 @@ func (b *builder) link(from string, e *entry) bool {
 	return err == nil
 }
 
-// dedup makes e a hard link to an equal file, if this version or a whole one has such a file.
+// dedup makes e a hard link to an equal file, if this version or a complete one has such a file.
 func (b *builder) dedup(e *entry) bool {
 	if from, ok := b.originals[e.identity()]; ok {
 		return b.link(from, e)
