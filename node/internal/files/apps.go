@@ -38,7 +38,7 @@ func (rep *Keeper) App(name, dir string, space int64) *Keeper {
 	return app
 }
 
-// Apps returns the Keepers of the applications, by name. It may be called on a nil Keeper.
+// Apps returns the Replicators of the applications, by name. It may be called on a nil Replicator.
 func (rep *Keeper) Apps() map[string]*Keeper {
 	if rep == nil {
 		return nil
@@ -48,7 +48,7 @@ func (rep *Keeper) Apps() map[string]*Keeper {
 	return maps.Clone(rep.apps.all)
 }
 
-// appTransport routes the requests of an application's Keeper to the same application's Keeper on the other node.
+// appTransport routes the requests of an application's Replicator to the same application's Replicator on the other node.
 type appTransport struct {
 	*http.Transport
 	app string

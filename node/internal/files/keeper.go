@@ -1,5 +1,5 @@
 // Package files replicates named directories to all machines of a cluster. The files are stored on each machine's disk,
-// and etcd has only keys that describe them. Each node has a Keeper, which compares those keys (package filekeys) with
+// and etcd has only keys that describe them. Each node has a Replicator, which compares those keys (package filekeys) with
 // the disk (package store), and fetches missing files from other machines.
 //
 // A "put" publishes a new version of a named directory. Each named directory has these keys in etcd:
@@ -16,7 +16,7 @@
 // One machine is enough if the put requests a single replica, or if no second machine stores files. If a second
 // machine exists but is down, two replicas are still required.
 //
-// Until somebody puts files, a Keeper has one idle watch. It writes nothing and holds no lease.
+// Until somebody puts files, a Replicator has one idle watch. It writes nothing and holds no lease.
 package files
 
 import (
@@ -66,7 +66,7 @@ type Config struct {
 	StatDisk func(dir string) (disk.Free, error)
 }
 
-// A Cluster is how a Keeper reaches the other nodes. The results of its functions may change when the
+// A Cluster is how a Replicator reaches the other nodes. The results of its functions may change when the
 // node restarts.
 type Cluster struct {
 	Recipes *recipes.Client
@@ -142,7 +142,7 @@ func newReplicator(ctx context.Context, cfg Config, parent *Keeper) *Keeper {
 
 func (rep *Keeper) wake() { wait.Signal(rep.wakeup) }
 
-// Moved tells the Keeper, and the Keepers of the node's applications, that the node may have a new ID or address.
+// Moved tells the Replicator, and the Replicators of the node's applications, that the node may have a new ID or address.
 func (rep *Keeper) Moved() {
 	rep.settled.Store(false)
 	rep.mu.Lock()
@@ -357,7 +357,7 @@ func (rep *Keeper) addWatchers(name string, delta int) {
 	rep.wake()
 }
 
-// changed returns a channel that is closed at the next change of the Keeper's state.
+// changed returns a channel that is closed at the next change of the Replicator's state.
 func (rep *Keeper) changed() <-chan struct{} {
 	rep.mu.Lock()
 	defer rep.mu.Unlock()

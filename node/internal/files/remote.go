@@ -23,7 +23,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A Remote is a Keeper in another process. It implements filekeys.Node.
+// A Remote is a Replicator in another process. It implements filekeys.Node.
 type Remote struct {
 	Web  http.RoundTripper
 	Host string

@@ -20,7 +20,7 @@ type Lag struct {
 }
 
 // Lags returns the names that may need an operator's attention. It does no I/O, and may be called on a
-// nil Keeper.
+// nil Replicator.
 func (rep *Keeper) Lags() (all []Lag) {
 	if rep == nil {
 		return nil
