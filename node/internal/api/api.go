@@ -22,8 +22,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// answerTimeout is the timeout of a request. It equals the default of the flag --timeout of the peer command.
-const answerTimeout = 10 * time.Second
+// requestTimeout is the timeout of a request. It equals the default of the flag --timeout of the peer command.
+const requestTimeout = 10 * time.Second
 
 // An API serves the HTTP requests of one node.
 type API struct {
@@ -46,7 +46,7 @@ type API struct {
 	Kinds []kinds.Kind
 }
 
-func (a API) shown() []kinds.Kind {
+func (a API) servedKinds() []kinds.Kind {
 	if a.Kinds == nil {
 		return kinds.All()
 	}
@@ -68,17 +68,17 @@ func (a API) Route(mux Mux) {
 	mux.HandleFunc("GET /v1/openapi.json", func(w http.ResponseWriter, _ *http.Request) {
 		doc, err := openapi.Document()
 		if err != nil {
-			refuse(w, err)
+			writeError(w, err)
 			return
 		}
 		web.Answer(w, http.StatusOK, doc)
 	})
-	for _, k := range a.shown() {
-		resource{k, extras[k.Plural]}.route(a, mux)
+	for _, k := range a.servedKinds() {
+		resource{k, featuresByKind[k.Plural]}.route(a, mux)
 	}
 	mux.HandleFunc("GET /v1/queues/{name}/items", a.serveItems)
 	mux.HandleFunc("GET /v1/queues/{name}/items/{id}", a.serveJob)
-	if a.shows(kinds.Topics.Plural) {
+	if a.servesKind(kinds.Topics.Plural) {
 		mux.HandleFunc("GET /v1/topics/{name}/messages", a.serveMessages)
 	}
 	mux.HandleFunc("GET /v1/members", a.serveMembers)
@@ -87,14 +87,14 @@ func (a API) Route(mux Mux) {
 	mux.HandleFunc("OPTIONS /v1/elections/{name}/me", a.serveMe)
 }
 
-// shows reports whether the API serves the kind of recipe with that plural name, such as "topics".
-func (a API) shows(plural string) bool {
-	return slices.ContainsFunc(a.shown(), func(k kinds.Kind) bool { return k.Plural == plural })
+// servesKind reports whether the API serves the kind of recipe with that plural name, such as "topics".
+func (a API) servesKind(plural string) bool {
+	return slices.ContainsFunc(a.servedKinds(), func(k kinds.Kind) bool { return k.Plural == plural })
 }
 
-// ask calls the function "do" with the node's client, and with a context that times out after limit. While the node is
+// withClient calls the function "do" with the node's client, and with a context that times out after limit. While the node is
 // starting, ask returns errStarting instead.
-func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do func(context.Context, *recipes.Client) error) error {
+func (a API) withClient(w http.ResponseWriter, r *http.Request, timeout time.Duration, do func(context.Context, *recipes.Client) error) error {
 	c := a.Client()
 	if c == nil {
 		return errStarting
@@ -102,7 +102,7 @@ func (a API) ask(w http.ResponseWriter, r *http.Request, limit time.Duration, do
 	// Clear the server's read deadline. If the deadline passed during the call, net/http would cancel the request as if
 	// the caller had disconnected. Ignore the error: a server that does not support deadlines has none to clear.
 	http.NewResponseController(w).SetReadDeadline(time.Time{})
-	ctx, cancel := context.WithTimeout(r.Context(), limit)
+	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
 	return do(ctx, c)
 }
@@ -134,16 +134,16 @@ func Exact(next http.Handler) http.Handler {
 		for i, p := range parts {
 			emptyInside := p == "" && i < len(parts)-1
 			if p == "." || p == ".." || emptyInside {
-				refuse(w, requestError("a name in the path is "+cmp.Or(p, "empty"), "an unset variable may be the cause", "specify a name, or write a / in it as %2F"))
+				writeError(w, requestError("a name in the path is "+cmp.Or(p, "empty"), "an unset variable may be the cause", "specify a name, or write a / in it as %2F"))
 				return
 			}
 		}
-		query, err := honoured(r)
+		query, err := validateQuery(r)
 		if err != nil {
-			refuse(w, err)
+			writeError(w, err)
 			return
 		}
-		ctx, done := whileWaiting(r)
+		ctx, done := allowHalfClose(r)
 		defer done()
 		r = r.WithContext(ctx)
 		if u := *r.URL; query != u.RawQuery {
@@ -151,7 +151,7 @@ func Exact(next http.Handler) http.Handler {
 			r.URL = &u
 		}
 		if isEventSource(r) {
-			w = &reconnecting{ResponseWriter: w}
+			w = &eventSourceWriter{ResponseWriter: w}
 		}
 		next.ServeHTTP(w, r)
 	})

@@ -33,7 +33,7 @@ type callerKey struct{}
 // withCaller notes which process has opened the connection.
 func withCaller(ctx context.Context, c net.Conn) context.Context {
 	if u, ok := listen.Unwrap(c).(*net.UnixConn); ok {
-		return context.WithValue(OnSocket(ctx, u), callerKey{}, processOf(u))
+		return context.WithValue(WithSocket(ctx, u), callerKey{}, processOf(u))
 	}
 	return ctx
 }
@@ -76,8 +76,8 @@ func (p peerProcess) String() string {
 	if p.pid <= 0 {
 		return who
 	}
-	const nobody = "4294967295"
-	if login := process.Text(fmt.Sprint(p.pid, "/loginuid")); login != "" && login != nobody && login != p.uid {
+	const unsetUID = "4294967295"
+	if login := process.Text(fmt.Sprint(p.pid, "/loginuid")); login != "" && login != unsetUID && login != p.uid {
 		who = name(login) + " as " + who
 	}
 	return fmt.Sprintf("%s (%s)", who, strings.TrimSpace(fmt.Sprint("process ", p.pid, " ", process.Text(fmt.Sprint(p.pid, "/comm")))))
@@ -126,9 +126,9 @@ func (a Audit) Recorded(app string, next http.Handler) http.Handler {
 		if p, ok := r.Context().Value(callerKey{}).(peerProcess); ok {
 			by = p.String()
 		}
-		answer := &statusWriter{w, http.StatusOK}
-		next.ServeHTTP(answer, r)
-		if answer.status < http.StatusMultipleChoices {
+		sw := &statusWriter{w, http.StatusOK}
+		next.ServeHTTP(sw, r)
+		if sw.status < http.StatusMultipleChoices {
 			a.Events.Add(Changed(by, r.Method+" "+itemID.ReplaceAllString(path, "$1/ID"), app, nil))
 		}
 	})

@@ -16,12 +16,12 @@ import (
 // Go's server cancels a request as soon as its caller stops sending. But socat and nc stop sending at
 // the end of their input, and still wait for the answer.
 
-// stillThere is how often a caller that has stopped sending is checked.
-const stillThere = 100 * time.Millisecond
+// halfClosePollInterval is how often a caller that has stopped sending is checked.
+const halfClosePollInterval = 100 * time.Millisecond
 
 type (
-	socketKey  struct{}
-	sendingKey struct{}
+	socketKey      struct{}
+	originalCtxKey struct{}
 )
 
 type socket struct {
@@ -29,58 +29,58 @@ type socket struct {
 	server context.Context
 }
 
-// OnSocket notes that requests come over c. ctx is the context that ends with the server.
-func OnSocket(ctx context.Context, c *net.UnixConn) context.Context {
+// WithSocket notes that requests come over c. ctx is the context that ends with the server.
+func WithSocket(ctx context.Context, c *net.UnixConn) context.Context {
 	return context.WithValue(ctx, socketKey{}, socket{c, ctx})
 }
 
-// whileWaiting returns a context for r that lasts while the caller may still wait for the answer. A Unix
-// socket tells that. TCP does not, so a request gets answerTimeout there, and a stream ends.
-func whileWaiting(r *http.Request) (_ context.Context, done func()) {
-	sending := r.Context()
-	s, unix := sending.Value(socketKey{}).(socket)
-	_, bounded := sending.Deadline() // by a middleware
-	if bounded || sending.Value(sendingKey{}) != nil || r.ProtoMajor != 1 || sending.Value(http.ServerContextKey) == nil || (!unix && (wantsStream(r) || strings.HasSuffix(r.URL.Path, "/events"))) {
-		return sending, func() {}
+// allowHalfClose returns a context for r that lasts while the caller may still wait for the answer. A Unix
+// socket tells that. TCP does not, so a request gets requestTimeout there, and a stream ends.
+func allowHalfClose(r *http.Request) (_ context.Context, done func()) {
+	original := r.Context()
+	s, unix := original.Value(socketKey{}).(socket)
+	_, hasDeadline := original.Deadline() // by a middleware
+	if hasDeadline || original.Value(originalCtxKey{}) != nil || r.ProtoMajor != 1 || original.Value(http.ServerContextKey) == nil || (!unix && (wantsStream(r) || strings.HasSuffix(r.URL.Path, "/events"))) {
+		return original, func() {}
 	}
-	ctx, cancel := context.WithCancel(context.WithValue(context.WithoutCancel(sending), sendingKey{}, sending))
-	over := make(chan struct{})
-	stop := context.AfterFunc(sending, func() {
-		defer close(over)
+	ctx, cancel := context.WithCancel(context.WithValue(context.WithoutCancel(original), originalCtxKey{}, original))
+	finished := make(chan struct{})
+	stop := context.AfterFunc(original, func() {
+		defer close(finished)
 		defer cancel()
 		if !unix {
-			wait.Sleep(ctx, answerTimeout)
+			wait.Sleep(ctx, requestTimeout)
 			return
 		}
 		defer context.AfterFunc(s.server, cancel)()
-		for s.listens() && wait.Sleep(ctx, stillThere) {
+		for s.isPeerOpen() && wait.Sleep(ctx, halfClosePollInterval) {
 		}
 	})
 	return ctx, func() {
 		cancel()
 		if !stop() {
-			<-over
+			<-finished
 		}
 	}
 }
 
-// listens reports whether the other end is still open. An empty write sends nothing, and fails if it
+// isPeerOpen reports whether the other end is still open. An empty write sends nothing, and fails if it
 // is closed.
-func (s socket) listens() bool {
+func (s socket) isPeerOpen() bool {
 	_, err := s.conn.Write(nil)
 	return err == nil
 }
 
-// whileSending undoes whileWaiting. A hold ends when its caller stops sending, since a proxy passes the
+// cancelOnHalfClose undoes allowHalfClose. A hold ends when its caller stops sending, since a proxy passes the
 // death of a caller on in that way.
-func whileSending(serve http.HandlerFunc) http.HandlerFunc {
+func cancelOnHalfClose(serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if sending, ok := r.Context().Value(sendingKey{}).(context.Context); ok {
-			r = r.WithContext(sending)
+		if original, ok := r.Context().Value(originalCtxKey{}).(context.Context); ok {
+			r = r.WithContext(original)
 		}
 		serve(w, r)
 		if errors.Is(r.Context().Err(), context.Canceled) && w.Header().Get("Content-Type") == "" { // else the answer would be an empty 200
-			refuse(w, requestError("nothing is held, since the connection was closed for sending", "a hold lasts while both directions are open",
+			writeError(w, requestError("nothing is held, since the connection was closed for sending", "a hold lasts while both directions are open",
 				"keep the input of socat or nc open, or use curl -N"))
 		}
 	}
@@ -88,7 +88,7 @@ func whileSending(serve http.HandlerFunc) http.HandlerFunc {
 
 // An EventSource gives up for good at any status but 200. After a 200 it connects again.
 // reconnecting turns a 503 into such an answer, with the problem in a comment.
-type reconnecting struct {
+type eventSourceWriter struct {
 	http.ResponseWriter
 	refused bool
 }
@@ -98,9 +98,9 @@ func isEventSource(r *http.Request) bool {
 	return r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream" && (r.Header.Get("Cache-Control") == "no-cache" || r.Header.Get("Last-Event-ID") != "")
 }
 
-func (w *reconnecting) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w *eventSourceWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-func (w *reconnecting) WriteHeader(code int) {
+func (w *eventSourceWriter) WriteHeader(code int) {
 	w.refused = code == http.StatusServiceUnavailable
 	if !w.refused {
 		w.ResponseWriter.WriteHeader(code)
@@ -111,7 +111,7 @@ func (w *reconnecting) WriteHeader(code int) {
 	w.ResponseWriter.WriteHeader(http.StatusOK)
 }
 
-func (w *reconnecting) Write(b []byte) (int, error) {
+func (w *eventSourceWriter) Write(b []byte) (int, error) {
 	if !w.refused {
 		return w.ResponseWriter.Write(b)
 	}

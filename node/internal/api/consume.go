@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	mostItems = 100         // the most items that one caller may hold at a time
-	remembers = time.Minute // how long a caller may repeat a verdict whose answer was lost
+	maxHeldItems   = 100         // the most items that one caller may hold at a time
+	settledItemTTL = time.Minute // how long a caller may repeat a verdict whose answer was lost
 )
 
 // An item is what a caller works on: an item of a queue, a run of a schedule, or a message of a topic.
@@ -41,13 +41,13 @@ type item struct {
 
 	mutex   chan struct{} // holds a token while a verdict is being applied
 	verdict string        // the verdict that settled the item; guarded by mutex
-	over    bool          // it is too late for a verdict; guarded by mutex
+	expired bool          // it is too late for a verdict; guarded by mutex
 	settled chan struct{} // closed when verdict is set
 	stopped chan struct{} // holds a token after a verdict on a cancelled item: the caller has stopped its work
 }
 
-// past is what remains of an item that has ended.
-type past struct {
+// finishedItem is what remains of an item that has ended.
+type finishedItem struct {
 	verdict string // empty if the caller gave none
 	cause   error  // why the handler's context was cancelled, or nil
 }
@@ -76,7 +76,7 @@ func (it *item) settle(verdict string, result error) error {
 		return nil
 	case it.verdict != "":
 		return errSettled
-	case it.over:
+	case it.expired:
 		return errNotHeld
 	}
 	err := it.finish(result)
@@ -92,106 +92,106 @@ func (it *item) settle(verdict string, result error) error {
 
 // A consumer is a caller that gets items while its connection is open.
 type consumer struct {
-	hs     *Holds
-	caller context.Context // ends with the connection
-	lines  *lines
-	told   sync.Once // tells the caller only once that the node is closing
+	hs       *Holds
+	caller   context.Context // ends with the connection
+	lines    *lineWriter
+	stopOnce sync.Once // tells the caller only once that the node is closing
 
-	mu   sync.Mutex
-	gone bool           // the caller has left, and gets no more items
-	busy sync.WaitGroup // counts the items that the caller holds
+	mu       sync.Mutex
+	gone     bool           // the caller has left, and gets no more items
+	inflight sync.WaitGroup // counts the items that the caller holds
 }
 
 func (hs *Holds) serveConsumer(w http.ResponseWriter, r *http.Request) {
-	most, o := 1, recipes.QueueOptions{Owner: hs.Caller(r)}
-	read := readLimits(&o.AtOnce, &o.PerSecond)
-	read["time_limit"] = func(v string) (err error) { o.TimeLimit, err = notNegative(v); return err }
-	read["max_dead"] = func(v string) (err error) {
+	limit, o := 1, recipes.QueueOptions{Owner: hs.Caller(r)}
+	parsers := limitParsers(&o.AtOnce, &o.PerSecond)
+	parsers["time_limit"] = func(v string) (err error) { o.TimeLimit, err = parseNonNegativeDuration(v); return err }
+	parsers["max_dead"] = func(v string) (err error) {
 		if o.MaxDead, err = strconv.Atoi(v); err == nil && o.MaxDead < 0 {
 			err = errors.New("a count cannot be negative")
 		}
 		return err
 	}
-	read["max"] = func(v string) (err error) {
-		if most, err = strconv.Atoi(v); err == nil && (most < 1 || most > mostItems) {
-			err = fmt.Errorf("a caller may hold from 1 to %d items at a time", mostItems)
+	parsers["max"] = func(v string) (err error) {
+		if limit, err = strconv.Atoi(v); err == nil && (limit < 1 || limit > maxHeldItems) {
+			err = fmt.Errorf("a caller may hold from 1 to %d items at a time", maxHeldItems)
 		}
 		return err
 	}
-	err := parameters(r, "?max=5&at_once=10&per_second=2.5&time_limit=10m&max_dead=1000", read)
+	err := parseQuery(r, "?max=5&at_once=10&per_second=2.5&time_limit=10m&max_dead=1000", parsers)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
-	hs.consume(w, r, func(ctx context.Context, c *recipes.Client, k *consumer) error {
-		return recipes.NewQueue[json.RawMessage](c, r.PathValue("name"), o).Consume(ctx, most, k.handle)
+	hs.consume(w, r, func(ctx context.Context, c *recipes.Client, cons *consumer) error {
+		return recipes.NewQueue[json.RawMessage](c, r.PathValue("name"), o).Consume(ctx, limit, cons.handle)
 	})
 }
 
 // consume begins an answer whose lines are items. The context that is passed to do ends once
 // the caller has disconnected and all its items are settled.
 func (hs *Holds) consume(w http.ResponseWriter, r *http.Request, do func(context.Context, *recipes.Client, *consumer) error) {
-	hs.stream(w, r, firstWait, func(c *recipes.Client, l *lines, _ func()) error {
-		k := &consumer{hs: hs, caller: r.Context(), lines: l}
+	hs.stream(w, r, firstLineDelay, func(c *recipes.Client, l *lineWriter, _ func()) error {
+		cons := &consumer{hs: hs, caller: r.Context(), lines: l}
 		ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer cancel()
-		defer context.AfterFunc(r.Context(), func() { k.leave(); cancel() })()
-		return do(ctx, c, k)
+		defer context.AfterFunc(r.Context(), func() { cons.drain(); cancel() })()
+		return do(ctx, c, cons)
 	})
 }
 
-// leave waits until the caller holds no more items. The consumer must not stop earlier, since a
+// drain waits until the caller holds no more items. The consumer must not stop earlier, since a
 // failure is not counted after the consumer has stopped.
-func (k *consumer) leave() {
-	k.mu.Lock()
-	k.gone = true
-	k.mu.Unlock()
-	k.busy.Wait()
+func (cons *consumer) drain() {
+	cons.mu.Lock()
+	cons.gone = true
+	cons.mu.Unlock()
+	cons.inflight.Wait()
 }
 
-func (k *consumer) begin() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.gone || k.caller.Err() != nil {
+func (cons *consumer) tryBegin() bool {
+	cons.mu.Lock()
+	defer cons.mu.Unlock()
+	if cons.gone || cons.caller.Err() != nil {
 		return false
 	}
-	k.busy.Add(1)
+	cons.inflight.Add(1)
 	return true
 }
 
-var errDied = errors.New("its consumer closed the connection, or died, before the item was settled")
+var errConsumerGone = errors.New("its consumer closed the connection, or died, before the item was settled")
 
 // handle is the handler of a queue.
-func (k *consumer) handle(ctx context.Context, d *recipes.Delivery[json.RawMessage]) error {
-	if !k.begin() {
+func (cons *consumer) handle(ctx context.Context, d *recipes.Delivery[json.RawMessage]) error {
+	if !cons.tryBegin() {
 		<-ctx.Done()
 		return recipes.RetryAfter(0) // the caller never got it
 	}
-	defer k.busy.Done()
-	return k.offer(ctx, &item{line: itemLine(d.Item, d.Fence()), fence: d.Fence(), guard: d, valid: d.Valid, finish: d.Settle, setResult: d.SetResult})
+	defer cons.inflight.Done()
+	return cons.deliver(ctx, &item{line: itemLine(d.Item, d.Fence()), fence: d.Fence(), guard: d, valid: d.Valid, finish: d.Settle, setResult: d.SetResult})
 }
 
-// offer gives an item to the caller, and waits until the item is settled. An error says why the caller
+// deliver gives an item to the caller, and waits until the item is settled. An error says why the caller
 // will never settle it.
-func (k *consumer) offer(ctx context.Context, it *item) error {
+func (cons *consumer) deliver(ctx context.Context, it *item) error {
 	it.mutex, it.settled = make(chan struct{}, 1), make(chan struct{})
 	it.stopped = make(chan struct{}, 1)
-	id := k.hs.keep(k.caller, it)
-	defer func() { k.hs.drop(id, past{verdict: it.verdict, cause: context.Cause(ctx)}) }() // do not keep the item's value
-	defer context.AfterFunc(ctx, k.lines.hurry)()
-	err := k.lines.say(it.line(id))
+	id := cons.hs.register(cons.caller, it)
+	defer func() { cons.hs.unregister(id, finishedItem{verdict: it.verdict, cause: context.Cause(ctx)}) }() // do not keep the item's value
+	defer context.AfterFunc(ctx, cons.lines.enableTimeout)()
+	err := cons.lines.send(it.line(id))
 	if err == nil {
 		select {
 		case <-it.settled:
 			return nil
-		case <-k.caller.Done():
+		case <-cons.caller.Done():
 		case <-ctx.Done():
-			k.stop(id, context.Cause(ctx))
-			t := time.NewTimer(assured)
+			cons.sendStop(id, context.Cause(ctx))
+			t := time.NewTimer(minValidity)
 			defer t.Stop()
 			select {
 			case <-it.settled:
-			case <-k.caller.Done():
+			case <-cons.caller.Done():
 			case <-it.stopped:
 			case <-t.C:
 			}
@@ -199,31 +199,31 @@ func (k *consumer) offer(ctx context.Context, it *item) error {
 	}
 	it.mutex <- struct{}{} // wait for a verdict that is being applied: it still counts
 	defer func() { <-it.mutex }()
-	it.over = true
+	it.expired = true
 	if it.verdict != "" {
 		return nil
 	}
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return errors.Join(it.finish(errDied), errDied) // record it now: after the consumer has ended, it would not count
+	return errors.Join(it.finish(errConsumerGone), errConsumerGone) // record it now: after the consumer has ended, it would not count
 }
 
-// stop tells the caller that it has lost an item, or that the node is closing.
-func (k *consumer) stop(id string, cause error) {
+// sendStop tells the caller that it has lost an item, or that the node is closing.
+func (cons *consumer) sendStop(id string, cause error) {
 	if cause == recipes.ErrReleased { // a run with a time limit has its verdict, which is being confirmed
 		return
 	}
-	if p := withdrawal(cause); p != nil {
-		k.lines.say(ending{Event: "lost", Hold: id, Problem: p.Problem})
+	if p := permanentLossError(cause); p != nil {
+		cons.lines.send(stopEvent{Event: "lost", Hold: id, Problem: p.Problem})
 		return
 	}
 	if errors.Is(cause, recipes.ErrLost) {
-		k.lines.say(ending{Event: "lost", Hold: id, Problem: problem.Problem{Code: "lost", What: "you no longer hold the item", Why: cause.Error(), Do: "stop the work on it; it is delivered again, here or elsewhere"}})
+		cons.lines.send(stopEvent{Event: "lost", Hold: id, Problem: problem.Problem{Code: "lost", What: "you no longer hold the item", Why: cause.Error(), Do: "stop the work on it; it is delivered again, here or elsewhere"}})
 		return
 	}
-	k.told.Do(func() {
-		k.lines.say(ending{Event: "stop", Problem: problem.Problem{Code: "stop", What: "settle your items, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and request more items later", assured)}})
+	cons.stopOnce.Do(func() {
+		cons.lines.send(stopEvent{Event: "stop", Problem: problem.Problem{Code: "stop", What: "settle your items, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and request more items later", minValidity)}})
 	})
 }
 
@@ -232,22 +232,22 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 	verdict := r.PathValue("verdict")
 	var why string
 	var delay time.Duration
-	read := map[string]func(string) error{}
+	parsers := map[string]func(string) error{}
 	example := "/v1/holds/ID/" + verdict
 	switch verdict {
 	case "done":
 	case "failed", "rejected":
 		example = "?why=no%20such%20address"
-		read["why"] = func(v string) error { why = v; return nil }
+		parsers["why"] = func(v string) error { why = v; return nil }
 	case "later":
 		example = "?delay=30s"
-		read["delay"] = func(v string) (err error) { delay, err = notNegative(v); return err }
+		parsers["delay"] = func(v string) (err error) { delay, err = parseNonNegativeDuration(v); return err }
 	default:
 		serveNoHold(w, r)
 		return
 	}
-	if err := parameters(r, example, read); err != nil {
-		refuse(w, err)
+	if err := parseQuery(r, example, parsers); err != nil {
+		writeError(w, err)
 		return
 	}
 	hold := hs.find(r)
@@ -255,39 +255,39 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 	if verdict == "done" {
 		err = attachResult(w, r, hold)
 	} else {
-		err = noBody(w, r)
+		err = requireEmptyBody(w, r)
 	}
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	result := map[string]error{"failed": errors.New(cmp.Or(why, "the consumer reported that the item failed")), "rejected": recipes.Reject(why), "later": recipes.RetryAfter(delay)}[verdict]
 	switch it := hold.(type) {
 	case *item:
 		err = it.settle(verdict, result)
-	case past:
+	case finishedItem:
 		switch it.verdict {
 		case verdict:
 		case "":
 			err = errNotHeld
-			if withdrawal(it.cause) != nil {
+			if permanentLossError(it.cause) != nil {
 				err = it.cause
 			}
 		default:
 			err = errSettled
 		}
 	default:
-		err = unfit(it)
+		err = errWrongHoldKind(it)
 	}
 	switch {
 	case errors.Is(err, recipes.ErrUnknownOutcome):
-		refuse(w, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "the cluster did not respond", Why: err.Error(), Do: "try again: it is safe to repeat"}, Err: recipes.ErrNoQuorum})
-	case withdrawal(err) != nil:
-		refuse(w, withdrawal(err))
+		writeError(w, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "the cluster did not respond", Why: err.Error(), Do: "try again: it is safe to repeat"}, Err: recipes.ErrNoQuorum})
+	case permanentLossError(err) != nil:
+		writeError(w, permanentLossError(err))
 	case errors.Is(err, recipes.ErrLost):
-		refuse(w, &problem.Error{Problem: problem.Problem{Code: "lost", What: "you no longer hold the item", Why: "the connection that delivered it has closed, or another consumer has it", Do: "continue with the next item; this one is delivered again, here or elsewhere"}, Err: recipes.ErrLost})
+		writeError(w, &problem.Error{Problem: problem.Problem{Code: "lost", What: "you no longer hold the item", Why: "the connection that delivered it has closed, or another consumer has it", Do: "continue with the next item; this one is delivered again, here or elsewhere"}, Err: recipes.ErrLost})
 	case err != nil:
-		refuse(w, err)
+		writeError(w, err)
 	default:
 		w.WriteHeader(http.StatusNoContent)
 	}
@@ -296,7 +296,7 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 // serveItem says whether the caller still has an item.
 func serveItem(w http.ResponseWriter, it *item) {
 	if !it.valid() {
-		refuse(w, errNotHeld)
+		writeError(w, errNotHeld)
 		return
 	}
 	web.AnswerLine(w, http.StatusOK, struct {

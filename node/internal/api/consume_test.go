@@ -27,22 +27,22 @@ func TestVerdicts(t *testing.T) {
 			}
 		}
 		for path, want := range map[string]string{"/v1/queues/jobs/consumers?max=0": "1 to 100", "/v1/queues/jobs/consumers?max=": "?max=", "/v1/queues/" + strings.Repeat("x", 256) + "/consumers": "256 bytes"} {
-			if code, text := h.ask("POST", path); code != 400 || !strings.Contains(text, want) {
+			if code, text := h.request("POST", path); code != 400 || !strings.Contains(text, want) {
 				t.Errorf("POST %s: %d %s", path, code, text)
 			}
 		}
-		c := h.take("/v1/queues/jobs/consumers") // one at a time comes in order
+		c := h.acquire("/v1/queues/jobs/consumers") // one at a time comes in order
 		for i, verdict := range []string{"done", "failed?why=no%20paper", "later?delay=1%20hour", "rejected?why=no%20such%20address"} {
-			e := c.until("item")
+			e := c.await("item")
 			name, _, _ := strings.Cut(verdict, "?")
 			if e.ID != name || e.Attempt != 1 || e.Fence == 0 || string(e.Value) != `"`+name+`"` {
 				t.Errorf("item %d: %+v", i, e)
 			}
-			if code, text := h.ask("GET", "/v1/holds/"+e.Hold); code != 200 {
+			if code, text := h.request("GET", "/v1/holds/"+e.Hold); code != 200 {
 				t.Errorf("GET of an item: %d %s", code, text)
 			}
 			for range 2 { // the answer may have got lost
-				if code, text := h.ask("POST", "/v1/holds/"+e.Hold+"/"+verdict); code != 204 {
+				if code, text := h.request("POST", "/v1/holds/"+e.Hold+"/"+verdict); code != 204 {
 					t.Errorf("%s: %d %s", verdict, code, text)
 				}
 			}
@@ -50,27 +50,27 @@ func TestVerdicts(t *testing.T) {
 			if i == 0 {
 				other = "failed"
 			}
-			if code, text := h.ask("POST", "/v1/holds/"+e.Hold+"/"+other); code != 409 || !strings.Contains(text, "settled in another way") {
+			if code, text := h.request("POST", "/v1/holds/"+e.Hold+"/"+other); code != 409 || !strings.Contains(text, "settled in another way") {
 				t.Errorf("%s after %s: %d %s", other, verdict, code, text)
 			}
 			for bad, want := range map[string]int{"lost": 404, "later?delay=": 400, "later?delay=-1s": 400, "done?why=x": 400} {
-				if code, text := h.ask("POST", "/v1/holds/"+e.Hold+"/"+bad); code != want {
+				if code, text := h.request("POST", "/v1/holds/"+e.Hold+"/"+bad); code != want {
 					t.Errorf("%s: %d %s", bad, code, text)
 				}
 			}
 		}
-		left := c.until("item")
-		if code, text := h.ask("GET", "/v1/queues/jobs"); code != 200 || !strings.Contains(text, "box1:4711") {
+		left := c.await("item")
+		if code, text := h.request("GET", "/v1/queues/jobs"); code != 200 || !strings.Contains(text, "box1:4711") {
 			t.Errorf("the consumer is shown as %d %s", code, text)
 		}
-		second := h.take("/v1/queues/jobs/consumers")
-		if again := second.until("item"); again.ID != "failed" || again.Attempt != 2 {
+		second := h.acquire("/v1/queues/jobs/consumers")
+		if again := second.await("item"); again.ID != "failed" || again.Attempt != 2 {
 			t.Errorf("after a failure: %+v", again)
 		}
 		c.close()
 		second.close()
 		v.Elapse(time.Second)
-		if code, text := h.ask("POST", "/v1/holds/"+left.Hold+"/done"); code != 410 {
+		if code, text := h.request("POST", "/v1/holds/"+left.Hold+"/done"); code != 410 {
 			t.Errorf("done after the end of the connection: %d %s", code, text)
 		}
 		i, err := q.Info(t.Context())
@@ -91,9 +91,9 @@ func TestItemsAfterLoss(t *testing.T) {
 		if _, err := q.Enqueue(t.Context(), "x"); err != nil {
 			t.Fatal(err)
 		}
-		c := h.take("/v1/queues/jobs/consumers")
+		c := h.acquire("/v1/queues/jobs/consumers")
 		defer c.close()
-		first := c.until("item")
+		first := c.await("item")
 		all, err := v.Server().Leases(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -117,7 +117,7 @@ func TestItemsAfterLoss(t *testing.T) {
 }
 
 // An item that kills the programs which get it ends as a dead letter.
-func TestDeadlyItem(t *testing.T) {
+func TestPoisonItem(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	nodetest.Virtual(t, 5, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -128,8 +128,8 @@ func TestDeadlyItem(t *testing.T) {
 			t.Fatal(err)
 		}
 		for n := 1; n <= 10; n++ {
-			c := h.take("/v1/queues/jobs/consumers")
-			if e := c.until("item"); e.Attempt != n {
+			c := h.acquire("/v1/queues/jobs/consumers")
+			if e := c.await("item"); e.Attempt != n {
 				t.Errorf("attempt %d is told as %d", n, e.Attempt)
 			}
 			c.close()
@@ -160,7 +160,7 @@ func TestItemsThroughFaults(t *testing.T) {
 			defer h.stop()
 			busy.Go(func() {
 				for n := i; ctx.Err() == nil; n++ {
-					c := h.take("/v1/queues/jobs/consumers?max=3")
+					c := h.acquire("/v1/queues/jobs/consumers?max=3")
 					for e := range c.lines {
 						if e.Event != "item" {
 							if e.Event != "waiting" || ctx.Err() != nil {
@@ -179,7 +179,7 @@ func TestItemsThroughFaults(t *testing.T) {
 							break // it dies
 						}
 						for range 3 {
-							code, _ := h.ask("POST", "/v1/holds/"+e.Hold+"/done")
+							code, _ := h.request("POST", "/v1/holds/"+e.Hold+"/done")
 							if code == 204 {
 								mu.Lock()
 								done[e.ID] = true
@@ -234,12 +234,12 @@ func TestMaxDead(t *testing.T) {
 		if _, err := q.EnqueueAll(t.Context(), []int{1, 2, 3}); err != nil {
 			t.Fatal(err)
 		}
-		if code, text := h.ask("POST", "/v1/queues/jobs/consumers?max_dead=-1"); code != 400 {
+		if code, text := h.request("POST", "/v1/queues/jobs/consumers?max_dead=-1"); code != 400 {
 			t.Errorf("a negative bound: %d %s", code, text)
 		}
-		c := h.take("/v1/queues/jobs/consumers?max_dead=1")
+		c := h.acquire("/v1/queues/jobs/consumers?max_dead=1")
 		for range 3 {
-			h.ask("POST", "/v1/holds/"+c.until("item").Hold+"/rejected?why=no")
+			h.request("POST", "/v1/holds/"+c.await("item").Hold+"/rejected?why=no")
 		}
 		time.Sleep(time.Second)
 		if i, err := q.Info(t.Context()); i.Dead != 1 || i.Dropped != 2 {

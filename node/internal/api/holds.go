@@ -16,9 +16,9 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// assured is the minimum time for which each line of the answer guarantees the hold. A caller
+// minValidity is the minimum time for which each line of the answer guarantees the hold. A caller
 // that does not read the clock must stop its work if no line arrives for that long.
-const assured = 5 * time.Second
+const minValidity = 5 * time.Second
 
 // Holds serves HTTP callers that take locks, leaderships, items and so on. A caller keeps what it
 // takes while its connection is open. The node renews the lease.
@@ -45,30 +45,30 @@ type Holds struct {
 	// NoSettings makes Holds refuse requests that change a setting under a hold.
 	NoSettings bool
 
-	byID    sync.Map // string → *hold, *item, past or *listed
-	present sync.Map // string → *presence, for the current holds of remote callers
+	byID     sync.Map // string → *hold, *item, past or *listed
+	trackers sync.Map // string → *presence, for the current holds of remote callers
 }
 
 // Route adds the routes to mux.
 func (hs *Holds) Route(mux Mux) {
-	mux.HandleFunc("POST /v1/locks/{name}", hs.lasting(hs.serveLock))
-	mux.HandleFunc("POST /v1/elections/{name}", hs.lasting(hs.serveCandidate))
-	mux.HandleFunc("POST /v1/semaphores/{name}", hs.lasting(hs.serveSemaphore))
-	mux.HandleFunc("POST /v1/queues/{name}/consumers", hs.lasting(hs.serveConsumer))
-	mux.HandleFunc("POST /v1/schedules/{name}", hs.lasting(hs.serveRunner))
-	if hs.API.shows(kinds.Topics.Plural) {
-		mux.HandleFunc("POST /v1/topics/{name}/subscribers/{subscriber}", hs.lasting(hs.serveSubscriber))
+	mux.HandleFunc("POST /v1/locks/{name}", hs.longLived(hs.serveLock))
+	mux.HandleFunc("POST /v1/elections/{name}", hs.longLived(hs.serveCandidate))
+	mux.HandleFunc("POST /v1/semaphores/{name}", hs.longLived(hs.serveSemaphore))
+	mux.HandleFunc("POST /v1/queues/{name}/consumers", hs.longLived(hs.serveConsumer))
+	mux.HandleFunc("POST /v1/schedules/{name}", hs.longLived(hs.serveRunner))
+	if hs.API.servesKind(kinds.Topics.Plural) {
+		mux.HandleFunc("POST /v1/topics/{name}/subscribers/{subscriber}", hs.longLived(hs.serveSubscriber))
 	}
 	mux.HandleFunc("POST /v1/holds/{id}/{verdict}", hs.serveVerdict)
-	mux.HandleFunc("POST /v1/services/{name}", hs.lasting(hs.serveInstance))
+	mux.HandleFunc("POST /v1/services/{name}", hs.longLived(hs.serveInstance))
 	mux.HandleFunc("PATCH /v1/holds/{id}", hs.serveUpdate)
 	mux.HandleFunc("PUT /v1/holds/{id}/settings/{name}", hs.serveGuardedSetting)
 	mux.HandleFunc("GET /v1/holds/{id}", hs.serveHold)
 	mux.HandleFunc("DELETE /v1/holds/{id}", hs.serveRelease)
 	mux.HandleFunc("/v1/holds/{rest...}", serveNoHold)
 	mux.HandleFunc("/v1/holds", serveNoHold)
-	for plural, e := range extras {
-		if e.held {
+	for plural, e := range featuresByKind {
+		if e.holdable {
 			mux.HandleFunc("POST /v1/"+plural+"/{rest...}", serveNoName)
 		}
 	}
@@ -77,7 +77,7 @@ func (hs *Holds) Route(mux Mux) {
 // serveNoName refuses a POST whose name is empty, or has an unescaped /.
 func serveNoName(w http.ResponseWriter, r *http.Request) {
 	if r.PathValue("rest") == "" {
-		refuse(w, requestError("the name is empty", "an unset variable may be the cause", "specify a name"))
+		writeError(w, requestError("the name is empty", "an unset variable may be the cause", "specify a name"))
 		return
 	}
 	web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "no route for POST " + r.URL.Path,
@@ -89,18 +89,18 @@ type hold struct {
 	id     string
 	held   *recipes.Held
 	uptime func() (time.Duration, bool)
-	lines  *lines
+	lines  *lineWriter
 	remote bool
 
-	unwanted chan struct{} // closed when the caller asks to release the hold
-	giveBack func()        // closes unwanted
-	over     chan struct{} // closed when the release has ended
-	err      error         // why the release is not confirmed; valid once over is closed
+	releaseRequested chan struct{} // closed when the caller asks to release the hold
+	requestRelease   func()        // closes unwanted
+	released         chan struct{} // closed when the release has ended
+	err              error         // why the release is not confirmed; valid once over is closed
 
-	mu      sync.Mutex
-	until   time.Time // the latest deadline that was promised to the caller
-	counted time.Time // the latest deadline that was promised as a number of seconds
-	ends    bool      // the hold is ending: no later deadline is promised
+	mu               sync.Mutex
+	promised         time.Time // the latest deadline that was promised to the caller
+	promisedRelative time.Time // the latest deadline that was promised as a number of seconds
+	stopping         bool      // the hold is ending: no later deadline is promised
 }
 
 // event is a line of the answer. It describes what the caller waits for or holds.
@@ -115,53 +115,53 @@ type event struct {
 	Stale bool    `json:"stale,omitempty"` // the node cannot confirm a majority
 }
 
-// ending is the line that tells the caller to stop, or that it has lost a hold.
-type ending struct {
+// stopEvent is the line that tells the caller to stop, or that it has lost a hold.
+type stopEvent struct {
 	Event string `json:"event"`
 	Hold  string `json:"hold,omitempty"` // set if only this item is lost, and the caller keeps its other items
 	problem.Problem
 }
 
-func (hs *Holds) add(caller context.Context, held *recipes.Held, l *lines) *hold {
-	h := &hold{held: held, lines: l, remote: hs.Remote, uptime: hs.Uptime, unwanted: make(chan struct{}), over: make(chan struct{})}
+func (hs *Holds) add(caller context.Context, held *recipes.Held, l *lineWriter) *hold {
+	h := &hold{held: held, lines: l, remote: hs.Remote, uptime: hs.Uptime, releaseRequested: make(chan struct{}), released: make(chan struct{})}
 	if h.uptime == nil {
 		h.uptime = process.Uptime
 	}
-	h.giveBack = sync.OnceFunc(func() { close(h.unwanted); l.hurry() })
-	h.id = hs.keep(caller, h)
+	h.requestRelease = sync.OnceFunc(func() { close(h.releaseRequested); l.enableTimeout() })
+	h.id = hs.register(caller, h)
 	return h
 }
 
-// keep registers a caller's hold under an ID that nobody can guess. Call drop when the hold ends.
-func (hs *Holds) keep(caller context.Context, what any) (id string) {
+// register registers a caller's hold under an ID that nobody can guess. Call drop when the hold ends.
+func (hs *Holds) register(caller context.Context, entry any) (id string) {
 	id = rand.Text()
-	hs.byID.Store(id, what)
-	if p, ok := caller.Value(presenceKey{}).(*presence); ok {
-		hs.present.Store(id, p)
-		p.note(1)
+	hs.byID.Store(id, entry)
+	if p, ok := caller.Value(idleTrackerKey{}).(*idleTracker); ok {
+		hs.trackers.Store(id, p)
+		p.touch(1)
 	}
 	return id
 }
 
-// drop forgets an ID. If its second argument is not nil, the ID refers to that value for a minute
+// unregister forgets an ID. If its second argument is not nil, the ID refers to that value for a minute
 // before it is forgotten.
-func (hs *Holds) drop(id string, then any) {
-	if p, ok := hs.present.LoadAndDelete(id); ok {
-		p.(*presence).note(-1)
+func (hs *Holds) unregister(id string, tombstone any) {
+	if p, ok := hs.trackers.LoadAndDelete(id); ok {
+		p.(*idleTracker).touch(-1)
 	}
-	if then == nil {
+	if tombstone == nil {
 		hs.byID.Delete(id)
 		return
 	}
-	hs.byID.Store(id, then)
-	time.AfterFunc(remembers, func() { hs.byID.Delete(id) })
+	hs.byID.Store(id, tombstone)
+	time.AfterFunc(settledItemTTL, func() { hs.byID.Delete(id) })
 }
 
 // remove records that h is released, or why the release is not confirmed.
 func (hs *Holds) remove(h *hold, err error) {
-	hs.drop(h.id, nil)
+	hs.unregister(h.id, nil)
 	h.err = err
-	close(h.over)
+	close(h.released)
 }
 
 // serve keeps telling the caller that it holds h, until the caller or the node ends the hold. It
@@ -169,7 +169,7 @@ func (hs *Holds) remove(h *hold, err error) {
 // second one ends with the hold.
 func (h *hold) serve(caller, held context.Context) {
 	if h.remote {
-		defer h.outlast()
+		defer h.awaitPromisedDeadline()
 	}
 	t := time.NewTimer(0)
 	defer t.Stop()
@@ -178,36 +178,36 @@ func (h *hold) serve(caller, held context.Context) {
 		// The server also cancels the request's context when writing a line times out. The caller
 		// may still be alive then, so the cancellation is ignored. A remote caller does not need
 		// this protection: outlast waits until the promised seconds are over.
-		if h.lines.stuck.Load() && !h.remote {
+		if h.lines.timedOut.Load() && !h.remote {
 			gone = nil
 		}
 		select {
 		case <-t.C:
-			now, ok := h.assure(assured)
+			now, ok := h.heldEvent(minValidity)
 			if !ok {
 				t.Reset(50 * time.Millisecond) // the lease is not renewed yet
 				continue
 			}
-			if h.lines.say(now) != nil && !h.lines.stuck.Load() {
+			if h.lines.send(now) != nil && !h.lines.timedOut.Load() {
 				return // the caller has gone
 			}
-			t.Reset(beat)
+			t.Reset(lineInterval)
 		case <-gone:
 			return
-		case <-h.unwanted:
+		case <-h.releaseRequested:
 			return
 		case <-held.Done():
-			h.end(gone, context.Cause(held))
+			h.stopAndWait(gone, context.Cause(held))
 			return
 		}
 	}
 }
 
-// assure returns the line that tells the caller until when it surely holds h. It returns false
+// heldEvent returns the line that tells the caller until when it surely holds h. It returns false
 // unless the hold is certain for longer than least.
-func (h *hold) assure(least time.Duration) (event, bool) {
+func (h *hold) heldEvent(minLeft time.Duration) (event, bool) {
 	now, known := h.uptime() // read first: a pause after this only makes the promised time earlier
-	left, ok := h.promise(least, false)
+	left, ok := h.promise(minLeft, false)
 	if !ok {
 		return event{}, false
 	}
@@ -220,19 +220,19 @@ func (h *hold) assure(least time.Duration) (event, bool) {
 
 // promise returns for how long the caller surely holds h, and records that deadline. counts says
 // that the caller gets the result as a number of seconds, which it counts down itself.
-func (h *hold) promise(least time.Duration, counts bool) (left time.Duration, ok bool) {
+func (h *hold) promise(minLeft time.Duration, relative bool) (left time.Duration, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	until := h.held.Deadline()
 	left = time.Until(until)
-	if h.ends || !h.held.Valid() || left <= least {
+	if h.stopping || !h.held.Valid() || left <= minLeft {
 		return 0, false
 	}
-	if until.After(h.until) {
-		h.until = until
+	if until.After(h.promised) {
+		h.promised = until
 	}
-	if counts {
-		h.counted = h.until
+	if relative {
+		h.promisedRelative = h.promised
 	}
 	return left, true
 }
@@ -240,25 +240,25 @@ func (h *hold) promise(least time.Duration, counts bool) (left time.Duration, ok
 // hundredths returns d in seconds with two decimals, as in /proc/uptime.
 func hundredths(d time.Duration) float64 { return float64(d/(10*time.Millisecond)) / 100 }
 
-// end tells the caller why it must stop. If h is not lost yet, end waits until the caller has closed the
+// stopAndWait tells the caller why it must stop. If h is not lost yet, end waits until the caller has closed the
 // connection, or the promised time is over. It waits even if the local member has died: the members of
 // other nodes may serve this node, and a release through them would free h too early.
-func (h *hold) end(gone <-chan struct{}, cause error) {
+func (h *hold) stopAndWait(gone <-chan struct{}, cause error) {
 	if errors.Is(cause, recipes.ErrLost) {
-		h.lines.say(ending{Event: "lost", Problem: problem.Problem{Code: "lost", What: "you no longer hold it", Why: cause.Error(), Do: "stop the work, and acquire the hold again"}})
+		h.lines.send(stopEvent{Event: "lost", Problem: problem.Problem{Code: "lost", What: "you no longer hold it", Why: cause.Error(), Do: "stop the work, and acquire the hold again"}})
 		return
 	}
 	h.mu.Lock()
-	h.ends = true
-	t := time.NewTimer(time.Until(h.until))
+	h.stopping = true
+	t := time.NewTimer(time.Until(h.promised))
 	h.mu.Unlock()
 	defer t.Stop()
-	if h.lines.say(ending{Event: "stop", Problem: problem.Problem{Code: "stop", What: "stop the work, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and acquire the hold again later", assured)}}) != nil && h.lines.stuck.Load() {
+	if h.lines.send(stopEvent{Event: "stop", Problem: problem.Problem{Code: "stop", What: "stop the work, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and acquire the hold again later", minValidity)}}) != nil && h.lines.timedOut.Load() {
 		gone = nil
 	}
 	select {
 	case <-gone:
-	case <-h.unwanted:
+	case <-h.releaseRequested:
 	case <-t.C:
 	}
 }
@@ -268,22 +268,22 @@ var errNotHeld = &problem.Error{Problem: problem.Problem{Code: "lost", What: "yo
 
 // find returns the hold that the request's ID names. The request is a sign that the caller is alive.
 func (hs *Holds) find(r *http.Request) any {
-	if p, ok := hs.present.Load(r.PathValue("id")); ok {
-		p.(*presence).note(0)
+	if p, ok := hs.trackers.Load(r.PathValue("id")); ok {
+		p.(*idleTracker).touch(0)
 	}
-	what, _ := hs.byID.Load(r.PathValue("id"))
-	return what
+	entry, _ := hs.byID.Load(r.PathValue("id"))
+	return entry
 }
 
-// unfit is the error for a request that does not fit the kind of its hold.
-func unfit(what any) error {
+// errWrongHoldKind is the error for a request that does not fit the kind of its hold.
+func errWrongHoldKind(entry any) error {
 	why, do := "", ""
-	switch what.(type) {
+	switch entry.(type) {
 	case *hold:
 		why, do = "the hold is a lock or a leadership", "send GET or DELETE /v1/holds/ID"
 	case *item:
 		why, do = "the hold is an item", "settle it by POST /v1/holds/ID/done, failed, later or rejected"
-	case *listed:
+	case *instanceHold:
 		why, do = "the hold is an instance of a service", "send GET, PATCH or DELETE /v1/holds/ID"
 	default:
 		return errNotHeld
@@ -294,27 +294,27 @@ func unfit(what any) error {
 // serveHold is for callers that cannot read the node's clock. It answers with a number of seconds,
 // which the caller counts from the moment before it sent the request.
 func (hs *Holds) serveHold(w http.ResponseWriter, r *http.Request) {
-	what := hs.find(r)
-	switch what := what.(type) {
+	entry := hs.find(r)
+	switch what := entry.(type) {
 	case *item:
 		serveItem(w, what)
 		return
-	case *listed:
+	case *instanceHold:
 		if err := hs.Client().Majority().Err; err != nil {
-			refuse(w, problem.Refuse(err, "no-quorum", "others may no longer see the instance", whyOf(err), "keep the connection open: the node lists it again when it reaches a quorum"))
+			writeError(w, problem.Refuse(err, "no-quorum", "others may no longer see the instance", reasonOf(err), "keep the connection open: the node lists it again when it reaches a quorum"))
 			return
 		}
 		web.AnswerLine(w, http.StatusOK, struct{}{})
 		return
 	}
-	h, ok := what.(*hold)
+	h, ok := entry.(*hold)
 	if !ok {
-		refuse(w, unfit(what))
+		writeError(w, errWrongHoldKind(entry))
 		return
 	}
 	left, ok := h.promise(0, true)
 	if !ok {
-		refuse(w, errNotHeld)
+		writeError(w, errNotHeld)
 		return
 	}
 	web.AnswerLine(w, http.StatusOK, struct {
@@ -324,27 +324,27 @@ func (hs *Holds) serveHold(w http.ResponseWriter, r *http.Request) {
 }
 
 func (hs *Holds) serveRelease(w http.ResponseWriter, r *http.Request) {
-	what := hs.find(r)
-	if in, ok := what.(*listed); ok {
-		in.serveEnd(w, r)
+	entry := hs.find(r)
+	if in, ok := entry.(*instanceHold); ok {
+		in.serveDeregister(w, r)
 		return
 	}
-	h, ok := what.(*hold)
+	h, ok := entry.(*hold)
 	if !ok {
-		refuse(w, unfit(what))
+		writeError(w, errWrongHoldKind(entry))
 		return
 	}
-	h.giveBack()
+	h.requestRelease()
 	select {
-	case <-h.over:
+	case <-h.released:
 	case <-r.Context().Done():
 		return
 	}
 	switch {
 	case errors.Is(h.err, recipes.ErrLost), errors.Is(h.err, recipes.ErrClosed):
-		refuse(w, errNotHeld)
+		writeError(w, errNotHeld)
 	case h.err != nil:
-		refuse(w, h.err)
+		writeError(w, h.err)
 	default:
 		w.WriteHeader(http.StatusNoContent)
 	}

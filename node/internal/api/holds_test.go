@@ -25,43 +25,43 @@ func TestHolds(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		h := serve(t, v.Recipes, 3)
 		defer h.stop()
-		a := h.take("/v1/locks/x")
-		held := a.until("held")
+		a := h.acquire("/v1/locks/x")
+		held := a.await("held")
 		if !a.holds() || held.Fence == 0 || held.Until-held.From > 9 || held.Until-held.From < 5 {
 			t.Errorf("held: %+v", held)
 		}
-		b := h.take("/v1/locks/x")
-		b.until("waiting")
+		b := h.acquire("/v1/locks/x")
+		b.await("waiting")
 		v.Elapse(time.Minute)
 		if !a.holds() || b.holds() {
 			t.Errorf("after a minute a holds: %v, b: %v", a.holds(), b.holds())
 		}
-		if code, text := h.ask("GET", "/v1/locks/x"); code != 200 || strings.Count(text, "box1:4711") != 2 {
+		if code, text := h.request("GET", "/v1/locks/x"); code != 200 || strings.Count(text, "box1:4711") != 2 {
 			t.Errorf("the lock is shown as %d %s", code, text)
 		}
-		if code, text := h.ask("GET", "/v1/holds/"+held.Hold); code != 200 || !strings.Contains(text, fmt.Sprintf(`{"fence":%d,"seconds":`, held.Fence)) {
+		if code, text := h.request("GET", "/v1/holds/"+held.Hold); code != 200 || !strings.Contains(text, fmt.Sprintf(`{"fence":%d,"seconds":`, held.Fence)) {
 			t.Errorf("GET of the hold: %d %s", code, text)
 		}
 
-		full := h.take("/v1/elections/vip?value=box1")
-		full.until("held")
-		more := h.take("/v1/locks/y")
+		full := h.acquire("/v1/elections/vip?value=box1")
+		full.await("held")
+		more := h.acquire("/v1/locks/y")
 		if e := <-more.lines; more.status != http.StatusServiceUnavailable || e.Code != "holds" {
 			t.Errorf("one more than there is room for: %d %+v", more.status, e)
 		}
 		full.conn.Close()
 
-		if code, text := h.ask("DELETE", "/v1/holds/"+held.Hold); code != 204 {
+		if code, text := h.request("DELETE", "/v1/holds/"+held.Hold); code != 204 {
 			t.Errorf("DELETE: %d %s", code, text)
 		}
 		for range a.lines { // the answer ends
 		}
-		next := b.until("held")
+		next := b.await("held")
 		if next.Fence <= held.Fence {
 			t.Errorf("fence %d after %d", next.Fence, held.Fence)
 		}
 		for _, m := range []string{"GET", "DELETE"} {
-			if code, text := h.ask(m, "/v1/holds/"+held.Hold); code != 410 || !strings.Contains(text, `"code": "lost"`) {
+			if code, text := h.request(m, "/v1/holds/"+held.Hold); code != 410 || !strings.Contains(text, `"code": "lost"`) {
 				t.Errorf("%s of a former hold: %d %s", m, code, text)
 			}
 		}
@@ -69,11 +69,11 @@ func TestHolds(t *testing.T) {
 		if err := v.Recipes().Mutex("x").Break(t.Context(), next.Fence); err != nil {
 			t.Error(err)
 		}
-		if e := b.until("lost"); e.Code != "lost" || e.Do == "" || e.Why == "" {
+		if e := b.await("lost"); e.Code != "lost" || e.Do == "" || e.Why == "" {
 			t.Errorf("after a break: %+v", e)
 		}
 		v.LoseLeader(time.Minute)
-		c := h.take("/v1/locks/z?wait=false")
+		c := h.acquire("/v1/locks/z?wait=false")
 		v.Elapse(20 * time.Second)
 		if e := <-c.lines; c.status != 503 || e.Code != "no-answer" {
 			t.Errorf("without a majority: %d %+v", c.status, e)
@@ -82,15 +82,15 @@ func TestHolds(t *testing.T) {
 }
 
 // The answer to a DELETE comes when the next one can have it, and not before.
-func TestGiveBackIsConfirmed(t *testing.T) {
+func TestReleaseIsConfirmed(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		h := serve(t, v.Recipes, 10)
 		defer h.stop()
 		for _, path := range []string{"/v1/locks/x", "/v1/elections/x"} {
-			held := h.take(path).until("held")
+			held := h.acquire(path).await("held")
 			v.LoseLeader(time.Minute)
-			if code, text := h.ask("DELETE", "/v1/holds/"+held.Hold); code == 204 {
+			if code, text := h.request("DELETE", "/v1/holds/"+held.Hold); code == 204 {
 				t.Errorf("%s was given back without a majority: %d %s", path, code, text)
 			}
 			v.Elapse(2 * time.Minute)
@@ -107,10 +107,10 @@ func TestHoldsOfOtherKinds(t *testing.T) {
 		if _, err := recipes.NewQueue[int](v, "jobs").Enqueue(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
-		lock, item := h.take("/v1/locks/x").until("held").Hold, h.take("/v1/queues/jobs/consumers").until("item").Hold
-		_, line, end := h.body("POST", "/v1/services/web", `{"addr": "-"}`)
+		lock, item := h.acquire("/v1/locks/x").await("held").Hold, h.acquire("/v1/queues/jobs/consumers").await("item").Hold
+		_, line, end := h.requestWithBody("POST", "/v1/services/web", `{"addr": "-"}`)
 		defer end()
-		var listed said
+		var listed responseLine
 		if err := json.Unmarshal([]byte(line), &listed); err != nil {
 			t.Fatalf("%s: %v", line, err)
 		}
@@ -120,7 +120,7 @@ func TestHoldsOfOtherKinds(t *testing.T) {
 			{"POST", listed.Hold + "/done", "the hold is an instance"}, {"PUT", listed.Hold + "/settings/x", "the hold is an instance"},
 		} {
 			body := map[string]string{"PATCH": "{}", "PUT": "1"}[c[0]]
-			if code, text, _ := h.body(c[0], "/v1/holds/"+c[1], body); code != 400 || !strings.Contains(text, c[2]) || !strings.Contains(text, `"do": "`) {
+			if code, text, _ := h.requestWithBody(c[0], "/v1/holds/"+c[1], body); code != 400 || !strings.Contains(text, c[2]) || !strings.Contains(text, `"do": "`) {
 				t.Errorf("%s %s: %d %s", c[0], c[1], code, text)
 			}
 		}
@@ -133,8 +133,8 @@ func TestHoldsRefuse(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		h := serve(t, v.Recipes, 100)
 		defer h.stop()
-		held := h.take("/v1/locks/held")
-		held.until("held")
+		held := h.acquire("/v1/locks/held")
+		held.await("held")
 		for path, want := range map[string]struct {
 			status int
 			has    string
@@ -159,7 +159,7 @@ func TestHoldsRefuse(t *testing.T) {
 			"/v1/elections/v?value=" + strings.Repeat("x", 3<<10): {200, ""},
 			"/v1/holds/x":                                         {404, "no route for POST /v1/holds/x"},
 		} {
-			c := h.take(path)
+			c := h.acquire(path)
 			e := <-c.lines
 			if c.status != want.status || !strings.Contains(e.What+" "+e.Why, want.has) || (c.status != 200 && e.Do == "") {
 				t.Errorf("POST %s: %d %+v", path, c.status, e)
@@ -175,8 +175,8 @@ func TestHoldsRefuse(t *testing.T) {
 			conn.Close()
 			v.Elapse(10 * time.Millisecond)
 		}
-		late := h.take("/v1/locks/held?wait=3s") // after the first line a refusal is a line
-		if e := late.until("lost"); e.Code != "locked" || !strings.Contains(e.Why, "box1:4711") {
+		late := h.acquire("/v1/locks/held?wait=3s") // after the first line a refusal is a line
+		if e := late.await("lost"); e.Code != "locked" || !strings.Contains(e.Why, "box1:4711") {
 			t.Errorf("after three seconds: %+v", e)
 		}
 	})
@@ -199,11 +199,11 @@ func TestDeadCallersHoldNothing(t *testing.T) {
 				go io.Copy(io.Discard, conn)
 			}
 			v.Elapse(3 * time.Second)
-			next := h.take("/v1/locks/x")
-			next.until("waiting")
+			next := h.acquire("/v1/locks/x")
+			next.await("waiting")
 			began := time.Now()
 			conn.Close()
-			next.until("held")
+			next.await("held")
 			if took := time.Since(began); took > 2100*time.Millisecond || (more == "" && took > 10*time.Millisecond) {
 				t.Errorf("%s: the next has it after %v", what, took)
 			}
@@ -221,18 +221,18 @@ func TestSlowReader(t *testing.T) {
 		one, other := serve(t, func() *recipes.Client { return v.Process("one").Recipes() }, 10), serve(t, v.Recipes, 10)
 		defer other.stop()
 		defer one.stop()
-		c := one.takeSlowly("/v1/locks/x", 2*time.Minute)
+		c := one.acquireSlowly("/v1/locks/x", 2*time.Minute)
 		defer c.close()
-		c.until("held")
+		c.await("held")
 		v.Elapse(time.Duration(v.Rand().Int64N(int64(4 * time.Second)))) // a line may be under way
-		next := other.take("/v1/locks/x")
-		next.until("waiting")
+		next := other.acquire("/v1/locks/x")
+		next.await("waiting")
 		if v.Seed() == 1 {
 			if err := v.Recipes().Mutex("x").Break(t.Context(), c.last.Fence); err != nil {
 				t.Error(err)
 			}
 			began := time.Now()
-			next.until("held")
+			next.await("held")
 			if time.Since(began) > time.Second {
 				t.Errorf("after a break the next has it after %v", time.Since(began))
 			}
@@ -243,7 +243,7 @@ func TestSlowReader(t *testing.T) {
 			defer close(closed)
 			v.Process("one").Recipes().Close(context.Background())
 		}()
-		next.until("held")
+		next.await("held")
 		if now, _ := one.uptime(); c.holds() {
 			t.Errorf("at %v the next has it, and the first was told that it has it until %v", now.Seconds(), c.last.Until)
 		}
@@ -258,7 +258,7 @@ func TestOneHolder(t *testing.T) {
 	nodetest.Virtual(t, testenv.Cases(40), func(t *testing.T, v *nodetest.VirtualNode) {
 		v.Faults()
 		path := []string{"/v1/locks/x", "/v1/elections/x"}[v.Seed()%2]
-		w := &watched{}
+		w := &lockCallers{}
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer cancel()
 		var busy sync.WaitGroup
@@ -279,7 +279,7 @@ func TestOneHolder(t *testing.T) {
 			}
 			busy.Go(func() { // callers come and go
 				for n := 0; ctx.Err() == nil; n++ {
-					c := h.takeSlowly(path, pauses[n%len(pauses)])
+					c := h.acquireSlowly(path, pauses[n%len(pauses)])
 					w.add(c)
 					wait.Sleep(ctx, stays[n%len(stays)])
 					c.close()
@@ -311,20 +311,20 @@ func TestOneHolder(t *testing.T) {
 	})
 }
 
-// watched are callers of one lock.
-type watched struct {
+// lockCallers are callers of one lock.
+type lockCallers struct {
 	mu   sync.Mutex
 	all  []*caller
 	held int
 }
 
-func (w *watched) add(c *caller) {
+func (w *lockCallers) add(c *caller) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.all = append(w.all, c)
 }
 
-func (w *watched) holders() (who []said) {
+func (w *lockCallers) holders() (who []responseLine) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, c := range w.all {

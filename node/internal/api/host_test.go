@@ -38,13 +38,13 @@ func (h *host) Addr() net.Addr { return &net.UnixAddr{} }
 func (h *host) uptime() (time.Duration, bool) { return time.Since(h.began), true }
 
 // serve has a process's recipes hold for callers.
-func serve(t *testing.T, client func() *recipes.Client, room int, options ...func(*api.Holds)) *host {
+func serve(t *testing.T, client func() *recipes.Client, capacity int, options ...func(*api.Holds)) *host {
 	h := &host{t: t, began: time.Now().Add(-time.Hour), conns: make(chan net.Conn)}
 	mux := http.NewServeMux()
 	a := api.API{Name: "box1", Client: client, Streams: api.AtMost(10)}
 	a.Route(mux)
 	a.RouteOperations(mux)
-	holds := &api.Holds{Client: client, API: api.API{Client: client}, Caller: func(*http.Request) string { return "box1:4711" }, Room: api.AtMost(room), Uptime: h.uptime}
+	holds := &api.Holds{Client: client, API: api.API{Client: client}, Caller: func(*http.Request) string { return "box1:4711" }, Room: api.AtMost(capacity), Uptime: h.uptime}
 	for _, set := range options {
 		set(holds)
 	}
@@ -65,8 +65,8 @@ func (h *host) dial() net.Conn {
 	return ours
 }
 
-// ask sends a short request.
-func (h *host) ask(method, path string) (int, string) {
+// request sends a short request.
+func (h *host) request(method, path string) (int, string) {
 	h.t.Helper()
 	c := h.dial()
 	defer c.Close()
@@ -80,8 +80,8 @@ func (h *host) ask(method, path string) (int, string) {
 	return r.StatusCode, string(b)
 }
 
-// said is a line.
-type said struct {
+// responseLine is a line.
+type responseLine struct {
 	Event, Hold, Code, What, Why, Do string
 	Fence                            int64
 	From, Until                      float64
@@ -96,19 +96,19 @@ type caller struct {
 	h      *host
 	conn   net.Conn
 	status int
-	lines  chan said // closed at the end of the answer
+	lines  chan responseLine // closed at the end of the answer
 
 	mu   sync.Mutex
-	last said // the last line that says held
-	over bool // it has read that it lost the hold, or has closed the connection
+	last responseLine // the last line that says held
+	over bool         // it has read that it lost the hold, or has closed the connection
 }
 
-// take sends a POST, and reads the answer.
-func (h *host) take(path string) *caller { return h.takeSlowly(path, 0) }
+// acquire sends a POST, and reads the answer.
+func (h *host) acquire(path string) *caller { return h.acquireSlowly(path, 0) }
 
-// takeSlowly is take for a caller that rests after each line.
-func (h *host) takeSlowly(path string, rest time.Duration) *caller {
-	c := &caller{h: h, conn: h.dial(), lines: make(chan said, 1000)}
+// acquireSlowly is take for a caller that rests after each line.
+func (h *host) acquireSlowly(path string, rest time.Duration) *caller {
+	c := &caller{h: h, conn: h.dial(), lines: make(chan responseLine, 1000)}
 	h.served.Go(func() {
 		defer close(c.lines)
 		go fmt.Fprintf(c.conn, "POST %s HTTP/1.1\r\nHost: localhost\r\n\r\n", path)
@@ -118,30 +118,30 @@ func (h *host) takeSlowly(path string, rest time.Duration) *caller {
 		}
 		c.status = r.StatusCode
 		if r.StatusCode != http.StatusOK {
-			var e said
+			var e responseLine
 			b, _ := io.ReadAll(r.Body)
 			json.Unmarshal(b, &e)
 			c.lines <- e
 			return
 		}
 		for in := bufio.NewScanner(r.Body); in.Scan(); {
-			var e said
+			var e responseLine
 			if err := json.Unmarshal(in.Bytes(), &e); err != nil {
 				h.t.Errorf("line %q: %v", in.Text(), err)
 			}
-			c.reads(e)
+			c.record(e)
 			select {
 			case c.lines <- e:
 			default: // the test does not look any more
 			}
 			time.Sleep(rest)
 		}
-		c.reads(said{Event: "lost"})
+		c.record(responseLine{Event: "lost"})
 	})
 	return c
 }
 
-func (c *caller) reads(e said) {
+func (c *caller) record(e responseLine) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch e.Event {
@@ -153,12 +153,12 @@ func (c *caller) reads(e said) {
 }
 
 func (c *caller) close() {
-	c.reads(said{Event: "lost"})
+	c.record(responseLine{Event: "lost"})
 	c.conn.Close()
 }
 
-// until waits for the event.
-func (c *caller) until(event string) said {
+// await waits for the event.
+func (c *caller) await(event string) responseLine {
 	c.h.t.Helper()
 	for e := range c.lines {
 		if e.Event == event {
@@ -166,11 +166,11 @@ func (c *caller) until(event string) said {
 		}
 		if e.Event == "" || e.Event == "lost" || e.Event == "stop" {
 			c.h.t.Errorf("waiting for %s: %d %+v", event, c.status, e)
-			return said{}
+			return responseLine{}
 		}
 	}
 	c.h.t.Errorf("the answer ended without %s", event)
-	return said{}
+	return responseLine{}
 }
 
 // holds is what a caller goes by: the last line that it has read, and the clock.
@@ -180,7 +180,7 @@ func (c *caller) holds() bool {
 }
 
 // hold is the last line that says held, and whether that counts.
-func (c *caller) hold() (last said, counts bool) {
+func (c *caller) hold() (last responseLine, counts bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now, _ := c.h.uptime()

@@ -11,8 +11,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// mostListed bounds the bytes of the values in one list of items. The default of 20 items always fits.
-const mostListed = 32 << 20
+// maxItemListBytes bounds the bytes of the values in one list of items. The default of 20 items always fits.
+const maxItemListBytes = 32 << 20
 
 // A rawItem also has the exact bytes of its value, since encoders and parsers change the white space of JSON.
 type rawItem struct {
@@ -24,8 +24,8 @@ func queueOf(c *recipes.Client, r *http.Request) *recipes.Queue[json.RawMessage]
 	return recipes.NewQueue[json.RawMessage](c, r.PathValue("name"))
 }
 
-// deadMeant reads ?dead=, which turns a request to the dead letters.
-func deadMeant(r *http.Request) (bool, error) {
+// wantsDeadLetters reads ?dead=, which turns a request to the dead letters.
+func wantsDeadLetters(r *http.Request) (bool, error) {
 	vs := r.URL.Query()["dead"]
 	if len(vs) == 0 {
 		return false, nil
@@ -39,29 +39,29 @@ func deadMeant(r *http.Request) (bool, error) {
 
 // serveItems answers with the same JSON as `peer queue peek -o json`, or as `peer queue dead ls -o json`.
 func (a API) serveItems(w http.ResponseWriter, r *http.Request) {
-	dead, err := deadMeant(r)
+	dead, err := wantsDeadLetters(r)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
-	most := 20
+	limit := 20
 	if q := r.URL.Query(); q.Has("max") {
-		if most, err = strconv.Atoi(q.Get("max")); err != nil || most < 1 {
-			refuse(w, requestError("?max="+q.Get("max")+" is not a number of items", "max must be a whole number of at least 1", "omit it to get at most 20"))
+		if limit, err = strconv.Atoi(q.Get("max")); err != nil || limit < 1 {
+			writeError(w, requestError("?max="+q.Get("max")+" is not a number of items", "max must be a whole number of at least 1", "omit it to get at most 20"))
 			return
 		}
 	}
 	var items []recipes.Item[json.RawMessage]
-	err = a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+	err = a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
 		list := queueOf(c, r).Peek
 		if dead {
 			list = queueOf(c, r).DeadLetters
 		}
-		items, err = list(values.WithBudget(ctx, mostListed), most)
+		items, err = list(values.WithBudget(ctx, maxItemListBytes), limit)
 		return err
 	})
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	shown := make([]rawItem, len(items))

@@ -29,8 +29,8 @@ func (a API) routeQueueOperations(mux Mux) {
 // A queueEdit changes a queue, and returns the answer; nil for none.
 type queueEdit func(context.Context, *rawQueue) (any, error)
 
-func (a API) editQueue(w http.ResponseWriter, r *http.Request, example string, read map[string]func(string) error, edit queueEdit) {
-	a.operate(w, r, example, read, func(ctx context.Context, c *recipes.Client) (any, error) { return edit(ctx, queueOf(c, r)) })
+func (a API) editQueue(w http.ResponseWriter, r *http.Request, example string, parsers map[string]func(string) error, edit queueEdit) {
+	a.serveOperation(w, r, example, parsers, func(ctx context.Context, c *recipes.Client) (any, error) { return edit(ctx, queueOf(c, r)) })
 }
 
 func (a API) onQueue(do func(*rawQueue, context.Context) error) http.HandlerFunc {
@@ -45,12 +45,12 @@ func (a API) onItem(do func(*rawQueue, context.Context, string) error) http.Hand
 	}
 }
 
-func readDead(dead *bool) map[string]func(string) error {
+func deadParsers(dead *bool) map[string]func(string) error {
 	return map[string]func(string) error{"dead": func(v string) (err error) { *dead, err = strconv.ParseBool(v); return err }}
 }
 
-// readLimits returns the parsers of both limits. The recipe refuses a number that is no limit.
-func readLimits(atOnce *int, perSecond *float64) map[string]func(string) error {
+// limitParsers returns the parsers of both limits. The recipe refuses a number that is no limit.
+func limitParsers(atOnce *int, perSecond *float64) map[string]func(string) error {
 	return map[string]func(string) error{
 		"at_once":    func(v string) (err error) { *atOnce, err = strconv.Atoi(v); return err },
 		"per_second": func(v string) (err error) { *perSecond, err = strconv.ParseFloat(v, 64); return err },
@@ -66,7 +66,7 @@ func (a API) serveRemoveQueue(w http.ResponseWriter, r *http.Request) {
 // servePurgeQueue removes all items that nobody has, or all dead letters.
 func (a API) servePurgeQueue(w http.ResponseWriter, r *http.Request) {
 	var dead bool
-	a.editQueue(w, r, "?dead=true", readDead(&dead), func(ctx context.Context, q *rawQueue) (any, error) {
+	a.editQueue(w, r, "?dead=true", deadParsers(&dead), func(ctx context.Context, q *rawQueue) (any, error) {
 		remove := q.Purge
 		if dead {
 			remove = q.DropAll
@@ -78,7 +78,7 @@ func (a API) servePurgeQueue(w http.ResponseWriter, r *http.Request) {
 
 func (a API) serveRemoveItem(w http.ResponseWriter, r *http.Request) {
 	var dead bool
-	a.editQueue(w, r, "?dead=true", readDead(&dead), func(ctx context.Context, q *rawQueue) (any, error) {
+	a.editQueue(w, r, "?dead=true", deadParsers(&dead), func(ctx context.Context, q *rawQueue) (any, error) {
 		if dead {
 			return nil, q.Drop(ctx, r.PathValue("id"))
 		}
@@ -95,7 +95,7 @@ func (a API) serveRequeueAll(w http.ResponseWriter, r *http.Request) {
 
 func (a API) serveBreakItem(w http.ResponseWriter, r *http.Request) {
 	var fence int64
-	a.editQueue(w, r, "?fence=4711", readFence(&fence), func(ctx context.Context, q *rawQueue) (any, error) {
+	a.editQueue(w, r, "?fence=4711", fenceParsers(&fence), func(ctx context.Context, q *rawQueue) (any, error) {
 		if fence <= 0 {
 			return nil, requestError("?fence= is missing, or not above 0", "it says which delivery of the item is meant", "take it from the field working of GET /v1/queues/NAME")
 		}
@@ -106,7 +106,7 @@ func (a API) serveBreakItem(w http.ResponseWriter, r *http.Request) {
 // serveQueueLimits replaces both limits.
 func (a API) serveQueueLimits(w http.ResponseWriter, r *http.Request) {
 	var l recipes.QueueLimits
-	a.editQueue(w, r, "?at_once=10&per_second=2.5", readLimits(&l.AtOnce, &l.PerSecond), func(ctx context.Context, q *rawQueue) (any, error) {
+	a.editQueue(w, r, "?at_once=10&per_second=2.5", limitParsers(&l.AtOnce, &l.PerSecond), func(ctx context.Context, q *rawQueue) (any, error) {
 		return nil, q.SetLimits(ctx, l)
 	})
 }

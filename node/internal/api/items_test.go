@@ -130,7 +130,7 @@ func TestConsumerLimits(t *testing.T) {
 		h := serve(t, v.Recipes, 10)
 		defer h.stop()
 		for _, query := range []string{"at_once=-1", "at_once=x", "per_second=NaN", "per_second=", "max=101"} {
-			if code, text := h.ask("POST", "/v1/queues/jobs/consumers?"+query); code != 400 {
+			if code, text := h.request("POST", "/v1/queues/jobs/consumers?"+query); code != 400 {
 				t.Errorf("?%s: %d %s", query, code, text)
 			}
 		}
@@ -138,11 +138,11 @@ func TestConsumerLimits(t *testing.T) {
 		if _, err := q.EnqueueAll(t.Context(), make([]int, 9)); err != nil {
 			t.Fatal(err)
 		}
-		c := h.take("/v1/queues/jobs/consumers?max=9&at_once=2&per_second=Inf")
+		c := h.acquire("/v1/queues/jobs/consumers?max=9&at_once=2&per_second=Inf")
 		defer c.close()
-		c.until("item")
-		c.until("item")
-		c.until("waiting")
+		c.await("item")
+		c.await("item")
+		c.await("waiting")
 		if i, err := q.Info(t.Context()); err != nil || i.Taken != 2 || i.Consumers[0].Limits.AtOnce != 2 {
 			t.Errorf("the queue is %+v, %v", i, err)
 		}

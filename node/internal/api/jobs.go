@@ -17,12 +17,12 @@ import (
 
 // serveJob responds with the state of one item. With ?wait= it first waits that long for the item to finish.
 func (a API) serveJob(w http.ResponseWriter, r *http.Request) {
-	var patience time.Duration
+	var timeout time.Duration
 	var err error
 	if query := r.URL.Query(); query.Has("wait") {
-		patience, err = notNegative(query.Get("wait"))
+		timeout, err = parseNonNegativeDuration(query.Get("wait"))
 		if err != nil {
-			refuse(w, requestError("?wait="+query.Get("wait")+" is not a duration", err.Error(), "write it as in ?wait=30s, or leave it out"))
+			writeError(w, requestError("?wait="+query.Get("wait")+" is not a duration", err.Error(), "write it as in ?wait=30s, or leave it out"))
 			return
 		}
 	}
@@ -39,17 +39,17 @@ func (a API) serveJob(w http.ResponseWriter, r *http.Request) {
 		job = final
 		return nil
 	}
-	err = a.ask(w, r, answerTimeout, lookup)
-	if err == nil && patience > 0 {
-		http.NewResponseController(w).SetWriteDeadline(time.Now().Add(patience).Add(2 * answerTimeout)) // fails if the server has no deadlines
-		full := a.Streams.Serve(func() { err = a.ask(w, r, patience, wait) })
+	err = a.withClient(w, r, requestTimeout, lookup)
+	if err == nil && timeout > 0 {
+		http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout).Add(2 * requestTimeout)) // fails if the server has no deadlines
+		full := a.Streams.Serve(func() { err = a.withClient(w, r, timeout, wait) })
 		if errors.Is(err, context.DeadlineExceeded) {
-			err = a.ask(w, r, answerTimeout, lookup)
+			err = a.withClient(w, r, requestTimeout, lookup)
 		}
 		err = cmp.Or(full, err)
 	}
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	web.Answer(w, http.StatusOK, job)
@@ -59,7 +59,7 @@ func (a API) serveJob(w http.ResponseWriter, r *http.Request) {
 func attachResult(w http.ResponseWriter, r *http.Request, hold any) error {
 	it, open := hold.(*item)
 	if open && it.setResult == nil {
-		return noBody(w, r)
+		return requireEmptyBody(w, r)
 	}
 	body, err := io.ReadAll(io.LimitReader(r.Body, maxBody+1))
 	if err != nil {
@@ -76,8 +76,8 @@ func attachResult(w http.ResponseWriter, r *http.Request, hold any) error {
 	return it.setResult(result)
 }
 
-// withdrawal returns the error for work that is lost and is not delivered again; nil for any other cause.
-func withdrawal(cause error) *problem.Error {
+// permanentLossError returns the error for work that is lost and is not delivered again; nil for any other cause.
+func permanentLossError(cause error) *problem.Error {
 	p := problem.Problem{What: "you no longer hold the item", Do: "stop the work on it; it is not delivered again"}
 	switch {
 	case errors.Is(cause, recipes.ErrCancelled):

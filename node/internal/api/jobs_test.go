@@ -42,9 +42,9 @@ func TestJobRoutes(t *testing.T) {
 		send("POST", items+"?retain=-1s", "0", 400)
 		send("POST", items+"?retain=1h", "1", 201)
 		send("POST", items+"?retain=1h", "2", 201)
-		c := h.take("/v1/queues/jobs/consumers")
+		c := h.acquire("/v1/queues/jobs/consumers")
 		defer c.close()
-		first := c.until("item")
+		first := c.await("item")
 		job := items + "/" + first.ID
 		expect("GET", items+"/unknown", 404, "no-item")
 		expect("GET", job+"?wait=soon", 400, "30s")
@@ -56,10 +56,10 @@ func TestJobRoutes(t *testing.T) {
 		done(first.Hold, "42", 204)
 		expect("POST", job+"/cancel", 409, "job-finished")
 
-		second := c.until("item")
+		second := c.await("item")
 		job = items + "/" + second.ID
 		expect("POST", job+"/cancel", 204, "")
-		if lost := c.until("lost"); lost.Hold != second.Hold || lost.Code != "job-cancelled" {
+		if lost := c.await("lost"); lost.Hold != second.Hold || lost.Code != "job-cancelled" {
 			t.Errorf("the consumer got %+v", lost)
 		}
 		done(second.Hold, "", 410)
@@ -68,16 +68,16 @@ func TestJobRoutes(t *testing.T) {
 		// The refused verdict has freed the consumer's only slot.
 		stopped := time.Now()
 		send("POST", items, "3", 201)
-		third := c.until("item")
+		third := c.await("item")
 		if idle := time.Since(stopped); idle > 2*time.Second {
 			t.Errorf("the next item came after %v", idle)
 		}
 
 		// A worker that reads no lines while it works learns of the cancellation from its verdict.
 		expect("POST", items+"/"+third.ID+"/cancel", 204, "")
-		c.until("lost")
+		c.await("lost")
 		send("POST", items, "4", 201)
-		c.until("item")
+		c.await("item")
 		late, err := client.Post("http://localhost/v1/holds/"+third.Hold+"/done", "", nil)
 		if err != nil {
 			t.Fatal(err)
@@ -88,11 +88,11 @@ func TestJobRoutes(t *testing.T) {
 			t.Errorf("a late verdict got %s, %v", body, err)
 		}
 
-		runner := h.take("/v1/schedules/tick?every=10s&time_limit=1s")
+		runner := h.acquire("/v1/schedules/tick?every=10s&time_limit=1s")
 		defer runner.close()
-		done(runner.until("item").Hold, "", 204)
-		run := runner.until("item")
-		if lost := runner.until("lost"); lost.Code != "time-limit" {
+		done(runner.await("item").Hold, "", 204)
+		run := runner.await("item")
+		if lost := runner.await("lost"); lost.Code != "time-limit" {
 			t.Errorf("the runner got %+v", lost)
 		}
 		done(run.Hold, "", 410)

@@ -28,25 +28,25 @@ var errListTooLarge = requestError("too many keys have this prefix",
 func withPrefix(serve func(w http.ResponseWriter, r *http.Request, prefix string) error) func(http.ResponseWriter, *http.Request) {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var prefix string
-		err := parameters(r, "?prefix=app/", map[string]func(string) error{"prefix": func(v string) error {
+		err := parseQuery(r, "?prefix=app/", map[string]func(string) error{"prefix": func(v string) error {
 			prefix = v
 			return nil
 		}})
-		if strings.HasPrefix(prefix, ownKeys) {
-			err = errOwnKeys
+		if strings.HasPrefix(prefix, reservedPrefix) {
+			err = errReservedKey
 		}
 		if err == nil {
 			err = serve(w, r, prefix)
 		}
 		if err != nil {
-			refuse(w, err)
+			writeError(w, err)
 		}
 	}
 }
 
 func (a API) listKeys(w http.ResponseWriter, r *http.Request, prefix string) error {
 	var keys []keyState
-	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+	err := a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
 		keys, err = readPrefix(ctx, c.Etcd(), prefix)
 		return err
 	})
@@ -94,8 +94,8 @@ func readPrefix(ctx context.Context, kv clientv3.KV, prefix string) ([]keyState,
 			revision = page.Header.Revision
 		}
 		for _, kv := range page.Kvs {
-			if strings.HasPrefix(string(kv.Key), ownKeys) {
-				from = clientv3.GetPrefixRangeEnd(ownKeys)
+			if strings.HasPrefix(string(kv.Key), reservedPrefix) {
+				from = clientv3.GetPrefixRangeEnd(reservedPrefix)
 				continue
 			}
 			from = string(kv.Key) + "\x00"
@@ -115,10 +115,10 @@ func (a API) deleteKeys(w http.ResponseWriter, r *http.Request, prefix string) e
 	switch {
 	case prefix == "":
 		return requestError("?prefix is missing or empty", "an unset variable may be the cause", "use /v1/keys?prefix=PREFIX, or /v1/keys/NAME for one key")
-	case strings.HasPrefix(ownKeys, prefix):
-		return errOwnKeys
+	case strings.HasPrefix(reservedPrefix, prefix):
+		return errReservedKey
 	}
-	return a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error {
+	return a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) error {
 		resp, err := c.Etcd().Delete(ctx, prefix, clientv3.WithPrefix())
 		if err != nil {
 			return err

@@ -110,7 +110,7 @@ func TestKeys(t *testing.T) {
 }
 
 // A key's time does not begin anew: not with a new raft leader, and so not with a renewal of its lease either.
-func TestKeyTimeIsFixed(t *testing.T) {
+func TestKeyTTLIsFixed(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		mux := http.NewServeMux()

@@ -15,22 +15,22 @@ import (
 // leaderTimeout bounds a request for the leader. Load balancers do not wait much longer.
 const leaderTimeout = 2 * time.Second
 
-// answerName answers in one line, in the format of the leader-elector sidecar container.
-func answerName(w http.ResponseWriter, code int, name string) {
+// writeName answers in one line, in the format of the leader-elector sidecar container.
+func writeName(w http.ResponseWriter, code int, name string) {
 	web.AnswerLine(w, code, struct {
 		Name string `json:"name"`
 	}{name})
 }
 
 func (a API) serveLeader(w http.ResponseWriter, r *http.Request) {
-	leader, err := a.leader(w, r)
+	leader, err := a.readLeader(w, r)
 	switch {
 	case errors.Is(err, recipes.ErrName):
-		refuse(w, err)
+		writeError(w, err)
 	case err != nil || leader == nil:
-		answerName(w, http.StatusServiceUnavailable, "")
+		writeName(w, http.StatusServiceUnavailable, "")
 	default:
-		answerName(w, http.StatusOK, nameOf(*leader))
+		writeName(w, http.StatusOK, nameOf(*leader))
 	}
 }
 
@@ -40,27 +40,27 @@ func (a API) serveMe(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	value := q.Get("value")
 	if q.Has("value") && value == "" {
-		refuse(w, requestError("?value= is empty", "an unset variable may be the cause", "give the value of this machine's candidate, or omit it"))
+		writeError(w, requestError("?value= is empty", "an unset variable may be the cause", "give the value of this machine's candidate, or omit it"))
 		return
 	}
-	leader, err := a.leader(w, r)
+	leader, err := a.readLeader(w, r)
 	switch {
 	case errors.Is(err, recipes.ErrName):
-		refuse(w, err)
+		writeError(w, err)
 	case err != nil || leader == nil:
-		answerName(w, http.StatusServiceUnavailable, "")
-	case a.isMe(*leader, value):
-		answerName(w, http.StatusOK, nameOf(*leader))
+		writeName(w, http.StatusServiceUnavailable, "")
+	case a.isLocal(*leader, value):
+		writeName(w, http.StatusOK, nameOf(*leader))
 	default:
-		answerName(w, http.StatusServiceUnavailable, nameOf(*leader))
+		writeName(w, http.StatusServiceUnavailable, nameOf(*leader))
 	}
 }
 
-// leader reads the leader from a majority each time. With a cached copy, a watch that ended
+// readLeader reads the leader from a majority each time. With a cached copy, a watch that ended
 // unnoticed would make load balancers send traffic to a dead machine indefinitely.
-func (a API) leader(w http.ResponseWriter, r *http.Request) (*recipes.Candidate, error) {
+func (a API) readLeader(w http.ResponseWriter, r *http.Request) (*recipes.Candidate, error) {
 	var e recipes.ElectionInfo
-	err := a.ask(w, r, leaderTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+	err := a.withClient(w, r, leaderTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
 		e, err = c.Election(r.PathValue("name")).Info(ctx)
 		return err
 	})
@@ -70,19 +70,19 @@ func (a API) leader(w http.ResponseWriter, r *http.Request) (*recipes.Candidate,
 // nameOf returns the leader's name: its value, or else its machine. A leader that ran `etcdctl
 // elect` without a value has neither, so its key is the name.
 func nameOf(leader recipes.Candidate) string {
-	return cmp.Or(leader.Value, machine(leader.Owner), leader.Key)
+	return cmp.Or(leader.Value, machineOf(leader.Owner), leader.Key)
 }
 
-// isMe reports whether the leader belongs to this node: its process uses the node, or its value is
+// isLocal reports whether the leader belongs to this node: its process uses the node, or its value is
 // the node's name. If value is given, only a leader of that name counts.
 //
 // Machines may share a host name, as newly installed single-board computers often do. So a name
 // is ignored while another node has it too, and a node's ID always takes precedence over a
 // machine's name.
-func (a API) isMe(leader recipes.Candidate, value string) bool {
-	asked := value != ""
+func (a API) isLocal(leader recipes.Candidate, value string) bool {
+	hasValue := value != ""
 	switch {
-	case asked && (value != a.Name || value != nameOf(leader)):
+	case hasValue && (value != a.Name || value != nameOf(leader)):
 		return value == nameOf(leader)
 	case leader.Node != "" && a.ID != nil && leader.Node == a.ID():
 		return true
@@ -97,11 +97,11 @@ func (a API) isMe(leader recipes.Candidate, value string) bool {
 		}
 	}
 	_, elsewhere := others[leader.Node]
-	return asked || leader.Value == a.Name || (!elsewhere && machine(leader.Owner) == a.Name)
+	return hasValue || leader.Value == a.Name || (!elsewhere && machineOf(leader.Owner) == a.Name)
 }
 
-// machine returns an owner without its process ID: "box1" for "box1:4711".
-func machine(owner string) string {
+// machineOf returns an owner without its process ID: "box1" for "box1:4711".
+func machineOf(owner string) string {
 	if i := strings.LastIndexByte(owner, ':'); i > 0 && strings.Trim(owner[i+1:], "0123456789") == "" {
 		return owner[:i]
 	}

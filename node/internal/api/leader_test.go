@@ -94,7 +94,7 @@ func TestStarting(t *testing.T) {
 
 // Machines that come out of the box share a name. The leader is where its process uses the node,
 // whatever that is called.
-func TestMeAmongNamesakes(t *testing.T) {
+func TestMeWithDuplicateNames(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		for _, c := range []struct{ election, owner, node, value string }{

@@ -13,29 +13,29 @@ import (
 )
 
 const (
-	beat      = 2 * time.Second        // the interval between two lines of an answer
-	firstWait = 250 * time.Millisecond // a refusal within this time is sent as an HTTP status, not as a line
-	lastWord  = time.Second            // the write timeout of a line, once hurry was called
+	lineInterval     = 2 * time.Second        // the interval between two lines of an answer
+	firstLineDelay   = 250 * time.Millisecond // a refusal within this time is sent as an HTTP status, not as a line
+	lineWriteTimeout = time.Second            // the write timeout of a line, once hurry was called
 )
 
-// lines is a long-lived answer: one JSON object per line.
-type lines struct {
+// lineWriter is a long-lived answer: one JSON object per line.
+type lineWriter struct {
 	w     http.ResponseWriter
 	mutex chan struct{} // holds a token during a write, which blocks if nobody reads
 	last  time.Time     // when the last line was written; guarded by mutex
 
 	client *recipes.Client // says whether the node has confirmed a majority; may be nil
 
-	begun atomic.Bool
-	stuck atomic.Bool // a write timed out, since the caller did not read
+	started  atomic.Bool
+	timedOut atomic.Bool // a write timed out, since the caller did not read
 
-	mu      sync.Mutex
-	rc      *http.ResponseController // nil after end
-	hurries bool                     // no line may take longer than lastWord
+	mu         sync.Mutex
+	rc         *http.ResponseController // nil after end
+	hasTimeout bool                     // no line may take longer than lineWriteTimeout
 }
 
-func newLines(w http.ResponseWriter) *lines {
-	l := &lines{w: w, mutex: make(chan struct{}, 1), rc: http.NewResponseController(w)}
+func newLineWriter(w http.ResponseWriter) *lineWriter {
+	l := &lineWriter{w: w, mutex: make(chan struct{}, 1), rc: http.NewResponseController(w)}
 	// The server's timeouts would end the answer as soon as it is idle. A server that cannot set
 	// deadlines has no such timeouts.
 	l.rc.SetReadDeadline(time.Time{})
@@ -46,25 +46,25 @@ func newLines(w http.ResponseWriter) *lines {
 	return l
 }
 
-// say writes v as a line, and flushes it.
-func (l *lines) say(v any) error {
+// send writes v as a line, and flushes it.
+func (l *lineWriter) send(v any) error {
 	l.mutex <- struct{}{}
 	defer func() { <-l.mutex }()
-	return l.write(v)
+	return l.sendLocked(v)
 }
 
-// write is like say, but its caller already holds l.mutex.
-func (l *lines) write(v any) error {
+// sendLocked is like say, but its caller already holds l.mutex.
+func (l *lineWriter) sendLocked(v any) error {
 	text, err := values.Line(v)
 	if err != nil {
 		return err
 	}
 	l.mu.Lock()
-	if l.hurries {
-		l.bound()
+	if l.hasTimeout {
+		l.setDeadlineLocked()
 	}
 	l.mu.Unlock()
-	if l.begun.CompareAndSwap(false, true) {
+	if l.started.CompareAndSwap(false, true) {
 		l.w.Header().Set("Content-Type", "application/jsonl")
 		l.w.Header().Set("X-Content-Type-Options", "nosniff")
 	}
@@ -73,70 +73,70 @@ func (l *lines) write(v any) error {
 	}
 	l.last = time.Now()
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		l.stuck.Store(true)
+		l.timedOut.Store(true)
 	}
 	return err
 }
 
-// repeat writes v until stop is called. The argument first is the delay before the first write.
+// startHeartbeat writes v until stop is called. The argument first is the delay before the first write.
 // After that, repeat writes v whenever no line was written for one beat.
-func (l *lines) repeat(first time.Duration, v event) (stop func()) {
+func (l *lineWriter) startHeartbeat(first time.Duration, v event) (stop func()) {
 	var t *time.Timer
-	over := false // guarded by mutex
+	stopped := false // guarded by mutex
 	l.mutex <- struct{}{}
 	t = time.AfterFunc(first, func() {
 		l.mutex <- struct{}{}
 		defer func() { <-l.mutex }()
-		silent := time.Since(l.last)
+		idle := time.Since(l.last)
 		switch {
-		case over:
-		case silent < beat:
-			t.Reset(beat - silent)
-		case l.write(l.checked(v)) == nil:
-			t.Reset(beat)
+		case stopped:
+		case idle < lineInterval:
+			t.Reset(lineInterval - idle)
+		case l.sendLocked(l.markIfStale(v)) == nil:
+			t.Reset(lineInterval)
 		}
 	})
 	<-l.mutex
 	return func() {
 		t.Stop()
 		l.mutex <- struct{}{}
-		over = true
+		stopped = true
 		<-l.mutex
 	}
 }
 
-// checked returns e, or a line that says stale while the node cannot confirm a majority. Then nothing
+// markIfStale returns e, or a line that says stale while the node cannot confirm a majority. Then nothing
 // comes to a caller that waits, and others may no longer see an instance.
-func (l *lines) checked(e event) event {
+func (l *lineWriter) markIfStale(e event) event {
 	if l.client != nil && l.client.Majority().Err != nil {
 		e.Event, e.Stale = "waiting", true
 	}
 	return e
 }
 
-// hurry sets a write timeout, so that a line which nobody reads cannot block the writer for long. The
+// enableTimeout sets a write timeout, so that a line which nobody reads cannot block the writer for long. The
 // timeout restarts for each later line. So a caller that has lost one item, but still reads, keeps
 // getting other items.
-func (l *lines) hurry() {
+func (l *lineWriter) enableTimeout() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.hurries = true
-	l.bound()
+	l.hasTimeout = true
+	l.setDeadlineLocked()
 }
 
-// bound sets the write deadline. The caller holds mu.
-func (l *lines) bound() {
+// setDeadlineLocked sets the write deadline. The caller holds mu.
+func (l *lineWriter) setDeadlineLocked() {
 	if l.rc != nil {
-		l.rc.SetWriteDeadline(time.Now().Add(lastWord))
+		l.rc.SetWriteDeadline(time.Now().Add(lineWriteTimeout))
 	}
 }
 
-// end must be called before the handler returns, since only the server may use the response writer
+// close must be called before the handler returns, since only the server may use the response writer
 // after that.
-func (l *lines) end() {
+func (l *lineWriter) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.stuck.Load() {
+	if !l.timedOut.Load() {
 		l.rc.SetWriteDeadline(time.Time{}) // another request may come on this connection
 	}
 	l.rc = nil

@@ -10,9 +10,9 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// memberRound is how often a stream checks whether the members have changed. Their state is not
+// memberPollInterval is how often a stream checks whether the members have changed. Their state is not
 // stored in any key, so it cannot be watched.
-const memberRound = time.Second
+const memberPollInterval = time.Second
 
 // serveMembers answers even if the cluster has no majority, since people then need to know which
 // members are missing.
@@ -23,7 +23,7 @@ func (a API) serveMembers(w http.ResponseWriter, r *http.Request) {
 	}
 	serveStream(a, w, r, func(ctx context.Context, _ *recipes.Client) iter.Seq2[any, error] {
 		return func(yield func(any, error) bool) {
-			t := time.NewTicker(memberRound)
+			t := time.NewTicker(memberPollInterval)
 			defer t.Stop()
 			for yield(a.Members(ctx, false), nil) {
 				select {
@@ -35,5 +35,5 @@ func (a API) serveMembers(w http.ResponseWriter, r *http.Request) {
 				}
 			}
 		}
-	}, asItIs)
+	}, identity)
 }

@@ -27,40 +27,40 @@ func (a API) RouteOperations(mux Mux) {
 	mux.HandleFunc("GET /v1/settings/{name}/versions", a.serveHistory)
 	mux.HandleFunc("DELETE /v1/settings/{name}/versions", a.servePurge)
 	mux.HandleFunc("DELETE /v1/semaphores/{name}", a.serveRemoveSemaphore)
-	if a.shows(kinds.Topics.Plural) {
+	if a.servesKind(kinds.Topics.Plural) {
 		mux.HandleFunc("DELETE /v1/topics/{name}/subscribers/{subscriber}", a.serveForget)
 		mux.HandleFunc("DELETE /v1/topics/{name}/messages", a.servePurgeTopic)
 		mux.HandleFunc("DELETE /v1/topics/{name}", a.serveRemoveTopic)
 	}
 }
 
-// operate serves an operation, which returns the answer or nil. It refuses a body and all parameters but
+// serveOperation serves an operation, which returns the answer or nil. It refuses a body and all parameters but
 // those in read, since they might have meant less than what would be changed.
-func (a API) operate(w http.ResponseWriter, r *http.Request, example string, read map[string]func(string) error, do func(context.Context, *recipes.Client) (any, error)) {
-	var answer any
-	err := parameters(r, example, read)
+func (a API) serveOperation(w http.ResponseWriter, r *http.Request, example string, parsers map[string]func(string) error, do func(context.Context, *recipes.Client) (any, error)) {
+	var resp any
+	err := parseQuery(r, example, parsers)
 	if err == nil {
-		err = noBody(w, r)
+		err = requireEmptyBody(w, r)
 	}
 	if err == nil {
-		err = a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
-			answer, err = do(ctx, c)
+		err = a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+			resp, err = do(ctx, c)
 			return err
 		})
 	}
 	switch {
 	case errors.Is(err, errNoHolder), errors.Is(err, recipes.ErrNoCandidate):
-		refuseWith(w, http.StatusConflict, err)
+		writeErrorStatus(w, http.StatusConflict, err)
 	case err != nil:
-		refuse(w, err)
-	case answer == nil:
+		writeError(w, err)
+	case resp == nil:
 		w.WriteHeader(http.StatusNoContent)
 	default:
-		web.Answer(w, http.StatusOK, answer)
+		web.Answer(w, http.StatusOK, resp)
 	}
 }
 
-func readFence(fence *int64) map[string]func(string) error {
+func fenceParsers(fence *int64) map[string]func(string) error {
 	return map[string]func(string) error{"fence": func(v string) (err error) { *fence, err = strconv.ParseInt(v, 10, 64); return err }}
 }
 
@@ -79,29 +79,29 @@ func breakSemaphore(ctx context.Context, c *recipes.Client, name string) ([]reci
 	return slices.Concat(info.Holders, info.Waiters), c.Semaphore(name, 1).Break, err
 }
 
-func (a API) serveBreak(of breaker) http.HandlerFunc {
+func (a API) serveBreak(lookup breaker) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var fence int64
-		a.operate(w, r, "?fence=4711", readFence(&fence), func(ctx context.Context, c *recipes.Client) (any, error) {
+		a.serveOperation(w, r, "?fence=4711", fenceParsers(&fence), func(ctx context.Context, c *recipes.Client) (any, error) {
 			if fence <= 0 {
 				return nil, requestError("?fence= is missing, or not above 0", "it says which holder is meant", "take it from the holders that GET shows")
 			}
-			all, take, err := of(ctx, c, r.PathValue("name"))
+			all, breakHold, err := lookup(ctx, c, r.PathValue("name"))
 			if err != nil {
 				return nil, err
 			}
 			if !slices.ContainsFunc(all, func(c recipes.Contender) bool { return c.Fence == fence }) {
 				return nil, problem.Refuse(errNoHolder, "no-holder", fmt.Sprintf("no holder has fence %d", fence), "perhaps it was released or lost meanwhile", "GET the current holder")
 			}
-			return nil, take(ctx, fence)
+			return nil, breakHold(ctx, fence)
 		})
 	}
 }
 
 func (a API) serveTransfer(w http.ResponseWriter, r *http.Request) {
 	var to string
-	read := map[string]func(string) error{"to": func(v string) error { to = v; return nil }}
-	a.operate(w, r, "?to=box2", read, func(ctx context.Context, c *recipes.Client) (any, error) {
+	parsers := map[string]func(string) error{"to": func(v string) error { to = v; return nil }}
+	a.serveOperation(w, r, "?to=box2", parsers, func(ctx context.Context, c *recipes.Client) (any, error) {
 		if to == "" && r.URL.Query().Has("to") {
 			return nil, requestError("?to= is empty", "an unset variable may be the cause", "name a candidate, or omit it for the next candidate")
 		}
@@ -109,17 +109,17 @@ func (a API) serveTransfer(w http.ResponseWriter, r *http.Request) {
 		if to == "" && errors.Is(err, context.DeadlineExceeded) { // another request would depose the next leader too
 			err = errors.Join(err, recipes.ErrUnknownOutcome)
 		}
-		return nil, once(err, "GET the current leader before you retry")
+		return nil, markNotRetryable(err, "GET the current leader before you retry")
 	})
 }
 
 func (a API) serveHistory(w http.ResponseWriter, r *http.Request) {
 	var all []setting.Version[json.RawMessage]
-	if err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+	if err := a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
 		all, err = setting.New[json.RawMessage](c, r.PathValue("name"), nil).History(ctx)
 		return err
 	}); err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	web.Answer(w, http.StatusOK, all)

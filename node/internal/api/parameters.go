@@ -18,10 +18,10 @@ import (
 // known if any route there has it, or if it is in foreign. All others are harmless: browsers, proxies
 // and the logins of programs add their own.
 
-// foreign has the parameters of Consul and etcd, and their likely spellings here, that change what a request does.
+// foreignParams has the parameters of Consul and etcd, and their likely spellings here, that change what a request does.
 // Each row has the advice for its names. Missing on purpose: pretty, verbose, consistent and quorum,
 // which ask for what happens anyway, and token, which a program's login may read.
-var foreign = []struct{ names, do string }{
+var foreignParams = []struct{ names, do string }{
 	{"cas prevExist prevIndex prevValue if-version if-match", `for a condition on a key or a setting, send the header If-Match: "VERSION", or If-None-Match: * if it must not exist yet`},
 	{"index waitIndex wait stream start_revision hash", "to watch changes, send GET with the header Accept: text/event-stream"},
 	{"stale serializable cached max_stale", "only GET /v1/settings and /v1/settings/NAME can answer without a quorum, with ?stale=true"},
@@ -51,8 +51,8 @@ type routeTable struct {
 	known      map[string]string // the advice for each known parameter, by its spelling
 }
 
-// described is built at the first request that has a query or a condition.
-var described = sync.OnceValue(func() routeTable {
+// loadRouteTable is built at the first request that has a query or a condition.
+var loadRouteTable = sync.OnceValue(func() routeTable {
 	t := routeTable{operations: http.NewServeMux(), known: map[string]string{}}
 	doc, _ := openapi.Document() // it is embedded, and a test reads it
 	for path, methods := range doc["paths"].(object) {
@@ -69,7 +69,7 @@ var described = sync.OnceValue(func() routeTable {
 				case "query":
 					schema, _ := p.(object)["schema"].(object)
 					op.query[name], _ = schema["type"].(string)
-					t.known[spelling(name)] = ""
+					t.known[canonicalName(name)] = ""
 				case "header":
 					op.headers = append(op.headers, name)
 				}
@@ -77,16 +77,16 @@ var described = sync.OnceValue(func() routeTable {
 			t.operations.Handle(strings.ToUpper(method)+" "+strings.Replace(path, "{key}", "{key...}", 1), op)
 		}
 	}
-	for _, row := range foreign {
+	for _, row := range foreignParams {
 		for name := range strings.FieldsSeq(row.names) {
-			t.known[spelling(name)] = row.do
+			t.known[canonicalName(name)] = row.do
 		}
 	}
 	return t
 })
 
-// spelling makes prevExist, prev_exist and PREV-EXIST the same.
-func spelling(name string) string {
+// canonicalName makes prevExist, prev_exist and PREV-EXIST the same.
+func canonicalName(name string) string {
 	return strings.Map(func(r rune) rune {
 		if strings.ContainsRune("_- []", r) {
 			return -1
@@ -95,9 +95,9 @@ func spelling(name string) string {
 	}, strings.ToLower(name))
 }
 
-// honoured refuses a known parameter or a condition that the request's route would ignore. It returns
+// validateQuery refuses a known parameter or a condition that the request's route would ignore. It returns
 // the query with each boolean as true or false.
-func honoured(r *http.Request) (query string, err error) {
+func validateQuery(r *http.Request) (query string, err error) {
 	var conditions []string
 	if r.Method != http.MethodGet && r.Method != http.MethodHead && r.Method != http.MethodOptions {
 		for _, name := range []string{"If-Match", "If-None-Match"} {
@@ -109,7 +109,7 @@ func honoured(r *http.Request) (query string, err error) {
 	if r.URL.RawQuery == "" && conditions == nil {
 		return "", nil
 	}
-	t := described()
+	t := loadRouteTable()
 	h, pattern := t.operations.Handler(r)
 	op, ok := h.(*operation)
 	if !ok {
@@ -122,31 +122,31 @@ func honoured(r *http.Request) (query string, err error) {
 	}
 	pairs := strings.Split(r.URL.RawQuery, "&")
 	for i, pair := range pairs {
-		if pairs[i], err = t.check(op, pattern, pair); err != nil {
+		if pairs[i], err = t.checkParam(op, pattern, pair); err != nil {
 			return "", err
 		}
 	}
 	return strings.Join(pairs, "&"), nil
 }
 
-// check checks one name=value of a query, and returns it as the route must see it.
-func (t routeTable) check(op *operation, pattern, pair string) (string, error) {
+// checkParam checks one name=value of a query, and returns it as the route must see it.
+func (t routeTable) checkParam(op *operation, pattern, pair string) (string, error) {
 	// Go drops a pair that has a semicolon or a broken escape.
-	_, unreadable := url.ParseQuery(pair)
-	for part := range strings.FieldsFuncSeq(pair, func(r rune) bool { return r == ';' && unreadable != nil }) {
-		name, value, valued := strings.Cut(strings.TrimLeft(part, "?"), "=")
+	_, parseErr := url.ParseQuery(pair)
+	for part := range strings.FieldsFuncSeq(pair, func(r rune) bool { return r == ';' && parseErr != nil }) {
+		name, value, hasValue := strings.Cut(strings.TrimLeft(part, "?"), "=")
 		if plain, err := url.QueryUnescape(name); err == nil {
 			name = plain
 		}
-		do, known := t.known[spelling(name)]
-		kind, taken := op.query[name]
+		do, known := t.known[canonicalName(name)]
+		kind, supported := op.query[name]
 		switch {
 		case !known:
-		case unreadable != nil:
-			return "", requestError("the query string is invalid", unreadable.Error(), "write each special character as %XX")
+		case parseErr != nil:
+			return "", requestError("the query string is invalid", parseErr.Error(), "write each special character as %XX")
 		case part[0] == '?':
 			return "", requestError("the URL has a second ?", "?"+name+" would be ignored", "separate parameters by &")
-		case !taken:
+		case !supported:
 			why := "unknown parameter"
 			if len(op.query) > 0 {
 				why += "; this route takes " + strings.Join(slices.Sorted(maps.Keys(op.query)), ", ")
@@ -157,10 +157,10 @@ func (t routeTable) check(op *operation, pattern, pair string) (string, error) {
 			return "", requestError(fmt.Sprintf("?%s is not supported by %s", name, pattern), why, "omit it"+do)
 		case kind == "boolean":
 			yes, err := strconv.ParseBool(value)
-			if valued && err != nil {
+			if hasValue && err != nil {
 				return "", requestError(fmt.Sprintf("?%s=%s is not valid", name, value), "it takes true or false", "write it as in ?"+name+"=true, or omit it")
 			}
-			return name + "=" + strconv.FormatBool(yes || !valued), nil
+			return name + "=" + strconv.FormatBool(yes || !hasValue), nil
 		}
 	}
 	return pair, nil

@@ -30,37 +30,39 @@ var errTooLarge = &problem.Error{Problem: problem.Problem{Code: "too-large", Wha
 
 var errNeverSet = &problem.Error{Problem: problem.Problem{Code: "not-found", What: "the setting was never set", Why: "perhaps it has another name", Do: "check /v1/settings"}, Err: errRequest}
 
-// errOnce is wrapped by the errors of requests that may have taken effect, and would take effect
+// errNotRetryable is wrapped by the errors of requests that may have taken effect, and would take effect
 // once more if they were sent again.
-var errOnce = errors.New("not safe to retry")
+var errNotRetryable = errors.New("not safe to retry")
 
-// once wraps err in errOnce if the request may have taken effect. do tells the user how to find out
+// markNotRetryable wraps err in errNotRetryable if the request may have taken effect. do tells the user how to find out
 // whether it has.
-func once(err error, do string) error {
+func markNotRetryable(err error, do string) error {
 	if !errors.Is(err, recipes.ErrUnknownOutcome) {
 		return err
 	}
-	return &problem.Error{Problem: problem.Problem{Code: "unknown-outcome", What: "the request may have taken effect, or may still do so", Why: err.Error(), Do: do}, Err: errOnce}
+	return &problem.Error{Problem: problem.Problem{Code: "unknown-outcome", What: "the request may have taken effect, or may still do so", Why: err.Error(), Do: do}, Err: errNotRetryable}
 }
 
-// refuse answers with err as a problem.
-func refuse(w http.ResponseWriter, err error) { refuseWith(w, statusOf(err), err) }
+// writeError answers with err as a problem.
+func writeError(w http.ResponseWriter, err error) { writeErrorStatus(w, statusOf(err), err) }
 
-// Refused answers a write that was refused for overload or for lack of space. It returns false, and
+// WriteRejection answers a write that was refused for overload or for lack of space. It returns false, and
 // sends nothing, for all other errors.
-func Refused(w http.ResponseWriter, err error) bool {
-	if (!busy(err) && space.Cause(err) == nil) || errors.Is(err, recipes.ErrUnknownOutcome) {
+func WriteRejection(w http.ResponseWriter, err error) bool {
+	if (!isOverloaded(err) && space.Cause(err) == nil) || errors.Is(err, recipes.ErrUnknownOutcome) {
 		return false
 	}
-	refuse(w, err)
+	writeError(w, err)
 	return true
 }
 
-// busy reports whether an overloaded cluster refused the request, and no earlier try may have had an effect.
-func busy(err error) bool { return etcderr.Busy(err) && !errors.Is(err, recipes.ErrUnknownOutcome) }
+// isOverloaded reports whether an overloaded cluster refused the request, and no earlier try may have had an effect.
+func isOverloaded(err error) bool {
+	return etcderr.Busy(err) && !errors.Is(err, recipes.ErrUnknownOutcome)
+}
 
-func refuseWith(w http.ResponseWriter, code int, err error) {
-	if code == http.StatusServiceUnavailable && !errors.Is(err, errOnce) {
+func writeErrorStatus(w http.ResponseWriter, code int, err error) {
+	if code == http.StatusServiceUnavailable && !errors.Is(err, errNotRetryable) {
 		w.Header().Set("Retry-After", "1")
 	}
 	full, _ := etcderr.Full(err)
@@ -74,15 +76,15 @@ func refuseWith(w http.ResponseWriter, code int, err error) {
 func statusOf(err error) int {
 	var p *problem.Error
 	switch {
-	case err == errTooLarge, err == errKeyLarge:
+	case err == errTooLarge, err == errKeyTooLarge:
 		return http.StatusRequestEntityTooLarge
 	case err == errNeverSet, err == errNoKey:
 		return http.StatusNotFound
-	case err == errOwnKeys, errors.Is(err, rpctypes.ErrPermissionDenied):
+	case err == errReservedKey, errors.Is(err, rpctypes.ErrPermissionDenied):
 		return http.StatusForbidden
-	case err == errKeyMoved:
+	case err == errVersionMismatch:
 		return http.StatusPreconditionFailed
-	case err == errNoRoom:
+	case err == errHoldLimit:
 		return http.StatusServiceUnavailable
 	case errors.Is(err, recipes.ErrLocked), errors.Is(err, recipes.ErrFinished), errors.Is(err, recipes.ErrDead):
 		return http.StatusConflict
@@ -112,7 +114,7 @@ func problemOf(err error) problem.Problem {
 	switch {
 	case etcderr.Corrupt(err) && !errors.Is(err, recipes.ErrUnknownOutcome):
 		return etcderr.Damaged()
-	case busy(err):
+	case isOverloaded(err):
 		return etcderr.Overloaded()
 	case etcderr.TooLarge(err):
 		return problem.Problem{Code: "too-large", What: "the value is too large", Why: fmt.Sprintf("one write may have at most %d bytes, names included", maxWrite), Do: errTooLarge.Do}

@@ -25,7 +25,7 @@ func (kv failingKV) Get(context.Context, string, ...clientv3.OpOption) (*clientv
 	return nil, fmt.Errorf("get: %w", kv.err)
 }
 
-func TestRefusalForDamage(t *testing.T) {
+func TestCorruptionError(t *testing.T) {
 	for _, refusal := range []error{rpctypes.ErrCorrupt, rpctypes.ErrGRPCCorrupt} {
 		etcd := clientv3.NewCtxClient(t.Context())
 		etcd.KV = failingKV{err: refusal}

@@ -15,41 +15,41 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// listed is a registered instance of a service, whose program still has its connection open.
-type listed struct {
+// instanceHold is a registered instance of a service, whose program still has its connection open.
+type instanceHold struct {
 	*recipes.Registration
-	end func() // ends the answer
+	cancel func() // ends the answer
 }
 
 // serveInstance keeps an instance of a service registered while the caller's connection is open.
 func (hs *Holds) serveInstance(w http.ResponseWriter, r *http.Request) {
 	in := recipes.Instance{}
-	err := parameters(r, "/v1/services/NAME", nil)
+	err := parseQuery(r, "/v1/services/NAME", nil)
 	if err == nil {
 		err = readInstance(w, r, &in, `{"addr": "10.0.0.1:80"}`)
 	}
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	in.Service = r.PathValue("name")
 	r.Body = http.NoBody // the body was read above
-	hs.stream(w, r, firstWait, func(c *recipes.Client, l *lines, quiet func()) error {
+	hs.stream(w, r, firstLineDelay, func(c *recipes.Client, l *lineWriter, stopHeartbeat func()) error {
 		reg, err := c.Register(r.Context(), in)
 		if err != nil {
 			return err
 		}
-		quiet()
-		open, end := context.WithCancel(r.Context())
-		defer end()
-		id := hs.keep(r.Context(), &listed{reg, end})
-		defer hs.drop(id, nil)
+		stopHeartbeat()
+		open, closeStream := context.WithCancel(r.Context())
+		defer closeStream()
+		id := hs.register(r.Context(), &instanceHold{reg, closeStream})
+		defer hs.unregister(id, nil)
 		now := event{Event: "held", Hold: id}
-		if l.say(now) == nil {
-			quiet = l.repeat(beat, now)
+		if l.send(now) == nil {
+			stopHeartbeat = l.startHeartbeat(lineInterval, now)
 			<-open.Done()
-			l.hurry()
-			quiet()
+			l.enableTimeout()
+			stopHeartbeat()
 		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), releaseTimeout)
 		defer cancel()
@@ -58,13 +58,13 @@ func (hs *Holds) serveInstance(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// serveEnd removes the instance from the list, and answers once other callers can see the removal.
-func (in *listed) serveEnd(w http.ResponseWriter, r *http.Request) {
-	in.end()
-	ctx, cancel := context.WithTimeout(r.Context(), answerTimeout)
+// serveDeregister removes the instance from the list, and answers once other callers can see the removal.
+func (in *instanceHold) serveDeregister(w http.ResponseWriter, r *http.Request) {
+	in.cancel()
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	if err := in.Close(ctx); err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	w.WriteHeader(http.StatusNoContent)
@@ -94,22 +94,22 @@ func (hs *Holds) serveUpdate(w http.ResponseWriter, r *http.Request) {
 		NotServing *bool              `json:"not_serving"`
 	}
 	if err := readInstance(w, r, &change, `{"metadata": {"progress": "40 %"}}`); err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
-	what := hs.find(r)
-	in, ok := what.(*listed)
+	entry := hs.find(r)
+	in, ok := entry.(*instanceHold)
 	if !ok {
-		refuse(w, unfit(what))
+		writeError(w, errWrongHoldKind(entry))
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), answerTimeout)
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	err := in.Update(ctx, func(in *recipes.Instance) {
-		set(&in.Addr, change.Addr)
-		set(&in.Zone, change.Zone)
-		set(&in.Weight, change.Weight)
-		set(&in.NotServing, change.NotServing)
+		setIfPresent(&in.Addr, change.Addr)
+		setIfPresent(&in.Zone, change.Zone)
+		setIfPresent(&in.Weight, change.Weight)
+		setIfPresent(&in.NotServing, change.NotServing)
 		in.Metadata = maps.Clone(in.Metadata)
 		for k, v := range change.Metadata {
 			if v == nil {
@@ -123,13 +123,13 @@ func (hs *Holds) serveUpdate(w http.ResponseWriter, r *http.Request) {
 		}
 	})
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	w.WriteHeader(http.StatusNoContent)
 }
 
-func set[T any](field, to *T) {
+func setIfPresent[T any](field, to *T) {
 	if to != nil {
 		*field = *to
 	}
@@ -139,13 +139,13 @@ func set[T any](field, to *T) {
 // One transaction checks the hold and writes.
 func (hs *Holds) serveGuardedSetting(w http.ResponseWriter, r *http.Request) {
 	if hs.NoSettings {
-		refuseWith(w, http.StatusForbidden, &problem.Error{Problem: problem.Problem{Code: "read-only", What: "settings cannot be changed here",
+		writeErrorStatus(w, http.StatusForbidden, &problem.Error{Problem: problem.Problem{Code: "read-only", What: "settings cannot be changed here",
 			Why: "the program has mounted this handler without HandlerOptions.Write", Do: "set that option, or use the control socket"}})
 		return
 	}
 	v, err := readValue(w, r)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	var guard interface{ Guard() clientv3.Cmp }
@@ -155,7 +155,7 @@ func (hs *Holds) serveGuardedSetting(w http.ResponseWriter, r *http.Request) {
 	case *item:
 		guard = h.guard
 	default:
-		refuse(w, unfit(h))
+		writeError(w, errWrongHoldKind(h))
 		return
 	}
 	hs.API.writeSetting(w, r, func(ctx context.Context, c *recipes.Client, name string, o setting.SetOptions) (int64, error) {

@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// body sends a request with a body, and returns the answer with what can be read of it at once.
-func (h *host) body(method, path, body string) (int, string, func()) {
+// requestWithBody sends a request with a body, and returns the answer with what can be read of it at once.
+func (h *host) requestWithBody(method, path, body string) (int, string, func()) {
 	h.t.Helper()
 	c := h.dial()
 	go fmt.Fprintf(c, "%s %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s", method, path, len(body), body)
@@ -48,21 +48,21 @@ func TestInstances(t *testing.T) {
 		for body, want := range map[string]string{
 			``: "the body is empty", `{"address": "10.0.0.1:80"}`: "unknown field", `{"id": "a"}`: "address", `[]`: "not describe an instance",
 		} {
-			if code, text, _ := h.body("POST", web, body); code != 400 || !strings.Contains(text, want) || !strings.Contains(text, `"do": "`) {
+			if code, text, _ := h.requestWithBody("POST", web, body); code != 400 || !strings.Contains(text, want) || !strings.Contains(text, `"do": "`) {
 				t.Errorf("POST %s: %d %s", body, code, text)
 			}
 		}
-		code, line, end := h.body("POST", web, `{"id": "a", "addr": "10.0.0.1:80", "metadata": {"version": "2", "old": "x"}}`)
+		code, line, end := h.requestWithBody("POST", web, `{"id": "a", "addr": "10.0.0.1:80", "metadata": {"version": "2", "old": "x"}}`)
 		_, id, _ := strings.Cut(line, `"hold":"`)
 		id, _, _ = strings.Cut(id, `"`)
 		if code != 200 || !strings.Contains(line, `"event":"held"`) || id == "" {
 			t.Fatalf("%d %s", code, line)
 		}
 		v.Elapse(time.Minute)
-		if code, text, _ := h.body("PATCH", "/v1/holds/"+id, `{"metadata": {"progress": "40 %", "old": null}, "not_serving": true}`); code != 204 {
+		if code, text, _ := h.requestWithBody("PATCH", "/v1/holds/"+id, `{"metadata": {"progress": "40 %", "old": null}, "not_serving": true}`); code != 204 {
 			t.Errorf("PATCH: %d %s", code, text)
 		}
-		_, text := h.ask("GET", web)
+		_, text := h.request("GET", web)
 		for _, want := range []string{`"addr": "10.0.0.1:80"`, `"progress": "40 %"`, `"version": "2"`, `"not_serving": true`} {
 			if !strings.Contains(text, want) {
 				t.Errorf("the list lacks %s: %s", want, text)
@@ -73,20 +73,20 @@ func TestInstances(t *testing.T) {
 		}
 		end()
 		v.Elapse(100 * time.Millisecond)
-		if _, text := h.ask("GET", web); strings.Contains(text, "10.0.0.1") {
+		if _, text := h.request("GET", web); strings.Contains(text, "10.0.0.1") {
 			t.Errorf("a dead program is listed: %s", text)
 		}
-		_, line, end = h.body("POST", web, `{"addr": "10.0.0.2:80"}`)
+		_, line, end = h.requestWithBody("POST", web, `{"addr": "10.0.0.2:80"}`)
 		defer end()
 		_, other, _ := strings.Cut(line, `"hold":"`)
 		other, _, _ = strings.Cut(other, `"`)
-		if code, text := h.ask("DELETE", "/v1/holds/"+other); code != 204 {
+		if code, text := h.request("DELETE", "/v1/holds/"+other); code != 204 {
 			t.Errorf("DELETE: %d %s", code, text)
 		}
-		if _, text := h.ask("GET", web); strings.Contains(text, "10.0.0.2") {
+		if _, text := h.request("GET", web); strings.Contains(text, "10.0.0.2") {
 			t.Errorf("it is listed after a DELETE: %s", text)
 		}
-		if code, text, _ := h.body("PATCH", "/v1/holds/"+id, `{"zone": "b"}`); code != 410 {
+		if code, text, _ := h.requestWithBody("PATCH", "/v1/holds/"+id, `{"zone": "b"}`); code != 410 {
 			t.Errorf("PATCH of a former instance: %d %s", code, text)
 		}
 	})
@@ -98,10 +98,10 @@ func TestGuardedSettings(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		h := serve(t, v.Recipes, 10)
 		defer h.stop()
-		c := h.take("/v1/locks/x")
-		held := c.until("held")
+		c := h.acquire("/v1/locks/x")
+		held := c.await("held")
 		path := "/v1/holds/" + held.Hold + "/settings/active"
-		if code, text, _ := h.body("PUT", path, `"box1"`); code != 200 || !strings.Contains(text, `"version": 1`) {
+		if code, text, _ := h.requestWithBody("PUT", path, `"box1"`); code != 200 || !strings.Contains(text, `"version": 1`) {
 			t.Errorf("while it is held: %d %s", code, text)
 		}
 		v.Self().Pause() // so that the node does not know yet
@@ -109,10 +109,10 @@ func TestGuardedSettings(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.AfterFunc(time.Second, v.Self().Resume)
-		if code, text, _ := h.body("PUT", path, `"box1 again"`); code != 410 || !strings.Contains(text, "you do not hold that") {
+		if code, text, _ := h.requestWithBody("PUT", path, `"box1 again"`); code != 410 || !strings.Contains(text, "you do not hold that") {
 			t.Errorf("after it was lost: %d %s", code, text)
 		}
-		if _, text := h.ask("GET", "/v1/settings/active"); !strings.Contains(text, `"version": 1`) || strings.Contains(text, "again") {
+		if _, text := h.request("GET", "/v1/settings/active"); !strings.Contains(text, `"version": 1`) || strings.Contains(text, "again") {
 			t.Errorf("the setting is %s", text)
 		}
 	})

@@ -14,82 +14,82 @@ import (
 
 // Callers of a mounted handler are remote: a network is between them and the node. So an open
 // connection does not prove that the caller is alive, and a closed one does not prove that the caller
-// has stopped. This file covers the first case, and hold.outlast covers the second.
+// has stopped. This file covers the first case, and hold.awaitPromisedDeadline covers the second.
 
-// forgotten is how long a remote caller keeps a hold without asking about it.
-const forgotten = 30 * time.Second
+// remoteIdleTimeout is how long a remote caller keeps a hold without asking about it.
+const remoteIdleTimeout = 30 * time.Second
 
 var (
-	errForgotten = &problem.Error{Problem: problem.Problem{Code: "forgotten", What: "your hold was released", Why: fmt.Sprintf("it has not been refreshed for %v", forgotten),
+	errIdleTimeout = &problem.Error{Problem: problem.Problem{Code: "forgotten", What: "your hold was released", Why: fmt.Sprintf("it has not been refreshed for %v", remoteIdleTimeout),
 		Do: "acquire it again, and send GET /v1/holds/ID every few seconds"}}
 	errNoFlush = &problem.Error{Problem: problem.Problem{Code: "no-flush", What: "this server cannot stream a response", Why: "the program wraps its http.ResponseWriter in one that cannot flush",
 		Do: "give that wrapper the method Unwrap, or mount the handler outside of it"}}
 )
 
-// A presence ends the request of a remote caller that holds something and stops asking about it. A
+// A idleTracker ends the request of a remote caller that holds something and stops asking about it. A
 // caller that only waits has no ID to ask about. If such a caller has gone, that is noticed only after
 // it gets a hold.
-type presence struct {
+type idleTracker struct {
 	mu    sync.Mutex
-	has   int         // holds, items and instances
+	holds int         // holds, items and instances
 	timer *time.Timer // runs while has > 0
 }
 
-type presenceKey struct{}
+type idleTrackerKey struct{}
 
-// note records a sign of life, and adds more to the number of things that the caller holds.
-func (p *presence) note(more int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.has += more
-	if p.has > 0 {
-		p.timer.Reset(forgotten)
+// touch records a sign of life, and adds more to the number of things that the caller holds.
+func (t *idleTracker) touch(delta int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.holds += delta
+	if t.holds > 0 {
+		t.timer.Reset(remoteIdleTimeout)
 	} else {
-		p.timer.Stop()
+		t.timer.Stop()
 	}
 }
 
-// lasting wraps a handler with a long-lived answer. For a remote caller, the request's context also
+// longLived wraps a handler with a long-lived answer. For a remote caller, the request's context also
 // ends when the node ends, or when the caller has not asked about its holds for too long (see
 // forgotten).
-func (hs *Holds) lasting(serve http.HandlerFunc) http.HandlerFunc {
+func (hs *Holds) longLived(serve http.HandlerFunc) http.HandlerFunc {
 	if !hs.Remote {
-		return whileSending(serve)
+		return cancelOnHalfClose(serve)
 	}
-	return whileSending(func(w http.ResponseWriter, r *http.Request) {
-		if !flushes(w) {
-			refuseWith(w, http.StatusNotImplemented, errNoFlush)
+	return cancelOnHalfClose(func(w http.ResponseWriter, r *http.Request) {
+		if !canFlush(w) {
+			writeErrorStatus(w, http.StatusNotImplemented, errNoFlush)
 			return
 		}
 		var watching sync.WaitGroup
 		defer watching.Wait()
-		ctx, end := context.WithCancelCause(r.Context())
-		defer end(nil)
-		p := &presence{timer: time.NewTimer(forgotten)}
-		p.note(0)
+		ctx, cancel := context.WithCancelCause(r.Context())
+		defer cancel(nil)
+		p := &idleTracker{timer: time.NewTimer(remoteIdleTimeout)}
+		p.touch(0)
 		watching.Go(func() {
 			select {
 			case <-p.timer.C:
-				end(errForgotten)
+				cancel(errIdleTimeout)
 			case <-hs.API.Ended:
-				end(errClosing)
+				cancel(errClosing)
 			case <-ctx.Done():
 			}
 		})
-		serve(w, r.WithContext(context.WithValue(ctx, presenceKey{}, p)))
+		serve(w, r.WithContext(context.WithValue(ctx, idleTrackerKey{}, p)))
 	})
 }
 
-// endedByNode returns why the node has ended a request, or nil if it has not.
-func endedByNode(request context.Context) error {
-	if cause := context.Cause(request); errors.Is(cause, errForgotten) || errors.Is(cause, errClosing) {
+// nodeCancelCause returns why the node has ended a request, or nil if it has not.
+func nodeCancelCause(request context.Context) error {
+	if cause := context.Cause(request); errors.Is(cause, errIdleTimeout) || errors.Is(cause, errClosing) {
 		return cause
 	}
 	return nil
 }
 
-// flushes reports whether http.ResponseController can flush w. The check sends nothing.
-func flushes(w http.ResponseWriter) bool {
+// canFlush reports whether http.ResponseController can flush w. The check sends nothing.
+func canFlush(w http.ResponseWriter) bool {
 	for {
 		switch inner := w.(type) {
 		case http.Flusher, interface{ FlushError() error }:
@@ -102,19 +102,19 @@ func flushes(w http.ResponseWriter) bool {
 	}
 }
 
-// outlast waits until the seconds that were promised to a remote caller are over, or until the caller
+// awaitPromisedDeadline waits until the seconds that were promised to a remote caller are over, or until the caller
 // releases h. A proxy may have closed the connection without the caller knowing.
-func (h *hold) outlast() {
+func (h *hold) awaitPromisedDeadline() {
 	h.mu.Lock()
-	h.ends = true
-	t := time.NewTimer(time.Until(h.counted))
+	h.stopping = true
+	t := time.NewTimer(time.Until(h.promisedRelative))
 	h.mu.Unlock()
 	defer t.Stop()
 	if errors.Is(h.held.Err(), recipes.ErrLost) {
 		return // the hold is lost already, so waiting protects nothing
 	}
 	select {
-	case <-h.unwanted:
+	case <-h.releaseRequested:
 	case <-t.C:
 	}
 }

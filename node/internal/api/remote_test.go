@@ -17,7 +17,7 @@ func remote(hs *api.Holds) { hs.Remote = true }
 
 // A remote caller keeps what it asks about. Whatever it has is given back 30 s after its last question,
 // though its connection stays open, and whether or not somebody reads the lines.
-func TestRemoteCallersMustAsk(t *testing.T) {
+func TestRemoteCallersMustRefresh(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
 		defer v.Elapse(time.Minute) // until the answers have ended
@@ -26,29 +26,29 @@ func TestRemoteCallersMustAsk(t *testing.T) {
 		reads := v.Seed()%2 == 0
 		take := func(path string) *caller {
 			if reads {
-				return h.take(path)
+				return h.acquire(path)
 			}
-			return h.takeSlowly(path, 5*time.Minute)
+			return h.acquireSlowly(path, 5*time.Minute)
 		}
 		if _, err := recipes.NewQueue[int](v, "jobs").Enqueue(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
 		lock := take("/v1/locks/x")
 		worker := take("/v1/queues/jobs/consumers")
-		idle := h.take("/v1/queues/empty/consumers")
-		held := lock.until("held")
+		idle := h.acquire("/v1/queues/empty/consumers")
+		held := lock.await("held")
 		if held.From != 0 || held.Until != 0 {
 			t.Errorf("a remote caller is told the node's clock: %+v", held)
 		}
-		_, line, end := h.body("POST", "/v1/services/web", `{"addr": "-", "id": "far"}`)
+		_, line, end := h.requestWithBody("POST", "/v1/services/web", `{"addr": "-", "id": "far"}`)
 		defer end()
-		var listed said
+		var listed responseLine
 		json.Unmarshal([]byte(line), &listed)
-		ids := []string{held.Hold, worker.until("item").Hold, listed.Hold}
+		ids := []string{held.Hold, worker.await("item").Hold, listed.Hold}
 		for range 4 {
 			v.Elapse(25 * time.Second)
 			for _, id := range ids {
-				if code, text := h.ask("GET", "/v1/holds/"+id); code != 200 {
+				if code, text := h.request("GET", "/v1/holds/"+id); code != 200 {
 					t.Fatalf("a caller that asks: %d %s", code, text)
 				}
 			}
@@ -58,18 +58,18 @@ func TestRemoteCallersMustAsk(t *testing.T) {
 			"/v1/locks/x": `"holders": []`, "/v1/queues/jobs": `"consumers": []`, "/v1/services/web": `"instances": []`,
 			"/v1/queues/empty": "box1:4711", // it has nothing to ask about
 		} {
-			if _, text := h.ask("GET", path); !strings.Contains(text, want) {
+			if _, text := h.request("GET", path); !strings.Contains(text, want) {
 				t.Fatalf("33 s after the last question %s is %s", path, text)
 			}
 		}
 		for _, id := range ids {
-			if code, text := h.ask("GET", "/v1/holds/"+id); code != 410 {
+			if code, text := h.request("GET", "/v1/holds/"+id); code != 410 {
 				t.Errorf("a caller that asks too late: %d %s", code, text)
 			}
 		}
 		if reads {
 			for _, c := range []*caller{lock, worker} {
-				if e := c.until("lost"); e.Code != "forgotten" || !strings.Contains(e.Do, "GET /v1/holds/ID") {
+				if e := c.await("lost"); e.Code != "forgotten" || !strings.Contains(e.Do, "GET /v1/holds/ID") {
 					t.Errorf("the last line is %+v", e)
 				}
 			}
@@ -87,14 +87,14 @@ func TestRemoteOutlastsItsConnection(t *testing.T) {
 		defer h.stop()
 		for _, path := range []string{"/v1/locks/x", "/v1/elections/x", "/v1/semaphores/x?limit=1"} {
 			for _, way := range []string{"never asked", "asked", "asked and gave it back"} {
-				first := h.take(path)
-				id := first.until("held").Hold
-				next := h.take(path)
-				next.until("waiting")
+				first := h.acquire(path)
+				id := first.await("held").Hold
+				next := h.acquire(path)
+				next.await("waiting")
 				var told struct{ Seconds float64 }
 				began := time.Now()
 				if way != "never asked" {
-					_, text := h.ask("GET", "/v1/holds/"+id)
+					_, text := h.request("GET", "/v1/holds/"+id)
 					json.Unmarshal([]byte(text), &told)
 					if told.Seconds < 5 {
 						t.Errorf("%s: told %s", path, text)
@@ -103,15 +103,15 @@ func TestRemoteOutlastsItsConnection(t *testing.T) {
 				first.close()
 				if way == "asked and gave it back" {
 					v.Elapse(10 * time.Millisecond)
-					if code, text := h.ask("GET", "/v1/holds/"+id); code != 410 {
+					if code, text := h.request("GET", "/v1/holds/"+id); code != 410 {
 						t.Errorf("%s: without its connection it is told %d %s", path, code, text)
 					}
-					if code, text := h.ask("DELETE", "/v1/holds/"+id); code != 204 {
+					if code, text := h.request("DELETE", "/v1/holds/"+id); code != 204 {
 						t.Errorf("%s: DELETE: %d %s", path, code, text)
 					}
 					told.Seconds = 0
 				}
-				next.until("held")
+				next.await("held")
 				if took := time.Since(began).Seconds(); took < told.Seconds || took > told.Seconds+0.5 {
 					t.Errorf("%s, %s: the next has it after %v s, want %v", path, way, took, told.Seconds)
 				}

@@ -20,27 +20,27 @@ import (
 // same two routes, GET /v1/<plural> and GET /v1/<plural>/{name}. Both can also answer as a stream.
 type resource struct {
 	kinds.Kind
-	extra
+	kindFeatures
 }
 
-// extra has the HTTP features that only some kinds have.
-type extra struct {
-	as      map[string]func(any) any                // other output formats of one thing, by the value of ?as=
-	choose  func(url.Values) (func(any) any, error) // keeps the parts of one thing that the query asks for
-	etag    func(any) string
-	stale   *kinds.Kind // the kind for ?stale=true, which answers without a majority too
-	changes string      // the requests that change things of this kind, for messages
-	held    bool        // callers can hold such a thing while their connection is open: see Holds
+// kindFeatures has the HTTP features that only some kinds have.
+type kindFeatures struct {
+	formats  map[string]func(any) any                // other output formats of one thing, by the value of ?as=
+	filter   func(url.Values) (func(any) any, error) // keeps the parts of one thing that the query asks for
+	etag     func(any) string
+	stale    *kinds.Kind // the kind for ?stale=true, which answers without a majority too
+	changes  string      // the requests that change things of this kind, for messages
+	holdable bool        // callers can hold such a thing while their connection is open: see Holds
 }
 
-// extras maps the plural of a kind to its extra features. A kind without extra features needs no entry.
-var extras = map[string]extra{
-	"elections":  {held: true},
-	"locks":      {held: true},
-	"semaphores": {held: true},
+// featuresByKind maps the plural of a kind to its extra features. A kind without extra features needs no entry.
+var featuresByKind = map[string]kindFeatures{
+	"elections":  {holdable: true},
+	"locks":      {holdable: true},
+	"semaphores": {holdable: true},
 	"queues":     {changes: "POST /v1/queues/NAME/items, and on the control socket by DELETE /v1/queues/NAME/items and DELETE /v1/queues/NAME"},
 	"topics":     {changes: "POST /v1/topics/NAME/messages, and POST and DELETE /v1/topics/NAME/subscribers/SUBSCRIBER"},
-	"services":   {held: true, choose: chooseInstances, as: map[string]func(any) any{"prometheus": func(s any) any { return targets(s.(recipes.ServiceInfo)) }}},
+	"services":   {holdable: true, filter: instanceFilter, formats: map[string]func(any) any{"prometheus": func(s any) any { return targets(s.(recipes.ServiceInfo)) }}},
 	"settings":   {stale: &staleSettings, changes: "PUT and DELETE /v1/settings/NAME", etag: func(s any) string { return etag(s.(setting.Info).Number) }},
 	"files":      {changes: "PUT and DELETE /v1/files/NAME"},
 	"schedules":  {changes: "POST /v1/schedules/NAME/runs, and on the control socket by DELETE /v1/schedules/NAME"},
@@ -60,38 +60,38 @@ func (res resource) allowsStale(r *http.Request) bool {
 	return res.stale != nil && r.URL.Query().Get("stale") == "true"
 }
 
-// reads returns the kind that answers r.
-func (res resource) reads(r *http.Request) kinds.Kind {
+// kindFor returns the kind that answers r.
+func (res resource) kindFor(r *http.Request) kinds.Kind {
 	if res.allowsStale(r) {
 		return *res.stale
 	}
 	return res.Kind
 }
 
-// refuseRead refuses a read, and names ?stale=true where that helps.
-func (res resource) refuseRead(w http.ResponseWriter, r *http.Request, err error) {
+// writeReadError refuses a read, and names ?stale=true where that helps.
+func (res resource) writeReadError(w http.ResponseWriter, r *http.Request, err error) {
 	if res.stale != nil && !res.allowsStale(r) && err != errStarting && errors.Is(err, recipes.ErrNoQuorum) {
 		p := problemOf(err)
 		p.Do += "; with ?stale=true you get this machine's cached value"
 		err = &problem.Error{Problem: p, Err: err}
 	}
-	refuse(w, err)
+	writeError(w, err)
 }
 
-// asItIs is the default output format: it returns v unchanged.
-func asItIs(v any) any { return v }
+// identity is the default output format: it returns v unchanged.
+func identity(v any) any { return v }
 
 func (res resource) route(a API, mux Mux) {
 	path := "/v1/" + res.Plural
 	mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) { res.serveList(a, w, r) })
 	mux.HandleFunc("GET "+path+"/{name}", func(w http.ResponseWriter, r *http.Request) { res.serveOne(a, w, r) })
-	mux.HandleFunc(path, res.serveElse)
-	mux.HandleFunc(path+"/{rest...}", res.serveElse)
+	mux.HandleFunc(path, res.serveNoRoute)
+	mux.HandleFunc(path+"/{rest...}", res.serveNoRoute)
 }
 
 func (res resource) serveList(a API, w http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Has("as") {
-		refuse(w, requestError("?as= does not apply to a list", "a list has only one format", "ask for /v1/"+res.Plural+"/NAME"))
+		writeError(w, requestError("?as= does not apply to a list", "a list has only one format", "ask for /v1/"+res.Plural+"/NAME"))
 		return
 	}
 	switch {
@@ -101,71 +101,71 @@ func (res resource) serveList(a API, w http.ResponseWriter, r *http.Request) {
 		}, func(all []setting.Info) any { return all })
 		return
 	case wantsStream(r):
-		serveStream(a, w, r, res.WatchAll, asItIs)
+		serveStream(a, w, r, res.WatchAll, identity)
 		return
 	}
 	var all any
-	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
-		all, err = res.reads(r).List(ctx, c)
+	err := a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+		all, err = res.kindFor(r).List(ctx, c)
 		return err
 	})
 	if err != nil {
-		res.refuseRead(w, r, err)
+		res.writeReadError(w, r, err)
 		return
 	}
 	web.Answer(w, http.StatusOK, all)
 }
 
 func (res resource) serveOne(a API, w http.ResponseWriter, r *http.Request) {
-	form := asItIs
+	format := identity
 	if q := r.URL.Query(); q.Has("as") {
-		form = res.as[q.Get("as")]
-		if form == nil {
-			refuse(w, requestError("?as="+strconv.Quote(q.Get("as"))+" is not a format of "+res.Plural, "only services have another format, which is prometheus", "omit it"))
+		format = res.formats[q.Get("as")]
+		if format == nil {
+			writeError(w, requestError("?as="+strconv.Quote(q.Get("as"))+" is not a format of "+res.Plural, "only services have another format, which is prometheus", "omit it"))
 			return
 		}
 	}
-	if res.choose != nil {
-		chosen, err := res.choose(r.URL.Query())
+	if res.filter != nil {
+		chosen, err := res.filter(r.URL.Query())
 		if err != nil {
-			refuse(w, err)
+			writeError(w, err)
 			return
 		}
-		all := form
-		form = func(v any) any { return all(chosen(v)) }
+		all := format
+		format = func(v any) any { return all(chosen(v)) }
 	}
 	name := r.PathValue("name")
 	if wantsStream(r) {
 		if c := a.Client(); c != nil { // while the node is starting, the stream is refused anyway
 			if err := res.CheckName(c, name); err != nil {
-				refuse(w, err)
+				writeError(w, err)
 				return
 			}
 		}
-		serveStream(a, w, r, func(ctx context.Context, c *recipes.Client) iter.Seq2[any, error] { return res.Watch(ctx, c, name) }, form)
+		serveStream(a, w, r, func(ctx context.Context, c *recipes.Client) iter.Seq2[any, error] { return res.Watch(ctx, c, name) }, format)
 		return
 	}
 	var one any
-	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
-		one, err = res.reads(r).Get(ctx, c, name)
+	err := a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+		one, err = res.kindFor(r).Get(ctx, c, name)
 		return err
 	})
 	if err != nil {
-		res.refuseRead(w, r, err)
+		res.writeReadError(w, r, err)
 		return
 	}
 	if res.etag != nil {
 		w.Header().Set("ETag", res.etag(one))
 	}
-	web.Answer(w, http.StatusOK, form(one))
+	web.Answer(w, http.StatusOK, format(one))
 }
 
-// serveElse refuses a request below the resource that matches no route.
-func (res resource) serveElse(w http.ResponseWriter, r *http.Request) {
+// serveNoRoute refuses a request below the resource that matches no route.
+func (res resource) serveNoRoute(w http.ResponseWriter, r *http.Request) {
 	rest, named := strings.CutPrefix(r.URL.Path, "/v1/"+res.Plural+"/")
 	switch {
 	case named && strings.Trim(rest, "/") == "":
-		refuse(w, requestError("the name is empty", "an unset variable may be the cause", "specify a name, or ask for /v1/"+res.Plural))
+		writeError(w, requestError("the name is empty", "an unset variable may be the cause", "specify a name, or ask for /v1/"+res.Plural))
 	case r.Method == http.MethodGet || r.Method == http.MethodHead:
 		web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "no route for /v1/" + res.Plural + "/" + rest,
 			Why: "a name is one path segment", Do: "write a / in a name as %2F"})
@@ -175,7 +175,7 @@ func (res resource) serveElse(w http.ResponseWriter, r *http.Request) {
 			Why: res.Plural + " are changed by " + res.changes, Do: "send such a request, and write a / in a name as %2F"})
 	default:
 		do := "use GET"
-		if res.held {
+		if res.holdable {
 			do += "; to hold one while your connection is open, send POST /v1/" + res.Plural + "/NAME to the control socket, or to a handler with HandlerOptions.Hold"
 		}
 		w.Header().Set("Allow", "GET, HEAD")

@@ -21,35 +21,35 @@ import (
 func (hs *Holds) serveRunner(w http.ResponseWriter, r *http.Request) {
 	when, o, err := scheduleOptions(r)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	name := r.PathValue("name")
-	hs.consume(w, r, func(ctx context.Context, c *recipes.Client, k *consumer) error {
+	hs.consume(w, r, func(ctx context.Context, c *recipes.Client, cons *consumer) error {
 		if err := kinds.Schedules.Any().CheckName(c, name); err != nil {
 			return err
 		}
-		var offers sync.WaitGroup
-		confirming, giveUp := context.WithCancel(context.WithoutCancel(ctx))
+		var deliveries sync.WaitGroup
+		confirmCtx, cancelConfirm := context.WithCancel(context.WithoutCancel(ctx))
 		defer func() { // the node may be closing: give a pending verdict a moment to be confirmed
-			defer time.AfterFunc(lastWord, giveUp).Stop()
-			offers.Wait()
-			giveUp()
+			defer time.AfterFunc(lineWriteTimeout, cancelConfirm).Stop()
+			deliveries.Wait()
+			cancelConfirm()
 		}()
 		return schedule.Run(ctx, c, name, when, func(ctx context.Context, job *schedule.Job) error {
-			if !k.begin() {
+			if !cons.tryBegin() {
 				<-ctx.Done()
 				return context.Cause(ctx) // the caller never got it
 			}
-			run := &run{c: c, name: name, job: job, result: make(chan error, 1)}
+			run := &scheduledRun{c: c, name: name, job: job, result: make(chan error, 1)}
 			// The run ends only after this function has returned, and the caller's verdict is answered
 			// only after the run has ended. So another goroutine waits for the verdict.
-			offers.Go(func() {
-				defer k.busy.Done()
-				run.tell(k.offer(ctx, run.item(ctx, confirming)))
+			deliveries.Go(func() {
+				defer cons.inflight.Done()
+				run.setResult(cons.deliver(ctx, run.item(ctx, confirmCtx)))
 			})
 			err := <-run.result
-			if errors.Is(err, errDied) {
+			if errors.Is(err, errConsumerGone) {
 				// A returned error would be the job's result, and the scheduled run would be over. A
 				// job that does not return is treated as if its process had died: it is restarted, at
 				// most three times.
@@ -62,7 +62,7 @@ func (hs *Holds) serveRunner(w http.ResponseWriter, r *http.Request) {
 
 func scheduleOptions(r *http.Request) (when schedule.When, o schedule.Options, err error) {
 	given := 0
-	err = parameters(r, "?every=1h, or ?cron=0+3+*+*+*&once=true&late=10m", map[string]func(string) error{
+	err = parseQuery(r, "?every=1h, or ?cron=0+3+*+*+*&once=true&late=10m", map[string]func(string) error{
 		"every": func(v string) error {
 			d, err := values.ParseDuration(v)
 			if err == nil && d < time.Second {
@@ -73,8 +73,8 @@ func scheduleOptions(r *http.Request) (when schedule.When, o schedule.Options, e
 		},
 		"cron":       func(v string) (err error) { given++; when, err = schedule.Cron(v); return err },
 		"once":       func(v string) (err error) { o.Once, err = strconv.ParseBool(v); return err },
-		"time_limit": func(v string) (err error) { o.TimeLimit, err = notNegative(v); return err },
-		"late":       func(v string) (err error) { o.Late, err = notNegative(v); return err },
+		"time_limit": func(v string) (err error) { o.TimeLimit, err = parseNonNegativeDuration(v); return err },
+		"late":       func(v string) (err error) { o.Late, err = parseNonNegativeDuration(v); return err },
 	})
 	if err == nil && given != 1 {
 		err = requestError("a schedule needs either ?every= or ?cron=", "these parameters say when the schedule is due", "write it as in ?every=1h, with the same value for all callers; to start one run now, send POST /v1/schedules/NAME/runs")
@@ -82,24 +82,24 @@ func scheduleOptions(r *http.Request) (when schedule.When, o schedule.Options, e
 	return when, o, err
 }
 
-// A run is a job that a caller works on.
-type run struct {
+// A scheduledRun is a job that a caller works on.
+type scheduledRun struct {
 	c      *recipes.Client
 	name   string
 	job    *schedule.Job
 	result chan error // what the job returns
 	once   sync.Once
-	told   error // the result that was sent; valid after once has run
+	sent   error // the result that was sent; valid after once has run
 }
 
-// tell gives the job its result, unless the job already has a result.
-func (r *run) tell(result error) {
-	r.once.Do(func() { r.told = result; r.result <- result })
+// setResult gives the job its result, unless the job already has a result.
+func (r *scheduledRun) setResult(result error) {
+	r.once.Do(func() { r.sent = result; r.result <- result })
 }
 
 // item returns the run as an item for the caller. ctx is the job's context. confirming limits the wait
 // for the confirmation of a verdict.
-func (r *run) item(ctx, confirming context.Context) *item {
+func (r *scheduledRun) item(ctx, confirmCtx context.Context) *item {
 	value, _ := json.Marshal(struct {
 		Slot      time.Time `json:"slot"`
 		Triggered bool      `json:"triggered,omitempty"`
@@ -110,21 +110,21 @@ func (r *run) item(ctx, confirming context.Context) *item {
 		valid: func() bool { return ctx.Err() == nil && time.Now().Before(r.job.Deadline()) },
 		finish: func(result error) error {
 			if cause := context.Cause(ctx); errors.Is(cause, schedule.ErrTimeLimit) {
-				r.tell(cause)
+				r.setResult(cause)
 				return cause
 			}
-			r.tell(result)
-			if (r.told == nil) != (result == nil) {
+			r.setResult(result)
+			if (r.sent == nil) != (result == nil) {
 				return errSettled // a different verdict came earlier; it counts, though it was not confirmed
 			}
-			return r.confirm(confirming)
+			return r.confirm(confirmCtx)
 		},
 	}
 }
 
 // confirm returns when the end of the run is on the disks of a majority.
-func (r *run) confirm(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+func (r *scheduledRun) confirm(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for pause := time.Millisecond; wait.Sleep(ctx, pause); pause = min(2*pause, time.Second) {
 		if still, err := r.c.Etcd().Txn(ctx).If(r.job.Guard()).Commit(); err != nil || still.Succeeded {

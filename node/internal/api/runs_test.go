@@ -21,30 +21,30 @@ func TestRuns(t *testing.T) {
 			"x": "either ?every= or ?cron=", "x?every=1h&cron=@daily": "either", "x?every=": "?every=", "x?every=10ms": "once a second",
 			"x?cron=61+*+*+*+*": "minute", "x?every=1h&late=-1s": "negative", strings.Repeat("x", 250) + "?every=1h": "250 bytes",
 		} {
-			if code, text := h.ask("POST", "/v1/schedules/"+query); code != 400 || !strings.Contains(text, want) {
+			if code, text := h.request("POST", "/v1/schedules/"+query); code != 400 || !strings.Contains(text, want) {
 				t.Errorf("%s: %d %s", query, code, text)
 			}
 		}
-		c := h.take("/v1/schedules/report?cron=*+*+*+*+*")
+		c := h.acquire("/v1/schedules/report?cron=*+*+*+*+*")
 		defer c.close()
-		var last said
+		var last responseLine
 		for _, verdict := range []string{"done", "failed?why=no%20paper", "failed", "done"} {
-			e := c.until("item")
+			e := c.await("item")
 			if e.Attempt != 1 || e.Fence <= last.Fence || e.ID <= last.ID || string(e.Value) != `{"slot":"`+e.ID+`"}` {
 				t.Errorf("%+v after %+v", e, last)
 			}
 			last = e
-			if code, text := h.ask("GET", "/v1/holds/"+e.Hold); code != 200 {
+			if code, text := h.request("GET", "/v1/holds/"+e.Hold); code != 200 {
 				t.Errorf("GET: %d %s", code, text)
 			}
-			if code, text, _ := h.body("PUT", "/v1/holds/"+e.Hold+"/settings/by", "1"); code != 200 {
+			if code, text, _ := h.requestWithBody("PUT", "/v1/holds/"+e.Hold+"/settings/by", "1"); code != 200 {
 				t.Errorf("a setting under a run: %d %s", code, text)
 			}
-			if code, text := h.ask("POST", "/v1/holds/"+e.Hold+"/later"); code != 400 || !strings.Contains(text, "done, failed") {
+			if code, text := h.request("POST", "/v1/holds/"+e.Hold+"/later"); code != 400 || !strings.Contains(text, "done, failed") {
 				t.Errorf("later: %d %s", code, text)
 			}
 			for range 2 {
-				if code, text := h.ask("POST", "/v1/holds/"+e.Hold+"/"+verdict); code != 204 {
+				if code, text := h.request("POST", "/v1/holds/"+e.Hold+"/"+verdict); code != 204 {
 					t.Errorf("%s: %d %s", verdict, code, text)
 				}
 			}
@@ -53,9 +53,9 @@ func TestRuns(t *testing.T) {
 				t.Errorf("after %s: %+v, %v", verdict, all, err)
 			}
 		}
-		e := c.until("item")
+		e := c.await("item")
 		v.LoseLeader(time.Minute)
-		if code, text := h.ask("POST", "/v1/holds/"+e.Hold+"/done"); code == 204 {
+		if code, text := h.request("POST", "/v1/holds/"+e.Hold+"/done"); code == 204 {
 			t.Errorf("done without a majority: %d %s", code, text)
 		}
 		v.Heal()
@@ -63,7 +63,7 @@ func TestRuns(t *testing.T) {
 }
 
 // A run whose caller dies is begun again, three times at most, or not at all with ?once=.
-func TestDeadlyRun(t *testing.T) {
+func TestPoisonRun(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	nodetest.Virtual(t, 3, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -73,8 +73,8 @@ func TestDeadlyRun(t *testing.T) {
 		for path, starts := range map[string]int{"/v1/schedules/a?every=5m": 3, "/v1/schedules/b?every=5m&once=true": 1} {
 			slot := ""
 			for i := 1; i <= starts+1; i++ {
-				c := h.take(path)
-				e := c.until("item")
+				c := h.acquire(path)
+				e := c.await("item")
 				c.close()
 				if i == 1 {
 					slot = e.ID

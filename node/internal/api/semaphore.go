@@ -11,7 +11,7 @@ import (
 
 // serveSemaphore holds units of a semaphore for the caller.
 func (hs *Holds) serveSemaphore(w http.ResponseWriter, r *http.Request) {
-	var wait maxWait
+	var wait waitPolicy
 	limit, weight := 0, 1
 	number := func(n *int) func(string) error {
 		return func(v string) (err error) {
@@ -21,24 +21,24 @@ func (hs *Holds) serveSemaphore(w http.ResponseWriter, r *http.Request) {
 			return err
 		}
 	}
-	err := parameters(r, "?limit=3&weight=1&wait=30s", map[string]func(string) error{"limit": number(&limit), "weight": number(&weight), "wait": wait.parse})
+	err := parseQuery(r, "?limit=3&weight=1&wait=30s", map[string]func(string) error{"limit": number(&limit), "weight": number(&weight), "wait": wait.parse})
 	if err == nil && limit == 0 {
 		err = requestError("?limit= is missing", "it is the number of units that the semaphore has", "write it as in ?limit=3, with the same value for all callers")
 	}
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
-	hs.hold(w, r, wait.first(), func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error {
+	hs.acquireAndHold(w, r, wait.initialDelay(), func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error {
 		s := c.Semaphore(r.PathValue("name"), limit, recipes.LockOptions{Owner: hs.Caller(r)})
-		take := s.Acquire
+		acquire := s.Acquire
 		if wait.never {
-			take = s.TryAcquire
+			acquire = s.TryAcquire
 		}
-		h, err := wait.take(ctx, func(ctx context.Context) (*recipes.Held, error) { return take(ctx, weight) })
+		h, err := wait.acquire(ctx, func(ctx context.Context) (*recipes.Held, error) { return acquire(ctx, weight) })
 		if err != nil {
 			return err
 		}
-		return use(ctx, h, work)
+		return runHeld(ctx, h, work)
 	})
 }

@@ -15,9 +15,9 @@ func TestSemaphoreOfCallers(t *testing.T) {
 		h := serve(t, v.Recipes, 10)
 		defer h.stop()
 		const path = "/v1/semaphores/x"
-		one, two := h.take(path+"?limit=3"), h.take(path+"?limit=3&weight=2")
-		one.until("held")
-		two.until("held")
+		one, two := h.acquire(path+"?limit=3"), h.acquire(path+"?limit=3&weight=2")
+		one.await("held")
+		two.await("held")
 		for query, want := range map[string]struct {
 			status int
 			has    string
@@ -25,16 +25,16 @@ func TestSemaphoreOfCallers(t *testing.T) {
 			"?limit=3&wait=false": {409, "box1:4711"}, "": {400, "?limit= is missing"}, "?limit=0": {400, "at least 1"}, "?limit=": {400, "?limit="},
 			"?limit=3&weight=4": {400, "limit"}, "?limit=3&part=1": {400, "unknown parameter"},
 		} {
-			c := h.take(path + query)
+			c := h.acquire(path + query)
 			if e := <-c.lines; c.status != want.status || !strings.Contains(e.What+e.Why, want.has) || e.Do == "" {
 				t.Errorf("POST %s: %d %+v", query, c.status, e)
 			}
 		}
-		next := h.take(path + "?limit=3")
-		next.until("waiting")
+		next := h.acquire(path + "?limit=3")
+		next.await("waiting")
 		began := time.Now()
 		one.close()
-		next.until("held")
+		next.await("held")
 		if time.Since(began) > 100*time.Millisecond {
 			t.Errorf("the next has it after %v", time.Since(began))
 		}

@@ -25,31 +25,31 @@ const (
 // A Server serves HTTP/1 on the listeners of the node, or on those of one application. It owns its
 // goroutines: Stop waits for them to end.
 type Server struct {
-	log     *slog.Logger
-	idle    time.Duration
-	ctx     context.Context // the parent of all requests
-	cancel  context.CancelFunc
-	servers []*http.Server
-	serving sync.WaitGroup
+	log         *slog.Logger
+	idleTimeout time.Duration
+	ctx         context.Context // the parent of all requests
+	cancel      context.CancelFunc
+	servers     []*http.Server
+	serving     sync.WaitGroup
 }
 
 // NewServer returns a Server that closes connections which have been idle for that long.
 func NewServer(log *slog.Logger, idle time.Duration) *Server {
-	s := &Server{log: log, idle: idle}
+	s := &Server{log: log, idleTimeout: idle}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
 // Limited returns a listener that outlasts a failure to accept, which it logs with the text says. It
 // limits the number of connections.
-func (s *Server) Limited(l net.Listener, says string) net.Listener {
-	return listen.Limit(listen.Steady{Listener: l, Log: s.log, Says: says}, maxControlConns, s.ctx.Done())
+func (s *Server) Limited(l net.Listener, logMsg string) net.Listener {
+	return listen.Limit(listen.Steady{Listener: l, Log: s.log, Says: logMsg}, maxControlConns, s.ctx.Done())
 }
 
 // Serve begins to serve h on l. It must not be called beside Stop.
 func (s *Server) Serve(l net.Listener, h http.Handler) {
 	server := &http.Server{
-		Handler: h, MaxHeaderBytes: maxHeaderBytes, ReadHeaderTimeout: readTimeout, ReadTimeout: readTimeout, IdleTimeout: s.idle,
+		Handler: h, MaxHeaderBytes: maxHeaderBytes, ReadHeaderTimeout: readTimeout, ReadTimeout: readTimeout, IdleTimeout: s.idleTimeout,
 		BaseContext: func(net.Listener) context.Context { return s.ctx }, ConnContext: withCaller,
 		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}

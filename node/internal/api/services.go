@@ -7,14 +7,14 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// chooseInstances returns the function that keeps those instances of a service that ?passing=, ?serving=
+// instanceFilter returns the function that keeps those instances of a service that ?passing=, ?serving=
 // and ?zone= ask for. As in Consul, passing=false chooses all.
-func chooseInstances(q url.Values) (func(any) any, error) {
+func instanceFilter(q url.Values) (func(any) any, error) {
 	if slices.Contains(q["zone"], "") {
 		return nil, requestError("?zone= is empty", "an unset variable may be the cause", "name a zone, or omit it")
 	}
 	if !q.Has("zone") && !q.Has("passing") && !q.Has("serving") {
-		return asItIs, nil
+		return identity, nil
 	}
 	return func(v any) any {
 		s := v.(recipes.ServiceInfo)

@@ -9,36 +9,36 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// SayStale makes the stream say when the node can no longer confirm a majority, and when it can again.
+// ReportStaleness makes the stream say when the node can no longer confirm a majority, and when it can again.
 // It does so in comments, since a client that knows no other events would take their data for its own.
-func (s *Stream) SayStale(c *recipes.Client) { s.onMajority(c, func(bool) {}) }
+func (s *Stream) ReportStaleness(c *recipes.Client) { s.watchQuorum(c, func(bool) {}) }
 
-// onMajority is SayStale, and also calls changed. It calls it at once if no majority is confirmed now.
-func (s *Stream) onMajority(c *recipes.Client, changed func(stale bool)) {
-	was := false
-	note := func(m recipes.Majority) {
-		if was == (m.Err != nil) {
+// watchQuorum is ReportStaleness, and also calls changed. It calls it at once if no majority is confirmed now.
+func (s *Stream) watchQuorum(c *recipes.Client, changed func(stale bool)) {
+	stale := false
+	report := func(m recipes.Majority) {
+		if stale == (m.Err != nil) {
 			return
 		}
-		was = m.Err != nil
-		if was {
-			s.write(": stale: " + strings.Join(strings.Fields(whyOf(m.Err)), " ") + "\n\n")
+		stale = m.Err != nil
+		if stale {
+			s.write(": stale: " + strings.Join(strings.Fields(reasonOf(m.Err)), " ") + "\n\n")
 		} else {
 			s.write(": current\n\n")
 		}
-		changed(was)
+		changed(stale)
 	}
-	note(firstQuorumCheck(s.open, c))
+	report(firstQuorumCheck(s.ctx, c))
 	s.run(func(ctx context.Context) {
 		for m := range c.WatchMajority(ctx) {
-			note(m)
+			report(m)
 		}
 	})
 }
 
 // firstQuorumCheck is c.Majority, but it gives a client that has just begun a moment for its first quorum check.
 func firstQuorumCheck(ctx context.Context, c *recipes.Client) (m recipes.Majority) {
-	ctx, cancel := context.WithTimeout(ctx, firstWait)
+	ctx, cancel := context.WithTimeout(ctx, firstLineDelay)
 	defer cancel()
 	for m = range c.WatchMajority(ctx) {
 		if !m.Proven.IsZero() {

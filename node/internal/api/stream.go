@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-const heartbeat = 15 * time.Second
+const keepAliveInterval = 15 * time.Second
 
 // A Capacity limits how many streams are open at a time. Streams last long, and must leave room for short
 // requests, such as those for the status.
@@ -42,16 +42,16 @@ type Stream struct {
 	w  http.ResponseWriter
 	rc *http.ResponseController
 
-	open    context.Context
-	close   context.CancelFunc
+	ctx     context.Context
+	cancel  context.CancelFunc
 	running sync.WaitGroup
 }
 
 // NewStream begins the answer. The caller must call Close. After an error there is nothing left to
 // answer.
 func NewStream(w http.ResponseWriter, r *http.Request) (*Stream, error) {
-	if !flushes(w) {
-		refuseWith(w, http.StatusNotImplemented, errNoFlush)
+	if !canFlush(w) {
+		writeErrorStatus(w, http.StatusNotImplemented, errNoFlush)
 		return nil, errNoFlush
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
@@ -68,19 +68,19 @@ func NewStream(w http.ResponseWriter, r *http.Request) (*Stream, error) {
 	if err := s.rc.Flush(); err != nil {
 		return nil, err
 	}
-	s.open, s.close = context.WithCancel(r.Context())
+	s.ctx, s.cancel = context.WithCancel(r.Context())
 	s.run(s.keepAlive)
 	return s, nil
 }
 
 // Close stops the stream's goroutines, and waits until they have ended.
 func (s *Stream) Close() {
-	s.close()
+	s.cancel()
 	s.running.Wait()
 }
 
 // run runs f beside the stream. Its context ends with the stream.
-func (s *Stream) run(f func(context.Context)) { s.running.Go(func() { f(s.open) }) }
+func (s *Stream) run(f func(context.Context)) { s.running.Go(func() { f(s.ctx) }) }
 
 // Event writes an event with v as JSON. id is the ID after which a client can resume, and kind is
 // the event's type. Each is left out if it is empty.
@@ -111,6 +111,6 @@ func (s *Stream) write(text string) error {
 // keepAlive writes a comment at intervals, to notice a reader that went away without closing the
 // connection.
 func (s *Stream) keepAlive(ctx context.Context) {
-	for wait.Sleep(ctx, heartbeat) && s.write(":\n\n") == nil {
+	for wait.Sleep(ctx, keepAliveInterval) && s.write(":\n\n") == nil {
 	}
 }

@@ -18,70 +18,70 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// acquire takes something for a caller, such as a lock. It calls work while it holds the thing, and
+// acquireFunc takes something for a caller, such as a lock. It calls work while it holds the thing, and
 // returns after the release.
-type acquire func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error
+type acquireFunc func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error
 
 // stream begins a long-lived answer, if a permit is free. It calls do, and ends the answer with the
 // error that do returns.
-func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Duration, do func(c *recipes.Client, l *lines, quiet func()) error) {
+func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Duration, do func(c *recipes.Client, l *lineWriter, stopHeartbeat func()) error) {
 	c := hs.Client()
 	if c == nil {
-		refuse(w, errStarting)
+		writeError(w, errStarting)
 		return
 	}
-	if err := noBody(w, r); err != nil {
-		refuse(w, err)
+	if err := requireEmptyBody(w, r); err != nil {
+		writeError(w, err)
 		return
 	}
 	err := hs.Room.Serve(func() {
-		l := newLines(w)
+		l := newLineWriter(w)
 		l.client = c
-		defer l.end()
+		defer l.close()
 		if hs.Remote {
-			defer context.AfterFunc(r.Context(), l.hurry)() // a write to an unresponsive caller may block for ever
+			defer context.AfterFunc(r.Context(), l.enableTimeout)() // a write to an unresponsive caller may block for ever
 		}
-		quiet := l.repeat(first, event{Event: "waiting"})
-		err := do(c, l, quiet)
-		l.hurry()
-		quiet()
+		stopHeartbeat := l.startHeartbeat(first, event{Event: "waiting"})
+		err := do(c, l, stopHeartbeat)
+		l.enableTimeout()
+		stopHeartbeat()
 		if errors.Is(err, recipes.ErrClosed) {
 			err = errClosing
 		}
-		ended := endedByNode(r.Context())
+		ended := nodeCancelCause(r.Context())
 		if ended != nil {
 			err = ended
 		}
 		switch {
 		case err == nil, r.Context().Err() != nil && ended == nil: // nothing is left to say, or the caller has gone
-		case l.begun.Load():
-			l.say(ending{Event: "lost", Problem: problemOf(err)})
+		case l.started.Load():
+			l.send(stopEvent{Event: "lost", Problem: problemOf(err)})
 		default:
-			refuse(w, err)
+			writeError(w, err)
 		}
 	})
 	if err != nil {
-		refuse(w, problem.Refuse(errNoRoom, "holds", "too many holds", fmt.Sprintf("%d holds are open already, waiting ones included, which is the limit", cap(hs.Room)),
+		writeError(w, problem.Refuse(errHoldLimit, "holds", "too many holds", fmt.Sprintf("%d holds are open already, waiting ones included, which is the limit", cap(hs.Room)),
 			"release some of them, or use the node of another machine"))
 	}
 }
 
-// hold lets the caller hold what do acquires, until the caller or the node ends the hold. The
+// acquireAndHold lets the caller hold what do acquires, until the caller or the node ends the hold. The
 // argument first is the delay before the first line. A refusal during that delay is sent as an HTTP
 // status. A later refusal is sent as a line.
-func (hs *Holds) hold(w http.ResponseWriter, r *http.Request, first time.Duration, do acquire) {
-	hs.stream(w, r, first, func(c *recipes.Client, l *lines, quiet func()) error {
+func (hs *Holds) acquireAndHold(w http.ResponseWriter, r *http.Request, first time.Duration, do acquireFunc) {
+	hs.stream(w, r, first, func(c *recipes.Client, l *lineWriter, stopHeartbeat func()) error {
 		// A closed connection cancels only the wait for the hold. Once the hold is acquired,
 		// hold.serve decides when it ends.
 		parent, state := observe.OfHeader(r.Header)
 		ctx, cancel := context.WithCancel(observe.Continue(context.WithoutCancel(r.Context()), parent, state))
 		defer cancel()
-		held := context.AfterFunc(r.Context(), cancel)
+		detach := context.AfterFunc(r.Context(), cancel)
 		var h *hold
 		err := do(ctx, c, func(ctx context.Context, what *recipes.Held) {
-			held()
-			defer context.AfterFunc(ctx, l.hurry)() // a caller that does not read must not delay the others
-			quiet()
+			detach()
+			defer context.AfterFunc(ctx, l.enableTimeout)() // a caller that does not read must not delay the others
+			stopHeartbeat()
 			h = hs.add(r.Context(), what, l)
 			h.serve(r.Context(), ctx)
 		})
@@ -97,8 +97,8 @@ func (hs *Holds) hold(w http.ResponseWriter, r *http.Request, first time.Duratio
 // background.
 const releaseTimeout = 5 * time.Second
 
-// use calls work while h is held, and then releases h.
-func use(ctx context.Context, h *recipes.Held, work func(context.Context, *recipes.Held)) error {
+// runHeld calls work while h is held, and then releases h.
+func runHeld(ctx context.Context, h *recipes.Held, work func(context.Context, *recipes.Held)) error {
 	done, err := h.Busy() // so that a closing node waits for the caller
 	if err != nil {
 		return err
@@ -106,11 +106,11 @@ func use(ctx context.Context, h *recipes.Held, work func(context.Context, *recip
 	defer done()
 	work(h.Context(ctx), h)
 	done()
-	return released(ctx, h)
+	return releaseAndWait(ctx, h)
 }
 
-// released releases h, and waits until the release is confirmed.
-func released(ctx context.Context, h *recipes.Held) error {
+// releaseAndWait releases h, and waits until the release is confirmed.
+func releaseAndWait(ctx context.Context, h *recipes.Held) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
 	return h.Release(ctx)
@@ -118,42 +118,42 @@ func released(ctx context.Context, h *recipes.Held) error {
 
 func (hs *Holds) serveLock(w http.ResponseWriter, r *http.Request) {
 	var o struct {
-		wait   maxWait
+		wait   waitPolicy
 		shared bool
 	}
-	err := parameters(r, "?wait=30s&shared=true", map[string]func(string) error{
+	err := parseQuery(r, "?wait=30s&shared=true", map[string]func(string) error{
 		"wait":   o.wait.parse,
 		"shared": func(v string) (err error) { o.shared, err = strconv.ParseBool(v); return err },
 	})
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
-	hs.hold(w, r, o.wait.first(), func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error {
+	hs.acquireAndHold(w, r, o.wait.initialDelay(), func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error {
 		m := c.RWMutex(r.PathValue("name"), recipes.LockOptions{Owner: hs.Caller(r)})
-		take := map[[2]bool]func(context.Context) (*recipes.Held, error){
+		lock := map[[2]bool]func(context.Context) (*recipes.Held, error){
 			{false, false}: m.Lock, {false, true}: m.TryLock, {true, false}: m.RLock, {true, true}: m.TryRLock,
 		}[[2]bool{o.shared, o.wait.never}]
-		h, err := o.wait.take(ctx, take)
+		h, err := o.wait.acquire(ctx, lock)
 		if err != nil {
 			return err
 		}
-		return use(ctx, h, work)
+		return runHeld(ctx, h, work)
 	})
 }
 
 func (hs *Holds) serveCandidate(w http.ResponseWriter, r *http.Request) {
 	o := recipes.ElectionOptions{Owner: hs.Caller(r)}
 	value := ""
-	err := parameters(r, "?value=box1&priority=5", map[string]func(string) error{
-		"value":    func(v string) error { value = v; return notEmpty(v) },
+	err := parseQuery(r, "?value=box1&priority=5", map[string]func(string) error{
+		"value":    func(v string) error { value = v; return requireNonEmpty(v) },
 		"priority": func(v string) (err error) { o.Priority, err = strconv.Atoi(v); return err },
 	})
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
-	hs.hold(w, r, firstWait, func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error {
+	hs.acquireAndHold(w, r, firstLineDelay, func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error {
 		var led *recipes.Held
 		err := c.Election(r.PathValue("name"), o).Run(ctx, value, func(ctx context.Context, l *recipes.Leadership) error {
 			led = l.Held
@@ -161,51 +161,51 @@ func (hs *Holds) serveCandidate(w http.ResponseWriter, r *http.Request) {
 			return recipes.ErrStandDown
 		})
 		if led != nil { // Run does not report whether the release was confirmed
-			err = released(ctx, led)
+			err = releaseAndWait(ctx, led)
 		}
 		return err
 	})
 }
 
-// maxWait is how long a caller is willing to wait, as set by ?wait=.
-type maxWait struct {
-	never bool
-	most  time.Duration // 0 means no limit
+// waitPolicy is how long a caller is willing to wait, as set by ?wait=.
+type waitPolicy struct {
+	never   bool
+	timeout time.Duration // 0 means no limit
 }
 
-func (p *maxWait) parse(v string) (err error) {
+func (p *waitPolicy) parse(v string) (err error) {
 	if wait, err := strconv.ParseBool(v); err == nil && v != "1" { // "1" may be meant as one second, and not as true
 		p.never = !wait
 		return nil
 	}
-	if p.most, err = values.ParseDuration(v); err == nil && p.most <= 0 {
+	if p.timeout, err = values.ParseDuration(v); err == nil && p.timeout <= 0 {
 		err = errors.New("a wait must be longer than 0; use wait=false if you do not want to wait")
 	}
 	return err
 }
 
-// first returns the delay before the first line of the answer. For a caller that does not wait the
+// initialDelay returns the delay before the first line of the answer. For a caller that does not wait the
 // delay is long, so that a refusal comes as an HTTP status.
-func (p maxWait) first() time.Duration {
+func (p waitPolicy) initialDelay() time.Duration {
 	if p.never {
-		return 2 * answerTimeout
+		return 2 * requestTimeout
 	}
-	return firstWait
+	return firstLineDelay
 }
 
-// take calls its callback with the timeout that p allows.
-func (p maxWait) take(ctx context.Context, take func(context.Context) (*recipes.Held, error)) (*recipes.Held, error) {
-	most := p.most
+// fn calls its callback with the timeout that p allows.
+func (p waitPolicy) acquire(ctx context.Context, fn func(context.Context) (*recipes.Held, error)) (*recipes.Held, error) {
+	timeout := p.timeout
 	if p.never {
-		most = answerTimeout
+		timeout = requestTimeout
 	}
 	tctx, cancel := context.WithCancel(ctx)
-	if most > 0 {
-		tctx, cancel = context.WithTimeout(ctx, most)
+	if timeout > 0 {
+		tctx, cancel = context.WithTimeout(ctx, timeout)
 	}
 	defer cancel()
-	h, err := take(tctx)
-	late := errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil
+	h, err := fn(tctx)
+	timedOut := errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil
 	switch {
 	case err == nil:
 		return h, nil
@@ -213,16 +213,16 @@ func (p maxWait) take(ctx context.Context, take func(context.Context) (*recipes.
 		return nil, &problem.Error{Problem: etcderr.Damaged(), Err: err}
 	case etcderr.Busy(err): // nobody else need hold it; a claim that may still arrive is withdrawn
 		return nil, recipes.ErrBusy
-	case late && errors.Is(err, recipes.ErrNoQuorum):
-		return nil, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "timed out checking whether the hold is available", Why: whyOf(err), Do: "see who is missing: peer status"}, Err: recipes.ErrNoQuorum}
-	case late, errors.Is(err, recipes.ErrLocked):
-		return nil, &problem.Error{Problem: problem.Problem{Code: "locked", What: "another client holds it", Why: whyOf(err), Do: "try again later, or omit ?wait= to wait for it"}, Err: recipes.ErrLocked}
+	case timedOut && errors.Is(err, recipes.ErrNoQuorum):
+		return nil, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "timed out checking whether the hold is available", Why: reasonOf(err), Do: "see who is missing: peer status"}, Err: recipes.ErrNoQuorum}
+	case timedOut, errors.Is(err, recipes.ErrLocked):
+		return nil, &problem.Error{Problem: problem.Problem{Code: "locked", What: "another client holds it", Why: reasonOf(err), Do: "try again later, or omit ?wait= to wait for it"}, Err: recipes.ErrLocked}
 	}
 	return nil, err
 }
 
-// whyOf returns the reason, without the advice that applies only to Go programs.
-func whyOf(err error) string {
+// reasonOf returns the reason, without the advice that applies only to Go programs.
+func reasonOf(err error) string {
 	var p *problem.Error
 	if errors.As(err, &p) {
 		return p.Why
@@ -231,20 +231,20 @@ func whyOf(err error) string {
 }
 
 var (
-	errNoRoom  = errors.New("hold limit reached")
-	errClosing = &problem.Error{Problem: problem.Problem{Code: "closing", What: "the node is shutting down", Why: "it is being stopped or restarted", Do: "try again in a moment"}, Err: recipes.ErrClosed}
+	errHoldLimit = errors.New("hold limit reached")
+	errClosing   = &problem.Error{Problem: problem.Problem{Code: "closing", What: "the node is shutting down", Why: "it is being stopped or restarted", Do: "try again in a moment"}, Err: recipes.ErrClosed}
 )
 
-// parameters parses the query parameters of a request. The map read has a parser for each
+// parseQuery parses the query parameters of a request. The map read has a parser for each
 // parameter's name. An unknown parameter is refused, since the caller expects it to have an
 // effect.
-func parameters(r *http.Request, example string, read map[string]func(string) error) error {
+func parseQuery(r *http.Request, example string, parsers map[string]func(string) error) error {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return requestError("the query string is invalid", err.Error(), "write each special character as %XX")
 	}
 	for k, vs := range q {
-		do := read[k]
+		do := parsers[k]
 		switch {
 		case do == nil:
 			err = errors.New("unknown parameter")
@@ -260,7 +260,7 @@ func parameters(r *http.Request, example string, read map[string]func(string) er
 	return nil
 }
 
-func notNegative(v string) (time.Duration, error) {
+func parseNonNegativeDuration(v string) (time.Duration, error) {
 	d, err := values.ParseDuration(v)
 	if err == nil && d < 0 {
 		err = errors.New("a duration cannot be negative")
@@ -268,16 +268,16 @@ func notNegative(v string) (time.Duration, error) {
 	return d, err
 }
 
-func notEmpty(v string) error {
+func requireNonEmpty(v string) error {
 	if v == "" {
 		return errors.New("an unset variable may be the cause")
 	}
 	return nil
 }
 
-// noBody reads the body to its end, since the server notices a closed connection only after that.
+// requireEmptyBody reads the body to its end, since the server notices a closed connection only after that.
 // It refuses a body with content, since options in it would be ignored.
-func noBody(w http.ResponseWriter, r *http.Request) error {
+func requireEmptyBody(w http.ResponseWriter, r *http.Request) error {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	switch b = bytes.TrimSpace(b); {
 	case err != nil:

@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	mostMessages = 10_000  // in one answer
-	longAnswer   = 1 << 20 // bytes from which a list of messages counts as a stream
+	maxMessages        = 10_000  // in one answer
+	largeResponseBytes = 1 << 20 // bytes from which a list of messages counts as a stream
 )
 
-// beforeAll is the ID at which a stream of a new topic begins. No message has it. If the topic has
+// startID is the ID at which a stream of a new topic begins. No message has it. If the topic has
 // had N messages and has none left, the ID is "0.N".
-const beforeAll = "0"
+const startID = "0"
 
 // sharedTopic is topicOf for readers. Its values are those of the node's one copy of the topic.
 func sharedTopic(c *recipes.Client, r *http.Request) *recipes.Topic[values.Shared] {
@@ -35,9 +35,9 @@ func topicOf(c *recipes.Client, r *http.Request) *recipes.Topic[json.RawMessage]
 	return recipes.NewTopic[json.RawMessage](c, r.PathValue("name"))
 }
 
-// choosing returns the parsers of the query parameters that select messages. In a query a + decodes to a
+// subscribeParsers returns the parsers of the query parameters that select messages. In a query a + decodes to a
 // space, but people write the wildcard + unescaped. So the parsers turn such a space back into +.
-func choosing(o *recipes.SubscribeOptions) map[string]func(string) error {
+func subscribeParsers(o *recipes.SubscribeOptions) map[string]func(string) error {
 	return map[string]func(string) error{
 		"only": func(v string) error {
 			parts := strings.Split(v, "/")
@@ -47,14 +47,14 @@ func choosing(o *recipes.SubscribeOptions) map[string]func(string) error {
 				}
 			}
 			o.Only = strings.Join(parts, "/")
-			return notEmpty(v)
+			return requireNonEmpty(v)
 		},
-		"after": func(v string) error { o.After = v; return notEmpty(v) },
+		"after": func(v string) error { o.After = v; return requireNonEmpty(v) },
 		"since": func(v string) (err error) {
 			if o.Since, err = time.Parse(time.RFC3339, strings.ReplaceAll(v, " ", "+")); err == nil {
 				return nil
 			}
-			ago, err := notNegative(v)
+			ago, err := parseNonNegativeDuration(v)
 			if err != nil {
 				return fmt.Errorf("it is neither a time, such as 2026-01-31T12:00:00Z, nor an age, such as 10m: %w", err)
 			}
@@ -67,17 +67,17 @@ func choosing(o *recipes.SubscribeOptions) map[string]func(string) error {
 // serveMessages answers with the newest messages, or with a stream of new messages.
 func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 	var o recipes.SubscribeOptions
-	most, read := 20, choosing(&o)
-	read["max"] = func(v string) (err error) {
-		if most, err = strconv.Atoi(v); wantsStream(r) {
+	limit, parsers := 20, subscribeParsers(&o)
+	parsers["max"] = func(v string) (err error) {
+		if limit, err = strconv.Atoi(v); wantsStream(r) {
 			err = errors.New("a stream has no end, so max does not apply")
-		} else if err == nil && (most < 1 || most > mostMessages) {
-			err = fmt.Errorf("you can ask for 1 to %d messages", mostMessages)
+		} else if err == nil && (limit < 1 || limit > maxMessages) {
+			err = fmt.Errorf("you can ask for 1 to %d messages", maxMessages)
 		}
 		return err
 	}
-	if err := parameters(r, "?only=web/+/errors&since=1h", read); err != nil {
-		refuse(w, err)
+	if err := parseQuery(r, "?only=web/+/errors&since=1h", parsers); err != nil {
+		writeError(w, err)
 		return
 	}
 	if wantsStream(r) {
@@ -85,22 +85,22 @@ func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var last []*recipes.Message[values.Shared]
-	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
-		last, err = sharedTopic(c, r).Last(ctx, most, o)
+	err := a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+		last, err = sharedTopic(c, r).Last(ctx, limit, o)
 		return err
 	})
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	size := 0
 	for _, m := range last {
 		size += len(m.Value) + 500
 	}
-	if size < longAnswer {
+	if size < largeResponseBytes {
 		writeMessages(w, last)
 	} else if err := a.Streams.Serve(func() { writeMessages(w, last) }); err != nil { // a slow reader keeps them in memory
-		refuse(w, err)
+		writeError(w, err)
 	}
 }
 
@@ -115,7 +115,7 @@ func writeMessages(w http.ResponseWriter, all []*recipes.Message[values.Shared])
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	before := "[\n  "
 	for _, m := range all {
-		text, _ := values.Line(shownMessage(m)) // its value is valid JSON
+		text, _ := values.Line(toRawMessage(m)) // its value is valid JSON
 		if _, err := fmt.Fprintf(w, "%s%s", before, bytes.ReplaceAll(values.Indent(text), []byte("\n"), []byte("\n  "))); err != nil {
 			return
 		}
@@ -124,7 +124,7 @@ func writeMessages(w http.ResponseWriter, all []*recipes.Message[values.Shared])
 	fmt.Fprint(w, "\n]\n")
 }
 
-func shownMessage(m *recipes.Message[values.Shared]) rawMessage {
+func toRawMessage(m *recipes.Message[values.Shared]) rawMessage {
 	return withRaw(&recipes.Message[json.RawMessage]{ID: m.ID, Number: m.Number, Path: m.Path, At: m.At, Value: json.RawMessage(m.Value), Missed: m.Missed})
 }
 
@@ -139,23 +139,23 @@ func withRaw(m *recipes.Message[json.RawMessage]) rawMessage { return rawMessage
 // followMessages sends each message as an event with its ID. First it sends the ID after which the stream
 // starts. So a browser that reconnects misses nothing, even if it had not received a message yet.
 func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.SubscribeOptions) {
-	returns := strings.TrimSpace(r.Header.Get("Last-Event-ID"))
-	if returns != "" { // overrides the URL, which a reconnect repeats unchanged
-		o.After, o.Since = returns, time.Time{}
+	lastEventID := strings.TrimSpace(r.Header.Get("Last-Event-ID"))
+	if lastEventID != "" { // overrides the URL, which a reconnect repeats unchanged
+		o.After, o.Since = lastEventID, time.Time{}
 	}
 	var t *recipes.Topic[values.Shared]
 	var missed int64 // the least that the first message tells
-	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+	err := a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
 		t = sharedTopic(c, r)
 		if o.After == "" && o.Since.IsZero() {
-			if o.After, err = endOf(ctx, t); err != nil {
+			if o.After, err = lastMessageID(ctx, t); err != nil {
 				return err
 			}
 		}
 		// A browser gives up for good at a refusal. If its ID means nothing here, all that is kept is new to it.
-		if err = canFollow(ctx, t, o); returns != "" && errors.Is(err, recipes.ErrOption) {
-			o.After, missed = beforeAll, 1
-			err = canFollow(ctx, t, o)
+		if err = checkFollow(ctx, t, o); lastEventID != "" && errors.Is(err, recipes.ErrOption) {
+			o.After, missed = startID, 1
+			err = checkFollow(ctx, t, o)
 		}
 		return err
 	})
@@ -166,7 +166,7 @@ func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.Su
 				return
 			}
 			defer s.Close()
-			s.SayStale(a.Client())
+			s.ReportStaleness(a.Client())
 			from := o.After
 			if missed > 0 {
 				from = "" // the browser keeps its ID until it has been told
@@ -179,19 +179,19 @@ func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.Su
 					return // the caller or the node has gone
 				}
 				m.Missed, missed = max(m.Missed, missed), 0
-				if s.Event(m.ID, "", shownMessage(m)) != nil {
+				if s.Event(m.ID, "", toRawMessage(m)) != nil {
 					return
 				}
 			}
 		})
 	}
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 	}
 }
 
-// endOf returns the ID after which the next message of a topic will come.
-func endOf(ctx context.Context, t *recipes.Topic[values.Shared]) (string, error) {
+// lastMessageID returns the ID after which the next message of a topic will come.
+func lastMessageID(ctx context.Context, t *recipes.Topic[values.Shared]) (string, error) {
 	info, err := t.Info(ctx) // first: if Last finds none, all that were published until now are gone
 	if err != nil {
 		return "", err
@@ -201,14 +201,14 @@ func endOf(ctx context.Context, t *recipes.Topic[values.Shared]) (string, error)
 	case len(newest) > 0:
 		return newest[0].ID, nil
 	case info.Published > 0:
-		return fmt.Sprint(beforeAll, ".", info.Published), err
+		return fmt.Sprint(startID, ".", info.Published), err
 	}
-	return beforeAll, err
+	return startID, err
 }
 
-// canFollow returns the error with which Follow would fail to start. It runs before the stream
+// checkFollow returns the error with which Follow would fail to start. It runs before the stream
 // begins, while a refusal can still be sent as an HTTP status.
-func canFollow(ctx context.Context, t *recipes.Topic[values.Shared], o recipes.SubscribeOptions) error {
+func checkFollow(ctx context.Context, t *recipes.Topic[values.Shared], o recipes.SubscribeOptions) error {
 	ctx, cancel := context.WithCancel(ctx)
 	all := t.Follow(ctx, o) // this call already asks the cluster and checks the options
 	cancel()
@@ -223,7 +223,7 @@ func canFollow(ctx context.Context, t *recipes.Topic[values.Shared], o recipes.S
 func (a API) servePublish(w http.ResponseWriter, r *http.Request) {
 	var o recipes.PublishOptions
 	o.Traceparent, o.Tracestate = observe.OfHeader(r.Header)
-	err := parameters(r, "?path=web/box1/errors", map[string]func(string) error{"path": func(v string) error { o.Path = v; return notEmpty(v) }})
+	err := parseQuery(r, "?path=web/box1/errors", map[string]func(string) error{"path": func(v string) error { o.Path = v; return requireNonEmpty(v) }})
 	if err == nil {
 		o.ID, err = idempotencyKey(r)
 	}
@@ -233,7 +233,7 @@ func (a API) servePublish(w http.ResponseWriter, r *http.Request) {
 	}
 	var got receipt
 	if err == nil {
-		err = a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+		err = a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
 			got.ID, err = topicOf(c, r).Publish(ctx, v, o)
 			return err
 		})
@@ -242,9 +242,9 @@ func (a API) servePublish(w http.ResponseWriter, r *http.Request) {
 	case err == nil:
 		web.Answer(w, http.StatusCreated, got)
 	case o.ID == "":
-		refuse(w, once(err, "check /v1/topics/NAME/messages before you publish it again; with an Idempotency-Key it is safe to repeat"))
+		writeError(w, markNotRetryable(err, "check /v1/topics/NAME/messages before you publish it again; with an Idempotency-Key it is safe to repeat"))
 	default:
-		refuse(w, err)
+		writeError(w, err)
 	}
 }
 
@@ -259,19 +259,19 @@ func (a API) serveRemoveTopic(w http.ResponseWriter, r *http.Request) {
 }
 
 func (a API) servePurgeTopic(w http.ResponseWriter, r *http.Request) {
-	if err := parameters(r, "/v1/topics/NAME/messages, which drops all messages", nil); err != nil { // a filter that is ignored would drop too much
-		refuse(w, err)
+	if err := parseQuery(r, "/v1/topics/NAME/messages, which drops all messages", nil); err != nil { // a filter that is ignored would drop too much
+		writeError(w, err)
 		return
 	}
 	a.removeFromTopic(w, r, (*recipes.Topic[json.RawMessage]).Purge)
 }
 
 func (a API) removeFromTopic(w http.ResponseWriter, r *http.Request, remove func(*recipes.Topic[json.RawMessage], context.Context) error) {
-	switch err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error { return remove(topicOf(c, r), ctx) }); {
+	switch err := a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) error { return remove(topicOf(c, r), ctx) }); {
 	case errors.Is(err, recipes.ErrNoTopic):
-		refuseWith(w, http.StatusNotFound, err)
+		writeErrorStatus(w, http.StatusNotFound, err)
 	case err != nil:
-		refuse(w, err)
+		writeError(w, err)
 	default:
 		w.WriteHeader(http.StatusNoContent)
 	}
@@ -288,20 +288,20 @@ type messageLine struct {
 // a second, and the answer to the verdict does not wait for that.
 func (hs *Holds) serveSubscriber(w http.ResponseWriter, r *http.Request) {
 	o := recipes.SubscribeOptions{Owner: hs.Caller(r)}
-	if err := parameters(r, "?only=web/+/errors&since=1h", choosing(&o)); err != nil {
-		refuse(w, err)
+	if err := parseQuery(r, "?only=web/+/errors&since=1h", subscribeParsers(&o)); err != nil {
+		writeError(w, err)
 		return
 	}
-	hs.consume(w, r, func(ctx context.Context, c *recipes.Client, k *consumer) error {
+	hs.consume(w, r, func(ctx context.Context, c *recipes.Client, cons *consumer) error {
 		return topicOf(c, r).Subscribe(ctx, r.PathValue("subscriber"), func(ctx context.Context, m *recipes.Message[json.RawMessage]) error {
-			if !k.begin() {
+			if !cons.tryBegin() {
 				<-ctx.Done()
 				return context.Cause(ctx) // the caller never got it
 			}
-			defer k.busy.Done()
+			defer cons.inflight.Done()
 			var result error // guarded by item.mutex
 			valid := func() bool { return ctx.Err() == nil && time.Now().Before(m.Deadline()) }
-			err := k.offer(ctx, &item{
+			err := cons.deliver(ctx, &item{
 				line: func(hold string) any {
 					return messageLine{event{Event: "message", Hold: hold, Fence: m.Fence()}, withRaw(m)}
 				},

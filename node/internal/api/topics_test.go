@@ -152,48 +152,48 @@ func TestSubscribers(t *testing.T) {
 			publish(t, v, path, i+1)
 		}
 		const path = "/v1/topics/logs/subscribers/push?only=web/+"
-		first := h.take(path)
-		step := func(c *caller, value string, attempt int, verdict string) said {
+		first := h.acquire(path)
+		step := func(c *caller, value string, attempt int, verdict string) responseLine {
 			t.Helper()
-			e := c.until("message")
+			e := c.await("message")
 			if string(e.Value) != value || e.Attempt != attempt || e.ID == "" || e.Fence == 0 {
 				t.Errorf("%+v, want %s in attempt %d", e, value, attempt)
 			}
 			for i := 0; i < 2 && verdict != ""; i++ { // the answer may have got lost
-				if code, text := h.ask("POST", "/v1/holds/"+e.Hold+"/"+verdict); code != 204 {
+				if code, text := h.request("POST", "/v1/holds/"+e.Hold+"/"+verdict); code != 204 {
 					t.Errorf("%s: %d %s", verdict, code, text)
 				}
 			}
 			return e
 		}
 		step(first, "1", 1, "failed")
-		second := h.take(path)
+		second := h.acquire(path)
 		step(first, "1", 2, "later?delay=5s")
 		step(first, "1", 3, "done")
 		step(first, "3", 1, "rejected?why=odd")
 		left := step(first, "4", 1, "")
-		if code, text := h.ask("DELETE", "/v1/topics/logs/subscribers/push"); code != 409 || !strings.Contains(text, "box1:4711") {
+		if code, text := h.request("DELETE", "/v1/topics/logs/subscribers/push"); code != 409 || !strings.Contains(text, "box1:4711") {
 			t.Errorf("to forget a subscriber that runs: %d %s", code, text)
 		}
 		first.close()
 		if e := step(second, "4", 1, "done"); e.Fence <= left.Fence {
 			t.Errorf("fence %d after %d", e.Fence, left.Fence)
 		}
-		if code, text := h.ask("POST", "/v1/holds/"+left.Hold+"/done"); code != 410 {
+		if code, text := h.request("POST", "/v1/holds/"+left.Hold+"/done"); code != 410 {
 			t.Errorf("done after the end of its connection: %d %s", code, text)
 		}
 		second.close()
 		v.Elapse(time.Second)
-		if _, text := h.ask("GET", "/v1/topics/logs"); !strings.Contains(text, `"behind": 0`) || !strings.Contains(text, `"rejected": 1`) {
+		if _, text := h.request("GET", "/v1/topics/logs"); !strings.Contains(text, `"behind": 0`) || !strings.Contains(text, `"rejected": 1`) {
 			t.Errorf("the topic is %s", text)
 		}
 		for _, want := range []int{204, 404} {
-			if code, text := h.ask("DELETE", "/v1/topics/logs/subscribers/push"); code != want {
+			if code, text := h.request("DELETE", "/v1/topics/logs/subscribers/push"); code != want {
 				t.Errorf("to forget it: %d %s, want %d", code, text, want)
 			}
 		}
 		for _, bad := range []string{"push?after=7", "push?max=5", strings.Repeat("x", 256)} {
-			if code, text := h.ask("POST", "/v1/topics/logs/subscribers/"+bad); code != 400 {
+			if code, text := h.request("POST", "/v1/topics/logs/subscribers/"+bad); code != 400 {
 				t.Errorf("%s: %d %s", bad, code, text)
 			}
 		}
@@ -228,7 +228,7 @@ func TestSubscribersThroughFaults(t *testing.T) {
 			defer h.stop()
 			busy.Go(func() {
 				for life := 0; note(0) && life < 200 && wait.Sleep(t.Context(), time.Second); life++ {
-					c, left := h.take("/v1/topics/logs/subscribers/push"), 3+life%4
+					c, left := h.acquire("/v1/topics/logs/subscribers/push"), 3+life%4
 					for e := range c.lines {
 						if e.Event == "message" {
 							if left--; left == 0 { // it dies with this message
@@ -237,7 +237,7 @@ func TestSubscribersThroughFaults(t *testing.T) {
 							var n int
 							json.Unmarshal(e.Value, &n)
 							note(n)
-							h.ask("POST", "/v1/holds/"+e.Hold+"/done")
+							h.request("POST", "/v1/holds/"+e.Hold+"/done")
 						}
 						if !note(0) {
 							break
@@ -257,7 +257,7 @@ func TestSubscribersThroughFaults(t *testing.T) {
 }
 
 // A browser that returns with an ID from long ago gets what is kept, and is told of the gap.
-func TestMessagesLongAgo(t *testing.T) {
+func TestMessagesResumeFromExpiredID(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		defer v.Elapse(time.Minute) // until the answers have ended
@@ -265,7 +265,7 @@ func TestMessagesLongAgo(t *testing.T) {
 		defer h.stop()
 		const path = "/v1/topics/logs/messages"
 		purge := func() {
-			if code, text := h.ask("DELETE", path); code != 204 {
+			if code, text := h.request("DELETE", path); code != 204 {
 				t.Fatalf("purge: %d %s", code, text)
 			}
 		}
@@ -297,7 +297,7 @@ func TestMessagesLongAgo(t *testing.T) {
 			path string
 			want int
 		}{{path + "?only=web/", 400}, {"/v1/topics/logs", 204}, {"/v1/topics/logs", 404}, {path, 404}} {
-			if code, text := h.ask("DELETE", c.path); code != c.want {
+			if code, text := h.request("DELETE", c.path); code != c.want {
 				t.Errorf("DELETE %s: %d %s, want %d", c.path, code, text, c.want)
 			}
 		}

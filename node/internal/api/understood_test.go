@@ -21,8 +21,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// whole returns all routes but those of holds.
-func whole(client func() *recipes.Client) http.Handler {
+// allRoutes returns all routes but those of holds.
+func allRoutes(client func() *recipes.Client) http.Handler {
 	mux := http.NewServeMux()
 	a := api.API{Name: "box1", Client: client, Streams: api.AtMost(10)}
 	a.Route(mux)
@@ -38,7 +38,7 @@ type exchange struct {
 	has, lacks            string // in the answer
 }
 
-func try(t *testing.T, h http.Handler, all ...exchange) {
+func checkExchanges(t *testing.T, h http.Handler, all ...exchange) {
 	t.Helper()
 	for _, c := range all {
 		method, path, _ := strings.Cut(c.request, " ")
@@ -62,7 +62,7 @@ func TestParametersAreNeverIgnored(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		try(t, whole(v.Recipes), []exchange{
+		checkExchanges(t, allRoutes(v.Recipes), []exchange{
 			{"PUT /v1/settings/s?_=17&token=x&pretty&a=%zz", `1`, ``, 200, `"version": 1`, ``},
 			{"PUT /v1/settings/s?cas=0", `2`, ``, 400, `If-None-Match`, ``},
 			{"PUT /v1/settings/s?PREV_exist=false", `2`, ``, 400, `If-Match`, ``},
@@ -91,14 +91,14 @@ func TestParametersAreNeverIgnored(t *testing.T) {
 func TestKeyKeepsOneLease(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		h, ctx := whole(v.Recipes), t.Context()
+		h, ctx := allRoutes(v.Recipes), t.Context()
 		session, err := v.Server().Grant(ctx, 3600)
 		if err != nil {
 			t.Fatal(err)
 		}
 		leases := func(want int, after ...exchange) {
 			t.Helper()
-			try(t, h, after...)
+			checkExchanges(t, h, after...)
 			if all, err := v.Server().Leases(ctx); err != nil || len(all.Leases) != want {
 				t.Errorf("after %s: %v, %v; want %d leases", after[0].request, all, err, want)
 			}
@@ -117,7 +117,7 @@ func TestKeyKeepsOneLease(t *testing.T) {
 func TestEachKindCanBeRemoved(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		h, ctx := whole(v.Recipes), t.Context()
+		h, ctx := allRoutes(v.Recipes), t.Context()
 		s := v.Recipes().Semaphore("pool", 1)
 		if err := s.SetLimit(ctx, 3); err != nil {
 			t.Fatal(err)
@@ -127,10 +127,10 @@ func TestEachKindCanBeRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 		put := exchange{request: "PUT /v1/settings/s", body: "1", want: 200}
-		try(t, h, put, put, exchange{"PUT /v1/settings/s%2Ft", `1`, ``, 200, ``, ``}, exchange{"DELETE /v1/semaphores/pool", ``, ``, 409, `is in use`, ``})
+		checkExchanges(t, h, put, put, exchange{"PUT /v1/settings/s%2Ft", `1`, ``, 200, ``, ``}, exchange{"DELETE /v1/semaphores/pool", ``, ``, 409, `is in use`, ``})
 		held.Release(ctx)
 		v.NoSpace(time.Minute)
-		try(t, h, []exchange{
+		checkExchanges(t, h, []exchange{
 			{"PUT /v1/settings/s", `2`, ``, 507, `"full": "d`, ``},
 			{"DELETE /v1/semaphores/pool", ``, ``, 204, ``, ``},
 			{"GET /v1/semaphores", ``, ``, 200, `[]`, `pool`},
@@ -145,10 +145,10 @@ func TestEachKindCanBeRemoved(t *testing.T) {
 	})
 }
 
-func TestNothingStalePassesForCurrent(t *testing.T) {
+func TestStaleStateIsMarked(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		h, holds := whole(v.Recipes), serve(t, v.Recipes, 10)
+		h, holds := allRoutes(v.Recipes), serve(t, v.Recipes, 10)
 		defer holds.stop()
 		ctx, cancel := context.WithCancel(t.Context())
 		streams := map[string]*reader{}
@@ -173,13 +173,13 @@ func TestNothingStalePassesForCurrent(t *testing.T) {
 				}
 			}
 		}
-		try(t, h, exchange{request: "PUT /v1/settings/s", body: "4711", want: 200})
+		checkExchanges(t, h, exchange{request: "PUT /v1/settings/s", body: "4711", want: 200})
 		conn := holds.dial()
 		defer conn.Close()
 		go fmt.Fprint(conn, "POST /v1/services/web HTTP/1.0\r\nContent-Length: 12\r\n\r\n"+`{"addr":"-"}`)
 		lines := &reader{}
 		go io.Copy(lines, conn)
-		lastLine := func() (e said) {
+		lastLine := func() (e responseLine) {
 			lines.mu.Lock()
 			defer lines.mu.Unlock()
 			all := strings.Fields(lines.text.String())
@@ -194,10 +194,10 @@ func TestNothingStalePassesForCurrent(t *testing.T) {
 		open("/v1/settings/s", "/v1/settings?stale=true")
 		v.Elapse(15 * time.Second)
 		marked(true)
-		if code, body := holds.ask("GET", "/v1/holds/"+lastLine().Hold); lastLine().Event != "waiting" || code != 503 {
+		if code, body := holds.request("GET", "/v1/holds/"+lastLine().Hold); lastLine().Event != "waiting" || code != 503 {
 			t.Errorf("the registration says %+v, and %d %s", lastLine(), code, body)
 		}
-		try(t, h, []exchange{
+		checkExchanges(t, h, []exchange{
 			{"GET /v1/settings/s", ``, ``, 503, `?stale=true`, `4711`},
 			{"GET /v1/settings/s?stale=true", ``, ``, 200, `"value": 4711`, ``},
 			{"GET /v1/settings?stale", ``, ``, 200, `"stale": true`, ``},
@@ -205,15 +205,15 @@ func TestNothingStalePassesForCurrent(t *testing.T) {
 
 		v.Elapse(time.Minute)
 		marked(false)
-		try(t, h, exchange{"GET /v1/settings/s?stale=true", ``, ``, 200, `4711`, `stale`})
+		checkExchanges(t, h, exchange{"GET /v1/settings/s?stale=true", ``, ``, 200, `4711`, `stale`})
 		if lastLine().Event != "held" {
 			t.Errorf("the registration says %+v", lastLine())
 		}
 	})
 }
 
-// refusing refuses all writes with one error.
-type refusing struct {
+// refusingKV refuses all writes with one error.
+type refusingKV struct {
 	clientv3.KV
 	err error
 }
@@ -224,7 +224,7 @@ type refusingTxn struct {
 	writes bool
 }
 
-func (r refusing) Txn(ctx context.Context) clientv3.Txn {
+func (r refusingKV) Txn(ctx context.Context) clientv3.Txn {
 	return &refusingTxn{Txn: r.KV.Txn(ctx), err: r.err}
 }
 func (r *refusingTxn) If(cs ...clientv3.Cmp) clientv3.Txn   { r.Txn.If(cs...); return r }
@@ -243,7 +243,7 @@ func (r *refusingTxn) Commit() (*clientv3.TxnResponse, error) {
 	return r.Txn.Commit()
 }
 
-func TestRefusalsAreToldApart(t *testing.T) {
+func TestRejectionsAreDistinguishable(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		for _, c := range []struct {
@@ -257,12 +257,12 @@ func TestRefusalsAreToldApart(t *testing.T) {
 			{recipes.ErrQuotaFull, 507, `"full": "quota"`},
 		} {
 			etcd := clientv3.NewCtxClient(t.Context())
-			etcd.KV, etcd.Lease, etcd.Watcher = refusing{v.Etcd().KV, c.err}, v.Etcd().Lease, v.Etcd().Watcher
+			etcd.KV, etcd.Lease, etcd.Watcher = refusingKV{v.Etcd().KV, c.err}, v.Etcd().Lease, v.Etcd().Watcher
 			client, err := recipes.New(etcd)
 			if err != nil {
 				t.Fatal(err)
 			}
-			h := whole(func() *recipes.Client { return client })
+			h := allRoutes(func() *recipes.Client { return client })
 			for _, request := range []string{"PUT /v1/keys/k", "PUT /v1/settings/s", "POST /v1/queues/q/items", "POST /v1/topics/t/messages"} {
 				if c.err == recipes.ErrDatabaseFull && strings.Contains(request, "topics") {
 					continue // a topic waits for room in the database
@@ -282,9 +282,9 @@ func TestRefusalsAreToldApart(t *testing.T) {
 	})
 }
 
-func TestStreamsLeadClientsOn(t *testing.T) {
+func TestStreamClientsReconnect(t *testing.T) {
 	t.Parallel()
-	starting := whole(func() *recipes.Client { return nil })
+	starting := allRoutes(func() *recipes.Client { return nil })
 	const accept = "Accept: text/event-stream"
 	if w := send(starting, "GET", "/v1/locks", "", accept); w.Code != 503 {
 		t.Errorf("curl gets %d", w.Code)
@@ -323,7 +323,7 @@ func TestHalfClose(t *testing.T) {
 		}))
 		server := &http.Server{Handler: inner, ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			if u, ok := c.(*net.UnixConn); ok {
-				return api.OnSocket(ctx, u)
+				return api.WithSocket(ctx, u)
 			}
 			return ctx
 		}}

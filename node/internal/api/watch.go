@@ -20,10 +20,10 @@ func wantsStream(r *http.Request) bool {
 
 // serveStream sends an event for each value from the iterator states. Each event has the complete
 // state. So a client that reconnects needs no position to resume from.
-func serveStream[T any](a API, w http.ResponseWriter, r *http.Request, states func(context.Context, *recipes.Client) iter.Seq2[T, error], form func(T) any) {
+func serveStream[T any](a API, w http.ResponseWriter, r *http.Request, states func(context.Context, *recipes.Client) iter.Seq2[T, error], format func(T) any) {
 	c := a.Client()
 	if c == nil {
-		refuse(w, errStarting)
+		writeError(w, errStarting)
 		return
 	}
 	err := a.Streams.Serve(func() {
@@ -32,12 +32,12 @@ func serveStream[T any](a API, w http.ResponseWriter, r *http.Request, states fu
 			return
 		}
 		defer s.Close()
-		told := &stateStream{s: s, again: func() {}}
-		s.onMajority(c, told.majority)
+		out := &stateStream{s: s, restart: func() {}}
+		s.watchQuorum(c, out.setQuorumLost)
 		for again := true; again && r.Context().Err() == nil; {
-			ctx, cancel := told.begin(r.Context())
+			ctx, cancel := out.begin(r.Context())
 			for state, err := range states(ctx, c) {
-				if err != nil || told.state(form(state)) != nil {
+				if err != nil || out.setState(format(state)) != nil {
 					break // the caller or the node has gone, or the majority is back
 				}
 			}
@@ -46,7 +46,7 @@ func serveStream[T any](a API, w http.ResponseWriter, r *http.Request, states fu
 		}
 	})
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 	}
 }
 
@@ -59,50 +59,50 @@ type stateStream struct {
 	last, sent []byte // the last state, and how it was sent
 	lost       bool   // no majority is confirmed now
 	stale      bool   // the majority was unconfirmed at some time since begin
-	again      context.CancelFunc
+	restart    context.CancelFunc
 }
 
 // begin returns the context of one reading of the states. It ends when the majority is back.
-func (t *stateStream) begin(ctx context.Context) (context.Context, context.CancelFunc) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	ctx, t.again = context.WithCancel(ctx)
-	t.stale = t.lost
-	return ctx, t.again
+func (ss *stateStream) begin(ctx context.Context) (context.Context, context.CancelFunc) {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	ctx, ss.restart = context.WithCancel(ctx)
+	ss.stale = ss.lost
+	return ctx, ss.restart
 }
 
-func (t *stateStream) majority(lost bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.lost = lost
+func (ss *stateStream) setQuorumLost(lost bool) {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	ss.lost = lost
 	if !lost {
-		t.again()
+		ss.restart()
 		return
 	}
-	t.stale = true
-	t.send()
+	ss.stale = true
+	ss.sendLocked()
 }
 
-func (t *stateStream) state(v any) error {
+func (ss *stateStream) setState(v any) error {
 	now, err := values.Line(v)
 	if err != nil {
 		return nil // a later state may be readable
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.last = now
-	return t.send()
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	ss.last = now
+	return ss.sendLocked()
 }
 
-// send is called with mu held.
-func (t *stateStream) send() error {
-	now := t.last
-	if t.stale && now != nil {
+// sendLocked is called with mu held.
+func (ss *stateStream) sendLocked() error {
+	now := ss.last
+	if ss.stale && now != nil {
 		now = markStale(now)
 	}
-	if bytes.Equal(now, t.sent) {
+	if bytes.Equal(now, ss.sent) {
 		return nil
 	}
-	t.sent = now
-	return t.s.write("data: " + string(now) + "\n\n")
+	ss.sent = now
+	return ss.s.write("data: " + string(now) + "\n\n")
 }

@@ -31,7 +31,7 @@ func (a API) RouteWrites(mux Mux) {
 	mux.HandleFunc("PUT /v1/settings/{name}", func(w http.ResponseWriter, r *http.Request) {
 		v, err := readValue(w, r)
 		if err != nil {
-			refuse(w, err)
+			writeError(w, err)
 			return
 		}
 		a.writeSetting(w, r, func(ctx context.Context, c *recipes.Client, name string, o setting.SetOptions) (int64, error) {
@@ -48,7 +48,7 @@ func (a API) RouteWrites(mux Mux) {
 	})
 	mux.HandleFunc("POST /v1/queues/{name}/items", a.serveEnqueue)
 	mux.HandleFunc("POST /v1/schedules/{name}/runs", a.serveTrigger)
-	if a.shows(kinds.Topics.Plural) {
+	if a.servesKind(kinds.Topics.Plural) {
 		mux.HandleFunc("POST /v1/topics/{name}/messages", a.servePublish)
 	}
 }
@@ -60,14 +60,14 @@ type settingWritten struct {
 }
 
 func (a API) writeSetting(w http.ResponseWriter, r *http.Request, write func(context.Context, *recipes.Client, string, setting.SetOptions) (int64, error)) {
-	o, err := condition(r.Header)
+	o, err := parsePrecondition(r.Header)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	o.Secret = r.URL.Query().Get("secret") == "true" // Exact has refused other spellings, or made them this one
 	done := settingWritten{Name: r.PathValue("name")}
-	err = a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+	err = a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
 		done.Version, err = write(ctx, c, done.Name, o)
 		return err
 	})
@@ -76,17 +76,17 @@ func (a API) writeSetting(w http.ResponseWriter, r *http.Request, write func(con
 		w.Header().Set("ETag", etag(done.Version))
 		web.Answer(w, http.StatusOK, done)
 	case errors.Is(err, setting.ErrChanged) && o.IfVersion != 0:
-		refuseWith(w, http.StatusPreconditionFailed, err)
+		writeErrorStatus(w, http.StatusPreconditionFailed, err)
 	default:
-		refuse(w, err)
+		writeError(w, err)
 	}
 }
 
 func etag(version int64) string { return strconv.Quote(strconv.FormatInt(version, 10)) }
 
-// condition reads from the headers which version may be replaced. Some proxies mark entity tags as
+// parsePrecondition reads from the headers which version may be replaced. Some proxies mark entity tags as
 // weak when they compress an answer; the version in them is the same.
-func condition(h http.Header) (o setting.SetOptions, err error) {
+func parsePrecondition(h http.Header) (o setting.SetOptions, err error) {
 	match, none := h.Values("If-Match"), h.Values("If-None-Match")
 	switch {
 	case len(match) == 0 && len(none) == 0:
@@ -116,24 +116,24 @@ type receipt struct {
 func (a API) serveEnqueue(w http.ResponseWriter, r *http.Request) {
 	o, err := itemOptions(r)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	v, err := readValue(w, r)
 	if err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	var got recipes.Receipt
-	err = a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
+	err = a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
 		got, err = recipes.NewQueue[json.RawMessage](c, r.PathValue("name")).Enqueue(ctx, v, o)
 		return err
 	})
 	if err != nil {
 		if o.ID == "" {
-			err = once(err, "check the queue, at /v1/queues/NAME/items, before you enqueue it again; with an Idempotency-Key it is safe to repeat")
+			err = markNotRetryable(err, "check the queue, at /v1/queues/NAME/items, before you enqueue it again; with an Idempotency-Key it is safe to repeat")
 		}
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	web.Answer(w, http.StatusCreated, receipt{Ref: got.Ref, ID: got.ID, Duplicate: got.Duplicate})
@@ -161,7 +161,7 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 				return o, problem.Refuse(recipes.ErrOption, "option", "a negative delay is refused", "an item cannot be ready before it is enqueued", "leave it out")
 			}
 		case "retain":
-			o.Retain, err = notNegative(v)
+			o.Retain, err = parseNonNegativeDuration(v)
 		case "key":
 			o.Key = v
 			if v == "" {
@@ -204,12 +204,12 @@ func idempotencyKey(r *http.Request) (id string, err error) {
 func (a API) serveTrigger(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("name")
 	if len(r.Header.Values("Idempotency-Key")) > 0 {
-		refuse(w, requestError("runs have no Idempotency-Key", "each request starts a new run", "omit it"))
+		writeError(w, requestError("runs have no Idempotency-Key", "each request starts a new run", "omit it"))
 		return
 	}
-	err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error { return schedule.Trigger(ctx, c, name) })
+	err := a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) error { return schedule.Trigger(ctx, c, name) })
 	if err != nil {
-		refuse(w, once(err, "check /v1/schedules/NAME before you ask for another run"))
+		writeError(w, markNotRetryable(err, "check /v1/schedules/NAME before you ask for another run"))
 		return
 	}
 	web.Answer(w, http.StatusCreated, struct {
@@ -219,8 +219,8 @@ func (a API) serveTrigger(w http.ResponseWriter, r *http.Request) {
 
 func (a API) serveRemoveSchedule(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("name")
-	if err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error { return schedule.Remove(ctx, c, name) }); err != nil {
-		refuse(w, err)
+	if err := a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) error { return schedule.Remove(ctx, c, name) }); err != nil {
+		writeError(w, err)
 		return
 	}
 	web.Answer(w, http.StatusOK, struct {
@@ -230,9 +230,9 @@ func (a API) serveRemoveSchedule(w http.ResponseWriter, r *http.Request) {
 
 // servePurge removes a setting with all its versions.
 func (a API) servePurge(w http.ResponseWriter, r *http.Request) {
-	o, err := condition(r.Header)
+	o, err := parsePrecondition(r.Header)
 	if err == nil {
-		err = a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error {
+		err = a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) error {
 			if now, err := setting.Get(ctx, c, r.PathValue("name")); err == nil && now.Number == 0 {
 				return errNeverSet
 			}
@@ -243,17 +243,17 @@ func (a API) servePurge(w http.ResponseWriter, r *http.Request) {
 	case err == nil:
 		w.WriteHeader(http.StatusNoContent)
 	case errors.Is(err, setting.ErrChanged):
-		refuseWith(w, http.StatusPreconditionFailed, err)
+		writeErrorStatus(w, http.StatusPreconditionFailed, err)
 	default:
-		refuse(w, err)
+		writeError(w, err)
 	}
 }
 
 func (a API) serveRemoveSemaphore(w http.ResponseWriter, r *http.Request) {
-	if err := a.ask(w, r, answerTimeout, func(ctx context.Context, c *recipes.Client) error {
+	if err := a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) error {
 		return c.Semaphore(r.PathValue("name"), 1).Remove(ctx)
 	}); err != nil {
-		refuse(w, err)
+		writeError(w, err)
 		return
 	}
 	w.WriteHeader(http.StatusNoContent)
@@ -279,8 +279,8 @@ func readValue(w http.ResponseWriter, r *http.Request) (json.RawMessage, error) 
 	if err := values.Check(b, errRequest); err != nil {
 		return nil, err
 	}
-	var any json.RawMessage
-	if err := json.Unmarshal(b, &any); err != nil {
+	var raw json.RawMessage
+	if err := json.Unmarshal(b, &raw); err != nil {
 		return nil, requestError("the body is not JSON", err.Error(), `write a string in quotes: "text"`)
 	}
 	return b, nil

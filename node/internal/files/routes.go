@@ -190,7 +190,7 @@ func (rs Routes) serveCurrent(w http.ResponseWriter, r *http.Request, name strin
 	return rs.Streams.Serve(func() {
 		if s, err := api.NewStream(w, r); err == nil {
 			defer s.Close()
-			s.SayStale(rs.Keeper.Recipes)
+			s.ReportStaleness(rs.Keeper.Recipes)
 			rs.Keeper.Watch(r.Context(), name, func(v filekeys.Version) { s.Event("", "", v) })
 		}
 	})
@@ -245,7 +245,7 @@ var errorCodes = []struct {
 }
 
 func writeError(w http.ResponseWriter, err error) {
-	if api.Refused(w, err) {
+	if api.WriteRejection(w, err) {
 		return
 	}
 	p := problem.Problem{Code: "failed", What: "the request for files has failed", Why: err.Error(), Do: "try again; peer status shows the node's state"}
