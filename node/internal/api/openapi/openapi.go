@@ -15,34 +15,34 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// written is the part of the OpenAPI document that is not generated from the table of kinds.
+// baseDocument is the part of the OpenAPI document that is not generated from the table of kinds.
 //
 //go:embed openapi.json
-var written []byte
+var baseDocument []byte
 
 type object = map[string]any
 
 // Document returns the OpenAPI document, which the caller must not change. Each kind gets its two GET
 // operations and its schema, unless openapi.json already defines them.
 var Document = sync.OnceValues(func() (doc object, err error) {
-	if err := json.Unmarshal(written, &doc); err != nil {
+	if err := json.Unmarshal(baseDocument, &doc); err != nil {
 		return nil, err
 	}
 	paths, schemas := child(doc, "paths"), child(child(doc, "components"), "schemas")
 	for _, k := range kinds.All() {
 		name := strings.ToUpper(k.Name[:1]) + k.Name[1:]
-		fill(schemas, name, schemaOf(k.Type))
-		fill(child(paths, "/v1/"+k.Plural), "get", reading("list"+k.Title(), "all "+k.Plural, object{"type": "array", "items": ref("schemas/" + name)}))
+		setDefault(schemas, name, schemaOf(k.Type))
+		setDefault(child(paths, "/v1/"+k.Plural), "get", getOperation("list"+k.Title(), "all "+k.Plural, object{"type": "array", "items": ref("schemas/" + name)}))
 		one := child(paths, "/v1/"+k.Plural+"/{name}")
-		fill(one, "parameters", []any{ref("parameters/name")})
-		fill(one, "get", reading("get"+name, "an unused name is reported as empty, not as missing", ref("schemas/"+name)))
+		setDefault(one, "parameters", []any{ref("parameters/name")})
+		setDefault(one, "get", getOperation("get"+name, "an unused name is reported as empty, not as missing", ref("schemas/"+name)))
 	}
 	schemas["Job"] = schemaOf(reflect.TypeFor[recipes.JobInfo]())
 	return doc, describeFiles(paths, schemas)
 })
 
-// fill sets o[key] to v, unless o has that key already.
-func fill(o object, key string, v any) {
+// setDefault sets o[key] to v, unless o has that key already.
+func setDefault(o object, key string, v any) {
 	if o[key] == nil {
 		o[key] = v
 	}
@@ -50,16 +50,16 @@ func fill(o object, key string, v any) {
 
 // child returns the object at a key, and makes it if there is none.
 func child(o object, key string) object {
-	fill(o, key, object{})
+	setDefault(o, key, object{})
 	return o[key].(object)
 }
 
 func ref(to string) object { return object{"$ref": "#/components/" + to} }
 
-// reading describes a GET operation that can also answer with a stream.
-func reading(id, answer string, schema object) object {
+// getOperation describes a GET operation that can also answer with a stream.
+func getOperation(id, description string, schema object) object {
 	return object{"operationId": id, "responses": object{
-		"200": object{"description": answer, "content": object{
+		"200": object{"description": description, "content": object{
 			"application/json":  object{"schema": schema},
 			"text/event-stream": object{"schema": ref("schemas/Stream")},
 		}},
@@ -127,7 +127,7 @@ func describeFiles(paths, schemas object) error {
 	}
 	for path, operations := range own {
 		maps.Copy(child(paths, path), operations)
-		fill(child(paths, path), "parameters", []any{ref("parameters/name")})
+		setDefault(child(paths, path), "parameters", []any{ref("parameters/name")})
 	}
 	schemas["FilesVersion"] = schemaOf(reflect.TypeFor[recipes.FilesVersion]())
 	return nil
