@@ -25,9 +25,9 @@ type Group struct {
 	owner func(from, to netip.AddrPort) (uid int, err error) // replaces ownerOf in tests
 }
 
-// admits returns nil if the process at the other end may connect. Otherwise it returns the reason
+// authorize returns nil if the process at the other end may connect. Otherwise it returns the reason
 // for the refusal.
-func (g *Group) admits(c net.Conn) error {
+func (g *Group) authorize(c net.Conn) error {
 	owner := ownerOf
 	if g.owner != nil {
 		owner = g.owner
@@ -53,9 +53,9 @@ func (g *Group) admits(c net.Conn) error {
 	return nil
 }
 
-// onThisMachine reports whether a caller has one of this machine's addresses. A local user can choose any of
+// isLocalAddr reports whether a caller has one of this machine's addresses. A local user can choose any of
 // them. In doubt it returns true, so that the kernel must name the user.
-func onThisMachine(from netip.Addr) bool {
+func isLocalAddr(from netip.Addr) bool {
 	if from.IsLoopback() {
 		return true
 	}
@@ -100,7 +100,7 @@ func findOwner(table io.Reader, from, to netip.AddrPort) (uid int, ok bool) {
 			continue
 		}
 		cells := strings.Fields(lines.Text())
-		if len(cells) <= inode || endpoint(cells[local]) != from || endpoint(cells[remote]) != to {
+		if len(cells) <= inode || parseProcAddr(cells[local]) != from || parseProcAddr(cells[remote]) != to {
 			continue
 		}
 		if cells[inode] == "0" { // its process has closed it, and the kernel shows it as root's
@@ -112,8 +112,8 @@ func findOwner(table io.Reader, from, to netip.AddrPort) (uid int, ok bool) {
 	return 0, false
 }
 
-// endpoint reads an address as the kernel writes it: words of 32 bits in the machine's byte order.
-func endpoint(text string) netip.AddrPort {
+// parseProcAddr reads an address as the kernel writes it: words of 32 bits in the machine's byte order.
+func parseProcAddr(text string) netip.AddrPort {
 	host, port, _ := strings.Cut(text, ":")
 	b, err := hex.DecodeString(host)
 	number, perr := strconv.ParseUint(port, 16, 16)

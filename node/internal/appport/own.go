@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// OwnTLS returns the TLS of a port that has certificates of the user's own. Without caFile, callers show no
+// LoadTLS returns the TLS of a port that has certificates of the user's own. Without caFile, callers show no
 // certificate. The files are read at each handshake, since the user renews them. While they cannot be used,
 // such as between the renewal of a certificate and of its key, their last good content applies.
-func OwnTLS(caFile, certFile, keyFile string) (*TLS, error) {
-	pair, err := latest(func() (tls.Certificate, error) {
+func LoadTLS(caFile, certFile, keyFile string) (*TLS, error) {
+	pair, err := withLastGood(func() (tls.Certificate, error) {
 		pair, err := tls.LoadX509KeyPair(certFile, keyFile)
 		if err != nil {
 			err = fmt.Errorf("%s with the key %s: %w", certFile, keyFile, err)
@@ -28,15 +28,15 @@ func OwnTLS(caFile, certFile, keyFile string) (*TLS, error) {
 		good, _ := pair()
 		return good, nil
 	}}
-	shown := func(time.Time) ([]Dated, error) {
+	checkServerCert := func(time.Time) ([]FileCert, error) {
 		good, err := pair()
-		return datedIn(certFile, good.Certificate), err
+		return parseChain(certFile, good.Certificate), err
 	}
-	t.Check = shown
+	t.Check = checkServerCert
 	if caFile == "" {
 		return t, nil
 	}
-	cas, err := latest(func() ([]byte, error) {
+	cas, err := withLastGood(func() ([]byte, error) {
 		text, err := os.ReadFile(caFile)
 		if err == nil && !x509.NewCertPool().AppendCertsFromPEM(text) {
 			err = fmt.Errorf("%s has no certificate in PEM", caFile)
@@ -50,17 +50,17 @@ func OwnTLS(caFile, certFile, keyFile string) (*TLS, error) {
 		good, _ := cas()
 		return *good
 	}
-	t.Check = func(now time.Time) ([]Dated, error) {
-		own, badPair := shown(now)
+	t.Check = func(now time.Time) ([]FileCert, error) {
+		own, badPair := checkServerCert(now)
 		good, badCA := cas()
-		return append(own, bestCA(caFile, *good, now)...), cmp.Or(badPair, badCA)
+		return append(own, longestValidCA(caFile, *good, now)...), cmp.Or(badPair, badCA)
 	}
 	return t, nil
 }
 
-// latest returns a function that calls read, and returns its last good result and its present error. The first
+// withLastGood returns a function that calls read, and returns its last good result and its present error. The first
 // read must succeed.
-func latest[T any](read func() (T, error)) (func() (*T, error), error) {
+func withLastGood[T any](read func() (T, error)) (func() (*T, error), error) {
 	first, err := read()
 	var last atomic.Pointer[T]
 	last.Store(&first)

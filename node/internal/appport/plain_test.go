@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// arriving is a connection from any address.
-type arriving struct {
+// fakeConn is a connection from any address.
+type fakeConn struct {
 	net.Conn
 	from netip.Addr
 }
 
-func (c arriving) RemoteAddr() net.Addr {
+func (c fakeConn) RemoteAddr() net.Addr {
 	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(c.from, 40000))
 }
-func (c arriving) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 2379} }
+func (c fakeConn) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 2379} }
 
 // A plain port admits its network and loopback. Its group applies to all callers on this machine, and to no others.
 func TestPlain(t *testing.T) {
@@ -42,13 +42,13 @@ func TestPlain(t *testing.T) {
 		callers = append(callers, caller{network.Addr().String(), network.String(), true, false})
 	}
 	for _, c := range callers {
-		cfg := Config{From: netip.MustParsePrefix(c.network), Unsorted: true, Log: slog.New(slog.DiscardHandler)}
+		cfg := Config{From: netip.MustParsePrefix(c.network), Raw: true, Log: slog.New(slog.DiscardHandler)}
 		if c.group {
 			cfg.Group = &Group{owner: func(_, _ netip.AddrPort) (int, error) { return 54321, nil }}
 		}
 		p := New(cfg)
 		near, far := net.Pipe()
-		go p.receive(arriving{far, netip.MustParseAddr(c.from)}, func() {})
+		go p.handleConn(fakeConn{far, netip.MustParseAddr(c.from)}, func() {})
 		go func() {
 			if in, err := p.All.Accept(); err == nil {
 				io.WriteString(in, "in")

@@ -22,60 +22,60 @@ import (
 
 var errTooMany = fmt.Errorf("the port has %d connections already", maxConns)
 
-// refusals tells callers why they may not connect, in gRPC or in JSON. It uses a separate HTTP server,
+// refusalServer tells callers why they may not connect, in gRPC or in JSON. It uses a separate HTTP server,
 // which can only refuse.
-type refusals struct {
-	queue   *queue
-	server  *http.Server
-	permits listen.Capacity
+type refusalServer struct {
+	listener *queue
+	server   *http.Server
+	permits  listen.Capacity
 }
 
 // A refusedConn is the connection of a refused caller. It stays open for a few seconds, to tell the caller why.
 type refusedConn struct {
 	net.Conn
-	why   problem.Problem
-	leave func()
+	why     problem.Problem
+	release func()
 }
 
 func (c *refusedConn) Close() error {
-	c.leave()
+	c.release()
 	return c.Conn.Close()
 }
 
-type whyKey struct{}
+type problemKey struct{}
 
-func newRefusals(addr net.Addr, work *sync.WaitGroup) *refusals {
+func newRefusalServer(addr net.Addr, work *sync.WaitGroup) *refusalServer {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
-	r := &refusals{queue: newQueue(addr), permits: listen.Capacity{Total: 32, PerHost: 32}, server: &http.Server{
-		Handler: http.HandlerFunc(refuse), Protocols: &protocols, ErrorLog: log.New(io.Discard, "", 0),
-		MaxHeaderBytes: 16 << 10, ReadTimeout: arriveWithin, IdleTimeout: time.Second,
+	r := &refusalServer{listener: newQueue(addr), permits: listen.Capacity{Total: 32, PerHost: 32}, server: &http.Server{
+		Handler: http.HandlerFunc(serveRefusal), Protocols: &protocols, ErrorLog: log.New(io.Discard, "", 0),
+		MaxHeaderBytes: 16 << 10, ReadTimeout: handshakeTimeout, IdleTimeout: time.Second,
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return context.WithValue(ctx, whyKey{}, c.(*refusedConn).why)
+			return context.WithValue(ctx, problemKey{}, c.(*refusedConn).why)
 		},
 	}}
-	work.Go(func() { r.server.Serve(r.queue) })
+	work.Go(func() { r.server.Serve(r.listener) })
 	return r
 }
 
-func (r *refusals) tell(c net.Conn, app string, why error) {
-	leave, ok := r.permits.Take(c)
+func (r *refusalServer) reject(c net.Conn, app string, why error) {
+	release, ok := r.permits.Take(c)
 	if !ok {
 		c.Close()
 		return
 	}
-	r.queue.hand(&refusedConn{c, problem.Problem{Code: "app-group", What: "this user may not use the port of application " + app, Why: why.Error(),
-		Do: "add the user to that group with usermod -aG, or change group in apps of the node's configuration"}, leave})
+	r.listener.hand(&refusedConn{c, problem.Problem{Code: "app-group", What: "this user may not use the port of application " + app, Why: why.Error(),
+		Do: "add the user to that group with usermod -aG, or change group in apps of the node's configuration"}, release})
 }
 
-func (r *refusals) close() {
-	r.queue.Close()
+func (r *refusalServer) close() {
+	r.listener.Close()
 	r.server.Close()
 }
 
-func refuse(w http.ResponseWriter, r *http.Request) {
-	p := r.Context().Value(whyKey{}).(problem.Problem)
+func serveRefusal(w http.ResponseWriter, r *http.Request) {
+	p := r.Context().Value(problemKey{}).(problem.Problem)
 	text := p.What + ": " + p.Why + "; " + p.Do
 	w.Header().Set("Connection", "close") // so that the caller is checked again on its next connection
 	switch {

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	majorityWithin = 500 * time.Millisecond // after this, a handshake uses the local member's data
-	revokedEvery   = 500 * time.Millisecond // how often open connections are checked for revoked certificates
+	quorumReadTimeout       = 500 * time.Millisecond // after this, a handshake uses the local member's data
+	revocationCheckInterval = 500 * time.Millisecond // how often open connections are checked for revoked certificates
 )
 
 // TLS says which certificate a port shows, and which certificates it admits.
@@ -28,15 +28,15 @@ type TLS struct {
 	Revocations func(ctx context.Context, local bool) (int64, error)
 	// Check reads the files again. It returns the certificates in use, and why the files cannot replace them.
 	// It is nil unless the certificates are the user's own.
-	Check func(now time.Time) ([]Dated, error)
+	Check func(now time.Time) ([]FileCert, error)
 }
 
 // handshake runs the TLS handshake on c, and records the revocation count in the caller's certificate.
 func (p *Port) handshake(c *conn) error {
-	ctx, cancel := context.WithTimeout(p.life, arriveWithin)
+	ctx, cancel := context.WithTimeout(p.ctx, handshakeTimeout)
 	defer cancel()
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: p.cfg.TLS.Certificate, SessionTicketsDisabled: true}
-	if !p.cfg.Unsorted {
+	if !p.cfg.Raw {
 		// With this order, a client that knows both protocols gets HTTP/1. gRPC knows only h2, and
 		// gets h2.
 		cfg.NextProtos = []string{"http/1.1", "h2"}
@@ -47,10 +47,10 @@ func (p *Port) handshake(c *conn) error {
 	if p.cfg.TLS.Revocations != nil {
 		cfg.VerifyConnection = func(s tls.ConnectionState) (err error) {
 			c.authority = s.VerifiedChains[0][len(s.VerifiedChains[0])-1]
-			if c.round, err = p.revocations(ctx); err != nil {
+			if c.generation, err = p.revocations(ctx); err != nil {
 				return fmt.Errorf("read whether the certificate was revoked: %w", err)
 			}
-			if has, want := s.PeerCertificates[0].Subject.CommonName, string(pki.AppRole(p.cfg.App, c.round)); has != want {
+			if has, want := s.PeerCertificates[0].Subject.CommonName, string(pki.AppRole(p.cfg.App, c.generation)); has != want {
 				return fmt.Errorf("its certificate is for %q, but this port requires %q; run peer app cert NAME DIR to get such a certificate", has, want)
 			}
 			return nil
@@ -71,7 +71,7 @@ func (p *Port) authorities() *x509.CertPool {
 // nodes at once. Without a majority it reads the local member's count. So the port still admits
 // callers, and etcd can answer their serializable reads.
 func (p *Port) revocations(ctx context.Context) (int64, error) {
-	short, cancel := context.WithTimeout(ctx, majorityWithin)
+	short, cancel := context.WithTimeout(ctx, quorumReadTimeout)
 	defer cancel()
 	if n, err := p.cfg.TLS.Revocations(short, false); err == nil {
 		return n, nil
@@ -82,23 +82,23 @@ func (p *Port) revocations(ctx context.Context) (int64, error) {
 // closeRevoked closes each connection whose certificate was revoked after its handshake. It also closes
 // those whose CA is no longer trusted, because the cluster's secret has changed.
 func (p *Port) closeRevoked() {
-	t := time.NewTicker(revokedEvery)
+	t := time.NewTicker(revocationCheckInterval)
 	defer t.Stop()
 	for {
 		select {
-		case <-p.life.Done():
+		case <-p.ctx.Done():
 			return
 		case <-t.C:
 		}
-		conns := p.open()
+		conns := p.openConns()
 		if len(conns) == 0 {
 			continue
 		}
-		round, err := p.cfg.TLS.Revocations(p.life, true)
+		generation, err := p.cfg.TLS.Revocations(p.ctx, true)
 		trusted := p.authorities()
 		for _, c := range conns {
-			_, ended := c.authority.Verify(x509.VerifyOptions{Roots: trusted, CurrentTime: c.authority.NotBefore, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
-			if (err == nil && c.round < round) || ended != nil {
+			_, verifyErr := c.authority.Verify(x509.VerifyOptions{Roots: trusted, CurrentTime: c.authority.NotBefore, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
+			if (err == nil && c.generation < generation) || verifyErr != nil {
 				c.raw.Close() // the close_notify of TLS would wait for a caller that does not read
 			}
 		}

@@ -79,7 +79,7 @@ func (a Config) ownTLS() (*appport.TLS, error) {
 	if a.CertFile == "" {
 		return nil, nil
 	}
-	t, err := appport.OwnTLS(a.CAFile, a.CertFile, a.KeyFile)
+	t, err := appport.LoadTLS(a.CAFile, a.CertFile, a.KeyFile)
 	if err != nil {
 		return nil, env.RefuseConfig("Apps has "+a.Name+" with certificates that cannot be used", err.Error(), "name files in PEM that the node's user may read, and a key without a passphrase")
 	}
@@ -148,7 +148,7 @@ func (s *app) guardWeb(next http.Handler) http.Handler {
 			web.Guard(nil, next).ServeHTTP(w, r)
 			return
 		case loopback, s.Plain != "" && s.PasswordFile == "" && notAddress != nil && strings.Contains(host, "."):
-			s.open[s.Port].Refuse(r.RemoteAddr, fmt.Errorf("it asked for the host %.100q, which is not in advertise", host))
+			s.open[s.Port].RecordRefusal(r.RemoteAddr, fmt.Errorf("it asked for the host %.100q, which is not in advertise", host))
 			web.Answer(w, http.StatusMisdirectedRequest, problem.Problem{Code: "host", What: fmt.Sprintf("%q is not a host name of this port", r.Host),
 				Why: "a web page whose host name resolves to this machine could read everything", Do: "use the port's address, or add the name to advertise of the application and restart the node"})
 			return
@@ -169,7 +169,7 @@ func hostOf(header string) string {
 // refuses returns a problem if a port has lately refused a caller.
 func (s *app) refuses() *problem.Problem {
 	for _, port := range s.ports() {
-		if last := s.open[port].Refused(); last != "" {
+		if last := s.open[port].LastRefusal(); last != "" {
 			return &problem.Problem{Code: "app-refuses", What: "a port of application " + s.Name + " refuses a client", Why: last,
 				Do: "if it is your client, give it the certificate or password of this port, or change advertise, plain, group or the certificates in apps; this shows until no client has been refused for a minute"}
 		}

@@ -23,10 +23,10 @@ const (
 // watchCerts keeps the problems of the application's own certificates up to date, until ctx ends.
 func (s *app) watchCerts(ctx context.Context) {
 	mutex := make(chan struct{}, 1)
-	var last []appport.Dated
+	var last []appport.FileCert
 	for failed := false; ; {
 		limited, cancel := context.WithTimeoutCause(ctx, certsAgain, errors.New("the disk of "+s.CertFile+" does not respond"))
-		used, err := wait.RunDetached(limited, mutex, func() ([]appport.Dated, error) { return s.own.Check(time.Now()) })
+		used, err := wait.RunDetached(limited, mutex, func() ([]appport.FileCert, error) { return s.own.Check(time.Now()) })
 		cancel()
 		if used != nil {
 			last = used
@@ -49,7 +49,7 @@ func (s *app) watchCerts(ctx context.Context) {
 }
 
 // certProblems returns a problem for each certificate that is not valid now, or soon will not be.
-func certProblems(app string, used []appport.Dated, now time.Time) (all []problem.Problem) {
+func certProblems(app string, used []appport.FileCert, now time.Time) (all []problem.Problem) {
 	const replace = "replace that file; the port reads it at the next connection, and needs no restart"
 	for _, c := range used {
 		file := fmt.Sprintf("%s has it; the clock of this machine shows %s", c.File, now.UTC().Format(time.DateOnly))

@@ -149,7 +149,7 @@ func (s *app) start() (err error) {
 		Name: s.Name, Quota: s.quota(), Store: n.Etcd().ActiveConnection(), Log: n.Log,
 		NodeID: n.ID(), NodeName: n.Config().Name, MemberID: s.memberID, SocketURL: (&url.URL{Scheme: "unix", Path: s.sockets.Etcd}).String(),
 		Gate: n.gate, TokenKeys: n.tokenKeys(), Scratch: n.Dir.Scratch, KeepFree: 2 * diagnosis.MinFreeBytes,
-		Moving: s.Moving, MaxRequest: s.MaxRequest, MaxTxnOps: s.MaxTxnOps, Refused: func(from string, why error) { s.open[s.Port].Refuse(from, why) },
+		Moving: s.Moving, MaxRequest: s.MaxRequest, MaxTxnOps: s.MaxTxnOps, Refused: func(from string, why error) { s.open[s.Port].RecordRefusal(from, why) },
 		CountOften: s.ZooKeeper != 0, // that server paces its writes by how soon the quota forgets them
 	}
 	if s.Port != 0 {
@@ -312,7 +312,7 @@ func (s *app) keep() (problems []problem.Problem) {
 	}
 	for _, port := range s.ports() {
 		if waits != nil {
-			s.open[port].Shut()
+			s.open[port].Suspend()
 		} else if err := s.open[port].Open(); err != nil {
 			problems = append(problems, problem.Problem{Code: "app-port", What: "the port of application " + s.Name + " cannot be opened", Why: err.Error(),
 				Do: "see which program uses the port with ss -ltnp sport = :" + strconv.Itoa(port) + ", and stop that program, or change the port or its address in apps; the node retries each second"})

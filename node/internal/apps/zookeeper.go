@@ -60,7 +60,7 @@ func (s *app) startZooKeeper() error {
 	if err != nil {
 		return err
 	}
-	cfg.Unsorted = true
+	cfg.Raw = true
 	port := appport.New(cfg)
 	s.open[s.ZooKeeper] = port
 	o := ZooKeeperOptions{App: s.Name, Node: s.n.Config().Name, Quota: s.quota(), Log: s.n.Log.With("app", s.Name), Report: func(all []problem.Problem) { s.reported.Store(&all) }}
