@@ -14,7 +14,7 @@ const AddressPath = "/v1/address"
 // AdvertisedPath is where such a client asks for the IP addresses of all running nodes.
 const AdvertisedPath = "/v1/advertised"
 
-// Address serves both paths. It answers with the result of find, as JSON.
+// Address serves both paths with the result of find, as JSON.
 func Address[T any](find func(context.Context) (T, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		addr, err := find(r.Context())

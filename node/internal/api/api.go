@@ -2,8 +2,8 @@
 // commands `peer … ls` and `peer … show` with `-o json`. The package also reports the leader of an election in the
 // forms that load balancers expect.
 //
-// Every answer about a recipe comes from a linearizable read, except in a stream of events or with ?stale=true.
-// /v1/members needs no such read, so it answers even without a quorum. The routes that change something are registered
+// Every response about a recipe comes from a linearizable read, except in an event stream or with ?stale=true.
+// /v1/members needs no such read, so it works without a quorum. The routes that change something are registered
 // separately from the read-only routes. Package node serves both sets.
 package api
 
@@ -22,7 +22,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// requestTimeout is the timeout of a request. It equals the default of the flag --timeout of the peer command.
+// requestTimeout equals the default of the peer command's --timeout.
 const requestTimeout = 10 * time.Second
 
 // An API serves the HTTP requests of one node.
@@ -38,7 +38,7 @@ type API struct {
 	// Members returns the cluster's members as this node knows them. If fresh is true, Members first asks the other
 	// nodes for their state.
 	Members func(ctx context.Context, fresh bool) any
-	// Ended is closed when the node has ended.
+	// Done is closed when the node has shut down.
 	Ended <-chan struct{}
 	// Streams limits how many streams are served at a time. Other handlers may share this limit.
 	Streams Capacity
@@ -87,13 +87,11 @@ func (a API) Route(mux Mux) {
 	mux.HandleFunc("OPTIONS /v1/elections/{name}/me", a.serveMe)
 }
 
-// servesKind reports whether the API serves the kind of recipe with that plural name, such as "topics".
 func (a API) servesKind(plural string) bool {
 	return slices.ContainsFunc(a.servedKinds(), func(k kinds.Kind) bool { return k.Plural == plural })
 }
 
-// withClient calls the function "do" with the node's client, and with a context that times out after limit. While the node is
-// starting, ask returns errStarting instead.
+// withClient calls do with the node's client and a timeout. It returns errStarting while the node is starting.
 func (a API) withClient(w http.ResponseWriter, r *http.Request, timeout time.Duration, do func(context.Context, *recipes.Client) error) error {
 	c := a.Client()
 	if c == nil {
@@ -107,13 +105,12 @@ func (a API) withClient(w http.ResponseWriter, r *http.Request, timeout time.Dur
 	return do(ctx, c)
 }
 
-// Exact is middleware for all routes. It corrects or refuses requests that would otherwise be misread.
+// Normalize is middleware for all routes. It corrects or rejects requests that would otherwise be misread.
 //
-// Exact refuses a path with an empty segment, which usually comes from an unset variable in a script. http.ServeMux
-// would redirect such a path, and load balancers count a redirect as success. The segments "." and ".." are refused
-// too.
+// It rejects the path segments "." and "..", and empty ones, which usually come from an unset variable in a script.
+// http.ServeMux would redirect such a path, and load balancers count a redirect as success.
 //
-// Exact also applies three rules from parameters.go and connection.go:
+// It also applies three rules from parameters.go and connection.go:
 //   - It refuses a query parameter that the requested route would ignore, although the caller expects an effect. Those
 //     are the parameters that have a meaning on another route, in Consul or in etcd. Likewise, it refuses a write with
 //     an If-Match or If-None-Match header that the route would ignore.

@@ -22,7 +22,7 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// An Audit names who has sent a request, and records who has changed what.
+// An Audit identifies the callers of requests, and records their changes.
 type Audit struct {
 	Events  *events.Log
 	Machine string // the node's name
@@ -30,7 +30,7 @@ type Audit struct {
 
 type callerKey struct{}
 
-// withCaller notes which process has opened the connection.
+// withCaller stores the peer process of the connection in ctx.
 func withCaller(ctx context.Context, c net.Conn) context.Context {
 	if u, ok := listen.Unwrap(c).(*net.UnixConn); ok {
 		return context.WithValue(WithSocket(ctx, u), callerKey{}, processOf(u))
@@ -83,7 +83,7 @@ func (p peerProcess) String() string {
 	return fmt.Sprintf("%s (%s)", who, strings.TrimSpace(fmt.Sprint("process ", p.pid, " ", process.Text(fmt.Sprint(p.pid, "/comm")))))
 }
 
-// Who names the process that has sent the request with that context. Without a request, that is this process.
+// CallerOf names the process that sent the request of ctx. Without a request, that is this process.
 func Who(ctx context.Context) string {
 	if p, ok := ctx.Value(callerKey{}).(peerProcess); ok {
 		return p.String()
@@ -91,8 +91,8 @@ func Who(ctx context.Context) string {
 	return peerProcess{os.Getpid(), strconv.Itoa(os.Geteuid())}.String()
 }
 
-// Changed returns the event of a change that a person has asked for. command has the words of peer's command
-// for it, and name is its object, if it has one. Of err it keeps only the code, since an error may quote input.
+// ChangeEvent returns the event for a change by an operator. command is the equivalent peer command, and name is its
+// object, if any. Only the code of err is recorded, since an error may quote input.
 func Changed(by, command, name string, err error) events.Event {
 	e := events.Event{Type: "changed", Name: name, Text: command, By: by}
 	if err != nil {
@@ -104,8 +104,8 @@ func Changed(by, command, name string, err error) events.Event {
 	return e
 }
 
-// Changing is called before such a change, while the caller's process surely lives. The function that it
-// returns records the change with its result, and returns that result.
+// BeginChange is called before such a change, while the caller's process is certainly alive. The returned function
+// records the change with its result, and returns that result.
 func (a Audit) Changing(ctx context.Context, command, name string) func(error) error {
 	by := Who(ctx)
 	return func(err error) error {
@@ -114,7 +114,7 @@ func (a Audit) Changing(ctx context.Context, command, name string) func(error) e
 	}
 }
 
-// Recorded records who has changed a recipe over HTTP. app names the application, if the routes are one's.
+// Middleware records who changes a recipe over HTTP. app is the application that the routes belong to, if any.
 func (a Audit) Recorded(app string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path := "/" + strings.TrimPrefix(r.URL.EscapedPath(), "/")
@@ -137,7 +137,7 @@ func (a Audit) Recorded(app string, next http.Handler) http.Handler {
 // itemID finds the ID of an item in a path. It stays out of the journal's texts, since users may choose it.
 var itemID = regexp.MustCompile(`^(/v1/queues/[^/]+/[^/]+)/[^/]+`)
 
-// isChange tells the requests that change a recipe from those that use it: holding, enqueueing and publishing.
+// isChange distinguishes the requests that change a recipe from those that use it: holding, enqueueing and publishing.
 // It lists the uses, so a new route counts as a change.
 func isChange(method, path string) bool {
 	rest, ok := strings.CutPrefix(path, "/v1/")

@@ -13,10 +13,9 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// Go's server cancels a request as soon as its caller stops sending. But socat and nc stop sending at
-// the end of their input, and still wait for the answer.
+// net/http cancels a request as soon as the client half-closes the connection. But socat and nc do that at the end of
+// their input, and still wait for the response.
 
-// halfClosePollInterval is how often a caller that has stopped sending is checked.
 const halfClosePollInterval = 100 * time.Millisecond
 
 type (
@@ -29,13 +28,13 @@ type socket struct {
 	server context.Context
 }
 
-// WithSocket notes that requests come over c. ctx is the context that ends with the server.
+// WithSocket records that requests arrive on c. ctx is cancelled when the server stops.
 func WithSocket(ctx context.Context, c *net.UnixConn) context.Context {
 	return context.WithValue(ctx, socketKey{}, socket{c, ctx})
 }
 
-// allowHalfClose returns a context for r that lasts while the caller may still wait for the answer. A Unix
-// socket tells that. TCP does not, so a request gets requestTimeout there, and a stream ends.
+// allowHalfClose returns a context for r that survives a half-close. On a Unix socket it lasts until the full close.
+// TCP cannot detect that, so there a request gets requestTimeout, and a stream is cancelled.
 func allowHalfClose(r *http.Request) (_ context.Context, done func()) {
 	original := r.Context()
 	s, unix := original.Value(socketKey{}).(socket)
@@ -64,36 +63,35 @@ func allowHalfClose(r *http.Request) (_ context.Context, done func()) {
 	}
 }
 
-// isPeerOpen reports whether the other end is still open. An empty write sends nothing, and fails if it
-// is closed.
+// isPeerOpen uses an empty write, which sends nothing but fails if the other end is closed.
 func (s socket) isPeerOpen() bool {
 	_, err := s.conn.Write(nil)
 	return err == nil
 }
 
-// cancelOnHalfClose undoes allowHalfClose. A hold ends when its caller stops sending, since a proxy passes the
-// death of a caller on in that way.
+// cancelOnHalfClose undoes allowHalfClose. A half-close must release a hold, since that is how a proxy passes on the
+// death of a caller.
 func cancelOnHalfClose(serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if original, ok := r.Context().Value(originalCtxKey{}).(context.Context); ok {
 			r = r.WithContext(original)
 		}
 		serve(w, r)
-		if errors.Is(r.Context().Err(), context.Canceled) && w.Header().Get("Content-Type") == "" { // else the answer would be an empty 200
+		if errors.Is(r.Context().Err(), context.Canceled) && w.Header().Get("Content-Type") == "" { // else the response would be an empty 200
 			writeError(w, requestError("nothing is held, since the connection was closed for sending", "a hold lasts while both directions are open",
 				"keep the input of socat or nc open, or use curl -N"))
 		}
 	}
 }
 
-// An EventSource gives up for good at any status but 200. After a 200 it connects again.
-// reconnecting turns a 503 into such an answer, with the problem in a comment.
+// An eventSourceWriter turns a 503 into a 200 with the problem in a comment. An EventSource reconnects after a 200, and
+// fails permanently on any other status.
 type eventSourceWriter struct {
 	http.ResponseWriter
 	refused bool
 }
 
-// isEventSource knows an EventSource by the headers that its standard demands.
+// isEventSource recognizes an EventSource by the headers that its standard requires.
 func isEventSource(r *http.Request) bool {
 	return r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream" && (r.Header.Get("Cache-Control") == "no-cache" || r.Header.Get("Last-Event-ID") != "")
 }

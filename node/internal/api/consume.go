@@ -22,13 +22,13 @@ import (
 )
 
 const (
-	maxHeldItems   = 100         // the most items that one caller may hold at a time
-	settledItemTTL = time.Minute // how long a caller may repeat a verdict whose answer was lost
+	maxHeldItems   = 100         // per caller
+	settledItemTTL = time.Minute // how long a caller may repeat a verdict whose response was lost
 )
 
 // An item is what a caller works on: an item of a queue, a run of a schedule, or a message of a topic.
-// A verdict, such as done or failed, settles it. Only the first verdict counts. The caller sends the
-// verdict. If its connection ends first, that counts as a failure.
+// The caller settles it with a verdict, such as done or failed. Only the first verdict counts. If the connection
+// closes first, that counts as a failure.
 type item struct {
 	line     func(hold string) any // returns the line that delivers the item to the caller
 	fence    int64
@@ -46,7 +46,7 @@ type item struct {
 	stopped chan struct{} // holds a token after a verdict on a cancelled item: the caller has stopped its work
 }
 
-// finishedItem is what remains of an item that has ended.
+// A finishedItem is the tombstone of an item.
 type finishedItem struct {
 	verdict string // empty if the caller gave none
 	cause   error  // why the handler's context was cancelled, or nil
@@ -93,9 +93,9 @@ func (it *item) settle(verdict string, result error) error {
 // A consumer is a caller that gets items while its connection is open.
 type consumer struct {
 	hs       *Holds
-	caller   context.Context // ends with the connection
+	caller   context.Context // cancelled when the connection closes
 	lines    *lineWriter
-	stopOnce sync.Once // tells the caller only once that the node is closing
+	stopOnce sync.Once
 
 	mu       sync.Mutex
 	gone     bool           // the caller has left, and gets no more items
@@ -128,8 +128,8 @@ func (hs *Holds) serveConsumer(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// consume begins an answer whose lines are items. The context that is passed to do ends once
-// the caller has disconnected and all its items are settled.
+// consume starts a response whose lines are items. The context of do is cancelled once the caller has disconnected and
+// all its items are settled.
 func (hs *Holds) consume(w http.ResponseWriter, r *http.Request, do func(context.Context, *recipes.Client, *consumer) error) {
 	hs.stream(w, r, firstLineDelay, func(c *recipes.Client, l *lineWriter, _ func()) error {
 		cons := &consumer{hs: hs, caller: r.Context(), lines: l}
@@ -206,10 +206,10 @@ func (cons *consumer) deliver(ctx context.Context, it *item) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return errors.Join(it.finish(errConsumerGone), errConsumerGone) // record it now: after the consumer has ended, it would not count
+	return errors.Join(it.finish(errConsumerGone), errConsumerGone) // record it now: after the consumer has stopped, it would not count
 }
 
-// sendStop tells the caller that it has lost an item, or that the node is closing.
+// sendStop notifies the caller that it has lost an item, or that the node is closing.
 func (cons *consumer) sendStop(id string, cause error) {
 	if cause == recipes.ErrReleased { // a run with a time limit has its verdict, which is being confirmed
 		return
@@ -293,7 +293,7 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveItem says whether the caller still has an item.
+// serveItem reports whether the caller still holds an item.
 func serveItem(w http.ResponseWriter, it *item) {
 	if !it.valid() {
 		writeError(w, errNotHeld)

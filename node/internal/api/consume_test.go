@@ -80,8 +80,7 @@ func TestVerdicts(t *testing.T) {
 	})
 }
 
-// A caller that has lost an item with the node's lease reads so, and gets the next ones on the same
-// connection.
+// A caller that loses an item with the node's lease is notified, and gets the next ones on the same connection.
 func TestItemsAfterLoss(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -141,8 +140,7 @@ func TestPoisonItem(t *testing.T) {
 	})
 }
 
-// Whatever happens to callers, nodes and answers: each item comes, and none after its done was
-// answered.
+// Despite faults of callers, nodes and responses, each item is delivered, and none after its done was acknowledged.
 func TestItemsThroughFaults(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()

@@ -16,15 +16,15 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// minValidity is the minimum time for which each line of the answer guarantees the hold. A caller
-// that does not read the clock must stop its work if no line arrives for that long.
+// minValidity is the minimum time for which each line of the response guarantees the hold. A caller that does not read
+// the clock must stop its work if no line arrives for that long.
 const minValidity = 5 * time.Second
 
-// Holds serves HTTP callers that take locks, leaderships, items and so on. A caller keeps what it
-// takes while its connection is open. The node renews the lease.
+// Holds serves HTTP callers that acquire locks, leaderships, items and so on. A caller holds them while its connection
+// is open. The node renews the lease.
 //
 // Three rules ensure that no two callers hold the same thing at a time. First, the node never
-// promises a hold beyond the time at which its lease might expire. Second, the lease is ended
+// promises a hold beyond the time at which its lease might expire. Second, the lease is revoked
 // early only if its caller has closed the connection, or the promised time is over. Third, neither
 // a restart nor the guard process revokes the lease. So Client must not be the client whose leases
 // the node records on disk.
@@ -33,20 +33,20 @@ type Holds struct {
 	Client func() *recipes.Client
 	// Caller names the process that sent a request.
 	Caller func(*http.Request) string
-	// Room bounds how many callers hold something or wait for it.
+	// Capacity limits the number of holders and waiters.
 	Room Capacity
-	// API writes the settings. It also says which kinds are served, and when the node has ended.
+	// API writes the settings, lists the served kinds, and signals the node's shutdown.
 	API API
 	// Uptime reads the clock that the callers use. If it is nil, that clock is the time since the
 	// machine started.
 	Uptime func() (time.Duration, bool)
-	// Remote says that callers come over a network, through a mounted handler. See remote.go.
+	// Remote is set if callers connect over a network, through a mounted handler. See remote.go.
 	Remote bool
 	// NoSettings makes Holds refuse requests that change a setting under a hold.
 	NoSettings bool
 
-	byID     sync.Map // string → *hold, *item, past or *listed
-	trackers sync.Map // string → *presence, for the current holds of remote callers
+	byID     sync.Map // string → *hold, *item, finishedItem or *instanceHold
+	trackers sync.Map // string → *idleTracker, for the current holds of remote callers
 }
 
 // Route adds the routes to mux.
@@ -92,18 +92,18 @@ type hold struct {
 	lines  *lineWriter
 	remote bool
 
-	releaseRequested chan struct{} // closed when the caller asks to release the hold
-	requestRelease   func()        // closes unwanted
-	released         chan struct{} // closed when the release has ended
-	err              error         // why the release is not confirmed; valid once over is closed
+	releaseRequested chan struct{}
+	requestRelease   func()        // closes releaseRequested
+	released         chan struct{} // closed when the release has returned
+	err              error         // why the release is not confirmed; valid once released is closed
 
 	mu               sync.Mutex
 	promised         time.Time // the latest deadline that was promised to the caller
 	promisedRelative time.Time // the latest deadline that was promised as a number of seconds
-	stopping         bool      // the hold is ending: no later deadline is promised
+	stopping         bool      // no later deadline is promised
 }
 
-// event is a line of the answer. It describes what the caller waits for or holds.
+// An event is a line of the response. It describes what the caller waits for or holds.
 type event struct {
 	Event string `json:"event"`
 	Hold  string `json:"hold,omitempty"`
@@ -112,7 +112,7 @@ type event struct {
 	// with a different clock will find its own time outside that interval.
 	From  float64 `json:"from,omitempty"`
 	Until float64 `json:"until,omitempty"`
-	Stale bool    `json:"stale,omitempty"` // the node cannot confirm a majority
+	Stale bool    `json:"stale,omitempty"` // the node cannot confirm a quorum
 }
 
 // stopEvent is the line that tells the caller to stop, or that it has lost a hold.
@@ -132,7 +132,7 @@ func (hs *Holds) add(caller context.Context, held *recipes.Held, l *lineWriter) 
 	return h
 }
 
-// register registers a caller's hold under an ID that nobody can guess. Call drop when the hold ends.
+// register stores a caller's hold under an unguessable ID, until unregister.
 func (hs *Holds) register(caller context.Context, entry any) (id string) {
 	id = rand.Text()
 	hs.byID.Store(id, entry)
@@ -143,8 +143,7 @@ func (hs *Holds) register(caller context.Context, entry any) (id string) {
 	return id
 }
 
-// unregister forgets an ID. If its second argument is not nil, the ID refers to that value for a minute
-// before it is forgotten.
+// unregister removes an ID. If tombstone is not nil, the ID first refers to it for settledItemTTL.
 func (hs *Holds) unregister(id string, tombstone any) {
 	if p, ok := hs.trackers.LoadAndDelete(id); ok {
 		p.(*idleTracker).touch(-1)
@@ -164,9 +163,8 @@ func (hs *Holds) remove(h *hold, err error) {
 	close(h.released)
 }
 
-// serve keeps telling the caller that it holds h, until the caller or the node ends the hold. It
-// returns when nobody relies on h any more. The first context ends with the connection, and the
-// second one ends with the hold.
+// serve keeps confirming h to the caller, and returns when nobody relies on h any more. caller is cancelled with the
+// connection, and held with the hold.
 func (h *hold) serve(caller, held context.Context) {
 	if h.remote {
 		defer h.awaitPromisedDeadline()
@@ -177,7 +175,7 @@ func (h *hold) serve(caller, held context.Context) {
 		gone := caller.Done()
 		// The server also cancels the request's context when writing a line times out. The caller
 		// may still be alive then, so the cancellation is ignored. A remote caller does not need
-		// this protection: outlast waits until the promised seconds are over.
+		// this protection, because of awaitPromisedDeadline.
 		if h.lines.timedOut.Load() && !h.remote {
 			gone = nil
 		}
@@ -203,8 +201,7 @@ func (h *hold) serve(caller, held context.Context) {
 	}
 }
 
-// heldEvent returns the line that tells the caller until when it surely holds h. It returns false
-// unless the hold is certain for longer than least.
+// heldEvent returns the line with the deadline of h. It returns false unless h is guaranteed for more than minLeft.
 func (h *hold) heldEvent(minLeft time.Duration) (event, bool) {
 	now, known := h.uptime() // read first: a pause after this only makes the promised time earlier
 	left, ok := h.promise(minLeft, false)
@@ -218,8 +215,8 @@ func (h *hold) heldEvent(minLeft time.Duration) (event, bool) {
 	return e, true
 }
 
-// promise returns for how long the caller surely holds h, and records that deadline. counts says
-// that the caller gets the result as a number of seconds, which it counts down itself.
+// promise returns for how long h is guaranteed, and records that deadline. relative means that the caller gets the
+// result as a number of seconds, which it counts down itself.
 func (h *hold) promise(minLeft time.Duration, relative bool) (left time.Duration, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -240,9 +237,9 @@ func (h *hold) promise(minLeft time.Duration, relative bool) (left time.Duration
 // hundredths returns d in seconds with two decimals, as in /proc/uptime.
 func hundredths(d time.Duration) float64 { return float64(d/(10*time.Millisecond)) / 100 }
 
-// stopAndWait tells the caller why it must stop. If h is not lost yet, end waits until the caller has closed the
-// connection, or the promised time is over. It waits even if the local member has died: the members of
-// other nodes may serve this node, and a release through them would free h too early.
+// stopAndWait notifies the caller that it must stop. Unless h is lost, it then waits until the caller disconnects or
+// the promised time is over. It waits even if the local member has died: this node may proxy to other members, and a
+// release through them would free h too early.
 func (h *hold) stopAndWait(gone <-chan struct{}, cause error) {
 	if errors.Is(cause, recipes.ErrLost) {
 		h.lines.send(stopEvent{Event: "lost", Problem: problem.Problem{Code: "lost", What: "you no longer hold it", Why: cause.Error(), Do: "stop the work, and acquire the hold again"}})
@@ -291,7 +288,7 @@ func errWrongHoldKind(entry any) error {
 	return requestError("this hold does not accept that request", why, do)
 }
 
-// serveHold is for callers that cannot read the node's clock. It answers with a number of seconds,
+// serveHold is for callers that cannot read the node's clock. It responds with a number of seconds,
 // which the caller counts from the moment before it sent the request.
 func (hs *Holds) serveHold(w http.ResponseWriter, r *http.Request) {
 	entry := hs.find(r)

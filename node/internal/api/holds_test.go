@@ -19,7 +19,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// What a caller reads while it waits, holds, loses and gives back.
+// TestHolds checks the lines that a caller reads while it waits, holds, loses and releases.
 func TestHolds(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -81,7 +81,7 @@ func TestHolds(t *testing.T) {
 	})
 }
 
-// The answer to a DELETE comes when the next one can have it, and not before.
+// A DELETE returns only when the next caller can acquire the lock.
 func TestReleaseIsConfirmed(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -98,7 +98,7 @@ func TestReleaseIsConfirmed(t *testing.T) {
 	})
 }
 
-// A request that an ID does not have is refused by what it stands for.
+// A request that does not fit the kind of its hold is rejected with advice for that kind.
 func TestHoldsOfOtherKinds(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {

@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A host is a node's side of HTTP in virtual time. Its connections keep nothing that is not read.
+// A host is a node's HTTP server in virtual time. Its connections are unbuffered.
 type host struct {
 	t      *testing.T
 	began  time.Time
@@ -37,7 +37,7 @@ func (h *host) Addr() net.Addr { return &net.UnixAddr{} }
 // uptime is the virtual machine's.
 func (h *host) uptime() (time.Duration, bool) { return time.Since(h.began), true }
 
-// serve has a process's recipes hold for callers.
+// serve starts a host that serves holds with the given client.
 func serve(t *testing.T, client func() *recipes.Client, capacity int, options ...func(*api.Holds)) *host {
 	h := &host{t: t, began: time.Now().Add(-time.Hour), conns: make(chan net.Conn)}
 	mux := http.NewServeMux()
@@ -80,7 +80,6 @@ func (h *host) request(method, path string) (int, string) {
 	return r.StatusCode, string(b)
 }
 
-// responseLine is a line.
 type responseLine struct {
 	Event, Hold, Code, What, Why, Do string
 	Fence                            int64
@@ -91,7 +90,7 @@ type responseLine struct {
 	Value   json.RawMessage
 }
 
-// A caller takes part, by the rules of the protocol.
+// A caller is a client that follows the hold protocol.
 type caller struct {
 	h      *host
 	conn   net.Conn
@@ -103,10 +102,10 @@ type caller struct {
 	over bool         // it has read that it lost the hold, or has closed the connection
 }
 
-// acquire sends a POST, and reads the answer.
+// acquire sends a POST, and reads the response.
 func (h *host) acquire(path string) *caller { return h.acquireSlowly(path, 0) }
 
-// acquireSlowly is take for a caller that rests after each line.
+// acquireSlowly is like acquire, but pauses after each line.
 func (h *host) acquireSlowly(path string, rest time.Duration) *caller {
 	c := &caller{h: h, conn: h.dial(), lines: make(chan responseLine, 1000)}
 	h.served.Go(func() {

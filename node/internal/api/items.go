@@ -24,7 +24,6 @@ func queueOf(c *recipes.Client, r *http.Request) *recipes.Queue[json.RawMessage]
 	return recipes.NewQueue[json.RawMessage](c, r.PathValue("name"))
 }
 
-// wantsDeadLetters reads ?dead=, which turns a request to the dead letters.
 func wantsDeadLetters(r *http.Request) (bool, error) {
 	vs := r.URL.Query()["dead"]
 	if len(vs) == 0 {
@@ -37,7 +36,7 @@ func wantsDeadLetters(r *http.Request) (bool, error) {
 	return dead, nil
 }
 
-// serveItems answers with the same JSON as `peer queue peek -o json`, or as `peer queue dead ls -o json`.
+// serveItems responds with the JSON of `peer queue peek -o json` or `peer queue dead ls -o json`.
 func (a API) serveItems(w http.ResponseWriter, r *http.Request) {
 	dead, err := wantsDeadLetters(r)
 	if err != nil {

@@ -26,7 +26,7 @@ func (a API) routeQueueOperations(mux Mux) {
 	mux.HandleFunc("PUT /v1/queues/{name}/limits", a.serveQueueLimits)
 }
 
-// A queueEdit changes a queue, and returns the answer; nil for none.
+// A queueEdit changes a queue, and returns the response body or nil.
 type queueEdit func(context.Context, *rawQueue) (any, error)
 
 func (a API) editQueue(w http.ResponseWriter, r *http.Request, example string, parsers map[string]func(string) error, edit queueEdit) {
@@ -49,7 +49,7 @@ func deadParsers(dead *bool) map[string]func(string) error {
 	return map[string]func(string) error{"dead": func(v string) (err error) { *dead, err = strconv.ParseBool(v); return err }}
 }
 
-// limitParsers returns the parsers of both limits. The recipe refuses a number that is no limit.
+// limitParsers returns the parsers of both limits. The recipe validates the numbers.
 func limitParsers(atOnce *int, perSecond *float64) map[string]func(string) error {
 	return map[string]func(string) error{
 		"at_once":    func(v string) (err error) { *atOnce, err = strconv.Atoi(v); return err },
@@ -63,7 +63,7 @@ func (a API) serveRemoveQueue(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// servePurgeQueue removes all items that nobody has, or all dead letters.
+// servePurgeQueue removes all unclaimed items, or all dead letters.
 func (a API) servePurgeQueue(w http.ResponseWriter, r *http.Request) {
 	var dead bool
 	a.editQueue(w, r, "?dead=true", deadParsers(&dead), func(ctx context.Context, q *rawQueue) (any, error) {

@@ -109,7 +109,7 @@ func TestKeys(t *testing.T) {
 	})
 }
 
-// A key's time does not begin anew: not with a new raft leader, and so not with a renewal of its lease either.
+// A key's TTL does not restart, neither on a leader change nor on a renewal of its lease.
 func TestKeyTTLIsFixed(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {

@@ -15,7 +15,7 @@ import (
 // leaderTimeout bounds a request for the leader. Load balancers do not wait much longer.
 const leaderTimeout = 2 * time.Second
 
-// writeName answers in one line, in the format of the leader-elector sidecar container.
+// writeName responds in one line, in the format of the leader-elector sidecar container.
 func writeName(w http.ResponseWriter, code int, name string) {
 	web.AnswerLine(w, code, struct {
 		Name string `json:"name"`
@@ -34,7 +34,7 @@ func (a API) serveLeader(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveMe answers 200 only if the leader belongs to this node. So it also works for callers that
+// serveMe responds with 200 only if the leader belongs to this node. So it also works for callers that
 // ignore the body, such as HAProxy's httpchk and keepalived's curl -f.
 func (a API) serveMe(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
@@ -56,8 +56,8 @@ func (a API) serveMe(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// readLeader reads the leader from a majority each time. With a cached copy, a watch that ended
-// unnoticed would make load balancers send traffic to a dead machine indefinitely.
+// readLeader does a linearizable read each time. With a cache, a watch that failed unnoticed would make load balancers
+// send traffic to a dead machine indefinitely.
 func (a API) readLeader(w http.ResponseWriter, r *http.Request) (*recipes.Candidate, error) {
 	var e recipes.ElectionInfo
 	err := a.withClient(w, r, leaderTimeout, func(ctx context.Context, c *recipes.Client) (err error) {

@@ -13,31 +13,30 @@ import (
 )
 
 const (
-	lineInterval     = 2 * time.Second        // the interval between two lines of an answer
+	lineInterval     = 2 * time.Second        // between heartbeat lines
 	firstLineDelay   = 250 * time.Millisecond // a refusal within this time is sent as an HTTP status, not as a line
-	lineWriteTimeout = time.Second            // the write timeout of a line, once hurry was called
+	lineWriteTimeout = time.Second            // applies after enableTimeout
 )
 
-// lineWriter is a long-lived answer: one JSON object per line.
+// A lineWriter writes a long-lived response: one JSON object per line.
 type lineWriter struct {
 	w     http.ResponseWriter
 	mutex chan struct{} // holds a token during a write, which blocks if nobody reads
 	last  time.Time     // when the last line was written; guarded by mutex
 
-	client *recipes.Client // says whether the node has confirmed a majority; may be nil
+	client *recipes.Client // reports whether the node has a quorum; may be nil
 
 	started  atomic.Bool
 	timedOut atomic.Bool // a write timed out, since the caller did not read
 
 	mu         sync.Mutex
-	rc         *http.ResponseController // nil after end
-	hasTimeout bool                     // no line may take longer than lineWriteTimeout
+	rc         *http.ResponseController // nil after close
+	hasTimeout bool                     // set by enableTimeout
 }
 
 func newLineWriter(w http.ResponseWriter) *lineWriter {
 	l := &lineWriter{w: w, mutex: make(chan struct{}, 1), rc: http.NewResponseController(w)}
-	// The server's timeouts would end the answer as soon as it is idle. A server that cannot set
-	// deadlines has no such timeouts.
+	// The server's timeouts would abort an idle response. A server that cannot set deadlines has no such timeouts.
 	l.rc.SetReadDeadline(time.Time{})
 	l.rc.SetWriteDeadline(time.Time{})
 	h := w.Header()
@@ -53,7 +52,7 @@ func (l *lineWriter) send(v any) error {
 	return l.sendLocked(v)
 }
 
-// sendLocked is like say, but its caller already holds l.mutex.
+// sendLocked is like send. The caller holds l.mutex.
 func (l *lineWriter) sendLocked(v any) error {
 	text, err := values.Line(v)
 	if err != nil {
@@ -78,8 +77,8 @@ func (l *lineWriter) sendLocked(v any) error {
 	return err
 }
 
-// startHeartbeat writes v until stop is called. The argument first is the delay before the first write.
-// After that, repeat writes v whenever no line was written for one beat.
+// startHeartbeat writes v after the delay first, and then whenever no line was written for lineInterval, until stop is
+// called.
 func (l *lineWriter) startHeartbeat(first time.Duration, v event) (stop func()) {
 	var t *time.Timer
 	stopped := false // guarded by mutex
@@ -105,8 +104,8 @@ func (l *lineWriter) startHeartbeat(first time.Duration, v event) (stop func()) 
 	}
 }
 
-// markIfStale returns e, or a line that says stale while the node cannot confirm a majority. Then nothing
-// comes to a caller that waits, and others may no longer see an instance.
+// markIfStale marks e as stale while the node cannot confirm a quorum. A waiting caller then gets nothing, and others
+// may no longer see an instance.
 func (l *lineWriter) markIfStale(e event) event {
 	if l.client != nil && l.client.Majority().Err != nil {
 		e.Event, e.Stale = "waiting", true
@@ -124,7 +123,7 @@ func (l *lineWriter) enableTimeout() {
 	l.setDeadlineLocked()
 }
 
-// setDeadlineLocked sets the write deadline. The caller holds mu.
+// setDeadlineLocked requires l.mu.
 func (l *lineWriter) setDeadlineLocked() {
 	if l.rc != nil {
 		l.rc.SetWriteDeadline(time.Now().Add(lineWriteTimeout))

@@ -14,8 +14,7 @@ import (
 // stored in any key, so it cannot be watched.
 const memberPollInterval = time.Second
 
-// serveMembers answers even if the cluster has no majority, since people then need to know which
-// members are missing.
+// serveMembers works without a quorum, since that is when operators need to know which members are missing.
 func (a API) serveMembers(w http.ResponseWriter, r *http.Request) {
 	if !wantsStream(r) {
 		web.Answer(w, http.StatusOK, a.Members(r.Context(), true))

@@ -16,8 +16,8 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// RouteOperations adds what an operator does: the routes that remove what others may still use, or take it
-// from them. They are separate from those of RouteWrites, since programs have mounted those for all their users.
+// RouteOperations adds the administrative routes, which remove or revoke what others may still use. They are separate
+// from RouteWrites, since programs mount those routes for all their users.
 func (a API) RouteOperations(mux Mux) {
 	a.routeQueueOperations(mux)
 	mux.HandleFunc("POST /v1/locks/{name}/break", a.serveBreak(breakLock))
@@ -34,8 +34,8 @@ func (a API) RouteOperations(mux Mux) {
 	}
 }
 
-// serveOperation serves an operation, which returns the answer or nil. It refuses a body and all parameters but
-// those in read, since they might have meant less than what would be changed.
+// serveOperation calls do, which returns the response body or nil. It rejects a request body and parameters without a
+// parser, since those may have been meant to narrow the change.
 func (a API) serveOperation(w http.ResponseWriter, r *http.Request, example string, parsers map[string]func(string) error, do func(context.Context, *recipes.Client) (any, error)) {
 	var resp any
 	err := parseQuery(r, example, parsers)
@@ -66,7 +66,7 @@ func fenceParsers(fence *int64) map[string]func(string) error {
 
 var errNoHolder = errors.New("no holder has that fence")
 
-// A breaker returns all who hold or wait for the thing of that name, and the call that takes it from one.
+// A breaker returns the holders and waiters of the named recipe, and the function that evicts one of them.
 type breaker func(ctx context.Context, c *recipes.Client, name string) ([]recipes.Contender, func(context.Context, int64) error, error)
 
 func breakLock(ctx context.Context, c *recipes.Client, name string) ([]recipes.Contender, func(context.Context, int64) error, error) {

@@ -15,8 +15,8 @@ import (
 
 // A sender expects a known parameter to have its effect. So a route either honours such a parameter,
 // or the request is refused. A route honours what the OpenAPI document lists for it. A parameter is
-// known if any route there has it, or if it is in foreign. All others are harmless: browsers, proxies
-// and the logins of programs add their own.
+// known if any route there has it, or if it is in foreignParams. All others are harmless: browsers, proxies
+// and authentication middleware add their own.
 
 // foreignParams has the parameters of Consul and etcd, and their likely spellings here, that change what a request does.
 // Each row has the advice for its names. Missing on purpose: pretty, verbose, consistent and quorum,
@@ -48,10 +48,10 @@ type operation struct {
 
 type routeTable struct {
 	operations *http.ServeMux
-	known      map[string]string // the advice for each known parameter, by its spelling
+	known      map[string]string // the advice for each known parameter, by canonical name
 }
 
-// loadRouteTable is built at the first request that has a query or a condition.
+// loadRouteTable builds the table at the first request that has a query or a condition.
 var loadRouteTable = sync.OnceValue(func() routeTable {
 	t := routeTable{operations: http.NewServeMux(), known: map[string]string{}}
 	doc, _ := openapi.Document() // it is embedded, and a test reads it

@@ -18,7 +18,7 @@ import (
 // instanceHold is a registered instance of a service, whose program still has its connection open.
 type instanceHold struct {
 	*recipes.Registration
-	cancel func() // ends the answer
+	cancel func() // finishes the response
 }
 
 // serveInstance keeps an instance of a service registered while the caller's connection is open.
@@ -53,12 +53,12 @@ func (hs *Holds) serveInstance(w http.ResponseWriter, r *http.Request) {
 		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), releaseTimeout)
 		defer cancel()
-		reg.Close(ctx) // after a timeout the removal goes on in the background
+		reg.Close(ctx) // after a timeout the removal continues in the background
 		return nil
 	})
 }
 
-// serveDeregister removes the instance from the list, and answers once other callers can see the removal.
+// serveDeregister removes the instance, and responds once other callers can see the removal.
 func (in *instanceHold) serveDeregister(w http.ResponseWriter, r *http.Request) {
 	in.cancel()
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)

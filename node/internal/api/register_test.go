@@ -92,7 +92,7 @@ func TestInstances(t *testing.T) {
 	})
 }
 
-// Nobody sets a setting under a lock that he has lost.
+// A setting cannot be written under a lost lock.
 func TestGuardedSettings(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {

@@ -14,9 +14,9 @@ import (
 
 // Callers of a mounted handler are remote: a network is between them and the node. So an open
 // connection does not prove that the caller is alive, and a closed one does not prove that the caller
-// has stopped. This file covers the first case, and hold.awaitPromisedDeadline covers the second.
+// has stopped. idleTracker covers the first case, and awaitPromisedDeadline the second.
 
-// remoteIdleTimeout is how long a remote caller keeps a hold without asking about it.
+// remoteIdleTimeout is how long a remote caller keeps a hold without refreshing it.
 const remoteIdleTimeout = 30 * time.Second
 
 var (
@@ -26,18 +26,17 @@ var (
 		Do: "give that wrapper the method Unwrap, or mount the handler outside of it"}}
 )
 
-// A idleTracker ends the request of a remote caller that holds something and stops asking about it. A
-// caller that only waits has no ID to ask about. If such a caller has gone, that is noticed only after
-// it gets a hold.
+// An idleTracker cancels the request of a remote caller that stops refreshing its holds. A waiter has no ID to refresh,
+// so its death is noticed only after it gets a hold.
 type idleTracker struct {
 	mu    sync.Mutex
-	holds int         // holds, items and instances
-	timer *time.Timer // runs while has > 0
+	holds int         // including items and instances
+	timer *time.Timer // runs while holds > 0
 }
 
 type idleTrackerKey struct{}
 
-// touch records a sign of life, and adds more to the number of things that the caller holds.
+// touch records activity, and adds delta to the number of holds.
 func (t *idleTracker) touch(delta int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -49,9 +48,8 @@ func (t *idleTracker) touch(delta int) {
 	}
 }
 
-// longLived wraps a handler with a long-lived answer. For a remote caller, the request's context also
-// ends when the node ends, or when the caller has not asked about its holds for too long (see
-// forgotten).
+// longLived wraps a handler with a long-lived response. The request of a remote caller is also cancelled when the node
+// shuts down, or after remoteIdleTimeout.
 func (hs *Holds) longLived(serve http.HandlerFunc) http.HandlerFunc {
 	if !hs.Remote {
 		return cancelOnHalfClose(serve)
@@ -80,7 +78,7 @@ func (hs *Holds) longLived(serve http.HandlerFunc) http.HandlerFunc {
 	})
 }
 
-// nodeCancelCause returns why the node has ended a request, or nil if it has not.
+// nodeCancelCause returns why the node has cancelled a request, or nil if it has not.
 func nodeCancelCause(request context.Context) error {
 	if cause := context.Cause(request); errors.Is(cause, errIdleTimeout) || errors.Is(cause, errClosing) {
 		return cause

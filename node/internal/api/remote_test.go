@@ -15,8 +15,7 @@ import (
 
 func remote(hs *api.Holds) { hs.Remote = true }
 
-// A remote caller keeps what it asks about. Whatever it has is given back 30 s after its last question,
-// though its connection stays open, and whether or not somebody reads the lines.
+// A remote caller's holds are released 30 s after its last refresh, even if its connection stays open and is read.
 func TestRemoteCallersMustRefresh(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {

@@ -17,7 +17,7 @@ import (
 )
 
 // A resource is one kind of recipe, such as locks, as the API serves it. Every resource has the
-// same two routes, GET /v1/<plural> and GET /v1/<plural>/{name}. Both can also answer as a stream.
+// same two routes, GET /v1/<plural> and GET /v1/<plural>/{name}. Both can also stream.
 type resource struct {
 	kinds.Kind
 	kindFeatures
@@ -25,12 +25,12 @@ type resource struct {
 
 // kindFeatures has the HTTP features that only some kinds have.
 type kindFeatures struct {
-	formats  map[string]func(any) any                // other output formats of one thing, by the value of ?as=
-	filter   func(url.Values) (func(any) any, error) // keeps the parts of one thing that the query asks for
+	formats  map[string]func(any) any                // other output formats of one object, by the value of ?as=
+	filter   func(url.Values) (func(any) any, error) // selects parts of one object by the query
 	etag     func(any) string
-	stale    *kinds.Kind // the kind for ?stale=true, which answers without a majority too
-	changes  string      // the requests that change things of this kind, for messages
-	holdable bool        // callers can hold such a thing while their connection is open: see Holds
+	stale    *kinds.Kind // the kind for ?stale=true, which needs no quorum
+	changes  string      // the requests that change objects of this kind, for messages
+	holdable bool        // see Holds
 }
 
 // featuresByKind maps the plural of a kind to its extra features. A kind without extra features needs no entry.
@@ -46,7 +46,7 @@ var featuresByKind = map[string]kindFeatures{
 	"schedules":  {changes: "POST /v1/schedules/NAME/runs, and on the control socket by DELETE /v1/schedules/NAME"},
 }
 
-// staleSettings are the settings as this machine knew them last, if no majority answers.
+// staleSettings falls back to this machine's cache without a quorum.
 var staleSettings = kinds.Of[setting.Info]{
 	About: kinds.Settings.About, Watch: kinds.Settings.Watch,
 	List: func(ctx context.Context, c *recipes.Client) ([]setting.Info, error) { return setting.KnownAll(ctx, c) },
@@ -60,7 +60,6 @@ func (res resource) allowsStale(r *http.Request) bool {
 	return res.stale != nil && r.URL.Query().Get("stale") == "true"
 }
 
-// kindFor returns the kind that answers r.
 func (res resource) kindFor(r *http.Request) kinds.Kind {
 	if res.allowsStale(r) {
 		return *res.stale
@@ -68,7 +67,7 @@ func (res resource) kindFor(r *http.Request) kinds.Kind {
 	return res.Kind
 }
 
-// writeReadError refuses a read, and names ?stale=true where that helps.
+// writeReadError is like writeError, and suggests ?stale=true where that helps.
 func (res resource) writeReadError(w http.ResponseWriter, r *http.Request, err error) {
 	if res.stale != nil && !res.allowsStale(r) && err != errStarting && errors.Is(err, recipes.ErrNoQuorum) {
 		p := problemOf(err)
@@ -78,7 +77,7 @@ func (res resource) writeReadError(w http.ResponseWriter, r *http.Request, err e
 	writeError(w, err)
 }
 
-// identity is the default output format: it returns v unchanged.
+// identity is the default output format.
 func identity(v any) any { return v }
 
 func (res resource) route(a API, mux Mux) {

@@ -42,8 +42,8 @@ func (hs *Holds) serveRunner(w http.ResponseWriter, r *http.Request) {
 				return context.Cause(ctx) // the caller never got it
 			}
 			run := &scheduledRun{c: c, name: name, job: job, result: make(chan error, 1)}
-			// The run ends only after this function has returned, and the caller's verdict is answered
-			// only after the run has ended. So another goroutine waits for the verdict.
+			// The run finishes only after this function has returned, and the verdict is acknowledged only after
+			// that. So another goroutine waits for the verdict.
 			deliveries.Go(func() {
 				defer cons.inflight.Done()
 				run.setResult(cons.deliver(ctx, run.item(ctx, confirmCtx)))
@@ -97,8 +97,7 @@ func (r *scheduledRun) setResult(result error) {
 	r.once.Do(func() { r.sent = result; r.result <- result })
 }
 
-// item returns the run as an item for the caller. ctx is the job's context. confirming limits the wait
-// for the confirmation of a verdict.
+// item returns the run as an item. ctx is the job's context; confirmCtx limits the wait for a verdict's confirmation.
 func (r *scheduledRun) item(ctx, confirmCtx context.Context) *item {
 	value, _ := json.Marshal(struct {
 		Slot      time.Time `json:"slot"`
@@ -122,7 +121,7 @@ func (r *scheduledRun) item(ctx, confirmCtx context.Context) *item {
 	}
 }
 
-// confirm returns when the end of the run is on the disks of a majority.
+// confirm waits until the completion of the run is committed.
 func (r *scheduledRun) confirm(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/recipes/schedule"
 )
 
-// Each run of a schedule comes to one caller, and its verdict is noted before it is answered.
+// Each run of a schedule goes to one caller, and its verdict is stored before it is acknowledged.
 func TestRuns(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {

@@ -23,7 +23,7 @@ const (
 )
 
 // A Server serves HTTP/1 on the listeners of the node, or on those of one application. It owns its
-// goroutines: Stop waits for them to end.
+// goroutines: Stop waits for them to exit.
 type Server struct {
 	log         *slog.Logger
 	idleTimeout time.Duration
@@ -40,13 +40,13 @@ func NewServer(log *slog.Logger, idle time.Duration) *Server {
 	return s
 }
 
-// Limited returns a listener that outlasts a failure to accept, which it logs with the text says. It
-// limits the number of connections.
+// LimitListener returns a listener that limits the number of connections, and retries a failed Accept after logging
+// logMsg.
 func (s *Server) Limited(l net.Listener, logMsg string) net.Listener {
 	return listen.Limit(listen.Steady{Listener: l, Log: s.log, Says: logMsg}, maxControlConns, s.ctx.Done())
 }
 
-// Serve begins to serve h on l. It must not be called beside Stop.
+// Serve starts serving h on l. It must not be called concurrently with Stop.
 func (s *Server) Serve(l net.Listener, h http.Handler) {
 	server := &http.Server{
 		Handler: h, MaxHeaderBytes: maxHeaderBytes, ReadHeaderTimeout: readTimeout, ReadTimeout: readTimeout, IdleTimeout: s.idleTimeout,
@@ -61,9 +61,9 @@ func (s *Server) Serve(l net.Listener, h http.Handler) {
 	})
 }
 
-// Stop ends all requests, and returns when none is left.
+// Stop cancels all requests and waits for them.
 func (s *Server) Stop() {
-	s.cancel() // this ends the open streams
+	s.cancel() // closes the open streams
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	for _, server := range s.servers {

@@ -7,8 +7,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// instanceFilter returns the function that keeps those instances of a service that ?passing=, ?serving=
-// and ?zone= ask for. As in Consul, passing=false chooses all.
+// instanceFilter returns the filter for ?passing=, ?serving= and ?zone=. As in Consul, passing=false selects all.
 func instanceFilter(q url.Values) (func(any) any, error) {
 	if slices.Contains(q["zone"], "") {
 		return nil, requestError("?zone= is empty", "an unset variable may be the cause", "name a zone, or omit it")

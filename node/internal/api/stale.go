@@ -9,11 +9,11 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// ReportStaleness makes the stream say when the node can no longer confirm a majority, and when it can again.
-// It does so in comments, since a client that knows no other events would take their data for its own.
+// ReportStaleness makes the stream report when the node loses and regains its quorum. It uses comments, since a client
+// that expects one event type would mistake other events for data.
 func (s *Stream) ReportStaleness(c *recipes.Client) { s.watchQuorum(c, func(bool) {}) }
 
-// watchQuorum is ReportStaleness, and also calls changed. It calls it at once if no majority is confirmed now.
+// watchQuorum is like ReportStaleness, and also calls changed; at once if no quorum is confirmed now.
 func (s *Stream) watchQuorum(c *recipes.Client, changed func(stale bool)) {
 	stale := false
 	report := func(m recipes.Majority) {

@@ -15,11 +15,10 @@ import (
 
 const keepAliveInterval = 15 * time.Second
 
-// A Capacity limits how many streams are open at a time. Streams last long, and must leave room for short
-// requests, such as those for the status.
+// A Capacity limits how many streams are open at a time, so that they leave connections for short requests.
 type Capacity chan struct{}
 
-// AtMost returns a Capacity of n streams.
+// NewCapacity returns a Capacity of n streams.
 func AtMost(n int) Capacity { return make(Capacity, n) }
 
 // Serve calls serve if a permit is free. Otherwise it returns the error with which to refuse the request.
@@ -47,8 +46,7 @@ type Stream struct {
 	running sync.WaitGroup
 }
 
-// NewStream begins the answer. The caller must call Close. After an error there is nothing left to
-// answer.
+// NewStream starts the response. The caller must call Close. After an error it must not write to w.
 func NewStream(w http.ResponseWriter, r *http.Request) (*Stream, error) {
 	if !canFlush(w) {
 		writeErrorStatus(w, http.StatusNotImplemented, errNoFlush)
@@ -73,13 +71,13 @@ func NewStream(w http.ResponseWriter, r *http.Request) (*Stream, error) {
 	return s, nil
 }
 
-// Close stops the stream's goroutines, and waits until they have ended.
+// Close stops the stream's goroutines and waits for them.
 func (s *Stream) Close() {
 	s.cancel()
 	s.running.Wait()
 }
 
-// run runs f beside the stream. Its context ends with the stream.
+// run calls f in a goroutine, with a context that Close cancels.
 func (s *Stream) run(f func(context.Context)) { s.running.Go(func() { f(s.ctx) }) }
 
 // Event writes an event with v as JSON. id is the ID after which a client can resume, and kind is

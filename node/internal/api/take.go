@@ -18,12 +18,10 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// acquireFunc takes something for a caller, such as a lock. It calls work while it holds the thing, and
-// returns after the release.
+// An acquireFunc acquires a hold, such as a lock, calls work while it is held, and returns after the release.
 type acquireFunc func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error
 
-// stream begins a long-lived answer, if a permit is free. It calls do, and ends the answer with the
-// error that do returns.
+// stream starts a long-lived response if there is capacity, calls do, and finishes the response with its error.
 func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Duration, do func(c *recipes.Client, l *lineWriter, stopHeartbeat func()) error) {
 	c := hs.Client()
 	if c == nil {
@@ -53,7 +51,7 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 			err = ended
 		}
 		switch {
-		case err == nil, r.Context().Err() != nil && ended == nil: // nothing is left to say, or the caller has gone
+		case err == nil, r.Context().Err() != nil && ended == nil: // nothing to report, or the caller has gone
 		case l.started.Load():
 			l.send(stopEvent{Event: "lost", Problem: problemOf(err)})
 		default:
@@ -66,9 +64,8 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 	}
 }
 
-// acquireAndHold lets the caller hold what do acquires, until the caller or the node ends the hold. The
-// argument first is the delay before the first line. A refusal during that delay is sent as an HTTP
-// status. A later refusal is sent as a line.
+// acquireAndHold lets the caller hold what do acquires, until the caller or the node releases it. first is the delay
+// before the first line. An error during that delay is sent as an HTTP status, and a later one as a line.
 func (hs *Holds) acquireAndHold(w http.ResponseWriter, r *http.Request, first time.Duration, do acquireFunc) {
 	hs.stream(w, r, first, func(c *recipes.Client, l *lineWriter, stopHeartbeat func()) error {
 		// A closed connection cancels only the wait for the hold. Once the hold is acquired,
@@ -93,8 +90,7 @@ func (hs *Holds) acquireAndHold(w http.ResponseWriter, r *http.Request, first ti
 	})
 }
 
-// releaseTimeout is how long a caller waits for a release. After that the release goes on in the
-// background.
+// releaseTimeout is how long a caller waits for a release, which then continues in the background.
 const releaseTimeout = 5 * time.Second
 
 // runHeld calls work while h is held, and then releases h.
@@ -184,7 +180,7 @@ func (p *waitPolicy) parse(v string) (err error) {
 	return err
 }
 
-// initialDelay returns the delay before the first line of the answer. For a caller that does not wait the
+// initialDelay returns the delay before the first line of the response. For a caller that does not wait the
 // delay is long, so that a refusal comes as an HTTP status.
 func (p waitPolicy) initialDelay() time.Duration {
 	if p.never {
@@ -193,7 +189,7 @@ func (p waitPolicy) initialDelay() time.Duration {
 	return firstLineDelay
 }
 
-// fn calls its callback with the timeout that p allows.
+// acquire calls fn with the timeout that p allows.
 func (p waitPolicy) acquire(ctx context.Context, fn func(context.Context) (*recipes.Held, error)) (*recipes.Held, error) {
 	timeout := p.timeout
 	if p.never {
@@ -211,7 +207,7 @@ func (p waitPolicy) acquire(ctx context.Context, fn func(context.Context) (*reci
 		return h, nil
 	case etcderr.Corrupt(err):
 		return nil, &problem.Error{Problem: etcderr.Damaged(), Err: err}
-	case etcderr.Busy(err): // nobody else need hold it; a claim that may still arrive is withdrawn
+	case etcderr.Busy(err): // the lock may be free; a claim that may still arrive is withdrawn
 		return nil, recipes.ErrBusy
 	case timedOut && errors.Is(err, recipes.ErrNoQuorum):
 		return nil, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "timed out checking whether the hold is available", Why: reasonOf(err), Do: "see who is missing: peer status"}, Err: recipes.ErrNoQuorum}
@@ -235,9 +231,8 @@ var (
 	errClosing   = &problem.Error{Problem: problem.Problem{Code: "closing", What: "the node is shutting down", Why: "it is being stopped or restarted", Do: "try again in a moment"}, Err: recipes.ErrClosed}
 )
 
-// parseQuery parses the query parameters of a request. The map read has a parser for each
-// parameter's name. An unknown parameter is refused, since the caller expects it to have an
-// effect.
+// parseQuery calls the parser of each query parameter. It rejects an unknown parameter, since the caller expects it to
+// have an effect.
 func parseQuery(r *http.Request, example string, parsers map[string]func(string) error) error {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	maxMessages        = 10_000  // in one answer
+	maxMessages        = 10_000  // in one response
 	largeResponseBytes = 1 << 20 // bytes from which a list of messages counts as a stream
 )
 
@@ -26,7 +26,7 @@ const (
 // had N messages and has none left, the ID is "0.N".
 const startID = "0"
 
-// sharedTopic is topicOf for readers. Its values are those of the node's one copy of the topic.
+// sharedTopic is topicOf for readers. Its values point into the node's shared cache of the topic.
 func sharedTopic(c *recipes.Client, r *http.Request) *recipes.Topic[values.Shared] {
 	return recipes.NewTopic[values.Shared](c, r.PathValue("name"))
 }
@@ -64,7 +64,7 @@ func subscribeParsers(o *recipes.SubscribeOptions) map[string]func(string) error
 	}
 }
 
-// serveMessages answers with the newest messages, or with a stream of new messages.
+// serveMessages responds with the newest messages, or with a stream of new messages.
 func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 	var o recipes.SubscribeOptions
 	limit, parsers := 20, subscribeParsers(&o)
@@ -104,7 +104,7 @@ func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// writeMessages answers as web.Answer does, but encodes one message at a time.
+// writeMessages writes a JSON array, encoding one message at a time.
 func writeMessages(w http.ResponseWriter, all []*recipes.Message[values.Shared]) {
 	if len(all) == 0 {
 		web.Answer(w, http.StatusOK, all)
@@ -144,7 +144,7 @@ func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.Su
 		o.After, o.Since = lastEventID, time.Time{}
 	}
 	var t *recipes.Topic[values.Shared]
-	var missed int64 // the least that the first message tells
+	var missed int64 // a lower bound for Missed of the first message
 	err := a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
 		t = sharedTopic(c, r)
 		if o.After == "" && o.Since.IsZero() {
@@ -152,7 +152,7 @@ func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.Su
 				return err
 			}
 		}
-		// A browser gives up for good at a refusal. If its ID means nothing here, all that is kept is new to it.
+		// A browser does not reconnect after an error. If its ID is unknown here, all retained messages are new to it.
 		if err = checkFollow(ctx, t, o); lastEventID != "" && errors.Is(err, recipes.ErrOption) {
 			o.After, missed = startID, 1
 			err = checkFollow(ctx, t, o)
@@ -169,7 +169,7 @@ func (a API) followMessages(w http.ResponseWriter, r *http.Request, o recipes.Su
 			s.ReportStaleness(a.Client())
 			from := o.After
 			if missed > 0 {
-				from = "" // the browser keeps its ID until it has been told
+				from = "" // the browser keeps its ID until the gap is reported
 			}
 			if from != "" && s.write("id: "+from+"\n\n") != nil {
 				return
@@ -285,7 +285,7 @@ type messageLine struct {
 
 // serveSubscriber makes the caller a named subscriber while its connection is open. The caller's
 // verdict on a message becomes the result of the handler. The subscriber's position is stored within
-// a second, and the answer to the verdict does not wait for that.
+// a second, and the response to the verdict does not wait for that.
 func (hs *Holds) serveSubscriber(w http.ResponseWriter, r *http.Request) {
 	o := recipes.SubscribeOptions{Owner: hs.Caller(r)}
 	if err := parseQuery(r, "?only=web/+/errors&since=1h", subscribeParsers(&o)); err != nil {

@@ -141,7 +141,7 @@ func TestMessagesResume(t *testing.T) {
 	})
 }
 
-// A subscriber gets one message at a time, and the next caller of its name goes on where it stopped.
+// A subscriber gets one message at a time, and the next caller of its name resumes where it stopped.
 func TestSubscribers(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -256,7 +256,7 @@ func TestSubscribersThroughFaults(t *testing.T) {
 	})
 }
 
-// A browser that returns with an ID from long ago gets what is kept, and is told of the gap.
+// A browser that returns with an expired ID gets the retained messages, and is notified of the gap.
 func TestMessagesResumeFromExpiredID(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {

@@ -38,7 +38,7 @@ func serveStream[T any](a API, w http.ResponseWriter, r *http.Request, states fu
 			ctx, cancel := out.begin(r.Context())
 			for state, err := range states(ctx, c) {
 				if err != nil || out.setState(format(state)) != nil {
-					break // the caller or the node has gone, or the majority is back
+					break // the caller or the node has gone, or the quorum is back
 				}
 			}
 			again = ctx.Err() != nil
@@ -50,19 +50,19 @@ func serveStream[T any](a API, w http.ResponseWriter, r *http.Request, states fu
 	}
 }
 
-// A stateStream sends each state once. While the node cannot confirm a majority, the state is marked
-// as stale. The mark stays until the states are read anew, since the last one may be old by then.
+// A stateStream sends each state once. While the node cannot confirm a quorum, the state is marked as stale. The mark
+// stays until the states are reread, since the last one may be old by then.
 type stateStream struct {
 	s *Stream
 
 	mu         sync.Mutex
 	last, sent []byte // the last state, and how it was sent
-	lost       bool   // no majority is confirmed now
-	stale      bool   // the majority was unconfirmed at some time since begin
+	lost       bool   // no quorum is confirmed now
+	stale      bool   // the quorum was unconfirmed at some time since begin
 	restart    context.CancelFunc
 }
 
-// begin returns the context of one reading of the states. It ends when the majority is back.
+// begin returns the context of one iteration over the states. It is cancelled when the quorum is back.
 func (ss *stateStream) begin(ctx context.Context) (context.Context, context.CancelFunc) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -94,7 +94,6 @@ func (ss *stateStream) setState(v any) error {
 	return ss.sendLocked()
 }
 
-// sendLocked is called with mu held.
 func (ss *stateStream) sendLocked() error {
 	now := ss.last
 	if ss.stale && now != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// reader is who reads a stream.
+// A reader records a stream.
 type reader struct {
 	*httptest.ResponseRecorder
 	mu   sync.Mutex
@@ -31,7 +31,7 @@ func (r *reader) Write(b []byte) (int, error) {
 	return r.text.Write(b)
 }
 
-// events are the data of those that came.
+// events returns the data of the received events.
 func (r *reader) events() (all []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -54,8 +54,7 @@ func follow(ctx context.Context, h http.Handler, path string) (*reader, <-chan s
 	return r, done
 }
 
-// A stream of each kind begins with what there is and ends up with what there is,
-// whatever happened to its watch.
+// A stream of each kind starts with the current state and converges to it, whatever happens to its watch.
 func TestStreamsFollow(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 6, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -109,7 +108,7 @@ func TestStreamsFollow(t *testing.T) {
 	})
 }
 
-// Streams end with the node, and more than there is room for are refused.
+// Streams close with the node, and those beyond the limit are rejected.
 func TestStreamsAreBounded(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {

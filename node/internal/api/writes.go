@@ -53,7 +53,7 @@ func (a API) RouteWrites(mux Mux) {
 	}
 }
 
-// settingWritten is the answer to a change of a setting.
+// settingWritten is the response to a change of a setting.
 type settingWritten struct {
 	Name    string `json:"name"`
 	Version int64  `json:"version"`
@@ -65,7 +65,7 @@ func (a API) writeSetting(w http.ResponseWriter, r *http.Request, write func(con
 		writeError(w, err)
 		return
 	}
-	o.Secret = r.URL.Query().Get("secret") == "true" // Exact has refused other spellings, or made them this one
+	o.Secret = r.URL.Query().Get("secret") == "true" // Normalize has rejected or canonicalized other spellings
 	done := settingWritten{Name: r.PathValue("name")}
 	err = a.withClient(w, r, requestTimeout, func(ctx context.Context, c *recipes.Client) (err error) {
 		done.Version, err = write(ctx, c, done.Name, o)
@@ -85,7 +85,7 @@ func (a API) writeSetting(w http.ResponseWriter, r *http.Request, write func(con
 func etag(version int64) string { return strconv.Quote(strconv.FormatInt(version, 10)) }
 
 // parsePrecondition reads from the headers which version may be replaced. Some proxies mark entity tags as
-// weak when they compress an answer; the version in them is the same.
+// weak when they compress a response; the version in them is the same.
 func parsePrecondition(h http.Header) (o setting.SetOptions, err error) {
 	match, none := h.Values("If-Match"), h.Values("If-None-Match")
 	switch {
@@ -106,7 +106,7 @@ func parsePrecondition(h http.Header) (o setting.SetOptions, err error) {
 	return setting.SetOptions{IfVersion: v}, nil
 }
 
-// receipt is the answer to a new item or message.
+// receipt is the response to a new item or message.
 type receipt struct {
 	Ref       string `json:"ref,omitempty"` // the name by which ?after= refers to the item
 	ID        string `json:"id"`

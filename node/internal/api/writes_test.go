@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// send asks with headers that are written as "Name: value".
+// send sends a request with headers that are written as "Name: value".
 func send(h http.Handler, method, path, body string, headers ...string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, path, strings.NewReader(body))
 	for _, line := range headers {
