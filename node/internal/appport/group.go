@@ -25,8 +25,7 @@ type Group struct {
 	owner func(from, to netip.AddrPort) (uid int, err error) // replaces ownerOf in tests
 }
 
-// authorize returns nil if the process at the other end may connect. Otherwise it returns the reason
-// for the refusal.
+// authorize returns an error unless the process at the other end may connect.
 func (g *Group) authorize(c net.Conn) error {
 	owner := ownerOf
 	if g.owner != nil {

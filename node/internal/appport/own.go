@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// LoadTLS returns the TLS of a port that has certificates of the user's own. Without caFile, callers show no
-// certificate. The files are read at each handshake, since the user renews them. While they cannot be used,
-// such as between the renewal of a certificate and of its key, their last good content applies.
+// LoadTLS returns the TLS of a port with user-supplied certificates. Without caFile, no client certificate is required.
+// The files are read at each handshake, since the user renews them. While they are unusable, such as between the
+// renewal of a certificate and of its key, their last good content applies.
 func LoadTLS(caFile, certFile, keyFile string) (*TLS, error) {
 	pair, err := withLastGood(func() (tls.Certificate, error) {
 		pair, err := tls.LoadX509KeyPair(certFile, keyFile)

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A FileCert certificate is one on which a port depends.
+// A FileCert is a certificate that a port depends on, with the file that it came from.
 type FileCert struct {
 	File string
 	*x509.Certificate

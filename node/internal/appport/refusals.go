@@ -22,10 +22,9 @@ import (
 
 var errTooMany = fmt.Errorf("the port has %d connections already", maxConns)
 
-// refusalServer tells callers why they may not connect, in gRPC or in JSON. It uses a separate HTTP server,
-// which can only refuse.
+// A refusalServer is a separate HTTP server that only tells callers why they may not connect, in gRPC or JSON.
 type refusalServer struct {
-	listener *queue
+	listener *listen.Handoff
 	server   *http.Server
 	permits  listen.Capacity
 }
@@ -48,13 +47,17 @@ func newRefusalServer(addr net.Addr, work *sync.WaitGroup) *refusalServer {
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
-	r := &refusalServer{listener: newQueue(addr), permits: listen.Capacity{Total: 32, PerHost: 32}, server: &http.Server{
+	r := &refusalServer{
+		listener: listen.NewHandoff(context.Background(), addr),
+		permits:  listen.Capacity{Total: 32, PerHost: 32},
+	}
+	r.server = &http.Server{
 		Handler: http.HandlerFunc(serveRefusal), Protocols: &protocols, ErrorLog: log.New(io.Discard, "", 0),
 		MaxHeaderBytes: 16 << 10, ReadTimeout: handshakeTimeout, IdleTimeout: time.Second,
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			return context.WithValue(ctx, problemKey{}, c.(*refusedConn).why)
 		},
-	}}
+	}
 	work.Go(func() { r.server.Serve(r.listener) })
 	return r
 }
@@ -65,7 +68,7 @@ func (r *refusalServer) reject(c net.Conn, app string, why error) {
 		c.Close()
 		return
 	}
-	r.listener.hand(&refusedConn{c, problem.Problem{Code: "app-group", What: "this user may not use the port of application " + app, Why: why.Error(),
+	deliverOrClose(r.listener, &refusedConn{c, problem.Problem{Code: "app-group", What: "this user may not use the port of application " + app, Why: why.Error(),
 		Do: "add the user to that group with usermod -aG, or change group in apps of the node's configuration"}, release})
 }
 

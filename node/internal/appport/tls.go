@@ -12,15 +12,15 @@ import (
 
 const (
 	quorumReadTimeout       = 500 * time.Millisecond // after this, a handshake uses the local member's data
-	revocationCheckInterval = 500 * time.Millisecond // how often open connections are checked for revoked certificates
+	revocationCheckInterval = 500 * time.Millisecond // for open connections
 )
 
-// TLS says which certificate a port shows, and which certificates it admits.
+// TLS configures the server certificate of a port, and the client certificates that it admits.
 type TLS struct {
 	// Certificate returns the port's server certificate.
 	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
 	// CAs returns the current authorities for the callers' certificates, in PEM. If it is nil, callers
-	// show no certificate, so the server behind the port must ask them for a password.
+	// present no certificate, so the server behind the port must require a password.
 	CAs func() []byte
 	// Revocations returns how many times the application's certificates were revoked. If local is set,
 	// it asks no other member. Only certificates that were issued for this application after the last
@@ -67,9 +67,8 @@ func (p *Port) authorities() *x509.CertPool {
 	return pool
 }
 
-// revocations reads the revocation count from a majority, so that a revocation takes effect on all
-// nodes at once. Without a majority it reads the local member's count. So the port still admits
-// callers, and etcd can answer their serializable reads.
+// revocations reads the revocation count linearizably, so that a revocation takes effect on all nodes at once. Without
+// a quorum it reads the local member's count, so that callers can still make serializable reads.
 func (p *Port) revocations(ctx context.Context) (int64, error) {
 	short, cancel := context.WithTimeout(ctx, quorumReadTimeout)
 	defer cancel()
