@@ -56,7 +56,7 @@ func child(o object, key string) object {
 
 func ref(to string) object { return object{"$ref": "#/components/" + to} }
 
-// getOperation describes a GET operation that can also answer with a stream.
+// getOperation describes a GET operation that can also stream.
 func getOperation(id, description string, schema object) object {
 	return object{"operationId": id, "responses": object{
 		"200": object{"description": description, "content": object{
