@@ -42,27 +42,27 @@ type Certificate struct {
 	Key  string
 }
 
-func (n *Apps) part(name string) appwall.Part {
-	return appwall.PartOf(n.Etcd().ActiveConnection(), name)
+func (m *Apps) partition(name string) appwall.Part {
+	return appwall.PartOf(m.Etcd().ActiveConnection(), name)
 }
 
 // names returns the names of this node's applications and of all others that have data in the
 // store.
-func (n *Apps) names(ctx context.Context) ([]string, error) {
-	names, err := appwall.Names(ctx, n.Etcd().ActiveConnection())
+func (m *Apps) names(ctx context.Context) ([]string, error) {
+	names, err := appwall.Names(ctx, m.Etcd().ActiveConnection())
 	if err != nil {
 		return nil, fmt.Errorf("list applications: %w", err)
 	}
-	for _, a := range n.all {
+	for _, a := range m.all {
 		names = append(names, a.Name)
 	}
 	slices.Sort(names)
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return !validName.MatchString(name) }), nil
 }
 
-// know refuses an unknown name. Otherwise revoking a misspelt name would seem to work.
-func (n *Apps) know(ctx context.Context, name string) error {
-	names, err := n.names(ctx)
+// checkExists refuses an unknown name. Otherwise revoking a misspelt name would seem to work.
+func (m *Apps) checkExists(ctx context.Context, name string) error {
+	names, err := m.names(ctx)
 	if err != nil || slices.Contains(names, name) {
 		return err
 	}
@@ -75,21 +75,21 @@ func (n *Apps) know(ctx context.Context, name string) error {
 }
 
 // List returns this node's applications, and all others that have data in the store.
-func (n *Apps) List(ctx context.Context) ([]Info, error) {
-	names, err := n.names(ctx)
+func (m *Apps) List(ctx context.Context) ([]Info, error) {
+	names, err := m.names(ctx)
 	if err != nil {
 		return nil, err
 	}
 	all := []Info{}
 	for _, name := range names {
-		u, err := n.part(name).Usage(ctx)
+		u, err := m.partition(name).Usage(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("measure the size of application %s: %w", name, err)
 		}
 		info := Info{Name: name, Keys: u.Keys, Leases: u.Leases, Bytes: u.Bytes}
-		if i := slices.IndexFunc(n.all, func(a *app) bool { return a.Name == name }); i >= 0 {
-			a := n.all[i]
-			info.Quota, info.Socket, info.Group, info.TLS = a.quota(), n.Socket(name), a.Group, a.certified()
+		if i := slices.IndexFunc(m.all, func(a *app) bool { return a.Name == name }); i >= 0 {
+			a := m.all[i]
+			info.Quota, info.Socket, info.Group, info.TLS = a.quota(), m.Socket(name), a.Group, a.requiresClientCert()
 			info.OwnCA = a.CAFile != ""
 			info.Password = a.PasswordFile != ""
 			info.Plain = a.Plain
@@ -106,11 +106,11 @@ func (n *Apps) List(ctx context.Context) ([]Info, error) {
 }
 
 // Remove deletes all that an application has stored. With force it also revokes its leases.
-func (n *Apps) Remove(ctx context.Context, name string, force bool) error {
-	if err := n.know(ctx, name); err != nil {
+func (m *Apps) Remove(ctx context.Context, name string, force bool) error {
+	if err := m.checkExists(ctx, name); err != nil {
 		return err
 	}
-	done, err := n.part(name).Remove(ctx, force)
+	done, err := m.partition(name).Remove(ctx, force)
 	if err != nil {
 		return fmt.Errorf("remove application %s: %w", name, err)
 	}
@@ -122,15 +122,15 @@ func (n *Apps) Remove(ctx context.Context, name string, force bool) error {
 }
 
 // Certificate makes a new certificate for an application. A lifetime of 0 means no limit.
-func (n *Apps) Certificate(ctx context.Context, name string, lifetime time.Duration) (Certificate, error) {
+func (m *Apps) Certificate(ctx context.Context, name string, lifetime time.Duration) (Certificate, error) {
 	if lifetime != 0 && lifetime < time.Minute {
 		return Certificate{}, &problem.Error{Problem: problem.Problem{Code: "app-cert", What: "a certificate cannot be valid for " + lifetime.String(), Why: "the minimum is a minute",
 			Do: "ask for a longer time, or for no time limit"}, Err: ErrApp}
 	}
-	if err := n.know(ctx, name); err != nil {
+	if err := m.checkExists(ctx, name); err != nil {
 		return Certificate{}, err
 	}
-	ports, err := n.guards(ctx, name)
+	ports, err := m.nodesByGuard(ctx, name)
 	if err != nil {
 		return Certificate{}, err
 	}
@@ -138,11 +138,11 @@ func (n *Apps) Certificate(ctx context.Context, name string, lifetime time.Durat
 		return Certificate{}, &problem.Error{Problem: problem.Problem{Code: "app-cert", What: "no port of application " + name + " would accept that certificate", Why: "the port at " + at + " accepts the certificates of its ca_file",
 			Do: "have that CA sign a client certificate"}, Err: ErrApp}
 	}
-	revocations, err := n.part(name).Revocations(ctx, false)
+	revocations, err := m.partition(name).Revocations(ctx, false)
 	if err != nil {
 		return Certificate{}, fmt.Errorf("read the revocations of application %s: %w", name, err)
 	}
-	keys := n.Identity.Current().Keys
+	keys := m.Identity.Current().Keys
 	if keys == nil {
 		return Certificate{}, &problem.Error{Problem: problem.Problem{Code: "app-cert", What: "this node does not issue certificates", Why: "it uses certificates from your own CA",
 			Do: fmt.Sprintf("have that CA sign a client certificate with the common name %q", pki.AppRole(name, revocations))}, Err: ErrApp}
@@ -158,40 +158,40 @@ func (n *Apps) Certificate(ctx context.Context, name string, lifetime time.Durat
 	return Certificate{CA: string(keys.CAPEM()), Cert: string(leaf.CertPEM), Key: string(key)}, nil
 }
 
-// guards returns, for each way in which the application's ports admit callers, the name of a node with such a port.
-func (n *Apps) guards(ctx context.Context, name string) (map[appwall.Guard]string, error) {
-	ports, err := n.part(name).Ports(ctx)
+// nodesByGuard returns, for each way in which the application's ports admit callers, the name of a node with such a port.
+func (m *Apps) nodesByGuard(ctx context.Context, name string) (map[appwall.Guard]string, error) {
+	ports, err := m.partition(name).Ports(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("read the ports of application %s: %w", name, err)
 	}
-	at := map[appwall.Guard]string{}
+	nodes := map[appwall.Guard]string{}
 	for _, p := range ports {
-		if p.Node != n.ID() {
-			at[p.Guard] = p.Name
+		if p.Node != m.ID() {
+			nodes[p.Guard] = p.Name
 		}
 	}
-	for _, a := range n.all {
+	for _, a := range m.all {
 		if a.Name == name {
-			at[a.guard()] = n.Config().Name
+			nodes[a.guard()] = m.Config().Name
 		}
 	}
-	return at, nil
+	return nodes, nil
 }
 
 // Revoke revokes all certificates that were made for an application so far. It fails if a port admits callers
 // without them, since that would shut nobody out there.
-func (n *Apps) Revoke(ctx context.Context, name string) error {
-	if err := n.know(ctx, name); err != nil {
+func (m *Apps) Revoke(ctx context.Context, name string) error {
+	if err := m.checkExists(ctx, name); err != nil {
 		return err
 	}
-	ports, err := n.guards(ctx, name)
+	ports, err := m.nodesByGuard(ctx, name)
 	if err != nil {
 		return err
 	}
 	other := cmp.Or(ports[appwall.GuardOwnCA], ports[appwall.GuardPlain], ports[appwall.GuardTLS])
 	what := "nothing was revoked"
 	if other == "" || ports[appwall.GuardCluster] != "" {
-		if err := n.part(name).RevokeCertificates(ctx); err != nil {
+		if err := m.partition(name).RevokeCertificates(ctx); err != nil {
 			return fmt.Errorf("revoke the certificates of application %s: %w", name, err)
 		}
 		what = "the certificates are revoked, but that does not close all ports of application " + name
@@ -204,10 +204,10 @@ func (n *Apps) Revoke(ctx context.Context, name string) error {
 }
 
 // NeedCertificates returns the names of the applications whose certificates are derived from the secret.
-func (n *Apps) NeedCertificates() []string {
+func (m *Apps) NeedCertificates() []string {
 	names := []string{}
-	for _, a := range n.all {
-		if a.guard() == appwall.GuardCluster && n.Config().OwnTLS == nil {
+	for _, a := range m.all {
+		if a.guard() == appwall.GuardCluster && m.Config().OwnTLS == nil {
 			names = append(names, a.Name)
 		}
 	}

@@ -15,32 +15,32 @@ import (
 // A port keeps its last good certificates while their files cannot be used. So nobody would notice a failed renewal
 // until the certificate ends, or the node refuses its next start.
 const (
-	certsEvery = time.Minute
-	certsAgain = 5 * time.Second     // while something is wrong; also how long a file may take to be read
-	certsSoon  = 30 * 24 * time.Hour // before the end; for a short-lived certificate, a tenth of its life
+	certCheckInterval = time.Minute
+	certRetryInterval = 5 * time.Second     // while something is wrong; also how long a file may take to be read
+	certExpiryWarning = 30 * 24 * time.Hour // before the end; for a short-lived certificate, a tenth of its life
 )
 
 // watchCerts keeps the problems of the application's own certificates up to date, until ctx ends.
-func (s *app) watchCerts(ctx context.Context) {
+func (a *app) watchCerts(ctx context.Context) {
 	mutex := make(chan struct{}, 1)
 	var last []appport.FileCert
 	for failed := false; ; {
-		limited, cancel := context.WithTimeoutCause(ctx, certsAgain, errors.New("the disk of "+s.CertFile+" does not respond"))
-		used, err := wait.RunDetached(limited, mutex, func() ([]appport.FileCert, error) { return s.own.Check(time.Now()) })
+		limited, cancel := context.WithTimeoutCause(ctx, certRetryInterval, errors.New("the disk of "+a.CertFile+" does not respond"))
+		used, err := wait.RunDetached(limited, mutex, func() ([]appport.FileCert, error) { return a.userTLS.Check(time.Now()) })
 		cancel()
 		if used != nil {
 			last = used
 		}
-		found := certProblems(s.Name, last, time.Now())
+		found := certProblems(a.Name, last, time.Now())
 		if err != nil && failed && ctx.Err() == nil { // one failure may fall between the renewal of a certificate and of its key
-			found = append(found, problem.Problem{Code: "app-cert-file", What: "the certificate files of application " + s.Name + " cannot be used", Why: err.Error(),
+			found = append(found, problem.Problem{Code: "app-cert-file", What: "the certificate files of application " + a.Name + " cannot be used", Why: err.Error(),
 				Do: "put a certificate and its key there, in PEM, and let the node's user read them; until then the port uses the last good ones, and the node would refuse to start"})
 		}
-		s.certs.Store(&found)
-		pause := certsEvery
+		a.certProblems.Store(&found)
+		pause := certCheckInterval
 		failed = err != nil
 		if failed || found != nil {
-			pause = certsAgain
+			pause = certRetryInterval
 		}
 		if !wait.Sleep(ctx, pause) {
 			return
@@ -60,7 +60,7 @@ func certProblems(app string, used []appport.FileCert, now time.Time) (all []pro
 		case now.Before(c.NotBefore):
 			all = append(all, problem.Problem{Code: "app-cert-not-yet-valid", What: "a certificate of the port of application " + app + " is not valid before " + c.NotBefore.UTC().Format(time.RFC3339),
 				Why: file, Do: "set the clock if it is wrong; else " + replace})
-		case c.NotAfter.Sub(now) < min(certsSoon, c.NotAfter.Sub(c.NotBefore)/10):
+		case c.NotAfter.Sub(now) < min(certExpiryWarning, c.NotAfter.Sub(c.NotBefore)/10):
 			all = append(all, problem.Problem{Code: "app-cert-expires-soon", What: "a certificate of the port of application " + app + " expires on " + c.NotAfter.UTC().Format(time.RFC3339),
 				Why: file, Do: replace})
 		}

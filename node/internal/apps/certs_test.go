@@ -43,7 +43,7 @@ func TestWatchCerts(t *testing.T) {
 		write(s.CertFile, "CERTIFICATE", valid(-day, 365*day))
 		write(s.CAFile, "CERTIFICATE", valid(-9*day, -day), valid(-day, 999*day))
 		var err error
-		if s.own, err = s.ownTLS(); err != nil {
+		if s.userTLS, err = s.loadTLS(); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -54,17 +54,17 @@ func TestWatchCerts(t *testing.T) {
 			want string
 		}{
 			{func() {}, ""},
-			{func() { write(s.CertFile, "CERTIFICATE", valid(-365*day, 2*certsEvery+2*certsAgain)) }, "app-cert-expires-soon"},
+			{func() { write(s.CertFile, "CERTIFICATE", valid(-365*day, 2*certCheckInterval+2*certRetryInterval)) }, "app-cert-expires-soon"},
 			{func() { os.Remove(s.KeyFile); write(s.CertFile, "CERTIFICATE", valid(0, 365*day)) }, "app-cert-expired app-cert-file"},
 			{func() { write(s.KeyFile, "PRIVATE KEY", key) }, ""},
 			{func() { write(s.CAFile, "CERTIFICATE", valid(day, 999*day)) }, "app-cert-not-yet-valid"},
 			{func() { write(s.CAFile, "CERTIFICATE", valid(-9*day, -day)) }, "app-cert-expired"},
 		} {
 			step.do()
-			time.Sleep(certsEvery + 2*certsAgain + time.Second)
+			time.Sleep(certCheckInterval + 2*certRetryInterval + time.Second)
 			synctest.Wait()
 			var codes []string
-			for _, p := range *s.certs.Load() {
+			for _, p := range *s.certProblems.Load() {
 				codes = append(codes, p.Code)
 			}
 			if got := strings.Join(codes, " "); got != step.want {

@@ -56,7 +56,7 @@ var validName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,31}$`)
 
 const nameRule = "use 1 to 32 characters from a-z, 0-9 and -, and begin with a letter or digit"
 
-func (a Config) quota() int64 { return cmp.Or(a.Quota, defaultQuota) }
+func (cfg Config) quota() int64 { return cmp.Or(cfg.Quota, defaultQuota) }
 
 // RaiseLimits reports whether an application takes larger requests than an etcd does by default.
 func RaiseLimits(all []Config) bool {
@@ -64,18 +64,18 @@ func RaiseLimits(all []Config) bool {
 }
 
 // ports returns the numbers of the application's ports.
-func (a Config) ports() []int {
-	return slices.DeleteFunc([]int{a.Port, a.ZooKeeper}, func(port int) bool { return port == 0 })
+func (cfg Config) ports() []int {
+	return slices.DeleteFunc([]int{cfg.Port, cfg.ZooKeeper}, func(port int) bool { return port == 0 })
 }
 
 // addr is where a port listens. It is not valid if Listen is not an IP address.
-func (a Config) addr(port int) netip.AddrPort {
-	ip, _ := netip.ParseAddr(cmp.Or(a.Listen, address.Loopback))
+func (cfg Config) addr(port int) netip.AddrPort {
+	ip, _ := netip.ParseAddr(cmp.Or(cfg.Listen, address.Loopback))
 	return netip.AddrPortFrom(ip.Unmap(), uint16(port))
 }
 
-// public reports whether other machines may reach the ports.
-func (a Config) public() bool { return len(a.ports()) > 0 && !a.addr(0).Addr().IsLoopback() }
+// isPublic reports whether other machines may reach the ports.
+func (cfg Config) isPublic() bool { return len(cfg.ports()) > 0 && !cfg.addr(0).Addr().IsLoopback() }
 
 // Check refuses applications that contradict themselves, each other or the node. zooKeeper says that the
 // program has a server for that protocol.
@@ -102,44 +102,44 @@ func Check(all []Config, c *env.Config, zooKeeper bool) error {
 	return nil
 }
 
-func (a Config) check(c *env.Config) error {
-	has := "Apps has " + a.Name + " with "
+func (cfg Config) check(c *env.Config) error {
+	prefix := "Apps has " + cfg.Name + " with "
 	switch {
-	case !validName.MatchString(a.Name):
-		return env.RefuseConfig(fmt.Sprintf("Apps has an application called %q", a.Name), "its name becomes a part of paths and keys", nameRule)
-	case a.Port < 0 || a.Port > 65535:
-		return env.RefuseConfig(fmt.Sprintf("%sport %d", has, a.Port), "a port must be in the range 1 to 65535", "set another port, such as 2379")
-	case a.ZooKeeper < 0 || a.ZooKeeper > 65535:
-		return env.RefuseConfig(fmt.Sprintf("%sport %d", has, a.ZooKeeper), "a port must be in the range 1 to 65535", "set another port, such as 2181")
-	case a.Port != 0 && a.Port == a.ZooKeeper:
-		return env.RefuseConfig(fmt.Sprintf("%sport %d twice", has, a.Port), "a port speaks one protocol", "set another port for ZooKeeper, such as 2181")
-	case a.Listen != "" && len(a.ports()) == 0:
-		return env.RefuseConfig(has+"an address to listen on, and no port", "the address applies only to a port", "set a port, or remove the address")
-	case !a.addr(0).IsValid():
-		return env.RefuseConfig(fmt.Sprintf("%sthe address %q", has, a.Listen), "the value must be an IP address, without a port", "set an address of this machine, or 0.0.0.0 for all")
-	case a.Quota != 0 && a.Quota < minQuota:
-		return env.RefuseConfig(fmt.Sprintf("%sa quota of %d bytes", has, a.Quota), "the minimum is 64 KiB", "set a larger quota, or leave it unset for 64 MiB")
-	case a.MaxRequest != 0 && (a.MaxRequest < bounds.UsualRequest || a.MaxRequest > bounds.MostRequest):
-		return env.RefuseConfig(fmt.Sprintf("%srequests of %d bytes", has, a.MaxRequest), "the recipes need 1536 KiB, and a request above 10 MiB stalls the whole cluster", "set max_request between 1536KiB and 10MiB")
-	case a.MaxTxnOps != 0 && (a.MaxTxnOps < bounds.UsualTxnOps || a.MaxTxnOps > bounds.MostTxnOps):
-		return env.RefuseConfig(fmt.Sprintf("%stransactions of %d operations", has, a.MaxTxnOps), "the recipes need 128, and more than 16384 stall the whole cluster", "set max_txn_ops between 128 and 16384")
-	case a.Group != "" && (c.Socket == "" || filepath.Dir(c.Socket) == c.DataDir):
-		return env.RefuseConfig(has+"a group, and the sockets are in DataDir", "other users cannot enter that directory", "set Socket to a path in a dedicated directory, such as /run/peer/peer.sock")
+	case !validName.MatchString(cfg.Name):
+		return env.RefuseConfig(fmt.Sprintf("Apps has an application called %q", cfg.Name), "its name becomes a part of paths and keys", nameRule)
+	case cfg.Port < 0 || cfg.Port > 65535:
+		return env.RefuseConfig(fmt.Sprintf("%sport %d", prefix, cfg.Port), "a port must be in the range 1 to 65535", "set another port, such as 2379")
+	case cfg.ZooKeeper < 0 || cfg.ZooKeeper > 65535:
+		return env.RefuseConfig(fmt.Sprintf("%sport %d", prefix, cfg.ZooKeeper), "a port must be in the range 1 to 65535", "set another port, such as 2181")
+	case cfg.Port != 0 && cfg.Port == cfg.ZooKeeper:
+		return env.RefuseConfig(fmt.Sprintf("%sport %d twice", prefix, cfg.Port), "a port speaks one protocol", "set another port for ZooKeeper, such as 2181")
+	case cfg.Listen != "" && len(cfg.ports()) == 0:
+		return env.RefuseConfig(prefix+"an address to listen on, and no port", "the address applies only to a port", "set a port, or remove the address")
+	case !cfg.addr(0).IsValid():
+		return env.RefuseConfig(fmt.Sprintf("%sthe address %q", prefix, cfg.Listen), "the value must be an IP address, without a port", "set an address of this machine, or 0.0.0.0 for all")
+	case cfg.Quota != 0 && cfg.Quota < minQuota:
+		return env.RefuseConfig(fmt.Sprintf("%sa quota of %d bytes", prefix, cfg.Quota), "the minimum is 64 KiB", "set a larger quota, or leave it unset for 64 MiB")
+	case cfg.MaxRequest != 0 && (cfg.MaxRequest < bounds.UsualRequest || cfg.MaxRequest > bounds.MostRequest):
+		return env.RefuseConfig(fmt.Sprintf("%srequests of %d bytes", prefix, cfg.MaxRequest), "the recipes need 1536 KiB, and a request above 10 MiB stalls the whole cluster", "set max_request between 1536KiB and 10MiB")
+	case cfg.MaxTxnOps != 0 && (cfg.MaxTxnOps < bounds.UsualTxnOps || cfg.MaxTxnOps > bounds.MostTxnOps):
+		return env.RefuseConfig(fmt.Sprintf("%stransactions of %d operations", prefix, cfg.MaxTxnOps), "the recipes need 128, and more than 16384 stall the whole cluster", "set max_txn_ops between 128 and 16384")
+	case cfg.Group != "" && (c.Socket == "" || filepath.Dir(c.Socket) == c.DataDir):
+		return env.RefuseConfig(prefix+"a group, and the sockets are in DataDir", "other users cannot enter that directory", "set Socket to a path in a dedicated directory, such as /run/peer/peer.sock")
 	}
-	if err := a.checkAdmission(c); err != nil {
+	if err := cfg.checkAdmission(c); err != nil {
 		return err
 	}
-	if err := a.checkZooKeeper(); err != nil {
+	if err := cfg.checkZooKeeper(); err != nil {
 		return err
 	}
-	if _, err := a.advertised(); err != nil {
+	if _, err := cfg.advertisedURLs(); err != nil {
 		return err
 	}
 	control := c.ControlSocket()
 	if control == "" {
 		return nil // the directory is not known yet
 	}
-	_, err := sockets.Locate(socketOf(control, a.Name))
+	_, err := sockets.Locate(socketOf(control, cfg.Name))
 	return err
 }
 
@@ -148,13 +148,13 @@ func socketOf(control, name string) string {
 	return filepath.Join(filepath.Dir(control), Dir, name, "peer.sock")
 }
 
-// share gives the sockets to the application's group, if it has one.
-func (a Config) share(own *sockets.Pair) error {
-	if a.Group == "" {
+// shareSockets gives the sockets to the application's group, if it has one.
+func (cfg Config) shareSockets(own *sockets.Pair) error {
+	if cfg.Group == "" {
 		return nil
 	}
-	if err := own.Share(a.Group); err != nil {
-		return sockets.Refuse("Apps has "+a.Name+" with the group "+a.Group, err.Error(), "create the group with groupadd, or name another", errors.Join(sockets.ErrUnusable, err))
+	if err := own.Share(cfg.Group); err != nil {
+		return sockets.Refuse("Apps has "+cfg.Name+" with the group "+cfg.Group, err.Error(), "create the group with groupadd, or name another", errors.Join(sockets.ErrUnusable, err))
 	}
 	return nil
 }
@@ -162,9 +162,9 @@ func (a Config) share(own *sockets.Pair) error {
 // CheckMachine refuses an application whose group, certificates or password this machine does not have.
 func CheckMachine(all []Config) error {
 	for _, a := range all {
-		_, badTLS := a.ownTLS()
-		_, badPassword := a.password()
-		if err := cmp.Or(a.share(&sockets.Pair{}), badTLS, badPassword); err != nil {
+		_, badTLS := a.loadTLS()
+		_, badPassword := a.readPassword()
+		if err := cmp.Or(a.shareSockets(&sockets.Pair{}), badTLS, badPassword); err != nil {
 			return err
 		}
 	}

@@ -15,22 +15,22 @@ import (
 // openFiles returns the Keeper of the application's files. They are in the subdirectory @NAME of the
 // node's directory for files. The application's group may read that subdirectory, and has only search
 // permission on its parent.
-func (s *app) openFiles() (*files.Keeper, error) {
-	all := s.n.Files.Root()
-	dir := filepath.Join(all, "@"+s.Name)
-	if s.Files > 0 && s.n.Config().Files.Space >= 0 {
-		if s.Group != "" && !s.n.Files.Apart() {
-			return nil, env.RefuseConfig("Apps has "+s.Name+" with files and a group, and the files are in DataDir", "other users cannot enter that directory", "set Files.Dir to a dedicated directory, such as /var/lib/peer-files")
+func (a *app) openFiles() (*files.Keeper, error) {
+	root := a.mgr.Files.Root()
+	dir := filepath.Join(root, "@"+a.Name)
+	if a.Files > 0 && a.mgr.Config().Files.Space >= 0 {
+		if a.Group != "" && !a.mgr.Files.Apart() {
+			return nil, env.RefuseConfig("Apps has "+a.Name+" with files and a group, and the files are in DataDir", "other users cannot enter that directory", "set Files.Dir to a dedicated directory, such as /var/lib/peer-files")
 		}
-		if err := s.makeFilesDir(all, dir); err != nil {
-			return nil, datadir.Refuse("the directory "+dir+" for the files of application "+s.Name+" cannot be created", err.Error(), "let the node's user own "+all+", and be in the application's group", err)
+		if err := a.makeFilesDir(root, dir); err != nil {
+			return nil, datadir.Refuse("the directory "+dir+" for the files of application "+a.Name+" cannot be created", err.Error(), "let the node's user own "+root+", and be in the application's group", err)
 		}
 	}
-	return s.n.Files.App(s.Name, dir, s.Files), nil
+	return a.mgr.Files.App(a.Name, dir, a.Files), nil
 }
 
-func (s *app) makeFilesDir(all, dir string) error {
-	if s.Group == "" {
+func (a *app) makeFilesDir(root, dir string) error {
+	if a.Group == "" {
 		if err := os.Chmod(dir, 0o700); !errors.Is(err, fs.ErrNotExist) { // an earlier start may have had a group
 			return err
 		}
@@ -39,11 +39,11 @@ func (s *app) makeFilesDir(all, dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	if err := os.Chown(dir, -1, s.sockets.GID); err != nil {
+	if err := os.Chown(dir, -1, a.sockets.GID); err != nil {
 		return err
 	}
 	if err := os.Chmod(dir, 0o750); err != nil {
 		return err
 	}
-	return store.AllowTraversal(all)
+	return store.AllowTraversal(root)
 }

@@ -14,46 +14,46 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// shutAfter is how long the gate holds calls before the ports are closed, so that clients move to other nodes.
+// portCloseDelay is how long the gate holds calls before the ports are closed, so that clients move to other nodes.
 // A cluster whose machines start together gathers sooner, and breaks no connection.
-const shutAfter = 4 * time.Second
+const portCloseDelay = 4 * time.Second
 
-// listed reports whether the node has a join list of its own. Paired machines get their data from one inviter.
-func (n *Apps) listed() bool { return len(n.Config().Join) > 0 && !n.Setup().Paired }
+// hasJoinList reports whether the node has a join list of its own. Paired machines get their data from one inviter.
+func (m *Apps) hasJoinList() bool { return len(m.Config().Join) > 0 && !m.Setup().Paired }
 
 // BeginRestored prepares the first start on data that was restored or imported. No member may be running.
-func (n *Apps) BeginRestored() error {
-	dir := memberdir.Dir{Data: n.Dir.Member(), Log: n.Dir.WAL}
+func (m *Apps) BeginRestored() error {
+	dir := memberdir.Dir{Data: m.Dir.Member(), Log: m.Dir.WAL}
 	name, restored := dir.Restored()
 	if !restored {
 		return nil
 	}
-	if name != "" && !slices.ContainsFunc(n.all, func(a *app) bool { return a.Name == name }) {
+	if name != "" && !slices.ContainsFunc(m.all, func(a *app) bool { return a.Name == name }) {
 		return env.RefuseConfig("the data was imported as application "+name+", and Apps does not have it", "clients would see an empty store",
-			"add it to Apps; or, to import again under another name: peer reset --data-dir "+problem.Word(n.Dir.Path))
+			"add it to Apps; or, to import again under another name: peer reset --data-dir "+problem.Word(m.Dir.Path))
 	}
 	key := ""
-	if n.listed() {
+	if m.hasJoinList() {
 		key = appwall.GateKey
 	}
 	if err := dir.ForgetRestored(key); err != nil {
-		return datadir.Refuse("the restored data in "+n.Dir.Path+" cannot be prepared", err.Error(), n.Dir.Advice(err), err)
+		return datadir.Refuse("the restored data in "+m.Dir.Path+" cannot be prepared", err.Error(), m.Dir.Advice(err), err)
 	}
 	return nil
 }
 
 // startGate starts the gate of a node whose cluster may have begun with restored data. A node without
 // applications takes part too if it may be the one with that data, since it may be the only one that sees the majority.
-func (n *Apps) startGate() {
-	if !n.listed() || (len(n.all) == 0 && !n.Config().StartAlone) {
+func (m *Apps) startGate() {
+	if !m.hasJoinList() || (len(m.all) == 0 && !m.Config().StartAlone) {
 		return
 	}
-	n.gate = appwall.NewGate(n.Etcd().ActiveConnection())
-	n.work.Go(func() {
-		n.gate.Run(n.serving, func() (majority, leads bool) {
-			have, want := n.gathered()
-			if m := n.Member(); m != nil {
-				s := m.Status()
+	m.gate = appwall.NewGate(m.Etcd().ActiveConnection())
+	m.work.Go(func() {
+		m.gate.Run(m.ctx, func() (majority, leads bool) {
+			have, want := m.joinProgress()
+			if member := m.Member(); member != nil {
+				s := member.Status()
 				leads = s.Leader == s.ID
 			}
 			return have > 0 && have >= want, leads
@@ -61,35 +61,35 @@ func (n *Apps) startGate() {
 	})
 }
 
-// gathered returns how many machines of the join list this node sees in its cluster, and how many are a majority.
-func (n *Apps) gathered() (have, want int) {
-	if c := n.Cluster(); c != nil && c.Driver != nil {
+// joinProgress returns how many machines of the join list this node sees in its cluster, and how many are a majority.
+func (m *Apps) joinProgress() (have, want int) {
+	if c := m.Cluster(); c != nil && c.Driver != nil {
 		s := c.Driver.Status()
 		return s.Gathered, s.Majority
 	}
 	return 0, 0
 }
 
-// waits returns a problem if the gate has been shut for a while.
-func (s *app) waits() *problem.Problem {
-	if shut, lasts := s.n.gate.Shut(); !shut || lasts < shutAfter {
+// gateProblem returns a problem if the gate has been shut for a while.
+func (a *app) gateProblem() *problem.Problem {
+	if shut, lasts := a.mgr.gate.Shut(); !shut || lasts < portCloseDelay {
 		return nil
 	}
 	why := "the data was imported or restored, and a majority of the machines in join must share it first; otherwise several stores could take writes"
-	if have, want := s.n.gathered(); have > 0 {
+	if have, want := a.mgr.joinProgress(); have > 0 {
 		why += fmt.Sprintf(" (%d of %d have joined)", have, want)
 	}
-	return &problem.Problem{Code: "app-waits", What: "application " + s.Name + " is not served yet", Why: why,
+	return &problem.Problem{Code: "app-waits", What: "application " + a.Name + " is not served yet", Why: why,
 		Do: "start the other machines, without data of their own; if they are permanently gone, take them out of join and restart this node"}
 }
 
 // ready is Probe, for the callers of the application.
-func (s *app) ready(ctx context.Context) error {
-	if shut, _ := s.n.gate.Shut(); shut {
+func (a *app) ready(ctx context.Context) error {
+	if shut, _ := a.mgr.gate.Shut(); shut {
 		return errors.New("too few machines have joined the restored data")
 	}
-	if s.namespace.Import() != appwall.ImportThere {
+	if a.namespace.Import() != appwall.ImportThere {
 		return errors.New("the cluster does not have the imported data")
 	}
-	return s.n.Probe(ctx)
+	return a.mgr.Probe(ctx)
 }

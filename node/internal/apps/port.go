@@ -26,42 +26,42 @@ import (
 
 // startPort sets up the servers of the application's port; the method keep opens the port. If the
 // port is on loopback, the handler local serves its HTTP routes.
-func (s *app) startPort(local http.Handler) error {
-	cfg, err := s.admission(s.Port)
+func (a *app) startPort(local http.Handler) error {
+	cfg, err := a.portConfig(a.Port)
 	if err != nil {
 		return err
 	}
 	mux := http.NewServeMux()
-	if err := s.namespace.RouteJSON(mux); err != nil {
+	if err := a.namespace.RouteJSON(mux); err != nil {
 		return err
 	}
-	mux.HandleFunc("GET /health", s.serveHealth)
-	mux.Handle("GET /metrics", s.metrics())
-	if s.public() {
-		local = s.routes(true)
+	mux.HandleFunc("GET /health", a.serveHealth)
+	mux.Handle("GET /metrics", a.metricsHandler())
+	if a.isPublic() {
+		local = a.routes(true)
 	}
 	mux.Handle("/", local)
-	if s.public() || len(s.n.Config().Join) > 0 {
-		s.namespace.Announce()
+	if a.isPublic() || len(a.mgr.Config().Join) > 0 {
+		a.namespace.Announce()
 	}
 	port := appport.New(cfg)
-	s.open[s.Port] = port
-	s.namespace.Serve(port.GRPC)
-	s.http.Serve(port.HTTP, s.guardWeb(s.namespace.AdmitHTTP(api.Exact(mux))))
+	a.portByNumber[a.Port] = port
+	a.namespace.Serve(port.GRPC)
+	a.http.Serve(port.HTTP, a.guardBrowsers(a.namespace.AdmitHTTP(api.Exact(mux))))
 	return nil
 }
 
-// metrics serves what etcd has on its client port. Quorate's own metrics name the recipes of others, so they
+// metricsHandler serves what etcd has on its client port. Quorate's own metrics name the recipes of others, so they
 // are left out. The counts of calls are those of the application.
-func (s *app) metrics() http.Handler {
+func (a *app) metricsHandler() http.Handler {
 	process := prometheus.NewRegistry()
 	process.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	etcd := without("grpc_server_", embed.Gatherer().Gather)
-	return promhttp.HandlerFor(prometheus.Gatherers{process, prometheus.GathererFunc(etcd), s.namespace.Calls()}, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: 8})
+	etcd := dropMetrics("grpc_server_", embed.Gatherer().Gather)
+	return promhttp.HandlerFor(prometheus.Gatherers{process, prometheus.GathererFunc(etcd), a.namespace.Calls()}, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: 8})
 }
 
-// without wraps gather, and drops the families whose names have that prefix.
-func without[F interface{ GetName() string }](prefix string, gather func() ([]F, error)) func() ([]F, error) {
+// dropMetrics wraps gather, and drops the families whose names have that prefix.
+func dropMetrics[F interface{ GetName() string }](prefix string, gather func() ([]F, error)) func() ([]F, error) {
 	return func() ([]F, error) {
 		all, err := gather()
 		return slices.DeleteFunc(all, func(f F) bool { return strings.HasPrefix(f.GetName(), prefix) }), err
@@ -70,13 +70,13 @@ func without[F interface{ GetName() string }](prefix string, gather func() ([]F,
 
 // host returns the address of the port. If the port listens on all addresses, host returns the node's
 // advertised address, or else the machine's name.
-func (s *app) host() string {
-	if ip := s.addr(0).Addr(); !ip.IsUnspecified() {
+func (a *app) host() string {
+	if ip := a.addr(0).Addr(); !ip.IsUnspecified() {
 		return ip.String()
 	}
-	for _, m := range s.n.Status().Members {
+	for _, m := range a.mgr.Status().Members {
 		if u, err := url.Parse(m.PeerURL); err == nil && m.Self {
-			if ip, err := netip.ParseAddr(u.Hostname()); err == nil && (len(s.n.Config().Join) > 0 || !ip.IsLoopback()) {
+			if ip, err := netip.ParseAddr(u.Hostname()); err == nil && (len(a.mgr.Config().Join) > 0 || !ip.IsLoopback()) {
 				return ip.String()
 			}
 		}
@@ -86,13 +86,13 @@ func (s *app) host() string {
 }
 
 // portTLS returns the cluster's certificates, for a port that other machines reach.
-func (s *app) portTLS() (*appport.TLS, error) {
-	c := s.n.Identity.Current()
-	t := &appport.TLS{Revocations: s.n.part(s.Name).Revocations}
+func (a *app) portTLS() (*appport.TLS, error) {
+	c := a.mgr.Identity.Current()
+	t := &appport.TLS{Revocations: a.mgr.partition(a.Name).Revocations}
 	if c.Keys == nil {
 		ca, err := os.ReadFile(c.Files.CAFile)
 		if err != nil {
-			return nil, fmt.Errorf("read the CA for application %s: %w", s.Name, err)
+			return nil, fmt.Errorf("read the CA for application %s: %w", a.Name, err)
 		}
 		t.CAs = func() []byte { return ca }
 		t.Certificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { // read each time, since the user renews it
@@ -101,13 +101,13 @@ func (s *app) portTLS() (*appport.TLS, error) {
 		}
 		return t, nil
 	}
-	keys := func() *pki.Keys { return s.n.Identity.Current().Keys } // the keys change when the secret changes
+	keys := func() *pki.Keys { return a.mgr.Identity.Current().Keys } // the keys change when the secret changes
 	t.CAs = func() []byte { return keys().CAPEM() }
 	// The certificate proves that this is a node of the cluster, under whichever name or address the caller
 	// knows it. Making a new certificate costs less than the handshake.
 	t.Certificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		dialled := hello.Conn.LocalAddr().(*net.TCPAddr).IP.String()
-		leaf, err := keys().MintAppPort(append([]string{dialled, s.host(), hello.ServerName}, s.advertisedHosts()...), s.n.Config().CertLifetime, time.Now())
+		leaf, err := keys().MintAppPort(append([]string{dialled, a.host(), hello.ServerName}, a.advertisedHosts()...), a.mgr.Config().CertLifetime, time.Now())
 		pair := leaf.TLS()
 		return &pair, err
 	}

@@ -12,54 +12,54 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// nodeOnly are the routes of the control socket that concern the whole node or cluster.
-var nodeOnly = []string{"/v1/events", "/v1/journal", "/v1/report", "/v1/members", "/v1/snapshot", "/v1/snapshots", "/v1/restore", "/v1/apps", "/v1/pairing", "/v1/secret", "/metrics"}
+// nodeOnlyPaths are the routes of the control socket that concern the whole node or cluster.
+var nodeOnlyPaths = []string{"/v1/events", "/v1/journal", "/v1/report", "/v1/members", "/v1/snapshot", "/v1/snapshots", "/v1/restore", "/v1/apps", "/v1/pairing", "/v1/secret", "/metrics"}
 
 // routes returns the routes of the control socket, restricted to the application. remote says that the
 // callers connect over a network.
-func (s *app) routes(remote bool) http.Handler {
-	n := s.n
-	client := func() *recipes.Client { return s.callers }
-	a := n.API(api.AtMost(api.MaxStreams))
-	a.Client, a.Members = client, nil
-	holds := n.Holds()
+func (a *app) routes(remote bool) http.Handler {
+	m := a.mgr
+	client := func() *recipes.Client { return a.callers }
+	readAPI := m.API(api.AtMost(api.MaxStreams))
+	readAPI.Client, readAPI.Members = client, nil
+	holds := m.Holds()
 	holds.Client = client
-	holds.API = a
+	holds.API = readAPI
 	holds.Remote = remote
 	if remote {
-		holds.Caller = n.Audit.RemoteCaller
+		holds.Caller = m.Audit.RemoteCaller
 	}
 	recipes := http.NewServeMux()
-	a.Route(recipes)
-	a.RouteWrites(recipes)
-	a.RouteKeys(recipes)
-	a.RouteOperations(recipes)
+	readAPI.Route(recipes)
+	readAPI.RouteWrites(recipes)
+	readAPI.RouteKeys(recipes)
+	readAPI.RouteOperations(recipes)
 	holds.Route(recipes)
-	files.Routes{Keeper: s.files, Holds: holds, Streams: api.AtMost(api.MaxStreams)}.Route(recipes)
+	files.Routes{Keeper: a.files, Holds: holds, Streams: api.AtMost(api.MaxStreams)}.Route(recipes)
 
 	mux := http.NewServeMux()
 	mux.Handle("/", api.WithRouteHints(recipes))
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
-		web.Answer(w, http.StatusOK, n.status(s.sockets.Etcd, s.ownProblems()))
+		web.Answer(w, http.StatusOK, m.status(a.sockets.Etcd, a.ownProblems()))
 	})
-	mux.Handle("GET "+api.AddressPath, api.Address(n.Address))
-	mux.HandleFunc("GET /livez", probe(n.Healthy, "the node is unhealthy"))
+	mux.Handle("GET "+api.AddressPath, api.Address(m.Address))
+	mux.HandleFunc("GET /livez", probeHandler(m.Healthy, "the node is unhealthy"))
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Get("settled") == "true" {
-			probe(n.Settled, "the node has not reached its final role in the cluster yet")(w, r)
+			probeHandler(m.Settled, "the node has not reached its final role in the cluster yet")(w, r)
 			return
 		}
-		probe(s.ready, "the node cannot reach a quorum, or the application waits for its data")(w, r)
+		probeHandler(a.ready, "the node cannot reach a quorum, or the application waits for its data")(w, r)
 	})
-	for _, path := range nodeOnly {
-		mux.HandleFunc(path, s.refuseNodeOnly)
-		mux.HandleFunc(path+"/", s.refuseNodeOnly)
+	for _, path := range nodeOnlyPaths {
+		mux.HandleFunc(path, a.refuseNodeOnly)
+		mux.HandleFunc(path+"/", a.refuseNodeOnly)
 	}
-	return n.Audit.Recorded(s.Name, api.Exact(mux))
+	return m.Audit.Recorded(a.Name, api.Exact(mux))
 }
 
-func (s *app) refuseNodeOnly(w http.ResponseWriter, r *http.Request) {
-	p := problem.Problem{Code: "app-only", What: "application " + s.Name + " may not use " + r.URL.Path, Why: "it concerns the whole node or cluster", Do: "use the node's own socket"}
+func (a *app) refuseNodeOnly(w http.ResponseWriter, r *http.Request) {
+	p := problem.Problem{Code: "app-only", What: "application " + a.Name + " may not use " + r.URL.Path, Why: "it concerns the whole node or cluster", Do: "use the node's own socket"}
 	if r.URL.Path == "/v1/events" {
 		http.Error(w, p.What+": "+p.Do, http.StatusForbidden) // peer events prints this text
 		return
@@ -67,8 +67,8 @@ func (s *app) refuseNodeOnly(w http.ResponseWriter, r *http.Request) {
 	web.Answer(w, http.StatusForbidden, p)
 }
 
-// probe answers whether check passes. It hides check's error, which may name other machines.
-func probe(check func(context.Context) error, failed string) http.HandlerFunc {
+// probeHandler answers whether check passes. It hides check's error, which may name other machines.
+func probeHandler(check func(context.Context) error, failed string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), api.ReadyTimeout)
 		defer cancel()
@@ -81,12 +81,12 @@ func probe(check func(context.Context) error, failed string) http.HandlerFunc {
 }
 
 // serveHealth answers /health as etcd does.
-func (s *app) serveHealth(w http.ResponseWriter, r *http.Request) {
+func (a *app) serveHealth(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), api.ReadyTimeout)
 	defer cancel()
-	check := s.ready
+	check := a.ready
 	if r.URL.Query().Get("serializable") == "true" {
-		check = s.n.Healthy
+		check = a.mgr.Healthy
 	}
 	if check(ctx) != nil {
 		web.AnswerLine(w, http.StatusServiceUnavailable, map[string]string{"health": "false", "reason": "RAFT NO LEADER"})

@@ -28,45 +28,45 @@ type ServeZooKeeper = func(context.Context, *clientv3.Client, net.Listener, ZooK
 
 // The bounds of the keys that raise the limits of that port. Package zookeeper has the same.
 const (
-	leastZooKeeperRequest = 1<<20 - 1
-	mostZooKeeperRequest  = 16 << 20
-	leastZooKeeperSession = 4 * time.Second
-	mostZooKeeperSession  = time.Hour
+	minZooKeeperRequest = 1<<20 - 1
+	maxZooKeeperRequest = 16 << 20
+	minZooKeeperSession = 4 * time.Second
+	maxZooKeeperSession = time.Hour
 
 	zooKeeperTreeShare = 8 // the tree may take an eighth of the quota
 )
 
-func (a Config) checkZooKeeper() error {
-	has := "Apps has " + a.Name + " with "
-	request := a.ZooKeeperMaxRequest
-	session := a.ZooKeeperMaxSession
+func (cfg Config) checkZooKeeper() error {
+	prefix := "Apps has " + cfg.Name + " with "
+	request := cfg.ZooKeeperMaxRequest
+	session := cfg.ZooKeeperMaxSession
 	switch {
-	case a.ZooKeeper == 0 && (request != 0 || session != 0):
-		return env.RefuseConfig(has+"a limit for ZooKeeper's clients, and no port for them", "the limit applies only to that port", "set zookeeper to a port, such as 2181, or remove the limit")
-	case request != 0 && (request < leastZooKeeperRequest || request > mostZooKeeperRequest):
-		return env.RefuseConfig(fmt.Sprintf("%sZooKeeper requests of up to %d bytes", has, request), "that limit must be between 1 and 16 MiB", "set zookeeper_max_request to a size such as 4MiB")
-	case request > a.quota()/zooKeeperTreeShare:
-		return env.RefuseConfig(fmt.Sprintf("%sZooKeeper requests of up to %d bytes, and a quota of %d bytes", has, request, a.quota()), "the whole tree may take an eighth of the quota",
+	case cfg.ZooKeeper == 0 && (request != 0 || session != 0):
+		return env.RefuseConfig(prefix+"a limit for ZooKeeper's clients, and no port for them", "the limit applies only to that port", "set zookeeper to a port, such as 2181, or remove the limit")
+	case request != 0 && (request < minZooKeeperRequest || request > maxZooKeeperRequest):
+		return env.RefuseConfig(fmt.Sprintf("%sZooKeeper requests of up to %d bytes", prefix, request), "that limit must be between 1 and 16 MiB", "set zookeeper_max_request to a size such as 4MiB")
+	case request > cfg.quota()/zooKeeperTreeShare:
+		return env.RefuseConfig(fmt.Sprintf("%sZooKeeper requests of up to %d bytes, and a quota of %d bytes", prefix, request, cfg.quota()), "the whole tree may take an eighth of the quota",
 			fmt.Sprintf("set quota to at least %dMiB, or lower zookeeper_max_request", (zooKeeperTreeShare*request-1)>>20+1))
-	case session != 0 && (session < leastZooKeeperSession || session > mostZooKeeperSession):
-		return env.RefuseConfig(fmt.Sprintf("%sZooKeeper sessions of up to %v", has, session), "that limit must be between 4 s and an hour", "set zookeeper_max_session to a time such as 3m")
+	case session != 0 && (session < minZooKeeperSession || session > maxZooKeeperSession):
+		return env.RefuseConfig(fmt.Sprintf("%sZooKeeper sessions of up to %v", prefix, session), "that limit must be between 4 s and an hour", "set zookeeper_max_session to a time such as 3m")
 	}
 	return nil
 }
 
 // startZooKeeper hands the application's port for ZooKeeper to the program's server; the method keep opens the port.
-func (s *app) startZooKeeper() error {
-	cfg, err := s.admission(s.ZooKeeper)
+func (a *app) startZooKeeper() error {
+	cfg, err := a.portConfig(a.ZooKeeper)
 	if err != nil {
 		return err
 	}
 	cfg.Raw = true
 	port := appport.New(cfg)
-	s.open[s.ZooKeeper] = port
-	o := ZooKeeperOptions{App: s.Name, Node: s.n.Config().Name, Quota: s.quota(), Log: s.n.Log.With("app", s.Name), Report: func(all []problem.Problem) { s.reported.Store(&all) }}
-	ctx := bounds.WithZooKeeper(s.n.serving, bounds.ZooKeeper{MaxRequest: s.ZooKeeperMaxRequest, MaxSession: s.ZooKeeperMaxSession})
-	s.n.work.Go(func() {
-		if err := s.n.ZooKeeper(ctx, s.namespace.Client(), port.All, o); s.n.serving.Err() == nil {
+	a.portByNumber[a.ZooKeeper] = port
+	o := ZooKeeperOptions{App: a.Name, Node: a.mgr.Config().Name, Quota: a.quota(), Log: a.mgr.Log.With("app", a.Name), Report: func(all []problem.Problem) { a.zkProblems.Store(&all) }}
+	ctx := bounds.WithZooKeeper(a.mgr.ctx, bounds.ZooKeeper{MaxRequest: a.ZooKeeperMaxRequest, MaxSession: a.ZooKeeperMaxSession})
+	a.mgr.work.Go(func() {
+		if err := a.mgr.ZooKeeper(ctx, a.namespace.Client(), port.All, o); a.mgr.ctx.Err() == nil {
 			o.Log.Error("the ZooKeeper server exited", "err", err)
 		}
 	})
