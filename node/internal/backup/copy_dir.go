@@ -72,11 +72,11 @@ func (d *Directory) Copy(ctx context.Context, s replace.Snapshot) error {
 }
 
 func (d *Directory) copy(job Job, s replace.Snapshot) error {
-	if free, err := disk.Look(d.path); err == nil && oneDisk(d.path, job.DataDir) && free.Bytes-s.Size < 2*diagnosis.MinFreeBytes {
+	if free, err := disk.Look(d.path); err == nil && onSameDisk(d.path, job.DataDir) && free.Bytes-s.Size < 2*diagnosis.MinFreeBytes {
 		return fmt.Errorf("%s is on the data disk, and a copy would take the space that the data needs", d.path)
 	}
 	// With one temporary name for each node, a crash leaves nothing behind for good.
-	if err := copyWhole(s.Path, filepath.Join(d.path, ".copy-"+job.Node+".tmp"), filepath.Join(d.path, s.Name)); err != nil {
+	if err := copyVerified(s.Path, filepath.Join(d.path, ".copy-"+job.Node+".tmp"), filepath.Join(d.path, s.Name)); err != nil {
 		return err
 	}
 	if d.keep > 0 && job.Cluster != 0 && !s.Saved {
@@ -87,9 +87,9 @@ func (d *Directory) copy(job Job, s replace.Snapshot) error {
 	return nil
 }
 
-// copyWhole gives the copy its name only when it is on the disk, and matches its checksum. It creates no
+// copyVerified gives the copy its name only when it is on the disk, and matches its checksum. It creates no
 // directory, since a missing one is usually a disk that is not mounted.
-func copyWhole(from, tmp, to string) error {
+func copyVerified(from, tmp, to string) error {
 	in, err := os.Open(from)
 	if err != nil {
 		return err
@@ -103,7 +103,7 @@ func copyWhole(from, tmp, to string) error {
 	defer os.Remove(tmp)
 	size, err := io.Copy(out, in)
 	if err = errors.Join(err, out.Sync()); err == nil {
-		err = checkSum(out, size)
+		err = verifyChecksum(out, size)
 	}
 	if err = errors.Join(err, out.Close()); err != nil {
 		return err
@@ -114,19 +114,19 @@ func copyWhole(from, tmp, to string) error {
 	return disk.SyncDir(filepath.Dir(to))
 }
 
-// sumOf returns the checksum with which a snapshot ends.
-func sumOf(f *os.File, size int64) ([]byte, error) {
+// readChecksum returns the checksum with which a snapshot ends.
+func readChecksum(f *os.File, size int64) ([]byte, error) {
 	sum := make([]byte, sha256.Size)
 	_, err := f.ReadAt(sum, max(0, size-sha256.Size))
 	return sum, err
 }
 
-func checkSum(f *os.File, size int64) error {
+func verifyChecksum(f *os.File, size int64) error {
 	found := sha256.New()
 	if _, err := io.Copy(found, io.NewSectionReader(f, 0, max(0, size-sha256.Size))); err != nil {
 		return err
 	}
-	if want, _ := sumOf(f, size); !bytes.Equal(found.Sum(nil), want) {
+	if want, _ := readChecksum(f, size); !bytes.Equal(found.Sum(nil), want) {
 		return errors.New("the copy does not match its checksum, so the target's disk or the data disk has corrupted it")
 	}
 	return nil
@@ -143,7 +143,7 @@ func receiptOf(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	sum, err := sumOf(f, fi.Size())
+	sum, err := readChecksum(f, fi.Size())
 	if errors.Is(err, io.EOF) {
 		err = nil // it is too short, and matches no receipt
 	}
@@ -152,41 +152,41 @@ func receiptOf(path string) ([]byte, error) {
 
 // prune writes the receipt of the copy that is whole. Then it deletes the surplus copies; see copy_order.go.
 // A copy that is gone or was replaced does not count.
-func (d *Directory) prune(receipts, whole, node string) error {
-	made, ok := datadir.ParseSnapshot(whole)
+func (d *Directory) prune(receipts, name, node string) error {
+	made, ok := datadir.ParseSnapshot(name)
 	if !ok { // the program has given the copy a name of its own
 		return nil
 	}
-	receipt, err := receiptOf(filepath.Join(d.path, whole))
+	receipt, err := receiptOf(filepath.Join(d.path, name))
 	if err != nil {
 		return err
 	}
 	if err := os.Mkdir(receipts, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(receipts, whole), receipt, 0o600); err != nil { // a torn one only spares its copy
+	if err := os.WriteFile(filepath.Join(receipts, name), receipt, 0o600); err != nil { // a torn one only spares its copy
 		return err
 	}
 	all, err := datadir.ListSnapshots(receipts)
 	var own []datadir.Snapshot
 	for _, s := range all {
 		path, receiptPath := filepath.Join(d.path, s.Name()), filepath.Join(receipts, s.Name())
-		want, noReceipt := os.ReadFile(receiptPath)
-		found, noCopy := receiptOf(path)
+		want, receiptErr := os.ReadFile(receiptPath)
+		found, copyErr := receiptOf(path)
 		switch {
-		case errors.Is(noCopy, fs.ErrNotExist):
-			os.Remove(receiptPath + orderEnd)
+		case errors.Is(copyErr, fs.ErrNotExist):
+			os.Remove(receiptPath + orderSuffix)
 			os.Remove(receiptPath)
-		case noReceipt != nil || noCopy != nil:
-			err = errors.Join(err, noReceipt, noCopy)
+		case receiptErr != nil || copyErr != nil:
+			err = errors.Join(err, receiptErr, copyErr)
 		case !bytes.Equal(found, want):
 		default:
 			own = append(own, s)
 		}
 	}
-	ordered, noOrder := updateOrder(receipts, own, made, node)
-	if noOrder != nil {
-		return errors.Join(err, noOrder)
+	ordered, orderErr := updateOrder(receipts, own, made, node)
+	if orderErr != nil {
+		return errors.Join(err, orderErr)
 	}
 	for _, c := range ordered.surplus(d.keep) {
 		err = errors.Join(err, os.Remove(filepath.Join(d.path, c.Name()))) // the next round removes its receipt
@@ -196,14 +196,14 @@ func (d *Directory) prune(receipts, whole, node string) error {
 
 // sharesDisk reports whether the directory is on the disk of dir. One that does not answer in time is not.
 func (d *Directory) sharesDisk(ctx context.Context, dir string) bool {
-	ctx, cancel := context.WithTimeout(ctx, othersWait)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	same, _ := wait.RunDetached(ctx, d.mutex, func() (bool, error) { return oneDisk(d.path, dir), nil })
+	same, _ := wait.RunDetached(ctx, d.mutex, func() (bool, error) { return onSameDisk(d.path, dir), nil })
 	return same
 }
 
-// oneDisk reports whether both paths are on one file system, or on two partitions of one disk.
-func oneDisk(a, b string) bool {
+// onSameDisk reports whether both paths are on one file system, or on two partitions of one disk.
+func onSameDisk(a, b string) bool {
 	first := diskOf(a)
 	return first != "" && first == diskOf(b)
 }

@@ -14,23 +14,23 @@ import (
 // Revisions and clocks go back when a disk is set back, so a counter orders the copies in a directory. Beside each
 // receipt lies a file NAME.order with one line: 1 NUMBER HISTORY "NODE".
 const (
-	orderEnd    = ".order"
+	orderSuffix = ".order"
 	orderFormat = "1 %d %d %q\n"
 )
 
-// A numbered is a copy with its place among the others.
-type numbered struct {
+// A orderedCopy is a copy with its place among the others.
+type orderedCopy struct {
 	datadir.Snapshot
 	number  uint64 // counts the copies, from 1
 	history uint64 // counts the set-backs before it
 	node    string // that has made the copy; empty if that is not known
 }
 
-// An order has the copies of one cluster, the oldest first.
-type order []numbered
+// An copyOrder has the copies of one cluster, the oldest first.
+type copyOrder []orderedCopy
 
 // newestOf returns the copy that has most of that history. Within one history, revisions only grow.
-func (o order) newestOf(history uint64) (newest numbered) {
+func (o copyOrder) newestOf(history uint64) (newest orderedCopy) {
 	for _, c := range o {
 		if c.history == history && c.Revision >= newest.Revision {
 			newest = c
@@ -40,22 +40,22 @@ func (o order) newestOf(history uint64) (newest numbered) {
 }
 
 // endsHistory reports whether c is the newest copy from before a set-back. Nothing else may have its last writes.
-func (o order) endsHistory(c numbered) bool {
+func (o copyOrder) endsHistory(c orderedCopy) bool {
 	return c.history != o[len(o)-1].history && c.Name() == o.newestOf(c.history).Name()
 }
 
 // with returns the order after that node has copied s.
-func (o order) with(s datadir.Snapshot, node string) order {
+func (o copyOrder) with(s datadir.Snapshot, node string) copyOrder {
 	if len(o) == 0 {
-		return order{{Snapshot: s, number: 1, node: node}}
+		return copyOrder{{Snapshot: s, number: 1, node: node}}
 	}
 	last := o[len(o)-1]
-	sameName := func(c numbered) bool { return c.Name() == s.Name() }
+	sameName := func(c orderedCopy) bool { return c.Name() == s.Name() }
 	at := slices.IndexFunc(o, sameName) // a node that starts copies its newest snapshot again
 	if sameName(last) || (at >= 0 && o.endsHistory(o[at])) {
 		return o
 	}
-	next := numbered{Snapshot: s, number: last.number + 1, history: last.history, node: node}
+	next := orderedCopy{Snapshot: s, number: last.number + 1, history: last.history, node: node}
 	newest := o.newestOf(last.history)
 	// A member that takes over the copying begins with a snapshot that it has taken earlier.
 	onlyLags := node != last.node && !s.At.After(newest.At)
@@ -66,20 +66,20 @@ func (o order) with(s datadir.Snapshot, node string) order {
 }
 
 // surplus returns the copies to delete: all but the last keep, and the newest of each history.
-func (o order) surplus(keep int) []numbered {
-	return slices.DeleteFunc(slices.Clone(o[:max(0, len(o)-keep)]), func(c numbered) bool {
+func (o copyOrder) surplus(keep int) []orderedCopy {
+	return slices.DeleteFunc(slices.Clone(o[:max(0, len(o)-keep)]), func(c orderedCopy) bool {
 		return c.Name() == o.newestOf(c.history).Name()
 	})
 }
 
 // updateOrder reads the order of the copies, adds the one that the node has just made, and writes what has changed.
 // copies are sorted by revision, the highest first. Those that an older version has made get their numbers now.
-func updateOrder(receipts string, copies []datadir.Snapshot, made datadir.Snapshot, node string) (order, error) {
-	var stored order
+func updateOrder(receipts string, copies []datadir.Snapshot, made datadir.Snapshot, node string) (copyOrder, error) {
+	var stored copyOrder
 	var unnumbered []datadir.Snapshot
 	for _, s := range slices.Backward(copies) {
-		c := numbered{Snapshot: s}
-		text, err := os.ReadFile(filepath.Join(receipts, s.Name()+orderEnd))
+		c := orderedCopy{Snapshot: s}
+		text, err := os.ReadFile(filepath.Join(receipts, s.Name()+orderSuffix))
 		switch {
 		case err == nil:
 			if _, err := fmt.Sscanf(string(text), orderFormat, &c.number, &c.history, &c.node); err == nil {
@@ -91,7 +91,7 @@ func updateOrder(receipts string, copies []datadir.Snapshot, made datadir.Snapsh
 			unnumbered = append(unnumbered, s)
 		}
 	}
-	slices.SortStableFunc(stored, func(a, b numbered) int { return cmp.Compare(a.number, b.number) })
+	slices.SortStableFunc(stored, func(a, b orderedCopy) int { return cmp.Compare(a.number, b.number) })
 	o := stored
 	for _, s := range unnumbered {
 		o = o.with(s, "")
@@ -101,7 +101,7 @@ func updateOrder(receipts string, copies []datadir.Snapshot, made datadir.Snapsh
 		if slices.Contains(stored, c) {
 			continue
 		}
-		if err := writeSynced(filepath.Join(receipts, c.Name()+orderEnd), fmt.Appendf(nil, orderFormat, c.number, c.history, c.node)); err != nil {
+		if err := writeSynced(filepath.Join(receipts, c.Name()+orderSuffix), fmt.Appendf(nil, orderFormat, c.number, c.history, c.node)); err != nil {
 			return nil, err
 		}
 	}

@@ -13,7 +13,7 @@ import (
 func TestSearchCopies(t *testing.T) {
 	const keep = 2
 	type world struct {
-		o            order
+		o            copyOrder
 		node         string
 		last, newest datadir.Snapshot
 		mustStay     []datadir.Snapshot
@@ -22,9 +22,9 @@ func TestSearchCopies(t *testing.T) {
 	try = func(w world, s datadir.Snapshot, left int) {
 		o := w.o.with(s, w.node)
 		gone := o.surplus(keep)
-		w.o = slices.DeleteFunc(slices.Clone(o), func(c numbered) bool { return slices.Contains(gone, c) })
+		w.o = slices.DeleteFunc(slices.Clone(o), func(c orderedCopy) bool { return slices.Contains(gone, c) })
 		for _, must := range append([]datadir.Snapshot{s, w.newest, w.last}, w.mustStay...) {
-			if !slices.ContainsFunc(w.o, func(c numbered) bool { return c.Snapshot == must }) {
+			if !slices.ContainsFunc(w.o, func(c orderedCopy) bool { return c.Snapshot == must }) {
 				t.Fatalf("%v is deleted from %v", must, o)
 			}
 		}

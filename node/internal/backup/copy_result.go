@@ -18,30 +18,30 @@ import (
 // snapshot due: see embed.Member.LastChange.
 const copiedKey = "/quorate/v1/sys/copied"
 
-// A mark is copiedKey as it was read. It is zero if there is none.
-type mark struct{ copied, at int64 }
+// A watermark is copiedKey as it was read. It is zero if there is none.
+type watermark struct{ copied, modRevision int64 }
 
-func markOf(kv *mvccpb.KeyValue) mark {
+func parseWatermark(kv *mvccpb.KeyValue) watermark {
 	copied, err := strconv.ParseInt(string(kv.Value), 10, 64)
 	if err != nil || copied >= kv.ModRevision { // no node of this cluster has written that
 		copied = 0
 	}
-	return mark{copied, kv.ModRevision}
+	return watermark{copied, kv.ModRevision}
 }
 
-// covers returns the revision up to which no write needs a copy.
-func (m mark) covers() int64 {
-	if m.at == m.copied+1 {
-		return m.at
+// coveredRevision returns the revision up to which no write needs a copy.
+func (m watermark) coveredRevision() int64 {
+	if m.modRevision == m.copied+1 {
+		return m.modRevision
 	}
 	return m.copied
 }
 
-// putMark tells the other members that this revision is copied. After a failure the next look tries again.
-func (n *Backup) putMark(ctx context.Context, was mark, copied int64) {
-	ctx, cancel := context.WithTimeout(ctx, othersWait)
+// putWatermark tells the other members that this revision is copied. After a failure the next look tries again.
+func (b *Backup) putWatermark(ctx context.Context, prev watermark, copied int64) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	_, _ = n.Etcd().Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(copiedKey), "=", was.at)).Then(clientv3.OpPut(copiedKey, strconv.FormatInt(copied, 10))).Commit()
+	_, _ = b.Etcd().Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(copiedKey), "=", prev.modRevision)).Then(clientv3.OpPut(copiedKey, strconv.FormatInt(copied, 10))).Commit()
 }
 
 // A backlog has the times at which this node saw revisions that are not copied yet, oldest first. Its times
@@ -53,14 +53,14 @@ type observation struct {
 	at       time.Time
 }
 
-// A backlog has observationsEach entries for each time between two snapshots, and at most observationsMost.
+// A backlog has observationsPerInterval entries for each time between two snapshots, and at most maxObservations.
 const (
-	observationsEach = 16
-	observationsMost = 256
+	observationsPerInterval = 16
+	maxObservations         = 256
 )
 
-// note returns the backlog of a member that has that revision now. It does not change b, which Status may read.
-func (b backlog) note(revision, copied int64, now time.Time, each time.Duration) backlog {
+// observe returns the backlog of a member that has that revision now. It does not change b, which Status may read.
+func (b backlog) observe(revision, copied int64, now time.Time, interval time.Duration) backlog {
 	for len(b) > 0 && b[0].revision <= copied {
 		b = b[1:]
 	}
@@ -68,7 +68,7 @@ func (b backlog) note(revision, copied int64, now time.Time, each time.Duration)
 	if len(b) > 0 {
 		last = b[len(b)-1]
 	}
-	if revision <= last.revision || now.Sub(last.at) < each/observationsEach || len(b) == observationsMost {
+	if revision <= last.revision || now.Sub(last.at) < interval/observationsPerInterval || len(b) == maxObservations {
 		return b
 	}
 	return append(slices.Clip(b), observation{revision, now})

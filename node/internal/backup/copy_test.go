@@ -10,7 +10,7 @@ import (
 )
 
 // The copier runs, and shows no fault. What counts is whether the writes get copied.
-func TestCopiesAreJudgedByResult(t *testing.T) {
+func TestStalledCopierIsDetected(t *testing.T) {
 	zero := time.Now()
 	members := []diagnosis.Member{{ID: "copier", Role: "voter", Gossip: "alive"}}
 	for name, tt := range map[string]struct {
@@ -23,31 +23,31 @@ func TestCopiesAreJudgedByResult(t *testing.T) {
 		"one write is left": {func(int64) int64 { return 10 }, func(int64) int64 { return 9 }, 121, 181},
 		"the copies stop":   {func(m int64) int64 { return m + 2 }, func(m int64) int64 { return min(m, 62) + 2 }, 184, 244},
 	} {
-		c := copier{each: time.Hour, role: observation{at: zero}}
+		c := copier{snapshotInterval: time.Hour, role: observation{at: zero}}
 		var claims, tells int64
 		for minute := range int64(3000) {
 			now := zero.Add(time.Duration(minute) * time.Minute)
-			c.backlog = c.backlog.note(tt.revision(minute), tt.copied(minute), now, c.each)
-			if claims == 0 && actionOf("self", "copier", true, c.idle(now), members) == claim {
+			c.backlog = c.backlog.observe(tt.revision(minute), tt.copied(minute), now, c.snapshotInterval)
+			if claims == 0 && decideAction("self", "copier", true, c.isStalled(now), members) == actionClaim {
 				claims = minute
 			}
 			if ps := c.problems(now); tells == 0 && len(ps) == 1 && ps[0].Code == "snapshot-copy-old" {
 				tells = minute
 			}
-			if fresh := (copier{each: c.each, backlog: c.backlog, role: observation{at: now}}); fresh.idle(now) {
+			if fresh := (copier{snapshotInterval: c.snapshotInterval, backlog: c.backlog, role: observation{at: now}}); fresh.isStalled(now) {
 				t.Fatalf("%s: a new copier gets no time", name)
 			}
 		}
-		if claims != tt.claims || tells != tt.tells || len(c.backlog) > observationsMost {
+		if claims != tt.claims || tells != tt.tells || len(c.backlog) > maxObservations {
 			t.Errorf("%s: the role is claimed at minute %d, the problem comes at %d, and the backlog has %d", name, claims, tells, len(c.backlog))
 		}
 	}
 }
 
 // The mark of a copy is a write. It must not call for another copy, or an idle cluster would never rest.
-func TestMark(t *testing.T) {
+func TestWatermark(t *testing.T) {
 	for value, want := range map[string]int64{"9": 10, "7": 7, "10": 0, "999": 0, "x": 0} {
-		if got := markOf(&mvccpb.KeyValue{Value: []byte(value), ModRevision: 10}).covers(); got != want {
+		if got := parseWatermark(&mvccpb.KeyValue{Value: []byte(value), ModRevision: 10}).coveredRevision(); got != want {
 			t.Errorf("the mark %s at revision 10 covers %d, want %d", value, got, want)
 		}
 	}

@@ -16,58 +16,58 @@ import (
 // machine that returns.
 
 // WatchData keeps the notes beside the member's data up to date, until ctx ends.
-func (n *Backup) WatchData(ctx context.Context) {
-	if n.Temporary {
+func (b *Backup) WatchData(ctx context.Context) {
+	if b.Temporary {
 		return
 	}
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
 	var checked *embed.Member
-	var noted int64
+	var recorded int64
 	for {
-		m, exchanged := n.Runner.Current()
+		m, replaced := b.Runner.Current()
 		if m != checked {
 			checked = nil // free the former member's memory before the next member loads its data
 		}
-		n.kept.refresh(n.Dir)
+		b.retained.refresh(b.Dir)
 		// A node can set data aside without ever starting a member, so this does not depend on m.
-		if n.kept.exists() || n.unshared.Load() != nil {
-			n.findUnshared()
+		if b.retained.exists() || b.unshared.Load() != nil {
+			b.updateUnsharedProblem()
 		}
-		n.findNoRoom(m)
+		b.updateSpaceProblem(m)
 		var ready <-chan struct{}
 		switch {
 		case m == nil || wait.Closed(m.Done()): // a dead member may never answer
-		case !n.CaughtUp(m):
-			ready = n.Runner.Ready()
+		case !b.CaughtUp(m):
+			ready = b.Runner.Ready()
 		case m != checked:
 			checked = m
-			noted, _ = n.Dir.LastWrite()
-			n.Dir.ForgetUnshared()
-			n.setForeignAside(ctx, m)
-		case n.Cluster() != nil && m.Revision() != noted:
-			noted = m.Revision()
-			_ = n.Dir.NoteWrite(noted, time.Now()) // without it, a take-over names an earlier time
+			recorded, _ = b.Dir.LastWrite()
+			b.Dir.ForgetUnshared()
+			b.moveForeignSnapshots(ctx, m)
+		case b.Cluster() != nil && m.Revision() != recorded:
+			recorded = m.Revision()
+			_ = b.Dir.NoteWrite(recorded, time.Now()) // without it, a take-over names an earlier time
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-exchanged:
+		case <-replaced:
 		case <-ready:
 		case <-t.C:
 		}
 	}
 }
 
-// findUnshared shows a problem for as long as the node keeps data that it gave up without a person's choice,
+// updateUnsharedProblem shows a problem for as long as the node keeps data that it gave up without a person's choice,
 // and that has changes which no other machine has.
-func (n *Backup) findUnshared() {
-	kept, entries := n.Dir.Unshared()
+func (b *Backup) updateUnsharedProblem() {
+	kept, entries := b.Dir.Unshared()
 	if kept == "" {
-		n.unshared.Store(nil)
+		b.unshared.Store(nil)
 		return
 	}
-	n.unshared.Store(&problem.Problem{Code: "changes-set-aside", What: "this machine had changes that the cluster lacks, and has retained them",
-		Why: fmt.Sprintf("another machine took over with a replica that lacked up to %d of this machine's last writes; they are in %s", entries, filepath.Join(n.Dir.Path, kept)),
+	b.unshared.Store(&problem.Problem{Code: "changes-set-aside", What: "this machine had changes that the cluster lacks, and has retained them",
+		Why: fmt.Sprintf("another machine took over with a replica that lacked up to %d of this machine's last writes; they are in %s", entries, filepath.Join(b.Dir.Path, kept)),
 		Do:  `read them as "Most machines are lost for good" in docs/operations.md says; then, or if they are not needed: peer snapshot rm ` + problem.Word(kept)})
 }

@@ -19,26 +19,26 @@ import (
 
 // RecoverWAL restores a single machine from its own database, if [env.FindRecoverableWAL] allows that. It reports
 // whether it has replaced the data and the state file. No member may be running.
-func (n *Backup) RecoverWAL(ctx context.Context, state bootstrap.State) (recovered bool, err error) {
-	began := time.Now()
-	remains := env.FindRecoverableWAL(*n.Config(), n.Dir, state)
+func (b *Backup) RecoverWAL(ctx context.Context, state bootstrap.State) (recovered bool, err error) {
+	start := time.Now()
+	remains := env.FindRecoverableWAL(*b.Config(), b.Dir, state)
 	if remains == nil {
 		return false, nil
 	}
-	r := &replace.Data{Dir: n.Dir, Log: n.Log, Kept: n.Dir.LiveData()}
+	r := &replace.Data{Dir: b.Dir, Log: b.Log, Kept: b.Dir.LiveData()}
 	r.Kept.Remains = remains
 	r.From.Size, err = r.Kept.Size()
 	if err != nil {
 		return false, err
 	}
-	n.Dir.RemoveSpareSegments()
+	b.Dir.RemoveSpareSegments()
 	if p, ok := errors.AsType[*problem.Error](r.Check(0)); ok {
 		return false, problem.Refuse(embed.ErrDamaged, p.Code, "the end of the WAL is corrupt, and the recovery cannot begin: "+p.What,
 			p.Why, p.Do+", then start again")
 	}
 	held, revision := r.Held(true)
-	held = max(held, n.Config().TTL) // the grant of a lease may be among the lost entries
-	if err := n.awaitLockExpiry(ctx, began.Add(held)); err != nil {
+	held = max(held, b.Config().TTL) // the grant of a lease may be among the lost entries
+	if err := b.awaitLockExpiry(ctx, start.Add(held)); err != nil {
 		return false, err
 	}
 	if err := r.TakeIn(ctx); err != nil {
@@ -51,29 +51,29 @@ func (n *Backup) RecoverWAL(ctx context.Context, state bootstrap.State) (recover
 		return false, err // the next start checks whether the recovery was committed
 	}
 	const report = "recovered from a corrupt WAL tail; the last writes before the node stopped may be lost"
-	n.Log.Warn(report, "kept", kept)
-	n.Events.Add(events.Event{Type: "healed", Text: report + "; the old data is retained as " + kept})
-	if err := n.Dir.Install(state); err != nil {
+	b.Log.Warn(report, "kept", kept)
+	b.Events.Add(events.Event{Type: "healed", Text: report + "; the old data is retained as " + kept})
+	if err := b.Dir.Install(state); err != nil {
 		return false, err
 	}
-	if err := n.Dir.RotateSalvaged(kept); err != nil {
-		n.Log.Warn("remove the data that an earlier recovery retained", "err", err)
+	if err := b.Dir.RotateSalvaged(kept); err != nil {
+		b.Log.Warn("remove the data that an earlier recovery retained", "err", err)
 	}
 	return true, nil
 }
 
 // awaitLockExpiry waits until that time, and shows the reason in the status meanwhile.
-func (n *Backup) awaitLockExpiry(ctx context.Context, expiry time.Time) error {
+func (b *Backup) awaitLockExpiry(ctx context.Context, expiry time.Time) error {
 	remaining := time.Until(expiry).Round(time.Second)
-	skip := "stop the node and all programs that use it, and run: " + env.SalvageCommand(n.Dir) + " --no-wait"
-	n.recovering.Store(&problem.Problem{
+	skip := "stop the node and all programs that use it, and run: " + env.SalvageCommand(b.Dir) + " --no-wait"
+	b.recovering.Store(&problem.Problem{
 		Code: "healing",
 		What: "this machine is recovering from a corrupt WAL tail, and serves nothing until " + expiry.UTC().Format(time.RFC3339),
 		Why:  "other processes may hold locks until then; the database is intact, but the last writes may be lost",
 		Do:   "wait: the node then starts by itself",
 	})
-	defer n.recovering.Store(nil)
-	n.Log.Warn("the end of the WAL is corrupt; recovering from the database once all locks have expired", "wait", remaining, "to_skip", skip)
+	defer b.recovering.Store(nil)
+	b.Log.Warn("the end of the WAL is corrupt; recovering from the database once all locks have expired", "wait", remaining, "to_skip", skip)
 	if !wait.Sleep(ctx, time.Until(expiry)) {
 		return fmt.Errorf("recover from a corrupt WAL tail: %w; allow the start more than %v, so that old locks expire; or %s",
 			context.Cause(ctx), remaining, skip)

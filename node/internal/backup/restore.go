@@ -38,60 +38,60 @@ type Restored struct {
 }
 
 // Restore restores a running node, in the way that fits it.
-func (n *Backup) Restore(ctx context.Context, from string, o Options) (Restored, error) {
+func (b *Backup) Restore(ctx context.Context, from string, o Options) (Restored, error) {
 	if o.App != "" {
 		return Restored{}, RefuseImport()
 	}
-	if len(n.Config().Join) > 0 && !n.Alone() {
-		return n.restoreCluster(ctx, from, o)
+	if len(b.Config().Join) > 0 && !b.Alone() {
+		return b.restoreByTxn(ctx, from, o)
 	}
-	if did, done, err := n.restoreKeepingLocks(ctx, from, o); done {
-		return did, err
+	if res, done, err := b.restoreKeepingLocks(ctx, from, o); done {
+		return res, err
 	}
-	return n.replaceData(ctx, from, o)
+	return b.replaceData(ctx, from, o)
 }
 
 // replaceData restores a single node, or a paired one that is alone.
-func (n *Backup) replaceData(ctx context.Context, from string, o Options) (did Restored, err error) {
-	if n.Life.Err() != nil {
-		return did, recipes.ErrClosed
+func (b *Backup) replaceData(ctx context.Context, from string, o Options) (res Restored, err error) {
+	if b.Life.Err() != nil {
+		return res, recipes.ErrClosed
 	}
-	ctx, cancel := n.WhileAlive(ctx) // Close waits for a Change
+	ctx, cancel := b.WhileAlive(ctx) // Close waits for a Change
 	defer cancel()
-	r, isPaired := &replace.Data{Dir: n.Dir, Log: n.Log, NoWait: o.NoWait}, len(n.Config().Join) > 0
+	r, isPaired := &replace.Data{Dir: b.Dir, Log: b.Log, NoWait: o.NoWait}, len(b.Config().Join) > 0
 	var name, id string // of the snapshot; of a paired node after the restore
-	defer n.reads.CompareAndSwap(&name, nil)
+	defer b.inUse.CompareAndSwap(&name, nil)
 	stopped := false
 	c := env.Change{Why: "its data is restored", Scope: env.OnlyMember, DryRun: o.DryRun}
 	if isPaired {
 		c.Scope, c.EndHolds = env.Whole, true
 	}
 	c.Check = func() error {
-		m := n.Member()
+		m := b.Member()
 		switch {
-		case isPaired != (len(n.Config().Join) > 0) || (isPaired && (m == nil || !n.Alone())):
+		case isPaired != (len(b.Config().Join) > 0) || (isPaired && (m == nil || !b.Alone())):
 			return errNotAlone()
 		case m == nil:
 			return recipes.ErrClosed
 		case isPaired:
-			r.PeerURL = n.Cluster().Own.PeerURL
+			r.PeerURL = b.Cluster().Own.PeerURL
 		}
-		if err := n.plan(ctx, r, m, from, o, &did); err != nil || o.DryRun {
+		if err := b.plan(ctx, r, m, from, o, &res); err != nil || o.DryRun {
 			return err
 		}
-		name = did.From.Name
-		n.reads.Store(&name)
+		name = res.From.Name
+		b.inUse.Store(&name)
 		if err := r.TakeIn(ctx); err != nil {
 			return err
 		}
-		n.Events.Add(events.Event{Type: "restoring", Name: did.From.Path, Text: "data is being restored from " + did.From.Path})
+		b.Events.Add(events.Event{Type: "restoring", Name: res.From.Path, Text: "data is being restored from " + res.From.Path})
 		return nil
 	}
 	c.Apply = func(context.Context) error {
 		stopped = true
-		state := n.State()
+		state := b.State()
 		if isPaired {
-			data, err := env.LookAt(n.Dir)
+			data, err := env.LookAt(b.Dir)
 			if err != nil {
 				return err
 			}
@@ -101,64 +101,64 @@ func (n *Backup) replaceData(ctx context.Context, from string, o Options) (did R
 			state = rules.TakenOver(state, bootstrap.NewState().ID, data.End, nil)
 			id = state.ID
 		}
-		return n.awaitHolders(r, &did, &state)
+		return b.awaitLeasesAndCommit(r, &res, &state)
 	}
-	if err = n.Change(ctx, c); n.ID() == id && n.Err() == nil { // a new ID in the state file means success, even after an error
+	if err = b.Change(ctx, c); b.ID() == id && b.Err() == nil { // a new ID in the state file means success, even after an error
 		err = nil
 	}
-	if stopped && n.Life.Err() == nil {
-		n.AwaitService()
+	if stopped && b.Life.Err() == nil {
+		b.AwaitService()
 	}
 	if stopped && err == nil {
-		n.Events.Add(events.Event{Type: "restored", Name: did.From.Path, Text: "data was restored from " + did.From.Path + "; the previous data is retained as " + did.Kept})
+		b.Events.Add(events.Event{Type: "restored", Name: res.From.Path, Text: "data was restored from " + res.From.Path + "; the previous data is retained as " + res.Kept})
 	}
-	return did, err
+	return res, err
 }
 
 // plan finds what is to replace the data of the member m, and says in did what would happen.
-func (n *Backup) plan(ctx context.Context, r *replace.Data, m *embed.Member, from string, o Options, did *Restored) error {
+func (b *Backup) plan(ctx context.Context, r *replace.Data, m *embed.Member, from string, o Options, res *Restored) error {
 	if err := r.Find(from); err != nil {
 		return err
 	}
-	did.From, did.Warning = r.From, r.Warning
-	did.Lost = replace.LostSince(r.From.Revision, m.Revision())
+	res.From, res.Warning = r.From, r.Warning
+	res.Lost = replace.LostSince(r.From.Revision, m.Revision())
 	if err := r.Check(m.Status().Quota); err != nil {
 		return err
 	}
 	if o.DryRun && !o.NoWait {
-		did.Wait = replace.HeldNow(ctx, n.Etcd(), n.Log)
+		res.Wait = replace.HeldNow(ctx, b.Etcd(), b.Log)
 	}
 	return nil
 }
 
-// awaitHolders waits until all leases of holders in the old data have ended, and then commits the
+// awaitLeasesAndCommit waits until all leases of holders in the old data have ended, and then commits the
 // restore.
-func (n *Backup) awaitHolders(r *replace.Data, did *Restored, state *bootstrap.State) error {
+func (b *Backup) awaitLeasesAndCommit(r *replace.Data, res *Restored, state *bootstrap.State) error {
 	stopped := time.Now()
 	held, known := r.Held(true)
-	did.Wait = held
+	res.Wait = held
 	if held > 0 {
 		free := stopped.Add(held)
-		n.holders.Store(&free)
-		defer n.holders.Store(nil)
-		n.Log.Info("a restore waits until the locks of other processes are free", "for", held)
+		b.leasesExpireAt.Store(&free)
+		defer b.leasesExpireAt.Store(nil)
+		b.Log.Info("a restore waits until the locks of other processes are free", "for", held)
 	}
 	select {
 	case <-time.After(time.Until(stopped.Add(held))):
-	case <-n.Life.Done():
+	case <-b.Life.Done():
 		return recipes.ErrClosed
 	}
 	kept, err := r.Order(state, known, time.Now())
-	did.Kept = kept
+	res.Kept = kept
 	return err
 }
 
 // Waiting returns the problem of a node that serves nothing, because a restore waits for old leases.
-func (n *Backup) Waiting() []problem.Problem {
-	if p := n.recovering.Load(); p != nil {
+func (b *Backup) Waiting() []problem.Problem {
+	if p := b.recovering.Load(); p != nil {
 		return []problem.Problem{*p}
 	}
-	free := n.holders.Load()
+	free := b.leasesExpireAt.Load()
 	if free == nil {
 		return nil
 	}
@@ -171,9 +171,9 @@ func (n *Backup) Waiting() []problem.Problem {
 // So a former member that returns with old data gives that data up, and joins.
 
 // Alone reports whether this node is paired, is the only member, and sees no other node of its cluster.
-func (n *Backup) Alone() bool {
-	s := n.Setup()
-	m := n.Member()
+func (b *Backup) Alone() bool {
+	s := b.Setup()
+	m := b.Member()
 	return s.Paired && s.Cluster != nil && m != nil && len(m.Members()) == 1 && s.Cluster.Member.State().Member &&
 		!slices.ContainsFunc(s.Cluster.Driver.Status().Nodes, func(x bootstrap.NodeStatus) bool { return (x.RPC || x.Gossip) && x.Phase != "left" })
 }

@@ -24,64 +24,64 @@ import (
 const (
 	recipesRoot = "/quorate/"
 	appsRoot    = "/quorate/app/"
-	// comparedMost is the size of the largest snapshot that is read into memory for the comparison.
-	comparedMost = 256 << 20
+	// maxComparedBytes is the size of the largest snapshot that is read into memory for the comparison.
+	maxComparedBytes = 256 << 20
 )
 
-// uncompared are the prefixes that the comparison with the snapshot skips. The transaction restores their
+// skippedPrefixes are the prefixes that the comparison with the snapshot skips. The transaction restores their
 // keys, or the keys only describe who holds what.
-var uncompared = append(kinds.OfHolds(func(k kinds.About) []string { return []string{kinds.Root + k.Keys + "/"} }),
+var skippedPrefixes = append(kinds.OfHolds(func(k kinds.About) []string { return []string{kinds.Root + k.Keys + "/"} }),
 	settingform.NowRoot, settingform.WasRoot, env.MembersKeys, kinds.Root+"sys/")
 
-// compared reports whether that key can be restored only by replacing the data.
-func compared(key string) bool {
-	return strings.HasPrefix(key, recipesRoot) && !slices.ContainsFunc(uncompared, func(p string) bool { return strings.HasPrefix(key, p) })
+// needsReplacement reports whether that key can be restored only by replacing the data.
+func needsReplacement(key string) bool {
+	return strings.HasPrefix(key, recipesRoot) && !slices.ContainsFunc(skippedPrefixes, func(p string) bool { return strings.HasPrefix(key, p) })
 }
 
 // restoreKeepingLocks restores a single node by one transaction. It returns false if it has changed
 // nothing, and the data must be replaced instead.
-func (n *Backup) restoreKeepingLocks(ctx context.Context, from string, o Options) (did Restored, done bool, err error) {
+func (b *Backup) restoreKeepingLocks(ctx context.Context, from string, o Options) (res Restored, done bool, err error) {
 	_, at := splitRevision(from) // NAME@REVISION undoes an earlier restore by transaction
-	if at == 0 && (o.NoWait || !n.transactionSuffices(ctx, from)) {
-		return did, false, nil
+	if at == 0 && (o.NoWait || !b.transactionSuffices(ctx, from)) {
+		return res, false, nil
 	}
-	did, err = n.restoreCluster(ctx, from, o)
+	res, err = b.restoreByTxn(ctx, from, o)
 	if at == 0 {
-		did.Spared = "locks, and all other keys on leases"
+		res.Spared = "locks, and all other keys on leases"
 	}
 	// A damaged database yields no snapshot for the undo, and only a replacement mends it.
 	refused := errors.Is(err, embed.ErrSnapshot) || errors.Is(err, embed.ErrDamaged)
-	tookEffect := did.Kept != ""
-	return did, at != 0 || tookEffect || !refused, err
+	tookEffect := res.Kept != ""
+	return res, at != 0 || tookEffect || !refused, err
 }
 
 // transactionSuffices reports whether somebody holds something, and the snapshot has the same queues,
 // topics and the like as the store. After any error it returns false; Restore then tries to replace
 // the data, and reports the errors of that attempt.
-func (n *Backup) transactionSuffices(ctx context.Context, from string) bool {
+func (b *Backup) transactionSuffices(ctx context.Context, from string) bool {
 	ctx, cancel := context.WithTimeout(ctx, env.StopTimeout)
 	defer cancel()
-	if held, err := replace.HeldIn(ctx, n.Etcd()); err != nil || held == 0 {
+	if held, err := replace.HeldIn(ctx, b.Etcd()); err != nil || held == 0 {
 		return false
 	}
-	end, err := n.UseData(ctx) // so that the file is not deleted meanwhile
+	release, err := b.UseData(ctx) // so that the file is not deleted meanwhile
 	if err != nil {
 		return false
 	}
-	defer end()
-	r := &replace.Data{Dir: n.Dir, Log: n.Log}
-	if r.Find(from) != nil || r.Kept.Dir != "" || r.From.Size > comparedMost {
+	defer release()
+	r := &replace.Data{Dir: b.Dir, Log: b.Log}
+	if r.Find(from) != nil || r.Kept.Dir != "" || r.From.Size > maxComparedBytes {
 		return false
 	}
-	if m := n.Member(); m == nil || fencesMayFall(r.From, m) { // only a replacement raises them
+	if m := b.Member(); m == nil || fencesMayDecrease(r.From, m) { // only a replacement raises them
 		return false
 	}
-	want, err := memberdir.SnapshotKeys(r.From.Path, 0, compared)
-	return err == nil && storeHas(ctx, n.Etcd(), want)
+	want, err := memberdir.SnapshotKeys(r.From.Path, 0, needsReplacement)
+	return err == nil && storeMatches(ctx, b.Etcd(), want)
 }
 
-// storeHas reports whether the compared keys of the store are exactly want.
-func storeHas(ctx context.Context, c *clientv3.Client, want map[string]string) bool {
+// storeMatches reports whether the compared keys of the store are exactly want.
+func storeMatches(ctx context.Context, c *clientv3.Client, want map[string]string) bool {
 	var revision int64
 	found := 0
 	for from, more := recipesRoot, true; more; {
@@ -95,7 +95,7 @@ func storeHas(ctx context.Context, c *clientv3.Client, want map[string]string) b
 		for _, kv := range page.Kvs {
 			key := string(kv.Key)
 			from = key + "\x00"
-			if !compared(key) || (kv.Lease != 0 && !strings.HasPrefix(key, appsRoot)) { // an application's lease may guard any of its keys
+			if !needsReplacement(key) || (kv.Lease != 0 && !strings.HasPrefix(key, appsRoot)) { // an application's lease may guard any of its keys
 				continue
 			}
 			if value, ok := want[key]; !ok || value != string(kv.Value) {

@@ -62,81 +62,81 @@ type Backup struct {
 	Every  time.Duration                                 // see node.Snapshots
 	Copy   func(context.Context, replace.Snapshot) error // see node.Config.CopySnapshot; may be nil
 
-	copies   atomic.Pointer[copier]
-	saves    atomic.Int64 // how often a person has saved a snapshot
-	problems atomic.Pointer[[]problem.Problem]
-	unshared atomic.Pointer[problem.Problem] // about kept data; see findUnshared
-	noRoom   atomic.Pointer[problem.Problem]
-	kept     keptList
-	reads    atomic.Pointer[string]    // the name of the snapshot that a restore is reading
-	holders  atomic.Pointer[time.Time] // until when a restore waits for old leases; nil if no restore waits
+	copier         atomic.Pointer[copier]
+	saves          atomic.Int64 // how often a person has saved a snapshot
+	problems       atomic.Pointer[[]problem.Problem]
+	unshared       atomic.Pointer[problem.Problem] // about kept data; see updateUnsharedProblem
+	spaceProblem   atomic.Pointer[problem.Problem]
+	retained       retainedCache
+	inUse          atomic.Pointer[string]    // the name of the snapshot that a restore is reading
+	leasesExpireAt atomic.Pointer[time.Time] // until when a restore waits for old leases; nil if no restore waits
 
 	recovering atomic.Pointer[problem.Problem] // set while RecoverWAL waits for old leases
 }
 
 // Save takes a snapshot that stays until it is removed.
-func (n *Backup) Save(ctx context.Context) (replace.Snapshot, error) {
-	if err := n.catchUp(ctx); err != nil {
+func (b *Backup) Save(ctx context.Context) (replace.Snapshot, error) {
+	if err := b.catchUp(ctx); err != nil {
 		return replace.Snapshot{}, err
 	}
-	defer n.saves.Add(1)
-	return n.take(ctx, true)
+	defer b.saves.Add(1)
+	return b.takeSnapshot(ctx, true)
 }
 
-// take takes a snapshot. The file gets its name only after it was read back whole, and only then
+// takeSnapshot takes a snapshot. The file gets its name only after it was read back whole, and only then
 // are old snapshots deleted.
-func (n *Backup) take(ctx context.Context, saved bool) (replace.Snapshot, error) {
-	return n.takeBy(ctx, saved, (*embed.Member).SaveSnapshot)
+func (b *Backup) takeSnapshot(ctx context.Context, saved bool) (replace.Snapshot, error) {
+	return b.takeWith(ctx, saved, (*embed.Member).SaveSnapshot)
 }
 
-// takeNow takes a snapshot that is never deleted automatically. It does not pause for client writes,
+// takeUnthrottled takes a snapshot that is never deleted automatically. It does not pause for client writes,
 // because a restore is waiting for it.
-func (n *Backup) takeNow(ctx context.Context) (replace.Snapshot, error) {
-	return n.takeBy(ctx, true, (*embed.Member).SaveSnapshotNow)
+func (b *Backup) takeUnthrottled(ctx context.Context) (replace.Snapshot, error) {
+	return b.takeWith(ctx, true, (*embed.Member).SaveSnapshotNow)
 }
 
-// A saver writes a member's snapshot into a file.
-type saver func(m *embed.Member, ctx context.Context, path string) (memberdir.SnapshotFacts, error)
+// A saveFunc writes a member's snapshot into a file.
+type saveFunc func(m *embed.Member, ctx context.Context, path string) (memberdir.SnapshotFacts, error)
 
-func (n *Backup) takeBy(ctx context.Context, saved bool, save saver) (in replace.Snapshot, err error) {
-	end, err := n.UseData(ctx)
+func (b *Backup) takeWith(ctx context.Context, saved bool, save saveFunc) (in replace.Snapshot, err error) {
+	release, err := b.UseData(ctx)
 	if err != nil {
 		return in, err
 	}
-	defer end()
-	tmp, found, err := n.write(ctx, save)
+	defer release()
+	tmp, found, err := b.writeTemp(ctx, save)
 	if err != nil {
 		return in, err
 	}
 	f := datadir.Snapshot{Revision: found.Revision, At: time.Now().UTC().Truncate(time.Minute), Saved: saved}
-	in = replace.Snapshot{Name: f.Name(), Path: n.Dir.Snapshot(f.Name()), Time: f.At, Revision: f.Revision, Size: found.Size, Saved: saved}
+	in = replace.Snapshot{Name: f.Name(), Path: b.Dir.Snapshot(f.Name()), Time: f.At, Revision: f.Revision, Size: found.Size, Saved: saved}
 	if err := os.Rename(tmp, in.Path); err != nil {
-		return in, replace.DirFailed(n.Dir, err)
+		return in, replace.DirFailed(b.Dir, err)
 	}
-	if err := disk.SyncDir(n.Dir.Snapshots()); err != nil {
-		return in, replace.DirFailed(n.Dir, err)
+	if err := disk.SyncDir(b.Dir.Snapshots()); err != nil {
+		return in, replace.DirFailed(b.Dir, err)
 	}
-	n.noteFailure(nil, 0)
-	n.Events.Add(events.Event{Type: "snapshot_taken", Name: in.Path, Text: fmt.Sprintf("a snapshot was taken: %s, %d bytes", in.Path, in.Size)})
-	if files, err := n.listFiles(); err == nil {
-		n.Dir.DropSnapshots(datadir.Surplus(files), n.Log)
+	b.recordFailure(nil, 0)
+	b.Events.Add(events.Event{Type: "snapshot_taken", Name: in.Path, Text: fmt.Sprintf("a snapshot was taken: %s, %d bytes", in.Path, in.Size)})
+	if files, err := b.listFiles(); err == nil {
+		b.Dir.DropSnapshots(datadir.Surplus(files), b.Log)
 	}
 	return in, nil
 }
 
-// write writes a snapshot under a temporary name.
-func (n *Backup) write(ctx context.Context, save saver) (tmp string, found memberdir.SnapshotFacts, err error) {
-	m := n.Member()
+// writeTemp writes a snapshot under a temporary name.
+func (b *Backup) writeTemp(ctx context.Context, save saveFunc) (tmp string, found memberdir.SnapshotFacts, err error) {
+	m := b.Member()
 	if m == nil {
-		return "", found, n.noData("take a snapshot of", "peer snapshot save")
+		return "", found, b.errNoData("take a snapshot of", "peer snapshot save")
 	}
-	if err := os.MkdirAll(n.Dir.Snapshots(), 0o700); err != nil {
-		return "", found, replace.DirFailed(n.Dir, err)
+	if err := os.MkdirAll(b.Dir.Snapshots(), 0o700); err != nil {
+		return "", found, replace.DirFailed(b.Dir, err)
 	}
-	n.Dir.MakeRoom(m.Status().DBInUse+2*diagnosis.MinFreeBytes, n.Log)
-	tmp = n.Dir.NewSnapshot()
+	b.Dir.MakeRoom(m.Status().DBInUse+2*diagnosis.MinFreeBytes, b.Log)
+	tmp = b.Dir.NewSnapshot()
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "", found, replace.DirFailed(n.Dir, err)
+		return "", found, replace.DirFailed(b.Dir, err)
 	}
 	found, err = save(m, ctx, tmp)
 	return tmp, found, err
@@ -144,31 +144,31 @@ func (n *Backup) write(ctx context.Context, save saver) (tmp string, found membe
 
 // Send writes a snapshot to w, from a temporary file that is unlinked first, so a slow reader or a
 // crash leaves nothing behind.
-func (n *Backup) Send(ctx context.Context, w io.Writer) error {
-	if err := n.catchUp(ctx); err != nil {
+func (b *Backup) Send(ctx context.Context, w io.Writer) error {
+	if err := b.catchUp(ctx); err != nil {
 		return err
 	}
-	f, err := n.unnamed(ctx)
-	if m := n.Member(); errors.Is(err, embed.ErrNoSpace) && m != nil {
+	f, err := b.openUnlinked(ctx)
+	if m := b.Member(); errors.Is(err, embed.ErrNoSpace) && m != nil {
 		return m.SendSnapshot(ctx, w)
 	}
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if _, err := io.Copy(writerUntil{ctx, w}, f); err != nil {
+	if _, err := io.Copy(contextWriter{ctx, w}, f); err != nil {
 		return fmt.Errorf("send snapshot: %w", err)
 	}
 	return nil
 }
 
-func (n *Backup) unnamed(ctx context.Context) (*os.File, error) {
-	end, err := n.UseData(ctx)
+func (b *Backup) openUnlinked(ctx context.Context) (*os.File, error) {
+	release, err := b.UseData(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer end()
-	tmp, _, err := n.write(ctx, (*embed.Member).SaveSnapshot)
+	defer release()
+	tmp, _, err := b.writeTemp(ctx, (*embed.Member).SaveSnapshot)
 	if err != nil {
 		return nil, err
 	}
@@ -176,42 +176,42 @@ func (n *Backup) unnamed(ctx context.Context) (*os.File, error) {
 	return os.Open(tmp)
 }
 
-type writerUntil struct {
+type contextWriter struct {
 	ctx context.Context
 	w   io.Writer
 }
 
-func (u writerUntil) Write(p []byte) (int, error) {
-	if u.ctx.Err() != nil {
-		return 0, context.Cause(u.ctx)
+func (cw contextWriter) Write(p []byte) (int, error) {
+	if cw.ctx.Err() != nil {
+		return 0, context.Cause(cw.ctx)
 	}
-	return u.w.Write(p)
+	return cw.w.Write(p)
 }
 
 // listFiles returns the existing snapshots, newest first.
-func (n *Backup) listFiles() ([]datadir.Snapshot, error) {
-	files, err := n.Dir.ListSnapshots()
+func (b *Backup) listFiles() ([]datadir.Snapshot, error) {
+	files, err := b.Dir.ListSnapshots()
 	if err != nil {
-		return nil, replace.DirFailed(n.Dir, err)
+		return nil, replace.DirFailed(b.Dir, err)
 	}
 	return files, nil
 }
 
 // List returns the snapshots, newest first. Former ones come after all others.
-func (n *Backup) List() ([]replace.Snapshot, error) {
-	files, err := n.listFiles()
+func (b *Backup) List() ([]replace.Snapshot, error) {
+	files, err := b.listFiles()
 	if err != nil {
 		return nil, err
 	}
-	former, err := n.Dir.FormerSnapshots()
+	former, err := b.Dir.FormerSnapshots()
 	if err != nil {
-		return nil, replace.DirFailed(n.Dir, err)
+		return nil, replace.DirFailed(b.Dir, err)
 	}
 	all := []replace.Snapshot{}
 	for i, f := range append(files, former...) {
-		path := n.Dir.Snapshot(f.Name())
+		path := b.Dir.Snapshot(f.Name())
 		if i >= len(files) {
-			path = n.Dir.FormerSnapshot(f.Name())
+			path = b.Dir.FormerSnapshot(f.Name())
 		}
 		fi, err := os.Stat(path)
 		if err != nil {
@@ -223,61 +223,61 @@ func (n *Backup) List() ([]replace.Snapshot, error) {
 }
 
 // Check reads the snapshot of that name.
-func (n *Backup) Check(name string) (replace.Snapshot, error) {
+func (b *Backup) Check(name string) (replace.Snapshot, error) {
 	if _, ok := datadir.ParseSnapshot(name); !ok {
-		return replace.Snapshot{}, n.unknown(name, nil)
+		return replace.Snapshot{}, b.errUnknownSnapshot(name, nil)
 	}
-	in, _, err := replace.CheckSnapshot(n.Dir.FindSnapshot(name))
+	in, _, err := replace.CheckSnapshot(b.Dir.FindSnapshot(name))
 	return in, err
 }
 
 // Remove removes the snapshot or the kept data of that name.
-func (n *Backup) Remove(ctx context.Context, name string) error {
-	if read := n.reads.Load(); read != nil && *read == name {
+func (b *Backup) Remove(ctx context.Context, name string) error {
+	if read := b.inUse.Load(); read != nil && *read == name {
 		return &problem.Error{Problem: problem.Problem{Code: "snapshot-used", What: "the snapshot " + name + " is in use", Why: "its data is being restored right now", Do: "remove it afterwards"}, Err: embed.ErrSnapshot}
 	}
-	end, err := n.UseData(ctx)
+	release, err := b.UseData(ctx)
 	if err != nil {
 		return err
 	}
-	defer end()
+	defer release()
 	if datadir.IsKept(name) {
-		err = n.Dir.RemoveKept(name)
-		n.findUnshared()
-		n.kept.refresh(n.Dir)
+		err = b.Dir.RemoveKept(name)
+		b.updateUnsharedProblem()
+		b.retained.refresh(b.Dir)
 	} else if _, ok := datadir.ParseSnapshot(name); ok {
-		err = os.Remove(n.Dir.FindSnapshot(name))
+		err = os.Remove(b.Dir.FindSnapshot(name))
 	} else {
-		return n.unknown(name, nil)
+		return b.errUnknownSnapshot(name, nil)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return n.unknown(name, err)
+		return b.errUnknownSnapshot(name, err)
 	}
 	if err != nil {
-		return replace.DirFailed(n.Dir, err)
+		return replace.DirFailed(b.Dir, err)
 	}
 	return nil
 }
 
-func (n *Backup) unknown(name string, err error) error {
-	why := "there is no snapshot of that name in " + n.Dir.Snapshots()
+func (b *Backup) errUnknownSnapshot(name string, err error) error {
+	why := "there is no snapshot of that name in " + b.Dir.Snapshots()
 	if strings.ContainsRune(name, filepath.Separator) {
 		why = "the argument must be the name of one of this node's snapshots, not a path"
 	}
 	return &problem.Error{Problem: problem.Problem{Code: "snapshot-missing", What: "no snapshot " + problem.Word(name), Why: why, Do: "see peer snapshot ls"}, Err: errors.Join(embed.ErrSnapshot, err)}
 }
 
-// noData refuses a command that needs the data of a member, on a node that has none.
-func (n *Backup) noData(to, command string) error {
-	if by := n.Status().ServedBy; by != "" {
+// errNoData refuses a command that needs the data of a member, on a node that has none.
+func (b *Backup) errNoData(to, command string) error {
+	if by := b.Status().ServedBy; by != "" {
 		return &problem.Error{Problem: problem.Problem{Code: "no-data", What: "this node has no data to " + to, Why: "it is a proxy node, and forwards requests to " + by, Do: "on " + by + ": " + command}, Err: embed.ErrSnapshot}
 	}
 	return &problem.Error{Problem: problem.Problem{Code: "no-data", What: "there is nothing to " + to, Why: "no member runs on this node", Do: "see peer status, which says what it waits for"}, Err: embed.ErrSnapshot}
 }
 
 const (
-	catchUpWait = 5 * time.Second // for this node's member to reach the cluster's revision
-	othersWait  = 2 * time.Second // for an answer of another member
+	catchUpTimeout = 5 * time.Second // for this node's member to reach the cluster's revision
+	requestTimeout = 2 * time.Second // for an answer of another member
 )
 
 // catchUp waits until this node's member has every write that the process has seen. Other members
@@ -286,60 +286,60 @@ const (
 //
 // If no other member runs, catchUp returns nil: this member's data may be the only data left. A member
 // that is slow to answer still runs.
-func (n *Backup) catchUp(ctx context.Context) error {
-	m := n.Member()
-	seen := n.Seen()
-	if m == nil || m.Revision() >= seen || hasMajority(ctx, m.Client(), catchUpWait) || m.Revision() >= seen {
+func (b *Backup) catchUp(ctx context.Context) error {
+	m := b.Member()
+	seen := b.Seen()
+	if m == nil || m.Revision() >= seen || hasQuorum(ctx, m.Client(), catchUpTimeout) || m.Revision() >= seen {
 		return nil
 	}
-	served := n.OtherMemberRuns() || hasMajority(ctx, n.Etcd(), othersWait)
+	othersRun := b.OtherMemberRuns() || hasQuorum(ctx, b.Etcd(), requestTimeout)
 	switch {
 	case ctx.Err() != nil:
 		return fmt.Errorf("wait for this node's member to catch up: %w", context.Cause(ctx))
-	case !served:
-		n.Log.Warn("the snapshot lacks the last writes, and no other member is reachable", "revision", m.Revision(), "seen", seen)
+	case !othersRun:
+		b.Log.Warn("the snapshot lacks the last writes, and no other member is reachable", "revision", m.Revision(), "seen", seen)
 		return nil
 	case m.Revision() >= seen:
 		return nil
 	}
-	return behind(m, seen)
+	return errLagging(m, seen)
 }
 
-// hasMajority reports whether a linearizable read on c succeeds in time. The member that answers
+// hasQuorum reports whether a linearizable read on c succeeds in time. The member that answers
 // has then applied every acknowledged write.
-func hasMajority(ctx context.Context, c *clientv3.Client, within time.Duration) bool {
-	ctx, cancel := context.WithTimeout(ctx, within)
+func hasQuorum(ctx context.Context, c *clientv3.Client, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	_, err := c.Get(ctx, "\x00", clientv3.WithCountOnly())
 	return err == nil
 }
 
-func behind(m *embed.Member, seen int64) error {
+func errLagging(m *embed.Member, seen int64) error {
 	return &problem.Error{Err: embed.ErrSnapshot, Problem: problem.Problem{Code: "snapshot-behind", What: "a snapshot of this node would lack writes that its programs have made",
 		Why: fmt.Sprintf("its member is partitioned or is still catching up: it has revision %d of %d", m.Revision(), seen),
 		Do:  "on another voter: peer snapshot save; or see peer status, and try again later; to save this older data anyway, restart the node first"}}
 }
 
 // Receive writes an uploaded snapshot into a file.
-func (n *Backup) Receive(body io.Reader) (path string, err error) {
-	if err := os.MkdirAll(n.Dir.Snapshots(), 0o700); err != nil {
-		return "", replace.DirFailed(n.Dir, err)
+func (b *Backup) Receive(body io.Reader) (path string, err error) {
+	if err := os.MkdirAll(b.Dir.Snapshots(), 0o700); err != nil {
+		return "", replace.DirFailed(b.Dir, err)
 	}
-	f, err := n.Dir.TempSnapshot()
+	f, err := b.Dir.TempSnapshot()
 	if err != nil {
-		return "", replace.DirFailed(n.Dir, err)
+		return "", replace.DirFailed(b.Dir, err)
 	}
 	defer f.Close()
 	for {
-		if free, err := disk.Look(n.Dir.Snapshots()); err == nil && free.Bytes < 2*diagnosis.MinFreeBytes {
-			return f.Name(), &problem.Error{Problem: problem.Problem{Code: "restore-space", What: "there is not enough space for the snapshot", Why: "writes would be rejected soon", Do: disk.Room(n.Dir.Snapshots(), nil)}, Err: embed.ErrSnapshot}
+		if free, err := disk.Look(b.Dir.Snapshots()); err == nil && free.Bytes < 2*diagnosis.MinFreeBytes {
+			return f.Name(), &problem.Error{Problem: problem.Problem{Code: "restore-space", What: "there is not enough space for the snapshot", Why: "writes would be rejected soon", Do: disk.Room(b.Dir.Snapshots(), nil)}, Err: embed.ErrSnapshot}
 		}
 		_, err := io.CopyN(f, body, 1<<20)
 		if err == io.EOF {
 			return f.Name(), nil
 		}
 		if err != nil {
-			return f.Name(), replace.DirFailed(n.Dir, err)
+			return f.Name(), replace.DirFailed(b.Dir, err)
 		}
 	}
 }

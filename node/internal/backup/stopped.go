@@ -20,71 +20,71 @@ import (
 )
 
 // RestoreStopped restores the data directory of a node that does not run. dir.Path must be absolute.
-func RestoreStopped(ctx context.Context, dir datadir.Dir, log *slog.Logger, from string, o Options) (did Restored, err error) {
+func RestoreStopped(ctx context.Context, dir datadir.Dir, log *slog.Logger, from string, o Options) (res Restored, err error) {
 	if err := dir.CheckOwner(); err != nil {
-		return did, err
+		return res, err
 	}
 	lock, err := disk.LockDir(dir.Path)
 	if errors.Is(err, disk.ErrInUse) {
-		return did, &problem.Error{Problem: problem.Problem{Code: "in-use", What: "a node uses " + dir.Path, Why: err.Error(), Do: "run the command without --data-dir, so that the node restores its data itself; or stop the node"}, Err: datadir.ErrInUse}
+		return res, &problem.Error{Problem: problem.Problem{Code: "in-use", What: "a node uses " + dir.Path, Why: err.Error(), Do: "run the command without --data-dir, so that the node restores its data itself; or stop the node"}, Err: datadir.ErrInUse}
 	}
 	if err != nil {
-		return did, datadir.Refuse("the data directory "+dir.Path+" cannot be written", err.Error(), problem.Writable(dir.Path, err), err)
+		return res, datadir.Refuse("the data directory "+dir.Path+" cannot be written", err.Error(), problem.Writable(dir.Path, err), err)
 	}
 	defer lock.Unlock()
-	state, damaged, err := stateForRestore(dir)
+	state, corrupt, err := stateForRestore(dir)
 	if err != nil {
-		return did, err
+		return res, err
 	}
 	dir.WAL = cmp.Or(dir.WAL, state.WALDir, dir.WALBeforeReset())
 	if err := dir.CheckLog(); err != nil {
-		return did, err
+		return res, err
 	}
 	state.WALDir = dir.WAL
 	r := &replace.Data{Dir: dir, Log: log}
 	if err := r.Dir.Install(state); err != nil { // finish a restore that was committed earlier
-		return did, err
+		return res, err
 	}
 	if err := r.Find(from); err != nil {
-		return did, err
+		return res, err
 	}
-	did.From, did.Warning = r.From, r.Warning
+	res.From, res.Warning = r.From, r.Warning
 	if err := r.Check(0); err != nil {
-		return did, err
+		return res, err
 	}
 	r.NoWait = o.NoWait
-	held, known := r.Held(state.Started || state.Member || damaged)
-	did.Lost = replace.LostSince(did.From.Revision, known)
-	did.Wait = held
+	held, known := r.Held(state.Started || state.Member || corrupt)
+	res.Lost = replace.LostSince(res.From.Revision, known)
+	res.Wait = held
 	if o.DryRun {
-		return did, nil
+		return res, nil
 	}
 	free := time.After(held)
 	if err := r.TakeIn(ctx); err != nil {
-		return did, err
+		return res, err
 	}
 	if err := (memberdir.Dir{Data: dir.Next()}).NoteRestored(""); err != nil { // the same snapshot may be restored on other machines too
-		return did, errors.Join(err, r.Dir.DiscardNext())
+		return res, errors.Join(err, r.Dir.DiscardNext())
 	}
 	select {
 	case <-free:
 	case <-ctx.Done():
-		return did, errors.Join(context.Cause(ctx), r.Dir.DiscardNext())
+		return res, errors.Join(context.Cause(ctx), r.Dir.DiscardNext())
 	}
-	if damaged {
+	if corrupt {
 		if err := dir.SetStateAside(); err != nil {
-			return did, errors.Join(err, r.Dir.DiscardNext())
+			return res, errors.Join(err, r.Dir.DiscardNext())
 		}
 	}
-	if did.Kept, err = r.Order(&state, known, time.Now()); err != nil {
-		return did, err // the next start checks whether the restore was committed
+	if res.Kept, err = r.Order(&state, known, time.Now()); err != nil {
+		return res, err // the next start checks whether the restore was committed
 	}
-	return did, r.Dir.Install(state)
+	return res, r.Dir.Install(state)
 }
 
 // stateForRestore reads the node's identity. A single node that has lost its identity gets a new
 // one, since no other node knew the old one.
-func stateForRestore(dir datadir.Dir) (s bootstrap.State, damaged bool, err error) {
+func stateForRestore(dir datadir.Dir) (s bootstrap.State, corrupt bool, err error) {
 	s, err = dir.LoadState()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -98,24 +98,24 @@ func stateForRestore(dir datadir.Dir) (s bootstrap.State, damaged bool, err erro
 		if remains := env.SalvageSoleMember(dir, s); remains != nil {
 			return stateAfterSalvage(s, remains), false, nil
 		}
-		if end, alone := pairedAloneAtRest(dir, s); alone {
-			return rules.TakenOver(s, bootstrap.NewState().ID, end, nil), false, nil
+		if release, alone := isSolePairedMemberOffline(dir, s); alone {
+			return rules.TakenOver(s, bootstrap.NewState().ID, release, nil), false, nil
 		}
 		return s, false, &problem.Error{Problem: problem.Problem{Code: "restore-cluster", What: "the node of " + dir.Path + " is part of a cluster", Why: "the other nodes have replicas of its data, and would keep using them",
 			Do: "start it, and run the command without --data-dir; if its data is lost: " + env.AdviceInCluster(datadir.Dir{Path: dir.Path, WAL: s.WALDir}) +
-				"; if no machine has the data any more, " + withAllStopped}, Err: embed.ErrSnapshot}
+				"; if no machine has the data any more, " + offlineRestoreHint}, Err: embed.ErrSnapshot}
 	}
 	return s, false, nil
 }
 
-// pairedAloneAtRest is Alone for the directory of a stopped node, whose state is s. It also returns the
+// isSolePairedMemberOffline is Alone for the directory of a stopped node, whose state is s. It also returns the
 // end of its log. If the data cannot be read, only a node that has never met another one counts as alone.
-func pairedAloneAtRest(dir datadir.Dir, s bootstrap.State) (end bootstrap.Position, alone bool) {
+func isSolePairedMemberOffline(dir datadir.Dir, s bootstrap.State) (release bootstrap.Position, alone bool) {
 	if p, _ := dir.ReadPaired(); p == nil || !s.Member || s.Yields != nil {
-		return end, false
+		return release, false
 	}
 	if len(s.Peers) == 0 {
-		return end, true
+		return release, true
 	}
 	dir.WAL = s.WALDir
 	data, err := env.LookAt(dir)
