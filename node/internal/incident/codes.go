@@ -19,13 +19,13 @@ func familyOf(code string) string {
 	return cmp.Or(problem.RowOf(code).Family, code)
 }
 
-// figure matches an IPv4 address, or else a word that begins with a digit.
-var figure = regexp.MustCompile(`\b(\d+\.\d+\.\d+\.\d+)\b|\b\d[\w.]*`)
+// numberPattern matches an IPv4 address, or else a word that begins with a digit.
+var numberPattern = regexp.MustCompile(`\b(\d+\.\d+\.\d+\.\d+)\b|\b\d[\w.]*`)
 
 // Gist returns the words of the text, without counts, ages and ports, and sorted: a text may list machines in
 // any order. Texts with one gist tell the same cause.
 func Gist(text string) string {
-	words := strings.FieldsFunc(figure.ReplaceAllString(text, "$1"), func(r rune) bool { return strings.ContainsRune(" ,:;()", r) })
+	words := strings.FieldsFunc(numberPattern.ReplaceAllString(text, "$1"), func(r rune) bool { return strings.ContainsRune(" ,:;()", r) })
 	slices.Sort(words)
 	return strings.Join(slices.Compact(words), " ")
 }

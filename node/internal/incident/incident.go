@@ -34,84 +34,84 @@ type Cause struct {
 }
 
 const (
-	// near is how far apart two traces of one fault may be. A node takes that long to notice, and to recover.
-	near = 30 * time.Second
-	// election is how long the loss of a leader may trouble the other machines.
-	election = 15 * time.Second
+	// mergeWindow is how far apart two traces of one fault may be. A node takes that long to notice, and to recover.
+	mergeWindow = 30 * time.Second
+	// electionWindow is how long the loss of a leader may trouble the other machines.
+	electionWindow = 15 * time.Second
 
 	// A journal may come from anybody, so these bound time and memory.
-	periodsMost = 10_000 // of all machines; each has its share, from its newest events
-	causesMost  = 32     // of one incident
+	maxPeriods = 10_000 // of all machines; each has its share, from its newest events
+	maxCauses  = 32     // of one incident
 )
 
 // Find returns the incidents in the journals, by their start. Each journal is of one machine, oldest first.
 func Find(journals [][]events.Event) []Incident {
 	var all []*period
 	for _, journal := range journals {
-		all = append(all, periodsOf(journal, periodsMost/len(journals))...)
+		all = append(all, periodsOf(journal, maxPeriods/len(journals))...)
 	}
-	return join(blame(all))
+	return groupIncidents(attribute(all))
 }
 
-// blame gives each period to the machines that have the fault.
-func blame(all []*period) (blamed []period) {
+// attribute gives each period to the machines that have the fault.
+func attribute(all []*period) (blamed []period) {
 	against, down := map[string][]*period{}, map[string][]*period{}
-	for _, s := range all {
-		if familyOf(s.code) == "" {
-			against[s.on] = append(against[s.on], s)
+	for _, p := range all {
+		if familyOf(p.code) == "" {
+			against[p.subject] = append(against[p.subject], p)
 		}
-		if s.code == "" {
-			down[s.on] = append(down[s.on], s)
+		if p.code == "" {
+			down[p.subject] = append(down[p.subject], p)
 		}
 	}
-	for _, s := range all {
-		machines := []string{s.on}
+	for _, p := range all {
+		machines := []string{p.subject}
 		switch {
-		case s.on != s.by:
+		case p.subject != p.reporter:
 			// A machine that is cut off misses all others. So the side with more machines is believed.
-			if voices(against[s.by], s.within) > voices(against[s.on], s.meets) {
-				machines[0] = s.by
+			if countReporters(against[p.reporter], p.isWithin) > countReporters(against[p.subject], p.isNear) {
+				machines[0] = p.reporter
 			}
-		case familyOf(s.code) == "" && s.waitsFor(down):
-			machines = s.named
+		case familyOf(p.code) == "" && p.isCausedByDowntime(down):
+			machines = p.mentioned
 		}
-		for _, on := range machines {
-			blamed = append(blamed, *s)
-			blamed[len(blamed)-1].on = on
+		for _, subject := range machines {
+			blamed = append(blamed, *p)
+			blamed[len(blamed)-1].subject = subject
 		}
 	}
 	return blamed
 }
 
-// voices counts the machines that have reported such a period. The periods of one machine follow each other in all.
-func voices(all []*period, such func(*period) bool) (n int) {
+// countReporters counts the machines that have reported such a period. The periods of one machine follow each other in all.
+func countReporters(all []*period, match func(*period) bool) (n int) {
 	var last *period
-	for _, s := range all {
-		if (last == nil || last.by != s.by) && such(s) {
-			n, last = n+1, s
+	for _, p := range all {
+		if (last == nil || last.reporter != p.reporter) && match(p) {
+			n, last = n+1, p
 		}
 	}
 	return n
 }
 
-func (s *period) meets(o *period) bool {
-	return s.from.Sub(o.to) <= near && o.from.Sub(s.to) <= near
+func (p *period) isNear(o *period) bool {
+	return p.from.Sub(o.to) <= mergeWindow && o.from.Sub(p.to) <= mergeWindow
 }
 
-// within leaves less slack than meets: a fault just before or after does not discredit a witness.
-func (s *period) within(o *period) bool {
-	return o.from.Sub(s.from) <= near/2 && s.to.Sub(o.to) <= near/2
+// isWithin leaves less slack than meets: a fault just before or after does not discredit a witness.
+func (p *period) isWithin(o *period) bool {
+	return o.from.Sub(p.from) <= mergeWindow/2 && p.to.Sub(o.to) <= mergeWindow/2
 }
 
-// waitsFor reports whether the period only follows from the downtime of others: all machines that it names did
+// isCausedByDowntime reports whether the period only follows from the downtime of others: all machines that it names did
 // not run when it began, as their own journals show, and it ended when one of them was back.
-func (s *period) waitsFor(down map[string][]*period) (ends bool) {
-	for _, name := range s.named {
-		at := slices.IndexFunc(down[name], func(d *period) bool { return !d.alive.After(s.from) && !d.to.Before(s.from) })
+func (p *period) isCausedByDowntime(down map[string][]*period) (ends bool) {
+	for _, name := range p.mentioned {
+		at := slices.IndexFunc(down[name], func(d *period) bool { return !d.lastAlive.After(p.from) && !d.to.Before(p.from) })
 		if at < 0 {
 			return false
 		}
-		ends = ends || down[name][at].to.Sub(s.to).Abs() <= near
+		ends = ends || down[name][at].to.Sub(p.to).Abs() <= mergeWindow
 	}
 	return ends
 }
@@ -124,22 +124,24 @@ type group struct {
 	outage   bool // one of its own periods is a fault for sure
 }
 
-// follows reports whether the group has only what the outage of another machine has caused.
-func (g *group) follows(outage *group) bool {
+// isEffectOf reports whether the group has only what the outage of another machine has caused.
+func (g *group) isEffectOf(outage *group) bool {
 	first := outage.periods[0]
-	if !outage.outage || first.on == g.periods[0].on || g.periods[0].from.Sub(first.from).Abs() > near || g.to.Sub(outage.to) > near {
+	if !outage.outage || first.subject == g.periods[0].subject || g.periods[0].from.Sub(first.from).Abs() > mergeWindow || g.to.Sub(outage.to) > mergeWindow {
 		return false
 	}
-	waited := func(s period) bool { return s.by == g.periods[0].on && !problem.Is(s.code, problem.OfOthers) }
-	return !slices.ContainsFunc(g.periods, func(s period) bool { return problem.Is(s.code, problem.MayFollow) && s.to.Sub(s.from) > election }) ||
+	waited := func(p period) bool {
+		return p.reporter == g.periods[0].subject && !problem.Is(p.code, problem.OfOthers)
+	}
+	return !slices.ContainsFunc(g.periods, func(p period) bool { return problem.Is(p.code, problem.MayFollow) && p.to.Sub(p.from) > electionWindow }) ||
 		slices.ContainsFunc(outage.periods, waited)
 }
 
-// fold gives the groups that only follow from an outage to that outage.
-func fold(all []*group) (left []*group) {
+// mergeEffects gives the groups that only follow from an outage to that outage.
+func mergeEffects(all []*group) (left []*group) {
 	for _, g := range all {
-		mere := !slices.ContainsFunc(g.periods, func(s period) bool { return !s.mayFollow() })
-		if at := slices.IndexFunc(all, func(o *group) bool { return mere && g.follows(o) }); at >= 0 {
+		onlyEffects := !slices.ContainsFunc(g.periods, func(p period) bool { return !p.mayBeEffect() })
+		if at := slices.IndexFunc(all, func(o *group) bool { return onlyEffects && g.isEffectOf(o) }); at >= 0 {
 			all[at].periods = append(all[at].periods, g.periods...)
 			all[at].to = slices.MaxFunc([]time.Time{all[at].to, g.to}, time.Time.Compare)
 		} else {
@@ -149,40 +151,40 @@ func fold(all []*group) (left []*group) {
 	return left
 }
 
-func (s *period) mayFollow() bool {
-	return problem.Is(s.code, problem.Follows|problem.MayFollow)
+func (p *period) mayBeEffect() bool {
+	return problem.Is(p.code, problem.Follows|problem.MayFollow)
 }
 
-// join makes one incident of the periods of one machine and family that meet.
-func join(all []period) []Incident {
+// groupIncidents makes one incident of the periods of one machine and family that meet.
+func groupIncidents(all []period) []Incident {
 	slices.SortStableFunc(all, func(a, b period) int { return a.from.Compare(b.from) })
 	var groups []*group
 	last := map[[2]string]*group{}
-	for _, s := range all {
-		key := [2]string{s.on, familyOf(s.code)}
+	for _, p := range all {
+		key := [2]string{p.subject, familyOf(p.code)}
 		g := last[key]
-		if g == nil || s.from.Sub(g.to) > near {
-			next := &group{to: s.to}
+		if g == nil || p.from.Sub(g.to) > mergeWindow {
+			next := &group{to: p.to}
 			if g != nil {
 				next.earliest = g.to
 			}
 			g, last[key], groups = next, next, append(groups, next)
 		}
-		g.outage = g.outage || (key[1] == "" && !s.mayFollow())
-		g.periods = append(g.periods, s)
-		if s.to.After(g.to) {
-			g.to = s.to
+		g.outage = g.outage || (key[1] == "" && !p.mayBeEffect())
+		g.periods = append(g.periods, p)
+		if p.to.After(g.to) {
+			g.to = p.to
 		}
 	}
 	found := []Incident{}
-	for _, g := range fold(groups) {
-		if !slices.ContainsFunc(g.periods, func(s period) bool { return !s.orderly || s.to.Sub(s.from) > near }) {
+	for _, g := range mergeEffects(groups) {
+		if !slices.ContainsFunc(g.periods, func(p period) bool { return !p.graceful || p.to.Sub(p.from) > mergeWindow }) {
 			continue // a restart is no incident
 		}
 		first := g.periods[0]
-		in := Incident{Machine: first.on, Start: first.from, Causes: causesOf(g.periods)}
-		if first.code == "" && first.alive.Before(first.from) { // a crash that no other machine has seen
-			in.Start, in.Unseen = slices.MaxFunc([]time.Time{first.alive, g.earliest}, time.Time.Compare), true
+		in := Incident{Machine: first.subject, Start: first.from, Causes: causesOf(g.periods)}
+		if first.code == "" && first.lastAlive.Before(first.from) { // a crash that no other machine has seen
+			in.Start, in.Unseen = slices.MaxFunc([]time.Time{first.lastAlive, g.earliest}, time.Time.Compare), true
 		}
 		if g.to != never {
 			in.End = g.to
@@ -197,12 +199,12 @@ func join(all []period) []Incident {
 // first text of a problem is often a guess.
 func causesOf(periods []period) []Cause {
 	var all []cause
-	for _, s := range periods {
-		all = append(all, s.causes...)
+	for _, p := range periods {
+		all = append(all, p.causes...)
 	}
 	rank := func(c cause) int {
 		switch {
-		case c.SeenBy != periods[0].on:
+		case c.SeenBy != periods[0].subject:
 			return 1
 		case problem.Is(c.Code, problem.OfOthers): // the machine with the fault has blamed others
 			return 0
@@ -211,7 +213,9 @@ func causesOf(periods []period) []Cause {
 		}
 		return 2
 	}
-	main := slices.MaxFunc(all, func(a, b cause) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.stood, b.stood)) })
+	main := slices.MaxFunc(all, func(a, b cause) int {
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.duration, b.duration))
+	})
 	slices.SortStableFunc(all, func(a, b cause) int { return a.Time.Compare(b.Time) })
 	var causes []Cause
 	seen := map[[2]string]bool{}
@@ -219,7 +223,7 @@ func causesOf(periods []period) []Cause {
 		if key := [2]string{c.Code, Gist(c.Text)}; !seen[key] {
 			seen[key], causes = true, append(causes, c.Cause)
 		}
-		if len(causes) == causesMost {
+		if len(causes) == maxCauses {
 			break
 		}
 	}

@@ -50,7 +50,7 @@ func journals(text string) (all [][]events.Event) {
 	return all
 }
 
-func told(found []Incident) string {
+func formatIncidents(found []Incident) string {
 	var lines []string
 	for _, in := range found {
 		line := fmt.Sprint(in.Machine, " ", in.Start.Sub(zero).Seconds())
@@ -69,7 +69,7 @@ func told(found []Incident) string {
 	return strings.Join(lines, "; ")
 }
 
-var stories = map[string][2]string{
+var scenarios = map[string][2]string{
 	"a cable": {`a 12 +voter-missing b; a 71 -voter-missing; c 12 +voter-missing b; c 71 -voter-missing;
 		b 2 +no-quorum; b 4 +no-quorum a c; b 9 +seed-silent a c; b 70 -seed-silent; b 71 +voter-missing c; b 71 -no-quorum; b 72 -voter-missing`,
 		"b 2-72 no-quorum no-quorum seed-silent voter-missing voter-missing"},
@@ -104,8 +104,8 @@ var stories = map[string][2]string{
 }
 
 func TestFind(t *testing.T) {
-	for name, story := range stories {
-		if got := told(Find(journals(story[0]))); got != story[1] {
+	for name, story := range scenarios {
+		if got := formatIncidents(Find(journals(story[0]))); got != story[1] {
 			t.Errorf("%s:\n got %s\nwant %s", name, got, story[1])
 		}
 	}
@@ -119,7 +119,7 @@ func TestMainCause(t *testing.T) {
 	}
 }
 
-func TestGist(t *testing.T) {
+func TestFingerprint(t *testing.T) {
 	for _, tt := range []struct {
 		a, b string
 		same bool
@@ -141,12 +141,12 @@ func TestGist(t *testing.T) {
 
 // The journals in a report may come from anybody.
 func FuzzFind(f *testing.F) {
-	for _, story := range stories {
+	for _, story := range scenarios {
 		f.Add(story[0])
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, in := range Find(journals(text)) {
-			if len(in.Causes) == 0 || len(in.Causes) > causesMost || (!in.End.IsZero() && in.End.Before(in.Start)) {
+			if len(in.Causes) == 0 || len(in.Causes) > maxCauses || (!in.End.IsZero() && in.End.Before(in.Start)) {
 				t.Errorf("%+v", in)
 			}
 		}

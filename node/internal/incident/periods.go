@@ -14,37 +14,37 @@ var never = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // A period is a time in which one machine had one problem, or did not run.
 type period struct {
-	by, on   string // the machine whose journal has it, and the machine that it is about
-	code     string // empty if the machine did not run
-	from, to time.Time
-	named    []string // the other machines in its texts
-	causes   []cause
+	reporter, subject string // the machine whose journal has it, and the machine that it is about
+	code              string // empty if the machine did not run
+	from, to          time.Time
+	mentioned         []string // the other machines in its texts
+	causes            []cause
 
-	alive   time.Time // if it did not run: when it last surely did. A crash is noticed only at the next start.
-	orderly bool      // it did not run since somebody had stopped it
-	vague   bool      // its only cause does not name the machine that it is about
+	lastAlive time.Time // if it did not run: when it last surely did. A crash is noticed only at the next start.
+	graceful  bool      // it did not run since somebody had stopped it
+	vague     bool      // its only cause does not name the machine that it is about
 }
 
 // A cause records how long it was the latest explanation of its period.
 type cause struct {
 	Cause
-	stood time.Duration
+	duration time.Duration
 }
 
-func (s *period) tell(c Cause) {
-	s.settle(c.Time)
-	s.causes = append(s.causes, cause{Cause: c})
+func (p *period) addCause(c Cause) {
+	p.closeLastCause(c.Time)
+	p.causes = append(p.causes, cause{Cause: c})
 }
 
-func (s *period) settle(at time.Time) {
-	if last := len(s.causes) - 1; last >= 0 {
-		s.causes[last].stood = at.Sub(s.causes[last].Time)
+func (p *period) closeLastCause(at time.Time) {
+	if last := len(p.causes) - 1; last >= 0 {
+		p.causes[last].duration = at.Sub(p.causes[last].Time)
 	}
 }
 
-func (s *period) end(at time.Time) {
-	if s.to = at; at.Before(s.from) { // the clock was set back
-		s.to = s.from
+func (p *period) end(at time.Time) {
+	if p.to = at; at.Before(p.from) { // the clock was set back
+		p.to = p.from
 	}
 }
 
@@ -56,102 +56,102 @@ type reader struct {
 	down    *period              // nil while the node runs
 }
 
-func periodsOf(journal []events.Event, most int) []*period {
+func periodsOf(journal []events.Event, limit int) []*period {
 	r := reader{open: map[string][]*period{}}
 	first := len(journal)
-	for ; first > 0 && most > 0; first-- {
+	for ; first > 0 && limit > 0; first-- {
 		e := journal[first-1]
 		if r.machine == "" {
 			r.machine = e.Machine
 		}
 		if e.Type == "problem" || e.Type == "stopped" || e.Type == "crashed" {
-			most -= max(1, len(e.About))
+			limit -= max(1, len(e.About))
 		}
 	}
 	for _, e := range journal[first:] {
 		switch e.Type {
 		case "problem":
-			r.problem(e)
+			r.onProblem(e)
 		case "problem_solved":
-			for _, s := range r.open[e.Name] {
-				s.end(e.Time)
+			for _, p := range r.open[e.Name] {
+				p.end(e.Time)
 			}
 			delete(r.open, e.Name)
 		case "stopped", "crashed":
-			r.ended(e)
+			r.onStopped(e)
 		case "started":
-			r.started(e.Time)
+			r.onStarted(e.Time)
 		}
 	}
-	for _, s := range r.all {
-		s.settle(s.to)
+	for _, p := range r.all {
+		p.closeLastCause(p.to)
 	}
 	return r.all
 }
 
-func (r *reader) begin(on, code string, at time.Time) *period {
-	s := &period{by: r.machine, on: on, code: code, from: at, to: never}
-	r.all = append(r.all, s)
-	return s
+func (r *reader) begin(subject, code string, at time.Time) *period {
+	p := &period{reporter: r.machine, subject: subject, code: code, from: at, to: never}
+	r.all = append(r.all, p)
+	return p
 }
 
-// problem keeps one period open for each machine that the problem is about now.
-func (r *reader) problem(e events.Event) {
+// onProblem keeps one period open for each machine that the problem is about now.
+func (r *reader) onProblem(e events.Event) {
 	c := Cause{Time: e.Time, Code: e.Name, Text: e.Text, SeenBy: r.machine}
-	if p := e.Problem; p != nil { // without the advice
-		c.Text = strings.TrimSuffix(p.What+": "+p.Why, ": ")
+	if prob := e.Problem; prob != nil { // without the advice
+		c.Text = strings.TrimSuffix(prob.What+": "+prob.Why, ": ")
 	}
 	machines := []string{r.machine}
 	if problem.Is(e.Name, problem.OfOthers) && len(e.About) > 0 {
 		machines = e.About
 	}
-	open := slices.DeleteFunc(r.open[e.Name], func(s *period) bool {
-		if !slices.Contains(machines, s.on) {
-			s.end(e.Time)
+	open := slices.DeleteFunc(r.open[e.Name], func(p *period) bool {
+		if !slices.Contains(machines, p.subject) {
+			p.end(e.Time)
 		}
-		return s.to != never
+		return p.to != never
 	})
-	for _, on := range machines {
-		at := slices.IndexFunc(open, func(s *period) bool { return s.on == on })
+	for _, subject := range machines {
+		at := slices.IndexFunc(open, func(p *period) bool { return p.subject == subject })
 		if at < 0 {
-			at, open = len(open), append(open, r.begin(on, e.Name, e.Time))
+			at, open = len(open), append(open, r.begin(subject, e.Name, e.Time))
 		}
-		s, fits := open[at], on == r.machine || Names(c.Text, on) // several problems may have one code
-		if fits && s.vague {
-			s.causes = nil
+		p, specific := open[at], subject == r.machine || Names(c.Text, subject) // several problems may have one code
+		if specific && p.vague {
+			p.causes = nil
 		}
-		if fits || s.causes == nil {
-			s.tell(c)
-			s.vague = !fits
+		if specific || p.causes == nil {
+			p.addCause(c)
+			p.vague = !specific
 		}
 		for _, name := range e.About {
-			if len(s.named) < events.AboutMost && !slices.Contains(s.named, name) {
-				s.named = append(s.named, name)
+			if len(p.mentioned) < events.AboutMost && !slices.Contains(p.mentioned, name) {
+				p.mentioned = append(p.mentioned, name)
 			}
 		}
 	}
 	r.open[e.Name] = open
 }
 
-func (r *reader) ended(e events.Event) {
+func (r *reader) onStopped(e events.Event) {
 	c, failed := Cause{Time: e.Time, Code: e.Type, Text: e.Text, SeenBy: r.machine}, events.IsFailure(e.Type, e.Text)
 	if r.down == nil {
 		r.down = r.begin(r.machine, "", e.Time)
-		r.down.alive, r.down.orderly = e.LastAlive(), true
-		c.Time = r.down.alive
+		r.down.lastAlive, r.down.graceful = e.LastAlive(), true
+		c.Time = r.down.lastAlive
 	} else if !failed {
 		return // a node is also closed after it has failed
 	}
-	r.down.tell(c)
-	r.down.orderly = r.down.orderly && !failed
+	r.down.addCause(c)
+	r.down.graceful = r.down.graceful && !failed
 }
 
-// started ends all periods: the new process tells again what is still wrong.
-func (r *reader) started(at time.Time) {
+// onStarted ends all periods: the new process tells again what is still wrong.
+func (r *reader) onStarted(at time.Time) {
 	for _, open := range r.open {
-		for _, s := range open {
-			if s.end(at); s.on != r.machine && r.down != nil { // a node that does not run sees nothing of others
-				s.end(r.down.alive)
+		for _, p := range open {
+			if p.end(at); p.subject != r.machine && r.down != nil { // a node that does not run sees nothing of others
+				p.end(r.down.lastAlive)
 			}
 		}
 	}
