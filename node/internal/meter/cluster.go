@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	askTimeout = 2 * time.Second
-	// mostNames bounds how many locks, queues, topics and schedules have series of their own.
-	mostNames = 200
-	// mostSubscribers is the same limit for the subscribers of all topics together.
-	mostSubscribers = 1000
+	readTimeout = 2 * time.Second
+	// maxNames bounds how many locks, queues, topics and schedules have series of their own.
+	maxNames = 200
+	// maxSubscribers is the same limit for the subscribers of all topics together.
+	maxSubscribers = 1000
 )
 
 var (
@@ -47,71 +47,71 @@ func describeCluster(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// A cluster caches the metrics that were last read from the cluster, since long queues are slow to
+// A clusterCache caches the metrics that were last read from the cluster, since long queues are slow to
 // read. It spends at most a tenth of the time reading, however often it is asked.
-type cluster struct {
-	mu    sync.Mutex
-	last  []prometheus.Metric
-	fresh time.Time // when the metrics in last become stale
+type clusterCache struct {
+	mu     sync.Mutex
+	last   []prometheus.Metric
+	expiry time.Time // when the metrics in last become stale
 }
 
-func (c *cluster) metrics(client *recipes.Client) []prometheus.Metric {
+func (c *clusterCache) metrics(client *recipes.Client) []prometheus.Metric {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if began := time.Now(); began.After(c.fresh) {
-		c.last = read(client)
-		c.fresh = time.Now().Add(9 * time.Since(began))
+	if start := time.Now(); start.After(c.expiry) {
+		c.last = readCluster(client)
+		c.expiry = time.Now().Add(9 * time.Since(start))
 	}
 	return c.last
 }
 
-// read asks the cluster, and leaves out the metrics for which it gets no answer.
-func read(client *recipes.Client) (all []prometheus.Metric) {
-	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
+// readCluster asks the cluster, and leaves out the metrics for which it gets no answer.
+func readCluster(client *recipes.Client) (all []prometheus.Metric) {
+	ctx, cancel := context.WithTimeout(context.Background(), readTimeout)
 	defer cancel()
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		all = append(all, prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...))
 	}
 	locks, err := client.Locks(ctx)
-	gauge(scrapeFailed, one(err != nil), "lock")
+	gauge(scrapeFailed, boolToFloat(err != nil), "lock")
 	if err == nil {
 		locks = slices.DeleteFunc(locks, func(l recipes.LockInfo) bool { return len(l.Waiters) == 0 })
-		for name, l := range named(locks, func(l recipes.LockInfo) (string, int) { return l.Name, len(l.Waiters) }) {
+		for name, l := range topByWeight(locks, func(l recipes.LockInfo) (string, int) { return l.Name, len(l.Waiters) }) {
 			gauge(lockWaiters, float64(len(l.Waiters)), name)
 			if since := l.Waiters[0].Since; !since.IsZero() {
-				gauge(lockWaiting, seconds(since), name)
+				gauge(lockWaiting, unixSeconds(since), name)
 			}
 		}
 	}
 	queues, err := client.Queues(ctx)
 	gated, gatedErr := client.ConditionQueues(ctx)
-	gauge(scrapeFailed, one(err != nil || gatedErr != nil), "queue")
+	gauge(scrapeFailed, boolToFloat(err != nil || gatedErr != nil), "queue")
 	if err == nil {
 		for _, q := range gated {
 			q.Name = "cond/" + q.Name // a queue of the same name is another queue
 			queues = append(queues, q)
 		}
-		for name, q := range named(queues, func(q recipes.QueueInfo) (string, int) { return q.Name, q.Ready + q.Dead }) {
+		for name, q := range topByWeight(queues, func(q recipes.QueueInfo) (string, int) { return q.Name, q.Ready + q.Dead }) {
 			for state, n := range map[string]int{"ready": q.Ready, "delayed": q.Delayed, "held": q.Held, "waiting": q.Waiting, "taken": q.Taken, "dead": q.Dead} {
 				gauge(queueItems, float64(n), name, state)
 			}
 			if !q.Oldest.IsZero() {
-				gauge(queueOldest, seconds(q.Oldest), name)
+				gauge(queueOldest, unixSeconds(q.Oldest), name)
 			}
 		}
 	}
 	schedules, err := schedule.List(ctx, client)
-	gauge(scrapeFailed, one(err != nil), "schedule")
+	gauge(scrapeFailed, boolToFloat(err != nil), "schedule")
 	if err == nil {
-		for name, s := range named(schedules, func(s schedule.Info) (string, int) { return s.Name, len(s.Error) }) {
+		for name, s := range topByWeight(schedules, func(s schedule.Info) (string, int) { return s.Name, len(s.Error) }) {
 			if !s.Next.IsZero() {
-				gauge(nextRun, seconds(s.Next), name)
+				gauge(nextRun, unixSeconds(s.Next), name)
 			}
-			gauge(lastFailed, one(s.Error != ""), name)
+			gauge(lastFailed, boolToFloat(s.Error != ""), name)
 		}
 	}
 	topics, err := client.Topics(ctx) // topics come last, since they take longest to read
-	gauge(scrapeFailed, one(err != nil), "topic")
+	gauge(scrapeFailed, boolToFloat(err != nil), "topic")
 	if err == nil {
 		all = append(all, topicMetrics(topics)...)
 	}
@@ -128,7 +128,7 @@ func topicMetrics(topics []recipes.TopicInfo) (all []prometheus.Metric) {
 		of          recipes.TopicSubscriber
 	}
 	var subscribers []subscriber
-	for topic, t := range named(topics, func(t recipes.TopicInfo) (string, int) { return t.Name, t.Bytes }) {
+	for topic, t := range topByWeight(topics, func(t recipes.TopicInfo) (string, int) { return t.Name, t.Bytes }) {
 		filled := max(float64(t.Messages)/float64(t.Limits.Bound), float64(t.Bytes)/float64(t.Limits.Bytes))
 		if !t.Oldest.IsZero() {
 			filled = max(filled, time.Since(t.Oldest).Seconds()/float64(t.Limits.KeepSeconds))
@@ -136,14 +136,14 @@ func topicMetrics(topics []recipes.TopicInfo) (all []prometheus.Metric) {
 		add(topicMessages, prometheus.GaugeValue, float64(t.Messages), topic)
 		add(topicBytes, prometheus.GaugeValue, float64(t.Bytes), topic)
 		add(topicFilled, prometheus.GaugeValue, min(filled, 1), topic)
-		for name, s := range named(t.Subscribers, func(s recipes.TopicSubscriber) (string, int) { return s.Name, s.Behind }) {
+		for name, s := range topByWeight(t.Subscribers, func(s recipes.TopicSubscriber) (string, int) { return s.Name, s.Behind }) {
 			subscribers = append(subscribers, subscriber{topic, name, s})
 		}
 	}
 	slices.SortFunc(subscribers, func(a, b subscriber) int {
 		return cmp.Or(cmp.Compare(b.of.Behind, a.of.Behind), cmp.Compare(a.topic, b.topic), cmp.Compare(a.name, b.name))
 	})
-	for _, s := range subscribers[:min(len(subscribers), mostSubscribers)] {
+	for _, s := range subscribers[:min(len(subscribers), maxSubscribers)] {
 		add(topicBehind, prometheus.GaugeValue, float64(s.of.Behind), s.topic, s.name)
 		add(topicMissed, prometheus.CounterValue, float64(s.of.Missed), s.topic, s.name)
 		add(topicRejected, prometheus.CounterValue, float64(s.of.Rejected), s.topic, s.name)
@@ -151,17 +151,17 @@ func topicMetrics(topics []recipes.TopicInfo) (all []prometheus.Metric) {
 	return all
 }
 
-// named returns the mostNames entries with the greatest weight, keyed by their names as labels.
-func named[T any](all []T, of func(T) (name string, weight int)) map[string]T {
+// topByWeight returns the maxNames entries with the greatest weight, keyed by their names as labels.
+func topByWeight[T any](all []T, describe func(T) (name string, weight int)) map[string]T {
 	slices.SortStableFunc(all, func(a, b T) int {
-		_, x := of(a)
-		_, y := of(b)
+		_, x := describe(a)
+		_, y := describe(b)
 		return cmp.Compare(y, x)
 	})
-	by := map[string]T{}
-	for _, one := range all[:min(len(all), mostNames)] {
-		name, _ := of(one)
-		by[observe.Label(name)] = one
+	byLabel := map[string]T{}
+	for _, one := range all[:min(len(all), maxNames)] {
+		name, _ := describe(one)
+		byLabel[observe.Label(name)] = one
 	}
-	return by
+	return byLabel
 }

@@ -21,14 +21,14 @@ func describeFiles(ch chan<- *prometheus.Desc) {
 }
 
 // collectFiles reports nothing if files are not in use.
-func collectFiles(ch chan<- prometheus.Metric, k *files.Keeper) {
-	if k == nil {
+func collectFiles(ch chan<- prometheus.Metric, rep *files.Keeper) {
+	if rep == nil {
 		return
 	}
-	all, counts := k.States()
+	all, counts := rep.States()
 	for _, s := range all {
 		ch <- prometheus.MustNewConstMetric(filesVersion, prometheus.GaugeValue, float64(s.Local), s.Name)
-		ch <- prometheus.MustNewConstMetric(filesBehind, prometheus.GaugeValue, one(s.Local != s.Newest), s.Name)
+		ch <- prometheus.MustNewConstMetric(filesBehind, prometheus.GaugeValue, boolToFloat(s.Local != s.Newest), s.Name)
 		ch <- prometheus.MustNewConstMetric(filesSize, prometheus.GaugeValue, float64(s.Size), s.Name)
 	}
 	if len(all) > 0 {

@@ -41,7 +41,7 @@ type Collector struct {
 	// Files may be nil.
 	Files *files.Keeper
 
-	cluster cluster
+	cluster clusterCache
 }
 
 func desc(name, help string, labels ...string) *prometheus.Desc {
@@ -49,29 +49,29 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	quorum      = desc("quorum", "1 if this node reaches a quorum of the voters on its write path.")
-	proven      = desc("quorum_proven_timestamp_seconds", "When this node last confirmed that quorum.")
-	leads       = desc("leads", "1 if this member is the raft leader. Only the leader reports locks, queues, topics and schedules.")
-	trouble     = desc("problem", "1 for each problem of this node that peer status shows, by its code.", "code")
-	events      = desc("events_total", "Events at this node since it started, by type.", "type")
-	permits     = desc("write_places", "The admission limit of each lane: how many writes may be in flight. A large write counts several times.")
-	taken       = desc("write_places_taken", "The share of the admission limit used by writes that are proposed and not yet applied.", "lane")
-	waiting     = desc("writes_waiting", "Writes waiting for admission.", "lane")
-	refused     = desc("writes_refused_total", "Writes that the member has rejected because it was overloaded.", "lane")
-	certificate = desc("certificate_end_timestamp_seconds", "When this node's certificates expire. They are renewed long before that time.")
-	dbSize      = desc("database_size_bytes", "The size of the database file on this node.")
-	dbInUse     = desc("database_in_use_bytes", "The part of the database file that is in use.")
-	dbQuota     = desc("database_quota_bytes", "The size at which the cluster rejects writes.")
-	disk        = desc("disk_free_bytes", "Free space of the disk with this node's data.")
+	quorum          = desc("quorum", "1 if this node reaches a quorum of the voters on its write path.")
+	quorumConfirmed = desc("quorum_proven_timestamp_seconds", "When this node last confirmed that quorum.")
+	isLeader        = desc("leads", "1 if this member is the raft leader. Only the leader reports locks, queues, topics and schedules.")
+	problems        = desc("problem", "1 for each problem of this node that peer status shows, by its code.", "code")
+	events          = desc("events_total", "Events at this node since it started, by type.", "type")
+	permits         = desc("write_places", "The admission limit of each lane: how many writes may be in flight. A large write counts several times.")
+	permitsTaken    = desc("write_places_taken", "The share of the admission limit used by writes that are proposed and not yet applied.", "lane")
+	writesWaiting   = desc("writes_waiting", "Writes waiting for admission.", "lane")
+	writesRefused   = desc("writes_refused_total", "Writes that the member has rejected because it was overloaded.", "lane")
+	certificate     = desc("certificate_end_timestamp_seconds", "When this node's certificates expire. They are renewed long before that time.")
+	dbSize          = desc("database_size_bytes", "The size of the database file on this node.")
+	dbInUse         = desc("database_in_use_bytes", "The part of the database file that is in use.")
+	dbQuota         = desc("database_quota_bytes", "The size at which the cluster rejects writes.")
+	disk            = desc("disk_free_bytes", "Free space of the disk with this node's data.")
 )
 
-// counted lists the event types whose counters are reported from the start, with the value 0. An
+// preregisteredEvents lists the event types whose counters are reported from the start, with the value 0. An
 // alert would see no increase if a counter's first value were 1.
-var counted = slices.AppendSeq([]string{"leader_changed", "quorum_lost", "session_lost", "lock_lost", "semaphore_lost", "leadership_lost", "check_failed"}, maps.Keys(observe.Failures))
+var preregisteredEvents = slices.AppendSeq([]string{"leader_changed", "quorum_lost", "session_lost", "lock_lost", "semaphore_lost", "leadership_lost", "check_failed"}, maps.Keys(observe.Failures))
 
 // Describe implements [prometheus.Collector].
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{quorum, proven, leads, trouble, events, permits, taken, waiting, refused, certificate, dbSize, dbInUse, dbQuota, disk} {
+	for _, d := range []*prometheus.Desc{quorum, quorumConfirmed, isLeader, problems, events, permits, permitsTaken, writesWaiting, writesRefused, certificate, dbSize, dbInUse, dbQuota, disk} {
 		ch <- d
 	}
 	describeCluster(ch)
@@ -82,60 +82,60 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements [prometheus.Collector]. Without a majority it waits up to two seconds, and
 // then leaves out the metrics that must be read from the cluster.
 func (c *Collector) Collect(ch chan<- prometheus.Metric) {
-	now := c.Now()
+	state := c.Now()
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	gauge(quorum, one(now.Quorum))
-	if !now.Proven.IsZero() {
-		gauge(proven, seconds(now.Proven))
+	gauge(quorum, boolToFloat(state.Quorum))
+	if !state.Proven.IsZero() {
+		gauge(quorumConfirmed, unixSeconds(state.Proven))
 	}
-	gauge(leads, one(now.Leads))
+	gauge(isLeader, boolToFloat(state.Leads))
 	codes := map[string]bool{}
-	for _, code := range now.Problems {
+	for _, code := range state.Problems {
 		if !codes[code] {
-			gauge(trouble, 1, code)
+			gauge(problems, 1, code)
 		}
 		codes[code] = true
 	}
-	for _, t := range counted {
-		now.Events[t] += 0
+	for _, t := range preregisteredEvents {
+		state.Events[t] += 0
 	}
-	for t, n := range now.Events {
+	for t, n := range state.Events {
 		ch <- prometheus.MustNewConstMetric(events, prometheus.CounterValue, float64(n), t)
 	}
-	if len(now.Load.Lanes) > 0 {
-		gauge(permits, float64(now.Load.Places))
+	if len(state.Load.Lanes) > 0 {
+		gauge(permits, float64(state.Load.Places))
 	}
-	for _, l := range now.Load.Lanes {
-		gauge(taken, float64(l.Taken), l.Name)
-		gauge(waiting, float64(l.Waiting), l.Name)
-		ch <- prometheus.MustNewConstMetric(refused, prometheus.CounterValue, float64(l.Refused), l.Name)
+	for _, l := range state.Load.Lanes {
+		gauge(permitsTaken, float64(l.Taken), l.Name)
+		gauge(writesWaiting, float64(l.Waiting), l.Name)
+		ch <- prometheus.MustNewConstMetric(writesRefused, prometheus.CounterValue, float64(l.Refused), l.Name)
 	}
-	if !now.CertificateEnd.IsZero() {
-		gauge(certificate, seconds(now.CertificateEnd))
+	if !state.CertificateEnd.IsZero() {
+		gauge(certificate, unixSeconds(state.CertificateEnd))
 	}
-	if now.DatabaseQuota > 0 {
-		gauge(dbSize, float64(now.DatabaseSize))
-		gauge(dbInUse, float64(now.DatabaseInUse))
-		gauge(dbQuota, float64(now.DatabaseQuota))
-		gauge(disk, float64(now.DiskFree))
+	if state.DatabaseQuota > 0 {
+		gauge(dbSize, float64(state.DatabaseSize))
+		gauge(dbInUse, float64(state.DatabaseInUse))
+		gauge(dbQuota, float64(state.DatabaseQuota))
+		gauge(disk, float64(state.DiskFree))
 	}
 	collectFiles(ch, c.Files)
-	collectWork(ch, now.Work)
-	collectHung(ch, now.Hung)
-	if client := c.Client(); now.Leads && client != nil {
+	collectWork(ch, state.Work)
+	collectHung(ch, state.Hung)
+	if client := c.Client(); state.Leads && client != nil {
 		for _, m := range c.cluster.metrics(client) {
 			ch <- m
 		}
 	}
 }
 
-func one(yes bool) float64 {
+func boolToFloat(yes bool) float64 {
 	if yes {
 		return 1
 	}
 	return 0
 }
 
-func seconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
+func unixSeconds(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }

@@ -50,7 +50,7 @@ func described() map[string]bool {
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		began := time.Now()
+		start := time.Now()
 		work := &observe.Meter{}
 		p := v.Process("p", recipes.Options{Meter: work})
 		var state meter.State
@@ -60,7 +60,7 @@ func TestMetrics(t *testing.T) {
 			return s
 		}}
 		atFirst := scrape(t, c)
-		state = meter.State{Quorum: true, Leads: true, Problems: []string{"space-low", "space-low"}, Proven: began, CertificateEnd: began.Add(time.Hour),
+		state = meter.State{Quorum: true, Leads: true, Problems: []string{"space-low", "space-low"}, Proven: start, CertificateEnd: start.Add(time.Hour),
 			DatabaseQuota: 512 << 20, DatabaseSize: 9, DatabaseInUse: 5, DiskFree: 7, Hung: []observe.Hang{{Kind: "queue", Name: "mail", Count: 1, Age: time.Minute}}}
 		json.Unmarshal([]byte(`{"Places": 8, "Lanes": [{"Name": "bulk", "Taken": 1, "Waiting": 2, "Refused": 3}]}`), &state.Load)
 		ctx, cancel := context.WithCancel(t.Context())

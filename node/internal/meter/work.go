@@ -16,7 +16,7 @@ var (
 		observe.Items:    {observe.Done: "done", observe.Failed: "failed", observe.Dead: "dead", observe.Later: "later"},
 		observe.Messages: {observe.Done: "done", observe.Failed: "failed", observe.Dead: "rejected", observe.Later: "later"},
 	}
-	times = map[string]*prometheus.Desc{
+	durations = map[string]*prometheus.Desc{
 		observe.Items:    desc("queue_handler_seconds", "How long handlers took to process an item.", "queue"),
 		observe.Messages: desc("topic_handler_seconds", "How long handlers took to process a message.", "topic"),
 		observe.Waits:    desc("wait_seconds", "How long calls waited for a lock, a semaphore or a leadership, whether they got it or not.", "kind"),
@@ -30,7 +30,7 @@ func describeWork(ch chan<- *prometheus.Desc) {
 	for _, d := range results {
 		ch <- d
 	}
-	for _, d := range times {
+	for _, d := range durations {
 		ch <- d
 	}
 }
@@ -47,7 +47,7 @@ func collectWork(ch chan<- prometheus.Metric, rows []observe.Row) {
 				buckets[observe.Bounds[i].Seconds()] = count
 			}
 		}
-		ch <- prometheus.MustNewConstHistogram(times[r.What], count, float64(r.Micros)/1e6, buckets, r.Name)
+		ch <- prometheus.MustNewConstHistogram(durations[r.What], count, float64(r.Micros)/1e6, buckets, r.Name)
 	}
 }
 
