@@ -20,73 +20,73 @@ import (
 )
 
 // Accept makes this node join the machine that made the code.
-func (n *Pairer) Accept(ctx context.Context, code string, giveUpData bool) error {
-	_, ports := n.pairedPorts()
+func (pr *Pairer) Accept(ctx context.Context, code string, giveUpData bool) error {
+	_, ports := pr.pairedPorts()
 	c, link, err := pairing.Parse(code, uint16(ports.RPC))
 	if err != nil {
 		return problem.Refuse(ErrPairing, "code-mistyped", "the code is mistyped", strings.TrimPrefix(err.Error(), pairing.ErrMistyped.Error()+": "),
 			"compare it with what the other machine shows, and type it again")
 	}
-	end, err := n.beginPairing(ctx)
+	unlock, err := pr.beginPairing(ctx)
 	if err != nil {
 		return err
 	}
-	defer end()
-	ctx, cancel := n.WhileAlive(ctx)
+	defer unlock()
+	ctx, cancel := pr.WhileAlive(ctx)
 	defer cancel()
-	own := n.invitation.Load()
+	own := pr.invitation.Load()
 	if own != nil && own.Code == c {
 		return problem.Refuse(ErrPairing, "code-own", "this is the code of this machine", "a machine cannot join itself", "type it on the other machine")
 	}
-	was, q := n.Setup(), pairing.Request{Name: n.Config().Name}
-	unable := n.mayMove(ctx, giveUpData)
-	if unable != nil && !was.Paired {
-		return unable
-	} else if unable != nil {
-		q.Only = was.File.Cluster
+	setup, req := pr.Setup(), pairing.Request{Name: pr.Config().Name}
+	moveErr := pr.checkCanMove(ctx, giveUpData)
+	if moveErr != nil && !setup.Paired {
+		return moveErr
+	} else if moveErr != nil {
+		req.Only = setup.File.Cluster
 	}
-	if err := n.checkAddress(); err != nil {
+	if err := pr.checkAddress(); err != nil {
 		return err
 	}
 	own.Withdraw() // otherwise two machines could accept each other's code, and both give up their data
-	g, at, err := n.fetchGrant(ctx, c, link, q)
+	g, at, err := pr.fetchGrant(ctx, c, link, req)
 	switch {
-	case n.Life.Err() != nil:
-		return context.Cause(n.Life)
-	case errors.Is(err, pairing.ErrOther) && unable != nil:
-		return unable
+	case pr.Life.Err() != nil:
+		return context.Cause(pr.Life)
+	case errors.Is(err, pairing.ErrOther) && moveErr != nil:
+		return moveErr
 	case err != nil:
-		return notAccepted(ctx, err, link)
+		return wrapAcceptError(ctx, err, link)
 	}
 	ctx = context.WithoutCancel(ctx) // the code is used up
 	if err := checkRoute(ctx, g, at); err != nil {
 		return err
 	}
-	return n.UseGrant(ctx, g, at, giveUpData)
+	return pr.UseGrant(ctx, g, at, giveUpData)
 }
 
-// mayMove returns why this node may not go to another cluster.
-func (n *Pairer) mayMove(ctx context.Context, giveUpData bool) error {
-	s := n.standing()
+// checkCanMove returns why this node may not go to another cluster.
+func (pr *Pairer) checkCanMove(ctx context.Context, giveUpData bool) error {
+	s := pr.membership()
 	if len(s.others) > 0 {
-		return errBeside(s.others)
+		return errHasOtherMembers(s.others)
 	}
-	if !giveUpData && s.member && n.hasKeys(ctx) {
+	if !giveUpData && s.member && pr.hasKeys(ctx) {
 		return problem.Refuse(ErrPairing, "pair-data", "this machine has data of its own", "the other machine's data would replace this data, which would be retained under another name",
 			"to use the other machine's data, accept with --give-up-data; to use this machine's data, invite here and accept there")
 	}
-	return n.checkRoom()
+	return pr.checkSpace()
 }
 
-func errBeside(others []string) error {
+func errHasOtherMembers(others []string) error {
 	return problem.Refuse(ErrPairing, "pair-beside", "this machine is in a cluster with "+strings.Join(others, ", "), "those machines depend on this machine's data or vote",
 		"remove it from that cluster first: peer leave; if they are permanently lost: peer member remove NAME, or peer take-over if this machine has no quorum")
 }
 
 // hasKeys reports whether the store has a key that would outlast the process. It also returns true if
 // the store cannot be read.
-func (n *Pairer) hasKeys(ctx context.Context) bool {
-	m := n.Member()
+func (pr *Pairer) hasKeys(ctx context.Context) bool {
+	m := pr.Member()
 	if m == nil {
 		return true
 	}
@@ -110,15 +110,15 @@ func (n *Pairer) hasKeys(ctx context.Context) bool {
 
 // fetchGrant finds the inviter, proves that this node knows the code, and returns the grant with the
 // inviter's RPC address.
-func (n *Pairer) fetchGrant(ctx context.Context, c pairing.Code, link netip.AddrPort, q pairing.Request) (pairing.Grant, netip.AddrPort, error) {
+func (pr *Pairer) fetchGrant(ctx context.Context, c pairing.Code, link netip.AddrPort, req pairing.Request) (pairing.Grant, netip.AddrPort, error) {
 	f := pairing.NewFinder(c)
 	var udp *net.UDPConn // the gossip port, which a firewall leaves open
-	if cluster := n.Cluster(); cluster != nil {
+	if cluster := pr.Cluster(); cluster != nil {
 		udp = cluster.Sockets.UDP
-		n.finder.Store(f)
-		defer n.finder.Store(nil)
+		pr.finder.Store(f)
+		defer pr.finder.Store(nil)
 	} else {
-		s, release, err := n.openPorts()
+		s, release, err := pr.openPorts()
 		if err != nil {
 			return pairing.Grant{}, link, err
 		}
@@ -129,26 +129,26 @@ func (n *Pairer) fetchGrant(ctx context.Context, c pairing.Code, link netip.Addr
 		reading.Go(func() { f.Listen(udp) })
 	}
 	if link.IsValid() {
-		g, err := pairing.Ask(ctx, link, c, q)
+		g, err := pairing.Ask(ctx, link, c, req)
 		return g, link, err
 	}
-	return f.Find(ctx, udp, n.neighbours(), q)
+	return f.Find(ctx, udp, pr.neighbours(), req)
 }
 
 // neighbours returns the addresses at which Accept looks for an inviter.
-func (n *Pairer) neighbours() []netip.AddrPort {
-	switch _, ports := n.pairedPorts(); {
-	case n.Hook.PairedCall != nil:
-		return n.Hook.PairedCall()
-	case n.Hook.PairedListen != "":
+func (pr *Pairer) neighbours() []netip.AddrPort {
+	switch _, ports := pr.pairedPorts(); {
+	case pr.Hook.PairedCall != nil:
+		return pr.Hook.PairedCall()
+	case pr.Hook.PairedListen != "":
 		return nil
 	default:
 		return pairing.Neighbours(uint16(ports.Gossip))
 	}
 }
 
-// notAccepted turns a failure to get the inviter's grant into an error for the user.
-func notAccepted(ctx context.Context, err error, link netip.AddrPort) error {
+// wrapAcceptError turns a failure to get the inviter's grant into an error for the user.
+func wrapAcceptError(ctx context.Context, err error, link netip.AddrPort) error {
 	const again = "make a new code on the other machine: peer invite"
 	switch {
 	case errors.Is(err, ErrPairing):
@@ -173,27 +173,27 @@ func notAccepted(ctx context.Context, err error, link netip.AddrPort) error {
 }
 
 // UseGrant writes paired.json, and restarts the node in-process.
-func (n *Pairer) UseGrant(ctx context.Context, g pairing.Grant, at netip.AddrPort, giveUpData bool) error {
-	_, ports := n.pairedPorts()
+func (pr *Pairer) UseGrant(ctx context.Context, g pairing.Grant, at netip.AddrPort, giveUpData bool) error {
+	_, ports := pr.pairedPorts()
 	addrs := []netip.AddrPort{netip.AddrPortFrom(at.Addr(), uint16(ports.Gossip))} // the inviter may not know its own address yet
 	for _, text := range g.Join {
 		if a, err := netip.ParseAddrPort(text); err == nil {
 			addrs = append(addrs, a)
 		}
 	}
-	p := n.Setup().File
+	p := pr.Setup().File
 	same := p.Cluster == g.Cluster                            // cluster names are random, and do not change in a take-over
 	roundOne := same && p.Secret == g.Secret && g.Trust != "" // of a change of the secret by codes
-	p.Cluster, p.Secret, p.Trust, p.Join, p.With = g.Cluster, g.Secret, g.Trust, joinOf(addrs), g.Name
+	p.Cluster, p.Secret, p.Trust, p.Join, p.With = g.Cluster, g.Secret, g.Trust, joinAddrs(addrs), g.Name
 	if err := p.Check(); err != nil {
-		return notAccepted(ctx, fmt.Errorf("the data that it has sent cannot be used: %w", err), at)
+		return wrapAcceptError(ctx, fmt.Errorf("the data that it has sent cannot be used: %w", err), at)
 	}
-	if err := n.mayUseSecret(g); err != nil {
+	if err := pr.checkSecretNotRetired(g); err != nil {
 		return err
 	}
 	r := env.Change{Why: "it has accepted the code of " + g.Name, Apply: func(context.Context) error {
-		n.Identity.TakeNotices(g.Retired, same)
-		return p.Write(n.Dir)
+		pr.Identity.TakeNotices(g.Retired, same)
+		return p.Write(pr.Dir)
 	}}
 	if roundOne {
 		r.Scope = env.OnlySecrets
@@ -201,24 +201,24 @@ func (n *Pairer) UseGrant(ctx context.Context, g pairing.Grant, at netip.AddrPor
 	if !same {
 		r.EndHolds = true
 		r.Check = func() error { // the inviter's Allow may have taken minutes
-			p.Anew, p.Own = true, n.standing().own
-			return n.mayMove(ctx, giveUpData)
+			p.Anew, p.Own = true, pr.membership().standalone
+			return pr.checkCanMove(ctx, giveUpData)
 		}
-		r.Undo = func() error { return n.orderUnpair(datadir.UnpairAside) }
+		r.Undo = func() error { return pr.scheduleUnpair(datadir.UnpairAside) }
 	}
-	if err := n.Change(ctx, r); err != nil {
+	if err := pr.Change(ctx, r); err != nil {
 		return err
 	}
-	n.Events.Add(events.Event{Type: "paired", Name: g.Name, Text: "this node is paired with " + g.Name})
-	if c := n.Cluster(); c != nil && c.Member.State().Left {
-		return n.join(ctx)
+	pr.Events.Add(events.Event{Type: "paired", Name: g.Name, Text: "this node is paired with " + g.Name})
+	if c := pr.Cluster(); c != nil && c.Member.State().Left {
+		return pr.join(ctx)
 	}
 	return nil
 }
 
-// mayUseSecret refuses a grant with a secret that this machine's cluster has given up. Otherwise the machines that this
+// checkSecretNotRetired refuses a grant with a secret that this machine's cluster has given up. Otherwise the machines that this
 // change shut out would be in again.
-func (n *Pairer) mayUseSecret(g pairing.Grant) error {
+func (pr *Pairer) checkSecretNotRetired(g pairing.Grant) error {
 	secret, err := pki.ParseSecret(g.Secret)
 	if err != nil {
 		return err
@@ -227,7 +227,7 @@ func (n *Pairer) mayUseSecret(g pairing.Grant) error {
 	if err != nil {
 		return err
 	}
-	if _, retired := keys.RetiredBy(n.Identity.Notices()); retired {
+	if _, retired := keys.RetiredBy(pr.Identity.Notices()); retired {
 		return problem.Refuse(ErrPairing, "code-outdated", g.Name+" has an old secret, and this machine keeps its own", "this machine has retired that secret, perhaps to lock a machine out",
 			"pair them the other way round: peer invite here, then peer accept CODE on "+g.Name)
 	}

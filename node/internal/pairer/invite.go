@@ -20,53 +20,53 @@ import (
 )
 
 // Invite opens an invitation, and withdraws the previous one. allow may be nil.
-func (n *Pairer) Invite(ctx context.Context, allow func(context.Context, pairing.Caller) bool) (*pairing.Invitation, error) {
-	end, err := n.beginPairing(ctx)
+func (pr *Pairer) Invite(ctx context.Context, allow func(context.Context, pairing.Caller) bool) (*pairing.Invitation, error) {
+	unlock, err := pr.beginPairing(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer end()
-	if err := n.mayInvite(); err != nil {
+	defer unlock()
+	if err := pr.checkCanInvite(); err != nil {
 		return nil, err
 	}
-	if !n.Setup().Paired {
-		if err := n.becomePaired(ctx); err != nil {
+	if !pr.Setup().Paired {
+		if err := pr.becomePaired(ctx); err != nil {
 			return nil, err
 		}
 	}
-	i, err := pairing.Invite(pairing.Terms{Grant: n.Grant, Tell: n.noteApplicant, Allow: allow})
+	i, err := pairing.Invite(pairing.Terms{Grant: pr.Grant, Tell: pr.recordAttempt, Allow: allow})
 	if err != nil {
 		return nil, fmt.Errorf("invite: %w", err)
 	}
-	n.invitation.Swap(i).Withdraw()
-	n.Events.Add(events.Event{Type: "invited", Text: "one machine may join with a code, for ten minutes"})
+	pr.invitation.Swap(i).Withdraw()
+	pr.Events.Add(events.Event{Type: "invited", Text: "one machine may join with a code, for ten minutes"})
 	return i, nil
 }
 
 // becomePaired makes a single node a cluster of one. The secret is new, because machines that were
 // made from one image may all have the same single-node secret.
-func (n *Pairer) becomePaired(ctx context.Context) error {
+func (pr *Pairer) becomePaired(ctx context.Context) error {
 	p := datadir.Paired{Cluster: "paired-" + strings.ToLower(rand.Text()[:12]), Secret: pki.NewSecret().Text()}
-	return n.Change(ctx, env.Change{
+	return pr.Change(ctx, env.Change{
 		Why: "it invites another machine",
 		Check: func() error {
-			_, release, err := n.openPorts()
+			_, release, err := pr.openPorts()
 			if err == nil {
 				release()
 			}
 			return err
 		},
-		Apply: func(context.Context) error { return p.Write(n.Dir) },
+		Apply: func(context.Context) error { return p.Write(pr.Dir) },
 		Undo: func() error {
 			p.Unpair = datadir.UnpairBack
-			return p.Write(n.Dir)
+			return p.Write(pr.Dir)
 		},
 	})
 }
 
 // Grant returns what another machine needs to join. While the secret changes, that is both secrets.
-func (n *Pairer) Grant() (pairing.Grant, error) {
-	s := n.Setup()
+func (pr *Pairer) Grant() (pairing.Grant, error) {
+	s := pr.Setup()
 	if !s.Paired || s.Cluster == nil {
 		return pairing.Grant{}, errors.New("this node is not paired")
 	}
@@ -76,66 +76,66 @@ func (n *Pairer) Grant() (pairing.Grant, error) {
 			at = append(at, x.Founder.Gossip)
 		}
 	}
-	return pairing.Grant{Name: n.Config().Name, Cluster: s.File.Cluster, Secret: s.File.Secret, Trust: s.File.Trust, Join: joinOf(at), Retired: string(n.Identity.Notices().PEM())}, nil
+	return pairing.Grant{Name: pr.Config().Name, Cluster: s.File.Cluster, Secret: s.File.Secret, Trust: s.File.Trust, Join: joinAddrs(at), Retired: string(pr.Identity.Notices().PEM())}, nil
 }
 
-// joinMost is the maximum number of addresses in paired.json. The node learns the remaining ones by
+// maxJoinAddrs is the maximum number of addresses in paired.json. The node learns the remaining ones by
 // gossip.
-const joinMost = 8
+const maxJoinAddrs = 8
 
-// joinOf returns the addresses that other machines can use, each once.
-func joinOf(at []netip.AddrPort) (join []string) {
+// joinAddrs returns the addresses that other machines can use, each once.
+func joinAddrs(at []netip.AddrPort) (join []string) {
 	for _, a := range at {
-		if rules.Reachable(a) && !slices.Contains(join, a.String()) && len(join) < joinMost {
+		if rules.Reachable(a) && !slices.Contains(join, a.String()) && len(join) < maxJoinAddrs {
 			join = append(join, a.String())
 		}
 	}
 	return join
 }
 
-// noteApplicant logs who has tried a code, and with what result.
-func (n *Pairer) noteApplicant(who pairing.Caller, state string) {
+// recordAttempt logs who has tried a code, and with what result.
+func (pr *Pairer) recordAttempt(who pairing.Caller, state string) {
 	name := fmt.Sprintf("%q at %s", who.Name, who.Addr)
 	e := events.Event{Type: "invitation_refused", Name: who.Name, Text: name + " has tried a wrong code"}
 	switch state {
 	case pairing.Used:
 		e.Type, e.Text = "invitation_used", name+" has used the code, and has the cluster's secret"
-		n.Log.Info(e.Text)
-		n.Events.Add(e)
-		n.faceApplicant(who)
+		pr.Log.Info(e.Text)
+		pr.Events.Add(e)
+		pr.maybeReadvertise(who)
 		return
 	case pairing.Denied:
 		e.Text = name + " had the code, and was denied"
 	case pairing.Void:
 		e.Text += "; after five wrong codes the invitation is void"
 	}
-	n.Log.Warn(e.Text)
-	n.Events.Add(e)
+	pr.Log.Warn(e.Text)
+	pr.Events.Add(e)
 }
 
-// faceApplicant corrects the advertised address of a machine with several networks. While the node
+// maybeReadvertise corrects the advertised address of a machine with several networks. While the node
 // was alone, it could only guess which address to advertise. If the first applicant reached it at
 // another address, the node restarts in-process with that address.
-func (n *Pairer) faceApplicant(who pairing.Caller) {
-	s := n.Setup()
+func (pr *Pairer) maybeReadvertise(who pairing.Caller) {
+	s := pr.Setup()
 	other := netip.AddrPortFrom(who.Addr, s.Cluster.Own.Gossip.Port())
-	if who.Local == s.Cluster.Own.Gossip.Addr() || !rules.Reachable(other) || len(s.Cluster.Member.State().Peers) > 0 || !n.standing().own {
+	if who.Local == s.Cluster.Own.Gossip.Addr() || !rules.Reachable(other) || len(s.Cluster.Member.State().Peers) > 0 || !pr.membership().standalone {
 		return
 	}
-	n.ChangeLater(env.Change{Why: "the other machine reaches it at " + who.Local.String(), Apply: func(context.Context) error {
-		p, err := n.Dir.ReadPaired()
+	pr.ChangeLater(env.Change{Why: "the other machine reaches it at " + who.Local.String(), Apply: func(context.Context) error {
+		p, err := pr.Dir.ReadPaired()
 		if p == nil {
 			return err
 		}
 		p.Join = []string{other.String()} // the node advertises the local address from which it reaches the applicant
-		return p.Write(n.Dir)
+		return p.Write(pr.Dir)
 	}}, nil)
 }
 
-// mayInvite refuses on a machine that a change of the secret has shut out. Its code would hand out the
+// checkCanInvite refuses on a machine that a change of the secret has shut out. Its code would hand out the
 // secret that was given up.
-func (n *Pairer) mayInvite() error {
-	c := n.Cluster()
+func (pr *Pairer) checkCanInvite() error {
+	c := pr.Cluster()
 	if c == nil {
 		return nil
 	}

@@ -15,8 +15,8 @@ import (
 const inviterDialTimeout = 3 * time.Second
 
 // checkAddress fails if this machine has no address to advertise. It runs before the code is used up.
-func (n *Pairer) checkAddress() error {
-	if n.Hook.PairedListen != "" || len(hostaddr.Global()) > 0 {
+func (pr *Pairer) checkAddress() error {
+	if pr.Hook.PairedListen != "" || len(hostaddr.Global()) > 0 {
 		return nil
 	}
 	return problem.Refuse(ErrPairing, "pair-address", "this machine has no network address that a cluster can use",
@@ -31,7 +31,7 @@ func checkRoute(ctx context.Context, g pairing.Grant, at netip.AddrPort) error {
 		return nil
 	}
 	dialer := net.Dialer{Timeout: inviterDialTimeout}
-	for _, text := range g.Join[:min(len(g.Join), joinMost)] {
+	for _, text := range g.Join[:min(len(g.Join), maxJoinAddrs)] {
 		gossip, err := netip.ParseAddrPort(text)
 		rpc := netip.AddrPortFrom(gossip.Addr(), at.Port())
 		// Both machines may have the same address on a container bridge.

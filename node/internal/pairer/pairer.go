@@ -49,48 +49,48 @@ func New(e *env.Env, n Node, join func(context.Context) error) *Pairer {
 }
 
 // Invitation returns this process's most recent invitation, or nil.
-func (n *Pairer) Invitation() *pairing.Invitation { return n.invitation.Load() }
+func (pr *Pairer) Invitation() *pairing.Invitation { return pr.invitation.Load() }
 
-// configured reports whether the program's configuration says which cluster the node is in.
-func (n *Pairer) configured() bool {
-	s := n.Setup()
+// hasStaticCluster reports whether the program's configuration says which cluster the node is in.
+func (pr *Pairer) hasStaticCluster() bool {
+	s := pr.Setup()
 	return len(s.Config.Join) > 0 && !s.Paired
 }
 
 // beginPairing refuses a node that cannot be paired, and waits until no other pairing call is running.
-func (n *Pairer) beginPairing(ctx context.Context) (end func(), err error) {
+func (pr *Pairer) beginPairing(ctx context.Context) (unlock func(), err error) {
 	switch {
-	case n.configured():
+	case pr.hasStaticCluster():
 		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its configuration has Join, and says which cluster it is in",
 			"give the other machine the same configuration and secret")
-	case n.Config().OwnTLS != nil:
+	case pr.Config().OwnTLS != nil:
 		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "it has certificates of your own, but pairing uses certificates that are derived from the secret",
 			"remove TLS, or set Cluster, Join and Secret on all machines")
-	case n.Temporary:
+	case pr.Temporary:
 		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its data directory is temporary, so it would forget the others", "set DataDir")
-	case n.Starting():
+	case pr.Starting():
 		return nil, env.StillStarting(ErrPairing)
-	case n.Life.Err() != nil:
-		return nil, context.Cause(n.Life)
+	case pr.Life.Err() != nil:
+		return nil, context.Cause(pr.Life)
 	}
-	ctx, cancel := n.WhileAlive(ctx)
+	ctx, cancel := pr.WhileAlive(ctx)
 	defer cancel()
-	if end, err = n.calls.Lock(ctx, "another pairing of this node"); err != nil {
-		return nil, cmp.Or(context.Cause(n.Life), err)
+	if unlock, err = pr.calls.Lock(ctx, "another pairing of this node"); err != nil {
+		return nil, cmp.Or(context.Cause(pr.Life), err)
 	}
-	return end, nil
+	return unlock, nil
 }
 
 // pairedPorts returns where this node listens once it is paired.
-func (n *Pairer) pairedPorts() (netip.Addr, bootstrap.Ports) {
-	return address.Listen(n.Hook.PairedListen, nil), env.PortsAt(n.Hook.PairedPort)
+func (pr *Pairer) pairedPorts() (netip.Addr, bootstrap.Ports) {
+	return address.Listen(pr.Hook.PairedListen, nil), env.PortsAt(pr.Hook.PairedPort)
 }
 
 // openPorts opens, on a single node, the ports that it will use once it is paired. So if a port is
 // taken, the node can refuse before it has changed anything or used up a code.
-func (n *Pairer) openPorts() (_ *bootstrap.Sockets, release func(), err error) {
-	listen, ports := n.pairedPorts()
-	for _, m := range n.Status().Members {
+func (pr *Pairer) openPorts() (_ *bootstrap.Sockets, release func(), err error) {
+	listen, ports := pr.pairedPorts()
+	for _, m := range pr.Status().Members {
 		if m.PeerURL == address.PeerURL(ports.Raft) { // a node that was paired before still has that port
 			ports.Raft = 0
 		}
@@ -106,49 +106,49 @@ func (n *Pairer) openPorts() (_ *bootstrap.Sockets, release func(), err error) {
 }
 
 // Serve handles a pairing connection. Such connections arrive at the RPC port.
-func (n *Pairer) Serve(c net.Conn) { n.invitation.Load().Serve(c) }
+func (pr *Pairer) Serve(c net.Conn) { pr.invitation.Load().Serve(c) }
 
 // Packet handles a packet at the gossip port if it is for pairing, and reports whether it was a
 // pairing packet.
-func (n *Pairer) Packet(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool {
+func (pr *Pairer) Packet(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool {
 	if !pairing.IsPacket(packet) {
 		return false
 	}
-	n.finder.Load().Hear(packet, from)
-	if answer := n.invitation.Load().Answer(packet, uint16(s.Ports.RPC)); answer != nil {
+	pr.finder.Load().Hear(packet, from)
+	if answer := pr.invitation.Load().Answer(packet, uint16(s.Ports.RPC)); answer != nil {
 		s.UDP.WriteToUDPAddrPort(answer, from) // an error does no harm: the other side asks again
 	}
 	return true
 }
 
-// A standing says what leaving its cluster would mean for a node.
-type standing struct {
-	member bool     // the node has data, or has begun to copy the cluster's data
-	votes  bool     // the node has a vote, or its role is not known
-	others []string // the names of the other members
-	own    bool     // the node began as a single node and is the only member, so it can run alone on its data
+// A membership says what leaving its cluster would mean for a node.
+type membership struct {
+	member     bool     // the node has data, or has begun to copy the cluster's data
+	voter      bool     // the node has a vote, or its role is not known
+	others     []string // the names of the other members
+	standalone bool     // the node began as a single node and is the only member, so it can run alone on its data
 }
 
-func (n *Pairer) standing() standing {
-	c := n.Cluster()
+func (pr *Pairer) membership() membership {
+	c := pr.Cluster()
 	if c == nil {
-		return standing{member: true, votes: true, own: true}
+		return membership{member: true, voter: true, standalone: true}
 	}
 	state := c.Member.State()
-	s := standing{member: state.Started || state.Member}
+	s := membership{member: state.Started || state.Member}
 	if !s.member {
 		return s
 	}
-	m := n.Member()
-	s.votes = true
-	for _, x := range n.Status().Members {
+	m := pr.Member()
+	s.voter = true
+	for _, x := range pr.Status().Members {
 		switch {
 		case x.Self:
-			s.votes = x.Role != "learner"
+			s.voter = x.Role != "learner"
 		case x.Role != "" || m == nil: // without a member, the list is not known
 			s.others = append(s.others, diagnosis.Called(x))
 		}
 	}
-	s.own = m != nil && len(s.others) == 0 && state.Member && state.RaftID == 0 && state.Pledge == nil
+	s.standalone = m != nil && len(s.others) == 0 && state.Member && state.RaftID == 0 && state.Pledge == nil
 	return s
 }

@@ -16,17 +16,17 @@ import (
 	"github.com/quorate/quorate/node/internal/pairing"
 )
 
-// fake is a node without a member. It carries out a Change, and notes it.
-type fake struct {
+// fakeNode is a node without a member. It carries out a Change, and notes it.
+type fakeNode struct {
 	status  diagnosis.Status
 	changes []env.Change
 }
 
-func (f *fake) Status() diagnosis.Status            { return f.status }
-func (f *fake) Member() *embed.Member               { return nil }
-func (f *fake) ChangeLater(env.Change, func(error)) {}
+func (f *fakeNode) Status() diagnosis.Status            { return f.status }
+func (f *fakeNode) Member() *embed.Member               { return nil }
+func (f *fakeNode) ChangeLater(env.Change, func(error)) {}
 
-func (f *fake) Change(ctx context.Context, c env.Change) error {
+func (f *fakeNode) Change(ctx context.Context, c env.Change) error {
 	if c.Check != nil {
 		if err := c.Check(); err != nil {
 			return err
@@ -37,7 +37,7 @@ func (f *fake) Change(ctx context.Context, c env.Change) error {
 }
 
 // paired returns a paired machine, and the other members that it sees.
-func paired(t *testing.T, role string, quorum bool, others ...string) (*Pairer, *fake) {
+func paired(t *testing.T, role string, quorum bool, others ...string) (*Pairer, *fakeNode) {
 	e, owner := envtest.New(t, env.Config{Name: "a", Join: []string{"*"}})
 	p := datadir.Paired{Cluster: "boxes", Secret: pki.NewSecret().Text()}
 	if err := p.Write(e.Dir); err != nil {
@@ -45,7 +45,7 @@ func paired(t *testing.T, role string, quorum bool, others ...string) (*Pairer, 
 	}
 	owner.Publish(func(s *env.Setup) { s.Paired, s.File = true, p })
 	envtest.Join(owner, bootstrap.DriverStatus{State: bootstrap.State{Member: role != ""}})
-	f := &fake{status: diagnosis.Status{Quorum: quorum, Members: []diagnosis.Member{{Self: true, Role: role}}}}
+	f := &fakeNode{status: diagnosis.Status{Quorum: quorum, Members: []diagnosis.Member{{Self: true, Role: role}}}}
 	for _, name := range others {
 		f.status.Members = append(f.status.Members, diagnosis.Member{Name: name, Role: "voter"})
 	}
@@ -102,7 +102,7 @@ func TestUseGrant(t *testing.T) {
 
 func TestConfiguredNodeIsNotPaired(t *testing.T) {
 	e, _ := envtest.New(t, env.Config{Join: []string{"10.0.0.1"}})
-	if _, err := New(e, &fake{}, nil).Invite(t.Context(), nil); envtest.Code(err) != "pair-config" || !errors.Is(err, ErrPairing) {
+	if _, err := New(e, &fakeNode{}, nil).Invite(t.Context(), nil); envtest.Code(err) != "pair-config" || !errors.Is(err, ErrPairing) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// checkRoom refuses to set this node's data aside if no other member could start beside it.
-func (n *Pairer) checkRoom() error {
-	if why, do := n.Dir.Lacks(datadir.Need{Log: memberdir.NewLogRoom()}); why != "" {
+// checkSpace refuses to set this node's data aside if no other member could start beside it.
+func (pr *Pairer) checkSpace() error {
+	if why, do := pr.Dir.Lacks(datadir.Need{Log: memberdir.NewLogRoom()}); why != "" {
 		return problem.Refuse(ErrPairing, "disk-full", "there is not enough space for other data on this machine, so nothing was changed", why+", for a new WAL", do+", then run the command again")
 	}
 	return nil
