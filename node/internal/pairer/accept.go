@@ -53,7 +53,7 @@ func (pr *Pairer) Accept(ctx context.Context, code string, giveUpData bool) erro
 	switch {
 	case pr.Life.Err() != nil:
 		return context.Cause(pr.Life)
-	case errors.Is(err, pairing.ErrOther) && moveErr != nil:
+	case errors.Is(err, pairing.ErrOtherCluster) && moveErr != nil:
 		return moveErr
 	case err != nil:
 		return wrapAcceptError(ctx, err, link)
@@ -129,7 +129,7 @@ func (pr *Pairer) fetchGrant(ctx context.Context, c pairing.Code, link netip.Add
 		reading.Go(func() { f.Listen(udp) })
 	}
 	if link.IsValid() {
-		g, err := pairing.Ask(ctx, link, c, req)
+		g, err := pairing.RequestGrant(ctx, link, c, req)
 		return g, link, err
 	}
 	return f.Find(ctx, udp, pr.neighbours(), req)
@@ -155,14 +155,14 @@ func wrapAcceptError(ctx context.Context, err error, link netip.AddrPort) error 
 		return err
 	case ctx.Err() != nil:
 		return fmt.Errorf("accept the code: %w", context.Cause(ctx))
-	case errors.Is(err, pairing.ErrNobody) && link.IsValid():
+	case errors.Is(err, pairing.ErrNoInviter) && link.IsValid():
 		return problem.Refuse(ErrPairing, "code-unanswered", "no machine at "+link.String()+" has an open invitation", err.Error(), "check that the other machine is on, and that this one reaches its ports 4780 to 4782")
-	case errors.Is(err, pairing.ErrNobody):
+	case errors.Is(err, pairing.ErrNoInviter):
 		return problem.Refuse(ErrPairing, "code-unanswered", "no machine on this network invites with that code", "the other machine has made a newer code, was restarted or is on another network, or the network blocks broadcasts",
 			"check that the other machine still shows this code; if it does, use its link instead, which has its address")
-	case errors.Is(err, pairing.ErrWrong):
+	case errors.Is(err, pairing.ErrWrongCode):
 		return problem.Refuse(ErrPairing, "code-wrong", "the code is wrong", "the machine that answers has a different code; five wrong codes cancel its invitation", "compare it with what the other machine shows, and type it again")
-	case errors.Is(err, pairing.ErrOver):
+	case errors.Is(err, pairing.ErrInvitationClosed):
 		return problem.Refuse(ErrPairing, "code-over", "the invitation is no longer valid", "a code works only once, and expires after ten minutes or five wrong guesses", again)
 	case errors.Is(err, pairing.ErrDenied):
 		return problem.Refuse(ErrPairing, "code-denied", "this machine was not admitted", "the request was denied on the other machine", again)

@@ -34,7 +34,7 @@ func (pr *Pairer) Invite(ctx context.Context, allow func(context.Context, pairin
 			return nil, err
 		}
 	}
-	i, err := pairing.Invite(pairing.Terms{Grant: pr.Grant, Tell: pr.recordAttempt, Allow: allow})
+	i, err := pairing.Invite(pairing.Config{Grant: pr.Grant, Notify: pr.recordAttempt, Allow: allow})
 	if err != nil {
 		return nil, fmt.Errorf("invite: %w", err)
 	}

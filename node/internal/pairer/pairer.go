@@ -114,8 +114,8 @@ func (pr *Pairer) Packet(s *bootstrap.Sockets, packet []byte, from netip.AddrPor
 	if !pairing.IsPacket(packet) {
 		return false
 	}
-	pr.finder.Load().Hear(packet, from)
-	if answer := pr.invitation.Load().Answer(packet, uint16(s.Ports.RPC)); answer != nil {
+	pr.finder.Load().HandlePacket(packet, from)
+	if answer := pr.invitation.Load().Respond(packet, uint16(s.Ports.RPC)); answer != nil {
 		s.UDP.WriteToUDPAddrPort(answer, from) // an error does no harm: the other side asks again
 	}
 	return true

@@ -10,37 +10,37 @@ import (
 	"time"
 )
 
-const dialWait = 3 * time.Second
+const dialTimeout = 3 * time.Second
 
-// Ask tries the code at the RPC address of an inviter. If the inviter's Allow asks a person, Ask waits for the
-// decision. The error wraps ErrNobody if there was no connection, which means that no code was tried.
-func Ask(ctx context.Context, at netip.AddrPort, code Code, q Request) (Grant, error) {
-	c, err := (&net.Dialer{Timeout: dialWait}).DialContext(ctx, "tcp", at.String())
+// RequestGrant tries the code at the RPC address of an inviter. If the inviter's Allow asks a person, Ask waits for the
+// decision. The error wraps ErrNoInviter if there was no connection, which means that no code was tried.
+func RequestGrant(ctx context.Context, at netip.AddrPort, code Code, req Request) (Grant, error) {
+	c, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", at.String())
 	if err != nil {
-		return Grant{}, errors.Join(fmt.Errorf("%w: %w", ErrNobody, err), context.Cause(ctx))
+		return Grant{}, errors.Join(fmt.Errorf("%w: %w", ErrNoInviter, err), context.Cause(ctx))
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
-	g, err := exchange(c, code, q)
+	g, err := exchange(c, code, req)
 	if err != nil && ctx.Err() != nil {
 		return Grant{}, context.Cause(ctx)
 	}
 	return g, err
 }
 
-func exchange(c net.Conn, code Code, q Request) (Grant, error) {
-	c.SetDeadline(time.Now().Add(stepWait))
-	q.Format, q.Name = format, printable(q.Name)
+func exchange(c net.Conn, code Code, req Request) (Grant, error) {
+	c.SetDeadline(time.Now().Add(exchangeTimeout))
+	req.Format, req.Name = format, printable(req.Name)
 	var o offer
-	err := send(c, magic, hello{Tag: code.tag(), Name: q.Name})
+	err := send(c, magic, hello{Tag: code.tag(), Name: req.Name})
 	if err == nil {
 		err = receive(c, &o)
 	}
 	switch {
 	case err != nil:
-		return Grant{}, fmt.Errorf("%w: the service at %s does not support pairing: %w", ErrNobody, c.RemoteAddr(), err)
+		return Grant{}, fmt.Errorf("%w: the service at %s does not support pairing: %w", ErrNoInviter, c.RemoteAddr(), err)
 	case o.Refused != "":
-		return Grant{}, refusal(o.Refused)
+		return Grant{}, refusalError(o.Refused)
 	}
 	_, config, err := tlsConfigs(code, o.Salt)
 	if err != nil {
@@ -49,13 +49,13 @@ func exchange(c net.Conn, code Code, q Request) (Grant, error) {
 	t := tls.Client(c, config)
 	var unverified *tls.CertificateVerificationError
 	if err := t.Handshake(); errors.As(err, &unverified) {
-		return Grant{}, ErrWrong
+		return Grant{}, ErrWrongCode
 	} else if err != nil {
 		return Grant{}, fmt.Errorf("the connection was lost: %w", err)
 	}
-	c.SetDeadline(time.Now().Add(Life + stepWait))
+	c.SetDeadline(time.Now().Add(TTL + exchangeTimeout))
 	var r reply
-	if err = send(t, "", q); err == nil {
+	if err = send(t, "", req); err == nil {
 		err = receive(t, &r)
 	}
 	switch {
@@ -64,9 +64,9 @@ func exchange(c net.Conn, code Code, q Request) (Grant, error) {
 	case r.Format != format:
 		return Grant{}, ErrVersion
 	case r.Refused != "":
-		return Grant{}, refusal(r.Refused)
-	case q.Only != "" && r.Cluster != q.Only:
-		return Grant{}, ErrOther
+		return Grant{}, refusalError(r.Refused)
+	case req.Only != "" && r.Cluster != req.Only:
+		return Grant{}, ErrOtherCluster
 	}
 	r.Name = printable(r.Name)
 	return r.Grant, nil

@@ -24,12 +24,12 @@ func NewCode() Code {
 	for i := range b {
 		b[i] = alphabet[b[i]%32]
 	}
-	return Code(append(b, checkOf(string(b))))
+	return Code(append(b, checkChar(string(b))))
 }
 
-// checkOf returns the check character: it evaluates the text as a polynomial over GF(32) at the element x. Each
+// checkChar returns the check character: it evaluates the text as a polynomial over GF(32) at the element x. Each
 // position has its own weight, so any one wrong character and any swap of two characters changes the result.
-func checkOf(text string) byte {
+func checkChar(text string) byte {
 	sum := 0
 	for i := range len(text) {
 		sum = (sum ^ strings.IndexByte(alphabet, text[i])) << 1
@@ -51,7 +51,7 @@ func (c Code) tag() string { return string(c[:tagLen]) }
 // Parse reads a code or a link as a person has typed or pasted it. at is valid only for a link. port is the
 // default for a link without a port. The error wraps ErrMistyped, and quotes at most one character of the code.
 func Parse(text string, port uint16) (c Code, at netip.AddrPort, err error) {
-	text, where, isLink := strings.Cut(strings.Map(plain, text), "@")
+	text, where, isLink := strings.Cut(strings.Map(normalizeRune, text), "@")
 	var b []byte
 	for _, r := range text {
 		switch r = unicode.ToUpper(r); {
@@ -69,7 +69,7 @@ func Parse(text string, port uint16) (c Code, at netip.AddrPort, err error) {
 	switch {
 	case len(b) != codeLen:
 		return "", at, fmt.Errorf("%w: it has %d characters, and a code has %d", ErrMistyped, len(b), codeLen)
-	case checkOf(string(b[:codeLen-1])) != b[codeLen-1]:
+	case checkChar(string(b[:codeLen-1])) != b[codeLen-1]:
 		return "", at, fmt.Errorf("%w: a character is wrong, or two characters are swapped", ErrMistyped)
 	case !isLink:
 		return Code(b), at, nil
@@ -85,9 +85,9 @@ func Parse(text string, port uint16) (c Code, at netip.AddrPort, err error) {
 	return Code(b), netip.AddrPortFrom(ip, at.Port()), nil
 }
 
-// plain drops blanks, quotes and invisible characters. It maps the full-width forms of East Asian
+// normalizeRune drops blanks, quotes and invisible characters. It maps the full-width forms of East Asian
 // keyboards to ASCII.
-func plain(r rune) rune {
+func normalizeRune(r rune) rune {
 	if r >= '！' && r <= '～' {
 		r -= '！' - '!'
 	}

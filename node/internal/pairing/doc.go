@@ -19,11 +19,11 @@ import "errors"
 
 // These errors say why an exchange has failed.
 var (
-	ErrMistyped = errors.New("the code is mistyped")
-	ErrNobody   = errors.New("no machine responds")
-	ErrWrong    = errors.New("the code is wrong")
-	ErrOver     = errors.New("the invitation is no longer valid")
-	ErrDenied   = errors.New("the inviter denied the request")
-	ErrOther    = errors.New("the inviter belongs to another cluster") // see Request.Only
-	ErrVersion  = errors.New("the inviter runs a newer version")
+	ErrMistyped         = errors.New("the code is mistyped")
+	ErrNoInviter        = errors.New("no machine responds")
+	ErrWrongCode        = errors.New("the code is wrong")
+	ErrInvitationClosed = errors.New("the invitation is no longer valid")
+	ErrDenied           = errors.New("the inviter denied the request")
+	ErrOtherCluster     = errors.New("the inviter belongs to another cluster") // see Request.Only
+	ErrVersion          = errors.New("the inviter runs a newer version")
 )

@@ -23,10 +23,10 @@ const (
 )
 
 const (
-	findEvery  = 250 * time.Millisecond
-	findRounds = 12
-	triesMost  = 3  // the most inviters at which one call of Find tries the code
-	dialsMost  = 12 // the most addresses that one call of Find dials
+	queryInterval = 250 * time.Millisecond
+	queryRounds   = 12
+	maxTries      = 3  // the most inviters at which one call of Find tries the code
+	maxDials      = 12 // the most addresses that one call of Find dials
 )
 
 // IsPacket reports whether a packet belongs to pairing.
@@ -34,9 +34,9 @@ func IsPacket(p []byte) bool {
 	return bytes.HasPrefix(p, []byte(findMagic)) || bytes.HasPrefix(p, []byte(hereMagic))
 }
 
-// Answer returns the answer to a packet, or nil. An invitation answers even after it has ended, so
+// Respond returns the answer to a packet, or nil. An invitation answers even after it has ended, so
 // that the other machine can report the end to its user. Answer may be called on a nil Invitation.
-func (i *Invitation) Answer(packet []byte, rpcPort uint16) []byte {
+func (i *Invitation) Respond(packet []byte, rpcPort uint16) []byte {
 	if i == nil || string(packet) != findMagic+i.Code.tag() {
 		return nil
 	}
@@ -49,7 +49,7 @@ type inviter struct {
 	id  string
 }
 
-func readAnswer(packet []byte, from netip.Addr, tag string) (inviter, bool) {
+func parseResponse(packet []byte, from netip.Addr, tag string) (inviter, bool) {
 	rest, ok := strings.CutPrefix(string(packet), hereMagic+tag+" ")
 	words := strings.Fields(rest)
 	if !ok || len(words) < 2 || len(words[1]) > 32 {
@@ -62,20 +62,20 @@ func readAnswer(packet []byte, from netip.Addr, tag string) (inviter, bool) {
 // A Finder looks for the inviter of one code.
 type Finder struct {
 	code  Code
-	heard chan inviter
+	found chan inviter
 }
 
 // NewFinder returns a Finder, on which Find may be called only once.
-func NewFinder(code Code) *Finder { return &Finder{code: code, heard: make(chan inviter, 64)} }
+func NewFinder(code Code) *Finder { return &Finder{code: code, found: make(chan inviter, 64)} }
 
-// Hear takes a packet that has arrived. It does not block, and may be called on a nil Finder.
-func (f *Finder) Hear(packet []byte, from netip.AddrPort) {
+// HandlePacket takes a packet that has arrived. It does not block, and may be called on a nil Finder.
+func (f *Finder) HandlePacket(packet []byte, from netip.AddrPort) {
 	if f == nil {
 		return
 	}
-	if who, ok := readAnswer(packet, from.Addr(), f.code.tag()); ok {
+	if who, ok := parseResponse(packet, from.Addr(), f.code.tag()); ok {
 		select {
-		case f.heard <- who:
+		case f.found <- who:
 		default:
 		}
 	}
@@ -83,33 +83,33 @@ func (f *Finder) Hear(packet []byte, from netip.AddrPort) {
 
 // Find sends queries from the socket udp to the addresses in to, and tries the code at the machines that
 // answer. The caller reads udp, and passes its packets to Hear. Find returns the grant and where it came from.
-func (f *Finder) Find(ctx context.Context, udp *net.UDPConn, to []netip.AddrPort, q Request) (Grant, netip.AddrPort, error) {
-	t := time.NewTicker(findEvery)
+func (f *Finder) Find(ctx context.Context, udp *net.UDPConn, to []netip.AddrPort, req Request) (Grant, netip.AddrPort, error) {
+	t := time.NewTicker(queryInterval)
 	defer t.Stop()
 	var dialled []netip.AddrPort
 	var tried []string
-	failure := ErrNobody
-	f.call(udp, to, 0)
-	for round, last := 1, findRounds; round <= last && len(tried) < triesMost && len(dialled) < dialsMost; {
+	failure := ErrNoInviter
+	f.sendQuery(udp, to, 0)
+	for round, last := 1, queryRounds; round <= last && len(tried) < maxTries && len(dialled) < maxDials; {
 		select {
 		case <-ctx.Done():
 			return Grant{}, netip.AddrPort{}, context.Cause(ctx)
 		case <-t.C:
-			f.call(udp, to, round)
+			f.sendQuery(udp, to, round)
 			round++
-		case who := <-f.heard:
+		case who := <-f.found:
 			if slices.Contains(tried, who.id) || slices.Contains(dialled, who.rpc) { // each try would cost a guess
 				continue
 			}
 			dialled = append(dialled, who.rpc)
-			g, err := Ask(ctx, who.rpc, f.code, q)
-			if err == nil || errors.Is(err, ErrDenied) || errors.Is(err, ErrOther) { // that machine knew the code
+			g, err := RequestGrant(ctx, who.rpc, f.code, req)
+			if err == nil || errors.Is(err, ErrDenied) || errors.Is(err, ErrOtherCluster) { // that machine knew the code
 				return g, who.rpc, err
 			}
-			if errors.Is(failure, ErrNobody) || errors.Is(err, ErrWrong) {
+			if errors.Is(failure, ErrNoInviter) || errors.Is(err, ErrWrongCode) {
 				failure = err
 			}
-			if !errors.Is(err, ErrNobody) { // another invitation may begin with the same characters
+			if !errors.Is(err, ErrNoInviter) { // another invitation may begin with the same characters
 				tried, last = append(tried, who.id), min(last, round+2)
 			}
 		}
@@ -117,9 +117,9 @@ func (f *Finder) Find(ctx context.Context, udp *net.UDPConn, to []netip.AddrPort
 	return Grant{}, netip.AddrPort{}, failure
 }
 
-// call sends the query. The first round leaves out IPv6: answers over IPv6 come from link-local
+// sendQuery sends the query. The first round leaves out IPv6: answers over IPv6 come from link-local
 // addresses, which do not show which network a cluster can use.
-func (f *Finder) call(udp *net.UDPConn, to []netip.AddrPort, round int) {
+func (f *Finder) sendQuery(udp *net.UDPConn, to []netip.AddrPort, round int) {
 	for _, a := range to {
 		if round > 0 || a.Addr().Is4() {
 			udp.WriteToUDPAddrPort([]byte(findMagic+f.code.tag()), a) // a network may be down
@@ -153,6 +153,6 @@ func (f *Finder) Listen(udp *net.UDPConn) {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		f.Hear(buf[:n], from)
+		f.HandlePacket(buf[:n], from)
 	}
 }

@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// Life is how long an invitation is open.
-	Life = 10 * time.Minute
-	// Guesses is how many connections with a wrong code make an invitation void.
-	Guesses = 5
+	// TTL is how long an invitation is open.
+	TTL = 10 * time.Minute
+	// MaxGuesses is how many connections with a wrong code make an invitation void.
+	MaxGuesses = 5
 )
 
 // The states of an invitation. Only an open one admits anybody.
@@ -37,15 +37,15 @@ type Caller struct {
 	Local netip.Addr // the inviter's address that the machine connected to
 }
 
-// Terms say what an invitation gives, and to whom.
-type Terms struct {
+// Config say what an invitation gives, and to whom.
+type Config struct {
 	// Grant is called again for each exchange, since the secret may have changed.
 	Grant func() (Grant, error)
 	// Allow, if set, decides about a caller that knows the code. ctx ends with the connection or the invitation.
 	Allow func(ctx context.Context, who Caller) bool
-	// Tell is called after each wrong code, with the state Open or Void. It is also called with Used or Denied
+	// Notify is called after each wrong code, with the state Open or Void. It is also called with Used or Denied
 	// when a caller ends the invitation.
-	Tell func(who Caller, state string)
+	Notify func(who Caller, state string)
 }
 
 // An Invitation admits one machine. It is safe for concurrent use.
@@ -53,7 +53,7 @@ type Invitation struct {
 	Code Code
 	Ends time.Time // compared by its monotonic clock reading
 
-	terms     Terms
+	cfg       Config
 	salt      []byte
 	tls       *tls.Config
 	withdrawn chan struct{}
@@ -66,11 +66,11 @@ type Invitation struct {
 }
 
 // Invite makes an open invitation with a new code.
-func Invite(t Terms) (_ *Invitation, err error) {
-	i := &Invitation{Code: NewCode(), terms: t, salt: make([]byte, saltLen), state: Open, withdrawn: make(chan struct{})}
+func Invite(cfg Config) (_ *Invitation, err error) {
+	i := &Invitation{Code: NewCode(), cfg: cfg, salt: make([]byte, saltLen), state: Open, withdrawn: make(chan struct{})}
 	rand.Read(i.salt)
 	i.tls, _, err = tlsConfigs(i.Code, i.salt)
-	i.Ends = time.Now().Add(Life)
+	i.Ends = time.Now().Add(TTL)
 	return i, err
 }
 
@@ -78,22 +78,22 @@ func Invite(t Terms) (_ *Invitation, err error) {
 func (i *Invitation) State() (state string, by Caller, wrong []Caller) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.now(), i.by, slices.Clone(i.wrong)
+	return i.stateLocked(), i.by, slices.Clone(i.wrong)
 }
 
-// now returns the state. The caller holds mu.
-func (i *Invitation) now() string {
+// stateLocked returns the state. The caller holds mu.
+func (i *Invitation) stateLocked() string {
 	if (i.state == Open || i.state == Asking) && !time.Now().Before(i.Ends) {
 		i.state = Expired
 	}
 	return i.state
 }
 
-// move sets the state to to, if the state equals from. It reports whether it changed the state.
-func (i *Invitation) move(from, to string, by Caller) bool {
+// transition sets the state to to, if the state equals from. It reports whether it changed the state.
+func (i *Invitation) transition(from, to string, by Caller) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.now() != from {
+	if i.stateLocked() != from {
 		return false
 	}
 	i.state, i.by = to, by
@@ -108,47 +108,47 @@ func (i *Invitation) Withdraw() {
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if s := i.now(); s == Open || s == Asking {
+	if s := i.stateLocked(); s == Open || s == Asking {
 		i.state = Withdrawn
 		close(i.withdrawn)
 	}
 }
 
-// guess reports whether one more connection may try a code, and counts the try. It counts before the code is
+// reserveGuess reports whether one more connection may try a code, and counts the try. It counts before the code is
 // checked, so that concurrent connections get no extra tries.
-func (i *Invitation) guess() bool {
+func (i *Invitation) reserveGuess() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.now() != Open || i.guesses >= Guesses {
+	if i.stateLocked() != Open || i.guesses >= MaxGuesses {
 		return false
 	}
 	i.guesses++
 	return true
 }
 
-// judge notes the result of a guess, and returns the state. A try with the right code does not
+// recordGuess notes the result of a guess, and returns the state. A try with the right code does not
 // count towards the limit of guesses.
-func (i *Invitation) judge(who Caller, right bool) string {
+func (i *Invitation) recordGuess(who Caller, correct bool) string {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if right {
+	if correct {
 		i.guesses--
-	} else if i.wrong = append(i.wrong, who); len(i.wrong) >= Guesses && i.now() == Open {
+	} else if i.wrong = append(i.wrong, who); len(i.wrong) >= MaxGuesses && i.stateLocked() == Open {
 		i.state = Void
 	}
-	return i.now()
+	return i.stateLocked()
 }
 
 // Serve handles one connection from its first byte, and returns when the exchange has ended. The
 // caller closes c. On a nil Invitation, Serve tells the other machine that there is no invitation.
 func (i *Invitation) Serve(c net.Conn) {
-	c.SetDeadline(time.Now().Add(stepWait))
+	c.SetDeadline(time.Now().Add(exchangeTimeout))
 	first := make([]byte, len(magic))
 	var h hello
 	if _, err := io.ReadFull(c, first); err != nil || string(first) != magic || receive(c, &h) != nil {
 		return
 	}
-	if i == nil || h.Tag != i.Code.tag() || !i.guess() {
+	if i == nil || h.Tag != i.Code.tag() || !i.reserveGuess() {
 		send(c, "", offer{Refused: refusedOver})
 		return
 	}
@@ -156,55 +156,55 @@ func (i *Invitation) Serve(c net.Conn) {
 	t := tls.Server(c, i.tls)
 	if send(c, "", offer{Salt: i.salt}) != nil || t.Handshake() != nil {
 		state := Open
-		if i.judge(who, false) == Void {
+		if i.recordGuess(who, false) == Void {
 			state = Void
 		}
-		i.terms.Tell(who, state)
+		i.cfg.Notify(who, state)
 		return
 	}
-	i.judge(who, true)
-	var q Request
-	if receive(t, &q) != nil {
+	i.recordGuess(who, true)
+	var req Request
+	if receive(t, &req) != nil {
 		return
 	}
-	who.Name = printable(q.Name)
-	r, state := i.decide(t, who, q)
+	who.Name = printable(req.Name)
+	r, state := i.decide(t, who, req)
 	r.Format = format
 	send(t, "", r) // if the reply is lost, a new code is needed
 	if state != "" {
-		i.terms.Tell(who, state)
+		i.cfg.Notify(who, state)
 	}
 }
 
 // decide answers a caller that knows the code. state is set if this answer ends the invitation.
-func (i *Invitation) decide(c net.Conn, who Caller, q Request) (_ reply, state string) {
+func (i *Invitation) decide(c net.Conn, who Caller, req Request) (_ reply, state string) {
 	over := reply{Refused: refusedOver}
-	g, err := i.terms.Grant()
+	g, err := i.cfg.Grant()
 	switch {
 	case err != nil:
 		return over, ""
-	case q.Only != "" && q.Only != g.Cluster:
+	case req.Only != "" && req.Only != g.Cluster:
 		return reply{Refused: refusedOther}, ""
-	case !i.move(Open, Asking, who):
+	case !i.transition(Open, Asking, who):
 		return over, ""
 	}
-	if i.terms.Allow != nil {
-		allowed := i.ask(c, who)
-		if g, err = i.terms.Grant(); !allowed || err != nil { // a stranger may know the code, so end the invitation
-			if !i.move(Asking, Denied, who) {
+	if i.cfg.Allow != nil {
+		allowed := i.awaitApproval(c, who)
+		if g, err = i.cfg.Grant(); !allowed || err != nil { // a stranger may know the code, so end the invitation
+			if !i.transition(Asking, Denied, who) {
 				return over, ""
 			}
 			return reply{Refused: refusedDenied}, Denied
 		}
 	}
-	if !i.move(Asking, Used, who) {
+	if !i.transition(Asking, Used, who) {
 		return over, ""
 	}
 	return reply{Grant: g}, Used
 }
 
-// ask calls Allow, with a context that ends when the caller hangs up or the invitation ends.
-func (i *Invitation) ask(c net.Conn, who Caller) bool {
+// awaitApproval calls Allow, with a context that ends when the caller hangs up or the invitation ends.
+func (i *Invitation) awaitApproval(c net.Conn, who Caller) bool {
 	ctx, cancel := context.WithDeadline(context.Background(), i.Ends)
 	c.SetDeadline(time.Time{})
 	var watching sync.WaitGroup
@@ -219,11 +219,11 @@ func (i *Invitation) ask(c net.Conn, who Caller) bool {
 		case <-ctx.Done():
 		}
 	})
-	allowed := i.terms.Allow(ctx, who) && ctx.Err() == nil
+	allowed := i.cfg.Allow(ctx, who) && ctx.Err() == nil
 	cancel()
 	c.SetReadDeadline(time.Unix(0, 1))
 	watching.Wait()
-	c.SetWriteDeadline(time.Now().Add(stepWait))
+	c.SetWriteDeadline(time.Now().Add(exchangeTimeout))
 	return allowed
 }
 

@@ -21,9 +21,9 @@ func init() { Cost = 16 }
 var granted = Grant{Name: "box1", Cluster: "c", Secret: "s"}
 
 // serve returns an invitation, and the address at which it is served.
-func serve(t *testing.T, terms Terms) (*Invitation, netip.AddrPort) {
+func serve(t *testing.T, terms Config) (*Invitation, netip.AddrPort) {
 	t.Helper()
-	terms.Grant, terms.Tell = func() (Grant, error) { return granted, nil }, func(Caller, string) {}
+	terms.Grant, terms.Notify = func() (Grant, error) { return granted, nil }, func(Caller, string) {}
 	i, err := Invite(terms)
 	if err != nil {
 		t.Fatal(err)
@@ -61,7 +61,7 @@ func greet(t *testing.T, at netip.AddrPort, code Code) (net.Conn, offer) {
 	return c, o
 }
 
-func other(c Code) Code { return c[:tagLen] + NewCode()[tagLen:] }
+func wrongCode(c Code) Code { return c[:tagLen] + NewCode()[tagLen:] }
 
 func await(t *testing.T, i *Invitation, want string) {
 	t.Helper()
@@ -76,13 +76,13 @@ func await(t *testing.T, i *Invitation, want string) {
 
 func TestWorksOnce(t *testing.T) {
 	t.Parallel()
-	i, at := serve(t, Terms{})
+	i, at := serve(t, Config{})
 	for _, tt := range []struct {
 		code Code
 		only string
 		want error
-	}{{other(i.Code), "", ErrWrong}, {i.Code, "d", ErrOther}, {i.Code, "c", nil}, {i.Code, "", ErrOver}} {
-		g, err := Ask(t.Context(), at, tt.code, Request{Name: "box2", Only: tt.only})
+	}{{wrongCode(i.Code), "", ErrWrongCode}, {i.Code, "d", ErrOtherCluster}, {i.Code, "c", nil}, {i.Code, "", ErrInvitationClosed}} {
+		g, err := RequestGrant(t.Context(), at, tt.code, Request{Name: "box2", Only: tt.only})
 		if !errors.Is(err, tt.want) || (g.Secret == granted.Secret) != (tt.want == nil) {
 			t.Fatalf("got %+v, %v; want %v", g, err, tt.want)
 		}
@@ -95,21 +95,21 @@ func TestWorksOnce(t *testing.T) {
 // Forty connections at once get five tries between them.
 func TestFiveGuesses(t *testing.T) {
 	t.Parallel()
-	i, at := serve(t, Terms{})
+	i, at := serve(t, Config{})
 	var trying []net.Conn
 	for range 40 {
 		if c, o := greet(t, at, i.Code); o.Refused == "" {
 			trying = append(trying, c)
 		}
 	}
-	if len(trying) != Guesses {
+	if len(trying) != MaxGuesses {
 		t.Fatalf("%d may try", len(trying))
 	}
 	for _, c := range trying {
 		c.Close()
 	}
 	await(t, i, Void)
-	if _, err := Ask(t.Context(), at, i.Code, Request{}); !errors.Is(err, ErrOver) {
+	if _, err := RequestGrant(t.Context(), at, i.Code, Request{}); !errors.Is(err, ErrInvitationClosed) {
 		t.Errorf("the right code gets %v", err)
 	}
 	if _, _, wrong := i.State(); wrong[0].Name != "x??" || !wrong[0].Addr.IsLoopback() {
@@ -120,9 +120,9 @@ func TestFiveGuesses(t *testing.T) {
 // The inviter checks the code itself, and does not rely on the caller's check.
 func TestInviterDemandsTheCode(t *testing.T) {
 	t.Parallel()
-	i, at := serve(t, Terms{})
+	i, at := serve(t, Config{})
 	c, o := greet(t, at, i.Code)
-	_, config, err := tlsConfigs(other(i.Code), o.Salt)
+	_, config, err := tlsConfigs(wrongCode(i.Code), o.Salt)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,14 +143,14 @@ func TestStretched(t *testing.T) {
 	}
 }
 
-func TestEnds(t *testing.T) {
+func TestExpiryAndWithdrawal(t *testing.T) {
 	t.Parallel()
 	for want, end := range map[string]func(*Invitation){Withdrawn: (*Invitation).Withdraw, Expired: func(i *Invitation) {
 		i.mu.Lock()
 		defer i.mu.Unlock()
-		i.Ends = i.Ends.Add(-Life)
+		i.Ends = i.Ends.Add(-TTL)
 	}} {
-		i, at := serve(t, Terms{})
+		i, at := serve(t, Config{})
 		c, o := greet(t, at, i.Code) // an exchange that has begun gets nothing either
 		end(i)
 		_, config, _ := tlsConfigs(i.Code, o.Salt)
@@ -166,17 +166,17 @@ func TestEnds(t *testing.T) {
 func TestAllow(t *testing.T) {
 	t.Parallel()
 	for yes, want := range map[bool]error{true: nil, false: ErrDenied} {
-		i, at := serve(t, Terms{Allow: func(_ context.Context, who Caller) bool { return yes && who.Name == "box2" }})
-		if g, err := Ask(t.Context(), at, i.Code, Request{Name: "box2"}); !errors.Is(err, want) || (g.Secret != "") != yes {
+		i, at := serve(t, Config{Allow: func(_ context.Context, who Caller) bool { return yes && who.Name == "box2" }})
+		if g, err := RequestGrant(t.Context(), at, i.Code, Request{Name: "box2"}); !errors.Is(err, want) || (g.Secret != "") != yes {
 			t.Errorf("after %v: %+v, %v", yes, g, err)
 		}
-		if _, err := Ask(t.Context(), at, i.Code, Request{Name: "box2"}); !errors.Is(err, ErrOver) {
+		if _, err := RequestGrant(t.Context(), at, i.Code, Request{Name: "box2"}); !errors.Is(err, ErrInvitationClosed) {
 			t.Errorf("after %v, once more: %v", yes, err)
 		}
 	}
 	ctx, hangUp := context.WithCancel(t.Context())
-	i, at := serve(t, Terms{Allow: func(ctx context.Context, _ Caller) bool { hangUp(); <-ctx.Done(); return true }})
-	if _, err := Ask(ctx, at, i.Code, Request{}); !errors.Is(err, context.Canceled) {
+	i, at := serve(t, Config{Allow: func(ctx context.Context, _ Caller) bool { hangUp(); <-ctx.Done(); return true }})
+	if _, err := RequestGrant(ctx, at, i.Code, Request{}); !errors.Is(err, context.Canceled) {
 		t.Errorf("a caller that hangs up gets %v", err)
 	}
 	await(t, i, Denied)
@@ -190,15 +190,15 @@ func TestFindTriesThree(t *testing.T) {
 	for n := range cap(tried) {
 		at := listen(t, func(c net.Conn) { tried <- struct{}{}; (*Invitation)(nil).Serve(c) })
 		i := &Invitation{Code: code, salt: []byte{byte(n), 0, 0, 0}}
-		f.Hear(i.Answer([]byte(findMagic+code.tag()), at.Port()), at)
+		f.HandlePacket(i.Respond([]byte(findMagic+code.tag()), at.Port()), at)
 	}
-	if _, _, err := f.Find(t.Context(), nil, nil, Request{}); !errors.Is(err, ErrOver) || len(tried) > triesMost || len(tried) == 0 {
+	if _, _, err := f.Find(t.Context(), nil, nil, Request{}); !errors.Is(err, ErrInvitationClosed) || len(tried) > maxTries || len(tried) == 0 {
 		t.Errorf("%v after %d tries", err, len(tried))
 	}
 }
 
 func TestParse(t *testing.T) {
-	code := Code("01QF2M9XP4T" + string(checkOf("01QF2M9XP4T")))
+	code := Code("01QF2M9XP4T" + string(checkChar("01QF2M9XP4T")))
 	end := string(code[11:])
 	for text, want := range map[string]string{
 		code.Text():                        "",
@@ -255,10 +255,10 @@ func FuzzWire(f *testing.F) {
 	}
 	i := &Invitation{Code: "K7QF2M9XP4TD", salt: make([]byte, saltLen)}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if a := i.Answer(b, 4781); len(a) > 2*len(b) {
+		if a := i.Respond(b, 4781); len(a) > 2*len(b) {
 			t.Errorf("%d bytes are answered by %d", len(b), len(a))
 		}
-		if who, ok := readAnswer(b, netip.IPv6Loopback(), "K7"); ok && (who.rpc.Port() == 0 || !IsPacket(b)) {
+		if who, ok := parseResponse(b, netip.IPv6Loopback(), "K7"); ok && (who.rpc.Port() == 0 || !IsPacket(b)) {
 			t.Errorf("it is read as %+v", who)
 		}
 		var h hello
@@ -268,7 +268,7 @@ func FuzzWire(f *testing.F) {
 				t.Error("more than a line was read")
 			}
 		}
-		if name := printable(h.Name); strings.ContainsAny(name, "\x1b\n\r") || len([]rune(name)) > nameMost {
+		if name := printable(h.Name); strings.ContainsAny(name, "\x1b\n\r") || len([]rune(name)) > maxNameLen {
 			t.Errorf("the name is %q", name)
 		}
 	})

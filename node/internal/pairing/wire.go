@@ -17,14 +17,14 @@ import (
 )
 
 const (
-	magic    = "quorate pair 1\n"
-	format   = 1
-	saltLen  = 16
-	lineMost = 8 << 10 // bytes of a message
-	nameMost = 64      // characters of a name
-	// stepWait is the timeout of an exchange, not counting the time in which a person decides. It is long enough for
+	magic        = "quorate pair 1\n"
+	format       = 1
+	saltLen      = 16
+	maxLineBytes = 8 << 10 // bytes of a message
+	maxNameLen   = 64      // characters of a name
+	// exchangeTimeout is the timeout of an exchange, not counting the time in which a person decides. It is long enough for
 	// scrypt on a slow machine.
-	stepWait = 30 * time.Second
+	exchangeTimeout = 30 * time.Second
 )
 
 type hello struct {
@@ -68,25 +68,25 @@ const (
 	refusedOther  = "other"
 )
 
-// refusal returns the error for the value of the field "refused" in a message.
-func refusal(word string) error {
-	switch word {
+// refusalError returns the error for the value of the field "refused" in a message.
+func refusalError(reason string) error {
+	switch reason {
 	case "":
 		return nil
 	case refusedOver:
-		return ErrOver
+		return ErrInvitationClosed
 	case refusedDenied:
 		return ErrDenied
 	case refusedOther:
-		return ErrOther
+		return ErrOtherCluster
 	}
 	return ErrVersion
 }
 
-func send(w io.Writer, before string, v any) error {
+func send(w io.Writer, prefix string, v any) error {
 	b, err := json.Marshal(v)
 	if err == nil {
-		_, err = io.WriteString(w, before+string(b)+"\n")
+		_, err = io.WriteString(w, prefix+string(b)+"\n")
 	}
 	return err
 }
@@ -95,7 +95,7 @@ func send(w io.Writer, before string, v any) error {
 func receive(r io.Reader, v any) error {
 	var line []byte
 	for b := []byte{0}; b[0] != '\n'; line = append(line, b[0]) {
-		if len(line) == lineMost {
+		if len(line) == maxLineBytes {
 			return errors.New("a message is too long")
 		}
 		if _, err := io.ReadFull(r, b); err != nil {
@@ -116,7 +116,7 @@ func printable(name string) string {
 		}
 		return '?'
 	}, name))
-	return string(r[:min(len(r), nameMost)])
+	return string(r[:min(len(r), maxNameLen)])
 }
 
 // Cost is scrypt's parameter N. With this value, each try of a code needs 32 MiB. Only tests change it, before they
@@ -144,16 +144,16 @@ func tlsConfigs(c Code, salt []byte) (server, client *tls.Config, err error) {
 	}
 	ca := x509.NewCertPool()
 	ca.AppendCertsFromPEM(keys.CAPEM())
-	server = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{s.TLS()}, VerifyConnection: oneGuess, SessionTicketsDisabled: true}
+	server = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{s.TLS()}, VerifyConnection: rejectChain, SessionTicketsDisabled: true}
 	server.ClientAuth, server.ClientCAs = tls.RequireAndVerifyClientCert, ca
-	client = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{k.TLS()}, VerifyConnection: oneGuess}
+	client = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{k.TLS()}, VerifyConnection: rejectChain}
 	client.RootCAs, client.ServerName = ca, keys.ServerName()
 	return server, client, nil
 }
 
-// oneGuess refuses a chain of certificates. A chain could lead to the CAs of many codes, and so try them all in one
+// rejectChain refuses a chain of certificates. A chain could lead to the CAs of many codes, and so try them all in one
 // handshake.
-func oneGuess(s tls.ConnectionState) error {
+func rejectChain(s tls.ConnectionState) error {
 	if len(s.PeerCertificates) > 1 {
 		return errors.New("more than one certificate")
 	}
