@@ -11,12 +11,12 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// An archive leaves the site. ownText and problem.OwnWhy say what may go into it, so a new text stays
+// An archive leaves the site. safeTextEvents and problem.OwnWhy say what may go into it, so a new text stays
 // out until somebody has looked at it. Names may go in: those of machines, users, processes, applications,
 // locks, queues and the like, and paths and addresses.
 
-// ownText has the types of events whose Text is in our own words.
-var ownText = append(strings.Fields(`
+// safeTextEvents has the types of events whose Text is in our own words.
+var safeTextEvents = append(strings.Fields(`
 	started ready stopping stopped crashed renewing journal_gap changed change_failed
 	leader_changed quorum_lost quorum_restored problem_solved snapshot_taken snapshot_copied restoring restored cert_renewed
 	address_changed secret_changed socket_reopened files_changed
@@ -52,23 +52,23 @@ func errnosIn(text string) string {
 	return strings.Join(found, ", ")
 }
 
-// leftOut marks the place of a text that stays at the site. Without it, a reader would think that no cause was known.
-const leftOut = "[text left out]"
+// redactedMarker marks the place of a text that stays at the site. Without it, a reader would think that no cause was known.
+const redactedMarker = "[text left out]"
 
-// inPlaceOf returns what an archive has in the place of a text that may quote a program.
-func inPlaceOf(text string) string {
+// redact returns what an archive has in the place of a text that may quote a program.
+func redact(text string) string {
 	kept := errnosIn(text)
 	if strings.EqualFold(kept, text) {
 		return kept
 	}
-	return strings.TrimSpace(kept + " " + leftOut)
+	return strings.TrimSpace(kept + " " + redactedMarker)
 }
 
 // Problems returns what an archive may say of the problems. The advice stays out: docs/problems.md has it.
 func Problems(all []problem.Problem) []problem.Problem {
 	allowed := []problem.Problem{}
 	for _, p := range all {
-		a := problem.Problem{Code: p.Code, What: p.What, Why: inPlaceOf(p.Why)}
+		a := problem.Problem{Code: p.Code, What: p.What, Why: redact(p.Why)}
 		if problem.Is(p.Code, problem.OwnWhy) {
 			a.Why = p.Why
 		}
@@ -77,24 +77,24 @@ func Problems(all []problem.Problem) []problem.Problem {
 	return allowed
 }
 
-// allowed returns what an archive may say of an event.
-func allowed(e events.Event) events.Event {
-	a := events.Event{ID: e.ID, Time: e.Time, Type: e.Type, Name: e.Name, Fence: e.Fence, By: e.By, About: e.About, Error: inPlaceOf(e.Error)}
+// redactEvent returns what an archive may say of an event.
+func redactEvent(e events.Event) events.Event {
+	a := events.Event{ID: e.ID, Time: e.Time, Type: e.Type, Name: e.Name, Fence: e.Fence, By: e.By, About: e.About, Error: redact(e.Error)}
 	switch {
 	case e.Problem != nil:
 		a.Text = Problems([]problem.Problem{*e.Problem})[0].String()
-	case slices.Contains(ownText, e.Type):
+	case slices.Contains(safeTextEvents, e.Type):
 		a.Text = e.Text
 	}
 	if a.Text == "" && a.Error == "" {
-		a.Error = inPlaceOf(e.Text)
+		a.Error = redact(e.Text)
 	}
 	return a
 }
 
-// stacks keeps the counts and the calls of a profile of goroutines. It leaves out their labels, which
+// redactStacks keeps the counts and the calls of a profile of goroutines. It leaves out their labels, which
 // the program chooses. That form of the profile has no arguments of calls.
-func stacks(profile []byte) (kept []byte) {
+func redactStacks(profile []byte) (kept []byte) {
 	for line := range bytes.Lines(profile) {
 		if line[0] == '\n' || ('0' <= line[0] && line[0] <= '9') || bytes.HasPrefix(line, []byte("#\t")) {
 			kept = append(kept, line...)

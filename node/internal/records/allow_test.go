@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-func TestErrnoIsKept(t *testing.T) {
+func TestRedactionKeepsErrno(t *testing.T) {
 	const said = "cp --token hunter2: No space left on device"
 	for want, e := range map[string]events.Event{
 		"copy: no space left on device [text left out]|": {Type: "problem", Problem: &problem.Problem{Code: "snapshot-copy-failed", What: "copy", Why: said}},
@@ -16,7 +16,7 @@ func TestErrnoIsKept(t *testing.T) {
 		"|[text left out]": {Type: "check_failed", Text: "hunter2", Error: "hunter2"},
 		"|too many open files in system [text left out]": {Type: "check_failed", Error: "hunter2: too many open files in system"},
 	} {
-		if a := allowed(e); a.Text+"|"+a.Error != want {
+		if a := redactEvent(e); a.Text+"|"+a.Error != want {
 			t.Errorf("%+v, want %s", a, want)
 		}
 	}

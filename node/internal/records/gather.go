@@ -28,8 +28,8 @@ import (
 )
 
 const (
-	ownWait = 5 * time.Second // for what a machine finds out about itself
-	allWait = 8 * time.Second // for the answers of all machines
+	localTimeout  = 5 * time.Second // for what a machine finds out about itself
+	gatherTimeout = 8 * time.Second // for the answers of all machines
 )
 
 // Node is what Reports needs of the core.
@@ -57,36 +57,36 @@ type Missing struct {
 	Why  string `json:"why"`
 }
 
-// An ask is a request to another machine. One of its fields is set.
-type ask struct {
-	Journal *time.Time    `json:"journal,omitempty"` // from when on; the answer is a journalAnswer
+// An peerRequest is a request to another machine. One of its fields is set.
+type peerRequest struct {
+	Journal *time.Time    `json:"journal,omitempty"` // from when on; the answer is a journalResponse
 	Part    bool          `json:"part,omitempty"`    // the answer is a zip file
 	Change  *events.Event `json:"change,omitempty"`  // to record; see Reports.Record
 }
 
-type journalAnswer struct {
+type journalResponse struct {
 	Events  []events.Event `json:"events"`
 	Trouble string         `json:"trouble,omitempty"`
 }
 
 // Serve answers another machine. It answers nothing to a request that it does not know.
 func (r *Reports) Serve(ctx context.Context, request []byte) []byte {
-	ctx, cancel := context.WithTimeout(ctx, ownWait)
+	ctx, cancel := context.WithTimeout(ctx, localTimeout)
 	defer cancel()
-	var a ask
+	var a peerRequest
 	switch err := json.Unmarshal(request, &a); {
 	case err != nil:
 	case a.Part:
-		return r.part(ctx, sources)
+		return r.buildPart(ctx, sources)
 	case a.Change != nil:
 		r.Events.Add(api.Changed(a.Change.By, a.Change.Text, a.Change.Name, nil))
 	case a.Journal != nil:
-		var j journalAnswer
+		var j journalResponse
 		if j.Events, err = r.Own().Read(ctx, *a.Journal); err != nil {
 			j.Trouble = "only its newest events are known, since its disk fails: " + err.Error()
 		}
-		answer, _ := json.Marshal(j)
-		return answer
+		resp, _ := json.Marshal(j)
+		return resp
 	}
 	return nil
 }
@@ -97,8 +97,8 @@ type machine struct {
 	self     bool
 	rpc      netip.AddrPort
 
-	answer []byte
-	why    string // why there is no answer
+	response []byte
+	why      string // why there is no answer
 }
 
 // machines returns this machine, the other members, the other nodes that run, and the served ones that are off.
@@ -132,33 +132,33 @@ func (r *Reports) machines() []*machine {
 	return all
 }
 
-// askAll asks all machines at once, and returns within allWait.
-func (r *Reports) askAll(ctx context.Context, all []*machine, a ask) []*machine {
-	ctx, cancel := context.WithTimeout(ctx, allWait)
+// queryAll asks all machines at once, and returns within gatherTimeout.
+func (r *Reports) queryAll(ctx context.Context, all []*machine, a peerRequest) []*machine {
+	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
 	request, _ := json.Marshal(a)
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, m := range all {
-		asking.Go(func() {
+		wg.Go(func() {
 			switch c := r.Cluster(); {
 			case m.why != "":
 			case m.self:
-				m.answer = r.Serve(ctx, request)
+				m.response = r.Serve(ctx, request)
 			case c == nil || !m.rpc.IsValid():
 				m.why = "its address is unknown"
 			default:
 				var err error
-				m.answer, err = c.Asker.Records(ctx, m.rpc, m.id, request)
-				m.why = whyMissing(err, m.rpc)
+				m.response, err = c.Asker.Records(ctx, m.rpc, m.id, request)
+				m.why = missingReason(err, m.rpc)
 			}
 		})
 	}
-	asking.Wait()
+	wg.Wait()
 	return all
 }
 
-// whyMissing has only our own words, since they go into an archive.
-func whyMissing(err error, at netip.AddrPort) string {
+// missingReason has only our own words, since they go into an archive.
+func missingReason(err error, at netip.AddrPort) string {
 	switch {
 	case err == nil:
 		return ""
@@ -174,30 +174,30 @@ func whyMissing(err error, at netip.AddrPort) string {
 	return fmt.Sprintf("it is unreachable at %s", at)
 }
 
-const damaged = "its response cannot be read"
+const reasonCorrupt = "its response cannot be read"
 
 // Journal returns the events from that time on, of this machine or of all, and their incidents.
-func (r *Reports) Journal(ctx context.Context, since time.Time, ofAll bool) (all []events.Event, found []incident.Incident, missing []Missing) {
+func (r *Reports) Journal(ctx context.Context, since time.Time, allMachines bool) (all []events.Event, found []incident.Incident, missing []Missing) {
 	machines := r.machines()
-	if !ofAll {
+	if !allMachines {
 		machines = slices.DeleteFunc(machines, func(m *machine) bool { return !m.self })
 	}
 	var journals [][]events.Event
-	for _, m := range r.askAll(ctx, machines, ask{Journal: &since}) {
-		var j journalAnswer
-		if m.why == "" && json.Unmarshal(m.answer, &j) != nil {
-			m.why = damaged
+	for _, m := range r.queryAll(ctx, machines, peerRequest{Journal: &since}) {
+		var j journalResponse
+		if m.why == "" && json.Unmarshal(m.response, &j) != nil {
+			m.why = reasonCorrupt
 		}
 		if why := cmp.Or(m.why, j.Trouble); why != "" {
 			missing = append(missing, Missing{m.name, m.id, why})
 		}
-		journals = append(journals, called(m.name, j.Events))
+		journals = append(journals, setMachine(m.name, j.Events))
 	}
 	return merge(journals), incident.Find(journals), missing
 }
 
-// called gives the events their machine's present name.
-func called(name string, all []events.Event) []events.Event {
+// setMachine gives the events their machine's present name.
+func setMachine(name string, all []events.Event) []events.Event {
 	for i := range all {
 		all[i].Machine = name
 	}
@@ -237,7 +237,7 @@ func (r *Reports) Record(ctx context.Context, change events.Event) {
 	}
 	change.By += " on " + r.Config().Name
 	for _, m := range r.machines() {
-		if !m.self && r.askAll(ctx, []*machine{m}, ask{Change: &change})[0].why == "" {
+		if !m.self && r.queryAll(ctx, []*machine{m}, peerRequest{Change: &change})[0].why == "" {
 			return
 		}
 	}

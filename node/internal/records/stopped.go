@@ -27,70 +27,70 @@ type Stopped struct {
 	Refusals      func() []problem.Problem // what a start would refuse
 }
 
-// remains are what a node has left in its directory.
-type remains struct {
+// offlineData are what a node has left in its directory.
+type offlineData struct {
 	state      bootstrap.State
 	journal    []events.Event
-	badState   error
-	badJournal error
+	stateErr   error
+	journalErr error
 }
 
 // Write writes the archive. A file that cannot be made is named in it, so a damaged directory is no error.
 func (s Stopped) Write(ctx context.Context, w io.Writer) error {
-	left, err := wait.RunDetached(ctx, make(chan struct{}, 1), s.read)
+	data, err := wait.RunDetached(ctx, make(chan struct{}, 1), s.read)
 	if err != nil {
 		return err
 	}
-	self := &machine{name: s.Name, id: left.state.ID}
-	for _, e := range left.journal {
+	self := &machine{name: s.Name, id: data.state.ID}
+	for _, e := range data.journal {
 		self.name = cmp.Or(s.Name, e.Machine, self.name)
 	}
 	self.name = cmp.Or(self.name, "this machine")
 	files := []source{
 		{statusName, func(*Reports, context.Context) ([]byte, error) {
-			return indented(map[string]any{"name": self.name, "id": self.id, "phase": diagnosis.Stopped, "problems": Problems(s.problems(left))})
+			return marshalIndent(map[string]any{"name": self.name, "id": self.id, "phase": diagnosis.Stopped, "problems": Problems(s.problems(data))})
 		}},
-		{journalName, func(*Reports, context.Context) ([]byte, error) { return journalText(left.journal), left.badJournal }},
-		{versionsName, func(*Reports, context.Context) ([]byte, error) { return indented(ownVersions()) }},
-		{diskName, func(*Reports, context.Context) ([]byte, error) { return disks(s.Dir) }},
+		{journalName, func(*Reports, context.Context) ([]byte, error) { return journalText(data.journal), data.journalErr }},
+		{versionsName, func(*Reports, context.Context) ([]byte, error) { return marshalIndent(localVersions()) }},
+		{diskName, func(*Reports, context.Context) ([]byte, error) { return diskUsage(s.Dir) }},
 		{configName, func(*Reports, context.Context) ([]byte, error) {
 			if s.Config == nil {
 				return nil, errors.New("the configuration was not given, or is invalid")
 			}
-			return indented(s.Config)
+			return marshalIndent(s.Config)
 		}},
 	}
 	in := index{Format: format, Time: time.Now(), Cluster: cmp.Or(s.Cluster, "unknown")}
-	limited, cancel := context.WithTimeout(ctx, allWait)
+	limited, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
-	self.answer = new(Reports).part(limited, files)
+	self.response = new(Reports).buildPart(limited, files)
 	machines := []*machine{self}
-	if len(left.state.Peers) > 0 {
+	if len(data.state.Peers) > 0 {
 		machines = append(machines, &machine{name: "the other machines", why: "a stopped node cannot ask them; make another report on one that runs"})
 	}
 	return pack(ctx, w, in, machines)
 }
 
-func (s Stopped) read() (left remains, err error) {
-	left.state, left.badState = bootstrap.LoadState(s.Dir.Path)
-	left.journal, left.badJournal = events.ReadJournal(s.Dir.Journal(), time.Time{})
+func (s Stopped) read() (data offlineData, err error) {
+	data.state, data.stateErr = bootstrap.LoadState(s.Dir.Path)
+	data.journal, data.journalErr = events.ReadJournal(s.Dir.Journal(), time.Time{})
 	_, err = os.Stat(s.Dir.Journal()[0])
-	switch denied := errors.Join(left.badState, left.badJournal); {
+	switch denied := errors.Join(data.stateErr, data.journalErr); {
 	case errors.Is(denied, fs.ErrPermission):
-		return left, datadir.Refuse("this user may not read "+s.Dir.Path, cmp.Or(left.badJournal, left.badState).Error(), "run the same command as root, or as the node's user", denied)
-	case err != nil && errors.As(left.badState, new(*fs.PathError)):
-		return left, datadir.Refuse("no node has used "+s.Dir.Path, "it has neither a journal nor a state file", "name the node's data directory", err)
+		return data, datadir.Refuse("this user may not read "+s.Dir.Path, cmp.Or(data.journalErr, data.stateErr).Error(), "run the same command as root, or as the node's user", denied)
+	case err != nil && errors.As(data.stateErr, new(*fs.PathError)):
+		return data, datadir.Refuse("no node has used "+s.Dir.Path, "it has neither a journal nor a state file", "name the node's data directory", err)
 	}
-	return left, nil
+	return data, nil
 }
 
 // problems says that no node was asked, and why one would not start.
-func (s Stopped) problems(left remains) []problem.Problem {
+func (s Stopped) problems(data offlineData) []problem.Problem {
 	all := []problem.Problem{{Code: "not-asked", What: "no node was asked: this report is made from its data directory, and has the versions of the program that made it"}}
 	if s.Refusals != nil {
 		return append(all, s.Refusals()...)
 	}
-	if p := (*problem.Error)(nil); errors.As(left.badState, &p) {
+	if p := (*problem.Error)(nil); errors.As(data.stateErr, &p) {
 		all = append(all, p.Problem)
 	}
 	return all

@@ -66,28 +66,28 @@ type versions struct {
 
 // A source makes one file of a machine's part. It may return a part of the file, with an error.
 type source struct {
-	name string
-	make func(*Reports, context.Context) ([]byte, error)
+	name  string
+	build func(*Reports, context.Context) ([]byte, error)
 }
 
 var sources = []source{
 	{statusName, func(r *Reports, ctx context.Context) ([]byte, error) {
 		r.Refresh(ctx)
-		return indented(r.Status())
+		return marshalIndent(r.Status())
 	}},
 	{journalName, (*Reports).journal},
-	{configName, func(r *Reports, _ context.Context) ([]byte, error) { return indented(r.Settings) }},
-	{versionsName, func(*Reports, context.Context) ([]byte, error) { return indented(ownVersions()) }},
+	{configName, func(r *Reports, _ context.Context) ([]byte, error) { return marshalIndent(r.Settings) }},
+	{versionsName, func(*Reports, context.Context) ([]byte, error) { return marshalIndent(localVersions()) }},
 	{"metrics.txt", (*Reports).metrics},
 	{"goroutines.txt", func(*Reports, context.Context) ([]byte, error) {
 		text, err := profile("goroutine", 1)
-		return stacks(text), err
+		return redactStacks(text), err
 	}},
 	{"heap.pprof", func(*Reports, context.Context) ([]byte, error) { return profile("heap", 0) }}, // calls and sizes, no contents
-	{diskName, func(r *Reports, _ context.Context) ([]byte, error) { return disks(r.Dir) }},
+	{diskName, func(r *Reports, _ context.Context) ([]byte, error) { return diskUsage(r.Dir) }},
 }
 
-func indented(v any) ([]byte, error) {
+func marshalIndent(v any) ([]byte, error) {
 	text, err := json.MarshalIndent(v, "", "  ")
 	return append(text, '\n'), err
 }
@@ -99,7 +99,7 @@ func profile(name string, form int) ([]byte, error) {
 }
 
 func (r *Reports) journal(ctx context.Context) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, ownWait*2/3) // if the disk hangs, the events in memory still go in
+	ctx, cancel := context.WithTimeout(ctx, localTimeout*2/3) // if the disk hangs, the events in memory still go in
 	defer cancel()
 	all, err := r.Own().Read(ctx, time.Time{})
 	return journalText(all), err
@@ -109,13 +109,13 @@ func journalText(all []events.Event) []byte {
 	var b bytes.Buffer
 	lines := json.NewEncoder(&b)
 	for _, e := range all {
-		lines.Encode(allowed(e))
+		lines.Encode(redactEvent(e))
 	}
 	return b.Bytes()
 }
 
-// ownVersions leaves out the settings of the build, since linker flags may hold secrets.
-func ownVersions() versions {
+// localVersions leaves out the settings of the build, since linker flags may hold secrets.
+func localVersions() versions {
 	v := versions{Time: time.Now(), Quorate: version.Quorate, Version: diagnosis.BuildVersion(), Go: runtime.Version(), System: runtime.GOOS + "/" + runtime.GOARCH, CPUs: runtime.GOMAXPROCS(0)}
 	if build, ok := debug.ReadBuildInfo(); ok {
 		v.Program = build.Path + " " + build.Main.Version
@@ -131,18 +131,18 @@ func (r *Reports) metrics(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	var answer body
-	r.Metrics().ServeHTTP(&answer, q)
-	return answer.Bytes(), nil
+	var resp bodyRecorder
+	r.Metrics().ServeHTTP(&resp, q)
+	return resp.Bytes(), nil
 }
 
-// body keeps only the body of an answer.
-type body struct{ bytes.Buffer }
+// bodyRecorder keeps only the body of an answer.
+type bodyRecorder struct{ bytes.Buffer }
 
-func (*body) Header() http.Header { return http.Header{} }
-func (*body) WriteHeader(int)     {}
+func (*bodyRecorder) Header() http.Header { return http.Header{} }
+func (*bodyRecorder) WriteHeader(int)     {}
 
-func disks(d datadir.Dir) ([]byte, error) {
+func diskUsage(d datadir.Dir) ([]byte, error) {
 	disks := map[string]any{}
 	for name, dir := range map[string]string{"data_dir": d.Path, "wal_dir": d.WAL, "files_dir": d.FilesAt} {
 		if f, err := disk.Look(dir); err == nil {
@@ -151,21 +151,21 @@ func disks(d datadir.Dir) ([]byte, error) {
 	}
 	sizes, err := d.Sizes()
 	disks["bytes_in_data_dir"] = sizes
-	text, _ := indented(disks)
+	text, _ := marshalIndent(disks)
 	return text, err
 }
 
-// part returns this machine's files as a zip file. It does not wait for them longer than ctx lasts.
-func (r *Reports) part(ctx context.Context, sources []source) []byte {
+// buildPart returns this machine's files as a zip file. It does not wait for them longer than ctx lasts.
+func (r *Reports) buildPart(ctx context.Context, sources []source) []byte {
 	made, errs := make([][]byte, len(sources)), make([]error, len(sources))
-	var making sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, s := range sources {
 		mutex, _ := r.mutexes.LoadOrStore(s.name, make(chan struct{}, 1))
-		making.Go(func() {
-			made[i], errs[i] = wait.RunDetached(ctx, mutex.(chan struct{}), func() ([]byte, error) { return s.make(r, ctx) })
+		wg.Go(func() {
+			made[i], errs[i] = wait.RunDetached(ctx, mutex.(chan struct{}), func() ([]byte, error) { return s.build(r, ctx) })
 		})
 	}
-	making.Wait()
+	wg.Wait()
 	var b bytes.Buffer
 	var trouble []byte
 	z := zip.NewWriter(&b)
@@ -173,15 +173,15 @@ func (r *Reports) part(ctx context.Context, sources []source) []byte {
 		if errs[i] != nil {
 			trouble = fmt.Appendf(trouble, "%s is missing or incomplete: %v\n", s.name, errs[i])
 		}
-		add(z, s.name, made[i])
+		addFile(z, s.name, made[i])
 	}
-	add(z, troubleName, trouble)
+	addFile(z, troubleName, trouble)
 	z.Close() // a buffer takes all
 	return b.Bytes()
 }
 
-// add leaves out an empty file.
-func add(z *zip.Writer, name string, content []byte) error {
+// addFile leaves out an empty file.
+func addFile(z *zip.Writer, name string, content []byte) error {
 	if len(content) == 0 {
 		return nil
 	}
@@ -192,12 +192,12 @@ func add(z *zip.Writer, name string, content []byte) error {
 	return err
 }
 
-var notInPaths = regexp.MustCompile(`[^A-Za-z0-9_-]+`)
+var unsafePathChars = regexp.MustCompile(`[^A-Za-z0-9_-]+`)
 
 // Write asks all machines for their parts, and writes the archive.
 func (r *Reports) Write(ctx context.Context, w io.Writer) error {
 	in := index{Format: format, Time: time.Now(), Cluster: r.Config().ClusterName()}
-	return pack(ctx, w, in, r.askAll(ctx, r.machines(), ask{Part: true}))
+	return pack(ctx, w, in, r.queryAll(ctx, r.machines(), peerRequest{Part: true}))
 }
 
 // pack writes the archive that has the machines' answers.
@@ -208,19 +208,19 @@ func pack(ctx context.Context, w io.Writer, in index, machines []*machine) error
 	z := zip.NewWriter(w)
 	for i, m := range machines {
 		e := entry{Name: m.name, ID: m.id}
-		part, err := zip.NewReader(bytes.NewReader(m.answer), int64(len(m.answer)))
+		part, err := zip.NewReader(bytes.NewReader(m.response), int64(len(m.response)))
 		if err != nil {
-			e.Missing = cmp.Or(m.why, damaged)
+			e.Missing = cmp.Or(m.why, reasonCorrupt)
 		} else {
-			e.Dir = fmt.Sprintf("%d-%s", i+1, notInPaths.ReplaceAllString(m.name, "_")) // two machines may share a name
+			e.Dir = fmt.Sprintf("%d-%s", i+1, unsafePathChars.ReplaceAllString(m.name, "_")) // two machines may share a name
 			if err := copyPart(z, e.Dir, part); err != nil {
 				return err
 			}
 		}
 		in.Machines = append(in.Machines, e)
 	}
-	text, _ := indented(in)
-	if err := add(z, indexName, text); err != nil {
+	text, _ := marshalIndent(in)
+	if err := addFile(z, indexName, text); err != nil {
 		return err
 	}
 	return z.Close()
