@@ -223,7 +223,7 @@ func (c *change) interrupted(ctx context.Context, waitsFor error) error {
 func (c *change) next() rotate.Step {
 	all, own := make([]rotate.Machine, len(c.all)), ""
 	for i, m := range c.all {
-		all[i] = rotate.Machine{Secrets: m.secrets(), Ready: m.answer.Ready, Without: c.leftOut(m)}
+		all[i] = rotate.Machine{Secrets: m.secrets(), Ready: m.answer.Ready, Excluded: c.leftOut(m)}
 		if m.self {
 			own = m.answer.Shows
 		}
@@ -248,7 +248,7 @@ func (c *change) aheadOfLeader(m *machine) bool {
 }
 
 func (m *machine) secrets() rotate.Secrets {
-	return rotate.Secrets{Shows: m.answer.Shows, Also: m.answer.Also}
+	return rotate.Secrets{Primary: m.answer.Shows, Secondary: m.answer.Also}
 }
 
 // take carries out the step that is due on m. Within a round, the order of the machines does not matter.

@@ -51,11 +51,11 @@ func (n *Changer) Look(ctx context.Context) bootstrap.SecretAnswer {
 	s := &n.steps
 	s.mu.Lock()
 	keys := n.Identity.Secrets()
-	s.ticket, s.seen = "", rotate.Secrets{Shows: keys.SecretFingerprint(), Also: keys.Also().SecretFingerprint()}
+	s.ticket, s.seen = "", rotate.Secrets{Primary: keys.SecretFingerprint(), Secondary: keys.Also().SecretFingerprint()}
 	if !s.busy && !n.Restarting() {
 		s.ticket = rand.Text()
 	}
-	a := bootstrap.SecretAnswer{ID: n.ID(), Paired: n.Setup().Paired, Shows: s.seen.Shows, Also: s.seen.Also, Ticket: s.ticket, Failed: s.failed}
+	a := bootstrap.SecretAnswer{ID: n.ID(), Paired: n.Setup().Paired, Shows: s.seen.Primary, Also: s.seen.Secondary, Ticket: s.ticket, Failed: s.failed}
 	s.mu.Unlock()
 	if a.Ticket != "" {
 		// After a linearizable read the member follows the leader and has all commits, so the next machine may stop.
@@ -112,18 +112,18 @@ func (n *Changer) endStep(err error) {
 
 // afterStep returns the file's content after a step. The step was chosen for the secrets in seen.
 func afterStep(p datadir.Paired, seen rotate.Secrets, k rotate.Kind, secret string) (datadir.Paired, error) {
-	has := rotate.Secrets{Shows: fingerprintOf(p.Secret), Also: fingerprintOf(p.Trust)}
-	if has.Also == has.Shows {
-		has.Also = ""
+	has := rotate.Secrets{Primary: fingerprintOf(p.Secret), Secondary: fingerprintOf(p.Trust)}
+	if has.Secondary == has.Primary {
+		has.Secondary = ""
 	}
 	if has != seen {
 		return p, errors.New("its secrets have changed since the caller read its state")
 	}
-	next, ok := rotate.Apply(rotate.Secrets{Shows: p.Secret, Also: p.Trust}, k, secret)
+	next, ok := rotate.Apply(rotate.Secrets{Primary: p.Secret, Secondary: p.Trust}, k, secret)
 	if !ok {
 		return p, errors.New("the step does not apply to its secrets")
 	}
-	p.Secret, p.Trust = next.Shows, next.Also
+	p.Secret, p.Trust = next.Primary, next.Secondary
 	return p, p.Check()
 }
 

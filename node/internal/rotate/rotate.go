@@ -13,17 +13,17 @@ import "slices"
 
 // Secrets are the fingerprints of one machine's secrets.
 type Secrets struct {
-	Shows string `json:"shows"`
-	Also  string `json:"also_trusts,omitempty"`
+	Primary   string `json:"shows"`
+	Secondary string `json:"also_trusts,omitempty"`
 }
 
-func (s Secrets) trusts(secret string) bool { return s.Shows == secret || s.Also == secret }
+func (s Secrets) trusts(secret string) bool { return s.Primary == secret || s.Secondary == secret }
 
 // A Machine is what the caller has just found out about one machine.
 type Machine struct {
 	Secrets
-	Ready   bool // the machine answered, and is ready to serve requests
-	Without bool // the operator has excluded this machine from the change
+	Ready    bool // the machine answered, and is ready to serve requests
+	Excluded bool // the operator has excluded this machine from the change
 }
 
 // A Kind says what is to be done next.
@@ -46,30 +46,30 @@ type Step struct {
 
 // Next returns the next step towards the new secret. The argument fresh is that secret, and own is the secret
 // that the caller's machine shows. Of the machines that could take the step, Next chooses the first.
-func Next(all []Machine, own, fresh string) Step {
-	first := func(is func(Machine) bool) int {
-		return slices.IndexFunc(all, func(m Machine) bool { return !m.Without && is(m) })
+func Next(all []Machine, own, newSecret string) Step {
+	first := func(match func(Machine) bool) int {
+		return slices.IndexFunc(all, func(m Machine) bool { return !m.Excluded && match(m) })
 	}
 	if i := first(func(m Machine) bool { return !m.Ready }); i >= 0 {
 		return Step{Wait, i}
 	}
-	distrusts := first(func(m Machine) bool { return !m.trusts(fresh) })
-	showsOld := first(func(m Machine) bool { return m.Shows != fresh })
+	distrusts := first(func(m Machine) bool { return !m.trusts(newSecret) })
+	usesOld := first(func(m Machine) bool { return m.Primary != newSecret })
 	switch {
-	case showsOld < 0:
-		if i := first(func(m Machine) bool { return m.Also != "" }); i >= 0 {
+	case usesOld < 0:
+		if i := first(func(m Machine) bool { return m.Secondary != "" }); i >= 0 {
 			return Step{Drop, i}
 		}
 		return Step{Kind: Done}
 	case distrusts < 0:
-		return Step{Use, showsOld}
+		return Step{Use, usesOld}
 	}
 	// A machine has room for only two secrets. So all machines must show the same secret before their
 	// second secret is replaced.
 	if i := first(func(m Machine) bool { return !m.trusts(own) }); i >= 0 {
 		return Step{Stuck, i}
 	}
-	if i := first(func(m Machine) bool { return m.Shows != own }); i >= 0 {
+	if i := first(func(m Machine) bool { return m.Primary != own }); i >= 0 {
 		return Step{Use, i}
 	}
 	return Step{Trust, distrusts}
@@ -77,14 +77,14 @@ func Next(all []Machine, own, fresh string) Step {
 
 // Apply returns a machine's secrets after a step. Only Trust uses the argument fresh. Apply works both on
 // fingerprints and on the secrets themselves. ok is false if the step does not apply.
-func Apply(s Secrets, k Kind, fresh string) (_ Secrets, ok bool) {
+func Apply(s Secrets, k Kind, newSecret string) (_ Secrets, ok bool) {
 	switch {
-	case k == Trust && fresh != "" && fresh != s.Shows:
-		return Secrets{s.Shows, fresh}, true
-	case k == Use && s.Also != "":
-		return Secrets{s.Also, s.Shows}, true
+	case k == Trust && newSecret != "" && newSecret != s.Primary:
+		return Secrets{s.Primary, newSecret}, true
+	case k == Use && s.Secondary != "":
+		return Secrets{s.Secondary, s.Primary}, true
 	case k == Drop:
-		return Secrets{Shows: s.Shows}, true
+		return Secrets{Primary: s.Primary}, true
 	}
 	return s, false
 }

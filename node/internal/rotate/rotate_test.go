@@ -5,11 +5,11 @@ import (
 	"testing"
 )
 
-const most = 4 // machines
+const maxMachines = 4 // machines
 
 // A world is the secrets of all machines, and the call that runs.
 type world struct {
-	has     [most]Secrets
+	has     [maxMachines]Secrets
 	caller  int
 	without uint // one bit for each machine
 	call    int  // its new secret is names[call]
@@ -18,15 +18,15 @@ type world struct {
 
 var names = []string{"old", "b", "c", "d"}
 
-func together(a, b Secrets) bool { return a.trusts(b.Shows) && b.trusts(a.Shows) }
+func canConnect(a, b Secrets) bool { return a.trusts(b.Primary) && b.trusts(a.Primary) }
 
-// look returns what the caller finds while the machines in off are off. Place i has machine (i+turn) % n.
-func (w world) look(n, turn int, off uint) []Machine {
+// observe returns what the caller finds while the machines in off are off. Place i has machine (i+turn) % n.
+func (w world) observe(n, turn int, off uint) []Machine {
 	all := make([]Machine, n)
 	for i := range all {
 		at := (i + turn) % n
-		all[i].Without = w.without>>at&1 == 1
-		if off>>at&1 == 0 && together(w.has[at], w.has[w.caller]) {
+		all[i].Excluded = w.without>>at&1 == 1
+		if off>>at&1 == 0 && canConnect(w.has[at], w.has[w.caller]) {
 			all[i].Secrets, all[i].Ready = w.has[at], true
 		}
 	}
@@ -38,13 +38,13 @@ func (w world) look(n, turn int, off uint) []Machine {
 // round, and any may be off at any moment. A call may be killed after each step, and any machine then makes the
 // next call, without any set of others. A machine that was left out may be back for that call.
 func TestSearch(t *testing.T) {
-	for n := 1; n <= most; n++ {
+	for n := 1; n <= maxMachines; n++ {
 		seen, ended := map[world]bool{}, 0
 		var visit func(w world)
 		callAgain := func(w world) {
 			for caller := range n {
 				for without := range uint(1) << n {
-					if without>>caller&1 == 0 && w.call+1 < len(names)-n/most {
+					if without>>caller&1 == 0 && w.call+1 < len(names)-n/maxMachines {
 						visit(world{has: w.has, caller: caller, without: without, call: w.call + 1})
 					}
 				}
@@ -55,19 +55,19 @@ func TestSearch(t *testing.T) {
 				return
 			}
 			seen[w] = true
-			own, fresh := w.has[w.caller].Shows, names[w.call]
+			own, newSecret := w.has[w.caller].Primary, names[w.call]
 			in := func(i int) bool { return w.without>>i&1 == 0 }
 			if w.steps > 4*n-1 {
 				t.Fatalf("the call does not end: %+v", w)
 			}
 			for i := range n {
-				if s := Next(w.look(n, 0, 1<<i), own, fresh); in(i) && s.Kind != Wait {
+				if s := Next(w.observe(n, 0, 1<<i), own, newSecret); in(i) && s.Kind != Wait {
 					t.Fatalf("machine %d is off and was not named, and the call goes on with %v: %+v", i, s, w)
 				}
 			}
 			for turn := range n {
-				s := Next(w.look(n, turn, 0), own, fresh)
-				if other := Next(w.look(n, turn, w.without), own, fresh); other != s {
+				s := Next(w.observe(n, turn, 0), own, newSecret)
+				if other := Next(w.observe(n, turn, w.without), own, newSecret); other != s {
 					t.Fatalf("machines that are left out change the step from %v to %v: %+v", s, other, w)
 				}
 				at := (s.Machine + turn) % n
@@ -75,24 +75,24 @@ func TestSearch(t *testing.T) {
 				case Done:
 					ended++
 					for i, has := range w.has[:n] {
-						if (in(i) && has != (Secrets{Shows: fresh})) || (!in(i) && has.trusts(fresh)) {
+						if (in(i) && has != (Secrets{Primary: newSecret})) || (!in(i) && has.trusts(newSecret)) {
 							t.Fatalf("the call is done, and machine %d has %v: %+v", i, has, w)
 						}
 					}
 					continue
 				case Wait:
-					if !in(at) || together(w.has[at], w.has[w.caller]) || w.steps > 0 {
+					if !in(at) || canConnect(w.has[at], w.has[w.caller]) || w.steps > 0 {
 						t.Fatalf("the call waits for machine %d: %+v", at, w)
 					}
 					continue
 				}
 				next, ok := w, false
 				next.steps++
-				if next.has[at], ok = Apply(w.has[at], s.Kind, fresh); !ok || !in(at) {
+				if next.has[at], ok = Apply(w.has[at], s.Kind, newSecret); !ok || !in(at) {
 					t.Fatalf("%v does not apply to machine %d: %+v", s.Kind, at, w)
 				}
 				for i := range n {
-					if in(i) && together(w.has[i], w.has[at]) && !together(next.has[i], next.has[at]) {
+					if in(i) && canConnect(w.has[i], w.has[at]) && !canConnect(next.has[i], next.has[at]) {
 						t.Fatalf("%v on machine %d parts it from machine %d: %+v", s.Kind, at, i, w)
 					}
 				}
@@ -104,7 +104,7 @@ func TestSearch(t *testing.T) {
 			}
 		}
 		var start world
-		copy(start.has[:], slices.Repeat([]Secrets{{Shows: names[0]}}, n))
+		copy(start.has[:], slices.Repeat([]Secrets{{Primary: names[0]}}, n))
 		callAgain(start)
 		if ended == 0 {
 			t.Errorf("no call on %d machines ends", n)
@@ -115,7 +115,7 @@ func TestSearch(t *testing.T) {
 
 // With certificates of the user's own, a machine answers whatever its secret is.
 func TestStuck(t *testing.T) {
-	all := []Machine{{Secrets: Secrets{Shows: "a"}, Ready: true}, {Secrets: Secrets{Shows: "b"}, Ready: true}}
+	all := []Machine{{Secrets: Secrets{Primary: "a"}, Ready: true}, {Secrets: Secrets{Primary: "b"}, Ready: true}}
 	if s := Next(all, "a", "c"); s != (Step{Stuck, 1}) {
 		t.Errorf("got %v", s)
 	}
