@@ -53,7 +53,7 @@ type Changer struct {
 	// Invite opens an invitation for a change by codes.
 	Invite func(ctx context.Context, allow func(context.Context, pairing.Caller) bool) (*pairing.Invitation, error)
 
-	steps steps
+	steps stepSequencer
 }
 
 // Options has the fields of node.ChangeSecretOptions, which documents them. Progress is required.
@@ -84,70 +84,70 @@ const (
 	// Lock is the name of the lock that allows one change at a time in a cluster.
 	Lock = "quorate.secret"
 
-	secretPoll      = 20 * time.Millisecond
-	secretFirstWait = 3 * time.Second  // how long to wait for a machine that is silent before the first step
-	secretWait      = 45 * time.Second // how long to wait for a machine after that, and for a majority
-	secretTries     = 5                // of one step
+	pollInterval   = 20 * time.Millisecond
+	initialTimeout = 3 * time.Second  // how long to wait for a machine that is silent before the first step
+	stepTimeout    = 45 * time.Second // how long to wait for a machine after that, and for a majority
+	maxStepTries   = 5                // of one step
 )
 
 // Run gives all paired machines a new secret.
-func (n *Changer) Run(ctx context.Context, opts Options) (Changed, error) {
-	ctx, cancel := n.WhileAlive(ctx)
+func (ch *Changer) Run(ctx context.Context, opts Options) (Changed, error) {
+	ctx, cancel := ch.WhileAlive(ctx)
 	defer cancel()
 	switch {
-	case n.Life.Err() != nil:
-		return Changed{}, fmt.Errorf("%w: %w", ErrSecretChange, context.Cause(n.Life))
-	case n.Starting():
+	case ch.Life.Err() != nil:
+		return Changed{}, fmt.Errorf("%w: %w", ErrSecretChange, context.Cause(ch.Life))
+	case ch.Starting():
 		return Changed{}, env.StillStarting(ErrSecretChange)
-	case len(n.Config().Join) == 0:
-		return Changed{}, refused("node-alone", "this node is not in a cluster", "it is not paired, so no other machine knows its secret", "leave the secret as it is; to pair this machine: peer invite")
-	case !n.Setup().Paired:
-		return Changed{}, secretInFiles("this machine")
+	case len(ch.Config().Join) == 0:
+		return Changed{}, newError("node-alone", "this node is not in a cluster", "it is not paired, so no other machine knows its secret", "leave the secret as it is; to pair this machine: peer invite")
+	case !ch.Setup().Paired:
+		return Changed{}, errStaticSecret("this machine")
 	}
-	held, err := n.lockSecret(ctx)
+	held, err := ch.lockSecret(ctx)
 	if err != nil {
 		return Changed{}, err
 	}
 	defer func() {
-		ctx, cancel := context.WithTimeout(n.Life, secretFirstWait)
+		ctx, cancel := context.WithTimeout(ch.Life, initialTimeout)
 		defer cancel()
 		_ = held.Release(ctx) // after an error the release continues in the background
 	}()
-	c := &change{n: n, opts: opts, held: held, secret: pki.NewSecret()}
-	defer func() { c.code.invitation.Withdraw() }()
-	if err := c.run(ctx); err != nil {
+	r := &rotation{node: ch, opts: opts, held: held, secret: pki.NewSecret()}
+	defer func() { r.code.invitation.Withdraw() }()
+	if err := r.run(ctx); err != nil {
 		return Changed{}, err
 	}
-	done := Changed{Fingerprint: c.secret.Fingerprint(), Without: c.names(c.leftOut),
-		Machines: c.names(func(m *machine) bool { return !c.leftOut(m) })}
-	n.Events.Add(events.Event{Type: "secret_changed", Text: "the cluster's secret is now " + done.Fingerprint})
+	done := Changed{Fingerprint: r.secret.Fingerprint(), Without: r.names(r.isExcluded),
+		Machines: r.names(func(m *machine) bool { return !r.isExcluded(m) })}
+	ch.Events.Add(events.Event{Type: "secret_changed", Text: "the cluster's secret is now " + done.Fingerprint})
 	return done, nil
 }
 
 // lockSecret prevents two concurrent changes: each would replace the secret that the other is about to use.
-func (n *Changer) lockSecret(ctx context.Context) (Held, error) {
-	ctx, cancel := context.WithTimeout(ctx, secretWait)
+func (ch *Changer) lockSecret(ctx context.Context) (Held, error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	held, err := n.TryLock(ctx, Lock)
+	held, err := ch.TryLock(ctx, Lock)
 	switch {
 	case errors.Is(err, recipes.ErrLocked):
-		return nil, refused("secret-busy", "the secret is being changed already", "another call holds the lock "+Lock,
-			"wait until that change finishes; if its machine has died, try again in "+n.Config().TTL.String())
+		return nil, newError("secret-busy", "the secret is being changed already", "another call holds the lock "+Lock,
+			"wait until that change finishes; if its machine has died, try again in "+ch.Config().TTL.String())
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", ErrSecretChange, err)
 	}
 	return held, nil
 }
 
-// A change is one call of Run.
-type change struct {
-	n       *Changer
-	opts    Options
-	held    Held
-	secret  pki.Secret
-	all     []*machine
-	without []string // IDs
-	code    invited
+// A rotation is one call of Run.
+type rotation struct {
+	node     *Changer
+	opts     Options
+	held     Held
+	secret   pki.Secret
+	machines []*machine
+	excluded []string // IDs
+	code     pendingInvitation
 
 	last  attempt // the last step that was sent
 	tries int     // how often it was sent; 0 before the first step
@@ -162,56 +162,56 @@ type attempt struct {
 
 // run carries out the change. It reads the state of all machines before each step, so it needs no answer to a
 // step and keeps nothing on disk.
-func (c *change) run(ctx context.Context) error {
-	for c.find(); len(c.all) == 0; c.find() {
-		if err := c.pause(ctx); err != nil {
+func (r *rotation) run(ctx context.Context) error {
+	for r.discover(); len(r.machines) == 0; r.discover() {
+		if err := r.pause(ctx); err != nil {
 			return err
 		}
 	}
-	if err := c.leaveOut(c.opts.Without); err != nil {
+	if err := r.exclude(r.opts.Without); err != nil {
 		return err
 	}
 	var waitsFor error // what the change waits for, as of the last complete call of look
 	for since := time.Now(); ; {
-		c.look(ctx)
+		r.inspectAll(ctx)
 		if ctx.Err() != nil {
-			return c.interrupted(ctx, waitsFor)
+			return r.errInterrupted(ctx, waitsFor)
 		}
-		if err := c.unfit(); err != nil {
+		if err := r.checkFeasible(); err != nil {
 			return err
 		}
-		s := c.next()
+		s := r.next()
 		waitsFor = nil
-		switch m := c.all[s.Machine]; s.Kind {
+		switch m := r.machines[s.Machine]; s.Kind {
 		case rotate.Done:
 			return nil
 		case rotate.Stuck:
-			return refused("secret-waits", "the secret rotation needs "+m.name, "it already has a different secret", "let it join with a pairing code, or leave it out: peer secret change --without "+m.id)
+			return newError("secret-waits", "the secret rotation needs "+m.name, "it already has a different secret", "let it join with a pairing code, or leave it out: peer secret change --without "+m.id)
 		case rotate.Wait:
-			waitsFor = c.missing()
-			if waited := time.Since(since); waited > secretWait || (c.tries == 0 && m.err != nil && waited > secretFirstWait) {
+			waitsFor = r.errNotReady()
+			if waited := time.Since(since); waited > stepTimeout || (r.tries == 0 && m.err != nil && waited > initialTimeout) {
 				return waitsFor
 			}
 		default:
-			if err := c.take(ctx, m, s.Kind); err != nil {
+			if err := r.applyStep(ctx, m, s.Kind); err != nil {
 				return err
 			}
 			since = time.Now()
 		}
-		if c.pause(ctx) != nil {
-			return c.interrupted(ctx, waitsFor)
+		if r.pause(ctx) != nil {
+			return r.errInterrupted(ctx, waitsFor)
 		}
 	}
 }
 
-func (c *change) pause(ctx context.Context) error {
-	if !wait.Sleep(ctx, secretPoll) {
-		return c.interrupted(ctx, nil)
+func (r *rotation) pause(ctx context.Context) error {
+	if !wait.Sleep(ctx, pollInterval) {
+		return r.errInterrupted(ctx, nil)
 	}
 	return nil
 }
 
-func (c *change) interrupted(ctx context.Context, waitsFor error) error {
+func (r *rotation) errInterrupted(ctx context.Context, waitsFor error) error {
 	p := problem.Problem{Code: "secret-interrupted", What: "the secret rotation did not finish", Why: context.Cause(ctx).Error(),
 		Do: "change the secret again; all machines keep working together, and the old secret may still be accepted"}
 	if e := (*problem.Error)(nil); errors.As(waitsFor, &e) {
@@ -220,86 +220,86 @@ func (c *change) interrupted(ctx context.Context, waitsFor error) error {
 	return &problem.Error{Problem: p, Err: errors.Join(ErrSecretChange, context.Cause(ctx))}
 }
 
-func (c *change) next() rotate.Step {
-	all, own := make([]rotate.Machine, len(c.all)), ""
-	for i, m := range c.all {
-		all[i] = rotate.Machine{Secrets: m.secrets(), Ready: m.answer.Ready, Excluded: c.leftOut(m)}
+func (r *rotation) next() rotate.Step {
+	all, own := make([]rotate.Machine, len(r.machines)), ""
+	for i, m := range r.machines {
+		all[i] = rotate.Machine{Secrets: m.secrets(), Ready: m.state.Ready, Excluded: r.isExcluded(m)}
 		if m.self {
-			own = m.answer.Shows
+			own = m.state.Shows
 		}
 	}
-	for i, m := range c.all {
-		all[i].Ready = all[i].Ready || c.aheadOfLeader(m)
+	for i, m := range r.machines {
+		all[i].Ready = all[i].Ready || r.aheadOfLeader(m)
 	}
-	return rotate.Next(all, own, c.secret.Fingerprint())
+	return rotate.Next(all, own, r.secret.Fingerprint())
 }
 
 // aheadOfLeader reports whether m may lack a majority until the next machine has taken round 2 or 3. That
 // happens if the raft leader is on a machine that is left out. That leader and m refuse each other, and the
 // other machines still follow the leader.
-func (c *change) aheadOfLeader(m *machine) bool {
-	secret := c.secret.Fingerprint()
+func (r *rotation) aheadOfLeader(m *machine) bool {
+	secret := r.secret.Fingerprint()
 	behind := func(o *machine) bool {
-		return o.answer.Shows != secret || (m.answer.Also == "" && o.answer.Also != "")
+		return o.state.Shows != secret || (m.state.Also == "" && o.state.Also != "")
 	}
-	return m.answer.Ticket != "" && m.answer.Shows == secret &&
-		slices.ContainsFunc(c.all, func(o *machine) bool { return o.voter && c.leftOut(o) }) &&
-		slices.ContainsFunc(c.all, func(o *machine) bool { return !c.leftOut(o) && o.answer.Ready && behind(o) })
+	return m.state.Ticket != "" && m.state.Shows == secret &&
+		slices.ContainsFunc(r.machines, func(o *machine) bool { return o.voter && r.isExcluded(o) }) &&
+		slices.ContainsFunc(r.machines, func(o *machine) bool { return !r.isExcluded(o) && o.state.Ready && behind(o) })
 }
 
 func (m *machine) secrets() rotate.Secrets {
-	return rotate.Secrets{Primary: m.answer.Shows, Secondary: m.answer.Also}
+	return rotate.Secrets{Primary: m.state.Shows, Secondary: m.state.Also}
 }
 
-// take carries out the step that is due on m. Within a round, the order of the machines does not matter.
-func (c *change) take(ctx context.Context, m *machine, k rotate.Kind) error {
-	if !c.opts.ByCode || k != rotate.Trust {
-		return c.step(ctx, m, k)
+// applyStep carries out the step that is due on m. Within a round, the order of the machines does not matter.
+func (r *rotation) applyStep(ctx context.Context, m *machine, k rotate.Kind) error {
+	if !r.opts.ByCode || k != rotate.Trust {
+		return r.sendStep(ctx, m, k)
 	}
-	self := c.all[slices.IndexFunc(c.all, func(m *machine) bool { return m.self })]
-	if self.answer.Also != c.secret.Fingerprint() {
-		return c.step(ctx, self, k)
+	self := r.machines[slices.IndexFunc(r.machines, func(m *machine) bool { return m.self })]
+	if self.state.Also != r.secret.Fingerprint() {
+		return r.sendStep(ctx, self, k)
 	}
-	return c.awaitCode(ctx)
+	return r.awaitCode(ctx)
 }
 
-// step sends one step. The next call of look shows whether the machine has carried it out.
-func (c *change) step(ctx context.Context, m *machine, k rotate.Kind) error {
-	if now := (attempt{m.id, k, m.secrets()}); now != c.last {
-		c.last, c.tries = now, 0
-		c.announce(c.describe(m, k))
-	} else if m.answer.Failed != "" || c.tries >= secretTries {
-		return refused("secret-step", m.name+" has not changed its secret", cmp.Or(m.answer.Failed, "the request does not reach it"),
+// sendStep sends one step. The next call of look shows whether the machine has carried it out.
+func (r *rotation) sendStep(ctx context.Context, m *machine, k rotate.Kind) error {
+	if now := (attempt{m.id, k, m.secrets()}); now != r.last {
+		r.last, r.tries = now, 0
+		r.reportProgress(r.describe(m, k))
+	} else if m.state.Failed != "" || r.tries >= maxStepTries {
+		return newError("secret-step", m.name+" has not changed its secret", cmp.Or(m.state.Failed, "the request does not reach it"),
 			"see peer status and the log there, and change the secret again")
 	}
-	c.tries++
+	r.tries++
 	// Check the lock after reading the machines' state. If the lock is still held, its next holder reads the state
 	// after this call did. That read either sees this step, or invalidates the step's ticket.
-	if ctx.Err() == nil && !c.held.Valid() {
-		return refused("secret-interrupted", "the secret rotation did not finish", "this machine has lost the lock "+Lock,
+	if ctx.Err() == nil && !r.held.Valid() {
+		return newError("secret-interrupted", "the secret rotation did not finish", "this machine has lost the lock "+Lock,
 			"change the secret again; all machines keep working together, and the old secret may still be accepted")
 	}
 	if ctx.Err() != nil {
-		return c.interrupted(ctx, nil)
+		return r.errInterrupted(ctx, nil)
 	}
-	q := bootstrap.SecretRequest{Step: string(k), Ticket: m.answer.Ticket}
+	req := bootstrap.SecretRequest{Step: string(k), Ticket: m.state.Ticket}
 	if k == rotate.Trust {
-		q.Secret = c.secret.Text()
+		req.Secret = r.secret.Text()
 	}
 	if !m.self {
-		_, _ = c.ask(ctx, m, q)
-	} else if r, err := c.n.admit(q); err == nil {
-		c.n.endStep(c.n.Change(ctx, r))
+		_, _ = r.send(ctx, m, req)
+	} else if change, err := r.node.beginStep(req); err == nil {
+		r.node.endStep(r.node.Change(ctx, change))
 	}
 	return nil
 }
 
-func (c *change) describe(m *machine, k rotate.Kind) Step {
+func (r *rotation) describe(m *machine, k rotate.Kind) Step {
 	s := Step{Round: 1, Machine: m.name, Text: m.name + " learns the new secret"}
 	switch {
 	case k == rotate.Drop:
 		s.Round, s.Text = 3, m.name+" forgets the old secret"
-	case k == rotate.Use && m.answer.Also == c.secret.Fingerprint():
+	case k == rotate.Use && m.state.Also == r.secret.Fingerprint():
 		s.Round, s.Text = 2, m.name+" begins to use the new secret"
 	case k == rotate.Use:
 		s.Text = m.name + " catches up with a change that was interrupted"
@@ -307,7 +307,7 @@ func (c *change) describe(m *machine, k rotate.Kind) Step {
 	return s
 }
 
-func (c *change) announce(s Step) {
-	c.n.Log.Info("change the secret", "round", s.Round, "step", s.Text)
-	c.opts.Progress(s)
+func (r *rotation) reportProgress(s Step) {
+	r.node.Log.Info("change the secret", "round", s.Round, "step", s.Text)
+	r.opts.Progress(s)
 }

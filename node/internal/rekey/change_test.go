@@ -17,36 +17,36 @@ import (
 	"github.com/quorate/quorate/node/internal/identity"
 )
 
-// A box is a paired machine without a member. A Change takes effect at once.
-type box struct {
+// A fakeNode is a paired machine without a member. A Change takes effect at once.
+type fakeNode struct {
 	*Changer
 	t     *testing.T
 	owner env.Owner
-	site  *site
+	site  *fakeCluster
 	off   bool
 }
 
-type site struct {
-	boxes  []*box
+type fakeCluster struct {
+	boxes  []*fakeNode
 	locked bool
 }
 
-func (s *site) Valid() bool                   { return s.locked }
-func (s *site) Release(context.Context) error { return nil }
+func (s *fakeCluster) Valid() bool                   { return s.locked }
+func (s *fakeCluster) Release(context.Context) error { return nil }
 
 func address(i int) netip.AddrPort { return netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(1+i)) }
 
-// newSite pairs machines of these names, which all vote.
-func newSite(t *testing.T, names ...string) *site {
-	s, p := &site{locked: true}, datadir.Paired{Cluster: "boxes", Secret: pki.NewSecret().Text()}
+// newFakeCluster pairs machines of these names, which all vote.
+func newFakeCluster(t *testing.T, names ...string) *fakeCluster {
+	s, p := &fakeCluster{locked: true}, datadir.Paired{Cluster: "boxes", Secret: pki.NewSecret().Text()}
 	for _, name := range names {
 		e, owner := envtest.New(t, env.Config{Name: name, Join: []string{"*"}})
 		e.Identity = identity.Identity{Dir: e.Dir.TLS(), RetiredFile: e.Dir.Retired(), Log: e.Log}
-		b := &box{t: t, owner: owner, site: s}
+		b := &fakeNode{t: t, owner: owner, site: s}
 		b.Changer = &Changer{Env: e, Node: b, TryLock: func(context.Context, string) (Held, error) { return s, nil },
-			Ask: func(ctx context.Context, at netip.AddrPort, q bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
+			Ask: func(ctx context.Context, at netip.AddrPort, req bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
 				if to := s.boxes[at.Port()-1]; !to.off {
-					return to.Serve(ctx, q), nil
+					return to.Serve(ctx, req), nil
 				}
 				return bootstrap.SecretAnswer{}, bootstrap.ErrUnreachable
 			}}
@@ -56,36 +56,36 @@ func newSite(t *testing.T, names ...string) *site {
 	return s
 }
 
-func (b *box) write(p datadir.Paired) {
-	if err := b.Change(b.t.Context(), env.Change{Check: func() error { return nil }, Apply: func(context.Context) error { return p.Write(b.Dir) }}); err != nil {
-		b.t.Fatal(err)
+func (n *fakeNode) write(p datadir.Paired) {
+	if err := n.Change(n.t.Context(), env.Change{Check: func() error { return nil }, Apply: func(context.Context) error { return p.Write(n.Dir) }}); err != nil {
+		n.t.Fatal(err)
 	}
 }
 
-func (b *box) Ready(context.Context) error { return nil }
+func (n *fakeNode) Ready(context.Context) error { return nil }
 
-func (b *box) ChangeLater(c env.Change, done func(error)) { done(b.Change(b.Life, c)) }
+func (n *fakeNode) ChangeLater(c env.Change, done func(error)) { done(n.Change(n.Life, c)) }
 
-func (b *box) Change(ctx context.Context, c env.Change) error {
+func (n *fakeNode) Change(ctx context.Context, c env.Change) error {
 	if err := c.Check(); err != nil {
 		return err
 	}
 	if err := c.Apply(ctx); err != nil {
 		return err
 	}
-	cfg, p, err := env.WithPairing(env.Config{DataDir: b.Dir.Path})
+	cfg, p, err := env.WithPairing(env.Config{DataDir: n.Dir.Path})
 	if err != nil {
 		return err
 	}
-	b.owner.Publish(func(s *env.Setup) { s.Paired, s.File = true, *p })
-	return b.Identity.Load(identity.Cluster{Name: cfg.Cluster, Secret: cfg.Secret, AlsoTrust: cfg.AlsoTrust})
+	n.owner.Publish(func(s *env.Setup) { s.Paired, s.File = true, *p })
+	return n.Identity.Load(identity.Cluster{Name: cfg.Cluster, Secret: cfg.Secret, AlsoTrust: cfg.AlsoTrust})
 }
 
-func (b *box) Facts() diagnosis.Facts {
-	f := diagnosis.Facts{ID: b.ID(), Name: b.ID(), Driver: &bootstrap.DriverStatus{}}
-	for i, o := range b.site.boxes {
+func (n *fakeNode) Facts() diagnosis.Facts {
+	f := diagnosis.Facts{ID: n.ID(), Name: n.ID(), Driver: &bootstrap.DriverStatus{}}
+	for i, o := range n.site.boxes {
 		f.Driver.List = append(f.Driver.List, bootstrap.ListEntry{ID: bootstrap.RaftID(1 + i), Node: o.ID()})
-		if o != b {
+		if o != n {
 			f.Driver.Nodes = append(f.Driver.Nodes, bootstrap.NodeStatus{ID: o.ID(), Name: o.ID(), RPCAddr: address(i)})
 		}
 	}
@@ -93,7 +93,7 @@ func (b *box) Facts() diagnosis.Facts {
 }
 
 // with returns the machines that have only that secret.
-func (s *site) with(fingerprint string) (names string) {
+func (s *fakeCluster) with(fingerprint string) (names string) {
 	for _, b := range s.boxes {
 		if p := b.Setup().File; fingerprintOf(p.Secret) == fingerprint && p.Trust == "" {
 			names += b.ID()
@@ -118,7 +118,7 @@ func TestRun(t *testing.T) {
 		"another has the lock": {lockLost: true, refused: "secret-interrupted"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newSite(t, "a", "b", "c")
+			s := newFakeCluster(t, "a", "b", "c")
 			s.boxes[2].off, s.locked = tt.off, !tt.lockLost
 			old := fingerprintOf(s.boxes[0].Setup().File.Secret)
 			done, err := s.boxes[0].Run(t.Context(), Options{Without: tt.without, Progress: func(Step) {}})
@@ -131,29 +131,29 @@ func TestRun(t *testing.T) {
 
 // A step counts only with the ticket of the last look, once, and only on the secrets that the look has told.
 func TestSecretStepNeedsTicket(t *testing.T) {
-	b, ctx := newSite(t, "b").boxes[0], t.Context()
+	b, ctx := newFakeCluster(t, "b").boxes[0], t.Context()
 	p := b.Setup().File
-	try := func(q bootstrap.SecretRequest) error {
-		r, err := b.admit(q)
+	try := func(req bootstrap.SecretRequest) error {
+		r, err := b.beginStep(req)
 		if err == nil {
 			err = r.Check()
 			b.endStep(err)
 		}
 		return err
 	}
-	late := bootstrap.SecretRequest{Step: "trust", Secret: pki.NewSecret().Text(), Ticket: b.Look(ctx).Ticket}
+	late := bootstrap.SecretRequest{Step: "trust", Secret: pki.NewSecret().Text(), Ticket: b.Inspect(ctx).Ticket}
 	good := late
-	good.Ticket = b.Look(ctx).Ticket
+	good.Ticket = b.Inspect(ctx).Ticket
 	if errs := []error{try(late), try(good), try(good), try(bootstrap.SecretRequest{Step: "drop"})}; errs[0] == nil || errs[1] != nil || errs[2] == nil || errs[3] == nil {
 		t.Errorf("an old ticket, the last one, the same again, and none: %v", errs)
 	}
-	for _, q := range []bootstrap.SecretRequest{{Step: "trust", Secret: "password"}, {Step: "trust"}, {Step: "use"}, {Step: "done"}} {
-		q.Ticket = b.Look(ctx).Ticket
-		if try(q) == nil {
-			t.Errorf("%+v is taken", q)
+	for _, req := range []bootstrap.SecretRequest{{Step: "trust", Secret: "password"}, {Step: "trust"}, {Step: "use"}, {Step: "done"}} {
+		req.Ticket = b.Inspect(ctx).Ticket
+		if try(req) == nil {
+			t.Errorf("%+v is taken", req)
 		}
 	}
-	good.Ticket = b.Look(ctx).Ticket
+	good.Ticket = b.Inspect(ctx).Ticket
 	p.Trust = pki.NewSecret().Text()
 	b.write(p)
 	if try(good) == nil {
@@ -162,7 +162,7 @@ func TestSecretStepNeedsTicket(t *testing.T) {
 }
 
 // An older build answers 404, and a machine with a secret file cannot write it. Both are refused before round 1.
-func TestSecretUnfit(t *testing.T) {
+func TestCheckMachine(t *testing.T) {
 	for want, m := range map[string]struct {
 		answer bootstrap.SecretAnswer
 		err    error
@@ -171,7 +171,7 @@ func TestSecretUnfit(t *testing.T) {
 		"secret-in-files":  {answer: bootstrap.SecretAnswer{Ready: true}},
 		"":                 {err: bootstrap.ErrUnreachable},
 	} {
-		if err := unfit("c", m.answer, m.err); envtest.Code(err) != want {
+		if err := checkMachine("c", m.answer, m.err); envtest.Code(err) != want {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}

@@ -15,48 +15,48 @@ import (
 // first, and creates invitations. Each other machine accepts a code, and so gets both secrets over TLS that only
 // the code authenticates. Rounds 2 and 3 carry no secret.
 
-// secretCodePoll is the pause between two checks while a person types the code.
-const secretCodePoll = 200 * time.Millisecond
+// codePollInterval is the pause between two checks while a person types the code.
+const codePollInterval = 200 * time.Millisecond
 
-// invited is the invitation for which a change waits.
-type invited struct {
+// pendingInvitation is the invitation for which a change waits.
+type pendingInvitation struct {
 	invitation *pairing.Invitation // nil before the first invitation
 	lacking    int                 // how many machines lacked the new secret when the invitation was made
 	used       time.Time           // when the invitation was first seen as used
 }
 
 // awaitCode ensures that an invitation is open for the machines that lack the new secret.
-func (c *change) awaitCode(ctx context.Context) error {
-	lacking := c.names(func(m *machine) bool { return !c.leftOut(m) && m.answer.Also != c.secret.Fingerprint() })
-	if c.code.invitation == nil || len(lacking) < c.code.lacking {
-		return c.invite(ctx, lacking)
+func (r *rotation) awaitCode(ctx context.Context) error {
+	lacking := r.names(func(m *machine) bool { return !r.isExcluded(m) && m.state.Also != r.secret.Fingerprint() })
+	if r.code.invitation == nil || len(lacking) < r.code.lacking {
+		return r.invite(ctx, lacking)
 	}
 	const again = "change the secret again, with a new code; all machines keep working together, and the old secret is still accepted"
-	switch state, by, _ := c.code.invitation.State(); {
+	switch state, by, _ := r.code.invitation.State(); {
 	case state == pairing.Open || state == pairing.Asking:
 	case state != pairing.Used:
-		return refused("secret-code", "the code for "+strings.Join(lacking, ", ")+" was not used", "its invitation is "+state, again)
-	case c.code.used.IsZero():
-		c.code.used = time.Now()
-	case time.Since(c.code.used) > secretWait:
+		return newError("secret-code", "the code for "+strings.Join(lacking, ", ")+" was not used", "its invitation is "+state, again)
+	case r.code.used.IsZero():
+		r.code.used = time.Now()
+	case time.Since(r.code.used) > stepTimeout:
 		// An unexpected machine has the new secret, so the change must not continue with that secret.
-		return refused("secret-code", fmt.Sprintf("%q at %s has used the code", by.Name, by.Addr), "none of "+strings.Join(lacking, ", ")+" has received the new secret through that code", again)
+		return newError("secret-code", fmt.Sprintf("%q at %s has used the code", by.Name, by.Addr), "none of "+strings.Join(lacking, ", ")+" has received the new secret through that code", again)
 	}
-	wait.Sleep(ctx, secretCodePoll)
+	wait.Sleep(ctx, codePollInterval)
 	return nil
 }
 
-func (c *change) invite(ctx context.Context, lacking []string) error {
-	i, err := c.n.Invite(ctx, nil)
+func (r *rotation) invite(ctx context.Context, lacking []string) error {
+	i, err := r.node.Invite(ctx, nil)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrSecretChange, err)
 	}
-	c.code = invited{invitation: i, lacking: len(lacking)}
-	c.tries = max(c.tries, 1)
+	r.code = pendingInvitation{invitation: i, lacking: len(lacking)}
+	r.tries = max(r.tries, 1)
 	s := Step{Round: 1, Text: "waiting for a code on " + strings.Join(lacking, " or "), Waiting: slices.Clone(lacking)}
-	if own := c.n.Cluster(); own != nil {
+	if own := r.node.Cluster(); own != nil {
 		s.Code, s.Link = i.Code.Text(), i.Code.Link(own.Own.RPC)
 	}
-	c.announce(s)
+	r.reportProgress(s)
 	return nil
 }

@@ -18,51 +18,51 @@ import (
 
 // A machine is one machine, as the caller of a change of the secret knows it.
 type machine struct {
-	id, name           string
-	rpc                netip.AddrPort
-	self, voter, leads bool
+	id, name            string
+	rpc                 netip.AddrPort
+	self, voter, leader bool
 
-	answer bootstrap.SecretAnswer // its answer in the last call of look
-	err    error                  // why it did not answer
+	state bootstrap.SecretAnswer // its answer in the last call of look
+	err   error                  // why it did not answer
 }
 
-// find adds the machines that need the new secret: members, other nodes that run, and served machines that are off.
+// discover adds the machines that need the new secret: members, other nodes that run, and served machines that are off.
 // It never removes a machine, because a step on this node may restart gossip with an empty list.
-func (c *change) find() {
-	f := c.n.Facts()
+func (r *rotation) discover() {
+	f := r.node.Facts()
 	if f.Driver == nil {
 		return // this node is restarting; look will report it as not ready
 	}
 	members := f.Members()
-	note := func(id, name string) *machine {
-		at := slices.IndexFunc(c.all, func(m *machine) bool { return m.id == id })
+	upsert := func(id, name string) *machine {
+		at := slices.IndexFunc(r.machines, func(m *machine) bool { return m.id == id })
 		if at < 0 {
-			at, c.all = len(c.all), append(c.all, &machine{id: id})
+			at, r.machines = len(r.machines), append(r.machines, &machine{id: id})
 		}
-		c.all[at].name = cmp.Or(name, c.all[at].name, id)
-		return c.all[at]
+		r.machines[at].name = cmp.Or(name, r.machines[at].name, id)
+		return r.machines[at]
 	}
 	for _, s := range members {
 		if s.Self || (s.Role != "" && s.ID != "") {
-			m := note(s.ID, s.Name)
-			m.self, m.leads = s.Self, s.Leader
+			m := upsert(s.ID, s.Name)
+			m.self, m.leader = s.Self, s.Leader
 			if s.Role != "" || f.Running { // after this node has taken a step, it has no role until its member runs again
 				m.voter = s.Role == "voter"
 			}
 		}
 	}
 	for _, o := range f.Driver.Nodes {
-		known := slices.ContainsFunc(c.all, func(m *machine) bool { return m.id == o.ID })
+		known := slices.ContainsFunc(r.machines, func(m *machine) bool { return m.id == o.ID })
 		replaced := o.Founder.Gossip == f.Own || slices.ContainsFunc(f.Driver.Nodes, func(x bootstrap.NodeStatus) bool { return x.Gossip && x.Founder.RPC == o.Founder.RPC })
 		runs := (o.Gossip || o.RPC) && o.Phase != "left" && !o.Foreign
 		if known || runs || (o.Phase == bootstrap.Served && !replaced) {
-			m := note(o.ID, o.Name)
+			m := upsert(o.ID, o.Name)
 			m.rpc = cmp.Or(o.Founder.RPC, o.RPCAddr, m.rpc)
 		}
 	}
 	// The leader's machine goes last, so that the leader changes only once in a round.
-	slices.SortStableFunc(c.all, func(a, b *machine) int {
-		return cmp.Or(compareBool(a.leads, b.leads), strings.Compare(a.name, b.name))
+	slices.SortStableFunc(r.machines, func(a, b *machine) int {
+		return cmp.Or(compareBool(a.leader, b.leader), strings.Compare(a.name, b.name))
 	})
 }
 
@@ -76,47 +76,47 @@ func compareBool(a, b bool) int {
 	return -1
 }
 
-// leaveOut resolves ChangeSecretOptions.Without. It refuses an unknown name: after a typo, a stolen machine that
+// exclude resolves ChangeSecretOptions.Without. It refuses an unknown name: after a typo, a stolen machine that
 // still runs would get the new secret.
-func (c *change) leaveOut(names []string) error {
+func (r *rotation) exclude(names []string) error {
 	var former []bootstrap.NodeStatus
-	if d := c.n.Facts().Driver; d != nil {
+	if d := r.node.Facts().Driver; d != nil {
 		former = d.Nodes
 	}
 	for _, name := range names {
 		name = strings.TrimSpace(name)
 		var ids []string
-		for _, m := range c.all {
+		for _, m := range r.machines {
 			if m.id == name || m.name == name {
 				ids = append(ids, m.id)
 			}
 		}
 		if len(ids) > 1 {
-			return refused("secret-without", fmt.Sprintf("%d machines are named %q", len(ids), name), "their IDs are "+strings.Join(ids, ", "), "name the machine by its ID: peer status shows them")
+			return newError("secret-without", fmt.Sprintf("%d machines are named %q", len(ids), name), "their IDs are "+strings.Join(ids, ", "), "name the machine by its ID: peer status shows them")
 		}
 		for _, o := range former { // the machine may have been removed, and may return during the change
-			if name != "" && (o.ID == name || o.Name == name) && !slices.ContainsFunc(c.all, func(m *machine) bool { return m.id == o.ID }) {
+			if name != "" && (o.ID == name || o.Name == name) && !slices.ContainsFunc(r.machines, func(m *machine) bool { return m.id == o.ID }) {
 				ids = append(ids, o.ID)
 			}
 		}
 		switch {
 		case len(ids) == 0:
-			return refused("secret-without", fmt.Sprintf("no machine is named %q", name), "the machines are "+strings.Join(c.names(func(*machine) bool { return true }), ", "), "correct the name: peer status shows them")
-		case slices.Contains(ids, c.n.ID()):
-			return refused("secret-without", "this machine cannot be left out", "it makes the new secret", "change the secret on another machine")
+			return newError("secret-without", fmt.Sprintf("no machine is named %q", name), "the machines are "+strings.Join(r.names(func(*machine) bool { return true }), ", "), "correct the name: peer status shows them")
+		case slices.Contains(ids, r.node.ID()):
+			return newError("secret-without", "this machine cannot be left out", "it makes the new secret", "change the secret on another machine")
 		}
-		c.without = append(c.without, ids...)
+		r.excluded = append(r.excluded, ids...)
 	}
 	return nil
 }
 
-func (c *change) leftOut(m *machine) bool { return slices.Contains(c.without, m.id) }
+func (r *rotation) isExcluded(m *machine) bool { return slices.Contains(r.excluded, m.id) }
 
 // names returns the sorted names of the machines for which fit returns true.
-func (c *change) names(fit func(*machine) bool) []string {
+func (r *rotation) names(match func(*machine) bool) []string {
 	names := []string{}
-	for _, m := range c.all {
-		if fit(m) {
+	for _, m := range r.machines {
+		if match(m) {
 			names = append(names, m.name)
 		}
 	}
@@ -124,46 +124,46 @@ func (c *change) names(fit func(*machine) bool) []string {
 	return names
 }
 
-// look asks all machines concurrently which secrets they have. A machine that is left out gets no request at
+// inspectAll asks all machines concurrently which secrets they have. A machine that is left out gets no request at
 // all.
-func (c *change) look(ctx context.Context) {
-	c.find()
+func (r *rotation) inspectAll(ctx context.Context) {
+	r.discover()
 	var wg sync.WaitGroup
-	for _, m := range c.all {
+	for _, m := range r.machines {
 		switch {
 		case m.self:
-			wg.Go(func() { m.answer = c.n.Look(ctx) })
-		case !c.leftOut(m):
-			wg.Go(func() { m.answer, m.err = c.ask(ctx, m, bootstrap.SecretRequest{Step: secretLook}) })
+			wg.Go(func() { m.state = r.node.Inspect(ctx) })
+		case !r.isExcluded(m):
+			wg.Go(func() { m.state, m.err = r.send(ctx, m, bootstrap.SecretRequest{Step: stepInspect}) })
 		}
 	}
 	wg.Wait()
 }
 
-func (c *change) ask(ctx context.Context, m *machine, q bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
-	ctx, cancel := context.WithTimeout(ctx, secretReadyWait+2*time.Second)
+func (r *rotation) send(ctx context.Context, m *machine, req bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout+2*time.Second)
 	defer cancel()
 	if !m.rpc.IsValid() {
 		return bootstrap.SecretAnswer{}, errNoAddress
 	}
-	a, err := c.n.Ask(ctx, m.rpc, q)
+	a, err := r.node.Ask(ctx, m.rpc, req)
 	if err == nil && a.ID != m.id {
 		return bootstrap.SecretAnswer{}, fmt.Errorf("another node responds at %s", m.rpc)
 	}
 	return a, err
 }
 
-// unfit returns why the machines cannot change their secret, however long the caller waits.
-func (c *change) unfit() error {
+// checkFeasible returns why the machines cannot change their secret, however long the caller waits.
+func (r *rotation) checkFeasible() error {
 	voters, stay := 0, 0
-	for _, m := range c.all {
+	for _, m := range r.machines {
 		if m.voter {
 			voters++
 		}
-		if c.leftOut(m) {
+		if r.isExcluded(m) {
 			continue
 		}
-		if err := unfit(m.name, m.answer, m.err); err != nil {
+		if err := checkMachine(m.name, m.state, m.err); err != nil {
 			return err
 		}
 		if m.voter {
@@ -171,29 +171,29 @@ func (c *change) unfit() error {
 		}
 	}
 	if voters > 0 && stay <= voters/2 {
-		return refused("secret-without", "the secret cannot change without "+strings.Join(c.names(c.leftOut), ", "),
+		return newError("secret-without", "the secret cannot change without "+strings.Join(r.names(r.isExcluded), ", "),
 			fmt.Sprintf("only %d of %d voters would have the new secret, and writes need a quorum", stay, voters),
 			"switch these machines on, and leave fewer out; if they are lost, take over or remove them first")
 	}
 	return nil
 }
 
-// unfit returns why a machine cannot change its secret, judged by its answer to a look.
-func unfit(name string, a bootstrap.SecretAnswer, err error) error {
+// checkMachine returns why a machine cannot change its secret, judged by its answer to a look.
+func checkMachine(name string, a bootstrap.SecretAnswer, err error) error {
 	switch {
 	case errors.Is(err, bootstrap.ErrVersion):
-		return refused("secret-old-build", name+" cannot change its secret", "its program is too old", "update "+name+" first")
+		return newError("secret-old-build", name+" cannot change its secret", "its program is too old", "update "+name+" first")
 	case err == nil && !a.Paired:
-		return secretInFiles(name)
+		return errStaticSecret(name)
 	}
 	return nil
 }
 
-// missing returns the error about the machines that are not ready.
-func (c *change) missing() error {
+// errNotReady returns the error about the machines that are not ready.
+func (r *rotation) errNotReady() error {
 	var names, whys, flags []string
-	for _, m := range c.all {
-		if c.leftOut(m) || m.answer.Ready {
+	for _, m := range r.machines {
+		if r.isExcluded(m) || m.state.Ready {
 			continue
 		}
 		why := "it responds, but cannot reach a quorum"
@@ -202,11 +202,11 @@ func (c *change) missing() error {
 			why = "it already has a different secret"
 		case m.err != nil:
 			why = "it does not respond"
-		case m.answer.Ticket == "":
+		case m.state.Ticket == "":
 			why = "it is restarting"
 		}
 		word := m.name
-		if len(c.names(func(o *machine) bool { return o.name == m.name })) > 1 {
+		if len(r.names(func(o *machine) bool { return o.name == m.name })) > 1 {
 			word = m.id
 		}
 		names, whys = append(names, m.name), append(whys, m.name+": "+why)
@@ -222,20 +222,20 @@ func (c *change) missing() error {
 	return &problem.Error{Problem: p, Err: ErrSecretChange}
 }
 
-func secretInFiles(who string) error {
-	return refused("secret-in-files", who+" is not paired", "its secret comes from its configuration, which only you can change",
+func errStaticSecret(who string) error {
+	return newError("secret-in-files", who+" is not paired", "its secret comes from its configuration, which only you can change",
 		"change the secret in three rounds with also_trust: see \"Change the secret\" in docs/operations.md")
 }
 
-func refused(code, what, why, do string) error {
+func newError(code, what, why, do string) error {
 	return &problem.Error{Problem: problem.Problem{Code: code, What: what, Why: why, Do: do}, Err: ErrSecretChange}
 }
 
 // OverRPC returns the Changer.Ask of a node, which uses the cluster RPC.
 func OverRPC(e *env.Env) func(context.Context, netip.AddrPort, bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
-	return func(ctx context.Context, at netip.AddrPort, q bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
+	return func(ctx context.Context, at netip.AddrPort, req bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
 		if c := e.Cluster(); c != nil {
-			return c.Asker.Secret(ctx, at, q)
+			return c.Asker.Secret(ctx, at, req)
 		}
 		return bootstrap.SecretAnswer{}, errNoAddress
 	}

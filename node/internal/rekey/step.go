@@ -18,14 +18,14 @@ import (
 // the change.
 
 const (
-	secretLook      = "look"      // the request that only reads a machine's state
-	secretReadyWait = time.Second // how long that request waits for a majority
+	stepInspect  = "look"      // the request that only reads a machine's state
+	readyTimeout = time.Second // how long that request waits for a majority
 )
 
-// steps orders the requests that reach this node: looks, which read its state, and steps, which
+// stepSequencer orders the requests that reach this node: looks, which read its state, and steps, which
 // change its secrets. Each look issues a new ticket, and a step needs the latest ticket. So a delayed step
 // from a dead caller changes nothing once the next caller has read the state.
-type steps struct {
+type stepSequencer struct {
 	mu     sync.Mutex
 	ticket string         // empty if no step is allowed
 	seen   rotate.Secrets // the secrets that were reported together with that ticket
@@ -34,45 +34,45 @@ type steps struct {
 }
 
 // Serve answers another node's request. The answer to a step may be lost, since the step may close its connection.
-func (n *Changer) Serve(ctx context.Context, q bootstrap.SecretRequest) bootstrap.SecretAnswer {
-	if q.Step == secretLook {
-		return n.Look(ctx)
+func (ch *Changer) Serve(ctx context.Context, req bootstrap.SecretRequest) bootstrap.SecretAnswer {
+	if req.Step == stepInspect {
+		return ch.Inspect(ctx)
 	}
-	r, err := n.admit(q)
+	change, err := ch.beginStep(req)
 	if err != nil {
-		return bootstrap.SecretAnswer{ID: n.ID(), Failed: err.Error()}
+		return bootstrap.SecretAnswer{ID: ch.ID(), Failed: err.Error()}
 	}
-	n.ChangeLater(r, n.endStep)
-	return bootstrap.SecretAnswer{ID: n.ID()}
+	ch.ChangeLater(change, ch.endStep)
+	return bootstrap.SecretAnswer{ID: ch.ID()}
 }
 
-// Look says which secrets this node has, and issues a new ticket.
-func (n *Changer) Look(ctx context.Context) bootstrap.SecretAnswer {
-	s := &n.steps
+// Inspect says which secrets this node has, and issues a new ticket.
+func (ch *Changer) Inspect(ctx context.Context) bootstrap.SecretAnswer {
+	s := &ch.steps
 	s.mu.Lock()
-	keys := n.Identity.Secrets()
+	keys := ch.Identity.Secrets()
 	s.ticket, s.seen = "", rotate.Secrets{Primary: keys.SecretFingerprint(), Secondary: keys.Also().SecretFingerprint()}
-	if !s.busy && !n.Restarting() {
+	if !s.busy && !ch.Restarting() {
 		s.ticket = rand.Text()
 	}
-	a := bootstrap.SecretAnswer{ID: n.ID(), Paired: n.Setup().Paired, Shows: s.seen.Primary, Also: s.seen.Secondary, Ticket: s.ticket, Failed: s.failed}
+	a := bootstrap.SecretAnswer{ID: ch.ID(), Paired: ch.Setup().Paired, Shows: s.seen.Primary, Also: s.seen.Secondary, Ticket: s.ticket, Failed: s.failed}
 	s.mu.Unlock()
 	if a.Ticket != "" {
 		// After a linearizable read the member follows the leader and has all commits, so the next machine may stop.
-		ctx, cancel := context.WithTimeout(ctx, secretReadyWait)
+		ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 		defer cancel()
-		a.Ready = n.Ready(ctx) == nil
+		a.Ready = ch.Ready(ctx) == nil
 	}
 	return a
 }
 
-// admit checks one step of a change of the secret, and returns the Change that carries it
+// beginStep checks one step of a change of the secret, and returns the Change that carries it
 // out. The caller runs that Change, and then calls endStep.
-func (n *Changer) admit(q bootstrap.SecretRequest) (env.Change, error) {
-	s := &n.steps
+func (ch *Changer) beginStep(req bootstrap.SecretRequest) (env.Change, error) {
+	s := &ch.steps
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ticket == "" || q.Ticket != s.ticket {
+	if s.ticket == "" || req.Ticket != s.ticket {
 		return env.Change{}, errors.New("the step is stale: another caller has read this machine's state meanwhile")
 	}
 	s.ticket = ""
@@ -81,27 +81,27 @@ func (n *Changer) admit(q bootstrap.SecretRequest) (env.Change, error) {
 	seen := s.seen
 	var before, after datadir.Paired
 	return env.Change{
-		Why: "the cluster's secret changes, step " + q.Step, Scope: env.OnlySecrets,
+		Why: "the cluster's secret changes, step " + req.Step, Scope: env.OnlySecrets,
 		Check: func() error {
-			p, err := n.Dir.ReadPaired()
+			p, err := ch.Dir.ReadPaired()
 			if err != nil {
 				return err
 			}
-			if p == nil || !n.Setup().Paired {
+			if p == nil || !ch.Setup().Paired {
 				return errors.New("it is not paired")
 			}
 			before = *p
-			after, err = afterStep(before, seen, rotate.Kind(q.Step), q.Secret)
+			after, err = afterStep(before, seen, rotate.Kind(req.Step), req.Secret)
 			return err
 		},
-		Apply: func(context.Context) error { return after.Write(n.Dir) },
-		Undo:  func() error { return before.Write(n.Dir) },
+		Apply: func(context.Context) error { return after.Write(ch.Dir) },
+		Undo:  func() error { return before.Write(ch.Dir) },
 	}, nil
 }
 
 // endStep records the result of the step that admit has returned.
-func (n *Changer) endStep(err error) {
-	s := &n.steps
+func (ch *Changer) endStep(err error) {
+	s := &ch.steps
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.busy = false
