@@ -105,7 +105,7 @@ func (b *Backup) moveForeignSnapshots(ctx context.Context, m *embed.Member) bool
 	}
 	foreign := datadir.Foreign(files, m.Revision())
 	if err := b.Dir.SetSnapshotsAside(foreign); err != nil {
-		b.recordFailure(replace.DirFailed(b.Dir, err), 0)
+		b.recordFailure(replace.SnapshotDirError(b.Dir, err), 0)
 	} else if len(foreign) > 0 {
 		b.Log.Info("snapshots of the previous data were retained separately", "count", len(foreign), "dir", b.Dir.FormerSnapshot(""))
 	}

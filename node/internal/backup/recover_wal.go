@@ -25,9 +25,9 @@ func (b *Backup) RecoverWAL(ctx context.Context, state bootstrap.State) (recover
 	if remains == nil {
 		return false, nil
 	}
-	r := &replace.Data{Dir: b.Dir, Log: b.Log, Kept: b.Dir.LiveData()}
-	r.Kept.Remains = remains
-	r.From.Size, err = r.Kept.Size()
+	r := &replace.Replacement{Dir: b.Dir, Log: b.Log, Retained: b.Dir.LiveData()}
+	r.Retained.Remains = remains
+	r.From.Size, err = r.Retained.Size()
 	if err != nil {
 		return false, err
 	}
@@ -36,17 +36,17 @@ func (b *Backup) RecoverWAL(ctx context.Context, state bootstrap.State) (recover
 		return false, problem.Refuse(embed.ErrDamaged, p.Code, "the end of the WAL is corrupt, and the recovery cannot begin: "+p.What,
 			p.Why, p.Do+", then start again")
 	}
-	held, revision := r.Held(true)
+	held, revision := r.LeaseWait(true)
 	held = max(held, b.Config().TTL) // the grant of a lease may be among the lost entries
 	if err := b.awaitLockExpiry(ctx, start.Add(held)); err != nil {
 		return false, err
 	}
-	if err := r.TakeIn(ctx); err != nil {
+	if err := r.Stage(ctx); err != nil {
 		return false, err
 	}
 	state = stateAfterSalvage(state, remains)
 	state.Healed = &rules.Healing{At: time.Now().Unix(), Damage: env.DamageWALTail}
-	kept, err := r.Order(&state, revision, time.Now())
+	kept, err := r.Commit(&state, revision, time.Now())
 	if err != nil {
 		return false, err // the next start checks whether the recovery was committed
 	}

@@ -58,7 +58,7 @@ func (b *Backup) replaceData(ctx context.Context, from string, o Options) (res R
 	}
 	ctx, cancel := b.WhileAlive(ctx) // Close waits for a Change
 	defer cancel()
-	r, isPaired := &replace.Data{Dir: b.Dir, Log: b.Log, NoWait: o.NoWait}, len(b.Config().Join) > 0
+	r, isPaired := &replace.Replacement{Dir: b.Dir, Log: b.Log, NoWait: o.NoWait}, len(b.Config().Join) > 0
 	var name, id string // of the snapshot; of a paired node after the restore
 	defer b.inUse.CompareAndSwap(&name, nil)
 	stopped := false
@@ -81,7 +81,7 @@ func (b *Backup) replaceData(ctx context.Context, from string, o Options) (res R
 		}
 		name = res.From.Name
 		b.inUse.Store(&name)
-		if err := r.TakeIn(ctx); err != nil {
+		if err := r.Stage(ctx); err != nil {
 			return err
 		}
 		b.Events.Add(events.Event{Type: "restoring", Name: res.From.Path, Text: "data is being restored from " + res.From.Path})
@@ -116,7 +116,7 @@ func (b *Backup) replaceData(ctx context.Context, from string, o Options) (res R
 }
 
 // plan finds what is to replace the data of the member m, and says in did what would happen.
-func (b *Backup) plan(ctx context.Context, r *replace.Data, m *embed.Member, from string, o Options, res *Restored) error {
+func (b *Backup) plan(ctx context.Context, r *replace.Replacement, m *embed.Member, from string, o Options, res *Restored) error {
 	if err := r.Find(from); err != nil {
 		return err
 	}
@@ -126,16 +126,16 @@ func (b *Backup) plan(ctx context.Context, r *replace.Data, m *embed.Member, fro
 		return err
 	}
 	if o.DryRun && !o.NoWait {
-		res.Wait = replace.HeldNow(ctx, b.Etcd(), b.Log)
+		res.Wait = replace.PredictLeaseWait(ctx, b.Etcd(), b.Log)
 	}
 	return nil
 }
 
 // awaitLeasesAndCommit waits until all leases of holders in the old data have ended, and then commits the
 // restore.
-func (b *Backup) awaitLeasesAndCommit(r *replace.Data, res *Restored, state *bootstrap.State) error {
+func (b *Backup) awaitLeasesAndCommit(r *replace.Replacement, res *Restored, state *bootstrap.State) error {
 	stopped := time.Now()
-	held, known := r.Held(true)
+	held, known := r.LeaseWait(true)
 	res.Wait = held
 	if held > 0 {
 		free := stopped.Add(held)
@@ -148,7 +148,7 @@ func (b *Backup) awaitLeasesAndCommit(r *replace.Data, res *Restored, state *boo
 	case <-b.Life.Done():
 		return recipes.ErrClosed
 	}
-	kept, err := r.Order(state, known, time.Now())
+	kept, err := r.Commit(state, known, time.Now())
 	res.Kept = kept
 	return err
 }

@@ -61,7 +61,7 @@ func (b *Backup) restoreKeepingLocks(ctx context.Context, from string, o Options
 func (b *Backup) transactionSuffices(ctx context.Context, from string) bool {
 	ctx, cancel := context.WithTimeout(ctx, env.StopTimeout)
 	defer cancel()
-	if held, err := replace.HeldIn(ctx, b.Etcd()); err != nil || held == 0 {
+	if held, err := replace.MaxHolderTTL(ctx, b.Etcd()); err != nil || held == 0 {
 		return false
 	}
 	release, err := b.UseData(ctx) // so that the file is not deleted meanwhile
@@ -69,8 +69,8 @@ func (b *Backup) transactionSuffices(ctx context.Context, from string) bool {
 		return false
 	}
 	defer release()
-	r := &replace.Data{Dir: b.Dir, Log: b.Log}
-	if r.Find(from) != nil || r.Kept.Dir != "" || r.From.Size > maxComparedBytes {
+	r := &replace.Replacement{Dir: b.Dir, Log: b.Log}
+	if r.Find(from) != nil || r.Retained.Dir != "" || r.From.Size > maxComparedBytes {
 		return false
 	}
 	if m := b.Member(); m == nil || fencesMayDecrease(r.From, m) { // only a replacement raises them

@@ -111,10 +111,10 @@ func (b *Backup) takeWith(ctx context.Context, saved bool, save saveFunc) (in re
 	f := datadir.Snapshot{Revision: found.Revision, At: time.Now().UTC().Truncate(time.Minute), Saved: saved}
 	in = replace.Snapshot{Name: f.Name(), Path: b.Dir.Snapshot(f.Name()), Time: f.At, Revision: f.Revision, Size: found.Size, Saved: saved}
 	if err := os.Rename(tmp, in.Path); err != nil {
-		return in, replace.DirFailed(b.Dir, err)
+		return in, replace.SnapshotDirError(b.Dir, err)
 	}
 	if err := disk.SyncDir(b.Dir.Snapshots()); err != nil {
-		return in, replace.DirFailed(b.Dir, err)
+		return in, replace.SnapshotDirError(b.Dir, err)
 	}
 	b.recordFailure(nil, 0)
 	b.Events.Add(events.Event{Type: "snapshot_taken", Name: in.Path, Text: fmt.Sprintf("a snapshot was taken: %s, %d bytes", in.Path, in.Size)})
@@ -131,12 +131,12 @@ func (b *Backup) writeTemp(ctx context.Context, save saveFunc) (tmp string, foun
 		return "", found, b.errNoData("take a snapshot of", "peer snapshot save")
 	}
 	if err := os.MkdirAll(b.Dir.Snapshots(), 0o700); err != nil {
-		return "", found, replace.DirFailed(b.Dir, err)
+		return "", found, replace.SnapshotDirError(b.Dir, err)
 	}
 	b.Dir.MakeRoom(m.Status().DBInUse+2*diagnosis.MinFreeBytes, b.Log)
 	tmp = b.Dir.NewSnapshot()
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "", found, replace.DirFailed(b.Dir, err)
+		return "", found, replace.SnapshotDirError(b.Dir, err)
 	}
 	found, err = save(m, ctx, tmp)
 	return tmp, found, err
@@ -192,7 +192,7 @@ func (cw contextWriter) Write(p []byte) (int, error) {
 func (b *Backup) listFiles() ([]datadir.Snapshot, error) {
 	files, err := b.Dir.ListSnapshots()
 	if err != nil {
-		return nil, replace.DirFailed(b.Dir, err)
+		return nil, replace.SnapshotDirError(b.Dir, err)
 	}
 	return files, nil
 }
@@ -205,7 +205,7 @@ func (b *Backup) List() ([]replace.Snapshot, error) {
 	}
 	former, err := b.Dir.FormerSnapshots()
 	if err != nil {
-		return nil, replace.DirFailed(b.Dir, err)
+		return nil, replace.SnapshotDirError(b.Dir, err)
 	}
 	all := []replace.Snapshot{}
 	for i, f := range append(files, former...) {
@@ -254,7 +254,7 @@ func (b *Backup) Remove(ctx context.Context, name string) error {
 		return b.errUnknownSnapshot(name, err)
 	}
 	if err != nil {
-		return replace.DirFailed(b.Dir, err)
+		return replace.SnapshotDirError(b.Dir, err)
 	}
 	return nil
 }
@@ -323,11 +323,11 @@ func errLagging(m *embed.Member, seen int64) error {
 // Receive writes an uploaded snapshot into a file.
 func (b *Backup) Receive(body io.Reader) (path string, err error) {
 	if err := os.MkdirAll(b.Dir.Snapshots(), 0o700); err != nil {
-		return "", replace.DirFailed(b.Dir, err)
+		return "", replace.SnapshotDirError(b.Dir, err)
 	}
 	f, err := b.Dir.TempSnapshot()
 	if err != nil {
-		return "", replace.DirFailed(b.Dir, err)
+		return "", replace.SnapshotDirError(b.Dir, err)
 	}
 	defer f.Close()
 	for {
@@ -339,7 +339,7 @@ func (b *Backup) Receive(body io.Reader) (path string, err error) {
 			return f.Name(), nil
 		}
 		if err != nil {
-			return f.Name(), replace.DirFailed(b.Dir, err)
+			return f.Name(), replace.SnapshotDirError(b.Dir, err)
 		}
 	}
 }

@@ -41,7 +41,7 @@ func RestoreStopped(ctx context.Context, dir datadir.Dir, log *slog.Logger, from
 		return res, err
 	}
 	state.WALDir = dir.WAL
-	r := &replace.Data{Dir: dir, Log: log}
+	r := &replace.Replacement{Dir: dir, Log: log}
 	if err := r.Dir.Install(state); err != nil { // finish a restore that was committed earlier
 		return res, err
 	}
@@ -53,14 +53,14 @@ func RestoreStopped(ctx context.Context, dir datadir.Dir, log *slog.Logger, from
 		return res, err
 	}
 	r.NoWait = o.NoWait
-	held, known := r.Held(state.Started || state.Member || corrupt)
+	held, known := r.LeaseWait(state.Started || state.Member || corrupt)
 	res.Lost = replace.LostSince(res.From.Revision, known)
 	res.Wait = held
 	if o.DryRun {
 		return res, nil
 	}
 	free := time.After(held)
-	if err := r.TakeIn(ctx); err != nil {
+	if err := r.Stage(ctx); err != nil {
 		return res, err
 	}
 	if err := (memberdir.Dir{Data: dir.Next()}).NoteRestored(""); err != nil { // the same snapshot may be restored on other machines too
@@ -76,7 +76,7 @@ func RestoreStopped(ctx context.Context, dir datadir.Dir, log *slog.Logger, from
 			return res, errors.Join(err, r.Dir.DiscardNext())
 		}
 	}
-	if res.Kept, err = r.Order(&state, known, time.Now()); err != nil {
+	if res.Kept, err = r.Commit(&state, known, time.Now()); err != nil {
 		return res, err // the next start checks whether the restore was committed
 	}
 	return res, r.Dir.Install(state)

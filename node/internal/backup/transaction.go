@@ -100,11 +100,11 @@ func (b *Backup) readSnapshotKeys(ctx context.Context, from string, res *Restore
 	}
 	defer release()
 	from, at := splitRevision(from)
-	r := &replace.Data{Dir: b.Dir, Log: b.Log}
+	r := &replace.Replacement{Dir: b.Dir, Log: b.Log}
 	if err := r.Find(from); err != nil {
 		return nil, err
 	}
-	if r.Kept.Dir != "" {
+	if r.Retained.Dir != "" {
 		return nil, &problem.Error{Err: embed.ErrSnapshot, Problem: problem.Problem{Code: "restore-cluster", What: "a running cluster can restore only a snapshot file", Why: "a name that begins with kept- is an old data directory",
 			Do: "name a snapshot; or " + offlineRestoreHint}}
 	}

@@ -6,10 +6,10 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// fits reports whether a member with that quota can work on the snapshot. Large values leave free pages in a snapshot,
+// fitsQuota reports whether a member with that quota can work on the snapshot. Large values leave free pages in a snapshot,
 // so that of a full database may be larger than the quota. The member rewrites such a file, if its content leaves a
 // thirty-second of the quota free.
-func fits(s Snapshot, quota int64) bool {
+func fitsQuota(s Snapshot, quota int64) bool {
 	if s.Size <= quota {
 		return true
 	}

@@ -27,10 +27,10 @@ func TestFreePagesOfSnapshotDoNotCount(t *testing.T) {
 	}
 	db.View(func(tx *bolt.Tx) error { s.Size = tx.Size(); return nil })
 	db.Close()
-	if s.Size <= 4<<20 || !fits(s, 4<<20) {
+	if s.Size <= 4<<20 || !fitsQuota(s, 4<<20) {
 		t.Errorf("3 MiB in a file of %d bytes do not fit 4 MiB", s.Size)
 	}
-	if fits(s, 3<<20) {
+	if fitsQuota(s, 3<<20) {
 		t.Error("3 MiB and their pages fit 3 MiB")
 	}
 }

@@ -17,19 +17,19 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// heldUnknown is the minimum wait of a restore if the lease TTLs cannot be read from the old data.
-const heldUnknown = time.Minute
+// fallbackLeaseWait is the minimum wait of a restore if the lease TTLs cannot be read from the old data.
+const fallbackLeaseWait = time.Minute
 
-// heldKey reports whether a key on a lease stands for a lock, a leadership, or items of a queue.
+// isHoldKey reports whether a key on a lease stands for a lock, a leadership, or items of a queue.
 // The locks and elections of etcd's own clients may have any prefix; the last part of their keys is
 // the lease ID.
-func heldKey(key []byte, lease int64) bool {
+func isHoldKey(key []byte, lease int64) bool {
 	return kinds.IsClaim(key) || bytes.HasSuffix(key, fmt.Appendf(nil, "/%x", lease))
 }
 
-// leaseIn returns the lease that a key names in its last part, as <lease> or <lease>.<n>; 0 if
-// there is none. All keys that heldKey accepts have this form.
-func leaseIn(key []byte) int64 {
+// leaseFromKey returns the lease that a key names in its last part, as <lease> or <lease>.<n>; 0 if
+// there is none. All keys that isHoldKey accepts have this form.
+func leaseFromKey(key []byte) int64 {
 	name, _, _ := bytes.Cut(key[bytes.LastIndexByte(key, '/')+1:], []byte("."))
 	lease, err := strconv.ParseInt(string(name), 16, 64)
 	if err != nil {
@@ -38,43 +38,43 @@ func leaseIn(key []byte) int64 {
 	return lease
 }
 
-// Held reads two values from the stopped member's data: how long a process may still hold
+// LeaseWait reads two values from the stopped member's data: how long a process may still hold
 // something, and the highest revision. After peer reset, it reads the data that the reset kept.
 // The argument had says that the node had data at some earlier time.
-func (r *Data) Held(had bool) (time.Duration, int64) {
-	old, err := memberdir.ReadAtRest(memberdir.Kept{Dir: r.Dir.Member(), Log: r.Dir.Log()}, heldKey)
-	if errors.Is(err, fs.ErrNotExist) && !had {
+func (r *Replacement) LeaseWait(hadData bool) (time.Duration, int64) {
+	old, err := memberdir.ReadAtRest(memberdir.Kept{Dir: r.Dir.Member(), Log: r.Dir.Log()}, isHoldKey)
+	if errors.Is(err, fs.ErrNotExist) && !hadData {
 		kept := r.Dir.LastReset()
 		if kept == "" {
 			return 0, 0
 		}
-		old, err = memberdir.ReadAtRest(r.Dir.KeptAt(kept), heldKey)
+		old, err = memberdir.ReadAtRest(r.Dir.KeptAt(kept), isHoldKey)
 	}
 	if r.NoWait {
 		return 0, old.Revision
 	}
 	if err != nil {
-		old.Held = max(old.Held, heldUnknown)
+		old.Held = max(old.Held, fallbackLeaseWait)
 		r.Log.Warn("the old data does not show how long other processes still hold their locks", "waits", old.Held, "err", err)
 	}
 	return old.Held, old.Revision
 }
 
-// HeldNow predicts the result of Held, assuming that the holders do not change until the member
+// PredictLeaseWait predicts the result of Held, assuming that the holders do not change until the member
 // stops.
-func HeldNow(ctx context.Context, c *clientv3.Client, log *slog.Logger) time.Duration {
+func PredictLeaseWait(ctx context.Context, c *clientv3.Client, log *slog.Logger) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, env.StopTimeout)
 	defer cancel()
-	most, err := HeldIn(ctx, c)
+	longest, err := MaxHolderTTL(ctx, c)
 	if err != nil {
 		log.Warn("the node cannot determine how long other processes still hold their locks", "err", err)
-		return max(most, heldUnknown)
+		return max(longest, fallbackLeaseWait)
 	}
-	return most
+	return longest
 }
 
-// HeldIn returns the longest TTL of a lease that holds something in a running store.
-func HeldIn(ctx context.Context, c *clientv3.Client) (most time.Duration, err error) {
+// MaxHolderTTL returns the longest TTL of a lease that holds something in a running store.
+func MaxHolderTTL(ctx context.Context, c *clientv3.Client) (longest time.Duration, err error) {
 	all, err := c.Leases(ctx)
 	if err != nil {
 		return 0, err
@@ -86,22 +86,22 @@ func HeldIn(ctx context.Context, c *clientv3.Client) (most time.Duration, err er
 	for from, more := "\x00", true; more; {
 		page, err := c.Get(ctx, from, clientv3.WithFromKey(), clientv3.WithKeysOnly(), clientv3.WithSerializable(), clientv3.WithLimit(10_000))
 		if err != nil {
-			return most, err
+			return longest, err
 		}
 		for _, kv := range page.Kvs {
 			from = string(kv.Key) + "\x00"
-			lease := leaseIn(kv.Key)                       // a keys-only read does not return the lease
-			if !unseen[lease] || !heldKey(kv.Key, lease) { // other keys may also end in a number
+			lease := leaseFromKey(kv.Key)                    // a keys-only read does not return the lease
+			if !unseen[lease] || !isHoldKey(kv.Key, lease) { // other keys may also end in a number
 				continue
 			}
 			delete(unseen, lease)
 			l, err := c.TimeToLive(ctx, clientv3.LeaseID(lease))
 			if err != nil {
-				return most, err
+				return longest, err
 			}
-			most = max(most, time.Duration(l.GrantedTTL)*time.Second)
+			longest = max(longest, time.Duration(l.GrantedTTL)*time.Second)
 		}
 		more = page.More
 	}
-	return most, nil
+	return longest, nil
 }

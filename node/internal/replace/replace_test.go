@@ -14,9 +14,9 @@ import (
 )
 
 // A small database with a long log needs room for a copy of that log.
-func TestCheckCountsTheLog(t *testing.T) {
+func TestCheckCountsWAL(t *testing.T) {
 	dir := datadir.Dir{Path: t.TempDir()}
-	r := &Data{Dir: dir, Kept: memberdir.Kept{Dir: dir.Member()}}
+	r := &Replacement{Dir: dir, Retained: memberdir.Kept{Dir: dir.Member()}}
 	log := memberdir.Dir{Data: dir.Member()}.WAL()
 	segment := filepath.Join(log, "0.wal")
 	free, err := disk.Look(dir.Path)
@@ -32,9 +32,9 @@ func TestCheckCountsTheLog(t *testing.T) {
 }
 
 // A person chooses between kept data by its time, so that is the time of the last write.
-func TestKeptDataHasTheTimeOfItsLog(t *testing.T) {
+func TestRetainedDataHasWALTime(t *testing.T) {
 	kept := filepath.Join(t.TempDir(), "kept-1")
-	r := &Data{Dir: datadir.Dir{Path: t.TempDir()}}
+	r := &Replacement{Dir: datadir.Dir{Path: t.TempDir()}}
 	member := memberdir.Dir{Data: kept}
 	written := time.Date(2027, 3, 4, 5, 6, 7, 0, time.UTC)
 	for path, at := range map[string]time.Time{
@@ -51,7 +51,7 @@ func TestKeptDataHasTheTimeOfItsLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := r.findKept(kept, fi); err != nil || !r.From.Time.Equal(written) {
+	if err := r.findRetained(kept, fi); err != nil || !r.From.Time.Equal(written) {
 		t.Errorf("the data is of %v, and was written at %v: %v", r.From.Time, written, err)
 	}
 }

@@ -89,7 +89,7 @@ type takingOver struct {
 	word    rules.Word
 	verdict rules.Verdict
 	silent  []lostPorts // the lost nodes' ports on which nothing listened during check
-	data    *replace.Data
+	data    *replace.Replacement
 	id      string // the new node ID, once it is chosen
 	kept    string
 
@@ -135,8 +135,8 @@ func (t *takingOver) check(ctx context.Context) error {
 
 func (t *takingOver) checkRoom() (err error) {
 	dir := t.n.Dir
-	t.data = &replace.Data{Dir: dir, Log: t.n.Log, PeerURL: t.n.Cluster().Own.PeerURL, Kept: memberdir.Kept{Dir: dir.Member(), Log: dir.Log()}}
-	if t.data.From.Size, err = t.data.Kept.Size(); err != nil {
+	t.data = &replace.Replacement{Dir: dir, Log: t.n.Log, PeerURL: t.n.Cluster().Own.PeerURL, Retained: memberdir.Kept{Dir: dir.Member(), Log: dir.Log()}}
+	if t.data.From.Size, err = t.data.Retained.Size(); err != nil {
 		return fmt.Errorf("inspect this node's data: %w", err)
 	}
 	var p *problem.Error
@@ -158,8 +158,8 @@ func (t *takingOver) change(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	held, known := r.Held(true)
-	if err := r.TakeIn(ctx); err != nil {
+	held, known := r.LeaseWait(true)
+	if err := r.Stage(ctx); err != nil {
 		return err
 	}
 	if held > 0 { // a program on a third machine may hold a lock of the old cluster
@@ -176,7 +176,7 @@ func (t *takingOver) change(ctx context.Context) error {
 	}
 	now := rules.TakenOver(was, bootstrap.NewState().ID, end, t.verdict.Overruled)
 	t.id = now.ID
-	t.kept, err = r.Order(&now, known, time.Now())
+	t.kept, err = r.Commit(&now, known, time.Now())
 	return err
 }
 
@@ -187,7 +187,7 @@ func (t *takingOver) lastEntry() (rules.Position, error) {
 		if err := t.data.Salvage(); err != nil {
 			return rules.Position{}, err
 		}
-		if left := t.data.Kept.Remains; left != nil {
+		if left := t.data.Retained.Remains; left != nil {
 			return rules.Position{Index: left.Index, Term: left.Term}, nil
 		}
 	}
