@@ -43,8 +43,8 @@ func (b *Backup) restoreByTxn(ctx context.Context, from string, o Options) (res 
 	if err != nil {
 		return res, err
 	}
-	store := rollback.Store{Client: m.Client(), Propose: m.Propose, Room: writableBytes(m.Status()), By: b.Started().Owner()}
-	diff, err := store.Look(ctx, want)
+	store := rollback.Store{Client: m.Client(), Propose: m.Propose, FreeBytes: writableBytes(m.Status()), By: b.Started().Owner()}
+	diff, err := store.DryRun(ctx, want)
 	res.Keys = diff.Keys
 	res.Settings = diff.Settings
 	res.Spared = notRestored
@@ -112,7 +112,7 @@ func (b *Backup) readSnapshotKeys(ctx context.Context, from string, res *Restore
 	if at != 0 {
 		res.From.Revision = at
 	}
-	return memberdir.SnapshotKeys(r.From.Path, at, rollback.Restores)
+	return memberdir.SnapshotKeys(r.From.Path, at, rollback.IsRestorable)
 }
 
 // splitRevision splits NAME@REVISION. The revision is 0 if from has another form, or is the name of an
@@ -164,7 +164,7 @@ func (b *Backup) wrapRollbackError(err error) error {
 			Do: "run the same command again; the newest saved snapshot has the data from before: peer snapshot ls"}}
 	case b.Life.Err() != nil:
 		return context.Cause(b.Life)
-	case errors.Is(err, rollback.ErrLarge):
+	case errors.Is(err, rollback.ErrTooLarge):
 		p = problem.Problem{Code: "restore-large", What: "a running cluster cannot restore this snapshot", Why: err.Error(), Do: offlineRestoreHint}
 	case errors.Is(err, rollback.ErrBusy):
 		p = problem.Problem{Code: "restore-busy", What: "nothing was restored", Why: err.Error(), Do: "stop the programs that write most, and run the same command again"}

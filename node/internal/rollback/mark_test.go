@@ -16,7 +16,7 @@ func TestSecretComesBackSecret(t *testing.T) {
 	want := map[string]string{key: settingform.Head{Format: 1, Version: 1}.Encode([]byte("1")), mark: settingform.Marked}
 	var p plan
 	err := p.addSettings(want, view{}, settingform.Head{})
-	if err != nil || !Restores(mark) || !slices.ContainsFunc(p.ops, func(op *pb.RequestOp) bool { return string(op.GetRequestPut().GetKey()) == mark }) {
+	if err != nil || !IsRestorable(mark) || !slices.ContainsFunc(p.ops, func(op *pb.RequestOp) bool { return string(op.GetRequestPut().GetKey()) == mark }) {
 		t.Errorf("%v, %v", p.ops, err)
 	}
 }

@@ -20,24 +20,24 @@ import (
 	"github.com/quorate/quorate/internal/settingform"
 )
 
-// A span is a range of keys that includes from and excludes end. The end "\x00" means no upper limit.
-type span struct{ from, end string }
+// A keyRange is a range of keys that includes from and excludes end. The end "\x00" means no upper limit.
+type keyRange struct{ from, end string }
 
-const ownRoot = "/quorate/"
+const reservedPrefix = "/quorate/"
 
 var (
-	plainSpans  = []span{{"\x00", ownRoot}, {clientv3.GetPrefixRangeEnd(ownRoot), "\x00"}}
-	settingSpan = span{settingform.NowRoot, clientv3.GetPrefixRangeEnd(settingform.NowRoot)}
+	plainRanges  = []keyRange{{"\x00", reservedPrefix}, {clientv3.GetPrefixRangeEnd(reservedPrefix), "\x00"}}
+	settingRange = keyRange{settingform.NowRoot, clientv3.GetPrefixRangeEnd(settingform.NowRoot)}
 )
 
-func (s span) has(key string) bool { return key >= s.from && (s.end == "\x00" || key < s.end) }
+func (r keyRange) contains(key string) bool { return key >= r.from && (r.end == "\x00" || key < r.end) }
 
-// Restores reports whether a restore sets this key back.
-func Restores(key string) bool {
+// IsRestorable reports whether a restore sets this key back.
+func IsRestorable(key string) bool {
 	return isPlain(key) || settingform.IsNow(key) || settingform.IsMark(key)
 }
 
-func isPlain(key string) bool { return !strings.HasPrefix(key, ownRoot) }
+func isPlain(key string) bool { return !strings.HasPrefix(key, reservedPrefix) }
 
 // A view is the keys that a restore sets back, as the store has them at one revision.
 type view struct {
@@ -54,13 +54,13 @@ type plan struct {
 }
 
 // differences returns the plain keys that must be put and deleted, in order.
-func differences(want map[string]string, now view) (put, del []string) {
+func differences(want map[string]string, current view) (put, del []string) {
 	for key, value := range want {
-		if kv := now.keys[key]; isPlain(key) && (kv == nil || (kv.Lease == 0 && string(kv.Value) != value)) {
+		if kv := current.keys[key]; isPlain(key) && (kv == nil || (kv.Lease == 0 && string(kv.Value) != value)) {
 			put = append(put, key)
 		}
 	}
-	for key, kv := range now.keys {
+	for key, kv := range current.keys {
 		if _, wanted := want[key]; isPlain(key) && !wanted && kv.Lease == 0 {
 			del = append(del, key)
 		}
@@ -72,18 +72,18 @@ func differences(want map[string]string, now view) (put, del []string) {
 
 // planChanges writes only what differs. Its condition is that no plain key was written after the
 // revision of the view now.
-func planChanges(want map[string]string, now view) plan {
-	put, del := differences(want, now)
+func planChanges(want map[string]string, current view) plan {
+	put, del := differences(want, current)
 	p := plan{keys: len(put) + len(del)}
-	for _, s := range plainSpans {
+	for _, s := range plainRanges {
 		p.conds = append(p.conds, &pb.Compare{Key: []byte(s.from), RangeEnd: []byte(s.end), Target: pb.Compare_MOD, Result: pb.Compare_LESS,
-			TargetUnion: &pb.Compare_ModRevision{ModRevision: now.revision + 1}})
+			TargetUnion: &pb.Compare_ModRevision{ModRevision: current.revision + 1}})
 	}
 	for _, key := range put {
 		p.ops = append(p.ops, putOp(key, want[key]))
 	}
 	for _, key := range del {
-		p.ops = append(p.ops, deleteOp(span{from: key}))
+		p.ops = append(p.ops, deleteOp(keyRange{from: key}))
 	}
 	return p
 }
@@ -91,27 +91,27 @@ func planChanges(want map[string]string, now view) plan {
 // planAll puts each wanted key and deletes each range between them, whatever others write meanwhile.
 // Its condition is that none of these keys has a lease. A key with a lease could be a lock of etcd's
 // own clients, and deleting it would give the lock to a second caller.
-func planAll(want map[string]string, now view) plan {
-	put, del := differences(want, now)
+func planAll(want map[string]string, current view) plan {
+	put, del := differences(want, current)
 	p := plan{keys: len(put) + len(del)}
 	stops := map[string]bool{} // true if the key has a lease, and so stays
 	for key := range want {
 		stops[key] = false
 	}
-	for key, kv := range now.keys {
+	for key, kv := range current.keys {
 		if kv.Lease != 0 {
 			stops[key] = true
 		}
 	}
 	sorted := slices.Sorted(maps.Keys(stops))
-	for _, s := range plainSpans {
+	for _, s := range plainRanges {
 		gap, free := s.from, s.from // the starts of the next range to delete, and of the next range to check
 		for _, key := range sorted {
-			if !s.has(key) {
+			if !s.contains(key) {
 				continue
 			}
 			if gap < key {
-				p.ops = append(p.ops, deleteOp(span{gap, key}))
+				p.ops = append(p.ops, deleteOp(keyRange{gap, key}))
 			}
 			gap = key + "\x00"
 			if !stops[key] {
@@ -119,68 +119,68 @@ func planAll(want map[string]string, now view) plan {
 				continue
 			}
 			if free < key {
-				p.conds = append(p.conds, unleased(span{free, key}))
+				p.conds = append(p.conds, cmpNoLease(keyRange{free, key}))
 			}
 			free = gap
 		}
-		p.ops = append(p.ops, deleteOp(span{gap, s.end}))
-		p.conds = append(p.conds, unleased(span{free, s.end}))
+		p.ops = append(p.ops, deleteOp(keyRange{gap, s.end}))
+		p.conds = append(p.conds, cmpNoLease(keyRange{free, s.end}))
 	}
 	return p
 }
 
 // addSettings adds a new version for each setting whose value differs. head says who writes, and when.
-func (p *plan) addSettings(want map[string]string, now view, head settingform.Head) error {
+func (p *plan) addSettings(want map[string]string, current view, head settingform.Head) error {
 	names := map[string]bool{}
-	for _, key := range slices.Concat(slices.Collect(maps.Keys(want)), slices.Collect(maps.Keys(now.keys))) {
+	for _, key := range slices.Concat(slices.Collect(maps.Keys(want)), slices.Collect(maps.Keys(current.keys))) {
 		if settingform.IsNow(key) {
 			names[key] = true
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(names)) {
-		then, thenBody, err := version([]byte(want[key]))
+		old, oldBody, err := decodeSetting([]byte(want[key]))
 		if err != nil {
 			return fmt.Errorf("%s in the snapshot: %w", key, err)
 		}
-		kv := now.keys[key]
-		is, isBody, err := version(kv.GetValue())
+		kv := current.keys[key]
+		live, liveBody, err := decodeSetting(kv.GetValue())
 		if err != nil {
 			return fmt.Errorf("%s: %w", key, err)
 		}
-		if then.Deleted == is.Deleted && bytes.Equal(thenBody, isBody) {
+		if old.Deleted == live.Deleted && bytes.Equal(oldBody, liveBody) {
 			continue
 		}
 		next := head
-		next.Format, next.Version, next.As, next.Deleted = settingform.Format, is.Version+1, is.As, then.Deleted
+		next.Format, next.Version, next.As, next.Deleted = settingform.Format, live.Version+1, live.As, old.Deleted
 		p.settings++
-		if mark := settingform.Mark(key); want[mark] != "" && now.keys[mark] == nil { // a secret value comes back as secret
+		if mark := settingform.Mark(key); want[mark] != "" && current.keys[mark] == nil { // a secret value comes back as secret
 			p.ops = append(p.ops, putOp(mark, want[mark]))
 		}
-		p.conds = append(p.conds, modified(key, kv.GetModRevision()))
-		for _, op := range settingform.Replace(key, kv.GetValue(), is.Version, next.Encode(thenBody)) {
+		p.conds = append(p.conds, cmpModRevision(key, kv.GetModRevision()))
+		for _, op := range settingform.Replace(key, kv.GetValue(), live.Version, next.Encode(oldBody)) {
 			if op.IsPut() {
 				p.ops = append(p.ops, putOp(string(op.KeyBytes()), string(op.ValueBytes())))
 			} else {
-				p.ops = append(p.ops, deleteOp(span{from: string(op.KeyBytes())}))
+				p.ops = append(p.ops, deleteOp(keyRange{from: string(op.KeyBytes())}))
 			}
 		}
 	}
 	return nil
 }
 
-// version reads a version of a setting. A setting that was never set counts as deleted.
-func version(b []byte) (settingform.Head, []byte, error) {
+// decodeSetting reads a version of a setting. A setting that was never set counts as deleted.
+func decodeSetting(b []byte) (settingform.Head, []byte, error) {
 	if len(b) == 0 {
 		return settingform.Head{Deleted: true}, nil, nil
 	}
 	return settingform.Decode(b)
 }
 
-func modified(key string, at int64) *pb.Compare {
-	return &pb.Compare{Key: []byte(key), Target: pb.Compare_MOD, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_ModRevision{ModRevision: at}}
+func cmpModRevision(key string, rev int64) *pb.Compare {
+	return &pb.Compare{Key: []byte(key), Target: pb.Compare_MOD, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_ModRevision{ModRevision: rev}}
 }
 
-func unleased(s span) *pb.Compare {
+func cmpNoLease(s keyRange) *pb.Compare {
 	return &pb.Compare{Key: []byte(s.from), RangeEnd: []byte(s.end), Target: pb.Compare_LEASE, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_Lease{}}
 }
 
@@ -188,6 +188,6 @@ func putOp(key, value string) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte(value)}}}
 }
 
-func deleteOp(s span) *pb.RequestOp {
+func deleteOp(s keyRange) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte(s.from), RangeEnd: []byte(s.end)}}}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func within(key string, from, end []byte) bool {
-	return (len(end) == 0 && key == string(from)) || (len(end) > 0 && span{string(from), string(end)}.has(key))
+	return (len(end) == 0 && key == string(from)) || (len(end) > 0 && keyRange{string(from), string(end)}.contains(key))
 }
 
 // apply is etcd's rule for such a transaction. It reports whether the conditions held.
@@ -42,23 +42,23 @@ func apply(t *testing.T, p plan, keys map[string]*mvccpb.KeyValue) bool {
 
 // Each snapshot, each store, and each write between the read and the transaction, over keys at the
 // edges of the ranges.
-func TestPlansKeepTheirPromises(t *testing.T) {
+func TestPlanInvariants(t *testing.T) {
 	names := []string{"\x00", "\x00\x00", "/quorate/v1/lock/x", "/quorate0"}
 	states := []*mvccpb.KeyValue{nil, {Value: []byte("old"), ModRevision: 1}, {Value: []byte("new"), ModRevision: 1}, {Value: []byte("new"), ModRevision: 1, Lease: 7}}
 	for wanted := range 1 << len(names) {
 		for stored := range 1 << (2 * len(names)) {
-			want, now := map[string]string{}, view{revision: 1, keys: map[string]*mvccpb.KeyValue{}}
+			want, current := map[string]string{}, view{revision: 1, keys: map[string]*mvccpb.KeyValue{}}
 			for i, key := range names {
-				if wanted>>i&1 == 1 && Restores(key) {
+				if wanted>>i&1 == 1 && IsRestorable(key) {
 					want[key] = "old"
 				}
 				if kv := states[stored>>(2*i)&3]; kv != nil {
-					now.keys[key] = kv
+					current.keys[key] = kv
 				}
 			}
-			for all, p := range map[bool]plan{false: planChanges(want, now), true: planAll(want, now)} {
+			for all, p := range map[bool]plan{false: planChanges(want, current), true: planAll(want, current)} {
 				for write := range 2*len(names) + 1 {
-					before, lease := maps.Clone(now.keys), int64(write%2)
+					before, lease := maps.Clone(current.keys), int64(write%2)
 					if write < 2*len(names) {
 						if was := before[names[write/2]]; was.GetLease() != 0 {
 							continue // Run notices by its second look that such a key has left its lease
@@ -68,14 +68,14 @@ func TestPlansKeepTheirPromises(t *testing.T) {
 					after := maps.Clone(before)
 					if !apply(t, p, after) {
 						if write == 2*len(names) || (all && lease == 0) {
-							t.Fatalf("want %q, store %v, write %d: refused without need", want, now.keys, write)
+							t.Fatalf("want %q, store %v, write %d: refused without need", want, current.keys, write)
 						}
 						continue
 					}
 					for _, key := range names {
 						stays := !isPlain(key) || before[key].GetLease() != 0
 						if (stays && after[key] != before[key]) || (!stays && string(after[key].GetValue()) != want[key]) {
-							t.Fatalf("want %q, store %v, write %d, all %v: %q is %v", want, now.keys, write, all, key, after[key])
+							t.Fatalf("want %q, store %v, write %d, all %v: %q is %v", want, current.keys, write, all, key, after[key])
 						}
 					}
 				}

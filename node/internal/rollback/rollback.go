@@ -24,30 +24,30 @@ const (
 )
 
 const (
-	quietTries = 5  // the first tries, which write only what differs
-	allTries   = 20 // all tries together
-	page       = 5_000
-	outcomeFor = 15 * time.Second // after this time a proposal counts as lost
+	maxDiffTries    = 5  // the first tries, which write only what differs
+	maxTries        = 20 // all tries together
+	pageSize        = 5_000
+	proposalTimeout = 15 * time.Second // after this time a proposal counts as lost
 )
 
-// markKey is written by each try, and records whether the try succeeded. Each try requires that the key
+// outcomeKey is written by each try, and records whether the try succeeded. Each try requires that the key
 // still has the revision that was read before. So only one write can follow that revision, and an
 // abandoned try cannot take effect later.
-const markKey = "/quorate/v1/sys/restore"
+const outcomeKey = "/quorate/v1/sys/restore"
 
 var (
-	// ErrLarge says that the transaction would exceed MaxKeys or MaxBytes.
-	ErrLarge = errors.New("too much differs for one transaction")
+	// ErrTooLarge says that the transaction would exceed MaxKeys or MaxBytes.
+	ErrTooLarge = errors.New("too much differs for one transaction")
 	// ErrBusy says that others wrote during each try.
 	ErrBusy = errors.New("too many conflicting writes")
 )
 
 // A Store is a running cluster.
 type Store struct {
-	Client  *clientv3.Client
-	Propose func(context.Context, *pb.TxnRequest) error // see embed.Member.Propose
-	Room    int64                                       // bytes that may be written
-	By      string                                      // who writes the versions of settings
+	Client    *clientv3.Client
+	Propose   func(context.Context, *pb.TxnRequest) error // see embed.Member.Propose
+	FreeBytes int64                                       // bytes that may be written
+	By        string                                      // who writes the versions of settings
 }
 
 // A Result says what differs, or what was set back.
@@ -56,80 +56,80 @@ type Result struct {
 	Revision       int64 // of the first transaction that took effect; 0 if none did
 }
 
-// Look is a dry run: it reports what Run would set back, and refuses what Run would refuse.
-func (s Store) Look(ctx context.Context, want map[string]string) (Result, error) {
-	now, err := s.read(ctx, 0)
+// DryRun is a dry run: it reports what Run would set back, and refuses what Run would refuse.
+func (s Store) DryRun(ctx context.Context, want map[string]string) (Result, error) {
+	current, err := s.read(ctx, 0)
 	if err != nil {
 		return Result{}, err
 	}
-	p, err := s.plan(want, now, planChanges)
+	p, err := s.plan(want, current, planChanges)
 	return Result{Keys: p.keys, Settings: p.settings}, err
 }
 
 // Run makes the store equal to want, which has the keys that Restores accepts. It returns nil once it has
 // read a revision at which the store was equal to want. The result is valid even with an error. The error
 // wraps recipes.ErrUnknownOutcome if a transaction may still take effect.
-func (s Store) Run(ctx context.Context, want map[string]string) (did Result, err error) {
-	for try := range allTries {
-		now, err := s.read(ctx, 0)
+func (s Store) Run(ctx context.Context, want map[string]string) (res Result, err error) {
+	for try := range maxTries {
+		current, err := s.read(ctx, 0)
 		if err != nil {
-			return did, err
+			return res, err
 		}
-		how := planChanges
-		if try >= quietTries {
-			how = planAll
+		planner := planChanges
+		if try >= maxDiffTries {
+			planner = planAll
 		}
-		p, err := s.plan(want, now, how)
-		if errors.Is(err, ErrLarge) && try >= quietTries {
-			p, err = s.plan(want, now, planChanges) // the store is too large for planAll
+		p, err := s.plan(want, current, planner)
+		if errors.Is(err, ErrTooLarge) && try >= maxDiffTries {
+			p, err = s.plan(want, current, planChanges) // the store is too large for planAll
 		}
 		if err != nil || p.keys+p.settings == 0 {
-			return did, err
+			return res, err
 		}
-		at, err := s.commit(ctx, p)
+		rev, err := s.commit(ctx, p)
 		if err != nil {
-			return did, err
+			return res, err
 		}
-		if at == 0 {
+		if rev == 0 {
 			continue
 		}
-		if did.Revision == 0 {
-			did = Result{Keys: p.keys, Settings: p.settings, Revision: at}
+		if res.Revision == 0 {
+			res = Result{Keys: p.keys, Settings: p.settings, Revision: rev}
 		}
 		// The conditions do not detect a key that was deleted meanwhile, so read the store again.
-		then, err := s.read(ctx, at)
+		after, err := s.read(ctx, rev)
 		if errors.Is(err, rpctypes.ErrCompacted) {
 			continue
 		} else if err != nil {
-			return did, err
+			return res, err
 		}
-		if p, err = s.plan(want, then, planChanges); err != nil || p.keys+p.settings == 0 {
-			return did, err
+		if p, err = s.plan(want, after, planChanges); err != nil || p.keys+p.settings == 0 {
+			return res, err
 		}
 	}
-	return did, ErrBusy
+	return res, ErrBusy
 }
 
-func (s Store) plan(want map[string]string, now view, how func(map[string]string, view) plan) (plan, error) {
-	p := how(want, now)
-	if err := p.addSettings(want, now, settingform.Head{At: time.Now().UTC().Truncate(time.Second), By: s.By, Write: rand.Text()}); err != nil {
+func (s Store) plan(want map[string]string, current view, planner func(map[string]string, view) plan) (plan, error) {
+	p := planner(want, current)
+	if err := p.addSettings(want, current, settingform.Head{At: time.Now().UTC().Truncate(time.Second), By: s.By, Write: rand.Text()}); err != nil {
 		return p, err
 	}
 	switch size := proto.Size(&pb.TxnRequest{Compare: p.conds, Success: p.ops}); {
 	case p.keys+p.settings > MaxKeys || len(p.ops) > 3*MaxKeys || size > MaxBytes:
-		return p, fmt.Errorf("%w: %d keys with %.1f MiB, and the limits are %d and %d MiB", ErrLarge, p.keys+p.settings, float64(size)/(1<<20), MaxKeys, MaxBytes>>20)
-	case int64(size) > s.Room:
+		return p, fmt.Errorf("%w: %d keys with %.1f MiB, and the limits are %d and %d MiB", ErrTooLarge, p.keys+p.settings, float64(size)/(1<<20), MaxKeys, MaxBytes>>20)
+	case int64(size) > s.FreeBytes:
 		return p, rpctypes.ErrNoSpace
 	}
 	return p, nil
 }
 
 // read reads the store at a revision; 0 means the current revision.
-func (s Store) read(ctx context.Context, at int64) (view, error) {
-	v := view{revision: at, keys: map[string]*mvccpb.KeyValue{}}
-	for _, in := range append([]span{settingSpan}, plainSpans...) {
+func (s Store) read(ctx context.Context, rev int64) (view, error) {
+	v := view{revision: rev, keys: map[string]*mvccpb.KeyValue{}}
+	for _, in := range append([]keyRange{settingRange}, plainRanges...) {
 		for from, more := in.from, true; more; {
-			r, err := s.Client.Get(ctx, from, clientv3.WithRange(in.end), clientv3.WithRev(v.revision), clientv3.WithLimit(page))
+			r, err := s.Client.Get(ctx, from, clientv3.WithRange(in.end), clientv3.WithRev(v.revision), clientv3.WithLimit(pageSize))
 			if err != nil {
 				return v, fmt.Errorf("read the store: %w", err)
 			}
@@ -148,7 +148,7 @@ func (s Store) read(ctx context.Context, at int64) (view, error) {
 
 // commit sends a plan, and returns the revision at which it took effect; 0 if it did not, and never will.
 func (s Store) commit(ctx context.Context, p plan) (int64, error) {
-	r, err := s.Client.Get(ctx, markKey)
+	r, err := s.Client.Get(ctx, outcomeKey)
 	if err != nil {
 		return 0, fmt.Errorf("read the store: %w", err)
 	}
@@ -158,30 +158,30 @@ func (s Store) commit(ctx context.Context, p plan) (int64, error) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	marks := s.Client.Watch(ctx, markKey, clientv3.WithRev(r.Header.Revision+1))
+	outcomes := s.Client.Watch(ctx, outcomeKey, clientv3.WithRev(r.Header.Revision+1))
 	id := rand.Text()
-	inner := &pb.TxnRequest{Compare: p.conds, Success: append(p.ops, putOp(markKey, id)), Failure: []*pb.RequestOp{putOp(markKey, "")}}
-	outer := &pb.TxnRequest{Compare: []*pb.Compare{modified(markKey, before)}, Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: inner}}}}
+	inner := &pb.TxnRequest{Compare: p.conds, Success: append(p.ops, putOp(outcomeKey, id)), Failure: []*pb.RequestOp{putOp(outcomeKey, "")}}
+	outer := &pb.TxnRequest{Compare: []*pb.Compare{cmpModRevision(outcomeKey, before)}, Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: inner}}}}
 	if err := s.Propose(ctx, outer); err != nil {
 		return 0, err
 	}
 	for {
 		select {
-		case w, open := <-marks:
+		case w, open := <-outcomes:
 			if !open || w.Err() != nil {
 				return 0, errors.Join(recipes.ErrUnknownOutcome, w.Err(), context.Cause(ctx))
 			}
 			if len(w.Events) == 0 {
 				continue
 			}
-			if mark := w.Events[0].Kv; string(mark.Value) == id {
-				return mark.ModRevision, nil
+			if kv := w.Events[0].Kv; string(kv.Value) == id {
+				return kv.ModRevision, nil
 			}
 			return 0, nil
-		case <-time.After(outcomeFor):
+		case <-time.After(proposalTimeout):
 			// Raft may drop a proposal when its leader changes. This write decides the outcome: either
 			// the proposal was applied before it, or the proposal can no longer succeed.
-			_, err := s.Client.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(markKey), "=", before)).Then(clientv3.OpPut(markKey, "")).Commit()
+			_, err := s.Client.Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(outcomeKey), "=", before)).Then(clientv3.OpPut(outcomeKey, "")).Commit()
 			if errors.Is(err, rpctypes.ErrNoSpace) {
 				return 0, errors.Join(recipes.ErrUnknownOutcome, err)
 			}

@@ -22,7 +22,7 @@ func store(t *testing.T) (s rollback.Store, send func(context.Context, *pb.TxnRe
 	}
 	t.Cleanup(func() { m.Stop(context.Background()) })
 	<-m.Ready()
-	return rollback.Store{Client: m.Client(), Propose: m.Propose, Room: 1 << 30}, m.Propose
+	return rollback.Store{Client: m.Client(), Propose: m.Propose, FreeBytes: 1 << 30}, m.Propose
 }
 
 func value(t *testing.T, c *clientv3.Client, key string) string {
@@ -48,8 +48,8 @@ func TestLateProposal(t *testing.T) {
 			}
 			return send(ctx, txn)
 		}
-		if did, err := s.Run(t.Context(), map[string]string{"a": "old"}); err != nil || did.Keys != 1 || value(t, s.Client, "a") != "old" {
-			t.Fatalf("%+v, %v", did, err)
+		if res, err := s.Run(t.Context(), map[string]string{"a": "old"}); err != nil || res.Keys != 1 || value(t, s.Client, "a") != "old" {
+			t.Fatalf("%+v, %v", res, err)
 		}
 		if _, err := s.Client.Delete(t.Context(), "a"); err != nil {
 			t.Fatal(err)
@@ -64,7 +64,7 @@ func TestLateProposal(t *testing.T) {
 }
 
 // A key that is deleted between the read and the transaction is restored all the same.
-func TestDeletedMeanwhile(t *testing.T) {
+func TestConcurrentDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, send := store(t)
 		if _, err := s.Client.Put(t.Context(), "same", "old"); err != nil {
@@ -83,7 +83,7 @@ func TestDeletedMeanwhile(t *testing.T) {
 func TestTooLarge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := store(t)
-		if _, err := s.Run(t.Context(), map[string]string{"a": strings.Repeat("x", rollback.MaxBytes)}); !errors.Is(err, rollback.ErrLarge) || value(t, s.Client, "a") != "" {
+		if _, err := s.Run(t.Context(), map[string]string{"a": strings.Repeat("x", rollback.MaxBytes)}); !errors.Is(err, rollback.ErrTooLarge) || value(t, s.Client, "a") != "" {
 			t.Error(err)
 		}
 	})
