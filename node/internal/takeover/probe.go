@@ -18,8 +18,8 @@ import (
 // A node that hangs, or whose certificate has expired, does not answer the cluster RPC but may
 // still serve clients. Its kernel accepts connections, so a take-over tries the ports too.
 const (
-	probeDial = 300 * time.Millisecond
-	probeHold = 500 * time.Millisecond // how long a connection must stay open to count as a sign of life
+	probeDialTimeout = 300 * time.Millisecond
+	probeReadTimeout = 500 * time.Millisecond // how long a connection must stay open to count as a sign of life
 )
 
 // lostPorts are the TCP ports of a member's node.
@@ -28,8 +28,8 @@ type lostPorts struct {
 	addrs []netip.AddrPort
 }
 
-// portsOfSilent returns the ports of the members that did not answer in the last round.
-func portsOfSilent(d bootstrap.DriverStatus) (all []lostPorts) {
+// unreachablePorts returns the ports of the members that did not answer in the last round.
+func unreachablePorts(d bootstrap.DriverStatus) (all []lostPorts) {
 	for _, x := range d.Nodes {
 		at := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.Node == x.ID })
 		if at < 0 || x.RPC {
@@ -42,8 +42,8 @@ func portsOfSilent(d bootstrap.DriverStatus) (all []lostPorts) {
 	return all
 }
 
-// listening returns the IDs of the nodes that keep a connection to one of their ports open.
-func listening(ctx context.Context, n node, nodes []lostPorts) (ids []string) {
+// listeningNodes returns the IDs of the nodes that keep a connection to one of their ports open.
+func listeningNodes(ctx context.Context, n node, nodes []lostPorts) (ids []string) {
 	if n.Hook.Gate.IsShut() {
 		return nil
 	}
@@ -52,7 +52,7 @@ func listening(ctx context.Context, n node, nodes []lostPorts) (ids []string) {
 	for _, x := range nodes {
 		for _, addr := range x.addrs {
 			wg.Go(func() {
-				if listens(ctx, addr) {
+				if isListening(ctx, addr) {
 					mu.Lock()
 					defer mu.Unlock()
 					ids = append(ids, x.node.ID)
@@ -64,15 +64,15 @@ func listening(ctx context.Context, n node, nodes []lostPorts) (ids []string) {
 	return ids
 }
 
-// listens reports whether a connection to addr stays open. A forwarded port with nothing behind it
+// isListening reports whether a connection to addr stays open. A forwarded port with nothing behind it
 // also accepts a connection, but closes it at once.
-func listens(ctx context.Context, addr netip.AddrPort) bool {
-	c, err := (&net.Dialer{Timeout: probeDial}).DialContext(ctx, "tcp", addr.String())
+func isListening(ctx context.Context, addr netip.AddrPort) bool {
+	c, err := (&net.Dialer{Timeout: probeDialTimeout}).DialContext(ctx, "tcp", addr.String())
 	if err != nil {
 		return false
 	}
 	defer c.Close()
-	c.SetReadDeadline(time.Now().Add(probeHold))
+	c.SetReadDeadline(time.Now().Add(probeReadTimeout))
 	_, err = c.Read(make([]byte, 1))
 	return err == nil || errors.Is(err, os.ErrDeadlineExceeded)
 }

@@ -53,10 +53,10 @@ const takeOverTimeout = 30 * time.Second
 // Run takes over, as node.Node.TakeOver describes. Without w.Lost it only says what would happen.
 func Run(ctx context.Context, e *env.Env, core Node, w rules.Word) (Report, error) {
 	n := node{e, core}
-	t := &takingOver{n: n, word: w}
-	t.word.Lost = nil
+	t := &takeOver{n: n, consent: w}
+	t.consent.Lost = nil
 	for _, name := range w.Lost {
-		t.word.Lost = append(t.word.Lost, strings.TrimSpace(name))
+		t.consent.Lost = append(t.consent.Lost, strings.TrimSpace(name))
 	}
 	if len(w.Lost) == 0 {
 		if err := n.Change(ctx, env.Change{DryRun: true, Check: func() error { return t.check(ctx) }}); err != nil {
@@ -64,76 +64,76 @@ func Run(ctx context.Context, e *env.Env, core Node, w rules.Word) (Report, erro
 		}
 		return t.preview(), nil
 	}
-	for began := time.Now(); ; {
-		err := n.Change(ctx, env.Change{Why: "it takes over from " + strings.Join(t.word.Lost, ", "), Check: func() error { return t.check(ctx) }, EndHolds: true, Apply: t.change})
+	for start := time.Now(); ; {
+		err := n.Change(ctx, env.Change{Why: "it takes over from " + strings.Join(t.consent.Lost, ", "), Check: func() error { return t.check(ctx) }, EndHolds: true, Apply: t.apply})
 		if n.ID() == t.id && n.Err() == nil { // a new ID in the state file means success, even after an error
 			break
 		}
-		if !t.verdict.Soon || time.Since(began) > takeOverTimeout {
+		if !t.verdict.Soon || time.Since(start) > takeOverTimeout {
 			return Report{}, err
 		}
 		if !n.Sleep(ctx, 250*time.Millisecond) {
 			return Report{}, cmp.Or(context.Cause(n.Life), errors.Join(err, context.Cause(ctx)))
 		}
 	}
-	did := t.report()
-	n.Log.Warn("this node has taken over", "lost", did.Lost, "kept", did.Kept, "heard", did.Heard, "last_write", did.LastWrite)
-	n.Events.Add(events.Event{Type: "took_over", Name: strings.Join(did.Lost, ","), Text: did.Text[0]})
+	report := t.report()
+	n.Log.Warn("this node has taken over", "lost", report.Lost, "kept", report.Kept, "heard", report.Heard, "last_write", report.LastWrite)
+	n.Events.Add(events.Event{Type: "took_over", Name: strings.Join(report.Lost, ","), Text: report.Text[0]})
 	n.AwaitService()
-	return did, nil
+	return report, nil
 }
 
-// takingOver is one call of Run.
-type takingOver struct {
-	n       node
-	word    rules.Word
-	verdict rules.Verdict
-	silent  []lostPorts // the lost nodes' ports on which nothing listened during check
-	data    *replace.Replacement
-	id      string // the new node ID, once it is chosen
-	kept    string
+// takeOver is one call of Run.
+type takeOver struct {
+	n           node
+	consent     rules.Word
+	verdict     rules.Verdict
+	closedPorts []lostPorts // the lost nodes' ports on which nothing listened during check
+	data        *replace.Replacement
+	id          string // the new node ID, once it is chosen
+	retained    string
 
-	heard     bool // see TakeOverReport
+	caughtUp  bool // see TakeOverReport
 	lastWrite time.Time
 }
 
 // check asks all other nodes again, and refuses unless the rules allow the take-over.
-func (t *takingOver) check(ctx context.Context) error {
+func (t *takeOver) check(ctx context.Context) error {
 	n, c := t.n, t.n.Cluster()
 	t.verdict = rules.Verdict{}
 	switch {
 	case c == nil:
-		return refused("take-over-needless", "there is no need to take over", "this machine is already standalone", "nothing")
+		return newError("take-over-needless", "there is no need to take over", "this machine is already standalone", "nothing")
 	case n.Config().Client:
 		return env.IsClient("it has no data to continue with")
 	}
 	m := n.Member()
-	t.heard = n.CaughtUp(m)
+	t.caughtUp = n.CaughtUp(m)
 	_, t.lastWrite = n.Dir.LastWrite()
 	asked := time.Now()
-	ports := portsOfSilent(c.Driver.Status())
+	ports := unreachablePorts(c.Driver.Status())
 	open := make(chan []string, 1)
-	go func() { open <- listening(ctx, n, ports) }()
+	go func() { open <- listeningNodes(ctx, n, ports) }()
 	n.AskOthers(ctx, asked, env.StopTimeout)
-	t.word.Open = <-open
+	t.consent.Open = <-open
 	d := c.Driver.Status()
 	if ctx.Err() != nil {
 		return fmt.Errorf("query the other nodes: %w", context.Cause(ctx))
 	}
 	if d.Asked.Before(asked) { // answers from before this check prove nothing
-		return refused("take-over-unchecked", "this machine cannot take over now", "it could not check whether the others are reachable", "fix this machine's problems first: peer status")
+		return newError("take-over-unchecked", "this machine cannot take over now", "it could not check whether the others are reachable", "fix this machine's problems first: peer status")
 	}
-	t.verdict = d.MayTakeOver(t.word)
+	t.verdict = d.MayTakeOver(t.consent)
 	if t.verdict.Refusal != nil {
 		return &problem.Error{Problem: t.verdict.Refusal.Problem(), Err: env.ErrMembers}
 	}
-	t.silent = slices.DeleteFunc(ports, func(p lostPorts) bool {
-		return slices.Contains(t.word.Open, p.node.ID) || !slices.ContainsFunc(t.verdict.Lost, func(l rules.LostNode) bool { return l.ID == p.node.ID })
+	t.closedPorts = slices.DeleteFunc(ports, func(p lostPorts) bool {
+		return slices.Contains(t.consent.Open, p.node.ID) || !slices.ContainsFunc(t.verdict.Lost, func(l rules.LostNode) bool { return l.ID == p.node.ID })
 	})
-	return t.checkRoom()
+	return t.checkSpace()
 }
 
-func (t *takingOver) checkRoom() (err error) {
+func (t *takeOver) checkSpace() (err error) {
 	dir := t.n.Dir
 	t.data = &replace.Replacement{Dir: dir, Log: t.n.Log, PeerURL: t.n.Cluster().Own.PeerURL, Retained: memberdir.Kept{Dir: dir.Member(), Log: dir.Log()}}
 	if t.data.From.Size, err = t.data.Retained.Size(); err != nil {
@@ -141,18 +141,18 @@ func (t *takingOver) checkRoom() (err error) {
 	}
 	var p *problem.Error
 	if errors.As(t.data.Check(0), &p) {
-		return refused(p.Code, "this machine cannot take over, since it must copy its data first", strings.Replace(p.What, "to restore", "for the copy", 1)+": "+p.Why, p.Do)
+		return newError(p.Code, "this machine cannot take over, since it must copy its data first", strings.Replace(p.What, "to restore", "for the copy", 1)+": "+p.Why, p.Do)
 	}
 	return nil
 }
 
-// change creates a new cluster from the stopped member's data. One write of the state file commits
+// apply creates a new cluster from the stopped member's data. One write of the state file commits
 // it, so after a crash the take-over has happened completely or not at all.
-func (t *takingOver) change(ctx context.Context) error {
-	n, r, was := t.n, t.data, t.n.State()
+func (t *takeOver) apply(ctx context.Context) error {
+	n, r, prev := t.n, t.data, t.n.State()
 	stopped := time.Now()
-	if (was.Yields != nil) != (t.verdict.Overruled != nil) || !was.Member {
-		return refused("take-over-unchecked", "this machine cannot take over now", "another machine has just come back", "check again: peer status")
+	if (prev.Yields != nil) != (t.verdict.Overruled != nil) || !prev.Member {
+		return newError("take-over-unchecked", "this machine cannot take over now", "another machine has just come back", "check again: peer status")
 	}
 	end, err := t.lastEntry()
 	if err != nil {
@@ -169,20 +169,20 @@ func (t *takingOver) change(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		if back := listening(ctx, n, t.silent); back != nil {
-			at := slices.IndexFunc(t.silent, func(p lostPorts) bool { return p.node.ID == back[0] })
-			return &problem.Error{Problem: rules.Reason{Code: "take-over-answers", Nodes: []rules.NodeRef{t.silent[at].node}}.Problem(), Err: env.ErrMembers}
+		if back := listeningNodes(ctx, n, t.closedPorts); back != nil {
+			at := slices.IndexFunc(t.closedPorts, func(p lostPorts) bool { return p.node.ID == back[0] })
+			return &problem.Error{Problem: rules.Reason{Code: "take-over-answers", Nodes: []rules.NodeRef{t.closedPorts[at].node}}.Problem(), Err: env.ErrMembers}
 		}
 	}
-	now := rules.TakenOver(was, bootstrap.NewState().ID, end, t.verdict.Overruled)
-	t.id = now.ID
-	t.kept, err = r.Commit(&now, known, time.Now())
+	next := rules.TakenOver(prev, bootstrap.NewState().ID, end, t.verdict.Overruled)
+	t.id = next.ID
+	t.retained, err = r.Commit(&next, known, time.Now())
 	return err
 }
 
 // lastEntry returns the last entry of the stopped member that the new cluster will have. If the log is damaged, it
 // makes the take-over use what is left.
-func (t *takingOver) lastEntry() (rules.Position, error) {
+func (t *takeOver) lastEntry() (rules.Position, error) {
 	if t.verdict.Salvage {
 		if err := t.data.Salvage(); err != nil {
 			return rules.Position{}, err
@@ -195,6 +195,6 @@ func (t *takingOver) lastEntry() (rules.Position, error) {
 	return data.End, err
 }
 
-func refused(code, what, why, do string) error {
+func newError(code, what, why, do string) error {
 	return problem.Refuse(env.ErrMembers, code, what, why, do)
 }

@@ -16,18 +16,18 @@ import (
 	"github.com/quorate/quorate/node/internal/env/envtest"
 )
 
-// fake is a node whose member does not run. It notes whether a Change got beyond its check.
-type fake struct {
+// fakeNode is a node whose member does not run. It notes whether a Change got beyond its check.
+type fakeNode struct {
 	state   bootstrap.State
 	stopped bool
 }
 
-func (f *fake) Member() *embed.Member       { return nil }
-func (f *fake) CaughtUp(*embed.Member) bool { return false }
-func (f *fake) State() bootstrap.State      { return f.state }
-func (f *fake) AwaitService()               {}
+func (f *fakeNode) Member() *embed.Member       { return nil }
+func (f *fakeNode) CaughtUp(*embed.Member) bool { return false }
+func (f *fakeNode) State() bootstrap.State      { return f.state }
+func (f *fakeNode) AwaitService()               {}
 
-func (f *fake) Change(ctx context.Context, c env.Change) error {
+func (f *fakeNode) Change(ctx context.Context, c env.Change) error {
 	if err := c.Check(); err != nil || c.DryRun {
 		return err
 	}
@@ -50,7 +50,7 @@ func TestRefusals(t *testing.T) {
 			e, owner := envtest.New(t, env.Config{Name: "a"})
 			prepare(owner)
 			time.Sleep(time.Second)
-			f := &fake{}
+			f := &fakeNode{}
 			if _, err := Run(t.Context(), e, f, rules.Word{Lost: []string{"b"}}); envtest.Code(err) != want || f.stopped {
 				t.Errorf("got %v, and it has stopped: %t; want %s", err, f.stopped, want)
 			}
@@ -61,8 +61,8 @@ func TestRefusals(t *testing.T) {
 // Between the check and the stop the node may have learned of another take-over.
 func TestYieldedMeanwhile(t *testing.T) {
 	e, _ := envtest.New(t, env.Config{Name: "a"})
-	over := &takingOver{n: node{e, &fake{state: bootstrap.State{Member: true, Yields: &rules.Yield{}}}}}
-	if err := over.change(t.Context()); envtest.Code(err) != "take-over-unchecked" {
+	over := &takeOver{n: node{e, &fakeNode{state: bootstrap.State{Member: true, Yields: &rules.Yield{}}}}}
+	if err := over.apply(t.Context()); envtest.Code(err) != "take-over-unchecked" {
 		t.Errorf("got %v", err)
 	}
 }
@@ -84,7 +84,7 @@ func TestListens(t *testing.T) {
 			c.Close()
 		}
 	}()
-	for try := 0; !listens(t.Context(), hangs) || listens(t.Context(), forwarded); try++ { // a busy machine may miss a time limit
+	for try := 0; !isListening(t.Context(), hangs) || isListening(t.Context(), forwarded); try++ { // a busy machine may miss a time limit
 		if try == 10 {
 			t.Fatal("it does not tell them apart")
 		}
@@ -95,7 +95,7 @@ func TestListens(t *testing.T) {
 func TestPreviewOfOldData(t *testing.T) {
 	e, _ := envtest.New(t, env.Config{Name: "a"})
 	for _, heard := range []bool{true, false} {
-		over := &takingOver{n: node{Env: e}, heard: heard, verdict: rules.Verdict{Lost: []rules.LostNode{{NodeRef: rules.NodeRef{Name: "b"}, Word: "b", Silent: 3 * time.Hour}}}}
+		over := &takeOver{n: node{Env: e}, caughtUp: heard, verdict: rules.Verdict{Lost: []rules.LostNode{{NodeRef: rules.NodeRef{Name: "b"}, Word: "b", Silent: 3 * time.Hour}}}}
 		r := over.preview()
 		if strings.Contains(r.Confirm, "may be old") == heard || r.Text[0] != "b has not answered for at least 3 hours." {
 			t.Errorf("heard: %t: %+v", heard, r)
@@ -104,10 +104,10 @@ func TestPreviewOfOldData(t *testing.T) {
 }
 
 // Nobody is told to unplug a machine that answers. The text promises that nothing is lost only with a proof.
-func TestPreviewIfAllAnswer(t *testing.T) {
+func TestPreviewIfAllReachable(t *testing.T) {
 	e, _ := envtest.New(t, env.Config{Name: "a"})
 	for _, proven := range []bool{true, false} {
-		over := &takingOver{n: node{Env: e}, verdict: rules.Verdict{Lossless: proven, Lost: []rules.LostNode{{NodeRef: rules.NodeRef{Name: "b"}, Word: "b"}}}}
+		over := &takeOver{n: node{Env: e}, verdict: rules.Verdict{Lossless: proven, Lost: []rules.LostNode{{NodeRef: rules.NodeRef{Name: "b"}, Word: "b"}}}}
 		for _, r := range []Report{over.preview(), over.report()} {
 			text := strings.Join(r.Text, " ") + r.Confirm
 			if strings.Contains(text, "power") || strings.Contains(text, "nothing is lost") != proven {

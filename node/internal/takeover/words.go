@@ -12,52 +12,52 @@ import (
 // A person who misunderstands these texts may split the cluster in two. Their reader may know
 // nothing of this library, so they speak of machines, plugs and data, and name no command.
 
-// lost returns the identifiers of the lost machines, for TakeOverOptions.Lost, and their names
+// lostMachines returns the identifiers of the lost machines, for TakeOverOptions.Lost, and their names
 // joined for use in a sentence.
-func (t *takingOver) lost() (words []string, names string) {
+func (t *takeOver) lostMachines() (ids []string, names string) {
 	var l []string
 	for _, x := range t.verdict.Lost {
-		words, l = append(words, x.Word), append(l, nameOfLost(x))
+		ids, l = append(ids, x.Word), append(l, displayName(x))
 	}
-	return words, strings.Join(l, " and ")
+	return ids, strings.Join(l, " and ")
 }
 
-func nameOfLost(x rules.LostNode) string {
+func displayName(x rules.LostNode) string {
 	if x.Word != x.Name { // its name is unknown or unclear, so add the address
 		return x.String()
 	}
 	return x.Name
 }
 
-const salvaged = "A file on this machine is damaged. Everything that can still be read is used, but the very last entries may be lost."
+const salvageText = "A file on this machine is damaged. Everything that can still be read is used, but the very last entries may be lost."
 
-func leaveOn(lost string) string {
+func leaveOnText(lost string) string {
 	return "Leave " + lost + " switched on, to get the data from this machine. A machine with other changes stops instead, and asks whose data to use."
 }
 
-// allAnswer reports whether all machines that the take-over gives up still answer, although their members cannot work.
+// allReachable reports whether all machines that the take-over gives up still answer, although their members cannot work.
 // The operator need not switch them off then.
-func (t *takingOver) allAnswer() bool {
+func (t *takeOver) allReachable() bool {
 	return !slices.ContainsFunc(t.verdict.Lost, func(x rules.LostNode) bool { return x.Silent > 0 })
 }
 
-// costIfAllAnswer says what the take-over may lose if all lost machines answer, and what the person must confirm.
-func (t *takingOver) costIfAllAnswer(lost string) (cost, confirm string) {
+// costIfAllReachable says what the take-over may lose if all lost machines answer, and what the person must confirm.
+func (t *takeOver) costIfAllReachable(lost string) (cost, confirm string) {
 	switch {
 	case t.verdict.Lossless:
 		return "This machine has all the data that is on " + lost + ", so nothing is lost.", "I want to go on with this machine's data."
 	case t.verdict.Salvage:
-		return salvaged, "I accept that the very last entries may be lost."
+		return salvageText, "I accept that the very last entries may be lost."
 	}
-	return "This machine may lack changes that were stored only on " + lost + ". " + t.aboutLastWrite(time.Now()),
+	return "This machine may lack changes that were stored only on " + lost + ". " + t.describeLastWrite(time.Now()),
 		"I give up any changes that were stored only on " + lost + "."
 }
 
 // preview says what the take-over would do.
-func (t *takingOver) preview() Report {
-	words, lost := t.lost()
+func (t *takeOver) preview() Report {
+	ids, lost := t.lostMachines()
 	self := "this machine (" + t.n.Config().Name + ")"
-	r := Report{Lost: words, Heard: t.heard, LastWrite: t.lastWrite}
+	r := Report{Lost: ids, Heard: t.caughtUp, LastWrite: t.lastWrite}
 	if t.verdict.Overruled != nil {
 		r.Text = []string{
 			"The data on " + lost + " differs from the data on " + self + ". The two cannot be put together.",
@@ -68,72 +68,72 @@ func (t *takingOver) preview() Report {
 		r.Confirm = "I give up the changes that were made on " + lost + "."
 		return r
 	}
-	if t.allAnswer() {
-		cost, confirm := t.costIfAllAnswer(lost)
+	if t.allReachable() {
+		cost, confirm := t.costIfAllReachable(lost)
 		r.Text = []string{
 			"No machine can go on by itself, and " + self + " has the most data that can be used. " + cost,
-			leaveOn(lost),
+			leaveOnText(lost),
 		}
 		r.Confirm = confirm
 		return r
 	}
 	for _, x := range t.verdict.Lost {
 		if x.Silent == 0 {
-			r.Text = append(r.Text, nameOfLost(x)+" has stopped working with this machine.")
+			r.Text = append(r.Text, displayName(x)+" has stopped working with this machine.")
 		} else {
-			r.Text = append(r.Text, fmt.Sprintf("%s has not answered for at least %s.", nameOfLost(x), plainTime(x.Silent)))
+			r.Text = append(r.Text, fmt.Sprintf("%s has not answered for at least %s.", displayName(x), formatDuration(x.Silent)))
 		}
 	}
 	r.Text = append(r.Text,
 		"First try to bring "+lost+" back: check the power and the network cable, and wait five minutes. If that works, nothing is lost, and you are done.",
-		"If it does not, "+self+" can go on alone. "+t.aboutLoss(lost, time.Now()),
+		"If it does not, "+self+" can go on alone. "+t.describeLoss(lost, time.Now()),
 		"First pull the power plug of "+lost+". From here, a broken network cable looks just like a broken machine. If a lost machine still runs, there will be two different sets of data, and the work on one of them will be lost.",
 		"If you cannot reach the plug, do not confirm: wait, or send somebody. Waiting loses no data.")
-	r.Text = append(r.Text, t.aboutOldBuilds()...)
+	r.Text = append(r.Text, t.describeOldBuilds()...)
 	r.Confirm = "I have pulled the power plug of " + lost + "."
-	if !t.heard {
+	if !t.caughtUp {
 		r.Confirm += " I accept that this machine's data may be old."
 	}
 	return r
 }
 
 // report says what the take-over did.
-func (t *takingOver) report() Report {
-	words, lost := t.lost()
-	r := Report{Done: true, Lost: words, Kept: t.kept, Heard: t.heard, LastWrite: t.lastWrite, Text: []string{"This machine (" + t.n.Config().Name + ") now works without " + lost + "."}}
+func (t *takeOver) report() Report {
+	ids, lost := t.lostMachines()
+	r := Report{Done: true, Lost: ids, Kept: t.retained, Heard: t.caughtUp, LastWrite: t.lastWrite, Text: []string{"This machine (" + t.n.Config().Name + ") now works without " + lost + "."}}
 	if t.verdict.Overruled != nil {
 		r.Text = append(r.Text, "To work together again, go to "+lost+" and choose there to use the data of "+t.n.Config().Name+".")
 		return r
 	}
-	if t.allAnswer() {
-		cost, _ := t.costIfAllAnswer(lost)
-		r.Text = append(r.Text, cost, leaveOn(lost))
+	if t.allReachable() {
+		cost, _ := t.costIfAllReachable(lost)
+		r.Text = append(r.Text, cost, leaveOnText(lost))
 		return r
 	}
-	r.Text = append(r.Text, t.aboutLoss(lost, time.Now()), "To bring "+lost+" back after a repair, connect the network cable first, and then the power. Leave "+t.n.Config().Name+" switched on meanwhile. A machine that comes back in this way gets the current data automatically. If it has many changes that this machine lacks, one of the two stops, and asks whose data to use.")
-	r.Text = append(r.Text, t.aboutOldBuilds()...)
+	r.Text = append(r.Text, t.describeLoss(lost, time.Now()), "To bring "+lost+" back after a repair, connect the network cable first, and then the power. Leave "+t.n.Config().Name+" switched on meanwhile. A machine that comes back in this way gets the current data automatically. If it has many changes that this machine lacks, one of the two stops, and asks whose data to use.")
+	r.Text = append(r.Text, t.describeOldBuilds()...)
 	return r
 }
 
-// aboutLastWrite says when this machine last stored a change.
-func (t *takingOver) aboutLastWrite(now time.Time) string {
+// describeLastWrite says when this machine last stored a change.
+func (t *takeOver) describeLastWrite(now time.Time) string {
 	if t.lastWrite.IsZero() {
 		return "It is not known when it last stored a change."
 	}
 	stored := "It last stored a change on " + t.lastWrite.Format("2 January 2006 at 15:04 MST")
 	if ago := now.Sub(t.lastWrite); ago >= 2*time.Second { // after a power cut the clock may be behind
-		stored += ", " + plainTime(ago) + " ago"
+		stored += ", " + formatDuration(ago) + " ago"
 	}
 	return stored + "."
 }
 
-// aboutLoss says which changes this machine may lack.
-func (t *takingOver) aboutLoss(lost string, now time.Time) string {
-	stored := t.aboutLastWrite(now)
+// describeLoss says which changes this machine may lack.
+func (t *takeOver) describeLoss(lost string, now time.Time) string {
+	stored := t.describeLastWrite(now)
 	if t.verdict.Salvage {
-		stored = salvaged + " " + stored
+		stored = salvageText + " " + stored
 	}
-	if !t.heard {
+	if !t.caughtUp {
 		return "The data on this machine may be old: it has not worked together with " + lost + " since it was started. " + stored +
 			" Everything that was entered on " + lost + " after that is missing here, however much it is."
 	}
@@ -141,17 +141,17 @@ func (t *takingOver) aboutLoss(lost string, now time.Time) string {
 		" If " + lost + " failed at that moment, only the very last entries may be lost. If only the network failed, everything that was entered there afterwards is missing here."
 }
 
-func (t *takingOver) aboutOldBuilds() (text []string) {
+func (t *takeOver) describeOldBuilds() (text []string) {
 	for _, x := range t.verdict.Lost {
 		if x.Old {
-			text = append(text, nameOfLost(x)+" has older software, and will not notice that this machine went on alone. If it is switched on again, it may work with its old data. Let nobody use it until you have told it to give up its data.")
+			text = append(text, displayName(x)+" has older software, and will not notice that this machine went on alone. If it is switched on again, it may work with its old data. Let nobody use it until you have told it to give up its data.")
 		}
 	}
 	return text
 }
 
-// plainTime rounds a time down to its largest unit.
-func plainTime(d time.Duration) string {
+// formatDuration rounds a time down to its largest unit.
+func formatDuration(d time.Duration) string {
 	for _, u := range []struct {
 		size time.Duration
 		name string
