@@ -22,12 +22,12 @@ var Files = Of[recipes.FilesInfo]{
 				yield(recipes.FilesInfo{}, err)
 				return
 			}
-			var told recipes.FilesInfo // other names change the keys of the machines too
+			var last recipes.FilesInfo // other names change the keys of the machines too
 			for now, err := range Reread(ctx, c, filekeys.FilesPrefix+name+"/", c.Files(name).Info, filekeys.HasPrefix) {
-				if (err != nil || !reflect.DeepEqual(now, told)) && !yield(now, err) {
+				if (err != nil || !reflect.DeepEqual(now, last)) && !yield(now, err) {
 					return
 				}
-				told = now
+				last = now
 			}
 		}
 	},

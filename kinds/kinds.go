@@ -122,9 +122,9 @@ func Mounted(also ...string) []Kind {
 }
 
 // IsClaim reports whether a key gives its owner a right while its lease lives.
-func IsClaim(key []byte) bool { return claims().Match(key) }
+func IsClaim(key []byte) bool { return claimPattern().Match(key) }
 
-var claims = sync.OnceValue(func() *regexp.Regexp {
+var claimPattern = sync.OnceValue(func() *regexp.Regexp {
 	var all []string
 	for _, k := range All() {
 		if k.Claims != "" {

@@ -35,7 +35,7 @@ func file(t *testing.T, path string) string {
 }
 
 // The table has each kind that the library can list, and each kind of wait queue that it keeps.
-func TestTableIsWhole(t *testing.T) {
+func TestTableIsComplete(t *testing.T) {
 	t.Parallel()
 	client := reflect.TypeFor[*recipes.Client]()
 	for i := range client.NumMethod() {

@@ -14,9 +14,9 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// pause is the least time between two readings of a list that changes without end.
+// minRereadInterval is the least time between two readings of a list that changes without end.
 // It grows with the duration of a reading, so that a stream is idle nine tenths of the time.
-const pause = 100 * time.Millisecond
+const minRereadInterval = 100 * time.Millisecond
 
 // Reread yields what read returns, now and after each change of the keys under prefix, or
 // under one of more. While the cluster does not answer it yields nothing.
@@ -24,24 +24,24 @@ func Reread[T any](ctx context.Context, c *recipes.Client, prefix string, read f
 	return func(yield func(T, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer context.AfterFunc(sharedetcd.Lifetime(c.Etcd()), cancel)() // the stream ends with the node
-		moved := make(chan struct{}, 1)
+		changed := make(chan struct{}, 1)
 		var watching sync.WaitGroup
 		for _, p := range append([]string{prefix}, more...) {
-			watching.Go(func() { watchKeys(ctx, c.Etcd(), p, moved) })
+			watching.Go(func() { watchKeys(ctx, c.Etcd(), p, changed) })
 		}
 		defer func() { cancel(); watching.Wait() }()
 		for {
 			select {
-			case <-moved:
+			case <-changed:
 			case <-ctx.Done():
 				return
 			}
-			began := time.Now()
+			start := time.Now()
 			now, err := read(ctx)
-			for err != nil && !errors.Is(err, recipes.ErrClosed) && wait.Sleep(ctx, pause) { // some reads ask only once
+			for err != nil && !errors.Is(err, recipes.ErrClosed) && wait.Sleep(ctx, minRereadInterval) { // some reads ask only once
 				now, err = read(ctx)
 			}
-			if !yield(now, err) || err != nil || !wait.Sleep(ctx, max(pause, 9*time.Since(began))) {
+			if !yield(now, err) || err != nil || !wait.Sleep(ctx, max(minRereadInterval, 9*time.Since(start))) {
 				return
 			}
 		}
@@ -50,20 +50,20 @@ func Reread[T any](ctx context.Context, c *recipes.Client, prefix string, read f
 
 // watchKeys signals that the keys may have changed: when a watch begins, so that a reading from then
 // on misses nothing; at each event; and when the watch ends, perhaps with the node.
-func watchKeys(ctx context.Context, etcd *clientv3.Client, prefix string, moved chan<- struct{}) {
-	say := func() {
+func watchKeys(ctx context.Context, etcd *clientv3.Client, prefix string, changed chan<- struct{}) {
+	notify := func() {
 		select {
-		case moved <- struct{}{}:
+		case changed <- struct{}{}:
 		default: // it is known already
 		}
 	}
 	for ctx.Err() == nil {
 		wctx, cancel := context.WithCancel(ctx)
 		for range sharedetcd.Watcher(etcd).Watch(wctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify()) {
-			say()
+			notify()
 		}
 		cancel()
-		say()
-		wait.Sleep(ctx, pause)
+		notify()
+		wait.Sleep(ctx, minRereadInterval)
 	}
 }
