@@ -7,4 +7,4 @@ const MaxRows = maxRows
 func Hash(text string) string { return hash(text) }
 
 // Rows makes a section of each of all.
-func Rows[T any](s Section, all []T, row func(T) []Cell) Section { return rows(s, all, row) }
+func Rows[T any](s Section, all []T, row func(T) []Cell) Section { return addRows(s, all, row) }

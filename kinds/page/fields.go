@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// byFields is the layout of a kind that has none of its own: a column for each field.
-func byFields(k kinds.Kind) (l layout) {
+// defaultLayout is the layout of a kind that has none of its own: a column for each field.
+func defaultLayout(k kinds.Kind) (l layout) {
 	var fields []reflect.StructField
 	for _, f := range reflect.VisibleFields(k.Type) {
 		if f.IsExported() && !f.Anonymous && f.Tag.Get("json") != "-" && f.Name != "Path" { // Path is for programs
@@ -24,7 +24,7 @@ func byFields(k kinds.Kind) (l layout) {
 		for _, one := range reflect.ValueOf(list).Seq2() {
 			all = append(all, one)
 		}
-		return rows(s, all, func(one reflect.Value) (row []Cell) {
+		return addRows(s, all, func(one reflect.Value) (row []Cell) {
 			for _, f := range fields {
 				row = append(row, fieldCell(one.FieldByIndex(f.Index), now))
 			}
@@ -39,10 +39,10 @@ func fieldCell(v reflect.Value, now time.Time) Cell {
 	case time.Time:
 		return Moment(x, now)
 	case []recipes.Contender:
-		return waiting(x)
+		return waitersCell(x)
 	}
 	if v.Kind() == reflect.Slice || v.Kind() == reflect.Map {
-		return number(v.Len())
+		return numberCell(v.Len())
 	}
-	return Text(short(fmt.Sprint(v.Interface())))
+	return Text(truncate(fmt.Sprint(v.Interface())))
 }

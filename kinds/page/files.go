@@ -10,12 +10,12 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// mostBehind is how many machines without the newest version a row names.
-const mostBehind = 5
+// maxLaggingListed is how many machines without the newest version a row names.
+const maxLaggingListed = 5
 
-func files(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Section, error) {
+func fillFiles(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Section, error) {
 	all, err := kinds.Files.List(ctx, c)
-	return rows(s, all, func(f recipes.FilesInfo) []Cell {
+	return addRows(s, all, func(f recipes.FilesInfo) []Cell {
 		on, stuck := 0, false
 		var behind []string
 		for _, m := range f.Machines {
@@ -23,7 +23,7 @@ func files(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Se
 			switch {
 			case m.Current:
 				on++
-			case len(behind) == mostBehind:
+			case len(behind) == maxLaggingListed:
 			case m.Why != "":
 				behind = append(behind, m.Name+": "+m.Why)
 			default:
@@ -34,6 +34,6 @@ func files(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Se
 		if f.Number > 0 {
 			put = Moment(f.At, now)
 		}
-		return []Cell{Text(f.Name), number(int(f.Number)), Text(filekeys.Bytes(f.Size)), put, Text(fmt.Sprintf("%d of %d", on, len(f.Machines)), behind...).BadIf(stuck)}
+		return []Cell{Text(f.Name), numberCell(int(f.Number)), Text(filekeys.Bytes(f.Size)), put, Text(fmt.Sprintf("%d of %d", on, len(f.Machines)), behind...).BadIf(stuck)}
 	}), err
 }

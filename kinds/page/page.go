@@ -99,13 +99,13 @@ func (v view) Advice(text string) []problem.Piece { return problem.PiecesFor(v.C
 // Handler serves the page of a node. look and etcd are called for each request; etcd is
 // the client of the member that serves the node, nil while there is none. The page has a list
 // for each of the kinds shown.
-func Handler(look func(context.Context) Node, etcd func() *clientv3.Client, shown []kinds.Kind) http.Handler {
+func Handler(status func(context.Context) Node, etcd func() *clientv3.Client, shown []kinds.Kind) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// The server's read timeout would end the reading, as if the caller had gone.
 		http.NewResponseController(w).SetReadDeadline(time.Time{})
 		v, lists := view{At: time.Now()}, make(chan []Section, 1)
-		go func() { lists <- read(r.Context(), etcd(), shown, v.At) }()
-		v.Node = look(r.Context())
+		go func() { lists <- readSections(r.Context(), etcd(), shown, v.At) }()
+		v.Node = status(r.Context())
 		for _, s := range append(append([]Section{v.Members}, <-lists...), v.Events) {
 			if len(s.Rows) == 0 && s.Trouble == "" {
 				v.Unused = append(v.Unused, strings.ToLower(s.Title))

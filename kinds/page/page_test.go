@@ -74,7 +74,7 @@ func TestTextStaysText(t *testing.T) {
 }
 
 // A name that turns the direction of writing would look like another one: this one like "live".
-func TestTurnedNames(t *testing.T) {
+func TestBidiControlsAreEscaped(t *testing.T) {
 	t.Parallel()
 	s := page.Section{ID: "locks", Title: "Locks", Heads: []string{"Name"}, Rows: [][]page.Cell{{page.Text("\u202eevil", "תור")}}}
 	_, body := get(page.Node{Verdict: "Healthy", Members: s, Events: s}, nil)

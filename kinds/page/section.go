@@ -48,8 +48,8 @@ func (c Cell) BadIf(bad bool, why ...string) Cell {
 	return c
 }
 
-// rows makes a row of each, up to maxRows.
-func rows[T any](s Section, all []T, row func(T) []Cell) Section {
+// addRows makes a row of each, up to maxRows.
+func addRows[T any](s Section, all []T, row func(T) []Cell) Section {
 	shown := all[:min(len(all), maxRows)]
 	s.Left = len(all) - len(shown)
 	for _, one := range shown {
@@ -58,7 +58,7 @@ func rows[T any](s Section, all []T, row func(T) []Cell) Section {
 	return s
 }
 
-func number(n int, more ...string) Cell { return Fixed(strconv.Itoa(n), more...) }
+func numberCell(n int, more ...string) Cell { return Fixed(strconv.Itoa(n), more...) }
 
 // Moment is a time by this machine's clock, as its logs have it, and how long ago that was.
 func Moment(t, now time.Time) Cell {
@@ -71,13 +71,13 @@ func Moment(t, now time.Time) Cell {
 		form = time.TimeOnly
 	}
 	if t.After(now) {
-		return Fixed(t.Format(form), "in "+span(t.Sub(now)))
+		return Fixed(t.Format(form), "in "+formatDuration(t.Sub(now)))
 	}
-	return Fixed(t.Format(form), span(now.Sub(t))+" ago")
+	return Fixed(t.Format(form), formatDuration(now.Sub(t))+" ago")
 }
 
-// span is a duration, no more precise than people want it.
-func span(d time.Duration) string {
+// formatDuration is a duration, no more precise than people want it.
+func formatDuration(d time.Duration) string {
 	switch {
 	case d >= 48*time.Hour:
 		return fmt.Sprintf("%d days", d/(24*time.Hour))
