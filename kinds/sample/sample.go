@@ -22,8 +22,8 @@ const (
 	never = 50 * 365 * 24 * time.Hour // no test runs that late
 )
 
-// A store is one run of Store.
-type store struct {
+// A writer is one run of Store.
+type writer struct {
 	*recipes.Client
 	ctx context.Context
 }
@@ -31,8 +31,8 @@ type store struct {
 // Store puts something into the cluster with every recipe. What it holds and waits for
 // stays for the TTL if the process ends without closing c, whose owner is "sample".
 func Store(ctx context.Context, c *recipes.Client) error {
-	s := store{c, ctx}
-	for _, part := range []func() error{s.keys, s.locks, s.semaphore, s.election, s.queues, s.taken, s.gates, s.registry} {
+	s := writer{c, ctx}
+	for _, part := range []func() error{s.keys, s.locks, s.semaphore, s.election, s.queues, s.deliveries, s.conditionQueues, s.registry} {
 		if err := part(); err != nil {
 			return err
 		}
@@ -40,13 +40,13 @@ func Store(ctx context.Context, c *recipes.Client) error {
 	return nil
 }
 
-func (s store) keys() error {
+func (w writer) keys() error {
 	for _, op := range []clientv3.Op{
 		clientv3.OpPut("sample/text", "first"), clientv3.OpPut("sample/text", "second"),
 		clientv3.OpPut("sample/größe", "\x00\xff"), clientv3.OpPut("sample/empty", ""), clientv3.OpPut("sample/large", strings.Repeat("large ", 500)),
 		clientv3.OpPut("sample/gone", "1"), clientv3.OpDelete("sample/gone"),
 	} {
-		if _, err := s.Etcd().Do(s.ctx, op); err != nil {
+		if _, err := w.Etcd().Do(w.ctx, op); err != nil {
 			return err
 		}
 	}
@@ -54,54 +54,54 @@ func (s store) keys() error {
 }
 
 // locks: one is held and wanted, another has two readers.
-func (s store) locks() error {
-	if _, err := s.Mutex("held").Lock(s.ctx); err != nil {
+func (w writer) locks() error {
+	if _, err := w.Mutex("held").Lock(w.ctx); err != nil {
 		return err
 	}
-	go s.Mutex("held").Lock(s.ctx)
+	go w.Mutex("held").Lock(w.ctx)
 	for range 2 {
-		if _, err := s.RWMutex("read").RLock(s.ctx); err != nil {
+		if _, err := w.RWMutex("read").RLock(w.ctx); err != nil {
 			return err
 		}
 	}
-	return s.until(func() (bool, error) {
-		i, err := s.Mutex("held").Info(s.ctx)
+	return w.waitUntil(func() (bool, error) {
+		i, err := w.Mutex("held").Info(w.ctx)
 		return len(i.Waiters) == 1, err
 	})
 }
 
-func (s store) semaphore() error {
-	sem := s.Semaphore("licences", 1)
-	if err := sem.SetLimit(s.ctx, 3); err != nil {
+func (w writer) semaphore() error {
+	sem := w.Semaphore("licences", 1)
+	if err := sem.SetLimit(w.ctx, 3); err != nil {
 		return err
 	}
-	if _, err := sem.Acquire(s.ctx, 2); err != nil {
+	if _, err := sem.Acquire(w.ctx, 2); err != nil {
 		return err
 	}
-	go sem.Acquire(s.ctx, 2)
-	return s.until(func() (bool, error) {
-		i, err := sem.Info(s.ctx)
+	go sem.Acquire(w.ctx, 2)
+	return w.waitUntil(func() (bool, error) {
+		i, err := sem.Info(w.ctx)
 		return len(i.Waiters) == 1, err
 	})
 }
 
-func (s store) election() error {
-	l, err := s.Election("boss").Campaign(s.ctx, "first")
+func (w writer) election() error {
+	l, err := w.Election("boss").Campaign(w.ctx, "first")
 	if err != nil {
 		return err
 	}
-	if err := l.Proclaim(s.ctx, "first \xff"); err != nil {
+	if err := l.Proclaim(w.ctx, "first \xff"); err != nil {
 		return err
 	}
-	go s.Election("boss", recipes.ElectionOptions{Priority: 5}).Campaign(s.ctx, "second")
-	return s.until(func() (bool, error) {
-		i, err := s.Election("boss").Info(s.ctx)
+	go w.Election("boss", recipes.ElectionOptions{Priority: 5}).Campaign(w.ctx, "second")
+	return w.waitUntil(func() (bool, error) {
+		i, err := w.Election("boss").Info(w.ctx)
 		return len(i.Waiters) == 1, err
 	})
 }
 
-func (s store) queue(name string) *recipes.Queue[string] {
-	return recipes.NewQueue[string](s, name, queueOptions(name))
+func (w writer) queue(name string) *recipes.Queue[string] {
+	return recipes.NewQueue[string](w, name, queueOptions(name))
 }
 
 func queueOptions(name string) recipes.QueueOptions {
@@ -111,7 +111,7 @@ func queueOptions(name string) recipes.QueueOptions {
 // orders are delivered in this order to one consumer: by priority, and then as they came.
 var orders = []string{"urgent", "a1", "b1", "a2", strings.Repeat("large ", 500), "a3"}
 
-func (s store) queues() error {
+func (w writer) queues() error {
 	for _, item := range []struct {
 		queue, value string
 		o            recipes.ItemOptions
@@ -131,17 +131,17 @@ func (s store) queues() error {
 		{"dead", "1", recipes.ItemOptions{}},
 		{"taken", "1", recipes.ItemOptions{}},
 	} {
-		if _, err := s.queue(item.queue).Enqueue(s.ctx, item.value, item.o); err != nil {
+		if _, err := w.queue(item.queue).Enqueue(w.ctx, item.value, item.o); err != nil {
 			return fmt.Errorf("enqueue %q: %w", item.queue, err)
 		}
 	}
-	return s.queue("paused").Pause(s.ctx)
+	return w.queue("paused").Pause(w.ctx)
 }
 
-// taken: one consumer has an item and never ends with it, another one's died.
-func (s store) taken() error {
+// deliveries: one consumer has an item and never ends with it, another one's died.
+func (w writer) deliveries() error {
 	for _, name := range []string{"taken", "dead"} {
-		ds, err := s.queue(name).Receive(s.ctx, 1)
+		ds, err := w.queue(name).Receive(w.ctx, 1)
 		if err != nil {
 			return err
 		}
@@ -154,50 +154,50 @@ func (s store) taken() error {
 	return nil
 }
 
-// gates: one condition queue is closed, another one was opened once.
-func (s store) gates() error {
+// conditionQueues: one condition queue is closed, another one was opened once.
+func (w writer) conditionQueues() error {
 	for _, name := range []string{"closed", "opened"} {
-		q := gate(s, name)
-		if _, err := q.Enqueue(s.ctx, "1"); err != nil {
+		q := conditionQueue(w, name)
+		if _, err := q.Enqueue(w.ctx, "1"); err != nil {
 			return err
 		}
 		if name == "opened" {
-			if err := q.Open(s.ctx); err != nil {
+			if err := q.Open(w.ctx); err != nil {
 				return err
 			}
 		}
-		if _, err := q.Enqueue(s.ctx, "2"); err != nil {
+		if _, err := q.Enqueue(w.ctx, "2"); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func gate(src recipes.Source, name string) *recipes.ConditionQueue[string] {
+func conditionQueue(src recipes.Source, name string) *recipes.ConditionQueue[string] {
 	return recipes.NewConditionQueue[string](src, name, recipes.Condition{Size: 100})
 }
 
-func (s store) registry() error {
+func (w writer) registry() error {
 	for _, in := range []recipes.Instance{
 		{Service: "web", ID: "one", Addr: "10.0.0.1:80", Zone: "a", Weight: 3, Metadata: map[string]string{"größe": "1"}},
 		{Service: "web", ID: "two", Addr: "10.0.0.2:80", NotServing: true},
 	} {
-		if _, err := s.Register(s.ctx, in); err != nil {
+		if _, err := w.Register(w.ctx, in); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s store) until(is func() (bool, error)) error {
+func (w writer) waitUntil(cond func() (bool, error)) error {
 	for {
-		if ok, err := is(); ok || err != nil {
+		if ok, err := cond(); ok || err != nil {
 			return err
 		}
 		select {
 		case <-time.After(10 * time.Millisecond):
-		case <-s.ctx.Done():
-			return errors.Join(errors.New("nobody stands in the line"), context.Cause(s.ctx))
+		case <-w.ctx.Done():
+			return errors.Join(errors.New("nobody stands in the line"), context.Cause(w.ctx))
 		}
 	}
 }

@@ -113,7 +113,7 @@ func open(t *testing.T, dirs []string, cfg node.Config) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		same(t, want, picture)
+		checkContainsJSON(t, want, picture)
 	}
 	services, err := os.ReadFile(filepath.Join(dirs[0], "services.json"))
 	if err != nil {
@@ -124,15 +124,15 @@ func open(t *testing.T, dirs []string, cfg node.Config) {
 	if err := errors.Join(serr, err); err != nil {
 		t.Fatal(err)
 	}
-	same(t, services, map[string]any{"settings": settings, "schedules": schedules})
+	checkContainsJSON(t, services, map[string]any{"settings": settings, "schedules": schedules})
 	if err := sample.Use(ctx, nodes[len(nodes)-1].Recipes()); err != nil {
 		t.Error(err)
 	}
 }
 
-// same encodes the actual value as JSON, and checks that the result contains everything in the expected JSON document.
+// checkContainsJSON encodes the actual value as JSON, and checks that the result contains everything in the expected JSON document.
 // The actual value may have extra fields.
-func same(t *testing.T, want []byte, got any) {
+func checkContainsJSON(t *testing.T, want []byte, got any) {
 	t.Helper()
 	text, err := json.Marshal(got)
 	if err != nil {
@@ -162,7 +162,7 @@ func unpack(archive, dir string) error {
 		if h.Typeflag == tar.TypeDir {
 			err = os.MkdirAll(path, h.FileInfo().Mode())
 		} else {
-			err = write(path, r, h.FileInfo())
+			err = writeSparse(path, r, h.FileInfo())
 		}
 		if err != nil {
 			return err
@@ -170,8 +170,8 @@ func unpack(archive, dir string) error {
 	}
 }
 
-// write copies r to a sparse file. It skips blocks of zeros, because etcd pads each log file to 64 MiB with zeros.
-func write(path string, r io.Reader, info os.FileInfo) error {
+// writeSparse copies r to a sparse file. It skips blocks of zeros, because etcd pads each log file to 64 MiB with zeros.
+func writeSparse(path string, r io.Reader, info os.FileInfo) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, info.Mode())
 	if err != nil {
 		return err

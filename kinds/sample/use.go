@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A use is one run of Use.
-type use struct {
+// A verifier is one run of Use.
+type verifier struct {
 	*recipes.Client
 	ctx    context.Context
 	before Picture
@@ -24,14 +24,14 @@ func Use(ctx context.Context, c *recipes.Client) error {
 	if err != nil {
 		return err
 	}
-	u := use{c, ctx, before}
-	if err := u.refused(); err != nil {
+	u := verifier{c, ctx, before}
+	if err := u.checkStillHeld(); err != nil {
 		return err
 	}
 	if err := u.revoke(); err != nil {
 		return err
 	}
-	for _, part := range []func() error{u.locks, u.election, u.queues, u.gates, u.registry} {
+	for _, part := range []func() error{u.checkLocks, u.checkElection, u.checkQueues, u.checkConditionQueues, u.checkRegistry} {
 		if err := part(); err != nil {
 			return err
 		}
@@ -39,33 +39,33 @@ func Use(ctx context.Context, c *recipes.Client) error {
 	return nil
 }
 
-// refused checks that nothing that is held is given to a second holder.
-func (u use) refused() error {
-	if _, err := u.Mutex("held").TryLock(u.ctx); !errors.Is(err, recipes.ErrLocked) {
+// checkStillHeld checks that nothing that is held is given to a second holder.
+func (v verifier) checkStillHeld() error {
+	if _, err := v.Mutex("held").TryLock(v.ctx); !errors.Is(err, recipes.ErrLocked) {
 		return fmt.Errorf("TryLock of a lock that is held: %v", err)
 	}
-	if _, err := u.RWMutex("read").TryLock(u.ctx); !errors.Is(err, recipes.ErrLocked) {
+	if _, err := v.RWMutex("read").TryLock(v.ctx); !errors.Is(err, recipes.ErrLocked) {
 		return fmt.Errorf("TryLock of a lock that has readers: %v", err)
 	}
-	if _, err := u.Semaphore("licences", 9).TryAcquire(u.ctx, 1); !errors.Is(err, recipes.ErrLocked) {
+	if _, err := v.Semaphore("licences", 9).TryAcquire(v.ctx, 1); !errors.Is(err, recipes.ErrLocked) {
 		return fmt.Errorf("TryAcquire of a semaphore behind who waits: %v", err)
 	}
-	r, err := recipes.NewQueue[string](u, "orders", queueOptions("orders")).Enqueue(u.ctx, "again", recipes.ItemOptions{ID: "order 1"})
+	r, err := recipes.NewQueue[string](v, "orders", queueOptions("orders")).Enqueue(v.ctx, "again", recipes.ItemOptions{ID: "order 1"})
 	if err != nil || !r.Duplicate {
 		return fmt.Errorf("an item whose ID was enqueued: %+v, %v", r, err)
 	}
-	short, cancel := context.WithTimeout(u.ctx, 200*time.Millisecond)
+	short, cancel := context.WithTimeout(v.ctx, 200*time.Millisecond)
 	defer cancel()
-	if _, err := recipes.NewQueue[string](u, "full", queueOptions("full")).Enqueue(short, "3"); err == nil {
+	if _, err := recipes.NewQueue[string](v, "full", queueOptions("full")).Enqueue(short, "3"); err == nil {
 		return errors.New("a full queue took one more")
 	}
 	return nil
 }
 
 // revoke ends the sample's leases, as if its TTL were over.
-func (u use) revoke() error {
+func (v verifier) revoke() error {
 	var leases []int64
-	for _, key := range u.before.Keys {
+	for _, key := range v.before.Keys {
 		if key.Lease != 0 && !slices.Contains(leases, key.Lease) {
 			leases = append(leases, key.Lease)
 		}
@@ -73,56 +73,56 @@ func (u use) revoke() error {
 	if len(leases) == 0 {
 		return errors.New("the sample has no lease")
 	}
-	return recipes.RevokeLeases(u.ctx, u.Etcd(), leases)
+	return recipes.RevokeLeases(v.ctx, v.Etcd(), leases)
 }
 
-// locks: fences grow.
-func (u use) locks() error {
-	before := u.before.Locks["held"]
-	h, err := u.Mutex("held").TryLock(u.ctx)
+// checkLocks: fences grow.
+func (v verifier) checkLocks() error {
+	before := v.before.Locks["held"]
+	h, err := v.Mutex("held").TryLock(v.ctx)
 	if err != nil {
 		return fmt.Errorf("lock what is free: %w", err)
 	}
 	if h.Fence() <= before.Holders[0].Fence || h.Fence() <= before.Waiters[0].Fence {
 		return fmt.Errorf("the next holder has fence %d, after %+v", h.Fence(), before)
 	}
-	if _, err := u.Semaphore("licences", 1).TryAcquire(u.ctx, 3); err != nil { // the limit that was set counts
+	if _, err := v.Semaphore("licences", 1).TryAcquire(v.ctx, 3); err != nil { // the limit that was set counts
 		return fmt.Errorf("take all of the semaphore: %w", err)
 	}
-	return h.Release(u.ctx)
+	return h.Release(v.ctx)
 }
 
-func (u use) election() error {
-	l, err := u.Election("boss").Campaign(u.ctx, "third")
+func (v verifier) checkElection() error {
+	l, err := v.Election("boss").Campaign(v.ctx, "third")
 	if err != nil {
 		return err
 	}
-	if before := u.before.Elections["boss"].Leader; l.Fence() <= before.Fence {
+	if before := v.before.Elections["boss"].Leader; l.Fence() <= before.Fence {
 		return fmt.Errorf("the next leader has fence %d, after %+v", l.Fence(), before)
 	}
-	return l.Resign(u.ctx)
+	return l.Resign(v.ctx)
 }
 
-// queues: each item is delivered once and in order, and a dead letter is delivered after a requeue.
-func (u use) queues() error {
-	dead, paused := recipes.NewQueue[string](u, "dead"), recipes.NewQueue[string](u, "paused")
-	if err := errors.Join(dead.Requeue(u.ctx, u.before.Dead[0].ID), paused.Resume(u.ctx)); err != nil {
+// checkQueues: each item is delivered once and in order, and a dead letter is delivered after a requeue.
+func (v verifier) checkQueues() error {
+	dead, paused := recipes.NewQueue[string](v, "dead"), recipes.NewQueue[string](v, "paused")
+	if err := errors.Join(dead.Requeue(v.ctx, v.before.Dead[0].ID), paused.Resume(v.ctx)); err != nil {
 		return err
 	}
 	for name, want := range map[string][]string{"orders": orders, "strict": {"1", "2"}, "full": {"1", "2"}, "paused": {"1"}, "dead": {"1"}, "taken": {"1"}} {
-		q := recipes.NewQueue[string](u, name, queueOptions(name))
-		if err := delivered(u.ctx, q, name, want); err != nil {
+		q := recipes.NewQueue[string](v, name, queueOptions(name))
+		if err := checkDeliveries(v.ctx, q, name, want); err != nil {
 			return err
 		}
 	}
-	later, err := recipes.NewQueue[string](u, "later").Info(u.ctx)
+	later, err := recipes.NewQueue[string](v, "later").Info(v.ctx)
 	if err == nil && later.Delayed != 1 {
 		err = fmt.Errorf("the delayed item does not wait any more: %+v", later)
 	}
 	return err
 }
 
-func delivered(ctx context.Context, q *recipes.Queue[string], name string, want []string) error {
+func checkDeliveries(ctx context.Context, q *recipes.Queue[string], name string, want []string) error {
 	var got []string
 	for len(got) < len(want) {
 		ds, err := q.Receive(ctx, 1)
@@ -143,10 +143,10 @@ func delivered(ctx context.Context, q *recipes.Queue[string], name string, want 
 	return nil
 }
 
-// gates: only the items that were let through are delivered.
-func (u use) gates() error {
+// checkConditionQueues: only the items that were let through are delivered.
+func (v verifier) checkConditionQueues() error {
 	for name, want := range map[string]recipes.QueueInfo{"closed": {Held: 2}, "opened": {Ready: 1, Held: 1}} {
-		i, err := gate(u, name).Info(u.ctx)
+		i, err := conditionQueue(v, name).Info(v.ctx)
 		if err != nil || i.Ready != want.Ready || i.Held != want.Held {
 			return fmt.Errorf("the condition queue %q is %+v, %v", name, i, err)
 		}
@@ -154,15 +154,15 @@ func (u use) gates() error {
 	return nil
 }
 
-// registry: an instance that is gone is no longer listed.
-func (u use) registry() error {
-	r, err := u.Register(u.ctx, recipes.Instance{Service: "web", ID: "one", Addr: "10.0.0.3:80"})
+// checkRegistry: an instance that is gone is no longer listed.
+func (v verifier) checkRegistry() error {
+	r, err := v.Register(v.ctx, recipes.Instance{Service: "web", ID: "one", Addr: "10.0.0.3:80"})
 	if err != nil {
 		return err
 	}
-	i, err := u.Service("web").Info(u.ctx)
+	i, err := v.Service("web").Info(v.ctx)
 	if err != nil || len(i.Instances) != 1 || i.Instances[0].Addr != "10.0.0.3:80" {
 		return fmt.Errorf("the service is %+v, %v", i, err)
 	}
-	return r.Close(u.ctx)
+	return r.Close(v.ctx)
 }
