@@ -60,7 +60,7 @@ func (m *Apps) names(ctx context.Context) ([]string, error) {
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return !validName.MatchString(name) }), nil
 }
 
-// checkExists refuses an unknown name. Otherwise revoking a misspelt name would seem to work.
+// checkExists rejects an unknown name. Otherwise revoking a misspelt name would seem to work.
 func (m *Apps) checkExists(ctx context.Context, name string) error {
 	names, err := m.names(ctx)
 	if err != nil || slices.Contains(names, name) {
@@ -158,7 +158,7 @@ func (m *Apps) Certificate(ctx context.Context, name string, lifetime time.Durat
 	return Certificate{CA: string(keys.CAPEM()), Cert: string(leaf.CertPEM), Key: string(key)}, nil
 }
 
-// nodesByGuard returns, for each way in which the application's ports admit callers, the name of a node with such a port.
+// nodesByGuard maps each kind of access control on the application's ports to a node that uses it.
 func (m *Apps) nodesByGuard(ctx context.Context, name string) (map[appwall.Guard]string, error) {
 	ports, err := m.partition(name).Ports(ctx)
 	if err != nil {
@@ -179,7 +179,7 @@ func (m *Apps) nodesByGuard(ctx context.Context, name string) (map[appwall.Guard
 }
 
 // Revoke revokes all certificates that were made for an application so far. It fails if a port admits callers
-// without them, since that would shut nobody out there.
+// without them, since the revocation would have no effect there.
 func (m *Apps) Revoke(ctx context.Context, name string) error {
 	if err := m.checkExists(ctx, name); err != nil {
 		return err

@@ -58,14 +58,14 @@ func (cfg Config) advertisedURLs() (all []*url.URL, err error) {
 
 // advertisedHosts returns the names and IP addresses in Advertise.
 func (cfg Config) advertisedHosts() (hosts []string) {
-	all, _ := cfg.advertisedURLs() // Check has refused what is wrong
+	all, _ := cfg.advertisedURLs() // validated by Check
 	for _, u := range all {
 		hosts = append(hosts, u.Hostname())
 	}
 	return hosts
 }
 
-// urls says where callers reach the port.
+// urls returns the client URLs of the port.
 func (a *app) urls() (texts []string) {
 	all, _ := a.advertisedURLs()
 	if len(all) == 0 {

@@ -13,14 +13,14 @@ import (
 )
 
 // A port keeps its last good certificates while their files cannot be used. So nobody would notice a failed renewal
-// until the certificate ends, or the node refuses its next start.
+// until the certificate expires, or the node refuses its next start.
 const (
 	certCheckInterval = time.Minute
 	certRetryInterval = 5 * time.Second     // while something is wrong; also how long a file may take to be read
-	certExpiryWarning = 30 * 24 * time.Hour // before the end; for a short-lived certificate, a tenth of its life
+	certExpiryWarning = 30 * 24 * time.Hour // before expiry; at most a tenth of the certificate's lifetime
 )
 
-// watchCerts keeps the problems of the application's own certificates up to date, until ctx ends.
+// watchCerts keeps the problems of user-supplied certificates up to date, until ctx is done.
 func (a *app) watchCerts(ctx context.Context) {
 	mutex := make(chan struct{}, 1)
 	var last []appport.FileCert

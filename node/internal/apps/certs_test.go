@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// A renewal goes wrong: the port keeps its old certificate, and that ends. An old CA beside a new one is no fault.
+// After a failed renewal the port keeps its old certificate until that expires. An old CA beside a new one is no fault.
 func TestWatchCerts(t *testing.T) {
 	const day = 24 * time.Hour
 	dir := t.TempDir()

@@ -77,8 +77,8 @@ func (cfg Config) addr(port int) netip.AddrPort {
 // isPublic reports whether other machines may reach the ports.
 func (cfg Config) isPublic() bool { return len(cfg.ports()) > 0 && !cfg.addr(0).Addr().IsLoopback() }
 
-// Check refuses applications that contradict themselves, each other or the node. zooKeeper says that the
-// program has a server for that protocol.
+// Check rejects applications that contradict themselves, each other or the node. zooKeeper is true if the program has a
+// server for that protocol.
 func Check(all []Config, c *env.Config, zooKeeper bool) error {
 	for i, a := range all {
 		if err := a.check(c); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/node/internal/files/store"
 )
 
-// openFiles returns the Keeper of the application's files. They are in the subdirectory @NAME of the
+// openFiles returns the Replicator of the application's files. They are in the subdirectory @NAME of the
 // node's directory for files. The application's group may read that subdirectory, and has only search
 // permission on its parent.
 func (a *app) openFiles() (*files.Keeper, error) {

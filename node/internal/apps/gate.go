@@ -15,10 +15,10 @@ import (
 )
 
 // portCloseDelay is how long the gate holds calls before the ports are closed, so that clients move to other nodes.
-// A cluster whose machines start together gathers sooner, and breaks no connection.
+// A cluster whose machines start together forms sooner, and breaks no connection.
 const portCloseDelay = 4 * time.Second
 
-// hasJoinList reports whether the node has a join list of its own. Paired machines get their data from one inviter.
+// hasJoinList reports whether a join list is configured. Paired machines get their data from one inviter instead.
 func (m *Apps) hasJoinList() bool { return len(m.Config().Join) > 0 && !m.Setup().Paired }
 
 // BeginRestored prepares the first start on data that was restored or imported. No member may be running.
@@ -61,7 +61,7 @@ func (m *Apps) startGate() {
 	})
 }
 
-// joinProgress returns how many machines of the join list this node sees in its cluster, and how many are a majority.
+// joinProgress returns how many machines of the join list have joined, and how many are a majority.
 func (m *Apps) joinProgress() (have, want int) {
 	if c := m.Cluster(); c != nil && c.Driver != nil {
 		s := c.Driver.Status()
@@ -70,7 +70,7 @@ func (m *Apps) joinProgress() (have, want int) {
 	return 0, 0
 }
 
-// gateProblem returns a problem if the gate has been shut for a while.
+// gateProblem returns a problem once the gate has been closed for portCloseDelay.
 func (a *app) gateProblem() *problem.Problem {
 	if shut, lasts := a.mgr.gate.Shut(); !shut || lasts < portCloseDelay {
 		return nil

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// Begin ends the wait of an application that is moving, on all nodes of this cluster.
+// Begin makes all nodes serve a migrating application without waiting for its import.
 func (m *Apps) Begin(ctx context.Context, name string) error {
 	if err := m.checkExists(ctx, name); err != nil {
 		return err

@@ -24,8 +24,8 @@ import (
 	"github.com/quorate/quorate/node/internal/appport"
 )
 
-// startPort sets up the servers of the application's port; the method keep opens the port. If the
-// port is on loopback, the handler local serves its HTTP routes.
+// startPort sets up the servers of the application's port, which reconcile opens. On loopback, local serves the HTTP
+// routes.
 func (a *app) startPort(local http.Handler) error {
 	cfg, err := a.portConfig(a.Port)
 	if err != nil {

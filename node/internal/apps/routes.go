@@ -67,7 +67,7 @@ func (a *app) refuseNodeOnly(w http.ResponseWriter, r *http.Request) {
 	web.Answer(w, http.StatusForbidden, p)
 }
 
-// probeHandler answers whether check passes. It hides check's error, which may name other machines.
+// probeHandler reports whether check passes. It hides the error, which may name other machines.
 func probeHandler(check func(context.Context) error, failed string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), api.ReadyTimeout)
@@ -80,7 +80,7 @@ func probeHandler(check func(context.Context) error, failed string) http.Handler
 	}
 }
 
-// serveHealth answers /health as etcd does.
+// serveHealth serves /health as etcd does.
 func (a *app) serveHealth(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), api.ReadyTimeout)
 	defer cancel()

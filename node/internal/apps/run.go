@@ -33,7 +33,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Node is what Apps needs of the core.
+// Node is what a Manager needs of the core.
 type Node interface {
 	Status() diagnosis.Status
 	Machines() int
@@ -47,14 +47,14 @@ type Node interface {
 	Holds() *api.Holds
 }
 
-// Files are the node's own files, beside which those of an application lie.
+// Files is the node's file replication, whose directory also holds the files of applications.
 type Files interface {
 	Root() string
 	Apart() bool
 	App(name, dir string, space int64) *files.Keeper
 }
 
-// Apps are the applications of one node.
+// A Manager runs the applications of one node.
 type Apps struct {
 	*env.Env
 	Node
@@ -63,8 +63,8 @@ type Apps struct {
 	Add       func(*recipes.Client, *files.Keeper) // hands the client and the files of an application to the core
 	ZooKeeper ServeZooKeeper                       // nil if the program has no such server
 
-	gate   *appwall.Gate   // nil if nothing can be shut
-	ctx    context.Context // ends with Stop
+	gate   *appwall.Gate   // nil if no gate is needed
+	ctx    context.Context // cancelled by Stop
 	cancel context.CancelFunc
 	work   sync.WaitGroup // the gate, the servers for ZooKeeper, and watchCerts
 
@@ -80,22 +80,22 @@ type app struct {
 	namespace    *appwall.World
 	callers      *recipes.Client // holds locks for HTTP callers
 	files        *files.Keeper
-	portByNumber map[int]*appport.Port // its ports, by their numbers
-	http         *api.Server           // nil before start
+	portByNumber map[int]*appport.Port
+	http         *api.Server // nil before start
 	started      time.Time
-	userTLS      *appport.TLS // nil unless its ports have certificates of their own
+	userTLS      *appport.TLS // nil unless its ports have user-supplied certificates
 
-	problems     atomic.Pointer[[]problem.Problem] // the last result of keep
-	zkProblems   atomic.Pointer[[]problem.Problem] // by the server for ZooKeeper
-	certProblems atomic.Pointer[[]problem.Problem] // by watchCerts
+	problems     atomic.Pointer[[]problem.Problem] // the last result of reconcile
+	zkProblems   atomic.Pointer[[]problem.Problem]
+	certProblems atomic.Pointer[[]problem.Problem] // set by watchCerts
 
-	mu            sync.Mutex // prevents keep from running during stop
+	mu            sync.Mutex // serializes reconcile and stop
 	stopped       bool
 	control, etcd *listen.Socket
 }
 
-// New returns the applications of a node that has not started. status returns the answer to GET /v1/status
-// for an application with that etcd socket and these problems.
+// New returns the Manager of a node that has not started. status returns the response to GET /v1/status for an
+// application with that etcd socket and these problems.
 func New(e *env.Env, n Node, all []Config, status func(etcdSocket string, problems []problem.Problem) any) *Apps {
 	m := &Apps{Env: e, Node: n, status: status}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
@@ -244,7 +244,7 @@ func allowTraversal(dir string) error {
 	return os.Chmod(dir, fi.Mode()|searchBits)
 }
 
-// Keep calls keep each second, until ctx ends.
+// ReconcileLoop calls reconcile each second, until ctx is done.
 func (m *Apps) Keep(ctx context.Context) {
 	for opened := m.gate.Opened(); len(m.all) > 0; m.reconcile() {
 		select {
@@ -264,7 +264,7 @@ func (m *Apps) reconcile() {
 	}
 }
 
-// Problems returns the problems that remained after the last keep, and those of the certificates.
+// Problems returns the problems of the last reconciliation, and those of the certificates.
 func (m *Apps) Problems() (all []problem.Problem) {
 	for _, a := range m.all {
 		all = append(all, a.ownProblems()...)

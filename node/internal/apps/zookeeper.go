@@ -26,7 +26,7 @@ type ZooKeeperOptions = struct {
 // ServeZooKeeper is the type of node.Config.ZooKeeper.
 type ServeZooKeeper = func(context.Context, *clientv3.Client, net.Listener, ZooKeeperOptions) error
 
-// The bounds of the keys that raise the limits of that port. Package zookeeper has the same.
+// The valid ranges of the port's limits. Package zookeeper has the same.
 const (
 	minZooKeeperRequest = 1<<20 - 1
 	maxZooKeeperRequest = 16 << 20
@@ -54,7 +54,7 @@ func (cfg Config) checkZooKeeper() error {
 	return nil
 }
 
-// startZooKeeper hands the application's port for ZooKeeper to the program's server; the method keep opens the port.
+// startZooKeeper starts the program's ZooKeeper server on the application's port, which reconcile opens.
 func (a *app) startZooKeeper() error {
 	cfg, err := a.portConfig(a.ZooKeeper)
 	if err != nil {
