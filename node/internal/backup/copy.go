@@ -23,23 +23,23 @@ import (
 const copierKey = "/quorate/v1/sys/copier"
 
 const (
-	maxCopyRetryDelay = 5 * time.Minute // the longest pause after a failure
-	minCopyTimeout    = time.Hour       // the least time that a copy may take
+	maxCopyRetryDelay = 5 * time.Minute
+	minCopyTimeout    = time.Hour
 
 	// copierIdleIntervals is how many intervals a write may go uncopied before another node takes the role. The first is
 	// for the snapshot to become due, and the second for its copy.
 	copierIdleIntervals = 2
 )
 
-// A copier is what this node knows of its copies. Only CopyOut changes it.
+// A copier is the state of this node's snapshot copies. Only CopyLoop changes it.
 type copier struct {
 	start            time.Time
-	lastCopied       string    // the name of the snapshot that was copied last
-	lastTried        string    // and of the one that was tried last,
-	triedAt          time.Time // at this time
-	saves            int64     // and after so many calls of Save
-	err              error     // why that try failed
-	pendingSince     time.Time // since when a snapshot waits for its copy; zero if none does
+	lastCopied       string // a snapshot name
+	lastTried        string // a snapshot name
+	triedAt          time.Time
+	saves            int64     // Backup.saves at the last attempt
+	err              error     // of the last attempt
+	pendingSince     time.Time // zero unless a snapshot waits for its copy
 	snapshotInterval time.Duration
 
 	member    *embed.Member // the fields below are about its data
@@ -54,23 +54,23 @@ type copier struct {
 // interval returns the time between two snapshots, but no less than the others need to learn of a copy.
 func (c *copier) interval() time.Duration { return max(c.snapshotInterval, maxPollInterval) }
 
-// isStalled reports whether the node that has the role has had its time, and writes are still not copied.
+// isStalled reports whether writes are still uncopied although the role's holder has had enough time.
 func (c *copier) isStalled(now time.Time) bool {
 	return min(c.backlog.age(now), now.Sub(c.role.at)) > copierIdleIntervals*c.interval()
 }
 
-// A copierAction is what a node does about the role of the copier.
+// A copierAction is what a node does about the copier role.
 type copierAction int
 
 const (
 	actionNone   copierAction = iota // another node copies
 	actionKeep                       // this node copies
 	actionClaim                      // nobody copies, and this node can
-	actionResign                     // this node is named, and cannot
+	actionResign                     // this node has the role, but cannot copy
 )
 
-// decideAction decides for the node self. named is the value of copierKey. A node is able if it has a way to
-// copy, and its last snapshot and its last copy did not fail. idle is the result of copier.isStalled.
+// decideAction decides for the node self. holder is the value of copierKey. A node is healthy if it has a way to copy,
+// and neither its last snapshot nor its last copy failed.
 func decideAction(self, holder string, healthy, stalled bool, members []diagnosis.Member) copierAction {
 	isActiveHolder := func(m diagnosis.Member) bool {
 		return !stalled && m.ID == holder && m.Role != "" && m.Gossip == "alive" && !m.Silent
@@ -86,8 +86,8 @@ func decideAction(self, holder string, healthy, stalled bool, members []diagnosi
 	return actionNone
 }
 
-// CopyOut copies new snapshots by n.Copy, until ctx ends. A node without n.Copy only gives up the role
-// of the copier, which an earlier configuration may have left to it.
+// CopyLoop copies new snapshots with b.Copy, until ctx is done. Without b.Copy it only resigns the copier role, which
+// the node may have from an earlier configuration.
 func (b *Backup) CopyOut(ctx context.Context) {
 	if b.Copy == nil && b.Cluster() == nil {
 		return
@@ -141,8 +141,8 @@ func (b *Backup) CopyOut(ctx context.Context) {
 	}
 }
 
-// updateRole reads the mark and the role from the node's own member, and claims the role or gives it up. If a claim
-// gets no answer, it returns claim all the same: without a majority, or in a full database, copies matter most.
+// updateRole reads the watermark and the role from the local member, and claims or resigns the role. If the write of a
+// claim fails, it still returns actionClaim: copies matter most without a quorum or with a full database.
 func (b *Backup) updateRole(ctx context.Context, c *copier, healthy bool) copierAction {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -179,12 +179,12 @@ func (b *Backup) updateRole(ctx context.Context, c *copier, healthy bool) copier
 	return role
 }
 
-// copyNewest copies the newest snapshot if that is due. A node that is not the copier copies what a person
-// has saved on it. It also tries again after a failure, since only a success shows that it is able.
+// copyNewest copies the newest snapshot if that is due. A node that is not the copier copies the snapshots that an
+// operator saved on it. It also retries after a failure, since only a success shows that it is healthy.
 func (b *Backup) copyNewest(ctx context.Context, c *copier, isCopier bool) {
 	all, err := b.List()
 	if err != nil {
-		return // Keep says so
+		return // SnapshotLoop reports it
 	}
 	var s replace.Snapshot
 	if len(all) > 0 && !all[0].Former {
@@ -233,7 +233,7 @@ func (b *Backup) copyNewest(ctx context.Context, c *copier, isCopier bool) {
 
 func (b *Backup) publishCopier(c copier) { b.copier.Store(&c) }
 
-// problems takes the time, so that it also tells of a copy that hangs.
+// problems takes the current time, so that it also reports a copy that hangs.
 func (c *copier) problems(now time.Time) (all []problem.Problem) {
 	if c == nil {
 		return nil

@@ -22,8 +22,8 @@ import (
 	"github.com/quorate/quorate/node/internal/replace"
 )
 
-// A Job is what a node tells a [Directory] about one copy, and learns from it. It travels in the context,
-// since the program's own function may stand between the two.
+// A Job carries the details of one copy between a node and a [Directory]. It is passed in the context, since the
+// program's own function may wrap the Directory.
 type Job struct {
 	Cluster uint64 // etcd's ID of the cluster; 0 if it is not known
 	Node    string // the node ID
@@ -38,9 +38,9 @@ type jobKey struct{}
 // With returns a context that carries the job.
 func (j *Job) With(ctx context.Context) context.Context { return context.WithValue(ctx, jobKey{}, j) }
 
-// A Directory takes copies of snapshots; see node.CopyInto.
+// A Directory stores snapshot copies; see node.CopyInto.
 //
-// The name of a snapshot does not say whose it is, and several clusters may share a directory. So each automatic
+// A snapshot's name does not identify its cluster, and several clusters may share a directory. So each automatic
 // copy gets a receipt: a file of the same name in .quorate-CLUSTER, with "1 SIZE CHECKSUM". A copy is deleted
 // only if it matches a receipt of this cluster.
 type Directory struct {
@@ -54,8 +54,8 @@ func NewDirectory(path string, keep int) *Directory {
 	return &Directory{path: path, keep: keep, mutex: make(chan struct{}, 1)}
 }
 
-// Copy copies s, and then deletes the surplus copies. A call on a dead network mount may never return. So the
-// work is left behind when ctx ends, and the node can stop.
+// Copy copies s, and then deletes the surplus copies. A call on a dead network mount may never return, so the work is
+// abandoned when ctx is done, and the node can stop.
 func (d *Directory) Copy(ctx context.Context, s replace.Snapshot) error {
 	job := Job{Log: slog.New(slog.DiscardHandler)}
 	if given, ok := ctx.Value(jobKey{}).(*Job); ok {
@@ -75,7 +75,7 @@ func (d *Directory) copy(job Job, s replace.Snapshot) error {
 	if free, err := disk.Look(d.path); err == nil && onSameDisk(d.path, job.DataDir) && free.Bytes-s.Size < 2*diagnosis.MinFreeBytes {
 		return fmt.Errorf("%s is on the data disk, and a copy would take the space that the data needs", d.path)
 	}
-	// With one temporary name for each node, a crash leaves nothing behind for good.
+	// Each node reuses one temporary name, so crashes leak no files.
 	if err := copyVerified(s.Path, filepath.Join(d.path, ".copy-"+job.Node+".tmp"), filepath.Join(d.path, s.Name)); err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func copyVerified(from, tmp, to string) error {
 	return disk.SyncDir(filepath.Dir(to))
 }
 
-// readChecksum returns the checksum with which a snapshot ends.
+// readChecksum returns the trailing checksum of a snapshot.
 func readChecksum(f *os.File, size int64) ([]byte, error) {
 	sum := make([]byte, sha256.Size)
 	_, err := f.ReadAt(sum, max(0, size-sha256.Size))
@@ -150,7 +150,7 @@ func receiptOf(path string) ([]byte, error) {
 	return fmt.Appendf(nil, "1 %d %x\n", fi.Size(), sum), err
 }
 
-// prune writes the receipt of the copy that is whole. Then it deletes the surplus copies; see copy_order.go.
+// prune writes the receipt of the new copy, and then deletes the surplus copies; see copy_order.go.
 // A copy that is gone or was replaced does not count.
 func (d *Directory) prune(receipts, name, node string) error {
 	made, ok := datadir.ParseSnapshot(name)
@@ -194,7 +194,7 @@ func (d *Directory) prune(receipts, name, node string) error {
 	return err
 }
 
-// sharesDisk reports whether the directory is on the disk of dir. One that does not answer in time is not.
+// sharesDisk reports whether the directory is on the disk of dir. It returns false on a timeout.
 func (d *Directory) sharesDisk(ctx context.Context, dir string) bool {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

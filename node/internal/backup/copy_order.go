@@ -11,25 +11,25 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// Revisions and clocks go back when a disk is set back, so a counter orders the copies in a directory. Beside each
-// receipt lies a file NAME.order with one line: 1 NUMBER HISTORY "NODE".
+// Revisions and clocks go back when a disk is rolled back, so a counter orders the copies in a directory. Each receipt
+// has a companion file NAME.order with one line: 1 NUMBER HISTORY "NODE".
 const (
 	orderSuffix = ".order"
 	orderFormat = "1 %d %d %q\n"
 )
 
-// A orderedCopy is a copy with its place among the others.
+// An orderedCopy is a snapshot copy with its sequence number.
 type orderedCopy struct {
 	datadir.Snapshot
 	number  uint64 // counts the copies, from 1
-	history uint64 // counts the set-backs before it
+	history uint64 // counts the rollbacks before it
 	node    string // that has made the copy; empty if that is not known
 }
 
 // An copyOrder has the copies of one cluster, the oldest first.
 type copyOrder []orderedCopy
 
-// newestOf returns the copy that has most of that history. Within one history, revisions only grow.
+// newestOf returns the copy with the highest revision in that history. Within one history, revisions only grow.
 func (o copyOrder) newestOf(history uint64) (newest orderedCopy) {
 	for _, c := range o {
 		if c.history == history && c.Revision >= newest.Revision {
@@ -39,7 +39,7 @@ func (o copyOrder) newestOf(history uint64) (newest orderedCopy) {
 	return newest
 }
 
-// endsHistory reports whether c is the newest copy from before a set-back. Nothing else may have its last writes.
+// endsHistory reports whether c is the newest copy from before a rollback. Its last writes may exist nowhere else.
 func (o copyOrder) endsHistory(c orderedCopy) bool {
 	return c.history != o[len(o)-1].history && c.Name() == o.newestOf(c.history).Name()
 }
@@ -83,7 +83,7 @@ func updateOrder(receipts string, copies []datadir.Snapshot, made datadir.Snapsh
 		switch {
 		case err == nil:
 			if _, err := fmt.Sscanf(string(text), orderFormat, &c.number, &c.history, &c.node); err == nil {
-				stored = append(stored, c) // a copy with a damaged number is in no order, so it stays
+				stored = append(stored, c) // a copy with a corrupt order file is left out, and so never deleted
 			}
 		case !os.IsNotExist(err):
 			return nil, err

@@ -9,7 +9,7 @@ import (
 )
 
 // TestSearchCopies tries each sequence of six events: a new snapshot, a member that takes over with an earlier one,
-// a restart, and a set-back with or without the clock.
+// a restart, and a rollback with or without the clock.
 func TestSearchCopies(t *testing.T) {
 	const keep = 2
 	type world struct {

@@ -10,15 +10,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Copies are judged by their result: how long a write has gone uncopied. That covers every reason for which
-// the copier does nothing, also those that it cannot see itself.
+// copiedKey holds the watermark: the revision of the newest snapshot that any node has copied. Nodes monitor how long
+// writes stay above it, which detects every kind of stalled copier, even one that notices nothing itself.
 //
-// copiedKey has the revision of the newest snapshot that a node has copied. To put it is a write too, and an idle
-// cluster must come to rest. So a mark that directly follows its snapshot counts as copied. No mark makes a
-// snapshot due: see embed.Member.LastChange.
+// Updating the watermark is a write too, and an idle cluster must quiesce. So a watermark that directly follows its
+// snapshot counts as copied, and none makes a snapshot due: see embed.Member.LastChange.
 const copiedKey = "/quorate/v1/sys/copied"
 
-// A watermark is copiedKey as it was read. It is zero if there is none.
+// A watermark is the decoded copiedKey. It is zero if there is none.
 type watermark struct{ copied, modRevision int64 }
 
 func parseWatermark(kv *mvccpb.KeyValue) watermark {
@@ -37,7 +36,7 @@ func (m watermark) coveredRevision() int64 {
 	return m.copied
 }
 
-// putWatermark tells the other members that this revision is copied. After a failure the next look tries again.
+// putWatermark publishes that this revision is copied. After a failure the next poll retries.
 func (b *Backup) putWatermark(ctx context.Context, prev watermark, copied int64) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -53,7 +52,7 @@ type observation struct {
 	at       time.Time
 }
 
-// A backlog has observationsPerInterval entries for each time between two snapshots, and at most maxObservations.
+// The sampling rate and the size limit of a backlog.
 const (
 	observationsPerInterval = 16
 	maxObservations         = 256

@@ -44,7 +44,7 @@ func TestStalledCopierIsDetected(t *testing.T) {
 	}
 }
 
-// The mark of a copy is a write. It must not call for another copy, or an idle cluster would never rest.
+// Updating the watermark is a write. It must not trigger another copy, or an idle cluster would never quiesce.
 func TestWatermark(t *testing.T) {
 	for value, want := range map[string]int64{"9": 10, "7": 7, "10": 0, "999": 0, "x": 0} {
 		if got := parseWatermark(&mvccpb.KeyValue{Value: []byte(value), ModRevision: 10}).coveredRevision(); got != want {

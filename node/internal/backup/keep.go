@@ -14,18 +14,17 @@ import (
 )
 
 const (
-	maxPollInterval    = 5 * time.Second // the pause between two checks whether a snapshot is due, or space is short
+	maxPollInterval    = 5 * time.Second // between checks whether a snapshot is due, or space is short
 	firstSnapshotDelay = time.Minute     // the delay after a start; without it, frequent restarts would make many snapshots
 	minSnapshotGap     = 10 * time.Minute
 	staleIntervals     = 3 // this many intervals without a snapshot are reported as a separate problem
 )
 
-// pollInterval returns the pause between two checks.
 func (b *Backup) pollInterval() time.Duration {
 	return min(maxPollInterval, max(datadir.SnapshotEach(max(b.Every, 0), 0), 50*time.Millisecond))
 }
 
-// Keep takes snapshots as they become due, until ctx ends.
+// SnapshotLoop takes snapshots as they become due, until ctx is done.
 func (b *Backup) Keep(ctx context.Context) {
 	if b.Temporary || b.Every < 0 {
 		return
@@ -48,7 +47,7 @@ func (b *Backup) Keep(ctx context.Context) {
 			b.Dir.MakeRoom(2*diagnosis.MinFreeBytes, b.Log)
 		}
 		files, err := b.listFiles()
-		if len(files) > 0 && files[0].Revision > m.Revision() && b.moveForeignSnapshots(ctx, m) { // a person has copied it here
+		if len(files) > 0 && files[0].Revision > m.Revision() && b.moveForeignSnapshots(ctx, m) { // an operator has copied it here
 			continue
 		}
 		interval := datadir.SnapshotEach(b.Every, status.DBInUse)
@@ -78,9 +77,9 @@ func (b *Backup) Keep(ctx context.Context) {
 	}
 }
 
-// nextAttemptDelay returns the least time from the beginning of one try to the next. A try that fails quickly is
-// repeated at the next check, so that its problem ends with its cause. Failing tries never take more than a
-// twentieth of the time, so that they do not load a bad disk.
+// nextAttemptDelay returns the minimum time between the starts of two attempts. A quick failure is retried at the next
+// poll, so that its problem clears with its cause. Failing attempts take at most a twentieth of the time, so that they
+// do not load a bad disk.
 func nextAttemptDelay(err error, took, interval time.Duration) time.Duration {
 	if err != nil {
 		return min(20*took, interval)
@@ -88,8 +87,8 @@ func nextAttemptDelay(err error, took, interval time.Duration) time.Duration {
 	return min(minSnapshotGap, interval)
 }
 
-// moveForeignSnapshots moves the snapshots away that are not of the member's data, and reports whether it has
-// moved any. They would stop all new snapshots.
+// moveForeignSnapshots moves away the snapshots that are not of the member's data, since they would block all new
+// ones. It reports whether there were any.
 func (b *Backup) moveForeignSnapshots(ctx context.Context, m *embed.Member) bool {
 	if files, _ := b.listFiles(); len(files) == 0 || files[0].Revision <= m.Revision() {
 		return false
@@ -100,7 +99,7 @@ func (b *Backup) moveForeignSnapshots(ctx context.Context, m *embed.Member) bool
 	}
 	defer release()
 	files, _ := b.listFiles()
-	if !b.CaughtUp(m) { // until then its revision says nothing
+	if !b.CaughtUp(m) { // until then its revision is meaningless
 		return false
 	}
 	foreign := datadir.Foreign(files, m.Revision())
@@ -130,7 +129,7 @@ func (b *Backup) recordFailure(err error, old time.Duration) {
 	b.problems.Store(&ps)
 }
 
-// roundAge returns an age for people.
+// roundAge rounds an age for display.
 func roundAge(age time.Duration) time.Duration {
 	if age >= 2*time.Hour {
 		return age.Round(time.Hour)
@@ -138,7 +137,7 @@ func roundAge(age time.Duration) time.Duration {
 	return age.Round(time.Second)
 }
 
-// Problems returns what is wrong with the snapshots, their copies and the kept data.
+// Problems returns the problems of the snapshots, their copies and the retained data.
 func (b *Backup) Problems() (all []problem.Problem) {
 	if ps := b.problems.Load(); ps != nil {
 		all = append(all, *ps...)

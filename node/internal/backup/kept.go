@@ -12,7 +12,7 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// retainedCache has the kept data for the status, which does no I/O.
+// A retainedCache lists the retained data directories (kept-…) for the status, which does no I/O.
 type retainedCache struct {
 	list atomic.Pointer[[]datadir.KeptData]
 
@@ -21,7 +21,7 @@ type retainedCache struct {
 	changed time.Time // when names last changed
 }
 
-// remeasurePeriod is for how long new kept data is measured again, since its log and its files arrive after its name.
+// remeasurePeriod applies to newly retained data, whose WAL and files arrive after its directory.
 const remeasurePeriod = 3 * time.Second
 
 func (c *retainedCache) refresh(dir datadir.Dir) {
@@ -36,14 +36,14 @@ func (c *retainedCache) refresh(dir datadir.Dir) {
 	}
 }
 
-// exists reports whether the last refresh has found any kept data.
+// exists reports whether the last refresh found any retained data.
 func (c *retainedCache) exists() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.names) > 0
 }
 
-// Kept returns the data that the node has set aside. It does not block.
+// Retained lists the retained data. It does not block.
 func (b *Backup) Kept() []datadir.KeptData {
 	if all := b.retained.list.Load(); all != nil {
 		return *all
@@ -51,7 +51,7 @@ func (b *Backup) Kept() []datadir.KeptData {
 	return nil
 }
 
-// updateSpaceProblem shows a problem while the member refuses a copy from the leader. m may be nil.
+// updateSpaceProblem records a problem while the member lacks the space for a raft snapshot. m may be nil.
 func (b *Backup) updateSpaceProblem(m *embed.Member) {
 	var found *problem.Problem
 	if m != nil && m.NeedsRoom() > 0 {
@@ -62,7 +62,7 @@ func (b *Backup) updateSpaceProblem(m *embed.Member) {
 	b.spaceProblem.Store(found)
 }
 
-// NoRoom returns the problem of updateSpaceProblem.
+// SpaceProblems returns the result of updateSpaceProblem.
 func (b *Backup) NoRoom() []problem.Problem {
 	if p := b.spaceProblem.Load(); p != nil {
 		return []problem.Problem{*p}

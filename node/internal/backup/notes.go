@@ -11,11 +11,10 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A take-over loses what the lost machines had and this one lacks. This file keeps the facts by which a
-// person can judge that loss: before the take-over on the machine that is left, and afterwards on a lost
-// machine that returns.
+// A take-over loses the writes that only the lost machines had. This file records what an operator needs to assess that
+// loss: before the take-over on the surviving machine, and afterwards on a lost machine that returns.
 
-// WatchData keeps the notes beside the member's data up to date, until ctx ends.
+// WatchData keeps the metadata beside the member's data up to date, until ctx is done.
 func (b *Backup) WatchData(ctx context.Context) {
 	if b.Temporary {
 		return
@@ -30,14 +29,14 @@ func (b *Backup) WatchData(ctx context.Context) {
 			checked = nil // free the former member's memory before the next member loads its data
 		}
 		b.retained.refresh(b.Dir)
-		// A node can set data aside without ever starting a member, so this does not depend on m.
+		// A node can retain data without ever starting a member, so this does not depend on m.
 		if b.retained.exists() || b.unshared.Load() != nil {
 			b.updateUnsharedProblem()
 		}
 		b.updateSpaceProblem(m)
 		var ready <-chan struct{}
 		switch {
-		case m == nil || wait.Closed(m.Done()): // a dead member may never answer
+		case m == nil || wait.Closed(m.Done()): // a dead member may never respond
 		case !b.CaughtUp(m):
 			ready = b.Runner.Ready()
 		case m != checked:
@@ -59,8 +58,8 @@ func (b *Backup) WatchData(ctx context.Context) {
 	}
 }
 
-// updateUnsharedProblem shows a problem for as long as the node keeps data that it gave up without a person's choice,
-// and that has changes which no other machine has.
+// updateUnsharedProblem records a problem while the node retains data that it gave up automatically, and that has
+// changes which no other machine has.
 func (b *Backup) updateUnsharedProblem() {
 	kept, entries := b.Dir.Unshared()
 	if kept == "" {

@@ -37,7 +37,7 @@ type Restored struct {
 	Imported *Imported
 }
 
-// Restore restores a running node, in the way that fits it.
+// Restore restores a running node, by a transaction or by replacing its data.
 func (b *Backup) Restore(ctx context.Context, from string, o Options) (Restored, error) {
 	if o.App != "" {
 		return Restored{}, RefuseImport()
@@ -115,7 +115,7 @@ func (b *Backup) replaceData(ctx context.Context, from string, o Options) (res R
 	return res, err
 }
 
-// plan finds what is to replace the data of the member m, and says in did what would happen.
+// plan resolves the data that will replace that of m, and describes the outcome in res.
 func (b *Backup) plan(ctx context.Context, r *replace.Replacement, m *embed.Member, from string, o Options, res *Restored) error {
 	if err := r.Find(from); err != nil {
 		return err
@@ -131,8 +131,7 @@ func (b *Backup) plan(ctx context.Context, r *replace.Replacement, m *embed.Memb
 	return nil
 }
 
-// awaitLeasesAndCommit waits until all leases of holders in the old data have ended, and then commits the
-// restore.
+// awaitLeasesAndCommit commits the restore once the leases of all holders in the old data have expired.
 func (b *Backup) awaitLeasesAndCommit(r *replace.Replacement, res *Restored, state *bootstrap.State) error {
 	stopped := time.Now()
 	held, known := r.LeaseWait(true)

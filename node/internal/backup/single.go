@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/node/internal/replace"
 )
 
-// A single node has two ways to restore. Replacing its data brings everything back, but ends all locks
+// A single node has two ways to restore. Replacing its data brings everything back, but revokes all locks
 // and waits for their TTL. One transaction, as in a cluster, keeps the locks. But it cannot bring back
 // queues or topics, because their order depends on revisions. So the node uses the transaction only if
 // somebody holds something, and the transaction can restore everything that differs.
@@ -49,7 +49,7 @@ func (b *Backup) restoreKeepingLocks(ctx context.Context, from string, o Options
 	if at == 0 {
 		res.Spared = "locks, and all other keys on leases"
 	}
-	// A damaged database yields no snapshot for the undo, and only a replacement mends it.
+	// A corrupt database yields no snapshot for the undo, and only a replacement fixes it.
 	refused := errors.Is(err, embed.ErrSnapshot) || errors.Is(err, embed.ErrDamaged)
 	tookEffect := res.Kept != ""
 	return res, at != 0 || tookEffect || !refused, err

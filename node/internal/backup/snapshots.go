@@ -2,8 +2,8 @@
 // etcd transaction. On a single node, a restore normally replaces the data on disk.
 //
 // If locks are held, a single node also prefers to restore by a transaction, because the locks then stay held. But some
-// keys, such as those of queues and topics, can be restored only by replacing the data. The method transactionSuffices
-// chooses between a transaction and a replacement.
+// keys, such as those of queues and topics, can be restored only by replacing the data. transactionSuffices chooses
+// between the two.
 package backup
 
 import (
@@ -46,7 +46,7 @@ type Node interface {
 	AwaitService()
 }
 
-// A Runner says when the node has another member, and when that one serves.
+// A Runner signals when the node's member is replaced, and when the new one is ready.
 type Runner interface {
 	Current() (*embed.Member, <-chan struct{})
 	Ready() <-chan struct{}
@@ -58,14 +58,14 @@ type Backup struct {
 	*env.Env
 	Node
 	Runner Runner
-	Seen   func() int64                                  // the highest revision that the members of other nodes have shown to this process
+	Seen   func() int64                                  // the highest revision that this process has seen from remote members
 	Every  time.Duration                                 // see node.Snapshots
 	Copy   func(context.Context, replace.Snapshot) error // see node.Config.CopySnapshot; may be nil
 
 	copier         atomic.Pointer[copier]
-	saves          atomic.Int64 // how often a person has saved a snapshot
+	saves          atomic.Int64 // counts the calls of Save
 	problems       atomic.Pointer[[]problem.Problem]
-	unshared       atomic.Pointer[problem.Problem] // about kept data; see updateUnsharedProblem
+	unshared       atomic.Pointer[problem.Problem] // see updateUnsharedProblem
 	spaceProblem   atomic.Pointer[problem.Problem]
 	retained       retainedCache
 	inUse          atomic.Pointer[string]    // the name of the snapshot that a restore is reading
@@ -83,8 +83,7 @@ func (b *Backup) Save(ctx context.Context) (replace.Snapshot, error) {
 	return b.takeSnapshot(ctx, true)
 }
 
-// takeSnapshot takes a snapshot. The file gets its name only after it was read back whole, and only then
-// are old snapshots deleted.
+// takeSnapshot gives the file its final name only after verifying it, and only then deletes old snapshots.
 func (b *Backup) takeSnapshot(ctx context.Context, saved bool) (replace.Snapshot, error) {
 	return b.takeWith(ctx, saved, (*embed.Member).SaveSnapshot)
 }
@@ -231,7 +230,7 @@ func (b *Backup) Check(name string) (replace.Snapshot, error) {
 	return in, err
 }
 
-// Remove removes the snapshot or the kept data of that name.
+// Remove removes the snapshot or the retained data of that name.
 func (b *Backup) Remove(ctx context.Context, name string) error {
 	if read := b.inUse.Load(); read != nil && *read == name {
 		return &problem.Error{Problem: problem.Problem{Code: "snapshot-used", What: "the snapshot " + name + " is in use", Why: "its data is being restored right now", Do: "remove it afterwards"}, Err: embed.ErrSnapshot}
@@ -267,7 +266,7 @@ func (b *Backup) errUnknownSnapshot(name string, err error) error {
 	return &problem.Error{Problem: problem.Problem{Code: "snapshot-missing", What: "no snapshot " + problem.Word(name), Why: why, Do: "see peer snapshot ls"}, Err: errors.Join(embed.ErrSnapshot, err)}
 }
 
-// errNoData refuses a command that needs the data of a member, on a node that has none.
+// errNoData is the error of a command that needs a local member, on a node without one.
 func (b *Backup) errNoData(to, command string) error {
 	if by := b.Status().ServedBy; by != "" {
 		return &problem.Error{Problem: problem.Problem{Code: "no-data", What: "this node has no data to " + to, Why: "it is a proxy node, and forwards requests to " + by, Do: "on " + by + ": " + command}, Err: embed.ErrSnapshot}
@@ -277,15 +276,14 @@ func (b *Backup) errNoData(to, command string) error {
 
 const (
 	catchUpTimeout = 5 * time.Second // for this node's member to reach the cluster's revision
-	requestTimeout = 2 * time.Second // for an answer of another member
+	requestTimeout = 2 * time.Second // for a response of another member
 )
 
-// catchUp waits until this node's member has every write that the process has seen. Other members
-// serve the process while the local member is cut off or is copying the data, so the local member
-// may lack some writes.
+// catchUp waits until the local member has every write that the process has seen. It may lack some, since other
+// members serve the process while it is partitioned or catching up.
 //
-// If no other member runs, catchUp returns nil: this member's data may be the only data left. A member
-// that is slow to answer still runs.
+// If no other member runs, catchUp returns nil: this member's data may be the only data left. A slow member counts as
+// running.
 func (b *Backup) catchUp(ctx context.Context) error {
 	m := b.Member()
 	seen := b.Seen()
@@ -305,8 +303,8 @@ func (b *Backup) catchUp(ctx context.Context) error {
 	return errLagging(m, seen)
 }
 
-// hasQuorum reports whether a linearizable read on c succeeds in time. The member that answers
-// has then applied every acknowledged write.
+// hasQuorum reports whether a linearizable read on c succeeds in time. The responding member has then applied every
+// acknowledged write.
 func hasQuorum(ctx context.Context, c *clientv3.Client, timeout time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -108,8 +108,8 @@ func stateForRestore(dir datadir.Dir) (s bootstrap.State, corrupt bool, err erro
 	return s, false, nil
 }
 
-// isSolePairedMemberOffline is Alone for the directory of a stopped node, whose state is s. It also returns the
-// end of its log. If the data cannot be read, only a node that has never met another one counts as alone.
+// isSolePairedMemberOffline is IsSolePairedMember for a stopped node with the state s. It also returns the end of its
+// WAL. If the data cannot be read, only a node that has never met another one qualifies.
 func isSolePairedMemberOffline(dir datadir.Dir, s bootstrap.State) (release bootstrap.Position, alone bool) {
 	if p, _ := dir.ReadPaired(); p == nil || !s.Member || s.Yields != nil {
 		return release, false

@@ -150,10 +150,10 @@ func writableBytes(s embed.Status) int64 {
 	case s.Quota == 0:
 		return math.MaxInt64
 	}
-	return (s.Quota - s.DBSize) / 2 // a key takes more room in the database than in a request
+	return (s.Quota - s.DBSize) / 2 // a key takes more space in the database than in a request
 }
 
-// wrapRollbackError says why nothing was restored.
+// wrapRollbackError turns an error of package rollback into a problem.
 func (b *Backup) wrapRollbackError(err error) error {
 	var p problem.Problem
 	switch {
