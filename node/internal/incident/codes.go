@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// familyOf returns "" for the problems of an outage, which are one incident if they meet on a machine.
+// familyOf returns "" for the problems of an outage, which are one incident if they coincide on a machine.
 func familyOf(code string) string {
 	if !problem.Is(code, problem.Lasting) {
 		return ""
@@ -22,15 +22,15 @@ func familyOf(code string) string {
 // numberPattern matches an IPv4 address, or else a word that begins with a digit.
 var numberPattern = regexp.MustCompile(`\b(\d+\.\d+\.\d+\.\d+)\b|\b\d[\w.]*`)
 
-// Gist returns the words of the text, without counts, ages and ports, and sorted: a text may list machines in
-// any order. Texts with one gist tell the same cause.
+// Fingerprint returns the words of the text without counts, ages and ports. They are sorted, since a text may list
+// machines in any order. Texts with the same fingerprint describe the same cause.
 func Gist(text string) string {
 	words := strings.FieldsFunc(numberPattern.ReplaceAllString(text, "$1"), func(r rune) bool { return strings.ContainsRune(" ,:;()", r) })
 	slices.Sort(words)
 	return strings.Join(slices.Compact(words), " ")
 }
 
-// Names reports whether the text has that name or address as a whole word.
+// Mentions reports whether the text has that name or address as a whole word.
 func Names(text, name string) bool {
 	inWord := func(r rune, _ int) bool {
 		return unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("-_.", r)

@@ -139,7 +139,7 @@ func TestFingerprint(t *testing.T) {
 	}
 }
 
-// The journals in a report may come from anybody.
+// The journals in a report are untrusted input.
 func FuzzFind(f *testing.F) {
 	for _, story := range scenarios {
 		f.Add(story[0])

@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// never is the end of what has not ended.
+// never is the end time of an open period.
 var never = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // A period is a time in which one machine had one problem, or did not run.
@@ -20,8 +20,8 @@ type period struct {
 	mentioned         []string // the other machines in its texts
 	causes            []cause
 
-	lastAlive time.Time // if it did not run: when it last surely did. A crash is noticed only at the next start.
-	graceful  bool      // it did not run since somebody had stopped it
+	lastAlive time.Time // for downtime; a crash is noticed only at the next start
+	graceful  bool      // the downtime began with a graceful shutdown
 	vague     bool      // its only cause does not name the machine that it is about
 }
 
@@ -146,7 +146,7 @@ func (r *reader) onStopped(e events.Event) {
 	r.down.graceful = r.down.graceful && !failed
 }
 
-// onStarted ends all periods: the new process tells again what is still wrong.
+// onStarted closes all periods: the new process reports again what is still wrong.
 func (r *reader) onStarted(at time.Time) {
 	for _, open := range r.open {
 		for _, p := range open {
