@@ -47,12 +47,12 @@ func describeCluster(ch chan<- *prometheus.Desc) {
 	}
 }
 
-// A clusterCache caches the metrics that were last read from the cluster, since long queues are slow to
-// read. It spends at most a tenth of the time reading, however often it is asked.
+// A clusterCache caches the cluster-wide metrics, since long queues are slow to read. It spends at most a tenth of the
+// time reading, however often it is scraped.
 type clusterCache struct {
 	mu     sync.Mutex
 	last   []prometheus.Metric
-	expiry time.Time // when the metrics in last become stale
+	expiry time.Time
 }
 
 func (c *clusterCache) metrics(client *recipes.Client) []prometheus.Metric {
@@ -65,7 +65,7 @@ func (c *clusterCache) metrics(client *recipes.Client) []prometheus.Metric {
 	return c.last
 }
 
-// readCluster asks the cluster, and leaves out the metrics for which it gets no answer.
+// readCluster omits the metrics that cannot be read.
 func readCluster(client *recipes.Client) (all []prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), readTimeout)
 	defer cancel()

@@ -1,5 +1,4 @@
-// Package meter has the metrics of a node and its cluster for Prometheus. docs/alerts.md says
-// which of them to alert on.
+// Package meter exports the Prometheus metrics of a node and its cluster. docs/alerts.md lists those to alert on.
 package meter
 
 import (
@@ -15,10 +14,10 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A State is what a node knows of itself without asking anybody.
+// A State is a node's local state, which needs no request to read.
 type State struct {
 	Quorum   bool
-	Leads    bool              // this member leads raft
+	Leads    bool              // this member is the raft leader
 	Problems []string          // their codes
 	Events   map[string]uint64 // the number of events so far, by type
 	Work     []observe.Row
@@ -79,8 +78,8 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	describeWork(ch)
 }
 
-// Collect implements [prometheus.Collector]. Without a majority it waits up to two seconds, and
-// then leaves out the metrics that must be read from the cluster.
+// Collect implements [prometheus.Collector]. Without a quorum it waits up to two seconds, and then omits the
+// cluster-wide metrics.
 func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	state := c.Now()
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {

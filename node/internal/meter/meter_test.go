@@ -46,7 +46,7 @@ func described() map[string]bool {
 	return names
 }
 
-// TestMetrics moves each metric.
+// TestMetrics changes the value of each metric.
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
@@ -166,7 +166,7 @@ func TestMetrics(t *testing.T) {
 	})
 }
 
-// The alarms, and the page about them, name no metric that there is not, and leave none out.
+// The alerts and their page name every metric, and no unknown one.
 func TestAlertsPage(t *testing.T) {
 	t.Parallel()
 	text := ""
