@@ -216,8 +216,8 @@ func (pr *Pairer) UseGrant(ctx context.Context, g pairing.Grant, at netip.AddrPo
 	return nil
 }
 
-// checkSecretNotRetired refuses a grant with a secret that this machine's cluster has given up. Otherwise the machines that this
-// change shut out would be in again.
+// checkSecretNotRetired rejects a grant with a secret that this machine's cluster has retired. It would readmit the
+// machines that the rotation locked out.
 func (pr *Pairer) checkSecretNotRetired(g pairing.Grant) error {
 	secret, err := pki.ParseSecret(g.Secret)
 	if err != nil {

@@ -132,8 +132,7 @@ func (pr *Pairer) maybeReadvertise(who pairing.Caller) {
 	}}, nil)
 }
 
-// checkCanInvite refuses on a machine that a change of the secret has shut out. Its code would hand out the
-// secret that was given up.
+// checkCanInvite fails on a machine that a secret rotation has locked out. Its code would hand out the retired secret.
 func (pr *Pairer) checkCanInvite() error {
 	c := pr.Cluster()
 	if c == nil {

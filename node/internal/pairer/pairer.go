@@ -1,7 +1,6 @@
-// Package pairer pairs and unpairs a running node. In pairing, one machine shows a code, and a person enters the code
-// on another machine. The two machines then share a cluster and its secret. The protocol between the machines is
-// implemented in package pairing. The cluster and the secret are saved in the file paired.json, which package core
-// reads at each start.
+// Package pairer pairs and unpairs a running node. One machine shows a code, and an operator enters it on another. The
+// two then share a cluster and its secret. Package pairing implements the protocol. The cluster and the secret are
+// saved in paired.json, which package core reads at each start.
 package pairer
 
 import (
@@ -33,12 +32,12 @@ type Node interface {
 	ChangeLater(env.Change, func(error))
 }
 
-// A Pairer is a node's part of pairing. It outlasts restarts. Package node documents the calls.
+// A Pairer is a node's part of pairing. It survives in-process restarts. Package node documents the calls.
 type Pairer struct {
 	*env.Env
 	Node
 	join       func(context.Context) error
-	calls      wait.Mutex // Invite, Accept and Unpair hold it; they wait for people, so it is not the mutex of a Change
+	calls      wait.Mutex // held by Invite, Accept and Unpair, which wait for operators and so must not block a Change
 	invitation atomic.Pointer[pairing.Invitation]
 	finder     atomic.Pointer[pairing.Finder] // set while Accept looks for an inviter
 }
@@ -51,7 +50,7 @@ func New(e *env.Env, n Node, join func(context.Context) error) *Pairer {
 // Invitation returns this process's most recent invitation, or nil.
 func (pr *Pairer) Invitation() *pairing.Invitation { return pr.invitation.Load() }
 
-// hasStaticCluster reports whether the program's configuration says which cluster the node is in.
+// hasStaticCluster reports whether the configuration determines the node's cluster.
 func (pr *Pairer) hasStaticCluster() bool {
 	s := pr.Setup()
 	return len(s.Config.Join) > 0 && !s.Paired
@@ -108,23 +107,22 @@ func (pr *Pairer) openPorts() (_ *bootstrap.Sockets, release func(), err error) 
 // Serve handles a pairing connection. Such connections arrive at the RPC port.
 func (pr *Pairer) Serve(c net.Conn) { pr.invitation.Load().Serve(c) }
 
-// Packet handles a packet at the gossip port if it is for pairing, and reports whether it was a
-// pairing packet.
+// HandlePacket reports whether a packet at the gossip port is for pairing, and handles it if so.
 func (pr *Pairer) Packet(s *bootstrap.Sockets, packet []byte, from netip.AddrPort) bool {
 	if !pairing.IsPacket(packet) {
 		return false
 	}
 	pr.finder.Load().HandlePacket(packet, from)
 	if answer := pr.invitation.Load().Respond(packet, uint16(s.Ports.RPC)); answer != nil {
-		s.UDP.WriteToUDPAddrPort(answer, from) // an error does no harm: the other side asks again
+		s.UDP.WriteToUDPAddrPort(answer, from) // after an error the other side retries
 	}
 	return true
 }
 
-// A membership says what leaving its cluster would mean for a node.
+// A membership describes what leaving its cluster would mean for a node.
 type membership struct {
-	member     bool     // the node has data, or has begun to copy the cluster's data
-	voter      bool     // the node has a vote, or its role is not known
+	member     bool     // the node has data, or has begun to replicate the cluster's data
+	voter      bool     // also true if the role is unknown
 	others     []string // the names of the other members
 	standalone bool     // the node began as a single node and is the only member, so it can run alone on its data
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/node/internal/pairing"
 )
 
-// fakeNode is a node without a member. It carries out a Change, and notes it.
+// A fakeNode has no member. It runs and records each Change.
 type fakeNode struct {
 	status  diagnosis.Status
 	changes []env.Change
@@ -52,7 +52,7 @@ func paired(t *testing.T, role string, quorum bool, others ...string) (*Pairer, 
 	return New(e, f, nil), f
 }
 
-// A machine never takes a vote or the last copy of the data out of its cluster.
+// A machine never takes a vote or the last replica out of its cluster.
 func TestUnpair(t *testing.T) {
 	for name, tt := range map[string]struct {
 		role    string

@@ -6,7 +6,7 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// checkSpace refuses to set this node's data aside if no other member could start beside it.
+// checkSpace fails if no new member could start while this node's data is retained.
 func (pr *Pairer) checkSpace() error {
 	if why, do := pr.Dir.Lacks(datadir.Need{Log: memberdir.NewLogRoom()}); why != "" {
 		return problem.Refuse(ErrPairing, "disk-full", "there is not enough space for other data on this machine, so nothing was changed", why+", for a new WAL", do+", then run the command again")

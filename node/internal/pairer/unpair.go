@@ -37,8 +37,7 @@ func (pr *Pairer) Unpair(ctx context.Context) error {
 	})
 }
 
-// checkCanUnpair returns why this node must stay paired. wasOwn is the value of standing.standalone on which the
-// caller has based its plan.
+// checkCanUnpair returns why this node must stay paired. wasStandalone is the value that the caller's plan is based on.
 func (pr *Pairer) checkCanUnpair(wasStandalone bool) error {
 	switch s := pr.membership(); {
 	case len(s.others) > 0 && (s.voter || pr.Status().Quorum):
