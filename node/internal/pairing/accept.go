@@ -12,8 +12,8 @@ import (
 
 const dialTimeout = 3 * time.Second
 
-// RequestGrant tries the code at the RPC address of an inviter. If the inviter's Allow asks a person, Ask waits for the
-// decision. The error wraps ErrNoInviter if there was no connection, which means that no code was tried.
+// RequestGrant tries the code at an inviter's RPC address, and waits for the decision of its Allow. The error wraps
+// ErrNoInviter if there was no connection, which means that no code was tried.
 func RequestGrant(ctx context.Context, at netip.AddrPort, code Code, req Request) (Grant, error) {
 	c, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", at.String())
 	if err != nil {

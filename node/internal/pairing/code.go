@@ -40,7 +40,7 @@ func checkChar(text string) byte {
 	return alphabet[sum]
 }
 
-// Text is the code for people: K7QF-2M9X-P4TD.
+// Text formats the code for display: K7QF-2M9X-P4TD.
 func (c Code) Text() string { return string(c[:4] + "-" + c[4:8] + "-" + c[8:]) }
 
 // Link is the code together with the inviter's RPC address.
@@ -48,7 +48,7 @@ func (c Code) Link(at netip.AddrPort) string { return string(c) + "@" + at.Strin
 
 func (c Code) tag() string { return string(c[:tagLen]) }
 
-// Parse reads a code or a link as a person has typed or pasted it. at is valid only for a link. port is the
+// Parse reads a code or a link as it was typed or pasted. at is valid only for a link. port is the
 // default for a link without a port. The error wraps ErrMistyped, and quotes at most one character of the code.
 func Parse(text string, port uint16) (c Code, at netip.AddrPort, err error) {
 	text, where, isLink := strings.Cut(strings.Map(normalizeRune, text), "@")

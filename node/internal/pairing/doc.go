@@ -1,4 +1,4 @@
-// Package pairing lets one machine give its cluster's secret to another. A person copies a code of twelve
+// Package pairing lets one machine give its cluster's secret to another. An operator copies a code of twelve
 // characters from the first machine to the second. The package depends on no node, and uses no file.
 //
 //	find    "quorate find 1\nK7"                   by UDP, to all neighbours; the code begins with K7
@@ -11,13 +11,13 @@
 //
 // Nothing that is sent before TLS is trusted. The inviter shows its certificate to everybody, so an
 // attacker can try codes offline. The attacker must find 45 bits, with one scrypt for each try, before
-// the invitation ends. The salt makes precomputation useless. The accepting side sends nothing that
+// the invitation expires. The salt makes precomputation useless. The accepting side sends nothing that
 // depends on the secret part of the code until it has checked the inviter's certificate.
 package pairing
 
 import "errors"
 
-// These errors say why an exchange has failed.
+// The errors of an exchange.
 var (
 	ErrMistyped         = errors.New("the code is mistyped")
 	ErrNoInviter        = errors.New("no machine responds")

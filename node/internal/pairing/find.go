@@ -25,8 +25,8 @@ const (
 const (
 	queryInterval = 250 * time.Millisecond
 	queryRounds   = 12
-	maxTries      = 3  // the most inviters at which one call of Find tries the code
-	maxDials      = 12 // the most addresses that one call of Find dials
+	maxTries      = 3  // inviters at which one Find tries the code
+	maxDials      = 12 // addresses that one Find dials
 )
 
 // IsPacket reports whether a packet belongs to pairing.
@@ -34,8 +34,8 @@ func IsPacket(p []byte) bool {
 	return bytes.HasPrefix(p, []byte(findMagic)) || bytes.HasPrefix(p, []byte(hereMagic))
 }
 
-// Respond returns the answer to a packet, or nil. An invitation answers even after it has ended, so
-// that the other machine can report the end to its user. Answer may be called on a nil Invitation.
+// Respond returns the response to a packet, or nil. A closed invitation still responds, so that the other machine can
+// report that to its user. i may be nil.
 func (i *Invitation) Respond(packet []byte, rpcPort uint16) []byte {
 	if i == nil || string(packet) != findMagic+i.Code.tag() {
 		return nil
@@ -43,7 +43,7 @@ func (i *Invitation) Respond(packet []byte, rpcPort uint16) []byte {
 	return fmt.Appendf(nil, "%s%s %d %s", hereMagic, i.Code.tag(), rpcPort, hex.EncodeToString(i.salt[:4]))
 }
 
-// An inviter is one address of an invitation. A machine with several addresses answers from each.
+// An inviter is one address of an invitation. A machine with several addresses responds from each.
 type inviter struct {
 	rpc netip.AddrPort
 	id  string
@@ -68,7 +68,7 @@ type Finder struct {
 // NewFinder returns a Finder, on which Find may be called only once.
 func NewFinder(code Code) *Finder { return &Finder{code: code, found: make(chan inviter, 64)} }
 
-// HandlePacket takes a packet that has arrived. It does not block, and may be called on a nil Finder.
+// HandlePacket processes a received packet without blocking. f may be nil.
 func (f *Finder) HandlePacket(packet []byte, from netip.AddrPort) {
 	if f == nil {
 		return
@@ -81,8 +81,8 @@ func (f *Finder) HandlePacket(packet []byte, from netip.AddrPort) {
 	}
 }
 
-// Find sends queries from the socket udp to the addresses in to, and tries the code at the machines that
-// answer. The caller reads udp, and passes its packets to Hear. Find returns the grant and where it came from.
+// Find sends queries from udp to the addresses in to, and tries the code at the machines that respond. The caller reads
+// udp, and passes its packets to HandlePacket. Find returns the grant and where it came from.
 func (f *Finder) Find(ctx context.Context, udp *net.UDPConn, to []netip.AddrPort, req Request) (Grant, netip.AddrPort, error) {
 	t := time.NewTicker(queryInterval)
 	defer t.Stop()
@@ -117,7 +117,7 @@ func (f *Finder) Find(ctx context.Context, udp *net.UDPConn, to []netip.AddrPort
 	return Grant{}, netip.AddrPort{}, failure
 }
 
-// sendQuery sends the query. The first round leaves out IPv6: answers over IPv6 come from link-local
+// sendQuery leaves out IPv6 in the first round: responses over IPv6 come from link-local
 // addresses, which do not show which network a cluster can use.
 func (f *Finder) sendQuery(udp *net.UDPConn, to []netip.AddrPort, round int) {
 	for _, a := range to {
@@ -146,7 +146,7 @@ func Neighbours(port uint16) (all []netip.AddrPort) {
 	return all
 }
 
-// Listen passes the packets of udp to Hear, until udp is closed.
+// Listen passes the packets of udp to HandlePacket, until udp is closed.
 func (f *Finder) Listen(udp *net.UDPConn) {
 	for buf := make([]byte, 256); ; {
 		n, from, err := udp.ReadFromUDPAddrPort(buf)

@@ -22,7 +22,7 @@ const (
 // The states of an invitation. Only an open one admits anybody.
 const (
 	Open      = "open"
-	Asking    = "asking" // a machine knows the code, and Allow has not answered
+	Asking    = "asking" // a machine knows the code, and Allow has not returned
 	Used      = "used"
 	Denied    = "denied"
 	Expired   = "expired"
@@ -37,14 +37,14 @@ type Caller struct {
 	Local netip.Addr // the inviter's address that the machine connected to
 }
 
-// Config say what an invitation gives, and to whom.
+// Config determines what an invitation grants, and to whom.
 type Config struct {
 	// Grant is called again for each exchange, since the secret may have changed.
 	Grant func() (Grant, error)
-	// Allow, if set, decides about a caller that knows the code. ctx ends with the connection or the invitation.
+	// Allow, if set, approves a caller that knows the code. ctx is cancelled when the connection or invitation closes.
 	Allow func(ctx context.Context, who Caller) bool
 	// Notify is called after each wrong code, with the state Open or Void. It is also called with Used or Denied
-	// when a caller ends the invitation.
+	// when a caller closes the invitation.
 	Notify func(who Caller, state string)
 }
 
@@ -81,7 +81,7 @@ func (i *Invitation) State() (state string, by Caller, wrong []Caller) {
 	return i.stateLocked(), i.by, slices.Clone(i.wrong)
 }
 
-// stateLocked returns the state. The caller holds mu.
+// stateLocked returns the state, after checking for expiry.
 func (i *Invitation) stateLocked() string {
 	if (i.state == Open || i.state == Asking) && !time.Now().Before(i.Ends) {
 		i.state = Expired
@@ -89,7 +89,7 @@ func (i *Invitation) stateLocked() string {
 	return i.state
 }
 
-// transition sets the state to to, if the state equals from. It reports whether it changed the state.
+// transition is a compare-and-swap of the state.
 func (i *Invitation) transition(from, to string, by Caller) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -100,8 +100,7 @@ func (i *Invitation) transition(from, to string, by Caller) bool {
 	return true
 }
 
-// Withdraw ends the invitation. Afterwards no exchange can use it, even one that has begun. Withdraw
-// may be called on a nil Invitation.
+// Withdraw closes the invitation, even for an exchange that has begun. i may be nil.
 func (i *Invitation) Withdraw() {
 	if i == nil {
 		return
@@ -126,8 +125,7 @@ func (i *Invitation) reserveGuess() bool {
 	return true
 }
 
-// recordGuess notes the result of a guess, and returns the state. A try with the right code does not
-// count towards the limit of guesses.
+// recordGuess records the result of a guess, and returns the state. A correct one does not count towards MaxGuesses.
 func (i *Invitation) recordGuess(who Caller, correct bool) string {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -176,7 +174,7 @@ func (i *Invitation) Serve(c net.Conn) {
 	}
 }
 
-// decide answers a caller that knows the code. state is set if this answer ends the invitation.
+// decide returns the reply to a caller that knows the code. state is set if the reply closes the invitation.
 func (i *Invitation) decide(c net.Conn, who Caller, req Request) (_ reply, state string) {
 	over := reply{Refused: refusedOver}
 	g, err := i.cfg.Grant()
@@ -190,7 +188,7 @@ func (i *Invitation) decide(c net.Conn, who Caller, req Request) (_ reply, state
 	}
 	if i.cfg.Allow != nil {
 		allowed := i.awaitApproval(c, who)
-		if g, err = i.cfg.Grant(); !allowed || err != nil { // a stranger may know the code, so end the invitation
+		if g, err = i.cfg.Grant(); !allowed || err != nil { // an attacker may know the code, so close the invitation
 			if !i.transition(Asking, Denied, who) {
 				return over, ""
 			}
@@ -203,7 +201,7 @@ func (i *Invitation) decide(c net.Conn, who Caller, req Request) (_ reply, state
 	return reply{Grant: g}, Used
 }
 
-// awaitApproval calls Allow, with a context that ends when the caller hangs up or the invitation ends.
+// awaitApproval calls Allow, with a context that is cancelled when the caller disconnects or the invitation closes.
 func (i *Invitation) awaitApproval(c net.Conn, who Caller) bool {
 	ctx, cancel := context.WithDeadline(context.Background(), i.Ends)
 	c.SetDeadline(time.Time{})

@@ -20,10 +20,9 @@ const (
 	magic        = "quorate pair 1\n"
 	format       = 1
 	saltLen      = 16
-	maxLineBytes = 8 << 10 // bytes of a message
-	maxNameLen   = 64      // characters of a name
-	// exchangeTimeout is the timeout of an exchange, not counting the time in which a person decides. It is long enough for
-	// scrypt on a slow machine.
+	maxLineBytes = 8 << 10
+	maxNameLen   = 64 // in characters
+	// exchangeTimeout excludes the time in which an operator decides. It is long enough for scrypt on a slow machine.
 	exchangeTimeout = 30 * time.Second
 )
 
@@ -37,7 +36,7 @@ type offer struct {
 	Refused string `json:"refused,omitempty"`
 }
 
-// A Request is what the accepting side says once both sides have proven that they know the code.
+// A Request is what the accepting side sends once both sides have proven that they know the code.
 type Request struct {
 	Format int    `json:"format"`
 	Name   string `json:"name"`
@@ -46,7 +45,7 @@ type Request struct {
 	Only string `json:"only,omitempty"`
 }
 
-// A Grant is what the inviter gives.
+// A Grant is what a machine needs to join the inviter's cluster.
 type Grant struct {
 	Format  int      `json:"format"`
 	Name    string   `json:"name,omitempty"` // of the inviter
