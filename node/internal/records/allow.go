@@ -11,11 +11,11 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// An archive leaves the site. safeTextEvents and problem.OwnWhy say what may go into it, so a new text stays
-// out until somebody has looked at it. Names may go in: those of machines, users, processes, applications,
-// locks, queues and the like, and paths and addresses.
+// An archive leaves the site. safeTextEvents and problem.OwnWhy are allowlists, so a new text is redacted until it has
+// been reviewed. Names are allowed: those of machines, users, processes, applications, locks, queues and the like, as
+// well as paths and addresses.
 
-// safeTextEvents has the types of events whose Text is in our own words.
+// safeTextEvents lists the event types whose Text quotes no user data.
 var safeTextEvents = append(strings.Fields(`
 	started ready stopping stopped crashed renewing journal_gap changed change_failed
 	leader_changed quorum_lost quorum_restored problem_solved snapshot_taken snapshot_copied restoring restored cert_renewed
@@ -52,10 +52,10 @@ func errnosIn(text string) string {
 	return strings.Join(found, ", ")
 }
 
-// redactedMarker marks the place of a text that stays at the site. Without it, a reader would think that no cause was known.
+// redactedMarker replaces a redacted text. Without it, a reader would think that no cause was known.
 const redactedMarker = "[text left out]"
 
-// redact returns what an archive has in the place of a text that may quote a program.
+// redact reduces a text that may quote user data to the system errors in it.
 func redact(text string) string {
 	kept := errnosIn(text)
 	if strings.EqualFold(kept, text) {
@@ -64,7 +64,7 @@ func redact(text string) string {
 	return strings.TrimSpace(kept + " " + redactedMarker)
 }
 
-// Problems returns what an archive may say of the problems. The advice stays out: docs/problems.md has it.
+// RedactProblems returns the problems as an archive may contain them. It omits the advice: docs/problems.md has it.
 func Problems(all []problem.Problem) []problem.Problem {
 	allowed := []problem.Problem{}
 	for _, p := range all {
@@ -77,7 +77,6 @@ func Problems(all []problem.Problem) []problem.Problem {
 	return allowed
 }
 
-// redactEvent returns what an archive may say of an event.
 func redactEvent(e events.Event) events.Event {
 	a := events.Event{ID: e.ID, Time: e.Time, Type: e.Type, Name: e.Name, Fence: e.Fence, By: e.By, About: e.About, Error: redact(e.Error)}
 	switch {

@@ -28,8 +28,8 @@ import (
 )
 
 const (
-	localTimeout  = 5 * time.Second // for what a machine finds out about itself
-	gatherTimeout = 8 * time.Second // for the answers of all machines
+	localTimeout  = 5 * time.Second // for collecting a machine's own data
+	gatherTimeout = 8 * time.Second // for the responses of all machines
 )
 
 // Node is what Reports needs of the core.
@@ -38,16 +38,16 @@ type Node interface {
 	Refresh(context.Context)
 }
 
-// Reports answers the other machines, and asks them.
+// Reports collects journals and archive parts from the other machines, and serves its own to them.
 type Reports struct {
 	*env.Env
 	Node
-	Own      func() *events.Journal // of this machine
-	Status   func() any             // the node's status, with its problems passed through [Problems]
-	Settings any                    // what a report may say of the configuration
-	Metrics  func() http.Handler    // serves GET /metrics
+	Own      func() *events.Journal
+	Status   func() any          // the node's status, with its problems passed through [RedactProblems]
+	Settings any                 // the redacted configuration
+	Metrics  func() http.Handler // serves GET /metrics
 
-	mutexes sync.Map // for wait.Apart, by the name of a file
+	mutexes sync.Map // for wait.RunDetached, by file name
 }
 
 // Missing has the fields of node.MissingMachine, which documents them.
@@ -57,10 +57,10 @@ type Missing struct {
 	Why  string `json:"why"`
 }
 
-// An peerRequest is a request to another machine. One of its fields is set.
+// A peerRequest has exactly one field set.
 type peerRequest struct {
-	Journal *time.Time    `json:"journal,omitempty"` // from when on; the answer is a journalResponse
-	Part    bool          `json:"part,omitempty"`    // the answer is a zip file
+	Journal *time.Time    `json:"journal,omitempty"` // the start time; the response is a journalResponse
+	Part    bool          `json:"part,omitempty"`    // the response is a zip file
 	Change  *events.Event `json:"change,omitempty"`  // to record; see Reports.Record
 }
 
@@ -69,7 +69,7 @@ type journalResponse struct {
 	Trouble string         `json:"trouble,omitempty"`
 }
 
-// Serve answers another machine. It answers nothing to a request that it does not know.
+// Serve handles another machine's request. It returns nil for an unknown one.
 func (r *Reports) Serve(ctx context.Context, request []byte) []byte {
 	ctx, cancel := context.WithTimeout(ctx, localTimeout)
 	defer cancel()
@@ -91,17 +91,17 @@ func (r *Reports) Serve(ctx context.Context, request []byte) []byte {
 	return nil
 }
 
-// A machine is a node of the cluster, and its answer.
+// A machine is a node of the cluster, with its response.
 type machine struct {
 	name, id string
 	self     bool
 	rpc      netip.AddrPort
 
 	response []byte
-	why      string // why there is no answer
+	why      string // why there is no response
 }
 
-// machines returns this machine, the other members, the other nodes that run, and the served ones that are off.
+// machines returns this machine, the other members, the other running nodes, and the proxy nodes that are down.
 func (r *Reports) machines() []*machine {
 	f := r.Facts()
 	all := []*machine{{name: f.Name, id: f.ID, self: true}}
@@ -132,7 +132,7 @@ func (r *Reports) machines() []*machine {
 	return all
 }
 
-// queryAll asks all machines at once, and returns within gatherTimeout.
+// queryAll queries all machines concurrently, and returns within gatherTimeout.
 func (r *Reports) queryAll(ctx context.Context, all []*machine, a peerRequest) []*machine {
 	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
 	defer cancel()
@@ -157,7 +157,7 @@ func (r *Reports) queryAll(ctx context.Context, all []*machine, a peerRequest) [
 	return all
 }
 
-// missingReason has only our own words, since they go into an archive.
+// missingReason never quotes err, since the result goes into an archive.
 func missingReason(err error, at netip.AddrPort) string {
 	switch {
 	case err == nil:
@@ -196,7 +196,7 @@ func (r *Reports) Journal(ctx context.Context, since time.Time, allMachines bool
 	return merge(journals), incident.Find(journals), missing
 }
 
-// setMachine gives the events their machine's present name.
+// setMachine labels the events with their machine's current name.
 func setMachine(name string, all []events.Event) []events.Event {
 	for i := range all {
 		all[i].Machine = name
@@ -228,8 +228,8 @@ func merge(journals [][]events.Event) []events.Event {
 	return merged
 }
 
-// Record adds a change by a person to the journal. A node without a directory has no journal that lasts, so
-// it also tells one other machine. peer --config runs such a node.
+// Record adds an operator's change to the journal. A node without a directory has no persistent journal, so it also
+// sends the change to one other machine. peer --config runs such a node.
 func (r *Reports) Record(ctx context.Context, change events.Event) {
 	r.Events.Add(change)
 	if !r.Temporary {

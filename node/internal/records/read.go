@@ -21,16 +21,16 @@ import (
 // ErrReport is documented in package node.
 var ErrReport = errors.New("node: not a report")
 
-// An archive comes from outside. These bounds keep a small file from taking much memory or time.
+// An archive is untrusted input. These limits keep a small file from taking much memory or time.
 const (
-	maxArchiveBytes   = 256 << 20 // the bytes of the archive
-	maxDirectoryBytes = 4 << 20   // of its list of files, which is all in memory
-	maxUnpackedBytes  = 1 << 30   // of all that is unpacked
-	maxFileBytes      = 1 << 20   // of each file but a journal
-	maxJournalBytes   = 8 << 20   // of one journal
-	maxLineBytes      = 64 << 10  // of one event
-	maxTextBytes      = 2 << 10   // of a text that is kept
-	maxNameBytes      = 256       // of a name, which may be shown with each event
+	maxArchiveBytes   = 256 << 20
+	maxDirectoryBytes = 4 << 20 // the zip directory, which is held in memory
+	maxUnpackedBytes  = 1 << 30
+	maxFileBytes      = 1 << 20 // of each file but a journal
+	maxJournalBytes   = 8 << 20
+	maxLineBytes      = 64 << 10 // of one event
+	maxTextBytes      = 2 << 10  // of a text that is kept
+	maxNameBytes      = 256      // of a name, which may be shown with each event
 	maxMachines       = 1000
 	maxListLen        = 100 // the problems and the troubles of one machine
 
@@ -91,7 +91,7 @@ func (l *limitedReaderAt) ReadAt(p []byte, at int64) (int, error) {
 	return l.ReaderAt.ReadAt(p, at)
 }
 
-// Read reads an archive. Of a damaged one it reads what it can, and says so in Machine.Trouble.
+// Read reads an archive. It reads what it can of a corrupt one, and reports that in Machine.Trouble.
 func Read(r io.ReaderAt, size int64) (s Report, err error) {
 	if size > maxArchiveBytes {
 		return s, errNotReport(fmt.Sprintf("it has more than %d MiB", maxArchiveBytes>>20), "name the file that peer report has written")
@@ -161,7 +161,7 @@ func (a *archive) readMachine(m *Machine, dir string, remaining int) (journal []
 		return true
 	}
 
-	var status struct{ Problems [maxListLen]problem.Problem } // JSON drops what an array has no room for
+	var status struct{ Problems [maxListLen]problem.Problem } // encoding/json drops the elements beyond an array's length
 	record(a.decode(path.Join(dir, statusName), &status))
 	for _, p := range status.Problems {
 		p = problem.Problem{Code: truncate(p.Code, maxNameBytes), What: truncate(p.What, maxTextBytes), Why: truncate(p.Why, maxTextBytes)}

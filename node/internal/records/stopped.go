@@ -23,11 +23,11 @@ import (
 type Stopped struct {
 	Dir           datadir.Dir
 	Name, Cluster string
-	Config        any                      // what a report may say of the configuration
+	Config        any                      // the redacted configuration
 	Refusals      func() []problem.Problem // what a start would refuse
 }
 
-// offlineData are what a node has left in its directory.
+// offlineData is what a stopped node has left in its directory.
 type offlineData struct {
 	state      bootstrap.State
 	journal    []events.Event
@@ -35,7 +35,7 @@ type offlineData struct {
 	journalErr error
 }
 
-// Write writes the archive. A file that cannot be made is named in it, so a damaged directory is no error.
+// Write writes the archive. It lists the files that cannot be made, so a corrupt directory is no error.
 func (s Stopped) Write(ctx context.Context, w io.Writer) error {
 	data, err := wait.RunDetached(ctx, make(chan struct{}, 1), s.read)
 	if err != nil {
@@ -84,7 +84,7 @@ func (s Stopped) read() (data offlineData, err error) {
 	return data, nil
 }
 
-// problems says that no node was asked, and why one would not start.
+// problems reports that no node was queried, and why one would not start.
 func (s Stopped) problems(data offlineData) []problem.Problem {
 	all := []problem.Problem{{Code: "not-asked", What: "no node was asked: this report is made from its data directory, and has the versions of the program that made it"}}
 	if s.Refusals != nil {

@@ -27,7 +27,7 @@ import (
 	"github.com/quorate/quorate/node/internal/events"
 )
 
-// An archive is a zip file. It has an index, and a directory for each machine that has answered.
+// An archive is a zip file. It has an index, and a directory for each machine that responded.
 const (
 	format    = 1
 	indexName = "report.json"
@@ -136,7 +136,7 @@ func (r *Reports) metrics(ctx context.Context) ([]byte, error) {
 	return resp.Bytes(), nil
 }
 
-// bodyRecorder keeps only the body of an answer.
+// A bodyRecorder is an http.ResponseWriter that keeps only the body.
 type bodyRecorder struct{ bytes.Buffer }
 
 func (*bodyRecorder) Header() http.Header { return http.Header{} }
@@ -176,7 +176,7 @@ func (r *Reports) buildPart(ctx context.Context, sources []source) []byte {
 		addFile(z, s.name, made[i])
 	}
 	addFile(z, troubleName, trouble)
-	z.Close() // a buffer takes all
+	z.Close() // writes to a buffer cannot fail
 	return b.Bytes()
 }
 
@@ -194,13 +194,13 @@ func addFile(z *zip.Writer, name string, content []byte) error {
 
 var unsafePathChars = regexp.MustCompile(`[^A-Za-z0-9_-]+`)
 
-// Write asks all machines for their parts, and writes the archive.
+// Write collects the parts of all machines, and writes the archive.
 func (r *Reports) Write(ctx context.Context, w io.Writer) error {
 	in := index{Format: format, Time: time.Now(), Cluster: r.Config().ClusterName()}
 	return pack(ctx, w, in, r.queryAll(ctx, r.machines(), peerRequest{Part: true}))
 }
 
-// pack writes the archive that has the machines' answers.
+// pack writes the machines' responses as an archive.
 func pack(ctx context.Context, w io.Writer, in index, machines []*machine) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
