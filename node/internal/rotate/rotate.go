@@ -1,12 +1,12 @@
 // Package rotate decides the steps by which the machines of a cluster get a new secret. It is pure: it knows
 // secrets only by their fingerprints, and touches no disk and no network.
 //
-// A machine shows one secret (it authenticates itself with it), and may trust a second one. Two machines work
-// together while each trusts the secret that the other shows. A change has three rounds, and no step disconnects
-// two machines that take part.
+// A machine authenticates itself with its primary secret, and may also trust a secondary one. Two machines can connect
+// while each trusts the other's primary. A rotation has three rounds, and no step disconnects two machines that take
+// part.
 //
-// An interrupted change is not resumed with the same new secret, since a machine that is now excluded may have
-// received that secret. The next change makes another secret, and starts from whatever state it finds.
+// An interrupted rotation is not resumed with the same new secret, since a machine that is now excluded may have
+// received it. The next rotation makes another secret, and starts from whatever state it finds.
 package rotate
 
 import "slices"
@@ -19,20 +19,20 @@ type Secrets struct {
 
 func (s Secrets) trusts(secret string) bool { return s.Primary == secret || s.Secondary == secret }
 
-// A Machine is what the caller has just found out about one machine.
+// A Machine is the last observed state of one machine.
 type Machine struct {
 	Secrets
-	Ready    bool // the machine answered, and is ready to serve requests
-	Excluded bool // the operator has excluded this machine from the change
+	Ready    bool // the machine is reachable, and ready to serve requests
+	Excluded bool // by the operator
 }
 
-// A Kind says what is to be done next.
+// A Kind is the type of a Step.
 type Kind string
 
 const (
-	Trust Kind = "trust" // round 1: the machine trusts the new secret too, in place of its second one
-	Use   Kind = "use"   // round 2: the machine swaps its two secrets, so it shows the other one
-	Drop  Kind = "drop"  // round 3: it forgets its second secret
+	Trust Kind = "trust" // round 1: the new secret replaces the machine's secondary
+	Use   Kind = "use"   // round 2: the machine swaps its primary and secondary
+	Drop  Kind = "drop"  // round 3: it drops its secondary
 	Wait  Kind = "wait"  // nothing may change, because the machine is not ready
 	Stuck Kind = "stuck" // the machine does not trust the caller's secret
 	Done  Kind = "done"  // all machines that take part have only the new secret
@@ -44,8 +44,8 @@ type Step struct {
 	Machine int
 }
 
-// Next returns the next step towards the new secret. The argument fresh is that secret, and own is the secret
-// that the caller's machine shows. Of the machines that could take the step, Next chooses the first.
+// Next returns the next step towards newSecret. own is the primary of the caller's machine. Of the machines that could
+// take the step, Next chooses the first.
 func Next(all []Machine, own, newSecret string) Step {
 	first := func(match func(Machine) bool) int {
 		return slices.IndexFunc(all, func(m Machine) bool { return !m.Excluded && match(m) })
@@ -64,8 +64,7 @@ func Next(all []Machine, own, newSecret string) Step {
 	case distrusts < 0:
 		return Step{Use, usesOld}
 	}
-	// A machine has room for only two secrets. So all machines must show the same secret before their
-	// second secret is replaced.
+	// A machine holds only two secrets, so all must have the same primary before their secondary is replaced.
 	if i := first(func(m Machine) bool { return !m.trusts(own) }); i >= 0 {
 		return Step{Stuck, i}
 	}
@@ -75,7 +74,7 @@ func Next(all []Machine, own, newSecret string) Step {
 	return Step{Trust, distrusts}
 }
 
-// Apply returns a machine's secrets after a step. Only Trust uses the argument fresh. Apply works both on
+// Apply returns a machine's secrets after a step. Only Trust uses newSecret. Apply works both on
 // fingerprints and on the secrets themselves. ok is false if the step does not apply.
 func Apply(s Secrets, k Kind, newSecret string) (_ Secrets, ok bool) {
 	switch {
