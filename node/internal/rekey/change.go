@@ -41,14 +41,13 @@ type Held interface {
 	Release(context.Context) error
 }
 
-// A Changer is a node's part in changes of the secret: it directs one, or takes the steps that another
-// node sends.
+// A Changer is a node's part in secret rotations: it coordinates one, or applies the steps that another node sends.
 type Changer struct {
 	*env.Env
 	Node
 	// TryLock takes the lock of that name in the cluster, or returns recipes.ErrLocked.
 	TryLock func(ctx context.Context, name string) (Held, error)
-	// Ask sends a request to the Serve of another node.
+	// Send sends a request to the Serve of another node.
 	Ask func(context.Context, netip.AddrPort, bootstrap.SecretRequest) (bootstrap.SecretAnswer, error)
 	// Invite opens an invitation for a change by codes.
 	Invite func(ctx context.Context, allow func(context.Context, pairing.Caller) bool) (*pairing.Invitation, error)
@@ -85,9 +84,9 @@ const (
 	Lock = "quorate.secret"
 
 	pollInterval   = 20 * time.Millisecond
-	initialTimeout = 3 * time.Second  // how long to wait for a machine that is silent before the first step
-	stepTimeout    = 45 * time.Second // how long to wait for a machine after that, and for a majority
-	maxStepTries   = 5                // of one step
+	initialTimeout = 3 * time.Second  // for a machine that is unreachable before the first step
+	stepTimeout    = 45 * time.Second // for a machine after that, and for a quorum
+	maxStepTries   = 5
 )
 
 // Run gives all paired machines a new secret.
@@ -160,8 +159,7 @@ type attempt struct {
 	from rotate.Secrets
 }
 
-// run carries out the change. It reads the state of all machines before each step, so it needs no answer to a
-// step and keeps nothing on disk.
+// run reads the state of all machines before each step, so it needs no response to a step and persists nothing.
 func (r *rotation) run(ctx context.Context) error {
 	for r.discover(); len(r.machines) == 0; r.discover() {
 		if err := r.pause(ctx); err != nil {
@@ -171,7 +169,7 @@ func (r *rotation) run(ctx context.Context) error {
 	if err := r.exclude(r.opts.Without); err != nil {
 		return err
 	}
-	var waitsFor error // what the change waits for, as of the last complete call of look
+	var waitsFor error // as of the last complete inspectAll
 	for since := time.Now(); ; {
 		r.inspectAll(ctx)
 		if ctx.Err() != nil {
@@ -234,9 +232,8 @@ func (r *rotation) next() rotate.Step {
 	return rotate.Next(all, own, r.secret.Fingerprint())
 }
 
-// aheadOfLeader reports whether m may lack a majority until the next machine has taken round 2 or 3. That
-// happens if the raft leader is on a machine that is left out. That leader and m refuse each other, and the
-// other machines still follow the leader.
+// aheadOfLeader reports whether m may lack a quorum until the next machine has taken round 2 or 3. That happens if the
+// raft leader is on an excluded machine. That leader and m reject each other, and the others still follow the leader.
 func (r *rotation) aheadOfLeader(m *machine) bool {
 	secret := r.secret.Fingerprint()
 	behind := func(o *machine) bool {
@@ -263,7 +260,7 @@ func (r *rotation) applyStep(ctx context.Context, m *machine, k rotate.Kind) err
 	return r.awaitCode(ctx)
 }
 
-// sendStep sends one step. The next call of look shows whether the machine has carried it out.
+// sendStep ignores the response. The next inspectAll shows whether the machine has applied the step.
 func (r *rotation) sendStep(ctx context.Context, m *machine, k rotate.Kind) error {
 	if now := (attempt{m.id, k, m.secrets()}); now != r.last {
 		r.last, r.tries = now, 0

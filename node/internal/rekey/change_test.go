@@ -129,7 +129,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// A step counts only with the ticket of the last look, once, and only on the secrets that the look has told.
+// A step applies only with the ticket of the last inspection, once, and only to the secrets that it reported.
 func TestSecretStepNeedsTicket(t *testing.T) {
 	b, ctx := newFakeCluster(t, "b").boxes[0], t.Context()
 	p := b.Setup().File

@@ -15,10 +15,10 @@ import (
 // first, and creates invitations. Each other machine accepts a code, and so gets both secrets over TLS that only
 // the code authenticates. Rounds 2 and 3 carry no secret.
 
-// codePollInterval is the pause between two checks while a person types the code.
+// codePollInterval applies while an operator types the code.
 const codePollInterval = 200 * time.Millisecond
 
-// pendingInvitation is the invitation for which a change waits.
+// A pendingInvitation is the invitation that a rotation waits for.
 type pendingInvitation struct {
 	invitation *pairing.Invitation // nil before the first invitation
 	lacking    int                 // how many machines lacked the new secret when the invitation was made

@@ -16,22 +16,22 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// A machine is one machine, as the caller of a change of the secret knows it.
+// A machine is the coordinator's view of one machine.
 type machine struct {
 	id, name            string
 	rpc                 netip.AddrPort
 	self, voter, leader bool
 
-	state bootstrap.SecretAnswer // its answer in the last call of look
-	err   error                  // why it did not answer
+	state bootstrap.SecretAnswer // from the last inspectAll
+	err   error                  // why it did not respond
 }
 
-// discover adds the machines that need the new secret: members, other nodes that run, and served machines that are off.
+// discover adds the machines that need the new secret: members, other running nodes, and proxy nodes that are down.
 // It never removes a machine, because a step on this node may restart gossip with an empty list.
 func (r *rotation) discover() {
 	f := r.node.Facts()
 	if f.Driver == nil {
-		return // this node is restarting; look will report it as not ready
+		return // this node is restarting; inspectAll will report it as not ready
 	}
 	members := f.Members()
 	upsert := func(id, name string) *machine {
@@ -112,7 +112,7 @@ func (r *rotation) exclude(names []string) error {
 
 func (r *rotation) isExcluded(m *machine) bool { return slices.Contains(r.excluded, m.id) }
 
-// names returns the sorted names of the machines for which fit returns true.
+// names returns the sorted names of the matching machines.
 func (r *rotation) names(match func(*machine) bool) []string {
 	names := []string{}
 	for _, m := range r.machines {
@@ -124,8 +124,7 @@ func (r *rotation) names(match func(*machine) bool) []string {
 	return names
 }
 
-// inspectAll asks all machines concurrently which secrets they have. A machine that is left out gets no request at
-// all.
+// inspectAll reads the state of all machines concurrently. An excluded machine gets no request at all.
 func (r *rotation) inspectAll(ctx context.Context) {
 	r.discover()
 	var wg sync.WaitGroup
@@ -178,7 +177,7 @@ func (r *rotation) checkFeasible() error {
 	return nil
 }
 
-// checkMachine returns why a machine cannot change its secret, judged by its answer to a look.
+// checkMachine returns why a machine with that state cannot change its secret.
 func checkMachine(name string, a bootstrap.SecretAnswer, err error) error {
 	switch {
 	case errors.Is(err, bootstrap.ErrVersion):
@@ -231,7 +230,7 @@ func newError(code, what, why, do string) error {
 	return &problem.Error{Problem: problem.Problem{Code: code, What: what, Why: why, Do: do}, Err: ErrSecretChange}
 }
 
-// OverRPC returns the Changer.Ask of a node, which uses the cluster RPC.
+// OverRPC returns a Changer.Send that uses the cluster RPC.
 func OverRPC(e *env.Env) func(context.Context, netip.AddrPort, bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
 	return func(ctx context.Context, at netip.AddrPort, req bootstrap.SecretRequest) (bootstrap.SecretAnswer, error) {
 		if c := e.Cluster(); c != nil {

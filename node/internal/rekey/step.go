@@ -14,17 +14,16 @@ import (
 	"github.com/quorate/quorate/node/internal/rotate"
 )
 
-// This file has what each machine does in a change of the secret. change.go has the code that directs
-// the change.
+// This file is each machine's side of a secret rotation. The coordinator is in rotation.go.
 
 const (
 	stepInspect  = "look"      // the request that only reads a machine's state
-	readyTimeout = time.Second // how long that request waits for a majority
+	readyTimeout = time.Second // how long that request waits for a quorum
 )
 
-// stepSequencer orders the requests that reach this node: looks, which read its state, and steps, which
-// change its secrets. Each look issues a new ticket, and a step needs the latest ticket. So a delayed step
-// from a dead caller changes nothing once the next caller has read the state.
+// A stepSequencer orders the requests that reach this node: inspections, which read its state, and steps, which change
+// its secrets. Each inspection issues a new ticket, and a step needs the latest one. So a delayed step from a dead
+// coordinator changes nothing once the next coordinator has read the state.
 type stepSequencer struct {
 	mu     sync.Mutex
 	ticket string         // empty if no step is allowed
@@ -33,7 +32,7 @@ type stepSequencer struct {
 	failed string         // the error of the last step
 }
 
-// Serve answers another node's request. The answer to a step may be lost, since the step may close its connection.
+// Serve handles another node's request. The response to a step may be lost, since the step may close its connection.
 func (ch *Changer) Serve(ctx context.Context, req bootstrap.SecretRequest) bootstrap.SecretAnswer {
 	if req.Step == stepInspect {
 		return ch.Inspect(ctx)
@@ -46,7 +45,7 @@ func (ch *Changer) Serve(ctx context.Context, req bootstrap.SecretRequest) boots
 	return bootstrap.SecretAnswer{ID: ch.ID()}
 }
 
-// Inspect says which secrets this node has, and issues a new ticket.
+// Inspect returns the fingerprints of this node's secrets, and issues a new ticket.
 func (ch *Changer) Inspect(ctx context.Context) bootstrap.SecretAnswer {
 	s := &ch.steps
 	s.mu.Lock()
@@ -66,8 +65,7 @@ func (ch *Changer) Inspect(ctx context.Context) bootstrap.SecretAnswer {
 	return a
 }
 
-// beginStep checks one step of a change of the secret, and returns the Change that carries it
-// out. The caller runs that Change, and then calls endStep.
+// beginStep validates a step, and returns the Change that applies it. The caller runs that, and then calls endStep.
 func (ch *Changer) beginStep(req bootstrap.SecretRequest) (env.Change, error) {
 	s := &ch.steps
 	s.mu.Lock()
@@ -99,7 +97,7 @@ func (ch *Changer) beginStep(req bootstrap.SecretRequest) (env.Change, error) {
 	}, nil
 }
 
-// endStep records the result of the step that admit has returned.
+// endStep records the result of the step.
 func (ch *Changer) endStep(err error) {
 	s := &ch.steps
 	s.mu.Lock()
