@@ -6,9 +6,9 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// fitsQuota reports whether a member with that quota can work on the snapshot. Large values leave free pages in a snapshot,
-// so that of a full database may be larger than the quota. The member rewrites such a file, if its content leaves a
-// thirty-second of the quota free.
+// fitsQuota reports whether a member with that quota can run on the snapshot. Large values leave free pages, so the
+// snapshot of a full database may exceed the quota. The member defragments such a file if its content leaves 1/32 of
+// the quota free.
 func fitsQuota(s Snapshot, quota int64) bool {
 	if s.Size <= quota {
 		return true

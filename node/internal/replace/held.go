@@ -38,9 +38,8 @@ func leaseFromKey(key []byte) int64 {
 	return lease
 }
 
-// LeaseWait reads two values from the stopped member's data: how long a process may still hold
-// something, and the highest revision. After peer reset, it reads the data that the reset kept.
-// The argument had says that the node had data at some earlier time.
+// LeaseWait reads from the stopped member's data how long a process may still hold something, and the highest
+// revision. After peer reset, it reads the retained data. hadData means that the node had data at some earlier time.
 func (r *Replacement) LeaseWait(hadData bool) (time.Duration, int64) {
 	old, err := memberdir.ReadAtRest(memberdir.Kept{Dir: r.Dir.Member(), Log: r.Dir.Log()}, isHoldKey)
 	if errors.Is(err, fs.ErrNotExist) && !hadData {
@@ -60,8 +59,7 @@ func (r *Replacement) LeaseWait(hadData bool) (time.Duration, int64) {
 	return old.Held, old.Revision
 }
 
-// PredictLeaseWait predicts the result of Held, assuming that the holders do not change until the member
-// stops.
+// PredictLeaseWait predicts LeaseWait, assuming that the holders do not change until the member stops.
 func PredictLeaseWait(ctx context.Context, c *clientv3.Client, log *slog.Logger) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, env.StopTimeout)
 	defer cancel()

@@ -13,7 +13,7 @@ import (
 	"github.com/quorate/quorate/node/internal/datadir"
 )
 
-// A small database with a long log needs room for a copy of that log.
+// A small database with a long WAL needs space for a copy of that WAL.
 func TestCheckCountsWAL(t *testing.T) {
 	dir := datadir.Dir{Path: t.TempDir()}
 	r := &Replacement{Dir: dir, Retained: memberdir.Kept{Dir: dir.Member()}}
@@ -31,7 +31,7 @@ func TestCheckCountsWAL(t *testing.T) {
 	}
 }
 
-// A person chooses between kept data by its time, so that is the time of the last write.
+// An operator chooses between retained data by its time, so that is the time of the last write.
 func TestRetainedDataHasWALTime(t *testing.T) {
 	kept := filepath.Join(t.TempDir(), "kept-1")
 	r := &Replacement{Dir: datadir.Dir{Path: t.TempDir()}}
