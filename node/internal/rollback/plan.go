@@ -1,4 +1,4 @@
-// Package rollback sets the store of a running cluster back to a snapshot, by one transaction.
+// Package rollback rolls the store of a running cluster back to a snapshot, in one transaction.
 //
 //	plain keys           as in the snapshot
 //	settings             get a new version with the old value, since versions never go back
@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/internal/settingform"
 )
 
-// A keyRange is a range of keys that includes from and excludes end. The end "\x00" means no upper limit.
+// A keyRange includes from and excludes end. The end "\x00" means no upper limit.
 type keyRange struct{ from, end string }
 
 const reservedPrefix = "/quorate/"
@@ -32,14 +32,14 @@ var (
 
 func (r keyRange) contains(key string) bool { return key >= r.from && (r.end == "\x00" || key < r.end) }
 
-// IsRestorable reports whether a restore sets this key back.
+// IsRestorable reports whether a restore rolls this key back.
 func IsRestorable(key string) bool {
 	return isPlain(key) || settingform.IsNow(key) || settingform.IsMark(key)
 }
 
 func isPlain(key string) bool { return !strings.HasPrefix(key, reservedPrefix) }
 
-// A view is the keys that a restore sets back, as the store has them at one revision.
+// A view holds the restorable keys at one revision.
 type view struct {
 	revision int64
 	keys     map[string]*mvccpb.KeyValue
@@ -70,8 +70,7 @@ func differences(want map[string]string, current view) (put, del []string) {
 	return put, del
 }
 
-// planChanges writes only what differs. Its condition is that no plain key was written after the
-// revision of the view now.
+// planChanges writes only what differs. Its condition is that no plain key was written after the view's revision.
 func planChanges(want map[string]string, current view) plan {
 	put, del := differences(want, current)
 	p := plan{keys: len(put) + len(del)}

@@ -24,8 +24,8 @@ const (
 )
 
 const (
-	maxDiffTries    = 5  // the first tries, which write only what differs
-	maxTries        = 20 // all tries together
+	maxDiffTries    = 5 // the first tries, which write only what differs
+	maxTries        = 20
 	pageSize        = 5_000
 	proposalTimeout = 15 * time.Second // after this time a proposal counts as lost
 )
@@ -36,9 +36,9 @@ const (
 const outcomeKey = "/quorate/v1/sys/restore"
 
 var (
-	// ErrTooLarge says that the transaction would exceed MaxKeys or MaxBytes.
+	// ErrTooLarge means that the transaction would exceed MaxKeys or MaxBytes.
 	ErrTooLarge = errors.New("too much differs for one transaction")
-	// ErrBusy says that others wrote during each try.
+	// ErrBusy means that each try conflicted with other writes.
 	ErrBusy = errors.New("too many conflicting writes")
 )
 
@@ -50,13 +50,13 @@ type Store struct {
 	By        string                                      // who writes the versions of settings
 }
 
-// A Result says what differs, or what was set back.
+// A Result counts what differs, or what was rolled back.
 type Result struct {
 	Keys, Settings int
 	Revision       int64 // of the first transaction that took effect; 0 if none did
 }
 
-// DryRun is a dry run: it reports what Run would set back, and refuses what Run would refuse.
+// DryRun reports what Run would roll back, and rejects what Run would reject.
 func (s Store) DryRun(ctx context.Context, want map[string]string) (Result, error) {
 	current, err := s.read(ctx, 0)
 	if err != nil {
@@ -66,7 +66,7 @@ func (s Store) DryRun(ctx context.Context, want map[string]string) (Result, erro
 	return Result{Keys: p.keys, Settings: p.settings}, err
 }
 
-// Run makes the store equal to want, which has the keys that Restores accepts. It returns nil once it has
+// Run makes the store equal to want, which has only restorable keys. It returns nil once it has
 // read a revision at which the store was equal to want. The result is valid even with an error. The error
 // wraps recipes.ErrUnknownOutcome if a transaction may still take effect.
 func (s Store) Run(ctx context.Context, want map[string]string) (res Result, err error) {
