@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/node/internal/address"
 )
 
-// A node that hangs, or whose certificate has expired, does not answer the cluster RPC but may
-// still serve clients. Its kernel accepts connections, so a take-over tries the ports too.
+// A node that hangs, or whose certificate has expired, is unreachable by the cluster RPC but may still serve clients.
+// Its kernel accepts connections, so a take-over probes the ports too.
 const (
 	probeDialTimeout = 300 * time.Millisecond
 	probeReadTimeout = 500 * time.Millisecond // how long a connection must stay open to count as a sign of life
@@ -28,7 +28,7 @@ type lostPorts struct {
 	addrs []netip.AddrPort
 }
 
-// unreachablePorts returns the ports of the members that did not answer in the last round.
+// unreachablePorts returns the ports of the members that were unreachable in the last round.
 func unreachablePorts(d bootstrap.DriverStatus) (all []lostPorts) {
 	for _, x := range d.Nodes {
 		at := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.Node == x.ID })

@@ -46,11 +46,10 @@ type Report struct {
 	LastWrite time.Time
 }
 
-// takeOverTimeout is how long Run retries while a lost machine has not yet been silent for long
-// enough.
+// takeOverTimeout is how long Run retries while a lost machine has not yet been unreachable for long enough.
 const takeOverTimeout = 30 * time.Second
 
-// Run takes over, as node.Node.TakeOver describes. Without w.Lost it only says what would happen.
+// Run takes over, as node.Node.TakeOver describes. Without w.Lost it is a dry run.
 func Run(ctx context.Context, e *env.Env, core Node, w rules.Word) (Report, error) {
 	n := node{e, core}
 	t := &takeOver{n: n, consent: w}
@@ -93,11 +92,11 @@ type takeOver struct {
 	id          string // the new node ID, once it is chosen
 	retained    string
 
-	caughtUp  bool // see TakeOverReport
+	caughtUp  bool // see node.TakeOverReport.Heard
 	lastWrite time.Time
 }
 
-// check asks all other nodes again, and refuses unless the rules allow the take-over.
+// check probes all other nodes again, and fails unless the rules allow the take-over.
 func (t *takeOver) check(ctx context.Context) error {
 	n, c := t.n, t.n.Cluster()
 	t.verdict = rules.Verdict{}
@@ -120,7 +119,7 @@ func (t *takeOver) check(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("query the other nodes: %w", context.Cause(ctx))
 	}
-	if d.Asked.Before(asked) { // answers from before this check prove nothing
+	if d.Asked.Before(asked) { // responses from before this check prove nothing
 		return newError("take-over-unchecked", "this machine cannot take over now", "it could not check whether the others are reachable", "fix this machine's problems first: peer status")
 	}
 	t.verdict = d.MayTakeOver(t.consent)
@@ -180,8 +179,8 @@ func (t *takeOver) apply(ctx context.Context) error {
 	return err
 }
 
-// lastEntry returns the last entry of the stopped member that the new cluster will have. If the log is damaged, it
-// makes the take-over use what is left.
+// lastEntry returns the last entry of the stopped member that the new cluster will have. If the WAL is corrupt, it
+// makes the take-over use the readable part.
 func (t *takeOver) lastEntry() (rules.Position, error) {
 	if t.verdict.Salvage {
 		if err := t.data.Salvage(); err != nil {

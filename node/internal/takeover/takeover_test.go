@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/node/internal/env/envtest"
 )
 
-// fakeNode is a node whose member does not run. It notes whether a Change got beyond its check.
+// A fakeNode's member does not run. It records whether a Change got beyond its check.
 type fakeNode struct {
 	state   bootstrap.State
 	stopped bool
@@ -91,7 +91,7 @@ func TestListens(t *testing.T) {
 	}
 }
 
-// A person confirms more if this machine has not seen the lost one since its start.
+// An operator confirms more if this machine has not seen the lost one since its start.
 func TestPreviewOfOldData(t *testing.T) {
 	e, _ := envtest.New(t, env.Config{Name: "a"})
 	for _, heard := range []bool{true, false} {

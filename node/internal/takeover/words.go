@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/bootstrap/rules"
 )
 
-// A person who misunderstands these texts may split the cluster in two. Their reader may know
+// An operator who misunderstands these texts may cause a split brain. Their reader may know
 // nothing of this library, so they speak of machines, plugs and data, and name no command.
 
 // lostMachines returns the identifiers of the lost machines, for TakeOverOptions.Lost, and their names
@@ -35,13 +35,13 @@ func leaveOnText(lost string) string {
 	return "Leave " + lost + " switched on, to get the data from this machine. A machine with other changes stops instead, and asks whose data to use."
 }
 
-// allReachable reports whether all machines that the take-over gives up still answer, although their members cannot work.
-// The operator need not switch them off then.
+// allReachable reports whether all lost machines still respond, although their members cannot work. The operator need
+// not switch them off then.
 func (t *takeOver) allReachable() bool {
 	return !slices.ContainsFunc(t.verdict.Lost, func(x rules.LostNode) bool { return x.Silent > 0 })
 }
 
-// costIfAllReachable says what the take-over may lose if all lost machines answer, and what the person must confirm.
+// costIfAllReachable describes what the take-over may lose in that case, and what the operator must confirm.
 func (t *takeOver) costIfAllReachable(lost string) (cost, confirm string) {
 	switch {
 	case t.verdict.Lossless:
@@ -53,7 +53,7 @@ func (t *takeOver) costIfAllReachable(lost string) (cost, confirm string) {
 		"I give up any changes that were stored only on " + lost + "."
 }
 
-// preview says what the take-over would do.
+// preview describes what the take-over would do.
 func (t *takeOver) preview() Report {
 	ids, lost := t.lostMachines()
 	self := "this machine (" + t.n.Config().Name + ")"
@@ -97,7 +97,7 @@ func (t *takeOver) preview() Report {
 	return r
 }
 
-// report says what the take-over did.
+// report describes what the take-over did.
 func (t *takeOver) report() Report {
 	ids, lost := t.lostMachines()
 	r := Report{Done: true, Lost: ids, Kept: t.retained, Heard: t.caughtUp, LastWrite: t.lastWrite, Text: []string{"This machine (" + t.n.Config().Name + ") now works without " + lost + "."}}
@@ -115,7 +115,6 @@ func (t *takeOver) report() Report {
 	return r
 }
 
-// describeLastWrite says when this machine last stored a change.
 func (t *takeOver) describeLastWrite(now time.Time) string {
 	if t.lastWrite.IsZero() {
 		return "It is not known when it last stored a change."
@@ -127,7 +126,7 @@ func (t *takeOver) describeLastWrite(now time.Time) string {
 	return stored + "."
 }
 
-// describeLoss says which changes this machine may lack.
+// describeLoss describes the changes that this machine may lack.
 func (t *takeOver) describeLoss(lost string, now time.Time) string {
 	stored := t.describeLastWrite(now)
 	if t.verdict.Salvage {
@@ -150,7 +149,7 @@ func (t *takeOver) describeOldBuilds() (text []string) {
 	return text
 }
 
-// formatDuration rounds a time down to its largest unit.
+// formatDuration rounds d down to its largest unit.
 func formatDuration(d time.Duration) string {
 	for _, u := range []struct {
 		size time.Duration
