@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Files have no claims: a version that travels is on a lease, but its transaction fails on other data.
+// Files needs no [About.Claims]: a pending version has a leased key, but its transaction fails on restored data.
 var Files = Of[recipes.FilesInfo]{
 	About: About{Name: "files", Plural: "files", Command: "files", Keys: "files", Beside: "has/"},
 	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.FilesInfo, error) { return c.AllFiles(ctx) },

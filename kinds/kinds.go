@@ -19,31 +19,30 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// Root is where the recipes keep their keys. The layout is a stored format, which stays.
+// Root is the key prefix of all recipes. The layout below it is a stable storage format.
 const Root = "/quorate/v1/"
 
-// About names a kind, and says where its keys are.
+// About describes the names and the keys of a kind.
 type About struct {
-	Name    string // of one: "lock"
+	Name    string // singular: "lock"
 	Plural  string // in routes, and on the page: "locks"
 	Command string // the word after "peer"
-	Keys    string // each stands below Root + Keys + "/" + its escaped name + "/"
-	Beside  string // the beginning of other keys below Root whose changes show in the list, if there are any
+	Keys    string // the key prefix of one recipe is Root + Keys + "/" + its escaped name + "/"
+	Beside  string // an optional further prefix below Root whose changes affect the list
 
-	// Claims is a regular expression for the beginning of those keys, below Root, that give their
-	// owner a right while their lease lives. A restore waits until these leases have ended. It is
-	// empty if the kind has no such keys.
+	// Claims is a regular expression for the prefix, below Root, of leased keys that give their owner a right, such as
+	// holding a lock. A restore waits until these leases have expired. It is empty if the kind has no such keys.
 	Claims string
 
-	// Mounted says that every mounted handler shows the kind. A new kind must leave it false: programs
-	// agreed only to what their version showed.
+	// Mounted is true if every mounted handler serves the kind. A new kind must leave it false: programs agreed only to
+	// what their version exposed.
 	Mounted bool
 }
 
 // Title is the plural for a heading.
 func (a About) Title() string { return strings.ToUpper(a.Plural[:1]) + a.Plural[1:] }
 
-// OfHolds returns the texts that name makes for each kind whose keys only say who holds what.
+// OfHolds concatenates the results of name for each kind whose keys are all claims.
 func OfHolds(name func(About) []string) (all []string) {
 	for _, k := range All() {
 		if k.Claims == k.Keys+"/" {
@@ -53,8 +52,7 @@ func OfHolds(name func(About) []string) (all []string) {
 	return all
 }
 
-// Of is a kind of recipe whose state has the type T. Programs get a T as JSON, so its JSON names
-// must stay.
+// Of is a kind of recipe whose state has the type T. Programs get a T as JSON, so its JSON names must not change.
 type Of[T any] struct {
 	About
 	// List returns all that are in use, by name.
@@ -66,7 +64,7 @@ type Of[T any] struct {
 	Watch func(ctx context.Context, c *recipes.Client, name string) iter.Seq2[T, error]
 }
 
-// A Kind is an Of for code that treats all kinds alike.
+// A Kind is an [Of] with its type erased.
 type Kind struct {
 	About
 	Type  reflect.Type                                                                    // T
@@ -105,8 +103,7 @@ func (k Kind) WatchAll(ctx context.Context, c *recipes.Client) iter.Seq2[any, er
 	return Reread(ctx, c, Root+k.Keys+"/", func(ctx context.Context) (any, error) { return k.List(ctx, c) }, more...)
 }
 
-// CheckName returns the error for a name that is not valid. It asks with a context that has ended, so
-// no request is sent.
+// CheckName returns an error if name is invalid. It calls Get with a cancelled context, so no request is sent.
 func (k Kind) CheckName(c *recipes.Client, name string) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -121,7 +118,7 @@ func Mounted(also ...string) []Kind {
 	return slices.DeleteFunc(All(), func(k Kind) bool { return !k.Mounted && !slices.Contains(also, k.Plural) })
 }
 
-// IsClaim reports whether a key gives its owner a right while its lease lives.
+// IsClaim reports whether key matches the [About.Claims] of any kind.
 func IsClaim(key []byte) bool { return claimPattern().Match(key) }
 
 var claimPattern = sync.OnceValue(func() *regexp.Regexp {

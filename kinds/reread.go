@@ -14,16 +14,16 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// minRereadInterval is the least time between two readings of a list that changes without end.
-// It grows with the duration of a reading, so that a stream is idle nine tenths of the time.
+// minRereadInterval limits the rate of reads while keys change constantly. The interval grows with the duration of a
+// read, so that a stream is idle nine tenths of the time.
 const minRereadInterval = 100 * time.Millisecond
 
 // Reread yields what read returns, now and after each change of the keys under prefix, or
-// under one of more. While the cluster does not answer it yields nothing.
+// under one of more. It yields nothing while the cluster is unreachable.
 func Reread[T any](ctx context.Context, c *recipes.Client, prefix string, read func(context.Context) (T, error), more ...string) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
-		defer context.AfterFunc(sharedetcd.Lifetime(c.Etcd()), cancel)() // the stream ends with the node
+		defer context.AfterFunc(sharedetcd.Lifetime(c.Etcd()), cancel)() // the stream closes with the node
 		changed := make(chan struct{}, 1)
 		var watching sync.WaitGroup
 		for _, p := range append([]string{prefix}, more...) {
@@ -38,7 +38,7 @@ func Reread[T any](ctx context.Context, c *recipes.Client, prefix string, read f
 			}
 			start := time.Now()
 			now, err := read(ctx)
-			for err != nil && !errors.Is(err, recipes.ErrClosed) && wait.Sleep(ctx, minRereadInterval) { // some reads ask only once
+			for err != nil && !errors.Is(err, recipes.ErrClosed) && wait.Sleep(ctx, minRereadInterval) { // some reads do not retry
 				now, err = read(ctx)
 			}
 			if !yield(now, err) || err != nil || !wait.Sleep(ctx, max(minRereadInterval, 9*time.Since(start))) {
@@ -48,15 +48,10 @@ func Reread[T any](ctx context.Context, c *recipes.Client, prefix string, read f
 	}
 }
 
-// watchKeys signals that the keys may have changed: when a watch begins, so that a reading from then
-// on misses nothing; at each event; and when the watch ends, perhaps with the node.
+// watchKeys signals that the keys may have changed: when a watch is created, so that later reads miss nothing; at each
+// event; and when the watch closes, perhaps with the node.
 func watchKeys(ctx context.Context, etcd *clientv3.Client, prefix string, changed chan<- struct{}) {
-	notify := func() {
-		select {
-		case changed <- struct{}{}:
-		default: // it is known already
-		}
-	}
+	notify := func() { wait.Signal(changed) }
 	for ctx.Err() == nil {
 		wctx, cancel := context.WithCancel(ctx)
 		for range sharedetcd.Watcher(etcd).Watch(wctx, prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify()) {

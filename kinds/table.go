@@ -13,12 +13,7 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// All returns every kind of recipe (elections, locks, queues and so on), in the order in which the status page shows
-// them.
-//
-// The field Claims of a kind is a regular expression for etcd keys. It matches the keys that give their owner a right,
-// such as holding a lock. The right lasts as long as the key's lease. A restore of a snapshot waits until the leases of
-// those keys have ended.
+// All returns every kind of recipe, in the order of the status page.
 func All() []Kind {
 	return []Kind{Elections.Any(), Locks.Any(), Semaphores.Any(), Queues.Any(), Topics.Any(), Services.Any(), Settings.Any(), Schedules.Any(), Files.Any()}
 }
@@ -69,8 +64,7 @@ var Queues = Of[recipes.QueueInfo]{
 	},
 }
 
-// Topics needs no [About.Claims], the pattern for keys that grant a right. A subscriber holds an ordinary lock, and
-// Locks.Claims already matches the key of that lock.
+// Topics needs no [About.Claims]: a subscriber holds an ordinary lock, which Locks.Claims matches.
 var Topics = Of[recipes.TopicInfo]{
 	About: About{Name: "topic", Plural: "topics", Command: "topic", Keys: "topic", Beside: "lock/topic%2F"},
 	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.TopicInfo, error) { return c.Topics(ctx) },
@@ -82,8 +76,7 @@ var Topics = Of[recipes.TopicInfo]{
 	},
 }
 
-// Services needs no [About.Claims], the pattern for keys that grant a right. An instance of a service has a key with a
-// lease, but that key keeps nobody else out.
+// Services needs no [About.Claims]: an instance has a leased key, but that key excludes nobody.
 var Services = Of[recipes.ServiceInfo]{
 	About: About{Name: "service", Plural: "services", Command: "registry", Keys: "svc", Mounted: true},
 	List:  func(ctx context.Context, c *recipes.Client) ([]recipes.ServiceInfo, error) { return c.Services(ctx) },
@@ -113,8 +106,7 @@ var Settings = Of[setting.Info]{
 	},
 }
 
-// Schedules needs no [About.Claims], the pattern for keys that grant a right. Each run of a schedule is an item of a
-// queue, so Queues.Claims already covers the run.
+// Schedules needs no [About.Claims]: each run is a queue item, which Queues.Claims matches.
 var Schedules = Of[schedule.Info]{
 	About: About{Name: "schedule", Plural: "schedules", Command: "schedule", Keys: "sched", Mounted: true},
 	List:  func(ctx context.Context, c *recipes.Client) ([]schedule.Info, error) { return schedule.List(ctx, c) },
