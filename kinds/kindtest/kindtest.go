@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/recipes/setting"
 )
 
-// uses has an entry for each kind, by its plural. An entry leaves a thing of that name in use, with
-// every sort of claim that the kind has. It passes long-running functions to run.
+// uses has an entry for each kind, by its plural. An entry leaves a recipe of that name in use, with every type of
+// claim that the kind has. It passes long-running functions to run.
 var uses = map[string]func(ctx context.Context, c *recipes.Client, name string, run func(func())) error{
 	"files": useFiles,
 	"elections": func(ctx context.Context, c *recipes.Client, name string, _ func(func())) error {
@@ -75,7 +75,7 @@ var uses = map[string]func(ctx context.Context, c *recipes.Client, name string, 
 
 func errOf[T any](_ T, err error) error { return err }
 
-// Use leaves a thing of each kind in use under that name. stop ends the goroutines that this needs.
+// Use leaves a recipe of each kind in use under that name. stop cancels its goroutines and waits for them.
 func Use(ctx context.Context, c *recipes.Client, name string) (stop func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
