@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// defaultLayout is the layout of a kind that has none of its own: a column for each field.
+// defaultLayout has a column for each field.
 func defaultLayout(k kinds.Kind) (l layout) {
 	var fields []reflect.StructField
 	for _, f := range reflect.VisibleFields(k.Type) {

@@ -2,10 +2,9 @@ package page
 
 import "net/http"
 
-// Linked lets people come to the page at path by a link in a chat, a ticket or an alert,
-// which next would refuse as a request of another site. That site cannot look into the
-// window that opens. It could read a frame, or an answer to its scripts. So such requests go to
-// next unchanged.
+// Linked allows cross-site navigation to the page at path, such as a link in a chat, a ticket or an alert, which next
+// would reject. The linking site cannot read the window that opens. It could read a frame or the response to a script,
+// so such requests go to next unchanged.
 func Linked(path string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet && r.URL.Path == path && r.Header.Get("Sec-Fetch-Mode") == "navigate" && r.Header.Get("Sec-Fetch-Dest") == "document" {

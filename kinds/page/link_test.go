@@ -9,7 +9,7 @@ import (
 	"github.com/quorate/quorate/kinds/page"
 )
 
-// A person may follow a link to the page from anywhere. No other site gets to see it.
+// A link to the page works from anywhere, but no other site can read the page.
 func TestLinked(t *testing.T) {
 	t.Parallel()
 	h := page.Linked("/", web.Guard([]string{"acme.example"}, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})))

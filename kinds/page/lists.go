@@ -39,8 +39,8 @@ var layouts = map[string]layout{
 	"schedules":  {[]string{"Name", "Last run", "Result", "By", "Next"}, fillSchedules},
 }
 
-// readSections fills the lists from the copy of the data that the node's own member has. So the
-// page also shows who held what when the majority was lost, which is when people look.
+// readSections uses serializable reads of the local member. So the page also shows who held what when the quorum was
+// lost, which is when operators need it.
 func readSections(ctx context.Context, etcd *clientv3.Client, shown []kinds.Kind, now time.Time) []Section {
 	if etcd == nil {
 		return nil
@@ -50,7 +50,7 @@ func readSections(ctx context.Context, etcd *clientv3.Client, shown []kinds.Kind
 	all := make([]Section, len(shown))
 	c, err := recipes.New(local)
 	if err != nil {
-		return nil // no option of ours can be refused
+		return nil // the default options are valid
 	}
 	var wg sync.WaitGroup
 	for i, k := range shown {
@@ -72,7 +72,7 @@ func readSections(ctx context.Context, etcd *clientv3.Client, shown []kinds.Kind
 	return all
 }
 
-// serializableKV reads what the member has, and asks nobody else.
+// serializableKV makes all reads serializable.
 type serializableKV struct{ clientv3.KV }
 
 func (k serializableKV) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
@@ -166,7 +166,7 @@ func fillQueues(ctx context.Context, c *recipes.Client, s Section, now time.Time
 func fillTopics(ctx context.Context, c *recipes.Client, s Section, now time.Time) (Section, error) {
 	all, err := kinds.Topics.List(ctx, c)
 	return addRows(s, all, func(t recipes.TopicInfo) []Cell {
-		var unhealthy, healthy []string // the troubled ones are named first
+		var unhealthy, healthy []string // the unhealthy ones are listed first
 		for _, sub := range t.Subscribers {
 			text := fmt.Sprintf("%s (%s): %d behind", sub.Name, cmp.Or(sub.Owner, "nobody"), sub.Behind)
 			if sub.Missed > 0 {
@@ -240,7 +240,7 @@ func fillSettings(ctx context.Context, c *recipes.Client, s Section, now time.Ti
 	}), err
 }
 
-// appliedCell says how many of the reporting instances have that version, and why the others do not.
+// appliedCell shows how many of the reporting instances have that version, and why the others do not.
 func appliedCell(i setting.Info, agents []recipes.ServiceInfo) Cell {
 	var all int
 	var behind []string
@@ -291,7 +291,7 @@ func owner(c recipes.Contender) string { return cmp.Or(c.Owner, c.Key) }
 
 func waitersCell(all []recipes.Contender) Cell { return numberCell(len(all), ownerNames(all)...) }
 
-// ownerNames names the first few of them.
+// ownerNames returns an abbreviated list of the owners.
 func ownerNames(all []recipes.Contender) []string {
 	names := make([]string, len(all))
 	for i, c := range all {
@@ -301,22 +301,18 @@ func ownerNames(all []recipes.Contender) []string {
 }
 
 func abbreviate(names []string) []string {
-	const most = 3
-	if n := len(names) - most; n > 0 {
-		return append(names[:most:most], fmt.Sprintf("and %d more", n))
-	}
-	return names
+	const maxNames = 3
+	return problem.Abbreviate(names, maxNames)
 }
 
 // htmlUnescaper undoes the escaping of < > & by encoding/json. A backslash of the original text is
 // doubled in JSON, so pairs of backslashes are skipped.
 var htmlUnescaper = strings.NewReplacer(`\\`, `\\`, `\u003c`, "<", `\u003e`, ">", `\u0026`, "&")
 
-// truncate is the beginning of a text that may be long.
 func truncate(text string) string {
-	const most = 200
-	if r := []rune(text); len(r) > most {
-		return string(r[:most]) + "…"
+	const maxRunes = 200
+	if r := []rune(text); len(r) > maxRunes {
+		return string(r[:maxRunes]) + "…"
 	}
 	return text
 }

@@ -46,19 +46,19 @@ func hash(text string) string {
 	return "sha256-" + base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// A Node is what the page says of the node that serves it.
+// A Node is the status of the node that serves the page.
 type Node struct {
 	Name, Cluster string
-	Verdict       string // how it is, in a few words
-	Well          bool   // nobody need do anything
-	Outdated      bool   // no majority answers, so the lists are what this node knew last
+	Verdict       string // its health, in a few words
+	Well          bool   // healthy: no action is needed
+	Outdated      bool   // there is no quorum, so the lists may be stale
 	Problems      []problem.Problem
 	AlsoOn        map[problem.Problem]string // the other machines that have one of these
 	Elsewhere     []Elsewhere
 	Healed        *time.Time // see node.Status
 	Members       Section
 	Events        Section
-	LastEvent     string // the ID of the newest one, behind which the script listens
+	LastEvent     string // the ID of the newest event, after which the script resumes the stream
 
 	HealedElsewhere []Healing
 	Command         string // stands for peer in advice; see node.Config
@@ -69,7 +69,7 @@ type Node struct {
 	Versions []string // of this node's software, such as "etcd 3.7.0"
 }
 
-// A Healing says when another machine gave up damaged or old data for a fresh copy.
+// A Healing records when another machine replaced its corrupt or outdated data with a fresh replica.
 type Healing struct {
 	Machine string
 	At      time.Time
@@ -96,12 +96,11 @@ type view struct {
 // Advice splits a text into prose and the commands of this product.
 func (v view) Advice(text string) []problem.Piece { return problem.PiecesFor(v.Command, text) }
 
-// Handler serves the page of a node. look and etcd are called for each request; etcd is
-// the client of the member that serves the node, nil while there is none. The page has a list
-// for each of the kinds shown.
+// Handler serves the page of a node, with a table for each kind in shown. status and etcd are called for each request.
+// etcd returns the client of the member that serves the node, or nil while there is none.
 func Handler(status func(context.Context) Node, etcd func() *clientv3.Client, shown []kinds.Kind) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// The server's read timeout would end the reading, as if the caller had gone.
+		// The server's read timeout would cancel the request, as if the caller had disconnected.
 		http.NewResponseController(w).SetReadDeadline(time.Time{})
 		v, lists := view{At: time.Now()}, make(chan []Section, 1)
 		go func() { lists <- readSections(r.Context(), etcd(), shown, v.At) }()
@@ -117,7 +116,7 @@ func Handler(status func(context.Context) Node, etcd func() *clientv3.Client, sh
 	})
 }
 
-// Refuse answers with an error page. A status page that is already open shows the error above its
+// Refuse responds with an error page. A status page that is already open shows the error above its
 // last content, and recovers by itself.
 func Refuse(w http.ResponseWriter, code int, p problem.Problem) {
 	view{Node: Node{Verdict: "No response"}, At: time.Now(), Trouble: &p}.write(w, code)

@@ -83,8 +83,7 @@ func TestBidiControlsAreEscaped(t *testing.T) {
 	}
 }
 
-// The page shows one of each kind, also while no majority answers: it asks this member
-// alone, for what that has.
+// The page shows each kind even without a quorum, since it reads only the local member.
 func TestLists(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {

@@ -8,7 +8,7 @@ import (
 
 // A Section is a heading and a table.
 type Section struct {
-	ID      string // the part of an address after #
+	ID      string // the URL fragment
 	Title   string
 	Heads   []string // one for each cell of a row
 	Rows    [][]Cell // the first cell is the name of what the row is about
@@ -20,26 +20,26 @@ type Section struct {
 // maxRows bounds a table, and so the cost of a page that stays open all night.
 const maxRows = 500
 
-// Count is how many there are.
+// Count returns the number of rows, including those not shown.
 func (s Section) Count() int { return len(s.Rows) + s.Left }
 
-// A Cell is text, and more about it in smaller letters. Each string may come from a user, and keeps
-// its own writing direction.
+// A Cell has a main text, and details in a smaller font. Each string may come from a user, and keeps its own writing
+// direction.
 type Cell struct {
 	Main, More []string
 	Short      bool // Main is a number or a time, which is not broken into lines
-	Bad        bool // somebody may have to look after it; the text says so too
+	Bad        bool // it may need attention; the text says so too
 }
 
 // Text makes a Cell.
 func Text(main string, more ...string) Cell { return Cell{Main: []string{main}, More: more} }
 
-// Fixed is Text that is short.
+// Fixed is like [Text], but the main text is not wrapped.
 func Fixed(main string, more ...string) Cell {
 	return Cell{Main: []string{main}, More: more, Short: true}
 }
 
-// BadIf marks the cell, with why in smaller letters.
+// BadIf marks the cell if bad is true, and then adds why to its details.
 func (c Cell) BadIf(bad bool, why ...string) Cell {
 	c.Bad = bad
 	if bad {
@@ -48,7 +48,7 @@ func (c Cell) BadIf(bad bool, why ...string) Cell {
 	return c
 }
 
-// addRows makes a row of each, up to maxRows.
+// addRows adds a row for each element, up to maxRows.
 func addRows[T any](s Section, all []T, row func(T) []Cell) Section {
 	shown := all[:min(len(all), maxRows)]
 	s.Left = len(all) - len(shown)
@@ -60,7 +60,7 @@ func addRows[T any](s Section, all []T, row func(T) []Cell) Section {
 
 func numberCell(n int, more ...string) Cell { return Fixed(strconv.Itoa(n), more...) }
 
-// Moment is a time by this machine's clock, as its logs have it, and how long ago that was.
+// Moment shows t in the local time zone, as this machine's logs do, and relative to now.
 func Moment(t, now time.Time) Cell {
 	if t.IsZero() {
 		return Cell{}
@@ -76,7 +76,7 @@ func Moment(t, now time.Time) Cell {
 	return Fixed(t.Format(form), formatDuration(now.Sub(t))+" ago")
 }
 
-// formatDuration is a duration, no more precise than people want it.
+// formatDuration rounds d down for display.
 func formatDuration(d time.Duration) string {
 	switch {
 	case d >= 48*time.Hour:
