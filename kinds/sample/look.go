@@ -13,8 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// A Picture is what a client sees of all data, both as etcd has it and through the
-// recipes.
+// A Picture is a dump of all data, both as raw etcd keys and through the recipes.
 type Picture struct {
 	Keys       map[string]Key                    `json:"keys"`
 	Locks      map[string]recipes.LockInfo       `json:"locks"`
@@ -35,7 +34,7 @@ type Key struct {
 	Lease    int64  `json:"lease"`
 }
 
-// Look takes the picture.
+// Look reads the current Picture.
 func Look(ctx context.Context, c *recipes.Client) (p Picture, err error) {
 	all, err := c.Etcd().Get(ctx, "\x00", clientv3.WithFromKey())
 	if err != nil {
@@ -76,8 +75,8 @@ func byName[T any](list []T, name func(T) string) map[string]T {
 	return all
 }
 
-// Missing lists the parts of the picture want that got lacks or has differently. Both are pictures
-// as JSON: a later version may tell more.
+// Missing lists the parts of want that are absent or different in got. Both are Pictures as JSON, since a later version
+// may add fields.
 func Missing(want, got []byte) ([]string, error) {
 	var w, g any
 	if err := json.Unmarshal(want, &w); err != nil {

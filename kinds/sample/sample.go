@@ -14,7 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// TTL of what the sample holds: it outlives its process for as long as any test runs.
+// TTL is the lease TTL of the sample's holds. They outlive their process for as long as any test runs.
 const TTL = time.Hour
 
 const (
@@ -53,7 +53,7 @@ func (w writer) keys() error {
 	return nil
 }
 
-// locks: one is held and wanted, another has two readers.
+// locks leaves one lock with a holder and a waiter, and another with two readers.
 func (w writer) locks() error {
 	if _, err := w.Mutex("held").Lock(w.ctx); err != nil {
 		return err
@@ -138,7 +138,7 @@ func (w writer) queues() error {
 	return w.queue("paused").Pause(w.ctx)
 }
 
-// deliveries: one consumer has an item and never ends with it, another one's died.
+// deliveries leaves one item unsettled, and another as a dead letter.
 func (w writer) deliveries() error {
 	for _, name := range []string{"taken", "dead"} {
 		ds, err := w.queue(name).Receive(w.ctx, 1)
@@ -154,7 +154,7 @@ func (w writer) deliveries() error {
 	return nil
 }
 
-// conditionQueues: one condition queue is closed, another one was opened once.
+// conditionQueues leaves one condition queue closed, and opens another one once.
 func (w writer) conditionQueues() error {
 	for _, name := range []string{"closed", "opened"} {
 		q := conditionQueue(w, name)

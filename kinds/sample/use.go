@@ -62,7 +62,7 @@ func (v verifier) checkStillHeld() error {
 	return nil
 }
 
-// revoke ends the sample's leases, as if its TTL were over.
+// revoke revokes the sample's leases, as if they had expired.
 func (v verifier) revoke() error {
 	var leases []int64
 	for _, key := range v.before.Keys {
@@ -76,7 +76,7 @@ func (v verifier) revoke() error {
 	return recipes.RevokeLeases(v.ctx, v.Etcd(), leases)
 }
 
-// checkLocks: fences grow.
+// checkLocks checks that fencing tokens increase.
 func (v verifier) checkLocks() error {
 	before := v.before.Locks["held"]
 	h, err := v.Mutex("held").TryLock(v.ctx)
@@ -103,7 +103,7 @@ func (v verifier) checkElection() error {
 	return l.Resign(v.ctx)
 }
 
-// checkQueues: each item is delivered once and in order, and a dead letter is delivered after a requeue.
+// checkQueues checks that each item is delivered once and in order, including a requeued dead letter.
 func (v verifier) checkQueues() error {
 	dead, paused := recipes.NewQueue[string](v, "dead"), recipes.NewQueue[string](v, "paused")
 	if err := errors.Join(dead.Requeue(v.ctx, v.before.Dead[0].ID), paused.Resume(v.ctx)); err != nil {
@@ -143,7 +143,7 @@ func checkDeliveries(ctx context.Context, q *recipes.Queue[string], name string,
 	return nil
 }
 
-// checkConditionQueues: only the items that were let through are delivered.
+// checkConditionQueues checks that only the released items are ready.
 func (v verifier) checkConditionQueues() error {
 	for name, want := range map[string]recipes.QueueInfo{"closed": {Held: 2}, "opened": {Ready: 1, Held: 1}} {
 		i, err := conditionQueue(v, name).Info(v.ctx)
@@ -154,7 +154,7 @@ func (v verifier) checkConditionQueues() error {
 	return nil
 }
 
-// checkRegistry: an instance that is gone is no longer listed.
+// checkRegistry checks that an expired instance is no longer listed.
 func (v verifier) checkRegistry() error {
 	r, err := v.Register(v.ctx, recipes.Instance{Service: "web", ID: "one", Addr: "10.0.0.3:80"})
 	if err != nil {
