@@ -2,7 +2,7 @@
 // operator sends to the product's vendor for diagnosis. The package asks the other nodes directly, over the cluster
 // RPC, so it works without a quorum.
 //
-// Each machine builds its own part of the archive, and includes only what the allowlist in allow.go permits.
+// Each machine builds its own part of the archive, and includes only what the allowlist in redact.go permits.
 // Confidential data is therefore filtered out before anything leaves the machine.
 package records
 
