@@ -10,6 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/problem"
 	"github.com/quorate/quorate/internal/settingform"
 	"github.com/quorate/quorate/kinds"
 	"github.com/quorate/quorate/recipes"

@@ -43,11 +43,11 @@ func markNotRetryable(err error, do string) error {
 	return &problem.Error{Problem: problem.Problem{Code: "unknown-outcome", What: "the request may have taken effect, or may still do so", Why: err.Error(), Do: do}, Err: errNotRetryable}
 }
 
-// writeError answers with err as a problem.
+// writeError responds with err as a problem.
 func writeError(w http.ResponseWriter, err error) { writeErrorStatus(w, statusOf(err), err) }
 
-// WriteRejection answers a write that was refused for overload or for lack of space. It returns false, and
-// sends nothing, for all other errors.
+// WriteRejection responds to a write that was rejected for overload or lack of space. For all other errors it sends
+// nothing and returns false.
 func WriteRejection(w http.ResponseWriter, err error) bool {
 	if (!isOverloaded(err) && space.Cause(err) == nil) || errors.Is(err, recipes.ErrUnknownOutcome) {
 		return false

@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/node/internal/env"
 )
 
-// guard says how the application's ports admit connections. No port is open to a network by omission.
+// guard returns the access control of the application's ports. No port is open to a network by default.
 func (cfg Config) guard() appwall.Guard {
 	switch {
 	case cfg.Plain != "":
@@ -48,7 +48,7 @@ func (cfg Config) checksGroup() bool {
 	return cfg.Group != "" && len(cfg.ports()) > 0 && (!cfg.isPublic() || cfg.Plain != "")
 }
 
-// checkAdmission refuses keys that would leave a port more open than they seem to say.
+// checkAdmission rejects settings that would leave a port more open than they suggest.
 func (cfg Config) checkAdmission(c *env.Config) error {
 	prefix := "Apps has " + cfg.Name + " with "
 	network, err := netip.ParsePrefix(cfg.Plain)
@@ -88,7 +88,7 @@ func (cfg Config) loadTLS() (*appport.TLS, error) {
 	return t, nil
 }
 
-// readPassword returns the content of PasswordFile without its line's end, or "" if there is no such setting.
+// readPassword returns the content of PasswordFile without the line ending, or "" if it is not set.
 func (cfg Config) readPassword() (string, error) {
 	if cfg.PasswordFile == "" {
 		return "", nil
@@ -102,8 +102,8 @@ func (cfg Config) readPassword() (string, error) {
 	return password, nil
 }
 
-// tokenKeys returns the function that has the keys for tokens. A single node with the user's own certificates has
-// no secret. It makes a key at each start, and clients then ask for a new token.
+// tokenKeys returns the source of the token signing keys. A single node with user-supplied certificates has no secret.
+// It generates a key at each start, and clients then request a new token.
 func (m *Apps) tokenKeys() func() [][]byte {
 	own := [][]byte{[]byte(rand.Text())}
 	return func() [][]byte {
@@ -114,7 +114,7 @@ func (m *Apps) tokenKeys() func() [][]byte {
 	}
 }
 
-// portConfig says who may connect to one of the application's ports.
+// portConfig returns the address and access control of one of the application's ports.
 func (a *app) portConfig(port int) (cfg appport.Config, err error) {
 	cfg = appport.Config{App: a.Name, Addr: a.addr(port), Log: a.mgr.Log}
 	if a.checksGroup() {
@@ -144,7 +144,7 @@ func (a *app) guardBrowsers(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		host := hostOf(r.Host)
 		_, notAddress := netip.ParseAddr(host)
-		switch { // a stranger can own only a name with a dot, and so make it lead here
+		switch { // DNS rebinding needs a name with a dot
 		case slices.Contains(own, host):
 		case loopback && (notAddress == nil || host == "localhost"):
 			web.Guard(nil, next).ServeHTTP(w, r)
@@ -168,7 +168,7 @@ func hostOf(header string) string {
 	return strings.ToLower(host)
 }
 
-// refusalProblem returns a problem if a port has lately refused a caller.
+// refusalProblem returns a problem if a port has recently refused a caller.
 func (a *app) refusalProblem() *problem.Problem {
 	for _, port := range a.ports() {
 		if last := a.portByNumber[port].LastRefusal(); last != "" {
@@ -179,7 +179,7 @@ func (a *app) refusalProblem() *problem.Problem {
 	return nil
 }
 
-// kindText says for people what callers of a port need.
+// kindText describes the credentials that a port requires.
 func kindText(k appwall.Kind) string {
 	text := map[appwall.Guard]string{appwall.GuardLoopback: "is on loopback", appwall.GuardPlain: "is plain", appwall.GuardCluster: "accepts the cluster's certificates",
 		appwall.GuardOwnCA: "accepts the certificates of ca_file", appwall.GuardTLS: "accepts no certificates"}[k.Guard]

@@ -165,11 +165,11 @@ func (b *Backup) Waiting() []problem.Problem {
 		Do: "wait; or restart the node to get its old data back, stop all programs that use it, and restore with --no-wait"}}
 }
 
-// A paired machine may be alone: it has invited in vain, the others have left, or it has taken over. It then
-// restores as a single node does, by replacing its data. It records that as a take-over of its own cluster.
-// So a former member that returns with old data gives that data up, and joins.
-
-// Alone reports whether this node is paired, is the only member, and sees no other node of its cluster.
+// IsSolePairedMember reports whether this node is paired, is the only member, and sees no other node of its cluster:
+// nobody accepted its invitation, the others have left, or it has taken over.
+//
+// Such a node restores as a single node does, by replacing its data. It records that as a take-over of its own
+// cluster, so a former member that returns with old data gives that data up, and joins.
 func (b *Backup) Alone() bool {
 	s := b.Setup()
 	m := b.Member()

@@ -34,12 +34,12 @@ type Cause struct {
 }
 
 const (
-	// mergeWindow is how far apart two traces of one fault may be. A node takes that long to notice, and to recover.
+	// mergeWindow is the largest gap between two reports of one fault. A node takes that long to notice and recover.
 	mergeWindow = 30 * time.Second
-	// electionWindow is how long the loss of a leader may trouble the other machines.
+	// electionWindow is how long the loss of a leader may affect the other machines.
 	electionWindow = 15 * time.Second
 
-	// A journal may come from anybody, so these bound time and memory.
+	// Journals are untrusted input, so these bound time and memory.
 	maxPeriods = 10_000 // of all machines; each has its share, from its newest events
 	maxCauses  = 32     // of one incident
 )
@@ -53,7 +53,7 @@ func Find(journals [][]events.Event) []Incident {
 	return groupIncidents(attribute(all))
 }
 
-// attribute gives each period to the machines that have the fault.
+// attribute assigns each period to the machines that have the fault.
 func attribute(all []*period) (blamed []period) {
 	against, down := map[string][]*period{}, map[string][]*period{}
 	for _, p := range all {
@@ -68,7 +68,7 @@ func attribute(all []*period) (blamed []period) {
 		machines := []string{p.subject}
 		switch {
 		case p.subject != p.reporter:
-			// A machine that is cut off misses all others. So the side with more machines is believed.
+			// A partitioned machine reports all others as missing, so the larger side is believed.
 			if countReporters(against[p.reporter], p.isWithin) > countReporters(against[p.subject], p.isNear) {
 				machines[0] = p.reporter
 			}
@@ -83,7 +83,7 @@ func attribute(all []*period) (blamed []period) {
 	return blamed
 }
 
-// countReporters counts the machines that have reported such a period. The periods of one machine follow each other in all.
+// countReporters counts the machines that reported a matching period. all must be grouped by reporter.
 func countReporters(all []*period, match func(*period) bool) (n int) {
 	var last *period
 	for _, p := range all {
@@ -98,13 +98,13 @@ func (p *period) isNear(o *period) bool {
 	return p.from.Sub(o.to) <= mergeWindow && o.from.Sub(p.to) <= mergeWindow
 }
 
-// isWithin leaves less slack than meets: a fault just before or after does not discredit a witness.
+// isWithin leaves less slack than isNear: a fault just before or after does not discredit a witness.
 func (p *period) isWithin(o *period) bool {
 	return o.from.Sub(p.from) <= mergeWindow/2 && p.to.Sub(o.to) <= mergeWindow/2
 }
 
-// isCausedByDowntime reports whether the period only follows from the downtime of others: all machines that it names did
-// not run when it began, as their own journals show, and it ended when one of them was back.
+// isCausedByDowntime reports whether all machines that the period mentions were down when it began, according to their
+// own journals, and it ended when one of them was back.
 func (p *period) isCausedByDowntime(down map[string][]*period) (ends bool) {
 	for _, name := range p.mentioned {
 		at := slices.IndexFunc(down[name], func(d *period) bool { return !d.lastAlive.After(p.from) && !d.to.Before(p.from) })
@@ -121,7 +121,7 @@ type group struct {
 	periods  []period
 	earliest time.Time // the end of the group before it
 	to       time.Time
-	outage   bool // one of its own periods is a fault for sure
+	outage   bool // one of its own periods is certainly a fault
 }
 
 // isEffectOf reports whether the group has only what the outage of another machine has caused.
@@ -137,7 +137,7 @@ func (g *group) isEffectOf(outage *group) bool {
 		slices.ContainsFunc(outage.periods, waited)
 }
 
-// mergeEffects gives the groups that only follow from an outage to that outage.
+// mergeEffects merges the groups that are only effects of an outage into that outage.
 func mergeEffects(all []*group) (left []*group) {
 	for _, g := range all {
 		onlyEffects := !slices.ContainsFunc(g.periods, func(p period) bool { return !p.mayBeEffect() })
@@ -155,7 +155,7 @@ func (p *period) mayBeEffect() bool {
 	return problem.Is(p.code, problem.Follows|problem.MayFollow)
 }
 
-// groupIncidents makes one incident of the periods of one machine and family that meet.
+// groupIncidents makes one incident of the adjacent periods of one machine and family.
 func groupIncidents(all []period) []Incident {
 	slices.SortStableFunc(all, func(a, b period) int { return a.from.Compare(b.from) })
 	var groups []*group
@@ -195,8 +195,8 @@ func groupIncidents(all []period) []Incident {
 	return found
 }
 
-// causesOf returns each cause once. The first is what the machine has said of itself for the longest time: the
-// first text of a problem is often a guess.
+// causesOf returns each cause once. The first is the one that the machine reported about itself for the longest time,
+// since the initial text of a problem is often a guess.
 func causesOf(periods []period) []Cause {
 	var all []cause
 	for _, p := range periods {
@@ -208,7 +208,7 @@ func causesOf(periods []period) []Cause {
 			return 1
 		case problem.Is(c.Code, problem.OfOthers): // the machine with the fault has blamed others
 			return 0
-		case problem.Is(c.Code, problem.Damage): // it may be mended in a second, and its disk is bad all the same
+		case problem.Is(c.Code, problem.Damage): // even if it is fixed in a second, the disk is bad
 			return 3
 		}
 		return 2
