@@ -7,7 +7,8 @@ import "net/http"
 // so such requests go to next unchanged.
 func Linked(path string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodGet && r.URL.Path == path && r.Header.Get("Sec-Fetch-Mode") == "navigate" && r.Header.Get("Sec-Fetch-Dest") == "document" {
+		navigates := r.Header.Get("Sec-Fetch-Mode") == "navigate" && r.Header.Get("Sec-Fetch-Dest") == "document"
+		if r.Method == http.MethodGet && r.URL.Path == path && navigates {
 			r = r.Clone(r.Context())
 			r.Header.Del("Sec-Fetch-Site")
 		}

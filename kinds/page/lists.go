@@ -251,11 +251,13 @@ func appliedCell(i setting.Info, agents []recipes.ServiceInfo) Cell {
 			if !ok {
 				continue
 			}
-			if all++; a.Error != "" && i.Secret { // the text may quote the value
+			all++
+			switch {
+			case a.Error != "" && i.Secret: // the text may quote the value
 				behind = append(behind, in.ID+" failed")
-			} else if a.Error != "" {
+			case a.Error != "":
 				behind = append(behind, in.ID+" failed: "+truncate(a.Error))
-			} else if a.Version != i.Number {
+			case a.Version != i.Number:
 				behind = append(behind, fmt.Sprintf("%s has version %d", in.ID, a.Version))
 			}
 		}

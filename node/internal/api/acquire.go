@@ -127,9 +127,17 @@ func (hs *Holds) serveLock(w http.ResponseWriter, r *http.Request) {
 	}
 	hs.acquireAndHold(w, r, o.wait.initialDelay(), func(ctx context.Context, c *recipes.Client, work func(context.Context, *recipes.Held)) error {
 		m := c.RWMutex(r.PathValue("name"), recipes.LockOptions{Owner: hs.Caller(r)})
-		lock := map[[2]bool]func(context.Context) (*recipes.Held, error){
-			{false, false}: m.Lock, {false, true}: m.TryLock, {true, false}: m.RLock, {true, true}: m.TryRLock,
-		}[[2]bool{o.shared, o.wait.never}]
+		var lock func(context.Context) (*recipes.Held, error)
+		switch {
+		case o.shared && o.wait.never:
+			lock = m.TryRLock
+		case o.shared:
+			lock = m.RLock
+		case o.wait.never:
+			lock = m.TryLock
+		default:
+			lock = m.Lock
+		}
 		h, err := o.wait.acquire(ctx, lock)
 		if err != nil {
 			return err
@@ -274,7 +282,8 @@ func requireNonEmpty(v string) error {
 // It refuses a body with content, since options in it would be ignored.
 func requireEmptyBody(w http.ResponseWriter, r *http.Request) error {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
-	switch b = bytes.TrimSpace(b); {
+	b = bytes.TrimSpace(b)
+	switch {
 	case err != nil:
 		return requestError("the request body is truncated", err.Error(), "send none")
 	case len(b) > 0 && string(b) != "{}" && string(b) != "null":

@@ -39,7 +39,10 @@ func allowHalfClose(r *http.Request) (_ context.Context, done func()) {
 	original := r.Context()
 	s, unix := original.Value(socketKey{}).(socket)
 	_, hasDeadline := original.Deadline() // by a middleware
-	if hasDeadline || original.Value(originalCtxKey{}) != nil || r.ProtoMajor != 1 || original.Value(http.ServerContextKey) == nil || (!unix && (wantsStream(r) || strings.HasSuffix(r.URL.Path, "/events"))) {
+	wrapped := original.Value(originalCtxKey{}) != nil
+	fromHTTP1Server := r.ProtoMajor == 1 && original.Value(http.ServerContextKey) != nil
+	tcpStream := !unix && (wantsStream(r) || strings.HasSuffix(r.URL.Path, "/events"))
+	if hasDeadline || wrapped || !fromHTTP1Server || tcpStream {
 		return original, func() {}
 	}
 	ctx, cancel := context.WithCancel(context.WithValue(context.WithoutCancel(original), originalCtxKey{}, original))
@@ -93,7 +96,8 @@ type eventSourceWriter struct {
 
 // isEventSource recognizes an EventSource by the headers that its standard requires.
 func isEventSource(r *http.Request) bool {
-	return r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream" && (r.Header.Get("Cache-Control") == "no-cache" || r.Header.Get("Last-Event-ID") != "")
+	uncachedOrResumed := r.Header.Get("Cache-Control") == "no-cache" || r.Header.Get("Last-Event-ID") != ""
+	return r.Method == http.MethodGet && r.Header.Get("Accept") == "text/event-stream" && uncachedOrResumed
 }
 
 func (w *eventSourceWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

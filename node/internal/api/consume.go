@@ -261,7 +261,15 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	result := map[string]error{"failed": errors.New(cmp.Or(why, "the consumer reported that the item failed")), "rejected": recipes.Reject(why), "later": recipes.RetryAfter(delay)}[verdict]
+	var result error
+	switch verdict {
+	case "failed":
+		result = errors.New(cmp.Or(why, "the consumer reported that the item failed"))
+	case "rejected":
+		result = recipes.Reject(why)
+	case "later":
+		result = recipes.RetryAfter(delay)
+	}
 	switch it := hold.(type) {
 	case *item:
 		err = it.settle(verdict, result)

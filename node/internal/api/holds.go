@@ -250,7 +250,8 @@ func (h *hold) stopAndWait(gone <-chan struct{}, cause error) {
 	t := time.NewTimer(time.Until(h.promised))
 	h.mu.Unlock()
 	defer t.Stop()
-	if h.lines.send(stopEvent{Event: "stop", Problem: problem.Problem{Code: "stop", What: "stop the work, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and acquire the hold again later", minValidity)}}) != nil && h.lines.timedOut.Load() {
+	err := h.lines.send(stopEvent{Event: "stop", Problem: problem.Problem{Code: "stop", What: "stop the work, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and acquire the hold again later", minValidity)}})
+	if err != nil && h.lines.timedOut.Load() {
 		gone = nil
 	}
 	select {

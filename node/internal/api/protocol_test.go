@@ -257,7 +257,8 @@ func TestRejectionsAreDistinguishable(t *testing.T) {
 			{recipes.ErrQuotaFull, 507, `"full": "quota"`},
 		} {
 			etcd := clientv3.NewCtxClient(t.Context())
-			etcd.KV, etcd.Lease, etcd.Watcher = refusingKV{v.Etcd().KV, c.err}, v.Etcd().Lease, v.Etcd().Watcher
+			etcd.KV = refusingKV{v.Etcd().KV, c.err}
+			etcd.Lease, etcd.Watcher = v.Etcd().Lease, v.Etcd().Watcher
 			client, err := recipes.New(etcd)
 			if err != nil {
 				t.Fatal(err)

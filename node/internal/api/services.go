@@ -18,9 +18,10 @@ func instanceFilter(q url.Values) (func(any) any, error) {
 	return func(v any) any {
 		s := v.(recipes.ServiceInfo)
 		s.Instances = slices.DeleteFunc(append([]recipes.Instance{}, s.Instances...), func(in recipes.Instance) bool {
-			return (q.Has("zone") && !slices.Contains(q["zone"], in.Zone)) ||
-				(q.Get("passing") == "true" && !in.Serves()) ||
-				(q.Has("serving") && (q.Get("serving") == "true") != in.Serves())
+			wrongZone := q.Has("zone") && !slices.Contains(q["zone"], in.Zone)
+			notPassing := q.Get("passing") == "true" && !in.Serves()
+			wrongState := q.Has("serving") && (q.Get("serving") == "true") != in.Serves()
+			return wrongZone || notPassing || wrongState
 		})
 		return s
 	}, nil

@@ -69,7 +69,8 @@ func (a API) serveMessages(w http.ResponseWriter, r *http.Request) {
 	var o recipes.SubscribeOptions
 	limit, parsers := 20, subscribeParsers(&o)
 	parsers["max"] = func(v string) (err error) {
-		if limit, err = strconv.Atoi(v); wantsStream(r) {
+		limit, err = strconv.Atoi(v)
+		if wantsStream(r) {
 			err = errors.New("a stream has no end, so max does not apply")
 		} else if err == nil && (limit < 1 || limit > maxMessages) {
 			err = fmt.Errorf("you can ask for 1 to %d messages", maxMessages)

@@ -231,7 +231,8 @@ func TestSubscribersThroughFaults(t *testing.T) {
 					c, left := h.acquire("/v1/topics/logs/subscribers/push"), 3+life%4
 					for e := range c.lines {
 						if e.Event == "message" {
-							if left--; left == 0 { // it dies with this message
+							left--
+							if left == 0 { // it dies with this message
 								break
 							}
 							var n int

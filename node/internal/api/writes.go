@@ -262,7 +262,8 @@ func (a API) serveRemoveSemaphore(w http.ResponseWriter, r *http.Request) {
 // readValue reads the body, which is a value in JSON.
 func readValue(w http.ResponseWriter, r *http.Request) (json.RawMessage, error) {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
-	if b = bytes.TrimPrefix(b, []byte("\ufeff")); !json.Valid(b) { // JSON keeps the white space around it, which a signature covers
+	b = bytes.TrimPrefix(b, []byte("\ufeff"))
+	if !json.Valid(b) { // JSON keeps the white space around it, which a signature covers
 		b = bytes.TrimSpace(b)
 	}
 	var large *http.MaxBytesError

@@ -89,7 +89,10 @@ func (m *Apps) List(ctx context.Context) ([]Info, error) {
 		info := Info{Name: name, Keys: u.Keys, Leases: u.Leases, Bytes: u.Bytes}
 		if i := slices.IndexFunc(m.all, func(a *app) bool { return a.Name == name }); i >= 0 {
 			a := m.all[i]
-			info.Quota, info.Socket, info.Group, info.TLS = a.quota(), m.Socket(name), a.Group, a.requiresClientCert()
+			info.Quota = a.quota()
+			info.Socket = m.Socket(name)
+			info.Group = a.Group
+			info.TLS = a.requiresClientCert()
 			info.OwnCA = a.CAFile != ""
 			info.Password = a.PasswordFile != ""
 			info.Plain = a.Plain

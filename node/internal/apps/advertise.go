@@ -41,10 +41,12 @@ func (cfg Config) advertisedURLs() (all []*url.URL, err error) {
 		}
 		ip, _ := netip.ParseAddr(u.Hostname())
 		port, _ := strconv.Atoi(cmp.Or(u.Port(), strconv.Itoa(cfg.Port)))
+		validHost := ip.IsValid() || hostName.MatchString(u.Hostname())
+		validPort := port >= 1 && port <= 65535
 		switch {
 		case cfg.Port == 0:
 			return nil, bad("it applies only to the port for etcd's clients", "set port, or remove advertise")
-		case text != u.Scheme+"://"+u.Host || (!ip.IsValid() && !hostName.MatchString(u.Hostname())) || port < 1 || port > 65535:
+		case text != u.Scheme+"://"+u.Host || !validHost || !validPort:
 			return nil, bad("it is not a host with an optional port", "write it as in etcd1.example.org:2379")
 		case ip.IsUnspecified():
 			return nil, bad("no client can connect to it", "name the host as its clients do, or remove advertise")

@@ -153,7 +153,9 @@ func (a *app) start() (err error) {
 		CountOften: a.ZooKeeper != 0, // that server paces its writes by how soon the quota forgets them
 	}
 	if a.Port != 0 {
-		cfg.PortURLs, cfg.Public, cfg.Guard = a.urls, a.isPublic(), a.guard()
+		cfg.PortURLs = a.urls
+		cfg.Public = a.isPublic()
+		cfg.Guard = a.guard()
 	}
 	if cfg.Password, err = a.readPassword(); err != nil {
 		return err
@@ -171,16 +173,16 @@ func (a *app) start() (err error) {
 	if err != nil {
 		return fmt.Errorf("start recipes for application %s: %w", a.Name, err)
 	}
-	for _, at := range []struct {
-		path string
-		kept **listen.Socket
-	}{{a.sockets.Etcd, &a.etcd}, {a.sockets.Control, &a.control}} {
-		l, err := a.listen(at.path)
-		if err != nil {
-			return err
-		}
-		*at.kept = listen.NewSocket(l)
+	etcd, err := a.listen(a.sockets.Etcd)
+	if err != nil {
+		return err
 	}
+	a.etcd = listen.NewSocket(etcd)
+	control, err := a.listen(a.sockets.Control)
+	if err != nil {
+		return err
+	}
+	a.control = listen.NewSocket(control)
 	local := a.routes(false)
 	a.namespace.Serve(a.limitListener(a.etcd))
 	a.http.Serve(a.limitListener(a.control), local)

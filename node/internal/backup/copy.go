@@ -73,7 +73,8 @@ const (
 // and neither its last snapshot nor its last copy failed.
 func decideAction(self, holder string, healthy, stalled bool, members []diagnosis.Member) copierAction {
 	isActiveHolder := func(m diagnosis.Member) bool {
-		return !stalled && m.ID == holder && m.Role != "" && m.Gossip == "alive" && !m.Silent
+		running := m.Role != "" && m.Gossip == "alive" && !m.Silent
+		return !stalled && m.ID == holder && running
 	}
 	switch {
 	case holder == self && healthy:
@@ -117,7 +118,8 @@ func (b *Backup) CopyOut(ctx context.Context) {
 		role := actionKeep
 		if b.Cluster() != nil {
 			failed := b.problems.Load()
-			role = b.updateRole(ctx, &c, b.Copy != nil && c.err == nil && (failed == nil || len(*failed) == 0))
+			snapshotsWork := failed == nil || len(*failed) == 0
+			role = b.updateRole(ctx, &c, b.Copy != nil && c.err == nil && snapshotsWork)
 		}
 		if b.Copy == nil {
 			if role == actionNone && b.CaughtUp(m) {
@@ -173,7 +175,9 @@ func (b *Backup) updateRole(ctx context.Context, c *copier, healthy bool) copier
 	case actionClaim:
 		op = clientv3.OpPut(copierKey, status.ID)
 	}
-	if done, err := b.Etcd().Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(copierKey), "=", rev)).Then(op).Commit(); err == nil && !done.Succeeded && role == actionClaim {
+	unchanged := clientv3.Compare(clientv3.ModRevision(copierKey), "=", rev)
+	done, err := b.Etcd().Txn(ctx).If(unchanged).Then(op).Commit()
+	if err == nil && !done.Succeeded && role == actionClaim {
 		return actionNone
 	}
 	return role
@@ -191,7 +195,8 @@ func (b *Backup) copyNewest(ctx context.Context, c *copier, isCopier bool) {
 		s = all[0]
 	}
 	savedHere := s.Saved && !s.Time.Before(c.start.Truncate(time.Minute))
-	if s.Name == "" || s.Name == c.lastCopied || (!isCopier && !savedHere && c.err == nil) {
+	responsible := isCopier || savedHere || c.err != nil
+	if s.Name == "" || s.Name == c.lastCopied || !responsible {
 		c.err, c.pendingSince = nil, time.Time{}
 		b.publishCopier(*c)
 		return

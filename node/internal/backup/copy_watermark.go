@@ -40,7 +40,8 @@ func (m watermark) coveredRevision() int64 {
 func (b *Backup) putWatermark(ctx context.Context, prev watermark, copied int64) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	_, _ = b.Etcd().Txn(ctx).If(clientv3.Compare(clientv3.ModRevision(copiedKey), "=", prev.modRevision)).Then(clientv3.OpPut(copiedKey, strconv.FormatInt(copied, 10))).Commit()
+	unchanged := clientv3.Compare(clientv3.ModRevision(copiedKey), "=", prev.modRevision)
+	_, _ = b.Etcd().Txn(ctx).If(unchanged).Then(clientv3.OpPut(copiedKey, strconv.FormatInt(copied, 10))).Commit()
 }
 
 // A backlog has the times at which this node saw revisions that are not copied yet, oldest first. Its times

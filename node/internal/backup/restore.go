@@ -103,7 +103,8 @@ func (b *Backup) replaceData(ctx context.Context, from string, o Options) (res R
 		}
 		return b.awaitLeasesAndCommit(r, &res, &state)
 	}
-	if err = b.Change(ctx, c); b.ID() == id && b.Err() == nil { // a new ID in the state file means success, even after an error
+	err = b.Change(ctx, c)
+	if b.ID() == id && b.Err() == nil { // a new ID in the state file means success, even after an error
 		err = nil
 	}
 	if stopped && b.Life.Err() == nil {
@@ -173,8 +174,12 @@ func (b *Backup) Waiting() []problem.Problem {
 func (b *Backup) Alone() bool {
 	s := b.Setup()
 	m := b.Member()
-	return s.Paired && s.Cluster != nil && m != nil && len(m.Members()) == 1 && s.Cluster.Member.State().Member &&
-		!slices.ContainsFunc(s.Cluster.Driver.Status().Nodes, func(x bootstrap.NodeStatus) bool { return (x.RPC || x.Gossip) && x.Phase != "left" })
+	if !s.Paired || s.Cluster == nil || m == nil {
+		return false
+	}
+	soleMember := len(m.Members()) == 1 && s.Cluster.Member.State().Member
+	isRunning := func(x bootstrap.NodeStatus) bool { return (x.RPC || x.Gossip) && x.Phase != "left" }
+	return soleMember && !slices.ContainsFunc(s.Cluster.Driver.Status().Nodes, isRunning)
 }
 
 func errNotAlone() error {

@@ -22,7 +22,9 @@ type appReplicators struct {
 // if it is not positive, the application stores no files here.
 func (rep *Keeper) App(name, dir string, space int64) *Keeper {
 	cfg := rep.cfg
-	cfg.Dir, cfg.Space, cfg.Log = dir, space, cfg.Log.With("app", name)
+	cfg.Dir = dir
+	cfg.Space = space
+	cfg.Log = cfg.Log.With("app", name)
 	cfg.Event = func(files, text string) { rep.cfg.Event(files, text+", of application "+name) }
 	if space <= 0 || !rep.storesFiles() {
 		cfg.Space = -1

@@ -35,7 +35,9 @@ type gap struct {
 // isTolerable reports whether another machine may stop despite the gap. It may if the version has two other replicas,
 // or is lost already. But a new machine that can fetch the version must do so first, since it may replace a holder.
 func (g gap) isTolerable() bool {
-	return (g.holders >= 2 && (g.hasEarlier || g.failed)) || (g.holders == 0 && g.searched && !g.nodeDown)
+	safeElsewhere := g.holders >= 2 && (g.hasEarlier || g.failed)
+	lost := g.holders == 0 && g.searched && !g.nodeDown
+	return safeElsewhere || lost
 }
 
 // updateInventory records which of the current versions this machine has.

@@ -5,8 +5,9 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"sync"
 	"time"
+
+	"github.com/quorate/quorate/internal/listen"
 )
 
 // peerIdleTimeout applies to connections from other nodes.
@@ -35,14 +36,16 @@ func (rep *Keeper) Serve(c net.Conn) {
 	for name, app := range rep.Apps() {
 		mux.Handle("/app/"+name+"/", http.StripPrefix("/app/"+name, app.peerRoutes()))
 	}
-	l := &oneConn{conn: c, closed: make(chan struct{})}
+	// The wrapper hides the TLS, or net/http would check its protocol again. The listener ignores ctx, so that Serve
+	// returns only when the server has closed the connection.
+	l := listen.NewHandoff(context.Background(), c.LocalAddr(), struct{ net.Conn }{c})
 	(&http.Server{
 		Handler: mux, ReadHeaderTimeout: peerIdleTimeout, IdleTimeout: peerIdleTimeout, MaxHeaderBytes: 16 << 10,
 		BaseContext: func(net.Listener) context.Context { return ctx },
 		ErrorLog:    slog.NewLogLogger(rep.cfg.Log.Handler(), slog.LevelDebug),
 		ConnState: func(_ net.Conn, s http.ConnState) {
 			if s == http.StateClosed {
-				close(l.closed)
+				l.Close()
 			}
 		},
 	}).Serve(l)
@@ -57,22 +60,3 @@ func (rep *Keeper) peerRoutes() *http.ServeMux {
 	}
 	return mux
 }
-
-// oneConn is a listener with one connection. It ends when the server has closed that connection.
-type oneConn struct {
-	conn   net.Conn
-	once   sync.Once
-	closed chan struct{}
-}
-
-func (l *oneConn) Accept() (c net.Conn, err error) {
-	l.once.Do(func() { c = struct{ net.Conn }{l.conn} }) // hide the TLS, or net/http would check its protocol again
-	if c != nil {
-		return c, nil
-	}
-	<-l.closed
-	return nil, net.ErrClosed
-}
-
-func (l *oneConn) Close() error   { return nil }
-func (l *oneConn) Addr() net.Addr { return l.conn.LocalAddr() }

@@ -137,7 +137,8 @@ func (r *reconciler) reconcile() {
 		if r.advertiseAndPrune(name, ks) {
 			continue
 		}
-		if writes = false; !ks.hasVersion() && r.writeFailed { // even a delete has failed, so the next one would too
+		writes = false
+		if !ks.hasVersion() && r.writeFailed { // even a delete has failed, so the next one would too
 			return
 		}
 	}
@@ -168,8 +169,11 @@ func (r *reconciler) updateLink(name string, now record) {
 	defer r.mu.Unlock()
 	if err == nil {
 		delete(r.linkErrs, name)
-	} else if r.retry = true; r.linkErrs[name] == nil {
-		r.linkErrs[name] = fmt.Errorf("its link cannot be changed: %w", err)
+	} else {
+		r.retry = true
+		if r.linkErrs[name] == nil {
+			r.linkErrs[name] = fmt.Errorf("its link cannot be changed: %w", err)
+		}
 	}
 	r.notifier.Broadcast()
 }
@@ -338,7 +342,10 @@ func (r *reconciler) writeKey(key, value string, conditions ...clientv3.Cmp) boo
 	seen, seenAt := r.view.own[key], r.view.hasRev
 	r.mu.Unlock()
 	last, wrote := r.written[key]
-	if (!wrote && value == "" && seen == "") || (last.revision > 0 && last.value == value && (seen == value || seenAt < last.revision)) {
+	alreadyAbsent := !wrote && value == "" && seen == ""
+	viewAgreesOrLags := seen == value || seenAt < last.revision
+	alreadyWritten := last.revision > 0 && last.value == value && viewAgreesOrLags
+	if alreadyAbsent || alreadyWritten {
 		return true
 	}
 	op := clientv3.OpDelete(key)
@@ -350,7 +357,8 @@ func (r *reconciler) writeKey(key, value string, conditions ...clientv3.Cmp) boo
 	// These keys are few and small. A machine needs them to report that its disk is full, and to drop versions.
 	resp, err := r.etcd.Txn(space.Reserve(ctx)).If(conditions...).Then(op).Commit()
 	r.recordWrite(err)
-	switch r.writeFailed = err != nil; {
+	r.writeFailed = err != nil
+	switch {
 	case err != nil:
 		r.written[key] = lastWrite{}
 		r.cfg.Log.Debug("report which files this machine has", "err", err)

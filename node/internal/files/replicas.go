@@ -76,11 +76,14 @@ func (p *put) countReplicas(running, others map[string]string) (t replicaCount, 
 				copies = append(copies, clientv3.Compare(clientv3.ModRevision(filekeys.HasKey(node, p.name)), "=", h.revision))
 			}
 		case failed && wrong.Put == p.record.Put:
-			t.failed, lacking = t.failed+1, append(lacking, m.Name+": "+wrong.Why)
+			t.failed++
+			lacking = append(lacking, m.Name+": "+wrong.Why)
 		case p.readOnly[node]:
-			t.failed, lacking = t.failed+1, append(lacking, m.Name+reasonReadOnly)
+			t.failed++
+			lacking = append(lacking, m.Name+reasonReadOnly)
 		default:
-			t.pending, lacking = t.pending+1, append(lacking, m.Name+": not yet")
+			t.pending++
+			lacking = append(lacking, m.Name+": not yet")
 		}
 	}
 	if _, known := p.view.machines[p.cfg.ID()]; !known {
@@ -123,7 +126,10 @@ func (p *put) awaitReplicas(ctx context.Context, next record) ([]clientv3.Cmp, e
 		t, copies, lacking := p.countReplicas(running, others)
 		p.mu.Unlock()
 		p.stage = fmt.Sprintf("%d machines had the new version; %s", t.complete, joinReasons(lacking))
-		switch v := t.decide(p.terms.Copies); {
+		v := t.decide(p.terms.Copies)
+		needsDownNode := v == verdictWait && t.down > 0 && t.complete < 2
+		fewStragglers := v == verdictWait && t.pending <= maxReadOnlyProbes
+		switch {
 		case !seen:
 			p.stage = stageNoResponse
 		case !stillNext:
@@ -131,10 +137,10 @@ func (p *put) awaitReplicas(ctx context.Context, next record) ([]clientv3.Cmp, e
 		case t.complete == 0 && !here:
 			return nil, p.errGone()
 		case v != verdictWait && t.complete < max(p.terms.Copies, 2) && p.discovery.first.IsZero(),
-			v == verdictWait && t.down > 0 && t.complete < 2 && time.Since(p.discovery.last) > time.Second: // a node that comes back may store no files
+			needsDownNode && time.Since(p.discovery.last) > time.Second: // a node that comes back may store no files
 			p.discoverNodes(ctx)
 			continue
-		case v == verdictWait && t.pending <= maxReadOnlyProbes && time.Since(p.record.At) > readOnlyDelay && time.Since(p.lastProbe) > 2*time.Second:
+		case fewStragglers && time.Since(p.record.At) > readOnlyDelay && time.Since(p.lastProbe) > 2*time.Second:
 			p.probeReadOnly(ctx)
 			continue
 		case v == verdictCommit:
@@ -157,10 +163,7 @@ func (p *put) awaitReplicas(ctx context.Context, next record) ([]clientv3.Cmp, e
 }
 
 func joinReasons(texts []string) string {
-	if len(texts) > maxListedMachines {
-		texts = append(texts[:maxListedMachines:maxListedMachines], fmt.Sprintf("and %d more", len(texts)-maxListedMachines))
-	}
-	return strings.Join(texts, "; ")
+	return strings.Join(problem.Abbreviate(texts, maxListedMachines), "; ")
 }
 
 // discoverNodes probes the nodes without a machine key. A node that runs an older release refuses the connection. A

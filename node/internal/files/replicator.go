@@ -216,9 +216,7 @@ func (rep *Keeper) Close(ctx context.Context) {
 // enter registers a call in progress, or fails if the Replicator is not running. The returned context is cancelled
 // when it stops. Close waits until leave is called.
 func (rep *Keeper) enter(ctx context.Context) (_ context.Context, leave func(), err error) {
-	select {
-	case <-rep.started:
-	default:
+	if !wait.Closed(rep.started) {
 		return nil, nil, problem.Refuse(recipes.ErrNoQuorum, "starting", "the node is still starting", "it is loading its data", "wait for it: peer wait-ready")
 	}
 	rep.mu.Lock()

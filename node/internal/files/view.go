@@ -108,7 +108,10 @@ func (v *view) applyHas(self string, c recipes.Change) {
 			v.has[name] = map[string]hasRecord{}
 		}
 		v.has[name][node] = hasRecord{h, c.Revision}
-	} else if delete(v.has[name], node); len(v.has[name]) == 0 {
+		return
+	}
+	delete(v.has[name], node)
+	if len(v.has[name]) == 0 {
 		delete(v.has, name)
 	}
 }

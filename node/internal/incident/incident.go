@@ -127,7 +127,8 @@ type group struct {
 // isEffectOf reports whether the group has only what the outage of another machine has caused.
 func (g *group) isEffectOf(outage *group) bool {
 	first := outage.periods[0]
-	if !outage.outage || first.subject == g.periods[0].subject || g.periods[0].from.Sub(first.from).Abs() > mergeWindow || g.to.Sub(outage.to) > mergeWindow {
+	coincides := g.periods[0].from.Sub(first.from).Abs() <= mergeWindow && g.to.Sub(outage.to) <= mergeWindow
+	if !outage.outage || first.subject == g.periods[0].subject || !coincides {
 		return false
 	}
 	waited := func(p period) bool {
@@ -168,7 +169,9 @@ func groupIncidents(all []period) []Incident {
 			if g != nil {
 				next.earliest = g.to
 			}
-			g, last[key], groups = next, next, append(groups, next)
+			g = next
+			last[key] = next
+			groups = append(groups, next)
 		}
 		g.outage = g.outage || (key[1] == "" && !p.mayBeEffect())
 		g.periods = append(g.periods, p)

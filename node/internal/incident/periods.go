@@ -43,7 +43,8 @@ func (p *period) closeLastCause(at time.Time) {
 }
 
 func (p *period) end(at time.Time) {
-	if p.to = at; at.Before(p.from) { // the clock was set back
+	p.to = at
+	if at.Before(p.from) { // the clock was set back
 		p.to = p.from
 	}
 }
@@ -150,7 +151,8 @@ func (r *reader) onStopped(e events.Event) {
 func (r *reader) onStarted(at time.Time) {
 	for _, open := range r.open {
 		for _, p := range open {
-			if p.end(at); p.subject != r.machine && r.down != nil { // a node that does not run sees nothing of others
+			p.end(at)
+			if p.subject != r.machine && r.down != nil { // a node that does not run sees nothing of others
 				p.end(r.down.lastAlive)
 			}
 		}

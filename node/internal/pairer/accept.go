@@ -184,7 +184,11 @@ func (pr *Pairer) UseGrant(ctx context.Context, g pairing.Grant, at netip.AddrPo
 	p := pr.Setup().File
 	same := p.Cluster == g.Cluster                            // cluster names are random, and do not change in a take-over
 	roundOne := same && p.Secret == g.Secret && g.Trust != "" // of a change of the secret by codes
-	p.Cluster, p.Secret, p.Trust, p.Join, p.With = g.Cluster, g.Secret, g.Trust, joinAddrs(addrs), g.Name
+	p.Cluster = g.Cluster
+	p.Secret = g.Secret
+	p.Trust = g.Trust
+	p.Join = joinAddrs(addrs)
+	p.With = g.Name
 	if err := p.Check(); err != nil {
 		return wrapAcceptError(ctx, fmt.Errorf("the data that it has sent cannot be used: %w", err), at)
 	}

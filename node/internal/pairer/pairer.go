@@ -147,6 +147,8 @@ func (pr *Pairer) membership() membership {
 			s.others = append(s.others, diagnosis.Called(x))
 		}
 	}
-	s.standalone = m != nil && len(s.others) == 0 && state.Member && state.RaftID == 0 && state.Pledge == nil
+	soleMember := m != nil && len(s.others) == 0 && state.Member
+	beganAlone := state.RaftID == 0 && state.Pledge == nil
+	s.standalone = soleMember && beganAlone
 	return s
 }

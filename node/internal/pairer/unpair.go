@@ -60,7 +60,8 @@ func (pr *Pairer) scheduleUnpair(step string) error {
 	if p == nil {
 		return err
 	}
-	if p.Unpair = step; step == datadir.UnpairBack { // the node keeps the data that it has
+	p.Unpair = step
+	if step == datadir.UnpairBack { // the node keeps the data that it has
 		p.Back = ""
 	}
 	return p.Write(pr.Dir)

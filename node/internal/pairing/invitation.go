@@ -131,7 +131,10 @@ func (i *Invitation) recordGuess(who Caller, correct bool) string {
 	defer i.mu.Unlock()
 	if correct {
 		i.guesses--
-	} else if i.wrong = append(i.wrong, who); len(i.wrong) >= MaxGuesses && i.stateLocked() == Open {
+		return i.stateLocked()
+	}
+	i.wrong = append(i.wrong, who)
+	if len(i.wrong) >= MaxGuesses && i.stateLocked() == Open {
 		i.state = Void
 	}
 	return i.stateLocked()

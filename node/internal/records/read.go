@@ -151,7 +151,9 @@ func (a *archive) readMachine(m *Machine, dir string, remaining int) (journal []
 	if v.Version == "" {
 		v.Version, v.Quorate = v.Quorate, ""
 	}
-	m.Version, m.Quorate, m.Time = truncate(v.Version, maxNameBytes), truncate(v.Quorate, maxNameBytes), v.Time
+	m.Version = truncate(v.Version, maxNameBytes)
+	m.Quorate = truncate(v.Quorate, maxNameBytes)
+	m.Time = v.Time
 	share := a.texts / remaining
 	fits := func(size int) bool {
 		if size > share {
@@ -204,7 +206,10 @@ func (a *archive) readMachine(m *Machine, dir string, remaining int) (journal []
 
 // parseEvent returns the event in a line of a journal, and the bytes of its texts. These are 0 if it has none.
 func parseEvent(line []byte) (e events.Event, size int) {
-	if len(line) < len(time.DateTime) || len(line) > maxLineBytes || json.Unmarshal(line, &e) != nil || e.Type == "" || e.Time.IsZero() {
+	if len(line) < len(time.DateTime) || len(line) > maxLineBytes {
+		return e, 0
+	}
+	if json.Unmarshal(line, &e) != nil || e.Type == "" || e.Time.IsZero() {
 		return e, 0
 	}
 	e.Problem, e.About = nil, slices.Clone(e.About[:min(len(e.About), events.AboutMost)])
@@ -238,7 +243,8 @@ func (a *archive) read(name string, limit int) ([]byte, error) {
 		defer r.Close()
 		content, err = io.ReadAll(io.LimitReader(r, int64(limit)+1))
 	}
-	switch a.unpacked += len(content); {
+	a.unpacked += len(content)
+	switch {
 	case err != nil:
 		err = fmt.Errorf("%s is corrupt: %w", base, err)
 	case len(content) > limit:

@@ -187,7 +187,9 @@ func (r *rotation) run(ctx context.Context) error {
 			return newError("secret-waits", "the secret rotation needs "+m.name, "it already has a different secret", "let it join with a pairing code, or leave it out: peer secret change --without "+m.id)
 		case rotate.Wait:
 			waitsFor = r.errNotReady()
-			if waited := time.Since(since); waited > stepTimeout || (r.tries == 0 && m.err != nil && waited > initialTimeout) {
+			waited := time.Since(since)
+			downFromStart := r.tries == 0 && m.err != nil
+			if waited > stepTimeout || (downFromStart && waited > initialTimeout) {
 				return waitsFor
 			}
 		default:

@@ -150,7 +150,10 @@ func (p *plan) addSettings(want map[string]string, current view, head settingfor
 			continue
 		}
 		next := head
-		next.Format, next.Version, next.As, next.Deleted = settingform.Format, live.Version+1, live.As, old.Deleted
+		next.Format = settingform.Format
+		next.Version = live.Version + 1
+		next.As = live.As
+		next.Deleted = old.Deleted
 		p.settings++
 		if mark := settingform.Mark(key); want[mark] != "" && current.keys[mark] == nil { // a secret value comes back as secret
 			p.ops = append(p.ops, putOp(mark, want[mark]))

@@ -148,7 +148,8 @@ func (t *takeOver) checkSpace() (err error) {
 // apply creates a new cluster from the stopped member's data. One write of the state file commits
 // it, so after a crash the take-over has happened completely or not at all.
 func (t *takeOver) apply(ctx context.Context) error {
-	n, r, prev := t.n, t.data, t.n.State()
+	n, r := t.n, t.data
+	prev := n.State()
 	stopped := time.Now()
 	if (prev.Yields != nil) != (t.verdict.Overruled != nil) || !prev.Member {
 		return newError("take-over-unchecked", "this machine cannot take over now", "another machine has just come back", "check again: peer status")

@@ -61,7 +61,8 @@ func (s *Store) newBuilder(name, sum, tmpName string) (_ *builder, err error) {
 	vs := s.lock(name, true)
 	vs.builders++
 	for _, t := range vs.complete {
-		complete, b.verifyLinks = append(complete, t), b.verifyLinks || t.corrupt
+		complete = append(complete, t)
+		b.verifyLinks = b.verifyLinks || t.corrupt
 	}
 	current := vs.current.Version.Sum
 	s.mu.Unlock()
@@ -186,7 +187,9 @@ func (b *builder) layOut(l List, resumed bool) (rest []int, err error) {
 			continue
 		}
 		b.originals[e.identity()] = b.path(e)
-		rest, bytes, present = append(rest, i), bytes+e.fileCost(), present+e.fileCost()-roundToBlocks(e.Size)
+		rest = append(rest, i)
+		bytes += e.fileCost()
+		present += e.fileCost() - roundToBlocks(e.Size)
 		if resumed {
 			present += min(allocatedBytes(b.path(e)), roundToBlocks(e.Size))
 		}

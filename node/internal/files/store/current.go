@@ -136,7 +136,9 @@ func (s *Store) PlanGC(name string, referenced []string, now time.Time) (complet
 	}
 	var leftover *tree
 	for _, t := range vs.trees() {
-		if !retain(t.sum) && t.lastUsed.After(vs.switchedAt) && now.Sub(t.lastUsed) < LeftoverTTL && (leftover == nil || t.lastUsed.After(leftover.lastUsed)) {
+		recent := t.lastUsed.After(vs.switchedAt) && now.Sub(t.lastUsed) < LeftoverTTL
+		newest := leftover == nil || t.lastUsed.After(leftover.lastUsed)
+		if !retain(t.sum) && recent && newest {
 			leftover = t
 		}
 	}

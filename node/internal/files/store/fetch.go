@@ -81,7 +81,8 @@ func (s *Store) fetchList(ctx context.Context, name, sum string, o Sources) ([]b
 			wg.Go(func() {
 				var a result
 				a.err = request(ctx, o.Transport, http.MethodGet, "http://"+p.Addr+"/list/"+name+"/"+sum, nil, func(body io.Reader, _ func()) (err error) {
-					switch a.text, err = io.ReadAll(io.LimitReader(notifyReader{body, func() { clock.markActive(&anyPeer) }}, limit)); {
+					a.text, err = io.ReadAll(io.LimitReader(notifyReader{body, func() { clock.markActive(&anyPeer) }}, limit))
+					switch {
 					case err != nil, checksum(a.text) == sum:
 					case int64(len(a.text)) == s.cfg.Space && s.cfg.Space > 0:
 						err = errOverLimit("the list of the files alone is too large", s.cfg.Space)
@@ -283,7 +284,9 @@ func (f *fetch) prepareFile(ctx context.Context, i int, resumed bool, byHash map
 		w := byHash[h]
 		if w == nil {
 			w = &missingPart{hash: h, size: e.partLen(p)}
-			byHash[h], f.sched.all, f.missing = w, append(f.sched.all, w), f.missing+1
+			byHash[h] = w
+			f.sched.all = append(f.sched.all, w)
+			f.missing++
 		}
 		if w.size != e.partLen(p) {
 			return refuseEntry(e.Path, "one of its parts has the same hash as a part of a different size")
@@ -304,7 +307,8 @@ func (f *fetch) prepareFile(ctx context.Context, i int, resumed bool, byHash map
 // false. For example, a file with a second hard link also belongs to a complete version.
 func reopen(path string, e *entry) bool {
 	fi, err := os.Lstat(path)
-	if err == nil && fi.Mode().IsRegular() && fi.Size() <= e.Size && linkCount(fi) == 1 && os.Chmod(path, 0o600) == nil {
+	reusable := err == nil && fi.Mode().IsRegular() && fi.Size() <= e.Size
+	if reusable && linkCount(fi) == 1 && os.Chmod(path, 0o600) == nil {
 		return true
 	}
 	os.RemoveAll(path)
@@ -380,7 +384,8 @@ func (f *fetch) fetchFromPeer(ctx context.Context, peer *peerState, batch []*mis
 		got, err := f.fetchBatch(ctx, peer, batch, fail)
 		f.mu.Lock()
 		f.sched.finishBatch(peer, batch)
-		switch batch = nil; {
+		batch = nil
+		switch {
 		case err != nil:
 			f.lastErr, peer.notBefore = err, time.Now().Add(lagTimeout)
 			peer.lastActive.Store(-int64(lagTimeout))

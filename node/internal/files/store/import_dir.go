@@ -104,7 +104,9 @@ func Walk(ctx context.Context, dir string) (*Source, error) {
 		case d.Type() == fs.ModeSymlink:
 			e.Link, err = os.Readlink(at)
 		case d.Type().IsRegular():
-			e.Size, e.Exec, e.Time = fi.Size(), fi.Mode()&0o111 != 0, clampTime(fi.ModTime().Unix())
+			e.Size = fi.Size()
+			e.Exec = fi.Mode()&0o111 != 0
+			e.Time = clampTime(fi.ModTime().Unix())
 			src.stamps[e.Path] = stampOf(fi)
 			if linkCount(fi) > 1 { // inode numbers alone are not unique on all file systems
 				linked[e.Path] = true

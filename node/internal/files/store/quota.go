@@ -2,6 +2,7 @@ package store
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"os"
 
@@ -48,11 +49,13 @@ func (e *entry) lineBytes() int64 {
 // A listLimiter refuses a list while it grows, before its entries fill the memory.
 type listLimiter struct{ entries, bytes int64 }
 
-func (m *listLimiter) add(e *entry) error {
-	switch m.entries, m.bytes = m.entries+1, m.bytes+e.lineBytes(); {
-	case m.entries > maxEntries:
+func (l *listLimiter) add(e *entry) error {
+	l.entries++
+	l.bytes += e.lineBytes()
+	switch {
+	case l.entries > maxEntries:
 		return errTooMany()
-	case m.bytes > maxList:
+	case l.bytes > maxList:
 		return errListTooLong()
 	}
 	return nil
@@ -156,5 +159,8 @@ func (s *Store) sharesDiskWithWAL() bool {
 	log, err2 := os.Stat(s.cfg.WALDir)
 	a, err3 := disk.Look(s.cfg.Dir)
 	b, err4 := disk.Look(s.cfg.WALDir)
-	return err1 != nil || err2 != nil || err3 != nil || err4 != nil || stampOf(own).device == stampOf(log).device || a.Size == b.Size
+	if errors.Join(err1, err2, err3, err4) != nil {
+		return true
+	}
+	return stampOf(own).device == stampOf(log).device || a.Size == b.Size
 }

@@ -73,9 +73,9 @@ func (res *reservation) add(bytes, present, inodes int64) error {
 	if err := res.checkFree(bytes-present, inodes); err != nil {
 		return err
 	}
-	res.total = res.total + bytes
-	res.pending = res.pending + bytes - present
-	r.bytes = r.bytes + bytes - present
+	res.total += bytes
+	res.pending += bytes - present
+	r.bytes += bytes - present
 	return nil
 }
 
@@ -119,7 +119,8 @@ func (res *reservation) consume(bytes int64) error {
 	r := res.s.reservations
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if res.written += bytes; res.written >= partSize {
+	res.written += bytes
+	if res.written >= partSize {
 		res.written = 0
 		if err := res.checkFree(0, 0); err != nil {
 			return err

@@ -150,7 +150,9 @@ func (s *scheduler) nextBatch(p *peerState) (batch []*missingPart) {
 			if w.done || (w.requestedFrom != nil && !(p.Complete && s.isLagging(w.requestedFrom))) {
 				continue
 			}
-			w.requestedFrom, batch, size = p, append(batch, w), size+w.size
+			w.requestedFrom = p
+			batch = append(batch, w)
+			size += w.size
 			if len(batch) == maxBatch || size >= batchSize {
 				return batch
 			}

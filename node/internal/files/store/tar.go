@@ -194,14 +194,19 @@ func (u *unpacker) add(ctx context.Context, h *tar.Header, content io.Reader) er
 			return errLink(&e)
 		}
 	case tar.TypeReg, tar.TypeGNUSparse:
-		e.Size, e.Exec, e.Time = h.Size, h.Mode&0o111 != 0, h.ModTime.Unix()
+		e.Size = h.Size
+		e.Exec = h.Mode&0o111 != 0
+		e.Time = h.ModTime.Unix()
 	case tar.TypeLink:
 		i, ok := u.index[path.Clean(h.Linkname)]
 		if !ok || !u.list[i].isFile() {
 			return refuseEntry(e.Path, fmt.Sprintf("it is a hard link to %.255q, which is not an earlier file in the stream", h.Linkname))
 		}
 		first = &u.list[i]
-		e.Size, e.Exec, e.Time, e.Parts = first.Size, first.Exec, h.ModTime.Unix(), first.Parts
+		e.Size = first.Size
+		e.Exec = first.Exec
+		e.Time = h.ModTime.Unix()
+		e.Parts = first.Parts
 	default:
 		return errSpecial(e.Path)
 	}
