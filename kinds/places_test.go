@@ -35,7 +35,8 @@ func TestEveryKindIsDocumentedAndTested(t *testing.T) {
 	for _, k := range kinds.All() {
 		for _, c := range []struct{ text, want, lacks string }{
 			{file(t, "docs/recipes.md"), `(?im)^\|.*` + k.Name, "a row in docs/recipes.md"},
-			{files(t, "recipes/DESIGN.md", "recipes/internal/session/kind.go"), `(?m)^\| .` + k.Keys + `/<|path: "` + k.Keys + `"`, "its keys, " + k.Keys + "/<name>/…, in recipes/DESIGN.md"},
+			{files(t, "recipes/DESIGN.md", "recipes/internal/session/kind.go"),
+				`(?m)^\| .` + k.Keys + `/<|path: "` + k.Keys + `"`, "its keys, " + k.Keys + "/<name>/…, in recipes/DESIGN.md"},
 			{mutants, `(?im)^(test|file) .*` + k.Name, "a mutant in recipes/mutants.txt, with the test that notices it"},
 			{files(t, "cmd/peer/testdata/"+k.Command+".txtar"), `peer ` + k.Command, "the script cmd/peer/testdata/" + k.Command + ".txtar"},
 		} {

@@ -113,8 +113,12 @@ var Schedules = Of[schedule.Info]{
 	Get: func(ctx context.Context, c *recipes.Client, name string) (schedule.Info, error) {
 		const maxNameLen = 255 - len("schedule/") // the schedule's queue name, schedule/<name>, must fit in 255 bytes
 		if len(name) > maxNameLen {
-			return schedule.Info{}, &problem.Error{Problem: problem.Problem{Code: "name", What: fmt.Sprintf("a schedule's name of %d bytes is invalid", len(name)),
-				Why: "it is part of a queue's name", Do: fmt.Sprintf("use a name of 1 to %d bytes", maxNameLen)}, Err: recipes.ErrName}
+			return schedule.Info{}, &problem.Error{Problem: problem.Problem{
+				Code: "name",
+				What: fmt.Sprintf("a schedule's name of %d bytes is invalid", len(name)),
+				Why:  "it is part of a queue's name",
+				Do:   fmt.Sprintf("use a name of 1 to %d bytes", maxNameLen),
+			}, Err: recipes.ErrName}
 		}
 		all, err := schedule.List(ctx, c)
 		if i := slices.IndexFunc(all, func(s schedule.Info) bool { return s.Name == name }); i >= 0 {

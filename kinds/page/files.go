@@ -34,6 +34,12 @@ func fillFiles(ctx context.Context, c *recipes.Client, s Section, now time.Time)
 		if f.Number > 0 {
 			put = Moment(f.At, now)
 		}
-		return []Cell{Text(f.Name), numberCell(int(f.Number)), Text(filekeys.Bytes(f.Size)), put, Text(fmt.Sprintf("%d of %d", on, len(f.Machines)), behind...).BadIf(stuck)}
+		return []Cell{
+			Text(f.Name),
+			numberCell(int(f.Number)),
+			Text(filekeys.Bytes(f.Size)),
+			put,
+			Text(fmt.Sprintf("%d of %d", on, len(f.Machines)), behind...).BadIf(stuck),
+		}
 	}), err
 }

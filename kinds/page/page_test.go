@@ -25,7 +25,8 @@ import (
 
 func get(n page.Node, etcd *clientv3.Client) (http.Header, string) {
 	w := httptest.NewRecorder()
-	page.Handler(func(context.Context) page.Node { return n }, func() *clientv3.Client { return etcd }, kinds.All()).ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
+	page.Handler(func(context.Context) page.Node { return n }, func() *clientv3.Client { return etcd },
+		kinds.All()).ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
 	return w.Header(), w.Body.String()
 }
 
@@ -180,7 +181,8 @@ func TestManyRows(t *testing.T) {
 	t.Parallel()
 	s := page.Rows(page.Section{Title: "Locks", Heads: []string{"Name"}}, make([]int, 1234), func(int) []page.Cell { return []page.Cell{page.Text("x")} })
 	_, body := get(page.Node{Members: s}, nil)
-	if n := strings.Count(body, "<bdi>x</bdi>"); n != page.MaxRows || !strings.Contains(body, "<p class=\"old\">734 more are not shown.</p>") || s.Count() != 1234 {
+	if n := strings.Count(body, "<bdi>x</bdi>"); n != page.MaxRows ||
+		!strings.Contains(body, "<p class=\"old\">734 more are not shown.</p>") || s.Count() != 1234 {
 		t.Errorf("%d rows of %d", n, s.Count())
 	}
 }

@@ -27,7 +27,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	testenv.Main(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode")) // memberlist does not wait for a running probe when it shuts down
+	// Memberlist does not wait for a running probe when it shuts down.
+	testenv.Main(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 
 // Each archive in testdata holds data directories that an earlier version of this library wrote. Every later version

@@ -1,13 +1,10 @@
 package api
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
-	"net/url"
 	"strconv"
 	"time"
 
@@ -59,7 +56,8 @@ func (hs *Holds) stream(w http.ResponseWriter, r *http.Request, first time.Durat
 		}
 	})
 	if err != nil {
-		writeError(w, problem.Refuse(errHoldLimit, "holds", "too many holds", fmt.Sprintf("%d holds are open already, waiting ones included, which is the limit", cap(hs.Room)),
+		writeError(w, problem.Refuse(errHoldLimit, "holds", "too many holds",
+			fmt.Sprintf("%d holds are open already, waiting ones included, which is the limit", cap(hs.Room)),
 			"release some of them, or use the node of another machine"))
 	}
 }
@@ -218,9 +216,19 @@ func (p waitPolicy) acquire(ctx context.Context, fn func(context.Context) (*reci
 	case etcderr.Busy(err): // the lock may be free; a claim that may still arrive is withdrawn
 		return nil, recipes.ErrBusy
 	case timedOut && errors.Is(err, recipes.ErrNoQuorum):
-		return nil, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "timed out checking whether the hold is available", Why: reasonOf(err), Do: "see who is missing: peer status"}, Err: recipes.ErrNoQuorum}
+		return nil, &problem.Error{Problem: problem.Problem{
+			Code: "no-answer",
+			What: "timed out checking whether the hold is available",
+			Why:  reasonOf(err),
+			Do:   "see who is missing: peer status",
+		}, Err: recipes.ErrNoQuorum}
 	case timedOut, errors.Is(err, recipes.ErrLocked):
-		return nil, &problem.Error{Problem: problem.Problem{Code: "locked", What: "another client holds it", Why: reasonOf(err), Do: "try again later, or omit ?wait= to wait for it"}, Err: recipes.ErrLocked}
+		return nil, &problem.Error{Problem: problem.Problem{
+			Code: "locked",
+			What: "another client holds it",
+			Why:  reasonOf(err),
+			Do:   "try again later, or omit ?wait= to wait for it",
+		}, Err: recipes.ErrLocked}
 	}
 	return nil, err
 }
@@ -236,58 +244,10 @@ func reasonOf(err error) string {
 
 var (
 	errHoldLimit = errors.New("hold limit reached")
-	errClosing   = &problem.Error{Problem: problem.Problem{Code: "closing", What: "the node is shutting down", Why: "it is being stopped or restarted", Do: "try again in a moment"}, Err: recipes.ErrClosed}
+	errClosing   = &problem.Error{Problem: problem.Problem{
+		Code: "closing",
+		What: "the node is shutting down",
+		Why:  "it is being stopped or restarted",
+		Do:   "try again in a moment",
+	}, Err: recipes.ErrClosed}
 )
-
-// parseQuery calls the parser of each query parameter. It rejects an unknown parameter, since the caller expects it to
-// have an effect.
-func parseQuery(r *http.Request, example string, parsers map[string]func(string) error) error {
-	q, err := url.ParseQuery(r.URL.RawQuery)
-	if err != nil {
-		return requestError("the query string is invalid", err.Error(), "write each special character as %XX")
-	}
-	for k, vs := range q {
-		do := parsers[k]
-		switch {
-		case do == nil:
-			err = errors.New("unknown parameter")
-		case len(vs) > 1:
-			err = errors.New("it is given twice")
-		default:
-			err = do(vs[0])
-		}
-		if err != nil {
-			return requestError(fmt.Sprintf("?%s=%s is not valid", k, vs[0]), err.Error(), "write it as in "+example+", or omit it")
-		}
-	}
-	return nil
-}
-
-func parseNonNegativeDuration(v string) (time.Duration, error) {
-	d, err := values.ParseDuration(v)
-	if err == nil && d < 0 {
-		err = errors.New("a duration cannot be negative")
-	}
-	return d, err
-}
-
-func requireNonEmpty(v string) error {
-	if v == "" {
-		return errors.New("an unset variable may be the cause")
-	}
-	return nil
-}
-
-// requireEmptyBody reads the body to its end, since the server notices a closed connection only after that.
-// It refuses a body with content, since options in it would be ignored.
-func requireEmptyBody(w http.ResponseWriter, r *http.Request) error {
-	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
-	b = bytes.TrimSpace(b)
-	switch {
-	case err != nil:
-		return requestError("the request body is truncated", err.Error(), "send none")
-	case len(b) > 0 && string(b) != "{}" && string(b) != "null":
-		return requestError("the request has a body", "this request takes all its options in the URL", "send none")
-	}
-	return nil
-}

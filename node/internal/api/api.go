@@ -131,7 +131,8 @@ func Exact(next http.Handler) http.Handler {
 		for i, p := range parts {
 			emptyInside := p == "" && i < len(parts)-1
 			if p == "." || p == ".." || emptyInside {
-				writeError(w, requestError("a name in the path is "+cmp.Or(p, "empty"), "an unset variable may be the cause", "specify a name, or write a / in it as %2F"))
+				writeError(w, requestError("a name in the path is "+cmp.Or(p, "empty"), "an unset variable may be the cause",
+					"specify a name, or write a / in it as %2F"))
 				return
 			}
 		}

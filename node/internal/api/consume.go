@@ -62,12 +62,18 @@ func itemLine(it recipes.Item[json.RawMessage], fence int64) func(hold string) a
 	}
 }
 
-var errSettled = &problem.Error{Problem: problem.Problem{Code: "settled", What: "the item was already settled in another way", Why: "an earlier request settled it", Do: "continue with the next item"}, Err: recipes.ErrLocked}
+var errSettled = &problem.Error{Problem: problem.Problem{
+	Code: "settled",
+	What: "the item was already settled in another way",
+	Why:  "an earlier request settled it",
+	Do:   "continue with the next item",
+}, Err: recipes.ErrLocked}
 
 // settle applies a verdict. Repeating the same verdict succeeds, and a different one is an error.
 func (it *item) settle(verdict string, result error) error {
 	if it.verdicts != nil && !slices.Contains(it.verdicts, verdict) {
-		return requestError("this item cannot be settled as "+verdict, "only the items of a queue can be settled that way", "send one of: "+strings.Join(it.verdicts, ", "))
+		return requestError("this item cannot be settled as "+verdict,
+			"only the items of a queue can be settled that way", "send one of: "+strings.Join(it.verdicts, ", "))
 	}
 	it.mutex <- struct{}{}
 	defer func() { <-it.mutex }()
@@ -219,11 +225,21 @@ func (cons *consumer) sendStop(id string, cause error) {
 		return
 	}
 	if errors.Is(cause, recipes.ErrLost) {
-		cons.lines.send(stopEvent{Event: "lost", Hold: id, Problem: problem.Problem{Code: "lost", What: "you no longer hold the item", Why: cause.Error(), Do: "stop the work on it; it is delivered again, here or elsewhere"}})
+		cons.lines.send(stopEvent{Event: "lost", Hold: id, Problem: problem.Problem{
+			Code: "lost",
+			What: "you no longer hold the item",
+			Why:  cause.Error(),
+			Do:   "stop the work on it; it is delivered again, here or elsewhere",
+		}})
 		return
 	}
 	cons.stopOnce.Do(func() {
-		cons.lines.send(stopEvent{Event: "stop", Problem: problem.Problem{Code: "stop", What: "settle your items, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and request more items later", minValidity)}})
+		cons.lines.send(stopEvent{Event: "stop", Problem: problem.Problem{
+			Code: "stop",
+			What: "settle your items, and close the connection",
+			Why:  cause.Error(),
+			Do:   fmt.Sprintf("do so within %v, and request more items later", minValidity),
+		}})
 	})
 }
 
@@ -289,11 +305,21 @@ func (hs *Holds) serveVerdict(w http.ResponseWriter, r *http.Request) {
 	}
 	switch {
 	case errors.Is(err, recipes.ErrUnknownOutcome):
-		writeError(w, &problem.Error{Problem: problem.Problem{Code: "no-answer", What: "the cluster did not respond", Why: err.Error(), Do: "try again: it is safe to repeat"}, Err: recipes.ErrNoQuorum})
+		writeError(w, &problem.Error{Problem: problem.Problem{
+			Code: "no-answer",
+			What: "the cluster did not respond",
+			Why:  err.Error(),
+			Do:   "try again: it is safe to repeat",
+		}, Err: recipes.ErrNoQuorum})
 	case permanentLossError(err) != nil:
 		writeError(w, permanentLossError(err))
 	case errors.Is(err, recipes.ErrLost):
-		writeError(w, &problem.Error{Problem: problem.Problem{Code: "lost", What: "you no longer hold the item", Why: "the connection that delivered it has closed, or another consumer has it", Do: "continue with the next item; this one is delivered again, here or elsewhere"}, Err: recipes.ErrLost})
+		writeError(w, &problem.Error{Problem: problem.Problem{
+			Code: "lost",
+			What: "you no longer hold the item",
+			Why:  "the connection that delivered it has closed, or another consumer has it",
+			Do:   "continue with the next item; this one is delivered again, here or elsewhere",
+		}, Err: recipes.ErrLost})
 	case err != nil:
 		writeError(w, err)
 	default:

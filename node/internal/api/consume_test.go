@@ -26,7 +26,11 @@ func TestVerdicts(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for path, want := range map[string]string{"/v1/queues/jobs/consumers?max=0": "1 to 100", "/v1/queues/jobs/consumers?max=": "?max=", "/v1/queues/" + strings.Repeat("x", 256) + "/consumers": "256 bytes"} {
+		for path, want := range map[string]string{
+			"/v1/queues/jobs/consumers?max=0":                       "1 to 100",
+			"/v1/queues/jobs/consumers?max=":                        "?max=",
+			"/v1/queues/" + strings.Repeat("x", 256) + "/consumers": "256 bytes",
+		} {
 			if code, text := h.request("POST", path); code != 400 || !strings.Contains(text, want) {
 				t.Errorf("POST %s: %d %s", path, code, text)
 			}

@@ -25,10 +25,19 @@ func requestError(what, why, do string) error {
 	return &problem.Error{Problem: problem.Problem{Code: "request", What: what, Why: why, Do: do}, Err: errRequest}
 }
 
-var errTooLarge = &problem.Error{Problem: problem.Problem{Code: "too-large", What: "the body is too large", Why: fmt.Sprintf("it has more than %d bytes", maxBody),
-	Do: "store the data elsewhere, and send its location"}, Err: errRequest}
+var errTooLarge = &problem.Error{Problem: problem.Problem{
+	Code: "too-large",
+	What: "the body is too large",
+	Why:  fmt.Sprintf("it has more than %d bytes", maxBody),
+	Do:   "store the data elsewhere, and send its location",
+}, Err: errRequest}
 
-var errNeverSet = &problem.Error{Problem: problem.Problem{Code: "not-found", What: "the setting was never set", Why: "perhaps it has another name", Do: "check /v1/settings"}, Err: errRequest}
+var errNeverSet = &problem.Error{Problem: problem.Problem{
+	Code: "not-found",
+	What: "the setting was never set",
+	Why:  "perhaps it has another name",
+	Do:   "check /v1/settings",
+}, Err: errRequest}
 
 // errNotRetryable is wrapped by the errors of requests that may have taken effect, and would take effect
 // once more if they were sent again.
@@ -40,7 +49,12 @@ func markNotRetryable(err error, do string) error {
 	if !errors.Is(err, recipes.ErrUnknownOutcome) {
 		return err
 	}
-	return &problem.Error{Problem: problem.Problem{Code: "unknown-outcome", What: "the request may have taken effect, or may still do so", Why: err.Error(), Do: do}, Err: errNotRetryable}
+	return &problem.Error{Problem: problem.Problem{
+		Code: "unknown-outcome",
+		What: "the request may have taken effect, or may still do so",
+		Why:  err.Error(),
+		Do:   do,
+	}, Err: errNotRetryable}
 }
 
 // writeError responds with err as a problem.
@@ -90,7 +104,9 @@ func statusOf(err error) int {
 		return http.StatusConflict
 	case errors.Is(err, recipes.ErrLost):
 		return http.StatusGone
-	case errors.Is(err, recipes.ErrName), errors.Is(err, recipes.ErrOption), errors.Is(err, recipes.ErrValue), errors.Is(err, recipes.ErrInstance), errors.Is(err, recipes.ErrWeight), errors.Is(err, recipes.ErrTTL), errors.Is(err, setting.ErrRefused), errors.Is(err, errRequest):
+	case errors.Is(err, recipes.ErrName), errors.Is(err, recipes.ErrOption), errors.Is(err, recipes.ErrValue),
+		errors.Is(err, recipes.ErrInstance), errors.Is(err, recipes.ErrWeight), errors.Is(err, recipes.ErrTTL),
+		errors.Is(err, setting.ErrRefused), errors.Is(err, errRequest):
 		return http.StatusBadRequest
 	case errors.Is(err, schedule.ErrNotFound), errors.Is(err, recipes.ErrNoSubscriber), errors.Is(err, recipes.ErrNoItem):
 		return http.StatusNotFound
@@ -117,15 +133,35 @@ func problemOf(err error) problem.Problem {
 	case isOverloaded(err):
 		return etcderr.Overloaded()
 	case etcderr.TooLarge(err):
-		return problem.Problem{Code: "too-large", What: "the value is too large", Why: fmt.Sprintf("one write may have at most %d bytes, names included", maxWrite), Do: errTooLarge.Do}
+		return problem.Problem{
+			Code: "too-large",
+			What: "the value is too large",
+			Why:  fmt.Sprintf("one write may have at most %d bytes, names included", maxWrite),
+			Do:   errTooLarge.Do,
+		}
 	case errors.As(err, &p):
 		return p.Problem
 	case errors.Is(err, schedule.ErrNotFound):
-		return problem.Problem{Code: "not-found", What: "no such schedule", Why: "no process has run it yet", Do: "check /v1/schedules, or start a program that runs it"}
+		return problem.Problem{
+			Code: "not-found",
+			What: "no such schedule",
+			Why:  "no process has run it yet",
+			Do:   "check /v1/schedules, or start a program that runs it",
+		}
 	case errors.Is(err, schedule.ErrRunning):
-		return problem.Problem{Code: "running", What: "the schedule was not removed", Why: err.Error(), Do: "stop these processes, which would create it again, and try again"}
+		return problem.Problem{
+			Code: "running",
+			What: "the schedule was not removed",
+			Why:  err.Error(),
+			Do:   "stop these processes, which would create it again, and try again",
+		}
 	case errors.Is(err, setting.ErrChanged):
-		return problem.Problem{Code: "changed", What: "the setting has a different version", Why: err.Error(), Do: "read it again, decide again, and send its new ETag"}
+		return problem.Problem{
+			Code: "changed",
+			What: "the setting has a different version",
+			Why:  err.Error(),
+			Do:   "read it again, decide again, and send its new ETag",
+		}
 	case errors.Is(err, settingform.ErrNewer):
 		return problem.Problem{Code: "setting-format", What: "the setting was not changed", Why: err.Error(), Do: "ask a node that has the newest version"}
 	case errors.Is(err, rpctypes.ErrPermissionDenied):

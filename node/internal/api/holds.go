@@ -80,8 +80,12 @@ func serveNoName(w http.ResponseWriter, r *http.Request) {
 		writeError(w, requestError("the name is empty", "an unset variable may be the cause", "specify a name"))
 		return
 	}
-	web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "no route for POST " + r.URL.Path,
-		Why: "a name is one path segment", Do: "write a / in a name as %2F"})
+	web.Answer(w, http.StatusNotFound, problem.Problem{
+		Code: "no-route",
+		What: "no route for POST " + r.URL.Path,
+		Why:  "a name is one path segment",
+		Do:   "write a / in a name as %2F",
+	})
 }
 
 // A hold is a lock, leadership or similar that a caller keeps while its connection is open.
@@ -242,7 +246,12 @@ func hundredths(d time.Duration) float64 { return float64(d/(10*time.Millisecond
 // release through them would free h too early.
 func (h *hold) stopAndWait(gone <-chan struct{}, cause error) {
 	if errors.Is(cause, recipes.ErrLost) {
-		h.lines.send(stopEvent{Event: "lost", Problem: problem.Problem{Code: "lost", What: "you no longer hold it", Why: cause.Error(), Do: "stop the work, and acquire the hold again"}})
+		h.lines.send(stopEvent{Event: "lost", Problem: problem.Problem{
+			Code: "lost",
+			What: "you no longer hold it",
+			Why:  cause.Error(),
+			Do:   "stop the work, and acquire the hold again",
+		}})
 		return
 	}
 	h.mu.Lock()
@@ -250,7 +259,12 @@ func (h *hold) stopAndWait(gone <-chan struct{}, cause error) {
 	t := time.NewTimer(time.Until(h.promised))
 	h.mu.Unlock()
 	defer t.Stop()
-	err := h.lines.send(stopEvent{Event: "stop", Problem: problem.Problem{Code: "stop", What: "stop the work, and close the connection", Why: cause.Error(), Do: fmt.Sprintf("do so within %v, and acquire the hold again later", minValidity)}})
+	err := h.lines.send(stopEvent{Event: "stop", Problem: problem.Problem{
+		Code: "stop",
+		What: "stop the work, and close the connection",
+		Why:  cause.Error(),
+		Do:   fmt.Sprintf("do so within %v, and acquire the hold again later", minValidity),
+	}})
 	if err != nil && h.lines.timedOut.Load() {
 		gone = nil
 	}
@@ -261,8 +275,12 @@ func (h *hold) stopAndWait(gone <-chan struct{}, cause error) {
 	}
 }
 
-var errNotHeld = &problem.Error{Problem: problem.Problem{Code: "lost", What: "you do not hold that", Why: "it was released or lost, or the node was restarted",
-	Do: "stop the work, and acquire the hold again"}, Err: recipes.ErrLost}
+var errNotHeld = &problem.Error{Problem: problem.Problem{
+	Code: "lost",
+	What: "you do not hold that",
+	Why:  "it was released or lost, or the node was restarted",
+	Do:   "stop the work, and acquire the hold again",
+}, Err: recipes.ErrLost}
 
 // find returns the hold that the request's ID names. The request is a sign that the caller is alive.
 func (hs *Holds) find(r *http.Request) any {
@@ -299,7 +317,8 @@ func (hs *Holds) serveHold(w http.ResponseWriter, r *http.Request) {
 		return
 	case *instanceHold:
 		if err := hs.Client().Majority().Err; err != nil {
-			writeError(w, problem.Refuse(err, "no-quorum", "others may no longer see the instance", reasonOf(err), "keep the connection open: the node lists it again when it reaches a quorum"))
+			writeError(w, problem.Refuse(err, "no-quorum", "others may no longer see the instance", reasonOf(err),
+				"keep the connection open: the node lists it again when it reaches a quorum"))
 			return
 		}
 		web.AnswerLine(w, http.StatusOK, struct{}{})
@@ -350,6 +369,10 @@ func (hs *Holds) serveRelease(w http.ResponseWriter, r *http.Request) {
 
 // serveNoHold refuses a request below /v1/holds that matches no route.
 func serveNoHold(w http.ResponseWriter, r *http.Request) {
-	web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "no route for " + r.Method + " " + r.URL.Path,
-		Why: "the ID of a hold is one path segment", Do: "send GET or DELETE /v1/holds/ID, or POST /v1/holds/ID/done, failed, later or rejected"})
+	web.Answer(w, http.StatusNotFound, problem.Problem{
+		Code: "no-route",
+		What: "no route for " + r.Method + " " + r.URL.Path,
+		Why:  "the ID of a hold is one path segment",
+		Do:   "send GET or DELETE /v1/holds/ID, or POST /v1/holds/ID/done, failed, later or rejected",
+	})
 }

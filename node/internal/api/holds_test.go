@@ -120,7 +120,8 @@ func TestHoldsOfOtherKinds(t *testing.T) {
 			{"POST", listed.Hold + "/done", "the hold is an instance"}, {"PUT", listed.Hold + "/settings/x", "the hold is an instance"},
 		} {
 			body := map[string]string{"PATCH": "{}", "PUT": "1"}[c[0]]
-			if code, text, _ := h.requestWithBody(c[0], "/v1/holds/"+c[1], body); code != 400 || !strings.Contains(text, c[2]) || !strings.Contains(text, `"do": "`) {
+			if code, text, _ := h.requestWithBody(c[0], "/v1/holds/"+c[1], body); code != 400 ||
+				!strings.Contains(text, c[2]) || !strings.Contains(text, `"do": "`) {
 				t.Errorf("%s %s: %d %s", c[0], c[1], code, text)
 			}
 		}

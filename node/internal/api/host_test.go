@@ -44,7 +44,13 @@ func serve(t *testing.T, client func() *recipes.Client, capacity int, options ..
 	a := api.API{Name: "box1", Client: client, Streams: api.AtMost(10)}
 	a.Route(mux)
 	a.RouteOperations(mux)
-	holds := &api.Holds{Client: client, API: api.API{Client: client}, Caller: func(*http.Request) string { return "box1:4711" }, Room: api.AtMost(capacity), Uptime: h.uptime}
+	holds := &api.Holds{
+		Client: client,
+		API:    api.API{Client: client},
+		Caller: func(*http.Request) string { return "box1:4711" },
+		Room:   api.AtMost(capacity),
+		Uptime: h.uptime,
+	}
 	for _, set := range options {
 		set(holds)
 	}

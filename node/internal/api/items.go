@@ -46,7 +46,8 @@ func (a API) serveItems(w http.ResponseWriter, r *http.Request) {
 	limit := 20
 	if q := r.URL.Query(); q.Has("max") {
 		if limit, err = strconv.Atoi(q.Get("max")); err != nil || limit < 1 {
-			writeError(w, requestError("?max="+q.Get("max")+" is not a number of items", "max must be a whole number of at least 1", "omit it to get at most 20"))
+			writeError(w,
+				requestError("?max="+q.Get("max")+" is not a number of items", "max must be a whole number of at least 1", "omit it to get at most 20"))
 			return
 		}
 	}

@@ -97,7 +97,8 @@ func (a API) serveBreakItem(w http.ResponseWriter, r *http.Request) {
 	var fence int64
 	a.editQueue(w, r, "?fence=4711", fenceParsers(&fence), func(ctx context.Context, q *rawQueue) (any, error) {
 		if fence <= 0 {
-			return nil, requestError("?fence= is missing, or not above 0", "it says which delivery of the item is meant", "take it from the field working of GET /v1/queues/NAME")
+			return nil, requestError("?fence= is missing, or not above 0",
+				"it says which delivery of the item is meant", "take it from the field working of GET /v1/queues/NAME")
 		}
 		return nil, q.Break(ctx, r.PathValue("id"), fence)
 	})

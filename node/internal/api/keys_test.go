@@ -90,7 +90,11 @@ func TestKeys(t *testing.T) {
 			t.Errorf("after its ttl: %d %s", w.Code, w.Body)
 		}
 		all := strings.Join(stream.events(), "\n")
-		for _, want := range []string{`{"key":"room/lamp"}` + "\n" + `{"key":"room/lamp","value":"on\n","version":`, `"value_base64":"/wA="`, `"value":"short"`} {
+		for _, want := range []string{
+			`{"key":"room/lamp"}` + "\n" + `{"key":"room/lamp","value":"on\n","version":`,
+			`"value_base64":"/wA="`,
+			`"value":"short"`,
+		} {
 			if !strings.Contains(all, want) {
 				t.Errorf("the events lack %s:\n%s", want, all)
 			}

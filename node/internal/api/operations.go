@@ -36,7 +36,10 @@ func (a API) RouteOperations(mux Mux) {
 
 // serveOperation calls do, which returns the response body or nil. It rejects a request body and parameters without a
 // parser, since those may have been meant to narrow the change.
-func (a API) serveOperation(w http.ResponseWriter, r *http.Request, example string, parsers map[string]func(string) error, do func(context.Context, *recipes.Client) (any, error)) {
+func (a API) serveOperation(
+	w http.ResponseWriter, r *http.Request, example string, parsers map[string]func(string) error,
+	do func(context.Context, *recipes.Client) (any, error),
+) {
 	var resp any
 	err := parseQuery(r, example, parsers)
 	if err == nil {
@@ -91,7 +94,8 @@ func (a API) serveBreak(lookup breaker) http.HandlerFunc {
 				return nil, err
 			}
 			if !slices.ContainsFunc(all, func(c recipes.Contender) bool { return c.Fence == fence }) {
-				return nil, problem.Refuse(errNoHolder, "no-holder", fmt.Sprintf("no holder has fence %d", fence), "perhaps it was released or lost meanwhile", "GET the current holder")
+				return nil, problem.Refuse(errNoHolder, "no-holder", fmt.Sprintf("no holder has fence %d", fence),
+					"perhaps it was released or lost meanwhile", "GET the current holder")
 			}
 			return nil, breakHold(ctx, fence)
 		})

@@ -22,7 +22,8 @@ import (
 // Each row has the advice for its names. Missing on purpose: pretty, verbose, consistent and quorum,
 // which ask for what happens anyway, and token, which a program's login may read.
 var foreignParams = []struct{ names, do string }{
-	{"cas prevExist prevIndex prevValue if-version if-match", `for a condition on a key or a setting, send the header If-Match: "VERSION", or If-None-Match: * if it must not exist yet`},
+	{"cas prevExist prevIndex prevValue if-version if-match",
+		`for a condition on a key or a setting, send the header If-Match: "VERSION", or If-None-Match: * if it must not exist yet`},
 	{"index waitIndex wait stream start_revision hash", "to watch changes, send GET with the header Accept: text/event-stream"},
 	{"stale serializable cached max_stale", "only GET /v1/settings and /v1/settings/NAME can answer without a quorum, with ?stale=true"},
 	{"ttl lease refresh", "only a key can expire: PUT /v1/keys/NAME?ttl=30s"},
@@ -30,7 +31,8 @@ var foreignParams = []struct{ names, do string }{
 	{"recurse recursive keys keys_only count_only separator prefix dir range_end sorted sort_order sort_target",
 		"for all keys with a prefix, send the request to /v1/keys?prefix=PREFIX; peer kv ls also lists them"},
 	{"safe-to-stop", "use GET /readyz/safe-to-stop"},
-	{"revision rev min_mod_revision max_mod_revision min_create_revision max_create_revision", "only the current state is served; peer setting history NAME lists the versions of a setting"},
+	{"revision rev min_mod_revision max_mod_revision min_create_revision max_create_revision",
+		"only the current state is served; peer setting history NAME lists the versions of a setting"},
 	{"dc datacenter ns namespace partition peer segment", "a socket serves one cluster and one application: ask on the socket of the other one"},
 	{"filter tag near node node-meta", "filter the response; GET /v1/services/NAME takes ?passing=true and ?zone="},
 	{"raw flags prev_kv noValueOnSuccess ignore_value ignore_lease exclude wan enable reason note replace-existing-checks merge-central-config", ""},
@@ -117,7 +119,8 @@ func validateQuery(r *http.Request) (query string, err error) {
 	}
 	for _, name := range conditions {
 		if !slices.Contains(op.headers, name) {
-			return "", requestError(name+" is not supported by "+pattern, "the change would be made without the condition", "omit it; only a single key or setting has a version")
+			return "", requestError(name+" is not supported by "+pattern,
+				"the change would be made without the condition", "omit it; only a single key or setting has a version")
 		}
 	}
 	pairs := strings.Split(r.URL.RawQuery, "&")

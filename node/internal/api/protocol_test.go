@@ -9,13 +9,13 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"strings"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node/internal/api"
 	"github.com/quorate/quorate/node/nodetest"
 	"github.com/quorate/quorate/recipes"
@@ -127,7 +127,8 @@ func TestEachKindCanBeRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 		put := exchange{request: "PUT /v1/settings/s", body: "1", want: 200}
-		checkExchanges(t, h, put, put, exchange{"PUT /v1/settings/s%2Ft", `1`, ``, 200, ``, ``}, exchange{"DELETE /v1/semaphores/pool", ``, ``, 409, `is in use`, ``})
+		checkExchanges(t, h, put, put, exchange{"PUT /v1/settings/s%2Ft", `1`, ``, 200, ``, ``},
+			exchange{"DELETE /v1/semaphores/pool", ``, ``, 409, `is in use`, ``})
 		held.Release(ctx)
 		v.NoSpace(time.Minute)
 		checkExchanges(t, h, []exchange{
@@ -168,7 +169,8 @@ func TestStaleStateIsMarked(t *testing.T) {
 		marked := func(want bool) {
 			t.Helper()
 			for path, r := range streams {
-				if all := r.events(); len(all) == 0 || strings.Count(all[len(all)-1], `"stale":true`) != map[bool]int{true: 1}[want] || !json.Valid([]byte(all[len(all)-1])) {
+				if all := r.events(); len(all) == 0 ||
+					strings.Count(all[len(all)-1], `"stale":true`) != map[bool]int{true: 1}[want] || !json.Valid([]byte(all[len(all)-1])) {
 					t.Errorf("%s, stale %v: %q", path, want, all)
 				}
 			}
@@ -274,7 +276,8 @@ func TestRejectionsAreDistinguishable(t *testing.T) {
 					condition = []string{"If-None-Match: *"}
 				}
 				w := send(h, method, path, "1", condition...)
-				if got := w.Body.String(); w.Code != c.want || !strings.Contains(got, c.has) || strings.Contains(got, "majority") || (w.Header().Get("Retry-After") != "") != (c.want == 503) {
+				if got := w.Body.String(); w.Code != c.want || !strings.Contains(got, c.has) ||
+					strings.Contains(got, "majority") || (w.Header().Get("Retry-After") != "") != (c.want == 503) {
 					t.Errorf("%s with %q: %d %v %s", request, c.err, w.Code, w.Header(), got)
 				}
 			}
@@ -295,7 +298,8 @@ func TestStreamClientsReconnect(t *testing.T) {
 		t.Errorf("an EventSource gets %d %s", w.Code, w.Body)
 	}
 	w := httptest.NewRecorder()
-	if _, err := api.NewStream(struct{ http.ResponseWriter }{w}, httptest.NewRequest("GET", "/", nil)); err == nil || w.Code != 501 || !strings.Contains(w.Body.String(), "Unwrap") {
+	if _, err := api.NewStream(struct{ http.ResponseWriter }{w}, httptest.NewRequest("GET", "/", nil)); err == nil ||
+		w.Code != 501 || !strings.Contains(w.Body.String(), "Unwrap") {
 		t.Errorf("behind a middleware without Flush: %v, %d %s", err, w.Code, w.Body)
 	}
 }
@@ -303,11 +307,7 @@ func TestStreamClientsReconnect(t *testing.T) {
 // A caller that stops sending gets its answer. On a Unix socket, one that has gone ends its request.
 func TestHalfClose(t *testing.T) {
 	t.Parallel()
-	dir, err := os.MkdirTemp("", "api") // t.TempDir is too long for a socket on some systems
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer os.RemoveAll(dir)
+	dir := testenv.ShortDir(t)
 	for network, addr := range map[string]string{"unix": dir + "/s", "tcp": "127.0.0.1:0"} {
 		l, err := net.Listen(network, addr)
 		if err != nil {

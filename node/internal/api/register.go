@@ -139,8 +139,12 @@ func setIfPresent[T any](field, to *T) {
 // One transaction checks the hold and writes.
 func (hs *Holds) serveGuardedSetting(w http.ResponseWriter, r *http.Request) {
 	if hs.NoSettings {
-		writeErrorStatus(w, http.StatusForbidden, &problem.Error{Problem: problem.Problem{Code: "read-only", What: "settings cannot be changed here",
-			Why: "the program has mounted this handler without HandlerOptions.Write", Do: "set that option, or use the control socket"}})
+		writeErrorStatus(w, http.StatusForbidden, &problem.Error{Problem: problem.Problem{
+			Code: "read-only",
+			What: "settings cannot be changed here",
+			Why:  "the program has mounted this handler without HandlerOptions.Write",
+			Do:   "set that option, or use the control socket",
+		}})
 		return
 	}
 	v, err := readValue(w, r)

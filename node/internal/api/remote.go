@@ -20,10 +20,18 @@ import (
 const remoteIdleTimeout = 30 * time.Second
 
 var (
-	errIdleTimeout = &problem.Error{Problem: problem.Problem{Code: "forgotten", What: "your hold was released", Why: fmt.Sprintf("it has not been refreshed for %v", remoteIdleTimeout),
-		Do: "acquire it again, and send GET /v1/holds/ID every few seconds"}}
-	errNoFlush = &problem.Error{Problem: problem.Problem{Code: "no-flush", What: "this server cannot stream a response", Why: "the program wraps its http.ResponseWriter in one that cannot flush",
-		Do: "give that wrapper the method Unwrap, or mount the handler outside of it"}}
+	errIdleTimeout = &problem.Error{Problem: problem.Problem{
+		Code: "forgotten",
+		What: "your hold was released",
+		Why:  fmt.Sprintf("it has not been refreshed for %v", remoteIdleTimeout),
+		Do:   "acquire it again, and send GET /v1/holds/ID every few seconds",
+	}}
+	errNoFlush = &problem.Error{Problem: problem.Problem{
+		Code: "no-flush",
+		What: "this server cannot stream a response",
+		Why:  "the program wraps its http.ResponseWriter in one that cannot flush",
+		Do:   "give that wrapper the method Unwrap, or mount the handler outside of it",
+	}}
 )
 
 // An idleTracker cancels the request of a remote caller that stops refreshing its holds. A waiter has no ID to refresh,

@@ -40,10 +40,14 @@ var featuresByKind = map[string]kindFeatures{
 	"semaphores": {holdable: true},
 	"queues":     {changes: "POST /v1/queues/NAME/items, and on the control socket by DELETE /v1/queues/NAME/items and DELETE /v1/queues/NAME"},
 	"topics":     {changes: "POST /v1/topics/NAME/messages, and POST and DELETE /v1/topics/NAME/subscribers/SUBSCRIBER"},
-	"services":   {holdable: true, filter: instanceFilter, formats: map[string]func(any) any{"prometheus": func(s any) any { return targets(s.(recipes.ServiceInfo)) }}},
-	"settings":   {stale: &staleSettings, changes: "PUT and DELETE /v1/settings/NAME", etag: func(s any) string { return etag(s.(setting.Info).Number) }},
-	"files":      {changes: "PUT and DELETE /v1/files/NAME"},
-	"schedules":  {changes: "POST /v1/schedules/NAME/runs, and on the control socket by DELETE /v1/schedules/NAME"},
+	"services": {
+		holdable: true,
+		filter:   instanceFilter,
+		formats:  map[string]func(any) any{"prometheus": func(s any) any { return targets(s.(recipes.ServiceInfo)) }},
+	},
+	"settings":  {stale: &staleSettings, changes: "PUT and DELETE /v1/settings/NAME", etag: func(s any) string { return etag(s.(setting.Info).Number) }},
+	"files":     {changes: "PUT and DELETE /v1/files/NAME"},
+	"schedules": {changes: "POST /v1/schedules/NAME/runs, and on the control socket by DELETE /v1/schedules/NAME"},
 }
 
 // staleSettings falls back to this machine's cache without a quorum.
@@ -120,7 +124,8 @@ func (res resource) serveOne(a API, w http.ResponseWriter, r *http.Request) {
 	if q := r.URL.Query(); q.Has("as") {
 		format = res.formats[q.Get("as")]
 		if format == nil {
-			writeError(w, requestError("?as="+strconv.Quote(q.Get("as"))+" is not a format of "+res.Plural, "only services have another format, which is prometheus", "omit it"))
+			writeError(w, requestError("?as="+strconv.Quote(q.Get("as"))+" is not a format of "+res.Plural,
+				"only services have another format, which is prometheus", "omit it"))
 			return
 		}
 	}
@@ -166,19 +171,32 @@ func (res resource) serveNoRoute(w http.ResponseWriter, r *http.Request) {
 	case named && strings.Trim(rest, "/") == "":
 		writeError(w, requestError("the name is empty", "an unset variable may be the cause", "specify a name, or ask for /v1/"+res.Plural))
 	case r.Method == http.MethodGet || r.Method == http.MethodHead:
-		web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "no route for /v1/" + res.Plural + "/" + rest,
-			Why: "a name is one path segment", Do: "write a / in a name as %2F"})
+		web.Answer(w, http.StatusNotFound, problem.Problem{
+			Code: "no-route",
+			What: "no route for /v1/" + res.Plural + "/" + rest,
+			Why:  "a name is one path segment",
+			Do:   "write a / in a name as %2F",
+		})
 	case res.changes != "":
 		w.Header().Set("Allow", "GET, HEAD")
-		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{Code: "method", What: "method " + r.Method + " is not allowed for " + r.URL.Path,
-			Why: res.Plural + " are changed by " + res.changes, Do: "send such a request, and write a / in a name as %2F"})
+		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{
+			Code: "method",
+			What: "method " + r.Method + " is not allowed for " + r.URL.Path,
+			Why:  res.Plural + " are changed by " + res.changes,
+			Do:   "send such a request, and write a / in a name as %2F",
+		})
 	default:
 		do := "use GET"
 		if res.holdable {
-			do += "; to hold one while your connection is open, send POST /v1/" + res.Plural + "/NAME to the control socket, or to a handler with HandlerOptions.Hold"
+			do += "; to hold one while your connection is open, send POST /v1/" + res.Plural + "/NAME to the control socket, " +
+				"or to a handler with HandlerOptions.Hold"
 		}
 		w.Header().Set("Allow", "GET, HEAD")
-		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{Code: "read-only", What: "method " + r.Method + " is not allowed",
-			Why: "/v1/" + res.Plural + " is read-only", Do: do})
+		web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{
+			Code: "read-only",
+			What: "method " + r.Method + " is not allowed",
+			Why:  "/v1/" + res.Plural + " is read-only",
+			Do:   do,
+		})
 	}
 }

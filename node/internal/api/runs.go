@@ -77,7 +77,8 @@ func scheduleOptions(r *http.Request) (when schedule.When, o schedule.Options, e
 		"late":       func(v string) (err error) { o.Late, err = parseNonNegativeDuration(v); return err },
 	})
 	if err == nil && given != 1 {
-		err = requestError("a schedule needs either ?every= or ?cron=", "these parameters say when the schedule is due", "write it as in ?every=1h, with the same value for all callers; to start one run now, send POST /v1/schedules/NAME/runs")
+		err = requestError("a schedule needs either ?every= or ?cron=", "these parameters say when the schedule is due",
+			"write it as in ?every=1h, with the same value for all callers; to start one run now, send POST /v1/schedules/NAME/runs")
 	}
 	return when, o, err
 }

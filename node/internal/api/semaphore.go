@@ -23,7 +23,8 @@ func (hs *Holds) serveSemaphore(w http.ResponseWriter, r *http.Request) {
 	}
 	err := parseQuery(r, "?limit=3&weight=1&wait=30s", map[string]func(string) error{"limit": number(&limit), "weight": number(&weight), "wait": wait.parse})
 	if err == nil && limit == 0 {
-		err = requestError("?limit= is missing", "it is the number of units that the semaphore has", "write it as in ?limit=3, with the same value for all callers")
+		err = requestError("?limit= is missing", "it is the number of units that the semaphore has",
+			"write it as in ?limit=3, with the same value for all callers")
 	}
 	if err != nil {
 		writeError(w, err)

@@ -29,8 +29,12 @@ func (s Capacity) Serve(serve func()) error {
 		serve()
 		return nil
 	default:
-		return &problem.Error{Problem: problem.Problem{Code: "streams", What: "too many streams",
-			Why: fmt.Sprintf("%d streams are open already, which is the limit", cap(s)), Do: "close some of them, or poll without Accept: text/event-stream"}}
+		return &problem.Error{Problem: problem.Problem{
+			Code: "streams",
+			What: "too many streams",
+			Why:  fmt.Sprintf("%d streams are open already, which is the limit", cap(s)),
+			Do:   "close some of them, or poll without Accept: text/event-stream",
+		}}
 	}
 }
 

@@ -60,8 +60,14 @@ func TestMessages(t *testing.T) {
 		ask("POST", "?path=web/box2/info", `{"n": 2}`)
 		ask("POST", "", `{"n": 3}`)
 		for query, want := range map[string]string{
-			"": "[{{1}} {{2}} {{3}}]", "?max=2": "[{{2}} {{3}}]", "?only=web/": "[{{1}} {{2}}]", "?only=web/+/errors": "[{{1}}]", "?only=web/%2B/info": "[{{2}}]",
-			"?since=30s": "[{{2}} {{3}}]", "?since=" + between: "[{{2}} {{3}}]", "?after=" + one.ID: "[{{2}} {{3}}]",
+			"":                   "[{{1}} {{2}} {{3}}]",
+			"?max=2":             "[{{2}} {{3}}]",
+			"?only=web/":         "[{{1}} {{2}}]",
+			"?only=web/+/errors": "[{{1}}]",
+			"?only=web/%2B/info": "[{{2}}]",
+			"?since=30s":         "[{{2}} {{3}}]",
+			"?since=" + between:  "[{{2}} {{3}}]",
+			"?after=" + one.ID:   "[{{2}} {{3}}]",
 		} {
 			var got []struct{ Value struct{ N int } }
 			code, text := ask("GET", query, "")

@@ -16,7 +16,8 @@ var routeHints = []struct{ segments, do string }{
 	{"txn lease compaction maintenance auth", "use etcd's API, on etcd.sock beside the control socket or on an application's port"},
 	{"kv key keys watch", "use /v1/keys/NAME or /v1/keys?prefix=PREFIX, on the control socket"},
 	{"session sessions", "use POST /v1/locks/NAME, which holds the lock while the connection is open"},
-	{"service services registry register deregister check checks", "use GET /v1/services, or /v1/services/NAME: GET lists its instances, and POST registers one"},
+	{"service services registry register deregister check checks",
+		"use GET /v1/services, or /v1/services/NAME: GET lists its instances, and POST registers one"},
 	{"member members node nodes peers raft operator cluster", "use GET /v1/members"},
 	{"metrics", "use GET /metrics"},
 	{"safe-to-stop", "use GET /readyz/safe-to-stop, on the control socket"},
@@ -36,12 +37,20 @@ func WithRouteHints(mux *http.ServeMux) http.Handler {
 		}
 		if allowed := allowedMethods(mux, r); allowed != "" {
 			w.Header().Set("Allow", allowed)
-			web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{Code: "method", What: r.Method + " is not allowed at " + r.URL.Path,
-				Why: "the route has other methods", Do: "use one of " + allowed})
+			web.Answer(w, http.StatusMethodNotAllowed, problem.Problem{
+				Code: "method",
+				What: r.Method + " is not allowed at " + r.URL.Path,
+				Why:  "the route has other methods",
+				Do:   "use one of " + allowed,
+			})
 			return
 		}
-		web.Answer(w, http.StatusNotFound, problem.Problem{Code: "no-route", What: "no route for " + r.Method + " " + r.URL.Path,
-			Why: "the path is unknown, or not enabled on this handler", Do: routeHint(r.URL.Path)})
+		web.Answer(w, http.StatusNotFound, problem.Problem{
+			Code: "no-route",
+			What: "no route for " + r.Method + " " + r.URL.Path,
+			Why:  "the path is unknown, or not enabled on this handler",
+			Do:   routeHint(r.URL.Path),
+		})
 	})
 }
 

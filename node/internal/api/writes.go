@@ -94,12 +94,14 @@ func parsePrecondition(h http.Header) (o setting.SetOptions, err error) {
 	case len(match) == 0 && len(none) == 1 && strings.TrimSpace(none[0]) == "*":
 		return setting.SetOptions{IfVersion: -1}, nil
 	case len(none) > 0 || len(match) > 1:
-		return o, requestError("this use of If-Match or If-None-Match is not supported", "a change can require only one version", `send If-Match: "VERSION" alone, or If-None-Match: * if it must not exist yet`)
+		return o, requestError("this use of If-Match or If-None-Match is not supported",
+			"a change can require only one version", `send If-Match: "VERSION" alone, or If-None-Match: * if it must not exist yet`)
 	}
 	v, err := strconv.ParseInt(strings.Trim(strings.TrimPrefix(strings.TrimSpace(match[0]), "W/"), `"`), 10, 64)
 	switch {
 	case err != nil || v < 0:
-		return o, requestError(fmt.Sprintf("If-Match: %s is not a version", match[0]), "a version is the ETag of the response to GET: a number in quotes", "read the resource first, and send its ETag")
+		return o, requestError(fmt.Sprintf("If-Match: %s is not a version", match[0]),
+			"a version is the ETag of the response to GET: a number in quotes", "read the resource first, and send its ETag")
 	case v == 0:
 		v = -1 // version 0 means that it must never have been set
 	}
@@ -158,7 +160,8 @@ func itemOptions(r *http.Request) (o recipes.ItemOptions, err error) {
 		case "delay":
 			o.Delay, err = values.ParseDuration(v)
 			if o.Delay < 0 {
-				return o, problem.Refuse(recipes.ErrOption, "option", "a negative delay is refused", "an item cannot be ready before it is enqueued", "leave it out")
+				return o, problem.Refuse(recipes.ErrOption, "option", "a negative delay is refused",
+					"an item cannot be ready before it is enqueued", "leave it out")
 			}
 		case "retain":
 			o.Retain, err = parseNonNegativeDuration(v)
@@ -196,7 +199,8 @@ func idempotencyKey(r *http.Request) (id string, err error) {
 		id = s
 	}
 	if id == "" || len(keys) > 1 {
-		return "", requestError("the Idempotency-Key is empty, or there are several", "an unset variable may be the cause", "send a new one for each item or message, or omit it")
+		return "", requestError("the Idempotency-Key is empty, or there are several",
+			"an unset variable may be the cause", "send a new one for each item or message, or omit it")
 	}
 	return id, nil
 }

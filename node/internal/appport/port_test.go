@@ -116,7 +116,8 @@ func TestOwner(t *testing.T) {
 
 // line is one of the kernel's table. Its addresses read the same in both byte orders.
 func line(local, remote, uid, inode int) string {
-	return fmt.Sprintf("   0: 7F00007F:%04X 7F00007F:%04X 01 00000000:00000000 00:00000000 00000000 %5d        0 %d 1 0000000000000000\n", local, remote, uid, inode)
+	return fmt.Sprintf("   0: 7F00007F:%04X 7F00007F:%04X 01 00000000:00000000 00:00000000 00000000 %5d        0 %d 1 0000000000000000\n",
+		local, remote, uid, inode)
 }
 
 func TestFindOwner(t *testing.T) {

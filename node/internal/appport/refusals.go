@@ -68,8 +68,12 @@ func (r *refusalServer) reject(c net.Conn, app string, why error) {
 		c.Close()
 		return
 	}
-	deliverOrClose(r.listener, &refusedConn{c, problem.Problem{Code: "app-group", What: "this user may not use the port of application " + app, Why: why.Error(),
-		Do: "add the user to that group with usermod -aG, or change group in apps of the node's configuration"}, release})
+	deliverOrClose(r.listener, &refusedConn{c, problem.Problem{
+		Code: "app-group",
+		What: "this user may not use the port of application " + app,
+		Why:  why.Error(),
+		Do:   "add the user to that group with usermod -aG, or change group in apps of the node's configuration",
+	}, release})
 }
 
 func (r *refusalServer) close() {

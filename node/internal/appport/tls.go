@@ -96,7 +96,11 @@ func (p *Port) closeRevoked() {
 		generation, err := p.cfg.TLS.Revocations(p.ctx, true)
 		trusted := p.authorities()
 		for _, c := range conns {
-			_, verifyErr := c.authority.Verify(x509.VerifyOptions{Roots: trusted, CurrentTime: c.authority.NotBefore, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
+			_, verifyErr := c.authority.Verify(x509.VerifyOptions{
+				Roots:       trusted,
+				CurrentTime: c.authority.NotBefore,
+				KeyUsages:   []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
+			})
 			if (err == nil && c.generation < generation) || verifyErr != nil {
 				c.raw.Close() // the close_notify of TLS would wait for a caller that does not read
 			}

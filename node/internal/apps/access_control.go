@@ -56,21 +56,27 @@ func (cfg Config) checkAdmission(c *env.Config) error {
 	case cfg.Plain+cfg.CAFile+cfg.CertFile+cfg.KeyFile != "" && len(cfg.ports()) == 0, cfg.PasswordFile != "" && cfg.Port == 0:
 		return env.RefuseConfig(prefix+"settings for a port, and no port", "they do not apply to the sockets", "set a port, or remove them")
 	case cfg.Plain != "" && (err != nil || network.Addr().Is4In6()):
-		return env.RefuseConfig(fmt.Sprintf("%splain %q", prefix, cfg.Plain), "it takes the network of the callers", "write it as in 172.18.0.0/16, or 10.0.0.7/32 for one machine")
+		return env.RefuseConfig(fmt.Sprintf("%splain %q", prefix, cfg.Plain), "it takes the network of the callers",
+			"write it as in 172.18.0.0/16, or 10.0.0.7/32 for one machine")
 	case cfg.Plain != "" && cfg.CAFile+cfg.CertFile+cfg.KeyFile != "":
 		return env.RefuseConfig(prefix+"plain and certificates", "a plain port does not use TLS", "remove one of the two")
 	case cfg.Plain != "" && !cfg.isPublic():
-		return env.RefuseConfig(prefix+"plain and a port on loopback", "no other machine reaches that port", "set listen to an address of this machine, or to 0.0.0.0; or remove plain")
+		return env.RefuseConfig(prefix+"plain and a port on loopback", "no other machine reaches that port",
+			"set listen to an address of this machine, or to 0.0.0.0; or remove plain")
 	case (cfg.CertFile == "") != (cfg.KeyFile == ""), cfg.CAFile != "" && cfg.CertFile == "":
 		return env.RefuseConfig(prefix+"incomplete certificates", "the port needs a certificate and its key", "set both cert_file and key_file")
 	case cfg.CertFile != "" && cfg.CAFile == "" && cfg.PasswordFile == "":
-		return env.RefuseConfig(prefix+"a certificate, and no client authentication", "anyone who reaches the port would have access", "set ca_file, or password_file")
+		return env.RefuseConfig(prefix+"a certificate, and no client authentication",
+			"anyone who reaches the port would have access", "set ca_file, or password_file")
 	case cfg.ZooKeeper != 0 && cfg.PasswordFile != "" && !cfg.requiresClientCert():
-		return env.RefuseConfig(prefix+"a port for ZooKeeper that only a password would guard", "that protocol cannot ask for the password", "set ca_file, or remove password_file")
+		return env.RefuseConfig(prefix+"a port for ZooKeeper that only a password would guard",
+			"that protocol cannot ask for the password", "set ca_file, or remove password_file")
 	case cfg.checksGroup() && runtime.GOOS != "linux":
-		return env.RefuseConfig(prefix+"a group and a port without certificates", "only Linux reports which user has opened a connection", "remove one of the two")
+		return env.RefuseConfig(prefix+"a group and a port without certificates",
+			"only Linux reports which user has opened a connection", "remove one of the two")
 	case cfg.requiresClientCert() && c.OwnTLS != nil && len(c.OwnTLS.AllowedCNs) == 0:
-		return env.RefuseConfig(prefix+"a port for holders of certificates, and TLS allows all common names", "the certificate of an application would let its holder act as a member",
+		return env.RefuseConfig(prefix+"a port for holders of certificates, and TLS allows all common names",
+			"the certificate of an application would let its holder act as a member",
 			"set AllowedCNs (tls.allowed_cns) on all nodes to the common names of the members")
 	}
 	return nil
@@ -83,7 +89,8 @@ func (cfg Config) loadTLS() (*appport.TLS, error) {
 	}
 	t, err := appport.LoadTLS(cfg.CAFile, cfg.CertFile, cfg.KeyFile)
 	if err != nil {
-		return nil, env.RefuseConfig("Apps has "+cfg.Name+" with certificates that cannot be used", err.Error(), "name files in PEM that the node's user may read, and a key without a passphrase")
+		return nil, env.RefuseConfig("Apps has "+cfg.Name+" with certificates that cannot be used", err.Error(),
+			"name files in PEM that the node's user may read, and a key without a passphrase")
 	}
 	return t, nil
 }
@@ -96,7 +103,8 @@ func (cfg Config) readPassword() (string, error) {
 	text, err := os.ReadFile(cfg.PasswordFile)
 	password := strings.TrimRight(strings.TrimPrefix(string(text), "\ufeff"), "\r\n")
 	if strings.TrimSpace(password) == "" || strings.ContainsAny(password, "\n\x00") {
-		return "", env.RefuseConfig("Apps has "+cfg.Name+" with a password that cannot be used", cmp.Or(err, errors.New(cfg.PasswordFile+" does not have exactly one line of text")).Error(),
+		return "", env.RefuseConfig("Apps has "+cfg.Name+" with a password that cannot be used",
+			cmp.Or(err, errors.New(cfg.PasswordFile+" does not have exactly one line of text")).Error(),
 			"write the password into that file, and let the node's user read it")
 	}
 	return password, nil
@@ -151,8 +159,12 @@ func (a *app) guardBrowsers(next http.Handler) http.Handler {
 			return
 		case loopback, a.Plain != "" && a.PasswordFile == "" && notAddress != nil && strings.Contains(host, "."):
 			a.portByNumber[a.Port].RecordRefusal(r.RemoteAddr, fmt.Errorf("it asked for the host %.100q, which is not in advertise", host))
-			web.Answer(w, http.StatusMisdirectedRequest, problem.Problem{Code: "host", What: fmt.Sprintf("%q is not a host name of this port", r.Host),
-				Why: "a web page whose host name resolves to this machine could read everything", Do: "use the port's address, or add the name to advertise of the application and restart the node"})
+			web.Answer(w, http.StatusMisdirectedRequest, problem.Problem{
+				Code: "host",
+				What: fmt.Sprintf("%q is not a host name of this port", r.Host),
+				Why:  "a web page whose host name resolves to this machine could read everything",
+				Do:   "use the port's address, or add the name to advertise of the application and restart the node",
+			})
 			return
 		}
 		web.Guard([]string{r.Host}, next).ServeHTTP(w, r)
@@ -172,8 +184,13 @@ func hostOf(header string) string {
 func (a *app) refusalProblem() *problem.Problem {
 	for _, port := range a.ports() {
 		if last := a.portByNumber[port].LastRefusal(); last != "" {
-			return &problem.Problem{Code: "app-refuses", What: "a port of application " + a.Name + " refuses a client", Why: last,
-				Do: "if it is your client, give it the certificate or password of this port, or change advertise, plain, group or the certificates in apps; this shows until no client has been refused for a minute"}
+			return &problem.Problem{
+				Code: "app-refuses",
+				What: "a port of application " + a.Name + " refuses a client",
+				Why:  last,
+				Do: "if it is your client, give it the certificate or password of this port, or change advertise, plain, " +
+					"group or the certificates in apps; this shows until no client has been refused for a minute",
+			}
 		}
 	}
 	return nil
@@ -181,8 +198,13 @@ func (a *app) refusalProblem() *problem.Problem {
 
 // kindText describes the credentials that a port requires.
 func kindText(k appwall.Kind) string {
-	text := map[appwall.Guard]string{appwall.GuardLoopback: "is on loopback", appwall.GuardPlain: "is plain", appwall.GuardCluster: "accepts the cluster's certificates",
-		appwall.GuardOwnCA: "accepts the certificates of ca_file", appwall.GuardTLS: "accepts no certificates"}[k.Guard]
+	text := map[appwall.Guard]string{
+		appwall.GuardLoopback: "is on loopback",
+		appwall.GuardPlain:    "is plain",
+		appwall.GuardCluster:  "accepts the cluster's certificates",
+		appwall.GuardOwnCA:    "accepts the certificates of ca_file",
+		appwall.GuardTLS:      "accepts no certificates",
+	}[k.Guard]
 	text = cmp.Or(text, "is of a newer kind")
 	if k.Password {
 		return text + " and has a password"
@@ -193,9 +215,13 @@ func kindText(k appwall.Kind) string {
 // portMismatchProblem returns a problem if another node's port is of another kind.
 func (a *app) portMismatchProblem() *problem.Problem {
 	for _, p := range a.namespace.Unlike() {
-		return &problem.Problem{Code: "app-ports-differ", What: "the ports of application " + a.Name + " differ",
-			Why: "the port here " + kindText(appwall.Kind{Guard: a.guard(), Password: a.PasswordFile != ""}) + "; the port at " + p.Name + " " + kindText(p.Kind) + "; a caller may use the weakest",
-			Do:  "set ca_file, cert_file, password_file and plain of that application alike on all nodes, and restart them"}
+		return &problem.Problem{
+			Code: "app-ports-differ",
+			What: "the ports of application " + a.Name + " differ",
+			Why: "the port here " + kindText(appwall.Kind{Guard: a.guard(), Password: a.PasswordFile != ""}) + "; " +
+				"the port at " + p.Name + " " + kindText(p.Kind) + "; a caller may use the weakest",
+			Do: "set ca_file, cert_file, password_file and plain of that application alike on all nodes, and restart them",
+		}
 	}
 	return nil
 }

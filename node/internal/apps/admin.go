@@ -70,8 +70,12 @@ func (m *Apps) checkExists(ctx context.Context, name string) error {
 	if len(names) > 0 {
 		why = "there are " + strings.Join(names, ", ")
 	}
-	return &problem.Error{Problem: problem.Problem{Code: "app-unknown", What: fmt.Sprintf("there is no application %q", name), Why: why,
-		Do: "correct the name, or add it to apps in the node's configuration and restart the node"}, Err: ErrApp}
+	return &problem.Error{Problem: problem.Problem{
+		Code: "app-unknown",
+		What: fmt.Sprintf("there is no application %q", name),
+		Why:  why,
+		Do:   "correct the name, or add it to apps in the node's configuration and restart the node",
+	}, Err: ErrApp}
 }
 
 // List returns this node's applications, and all others that have data in the store.
@@ -118,8 +122,12 @@ func (m *Apps) Remove(ctx context.Context, name string, force bool) error {
 		return fmt.Errorf("remove application %s: %w", name, err)
 	}
 	if !done {
-		return &problem.Error{Problem: problem.Problem{Code: "app-in-use", What: "application " + name + " was not removed", Why: "it has leases, so one of its programs may still run and hold a lock",
-			Do: "stop its programs and wait until peer app ls shows no leases; or revoke the leases too, with --force"}, Err: ErrApp}
+		return &problem.Error{Problem: problem.Problem{
+			Code: "app-in-use",
+			What: "application " + name + " was not removed",
+			Why:  "it has leases, so one of its programs may still run and hold a lock",
+			Do:   "stop its programs and wait until peer app ls shows no leases; or revoke the leases too, with --force",
+		}, Err: ErrApp}
 	}
 	return nil
 }
@@ -127,8 +135,12 @@ func (m *Apps) Remove(ctx context.Context, name string, force bool) error {
 // Certificate makes a new certificate for an application. A lifetime of 0 means no limit.
 func (m *Apps) Certificate(ctx context.Context, name string, lifetime time.Duration) (Certificate, error) {
 	if lifetime != 0 && lifetime < time.Minute {
-		return Certificate{}, &problem.Error{Problem: problem.Problem{Code: "app-cert", What: "a certificate cannot be valid for " + lifetime.String(), Why: "the minimum is a minute",
-			Do: "ask for a longer time, or for no time limit"}, Err: ErrApp}
+		return Certificate{}, &problem.Error{Problem: problem.Problem{
+			Code: "app-cert",
+			What: "a certificate cannot be valid for " + lifetime.String(),
+			Why:  "the minimum is a minute",
+			Do:   "ask for a longer time, or for no time limit",
+		}, Err: ErrApp}
 	}
 	if err := m.checkExists(ctx, name); err != nil {
 		return Certificate{}, err
@@ -138,8 +150,12 @@ func (m *Apps) Certificate(ctx context.Context, name string, lifetime time.Durat
 		return Certificate{}, err
 	}
 	if at := ports[appwall.GuardOwnCA]; at != "" && ports[appwall.GuardCluster] == "" {
-		return Certificate{}, &problem.Error{Problem: problem.Problem{Code: "app-cert", What: "no port of application " + name + " would accept that certificate", Why: "the port at " + at + " accepts the certificates of its ca_file",
-			Do: "have that CA sign a client certificate"}, Err: ErrApp}
+		return Certificate{}, &problem.Error{Problem: problem.Problem{
+			Code: "app-cert",
+			What: "no port of application " + name + " would accept that certificate",
+			Why:  "the port at " + at + " accepts the certificates of its ca_file",
+			Do:   "have that CA sign a client certificate",
+		}, Err: ErrApp}
 	}
 	revocations, err := m.partition(name).Revocations(ctx, false)
 	if err != nil {
@@ -147,8 +163,12 @@ func (m *Apps) Certificate(ctx context.Context, name string, lifetime time.Durat
 	}
 	keys := m.Identity.Current().Keys
 	if keys == nil {
-		return Certificate{}, &problem.Error{Problem: problem.Problem{Code: "app-cert", What: "this node does not issue certificates", Why: "it uses certificates from your own CA",
-			Do: fmt.Sprintf("have that CA sign a client certificate with the common name %q", pki.AppRole(name, revocations))}, Err: ErrApp}
+		return Certificate{}, &problem.Error{Problem: problem.Problem{
+			Code: "app-cert",
+			What: "this node does not issue certificates",
+			Why:  "it uses certificates from your own CA",
+			Do:   fmt.Sprintf("have that CA sign a client certificate with the common name %q", pki.AppRole(name, revocations)),
+		}, Err: ErrApp}
 	}
 	leaf, err := keys.MintApp(name, revocations, lifetime, time.Now())
 	if err != nil {
@@ -202,8 +222,12 @@ func (m *Apps) Revoke(ctx context.Context, name string) error {
 	if other == "" {
 		return nil
 	}
-	return &problem.Error{Problem: problem.Problem{Code: "app-cert", What: what, Why: "the port at " + other + " admits its callers by ca_file, password_file or plain",
-		Do: "to lock a caller out, replace that CA, password or network on all nodes, and restart them"}, Err: ErrApp}
+	return &problem.Error{Problem: problem.Problem{
+		Code: "app-cert",
+		What: what,
+		Why:  "the port at " + other + " admits its callers by ca_file, password_file or plain",
+		Do:   "to lock a caller out, replace that CA, password or network on all nodes, and restart them",
+	}, Err: ErrApp}
 }
 
 // NeedCertificates returns the names of the applications whose certificates are derived from the secret.

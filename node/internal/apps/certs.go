@@ -33,8 +33,13 @@ func (a *app) watchCerts(ctx context.Context) {
 		}
 		found := certProblems(a.Name, last, time.Now())
 		if err != nil && failed && ctx.Err() == nil { // one failure may fall between the renewal of a certificate and of its key
-			found = append(found, problem.Problem{Code: "app-cert-file", What: "the certificate files of application " + a.Name + " cannot be used", Why: err.Error(),
-				Do: "put a certificate and its key there, in PEM, and let the node's user read them; until then the port uses the last good ones, and the node would refuse to start"})
+			found = append(found, problem.Problem{
+				Code: "app-cert-file",
+				What: "the certificate files of application " + a.Name + " cannot be used",
+				Why:  err.Error(),
+				Do: "put a certificate and its key there, in PEM, and let the node's user read them; " +
+					"until then the port uses the last good ones, and the node would refuse to start",
+			})
 		}
 		a.certProblems.Store(&found)
 		pause := certCheckInterval
@@ -55,14 +60,27 @@ func certProblems(app string, used []appport.FileCert, now time.Time) (all []pro
 		file := fmt.Sprintf("%s has it; the clock of this machine shows %s", c.File, now.UTC().Format(time.DateOnly))
 		switch {
 		case now.After(c.NotAfter):
-			all = append(all, problem.Problem{Code: "app-cert-expired", What: "a certificate of the port of application " + app + " expired on " + c.NotAfter.UTC().Format(time.RFC3339) + ", so clients cannot connect",
-				Why: file, Do: "set the clock if it is wrong; else " + replace})
+			all = append(all, problem.Problem{
+				Code: "app-cert-expired",
+				What: "a certificate of the port of application " + app + " expired on " +
+					c.NotAfter.UTC().Format(time.RFC3339) + ", so clients cannot connect",
+				Why: file,
+				Do:  "set the clock if it is wrong; else " + replace,
+			})
 		case now.Before(c.NotBefore):
-			all = append(all, problem.Problem{Code: "app-cert-not-yet-valid", What: "a certificate of the port of application " + app + " is not valid before " + c.NotBefore.UTC().Format(time.RFC3339),
-				Why: file, Do: "set the clock if it is wrong; else " + replace})
+			all = append(all, problem.Problem{
+				Code: "app-cert-not-yet-valid",
+				What: "a certificate of the port of application " + app + " is not valid before " + c.NotBefore.UTC().Format(time.RFC3339),
+				Why:  file,
+				Do:   "set the clock if it is wrong; else " + replace,
+			})
 		case c.NotAfter.Sub(now) < min(certExpiryWarning, c.NotAfter.Sub(c.NotBefore)/10):
-			all = append(all, problem.Problem{Code: "app-cert-expires-soon", What: "a certificate of the port of application " + app + " expires on " + c.NotAfter.UTC().Format(time.RFC3339),
-				Why: file, Do: replace})
+			all = append(all, problem.Problem{
+				Code: "app-cert-expires-soon",
+				What: "a certificate of the port of application " + app + " expires on " + c.NotAfter.UTC().Format(time.RFC3339),
+				Why:  file,
+				Do:   replace,
+			})
 		}
 	}
 	return slices.Compact(all)

@@ -85,7 +85,8 @@ func Check(all []Config, c *env.Config, zooKeeper bool) error {
 			return err
 		}
 		if a.ZooKeeper != 0 && !zooKeeper {
-			return env.RefuseConfig("Apps has "+a.Name+" with a port for ZooKeeper, and the program has no server for it", "a program links that server only if it asks for it",
+			return env.RefuseConfig("Apps has "+a.Name+" with a port for ZooKeeper, and the program has no server for it",
+				"a program links that server only if it asks for it",
 				"import github.com/quorate/quorate/zookeeper, and set Config.ZooKeeper = zookeeper.Serve")
 		}
 		for _, b := range all[:i] {
@@ -95,7 +96,8 @@ func Check(all []Config, c *env.Config, zooKeeper bool) error {
 			case a.Name == b.Name:
 				return env.RefuseConfig("Apps has "+a.Name+" twice", "the name decides which keys an application gets", "remove one, or give it another name")
 			case len(shared) > 0 && (x == y || x.IsUnspecified() || y.IsUnspecified()):
-				return env.RefuseConfig(fmt.Sprintf("Apps has port %d for both %s and %s", shared[0], b.Name, a.Name), "the node recognises an application by its port", "give each its own port")
+				return env.RefuseConfig(fmt.Sprintf("Apps has port %d for both %s and %s", shared[0], b.Name, a.Name),
+					"the node recognises an application by its port", "give each its own port")
 			}
 		}
 	}
@@ -116,15 +118,20 @@ func (cfg Config) check(c *env.Config) error {
 	case cfg.Listen != "" && len(cfg.ports()) == 0:
 		return env.RefuseConfig(prefix+"an address to listen on, and no port", "the address applies only to a port", "set a port, or remove the address")
 	case !cfg.addr(0).IsValid():
-		return env.RefuseConfig(fmt.Sprintf("%sthe address %q", prefix, cfg.Listen), "the value must be an IP address, without a port", "set an address of this machine, or 0.0.0.0 for all")
+		return env.RefuseConfig(fmt.Sprintf("%sthe address %q", prefix, cfg.Listen),
+			"the value must be an IP address, without a port", "set an address of this machine, or 0.0.0.0 for all")
 	case cfg.Quota != 0 && cfg.Quota < minQuota:
-		return env.RefuseConfig(fmt.Sprintf("%sa quota of %d bytes", prefix, cfg.Quota), "the minimum is 64 KiB", "set a larger quota, or leave it unset for 64 MiB")
+		return env.RefuseConfig(fmt.Sprintf("%sa quota of %d bytes", prefix, cfg.Quota), "the minimum is 64 KiB",
+			"set a larger quota, or leave it unset for 64 MiB")
 	case cfg.MaxRequest != 0 && (cfg.MaxRequest < bounds.UsualRequest || cfg.MaxRequest > bounds.MostRequest):
-		return env.RefuseConfig(fmt.Sprintf("%srequests of %d bytes", prefix, cfg.MaxRequest), "the recipes need 1536 KiB, and a request above 10 MiB stalls the whole cluster", "set max_request between 1536KiB and 10MiB")
+		return env.RefuseConfig(fmt.Sprintf("%srequests of %d bytes", prefix, cfg.MaxRequest),
+			"the recipes need 1536 KiB, and a request above 10 MiB stalls the whole cluster", "set max_request between 1536KiB and 10MiB")
 	case cfg.MaxTxnOps != 0 && (cfg.MaxTxnOps < bounds.UsualTxnOps || cfg.MaxTxnOps > bounds.MostTxnOps):
-		return env.RefuseConfig(fmt.Sprintf("%stransactions of %d operations", prefix, cfg.MaxTxnOps), "the recipes need 128, and more than 16384 stall the whole cluster", "set max_txn_ops between 128 and 16384")
+		return env.RefuseConfig(fmt.Sprintf("%stransactions of %d operations", prefix, cfg.MaxTxnOps),
+			"the recipes need 128, and more than 16384 stall the whole cluster", "set max_txn_ops between 128 and 16384")
 	case cfg.Group != "" && (c.Socket == "" || filepath.Dir(c.Socket) == c.DataDir):
-		return env.RefuseConfig(prefix+"a group, and the sockets are in DataDir", "other users cannot enter that directory", "set Socket to a path in a dedicated directory, such as /run/peer/peer.sock")
+		return env.RefuseConfig(prefix+"a group, and the sockets are in DataDir",
+			"other users cannot enter that directory", "set Socket to a path in a dedicated directory, such as /run/peer/peer.sock")
 	}
 	if err := cfg.checkAdmission(c); err != nil {
 		return err
@@ -154,7 +161,8 @@ func (cfg Config) shareSockets(own *sockets.Pair) error {
 		return nil
 	}
 	if err := own.Share(cfg.Group); err != nil {
-		return sockets.Refuse("Apps has "+cfg.Name+" with the group "+cfg.Group, err.Error(), "create the group with groupadd, or name another", errors.Join(sockets.ErrUnusable, err))
+		return sockets.Refuse("Apps has "+cfg.Name+" with the group "+cfg.Group, err.Error(),
+			"create the group with groupadd, or name another", errors.Join(sockets.ErrUnusable, err))
 	}
 	return nil
 }
@@ -184,5 +192,6 @@ func LimitsOf(all []Config, name string) (quota, request int64, err error) {
 			names = "it has " + a.Name
 		}
 	}
-	return 0, 0, problem.Refuse(ErrApp, "app-unknown", fmt.Sprintf("the configuration has no application %q", name), names, "correct the name, or add it to apps in the node's configuration")
+	return 0, 0, problem.Refuse(ErrApp, "app-unknown", fmt.Sprintf("the configuration has no application %q", name),
+		names, "correct the name, or add it to apps in the node's configuration")
 }

@@ -20,10 +20,12 @@ func (a *app) openFiles() (*files.Keeper, error) {
 	dir := filepath.Join(root, "@"+a.Name)
 	if a.Files > 0 && a.mgr.Config().Files.Space >= 0 {
 		if a.Group != "" && !a.mgr.Files.Apart() {
-			return nil, env.RefuseConfig("Apps has "+a.Name+" with files and a group, and the files are in DataDir", "other users cannot enter that directory", "set Files.Dir to a dedicated directory, such as /var/lib/peer-files")
+			return nil, env.RefuseConfig("Apps has "+a.Name+" with files and a group, and the files are in DataDir",
+				"other users cannot enter that directory", "set Files.Dir to a dedicated directory, such as /var/lib/peer-files")
 		}
 		if err := a.makeFilesDir(root, dir); err != nil {
-			return nil, datadir.Refuse("the directory "+dir+" for the files of application "+a.Name+" cannot be created", err.Error(), "let the node's user own "+root+", and be in the application's group", err)
+			return nil, datadir.Refuse("the directory "+dir+" for the files of application "+a.Name+" cannot be created",
+				err.Error(), "let the node's user own "+root+", and be in the application's group", err)
 		}
 	}
 	return a.mgr.Files.App(a.Name, dir, a.Files), nil

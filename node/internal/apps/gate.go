@@ -79,8 +79,12 @@ func (a *app) gateProblem() *problem.Problem {
 	if have, want := a.mgr.joinProgress(); have > 0 {
 		why += fmt.Sprintf(" (%d of %d have joined)", have, want)
 	}
-	return &problem.Problem{Code: "app-waits", What: "application " + a.Name + " is not served yet", Why: why,
-		Do: "start the other machines, without data of their own; if they are permanently gone, take them out of join and restart this node"}
+	return &problem.Problem{
+		Code: "app-waits",
+		What: "application " + a.Name + " is not served yet",
+		Why:  why,
+		Do:   "start the other machines, without data of their own; if they are permanently gone, take them out of join and restart this node",
+	}
 }
 
 // ready is Probe, for the callers of the application.

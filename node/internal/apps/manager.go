@@ -146,10 +146,22 @@ func (a *app) start() (err error) {
 		return err
 	}
 	cfg := appwall.Config{
-		Name: a.Name, Quota: a.quota(), Store: m.Etcd().ActiveConnection(), Log: m.Log,
-		NodeID: m.ID(), NodeName: m.Config().Name, MemberID: a.memberID, SocketURL: (&url.URL{Scheme: "unix", Path: a.sockets.Etcd}).String(),
-		Gate: m.gate, TokenKeys: m.tokenKeys(), Scratch: m.Dir.Scratch, KeepFree: 2 * diagnosis.MinFreeBytes,
-		Moving: a.Moving, MaxRequest: a.MaxRequest, MaxTxnOps: a.MaxTxnOps, Refused: func(from string, why error) { a.portByNumber[a.Port].RecordRefusal(from, why) },
+		Name:       a.Name,
+		Quota:      a.quota(),
+		Store:      m.Etcd().ActiveConnection(),
+		Log:        m.Log,
+		NodeID:     m.ID(),
+		NodeName:   m.Config().Name,
+		MemberID:   a.memberID,
+		SocketURL:  (&url.URL{Scheme: "unix", Path: a.sockets.Etcd}).String(),
+		Gate:       m.gate,
+		TokenKeys:  m.tokenKeys(),
+		Scratch:    m.Dir.Scratch,
+		KeepFree:   2 * diagnosis.MinFreeBytes,
+		Moving:     a.Moving,
+		MaxRequest: a.MaxRequest,
+		MaxTxnOps:  a.MaxTxnOps,
+		Refused:    func(from string, why error) { a.portByNumber[a.Port].RecordRefusal(from, why) },
 		CountOften: a.ZooKeeper != 0, // that server paces its writes by how soon the quota forgets them
 	}
 	if a.Port != 0 {
@@ -167,8 +179,15 @@ func (a *app) start() (err error) {
 		return err
 	}
 	a.callers, err = recipes.New(a.namespace.Client(), recipes.Options{
-		TTL: max(m.Config().TTL, env.CallersTTL), Owner: m.Config().Name, CurrentNode: m.ID, Machines: m.Machines, Majority: m.Majority, Logger: m.Log.With("app", a.Name), Files: a.files,
-		TracerProvider: m.Config().TracerProvider, Address: m.Address,
+		TTL:            max(m.Config().TTL, env.CallersTTL),
+		Owner:          m.Config().Name,
+		CurrentNode:    m.ID,
+		Machines:       m.Machines,
+		Majority:       m.Majority,
+		Logger:         m.Log.With("app", a.Name),
+		Files:          a.files,
+		TracerProvider: m.Config().TracerProvider,
+		Address:        m.Address,
 	})
 	if err != nil {
 		return fmt.Errorf("start recipes for application %s: %w", a.Name, err)
@@ -224,7 +243,9 @@ func (a *app) listen(path string) (net.Listener, error) {
 	if a.Group != "" {
 		if err := os.Chown(dir, -1, a.sockets.GID); err != nil {
 			return nil, sockets.Refuse("the sockets of application "+a.Name+" cannot be given to the group "+a.Group, err.Error(),
-				"run the node as a member of that group; under systemd: systemctl edit peer, with SupplementaryGroups="+a.Group+" and PrivateUsers=no below [Service]", errors.Join(sockets.ErrUnusable, err))
+				"run the node as a member of that group; "+
+					"under systemd: systemctl edit peer, with SupplementaryGroups="+a.Group+" and PrivateUsers=no below [Service]",
+				errors.Join(sockets.ErrUnusable, err))
 		}
 		if err := errors.Join(allowTraversal(root), allowTraversal(filepath.Dir(root))); err != nil {
 			return nil, failed(err)
@@ -316,19 +337,31 @@ func (a *app) reconcile() (problems []problem.Problem) {
 		if blocked != nil {
 			a.portByNumber[port].Suspend()
 		} else if err := a.portByNumber[port].Open(); err != nil {
-			problems = append(problems, problem.Problem{Code: "app-port", What: "the port of application " + a.Name + " cannot be opened", Why: err.Error(),
-				Do: "see which program uses the port with ss -ltnp sport = :" + strconv.Itoa(port) + ", and stop that program, or change the port or its address in apps; the node retries each second"})
+			problems = append(problems, problem.Problem{
+				Code: "app-port",
+				What: "the port of application " + a.Name + " cannot be opened",
+				Why:  err.Error(),
+				Do: "see which program uses the port with ss -ltnp sport = :" + strconv.Itoa(port) + ", and stop that program, " +
+					"or change the port or its address in apps; the node retries each second",
+			})
 		}
 	}
 	switch a.namespace.Shortage() {
 	case appwall.OverQuota:
-		problems = append(problems, problem.Problem{Code: "app-quota", What: "writes of application " + a.Name + " are rejected",
-			Why: fmt.Sprintf("it has reached its quota of %d KiB; overwritten and deleted data still counts for up to a minute", a.quota()>>10),
-			Do:  "delete some of its keys, drain its queues or purge its topics; or raise its quota in apps and restart the node; peer app ls shows what it stores"})
+		problems = append(problems, problem.Problem{
+			Code: "app-quota",
+			What: "writes of application " + a.Name + " are rejected",
+			Why:  fmt.Sprintf("it has reached its quota of %d KiB; overwritten and deleted data still counts for up to a minute", a.quota()>>10),
+			Do: "delete some of its keys, drain its queues or purge its topics; or raise its quota in apps and restart the node; " +
+				"peer app ls shows what it stores",
+		})
 	case appwall.StoreFull:
-		problems = append(problems, problem.Problem{Code: "app-space", What: "writes of application " + a.Name + " are rejected",
-			Why: "three quarters of the database are in use, and the rest is reserved for the cluster itself",
-			Do:  "delete what is not needed, or raise database on all nodes; peer app ls shows what the applications store"})
+		problems = append(problems, problem.Problem{
+			Code: "app-space",
+			What: "writes of application " + a.Name + " are rejected",
+			Why:  "three quarters of the database are in use, and the rest is reserved for the cluster itself",
+			Do:   "delete what is not needed, or raise database on all nodes; peer app ls shows what the applications store",
+		})
 	}
 	return problems
 }

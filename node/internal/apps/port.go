@@ -57,7 +57,8 @@ func (a *app) metricsHandler() http.Handler {
 	process := prometheus.NewRegistry()
 	process.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	etcd := dropMetrics("grpc_server_", embed.Gatherer().Gather)
-	return promhttp.HandlerFor(prometheus.Gatherers{process, prometheus.GathererFunc(etcd), a.namespace.Calls()}, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: 8})
+	return promhttp.HandlerFor(prometheus.Gatherers{process, prometheus.GathererFunc(etcd), a.namespace.Calls()},
+		promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: 8})
 }
 
 // dropMetrics wraps gather, and drops the families whose names have that prefix.

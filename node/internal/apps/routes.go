@@ -13,7 +13,10 @@ import (
 )
 
 // nodeOnlyPaths are the routes of the control socket that concern the whole node or cluster.
-var nodeOnlyPaths = []string{"/v1/events", "/v1/journal", "/v1/report", "/v1/members", "/v1/snapshot", "/v1/snapshots", "/v1/restore", "/v1/apps", "/v1/pairing", "/v1/secret", "/metrics"}
+var nodeOnlyPaths = []string{
+	"/v1/events", "/v1/journal", "/v1/report", "/v1/members", "/v1/snapshot", "/v1/snapshots", "/v1/restore",
+	"/v1/apps", "/v1/pairing", "/v1/secret", "/metrics",
+}
 
 // routes returns the routes of the control socket, restricted to the application. remote says that the
 // callers connect over a network.
@@ -59,7 +62,12 @@ func (a *app) routes(remote bool) http.Handler {
 }
 
 func (a *app) refuseNodeOnly(w http.ResponseWriter, r *http.Request) {
-	p := problem.Problem{Code: "app-only", What: "application " + a.Name + " may not use " + r.URL.Path, Why: "it concerns the whole node or cluster", Do: "use the node's own socket"}
+	p := problem.Problem{
+		Code: "app-only",
+		What: "application " + a.Name + " may not use " + r.URL.Path,
+		Why:  "it concerns the whole node or cluster",
+		Do:   "use the node's own socket",
+	}
 	if r.URL.Path == "/v1/events" {
 		http.Error(w, p.What+": "+p.Do, http.StatusForbidden) // peer events prints this text
 		return

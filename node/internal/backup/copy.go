@@ -246,22 +246,38 @@ func (c *copier) problems(now time.Time) (all []problem.Problem) {
 	why := "the copy is still in progress, or hangs"
 	if c.err != nil {
 		why = c.err.Error()
-		all = append(all, problem.Problem{Code: "snapshot-copy-failed", What: "this node could not copy its newest snapshot", Why: why,
-			Do: "correct the target of snapshots.copy; the node retries within five minutes, or at once after: peer snapshot save"})
+		all = append(all, problem.Problem{
+			Code: "snapshot-copy-failed",
+			What: "this node could not copy its newest snapshot",
+			Why:  why,
+			Do:   "correct the target of snapshots.copy; the node retries within five minutes, or at once after: peer snapshot save",
+		})
 	}
 	if old := now.Sub(c.pendingSince); !c.pendingSince.IsZero() && old > staleIntervals*c.snapshotInterval {
-		all = append(all, problem.Problem{Code: "snapshot-copy-old", What: fmt.Sprintf("this node has copied none of its snapshots of the last %v", roundAge(old)), Why: why,
-			Do: "check that the target of snapshots.copy can be reached, and has free space"})
+		all = append(all, problem.Problem{
+			Code: "snapshot-copy-old",
+			What: fmt.Sprintf("this node has copied none of its snapshots of the last %v", roundAge(old)),
+			Why:  why,
+			Do:   "check that the target of snapshots.copy can be reached, and has free space",
+		})
 	} else if old := c.backlog.age(now); old > staleIntervals*c.interval() {
 		if c.err == nil && c.pendingSince.IsZero() {
 			why = "no member has reported a copy, and this node has no newer snapshot"
 		}
-		all = append(all, problem.Problem{Code: "snapshot-copy-old", What: fmt.Sprintf("no snapshot copy has the writes of the last %v", roundAge(old)), Why: why,
-			Do: "check for snapshot problems on each machine: peer status; to take one and copy it now: peer snapshot save"})
+		all = append(all, problem.Problem{
+			Code: "snapshot-copy-old",
+			What: fmt.Sprintf("no snapshot copy has the writes of the last %v", roundAge(old)),
+			Why:  why,
+			Do:   "check for snapshot problems on each machine: peer status; to take one and copy it now: peer snapshot save",
+		})
 	}
 	if c.sameDisk != nil {
-		all = append(all, problem.Problem{Code: "snapshot-same-disk", What: "the snapshot copies are on the same disk as the data, and would be lost with it",
-			Why: c.sameDisk.path + " is on that disk; a disk that belongs there may not be mounted", Do: "mount that disk, and the node copies its newest snapshot again; or set snapshots.copy to another disk or machine"})
+		all = append(all, problem.Problem{
+			Code: "snapshot-same-disk",
+			What: "the snapshot copies are on the same disk as the data, and would be lost with it",
+			Why:  c.sameDisk.path + " is on that disk; a disk that belongs there may not be mounted",
+			Do:   "mount that disk, and the node copies its newest snapshot again; or set snapshots.copy to another disk or machine",
+		})
 	}
 	return all
 }

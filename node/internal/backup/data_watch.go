@@ -66,7 +66,12 @@ func (b *Backup) updateUnsharedProblem() {
 		b.unshared.Store(nil)
 		return
 	}
-	b.unshared.Store(&problem.Problem{Code: "changes-set-aside", What: "this machine had changes that the cluster lacks, and has retained them",
-		Why: fmt.Sprintf("another machine took over with a replica that lacked up to %d of this machine's last writes; they are in %s", entries, filepath.Join(b.Dir.Path, kept)),
-		Do:  `read them as "Most machines are lost for good" in docs/operations.md says; then, or if they are not needed: peer snapshot rm ` + problem.Word(kept)})
+	b.unshared.Store(&problem.Problem{
+		Code: "changes-set-aside",
+		What: "this machine had changes that the cluster lacks, and has retained them",
+		Why: fmt.Sprintf("another machine took over with a replica that lacked up to %d of this machine's last writes; they are in %s",
+			entries, filepath.Join(b.Dir.Path, kept)),
+		Do: `read them as "Most machines are lost for good" in docs/operations.md says; then, or if they are not needed: peer snapshot rm ` +
+			problem.Word(kept),
+	})
 }

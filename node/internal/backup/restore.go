@@ -111,7 +111,11 @@ func (b *Backup) replaceData(ctx context.Context, from string, o Options) (res R
 		b.AwaitService()
 	}
 	if stopped && err == nil {
-		b.Events.Add(events.Event{Type: "restored", Name: res.From.Path, Text: "data was restored from " + res.From.Path + "; the previous data is retained as " + res.Kept})
+		b.Events.Add(events.Event{
+			Type: "restored",
+			Name: res.From.Path,
+			Text: "data was restored from " + res.From.Path + "; the previous data is retained as " + res.Kept,
+		})
 	}
 	return res, err
 }
@@ -162,8 +166,12 @@ func (b *Backup) Waiting() []problem.Problem {
 	if free == nil {
 		return nil
 	}
-	return []problem.Problem{{Code: "restore-waits", What: "nothing is served until " + free.UTC().Format(time.RFC3339), Why: "data is being restored, and a process may hold a lock of the old data until then",
-		Do: "wait; or restart the node to get its old data back, stop all programs that use it, and restore with --no-wait"}}
+	return []problem.Problem{{
+		Code: "restore-waits",
+		What: "nothing is served until " + free.UTC().Format(time.RFC3339),
+		Why:  "data is being restored, and a process may hold a lock of the old data until then",
+		Do:   "wait; or restart the node to get its old data back, stop all programs that use it, and restore with --no-wait",
+	}}
 }
 
 // IsSolePairedMember reports whether this node is paired, is the only member, and sees no other node of its cluster:
@@ -183,5 +191,10 @@ func (b *Backup) Alone() bool {
 }
 
 func errNotAlone() error {
-	return &problem.Error{Problem: problem.Problem{Code: "restore-cluster", What: "nothing was restored", Why: "this node was paired meanwhile", Do: "run the command again"}, Err: embed.ErrSnapshot}
+	return &problem.Error{Problem: problem.Problem{
+		Code: "restore-cluster",
+		What: "nothing was restored",
+		Why:  "this node was paired meanwhile",
+		Do:   "run the command again",
+	}, Err: embed.ErrSnapshot}
 }

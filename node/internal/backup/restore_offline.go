@@ -26,7 +26,12 @@ func RestoreStopped(ctx context.Context, dir datadir.Dir, log *slog.Logger, from
 	}
 	lock, err := disk.LockDir(dir.Path)
 	if errors.Is(err, disk.ErrInUse) {
-		return res, &problem.Error{Problem: problem.Problem{Code: "in-use", What: "a node uses " + dir.Path, Why: err.Error(), Do: "run the command without --data-dir, so that the node restores its data itself; or stop the node"}, Err: datadir.ErrInUse}
+		return res, &problem.Error{Problem: problem.Problem{
+			Code: "in-use",
+			What: "a node uses " + dir.Path,
+			Why:  err.Error(),
+			Do:   "run the command without --data-dir, so that the node restores its data itself; or stop the node",
+		}, Err: datadir.ErrInUse}
 	}
 	if err != nil {
 		return res, datadir.Refuse("the data directory "+dir.Path+" cannot be written", err.Error(), problem.Writable(dir.Path, err), err)
@@ -101,9 +106,13 @@ func stateForRestore(dir datadir.Dir) (s bootstrap.State, corrupt bool, err erro
 		if release, alone := isSolePairedMemberOffline(dir, s); alone {
 			return rules.TakenOver(s, bootstrap.NewState().ID, release, nil), false, nil
 		}
-		return s, false, &problem.Error{Problem: problem.Problem{Code: "restore-cluster", What: "the node of " + dir.Path + " is part of a cluster", Why: "the other nodes have replicas of its data, and would keep using them",
+		return s, false, &problem.Error{Problem: problem.Problem{
+			Code: "restore-cluster",
+			What: "the node of " + dir.Path + " is part of a cluster",
+			Why:  "the other nodes have replicas of its data, and would keep using them",
 			Do: "start it, and run the command without --data-dir; if its data is lost: " + env.AdviceInCluster(datadir.Dir{Path: dir.Path, WAL: s.WALDir}) +
-				"; if no machine has the data any more, " + offlineRestoreHint}, Err: embed.ErrSnapshot}
+				"; if no machine has the data any more, " + offlineRestoreHint,
+		}, Err: embed.ErrSnapshot}
 	}
 	return s, false, nil
 }

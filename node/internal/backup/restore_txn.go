@@ -52,8 +52,10 @@ func (b *Backup) restoreByTxn(ctx context.Context, from string, o Options) (res 
 		if res.Warning != "" {
 			res.Warning += "; and "
 		}
-		res.Warning += fmt.Sprintf("fencing tokens may decrease: the snapshot is from another cluster, whose fences had reached %d or more, and this cluster continues from %d. "+
-			"A resource that has seen a higher fence rejects the next holders. A running cluster cannot raise its fences; to raise them, %s", res.From.Revision, m.Revision(), offlineRestoreHint)
+		res.Warning += fmt.Sprintf("fencing tokens may decrease: the snapshot is from another cluster, "+
+			"whose fences had reached %d or more, and this cluster continues from %d. "+
+			"A resource that has seen a higher fence rejects the next holders. A running cluster cannot raise its fences; to raise them, %s",
+			res.From.Revision, m.Revision(), offlineRestoreHint)
 		if !o.DryRun {
 			b.Log.Warn(res.Warning)
 		}
@@ -69,11 +71,19 @@ func (b *Backup) restoreByTxn(ctx context.Context, from string, o Options) (res 
 	res.Keys, res.Settings = result.Keys, result.Settings
 	if result.Revision != 0 {
 		res.Kept = b.undoName(ctx, before, result.Revision)
-		b.Events.Add(events.Event{Type: "restored", Name: res.From.Path, Text: "keys and settings were restored from " + res.From.Path + "; the previous ones are retained as " + res.Kept})
+		b.Events.Add(events.Event{
+			Type: "restored",
+			Name: res.From.Path,
+			Text: "keys and settings were restored from " + res.From.Path + "; the previous ones are retained as " + res.Kept,
+		})
 	}
 	if err != nil && result.Revision != 0 {
-		return res, &problem.Error{Err: err, Problem: problem.Problem{Code: "restore-unproven", What: "the restore took effect, but some keys may differ from the snapshot", Why: err.Error(),
-			Do: "run the same command again; to undo it: peer snapshot restore " + res.Kept}}
+		return res, &problem.Error{Err: err, Problem: problem.Problem{
+			Code: "restore-unproven",
+			What: "the restore took effect, but some keys may differ from the snapshot",
+			Why:  err.Error(),
+			Do:   "run the same command again; to undo it: peer snapshot restore " + res.Kept,
+		}}
 	}
 	return res, b.wrapRollbackError(err)
 }
@@ -105,8 +115,12 @@ func (b *Backup) readSnapshotKeys(ctx context.Context, from string, res *Restore
 		return nil, err
 	}
 	if r.Retained.Dir != "" {
-		return nil, &problem.Error{Err: embed.ErrSnapshot, Problem: problem.Problem{Code: "restore-cluster", What: "a running cluster can restore only a snapshot file", Why: "a name that begins with kept- is an old data directory",
-			Do: "name a snapshot; or " + offlineRestoreHint}}
+		return nil, &problem.Error{Err: embed.ErrSnapshot, Problem: problem.Problem{
+			Code: "restore-cluster",
+			What: "a running cluster can restore only a snapshot file",
+			Why:  "a name that begins with kept- is an old data directory",
+			Do:   "name a snapshot; or " + offlineRestoreHint,
+		}}
 	}
 	res.From, res.Warning = r.From, r.Warning
 	if at != 0 {
@@ -160,16 +174,30 @@ func (b *Backup) wrapRollbackError(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, recipes.ErrUnknownOutcome):
-		return &problem.Error{Err: err, Problem: problem.Problem{Code: "restore-unknown", What: "it is unknown whether the restore took effect", Why: "there was no response; a restore is atomic",
-			Do: "run the same command again; the newest saved snapshot has the data from before: peer snapshot ls"}}
+		return &problem.Error{Err: err, Problem: problem.Problem{
+			Code: "restore-unknown",
+			What: "it is unknown whether the restore took effect",
+			Why:  "there was no response; a restore is atomic",
+			Do:   "run the same command again; the newest saved snapshot has the data from before: peer snapshot ls",
+		}}
 	case b.Life.Err() != nil:
 		return context.Cause(b.Life)
 	case errors.Is(err, rollback.ErrTooLarge):
 		p = problem.Problem{Code: "restore-large", What: "a running cluster cannot restore this snapshot", Why: err.Error(), Do: offlineRestoreHint}
 	case errors.Is(err, rollback.ErrBusy):
-		p = problem.Problem{Code: "restore-busy", What: "nothing was restored", Why: err.Error(), Do: "stop the programs that write most, and run the same command again"}
+		p = problem.Problem{
+			Code: "restore-busy",
+			What: "nothing was restored",
+			Why:  err.Error(),
+			Do:   "stop the programs that write most, and run the same command again",
+		}
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		p = problem.Problem{Code: "restore-space", What: "there is not enough space to restore", Why: "the database is near its quota, or rejects writes", Do: "see peer status; delete what is not needed, or " + offlineRestoreHint}
+		p = problem.Problem{
+			Code: "restore-space",
+			What: "there is not enough space to restore",
+			Why:  "the database is near its quota, or rejects writes",
+			Do:   "see peer status; delete what is not needed, or " + offlineRestoreHint,
+		}
 	default:
 		return fmt.Errorf("restore: %w", err)
 	}

@@ -116,14 +116,24 @@ func (b *Backup) moveForeignSnapshots(ctx context.Context, m *embed.Member) bool
 func (b *Backup) recordFailure(err error, old time.Duration) {
 	var ps []problem.Problem
 	if err != nil {
-		p := problem.Problem{Code: "snapshot-failed", What: "this node could not take a snapshot of its data", Why: err.Error(), Do: "check that the disk of " + b.Dir.Snapshots() + " works and has free space: df -h, dmesg; the node retries automatically"}
+		p := problem.Problem{
+			Code: "snapshot-failed",
+			What: "this node could not take a snapshot of its data",
+			Why:  err.Error(),
+			Do:   "check that the disk of " + b.Dir.Snapshots() + " works and has free space: df -h, dmesg; the node retries automatically",
+		}
 		var e *problem.Error
 		if errors.As(err, &e) {
 			p.Why, p.Do = e.What+": "+e.Why, e.Do
 		}
 		ps = append(ps, p)
 		if old != 0 {
-			ps = append(ps, problem.Problem{Code: "snapshot-old", What: fmt.Sprintf("the newest snapshot of this node is %v old", roundAge(old)), Why: p.Why, Do: p.Do})
+			ps = append(ps, problem.Problem{
+				Code: "snapshot-old",
+				What: fmt.Sprintf("the newest snapshot of this node is %v old", roundAge(old)),
+				Why:  p.Why,
+				Do:   p.Do,
+			})
 		}
 	}
 	b.problems.Store(&ps)

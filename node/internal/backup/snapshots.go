@@ -216,7 +216,15 @@ func (b *Backup) List() ([]replace.Snapshot, error) {
 		if err != nil {
 			continue // the file has just been removed
 		}
-		all = append(all, replace.Snapshot{Name: f.Name(), Path: path, Time: f.At, Revision: f.Revision, Size: fi.Size(), Saved: f.Saved, Former: i >= len(files)})
+		all = append(all, replace.Snapshot{
+			Name:     f.Name(),
+			Path:     path,
+			Time:     f.At,
+			Revision: f.Revision,
+			Size:     fi.Size(),
+			Saved:    f.Saved,
+			Former:   i >= len(files),
+		})
 	}
 	return all, nil
 }
@@ -233,7 +241,12 @@ func (b *Backup) Check(name string) (replace.Snapshot, error) {
 // Remove removes the snapshot or the retained data of that name.
 func (b *Backup) Remove(ctx context.Context, name string) error {
 	if read := b.inUse.Load(); read != nil && *read == name {
-		return &problem.Error{Problem: problem.Problem{Code: "snapshot-used", What: "the snapshot " + name + " is in use", Why: "its data is being restored right now", Do: "remove it afterwards"}, Err: embed.ErrSnapshot}
+		return &problem.Error{Problem: problem.Problem{
+			Code: "snapshot-used",
+			What: "the snapshot " + name + " is in use",
+			Why:  "its data is being restored right now",
+			Do:   "remove it afterwards",
+		}, Err: embed.ErrSnapshot}
 	}
 	release, err := b.UseData(ctx)
 	if err != nil {
@@ -263,15 +276,30 @@ func (b *Backup) errUnknownSnapshot(name string, err error) error {
 	if strings.ContainsRune(name, filepath.Separator) {
 		why = "the argument must be the name of one of this node's snapshots, not a path"
 	}
-	return &problem.Error{Problem: problem.Problem{Code: "snapshot-missing", What: "no snapshot " + problem.Word(name), Why: why, Do: "see peer snapshot ls"}, Err: errors.Join(embed.ErrSnapshot, err)}
+	return &problem.Error{Problem: problem.Problem{
+		Code: "snapshot-missing",
+		What: "no snapshot " + problem.Word(name),
+		Why:  why,
+		Do:   "see peer snapshot ls",
+	}, Err: errors.Join(embed.ErrSnapshot, err)}
 }
 
 // errNoData is the error of a command that needs a local member, on a node without one.
 func (b *Backup) errNoData(to, command string) error {
 	if by := b.Status().ServedBy; by != "" {
-		return &problem.Error{Problem: problem.Problem{Code: "no-data", What: "this node has no data to " + to, Why: "it is a proxy node, and forwards requests to " + by, Do: "on " + by + ": " + command}, Err: embed.ErrSnapshot}
+		return &problem.Error{Problem: problem.Problem{
+			Code: "no-data",
+			What: "this node has no data to " + to,
+			Why:  "it is a proxy node, and forwards requests to " + by,
+			Do:   "on " + by + ": " + command,
+		}, Err: embed.ErrSnapshot}
 	}
-	return &problem.Error{Problem: problem.Problem{Code: "no-data", What: "there is nothing to " + to, Why: "no member runs on this node", Do: "see peer status, which says what it waits for"}, Err: embed.ErrSnapshot}
+	return &problem.Error{Problem: problem.Problem{
+		Code: "no-data",
+		What: "there is nothing to " + to,
+		Why:  "no member runs on this node",
+		Do:   "see peer status, which says what it waits for",
+	}, Err: embed.ErrSnapshot}
 }
 
 const (
@@ -313,9 +341,12 @@ func hasQuorum(ctx context.Context, c *clientv3.Client, timeout time.Duration) b
 }
 
 func errLagging(m *embed.Member, seen int64) error {
-	return &problem.Error{Err: embed.ErrSnapshot, Problem: problem.Problem{Code: "snapshot-behind", What: "a snapshot of this node would lack writes that its programs have made",
-		Why: fmt.Sprintf("its member is partitioned or is still catching up: it has revision %d of %d", m.Revision(), seen),
-		Do:  "on another voter: peer snapshot save; or see peer status, and try again later; to save this older data anyway, restart the node first"}}
+	return &problem.Error{Err: embed.ErrSnapshot, Problem: problem.Problem{
+		Code: "snapshot-behind",
+		What: "a snapshot of this node would lack writes that its programs have made",
+		Why:  fmt.Sprintf("its member is partitioned or is still catching up: it has revision %d of %d", m.Revision(), seen),
+		Do:   "on another voter: peer snapshot save; or see peer status, and try again later; to save this older data anyway, restart the node first",
+	}}
 }
 
 // Receive writes an uploaded snapshot into a file.
@@ -330,7 +361,12 @@ func (b *Backup) Receive(body io.Reader) (path string, err error) {
 	defer f.Close()
 	for {
 		if free, err := disk.Look(b.Dir.Snapshots()); err == nil && free.Bytes < 2*diagnosis.MinFreeBytes {
-			return f.Name(), &problem.Error{Problem: problem.Problem{Code: "restore-space", What: "there is not enough space for the snapshot", Why: "writes would be rejected soon", Do: disk.Room(b.Dir.Snapshots(), nil)}, Err: embed.ErrSnapshot}
+			return f.Name(), &problem.Error{Problem: problem.Problem{
+				Code: "restore-space",
+				What: "there is not enough space for the snapshot",
+				Why:  "writes would be rejected soon",
+				Do:   disk.Room(b.Dir.Snapshots(), nil),
+			}, Err: embed.ErrSnapshot}
 		}
 		_, err := io.CopyN(f, body, 1<<20)
 		if err == io.EOF {

@@ -63,7 +63,8 @@ func TestFilesCluster(t *testing.T) {
 	awaitText(t, large, n1, n2)
 	eventually(t, "n3 says why", func() bool {
 		in := info(t, n1)
-		return hasProblem(n3, "files-behind") && len(in.Machines) == 3 && strings.Contains(in.Machines[2].Why, "not enough space") && in.Machines[2].Number == 4 && in.Machines[0].Current
+		return hasProblem(n3, "files-behind") && len(in.Machines) == 3 &&
+			strings.Contains(in.Machines[2].Why, "not enough space") && in.Machines[2].Number == 4 && in.Machines[0].Current
 	})
 	awaitText(t, "small", n3)
 	for name, n := range map[string]*node.Node{"version": n1, "size_bytes": n1, "sent_bytes_total": n1, "received_bytes_total": n2, "behind": n3} {
@@ -86,7 +87,8 @@ func TestFilesCluster(t *testing.T) {
 	if v := follow(t, client)(nil); readText(v.Dir) != large {
 		t.Errorf("the client follows %+v", v)
 	}
-	if v := put(t, client, "from afar"); v.By != "laptop" || slices.ContainsFunc(info(t, n2).Machines, func(m recipes.FilesMachine) bool { return m.Name == "laptop" }) {
+	if v := put(t, client, "from afar"); v.By != "laptop" ||
+		slices.ContainsFunc(info(t, n2).Machines, func(m recipes.FilesMachine) bool { return m.Name == "laptop" }) {
 		t.Errorf("the client has put %+v", info(t, n2))
 	}
 	awaitText(t, "from afar", n2, n3, n4, client)

@@ -69,7 +69,11 @@ func TestCommitConditions(t *testing.T) {
 
 func TestPutAwaitsDiscoveredNodes(t *testing.T) {
 	t.Parallel()
-	p := &put{Keeper: New(t.Context(), Config{ID: func() string { return "self" }}), name: "x", discovery: discovery{first: time.Now().Add(time.Hour), awaited: []string{"slow", "dead"}}}
+	p := &put{
+		Keeper:    New(t.Context(), Config{ID: func() string { return "self" }}),
+		name:      "x",
+		discovery: discovery{first: time.Now().Add(time.Hour), awaited: []string{"slow", "dead"}},
+	}
 	p.view.machines["self"], p.view.has["x"] = filekeys.Machine{}, map[string]hasRecord{"self": {Has: filekeys.Has{Sums: []string{""}}}}
 	if got, _, _ := p.countReplicas(map[string]string{"slow": "address"}, nil); got != (replicaCount{complete: 1, pending: 1}) {
 		t.Errorf("%+v", got)

@@ -37,7 +37,8 @@ func (rep *Keeper) enterEpoch() (*epoch, error) {
 }
 
 func errExchanged() error {
-	return problem.Refuse(recipes.ErrClosed, "closed", "the node has stopped replicating files", "it is being stopped, or changes to another cluster", "wait for it with peer wait-ready, and try again")
+	return problem.Refuse(recipes.ErrClosed, "closed", "the node has stopped replicating files",
+		"it is being stopped, or changes to another cluster", "wait for it with peer wait-ready, and try again")
 }
 
 // Exchange cancels all fetches and puts, including those of applications, calls move, and reloads the disk. move may

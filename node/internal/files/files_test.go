@@ -43,11 +43,7 @@ func testContext(t *testing.T) context.Context {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(reachTimeout); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not in time: %s", what)
-		}
-	}
+	testenv.Eventually(t, reachTimeout, what, ok)
 }
 
 // dirWithText is a directory whose file f has that text.
@@ -211,7 +207,8 @@ func TestFilesFollow(t *testing.T) {
 				t.Errorf("back from nothing: %v", err)
 			}
 			first := put(t, c, "one")
-			if got := next(nil); got != first || first.Number != 1 || first.By != "n1" || first.Size != 3 || readText(first.Dir) != "one" || info(t, n).Dir != first.Dir {
+			if got := next(nil); got != first || first.Number != 1 || first.By != "n1" || first.Size != 3 ||
+				readText(first.Dir) != "one" || info(t, n).Dir != first.Dir {
 				t.Fatalf("put %+v, followed %+v", first, got)
 			}
 			if again := put(t, c, "one"); again != first {
@@ -321,7 +318,8 @@ func TestFilesGone(t *testing.T) {
 		}
 		return false
 	})
-	if !strings.Contains(gone.What, "version 7 of the files x") || !strings.Contains(gone.Do, "peer files put x ") || !strings.Contains(gone.Do, current(n)) || readText(current(n)) != "one" {
+	if !strings.Contains(gone.What, "version 7 of the files x") || !strings.Contains(gone.Do, "peer files put x ") ||
+		!strings.Contains(gone.Do, current(n)) || readText(current(n)) != "one" {
 		t.Fatalf("%+v; current says %q", gone, readText(current(n)))
 	}
 	v, err := n.Files("x").Put(testContext(t), current(n))
@@ -404,7 +402,8 @@ func TestFilesCopies(t *testing.T) {
 	must(t, err)
 	short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
-	if _, err := n.Files("x").Put(short, dirWithText(t, "two")); !errors.Is(err, context.DeadlineExceeded) || record(t, n, filekeys.Now("x")).Number != 1 || record(t, n, filekeys.Next("x")).Put != "theirs" {
+	if _, err := n.Files("x").Put(short, dirWithText(t, "two")); !errors.Is(err, context.DeadlineExceeded) ||
+		record(t, n, filekeys.Now("x")).Number != 1 || record(t, n, filekeys.Next("x")).Put != "theirs" {
 		t.Fatalf("a put out of turn: %v", err)
 	}
 	_, err = n.Etcd().Delete(ctx, filekeys.Next("x"))
@@ -457,7 +456,9 @@ func TestFilesHTTP(t *testing.T) {
 			t.Errorf("a mounted handler answers %s with %d", path, w.Code)
 		}
 	}
-	if text, _ := io.ReadAll(func() io.Reader { r, err := client.Get("http://localhost/metrics"); must(t, err); return r.Body }()); !strings.Contains(string(text), `quorate_files_version{name="x"} 1`) {
+	metrics, err := client.Get("http://localhost/metrics")
+	must(t, err)
+	if text, _ := io.ReadAll(metrics.Body); !strings.Contains(string(text), `quorate_files_version{name="x"} 1`) {
 		t.Error("the metrics lack the version")
 	}
 }

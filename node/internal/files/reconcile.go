@@ -128,7 +128,8 @@ func (r *reconciler) reconcile() {
 		return
 	}
 	// A machine that cannot write its keys still deletes them, and so frees the space of removed names.
-	writes := !r.servesFiles() || r.writeKey(filekeys.MachineKey(r.cfg.ID()), filekeys.Encode(filekeys.Machine{V: filekeys.Format, Name: r.cfg.Name, RPC: r.RPC()}))
+	writes := !r.servesFiles() ||
+		r.writeKey(filekeys.MachineKey(r.cfg.ID()), filekeys.Encode(filekeys.Machine{V: filekeys.Format, Name: r.cfg.Name, RPC: r.RPC()}))
 	for name, ks := range names {
 		if !writes && ks.hasVersion() {
 			continue

@@ -53,7 +53,8 @@ func (r Remote) putSource(ctx context.Context, name string, src *store.Source, t
 			return v, perr
 		}
 		if errors.Is(err, recipes.ErrUnknownOutcome) { // the node did not receive all files, so nothing has changed
-			return v, problem.RefuseCause(errConnClosed, ctx.Err(), "files-late", "the files "+name+" were not changed", "the connection to the node was closed while they were being sent",
+			return v, problem.RefuseCause(errConnClosed, ctx.Err(), "files-late", "the files "+name+" were not changed",
+				"the connection to the node was closed while they were being sent",
 				"try again; peer status shows the node's state")
 		}
 	}
@@ -84,7 +85,8 @@ func (r Remote) sendChange(ctx context.Context, method, path string, t filekeys.
 		return v, err
 	}
 	name, _, _ := strings.Cut(path, "/")
-	return v, problem.RefuseCause(recipes.ErrUnknownOutcome, errors.Join(err, ctx.Err()), "unknown-outcome", "it is unknown whether the files "+name+" have a new version",
+	return v, problem.RefuseCause(recipes.ErrUnknownOutcome, errors.Join(err, ctx.Err()), "unknown-outcome",
+		"it is unknown whether the files "+name+" have a new version",
 		"the node has not responded: "+err.Error(), "check with peer files show "+name+"; the same directory may be put again")
 }
 
@@ -143,7 +145,8 @@ func (r Remote) do(ctx context.Context, method, path string, body io.ReadCloser,
 	var p problem.Problem
 	if json.NewDecoder(io.LimitReader(resp.Body, 64<<10)).Decode(&p) != nil || p.Code == "" {
 		if resp.StatusCode == http.StatusNotFound || resp.StatusCode == http.StatusMethodNotAllowed {
-			return problem.Refuse(recipes.ErrNoNode, "no-node", "the node does not support files", "it runs an older version than this program", "update it, and restart it")
+			return problem.Refuse(recipes.ErrNoNode, "no-node", "the node does not support files",
+				"it runs an older version than this program", "update it, and restart it")
 		}
 		return fmt.Errorf("it responds %s", resp.Status)
 	}

@@ -148,9 +148,11 @@ func (p *put) awaitReplicas(ctx context.Context, next record) ([]clientv3.Cmp, e
 		case v == verdictFail:
 			do := "fix the problem on one of those machines, and put the files again"
 			if !slices.ContainsFunc(lacking, func(why string) bool { return !strings.HasSuffix(why, reasonDown) }) {
-				do = "start one of those machines; or accept a single copy, with --copies 1 or PutOptions.Copies; if a member is permanently lost: peer member remove NAME"
+				do = "start one of those machines; or accept a single copy, with --copies 1 or PutOptions.Copies; " +
+					"if a member is permanently lost: peer member remove NAME"
 			}
-			return nil, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "the files "+p.name+" were not changed", "no second machine can store the new version; "+joinReasons(lacking), do)
+			return nil, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "the files "+p.name+" were not changed",
+				"no second machine can store the new version; "+joinReasons(lacking), do)
 		}
 		select {
 		case <-changed:
@@ -263,5 +265,6 @@ func (rep *Keeper) forward(ctx context.Context, change func(context.Context, Rem
 	if ctx.Err() != nil {
 		return filekeys.Version{}, context.Cause(ctx)
 	}
-	return filekeys.Version{}, problem.Refuse(filekeys.ErrNoRoom, "files-copies", "no other machine accepts the files from this machine", joinReasons(why), "update the nodes, and make sure that their files.space is not none")
+	return filekeys.Version{}, problem.Refuse(filekeys.ErrNoRoom, "files-copies",
+		"no other machine accepts the files from this machine", joinReasons(why), "update the nodes, and make sure that their files.space is not none")
 }

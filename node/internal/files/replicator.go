@@ -124,9 +124,18 @@ func New(ctx context.Context, cfg Config) *Keeper { return newReplicator(ctx, cf
 // newReplicator makes the node's Replicator if parent is nil, and otherwise one that shares parent's disk.
 func newReplicator(ctx context.Context, cfg Config, parent *Keeper) *Keeper {
 	rep := &Keeper{
-		cfg: cfg, started: make(chan struct{}), needed: make(chan struct{}, 1), wakeup: make(chan struct{}, 1), moved: make(chan struct{}, 1), view: newView(),
-		fetches: map[version]*fetchState{}, linkErrs: map[string]error{}, puts: map[string]bool{}, watchers: map[string]int{},
-		nonStoring: map[string]bool{}, importSem: make(chan struct{}, maxConcurrentImports),
+		cfg:        cfg,
+		started:    make(chan struct{}),
+		needed:     make(chan struct{}, 1),
+		wakeup:     make(chan struct{}, 1),
+		moved:      make(chan struct{}, 1),
+		importSem:  make(chan struct{}, maxConcurrentImports),
+		view:       newView(),
+		fetches:    map[version]*fetchState{},
+		linkErrs:   map[string]error{},
+		puts:       map[string]bool{},
+		watchers:   map[string]int{},
+		nonStoring: map[string]bool{},
 	}
 	rep.ctx, rep.cancel = context.WithCancelCause(ctx)
 	rep.epoch = newEpoch(rep.ctx)
@@ -136,7 +145,17 @@ func newReplicator(ctx context.Context, cfg Config, parent *Keeper) *Keeper {
 		rep.load = parent.load
 		sibling = parent.store
 	}
-	rep.store = store.New(store.Config{Sibling: sibling, Dir: cfg.Dir, WALDir: cfg.LogDir, Space: cfg.Space, Rate: cfg.Rate, Busy: rep.load.isBusy, OnCorrupt: rep.wake, StatDisk: cfg.StatDisk, Log: cfg.Log})
+	rep.store = store.New(store.Config{
+		Sibling:   sibling,
+		Dir:       cfg.Dir,
+		WALDir:    cfg.LogDir,
+		Space:     cfg.Space,
+		Rate:      cfg.Rate,
+		Busy:      rep.load.isBusy,
+		OnCorrupt: rep.wake,
+		StatDisk:  cfg.StatDisk,
+		Log:       cfg.Log,
+	})
 	return rep
 }
 
@@ -231,7 +250,8 @@ func (rep *Keeper) enter(ctx context.Context) (_ context.Context, leave func(), 
 }
 
 func errClosed() error {
-	return problem.Refuse(recipes.ErrClosed, "closed", "the node has shut down", "it is being stopped or restarted", "wait for it with peer wait-ready, and try again")
+	return problem.Refuse(recipes.ErrClosed, "closed", "the node has shut down", "it is being stopped or restarted",
+		"wait for it with peer wait-ready, and try again")
 }
 
 func (rep *Keeper) run() {
@@ -342,7 +362,8 @@ func (rep *Keeper) Watch(ctx context.Context, name string, notify func(filekeys.
 }
 
 func errStorageDisabled() error {
-	return problem.Refuse(filekeys.ErrNoRoom, "files-none", "this machine does not store files", "its files.space is none, or its setting apps gives this application no space for files", "change that and restart the node, or use another machine")
+	return problem.Refuse(filekeys.ErrNoRoom, "files-none", "this machine does not store files",
+		"its files.space is none, or its setting apps gives this application no space for files", "change that and restart the node, or use another machine")
 }
 
 func (rep *Keeper) addWatchers(name string, delta int) {

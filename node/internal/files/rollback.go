@@ -25,7 +25,8 @@ func (rep *Keeper) rollBack(ctx context.Context, name, by string, t filekeys.Ter
 	}
 	return rep.runPut(ctx, name, by, t, func(ctx context.Context, p *put, now record) error {
 		if now.Former == nil {
-			return problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+name+" have no previous version", "they were never put, were put only once, or were removed",
+			return problem.Refuse(filekeys.ErrRefused, "files-former", "the files "+name+" have no previous version",
+				"they were never put, were put only once, or were removed",
 				"put the directory that you want: peer files put "+name+" DIR")
 		}
 		p.undoRev = now.revision

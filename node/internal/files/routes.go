@@ -202,7 +202,8 @@ func (rs Routes) serveTar(w http.ResponseWriter, r *http.Request, name string) e
 	for try := 1; ; try++ {
 		current := rep.store.Current(name)
 		if current.Number == 0 || !rep.storesFiles() || !rep.store.IsComplete(name, current.Sum) {
-			return problem.Refuse(errNotFound, "not-found", "this machine has no complete version of the files "+name, "no version was put, or this machine has not fetched it yet", "check /v1/files/"+name)
+			return problem.Refuse(errNotFound, "not-found", "this machine has no complete version of the files "+name,
+				"no version was put, or this machine has not fetched it yet", "check /v1/files/"+name)
 		}
 		release, err := store.Hold(rep.store.Dir(name, current.Sum))
 		if errors.Is(err, filekeys.ErrGone) && try < 3 {

@@ -73,10 +73,14 @@ var scenarios = map[string][2]string{
 	"a cable": {`a 12 +voter-missing b; a 71 -voter-missing; c 12 +voter-missing b; c 71 -voter-missing;
 		b 2 +no-quorum; b 4 +no-quorum a c; b 9 +seed-silent a c; b 70 -seed-silent; b 71 +voter-missing c; b 71 -no-quorum; b 72 -voter-missing`,
 		"b 2-72 no-quorum no-quorum seed-silent voter-missing voter-missing"},
-	"a closed port": {`a 20 +gossip-dead b; a 90 -gossip-dead; c 21 +gossip-dead b; c 90 -gossip-dead; b 20 +gossip-dead a; b 22 +gossip-dead a c; b 91 -gossip-dead`,
-		"b 20-91 gossip-dead gossip-dead gossip-dead"},
-	"a firewall in one direction": {`a 10 +voter-missing b; a 90 -voter-missing; c 10 +voter-missing b; c 90 -voter-missing; b 20 +gossip-udp a c; b 95 -gossip-udp`,
-		"b 10-95 voter-missing gossip-udp"},
+	"a closed port": {
+		`a 20 +gossip-dead b; a 90 -gossip-dead; c 21 +gossip-dead b; c 90 -gossip-dead; b 20 +gossip-dead a; b 22 +gossip-dead a c; b 91 -gossip-dead`,
+		"b 20-91 gossip-dead gossip-dead gossip-dead",
+	},
+	"a firewall in one direction": {
+		`a 10 +voter-missing b; a 90 -voter-missing; c 10 +voter-missing b; c 90 -voter-missing; b 20 +gossip-udp a c; b 95 -gossip-udp`,
+		"b 10-95 voter-missing gossip-udp",
+	},
 	"damage that heals at a start": {`a 10 stopped; a 20 started; a 21 +healing; a 22 -healing`, "a 10-22 healing stopped"},
 	"a crash that others see":      {`a 110 +voter-missing b; a 202 -voter-missing; b 200 crashed 5; b 200 started`, "b 110-202 crashed voter-missing"},
 	"a crash that nobody sees":     {`a 200 crashed 5; a 201 started`, "a 5?-201 crashed"},
@@ -84,23 +88,35 @@ var scenarios = map[string][2]string{
 	"one after the other": {`a 10 +voter-missing b; a 50 -voter-missing; a 65 +voter-missing c; a 200 -voter-missing;
 		b 49 crashed 0; b 49 started; b 65 +voter-missing c; b 200 -voter-missing; c 10 +voter-missing b; c 50 -voter-missing`,
 		"b 10-50 crashed voter-missing; c 65-200 voter-missing"},
-	"two of five":         {`a 10 +voter-missing d; a 100 +voter-missing d e; a 200 +voter-missing e; a 300 -voter-missing`, "d 10-200 voter-missing voter-missing; e 100-300 voter-missing voter-missing"},
+	"two of five": {
+		`a 10 +voter-missing d; a 100 +voter-missing d e; a 200 +voter-missing e; a 300 -voter-missing`,
+		"d 10-200 voter-missing voter-missing; e 100-300 voter-missing voter-missing",
+	},
 	"the voter of a pair": {`a 99 crashed 0; a 100 started; b 3 +no-quorum a; b 102 -no-quorum`, "a 3-102 crashed no-quorum"},
 	"an idle machine crashes later": {`a 999 crashed 0; a 999 started; b 100 +no-quorum a; b 200 -no-quorum`,
 		"a 0?-999 crashed; b 100-200 no-quorum"},
-	"writes wait for it": {`a 99 crashed 0; a 100 started; b 2 +member-slow; b 2 +overloaded; b 5 +no-quorum a; b 102 -no-quorum; b 102 -overloaded; b 102 -member-slow`,
-		"a 5-102 crashed member-slow overloaded no-quorum"},
-	"an election":                  {`b 2 +no-quorum; b 4 -no-quorum; b 10 +voter-missing a; b 99 -voter-missing`, "a 10-99 voter-missing no-quorum"},
-	"a slow disk meanwhile":        {`b 2 +member-slow; b 90 -member-slow; b 10 +voter-missing a; b 99 -voter-missing`, "b 2-90 member-slow; a 10-99 voter-missing"},
-	"the witness stops next":       {`a 10 +learner-missing b; a 37 -learner-missing; a 38 stopped; a 99 started`, "b 10-37 learner-missing; a 38-99 stopped"},
-	"the witness came back before": {`a 9 crashed 0; a 9 started; b 3 +no-quorum a; b 11 -no-quorum; a 22 +learner-missing b; a 40 -learner-missing`, "a 3-11 crashed no-quorum; b 22-40 learner-missing"},
-	"a restart":                    {`a 10 stopped; a 15 started`, ""},
-	"a long stop":                  {`a 10 stopped; a 100 started`, "a 10-100 stopped"},
-	"it cannot start":              {`a 10 stopped; a 12 failed; a 14 failed`, "a 10- stopped stopped"},
-	"a full disk":                  {`a 10 +space-low; a 50 +member-dead; a 50 failed; a 50 stopped; a 52 started; a 53 +space-low; a 90 -space-low`, "a 10-90 space-low member-dead stopped"},
-	"twice":                        {`a 10 +space-low; a 20 -space-low; a 30 +space-low; a 40 -space-low; a 100 +space-low`, "a 10-40 space-low; a 100- space-low"},
-	"one that stands":              {`a 0 +voters-even; a 100 +space-low; a 120 -space-low; a 500 stopped; a 502 started; a 507 +voters-even`, "a 0- voters-even; a 100-120 space-low"},
-	"a clock set back":             {`a 100 +space-low; a 5 -space-low`, "a 100-100 space-low"},
+	"writes wait for it": {
+		`a 99 crashed 0; a 100 started; b 2 +member-slow; b 2 +overloaded; b 5 +no-quorum a; b 102 -no-quorum; b 102 -overloaded; b 102 -member-slow`,
+		"a 5-102 crashed member-slow overloaded no-quorum",
+	},
+	"an election":            {`b 2 +no-quorum; b 4 -no-quorum; b 10 +voter-missing a; b 99 -voter-missing`, "a 10-99 voter-missing no-quorum"},
+	"a slow disk meanwhile":  {`b 2 +member-slow; b 90 -member-slow; b 10 +voter-missing a; b 99 -voter-missing`, "b 2-90 member-slow; a 10-99 voter-missing"},
+	"the witness stops next": {`a 10 +learner-missing b; a 37 -learner-missing; a 38 stopped; a 99 started`, "b 10-37 learner-missing; a 38-99 stopped"},
+	"the witness came back before": {`a 9 crashed 0; a 9 started; b 3 +no-quorum a; b 11 -no-quorum; a 22 +learner-missing b; a 40 -learner-missing`,
+		"a 3-11 crashed no-quorum; b 22-40 learner-missing"},
+	"a restart":       {`a 10 stopped; a 15 started`, ""},
+	"a long stop":     {`a 10 stopped; a 100 started`, "a 10-100 stopped"},
+	"it cannot start": {`a 10 stopped; a 12 failed; a 14 failed`, "a 10- stopped stopped"},
+	"a full disk": {
+		`a 10 +space-low; a 50 +member-dead; a 50 failed; a 50 stopped; a 52 started; a 53 +space-low; a 90 -space-low`,
+		"a 10-90 space-low member-dead stopped",
+	},
+	"twice": {`a 10 +space-low; a 20 -space-low; a 30 +space-low; a 40 -space-low; a 100 +space-low`, "a 10-40 space-low; a 100- space-low"},
+	"one that stands": {
+		`a 0 +voters-even; a 100 +space-low; a 120 -space-low; a 500 stopped; a 502 started; a 507 +voters-even`,
+		"a 0- voters-even; a 100-120 space-low",
+	},
+	"a clock set back": {`a 100 +space-low; a 5 -space-low`, "a 100-100 space-low"},
 }
 
 func TestFind(t *testing.T) {
@@ -113,7 +129,8 @@ func TestFind(t *testing.T) {
 
 // The first text of a problem is a guess. The line of an incident must have what the node knew later.
 func TestMainCause(t *testing.T) {
-	found := Find(journals(`b 2 +no-quorum firewall; b 4 +no-quorum cable; b 69 +no-quorum election; b 70 -no-quorum; a 0 +voter-missing b; a 99 -voter-missing`))
+	found := Find(journals(`b 2 +no-quorum firewall; b 4 +no-quorum cable; b 69 +no-quorum election; ` +
+		`b 70 -no-quorum; a 0 +voter-missing b; a 99 -voter-missing`))
 	if len(found) != 1 || found[0].Causes[0].Text != "+no-quorum cable" || len(found[0].Causes) != 4 {
 		t.Errorf("%+v", found)
 	}

@@ -25,7 +25,8 @@ const (
 var (
 	lockWaiters = desc("lock_waiters", "Waiters of a lock. Only the locks with the most waiters are reported.", "lock")
 	lockWaiting = desc("lock_waiting_since_timestamp_seconds", "When the first waiter of a lock began to wait, by the waiter's clock.", "lock")
-	queueItems  = desc("queue_items", "Items of a queue that are ready, delayed, held back by a condition, waiting for other items, taken, and dead letters.", "queue", "state")
+	queueItems  = desc("queue_items",
+		"Items of a queue that are ready, delayed, held back by a condition, waiting for other items, taken, and dead letters.", "queue", "state")
 	queueOldest = desc("queue_oldest_timestamp_seconds", "When the longest-waiting ready item became ready.", "queue")
 	nextRun     = desc("schedule_next_timestamp_seconds", "When the schedule is due. A time in the past means that it is late.", "schedule")
 	lastFailed  = desc("schedule_failed", "1 if the last run returned an error.", "schedule")
@@ -34,7 +35,8 @@ var (
 
 	topicMessages = desc("topic_messages", "How many messages a topic retains.", "topic")
 	topicBytes    = desc("topic_bytes", "The size of the messages that a topic retains.", "topic")
-	topicFilled   = desc("topic_filled_ratio", "How near a topic is to dropping messages: the highest used fraction of its limits on number, bytes and age.", "topic")
+	topicFilled   = desc("topic_filled_ratio",
+		"How near a topic is to dropping messages: the highest used fraction of its limits on number, bytes and age.", "topic")
 	topicBehind   = desc("topic_behind", "Retained messages that a named subscriber has not handled yet.", "topic", "subscriber")
 	topicMissed   = desc("topic_missed_total", "Messages that were dropped before a named subscriber received them.", "topic", "subscriber")
 	topicRejected = desc("topic_rejected_total", "Messages that a named subscriber has skipped.", "topic", "subscriber")
@@ -42,7 +44,9 @@ var (
 
 func describeCluster(ch chan<- *prometheus.Desc) {
 	ch <- scrapeFailed
-	for _, d := range []*prometheus.Desc{lockWaiters, lockWaiting, queueItems, queueOldest, nextRun, lastFailed, topicMessages, topicBytes, topicFilled, topicBehind, topicMissed, topicRejected} {
+	for _, d := range []*prometheus.Desc{
+		lockWaiters, lockWaiting, queueItems, queueOldest, nextRun, lastFailed, topicMessages, topicBytes, topicFilled, topicBehind, topicMissed, topicRejected,
+	} {
 		ch <- d
 	}
 }
@@ -92,7 +96,14 @@ func readCluster(client *recipes.Client) (all []prometheus.Metric) {
 			queues = append(queues, q)
 		}
 		for name, q := range topByWeight(queues, func(q recipes.QueueInfo) (string, int) { return q.Name, q.Ready + q.Dead }) {
-			for state, n := range map[string]int{"ready": q.Ready, "delayed": q.Delayed, "held": q.Held, "waiting": q.Waiting, "taken": q.Taken, "dead": q.Dead} {
+			for state, n := range map[string]int{
+				"ready":   q.Ready,
+				"delayed": q.Delayed,
+				"held":    q.Held,
+				"waiting": q.Waiting,
+				"taken":   q.Taken,
+				"dead":    q.Dead,
+			} {
 				gauge(queueItems, float64(n), name, state)
 			}
 			if !q.Oldest.IsZero() {

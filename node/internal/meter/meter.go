@@ -66,11 +66,21 @@ var (
 
 // preregisteredEvents lists the event types whose counters are reported from the start, with the value 0. An
 // alert would see no increase if a counter's first value were 1.
-var preregisteredEvents = slices.AppendSeq([]string{"leader_changed", "quorum_lost", "session_lost", "lock_lost", "semaphore_lost", "leadership_lost", "check_failed"}, maps.Keys(observe.Failures))
+var preregisteredEvents = slices.AppendSeq([]string{
+	"leader_changed",
+	"quorum_lost",
+	"session_lost",
+	"lock_lost",
+	"semaphore_lost",
+	"leadership_lost",
+	"check_failed",
+}, maps.Keys(observe.Failures))
 
 // Describe implements [prometheus.Collector].
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{quorum, quorumConfirmed, isLeader, problems, events, permits, permitsTaken, writesWaiting, writesRefused, certificate, dbSize, dbInUse, dbQuota, disk} {
+	for _, d := range []*prometheus.Desc{
+		quorum, quorumConfirmed, isLeader, problems, events, permits, permitsTaken, writesWaiting, writesRefused, certificate, dbSize, dbInUse, dbQuota, disk,
+	} {
 		ch <- d
 	}
 	describeCluster(ch)

@@ -60,8 +60,18 @@ func TestMetrics(t *testing.T) {
 			return s
 		}}
 		atFirst := scrape(t, c)
-		state = meter.State{Quorum: true, Leads: true, Problems: []string{"space-low", "space-low"}, Proven: start, CertificateEnd: start.Add(time.Hour),
-			DatabaseQuota: 512 << 20, DatabaseSize: 9, DatabaseInUse: 5, DiskFree: 7, Hung: []observe.Hang{{Kind: "queue", Name: "mail", Count: 1, Age: time.Minute}}}
+		state = meter.State{
+			Quorum:         true,
+			Leads:          true,
+			Problems:       []string{"space-low", "space-low"},
+			Proven:         start,
+			CertificateEnd: start.Add(time.Hour),
+			DatabaseQuota:  512 << 20,
+			DatabaseSize:   9,
+			DatabaseInUse:  5,
+			DiskFree:       7,
+			Hung:           []observe.Hang{{Kind: "queue", Name: "mail", Count: 1, Age: time.Minute}},
+		}
 		json.Unmarshal([]byte(`{"Places": 8, "Lanes": [{"Name": "bulk", "Taken": 1, "Waiting": 2, "Refused": 3}]}`), &state.Load)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -121,14 +131,19 @@ func TestMetrics(t *testing.T) {
 		text := scrape(t, c)
 		for _, want := range []string{
 			`quorate_scrape_failed{kind="queue"} 0`,
-			`quorate_quorum 1`, `quorate_problem{code="space-low"} 1`, `quorate_events_total{type="leader_changed"} 2`, `quorate_events_total{type="session_lost"} 0`,
-			`quorate_database_in_use_bytes 5`, `quorate_lock_waiters{lock="a%FF"} 1`, `quorate_queue_items{queue="mail",state="dead"} 1`, `quorate_queue_items{queue="mail",state="ready"} 1`,
+			`quorate_quorum 1`, `quorate_problem{code="space-low"} 1`, `quorate_events_total{type="leader_changed"} 2`,
+			`quorate_events_total{type="session_lost"} 0`,
+			`quorate_database_in_use_bytes 5`, `quorate_lock_waiters{lock="a%FF"} 1`,
+			`quorate_queue_items{queue="mail",state="dead"} 1`, `quorate_queue_items{queue="mail",state="ready"} 1`,
 			`quorate_schedule_failed{schedule="report"} 1`, `quorate_topic_messages{topic="news"} 2`, `quorate_topic_filled_ratio{topic="news"} 1`,
 			`quorate_topic_behind{subscriber="desk",topic="news"} 2`, `quorate_topic_missed_total{subscriber="desk",topic="news"} 1`,
 			`quorate_topic_rejected_total{subscriber="desk",topic="news"} 1`,
-			`quorate_queue_items{queue="jobs",state="taken"} 1`, `quorate_queue_items{queue="jobs",state="waiting"} 1`, `quorate_queue_items{queue="jobs",state="delayed"} 1`,
-			`quorate_queue_items{queue="cond/jobs",state="held"} 1`, `quorate_queue_handled_total{queue="mail",result="dead"} 1`, `quorate_queue_handled_total{queue="mail",result="done"} 0`,
-			`quorate_topic_handled_total{result="rejected",topic="news"} 1`, `quorate_queue_handler_seconds_count{queue="mail"} 1`, `quorate_hold_seconds_bucket{kind="lock",le="1"} 1`,
+			`quorate_queue_items{queue="jobs",state="taken"} 1`, `quorate_queue_items{queue="jobs",state="waiting"} 1`,
+			`quorate_queue_items{queue="jobs",state="delayed"} 1`,
+			`quorate_queue_items{queue="cond/jobs",state="held"} 1`,
+			`quorate_queue_handled_total{queue="mail",result="dead"} 1`, `quorate_queue_handled_total{queue="mail",result="done"} 0`,
+			`quorate_topic_handled_total{result="rejected",topic="news"} 1`,
+			`quorate_queue_handler_seconds_count{queue="mail"} 1`, `quorate_hold_seconds_bucket{kind="lock",le="1"} 1`,
 		} {
 			if !strings.Contains(text, "\n"+want+"\n") {
 				t.Errorf("%s is not in\n%s", want, text)
@@ -148,7 +163,8 @@ func TestMetrics(t *testing.T) {
 		v.LoseLeader(time.Minute)
 		v.Elapse(time.Second)
 		before := time.Now()
-		if text := scrape(t, c); !strings.Contains(text, "quorate_quorum 1") || strings.Contains(text, "quorate_queue_items") || time.Since(before) > 3*time.Second {
+		if text := scrape(t, c); !strings.Contains(text, "quorate_quorum 1") ||
+			strings.Contains(text, "quorate_queue_items") || time.Since(before) > 3*time.Second {
 			t.Errorf("without a majority, after %v: %s", time.Since(before), text)
 		}
 		if text := scrape(t, c); !strings.Contains(text, `quorate_scrape_failed{kind="queue"} 1`) {

@@ -9,8 +9,9 @@ import (
 // These are about the work of this node's process, and of the processes that use its sockets.
 var (
 	results = map[string]*prometheus.Desc{
-		observe.Items:    desc("queue_handled_total", "Items that were handled here, by their result: done, failed, dead, or postponed.", "queue", "result"),
-		observe.Messages: desc("topic_handled_total", "Messages that were handled here, by their result: done, failed, rejected, or postponed.", "topic", "result"),
+		observe.Items: desc("queue_handled_total", "Items that were handled here, by their result: done, failed, dead, or postponed.", "queue", "result"),
+		observe.Messages: desc("topic_handled_total",
+			"Messages that were handled here, by their result: done, failed, rejected, or postponed.", "topic", "result"),
 	}
 	resultNames = map[string][]string{
 		observe.Items:    {observe.Done: "done", observe.Failed: "failed", observe.Dead: "dead", observe.Later: "later"},
@@ -22,7 +23,8 @@ var (
 		observe.Waits:    desc("wait_seconds", "How long calls waited for a lock, a semaphore or a leadership, whether they got it or not.", "kind"),
 		observe.Holds:    desc("hold_seconds", "How long a lock, a semaphore or a leadership was held.", "kind"),
 	}
-	hung = desc("callback_hung_seconds", "How long a callback has been running here since its context was cancelled, if that is more than a TTL.", "kind", "name")
+	hung = desc("callback_hung_seconds",
+		"How long a callback has been running here since its context was cancelled, if that is more than a TTL.", "kind", "name")
 )
 
 func describeWork(ch chan<- *prometheus.Desc) {

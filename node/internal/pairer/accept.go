@@ -72,14 +72,16 @@ func (pr *Pairer) checkCanMove(ctx context.Context, giveUpData bool) error {
 		return errHasOtherMembers(s.others)
 	}
 	if !giveUpData && s.member && pr.hasKeys(ctx) {
-		return problem.Refuse(ErrPairing, "pair-data", "this machine has data of its own", "the other machine's data would replace this data, which would be retained under another name",
+		return problem.Refuse(ErrPairing, "pair-data", "this machine has data of its own",
+			"the other machine's data would replace this data, which would be retained under another name",
 			"to use the other machine's data, accept with --give-up-data; to use this machine's data, invite here and accept there")
 	}
 	return pr.checkSpace()
 }
 
 func errHasOtherMembers(others []string) error {
-	return problem.Refuse(ErrPairing, "pair-beside", "this machine is in a cluster with "+strings.Join(others, ", "), "those machines depend on this machine's data or vote",
+	return problem.Refuse(ErrPairing, "pair-beside", "this machine is in a cluster with "+strings.Join(others, ", "),
+		"those machines depend on this machine's data or vote",
 		"remove it from that cluster first: peer leave; if they are permanently lost: peer member remove NAME, or peer take-over if this machine has no quorum")
 }
 
@@ -156,18 +158,24 @@ func wrapAcceptError(ctx context.Context, err error, link netip.AddrPort) error 
 	case ctx.Err() != nil:
 		return fmt.Errorf("accept the code: %w", context.Cause(ctx))
 	case errors.Is(err, pairing.ErrNoInviter) && link.IsValid():
-		return problem.Refuse(ErrPairing, "code-unanswered", "no machine at "+link.String()+" has an open invitation", err.Error(), "check that the other machine is on, and that this one reaches its ports 4780 to 4782")
+		return problem.Refuse(ErrPairing, "code-unanswered", "no machine at "+link.String()+" has an open invitation",
+			err.Error(), "check that the other machine is on, and that this one reaches its ports 4780 to 4782")
 	case errors.Is(err, pairing.ErrNoInviter):
-		return problem.Refuse(ErrPairing, "code-unanswered", "no machine on this network invites with that code", "the other machine has made a newer code, was restarted or is on another network, or the network blocks broadcasts",
+		return problem.Refuse(ErrPairing, "code-unanswered", "no machine on this network invites with that code",
+			"the other machine has made a newer code, was restarted or is on another network, or the network blocks broadcasts",
 			"check that the other machine still shows this code; if it does, use its link instead, which has its address")
 	case errors.Is(err, pairing.ErrWrongCode):
-		return problem.Refuse(ErrPairing, "code-wrong", "the code is wrong", "the machine that answers has a different code; five wrong codes cancel its invitation", "compare it with what the other machine shows, and type it again")
+		return problem.Refuse(ErrPairing, "code-wrong", "the code is wrong",
+			"the machine that answers has a different code; five wrong codes cancel its invitation",
+			"compare it with what the other machine shows, and type it again")
 	case errors.Is(err, pairing.ErrInvitationClosed):
-		return problem.Refuse(ErrPairing, "code-over", "the invitation is no longer valid", "a code works only once, and expires after ten minutes or five wrong guesses", again)
+		return problem.Refuse(ErrPairing, "code-over", "the invitation is no longer valid",
+			"a code works only once, and expires after ten minutes or five wrong guesses", again)
 	case errors.Is(err, pairing.ErrDenied):
 		return problem.Refuse(ErrPairing, "code-denied", "this machine was not admitted", "the request was denied on the other machine", again)
 	case errors.Is(err, pairing.ErrVersion):
-		return problem.Refuse(ErrPairing, "pair-version", "the other machine uses a pairing protocol that this one does not know", "it has a newer version", "update this machine")
+		return problem.Refuse(ErrPairing, "pair-version",
+			"the other machine uses a pairing protocol that this one does not know", "it has a newer version", "update this machine")
 	}
 	return problem.Refuse(ErrPairing, "pair-broken", "the other machine did not finish the pairing", err.Error(), again)
 }
@@ -232,7 +240,8 @@ func (pr *Pairer) checkSecretNotRetired(g pairing.Grant) error {
 		return err
 	}
 	if _, retired := keys.RetiredBy(pr.Identity.Notices()); retired {
-		return problem.Refuse(ErrPairing, "code-outdated", g.Name+" has an old secret, and this machine keeps its own", "this machine has retired that secret, perhaps to lock a machine out",
+		return problem.Refuse(ErrPairing, "code-outdated", g.Name+" has an old secret, and this machine keeps its own",
+			"this machine has retired that secret, perhaps to lock a machine out",
 			"pair them the other way round: peer invite here, then peer accept CODE on "+g.Name)
 	}
 	return nil

@@ -76,7 +76,14 @@ func (pr *Pairer) Grant() (pairing.Grant, error) {
 			at = append(at, x.Founder.Gossip)
 		}
 	}
-	return pairing.Grant{Name: pr.Config().Name, Cluster: s.File.Cluster, Secret: s.File.Secret, Trust: s.File.Trust, Join: joinAddrs(at), Retired: string(pr.Identity.Notices().PEM())}, nil
+	return pairing.Grant{
+		Name:    pr.Config().Name,
+		Cluster: s.File.Cluster,
+		Secret:  s.File.Secret,
+		Trust:   s.File.Trust,
+		Join:    joinAddrs(at),
+		Retired: string(pr.Identity.Notices().PEM()),
+	}, nil
 }
 
 // maxJoinAddrs is the maximum number of addresses in paired.json. The node learns the remaining ones by

@@ -60,13 +60,16 @@ func (pr *Pairer) hasStaticCluster() bool {
 func (pr *Pairer) beginPairing(ctx context.Context) (unlock func(), err error) {
 	switch {
 	case pr.hasStaticCluster():
-		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its configuration has Join, and says which cluster it is in",
+		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code",
+			"its configuration has Join, and says which cluster it is in",
 			"give the other machine the same configuration and secret")
 	case pr.Config().OwnTLS != nil:
-		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "it has certificates of your own, but pairing uses certificates that are derived from the secret",
+		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code",
+			"it has certificates of your own, but pairing uses certificates that are derived from the secret",
 			"remove TLS, or set Cluster, Join and Secret on all machines")
 	case pr.Temporary:
-		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code", "its data directory is temporary, so it would forget the others", "set DataDir")
+		return nil, problem.Refuse(ErrPairing, "pair-config", "this node cannot be paired by a code",
+			"its data directory is temporary, so it would forget the others", "set DataDir")
 	case pr.Starting():
 		return nil, env.StillStarting(ErrPairing)
 	case pr.Life.Err() != nil:
@@ -96,7 +99,8 @@ func (pr *Pairer) openPorts() (_ *bootstrap.Sockets, release func(), err error) 
 	}
 	s, err := bootstrap.Bind(listen, ports, bootstrap.Ports{})
 	if p := (*problem.Error)(nil); errors.As(err, &p) {
-		return nil, nil, problem.RefuseCause(ErrPairing, err, "pair-port", p.What, p.Why, "stop the program that uses the port: paired machines use 4780 to 4782")
+		return nil, nil, problem.RefuseCause(ErrPairing, err, "pair-port", p.What, p.Why,
+			"stop the program that uses the port: paired machines use 4780 to 4782")
 	}
 	if err != nil {
 		return nil, nil, err

@@ -250,7 +250,13 @@ func FuzzParse(f *testing.F) {
 
 // FuzzWire feeds the readers of packets and messages.
 func FuzzWire(f *testing.F) {
-	for _, seed := range []string{findMagic + "K7", hereMagic + "K7 4781 0a0b0c0d", `{"tag":"K7","name":"a\u001b"}` + "\n", `{"salt":"AAAA"}` + "\n", `{"format":1,"join":["x"]}` + "\n"} {
+	for _, seed := range []string{
+		findMagic + "K7",
+		hereMagic + "K7 4781 0a0b0c0d",
+		`{"tag":"K7","name":"a\u001b"}` + "\n",
+		`{"salt":"AAAA"}` + "\n",
+		`{"format":1,"join":["x"]}` + "\n",
+	} {
 		f.Add([]byte(seed))
 	}
 	i := &Invitation{Code: "K7QF2M9XP4TD", salt: make([]byte, saltLen)}

@@ -77,7 +77,8 @@ func (s Stopped) read() (data offlineData, err error) {
 	_, err = os.Stat(s.Dir.Journal()[0])
 	switch denied := errors.Join(data.stateErr, data.journalErr); {
 	case errors.Is(denied, fs.ErrPermission):
-		return data, datadir.Refuse("this user may not read "+s.Dir.Path, cmp.Or(data.journalErr, data.stateErr).Error(), "run the same command as root, or as the node's user", denied)
+		return data, datadir.Refuse("this user may not read "+s.Dir.Path,
+			cmp.Or(data.journalErr, data.stateErr).Error(), "run the same command as root, or as the node's user", denied)
 	case err != nil && errors.As(data.stateErr, new(*fs.PathError)):
 		return data, datadir.Refuse("no node has used "+s.Dir.Path, "it has neither a journal nor a state file", "name the node's data directory", err)
 	}
@@ -86,7 +87,10 @@ func (s Stopped) read() (data offlineData, err error) {
 
 // problems reports that no node was queried, and why one would not start.
 func (s Stopped) problems(data offlineData) []problem.Problem {
-	all := []problem.Problem{{Code: "not-asked", What: "no node was asked: this report is made from its data directory, and has the versions of the program that made it"}}
+	all := []problem.Problem{{
+		Code: "not-asked",
+		What: "no node was asked: this report is made from its data directory, and has the versions of the program that made it",
+	}}
 	if s.Refusals != nil {
 		return append(all, s.Refusals()...)
 	}

@@ -116,7 +116,14 @@ func journalText(all []events.Event) []byte {
 
 // localVersions leaves out the settings of the build, since linker flags may hold secrets.
 func localVersions() versions {
-	v := versions{Time: time.Now(), Quorate: version.Quorate, Version: diagnosis.BuildVersion(), Go: runtime.Version(), System: runtime.GOOS + "/" + runtime.GOARCH, CPUs: runtime.GOMAXPROCS(0)}
+	v := versions{
+		Time:    time.Now(),
+		Quorate: version.Quorate,
+		Version: diagnosis.BuildVersion(),
+		Go:      runtime.Version(),
+		System:  runtime.GOOS + "/" + runtime.GOARCH,
+		CPUs:    runtime.GOMAXPROCS(0),
+	}
 	if build, ok := debug.ReadBuildInfo(); ok {
 		v.Program = build.Path + " " + build.Main.Version
 	}

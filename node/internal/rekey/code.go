@@ -40,7 +40,8 @@ func (r *rotation) awaitCode(ctx context.Context) error {
 		r.code.used = time.Now()
 	case time.Since(r.code.used) > stepTimeout:
 		// An unexpected machine has the new secret, so the change must not continue with that secret.
-		return newError("secret-code", fmt.Sprintf("%q at %s has used the code", by.Name, by.Addr), "none of "+strings.Join(lacking, ", ")+" has received the new secret through that code", again)
+		return newError("secret-code", fmt.Sprintf("%q at %s has used the code", by.Name, by.Addr),
+			"none of "+strings.Join(lacking, ", ")+" has received the new secret through that code", again)
 	}
 	wait.Sleep(ctx, codePollInterval)
 	return nil

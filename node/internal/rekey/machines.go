@@ -53,7 +53,9 @@ func (r *rotation) discover() {
 	}
 	for _, o := range f.Driver.Nodes {
 		known := slices.ContainsFunc(r.machines, func(m *machine) bool { return m.id == o.ID })
-		replaced := o.Founder.Gossip == f.Own || slices.ContainsFunc(f.Driver.Nodes, func(x bootstrap.NodeStatus) bool { return x.Gossip && x.Founder.RPC == o.Founder.RPC })
+		replaced := o.Founder.Gossip == f.Own || slices.ContainsFunc(f.Driver.Nodes, func(x bootstrap.NodeStatus) bool {
+			return x.Gossip && x.Founder.RPC == o.Founder.RPC
+		})
 		runs := (o.Gossip || o.RPC) && o.Phase != "left" && !o.Foreign
 		if known || runs || (o.Phase == bootstrap.Served && !replaced) {
 			m := upsert(o.ID, o.Name)
@@ -92,7 +94,8 @@ func (r *rotation) exclude(names []string) error {
 			}
 		}
 		if len(ids) > 1 {
-			return newError("secret-without", fmt.Sprintf("%d machines are named %q", len(ids), name), "their IDs are "+strings.Join(ids, ", "), "name the machine by its ID: peer status shows them")
+			return newError("secret-without", fmt.Sprintf("%d machines are named %q", len(ids), name),
+				"their IDs are "+strings.Join(ids, ", "), "name the machine by its ID: peer status shows them")
 		}
 		for _, o := range former { // the machine may have been removed, and may return during the change
 			if name != "" && (o.ID == name || o.Name == name) && !slices.ContainsFunc(r.machines, func(m *machine) bool { return m.id == o.ID }) {
@@ -101,7 +104,8 @@ func (r *rotation) exclude(names []string) error {
 		}
 		switch {
 		case len(ids) == 0:
-			return newError("secret-without", fmt.Sprintf("no machine is named %q", name), "the machines are "+strings.Join(r.names(func(*machine) bool { return true }), ", "), "correct the name: peer status shows them")
+			return newError("secret-without", fmt.Sprintf("no machine is named %q", name),
+				"the machines are "+strings.Join(r.names(func(*machine) bool { return true }), ", "), "correct the name: peer status shows them")
 		case slices.Contains(ids, r.node.ID()):
 			return newError("secret-without", "this machine cannot be left out", "it makes the new secret", "change the secret on another machine")
 		}
@@ -213,10 +217,15 @@ func (r *rotation) errNotReady() error {
 			flags = append(flags, problem.Word(word))
 		}
 	}
-	p := problem.Problem{Code: "secret-waits", What: "the secret rotation needs " + strings.Join(names, ", "), Why: strings.Join(whys, "; "),
-		Do: "see peer status, and change the secret again when all machines are running"}
+	p := problem.Problem{
+		Code: "secret-waits",
+		What: "the secret rotation needs " + strings.Join(names, ", "),
+		Why:  strings.Join(whys, "; "),
+		Do:   "see peer status, and change the secret again when all machines are running",
+	}
 	if len(flags) > 0 {
-		p.Do = "switch on the machine that is off, and change the secret again; or leave it out: peer secret change --without " + strings.Join(flags, " --without ") + "; it then needs a pairing code to join again"
+		p.Do = "switch on the machine that is off, and change the secret again; " +
+			"or leave it out: peer secret change --without " + strings.Join(flags, " --without ") + "; it then needs a pairing code to join again"
 	}
 	return &problem.Error{Problem: p, Err: ErrSecretChange}
 }

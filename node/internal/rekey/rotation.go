@@ -99,7 +99,8 @@ func (ch *Changer) Run(ctx context.Context, opts Options) (Changed, error) {
 	case ch.Starting():
 		return Changed{}, env.StillStarting(ErrSecretChange)
 	case len(ch.Config().Join) == 0:
-		return Changed{}, newError("node-alone", "this node is not in a cluster", "it is not paired, so no other machine knows its secret", "leave the secret as it is; to pair this machine: peer invite")
+		return Changed{}, newError("node-alone", "this node is not in a cluster",
+			"it is not paired, so no other machine knows its secret", "leave the secret as it is; to pair this machine: peer invite")
 	case !ch.Setup().Paired:
 		return Changed{}, errStaticSecret("this machine")
 	}
@@ -184,7 +185,8 @@ func (r *rotation) run(ctx context.Context) error {
 		case rotate.Done:
 			return nil
 		case rotate.Stuck:
-			return newError("secret-waits", "the secret rotation needs "+m.name, "it already has a different secret", "let it join with a pairing code, or leave it out: peer secret change --without "+m.id)
+			return newError("secret-waits", "the secret rotation needs "+m.name, "it already has a different secret",
+				"let it join with a pairing code, or leave it out: peer secret change --without "+m.id)
 		case rotate.Wait:
 			waitsFor = r.errNotReady()
 			waited := time.Since(since)
@@ -212,8 +214,12 @@ func (r *rotation) pause(ctx context.Context) error {
 }
 
 func (r *rotation) errInterrupted(ctx context.Context, waitsFor error) error {
-	p := problem.Problem{Code: "secret-interrupted", What: "the secret rotation did not finish", Why: context.Cause(ctx).Error(),
-		Do: "change the secret again; all machines keep working together, and the old secret may still be accepted"}
+	p := problem.Problem{
+		Code: "secret-interrupted",
+		What: "the secret rotation did not finish",
+		Why:  context.Cause(ctx).Error(),
+		Do:   "change the secret again; all machines keep working together, and the old secret may still be accepted",
+	}
 	if e := (*problem.Error)(nil); errors.As(waitsFor, &e) {
 		p.Why += "; it waited for " + e.Why
 	}

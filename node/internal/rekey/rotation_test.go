@@ -57,7 +57,8 @@ func newFakeCluster(t *testing.T, names ...string) *fakeCluster {
 }
 
 func (n *fakeNode) write(p datadir.Paired) {
-	if err := n.Change(n.t.Context(), env.Change{Check: func() error { return nil }, Apply: func(context.Context) error { return p.Write(n.Dir) }}); err != nil {
+	if err := n.Change(n.t.Context(),
+		env.Change{Check: func() error { return nil }, Apply: func(context.Context) error { return p.Write(n.Dir) }}); err != nil {
 		n.t.Fatal(err)
 	}
 }
@@ -144,7 +145,8 @@ func TestSecretStepNeedsTicket(t *testing.T) {
 	late := bootstrap.SecretRequest{Step: "trust", Secret: pki.NewSecret().Text(), Ticket: b.Inspect(ctx).Ticket}
 	good := late
 	good.Ticket = b.Inspect(ctx).Ticket
-	if errs := []error{try(late), try(good), try(good), try(bootstrap.SecretRequest{Step: "drop"})}; errs[0] == nil || errs[1] != nil || errs[2] == nil || errs[3] == nil {
+	if errs := []error{try(late), try(good), try(good), try(bootstrap.SecretRequest{Step: "drop"})}; errs[0] == nil ||
+		errs[1] != nil || errs[2] == nil || errs[3] == nil {
 		t.Errorf("an old ticket, the last one, the same again, and none: %v", errs)
 	}
 	for _, req := range []bootstrap.SecretRequest{{Step: "trust", Secret: "password"}, {Step: "trust"}, {Step: "use"}, {Step: "done"}} {

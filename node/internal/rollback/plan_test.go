@@ -16,7 +16,8 @@ func within(key string, from, end []byte) bool {
 func apply(t *testing.T, p plan, keys map[string]*mvccpb.KeyValue) bool {
 	for _, c := range p.conds {
 		for key, kv := range keys {
-			if within(key, c.Key, c.RangeEnd) && ((c.Target == pb.Compare_LEASE && kv.Lease != 0) || (c.Target == pb.Compare_MOD && kv.ModRevision >= c.GetModRevision())) {
+			if within(key, c.Key, c.RangeEnd) &&
+				((c.Target == pb.Compare_LEASE && kv.Lease != 0) || (c.Target == pb.Compare_MOD && kv.ModRevision >= c.GetModRevision())) {
 				return false
 			}
 		}
@@ -44,7 +45,12 @@ func apply(t *testing.T, p plan, keys map[string]*mvccpb.KeyValue) bool {
 // edges of the ranges.
 func TestPlanInvariants(t *testing.T) {
 	names := []string{"\x00", "\x00\x00", "/quorate/v1/lock/x", "/quorate0"}
-	states := []*mvccpb.KeyValue{nil, {Value: []byte("old"), ModRevision: 1}, {Value: []byte("new"), ModRevision: 1}, {Value: []byte("new"), ModRevision: 1, Lease: 7}}
+	states := []*mvccpb.KeyValue{
+		nil,
+		{Value: []byte("old"), ModRevision: 1},
+		{Value: []byte("new"), ModRevision: 1},
+		{Value: []byte("new"), ModRevision: 1, Lease: 7},
+	}
 	for wanted := range 1 << len(names) {
 		for stored := range 1 << (2 * len(names)) {
 			want, current := map[string]string{}, view{revision: 1, keys: map[string]*mvccpb.KeyValue{}}

@@ -117,7 +117,8 @@ func (s Store) plan(want map[string]string, current view, planner func(map[strin
 	}
 	switch size := proto.Size(&pb.TxnRequest{Compare: p.conds, Success: p.ops}); {
 	case p.keys+p.settings > MaxKeys || len(p.ops) > 3*MaxKeys || size > MaxBytes:
-		return p, fmt.Errorf("%w: %d keys with %.1f MiB, and the limits are %d and %d MiB", ErrTooLarge, p.keys+p.settings, float64(size)/(1<<20), MaxKeys, MaxBytes>>20)
+		return p, fmt.Errorf("%w: %d keys with %.1f MiB, and the limits are %d and %d MiB", ErrTooLarge,
+			p.keys+p.settings, float64(size)/(1<<20), MaxKeys, MaxBytes>>20)
 	case int64(size) > s.FreeBytes:
 		return p, rpctypes.ErrNoSpace
 	}
@@ -161,7 +162,10 @@ func (s Store) commit(ctx context.Context, p plan) (int64, error) {
 	outcomes := s.Client.Watch(ctx, outcomeKey, clientv3.WithRev(r.Header.Revision+1))
 	id := rand.Text()
 	inner := &pb.TxnRequest{Compare: p.conds, Success: append(p.ops, putOp(outcomeKey, id)), Failure: []*pb.RequestOp{putOp(outcomeKey, "")}}
-	outer := &pb.TxnRequest{Compare: []*pb.Compare{cmpModRevision(outcomeKey, before)}, Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: inner}}}}
+	outer := &pb.TxnRequest{
+		Compare: []*pb.Compare{cmpModRevision(outcomeKey, before)},
+		Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: inner}}},
+	}
 	if err := s.Propose(ctx, outer); err != nil {
 		return 0, err
 	}

@@ -83,7 +83,8 @@ func TestConcurrentDelete(t *testing.T) {
 func TestTooLarge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := store(t)
-		if _, err := s.Run(t.Context(), map[string]string{"a": strings.Repeat("x", rollback.MaxBytes)}); !errors.Is(err, rollback.ErrTooLarge) || value(t, s.Client, "a") != "" {
+		if _, err := s.Run(t.Context(), map[string]string{"a": strings.Repeat("x", rollback.MaxBytes)}); !errors.Is(err, rollback.ErrTooLarge) ||
+			value(t, s.Client, "a") != "" {
 			t.Error(err)
 		}
 	})

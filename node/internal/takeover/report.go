@@ -61,8 +61,11 @@ func (t *takeOver) preview() Report {
 	if t.verdict.Overruled != nil {
 		r.Text = []string{
 			"The data on " + lost + " differs from the data on " + self + ". The two cannot be put together.",
-			"If you go on, the data on this machine is used from now on. Work stops on " + lost + " until somebody chooses there to use the data of " + t.n.Config().Name + ". The same holds for each machine with the same data as " + lost + ".",
-			"Everything that was entered or changed on " + lost + " since the machines were separated is no longer used. A copy stays on the disk, but only a technician can get it back.",
+			"If you go on, the data on this machine is used from now on. " +
+				"Work stops on " + lost + " until somebody chooses there to use the data of " + t.n.Config().Name + ". " +
+				"The same holds for each machine with the same data as " + lost + ".",
+			"Everything that was entered or changed on " + lost + " since the machines were separated is no longer used. " +
+				"A copy stays on the disk, but only a technician can get it back.",
 			"If you are not sure, press nothing and ask for help. Waiting deletes nothing, but new entries on " + lost + " add to what you would give up.",
 		}
 		r.Confirm = "I give up the changes that were made on " + lost + "."
@@ -87,7 +90,8 @@ func (t *takeOver) preview() Report {
 	r.Text = append(r.Text,
 		"First try to bring "+lost+" back: check the power and the network cable, and wait five minutes. If that works, nothing is lost, and you are done.",
 		"If it does not, "+self+" can go on alone. "+t.describeLoss(lost, time.Now()),
-		"First pull the power plug of "+lost+". From here, a broken network cable looks just like a broken machine. If a lost machine still runs, there will be two different sets of data, and the work on one of them will be lost.",
+		"First pull the power plug of "+lost+". From here, a broken network cable looks just like a broken machine. "+
+			"If a lost machine still runs, there will be two different sets of data, and the work on one of them will be lost.",
 		"If you cannot reach the plug, do not confirm: wait, or send somebody. Waiting loses no data.")
 	r.Text = append(r.Text, t.describeOldBuilds()...)
 	r.Confirm = "I have pulled the power plug of " + lost + "."
@@ -100,7 +104,14 @@ func (t *takeOver) preview() Report {
 // report describes what the take-over did.
 func (t *takeOver) report() Report {
 	ids, lost := t.lostMachines()
-	r := Report{Done: true, Lost: ids, Kept: t.retained, Heard: t.caughtUp, LastWrite: t.lastWrite, Text: []string{"This machine (" + t.n.Config().Name + ") now works without " + lost + "."}}
+	r := Report{
+		Done:      true,
+		Lost:      ids,
+		Kept:      t.retained,
+		Heard:     t.caughtUp,
+		LastWrite: t.lastWrite,
+		Text:      []string{"This machine (" + t.n.Config().Name + ") now works without " + lost + "."},
+	}
 	if t.verdict.Overruled != nil {
 		r.Text = append(r.Text, "To work together again, go to "+lost+" and choose there to use the data of "+t.n.Config().Name+".")
 		return r
@@ -110,7 +121,11 @@ func (t *takeOver) report() Report {
 		r.Text = append(r.Text, cost, leaveOnText(lost))
 		return r
 	}
-	r.Text = append(r.Text, t.describeLoss(lost, time.Now()), "To bring "+lost+" back after a repair, connect the network cable first, and then the power. Leave "+t.n.Config().Name+" switched on meanwhile. A machine that comes back in this way gets the current data automatically. If it has many changes that this machine lacks, one of the two stops, and asks whose data to use.")
+	r.Text = append(r.Text, t.describeLoss(lost, time.Now()),
+		"To bring "+lost+" back after a repair, connect the network cable first, and then the power. "+
+			"Leave "+t.n.Config().Name+" switched on meanwhile. "+
+			"A machine that comes back in this way gets the current data automatically. "+
+			"If it has many changes that this machine lacks, one of the two stops, and asks whose data to use.")
 	r.Text = append(r.Text, t.describeOldBuilds()...)
 	return r
 }
@@ -137,13 +152,16 @@ func (t *takeOver) describeLoss(lost string, now time.Time) string {
 			" Everything that was entered on " + lost + " after that is missing here, however much it is."
 	}
 	return "This machine has the data up to the moment when " + lost + " stopped answering. " + stored +
-		" If " + lost + " failed at that moment, only the very last entries may be lost. If only the network failed, everything that was entered there afterwards is missing here."
+		" If " + lost + " failed at that moment, only the very last entries may be lost. " +
+		"If only the network failed, everything that was entered there afterwards is missing here."
 }
 
 func (t *takeOver) describeOldBuilds() (text []string) {
 	for _, x := range t.verdict.Lost {
 		if x.Old {
-			text = append(text, displayName(x)+" has older software, and will not notice that this machine went on alone. If it is switched on again, it may work with its old data. Let nobody use it until you have told it to give up its data.")
+			text = append(text,
+				displayName(x)+" has older software, and will not notice that this machine went on alone. "+
+					"If it is switched on again, it may work with its old data. Let nobody use it until you have told it to give up its data.")
 		}
 	}
 	return text

@@ -64,7 +64,12 @@ func Run(ctx context.Context, e *env.Env, core Node, w rules.Word) (Report, erro
 		return t.preview(), nil
 	}
 	for start := time.Now(); ; {
-		err := n.Change(ctx, env.Change{Why: "it takes over from " + strings.Join(t.consent.Lost, ", "), Check: func() error { return t.check(ctx) }, EndHolds: true, Apply: t.apply})
+		err := n.Change(ctx, env.Change{
+			Why:      "it takes over from " + strings.Join(t.consent.Lost, ", "),
+			Check:    func() error { return t.check(ctx) },
+			EndHolds: true,
+			Apply:    t.apply,
+		})
 		if n.ID() == t.id && n.Err() == nil { // a new ID in the state file means success, even after an error
 			break
 		}
@@ -120,7 +125,8 @@ func (t *takeOver) check(ctx context.Context) error {
 		return fmt.Errorf("query the other nodes: %w", context.Cause(ctx))
 	}
 	if d.Asked.Before(asked) { // responses from before this check prove nothing
-		return newError("take-over-unchecked", "this machine cannot take over now", "it could not check whether the others are reachable", "fix this machine's problems first: peer status")
+		return newError("take-over-unchecked", "this machine cannot take over now",
+			"it could not check whether the others are reachable", "fix this machine's problems first: peer status")
 	}
 	t.verdict = d.MayTakeOver(t.consent)
 	if t.verdict.Refusal != nil {
@@ -140,7 +146,8 @@ func (t *takeOver) checkSpace() (err error) {
 	}
 	var p *problem.Error
 	if errors.As(t.data.Check(0), &p) {
-		return newError(p.Code, "this machine cannot take over, since it must copy its data first", strings.Replace(p.What, "to restore", "for the copy", 1)+": "+p.Why, p.Do)
+		return newError(p.Code, "this machine cannot take over, since it must copy its data first",
+			strings.Replace(p.What, "to restore", "for the copy", 1)+": "+p.Why, p.Do)
 	}
 	return nil
 }
@@ -171,7 +178,10 @@ func (t *takeOver) apply(ctx context.Context) error {
 		}
 		if back := listeningNodes(ctx, n, t.closedPorts); back != nil {
 			at := slices.IndexFunc(t.closedPorts, func(p lostPorts) bool { return p.node.ID == back[0] })
-			return &problem.Error{Problem: rules.Reason{Code: "take-over-answers", Nodes: []rules.NodeRef{t.closedPorts[at].node}}.Problem(), Err: env.ErrMembers}
+			return &problem.Error{Problem: rules.Reason{
+				Code:  "take-over-answers",
+				Nodes: []rules.NodeRef{t.closedPorts[at].node},
+			}.Problem(), Err: env.ErrMembers}
 		}
 	}
 	next := rules.TakenOver(prev, bootstrap.NewState().ID, end, t.verdict.Overruled)

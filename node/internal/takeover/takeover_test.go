@@ -95,7 +95,11 @@ func TestListens(t *testing.T) {
 func TestPreviewOfOldData(t *testing.T) {
 	e, _ := envtest.New(t, env.Config{Name: "a"})
 	for _, heard := range []bool{true, false} {
-		over := &takeOver{n: node{Env: e}, caughtUp: heard, verdict: rules.Verdict{Lost: []rules.LostNode{{NodeRef: rules.NodeRef{Name: "b"}, Word: "b", Silent: 3 * time.Hour}}}}
+		over := &takeOver{
+			n:        node{Env: e},
+			caughtUp: heard,
+			verdict:  rules.Verdict{Lost: []rules.LostNode{{NodeRef: rules.NodeRef{Name: "b"}, Word: "b", Silent: 3 * time.Hour}}},
+		}
 		r := over.preview()
 		if strings.Contains(r.Confirm, "may be old") == heard || r.Text[0] != "b has not answered for at least 3 hours." {
 			t.Errorf("heard: %t: %+v", heard, r)

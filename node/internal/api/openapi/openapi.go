@@ -32,7 +32,8 @@ var Document = sync.OnceValues(func() (doc object, err error) {
 	for _, k := range kinds.All() {
 		name := strings.ToUpper(k.Name[:1]) + k.Name[1:]
 		setDefault(schemas, name, schemaOf(k.Type))
-		setDefault(child(paths, "/v1/"+k.Plural), "get", getOperation("list"+k.Title(), "all "+k.Plural, object{"type": "array", "items": ref("schemas/" + name)}))
+		setDefault(child(paths, "/v1/"+k.Plural), "get",
+			getOperation("list"+k.Title(), "all "+k.Plural, object{"type": "array", "items": ref("schemas/" + name)}))
 		one := child(paths, "/v1/"+k.Plural+"/{name}")
 		setDefault(one, "parameters", []any{ref("parameters/name")})
 		setDefault(one, "get", getOperation("get"+name, "an unused name is reported as empty, not as missing", ref("schemas/"+name)))

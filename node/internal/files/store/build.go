@@ -328,12 +328,15 @@ func (s *Store) wrapDiskError(err error) error {
 	case disk.IsFull(err) && !(errors.As(err, &op) && op.Op == "sync"): // if a sync fails, the underlying device is full, not the file system
 		return errNoSpace(escapeUnprintable(err.Error()), disk.Room(s.cfg.Dir, err))
 	case errors.Is(err, fs.ErrExist):
-		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the file system cannot tell two file names apart", "they differ only in case: "+escapeUnprintable(err.Error()),
+		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room",
+			"the file system cannot tell two file names apart", "they differ only in case: "+escapeUnprintable(err.Error()),
 			"rename one of them, or set files.dir to another disk")
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "files cannot be written", escapeUnprintable(err.Error()), problem.Writable(s.cfg.Dir, err))
+		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "files cannot be written",
+			escapeUnprintable(err.Error()), problem.Writable(s.cfg.Dir, err))
 	case errors.As(err, &op), errors.As(err, new(*os.LinkError)), errors.Is(err, syscall.EIO):
-		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the disk reports an error", escapeUnprintable(err.Error()), "check for disk errors with dmesg, or set files.dir to another disk")
+		return problem.RefuseCause(filekeys.ErrNoRoom, err, "files-room", "the disk reports an error",
+			escapeUnprintable(err.Error()), "check for disk errors with dmesg, or set files.dir to another disk")
 	}
 	return err
 }

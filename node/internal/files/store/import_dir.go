@@ -90,7 +90,8 @@ func Walk(ctx context.Context, dir string) (*Source, error) {
 		case err != nil:
 			return errUnreadable(err)
 		case at == resolved && !d.IsDir():
-			return refuse(escapeUnprintable(dir)+" is no directory", "a version must be a directory, even if it has only one file", "put the directory that the file is in")
+			return refuse(escapeUnprintable(dir)+" is no directory",
+				"a version must be a directory, even if it has only one file", "put the directory that the file is in")
 		case at == resolved:
 			return nil
 		}
@@ -142,7 +143,8 @@ func Walk(ctx context.Context, dir string) (*Source, error) {
 }
 
 func errUnreadable(err error) error {
-	return problem.RefuseCause(filekeys.ErrRefused, err, "files-refused", "the directory cannot be read", escapeUnprintable(err.Error()), "name a directory that this user can read")
+	return problem.RefuseCause(filekeys.ErrRefused, err, "files-refused", "the directory cannot be read",
+		escapeUnprintable(err.Error()), "name a directory that this user can read")
 }
 
 // read calls use with a file of the source. It returns an error if the file was written since Walk.
@@ -160,7 +162,8 @@ func (src *Source) read(e *entry, use func(f *os.File) error) error {
 	now, was := stampOf(fi), src.stamps[e.Path]
 	now.changed = was.changed // ignore ctime: a new hard link changes it too, and this store may be making one
 	if now != was || err == io.EOF {
-		return refuse(escapeUnprintable(filepath.Join(src.dir, e.Path))+" was changed while it was being put", "a version must be a consistent copy of the directory", "put the directory when nothing is writing to it")
+		return refuse(escapeUnprintable(filepath.Join(src.dir, e.Path))+" was changed while it was being put",
+			"a version must be a consistent copy of the directory", "put the directory when nothing is writing to it")
 	}
 	return err
 }

@@ -73,7 +73,8 @@ func TestFilesRefused(t *testing.T) {
 	}
 	// Lists come from other machines too.
 	for _, lines := range []string{
-		`{"path":"../x"}`, `{"path":"l","link":"."}{"path":"l/x"}`, `{"path":"d/x"}`, `{"path":"a"}{"path":"a"}`, `{"path":"a","size":1}`, `{"path":"a","size":-1}`,
+		`{"path":"../x"}`, `{"path":"l","link":"."}{"path":"l/x"}`, `{"path":"d/x"}`, `{"path":"a"}{"path":"a"}`,
+		`{"path":"a","size":1}`, `{"path":"a","size":-1}`,
 		`{"path":"a","size":9223372036854775807}`, `{"path":"a","dir":true,"link":"b"}`,
 	} {
 		if _, err := readList([]byte(listHeader + lines)); err == nil {
@@ -81,7 +82,8 @@ func TestFilesRefused(t *testing.T) {
 		}
 	}
 	// What tar makes of a directory with hard links, and without the names of its directories.
-	taken, err := m.ImportTar(t.Context(), "x", bytes.NewReader(stream(file("./d/a"), tar.Header{Name: "./b", Typeflag: tar.TypeLink, Linkname: "./d/a"})), Base{})
+	taken, err := m.ImportTar(t.Context(), "x",
+		bytes.NewReader(stream(file("./d/a"), tar.Header{Name: "./b", Typeflag: tar.TypeLink, Linkname: "./d/a"})), Base{})
 	must(t, err)
 	m.has(taken.Sum, content{"d/a": "\x00", "b": "\x00"})
 }

@@ -127,7 +127,8 @@ func readList(text []byte) (List, error) {
 func (l List) check() error {
 	switch {
 	case len(l) == 0:
-		return refuse("there are no files", "the directory or the archive is empty, perhaps since a build has failed", "to remove a name, use: peer files rm NAME")
+		return refuse("there are no files", "the directory or the archive is empty, perhaps since a build has failed",
+			"to remove a name, use: peer files rm NAME")
 	case len(l) > maxEntries:
 		return errTooMany()
 	}
@@ -207,11 +208,13 @@ func errLink(e *entry) error {
 	if len(e.Link) > maxPath {
 		return refuseEntry(e.Path, fmt.Sprintf("it is a link whose target has more than %d bytes", maxPath))
 	}
-	return refuseEntry(e.Path, fmt.Sprintf("it is a link to %.255q; a link must stay inside the directory, and may have .. only at the beginning of its target", e.Link))
+	return refuseEntry(e.Path,
+		fmt.Sprintf("it is a link to %.255q; a link must stay inside the directory, and may have .. only at the beginning of its target", e.Link))
 }
 
 func errListTooLong() error {
-	return refuse("the list of these files is too long", "their names and hashes take more than "+filekeys.Bytes(maxList), "divide the files among several names")
+	return refuse("the list of these files is too long",
+		"their names and hashes take more than "+filekeys.Bytes(maxList), "divide the files among several names")
 }
 
 // escapeUnprintable makes text safe for a terminal or a log. Disk errors quote file names, which may contain any
@@ -229,5 +232,6 @@ func errSpecial(path string) error {
 }
 
 func errTooMany() error {
-	return refuse("there are too many files", fmt.Sprintf("a version has at most %d files, directories and links", maxEntries), "divide the files among several names")
+	return refuse("there are too many files",
+		fmt.Sprintf("a version has at most %d files, directories and links", maxEntries), "divide the files among several names")
 }

@@ -58,7 +58,10 @@ func TestRetime(t *testing.T) {
 	m.use(second)
 	base := m.base()
 	base.Undo = true
-	sum, err := released(m.Retime(t.Context(), "x", first, base, Sources{Transport: source.server.Client().Transport, Peers: func() []Peer { return []Peer{source.peer(true)} }}))
+	sum, err := released(m.Retime(t.Context(), "x", first, base, Sources{
+		Transport: source.server.Client().Transport,
+		Peers:     func() []Peer { return []Peer{source.peer(true)} },
+	}))
 	must(t, err)
 	m.has(sum, good)
 	if !stat(t, m.Dir("x", sum), "page").ModTime().After(stat(t, m.Dir("x", second), "page").ModTime()) || len(m.tempEntries()) > 0 {

@@ -126,7 +126,8 @@ func (s *Store) checkMinSize(l List) error {
 }
 
 func errOverLimit(cause string, limit int64) error {
-	return errNoSpace(cause+", and the limit is "+filekeys.Bytes(limit), "raise files.space, or the application's setting files; or remove a name: peer files rm NAME")
+	return errNoSpace(cause+", and the limit is "+filekeys.Bytes(limit),
+		"raise files.space, or the application's setting files; or remove a name: peer files rm NAME")
 }
 
 // Upper bounds of the disk space and inodes that files leave free; see minFree.

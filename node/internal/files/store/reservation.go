@@ -102,7 +102,8 @@ func (res *reservation) checkFree(bytes, inodes int64) error {
 	}
 	keepBytes, keepInodes := minFree(free, res.hasWAL)
 	if bytes > free.Bytes-res.s.reservations.bytes-keepBytes {
-		return errNoSpace(fmt.Sprintf("%s are needed, %s are free, and %s must stay free", filekeys.Bytes(max(bytes, bytes+res.s.reservations.bytes)), filekeys.Bytes(free.Bytes), filekeys.Bytes(keepBytes)),
+		return errNoSpace(fmt.Sprintf("%s are needed, %s are free, and %s must stay free",
+			filekeys.Bytes(max(bytes, bytes+res.s.reservations.bytes)), filekeys.Bytes(free.Bytes), filekeys.Bytes(keepBytes)),
 			disk.Room(dir, nil))
 	}
 	inodes += res.s.reservations.links

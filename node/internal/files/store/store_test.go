@@ -206,7 +206,16 @@ func forDirAndTar(t *testing.T, test func(t *testing.T, m *machine, take func(di
 
 func TestImportPreservesFiles(t *testing.T) {
 	t.Parallel()
-	c := content{"a/big": randomText(1, 2*partSize+5), "a/twin": randomText(1, 2*partSize+5), "a-b": "x", "empty": "", "void": "/", "a/up": "->../a-b", "run": "#!", "é \\\"<\n": "odd"}
+	c := content{
+		"a/big":     randomText(1, 2*partSize+5),
+		"a/twin":    randomText(1, 2*partSize+5),
+		"a-b":       "x",
+		"empty":     "",
+		"void":      "/",
+		"a/up":      "->../a-b",
+		"run":       "#!",
+		"é \\\"<\n": "odd",
+	}
 	dir := c.write(t)
 	must(t, os.Chmod(filepath.Join(dir, "run"), 0o700))
 	must(t, os.Chtimes(filepath.Join(dir, "a-b"), time.Time{}, time.Unix(1_700_000_000, 5)))
@@ -220,7 +229,8 @@ func TestImportPreservesFiles(t *testing.T) {
 		for _, m := range []*machine{m, other, newMachine(t, other.cfg.Dir)} {
 			m.has(sum, c)
 			at := m.Dir("x", sum)
-			if run, plain := stat(t, at, "run"), stat(t, at, "a-b"); run.Mode() != 0o555 || plain.Mode() != 0o444 || !plain.ModTime().Equal(time.Unix(1_700_000_000, 0)) || len(m.tempEntries()) > 0 {
+			if run, plain := stat(t, at, "run"), stat(t, at, "a-b"); run.Mode() != 0o555 || plain.Mode() != 0o444 ||
+				!plain.ModTime().Equal(time.Unix(1_700_000_000, 0)) || len(m.tempEntries()) > 0 {
 				t.Errorf("modes %v and %v, time %v, left behind %q", run.Mode(), plain.Mode(), plain.ModTime(), m.tempEntries())
 			}
 		}

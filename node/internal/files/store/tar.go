@@ -135,7 +135,8 @@ func (c *countingReader) Read(p []byte) (int, error) {
 }
 
 func errNotTar(err error) error {
-	return refuse("the files did not arrive as a complete tar stream", escapeUnprintable(err.Error()), "send the whole output of tar c -C DIR ., without compression")
+	return refuse("the files did not arrive as a complete tar stream", escapeUnprintable(err.Error()),
+		"send the whole output of tar c -C DIR ., without compression")
 }
 
 func (u *unpacker) unpack(ctx context.Context) error {
