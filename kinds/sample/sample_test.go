@@ -131,8 +131,8 @@ func open(t *testing.T, dirs []string, cfg node.Config) {
 	}
 }
 
-// checkContainsJSON encodes the actual value as JSON, and checks that the result contains everything in the expected JSON document.
-// The actual value may have extra fields.
+// checkContainsJSON encodes the actual value as JSON, and checks that the result contains everything in the expected
+// JSON document. The actual value may have extra fields.
 func checkContainsJSON(t *testing.T, want []byte, got any) {
 	t.Helper()
 	text, err := json.Marshal(got)
@@ -171,7 +171,8 @@ func unpack(archive, dir string) error {
 	}
 }
 
-// writeSparse copies r to a sparse file. It skips blocks of zeros, because etcd pads each log file to 64 MiB with zeros.
+// writeSparse copies r to a sparse file. It skips blocks of zeros, because etcd pads each log file to 64 MiB with
+// zeros.
 func writeSparse(path string, r io.Reader, info os.FileInfo) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, info.Mode())
 	if err != nil {

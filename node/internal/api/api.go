@@ -114,7 +114,7 @@ func (a API) withClient(w http.ResponseWriter, r *http.Request, timeout time.Dur
 //   - It refuses a query parameter that the requested route would ignore, although the caller expects an effect. Those
 //     are the parameters that have a meaning on another route, in Consul or in etcd. Likewise, it refuses a write with
 //     an If-Match or If-None-Match header that the route would ignore.
-//   - It keeps a request running if the caller has half-closed the connection and still waits for the answer.
+//   - It keeps a request running if the caller has half-closed the connection and still waits for the response.
 //   - It turns a 503 for a browser's EventSource into a 200. An EventSource reconnects only after a 200.
 func Exact(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

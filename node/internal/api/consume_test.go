@@ -45,7 +45,7 @@ func TestVerdicts(t *testing.T) {
 			if code, text := h.request("GET", "/v1/holds/"+e.Hold); code != 200 {
 				t.Errorf("GET of an item: %d %s", code, text)
 			}
-			for range 2 { // the answer may have got lost
+			for range 2 { // the response may have got lost
 				if code, text := h.request("POST", "/v1/holds/"+e.Hold+"/"+verdict); code != 204 {
 					t.Errorf("%s: %d %s", verdict, code, text)
 				}

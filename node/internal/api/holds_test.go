@@ -54,7 +54,7 @@ func TestHolds(t *testing.T) {
 		if code, text := h.request("DELETE", "/v1/holds/"+held.Hold); code != 204 {
 			t.Errorf("DELETE: %d %s", code, text)
 		}
-		for range a.lines { // the answer ends
+		for range a.lines { // the response ends
 		}
 		next := b.await("held")
 		if next.Fence <= held.Fence {

@@ -101,7 +101,7 @@ type caller struct {
 	h      *host
 	conn   net.Conn
 	status int
-	lines  chan responseLine // closed at the end of the answer
+	lines  chan responseLine // closed at the end of the response
 
 	mu   sync.Mutex
 	last responseLine // the last line that says held

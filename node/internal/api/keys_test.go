@@ -27,7 +27,7 @@ func TestKeys(t *testing.T) {
 		for i, c := range []struct {
 			method, path, body, header string
 			want                       int
-			has                        string // in the answer
+			has                        string // in the response
 		}{
 			{"GET", lamp, ``, ``, 404, `no such key`},
 			{"PUT", lamp, `on`, `If-Match: "3"`, 412, `"code": "changed"`},

@@ -25,7 +25,7 @@ func handler(name string, client func() *recipes.Client) http.Handler {
 	return mux
 }
 
-// A node without a majority names no leader, though its process knows who led.
+// A node without a quorum names no leader, though its process knows who led.
 func TestLeaderNeedsMajority(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {

@@ -18,9 +18,9 @@ import (
 // known if any route there has it, or if it is in foreignParams. All others are harmless: browsers, proxies
 // and authentication middleware add their own.
 
-// foreignParams has the parameters of Consul and etcd, and their likely spellings here, that change what a request does.
-// Each row has the advice for its names. Missing on purpose: pretty, verbose, consistent and quorum,
-// which ask for what happens anyway, and token, which a program's login may read.
+// foreignParams has the parameters of Consul and etcd, and their likely spellings here, that change what a request
+// does. Each row has the advice for its names. Missing on purpose: pretty, verbose, consistent and quorum, which ask
+// for what happens anyway, and token, which a program's login may read.
 var foreignParams = []struct{ names, do string }{
 	{"cas prevExist prevIndex prevValue if-version if-match",
 		`for a condition on a key or a setting, send the header If-Match: "VERSION", or If-None-Match: * if it must not exist yet`},

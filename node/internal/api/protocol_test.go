@@ -35,7 +35,7 @@ func allRoutes(client func() *recipes.Client) http.Handler {
 type exchange struct {
 	request, body, header string
 	want                  int
-	has, lacks            string // in the answer
+	has, lacks            string // in the response
 }
 
 func checkExchanges(t *testing.T, h http.Handler, all ...exchange) {
@@ -268,7 +268,7 @@ func TestRejectionsAreDistinguishable(t *testing.T) {
 			h := allRoutes(func() *recipes.Client { return client })
 			for _, request := range []string{"PUT /v1/keys/k", "PUT /v1/settings/s", "POST /v1/queues/q/items", "POST /v1/topics/t/messages"} {
 				if c.err == recipes.ErrDatabaseFull && strings.Contains(request, "topics") {
-					continue // a topic waits for room in the database
+					continue // a topic waits for free space in the database
 				}
 				method, path, _ := strings.Cut(request, " ")
 				var condition []string
@@ -304,7 +304,7 @@ func TestStreamClientsReconnect(t *testing.T) {
 	}
 }
 
-// A caller that stops sending gets its answer. On a Unix socket, one that has gone ends its request.
+// A caller that stops sending gets its response. On a Unix socket, one that has gone ends its request.
 func TestHalfClose(t *testing.T) {
 	t.Parallel()
 	dir := testenv.ShortDir(t)

@@ -14,7 +14,7 @@ import (
 	"github.com/quorate/quorate/node/nodetest"
 )
 
-// requestWithBody sends a request with a body, and returns the answer with what can be read of it at once.
+// requestWithBody sends a request with a body, and returns the response with what can be read of it at once.
 func (h *host) requestWithBody(method, path, body string) (int, string, func()) {
 	h.t.Helper()
 	c := h.dial()

@@ -19,7 +19,7 @@ func remote(hs *api.Holds) { hs.Remote = true }
 func TestRemoteCallersMustRefresh(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 2, func(t *testing.T, v *nodetest.VirtualNode) {
-		defer v.Elapse(time.Minute) // until the answers have ended
+		defer v.Elapse(time.Minute) // until the responses have finished
 		h := serve(t, v.Recipes, 10, remote)
 		defer h.stop()
 		reads := v.Seed()%2 == 0
@@ -81,7 +81,7 @@ func TestRemoteCallersMustRefresh(t *testing.T) {
 func TestRemoteOutlastsItsConnection(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		defer v.Elapse(time.Minute) // until the answers have ended
+		defer v.Elapse(time.Minute) // until the responses have finished
 		h := serve(t, v.Recipes, 10, remote)
 		defer h.stop()
 		for _, path := range []string{"/v1/locks/x", "/v1/elections/x", "/v1/semaphores/x?limit=1"} {

@@ -14,7 +14,7 @@ import (
 func TestRuns(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		defer v.Elapse(time.Minute) // until the answers have ended
+		defer v.Elapse(time.Minute) // until the responses have finished
 		h := serve(t, v.Recipes, 10)
 		defer h.stop()
 		for query, want := range map[string]string{
@@ -67,7 +67,7 @@ func TestPoisonRun(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	nodetest.Virtual(t, 3, func(t *testing.T, v *nodetest.VirtualNode) {
-		defer v.Elapse(time.Minute) // until the answers have ended
+		defer v.Elapse(time.Minute) // until the responses have finished
 		h := serve(t, v.Recipes, 10)
 		defer h.stop()
 		for path, starts := range map[string]int{"/v1/schedules/a?every=5m": 3, "/v1/schedules/b?every=5m&once=true": 1} {

@@ -95,7 +95,7 @@ func TestMessages(t *testing.T) {
 	})
 }
 
-// events reads a stream for a second, as a browser does. It returns the values, and the ID to go on after.
+// events reads a stream for a second, as a browser does. It returns the values, and the ID to resume after.
 func (h *host) events(path, last string, meanwhile func()) (values []int, _ string) {
 	c := h.dial()
 	defer c.Close()
@@ -122,7 +122,7 @@ func (h *host) events(path, last string, meanwhile func()) (values []int, _ stri
 func TestMessagesResume(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		defer v.Elapse(time.Minute) // until the answers have ended
+		defer v.Elapse(time.Minute) // until the responses have finished
 		h := serve(t, v.Recipes, 10)
 		defer h.stop()
 		const path = "/v1/topics/logs/messages"
@@ -151,7 +151,7 @@ func TestMessagesResume(t *testing.T) {
 func TestSubscribers(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		defer v.Elapse(time.Minute) // until the answers have ended
+		defer v.Elapse(time.Minute) // until the responses have finished
 		h := serve(t, v.Recipes, 10)
 		defer h.stop()
 		for i, path := range []string{"web/a", "db/a", "web/b", "web/c"} {
@@ -165,7 +165,7 @@ func TestSubscribers(t *testing.T) {
 			if string(e.Value) != value || e.Attempt != attempt || e.ID == "" || e.Fence == 0 {
 				t.Errorf("%+v, want %s in attempt %d", e, value, attempt)
 			}
-			for i := 0; i < 2 && verdict != ""; i++ { // the answer may have got lost
+			for i := 0; i < 2 && verdict != ""; i++ { // the response may have got lost
 				if code, text := h.request("POST", "/v1/holds/"+e.Hold+"/"+verdict); code != 204 {
 					t.Errorf("%s: %d %s", verdict, code, text)
 				}
@@ -214,7 +214,7 @@ func TestSubscribersThroughFaults(t *testing.T) {
 		for i := range messages {
 			publish(t, v, "", i+1)
 		}
-		defer v.Elapse(time.Minute) // until the answers have ended
+		defer v.Elapse(time.Minute) // until the responses have finished
 		v.Faults()
 		var mu sync.Mutex
 		done := 0
@@ -267,7 +267,7 @@ func TestSubscribersThroughFaults(t *testing.T) {
 func TestMessagesResumeFromExpiredID(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		defer v.Elapse(time.Minute) // until the answers have ended
+		defer v.Elapse(time.Minute) // until the responses have finished
 		h := serve(t, v.Recipes, 10)
 		defer h.stop()
 		const path = "/v1/topics/logs/messages"

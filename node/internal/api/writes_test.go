@@ -41,7 +41,7 @@ func TestWrites(t *testing.T) {
 		for i, c := range []struct {
 			method, path, body, header string
 			want                       int
-			has                        string // in the answer
+			has                        string // in the response
 		}{
 			{"PUT", limits, `{"rps": 5}`, `If-Match: "3"`, 412, `"code": "changed"`},
 			{"PUT", limits, `{"rps": 5}`, `If-None-Match: *`, 200, `"version": 1`},
@@ -114,7 +114,7 @@ func TestWrites(t *testing.T) {
 	})
 }
 
-// A caller that gets no answer is told to retry only if the write then takes effect once.
+// A caller that gets no response is told to retry only if the write then takes effect once.
 func TestRepeatable(t *testing.T) {
 	t.Parallel()
 	nodetest.Virtual(t, 3, func(t *testing.T, v *nodetest.VirtualNode) {

@@ -26,8 +26,8 @@ const (
 	maxCopyRetryDelay = 5 * time.Minute
 	minCopyTimeout    = time.Hour
 
-	// copierIdleIntervals is how many intervals a write may go uncopied before another node takes the role. The first is
-	// for the snapshot to become due, and the second for its copy.
+	// copierIdleIntervals is how many intervals a write may go uncopied before another node takes the role. The first
+	// is for the snapshot to become due, and the second for its copy.
 	copierIdleIntervals = 2
 )
 

@@ -50,7 +50,8 @@ func (rep *Keeper) Apps() map[string]*Keeper {
 	return maps.Clone(rep.apps.all)
 }
 
-// appTransport routes the requests of an application's Replicator to the same application's Replicator on the other node.
+// appTransport routes the requests of an application's Replicator to the same application's Replicator on the other
+// node.
 type appTransport struct {
 	*http.Transport
 	app string

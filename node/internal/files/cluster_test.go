@@ -55,7 +55,7 @@ func TestFilesCluster(t *testing.T) {
 		t.Fatalf("two puts at once have made %+v", info(t, n1))
 	}
 
-	// A machine without room keeps its version, and says so.
+	// A machine without free space keeps its version, and says so.
 	put(t, n2, "small")
 	awaitText(t, "small", n3)
 	large := strings.Repeat("large", 1<<19)

@@ -156,7 +156,7 @@ func TestLinkPrecedesInventory(t *testing.T) {
 	sum := copyInto(store.New(store.Config{Dir: t.TempDir()}))
 	s.view.names["x"] = keys{now: record{filekeys.Record{V: 1, Number: 1, Sum: sum}, 1}}
 	s.view.filesRev, s.view.hasRev = 1, 1
-	s.RPC = func() string { // the round calls this between setting the links and taking stock
+	s.RPC = func() string { // reconcile calls this between updating the symlinks and the inventory
 		s.work.Wait() // the round's own fetch finds no source
 		copyInto(s.store)
 		return ""

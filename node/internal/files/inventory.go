@@ -52,8 +52,8 @@ func (r *reconciler) updateInventory(names map[string]keys, at int64) {
 		}
 		s.complete[ver] = r.store.IsComplete(name, ver.sum)
 		if s.complete[ver] {
-			// The fetch may have finished after this pass updated the symlinks. A program that waits in Settled reads the
-			// symlink next, so that must change before the inventory does.
+			// The fetch may have finished after this pass updated the symlinks. A program that waits in Settled reads
+			// the symlink next, so that must change before the inventory does.
 			r.updateLink(name, names[name].now)
 			continue
 		}

@@ -59,7 +59,7 @@ func TestReadOnlyMachineFails(t *testing.T) {
 	p.Nodes = func() map[string]string { return map[string]string{"full": server.Listener.Addr().String()} }
 	p.view.machines["self"], p.view.machines["full"] = filekeys.Machine{}, filekeys.Machine{}
 	p.view.has["x"] = map[string]hasRecord{"self": {Has: filekeys.Has{Sums: []string{""}}}}
-	for try := 1; !p.readOnly["full"] && try < 30; try++ { // on a busy machine, an answer may come too late
+	for try := 1; !p.readOnly["full"] && try < 30; try++ { // on a busy machine, a response may come too late
 		p.probeReadOnly(t.Context())
 	}
 	if got, _, _ := p.countReplicas(nil, nil); got != (replicaCount{complete: 1, failed: 1}) {

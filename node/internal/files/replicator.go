@@ -1,6 +1,6 @@
 // Package files replicates named directories to all machines of a cluster. The files are stored on each machine's disk,
-// and etcd has only keys that describe them. Each node has a Replicator, which compares those keys (package filekeys) with
-// the disk (package store), and fetches missing files from other machines.
+// and etcd has only keys that describe them. Each node has a Replicator, which compares those keys (package filekeys)
+// with the disk (package store), and fetches missing files from other machines.
 //
 // A "put" publishes a new version of a named directory. Each named directory has these keys in etcd:
 //   - The key "now" names the current version.
@@ -161,7 +161,8 @@ func newReplicator(ctx context.Context, cfg Config, parent *Keeper) *Keeper {
 
 func (rep *Keeper) wake() { wait.Signal(rep.wakeup) }
 
-// Moved tells the Replicator, and the Replicators of the node's applications, that the node may have a new ID or address.
+// Moved tells the Replicator, and the Replicators of the node's applications, that the node may have a new ID or
+// address.
 func (rep *Keeper) Moved() {
 	rep.settled.Store(false)
 	rep.mu.Lock()
@@ -300,8 +301,8 @@ func (rep *Keeper) awaitUse() bool {
 	}
 }
 
-// hasKeys reports whether etcd has any key under filekeys.FilesPrefix. If there is none, hasKeys waits up to rewatchInterval
-// for such a key to appear. It returns false after an error.
+// hasKeys reports whether etcd has any key under filekeys.FilesPrefix. If there is none, hasKeys waits up to
+// rewatchInterval for such a key to appear. It returns false after an error.
 func (rep *Keeper) hasKeys(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, rewatchInterval)
 	defer cancel()

@@ -82,7 +82,7 @@ func TestMetrics(t *testing.T) {
 			}
 		}
 
-		// One holds a lock for which another waits, one item has failed for good and one is left,
+		// One holds a lock for which another waits, one item has failed permanently and one is left,
 		// and a job failed.
 		_, err := v.Recipes().Mutex("a\xff").Lock(ctx)
 		must(err)
@@ -159,7 +159,7 @@ func TestMetrics(t *testing.T) {
 			t.Errorf("since when an item waits: %s", text)
 		}
 
-		// Without a majority the node tells what it knows, soon.
+		// Without a quorum the node tells what it knows, soon.
 		v.LoseLeader(time.Minute)
 		v.Elapse(time.Second)
 		before := time.Now()

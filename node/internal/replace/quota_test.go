@@ -13,7 +13,7 @@ func TestFreePagesOfSnapshotDoNotCount(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for key := range byte(3) { // each commit writes the only leaf anew
+	for key := range byte(3) { // each commit rewrites the only leaf
 		err := db.Update(func(tx *bolt.Tx) error {
 			b, err := tx.CreateBucketIfNotExists([]byte("key"))
 			if err != nil {

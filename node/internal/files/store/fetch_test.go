@@ -25,7 +25,7 @@ func TestFetchWithCorruptFiles(t *testing.T) {
 	corruptFile(t, filepath.Join(dir, "a"), true)
 	corruptFile(t, filepath.Join(dir, "d/b"), true)
 
-	// A machine sends no damaged part, and knows then that it has no copy.
+	// A machine sends no corrupt part, and then knows that its replica is corrupt.
 	e := good.base().List.find("a")
 	resp, err := bad.server.Client().Post(bad.server.URL+"/parts/x", "", bytes.NewReader(e.Parts[32:]))
 	must(t, err)

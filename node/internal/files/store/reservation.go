@@ -93,7 +93,8 @@ func (res *reservation) refund(bytes int64) {
 	res.total -= bytes
 }
 
-// checkFree returns an error if too little disk space or too few inodes would stay free. The caller holds room.mu.
+// checkFree returns an error if too little disk space or too few inodes would stay free. The caller holds
+// reservations.mu.
 func (res *reservation) checkFree(bytes, inodes int64) error {
 	dir := res.s.cfg.Dir
 	free, err := res.s.cfg.StatDisk(dir)
