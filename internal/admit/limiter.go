@@ -14,48 +14,48 @@ var ErrHopeless = errors.New("too many calls are waiting")
 // second. The zero value is ready to use.
 type Limiter struct {
 	mu    sync.Mutex
-	bound Bound
+	limit AdaptiveLimit
 	queue WaitQueue
 }
 
 // Enter waits for a permit until ctx ends. The caller calls leave once.
 //
 // If maxWait is not 0, and the wait would take much of it, Enter returns ErrHopeless at once.
-func (e *Limiter) Enter(ctx context.Context, maxWait time.Duration) (leave func(), err error) {
-	if maxWait != 0 && e.queue.WasHopeless(maxWait) {
+func (l *Limiter) Enter(ctx context.Context, maxWait time.Duration) (release func(), err error) {
+	if maxWait != 0 && l.queue.WasOverloaded(maxWait) {
 		return nil, ErrHopeless
 	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.bound.Scale = time.Second
-	p, ok := e.queue.Take(&e.bound, 1)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.limit.Scale = time.Second
+	g, ok := l.queue.TryAcquire(&l.limit, 1)
 	if !ok {
-		if maxWait != 0 && e.queue.Hopeless(&e.bound, maxWait) {
+		if maxWait != 0 && l.queue.Overloaded(&l.limit, maxWait) {
 			return nil, ErrHopeless
 		}
-		t := e.queue.Join(1)
-		e.mu.Unlock()
+		t := l.queue.Enqueue(1)
+		l.mu.Unlock()
 		select {
-		case <-t.In:
+		case <-t.Granted:
 		case <-ctx.Done():
 		}
-		e.mu.Lock()
-		if p, ok = e.queue.Redeem(&e.bound, t); !ok {
+		l.mu.Lock()
+		if g, ok = l.queue.Redeem(&l.limit, t); !ok {
 			return nil, ctx.Err()
 		}
 	}
 	return func() {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		e.queue.Leave(&e.bound, p, true)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.queue.Release(&l.limit, g, true)
 	}, nil
 }
 
 // Moves reports whether a call has left in the last second.
-func (e *Limiter) Moves() bool {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.queue.Still() < time.Second
+func (l *Limiter) Moves() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.queue.StalledFor() < time.Second
 }
 
 type limiterKey struct{}
@@ -67,6 +67,6 @@ func WithLimiter(ctx context.Context) context.Context {
 
 // LimiterOf returns the Limiter of WithLimiter, or nil.
 func LimiterOf(ctx context.Context) *Limiter {
-	e, _ := ctx.Value(limiterKey{}).(*Limiter)
-	return e
+	l, _ := ctx.Value(limiterKey{}).(*Limiter)
+	return l
 }

@@ -8,7 +8,7 @@ import (
 
 // A burst may wait, however long its queue is. A flood is refused once the queue has shown its pace, although each call
 // that got in was quick.
-func TestLongLine(t *testing.T) {
+func TestLongQueueIsJudgedByThroughput(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		each     time.Duration // between two calls that leave
@@ -16,25 +16,25 @@ func TestLongLine(t *testing.T) {
 	}{{"a quick line", 10 * time.Microsecond, false}, {"a slow line", time.Millisecond, true}} {
 		synctest.Test(t, func(t *testing.T) {
 			const maxWait = time.Second
-			b, l := &Bound{Scale: time.Second}, new(WaitQueue)
-			var in []Pass
-			for p, ok := l.Take(b, 1); ok; p, ok = l.Take(b, 1) {
+			b, l := &AdaptiveLimit{Scale: time.Second}, new(WaitQueue)
+			var in []Grant
+			for p, ok := l.TryAcquire(b, 1); ok; p, ok = l.TryAcquire(b, 1) {
 				in = append(in, p)
 			}
 			var waiting []*Ticket
 			for range 20_000 {
-				waiting = append(waiting, l.Join(1))
+				waiting = append(waiting, l.Enqueue(1))
 			}
-			if l.Hopeless(b, maxWait) {
+			if l.Overloaded(b, maxWait) {
 				t.Errorf("%s is hopeless before it has moved", c.name)
 			}
-			for began := time.Now(); time.Since(began) <= paceKnown; in, waiting = in[1:], waiting[1:] {
+			for began := time.Now(); time.Since(began) <= minSampleTime; in, waiting = in[1:], waiting[1:] {
 				time.Sleep(c.each)
-				l.Leave(b, in[0], false)
+				l.Release(b, in[0], false)
 				p, _ := l.Redeem(b, waiting[0])
 				in = append(in, p)
 			}
-			if got := l.Hopeless(b, maxWait); got != c.hopeless {
+			if got := l.Overloaded(b, maxWait); got != c.hopeless {
 				t.Errorf("%s is hopeless: %v", c.name, got)
 			}
 		})
@@ -42,14 +42,14 @@ func TestLongLine(t *testing.T) {
 }
 
 // Slow answers make a queue hopeless only while they are recent. Calls that fail do not keep them recent.
-func TestSlowAnswersAreForgotten(t *testing.T) {
+func TestOldLatencyIsForgotten(t *testing.T) {
 	for failing, hopeless := range map[time.Duration]bool{0: true, time.Minute: false} {
 		synctest.Test(t, func(t *testing.T) {
-			b, l := &Bound{Scale: time.Second}, new(WaitQueue)
+			b, l := &AdaptiveLimit{Scale: time.Second}, new(WaitQueue)
 			call := func(took time.Duration, ok bool) {
-				p, _ := l.Take(b, 1)
+				p, _ := l.TryAcquire(b, 1)
 				time.Sleep(took)
-				l.Leave(b, p, ok)
+				l.Release(b, p, ok)
 			}
 			for range 10 {
 				call(5*time.Second, true)
@@ -57,11 +57,11 @@ func TestSlowAnswersAreForgotten(t *testing.T) {
 			for range failing / time.Second {
 				call(time.Second, false)
 			}
-			for range Least {
-				l.Take(b, 1)
+			for range MinPermits {
+				l.TryAcquire(b, 1)
 			}
-			l.Join(4)
-			if got := l.Hopeless(b, time.Second); got != hopeless {
+			l.Enqueue(4)
+			if got := l.Overloaded(b, time.Second); got != hopeless {
 				t.Errorf("after calls have failed for %v, a burst is hopeless: %v", failing, got)
 			}
 		})

@@ -50,7 +50,7 @@ type admission struct {
 	calmAt      atomic.Int64  // when the last refused write stops counting as overload; nanoseconds since d.opened
 
 	mu      sync.Mutex
-	bound   admit.Bound
+	bound   admit.AdaptiveLimit
 	classes [classCount]class
 	orphans []orphan
 	applied time.Time // when the last write of any class succeeded
@@ -65,7 +65,7 @@ type class struct {
 // until the method Follow frees them.
 type orphan struct {
 	class *class
-	pass  admit.Pass
+	pass  admit.Grant
 	led   context.Context // ends shortly after the raft leader that got the write has been replaced
 }
 
@@ -84,7 +84,7 @@ func (d *admission) Open(l Log) {
 func (d *admission) Brake(each time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.bound.Hold(each > 0)
+	d.bound.PinToMin(each > 0)
 	d.brake.Store(int64(each))
 }
 
@@ -124,7 +124,7 @@ func through[T any](ctx context.Context, d *admission, l classID, permits int, n
 			wait.Signal(d.due)
 			return
 		}
-		d.classes[l].Leave(&d.bound, p, err == nil)
+		d.classes[l].Release(&d.bound, p, err == nil)
 		if err == nil {
 			d.applied = time.Now()
 		}
@@ -145,7 +145,7 @@ func unanswered(ctx context.Context, err error) bool {
 }
 
 // enter waits for the permits of a write.
-func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int) (p admit.Pass, err error) {
+func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int) (p admit.Grant, err error) {
 	if err := ctx.Err(); err != nil {
 		return p, err
 	}
@@ -156,14 +156,14 @@ func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	p, ok := l.Take(&d.bound, permits)
+	p, ok := l.TryAcquire(&d.bound, permits)
 	switch {
 	case ok:
 		return p, nil
-	case mayRefuse(log, id) && l.Hopeless(&d.bound, admit.MaxWait(ctx, log.Timeout)):
+	case mayRefuse(log, id) && l.Overloaded(&d.bound, admit.MaxWait(ctx, log.Timeout)):
 		return p, d.refuse(l)
 	}
-	t := l.Join(permits)
+	t := l.Enqueue(permits)
 	d.mu.Unlock()
 	if d.waiters.Add(1) == 1 {
 		wait.Signal(d.due)
@@ -175,7 +175,7 @@ func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int
 	p, ok = l.Redeem(&d.bound, t)
 	switch {
 	case ok && ctx.Err() != nil:
-		l.Leave(&d.bound, p, false)
+		l.Release(&d.bound, p, false)
 		return p, ctx.Err()
 	case ok:
 		return p, nil
@@ -196,7 +196,7 @@ func await(ctx context.Context, log *Log, id classID, t *admit.Ticket) error {
 	defer timer.Stop()
 	for again := false; ; again = true {
 		select {
-		case <-t.In:
+		case <-t.Granted:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
@@ -242,7 +242,7 @@ func (d *admission) refusesPut(ctx context.Context, key string) bool {
 func (d *admission) rejectEarly(ctx context.Context, id classID) error {
 	log := d.log.Load()
 	l := &d.classes[id]
-	if mayRefuse(log, id) && l.WasHopeless(admit.MaxWait(ctx, log.Timeout)) {
+	if mayRefuse(log, id) && l.WasOverloaded(admit.MaxWait(ctx, log.Timeout)) {
 		return d.refuse(l)
 	}
 	return nil
@@ -285,7 +285,7 @@ func (d *admission) Follow(life context.Context) {
 		applied := mayBeInLog && d.catchUp(d.leaderships.now.Load().ctx)
 		d.mu.Lock()
 		for _, o := range orphans {
-			o.class.Leave(&d.bound, o.pass, applied)
+			o.class.Release(&d.bound, o.pass, applied)
 		}
 		d.mu.Unlock()
 	}
@@ -303,7 +303,7 @@ func (d *admission) reclaimLost(ctx context.Context, minStall time.Duration) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		for i := range d.classes {
-			if l := &d.classes[i]; l.Waiting() > 0 && l.Still() > time.Since(began)+minStall+time.Duration(d.brake.Load()) {
+			if l := &d.classes[i]; l.Waiting() > 0 && l.StalledFor() > time.Since(began)+minStall+time.Duration(d.brake.Load()) {
 				do(l)
 			}
 		}
@@ -354,7 +354,7 @@ func (d *admission) hasWrites() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for i := range d.classes {
-		if d.classes[i].Taken() > 0 {
+		if d.classes[i].InUse() > 0 {
 			return true
 		}
 	}
@@ -394,11 +394,11 @@ func (d *admission) Load() Load {
 	out := Load{Places: d.bound.Permits(), Brake: time.Duration(d.brake.Load()), Lanes: make([]LaneLoad, classCount), Overloaded: time.Since(d.opened) < time.Duration(d.calmAt.Load())}
 	for i := range classCount {
 		l := &d.classes[i]
-		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: l.Taken(), Waiting: l.Waiting(), Refused: l.refused.Load()}
+		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: l.InUse(), Waiting: l.Waiting(), Refused: l.refused.Load()}
 		// A class is stalled if none of its proposed writes finishes. A stall counts as overload only if further writes
 		// wait in the class, and no other class makes progress either. If another class makes progress, the stalled
 		// writes were just lost on their way to the leader, as happens when a member starts.
-		stalledFor := min(l.Still(), time.Since(d.applied))
+		stalledFor := min(l.StalledFor(), time.Since(d.applied))
 		if l.Waiting() > 0 && stalledFor > 3*log.Election {
 			out.Overloaded = true
 		}

@@ -142,7 +142,7 @@ func TestRefusalsAfterAnElection(t *testing.T) {
 func TestDoorCountsAbandonedWrites(t *testing.T) {
 	withAdmission(t, 100*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		l.flood(200, 5*time.Second, time.Millisecond)
-		if longest, _ := l.seen(); longest > (admit.Least+1)*l.each {
+		if longest, _ := l.seen(); longest > (admit.MinPermits+1)*l.each {
 			t.Errorf("callers that give up made the log lag by %v", longest)
 		}
 		time.Sleep(10 * time.Second)
@@ -212,7 +212,7 @@ func TestDoorBlamesNoOverloadWithoutALeader(t *testing.T) {
 	withAdmission(t, 0, time.Hour, func(t *testing.T, l *slowLog) {
 		l.leaderless.Store(true)
 		got := l.burst(100, &pb.PutRequest{Key: []byte("k")})
-		if got[rpctypes.ErrGRPCTimeout] != 100-admit.Least || l.gates.Quota.Admission.Load().Overloaded {
+		if got[rpctypes.ErrGRPCTimeout] != 100-admit.MinPermits || l.gates.Quota.Admission.Load().Overloaded {
 			t.Error(got)
 		}
 		l.gates.Leaderships.next(t.Context()).end(errors.New("a new leader has taken over"))
@@ -266,7 +266,7 @@ func TestDoorBrakes(t *testing.T) {
 		d := &l.gates.Quota.Admission
 		d.Brake(99 * time.Millisecond)
 		o := l.flood(1000, 10*time.Second, 2*time.Second)
-		if good, most := o.good.Load(), int64(admit.Least*10*11); good < most*3/4 || good > most || o.late.Load() > 0 {
+		if good, most := o.good.Load(), int64(admit.MinPermits*10*11); good < most*3/4 || good > most || o.late.Load() > 0 {
 			t.Errorf("%d good writes, of at most %d; %d late ones", good, most, o.late.Load())
 		}
 		if err := l.write(&pb.PutRequest{Key: []byte("k")}, 50*time.Millisecond); err != nil {
@@ -308,7 +308,7 @@ func TestDoorTurnsAwayWithoutItsLock(t *testing.T) {
 		}
 		d.mu.Unlock()
 		flood.Wait()
-		if d.classes[classData].WasHopeless(0) {
+		if d.classes[classData].WasOverloaded(0) {
 			t.Error("the empty line is still hopeless")
 		}
 	})
@@ -320,7 +320,7 @@ func TestLostWritesHoldUpNoOthers(t *testing.T) {
 		put := &pb.PutRequest{Key: []byte("k")}
 		ctx, giveUp := context.WithCancel(t.Context())
 		var lost sync.WaitGroup
-		for range admit.Least {
+		for range admit.MinPermits {
 			lost.Go(func() {
 				Spend(ctx, &l.gates.Quota, Describe(ctx, put), func(ctx context.Context) (any, error) { <-ctx.Done(); return nil, ctx.Err() })
 			})
