@@ -1,5 +1,5 @@
-// Package admit limits how much work may be under way at once, so that overload leads to quick refusals and not to a
-// backlog. An etcd member uses the package to limit writes. A client uses it to limit its requests for locks.
+// Package admit limits work in flight, so that overload leads to fast rejections and not to a backlog. An etcd member
+// uses it to limit writes, and a client to limit its lock requests.
 package admit
 
 import (
@@ -7,36 +7,35 @@ import (
 	"time"
 )
 
-// Least and Most are the minimum and the maximum of a Bound's limit, in permits.
+// The range of an AdaptiveLimit.
 const (
 	MinPermits = 16
 	MaxPermits = 1024
 )
 
-// A AdaptiveLimit is an adaptive concurrency limit. A call holds permits while it runs, and gets them from a [WaitQueue].
-// Several wait queues may share one Bound. Each of these queues may hand out the full limit of permits. A quick answer
-// to a call raises the limit, if other calls are waiting. A late answer halves the limit.
+// An AdaptiveLimit is a concurrency limit that follows latency. A fast call raises it if others are waiting, and a slow
+// call halves it. Calls get their permits from a [WaitQueue]. Several queues may share one limit, and each may grant
+// all of it.
 //
 // A fixed limit does not work. For example, 128 concurrent writes are half a minute of work for a member that is
 // starved of resources, but too few to keep a healthy member busy.
 type AdaptiveLimit struct {
-	// Scale is the reference for judging latencies, such as raft's election timeout. An answer is quick if it takes
-	// less than Scale/4, and late if it takes more than Scale/2. Both thresholds rise if calls are slow even under
-	// light load.
+	// Scale is the reference latency, such as raft's election timeout. A call is fast below Scale/4, and slow above
+	// Scale/2. Both thresholds rise if calls are slow even under light load.
 	Scale time.Duration
 
-	pinned      bool          // the limit is pinned at its minimum; see Hold
-	inUse       int           // permits in use, summed over all wait queues
-	extra       int           // the present limit minus Least
-	baseLatency time.Duration // the average latency of calls that ran under light load
-	halvedAt    time.Time     // when the limit was last halved; calls that began earlier no longer change the limit
+	pinned      bool          // see PinToMin
+	inUse       int           // permits, summed over all wait queues
+	extra       int           // the current limit minus MinPermits
+	baseLatency time.Duration // the average under light load
+	halvedAt    time.Time     // calls that started earlier no longer change the limit
 }
 
-// Permits returns the present limit: how many permits each wait queue may hand out.
+// Permits returns the current limit of each wait queue.
 func (l *AdaptiveLimit) Permits() int { return MinPermits + l.extra }
 
-// PinToMin(true) pins the limit at Least, until Hold(false) is called. Use it when answers are quick although a backlog
-// grows elsewhere, such as on another member.
+// PinToMin holds the limit at MinPermits while pinned is true. Use it when calls are fast although a backlog grows
+// elsewhere, such as on another member.
 func (l *AdaptiveLimit) PinToMin(pinned bool) {
 	l.pinned = pinned
 	if pinned {
@@ -44,11 +43,8 @@ func (l *AdaptiveLimit) PinToMin(pinned bool) {
 	}
 }
 
-// The method fastThreshold returns the latency below which an answer may raise the concurrency limit. This threshold rises with
-// b.base (the latency under light load), because on a slow disk even a single write takes long.
-//
-// The threshold is capped at three quarters of Scale. Without the cap, the backlog of writes could grow too long. Lease
-// renewals wait behind that backlog, and would fail.
+// fastThreshold returns the latency below which a call may raise the limit. It rises with the base latency, because on
+// a slow disk even a single write takes long. It is capped, because lease renewals would fail behind a longer backlog.
 func (l *AdaptiveLimit) fastThreshold() time.Duration {
 	return min(max(l.Scale/4, l.baseLatency*3/2), l.Scale*3/4)
 }
@@ -56,8 +52,7 @@ func (l *AdaptiveLimit) fastThreshold() time.Duration {
 // slowThreshold returns the latency above which the limit is halved.
 func (l *AdaptiveLimit) slowThreshold() time.Duration { return max(l.Scale/2, l.fastThreshold()*3/2) }
 
-// The method observe adapts the limit to the latency of one call. The call holds the Pass p, and was answered at the time
-// "at". The argument "wanted" is true if other calls are waiting for permits.
+// observe adapts the limit to the latency of one call. contended is true if other calls are waiting for permits.
 func (l *AdaptiveLimit) observe(g Grant, finished time.Time, contended bool) {
 	latency := finished.Sub(g.start)
 	switch {
@@ -73,11 +68,10 @@ func (l *AdaptiveLimit) observe(g Grant, finished time.Time, contended bool) {
 	}
 }
 
-// The method estimateWait estimates how long a new call would queue for its permits. The argument "ahead" is the total number
-// of permits that the calls before it need. The argument "each" is the latency of one call.
+// estimateWait returns how long a new call would queue behind calls that need ahead permits in total.
 func (l *AdaptiveLimit) estimateWait(ahead int, latency time.Duration) time.Duration {
 	permits := l.Permits()
-	if latency < l.fastThreshold()/2 && !l.pinned { // such quick answers will soon raise the limit, so do not refuse a short burst
+	if latency < l.fastThreshold()/2 && !l.pinned { // the limit will soon rise, so do not reject a short burst
 		permits = MaxPermits
 	}
 	return latency * time.Duration(ahead) / time.Duration(permits)

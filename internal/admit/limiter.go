@@ -7,20 +7,19 @@ import (
 	"time"
 )
 
-// ErrHopeless says that a call was not let into the line of a Limiter.
+// ErrOverloaded means that a Limiter rejected a call without queueing it.
 var ErrHopeless = errors.New("too many calls are waiting")
 
-// A Limiter is a Bound with one WaitQueue, for callers that share it. It judges answers on the scale of a
-// second. The zero value is ready to use.
+// A Limiter is an AdaptiveLimit with one WaitQueue and a Scale of one second. It is safe for concurrent use, and the
+// zero value is ready to use.
 type Limiter struct {
 	mu    sync.Mutex
 	limit AdaptiveLimit
 	queue WaitQueue
 }
 
-// Enter waits for a permit until ctx ends. The caller calls leave once.
-//
-// If maxWait is not 0, and the wait would take much of it, Enter returns ErrHopeless at once.
+// Acquire waits for a permit until ctx is done. The caller must call release once.
+// If maxWait is not 0, and the estimated wait exceeds half of it, Acquire returns ErrOverloaded at once.
 func (l *Limiter) Enter(ctx context.Context, maxWait time.Duration) (release func(), err error) {
 	if maxWait != 0 && l.queue.WasOverloaded(maxWait) {
 		return nil, ErrHopeless
@@ -51,7 +50,7 @@ func (l *Limiter) Enter(ctx context.Context, maxWait time.Duration) (release fun
 	}, nil
 }
 
-// Moves reports whether a call has left in the last second.
+// IsProgressing reports whether the limiter is idle, or a call has finished in the last second.
 func (l *Limiter) Moves() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -65,7 +64,7 @@ func WithLimiter(ctx context.Context) context.Context {
 	return context.WithValue(ctx, limiterKey{}, new(Limiter))
 }
 
-// LimiterOf returns the Limiter of WithLimiter, or nil.
+// LimiterFromContext returns the Limiter that WithLimiter added, or nil.
 func LimiterOf(ctx context.Context) *Limiter {
 	l, _ := ctx.Value(limiterKey{}).(*Limiter)
 	return l

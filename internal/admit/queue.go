@@ -6,22 +6,22 @@ import (
 	"time"
 )
 
-// A WaitQueue holds the permits of one kind of calls, and the calls that wait for them, oldest first. It has no lock:
-// its owner guards it together with the Bound.
+// A WaitQueue grants permits to one class of calls, in FIFO order. It has no lock: its owner guards it together with
+// the AdaptiveLimit.
 type WaitQueue struct {
 	inUse         int
 	waiting       list.List     // of *Ticket
-	queuedPermits int           // the permits that the waiting calls need
-	latency       time.Duration // the average time of a call
-	latencyAt     time.Time     // when a call last counted for took
+	queuedPermits int           // needed by the waiting calls
+	latency       time.Duration // a moving average
+	latencyAt     time.Time     // of the last sample
 	lastProgress  time.Time     // when a call last left the queue, or entered the empty queue
 	throughput    Pace
 	epoch         int          // how often Reclaim was called
-	estimatedWait atomic.Int64 // a time.Duration; see estimate
+	estimatedWait atomic.Int64 // a time.Duration
 }
 
-// A burst gets the benefit of the doubt: its first calls are quick, and the permits may double. A long queue is judged
-// by how fast it has really moved, since each call in it takes memory and time from the others.
+// longQueue is the length above which measured throughput counts too, since each waiter costs memory and CPU. A shorter
+// burst is estimated optimistically: its first calls are fast, and the limit may double.
 const longQueue = 2 * MaxPermits // permits
 
 // A Grant holds the permits of one call.
@@ -32,14 +32,14 @@ type Grant struct {
 	epoch     int
 }
 
-// A Ticket stands for a call that waits.
+// A Ticket is a waiting call's place in the queue.
 type Ticket struct {
 	Granted chan struct{} // is closed when the call has its permits
 	grant   Grant
 	elem    *list.Element
 }
 
-// TryAcquire takes permits if they are free and no call waits. A call that is larger than the bound passes alone.
+// TryAcquire takes permits if they are free and no call waits. A call that needs more than the limit runs alone.
 func (q *WaitQueue) TryAcquire(limit *AdaptiveLimit, permits int) (g Grant, ok bool) {
 	if q.waiting.Len() > 0 || !q.fits(limit, permits) {
 		return Grant{}, false
@@ -55,7 +55,7 @@ func (q *WaitQueue) acquire(limit *AdaptiveLimit, permits int) Grant {
 	now := time.Now()
 	if q.inUse == 0 {
 		q.lastProgress = now
-		if now.Sub(q.latencyAt) > throughputWindow { // calls that were slow in an outage say nothing about the burst after it
+		if now.Sub(q.latencyAt) > throughputWindow { // latency during an outage does not predict the burst after it
 			q.latency = 0
 		}
 	}
@@ -70,14 +70,13 @@ func (q *WaitQueue) Overloaded(limit *AdaptiveLimit, maxWait time.Duration) bool
 	return q.WasOverloaded(maxWait)
 }
 
-// WasOverloaded is Hopeless as of the queue's last move, or the last Hopeless. It is the only method that needs no lock.
-// Otherwise the calls that free their permits would wait for that lock behind a flood of refusals.
+// WasOverloaded is like Overloaded, but uses the last estimate. It is the only method that needs no lock. Otherwise
+// calls that release permits would wait for that lock behind a flood of rejections.
 func (q *WaitQueue) WasOverloaded(maxWait time.Duration) bool {
 	wait := time.Duration(q.estimatedWait.Load())
 	return wait > 0 && wait > maxWait/2
 }
 
-// updateEstimate notes how long a new call would wait.
 func (q *WaitQueue) updateEstimate(limit *AdaptiveLimit) {
 	var wait time.Duration
 	if q.queuedPermits > 0 {
@@ -89,7 +88,7 @@ func (q *WaitQueue) updateEstimate(limit *AdaptiveLimit) {
 	q.estimatedWait.Store(int64(wait))
 }
 
-// Enqueue puts a call at the end of the queue. The caller must call Redeem when it has stopped waiting.
+// Enqueue appends a call to the queue. The caller must call Redeem when it has stopped waiting.
 func (q *WaitQueue) Enqueue(permits int) *Ticket {
 	t := &Ticket{Granted: make(chan struct{}), grant: Grant{permits: permits}}
 	if q.queuedPermits == 0 {
@@ -100,7 +99,7 @@ func (q *WaitQueue) Enqueue(permits int) *Ticket {
 	return t
 }
 
-// Redeem returns the ticket's permits if it has got them, and otherwise takes it out of the queue.
+// Redeem returns the ticket's permits if they were granted, and otherwise removes the ticket from the queue.
 func (q *WaitQueue) Redeem(limit *AdaptiveLimit, t *Ticket) (g Grant, ok bool) {
 	if t.elem == nil {
 		return t.grant, true
@@ -130,7 +129,7 @@ func (q *WaitQueue) admitWaiters(limit *AdaptiveLimit) {
 	}
 }
 
-// Release frees the permits of a call. timed says that its time shows how much work there is.
+// Release frees the permits of a call. sampleLatency is true if the call's duration reflects the load.
 func (q *WaitQueue) Release(limit *AdaptiveLimit, g Grant, sampleLatency bool) {
 	if g.epoch != q.epoch {
 		return
@@ -146,19 +145,19 @@ func (q *WaitQueue) Release(limit *AdaptiveLimit, g Grant, sampleLatency bool) {
 	q.admitWaiters(limit)
 }
 
-// Reclaim frees all permits, because their calls are lost. Leave then ignores the passes of those calls.
+// Reclaim frees all permits, because their calls are lost. Release ignores the grants of those calls.
 func (q *WaitQueue) Reclaim(limit *AdaptiveLimit) {
 	q.epoch++
 	q.Release(limit, Grant{permits: q.inUse, epoch: q.epoch}, false)
 }
 
-// InUse returns how many permits are taken.
+// InUse returns how many permits are held.
 func (q *WaitQueue) InUse() int { return q.inUse }
 
 // Waiting returns how many calls wait.
 func (q *WaitQueue) Waiting() int { return q.waiting.Len() }
 
-// StalledFor returns for how long calls have been under way, and none has ended.
+// StalledFor returns how long calls have been in flight without any of them finishing.
 func (q *WaitQueue) StalledFor() time.Duration {
 	if q.inUse == 0 {
 		return 0

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A burst may wait, however long its queue is. A flood is refused once the queue has shown its pace, although each call
-// that got in was quick.
+// A burst may wait, however long its queue is. A flood is rejected once the queue's throughput is known, although each
+// admitted call was fast.
 func TestLongQueueIsJudgedByThroughput(t *testing.T) {
 	for _, c := range []struct {
 		name     string
@@ -41,7 +41,7 @@ func TestLongQueueIsJudgedByThroughput(t *testing.T) {
 	}
 }
 
-// Slow answers make a queue hopeless only while they are recent. Calls that fail do not keep them recent.
+// Slow calls make a queue overloaded only while they are recent. Failed calls do not keep them recent.
 func TestOldLatencyIsForgotten(t *testing.T) {
 	for failing, hopeless := range map[time.Duration]bool{0: true, time.Minute: false} {
 		synctest.Test(t, func(t *testing.T) {
