@@ -25,31 +25,31 @@ import (
 // about to compact has an empty set. Their hashes differ, so a revision without keys is not
 // compared.
 func Comparable(h http.Handler, kv func() mvcc.WatchableKV) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		if q.URL.Path != etcdserver.PeerHashKVPath {
-			h.ServeHTTP(w, q)
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if req.URL.Path != etcdserver.PeerHashKVPath {
+			h.ServeHTTP(w, req)
 			return
 		}
-		body, err := io.ReadAll(http.MaxBytesReader(w, q.Body, 1<<10))
+		body, err := io.ReadAll(http.MaxBytesReader(w, req.Body, 1<<10))
 		var in pb.HashKVRequest
 		if err == nil {
 			err = json.Unmarshal(body, &in)
 		}
 		if err == nil {
-			err = hasKeys(q.Context(), kv(), in.Revision)
+			err = checkHasKeys(req.Context(), kv(), in.Revision)
 		}
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest) // the caller recognises etcd's errors, and skips this member
 			return
 		}
-		q.Body = io.NopCloser(bytes.NewReader(body))
-		h.ServeHTTP(w, q)
+		req.Body = io.NopCloser(bytes.NewReader(body))
+		h.ServeHTTP(w, req)
 	})
 }
 
 var errNoKeys = errors.New("there is no key at this revision, so its hashes are not compared")
 
-func hasKeys(ctx context.Context, kv mvcc.ReadView, rev int64) error {
+func checkHasKeys(ctx context.Context, kv mvcc.ReadView, rev int64) error {
 	r, err := kv.Range(ctx, []byte{0}, []byte{}, mvcc.RangeOptions{Rev: rev, Limit: 1})
 	if err == nil && len(r.KVs) == 0 {
 		err = errNoKeys

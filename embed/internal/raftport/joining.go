@@ -22,67 +22,67 @@ import (
 // So the leader accepts that entry only when the member has the data. The leader learns that the
 // member has the data when the member opens its stream for raft messages: without the data, the
 // member does not know the other members and opens no stream.
-type joining struct {
-	mu    sync.Mutex
-	asked map[string]chan struct{} // by member ID; closed once that member has asked the local member for messages
+type joinTracker struct {
+	mu     sync.Mutex
+	opened map[string]chan struct{} // by member ID; closed once that member has asked the local member for messages
 }
 
-// of returns a channel that is closed once that member has asked for messages.
-func (c *joining) of(id string) chan struct{} {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.asked[id] == nil {
-		if c.asked == nil {
-			c.asked = map[string]chan struct{}{}
+// streamOpened returns a channel that is closed once that member has asked for messages.
+func (t *joinTracker) streamOpened(id string) chan struct{} {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.opened[id] == nil {
+		if t.opened == nil {
+			t.opened = map[string]chan struct{}{}
 		}
-		c.asked[id] = make(chan struct{})
+		t.opened[id] = make(chan struct{})
 	}
-	return c.asked[id]
+	return t.opened[id]
 }
 
-func (c *joining) came(id string) {
-	asked := c.of(id)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !closed(asked) {
-		close(asked)
+func (t *joinTracker) markStreamOpened(id string) {
+	opened := t.streamOpened(id)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !closed(opened) {
+		close(opened)
 	}
 }
 
-// joiningMost is the longest wait for the member's data. It is shorter than the timeout after which
+// maxPublishDelay is the longest wait for the member's data. It is shorter than the timeout after which
 // etcd considers the proposal lost. The wait blocks one of the four connections that the member uses
 // before its streams are open.
-const joiningMost = 5 * time.Second
+const maxPublishDelay = 5 * time.Second
 
 // AfterData wraps the handler of the raft port; see joining.
 func AfterData(h http.Handler) http.Handler {
-	c := &joining{}
-	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		from := q.Header.Get("X-Server-From")
+	joins := &joinTracker{}
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		from := req.Header.Get("X-Server-From")
 		switch {
-		case strings.HasPrefix(q.URL.Path, rafthttp.RaftStreamPrefix+"/message/"):
-			c.came(from)
-		case q.URL.Path == rafthttp.RaftPrefix && !closed(c.of(from)):
-			body, err := io.ReadAll(q.Body)
+		case strings.HasPrefix(req.URL.Path, rafthttp.RaftStreamPrefix+"/message/"):
+			joins.markStreamOpened(from)
+		case req.URL.Path == rafthttp.RaftPrefix && !closed(joins.streamOpened(from)):
+			body, err := io.ReadAll(req.Body)
 			if err != nil {
 				http.Error(w, "read raft message", http.StatusBadRequest)
 				return
 			}
-			if makesKnown(body) {
+			if isPublishProposal(body) {
 				select {
-				case <-c.of(from):
-				case <-time.After(joiningMost):
-				case <-q.Context().Done():
+				case <-joins.streamOpened(from):
+				case <-time.After(maxPublishDelay):
+				case <-req.Context().Done():
 				}
 			}
-			q.Body = io.NopCloser(bytes.NewReader(body))
+			req.Body = io.NopCloser(bytes.NewReader(body))
 		}
-		h.ServeHTTP(w, q)
+		h.ServeHTTP(w, req)
 	})
 }
 
-// makesKnown reports whether a raft message proposes the entry that publishes a member's name.
-func makesKnown(message []byte) bool {
+// isPublishProposal reports whether a raft message proposes the entry that publishes a member's name.
+func isPublishProposal(message []byte) bool {
 	if kind, ok := MessageType(message); ok && kind != raftpb.MsgProp {
 		return false
 	}

@@ -17,7 +17,7 @@ import (
 
 // A member that comes is known once it has the data, so that it meets that entry itself. Nothing
 // else that it sends is held up, or it would never get the data.
-func TestComerIsKnownAfterItsData(t *testing.T) {
+func TestPublishWaitsForSnapshot(t *testing.T) {
 	message := func(kind raftpb.MessageType, r *pb.InternalRaftRequest) []byte {
 		data, err := proto.Marshal(r)
 		if err != nil {
@@ -38,17 +38,17 @@ func TestComerIsKnownAfterItsData(t *testing.T) {
 		want    time.Duration
 	}{
 		{"makes itself known", known, 100 * time.Millisecond, 100 * time.Millisecond},
-		{"never gets the data", known, 0, joiningMost},
+		{"never gets the data", known, 0, maxPublishDelay},
 		{"writes", put, 0, 0},
 		{"has no data yet", message(raftpb.MsgAppResp, &pb.InternalRaftRequest{}), 0, 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began, took := time.Now(), time.Duration(-1)
-				h := AfterData(http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
-					if q.URL.Path == rafthttp.RaftPrefix {
+				h := AfterData(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
+					if req.URL.Path == rafthttp.RaftPrefix {
 						var got bytes.Buffer
-						got.ReadFrom(q.Body)
+						got.ReadFrom(req.Body)
 						took = time.Since(began)
 						if !bytes.Equal(got.Bytes(), tt.message) {
 							t.Errorf("the message came as %q", got.Bytes())
@@ -56,9 +56,9 @@ func TestComerIsKnownAfterItsData(t *testing.T) {
 					}
 				}))
 				call := func(from, method, path string, body []byte) {
-					q := httptest.NewRequest(method, path, bytes.NewReader(body))
-					q.Header.Set("X-Server-From", from)
-					h.ServeHTTP(httptest.NewRecorder(), q)
+					req := httptest.NewRequest(method, path, bytes.NewReader(body))
+					req.Header.Set("X-Server-From", from)
+					h.ServeHTTP(httptest.NewRecorder(), req)
 				}
 				call("8", "GET", rafthttp.RaftStreamPrefix+"/message/8", nil) // of another member
 				if tt.asks > 0 {

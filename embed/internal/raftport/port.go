@@ -28,67 +28,67 @@ type Port struct {
 	listeners []net.Listener
 	loops     sync.WaitGroup
 	conns     sync.WaitGroup
-	Failed    chan error // gets the error of a listener that ended without Close
-	founding  *founding  // nil unless the member founds its cluster
+	Failed    chan error        // gets the error of a listener that ended without Close
+	bootstrap *bootstrapHandler // nil unless the member founds its cluster
 	trust     trust
 }
 
-// founding answers for a member that founds its cluster with others, until it has started. Each
+// bootstrapHandler answers for a member that founds its cluster with others, until it has started. Each
 // founder asks the others for their member lists during its start, and waits up to a second for
 // each answer. All founders start at the same time, so a founder that has no list yet refuses that
 // request at once. All other requests wait until the member has started.
-type founding struct {
-	member  http.Handler
-	started chan struct{} // closed once member is set
-	end     func()        // closes ended; called when the port is closed
-	ended   chan struct{}
+type bootstrapHandler struct {
+	member   http.Handler
+	started  chan struct{} // closed once member is set
+	cancel   func()        // closes ended; called when the port is closed
+	canceled chan struct{}
 }
 
-func newFounding() *founding {
-	f := &founding{started: make(chan struct{}), ended: make(chan struct{})}
-	f.end = sync.OnceFunc(func() { close(f.ended) })
-	return f
+func newBootstrapHandler() *bootstrapHandler {
+	h := &bootstrapHandler{started: make(chan struct{}), canceled: make(chan struct{})}
+	h.cancel = sync.OnceFunc(func() { close(h.canceled) })
+	return h
 }
 
-func (f *founding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (h *bootstrapHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	select {
-	case <-f.started:
+	case <-h.started:
 	default:
 		if r.URL.Path == "/members" {
 			http.Error(w, "this member is bootstrapping its cluster and has not started yet", http.StatusServiceUnavailable)
 			return
 		}
 		select {
-		case <-f.started:
-		case <-f.ended: // the request's context does not end while its body is unread
+		case <-h.started:
+		case <-h.canceled: // the request's context does not end while its body is unread
 			return
 		}
 	}
-	f.member.ServeHTTP(w, r)
+	h.member.ServeHTTP(w, r)
 }
 
-// handshakeWait is how long a caller may take to authenticate. unauthenticated limits the callers that have not done so
-// yet, and unauthenticatedPerHost limits them for each address.
+// handshakeTimeout is how long a caller may take to authenticate. unauthenticated limits the callers that have not done so
+// yet, and maxUnauthenticatedPerHost limits them for each address.
 const (
-	handshakeWait          = 10 * time.Second
-	unauthenticated        = 256
-	unauthenticatedPerHost = 64
+	handshakeTimeout          = 10 * time.Second
+	maxUnauthenticated        = 256
+	maxUnauthenticatedPerHost = 64
 )
 
 // Open listens on the peer URLs of ec, and removes them from ec. Incoming requests
 // wait until Serve is called; for the exception, see founding.
-func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds bool) (*Port, error) {
+func Open(ec *etcdembed.Config, log *slog.Logger, electionTimeout time.Duration, bootstrapping bool) (*Port, error) {
 	p := &Port{log: log, Failed: make(chan error, len(ec.ListenPeerUrls))}
-	p.trust.info, p.trust.conns = ec.PeerTLSInfo, map[*ownConn]struct{}{}
+	p.trust.info, p.trust.conns = ec.PeerTLSInfo, map[*trackedConn]struct{}{}
 	p.srv = &http.Server{
-		ReadHeaderTimeout: handshakeWait, // bounds the handshake too; a body may be a whole database and has no bound
+		ReadHeaderTimeout: handshakeTimeout, // bounds the handshake too; a body may be a whole database and has no bound
 		IdleTimeout:       rafthttp.ConnReadTimeout,
 		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug), // anyone who connects can cause these log lines
 		ConnState:         p.connState,
 	}
 	lc := net.ListenConfig{
-		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: probeEvery, Interval: probeEvery, Count: 3},
-		Control:         giveUpAfter(max(answerSilence, election)),
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: keepAliveInterval, Interval: keepAliveInterval, Count: 3},
+		Control:         userTimeoutControl(max(inboundUserTimeout, electionTimeout)),
 	}
 	lc.SetMultipathTCP(false) // the kernel has no silence timeout for multipath TCP
 	for _, u := range ec.ListenPeerUrls {
@@ -101,7 +101,7 @@ func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds
 			p.Close()
 			return nil, err
 		}
-		l = &raftListener{Listener: l, log: log, permits: listen.Capacity{Total: unauthenticated, PerHost: unauthenticatedPerHost}}
+		l = &raftListener{Listener: l, log: log, permits: listen.Capacity{Total: maxUnauthenticated, PerHost: maxUnauthenticatedPerHost}}
 		p.listeners = append(p.listeners, l)
 		if u.Scheme != "https" {
 			continue
@@ -114,21 +114,21 @@ func Open(ec *etcdembed.Config, log *slog.Logger, election time.Duration, founds
 		p.listeners[len(p.listeners)-1] = listen.NewTLS(l, t)
 	}
 	ec.ListenPeerUrls = nil
-	if founds {
-		p.founding = newFounding()
-		p.accept(p.founding)
+	if bootstrapping {
+		p.bootstrap = newBootstrapHandler()
+		p.accept(p.bootstrap)
 	}
 	return p, nil
 }
 
 // Serve starts to pass requests to h.
 func (p *Port) Serve(h http.Handler) {
-	if p.founding == nil {
+	if p.bootstrap == nil {
 		p.accept(h)
 		return
 	}
-	p.founding.member = h
-	close(p.founding.started)
+	p.bootstrap.member = h
+	close(p.bootstrap.started)
 }
 
 func (p *Port) accept(h http.Handler) {
@@ -150,7 +150,7 @@ func (p *Port) connState(c net.Conn, s http.ConnState) {
 		if t, ok := c.(*tls.Conn); ok {
 			c = t.NetConn()
 		}
-		c.(*raftConn).leave()
+		c.(*raftConn).release()
 	case http.StateClosed:
 		for _, l := range p.listeners {
 			if secure, ok := l.(*listen.TLS); ok {
@@ -167,8 +167,8 @@ func (p *Port) Cut() {
 		l.Close() // first, so that no connection is accepted after srv.Close
 	}
 	p.loops.Wait()
-	if p.founding != nil {
-		p.founding.end()
+	if p.bootstrap != nil {
+		p.bootstrap.cancel()
 	}
 	p.srv.Close()
 }
@@ -185,9 +185,9 @@ func (p *Port) Close() {
 // does not read.
 type raftListener struct {
 	net.Listener
-	log     *slog.Logger
-	said    time.Time // the time of the last warning; owned by the goroutine that accepts
-	permits listen.Capacity
+	log         *slog.Logger
+	lastWarning time.Time // the time of the last warning; owned by the goroutine that accepts
+	permits     listen.Capacity
 }
 
 func (l *raftListener) Accept() (net.Conn, error) {
@@ -195,34 +195,34 @@ func (l *raftListener) Accept() (net.Conn, error) {
 		c, err := l.Listener.Accept()
 		if err != nil {
 			if !errors.Is(err, net.ErrClosed) {
-				if time.Since(l.said) >= listen.Again {
+				if time.Since(l.lastWarning) >= listen.Again {
 					l.log.Warn("the raft port is temporarily not accepting connections", "error", err)
-					l.said = time.Now()
+					l.lastWarning = time.Now()
 				}
 				if !errors.Is(err, syscall.EINVAL) { // EINVAL means that the port no longer listens
-					err = refusal{err}
+					err = temporaryError{err}
 				}
 			}
 			return nil, err
 		}
-		if leave, ok := l.permits.Take(c); ok {
-			return &raftConn{c, leave}, nil
+		if release, ok := l.permits.Take(c); ok {
+			return &raftConn{c, release}, nil
 		}
 		c.Close()
 	}
 }
 
-// refusal makes http.Server wait a moment and accept again when the kernel was out of
+// temporaryError makes http.Server wait a moment and accept again when the kernel was out of
 // files or memory.
-type refusal struct{ error }
+type temporaryError struct{ error }
 
-func (refusal) Timeout() bool   { return false }
-func (refusal) Temporary() bool { return true }
-func (r refusal) Unwrap() error { return r.error }
+func (temporaryError) Timeout() bool   { return false }
+func (temporaryError) Temporary() bool { return true }
+func (e temporaryError) Unwrap() error { return e.error }
 
 type raftConn struct {
 	net.Conn
-	leave func() // frees the connection's permit among the unauthenticated callers
+	release func() // frees the connection's permit among the unauthenticated callers
 }
 
 func (c *raftConn) Write(b []byte) (int, error) {
@@ -233,7 +233,7 @@ func (c *raftConn) Write(b []byte) (int, error) {
 }
 
 func (c *raftConn) Close() error {
-	c.leave()
+	c.release()
 	return c.Conn.Close()
 }
 

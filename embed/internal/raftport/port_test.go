@@ -20,13 +20,13 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// short is a listener of a kernel that has no memory for the first connection.
-type short struct {
+// noMemoryListener is a listener of a kernel that has no memory for the first connection.
+type noMemoryListener struct {
 	net.Listener
 	had atomic.Bool
 }
 
-func (s *short) Accept() (net.Conn, error) {
+func (s *noMemoryListener) Accept() (net.Conn, error) {
 	if s.had.CompareAndSwap(false, true) {
 		return nil, &net.OpError{Op: "accept", Net: "tcp", Err: os.NewSyscallError("accept4", syscall.ENOMEM)}
 	}
@@ -35,14 +35,14 @@ func (s *short) Accept() (net.Conn, error) {
 
 // A connection for which the kernel has no memory is lost, and neither the next one nor the
 // member.
-func TestRaftPortGoesOn(t *testing.T) {
+func TestRaftPortSurvivesAcceptError(t *testing.T) {
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	log := slog.New(slog.DiscardHandler)
 	p := &Port{log: log, srv: &http.Server{}, Failed: make(chan error, 1)}
-	p.listeners = []net.Listener{&raftListener{Listener: &short{Listener: inner}, log: log, permits: listen.Capacity{Total: 9, PerHost: 9}}}
+	p.listeners = []net.Listener{&raftListener{Listener: &noMemoryListener{Listener: inner}, log: log, permits: listen.Capacity{Total: 9, PerHost: 9}}}
 	p.Serve(http.NotFoundHandler())
 	defer p.Close()
 	answered := make(chan error, 1)
@@ -107,7 +107,7 @@ func TestFounderThatNeverStarts(t *testing.T) {
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
-		p.founding.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/raft", nil))
+		p.bootstrap.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/raft", nil))
 	}()
 	p.Close()
 	p.Close()
@@ -161,7 +161,7 @@ func TestRaftListener(t *testing.T) {
 	if _, err := io.ReadAll(call()); err != nil { // it ends, since it is closed
 		t.Error(err)
 	}
-	in[0].(*raftConn).leave()
+	in[0].(*raftConn).release()
 	call()
 	in = append(in, <-let)
 	in[0].Close() // its permit is free already
@@ -180,9 +180,9 @@ func TestRaftListener(t *testing.T) {
 
 // A process that may open no more files says of the raft port once that nobody gets in,
 // though http.Server asks again each second.
-func TestRaftPortComplainsOnce(t *testing.T) {
+func TestRaftPortWarnsOnce(t *testing.T) {
 	var b bytes.Buffer
-	l := &raftListener{Listener: full{}, log: slog.New(slog.NewTextHandler(&b, nil))}
+	l := &raftListener{Listener: noFilesListener{}, log: slog.New(slog.NewTextHandler(&b, nil))}
 	for range 9 {
 		l.Accept()
 	}
@@ -191,6 +191,6 @@ func TestRaftPortComplainsOnce(t *testing.T) {
 	}
 }
 
-type full struct{ net.Listener }
+type noFilesListener struct{ net.Listener }
 
-func (full) Accept() (net.Conn, error) { return nil, syscall.EMFILE }
+func (noFilesListener) Accept() (net.Conn, error) { return nil, syscall.EMFILE }

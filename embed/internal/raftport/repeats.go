@@ -22,19 +22,19 @@ import (
 
 // OmitRepeats wraps the handler of the raft port. A stream of entries carries a large probe again only
 // after the pause.
-func OmitRepeats(h http.Handler, pause time.Duration) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		if f, ok := w.(http.Flusher); ok && strings.HasPrefix(q.URL.Path, rafthttp.RaftStreamPrefix+"/msgapp/") {
-			w = &entryStream{ResponseWriter: w, Flusher: f, probes: probes{to: w, pause: pause}}
+func OmitRepeats(h http.Handler, interval time.Duration) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if f, ok := w.(http.Flusher); ok && strings.HasPrefix(req.URL.Path, rafthttp.RaftStreamPrefix+"/msgapp/") {
+			w = &entryStream{ResponseWriter: w, Flusher: f, probes: probeFilter{out: w, interval: interval}}
 		}
-		h.ServeHTTP(w, q)
+		h.ServeHTTP(w, req)
 	})
 }
 
 type entryStream struct {
 	http.ResponseWriter
 	http.Flusher
-	probes probes
+	probes probeFilter
 }
 
 func (s *entryStream) Write(field []byte) (int, error) {
@@ -46,9 +46,9 @@ func (s *entryStream) Write(field []byte) (int, error) {
 
 // The kinds of frames in etcd's stream of entries. etcd writes each field of a frame by one call.
 const (
-	aliveFrame = 0 // no further field
-	nextFrame  = 1 // a count, a size and the bytes of each entry, the commit index; it continues the frame before
-	wholeFrame = 2 // a size, and a raft message
+	heartbeatFrame = 0 // no further field
+	entriesFrame   = 1 // a count, a size and the bytes of each entry, the commit index; it continues the frame before
+	messageFrame   = 2 // a size, and a raft message
 )
 
 // A part is the field that a stream expects.
@@ -56,48 +56,48 @@ type part uint8
 
 const (
 	kindPart    part = iota
-	countPart        // of a nextFrame
-	entriesPart      // the rest of a nextFrame
-	sizePart         // of a wholeFrame
-	messagePart      // of a wholeFrame
+	countPart        // of a entriesFrame
+	entriesPart      // the rest of a entriesFrame
+	sizePart         // of a messageFrame
+	messagePart      // of a messageFrame
 	unknownPart      // the stream is not as expected, and passes unchanged from here on
 )
 
-// smallProbe is the size below which a repeat passes. The probes after an election are small, so none of
+// minDedupSize is the size below which a repeat passes. The probes after an election are small, so none of
 // them ever waits for the pause.
-const smallProbe = 4 << 10
+const minDedupSize = 4 << 10
 
-// probes follows the frames of one stream, and omits the repeated ones.
-type probes struct {
-	to    io.Writer
-	pause time.Duration
+// probeFilter follows the frames of one stream, and omits the repeated ones.
+type probeFilter struct {
+	out      io.Writer
+	interval time.Duration
 
-	expects part
-	left    uint64 // fields of the nextFrame
-	head    []byte // the kind and the size of the wholeFrame, which wait for its message
+	expects   part
+	remaining uint64 // fields of the entriesFrame
+	head      []byte // the kind and the size of the messageFrame, which wait for its message
 
-	position []byte    // where in the log the last frame began, if that was a wholeFrame
+	position []byte    // where in the log the last frame began, if that was a messageFrame
 	sent     time.Time // when that frame had been written
 	omitted  []byte    // the last frame, if it was omitted
 }
 
-func (p *probes) write(field []byte) error {
+func (p *probeFilter) write(field []byte) error {
 	switch {
-	case p.expects == kindPart && bytes.Equal(field, []byte{aliveFrame}):
-	case p.expects == kindPart && bytes.Equal(field, []byte{nextFrame}):
+	case p.expects == kindPart && bytes.Equal(field, []byte{heartbeatFrame}):
+	case p.expects == kindPart && bytes.Equal(field, []byte{entriesFrame}):
 		p.expects = countPart
 		// The receiver numbers these entries from the end of the frame before, so it must have that frame.
-		if err := p.release(); err != nil {
+		if err := p.flush(); err != nil {
 			return err
 		}
 	case p.expects == countPart && len(field) == 8:
-		p.expects, p.left = entriesPart, 2*binary.BigEndian.Uint64(field)+1
+		p.expects, p.remaining = entriesPart, 2*binary.BigEndian.Uint64(field)+1
 	case p.expects == entriesPart:
-		p.left--
-		if p.left == 0 {
+		p.remaining--
+		if p.remaining == 0 {
 			p.expects = kindPart
 		}
-	case p.expects == kindPart && bytes.Equal(field, []byte{wholeFrame}):
+	case p.expects == kindPart && bytes.Equal(field, []byte{messageFrame}):
 		p.expects, p.head = sizePart, append(p.head, field...)
 		return nil
 	case p.expects == sizePart && len(field) == 8:
@@ -105,35 +105,35 @@ func (p *probes) write(field []byte) error {
 		return nil
 	case p.expects == messagePart && uint64(len(field)) == binary.BigEndian.Uint64(p.head[1:]):
 		p.expects = kindPart
-		return p.writeWhole(field)
+		return p.writeMessageFrame(field)
 	default:
 		p.expects = unknownPart
-		if err := p.release(); err != nil {
+		if err := p.flush(); err != nil {
 			return err
 		}
 	}
-	_, err := p.to.Write(field)
+	_, err := p.out.Write(field)
 	return err
 }
 
-// writeWhole writes or omits a wholeFrame. Such a frame does not depend on the one before.
-func (p *probes) writeWhole(message []byte) error {
+// writeMessageFrame writes or omits a messageFrame. Such a frame does not depend on the one before.
+func (p *probeFilter) writeMessageFrame(message []byte) error {
 	position := positionOf(message)
-	if len(message) >= smallProbe && position != nil && bytes.Equal(position, p.position) && time.Since(p.sent) < p.pause {
+	if len(message) >= minDedupSize && position != nil && bytes.Equal(position, p.position) && time.Since(p.sent) < p.interval {
 		p.omitted, p.head = append(append(p.omitted[:0], p.head...), message...), p.head[:0]
 		return nil
 	}
 	p.omitted = nil
-	if err := p.release(); err != nil {
+	if err := p.flush(); err != nil {
 		return err
 	}
-	_, err := p.to.Write(message)
+	_, err := p.out.Write(message)
 	p.position, p.sent = bytes.Clone(position), time.Now()
 	return err
 }
 
-// release writes all that was held back.
-func (p *probes) release() error {
+// flush writes all that was held back.
+func (p *probeFilter) flush() error {
 	held := append(p.omitted, p.head...)
 	p.position = nil
 	p.omitted = nil
@@ -141,7 +141,7 @@ func (p *probes) release() error {
 	if len(held) == 0 {
 		return nil
 	}
-	_, err := p.to.Write(held)
+	_, err := p.out.Write(held)
 	return err
 }
 

@@ -29,18 +29,21 @@ func (inbox) IsIDRemoved(uint64) bool                              { return fals
 func (inbox) ReportUnreachable(uint64)                             {}
 func (inbox) ReportSnapshot(uint64, raft.SnapshotStatus)           {}
 
-// noting notes that a stream has carried something.
-type noting struct {
+// recordingWriter notes that a stream has carried something.
+type recordingWriter struct {
 	http.ResponseWriter
 	used *atomic.Bool
 }
 
-func (n noting) Write(b []byte) (int, error) { n.used.Store(true); return n.ResponseWriter.Write(b) }
-func (n noting) Flush()                      { n.ResponseWriter.(http.Flusher).Flush() }
+func (n recordingWriter) Write(b []byte) (int, error) {
+	n.used.Store(true)
+	return n.ResponseWriter.Write(b)
+}
+func (n recordingWriter) Flush() { n.ResponseWriter.(http.Flusher).Flush() }
 
-// streamed connects two of etcd's transports. The result sends messages over the stream of entries, and
+// connectTransports connects two of etcd's transports. The result sends messages over the stream of entries, and
 // returns those that arrive.
-func streamed(t *testing.T, pause time.Duration) func(...*raftpb.Message) []*raftpb.Message {
+func connectTransports(t *testing.T, pause time.Duration) func(...*raftpb.Message) []*raftpb.Message {
 	t.Helper()
 	arrived := make(inbox, 4096)
 	var ends []*rafthttp.Transport
@@ -55,11 +58,11 @@ func streamed(t *testing.T, pause time.Duration) func(...*raftpb.Message) []*raf
 			t.Fatal(err)
 		}
 		port := OmitRepeats(end.Handler(), pause)
-		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-			if id == 0 && strings.Contains(q.URL.Path, "/msgapp/") {
-				w = noting{w, &used}
+		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+			if id == 0 && strings.Contains(req.URL.Path, "/msgapp/") {
+				w = recordingWriter{w, &used}
 			}
-			port.ServeHTTP(w, q)
+			port.ServeHTTP(w, req)
 		}))
 		t.Cleanup(server.Close)
 		ends, servers = append(ends, end), append(servers, server)
@@ -101,8 +104,8 @@ func TestRepeatedProbes(t *testing.T) {
 		pause      time.Duration
 		size, want int
 	}{
-		"a large probe passes once": {time.Hour, smallProbe, 1},
-		"and again after the pause": {0, smallProbe, 100},
+		"a large probe passes once": {time.Hour, minDedupSize, 1},
+		"and again after the pause": {0, minDedupSize, 100},
 		"a small one always passes": {time.Hour, 10, 100},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -110,7 +113,7 @@ func TestRepeatedProbes(t *testing.T) {
 			for i := range 100 { // the log grows meanwhile
 				probes = append(probes, appendAt(5, 1+i/10, c.size))
 			}
-			if got := streamed(t, c.pause)(probes...); len(got) != c.want {
+			if got := connectTransports(t, c.pause)(probes...); len(got) != c.want {
 				t.Errorf("%d of 100 probes arrive, want %d", len(got), c.want)
 			}
 		})
@@ -120,10 +123,10 @@ func TestRepeatedProbes(t *testing.T) {
 // etcd's stream leaves out the index of a message that continues the one before. An omission must not
 // make the receiver compute another index.
 func TestOmissionChangesNoMessage(t *testing.T) {
-	through, random := streamed(t, time.Hour), rand.New(rand.NewPCG(1, 2))
+	through, random := connectTransports(t, time.Hour), rand.New(rand.NewPCG(1, 2))
 	var sent []*raftpb.Message
 	for i := range uint64(2000) {
-		m := appendAt(random.Uint64N(3), random.IntN(3), smallProbe)
+		m := appendAt(random.Uint64N(3), random.IntN(3), minDedupSize)
 		m.Commit = new(i) // it names the message
 		sent = append(sent, m)
 	}
@@ -152,7 +155,7 @@ func FuzzUnknownStream(f *testing.F) {
 	f.Add([]byte("\x01\x00\x00\x00\x00\x00\x00\x00\x0012345678\x02\x00"), []byte{1, 8, 8, 1, 1})
 	f.Fuzz(func(t *testing.T, stream, sizes []byte) {
 		var out bytes.Buffer
-		p, at := probes{to: &out, pause: time.Hour}, 0
+		p, at := probeFilter{out: &out, interval: time.Hour}, 0
 		for _, size := range sizes {
 			field := stream[at:min(at+int(size), len(stream))]
 			at += len(field)

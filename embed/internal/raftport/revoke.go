@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// revokes returns the leases that a raft message wants the leader to end.
-func revokes(message []byte) (leases []int64) {
+// revokedLeases returns the leases that a raft message wants the leader to end.
+func revokedLeases(message []byte) (leases []int64) {
 	if kind, ok := MessageType(message); ok && (kind != raftpb.MsgProp || !mayRevoke(message)) {
 		return nil
 	}
@@ -35,14 +35,14 @@ func revokes(message []byte) (leases []int64) {
 
 // mayRevoke reports whether a raft message may contain a revocation. It searches the bytes for the
 // field of a revocation, and does not decode the message. Decoding would slow each forwarded write.
-func mayRevoke(message []byte) (may bool) {
+func mayRevoke(message []byte) (found bool) {
 	const entries, data, leaseRevoke = 7, 4, 9
-	whole := eachField(message, entries, func(entry []byte) bool {
+	valid := eachField(message, entries, func(entry []byte) bool {
 		return eachField(entry, data, func(request []byte) bool {
-			return eachField(request, leaseRevoke, func([]byte) bool { may = true; return true })
+			return eachField(request, leaseRevoke, func([]byte) bool { found = true; return true })
 		})
 	})
-	return may || !whole
+	return found || !valid
 }
 
 // eachField calls the function do with the content of each field that has the given number. It
@@ -85,73 +85,73 @@ func MessageType(message []byte) (raftpb.MessageType, bool) {
 // receiver cannot know what clients asked for, so it drops every revocation. That is
 // safe: raft allows any message to be lost, and the lease then expires by its TTL.
 //
-// isAsked reports whether a client wants that lease ended. sent, if not nil, is called with
+// isRequested reports whether a client wants that lease ended. sent, if not nil, is called with
 // each message that this member sends on such a stream.
-func KeepLeases(h http.Handler, isAsked func(lease int64) bool, sent func(message []byte), log *slog.Logger) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+func KeepLeases(h http.Handler, isRequested func(lease int64) bool, onSend func(message []byte), log *slog.Logger) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		switch {
-		case strings.HasPrefix(q.URL.Path, rafthttp.RaftStreamPrefix+"/message/"):
-			w = &outgoing{ResponseWriter: w, isAsked: isAsked, sent: sent, log: log}
-		case q.URL.Path == rafthttp.RaftPrefix:
-			body, err := io.ReadAll(q.Body)
+		case strings.HasPrefix(req.URL.Path, rafthttp.RaftStreamPrefix+"/message/"):
+			w = &filteringWriter{ResponseWriter: w, isRequested: isRequested, onSend: onSend, log: log}
+		case req.URL.Path == rafthttp.RaftPrefix:
+			body, err := io.ReadAll(req.Body)
 			if err != nil {
 				http.Error(w, "read raft message", http.StatusBadRequest)
 				return
 			}
-			if leases := revokes(body); len(leases) > 0 {
+			if leases := revokedLeases(body); len(leases) > 0 {
 				log.Warn("dropped lease revocations from a member that is not the leader", "leases", leases)
 				w.WriteHeader(http.StatusNoContent)
 				return
 			}
-			q.Body = io.NopCloser(bytes.NewReader(body))
+			req.Body = io.NopCloser(bytes.NewReader(body))
 		}
-		h.ServeHTTP(w, q)
+		h.ServeHTTP(w, req)
 	})
 }
 
-// outgoing is the answer to another member's request for messages. It consists of
+// filteringWriter is the answer to another member's request for messages. It consists of
 // frames: eight bytes of length, then the message.
-type outgoing struct {
+type filteringWriter struct {
 	http.ResponseWriter
-	isAsked func(lease int64) bool
-	sent    func(message []byte)
-	log     *slog.Logger
-	refused bool   // the body is an error text, not frames
-	begun   []byte // a frame that is not whole yet
+	isRequested func(lease int64) bool
+	onSend      func(message []byte)
+	log         *slog.Logger
+	failed      bool   // the body is an error text, not frames
+	partial     []byte // a frame that is not whole yet
 }
 
-func (w *outgoing) WriteHeader(code int) {
-	w.refused = code != http.StatusOK
+func (w *filteringWriter) WriteHeader(code int) {
+	w.failed = code != http.StatusOK
 	w.ResponseWriter.WriteHeader(code)
 }
 
-func (w *outgoing) Write(b []byte) (int, error) {
-	if w.refused {
+func (w *filteringWriter) Write(b []byte) (int, error) {
+	if w.failed {
 		return w.ResponseWriter.Write(b)
 	}
-	w.begun = append(w.begun, b...)
-	for len(w.begun) >= 8 {
-		size := binary.BigEndian.Uint64(w.begun)
-		if uint64(len(w.begun)-8) < size {
+	w.partial = append(w.partial, b...)
+	for len(w.partial) >= 8 {
+		size := binary.BigEndian.Uint64(w.partial)
+		if uint64(len(w.partial)-8) < size {
 			break
 		}
-		frame := w.begun[:8+size]
-		if w.lets(frame[8:]) {
+		frame := w.partial[:8+size]
+		if w.allows(frame[8:]) {
 			if _, err := w.ResponseWriter.Write(frame); err != nil {
 				return 0, err
 			}
-			if w.sent != nil {
-				w.sent(frame[8:])
+			if w.onSend != nil {
+				w.onSend(frame[8:])
 			}
 		}
-		w.begun = append(w.begun[:0], w.begun[8+size:]...)
+		w.partial = append(w.partial[:0], w.partial[8+size:]...)
 	}
 	return len(b), nil
 }
 
-func (w *outgoing) lets(message []byte) bool {
-	for _, l := range revokes(message) {
-		if !w.isAsked(l) {
+func (w *filteringWriter) allows(message []byte) bool {
+	for _, l := range revokedLeases(message) {
+		if !w.isRequested(l) {
 			w.log.Warn("did not revoke an expired lease: this member is no longer the leader", "lease", l)
 			return false
 		}
@@ -159,4 +159,4 @@ func (w *outgoing) lets(message []byte) bool {
 	return true
 }
 
-func (w *outgoing) Flush() { w.ResponseWriter.(http.Flusher).Flush() }
+func (w *filteringWriter) Flush() { w.ResponseWriter.(http.Flusher).Flush() }

@@ -16,7 +16,7 @@ import (
 )
 
 // A revocation is found wherever it is in a message, and nothing else is taken for one.
-func TestRevokes(t *testing.T) {
+func TestRevokedLeases(t *testing.T) {
 	requests := map[string]*pb.InternalRaftRequest{
 		"put":    {Header: &pb.RequestHeader{ID: 9}, Put: &pb.PutRequest{Key: []byte("J\x02\x08\x07"), Value: []byte("v"), Lease: 7}},
 		"grant":  {LeaseGrant: &pb.LeaseGrantRequest{TTL: 9, ID: 7}},
@@ -45,7 +45,7 @@ func TestRevokes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := revokes(message); !slices.Equal(got, tt.want) {
+		if got := revokedLeases(message); !slices.Equal(got, tt.want) {
 			t.Errorf("%v: leases %v, want %v", tt.entries, got, tt.want)
 		}
 		if may := mayRevoke(message); may != (len(tt.want) > 0) {
@@ -68,7 +68,7 @@ func BenchmarkRevokes(b *testing.B) {
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		if revokes(message) != nil {
+		if revokedLeases(message) != nil {
 			b.Fatal("a write is taken for a revocation")
 		}
 	}
@@ -76,7 +76,7 @@ func BenchmarkRevokes(b *testing.B) {
 
 // What a member sends goes out byte for byte, however it is written, without the
 // revocations that nobody asked it for.
-func TestOutgoing(t *testing.T) {
+func TestFilteringWriter(t *testing.T) {
 	message := func(kind raftpb.MessageType, r *pb.InternalRaftRequest) []byte {
 		data, err := proto.Marshal(r)
 		if err != nil {
@@ -140,9 +140,9 @@ func TestOutgoing(t *testing.T) {
 		}
 		body := message(raftpb.MsgProp, in)[8:]
 		w := httptest.NewRecorder()
-		KeepLeases(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		KeepLeases(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			var got bytes.Buffer
-			got.ReadFrom(q.Body)
+			got.ReadFrom(req.Body)
 			if !bytes.Equal(got.Bytes(), body) {
 				t.Errorf("%d bytes arrive of %d", got.Len(), len(body))
 			}

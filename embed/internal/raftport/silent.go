@@ -8,13 +8,13 @@ import "time"
 // connections. So this package tells the kernel to give up sooner, and the members
 // reconnect.
 const (
-	// probeEvery is how often the other end of a quiet connection gets a
+	// keepAliveInterval is how often the other end of a quiet connection gets a
 	// keep-alive probe. The remote kernel answers, however busy the remote process
 	// is.
-	probeEvery = time.Second
+	keepAliveInterval = time.Second
 
-	// answerSilence is how long an incoming connection may go unacknowledged before it
+	// inboundUserTimeout is how long an incoming connection may go unacknowledged before it
 	// is closed. In a healthy cluster, incoming connections carry all raft messages
 	// from this member.
-	answerSilence = 3 * time.Second
+	inboundUserTimeout = 3 * time.Second
 )

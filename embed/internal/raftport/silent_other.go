@@ -8,10 +8,12 @@ import (
 	"time"
 )
 
-// giveUpAfter does nothing where the kernel has no TCP user timeout. Keep-alive
+// userTimeoutControl does nothing where the kernel has no TCP user timeout. Keep-alive
 // probes still end dead connections that are idle. Connections with unsent data end
 // when TCP gives up.
-func giveUpAfter(time.Duration) func(network, address string, c syscall.RawConn) error { return nil }
+func userTimeoutControl(time.Duration) func(network, address string, c syscall.RawConn) error {
+	return nil
+}
 
 // BoundCalls does nothing: on this system it cannot find the connections.
 func BoundCalls(context.Context, func() []string, time.Duration) {}

@@ -32,41 +32,41 @@ const etcdClients = 3
 type trust struct {
 	info transport.TLSInfo // written before the port opens
 
-	mu     sync.Mutex
-	routes []*route
-	client *tls.Config // for outgoing connections; nil until the first Retrust
-	conns  map[*ownConn]struct{}
-	closed bool
-	stop   context.CancelFunc // ends the search for etcd's own streams; nil before it begins
-	search sync.WaitGroup
+	mu      sync.Mutex
+	routes  []*route
+	client  *tls.Config // for outgoing connections; nil until the first Retrust
+	conns   map[*trackedConn]struct{}
+	closed  bool
+	stop    context.CancelFunc // ends the search for etcd's own streams; nil before it begins
+	sweeper sync.WaitGroup
 }
 
 // A route is registered with one of etcd's HTTP clients, and sees each of its requests first.
 type route struct {
-	etcd  *http.Transport
-	first http.RoundTripper // may be nil
-	own   atomic.Pointer[http.Transport]
+	etcd        *http.Transport
+	first       http.RoundTripper // may be nil
+	replacement atomic.Pointer[http.Transport]
 }
 
-func (r *route) RoundTrip(q *http.Request) (*http.Response, error) {
+func (r *route) RoundTrip(req *http.Request) (*http.Response, error) {
 	if r.first != nil {
-		if resp, err := r.first.RoundTrip(q); err != http.ErrSkipAltProtocol {
+		if resp, err := r.first.RoundTrip(req); err != http.ErrSkipAltProtocol {
 			return resp, err
 		}
 	}
-	own := r.own.Load()
+	own := r.replacement.Load()
 	if own == nil {
 		return nil, http.ErrSkipAltProtocol
 	}
-	resp, err := own.RoundTrip(q)
+	resp, err := own.RoundTrip(req)
 	if err == nil {
-		resp.Body = ownBody{resp.Body}
+		resp.Body = trackedBody{resp.Body}
 	}
 	return resp, err
 }
 
-// ownBody marks an answer that arrives on one of the port's connections.
-type ownBody struct{ io.ReadCloser }
+// trackedBody marks an answer that arrives on one of the port's connections.
+type trackedBody struct{ io.ReadCloser }
 
 // Route lets Retrust reach the HTTPS requests of one of etcd's clients. first, if not nil, sees each
 // request before, and passes it on by returning [http.ErrSkipAltProtocol].
@@ -80,7 +80,7 @@ func (p *Port) Route(etcd *http.Transport, first http.RoundTripper) {
 
 // Retrust reads the CA file again, for all later connections in both directions. With cut, it ends all
 // earlier connections. streams returns the bodies from which etcd reads raft messages.
-func (p *Port) Retrust(cut bool, streams func() []io.Closer) error {
+func (p *Port) Retrust(disconnect bool, streams func() []io.Closer) error {
 	t := &p.trust
 	t.mu.Lock()
 	routed := len(t.routes)
@@ -98,28 +98,28 @@ func (p *Port) Retrust(cut bool, streams func() []io.Closer) error {
 	}
 	for _, l := range p.listeners {
 		if secure, ok := l.(*listen.TLS); ok {
-			secure.Replace(server, cut)
+			secure.Replace(server, disconnect)
 		}
 	}
 	t.mu.Lock()
 	t.client = client
 	for _, r := range t.routes {
-		if r.own.Load() == nil {
+		if r.replacement.Load() == nil {
 			own := r.etcd.Clone()
 			own.Proxy, own.DialTLSContext = nil, t.dialer(own.DialContext)
-			r.own.Store(own)
+			r.replacement.Store(own)
 			r.etcd.CloseIdleConnections() // it gets no further request, so its busy connections close when they are done
 		}
 	}
-	if cut && t.stop == nil && !t.closed {
+	if disconnect && t.stop == nil && !t.closed {
 		var ctx context.Context
 		ctx, t.stop = context.WithCancel(context.Background())
-		t.search.Go(func() { endStreams(ctx, streams) })
+		t.sweeper.Go(func() { sweepOldStreams(ctx, streams) })
 	}
 	t.mu.Unlock()
-	if cut {
-		t.cut()
-		endForeign(streams())
+	if disconnect {
+		t.closeConns()
+		closeUntracked(streams())
 	}
 	return nil
 }
@@ -134,24 +134,24 @@ func serverConfig(info transport.TLSInfo) (*tls.Config, error) {
 	return c, nil
 }
 
-// endStreams ends the streams that etcd's own client has opened. It keeps looking, because the other
+// sweepOldStreams ends the streams that etcd's own client has opened. It keeps looking, because the other
 // side decides when it answers a request from before the change.
-func endStreams(ctx context.Context, streams func() []io.Closer) {
-	t := time.NewTicker(probeEvery)
+func sweepOldStreams(ctx context.Context, streams func() []io.Closer) {
+	t := time.NewTicker(keepAliveInterval)
 	defer t.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-t.C:
-			endForeign(streams())
+			closeUntracked(streams())
 		}
 	}
 }
 
-func endForeign(bodies []io.Closer) {
+func closeUntracked(bodies []io.Closer) {
 	for _, b := range bodies {
-		if _, own := b.(ownBody); !own {
+		if _, tracked := b.(trackedBody); !tracked {
 			b.Close()
 		}
 	}
@@ -167,7 +167,7 @@ func (t *trust) dialer(dial dialFunc) dialFunc {
 		if err != nil {
 			return nil, err
 		}
-		c := &ownConn{raw, t}
+		c := &trackedConn{raw, t}
 		t.mu.Lock()
 		config, closed := t.client.Clone(), t.closed
 		t.conns[c] = struct{}{}
@@ -177,7 +177,7 @@ func (t *trust) dialer(dial dialFunc) dialFunc {
 		}
 		host, _, _ := net.SplitHostPort(addr)
 		config.ServerName = cmp.Or(config.ServerName, host)
-		ctx, cancel := context.WithTimeout(ctx, handshakeWait)
+		ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 		defer cancel()
 		secure := tls.Client(c, config)
 		if err := secure.HandshakeContext(ctx); err != nil {
@@ -188,20 +188,20 @@ func (t *trust) dialer(dial dialFunc) dialFunc {
 	}
 }
 
-type ownConn struct {
+type trackedConn struct {
 	net.Conn
 	t *trust
 }
 
-func (c *ownConn) Close() error {
+func (c *trackedConn) Close() error {
 	c.t.mu.Lock()
 	delete(c.t.conns, c)
 	c.t.mu.Unlock()
 	return c.Conn.Close()
 }
 
-// cut closes the port's outgoing connections.
-func (t *trust) cut() {
+// closeConns closes the port's outgoing connections.
+func (t *trust) closeConns() {
 	t.mu.Lock()
 	conns := slices.Collect(maps.Keys(t.conns))
 	t.mu.Unlock()
@@ -218,6 +218,6 @@ func (t *trust) close() {
 		t.stop()
 	}
 	t.mu.Unlock()
-	t.cut()
-	t.search.Wait()
+	t.closeConns()
+	t.sweeper.Wait()
 }

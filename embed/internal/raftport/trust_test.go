@@ -18,7 +18,7 @@ func (b *body) Close() error {
 // A stream that etcd's own client has opened was checked against the old CA. One of the port's was not.
 func TestOnlyEarlierStreamsEnd(t *testing.T) {
 	var earlier, later body
-	endForeign([]io.Closer{&earlier, ownBody{&later}})
+	closeUntracked([]io.Closer{&earlier, trackedBody{&later}})
 	if !earlier.closed || later.closed {
 		t.Errorf("closed: the earlier stream %t, the later one %t", earlier.closed, later.closed)
 	}
