@@ -1,4 +1,3 @@
-// Package raftport is the port at which other members reach this one: its listener, the handlers that
-// wrap etcd's, and the timeouts for connections that go silent. The package knows the member only
-// through function arguments. The reasons are in DESIGN.md.
+// Package raftport is the member's peer port: its listener, the middleware around etcd's handlers, and the timeouts for
+// dead connections. It knows the member only through function arguments. The reasons are in DESIGN.md.
 package raftport

@@ -13,10 +13,8 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// Comparable filters other members' requests for a hash of the data. It allows only
-// revisions at which equal data are sure to have equal hashes. The leader compares the
-// hashes each minute. If they differ, the cluster refuses all writes until an operator
-// acts.
+// FilterHashRequests allows peers' hash requests only for revisions at which equal data are sure to have equal hashes.
+// The leader compares the hashes each minute. If they differ, the cluster rejects all writes until an operator acts.
 //
 // etcd's hash leaves out what a compaction drops, using the set of revisions that the
 // compaction keeps. etcd treats an empty set as no compaction, and then hashes all

@@ -14,20 +14,20 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A member answers on its socket once it has applied the log entry that publishes its name. A
-// joining member proposes that entry as soon as it hears from the leader. If the leader then
-// sends a copy of the data, the copy may already contain the entry. The member then never
-// applies it. etcd tries again after seven seconds; until then no caller gets an answer.
+// joinTracker records which members have their initial data.
 //
-// So the leader accepts that entry only when the member has the data. The leader learns that the
-// member has the data when the member opens its stream for raft messages: without the data, the
-// member does not know the other members and opens no stream.
+// A member serves its socket once it has applied the log entry that publishes its name. A joining member proposes that
+// entry as soon as it hears from the leader. If the leader's raft snapshot already contains the entry, the member never
+// applies it, and serves nobody until etcd retries after seven seconds.
+//
+// So the leader delays that proposal until the member opens its stream for raft messages. Without the data, a member
+// does not know its peers, and opens no stream.
 type joinTracker struct {
 	mu     sync.Mutex
-	opened map[string]chan struct{} // by member ID; closed once that member has asked the local member for messages
+	opened map[string]chan struct{} // by member ID
 }
 
-// streamOpened returns a channel that is closed once that member has asked for messages.
+// streamOpened returns a channel that is closed once that member has opened its message stream.
 func (t *joinTracker) streamOpened(id string) chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -54,7 +54,7 @@ func (t *joinTracker) markStreamOpened(id string) {
 // before its streams are open.
 const maxPublishDelay = 5 * time.Second
 
-// AfterData wraps the handler of the raft port; see joining.
+// DelayPublish wraps the handler of the raft port; see joinTracker.
 func AfterData(h http.Handler) http.Handler {
 	joins := &joinTracker{}
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {

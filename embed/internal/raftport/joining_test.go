@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A member that comes is known once it has the data, so that it meets that entry itself. Nothing
-// else that it sends is held up, or it would never get the data.
+// A joining member's publish entry waits until it has the data, so that it applies the entry itself. Its other messages
+// are not delayed, or it would never get the data.
 func TestPublishWaitsForSnapshot(t *testing.T) {
 	message := func(kind raftpb.MessageType, r *pb.InternalRaftRequest) []byte {
 		data, err := proto.Marshal(r)

@@ -29,18 +29,17 @@ type Port struct {
 	loops     sync.WaitGroup
 	conns     sync.WaitGroup
 	Failed    chan error        // gets the error of a listener that ended without Close
-	bootstrap *bootstrapHandler // nil unless the member founds its cluster
+	bootstrap *bootstrapHandler // nil unless the member bootstraps a new cluster
 	trust     trust
 }
 
-// bootstrapHandler answers for a member that founds its cluster with others, until it has started. Each
-// founder asks the others for their member lists during its start, and waits up to a second for
-// each answer. All founders start at the same time, so a founder that has no list yet refuses that
-// request at once. All other requests wait until the member has started.
+// bootstrapHandler stands in for a member that bootstraps a cluster with others, until it has started. While starting,
+// each founder requests the others' member lists, and waits up to a second for each. All start at the same time, so a
+// founder without a list rejects that request at once. All other requests wait until the member has started.
 type bootstrapHandler struct {
 	member   http.Handler
 	started  chan struct{} // closed once member is set
-	cancel   func()        // closes ended; called when the port is closed
+	cancel   func()        // called when the port is closed
 	canceled chan struct{}
 }
 
@@ -67,8 +66,7 @@ func (h *bootstrapHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.member.ServeHTTP(w, r)
 }
 
-// handshakeTimeout is how long a caller may take to authenticate. unauthenticated limits the callers that have not done so
-// yet, and maxUnauthenticatedPerHost limits them for each address.
+// Limits for callers that have not authenticated yet.
 const (
 	handshakeTimeout          = 10 * time.Second
 	maxUnauthenticated        = 256
@@ -76,7 +74,7 @@ const (
 )
 
 // Open listens on the peer URLs of ec, and removes them from ec. Incoming requests
-// wait until Serve is called; for the exception, see founding.
+// wait until Serve is called; for the exception, see bootstrapHandler.
 func Open(ec *etcdembed.Config, log *slog.Logger, electionTimeout time.Duration, bootstrapping bool) (*Port, error) {
 	p := &Port{log: log, Failed: make(chan error, len(ec.ListenPeerUrls))}
 	p.trust.info, p.trust.conns = ec.PeerTLSInfo, map[*trackedConn]struct{}{}
@@ -90,7 +88,7 @@ func Open(ec *etcdembed.Config, log *slog.Logger, electionTimeout time.Duration,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: keepAliveInterval, Interval: keepAliveInterval, Count: 3},
 		Control:         userTimeoutControl(max(inboundUserTimeout, electionTimeout)),
 	}
-	lc.SetMultipathTCP(false) // the kernel has no silence timeout for multipath TCP
+	lc.SetMultipathTCP(false) // multipath TCP has no user timeout
 	for _, u := range ec.ListenPeerUrls {
 		var l net.Listener
 		err := listen.Retry(func() (err error) {
@@ -161,7 +159,7 @@ func (p *Port) connState(c net.Conn, s http.ConnState) {
 	}
 }
 
-// Cut ends all connections and accepts no new ones.
+// Disconnect closes all connections and accepts no new ones.
 func (p *Port) Cut() {
 	for _, l := range p.listeners {
 		l.Close() // first, so that no connection is accepted after srv.Close
@@ -173,7 +171,7 @@ func (p *Port) Cut() {
 	p.srv.Close()
 }
 
-// Close calls Cut, and waits until all handlers have ended.
+// Close calls Disconnect, and waits until all handlers have returned.
 func (p *Port) Close() {
 	p.Cut()
 	p.trust.close()
@@ -186,7 +184,7 @@ func (p *Port) Close() {
 type raftListener struct {
 	net.Listener
 	log         *slog.Logger
-	lastWarning time.Time // the time of the last warning; owned by the goroutine that accepts
+	lastWarning time.Time // owned by the goroutine that accepts
 	permits     listen.Capacity
 }
 

@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// noMemoryListener is a listener of a kernel that has no memory for the first connection.
+// noMemoryListener fails its first Accept for lack of memory.
 type noMemoryListener struct {
 	net.Listener
 	had atomic.Bool
@@ -33,8 +33,7 @@ func (s *noMemoryListener) Accept() (net.Conn, error) {
 	return s.Listener.Accept()
 }
 
-// A connection for which the kernel has no memory is lost, and neither the next one nor the
-// member.
+// A failed accept loses one connection, but neither the next one nor the member.
 func TestRaftPortSurvivesAcceptError(t *testing.T) {
 	inner, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -65,8 +64,8 @@ func TestRaftPortSurvivesAcceptError(t *testing.T) {
 	}
 }
 
-// Founders start at the same time and ask each other for their member lists: none waits for
-// another's start. What raft says to one that starts waits for it.
+// Founders request each other's member lists while all are starting, so those requests must not block. Raft messages
+// wait for the start.
 func TestFoundersDoNotWait(t *testing.T) {
 	p := foundingPort(t)
 	defer p.Close()
@@ -101,7 +100,7 @@ func TestFoundersDoNotWait(t *testing.T) {
 	}
 }
 
-// What waits for a founder whose start fails ends with its port.
+// Closing the port releases the requests that wait for a founder whose start has failed.
 func TestFounderThatNeverStarts(t *testing.T) {
 	p := foundingPort(t)
 	answered := make(chan struct{})
@@ -178,8 +177,7 @@ func TestRaftListener(t *testing.T) {
 	<-let
 }
 
-// A process that may open no more files says of the raft port once that nobody gets in,
-// though http.Server asks again each second.
+// A process that is out of file descriptors warns once, although http.Server retries each second.
 func TestRaftPortWarnsOnce(t *testing.T) {
 	var b bytes.Buffer
 	l := &raftListener{Listener: noFilesListener{}, log: slog.New(slog.NewTextHandler(&b, nil))}

@@ -20,8 +20,7 @@ import (
 // So the stream of entries leaves out a probe that it has just carried. That is safe: raft allows any
 // message to be lost, and repeats the probe until it has an answer.
 
-// OmitRepeats wraps the handler of the raft port. A stream of entries carries a large probe again only
-// after the pause.
+// DedupProbes wraps the handler of the raft port, so that an entry stream repeats a large probe only after interval.
 func OmitRepeats(h http.Handler, interval time.Duration) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if f, ok := w.(http.Flusher); ok && strings.HasPrefix(req.URL.Path, rafthttp.RaftStreamPrefix+"/msgapp/") {
@@ -63,11 +62,10 @@ const (
 	unknownPart      // the stream is not as expected, and passes unchanged from here on
 )
 
-// minDedupSize is the size below which a repeat passes. The probes after an election are small, so none of
-// them ever waits for the pause.
+// minDedupSize is the size below which a duplicate passes. The probes after an election are small, so none is delayed.
 const minDedupSize = 4 << 10
 
-// probeFilter follows the frames of one stream, and omits the repeated ones.
+// probeFilter parses the frames of one stream, and drops duplicates.
 type probeFilter struct {
 	out      io.Writer
 	interval time.Duration

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// revokedLeases returns the leases that a raft message wants the leader to end.
+// revokedLeases returns the leases that a raft message proposes to revoke.
 func revokedLeases(message []byte) (leases []int64) {
 	if kind, ok := MessageType(message); ok && (kind != raftpb.MsgProp || !mayRevoke(message)) {
 		return nil
@@ -45,8 +45,7 @@ func mayRevoke(message []byte) (found bool) {
 	return found || !valid
 }
 
-// eachField calls the function do with the content of each field that has the given number. It
-// returns false if that function returns false, or if b is damaged.
+// eachField calls do with the content of each field with that number. It returns false if do does, or b is malformed.
 func eachField(b []byte, number protowire.Number, do func([]byte) bool) bool {
 	for len(b) > 0 {
 		found, kind, n := protowire.ConsumeTag(b)
@@ -78,15 +77,12 @@ func MessageType(message []byte) (raftpb.MessageType, bool) {
 	return raftpb.MessageType(v), n > 0
 }
 
-// KeepLeases wraps the handler of the raft port, and drops revocations that no client
-// asked for. A member normally sends its raft messages on streams that the other members
-// have opened, and filters the messages itself. While those streams are closed, the
-// member sends each message as an HTTP request, and the receiver must filter. The
-// receiver cannot know what clients asked for, so it drops every revocation. That is
-// safe: raft allows any message to be lost, and the lease then expires by its TTL.
+// FilterRevocations wraps the handler of the raft port, and drops revocations that no client requested. A member
+// normally sends raft messages on streams that its peers have opened, and filters them itself. While those streams are
+// closed, it sends each message as an HTTP request, and the receiver must filter. The receiver cannot know what clients
+// requested, so it drops every revocation. That is safe: raft tolerates lost messages, and the lease still expires.
 //
-// isRequested reports whether a client wants that lease ended. sent, if not nil, is called with
-// each message that this member sends on such a stream.
+// onSend, if not nil, is called with each message that this member sends on such a stream.
 func KeepLeases(h http.Handler, isRequested func(lease int64) bool, onSend func(message []byte), log *slog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		switch {
@@ -109,15 +105,14 @@ func KeepLeases(h http.Handler, isRequested func(lease int64) bool, onSend func(
 	})
 }
 
-// filteringWriter is the answer to another member's request for messages. It consists of
-// frames: eight bytes of length, then the message.
+// filteringWriter writes the message stream to a peer. Each frame is eight bytes of length, then the message.
 type filteringWriter struct {
 	http.ResponseWriter
 	isRequested func(lease int64) bool
 	onSend      func(message []byte)
 	log         *slog.Logger
 	failed      bool   // the body is an error text, not frames
-	partial     []byte // a frame that is not whole yet
+	partial     []byte // an incomplete frame
 }
 
 func (w *filteringWriter) WriteHeader(code int) {

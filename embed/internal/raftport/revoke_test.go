@@ -74,8 +74,7 @@ func BenchmarkRevokes(b *testing.B) {
 	}
 }
 
-// What a member sends goes out byte for byte, however it is written, without the
-// revocations that nobody asked it for.
+// The stream passes byte for byte, however it is chunked, except for revocations that no client requested.
 func TestFilteringWriter(t *testing.T) {
 	message := func(kind raftpb.MessageType, r *pb.InternalRaftRequest) []byte {
 		data, err := proto.Marshal(r)

@@ -28,9 +28,8 @@ func setUserTimeout(fd int, d time.Duration) error {
 	return os.NewSyscallError("setsockopt", unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d/time.Millisecond)))
 }
 
-// BoundCalls looks each second for connections that this member made to others, and
-// sets the given TCP user timeout on them. etcd has no hook for these connections, so
-// BoundCalls searches the file descriptors of the process.
+// EnforceOutboundTimeouts sets the TCP user timeout on this member's connections to its peers, once a second. etcd has
+// no hook for these connections, so it scans the file descriptors of the process.
 func BoundCalls(ctx context.Context, peerURLs func() []string, timeout time.Duration) {
 	t := time.NewTimer(keepAliveInterval)
 	defer t.Stop()

@@ -22,10 +22,9 @@ import (
 
 // etcd reads the CA file once. So that trust can change while the member runs, the port replaces its
 // listener's configuration, and from then on sends etcd's outgoing requests on connections of its own.
-// Until the first call of Retrust, etcd's own HTTP clients do all the work.
+// Until the first call of ReloadCA, etcd's own HTTP clients do all the work.
 
-// etcdClients counts etcd's HTTP clients for other members: for streams, for single messages and copies of
-// the database, and for all other requests.
+// etcdClients counts etcd's HTTP clients for peers: for streams, for single messages and snapshots, and for the rest.
 const etcdClients = 3
 
 // trust is the port's state for changing the trusted CAs.
@@ -34,10 +33,10 @@ type trust struct {
 
 	mu      sync.Mutex
 	routes  []*route
-	client  *tls.Config // for outgoing connections; nil until the first Retrust
+	client  *tls.Config // for outgoing connections; nil until the first ReloadCA
 	conns   map[*trackedConn]struct{}
 	closed  bool
-	stop    context.CancelFunc // ends the search for etcd's own streams; nil before it begins
+	stop    context.CancelFunc // stops the sweeper; nil before it starts
 	sweeper sync.WaitGroup
 }
 
@@ -65,11 +64,11 @@ func (r *route) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// trackedBody marks an answer that arrives on one of the port's connections.
+// trackedBody marks a response that arrives on a trackedConn.
 type trackedBody struct{ io.ReadCloser }
 
-// Route lets Retrust reach the HTTPS requests of one of etcd's clients. first, if not nil, sees each
-// request before, and passes it on by returning [http.ErrSkipAltProtocol].
+// Route makes ReloadCA apply to the HTTPS requests of one of etcd's clients. first, if not nil, sees each request
+// before, and passes it on by returning [http.ErrSkipAltProtocol].
 func (p *Port) Route(etcd *http.Transport, first http.RoundTripper) {
 	r := &route{etcd: etcd, first: first}
 	etcd.RegisterProtocol("https", r)
@@ -78,8 +77,8 @@ func (p *Port) Route(etcd *http.Transport, first http.RoundTripper) {
 	p.trust.routes = append(p.trust.routes, r)
 }
 
-// Retrust reads the CA file again, for all later connections in both directions. With cut, it ends all
-// earlier connections. streams returns the bodies from which etcd reads raft messages.
+// ReloadCA rereads the CA file, for all later connections in both directions. With disconnect, it closes all earlier
+// connections. streams returns the bodies from which etcd reads raft messages.
 func (p *Port) Retrust(disconnect bool, streams func() []io.Closer) error {
 	t := &p.trust
 	t.mu.Lock()
@@ -134,8 +133,8 @@ func serverConfig(info transport.TLSInfo) (*tls.Config, error) {
 	return c, nil
 }
 
-// sweepOldStreams ends the streams that etcd's own client has opened. It keeps looking, because the other
-// side decides when it answers a request from before the change.
+// sweepOldStreams closes the streams that etcd's own client has opened. It keeps polling, because a peer may respond at
+// any time to a request from before the change.
 func sweepOldStreams(ctx context.Context, streams func() []io.Closer) {
 	t := time.NewTicker(keepAliveInterval)
 	defer t.Stop()
@@ -160,7 +159,7 @@ func closeUntracked(bodies []io.Closer) {
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
 // dialer records a connection and chooses its configuration in one step. So each connection either has
-// the new trust, or is cut.
+// the new CA, or is closed.
 func (t *trust) dialer(dial dialFunc) dialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		raw, err := dial(ctx, network, addr)
@@ -210,7 +209,7 @@ func (t *trust) closeConns() {
 	}
 }
 
-// close ends the outgoing connections for good.
+// close closes the outgoing connections, and prevents new ones.
 func (t *trust) close() {
 	t.mu.Lock()
 	t.closed = true
