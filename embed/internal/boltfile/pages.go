@@ -16,15 +16,15 @@ import (
 
 // The layout of bbolt's file, in the machine's byte order.
 const (
-	pageHead     = 16 // ID (8 bytes), kind (2), count of elements (2), further pages (4)
-	elementSize  = 16 // of a branch: offset, key size, child (8); of a leaf: flags, offset, key size, value size
-	bucketHead   = 16 // root page (8), sequence (8); without a root, its one page follows
-	metaFreelist = 48 // offsets in a meta page
-	metaTx       = 64
+	pageHeaderSize   = 16 // ID (8 bytes), kind (2), count of elements (2), further pages (4)
+	elementSize      = 16 // of a branch: offset, key size, child (8); of a leaf: flags, offset, key size, value size
+	bucketHeaderSize = 16 // root page (8), sequence (8); without a root, its one page follows
+	metaFreelist     = 48 // offsets in a meta page
+	metaTx           = 64
 
 	branchPage, leafPage, freelistPage = 0x01, 0x02, 0x10
-	mostDepth                          = 64
-	usualElements                      = 32 // a page with no more is checked without an allocation
+	maxDepth                           = 64
+	typicalElements                    = 32 // a page with no more is checked without an allocation
 )
 
 // Check returns an error unless bbolt can read and write the database of tx. It must run below
@@ -41,13 +41,13 @@ func Check(tx *bolt.Tx) error {
 	}
 	defer unix.Munmap(file)
 	size := uint64(tx.DB().Info().PageSize)
-	p := pages{file: file, size: size, used: make([]bool, uint64(len(file))/size)}
-	if err := p.tree(uint64(tx.Cursor().Bucket().Root()), nil, nil, 0); err != nil {
+	p := pageChecker{file: file, pageSize: size, used: make([]bool, uint64(len(file))/size)}
+	if err := p.checkTree(uint64(tx.Cursor().Bucket().Root()), nil, nil, 0); err != nil {
 		return err
 	}
 	for _, meta := range [][]byte{file, file[size:]} {
 		if id := u64(meta[metaFreelist:]); u64(meta[metaTx:]) == uint64(tx.ID()) && id != ^uint64(0) {
-			return p.freelist(id)
+			return p.checkFreelist(id)
 		}
 	}
 	return nil
@@ -57,14 +57,14 @@ func u16(b []byte) uint64 { return uint64(binary.NativeEndian.Uint16(b)) }
 func u32(b []byte) uint64 { return uint64(binary.NativeEndian.Uint32(b)) }
 func u64(b []byte) uint64 { return binary.NativeEndian.Uint64(b) }
 
-type pages struct {
-	file []byte
-	size uint64 // of one page
-	used []bool
+type pageChecker struct {
+	file     []byte
+	pageSize uint64 // of one page
+	used     []bool
 }
 
-// use marks a page. Each has one use at most, so no walk can go round in a circle.
-func (p *pages) use(id uint64) error {
+// markUsed marks a page. Each has one use at most, so no walk can go round in a circle.
+func (p *pageChecker) markUsed(id uint64) error {
 	if id < 2 || id >= uint64(len(p.used)) || p.used[id] {
 		return fmt.Errorf("page %d is not in the file, or is used twice", id)
 	}
@@ -72,47 +72,47 @@ func (p *pages) use(id uint64) error {
 	return nil
 }
 
-// page returns a page together with those that continue it.
-func (p *pages) page(id uint64) ([]byte, error) {
-	if err := p.use(id); err != nil {
+// readPage returns a page together with those that continue it.
+func (p *pageChecker) readPage(id uint64) ([]byte, error) {
+	if err := p.markUsed(id); err != nil {
 		return nil, err
 	}
-	head := p.file[id*p.size:]
+	head := p.file[id*p.pageSize:]
 	if u64(head) != id {
 		return nil, fmt.Errorf("page %d has the number %d", id, u64(head))
 	}
-	more := u32(head[12:])
-	for i := range more {
-		if err := p.use(id + 1 + i); err != nil {
+	overflow := u32(head[12:])
+	for i := range overflow {
+		if err := p.markUsed(id + 1 + i); err != nil {
 			return nil, err
 		}
 	}
-	return head[:(1+more)*p.size], nil
+	return head[:(1+overflow)*p.pageSize], nil
 }
 
-// tree checks a page and all below it. Its keys must be at least low, and below high unless that is nil.
-func (p *pages) tree(id uint64, low, high []byte, depth int) error {
-	page, err := p.page(id)
+// checkTree checks a page and all below it. Its keys must be at least low, and below high unless that is nil.
+func (p *pageChecker) checkTree(id uint64, low, high []byte, depth int) error {
+	page, err := p.readPage(id)
 	if err != nil {
 		return err
 	}
-	return p.elements(id, page, low, high, depth)
+	return p.checkElements(id, page, low, high, depth)
 }
 
-func (p *pages) elements(id uint64, page, low, high []byte, depth int) error {
-	damaged := func(how string) error { return fmt.Errorf("page %d %s", id, how) }
-	if len(page) < pageHead || depth > mostDepth {
-		return damaged("is not part of a tree")
+func (p *pageChecker) checkElements(id uint64, page, low, high []byte, depth int) error {
+	corrupt := func(how string) error { return fmt.Errorf("page %d %s", id, how) }
+	if len(page) < pageHeaderSize || depth > maxDepth {
+		return corrupt("is not part of a tree")
 	}
 	kind, count := u16(page[8:]), u16(page[10:])
-	if (kind != leafPage && (kind != branchPage || count == 0)) || pageHead+count*elementSize > uint64(len(page)) {
-		return damaged("has a wrong header")
+	if (kind != leafPage && (kind != branchPage || count == 0)) || pageHeaderSize+count*elementSize > uint64(len(page)) {
+		return corrupt("has a wrong header")
 	}
-	keys := make([][]byte, 0, usualElements)
-	values := make([][]byte, 0, usualElements)
-	next := pageHead + count*elementSize
+	keys := make([][]byte, 0, typicalElements)
+	values := make([][]byte, 0, typicalElements)
+	next := pageHeaderSize + count*elementSize
 	for i := range count {
-		at := pageHead + i*elementSize
+		at := pageHeaderSize + i*elementSize
 		offset := u32(page[at:])
 		keySize := u32(page[at+4:])
 		valueSize := uint64(0)
@@ -120,28 +120,28 @@ func (p *pages) elements(id uint64, page, low, high []byte, depth int) error {
 			offset, keySize, valueSize = u32(page[at+4:]), u32(page[at+8:]), u32(page[at+12:])
 		}
 		if at+offset != next || keySize == 0 || next+keySize+valueSize > uint64(len(page)) { // bbolt leaves no gaps
-			return damaged("has a key or value in a wrong place")
+			return corrupt("has a key or value in a wrong place")
 		}
 		keys = append(keys, page[next:][:keySize])
 		values = append(values, page[next+keySize:][:valueSize])
 		next += keySize + valueSize
 		if bytes.Compare(keys[i], low) < 0 || (high != nil && bytes.Compare(keys[i], high) >= 0) || (i > 0 && bytes.Compare(keys[i], keys[i-1]) <= 0) {
-			return damaged("has keys out of order")
+			return corrupt("has keys out of order")
 		}
 	}
 	keys = append(keys, high)
 	for i, value := range values {
 		var err error
-		switch element := page[pageHead+i*elementSize:]; {
+		switch element := page[pageHeaderSize+i*elementSize:]; {
 		case kind == branchPage:
-			err = p.tree(u64(element[8:]), keys[i], keys[i+1], depth+1)
+			err = p.checkTree(u64(element[8:]), keys[i], keys[i+1], depth+1)
 		case u32(element)&1 == 0: // not a bucket
-		case len(value) < bucketHead:
-			err = damaged("has a bucket that is truncated")
+		case len(value) < bucketHeaderSize:
+			err = corrupt("has a bucket that is truncated")
 		case u64(value) == 0:
-			err = p.elements(id, value[bucketHead:], nil, nil, depth+1)
+			err = p.checkElements(id, value[bucketHeaderSize:], nil, nil, depth+1)
 		default:
-			err = p.tree(u64(value), nil, nil, depth+1)
+			err = p.checkTree(u64(value), nil, nil, depth+1)
 		}
 		if err != nil {
 			return err
@@ -150,13 +150,13 @@ func (p *pages) elements(id uint64, page, low, high []byte, depth int) error {
 	return nil
 }
 
-// freelist checks that no page is both free and in use. A replay of the log would write over it.
-func (p *pages) freelist(id uint64) error {
-	page, err := p.page(id)
+// checkFreelist checks that no page is both free and in use. A replay of the log would write over it.
+func (p *pageChecker) checkFreelist(id uint64) error {
+	page, err := p.readPage(id)
 	if err != nil {
 		return err
 	}
-	count, ids := u16(page[10:]), page[pageHead:]
+	count, ids := u16(page[10:]), page[pageHeaderSize:]
 	if count == 0xffff { // the count is in the first element then
 		count, ids = u64(ids), ids[8:]
 	}
@@ -164,7 +164,7 @@ func (p *pages) freelist(id uint64) error {
 		return fmt.Errorf("page %d is not a freelist", id)
 	}
 	for i := range count {
-		if err := p.use(u64(ids[8*i:])); err != nil {
+		if err := p.markUsed(u64(ids[8*i:])); err != nil {
 			return err
 		}
 	}
