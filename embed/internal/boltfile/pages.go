@@ -16,7 +16,7 @@ import (
 
 // The layout of bbolt's file, in the machine's byte order.
 const (
-	pageHeaderSize   = 16 // ID (8 bytes), kind (2), count of elements (2), further pages (4)
+	pageHeaderSize   = 16 // ID (8 bytes), kind (2), element count (2), overflow pages (4)
 	elementSize      = 16 // of a branch: offset, key size, child (8); of a leaf: flags, offset, key size, value size
 	bucketHeaderSize = 16 // root page (8), sequence (8); without a root, its one page follows
 	metaFreelist     = 48 // offsets in a meta page
@@ -63,7 +63,7 @@ type pageChecker struct {
 	used     []bool
 }
 
-// markUsed marks a page. Each has one use at most, so no walk can go round in a circle.
+// markUsed fails for a page that is referenced twice, so the walk cannot loop.
 func (p *pageChecker) markUsed(id uint64) error {
 	if id < 2 || id >= uint64(len(p.used)) || p.used[id] {
 		return fmt.Errorf("page %d is not in the file, or is used twice", id)
@@ -72,7 +72,7 @@ func (p *pageChecker) markUsed(id uint64) error {
 	return nil
 }
 
-// readPage returns a page together with those that continue it.
+// readPage returns a page together with its overflow pages.
 func (p *pageChecker) readPage(id uint64) ([]byte, error) {
 	if err := p.markUsed(id); err != nil {
 		return nil, err
@@ -150,7 +150,7 @@ func (p *pageChecker) checkElements(id uint64, page, low, high []byte, depth int
 	return nil
 }
 
-// checkFreelist checks that no page is both free and in use. A replay of the log would write over it.
+// checkFreelist checks that no page is both free and in use. A WAL replay would overwrite it.
 func (p *pageChecker) checkFreelist(id uint64) error {
 	page, err := p.readPage(id)
 	if err != nil {

@@ -2,5 +2,5 @@
 
 package boltfile
 
-// Populate is no flag here: only Linux reads a file when it maps it.
+// Populate is 0 here: only Linux has MAP_POPULATE.
 const Populate = 0
