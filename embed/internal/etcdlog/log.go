@@ -11,8 +11,8 @@ import (
 
 // New makes etcd's logger: it writes to l, and hands etcd's Fatal and Panic
 // entries to hook instead of ending the process. New changes no global state.
-func New(l *slog.Logger, hook zapcore.CheckWriteHook, ears ...zapcore.Core) *zap.Logger {
-	return zap.New(zapcore.NewTee(append(ears, &slogCore{h: l.Handler(), repeats: &repeats{}})...),
+func New(l *slog.Logger, hook zapcore.CheckWriteHook, observers ...zapcore.Core) *zap.Logger {
+	return zap.New(zapcore.NewTee(append(observers, &slogCore{h: l.Handler(), limiter: &rateLimiter{}})...),
 		zap.AddCaller(),
 		zap.WithFatalHook(hook),
 		zap.WithPanicHook(hook),
@@ -25,7 +25,7 @@ func New(l *slog.Logger, hook zapcore.CheckWriteHook, ears ...zapcore.Core) *zap
 // level, and the hook handles such entries.
 type slogCore struct {
 	h       slog.Handler
-	repeats *repeats // shared by all cores of one logger
+	limiter *rateLimiter // shared by all cores of one logger
 }
 
 func (c *slogCore) Enabled(l zapcore.Level) bool {
@@ -33,12 +33,12 @@ func (c *slogCore) Enabled(l zapcore.Level) bool {
 }
 
 func (c *slogCore) With(fields []zapcore.Field) zapcore.Core {
-	return &slogCore{h: c.h.WithAttrs(attrs(fields)), repeats: c.repeats}
+	return &slogCore{h: c.h.WithAttrs(toAttrs(fields)), limiter: c.limiter}
 }
 
 func (c *slogCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	e.Level = calm(e)
-	if c.repeats.slowAgain(e) {
+	e.Level = effectiveLevel(e)
+	if c.limiter.suppressSlowRequest(e) {
 		e.Level = zapcore.DebugLevel
 	}
 	if c.Enabled(e.Level) {
@@ -48,19 +48,19 @@ func (c *slogCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.Che
 }
 
 func (c *slogCore) Write(e zapcore.Entry, fields []zapcore.Field) error {
-	if waited(e, fields) || c.repeats.again(e, fields) {
+	if waitedForLeader(e, fields) || c.limiter.suppress(e, fields) {
 		e.Level = zapcore.DebugLevel
 		if !c.Enabled(e.Level) {
 			return nil
 		}
 	}
-	r := slog.NewRecord(e.Time, slogLevel(e.Level), e.Message, pc(e.Caller))
+	r := slog.NewRecord(e.Time, slogLevel(e.Level), e.Message, callerPC(e.Caller))
 	name := "etcd"
 	if e.LoggerName != "" {
 		name += "." + e.LoggerName
 	}
 	r.AddAttrs(slog.String("logger", name))
-	r.AddAttrs(attrs(fields)...)
+	r.AddAttrs(toAttrs(fields)...)
 	return c.h.Handle(context.Background(), r)
 }
 
@@ -78,13 +78,13 @@ func slogLevel(l zapcore.Level) slog.Level {
 	return slog.LevelError
 }
 
-// attrs converts zap's fields to attributes. It uses zap's encoder, which knows all
+// toAttrs converts zap's fields to attributes. It uses zap's encoder, which knows all
 // field types.
-func attrs(fields []zapcore.Field) []slog.Attr {
+func toAttrs(fields []zapcore.Field) []slog.Attr {
 	out := make([]slog.Attr, 0, len(fields))
 	for i, f := range fields {
 		if f.Type == zapcore.NamespaceType {
-			rest := attrs(fields[i+1:])
+			rest := toAttrs(fields[i+1:])
 			return append(out, slog.Attr{Key: f.Key, Value: slog.GroupValue(rest...)})
 		}
 		if isRawRequest(f) {
@@ -110,7 +110,7 @@ func isRawRequest(f zapcore.Field) bool {
 	return f.Type == zapcore.StringerType && (f.Key == "raftReq" || f.Key == "raft-request" || f.Key == "request")
 }
 
-func pc(c zapcore.EntryCaller) uintptr {
+func callerPC(c zapcore.EntryCaller) uintptr {
 	if !c.Defined {
 		return 0
 	}

@@ -7,11 +7,11 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// lasting are warnings that etcd repeats, some with every heartbeat, for as long as
+// recurringWarnings are warnings that etcd repeats, some with every heartbeat, for as long as
 // their cause lasts. A machine that is off for a weekend would cause enough
 // warnings to fill the logs of the other members. Each warning is logged once an
 // hour for each other member, and at debug level in between.
-var lasting = map[string]bool{
+var recurringWarnings = map[string]bool{
 	"dropped internal Raft message since sending buffer is full":                     true, // if its network swallows packets
 	"timed out waiting for read index response (local node might have slow network)": true,
 	"prober detected unhealthy status":                                               true,
@@ -20,42 +20,42 @@ var lasting = map[string]bool{
 	"prober found high clock drift":                                                  true, // for ever, where no time service runs
 }
 
-const lastingAgain = time.Hour
+const recurringInterval = time.Hour
 
 // etcd warns of each request that takes 100 ms. In an overload that is every request, and the warnings
-// would take the processor and the disk that are short already. One is logged in each slowRequestAgain.
+// would take the processor and the disk that are short already. One is logged in each slowRequestInterval.
 const (
-	slowRequest      = "apply request took too long"
-	slowRequestAgain = 10 * time.Second
+	slowRequest         = "apply request took too long"
+	slowRequestInterval = 10 * time.Second
 )
 
-// repeats records when each lasting warning was logged. Its size grows only
+// rateLimiter records when each lasting warning was logged. Its size grows only
 // with the number of members.
-type repeats struct {
+type rateLimiter struct {
 	mu     sync.Mutex
 	logged map[string]time.Time
 }
 
-// slowAgain says whether e is about a slow request, and another was logged recently. It needs no fields, so
+// suppressSlowRequest says whether e is about a slow request, and another was logged recently. It needs no fields, so
 // zap can skip the entry before it looks for the caller.
-func (r *repeats) slowAgain(e zapcore.Entry) bool {
+func (r *rateLimiter) suppressSlowRequest(e zapcore.Entry) bool {
 	if e.Message != slowRequest {
 		return false
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return e.Time.Sub(r.logged[slowRequest]) < slowRequestAgain
+	return e.Time.Sub(r.logged[slowRequest]) < slowRequestInterval
 }
 
-// again says whether a warning is one that etcd repeats, and was logged recently.
-func (r *repeats) again(e zapcore.Entry, fields []zapcore.Field) bool {
-	pause := lastingAgain
+// suppress says whether a warning is one that etcd repeats, and was logged recently.
+func (r *rateLimiter) suppress(e zapcore.Entry, fields []zapcore.Field) bool {
+	interval := recurringInterval
 	switch {
 	case e.Level != zapcore.WarnLevel:
 		return false
 	case e.Message == slowRequest:
-		pause = slowRequestAgain
-	case !lasting[e.Message]:
+		interval = slowRequestInterval
+	case !recurringWarnings[e.Message]:
 		return false
 	}
 	kind := e.Message
@@ -67,7 +67,7 @@ func (r *repeats) again(e zapcore.Entry, fields []zapcore.Field) bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if at, ok := r.logged[kind]; ok && e.Time.Sub(at) < pause {
+	if at, ok := r.logged[kind]; ok && e.Time.Sub(at) < interval {
 		return true
 	}
 	if r.logged == nil {

@@ -13,18 +13,18 @@ import (
 
 // What etcd says again and again of a machine that is off is in the log once an
 // hour, for each machine; all else is there as often as it is said.
-func TestLastingWarnings(t *testing.T) {
+func TestRecurringWarnings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer
 		l := New(slog.New(slog.NewTextHandler(&b, nil)), noHook{})
 		for end := time.Now().Add(24 * time.Hour); time.Now().Before(end); time.Sleep(5 * time.Second) {
-			for message := range lasting {
+			for message := range recurringWarnings {
 				for _, peer := range []string{"a", "b"} {
 					l.Warn(message, zap.String("remote-peer-id", peer))
 				}
 			}
 		}
-		if got, want := strings.Count(b.String(), "\n"), 2*24*len(lasting); got != want {
+		if got, want := strings.Count(b.String(), "\n"), 2*24*len(recurringWarnings); got != want {
 			t.Errorf("a day has %d lines, want %d", got, want)
 		}
 		b.Reset()

@@ -8,11 +8,11 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// usual lists the warnings and errors that etcd logs about events which are
+// benignMessages lists the warnings and errors that etcd logs about events which are
 // normal for an embedded member. They are logged as debug: people stop reading
 // a log that warns at every start and stop. A message belongs here only if a
 // real fault with the same text is also reported elsewhere.
-var usual = map[string]string{
+var benignMessages = map[string]string{
 	"Running http and grpc server on single port. This is not recommended for production.": "one unix socket is what we want; its clients are few",
 	"simple token is not cryptographically signed":                                         "auth is refused, so no token is ever made",
 	"Failed to detect schema version":                                                      "a new database has no term yet",
@@ -35,24 +35,24 @@ var usual = map[string]string{
 	"failed to find remote peer in cluster": "said by a member that stops, of those it has just let go",
 }
 
-// stillApplying is the end of a raft warning whose beginning varies. raft logs it
+// pendingConfChangeSuffix is the end of a raft warning whose beginning varies. raft logs it
 // when a starting member's first election is due before its first entries are
 // applied. If that state lasts, there is no quorum, and Status reports it.
-const stillApplying = " since there are still pending configuration changes to apply"
+const pendingConfChangeSuffix = " since there are still pending configuration changes to apply"
 
-// waited reports whether a slow request only waited for a leader, as reads do during the first
+// waitedForLeader reports whether a slow request only waited for a leader, as reads do during the first
 // election. If the wait lasts, there is no quorum, and Status reports it.
-func waited(e zapcore.Entry, fields []zapcore.Field) bool {
+func waitedForLeader(e zapcore.Entry, fields []zapcore.Field) bool {
 	return e.Message == slowRequest && slices.ContainsFunc(fields, func(f zapcore.Field) bool {
 		err, ok := f.Interface.(error)
 		return f.Key == "error" && ok && err.Error() == etcderrors.ErrLeaderChanged.Error()
 	})
 }
 
-// calm returns the level at which a message is logged.
-func calm(e zapcore.Entry) zapcore.Level {
-	_, ok := usual[e.Message]
-	if (ok || strings.HasSuffix(e.Message, stillApplying)) && (e.Level == zapcore.WarnLevel || e.Level == zapcore.ErrorLevel) {
+// effectiveLevel returns the level at which a message is logged.
+func effectiveLevel(e zapcore.Entry) zapcore.Level {
+	_, ok := benignMessages[e.Message]
+	if (ok || strings.HasSuffix(e.Message, pendingConfChangeSuffix)) && (e.Level == zapcore.WarnLevel || e.Level == zapcore.ErrorLevel) {
 		return zapcore.DebugLevel
 	}
 	return e.Level

@@ -12,8 +12,8 @@ import (
 
 // What is usual is quiet; the same words as a last word, and all other words,
 // are not.
-func TestUsualIsQuiet(t *testing.T) {
-	messages := append(slices.Collect(maps.Keys(usual)), "6f68 cannot campaign at term 1"+stillApplying)
+func TestBenignMessagesAreDemoted(t *testing.T) {
+	messages := append(slices.Collect(maps.Keys(benignMessages)), "6f68 cannot campaign at term 1"+pendingConfChangeSuffix)
 	for _, message := range messages {
 		for level, want := range map[zapcore.Level]zapcore.Level{
 			zapcore.WarnLevel:  zapcore.DebugLevel,
@@ -21,12 +21,12 @@ func TestUsualIsQuiet(t *testing.T) {
 			zapcore.PanicLevel: zapcore.PanicLevel,
 			zapcore.FatalLevel: zapcore.FatalLevel,
 		} {
-			if got := calm(zapcore.Entry{Message: message, Level: level}); got != want {
+			if got := effectiveLevel(zapcore.Entry{Message: message, Level: level}); got != want {
 				t.Errorf("%q at %v is logged as %v, want %v", message, level, got, want)
 			}
 		}
 	}
-	if got := calm(zapcore.Entry{Message: "slow fdatasync", Level: zapcore.WarnLevel}); got != zapcore.WarnLevel {
+	if got := effectiveLevel(zapcore.Entry{Message: "slow fdatasync", Level: zapcore.WarnLevel}); got != zapcore.WarnLevel {
 		t.Errorf("another warning is logged as %v", got)
 	}
 }
@@ -35,11 +35,11 @@ func TestUsualIsQuiet(t *testing.T) {
 func TestWaitedForLeader(t *testing.T) {
 	slow := zapcore.Entry{Message: "apply request took too long", Level: zapcore.WarnLevel}
 	for text, want := range map[string]bool{"etcdserver: leader changed": true, "etcdserver: request timed out": false} {
-		if got := waited(slow, []zapcore.Field{zap.Duration("took", 1), zap.Error(errors.New(text))}); got != want {
+		if got := waitedForLeader(slow, []zapcore.Field{zap.Duration("took", 1), zap.Error(errors.New(text))}); got != want {
 			t.Errorf("%s: %v, want %v", text, got, want)
 		}
 	}
-	if waited(slow, []zapcore.Field{zap.Duration("took", 1)}) {
+	if waitedForLeader(slow, []zapcore.Field{zap.Duration("took", 1)}) {
 		t.Error("a slow request that was answered is no warning")
 	}
 }
