@@ -7,10 +7,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// recurringWarnings are warnings that etcd repeats, some with every heartbeat, for as long as
-// their cause lasts. A machine that is off for a weekend would cause enough
-// warnings to fill the logs of the other members. Each warning is logged once an
-// hour for each other member, and at debug level in between.
+// recurringWarnings are repeated by etcd, some with every heartbeat, while their cause lasts. A machine that is off for
+// a weekend would fill the logs of its peers. Each is logged once an hour per peer, and at debug level in between.
 var recurringWarnings = map[string]bool{
 	"dropped internal Raft message since sending buffer is full":                     true, // if its network swallows packets
 	"timed out waiting for read index response (local node might have slow network)": true,
@@ -22,22 +20,21 @@ var recurringWarnings = map[string]bool{
 
 const recurringInterval = time.Hour
 
-// etcd warns of each request that takes 100 ms. In an overload that is every request, and the warnings
-// would take the processor and the disk that are short already. One is logged in each slowRequestInterval.
+// etcd warns of each request that takes 100 ms. Under overload that is every request, and the warnings would use CPU
+// and disk when both are scarce. One is logged per slowRequestInterval.
 const (
 	slowRequest         = "apply request took too long"
 	slowRequestInterval = 10 * time.Second
 )
 
-// rateLimiter records when each lasting warning was logged. Its size grows only
-// with the number of members.
+// rateLimiter records when each recurring warning was logged. It grows only with the number of members.
 type rateLimiter struct {
 	mu     sync.Mutex
 	logged map[string]time.Time
 }
 
-// suppressSlowRequest says whether e is about a slow request, and another was logged recently. It needs no fields, so
-// zap can skip the entry before it looks for the caller.
+// suppressSlowRequest reports whether e is about a slow request, and another was logged recently. It needs no fields,
+// so zap can skip the entry before it looks up the caller.
 func (r *rateLimiter) suppressSlowRequest(e zapcore.Entry) bool {
 	if e.Message != slowRequest {
 		return false
@@ -47,7 +44,7 @@ func (r *rateLimiter) suppressSlowRequest(e zapcore.Entry) bool {
 	return e.Time.Sub(r.logged[slowRequest]) < slowRequestInterval
 }
 
-// suppress says whether a warning is one that etcd repeats, and was logged recently.
+// suppress reports whether e is a recurring warning that was logged recently.
 func (r *rateLimiter) suppress(e zapcore.Entry, fields []zapcore.Field) bool {
 	interval := recurringInterval
 	switch {

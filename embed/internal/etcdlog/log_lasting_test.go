@@ -11,8 +11,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// What etcd says again and again of a machine that is off is in the log once an
-// hour, for each machine; all else is there as often as it is said.
+// Recurring warnings about an unreachable machine are logged once an hour per machine. Others are not limited.
 func TestRecurringWarnings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bytes.Buffer

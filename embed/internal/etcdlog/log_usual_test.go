@@ -10,8 +10,7 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// What is usual is quiet; the same words as a last word, and all other words,
-// are not.
+// Benign messages are demoted, unless they are fatal. Other messages keep their level.
 func TestBenignMessagesAreDemoted(t *testing.T) {
 	messages := append(slices.Collect(maps.Keys(benignMessages)), "6f68 cannot campaign at term 1"+pendingConfChangeSuffix)
 	for _, message := range messages {
@@ -31,7 +30,7 @@ func TestBenignMessagesAreDemoted(t *testing.T) {
 	}
 }
 
-// Who reads while the first leader is elected waits for it, and that is no warning. A slow disk is one.
+// A read that waits for the first election causes no warning. A slow disk does.
 func TestWaitedForLeader(t *testing.T) {
 	slow := zapcore.Entry{Message: "apply request took too long", Level: zapcore.WarnLevel}
 	for text, want := range map[string]bool{"etcdserver: leader changed": true, "etcdserver: request timed out": false} {
