@@ -130,14 +130,14 @@ func dbGone(at Dir) error {
 	if at.Log == "" {
 		return failure.Damaged(why, nil)
 	}
-	return failure.DamagedSo(why, nil,
-		"check that the disk of the data directory is mounted; "+failure.Replace)
+	return failure.CorruptWithAdvice(why, nil,
+		"check that the disk of the data directory is mounted; "+failure.DataLossAdvice)
 }
 
 // logGone returns the error for a database without its log.
 func logGone(at Dir) error {
-	return failure.DamagedSo(fmt.Sprintf("there is a database at %s, but no WAL in %s", at.DB(), at.WAL()), nil,
-		"if the WAL has its own directory, set WALDir to it and check that its disk is mounted; "+failure.Replace)
+	return failure.CorruptWithAdvice(fmt.Sprintf("there is a database at %s, but no WAL in %s", at.DB(), at.WAL()), nil,
+		"if the WAL has its own directory, set WALDir to it and check that its disk is mounted; "+failure.DataLossAdvice)
 }
 
 // unreadable returns the error for data that cannot be read. Only some causes mean that

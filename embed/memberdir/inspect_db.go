@@ -79,7 +79,7 @@ func (d *dbFacts) checkFounder(at Dir, owner Owner, log *logFacts) error {
 	if _, listed := d.names[id]; listed || d.removed[id] || len(d.names) == 0 || !owner.Alone {
 		return nil
 	}
-	return failure.DamagedSo(fmt.Sprintf("the WAL in %s belongs to member %s, and the database at %s names only %s: they do not belong together", at.WAL(), id, at.DB(), strings.Join(slices.Sorted(maps.Keys(d.names)), ", ")), nil,
+	return failure.CorruptWithAdvice(fmt.Sprintf("the WAL in %s belongs to member %s, and the database at %s names only %s: they do not belong together", at.WAL(), id, at.DB(), strings.Join(slices.Sorted(maps.Keys(d.names)), ", ")), nil,
 		"if only one of them was copied or moved, put back both as they were at the same point in time")
 }
 

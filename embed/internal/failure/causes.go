@@ -34,29 +34,29 @@ func Scarce(err error) error {
 }
 
 func Damaged(why string, cause error) error {
-	return DamagedSo(why, cause, "check the disk (dmesg, smartctl -a); "+Replace)
+	return CorruptWithAdvice(why, cause, "check the disk (dmesg, smartctl -a); "+DataLossAdvice)
 }
 
-// Replace is the advice for data that is lost. Package node puts its own commands there instead.
-const Replace = "if the data is lost, restore a snapshot, or let this node join as a new member"
+// DataLossAdvice is the advice for data that is lost. Package node puts its own commands there instead.
+const DataLossAdvice = "if the data is lost, restore a snapshot, or let this node join as a new member"
 
-// DamagedSo is like Damaged, but takes the advice as an argument. Neither reports a lack of space, files, memory or
+// CorruptWithAdvice is like Damaged, but takes the advice as an argument. Neither reports a lack of space, files, memory or
 // rights as damage, because people and nodes discard damaged data.
-func DamagedSo(why string, cause error, do string) error {
-	if err := lacking(why, cause); err != nil {
+func CorruptWithAdvice(why string, cause error, advice string) error {
+	if err := environmentError(why, cause); err != nil {
 		return err
 	}
-	return problem.RefuseCause(ErrDamaged, cause, "data-damaged", "the member's data is corrupt", why, do)
+	return problem.RefuseCause(ErrDamaged, cause, "data-damaged", "the member's data is corrupt", why, advice)
 }
 
-// lacking returns the refusal for a failure that says nothing about the data, or nil. etcd often passes on
+// environmentError returns the refusal for a failure that says nothing about the data, or nil. etcd often passes on
 // only the text of an error, so the text counts too.
-func lacking(why string, cause error) error {
+func environmentError(why string, cause error) error {
 	for _, errno := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EACCES, syscall.EPERM, syscall.EROFS} {
 		if !errors.Is(cause, errno) && !strings.Contains(why, errno.Error()) {
 			continue
 		}
-		err := &lack{why, []error{errno}}
+		err := &errnoError{why, []error{errno}}
 		if cause != nil {
 			err.causes = append(err.causes, cause)
 		}
@@ -76,14 +76,14 @@ func lacking(why string, cause error) error {
 	return nil
 }
 
-// A lack has the text of a failure, and the system's error that was found in it.
-type lack struct {
+// A errnoError has the text of a failure, and the system's error that was found in it.
+type errnoError struct {
 	text   string
 	causes []error
 }
 
-func (l *lack) Error() string   { return l.text }
-func (l *lack) Unwrap() []error { return l.causes }
+func (e *errnoError) Error() string   { return e.text }
+func (e *errnoError) Unwrap() []error { return e.causes }
 
 func NewerVersion(why string, cause error) error {
 	return problem.RefuseCause(ErrVersion, cause, "data-newer", "the data was written by a newer version", why,

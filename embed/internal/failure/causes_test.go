@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestNoLackIsDamage(t *testing.T) {
+func TestEnvironmentErrorIsNotCorruption(t *testing.T) {
 	for errno, want := range map[syscall.Errno]error{
 		syscall.ENOSPC: ErrNoSpace, syscall.EDQUOT: ErrNoSpace, syscall.EMFILE: ErrConfig, syscall.ENFILE: ErrConfig, syscall.ENOMEM: ErrConfig,
 		syscall.EACCES: ErrDir, syscall.EPERM: ErrDir, syscall.EROFS: ErrDir, syscall.EIO: ErrDamaged,
