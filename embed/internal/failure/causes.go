@@ -12,18 +12,17 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// MoreFiles is the advice for errors that match IsNoFiles.
+// FileLimitAdvice is the advice for errors that match IsOutOfFiles.
 const MoreFiles = "raise the open file limit (LimitNOFILE= of the unit, or ulimit -n)"
 
 func IsNoFiles(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// IsScarce reports whether the process ran out of files or memory. Such an error says nothing
-// about the data.
+// IsResourceExhausted reports whether the process ran out of files or memory, which implies nothing about the data.
 func IsScarce(err error) bool { return IsNoFiles(err) || errors.Is(err, syscall.ENOMEM) }
 
-// Scarce returns the refusal for errors that match IsScarce.
+// ResourceExhausted returns the problem for errors that match IsResourceExhausted.
 func Scarce(err error) error {
 	if errors.Is(err, syscall.ENOMEM) {
 		return problem.RefuseCause(ErrConfig, err, "no-memory", "the member cannot start because its process is out of memory", err.Error(),
@@ -37,11 +36,11 @@ func Damaged(why string, cause error) error {
 	return CorruptWithAdvice(why, cause, "check the disk (dmesg, smartctl -a); "+DataLossAdvice)
 }
 
-// DataLossAdvice is the advice for data that is lost. Package node puts its own commands there instead.
+// DataLossAdvice is the advice for lost data. Package node replaces it with its own commands.
 const DataLossAdvice = "if the data is lost, restore a snapshot, or let this node join as a new member"
 
-// CorruptWithAdvice is like Damaged, but takes the advice as an argument. Neither reports a lack of space, files, memory or
-// rights as damage, because people and nodes discard damaged data.
+// CorruptWithAdvice is like Corrupt, with other advice. Neither reports a lack of space, files, memory or permissions
+// as corruption, because operators and nodes discard corrupt data.
 func CorruptWithAdvice(why string, cause error, advice string) error {
 	if err := environmentError(why, cause); err != nil {
 		return err
@@ -49,8 +48,8 @@ func CorruptWithAdvice(why string, cause error, advice string) error {
 	return problem.RefuseCause(ErrDamaged, cause, "data-damaged", "the member's data is corrupt", why, advice)
 }
 
-// environmentError returns the refusal for a failure that says nothing about the data, or nil. etcd often passes on
-// only the text of an error, so the text counts too.
+// environmentError returns the problem for a failure that is unrelated to the data, or nil. etcd often passes on only
+// the text of an error, so the text is searched too.
 func environmentError(why string, cause error) error {
 	for _, errno := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EACCES, syscall.EPERM, syscall.EROFS} {
 		if !errors.Is(cause, errno) && !strings.Contains(why, errno.Error()) {
@@ -76,7 +75,7 @@ func environmentError(why string, cause error) error {
 	return nil
 }
 
-// A errnoError has the text of a failure, and the system's error that was found in it.
+// An errnoError has the text of a failure, and the errno that was found in it.
 type errnoError struct {
 	text   string
 	causes []error
