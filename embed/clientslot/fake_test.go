@@ -161,7 +161,7 @@ func (c *fakeCluster) dial(ctx context.Context, member int64, keep *net.Conn) (n
 	return conn, err
 }
 
-func (c *fakeCluster) end(conn *net.Conn) {
+func (c *fakeCluster) closeConn(conn *net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if *conn != nil {
@@ -180,7 +180,7 @@ func (c *fakeCluster) Other(ctx context.Context) (net.Conn, error) {
 
 func (c *fakeCluster) Leave() {
 	c.serving.Store(1 - c.serving.Load())
-	c.end(&c.read)
+	c.closeConn(&c.read)
 }
 
 func (c *fakeCluster) Return(ctx context.Context, serves func(net.Conn) bool) {
@@ -195,6 +195,6 @@ func (c *fakeCluster) Lead(ctx context.Context, _ func(context.Context) (uint64,
 
 func (c *fakeCluster) Look(_ context.Context, anew bool) {
 	if anew {
-		c.end(&c.write)
+		c.closeConn(&c.write)
 	}
 }

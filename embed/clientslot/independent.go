@@ -19,7 +19,7 @@ import (
 // ends it too.
 func (s *Slot) NewClient() *clientv3.Client {
 	conn := &scopedConn{routerConn: routerConn{s}}
-	c := inprocess.Connected(majority.WithSource(s.life, s), zap.NewNop(), conn)
+	c := inprocess.Connected(majority.WithSource(s.ctx, s), zap.NewNop(), conn)
 	conn.ctx = c.Ctx()
 	watcher := &scopedWatcher{Watcher: s.watcher}
 	watcher.ctx, watcher.cancel = context.WithCancel(c.Ctx())
@@ -31,7 +31,7 @@ func (s *Slot) NewClient() *clientv3.Client {
 	setAdminServices(c, conn)
 	c.SetEndpoints(s.internal.Endpoints()...)
 	context.AfterFunc(c.Ctx(), func() {
-		if s.life.Err() != nil { // otherwise the client's own Close is running
+		if s.ctx.Err() != nil { // otherwise the client's own Close is running
 			lease.Close()
 			c.ActiveConnection().Close()
 		}

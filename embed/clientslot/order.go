@@ -16,55 +16,55 @@ type revisions struct {
 	remote atomic.Int64 // the highest revision from members of other processes
 }
 
-type answer interface{ GetHeader() *pb.ResponseHeader }
+type response interface{ GetHeader() *pb.ResponseHeader }
 
 // RemoteRevision returns the highest revision that a member of another process has returned, or 0.
 func (s *Slot) RemoteRevision() int64 { return s.seen.remote.Load() }
 
-// note records a revision that a target has returned.
-func (r *revisions) note(by *target, rev int64) {
-	raise(&r.all, rev)
-	if by.isRemote {
-		raise(&r.remote, rev)
+// record records a revision that a target has returned.
+func (r *revisions) record(t *target, rev int64) {
+	storeMax(&r.all, rev)
+	if t.isRemote {
+		storeMax(&r.remote, rev)
 	}
 }
 
-func raise(to *atomic.Int64, rev int64) {
-	for was := to.Load(); rev > was && !to.CompareAndSwap(was, rev); {
-		was = to.Load()
+func storeMax(to *atomic.Int64, rev int64) {
+	for old := to.Load(); rev > old && !to.CompareAndSwap(old, rev); {
+		old = to.Load()
 	}
 }
 
 // floor returns the lowest acceptable revision for an answer from the given target. For the local member, only
 // revisions from remote members count, because the local member must answer from its copy even without a majority.
-func (r *revisions) floor(by *target) int64 {
-	if by.isRemote {
+func (r *revisions) floor(t *target) int64 {
+	if t.isRemote {
 		return r.all.Load()
 	}
 	return r.remote.Load()
 }
 
-// noted makes one call on the router's target, and records the revision of the answer.
-func noted[T answer](ctx context.Context, s *Slot, f func(*target) (T, error)) (T, error) {
-	return on(ctx, s, func(by *target) (T, error) {
-		v, err := f(by)
-		s.seen.note(by, v.GetHeader().GetRevision())
+// callAndRecord makes one call on the router's target, and records the revision of the answer.
+func callAndRecord[T response](ctx context.Context, s *Slot, f func(*target) (T, error)) (T, error) {
+	return withTarget(ctx, s, func(t *target) (T, error) {
+		v, err := f(t)
+		s.seen.record(t, v.GetHeader().GetRevision())
 		return v, err
 	})
 }
 
-// forward is like noted, for a serializable read. Its answer is never older than an earlier answer.
-func forward[T answer](ctx context.Context, s *Slot, read func(*target) (T, error)) (T, error) {
-	return noted(ctx, s, func(by *target) (T, error) {
+// monotonicRead is like noted, for a serializable read. Its answer is never older than an earlier answer.
+func monotonicRead[T response](ctx context.Context, s *Slot, read func(*target) (T, error)) (T, error) {
+	return callAndRecord(ctx, s, func(t *target) (T, error) {
 		for probed := false; ; probed = true {
-			floor := s.seen.floor(by)
-			v, err := read(by)
+			floor := s.seen.floor(t)
+			v, err := read(t)
 			behind := err == nil && v.GetHeader().GetRevision() < floor
 			if !behind && (probed || floor == 0 || rpctypes.Error(err) != rpctypes.ErrFutureRev) {
 				return v, err
 			}
 			// This read is linearizable, so the member answers it only after it has caught up.
-			r, err := by.calls.KV.Range(ctx, &pb.RangeRequest{Key: quorumCheckKey, CountOnly: true})
+			r, err := t.calls.KV.Range(ctx, &pb.RangeRequest{Key: quorumCheckKey, CountOnly: true})
 			if err != nil {
 				var zero T
 				return zero, err

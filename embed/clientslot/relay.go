@@ -27,14 +27,14 @@ import (
 // connection to a remote member.
 func (s *Slot) Serve(l net.Listener) (stop func()) {
 	srv := grpc.NewServer(grpc.UnknownServiceHandler(s.serveSocket), grpc.MaxRecvMsgSize(math.MaxInt32))
-	open, hangUp := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(context.Background())
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
-		srv.Serve(listen.Until(open, l))
+		srv.Serve(listen.Until(ctx, l))
 	}()
 	return func() {
-		hangUp()
+		cancel()
 		srv.Stop()
 		<-served
 	}
@@ -52,17 +52,17 @@ func (s *Slot) serveSocket(_ any, from grpc.ServerStream) error {
 // RelayCall forwards another process's unary call through the router. It is for a gRPC server that has already decoded
 // req.
 func (s *Slot) RelayCall(ctx context.Context, name string, req any) (any, error) {
-	method := methodOf(name)
+	method := findMethod(name)
 	if method == nil {
 		return nil, status.Error(codes.Unimplemented, name)
 	}
-	_, out, err := messagesOf(method)
+	_, out, err := messageFactories(method)
 	if err != nil {
 		return nil, status.Error(codes.Unimplemented, err.Error())
 	}
 	resp := out()
-	if err := (routerConn{s}).Invoke(passed(ctx), name, req, resp); err != nil {
-		return nil, coded(err)
+	if err := (routerConn{s}).Invoke(relayContext(ctx), name, req, resp); err != nil {
+		return nil, toStatusError(err)
 	}
 	return resp, nil
 }
@@ -72,15 +72,15 @@ func (s *Slot) Relay(from grpc.ServerStream) error { return relay(from, routerCo
 
 func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 	name, _ := grpc.MethodFromServerStream(from)
-	method := methodOf(name)
+	method := findMethod(name)
 	if method == nil {
 		return status.Error(codes.Unimplemented, name)
 	}
-	in, out, err := messagesOf(method)
+	in, out, err := messageFactories(method)
 	if err != nil {
 		return status.Error(codes.Unimplemented, err.Error())
 	}
-	ctx, cancel := context.WithCancel(passed(from.Context()))
+	ctx, cancel := context.WithCancel(relayContext(from.Context()))
 	defer cancel()
 	if !method.IsStreamingClient() && !method.IsStreamingServer() {
 		req, resp := in(), out()
@@ -88,13 +88,13 @@ func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 			return err
 		}
 		if err := to.Invoke(ctx, name, req, resp); err != nil {
-			return coded(err)
+			return toStatusError(err)
 		}
 		return from.SendMsg(resp)
 	}
 	s, err := to.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, name)
 	if err != nil {
-		return coded(err)
+		return toStatusError(err)
 	}
 	if !method.IsStreamingClient() {
 		req := in()
@@ -102,7 +102,7 @@ func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 			return err
 		}
 		if err := s.SendMsg(req); err != nil {
-			return coded(err)
+			return toStatusError(err)
 		}
 	} else {
 		go func() { // this goroutine ends with the caller's stream
@@ -123,7 +123,7 @@ func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 		if err := s.RecvMsg(resp); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
-			return coded(err)
+			return toStatusError(err)
 		}
 		if err := from.SendMsg(resp); err != nil {
 			return err
@@ -131,9 +131,9 @@ func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 	}
 }
 
-// passed returns the context for the relayed call. It keeps the caller's marks: that the call may use the
+// relayContext returns the context for the relayed call. It keeps the caller's marks: that the call may use the
 // reserve, and that it requires a leader.
-func passed(ctx context.Context) context.Context {
+func relayContext(ctx context.Context) context.Context {
 	if space.MayUseReserve(ctx) {
 		ctx = space.Reserve(ctx)
 	}
@@ -143,8 +143,8 @@ func passed(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 }
 
-// coded returns err as a gRPC status error.
-func coded(err error) error {
+// toStatusError returns err as a gRPC status error.
+func toStatusError(err error) error {
 	if _, ok := status.FromError(err); ok {
 		return err
 	}
@@ -158,8 +158,8 @@ func coded(err error) error {
 	return status.FromContextError(err).Err()
 }
 
-// methodOf returns the descriptor of an etcd method, or nil if the method is unknown.
-func methodOf(name string) protoreflect.MethodDescriptor {
+// findMethod returns the descriptor of an etcd method, or nil if the method is unknown.
+func findMethod(name string) protoreflect.MethodDescriptor {
 	if name == "" {
 		return nil
 	}
@@ -177,7 +177,7 @@ func methodOf(name string) protoreflect.MethodDescriptor {
 	return method
 }
 
-func messagesOf(m protoreflect.MethodDescriptor) (in, out func() proto.Message, err error) {
+func messageFactories(m protoreflect.MethodDescriptor) (in, out func() proto.Message, err error) {
 	a, err := protoregistry.GlobalTypes.FindMessageByName(m.Input().FullName())
 	if err != nil {
 		return nil, nil, err

@@ -52,42 +52,42 @@ type Members interface {
 // Writes go to the member that leads raft, and are sent once. A follower would forward writes to the leader. After a
 // stall or a partition, the follower might do so long after the sender has made newer writes.
 type Uplink struct {
-	to     Members
-	life   context.Context
-	end    context.CancelCauseFunc
-	calls  *inprocess.Calls
-	client *clientv3.Client // reads and watches, on one connection
-	lead   *grpc.ClientConn // writes
-	tasks  sync.WaitGroup
+	members    Members
+	ctx        context.Context
+	cancel     context.CancelCauseFunc
+	calls      *inprocess.Calls
+	client     *clientv3.Client // reads and watches, on one connection
+	leaderConn *grpc.ClientConn // writes
+	tasks      sync.WaitGroup
 
 	watches  *countingWatcher
-	renewer  renewer
+	streams  streamPool
 	leases   *remoteLease
 	refusals refusals
 
-	reads, writes    majority.Record           // see remote_quorum.go
-	wrote            atomic.Pointer[time.Time] // see written
-	current          current
-	late, leaderLate chan struct{} // signal that a read is late, and that the leader is late
-	wanted           chan struct{} // somebody wants a new quorum check
+	reads, writes             majority.Record           // see remote_quorum.go
+	lastWrite                 atomic.Pointer[time.Time] // see written
+	quorum                    quorumPeriod
+	readOverdue, writeOverdue chan struct{} // signal that a read is late, and that the leader is late
+	checkRequested            chan struct{} // somebody wants a new quorum check
 
 	router   atomic.Pointer[Slot] // nil before PutUplink
 	revision atomic.Int64         // of the newest linearizable read
 
-	dialed  atomic.Int64 // how often the leader was dialed
-	doubted atomic.Bool  // a second opinion (a test read on another member) is under way
-	excused time.Time    // rate limit of needless second opinions; owned by the goroutine that set doubted
+	leaderDials       atomic.Int64 // how often the leader was dialed
+	probing           atomic.Bool  // a second opinion (a test read on another member) is under way
+	probePenaltyUntil time.Time    // rate limit of needless second opinions; owned by the goroutine that set doubted
 }
 
 const (
-	anyMember   = "http://members" // the endpoint's name; the connection is made by Members
-	redialFirst = 10 * time.Millisecond
-	redialMost  = 500 * time.Millisecond
-	dialTimeout = 5 * time.Second
-	leadIdle    = time.Minute      // idle time after which the connection to the leader is closed
-	leadMissing = 7 * time.Second  // how long a write waits for a leader; the same as on a member
-	askEvery    = 10 * time.Second // interval of the reads that detect a hung member while watches are quiet
-	returnEvery = 5 * time.Minute  // average interval of attempts to return to the preferred member
+	membersEndpoint   = "http://members" // the endpoint's name; the connection is made by Members
+	minRedialDelay    = 10 * time.Millisecond
+	maxRedialDelay    = 500 * time.Millisecond
+	dialTimeout       = 5 * time.Second
+	leaderIdleTimeout = time.Minute      // idle time after which the connection to the leader is closed
+	leaderWaitTimeout = 7 * time.Second  // how long a write waits for a leader; the same as on a member
+	idleCheckInterval = 10 * time.Second // interval of the reads that detect a hung member while watches are quiet
+	failbackInterval  = 5 * time.Minute  // average interval of attempts to return to the preferred member
 )
 
 // Window is gRPC's flow-control window: how many bytes may be in flight between a member and another
@@ -96,54 +96,54 @@ const (
 const Window = 4 << 20
 
 // NewUplink returns an Uplink to these members. The caller closes it.
-func NewUplink(to Members) (*Uplink, error) {
-	u := &Uplink{to: to, late: make(chan struct{}, 1), leaderLate: make(chan struct{}, 1), wanted: make(chan struct{}, 1)}
-	u.life, u.end = context.WithCancelCause(context.Background())
-	u.current.ctx, u.current.end = context.WithCancel(u.life)
-	u.reads.OnChange(u.factChanged)
-	u.writes.OnChange(u.factChanged)
+func NewUplink(members Members) (*Uplink, error) {
+	u := &Uplink{members: members, readOverdue: make(chan struct{}, 1), writeOverdue: make(chan struct{}, 1), checkRequested: make(chan struct{}, 1)}
+	u.ctx, u.cancel = context.WithCancelCause(context.Background())
+	u.quorum.ctx, u.quorum.cancel = context.WithCancel(u.ctx)
+	u.reads.OnChange(u.onQuorumChange)
+	u.writes.OnChange(u.onQuorumChange)
 	options := []grpc.DialOption{
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: redialFirst, Multiplier: 1.6, Jitter: 0.2, MaxDelay: redialMost}, MinConnectTimeout: dialTimeout}),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: minRedialDelay, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxRedialDelay}, MinConnectTimeout: dialTimeout}),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithStaticStreamWindowSize(Window), grpc.WithStaticConnWindowSize(Window),
-		grpc.WithStatsHandler(retryPause{}),
+		grpc.WithStatsHandler(retryThrottle{}),
 	}
-	by := func(dial func(context.Context) (net.Conn, error)) []grpc.DialOption {
+	t := func(dial func(context.Context) (net.Conn, error)) []grpc.DialOption {
 		return append(options[:len(options):len(options)], grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }))
 	}
 	var err error
-	if u.client, err = clientv3.New(clientv3.Config{Context: u.life, Endpoints: []string{anyMember}, Logger: zap.NewNop(), DialOptions: by(to.Dial)}); err != nil {
+	if u.client, err = clientv3.New(clientv3.Config{Context: u.ctx, Endpoints: []string{membersEndpoint}, Logger: zap.NewNop(), DialOptions: t(members.Dial)}); err != nil {
 		return nil, err
 	}
-	lead := func(ctx context.Context) (net.Conn, error) {
-		u.dialed.Add(1)
-		return to.Lead(ctx, u.Leader)
+	dialLeader := func(ctx context.Context) (net.Conn, error) {
+		u.leaderDials.Add(1)
+		return members.Lead(ctx, u.Leader)
 	}
-	u.lead, err = grpc.NewClient("passthrough:///leader", append(by(lead), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leadIdle))...)
+	u.leaderConn, err = grpc.NewClient("passthrough:///leader", append(t(dialLeader), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leaderIdleTimeout))...)
 	if err != nil {
 		return nil, errors.Join(err, u.client.Close())
 	}
 	conn := u.client.ActiveConnection()
 	conn.Connect() // even an idle process needs to know whether a member serves it
 	u.watches = &countingWatcher{Watcher: u.client.Watcher}
-	u.leases = &remoteLease{pb.NewLeaseClient(conn), pb.NewLeaseClient(u.lead), u}
+	u.leases = &remoteLease{pb.NewLeaseClient(conn), pb.NewLeaseClient(u.leaderConn), u}
 	u.calls = &inprocess.Calls{
-		Endpoint: anyMember, Life: u.life, Health: health.NewServer(), Watcher: u.watches, Auth: conn,
+		Endpoint: membersEndpoint, Life: u.ctx, Health: health.NewServer(), Watcher: u.watches, Auth: conn,
 		Cluster: pb.NewClusterClient(remoteConn{conn, u}), Maintenance: pb.NewMaintenanceClient(remoteConn{conn, u}),
-		KV: &remoteKV{pb.NewKVClient(conn), pb.NewKVClient(u.lead), u}, Lease: u.leases,
+		KV: &remoteKV{pb.NewKVClient(conn), pb.NewKVClient(u.leaderConn), u}, Lease: u.leases,
 	}
 	u.calls.Client(zap.NewNop()) // for etcd's lock and election services
-	u.tasks.Go(u.tend)
-	u.tasks.Go(u.checkQuorum)
-	u.tasks.Go(u.checkWritePath)
-	u.tasks.Go(u.goBack)
+	u.tasks.Go(u.maintenanceLoop)
+	u.tasks.Go(u.monitorReadPath)
+	u.tasks.Go(u.monitorWritePath)
+	u.tasks.Go(u.failbackLoop)
 	return u, nil
 }
 
 // Close ends the calls under way, with embed.ErrStopped, and closes the connections.
 func (u *Uplink) Close() error {
-	u.end(failure.ErrStopped)
-	err := errors.Join(u.client.Close(), u.lead.Close())
+	u.cancel(failure.ErrStopped)
+	err := errors.Join(u.client.Close(), u.leaderConn.Close())
 	u.tasks.Wait()
 	if errors.Is(err, context.Canceled) {
 		return nil
@@ -155,45 +155,45 @@ func (u *Uplink) Close() error {
 // target.
 func (s *Slot) PutUplink(u *Uplink) {
 	u.router.Store(s)
-	s.put(&target{calls: u.calls, isRemote: true, remote: u})
+	s.setTarget(&target{calls: u.calls, isRemote: true, remote: u})
 }
 
-// repeated makes one read. After a broken connection or a temporary error, it retries until ctx ends.
-func repeated[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
-	defer u.whenLate(u.readIsLate)()
-	for pause := time.Millisecond; ; pause = min(2*pause, inprocess.MaxPause) {
-		v, err := inprocess.Call(ctx, inprocess.Caller{Life: u.life}, f)
+// retryRemoteRead makes one read. After a broken connection or a temporary error, it retries until ctx ends.
+func retryRemoteRead[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
+	defer u.whileOverdue(u.onReadOverdue)()
+	for delay := time.Millisecond; ; delay = min(2*delay, inprocess.MaxPause) {
+		v, err := inprocess.Call(ctx, inprocess.Caller{Life: u.ctx}, f)
 		if err == nil {
 			return v, nil
 		}
-		if ctx.Err() != nil || u.life.Err() != nil || (status.Code(err) != codes.Unavailable && !etcderr.Transient(err)) {
+		if ctx.Err() != nil || u.ctx.Err() != nil || (status.Code(err) != codes.Unavailable && !etcderr.Transient(err)) {
 			return v, err
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return v, err
-		case <-u.life.Done():
-			return v, context.Cause(u.life)
+		case <-u.ctx.Done():
+			return v, context.Cause(u.ctx)
 		}
 	}
 }
 
-// led makes one write on the raft leader. A member that refuses it with ErrNotLeading has done
+// callLeader makes one write on the raft leader. A member that refuses it with ErrNotLeading has done
 // nothing, so led tries again.
-func led[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
-	defer u.whenLate(u.lookForLeader)()
+func callLeader[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
+	defer u.whileOverdue(u.onWriteOverdue)()
 	for {
 		if err := u.awaitLeader(ctx); err != nil {
 			var zero T
 			return zero, err
 		}
-		dialed := u.dialed.Load()
-		v, err := inprocess.Call(ctx, inprocess.Caller{Life: u.life}, f)
+		dialed := u.leaderDials.Load()
+		v, err := inprocess.Call(ctx, inprocess.Caller{Life: u.ctx}, f)
 		if err == nil {
 			u.writes.Proved()
 		} else {
-			u.refusals.note(err)
+			u.refusals.record(err)
 		}
 		if !isNotLeading(err) {
 			return v, err
@@ -201,58 +201,58 @@ func led[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, erro
 		if ctx.Err() != nil { // callers would take the refusal for a final one
 			return v, ctx.Err()
 		}
-		if u.dialed.Load() == dialed { // else another write has already reconnected
-			u.leaveFollower(ctx)
+		if u.leaderDials.Load() == dialed { // else another write has already reconnected
+			u.disconnectFollower(ctx)
 		}
 	}
 }
 
-// leaveFollower ends the connection to a member that does not lead. It waits until gRPC has noticed.
+// disconnectFollower ends the connection to a member that does not lead. It waits until gRPC has noticed.
 // A write on the old connection would fail, and its outcome would be unknown.
-func (u *Uplink) leaveFollower(ctx context.Context) {
-	u.to.Look(ctx, true)
+func (u *Uplink) disconnectFollower(ctx context.Context) {
+	u.members.Look(ctx, true)
 	ctx, cancel := context.WithTimeout(ctx, inprocess.MaxPause)
 	defer cancel()
-	u.lead.WaitForStateChange(ctx, connectivity.Ready)
+	u.leaderConn.WaitForStateChange(ctx, connectivity.Ready)
 }
 
 // Leader returns the raft ID of the leader as the serving member knows it, or 0 if there is no
 // leader.
 func (u *Uplink) Leader(ctx context.Context) (uint64, error) {
-	defer u.whenLate(u.compare)() // the serving member may itself be a hung leader
+	defer u.whileOverdue(u.maybeFailOver)() // the serving member may itself be a hung leader
 	s, err := pb.NewMaintenanceClient(u.client.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
 	return s.GetLeader(), err
 }
 
-func (u *Uplink) readIsLate(since time.Time) {
-	u.doubtReads()
-	u.compare(since)
+func (u *Uplink) onReadOverdue(since time.Time) {
+	u.suspectReadPath()
+	u.maybeFailOver(since)
 }
 
-func (u *Uplink) lookForLeader(time.Time) {
+func (u *Uplink) onWriteOverdue(time.Time) {
 	u.DoubtWay()
-	u.to.Look(u.life, false)
+	u.members.Look(u.ctx, false)
 }
 
 // awaitLeader waits until there is a connection to the leader. If awaitLeader fails, nothing has been
 // sent.
 func (u *Uplink) awaitLeader(ctx context.Context) error {
-	if u.lead.GetState() == connectivity.Ready {
+	if u.leaderConn.GetState() == connectivity.Ready {
 		return nil
 	}
-	wait, cancel := context.WithTimeout(ctx, leadMissing)
+	wait, cancel := context.WithTimeout(ctx, leaderWaitTimeout)
 	defer cancel()
-	defer context.AfterFunc(u.life, cancel)()
+	defer context.AfterFunc(u.ctx, cancel)()
 	for {
-		s := u.lead.GetState()
+		s := u.leaderConn.GetState()
 		if s == connectivity.Ready {
 			return nil
 		}
-		u.lead.Connect()
-		if !u.lead.WaitForStateChange(wait, s) {
+		u.leaderConn.Connect()
+		if !u.leaderConn.WaitForStateChange(wait, s) {
 			switch {
-			case u.life.Err() != nil:
-				return context.Cause(u.life)
+			case u.ctx.Err() != nil:
+				return context.Cause(u.ctx)
 			case ctx.Err() != nil:
 				return ctx.Err()
 			}

@@ -10,12 +10,12 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// written makes a call that goes through raft's log. Its success shows that a majority answers. It says nothing of the
+// writeToLeader makes a call that goes through raft's log. Its success shows that a majority answers. It says nothing of the
 // member that serves reads and watches, so it does not confirm the quorum for them.
-func written[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
-	v, err := led(ctx, u, f)
+func writeToLeader[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
+	v, err := callLeader(ctx, u, f)
 	if err == nil {
-		u.wrote.Store(new(time.Now()))
+		u.lastWrite.Store(new(time.Now()))
 	}
 	return v, err
 }
@@ -30,9 +30,9 @@ type remoteKV struct {
 func (k *remoteKV) Range(ctx context.Context, in *pb.RangeRequest, _ ...grpc.CallOption) (*pb.RangeResponse, error) {
 	read := func(ctx context.Context) (*pb.RangeResponse, error) { return k.KVClient.Range(ctx, in) }
 	if in.Serializable {
-		return repeated(ctx, k.u, read)
+		return retryRemoteRead(ctx, k.u, read)
 	}
-	return linearizable(ctx, k.u, read)
+	return linearizableRead(ctx, k.u, read)
 }
 
 // RangeStream is not retried once it has begun.
@@ -41,26 +41,26 @@ func (k *remoteKV) RangeStream(ctx context.Context, in *pb.RangeRequest, _ ...gr
 }
 
 func (k *remoteKV) Put(ctx context.Context, in *pb.PutRequest, _ ...grpc.CallOption) (*pb.PutResponse, error) {
-	return written(ctx, k.u, func(ctx context.Context) (*pb.PutResponse, error) { return k.leader.Put(ctx, in) })
+	return writeToLeader(ctx, k.u, func(ctx context.Context) (*pb.PutResponse, error) { return k.leader.Put(ctx, in) })
 }
 
 func (k *remoteKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, _ ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
-	return written(ctx, k.u, func(ctx context.Context) (*pb.DeleteRangeResponse, error) { return k.leader.DeleteRange(ctx, in) })
+	return writeToLeader(ctx, k.u, func(ctx context.Context) (*pb.DeleteRangeResponse, error) { return k.leader.DeleteRange(ctx, in) })
 }
 
 func (k *remoteKV) Txn(ctx context.Context, in *pb.TxnRequest, _ ...grpc.CallOption) (*pb.TxnResponse, error) {
 	if inprocess.OnlyReads(in) {
 		read := func(ctx context.Context) (*pb.TxnResponse, error) { return k.KVClient.Txn(ctx, in) }
 		if isSerializable(in) {
-			return repeated(ctx, k.u, read)
+			return retryRemoteRead(ctx, k.u, read)
 		}
-		return linearizable(ctx, k.u, read)
+		return linearizableRead(ctx, k.u, read)
 	}
-	return written(ctx, k.u, func(ctx context.Context) (*pb.TxnResponse, error) { return k.leader.Txn(ctx, in) })
+	return writeToLeader(ctx, k.u, func(ctx context.Context) (*pb.TxnResponse, error) { return k.leader.Txn(ctx, in) })
 }
 
 func (k *remoteKV) Compact(ctx context.Context, in *pb.CompactionRequest, _ ...grpc.CallOption) (*pb.CompactionResponse, error) {
-	return led(ctx, k.u, func(ctx context.Context) (*pb.CompactionResponse, error) { return k.leader.Compact(ctx, in) })
+	return callLeader(ctx, k.u, func(ctx context.Context) (*pb.CompactionResponse, error) { return k.leader.Compact(ctx, in) })
 }
 
 // remoteLease is the lease service through a remote connection. The embedded client is for reads. Renewals go straight
@@ -72,21 +72,21 @@ type remoteLease struct {
 }
 
 func (l *remoteLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, _ ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
-	return written(ctx, l.u, func(ctx context.Context) (*pb.LeaseGrantResponse, error) { return l.leader.LeaseGrant(ctx, in) })
+	return writeToLeader(ctx, l.u, func(ctx context.Context) (*pb.LeaseGrantResponse, error) { return l.leader.LeaseGrant(ctx, in) })
 }
 
 func (l *remoteLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, _ ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
-	return written(ctx, l.u, func(ctx context.Context) (*pb.LeaseRevokeResponse, error) { return l.leader.LeaseRevoke(ctx, in) })
+	return writeToLeader(ctx, l.u, func(ctx context.Context) (*pb.LeaseRevokeResponse, error) { return l.leader.LeaseRevoke(ctx, in) })
 }
 
 func (l *remoteLease) LeaseTimeToLive(ctx context.Context, in *pb.LeaseTimeToLiveRequest, _ ...grpc.CallOption) (*pb.LeaseTimeToLiveResponse, error) {
-	return repeated(ctx, l.u, func(ctx context.Context) (*pb.LeaseTimeToLiveResponse, error) {
+	return retryRemoteRead(ctx, l.u, func(ctx context.Context) (*pb.LeaseTimeToLiveResponse, error) {
 		return l.LeaseClient.LeaseTimeToLive(ctx, in)
 	})
 }
 
 func (l *remoteLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest, _ ...grpc.CallOption) (*pb.LeaseLeasesResponse, error) {
-	return repeated(ctx, l.u, func(ctx context.Context) (*pb.LeaseLeasesResponse, error) { return l.LeaseClient.LeaseLeases(ctx, in) })
+	return retryRemoteRead(ctx, l.u, func(ctx context.Context) (*pb.LeaseLeasesResponse, error) { return l.LeaseClient.LeaseLeases(ctx, in) })
 }
 
 // remoteConn carries the cluster and maintenance services. It repeats their reads, because the Uplink itself ends the
@@ -97,16 +97,16 @@ type remoteConn struct {
 }
 
 func (c remoteConn) Invoke(ctx context.Context, method string, in, out any, opts ...grpc.CallOption) error {
-	if !changesNothing(in) {
+	if !isReadOnly(in) {
 		return c.ClientConnInterface.Invoke(ctx, method, in, out, opts...)
 	}
-	_, err := repeated(ctx, c.u, func(ctx context.Context) (any, error) {
+	_, err := retryRemoteRead(ctx, c.u, func(ctx context.Context) (any, error) {
 		return nil, c.ClientConnInterface.Invoke(ctx, method, in, out, opts...)
 	})
 	return err
 }
 
-func changesNothing(request any) bool {
+func isReadOnly(request any) bool {
 	switch in := request.(type) {
 	case *pb.MemberListRequest, *pb.StatusRequest, *pb.HashRequest, *pb.HashKVRequest:
 		return true

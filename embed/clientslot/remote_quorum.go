@@ -22,10 +22,10 @@ import (
 var quorumCheckKey = []byte("/quorate/v1/sys/proof")
 
 const (
-	// checkPause is how long a late call may still confirm the quorum itself. It is also the pause between two test
+	// checkDelay is how long a late call may still confirm the quorum itself. It is also the pause between two test
 	// requests.
-	checkPause = time.Second
-	// idleSlack lets a read that the process makes every askEvery come before the Uplink's own.
+	checkDelay = time.Second
+	// idleSlack lets a read that the process makes every idleCheckInterval come before the Uplink's own.
 	idleSlack = 250 * time.Millisecond
 )
 
@@ -38,15 +38,15 @@ type Reacher interface {
 
 // Fact says whether the process is current while u serves it.
 func (u *Uplink) Fact() majority.Fact {
-	f := factOf(u.reads.Look(), u.writes.Look(), u.client.ActiveConnection().GetState() == connectivity.Ready, time.Now())
-	if at := u.wrote.Load(); at != nil {
+	f := mergeStates(u.reads.Look(), u.writes.Look(), u.client.ActiveConnection().GetState() == connectivity.Ready, time.Now())
+	if at := u.lastWrite.Load(); at != nil {
 		f.Wrote = *at
 	}
 	return f
 }
 
-// factOf joins the records of both paths. connected says that there is a connection for reads.
-func factOf(reads, writes majority.State, connected bool, now time.Time) majority.Fact {
+// mergeStates joins the records of both paths. connected says that there is a connection for reads.
+func mergeStates(reads, writes majority.State, connected bool, now time.Time) majority.Fact {
 	f := reads.Fact()
 	if writes.Lost && writes.Asked.Before(f.Proven) {
 		f.Proven = writes.Asked
@@ -63,56 +63,56 @@ func factOf(reads, writes majority.State, connected bool, now time.Time) majorit
 	return f
 }
 
-// current is the period in which an Uplink's quorum stays confirmed.
-type current struct {
-	mu  sync.Mutex
-	ctx context.Context // has ended while the quorum is lost
-	end context.CancelFunc
+// quorumPeriod is the period in which an Uplink's quorum stays confirmed.
+type quorumPeriod struct {
+	mu     sync.Mutex
+	ctx    context.Context // has ended while the quorum is lost
+	cancel context.CancelFunc
 }
 
-func (u *Uplink) factChanged() {
-	c := &u.current
+func (u *Uplink) onQuorumChange() {
+	c := &u.quorum
 	c.mu.Lock()
 	if u.reads.Look().Lost || u.writes.Look().Lost {
-		c.end()
+		c.cancel()
 	} else if c.ctx.Err() != nil {
-		c.ctx, c.end = context.WithCancel(u.life)
+		c.ctx, c.cancel = context.WithCancel(u.ctx)
 	}
 	c.mu.Unlock()
 	if s := u.router.Load(); s != nil {
-		s.factChanged()
+		s.onQuorumChange()
 	}
 }
 
-// whileCurrent returns a context that also ends when the quorum is lost. A member ends the watches that require a
+// withQuorum returns a context that also ends when the quorum is lost. A member ends the watches that require a
 // leader when it has none. If no member is reached, the Uplink has to do that.
-func (u *Uplink) whileCurrent(ctx context.Context) (context.Context, func()) {
-	u.current.mu.Lock()
-	defer u.current.mu.Unlock()
-	ctx, end := wait.MergeCancel(ctx, u.current.ctx)
-	if u.current.ctx.Err() != nil {
-		end() // Either would do that a moment later
+func (u *Uplink) withQuorum(ctx context.Context) (context.Context, func()) {
+	u.quorum.mu.Lock()
+	defer u.quorum.mu.Unlock()
+	ctx, cancel := wait.MergeCancel(ctx, u.quorum.ctx)
+	if u.quorum.ctx.Err() != nil {
+		cancel() // Either would do that a moment later
 	}
-	return ctx, end
+	return ctx, cancel
 }
 
 // Refresh starts a quorum check in the background, if the last confirmation is older than majority.Timeout.
 func (u *Uplink) Refresh() {
 	if s := u.reads.Look(); s.Asked.IsZero() && time.Since(s.Proven) >= majority.Timeout {
-		wait.Signal(u.wanted)
+		wait.Signal(u.checkRequested)
 	}
 }
 
 // DoubtWay says that the leader may be out of reach. The Uplink then asks until it answers.
 func (u *Uplink) DoubtWay() {
 	u.writes.Asked()
-	wait.Signal(u.leaderLate)
-	u.doubtReads() // without a majority there is no leader, and the write path is not to blame
+	wait.Signal(u.writeOverdue)
+	u.suspectReadPath() // without a majority there is no leader, and the write path is not to blame
 }
 
-func (u *Uplink) doubtReads() {
+func (u *Uplink) suspectReadPath() {
 	u.reads.Asked()
-	wait.Signal(u.late)
+	wait.Signal(u.readOverdue)
 }
 
 // Read makes one linearizable read.
@@ -123,11 +123,11 @@ func (u *Uplink) Read(ctx context.Context) error {
 
 // ProveWay returns nil if the leader answers, or has just done so. Its error wraps majority.ErrNoWay.
 func (u *Uplink) ProveWay(ctx context.Context) (err error) {
-	if s := u.writes.Look(); s.Asked.IsZero() && time.Since(s.Proven) < checkPause {
+	if s := u.writes.Look(); s.Asked.IsZero() && time.Since(s.Proven) < checkDelay {
 		return nil
 	}
-	if r, ok := u.to.(Reacher); ok && u.lead.GetState() == connectivity.Idle {
-		done := u.whenLate(func(time.Time) { u.DoubtWay() })
+	if r, ok := u.members.(Reacher); ok && u.leaderConn.GetState() == connectivity.Idle {
+		done := u.whileOverdue(func(time.Time) { u.DoubtWay() })
 		if err = r.Reach(ctx, u.Leader); err == nil {
 			u.writes.Proved()
 		}
@@ -135,7 +135,7 @@ func (u *Uplink) ProveWay(ctx context.Context) (err error) {
 	} else {
 		// Only the leader answers a renewal, also for a lease that does not exist. A renewal changes
 		// nothing and needs no space, so a leader that is busy or full answers too.
-		_, err = led(ctx, u, func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) { return u.leases.renew(ctx, 0) })
+		_, err = callLeader(ctx, u, func(ctx context.Context) (*pb.LeaseKeepAliveResponse, error) { return u.leases.renew(ctx, 0) })
 	}
 	if err != nil {
 		u.DoubtWay()
@@ -144,51 +144,51 @@ func (u *Uplink) ProveWay(ctx context.Context) (err error) {
 	return nil
 }
 
-// checkQuorum reads for as long as its record waits for an answer. It also reads when no read was answered for
-// askEvery. Otherwise a process that only watches would not notice that its member hangs.
-func (u *Uplink) checkQuorum() {
-	idle := time.NewTimer(askEvery)
+// monitorReadPath reads for as long as its record waits for an answer. It also reads when no read was answered for
+// idleCheckInterval. Otherwise a process that only watches would not notice that its member hangs.
+func (u *Uplink) monitorReadPath() {
+	idle := time.NewTimer(idleCheckInterval)
 	defer idle.Stop()
 	for {
 		select {
-		case <-u.life.Done():
+		case <-u.ctx.Done():
 			return
-		case <-u.late:
-			wait.Sleep(u.life, checkPause)
-		case <-u.wanted:
+		case <-u.readOverdue:
+			wait.Sleep(u.ctx, checkDelay)
+		case <-u.checkRequested:
 			u.reads.Asked()
 		case <-idle.C:
-			if time.Since(u.reads.Look().Proven) >= askEvery {
+			if time.Since(u.reads.Look().Proven) >= idleCheckInterval {
 				u.reads.Asked()
 			}
 		}
-		u.askIfWaiting(&u.reads, u.Read)
+		u.probeIfPending(&u.reads, u.Read)
 		if s := u.reads.Look(); s.Asked.IsZero() {
-			idle.Reset(time.Until(s.Proven.Add(askEvery + idleSlack)))
+			idle.Reset(time.Until(s.Proven.Add(idleCheckInterval + idleSlack)))
 		} else {
-			wait.Signal(u.late)
+			wait.Signal(u.readOverdue)
 		}
 	}
 }
 
-// checkWritePath asks the leader for as long as its record waits for an answer.
-func (u *Uplink) checkWritePath() {
+// monitorWritePath asks the leader for as long as its record waits for an answer.
+func (u *Uplink) monitorWritePath() {
 	for {
 		select {
-		case <-u.life.Done():
+		case <-u.ctx.Done():
 			return
-		case <-u.leaderLate:
+		case <-u.writeOverdue:
 		}
-		if wait.Sleep(u.life, checkPause) {
-			u.askIfWaiting(&u.writes, u.ProveWay) // a failure signals leaderLate
+		if wait.Sleep(u.ctx, checkDelay) {
+			u.probeIfPending(&u.writes, u.ProveWay) // a failure signals writeOverdue
 		}
 	}
 }
 
-func (u *Uplink) askIfWaiting(r *majority.Record, ask func(context.Context) error) {
+func (u *Uplink) probeIfPending(r *majority.Record, probe func(context.Context) error) {
 	if !r.Look().Asked.IsZero() {
-		ctx, cancel := context.WithTimeout(u.life, dialTimeout)
+		ctx, cancel := context.WithTimeout(u.ctx, dialTimeout)
 		defer cancel()
-		ask(ctx) // the record has the outcome
+		probe(ctx) // the record has the outcome
 	}
 }

@@ -29,8 +29,8 @@ func (quietWatcher) Watch(ctx context.Context, _ string, _ ...clientv3.OpOption)
 	return c
 }
 
-// ended returns the error with which a watch has ended, or nil if it is open.
-func ended(w clientv3.WatchChan) error {
+// watchError returns the error with which a watch has ended, or nil if it is open.
+func watchError(w clientv3.WatchChan) error {
 	synctest.Wait()
 	select {
 	case r := <-w:
@@ -41,28 +41,28 @@ func ended(w clientv3.WatchChan) error {
 }
 
 // An idle process notices that nobody answers, and so does a watch that requires a leader.
-func TestIdleUplinkLosesProof(t *testing.T) {
+func TestIdleUplinkDetectsQuorumLoss(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
-		c.router.now().calls.Watcher = quietWatcher{}
+		c.router.currentTarget().calls.Watcher = quietWatcher{}
 		plain, led := etcd.Watch(t.Context(), "k"), etcd.Watch(clientv3.WithRequireLeader(t.Context()), "k")
-		time.Sleep(time.Minute + askEvery/2)
+		time.Sleep(time.Minute + idleCheckInterval/2)
 		if c.lost() != nil || c.members[0].reads.Load() != 6 {
 			t.Fatalf("after an idle minute with %d reads: %v", c.members[0].reads.Load(), c.lost())
 		}
 		for _, m := range c.members {
 			m.hangs.Store(true)
 		}
-		time.Sleep(askEvery + majority.Timeout)
+		time.Sleep(idleCheckInterval + majority.Timeout)
 		if c.lost() == nil {
 			t.Error("it is current, and nobody answers")
 		}
-		if err := ended(led); !errors.Is(err, rpctypes.ErrNoLeader) || ended(plain) != nil {
-			t.Errorf("the watch that requires a leader: %v; the other one: %v", err, ended(plain))
+		if err := watchError(led); !errors.Is(err, rpctypes.ErrNoLeader) || watchError(plain) != nil {
+			t.Errorf("the watch that requires a leader: %v; the other one: %v", err, watchError(plain))
 		}
 		for _, m := range c.members {
 			m.hangs.Store(false)
 		}
-		time.Sleep(dialTimeout + 2*checkPause)
+		time.Sleep(dialTimeout + 2*checkDelay)
 		if c.lost() != nil {
 			t.Errorf("all answer again: %v", c.lost())
 		}
@@ -70,7 +70,7 @@ func TestIdleUplinkLosesProof(t *testing.T) {
 }
 
 // Reads do not make a process current while its writes get nowhere, and they are not blamed for that.
-func TestProofTakesWayOfWrites(t *testing.T) {
+func TestQuorumCheckCoversWritePath(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		c.leads.Store(1)
 		if err := c.router.Prove(t.Context()); err != nil || c.lost() != nil {
@@ -93,7 +93,7 @@ func TestProofTakesWayOfWrites(t *testing.T) {
 			t.Errorf("Prove: %v", err)
 		}
 		c.members[1].slow.Store(0)
-		time.Sleep(dialTimeout + 2*checkPause)
+		time.Sleep(dialTimeout + 2*checkDelay)
 		if c.lost() != nil {
 			t.Errorf("the leader answers again, and nobody writes: %v", c.lost())
 		}
@@ -122,9 +122,9 @@ func TestWriteShowsMajority(t *testing.T) {
 }
 
 // When the data was set back, watches end and the process is told, before the read that shows it returns.
-func TestOtherDataEndsWatches(t *testing.T) {
+func TestRollbackCancelsWatches(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
-		c.router.now().calls.Watcher = quietWatcher{}
+		c.router.currentTarget().calls.Watcher = quietWatcher{}
 		var told atomic.Int64
 		defer c.router.OnOtherData(func() { told.Add(1) })()
 		old := etcd.Watch(t.Context(), "k")
@@ -134,10 +134,10 @@ func TestOtherDataEndsWatches(t *testing.T) {
 				t.Fatalf("at revision %d it was told %d times: %v", step.revision, told.Load(), err)
 			}
 		}
-		if err := ended(old); !errors.Is(err, rpctypes.ErrCompacted) {
+		if err := watchError(old); !errors.Is(err, rpctypes.ErrCompacted) {
 			t.Errorf("a watch of the old data: %v", err)
 		}
-		if err := ended(etcd.Watch(t.Context(), "k")); err != nil {
+		if err := watchError(etcd.Watch(t.Context(), "k")); err != nil {
 			t.Errorf("a watch of the new data: %v", err)
 		}
 	})

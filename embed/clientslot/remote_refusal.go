@@ -9,13 +9,13 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// refusalLasts is how long a refusal counts. A process that stops writing never learns that refusals
+// refusalTTL is how long a refusal counts. A process that stops writing never learns that refusals
 // have ended.
-const refusalLasts = 10 * time.Second
+const refusalTTL = 10 * time.Second
 
-// busyAfter is how long refusals must go on before they count as overload. The writes that have piled up in an outage
+// minBusyDuration is how long refusals must go on before they count as overload. The writes that have piled up in an outage
 // arrive all at once, and some of them are refused too.
-const busyAfter = 2 * time.Second
+const minBusyDuration = 2 * time.Second
 
 // Refusals says why the leader has refused writes of this process in the last ten seconds. Busy is set only once
 // refusals have gone on for two seconds.
@@ -31,26 +31,26 @@ type refusals struct {
 	firstBusy, lastBusy atomic.Pointer[time.Time] // of the latest series of refusals for overload
 }
 
-func lately(at *atomic.Pointer[time.Time]) bool {
+func isRecent(at *atomic.Pointer[time.Time]) bool {
 	t := at.Load()
-	return t != nil && time.Since(*t) < refusalLasts
+	return t != nil && time.Since(*t) < refusalTTL
 }
 
-func (r *refusals) noteBusy() {
+func (r *refusals) recordBusy() {
 	now := time.Now()
-	if !lately(&r.lastBusy) {
+	if !isRecent(&r.lastBusy) {
 		r.firstBusy.Store(&now)
 	}
 	r.lastBusy.Store(&now)
-	if now.Sub(*r.firstBusy.Load()) >= busyAfter {
+	if now.Sub(*r.firstBusy.Load()) >= minBusyDuration {
 		r.busy.Store(&now)
 	}
 }
 
-func (r *refusals) note(err error) {
+func (r *refusals) record(err error) {
 	switch cause := space.Cause(err); {
 	case etcderr.Busy(err):
-		r.noteBusy()
+		r.recordBusy()
 	case cause == space.ErrDatabaseFull:
 		r.database.Store(new(time.Now()))
 	case cause == space.ErrDiskFull:
@@ -63,10 +63,10 @@ func (r *refusals) note(err error) {
 
 // Refusals returns what the leader has refused lately, if the target is an [Uplink]. A member knows that by itself.
 func (s *Slot) Refusals() Refusals {
-	o := s.now()
-	if o == nil || !o.isRemote {
+	t := s.currentTarget()
+	if t == nil || !t.isRemote {
 		return Refusals{}
 	}
-	r := &o.remote.refusals
-	return Refusals{Busy: lately(&r.busy), DatabaseFull: lately(&r.database), DiskFull: lately(&r.disk), VotersFull: lately(&r.voters)}
+	r := &t.remote.refusals
+	return Refusals{Busy: isRecent(&r.busy), DatabaseFull: isRecent(&r.database), DiskFull: isRecent(&r.disk), VotersFull: isRecent(&r.voters)}
 }

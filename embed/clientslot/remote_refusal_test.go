@@ -16,8 +16,8 @@ func TestOneBurstIsNoOverload(t *testing.T) {
 			busy  bool
 		}{{0, false}, {time.Second, false}, {time.Second, true}, {9 * time.Second, true}, {time.Minute, false}} {
 			time.Sleep(step.after)
-			r.note(rpctypes.ErrGRPCRequestTooManyRequests)
-			if lately(&r.busy) != step.busy {
+			r.record(rpctypes.ErrGRPCRequestTooManyRequests)
+			if isRecent(&r.busy) != step.busy {
 				t.Errorf("refusal %d: busy is not %t", i+1, step.busy)
 			}
 		}

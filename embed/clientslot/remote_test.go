@@ -19,22 +19,22 @@ import (
 )
 
 // A read of a member's own copy shows at least what this process has seen, whichever way it is made.
-func TestReadsNeverGoBack(t *testing.T) {
+func TestReadsAreMonotonic(t *testing.T) {
 	own := clientv3.WithSerializable()
-	for name, read := range map[string]func(context.Context, *clientv3.Client) (answer, error){
-		"get": func(ctx context.Context, c *clientv3.Client) (answer, error) {
+	for name, read := range map[string]func(context.Context, *clientv3.Client) (response, error){
+		"get": func(ctx context.Context, c *clientv3.Client) (response, error) {
 			r, err := c.Get(ctx, "k", own)
 			return (*pb.RangeResponse)(r), err
 		},
-		"at a revision": func(ctx context.Context, c *clientv3.Client) (answer, error) {
+		"at a revision": func(ctx context.Context, c *clientv3.Client) (response, error) {
 			r, err := c.Get(ctx, "k", own, clientv3.WithRev(1))
 			return (*pb.RangeResponse)(r), err
 		},
-		"transaction": func(ctx context.Context, c *clientv3.Client) (answer, error) {
+		"transaction": func(ctx context.Context, c *clientv3.Client) (response, error) {
 			r, err := c.Txn(ctx).Then(clientv3.OpGet("k", own)).Commit()
 			return (*pb.TxnResponse)(r), err
 		},
-		"by the connection, as on the socket": func(ctx context.Context, c *clientv3.Client) (answer, error) {
+		"by the connection, as on the socket": func(ctx context.Context, c *clientv3.Client) (response, error) {
 			return pb.NewKVClient(c.ActiveConnection()).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true})
 		},
 	} {
@@ -76,7 +76,7 @@ func TestReadsOfNewCluster(t *testing.T) {
 }
 
 // Each kind of read leaves a member that hangs within half a second.
-func TestLeavesMemberThatHangs(t *testing.T) {
+func TestFailoverFromHungMember(t *testing.T) {
 	for name, read := range map[string]func(context.Context, *clientv3.Client) (any, error){
 		"key":      func(ctx context.Context, c *clientv3.Client) (any, error) { return c.Get(ctx, "k") },
 		"members":  func(ctx context.Context, c *clientv3.Client) (any, error) { return c.MemberList(ctx) },
@@ -108,12 +108,12 @@ func TestAlarmIsClearedOnce(t *testing.T) {
 }
 
 // A member that is cut off still answers from its own copy. Such answers are no reason to stay with it.
-func TestLeavesMemberThatIsCutOff(t *testing.T) {
+func TestFailoverFromPartitionedMember(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		c.members[0].cutOff.Store(true)
 		var reader sync.WaitGroup
 		defer reader.Wait()
-		ctx, cancel := context.WithTimeout(t.Context(), 2*noService)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*unavailableTimeout)
 		defer cancel()
 		reader.Go(func() {
 			for wait.Sleep(ctx, 100*time.Millisecond) {
@@ -156,7 +156,7 @@ func TestBusyMembers(t *testing.T) {
 			t.Errorf("it asked for %d second opinions in a minute", n)
 		}
 		c.members[c.serving.Load()].hangs.Store(true)
-		ctx, cancel := context.WithTimeout(t.Context(), 2*falseAlarmFor)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*falseAlarmPenalty)
 		defer cancel()
 		if _, err := etcd.Get(ctx, "k"); err != nil {
 			t.Error(err)
@@ -169,16 +169,16 @@ func TestBusyMembers(t *testing.T) {
 func TestIdleUplink(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, _ *clientv3.Client) {
 		c.members[0].hangs.Store(true)
-		time.Sleep(askEvery + time.Second)
+		time.Sleep(idleCheckInterval + time.Second)
 		if c.serving.Load() != 1 {
 			t.Error("it stays with a member that hangs")
 		}
-		time.Sleep(2 * returnEvery)
+		time.Sleep(2 * failbackInterval)
 		if c.returns.Load() != 0 {
 			t.Error("it goes back to a member that hangs")
 		}
 		c.members[0].hangs.Store(false)
-		time.Sleep(2 * returnEvery)
+		time.Sleep(2 * failbackInterval)
 		if c.returns.Load() == 0 {
 			t.Error("it never goes back")
 		}
@@ -217,7 +217,7 @@ func TestRenewalsShareStream(t *testing.T) {
 		synctest.Wait()
 		renew("after one that was given up", first, 1)
 
-		c.end(&c.write)
+		c.closeConn(&c.write)
 		synctest.Wait()
 		renew("after the connection broke", first, 1, 2) // the first new stream may go with its connection
 
@@ -225,7 +225,7 @@ func TestRenewalsShareStream(t *testing.T) {
 		c.leads.Store(1)
 		renew("another member leads", second, 1)
 
-		time.Sleep(leadIdle)
+		time.Sleep(leaderIdleTimeout)
 		renew("after a long time", second, 1)
 	})
 }
@@ -251,14 +251,14 @@ func TestKeepAliveFollowsLeader(t *testing.T) {
 
 // clientv3 may begin again before the last event that it told. The caller hears none twice.
 func TestWatchDropsOlderEvents(t *testing.T) {
-	f := &following{next: 5}
+	f := &resumableWatch{nextRev: 5}
 	var told []int64
 	for _, revisions := range [][]int64{{3, 4}, {4, 5, 6}, {6}, {7}} {
 		var r clientv3.WatchResponse
 		for _, rev := range revisions {
 			r.Events = append(r.Events, &clientv3.Event{Kv: &mvccpb.KeyValue{ModRevision: rev}})
 		}
-		if f.wanted(&r) {
+		if f.advance(&r) {
 			for _, e := range r.Events {
 				told = append(told, e.Kv.ModRevision)
 			}
@@ -287,7 +287,7 @@ func TestRelayKeepsReserve(t *testing.T) {
 // there goes on at that member.
 func TestReadOutlivesItsUplink(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
-		old := c.router.now().remote
+		old := c.router.currentTarget().remote
 		c.members[0].slow.Store(int64(100 * time.Millisecond))
 		read := make(chan error)
 		go func() { _, err := etcd.Get(t.Context(), "k"); read <- err }()
@@ -306,10 +306,10 @@ func TestReadOutlivesItsUplink(t *testing.T) {
 }
 
 // A write whose context ends between two followers has timed out. It was not refused for good.
-func TestRefusalOfAFollowerStaysInside(t *testing.T) {
+func TestErrNotLeadingDoesNotLeak(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, _ *clientv3.Client) {
 		ctx, cancel := context.WithCancel(t.Context())
-		_, err := led(ctx, c.router.now().remote, func(context.Context) (bool, error) { cancel(); return false, ErrNotLeading })
+		_, err := callLeader(ctx, c.router.currentTarget().remote, func(context.Context) (bool, error) { cancel(); return false, ErrNotLeading })
 		if !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}

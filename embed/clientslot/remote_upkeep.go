@@ -13,22 +13,22 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// tend requests progress for each watch now and then, so that the watch can resume after older history
+// maintenanceLoop requests progress for each watch now and then, so that the watch can resume after older history
 // is compacted.
-func (u *Uplink) tend() {
-	for wait.Sleep(u.life, askEvery) {
-		u.renewer.expire()
-		u.watches.askProgress(u.life)
+func (u *Uplink) maintenanceLoop() {
+	for wait.Sleep(u.ctx, idleCheckInterval) {
+		u.streams.closeIdle()
+		u.watches.requestAllProgress(u.ctx)
 	}
 }
 
-// goBack checks now and then whether the preferred member serves requests again. Otherwise, after
+// failbackLoop checks now and then whether the preferred member serves requests again. Otherwise, after
 // some faults, all nodes would use the one member that never failed. The interval is random, so that
 // nodes do not all move at once.
-func (u *Uplink) goBack() {
-	for wait.Sleep(u.life, returnEvery/2+rand.N(returnEvery)) {
-		ctx, cancel := context.WithTimeout(u.life, dialTimeout)
-		u.to.Return(ctx, func(c net.Conn) bool { return answers(ctx, c) })
+func (u *Uplink) failbackLoop() {
+	for wait.Sleep(u.ctx, failbackInterval/2+rand.N(failbackInterval)) {
+		ctx, cancel := context.WithTimeout(u.ctx, dialTimeout)
+		u.members.Return(ctx, func(c net.Conn) bool { return probeConn(ctx, c) })
 		cancel()
 	}
 }
@@ -38,26 +38,26 @@ func (u *Uplink) goBack() {
 // the stream had no watches.
 type countingWatcher struct {
 	clientv3.Watcher
-	plain, led atomic.Int64
+	plain, requireLeader atomic.Int64
 }
 
 func (w *countingWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
 	open := &w.plain
 	if inprocess.RequiresLeader(ctx) {
-		open = &w.led
+		open = &w.requireLeader
 	}
 	open.Add(1)
 	context.AfterFunc(ctx, func() { open.Add(-1) })
 	return w.Watcher.Watch(ctx, key, opts...)
 }
 
-func (w *countingWatcher) askProgress(ctx context.Context) {
+func (w *countingWatcher) requestAllProgress(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if w.plain.Load() > 0 {
 		w.RequestProgress(ctx)
 	}
-	if w.led.Load() > 0 {
+	if w.requireLeader.Load() > 0 {
 		w.RequestProgress(clientv3.WithRequireLeader(ctx))
 	}
 }

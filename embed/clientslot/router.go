@@ -30,27 +30,27 @@ var ErrNoMember = errors.New("embed: no member yet")
 //
 // mu guards the fields below it.
 type Slot struct {
-	watcher *routerWatcher
-	lease   clientv3.Lease
-	life    context.Context
-	end     context.CancelCauseFunc
-	seen    revisions
-	era     era
-	stay    atomic.Pointer[stay]
-	resume  context.Context // see ResumeWatchesUntil
-	socket  socketWatches
+	watcher   *routerWatcher
+	lease     clientv3.Lease
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
+	seen      revisions
+	epoch     epoch
+	dismissal atomic.Pointer[dismissal]
+	resume    context.Context // see ResumeWatchesUntil
+	socket    socketWatches
 
 	internal *clientv3.Client // see InternalClient
 
-	mu        sync.Mutex
-	client    *clientv3.Client
-	served    atomic.Pointer[target] // calls read it without mu
-	taken     chan struct{}          // closed while the router has a target
-	confirmed time.Time              // the last quorum confirmation of an earlier target
-	news      wait.Notifier          // of changes in the quorum's state
+	mu            sync.Mutex
+	client        *clientv3.Client
+	target        atomic.Pointer[target] // calls read it without mu
+	hasTarget     chan struct{}          // closed while the router has a target
+	confirmed     time.Time              // the last quorum confirmation of an earlier target
+	quorumChanged wait.Notifier          // of changes in the quorum's state
 
 	endpoint string        // see SetEndpoint
-	returned wait.Notifier // of each Put
+	localSet wait.Notifier // of each Put
 }
 
 // A target serves the calls of a router: the member of this process, or an [Uplink].
@@ -62,28 +62,28 @@ type target struct {
 	quorum *majority.Record // if not isRemote
 	member LocalMember      // if not isRemote
 
-	returned <-chan struct{} // if isRemote: closed when this process's member becomes the target
+	localSet <-chan struct{} // if isRemote: closed when this process's member becomes the target
 }
 
 // New returns a router without a target. The caller closes it.
 func New() *Slot {
-	s := &Slot{taken: make(chan struct{}), resume: wait.CanceledContext()}
+	s := &Slot{hasTarget: make(chan struct{}), resume: wait.CanceledContext()}
 	s.socket.streams = map[*trackedStream]struct{}{}
-	s.stay.Store(newStay())
-	s.life, s.end = context.WithCancelCause(context.Background())
+	s.dismissal.Store(newDismissal())
+	s.ctx, s.cancel = context.WithCancelCause(context.Background())
 	s.watcher = &routerWatcher{router: s, closing: make(chan struct{})}
 	s.internal = s.newClient()
 	s.lease = s.newLease(&routerLease{s}, s.internal)
-	s.internal.Lease = kept{s.lease}
+	s.internal.Lease = sharedLease{s.lease}
 	s.client = s.newClient()
 	return s
 }
 
 func (s *Slot) newClient() *clientv3.Client {
-	c := inprocess.Connected(sharedetcd.NewContext(majority.WithSource(s.life, s), nil), zap.NewNop(), routerConn{s})
-	c.KV = refusingKV{clientv3.NewKVFromKVClient(&routerKV{s}, c), s}
-	c.Lease = kept{s.lease}
-	c.Watcher = &keptWatcher{Watcher: s.watcher, ctx: s.life}
+	c := inprocess.Connected(sharedetcd.NewContext(majority.WithSource(s.ctx, s), nil), zap.NewNop(), routerConn{s})
+	c.KV = earlyRejectKV{clientv3.NewKVFromKVClient(&routerKV{s}, c), s}
+	c.Lease = sharedLease{s.lease}
+	c.Watcher = &sharedWatcher{Watcher: s.watcher, ctx: s.ctx}
 	setAdminServices(c, routerConn{s})
 	return c
 }
@@ -104,21 +104,21 @@ func Share(base *clientv3.Client, cfg clientv3.Config) (*clientv3.Client, error)
 		return nil, err
 	}
 	c.KV = base.KV
-	c.Lease = kept{base.Lease}
-	c.Watcher = &keptWatcher{Watcher: base.Watcher, ctx: base.Ctx()}
+	c.Lease = sharedLease{base.Lease}
+	c.Watcher = &sharedWatcher{Watcher: base.Watcher, ctx: base.Ctx()}
 	c.Cluster = base.Cluster
 	c.Maintenance = base.Maintenance
 	c.Auth = base.Auth
 	return c, nil
 }
 
-// kept and keptWatcher are shared by all users of the router's client. Users often close a client out of habit; that
+// sharedLease and sharedWatcher are shared by all users of the router's client. Users often close a client out of habit; that
 // must not end the leases and watches of other users.
-type kept struct{ clientv3.Lease }
+type sharedLease struct{ clientv3.Lease }
 
-func (kept) Close() error { return nil }
+func (sharedLease) Close() error { return nil }
 
-type keptWatcher struct {
+type sharedWatcher struct {
 	clientv3.Watcher
 	ctx context.Context // is cancelled when the embedded watcher is closed
 
@@ -131,9 +131,9 @@ type keptWatcher struct {
 func (s *Slot) Client() *clientv3.Client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.client.Ctx().Err() != nil && s.life.Err() == nil {
+	if s.client.Ctx().Err() != nil && s.ctx.Err() == nil {
 		s.client = s.newClient()
-		s.tell()
+		s.updateEndpoints()
 	}
 	return s.client
 }
@@ -146,14 +146,14 @@ func (s *Slot) SetEndpoint(endpoint string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.endpoint = endpoint
-	s.tell()
+	s.updateEndpoints()
 }
 
-// tell sets the clients' endpoint.
-func (s *Slot) tell() {
+// updateEndpoints sets the clients' endpoint.
+func (s *Slot) updateEndpoints() {
 	endpoint := s.endpoint
-	if endpoint == "" && s.now() != nil {
-		endpoint = s.now().calls.Endpoint
+	if endpoint == "" && s.currentTarget() != nil {
+		endpoint = s.currentTarget().calls.Endpoint
 	}
 	if endpoint != "" {
 		s.client.SetEndpoints(endpoint)
@@ -166,48 +166,48 @@ type LocalMember interface{ Calls() *inprocess.Calls }
 
 // Put makes m the router's target. Waiting calls then proceed.
 func (s *Slot) Put(m LocalMember) {
-	o := &target{calls: m.Calls(), member: m, quorum: new(majority.Record)}
+	t := &target{calls: m.Calls(), member: m, quorum: new(majority.Record)}
 	if p, ok := m.(interface{ Proof() *majority.Record }); ok {
-		o.quorum = p.Proof()
+		t.quorum = p.Proof()
 	}
-	o.quorum.OnChange(s.factChanged)
-	s.put(o)
+	t.quorum.OnChange(s.onQuorumChange)
+	s.setTarget(t)
 }
 
-func (s *Slot) put(o *target) {
+func (s *Slot) setTarget(t *target) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.now() == nil {
-		close(s.taken)
+	if s.currentTarget() == nil {
+		close(s.hasTarget)
 	}
-	s.confirmed = s.factLocked().Proven
-	if o.isRemote {
-		o.returned = s.returned.Changed()
+	s.confirmed = s.quorumStateLocked().Proven
+	if t.isRemote {
+		t.localSet = s.localSet.Changed()
 	}
-	s.served.Store(o)
-	if !o.isRemote {
-		s.returned.Broadcast()
+	s.target.Store(t)
+	if !t.isRemote {
+		s.localSet.Broadcast()
 	}
-	s.news.Broadcast()
-	s.tell()
+	s.quorumChanged.Broadcast()
+	s.updateEndpoints()
 }
 
 // Clear removes the target: calls wait again. Calls in flight end when the member that serves them ends.
 func (s *Slot) Clear() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.now() != nil {
-		s.confirmed = s.factLocked().Proven
-		s.served.Store(nil)
-		s.taken = make(chan struct{})
-		s.news.Broadcast()
+	if s.currentTarget() != nil {
+		s.confirmed = s.quorumStateLocked().Proven
+		s.target.Store(nil)
+		s.hasTarget = make(chan struct{})
+		s.quorumChanged.Broadcast()
 	}
 }
 
 // Close ends the client; calls that wait return ErrStopped. The member, if there
 // is one, must have stopped.
 func (s *Slot) Close() {
-	s.end(failure.ErrStopped)
+	s.cancel(failure.ErrStopped)
 	s.watcher.Close()
 	s.lease.Close()
 	s.mu.Lock()
@@ -216,55 +216,55 @@ func (s *Slot) Close() {
 	s.internal.Close()
 }
 
-// now returns the router's target, or nil.
-func (s *Slot) now() *target { return s.served.Load() }
+// currentTarget returns the router's target, or nil.
+func (s *Slot) currentTarget() *target { return s.target.Load() }
 
-// wait returns the router's target as soon as there is one.
-func (s *Slot) wait(ctx context.Context) (*target, error) {
-	if m := s.now(); m != nil {
-		return m, nil
+// awaitTarget returns the router's target as soon as there is one.
+func (s *Slot) awaitTarget(ctx context.Context) (*target, error) {
+	if t := s.currentTarget(); t != nil {
+		return t, nil
 	}
 	for {
 		s.mu.Lock()
-		m, taken := s.now(), s.taken
+		t, hasTarget := s.currentTarget(), s.hasTarget
 		s.mu.Unlock()
-		if m != nil {
-			return m, nil
+		if t != nil {
+			return t, nil
 		}
 		select {
-		case <-taken:
+		case <-hasTarget:
 		case <-ctx.Done():
 			return nil, fmt.Errorf("wait for a member: %w: %w", ErrNoMember, wait.Cause(ctx))
-		case <-s.life.Done():
+		case <-s.ctx.Done():
 			return nil, failure.ErrStopped
 		}
 	}
 }
 
-// on makes one call on the router's target.
-func on[T any](ctx context.Context, s *Slot, f func(m *target) (T, error)) (T, error) {
-	m, err := s.wait(ctx)
+// withTarget makes one call on the router's target.
+func withTarget[T any](ctx context.Context, s *Slot, f func(t *target) (T, error)) (T, error) {
+	t, err := s.awaitTarget(ctx)
 	if err != nil {
 		var zero T
 		return zero, err
 	}
-	return f(m)
+	return f(t)
 }
 
 // Remote reports whether the router's target is an [Uplink].
 func (s *Slot) Remote() bool {
-	o := s.now()
-	return o != nil && o.isRemote
+	t := s.currentTarget()
+	return t != nil && t.isRemote
 }
 
 // Dismiss makes the watches and reads that are open on the member m go on at the router's target. Call it when an
 // [Uplink] has become the target because m does not hear of new writes in time.
 func (s *Slot) Dismiss(m LocalMember) {
-	s.stay.Swap(newStay()).end()
-	if w, ok := m.Calls().Watcher.(mover); ok {
+	s.dismissal.Swap(newDismissal()).cancel()
+	if w, ok := m.Calls().Watcher.(movableWatcher); ok {
 		w.Move()
 	}
 }
 
 // Dismissed returns a channel that the next Dismiss closes, for the streams on the member's socket.
-func (s *Slot) Dismissed() <-chan struct{} { return s.stay.Load().ctx.Done() }
+func (s *Slot) Dismissed() <-chan struct{} { return s.dismissal.Load().ctx.Done() }

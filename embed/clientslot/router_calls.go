@@ -17,16 +17,16 @@ import (
 // This file has the services of a router's client. Each call goes to the router's target, with the same rules as on the
 // member's own client.
 
-// refusingKV asks admission control before clientv3 copies a put's key and value. A flooding program shares its
+// earlyRejectKV asks admission control before clientv3 copies a put's key and value. A flooding program shares its
 // processor with its member. At ten times the capacity, those copies and the conversion of the errors would take more
 // time than the puts that pass.
-type refusingKV struct {
+type earlyRejectKV struct {
 	clientv3.KV
 	router *Slot
 }
 
-func (k refusingKV) Put(ctx context.Context, key, value string, opts ...clientv3.OpOption) (*clientv3.PutResponse, error) {
-	if m := k.router.now(); len(opts) == 0 && m != nil && m.calls.RefusesPut != nil && m.calls.RefusesPut(ctx, key) {
+func (k earlyRejectKV) Put(ctx context.Context, key, value string, opts ...clientv3.OpOption) (*clientv3.PutResponse, error) {
+	if t := k.router.currentTarget(); len(opts) == 0 && t != nil && t.calls.RefusesPut != nil && t.calls.RefusesPut(ctx, key) {
 		return nil, rpctypes.ErrTooManyRequests
 	}
 	return k.KV.Put(ctx, key, value, opts...)
@@ -35,32 +35,32 @@ func (k refusingKV) Put(ctx context.Context, key, value string, opts ...clientv3
 type routerKV struct{ router *Slot }
 
 func (k *routerKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
-	read := func(ctx context.Context, m *target) (*pb.RangeResponse, error) {
-		return m.calls.KV.Range(ctx, in, o...)
+	read := func(ctx context.Context, t *target) (*pb.RangeResponse, error) {
+		return t.calls.KV.Range(ctx, in, o...)
 	}
-	return reread(ctx, k.router, in, in.Serializable, read)
+	return retryRead(ctx, k.router, in, in.Serializable, read)
 }
 
-// reread makes a read, and retries it if the member is removed from its cluster meanwhile. After a removal, the process
+// retryRead makes a read, and retries it if the member is removed from its cluster meanwhile. After a removal, the process
 // keeps running and clears the router. The retry then waits for the next target, as a later read would. The same holds
 // for a target that was replaced, and then stopped.
-func reread[T answer](ctx context.Context, s *Slot, req any, serializable bool, read func(context.Context, *target) (T, error)) (v T, err error) {
+func retryRead[T response](ctx context.Context, s *Slot, req any, serializable bool, read func(context.Context, *target) (T, error)) (v T, err error) {
 	for {
-		asked := s.now()
+		initial := s.currentTarget()
 		if serializable {
-			v, err = forward(ctx, s, func(by *target) (T, error) { return read(ctx, by) })
+			v, err = monotonicRead(ctx, s, func(t *target) (T, error) { return read(ctx, t) })
 		} else {
-			v, err = movable(ctx, s, req, func(ctx context.Context, by *target) (T, error) {
-				v, err := read(ctx, by)
-				s.seen.note(by, v.GetHeader().GetRevision())
+			v, err = readWithFailover(ctx, s, req, func(ctx context.Context, t *target) (T, error) {
+				v, err := read(ctx, t)
+				s.seen.record(t, v.GetHeader().GetRevision())
 				if err == nil {
-					by.answered()
+					t.confirmQuorum()
 				}
 				return v, err
 			})
 		}
-		replaced := errors.Is(err, failure.ErrStopped) && s.now() != asked
-		if (!errors.Is(err, failure.ErrRemoved) && !replaced) || s.life.Err() != nil {
+		replaced := errors.Is(err, failure.ErrStopped) && s.currentTarget() != initial
+		if (!errors.Is(err, failure.ErrRemoved) && !replaced) || s.ctx.Err() != nil {
 			return v, err
 		}
 		if !wait.Sleep(ctx, inprocess.FirstPause) {
@@ -75,62 +75,62 @@ func (k *routerKV) RangeStream(ctx context.Context, in *pb.RangeRequest, o ...gr
 			return nil, err
 		}
 	}
-	return on(ctx, k.router, func(m *target) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
-		return m.calls.KV.RangeStream(ctx, in, o...)
+	return withTarget(ctx, k.router, func(t *target) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
+		return t.calls.KV.RangeStream(ctx, in, o...)
 	})
 }
 
 func (k *routerKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
-	return noted(ctx, k.router, func(m *target) (*pb.PutResponse, error) { return m.calls.KV.Put(ctx, in, o...) })
+	return callAndRecord(ctx, k.router, func(t *target) (*pb.PutResponse, error) { return t.calls.KV.Put(ctx, in, o...) })
 }
 
 func (k *routerKV) DeleteRange(ctx context.Context, in *pb.DeleteRangeRequest, o ...grpc.CallOption) (*pb.DeleteRangeResponse, error) {
-	return noted(ctx, k.router, func(m *target) (*pb.DeleteRangeResponse, error) { return m.calls.KV.DeleteRange(ctx, in, o...) })
+	return callAndRecord(ctx, k.router, func(t *target) (*pb.DeleteRangeResponse, error) { return t.calls.KV.DeleteRange(ctx, in, o...) })
 }
 
 func (k *routerKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
-	call := func(ctx context.Context, m *target) (*pb.TxnResponse, error) { return m.calls.KV.Txn(ctx, in, o...) }
+	call := func(ctx context.Context, t *target) (*pb.TxnResponse, error) { return t.calls.KV.Txn(ctx, in, o...) }
 	if inprocess.OnlyReads(in) {
-		return reread(ctx, k.router, in, isSerializable(in), call)
+		return retryRead(ctx, k.router, in, isSerializable(in), call)
 	}
-	return noted(ctx, k.router, func(m *target) (*pb.TxnResponse, error) { return call(ctx, m) })
+	return callAndRecord(ctx, k.router, func(t *target) (*pb.TxnResponse, error) { return call(ctx, t) })
 }
 
 func (k *routerKV) Compact(ctx context.Context, in *pb.CompactionRequest, o ...grpc.CallOption) (*pb.CompactionResponse, error) {
-	return on(ctx, k.router, func(m *target) (*pb.CompactionResponse, error) { return m.calls.KV.Compact(ctx, in, o...) })
+	return withTarget(ctx, k.router, func(t *target) (*pb.CompactionResponse, error) { return t.calls.KV.Compact(ctx, in, o...) })
 }
 
 type routerLease struct{ router *Slot }
 
 func (l *routerLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
-	return on(ctx, l.router, func(m *target) (*pb.LeaseGrantResponse, error) { return m.calls.Lease.LeaseGrant(ctx, in, o...) })
+	return withTarget(ctx, l.router, func(t *target) (*pb.LeaseGrantResponse, error) { return t.calls.Lease.LeaseGrant(ctx, in, o...) })
 }
 
 func (l *routerLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, o ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {
-	return noted(ctx, l.router, func(m *target) (*pb.LeaseRevokeResponse, error) { return m.calls.Lease.LeaseRevoke(ctx, in, o...) })
+	return callAndRecord(ctx, l.router, func(t *target) (*pb.LeaseRevokeResponse, error) { return t.calls.Lease.LeaseRevoke(ctx, in, o...) })
 }
 
 func (l *routerLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
-	return on(ctx, l.router, func(m *target) (pb.Lease_LeaseKeepAliveClient, error) {
-		return m.calls.Lease.LeaseKeepAlive(ctx, o...)
+	return withTarget(ctx, l.router, func(t *target) (pb.Lease_LeaseKeepAliveClient, error) {
+		return t.calls.Lease.LeaseKeepAlive(ctx, o...)
 	})
 }
 
 func (l *routerLease) LeaseTimeToLive(ctx context.Context, in *pb.LeaseTimeToLiveRequest, o ...grpc.CallOption) (*pb.LeaseTimeToLiveResponse, error) {
-	return on(ctx, l.router, func(m *target) (*pb.LeaseTimeToLiveResponse, error) {
-		return m.calls.Lease.LeaseTimeToLive(ctx, in, o...)
+	return withTarget(ctx, l.router, func(t *target) (*pb.LeaseTimeToLiveResponse, error) {
+		return t.calls.Lease.LeaseTimeToLive(ctx, in, o...)
 	})
 }
 
 func (l *routerLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest, o ...grpc.CallOption) (*pb.LeaseLeasesResponse, error) {
-	return on(ctx, l.router, func(m *target) (*pb.LeaseLeasesResponse, error) { return m.calls.Lease.LeaseLeases(ctx, in, o...) })
+	return withTarget(ctx, l.router, func(t *target) (*pb.LeaseLeasesResponse, error) { return t.calls.Lease.LeaseLeases(ctx, in, o...) })
 }
 
 // routerConn is a connection to the router's target, for all calls that need not be fast.
 type routerConn struct{ router *Slot }
 
 func (c routerConn) Invoke(ctx context.Context, method string, in, out any, o ...grpc.CallOption) error {
-	var r answer
+	var r response
 	var err error
 	switch kv := (&routerKV{c.router}); in := in.(type) {
 	case *pb.RangeRequest:
@@ -138,10 +138,10 @@ func (c routerConn) Invoke(ctx context.Context, method string, in, out any, o ..
 	case *pb.TxnRequest:
 		r, err = kv.Txn(ctx, in)
 	default:
-		_, err = on(ctx, c.router, func(m *target) (any, error) {
-			err := m.calls.Invoke(ctx, method, in, out, o...)
-			if r, ok := out.(answer); ok && err == nil {
-				c.router.seen.note(m, r.GetHeader().GetRevision())
+		_, err = withTarget(ctx, c.router, func(t *target) (any, error) {
+			err := t.calls.Invoke(ctx, method, in, out, o...)
+			if r, ok := out.(response); ok && err == nil {
+				c.router.seen.record(t, r.GetHeader().GetRevision())
 			}
 			return nil, err
 		})
@@ -155,11 +155,11 @@ func (c routerConn) Invoke(ctx context.Context, method string, in, out any, o ..
 
 // NewStream opens a stream. Its watches survive a change of member, like the client's own.
 func (c routerConn) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, o ...grpc.CallOption) (grpc.ClientStream, error) {
-	if err := c.router.awaitStart(ctx); err != nil {
+	if err := c.router.awaitFirstLeader(ctx); err != nil {
 		return nil, err
 	}
 	if method == pb.Watch_Watch_FullMethodName {
 		return inprocess.NewWatches(ctx, c.router.watcher), nil
 	}
-	return on(ctx, c.router, func(m *target) (grpc.ClientStream, error) { return m.calls.NewStream(ctx, d, method, o...) })
+	return withTarget(ctx, c.router, func(t *target) (grpc.ClientStream, error) { return t.calls.NewStream(ctx, d, method, o...) })
 }

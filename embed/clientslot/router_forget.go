@@ -11,72 +11,72 @@ import (
 // set back. Leases, revisions and fences of the old data mean nothing then. clientv3 would resume each
 // watch at its old revision and say nothing.
 
-// era is the time for which a router has used the same data.
-type era struct {
-	mu   sync.Mutex
-	ctx  context.Context // ends at the next Forget or ReplaceHistory
-	end  context.CancelFunc
-	told map[*func()]struct{}
+// epoch is the time for which a router has used the same data.
+type epoch struct {
+	mu        sync.Mutex
+	ctx       context.Context // ends at the next Forget or ReplaceHistory
+	cancel    context.CancelFunc
+	callbacks map[*func()]struct{}
 }
 
-func (e *era) now() context.Context {
+func (e *epoch) current() context.Context {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.ctx == nil {
-		e.ctx, e.end = context.WithCancel(context.Background())
+		e.ctx, e.cancel = context.WithCancel(context.Background())
 	}
 	return e.ctx
 }
 
 // advance ends the current era.
-func (e *era) advance() {
+func (e *epoch) advance() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.ctx != nil {
-		e.end()
+		e.cancel()
 	}
 	e.ctx = nil
 }
 
 // OnOtherData makes Forget call f, until stop is called. f must not wait for a call through the router.
 func (s *Slot) OnOtherData(f func()) (stop func()) {
-	e := &s.era
+	e := &s.epoch
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.told == nil {
-		e.told = map[*func()]struct{}{}
+	if e.callbacks == nil {
+		e.callbacks = map[*func()]struct{}{}
 	}
-	e.told[&f] = struct{}{}
+	e.callbacks[&f] = struct{}{}
 	return func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		delete(e.told, &f)
+		delete(e.callbacks, &f)
 	}
 }
 
 // Forget ends everything that depends on the data which the router has used so far. Call it before an [Uplink] connects
 // to another cluster. Remote watches end as if their history were compacted, so their owners read again.
 func (s *Slot) Forget() {
-	e := &s.era
+	e := &s.epoch
 	e.advance()
 	e.mu.Lock()
-	told := slices.Collect(maps.Keys(e.told))
+	callbacks := slices.Collect(maps.Keys(e.callbacks))
 	e.mu.Unlock()
 	s.seen.all.Store(0)
 	s.seen.remote.Store(0)
-	if o := s.now(); o != nil && o.isRemote {
-		o.remote.revision.Store(0)
+	if t := s.currentTarget(); t != nil && t.isRemote {
+		t.remote.revision.Store(0)
 	}
-	for _, f := range told {
+	for _, f := range callbacks {
 		(*f)()
 	}
 }
 
-// linearizable makes a linearizable read. Its revision is never below that of an answer from before the
+// linearizableRead makes a linearizable read. Its revision is never below that of an answer from before the
 // read began, unless the data was set back.
-func linearizable[T answer](ctx context.Context, u *Uplink, read func(context.Context) (T, error)) (T, error) {
+func linearizableRead[T response](ctx context.Context, u *Uplink, read func(context.Context) (T, error)) (T, error) {
 	before := u.revision.Load()
-	r, err := repeated(ctx, u, read)
+	r, err := retryRemoteRead(ctx, u, read)
 	if err != nil {
 		return r, err
 	}
@@ -86,7 +86,7 @@ func linearizable[T answer](ctx context.Context, u *Uplink, read func(context.Co
 			s.Forget()
 		}
 	}
-	raise(&u.revision, rev)
+	storeMax(&u.revision, rev)
 	u.reads.Proved()
 	return r, nil
 }

@@ -10,35 +10,35 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// An eraLease closes its keep-alive channels when the data is replaced, so that a concurrency.Session ends at once.
-type eraLease struct {
+// An epochLease closes its keep-alive channels when the data is replaced, so that a concurrency.Session ends at once.
+type epochLease struct {
 	clientv3.Lease // for all other calls
 	router         *Slot
 	newLessor      func() clientv3.Lease
 
 	mu     sync.Mutex
 	closed bool
-	era    context.Context
+	epoch  context.Context
 	lessor clientv3.Lease // renews the leases of era; nil before the first KeepAlive
 	detach func() bool    // from era
 }
 
-func (s *Slot) newLease(service pb.LeaseClient, c *clientv3.Client) *eraLease {
+func (s *Slot) newLease(service pb.LeaseClient, c *clientv3.Client) *epochLease {
 	newLessor := func() clientv3.Lease { return clientv3.NewLeaseFromLeaseClient(service, c, inprocess.FirstKeepAlive) }
-	return &eraLease{Lease: newLessor(), router: s, newLessor: newLessor}
+	return &epochLease{Lease: newLessor(), router: s, newLessor: newLessor}
 }
 
-func (l *eraLease) KeepAlive(ctx context.Context, id clientv3.LeaseID) (<-chan *clientv3.LeaseKeepAliveResponse, error) {
+func (l *epochLease) KeepAlive(ctx context.Context, id clientv3.LeaseID) (<-chan *clientv3.LeaseKeepAliveResponse, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
 		return l.Lease.KeepAlive(ctx, id) // fails as on any closed client
 	}
-	if l.lessor == nil || l.era.Err() != nil {
+	if l.lessor == nil || l.epoch.Err() != nil {
 		lessor := l.newLessor()
 		l.lessor = lessor
-		l.era = l.router.era.now()
-		l.detach = context.AfterFunc(l.era, func() {
+		l.epoch = l.router.epoch.current()
+		l.detach = context.AfterFunc(l.epoch, func() {
 			l.mu.Lock() // a lessor that is closed during its first KeepAlive never closes that channel
 			defer l.mu.Unlock()
 			lessor.Close()
@@ -47,7 +47,7 @@ func (l *eraLease) KeepAlive(ctx context.Context, id clientv3.LeaseID) (<-chan *
 	return l.lessor.KeepAlive(ctx, id)
 }
 
-func (l *eraLease) Close() error {
+func (l *epochLease) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true

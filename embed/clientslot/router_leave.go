@@ -16,15 +16,15 @@ import (
 // The member of this process may hang, or may have found no leader yet. Calls must not pay for that if
 // another member can serve them, or if the leader is only a moment away.
 
-// A stay lasts until the next Dismiss.
-type stay struct {
-	ctx context.Context
-	end context.CancelFunc
+// A dismissal lasts until the next Dismiss.
+type dismissal struct {
+	ctx    context.Context
+	cancel context.CancelFunc
 }
 
-func newStay() *stay {
-	ctx, end := context.WithCancel(context.Background())
-	return &stay{ctx, end}
+func newDismissal() *dismissal {
+	ctx, cancel := context.WithCancel(context.Background())
+	return &dismissal{ctx, cancel}
 }
 
 // TryLocal makes a call on the member m. If req is a linearizable read, [Slot.Dismiss] ends the call, and moved is
@@ -37,55 +37,55 @@ func TryLocal[T any](ctx context.Context, s *Slot, m LocalMember, req any, call 
 		v, err = call(ctx)
 		return v, false, err
 	}
-	here, cancel := wait.MergeCancel(ctx, s.stay.Load().ctx)
+	localCtx, cancel := wait.MergeCancel(ctx, s.dismissal.Load().ctx)
 	defer cancel()
 	// A read that waits for the database ignores its context. So a quorum check first waits for a read that runs on
 	// another goroutine. Doing that for all reads would slow them down.
 	if a, ok := m.(interface{ Answers(context.Context) error }); ok && bytes.Equal(read.GetKey(), quorumCheckKey) {
-		_ = a.Answers(here) // the call itself reports a member that has ended
+		_ = a.Answers(localCtx) // the call itself reports a member that has ended
 	}
-	if err = here.Err(); err == nil {
-		v, err = call(here)
+	if err = localCtx.Err(); err == nil {
+		v, err = call(localCtx)
 	}
-	return v, err != nil && here.Err() != nil && ctx.Err() == nil, err
+	return v, err != nil && localCtx.Err() != nil && ctx.Err() == nil, err
 }
 
-// movable makes a read on the router's target, and on its successor if it is dismissed meanwhile.
-func movable[T any](ctx context.Context, s *Slot, req any, read func(context.Context, *target) (T, error)) (v T, err error) {
+// readWithFailover makes a read on the router's target, and on its successor if it is dismissed meanwhile.
+func readWithFailover[T any](ctx context.Context, s *Slot, req any, read func(context.Context, *target) (T, error)) (v T, err error) {
 	for moved := true; moved; {
 		moved = false
-		v, err = on(ctx, s, func(by *target) (v T, err error) {
-			if by.isRemote {
-				return read(ctx, by)
+		v, err = withTarget(ctx, s, func(t *target) (v T, err error) {
+			if t.isRemote {
+				return read(ctx, t)
 			}
-			v, moved, err = TryLocal(ctx, s, by.member, req, func(ctx context.Context) (T, error) { return read(ctx, by) })
+			v, moved, err = TryLocal(ctx, s, t.member, req, func(ctx context.Context) (T, error) { return read(ctx, t) })
 			return v, err
 		})
 	}
 	return v, err
 }
 
-// firstLeaderWait is how long a stream waits for the first leader. It covers a start and an election.
-const firstLeaderWait = 5 * time.Second
+// firstLeaderTimeout is how long a stream waits for the first leader. It covers a start and an election.
+const firstLeaderTimeout = 5 * time.Second
 
 // errStarting has a code after which clients open their stream again, perhaps at another machine.
 var errStarting = status.Error(codes.Unavailable, "quorate: this machine has found no majority since its start; see peer status")
 
-// awaitStart holds back a stream that requires a leader until the target has had one. etcd accepts no connection before
+// awaitFirstLeader holds back a stream that requires a leader until the target has had one. etcd accepts no connection before
 // that. Its clients give up a watch for good at "no leader", so no restart may cause that error.
-func (s *Slot) awaitStart(ctx context.Context) error {
+func (s *Slot) awaitFirstLeader(ctx context.Context) error {
 	if !inprocess.RequiresLeader(ctx) {
 		return nil
 	}
-	timeout := time.NewTimer(firstLeaderWait)
+	timeout := time.NewTimer(firstLeaderTimeout)
 	defer timeout.Stop()
 	for {
 		s.mu.Lock()
-		o, changed := s.now(), s.news.Changed()
+		t, changed := s.currentTarget(), s.quorumChanged.Changed()
 		s.mu.Unlock()
 		var ready <-chan struct{}
-		if o != nil {
-			m, starts := o.member.(interface{ Ready() <-chan struct{} })
+		if t != nil {
+			m, starts := t.member.(interface{ Ready() <-chan struct{} })
 			if !starts {
 				return nil
 			}
@@ -94,7 +94,7 @@ func (s *Slot) awaitStart(ctx context.Context) error {
 		select {
 		case <-ready:
 			return nil
-		case <-s.life.Done():
+		case <-s.ctx.Done():
 			return nil // the stream reports that
 		case <-changed:
 		case <-timeout.C:

@@ -13,24 +13,26 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// frozen is a member whose disk hangs. Its reads wait for raft, or for the database if that is locked.
-type frozen struct {
+// frozenMember is a member whose disk hangs. Its reads wait for raft, or for the database if that is locked.
+type frozenMember struct {
 	pb.KVClient
 	locked bool
 	ready  chan struct{}
 }
 
-func (f frozen) Calls() *inprocess.Calls { return &inprocess.Calls{KV: f, Endpoint: anyMember} }
-func (f frozen) Ready() <-chan struct{}  { return f.ready }
+func (f frozenMember) Calls() *inprocess.Calls {
+	return &inprocess.Calls{KV: f, Endpoint: membersEndpoint}
+}
+func (f frozenMember) Ready() <-chan struct{} { return f.ready }
 
-func (f frozen) Answers(ctx context.Context) error {
+func (f frozenMember) Answers(ctx context.Context) error {
 	if f.locked {
 		<-ctx.Done()
 	}
 	return ctx.Err()
 }
 
-func (f frozen) Range(ctx context.Context, _ *pb.RangeRequest, _ ...grpc.CallOption) (*pb.RangeResponse, error) {
+func (f frozenMember) Range(ctx context.Context, _ *pb.RangeRequest, _ ...grpc.CallOption) (*pb.RangeResponse, error) {
 	if f.locked {
 		time.Sleep(time.Hour)
 	}
@@ -40,9 +42,9 @@ func (f frozen) Range(ctx context.Context, _ *pb.RangeRequest, _ ...grpc.CallOpt
 
 // A read that waits for a frozen member is answered by others as soon as they serve the process.
 func TestReadsLeaveFrozenMember(t *testing.T) {
-	for key, m := range map[string]frozen{"k": {}, string(quorumCheckKey): {locked: true}} {
+	for key, m := range map[string]frozenMember{"k": {}, string(quorumCheckKey): {locked: true}} {
 		withCluster(t, func(t *testing.T, c *fakeCluster, client *clientv3.Client) {
-			others := c.router.now().remote
+			others := c.router.currentTarget().remote
 			c.router.Put(m)
 			time.AfterFunc(time.Second, func() { c.router.PutUplink(others); c.router.Dismiss(m) })
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -57,7 +59,7 @@ func TestReadsLeaveFrozenMember(t *testing.T) {
 // A stream that requires a leader waits for the first one. Without one, its client is told to try again.
 func TestStreamsAwaitFirstLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, m := New(), frozen{ready: make(chan struct{})}
+		s, m := New(), frozenMember{ready: make(chan struct{})}
 		defer s.Close()
 		open := func(ctx context.Context) (time.Duration, error) {
 			began := time.Now()

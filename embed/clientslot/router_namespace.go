@@ -16,18 +16,18 @@ import (
 // closed namespace end when they get such a response. Other watches must accept such a response at any time anyway.
 
 // Watch implements clientv3.Watcher.
-func (w *keptWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+func (w *sharedWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
 	from := w.Watcher.Watch(ctx, key, opts...)
 	if !etcdpatch.OfNamespace("Watch") {
 		return from
 	}
 	out := make(chan clientv3.WatchResponse)
-	go w.pass(ctx, from, out, w.whenNamespaceCloses())
+	go w.forward(ctx, from, out, w.whenNamespaceCloses())
 	return out
 }
 
 // Close leaves the watches of other users open. It lets a closed namespace end its own watches.
-func (w *keptWatcher) Close() error {
+func (w *sharedWatcher) Close() error {
 	if etcdpatch.OfNamespace("Close") {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -36,16 +36,16 @@ func (w *keptWatcher) Close() error {
 	return nil
 }
 
-// closedTold is how many empty responses a watch gets after a Close. One is not enough: if a
+// closeWakeups is how many empty responses a watch gets after a Close. One is not enough: if a
 // consumer reads at that moment, the watch may deliver the response and miss the Close.
-const closedTold = 40
+const closeWakeups = 40
 
-// pass forwards the responses of a namespace's watch, and adds the empty responses after a Close.
-func (w *keptWatcher) pass(ctx context.Context, from clientv3.WatchChan, out chan<- clientv3.WatchResponse, closed <-chan struct{}) {
+// forward forwards the responses of a namespace's watch, and adds the empty responses after a Close.
+func (w *sharedWatcher) forward(ctx context.Context, from clientv3.WatchChan, out chan<- clientv3.WatchResponse, closed <-chan struct{}) {
 	defer close(out)
 	last := clientv3.WatchResponse{Header: &pb.ResponseHeader{}}
-	var again <-chan time.Time
-	pause, left := time.Millisecond, 0
+	var wakeup <-chan time.Time
+	delay, left := time.Millisecond, 0
 	for {
 		var r clientv3.WatchResponse
 		ok := true
@@ -54,15 +54,15 @@ func (w *keptWatcher) pass(ctx context.Context, from clientv3.WatchChan, out cha
 			last.Header = r.Header
 		case <-closed:
 			closed = w.whenNamespaceCloses()
-			pause, left = time.Millisecond, closedTold
-			again = time.After(pause)
+			delay, left = time.Millisecond, closeWakeups
+			wakeup = time.After(delay)
 			continue
-		case <-again:
+		case <-wakeup:
 			r = last
 			left--
 			if left > 0 {
-				pause = min(2*pause, time.Second)
-				again = time.After(pause)
+				delay = min(2*delay, time.Second)
+				wakeup = time.After(delay)
 			}
 		}
 		if !ok {
@@ -78,7 +78,7 @@ func (w *keptWatcher) pass(ctx context.Context, from clientv3.WatchChan, out cha
 	}
 }
 
-func (w *keptWatcher) whenNamespaceCloses() <-chan struct{} {
+func (w *sharedWatcher) whenNamespaceCloses() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.namespaceClosed.Changed()

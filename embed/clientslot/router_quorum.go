@@ -10,19 +10,19 @@ import (
 
 // The router's quorum state is that of its target, since all calls of the process go there.
 
-// fact returns what the target knows of a majority.
-func (o *target) fact() majority.Fact {
-	if o.isRemote {
-		return o.remote.Fact()
+// quorumState returns what the target knows of a majority.
+func (t *target) quorumState() majority.Fact {
+	if t.isRemote {
+		return t.remote.Fact()
 	}
-	return o.quorum.Look().Fact()
+	return t.quorum.Look().Fact()
 }
 
-// answered notes a linearizable read. A member confirms its quorum by itself, a moment later. But a caller that has its
+// confirmQuorum notes a linearizable read. A member confirms its quorum by itself, a moment later. But a caller that has its
 // answer must not hear that there is no majority.
-func (o *target) answered() {
-	if !o.isRemote && !o.quorum.Sure() {
-		o.quorum.Proved()
+func (t *target) confirmQuorum() {
+	if !t.isRemote && !t.quorum.Sure() {
+		t.quorum.Proved()
 	}
 }
 
@@ -30,30 +30,30 @@ func (o *target) answered() {
 func (s *Slot) Majority() (majority.Fact, <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.factLocked(), s.news.Changed()
+	return s.quorumStateLocked(), s.quorumChanged.Changed()
 }
 
-func (s *Slot) factLocked() majority.Fact {
-	if s.now() == nil {
+func (s *Slot) quorumStateLocked() majority.Fact {
+	if s.currentTarget() == nil {
 		return majority.Fact{Proven: s.confirmed, Lost: majority.ErrNoMember}
 	}
-	f := s.now().fact()
+	f := s.currentTarget().quorumState()
 	if f.Proven.IsZero() {
 		f.Proven = s.confirmed
 	}
 	return f
 }
 
-func (s *Slot) factChanged() {
+func (s *Slot) onQuorumChange() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.news.Broadcast()
+	s.quorumChanged.Broadcast()
 }
 
 // Refresh starts a quorum check in the background, if the last confirmation is old. A member needs no such call.
 func (s *Slot) Refresh() {
-	if o := s.now(); o != nil && o.isRemote {
-		o.remote.Refresh()
+	if t := s.currentTarget(); t != nil && t.isRemote {
+		t.remote.Refresh()
 	}
 }
 
@@ -63,8 +63,8 @@ func (s *Slot) Prove(ctx context.Context) error {
 	if _, err := (&routerKV{s}).Range(ctx, &pb.RangeRequest{Key: quorumCheckKey, CountOnly: true}); err != nil {
 		return err
 	}
-	if o := s.now(); o != nil && o.isRemote {
-		return o.remote.ProveWay(ctx)
+	if t := s.currentTarget(); t != nil && t.isRemote {
+		return t.remote.ProveWay(ctx)
 	}
 	return nil
 }

@@ -18,23 +18,23 @@ func (s *Slot) ResumeWatchesUntil(ctx context.Context) { s.resume = ctx }
 
 // awaitTarget returns the target on which the watch continues. If there is none, it returns the watch's last response
 // instead, which is nil if the consumer gets none.
-func (f *following) awaitTarget(ctx context.Context) (*target, *clientv3.WatchResponse) {
-	s := f.w.router
+func (rw *resumableWatch) awaitTarget(ctx context.Context) (*target, *clientv3.WatchResponse) {
+	s := rw.w.router
 	var replaced, stopped <-chan struct{}
 	var leaderless <-chan time.Time
-	if f.era != nil {
-		replaced = f.era.Done()
+	if rw.epoch != nil {
+		replaced = rw.epoch.Done()
 	}
-	if f.interrupted {
+	if rw.interrupted {
 		stopped = s.resume.Done()
 		if inprocess.RequiresLeader(ctx) {
-			leaderless = time.After(firstLeaderWait)
+			leaderless = time.After(firstLeaderTimeout)
 		}
 	}
 	for {
 		s.mu.Lock()
-		o := s.now()
-		changed := s.news.Changed()
+		t := s.currentTarget()
+		changed := s.quorumChanged.Changed()
 		s.mu.Unlock()
 		var ready <-chan struct{}
 		switch {
@@ -42,18 +42,18 @@ func (f *following) awaitTarget(ctx context.Context) (*target, *clientv3.WatchRe
 			return nil, historyReplaced()
 		case wait.Closed(stopped):
 			return nil, watchFailure(rpctypes.ErrStopped)
-		case ctx.Err() != nil, f.w.isClosing():
+		case ctx.Err() != nil, rw.w.isClosing():
 			return nil, nil
-		case o == nil, f.interrupted && o.stopped():
+		case t == nil, rw.interrupted && t.stopped():
 		default:
 			// A member that has only just started would refuse a watch that requires a leader.
-			m, starts := o.member.(interface{ Ready() <-chan struct{} })
+			m, starts := t.member.(interface{ Ready() <-chan struct{} })
 			if !starts || !inprocess.RequiresLeader(ctx) || wait.Closed(m.Ready()) {
-				return o, nil
+				return t, nil
 			}
 			ready = m.Ready()
 			if leaderless == nil {
-				leaderless = time.After(firstLeaderWait)
+				leaderless = time.After(firstLeaderTimeout)
 			}
 		}
 		select {
@@ -64,43 +64,43 @@ func (f *following) awaitTarget(ctx context.Context) (*target, *clientv3.WatchRe
 		case <-replaced:
 		case <-stopped:
 		case <-ctx.Done():
-		case <-f.w.closing:
+		case <-rw.w.closing:
 		}
 	}
 }
 
 // stopped reports whether the target is a member that accepts no more watches.
-func (o *target) stopped() bool {
-	m, ok := o.calls.Watcher.(mover)
+func (t *target) stopped() bool {
+	m, ok := t.calls.Watcher.(movableWatcher)
 	return ok && m.Stopped()
 }
 
 // changedCluster records which cluster has sent r, and reports whether the watch's position belongs to another one. A
 // position in an empty store is valid in any cluster, so a watch survives a cluster that is abandoned while it forms.
-func (f *following) changedCluster(r clientv3.WatchResponse) bool {
+func (rw *resumableWatch) changedCluster(r clientv3.WatchResponse) bool {
 	const firstWrite = 2 // the revision of an empty store is 1
-	previous, current := f.cluster, r.Header.GetClusterId()
+	previous, current := rw.cluster, r.Header.GetClusterId()
 	if current == 0 {
 		return false
 	}
-	f.cluster = current
-	return previous != 0 && previous != current && f.next > firstWrite
+	rw.cluster = current
+	return previous != 0 && previous != current && rw.nextRev > firstWrite
 }
 
 // sendLast delivers the last response, if there is one. A consumer that keeps up gets it even while the router closes.
-func (f *following) sendLast(ctx context.Context, last *clientv3.WatchResponse) {
+func (rw *resumableWatch) sendLast(ctx context.Context, last *clientv3.WatchResponse) {
 	if last == nil || ctx.Err() != nil {
 		return
 	}
 	select {
-	case f.out <- *last:
+	case rw.out <- *last:
 		return
 	default:
 	}
 	select {
-	case f.out <- *last:
+	case rw.out <- *last:
 	case <-ctx.Done():
-	case <-f.w.closing:
+	case <-rw.w.closing:
 	}
 }
 

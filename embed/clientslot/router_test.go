@@ -15,19 +15,21 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// answering is a member that ends each transaction and each read with err.
-type answering struct {
+// stubMember is a member that ends each transaction and each read with err.
+type stubMember struct {
 	pb.KVClient
 	err error
 }
 
-func (a answering) Calls() *inprocess.Calls { return &inprocess.Calls{KV: a, Endpoint: anyMember} }
+func (a stubMember) Calls() *inprocess.Calls {
+	return &inprocess.Calls{KV: a, Endpoint: membersEndpoint}
+}
 
-func (a answering) Range(context.Context, *pb.RangeRequest, ...grpc.CallOption) (*pb.RangeResponse, error) {
+func (a stubMember) Range(context.Context, *pb.RangeRequest, ...grpc.CallOption) (*pb.RangeResponse, error) {
 	return &pb.RangeResponse{}, a.err
 }
 
-func (a answering) Txn(context.Context, *pb.TxnRequest, ...grpc.CallOption) (*pb.TxnResponse, error) {
+func (a stubMember) Txn(context.Context, *pb.TxnRequest, ...grpc.CallOption) (*pb.TxnResponse, error) {
 	return &pb.TxnResponse{}, a.err
 }
 
@@ -36,10 +38,10 @@ func TestReadsOutliveRemovedMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New()
 		defer s.Close()
-		s.Put(answering{err: failure.ErrRemoved})
+		s.Put(stubMember{err: failure.ErrRemoved})
 		c, ctx := s.Client(), t.Context()
 		time.AfterFunc(time.Second, s.Clear)
-		time.AfterFunc(time.Minute, func() { s.Put(answering{}) })
+		time.AfterFunc(time.Minute, func() { s.Put(stubMember{}) })
 		if _, err := c.Txn(ctx).Then(clientv3.OpPut("k", "v")).Commit(); !errors.Is(err, failure.ErrRemoved) {
 			t.Errorf("the write ended with %v", err)
 		}

@@ -18,17 +18,17 @@ import (
 // once there is one. A watch resumes on the next target, after its last delivered event. For a local member that stops,
 // see [Slot.ResumeWatchesUntil].
 type routerWatcher struct {
-	router   *Slot
-	closing  chan struct{}
-	mu       sync.Mutex     // orders the start of goroutines and Close
-	waiting  sync.WaitGroup // goroutines of watches that are not on this process's own member
-	progress atomic.Bool    // RequestProgress has been called
+	router     *Slot
+	closing    chan struct{}
+	mu         sync.Mutex     // orders the start of goroutines and Close
+	forwarders sync.WaitGroup // goroutines of watches that are not on this process's own member
+	progress   atomic.Bool    // RequestProgress has been called
 }
 
-// A mover is a member's watcher whose watches can go on elsewhere. After Move, each watch of
+// A movableWatcher is a member's watcher whose watches can go on elsewhere. After Move, each watch of
 // WatchMovable calls its heir. The heir gets the watch's channel, and the first revision that was not
 // delivered.
-type mover interface {
+type movableWatcher interface {
 	WatchMovable(ctx context.Context, key string, opts []clientv3.OpOption, heir func(out chan clientv3.WatchResponse, next int64)) clientv3.WatchChan
 	Move()
 	Stopped() bool
@@ -40,46 +40,46 @@ func (w *routerWatcher) Watch(ctx context.Context, key string, opts ...clientv3.
 	if w.isClosing() {
 		return closedWatch()
 	}
-	o := w.router.now()
-	if o != nil && !o.isRemote {
-		return w.watchLocal(ctx, o, key, opts)
+	t := w.router.currentTarget()
+	if t != nil && !t.isRemote {
+		return w.watchLocal(ctx, t, key, opts)
 	}
-	f := w.newFollowing(key, opts, make(chan clientv3.WatchResponse))
-	if f.next != 0 {
-		f.era = w.router.era.now()
+	rw := w.newResumableWatch(key, opts, make(chan clientv3.WatchResponse))
+	if rw.nextRev != 0 {
+		rw.epoch = w.router.epoch.current()
 	}
-	var in *leg
-	if o != nil {
-		in = f.open(ctx, o) // the watch is registered when this call returns
+	var in *upstream
+	if t != nil {
+		in = rw.open(ctx, t) // the watch is registered when this call returns
 	}
-	f.start(ctx, in)
-	return f.out
+	rw.start(ctx, in)
+	return rw.out
 }
 
 // watchLocal opens a watch on this process's member. Until Dismiss, no goroutine stands in between.
-func (w *routerWatcher) watchLocal(ctx context.Context, o *target, key string, opts []clientv3.OpOption) clientv3.WatchChan {
-	m, ok := o.calls.Watcher.(mover)
+func (w *routerWatcher) watchLocal(ctx context.Context, t *target, key string, opts []clientv3.OpOption) clientv3.WatchChan {
+	m, ok := t.calls.Watcher.(movableWatcher)
 	if !ok {
-		return o.calls.Watcher.Watch(ctx, key, opts...)
+		return t.calls.Watcher.Watch(ctx, key, opts...)
 	}
 	opts = slices.Clone(opts)
-	era := w.router.era.now()
+	dataEpoch := w.router.epoch.current()
 	return m.WatchMovable(ctx, key, opts, func(out chan clientv3.WatchResponse, next int64) {
-		f := w.newFollowing(key, opts, out)
-		f.era = era
-		f.cluster = m.ClusterID()
-		f.interrupted = m.Stopped()
+		rw := w.newResumableWatch(key, opts, out)
+		rw.epoch = dataEpoch
+		rw.cluster = m.ClusterID()
+		rw.interrupted = m.Stopped()
 		if next != inprocess.Unopened {
-			f.next = next
-			f.created = false
+			rw.nextRev = next
+			rw.created = false
 		}
-		f.start(ctx, nil)
+		rw.start(ctx, nil)
 	})
 }
 
-func (w *routerWatcher) newFollowing(key string, opts []clientv3.OpOption, out chan clientv3.WatchResponse) *following {
+func (w *routerWatcher) newResumableWatch(key string, opts []clientv3.OpOption, out chan clientv3.WatchResponse) *resumableWatch {
 	op := clientv3.OpWatch(key, opts...)
-	return &following{w: w, key: key, opts: opts, out: out, next: op.Rev(), created: op.IsCreatedNotify(), progress: op.IsProgressNotify()}
+	return &resumableWatch{w: w, key: key, opts: opts, out: out, nextRev: op.Rev(), created: op.IsCreatedNotify(), progress: op.IsProgressNotify()}
 }
 
 func (w *routerWatcher) isClosing() bool {
@@ -91,81 +91,81 @@ func (w *routerWatcher) isClosing() bool {
 	}
 }
 
-// following is a watch that may resume on another target.
-type following struct {
+// resumableWatch is a watch that may resume on another target.
+type resumableWatch struct {
 	w        *routerWatcher
 	key      string
 	opts     []clientv3.OpOption
 	out      chan clientv3.WatchResponse
-	next     int64 // the first revision that was not delivered; 0 means only future events
+	nextRev  int64 // the first revision that was not delivered; 0 means only future events
 	created  bool  // the caller still waits for the created response
 	progress bool  // the caller wants progress responses
 
-	era         context.Context // ends with the data that next refers to; nil while next refers to none
+	epoch       context.Context // ends with the data that next refers to; nil while next refers to none
 	cluster     uint64          // the ID of the cluster that next refers to; 0 if unknown
 	interrupted bool            // the previous target was a member, and has stopped
 }
 
-// A leg is the part of a watch's life on one target.
-type leg struct {
-	by  *target
-	in  clientv3.WatchChan
-	ctx context.Context // also ends with the era, and with the remote quorum if the watch requires a leader
-	end func()
+// A upstream is the part of a watch's life on one target.
+type upstream struct {
+	target *target
+	in     clientv3.WatchChan
+	ctx    context.Context // also ends with the era, and with the remote quorum if the watch requires a leader
+	cancel func()
 
 	moved chan int64 // gets the next revision when the local member has let the watch go
 }
 
 // open opens the watch on a target, after its last delivered event.
-func (f *following) open(ctx context.Context, o *target) *leg {
-	if f.era == nil {
-		f.era = f.w.router.era.now()
+func (rw *resumableWatch) open(ctx context.Context, t *target) *upstream {
+	if rw.epoch == nil {
+		rw.epoch = rw.w.router.epoch.current()
 	}
-	l := &leg{by: o, ctx: ctx, end: func() {}}
-	opts := append(slices.Clip(f.opts), clientv3.WithCreatedNotify(), clientv3.WithRev(f.next))
-	if m, ok := o.calls.Watcher.(mover); ok {
-		l.ctx, l.end = wait.MergeCancel(ctx, f.era)
-		l.moved = make(chan int64, 1)
-		l.in = m.WatchMovable(l.ctx, f.key, opts, func(out chan clientv3.WatchResponse, next int64) {
-			l.moved <- next
+	up := &upstream{target: t, ctx: ctx, cancel: func() {}}
+	opts := append(slices.Clip(rw.opts), clientv3.WithCreatedNotify(), clientv3.WithRev(rw.nextRev))
+	if m, ok := t.calls.Watcher.(movableWatcher); ok {
+		up.ctx, up.cancel = wait.MergeCancel(ctx, rw.epoch)
+		up.moved = make(chan int64, 1)
+		up.in = m.WatchMovable(up.ctx, rw.key, opts, func(out chan clientv3.WatchResponse, next int64) {
+			up.moved <- next
 			close(out)
 		})
-		return l
+		return up
 	}
-	if o.isRemote {
-		current, end := ctx, l.end
+	if t.isRemote {
+		current, cancel := ctx, up.cancel
 		if inprocess.RequiresLeader(ctx) {
-			current, end = o.remote.whileCurrent(ctx)
+			current, cancel = t.remote.withQuorum(ctx)
 		}
-		both, endBoth := wait.MergeCancel(current, f.era)
-		l.ctx, l.end = both, func() { endBoth(); end() }
+		both, cancelBoth := wait.MergeCancel(current, rw.epoch)
+		up.ctx, up.cancel = both, func() { cancelBoth(); cancel() }
 	}
-	l.in = o.calls.Watcher.Watch(l.ctx, f.key, opts...)
-	return l
+	up.in = t.calls.Watcher.Watch(up.ctx, rw.key, opts...)
+	return up
 }
 
 // start delivers the watch's responses from one target after the other, beginning with l unless that is nil.
-func (f *following) start(ctx context.Context, l *leg) {
-	f.w.mu.Lock()
-	defer f.w.mu.Unlock()
-	if f.w.isClosing() {
-		close(f.out)
+func (rw *resumableWatch) start(ctx context.Context, up *upstream) {
+	rw.w.mu.Lock()
+	defer rw.w.mu.Unlock()
+	if rw.w.isClosing() {
+		close(rw.out)
 		return
 	}
-	f.w.waiting.Go(func() {
-		defer close(f.out)
-		for ; ; l = nil {
-			if l == nil {
-				o, last := f.awaitTarget(ctx)
-				if o == nil {
-					f.sendLast(ctx, last)
+	rw.w.forwarders.Go(func() {
+		defer close(rw.out)
+		for ; ; up = nil {
+			if up == nil {
+				t, last := rw.awaitTarget(ctx)
+				if t == nil {
+					rw.sendLast(ctx, last)
 					return
 				}
-				l = f.open(ctx, o)
+				up = rw.open(ctx, t)
 			}
-			resumes := f.follow(ctx, l)
-			f.interrupted = l.by.stopped()
-			l.end()
+			resumes := rw.forward(ctx, up)
+			rw.interrupted = up.target.stopped()
+			up.cancel()
 			if !resumes {
 				return
 			}
@@ -173,53 +173,53 @@ func (f *following) start(ctx context.Context, l *leg) {
 	})
 }
 
-// follow delivers the responses from one target until they end, and reports whether the watch resumes on the next one.
-func (f *following) follow(ctx context.Context, l *leg) bool {
+// forward delivers the responses from one target until they end, and reports whether the watch resumes on the next one.
+func (rw *resumableWatch) forward(ctx context.Context, up *upstream) bool {
 	for {
 		var r clientv3.WatchResponse
 		var open bool
 		// The member behind an unused remote connection may die unnoticed. So the watch comes back at once, if it knows
 		// where to resume.
-		var returned <-chan struct{}
-		if f.next != 0 {
-			returned = l.by.returned
+		var localSet <-chan struct{}
+		if rw.nextRev != 0 {
+			localSet = up.target.localSet
 		}
 		select {
-		case r, open = <-l.in:
-		case <-returned:
+		case r, open = <-up.in:
+		case <-localSet:
 			return true
-		case <-f.w.closing:
+		case <-rw.w.closing:
 			return false
 		}
 		switch ended := !open || r.Err() != nil; {
 		case ctx.Err() != nil:
 			return false
-		case f.era != nil && f.era.Err() != nil:
+		case rw.epoch != nil && rw.epoch.Err() != nil:
 			r = *historyReplaced()
-		case f.changedCluster(r):
+		case rw.changedCluster(r):
 			r = *historyReplaced()
 		case !ended:
-		case l.by.isRemote && l.by.calls.Life.Err() != nil: // the remote connection was closed
+		case up.target.isRemote && up.target.calls.Life.Err() != nil: // the remote connection was closed
 			return true
-		case l.ctx.Err() != nil && f.w.router.now() != l.by: // the quorum of a former target does not count
+		case up.ctx.Err() != nil && rw.w.router.currentTarget() != up.target: // the quorum of a former target does not count
 			return true
-		case l.ctx.Err() != nil:
+		case up.ctx.Err() != nil:
 			r = clientv3.WatchResponse{Header: &pb.ResponseHeader{}, Canceled: true, CancelReason: rpctypes.ErrNoLeader.Error()}
-		case !open && len(l.moved) > 0:
-			f.next = max(f.next, <-l.moved)
+		case !open && len(up.moved) > 0:
+			rw.nextRev = max(rw.nextRev, <-up.moved)
 			return true
 		case !open:
 			return false
 		}
-		f.w.router.seen.note(l.by, r.Header.GetRevision())
-		if !f.wanted(&r) {
+		rw.w.router.seen.record(up.target, r.Header.GetRevision())
+		if !rw.advance(&r) {
 			continue
 		}
 		select {
-		case f.out <- r:
+		case rw.out <- r:
 		case <-ctx.Done():
 			return false
-		case <-f.w.closing:
+		case <-rw.w.closing:
 			return false
 		}
 		if r.Err() != nil {
@@ -228,40 +228,40 @@ func (f *following) follow(ctx context.Context, l *leg) bool {
 	}
 }
 
-// wanted records the position of the watch, and reports whether the caller should get r.
+// advance records the position of the watch, and reports whether the caller should get r.
 // After a reconnect, clientv3 may repeat events that were already delivered.
-func (f *following) wanted(r *clientv3.WatchResponse) bool {
+func (rw *resumableWatch) advance(r *clientv3.WatchResponse) bool {
 	if r.Err() != nil {
 		return true
 	}
-	told := slices.IndexFunc(r.Events, func(e *clientv3.Event) bool { return e.Kv.ModRevision >= f.next })
+	firstNew := slices.IndexFunc(r.Events, func(e *clientv3.Event) bool { return e.Kv.ModRevision >= rw.nextRev })
 	switch {
-	case told >= 0:
-		r.Events = r.Events[told:]
-		f.next = r.Events[len(r.Events)-1].Kv.ModRevision + 1
+	case firstNew >= 0:
+		r.Events = r.Events[firstNew:]
+		rw.nextRev = r.Events[len(r.Events)-1].Kv.ModRevision + 1
 		return true
 	case len(r.Events) > 0:
 		return false
 	case r.Created:
-		if f.next == 0 {
-			f.next = r.Header.Revision + 1
+		if rw.nextRev == 0 {
+			rw.nextRev = r.Header.Revision + 1
 		}
-		tell := f.created
-		f.created = false
-		return tell
+		deliver := rw.created
+		rw.created = false
+		return deliver
 	}
-	f.next = max(f.next, r.Header.Revision+1)
-	return f.progress || f.w.progress.Load()
+	rw.nextRev = max(rw.nextRev, r.Header.Revision+1)
+	return rw.progress || rw.w.progress.Load()
 }
 
 // RequestProgress implements clientv3.Watcher. If the router has no target, it waits for one.
 func (w *routerWatcher) RequestProgress(ctx context.Context) error {
-	o, err := w.router.wait(ctx)
+	t, err := w.router.awaitTarget(ctx)
 	if err != nil {
 		return err
 	}
 	w.progress.Store(true)
-	return o.calls.Watcher.RequestProgress(ctx)
+	return t.calls.Watcher.RequestProgress(ctx)
 }
 
 // Close waits for the watches that are not on the local member. The member ends
@@ -272,7 +272,7 @@ func (w *routerWatcher) Close() error {
 		close(w.closing)
 	}
 	w.mu.Unlock()
-	w.waiting.Wait()
+	w.forwarders.Wait()
 	return nil
 }
 

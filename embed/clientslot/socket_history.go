@@ -36,9 +36,9 @@ func (s *Slot) CheckpointSocketWatches() {
 	connected := len(s.socket.streams) > 0
 	s.socket.mu.Unlock()
 	if connected {
-		previous := s.stay.Swap(newStay())
-		previous.end() // see Dismissed
-		wait.Sleep(s.life, flushDelay)
+		previous := s.dismissal.Swap(newDismissal())
+		previous.cancel() // see Dismissed
+		wait.Sleep(s.ctx, flushDelay)
 	}
 }
 
@@ -54,9 +54,9 @@ func (s *Slot) ReplaceHistory(stop func() error) error {
 	}
 	s.socket.mu.Unlock()
 	if connected {
-		wait.Sleep(s.life, flushDelay)
+		wait.Sleep(s.ctx, flushDelay)
 	}
-	defer s.era.advance() // only after stop, or the owners of the watches would read the old data again
+	defer s.epoch.advance() // only after stop, or the owners of the watches would read the old data again
 	return stop()
 }
 
