@@ -8,9 +8,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// A serializable read is answered from one member's copy. On a single member such reads never go back in time. Here the
-// next call may reach another member, which may be behind. So the router remembers the highest revision that it has
-// seen. If an answer is older, the router makes a linearizable read, so that the member catches up, and then retries.
+// revisions keeps serializable reads monotonic. They are served from one member's local state, and the next call may
+// reach another member that lags. So the router tracks the highest revision that it has seen. If a response is older,
+// it makes a linearizable read, so that the member catches up, and then retries.
 type revisions struct {
 	all    atomic.Int64 // from any target
 	remote atomic.Int64 // the highest revision from members of other processes
@@ -21,7 +21,6 @@ type response interface{ GetHeader() *pb.ResponseHeader }
 // RemoteRevision returns the highest revision that a member of another process has returned, or 0.
 func (s *Slot) RemoteRevision() int64 { return s.seen.remote.Load() }
 
-// record records a revision that a target has returned.
 func (r *revisions) record(t *target, rev int64) {
 	storeMax(&r.all, rev)
 	if t.isRemote {
@@ -35,8 +34,8 @@ func storeMax(to *atomic.Int64, rev int64) {
 	}
 }
 
-// floor returns the lowest acceptable revision for an answer from the given target. For the local member, only
-// revisions from remote members count, because the local member must answer from its copy even without a majority.
+// floor returns the lowest acceptable revision for a response from t. For the local member only remote revisions count,
+// because it must serve serializable reads even without a quorum.
 func (r *revisions) floor(t *target) int64 {
 	if t.isRemote {
 		return r.all.Load()
@@ -44,7 +43,7 @@ func (r *revisions) floor(t *target) int64 {
 	return r.remote.Load()
 }
 
-// callAndRecord makes one call on the router's target, and records the revision of the answer.
+// callAndRecord makes one call on the router's target, and records the revision of the response.
 func callAndRecord[T response](ctx context.Context, s *Slot, f func(*target) (T, error)) (T, error) {
 	return withTarget(ctx, s, func(t *target) (T, error) {
 		v, err := f(t)
@@ -53,7 +52,7 @@ func callAndRecord[T response](ctx context.Context, s *Slot, f func(*target) (T,
 	})
 }
 
-// monotonicRead is like noted, for a serializable read. Its answer is never older than an earlier answer.
+// monotonicRead is like callAndRecord, for a serializable read. Its response is never older than an earlier one.
 func monotonicRead[T response](ctx context.Context, s *Slot, read func(*target) (T, error)) (T, error) {
 	return callAndRecord(ctx, s, func(t *target) (T, error) {
 		for probed := false; ; probed = true {
@@ -77,7 +76,7 @@ func monotonicRead[T response](ctx context.Context, s *Slot, read func(*target) 
 	})
 }
 
-// isSerializable reports whether etcd answers a transaction from one member's copy.
+// isSerializable reports whether etcd serves a transaction from one member's local state.
 func isSerializable(t *pb.TxnRequest) bool {
 	for _, ops := range [][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
 		for _, op := range ops {

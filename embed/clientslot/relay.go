@@ -131,8 +131,7 @@ func relay(from grpc.ServerStream, to grpc.ClientConnInterface) error {
 	}
 }
 
-// relayContext returns the context for the relayed call. It keeps the caller's marks: that the call may use the
-// reserve, and that it requires a leader.
+// relayContext carries over two flags of the caller: that it may use the reserve, and that it requires a leader.
 func relayContext(ctx context.Context) context.Context {
 	if space.MayUseReserve(ctx) {
 		ctx = space.Reserve(ctx)
@@ -143,7 +142,6 @@ func relayContext(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 }
 
-// toStatusError returns err as a gRPC status error.
 func toStatusError(err error) error {
 	if _, ok := status.FromError(err); ok {
 		return err

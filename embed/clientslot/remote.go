@@ -31,19 +31,18 @@ import (
 // first message from its member, which confirms that the member serves requests.
 type Members interface {
 	Dial(context.Context) (net.Conn, error)  // connects to the member that serves reads and watches from now on
-	Other(context.Context) (net.Conn, error) // connects to a member other than Dial's, for a test read
-	Leave()                                  // ends the connection of Dial, and avoids its member for a while
+	Other(context.Context) (net.Conn, error) // connects to a member other than Dial's, for a probe
+	Leave()                                  // closes Dial's connection, and avoids its member for a while
 
-	// Return ends Dial's connection if the preferred member serves requests again and that
-	// connection goes to another member. The function serves tests a connection to the
-	// preferred member, and closes that connection.
+	// Return fails back: it closes Dial's connection to another member if the preferred one is healthy again. serves
+	// probes a connection to the preferred member, and closes it.
 	Return(ctx context.Context, serves func(net.Conn) bool)
 
 	// Lead connects to the member that leads raft, for writes. ask gets the leader's raft ID from the
 	// member that Dial connected to, so ask needs no new connection. The ID is 0 if there is no
 	// leader.
 	Lead(ctx context.Context, ask func(context.Context) (uint64, error)) (net.Conn, error)
-	// Look ends the connection of Lead if another member leads, or if the parameter anew is true.
+	// Look rechecks the leader. It closes Lead's connection if another member leads, or if anew is true.
 	Look(ctx context.Context, anew bool)
 }
 
@@ -66,17 +65,17 @@ type Uplink struct {
 	refusals refusals
 
 	reads, writes             majority.Record           // see remote_quorum.go
-	lastWrite                 atomic.Pointer[time.Time] // see written
+	lastWrite                 atomic.Pointer[time.Time] // see writeToLeader
 	quorum                    quorumPeriod
-	readOverdue, writeOverdue chan struct{} // signal that a read is late, and that the leader is late
-	checkRequested            chan struct{} // somebody wants a new quorum check
+	readOverdue, writeOverdue chan struct{}
+	checkRequested            chan struct{} // see Refresh
 
 	router   atomic.Pointer[Slot] // nil before PutUplink
 	revision atomic.Int64         // of the newest linearizable read
 
-	leaderDials       atomic.Int64 // how often the leader was dialed
-	probing           atomic.Bool  // a second opinion (a test read on another member) is under way
-	probePenaltyUntil time.Time    // rate limit of needless second opinions; owned by the goroutine that set doubted
+	leaderDials       atomic.Int64
+	probing           atomic.Bool // another member is being probed
+	probePenaltyUntil time.Time   // limits needless probes; owned by the goroutine that set probing
 }
 
 const (
@@ -84,7 +83,7 @@ const (
 	minRedialDelay    = 10 * time.Millisecond
 	maxRedialDelay    = 500 * time.Millisecond
 	dialTimeout       = 5 * time.Second
-	leaderIdleTimeout = time.Minute      // idle time after which the connection to the leader is closed
+	leaderIdleTimeout = time.Minute
 	leaderWaitTimeout = 7 * time.Second  // how long a write waits for a leader; the same as on a member
 	idleCheckInterval = 10 * time.Second // interval of the reads that detect a hung member while watches are quiet
 	failbackInterval  = 5 * time.Minute  // average interval of attempts to return to the preferred member
@@ -140,7 +139,7 @@ func NewUplink(members Members) (*Uplink, error) {
 	return u, nil
 }
 
-// Close ends the calls under way, with embed.ErrStopped, and closes the connections.
+// Close fails the calls in flight with embed.ErrStopped, and closes the connections.
 func (u *Uplink) Close() error {
 	u.cancel(failure.ErrStopped)
 	err := errors.Join(u.client.Close(), u.leaderConn.Close())
@@ -158,7 +157,7 @@ func (s *Slot) PutUplink(u *Uplink) {
 	s.setTarget(&target{calls: u.calls, isRemote: true, remote: u})
 }
 
-// retryRemoteRead makes one read. After a broken connection or a temporary error, it retries until ctx ends.
+// retryRemoteRead retries a read after a broken connection or a transient error, until ctx is done.
 func retryRemoteRead[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
 	defer u.whileOverdue(u.onReadOverdue)()
 	for delay := time.Millisecond; ; delay = min(2*delay, inprocess.MaxPause) {
@@ -179,8 +178,7 @@ func retryRemoteRead[T any](ctx context.Context, u *Uplink, f func(context.Conte
 	}
 }
 
-// callLeader makes one write on the raft leader. A member that refuses it with ErrNotLeading has done
-// nothing, so led tries again.
+// callLeader makes one call on the raft leader. It retries only after ErrNotLeading, which means no effect.
 func callLeader[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
 	defer u.whileOverdue(u.onWriteOverdue)()
 	for {

@@ -10,8 +10,8 @@ import (
 	"github.com/quorate/quorate/embed/internal/inprocess"
 )
 
-// writeToLeader makes a call that goes through raft's log. Its success shows that a majority answers. It says nothing of the
-// member that serves reads and watches, so it does not confirm the quorum for them.
+// writeToLeader makes a call that goes through the raft log. Its success shows that there is a quorum, but not that the
+// member serving reads and watches is part of it, so it does not confirm the read path.
 func writeToLeader[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
 	v, err := callLeader(ctx, u, f)
 	if err == nil {
@@ -89,8 +89,8 @@ func (l *remoteLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest
 	return retryRemoteRead(ctx, l.u, func(ctx context.Context) (*pb.LeaseLeasesResponse, error) { return l.LeaseClient.LeaseLeases(ctx, in) })
 }
 
-// remoteConn carries the cluster and maintenance services. It repeats their reads, because the Uplink itself ends the
-// connection whenever it moves to another member. All other calls are sent once.
+// remoteConn carries the cluster and maintenance services. It retries their reads, because the Uplink itself closes the
+// connection at each failover. All other calls are sent once.
 type remoteConn struct {
 	grpc.ClientConnInterface
 	u *Uplink

@@ -13,24 +13,23 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// The Uplink leaves a member that has not answered at all for the duration unreachableTimeout. It waits longer, unavailableTimeout, for a
-// member that answers but cannot serve reads, because the cause may be only an election.
+// The Uplink fails over from a member that does not respond within unreachableTimeout. A member that responds but
+// cannot serve reads gets the longer unavailableTimeout, because the cause may be only an election.
 const (
-	overdueDelay       = 250 * time.Millisecond // an unanswered call starts a check after this time
+	overdueDelay       = 250 * time.Millisecond // a pending call starts a check after this time
 	unreachableTimeout = 150 * time.Millisecond
 	unavailableTimeout = time.Second
-	maxProbeInterval   = time.Second // the longest pause between two checks
+	maxProbeInterval   = time.Second
 )
 
-// A second opinion is a test read on another member, and costs that member a handshake. If all members
-// are slow because they are busy, a thousand nodes would keep asking for second opinions, and so keep
-// the members busy. So after a few needless second opinions, a node limits their rate.
+// Probing another member costs it a handshake. If all members are slow because they are busy, the probes of a thousand
+// nodes would keep them busy. So after a few needless probes, a node limits their rate.
 const (
 	maxFalseAlarms    = 3
 	falseAlarmPenalty = 5 * time.Second
 )
 
-// whileOverdue calls look again and again for as long as a call stays unanswered.
+// whileOverdue calls check repeatedly, from overdueDelay on until done is called.
 func (u *Uplink) whileOverdue(check func(since time.Time)) (done func()) {
 	ctx, cancel := context.WithCancel(u.ctx)
 	t := time.AfterFunc(overdueDelay, func() {
@@ -44,14 +43,14 @@ func (u *Uplink) whileOverdue(check func(since time.Time)) (done func()) {
 	return func() { t.Stop(); cancel() }
 }
 
-// maybeFailOver runs when a call is late. If the serving member has answered no read since the given time,
-// compare makes a test read on another member, and leaves the serving member if that read succeeds.
+// maybeFailOver runs when a call is overdue. If the serving member has completed no read since the given time, it
+// probes another member, and fails over if that probe succeeds.
 func (u *Uplink) maybeFailOver(since time.Time) {
 	if !u.probing.CompareAndSwap(false, true) {
 		return
 	}
 	defer u.probing.Store(false)
-	// Only linearizable reads count: a member that is cut off still answers from its own copy.
+	// Only linearizable reads count: a partitioned member still serves serializable ones.
 	served := func() bool { return u.reads.Look().Proven.After(since) }
 	reads := u.client.ActiveConnection()
 	for {

@@ -13,17 +13,15 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// An Uplink has a read path and a write path, and keeps a record for each. Answers to linearizable reads confirm the
-// quorum. Answers of the leader confirm the write path. The process's own calls supply both. The Uplink adds requests
-// only while a call is late, or when none was made for long.
+// An Uplink has a read path and a write path, and keeps a record for each. Linearizable reads confirm the quorum, and
+// responses from the leader confirm the write path. The process's own calls supply both. The Uplink adds probes only
+// while a call is overdue, or after a long idle time.
 
-// quorumCheckKey is the key for test reads. It is never written: a linearizable read needs a majority even if the key
-// is absent.
+// quorumCheckKey is the key that probes read. It is never written: a linearizable read needs a quorum regardless.
 var quorumCheckKey = []byte("/quorate/v1/sys/proof")
 
 const (
-	// checkDelay is how long a late call may still confirm the quorum itself. It is also the pause between two test
-	// requests.
+	// checkDelay is how long an overdue call may still confirm the quorum itself, and the time between two probes.
 	checkDelay = time.Second
 	// idleSlack lets a read that the process makes every idleCheckInterval come before the Uplink's own.
 	idleSlack = 250 * time.Millisecond
@@ -36,7 +34,7 @@ type Reacher interface {
 	Reach(ctx context.Context, ask func(context.Context) (uint64, error)) error
 }
 
-// Fact says whether the process is current while u serves it.
+// Fact returns the quorum state of the process while u serves it.
 func (u *Uplink) Fact() majority.Fact {
 	f := mergeStates(u.reads.Look(), u.writes.Look(), u.client.ActiveConnection().GetState() == connectivity.Ready, time.Now())
 	if at := u.lastWrite.Load(); at != nil {
@@ -45,7 +43,7 @@ func (u *Uplink) Fact() majority.Fact {
 	return f
 }
 
-// mergeStates joins the records of both paths. connected says that there is a connection for reads.
+// mergeStates combines the records of both paths. connected is true if there is a connection for reads.
 func mergeStates(reads, writes majority.State, connected bool, now time.Time) majority.Fact {
 	f := reads.Fact()
 	if writes.Lost && writes.Asked.Before(f.Proven) {
@@ -66,7 +64,7 @@ func mergeStates(reads, writes majority.State, connected bool, now time.Time) ma
 // quorumPeriod is the period in which an Uplink's quorum stays confirmed.
 type quorumPeriod struct {
 	mu     sync.Mutex
-	ctx    context.Context // has ended while the quorum is lost
+	ctx    context.Context // cancelled while the quorum is lost
 	cancel context.CancelFunc
 }
 
@@ -84,14 +82,14 @@ func (u *Uplink) onQuorumChange() {
 	}
 }
 
-// withQuorum returns a context that also ends when the quorum is lost. A member ends the watches that require a
-// leader when it has none. If no member is reached, the Uplink has to do that.
+// withQuorum returns a context that is also cancelled when the quorum is lost. A member without a leader cancels the
+// watches that require one. If no member is reachable, the Uplink has to do that.
 func (u *Uplink) withQuorum(ctx context.Context) (context.Context, func()) {
 	u.quorum.mu.Lock()
 	defer u.quorum.mu.Unlock()
 	ctx, cancel := wait.MergeCancel(ctx, u.quorum.ctx)
 	if u.quorum.ctx.Err() != nil {
-		cancel() // Either would do that a moment later
+		cancel() // MergeCancel would do that only a moment later
 	}
 	return ctx, cancel
 }
@@ -103,7 +101,7 @@ func (u *Uplink) Refresh() {
 	}
 }
 
-// DoubtWay says that the leader may be out of reach. The Uplink then asks until it answers.
+// DoubtWay marks the write path as suspect. The Uplink then probes the leader until it responds.
 func (u *Uplink) DoubtWay() {
 	u.writes.Asked()
 	wait.Signal(u.writeOverdue)
@@ -121,7 +119,8 @@ func (u *Uplink) Read(ctx context.Context) error {
 	return err
 }
 
-// ProveWay returns nil if the leader answers, or has just done so. Its error wraps majority.ErrNoWay.
+// ProveWay checks the write path. It returns nil if the leader responds, or has just done so. Its error wraps
+// majority.ErrNoWay.
 func (u *Uplink) ProveWay(ctx context.Context) (err error) {
 	if s := u.writes.Look(); s.Asked.IsZero() && time.Since(s.Proven) < checkDelay {
 		return nil
@@ -144,8 +143,8 @@ func (u *Uplink) ProveWay(ctx context.Context) (err error) {
 	return nil
 }
 
-// monitorReadPath reads for as long as its record waits for an answer. It also reads when no read was answered for
-// idleCheckInterval. Otherwise a process that only watches would not notice that its member hangs.
+// monitorReadPath probes while the quorum is unconfirmed, and after idleCheckInterval without a read. Otherwise a
+// process that only watches would not notice that its member hangs.
 func (u *Uplink) monitorReadPath() {
 	idle := time.NewTimer(idleCheckInterval)
 	defer idle.Stop()
@@ -171,7 +170,7 @@ func (u *Uplink) monitorReadPath() {
 	}
 }
 
-// monitorWritePath asks the leader for as long as its record waits for an answer.
+// monitorWritePath probes the leader while the write path is unconfirmed.
 func (u *Uplink) monitorWritePath() {
 	for {
 		select {

@@ -20,7 +20,7 @@ func (c *fakeCluster) lost() error {
 	return f.Lost
 }
 
-// quietWatcher has watches that tell nothing. A watch of clientv3 would keep virtual time from passing.
+// quietWatcher has watches without responses. A watch of clientv3 would keep virtual time from passing.
 type quietWatcher struct{ clientv3.Watcher }
 
 func (quietWatcher) Watch(ctx context.Context, _ string, _ ...clientv3.OpOption) clientv3.WatchChan {
@@ -69,7 +69,7 @@ func TestIdleUplinkDetectsQuorumLoss(t *testing.T) {
 	})
 }
 
-// Reads do not make a process current while its writes get nowhere, and they are not blamed for that.
+// Reads do not confirm the quorum while the write path is down, and the error names the write path.
 func TestQuorumCheckCoversWritePath(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		c.leads.Store(1)
@@ -121,7 +121,7 @@ func TestWriteShowsMajority(t *testing.T) {
 	})
 }
 
-// When the data was set back, watches end and the process is told, before the read that shows it returns.
+// After a rollback, watches are cancelled and the process is notified, before the read that reveals it returns.
 func TestRollbackCancelsWatches(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		c.router.currentTarget().calls.Watcher = quietWatcher{}

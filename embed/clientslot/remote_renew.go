@@ -75,7 +75,7 @@ func (s *leaderStream) stopOverdueCheck() {
 }
 
 // renewalStream is a caller's keep-alive stream that opens no new stream on the leader. Send queues the lease, and Recv
-// renews it. Each KeepAliveOnce creates a renewals stream, and so does each quorum check of a session.
+// renews it. Each KeepAliveOnce creates one, and so does each quorum check of a session.
 type renewalStream struct {
 	grpc.ClientStream // only for the methods that nobody calls
 	ctx               context.Context
@@ -141,9 +141,8 @@ func (l *remoteLease) renew(ctx context.Context, id int64) (*pb.LeaseKeepAliveRe
 	return l.renewOn(ctx, &pooledStream{Lease_LeaseKeepAliveClient: s, cancel: cancel}, id)
 }
 
-// renewOn uses s exclusively, and keeps it for reuse only after the answer has come. So no caller
-// ever gets the answer to an earlier request. With such a stale answer, the caller would trust its
-// lease for longer than the lease lives.
+// renewOn uses s exclusively, and returns it to the pool only after the response has arrived. A caller that got the
+// response to an earlier request would trust its lease beyond its expiry.
 func (l *remoteLease) renewOn(ctx context.Context, s *pooledStream, id int64) (r *pb.LeaseKeepAliveResponse, err error) {
 	stop := context.AfterFunc(ctx, s.cancel)
 	if err = s.Send(&pb.LeaseKeepAliveRequest{ID: id}); err == nil || err == io.EOF { // after EOF, Recv returns the error
@@ -189,8 +188,7 @@ func (p *streamPool) put(s *pooledStream) {
 	s.lastUsed, p.idle = time.Now(), s
 }
 
-// closeIdle ends a stream that has long been idle, because the stream keeps the connection to the leader
-// open.
+// closeIdle closes a stream that has long been idle, because it keeps the connection to the leader open.
 func (p *streamPool) closeIdle() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

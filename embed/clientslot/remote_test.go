@@ -18,7 +18,7 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A read of a member's own copy shows at least what this process has seen, whichever way it is made.
+// A serializable read shows at least what this process has seen, whichever way it is made.
 func TestReadsAreMonotonic(t *testing.T) {
 	own := clientv3.WithSerializable()
 	for name, read := range map[string]func(context.Context, *clientv3.Client) (response, error){
@@ -56,7 +56,7 @@ func TestReadsAreMonotonic(t *testing.T) {
 	}
 }
 
-// A cluster that was set up anew has lower revisions. Its copies are read without a majority again.
+// A recreated cluster has lower revisions. Its serializable reads again need no quorum.
 func TestReadsOfNewCluster(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		c.revision.Store(100)
@@ -107,7 +107,7 @@ func TestAlarmIsClearedOnce(t *testing.T) {
 	})
 }
 
-// A member that is cut off still answers from its own copy. Such answers are no reason to stay with it.
+// A partitioned member still serves serializable reads, which must not prevent a failover.
 func TestFailoverFromPartitionedMember(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		c.members[0].cutOff.Store(true)
@@ -140,8 +140,7 @@ func TestLongReadKeepsItsMember(t *testing.T) {
 	})
 }
 
-// Members that are slow because they are busy are not kept busy by second opinions. One that then
-// hangs is still left.
+// Probes do not keep busy members busy. A member that then hangs still causes a failover.
 func TestBusyMembers(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		for _, m := range c.members {
@@ -164,8 +163,7 @@ func TestBusyMembers(t *testing.T) {
 	})
 }
 
-// A process that asks nothing, say since it only watches, leaves such a member too. It later looks
-// whether that one serves again.
+// An idle process, such as one that only watches, fails over too. It later tries to fail back.
 func TestIdleUplink(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, _ *clientv3.Client) {
 		c.members[0].hangs.Store(true)
@@ -249,7 +247,7 @@ func TestKeepAliveFollowsLeader(t *testing.T) {
 	})
 }
 
-// clientv3 may begin again before the last event that it told. The caller hears none twice.
+// clientv3 may resume before the last delivered event. The caller gets no duplicates.
 func TestWatchDropsOlderEvents(t *testing.T) {
 	f := &resumableWatch{nextRev: 5}
 	var told []int64
@@ -305,7 +303,7 @@ func TestReadOutlivesItsUplink(t *testing.T) {
 	})
 }
 
-// A write whose context ends between two followers has timed out. It was not refused for good.
+// A write whose context expires between two followers fails with a timeout, not with a permanent error.
 func TestErrNotLeadingDoesNotLeak(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, _ *clientv3.Client) {
 		ctx, cancel := context.WithCancel(t.Context())

@@ -13,8 +13,7 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// maintenanceLoop requests progress for each watch now and then, so that the watch can resume after older history
-// is compacted.
+// maintenanceLoop periodically requests progress for each watch, so that it can resume after a compaction.
 func (u *Uplink) maintenanceLoop() {
 	for wait.Sleep(u.ctx, idleCheckInterval) {
 		u.streams.closeIdle()
@@ -22,9 +21,8 @@ func (u *Uplink) maintenanceLoop() {
 	}
 }
 
-// failbackLoop checks now and then whether the preferred member serves requests again. Otherwise, after
-// some faults, all nodes would use the one member that never failed. The interval is random, so that
-// nodes do not all move at once.
+// failbackLoop periodically checks whether the preferred member is healthy again. Otherwise all nodes would end up on
+// the one member that never failed. The interval has jitter, so that nodes do not all move at once.
 func (u *Uplink) failbackLoop() {
 	for wait.Sleep(u.ctx, failbackInterval/2+rand.N(failbackInterval)) {
 		ctx, cancel := context.WithTimeout(u.ctx, dialTimeout)

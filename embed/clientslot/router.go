@@ -20,8 +20,7 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// ErrNoMember means that the context of a call ended while the call waited for a
-// member to take the slot.
+// ErrNoMember means that a call's context was done before the slot had a target.
 var ErrNoMember = errors.New("embed: no member yet")
 
 // A Slot routes the etcd calls of this process. It has a client from the start, even while the node still looks for its
@@ -47,10 +46,10 @@ type Slot struct {
 	target        atomic.Pointer[target] // calls read it without mu
 	hasTarget     chan struct{}          // closed while the router has a target
 	confirmed     time.Time              // the last quorum confirmation of an earlier target
-	quorumChanged wait.Notifier          // of changes in the quorum's state
+	quorumChanged wait.Notifier
 
 	endpoint string        // see SetEndpoint
-	localSet wait.Notifier // of each Put
+	localSet wait.Notifier // broadcasts at each Put
 }
 
 // A target serves the calls of a router: the member of this process, or an [Uplink].
@@ -112,8 +111,8 @@ func Share(base *clientv3.Client, cfg clientv3.Config) (*clientv3.Client, error)
 	return c, nil
 }
 
-// sharedLease and sharedWatcher are shared by all users of the router's client. Users often close a client out of habit; that
-// must not end the leases and watches of other users.
+// sharedLease and sharedWatcher ignore Close. Users often close a client out of habit, which must not cancel the leases
+// and watches of its other users.
 type sharedLease struct{ clientv3.Lease }
 
 func (sharedLease) Close() error { return nil }
@@ -149,7 +148,6 @@ func (s *Slot) SetEndpoint(endpoint string) {
 	s.updateEndpoints()
 }
 
-// updateEndpoints sets the clients' endpoint.
 func (s *Slot) updateEndpoints() {
 	endpoint := s.endpoint
 	if endpoint == "" && s.currentTarget() != nil {
@@ -257,8 +255,8 @@ func (s *Slot) Remote() bool {
 	return t != nil && t.isRemote
 }
 
-// Dismiss makes the watches and reads that are open on the member m go on at the router's target. Call it when an
-// [Uplink] has become the target because m does not hear of new writes in time.
+// Dismiss moves the open watches and reads of m to the router's target. Call it when an [Uplink] has become the target
+// because m lags.
 func (s *Slot) Dismiss(m LocalMember) {
 	s.dismissal.Swap(newDismissal()).cancel()
 	if w, ok := m.Calls().Watcher.(movableWatcher); ok {

@@ -17,9 +17,8 @@ import (
 // This file has the services of a router's client. Each call goes to the router's target, with the same rules as on the
 // member's own client.
 
-// earlyRejectKV asks admission control before clientv3 copies a put's key and value. A flooding program shares its
-// processor with its member. At ten times the capacity, those copies and the conversion of the errors would take more
-// time than the puts that pass.
+// earlyRejectKV consults admission control before clientv3 copies a put's key and value. A flooding program shares its
+// CPU with its member. At ten times the capacity, copying and converting errors would cost more than the admitted puts.
 type earlyRejectKV struct {
 	clientv3.KV
 	router *Slot

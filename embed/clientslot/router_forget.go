@@ -7,14 +7,13 @@ import (
 	"sync"
 )
 
-// The members that serve a process may have other data than before: the cluster was built anew, or
-// set back. Leases, revisions and fences of the old data mean nothing then. clientv3 would resume each
-// watch at its old revision and say nothing.
+// The data behind a router changes when the cluster is recreated or rolled back. Old leases, revisions and fencing
+// tokens are meaningless then, but clientv3 would silently resume each watch at its old revision.
 
-// epoch is the time for which a router has used the same data.
+// epoch is a period in which a router uses the same data.
 type epoch struct {
 	mu        sync.Mutex
-	ctx       context.Context // ends at the next Forget or ReplaceHistory
+	ctx       context.Context // cancelled by the next Forget or ReplaceHistory
 	cancel    context.CancelFunc
 	callbacks map[*func()]struct{}
 }
@@ -28,7 +27,7 @@ func (e *epoch) current() context.Context {
 	return e.ctx
 }
 
-// advance ends the current era.
+// advance ends the current epoch.
 func (e *epoch) advance() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -72,8 +71,8 @@ func (s *Slot) Forget() {
 	}
 }
 
-// linearizableRead makes a linearizable read. Its revision is never below that of an answer from before the
-// read began, unless the data was set back.
+// linearizableRead makes a linearizable read, and detects a rollback: only then can its revision be below that of an
+// earlier response.
 func linearizableRead[T response](ctx context.Context, u *Uplink, read func(context.Context) (T, error)) (T, error) {
 	before := u.revision.Load()
 	r, err := retryRemoteRead(ctx, u, read)

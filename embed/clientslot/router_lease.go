@@ -19,8 +19,8 @@ type epochLease struct {
 	mu     sync.Mutex
 	closed bool
 	epoch  context.Context
-	lessor clientv3.Lease // renews the leases of era; nil before the first KeepAlive
-	detach func() bool    // from era
+	lessor clientv3.Lease // renews the leases of epoch; nil before the first KeepAlive
+	detach func() bool    // from epoch
 }
 
 func (s *Slot) newLease(service pb.LeaseClient, c *clientv3.Client) *epochLease {

@@ -16,7 +16,7 @@ import (
 // The member of this process may hang, or may have found no leader yet. Calls must not pay for that if
 // another member can serve them, or if the leader is only a moment away.
 
-// A dismissal lasts until the next Dismiss.
+// A dismissal is a context that the next Dismiss cancels.
 type dismissal struct {
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -27,9 +27,9 @@ func newDismissal() *dismissal {
 	return &dismissal{ctx, cancel}
 }
 
-// TryLocal makes a call on the member m. If req is a linearizable read, [Slot.Dismiss] ends the call, and moved is
-// true: the caller then repeats it through the router. Otherwise the renewal of a lease would wait for its own timeout,
-// although another member serves.
+// TryLocal makes a call on the member m. If req is a linearizable read, [Slot.Dismiss] cancels the call, and moved is
+// true: the caller then retries through the router. Otherwise a lease renewal would time out although another member is
+// available.
 func TryLocal[T any](ctx context.Context, s *Slot, m LocalMember, req any, call func(context.Context) (T, error)) (v T, moved bool, err error) {
 	read, _ := req.(*pb.RangeRequest)
 	txn, _ := req.(*pb.TxnRequest)
@@ -71,8 +71,8 @@ const firstLeaderTimeout = 5 * time.Second
 // errStarting has a code after which clients open their stream again, perhaps at another machine.
 var errStarting = status.Error(codes.Unavailable, "quorate: this machine has found no majority since its start; see peer status")
 
-// awaitFirstLeader holds back a stream that requires a leader until the target has had one. etcd accepts no connection before
-// that. Its clients give up a watch for good at "no leader", so no restart may cause that error.
+// awaitFirstLeader delays a stream that requires a leader until the target has had one. etcd accepts no connection
+// before that. Its clients abandon a watch permanently at "no leader", so no restart may cause that error.
 func (s *Slot) awaitFirstLeader(ctx context.Context) error {
 	if !inprocess.RequiresLeader(ctx) {
 		return nil

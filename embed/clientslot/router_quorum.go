@@ -10,7 +10,6 @@ import (
 
 // The router's quorum state is that of its target, since all calls of the process go there.
 
-// quorumState returns what the target knows of a majority.
 func (t *target) quorumState() majority.Fact {
 	if t.isRemote {
 		return t.remote.Fact()
@@ -18,15 +17,15 @@ func (t *target) quorumState() majority.Fact {
 	return t.quorum.Look().Fact()
 }
 
-// confirmQuorum notes a linearizable read. A member confirms its quorum by itself, a moment later. But a caller that has its
-// answer must not hear that there is no majority.
+// confirmQuorum records a successful linearizable read. The member confirms its quorum by itself a moment later, but a
+// caller whose read has succeeded must not see the quorum reported as lost.
 func (t *target) confirmQuorum() {
 	if !t.isRemote && !t.quorum.Sure() {
 		t.quorum.Proved()
 	}
 }
 
-// Majority says whether this process is current. The channel is closed when that may have changed.
+// Majority returns the quorum state of this process. The channel is closed when that may have changed.
 func (s *Slot) Majority() (majority.Fact, <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -25,11 +25,10 @@ type routerWatcher struct {
 	progress   atomic.Bool    // RequestProgress has been called
 }
 
-// A movableWatcher is a member's watcher whose watches can go on elsewhere. After Move, each watch of
-// WatchMovable calls its heir. The heir gets the watch's channel, and the first revision that was not
-// delivered.
+// A movableWatcher is a member's watcher whose watches can resume elsewhere. After Move, each watch of WatchMovable
+// calls resume with its channel and the first revision that was not delivered.
 type movableWatcher interface {
-	WatchMovable(ctx context.Context, key string, opts []clientv3.OpOption, heir func(out chan clientv3.WatchResponse, next int64)) clientv3.WatchChan
+	WatchMovable(ctx context.Context, key string, opts []clientv3.OpOption, resume func(out chan clientv3.WatchResponse, next int64)) clientv3.WatchChan
 	Move()
 	Stopped() bool
 	ClusterID() uint64
@@ -56,7 +55,7 @@ func (w *routerWatcher) Watch(ctx context.Context, key string, opts ...clientv3.
 	return rw.out
 }
 
-// watchLocal opens a watch on this process's member. Until Dismiss, no goroutine stands in between.
+// watchLocal opens a watch on this process's member. It needs no forwarding goroutine until Dismiss.
 func (w *routerWatcher) watchLocal(ctx context.Context, t *target, key string, opts []clientv3.OpOption) clientv3.WatchChan {
 	m, ok := t.calls.Watcher.(movableWatcher)
 	if !ok {
@@ -101,16 +100,16 @@ type resumableWatch struct {
 	created  bool  // the caller still waits for the created response
 	progress bool  // the caller wants progress responses
 
-	epoch       context.Context // ends with the data that next refers to; nil while next refers to none
-	cluster     uint64          // the ID of the cluster that next refers to; 0 if unknown
+	epoch       context.Context // of the data that nextRev refers to; nil if it refers to none
+	cluster     uint64          // the ID of the cluster that nextRev refers to; 0 if unknown
 	interrupted bool            // the previous target was a member, and has stopped
 }
 
-// A upstream is the part of a watch's life on one target.
+// An upstream is the watch on one target that feeds a resumableWatch.
 type upstream struct {
 	target *target
 	in     clientv3.WatchChan
-	ctx    context.Context // also ends with the era, and with the remote quorum if the watch requires a leader
+	ctx    context.Context // also cancelled with the epoch, and at a loss of the remote quorum if the watch requires a leader
 	cancel func()
 
 	moved chan int64 // gets the next revision when the local member has let the watch go
@@ -144,7 +143,7 @@ func (rw *resumableWatch) open(ctx context.Context, t *target) *upstream {
 	return up
 }
 
-// start delivers the watch's responses from one target after the other, beginning with l unless that is nil.
+// start delivers the watch's responses from one target after the other, beginning with up unless that is nil.
 func (rw *resumableWatch) start(ctx context.Context, up *upstream) {
 	rw.w.mu.Lock()
 	defer rw.w.mu.Unlock()
