@@ -160,7 +160,7 @@ func (s *Slot) PutUplink(u *Uplink) {
 // retryRemoteRead retries a read after a broken connection or a transient error, until ctx is done.
 func retryRemoteRead[T any](ctx context.Context, u *Uplink, f func(context.Context) (T, error)) (T, error) {
 	defer u.whileOverdue(u.onReadOverdue)()
-	for delay := time.Millisecond; ; delay = min(2*delay, inprocess.MaxPause) {
+	for delay := time.Millisecond; ; delay = min(2*delay, inprocess.MaxBackoff) {
 		v, err := inprocess.Call(ctx, inprocess.Caller{Life: u.ctx}, f)
 		if err == nil {
 			return v, nil
@@ -209,7 +209,7 @@ func callLeader[T any](ctx context.Context, u *Uplink, f func(context.Context) (
 // A write on the old connection would fail, and its outcome would be unknown.
 func (u *Uplink) disconnectFollower(ctx context.Context) {
 	u.members.Look(ctx, true)
-	ctx, cancel := context.WithTimeout(ctx, inprocess.MaxPause)
+	ctx, cancel := context.WithTimeout(ctx, inprocess.MaxBackoff)
 	defer cancel()
 	u.leaderConn.WaitForStateChange(ctx, connectivity.Ready)
 }

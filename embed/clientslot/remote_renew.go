@@ -26,7 +26,7 @@ func (l *remoteLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) 
 	if err != nil {
 		return nil, err
 	}
-	r := &leaderStream{LivingStream: inprocess.LivingStream{Lease_LeaseKeepAliveClient: s, Ctx: ctx, Life: l.u.ctx}, u: l.u, dialed: l.u.leaderDials.Load()}
+	r := &leaderStream{KeepAliveStream: inprocess.KeepAliveStream{Lease_LeaseKeepAliveClient: s, Ctx: ctx, MemberCtx: l.u.ctx}, u: l.u, dialed: l.u.leaderDials.Load()}
 	context.AfterFunc(ctx, r.stopOverdueCheck)
 	return r, nil
 }
@@ -34,7 +34,7 @@ func (l *remoteLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) 
 // leaderStream renews leases on the leader. If the answer to a renewal is late, leaderStream checks
 // who leads, because a process that only holds a lock makes no other calls.
 type leaderStream struct {
-	inprocess.LivingStream
+	inprocess.KeepAliveStream
 	u      *Uplink
 	dialed int64 // identifies the connection that the stream uses
 	mu     sync.Mutex
@@ -47,11 +47,11 @@ func (s *leaderStream) Send(in *pb.LeaseKeepAliveRequest) error {
 		s.done = s.u.whileOverdue(s.u.onWriteOverdue)
 	}
 	s.mu.Unlock()
-	return s.LivingStream.Send(in)
+	return s.KeepAliveStream.Send(in)
 }
 
 func (s *leaderStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
-	r, err := s.LivingStream.Recv()
+	r, err := s.KeepAliveStream.Recv()
 	s.stopOverdueCheck()
 	if err == nil {
 		s.u.writes.Proved()

@@ -79,7 +79,7 @@ func New() *Slot {
 }
 
 func (s *Slot) newClient() *clientv3.Client {
-	c := inprocess.Connected(sharedetcd.NewContext(majority.WithSource(s.ctx, s), nil), zap.NewNop(), routerConn{s})
+	c := inprocess.NewForwardingClient(sharedetcd.NewContext(majority.WithSource(s.ctx, s), nil), zap.NewNop(), routerConn{s})
 	c.KV = earlyRejectKV{clientv3.NewKVFromKVClient(&routerKV{s}, c), s}
 	c.Lease = sharedLease{s.lease}
 	c.Watcher = &sharedWatcher{Watcher: s.watcher, ctx: s.ctx}

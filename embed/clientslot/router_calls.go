@@ -158,7 +158,7 @@ func (c routerConn) NewStream(ctx context.Context, d *grpc.StreamDesc, method st
 		return nil, err
 	}
 	if method == pb.Watch_Watch_FullMethodName {
-		return inprocess.NewWatches(ctx, c.router.watcher), nil
+		return inprocess.NewWatchStream(ctx, c.router.watcher), nil
 	}
 	return withTarget(ctx, c.router, func(t *target) (grpc.ClientStream, error) { return t.calls.NewStream(ctx, d, method, o...) })
 }

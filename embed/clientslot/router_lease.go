@@ -24,7 +24,9 @@ type epochLease struct {
 }
 
 func (s *Slot) newLease(service pb.LeaseClient, c *clientv3.Client) *epochLease {
-	newLessor := func() clientv3.Lease { return clientv3.NewLeaseFromLeaseClient(service, c, inprocess.FirstKeepAlive) }
+	newLessor := func() clientv3.Lease {
+		return clientv3.NewLeaseFromLeaseClient(service, c, inprocess.FirstKeepAliveTimeout)
+	}
 	return &epochLease{Lease: newLessor(), router: s, newLessor: newLessor}
 }
 

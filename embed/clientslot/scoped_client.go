@@ -19,7 +19,7 @@ import (
 // ends it too.
 func (s *Slot) NewClient() *clientv3.Client {
 	conn := &scopedConn{routerConn: routerConn{s}}
-	c := inprocess.Connected(majority.WithSource(s.ctx, s), zap.NewNop(), conn)
+	c := inprocess.NewForwardingClient(majority.WithSource(s.ctx, s), zap.NewNop(), conn)
 	conn.ctx = c.Ctx()
 	watcher := &scopedWatcher{Watcher: s.watcher}
 	watcher.ctx, watcher.cancel = context.WithCancel(c.Ctx())

@@ -28,173 +28,173 @@ import (
 // Writes are divided into priority classes, such as ordinary data, new leases and releases of locks. Each class has its
 // own permits. Two classes are never rejected for overload: releases, and small writes of the cluster's own keys.
 
-// A Log is what admission control needs to know about the member and its raft log.
-type Log struct {
-	Election time.Duration // raft's election timeout
-	Timeout  time.Duration // how long etcd lets a write take
-	Led      func() bool   // reports whether a leader is known
-	Wrote    func()        // is called after each write that has succeeded; may be nil
+// A RaftLog is what admission control needs to know about the member and its raft log.
+type RaftLog struct {
+	ElectionTimeout time.Duration // raft's election timeout
+	RequestTimeout  time.Duration // how long etcd lets a write take
+	HasLeader       func() bool   // reports whether a leader is known
+	OnWrite         func()        // is called after each write that has succeeded; may be nil
 	// Barrier proposes an entry without effect, and waits until the member has applied it.
 	Barrier func(context.Context) error
 }
 
 // admission bounds the writes that this member has proposed and not yet applied.
 type admission struct {
-	log         atomic.Pointer[Log] // nil until Open; until then writes need no permits
-	leaderships *leaderships
-	due         chan struct{} // wakes the method Follow when d.orphans grows, or a write begins to wait for permits
-	waiters     atomic.Int64  // the number of writes that wait for permits, in all classes
-	brake       atomic.Int64  // a time.Duration; see Brake
-	shut        atomic.Bool   // see Shut
-	opened      time.Time     // when Open was called; safe to read once log is not nil
-	calmAt      atomic.Int64  // when the last refused write stops counting as overload; nanoseconds since d.opened
+	log             atomic.Pointer[RaftLog] // nil until Open; until then writes need no permits
+	leaderships     *leaderships
+	wake            chan struct{} // wakes the method Follow when d.orphans grows, or a write begins to wait for permits
+	waiters         atomic.Int64  // the number of writes that wait for permits, in all classes
+	writeDelay      atomic.Int64  // a time.Duration; see Brake
+	rejectData      atomic.Bool   // see Shut
+	enabledAt       time.Time     // when Open was called; safe to read once log is not nil
+	overloadedUntil atomic.Int64  // when the last refused write stops counting as overload; nanoseconds since d.opened
 
-	mu      sync.Mutex
-	bound   admit.AdaptiveLimit
-	classes [classCount]class
-	orphans []orphan
-	applied time.Time // when the last write of any class succeeded
+	mu          sync.Mutex
+	limit       admit.AdaptiveLimit
+	classes     [classCount]class
+	orphans     []orphan
+	lastApplied time.Time // when the last write of any class succeeded
 }
 
 type class struct {
 	admit.WaitQueue
-	refused atomic.Uint64
+	rejected atomic.Uint64
 }
 
 // An orphan is a write whose caller has given up, but which may still be in the raft log. An orphan keeps its permits
 // until the method Follow frees them.
 type orphan struct {
-	class *class
-	pass  admit.Grant
-	led   context.Context // ends shortly after the raft leader that got the write has been replaced
+	class     *class
+	grant     admit.Grant
+	leaderCtx context.Context // ends shortly after the raft leader that got the write has been replaced
 }
 
 // Open starts admission control for writes.
-func (d *admission) Open(l Log) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.bound.Scale = l.Election
-	d.opened = time.Now()
-	d.log.Store(&l)
+func (a *admission) Open(l RaftLog) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.limit.Scale = l.ElectionTimeout
+	a.enabledAt = time.Now()
+	a.log.Store(&l)
 }
 
 // Brake slows writes down, so that lagging members can catch up. It lowers the number of permits in every priority
 // class to the minimum. It also makes each admitted write sleep for the given time before it is proposed. Releases of
 // locks and other writes that are never rejected do not sleep. Brake(0) ends the braking.
-func (d *admission) Brake(each time.Duration) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.bound.PinToMin(each > 0)
-	d.brake.Store(int64(each))
+func (a *admission) Brake(delay time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.limit.PinToMin(delay > 0)
+	a.writeDelay.Store(int64(delay))
 }
 
 // Shut(true) makes admission control refuse all writes of ordinary data (classData), and also large writes. Both could
 // fill the memory of lagging members. Small writes that take a lease or a lock, or that drain a queue, still pass. So
 // do the classes that are never rejected. Shut(false) ends the refusals.
-func (d *admission) Shut(shut bool) { d.shut.Store(shut) }
+func (a *admission) Shut(reject bool) { a.rejectData.Store(reject) }
 
-// The function through runs one write under admission control. It waits for the given number of permits from the
+// The function withPermits runs one write under admission control. It waits for the given number of permits from the
 // priority class l. Then it calls next, which makes the write. A write that gets no permits is refused with etcd's
 // error "too many requests".
-func through[T any](ctx context.Context, d *admission, l classID, permits int, next func(context.Context) (T, error)) (v T, err error) {
-	log := d.log.Load()
+func withPermits[T any](ctx context.Context, a *admission, id classID, permits int, next func(context.Context) (T, error)) (v T, err error) {
+	log := a.log.Load()
 	if permits == 0 || log == nil {
 		return next(ctx)
 	}
-	unproposed := &d.leaderships.now.Load().unproposed
+	unproposed := &a.leaderships.current.Load().unproposed
 	unproposed.Add(1)
-	p, err := d.enter(ctx, log, l, permits)
+	grant, err := a.acquire(ctx, log, id, permits)
 	if err != nil {
 		unproposed.Add(-1)
 		return v, err
 	}
-	if brake := time.Duration(d.brake.Load()); brake > 0 && !l.neverRejected() {
-		wait.Sleep(ctx, min(brake, admit.MaxWait(ctx, log.Timeout)))
+	if delay := time.Duration(a.writeDelay.Load()); delay > 0 && !id.neverRejected() {
+		wait.Sleep(ctx, min(delay, admit.MaxWait(ctx, log.RequestTimeout)))
 	}
 	unproposed.Add(-1)
-	led := d.leaderships.now.Load()
+	term := a.leaderships.current.Load()
 	defer func() {
-		d.mu.Lock()
-		defer d.mu.Unlock()
+		a.mu.Lock()
+		defer a.mu.Unlock()
 		// An unanswered write may still wait in the raft log, so it keeps its permits and goes into d.orphans. That is
 		// needless once led.ctx has ended. By then the leader that got the write has been replaced, and this member has
 		// applied all of that leader's entries.
-		if unanswered(ctx, err) && led.ctx.Err() == nil {
-			d.orphans = append(d.orphans, orphan{&d.classes[l], p, led.ctx})
-			wait.Signal(d.due)
+		if outcomeUnknown(ctx, err) && term.ctx.Err() == nil {
+			a.orphans = append(a.orphans, orphan{&a.classes[id], grant, term.ctx})
+			wait.Signal(a.wake)
 			return
 		}
-		d.classes[l].Release(&d.bound, p, err == nil)
+		a.classes[id].Release(&a.limit, grant, err == nil)
 		if err == nil {
-			d.applied = time.Now()
+			a.lastApplied = time.Now()
 		}
 	}()
 	v, err = next(ctx)
-	if err == nil && log.Wrote != nil {
-		log.Wrote()
+	if err == nil && log.OnWrite != nil {
+		log.OnWrite()
 	}
 	return v, err
 }
 
-// unanswered reports whether a write that ended with err may still be in the log.
-func unanswered(ctx context.Context, err error) bool {
+// outcomeUnknown reports whether a write that ended with err may still be in the log.
+func outcomeUnknown(ctx context.Context, err error) bool {
 	if err == nil || etcderr.NoEffect(err) {
 		return false
 	}
 	return ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) || etcderr.Transient(err)
 }
 
-// enter waits for the permits of a write.
-func (d *admission) enter(ctx context.Context, log *Log, id classID, permits int) (p admit.Grant, err error) {
+// acquire waits for the permits of a write.
+func (a *admission) acquire(ctx context.Context, log *RaftLog, id classID, permits int) (grant admit.Grant, err error) {
 	if err := ctx.Err(); err != nil {
-		return p, err
+		return grant, err
 	}
-	l := &d.classes[id]
+	c := &a.classes[id]
 	fillsMemory := id == classData || permits > 1
-	if d.shut.Load() && mayRefuse(log, id) && fillsMemory {
-		return p, d.refuse(l)
+	if a.rejectData.Load() && mayReject(log, id) && fillsMemory {
+		return grant, a.reject(c)
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	p, ok := l.TryAcquire(&d.bound, permits)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	grant, ok := c.TryAcquire(&a.limit, permits)
 	switch {
 	case ok:
-		return p, nil
-	case mayRefuse(log, id) && l.Overloaded(&d.bound, admit.MaxWait(ctx, log.Timeout)):
-		return p, d.refuse(l)
+		return grant, nil
+	case mayReject(log, id) && c.Overloaded(&a.limit, admit.MaxWait(ctx, log.RequestTimeout)):
+		return grant, a.reject(c)
 	}
-	t := l.Enqueue(permits)
-	d.mu.Unlock()
-	if d.waiters.Add(1) == 1 {
-		wait.Signal(d.due)
+	t := c.Enqueue(permits)
+	a.mu.Unlock()
+	if a.waiters.Add(1) == 1 {
+		wait.Signal(a.wake)
 	}
-	err = await(ctx, log, id, t)
-	d.waiters.Add(-1)
-	d.mu.Lock()
+	err = awaitPermits(ctx, log, id, t)
+	a.waiters.Add(-1)
+	a.mu.Lock()
 
-	p, ok = l.Redeem(&d.bound, t)
+	grant, ok = c.Redeem(&a.limit, t)
 	switch {
 	case ok && ctx.Err() != nil:
-		l.Release(&d.bound, p, false)
-		return p, ctx.Err()
+		c.Release(&a.limit, grant, false)
+		return grant, ctx.Err()
 	case ok:
-		return p, nil
+		return grant, nil
 	case err == rpctypes.ErrGRPCRequestTooManyRequests:
-		return p, d.refuse(l)
+		return grant, a.reject(c)
 	}
-	return p, err
+	return grant, err
 }
 
-// await waits until the ticket t has been granted its permits. If that takes longer than admit.MaxWait, await returns
+// awaitPermits waits until the ticket t has been granted its permits. If that takes longer than admit.MaxWait, await returns
 // "too many requests". There are two exceptions:
 //   - If there is no raft leader, a write of any class waits longer. If no leader appears, the write fails with a
 //     timeout, as it would in plain etcd.
 //   - If there is a leader and the class is never rejected, the write keeps waiting.
-func await(ctx context.Context, log *Log, id classID, t *admit.Ticket) error {
-	first := admit.MaxWait(ctx, log.Timeout)
-	timer := time.NewTimer(first)
+func awaitPermits(ctx context.Context, log *RaftLog, id classID, t *admit.Ticket) error {
+	maxWait := admit.MaxWait(ctx, log.RequestTimeout)
+	timer := time.NewTimer(maxWait)
 	defer timer.Stop()
-	for again := false; ; again = true {
+	for extended := false; ; extended = true {
 		select {
 		case <-t.Granted:
 			return nil
@@ -202,59 +202,59 @@ func await(ctx context.Context, log *Log, id classID, t *admit.Ticket) error {
 			return ctx.Err()
 		case <-timer.C:
 		}
-		switch led := log.Led(); {
-		case led && !id.neverRejected():
+		switch hasLeader := log.HasLeader(); {
+		case hasLeader && !id.neverRejected():
 			return rpctypes.ErrGRPCRequestTooManyRequests
-		case !led && again:
+		case !hasLeader && extended:
 			return rpctypes.ErrGRPCTimeout
 		}
-		timer.Reset(log.Timeout - first)
+		timer.Reset(log.RequestTimeout - maxWait)
 	}
 }
 
-// mayRefuse reports whether a write of that class may be refused because of overload. It is false for the classes that
+// mayReject reports whether a write of that class may be refused because of overload. It is false for the classes that
 // are never rejected, and while there is no raft leader.
-func mayRefuse(log *Log, id classID) bool { return !id.neverRejected() && log.Led() }
+func mayReject(log *RaftLog, id classID) bool { return !id.neverRejected() && log.HasLeader() }
 
 // RejectEarly returns "too many requests" if the queue for permits is too long for req to get its turn in time. The
 // method enter makes the same check later, but RejectEarly locks no mutex. Under heavy overload most writes end here,
 // before anything is allocated for them.
-func (d *admission) RejectEarly(ctx context.Context, req any) error {
-	if d.waiters.Load() == 0 {
+func (a *admission) RejectEarly(ctx context.Context, req any) error {
+	if a.waiters.Load() == 0 {
 		return nil
 	}
 	if r := Describe(ctx, req); r.permits > 0 {
-		return d.rejectEarly(ctx, r.class)
+		return a.rejectEarly(ctx, r.class)
 	}
 	return nil
 }
 
-// refusesPut is like RejectEarly for a put without options, and runs before the request is allocated. It judges only
+// rejectsPut is like RejectEarly for a put without options, and runs before the request is allocated. It judges only
 // puts of ordinary data, and returns false for all other classes.
-func (d *admission) refusesPut(ctx context.Context, key string) bool {
-	if d.waiters.Load() == 0 {
+func (a *admission) rejectsPut(ctx context.Context, key string) bool {
+	if a.waiters.Load() == 0 {
 		return false
 	}
-	isData := key != "" && !strings.HasPrefix(key, ownPrefix) && !space.MayUseReserve(ctx)
-	return isData && d.rejectEarly(ctx, classData) != nil
+	isData := key != "" && !strings.HasPrefix(key, internalPrefix) && !space.MayUseReserve(ctx)
+	return isData && a.rejectEarly(ctx, classData) != nil
 }
 
-func (d *admission) rejectEarly(ctx context.Context, id classID) error {
-	log := d.log.Load()
-	l := &d.classes[id]
-	if mayRefuse(log, id) && l.WasOverloaded(admit.MaxWait(ctx, log.Timeout)) {
-		return d.refuse(l)
+func (a *admission) rejectEarly(ctx context.Context, id classID) error {
+	log := a.log.Load()
+	c := &a.classes[id]
+	if mayReject(log, id) && c.WasOverloaded(admit.MaxWait(ctx, log.RequestTimeout)) {
+		return a.reject(c)
 	}
 	return nil
 }
 
-// refuse counts a refusal, marks the member as overloaded (see Load.Overloaded), and returns the error for the caller.
+// reject counts a refusal, marks the member as overloaded (see Load.Overloaded), and returns the error for the caller.
 // Right after a raft election it does not mark the member. Writes have then piled up because there was no leader, not
 // because of overload.
-func (d *admission) refuse(l *class) error {
-	l.refused.Add(1)
-	if at := d.leaderships.elected.Load(); at == nil || time.Since(*at) > 2*d.log.Load().Election {
-		d.calmAt.Store(int64(time.Since(d.opened) + overloadedFor))
+func (a *admission) reject(c *class) error {
+	c.rejected.Add(1)
+	if at := a.leaderships.electedAt.Load(); at == nil || time.Since(*at) > 2*a.log.Load().ElectionTimeout {
+		a.overloadedUntil.Store(int64(time.Since(a.enabledAt) + overloadWindow))
 	}
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
@@ -264,30 +264,30 @@ func (d *admission) refuse(l *class) error {
 // member's proposals keep their order, so by then each earlier orphan is either applied or lost.
 //
 // While writes wait for permits, Follow also calls reclaimLost regularly.
-func (d *admission) Follow(life context.Context) {
+func (a *admission) Follow(ctx context.Context) {
 	for {
-		var look <-chan time.Time
-		if d.waiters.Load() > 0 {
-			look = time.After(d.log.Load().Election / 4)
+		var poll <-chan time.Time
+		if a.waiters.Load() > 0 {
+			poll = time.After(a.log.Load().ElectionTimeout / 4)
 		}
 		select {
-		case <-d.due:
-		case <-look:
-			d.reclaimLost(d.leaderships.now.Load().ctx, d.log.Load().Election/2)
-		case <-life.Done():
+		case <-a.wake:
+		case <-poll:
+			a.reclaimLost(a.leaderships.current.Load().ctx, a.log.Load().ElectionTimeout/2)
+		case <-ctx.Done():
 			return
 		}
-		d.mu.Lock()
-		orphans := d.orphans
-		d.orphans = nil
-		d.mu.Unlock()
-		mayBeInLog := slices.ContainsFunc(orphans, func(o orphan) bool { return o.led.Err() == nil })
-		applied := mayBeInLog && d.catchUp(d.leaderships.now.Load().ctx)
-		d.mu.Lock()
+		a.mu.Lock()
+		orphans := a.orphans
+		a.orphans = nil
+		a.mu.Unlock()
+		mayBeInLog := slices.ContainsFunc(orphans, func(o orphan) bool { return o.leaderCtx.Err() == nil })
+		applied := mayBeInLog && a.awaitBarrier(a.leaderships.current.Load().ctx)
+		a.mu.Lock()
 		for _, o := range orphans {
-			o.class.Release(&d.bound, o.pass, applied)
+			o.class.Release(&a.limit, o.grant, applied)
 		}
-		d.mu.Unlock()
+		a.mu.Unlock()
 	}
 }
 
@@ -296,65 +296,65 @@ func (d *admission) Follow(life context.Context) {
 //
 // The proposed writes of a class count as lost if two things are true. First, none of them has finished for minStall.
 // Second, a later proposal has been applied, so they are not merely slow.
-func (d *admission) reclaimLost(ctx context.Context, minStall time.Duration) {
-	log := d.log.Load()
-	began := time.Now()
-	stalled := func(do func(*class)) {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		for i := range d.classes {
-			if l := &d.classes[i]; l.Waiting() > 0 && l.StalledFor() > time.Since(began)+minStall+time.Duration(d.brake.Load()) {
-				do(l)
+func (a *admission) reclaimLost(ctx context.Context, minStall time.Duration) {
+	log := a.log.Load()
+	start := time.Now()
+	forEachStalled := func(do func(*class)) {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		for i := range a.classes {
+			if c := &a.classes[i]; c.Waiting() > 0 && c.StalledFor() > time.Since(start)+minStall+time.Duration(a.writeDelay.Load()) {
+				do(c)
 			}
 		}
 	}
 	found := false
-	stalled(func(*class) { found = true })
-	if !found || !log.Led() {
+	forEachStalled(func(*class) { found = true })
+	if !found || !log.HasLeader() {
 		return
 	}
-	if d.catchUp(ctx) {
-		stalled(func(l *class) { l.Reclaim(&d.bound) })
+	if a.awaitBarrier(ctx) {
+		forEachStalled(func(c *class) { c.Reclaim(&a.limit) })
 	}
 }
 
-// catchUp waits until the member has applied all that it has proposed so far. It proposes a no-op entry and waits for
-// that entry. The proposal can get lost, so catchUp retries, with short timeouts at first. It returns false if the
+// awaitBarrier waits until the member has applied all that it has proposed so far. It proposes a no-op entry and waits for
+// that entry. The proposal can get lost, so awaitBarrier retries, with short timeouts at first. It returns false if the
 // context led ends first, which happens after a change of the raft leader.
-func (d *admission) catchUp(led context.Context) bool {
-	log := d.log.Load()
-	for most := log.Election; ; most = min(2*most, log.Timeout) {
-		ctx, cancel := context.WithTimeout(led, most)
+func (a *admission) awaitBarrier(leaderCtx context.Context) bool {
+	log := a.log.Load()
+	for timeout := log.ElectionTimeout; ; timeout = min(2*timeout, log.RequestTimeout) {
+		ctx, cancel := context.WithTimeout(leaderCtx, timeout)
 		err := log.Barrier(ctx)
 		cancel()
-		if err == nil || !wait.Sleep(led, FirstPause) {
+		if err == nil || !wait.Sleep(leaderCtx, FirstPause) {
 			return err == nil
 		}
 	}
 }
 
 // Flush waits until each write of a past leadership is applied or lost, or until ctx is done.
-func (d *admission) Flush(ctx context.Context, past *leadership) {
-	if !d.hasWrites() { // an idle member adds nothing to the log
+func (a *admission) Flush(ctx context.Context, past *leadership) {
+	if !a.hasWrites() { // an idle member adds nothing to the log
 		<-ctx.Done()
 		return
 	}
 	// A no-op entry would overtake writes that are not proposed yet.
 	for past.unproposed.Load() > 0 {
-		d.reclaimLost(ctx, FirstPause) // lost writes may hold all permits
+		a.reclaimLost(ctx, FirstPause) // lost writes may hold all permits
 		if !wait.Sleep(ctx, FirstPause) {
 			return
 		}
 	}
-	d.catchUp(ctx)
+	a.awaitBarrier(ctx)
 }
 
 // hasWrites reports whether any write holds permits.
-func (d *admission) hasWrites() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for i := range d.classes {
-		if d.classes[i].InUse() > 0 {
+func (a *admission) hasWrites() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for i := range a.classes {
+		if a.classes[i].InUse() > 0 {
 			return true
 		}
 	}
@@ -380,29 +380,29 @@ type LaneLoad struct {
 	Refused uint64 // writes refused since the member's start
 }
 
-// overloadedFor is how long a refusal counts as a sign of overload.
-const overloadedFor = 10 * time.Second
+// overloadWindow is how long a refusal counts as a sign of overload.
+const overloadWindow = 10 * time.Second
 
 // Load returns the present state of admission control.
-func (d *admission) Load() Load {
-	log := d.log.Load()
+func (a *admission) Load() Load {
+	log := a.log.Load()
 	if log == nil {
 		return Load{}
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	out := Load{Places: d.bound.Permits(), Brake: time.Duration(d.brake.Load()), Lanes: make([]LaneLoad, classCount), Overloaded: time.Since(d.opened) < time.Duration(d.calmAt.Load())}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	out := Load{Places: a.limit.Permits(), Brake: time.Duration(a.writeDelay.Load()), Lanes: make([]LaneLoad, classCount), Overloaded: time.Since(a.enabledAt) < time.Duration(a.overloadedUntil.Load())}
 	for i := range classCount {
-		l := &d.classes[i]
-		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: l.InUse(), Waiting: l.Waiting(), Refused: l.refused.Load()}
+		c := &a.classes[i]
+		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: c.InUse(), Waiting: c.Waiting(), Refused: c.rejected.Load()}
 		// A class is stalled if none of its proposed writes finishes. A stall counts as overload only if further writes
 		// wait in the class, and no other class makes progress either. If another class makes progress, the stalled
 		// writes were just lost on their way to the leader, as happens when a member starts.
-		stalledFor := min(l.StalledFor(), time.Since(d.applied))
-		if l.Waiting() > 0 && stalledFor > 3*log.Election {
+		stalledFor := min(c.StalledFor(), time.Since(a.lastApplied))
+		if c.Waiting() > 0 && stalledFor > 3*log.ElectionTimeout {
 			out.Overloaded = true
 		}
 	}
-	out.Overloaded = out.Overloaded && log.Led()
+	out.Overloaded = out.Overloaded && log.HasLeader()
 	return out
 }

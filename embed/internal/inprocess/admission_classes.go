@@ -14,8 +14,8 @@ const (
 	classCount
 )
 
-func (l classID) String() string {
-	return [classCount]string{"data", "draining", "claims", "grants", "releases", "cluster"}[l]
+func (id classID) String() string {
+	return [classCount]string{"data", "draining", "claims", "grants", "releases", "cluster"}[id]
 }
 
 // neverRejected reports whether the class's writes are never rejected for overload. While there is a leader, such a
@@ -23,25 +23,25 @@ func (l classID) String() string {
 //   - classReleases: etcd's own lock does not retry a rejected delete. The lock's key would remain without a holder.
 //   - classCluster: one of these writes records which application owns a lease. If that write were rejected, the lease
 //     would remain without an owner.
-func (l classID) neverRejected() bool { return l >= classReleases }
+func (id classID) neverRejected() bool { return id >= classReleases }
 
 const (
 	permitBytes = 8 << 10 // a write takes one permit, and one more for so many bytes
 	permitOps   = 16      // and one more for so many operations
 )
 
-// classOf returns the priority class of a write of keys, and how many permits it takes. size is in bytes.
-func classOf(w contents, size int, marked bool) (l classID, permits int) {
+// classify returns the priority class of a write of keys, and how many permits it takes. size is in bytes.
+func classify(w writeCounts, size int, mayUseReserve bool) (id classID, permits int) {
 	writes := w.puts + w.deletes
 	permits = 1 + size/permitBytes + writes/permitOps
 	switch small := size < permitBytes && w.ranges == 0; {
-	case small && w.deletes > 0 && w.voids == w.puts:
+	case small && w.deletes > 0 && w.withdrawals == w.puts:
 		return classReleases, permits
-	case small && w.own == writes:
+	case small && w.internal == writes:
 		return classCluster, permits
 	case w.leased > 0 && w.leased == w.puts:
 		return classClaims, permits
-	case marked:
+	case mayUseReserve:
 		return classDraining, permits
 	}
 	return classData, permits

@@ -40,7 +40,7 @@ func withAdmission(t *testing.T, each, fixed time.Duration, f func(t *testing.T,
 		defer end()
 		l := &slowLog{t: t, gates: NewGates(life), each: each, fixed: fixed}
 		d := &l.gates.Quota.Admission
-		d.Open(Log{Election: time.Second, Timeout: 7 * time.Second, Led: func() bool { return !l.leaderless.Load() },
+		d.Open(RaftLog{ElectionTimeout: time.Second, RequestTimeout: 7 * time.Second, HasLeader: func() bool { return !l.leaderless.Load() },
 			Barrier: func(ctx context.Context) error { return l.propose(ctx, 0) }})
 		go d.Follow(life)
 		f(t, l)
@@ -64,8 +64,8 @@ func (l *slowLog) propose(ctx context.Context, entries int) error {
 	}
 }
 
-// seen returns the longest wait of an entry, and how many entries were proposed.
-func (l *slowLog) seen() (longest time.Duration, proposed int) {
+// stats returns the longest wait of an entry, and how many entries were proposed.
+func (l *slowLog) stats() (longest time.Duration, proposed int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.longest, l.proposed
@@ -104,11 +104,11 @@ func (l *slowLog) flood(rate int, lasts, within time.Duration) *outcomes {
 	return &o
 }
 
-func TestDoorKeepsTheCapacityInAFlood(t *testing.T) {
+func TestAdmissionKeepsThroughputInFlood(t *testing.T) {
 	for _, times := range []int{2, 10} {
 		withAdmission(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 			o := l.flood(100*times, 10*time.Second, 2*time.Second)
-			longest, proposed := l.seen()
+			longest, proposed := l.stats()
 			if o.good.Load() < 950 || o.late.Load() > 0 || longest > time.Second {
 				t.Errorf("at %d times the capacity: %d good, %d refused, %d late; the log lagged by %v", times, o.good.Load(), o.refused.Load(), o.late.Load(), longest)
 			}
@@ -118,7 +118,7 @@ func TestDoorKeepsTheCapacityInAFlood(t *testing.T) {
 			if load := l.gates.Quota.Admission.Load(); !load.Overloaded || load.Lanes[classData].Refused != uint64(o.refused.Load()) {
 				t.Errorf("after %d refusals: %+v", o.refused.Load(), load)
 			}
-			time.Sleep(overloadedFor)
+			time.Sleep(overloadWindow)
 			if load := l.gates.Quota.Admission.Load(); load.Overloaded || load.Lanes[classData].Taken != 0 {
 				t.Errorf("after the flood: %+v", load)
 			}
@@ -127,10 +127,10 @@ func TestDoorKeepsTheCapacityInAFlood(t *testing.T) {
 }
 
 // Writes pile up while there is no leader. Only a flood that goes on after the election is an overload.
-func TestRefusalsAfterAnElection(t *testing.T) {
+func TestRejectionsAfterElection(t *testing.T) {
 	for lasts, overloaded := range map[time.Duration]bool{time.Second: false, 3 * time.Second: true} {
 		withAdmission(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
-			l.gates.Leaderships.elected.Store(new(time.Now()))
+			l.gates.Leaderships.electedAt.Store(new(time.Now()))
 			o := l.flood(1000, lasts, time.Second)
 			if load := l.gates.Quota.Admission.Load(); o.refused.Load() == 0 || load.Overloaded != overloaded {
 				t.Errorf("after %d refusals in %v: %+v", o.refused.Load(), lasts, load)
@@ -139,10 +139,10 @@ func TestRefusalsAfterAnElection(t *testing.T) {
 	}
 }
 
-func TestDoorCountsAbandonedWrites(t *testing.T) {
+func TestAdmissionCountsAbandonedWrites(t *testing.T) {
 	withAdmission(t, 100*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		l.flood(200, 5*time.Second, time.Millisecond)
-		if longest, _ := l.seen(); longest > (admit.MinPermits+1)*l.each {
+		if longest, _ := l.stats(); longest > (admit.MinPermits+1)*l.each {
 			t.Errorf("callers that give up made the log lag by %v", longest)
 		}
 		time.Sleep(10 * time.Second)
@@ -152,7 +152,7 @@ func TestDoorCountsAbandonedWrites(t *testing.T) {
 	})
 }
 
-func TestDoorLanesPassAFlood(t *testing.T) {
+func TestOtherClassesBypassFlood(t *testing.T) {
 	withAdmission(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		var flood sync.WaitGroup
 		defer flood.Wait()
@@ -182,7 +182,7 @@ func (l *slowLog) burst(n int, req any) map[error]int {
 	return got
 }
 
-func TestDoorNeverRefusesARelease(t *testing.T) {
+func TestAdmissionNeverRejectsRelease(t *testing.T) {
 	withAdmission(t, 100*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		if got := l.burst(200, &pb.DeleteRangeRequest{Key: []byte("k")}); got[nil] != 200 {
 			t.Error(got)
@@ -190,7 +190,7 @@ func TestDoorNeverRefusesARelease(t *testing.T) {
 	})
 }
 
-func TestDoorLetsABurstThrough(t *testing.T) {
+func TestAdmissionAllowsBurst(t *testing.T) {
 	withAdmission(t, 50*time.Microsecond, 5*time.Millisecond, func(t *testing.T, l *slowLog) {
 		l.flood(10, 2*time.Second, time.Second)
 		if got := l.burst(10000, &pb.PutRequest{Key: []byte("k")}); got[nil] != 10000 {
@@ -199,7 +199,7 @@ func TestDoorLetsABurstThrough(t *testing.T) {
 	})
 }
 
-func TestDoorOpensWideForASlowDisk(t *testing.T) {
+func TestAdmissionRaisesLimitForSlowDisk(t *testing.T) {
 	withAdmission(t, 50*time.Microsecond, 300*time.Millisecond, func(t *testing.T, l *slowLog) {
 		l.flood(500, 5*time.Second, 7*time.Second)
 		if o := l.flood(500, 2*time.Second, 7*time.Second); o.good.Load() != 1000 {
@@ -208,14 +208,14 @@ func TestDoorOpensWideForASlowDisk(t *testing.T) {
 	})
 }
 
-func TestDoorBlamesNoOverloadWithoutALeader(t *testing.T) {
+func TestNoOverloadWithoutLeader(t *testing.T) {
 	withAdmission(t, 0, time.Hour, func(t *testing.T, l *slowLog) {
 		l.leaderless.Store(true)
 		got := l.burst(100, &pb.PutRequest{Key: []byte("k")})
 		if got[rpctypes.ErrGRPCTimeout] != 100-admit.MinPermits || l.gates.Quota.Admission.Load().Overloaded {
 			t.Error(got)
 		}
-		l.gates.Leaderships.next(t.Context()).end(errors.New("a new leader has taken over"))
+		l.gates.Leaderships.advance(t.Context()).cancel(errors.New("a new leader has taken over"))
 		synctest.Wait()
 		if taken := l.gates.Quota.Admission.Load().Lanes[classData].Taken; taken > 0 {
 			t.Errorf("the writes that were lost with the old leader keep %d places", taken)
@@ -261,7 +261,7 @@ func TestClassify(t *testing.T) {
 }
 
 // A member that answers at once passes few writes while it brakes, and refuses the rest in time.
-func TestDoorBrakes(t *testing.T) {
+func TestWriteDelay(t *testing.T) {
 	withAdmission(t, 0, time.Millisecond, func(t *testing.T, l *slowLog) {
 		d := &l.gates.Quota.Admission
 		d.Brake(99 * time.Millisecond)
@@ -285,7 +285,7 @@ func TestDoorBrakes(t *testing.T) {
 
 // The refusals of a flood do not wait for the lock of admission control, spare the other classes, and end with the
 // flood.
-func TestDoorTurnsAwayWithoutItsLock(t *testing.T) {
+func TestRejectEarlyTakesNoLock(t *testing.T) {
 	withAdmission(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		d := &l.gates.Quota.Admission
 		var flood sync.WaitGroup
@@ -294,16 +294,16 @@ func TestDoorTurnsAwayWithoutItsLock(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		d.mu.Lock()
-		if !d.refusesPut(ctx, "k") || d.RejectEarly(ctx, &pb.PutRequest{Key: []byte("k")}) == nil {
+		if !d.rejectsPut(ctx, "k") || d.RejectEarly(ctx, &pb.PutRequest{Key: []byte("k")}) == nil {
 			t.Error("a put with little time may join the flood's line")
 		}
-		if d.refusesPut(ctx, ownPrefix+"members/voters") || d.refusesPut(space.Reserve(ctx), "k") {
+		if d.rejectsPut(ctx, internalPrefix+"members/voters") || d.rejectsPut(space.Reserve(ctx), "k") {
 			t.Error("a put of another lane is refused")
 		}
-		if probe := (&pb.PutRequest{}); d.refusesPut(ctx, "") || d.RejectEarly(ctx, probe) != nil || Describe(ctx, probe).permits != 0 {
+		if probe := (&pb.PutRequest{}); d.rejectsPut(ctx, "") || d.RejectEarly(ctx, probe) != nil || Describe(ctx, probe).permits != 0 {
 			t.Error("a probe of the disk counts as load")
 		}
-		if d.refusesPut(t.Context(), "k") {
+		if d.rejectsPut(t.Context(), "k") {
 			t.Error("a put that has the time to wait is refused")
 		}
 		d.mu.Unlock()
@@ -315,7 +315,7 @@ func TestDoorTurnsAwayWithoutItsLock(t *testing.T) {
 }
 
 // Writes that were lost on their way keep their callers waiting, but not the writes after them.
-func TestLostWritesHoldUpNoOthers(t *testing.T) {
+func TestLostWritesDoNotBlockOthers(t *testing.T) {
 	withAdmission(t, time.Millisecond, 0, func(t *testing.T, l *slowLog) {
 		put := &pb.PutRequest{Key: []byte("k")}
 		ctx, giveUp := context.WithCancel(t.Context())

@@ -38,20 +38,20 @@ type Seam struct {
 // Gates are the checks that each call into a member must pass, whether the call is in-process or
 // arrives on a socket.
 type Gates struct {
-	Store       store
+	Store       storeGuard
 	Quota       quotaGate
 	Rewrites    Rewrites
 	Revocations revocations
-	Absences    absences
+	Absences    leaderLoss
 	Leaderships *leaderships
 	Workers     *workers
 }
 
 // NewGates makes the gates of a member. The context life ends when the member ends.
-func NewGates(life context.Context) *Gates {
-	g := &Gates{Leaderships: newLeaderships(life), Workers: &workers{life: life, calls: make(chan func())}}
-	g.Absences.next(life)
-	g.Quota.Admission.leaderships, g.Quota.Admission.due = g.Leaderships, make(chan struct{}, 1)
+func NewGates(memberCtx context.Context) *Gates {
+	g := &Gates{Leaderships: newLeaderships(memberCtx), Workers: &workers{memberCtx: memberCtx, calls: make(chan func())}}
+	g.Absences.advance(memberCtx)
+	g.Quota.Admission.leaderships, g.Quota.Admission.wake = g.Leaderships, make(chan struct{}, 1)
 	return g
 }
 
@@ -73,16 +73,16 @@ type ServerConfig struct {
 
 // Server is the part that all in-process clients of one etcd server share.
 type Server struct {
-	s     *etcdserver.EtcdServer
+	etcd  *etcdserver.EtcdServer
 	kv    pb.KVClient
 	lease pb.LeaseClient
 	Caller
 	*Gates
-	election time.Duration
-	endpoint string
-	health   *health.Server
-	virtual  bool
-	cluster  func(pb.ClusterClient) pb.ClusterClient
+	electionTimeout time.Duration
+	endpoint        string
+	health          *health.Server
+	virtual         bool
+	wrapCluster     func(pb.ClusterClient) pb.ClusterClient
 }
 
 // NewServer builds what all in-process clients of a member share.
@@ -93,26 +93,26 @@ func NewServer(c ServerConfig) *Server {
 	if c.Virtual { // no disk hangs in virtual time, and a seam must be able to hold its caller
 		workers = nil
 	}
-	v := &Server{
-		s: c.Etcd, Caller: Caller{Life: c.Life, Leaderships: g.Leaderships, Log: c.Log, server: c.Etcd, workers: workers}, Gates: g,
-		election: c.Election, endpoint: inProcess, virtual: c.Virtual, cluster: c.Cluster, health: health.NewServer(),
-		kv: &guardKV{KVClient: copyAnswers{adapter.KvServerToKvClient(kv), kv, c.Life, &g.Store}, space: c.Space, quota: &g.Quota, store: &g.Store},
-		lease: &directLease{LeaseClient: adapter.LeaseServerToLeaseClient(v3rpc.NewLeaseServer(c.Etcd)), s: c.Etcd, space: c.Space, quota: &g.Quota,
+	s := &Server{
+		etcd: c.Etcd, Caller: Caller{Life: c.Life, Leaderships: g.Leaderships, Log: c.Log, server: c.Etcd, workers: workers}, Gates: g,
+		electionTimeout: c.Election, endpoint: defaultEndpoint, virtual: c.Virtual, wrapCluster: c.Cluster, health: health.NewServer(),
+		kv: &guardKV{KVClient: cloningKV{adapter.KvServerToKvClient(kv), kv, c.Life, &g.Store}, checkDiskSpace: c.Space, quota: &g.Quota, store: &g.Store},
+		lease: &directLease{LeaseClient: adapter.LeaseServerToLeaseClient(v3rpc.NewLeaseServer(c.Etcd)), s: c.Etcd, checkDiskSpace: c.Space, quota: &g.Quota,
 			revocations: &g.Revocations, workers: workers},
 	}
-	v.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
+	s.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
 	if c.Socket != "" {
-		v.endpoint = "unix://" + c.Socket
+		s.endpoint = "unix://" + c.Socket
 	}
-	return v
+	return s
 }
 
 // ReportHealth waits until the member is ready, and then sets gRPC's health status to SERVING.
-func (v *Server) ReportHealth() {
+func (s *Server) ReportHealth() {
 	select {
-	case <-v.s.ReadyNotify():
-		v.health.SetServingStatus("", healthpb.HealthCheckResponse_SERVING)
-	case <-v.Life.Done():
+	case <-s.etcd.ReadyNotify():
+		s.health.SetServingStatus("", healthpb.HealthCheckResponse_SERVING)
+	case <-s.Life.Done():
 	}
 }
 
@@ -135,73 +135,73 @@ type Calls struct {
 	RefusesPut func(ctx context.Context, key string) bool
 }
 
-// calls wraps the server's services for a client. The seam is innermost. Around
+// newCalls wraps the server's services for a client. The seam is innermost. Around
 // it, reads are retried across a change of leader, writes are sent once, and
 // every call ends with the member.
-func (v *Server) calls(seam Seam) *Calls {
-	kv, lease := v.kv, v.lease
+func (s *Server) newCalls(seam Seam) *Calls {
+	kv, lease := s.kv, s.lease
 	if seam.KV != nil {
 		kv = seam.KV(kv)
 	}
 	if seam.Lease != nil {
 		lease = seam.Lease(lease)
 	}
-	m := v3rpc.NewMaintenanceServer(v.s, nil)
-	cluster := pb.NewClusterClient(service{v.Caller, &v.Store, v.s, &pb.Cluster_ServiceDesc, v3rpc.NewClusterServer(v.s)})
-	if v.cluster != nil {
-		cluster = v.cluster(cluster)
+	m := v3rpc.NewMaintenanceServer(s.etcd, nil)
+	cluster := pb.NewClusterClient(service{s.Caller, &s.Store, s.etcd, &pb.Cluster_ServiceDesc, v3rpc.NewClusterServer(s.etcd)})
+	if s.wrapCluster != nil {
+		cluster = s.wrapCluster(cluster)
 	}
-	r := &Calls{
-		Life:     v.Life,
-		Health:   v.health,
-		Endpoint: v.endpoint,
-		KV:       &retryKV{KVClient: kv, Caller: v.Caller, admission: &v.Quota.Admission},
-		Lease:    &retryLease{LeaseClient: lease, Caller: v.Caller, absences: &v.Absences},
+	calls := &Calls{
+		Life:     s.Life,
+		Health:   s.health,
+		Endpoint: s.endpoint,
+		KV:       &retryKV{KVClient: kv, Caller: s.Caller, admission: &s.Quota.Admission},
+		Lease:    &retryLease{LeaseClient: lease, Caller: s.Caller, leaderLoss: &s.Absences},
 		Cluster:  cluster,
 		Maintenance: &maintenance{
-			MaintenanceClient: pb.NewMaintenanceClient(service{v.Caller, &v.Store, v.s, &pb.Maintenance_ServiceDesc, m}),
-			Caller:            v.Caller, store: &v.Store, s: v.s, rewrites: &v.Rewrites, quota: &v.Quota, server: m,
+			MaintenanceClient: pb.NewMaintenanceClient(service{s.Caller, &s.Store, s.etcd, &pb.Maintenance_ServiceDesc, m}),
+			Caller:            s.Caller, store: &s.Store, etcd: s.etcd, defrag: &s.Rewrites, quota: &s.Quota, server: m,
 		},
-		Auth:       service{v.Caller, &v.Store, v.s, &pb.Auth_ServiceDesc, v3rpc.NewAuthServer(v.s)},
-		RefusesPut: v.Quota.Admission.refusesPut,
+		Auth:       service{s.Caller, &s.Store, s.etcd, &pb.Auth_ServiceDesc, v3rpc.NewAuthServer(s.etcd)},
+		RefusesPut: s.Quota.Admission.rejectsPut,
 	}
-	w := newWatcher(v.s, v.Life.Done(), v.election)
-	w.virtual = v.virtual
-	w.workers = v.workers
+	w := newWatcher(s.etcd, s.Life.Done(), s.electionTimeout)
+	w.virtual = s.virtual
+	w.workers = s.workers
 	w.died = func() bool {
-		cause := context.Cause(v.Life)
+		cause := context.Cause(s.Life)
 		return cause != nil && cause != failure.ErrStopped && !errors.Is(cause, failure.ErrRemoved)
 	}
-	r.Watcher = w
+	calls.Watcher = w
 	if seam.Watcher != nil {
-		r.Watcher = seam.Watcher(w)
+		calls.Watcher = seam.Watcher(w)
 	}
-	return r
+	return calls
 }
 
-// FirstKeepAlive is clientv3's timeout for the first keep-alive answer. clientv3
+// FirstKeepAliveTimeout is clientv3's timeout for the first keep-alive answer. clientv3
 // treats the value of one second as "use the default", which is five seconds.
-const FirstKeepAlive = time.Second
+const FirstKeepAliveTimeout = time.Second
 
 // NewClient is like v3client.New, without its faults. It adds the retry rules of
-// Server.calls, a watcher that cannot deadlock, and lease renewals without
+// Server.newCalls, a watcher that cannot deadlock, and lease renewals without
 // goroutines.
-func (v *Server) NewClient(seam Seam) (*clientv3.Client, *Calls) {
-	r := v.calls(seam)
-	return r.Client(v.s.Logger().Named("client")), r
+func (s *Server) NewClient(seam Seam) (*clientv3.Client, *Calls) {
+	calls := s.newCalls(seam)
+	return calls.Client(s.etcd.Logger().Named("client")), calls
 }
 
 // Client returns a client that makes its calls through r.
-func (r *Calls) Client(log *zap.Logger) *clientv3.Client {
-	c := Connected(r.Life, log, r)
-	c.SetEndpoints(r.Endpoint)
-	c.KV = clientv3.NewKVFromKVClient(r.KV, c)
-	c.Lease = clientv3.NewLeaseFromLeaseClient(r.Lease, c, FirstKeepAlive)
-	c.Watcher = r.Watcher
-	c.Maintenance = clientv3.NewMaintenanceFromMaintenanceClient(r.Maintenance, c)
-	c.Cluster = clientv3.NewClusterFromClusterClient(r.Cluster, c)
-	c.Auth = clientv3.NewAuthFromAuthClient(NoAuth{pb.NewAuthClient(r.Auth)}, c)
-	r.Locks, r.Elections = v3lock.NewLockServer(c), v3election.NewElectionServer(c)
+func (cs *Calls) Client(log *zap.Logger) *clientv3.Client {
+	c := NewForwardingClient(cs.Life, log, cs)
+	c.SetEndpoints(cs.Endpoint)
+	c.KV = clientv3.NewKVFromKVClient(cs.KV, c)
+	c.Lease = clientv3.NewLeaseFromLeaseClient(cs.Lease, c, FirstKeepAliveTimeout)
+	c.Watcher = cs.Watcher
+	c.Maintenance = clientv3.NewMaintenanceFromMaintenanceClient(cs.Maintenance, c)
+	c.Cluster = clientv3.NewClusterFromClusterClient(cs.Cluster, c)
+	c.Auth = clientv3.NewAuthFromAuthClient(NoAuth{pb.NewAuthClient(cs.Auth)}, c)
+	cs.Locks, cs.Elections = v3lock.NewLockServer(c), v3election.NewElectionServer(c)
 
 	// The client's watches, keep-alives and connection must not outlive the
 	// member, even if nobody closes the client: a keep-alive would spin on a

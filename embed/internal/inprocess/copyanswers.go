@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// copyAnswers gives callers answers that they may modify. A network connection
+// cloningKV gives callers answers that they may modify. A network connection
 // copies each answer. In an in-process call, etcd returns its own memory in two
 // places:
 //   - A keys-only read returns the keys of the store's index. A program that edits such a
@@ -19,65 +19,65 @@ import (
 //     watches of the key.
 //
 // All other parts of an answer are decoded or built for that answer.
-type copyAnswers struct {
+type cloningKV struct {
 	pb.KVClient
-	server pb.KVServer
-	life   context.Context
-	store  *store
+	server    pb.KVServer
+	memberCtx context.Context
+	store     *storeGuard
 }
 
-func (k copyAnswers) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
+func (k cloningKV) Range(ctx context.Context, in *pb.RangeRequest, o ...grpc.CallOption) (*pb.RangeResponse, error) {
 	r, err := k.KVClient.Range(ctx, in, o...)
 	if in.KeysOnly {
-		ownKeys(r.GetKvs())
+		cloneKeys(r.GetKvs())
 	}
 	return r, err
 }
 
 // RangeStream is missing in etcd's adapter. The request is cloned because the service changes it.
-func (k copyAnswers) RangeStream(ctx context.Context, in *pb.RangeRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
-	return stream(ctx, k.life, k.store, func(out grpc.ServerStreamingServer[pb.RangeStreamResponse]) error {
-		return k.server.RangeStream(proto.Clone(in).(*pb.RangeRequest), ownParts{out})
+func (k cloningKV) RangeStream(ctx context.Context, in *pb.RangeRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[pb.RangeStreamResponse], error) {
+	return newStream(ctx, k.memberCtx, k.store, func(out grpc.ServerStreamingServer[pb.RangeStreamResponse]) error {
+		return k.server.RangeStream(proto.Clone(in).(*pb.RangeRequest), cloningStream{out})
 	})
 }
 
-type ownParts struct {
+type cloningStream struct {
 	grpc.ServerStreamingServer[pb.RangeStreamResponse]
 }
 
-func (s ownParts) Send(r *pb.RangeStreamResponse) error {
-	ownKeys(r.GetRangeResponse().GetKvs())
+func (s cloningStream) Send(r *pb.RangeStreamResponse) error {
+	cloneKeys(r.GetRangeResponse().GetKvs())
 	return s.ServerStreamingServer.Send(r)
 }
 
-func (k copyAnswers) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
+func (k cloningKV) Put(ctx context.Context, in *pb.PutRequest, o ...grpc.CallOption) (*pb.PutResponse, error) {
 	r, err := k.KVClient.Put(ctx, in, o...)
-	ownValue(r.GetPrevKv())
+	cloneValue(r.GetPrevKv())
 	return r, err
 }
 
-func (k copyAnswers) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
+func (k cloningKV) Txn(ctx context.Context, in *pb.TxnRequest, o ...grpc.CallOption) (*pb.TxnResponse, error) {
 	r, err := k.KVClient.Txn(ctx, in, o...)
-	ownAll(r.GetResponses())
+	cloneResponses(r.GetResponses())
 	return r, err
 }
 
-func ownAll(ops []*pb.ResponseOp) {
+func cloneResponses(ops []*pb.ResponseOp) {
 	for _, op := range ops {
 		switch r := op.GetResponse().(type) {
 		case *pb.ResponseOp_ResponseRange:
-			ownKeys(r.ResponseRange.GetKvs())
+			cloneKeys(r.ResponseRange.GetKvs())
 		case *pb.ResponseOp_ResponsePut:
-			ownValue(r.ResponsePut.GetPrevKv())
+			cloneValue(r.ResponsePut.GetPrevKv())
 		case *pb.ResponseOp_ResponseTxn:
-			ownAll(r.ResponseTxn.GetResponses())
+			cloneResponses(r.ResponseTxn.GetResponses())
 		}
 	}
 }
 
-// ownKeys copies the keys that have no value. That covers all keys that come from the store's
+// cloneKeys copies the keys that have no value. That covers all keys that come from the store's
 // index.
-func ownKeys(kvs []*mvccpb.KeyValue) {
+func cloneKeys(kvs []*mvccpb.KeyValue) {
 	for _, kv := range kvs {
 		if kv.Value == nil {
 			kv.Key = bytes.Clone(kv.Key)
@@ -85,7 +85,7 @@ func ownKeys(kvs []*mvccpb.KeyValue) {
 	}
 }
 
-func ownValue(kv *mvccpb.KeyValue) {
+func cloneValue(kv *mvccpb.KeyValue) {
 	if kv != nil {
 		kv.Value = bytes.Clone(kv.Value)
 	}

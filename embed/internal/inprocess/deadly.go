@@ -27,32 +27,32 @@ func Deadly(s *etcdserver.EtcdServer, req any) error {
 			return rpctypes.ErrGRPCClusterVersionUnavailable
 		}
 	case *pb.AlarmRequest:
-		return cmp.Or(isValue(r.Action), isValue(r.Alarm))
+		return cmp.Or(validateEnum(r.Action), validateEnum(r.Alarm))
 	case *pb.AuthRoleGrantPermissionRequest:
-		return isValue(r.GetPerm().GetPermType())
+		return validateEnum(r.GetPerm().GetPermType())
 	case *pb.MemberUpdateRequest:
 		if _, err := types.NewURLs(r.PeerURLs); err != nil {
 			return rpctypes.ErrGRPCMemberBadURLs
 		}
 	case *pb.AuthUserAddRequest:
-		return isKey("user", r.Name)
+		return validateKeySize("user", r.Name)
 	case *pb.AuthRoleAddRequest:
-		return isKey("role", r.Name)
+		return validateKeySize("role", r.Name)
 	}
 	return nil
 }
 
-// isValue refuses unknown enum values. etcd scans its log when it changes the version of its
+// validateEnum refuses unknown enum values. etcd scans its log when it changes the version of its
 // database, and panics at such a value.
-func isValue(e protoreflect.Enum) error {
+func validateEnum(e protoreflect.Enum) error {
 	if d := e.Descriptor(); d.Values().ByNumber(e.Number()) == nil {
 		return status.Errorf(codes.InvalidArgument, "%d is not a valid %s", e.Number(), d.Name())
 	}
 	return nil
 }
 
-// isKey refuses names that the database cannot take as a key.
-func isKey(what, name string) error {
+// validateKeySize refuses names that the database cannot take as a key.
+func validateKeySize(what, name string) error {
 	if len(name) > bolt.MaxKeySize {
 		return status.Errorf(codes.InvalidArgument, "the name of this %s is too long: it has %d bytes, and the limit is %d", what, len(name), bolt.MaxKeySize)
 	}

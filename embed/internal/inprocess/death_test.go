@@ -10,7 +10,7 @@ import (
 	"github.com/quorate/quorate/embed/internal/failure"
 )
 
-func TestDeathIsNoRefusal(t *testing.T) {
+func TestFatalErrorIsNotRejection(t *testing.T) {
 	life, end := context.WithCancelCause(t.Context())
 	c := Caller{Life: life, Leaderships: newLeaderships(life)}
 	dies := func(ctx context.Context) (int, error) {

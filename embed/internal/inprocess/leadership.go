@@ -24,115 +24,115 @@ import (
 // A write whose leadership ended has an unknown outcome, as after any other error.
 // The write may have taken effect already, or may take effect later.
 type leaderships struct {
-	now     atomic.Pointer[leadership]
-	elected atomic.Pointer[time.Time] // when this member last learned of a leader; nil before
+	current   atomic.Pointer[leadership]
+	electedAt atomic.Pointer[time.Time] // when this member last learned of a leader; nil before
 
 	mu       sync.Mutex
-	orphaned []orphaned
+	suspects []suspectLeadership
 }
 
-// orphaned is a leadership whose leader's process seems to have ended.
-type orphaned struct {
+// suspectLeadership is a leadership whose leader's process seems to have ended.
+type suspectLeadership struct {
 	*leadership
 	leader uint64
 }
 
 type leadership struct {
-	ctx context.Context // derived from the member's life
-	end context.CancelCauseFunc
+	ctx    context.Context // derived from the member's life
+	cancel context.CancelCauseFunc
 
 	unproposed atomic.Int64 // its writes that admission control still holds back
 }
 
-func newLeaderships(life context.Context) *leaderships {
-	r := &leaderships{}
-	r.next(life)
-	return r
+func newLeaderships(memberCtx context.Context) *leaderships {
+	ls := &leaderships{}
+	ls.advance(memberCtx)
+	return ls
 }
 
-// next begins a leadership and returns the previous leadership.
-func (r *leaderships) next(life context.Context) *leadership {
-	ctx, end := context.WithCancelCause(life)
-	return r.now.Swap(&leadership{ctx: ctx, end: end})
+// advance begins a leadership and returns the previous leadership.
+func (ls *leaderships) advance(memberCtx context.Context) *leadership {
+	ctx, cancel := context.WithCancelCause(memberCtx)
+	return ls.current.Swap(&leadership{ctx: ctx, cancel: cancel})
 }
 
 // Doom records that the process of the current leader seems to have ended.
-func (r *leaderships) Doom(leader uint64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.orphaned = append(r.orphaned, orphaned{r.now.Load(), leader})
+func (ls *leaderships) Doom(leader uint64) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	ls.suspects = append(ls.suspects, suspectLeadership{ls.current.Load(), leader})
 }
 
 // Orphan begins a new leadership after raft has forgotten the dead leader. It does nothing if a new
 // leadership has begun since Doom.
-func (r *leaderships) Orphan(life context.Context) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if len(r.orphaned) == 0 {
+func (ls *leaderships) Orphan(memberCtx context.Context) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	if len(ls.suspects) == 0 {
 		return
 	}
-	ctx, end := context.WithCancelCause(life)
-	if !r.now.CompareAndSwap(r.orphaned[len(r.orphaned)-1].leadership, &leadership{ctx: ctx, end: end}) {
-		end(nil)
+	ctx, cancel := context.WithCancelCause(memberCtx)
+	if !ls.current.CompareAndSwap(ls.suspects[len(ls.suspects)-1].leadership, &leadership{ctx: ctx, cancel: cancel}) {
+		cancel(nil)
 	}
 }
 
-func (r *leaderships) takeOrphaned() []orphaned {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	o := r.orphaned
-	r.orphaned = nil
+func (ls *leaderships) takeSuspects() []suspectLeadership {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	o := ls.suspects
+	ls.suspects = nil
 	return o
 }
 
 // Follow ends leaderships for as long as the member lives. flush is admission.Flush.
-func (r *leaderships) Follow(life context.Context, s *etcdserver.EtcdServer, grace time.Duration, flush func(context.Context, *leadership)) {
+func (ls *leaderships) Follow(memberCtx context.Context, s *etcdserver.EtcdServer, grace time.Duration, flush func(context.Context, *leadership)) {
 	changed := s.LeaderChangedNotify()
-	for led := s.Leader() != 0; ; led = true {
+	for hadLeader := s.Leader() != 0; ; hadLeader = true {
 		select {
 		case <-changed:
-		case <-life.Done():
+		case <-memberCtx.Done():
 			return
 		}
 		changed = s.LeaderChangedNotify()
-		r.elected.Store(new(time.Now()))
-		if !led {
+		ls.electedAt.Store(new(time.Now()))
+		if !hadLeader {
 			continue // this is the first leader: earlier writes were waiting for it
 		}
-		old, dead := r.next(life), r.takeOrphaned()
+		old, dead := ls.advance(memberCtx), ls.takeSuspects()
 		// A new leader answers no read before it has committed the entries that it
 		// inherited. A read also waits until this member has applied those entries.
-		for pause := time.Millisecond; s.LinearizableReadNotify(life) != nil && wait.Sleep(life, pause); {
-			pause = min(2*pause, MaxPause)
+		for backoff := time.Millisecond; s.LinearizableReadNotify(memberCtx) != nil && wait.Sleep(memberCtx, backoff); {
+			backoff = min(2*backoff, MaxBackoff)
 		}
-		end(life, grace, uint64(s.Leader()), old, dead, flush)
+		cancelLeaderships(memberCtx, grace, uint64(s.Leader()), old, dead, flush)
 	}
 }
 
-// orphanShare shortens the grace period for writes sent to a dead leader. They get
-// grace/orphanShare, which is 2 ms with the usual timing.
-const orphanShare = 250
+// deadLeaderGraceDivisor shortens the grace period for writes sent to a dead leader. They get
+// grace/deadLeaderGraceDivisor, which is 2 ms with the usual timing.
+const deadLeaderGraceDivisor = 250
 
-// end ends the previous leadership once its writes are applied or lost, and at the latest after the grace
+// cancelLeaderships ends the previous leadership once its writes are applied or lost, and at the latest after the grace
 // period. It ends the leaderships of dead leaders earlier.
-func end(life context.Context, grace time.Duration, leader uint64, old *leadership, dead []orphaned, flush func(context.Context, *leadership)) {
+func cancelLeaderships(memberCtx context.Context, grace time.Duration, leader uint64, old *leadership, dead []suspectLeadership, flush func(context.Context, *leadership)) {
 	// A write that began just as raft forgot the dead leader was sent to the next leader, together
 	// with the read in Follow. Give that write a moment to get its answer. If the moment is too
 	// short, the write fails like a lost write.
-	wait.Sleep(life, grace/orphanShare)
-	late := []*leadership{old}
+	wait.Sleep(memberCtx, grace/deadLeaderGraceDivisor)
+	draining := []*leadership{old}
 	for _, o := range dead {
 		if o.leader == leader { // the suspected leader is alive, and may still answer
-			late = append(late, o.leadership)
+			draining = append(draining, o.leadership)
 		} else {
-			o.end(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
+			o.cancel(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
 		}
 	}
 	// A leader silently drops all proposals while it transfers its leadership.
-	ctx, cancel := context.WithTimeout(life, grace-grace/orphanShare)
+	ctx, cancel := context.WithTimeout(memberCtx, grace-grace/deadLeaderGraceDivisor)
 	defer cancel()
-	for _, l := range late {
+	for _, l := range draining {
 		flush(ctx, l)
-		l.end(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
+		l.cancel(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
 	}
 }

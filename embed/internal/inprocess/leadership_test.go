@@ -12,24 +12,24 @@ import (
 	"google.golang.org/grpc"
 )
 
-// deposed loses every write, and its leadership with it.
-type deposed struct {
+// deposedKV loses every write, and its leadership with it.
+type deposedKV struct {
 	pb.KVClient
 	Caller
 }
 
-func (d deposed) Put(ctx context.Context, _ *pb.PutRequest, _ ...grpc.CallOption) (*pb.PutResponse, error) {
-	d.Leaderships.next(d.Life).end(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
+func (d deposedKV) Put(ctx context.Context, _ *pb.PutRequest, _ ...grpc.CallOption) (*pb.PutResponse, error) {
+	d.Leaderships.advance(d.Life).cancel(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
 	<-ctx.Done()
 	return nil, ctx.Err()
 }
 
 // A write whose leader is deposed ends with its leadership.
-func TestWriteEndsWithItsReign(t *testing.T) {
+func TestWriteCanceledWithLeadership(t *testing.T) {
 	c := Caller{Life: t.Context(), Leaderships: newLeaderships(t.Context())}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	kv := &retryKV{KVClient: deposed{Caller: c}, Caller: c, admission: &admission{}}
+	kv := &retryKV{KVClient: deposedKV{Caller: c}, Caller: c, admission: &admission{}}
 	if _, err := kv.Put(ctx, &pb.PutRequest{}); !errors.Is(err, rpctypes.ErrGRPCTimeoutDueToLeaderFail) {
 		t.Errorf("it ended with %v", err)
 	}
@@ -37,12 +37,12 @@ func TestWriteEndsWithItsReign(t *testing.T) {
 
 // What a dead leader had is given up soon after there is another one; what was begun since
 // then, or belongs to a leader that lives after all, has its time.
-func TestReignOfTheDeadEndsSooner(t *testing.T) {
+func TestDeadLeaderWritesFailSooner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const grace = time.Second
 		ends := func(r *leaderships, next uint64) func(context.Context) time.Duration {
 			began := time.Now()
-			go end(t.Context(), grace, next, r.next(t.Context()), r.takeOrphaned(), neverFlushed)
+			go cancelLeaderships(t.Context(), grace, next, r.advance(t.Context()), r.takeSuspects(), neverFlushed)
 			return func(ctx context.Context) time.Duration { <-ctx.Done(); return time.Since(began) }
 		}
 		for _, c := range []struct {
@@ -50,11 +50,11 @@ func TestReignOfTheDeadEndsSooner(t *testing.T) {
 			had  time.Duration
 		}{{2, grace / 250}, {1, grace}} {
 			r := newLeaderships(t.Context())
-			had := r.now.Load().ctx
+			had := r.current.Load().ctx
 			r.Doom(1)
 			r.Orphan(t.Context())
 			r.Orphan(t.Context()) // begins no other
-			since := r.now.Load().ctx
+			since := r.current.Load().ctx
 			took := ends(r, c.next)
 			if d := took(had); d != c.had {
 				t.Errorf("%d leads after 1: what 1 had ends after %v, not %v", c.next, d, c.had)
@@ -70,19 +70,19 @@ func TestReignOfTheDeadEndsSooner(t *testing.T) {
 }
 
 // The next leader may be known before this member has begun a leadership for the time without one.
-func TestReignOfTheDeadEndsAtOnce(t *testing.T) {
+func TestDeadLeaderWritesFailAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newLeaderships(t.Context())
 		r.Doom(1)
 		began := time.Now()
-		old := r.next(t.Context())
-		dead := r.takeOrphaned()
-		now := r.now.Load()
+		old := r.advance(t.Context())
+		dead := r.takeSuspects()
+		now := r.current.Load()
 		r.Orphan(t.Context())
-		if r.now.Load() != now {
+		if r.current.Load() != now {
 			t.Error("the reign of the next leader was replaced")
 		}
-		go end(t.Context(), time.Second, 2, old, dead, neverFlushed)
+		go cancelLeaderships(t.Context(), time.Second, 2, old, dead, neverFlushed)
 		<-old.ctx.Done()
 		if time.Since(began) != time.Second/250 {
 			t.Errorf("it ends after %v", time.Since(began))
@@ -109,14 +109,14 @@ func TestDroppedWriteFailsEarly(t *testing.T) {
 			d := &l.gates.Quota.Admission
 			d.Brake(tt.brake)
 			d.log.Load().Barrier = func(ctx context.Context) error { return l.propose(ctx, 1) } // so that it ends after earlier entries
-			old := l.gates.Leaderships.now.Load()
+			old := l.gates.Leaderships.current.Load()
 			dropped := 1
 			if tt.allPermits {
 				dropped = d.Load().Places
 			}
 			results := make(chan error, tt.writes+dropped)
 			write := func(propose func(context.Context) error) {
-				_, err := through(old.ctx, d, classData, 1, func(ctx context.Context) (any, error) { return nil, propose(ctx) })
+				_, err := withPermits(old.ctx, d, classData, 1, func(ctx context.Context) (any, error) { return nil, propose(ctx) })
 				results <- err
 			}
 			for range dropped {
@@ -131,7 +131,7 @@ func TestDroppedWriteFailsEarly(t *testing.T) {
 			}
 			synctest.Wait()
 			began := time.Now()
-			end(t.Context(), grace, 2, l.gates.Leaderships.next(t.Context()), nil, d.Flush)
+			cancelLeaderships(t.Context(), grace, 2, l.gates.Leaderships.advance(t.Context()), nil, d.Flush)
 			for range tt.writes {
 				if err := <-results; err != nil {
 					t.Fatalf("%s: a write that was not dropped: %v", name, err)

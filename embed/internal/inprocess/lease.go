@@ -22,7 +22,7 @@ import (
 type retryLease struct {
 	pb.LeaseClient
 	Caller
-	absences *absences
+	leaderLoss *leaderLoss
 }
 
 func (r *retryLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
@@ -44,13 +44,13 @@ func (r *retryLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest,
 }
 
 func (r *retryLease) LeaseTimeToLive(ctx context.Context, in *pb.LeaseTimeToLiveRequest, o ...grpc.CallOption) (*pb.LeaseTimeToLiveResponse, error) {
-	return read(ctx, r.Caller, func(ctx context.Context) (*pb.LeaseTimeToLiveResponse, error) {
+	return retryRead(ctx, r.Caller, func(ctx context.Context) (*pb.LeaseTimeToLiveResponse, error) {
 		return r.LeaseClient.LeaseTimeToLive(ctx, in, o...)
 	})
 }
 
 func (r *retryLease) LeaseLeases(ctx context.Context, in *pb.LeaseLeasesRequest, o ...grpc.CallOption) (*pb.LeaseLeasesResponse, error) {
-	return read(ctx, r.Caller, func(ctx context.Context) (*pb.LeaseLeasesResponse, error) {
+	return retryRead(ctx, r.Caller, func(ctx context.Context) (*pb.LeaseLeasesResponse, error) {
 		return r.LeaseClient.LeaseLeases(ctx, in, o...)
 	})
 }
@@ -62,25 +62,25 @@ func (r *retryLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (
 	if r.Life.Err() != nil {
 		return nil, context.Cause(r.Life)
 	}
-	ctx = r.absences.Bound(ctx)
+	ctx = r.leaderLoss.Bound(ctx)
 	s, err := r.LeaseClient.LeaseKeepAlive(ctx, o...)
 	if err != nil {
 		return nil, err
 	}
-	return &LivingStream{Lease_LeaseKeepAliveClient: s, Ctx: ctx, Life: r.Life}, nil
+	return &KeepAliveStream{Lease_LeaseKeepAliveClient: s, Ctx: ctx, MemberCtx: r.Life}, nil
 }
 
-// LivingStream is a keep-alive stream that ends with the member.
-type LivingStream struct {
+// KeepAliveStream is a keep-alive stream that ends with the member.
+type KeepAliveStream struct {
 	pb.Lease_LeaseKeepAliveClient
-	Ctx  context.Context
-	Life context.Context
+	Ctx       context.Context
+	MemberCtx context.Context
 }
 
-func (s *LivingStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
+func (s *KeepAliveStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 	resp, err := s.Lease_LeaseKeepAliveClient.Recv()
-	if err != nil && s.Life.Err() != nil {
-		return nil, context.Cause(s.Life)
+	if err != nil && s.MemberCtx.Err() != nil {
+		return nil, context.Cause(s.MemberCtx)
 	}
 	if err != nil && context.Cause(s.Ctx) == rpctypes.ErrGRPCNoLeader {
 		err = rpctypes.ErrGRPCNoLeader
@@ -93,16 +93,16 @@ func (s *LivingStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 // goroutines and four channels for each KeepAliveOnce.
 type directLease struct {
 	pb.LeaseClient
-	s       *etcdserver.EtcdServer
-	space   func(Request) error
-	quota   *quotaGate
-	workers *workers
+	s              *etcdserver.EtcdServer
+	checkDiskSpace func(Request) error
+	quota          *quotaGate
+	workers        *workers
 	*revocations
 }
 
 func (l *directLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, o ...grpc.CallOption) (*pb.LeaseGrantResponse, error) {
 	r := Describe(ctx, in)
-	if err := l.space(r); err != nil {
+	if err := l.checkDiskSpace(r); err != nil {
 		return nil, err
 	}
 	return Spend(ctx, l.quota, r, func(ctx context.Context) (*pb.LeaseGrantResponse, error) {
@@ -111,29 +111,29 @@ func (l *directLease) LeaseGrant(ctx context.Context, in *pb.LeaseGrantRequest, 
 }
 
 func (l *directLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) (pb.Lease_LeaseKeepAliveClient, error) {
-	return &renewals{ctx: ctx, s: l.s, workers: l.workers, wake: make(chan struct{}, 1)}, nil
+	return &renewalStream{ctx: ctx, s: l.s, workers: l.workers, wake: make(chan struct{}, 1)}, nil
 }
 
-// renewals is a keep-alive stream without goroutines of its own: Send notes the lease,
+// renewalStream is a keep-alive stream without goroutines of its own: Send notes the lease,
 // Recv renews it. Send never blocks. clientv3 sends each of its leases at most
 // twice a second, so the number of its leases bounds the queue.
-type renewals struct {
+type renewalStream struct {
 	grpc.ClientStream // supplies the methods that no in-process caller uses
 	ctx               context.Context
 	s                 *etcdserver.EtcdServer
 	workers           *workers
 	wake              chan struct{}
 
-	mu     sync.Mutex
-	due    []int64
-	closed bool
+	mu      sync.Mutex
+	pending []int64
+	closed  bool
 }
 
-func (r *renewals) Send(in *pb.LeaseKeepAliveRequest) error {
+func (r *renewalStream) Send(in *pb.LeaseKeepAliveRequest) error {
 	r.mu.Lock()
 	closed := r.closed
 	if !closed {
-		r.due = append(r.due, in.ID)
+		r.pending = append(r.pending, in.ID)
 	}
 	r.mu.Unlock()
 	if closed {
@@ -143,7 +143,7 @@ func (r *renewals) Send(in *pb.LeaseKeepAliveRequest) error {
 	return r.ctx.Err()
 }
 
-func (r *renewals) CloseSend() error {
+func (r *renewalStream) CloseSend() error {
 	r.mu.Lock()
 	r.closed = true
 	r.mu.Unlock()
@@ -151,22 +151,22 @@ func (r *renewals) CloseSend() error {
 	return nil
 }
 
-func (r *renewals) signal() {
+func (r *renewalStream) signal() {
 	select {
 	case r.wake <- struct{}{}:
 	default:
 	}
 }
 
-func (r *renewals) Recv() (*pb.LeaseKeepAliveResponse, error) {
+func (r *renewalStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 	for {
 		if err := r.ctx.Err(); err != nil {
 			return nil, err
 		}
-		id, ok, closed := r.next()
+		id, ok, closed := r.dequeue()
 		switch {
 		case ok:
-			return inTime(r.ctx, r.workers, func() (*pb.LeaseKeepAliveResponse, error) { return r.renew(id) })
+			return runCancelable(r.ctx, r.workers, func() (*pb.LeaseKeepAliveResponse, error) { return r.renew(id) })
 		case closed:
 			return nil, io.EOF
 		}
@@ -177,13 +177,13 @@ func (r *renewals) Recv() (*pb.LeaseKeepAliveResponse, error) {
 	}
 }
 
-func (r *renewals) next() (id int64, ok, closed bool) {
+func (r *renewalStream) dequeue() (id int64, ok, closed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.due) == 0 {
+	if len(r.pending) == 0 {
 		return 0, false, r.closed
 	}
-	id, r.due = r.due[0], r.due[1:]
+	id, r.pending = r.pending[0], r.pending[1:]
 	return id, true, r.closed
 }
 
@@ -191,7 +191,7 @@ func (r *renewals) next() (id int64, ok, closed bool) {
 // were filled afterwards, a lease revoked at revision 3 could be reported alive at
 // revision 4. The header could also have the term of a later leader than the one
 // that renewed the lease.
-func (r *renewals) renew(id int64) (*pb.LeaseKeepAliveResponse, error) {
+func (r *renewalStream) renew(id int64) (*pb.LeaseKeepAliveResponse, error) {
 	resp := &pb.LeaseKeepAliveResponse{ID: id, Header: &pb.ResponseHeader{
 		ClusterId: uint64(r.s.Cluster().ID()),
 		MemberId:  uint64(r.s.MemberID()),
@@ -209,9 +209,9 @@ func (r *renewals) renew(id int64) (*pb.LeaseKeepAliveResponse, error) {
 	return resp, nil
 }
 
-func (r *renewals) Context() context.Context     { return r.ctx }
-func (r *renewals) Header() (metadata.MD, error) { return nil, nil }
-func (r *renewals) Trailer() metadata.MD         { return nil }
+func (r *renewalStream) Context() context.Context     { return r.ctx }
+func (r *renewalStream) Header() (metadata.MD, error) { return nil, nil }
+func (r *renewalStream) Trailer() metadata.MD         { return nil }
 
 // renewError gives etcd's errors the gRPC codes that they have on the wire.
 // clientv3 uses these codes to distinguish temporary errors from final ones.

@@ -14,9 +14,9 @@ import (
 // RaisedRequest is etcd's limit on a member that takes the large requests of applications.
 const RaisedRequest = bounds.MostRequest + bounds.RequestHeader
 
-// checkUsual keeps the usual limits for all keys but those of applications, on a member whose limits are raised.
+// checkDefaultLimits keeps the usual limits for all keys but those of applications, on a member whose limits are raised.
 // A recipe could otherwise store a value here that a worker on another machine cannot write again.
-func checkUsual(s *etcdserver.EtcdServer, r Request) error {
+func checkDefaultLimits(s *etcdserver.EtcdServer, r Request) error {
 	if s == nil || s.Cfg.MaxRequestBytes != RaisedRequest {
 		return nil
 	}

@@ -27,20 +27,20 @@ type Request struct {
 
 // Describe looks at a request of etcd's API. ctx is the caller's own, or that of a gRPC server.
 func Describe(ctx context.Context, req any) Request {
-	var w contents
+	var w writeCounts
 	switch m := req.(type) {
 	case *pb.LeaseGrantRequest:
 		return Request{Message: req, Writes: true, TakesSpace: true, Reserve: space.MayUseReserve(ctx), class: classGrants, permits: 1}
 	case *pb.LeaseRevokeRequest:
 		return Request{Message: req, Writes: true, class: classReleases, permits: 1}
 	case *pb.PutRequest:
-		w.put(m)
+		w.addPut(m)
 	case *pb.DeleteRangeRequest:
-		w.delete(m)
+		w.addDelete(m)
 	case *pb.TxnRequest:
-		w.txn(m)
+		w.addTxn(m)
 	}
-	r := Request{Message: req, Writes: w.writes(), TakesSpace: w.puts > 0, firstKey: w.first}
+	r := Request{Message: req, Writes: w.hasWrites(), TakesSpace: w.puts > 0, firstKey: w.firstKey}
 	if w.puts+w.deletes == 0 {
 		return r
 	}
@@ -50,9 +50,9 @@ func Describe(ctx context.Context, req any) Request {
 	} else {
 		size = proto.Size(req.(proto.Message))
 	}
-	marked := space.MayUseReserve(ctx)
-	r.class, r.permits = classOf(w, size, marked)
-	r.Reserve = marked || r.class == classCluster
+	mayUseReserve := space.MayUseReserve(ctx)
+	r.class, r.permits = classify(w, size, mayUseReserve)
+	r.Reserve = mayUseReserve || r.class == classCluster
 	if put, ok := req.(*pb.PutRequest); ok && len(put.GetKey()) == 0 {
 		r.permits = 0 // recipes probe the disk with it. etcd refuses it before the log, so it is no load.
 	}
@@ -62,82 +62,82 @@ func Describe(ctx context.Context, req any) Request {
 // OnlyReads reports whether a transaction has no write in any branch, including nested
 // transactions.
 func OnlyReads(t *pb.TxnRequest) bool {
-	var w contents
-	w.txn(t)
-	return !w.writes()
+	var w writeCounts
+	w.addTxn(t)
+	return !w.hasWrites()
 }
 
-// ownPrefix begins the cluster's own keys, and those of the recipes.
-const ownPrefix = "/quorate/v1/"
+// internalPrefix begins the cluster's own keys, and those of the recipes.
+const internalPrefix = "/quorate/v1/"
 
-// contents counts the writes in all branches of a request.
-type contents struct {
+// writeCounts counts the writes in all branches of a request.
+type writeCounts struct {
 	puts, deletes int
 	leased        int    // puts on a lease
-	voids         int    // puts of an empty value on a lease, by which a claim is withdrawn
+	withdrawals   int    // puts of an empty value on a lease, by which a claim is withdrawn
 	ranges        int    // deletes of a range
-	own           int    // writes of the cluster's own keys
+	internal      int    // writes of the cluster's own keys
 	unknown       int    // operations that this build does not know; they may write
-	first         []byte // the key of the first operation, or else of a comparison
+	firstKey      []byte // the key of the first operation, or else of a comparison
 }
 
-func (w *contents) writes() bool { return w.puts+w.deletes+w.unknown > 0 }
+func (w *writeCounts) hasWrites() bool { return w.puts+w.deletes+w.unknown > 0 }
 
-func (w *contents) put(r *pb.PutRequest) {
+func (w *writeCounts) addPut(r *pb.PutRequest) {
 	w.puts++
-	w.written(r.GetKey())
+	w.recordWrittenKey(r.GetKey())
 	if r.GetLease() != 0 || r.GetIgnoreLease() {
 		w.leased++
 		if len(r.GetValue()) == 0 {
-			w.voids++
+			w.withdrawals++
 		}
 	}
 }
 
-func (w *contents) delete(r *pb.DeleteRangeRequest) {
+func (w *writeCounts) addDelete(r *pb.DeleteRangeRequest) {
 	w.deletes++
-	w.written(r.GetKey())
+	w.recordWrittenKey(r.GetKey())
 	if len(r.GetRangeEnd()) > 0 {
 		w.ranges++
 	}
 }
 
-func (w *contents) named(key []byte) {
-	if w.first == nil {
-		w.first = key
+func (w *writeCounts) recordKey(key []byte) {
+	if w.firstKey == nil {
+		w.firstKey = key
 	}
 }
 
-func (w *contents) written(key []byte) {
-	w.named(key)
-	rest, ok := bytes.CutPrefix(key, []byte(ownPrefix))
+func (w *writeCounts) recordWrittenKey(key []byte) {
+	w.recordKey(key)
+	rest, ok := bytes.CutPrefix(key, []byte(internalPrefix))
 	if !ok {
 		return
 	}
 	switch dir, _, _ := bytes.Cut(rest, []byte("/")); string(dir) {
 	case "members", "sys", "app", "has":
-		w.own++
+		w.internal++
 	}
 }
 
-func (w *contents) txn(t *pb.TxnRequest) {
+func (w *writeCounts) addTxn(t *pb.TxnRequest) {
 	for _, ops := range [][]*pb.RequestOp{t.GetSuccess(), t.GetFailure()} {
 		for _, op := range ops {
 			switch r := op.GetRequest().(type) {
 			case *pb.RequestOp_RequestRange:
-				w.named(r.RequestRange.GetKey())
+				w.recordKey(r.RequestRange.GetKey())
 			case *pb.RequestOp_RequestPut:
-				w.put(r.RequestPut)
+				w.addPut(r.RequestPut)
 			case *pb.RequestOp_RequestDeleteRange:
-				w.delete(r.RequestDeleteRange)
+				w.addDelete(r.RequestDeleteRange)
 			case *pb.RequestOp_RequestTxn:
-				w.txn(r.RequestTxn)
+				w.addTxn(r.RequestTxn)
 			default:
 				w.unknown++
 			}
 		}
 	}
 	if compares := t.GetCompare(); len(compares) > 0 {
-		w.named(compares[0].GetKey())
+		w.recordKey(compares[0].GetKey())
 	}
 }

@@ -32,7 +32,7 @@ func TestDescribe(t *testing.T) {
 		{&pb.LeaseGrantRequest{}, facts{writes: true, takesSpace: true}},
 		{&pb.LeaseRevokeRequest{}, facts{writes: true}},
 		{put("k").GetRequestPut(), facts{true, true, false, "k"}},
-		{put(ownPrefix + "sys/k").GetRequestPut(), facts{true, true, true, ownPrefix + "sys/k"}},
+		{put(internalPrefix + "sys/k").GetRequestPut(), facts{true, true, true, internalPrefix + "sys/k"}},
 		{otherwise(), facts{key: "compared"}},
 		{otherwise(nested(get)), facts{key: "read"}},
 		{otherwise(nested(del)), facts{writes: true, key: "gone"}},

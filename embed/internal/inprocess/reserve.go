@@ -22,28 +22,28 @@ type Sizes struct{ File, InUse, Quota int64 }
 // near the quota must also have many free pages. The last quarter of the reserve is for the tombstones
 // of deletes, which are never refused.
 func (s Sizes) Room(reserve bool) int64 {
-	kept, free := s.Quota/16, s.File-s.InUse
+	reserved, free := s.Quota/16, s.File-s.InUse
 	if reserve {
-		return min(s.Quota-kept/4-s.InUse, max(s.Quota-kept/4-s.File, free-kept/2))
+		return min(s.Quota-reserved/4-s.InUse, max(s.Quota-reserved/4-s.File, free-reserved/2))
 	}
-	return min(s.Quota-kept-s.InUse, max(s.Quota-kept/2-s.File, free-2*kept))
+	return min(s.Quota-reserved-s.InUse, max(s.Quota-reserved/2-s.File, free-2*reserved))
 }
 
-// commitLag is how long a write may be missing from the sizes. Near its quota or under load, a member
+// maxCommitLag is how long a write may be missing from the sizes. Near its quota or under load, a member
 // commits every 500 ms. A virtual member commits every second.
-const commitLag = 1500 * time.Millisecond
+const maxCommitLag = 1500 * time.Millisecond
 
-// ampleRoom is more than is written between two commits, in bytes.
-const ampleRoom = 192 << 20
+// ampleSpace is more than is written between two commits, in bytes.
+const ampleSpace = 192 << 20
 
 // ledger counts the writes that the database's sizes do not show yet. Without it, a fast writer
 // would fill the whole reserve between two commits.
 type ledger struct {
-	mu      sync.Mutex
-	inUse   int64     // the sizes have not changed since they showed this
-	since   time.Time // when inUse was noted
-	unseen  int64     // bytes admitted since then
-	refused int64     // the cost of the last refused write that adds; a smaller write that passes does not reset it
+	mu           sync.Mutex
+	inUse        int64     // the sizes have not changed since they showed this
+	since        time.Time // when inUse was noted
+	uncommitted  int64     // bytes admitted since then
+	lastRejected int64     // the cost of the last refused write that adds; a smaller write that passes does not reset it
 }
 
 // admit reports whether a write of that cost has room, and counts it if so. If the answer depends on
@@ -51,10 +51,10 @@ type ledger struct {
 func (l *ledger) admit(ctx context.Context, reserve bool, cost int64, sizes func() Sizes) (bool, error) {
 	for {
 		s := sizes()
-		if s.Room(false) > ampleRoom {
+		if s.Room(false) > ampleSpace {
 			return true, nil
 		}
-		if fits, known := l.decide(cost, s, reserve); known {
+		if fits, known := l.tryAdmit(cost, s, reserve); known {
 			return fits, nil
 		}
 		if !wait.Sleep(ctx, 2*FirstPause) {
@@ -63,24 +63,24 @@ func (l *ledger) admit(ctx context.Context, reserve bool, cost int64, sizes func
 	}
 }
 
-func (l *ledger) decide(cost int64, s Sizes, reserve bool) (fits, known bool) {
+func (l *ledger) tryAdmit(cost int64, s Sizes, reserve bool) (fits, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now := time.Now(); s.InUse != l.inUse || now.Sub(l.since) > commitLag {
+	if now := time.Now(); s.InUse != l.inUse || now.Sub(l.since) > maxCommitLag {
 		l.inUse = s.InUse
 		l.since = now
-		l.unseen = 0
+		l.uncommitted = 0
 	}
-	room := s.Room(reserve)
-	if cost < room && l.unseen+cost >= room {
+	available := s.Room(reserve)
+	if cost < available && l.uncommitted+cost >= available {
 		return false, false
 	}
-	fits = cost < room
+	fits = cost < available
 	if fits {
-		l.unseen += 2 * cost // pages are often only half full
+		l.uncommitted += 2 * cost // pages are often only half full
 	}
 	if !fits && !reserve {
-		l.refused = cost
+		l.lastRejected = cost
 	}
 	return fits, true
 }
@@ -90,5 +90,5 @@ func (l *ledger) decide(cost int64, s Sizes, reserve bool) (fits, known bool) {
 func (g *quotaGate) Full(s Sizes) bool {
 	g.ledger.mu.Lock()
 	defer g.ledger.mu.Unlock()
-	return s.Quota > 0 && s.InUse > s.Quota/4*3 && s.Room(false) <= max(s.Quota/256, g.ledger.refused)
+	return s.Quota > 0 && s.InUse > s.Quota/4*3 && s.Room(false) <= max(s.Quota/256, g.ledger.lastRejected)
 }

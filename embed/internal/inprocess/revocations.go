@@ -18,8 +18,8 @@ import (
 // revocations records the leases that clients asked to revoke; the raft port drops
 // all other revocations.
 type revocations struct {
-	mu    sync.Mutex
-	asked map[int64]int // number of revoke calls under way, by lease ID
+	mu       sync.Mutex
+	inFlight map[int64]int // number of revoke calls under way, by lease ID
 }
 
 // Ask records a client's call to revoke a lease, until done is called.
@@ -31,19 +31,19 @@ func (r *revocations) Ask(lease int64) (done func()) {
 func (r *revocations) add(lease int64, n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.asked == nil {
-		r.asked = map[int64]int{}
+	if r.inFlight == nil {
+		r.inFlight = map[int64]int{}
 	}
-	r.asked[lease] += n
-	if r.asked[lease] == 0 {
-		delete(r.asked, lease)
+	r.inFlight[lease] += n
+	if r.inFlight[lease] == 0 {
+		delete(r.inFlight, lease)
 	}
 }
 
 func (r *revocations) IsAsked(lease int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.asked[lease] > 0
+	return r.inFlight[lease] > 0
 }
 
 func (l *directLease) LeaseRevoke(ctx context.Context, in *pb.LeaseRevokeRequest, o ...grpc.CallOption) (*pb.LeaseRevokeResponse, error) {

@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	// rewriteMost is the longest time allowed for a rewrite of the database file. It is
+	// maxDefragDuration is the longest time allowed for a rewrite of the database file. It is
 	// enough for a database of the default quota on a disk that writes a megabyte a
 	// second.
-	rewriteMost = 10 * time.Minute
+	maxDefragDuration = 10 * time.Minute
 
-	// copyStill is how long a copy may make no progress while a rewrite waits.
-	copyStill = 10 * time.Second
+	// snapshotStallTimeout is how long a copy may make no progress while a rewrite waits.
+	snapshotStallTimeout = 10 * time.Second
 )
 
 // Rewrites keeps rewrites (defragmentation) of the database file from overlapping with copies of
@@ -29,114 +29,114 @@ const (
 // to close the file. All reads and writes would then wait for the reader, which may be a paused
 // process. So a rewrite waits here, before any lock of etcd's is taken.
 type Rewrites struct {
-	mu      sync.Mutex
-	copies  map[*FileCopy]struct{} // under way
-	busy    bool                   // the file is being rewritten
-	waiting int                    // waiting rewrites; no copy begins before them
-	changed chan struct{}          // closed when a field above changes; nil if nobody waits
+	mu        sync.Mutex
+	snapshots map[*FileCopy]struct{} // under way
+	running   bool                   // the file is being rewritten
+	waiting   int                    // waiting rewrites; no copy begins before them
+	changed   chan struct{}          // closed when a field above changes; nil if nobody waits
 
-	begun, ended atomic.Int64              // counts of rewrites; a rewrite blocks all reads, even on a healthy disk
-	since        atomic.Pointer[time.Time] // when the last rewrite began
+	started, finished atomic.Int64              // counts of rewrites; a rewrite blocks all reads, even on a healthy disk
+	lastStart         atomic.Pointer[time.Time] // when the last rewrite began
 }
 
 // A FileCopy is a copy of the database under way.
 type FileCopy struct {
-	of    *Rewrites
-	taken atomic.Int64 // when the reader last made progress, in nanoseconds
-	cut   func()       // ends a copy that waits for its reader; nil if the copy has no reader
+	gate         *Rewrites
+	lastProgress atomic.Int64 // when the reader last made progress, in nanoseconds
+	abort        func()       // ends a copy that waits for its reader; nil if the copy has no reader
 }
 
 var (
-	errFileRead = errors.New("the database cannot be defragmented while a snapshot is being saved or sent to a member; try again when that has finished")
-	ErrCutOff   = fmt.Errorf("the snapshot was aborted: its reader stalled for %v while a defragmentation was waiting", copyStill)
+	errSnapshotActive = errors.New("the database cannot be defragmented while a snapshot is being saved or sent to a member; try again when that has finished")
+	ErrCutOff         = fmt.Errorf("the snapshot was aborted: its reader stalled for %v while a defragmentation was waiting", snapshotStallTimeout)
 )
 
 // Begin waits until no copy is running, and blocks new copies until end is called. It gives up
 // before the deadline of ctx, so that the caller learns the reason.
-func (r *Rewrites) Begin(ctx context.Context) (end func(), err error) {
-	if last, ok := ctx.Deadline(); ok {
+func (g *Rewrites) Begin(ctx context.Context) (end func(), err error) {
+	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, time.Until(last)*3/4, errFileRead)
+		ctx, cancel = context.WithTimeoutCause(ctx, time.Until(deadline)*3/4, errSnapshotActive)
 		defer cancel()
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.waiting++
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.waiting++
 	defer func() {
-		r.waiting--
-		r.tell()
+		g.waiting--
+		g.broadcast()
 	}()
-	for r.busy || len(r.copies) > 0 {
-		r.cutStill()
-		if err := r.wait(ctx); err != nil {
+	for g.running || len(g.snapshots) > 0 {
+		g.abortStalled()
+		if err := g.wait(ctx); err != nil {
 			return nil, err
 		}
 	}
-	r.busy = true
+	g.running = true
 	now := time.Now()
-	r.since.Store(&now)
-	r.begun.Add(1)
+	g.lastStart.Store(&now)
+	g.started.Add(1)
 	return func() {
-		r.ended.Add(1)
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.busy = false
-		r.tell()
+		g.finished.Add(1)
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.running = false
+		g.broadcast()
 	}, nil
 }
 
 // Copying waits until no rewrite is running or waiting, and blocks rewrites until the copy has
 // ended. cut is called if the copy stalls while a rewrite waits.
-func (r *Rewrites) Copying(ctx context.Context, cut func()) (*FileCopy, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for r.busy || r.waiting > 0 {
-		if err := r.wait(ctx); err != nil {
+func (g *Rewrites) Copying(ctx context.Context, abort func()) (*FileCopy, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for g.running || g.waiting > 0 {
+		if err := g.wait(ctx); err != nil {
 			return nil, fmt.Errorf("wait for the database file: %w", err)
 		}
 	}
-	return r.add(cut), nil
+	return g.add(abort), nil
 }
 
 // CopiedAlready is like Copying, for a copy that already reads the file. It fails during a
 // rewrite, because that rewrite would wait for the copy.
-func (r *Rewrites) CopiedAlready(cut func()) (c *FileCopy, ok bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.busy {
+func (g *Rewrites) CopiedAlready(abort func()) (s *FileCopy, ok bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.running {
 		return nil, false
 	}
-	return r.add(cut), true
+	return g.add(abort), true
 }
 
-func (r *Rewrites) add(cut func()) *FileCopy {
-	c := &FileCopy{of: r, cut: cut}
-	c.GoesOn()
-	if r.copies == nil {
-		r.copies = map[*FileCopy]struct{}{}
+func (g *Rewrites) add(abort func()) *FileCopy {
+	s := &FileCopy{gate: g, abort: abort}
+	s.GoesOn()
+	if g.snapshots == nil {
+		g.snapshots = map[*FileCopy]struct{}{}
 	}
-	r.copies[c] = struct{}{}
-	return c
+	g.snapshots[s] = struct{}{}
+	return s
 }
 
 // GoesOn records progress. It is called whenever the reader has read a part of the copy.
-func (c *FileCopy) GoesOn() { c.taken.Store(time.Now().UnixNano()) }
+func (s *FileCopy) GoesOn() { s.lastProgress.Store(time.Now().UnixNano()) }
 
-func (c *FileCopy) End() {
-	c.of.mu.Lock()
-	defer c.of.mu.Unlock()
-	delete(c.of.copies, c)
-	c.of.tell()
+func (s *FileCopy) End() {
+	s.gate.mu.Lock()
+	defer s.gate.mu.Unlock()
+	delete(s.gate.snapshots, s)
+	s.gate.broadcast()
 }
 
 // wait releases the lock until something changes, for a second at most.
-func (r *Rewrites) wait(ctx context.Context) error {
-	if r.changed == nil {
-		r.changed = make(chan struct{})
+func (g *Rewrites) wait(ctx context.Context) error {
+	if g.changed == nil {
+		g.changed = make(chan struct{})
 	}
-	changed := r.changed
-	r.mu.Unlock()
-	defer r.mu.Lock()
+	changed := g.changed
+	g.mu.Unlock()
+	defer g.mu.Lock()
 	t := time.NewTimer(time.Second)
 	defer t.Stop()
 	select {
@@ -148,27 +148,27 @@ func (r *Rewrites) wait(ctx context.Context) error {
 	return nil
 }
 
-func (r *Rewrites) tell() {
-	if r.changed != nil {
-		close(r.changed)
-		r.changed = nil
+func (g *Rewrites) broadcast() {
+	if g.changed != nil {
+		close(g.changed)
+		g.changed = nil
 	}
 }
 
-// cutStill ends copies whose reader has stopped reading.
-func (r *Rewrites) cutStill() {
-	for c := range r.copies {
-		if c.cut != nil && time.Since(time.Unix(0, c.taken.Load())) >= copyStill {
-			c.cut()
+// abortStalled ends copies whose reader has stopped reading.
+func (g *Rewrites) abortStalled() {
+	for s := range g.snapshots {
+		if s.abort != nil && time.Since(time.Unix(0, s.lastProgress.Load())) >= snapshotStallTimeout {
+			s.abort()
 		}
 	}
 }
 
 // Excuse reports whether a rewrite may have delayed a read. ended is the result
 // of Count when the read began.
-func (r *Rewrites) Excuse(ended int64) bool {
-	since := r.since.Load()
-	return r.begun.Load() > ended && since != nil && time.Since(*since) < rewriteMost
+func (g *Rewrites) Excuse(finished int64) bool {
+	since := g.lastStart.Load()
+	return g.started.Load() > finished && since != nil && time.Since(*since) < maxDefragDuration
 }
 
 // CutOff returns err, or ErrCutOff as a gRPC status if the copy that uses ctx was aborted.
@@ -179,20 +179,20 @@ func CutOff(ctx context.Context, err error) error {
 	return err
 }
 
-// takenParts is a snapshot stream to a reader in this process. It records each sent part as
+// progressStream is a snapshot stream to a reader in this process. It records each sent part as
 // progress.
-type takenParts struct {
+type progressStream struct {
 	grpc.ServerStreamingServer[pb.SnapshotResponse]
-	of *FileCopy
+	snapshot *FileCopy
 }
 
-func (s takenParts) Send(r *pb.SnapshotResponse) error {
-	defer s.of.GoesOn()
+func (s progressStream) Send(r *pb.SnapshotResponse) error {
+	defer s.snapshot.GoesOn()
 	return s.ServerStreamingServer.Send(r)
 }
 
 // Running reports whether the file is being rewritten.
-func (r *Rewrites) Running() bool { return r.ended.Load() < r.begun.Load() }
+func (g *Rewrites) Running() bool { return g.finished.Load() < g.started.Load() }
 
 // Count returns how many rewrites have ended.
-func (r *Rewrites) Count() int64 { return r.ended.Load() }
+func (g *Rewrites) Count() int64 { return g.finished.Load() }

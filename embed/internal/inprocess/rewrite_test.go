@@ -7,7 +7,7 @@ import (
 )
 
 // A rewrite that does not end excuses no read for ever: a watchdog must find such a member.
-func TestRewriteExcuses(t *testing.T) {
+func TestDefragExplainsDelayForLimitedTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Rewrites
 		end, err := r.Begin(t.Context())
@@ -18,7 +18,7 @@ func TestRewriteExcuses(t *testing.T) {
 		if !r.Excuse(r.Count()) {
 			t.Error("a rewrite excuses nothing")
 		}
-		time.Sleep(rewriteMost)
+		time.Sleep(maxDefragDuration)
 		if r.Excuse(r.Count()) {
 			t.Error("a rewrite that does not end excuses all")
 		}

@@ -17,8 +17,8 @@ import (
 // ends with the member.
 type service struct {
 	Caller
-	store  *store
-	s      *etcdserver.EtcdServer
+	store  *storeGuard
+	etcd   *etcdserver.EtcdServer
 	desc   *grpc.ServiceDesc
 	server any
 }
@@ -29,7 +29,7 @@ func (s service) Invoke(ctx context.Context, method string, in, out any, _ ...gr
 		if !strings.HasSuffix(method, "/"+m.MethodName) {
 			continue
 		}
-		if err := Deadly(s.s, in); err != nil {
+		if err := Deadly(s.etcd, in); err != nil {
 			return err
 		}
 		r, err := Once(ctx, s.Caller, func(ctx context.Context) (any, error) {
@@ -60,18 +60,18 @@ func Hand(to, from any) error {
 type maintenance struct {
 	pb.MaintenanceClient
 	Caller
-	store    *store
-	s        *etcdserver.EtcdServer
-	rewrites *Rewrites
-	quota    *quotaGate
-	server   pb.MaintenanceServer
+	store  *storeGuard
+	etcd   *etcdserver.EtcdServer
+	defrag *Rewrites
+	quota  *quotaGate
+	server pb.MaintenanceServer
 }
 
 // Status is answered only once the member is in its own member list. Before that, etcd
 // would panic.
 func (m *maintenance) Status(ctx context.Context, in *pb.StatusRequest, o ...grpc.CallOption) (*pb.StatusResponse, error) {
-	return read(ctx, m.Caller, func(ctx context.Context) (*pb.StatusResponse, error) {
-		if !m.s.IsMemberExist(m.s.MemberID()) {
+	return retryRead(ctx, m.Caller, func(ctx context.Context) (*pb.StatusResponse, error) {
+		if !m.etcd.IsMemberExist(m.etcd.MemberID()) {
 			return nil, rpctypes.ErrGRPCNoLeader
 		}
 		s, err := m.MaintenanceClient.Status(ctx, in, o...)
@@ -86,30 +86,30 @@ func (m *maintenance) Status(ctx context.Context, in *pb.StatusRequest, o ...grp
 // maintenance server has no health service, so its own Defragment would panic.
 func (m *maintenance) Defragment(ctx context.Context, _ *pb.DefragmentRequest, _ ...grpc.CallOption) (*pb.DefragmentResponse, error) {
 	return Once(ctx, m.Caller, func(ctx context.Context) (*pb.DefragmentResponse, error) {
-		end, err := m.rewrites.Begin(ctx)
+		end, err := m.defrag.Begin(ctx)
 		if err != nil {
 			return nil, err
 		}
 		defer end()
-		return Reading(m.store, func() (*pb.DefragmentResponse, error) { return &pb.DefragmentResponse{}, m.s.Defragment() })
+		return Reading(m.store, func() (*pb.DefragmentResponse, error) { return &pb.DefragmentResponse{}, m.etcd.Defragment() })
 	})
 }
 
 // Snapshot ends when the member ends, because the member cannot close a database that
 // is being read.
 func (m *maintenance) Snapshot(ctx context.Context, in *pb.SnapshotRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[pb.SnapshotResponse], error) {
-	ctx, cut := context.WithCancelCause(ctx)
-	f, err := stream(ctx, m.Life, m.store, func(out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
-		defer cut(nil)
-		c, err := m.rewrites.Copying(out.Context(), func() { cut(ErrCutOff) })
+	ctx, abort := context.WithCancelCause(ctx)
+	f, err := newStream(ctx, m.Life, m.store, func(out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
+		defer abort(nil)
+		c, err := m.defrag.Copying(out.Context(), func() { abort(ErrCutOff) })
 		if err != nil {
 			return err
 		}
 		defer c.End()
-		return CutOff(ctx, m.server.Snapshot(in, takenParts{out, c}))
+		return CutOff(ctx, m.server.Snapshot(in, progressStream{out, c}))
 	})
 	if err != nil {
-		cut(nil)
+		abort(nil)
 	}
 	return f, err
 }

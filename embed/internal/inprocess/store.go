@@ -10,20 +10,20 @@ import (
 	"google.golang.org/grpc"
 )
 
-// store keeps etcd's database open for as long as it is read. A read of a closed database
+// storeGuard keeps etcd's database open for as long as it is read. A read of a closed database
 // panics or waits for ever. etcd does not prevent such a read: it assumes that no calls
 // are left when it stops.
-type store struct {
+type storeGuard struct {
 	mu      sync.RWMutex
 	closing bool
 	readers sync.WaitGroup
 
-	services []*grpc.Server // on the socket
+	servers []*grpc.Server // on the socket
 }
 
 // Enter must be called before a read that may overlap the server's stop, and Leave after
 // it. If ok is false, the store is being closed. A nil store allows every read.
-func (s *store) Enter() (ok bool) {
+func (s *storeGuard) Enter() (ok bool) {
 	if s == nil {
 		return true
 	}
@@ -35,7 +35,7 @@ func (s *store) Enter() (ok bool) {
 	return !s.closing
 }
 
-func (s *store) Leave() {
+func (s *storeGuard) Leave() {
 	if s != nil {
 		s.readers.Done()
 	}
@@ -43,7 +43,7 @@ func (s *store) Leave() {
 
 // Reading calls f and keeps the store open meanwhile. If the store is closing, it returns
 // ErrGRPCStopped instead.
-func Reading[T any](s *store, f func() (T, error)) (T, error) {
+func Reading[T any](s *storeGuard, f func() (T, error)) (T, error) {
 	if !s.Enter() {
 		var zero T
 		return zero, rpctypes.ErrGRPCStopped
@@ -55,13 +55,13 @@ func Reading[T any](s *store, f func() (T, error)) (T, error) {
 // Keep makes the server wait for the readers before it closes its store. The wait is short: readers end when the member
 // ends, and by then the member has ended or is about to. A reader that sends to a stalled client does not end, so it is
 // cut off after DeadTimeout.
-func (s *store) Keep(e *etcdserver.EtcdServer) {
+func (s *storeGuard) Keep(e *etcdserver.EtcdServer) {
 	wait := sync.OnceFunc(func() {
 		<-e.StoppingNotify()
 		s.mu.Lock()
 		s.closing = true
 		s.mu.Unlock()
-		t := time.AfterFunc(DeadTimeout, s.cut)
+		t := time.AfterFunc(DeadTimeout, s.stopServers)
 		defer t.Stop()
 		s.readers.Wait()
 	})
@@ -73,16 +73,16 @@ func (s *store) Keep(e *etcdserver.EtcdServer) {
 	}
 }
 
-func (s *store) Serve(g *grpc.Server) {
+func (s *storeGuard) Serve(g *grpc.Server) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.services = append(s.services, g)
+	s.servers = append(s.servers, g)
 }
 
-func (s *store) cut() {
+func (s *storeGuard) stopServers() {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, g := range s.services {
+	for _, g := range s.servers {
 		go g.Stop()
 	}
 }
@@ -90,16 +90,16 @@ func (s *store) cut() {
 // WhileOpen wraps the handler for other members' requests. Once the store is closing, it
 // refuses the requests that read the store. raft's messages do not read the store, so
 // they pass until the server has ended.
-func (s *store) WhileOpen(h http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		if q.URL.Path == "/version" || q.URL.Path == etcdserver.PeerHashKVPath {
+func (s *storeGuard) WhileOpen(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/version" || r.URL.Path == etcdserver.PeerHashKVPath {
 			if !s.Enter() {
 				http.Error(w, "this member is stopping", http.StatusServiceUnavailable)
 				return
 			}
 			defer s.Leave()
 		}
-		h.ServeHTTP(w, q)
+		h.ServeHTTP(w, r)
 	})
 }
 

@@ -10,98 +10,98 @@ import (
 	"google.golang.org/grpc"
 )
 
-// stream returns a client stream of the messages that serve sends. It ends with ctx,
+// newStream returns a client stream of the messages that serve sends. It ends with ctx,
 // with the member, and when serve returns; it keeps the store open meanwhile. A message
 // waits until it is received, so at most one message is in memory.
-func stream[T any](ctx context.Context, life context.Context, store *store, serve func(grpc.ServerStreamingServer[T]) error) (grpc.ServerStreamingClient[T], error) {
-	if life.Err() != nil {
-		return nil, context.Cause(life)
+func newStream[T any](ctx context.Context, memberCtx context.Context, store *storeGuard, serve func(grpc.ServerStreamingServer[T]) error) (grpc.ServerStreamingClient[T], error) {
+	if memberCtx.Err() != nil {
+		return nil, context.Cause(memberCtx)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	f := &taker[T]{local: local{ctx: ctx}, life: life, parts: make(chan *T)}
-	forget := context.AfterFunc(life, cancel)
+	r := &receiver[T]{baseStream: baseStream{ctx: ctx}, memberCtx: memberCtx, messages: make(chan *T)}
+	stop := context.AfterFunc(memberCtx, cancel)
 	go func() {
 		defer cancel()
-		defer forget()
+		defer stop()
 		_, err := Reading(store, func() (_ any, err error) {
 			debug.SetPanicOnFault(true) // see Call
-			defer Caller{Life: life}.Survive(&err)
-			return nil, serve(&sender[T]{ctx: ctx, parts: f.parts})
+			defer Caller{Life: memberCtx}.Survive(&err)
+			return nil, serve(&sender[T]{ctx: ctx, messages: r.messages})
 		})
 		switch {
 		case err == nil:
 			err = io.EOF
-		case life.Err() != nil:
-			err = context.Cause(life)
+		case memberCtx.Err() != nil:
+			err = context.Cause(memberCtx)
 		}
-		f.err = err
-		close(f.parts)
+		r.err = err
+		close(r.messages)
 	}()
-	return f, nil
+	return r, nil
 }
 
-// taker is the caller's end of the stream.
-type taker[T any] struct {
-	local
-	life  context.Context
-	parts chan *T
-	err   error // why the stream ended; written before parts is closed
+// receiver is the caller's end of the stream.
+type receiver[T any] struct {
+	baseStream
+	memberCtx context.Context
+	messages  chan *T
+	err       error // why the stream ended; written before parts is closed
 }
 
-func (f *taker[T]) Recv() (*T, error) {
+func (r *receiver[T]) Recv() (*T, error) {
 	var stuck <-chan time.Time
-	for ended := f.ctx.Done(); ; {
+	for done := r.ctx.Done(); ; {
 		select {
-		case p, ok := <-f.parts:
+		case msg, ok := <-r.messages:
 			if !ok {
-				return nil, f.err
+				return nil, r.err
 			}
-			return p, nil
-		case <-ended:
-			ended = nil
-			stuck = time.After(stuckAfter)
+			return msg, nil
+		case <-done:
+			done = nil
+			stuck = time.After(cancelTimeout)
 		case <-stuck:
-			return nil, cmp.Or(context.Cause(f.life), heldUpError(f.ctx))
+			return nil, cmp.Or(context.Cause(r.memberCtx), stuckError(r.ctx))
 		}
 	}
 }
 
-func (f *taker[T]) SendMsg(any) error { return nil }
+func (r *receiver[T]) SendMsg(any) error { return nil }
 
-func (f *taker[T]) RecvMsg(m any) error {
-	p, err := f.Recv()
+func (r *receiver[T]) RecvMsg(m any) error {
+	msg, err := r.Recv()
 	if err != nil {
 		return err
 	}
-	return Hand(m, p)
+	return Hand(m, msg)
 }
 
 // sender is the service's end of the stream.
 type sender[T any] struct {
 	grpc.ServerStream // supplies the methods that no in-process caller uses
 	ctx               context.Context
-	parts             chan<- *T
+	messages          chan<- *T
 }
 
 func (s *sender[T]) Context() context.Context { return s.ctx }
 
-func (s *sender[T]) Send(p *T) error {
+func (s *sender[T]) Send(msg *T) error {
 	select {
-	case s.parts <- p:
+	case s.messages <- msg:
 		return nil
 	case <-s.ctx.Done():
 		return s.ctx.Err()
 	}
 }
 
-// lazy opens the stream at the first Recv. So errors come from Recv, as they do on a
+// lazyStream opens the stream at the first Recv. So errors come from Recv, as they do on a
 // network connection.
-type lazy[T any] struct {
+type lazyStream[T any] struct {
 	grpc.ServerStreamingClient[T]
 	open func() (grpc.ServerStreamingClient[T], error)
 }
 
-func (l *lazy[T]) Recv() (_ *T, err error) {
+func (l *lazyStream[T]) Recv() (_ *T, err error) {
 	if l.ServerStreamingClient == nil {
 		if l.ServerStreamingClient, err = l.open(); err != nil {
 			l.ServerStreamingClient = nil

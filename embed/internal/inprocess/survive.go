@@ -10,12 +10,12 @@ import (
 	"github.com/quorate/quorate/embed/internal/etcdpatch"
 )
 
-type damageKey struct{}
+type storePanicKey struct{}
 
 // OnDamage returns the parent for a member's life. Survive calls die with a panic inside that member's store. die must
 // make the life end soon.
-func OnDamage(ctx context.Context, die func(p any)) context.Context {
-	return context.WithValue(ctx, damageKey{}, die)
+func OnDamage(ctx context.Context, onPanic func(p any)) context.Context {
+	return context.WithValue(ctx, storePanicKey{}, onPanic)
 }
 
 // Survive is deferred by each call into etcd that a client asked for. etcd panics at some requests,
@@ -30,11 +30,11 @@ func (c Caller) Survive(err *error) {
 		return
 	}
 	if etcdpatch.InStore() {
-		die, ok := c.Life.Value(damageKey{}).(func(any))
+		onPanic, ok := c.Life.Value(storePanicKey{}).(func(any))
 		if !ok {
 			panic(p)
 		}
-		die(p)
+		onPanic(p)
 		<-c.Life.Done()
 		*err = context.Cause(c.Life)
 		return

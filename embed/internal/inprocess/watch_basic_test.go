@@ -12,7 +12,7 @@ import (
 )
 
 func TestWatchDelivers(t *testing.T) {
-	leavesNothing(t)
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	ch := m.w.Watch(ctx, "k", clientv3.WithCreatedNotify(), clientv3.WithPrevKV())
@@ -43,13 +43,13 @@ func TestWatchDelivers(t *testing.T) {
 		}
 	}
 	cancel()
-	if err := last(t, ch); err != nil {
+	if err := lastError(t, ch); err != nil {
 		t.Fatalf("a cancelled watch ended with %v", err)
 	}
 }
 
 func TestWatchRefusals(t *testing.T) {
-	leavesNothing(t)
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	done, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -82,7 +82,7 @@ func TestWatchRefusals(t *testing.T) {
 }
 
 func TestWatchClose(t *testing.T) {
-	leavesNothing(t)
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	var chs []clientv3.WatchChan
 	for range 100 {
@@ -95,7 +95,7 @@ func TestWatchClose(t *testing.T) {
 	go func() { m.w.Close(); close(done) }()
 	waitClosed(t, "Close", done)
 	for _, ch := range chs {
-		if err := last(t, ch); err != nil {
+		if err := lastError(t, ch); err != nil {
 			t.Fatalf("a closed watch ended with %v", err)
 		}
 	}
@@ -112,7 +112,7 @@ func TestWatchClose(t *testing.T) {
 
 // Server.Stop closes no stream of the store; the watcher must notice by itself.
 func TestWatchServerStops(t *testing.T) {
-	leavesNothing(t)
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	idle := m.w.Watch(context.Background(), "idle")
 	stuck := m.w.Watch(context.Background(), "k", clientv3.WithPrevKV())

@@ -31,7 +31,7 @@ func wantCompacted(t testing.TB, ch clientv3.WatchChan, rev int64) (events int) 
 }
 
 func TestWatchCompactedStart(t *testing.T) {
-	leavesNothing(t)
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -51,7 +51,7 @@ func TestWatchCompactedStart(t *testing.T) {
 // A consumer that is too slow gets what its stream holds, in order, and then
 // learns that it missed something. It never sees a gap.
 func TestWatchCompactedWhileSlow(t *testing.T) {
-	leavesNothing(t)
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -86,6 +86,6 @@ func TestWatchCompactedWhileSlow(t *testing.T) {
 	}
 	// A consumer that is gone needs no more than the end of its context.
 	cancel()
-	m.noWatches(t, watchers)
+	m.awaitNoWatches(t, watchers)
 	_ = never
 }

@@ -13,14 +13,14 @@ import (
 	"github.com/quorate/quorate/internal/testenv"
 )
 
-// heldStream is a stream of a store that is busy, or whose lock a dead goroutine
+// blockedStream is a stream of a store that is busy, or whose lock a dead goroutine
 // holds, until it is released.
-type heldStream struct {
+type blockedStream struct {
 	mvcc.WatchStream
 	release chan struct{}
 }
 
-func (s *heldStream) Cancel(id mvcc.WatchID) error {
+func (s *blockedStream) Cancel(id mvcc.WatchID) error {
 	<-s.release
 	return s.WatchStream.Cancel(id)
 }
@@ -30,7 +30,7 @@ func TestWatchHoldsStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startWatchMember(t)
 		release := make(chan struct{})
-		m.w.idle <- &heldStream{m.Watchable().NewWatchStream(), release}
+		m.w.idle <- &blockedStream{m.Watchable().NewWatchStream(), release}
 		ch := m.w.Watch(context.Background(), "k")
 		stopped := make(chan struct{})
 		go func() { m.stop(); close(stopped) }()
@@ -55,7 +55,7 @@ func TestWatchOfDeadMember(t *testing.T) {
 		life, die := context.WithCancel(context.Background())
 		m.w = newWatcher(m.EtcdServer, life.Done(), watchElection)
 		release := make(chan struct{})
-		m.w.idle <- &heldStream{m.Watchable().NewWatchStream(), release}
+		m.w.idle <- &blockedStream{m.Watchable().NewWatchStream(), release}
 		ch := m.w.Watch(context.Background(), "k")
 		die()
 		wantEnd(t, ch, rpctypes.ErrStopped)
@@ -73,8 +73,8 @@ func TestWatchOfDeadMember(t *testing.T) {
 
 // A member that stops ends its life and closes its client at once; its watches
 // end with the reason all the same.
-func TestWatchEndsWithLife(t *testing.T) {
-	leavesNothing(t)
+func TestWatchEndsWithMember(t *testing.T) {
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	for range 100 {
 		life, die := context.WithCancel(context.Background())
@@ -92,7 +92,7 @@ func TestWatchEndsWithLife(t *testing.T) {
 // snapshot at that revision and the watch make up a whole.
 func TestWatchCreatedRevision(t *testing.T) {
 	testenv.Long(t)
-	leavesNothing(t)
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -125,7 +125,7 @@ func TestWatchCreatedRevision(t *testing.T) {
 // The store's count of pending events is that of etcd's own server: every event
 // it sent was received, also by a watch that ended before.
 func TestWatchCountsEvents(t *testing.T) {
-	leavesNothing(t)
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	pending := gauge(t, pendingGauge)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -136,8 +136,8 @@ func TestWatchCountsEvents(t *testing.T) {
 	}
 	until(t, "all but the unread events to be counted", func() bool { return gauge(t, pendingGauge)-pending == 48 })
 	cancel()
-	last(t, read)
-	last(t, unread)
+	lastError(t, read)
+	lastError(t, unread)
 	if n := gauge(t, pendingGauge); n != pending {
 		t.Errorf("%v events are pending for nobody", n-pending)
 	}

@@ -111,7 +111,7 @@ func startWatchMembers(t *testing.T, n int) []*watchMember {
 		m := newWatchMember(t, fmt.Sprintf("m%d", i), strings.Join(names, ","), 10*watchTick) // or a busy machine never ends an election
 
 		// The others go on asking a member that a test has stopped.
-		var open store
+		var open storeGuard
 		open.Keep(m.EtcdServer)
 		srv := &http.Server{Handler: open.WhileOpen(etcdhttp.NewPeerHandler(zap.NewNop(), m))}
 		go srv.Serve(l)
@@ -161,8 +161,8 @@ func nextWithin(t testing.TB, ch clientv3.WatchChan, d time.Duration) (r clientv
 	}
 }
 
-// last drains ch to its end and returns the error of the last response.
-func last(t testing.TB, ch clientv3.WatchChan) (err error) {
+// lastError drains ch to its end and returns the error of the last response.
+func lastError(t testing.TB, ch clientv3.WatchChan) (err error) {
 	t.Helper()
 	for {
 		r, ok := next(t, ch)
@@ -176,13 +176,13 @@ func last(t testing.TB, ch clientv3.WatchChan) (err error) {
 // wantEnd demands that ch ends with want as its last response's error.
 func wantEnd(t testing.TB, ch clientv3.WatchChan, want error) {
 	t.Helper()
-	if err := last(t, ch); !errors.Is(err, want) {
+	if err := lastError(t, ch); !errors.Is(err, want) {
 		t.Fatalf("the watch ended with %v, want %v", err, want)
 	}
 }
 
-// noWatches waits until m's watcher and store have none.
-func (m *watchMember) noWatches(t testing.TB, watchers float64) {
+// awaitNoWatches waits until m's watcher and store have none.
+func (m *watchMember) awaitNoWatches(t testing.TB, watchers float64) {
 	t.Helper()
 	until(t, "end of all watches", func() bool {
 		m.w.mu.Lock()
@@ -233,9 +233,9 @@ const (
 	pendingGauge  = "etcd_debugging_mvcc_pending_events_total" // wrong where there are filters
 )
 
-// leavesNothing checks, when t ends (after the cleanups registered later), that
+// checkNoLeaks checks, when t ends (after the cleanups registered later), that
 // the process has the goroutines and the store the watchers of now.
-func leavesNothing(t testing.TB) {
+func checkNoLeaks(t testing.TB) {
 	t.Helper()
 	gauges := map[string]float64{}
 	for _, n := range []string{watchersGauge, streamsGauge, slowGauge} {

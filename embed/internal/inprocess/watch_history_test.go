@@ -22,7 +22,7 @@ import (
 // random ranges, options, first revisions and pauses, cancelled and resumed.
 func TestWatchAgainstHistory(t *testing.T) {
 	testenv.Long(t)
-	leavesNothing(t)
+	checkNoLeaks(t)
 	for seed := range int64(max(testenv.Cases(historySeeds), 2)) { // the odd ones compact
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 			t.Parallel()

@@ -94,8 +94,8 @@ func TestWatchRequireLeaderTime(t *testing.T) {
 		time.Sleep(10 * watchElection)
 		m.w.mu.Lock()
 		defer m.w.mu.Unlock()
-		if m.w.required != 0 {
-			t.Errorf("%d watches are counted as requiring a leader", m.w.required)
+		if m.w.leaderWatches != 0 {
+			t.Errorf("%d watches are counted as requiring a leader", m.w.leaderWatches)
 		}
 	})
 }

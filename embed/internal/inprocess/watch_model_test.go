@@ -190,7 +190,7 @@ func (h *watchHistory) between(first, last int64, match func(*clientv3.Event) bo
 // sameEvent compares what a watch with or without WithPrevKV got with the
 // history; a previous value may be missing if it may have been compacted.
 func sameEvent(got, want *clientv3.Event, prevKV bool, compacted int64) bool {
-	if got.Type != want.Type || !proto.Equal(normal(got.Kv), normal(want.Kv)) {
+	if got.Type != want.Type || !proto.Equal(normalizeKV(got.Kv), normalizeKV(want.Kv)) {
 		return false
 	}
 	switch {
@@ -199,11 +199,11 @@ func sameEvent(got, want *clientv3.Event, prevKV bool, compacted int64) bool {
 	case got.PrevKv == nil:
 		return want.PrevKv == nil || want.Kv.ModRevision-1 < compacted
 	}
-	return proto.Equal(normal(got.PrevKv), normal(want.PrevKv))
+	return proto.Equal(normalizeKV(got.PrevKv), normalizeKV(want.PrevKv))
 }
 
-// normal has no difference between no value and an empty one.
-func normal(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
+// normalizeKV has no difference between no value and an empty one.
+func normalizeKV(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
 	if kv == nil {
 		return nil
 	}

@@ -34,7 +34,7 @@ func wantProgressWithin(t testing.TB, ch clientv3.WatchChan, d time.Duration) (r
 }
 
 func TestWatchRequestProgress(t *testing.T) {
-	leavesNothing(t)
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -76,7 +76,7 @@ func TestWatchRequestProgress(t *testing.T) {
 func TestWatchRequestProgressOfSlow(t *testing.T) {
 	for name, events := range map[string]int{"slots full": 130, "behind": 400} {
 		t.Run(name, func(t *testing.T) {
-			leavesNothing(t)
+			checkNoLeaks(t)
 			m := startWatchMember(t)
 			ctx, cancel := context.WithCancel(context.Background())
 			defer cancel()

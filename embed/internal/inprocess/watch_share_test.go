@@ -12,8 +12,8 @@ import (
 )
 
 // What a consumer does to its events reaches neither another watch nor the store.
-func TestWatchEventsAreOwn(t *testing.T) {
-	leavesNothing(t)
+func TestWatchEventsAreCloned(t *testing.T) {
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -67,13 +67,13 @@ func (s *userSpan) End(...trace.SpanEndOption) { s.ended = true }
 
 // The store ends the span in the context of a watch; the user's is not its own.
 func TestWatchLeavesSpanAlone(t *testing.T) {
-	leavesNothing(t)
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	var span userSpan
 	ctx, cancel := context.WithCancel(trace.ContextWithSpan(context.Background(), &span))
 	ch := m.w.Watch(ctx, "k")
 	cancel()
-	last(t, ch)
+	lastError(t, ch)
 	m.w.Close()
 	if span.ended {
 		t.Error("cancelling a watch ended the span of its context")
@@ -82,14 +82,14 @@ func TestWatchLeavesSpanAlone(t *testing.T) {
 
 // A context that ends just now must not make an event without its previous value.
 func TestWatchPrevKVOutlivesContext(t *testing.T) {
-	leavesNothing(t)
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	m.put(t, "k", "1")
 	rev := m.put(t, "k", "2")
 	ctx, cancel := context.WithCancel(context.Background())
 	h := newWatch(ctx, m.w, clientv3.OpWatch("k", clientv3.WithPrevKV()), "", false)
 	cancel()
-	r := h.response(mvcc.WatchResponse{Revision: rev, Events: []*mvccpb.Event{
+	r := h.cloneResponse(mvcc.WatchResponse{Revision: rev, Events: []*mvccpb.Event{
 		{Type: mvccpb.Event_PUT, Kv: &mvccpb.KeyValue{Key: []byte("k"), CreateRevision: rev - 1, ModRevision: rev}},
 	}})
 	if v := string(r.Events[0].PrevKv.GetValue()); v != "1" {

@@ -17,7 +17,7 @@ import (
 // own watcher in process (etcd#18879) within a hundred cycles. All ways to end a
 // watch are among them, and keys that are just being written.
 func TestWatchStorm(t *testing.T) {
-	leavesNothing(t)
+	checkNoLeaks(t)
 	m := startWatchMember(t)
 	streams, watchers := gauge(t, streamsGauge), gauge(t, watchersGauge)
 	stop := make(chan struct{})
@@ -71,7 +71,7 @@ func TestWatchStorm(t *testing.T) {
 				}
 				cancel()
 				if i%16 == 5 { // sees the end of it
-					if err := last(t, ch); err != nil {
+					if err := lastError(t, ch); err != nil {
 						t.Errorf("cycle %d: %v", i, err)
 					}
 				}
@@ -85,9 +85,9 @@ func TestWatchStorm(t *testing.T) {
 	if events.Load() == 0 {
 		t.Error("no watch saw an event")
 	}
-	m.noWatches(t, watchers)
-	if n := gauge(t, streamsGauge) - streams; n > idleStreams {
-		t.Errorf("%v streams are left in the store, %d may be", n, idleStreams)
+	m.awaitNoWatches(t, watchers)
+	if n := gauge(t, streamsGauge) - streams; n > maxIdleStreams {
+		t.Errorf("%v streams are left in the store, %d may be", n, maxIdleStreams)
 	}
 	t.Logf("%d watches in %v, %.0f/s", cycles, took.Round(time.Millisecond), float64(cycles)/took.Seconds())
 }
@@ -95,7 +95,7 @@ func TestWatchStorm(t *testing.T) {
 // The server is stopped while watches of all kinds are busy: none may read the
 // store after it was closed (that panics), none may hang.
 func TestWatchStopWhileBusy(t *testing.T) {
-	leavesNothing(t)
+	checkNoLeaks(t)
 	for round := range 5 {
 		m := startWatchMember(t)
 		for i := range 200 {
@@ -112,7 +112,7 @@ func TestWatchStopWhileBusy(t *testing.T) {
 					}
 					m.w.RequestProgress(context.Background())
 					if i%2 == 0 {
-						if last(t, ch) == nil {
+						if lastError(t, ch) == nil {
 							t.Errorf("round %d: a watch ended without saying that the server stopped", round)
 						}
 						return

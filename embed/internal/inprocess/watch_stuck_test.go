@@ -20,7 +20,7 @@ import (
 func TestWatchStuckConsumers(t *testing.T) {
 	testenv.Long(t)
 	const stuck, puts, size = 20, 1500, 1 << 10
-	leavesNothing(t)
+	checkNoLeaks(t)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	ms := [2]*watchMember{startWatchMember(t), startWatchMember(t)} // the first has none

@@ -28,54 +28,54 @@ var errWatcherClosed = errors.New("watcher is closed")
 // consumer wait in the store, not in memory, so a consumer that falls behind a
 // compaction gets ErrCompacted. Watches also work on a learner.
 type watcher struct {
-	server   *etcdserver.EtcdServer
-	election time.Duration
-	life     <-chan struct{} // closed when the member stops or dies; may be nil
-	leader   func() uint64   // 0 = none
-	progress time.Duration   // the interval of WithProgressNotify; 0 means etcd's own interval
-	virtual  bool            // see queued
-	died     func() bool     // reports that the store may be unusable; may be nil
-	workers  *workers        // open the watches; may be nil
+	server          *etcdserver.EtcdServer
+	electionTimeout time.Duration
+	memberDone      <-chan struct{} // closed when the member stops or dies; may be nil
+	leader          func() uint64   // 0 = none
+	progress        time.Duration   // the interval of WithProgressNotify; 0 means etcd's own interval
+	virtual         bool            // see queued
+	died            func() bool     // reports that the store may be unusable; may be nil
+	workers         *workers        // open the watches; may be nil
 
-	closing    chan struct{} // closed by Close
-	supervised chan struct{} // closed when supervise has returned
-	require    chan struct{} // wakes supervise: a watch that requires a leader was added
+	closing        chan struct{} // closed by Close
+	supervisorDone chan struct{} // closed when supervise has returned
+	wakeSupervisor chan struct{} // wakes supervise: a watch that requires a leader was added
 
 	idle chan mvcc.WatchStream // unused streams, kept for reuse
 
-	pumps sync.WaitGroup // goroutines that may touch the store
-	all   sync.WaitGroup // all goroutines of watches
+	pumps      sync.WaitGroup // goroutines that may touch the store
+	goroutines sync.WaitGroup // all goroutines of watches
 
-	mu       sync.Mutex
-	closed   bool
-	ended    cause // why new watches are refused; 0 while they are accepted
-	watches  map[*watch]struct{}
-	required int  // how many open watches require a leader
-	seen     bool // such a watch was opened since the last check, so there was a leader
+	mu            sync.Mutex
+	closed        bool
+	stopCause     cause // why new watches are refused; 0 while they are accepted
+	watches       map[*watch]struct{}
+	leaderWatches int  // how many open watches require a leader
+	sawLeader     bool // such a watch was opened since the last check, so there was a leader
 }
 
 // newWatcher returns a watcher on s, which must have been started. life must be
 // closed when the member stops or dies, because an etcd server does not signal
 // its own death. election is the server's election timeout. The caller closes
 // the watcher.
-func newWatcher(s *etcdserver.EtcdServer, life <-chan struct{}, election time.Duration) *watcher {
-	return startWatcher(s, life, election, func() uint64 { return uint64(s.Leader()) })
+func newWatcher(s *etcdserver.EtcdServer, memberDone <-chan struct{}, electionTimeout time.Duration) *watcher {
+	return startWatcher(s, memberDone, electionTimeout, func() uint64 { return uint64(s.Leader()) })
 }
 
-func startWatcher(s *etcdserver.EtcdServer, life <-chan struct{}, election time.Duration, leader func() uint64) *watcher {
+func startWatcher(s *etcdserver.EtcdServer, memberDone <-chan struct{}, electionTimeout time.Duration, leader func() uint64) *watcher {
 	w := &watcher{
-		server:     s,
-		life:       life,
-		election:   election,
-		leader:     leader,
-		closing:    make(chan struct{}),
-		supervised: make(chan struct{}),
-		require:    make(chan struct{}, 1),
-		idle:       make(chan mvcc.WatchStream, idleStreams),
-		watches:    make(map[*watch]struct{}),
+		server:          s,
+		memberDone:      memberDone,
+		electionTimeout: electionTimeout,
+		leader:          leader,
+		closing:         make(chan struct{}),
+		supervisorDone:  make(chan struct{}),
+		wakeSupervisor:  make(chan struct{}, 1),
+		idle:            make(chan mvcc.WatchStream, maxIdleStreams),
+		watches:         make(map[*watch]struct{}),
 	}
-	if w.election <= 0 {
-		w.election = time.Second
+	if w.electionTimeout <= 0 {
+		w.electionTimeout = time.Second
 	}
 	// The server waits for attached goroutines before it closes its store, and
 	// supervise waits for every pump: no pump reads a closed store.
@@ -95,46 +95,46 @@ func (w *watcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOpti
 }
 
 // watch opens a watch, which takes the locks of the store. A watch that opens after ctx has ended closes by itself.
-func (w *watcher) watch(ctx context.Context, key string, opts []clientv3.OpOption, to heir) clientv3.WatchChan {
+func (w *watcher) watch(ctx context.Context, key string, opts []clientv3.OpOption, resume resumeFunc) clientv3.WatchChan {
 	op := clientv3.OpWatch(key, opts...)
-	out, err := inTime(ctx, w.workers, func() (clientv3.WatchChan, error) { return w.open(ctx, op, to), nil })
+	out, err := runCancelable(ctx, w.workers, func() (clientv3.WatchChan, error) { return w.open(ctx, op, resume), nil })
 	if err != nil {
-		return refused(nil)
+		return closedWatchChan(nil)
 	}
 	return out
 }
 
-func (w *watcher) open(ctx context.Context, op clientv3.Op, to heir) clientv3.WatchChan {
+func (w *watcher) open(ctx context.Context, op clientv3.Op, resume resumeFunc) clientv3.WatchChan {
 	if ctx.Err() != nil {
-		return refused(nil)
+		return closedWatchChan(nil)
 	}
-	if to != nil && w.Stopped() {
-		return passUnopened(to)
+	if resume != nil && w.Stopped() {
+		return resumeUnopened(resume)
 	}
-	scope, requires := scopeOf(ctx)
-	if requires && w.leader() == 0 {
-		return refused(w.failure(rpctypes.ErrNoLeader.Error()))
+	scope, requiresLeader := scopeOf(ctx)
+	if requiresLeader && w.leader() == 0 {
+		return closedWatchChan(w.errorResponse(rpctypes.ErrNoLeader.Error()))
 	}
 	if op.Rev() < 0 {
-		return refused(w.failure(rpctypes.ErrCompacted.Error())) // a remote client gets the same error
+		return closedWatchChan(w.errorResponse(rpctypes.ErrCompacted.Error())) // a remote client gets the same error
 	}
-	h := newWatch(ctx, w, op, scope, requires)
-	h.heir = to
-	if ended := w.add(h); ended != 0 {
-		if to != nil {
-			return passUnopened(to)
+	wt := newWatch(ctx, w, op, scope, requiresLeader)
+	wt.resume = resume
+	if ended := w.add(wt); ended != 0 {
+		if resume != nil {
+			return resumeUnopened(resume)
 		}
-		return refused(w.final(ended))
+		return closedWatchChan(w.finalResponse(ended))
 	}
-	if err := h.open(op); err != nil {
-		h.abandon()
-		return refused(w.failure(err.Error()))
+	if err := wt.open(op); err != nil {
+		wt.abandon()
+		return closedWatchChan(w.errorResponse(err.Error()))
 	}
-	var out clientv3.WatchChan = h.out
+	var out clientv3.WatchChan = wt.out
 	if w.virtual {
-		out = h.queued(out)
+		out = wt.bufferUnbounded(out)
 	}
-	go h.run()
+	go wt.run()
 	return out
 }
 
@@ -155,12 +155,12 @@ func (w *watcher) RequestProgress(ctx context.Context) error {
 	switch {
 	case w.closed:
 		return fmt.Errorf("request watch progress: %w", errWatcherClosed)
-	case w.ended != 0:
+	case w.stopCause != 0:
 		return fmt.Errorf("request watch progress: %w", rpctypes.ErrStopped)
 	}
-	for h := range w.watches {
-		if h.scope == scope {
-			h.requestProgress()
+	for wt := range w.watches {
+		if wt.scope == scope {
+			wt.requestProgress()
 		}
 	}
 	return nil
@@ -180,15 +180,15 @@ func (w *watcher) Close() error {
 	w.mu.Unlock()
 	joined := make(chan struct{})
 	go func() {
-		<-w.supervised
-		w.all.Wait()
-		w.dropIdle()
+		<-w.supervisorDone
+		w.goroutines.Wait()
+		w.closeIdleStreams()
 		close(joined)
 	}()
 	select {
 	case <-joined:
 		return nil
-	case <-w.life:
+	case <-w.memberDone:
 	}
 	timeout := time.NewTimer(DeadTimeout)
 	defer timeout.Stop()
@@ -201,37 +201,37 @@ func (w *watcher) Close() error {
 }
 
 // add registers h, or returns why it cannot.
-func (w *watcher) add(h *watch) cause {
+func (w *watcher) add(wt *watch) cause {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
 	case w.closed:
 		return causeClosed
-	case w.ended != 0:
-		return w.ended
+	case w.stopCause != 0:
+		return w.stopCause
 	}
-	// endAll sets ended under the same lock, so no watch is added once endAll waits for
+	// cancelAll sets ended under the same lock, so no watch is added once cancelAll waits for
 	// pumps.
 	w.pumps.Add(1)
-	w.all.Add(1)
-	w.watches[h] = struct{}{}
-	if h.requires {
-		w.required++
-		w.seen = true
+	w.goroutines.Add(1)
+	w.watches[wt] = struct{}{}
+	if wt.requiresLeader {
+		w.leaderWatches++
+		w.sawLeader = true
 		select {
-		case w.require <- struct{}{}:
+		case w.wakeSupervisor <- struct{}{}:
 		default:
 		}
 	}
 	return 0
 }
 
-func (w *watcher) forget(h *watch) {
+func (w *watcher) remove(wt *watch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.watches, h)
-	if h.requires {
-		w.required--
+	delete(w.watches, wt)
+	if wt.requiresLeader {
+		w.leaderWatches--
 	}
 }
 
@@ -245,21 +245,21 @@ func (w *watcher) header(rev int64) *pb.ResponseHeader {
 	}
 }
 
-// failure returns the last response of a watch. If reason is the text of an
+// errorResponse returns the last response of a watch. If reason is the text of an
 // rpctypes error, Err returns that error.
-func (w *watcher) failure(reason string) *clientv3.WatchResponse {
+func (w *watcher) errorResponse(reason string) *clientv3.WatchResponse {
 	return &clientv3.WatchResponse{Header: w.header(0), Canceled: true, CancelReason: reason}
 }
 
-// final returns the last response of a watch that ended with cause c. It returns
+// finalResponse returns the last response of a watch that ended with cause c. It returns
 // nil for a cancelled or closed watch, which gets no last response in clientv3
 // either.
-func (w *watcher) final(c cause) *clientv3.WatchResponse {
+func (w *watcher) finalResponse(c cause) *clientv3.WatchResponse {
 	switch c {
 	case causeStopped:
-		return w.failure(rpctypes.ErrStopped.Error())
+		return w.errorResponse(rpctypes.ErrStopped.Error())
 	case causeNoLeader:
-		return w.failure(rpctypes.ErrNoLeader.Error())
+		return w.errorResponse(rpctypes.ErrNoLeader.Error())
 	}
 	return nil
 }
@@ -274,8 +274,8 @@ func (w *watcher) progressInterval() time.Duration {
 	return v3rpc.GetProgressReportInterval() // 10 minutes, plus up to 10% jitter
 }
 
-// refused returns the channel of a watch that was never opened.
-func refused(final *clientv3.WatchResponse) clientv3.WatchChan {
+// closedWatchChan returns the channel of a watch that was never opened.
+func closedWatchChan(final *clientv3.WatchResponse) clientv3.WatchChan {
 	out := make(chan clientv3.WatchResponse, 1)
 	if final != nil {
 		out <- *final

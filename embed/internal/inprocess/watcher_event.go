@@ -11,35 +11,35 @@ import (
 	"github.com/quorate/quorate/internal/bounds"
 )
 
-// response returns the consumer's own copy of r. The store gives the same KeyValue
+// cloneResponse returns the consumer's own copy of r. The store gives the same KeyValue
 // to all watchers, and the bytes of a key are those in its index. A consumer that
 // modified them would corrupt the index and the events of other watchers.
-func (h *watch) response(r mvcc.WatchResponse) clientv3.WatchResponse {
-	out := clientv3.WatchResponse{Header: h.w.header(r.Revision)}
+func (wt *watch) cloneResponse(r mvcc.WatchResponse) clientv3.WatchResponse {
+	out := clientv3.WatchResponse{Header: wt.w.header(r.Revision)}
 	if len(r.Events) == 0 {
 		return out
 	}
 	out.Events = make([]*clientv3.Event, len(r.Events))
-	shared := bounds.SharedIn(h.ctx)
+	shared := bounds.SharedIn(wt.ctx)
 	for i, e := range r.Events {
 		if shared != nil {
-			out.Events[i] = shared.Event(e, h.prevKV && !v3rpc.IsCreateEvent(e), h.previous)
+			out.Events[i] = shared.Event(e, wt.prevKV && !v3rpc.IsCreateEvent(e), wt.previousKV)
 			continue
 		}
 		c := copyEvent(e)
-		if h.prevKV && !v3rpc.IsCreateEvent(e) {
-			c.PrevKv = h.previous(e.Kv)
+		if wt.prevKV && !v3rpc.IsCreateEvent(e) {
+			c.PrevKv = wt.previousKV(e.Kv)
 		}
 		out.Events[i] = c
 	}
 	return out
 }
 
-// previous returns the version of the key before kv. If that version has been
+// previousKV returns the version of the key before kv. If that version has been
 // compacted, previous returns nil, as etcd does for remote clients.
-func (h *watch) previous(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
+func (wt *watch) previousKV(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
 	// Do not use the watch's context: a cancelled read would look like a missing value.
-	r, err := h.w.server.Watchable().Range(context.Background(), kv.Key, nil, mvcc.RangeOptions{Rev: kv.ModRevision - 1})
+	r, err := wt.w.server.Watchable().Range(context.Background(), kv.Key, nil, mvcc.RangeOptions{Rev: kv.ModRevision - 1})
 	if err != nil || len(r.KVs) == 0 {
 		return nil
 	}

@@ -12,24 +12,24 @@ import (
 // A member that lags or is cut off hands its process's watches to other members. The watch keeps its channel, and its
 // heir (a callback) writes to that channel from then on. So a watch that never moves pays nothing.
 
-// An heir goes on with a watch at revision next, and closes out in the end. It must not block.
-type heir = func(out chan clientv3.WatchResponse, next int64)
+// An resumeFunc goes on with a watch at revision next, and closes out in the end. It must not block.
+type resumeFunc = func(out chan clientv3.WatchResponse, next int64)
 
 // moveTimeout is how long a quiet watch waits for the store to say how far it has come.
 const moveTimeout = time.Second
 
 // WatchMovable is like Watch, for a watch that goes to its heir at Move, and when the server stops.
-func (w *watcher) WatchMovable(ctx context.Context, key string, opts []clientv3.OpOption, to heir) clientv3.WatchChan {
-	return w.watch(ctx, key, opts, to)
+func (w *watcher) WatchMovable(ctx context.Context, key string, opts []clientv3.OpOption, resume resumeFunc) clientv3.WatchChan {
+	return w.watch(ctx, key, opts, resume)
 }
 
 // Move hands all watches of WatchMovable to their heirs.
 func (w *watcher) Move() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for h := range w.watches {
-		if h.heir != nil {
-			h.end(causeMoved)
+	for wt := range w.watches {
+		if wt.resume != nil {
+			wt.cancel(causeMoved)
 		}
 	}
 }
@@ -37,9 +37,9 @@ func (w *watcher) Move() {
 // Unopened is the revision that an heir gets for a watch that the server could no longer open.
 const Unopened = -1
 
-func passUnopened(to heir) clientv3.WatchChan {
+func resumeUnopened(resume resumeFunc) clientv3.WatchChan {
 	out := make(chan clientv3.WatchResponse, 1)
-	to(out, Unopened)
+	resume(out, Unopened)
 	return out
 }
 
@@ -47,61 +47,61 @@ func passUnopened(to heir) clientv3.WatchChan {
 func (w *watcher) Stopped() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.closed || w.ended != 0
+	return w.closed || w.stopCause != 0
 }
 
 // ClusterID returns the ID of the cluster whose revisions the watches deliver.
 func (w *watcher) ClusterID() uint64 { return uint64(w.server.Cluster().ID()) }
 
 // deliver is send, and notes how far the consumer has come.
-func (h *watch) deliver(r clientv3.WatchResponse) bool {
+func (wt *watch) deliver(r clientv3.WatchResponse) bool {
 	n := len(r.Events)
 	if n == 0 {
-		h.next = max(h.next, r.Header.Revision+1)
-		return h.send(r)
+		wt.nextRev = max(wt.nextRev, r.Header.Revision+1)
+		return wt.send(r)
 	}
 	first, last := r.Events[0].Kv.ModRevision, r.Events[n-1].Kv.ModRevision
-	if !h.send(r) {
-		h.next, h.dropped = first, true
+	if !wt.send(r) {
+		wt.nextRev, wt.dropped = first, true
 		return false
 	}
-	h.next = last + 1
+	wt.nextRev = last + 1
 	return true
 }
 
 // move calls the heir. A quiet watch first asks the store for progress, because the revision of its
 // last event may be compacted. A store that waits for its disk does not delay the heir for long.
-func (h *watch) move() {
-	if !h.dropped && (h.w.died == nil || !h.w.died()) {
-		var asking sync.WaitGroup
-		defer asking.Wait()
-		asked := make(chan struct{})
-		asking.Go(func() {
-			defer close(asked)
-			h.askStore()
+func (wt *watch) move() {
+	if !wt.dropped && (wt.w.died == nil || !wt.w.died()) {
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		requested := make(chan struct{})
+		wg.Go(func() {
+			defer close(requested)
+			wt.sendProgressRequest()
 		})
-		h.awaitProgress(asked)
+		wt.awaitProgress(requested)
 	}
-	h.heir(h.out, h.next)
+	wt.resume(wt.out, wt.nextRev)
 }
 
 // awaitProgress reads the response, if any, once the store was asked. A watch at a future revision gets none.
-func (h *watch) awaitProgress(asked <-chan struct{}) {
+func (wt *watch) awaitProgress(requested <-chan struct{}) {
 	t := time.NewTimer(moveTimeout)
 	defer t.Stop()
 	select {
-	case <-asked:
+	case <-requested:
 	case <-t.C:
 	}
 	select {
-	case r := <-h.stream.Chan():
+	case r := <-wt.stream.Chan():
 		mvcc.ReportEventReceived(len(r.Events))
 		switch {
-		case r.WatchID != h.id || r.CompactRevision != 0:
+		case r.WatchID != wt.id || r.CompactRevision != 0:
 		case len(r.Events) > 0:
-			h.next = r.Events[0].Kv.ModRevision
+			wt.nextRev = r.Events[0].Kv.ModRevision
 		default:
-			h.next = max(h.next, r.Revision+1)
+			wt.nextRev = max(wt.nextRev, r.Revision+1)
 		}
 	default:
 	}

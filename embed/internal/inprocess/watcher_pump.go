@@ -25,8 +25,8 @@ const (
 // while the stream's buffer of 128 responses is full. The request is then retried,
 // with pauses between these bounds.
 const (
-	progressRetryMin = 5 * time.Millisecond
-	progressRetryMax = time.Second
+	minProgressBackoff = 5 * time.Millisecond
+	maxProgressBackoff = time.Second
 )
 
 // watch is one open watch: a stream of the store, and the goroutine (run) that
@@ -34,87 +34,87 @@ const (
 // in out, and the goroutine holds at most one more; all others stay in the
 // store.
 type watch struct {
-	w        *watcher
-	ctx      context.Context
-	scope    string // see scopeOf
-	requires bool   // the watch requires a leader
-	prevKV   bool
-	notify   bool // the caller wants periodic progress responses
+	w              *watcher
+	ctx            context.Context
+	scope          string // see scopeOf
+	requiresLeader bool   // the watch requires a leader
+	prevKV         bool
+	progressNotify bool // the caller wants periodic progress responses
 
 	stream mvcc.WatchStream
 	id     mvcc.WatchID
 	out    chan clientv3.WatchResponse
 
-	poke     chan struct{} // signalled when cause or requests is set
-	cause    atomic.Uint32
-	requests atomic.Bool // somebody called RequestProgress
+	wakeup            chan struct{} // signalled when cause or requests is set
+	cause             atomic.Uint32
+	progressRequested atomic.Bool // somebody called RequestProgress
 
-	heir    heir  // nil if the watch cannot move
-	next    int64 // for the heir: the first revision that was not delivered
-	dropped bool  // events were taken from the stream, and not delivered
+	resume  resumeFunc // nil if the watch cannot move
+	nextRev int64      // for the heir: the first revision that was not delivered
+	dropped bool       // events were taken from the stream, and not delivered
 
-	asked int64 // revision that a progress response is owed for; 0 = none
-	retry *time.Timer
-	pause time.Duration
+	progressRev int64 // revision that a progress response is owed for; 0 = none
+	retry       *time.Timer
+	backoff     time.Duration
 }
 
-func newWatch(ctx context.Context, w *watcher, op clientv3.Op, scope string, requires bool) *watch {
+func newWatch(ctx context.Context, w *watcher, op clientv3.Op, scope string, requiresLeader bool) *watch {
 	return &watch{
-		w:        w,
-		ctx:      ctx,
-		scope:    scope,
-		requires: requires,
-		prevKV:   op.IsPrevKV(),
-		notify:   op.IsProgressNotify(),
-		out:      make(chan clientv3.WatchResponse, 1),
-		poke:     make(chan struct{}, 1),
+		w:              w,
+		ctx:            ctx,
+		scope:          scope,
+		requiresLeader: requiresLeader,
+		prevKV:         op.IsPrevKV(),
+		progressNotify: op.IsProgressNotify(),
+		out:            make(chan clientv3.WatchResponse, 1),
+		wakeup:         make(chan struct{}, 1),
 	}
 }
 
 // open registers the watch with the store. The store cannot close meanwhile, because
 // watcher.add has counted this watch.
-func (h *watch) open(op clientv3.Op) (err error) {
+func (wt *watch) open(op clientv3.Op) (err error) {
 	key, end := watchRange(op)
-	h.stream = h.w.stream()
+	wt.stream = wt.w.getStream()
 	// Do not pass the user's context: on cancel, the store would end the user's
 	// trace span.
-	h.id, err = h.stream.Watch(context.Background(), clientv3.AutoWatchID, key, end, op.Rev(), filters(op)...)
-	if err != nil || (h.heir == nil && !op.IsCreatedNotify()) {
+	wt.id, err = wt.stream.Watch(context.Background(), clientv3.AutoWatchID, key, end, op.Rev(), filters(op)...)
+	if err != nil || (wt.resume == nil && !op.IsCreatedNotify()) {
 		return err
 	}
 	// The revision is read after the watch was registered, so the watch sees all
 	// later revisions.
-	rev := h.stream.Rev()
-	h.next = cmp.Or(op.Rev(), rev+1)
+	rev := wt.stream.Rev()
+	wt.nextRev = cmp.Or(op.Rev(), rev+1)
 	if op.IsCreatedNotify() {
-		h.out <- clientv3.WatchResponse{Header: h.w.header(rev), Created: true}
+		wt.out <- clientv3.WatchResponse{Header: wt.w.header(rev), Created: true}
 	}
 	return nil
 }
 
 // abandon undoes add and open.
-func (h *watch) abandon() {
-	h.w.giveBack(h.stream)
-	h.w.forget(h)
-	h.w.pumps.Done()
-	h.w.all.Done()
+func (wt *watch) abandon() {
+	wt.w.putStream(wt.stream)
+	wt.w.remove(wt)
+	wt.w.pumps.Done()
+	wt.w.goroutines.Done()
 }
 
-// end ends the watch with cause c, unless it is ending already.
-func (h *watch) end(c cause) {
-	if h.cause.CompareAndSwap(0, uint32(c)) {
-		h.wake()
+// cancel ends the watch with cause c, unless it is ending already.
+func (wt *watch) cancel(c cause) {
+	if wt.cause.CompareAndSwap(0, uint32(c)) {
+		wt.wake()
 	}
 }
 
-func (h *watch) requestProgress() {
-	h.requests.Store(true)
-	h.wake()
+func (wt *watch) requestProgress() {
+	wt.progressRequested.Store(true)
+	wt.wake()
 }
 
-func (h *watch) wake() {
+func (wt *watch) wake() {
 	select {
-	case h.poke <- struct{}{}:
+	case wt.wakeup <- struct{}{}:
 	default: // a signal is pending; the pump checks everything when it gets that signal
 	}
 }
@@ -122,158 +122,158 @@ func (h *watch) wake() {
 // run is the watch's goroutine. Normally it cleans up in the store before it
 // closes out. If the server stops or has died, it tells the consumer first: a
 // dead server's store may never release its lock.
-func (h *watch) run() {
-	defer h.w.all.Done()
-	defer h.w.pumps.Done()
-	final := h.pump()
-	told := cause(h.cause.Load()) == causeStopped && h.tell(final)
-	if cause(h.cause.Load()) == causeMoved && final == nil {
-		h.move()
-		told = true
+func (wt *watch) run() {
+	defer wt.w.goroutines.Done()
+	defer wt.w.pumps.Done()
+	final := wt.pump()
+	finished := cause(wt.cause.Load()) == causeStopped && wt.tryFinish(final)
+	if cause(wt.cause.Load()) == causeMoved && final == nil {
+		wt.move()
+		finished = true
 	}
-	h.stream.Cancel(h.id)
-	h.w.giveBack(h.stream)
-	h.w.forget(h)
-	if !told && !h.tell(final) {
+	wt.stream.Cancel(wt.id)
+	wt.w.putStream(wt.stream)
+	wt.w.remove(wt)
+	if !finished && !wt.tryFinish(final) {
 		// Server.Stop waits for pumps and must not wait for a consumer.
-		h.w.all.Add(1)
-		go h.tellLate(final)
+		wt.w.goroutines.Add(1)
+		go wt.finishBlocking(final)
 	}
 }
 
-// tell sends the last response, if there is one, and closes h.out. It returns
+// tryFinish sends the last response, if there is one, and closes h.out. It returns
 // false, and does neither, if the consumer has not yet read the previous response.
-func (h *watch) tell(final *clientv3.WatchResponse) bool {
+func (wt *watch) tryFinish(final *clientv3.WatchResponse) bool {
 	if final != nil {
 		select {
-		case h.out <- *final:
+		case wt.out <- *final:
 		default:
 			return false
 		}
 	}
-	close(h.out)
+	close(wt.out)
 	return true
 }
 
-// tellLate is like tell, but waits for a slow consumer.
-func (h *watch) tellLate(final *clientv3.WatchResponse) {
-	defer h.w.all.Done()
-	defer close(h.out)
+// finishBlocking is like tell, but waits for a slow consumer.
+func (wt *watch) finishBlocking(final *clientv3.WatchResponse) {
+	defer wt.w.goroutines.Done()
+	defer close(wt.out)
 	select {
-	case h.out <- *final:
-	case <-h.ctx.Done():
-	case <-h.w.closing:
+	case wt.out <- *final:
+	case <-wt.ctx.Done():
+	case <-wt.w.closing:
 	}
 }
 
 // pump copies responses until the watch ends and returns the final response, or
 // nil if the consumer gets none.
-func (h *watch) pump() *clientv3.WatchResponse {
+func (wt *watch) pump() *clientv3.WatchResponse {
 	var periodic <-chan time.Time
-	if h.notify {
-		t := time.NewTicker(h.w.progressInterval())
+	if wt.progressNotify {
+		t := time.NewTicker(wt.w.progressInterval())
 		defer t.Stop()
 		periodic = t.C
 	}
-	defer h.progressSeen()
-	quiet := true // no events since the ticker periodic last fired
+	defer wt.stopProgressRequest()
+	idle := true // no events since the ticker periodic last fired
 	for {
 		var retry <-chan time.Time
-		if h.asked != 0 && h.retry != nil {
-			retry = h.retry.C
+		if wt.progressRev != 0 && wt.retry != nil {
+			retry = wt.retry.C
 		}
 		select {
-		case r := <-h.stream.Chan():
+		case r := <-wt.stream.Chan():
 			mvcc.ReportEventReceived(len(r.Events))
-			if r.WatchID != h.id {
-				continue // a response for an earlier watch; giveBack should have drained it
+			if r.WatchID != wt.id {
+				continue // a response for an earlier watch; putStream should have drained it
 			}
 			if r.CompactRevision != 0 {
-				return h.compacted(r)
+				return wt.compactedResponse(r)
 			}
 			if len(r.Events) > 0 {
-				quiet = false
-			} else if r.Revision >= h.asked {
-				h.progressSeen()
+				idle = false
+			} else if r.Revision >= wt.progressRev {
+				wt.stopProgressRequest()
 			}
-			if !h.deliver(h.response(r)) {
-				return h.final()
+			if !wt.deliver(wt.cloneResponse(r)) {
+				return wt.finalResponse()
 			}
-		case <-h.ctx.Done():
+		case <-wt.ctx.Done():
 			return nil
-		case <-h.poke:
+		case <-wt.wakeup:
 		case <-periodic:
-			if quiet {
-				h.ask()
+			if idle {
+				wt.startProgressRequest()
 			}
-			quiet = true
+			idle = true
 		case <-retry:
-			h.pause = min(2*h.pause, progressRetryMax)
-			h.retry.Reset(h.pause)
-			h.askStore()
+			wt.backoff = min(2*wt.backoff, maxProgressBackoff)
+			wt.retry.Reset(wt.backoff)
+			wt.sendProgressRequest()
 		}
-		if h.cause.Load() != 0 {
-			return h.final()
+		if wt.cause.Load() != 0 {
+			return wt.finalResponse()
 		}
-		if h.requests.CompareAndSwap(true, false) {
-			h.ask()
+		if wt.progressRequested.CompareAndSwap(true, false) {
+			wt.startProgressRequest()
 		}
 	}
 }
 
 // send hands r to the consumer; false means the watch ends.
-func (h *watch) send(r clientv3.WatchResponse) bool {
+func (wt *watch) send(r clientv3.WatchResponse) bool {
 	select {
-	case h.out <- r:
+	case wt.out <- r:
 		return true
 	default:
 	}
 	for {
 		select {
-		case h.out <- r:
+		case wt.out <- r:
 			return true
-		case <-h.ctx.Done():
+		case <-wt.ctx.Done():
 			return false
-		case <-h.poke: // progress requests are left for pump to handle
-			if h.cause.Load() != 0 {
+		case <-wt.wakeup: // progress requests are left for pump to handle
+			if wt.cause.Load() != 0 {
 				return false
 			}
 		}
 	}
 }
 
-// final returns the watch's last response, which depends on why the watch ends.
-func (h *watch) final() *clientv3.WatchResponse {
-	return h.w.final(cause(h.cause.Load()))
+// finalResponse returns the watch's last response, which depends on why the watch ends.
+func (wt *watch) finalResponse() *clientv3.WatchResponse {
+	return wt.w.finalResponse(cause(wt.cause.Load()))
 }
 
-// compacted is the last response of a watch whose next revision has been compacted.
-func (h *watch) compacted(r mvcc.WatchResponse) *clientv3.WatchResponse {
+// compactedResponse is the last response of a watch whose next revision has been compacted.
+func (wt *watch) compactedResponse(r mvcc.WatchResponse) *clientv3.WatchResponse {
 	return &clientv3.WatchResponse{
-		Header:          h.w.header(h.stream.Rev()),
+		Header:          wt.w.header(wt.stream.Rev()),
 		CompactRevision: r.CompactRevision,
 		Canceled:        true,
 	}
 }
 
-// ask asks the store for a progress response at the current revision or a later
+// startProgressRequest asks the store for a progress response at the current revision or a later
 // one. The request is repeated until the response arrives.
-func (h *watch) ask() {
-	h.asked = h.stream.Rev()
-	h.pause = progressRetryMin
-	if h.retry == nil {
-		h.retry = time.NewTimer(h.pause)
+func (wt *watch) startProgressRequest() {
+	wt.progressRev = wt.stream.Rev()
+	wt.backoff = minProgressBackoff
+	if wt.retry == nil {
+		wt.retry = time.NewTimer(wt.backoff)
 	} else {
-		h.retry.Reset(h.pause)
+		wt.retry.Reset(wt.backoff)
 	}
-	h.askStore()
+	wt.sendProgressRequest()
 }
 
-func (h *watch) askStore() { h.stream.RequestProgress(h.id) }
+func (wt *watch) sendProgressRequest() { wt.stream.RequestProgress(wt.id) }
 
-func (h *watch) progressSeen() {
-	h.asked = 0
-	if h.retry != nil {
-		h.retry.Stop()
+func (wt *watch) stopProgressRequest() {
+	wt.progressRev = 0
+	if wt.retry != nil {
+		wt.retry.Stop()
 	}
 }

@@ -2,12 +2,12 @@ package inprocess
 
 import "go.etcd.io/etcd/server/v3/storage/mvcc"
 
-// idleStreams is how many unused streams are kept for later watches. Together they take
+// maxIdleStreams is how many unused streams are kept for later watches. Together they take
 // half a megabyte.
-const idleStreams = 64
+const maxIdleStreams = 64
 
-// stream returns a stream of the store without a watch on it.
-func (w *watcher) stream() mvcc.WatchStream {
+// getStream returns a stream of the store without a watch on it.
+func (w *watcher) getStream() mvcc.WatchStream {
 	select {
 	case s := <-w.idle:
 		return s
@@ -16,10 +16,10 @@ func (w *watcher) stream() mvcc.WatchStream {
 	}
 }
 
-// giveBack drains a stream and keeps it for reuse. Its watch must be cancelled, so
+// putStream drains a stream and keeps it for reuse. Its watch must be cancelled, so
 // that the store sends nothing more on it. A stream is worth reusing because it
 // takes 8 KB, nearly all of what a watch costs.
-func (w *watcher) giveBack(s mvcc.WatchStream) {
+func (w *watcher) putStream(s mvcc.WatchStream) {
 	for len(s.Chan()) > 0 {
 		r := <-s.Chan()
 		mvcc.ReportEventReceived(len(r.Events)) // the store counts these events as pending
@@ -31,8 +31,8 @@ func (w *watcher) giveBack(s mvcc.WatchStream) {
 	}
 }
 
-// dropIdle closes the streams that are kept for reuse.
-func (w *watcher) dropIdle() {
+// closeIdleStreams closes the streams that are kept for reuse.
+func (w *watcher) closeIdleStreams() {
 	for {
 		select {
 		case s := <-w.idle:

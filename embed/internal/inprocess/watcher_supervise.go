@@ -12,29 +12,29 @@ const leaderlessElections = 3
 // leaderlessElections election timeouts. It counts election timeouts only while a
 // watch requires a leader.
 func (w *watcher) supervise() {
-	defer close(w.supervised)
-	ticker := time.NewTicker(w.election)
+	defer close(w.supervisorDone)
+	ticker := time.NewTicker(w.electionTimeout)
 	ticker.Stop()
 	defer ticker.Stop()
 	ticking, leaderless := false, 0
 	for {
 		select {
 		case <-w.closing:
-			w.endAll(w.closingCause())
+			w.cancelAll(w.closingCause())
 			return
 		case <-w.server.StoppingNotify():
-			w.endAll(causeStopped)
+			w.cancelAll(causeStopped)
 			return
-		case <-w.life:
-			w.endAll(causeStopped)
+		case <-w.memberDone:
+			w.cancelAll(causeStopped)
 			return
-		case <-w.require:
+		case <-w.wakeSupervisor:
 			if !ticking {
 				ticking, leaderless = true, 0
-				ticker.Reset(w.election)
+				ticker.Reset(w.electionTimeout)
 			}
 		case <-ticker.C:
-			switch seen := w.leaderSeen(); {
+			switch seen := w.takeSawLeader(); {
 			case w.leader() != 0:
 				leaderless = 0
 			case seen: // there was a leader since the last tick, but it is gone
@@ -43,9 +43,9 @@ func (w *watcher) supervise() {
 				leaderless++
 			}
 			if leaderless >= leaderlessElections {
-				w.endRequiring()
+				w.cancelLeaderWatches()
 			}
-			if w.unrequired() {
+			if w.noLeaderWatches() {
 				ticking = false
 				ticker.Stop()
 			}
@@ -59,48 +59,48 @@ func (w *watcher) closingCause() cause {
 	select {
 	case <-w.server.StoppingNotify():
 		return causeStopped
-	case <-w.life:
+	case <-w.memberDone:
 		return causeStopped
 	default:
 		return causeClosed
 	}
 }
 
-// unrequired reports that no watch requires a leader. A watch that is added
+// noLeaderWatches reports that no watch requires a leader. A watch that is added
 // just afterwards signals w.require.
-func (w *watcher) unrequired() bool {
+func (w *watcher) noLeaderWatches() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.required == 0
+	return w.leaderWatches == 0
 }
 
-func (w *watcher) leaderSeen() (seen bool) {
+func (w *watcher) takeSawLeader() (seen bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	seen, w.seen = w.seen, false
+	seen, w.sawLeader = w.sawLeader, false
 	return seen
 }
 
-func (w *watcher) endRequiring() {
+func (w *watcher) cancelLeaderWatches() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for h := range w.watches {
-		if h.requires {
-			h.end(causeNoLeader)
+	for wt := range w.watches {
+		if wt.requiresLeader {
+			wt.cancel(causeNoLeader)
 		}
 	}
 }
 
-// endAll ends every watch and returns when no watch uses the store any more.
-func (w *watcher) endAll(c cause) {
+// cancelAll ends every watch and returns when no watch uses the store any more.
+func (w *watcher) cancelAll(c cause) {
 	w.mu.Lock()
-	w.ended = c
-	for h := range w.watches {
-		if h.heir != nil && c == causeStopped {
-			h.end(causeMoved) // the heir knows whether another member follows
+	w.stopCause = c
+	for wt := range w.watches {
+		if wt.resume != nil && c == causeStopped {
+			wt.cancel(causeMoved) // the heir knows whether another member follows
 			continue
 		}
-		h.end(c)
+		wt.cancel(c)
 	}
 	w.mu.Unlock()
 	w.pumps.Wait()

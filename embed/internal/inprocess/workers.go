@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	mostIdle  = 8    // workers that wait for another call
-	mostStuck = 1024 // calls that have outlasted their callers; further calls wait outside etcd
+	maxIdleWorkers = 8    // workers that wait for another call
+	maxStuckCalls  = 1024 // calls that have outlasted their callers; further calls wait outside etcd
 
-	// stuckAfter is how long a call may take to notice the end of its context.
-	stuckAfter = 100 * time.Millisecond
+	// cancelTimeout is how long a call may take to notice the end of its context.
+	cancelTimeout = 100 * time.Millisecond
 )
 
 // workers make the calls that take the locks of etcd's store. A commit holds those locks for as long as the disk
@@ -22,10 +22,10 @@ const (
 //
 // Workers end with the member. The server waits for those that read its store; see store.
 type workers struct {
-	life  context.Context
-	calls chan func() // to an idle worker
-	idle  atomic.Int32
-	stuck atomic.Int32
+	memberCtx context.Context
+	calls     chan func() // to an idle worker
+	idle      atomic.Int32
+	stuck     atomic.Int32
 }
 
 // HeldUp reports whether a call is still inside etcd, although its caller has given up.
@@ -48,26 +48,26 @@ func (w *workers) work(call func()) {
 // next waits for a call. It returns nil if this worker is not needed any more.
 func (w *workers) next() func() {
 	defer w.idle.Add(-1)
-	if w.idle.Add(1) > mostIdle {
+	if w.idle.Add(1) > maxIdleWorkers {
 		return nil
 	}
 	select {
 	case call := <-w.calls:
 		return call
-	case <-w.life.Done():
+	case <-w.memberCtx.Done():
 		return nil
 	}
 }
 
-// inTime returns the result of call, or an error soon after ctx has ended. The call may then still run, so it must
+// runCancelable returns the result of call, or an error soon after ctx has ended. The call may then still run, so it must
 // not write to its caller's memory. With nil workers, or a ctx that cannot end, the caller's goroutine makes the call.
-func inTime[T any](ctx context.Context, w *workers, call func() (T, error)) (none T, _ error) {
+func runCancelable[T any](ctx context.Context, w *workers, call func() (T, error)) (zero T, _ error) {
 	if w == nil || ctx.Done() == nil {
 		return call()
 	}
-	for w.stuck.Load() >= mostStuck && w.life.Err() == nil {
-		if !wait.Sleep(ctx, stuckAfter) {
-			return none, heldUpError(ctx)
+	for w.stuck.Load() >= maxStuckCalls && w.memberCtx.Err() == nil {
+		if !wait.Sleep(ctx, cancelTimeout) {
+			return zero, stuckError(ctx)
 		}
 	}
 	var result struct {
@@ -90,15 +90,15 @@ func inTime[T any](ctx context.Context, w *workers, call func() (T, error)) (non
 	}
 	select {
 	case <-done:
-	case <-time.After(stuckAfter):
+	case <-time.After(cancelTimeout):
 	}
 	if result.decided.Swap(true) {
 		return result.v, result.err
 	}
 	w.stuck.Add(1)
-	return none, heldUpError(ctx)
+	return zero, stuckError(ctx)
 }
 
-func heldUpError(ctx context.Context) error {
+func stuckError(ctx context.Context) error {
 	return fmt.Errorf("%w: the member in this process is waiting for this machine's disk or CPUs; see peer status", ctx.Err())
 }
