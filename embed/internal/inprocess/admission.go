@@ -30,24 +30,24 @@ import (
 
 // A RaftLog is what admission control needs to know about the member and its raft log.
 type RaftLog struct {
-	ElectionTimeout time.Duration // raft's election timeout
+	ElectionTimeout time.Duration
 	RequestTimeout  time.Duration // how long etcd lets a write take
-	HasLeader       func() bool   // reports whether a leader is known
-	OnWrite         func()        // is called after each write that has succeeded; may be nil
-	// Barrier proposes an entry without effect, and waits until the member has applied it.
+	HasLeader       func() bool
+	OnWrite         func() // is called after each write that has succeeded; may be nil
+	// Barrier proposes a no-op entry, and waits until the member has applied it.
 	Barrier func(context.Context) error
 }
 
 // admission bounds the writes that this member has proposed and not yet applied.
 type admission struct {
-	log             atomic.Pointer[RaftLog] // nil until Open; until then writes need no permits
+	log             atomic.Pointer[RaftLog] // nil until Enable; until then writes need no permits
 	leaderships     *leaderships
-	wake            chan struct{} // wakes the method Follow when d.orphans grows, or a write begins to wait for permits
+	wake            chan struct{} // wakes Run when orphans grows, or a write starts to wait
 	waiters         atomic.Int64  // the number of writes that wait for permits, in all classes
-	writeDelay      atomic.Int64  // a time.Duration; see Brake
-	rejectData      atomic.Bool   // see Shut
-	enabledAt       time.Time     // when Open was called; safe to read once log is not nil
-	overloadedUntil atomic.Int64  // when the last refused write stops counting as overload; nanoseconds since d.opened
+	writeDelay      atomic.Int64  // a time.Duration
+	rejectData      atomic.Bool
+	enabledAt       time.Time    // safe to read once log is not nil
+	overloadedUntil atomic.Int64 // nanoseconds since enabledAt
 
 	mu          sync.Mutex
 	limit       admit.AdaptiveLimit
@@ -61,15 +61,15 @@ type class struct {
 	rejected atomic.Uint64
 }
 
-// An orphan is a write whose caller has given up, but which may still be in the raft log. An orphan keeps its permits
-// until the method Follow frees them.
+// An orphan is a write whose caller has given up, but which may still be in the raft log. It keeps its permits until
+// Run frees them.
 type orphan struct {
 	class     *class
 	grant     admit.Grant
-	leaderCtx context.Context // ends shortly after the raft leader that got the write has been replaced
+	leaderCtx context.Context // cancelled shortly after the leader that got the write has been replaced
 }
 
-// Open starts admission control for writes.
+// Enable starts admission control for writes.
 func (a *admission) Open(l RaftLog) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -78,9 +78,9 @@ func (a *admission) Open(l RaftLog) {
 	a.log.Store(&l)
 }
 
-// Brake slows writes down, so that lagging members can catch up. It lowers the number of permits in every priority
-// class to the minimum. It also makes each admitted write sleep for the given time before it is proposed. Releases of
-// locks and other writes that are never rejected do not sleep. Brake(0) ends the braking.
+// SetWriteDelay applies backpressure, so that lagging members can catch up. It pins every class to the minimum of
+// permits, and delays each admitted write before it is proposed. Classes that are never rejected are not delayed.
+// A delay of 0 turns backpressure off.
 func (a *admission) Brake(delay time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -88,14 +88,13 @@ func (a *admission) Brake(delay time.Duration) {
 	a.writeDelay.Store(int64(delay))
 }
 
-// Shut(true) makes admission control refuse all writes of ordinary data (classData), and also large writes. Both could
-// fill the memory of lagging members. Small writes that take a lease or a lock, or that drain a queue, still pass. So
-// do the classes that are never rejected. Shut(false) ends the refusals.
+// SetRejectData sets whether to reject all writes of classData and all large writes, which could fill the memory of
+// lagging members. Small writes that take a lease or a lock, or that drain a queue, still pass. So do the classes that
+// are never rejected.
 func (a *admission) Shut(reject bool) { a.rejectData.Store(reject) }
 
-// The function withPermits runs one write under admission control. It waits for the given number of permits from the
-// priority class l. Then it calls next, which makes the write. A write that gets no permits is refused with etcd's
-// error "too many requests".
+// withPermits runs the write next while holding permits of the given class. A write that gets no permits fails with
+// etcd's "too many requests".
 func withPermits[T any](ctx context.Context, a *admission, id classID, permits int, next func(context.Context) (T, error)) (v T, err error) {
 	log := a.log.Load()
 	if permits == 0 || log == nil {
@@ -116,9 +115,8 @@ func withPermits[T any](ctx context.Context, a *admission, id classID, permits i
 	defer func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		// An unanswered write may still wait in the raft log, so it keeps its permits and goes into d.orphans. That is
-		// needless once led.ctx has ended. By then the leader that got the write has been replaced, and this member has
-		// applied all of that leader's entries.
+		// The write may still be in the raft log, so it keeps its permits. That is needless once term.ctx is cancelled:
+		// its leader has been replaced, and this member has applied all of that leader's entries.
 		if outcomeUnknown(ctx, err) && term.ctx.Err() == nil {
 			a.orphans = append(a.orphans, orphan{&a.classes[id], grant, term.ctx})
 			wait.Signal(a.wake)
@@ -185,8 +183,7 @@ func (a *admission) acquire(ctx context.Context, log *RaftLog, id classID, permi
 	return grant, err
 }
 
-// awaitPermits waits until the ticket t has been granted its permits. If that takes longer than admit.MaxWait, await returns
-// "too many requests". There are two exceptions:
+// awaitPermits waits until t is granted. After admit.MaxWait it returns "too many requests", with two exceptions:
 //   - If there is no raft leader, a write of any class waits longer. If no leader appears, the write fails with a
 //     timeout, as it would in plain etcd.
 //   - If there is a leader and the class is never rejected, the write keeps waiting.
@@ -212,13 +209,11 @@ func awaitPermits(ctx context.Context, log *RaftLog, id classID, t *admit.Ticket
 	}
 }
 
-// mayReject reports whether a write of that class may be refused because of overload. It is false for the classes that
-// are never rejected, and while there is no raft leader.
+// mayReject reports whether a write of that class may be rejected for overload.
 func mayReject(log *RaftLog, id classID) bool { return !id.neverRejected() && log.HasLeader() }
 
-// RejectEarly returns "too many requests" if the queue for permits is too long for req to get its turn in time. The
-// method enter makes the same check later, but RejectEarly locks no mutex. Under heavy overload most writes end here,
-// before anything is allocated for them.
+// RejectEarly returns "too many requests" if the wait queue is too long for req. acquire repeats the check, but
+// RejectEarly takes no lock. Under heavy overload most writes fail here, before anything is allocated for them.
 func (a *admission) RejectEarly(ctx context.Context, req any) error {
 	if a.waiters.Load() == 0 {
 		return nil
@@ -229,8 +224,8 @@ func (a *admission) RejectEarly(ctx context.Context, req any) error {
 	return nil
 }
 
-// rejectsPut is like RejectEarly for a put without options, and runs before the request is allocated. It judges only
-// puts of ordinary data, and returns false for all other classes.
+// rejectsPut is like RejectEarly for a put without options, and runs before the request is allocated. It returns false
+// for all classes but classData.
 func (a *admission) rejectsPut(ctx context.Context, key string) bool {
 	if a.waiters.Load() == 0 {
 		return false
@@ -248,9 +243,8 @@ func (a *admission) rejectEarly(ctx context.Context, id classID) error {
 	return nil
 }
 
-// reject counts a refusal, marks the member as overloaded (see Load.Overloaded), and returns the error for the caller.
-// Right after a raft election it does not mark the member. Writes have then piled up because there was no leader, not
-// because of overload.
+// reject counts a rejection, marks the member as overloaded, and returns the error for the caller. It does not mark the
+// member right after an election: those writes piled up for lack of a leader.
 func (a *admission) reject(c *class) error {
 	c.rejected.Add(1)
 	if at := a.leaderships.electedAt.Load(); at == nil || time.Since(*at) > 2*a.log.Load().ElectionTimeout {
@@ -259,11 +253,8 @@ func (a *admission) reject(c *class) error {
 	return rpctypes.ErrGRPCRequestTooManyRequests
 }
 
-// Follow frees the permits of orphans, the writes whose callers have given up. It runs until the context life ends. An
-// orphan may still be in the raft log, so Follow first proposes a no-op entry, and waits until that entry is applied. A
-// member's proposals keep their order, so by then each earlier orphan is either applied or lost.
-//
-// While writes wait for permits, Follow also calls reclaimLost regularly.
+// Run frees the permits of orphans and of lost writes until ctx is done. An orphan may still be in the raft log, so Run
+// first waits for a barrier. A member's proposals keep their order, so by then each orphan is either applied or lost.
 func (a *admission) Follow(ctx context.Context) {
 	for {
 		var poll <-chan time.Time
@@ -318,9 +309,8 @@ func (a *admission) reclaimLost(ctx context.Context, minStall time.Duration) {
 	}
 }
 
-// awaitBarrier waits until the member has applied all that it has proposed so far. It proposes a no-op entry and waits for
-// that entry. The proposal can get lost, so awaitBarrier retries, with short timeouts at first. It returns false if the
-// context led ends first, which happens after a change of the raft leader.
+// awaitBarrier waits until the member has applied all that it has proposed so far. The barrier can get lost, so it is
+// retried, with short timeouts at first. The result is false if leaderCtx is cancelled first, after a leader change.
 func (a *admission) awaitBarrier(leaderCtx context.Context) bool {
 	log := a.log.Load()
 	for timeout := log.ElectionTimeout; ; timeout = min(2*timeout, log.RequestTimeout) {
@@ -361,7 +351,7 @@ func (a *admission) hasWrites() bool {
 	return false
 }
 
-// Load says how busy admission control is.
+// Load describes how busy admission control is.
 type Load struct {
 	Places int           // how many permits each priority class of writes may use at present
 	Brake  time.Duration // how long each write is delayed, so that lagging members can catch up
@@ -380,7 +370,7 @@ type LaneLoad struct {
 	Refused uint64 // writes refused since the member's start
 }
 
-// overloadWindow is how long a refusal counts as a sign of overload.
+// overloadWindow is how long a rejection counts as a sign of overload.
 const overloadWindow = 10 * time.Second
 
 // Load returns the present state of admission control.

@@ -26,8 +26,8 @@ func (id classID) String() string {
 func (id classID) neverRejected() bool { return id >= classReleases }
 
 const (
-	permitBytes = 8 << 10 // a write takes one permit, and one more for so many bytes
-	permitOps   = 16      // and one more for so many operations
+	permitBytes = 8 << 10 // a write takes one permit, plus one per permitBytes
+	permitOps   = 16      // plus one per permitOps operations
 )
 
 // classify returns the priority class of a write of keys, and how many permits it takes. size is in bytes.

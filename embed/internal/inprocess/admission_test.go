@@ -260,7 +260,7 @@ func TestClassify(t *testing.T) {
 	}
 }
 
-// A member that answers at once passes few writes while it brakes, and refuses the rest in time.
+// Under backpressure, a fast member admits few writes, and rejects the rest in time.
 func TestWriteDelay(t *testing.T) {
 	withAdmission(t, 0, time.Millisecond, func(t *testing.T, l *slowLog) {
 		d := &l.gates.Quota.Admission

@@ -47,7 +47,7 @@ type Gates struct {
 	Workers     *workers
 }
 
-// NewGates makes the gates of a member. The context life ends when the member ends.
+// NewGates returns the gates of a member. memberCtx is cancelled when the member stops or dies.
 func NewGates(memberCtx context.Context) *Gates {
 	g := &Gates{Leaderships: newLeaderships(memberCtx), Workers: &workers{memberCtx: memberCtx, calls: make(chan func())}}
 	g.Absences.advance(memberCtx)
@@ -59,13 +59,13 @@ func NewGates(memberCtx context.Context) *Gates {
 type ServerConfig struct {
 	Etcd     *etcdserver.EtcdServer
 	Gates    *Gates
-	Life     context.Context // ends with the member
+	Life     context.Context // cancelled when the member stops or dies
 	Log      *slog.Logger
 	Election time.Duration
 	Socket   string // the socket's path, which clients report as their endpoint; may be empty
 	Virtual  bool   // the member runs in virtual time
 
-	// Space returns the refusal of a write that needs space on the disk, or nil.
+	// CheckDiskSpace returns an error if the disk is too full for the request.
 	Space func(Request) error
 	// Cluster, if not nil, wraps etcd's cluster service.
 	Cluster func(pb.ClusterClient) pb.ClusterClient
@@ -179,19 +179,18 @@ func (s *Server) newCalls(seam Seam) *Calls {
 	return calls
 }
 
-// FirstKeepAliveTimeout is clientv3's timeout for the first keep-alive answer. clientv3
-// treats the value of one second as "use the default", which is five seconds.
+// FirstKeepAliveTimeout is clientv3's timeout for the first keep-alive response. clientv3 treats one second as "use the
+// default", which is five seconds.
 const FirstKeepAliveTimeout = time.Second
 
-// NewClient is like v3client.New, without its faults. It adds the retry rules of
-// Server.newCalls, a watcher that cannot deadlock, and lease renewals without
-// goroutines.
+// NewClient is like v3client.New, but adds the retry rules of newCalls, a watcher that cannot deadlock, and lease
+// renewals without goroutines.
 func (s *Server) NewClient(seam Seam) (*clientv3.Client, *Calls) {
 	calls := s.newCalls(seam)
 	return calls.Client(s.etcd.Logger().Named("client")), calls
 }
 
-// Client returns a client that makes its calls through r.
+// Client returns a client that uses these services.
 func (cs *Calls) Client(log *zap.Logger) *clientv3.Client {
 	c := NewForwardingClient(cs.Life, log, cs)
 	c.SetEndpoints(cs.Endpoint)

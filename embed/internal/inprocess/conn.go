@@ -21,10 +21,9 @@ import (
 // defaultEndpoint is the endpoint of clients whose member has no socket.
 const defaultEndpoint = "in-process"
 
-// NewForwardingClient returns an etcd client that ends when the context life ends. The
-// client's connection never dials: it forwards all calls to the given
-// ClientConnInterface. Services made by clientv3.NewKV and similar functions use
-// that connection. The caller must set the client's own services.
+// NewForwardingClient returns an etcd client that lasts until parent is done. Its connection never dials, and forwards
+// all calls to target. Services made by clientv3.NewKV and the like use that connection. The caller must set the
+// client's own services.
 func NewForwardingClient(parent context.Context, log *zap.Logger, target grpc.ClientConnInterface) *clientv3.Client {
 	c, err := clientv3.New(clientv3.Config{Context: admit.WithLimiter(parent), Logger: log, Endpoints: []string{defaultEndpoint}, DialOptions: []grpc.DialOption{
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, in, out any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, o ...grpc.CallOption) error {
@@ -56,7 +55,7 @@ func (cs *Calls) Invoke(ctx context.Context, method string, in, out any, o ...gr
 	return Hand(out, resp)
 }
 
-// errUnhandled is returned by answer for a request of a service that it does not handle.
+// errUnhandled is returned by dispatch for a request of any other service.
 var errUnhandled = errors.New("another service")
 
 func (cs *Calls) dispatch(ctx context.Context, in any) (any, error) {
@@ -113,7 +112,7 @@ func (cs *Calls) dispatch(ctx context.Context, in any) (any, error) {
 	return cs.Recipe(ctx, in)
 }
 
-// Recipe answers the requests of etcd's own lock and election services.
+// Recipe serves the requests of etcd's own lock and election services.
 func (cs *Calls) Recipe(ctx context.Context, in any) (any, error) {
 	switch in := in.(type) {
 	case *v3lockpb.LockRequest:
@@ -189,7 +188,7 @@ func (s keepAliveAdapter) RecvMsg(m any) error {
 	return Hand(m, r)
 }
 
-// serverStreamAdapter adapts a call with a streamed answer to grpc.ClientStream.
+// serverStreamAdapter adapts a server-streaming call to grpc.ClientStream.
 type serverStreamAdapter[In, Out any] struct {
 	baseStream
 	open   func(context.Context, *In, ...grpc.CallOption) (grpc.ServerStreamingClient[Out], error)

@@ -21,7 +21,7 @@ type watchStream struct {
 	watcher clientv3.Watcher
 	out     chan watchResult
 
-	header *pb.ResponseHeader // of the last answer; owned by the one goroutine that receives
+	header *pb.ResponseHeader // of the last response; owned by the one goroutine that receives
 
 	// Owned by the one goroutine that sends.
 	open    map[int64]context.CancelFunc
@@ -29,7 +29,7 @@ type watchStream struct {
 	created chan struct{} // closed once the newest watch has sent its created response
 }
 
-// watchResult is an answer, or the error that ends the stream.
+// watchResult is a response, or the error that ends the stream.
 type watchResult struct {
 	resp *pb.WatchResponse
 	err  error
@@ -65,7 +65,7 @@ func (w *watchStream) RecvMsg(m any) error {
 		if r.err != nil {
 			return r.err
 		}
-		// etcd sends no answer without a header. The events are the consumer's already, and need no copy.
+		// etcd sends no response without a header. The events have been cloned already.
 		resp, events := m.(*pb.WatchResponse), r.resp.Events
 		w.header = cmp.Or(r.resp.Header, w.header, &pb.ResponseHeader{})
 		r.resp.Header, r.resp.Events = w.header, nil

@@ -10,15 +10,14 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// cloningKV gives callers answers that they may modify. A network connection
-// copies each answer. In an in-process call, etcd returns its own memory in two
-// places:
+// cloningKV returns responses that callers may modify, as a network connection does. In process, etcd returns its own
+// memory in two places:
 //   - A keys-only read returns the keys of the store's index. A program that edits such a
 //     key, for example to find the next page, would rename it on this member alone.
 //   - A put that keeps the value and returns the previous one shares those bytes with all
 //     watches of the key.
 //
-// All other parts of an answer are decoded or built for that answer.
+// All other parts of a response are decoded or built for that response.
 type cloningKV struct {
 	pb.KVClient
 	server    pb.KVServer

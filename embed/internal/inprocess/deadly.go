@@ -13,9 +13,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Deadly refuses requests that etcd accepts and then crashes on. If such a request reaches the log,
-// it crashes all members, and crashes them again at each restart. TestEveryRPC searches for more
-// such requests.
+// ValidateRequest rejects requests that etcd accepts and then crashes on. Once in the log, such a request crashes all
+// members, and again at each restart. TestEveryRPC searches for more of them.
 func Deadly(s *etcdserver.EtcdServer, req any) error {
 	switch r := req.(type) {
 	case *pb.StatusRequest:
@@ -51,7 +50,7 @@ func validateEnum(e protoreflect.Enum) error {
 	return nil
 }
 
-// validateKeySize refuses names that the database cannot take as a key.
+// validateKeySize rejects names that are too long for a bbolt key.
 func validateKeySize(what, name string) error {
 	if len(name) > bolt.MaxKeySize {
 		return status.Errorf(codes.InvalidArgument, "the name of this %s is too long: it has %d bytes, and the limit is %d", what, len(name), bolt.MaxKeySize)

@@ -28,7 +28,7 @@ func RequiresLeader(ctx context.Context) bool {
 	return len(v) > 0 && v[0] == rpctypes.MetadataHasLeader
 }
 
-// checkLeader refuses a call if the call requires a leader and there is no leader.
+// checkLeader fails if ctx requires a leader and there is none.
 func (c Caller) checkLeader(ctx context.Context) error {
 	if c.server == nil || c.server.Leader() != 0 || !RequiresLeader(ctx) {
 		return nil
@@ -36,7 +36,7 @@ func (c Caller) checkLeader(ctx context.Context) error {
 	return rpctypes.ErrGRPCNoLeader
 }
 
-// awaitLeader is like leader, but first waits up to maxLeaderWait for a leader.
+// awaitLeader is like checkLeader, but first waits up to maxLeaderWait for a leader.
 func (c Caller) awaitLeader(ctx context.Context) error {
 	for deadline := time.Now().Add(maxLeaderWait); ; {
 		err := c.checkLeader(ctx)
@@ -49,12 +49,10 @@ func (c Caller) awaitLeader(ctx context.Context) error {
 	}
 }
 
-// leaderLoss ends the streams that require a leader when there has been no leader for several
-// election timeouts.
+// leaderLoss cancels the streams that require a leader after several election timeouts without one.
 type leaderLoss struct{ leaderships }
 
-// Follow checks for a leader once per election timeout, as etcd does for the streams on the
-// socket.
+// Run checks for a leader once per election timeout, as etcd does for the streams on the socket.
 func (l *leaderLoss) Follow(memberCtx context.Context, s *etcdserver.EtcdServer, electionTimeout time.Duration) {
 	for leaderless := 0; wait.Sleep(memberCtx, electionTimeout); {
 		if s.Leader() != 0 {
@@ -68,8 +66,8 @@ func (l *leaderLoss) Follow(memberCtx context.Context, s *etcdserver.EtcdServer,
 	}
 }
 
-// Bound returns ctx. If ctx requires a leader, the result also ends after several election
-// timeouts without a leader, with ErrNoLeader as its cause.
+// WrapContext returns ctx unless it requires a leader. Otherwise the result is also cancelled, with ErrNoLeader as its
+// cause, after several election timeouts without a leader.
 func (l *leaderLoss) Bound(ctx context.Context) context.Context {
 	if l == nil || !RequiresLeader(ctx) {
 		return ctx

@@ -12,17 +12,14 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A write goes to the raft leader. If the leader dies or steps down, the write may get
-// lost, and etcd waits for the answer until the caller's deadline. So each write is tied
-// to a leadership: a context for the time in which one member leads. A leadership ends
-// shortly after there is a new leader and this member has applied all entries that the
-// new leader inherited.
+// leaderships ties each write to a leadership: a context for the time in which one member leads. If the leader dies or
+// steps down, a write may get lost, and etcd would wait for it until the caller's deadline. A leadership is cancelled
+// shortly after there is a new leader and this member has applied all entries that the new leader inherited.
 //
-// If the leader's process is known to have ended, that process can forward no more
-// writes, so its leadership ends sooner. Later writes wait for the next leader.
+// A leader whose process is known to have exited can forward no more writes, so its leadership is cancelled sooner.
+// Later writes wait for the next leader.
 //
-// A write whose leadership ended has an unknown outcome, as after any other error.
-// The write may have taken effect already, or may take effect later.
+// A cancelled write has an unknown outcome: it may have taken effect already, or may take effect later.
 type leaderships struct {
 	current   atomic.Pointer[leadership]
 	electedAt atomic.Pointer[time.Time] // when this member last learned of a leader; nil before
@@ -31,14 +28,14 @@ type leaderships struct {
 	suspects []suspectLeadership
 }
 
-// suspectLeadership is a leadership whose leader's process seems to have ended.
+// suspectLeadership is a leadership whose leader's process seems to have exited.
 type suspectLeadership struct {
 	*leadership
 	leader uint64
 }
 
 type leadership struct {
-	ctx    context.Context // derived from the member's life
+	ctx    context.Context // derived from the member's context
 	cancel context.CancelCauseFunc
 
 	unproposed atomic.Int64 // its writes that admission control still holds back
@@ -56,15 +53,15 @@ func (ls *leaderships) advance(memberCtx context.Context) *leadership {
 	return ls.current.Swap(&leadership{ctx: ctx, cancel: cancel})
 }
 
-// Doom records that the process of the current leader seems to have ended.
+// SuspectLeader records that the process of the current leader seems to have exited.
 func (ls *leaderships) Doom(leader uint64) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	ls.suspects = append(ls.suspects, suspectLeadership{ls.current.Load(), leader})
 }
 
-// Orphan begins a new leadership after raft has forgotten the dead leader. It does nothing if a new
-// leadership has begun since Doom.
+// OnLeaderForgotten starts a new leadership after raft has forgotten the dead leader. It does nothing if one has
+// started since SuspectLeader.
 func (ls *leaderships) Orphan(memberCtx context.Context) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -85,7 +82,7 @@ func (ls *leaderships) takeSuspects() []suspectLeadership {
 	return o
 }
 
-// Follow ends leaderships for as long as the member lives. flush is admission.Flush.
+// Run cancels past leaderships until memberCtx is done. flush is admission.Flush.
 func (ls *leaderships) Follow(memberCtx context.Context, s *etcdserver.EtcdServer, grace time.Duration, flush func(context.Context, *leadership)) {
 	changed := s.LeaderChangedNotify()
 	for hadLeader := s.Leader() != 0; ; hadLeader = true {
@@ -109,16 +106,14 @@ func (ls *leaderships) Follow(memberCtx context.Context, s *etcdserver.EtcdServe
 	}
 }
 
-// deadLeaderGraceDivisor shortens the grace period for writes sent to a dead leader. They get
-// grace/deadLeaderGraceDivisor, which is 2 ms with the usual timing.
+// deadLeaderGraceDivisor shortens the grace period for writes sent to a dead leader, to 2 ms by default.
 const deadLeaderGraceDivisor = 250
 
-// cancelLeaderships ends the previous leadership once its writes are applied or lost, and at the latest after the grace
-// period. It ends the leaderships of dead leaders earlier.
+// cancelLeaderships cancels old once its writes are applied or lost, and at the latest after the grace period. It
+// cancels the leaderships of dead leaders earlier.
 func cancelLeaderships(memberCtx context.Context, grace time.Duration, leader uint64, old *leadership, dead []suspectLeadership, flush func(context.Context, *leadership)) {
-	// A write that began just as raft forgot the dead leader was sent to the next leader, together
-	// with the read in Follow. Give that write a moment to get its answer. If the moment is too
-	// short, the write fails like a lost write.
+	// A write that started just as raft forgot the dead leader went to the next leader, together with the read in Run.
+	// Give it a moment to complete. If that is too short, it fails like a lost write.
 	wait.Sleep(memberCtx, grace/deadLeaderGraceDivisor)
 	draining := []*leadership{old}
 	for _, o := range dead {

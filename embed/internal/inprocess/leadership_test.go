@@ -35,8 +35,8 @@ func TestWriteCanceledWithLeadership(t *testing.T) {
 	}
 }
 
-// What a dead leader had is given up soon after there is another one; what was begun since
-// then, or belongs to a leader that lives after all, has its time.
+// Writes to a dead leader fail soon after the next election. Later writes, and those to a falsely suspected leader, get
+// the full grace period.
 func TestDeadLeaderWritesFailSooner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const grace = time.Second

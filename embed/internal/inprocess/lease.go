@@ -17,8 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// retryLease ends lease calls when the member ends, and retries the two calls that
-// only read.
+// retryLease cancels lease calls when the member exits, and retries the two read-only ones.
 type retryLease struct {
 	pb.LeaseClient
 	Caller
@@ -70,7 +69,7 @@ func (r *retryLease) LeaseKeepAlive(ctx context.Context, o ...grpc.CallOption) (
 	return &KeepAliveStream{Lease_LeaseKeepAliveClient: s, Ctx: ctx, MemberCtx: r.Life}, nil
 }
 
-// KeepAliveStream is a keep-alive stream that ends with the member.
+// KeepAliveStream is a keep-alive stream that fails with the member's error once the member has exited.
 type KeepAliveStream struct {
 	pb.Lease_LeaseKeepAliveClient
 	Ctx       context.Context
@@ -88,8 +87,7 @@ func (s *KeepAliveStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 	return resp, err
 }
 
-// directLease is the lease service without gRPC. A renewal is a direct call
-// of the server. etcd's own adapter starts two
+// directLease is the lease service without gRPC. A renewal calls the server directly, whereas etcd's adapter starts two
 // goroutines and four channels for each KeepAliveOnce.
 type directLease struct {
 	pb.LeaseClient
@@ -114,9 +112,8 @@ func (l *directLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) 
 	return &renewalStream{ctx: ctx, s: l.s, workers: l.workers, wake: make(chan struct{}, 1)}, nil
 }
 
-// renewalStream is a keep-alive stream without goroutines of its own: Send notes the lease,
-// Recv renews it. Send never blocks. clientv3 sends each of its leases at most
-// twice a second, so the number of its leases bounds the queue.
+// renewalStream is a keep-alive stream without goroutines: Send queues the lease, and Recv renews it. Send never
+// blocks. clientv3 sends each lease at most twice a second, so the number of leases bounds the queue.
 type renewalStream struct {
 	grpc.ClientStream // supplies the methods that no in-process caller uses
 	ctx               context.Context

@@ -11,10 +11,10 @@ import (
 	"github.com/quorate/quorate/internal/bounds"
 )
 
-// RaisedRequest is etcd's limit on a member that takes the large requests of applications.
+// RaisedMaxRequestBytes is etcd's limit on a member that accepts the large requests of applications.
 const RaisedRequest = bounds.MostRequest + bounds.RequestHeader
 
-// checkDefaultLimits keeps the usual limits for all keys but those of applications, on a member whose limits are raised.
+// checkDefaultLimits enforces the default limits outside application keys, on a member whose limits are raised.
 // A recipe could otherwise store a value here that a worker on another machine cannot write again.
 func checkDefaultLimits(s *etcdserver.EtcdServer, r Request) error {
 	if s == nil || s.Cfg.MaxRequestBytes != RaisedRequest {

@@ -10,10 +10,10 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// A Request describes one call of a client. Admission control, the guard of the disk and the quota all
-// decide by it, in process and on the sockets. All branches of a transaction count.
+// A Request describes a client's call for admission control, the disk guard and the quota, in process and on the
+// sockets. All branches of a transaction count.
 type Request struct {
-	Message    any  // as etcd takes it
+	Message    any  // the protobuf request
 	Writes     bool // it goes to the raft leader as a write
 	TakesSpace bool // it may store a key or a lease
 	// Reserve says that it may use the reserve of the database and of the disk. The cluster's own keys
@@ -21,11 +21,11 @@ type Request struct {
 	Reserve bool
 
 	class    classID
-	permits  int    // that it needs for admission; a read needs none
+	permits  int    // needed for admission; 0 for a read
 	firstKey []byte // nil if it names no key
 }
 
-// Describe looks at a request of etcd's API. ctx is the caller's own, or that of a gRPC server.
+// Describe classifies a request of etcd's API. ctx is the caller's own, or that of a gRPC server.
 func Describe(ctx context.Context, req any) Request {
 	var w writeCounts
 	switch m := req.(type) {
@@ -45,7 +45,7 @@ func Describe(ctx context.Context, req any) Request {
 		return r
 	}
 	var size int
-	if put, ok := req.(*pb.PutRequest); ok { // the usual write of a flood
+	if put, ok := req.(*pb.PutRequest); ok { // fast path for the typical write of a flood
 		size = len(put.GetKey()) + len(put.GetValue())
 	} else {
 		size = proto.Size(req.(proto.Message))
@@ -67,7 +67,7 @@ func OnlyReads(t *pb.TxnRequest) bool {
 	return !w.hasWrites()
 }
 
-// internalPrefix begins the cluster's own keys, and those of the recipes.
+// internalPrefix is the prefix of the cluster's own keys and those of the recipes.
 const internalPrefix = "/quorate/v1/"
 
 // writeCounts counts the writes in all branches of a request.

@@ -15,12 +15,11 @@ import (
 // Sizes describe a database, in bytes.
 type Sizes struct{ File, InUse, Quota int64 }
 
-// Room returns how many bytes a write may add; reserve says that it may use the reserve.
+// Available returns how many bytes a write may add, with or without the reserve.
 //
-// Room counts the bytes in use, because deleted keys leave free pages that later writes take. But
-// etcd's alarm goes by the size of the file, and a write may not fit into scattered pages. So a file
-// near the quota must also have many free pages. The last quarter of the reserve is for the tombstones
-// of deletes, which are never refused.
+// It counts the bytes in use, because later writes reuse the pages of deleted keys. But etcd's alarm depends on the
+// file size, and a write may not fit into scattered pages. So a file near the quota must also have many free pages. The
+// last quarter of the reserve is for the tombstones of deletes, which are never rejected.
 func (s Sizes) Room(reserve bool) int64 {
 	reserved, free := s.Quota/16, s.File-s.InUse
 	if reserve {
@@ -41,13 +40,13 @@ const ampleSpace = 192 << 20
 type ledger struct {
 	mu           sync.Mutex
 	inUse        int64     // the sizes have not changed since they showed this
-	since        time.Time // when inUse was noted
+	since        time.Time // when inUse was sampled
 	uncommitted  int64     // bytes admitted since then
-	lastRejected int64     // the cost of the last refused write that adds; a smaller write that passes does not reset it
+	lastRejected int64     // the cost of the last rejected write that adds data; not reset by a smaller write that fits
 }
 
-// admit reports whether a write of that cost has room, and counts it if so. If the answer depends on
-// writes that the sizes do not show yet, admit waits for the next commit.
+// admit reports whether a write of that cost fits, and counts it if so. If that depends on uncommitted writes, it waits
+// for the next commit.
 func (l *ledger) admit(ctx context.Context, reserve bool, cost int64, sizes func() Sizes) (bool, error) {
 	for {
 		s := sizes()
@@ -85,8 +84,7 @@ func (l *ledger) tryAdmit(cost int64, s Sizes, reserve bool) (fits, known bool) 
 	return fits, true
 }
 
-// Full reports whether a database of these sizes refuses writes that add. A few small ones may still
-// fit.
+// Full reports whether a database of these sizes rejects writes that add data. A few small ones may still fit.
 func (g *quotaGate) Full(s Sizes) bool {
 	g.ledger.mu.Lock()
 	defer g.ledger.mu.Unlock()

@@ -8,21 +8,18 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Only the raft leader revokes expired leases. But a leader that was paused for longer
-// than a lease lasts finds all leases overdue when it resumes. It verifies that it is
-// still the leader only if raft's clock has not ticked recently (isActive in etcd's
-// server.go; etcd#15247). By the time it proposes the revocations, it may follow a new
-// leader that has renewed the leases. raft then forwards the proposals to that leader.
+// revocations tracks the leases that clients are revoking. The raft port drops all other forwarded revocations.
 //
-// So a follower must not forward a revocation unless a client asked for it.
-// revocations records the leases that clients asked to revoke; the raft port drops
-// all other revocations.
+// Only the raft leader revokes expired leases. But a leader that was paused for longer than a TTL finds all leases
+// expired when it resumes. It verifies its leadership only if raft's clock has not ticked recently (isActive in etcd's
+// server.go; etcd#15247). By the time it proposes the revocations, it may follow a new leader that has renewed the
+// leases, and raft would forward the proposals to that leader.
 type revocations struct {
 	mu       sync.Mutex
-	inFlight map[int64]int // number of revoke calls under way, by lease ID
+	inFlight map[int64]int // number of revoke calls, by lease ID
 }
 
-// Ask records a client's call to revoke a lease, until done is called.
+// Track records a client's call to revoke a lease, until done is called.
 func (r *revocations) Ask(lease int64) (done func()) {
 	r.add(lease, 1)
 	return func() { r.add(lease, -1) }

@@ -2,7 +2,7 @@ package inprocess
 
 import "testing"
 
-// A lease is asked for as long as any call to end it is under way.
+// A revocation counts as requested while any call for it is in flight.
 func TestRevocations(t *testing.T) {
 	var r revocations
 	r.Ask(1)()

@@ -15,35 +15,32 @@ import (
 )
 
 const (
-	// maxDefragDuration is the longest time allowed for a rewrite of the database file. It is
-	// enough for a database of the default quota on a disk that writes a megabyte a
-	// second.
+	// maxDefragDuration is enough for a database of the default quota on a disk that writes 1 MB/s.
 	maxDefragDuration = 10 * time.Minute
 
-	// snapshotStallTimeout is how long a copy may make no progress while a rewrite waits.
+	// snapshotStallTimeout is how long a snapshot may make no progress while a defragmentation waits.
 	snapshotStallTimeout = 10 * time.Second
 )
 
-// Rewrites keeps rewrites (defragmentation) of the database file from overlapping with copies of
-// it. bolt cannot close a file that is being read, and etcd takes all its locks before it tries
-// to close the file. All reads and writes would then wait for the reader, which may be a paused
-// process. So a rewrite waits here, before any lock of etcd's is taken.
+// DefragGate keeps defragmentation from overlapping with snapshots. bbolt cannot close a file that is being read, and
+// etcd takes all its locks before it tries. All reads and writes would then wait for the snapshot's reader, which may
+// be a paused process. So a defragmentation waits here, before etcd takes any lock.
 type Rewrites struct {
 	mu        sync.Mutex
-	snapshots map[*FileCopy]struct{} // under way
-	running   bool                   // the file is being rewritten
-	waiting   int                    // waiting rewrites; no copy begins before them
-	changed   chan struct{}          // closed when a field above changes; nil if nobody waits
+	snapshots map[*FileCopy]struct{}
+	running   bool
+	waiting   int           // defragmentations, which take priority over new snapshots
+	changed   chan struct{} // closed when a field above changes; nil if nobody waits
 
-	started, finished atomic.Int64              // counts of rewrites; a rewrite blocks all reads, even on a healthy disk
-	lastStart         atomic.Pointer[time.Time] // when the last rewrite began
+	started, finished atomic.Int64 // defragmentations; each blocks all reads, even on a healthy disk
+	lastStart         atomic.Pointer[time.Time]
 }
 
-// A FileCopy is a copy of the database under way.
+// An ActiveSnapshot is a snapshot that is reading the database file.
 type FileCopy struct {
 	gate         *Rewrites
-	lastProgress atomic.Int64 // when the reader last made progress, in nanoseconds
-	abort        func()       // ends a copy that waits for its reader; nil if the copy has no reader
+	lastProgress atomic.Int64 // in Unix nanoseconds
+	abort        func()       // nil if the snapshot has no reader that could stall
 }
 
 var (
@@ -51,8 +48,8 @@ var (
 	ErrCutOff         = fmt.Errorf("the snapshot was aborted: its reader stalled for %v while a defragmentation was waiting", snapshotStallTimeout)
 )
 
-// Begin waits until no copy is running, and blocks new copies until end is called. It gives up
-// before the deadline of ctx, so that the caller learns the reason.
+// Begin waits until no snapshot is active, and blocks new ones until end is called. It gives up before the deadline of
+// ctx, so that the caller learns the reason.
 func (g *Rewrites) Begin(ctx context.Context) (end func(), err error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
@@ -85,8 +82,8 @@ func (g *Rewrites) Begin(ctx context.Context) (end func(), err error) {
 	}, nil
 }
 
-// Copying waits until no rewrite is running or waiting, and blocks rewrites until the copy has
-// ended. cut is called if the copy stalls while a rewrite waits.
+// BeginSnapshot waits until no defragmentation is running or waiting, and blocks new ones until the snapshot ends.
+// abort is called if the snapshot stalls while a defragmentation waits.
 func (g *Rewrites) Copying(ctx context.Context, abort func()) (*FileCopy, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -98,8 +95,8 @@ func (g *Rewrites) Copying(ctx context.Context, abort func()) (*FileCopy, error)
 	return g.add(abort), nil
 }
 
-// CopiedAlready is like Copying, for a copy that already reads the file. It fails during a
-// rewrite, because that rewrite would wait for the copy.
+// TryBeginSnapshot is like BeginSnapshot, for a snapshot that already reads the file. It fails during a
+// defragmentation, which would wait for the snapshot.
 func (g *Rewrites) CopiedAlready(abort func()) (s *FileCopy, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -119,7 +116,7 @@ func (g *Rewrites) add(abort func()) *FileCopy {
 	return s
 }
 
-// GoesOn records progress. It is called whenever the reader has read a part of the copy.
+// RecordProgress must be called whenever the reader has consumed a chunk.
 func (s *FileCopy) GoesOn() { s.lastProgress.Store(time.Now().UnixNano()) }
 
 func (s *FileCopy) End() {
@@ -155,7 +152,6 @@ func (g *Rewrites) broadcast() {
 	}
 }
 
-// abortStalled ends copies whose reader has stopped reading.
 func (g *Rewrites) abortStalled() {
 	for s := range g.snapshots {
 		if s.abort != nil && time.Since(time.Unix(0, s.lastProgress.Load())) >= snapshotStallTimeout {
@@ -164,14 +160,14 @@ func (g *Rewrites) abortStalled() {
 	}
 }
 
-// Excuse reports whether a rewrite may have delayed a read. ended is the result
-// of Count when the read began.
+// MayHaveDelayed reports whether a defragmentation may have delayed a read. finished is the result of Count when the
+// read started.
 func (g *Rewrites) Excuse(finished int64) bool {
 	since := g.lastStart.Load()
 	return g.started.Load() > finished && since != nil && time.Since(*since) < maxDefragDuration
 }
 
-// CutOff returns err, or ErrCutOff as a gRPC status if the copy that uses ctx was aborted.
+// SnapshotError returns err, or ErrSnapshotAborted as a gRPC status if the snapshot that uses ctx was aborted.
 func CutOff(ctx context.Context, err error) error {
 	if err != nil && context.Cause(ctx) == ErrCutOff {
 		return status.Error(codes.Aborted, ErrCutOff.Error())
@@ -179,8 +175,7 @@ func CutOff(ctx context.Context, err error) error {
 	return err
 }
 
-// progressStream is a snapshot stream to a reader in this process. It records each sent part as
-// progress.
+// progressStream is an in-process snapshot stream that records each sent chunk as progress.
 type progressStream struct {
 	grpc.ServerStreamingServer[pb.SnapshotResponse]
 	snapshot *FileCopy
@@ -191,8 +186,8 @@ func (s progressStream) Send(r *pb.SnapshotResponse) error {
 	return s.ServerStreamingServer.Send(r)
 }
 
-// Running reports whether the file is being rewritten.
+// Running reports whether a defragmentation is in progress.
 func (g *Rewrites) Running() bool { return g.finished.Load() < g.started.Load() }
 
-// Count returns how many rewrites have ended.
+// Count returns how many defragmentations have finished.
 func (g *Rewrites) Count() int64 { return g.finished.Load() }

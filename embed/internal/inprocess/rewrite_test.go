@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A rewrite that does not end excuses no read for ever: a watchdog must find such a member.
+// A hung defragmentation must not explain slow reads forever: a watchdog has to find such a member.
 func TestDefragExplainsDelayForLimitedTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var r Rewrites

@@ -50,7 +50,7 @@ func (service) NewStream(_ context.Context, _ *grpc.StreamDesc, method string, _
 	return nil, status.Error(codes.Unimplemented, method)
 }
 
-// Hand copies a message, as a network connection would.
+// CopyMessage copies a protobuf message, as a network connection would.
 func Hand(to, from any) error {
 	proto.Merge(to.(proto.Message), from.(proto.Message))
 	return nil
@@ -67,8 +67,7 @@ type maintenance struct {
 	server pb.MaintenanceServer
 }
 
-// Status is answered only once the member is in its own member list. Before that, etcd
-// would panic.
+// Status waits until the member is in its own member list. Before that, etcd would panic.
 func (m *maintenance) Status(ctx context.Context, in *pb.StatusRequest, o ...grpc.CallOption) (*pb.StatusResponse, error) {
 	return retryRead(ctx, m.Caller, func(ctx context.Context) (*pb.StatusResponse, error) {
 		if !m.etcd.IsMemberExist(m.etcd.MemberID()) {
@@ -95,8 +94,7 @@ func (m *maintenance) Defragment(ctx context.Context, _ *pb.DefragmentRequest, _
 	})
 }
 
-// Snapshot ends when the member ends, because the member cannot close a database that
-// is being read.
+// Snapshot is cancelled when the member stops, because a database that is being read cannot be closed.
 func (m *maintenance) Snapshot(ctx context.Context, in *pb.SnapshotRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[pb.SnapshotResponse], error) {
 	ctx, abort := context.WithCancelCause(ctx)
 	f, err := newStream(ctx, m.Life, m.store, func(out grpc.ServerStreamingServer[pb.SnapshotResponse]) error {

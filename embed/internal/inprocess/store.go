@@ -21,8 +21,8 @@ type storeGuard struct {
 	servers []*grpc.Server // on the socket
 }
 
-// Enter must be called before a read that may overlap the server's stop, and Leave after
-// it. If ok is false, the store is being closed. A nil store allows every read.
+// Acquire must be called before a read that may overlap the server's stop, and Release after it. If ok is false, the
+// store is closing. A nil guard allows every read.
 func (s *storeGuard) Enter() (ok bool) {
 	if s == nil {
 		return true
@@ -41,8 +41,7 @@ func (s *storeGuard) Leave() {
 	}
 }
 
-// Reading calls f and keeps the store open meanwhile. If the store is closing, it returns
-// ErrGRPCStopped instead.
+// WithStore keeps the store open while f runs. If the store is closing, it returns ErrGRPCStopped instead.
 func Reading[T any](s *storeGuard, f func() (T, error)) (T, error) {
 	if !s.Enter() {
 		var zero T
@@ -52,9 +51,8 @@ func Reading[T any](s *storeGuard, f func() (T, error)) (T, error) {
 	return f()
 }
 
-// Keep makes the server wait for the readers before it closes its store. The wait is short: readers end when the member
-// ends, and by then the member has ended or is about to. A reader that sends to a stalled client does not end, so it is
-// cut off after DeadTimeout.
+// Attach makes the server wait for the readers before it closes its store. The wait is short, since readers are
+// cancelled with the member. One that is sending to a stalled client is disconnected after DeadMemberTimeout.
 func (s *storeGuard) Keep(e *etcdserver.EtcdServer) {
 	wait := sync.OnceFunc(func() {
 		<-e.StoppingNotify()
@@ -87,9 +85,8 @@ func (s *storeGuard) stopServers() {
 	}
 }
 
-// WhileOpen wraps the handler for other members' requests. Once the store is closing, it
-// refuses the requests that read the store. raft's messages do not read the store, so
-// they pass until the server has ended.
+// WrapPeerHandler rejects peer requests that read the store once it is closing. Raft messages do not read it, so they
+// pass until the server has stopped.
 func (s *storeGuard) WhileOpen(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/version" || r.URL.Path == etcdserver.PeerHashKVPath {
@@ -103,6 +100,6 @@ func (s *storeGuard) WhileOpen(h http.Handler) http.Handler {
 	})
 }
 
-// DeadTimeout is how long Stop waits for a member that died. A goroutine that has not ended by then most likely never
-// will.
+// DeadMemberTimeout is how long Stop waits for a member that died. A goroutine that has not exited by then most likely
+// never will.
 const DeadTimeout = time.Second

@@ -12,18 +12,16 @@ import (
 
 type storePanicKey struct{}
 
-// OnDamage returns the parent for a member's life. Survive calls die with a panic inside that member's store. die must
-// make the life end soon.
+// WithStorePanicHandler returns the parent for a member's context. RecoverPanic passes a panic inside that member's
+// store to onPanic, which must cancel the member's context soon.
 func OnDamage(ctx context.Context, onPanic func(p any)) context.Context {
 	return context.WithValue(ctx, storePanicKey{}, onPanic)
 }
 
-// Survive is deferred by each call into etcd that a client asked for. etcd panics at some requests,
-// which would end the process and all that runs in it.
+// RecoverPanic is deferred by each client call into etcd, since etcd panics at some requests.
 //
-// It is safe to recover and continue, since the goroutine of such a call changes none of etcd's
-// state. That goroutine only proposes changes, which another goroutine applies. A panic inside the
-// store ends the member: the goroutine may have left locks held, and the data is most likely damaged.
+// Recovering is safe: the calling goroutine only proposes changes, which another goroutine applies. But a panic inside
+// the store stops the member, because locks may still be held, and the data is most likely corrupt.
 func (c Caller) Survive(err *error) {
 	p := recover()
 	if p == nil {

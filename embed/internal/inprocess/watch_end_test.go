@@ -71,8 +71,7 @@ func TestWatchOfDeadMember(t *testing.T) {
 	})
 }
 
-// A member that stops ends its life and closes its client at once; its watches
-// end with the reason all the same.
+// A stopping member cancels its context and closes its client at once. Its watches still report the cause.
 func TestWatchEndsWithMember(t *testing.T) {
 	checkNoLeaks(t)
 	m := startWatchMember(t)
@@ -88,8 +87,7 @@ func TestWatchEndsWithMember(t *testing.T) {
 	}
 }
 
-// What came after the created revision is seen, whoever writes meanwhile; a
-// snapshot at that revision and the watch make up a whole.
+// A watch sees all writes after its created revision, so a snapshot at that revision leaves no gap.
 func TestWatchCreatedRevision(t *testing.T) {
 	testenv.Long(t)
 	checkNoLeaks(t)

@@ -2,8 +2,7 @@
 
 package inprocess
 
-// There is less of everything here: the race detector makes it ten times slower
-// and needs less to see what it looks for.
+// The race detector is ten times slower, and needs fewer iterations.
 const (
 	stormCycles   = 10_000
 	historySeeds  = 2

@@ -33,13 +33,13 @@ type watcher struct {
 	memberDone      <-chan struct{} // closed when the member stops or dies; may be nil
 	leader          func() uint64   // 0 = none
 	progress        time.Duration   // the interval of WithProgressNotify; 0 means etcd's own interval
-	virtual         bool            // see queued
+	virtual         bool            // see bufferUnbounded
 	died            func() bool     // reports that the store may be unusable; may be nil
 	workers         *workers        // open the watches; may be nil
 
 	closing        chan struct{} // closed by Close
 	supervisorDone chan struct{} // closed when supervise has returned
-	wakeSupervisor chan struct{} // wakes supervise: a watch that requires a leader was added
+	wakeSupervisor chan struct{} // signalled when a watch that requires a leader is added
 
 	idle chan mvcc.WatchStream // unused streams, kept for reuse
 
@@ -54,10 +54,8 @@ type watcher struct {
 	sawLeader     bool // such a watch was opened since the last check, so there was a leader
 }
 
-// newWatcher returns a watcher on s, which must have been started. life must be
-// closed when the member stops or dies, because an etcd server does not signal
-// its own death. election is the server's election timeout. The caller closes
-// the watcher.
+// newWatcher returns a watcher on s, which must have been started. memberDone must be closed when the member stops or
+// dies, because an etcd server does not signal its own death. The caller closes the watcher.
 func newWatcher(s *etcdserver.EtcdServer, memberDone <-chan struct{}, electionTimeout time.Duration) *watcher {
 	return startWatcher(s, memberDone, electionTimeout, func() uint64 { return uint64(s.Leader()) })
 }
@@ -94,7 +92,7 @@ func (w *watcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOpti
 	return w.watch(ctx, key, opts, nil)
 }
 
-// watch opens a watch, which takes the locks of the store. A watch that opens after ctx has ended closes by itself.
+// watch opens a watch, which takes the store's locks. A watch that opens after ctx is done closes by itself.
 func (w *watcher) watch(ctx context.Context, key string, opts []clientv3.OpOption, resume resumeFunc) clientv3.WatchChan {
 	op := clientv3.OpWatch(key, opts...)
 	out, err := runCancelable(ctx, w.workers, func() (clientv3.WatchChan, error) { return w.open(ctx, op, resume), nil })
@@ -210,8 +208,7 @@ func (w *watcher) add(wt *watch) cause {
 	case w.stopCause != 0:
 		return w.stopCause
 	}
-	// cancelAll sets ended under the same lock, so no watch is added once cancelAll waits for
-	// pumps.
+	// cancelAll sets stopCause under the same lock, so no watch is added once it waits for the pumps.
 	w.pumps.Add(1)
 	w.goroutines.Add(1)
 	w.watches[wt] = struct{}{}

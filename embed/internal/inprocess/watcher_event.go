@@ -35,8 +35,7 @@ func (wt *watch) cloneResponse(r mvcc.WatchResponse) clientv3.WatchResponse {
 	return out
 }
 
-// previousKV returns the version of the key before kv. If that version has been
-// compacted, previous returns nil, as etcd does for remote clients.
+// previousKV returns the version of the key before kv. If that has been compacted, it returns nil, as etcd does.
 func (wt *watch) previousKV(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
 	// Do not use the watch's context: a cancelled read would look like a missing value.
 	r, err := wt.w.server.Watchable().Range(context.Background(), kv.Key, nil, mvcc.RangeOptions{Rev: kv.ModRevision - 1})

@@ -9,21 +9,21 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
-// A member that lags or is cut off hands its process's watches to other members. The watch keeps its channel, and its
-// heir (a callback) writes to that channel from then on. So a watch that never moves pays nothing.
+// The watches of a lagging or partitioned member move to other members. A watch keeps its channel, and its resumeFunc
+// writes to that channel from then on. So a watch that never moves pays nothing.
 
-// An resumeFunc goes on with a watch at revision next, and closes out in the end. It must not block.
+// A resumeFunc continues a watch at revision next, and eventually closes out. It must not block.
 type resumeFunc = func(out chan clientv3.WatchResponse, next int64)
 
-// moveTimeout is how long a quiet watch waits for the store to say how far it has come.
+// moveTimeout is how long an idle watch waits for the store's progress response.
 const moveTimeout = time.Second
 
-// WatchMovable is like Watch, for a watch that goes to its heir at Move, and when the server stops.
+// WatchMovable is like Watch, but hands the watch to resume at Move, and when the server stops.
 func (w *watcher) WatchMovable(ctx context.Context, key string, opts []clientv3.OpOption, resume resumeFunc) clientv3.WatchChan {
 	return w.watch(ctx, key, opts, resume)
 }
 
-// Move hands all watches of WatchMovable to their heirs.
+// Move hands all watches of WatchMovable to their resume functions.
 func (w *watcher) Move() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -34,7 +34,7 @@ func (w *watcher) Move() {
 	}
 }
 
-// Unopened is the revision that an heir gets for a watch that the server could no longer open.
+// Unopened is the revision that a resumeFunc gets for a watch that the server could no longer open.
 const Unopened = -1
 
 func resumeUnopened(resume resumeFunc) clientv3.WatchChan {
@@ -53,7 +53,7 @@ func (w *watcher) Stopped() bool {
 // ClusterID returns the ID of the cluster whose revisions the watches deliver.
 func (w *watcher) ClusterID() uint64 { return uint64(w.server.Cluster().ID()) }
 
-// deliver is send, and notes how far the consumer has come.
+// deliver is like send, and updates nextRev.
 func (wt *watch) deliver(r clientv3.WatchResponse) bool {
 	n := len(r.Events)
 	if n == 0 {
@@ -69,8 +69,8 @@ func (wt *watch) deliver(r clientv3.WatchResponse) bool {
 	return true
 }
 
-// move calls the heir. A quiet watch first asks the store for progress, because the revision of its
-// last event may be compacted. A store that waits for its disk does not delay the heir for long.
+// move calls resume. An idle watch first requests progress, because the revision of its last event may be compacted.
+// A store that is blocked on its disk delays the move by moveTimeout at most.
 func (wt *watch) move() {
 	if !wt.dropped && (wt.w.died == nil || !wt.w.died()) {
 		var wg sync.WaitGroup
@@ -85,7 +85,7 @@ func (wt *watch) move() {
 	wt.resume(wt.out, wt.nextRev)
 }
 
-// awaitProgress reads the response, if any, once the store was asked. A watch at a future revision gets none.
+// awaitProgress reads the response to a progress request, if any. A watch at a future revision gets none.
 func (wt *watch) awaitProgress(requested <-chan struct{}) {
 	t := time.NewTimer(moveTimeout)
 	defer t.Stop()

@@ -37,20 +37,20 @@ type watch struct {
 	w              *watcher
 	ctx            context.Context
 	scope          string // see scopeOf
-	requiresLeader bool   // the watch requires a leader
+	requiresLeader bool
 	prevKV         bool
-	progressNotify bool // the caller wants periodic progress responses
+	progressNotify bool
 
 	stream mvcc.WatchStream
 	id     mvcc.WatchID
 	out    chan clientv3.WatchResponse
 
-	wakeup            chan struct{} // signalled when cause or requests is set
+	wakeup            chan struct{} // signalled when cause or progressRequested is set
 	cause             atomic.Uint32
-	progressRequested atomic.Bool // somebody called RequestProgress
+	progressRequested atomic.Bool
 
 	resume  resumeFunc // nil if the watch cannot move
-	nextRev int64      // for the heir: the first revision that was not delivered
+	nextRev int64      // the first revision that was not delivered
 	dropped bool       // events were taken from the stream, and not delivered
 
 	progressRev int64 // revision that a progress response is owed for; 0 = none
@@ -100,7 +100,7 @@ func (wt *watch) abandon() {
 	wt.w.goroutines.Done()
 }
 
-// cancel ends the watch with cause c, unless it is ending already.
+// cancel stops the watch with cause c, unless it has a cause already.
 func (wt *watch) cancel(c cause) {
 	if wt.cause.CompareAndSwap(0, uint32(c)) {
 		wt.wake()
@@ -155,7 +155,7 @@ func (wt *watch) tryFinish(final *clientv3.WatchResponse) bool {
 	return true
 }
 
-// finishBlocking is like tell, but waits for a slow consumer.
+// finishBlocking is like tryFinish, but waits for a slow consumer.
 func (wt *watch) finishBlocking(final *clientv3.WatchResponse) {
 	defer wt.w.goroutines.Done()
 	defer close(wt.out)
@@ -242,7 +242,6 @@ func (wt *watch) send(r clientv3.WatchResponse) bool {
 	}
 }
 
-// finalResponse returns the watch's last response, which depends on why the watch ends.
 func (wt *watch) finalResponse() *clientv3.WatchResponse {
 	return wt.w.finalResponse(cause(wt.cause.Load()))
 }
@@ -256,8 +255,7 @@ func (wt *watch) compactedResponse(r mvcc.WatchResponse) *clientv3.WatchResponse
 	}
 }
 
-// startProgressRequest asks the store for a progress response at the current revision or a later
-// one. The request is repeated until the response arrives.
+// startProgressRequest requests a progress response at the current revision or later, and retries until it arrives.
 func (wt *watch) startProgressRequest() {
 	wt.progressRev = wt.stream.Rev()
 	wt.backoff = minProgressBackoff

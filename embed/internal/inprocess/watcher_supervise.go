@@ -66,8 +66,7 @@ func (w *watcher) closingCause() cause {
 	}
 }
 
-// noLeaderWatches reports that no watch requires a leader. A watch that is added
-// just afterwards signals w.require.
+// noLeaderWatches reports whether no watch requires a leader. One that is added just afterwards wakes the supervisor.
 func (w *watcher) noLeaderWatches() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -91,13 +90,13 @@ func (w *watcher) cancelLeaderWatches() {
 	}
 }
 
-// cancelAll ends every watch and returns when no watch uses the store any more.
+// cancelAll cancels every watch, and returns when none uses the store any more.
 func (w *watcher) cancelAll(c cause) {
 	w.mu.Lock()
 	w.stopCause = c
 	for wt := range w.watches {
 		if wt.resume != nil && c == causeStopped {
-			wt.cancel(causeMoved) // the heir knows whether another member follows
+			wt.cancel(causeMoved) // its resumeFunc knows whether another member takes over
 			continue
 		}
 		wt.cancel(c)

@@ -10,17 +10,17 @@ import (
 )
 
 const (
-	maxIdleWorkers = 8    // workers that wait for another call
+	maxIdleWorkers = 8
 	maxStuckCalls  = 1024 // calls that have outlasted their callers; further calls wait outside etcd
 
-	// cancelTimeout is how long a call may take to notice the end of its context.
+	// cancelTimeout is how long a call may take to notice that its context is done.
 	cancelTimeout = 100 * time.Millisecond
 )
 
-// workers make the calls that take the locks of etcd's store. A commit holds those locks for as long as the disk
-// hangs, and no context ends that wait. Workers are used again, since a new goroutine would have to grow its stack.
+// workers is a goroutine pool for the calls that take the locks of etcd's store. A commit holds those locks for as long
+// as the disk hangs, and no context cancels that wait. Workers are reused, since a new goroutine must grow its stack.
 //
-// Workers end with the member. The server waits for those that read its store; see store.
+// Workers exit with the member. The server waits for those that read its store; see storeGuard.
 type workers struct {
 	memberCtx context.Context
 	calls     chan func() // to an idle worker
@@ -28,7 +28,7 @@ type workers struct {
 	stuck     atomic.Int32
 }
 
-// HeldUp reports whether a call is still inside etcd, although its caller has given up.
+// HasStuckCalls reports whether a call is still inside etcd, although its caller has given up.
 func (w *workers) HeldUp() bool { return w.stuck.Load() > 0 }
 
 func (w *workers) start(call func()) {
@@ -59,8 +59,8 @@ func (w *workers) next() func() {
 	}
 }
 
-// runCancelable returns the result of call, or an error soon after ctx has ended. The call may then still run, so it must
-// not write to its caller's memory. With nil workers, or a ctx that cannot end, the caller's goroutine makes the call.
+// runCancelable returns the result of call, or an error soon after ctx is done. The call may then still run, so it must
+// not write to its caller's memory. With nil workers, or a ctx that cannot be cancelled, the call runs inline.
 func runCancelable[T any](ctx context.Context, w *workers, call func() (T, error)) (zero T, _ error) {
 	if w == nil || ctx.Done() == nil {
 		return call()
