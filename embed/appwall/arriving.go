@@ -16,18 +16,18 @@ import (
 // gRPC collects a request before any interceptor sees it, and its flow control bounds only each stream. So the
 // frames are counted as they pass the connection.
 const (
-	// mostArriving limits the bytes of partly received requests. Above the limit, each connection that adds to them is
+	// maxInboundBytes limits the bytes of partly received requests. Above the limit, each connection that adds to them is
 	// closed, unless it holds little itself.
-	mostArriving = 256 << 20
-	fewArriving  = 64 << 10
-	streamBytes  = 4 << 10 // what a stream counts until its first request is whole
+	maxInboundBytes = 256 << 20
+	smallShareBytes = 64 << 10
+	streamBytes     = 4 << 10 // what a stream counts until its first request is whole
 
-	// mostUnread limits the bytes of JSON answers that their callers have not read. Above the limit, the connection of
+	// maxUnreadBytes limits the bytes of JSON answers that their callers have not read. Above the limit, the connection of
 	// a further large answer is closed.
-	mostUnread = 256 << 20
+	maxUnreadBytes = 256 << 20
 )
 
-var errHoarding = errors.New("the application has too many bytes in incomplete requests or unread responses")
+var errBufferLimit = errors.New("the application has too many bytes in incomplete requests or unread responses")
 
 // A share is what one connection or request holds of a total.
 type share struct {
@@ -36,17 +36,17 @@ type share struct {
 }
 
 // add counts n more bytes, and reports whether they are within the bound.
-func (s *share) add(n, most int64) bool {
+func (s *share) add(n, limit int64) bool {
 	s.own += n
-	return s.total.Add(n) <= most || s.own <= fewArriving
+	return s.total.Add(n) <= limit || s.own <= smallShareBytes
 }
 
 func (s *share) free() { s.add(-s.own, 0) }
 
 type countingListener struct {
 	net.Listener
-	total     *atomic.Int64
-	announced *bounds.Budget // see mostAnnounced
+	total    *atomic.Int64
+	reserved *bounds.Budget // see maxReservedBytes
 }
 
 func (l countingListener) Accept() (net.Conn, error) {
@@ -55,37 +55,37 @@ func (l countingListener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	const preface = 24 // bytes before a client's first frame
-	return &countingConn{Conn: c, announced: l.announced, held: share{total: l.total}, in: frames{left: preface}, streams: map[uint32]*request{}}, nil
+	return &countingConn{Conn: c, reserved: l.reserved, held: share{total: l.total}, in: frameScanner{remaining: preface}, streams: map[uint32]*partialRequest{}}, nil
 }
 
 // A countingConn follows the HTTP/2 frames of a connection, and counts the requests that have arrived in part.
 type countingConn struct {
 	net.Conn
-	announced *bounds.Budget
+	reserved *bounds.Budget
 
 	mu      sync.Mutex
-	in, out frames
-	streams map[uint32]*request // nil once closed
+	in, out frameScanner
+	streams map[uint32]*partialRequest // nil once closed
 	held    share
 }
 
-// A request is the gRPC message that a stream is receiving.
-type request struct {
-	head  []byte // a flag and the length, in five bytes
-	left  int    // bytes of it that have not come
-	bytes int64  // what is counted for it
+// A partialRequest is the gRPC message that a stream is receiving.
+type partialRequest struct {
+	head      []byte // a flag and the length, in five bytes
+	remaining int    // bytes of it that have not come
+	bytes     int64  // what is counted for it
 
-	announced int64  // what it has of mostAnnounced
+	reserved  int64  // what it has of maxReservedBytes
 	overwrite []byte // the rest of the stub that replaces it
 }
 
-// frames cuts one direction of a connection into frames.
-type frames struct {
-	head   []byte // nine bytes once it is whole
-	left   int    // bytes of the payload that have not come
-	pad    int    // of those, the padding; -1 while its length has not come
-	stream uint32 // of a DATA frame; else 0
-	ends   uint32 // the stream that has ended once this frame has
+// frameScanner cuts one direction of a connection into frames.
+type frameScanner struct {
+	head       []byte // nine bytes once it is whole
+	remaining  int    // bytes of the payload that have not come
+	pad        int    // of those, the padding; -1 while its length has not come
+	stream     uint32 // of a DATA frame; else 0
+	endsStream uint32 // the stream that has ended once this frame has
 }
 
 const (
@@ -94,39 +94,39 @@ const (
 )
 
 // scan parses the frames in b. It reports each stream that opens or ends, and the data in between.
-func (f *frames) scan(b []byte, opens, ends func(uint32), data func(uint32, []byte)) {
+func (f *frameScanner) scan(b []byte, onOpen, onEnd func(uint32), onData func(uint32, []byte)) {
 	for len(b) > 0 {
-		n := min(len(b), f.left)
+		n := min(len(b), f.remaining)
 		switch {
-		case f.left == 0:
+		case f.remaining == 0:
 			n = min(len(b), 9-len(f.head))
 			f.head = append(f.head, b[:n]...)
 			if len(f.head) == 9 {
-				f.begin(opens)
+				f.parseHeader(onOpen)
 			}
 		case f.pad < 0:
 			n, f.pad = 1, int(b[0])
-			f.left--
+			f.remaining--
 		default:
 			if f.stream != 0 {
-				data(f.stream, b[:max(0, min(n, f.left-f.pad))])
+				onData(f.stream, b[:max(0, min(n, f.remaining-f.pad))])
 			}
-			f.left -= n
+			f.remaining -= n
 		}
 		b = b[n:]
-		if f.left == 0 && f.ends != 0 {
-			ends(f.ends)
-			f.ends = 0
+		if f.remaining == 0 && f.endsStream != 0 {
+			onEnd(f.endsStream)
+			f.endsStream = 0
 		}
 	}
 }
 
-func (f *frames) begin(opens func(uint32)) {
+func (f *frameScanner) parseHeader(onOpen func(uint32)) {
 	kind, flags, stream := f.head[3], f.head[4], binary.BigEndian.Uint32(f.head[5:])&(1<<31-1)
-	*f = frames{head: f.head[:0], left: int(binary.BigEndian.Uint32(f.head) >> 8)}
+	*f = frameScanner{head: f.head[:0], remaining: int(binary.BigEndian.Uint32(f.head) >> 8)}
 	switch kind {
 	case frameHeaders:
-		opens(stream)
+		onOpen(stream)
 	case frameData:
 		f.stream = stream
 		if flags&flagPadded != 0 {
@@ -134,7 +134,7 @@ func (f *frames) begin(opens func(uint32)) {
 		}
 	}
 	if kind == frameReset || (kind <= frameHeaders && flags&flagEndStream != 0) {
-		f.ends = stream
+		f.endsStream = stream
 	}
 }
 
@@ -145,9 +145,9 @@ func (c *countingConn) Read(b []byte) (int, error) {
 	if c.streams == nil {
 		return n, err
 	}
-	c.in.scan(b[:n], c.opens, c.ends, c.data)
-	if !c.held.add(0, mostArriving) {
-		return 0, errHoarding // gRPC then closes the connection
+	c.in.scan(b[:n], c.onOpen, c.onEnd, c.onData)
+	if !c.held.add(0, maxInboundBytes) {
+		return 0, errBufferLimit // gRPC then closes the connection
 	}
 	return n, err
 }
@@ -155,7 +155,7 @@ func (c *countingConn) Read(b []byte) (int, error) {
 // Write notes the streams that the server ends, since their callers need not end them too.
 func (c *countingConn) Write(b []byte) (int, error) {
 	c.mu.Lock()
-	c.out.scan(b, func(uint32) {}, c.ends, func(uint32, []byte) {})
+	c.out.scan(b, func(uint32) {}, c.onEnd, func(uint32, []byte) {})
 	c.mu.Unlock()
 	return c.Conn.Write(b)
 }
@@ -170,42 +170,42 @@ func (c *countingConn) Close() error {
 	return c.Conn.Close()
 }
 
-func (c *countingConn) count(r *request, n int64) {
+func (c *countingConn) count(r *partialRequest, n int64) {
 	r.bytes += n
 	c.held.add(n, 0)
 }
 
-func (c *countingConn) opens(stream uint32) {
+func (c *countingConn) onOpen(stream uint32) {
 	if c.streams[stream] == nil {
-		c.streams[stream] = &request{}
+		c.streams[stream] = &partialRequest{}
 		c.count(c.streams[stream], streamBytes)
 	}
 }
 
-func (c *countingConn) ends(stream uint32) {
+func (c *countingConn) onEnd(stream uint32) {
 	if r := c.streams[stream]; r != nil {
 		c.release(r)
 		delete(c.streams, stream)
 	}
 }
 
-func (c *countingConn) data(stream uint32, b []byte) {
+func (c *countingConn) onData(stream uint32, b []byte) {
 	for r := c.streams[stream]; r != nil && len(b) > 0; {
-		n := min(len(b), r.left)
-		r.left -= n
+		n := min(len(b), r.remaining)
+		r.remaining -= n
 		if len(r.head) < 5 {
 			n = 1
 			r.head = append(r.head, b[0])
 			switch len(r.head) {
 			case sizeByte + 1:
-				c.announce(r)
+				c.reserve(r)
 			case 5:
-				r.left = int(min(binary.BigEndian.Uint32(r.head[1:]), 1<<30))
+				r.remaining = int(min(binary.BigEndian.Uint32(r.head[1:]), 1<<30))
 			}
 		}
 		r.overwrite = r.overwrite[copy(b[:n], r.overwrite):]
 		c.count(r, int64(n))
-		if b = b[n:]; len(r.head) == 5 && r.left == 0 { // the other bounds apply from here on
+		if b = b[n:]; len(r.head) == 5 && r.remaining == 0 { // the other bounds apply from here on
 			r.head = r.head[:0]
 			c.release(r)
 		}
@@ -225,8 +225,8 @@ func (b *countingBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.ended && !b.held.add(int64(n), mostArriving) {
-		return 0, errHoarding
+	if !b.ended && !b.held.add(int64(n), maxInboundBytes) {
+		return 0, errBufferLimit
 	}
 	return n, err
 }
@@ -251,18 +251,18 @@ func (w countingWriter) Write(b []byte) (int, error) {
 	w.body.free(false)
 	held, conn := share{total: w.unread}, http.NewResponseController(w.ResponseWriter)
 	defer held.free()
-	if !held.add(int64(min(len(b), mostAnswers/4)), mostUnread) {
+	if !held.add(int64(min(len(b), maxResponseBytes/4)), maxUnreadBytes) {
 		panic(http.ErrAbortHandler) // an answer that is cut short must not look whole
 	}
-	conn.SetWriteDeadline(time.Now().Add(frozenAfter))
+	conn.SetWriteDeadline(time.Now().Add(idleClientTimeout))
 	defer conn.SetWriteDeadline(time.Time{})
 	return w.ResponseWriter.Write(b)
 }
 
-// counted serves a JSON request within the bounds on what is arriving and what is unread.
-func (m *memory) counted(next http.Handler) http.Handler {
+// limitHTTP serves a JSON request within the bounds on what is arriving and what is unread.
+func (m *memoryBudgets) limitHTTP(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
-		body := &countingBody{ReadCloser: r.Body, held: share{total: &m.arriving}}
+		body := &countingBody{ReadCloser: r.Body, held: share{total: &m.inbound}}
 		defer body.free(true)
 		r.Body = body
 		next.ServeHTTP(countingWriter{out, &m.unread, body}, r)

@@ -40,7 +40,7 @@ func frame(kind, flags byte, stream uint32, payload ...byte) []byte {
 }
 
 // Only requests that have arrived in part count, and past the bound only a connection that holds much is closed.
-func TestArriving(t *testing.T) {
+func TestInboundLimit(t *testing.T) {
 	opened, half := frame(frameHeaders, 0, 1, 9, 9), frame(frameData, 0, 1, 0, 0, 0, 0, 4, 'a', 'b')
 	for name, c := range map[string]struct {
 		in, out []byte
@@ -67,12 +67,12 @@ func TestArriving(t *testing.T) {
 		}
 	}
 	var total atomic.Int64
-	total.Store(mostArriving)
+	total.Store(maxInboundBytes)
 	if _, err := received(&total, bytes.NewReader(slices.Concat(opened, half))); err != nil {
 		t.Errorf("a connection that holds little: %v", err)
 	}
-	large := frame(frameData, 0, 1, append([]byte{0, 0, 16, 0, 0}, make([]byte, fewArriving)...)...)
-	if _, err := received(&total, bytes.NewReader(slices.Concat(opened, large))); err != errHoarding {
+	large := frame(frameData, 0, 1, append([]byte{0, 0, 16, 0, 0}, make([]byte, smallShareBytes)...)...)
+	if _, err := received(&total, bytes.NewReader(slices.Concat(opened, large))); err != errBufferLimit {
 		t.Errorf("a connection that holds much: %v", err)
 	}
 }
@@ -96,9 +96,9 @@ func TestUnreadJSON(t *testing.T) {
 		arriving, unread int64
 		size             int
 		passes           bool
-	}{{0, 0, 1 << 20, true}, {mostArriving, mostUnread, 100, true}, {mostArriving, 0, 1 << 20, false}, {0, mostUnread, 1 << 20, false}} {
-		var m memory
-		m.arriving.Store(c.arriving)
+	}{{0, 0, 1 << 20, true}, {maxInboundBytes, maxUnreadBytes, 100, true}, {maxInboundBytes, 0, 1 << 20, false}, {0, maxUnreadBytes, 1 << 20, false}} {
+		var m memoryBudgets
+		m.inbound.Store(c.arriving)
 		m.unread.Store(c.unread)
 		out := httptest.NewRecorder()
 		func() {
@@ -107,14 +107,14 @@ func TestUnreadJSON(t *testing.T) {
 					t.Error(err)
 				}
 			}()
-			m.counted(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			m.limitHTTP(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if body, err := io.ReadAll(r.Body); err == nil {
 					w.Write(body)
 				}
 			})).ServeHTTP(out, httptest.NewRequest("POST", "/", bytes.NewReader(make([]byte, c.size))))
 		}()
-		if (out.Body.Len() == c.size) != c.passes || m.arriving.Load() != c.arriving || m.unread.Load() != c.unread {
-			t.Errorf("%+v: %d bytes answered; %d and %d are counted", c, out.Body.Len(), m.arriving.Load(), m.unread.Load())
+		if (out.Body.Len() == c.size) != c.passes || m.inbound.Load() != c.arriving || m.unread.Load() != c.unread {
+			t.Errorf("%+v: %d bytes answered; %d and %d are counted", c, out.Body.Len(), m.inbound.Load(), m.unread.Load())
 		}
 	}
 }

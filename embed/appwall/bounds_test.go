@@ -20,7 +20,7 @@ import (
 // A producer fills the quota. Then a worker and a subscriber come, and what frees space works.
 func TestFullQuotaIsDrained(t *testing.T) {
 	t.Parallel()
-	ctx, n := bounded(t), start(t, node.App{Name: "shop", Quota: 64 << 10})
+	ctx, n := testContext(t), start(t, node.App{Name: "shop", Quota: 64 << 10})
 	c := must(node.Dial(ctx, n.AppSocket("shop")))
 	defer c.Close(context.Background())
 	q, tp := recipes.NewQueue[int](c, "jobs"), recipes.NewTopic[int](c, "news")
@@ -68,7 +68,7 @@ func create(r *pb.WatchCreateRequest) *pb.WatchRequest {
 // Past a bound the refusal names it, and the application goes on.
 func TestBounds(t *testing.T) {
 	t.Parallel()
-	ctx, n := bounded(t), start(t, node.App{Name: "shop"})
+	ctx, n := testContext(t), start(t, node.App{Name: "shop"})
 	conn := connect(t, n, "shop")
 	kv := clientv3.NewKVFromKVClient(pb.NewKVClient(conn), nil)
 	large := strings.Repeat("x", 1<<20)
@@ -126,7 +126,7 @@ func TestBounds(t *testing.T) {
 func TestManyStreams(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx, n := bounded(t), start(t, node.App{Name: "shop"})
+	ctx, n := testContext(t), start(t, node.App{Name: "shop"})
 	var conn *grpc.ClientConn
 	for i := range 8192 + 1 {
 		if i%2048 == 0 {

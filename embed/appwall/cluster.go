@@ -11,19 +11,19 @@ import (
 
 // header returns the header for an answer that this package builds itself.
 func (w *World) header(ctx context.Context) (*pb.ResponseHeader, error) {
-	a, err := w.kv.Range(ctx, &pb.RangeRequest{Key: w.namespace.prefix, CountOnly: true, Serializable: true})
+	resp, err := w.kv.Range(ctx, &pb.RangeRequest{Key: w.namespace.prefix, CountOnly: true, Serializable: true})
 	if err != nil {
 		return nil, err
 	}
-	a.Header.MemberId = w.memberID()
-	return a.Header, nil
+	resp.Header.MemberId = w.memberID()
+	return resp.Header, nil
 }
 
 // memberID is the ID of this node's port. A node without a member must not use the ID of the member that serves it, or
 // a member list would have one ID twice.
-func (w *World) memberID() uint64 { return cmp.Or(w.cfg.MemberID(), standIn(w.cfg.NodeID)) }
+func (w *World) memberID() uint64 { return cmp.Or(w.cfg.MemberID(), syntheticMemberID(w.cfg.NodeID)) }
 
-func standIn(node string) uint64 {
+func syntheticMemberID(node string) uint64 {
 	id := fnv.New64a()
 	id.Write([]byte(node))
 	return id.Sum64()
@@ -42,7 +42,7 @@ func (s clusterService) MemberList(ctx context.Context, _ *pb.MemberListRequest)
 		return nil, err
 	}
 	urls, public := []string{s.cfg.SocketURL}, false
-	if wayIn(ctx) != "unix" && s.cfg.PortURLs != nil {
+	if callerNetwork(ctx) != "unix" && s.cfg.PortURLs != nil {
 		urls, public = s.cfg.PortURLs(), s.cfg.Public
 	}
 	list := &pb.MemberListResponse{Header: header, Members: []*pb.Member{{ID: header.MemberId, Name: s.cfg.NodeName, ClientURLs: urls}}}
@@ -69,7 +69,7 @@ type maintenanceService struct {
 
 // Status reports the application's size and quota instead of the database's.
 func (s maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
-	a, err := s.maintenance.Status(ctx, &pb.StatusRequest{})
+	resp, err := s.maintenance.Status(ctx, &pb.StatusRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -77,10 +77,10 @@ func (s maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 	if err != nil {
 		return nil, err
 	}
-	a.Header.MemberId, used = s.memberID(), max(used, 1) // etcdctl divides by the size
+	resp.Header.MemberId, used = s.memberID(), max(used, 1) // etcdctl divides by the size
 	return &pb.StatusResponse{
-		Header: a.Header, Version: a.Version, StorageVersion: a.StorageVersion, DowngradeInfo: a.DowngradeInfo,
-		Leader: a.Leader, RaftIndex: a.RaftIndex, RaftTerm: a.RaftTerm, RaftAppliedIndex: a.RaftAppliedIndex,
+		Header: resp.Header, Version: resp.Version, StorageVersion: resp.StorageVersion, DowngradeInfo: resp.DowngradeInfo,
+		Leader: resp.Leader, RaftIndex: resp.RaftIndex, RaftTerm: resp.RaftTerm, RaftAppliedIndex: resp.RaftAppliedIndex,
 		DbSize: used, DbSizeInUse: used, DbSizeQuota: s.cfg.Quota,
 	}, nil
 }
@@ -89,15 +89,15 @@ func (s maintenanceService) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 // automatically, so clients cannot set or clear it.
 func (s maintenanceService) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	if r.Action != pb.AlarmRequest_GET {
-		return nil, clusterCall(pb.Maintenance_Alarm_FullMethodName)
+		return nil, clusterCallError(pb.Maintenance_Alarm_FullMethodName)
 	}
 	header, err := s.header(ctx)
 	if err != nil {
 		return nil, err
 	}
-	a := &pb.AlarmResponse{Header: header}
+	resp := &pb.AlarmResponse{Header: header}
 	if s.Shortage() != NoShortage && r.Alarm != pb.AlarmType_CORRUPT {
-		a.Alarms = []*pb.AlarmMember{{MemberID: header.MemberId, Alarm: pb.AlarmType_NOSPACE}}
+		resp.Alarms = []*pb.AlarmMember{{MemberID: header.MemberId, Alarm: pb.AlarmType_NOSPACE}}
 	}
-	return a, nil
+	return resp, nil
 }

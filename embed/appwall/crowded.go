@@ -9,16 +9,16 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// HTTP/2 sends requests side by side. So many large ones would pass mostArriving before any is whole, and lose their
+// HTTP/2 sends requests side by side. So many large ones would pass maxInboundBytes before any is whole, and lose their
 // connection. Each request begins with its length, and one that will not fit is refused then.
 //
 // gRPC has no hook at that moment. So the connection overwrites the beginning of such a request with a stub of one byte.
 // The codec marks the stub's message, and the interceptors answer "too many requests", which ends the stream. The stub
 // is no valid message, so no real request is mistaken for it.
 
-// mostAnnounced limits the full lengths of the large requests that are arriving. The rest of mostArriving is for
+// maxReservedBytes limits the full lengths of the large requests that are arriving. The rest of maxInboundBytes is for
 // small requests, and for what the refused ones have sent.
-const mostAnnounced = mostArriving - mostArriving/8
+const maxReservedBytes = maxInboundBytes - maxInboundBytes/8
 
 // stub is a whole gRPC message: no compression, a length of one, and a field with the forbidden number 0.
 var stub = [...]byte{0, 0, 0, 0, 1, 0}
@@ -27,35 +27,35 @@ var stub = [...]byte{0, 0, 0, 0, 1, 0}
 // each request that gRPC would accept, as in the stub. So the decision needs no later byte, and changes no earlier one.
 const sizeByte = 2
 
-// announce reserves room for a request whose head has arrived up to sizeByte, or decides to refuse it.
-func (c *countingConn) announce(r *request) {
+// reserve reserves room for a request whose head has arrived up to sizeByte, or decides to refuse it.
+func (c *countingConn) reserve(r *partialRequest) {
 	if r.head[sizeByte] == 0 || !bytes.Equal(r.head[:sizeByte], stub[:sizeByte]) {
 		return
 	}
 	size := (int64(r.head[sizeByte]) + 1) << 16
-	if c.announced.Try(size, mostAnnounced) {
-		r.announced = size
+	if c.reserved.Try(size, maxReservedBytes) {
+		r.reserved = size
 	} else {
 		r.overwrite = stub[sizeByte:]
 	}
 }
 
 // release frees what is counted for a request that is whole, or whose stream has ended.
-func (c *countingConn) release(r *request) {
+func (c *countingConn) release(r *partialRequest) {
 	c.count(r, -r.bytes)
-	if r.announced > 0 {
-		c.announced.Give(r.announced)
-		r.announced = 0
+	if r.reserved > 0 {
+		c.reserved.Give(r.reserved)
+		r.reserved = 0
 	}
 }
 
-// refusalMark is an unknown field. No other request has one, since the codec drops them.
-var refusalMark = protoreflect.RawFields(protowire.AppendVarint(protowire.AppendTag(nil, protowire.MaxValidNumber, protowire.VarintType), 1))
+// rejectionMarker is an unknown field. No other request has one, since the codec drops them.
+var rejectionMarker = protoreflect.RawFields(protowire.AppendVarint(protowire.AppendTag(nil, protowire.MaxValidNumber, protowire.VarintType), 1))
 
 func isStub(data mem.Buffer) bool { return bytes.Equal(data.ReadOnlyData(), stub[len(stub)-1:]) }
 
-// wasCrowdedOut reports whether a message stands for a request that was refused as it arrived.
-func wasCrowdedOut(message any) bool {
+// wasRejectedEarly reports whether a message stands for a request that was refused as it arrived.
+func wasRejectedEarly(message any) bool {
 	m, ok := message.(proto.Message)
 	return ok && len(m.ProtoReflect().GetUnknown()) > 0
 }

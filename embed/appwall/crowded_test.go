@@ -23,13 +23,13 @@ import (
 
 // The stub replaces a request wherever frames and reads cut it, and a closed connection frees its room.
 func TestStub(t *testing.T) {
-	var m memory
-	m.announced.Try(mostAnnounced-3<<16, mostAnnounced)
+	var m memoryBudgets
+	m.reserved.Try(maxReservedBytes-3<<16, maxReservedBytes)
 	first := slices.Concat(make([]byte, 24), frame(frameHeaders, 0, 1), frame(frameData, 0, 1, 0, 0, 1, 2, 3, 4), frame(frameHeaders, 0, 3))
 	sent := slices.Concat(first, frame(frameData, 0, 3, 0, 0, 1, 2), frame(frameData, 0, 3, 3, 4, 5))
 	want := slices.Concat(first, frame(frameData, 0, 3, 0, 0, 0, 0), frame(frameData, 0, 3, 1, 0, 5))
 	for _, in := range []io.Reader{bytes.NewReader(sent), iotest.OneByteReader(bytes.NewReader(sent))} {
-		c, _ := countingListener{wire{Reader: in}, &m.arriving, &m.announced}.Accept()
+		c, _ := countingListener{wire{Reader: in}, &m.inbound, &m.reserved}.Accept()
 		if got, err := io.ReadAll(c); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%v, %v", got, err)
 		}
@@ -38,7 +38,7 @@ func TestStub(t *testing.T) {
 }
 
 // A large request without room is refused alone: it has no effect, and its connection goes on.
-func TestCrowdedOut(t *testing.T) {
+func TestLargeRequestRejectedEarly(t *testing.T) {
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -72,7 +72,7 @@ func TestCrowdedOut(t *testing.T) {
 		_, err := pb.NewKVClient(conn).Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op}})
 		return err
 	}
-	w.memory.announced.Try(mostAnnounced-512<<10, mostAnnounced)
+	w.memory.reserved.Try(maxReservedBytes-512<<10, maxReservedBytes)
 	if err := put(1 << 20); !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
 		t.Errorf("a request without room: %v", err)
 	}

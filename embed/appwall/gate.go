@@ -18,8 +18,8 @@ import (
 const GateKey = "/quorate/v1/members/unconfirmed"
 
 const (
-	gateEvery  = 50 * time.Millisecond
-	renewEvery = 500 * time.Millisecond // well below the shortest TTL
+	gatePollInterval = 50 * time.Millisecond
+	renewInterval    = 500 * time.Millisecond // well below the shortest TTL
 )
 
 // A Gate holds back all calls of applications while the store has [GateKey].
@@ -29,9 +29,9 @@ const (
 // of the machines, and only such a cluster deletes the key. The key is in the store, so it also binds the
 // nodes that join a cluster which is still too small.
 type Gate struct {
-	store grpc.ClientConnInterface
-	open  chan struct{}
-	shut  atomic.Pointer[time.Time] // since when the key is known to be there
+	store       grpc.ClientConnInterface
+	open        chan struct{}
+	closedSince atomic.Pointer[time.Time] // since when the key is known to be there
 }
 
 // NewGate returns a gate that holds back calls until Run has opened it.
@@ -42,41 +42,41 @@ func NewGate(store grpc.ClientConnInterface) *Gate {
 // Run returns once the gate is open, or ctx has ended. look says whether this node's cluster has a majority of
 // the machines, and whether this node leads it. The leader renews the leases of applications meanwhile, since
 // their holders cannot.
-func (g *Gate) Run(ctx context.Context, look func() (majority, leads bool)) {
+func (g *Gate) Run(ctx context.Context, clusterState func() (majority, leads bool)) {
 	kv := pb.NewKVClient(g.store)
 	var renewed time.Time
 	step := func() (open bool) {
-		ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
-		a, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte(GateKey), Serializable: true})
-		if err == nil && a.Header.Revision <= 1 { // perhaps a new member that has no copy yet
-			a, err = kv.Range(ctx, &pb.RangeRequest{Key: []byte(GateKey)})
+		resp, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte(GateKey), Serializable: true})
+		if err == nil && resp.Header.Revision <= 1 { // perhaps a new member that has no copy yet
+			resp, err = kv.Range(ctx, &pb.RangeRequest{Key: []byte(GateKey)})
 		}
-		if err != nil || a.Count == 0 {
+		if err != nil || resp.Count == 0 {
 			return err == nil
 		}
-		g.shut.CompareAndSwap(nil, new(time.Now()))
-		switch majority, leads := look(); {
+		g.closedSince.CompareAndSwap(nil, new(time.Now()))
+		switch majority, leads := clusterState(); {
 		case majority:
 			_, err := kv.DeleteRange(space.Reserve(ctx), &pb.DeleteRangeRequest{Key: []byte(GateKey)})
 			return err == nil
-		case leads && time.Since(renewed) >= renewEvery:
+		case leads && time.Since(renewed) >= renewInterval:
 			renewed = time.Now()
-			_ = g.renew(ctx) // the next step tries again
+			_ = g.renewLeases(ctx) // the next step tries again
 		}
 		return false
 	}
 	for !step() {
-		if !wait.Sleep(ctx, gateEvery) {
+		if !wait.Sleep(ctx, gatePollInterval) {
 			return
 		}
 	}
-	g.shut.Store(nil)
+	g.closedSince.Store(nil)
 	close(g.open)
 }
 
-// renew renews the leases of all applications once.
-func (g *Gate) renew(ctx context.Context) error {
+// renewLeases renews the leases of all applications once.
+func (g *Gate) renewLeases(ctx context.Context) error {
 	names, err := Names(ctx, g.store)
 	if err != nil {
 		return err
@@ -107,7 +107,7 @@ func (g *Gate) Shut() (shut bool, lasts time.Duration) {
 	if g == nil {
 		return false, 0
 	}
-	if since := g.shut.Load(); since != nil {
+	if since := g.closedSince.Load(); since != nil {
 		return true, time.Since(*since)
 	}
 	return false, 0
@@ -121,10 +121,10 @@ func (g *Gate) Opened() <-chan struct{} {
 	return g.open
 }
 
-var errShut = status.Error(codes.Unavailable, "the data was imported or restored, and a majority of the machines has not joined it yet: see peer status")
+var errGateClosed = status.Error(codes.Unavailable, "the data was imported or restored, and a majority of the machines has not joined it yet: see peer status")
 
-// pass waits until the gate is open, for as long as a call waits for a majority.
-func (g *Gate) pass(ctx context.Context) error {
+// awaitOpen waits until the gate is open, for as long as a call waits for a majority.
+func (g *Gate) awaitOpen(ctx context.Context) error {
 	if g == nil {
 		return nil
 	}
@@ -133,7 +133,7 @@ func (g *Gate) pass(ctx context.Context) error {
 		return nil
 	default:
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	select {
 	case <-g.open:
@@ -141,7 +141,7 @@ func (g *Gate) pass(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	if shut, _ := g.Shut(); shut {
-		return errShut
+		return errGateClosed
 	}
 	return ctx.Err()
 }

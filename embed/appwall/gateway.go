@@ -19,9 +19,9 @@ import (
 	"github.com/quorate/quorate/internal/bounds"
 )
 
-// maxJSON limits the body of a request. It is enough for the largest usual value, encoded in base64. It grows with
+// maxJSONBytes limits the body of a request. It is enough for the largest usual value, encoded in base64. It grows with
 // Config.MaxRequest.
-const maxJSON = 4 << 20
+const maxJSONBytes = 4 << 20
 
 // RouteJSON adds etcd's JSON API to mux: /v3/ and /version. The handler is etcd's own gateway, which calls the World's
 // gRPC server. The mux must be behind [World.AdmitHTTP].
@@ -34,11 +34,11 @@ func (w *World) RouteJSON(mux *http.ServeMux) error {
 		gw.RegisterKVHandler, gw.RegisterWatchHandler, gw.RegisterLeaseHandler, gw.RegisterClusterHandler,
 		gw.RegisterMaintenanceHandler, gw.RegisterAuthHandler, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler,
 	} {
-		if err := register(w.life, gateway, w.json); err != nil {
+		if err := register(w.ctx, gateway, w.gatewayConn); err != nil {
 			return fmt.Errorf("route etcd's JSON API: %w", err)
 		}
 	}
-	bounded := http.MaxBytesHandler(w.memory.counted(gateway), maxJSON*w.cfg.MaxRequest/bounds.UsualRequest)
+	bounded := http.MaxBytesHandler(w.memory.limitHTTP(gateway), maxJSONBytes*w.cfg.MaxRequest/bounds.UsualRequest)
 	serve := func(out http.ResponseWriter, r *http.Request) {
 		if rest, old := strings.CutPrefix(r.URL.Path, "/v3beta/"); old { // etcd serves that path too
 			r = r.Clone(r.Context())
@@ -46,7 +46,7 @@ func (w *World) RouteJSON(mux *http.ServeMux) error {
 		}
 		http.NewResponseController(out).SetReadDeadline(time.Time{}) // watches and locks outlast a server's read timeout
 		if r.URL.Path == "/v3/kv/range" {                            // the gateway holds the whole answer until the caller has read it
-			free, err := hold(r.Context(), &w.memory.json, w.mayRead(everything()))
+			free, err := reserveResponse(r.Context(), &w.memory.json, w.estimateReadBytes(allKeys()))
 			if err != nil {
 				return
 			}

@@ -59,7 +59,7 @@ func Measure(ctx context.Context, name string, from *etcdfile.Data) (s Survey, e
 		s.Leases, s.Bytes = s.Leases+1, s.Bytes+leaseCost
 		s.Longest = max(s.Longest, time.Duration(l.TTL)*time.Second)
 	}
-	s.ManyLeases = s.Leases >= mostLeases
+	s.ManyLeases = s.Leases >= maxLeases
 	return s, err
 }
 
@@ -83,16 +83,16 @@ func Import(ctx context.Context, name string, from *etcdfile.Data, dir string) (
 		w.Compacted(last, finished)
 		err := from.Changes(ctx, func(c etcdfile.Change) error {
 			if len(c.KV.Key) > 0 { // etcdutl's --bump-revision leaves an entry without a key
-				c.KV.Key = ns.inside(c.KV.Key)
+				c.KV.Key = ns.withPrefix(c.KV.Key)
 			}
 			last = max(last, c.Revision)
 			return w.Change(c)
 		})
-		at := max(last, 1) + 1
-		w.Change(etcdfile.Change{Revision: at, KV: &mvccpb.KeyValue{Key: part.begun(), CreateRevision: at, ModRevision: at, Version: 1}})
+		rev := max(last, 1) + 1
+		w.Change(etcdfile.Change{Revision: rev, KV: &mvccpb.KeyValue{Key: part.importKey(), CreateRevision: rev, ModRevision: rev, Version: 1}})
 		for i, l := range leases {
 			w.Lease(l)
-			w.Change(etcdfile.Change{Revision: at, Sub: int64(i + 1), KV: &mvccpb.KeyValue{Key: part.mark(l.ID), CreateRevision: at, ModRevision: at, Version: 1, Lease: l.ID}})
+			w.Change(etcdfile.Change{Revision: rev, Sub: int64(i + 1), KV: &mvccpb.KeyValue{Key: part.leaseKey(l.ID), CreateRevision: rev, ModRevision: rev, Version: 1, Lease: l.ID}})
 		}
 		return err
 	})

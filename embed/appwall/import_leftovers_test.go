@@ -22,8 +22,8 @@ import (
 func TestImportNamesLargeKeys(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx := bounded(t)
-	cfg := forImport(t)
+	ctx := testContext(t)
+	cfg := importConfig(t)
 	old := t.TempDir()
 	conn, stop := startStockIn(t, old, func(c *etcd.Config) { c.MaxRequestBytes = 4 << 20 })
 	for _, put := range []struct {
@@ -48,7 +48,7 @@ func TestImportNamesLargeKeys(t *testing.T) {
 func TestImportNamesV2Keys(t *testing.T) {
 	t.Parallel()
 	for file, want := range map[string]string{"v2-keys": `served: "/late/leader" "/old/config" "/queue";`, "etcd-3.4": ""} {
-		did := must(node.Restore(t.Context(), forImport(t), filepath.Join(unpack(t, "testdata/"+file+".tar.gz"), "data"), node.RestoreOptions{App: "patroni", DryRun: true, WithoutUsers: true}))
+		did := must(node.Restore(t.Context(), importConfig(t), filepath.Join(unpack(t, "testdata/"+file+".tar.gz"), "data"), node.RestoreOptions{App: "patroni", DryRun: true, WithoutUsers: true}))
 		if notes := strings.Join(did.Imported.Notes, "\n"); !strings.Contains(notes, want) || strings.Contains(notes, "v2") != (want != "") {
 			t.Errorf("%s: the notes are %q", file, notes)
 		}
@@ -56,7 +56,7 @@ func TestImportNamesV2Keys(t *testing.T) {
 }
 
 // Whichever bit of a database has flipped, the import succeeds or is refused.
-func TestImportDamaged(t *testing.T) {
+func TestImportCorrupt(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	for _, version := range []string{"3.2", "3.5"} { // only the first stores its free pages

@@ -36,12 +36,12 @@ func shortDir(t *testing.T) string {
 	return dir
 }
 
-func forImport(t *testing.T) node.Config {
+func importConfig(t *testing.T) node.Config {
 	return node.Config{DataDir: filepath.Join(shortDir(t), "new"), Apps: []node.App{{Name: "patroni"}}}
 }
 
-// all returns the keys at a revision, or etcd's error.
-func all(ctx context.Context, conn *grpc.ClientConn, at int64) string {
+// dumpKeys returns the keys at a revision, or etcd's error.
+func dumpKeys(ctx context.Context, conn *grpc.ClientConn, at int64) string {
 	a, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Revision: at})
 	return fmt.Sprint(a.GetKvs(), err)
 }
@@ -69,7 +69,7 @@ func saveSnapshot(t *testing.T, ctx context.Context, conn *grpc.ClientConn) stri
 	}
 }
 
-func refusedAs(t *testing.T, code string, _ node.Restored, err error) {
+func wantRefusal(t *testing.T, code string, _ node.Restored, err error) {
 	t.Helper()
 	if p := (*node.Error)(nil); !errors.As(err, &p) || p.Code != code {
 		t.Errorf("want %s, got %v", code, err)
@@ -81,10 +81,10 @@ func refusedAs(t *testing.T, code string, _ node.Restored, err error) {
 func TestImportAndBack(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx, old := bounded(t), t.TempDir()
+	ctx, old := testContext(t), t.TempDir()
 	db := filepath.Join(old, "member", "snap", "db")
 	conn, stop := startStockIn(t, old, nil)
-	stock, calls := &side{conn: conn, leases: map[int64]int64{3: 333}}, caller{rand.New(rand.NewPCG(3, 3))}
+	stock, calls := &side{conn: conn, leases: map[int64]int64{3: 333}}, requestGenerator{rand.New(rand.NewPCG(3, 3))}
 	stock.grant(ctx, 1)
 	stock.grant(ctx, 2)
 	var early []byte
@@ -103,9 +103,9 @@ func TestImportAndBack(t *testing.T) {
 	last := must(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("leased"), Lease: stock.leases[1]})).Header.Revision
 	var answers []string
 	for at := range last {
-		answers = append(answers, all(ctx, conn, at+1))
+		answers = append(answers, dumpKeys(ctx, conn, at+1))
 	}
-	leases, cfg := leasesOf(ctx, conn), forImport(t)
+	leases, cfg := leasesOf(ctx, conn), importConfig(t)
 	stop()
 	check(os.WriteFile(db, early[:len(early)-32], 0o600))
 	did := must(node.Restore(ctx, cfg, old, node.RestoreOptions{App: "patroni"}))
@@ -119,7 +119,7 @@ func TestImportAndBack(t *testing.T) {
 	n := startOn(t, cfg)
 	app := connect(t, n, "patroni")
 	for at, want := range answers {
-		if got := all(ctx, app, int64(at+1)); got != want {
+		if got := dumpKeys(ctx, app, int64(at+1)); got != want {
 			t.Fatalf("at revision %d:\napplication: %s\nstock etcd:  %s", at+1, got, want)
 		}
 	}
@@ -143,20 +143,20 @@ func TestImportAndBack(t *testing.T) {
 		check(os.MkdirAll(filepath.Join(back, "member", "snap"), 0o700))
 		check(os.WriteFile(filepath.Join(back, "member", "snap", "db"), saved[:len(saved)-32], 0o600))
 	})
-	if got, want := all(ctx, conn, 0)+fmt.Sprint(leasesOf(ctx, conn)), answers[last-1]+fmt.Sprint(leases); got != want {
+	if got, want := dumpKeys(ctx, conn, 0)+fmt.Sprint(leasesOf(ctx, conn)), answers[last-1]+fmt.Sprint(leases); got != want {
 		t.Errorf("a stock etcd on the snapshot has %s, want %s", got, want)
 	}
 	did, err := n.Restore(ctx, file)
-	refusedAs(t, "snapshot-app", did, err)
+	wantRefusal(t, "snapshot-app", did, err)
 	did, err = n.Restore(ctx, file, node.RestoreOptions{App: "patroni"})
-	refusedAs(t, "import-node", did, err)
+	wantRefusal(t, "import-node", did, err)
 	did, err = node.Remote{Socket: n.Socket()}.Restore(ctx, file, node.RestoreOptions{App: "patroni"})
-	refusedAs(t, "import-node", did, err)
+	wantRefusal(t, "import-node", did, err)
 	did, err = node.Remote{Socket: n.Socket()}.RestoreFrom(ctx, strings.NewReader(string(saved)), node.RestoreOptions{App: "patroni"})
-	refusedAs(t, "import-node", did, err)
+	wantRefusal(t, "import-node", did, err)
 
 	// A snapshot may be old, so it is treated as a restore.
-	cfg = forImport(t)
+	cfg = importConfig(t)
 	if did := must(node.Restore(ctx, cfg, file, node.RestoreOptions{App: "patroni", DryRun: true})); did.Wait.Seconds() != 3600 {
 		t.Errorf("the import of a snapshot would wait for %v", did.Wait)
 	}
@@ -223,15 +223,15 @@ func TestReadOlderEtcds(t *testing.T) {
 func TestImportRefused(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx := bounded(t)
-	cfg := forImport(t)
+	ctx := testContext(t)
+	cfg := importConfig(t)
 	old := t.TempDir()
 	log := filepath.Join(t.TempDir(), "log")
 	o := node.RestoreOptions{App: "patroni", EtcdWALDir: log}
 	try := func(code string, cfg node.Config, from string, o node.RestoreOptions) {
 		t.Helper()
 		did, err := node.Restore(ctx, cfg, from, o)
-		refusedAs(t, code, did, err)
+		wantRefusal(t, code, did, err)
 		if left, _ := filepath.Glob(filepath.Join(cfg.DataDir, "etcd*")); len(left) > 0 {
 			t.Fatalf("%s leaves %q", code, left)
 		}
@@ -260,30 +260,30 @@ func TestImportRefused(t *testing.T) {
 	try("import-users", cfg, other, node.RestoreOptions{App: "patroni"})
 	must(node.Restore(ctx, cfg, other, node.RestoreOptions{App: "patroni", WithoutUsers: true}))
 	did, err := node.Restore(ctx, cfg, old, o)
-	refusedAs(t, "import-data", did, err)
+	wantRefusal(t, "import-data", did, err)
 
 	cfg.Apps[0].Name = "patorni"
 	if _, err := node.Start(ctx, cfg); !errors.Is(err, node.ErrConfig) {
 		t.Errorf("a start without the application: %v", err)
 	}
 	check(os.Remove(filepath.Join(other, "member", "snap", "db")))
-	try("import-version", forImport(t), other, o)
+	try("import-version", importConfig(t), other, o)
 
 	old = t.TempDir()
 	conn, stop = startStockIn(t, old, nil)
 	must(pb.NewMaintenanceClient(conn).Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_CORRUPT, MemberID: 1}))
 	stop()
-	try("import-corrupt", forImport(t), old, node.RestoreOptions{App: "patroni"})
+	try("import-corrupt", importConfig(t), old, node.RestoreOptions{App: "patroni"})
 }
 
 // An import that was cut off before its commit leaves no data, and one after it all.
-func TestImportCutOff(t *testing.T) {
+func TestImportInterrupted(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx, from := bounded(t), filepath.Join(unpack(t, "testdata/etcd-3.4.tar.gz"), "data")
+	ctx, from := testContext(t), filepath.Join(unpack(t, "testdata/etcd-3.4.tar.gz"), "data")
 	o := node.RestoreOptions{App: "patroni", WithoutUsers: true}
 	for _, committed := range []bool{false, true} {
-		cfg := forImport(t)
+		cfg := importConfig(t)
 		must(node.Restore(ctx, cfg, from, o))
 		next := filepath.Join(cfg.DataDir, "etcd.next")
 		check(os.Rename(filepath.Join(cfg.DataDir, "etcd"), next))

@@ -20,47 +20,47 @@ type kvService struct {
 }
 
 func (s kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	if err := s.namespace.span(&r.Key, &r.RangeEnd); err != nil {
+	if err := s.namespace.prefixRange(&r.Key, &r.RangeEnd); err != nil {
 		return nil, err
 	}
-	a, err := s.kv.Range(ctx, r)
-	s.namespace.strip(a.GetKvs()...)
-	return a, err
+	resp, err := s.kv.Range(ctx, r)
+	s.namespace.strip(resp.GetKvs()...)
+	return resp, err
 }
 
 func (s kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServer[pb.RangeStreamResponse]) error {
-	if err := s.namespace.span(&r.Key, &r.RangeEnd); err != nil {
+	if err := s.namespace.prefixRange(&r.Key, &r.RangeEnd); err != nil {
 		return err
 	}
-	ctx := passed(out.Context())
+	ctx := storeContext(out.Context())
 	if !r.Serializable { // the stream has no timeout, so first wait for a majority with a timeout
-		bound, cancel := context.WithTimeout(ctx, answerTimeout)
-		_, err := s.kv.Range(bound, &pb.RangeRequest{Key: r.Key, CountOnly: true})
+		callCtx, cancel := context.WithTimeout(ctx, requestTimeout)
+		_, err := s.kv.Range(callCtx, &pb.RangeRequest{Key: r.Key, CountOnly: true})
 		cancel()
 		if err != nil {
 			return err
 		}
 	}
-	free, err := hold(ctx, &s.memory.streamed, min(s.mayRead(r), 2*s.cfg.MaxRequest)) // one part at a time
+	free, err := reserveResponse(ctx, &s.memory.streamed, min(s.estimateReadBytes(r), 2*s.cfg.MaxRequest)) // one part at a time
 	if err != nil {
 		return err
 	}
 	defer free()
-	return stream(ctx, s.kv, r, func(a *pb.RangeStreamResponse) error {
-		s.namespace.strip(a.GetRangeResponse().GetKvs()...)
-		return out.Send(a)
+	return forEachChunk(ctx, s.kv, r, func(resp *pb.RangeStreamResponse) error {
+		s.namespace.strip(resp.GetRangeResponse().GetKvs()...)
+		return out.Send(resp)
 	})
 }
 
-// stream reads a range part by part.
-func stream(ctx context.Context, kv pb.KVClient, r *pb.RangeRequest, each func(*pb.RangeStreamResponse) error) error {
+// forEachChunk reads a range part by part.
+func forEachChunk(ctx context.Context, kv pb.KVClient, r *pb.RangeRequest, each func(*pb.RangeStreamResponse) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	in, err := kv.RangeStream(ctx, r)
 	for err == nil {
-		var a *pb.RangeStreamResponse
-		if a, err = in.Recv(); err == nil {
-			err = each(a)
+		var resp *pb.RangeStreamResponse
+		if resp, err = in.Recv(); err == nil {
+			err = each(resp)
 		}
 	}
 	if errors.Is(err, io.EOF) {
@@ -70,36 +70,36 @@ func stream(ctx context.Context, kv pb.KVClient, r *pb.RangeRequest, each func(*
 }
 
 func (s kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
-	if err := s.namespace.put(r); err != nil {
+	if err := s.namespace.prefixPut(r); err != nil {
 		return nil, err
 	}
-	cost, err := s.admit(ctx, r)
+	cost, err := s.preparePut(ctx, r)
 	if err == nil {
-		err = s.take(ctx, r, cost)
+		err = s.charge(ctx, r, cost)
 	}
 	if err != nil {
 		return nil, err
 	}
-	a, err := s.kv.Put(ctx, r)
+	resp, err := s.kv.Put(ctx, r)
 	if etcderr.NoEffect(err) {
 		s.quota.refund(cost)
 	}
-	s.namespace.strip(a.GetPrevKv())
-	return a, err
+	s.namespace.strip(resp.GetPrevKv())
+	return resp, err
 }
 
 func (s kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	if err := s.namespace.span(&r.Key, &r.RangeEnd); err != nil {
+	if err := s.namespace.prefixRange(&r.Key, &r.RangeEnd); err != nil {
 		return nil, err
 	}
-	a, err := s.kv.DeleteRange(ctx, r)
-	s.namespace.strip(a.GetPrevKvs()...)
-	return a, err
+	resp, err := s.kv.DeleteRange(ctx, r)
+	s.namespace.strip(resp.GetPrevKvs()...)
+	return resp, err
 }
 
 func (s kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
 	var puts []*pb.PutRequest
-	err := s.namespace.txn(r, s.cfg.MaxTxnOps, &puts)
+	err := s.namespace.prefixTxn(r, s.cfg.MaxTxnOps, &puts)
 	if err != nil {
 		return nil, err
 	}
@@ -108,28 +108,28 @@ func (s kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	}
 	costs := make(map[*pb.PutRequest]int64, len(puts))
 	for _, p := range puts {
-		if costs[p], err = s.admit(ctx, p); err != nil {
+		if costs[p], err = s.preparePut(ctx, p); err != nil {
 			return nil, err
 		}
 	}
-	most := txnCost(r, nil, costs)
-	if err := s.take(ctx, r, most); err != nil {
+	limit := txnCost(r, nil, costs)
+	if err := s.charge(ctx, r, limit); err != nil {
 		return nil, err
 	}
-	a, err := s.kv.Txn(ctx, r)
+	resp, err := s.kv.Txn(ctx, r)
 	if err == nil {
-		s.quota.refund(most - txnCost(r, a, costs))
+		s.quota.refund(limit - txnCost(r, resp, costs))
 	} else if etcderr.NoEffect(err) {
-		s.quota.refund(most)
+		s.quota.refund(limit)
 	}
-	s.namespace.stripTxn(a)
-	return a, err
+	s.namespace.stripTxn(resp)
+	return resp, err
 }
 
-// admit makes sure that a put can use only a lease of the application. It returns the bytes that the
+// preparePut makes sure that a put can use only a lease of the application. It returns the bytes that the
 // put adds to the store. The key of r must already have the prefix.
-func (s kvService) admit(ctx context.Context, r *pb.PutRequest) (cost int64, err error) {
-	if r.Lease, err = s.leases.own(ctx, r.Lease); err != nil {
+func (s kvService) preparePut(ctx context.Context, r *pb.PutRequest) (cost int64, err error) {
+	if r.Lease, err = s.leases.resolve(ctx, r.Lease); err != nil {
 		return 0, err
 	}
 	value := r.Value
@@ -145,35 +145,35 @@ func (s kvService) admit(ctx context.Context, r *pb.PutRequest) (cost int64, err
 	return keyCost(r.Key, value), nil
 }
 
-// take charges a write to the quota. It refuses a write that exceeds the request size limit or the
+// charge charges a write to the quota. It refuses a write that exceeds the request size limit or the
 // quota.
-func (s kvService) take(ctx context.Context, r proto.Message, cost int64) error {
+func (s kvService) charge(ctx context.Context, r proto.Message, cost int64) error {
 	if cost > 0 && int64(proto.Size(r)) > s.cfg.MaxRequest {
 		return rpctypes.ErrGRPCRequestTooLarge
 	}
-	return s.quota.take(ctx, cost)
+	return s.quota.charge(ctx, cost)
 }
 
 // txnCost returns the bytes that a transaction added, according to its answer a. Without an answer it
 // returns the maximum.
-func txnCost(r *pb.TxnRequest, a *pb.TxnResponse, costs map[*pb.PutRequest]int64) int64 {
+func txnCost(r *pb.TxnRequest, resp *pb.TxnResponse, costs map[*pb.PutRequest]int64) int64 {
 	branch := func(ops []*pb.RequestOp) (sum int64) {
 		for i, op := range ops {
 			sum += costs[op.GetRequestPut()]
 			if inner := op.GetRequestTxn(); inner != nil {
-				var answer *pb.TxnResponse
-				if i < len(a.GetResponses()) {
-					answer = a.Responses[i].GetResponseTxn()
+				var innerResp *pb.TxnResponse
+				if i < len(resp.GetResponses()) {
+					innerResp = resp.Responses[i].GetResponseTxn()
 				}
-				sum += txnCost(inner, answer, costs)
+				sum += txnCost(inner, innerResp, costs)
 			}
 		}
 		return sum
 	}
 	switch {
-	case a == nil:
+	case resp == nil:
 		return max(branch(r.Success), branch(r.Failure))
-	case a.Succeeded:
+	case resp.Succeeded:
 		return branch(r.Success)
 	}
 	return branch(r.Failure)
@@ -181,9 +181,9 @@ func txnCost(r *pb.TxnRequest, a *pb.TxnResponse, costs map[*pb.PutRequest]int64
 
 // Compact does nothing: the whole cluster shares one history, and the node compacts it automatically.
 func (s kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
-	a, err := s.kv.Range(ctx, &pb.RangeRequest{Key: s.namespace.prefix, CountOnly: true})
-	if err == nil && r.Revision > a.Header.Revision {
+	resp, err := s.kv.Range(ctx, &pb.RangeRequest{Key: s.namespace.prefix, CountOnly: true})
+	if err == nil && r.Revision > resp.Header.Revision {
 		err = rpctypes.ErrGRPCFutureRev
 	}
-	return &pb.CompactionResponse{Header: a.GetHeader()}, err
+	return &pb.CompactionResponse{Header: resp.GetHeader()}, err
 }

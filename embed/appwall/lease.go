@@ -20,29 +20,29 @@ import (
 // exactly like a lease that has ended.
 const noSuchLease = math.MinInt64 + 1
 
-// mostKnown bounds how many leases are remembered.
-const mostKnown = 10_000
+// maxCachedLeases bounds how many leases are remembered.
+const maxCachedLeases = 10_000
 
-// leases knows which leases are the application's. etcd never uses an ID again, so a lease that was
+// leaseOwner knows which leases are the application's. etcd never uses an ID again, so a lease that was
 // once seen with its mark always belongs to the application.
-type leases struct {
+type leaseOwner struct {
 	part Part
 
-	mu    sync.Mutex
-	known map[int64]bool
-	left  int64 // grants until the leases are counted again
+	mu         sync.Mutex
+	known      map[int64]bool
+	grantsLeft int64 // grants until the leases are counted again
 }
 
-// leaseStep is how many leases a node grants between two counts. Workers may have as many beyond the limit.
-const leaseStep = 1000
+// recountGrants is how many leases a node grants between two counts. Workers may have as many beyond the limit.
+const recountGrants = 1000
 
-var errLeases = status.Errorf(codes.ResourceExhausted, "the application has %d leases, which is the limit: revoke some, or let keys share a lease", mostLeases)
+var errTooManyLeases = status.Errorf(codes.ResourceExhausted, "the application has %d leases, which is the limit: revoke some, or let keys share a lease", maxLeases)
 
 // admit refuses a grant past the limit on leases.
-func (l *leases) admit(ctx context.Context) error {
+func (l *leaseOwner) admit(ctx context.Context) error {
 	l.mu.Lock()
-	l.left--
-	counted := l.left >= 0
+	l.grantsLeft--
+	counted := l.grantsLeft >= 0
 	l.mu.Unlock()
 	if counted {
 		return nil
@@ -53,24 +53,24 @@ func (l *leases) admit(ctx context.Context) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.left = min(mostLeases-n, leaseStep) - 1
-	if l.left < 0 && (!space.MayUseReserve(ctx) || n >= mostLeases+leaseStep) {
-		return errLeases
+	l.grantsLeft = min(maxLeases-n, recountGrants) - 1
+	if l.grantsLeft < 0 && (!space.MayUseReserve(ctx) || n >= maxLeases+recountGrants) {
+		return errTooManyLeases
 	}
 	return nil
 }
 
-func (l *leases) note(id int64) {
+func (l *leaseOwner) remember(id int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.known == nil || len(l.known) >= mostKnown {
+	if l.known == nil || len(l.known) >= maxCachedLeases {
 		l.known = map[int64]bool{}
 	}
 	l.known[id] = true
 }
 
-// own returns id if it is 0 or a lease of the application, and noSuchLease otherwise.
-func (l *leases) own(ctx context.Context, id int64) (int64, error) {
+// resolve returns id if it is 0 or a lease of the application, and noSuchLease otherwise.
+func (l *leaseOwner) resolve(ctx context.Context, id int64) (int64, error) {
 	if id == 0 {
 		return 0, nil
 	}
@@ -81,12 +81,12 @@ func (l *leases) own(ctx context.Context, id int64) (int64, error) {
 		return id, nil
 	}
 	for _, local := range []bool{true, false} { // only a linearizable read confirms that there is no mark
-		a, err := l.part.kv.Range(ctx, &pb.RangeRequest{Key: l.part.mark(id), CountOnly: true, Serializable: local})
+		resp, err := l.part.kv.Range(ctx, &pb.RangeRequest{Key: l.part.leaseKey(id), CountOnly: true, Serializable: local})
 		if err != nil {
 			return noSuchLease, err
 		}
-		if a.Count > 0 {
-			l.note(id)
+		if resp.Count > 0 {
+			l.remember(id)
 			return id, nil
 		}
 	}
@@ -105,38 +105,38 @@ func (s leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 	if err := s.leases.admit(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.quota.take(ctx, leaseCost); err != nil {
+	if err := s.quota.charge(ctx, leaseCost); err != nil {
 		return nil, err
 	}
 	// Finish the grant even if the caller cancels. Otherwise a lease without a mark could remain, perhaps for
 	// years, and no quota would count it.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), answerTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()
-	defer context.AfterFunc(s.life, cancel)()
-	a, err := s.lease.LeaseGrant(ctx, r)
+	defer context.AfterFunc(s.ctx, cancel)()
+	resp, err := s.lease.LeaseGrant(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := s.kv.Put(space.Reserve(ctx), &pb.PutRequest{Key: s.part.mark(a.ID), Lease: a.ID}); err != nil {
-		s.work.Go(func() { s.discard(a.ID) })
+	if _, err := s.kv.Put(space.Reserve(ctx), &pb.PutRequest{Key: s.part.leaseKey(resp.ID), Lease: resp.ID}); err != nil {
+		s.wg.Go(func() { s.discard(resp.ID) })
 		return nil, err
 	}
-	s.leases.note(a.ID)
-	return a, nil
+	s.leases.remember(resp.ID)
+	return resp, nil
 }
 
 // discard revokes a lease whose ID was never returned to the client. It retries until the lease has ended
 // or the World is closed.
 func (s leaseService) discard(id int64) {
 	for {
-		ctx, cancel := context.WithTimeout(s.life, answerTimeout)
+		ctx, cancel := context.WithTimeout(s.ctx, requestTimeout)
 		err := s.part.revoke(ctx, id)
 		cancel()
 		if err == nil {
 			return
 		}
 		select {
-		case <-s.life.Done():
+		case <-s.ctx.Done():
 			return
 		case <-time.After(time.Second):
 		}
@@ -144,7 +144,7 @@ func (s leaseService) discard(id int64) {
 }
 
 func (s leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	id, err := s.leases.own(ctx, r.ID)
+	id, err := s.leases.resolve(ctx, r.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func (s leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest)
 
 // LeaseKeepAlive answers renewals one at a time, as etcd does.
 func (s leaseService) LeaseKeepAlive(out pb.Lease_LeaseKeepAliveServer) error {
-	ctx, cancel := context.WithCancel(passed(out.Context()))
+	ctx, cancel := context.WithCancel(storeContext(out.Context()))
 	defer cancel()
 	in, err := s.lease.LeaseKeepAlive(ctx)
 	if err != nil {
@@ -166,52 +166,52 @@ func (s leaseService) LeaseKeepAlive(out pb.Lease_LeaseKeepAliveServer) error {
 		} else if err != nil {
 			return err
 		}
-		late := time.AfterFunc(answerTimeout, cancel)
-		a, err := s.renew(ctx, in, r.ID)
-		if !late.Stop() {
+		timeout := time.AfterFunc(requestTimeout, cancel)
+		resp, err := s.renew(ctx, in, r.ID)
+		if !timeout.Stop() {
 			return context.DeadlineExceeded
 		} else if err != nil {
 			return err
 		}
-		if err := out.Send(a); err != nil {
+		if err := out.Send(resp); err != nil {
 			return err
 		}
 	}
 }
 
-func (s leaseService) renew(ctx context.Context, in pb.Lease_LeaseKeepAliveClient, asked int64) (*pb.LeaseKeepAliveResponse, error) {
-	id, err := s.leases.own(ctx, asked)
+func (s leaseService) renew(ctx context.Context, in pb.Lease_LeaseKeepAliveClient, requested int64) (*pb.LeaseKeepAliveResponse, error) {
+	id, err := s.leases.resolve(ctx, requested)
 	if err != nil {
 		return nil, err
 	}
 	if err := in.Send(&pb.LeaseKeepAliveRequest{ID: id}); err != nil && !errors.Is(err, io.EOF) { // after EOF, Recv returns the error
 		return nil, err
 	}
-	a, err := in.Recv()
+	resp, err := in.Recv()
 	if err != nil {
 		return nil, err
 	}
-	a.ID = asked
-	return a, nil
+	resp.ID = requested
+	return resp, nil
 }
 
 func (s leaseService) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
-	id, err := s.leases.own(ctx, r.ID)
+	id, err := s.leases.resolve(ctx, r.ID)
 	if err != nil {
 		return nil, err
 	}
-	a, err := s.lease.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id, Keys: r.Keys})
+	resp, err := s.lease.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: id, Keys: r.Keys})
 	if err != nil {
 		return nil, err
 	}
 	var keys [][]byte
-	for _, key := range a.Keys {
+	for _, key := range resp.Keys {
 		if key, ok := bytes.CutPrefix(key, s.namespace.prefix); ok { // the mark lacks the prefix, so it is left out
 			keys = append(keys, key)
 		}
 	}
-	a.ID, a.Keys = r.ID, keys
-	return a, nil
+	resp.ID, resp.Keys = r.ID, keys
+	return resp, nil
 }
 
 func (s leaseService) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {

@@ -17,56 +17,56 @@ import (
 
 // What one application may hold on one node, over all its connections.
 const (
-	mostWatches     = 20_000
-	mostOpenStreams = 8_192
-	mostLeases      = 100_000  // on all nodes together
-	mostCalls       = 16_384   // under way; past it a call gets "too many requests"
-	callBytes       = 16 << 10 // of a request that count as one more call
+	maxWatches     = 20_000
+	maxOpenStreams = 8_192
+	maxLeases      = 100_000  // on all nodes together
+	maxCalls       = 16_384   // under way; past it a call gets "too many requests"
+	callBytes      = 16 << 10 // of a request that count as one more call
 
-	// mostAnswers limits the bytes of answers that are being read, and separately of answers that wait for their
+	// maxResponseBytes limits the bytes of answers that are being read, and separately of answers that wait for their
 	// callers. Above the limit a call waits. One answer counts as a quarter at most, so any answer can pass, and one
 	// stuck caller stops no other.
-	mostAnswers = 128 << 20
-	smallAnswer = 16 << 10 // is not counted, since mostCalls bounds these
+	maxResponseBytes   = 128 << 20
+	smallResponseBytes = 16 << 10 // is not counted, since maxCalls bounds these
 )
 
-// memory is what the application holds.
-type memory struct {
+// memoryBudgets is what the application holds.
+type memoryBudgets struct {
 	streams bounds.Streams
 	events  bounds.Shared
 	calls   bounds.Budget
 	unsent  bounds.Budget
 
-	arriving, unread atomic.Int64  // see mostArriving and mostUnread
-	announced        bounds.Budget // see mostAnnounced
+	inbound, unread atomic.Int64  // see maxInboundBytes and maxUnreadBytes
+	reserved        bounds.Budget // see maxReservedBytes
 
 	// Reads that need no majority must not wait behind reads that need one. No read may wait behind a slow caller.
-	local, agreed, streamed, json bounds.Budget
+	serializable, linearizable, streamed, json bounds.Budget
 }
 
-// hold waits until b has room for an answer of that size, and returns the function that frees it.
-func hold(ctx context.Context, b *bounds.Budget, size int64) (free func(), err error) {
-	if size < smallAnswer {
+// reserveResponse waits until b has room for an answer of that size, and returns the function that frees it.
+func reserveResponse(ctx context.Context, b *bounds.Budget, size int64) (free func(), err error) {
+	if size < smallResponseBytes {
 		return func() {}, nil
 	}
-	size = min(size, mostAnswers/4)
-	if err := b.Take(ctx, size, mostAnswers); err != nil {
+	size = min(size, maxResponseBytes/4)
+	if err := b.Take(ctx, size, maxResponseBytes); err != nil {
 		return nil, err
 	}
 	return sync.OnceFunc(func() { b.Give(size) }), nil
 }
 
-// bounded serves a call within the bounds on calls and answers.
-func (w *World) bounded(ctx context.Context, req any, next grpc.UnaryHandler) (any, error) {
+// serveLimited serves a call within the bounds on calls and answers.
+func (w *World) serveLimited(ctx context.Context, req any, next grpc.UnaryHandler) (any, error) {
 	weight := 1 + int64(proto.Size(req.(proto.Message)))/callBytes
-	most := int64(mostCalls)
-	reading := &w.memory.agreed
+	limit := int64(maxCalls)
+	reading := &w.memory.linearizable
 	var reads []*pb.RangeRequest
 	switch r := req.(type) {
 	case *pb.RangeRequest:
 		reads = append(reads, r)
 		if r.Serializable {
-			reading = &w.memory.local
+			reading = &w.memory.serializable
 		}
 	case *pb.TxnRequest:
 		reads = bounds.Reads(r)
@@ -75,37 +75,37 @@ func (w *World) bounded(ctx context.Context, req any, next grpc.UnaryHandler) (a
 			reads = append(reads, &pb.RangeRequest{Key: r.Key})
 		}
 	case *pb.DeleteRangeRequest, *pb.LeaseRevokeRequest: // a flood must not keep a lock from being released
-		most += most / 4
+		limit += limit / 4
 	case *pb.LeaseLeasesRequest, *pb.LeaseTimeToLiveRequest:
-		reads = append(reads, everything())
+		reads = append(reads, allKeys())
 	}
-	if !w.memory.calls.Try(weight, most) {
+	if !w.memory.calls.Try(weight, limit) {
 		return nil, rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	defer w.memory.calls.Give(weight)
-	free, err := hold(ctx, reading, w.mayRead(reads...))
+	free, err := reserveResponse(ctx, reading, w.estimateReadBytes(reads...))
 	if err != nil {
 		return nil, err
 	}
 	defer free()
-	answer, err := next(ctx, req)
+	resp, err := next(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	return w.unsent(ctx, answer)
+	return w.trackUnsent(ctx, resp)
 }
 
-func everything() *pb.RangeRequest { return &pb.RangeRequest{RangeEnd: []byte{0}} }
+func allKeys() *pb.RangeRequest { return &pb.RangeRequest{RangeEnd: []byte{0}} }
 
-// mayRead returns about how many bytes these reads can load at most.
-func (w *World) mayRead(reads ...*pb.RangeRequest) (size int64) {
+// estimateReadBytes returns about how many bytes these reads can load at most.
+func (w *World) estimateReadBytes(reads ...*pb.RangeRequest) (size int64) {
 	if len(reads) == 0 {
 		return 0
 	}
-	all, largest, count := w.quota.sizes()
-	if count {
-		w.work.Go(func() {
-			ctx, cancel := context.WithTimeout(w.life, history)
+	all, largest, stale := w.quota.sizes()
+	if stale {
+		w.wg.Go(func() {
+			ctx, cancel := context.WithTimeout(w.ctx, historyRetention)
 			defer cancel()
 			_ = w.quota.refresh(ctx, 0) // a later read asks again
 		})
@@ -124,39 +124,39 @@ func (w *World) mayRead(reads ...*pb.RangeRequest) (size int64) {
 	return size
 }
 
-// An unsent is a large answer that counts against memory.unsent until gRPC has written it.
-type unsent struct {
-	answer proto.Message
-	free   func()
+// An unsentResponse is a large answer that counts against memory.unsent until gRPC has written it.
+type unsentResponse struct {
+	resp proto.Message
+	free func()
 }
 
-// unsent waits until there is room for an answer, and returns what to give to gRPC.
-func (w *World) unsent(ctx context.Context, answer any) (any, error) {
-	m := answer.(proto.Message)
+// trackUnsent waits until there is room for an answer, and returns what to give to gRPC.
+func (w *World) trackUnsent(ctx context.Context, resp any) (any, error) {
+	m := resp.(proto.Message)
 	size := int64(proto.Size(m))
-	if size < smallAnswer {
-		return answer, nil
+	if size < smallResponseBytes {
+		return resp, nil
 	}
-	free, err := hold(ctx, &w.memory.unsent, size)
+	free, err := reserveResponse(ctx, &w.memory.unsent, size)
 	if err != nil {
 		return nil, err
 	}
-	u := &unsent{m, free}
+	u := &unsentResponse{m, free}
 	runtime.AddCleanup(u, func(free func()) { free() }, free) // gRPC may drop the buffers of a broken connection
 	return u, nil
 }
 
 // Get and Put make u the pool of its own buffer. So gRPC calls Put when it has written the buffer.
-func (u *unsent) Get(n int) *[]byte { return new(make([]byte, n)) }
-func (u *unsent) Put(*[]byte)       { u.free() }
+func (u *unsentResponse) Get(n int) *[]byte { return new(make([]byte, n)) }
+func (u *unsentResponse) Put(*[]byte)       { u.free() }
 
-func (c knownFields) Marshal(v any) (mem.BufferSlice, error) {
-	u, ok := v.(*unsent)
+func (c strictCodec) Marshal(v any) (mem.BufferSlice, error) {
+	u, ok := v.(*unsentResponse)
 	if !ok {
 		return c.CodecV2.Marshal(v)
 	}
-	b, err := proto.Marshal(u.answer)
-	u.answer = nil
+	b, err := proto.Marshal(u.resp)
+	u.resp = nil
 	if err != nil {
 		u.free()
 		return nil, err
@@ -172,14 +172,14 @@ type boundedStream struct {
 
 func (s boundedStream) RecvMsg(m any) error {
 	err := s.ServerStream.RecvMsg(m)
-	if wasCrowdedOut(m) {
+	if wasRejectedEarly(m) {
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	return err
 }
 
 func (s boundedStream) SendMsg(m any) error {
-	m, err := s.w.unsent(s.Context(), m)
+	m, err := s.w.trackUnsent(s.Context(), m)
 	if err != nil {
 		return err
 	}

@@ -7,15 +7,15 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// calls counts the application's calls under the names that etcd's usual alerts and dashboards read.
-type calls struct {
+// callMetrics counts the application's calls under the names that etcd's usual alerts and dashboards read.
+type callMetrics struct {
 	registry         *prometheus.Registry
 	started, handled *prometheus.CounterVec
 }
 
-func newCalls() calls {
+func newCallMetrics() callMetrics {
 	labels := []string{"grpc_type", "grpc_service", "grpc_method"}
-	c := calls{
+	c := callMetrics{
 		registry: prometheus.NewRegistry(),
 		started:  prometheus.NewCounterVec(prometheus.CounterOpts{Name: "grpc_server_started_total", Help: "Total number of RPCs started on the server."}, labels),
 		handled: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -27,7 +27,7 @@ func newCalls() calls {
 }
 
 // begin counts a call. The result counts its end.
-func (c calls) begin(kind, fullMethod string) func(error) {
+func (c callMetrics) begin(kind, fullMethod string) func(error) {
 	service, method, _ := strings.Cut(strings.TrimPrefix(fullMethod, "/"), "/")
 	c.started.WithLabelValues(kind, service, method).Inc()
 	return func(err error) { c.handled.WithLabelValues(kind, service, method, status.Code(err).String()).Inc() }
@@ -35,4 +35,4 @@ func (c calls) begin(kind, fullMethod string) func(error) {
 
 // Calls returns the counts of the application's gRPC and JSON calls, as grpc_server_started_total and
 // grpc_server_handled_total.
-func (w *World) Calls() prometheus.Gatherer { return w.calls.registry }
+func (w *World) Calls() prometheus.Gatherer { return w.metrics.registry }

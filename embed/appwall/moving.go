@@ -27,36 +27,36 @@ const (
 	ImportThere // also of each application that is not moving
 )
 
-// arrival is the state of the record, for an application that is moving.
-type arrival struct {
+// importTracker is the state of the record, for an application that is moving.
+type importTracker struct {
 	state atomic.Int32
 
 	mu      sync.Mutex
 	changed wait.Notifier
 }
 
-func (a *arrival) set(state ImportState) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.state.Swap(int32(state)) != int32(state) {
-		a.changed.Broadcast()
+func (t *importTracker) set(state ImportState) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.state.Swap(int32(state)) != int32(state) {
+		t.changed.Broadcast()
 	}
 }
 
 // next returns a channel that is closed when a.state changes.
-func (a *arrival) next() <-chan struct{} {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.changed.Changed()
+func (t *importTracker) next() <-chan struct{} {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.changed.Changed()
 }
 
 var errNoImport = status.Error(codes.Unavailable, "the application is migrating from an etcd, and this cluster does not have its data: see peer status")
 
-func (p Part) begun() []byte { return []byte(BegunRoot + p.name) }
+func (p Part) importKey() []byte { return []byte(BegunRoot + p.name) }
 
 // Begin records that the application is to be served with what it has now.
 func (p Part) Begin(ctx context.Context) error {
-	_, err := p.kv.Put(space.Reserve(ctx), &pb.PutRequest{Key: p.begun()})
+	_, err := p.kv.Put(space.Reserve(ctx), &pb.PutRequest{Key: p.importKey()})
 	return err
 }
 
@@ -65,21 +65,21 @@ func (w *World) Import() ImportState {
 	if !w.cfg.Moving {
 		return ImportThere
 	}
-	return ImportState(w.arrival.state.Load())
+	return ImportState(w.imported.state.Load())
 }
 
-// followImport reads the record until the World is closed. It goes on once the record is there, since a served machine
+// pollImport reads the record until the World is closed. It goes on once the record is there, since a served machine
 // may later follow a cluster that was built anew.
-func (w *World) followImport() {
+func (w *World) pollImport() {
 	for {
-		pause := gateEvery
+		delay := gatePollInterval
 		if state := w.readImport(); state != ImportUnknown {
-			w.arrival.set(state)
+			w.imported.set(state)
 		}
 		if w.Import() != ImportUnknown {
-			pause = time.Second
+			delay = time.Second
 		}
-		if !wait.Sleep(w.life, pause) {
+		if !wait.Sleep(w.ctx, delay) {
 			return
 		}
 	}
@@ -88,14 +88,14 @@ func (w *World) followImport() {
 // readImport needs no majority to find the record. Only a majority can say that it is missing: a new member may
 // have no copy yet.
 func (w *World) readImport() ImportState {
-	ctx, cancel := context.WithTimeout(w.life, answerTimeout)
+	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
 	defer cancel()
 	for _, local := range []bool{true, false} {
-		a, err := w.kv.Range(ctx, &pb.RangeRequest{Key: w.part.begun(), Serializable: local})
+		resp, err := w.kv.Range(ctx, &pb.RangeRequest{Key: w.part.importKey(), Serializable: local})
 		if err != nil {
 			return ImportUnknown
 		}
-		if a.Count > 0 {
+		if resp.Count > 0 {
 			return ImportThere
 		}
 	}
@@ -107,10 +107,10 @@ func (w *World) awaitImport(ctx context.Context) error {
 	if w.Import() == ImportThere {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	err := wait.Until(ctx, func() (bool, <-chan struct{}, error) {
-		changed := w.arrival.next()
+		changed := w.imported.next()
 		return w.Import() == ImportThere, changed, nil
 	})
 	if err != nil && w.Import() == ImportMissing {

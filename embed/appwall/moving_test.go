@@ -32,10 +32,10 @@ func waitsForImport(n *node.Node) bool {
 }
 
 // An application that is moving takes no write before its cluster has the record, which then stays.
-func TestMoving(t *testing.T) {
+func TestMigration(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx, cfg := bounded(t), forImport(t)
+	ctx, cfg := testContext(t), importConfig(t)
 	cfg.Apps = []node.App{{Name: "patroni", Moving: true}, {Name: "shop"}}
 	n := startOn(t, cfg)
 	wrote, conn := make(chan int64, 1), connect(t, n, "patroni")
@@ -79,9 +79,9 @@ func TestMoving(t *testing.T) {
 func TestImportEndsWait(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	ctx, dir := bounded(t), unpack(t, "testdata/etcd-3.4.tar.gz")
+	ctx, dir := testContext(t), unpack(t, "testdata/etcd-3.4.tar.gz")
 	for _, from := range []string{"data", "snapshot.db"} {
-		cfg := forImport(t)
+		cfg := importConfig(t)
 		cfg.Apps[0].Moving = true
 		must(node.Restore(ctx, cfg, filepath.Join(dir, from), node.RestoreOptions{App: "patroni", WithoutUsers: true, NoWait: true}))
 		n := startOn(t, cfg)

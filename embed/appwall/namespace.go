@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	keysRoot  = "/quorate/app/"    // prefix of the keys that applications store
-	notesRoot = "/quorate/v1/app/" // prefix of the keys that nodes store about applications
+	keysRoot = "/quorate/app/"    // prefix of the keys that applications store
+	metaRoot = "/quorate/v1/app/" // prefix of the keys that nodes store about applications
 
-	removedKey = notesRoot + "removed" // put when an application is removed; the members then compact its history
+	removedKey = metaRoot + "removed" // put when an application is removed; the members then compact its history
 )
 
 // A namespace translates between the keys that an application names and the keys of the store.
@@ -27,68 +27,68 @@ type namespace struct {
 
 func newNamespace(name string, log *slog.Logger) namespace {
 	prefix := []byte(keysRoot + name + "/")
-	return namespace{prefix: prefix, end: after(prefix), log: log}
+	return namespace{prefix: prefix, end: prefixEnd(prefix), log: log}
 }
 
-// after returns the first key after all keys that begin with prefix. The last byte of prefix must not
+// prefixEnd returns the first key after all keys that begin with prefix. The last byte of prefix must not
 // be 0xff.
-func after(prefix []byte) []byte {
+func prefixEnd(prefix []byte) []byte {
 	end := bytes.Clone(prefix)
 	end[len(end)-1]++
 	return end
 }
 
-// key translates one key in place. It refuses an empty key as etcd does, because with the prefix etcd
+// prefixKey translates one key in place. It refuses an empty key as etcd does, because with the prefix etcd
 // would accept it.
-func (w namespace) key(key *[]byte) error {
+func (ns namespace) prefixKey(key *[]byte) error {
 	if len(*key) == 0 {
 		return rpctypes.ErrGRPCEmptyKey
 	}
-	*key = w.inside(*key)
+	*key = ns.withPrefix(*key)
 	return nil
 }
 
-// put translates a put in place. A mark of package leasemark stays where the raft leader looks for it. It
-// concerns only the lease that it is attached to, and kvService.admit accepts only the application's own.
-func (w namespace) put(r *pb.PutRequest) error {
+// prefixPut translates a put in place. A mark of package leasemark stays where the raft leader looks for it. It
+// concerns only the lease that it is attached to, and kvService.preparePut accepts only the application's own.
+func (ns namespace) prefixPut(r *pb.PutRequest) error {
 	if _, ok := leasemark.Parse(r.Key, r.Value, r.Lease); ok {
 		r.PrevKv = false
 		return nil
 	}
-	return w.key(&r.Key)
+	return ns.prefixKey(&r.Key)
 }
 
-// span translates a range in place.
-func (w namespace) span(key, end *[]byte) error {
+// prefixRange translates a range in place.
+func (ns namespace) prefixRange(key, end *[]byte) error {
 	switch {
 	case len(*end) == 0: // one key
 	case string(*end) == "\x00": // key and all later keys
-		*end = w.end
+		*end = ns.end
 	default:
-		*end = w.inside(*end)
+		*end = ns.withPrefix(*end)
 	}
-	return w.key(key)
+	return ns.prefixKey(key)
 }
 
-func (w namespace) inside(key []byte) []byte {
-	return append(append(make([]byte, 0, len(w.prefix)+len(key)), w.prefix...), key...)
+func (ns namespace) withPrefix(key []byte) []byte {
+	return append(append(make([]byte, 0, len(ns.prefix)+len(key)), ns.prefix...), key...)
 }
 
-// txn translates a transaction in place, and appends its put requests to the slice puts. Each of its parts may
+// prefixTxn translates a transaction in place, and appends its put requests to the slice puts. Each of its parts may
 // have that many operations. As in etcd, a nested transaction gets what is left of them.
-func (w namespace) txn(r *pb.TxnRequest, ops int, puts *[]*pb.PutRequest) error {
-	left := ops - max(len(r.Compare), len(r.Success), len(r.Failure))
+func (ns namespace) prefixTxn(r *pb.TxnRequest, maxOps int, puts *[]*pb.PutRequest) error {
+	left := maxOps - max(len(r.Compare), len(r.Success), len(r.Failure))
 	if left < 0 {
 		return rpctypes.ErrGRPCTooManyOps
 	}
 	for _, c := range r.Compare {
-		if err := w.span(&c.Key, &c.RangeEnd); err != nil {
+		if err := ns.prefixRange(&c.Key, &c.RangeEnd); err != nil {
 			return err
 		}
 	}
 	for _, branch := range [][]*pb.RequestOp{r.Success, r.Failure} {
 		for _, op := range branch {
-			if err := w.op(op, left, puts); err != nil {
+			if err := ns.prefixOp(op, left, puts); err != nil {
 				return err
 			}
 		}
@@ -96,39 +96,39 @@ func (w namespace) txn(r *pb.TxnRequest, ops int, puts *[]*pb.PutRequest) error 
 	return nil
 }
 
-func (w namespace) op(op *pb.RequestOp, ops int, puts *[]*pb.PutRequest) error {
+func (ns namespace) prefixOp(op *pb.RequestOp, maxOps int, puts *[]*pb.PutRequest) error {
 	switch op := op.Request.(type) {
 	case *pb.RequestOp_RequestRange:
-		return w.span(&op.RequestRange.Key, &op.RequestRange.RangeEnd)
+		return ns.prefixRange(&op.RequestRange.Key, &op.RequestRange.RangeEnd)
 	case *pb.RequestOp_RequestPut:
 		*puts = append(*puts, op.RequestPut)
-		return w.put(op.RequestPut)
+		return ns.prefixPut(op.RequestPut)
 	case *pb.RequestOp_RequestDeleteRange:
-		return w.span(&op.RequestDeleteRange.Key, &op.RequestDeleteRange.RangeEnd)
+		return ns.prefixRange(&op.RequestDeleteRange.Key, &op.RequestDeleteRange.RangeEnd)
 	case *pb.RequestOp_RequestTxn:
-		return w.txn(op.RequestTxn, ops, puts)
+		return ns.prefixTxn(op.RequestTxn, maxOps, puts)
 	}
 	return rpctypes.ErrGRPCKeyNotFound // etcd's own error for an unknown operation
 }
 
-// watch translates the range of a watch in place. In a watch, an empty key means the smallest key.
-func (w namespace) watch(r *pb.WatchCreateRequest) error {
+// prefixWatch translates the range of a watch in place. In a watch, an empty key means the smallest key.
+func (ns namespace) prefixWatch(r *pb.WatchCreateRequest) error {
 	if len(r.Key) == 0 {
 		r.Key = []byte{0}
 	}
-	return w.span(&r.Key, &r.RangeEnd)
+	return ns.prefixRange(&r.Key, &r.RangeEnd)
 }
 
 // strip cuts the prefix off the keys of an answer. A key without the prefix is a bug in this package;
 // strip then clears that key and its value.
-func (w namespace) strip(kvs ...*mvccpb.KeyValue) {
+func (ns namespace) strip(kvs ...*mvccpb.KeyValue) {
 	for _, kv := range kvs {
 		if kv == nil {
 			continue
 		}
-		key, ok := bytes.CutPrefix(kv.Key, w.prefix)
+		key, ok := bytes.CutPrefix(kv.Key, ns.prefix)
 		if !ok {
-			w.log.Error("a response contained a key that does not belong to this application; the key was withheld: please report this bug", "prefix", string(w.prefix))
+			ns.log.Error("a response contained a key that does not belong to this application; the key was withheld: please report this bug", "prefix", string(ns.prefix))
 			kv.Reset()
 			continue
 		}
@@ -136,11 +136,11 @@ func (w namespace) strip(kvs ...*mvccpb.KeyValue) {
 	}
 }
 
-func (w namespace) stripTxn(r *pb.TxnResponse) {
+func (ns namespace) stripTxn(r *pb.TxnResponse) {
 	for _, op := range r.GetResponses() {
-		w.strip(op.GetResponseRange().GetKvs()...)
-		w.strip(op.GetResponsePut().GetPrevKv())
-		w.strip(op.GetResponseDeleteRange().GetPrevKvs()...)
-		w.stripTxn(op.GetResponseTxn())
+		ns.strip(op.GetResponseRange().GetKvs()...)
+		ns.strip(op.GetResponsePut().GetPrevKv())
+		ns.strip(op.GetResponseDeleteRange().GetPrevKvs()...)
+		ns.stripTxn(op.GetResponseTxn())
 	}
 }

@@ -27,31 +27,31 @@ func PartOf(store grpc.ClientConnInterface, name string) Part {
 	return Part{name, pb.NewKVClient(store), pb.NewLeaseClient(store)}
 }
 
-func (p Part) note(rest string) []byte { return []byte(notesRoot + p.name + "/" + rest) }
+func (p Part) metaKey(rest string) []byte { return []byte(metaRoot + p.name + "/" + rest) }
 
-func (p Part) mark(lease int64) []byte { return fmt.Appendf(p.note("lease/"), "%x", lease) }
+func (p Part) leaseKey(lease int64) []byte { return fmt.Appendf(p.metaKey("lease/"), "%x", lease) }
 
 // Names returns the applications that have keys, leases or a published port, sorted.
 func Names(ctx context.Context, store grpc.ClientConnInterface) ([]string, error) {
 	kv := pb.NewKVClient(store)
 	var names []string
-	for _, root := range []string{keysRoot, notesRoot} {
+	for _, root := range []string{keysRoot, metaRoot} {
 		for from := []byte(root); ; {
-			a, err := kv.Range(ctx, &pb.RangeRequest{Key: from, RangeEnd: after([]byte(root)), KeysOnly: true, Limit: 1})
+			resp, err := kv.Range(ctx, &pb.RangeRequest{Key: from, RangeEnd: prefixEnd([]byte(root)), KeysOnly: true, Limit: 1})
 			if err != nil {
 				return nil, err
 			}
-			if len(a.Kvs) == 0 {
+			if len(resp.Kvs) == 0 {
 				break
 			}
-			key := a.Kvs[0].Key
+			key := resp.Kvs[0].Key
 			name, rest, ok := bytes.Cut(key[len(root):], []byte("/"))
-			if !ok || (root == notesRoot && string(rest) == "certs") { // this key outlives the application
+			if !ok || (root == metaRoot && string(rest) == "certs") { // this key outlives the application
 				from = append(key, 0)
 				continue
 			}
 			names = append(names, string(name))
-			from = after([]byte(root + string(name) + "/"))
+			from = prefixEnd([]byte(root + string(name) + "/"))
 		}
 	}
 	slices.Sort(names)
@@ -68,9 +68,9 @@ type Usage struct {
 
 // Usage adds up the application's keys and leases, from the local copy of the serving member.
 func (p Part) Usage(ctx context.Context) (u Usage, err error) {
-	w := newNamespace(p.name, nil)
-	err = stream(ctx, p.kv, &pb.RangeRequest{Key: w.prefix, RangeEnd: w.end, Serializable: true}, func(a *pb.RangeStreamResponse) error {
-		for _, kv := range a.GetRangeResponse().GetKvs() {
+	ns := newNamespace(p.name, nil)
+	err = forEachChunk(ctx, p.kv, &pb.RangeRequest{Key: ns.prefix, RangeEnd: ns.end, Serializable: true}, func(resp *pb.RangeStreamResponse) error {
+		for _, kv := range resp.GetRangeResponse().GetKvs() {
 			u.Keys++
 			u.Bytes += keyCost(kv.Key, kv.Value)
 			u.largest = max(u.largest, keyCost(kv.Key, kv.Value))
@@ -86,19 +86,19 @@ func (p Part) Usage(ctx context.Context) (u Usage, err error) {
 }
 
 func (p Part) countLeases(ctx context.Context) (int64, error) {
-	marks := p.note("lease/")
-	a, err := p.kv.Range(ctx, &pb.RangeRequest{Key: marks, RangeEnd: after(marks), CountOnly: true, Serializable: true})
-	return a.GetCount(), err
+	marks := p.metaKey("lease/")
+	resp, err := p.kv.Range(ctx, &pb.RangeRequest{Key: marks, RangeEnd: prefixEnd(marks), CountOnly: true, Serializable: true})
+	return resp.GetCount(), err
 }
 
 func (p Part) leases(ctx context.Context) (*pb.LeaseLeasesResponse, error) {
-	marks := p.note("lease/")
-	a, err := p.kv.Range(ctx, &pb.RangeRequest{Key: marks, RangeEnd: after(marks), KeysOnly: true})
+	marks := p.metaKey("lease/")
+	resp, err := p.kv.Range(ctx, &pb.RangeRequest{Key: marks, RangeEnd: prefixEnd(marks), KeysOnly: true})
 	if err != nil {
 		return nil, err
 	}
-	list := &pb.LeaseLeasesResponse{Header: a.Header}
-	for _, kv := range a.Kvs {
+	list := &pb.LeaseLeasesResponse{Header: resp.Header}
+	for _, kv := range resp.Kvs {
 		if id, err := strconv.ParseInt(string(kv.Key[len(marks):]), 16, 64); err == nil {
 			list.Leases = append(list.Leases, &pb.LeaseStatus{ID: id})
 		}
@@ -119,8 +119,8 @@ func (p Part) revoke(ctx context.Context, id int64) error {
 // a client may hold a lock, so Remove does nothing. With force it revokes the leases too. The count of
 // certificate revocations is kept; otherwise revoked certificates would become valid again.
 func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
-	w, marks := newNamespace(p.name, nil), p.note("lease/")
-	remove := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: w.prefix, RangeEnd: w.end}}}}}
+	ns, marks := newNamespace(p.name, nil), p.metaKey("lease/")
+	remove := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: ns.prefix, RangeEnd: ns.end}}}}}
 	if force {
 		all, err := p.leases(ctx)
 		if err != nil {
@@ -132,27 +132,27 @@ func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
 			}
 		}
 	} else {
-		remove.Compare = []*pb.Compare{{Key: marks, RangeEnd: after(marks), Target: pb.Compare_VERSION, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_Version{}}}
+		remove.Compare = []*pb.Compare{{Key: marks, RangeEnd: prefixEnd(marks), Target: pb.Compare_VERSION, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_Version{}}}
 	}
-	a, err := p.kv.Txn(ctx, remove)
-	if a.GetSucceeded() { // without this key, the history goes an hour or two later
+	resp, err := p.kv.Txn(ctx, remove)
+	if resp.GetSucceeded() { // without this key, the history goes an hour or two later
 		_, _ = p.kv.Put(space.Reserve(ctx), &pb.PutRequest{Key: []byte(removedKey)})
 	}
-	return a.GetSucceeded(), err
+	return resp.GetSucceeded(), err
 }
 
 // Revocations returns how many times the application's certificates were revoked. If local is set, the
 // read is serializable and needs no majority.
 func (p Part) Revocations(ctx context.Context, local bool) (int64, error) {
-	a, err := p.kv.Range(ctx, &pb.RangeRequest{Key: p.note("certs"), Serializable: local})
-	if err != nil || len(a.Kvs) == 0 {
+	resp, err := p.kv.Range(ctx, &pb.RangeRequest{Key: p.metaKey("certs"), Serializable: local})
+	if err != nil || len(resp.Kvs) == 0 {
 		return 0, err
 	}
-	return a.Kvs[0].Version, nil
+	return resp.Kvs[0].Version, nil
 }
 
 // RevokeCertificates adds one to the count of certificate revocations.
 func (p Part) RevokeCertificates(ctx context.Context) error {
-	_, err := p.kv.Put(space.Reserve(ctx), &pb.PutRequest{Key: p.note("certs")}) // also when that application has filled the store
+	_, err := p.kv.Put(space.Reserve(ctx), &pb.PutRequest{Key: p.metaKey("certs")}) // also when that application has filled the store
 	return err
 }

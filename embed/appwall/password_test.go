@@ -32,7 +32,7 @@ func TestPassword(t *testing.T) {
 	defer release()
 	file := filepath.Join(t.TempDir(), "password")
 	check(os.WriteFile(file, []byte("\ufeffa pass word\r\n"), 0o600))
-	ctx, n := bounded(t), start(t, node.App{Name: "shop", Port: port, PasswordFile: file}, node.App{Name: "other", Port: port + 1, PasswordFile: file})
+	ctx, n := testContext(t), start(t, node.App{Name: "shop", Port: port, PasswordFile: file}, node.App{Name: "other", Port: port + 1, PasswordFile: file})
 	conn, socket := dial(t, fmt.Sprint("127.0.0.1:", port)), connect(t, n, "shop")
 	login := func(conn *grpc.ClientConn, password string) (string, error) {
 		a, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: "any", Password: password})
@@ -105,7 +105,7 @@ func (r renewals) SendMsg(m any) error {
 // While the gate is shut no call passes, and the leader renews the leases. A majority opens it for good.
 func TestGate(t *testing.T) {
 	t.Parallel()
-	ctx, n := bounded(t), start(t, node.App{Name: "shop"})
+	ctx, n := testContext(t), start(t, node.App{Name: "shop"})
 	lease := must(pb.NewLeaseClient(connect(t, n, "shop")).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3600})).ID
 	must(n.Etcd().Put(ctx, appwall.GateKey, ""))
 	store := renewals{ClientConnInterface: n.Etcd().ActiveConnection(), told: make(chan int64, 1)}

@@ -54,31 +54,31 @@ func (p Port) URLs() []string { return strings.Fields(p.urls) }
 // Ports returns the application's ports on all nodes, from the local copy of the serving member. An older node
 // publishes only a network port, and tells no more than its URL.
 func (p Part) Ports(ctx context.Context) ([]Port, error) {
-	notes := map[string]map[string]string{}
+	records := map[string]map[string]string{}
 	for _, kind := range []string{"port/", "kind/", "who/"} {
-		prefix := p.note(kind)
-		a, err := p.kv.Range(ctx, &pb.RangeRequest{Key: prefix, RangeEnd: after(prefix), Serializable: true})
+		prefix := p.metaKey(kind)
+		resp, err := p.kv.Range(ctx, &pb.RangeRequest{Key: prefix, RangeEnd: prefixEnd(prefix), Serializable: true})
 		if err != nil {
 			return nil, err
 		}
-		for _, kv := range a.Kvs {
+		for _, kv := range resp.Kvs {
 			node := string(kv.Key[len(prefix):])
-			if notes[node] == nil {
-				notes[node] = map[string]string{}
+			if records[node] == nil {
+				records[node] = map[string]string{}
 			}
-			notes[node][kind] = string(kv.Value)
+			records[node][kind] = string(kv.Value)
 		}
 	}
 	var all []Port
-	for _, node := range slices.Sorted(maps.Keys(notes)) {
-		port := Port{Kind: Kind{Guard: GuardCluster}, urls: notes[node]["port/"], Node: node, Name: node, MemberID: standIn(node)}
-		if words := strings.SplitN(notes[node]["kind/"], " ", 3); len(words) == 3 {
+	for _, node := range slices.Sorted(maps.Keys(records)) {
+		port := Port{Kind: Kind{Guard: GuardCluster}, urls: records[node]["port/"], Node: node, Name: node, MemberID: syntheticMemberID(node)}
+		if words := strings.SplitN(records[node]["kind/"], " ", 3); len(words) == 3 {
 			port.Kind, port.urls = Kind{Guard(words[0]), words[1] == "password"}, words[2]
 		} else if port.urls == "" {
 			continue
 		}
 		port.URL, _, _ = strings.Cut(port.urls, " ")
-		hex, name, _ := strings.Cut(notes[node]["who/"], " ")
+		hex, name, _ := strings.Cut(records[node]["who/"], " ")
 		if id, err := strconv.ParseUint(hex, 16, 64); err == nil {
 			port.MemberID, port.Name = id, name
 		}
@@ -93,18 +93,18 @@ const portTTL = time.Minute
 
 // Announce publishes this node's port to the other nodes, and reads theirs, until the World is closed.
 func (w *World) Announce() {
-	w.work.Go(func() {
+	w.wg.Go(func() {
 		var lease int64
-		var told string
-		for soon := time.Second; ; soon = min(2*soon, portTTL/4) { // nodes that start together learn of each other at once
-			pause := soon
-			if err := w.announce(&lease, &told); err != nil {
-				pause = time.Second
+		var published string
+		for interval := time.Second; ; interval = min(2*interval, portTTL/4) { // nodes that start together learn of each other at once
+			delay := interval
+			if err := w.announce(&lease, &published); err != nil {
+				delay = time.Second
 			}
 			select {
-			case <-w.life.Done():
+			case <-w.ctx.Done():
 				return
-			case <-time.After(pause):
+			case <-time.After(delay):
 			}
 		}
 	})
@@ -112,7 +112,7 @@ func (w *World) Announce() {
 
 // Unlike returns the ports of other nodes whose kind differs from that of this node's port.
 func (w *World) Unlike() []Port {
-	if all := w.unlike.Load(); all != nil {
+	if all := w.mismatched.Load(); all != nil {
 		return *all
 	}
 	return nil
@@ -120,8 +120,8 @@ func (w *World) Unlike() []Port {
 
 // announce renews the lease or gets a new one. It writes the port's notes under that lease, unless they are
 // already written.
-func (w *World) announce(lease *int64, told *string) error {
-	ctx, cancel := context.WithTimeout(space.Reserve(w.life), answerTimeout) // workers find the ports by these notes
+func (w *World) announce(lease *int64, published *string) error {
+	ctx, cancel := context.WithTimeout(space.Reserve(w.ctx), requestTimeout) // workers find the ports by these notes
 	defer cancel()
 	if *lease != 0 {
 		in, err := w.lease.LeaseKeepAlive(ctx)
@@ -131,25 +131,25 @@ func (w *World) announce(lease *int64, told *string) error {
 		if err := in.Send(&pb.LeaseKeepAliveRequest{ID: *lease}); err != nil {
 			return err
 		}
-		a, err := in.Recv()
+		resp, err := in.Recv()
 		if err != nil {
 			return err
 		}
-		if a.TTL <= 0 {
+		if resp.TTL <= 0 {
 			*lease = 0
 		}
 	}
 	if *lease == 0 {
-		a, err := w.lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(portTTL.Seconds())})
+		resp, err := w.lease.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(portTTL.Seconds())})
 		if err != nil {
 			return err
 		}
-		*lease, *told = a.ID, ""
+		*lease, *published = resp.ID, ""
 	}
-	if notes := w.notes(); fmt.Sprint(notes) != *told {
+	if records := w.portRecords(); fmt.Sprint(records) != *published {
 		write := &pb.TxnRequest{}
-		for kind, text := range notes {
-			key := w.part.note(kind + w.cfg.NodeID)
+		for kind, text := range records {
+			key := w.part.metaKey(kind + w.cfg.NodeID)
 			op := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: []byte(text), Lease: *lease}}}
 			if text == "" { // the port may have been of another kind before a restart
 				op.Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}
@@ -159,29 +159,29 @@ func (w *World) announce(lease *int64, told *string) error {
 		if _, err := w.kv.Txn(ctx, write); err != nil {
 			return err
 		}
-		*told = fmt.Sprint(notes)
+		*published = fmt.Sprint(records)
 	}
 	all, err := w.part.Ports(ctx)
 	if err == nil {
-		w.unlike.Store(new(slices.DeleteFunc(all, func(p Port) bool { return p.Node == w.cfg.NodeID || !p.Differs(w.kind()) })))
+		w.mismatched.Store(new(slices.DeleteFunc(all, func(p Port) bool { return p.Node == w.cfg.NodeID || !p.Differs(w.kind()) })))
 	}
 	return err
 }
 
 func (w *World) kind() Kind { return Kind{w.cfg.Guard, w.cfg.Password != ""} }
 
-// notes returns what this node publishes about its port, by the kinds of notes.
-func (w *World) notes() map[string]string {
-	urls, asks := []string{""}, "open"
+// portRecords returns what this node publishes about its port, by the kinds of notes.
+func (w *World) portRecords() map[string]string {
+	urls, auth := []string{""}, "open"
 	if w.cfg.Public {
 		urls = w.cfg.PortURLs()
 	}
 	if w.cfg.Password != "" {
-		asks = "password"
+		auth = "password"
 	}
-	notes := map[string]string{"who/": fmt.Sprintf("%x %s", w.memberID(), w.cfg.NodeName), "kind/": fmt.Sprintf("%s %s %s", w.cfg.Guard, asks, strings.Join(urls, " ")), "port/": ""}
+	records := map[string]string{"who/": fmt.Sprintf("%x %s", w.memberID(), w.cfg.NodeName), "kind/": fmt.Sprintf("%s %s %s", w.cfg.Guard, auth, strings.Join(urls, " ")), "port/": ""}
 	if w.kind() == (Kind{Guard: GuardCluster}) { // older nodes give each such note to clients that have only that certificate
-		notes["port/"] = urls[0]
+		records["port/"] = urls[0]
 	}
-	return notes
+	return records
 }

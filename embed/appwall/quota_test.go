@@ -19,9 +19,9 @@ func TestQuotaInTime(t *testing.T) {
 	now := time.Unix(1, 0)
 	stored := int64(0)
 	inUse := int64(0)
-	q := quota{most: 100, apart: inBackground, now: func() time.Time { return now },
-		count: func(context.Context) (int64, error) { return stored, nil },
-		fill:  func(context.Context) (int64, int64, error) { return inUse, 1000, nil }}
+	q := quota{limit: 100, spawn: inBackground, now: func() time.Time { return now },
+		count:  func(context.Context) (int64, error) { return stored, nil },
+		dbSize: func(context.Context) (int64, int64, error) { return inUse, 1000, nil }}
 	for i, step := range []struct {
 		after               time.Duration
 		stored, inUse, cost int64
@@ -30,19 +30,19 @@ func TestQuotaInTime(t *testing.T) {
 		{0, 0, 0, 60, true},
 		{time.Second, 60, 0, 41, false},
 		{0, 60, 0, 40, true},
-		{history, 40, 0, 1, false}, // 60 were overwritten, and are history
-		{0, 40, 0, 0, true},        // a deletion
-		{history, 40, 0, 60, true},
-		{2 * history, 0, 0, 100, true},
-		{2 * history, 95, 0, 6, false}, // by another node
-		{2 * history, 0, 740, 10, true},
+		{historyRetention, 40, 0, 1, false}, // 60 were overwritten, and are history
+		{0, 40, 0, 0, true},                 // a deletion
+		{historyRetention, 40, 0, 60, true},
+		{2 * historyRetention, 0, 0, 100, true},
+		{2 * historyRetention, 95, 0, 6, false}, // by another node
+		{2 * historyRetention, 0, 740, 10, true},
 		{0, 0, 740, 1, false}, // three quarters of the database
-		{fillEvery, 0, 700, 1, true},
+		{dbSizeInterval, 0, 700, 1, true},
 	} {
 		now = now.Add(step.after)
 		stored = step.stored
 		inUse = step.inUse
-		if err := q.take(t.Context(), step.cost); (err == nil) != step.fits {
+		if err := q.charge(t.Context(), step.cost); (err == nil) != step.fits {
 			t.Errorf("step %d, %+v: %v", i, step, err)
 		}
 	}
@@ -52,17 +52,17 @@ func TestQuotaInTime(t *testing.T) {
 func TestQuotaIsFreedInTime(t *testing.T) {
 	for deleted := 1; deleted <= 40; deleted++ {
 		now, stored := time.Unix(1, 0), int64(100)
-		w := &World{quota: quota{most: 100, apart: inBackground, now: func() time.Time { return now },
-			count: func(context.Context) (int64, error) { return stored, nil },
-			fill:  func(context.Context) (int64, int64, error) { return 0, 0, nil }}}
+		w := &World{quota: quota{limit: 100, spawn: inBackground, now: func() time.Time { return now },
+			count:  func(context.Context) (int64, error) { return stored, nil },
+			dbSize: func(context.Context) (int64, int64, error) { return 0, 0, nil }}}
 		second := 0
-		for ; second < 200 && w.quota.take(t.Context(), 10) != nil; second++ {
+		for ; second < 200 && w.quota.charge(t.Context(), 10) != nil; second++ {
 			now = now.Add(time.Second)
 			if second+1 == deleted {
 				stored = 0
 			}
 		}
-		if took := time.Duration(second-deleted) * time.Second; took < history || took > history+countRefused || w.Shortage() != NoShortage {
+		if took := time.Duration(second-deleted) * time.Second; took < historyRetention || took > historyRetention+minCountInterval || w.Shortage() != NoShortage {
 			t.Errorf("deleted after %d s: writes resume %v later, and the shortage is %d", deleted, took, w.Shortage())
 		}
 	}
@@ -71,16 +71,16 @@ func TestQuotaIsFreedInTime(t *testing.T) {
 // The shortage of a full database ends when a later write finds room for the refused one.
 func TestFullStoreIsFreed(t *testing.T) {
 	now, inUse := time.Unix(1, 0), int64(0)
-	w := &World{quota: quota{most: 1000, apart: inBackground, now: func() time.Time { return now },
-		count: func(context.Context) (int64, error) { return 0, nil },
-		fill:  func(context.Context) (int64, int64, error) { return inUse, 400, nil }}}
+	w := &World{quota: quota{limit: 1000, spawn: inBackground, now: func() time.Time { return now },
+		count:  func(context.Context) (int64, error) { return 0, nil },
+		dbSize: func(context.Context) (int64, int64, error) { return inUse, 400, nil }}}
 	for _, step := range []struct {
 		inUse, cost int64
 		fits        bool
 		want        Shortage
 	}{{290, 50, false, StoreFull}, {290, 1, true, StoreFull}, {100, 1, true, NoShortage}} {
 		now, inUse = now.Add(time.Second), step.inUse
-		if err := w.quota.take(t.Context(), step.cost); (err == nil) != step.fits || w.Shortage() != step.want {
+		if err := w.quota.charge(t.Context(), step.cost); (err == nil) != step.fits || w.Shortage() != step.want {
 			t.Errorf("%+v: %v, and the shortage is %d", step, err, w.Shortage())
 		}
 	}
@@ -93,9 +93,9 @@ func TestCountInBackground(t *testing.T) {
 	const stored = 1 << 30
 	now := time.Unix(1, 0)
 	var counts []func(context.Context) // they run when the test says so
-	q := quota{most: stored + 1000, now: func() time.Time { return now }, apart: func(do func(context.Context)) { counts = append(counts, do) },
-		count: func(context.Context) (int64, error) { return stored, nil },
-		fill:  func(context.Context) (int64, int64, error) { return stored, 4 * stored, nil }}
+	q := quota{limit: stored + 1000, now: func() time.Time { return now }, spawn: func(do func(context.Context)) { counts = append(counts, do) },
+		count:  func(context.Context) (int64, error) { return stored, nil },
+		dbSize: func(context.Context) (int64, int64, error) { return stored, 4 * stored, nil }}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel() // so a write that waits fails
 	for i, step := range []struct {
@@ -104,14 +104,14 @@ func TestCountInBackground(t *testing.T) {
 		counts, waits bool
 	}{
 		{0, 1, true, false},
-		{history, 1, false, false},
-		{countAtLeast, 1, true, false},
+		{historyRetention, 1, false, false},
+		{maxCountInterval, 1, true, false},
 		{time.Second, 600, false, false},
-		{history, 1, true, false},  // half of what was free is used
-		{history, 500, true, true}, // the old figures would refuse it
+		{historyRetention, 1, true, false},  // half of what was free is used
+		{historyRetention, 500, true, true}, // the old figures would refuse it
 	} {
 		now, counts = now.Add(step.after), nil
-		if err := q.take(ended, step.cost); (err == context.Canceled) != step.waits || (len(counts) == 1) != step.counts {
+		if err := q.charge(ended, step.cost); (err == context.Canceled) != step.waits || (len(counts) == 1) != step.counts {
 			t.Fatalf("step %d, %+v: %v, %d counts", i, step, err, len(counts))
 		}
 		for _, count := range counts {
@@ -121,27 +121,27 @@ func TestCountInBackground(t *testing.T) {
 }
 
 // A wrong password holds up the tries from its address, also right ones, and also if its caller has left.
-func TestTriesWaitInLine(t *testing.T) {
+func TestLoginThrottle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		line, ctx := tries{queues: map[netip.Prefix]*tryQueue{}}, t.Context()
+		line, ctx := loginThrottle{queues: map[netip.Prefix]*loginQueue{}}, t.Context()
 		guesser, other := netip.MustParsePrefix("192.0.2.1/32"), netip.MustParsePrefix("192.0.2.2/32")
 		began := time.Now()
 		left, leave := context.WithCancel(ctx)
-		go line.try(left, ctx, guesser, false)
+		go line.attempt(left, ctx, guesser, false)
 		synctest.Wait()
 		leave()
-		if err := line.try(ctx, ctx, other, true); err != nil || time.Since(began) != 0 {
+		if err := line.attempt(ctx, ctx, other, true); err != nil || time.Since(began) != 0 {
 			t.Errorf("another address: %v after %v", err, time.Since(began))
 		}
-		if err := line.try(ctx, ctx, guesser, true); err != nil || time.Since(began) != wrongPause {
+		if err := line.attempt(ctx, ctx, guesser, true); err != nil || time.Since(began) != wrongPasswordDelay {
 			t.Errorf("the same address: %v after %v", err, time.Since(began))
 		}
 		var all sync.WaitGroup
-		for range mostTries {
-			all.Go(func() { line.try(ctx, ctx, guesser, false) })
+		for range maxPendingLogins {
+			all.Go(func() { line.attempt(ctx, ctx, guesser, false) })
 		}
 		synctest.Wait()
-		if err := line.try(ctx, ctx, guesser, true); err != rpctypes.ErrGRPCRequestTooManyRequests {
+		if err := line.attempt(ctx, ctx, guesser, true); err != rpctypes.ErrGRPCRequestTooManyRequests {
 			t.Errorf("past the limit: %v", err)
 		}
 		all.Wait()
@@ -155,7 +155,7 @@ func TestUnknownFieldsAreDropped(t *testing.T) {
 	wire := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), "k")
 	wire = protowire.AppendString(protowire.AppendTag(wire, 99, protowire.BytesType), "a key of a later version")
 	var r pb.RangeRequest
-	if err := (knownFields{}).Unmarshal(mem.BufferSlice{mem.SliceBuffer(wire)}, &r); err != nil || string(r.Key) != "k" || len(r.ProtoReflect().GetUnknown()) > 0 {
+	if err := (strictCodec{}).Unmarshal(mem.BufferSlice{mem.SliceBuffer(wire)}, &r); err != nil || string(r.Key) != "k" || len(r.ProtoReflect().GetUnknown()) > 0 {
 		t.Errorf("read as %v, %v", &r, err)
 	}
 }

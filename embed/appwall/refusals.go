@@ -13,17 +13,17 @@ import (
 
 // etcd's clients know a refusal for lack of space only by its exact text. So the cause travels beside it, in
 // this trailer. Its values are a wire format.
-const fullKey = "quorate-full"
+const noSpaceTrailer = "quorate-full"
 
-func causes() map[string]error {
+func noSpaceCauses() map[string]error {
 	return map[string]error{"quota": space.ErrQuotaFull, "disk": space.ErrDiskFull}
 }
 
-// tellCause names in the trailer of a call what is full.
-func tellCause(ctx context.Context, err error) {
-	for name, cause := range causes() {
+// setNoSpaceTrailer names in the trailer of a call what is full.
+func setNoSpaceTrailer(ctx context.Context, err error) {
+	for name, cause := range noSpaceCauses() {
 		if space.Cause(err) == cause {
-			_ = grpc.SetTrailer(ctx, metadata.Pairs(fullKey, name)) // the refusal is as true without it
+			_ = grpc.SetTrailer(ctx, metadata.Pairs(noSpaceTrailer, name)) // the refusal is as true without it
 		}
 	}
 }
@@ -39,15 +39,15 @@ func nameRefusals(wanted func(context.Context) bool) grpc.DialOption {
 		}
 		var trailer metadata.MD
 		err := next(ctx, method, in, out, cc, append(o[:len(o):len(o)], grpc.Trailer(&trailer))...)
-		if name := trailer[fullKey]; errors.Is(err, rpctypes.ErrGRPCNoSpace) && len(name) == 1 && causes()[name[0]] != nil {
-			return fullError{causes()[name[0]]}
+		if name := trailer[noSpaceTrailer]; errors.Is(err, rpctypes.ErrGRPCNoSpace) && len(name) == 1 && noSpaceCauses()[name[0]] != nil {
+			return noSpaceError{noSpaceCauses()[name[0]]}
 		}
 		return err
 	})
 }
 
-// A fullError is one of the refusals of package space, with the gRPC status of etcd's error.
-type fullError struct{ cause error }
+// A noSpaceError is one of the refusals of package space, with the gRPC status of etcd's error.
+type noSpaceError struct{ cause error }
 
-func (e fullError) Error() string   { return e.cause.Error() }
-func (e fullError) Unwrap() []error { return []error{e.cause, rpctypes.ErrGRPCNoSpace} }
+func (e noSpaceError) Error() string   { return e.cause.Error() }
+func (e noSpaceError) Unwrap() []error { return []error{e.cause, rpctypes.ErrGRPCNoSpace} }

@@ -45,11 +45,11 @@ import (
 )
 
 const (
-	answerTimeout = 7 * time.Second // the same as etcd's request timeout
-	maxStreams    = 4096            // concurrent calls on one connection
-	workers       = 32              // goroutines that keep their stacks from call to call
-	frozenAfter   = 5 * time.Minute // of silence, and again without an answer to a ping; then a caller's memory is freed
-	window        = 256 << 10       // a fixed window avoids the pings that gRPC sends to size it
+	requestTimeout    = 7 * time.Second // the same as etcd's request timeout
+	maxStreams        = 4096            // concurrent calls on one connection
+	streamWorkers     = 32              // goroutines that keep their stacks from call to call
+	idleClientTimeout = 5 * time.Minute // of silence, and again without an answer to a ping; then a caller's memory is freed
+	windowSize        = 256 << 10       // a fixed window avoids the pings that gRPC sends to size it
 )
 
 // Config describes one application on one node.
@@ -96,29 +96,29 @@ type World struct {
 	cfg       Config
 	namespace namespace
 	part      Part
-	leases    leases
+	leases    leaseOwner
 	quota     quota
-	memory    memory
-	calls     calls
-	tries     tries
-	arrival   arrival
+	memory    memoryBudgets
+	metrics   callMetrics
+	logins    loginThrottle
+	imported  importTracker
 
-	exporting chan struct{}          // a mutex: one snapshot at a time
-	unlike    atomic.Pointer[[]Port] // see Unlike
+	exporting  chan struct{}          // a mutex: one snapshot at a time
+	mismatched atomic.Pointer[[]Port] // see Unlike
 
 	kv          pb.KVClient
 	watch       pb.WatchClient
 	lease       pb.LeaseClient
 	maintenance pb.MaintenanceClient
 
-	server *grpc.Server
-	pipe   *bufconn.Listener // connects the clients own and json to server, which prefixes their keys
-	own    *clientv3.Client
-	json   *grpc.ClientConn
+	server      *grpc.Server
+	pipe        *bufconn.Listener // connects the clients own and json to server, which prefixes their keys
+	client      *clientv3.Client
+	gatewayConn *grpc.ClientConn
 
-	life context.Context
-	end  context.CancelFunc
-	work sync.WaitGroup
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
 }
 
 // New returns a World that serves nobody yet. The caller closes it.
@@ -132,30 +132,30 @@ func New(cfg Config) (*World, error) {
 		kv: pb.NewKVClient(cfg.Store), watch: pb.NewWatchClient(cfg.Store), lease: pb.NewLeaseClient(cfg.Store), maintenance: pb.NewMaintenanceClient(cfg.Store),
 	}
 	w.leases.part = w.part
-	w.quota = quota{most: cfg.Quota, request: cfg.MaxRequest, count: w.count, fill: w.fill, now: time.Now, often: cfg.CountOften, apart: w.apart}
-	w.tries.queues, w.exporting = map[netip.Prefix]*tryQueue{}, make(chan struct{}, 1)
-	w.memory.streams = bounds.Streams{Who: "application " + cfg.Name, MostStreams: mostOpenStreams, MostWatches: mostWatches}
-	w.calls = newCalls()
+	w.quota = quota{limit: cfg.Quota, maxRequest: cfg.MaxRequest, count: w.countBytes, dbSize: w.dbSize, now: time.Now, countOften: cfg.CountOften, spawn: w.spawn}
+	w.logins.queues, w.exporting = map[netip.Prefix]*loginQueue{}, make(chan struct{}, 1)
+	w.memory.streams = bounds.Streams{Who: "application " + cfg.Name, MostStreams: maxOpenStreams, MostWatches: maxWatches}
+	w.metrics = newCallMetrics()
 	dial := []grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return w.pipe.DialContext(ctx) }),
 	}
 	var err error
-	if w.json, err = grpc.NewClient("passthrough:///app", append(dial, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))...); err != nil {
+	if w.gatewayConn, err = grpc.NewClient("passthrough:///app", append(dial, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))...); err != nil {
 		return nil, fmt.Errorf("connect the gateway: %w", err)
 	}
-	if w.own, err = clientv3.New(clientv3.Config{Endpoints: []string{"in-process"}, DialOptions: append(dial, nameRefusals(func(context.Context) bool { return true })), Logger: zap.NewNop()}); err != nil {
-		w.json.Close()
+	if w.client, err = clientv3.New(clientv3.Config{Endpoints: []string{"in-process"}, DialOptions: append(dial, nameRefusals(func(context.Context) bool { return true })), Logger: zap.NewNop()}); err != nil {
+		w.gatewayConn.Close()
 		return nil, fmt.Errorf("connect the application's own client: %w", err)
 	}
-	w.life, w.end = context.WithCancel(context.Background())
+	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.server = grpc.NewServer(
-		grpc.ForceServerCodecV2(knownFields{encoding.GetCodecV2(protocodec.Name)}),
+		grpc.ForceServerCodecV2(strictCodec{encoding.GetCodecV2(protocodec.Name)}),
 		grpc.MaxRecvMsgSize(int(cfg.MaxRequest)+512<<10), grpc.MaxSendMsgSize(math.MaxInt32), grpc.MaxConcurrentStreams(maxStreams),
-		grpc.NumStreamWorkers(workers), grpc.StaticStreamWindowSize(window), grpc.StaticConnWindowSize(4*window), grpc.WaitForHandlers(true),
+		grpc.NumStreamWorkers(streamWorkers), grpc.StaticStreamWindowSize(windowSize), grpc.StaticConnWindowSize(4*windowSize), grpc.WaitForHandlers(true),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: frozenAfter, Timeout: frozenAfter}),
-		grpc.UnaryInterceptor(w.unary), grpc.ChainStreamInterceptor(w.streaming, w.memory.streams.Intercept),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: idleClientTimeout, Timeout: idleClientTimeout}),
+		grpc.UnaryInterceptor(w.interceptUnary), grpc.ChainStreamInterceptor(w.interceptStream, w.memory.streams.Intercept),
 	)
 	pb.RegisterKVServer(w.server, kvService{World: w})
 	pb.RegisterWatchServer(w.server, &watchService{World: w})
@@ -163,39 +163,39 @@ func New(cfg Config) (*World, error) {
 	pb.RegisterClusterServer(w.server, clusterService{World: w})
 	pb.RegisterMaintenanceServer(w.server, maintenanceService{World: w})
 	pb.RegisterAuthServer(w.server, authService{World: w})
-	v3lockpb.RegisterLockServer(w.server, v3lock.NewLockServer(w.own))
-	v3electionpb.RegisterElectionServer(w.server, v3election.NewElectionServer(w.own))
+	v3lockpb.RegisterLockServer(w.server, v3lock.NewLockServer(w.client))
+	v3electionpb.RegisterElectionServer(w.server, v3election.NewElectionServer(w.client))
 	healthpb.RegisterHealthServer(w.server, health.NewServer())
-	w.work.Go(func() { w.server.Serve(w.pipe) })
+	w.wg.Go(func() { w.server.Serve(w.pipe) })
 	if cfg.Moving {
-		w.work.Go(w.followImport)
+		w.wg.Go(w.pollImport)
 	}
 	return w, nil
 }
 
 // Serve answers gRPC on l, until l or the World is closed.
 func (w *World) Serve(l net.Listener) {
-	w.work.Go(func() {
-		w.server.Serve(countingListener{listen.Until(w.life, l), &w.memory.arriving, &w.memory.announced})
+	w.wg.Go(func() {
+		w.server.Serve(countingListener{listen.Until(w.ctx, l), &w.memory.inbound, &w.memory.reserved})
 	})
 }
 
 // Client returns an etcd client that sees only the application's keys. It ends when the World is closed.
-func (w *World) Client() *clientv3.Client { return w.own }
+func (w *World) Client() *clientv3.Client { return w.client }
 
 // Close ends all calls and connections, and waits for them.
 func (w *World) Close() {
-	w.end()
-	w.own.Close()
-	w.json.Close()
+	w.cancel()
+	w.client.Close()
+	w.gatewayConn.Close()
 	w.server.Stop()
-	w.work.Wait()
+	w.wg.Wait()
 }
 
-// knownFields drops from each request the fields that this build does not know.
-type knownFields struct{ encoding.CodecV2 }
+// strictCodec drops from each request the fields that this build does not know.
+type strictCodec struct{ encoding.CodecV2 }
 
-func (c knownFields) Unmarshal(data mem.BufferSlice, v any) error {
+func (c strictCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	m, ok := v.(proto.Message)
 	if !ok {
 		return c.CodecV2.Unmarshal(data, v)
@@ -203,77 +203,77 @@ func (c knownFields) Unmarshal(data mem.BufferSlice, v any) error {
 	buf := data.MaterializeToBuffer(mem.DefaultBufferPool())
 	defer buf.Free()
 	if isStub(buf) {
-		m.ProtoReflect().SetUnknown(refusalMark)
+		m.ProtoReflect().SetUnknown(rejectionMarker)
 		return nil
 	}
 	return proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(buf.ReadOnlyData(), m)
 }
 
-// unary gives a call the same timeout as etcd does. Without that timeout, the node's own client would wait
+// interceptUnary gives a call the same timeout as etcd does. Without that timeout, the node's own client would wait
 // for a majority for ever.
-func (w *World) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (_ any, err error) {
-	ended := w.calls.begin("unary", info.FullMethod)
-	defer func() { ended(err) }()
-	if wasCrowdedOut(req) {
+func (w *World) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (_ any, err error) {
+	observe := w.metrics.begin("unary", info.FullMethod)
+	defer func() { observe(err) }()
+	if wasRejectedEarly(req) {
 		return nil, rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	if err := w.enter(ctx, info.FullMethod); err != nil {
+	if err := w.admitRPC(ctx, info.FullMethod); err != nil {
 		return nil, err
 	}
-	bound := passed(ctx)
+	callCtx := storeContext(ctx)
 	if strings.HasPrefix(info.FullMethod, "/etcdserverpb.") { // the other services may wait for locks
 		var cancel context.CancelFunc
-		bound, cancel = context.WithTimeout(bound, answerTimeout)
+		callCtx, cancel = context.WithTimeout(callCtx, requestTimeout)
 		defer cancel()
 	}
-	answer, err := w.bounded(bound, req, next)
+	resp, err := w.serveLimited(callCtx, req, next)
 	switch {
 	case err == nil:
-		return answer, nil
-	case bound.Err() != nil && ctx.Err() == nil:
+		return resp, nil
+	case callCtx.Err() != nil && ctx.Err() == nil:
 		return nil, rpctypes.ErrGRPCTimeout
 	case space.Cause(err) != nil:
-		tellCause(ctx, err)
+		setNoSpaceTrailer(ctx, err)
 	}
-	return nil, onWire(ctx, info.FullMethod, err)
+	return nil, toStatusError(ctx, info.FullMethod, err)
 }
 
-func (w *World) streaming(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) (err error) {
+func (w *World) interceptStream(srv any, s grpc.ServerStream, info *grpc.StreamServerInfo, next grpc.StreamHandler) (err error) {
 	kind := "server_stream"
 	if info.IsClientStream {
 		kind = "bidi_stream"
 	}
-	ended := w.calls.begin(kind, info.FullMethod)
-	defer func() { ended(err) }()
-	if err := w.enter(s.Context(), info.FullMethod); err != nil {
+	observe := w.metrics.begin(kind, info.FullMethod)
+	defer func() { observe(err) }()
+	if err := w.admitRPC(s.Context(), info.FullMethod); err != nil {
 		return err
 	}
 	if err := next(srv, boundedStream{s, w}); err != nil {
-		return onWire(s.Context(), info.FullMethod, err)
+		return toStatusError(s.Context(), info.FullMethod, err)
 	}
 	return nil
 }
 
-// enter lets a call in if it has the token, the gate is open, and the import is there.
-func (w *World) enter(ctx context.Context, method string) error {
-	if err := w.admitCall(ctx, method); err != nil {
+// admitRPC lets a call in if it has the token, the gate is open, and the import is there.
+func (w *World) admitRPC(ctx context.Context, method string) error {
+	if err := w.authorize(ctx, method); err != nil {
 		return err
 	}
-	if err := w.cfg.Gate.pass(ctx); err != nil {
-		return onWire(ctx, method, err)
+	if err := w.cfg.Gate.awaitOpen(ctx); err != nil {
+		return toStatusError(ctx, method, err)
 	}
 	if err := w.awaitImport(ctx); err != nil {
-		return onWire(ctx, method, err)
+		return toStatusError(ctx, method, err)
 	}
 	return nil
 }
 
-// apart runs do on a goroutine of its own, which ends with the World.
-func (w *World) apart(do func(context.Context)) { w.work.Go(func() { do(w.life) }) }
+// spawn runs do on a goroutine of its own, which ends with the World.
+func (w *World) spawn(do func(context.Context)) { w.wg.Go(func() { do(w.ctx) }) }
 
-// passed returns the context for a call to the store. Of the caller's metadata it keeps only the require-leader
+// storeContext returns the context for a call to the store. Of the caller's metadata it keeps only the require-leader
 // flag, and the mark of a write that frees space.
-func passed(ctx context.Context) context.Context {
+func storeContext(ctx context.Context) context.Context {
 	if space.MayUseReserve(ctx) {
 		ctx = space.Reserve(ctx)
 	}
@@ -283,16 +283,16 @@ func passed(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
 }
 
-// onWire returns err as etcd would send it. ctx is the caller's context.
-func onWire(ctx context.Context, method string, err error) error {
+// toStatusError returns err as etcd would send it. ctx is the caller's context.
+func toStatusError(ctx context.Context, method string, err error) error {
 	var known rpctypes.EtcdError
-	_, coded := status.FromError(err)
+	_, isStatus := status.FromError(err)
 	switch {
 	case status.Code(err) == codes.Unimplemented:
-		return clusterCall(method)
+		return clusterCallError(method)
 	case errors.As(err, &known):
 		return status.Error(known.Code(), known.Error())
-	case coded:
+	case isStatus:
 		return err
 	case errors.Is(err, failure.ErrStopped):
 		return rpctypes.ErrGRPCStopped
@@ -302,8 +302,8 @@ func onWire(ctx context.Context, method string, err error) error {
 	return status.FromContextError(err).Err()
 }
 
-// clusterCall is the answer to a call that concerns the whole cluster.
-func clusterCall(method string) error {
+// clusterCallError is the answer to a call that concerns the whole cluster.
+func clusterCallError(method string) error {
 	name := method[strings.LastIndexByte(method, '/')+1:]
 	do := "the node does that automatically"
 	switch {

@@ -40,7 +40,7 @@ func check(err error) {
 	}
 }
 
-func bounded(t *testing.T) context.Context {
+func testContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Minute)
 	t.Cleanup(cancel)
 	return ctx
@@ -61,7 +61,7 @@ func startWith(t *testing.T, database int64, apps ...node.App) *node.Node {
 func startOn(t *testing.T, cfg node.Config) *node.Node {
 	n := must(node.Start(t.Context(), cfg))
 	t.Cleanup(func() { n.Close() })
-	check(n.Ready(bounded(t)))
+	check(n.Ready(testContext(t)))
 	return n
 }
 
@@ -78,7 +78,7 @@ func connect(t *testing.T, n *node.Node, app string) *grpc.ClientConn {
 // The keys in the store are a format that stays.
 func TestStoredKeys(t *testing.T) {
 	t.Parallel()
-	ctx, n := bounded(t), start(t, node.App{Name: "shop"})
+	ctx, n := testContext(t), start(t, node.App{Name: "shop"})
 	conn := connect(t, n, "shop")
 	lease := must(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3600})).ID
 	must(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("/k")}))
@@ -98,7 +98,7 @@ func TestStoredKeys(t *testing.T) {
 // Calls that concern the whole cluster are refused or harmless, and etcd's own locks stay inside.
 func TestOtherCalls(t *testing.T) {
 	t.Parallel()
-	ctx, n := bounded(t), start(t, node.App{Name: "a"}, node.App{Name: "b"})
+	ctx, n := testContext(t), start(t, node.App{Name: "a"}, node.App{Name: "b"})
 	a, b := connect(t, n, "a"), connect(t, n, "b")
 	served := []string{"MemberList", "Status", "Alarm", "AuthStatus", "Authenticate", "Defragment"}
 	for _, service := range []grpc.ServiceDesc{pb.Cluster_ServiceDesc, pb.Maintenance_ServiceDesc, pb.Auth_ServiceDesc} {
@@ -157,7 +157,7 @@ func flood(t *testing.T, ctx context.Context, kv pb.KVClient, r *pb.PutRequest, 
 func TestQuota(t *testing.T) {
 	t.Parallel()
 	const quota = 1 << 20
-	ctx, n := bounded(t), start(t, node.App{Name: "flood", Quota: quota}, node.App{Name: "again", Quota: quota}, node.App{Name: "calm"})
+	ctx, n := testContext(t), start(t, node.App{Name: "flood", Quota: quota}, node.App{Name: "again", Quota: quota}, node.App{Name: "calm"})
 	conn, calm := connect(t, n, "flood"), pb.NewKVClient(connect(t, n, "calm"))
 	kv, large := pb.NewKVClient(conn), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 100<<10)}
 	calmWrites := func() { must(calm.Put(ctx, &pb.PutRequest{Key: []byte("k")})) }
@@ -190,9 +190,9 @@ func TestQuota(t *testing.T) {
 }
 
 // Whatever their quotas, applications leave a quarter of the database to the cluster.
-func TestRoomForTheCluster(t *testing.T) {
+func TestSpaceReservedForCluster(t *testing.T) {
 	t.Parallel()
-	ctx, n := bounded(t), startWith(t, 32<<20, node.App{Name: "a"})
+	ctx, n := testContext(t), startWith(t, 32<<20, node.App{Name: "a"})
 	for i := range 780 { // small values in order, so that the file has few gaps
 		must(n.Etcd().Put(ctx, fmt.Sprintf("%03d", i), strings.Repeat("x", 32<<10)))
 	}
@@ -206,7 +206,7 @@ func TestRoomForTheCluster(t *testing.T) {
 }
 
 // A snapshot that would take the disk's reserve is refused, and leaves no file.
-func TestSnapshotWithoutRoom(t *testing.T) {
+func TestSnapshotWithoutDiskSpace(t *testing.T) {
 	dir := t.TempDir()
 	w := must(appwall.New(appwall.Config{
 		Name: "shop", Quota: 1 << 20, Store: start(t).Etcd().ActiveConnection(), Log: slog.New(slog.DiscardHandler),
@@ -214,7 +214,7 @@ func TestSnapshotWithoutRoom(t *testing.T) {
 		Scratch:  func() (*os.File, error) { return os.CreateTemp(dir, "") }, KeepFree: 1 << 60,
 	}))
 	defer w.Close()
-	in := must(pb.NewMaintenanceClient(w.Client().ActiveConnection()).Snapshot(bounded(t), &pb.SnapshotRequest{}))
+	in := must(pb.NewMaintenanceClient(w.Client().ActiveConnection()).Snapshot(testContext(t), &pb.SnapshotRequest{}))
 	if _, err := in.Recv(); err == nil || !strings.Contains(err.Error(), "not enough space for a snapshot") {
 		t.Errorf("the snapshot ends with %v", err)
 	}
@@ -224,9 +224,9 @@ func TestSnapshotWithoutRoom(t *testing.T) {
 }
 
 // An application can shorten its own leases, and no others.
-func TestMarksOfLeases(t *testing.T) {
+func TestLeaseMarks(t *testing.T) {
 	t.Parallel()
-	ctx, n := bounded(t), start(t, node.App{Name: "shop"})
+	ctx, n := testContext(t), start(t, node.App{Name: "shop"})
 	conn := connect(t, n, "shop")
 	mark := func(m leasemark.Mark, on int64) error {
 		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(m.Key()), Value: []byte(m.Value()), Lease: on})

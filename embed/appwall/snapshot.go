@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	snapshotPart   = 256 << 10
-	snapshotTries  = 3           // a compaction may take the revision away while it is read
-	snapshotUnread = time.Minute // then a caller that reads nothing loses the mutex of snapshots
+	snapshotChunkBytes  = 256 << 10
+	maxSnapshotAttempts = 3           // a compaction may take the revision away while it is read
+	snapshotSendTimeout = time.Minute // then a caller that reads nothing loses the mutex of snapshots
 )
 
 // Snapshot sends a snapshot that holds the application's data alone. A stock etcd can restore it.
@@ -34,17 +34,17 @@ func (s maintenanceService) Snapshot(_ *pb.SnapshotRequest, out pb.Maintenance_S
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	s.work.Go(func() { // Send blocks until the caller reads, or until this handler returns
+	s.wg.Go(func() { // Send blocks until the caller reads, or until this handler returns
 		defer func() { <-s.exporting }()
 		f, err := s.export(ctx)
-		for try := 1; try < snapshotTries && rpctypes.Error(err) == rpctypes.ErrCompacted; try++ {
+		for try := 1; try < maxSnapshotAttempts && rpctypes.Error(err) == rpctypes.ErrCompacted; try++ {
 			f, err = s.export(ctx)
 		}
 		if err == nil {
 			defer f.Close()
-			err = send(f, func(a *pb.SnapshotResponse) error {
-				defer time.AfterFunc(snapshotUnread, func() { cancel(context.DeadlineExceeded) }).Stop()
-				return out.Send(a)
+			err = sendSnapshot(f, func(resp *pb.SnapshotResponse) error {
+				defer time.AfterFunc(snapshotSendTimeout, func() { cancel(context.DeadlineExceeded) }).Stop()
+				return out.Send(resp)
 			})
 		}
 		cancel(err)
@@ -56,15 +56,15 @@ func (s maintenanceService) Snapshot(_ *pb.SnapshotRequest, out pb.Maintenance_S
 	return nil
 }
 
-// send sends a file and then its checksum, as etcd does. It returns io.EOF at the end.
-func send(f *os.File, to func(*pb.SnapshotResponse) error) error {
+// sendSnapshot sends a file and then its checksum, as etcd does. It returns io.EOF at the end.
+func sendSnapshot(f *os.File, to func(*pb.SnapshotResponse) error) error {
 	fi, err := f.Stat()
 	if err != nil {
 		return err
 	}
 	sum := sha256.New()
 	for left := fi.Size(); left > 0; {
-		part := make([]byte, min(left, snapshotPart))
+		part := make([]byte, min(left, snapshotChunkBytes))
 		if _, err := io.ReadFull(f, part); err != nil {
 			return fmt.Errorf("read the snapshot: %v", err)
 		}
@@ -83,8 +83,8 @@ func send(f *os.File, to func(*pb.SnapshotResponse) error) error {
 // export writes the application's keys and leases into a file without a name, as of one revision and without
 // history. The caller closes the file.
 func (w *World) export(ctx context.Context) (_ *os.File, err error) {
-	bound, cancel := context.WithTimeout(ctx, answerTimeout)
-	leases, err := w.part.leases(bound)
+	callCtx, cancel := context.WithTimeout(ctx, requestTimeout)
+	leases, err := w.part.leases(callCtx)
 	cancel()
 	if err != nil {
 		return nil, err
@@ -102,7 +102,7 @@ func (w *World) export(ctx context.Context) (_ *os.File, err error) {
 			f.Close()
 		}
 	}()
-	room := func(written int64) error {
+	checkSpace := func(written int64) error {
 		free, err := memberdir.FreeBytes(f.Name())
 		if need := max(0, size-written) + w.cfg.KeepFree; err == nil && free < need {
 			return status.Errorf(codes.ResourceExhausted, "there is not enough space for a snapshot: the node's disk has %d MiB free, and the snapshot and the reserve for writes need %d MiB", free>>20, need>>20)
@@ -110,9 +110,9 @@ func (w *World) export(ctx context.Context) (_ *os.File, err error) {
 		return nil
 	}
 	return f, etcdfile.Write(f.Name(), func() { os.Remove(f.Name()) }, func(to *etcdfile.Writer) error {
-		to.Stepped = room
-		if room(0) != nil {
-			return room(0)
+		to.Stepped = checkSpace
+		if checkSpace(0) != nil {
+			return checkSpace(0)
 		}
 		return w.exportTo(ctx, to, leases)
 	})
@@ -120,12 +120,12 @@ func (w *World) export(ctx context.Context) (_ *os.File, err error) {
 
 // exportTo writes the keys at the revision at which the leases were listed, so that each key's lease is there.
 func (w *World) exportTo(ctx context.Context, to *etcdfile.Writer, leases *pb.LeaseLeasesResponse) error {
-	at := leases.Header.Revision
+	rev := leases.Header.Revision
 	to.OfApp(w.cfg.Name)
-	to.Compacted(at, at)
+	to.Compacted(rev, rev)
 	var sub int64
-	err := stream(ctx, w.kv, &pb.RangeRequest{Key: w.namespace.prefix, RangeEnd: w.namespace.end, Revision: at}, func(a *pb.RangeStreamResponse) (err error) {
-		for _, kv := range a.GetRangeResponse().GetKvs() {
+	err := forEachChunk(ctx, w.kv, &pb.RangeRequest{Key: w.namespace.prefix, RangeEnd: w.namespace.end, Revision: rev}, func(resp *pb.RangeStreamResponse) (err error) {
+		for _, kv := range resp.GetRangeResponse().GetKvs() {
 			w.namespace.strip(kv)
 			err = to.Change(etcdfile.Change{Revision: kv.ModRevision, Sub: sub, KV: kv})
 			sub++
@@ -136,13 +136,13 @@ func (w *World) exportTo(ctx context.Context, to *etcdfile.Writer, leases *pb.Le
 		return err
 	}
 	for _, l := range leases.Leases {
-		bound, cancel := context.WithTimeout(ctx, answerTimeout)
-		a, err := w.lease.LeaseTimeToLive(bound, &pb.LeaseTimeToLiveRequest{ID: l.ID})
+		callCtx, cancel := context.WithTimeout(ctx, requestTimeout)
+		resp, err := w.lease.LeaseTimeToLive(callCtx, &pb.LeaseTimeToLiveRequest{ID: l.ID})
 		cancel()
 		if err != nil && !errors.Is(rpctypes.Error(err), rpctypes.ErrLeaseNotFound) {
 			return err
 		}
-		to.Lease(etcdfile.Lease{ID: l.ID, TTL: max(1, a.GetGrantedTTL())}) // one that has ended meanwhile ends there too, with its keys
+		to.Lease(etcdfile.Lease{ID: l.ID, TTL: max(1, resp.GetGrantedTTL())}) // one that has ended meanwhile ends there too, with its keys
 	}
 	return nil
 }

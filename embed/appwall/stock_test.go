@@ -28,9 +28,9 @@ var neighbours = []string{"\x00", "a", "z", "\xff", "/quorate/app", "/quorate/ap
 
 // The same random calls go to an application and to a stock etcd. All answers, refusals and events must
 // be alike, but for revisions and the IDs of leases. No neighbour may be seen or changed.
-func TestAsAStockEtcd(t *testing.T) {
+func TestMatchesStockEtcd(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
+	ctx := testContext(t)
 	n := start(t, node.App{Name: "patroni"})
 	foreign := must(n.Etcd().Grant(ctx, 3600)).ID
 	for _, key := range neighbours {
@@ -47,7 +47,7 @@ func TestAsAStockEtcd(t *testing.T) {
 		s.watch(ctx, "/", "")
 	}
 
-	calls := caller{rand.New(rand.NewPCG(7, 7))}
+	calls := requestGenerator{rand.New(rand.NewPCG(7, 7))}
 	answers := 0
 	refusals := 0
 	for range 1500 {
@@ -112,89 +112,89 @@ func startStockIn(t *testing.T, dir string, configure func(*etcd.Config)) (_ *gr
 	return dial(t, e.Clients[0].Addr().String()), stop
 }
 
-// A caller makes up requests, on few keys, so that they meet.
-type caller struct{ *rand.Rand }
+// A requestGenerator makes up requests, on few keys, so that they meet.
+type requestGenerator struct{ *rand.Rand }
 
 var (
 	someKeys = []string{"", "\x00", "a", "ab", "a/", "b", "/", "/x", "\xff", "\xff\xff", "/quorate/app/a/x", "0", "../a", "/quorate/v1/lock/x/1"}
 	someEnds = append([]string{"", "", "", "\x00", "\x00", "\x00\x00", "c"}, someKeys...)
 )
 
-func (c caller) key() []byte   { return []byte(someKeys[c.IntN(len(someKeys))]) }
-func (c caller) end() []byte   { return []byte(someEnds[c.IntN(len(someEnds))]) }
-func (c caller) value() []byte { return fmt.Append(nil, c.IntN(4)) }
-func (c caller) lease() int64  { return 1 + c.Int64N(3) }
-func (c caller) oneIn(n int) bool {
-	return c.IntN(n) == 0
+func (g requestGenerator) key() []byte   { return []byte(someKeys[g.IntN(len(someKeys))]) }
+func (g requestGenerator) end() []byte   { return []byte(someEnds[g.IntN(len(someEnds))]) }
+func (g requestGenerator) value() []byte { return fmt.Append(nil, g.IntN(4)) }
+func (g requestGenerator) lease() int64  { return 1 + g.Int64N(3) }
+func (g requestGenerator) oneIn(n int) bool {
+	return g.IntN(n) == 0
 }
 
-func (c caller) next() proto.Message {
-	switch n := c.IntN(40); {
+func (g requestGenerator) next() proto.Message {
+	switch n := g.IntN(40); {
 	case n < 12:
-		return c.put()
+		return g.put()
 	case n < 18:
-		return &pb.RangeRequest{Key: c.key(), RangeEnd: c.end(), Limit: c.Int64N(4), KeysOnly: c.oneIn(4), CountOnly: c.oneIn(5),
-			SortOrder: pb.RangeRequest_SortOrder(c.IntN(3)), SortTarget: pb.RangeRequest_SortTarget(c.IntN(5))}
+		return &pb.RangeRequest{Key: g.key(), RangeEnd: g.end(), Limit: g.Int64N(4), KeysOnly: g.oneIn(4), CountOnly: g.oneIn(5),
+			SortOrder: pb.RangeRequest_SortOrder(g.IntN(3)), SortTarget: pb.RangeRequest_SortTarget(g.IntN(5))}
 	case n < 20: // as a stream: see call
-		return &pb.RangeRequest{Key: c.key(), RangeEnd: c.end(), Serializable: true}
+		return &pb.RangeRequest{Key: g.key(), RangeEnd: g.end(), Serializable: true}
 	case n < 23:
-		return &pb.DeleteRangeRequest{Key: c.key(), RangeEnd: c.end(), PrevKv: c.oneIn(2)}
+		return &pb.DeleteRangeRequest{Key: g.key(), RangeEnd: g.end(), PrevKv: g.oneIn(2)}
 	case n == 23:
-		return &pb.LeaseRevokeRequest{ID: c.lease()}
+		return &pb.LeaseRevokeRequest{ID: g.lease()}
 	case n == 24:
-		return &pb.LeaseTimeToLiveRequest{ID: c.lease(), Keys: true}
+		return &pb.LeaseTimeToLiveRequest{ID: g.lease(), Keys: true}
 	case n == 25:
-		return &pb.LeaseKeepAliveRequest{ID: c.lease()}
+		return &pb.LeaseKeepAliveRequest{ID: g.lease()}
 	case n == 26:
 		return &pb.LeaseLeasesRequest{}
 	}
-	return c.txn(0)
+	return g.txn(0)
 }
 
-func (c caller) put() *pb.PutRequest {
-	r := &pb.PutRequest{Key: c.key(), Value: c.value(), PrevKv: c.oneIn(2)}
-	switch c.IntN(10) {
+func (g requestGenerator) put() *pb.PutRequest {
+	r := &pb.PutRequest{Key: g.key(), Value: g.value(), PrevKv: g.oneIn(2)}
+	switch g.IntN(10) {
 	case 0:
 		r.IgnoreLease = true
 	case 1:
 		r.IgnoreValue, r.Value = true, nil
 	case 2, 3, 4:
-		r.Lease = c.lease()
+		r.Lease = g.lease()
 	}
 	return r
 }
 
-func (c caller) txn(depth int) *pb.TxnRequest {
+func (g requestGenerator) txn(depth int) *pb.TxnRequest {
 	r := &pb.TxnRequest{}
-	for range c.IntN(3) {
-		r.Compare = append(r.Compare, &pb.Compare{Key: c.key(), RangeEnd: c.end(), Target: pb.Compare_VALUE,
-			Result: pb.Compare_CompareResult(c.IntN(4)), TargetUnion: &pb.Compare_Value{Value: c.value()}})
+	for range g.IntN(3) {
+		r.Compare = append(r.Compare, &pb.Compare{Key: g.key(), RangeEnd: g.end(), Target: pb.Compare_VALUE,
+			Result: pb.Compare_CompareResult(g.IntN(4)), TargetUnion: &pb.Compare_Value{Value: g.value()}})
 	}
-	for range c.IntN(3) {
-		r.Success = append(r.Success, c.op(depth))
+	for range g.IntN(3) {
+		r.Success = append(r.Success, g.op(depth))
 	}
-	for range c.IntN(3) {
-		r.Failure = append(r.Failure, c.op(depth))
+	for range g.IntN(3) {
+		r.Failure = append(r.Failure, g.op(depth))
 	}
 	return r
 }
 
-func (c caller) op(depth int) *pb.RequestOp {
-	switch n := c.IntN(41); {
+func (g requestGenerator) op(depth int) *pb.RequestOp {
+	switch n := g.IntN(41); {
 	case n < 16:
-		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: c.put()}}
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: g.put()}}
 	case n < 22:
-		end := c.end()
+		end := g.end()
 		if string(end) == "\x00" { // the known difference: etcd overlooks that this overlaps with a put
 			end = nil
 		}
-		return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: c.key(), RangeEnd: end, PrevKv: true}}}
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: g.key(), RangeEnd: end, PrevKv: true}}}
 	case n < 30 && depth < 2:
-		return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: c.txn(depth + 1)}}
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: g.txn(depth + 1)}}
 	case n == 40:
 		return &pb.RequestOp{}
 	}
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: c.key(), RangeEnd: c.end()}}}
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: g.key(), RangeEnd: g.end()}}}
 }
 
 // A side is one of the two that are compared.

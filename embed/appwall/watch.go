@@ -25,7 +25,7 @@ type watchService struct {
 func (s *watchService) Watch(out pb.Watch_WatchServer) error {
 	// A request for progress reaches all watches with the same metadata, so each stream gets unique
 	// metadata.
-	ctx := metadata.AppendToOutgoingContext(passed(out.Context()), "quorate-app-stream", s.cfg.Name+"/"+strconv.FormatInt(s.streams.Add(1), 10))
+	ctx := metadata.AppendToOutgoingContext(storeContext(out.Context()), "quorate-app-stream", s.cfg.Name+"/"+strconv.FormatInt(s.streams.Add(1), 10))
 	ctx, cancel := context.WithCancelCause(s.memory.events.In(ctx)) // strip changes no bytes
 	defer cancel(nil)
 	in, err := s.watch.Watch(ctx)
@@ -33,44 +33,44 @@ func (s *watchService) Watch(out pb.Watch_WatchServer) error {
 		return err
 	}
 	var fragments atomic.Bool // a watch of this stream has asked for them
-	s.work.Go(func() {        // this goroutine ends at the latest when the handler returns
-		if err := s.ask(out, in, &fragments); !errors.Is(err, io.EOF) { // JSON clients send once, then only read
+	s.wg.Go(func() {          // this goroutine ends at the latest when the handler returns
+		if err := s.forwardRequests(out, in, &fragments); !errors.Is(err, io.EOF) { // JSON clients send once, then only read
 			cancel(err)
 		}
 	})
 	for {
-		a, err := in.Recv()
+		resp, err := in.Recv()
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case err != nil:
 			return err
-		case a.CancelReason == rpctypes.ErrStopped.Error(): // clients resume only if the whole stream ends
+		case resp.CancelReason == rpctypes.ErrStopped.Error(): // clients resume only if the whole stream ends
 			return rpctypes.ErrGRPCStopped
-		case a.CancelReason == rpctypes.ErrNoLeader.Error():
+		case resp.CancelReason == rpctypes.ErrNoLeader.Error():
 			return rpctypes.ErrGRPCNoLeader
 		}
-		for _, e := range a.Events {
+		for _, e := range resp.Events {
 			s.namespace.strip(e.Kv, e.PrevKv)
 		}
 		for fragments.Load() {
-			n := fitting(a.Events)
-			if n == len(a.Events) {
+			n := fragmentLen(resp.Events)
+			if n == len(resp.Events) {
 				break
 			}
-			if err := out.Send(&pb.WatchResponse{Header: a.Header, WatchId: a.WatchId, Events: a.Events[:n], Fragment: true}); err != nil {
+			if err := out.Send(&pb.WatchResponse{Header: resp.Header, WatchId: resp.WatchId, Events: resp.Events[:n], Fragment: true}); err != nil {
 				return err
 			}
-			a.Events = a.Events[n:]
+			resp.Events = resp.Events[n:]
 		}
-		if err := out.Send(a); err != nil {
+		if err := out.Send(resp); err != nil {
 			return err
 		}
 	}
 }
 
-// fitting returns how many events fit into one fragment: at least one, if there are any.
-func fitting(events []*mvccpb.Event) (n int) {
+// fragmentLen returns how many events fit into one fragment: at least one, if there are any.
+func fragmentLen(events []*mvccpb.Event) (n int) {
 	for size := 0; n < len(events); n++ {
 		size += proto.Size(events[n])
 		if size > bounds.UsualRequest && n > 0 {
@@ -80,8 +80,8 @@ func fitting(events []*mvccpb.Event) (n int) {
 	return n
 }
 
-// ask forwards the caller's requests to the store.
-func (s *watchService) ask(from pb.Watch_WatchServer, to pb.Watch_WatchClient, fragments *atomic.Bool) error {
+// forwardRequests forwards the caller's requests to the store.
+func (s *watchService) forwardRequests(from pb.Watch_WatchServer, to pb.Watch_WatchClient, fragments *atomic.Bool) error {
 	for {
 		r, err := from.Recv()
 		if err != nil {
@@ -90,7 +90,7 @@ func (s *watchService) ask(from pb.Watch_WatchServer, to pb.Watch_WatchClient, f
 		switch r := r.RequestUnion.(type) {
 		case *pb.WatchRequest_CreateRequest:
 			fragments.CompareAndSwap(false, r.CreateRequest.Fragment)
-			err = s.namespace.watch(r.CreateRequest)
+			err = s.namespace.prefixWatch(r.CreateRequest)
 		case *pb.WatchRequest_CancelRequest, *pb.WatchRequest_ProgressRequest:
 		default:
 			continue // as etcd does
