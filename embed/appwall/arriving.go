@@ -13,17 +13,17 @@ import (
 	"github.com/quorate/quorate/internal/bounds"
 )
 
-// gRPC collects a request before any interceptor sees it, and its flow control bounds only each stream. So the
-// frames are counted as they pass the connection.
+// gRPC buffers a request before any interceptor sees it, and its flow control bounds only each stream. So the frames
+// are counted on the connection.
 const (
 	// maxInboundBytes limits the bytes of partly received requests. Above the limit, each connection that adds to them is
 	// closed, unless it holds little itself.
 	maxInboundBytes = 256 << 20
 	smallShareBytes = 64 << 10
-	streamBytes     = 4 << 10 // what a stream counts until its first request is whole
+	streamBytes     = 4 << 10 // the cost of a stream until its first request is complete
 
-	// maxUnreadBytes limits the bytes of JSON answers that their callers have not read. Above the limit, the connection of
-	// a further large answer is closed.
+	// maxUnreadBytes limits JSON responses that their callers have not read. Above the limit, a further large response
+	// closes its connection.
 	maxUnreadBytes = 256 << 20
 )
 
@@ -58,7 +58,7 @@ func (l countingListener) Accept() (net.Conn, error) {
 	return &countingConn{Conn: c, reserved: l.reserved, held: share{total: l.total}, in: frameScanner{remaining: preface}, streams: map[uint32]*partialRequest{}}, nil
 }
 
-// A countingConn follows the HTTP/2 frames of a connection, and counts the requests that have arrived in part.
+// A countingConn parses the HTTP/2 frames of a connection, and counts the bytes of partly received requests.
 type countingConn struct {
 	net.Conn
 	reserved *bounds.Budget
@@ -72,20 +72,20 @@ type countingConn struct {
 // A partialRequest is the gRPC message that a stream is receiving.
 type partialRequest struct {
 	head      []byte // a flag and the length, in five bytes
-	remaining int    // bytes of it that have not come
+	remaining int    // bytes
 	bytes     int64  // what is counted for it
 
-	reserved  int64  // what it has of maxReservedBytes
+	reserved  int64  // its share of maxReservedBytes
 	overwrite []byte // the rest of the stub that replaces it
 }
 
-// frameScanner cuts one direction of a connection into frames.
+// frameScanner splits one direction of a connection into frames.
 type frameScanner struct {
-	head       []byte // nine bytes once it is whole
-	remaining  int    // bytes of the payload that have not come
-	pad        int    // of those, the padding; -1 while its length has not come
+	head       []byte // nine bytes once complete
+	remaining  int    // bytes of the payload
+	pad        int    // of those, the padding; -1 until its length is known
 	stream     uint32 // of a DATA frame; else 0
-	endsStream uint32 // the stream that has ended once this frame has
+	endsStream uint32 // the stream that ends with this frame
 }
 
 const (
@@ -152,7 +152,7 @@ func (c *countingConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Write notes the streams that the server ends, since their callers need not end them too.
+// Write tracks the streams that the server ends, since clients need not end them too.
 func (c *countingConn) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	c.out.scan(b, func(uint32) {}, c.onEnd, func(uint32, []byte) {})
@@ -212,7 +212,7 @@ func (c *countingConn) onData(stream uint32, b []byte) {
 	}
 }
 
-// A countingBody counts the body of a JSON request until its answer begins.
+// A countingBody counts the body of a JSON request until its response starts.
 type countingBody struct {
 	io.ReadCloser
 
@@ -238,7 +238,7 @@ func (b *countingBody) free(ended bool) {
 	b.ended = ended
 }
 
-// A countingWriter counts a JSON answer until its caller has read it.
+// A countingWriter counts a JSON response until its caller has read it.
 type countingWriter struct {
 	http.ResponseWriter
 	unread *atomic.Int64
@@ -252,14 +252,14 @@ func (w countingWriter) Write(b []byte) (int, error) {
 	held, conn := share{total: w.unread}, http.NewResponseController(w.ResponseWriter)
 	defer held.free()
 	if !held.add(int64(min(len(b), maxResponseBytes/4)), maxUnreadBytes) {
-		panic(http.ErrAbortHandler) // an answer that is cut short must not look whole
+		panic(http.ErrAbortHandler) // a truncated response must not look complete
 	}
 	conn.SetWriteDeadline(time.Now().Add(idleClientTimeout))
 	defer conn.SetWriteDeadline(time.Time{})
 	return w.ResponseWriter.Write(b)
 }
 
-// limitHTTP serves a JSON request within the bounds on what is arriving and what is unread.
+// limitHTTP applies maxInboundBytes and maxUnreadBytes to JSON requests.
 func (m *memoryBudgets) limitHTTP(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
 		body := &countingBody{ReadCloser: r.Body, held: share{total: &m.inbound}}

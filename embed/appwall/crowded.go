@@ -9,12 +9,12 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// HTTP/2 sends requests side by side. So many large ones would pass maxInboundBytes before any is whole, and lose their
-// connection. Each request begins with its length, and one that will not fit is refused then.
+// HTTP/2 interleaves requests, so many large ones could exceed maxInboundBytes before any is complete, and lose their
+// connection. Instead, a request that will not fit is rejected as soon as its length prefix arrives.
 //
-// gRPC has no hook at that moment. So the connection overwrites the beginning of such a request with a stub of one byte.
-// The codec marks the stub's message, and the interceptors answer "too many requests", which ends the stream. The stub
-// is no valid message, so no real request is mistaken for it.
+// gRPC has no hook at that moment. So the connection overwrites the start of such a request with a one-byte stub. The
+// codec marks the stub's message, and the interceptors return "too many requests", which ends the stream. The stub is
+// not a valid message, so no real request is mistaken for it.
 
 // maxReservedBytes limits the full lengths of the large requests that are arriving. The rest of maxInboundBytes is for
 // small requests, and for what the refused ones have sent.
@@ -27,7 +27,7 @@ var stub = [...]byte{0, 0, 0, 0, 1, 0}
 // each request that gRPC would accept, as in the stub. So the decision needs no later byte, and changes no earlier one.
 const sizeByte = 2
 
-// reserve reserves room for a request whose head has arrived up to sizeByte, or decides to refuse it.
+// reserve reserves memory for a request whose header has arrived up to sizeByte, or marks it for rejection.
 func (c *countingConn) reserve(r *partialRequest) {
 	if r.head[sizeByte] == 0 || !bytes.Equal(r.head[:sizeByte], stub[:sizeByte]) {
 		return
@@ -40,7 +40,7 @@ func (c *countingConn) reserve(r *partialRequest) {
 	}
 }
 
-// release frees what is counted for a request that is whole, or whose stream has ended.
+// release frees what is counted for a request that is complete, or whose stream has ended.
 func (c *countingConn) release(r *partialRequest) {
 	c.count(r, -r.bytes)
 	if r.reserved > 0 {

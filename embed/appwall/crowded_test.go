@@ -21,7 +21,7 @@ import (
 	"github.com/quorate/quorate/internal/listen"
 )
 
-// The stub replaces a request wherever frames and reads cut it, and a closed connection frees its room.
+// The stub replaces a request however frames and reads split it, and a closed connection frees its reservation.
 func TestStub(t *testing.T) {
 	var m memoryBudgets
 	m.reserved.Try(maxReservedBytes-3<<16, maxReservedBytes)
@@ -37,7 +37,7 @@ func TestStub(t *testing.T) {
 	}
 }
 
-// A large request without room is refused alone: it has no effect, and its connection goes on.
+// A large request that does not fit is rejected alone: it has no effect, and its connection stays open.
 func TestLargeRequestRejectedEarly(t *testing.T) {
 	check := func(err error) {
 		t.Helper()

@@ -22,7 +22,7 @@ const (
 	renewInterval    = 500 * time.Millisecond // well below the shortest TTL
 )
 
-// A Gate holds back all calls of applications while the store has [GateKey].
+// A Gate blocks all calls of applications while the store has [GateKey].
 //
 // With etcd, people restore the same snapshot on each host. Here that gives one cluster for each host, and a
 // client that knows all their ports would scatter its writes and locks. Only one cluster can have a majority
@@ -34,14 +34,14 @@ type Gate struct {
 	closedSince atomic.Pointer[time.Time] // since when the key is known to be there
 }
 
-// NewGate returns a gate that holds back calls until Run has opened it.
+// NewGate returns a gate that blocks calls until Run has opened it.
 func NewGate(store grpc.ClientConnInterface) *Gate {
 	return &Gate{store: store, open: make(chan struct{})}
 }
 
-// Run returns once the gate is open, or ctx has ended. look says whether this node's cluster has a majority of
-// the machines, and whether this node leads it. The leader renews the leases of applications meanwhile, since
-// their holders cannot.
+// Run returns once the gate is open, or ctx is done. clusterState reports whether this node's cluster has a majority of
+// the machines, and whether this node leads it. Meanwhile the leader renews the leases of applications, since their
+// holders cannot.
 func (g *Gate) Run(ctx context.Context, clusterState func() (majority, leads bool)) {
 	kv := pb.NewKVClient(g.store)
 	var renewed time.Time
@@ -49,7 +49,7 @@ func (g *Gate) Run(ctx context.Context, clusterState func() (majority, leads boo
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
 		resp, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte(GateKey), Serializable: true})
-		if err == nil && resp.Header.Revision <= 1 { // perhaps a new member that has no copy yet
+		if err == nil && resp.Header.Revision <= 1 { // perhaps a new member that has no data yet
 			resp, err = kv.Range(ctx, &pb.RangeRequest{Key: []byte(GateKey)})
 		}
 		if err != nil || resp.Count == 0 {
@@ -123,7 +123,7 @@ func (g *Gate) Opened() <-chan struct{} {
 
 var errGateClosed = status.Error(codes.Unavailable, "the data was imported or restored, and a majority of the machines has not joined it yet: see peer status")
 
-// awaitOpen waits until the gate is open, for as long as a call waits for a majority.
+// awaitOpen waits until the gate is open, for requestTimeout at most.
 func (g *Gate) awaitOpen(ctx context.Context) error {
 	if g == nil {
 		return nil

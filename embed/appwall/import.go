@@ -19,15 +19,15 @@ type Survey struct {
 	Usage
 	Revision int64         // the last one of that etcd
 	Stored   int64         // bytes of all versions; the database takes at least that
-	Longest  time.Duration // of the TTLs of its leases
+	Longest  time.Duration // the longest lease TTL
 
 	ManyLeases bool // it has so many leases that no further one is granted
 	*Oversized      // set by Measure; a pointer, so that surveys can be compared
 }
 
-// Oversized names the data that an application with the usual limits could not write again.
+// Oversized lists the data that an application with the default limits could not write again.
 type Oversized struct {
-	Large map[string]int64 // the keys that a request of the usual size cannot put, with the bytes that they need
+	Large map[string]int64 // the keys that exceed the default request size, with the bytes that they need
 }
 
 // Measure adds up the data of an etcd, as it would count for the named application.
@@ -63,9 +63,9 @@ func Measure(ctx context.Context, name string, from *etcdfile.Data) (s Survey, e
 	return s, err
 }
 
-// Import writes a new database into the member's directory dir, for embed.Refound. In it, the named application
-// has all that the etcd had: the keys with their revisions and history, and the leases with their IDs. The record
-// of the import and the marks of the leases take one more revision. Members, users and alarms stay behind. Import returns the size of the file.
+// Import writes a new database into the member's directory dir, for embed.Refound, and returns its size. In it, the
+// named application has all of the etcd's keys with their revisions and history, and the leases with their IDs. The
+// import record and the lease marks take one more revision. Members, users and alarms are not imported.
 func Import(ctx context.Context, name string, from *etcdfile.Data, dir string) (size int64, err error) {
 	path := memberdir.Dir{Data: dir}.DB()
 	ns := newNamespace(name, nil)

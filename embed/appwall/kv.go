@@ -52,7 +52,7 @@ func (s kvService) RangeStream(r *pb.RangeRequest, out grpc.ServerStreamingServe
 	})
 }
 
-// forEachChunk reads a range part by part.
+// forEachChunk streams a range.
 func forEachChunk(ctx context.Context, kv pb.KVClient, r *pb.RangeRequest, each func(*pb.RangeStreamResponse) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -154,8 +154,7 @@ func (s kvService) charge(ctx context.Context, r proto.Message, cost int64) erro
 	return s.quota.charge(ctx, cost)
 }
 
-// txnCost returns the bytes that a transaction added, according to its answer a. Without an answer it
-// returns the maximum.
+// txnCost returns the bytes that a transaction added, according to resp. If resp is nil, it returns the maximum.
 func txnCost(r *pb.TxnRequest, resp *pb.TxnResponse, costs map[*pb.PutRequest]int64) int64 {
 	branch := func(ops []*pb.RequestOp) (sum int64) {
 		for i, op := range ops {

@@ -16,15 +16,13 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// noSuchLease replaces a lease that is not the application's. etcd gives out positive IDs only, so it treats this ID
-// exactly like a lease that has ended.
+// noSuchLease replaces a lease that is not the application's. etcd issues only positive IDs, so it treats this one
+// exactly like an expired lease.
 const noSuchLease = math.MinInt64 + 1
 
-// maxCachedLeases bounds how many leases are remembered.
 const maxCachedLeases = 10_000
 
-// leaseOwner knows which leases are the application's. etcd never uses an ID again, so a lease that was
-// once seen with its mark always belongs to the application.
+// leaseOwner tracks which leases are the application's. etcd never reuses an ID, so ownership can be cached.
 type leaseOwner struct {
 	part Part
 
@@ -125,8 +123,7 @@ func (s leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (
 	return resp, nil
 }
 
-// discard revokes a lease whose ID was never returned to the client. It retries until the lease has ended
-// or the World is closed.
+// discard revokes a lease whose ID was never returned to the client. It retries until the World is closed.
 func (s leaseService) discard(id int64) {
 	for {
 		ctx, cancel := context.WithTimeout(s.ctx, requestTimeout)

@@ -23,14 +23,14 @@ const (
 	maxCalls       = 16_384   // under way; past it a call gets "too many requests"
 	callBytes      = 16 << 10 // of a request that count as one more call
 
-	// maxResponseBytes limits the bytes of answers that are being read, and separately of answers that wait for their
-	// callers. Above the limit a call waits. One answer counts as a quarter at most, so any answer can pass, and one
-	// stuck caller stops no other.
+	// maxResponseBytes limits the responses that are being read from the store, and separately those that are not sent
+	// yet. Above the limit a call waits. One response counts as a quarter at most, so any response can pass, and one
+	// stuck caller blocks no other.
 	maxResponseBytes   = 128 << 20
 	smallResponseBytes = 16 << 10 // is not counted, since maxCalls bounds these
 )
 
-// memoryBudgets is what the application holds.
+// memoryBudgets accounts for the memory that the application holds.
 type memoryBudgets struct {
 	streams bounds.Streams
 	events  bounds.Shared
@@ -44,7 +44,7 @@ type memoryBudgets struct {
 	serializable, linearizable, streamed, json bounds.Budget
 }
 
-// reserveResponse waits until b has room for an answer of that size, and returns the function that frees it.
+// reserveResponse waits until b has capacity for a response of that size, and returns the function that frees it.
 func reserveResponse(ctx context.Context, b *bounds.Budget, size int64) (free func(), err error) {
 	if size < smallResponseBytes {
 		return func() {}, nil
@@ -56,7 +56,7 @@ func reserveResponse(ctx context.Context, b *bounds.Budget, size int64) (free fu
 	return sync.OnceFunc(func() { b.Give(size) }), nil
 }
 
-// serveLimited serves a call within the bounds on calls and answers.
+// serveLimited serves a call within maxCalls and maxResponseBytes.
 func (w *World) serveLimited(ctx context.Context, req any, next grpc.UnaryHandler) (any, error) {
 	weight := 1 + int64(proto.Size(req.(proto.Message)))/callBytes
 	limit := int64(maxCalls)
@@ -97,7 +97,7 @@ func (w *World) serveLimited(ctx context.Context, req any, next grpc.UnaryHandle
 
 func allKeys() *pb.RangeRequest { return &pb.RangeRequest{RangeEnd: []byte{0}} }
 
-// estimateReadBytes returns about how many bytes these reads can load at most.
+// estimateReadBytes returns an approximate upper bound for what these reads load.
 func (w *World) estimateReadBytes(reads ...*pb.RangeRequest) (size int64) {
 	if len(reads) == 0 {
 		return 0
@@ -107,7 +107,7 @@ func (w *World) estimateReadBytes(reads ...*pb.RangeRequest) (size int64) {
 		w.wg.Go(func() {
 			ctx, cancel := context.WithTimeout(w.ctx, historyRetention)
 			defer cancel()
-			_ = w.quota.refresh(ctx, 0) // a later read asks again
+			_ = w.quota.refresh(ctx, 0) // a later read retries
 		})
 	}
 	for _, r := range reads {
@@ -124,13 +124,13 @@ func (w *World) estimateReadBytes(reads ...*pb.RangeRequest) (size int64) {
 	return size
 }
 
-// An unsentResponse is a large answer that counts against memory.unsent until gRPC has written it.
+// An unsentResponse is a large response that counts against memoryBudgets.unsent until gRPC has written it.
 type unsentResponse struct {
 	resp proto.Message
 	free func()
 }
 
-// trackUnsent waits until there is room for an answer, and returns what to give to gRPC.
+// trackUnsent waits for capacity for resp, and returns the message to pass to gRPC.
 func (w *World) trackUnsent(ctx context.Context, resp any) (any, error) {
 	m := resp.(proto.Message)
 	size := int64(proto.Size(m))

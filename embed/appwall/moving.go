@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// BegunRoot is the prefix of the records that an application has its first data. An import writes such a record
-// together with the data, and so does [Part.Begin] without any. Nothing deletes a record.
+// BegunRoot is the prefix of the import records, which show that an application has its initial data. An import writes
+// one together with the data, and [Part.Begin] without any. Records are never deleted.
 const BegunRoot = "/quorate/v1/members/begun/"
 
 // An ImportState is what a node knows of that record.
@@ -24,10 +24,10 @@ type ImportState int32
 const (
 	ImportUnknown ImportState = iota // the store has not answered yet
 	ImportMissing
-	ImportThere // also of each application that is not moving
+	ImportThere // also for any application that is not migrating
 )
 
-// importTracker is the state of the record, for an application that is moving.
+// importTracker holds the ImportState of a migrating application.
 type importTracker struct {
 	state atomic.Int32
 
@@ -43,7 +43,7 @@ func (t *importTracker) set(state ImportState) {
 	}
 }
 
-// next returns a channel that is closed when a.state changes.
+// next returns a channel that is closed when the state changes.
 func (t *importTracker) next() <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -60,7 +60,7 @@ func (p Part) Begin(ctx context.Context) error {
 	return err
 }
 
-// Import says whether the cluster has the application's first data.
+// Import reports whether the cluster has the application's initial data.
 func (w *World) Import() ImportState {
 	if !w.cfg.Moving {
 		return ImportThere
@@ -68,8 +68,8 @@ func (w *World) Import() ImportState {
 	return ImportState(w.imported.state.Load())
 }
 
-// pollImport reads the record until the World is closed. It goes on once the record is there, since a served machine
-// may later follow a cluster that was built anew.
+// pollImport reads the record until the World is closed. It continues once the record exists, since a proxy node may
+// later connect to a recreated cluster.
 func (w *World) pollImport() {
 	for {
 		delay := gatePollInterval
@@ -85,8 +85,8 @@ func (w *World) pollImport() {
 	}
 }
 
-// readImport needs no majority to find the record. Only a majority can say that it is missing: a new member may
-// have no copy yet.
+// readImport needs no quorum to find the record. Only a linearizable read shows that it is missing: a new member may
+// have no data yet.
 func (w *World) readImport() ImportState {
 	ctx, cancel := context.WithTimeout(w.ctx, requestTimeout)
 	defer cancel()
@@ -102,7 +102,7 @@ func (w *World) readImport() ImportState {
 	return ImportMissing
 }
 
-// awaitImport waits until the record is there, for as long as a call waits for a majority.
+// awaitImport waits until the record exists, for requestTimeout at most.
 func (w *World) awaitImport(ctx context.Context) error {
 	if w.Import() == ImportThere {
 		return nil

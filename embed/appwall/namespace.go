@@ -48,8 +48,8 @@ func (ns namespace) prefixKey(key *[]byte) error {
 	return nil
 }
 
-// prefixPut translates a put in place. A mark of package leasemark stays where the raft leader looks for it. It
-// concerns only the lease that it is attached to, and kvService.preparePut accepts only the application's own.
+// prefixPut translates a put in place. A mark of package leasemark stays where the raft leader looks for it. It affects
+// only the lease that it is attached to, and preparePut accepts only the application's own.
 func (ns namespace) prefixPut(r *pb.PutRequest) error {
 	if _, ok := leasemark.Parse(r.Key, r.Value, r.Lease); ok {
 		r.PrevKv = false
@@ -74,8 +74,8 @@ func (ns namespace) withPrefix(key []byte) []byte {
 	return append(append(make([]byte, 0, len(ns.prefix)+len(key)), ns.prefix...), key...)
 }
 
-// prefixTxn translates a transaction in place, and appends its put requests to the slice puts. Each of its parts may
-// have that many operations. As in etcd, a nested transaction gets what is left of them.
+// prefixTxn translates a transaction in place, and appends its puts to puts. Each of its parts may have maxOps
+// operations. As in etcd, a nested transaction gets the remainder.
 func (ns namespace) prefixTxn(r *pb.TxnRequest, maxOps int, puts *[]*pb.PutRequest) error {
 	left := maxOps - max(len(r.Compare), len(r.Success), len(r.Failure))
 	if left < 0 {

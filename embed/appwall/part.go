@@ -63,10 +63,10 @@ type Usage struct {
 	Keys, Leases int64
 	Bytes        int64 // counted in the same way as for the quota
 
-	largest int64 // of the bytes of one key
+	largest int64 // the size of the largest key with its value
 }
 
-// Usage adds up the application's keys and leases, from the local copy of the serving member.
+// Usage adds up the application's keys and leases, with serializable reads.
 func (p Part) Usage(ctx context.Context) (u Usage, err error) {
 	ns := newNamespace(p.name, nil)
 	err = forEachChunk(ctx, p.kv, &pb.RangeRequest{Key: ns.prefix, RangeEnd: ns.end, Serializable: true}, func(resp *pb.RangeStreamResponse) error {
@@ -106,7 +106,7 @@ func (p Part) leases(ctx context.Context) (*pb.LeaseLeasesResponse, error) {
 	return list, nil
 }
 
-// revoke ends a lease, if it has not ended yet.
+// revoke revokes a lease, unless it is gone already.
 func (p Part) revoke(ctx context.Context, id int64) error {
 	_, err := p.lease.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id})
 	if status.Code(err) == codes.NotFound {

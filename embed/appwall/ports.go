@@ -51,8 +51,8 @@ type Port struct {
 // URLs returns all URLs at which other machines reach the port.
 func (p Port) URLs() []string { return strings.Fields(p.urls) }
 
-// Ports returns the application's ports on all nodes, from the local copy of the serving member. An older node
-// publishes only a network port, and tells no more than its URL.
+// Ports returns the application's ports on all nodes, with serializable reads. An older node publishes only a network
+// port, and only its URL.
 func (p Part) Ports(ctx context.Context) ([]Port, error) {
 	records := map[string]map[string]string{}
 	for _, kind := range []string{"port/", "kind/", "who/"} {
@@ -118,10 +118,9 @@ func (w *World) Unlike() []Port {
 	return nil
 }
 
-// announce renews the lease or gets a new one. It writes the port's notes under that lease, unless they are
-// already written.
+// announce renews the lease or grants a new one, and puts the port's records on it unless they are unchanged.
 func (w *World) announce(lease *int64, published *string) error {
-	ctx, cancel := context.WithTimeout(space.Reserve(w.ctx), requestTimeout) // workers find the ports by these notes
+	ctx, cancel := context.WithTimeout(space.Reserve(w.ctx), requestTimeout) // workers find the ports by these records
 	defer cancel()
 	if *lease != 0 {
 		in, err := w.lease.LeaseKeepAlive(ctx)
@@ -170,7 +169,7 @@ func (w *World) announce(lease *int64, published *string) error {
 
 func (w *World) kind() Kind { return Kind{w.cfg.Guard, w.cfg.Password != ""} }
 
-// portRecords returns what this node publishes about its port, by the kinds of notes.
+// portRecords returns what this node publishes about its port, by key prefix.
 func (w *World) portRecords() map[string]string {
 	urls, auth := []string{""}, "open"
 	if w.cfg.Public {
@@ -180,7 +179,7 @@ func (w *World) portRecords() map[string]string {
 		auth = "password"
 	}
 	records := map[string]string{"who/": fmt.Sprintf("%x %s", w.memberID(), w.cfg.NodeName), "kind/": fmt.Sprintf("%s %s %s", w.cfg.Guard, auth, strings.Join(urls, " ")), "port/": ""}
-	if w.kind() == (Kind{Guard: GuardCluster}) { // older nodes give each such note to clients that have only that certificate
+	if w.kind() == (Kind{Guard: GuardCluster}) { // older nodes list such a port to clients that have only that certificate
 		records["port/"] = urls[0]
 	}
 	return records

@@ -19,7 +19,7 @@ const (
 	minReserve, maxReserve = 1 << 20, 16 << 20      // bytes; see reserve
 
 	countBytesPerSecond = 4 << 20         // limit on the average read rate of counts, in bytes
-	minCountInterval    = 5 * time.Second // the least time between two counts while writes are refused
+	minCountInterval    = 5 * time.Second // applies while writes are rejected
 	maxCountInterval    = 5 * time.Minute // however large the data is
 	fastCountBytes      = 32 << 20        // bytes in use up to which a count takes only moments
 
@@ -56,7 +56,7 @@ type quota struct {
 	lastWrite    time.Time      // when the last write was charged
 	size         int64          // bytes without history, at the last count
 	historyBytes int64          // upper bound for the bytes of history, at the last count
-	history      []historyChunk // the parts of past, oldest first
+	history      []historyChunk // the parts of historyBytes, oldest first
 	written      int64          // bytes written since the last count
 
 	// The bytes that space-freeing writes have taken beyond the quota.
@@ -64,7 +64,7 @@ type quota struct {
 	retained int64 // before that, as far as it is still stored
 
 	largest          int64     // the largest key with its value that was counted or written
-	countRequestedAt time.Time // when a read last had the bytes counted
+	countRequestedAt time.Time // by a read
 
 	sampling   bool
 	sampledAt  time.Time
@@ -77,13 +77,13 @@ type quota struct {
 	rejectedCost int64 // the cost of that write
 }
 
-// A historyChunk is bytes that were overwritten or deleted before a count. They are history for a while.
+// A historyChunk is the bytes that were overwritten or deleted before a count, and await compaction.
 type historyChunk struct {
 	bytes     int64
 	countedAt time.Time
 }
 
-// A countJob is one reading of the application's bytes.
+// A countJob is one scan of the application's keys.
 type countJob struct {
 	done chan struct{}
 	err  error // valid once done is closed
@@ -111,8 +111,8 @@ func (q *quota) charge(ctx context.Context, cost int64) error {
 	case q.hasDBQuota && cost > q.available:
 		shortage = StoreFull
 	}
-	// The caller sets the mark, so it cannot be trusted. The reserve closes once such writes have left that many bytes
-	// stored.
+	// The caller sets the reserve flag, so it cannot be trusted. The reserve closes once such writes have left that
+	// many bytes stored.
 	if shortage != NoShortage && space.MayUseReserve(ctx) && q.borrowed+cost <= q.reserve() && q.retained <= q.reserve() {
 		q.borrowed += cost
 		shortage = NoShortage
@@ -133,7 +133,6 @@ func (q *quota) charge(ctx context.Context, cost int64) error {
 
 func (q *quota) wouldExceed(cost int64) bool { return q.size+q.historyBytes+q.written+cost > q.limit }
 
-// countInterval is the usual time between two counts.
 func (q *quota) countInterval() time.Duration {
 	if q.countOften {
 		return historyRetention
@@ -141,8 +140,8 @@ func (q *quota) countInterval() time.Duration {
 	return min(maxCountInterval, max(historyRetention, time.Duration(q.size/countBytesPerSecond)*time.Second))
 }
 
-// countDue reports whether the bytes must be counted before a write of that cost. Only a count finds out that history
-// is gone, so it comes early when writes have taken half of what was free. While writes are refused it comes
+// countDue reports whether the bytes must be counted before a write of that cost. Only a count reveals that history was
+// compacted, so it is due early once writes have used half of the free quota. While writes are rejected it is due
 // often, so that they resume soon after a delete.
 func (q *quota) countDue(cost int64) bool {
 	age, tight := q.now().Sub(q.countedAt), 2*(q.historyBytes+q.written+cost) >= q.limit-q.size || q.borrowed > 0
@@ -150,8 +149,8 @@ func (q *quota) countDue(cost int64) bool {
 		(cost > 0 && q.wouldExceed(cost) && age >= max(minCountInterval, time.Duration(q.size/countBytesPerSecond)*time.Second))
 }
 
-// sizes returns upper bounds for the bytes of all keys, and of the largest one. They lack what other nodes
-// have written since the last count. count says that the caller should refresh them, in the background.
+// sizes returns upper bounds for the bytes of all keys, and of the largest one. They lack what other nodes have written
+// since the last count. If stale is true, the caller should refresh them in the background.
 func (q *quota) sizes() (all, largest int64, stale bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -173,8 +172,8 @@ func (q *quota) refund(cost int64) {
 	q.written = max(0, q.written-cost)
 }
 
-// refresh reloads the figures that are out of date, before a write of that cost. The write waits for a count only
-// if the old figures would refuse it, or if they say nothing any more and a count takes only moments.
+// refresh reloads stale figures before a write of that cost. The write waits for a count only if the old figures would
+// reject it, or if they are too old to use and a count is fast.
 func (q *quota) refresh(ctx context.Context, cost int64) error {
 	q.mu.Lock()
 	if now := q.now(); q.sampledAt.IsZero() || (!q.sampling && now.Sub(q.sampledAt) >= dbSizeInterval) { // the others use the old figures meanwhile

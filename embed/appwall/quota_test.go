@@ -120,7 +120,7 @@ func TestCountInBackground(t *testing.T) {
 	}
 }
 
-// A wrong password holds up the tries from its address, also right ones, and also if its caller has left.
+// A wrong password delays all attempts from its address, even correct ones, and even if its caller has disconnected.
 func TestLoginThrottle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		line, ctx := loginThrottle{queues: map[netip.Prefix]*loginQueue{}}, t.Context()

@@ -11,19 +11,18 @@ import (
 	"github.com/quorate/quorate/internal/space"
 )
 
-// etcd's clients know a refusal for lack of space only by its exact text. So the cause travels beside it, in
-// this trailer. Its values are a wire format.
+// noSpaceTrailer carries the cause of a "no space" error, because etcd's clients recognise that error only by its exact
+// text. Its values are a wire format.
 const noSpaceTrailer = "quorate-full"
 
 func noSpaceCauses() map[string]error {
 	return map[string]error{"quota": space.ErrQuotaFull, "disk": space.ErrDiskFull}
 }
 
-// setNoSpaceTrailer names in the trailer of a call what is full.
 func setNoSpaceTrailer(ctx context.Context, err error) {
 	for name, cause := range noSpaceCauses() {
 		if space.Cause(err) == cause {
-			_ = grpc.SetTrailer(ctx, metadata.Pairs(noSpaceTrailer, name)) // the refusal is as true without it
+			_ = grpc.SetTrailer(ctx, metadata.Pairs(noSpaceTrailer, name)) // best effort
 		}
 	}
 }

@@ -48,7 +48,7 @@ const (
 	requestTimeout    = 7 * time.Second // the same as etcd's request timeout
 	maxStreams        = 4096            // concurrent calls on one connection
 	streamWorkers     = 32              // goroutines that keep their stacks from call to call
-	idleClientTimeout = 5 * time.Minute // of silence, and again without an answer to a ping; then a caller's memory is freed
+	idleClientTimeout = 5 * time.Minute // before a ping, and again for its reply; then a caller's memory is freed
 	windowSize        = 256 << 10       // a fixed window avoids the pings that gRPC sends to size it
 )
 
@@ -58,9 +58,9 @@ type Config struct {
 	Quota int64                    // bytes
 	Store grpc.ClientConnInterface // reaches the whole store; this package modifies its answers in place
 	Log   *slog.Logger
-	Gate  *Gate // holds back all calls while it is shut; may be nil
+	Gate  *Gate // blocks all calls while it is closed; may be nil
 
-	// Moving holds back all calls until the cluster has the application's import; see [BegunRoot].
+	// Moving marks a migration: all calls block until the cluster has the application's import; see [BegunRoot].
 	Moving bool
 
 	// MaxRequest is the bytes of a request, and MaxTxnOps the operations in one part of a transaction. If zero,
@@ -79,7 +79,7 @@ type Config struct {
 	// tokens, and any others whose tokens are valid too.
 	Password  string
 	TokenKeys func() [][]byte
-	Refused   func(from string, why error) // is told of each caller that lacks the password
+	Refused   func(from string, why error) // is called for each caller that lacks the password
 
 	// MemberList uses the fields below.
 	NodeID, NodeName string
@@ -112,7 +112,7 @@ type World struct {
 	maintenance pb.MaintenanceClient
 
 	server      *grpc.Server
-	pipe        *bufconn.Listener // connects the clients own and json to server, which prefixes their keys
+	pipe        *bufconn.Listener // connects client and gatewayConn to server, which prefixes their keys
 	client      *clientv3.Client
 	gatewayConn *grpc.ClientConn
 
@@ -254,7 +254,7 @@ func (w *World) interceptStream(srv any, s grpc.ServerStream, info *grpc.StreamS
 	return nil
 }
 
-// admitRPC lets a call in if it has the token, the gate is open, and the import is there.
+// admitRPC admits a call if it has the token, the gate is open, and the import has arrived.
 func (w *World) admitRPC(ctx context.Context, method string) error {
 	if err := w.authorize(ctx, method); err != nil {
 		return err
@@ -268,7 +268,7 @@ func (w *World) admitRPC(ctx context.Context, method string) error {
 	return nil
 }
 
-// spawn runs do on a goroutine of its own, which ends with the World.
+// spawn runs do on a goroutine that Close cancels and waits for.
 func (w *World) spawn(do func(context.Context)) { w.wg.Go(func() { do(w.ctx) }) }
 
 // storeContext returns the context for a call to the store. Of the caller's metadata it keeps only the require-leader
@@ -302,7 +302,7 @@ func toStatusError(ctx context.Context, method string, err error) error {
 	return status.FromContextError(err).Err()
 }
 
-// clusterCallError is the answer to a call that concerns the whole cluster.
+// clusterCallError is the error for a call that concerns the whole cluster.
 func clusterCallError(method string) error {
 	name := method[strings.LastIndexByte(method, '/')+1:]
 	do := "the node does that automatically"

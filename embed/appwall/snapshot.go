@@ -21,8 +21,8 @@ import (
 
 const (
 	snapshotChunkBytes  = 256 << 10
-	maxSnapshotAttempts = 3           // a compaction may take the revision away while it is read
-	snapshotSendTimeout = time.Minute // then a caller that reads nothing loses the mutex of snapshots
+	maxSnapshotAttempts = 3           // the revision may be compacted while it is read
+	snapshotSendTimeout = time.Minute // then a stalled caller loses the snapshot mutex
 )
 
 // Snapshot sends a snapshot that holds the application's data alone. A stock etcd can restore it.
@@ -142,12 +142,12 @@ func (w *World) exportTo(ctx context.Context, to *etcdfile.Writer, leases *pb.Le
 		if err != nil && !errors.Is(rpctypes.Error(err), rpctypes.ErrLeaseNotFound) {
 			return err
 		}
-		to.Lease(etcdfile.Lease{ID: l.ID, TTL: max(1, resp.GetGrantedTTL())}) // one that has ended meanwhile ends there too, with its keys
+		to.Lease(etcdfile.Lease{ID: l.ID, TTL: max(1, resp.GetGrantedTTL())}) // a lease that has expired meanwhile expires there too
 	}
 	return nil
 }
 
-// Defragment does nothing: the node rewrites its file when that is needed.
+// Defragment does nothing: the node defragments automatically.
 func (s maintenanceService) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
 	header, err := s.header(ctx)
 	return &pb.DefragmentResponse{Header: header}, err
