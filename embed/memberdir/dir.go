@@ -24,68 +24,68 @@ type Dir struct {
 
 // WAL returns the directory of the log. etcd replaces the directory that it is
 // given, which would break a mount point and our lock. So etcd gets a subdirectory.
-func (at Dir) WAL() string {
-	if at.Log != "" {
-		return filepath.Join(at.Log, "wal")
+func (d Dir) WAL() string {
+	if d.Log != "" {
+		return filepath.Join(d.Log, "wal")
 	}
-	return filepath.Join(at.Data, "member", "wal")
+	return filepath.Join(d.Data, "member", "wal")
 }
 
 // DB is the file of the database.
-func (at Dir) DB() string { return filepath.Join(at.Data, "member", "snap", "db") }
+func (d Dir) DB() string { return filepath.Join(d.Data, "member", "snap", "db") }
 
 // HasLog reports whether at least one log file exists.
-func (at Dir) HasLog() (bool, error) { return isLog(at.WAL()) }
+func (d Dir) HasLog() (bool, error) { return containsWAL(d.WAL()) }
 
 // Misplaced returns the path of the log or of the database if it is missing, and "" if both
 // exist.
-func (at Dir) Misplaced() string {
-	if there, err := at.HasLog(); err == nil && !there {
-		return at.WAL()
+func (d Dir) Misplaced() string {
+	if exists, err := d.HasLog(); err == nil && !exists {
+		return d.WAL()
 	}
-	if _, err := os.Stat(at.DB()); errors.Is(err, fs.ErrNotExist) {
-		return at.DB()
+	if _, err := os.Stat(d.DB()); errors.Is(err, fs.ErrNotExist) {
+		return d.DB()
 	}
 	return ""
 }
 
 // Clear removes the log and the database. It is for a member that died in its first start,
 // which [Inspect] reports as Unborn.
-func (at Dir) Clear() error {
-	for _, d := range []string{at.WAL(), filepath.Join(at.Data, "member")} {
-		if err := os.RemoveAll(d); err != nil {
-			return failure.DirError(d, err)
+func (d Dir) Clear() error {
+	for _, path := range []string{d.WAL(), filepath.Join(d.Data, "member")} {
+		if err := os.RemoveAll(path); err != nil {
+			return failure.DirError(path, err)
 		}
 	}
 	return nil
 }
 
 // CreateLog makes a log with only a header, which holds the member ID and the cluster ID.
-func (at Dir) CreateLog(member, cluster uint64) error {
+func (d Dir) CreateLog(member, cluster uint64) error {
 	head, err := proto.Marshal(&pb.Metadata{NodeID: &member, ClusterID: &cluster})
 	if err != nil {
 		return fmt.Errorf("encode the WAL header: %w", err)
 	}
-	w, err := wal.Create(nil, at.WAL(), head)
+	w, err := wal.Create(nil, d.WAL(), head)
 	if err != nil {
-		return failure.DirError(at.WAL(), err)
+		return failure.DirError(d.WAL(), err)
 	}
 	if err := w.Close(); err != nil {
-		return failure.DirError(at.WAL(), err)
+		return failure.DirError(d.WAL(), err)
 	}
 	return nil
 }
 
 // CheckID refuses the data of a member with another raft ID.
-func (at Dir) CheckID(id uint64) error {
-	log, err := readLog(at.WAL())
+func (d Dir) CheckID(id uint64) error {
+	log, err := readWAL(d.WAL())
 	if err != nil {
-		return unreadable("the WAL in", at.WAL(), err)
+		return readError("the WAL in", d.WAL(), err)
 	}
 	if uint64(log.member) == id {
 		return nil
 	}
-	return problem.Refuse(failure.ErrOtherMember, "other-raft-id", fmt.Sprintf("the directory %s belongs to another member", at.Data),
+	return problem.Refuse(failure.ErrOtherMember, "other-raft-id", fmt.Sprintf("the directory %s belongs to another member", d.Data),
 		fmt.Sprintf("it holds the data of raft ID %s, but this member has ID %x", log.member, id), "give this member its own directory")
 }
 

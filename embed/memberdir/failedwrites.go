@@ -18,17 +18,17 @@ const metaBytes = 2 << 20
 //
 // A member dies at its first failed write. So such a write can only be in the last segment of the log, in
 // a meta page of the database, or in pages to which no meta page points. It was never acknowledged.
-func (at Dir) ForgetFailedWrites(log *slog.Logger) {
-	files := map[string]int64{at.DB(): metaBytes}
-	if names, err := segments(at.WAL()); err == nil {
-		files[filepath.Join(at.WAL(), names[len(names)-1])] = 0
+func (d Dir) ForgetFailedWrites(log *slog.Logger) {
+	files := map[string]int64{d.DB(): metaBytes}
+	if names, err := listSegments(d.WAL()); err == nil {
+		files[filepath.Join(d.WAL(), names[len(names)-1])] = 0
 	}
 	for path, n := range files {
 		f, err := os.Open(path)
 		if err != nil {
 			continue // Inspect reports a file that is missing or cannot be read
 		}
-		if err := forgetCached(f, n); err != nil { // a sandbox may forbid the call
+		if err := dropPageCache(f, n); err != nil { // a sandbox may forbid the call
 			log.Warn("drop a file from the page cache; after a disk error, reboot before this node starts", "file", path, "error", err)
 		}
 		f.Close()

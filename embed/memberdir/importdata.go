@@ -38,7 +38,7 @@ type Kept struct {
 	Remains *Remains
 }
 
-func (k Kept) log() string { return cmp.Or(k.Log, Dir{Data: k.Dir}.WAL()) }
+func (k Kept) walDir() string { return cmp.Or(k.Log, Dir{Data: k.Dir}.WAL()) }
 
 // Size returns the size of the database file, in bytes.
 func (k Kept) Size() (int64, error) {
@@ -52,37 +52,37 @@ func (k Kept) Size() (int64, error) {
 // HasLog reports whether the log exists at the location that k names. It also returns true if that location cannot be
 // read.
 func (k Kept) HasLog() bool {
-	there, err := isLog(k.log())
-	return there || err != nil
+	exists, err := containsWAL(k.walDir())
+	return exists || err != nil
 }
 
 // ImportKept writes the data of kept into the new directory dir, for NewCluster. It applies the log to
 // its end, because after a kill the latest acknowledged writes are only in the log. The files of kept
 // are not changed. play must start a member on dir with the given quota, and make that member apply
 // the log up to the index end.
-func ImportKept(ctx context.Context, dir string, kept Kept, play func(quota int64, end uint64) error) error {
+func ImportKept(ctx context.Context, dir string, kept Kept, replay func(quota int64, end uint64) error) error {
 	if err := kept.copyTo(ctx, dir); err != nil {
 		return err
 	}
 	if kept.Remains != nil && len(kept.Remains.entries) == 0 { // the database has all that is left
 		return nil
 	}
-	room, err := playRoom(dir)
+	quota, err := replayQuota(dir)
 	if err != nil {
 		return err
 	}
-	at := Dir{Data: dir}
-	if _, err := Look(at); err != nil {
+	dst := Dir{Data: dir}
+	if _, err := Look(dst); err != nil {
 		return err
 	}
-	end, err := commitAll(at.WAL())
+	end, err := commitAll(dst.WAL())
 	if err != nil {
-		return unreadable("the WAL in", kept.log(), err)
+		return readError("the WAL in", kept.walDir(), err)
 	}
-	if err := at.AwaitLog(); err != nil {
+	if err := dst.AwaitLog(); err != nil {
 		return err
 	}
-	if err := play(room, end); err != nil {
+	if err := replay(quota, end); err != nil {
 		return err
 	}
 	// The snapshot files belong to the log, and are removed with it.
@@ -90,7 +90,7 @@ func ImportKept(ctx context.Context, dir string, kept Kept, play func(quota int6
 	if err != nil {
 		return err
 	}
-	for _, path := range append(left, at.WAL()) {
+	for _, path := range append(left, dst.WAL()) {
 		if err := os.RemoveAll(path); err != nil {
 			return err
 		}
@@ -103,7 +103,7 @@ func (k Kept) copyTo(ctx context.Context, dir string) error {
 	if k.Remains != nil {
 		return k.Remains.copyTo(ctx, k, Dir{Data: dir})
 	}
-	for from, to := range map[string]string{filepath.Dir(Dir{Data: k.Dir}.DB()): "snap", k.log(): "wal"} {
+	for from, to := range map[string]string{filepath.Dir(Dir{Data: k.Dir}.DB()): "snap", k.walDir(): "wal"} {
 		if err := copyDir(ctx, from, filepath.Join(dir, "member", to)); err != nil {
 			return fmt.Errorf("copy %s: %w", from, err)
 		}
@@ -119,22 +119,22 @@ func commitAll(dir string) (end uint64, err error) {
 		}
 	}()
 	lg := strictLogger()
-	if err := cutTornWrite(dir); err != nil {
+	if err := truncateTornWrite(dir); err != nil {
 		return 0, err
 	}
 	snaps, err := wal.ValidSnapshotEntries(lg, dir)
 	if err != nil {
 		return 0, err
 	}
-	at := &walpb.Snapshot{}
+	snap := &walpb.Snapshot{}
 	if len(snaps) > 0 {
 		last := snaps[len(snaps)-1]
-		at = &walpb.Snapshot{Index: new(last.GetIndex()), Term: new(last.GetTerm())}
+		snap = &walpb.Snapshot{Index: new(last.GetIndex()), Term: new(last.GetTerm())}
 	}
-	if err := awaitLog(dir); err != nil {
+	if err := awaitWALUnlocked(dir); err != nil {
 		return 0, err
 	}
-	w, err := wal.Open(lg, dir, at)
+	w, err := wal.Open(lg, dir, snap)
 	if err != nil {
 		return 0, err
 	}
@@ -143,7 +143,7 @@ func commitAll(dir string) (end uint64, err error) {
 		w.Close()
 		return 0, err
 	}
-	end = max(state.GetCommit(), at.GetIndex())
+	end = max(state.GetCommit(), snap.GetIndex())
 	if n := len(entries); n > 0 {
 		end = max(end, entries[n-1].GetIndex())
 	}
@@ -151,23 +151,23 @@ func commitAll(dir string) (end uint64, err error) {
 	return end, errors.Join(err, w.Close())
 }
 
-// playRoom returns a quota that the data in dir cannot reach while their log is replayed. The quota
+// replayQuota returns a quota that the data in dir cannot reach while their log is replayed. The quota
 // must not be much larger than needed, since etcd reserves that much address space at once. On some
 // boards a process has only 512 GiB of address space, and systemd can limit it further.
-func playRoom(dir string) (int64, error) {
-	const playSpare = 512 << 20
-	sum := int64(playSpare)
+func replayQuota(dir string) (int64, error) {
+	const headroom = 512 << 20
+	total := int64(headroom)
 	err := filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
 		fi, err := e.Info()
 		if err == nil && !e.IsDir() {
-			sum += 2 * fi.Size() // log entries take more room in the database
+			total += 2 * fi.Size() // log entries take more room in the database
 		}
 		return err
 	})
-	return sum, err
+	return total, err
 }
 
 // copyDir copies the regular files of a directory. It does not descend into subdirectories.
@@ -211,7 +211,7 @@ func copyFile(ctx context.Context, from, to string, size int64) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		n, err := io.CopyN(out, in, min(size, copyStep))
+		n, err := io.CopyN(out, in, min(size, copyBatchBytes))
 		if err == nil {
 			err = out.Sync()
 		}

@@ -32,50 +32,50 @@ type Found struct {
 
 // Inspect reads the data without changing them, and refuses data on which owner must not
 // start. If a running member uses the data, the error wraps embed.ErrDirInUse.
-func Inspect(at Dir, owner Owner) (found Found, err error) {
-	hasLog, hasDB, err := present(at)
+func Inspect(dir Dir, owner Owner) (found Found, err error) {
+	hasLog, hasDB, err := findFiles(dir)
 	switch {
 	case err != nil:
 		return found, err
 	case !hasDB && !hasLog:
 		return Found{Fresh: true}, nil
 	case !hasDB:
-		if log, err := readLog(at.WAL()); err == nil && log.unborn() { // killed in joinLog, or right after
+		if log, err := readWAL(dir.WAL()); err == nil && log.isEmpty() { // killed in joinLog, or right after
 			return Found{Unborn: true}, nil
 		}
-		return found, dbGone(at)
+		return found, missingDBError(dir)
 	}
-	db, err := readDB(at.DB())
+	db, err := readDB(dir.DB())
 	if err != nil {
-		return found, unreadable("the database", at.DB(), err)
+		return found, readError("the database", dir.DB(), err)
 	}
-	found.Version = db.cluster
+	found.Version = db.clusterVersion
 	if err := db.checkVersion(); err != nil {
 		return found, err
 	}
 	if !hasLog {
 		found.Fresh = true
-		return found, db.checkLogless(at)
+		return found, db.checkWithoutWAL(dir)
 	}
-	log, err := readLog(at.WAL())
+	log, err := readWAL(dir.WAL())
 	if err != nil {
-		return found, unreadable("the WAL in", at.WAL(), err)
+		return found, readError("the WAL in", dir.WAL(), err)
 	}
-	if err := db.checkName(at, owner, log); err != nil {
+	if err := db.checkName(dir, owner, log); err != nil {
 		return found, err
 	}
-	found.Unborn = unborn(db, log)
+	found.Unborn = isUninitialized(db, log)
 	if found.Unborn {
 		return found, nil
 	}
-	if err := db.checkFounder(at, owner, log); err != nil {
+	if err := db.checkFounder(dir, owner, log); err != nil {
 		return found, err
 	}
 	if err := db.checkIndex(log); err != nil {
 		return found, err
 	}
-	if log.broken != nil {
-		return found, unreadable("the WAL in", at.WAL(), log.broken)
+	if log.decodeErr != nil {
+		return found, readError("the WAL in", dir.WAL(), log.decodeErr)
 	}
 	found.Torn = log.tornAt > 0
 	return found, nil
@@ -83,66 +83,66 @@ func Inspect(at Dir, owner Owner) (found Found, err error) {
 
 // CheckVersion refuses data that the given version of etcd wrote, if that version is
 // newer than this program's etcd.
-func CheckVersion(version string) error { return (&dbFacts{cluster: version}).checkVersion() }
+func CheckVersion(version string) error { return (&dbInfo{clusterVersion: version}).checkVersion() }
 
-// present reports whether there is a log, and whether there is a database. An empty
+// findFiles reports whether there is a log, and whether there is a database. An empty
 // database file does not count: a process was killed just after it created the file.
-func present(at Dir) (hasLog, hasDB bool, err error) {
-	if hasLog, err = isLog(at.WAL()); err == nil && !hasLog {
-		err = checkLogLocation(at)
+func findFiles(dir Dir) (hasLog, hasDB bool, err error) {
+	if hasLog, err = containsWAL(dir.WAL()); err == nil && !hasLog {
+		err = checkWALLocation(dir)
 	}
 	if err != nil {
 		return false, false, err
 	}
-	fi, err := os.Stat(at.DB())
+	fi, err := os.Stat(dir.DB())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, false, unreadable("the database", at.DB(), err)
+		return false, false, readError("the database", dir.DB(), err)
 	}
 	return hasLog, err == nil && fi.Size() > 0, nil
 }
 
-func isLog(dir string) (bool, error) {
+func containsWAL(dir string) (bool, error) {
 	names, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, unreadable("the WAL in", dir, err)
+		return false, readError("the WAL in", dir, err)
 	}
 	return slices.ContainsFunc(names, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), ".wal") }), nil
 }
 
-// checkLogLocation refuses a WALDir that was set after the member first started without one. Otherwise the log would
+// checkWALLocation refuses a WALDir that was set after the member first started without one. Otherwise the log would
 // seem lost and the data damaged, and an operator might empty an intact directory.
-func checkLogLocation(at Dir) error {
-	inside := Dir{Data: at.Data}.WAL()
-	if at.Log == "" {
+func checkWALLocation(dir Dir) error {
+	inside := Dir{Data: dir.Data}.WAL()
+	if dir.Log == "" {
 		return nil
 	}
-	if there, err := isLog(inside); err != nil || !there {
+	if exists, err := containsWAL(inside); err != nil || !exists {
 		return err
 	}
-	return problem.Refuse(failure.ErrConfig, "wal-dir", "WALDir is "+at.Log+", and the member's WAL is not there",
+	return problem.Refuse(failure.ErrConfig, "wal-dir", "WALDir is "+dir.Log+", and the member's WAL is not there",
 		"the member first started without WALDir, and its WAL is still in "+inside,
 		"unset WALDir")
 }
 
-// dbGone returns the error for a log without its database.
-func dbGone(at Dir) error {
-	why := fmt.Sprintf("there is a WAL in %s, but no database at %s", at.WAL(), at.DB())
-	if at.Log == "" {
+// missingDBError returns the error for a log without its database.
+func missingDBError(dir Dir) error {
+	why := fmt.Sprintf("there is a WAL in %s, but no database at %s", dir.WAL(), dir.DB())
+	if dir.Log == "" {
 		return failure.Damaged(why, nil)
 	}
 	return failure.CorruptWithAdvice(why, nil,
 		"check that the disk of the data directory is mounted; "+failure.DataLossAdvice)
 }
 
-// logGone returns the error for a database without its log.
-func logGone(at Dir) error {
-	return failure.CorruptWithAdvice(fmt.Sprintf("there is a database at %s, but no WAL in %s", at.DB(), at.WAL()), nil,
+// missingWALError returns the error for a database without its log.
+func missingWALError(dir Dir) error {
+	return failure.CorruptWithAdvice(fmt.Sprintf("there is a database at %s, but no WAL in %s", dir.DB(), dir.WAL()), nil,
 		"if the WAL has its own directory, set WALDir to it and check that its disk is mounted; "+failure.DataLossAdvice)
 }
 
-// unreadable returns the error for data that cannot be read. Only some causes mean that
+// readError returns the error for data that cannot be read. Only some causes mean that
 // the data are damaged.
-func unreadable(what, path string, err error) error {
+func readError(what, path string, err error) error {
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout), errors.Is(err, fileutil.ErrLocked):
 		if file, ok := errors.AsType[*fs.PathError](err); ok {
@@ -158,16 +158,16 @@ func unreadable(what, path string, err error) error {
 	return failure.Damaged(fmt.Sprintf("%s %s cannot be read: %v", what, path, err), err)
 }
 
-// unborn reports whether a member was stopped or killed early in its first start:
+// isUninitialized reports whether a member was stopped or killed early in its first start:
 // after it created its log, and before it wrote the founders into the log. etcd
 // would start such a member without any voter, so it would never have a leader. The
 // member cannot have sent a message: it has no entry, no term and no vote, and it
 // has applied nothing.
-func unborn(db *dbFacts, log *logFacts) bool {
-	return log.unborn() && db.applied == 0 && len(db.names) == 0
+func isUninitialized(db *dbInfo, log *walInfo) bool {
+	return log.isEmpty() && db.applied == 0 && len(db.names) == 0
 }
 
-func (l *logFacts) unborn() bool { return l.clean && l.last == 0 && !l.voted }
+func (w *walInfo) isEmpty() bool { return w.clean && w.lastIndex == 0 && !w.voted }
 
 // Directory is what a member directory holds, as Look finds it.
 type Directory struct {
@@ -198,47 +198,47 @@ type Listed struct {
 // them. If the log or the database is damaged, the error wraps ErrDamaged, and the
 // result has what Look found in the log. If the log is not in WALDir, the error wraps
 // ErrConfig. Other errors mean that the data cannot be read now.
-func Look(at Dir) (Directory, error) {
-	hasLog, hasDB, err := present(at)
+func Look(dir Dir) (Directory, error) {
+	hasLog, hasDB, err := findFiles(dir)
 	if err != nil || (!hasLog && !hasDB) {
 		return Directory{}, err
 	}
 	if !hasLog {
-		db, err := readDB(at.DB())
+		db, err := readDB(dir.DB())
 		if err != nil {
-			return Directory{}, unreadable("the database", at.DB(), err)
+			return Directory{}, readError("the database", dir.DB(), err)
 		}
-		return Directory{}, db.checkLogless(at)
+		return Directory{}, db.checkWithoutWAL(dir)
 	}
-	log, err := readLog(at.WAL())
+	log, err := readWAL(dir.WAL())
 	if err != nil {
-		return Directory{}, unreadable("the WAL in", at.WAL(), err)
+		return Directory{}, readError("the WAL in", dir.WAL(), err)
 	}
-	d := Directory{Log: true, ClusterID: uint64(log.cluster), MemberID: uint64(log.member), LastIndex: log.last, LastTerm: log.term}
+	d := Directory{Log: true, ClusterID: uint64(log.cluster), MemberID: uint64(log.member), LastIndex: log.lastIndex, LastTerm: log.lastTerm}
 	d.Marks = log.marks.committed(log.commit)
 	if n := len(log.marks); n > 0 {
 		d.Last = log.marks[n-1]
 	}
 	if !hasDB {
-		d.Unborn = log.unborn()
+		d.Unborn = log.isEmpty()
 		return d, nil
 	}
-	db, err := readDB(at.DB())
+	db, err := readDB(dir.DB())
 	if err != nil {
-		return d, unreadable("the database", at.DB(), err)
+		return d, readError("the database", dir.DB(), err)
 	}
-	d.Unborn, d.Members = unborn(db, log), db.members
+	d.Unborn, d.Members = isUninitialized(db, log), db.members
 	d.Applied = Mark{Index: db.applied, Term: db.term}
-	d.Committed = min(max(log.commit, db.applied), log.last)
+	d.Committed = min(max(log.commit, db.applied), log.lastIndex)
 	d.Marks = log.marks.committed(d.Committed)
-	if log.changed > db.applied {
+	if log.lastConfChange > db.applied {
 		d.Committed = min(d.Committed, db.applied)
 	}
-	if log.broken != nil {
-		return d, unreadable("the WAL in", at.WAL(), log.broken)
+	if log.decodeErr != nil {
+		return d, readError("the WAL in", dir.WAL(), log.decodeErr)
 	}
-	if d.Members, err = currentMembers(at.WAL(), db, log); err != nil {
-		return d, unreadable("the WAL in", at.WAL(), err)
+	if d.Members, err = currentMembers(dir.WAL(), db, log); err != nil {
+		return d, readError("the WAL in", dir.WAL(), err)
 	}
 	return d, nil
 }

@@ -21,22 +21,22 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// dbFacts is what the database says about itself.
-type dbFacts struct {
-	storage, cluster string            // versions
-	names            map[string]string // member ID to name
-	removed          map[string]bool   // IDs of members that were taken off the list
-	members          []Listed          // the member list
-	applied          uint64            // index of the last log entry that was applied to the database
-	term             uint64            // the term of that entry
+// dbInfo is what the database says about itself.
+type dbInfo struct {
+	storageVersion, clusterVersion string            // versions
+	names                          map[string]string // member ID to name
+	removed                        map[string]bool   // IDs of members that were taken off the list
+	members                        []Listed          // the member list
+	applied                        uint64            // index of the last log entry that was applied to the database
+	term                           uint64            // the term of that entry
 }
 
-func (d *dbFacts) checkVersion() error {
+func (d *dbInfo) checkVersion() error {
 	ours, v := version.V3_7, version.V3_7 // only for the type; Set overwrites both
 	if err := ours.Set(version.Version); err != nil {
 		return fmt.Errorf("parse etcd's version: %w", err)
 	}
-	for what, text := range map[string]string{"storage version": d.storage, "cluster version": d.cluster} {
+	for what, text := range map[string]string{"storage version": d.storageVersion, "cluster version": d.clusterVersion} {
 		if v.Set(text) != nil {
 			continue // not yet written
 		}
@@ -47,24 +47,24 @@ func (d *dbFacts) checkVersion() error {
 	return nil
 }
 
-// checkLogless refuses a database without a log, for example when the log's disk is not
+// checkWithoutWAL refuses a database without a log, for example when the log's disk is not
 // mounted. An empty database is accepted: a first start leaves such a database if it is
 // interrupted before it creates the log.
-func (d *dbFacts) checkLogless(at Dir) error {
+func (d *dbInfo) checkWithoutWAL(dir Dir) error {
 	if d.applied == 0 {
 		return nil
 	}
-	return logGone(at)
+	return missingWALError(dir)
 }
 
 // checkName compares the owner's name with the name that the directory's member
 // published when it first started.
-func (d *dbFacts) checkName(at Dir, owner Owner, log *logFacts) error {
+func (d *dbInfo) checkName(dir Dir, owner Owner, log *walInfo) error {
 	name := d.names[log.member.String()]
 	if name == "" || name == owner.Name {
 		return nil
 	}
-	return problem.Refuse(failure.ErrOtherMember, "other-member", fmt.Sprintf("the directory %s belongs to another member", at.Data),
+	return problem.Refuse(failure.ErrOtherMember, "other-member", fmt.Sprintf("the directory %s belongs to another member", dir.Data),
 		fmt.Sprintf("it holds the data of %q, but this member is %q", name, owner.Name),
 		"give this node its own directory; never copy one node's data to another")
 }
@@ -74,12 +74,12 @@ func (d *dbFacts) checkName(at Dir, owner Owner, log *logFacts) error {
 // the log's entries. The check covers only a member that founded its cluster alone: such a
 // member is on its own member list from the first log entry. A member that joined later may
 // not be on its list yet.
-func (d *dbFacts) checkFounder(at Dir, owner Owner, log *logFacts) error {
+func (d *dbInfo) checkFounder(dir Dir, owner Owner, log *walInfo) error {
 	id := log.member.String()
 	if _, listed := d.names[id]; listed || d.removed[id] || len(d.names) == 0 || !owner.Alone {
 		return nil
 	}
-	return failure.CorruptWithAdvice(fmt.Sprintf("the WAL in %s belongs to member %s, and the database at %s names only %s: they do not belong together", at.WAL(), id, at.DB(), strings.Join(slices.Sorted(maps.Keys(d.names)), ", ")), nil,
+	return failure.CorruptWithAdvice(fmt.Sprintf("the WAL in %s belongs to member %s, and the database at %s names only %s: they do not belong together", dir.WAL(), id, dir.DB(), strings.Join(slices.Sorted(maps.Keys(d.names)), ", ")), nil,
 		"if only one of them was copied or moved, put back both as they were at the same point in time")
 }
 
@@ -87,37 +87,37 @@ func (d *dbFacts) checkFounder(at Dir, owner Owner, log *logFacts) error {
 // would mistake the loss for a torn write, cut the log there, and start. It
 // would then acknowledge as many new writes as were lost, but skip them as
 // "already applied".
-func (d *dbFacts) checkIndex(log *logFacts) error {
-	if log.last >= d.applied {
+func (d *dbInfo) checkIndex(log *walInfo) error {
+	if log.lastIndex >= d.applied {
 		return nil
 	}
-	return failure.Damaged(fmt.Sprintf("the WAL ends at entry %d, but the database has entry %d: entries are lost", log.last, d.applied), nil)
+	return failure.Damaged(fmt.Sprintf("the WAL ends at entry %d, but the database has entry %d: entries are lost", log.lastIndex, d.applied), nil)
 }
 
 // readDB reads through a database in the same way as etcd will at its start.
-func readDB(path string) (*dbFacts, error) {
-	facts := &dbFacts{names: map[string]string{}}
+func readDB(path string) (*dbInfo, error) {
+	info := &dbInfo{names: map[string]string{}}
 	err := viewDB(path, func(tx *bolt.Tx) error {
 		// etcd walks over all pages when it opens the file, but on a goroutine where a
 		// panic cannot be recovered.
 		if err := boltfile.Check(tx); err != nil {
 			return err
 		}
-		return facts.read(tx)
+		return info.read(tx)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return facts, nil
+	return info, nil
 }
 
 // ViewDB calls look with a database that no member has open. It changes nothing, and damage becomes an error.
-func ViewDB(path string, look func(*bolt.Tx) error) error { return viewDB(path, look) }
+func ViewDB(path string, view func(*bolt.Tx) error) error { return viewDB(path, view) }
 
 // viewDB reads the file of a database without changing it. A missing page causes a memory
 // fault, and a damaged page causes a panic. On this goroutine both become errors. viewDB
 // holds no lock afterwards, whatever happens.
-func viewDB(path string, look func(*bolt.Tx) error) (err error) {
+func viewDB(path string, view func(*bolt.Tx) error) (err error) {
 	var file *os.File
 	defer func() {
 		if p := recover(); p != nil {
@@ -154,7 +154,7 @@ func viewDB(path string, look func(*bolt.Tx) error) (err error) {
 		if tx.Size() > fi.Size() {
 			return fmt.Errorf("it is truncated: %d bytes of %d", fi.Size(), tx.Size())
 		}
-		return look(tx)
+		return view(tx)
 	})
 	if err != nil {
 		return fmt.Errorf("read database: %w", err)
@@ -172,14 +172,14 @@ func appliedIndex(tx *bolt.Tx) uint64 {
 	return 0
 }
 
-func (d *dbFacts) read(tx *bolt.Tx) error {
+func (d *dbInfo) read(tx *bolt.Tx) error {
 	if b := tx.Bucket(schema.Meta.Name()); b != nil {
-		d.storage = string(b.Get(schema.MetaStorageVersionName))
+		d.storageVersion = string(b.Get(schema.MetaStorageVersionName))
 	}
 	d.applied = appliedIndex(tx)
 	d.term = appliedTerm(tx)
 	if b := tx.Bucket(schema.Cluster.Name()); b != nil {
-		d.cluster = string(b.Get(schema.ClusterClusterVersionKeyName))
+		d.clusterVersion = string(b.Get(schema.ClusterClusterVersionKeyName))
 	}
 	if b := tx.Bucket(schema.MembersRemoved.Name()); b != nil {
 		d.removed = map[string]bool{}

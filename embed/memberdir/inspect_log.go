@@ -18,48 +18,48 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// logFacts is what the log says about itself.
-type logFacts struct {
-	member  types.ID // the member that owns the log
-	cluster types.ID // of which cluster
-	last    uint64   // index of the log's last entry or snapshot
-	term    uint64   // the term of that entry; 0 if it is not known
-	voted   bool     // the log has a term, and perhaps a vote
-	clean   bool     // the log could be read to its end
-	broken  error    // why a record cannot be read; nil if the log merely ends in a torn (partial) write
-	tornAt  int64    // the offset of a torn write in the last segment; 0 if there is none
+// walInfo is what the log says about itself.
+type walInfo struct {
+	member    types.ID // the member that owns the log
+	cluster   types.ID // of which cluster
+	lastIndex uint64   // index of the log's last entry or snapshot
+	lastTerm  uint64   // the term of that entry; 0 if it is not known
+	voted     bool     // the log has a term, and perhaps a vote
+	clean     bool     // the log could be read to its end
+	decodeErr error    // why a record cannot be read; nil if the log merely ends in a torn (partial) write
+	tornAt    int64    // the offset of a torn write in the last segment; 0 if there is none
 
-	marks   Marks  // of the entries in the last segment
-	commit  uint64 // the last entry that is known to be committed
-	changed uint64 // the last entry that changes the members
-	copied  uint64 // the entry up to which a copy from the leader has replaced the log
+	marks          Marks  // of the entries in the last segment
+	commit         uint64 // the last entry that is known to be committed
+	lastConfChange uint64 // the last entry that changes the members
+	snapshotIndex  uint64 // the entry up to which a copy from the leader has replaced the log
 
-	changes  []*raftpb.Entry // the segment's changes of members
-	replaces uint64          // the segment replaces the entries of earlier segments from this index on; 0 for none
+	confChanges  []*raftpb.Entry // the segment's changes of members
+	replacesFrom uint64          // the segment replaces the entries of earlier segments from this index on; 0 for none
 }
 
-// readLog reads the last segment file of the write-ahead log. Only that segment can end in a torn write, and no other
-// segment is ever repaired. At an unreadable record, readLog stops without an error; checkIndex later decides whether
+// readWAL reads the last segment file of the write-ahead log. Only that segment can end in a torn write, and no other
+// segment is ever repaired. At an unreadable record, readWAL stops without an error; checkIndex later decides whether
 // the record may be cut off. etcd itself finds damage in earlier segments when it starts.
-func readLog(dir string) (*logFacts, error) {
-	names, err := segments(dir)
+func readWAL(dir string) (*walInfo, error) {
+	names, err := listSegments(dir)
 	if err != nil {
 		return nil, err
 	}
-	facts, err := readSegment(dir, names[len(names)-1])
-	if err == nil && facts.term == 0 && len(names) > 1 { // a new segment: the last entry is in the previous one
-		if before, err := readSegment(dir, names[len(names)-2]); err == nil && before.last == facts.last {
-			facts.term = before.term
-			facts.marks = before.marks
+	info, err := readSegment(dir, names[len(names)-1])
+	if err == nil && info.lastTerm == 0 && len(names) > 1 { // a new segment: the last entry is in the previous one
+		if before, err := readSegment(dir, names[len(names)-2]); err == nil && before.lastIndex == info.lastIndex {
+			info.lastTerm = before.lastTerm
+			info.marks = before.marks
 		}
 	}
-	return facts, err
+	return info, err
 }
 
 // FindMarks returns the entries that the log in dir has at these ascending indexes, committed or not. Its member may
 // be running.
 func FindMarks(dir string, indexes []uint64) (found Marks, err error) {
-	names, err := segments(dir)
+	names, err := listSegments(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func FindMarks(dir string, indexes []uint64) (found Marks, err error) {
 			return nil, err
 		}
 		// A later segment may replace entries of an earlier one.
-		if log.copied > 0 {
+		if log.snapshotIndex > 0 {
 			found = nil
 			log.marks = log.marks[1:] // the first mark stands for the copy, and has no content
 		} else if len(log.marks) > 0 {
@@ -88,15 +88,15 @@ func FindMarks(dir string, indexes []uint64) (found Marks, err error) {
 	return found, nil
 }
 
-func readSegment(dir, name string) (*logFacts, error) {
+func readSegment(dir, name string) (*walInfo, error) {
 	f, err := os.Open(filepath.Join(dir, name))
 	if err != nil {
 		return nil, fmt.Errorf("read WAL: %w", err)
 	}
 	defer f.Close()
-	facts := &logFacts{last: firstIndex(name)}
-	if facts.last > 0 {
-		facts.last-- // if the segment is empty, the log ends just before its first index
+	info := &walInfo{lastIndex: firstIndex(name)}
+	if info.lastIndex > 0 {
+		info.lastIndex-- // if the segment is empty, the log ends just before its first index
 	}
 	dec := wal.NewDecoder(fileutil.NewFileReader(f))
 	for {
@@ -104,25 +104,25 @@ func readSegment(dir, name string) (*logFacts, error) {
 		if err := dec.Decode(&rec); err != nil {
 			switch {
 			case errors.Is(err, io.EOF):
-				facts.clean = true
+				info.clean = true
 			case errors.Is(err, io.ErrUnexpectedEOF):
-				facts.tornAt = dec.LastOffset()
+				info.tornAt = dec.LastOffset()
 			default:
-				facts.broken = err
+				info.decodeErr = err
 			}
 			break
 		}
-		if err := facts.note(&rec, dec); err != nil {
+		if err := info.addRecord(&rec, dec); err != nil {
 			return nil, err
 		}
 	}
-	if facts.member == 0 {
+	if info.member == 0 {
 		return nil, errors.New("read WAL: its header is unreadable")
 	}
-	return facts, nil
+	return info, nil
 }
 
-func (l *logFacts) note(rec *walpb.Record, dec wal.Decoder) error {
+func (w *walInfo) addRecord(rec *walpb.Record, dec wal.Decoder) error {
 	switch rec.GetType() {
 	case wal.CrcType: // a segment's checksum continues that of the previous segment
 		dec.UpdateCRC(rec.GetCrc())
@@ -131,55 +131,55 @@ func (l *logFacts) note(rec *walpb.Record, dec wal.Decoder) error {
 		if err := proto.Unmarshal(rec.Data, &md); err != nil {
 			return fmt.Errorf("decode WAL metadata: %w", err)
 		}
-		l.member, l.cluster = types.ID(md.GetNodeID()), types.ID(md.GetClusterID())
+		w.member, w.cluster = types.ID(md.GetNodeID()), types.ID(md.GetClusterID())
 	case wal.EntryType:
 		var e raftpb.Entry
 		if err := proto.Unmarshal(rec.Data, &e); err != nil {
 			return fmt.Errorf("decode WAL entry: %w", err)
 		}
-		l.last, l.term = e.GetIndex(), e.GetTerm() // an entry replaces all entries at or above its index
-		l.marks = append(l.marks.before(l.last), MarkOf(&e))
+		w.lastIndex, w.lastTerm = e.GetIndex(), e.GetTerm() // an entry replaces all entries at or above its index
+		w.marks = append(w.marks.before(w.lastIndex), MarkOf(&e))
 		if e.GetType() != raftpb.EntryNormal {
-			l.changed = l.last
+			w.lastConfChange = w.lastIndex
 		}
-		l.replaceFrom(l.last)
+		w.replaceFrom(w.lastIndex)
 		if e.GetType() == raftpb.EntryConfChange {
-			l.changes = append(l.changes, &e)
+			w.confChanges = append(w.confChanges, &e)
 		}
 	case wal.StateType:
 		var s raftpb.HardState
 		if err := proto.Unmarshal(rec.Data, &s); err != nil {
 			return fmt.Errorf("decode WAL state: %w", err)
 		}
-		l.voted, l.commit = true, s.GetCommit()
+		w.voted, w.commit = true, s.GetCommit()
 	case wal.SnapshotType:
 		var s walpb.Snapshot
 		if err := proto.Unmarshal(rec.Data, &s); err != nil {
 			return fmt.Errorf("decode WAL snapshot: %w", err)
 		}
 		// A copy from the leader replaces the log, whose entries may never have been committed.
-		if at, ok := l.marks.find(s.GetIndex()); s.GetIndex() > l.last || (ok && l.marks[at].Term != s.GetTerm()) {
-			l.marks, l.changed = Marks{{Index: s.GetIndex(), Term: s.GetTerm()}}, s.GetIndex()
-			l.copied = s.GetIndex()
-			l.replaceFrom(1)
+		if at, ok := w.marks.find(s.GetIndex()); s.GetIndex() > w.lastIndex || (ok && w.marks[at].Term != s.GetTerm()) {
+			w.marks, w.lastConfChange = Marks{{Index: s.GetIndex(), Term: s.GetTerm()}}, s.GetIndex()
+			w.snapshotIndex = s.GetIndex()
+			w.replaceFrom(1)
 		}
-		if s.GetIndex() > l.last {
-			l.last, l.term = s.GetIndex(), s.GetTerm()
+		if s.GetIndex() > w.lastIndex {
+			w.lastIndex, w.lastTerm = s.GetIndex(), s.GetTerm()
 		}
 	}
 	return nil
 }
 
 // replaceFrom notes that the entries read so far are void from that index on.
-func (l *logFacts) replaceFrom(index uint64) {
-	l.changes = entriesBefore(l.changes, index)
-	if l.replaces == 0 || index < l.replaces {
-		l.replaces = index
+func (w *walInfo) replaceFrom(index uint64) {
+	w.confChanges = entriesBefore(w.confChanges, index)
+	if w.replacesFrom == 0 || index < w.replacesFrom {
+		w.replacesFrom = index
 	}
 }
 
-// segments are the files of the log, oldest first. Their names sort by age.
-func segments(dir string) ([]string, error) {
+// listSegments are the files of the log, oldest first. Their names sort by age.
+func listSegments(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("read WAL: %w", err)

@@ -14,24 +14,24 @@ import (
 // currentMembers returns the database's member list, with the later changes that only the log in dir has. The database
 // is committed after the log, so after a kill its list can be stale. A voter with a stale list would not know that it
 // has a partner, and would start without asking whether that partner has taken over.
-func currentMembers(dir string, db *dbFacts, log *logFacts) ([]Listed, error) {
-	changes, err := changesAfter(dir, db.applied, log)
+func currentMembers(dir string, db *dbInfo, log *walInfo) ([]Listed, error) {
+	changes, err := confChangesAfter(dir, db.applied, log)
 	if err != nil {
 		return db.members, err
 	}
 	list := slices.Clone(db.members)
 	for _, e := range changes {
-		if list, err = applyChange(list, e, e.GetIndex() <= log.commit); err != nil {
+		if list, err = applyConfChange(list, e, e.GetIndex() <= log.commit); err != nil {
 			return db.members, fmt.Errorf("decode the membership change in entry %d: %w", e.GetIndex(), err)
 		}
 	}
 	return list, nil
 }
 
-// changesAfter returns the log's changes of members above the index applied, oldest first. last describes the log's
-// last segment. If a copy from the leader has left a gap in the log above that index, changesAfter returns nothing.
-func changesAfter(dir string, applied uint64, last *logFacts) (changes []*raftpb.Entry, err error) {
-	names, err := segments(dir)
+// confChangesAfter returns the log's changes of members above the index applied, oldest first. last describes the log's
+// last segment. If a copy from the leader has left a gap in the log above that index, confChangesAfter returns nothing.
+func confChangesAfter(dir string, applied uint64, last *walInfo) (changes []*raftpb.Entry, err error) {
+	names, err := listSegments(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -45,13 +45,13 @@ func changesAfter(dir string, applied uint64, last *logFacts) (changes []*raftpb
 				return nil, err
 			}
 		}
-		if segment.copied > applied {
+		if segment.snapshotIndex > applied {
 			return nil, nil
 		}
-		if segment.replaces > 0 {
-			changes = entriesBefore(changes, segment.replaces)
+		if segment.replacesFrom > 0 {
+			changes = entriesBefore(changes, segment.replacesFrom)
 		}
-		changes = append(changes, segment.changes...)
+		changes = append(changes, segment.confChanges...)
 	}
 	return changes[len(entriesBefore(changes, applied+1)):], nil
 }
@@ -62,9 +62,9 @@ func entriesBefore(entries []*raftpb.Entry, index uint64) []*raftpb.Entry {
 	return entries[:n]
 }
 
-// applyChange returns the list after a change of members. A new learner counts even if the log does not mark its entry
+// applyConfChange returns the list after a change of members. A new learner counts even if the log does not mark its entry
 // as committed, because that mark reaches the disk only with a later entry. This is safe: a learner has no vote.
-func applyChange(list []Listed, e *raftpb.Entry, committed bool) ([]Listed, error) {
+func applyConfChange(list []Listed, e *raftpb.Entry, committed bool) ([]Listed, error) {
 	var change raftpb.ConfChange
 	if err := proto.Unmarshal(e.GetData(), &change); err != nil {
 		return nil, err
@@ -82,10 +82,10 @@ func applyChange(list []Listed, e *raftpb.Entry, committed bool) ([]Listed, erro
 	if err := json.Unmarshal(change.GetContext(), &added); err != nil {
 		return nil, err
 	}
-	switch at := slices.IndexFunc(list, isSubject); {
-	case at >= 0 && added.IsPromote:
-		list[at].Learner = false
-	case at < 0 && !added.IsPromote:
+	switch i := slices.IndexFunc(list, isSubject); {
+	case i >= 0 && added.IsPromote:
+		list[i].Learner = false
+	case i < 0 && !added.IsPromote:
 		list = append(list, Listed{ID: change.GetNodeId(), Name: added.Name, Learner: added.IsLearner})
 	}
 	return list, nil

@@ -92,12 +92,12 @@ func TestCurrentMembers(t *testing.T) {
 				check(step(w))
 			}
 			check(w.Close())
-			if names, _ := segments(dir); len(names) != tt.segments {
+			if names, _ := listSegments(dir); len(names) != tt.segments {
 				t.Fatalf("the log has the segments %v, want %d", names, tt.segments)
 			}
-			log, err := readLog(dir)
+			log, err := readWAL(dir)
 			check(err)
-			got, err := currentMembers(dir, &dbFacts{applied: 5, members: []Listed{a}}, log)
+			got, err := currentMembers(dir, &dbInfo{applied: 5, members: []Listed{a}}, log)
 			check(err)
 			if !slices.Equal(got, tt.want) {
 				t.Errorf("got %v, want %v", got, tt.want)

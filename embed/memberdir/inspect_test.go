@@ -12,19 +12,19 @@ import (
 )
 
 // A log and a database belong together if the one's member is, or was, on the other's list.
-func TestLogOfAnotherDatabase(t *testing.T) {
-	log := &logFacts{member: 0xa}
+func TestWALOfAnotherDatabase(t *testing.T) {
+	log := &walInfo{member: 0xa}
 	for _, tt := range []struct {
 		what  string
-		db    dbFacts
+		db    dbInfo
 		came  bool
 		wrong bool
 	}{
-		{what: "of one member", db: dbFacts{names: map[string]string{"a": "n", "b": ""}}},
-		{what: "of two", db: dbFacts{names: map[string]string{"b": "n"}}, wrong: true},
-		{what: "new", db: dbFacts{}},
-		{what: "of a member that was removed", db: dbFacts{names: map[string]string{"b": "m"}, removed: map[string]bool{"a": true}}},
-		{what: "of one that has just come, or founds among others", db: dbFacts{names: map[string]string{"b": "m"}}, came: true},
+		{what: "of one member", db: dbInfo{names: map[string]string{"a": "n", "b": ""}}},
+		{what: "of two", db: dbInfo{names: map[string]string{"b": "n"}}, wrong: true},
+		{what: "new", db: dbInfo{}},
+		{what: "of a member that was removed", db: dbInfo{names: map[string]string{"b": "m"}, removed: map[string]bool{"a": true}}},
+		{what: "of one that has just come, or founds among others", db: dbInfo{names: map[string]string{"b": "m"}}, came: true},
 	} {
 		if err := tt.db.checkFounder(Dir{}, Owner{Alone: !tt.came}, log); (err != nil) != tt.wrong {
 			t.Errorf("%s: %v", tt.what, err)
@@ -33,12 +33,12 @@ func TestLogOfAnotherDatabase(t *testing.T) {
 }
 
 // What a process lacks is no damage: nobody must take a sound disk for a broken one.
-func TestScarceIsNoDamageOfFiles(t *testing.T) {
+func TestResourceExhaustionIsNotCorruption(t *testing.T) {
 	for _, cause := range []error{syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE} {
 		cause := fmt.Errorf("open the database file: %w", cause)
 		for what, err := range map[string]error{
-			"an inspection": unreadable("the database", "/d", cause),
-			"a snapshot":    noSnapshot("/d/s.db", cause),
+			"an inspection": readError("the database", "/d", cause),
+			"a snapshot":    unreadableSnapshotError("/d/s.db", cause),
 		} {
 			var p *problem.Error
 			if errors.Is(err, failure.ErrDamaged) || !errors.As(err, &p) || !strings.Contains(p.Do, "raise ") {

@@ -27,55 +27,55 @@ type AtRest struct {
 //
 // If a part cannot be read, ReadAtRest returns the facts from the rest, and an error. The
 // error wraps fs.ErrNotExist if there are no data.
-func ReadAtRest(k Kept, asked func(key []byte, lease int64) bool) (AtRest, error) {
-	l := leases{asked: asked, ttl: map[int64]int64{}, keys: map[string][]int64{}}
+func ReadAtRest(k Kept, selects func(key []byte, lease int64) bool) (AtRest, error) {
+	l := leaseState{selects: selects, ttl: map[int64]int64{}, keys: map[string][]int64{}}
 	applied := uint64(0)
 	err := viewDB(Dir{Data: k.Dir}.DB(), func(tx *bolt.Tx) error {
-		l.revision = knownRevision(tx)
+		l.revision = maxRevision(tx)
 		applied = appliedIndex(tx)
 		if tx.Bucket(schema.Key.Name()) == nil {
 			return nil
 		}
-		return l.read(tx)
+		return l.loadDB(tx)
 	})
 	log := cmp.Or(k.Log, Dir{Data: k.Dir}.WAL())
-	if hasLog, _ := isLog(log); !hasLog && (errors.Is(err, fs.ErrNotExist) || (err == nil && applied == 0)) { // nothing was ever written
+	if hasLog, _ := containsWAL(log); !hasLog && (errors.Is(err, fs.ErrNotExist) || (err == nil && applied == 0)) { // nothing was ever written
 		return AtRest{Revision: l.revision}, err
 	}
-	if ferr := l.follow(log, applied); err != nil || ferr != nil {
+	if ferr := l.replayWAL(log, applied); err != nil || ferr != nil {
 		err = fmt.Errorf("read the leases in the old data: %v", errors.Join(err, ferr)) // %v: must not wrap ErrNotExist
 	}
-	return AtRest{Revision: l.revision, Held: l.longest()}, err
+	return AtRest{Revision: l.revision, Held: l.maxTTL()}, err
 }
 
 // RevisionAtRest is the highest revision in the database in dir. No member may be running on
 // dir.
-func RevisionAtRest(dir string) (at int64, err error) {
-	err = viewDB(Dir{Data: dir}.DB(), func(tx *bolt.Tx) error { at = knownRevision(tx); return nil })
-	return at, err
+func RevisionAtRest(dir string) (rev int64, err error) {
+	err = viewDB(Dir{Data: dir}.DB(), func(tx *bolt.Tx) error { rev = maxRevision(tx); return nil })
+	return rev, err
 }
 
-// leases holds the live leases, and the selected keys on them.
-type leases struct {
-	asked    func(key []byte, lease int64) bool
+// leaseState holds the live leases, and the selected keys on them.
+type leaseState struct {
+	selects  func(key []byte, lease int64) bool
 	ttl      map[int64]int64    // in seconds, by lease ID
 	keys     map[string][]int64 // the leases to which each key may be attached
 	revision int64
 }
 
-func (l *leases) longest() time.Duration {
-	most := int64(0)
-	for _, on := range l.keys {
-		for _, id := range on {
-			most = max(most, l.ttl[id])
+func (l *leaseState) maxTTL() time.Duration {
+	ttl := int64(0)
+	for _, ids := range l.keys {
+		for _, id := range ids {
+			ttl = max(ttl, l.ttl[id])
 		}
 	}
-	return time.Duration(most) * time.Second
+	return time.Duration(ttl) * time.Second
 }
 
-// read reads a database.
-func (l *leases) read(tx *bolt.Tx) error {
-	held, err := leased(tx.Bucket(schema.Key.Name()), l.asked)
+// loadDB reads a database.
+func (l *leaseState) loadDB(tx *bolt.Tx) error {
+	held, err := leasedKeys(tx.Bucket(schema.Key.Name()), l.selects)
 	if err != nil {
 		return err
 	}
@@ -96,15 +96,15 @@ func (l *leases) read(tx *bolt.Tx) error {
 	})
 }
 
-// leased returns the selected keys that are attached to a lease.
-func leased(keys *bolt.Bucket, asked func(key []byte, lease int64) bool) (map[string]int64, error) {
+// leasedKeys returns the selected keys that are attached to a lease.
+func leasedKeys(keys *bolt.Bucket, selects func(key []byte, lease int64) bool) (map[string]int64, error) {
 	held := map[string]int64{}
 	err := keys.ForEach(func(rev, v []byte) error {
 		key, lease, err := keyAndLease(v)
 		if err != nil {
 			return err
 		}
-		if lease != 0 && !mvcc.IsTombstone(rev) && asked(key, lease) {
+		if lease != 0 && !mvcc.IsTombstone(rev) && selects(key, lease) {
 			held[string(key)] = lease
 		} else {
 			delete(held, string(key))

@@ -16,11 +16,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// follow updates l with the log entries whose index is above applied. It cannot know which branch
+// replayWAL updates l with the log entries whose index is above applied. It cannot know which branch
 // of a transaction ran, so it counts the puts of all branches and ignores their deletions. So a
 // free key may count as held, but a held key never counts as free. Uncommitted entries count too.
-func (l *leases) follow(dir string, applied uint64) error {
-	names, err := segments(dir)
+func (l *leaseState) replayWAL(dir string, applied uint64) error {
+	names, err := listSegments(dir)
 	if err != nil {
 		return err
 	}
@@ -32,7 +32,7 @@ func (l *leases) follow(dir string, applied uint64) error {
 	}
 	end := uint64(0)
 	for i, name := range names[first:] {
-		last, err := l.followSegment(filepath.Join(dir, name), applied)
+		last, err := l.replaySegment(filepath.Join(dir, name), applied)
 		torn := errors.Is(err, io.ErrUnexpectedEOF) && first+i == len(names)-1 // a torn write was never acknowledged
 		if err != nil && !torn {
 			return fmt.Errorf("read WAL: %w", err)
@@ -45,8 +45,8 @@ func (l *leases) follow(dir string, applied uint64) error {
 	return nil
 }
 
-// followSegment returns the index of the last entry or snapshot.
-func (l *leases) followSegment(path string, applied uint64) (last uint64, err error) {
+// replaySegment returns the index of the last entry or snapshot.
+func (l *leaseState) replaySegment(path string, applied uint64) (last uint64, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return 0, err
@@ -92,7 +92,7 @@ func (l *leases) followSegment(path string, applied uint64) (last uint64, err er
 }
 
 // apply applies a request's effect on leases and selected keys.
-func (l *leases) apply(r *pb.InternalRaftRequest) {
+func (l *leaseState) apply(r *pb.InternalRaftRequest) {
 	l.revision++ // an upper bound: not every request makes a revision
 	switch {
 	case r.LeaseGrant != nil:
@@ -103,7 +103,7 @@ func (l *leases) apply(r *pb.InternalRaftRequest) {
 		if !r.Put.IgnoreLease {
 			delete(l.keys, string(r.Put.Key))
 		}
-		l.put(r.Put)
+		l.applyPut(r.Put)
 	case r.DeleteRange != nil:
 		for key := range l.keys {
 			if inRange([]byte(key), r.DeleteRange.Key, r.DeleteRange.RangeEnd) {
@@ -111,24 +111,24 @@ func (l *leases) apply(r *pb.InternalRaftRequest) {
 			}
 		}
 	case r.Txn != nil:
-		l.mayPut(r.Txn)
+		l.applyPossiblePuts(r.Txn)
 	}
 }
 
-func (l *leases) put(r *pb.PutRequest) {
-	if r.Lease != 0 && l.asked(r.Key, r.Lease) {
+func (l *leaseState) applyPut(r *pb.PutRequest) {
+	if r.Lease != 0 && l.selects(r.Key, r.Lease) {
 		l.keys[string(r.Key)] = append(l.keys[string(r.Key)], r.Lease)
 	}
 }
 
-func (l *leases) mayPut(t *pb.TxnRequest) {
+func (l *leaseState) applyPossiblePuts(t *pb.TxnRequest) {
 	for _, ops := range [][]*pb.RequestOp{t.Success, t.Failure} {
 		for _, op := range ops {
 			if p := op.GetRequestPut(); p != nil {
-				l.put(p)
+				l.applyPut(p)
 			}
 			if t := op.GetRequestTxn(); t != nil {
-				l.mayPut(t)
+				l.applyPossiblePuts(t)
 			}
 		}
 	}

@@ -27,24 +27,24 @@ func MarkOf(e *raftpb.Entry) Mark {
 // Marks are entries of one log, by ascending index.
 type Marks []Mark
 
-func (l Marks) find(index uint64) (int, bool) {
-	return slices.BinarySearchFunc(l, index, func(m Mark, i uint64) int { return cmp.Compare(m.Index, i) })
+func (ms Marks) find(index uint64) (int, bool) {
+	return slices.BinarySearchFunc(ms, index, func(m Mark, i uint64) int { return cmp.Compare(m.Index, i) })
 }
 
 // before returns the marks below that index.
-func (l Marks) before(index uint64) Marks {
-	if n := len(l); n == 0 || l[n-1].Index < index {
-		return l
+func (ms Marks) before(index uint64) Marks {
+	if n := len(ms); n == 0 || ms[n-1].Index < index {
+		return ms
 	}
-	at, _ := l.find(index)
-	return l[:at]
+	pos, _ := ms.find(index)
+	return ms[:pos]
 }
 
 // At returns the marks that it has of these indexes.
-func (l Marks) At(indexes []uint64) (found Marks) {
+func (ms Marks) At(indexes []uint64) (found Marks) {
 	for _, index := range indexes {
-		if at, ok := l.find(index); ok {
-			found = append(found, l[at])
+		if pos, ok := ms.find(index); ok {
+			found = append(found, ms[pos])
 		}
 	}
 	return found
@@ -55,27 +55,27 @@ const briefTerms = 8
 
 // Brief returns the first mark of each of the last terms, and the last mark. Two logs that have parted in
 // different terms contradict each other in these.
-func (l Marks) Brief() (brief Marks) {
-	for end := len(l); end > 0 && len(brief) < briefTerms; {
-		end, _ = slices.BinarySearchFunc(l[:end], l[end-1].Term, func(m Mark, term uint64) int { return cmp.Compare(m.Term, term) })
-		brief = append(brief, l[end])
+func (ms Marks) Brief() (brief Marks) {
+	for end := len(ms); end > 0 && len(brief) < briefTerms; {
+		end, _ = slices.BinarySearchFunc(ms[:end], ms[end-1].Term, func(m Mark, term uint64) int { return cmp.Compare(m.Term, term) })
+		brief = append(brief, ms[end])
 	}
 	slices.Reverse(brief)
-	if len(l) > 0 && brief[len(brief)-1] != l[len(l)-1] {
-		brief = append(brief, l[len(l)-1])
+	if len(ms) > 0 && brief[len(brief)-1] != ms[len(ms)-1] {
+		brief = append(brief, ms[len(ms)-1])
 	}
 	return brief
 }
 
-// keptMarks is how many marks of a stopped member stay in memory, beside those of Brief. A running one has as many.
-const keptMarks = 5000
+// maxRecentMarks is how many marks of a stopped member stay in memory, beside those of Brief. A running one has as many.
+const maxRecentMarks = 5000
 
 // committed returns the marks of the entries up to that index.
-func (l Marks) committed(index uint64) Marks {
-	l = l.before(index + 1)
-	recent := l[max(0, len(l)-keptMarks):]
+func (ms Marks) committed(index uint64) Marks {
+	ms = ms.before(index + 1)
+	recent := ms[max(0, len(ms)-maxRecentMarks):]
 	if len(recent) == 0 {
 		return nil
 	}
-	return slices.Concat(l.Brief().before(recent[0].Index), recent)
+	return slices.Concat(ms.Brief().before(recent[0].Index), recent)
 }

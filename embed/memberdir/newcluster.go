@@ -30,19 +30,19 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// earliest is a date in the past; a clock that shows an earlier date is wrong.
-var earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+// minPlausibleTime is a date in the past; a clock that shows an earlier date is wrong.
+var minPlausibleTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// revisionsASecond is more revisions than any etcd writes in a second.
-const revisionsASecond = 1 << 20
+// revisionsPerSecond is more revisions than any etcd writes in a second.
+const revisionsPerSecond = 1 << 20
 
 // NextRevision returns the revision at which a restored cluster continues. known is the highest
 // revision that any client has seen. The result follows the clock, so two separate restores of
 // the same data give different revisions. If the clock is wrong, the result is a revision far
 // above the parameter known.
 func NextRevision(known int64, now time.Time) int64 {
-	if at := now.Unix() * revisionsASecond; !now.Before(earliest) && at > known+revisionsASecond {
-		return at
+	if rev := now.Unix() * revisionsPerSecond; !now.Before(minPlausibleTime) && rev > known+revisionsPerSecond {
+		return rev
 	}
 	return known + 1<<40
 }
@@ -60,7 +60,7 @@ type Founder struct{ Name, PeerURL, Token string }
 //
 // The cluster and the member get new IDs, whatever f says: with the old IDs, etcd would replay
 // an old log over the data.
-func NewCluster(data string, f Founder, log string, at int64) (clusterID, memberID uint64, err error) {
+func NewCluster(data string, f Founder, log string, rev int64) (clusterID, memberID uint64, err error) {
 	defer func() {
 		if p := recover(); p != nil { // etcd reports some errors by a panic of its logger
 			err = fmt.Errorf("create a cluster from %s: %v", data, p)
@@ -76,18 +76,18 @@ func NewCluster(data string, f Founder, log string, at int64) (clusterID, member
 		return 0, 0, fmt.Errorf("open database: %w", err)
 	}
 	err = db.Update(func(tx *bolt.Tx) error {
-		if err := foundAlone(tx, self); err != nil || at == 0 {
+		if err := resetMembership(tx, self); err != nil || rev == 0 {
 			return err
 		}
-		if err := dropLeased(tx, at); err != nil {
+		if err := dropLeased(tx, rev); err != nil {
 			return err
 		}
-		return tx.Bucket(schema.Meta.Name()).Put(schema.ScheduledCompactKeyName, mvcc.RevToBytes(mvcc.Revision{Main: at}, mvcc.NewRevBytes()))
+		return tx.Bucket(schema.Meta.Name()).Put(schema.ScheduledCompactKeyName, mvcc.RevToBytes(mvcc.Revision{Main: rev}, mvcc.NewRevBytes()))
 	})
 	if err := errors.Join(err, db.Close()); err != nil {
 		return 0, 0, fmt.Errorf("create a cluster from %s: %w", path, err)
 	}
-	if err := beginLog(log, self, cluster); err != nil {
+	if err := createBootstrapWAL(log, self, cluster); err != nil {
 		return 0, 0, fmt.Errorf("create the WAL %s: %w", log, err)
 	}
 	for dir := filepath.Dir(path); ; dir = filepath.Dir(dir) {
@@ -115,12 +115,12 @@ func strictLogger() *zap.Logger {
 	return zap.New(zapcore.NewNopCore(), zap.WithFatalHook(zapcore.WriteThenPanic))
 }
 
-const foundedIndex, foundedTerm = 1, 1 // index and term of the entry that adds the member
+const bootstrapIndex, bootstrapTerm = 1, 1 // index and term of the entry that adds the member
 
-// foundAlone makes self the only entry of the member list, and deletes the old cluster's state,
+// resetMembership makes self the only entry of the member list, and deletes the old cluster's state,
 // such as its alarms and removed members. The cluster's version is kept, because without it no
 // member could join.
-func foundAlone(tx *bolt.Tx, self *membership.Member) error {
+func resetMembership(tx *bolt.Tx, self *membership.Member) error {
 	for _, name := range [][]byte{schema.Members.Name(), schema.MembersRemoved.Name(), schema.Alarm.Name()} {
 		if err := tx.DeleteBucket(name); err != nil && tx.Bucket(name) != nil {
 			return err
@@ -129,11 +129,11 @@ func foundAlone(tx *bolt.Tx, self *membership.Member) error {
 			return err
 		}
 	}
-	who, err := json.Marshal(self)
+	memberJSON, err := json.Marshal(self)
 	if err != nil {
 		return err
 	}
-	if err := tx.Bucket(schema.Members.Name()).Put(schema.BackendMemberKey(self.ID), who); err != nil {
+	if err := tx.Bucket(schema.Members.Name()).Put(schema.BackendMemberKey(self.ID), memberJSON); err != nil {
 		return err
 	}
 	if b := tx.Bucket(schema.Cluster.Name()); b != nil {
@@ -143,30 +143,30 @@ func foundAlone(tx *bolt.Tx, self *membership.Member) error {
 	}
 	meta := tx.Bucket(schema.Meta.Name())
 	return errors.Join(
-		meta.Put(schema.MetaConsistentIndexKeyName, binary.BigEndian.AppendUint64(nil, foundedIndex)),
-		meta.Put(schema.MetaTermKeyName, binary.BigEndian.AppendUint64(nil, foundedTerm)),
+		meta.Put(schema.MetaConsistentIndexKeyName, binary.BigEndian.AppendUint64(nil, bootstrapIndex)),
+		meta.Put(schema.MetaTermKeyName, binary.BigEndian.AppendUint64(nil, bootstrapTerm)),
 		meta.Delete(schema.MetaConfStateName),
 	)
 }
 
-// rememberedID matches the keys by which queues and topics remember recent IDs. recipes/DESIGN.md lists the keys.
-var rememberedID = regexp.MustCompile(`^/quorate/v1/(queue|cond|topic)/[^/]+/(id|removed)/`)
+// dedupKey matches the keys by which queues and topics remember recent IDs. recipes/DESIGN.md lists the keys.
+var dedupKey = regexp.MustCompile(`^/quorate/v1/(queue|cond|topic)/[^/]+/(id|removed)/`)
 
 // dropLeased deletes the leases, and deletes their keys at revision at. A key without its lease
 // would stay for ever. If the leases were kept, an old process could renew one for ever.
 //
 // A lease stays if all its keys are remembered IDs. Otherwise an enqueue that is repeated across a
 // take-over would add its item twice. Keeping such a lease is safe: it holds no lock, and nobody renews it.
-func dropLeased(tx *bolt.Tx, at int64) error {
+func dropLeased(tx *bolt.Tx, rev int64) error {
 	keys := tx.Bucket(schema.Key.Name())
-	held, err := leased(keys, func([]byte, int64) bool { return true })
+	held, err := leasedKeys(keys, func([]byte, int64) bool { return true })
 	if err != nil {
 		return err
 	}
 	onlyIDs := map[int64]bool{}
 	for key, lease := range held {
 		if soFar, seen := onlyIDs[lease]; soFar || !seen {
-			onlyIDs[lease] = rememberedID.MatchString(key)
+			onlyIDs[lease] = dedupKey.MatchString(key)
 		}
 	}
 	kept, err := keepLeases(tx, onlyIDs)
@@ -182,7 +182,7 @@ func dropLeased(tx *bolt.Tx, at int64) error {
 		if err != nil {
 			return err
 		}
-		tombstone := append(mvcc.RevToBytes(mvcc.Revision{Main: at, Sub: sub}, mvcc.NewRevBytes()), 't')
+		tombstone := append(mvcc.RevToBytes(mvcc.Revision{Main: rev, Sub: sub}, mvcc.NewRevBytes()), 't')
 		if err := keys.Put(tombstone, v); err != nil {
 			return err
 		}
@@ -216,16 +216,16 @@ func keepLeases(tx *bolt.Tx, wanted map[int64]bool) (kept map[int64]bool, err er
 	return kept, nil
 }
 
-// beginLog writes a log that adds the member. The log begins with a snapshot record. Without
+// createBootstrapWAL writes a log that adds the member. The log begins with a snapshot record. Without
 // that record, a member that joins later would get the log from its first entry instead of
 // the database.
-func beginLog(dir string, self *membership.Member, cluster types.ID) error {
+func createBootstrapWAL(dir string, self *membership.Member, cluster types.ID) error {
 	id := uint64(self.ID)
-	who, err := json.Marshal(self)
+	memberJSON, err := json.Marshal(self)
 	if err != nil {
 		return err
 	}
-	change, err := proto.Marshal(&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: &id, Context: who})
+	change, err := proto.Marshal(&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: &id, Context: memberJSON})
 	if err != nil {
 		return err
 	}
@@ -240,7 +240,7 @@ func beginLog(dir string, self *membership.Member, cluster types.ID) error {
 	if err != nil {
 		return err
 	}
-	index, term := new(uint64(foundedIndex)), new(uint64(foundedTerm))
+	index, term := new(uint64(bootstrapIndex)), new(uint64(bootstrapTerm))
 	err = w.Save(&raftpb.HardState{Term: term, Vote: &id, Commit: index},
 		[]*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum(), Term: term, Index: index, Data: change}})
 	if err == nil {

@@ -4,6 +4,6 @@ package memberdir
 
 import "os"
 
-func forgetCached(*os.File, int64) error { return nil }
+func dropPageCache(*os.File, int64) error { return nil }
 
-func writeOut(*os.File, int64, int64) error { return nil }
+func syncRange(*os.File, int64, int64) error { return nil }

@@ -5,25 +5,25 @@ import (
 	"os"
 )
 
-// smallDB is the size below which a database needs no read-ahead.
-const smallDB = 4 << 20
+// minReadAheadBytes is the size below which a database needs no read-ahead.
+const minReadAheadBytes = 4 << 20
 
 // ReadAhead loads the database into the page cache, as far as there is room, before the whole
 // database is read. bolt maps the file and turns off the kernel's read-ahead. Reading a
 // large, cold database in pages of 4 KiB takes minutes, and a compaction blocks all writes
 // meanwhile. p may be nil; background work passes a throttle to slow the reading down.
-func (at Dir) ReadAhead(ctx context.Context, p *throttle) {
-	f, err := os.Open(at.DB())
+func (d Dir) ReadAhead(ctx context.Context, t *throttle) {
+	f, err := os.Open(d.DB())
 	if err != nil {
 		return
 	}
 	defer f.Close()
-	if fi, err := f.Stat(); err != nil || fi.Size() < smallDB {
+	if fi, err := f.Stat(); err != nil || fi.Size() < minReadAheadBytes {
 		return
 	}
-	for b := make([]byte, outStep); err == nil && ctx.Err() == nil; {
+	for b := make([]byte, flushBytes); err == nil && ctx.Err() == nil; {
 		if _, err = f.Read(b); err == nil {
-			err = p.rest()
+			err = t.yield()
 		}
 	}
 }

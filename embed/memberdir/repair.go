@@ -20,19 +20,19 @@ import (
 // etcd would make the same repair at its start, but with three drawbacks. First, if an fsync fails, etcd leaks its lock
 // on the log, and then waits for that lock. Second, etcd hides why a repair has failed, so a lack of file descriptors
 // would look like damaged data. Third, it leaves a backup of the 64 MB segment behind.
-func (at Dir) RepairLog() error {
-	if err := at.AwaitLog(); err != nil {
+func (d Dir) RepairLog() error {
+	if err := d.AwaitLog(); err != nil {
 		return err
 	}
-	switch err := cutTornWrite(at.WAL()); {
+	switch err := truncateTornWrite(d.WAL()); {
 	case err == nil:
 		return nil
 	case disk.IsFull(err):
-		return failure.FullFor(at.WAL(), "the incomplete last write of its WAL cannot be removed: "+err.Error(), err)
+		return failure.FullFor(d.WAL(), "the incomplete last write of its WAL cannot be removed: "+err.Error(), err)
 	case failure.IsScarce(err):
 		return failure.Scarce(err)
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		return failure.NotWritable(at.WAL(), err)
+		return failure.NotWritable(d.WAL(), err)
 	default:
 		// The disk may work again at the next start, so return a plain error, which lets systemd restart `peer run`.
 		// After a refusal to start (see problem.Refuse), systemd would not restart it.
@@ -40,8 +40,8 @@ func (at Dir) RepairLog() error {
 	}
 }
 
-func cutTornWrite(dir string) error {
-	names, err := segments(dir)
+func truncateTornWrite(dir string) error {
+	names, err := listSegments(dir)
 	if err != nil {
 		return err
 	}
@@ -62,13 +62,13 @@ func cutTornWrite(dir string) error {
 }
 
 // ForgetRepairs removes the backups of WAL segments that the repairs of earlier versions left. Nothing reads them.
-func (at Dir) ForgetRepairs(log *slog.Logger) {
-	files, _ := os.ReadDir(at.WAL())
+func (d Dir) ForgetRepairs(log *slog.Logger) {
+	files, _ := os.ReadDir(d.WAL())
 	for _, e := range files {
 		if !strings.HasSuffix(e.Name(), ".wal.broken") {
 			continue
 		}
-		if err := os.Remove(filepath.Join(at.WAL(), e.Name())); err != nil {
+		if err := os.Remove(filepath.Join(d.WAL(), e.Name())); err != nil {
 			log.Warn("remove the backup of a repaired WAL segment", "error", err)
 		}
 	}

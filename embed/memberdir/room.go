@@ -19,12 +19,12 @@ func (k Kept) ReplayRoom(running bool) int64 {
 	if k.Remains != nil {
 		return k.Remains.replayBytes()
 	}
-	at := Dir{Data: k.Dir}
+	src := Dir{Data: k.Dir}
 	bytes := wal.SegmentSizeBytes
-	for _, dir := range []string{filepath.Dir(at.DB()), cmp.Or(k.Log, at.WAL())} {
+	for _, dir := range []string{filepath.Dir(src.DB()), cmp.Or(k.Log, src.WAL())} {
 		entries, _ := os.ReadDir(dir) // the copy reports a directory that cannot be read
 		for _, e := range entries {
-			if filepath.Join(dir, e.Name()) == at.DB() || (running && filepath.Ext(e.Name()) == ".tmp") {
+			if filepath.Join(dir, e.Name()) == src.DB() || (running && filepath.Ext(e.Name()) == ".tmp") {
 				continue
 			}
 			if fi, err := e.Info(); err == nil {

@@ -54,14 +54,14 @@ func (k Kept) Salvage() (*Remains, error) {
 	path := Dir{Data: k.Dir}.DB()
 	db, err := readDB(path)
 	if err != nil {
-		return nil, unreadable("the database", path, err)
+		return nil, readError("the database", path, err)
 	}
-	log, damage, err := readAround(k.log(), db.applied)
-	if err != nil || damage == walIntact || db.applied == 0 {
+	log, corruption, err := scanWAL(k.walDir(), db.applied)
+	if err != nil || corruption == walIntact || db.applied == 0 {
 		return nil, err
 	}
 	r := &Remains{Index: db.applied, Term: db.term, Members: db.members, member: log.Member, applied: db.applied, appliedTerm: db.term}
-	r.TailOnly = damage == walTailCorrupt
+	r.TailOnly = corruption == walTailCorrupt
 	for _, e := range log.Entries {
 		if continues := e.GetIndex() == r.Index+1 && e.GetTerm() >= r.Term; !continues {
 			break
@@ -97,15 +97,15 @@ func (r *Remains) copyTo(ctx context.Context, k Kept, to Dir) error {
 	if len(r.entries) == 0 {
 		return nil
 	}
-	if err := r.writeLog(to.WAL()); err != nil {
+	if err := r.writeWAL(to.WAL()); err != nil {
 		return fmt.Errorf("write the salvaged WAL: %w", err)
 	}
 	return nil
 }
 
-// writeLog writes a log that begins with a snapshot record for the database. It serves only for the replay, so any
+// writeWAL writes a log that begins with a snapshot record for the database. It serves only for the replay, so any
 // cluster ID will do.
-func (r *Remains) writeLog(dir string) error {
+func (r *Remains) writeWAL(dir string) error {
 	head, err := proto.Marshal(&pb.Metadata{NodeID: &r.member, ClusterID: new(uint64(1))})
 	if err != nil {
 		return err

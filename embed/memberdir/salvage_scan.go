@@ -14,53 +14,53 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// walDamage says how much of a WAL is unreadable. Higher values are worse.
-type walDamage int
+// walCorruption says how much of a WAL is unreadable. Higher values are worse.
+type walCorruption int
 
 const (
-	walIntact      walDamage = iota // or it ends in a torn write that [Dir.RepairLog] removes
-	walTailCorrupt                  // see [Remains.TailOnly]
+	walIntact      walCorruption = iota // or it ends in a torn write that [Dir.RepairLog] removes
+	walTailCorrupt                      // see [Remains.TailOnly]
 	walCorrupt
 )
 
-// readAround reads each segment of a log as far as it can be read, and keeps the entries after the index applied.
-func readAround(dir string, applied uint64) (t Tail, damage walDamage, err error) {
+// scanWAL reads each segment of a log as far as it can be read, and keeps the entries after the index applied.
+func scanWAL(dir string, applied uint64) (t Tail, corruption walCorruption, err error) {
 	t = Tail{applied: applied, votes: map[uint64]uint64{}}
-	exists, err := isLog(dir)
+	exists, err := containsWAL(dir)
 	if !exists {
 		return t, walCorrupt, err
 	}
-	names, err := segments(dir)
+	names, err := listSegments(dir)
 	if err != nil {
-		return t, damage, err
+		return t, corruption, err
 	}
 	var owner uint64
 	for i, name := range names {
 		t.Member = 0
 		path := filepath.Join(dir, name)
-		err := t.read(path)
+		err := t.readSegment(path)
 		if file, ok := errors.AsType[*os.PathError](err); ok && file.Op == "open" { // a lack of rights or descriptors is no damage
-			return t, damage, err
+			return t, corruption, err
 		}
 		switch {
 		case t.Member == 0:
-			damage = walCorrupt
+			corruption = walCorrupt
 		case i < len(names)-1:
 			if err != nil || t.Index+1 < firstIndex(names[i+1]) {
-				damage = walCorrupt
+				corruption = walCorrupt
 			}
 		case t.Index < applied, err != nil && !errors.Is(err, io.ErrUnexpectedEOF):
-			damage = max(damage, classifyLastSegment(path, t.Index))
+			corruption = max(corruption, classifyLastSegment(path, t.Index))
 		}
 		owner = max(owner, t.Member)
 	}
 	t.Member = owner
-	return t, damage, nil
+	return t, corruption, nil
 }
 
 // classifyLastSegment locates the damage of a segment whose last readable entry has that index. A sole voter records a
 // commit index only after the entry is synced. So a higher one proves that the damage is not in the last write.
-func classifyLastSegment(path string, readable uint64) walDamage {
+func classifyLastSegment(path string, readable uint64) walCorruption {
 	f, err := os.Open(path)
 	if err != nil {
 		return walCorrupt

@@ -10,19 +10,19 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// quotaName is a note beside data whose quota was raised. It has one line: "1 BYTES".
-const quotaName = "quota"
+// quotaFile is a note beside data whose quota was raised. It has one line: "1 BYTES".
+const quotaFile = "quota"
 
 // Quota returns what NoteQuota has recorded, or 0.
-func (at Dir) Quota() (bytes int64) {
-	text, _ := os.ReadFile(filepath.Join(at.Data, quotaName))
+func (d Dir) Quota() (bytes int64) {
+	text, _ := os.ReadFile(filepath.Join(d.Data, quotaFile))
 	fmt.Sscanf(string(text), "1 %d\n", &bytes) // a note that cannot be read counts as missing
 	return bytes
 }
 
 // NoteQuota records the quota under which the data grows. 0 removes the note.
-func (at Dir) NoteQuota(bytes int64) error {
-	path := filepath.Join(at.Data, quotaName)
+func (d Dir) NoteQuota(bytes int64) error {
+	path := filepath.Join(d.Data, quotaFile)
 	if bytes != 0 {
 		return disk.WriteFile(path, fmt.Appendf(nil, "1 %d\n", bytes), 0o600)
 	}

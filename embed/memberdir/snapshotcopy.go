@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	copyStep = 1 << 20   // bytes copied in one transaction
-	outStep  = 128 << 10 // bytes per flush; small, because writes to the log wait for each flush
+	copyBatchBytes = 1 << 20   // bytes copied in one transaction
+	flushBytes     = 128 << 10 // bytes per flush; small, because writes to the log wait for each flush
 )
 
 // Tx is a read transaction on the database. The snapshots of etcd's backend implement it, because they
@@ -27,44 +27,44 @@ type Tx interface {
 // CopyDB writes what tx sees into the empty file path, without free pages. It does what
 // bolt.Compact does, but reads from the given transaction, and can stop half-way and check
 // the free space.
-func CopyDB(tx Tx, path string, room func(written int64) error, p *throttle) (was Content, err error) {
-	if err := room(0); err != nil {
-		return was, err
+func CopyDB(tx Tx, path string, checkSpace func(written int64) error, t *throttle) (content Content, err error) {
+	if err := checkSpace(0); err != nil {
+		return content, err
 	}
 	db, err := bolt.Open(path, 0o600, &bolt.Options{
 		NoFreelistSync: true, FreelistType: bolt.FreelistMapType,
 		NoSync: true, NoGrowSync: true, // the whole file is synced later, by sealSnapshot
 	})
 	if err != nil {
-		return was, err
+		return content, err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
 	f, err := os.Open(path)
 	if err != nil {
-		return was, err
+		return content, err
 	}
 	defer f.Close()
-	db.AllocSize = copyStep
-	c := copier{db: db, file: f, room: room, throttle: p}
+	db.AllocSize = copyBatchBytes
+	c := copier{db: db, file: f, checkSpace: checkSpace, throttle: t}
 	defer c.rollback()
-	if was, err = readContent(tx, c.put); err != nil {
-		return was, err
+	if content, err = readContent(tx, c.put); err != nil {
+		return content, err
 	}
-	return was, c.commit()
+	return content, c.commit()
 }
 
-// copier writes key-value pairs in transactions of about copyStep bytes.
+// copier writes key-value pairs in transactions of about copyBatchBytes bytes.
 type copier struct {
-	db       *bolt.DB
-	file     *os.File // the file of db
-	out      int64    // bytes written to the disk
-	room     func(written int64) error
-	throttle *throttle
-	tx       *bolt.Tx // the step under way, or nil
-	step     int64    // its bytes
-	all      int64
-	bucket   []byte
-	into     *bolt.Bucket
+	db         *bolt.DB
+	file       *os.File // the file of db
+	flushed    int64    // bytes written to the disk
+	checkSpace func(written int64) error
+	throttle   *throttle
+	tx         *bolt.Tx // the step under way, or nil
+	batchBytes int64    // its bytes
+	totalBytes int64
+	bucket     []byte
+	dst        *bolt.Bucket
 }
 
 func (c *copier) put(bucket, k, v []byte) (err error) {
@@ -72,48 +72,48 @@ func (c *copier) put(bucket, k, v []byte) (err error) {
 		if c.tx, err = c.db.Begin(true); err != nil {
 			return err
 		}
-		c.into = nil
+		c.dst = nil
 	}
-	if c.into == nil || string(bucket) != string(c.bucket) {
-		if c.into, err = c.tx.CreateBucketIfNotExists(bucket); err != nil {
+	if c.dst == nil || string(bucket) != string(c.bucket) {
+		if c.dst, err = c.tx.CreateBucketIfNotExists(bucket); err != nil {
 			return err
 		}
-		c.into.FillPercent = 1 // pairs come in order, and none is added later
+		c.dst.FillPercent = 1 // pairs come in order, and none is added later
 		c.bucket = bucket
 	}
 	if k == nil {
 		return nil
 	}
-	if err := c.into.Put(k, v); err != nil {
+	if err := c.dst.Put(k, v); err != nil {
 		return err
 	}
 	n := int64(len(k) + len(v))
-	c.step, c.all = c.step+n, c.all+n
-	if c.step >= copyStep {
+	c.batchBytes, c.totalBytes = c.batchBytes+n, c.totalBytes+n
+	if c.batchBytes >= copyBatchBytes {
 		if err := c.commit(); err != nil {
 			return err
 		}
-		if err := c.writeOut(); err != nil {
+		if err := c.flush(); err != nil {
 			return err
 		}
-		if err := c.room(c.all); err != nil {
+		if err := c.checkSpace(c.totalBytes); err != nil {
 			return err
 		}
 	}
-	return c.throttle.rest()
+	return c.throttle.yield()
 }
 
-// writeOut flushes the new part of the file to the disk, piece by piece.
-func (c *copier) writeOut() error {
+// flush flushes the new part of the file to the disk, piece by piece.
+func (c *copier) flush() error {
 	fi, err := c.file.Stat()
 	if err != nil {
 		return err
 	}
-	for ; c.out < fi.Size(); c.out = min(c.out+outStep, fi.Size()) {
-		if err := c.throttle.rest(); err != nil {
+	for ; c.flushed < fi.Size(); c.flushed = min(c.flushed+flushBytes, fi.Size()) {
+		if err := c.throttle.yield(); err != nil {
 			return err
 		}
-		if err := writeOut(c.file, c.out, outStep); err != nil {
+		if err := syncRange(c.file, c.flushed, flushBytes); err != nil {
 			return err
 		}
 	}
@@ -125,7 +125,7 @@ func (c *copier) commit() error {
 		return nil
 	}
 	tx := c.tx
-	c.tx, c.step = nil, 0
+	c.tx, c.batchBytes = nil, 0
 	return tx.Commit()
 }
 
@@ -137,7 +137,7 @@ func (c *copier) rollback() {
 
 // sealSnapshot truncates the file of a closed database after its last page, and appends a
 // checksum. That is the format of etcd's snapshots.
-func sealSnapshot(path string, p *throttle) error {
+func sealSnapshot(path string, t *throttle) error {
 	var size int64
 	if err := viewDB(path, func(tx *bolt.Tx) error { size = tx.Size(); return nil }); err != nil {
 		return err
@@ -151,7 +151,7 @@ func sealSnapshot(path string, p *throttle) error {
 		return err
 	}
 	sum := sha256.New()
-	if _, err := io.Copy(sum, throttledReader{f, p}); err != nil {
+	if _, err := io.Copy(sum, throttledReader{f, t}); err != nil {
 		return err
 	}
 	if _, err := f.Write(sum.Sum(nil)); err != nil {
@@ -160,22 +160,22 @@ func sealSnapshot(path string, p *throttle) error {
 	if err := f.Sync(); err != nil {
 		return err
 	}
-	return forgetCached(f, 0)
+	return dropPageCache(f, 0)
 }
 
 // FinishSnapshot makes a snapshot of the file that CopyDB has written. It syncs the file, reads it back
 // from the disk, and compares that with what was copied. ctx must be the context with which p was
 // created.
-func FinishSnapshot(ctx context.Context, path string, was Content, p *throttle) (facts SnapshotFacts, err error) {
-	if err := sealSnapshot(path, p); err != nil {
+func FinishSnapshot(ctx context.Context, path string, content Content, t *throttle) (facts SnapshotFacts, err error) {
+	if err := sealSnapshot(path, t); err != nil {
 		return facts, fmt.Errorf("write snapshot: %w", err)
 	}
-	facts, err = checkSnapshot(path, p)
+	facts, err = checkSnapshot(path, t)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		err = fmt.Errorf("check snapshot: %w", context.Cause(ctx))
-	case err == nil && facts.content != was:
-		err = badSnapshot(path, "what was read back from the disk is not what was written", nil)
+	case err == nil && facts.content != content:
+		err = corruptSnapshotError(path, "what was read back from the disk is not what was written", nil)
 	}
 	return facts, err
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // Each part of a snapshot heeds its pace: where it may end it may also rest.
-func TestSnapshotIsPaced(t *testing.T) {
+func TestSnapshotIsThrottled(t *testing.T) {
 	dir := t.TempDir()
 	db, err := bolt.Open(filepath.Join(dir, "db"), 0o600, &bolt.Options{NoSync: true})
 	if err != nil {
@@ -51,10 +51,10 @@ func TestSnapshotIsPaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	if err := (&copier{file: f, throttle: ended}).writeOut(); !errors.Is(err, over) {
+	if err := (&copier{file: f, throttle: ended}).flush(); !errors.Is(err, over) {
 		t.Error("written to the disk:", err)
 	}
-	put(strings.Repeat("x", copyStep)) // more than one
+	put(strings.Repeat("x", copyBatchBytes)) // more than one
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}

@@ -48,8 +48,8 @@ var nodeName = regexp.MustCompile(`^[0-9a-f]{16}$`)
 // Content is a checksum over all key-value pairs. It does not depend on the pages that
 // hold them.
 type Content struct {
-	sum  uint32
-	keys int64
+	checksum uint32
+	keys     int64
 }
 
 // CheckSnapshot reads the whole file path and says what it holds. The error wraps
@@ -60,13 +60,13 @@ type Content struct {
 // had flipped inside a record, and has left it readable, goes unnoticed.
 func CheckSnapshot(path string) (SnapshotFacts, error) { return checkSnapshot(path, nil) }
 
-func checkSnapshot(path string, p *throttle) (SnapshotFacts, error) {
-	size, err := checkSum(path, p)
+func checkSnapshot(path string, t *throttle) (SnapshotFacts, error) {
+	size, err := verifyChecksum(path, t)
 	if err != nil {
 		return SnapshotFacts{}, err
 	}
 	facts := SnapshotFacts{Size: size}
-	db := &dbFacts{names: map[string]string{}}
+	db := &dbInfo{names: map[string]string{}}
 	keys, ours := false, false
 	err = viewDB(path, func(tx *bolt.Tx) error {
 		if err := boltfile.Check(tx); err != nil {
@@ -81,27 +81,27 @@ func checkSnapshot(path string, p *throttle) (SnapshotFacts, error) {
 				key, _, _ := keyAndLease(v)
 				keys, ours = true, bytes.HasPrefix(key, []byte("/quorate/"))
 			}
-			return p.rest()
+			return t.yield()
 		}); err != nil {
 			return err
 		}
 		facts.App = string(tx.Bucket(schema.Meta.Name()).Get([]byte(AppMark)))
-		facts.Revision = knownRevision(tx)
+		facts.Revision = maxRevision(tx)
 		if b := tx.Bucket(schema.Auth.Name()); b != nil {
 			facts.Auth = bytes.Equal(b.Get(schema.AuthEnabledKeyName), []byte{1})
 		}
 		return db.read(tx)
 	})
 	if failure.IsScarce(err) {
-		return facts, noSnapshot(path, err)
+		return facts, unreadableSnapshotError(path, err)
 	}
 	if damage, ok := errors.AsType[*problem.Error](err); ok && errors.Is(err, failure.ErrDamaged) {
-		return facts, badSnapshot(path, damage.Why, err) // without the advice for a member's directory
+		return facts, corruptSnapshotError(path, damage.Why, err) // without the advice for a member's directory
 	}
 	if err != nil {
-		return facts, badSnapshot(path, err.Error(), err)
+		return facts, corruptSnapshotError(path, err.Error(), err)
 	}
-	facts.Version = db.cluster
+	facts.Version = db.clusterVersion
 	facts.Foreign = keys && !ours && !slices.ContainsFunc(db.members, func(m Listed) bool { return nodeName.MatchString(m.Name) })
 	return facts, db.checkVersion()
 }
@@ -113,53 +113,53 @@ func isGzip(f io.ReaderAt) bool {
 	return err == nil && magic == [2]byte{0x1f, 0x8b}
 }
 
-// checkSum compares the file with the checksum at its end, and returns its size.
-func checkSum(path string, p *throttle) (int64, error) {
+// verifyChecksum compares the file with the checksum at its end, and returns its size.
+func verifyChecksum(path string, t *throttle) (int64, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return 0, noSnapshot(path, err)
+		return 0, unreadableSnapshotError(path, err)
 	}
 	defer f.Close()
 	fi, err := f.Stat()
 	switch {
 	case err != nil:
-		return 0, noSnapshot(path, err)
+		return 0, unreadableSnapshotError(path, err)
 	case fi.IsDir():
-		return 0, badSnapshot(path, "it is a directory", nil)
+		return 0, corruptSnapshotError(path, "it is a directory", nil)
 	case isGzip(f):
-		return 0, badSnapshot(path, "it is gzip-compressed, and must be decompressed with gunzip first", nil)
+		return 0, corruptSnapshotError(path, "it is gzip-compressed, and must be decompressed with gunzip first", nil)
 	case fi.Size()%512 != sha256.Size || fi.Size() < 4<<10:
-		return 0, badSnapshot(path, fmt.Sprintf("its %d bytes do not end with a checksum: it was truncated, or copied from a data directory", fi.Size()), nil)
+		return 0, corruptSnapshotError(path, fmt.Sprintf("its %d bytes do not end with a checksum: it was truncated, or copied from a data directory", fi.Size()), nil)
 	}
 	sum := sha256.New()
-	if _, err := io.CopyN(sum, throttledReader{f, p}, fi.Size()-sha256.Size); err != nil {
-		return 0, noSnapshot(path, err)
+	if _, err := io.CopyN(sum, throttledReader{f, t}, fi.Size()-sha256.Size); err != nil {
+		return 0, unreadableSnapshotError(path, err)
 	}
-	said, err := io.ReadAll(f)
+	stored, err := io.ReadAll(f)
 	if err != nil {
-		return 0, noSnapshot(path, err)
+		return 0, unreadableSnapshotError(path, err)
 	}
-	if !bytes.Equal(said, sum.Sum(nil)) {
-		return 0, badSnapshot(path, "checksum mismatch", nil)
+	if !bytes.Equal(stored, sum.Sum(nil)) {
+		return 0, corruptSnapshotError(path, "checksum mismatch", nil)
 	}
 	return fi.Size(), nil
 }
 
-// knownRevision is the highest revision that a database knows of.
-func knownRevision(tx *bolt.Tx) int64 {
+// maxRevision is the highest revision that a database knows of.
+func maxRevision(tx *bolt.Tx) int64 {
 	known := int64(1)
-	note := func(rev []byte) {
+	observe := func(rev []byte) {
 		if len(rev) >= 8 {
 			known = max(known, int64(binary.BigEndian.Uint64(rev)))
 		}
 	}
 	if b := tx.Bucket(schema.Key.Name()); b != nil {
 		last, _ := b.Cursor().Last()
-		note(last)
+		observe(last)
 	}
 	if b := tx.Bucket(schema.Meta.Name()); b != nil {
-		note(b.Get(schema.ScheduledCompactKeyName))
-		note(b.Get(schema.FinishedCompactKeyName))
+		observe(b.Get(schema.ScheduledCompactKeyName))
+		observe(b.Get(schema.FinishedCompactKeyName))
 	}
 	return known
 }
@@ -178,10 +178,10 @@ func readContent(tx interface {
 		}
 	}()
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	note := func(bucket, k, v []byte) error {
+	visit := func(bucket, k, v []byte) error {
 		for _, part := range [][]byte{k, v} {
-			c.sum = crc32.Update(c.sum, castagnoli, binary.BigEndian.AppendUint32(nil, uint32(len(part))))
-			c.sum = crc32.Update(c.sum, castagnoli, part)
+			c.checksum = crc32.Update(c.checksum, castagnoli, binary.BigEndian.AppendUint32(nil, uint32(len(part))))
+			c.checksum = crc32.Update(c.checksum, castagnoli, part)
 		}
 		c.keys++
 		if put == nil {
@@ -190,7 +190,7 @@ func readContent(tx interface {
 		return put(bucket, k, v)
 	}
 	err = tx.ForEach(func(name []byte, b *bolt.Bucket) error {
-		if err := note(name, nil, nil); err != nil {
+		if err := visit(name, nil, nil); err != nil {
 			return err
 		}
 		var last []byte
@@ -207,7 +207,7 @@ func readContent(tx interface {
 					return err
 				}
 			}
-			return note(name, k, v)
+			return visit(name, k, v)
 		})
 	})
 	return c, err
@@ -222,12 +222,12 @@ func checkRecord(revision, record []byte) error {
 	return nil
 }
 
-func badSnapshot(path, why string, cause error) error {
+func corruptSnapshotError(path, why string, cause error) error {
 	return problem.RefuseCause(failure.ErrSnapshot, cause, "snapshot-damaged", "the file "+path+" is not a complete snapshot", why,
 		"use another snapshot: peer snapshot ls lists a node's snapshots")
 }
 
-func noSnapshot(path string, err error) error {
+func unreadableSnapshotError(path string, err error) error {
 	code, do := "snapshot-unreadable", "check that this user may read it: ls -l "+problem.Word(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		code, do = "snapshot-missing", "peer snapshot ls lists a node's snapshots"

@@ -17,7 +17,7 @@ import (
 )
 
 // A bit that flips in the key of a former revision changes no current value. Only the order shows it.
-func TestKeysOutOfOrderAreDamage(t *testing.T) {
+func TestKeysOutOfOrderAreCorruption(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
 	with := func(use func(*bolt.Tx) error) error {
 		db, err := bolt.Open(path, 0o600, nil)

@@ -27,7 +27,7 @@ func SnapshotKeys(path string, at int64, wanted func(key string) bool) (map[stri
 		if all == nil || meta == nil {
 			return errors.New("it is not an etcd database")
 		}
-		newest = knownRevision(tx)
+		newest = maxRevision(tx)
 		if rev := meta.Get(schema.ScheduledCompactKeyName); len(rev) >= 8 {
 			oldest = int64(binary.BigEndian.Uint64(rev))
 		}
@@ -49,9 +49,9 @@ func SnapshotKeys(path string, at int64, wanted func(key string) bool) (map[stri
 	})
 	switch {
 	case failure.IsScarce(err):
-		return nil, noSnapshot(path, err)
+		return nil, unreadableSnapshotError(path, err)
 	case err != nil:
-		return nil, badSnapshot(path, err.Error(), err)
+		return nil, corruptSnapshotError(path, err.Error(), err)
 	case at != 0 && (at < oldest || at > newest):
 		return nil, problem.Refuse(failure.ErrSnapshot, "snapshot-revision", fmt.Sprintf("the snapshot %s does not have revision %d", path, at),
 			fmt.Sprintf("it has the revisions from %d to %d", max(oldest, 1), newest), "name one of these, or leave @ and the number out")
@@ -61,9 +61,9 @@ func SnapshotKeys(path string, at int64, wanted func(key string) bool) (map[stri
 
 // SnapshotMembers returns the IDs of the members that the cluster of a snapshot had.
 func SnapshotMembers(path string) (ids []uint64, err error) {
-	db := dbFacts{names: map[string]string{}}
+	db := dbInfo{names: map[string]string{}}
 	if err := viewDB(path, db.read); err != nil {
-		return nil, badSnapshot(path, err.Error(), err)
+		return nil, corruptSnapshotError(path, err.Error(), err)
 	}
 	for _, m := range db.members {
 		ids = append(ids, m.ID)

@@ -52,7 +52,7 @@ func EachEntry(dir string, after uint64, do func(*raftpb.Entry)) error {
 
 func readTail(dir string, applied uint64, each func(*raftpb.Entry)) (Tail, error) {
 	t := Tail{applied: applied, votes: map[uint64]uint64{}, each: each}
-	names, err := segments(dir)
+	names, err := listSegments(dir)
 	if err != nil {
 		return t, err
 	}
@@ -63,7 +63,7 @@ func readTail(dir string, applied uint64, each func(*raftpb.Entry)) (Tail, error
 		}
 	}
 	for i, name := range names[first:] {
-		err := t.read(filepath.Join(dir, name))
+		err := t.readSegment(filepath.Join(dir, name))
 		torn := errors.Is(err, io.ErrUnexpectedEOF) && first+i == len(names)-1 // a torn write was never acknowledged
 		if err != nil && !torn {
 			return t, fmt.Errorf("read %s: %w", name, err)
@@ -72,7 +72,7 @@ func readTail(dir string, applied uint64, each func(*raftpb.Entry)) (Tail, error
 	return t, nil
 }
 
-func (t *Tail) read(path string) error {
+func (t *Tail) readSegment(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
@@ -87,13 +87,13 @@ func (t *Tail) read(path string) error {
 		}
 		if rec.GetType() == wal.CrcType {
 			dec.UpdateCRC(rec.GetCrc())
-		} else if err := t.note(&rec); err != nil {
+		} else if err := t.addRecord(&rec); err != nil {
 			return err
 		}
 	}
 }
 
-func (t *Tail) note(rec *walpb.Record) (err error) {
+func (t *Tail) addRecord(rec *walpb.Record) (err error) {
 	switch rec.GetType() {
 	case wal.MetadataType:
 		var md pb.Metadata

@@ -14,61 +14,61 @@ import (
 // burst took, so the work runs for one seventeenth of the time. Without writes there are no
 // pauses.
 type throttle struct {
-	ctx    context.Context
-	writes func() uint64 // grows with each write
-	seen   uint64
-	busy   time.Time   // when a write was last seen
-	since  time.Time   // when the current burst of work began
-	Hurry  func() bool // if set and it returns true, the work does not pause
+	ctx        context.Context
+	writes     func() uint64 // grows with each write
+	seen       uint64
+	lastWrite  time.Time   // when a write was last seen
+	burstStart time.Time   // when the current burst of work began
+	Hurry      func() bool // if set and it returns true, the work does not pause
 }
 
 const (
-	shortBurst = 100 * time.Microsecond // no pause follows a shorter burst of work
-	restFactor = 16
-	longRest   = 100 * time.Millisecond // the longest pause, which bounds the delay on a slow disk
-	quietAfter = time.Second
+	minBurst    = 100 * time.Microsecond // no pause follows a shorter burst of work
+	pauseFactor = 16
+	maxPause    = 100 * time.Millisecond // the longest pause, which bounds the delay on a slow disk
+	idleTimeout = time.Second
 )
 
 // NewThrottle returns a throttle for work that ends with ctx. writes must return a counter that
 // grows with each write of a client.
 func NewThrottle(ctx context.Context, writes func() uint64) *throttle {
-	return &throttle{ctx: ctx, writes: writes, seen: writes(), since: time.Now()}
+	return &throttle{ctx: ctx, writes: writes, seen: writes(), burstStart: time.Now()}
 }
 
-// rest pauses the work if clients are writing. The work must call it often, and must stop if
+// yield pauses the work if clients are writing. The work must call it often, and must stop if
 // it returns an error. A nil throttle never pauses.
-func (p *throttle) rest() error {
-	if p == nil {
+func (t *throttle) yield() error {
+	if t == nil {
 		return nil
 	}
-	if p.ctx.Err() != nil {
-		return context.Cause(p.ctx)
+	if t.ctx.Err() != nil {
+		return context.Cause(t.ctx)
 	}
 	now := time.Now()
-	worked := now.Sub(p.since)
-	if worked < shortBurst {
+	worked := now.Sub(t.burstStart)
+	if worked < minBurst {
 		return nil
 	}
-	if w := p.writes(); w != p.seen {
-		p.seen, p.busy = w, now
+	if w := t.writes(); w != t.seen {
+		t.seen, t.lastWrite = w, now
 	}
-	if now.Sub(p.busy) < quietAfter && (p.Hurry == nil || !p.Hurry()) {
-		if !wait.Sleep(p.ctx, min(restFactor*worked, longRest)) {
-			return context.Cause(p.ctx)
+	if now.Sub(t.lastWrite) < idleTimeout && (t.Hurry == nil || !t.Hurry()) {
+		if !wait.Sleep(t.ctx, min(pauseFactor*worked, maxPause)) {
+			return context.Cause(t.ctx)
 		}
 	}
-	p.since = time.Now()
+	t.burstStart = time.Now()
 	return nil
 }
 
 // throttledReader pauses between reads.
 type throttledReader struct {
-	r io.Reader
-	p *throttle
+	r        io.Reader
+	throttle *throttle
 }
 
 func (r throttledReader) Read(b []byte) (int, error) {
-	if err := r.p.rest(); err != nil {
+	if err := r.throttle.yield(); err != nil {
 		return 0, err
 	}
 	return r.r.Read(b)

@@ -10,16 +10,16 @@ import (
 
 // Work that is in no hurry leaves nearly all of the time to who writes, and takes all of it where
 // nobody does.
-func TestPace(t *testing.T) {
+func TestThrottle(t *testing.T) {
 	const stint, stints = 2 * time.Millisecond, 100
 	working := func(t *testing.T, each uint64, hurry func() bool) (took time.Duration) {
 		synctest.Test(t, func(t *testing.T) {
 			var writes uint64
 			began := time.Now()
-			p := &throttle{ctx: t.Context(), writes: func() uint64 { writes += each; return writes }, since: began, Hurry: hurry}
+			p := &throttle{ctx: t.Context(), writes: func() uint64 { writes += each; return writes }, burstStart: began, Hurry: hurry}
 			for range stints {
 				time.Sleep(stint)
-				if err := p.rest(); err != nil {
+				if err := p.yield(); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -39,15 +39,15 @@ func TestPace(t *testing.T) {
 	}
 }
 
-func TestPaceEnds(t *testing.T) {
+func TestThrottleCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		over := errors.New("over")
 		ctx, end := context.WithCancelCause(t.Context())
 		began := time.Now()
-		p := &throttle{ctx: ctx, writes: func() uint64 { return 1 }, since: began}
+		p := &throttle{ctx: ctx, writes: func() uint64 { return 1 }, burstStart: began}
 		time.Sleep(time.Hour) // a disk that hangs
 		time.AfterFunc(time.Millisecond, func() { end(over) })
-		if err := p.rest(); !errors.Is(err, over) || time.Since(began) != time.Hour+time.Millisecond {
+		if err := p.yield(); !errors.Is(err, over) || time.Since(began) != time.Hour+time.Millisecond {
 			t.Errorf("%v after %v", err, time.Since(began))
 		}
 	})
