@@ -29,7 +29,7 @@ func ImportSnapshot(ctx context.Context, dir, file string) error {
 	return copyFile(ctx, file, to, fi.Size()-fi.Size()%512) // without the checksum
 }
 
-// Kept locates the data that a member left behind.
+// Kept locates the retained data of a former member.
 type Kept struct {
 	Dir string // as Config.Dir was
 	Log string // the directory of the log's files; if empty, the log is in Dir
@@ -56,10 +56,9 @@ func (k Kept) HasLog() bool {
 	return exists || err != nil
 }
 
-// ImportKept writes the data of kept into the new directory dir, for NewCluster. It applies the log to
-// its end, because after a kill the latest acknowledged writes are only in the log. The files of kept
-// are not changed. play must start a member on dir with the given quota, and make that member apply
-// the log up to the index end.
+// ImportKept writes the retained data into the new directory dir, for NewCluster. It replays the whole WAL, because
+// after a kill the latest acknowledged writes are only there. The files of kept are not changed. replay must start a
+// member on dir with the given quota, and make it apply the WAL up to the index end.
 func ImportKept(ctx context.Context, dir string, kept Kept, replay func(quota int64, end uint64) error) error {
 	if err := kept.copyTo(ctx, dir); err != nil {
 		return err
@@ -163,7 +162,7 @@ func replayQuota(dir string) (int64, error) {
 		}
 		fi, err := e.Info()
 		if err == nil && !e.IsDir() {
-			total += 2 * fi.Size() // log entries take more room in the database
+			total += 2 * fi.Size() // entries take more space in the database
 		}
 		return err
 	})

@@ -26,7 +26,7 @@ type Owner struct {
 type Found struct {
 	Version string // etcd's version, such as "3.7.0"; empty if there are no data yet
 	Fresh   bool   // there are no data
-	Unborn  bool   // left by a member that died in its first start; see unborn
+	Unborn  bool   // uninitialized: left by a member that died in its first start
 	Torn    bool   // the log ends with a partial write; see [Dir.RepairLog]
 }
 
@@ -40,7 +40,7 @@ func Inspect(dir Dir, owner Owner) (found Found, err error) {
 	case !hasDB && !hasLog:
 		return Found{Fresh: true}, nil
 	case !hasDB:
-		if log, err := readWAL(dir.WAL()); err == nil && log.isEmpty() { // killed in joinLog, or right after
+		if log, err := readWAL(dir.WAL()); err == nil && log.isEmpty() { // killed in CreateLog, or right after
 			return Found{Unborn: true}, nil
 		}
 		return found, missingDBError(dir)
@@ -124,7 +124,6 @@ func checkWALLocation(dir Dir) error {
 		"unset WALDir")
 }
 
-// missingDBError returns the error for a log without its database.
 func missingDBError(dir Dir) error {
 	why := fmt.Sprintf("there is a WAL in %s, but no database at %s", dir.WAL(), dir.DB())
 	if dir.Log == "" {
@@ -134,7 +133,6 @@ func missingDBError(dir Dir) error {
 		"check that the disk of the data directory is mounted; "+failure.DataLossAdvice)
 }
 
-// missingWALError returns the error for a database without its log.
 func missingWALError(dir Dir) error {
 	return failure.CorruptWithAdvice(fmt.Sprintf("there is a database at %s, but no WAL in %s", dir.DB(), dir.WAL()), nil,
 		"if the WAL has its own directory, set WALDir to it and check that its disk is mounted; "+failure.DataLossAdvice)

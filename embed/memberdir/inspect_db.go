@@ -21,9 +21,9 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// dbInfo is what the database says about itself.
+// dbInfo is the metadata of a database.
 type dbInfo struct {
-	storageVersion, clusterVersion string            // versions
+	storageVersion, clusterVersion string
 	names                          map[string]string // member ID to name
 	removed                        map[string]bool   // IDs of members that were taken off the list
 	members                        []Listed          // the member list
@@ -111,7 +111,7 @@ func readDB(path string) (*dbInfo, error) {
 	return info, nil
 }
 
-// ViewDB calls look with a database that no member has open. It changes nothing, and damage becomes an error.
+// ViewDB calls view with a database that no member has open. It changes nothing, and corruption becomes an error.
 func ViewDB(path string, view func(*bolt.Tx) error) error { return viewDB(path, view) }
 
 // viewDB reads the file of a database without changing it. A missing page causes a memory

@@ -18,29 +18,29 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// walInfo is what the log says about itself.
+// walInfo summarizes a WAL segment.
 type walInfo struct {
 	member    types.ID // the member that owns the log
-	cluster   types.ID // of which cluster
-	lastIndex uint64   // index of the log's last entry or snapshot
-	lastTerm  uint64   // the term of that entry; 0 if it is not known
-	voted     bool     // the log has a term, and perhaps a vote
-	clean     bool     // the log could be read to its end
-	decodeErr error    // why a record cannot be read; nil if the log merely ends in a torn (partial) write
-	tornAt    int64    // the offset of a torn write in the last segment; 0 if there is none
+	cluster   types.ID
+	lastIndex uint64 // index of the log's last entry or snapshot
+	lastTerm  uint64 // the term of that entry; 0 if it is not known
+	voted     bool   // the log has a term, and perhaps a vote
+	clean     bool   // the log could be read to its end
+	decodeErr error  // why a record cannot be read; nil if the log merely ends in a torn (partial) write
+	tornAt    int64  // the offset of a torn write in the last segment; 0 if there is none
 
 	marks          Marks  // of the entries in the last segment
 	commit         uint64 // the last entry that is known to be committed
-	lastConfChange uint64 // the last entry that changes the members
-	snapshotIndex  uint64 // the entry up to which a copy from the leader has replaced the log
+	lastConfChange uint64 // the index of the last membership change
+	snapshotIndex  uint64 // the index up to which a raft snapshot has replaced the WAL
 
-	confChanges  []*raftpb.Entry // the segment's changes of members
-	replacesFrom uint64          // the segment replaces the entries of earlier segments from this index on; 0 for none
+	confChanges  []*raftpb.Entry
+	replacesFrom uint64 // the segment replaces the entries of earlier segments from this index on; 0 for none
 }
 
-// readWAL reads the last segment file of the write-ahead log. Only that segment can end in a torn write, and no other
-// segment is ever repaired. At an unreadable record, readWAL stops without an error; checkIndex later decides whether
-// the record may be cut off. etcd itself finds damage in earlier segments when it starts.
+// readWAL reads the last segment. Only that one can end in a torn write, and no other is ever repaired. It stops
+// without an error at an unreadable record; checkIndex later decides whether the WAL may be truncated there. etcd
+// itself finds corruption in earlier segments when it starts.
 func readWAL(dir string) (*walInfo, error) {
 	names, err := listSegments(dir)
 	if err != nil {
@@ -76,7 +76,7 @@ func FindMarks(dir string, indexes []uint64) (found Marks, err error) {
 		// A later segment may replace entries of an earlier one.
 		if log.snapshotIndex > 0 {
 			found = nil
-			log.marks = log.marks[1:] // the first mark stands for the copy, and has no content
+			log.marks = log.marks[1:] // the first mark stands for the snapshot, and has no content
 		} else if len(log.marks) > 0 {
 			found = found.before(log.marks[0].Index)
 		}
@@ -157,7 +157,7 @@ func (w *walInfo) addRecord(rec *walpb.Record, dec wal.Decoder) error {
 		if err := proto.Unmarshal(rec.Data, &s); err != nil {
 			return fmt.Errorf("decode WAL snapshot: %w", err)
 		}
-		// A copy from the leader replaces the log, whose entries may never have been committed.
+		// A snapshot from the leader replaces the WAL, whose entries may never have been committed.
 		if at, ok := w.marks.find(s.GetIndex()); s.GetIndex() > w.lastIndex || (ok && w.marks[at].Term != s.GetTerm()) {
 			w.marks, w.lastConfChange = Marks{{Index: s.GetIndex(), Term: s.GetTerm()}}, s.GetIndex()
 			w.snapshotIndex = s.GetIndex()
@@ -170,7 +170,7 @@ func (w *walInfo) addRecord(rec *walpb.Record, dec wal.Decoder) error {
 	return nil
 }
 
-// replaceFrom notes that the entries read so far are void from that index on.
+// replaceFrom records that the entries read so far are overwritten from that index on.
 func (w *walInfo) replaceFrom(index uint64) {
 	w.confChanges = entriesBefore(w.confChanges, index)
 	if w.replacesFrom == 0 || index < w.replacesFrom {
@@ -178,7 +178,7 @@ func (w *walInfo) replaceFrom(index uint64) {
 	}
 }
 
-// listSegments are the files of the log, oldest first. Their names sort by age.
+// listSegments returns the WAL's file names, oldest first.
 func listSegments(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

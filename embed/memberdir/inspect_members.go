@@ -28,8 +28,8 @@ func currentMembers(dir string, db *dbInfo, log *walInfo) ([]Listed, error) {
 	return list, nil
 }
 
-// confChangesAfter returns the log's changes of members above the index applied, oldest first. last describes the log's
-// last segment. If a copy from the leader has left a gap in the log above that index, confChangesAfter returns nothing.
+// confChangesAfter returns the WAL's membership changes above the index applied, oldest first. last describes the last
+// segment. If a raft snapshot has left a gap above that index, the result is empty.
 func confChangesAfter(dir string, applied uint64, last *walInfo) (changes []*raftpb.Entry, err error) {
 	names, err := listSegments(dir)
 	if err != nil {

@@ -32,7 +32,7 @@ func TestWALOfAnotherDatabase(t *testing.T) {
 	}
 }
 
-// What a process lacks is no damage: nobody must take a sound disk for a broken one.
+// A lack of files or memory is not corruption: a healthy disk must not be reported as broken.
 func TestResourceExhaustionIsNotCorruption(t *testing.T) {
 	for _, cause := range []error{syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE} {
 		cause := fmt.Errorf("open the database file: %w", cause)

@@ -21,9 +21,8 @@ type AtRest struct {
 	Held     time.Duration // the longest TTL of a lease with a selected key
 }
 
-// ReadAtRest reads the data of a stopped member: the database, and the newer entries of the log.
-// After a kill, the writes of the last ten seconds may be only in the log. The parameter asked is a
-// function that selects the keys whose leases count for AtRest.Held.
+// ReadAtRest reads the data of a stopped member: the database, and the newer WAL entries. After a kill, the writes of
+// the last ten seconds may be only in the WAL. selects picks the keys whose leases count for AtRest.Held.
 //
 // If a part cannot be read, ReadAtRest returns the facts from the rest, and an error. The
 // error wraps fs.ErrNotExist if there are no data.
@@ -73,7 +72,6 @@ func (l *leaseState) maxTTL() time.Duration {
 	return time.Duration(ttl) * time.Second
 }
 
-// loadDB reads a database.
 func (l *leaseState) loadDB(tx *bolt.Tx) error {
 	held, err := leasedKeys(tx.Bucket(schema.Key.Name()), l.selects)
 	if err != nil {

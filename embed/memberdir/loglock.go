@@ -18,9 +18,8 @@ const (
 // AwaitLog waits until no file of the log is locked, for five seconds at most. After that the
 // error wraps embed.ErrDirInUse.
 //
-// A log that this process has closed can stay locked for a moment: a program that the process is
-// starting has copies of all open files until it is loaded. etcd does not wait for such a lock. It
-// dies, as if its data were damaged.
+// A WAL that this process has closed can stay locked for a moment: a forked child holds all open descriptors until it
+// calls exec. etcd does not wait for such a lock. It dies, as if its data were corrupt.
 func (d Dir) AwaitLog() error {
 	if err := awaitWALUnlocked(d.WAL()); err != nil {
 		return readError("the WAL in", d.WAL(), err)

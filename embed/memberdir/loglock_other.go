@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isLocked reports whether etcd's lock is on the file. It unlocks explicitly, because a new program
-// may have a copy of the probe.
+// isLocked reports whether etcd's lock is on the file. It unlocks explicitly, because a forked child may have inherited
+// the descriptor.
 func isLocked(path string) bool {
 	f, err := os.Open(path)
 	if err != nil {

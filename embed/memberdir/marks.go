@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// A Mark names an entry of a raft log, so that two logs can be compared.
+// A Mark is the fingerprint of a raft log entry, so that two logs can be compared.
 type Mark struct {
 	Index, Term uint64
 	Sum         uint32 // a checksum of its content; 0 if that is not known
@@ -53,8 +53,8 @@ func (ms Marks) At(indexes []uint64) (found Marks) {
 // briefTerms is how many terms Brief covers.
 const briefTerms = 8
 
-// Brief returns the first mark of each of the last terms, and the last mark. Two logs that have parted in
-// different terms contradict each other in these.
+// Brief returns the first mark of each of the last terms, and the last mark. Two logs that diverged in different terms
+// conflict in these.
 func (ms Marks) Brief() (brief Marks) {
 	for end := len(ms); end > 0 && len(brief) < briefTerms; {
 		end, _ = slices.BinarySearchFunc(ms[:end], ms[end-1].Term, func(m Mark, term uint64) int { return cmp.Compare(m.Term, term) })

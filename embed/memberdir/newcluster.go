@@ -30,7 +30,7 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// minPlausibleTime is a date in the past; a clock that shows an earlier date is wrong.
+// minPlausibleTime is in the past, so a clock that shows an earlier time is wrong.
 var minPlausibleTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // revisionsPerSecond is more revisions than any etcd writes in a second.
@@ -50,13 +50,12 @@ func NextRevision(known int64, now time.Time) int64 {
 // Founder is the one member of a new cluster.
 type Founder struct{ Name, PeerURL, Token string }
 
-// NewCluster turns the database in the directory data into a new cluster whose only member is f.
-// No member may be running on that database. The cluster continues at the revision given by at;
-// watches from older revisions get a compaction error. All leases and their keys are deleted,
-// except the leases on which queues and topics remember recent IDs.
-// If at is 0, the revisions and the leases stay as they are.
-// NewCluster creates the log in the directory log. The caller must move the log to the member's
-// log directory before the start.
+// NewCluster turns the database in the directory data into a new cluster whose only member is f. No member may be
+// running on that database. The cluster continues at revision rev; watches from older revisions get a compaction error.
+// All leases and their keys are deleted, except those that hold the deduplication IDs of queues and topics. If rev is
+// 0, revisions and leases are unchanged.
+//
+// The WAL is created in the directory `log`. The caller must move it to the member's WAL directory before the start.
 //
 // The cluster and the member get new IDs, whatever f says: with the old IDs, etcd would replay
 // an old log over the data.
@@ -152,8 +151,8 @@ func resetMembership(tx *bolt.Tx, self *membership.Member) error {
 // dedupKey matches the keys by which queues and topics remember recent IDs. recipes/DESIGN.md lists the keys.
 var dedupKey = regexp.MustCompile(`^/quorate/v1/(queue|cond|topic)/[^/]+/(id|removed)/`)
 
-// dropLeased deletes the leases, and deletes their keys at revision at. A key without its lease
-// would stay for ever. If the leases were kept, an old process could renew one for ever.
+// dropLeased deletes the leases, and their keys at revision rev. A key without its lease would stay forever. If the
+// leases were kept, an old process could renew one forever.
 //
 // A lease stays if all its keys are remembered IDs. Otherwise an enqueue that is repeated across a
 // take-over would add its item twice. Keeping such a lease is safe: it holds no lock, and nobody renews it.

@@ -8,10 +8,9 @@ import (
 // minReadAheadBytes is the size below which a database needs no read-ahead.
 const minReadAheadBytes = 4 << 20
 
-// ReadAhead loads the database into the page cache, as far as there is room, before the whole
-// database is read. bolt maps the file and turns off the kernel's read-ahead. Reading a
-// large, cold database in pages of 4 KiB takes minutes, and a compaction blocks all writes
-// meanwhile. p may be nil; background work passes a throttle to slow the reading down.
+// ReadAhead loads the database into the page cache, as far as it fits, before a full scan. bbolt maps the file and
+// turns off the kernel's read-ahead. Reading a large, cold database in pages of 4 KiB takes minutes, and a compaction
+// blocks all writes meanwhile. t may be nil; background work passes a throttle.
 func (d Dir) ReadAhead(ctx context.Context, t *throttle) {
 	f, err := os.Open(d.DB())
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Remains are a whole database, and those entries of its damaged log that continue it without a gap.
+// Remains are an intact database, and those entries of its corrupt WAL that continue it without a gap.
 type Remains struct {
 	Index, Term uint64   // of the last entry that is left
 	Members     []Listed // the member list in the database

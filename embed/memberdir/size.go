@@ -10,17 +10,17 @@ import (
 	"github.com/quorate/quorate/internal/disk"
 )
 
-// quotaFile is a note beside data whose quota was raised. It has one line: "1 BYTES".
+// quotaFile records a raised quota. It has one line: "1 BYTES".
 const quotaFile = "quota"
 
 // Quota returns what NoteQuota has recorded, or 0.
 func (d Dir) Quota() (bytes int64) {
 	text, _ := os.ReadFile(filepath.Join(d.Data, quotaFile))
-	fmt.Sscanf(string(text), "1 %d\n", &bytes) // a note that cannot be read counts as missing
+	fmt.Sscanf(string(text), "1 %d\n", &bytes) // an unreadable file counts as missing
 	return bytes
 }
 
-// NoteQuota records the quota under which the data grows. 0 removes the note.
+// NoteQuota records the quota under which the data grows. 0 removes the record.
 func (d Dir) NoteQuota(bytes int64) error {
 	path := filepath.Join(d.Data, quotaFile)
 	if bytes != 0 {

@@ -60,8 +60,8 @@ type copier struct {
 	flushed    int64    // bytes written to the disk
 	checkSpace func(written int64) error
 	throttle   *throttle
-	tx         *bolt.Tx // the step under way, or nil
-	batchBytes int64    // its bytes
+	tx         *bolt.Tx // the current batch, or nil
+	batchBytes int64
 	totalBytes int64
 	bucket     []byte
 	dst        *bolt.Bucket
@@ -163,9 +163,8 @@ func sealSnapshot(path string, t *throttle) error {
 	return dropPageCache(f, 0)
 }
 
-// FinishSnapshot makes a snapshot of the file that CopyDB has written. It syncs the file, reads it back
-// from the disk, and compares that with what was copied. ctx must be the context with which p was
-// created.
+// FinishSnapshot makes a snapshot of the file that CopyDB has written. It syncs the file, reads it back from the disk,
+// and compares that with content. ctx must be the context with which t was created.
 func FinishSnapshot(ctx context.Context, path string, content Content, t *throttle) (facts SnapshotFacts, err error) {
 	if err := sealSnapshot(path, t); err != nil {
 		return facts, fmt.Errorf("write snapshot: %w", err)

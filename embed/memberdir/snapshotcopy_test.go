@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 )
 
-// Each part of a snapshot heeds its pace: where it may end it may also rest.
+// Each phase of a snapshot calls its throttle: wherever it can be cancelled, it can also pause.
 func TestSnapshotIsThrottled(t *testing.T) {
 	dir := t.TempDir()
 	db, err := bolt.Open(filepath.Join(dir, "db"), 0o600, &bolt.Options{NoSync: true})

@@ -25,7 +25,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// SnapshotFacts is what a snapshot says about itself.
+// SnapshotFacts is the metadata of a snapshot.
 type SnapshotFacts struct {
 	// Revision is the highest revision in the data. It is the revision of the last
 	// write or of a compaction.

@@ -105,7 +105,7 @@ func (t *Tail) addRecord(rec *walpb.Record) (err error) {
 		t.votes[s.GetTerm()], t.voted = s.GetVote(), s.GetTerm()
 	case wal.SnapshotType:
 		var s walpb.Snapshot
-		if err = proto.Unmarshal(rec.Data, &s); s.GetIndex() > t.Index { // a copy from the leader has replaced the log
+		if err = proto.Unmarshal(rec.Data, &s); s.GetIndex() > t.Index { // a raft snapshot has replaced the WAL
 			t.Term, t.Index, t.Entries = s.GetTerm(), s.GetIndex(), nil
 		}
 	case wal.EntryType:

@@ -17,8 +17,8 @@ type throttle struct {
 	ctx        context.Context
 	writes     func() uint64 // grows with each write
 	seen       uint64
-	lastWrite  time.Time   // when a write was last seen
-	burstStart time.Time   // when the current burst of work began
+	lastWrite  time.Time
+	burstStart time.Time
 	Hurry      func() bool // if set and it returns true, the work does not pause
 }
 

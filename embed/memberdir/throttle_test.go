@@ -8,8 +8,7 @@ import (
 	"time"
 )
 
-// Work that is in no hurry leaves nearly all of the time to who writes, and takes all of it where
-// nobody does.
+// Throttled work yields nearly all of the time to writers, and runs at full speed without them.
 func TestThrottle(t *testing.T) {
 	const stint, stints = 2 * time.Millisecond, 100
 	working := func(t *testing.T, each uint64, hurry func() bool) (took time.Duration) {
