@@ -73,14 +73,14 @@ func refuse(code, what, why, do string) error {
 // Read checks the source, and calls use with its data. No etcd can start on a directory meanwhile. Refusals wrap
 // embed.ErrSnapshot.
 func Read(ctx context.Context, s Source, use func(*Data) error) error {
-	dir, err := locate(s.Path)
+	dir, err := findDataDir(s.Path)
 	if err != nil {
 		return err
 	}
 	d := &Data{Path: memberdir.Dir{Data: dir}.DB(), Snapshot: dir == ""}
 	if d.Snapshot {
 		if _, err := memberdir.CheckSnapshot(s.Path); err != nil && !errors.Is(err, failure.ErrVersion) {
-			return ofSnapshot(err)
+			return withImportAdvice(err)
 		}
 		d.Path = s.Path
 	}
@@ -119,8 +119,8 @@ func Read(ctx context.Context, s Source, use func(*Data) error) error {
 }
 
 // view opens a database for the time of look.
-func (d *Data) view(path string, look func() error) error {
-	var looked error
+func (d *Data) view(path string, fn func() error) error {
+	var fnErr error
 	err := memberdir.ViewDB(path, func(tx *bolt.Tx) error {
 		if err := boltfile.Check(tx); err != nil {
 			return err
@@ -129,39 +129,39 @@ func (d *Data) view(path string, look func() error) error {
 			return errors.New("it is not an etcd database")
 		}
 		d.tx, d.Size = tx, tx.Size()
-		looked = look()
+		fnErr = fn()
 		return nil
 	})
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
-		return refuse("import-running", "the etcd of "+path+" is still running", "its database is locked", stopThem)
+		return refuse("import-running", "the etcd of "+path+" is still running", "its database is locked", stopEtcdAdvice)
 	case errors.Is(err, fs.ErrPermission):
-		return forbidden(path, err)
+		return permissionError(path, err)
 	case err != nil:
-		return damaged(path, err)
+		return corruptError(path, err)
 	}
-	return looked
+	return fnErr
 }
 
-func damaged(what string, err error) error {
+func corruptError(what string, err error) error {
 	return refuse("import-damaged", what+" cannot be read", err.Error(), "import the directory of another member, or a snapshot")
 }
 
-func forbidden(path string, err error) error {
+func permissionError(path string, err error) error {
 	return refuse("import-source", path+" cannot be read by this user", err.Error(), "run the same command as root")
 }
 
-// ofSnapshot replaces advice that is meant for the snapshots of a node.
-func ofSnapshot(err error) error {
+// withImportAdvice replaces advice that is meant for the snapshots of a node.
+func withImportAdvice(err error) error {
 	if p := (*problem.Error)(nil); errors.As(err, &p) && p.Code == "snapshot-damaged" {
 		return refuse(p.Code, p.What, p.Why, "name the data directory of a stopped etcd, or a file that etcdctl snapshot save has written")
 	}
 	return err
 }
 
-// locate returns the data directory that path is, or that it names a part of. It returns "" for any other file.
-func locate(path string) (dir string, err error) {
-	const name = "name etcd's --data-dir, which has the subdirectory member, or a file that etcdctl snapshot save has written"
+// findDataDir returns the data directory that path is, or that it names a part of. It returns "" for any other file.
+func findDataDir(path string) (dir string, err error) {
+	const advice = "name etcd's --data-dir, which has the subdirectory member, or a file that etcdctl snapshot save has written"
 	path = filepath.Clean(path)
 	fi, err := os.Stat(path)
 	if err == nil && fi.IsDir() {
@@ -169,42 +169,42 @@ func locate(path string) (dir string, err error) {
 	}
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return "", forbidden(path, err)
+		return "", permissionError(path, err)
 	case err != nil:
-		return "", refuse("import-source", "there is nothing to import at "+path, err.Error(), name)
+		return "", refuse("import-source", "there is nothing to import at "+path, err.Error(), advice)
 	}
-	has := func(path string) bool { _, err := os.Stat(path); return err == nil }
+	exists := func(path string) bool { _, err := os.Stat(path); return err == nil }
 	abs, _ := filepath.Abs(path)
 	for dir, up := abs, 0; up <= 3; dir, up = filepath.Dir(dir), up+1 {
-		if db := (memberdir.Dir{Data: dir}).DB(); has(db) && slices.Contains([]string{dir, filepath.Join(dir, "member"), filepath.Dir(db), db}, abs) {
+		if db := (memberdir.Dir{Data: dir}).DB(); exists(db) && slices.Contains([]string{dir, filepath.Join(dir, "member"), filepath.Dir(db), db}, abs) {
 			return dir, nil
 		}
 	}
 	if !fi.IsDir() {
 		return "", nil
 	}
-	if has(filepath.Join(path, "member", "wal")) || (has(filepath.Join(path, "wal")) && has(filepath.Join(path, "snap"))) {
+	if exists(filepath.Join(path, "member", "wal")) || (exists(filepath.Join(path, "wal")) && exists(filepath.Join(path, "snap"))) {
 		return "", refuse("import-version", path+" has no etcd v3 database", "it was written by etcd 2, or its file member/snap/db is lost",
 			"upgrade that etcd to 3.3, one minor version at a time, copy its keys to the v3 API with etcdctl migrate, and import it then")
 	}
-	below, _ := os.ReadDir(path)
-	for _, e := range below {
-		if dir := filepath.Join(path, e.Name()); has(memberdir.Dir{Data: dir}.DB()) {
+	entries, _ := os.ReadDir(path)
+	for _, e := range entries {
+		if dir := filepath.Join(path, e.Name()); exists(memberdir.Dir{Data: dir}.DB()) {
 			return "", refuse("import-source", path+" is not an etcd data directory", "it contains one", "name that one if it is meant: "+problem.Word(dir))
 		}
 	}
-	return "", refuse("import-source", path+" is not an etcd data directory", "it has no file member/snap/db", name)
+	return "", refuse("import-source", path+" is not an etcd data directory", "it has no file member/snap/db", advice)
 }
 
-func (d *Data) get(in backend.Bucket, key []byte) []byte {
-	if b := d.tx.Bucket(in.Name()); b != nil {
+func (d *Data) get(bucket backend.Bucket, key []byte) []byte {
+	if b := d.tx.Bucket(bucket.Name()); b != nil {
 		return b.Get(key)
 	}
 	return nil
 }
 
-func (d *Data) each(in backend.Bucket, do func(k, v []byte) error) error {
-	if b := d.tx.Bucket(in.Name()); b != nil {
+func (d *Data) forEach(bucket backend.Bucket, do func(k, v []byte) error) error {
+	if b := d.tx.Bucket(bucket.Name()); b != nil {
 		return b.ForEach(do)
 	}
 	return nil
@@ -220,7 +220,7 @@ func (d *Data) check() error {
 			return refuse("import-version", "the data is from etcd "+text, "this program supports versions up to "+ours, "update this program, or downgrade that etcd with etcdctl downgrade")
 		}
 	}
-	return d.each(schema.Alarm, func(k, _ []byte) error {
+	return d.forEach(schema.Alarm, func(k, _ []byte) error {
 		var a pb.AlarmMember
 		if proto.Unmarshal(k, &a) != nil || a.Alarm != pb.AlarmType_CORRUPT {
 			return nil
@@ -244,28 +244,28 @@ type member struct {
 }
 
 // readMember checks the log and the other members, and returns the requests that the database may lack.
-func (d *Data) readMember(ctx context.Context, log string) ([]*pb.InternalRaftRequest, error) {
+func (d *Data) readMember(ctx context.Context, walDir string) ([]*pb.InternalRaftRequest, error) {
 	var members []member
-	if err := d.each(schema.Members, func(_, v []byte) error {
+	if err := d.forEach(schema.Members, func(_, v []byte) error {
 		members = append(members, member{})
 		return json.Unmarshal(v, &members[len(members)-1])
 	}); err != nil {
-		return nil, damaged("the members in "+d.Path, err)
+		return nil, corruptError("the members in "+d.Path, err)
 	}
 	var err error
-	if d.Unreached, err = stopped(ctx, members); err != nil {
+	if d.Unreached, err = checkStopped(ctx, members); err != nil {
 		return nil, err
 	}
-	if files, err := os.ReadDir(log); errors.Is(err, fs.ErrPermission) {
-		return nil, forbidden(log, err)
+	if files, err := os.ReadDir(walDir); errors.Is(err, fs.ErrPermission) {
+		return nil, permissionError(walDir, err)
 	} else if !slices.ContainsFunc(files, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) == ".wal" }) {
-		return nil, refuse("import-log", "etcd's WAL is not in "+log, "the WAL has the latest writes; perhaps that etcd kept it in a separate directory", "name etcd's own --wal-dir: --wal-dir DIR")
+		return nil, refuse("import-log", "etcd's WAL is not in "+walDir, "the WAL has the latest writes; perhaps that etcd kept it in a separate directory", "name etcd's own --wal-dir: --wal-dir DIR")
 	}
 	var applied uint64
 	if v := d.get(schema.Meta, schema.MetaConsistentIndexKeyName); len(v) == 8 {
 		applied = binary.BigEndian.Uint64(v)
 	}
-	tail, err := memberdir.ReadTail(log, applied)
+	tail, err := memberdir.ReadTail(walDir, applied)
 	switch {
 	case err != nil:
 	case d.get(schema.MembersRemoved, []byte(strconv.FormatUint(tail.Member, 16))) != nil:
@@ -274,15 +274,15 @@ func (d *Data) readMember(ctx context.Context, log string) ([]*pb.InternalRaftRe
 		err = fmt.Errorf("it belongs to member %x, which the database does not list", tail.Member)
 	}
 	if err != nil {
-		return nil, refuse("import-log", "the WAL in "+log+" does not continue the database", err.Error(), "check --wal-dir, or import the directory of another member")
+		return nil, refuse("import-log", "the WAL in "+walDir+" does not continue the database", err.Error(), "check --wal-dir, or import the directory of another member")
 	}
 	if slices.Compare(majorMinor(d.Version), []int{3, 6}) < 0 { // later versions have no v2 API
-		d.V2, d.V2Unread = v2Keys(filepath.Dir(d.Path), log)
+		d.V2, d.V2Unread = v2Keys(filepath.Dir(d.Path), walDir)
 	}
 	d.Term = tail.Term
 	d.Index = tail.Index
 	d.Followed = tail.Followed && len(members) > 1
-	return writesIn(tail.Entries)
+	return decodeWrites(tail.Entries)
 }
 
 // Compacted returns the revision of the last compaction that was begun, and of the last that was finished.
@@ -306,7 +306,7 @@ type Change struct {
 // Changes calls do for all of the history, oldest first.
 func (d *Data) Changes(ctx context.Context, do func(Change) error) error {
 	var last mvcc.Revision
-	return d.each(schema.Key, func(k, v []byte) error {
+	return d.forEach(schema.Key, func(k, v []byte) error {
 		rev := mvcc.BytesToBucketKey(k) // its panic becomes an error in view
 		c := Change{Revision: rev.Main, Sub: rev.Sub, Deleted: mvcc.IsTombstone(k), KV: &mvccpb.KeyValue{}}
 		err := proto.Unmarshal(v, c.KV)
@@ -316,7 +316,7 @@ func (d *Data) Changes(ctx context.Context, do func(Change) error) error {
 		}
 		last = rev.Revision
 		if err != nil {
-			return damaged(fmt.Sprintf("revision %d in %s", rev.Main, d.Path), err)
+			return corruptError(fmt.Sprintf("revision %d in %s", rev.Main, d.Path), err)
 		}
 		return cmp.Or(context.Cause(ctx), do(c))
 	})
@@ -327,10 +327,10 @@ type Lease struct{ ID, TTL int64 }
 
 // Leases returns the leases.
 func (d *Data) Leases() (all []Lease, err error) {
-	err = d.each(schema.Lease, func(_, v []byte) error {
+	err = d.forEach(schema.Lease, func(_, v []byte) error {
 		var l leasepb.Lease
 		if err := proto.Unmarshal(v, &l); err != nil {
-			return damaged("a lease in "+d.Path, err)
+			return corruptError("a lease in "+d.Path, err)
 		}
 		all = append(all, Lease{l.ID, l.TTL})
 		return nil

@@ -31,8 +31,8 @@ import (
 // Before 3.5, the database also counts too few entries as applied: only those up to its last change of a key.
 // Applying the others again changes nothing, and those versions do the same at each start.
 
-// writesIn returns the requests among the entries that can change keys or leases, or decide whether others do.
-func writesIn(entries []*raftpb.Entry) (requests []*pb.InternalRaftRequest, err error) {
+// decodeWrites returns the requests among the entries that can change keys or leases, or decide whether others do.
+func decodeWrites(entries []*raftpb.Entry) (requests []*pb.InternalRaftRequest, err error) {
 	usersChanged := false
 	for _, e := range entries {
 		r := &pb.InternalRaftRequest{}

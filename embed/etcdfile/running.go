@@ -12,16 +12,16 @@ import (
 )
 
 const (
-	dialWithin = time.Second
+	dialTimeout = time.Second
 
-	stopThem = "stop etcd on all its hosts, the leader last, and keep it from starting again: systemctl disable --now etcd && systemctl mask etcd; " +
+	stopEtcdAdvice = "stop etcd on all its hosts, the leader last, and keep it from starting again: systemctl disable --now etcd && systemctl mask etcd; " +
 		"or move its static pod's file out of /etc/kubernetes/manifests"
 )
 
-// stopped returns an error while a member accepts connections. With a second member it would go on taking writes, and
+// checkStopped returns an error while a member accepts connections. With a second member it would go on taking writes, and
 // its clients would have two stores. Only the ports for peers count: nodes may have the clients' ports by now. stopped
 // also returns the addresses whose state it could not find out.
-func stopped(ctx context.Context, members []member) (unreached []string, refusal error) {
+func checkStopped(ctx context.Context, members []member) (unreached []string, refusal error) {
 	var mu sync.Mutex
 	var dials sync.WaitGroup
 	for _, m := range members {
@@ -31,12 +31,12 @@ func stopped(ctx context.Context, members []member) (unreached []string, refusal
 				continue
 			}
 			dials.Go(func() {
-				c, err := (&net.Dialer{Timeout: dialWithin}).DialContext(ctx, "tcp", u.Host)
+				c, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", u.Host)
 				mu.Lock()
 				defer mu.Unlock()
 				if err == nil {
 					c.Close()
-					refusal = refuse("import-running", "a member of that etcd is still running", "the peer port of "+m.Name+", "+u.Host+", accepts connections", stopThem)
+					refusal = refuse("import-running", "a member of that etcd is still running", "the peer port of "+m.Name+", "+u.Host+", accepts connections", stopEtcdAdvice)
 				} else if !errors.Is(err, syscall.ECONNREFUSED) {
 					unreached = append(unreached, u.Host)
 				}

@@ -20,7 +20,7 @@ const v2Root = "/1/"
 
 // v2Keys returns the keys of the v2 API, sorted. They are not in the database, but in the newest file *.snap and
 // the log after it. A key whose write failed its condition, or whose TTL has ended, may be among them.
-func v2Keys(snapDir, log string) ([]string, error) {
+func v2Keys(snapDir, walDir string) ([]string, error) {
 	keys, after := map[string]bool{}, uint64(0)
 	files, _ := filepath.Glob(filepath.Join(globEscape.Replace(snapDir), "*.snap"))
 	for _, file := range slices.Backward(files) { // etcd passes over a damaged one too
@@ -31,8 +31,8 @@ func v2Keys(snapDir, log string) ([]string, error) {
 			break
 		}
 	}
-	err := memberdir.EachEntry(log, after, func(e *raftpb.Entry) {
-		switch r := v2RequestIn(e); {
+	err := memberdir.EachEntry(walDir, after, func(e *raftpb.Entry) {
+		switch r := decodeV2Request(e); {
 		case !strings.HasPrefix(r.path, v2Root):
 		case r.method == "POST", r.method == "PUT" && !r.dir:
 			keys[r.path] = true
@@ -70,9 +70,9 @@ type v2Request struct {
 	dir, recursive, conditional bool
 }
 
-// v2RequestIn reads an entry as a request of the v2 API, whose type today's etcd no longer has. Other entries
+// decodeV2Request reads an entry as a request of the v2 API, whose type today's etcd no longer has. Other entries
 // yield no method.
-func v2RequestIn(e *raftpb.Entry) (r v2Request) {
+func decodeV2Request(e *raftpb.Entry) (r v2Request) {
 	const method, path, dir, prevValue, prevIndex, recursive = 2, 3, 5, 6, 7, 12 // the numbers of its fields
 	for b := e.Data; len(b) > 0 && e.GetType() == raftpb.EntryNormal; {
 		field, kind, n := protowire.ConsumeField(b)

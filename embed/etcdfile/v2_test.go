@@ -13,7 +13,7 @@ func FuzzV2Request(f *testing.F) {
 	f.Add([]byte("\x1a\x04/1/a"))
 	f.Add([]byte("\x12\x03PUT\x1a\xff"))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if r := v2RequestIn(&raftpb.Entry{Data: data}); r.path != "" && (r.method == "" || !bytes.Contains(data, []byte(r.path))) {
+		if r := decodeV2Request(&raftpb.Entry{Data: data}); r.path != "" && (r.method == "" || !bytes.Contains(data, []byte(r.path))) {
 			t.Errorf("%q is read as %+v", data, r)
 		}
 	})

@@ -17,20 +17,20 @@ import (
 	"github.com/quorate/quorate/embed/memberdir"
 )
 
-// writeStep is how many bytes one transaction of a Writer holds in memory.
-const writeStep = 4 << 20
+// maxBatchBytes is how many bytes one transaction of a Writer holds in memory.
+const maxBatchBytes = 4 << 20
 
 // A Writer fills a new database. It keeps its first error, and writes nothing after it.
 type Writer struct {
 	// Stepped, if set, is called with the size of the file after every few MiB. Its error ends the writing.
 	Stepped func(size int64) error
 
-	db     *bolt.DB
-	tx     *bolt.Tx
-	step   int
-	newest int64 // the highest revision so far
-	mixed  bool  // revisions have come out of order
-	err    error
+	db         *bolt.DB
+	tx         *bolt.Tx
+	batchBytes int
+	newest     int64 // the highest revision so far
+	unordered  bool  // revisions have come out of order
+	err        error
 }
 
 // Write creates a database with all of etcd's buckets at path, and lets fill write to it. The file is synced if
@@ -65,20 +65,20 @@ func Write(path string, opened func(), fill func(*Writer) error) error {
 	return errors.Join(w.tx.Commit(), db.Sync())
 }
 
-func (w *Writer) put(in backend.Bucket, k, v []byte) {
+func (w *Writer) put(bucket backend.Bucket, k, v []byte) {
 	if w.err != nil {
 		return
 	}
-	b := w.tx.Bucket(in.Name())
-	if !w.mixed {
+	b := w.tx.Bucket(bucket.Name())
+	if !w.unordered {
 		b.FillPercent = 0.9 // as etcd fills it
 	}
 	w.err = b.Put(k, v)
-	w.step += len(v) + 256
-	if w.err != nil || w.step < writeStep {
+	w.batchBytes += len(v) + 256
+	if w.err != nil || w.batchBytes < maxBatchBytes {
 		return
 	}
-	w.step, w.err = 0, w.tx.Commit()
+	w.batchBytes, w.err = 0, w.tx.Commit()
 	if w.err == nil {
 		w.err = w.db.Sync() // in steps, so that a member on the same disk is not blocked
 	}
@@ -90,39 +90,39 @@ func (w *Writer) put(in backend.Bucket, k, v []byte) {
 	}
 }
 
-func (w *Writer) encode(in backend.Bucket, k []byte, m proto.Message) {
+func (w *Writer) putProto(bucket backend.Bucket, k []byte, m proto.Message) {
 	v, err := proto.Marshal(m)
 	w.err = cmp.Or(w.err, err)
-	w.put(in, k, v)
+	w.put(bucket, k, v)
 }
 
-func revision(main, sub int64) []byte {
+func revisionKey(main, sub int64) []byte {
 	return mvcc.RevToBytes(mvcc.Revision{Main: main, Sub: sub}, mvcc.NewRevBytes())
 }
 
 // Change adds an entry to the history. It returns the Writer's error.
 func (w *Writer) Change(c Change) error {
-	k := revision(c.Revision, c.Sub)
+	k := revisionKey(c.Revision, c.Sub)
 	if c.Deleted {
 		k = append(k, 't')
 	}
-	w.mixed, w.newest = w.mixed || c.Revision < w.newest, max(w.newest, c.Revision)
-	w.encode(schema.Key, k, c.KV)
+	w.unordered, w.newest = w.unordered || c.Revision < w.newest, max(w.newest, c.Revision)
+	w.putProto(schema.Key, k, c.KV)
 	return w.err
 }
 
 // Lease adds a lease, with all of its TTL left.
 func (w *Writer) Lease(l Lease) {
-	w.encode(schema.Lease, binary.BigEndian.AppendUint64(nil, uint64(l.ID)), &leasepb.Lease{ID: l.ID, TTL: l.TTL})
+	w.putProto(schema.Lease, binary.BigEndian.AppendUint64(nil, uint64(l.ID)), &leasepb.Lease{ID: l.ID, TTL: l.TTL})
 }
 
 // Compacted records the revisions of [Data.Compacted].
 func (w *Writer) Compacted(begun, finished int64) {
 	if begun > 0 {
-		w.put(schema.Meta, schema.ScheduledCompactKeyName, revision(begun, 0))
+		w.put(schema.Meta, schema.ScheduledCompactKeyName, revisionKey(begun, 0))
 	}
 	if finished > 0 {
-		w.put(schema.Meta, schema.FinishedCompactKeyName, revision(finished, 0))
+		w.put(schema.Meta, schema.FinishedCompactKeyName, revisionKey(finished, 0))
 	}
 }
 
