@@ -118,7 +118,7 @@ func Read(ctx context.Context, s Source, use func(*Data) error) error {
 	})
 }
 
-// view opens a database for the time of look.
+// view keeps a database open while fn runs.
 func (d *Data) view(path string, fn func() error) error {
 	var fnErr error
 	err := memberdir.ViewDB(path, func(tx *bolt.Tx) error {
@@ -210,7 +210,7 @@ func (d *Data) forEach(bucket backend.Bucket, do func(k, v []byte) error) error 
 	return nil
 }
 
-// check reads what the database says about itself, and refuses one that cannot be trusted.
+// check reads the database's metadata, and refuses one that cannot be trusted.
 func (d *Data) check() error {
 	d.Version = string(d.get(schema.Cluster, schema.ClusterClusterVersionKeyName))
 	d.Users = bytes.Equal(d.get(schema.Auth, schema.AuthEnabledKeyName), []byte{1})

@@ -23,10 +23,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A log is often ahead of its database. After a kill, the last acknowledged writes are only in the log, and
-// its mark of what is committed lags too. A leader that is stopped last has also logged writes which no
-// majority could commit any more. The two kinds look alike, so all are applied. That is safe for the second
-// kind: its clients got no answer, so they must reckon with both outcomes.
+// A WAL is often ahead of its database. After a kill, the last acknowledged writes are only in the WAL, and its commit
+// index lags too. A leader that is stopped last has also logged writes that no quorum could commit any more. The two
+// kinds look alike, so all are applied. That is safe for the second kind: its clients got no response, so they must
+// allow for both outcomes.
 //
 // Before 3.5, the database also counts too few entries as applied: only those up to its last change of a key.
 // Applying the others again changes nothing, and those versions do the same at each start.

@@ -18,9 +18,9 @@ const (
 		"or move its static pod's file out of /etc/kubernetes/manifests"
 )
 
-// checkStopped returns an error while a member accepts connections. With a second member it would go on taking writes, and
-// its clients would have two stores. Only the ports for peers count: nodes may have the clients' ports by now. stopped
-// also returns the addresses whose state it could not find out.
+// checkStopped fails if any member accepts connections. With a second member it would keep accepting writes, and its
+// clients would have two stores. Only peer ports count: nodes may have the client ports by now. It also returns the
+// addresses whose state is unknown.
 func checkStopped(ctx context.Context, members []member) (unreached []string, refusal error) {
 	var mu sync.Mutex
 	var dials sync.WaitGroup
