@@ -23,9 +23,9 @@ import (
 // newest. So a server that dies or stalls is simply overtaken by the next cut.
 
 const (
-	leastLogBytes = 1 << 20 // between two checkpoints
-	partBytes     = 512 << 10
-	cutTimeout    = 10 * time.Second // how long a checkpoint may make no progress
+	minCheckpointLogBytes = 1 << 20 // between two checkpoints
+	partBytes             = 512 << 10
+	cutTimeout            = 10 * time.Second // how long a checkpoint may make no progress
 )
 
 var (
@@ -38,14 +38,14 @@ type logState struct {
 	base         base
 	baseRevision int64
 
-	gen      int64  // the last cut
-	cutBy    string // who made it
-	sumAtCut uint32
+	gen           int64  // the last cut
+	cutBy         string // who made it
+	checksumAtCut uint32
 
 	beforeCut, sinceCut int64 // bytes of the entries that no checkpoint has yet
 
-	unfinished int       // cuts since the base
-	progress   time.Time // when the last of these cuts was made, or got a part
+	unfinished   int       // cuts since the base
+	lastProgress time.Time // when the last of these cuts was made, or got a part
 
 	fragmentAt time.Time // when an incomplete entry last got a fragment
 }
@@ -54,27 +54,27 @@ func (l *logState) unsaved() int64 { return l.beforeCut + l.sinceCut }
 
 func (l *logState) grow(bytes int64) { l.sinceCut += bytes }
 
-// has reports whether an entry of that generation can exist at that revision. A load does not see cuts that were
+// isValidGen reports whether an entry of that generation can exist at that revision. A load does not see cuts that were
 // overtaken, so the generation may be newer than the last one that is known.
-func (l *logState) has(gen, revision int64) bool { return l.gen <= gen && gen < revision }
+func (l *logState) isValidGen(gen, revision int64) bool { return l.gen <= gen && gen < revision }
 
-// due reports whether the log should be cut. A checkpoint costs as much as the tree, so it waits until the log is as
+// cutDue reports whether the log should be cut. A checkpoint costs as much as the tree, so it waits until the log is as
 // large. A new cut throws away an unfinished checkpoint, whose parts may only be waiting at a busy store. So each
 // unfinished checkpoint doubles the timeout. A cut also throws away pending fragments, which may themselves be what
 // made the log long.
-func (l *logState) due(now time.Time, quota int64) bool {
+func (l *logState) cutDue(now time.Time, quota int64) bool {
 	if now.Sub(l.fragmentAt) < cutTimeout {
 		return false
 	}
-	if l.unfinished > 0 && now.Sub(l.progress) < cutTimeout<<min(l.unfinished-1, 5) {
+	if l.unfinished > 0 && now.Sub(l.lastProgress) < cutTimeout<<min(l.unfinished-1, 5) {
 		return false
 	}
-	return l.unsaved() > min(max(min(leastLogBytes, quota/16), l.base.bytes), quota/treeShare)
+	return l.unsaved() > min(max(min(minCheckpointLogBytes, quota/16), l.base.bytes), quota/treeShare)
 }
 
-// cut returns the transaction that cuts the log, if nothing has changed since l. It also deletes the parts of
+// cutTxn returns the transaction that cuts the log, if nothing has changed since l. It also deletes the parts of
 // unfinished checkpoints.
-func (l logState) cut(by string) (guards []clientv3.Cmp, ops []clientv3.Op) {
+func (l logState) cutTxn(by string) (guards []clientv3.Cmp, ops []clientv3.Op) {
 	return []clientv3.Cmp{modifiedAt(cutKey, l.gen), modifiedAt(baseKey, l.baseRevision)},
 		[]clientv3.Op{
 			clientv3.OpPut(cutKey, by),
@@ -82,47 +82,47 @@ func (l logState) cut(by string) (guards []clientv3.Cmp, ops []clientv3.Op) {
 		}
 }
 
-// cutWhenDue runs on each server. One of them wins, and learns that from the watch.
-func (s *server) cutWhenDue() {
-	for try := 0; wait.Sleep(s.life, tendEvery); {
+// cutLoop runs on each server. One of them wins, and learns that from the watch.
+func (s *server) cutLoop() {
+	for try := 0; wait.Sleep(s.ctx, housekeepInterval); {
 		var log logState
-		s.locked(func() { log = s.log })
-		if !log.due(time.Now(), s.Quota) {
+		s.withLock(func() { log = s.log })
+		if !log.cutDue(time.Now(), s.Quota) {
 			try = 0
 			continue
 		}
-		guards, ops := log.cut(s.name)
-		if _, err := s.commit(space.Reserve(s.life), try, guards, ops...); err != nil {
-			wait.Backoff(s.life, try)
+		guards, ops := log.cutTxn(s.name)
+		if _, err := s.commit(space.Reserve(s.ctx), try, guards, ops...); err != nil {
+			wait.Backoff(s.ctx, try)
 			try++
 		}
 	}
 }
 
-func (s *server) sawCut(kv *mvccpb.KeyValue) {
+func (s *server) onCut(kv *mvccpb.KeyValue) {
 	l := &s.log
-	l.gen, l.cutBy, l.sumAtCut = kv.ModRevision, string(kv.Value), s.tree.Sum()
+	l.gen, l.cutBy, l.checksumAtCut = kv.ModRevision, string(kv.Value), s.tree.Sum()
 	l.beforeCut = l.unsaved()
 	l.sinceCut = 0
 	l.fragmentAt = time.Time{}
 	clear(s.fragments) // their writers begin again
 	if l.gen != l.base.gen {
-		l.unfinished, l.progress = l.unfinished+1, time.Now()
+		l.unfinished, l.lastProgress = l.unfinished+1, time.Now()
 	}
 	if l.cutBy == s.name {
-		gen, sum, encoded := l.gen, l.sumAtCut, s.tree.Encode()
-		s.spawn(func() { s.checkpoint(gen, sum, encoded) })
+		gen, checksum, encoded := l.gen, l.checksumAtCut, s.tree.Encode()
+		s.spawn(func() { s.writeCheckpoint(gen, checksum, encoded) })
 	}
 }
 
-// sawBase takes note of a finished checkpoint, and compares its tree with ours.
-func (s *server) sawBase(kv *mvccpb.KeyValue) error {
+// onBase takes note of a finished checkpoint, and compares its tree with ours.
+func (s *server) onBase(kv *mvccpb.KeyValue) error {
 	l := &s.log
 	b, err := decodeBase(kv.Value, kv.ModRevision)
 	switch {
 	case err != nil:
-		return &brokenError{"the checkpoint", err}
-	case b.gen == l.gen && b.sum == l.sumAtCut:
+		return &unusableDataError{"the checkpoint", err}
+	case b.gen == l.gen && b.checksum == l.checksumAtCut:
 		l.base = b
 		l.baseRevision = kv.ModRevision
 		l.beforeCut = 0
@@ -135,9 +135,9 @@ func (s *server) sawBase(kv *mvccpb.KeyValue) error {
 	return errDiverged
 }
 
-// checkpoint stores the tree of the cut gen. It reports whether the last step has succeeded. That step must also pass
+// writeCheckpoint stores the tree of the cut gen. It reports whether the last step has succeeded. That step must also pass
 // the guards in last. A repeated step does no harm.
-func (s *server) checkpoint(gen int64, sum uint32, encoded []byte, last ...clientv3.Cmp) bool {
+func (s *server) writeCheckpoint(gen int64, checksum uint32, encoded []byte, last ...clientv3.Cmp) bool {
 	var packed bytes.Buffer
 	zip, _ := gzip.NewWriterLevel(&packed, gzip.BestSpeed) // the level is valid, and a Buffer never fails
 	zip.Write(encoded)
@@ -146,9 +146,9 @@ func (s *server) checkpoint(gen int64, sum uint32, encoded []byte, last ...clien
 	step := func(guards []clientv3.Cmp, ops ...clientv3.Op) bool {
 		guards = append(guards, modifiedAt(cutKey, gen))
 		for try := 2; ; try++ { // parts are large, so even the first try gets some seconds
-			answer, err := s.commit(space.Reserve(s.life), try, guards, ops...)
-			if err == nil || !wait.Backoff(s.life, try) {
-				return err == nil && answer.Succeeded
+			resp, err := s.commit(space.Reserve(s.ctx), try, guards, ops...)
+			if err == nil || !wait.Backoff(s.ctx, try) {
+				return err == nil && resp.Succeeded
 			}
 		}
 	}
@@ -158,7 +158,7 @@ func (s *server) checkpoint(gen int64, sum uint32, encoded []byte, last ...clien
 		}
 	}
 	return step(last,
-		clientv3.OpPut(baseKey, base{gen, sum, int64(packed.Len())}.encode()), // first, so that watchers know why keys are deleted
+		clientv3.OpPut(baseKey, base{gen, checksum, int64(packed.Len())}.encode()), // first, so that watchers know why keys are deleted
 		clientv3.OpDelete(treeKeys, clientv3.WithRange(treeKeys+hex(gen))),
 		clientv3.OpDelete(logKeys, clientv3.WithRange(logKeys+hex(gen))))
 }
@@ -176,7 +176,7 @@ func (s *server) readCheckpoint(prefix string, revision int64) (t *tree.Tree, er
 	case parts.err != nil: // an error of the store says nothing about the data
 		return nil, fmt.Errorf("read the checkpoint: %w", parts.err)
 	case err != nil:
-		return nil, &brokenError{"the checkpoint", err}
+		return nil, &unusableDataError{"the checkpoint", err}
 	}
 	return t, nil
 }
@@ -194,17 +194,17 @@ type partReader struct {
 
 func (p *partReader) Read(b []byte) (int, error) {
 	for len(p.rest) == 0 {
-		ctx, cancel := context.WithTimeout(p.server.life, loadWithin)
-		answer, err := p.server.client.Get(ctx, p.prefix+hex(p.next), clientv3.WithRev(p.revision))
+		ctx, cancel := context.WithTimeout(p.server.ctx, loadTimeout)
+		resp, err := p.server.client.Get(ctx, p.prefix+hex(p.next), clientv3.WithRev(p.revision))
 		cancel()
 		if err != nil {
 			p.err = err
 			return 0, err
 		}
-		if len(answer.Kvs) == 0 {
+		if len(resp.Kvs) == 0 {
 			return 0, io.EOF
 		}
-		p.next, p.rest = p.next+1, answer.Kvs[0].Value
+		p.next, p.rest = p.next+1, resp.Kvs[0].Value
 	}
 	n := copy(b, p.rest)
 	p.rest = p.rest[n:]

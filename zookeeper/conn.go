@@ -14,16 +14,16 @@ import (
 )
 
 const (
-	usualRequest = 1<<20 - 1 // as in ZooKeeper
-	mostRequest  = 16 << 20  // the highest MaxRequest
+	defaultMaxRequest = 1<<20 - 1 // as in ZooKeeper
+	maxRequestLimit   = 16 << 20  // the highest MaxRequest
 
-	maxHello    = 256
-	helloWithin = 10 * time.Second
+	maxHandshakeBytes = 256
+	handshakeTimeout  = 10 * time.Second
 
-	readBuffer = 16 << 10 // a larger packet is read only with a permit
-	keptBuffer = 32 << 10 // a larger buffer for answers is freed when it is sent
-	writeBytes = 64 << 10 // the size of one write, so that a slow reader is seen to make progress
-	mostPings  = 512      // pings that may bypass the wait queue while a socket write makes no progress
+	readBuffer        = 16 << 10 // a larger packet is read only with a permit
+	maxRetainedBuffer = 32 << 10 // a larger buffer for answers is freed when it is sent
+	writeBytes        = 64 << 10 // the size of one write, so that a slow reader is seen to make progress
+	maxPings          = 512      // pings that may bypass the wait queue while a socket write makes no progress
 )
 
 // A conn is one connection of a client. Three goroutines serve it: readLoop reads, send writes, and renewLoop renews
@@ -32,27 +32,27 @@ type conn struct {
 	server *server
 	sock   net.Conn
 	token  int64           // names the connection in the log
-	life   context.Context // ends with hangUp, or with the server
-	end    context.CancelFunc
+	ctx    context.Context // ends with shutdown, or with the server
+	cancel context.CancelFunc
 
-	renewable chan struct{} // a renewal may be due
-	sendable  chan struct{} // there may be something to send
-	readable  chan struct{} // there may be room for another request
-	welcomed  chan struct{} // is closed when the connection has its session
-	flushed   chan struct{} // is closed when nothing more is sent
+	renewable   chan struct{} // a renewal may be due
+	sendable    chan struct{} // there may be something to send
+	readable    chan struct{} // there may be room for another request
+	established chan struct{} // is closed when the connection has its session
+	flushed     chan struct{} // is closed when nothing more is sent
 
 	// The server's lock guards the rest.
-	hello     wire.Hello
-	timeout   time.Duration // does not change after the welcome
-	session   *tree.Session // nil before the welcome, and does not change after it
-	lease     lease
-	heardAt   time.Time // when the client last showed a sign of life
-	unrenewed bool      // no renewal has begun since then
+	hello        wire.Hello
+	timeout      time.Duration // does not change after the welcome
+	session      *tree.Session // nil before the welcome, and does not change after it
+	lease        lease
+	lastActive   time.Time // when the client last showed a sign of life
+	needsRenewal bool      // no renewal has begun since then
 
-	waitQueue waitQueue
-	held      bool // a request has arrived, and waits for room
-	closing   bool
-	left      bool // the client has closed its session
+	waitQueue     waitQueue
+	readPaused    bool // a request has arrived, and waits for room
+	closing       bool
+	sessionClosed bool // the client has closed its session
 
 	out          wire.Writer // packets that send has not taken yet
 	sending      int         // bytes that send has taken, until it has written all of them
@@ -70,16 +70,16 @@ type conn struct {
 // readLoop reads from a client until the connection ends.
 func (s *server) readLoop(sock net.Conn) {
 	defer sock.Close()
-	defer context.AfterFunc(s.life, func() { sock.Close() })()
+	defer context.AfterFunc(s.ctx, func() { sock.Close() })()
 	from := bufio.NewReaderSize(sock, readBuffer)
-	sock.SetDeadline(time.Now().Add(helloWithin))
+	sock.SetDeadline(time.Now().Add(handshakeTimeout))
 	if first, err := from.Peek(4); err != nil {
 		return
 	} else if first[0] != 0 { // no packet is that long
-		sock.Write([]byte(s.answerWord(string(first), sock.LocalAddr())))
+		sock.Write([]byte(s.fourLetterCommand(string(first), sock.LocalAddr())))
 		return
 	}
-	packet, err := wire.ReadPacket(from, maxHello)
+	packet, err := wire.ReadPacket(from, maxHandshakeBytes)
 	r := wire.Read(packet)
 	hello := r.Hello()
 	if err != nil || r.Bad() {
@@ -90,25 +90,25 @@ func (s *server) readLoop(sock net.Conn) {
 	c := &conn{
 		server: s, sock: sock, token: randomID(),
 		renewable: make(chan struct{}, 1), sendable: make(chan struct{}, 1), readable: make(chan struct{}, 1),
-		welcomed: make(chan struct{}), flushed: make(chan struct{}),
+		established: make(chan struct{}), flushed: make(chan struct{}),
 	}
-	c.life, c.end = context.WithCancel(s.life)
-	defer c.drop()
-	welcomeWithin := usualTimeout
+	c.ctx, c.cancel = context.WithCancel(s.ctx)
+	defer c.closeNow()
+	establishTimeout := defaultMaxSession
 	if hello.Session != 0 {
-		welcomeWithin = moveWithin
+		establishTimeout = moveTimeout
 	}
-	if err := c.greet(hello); err != nil {
+	if err := c.startHandshake(hello); err != nil {
 		s.warn("the ZooKeeper port cannot open sessions", "why", err)
 		return
 	}
-	s.spawn(c.send)
-	s.spawn(func() { c.renewLoop(welcomeWithin) })
+	s.spawn(c.writeLoop)
+	s.spawn(func() { c.renewLoop(establishTimeout) })
 	for c.receive(from) {
 	}
 }
 
-// receive reads one request, and reports whether to go on. It also goes on after hangUp, since a socket that is
+// receive reads one request, and reports whether to go on. It also goes on after shutdown, since a socket that is
 // closed with unread bytes may lose the last answers.
 func (c *conn) receive(from *bufio.Reader) bool {
 	s := c.server
@@ -123,7 +123,7 @@ func (c *conn) receive(from *bufio.Reader) bool {
 	if size > readBuffer {
 		ok := c.await(func() bool { return !c.waitQueue.full() })
 		if ok {
-			memory, ok = c.borrow(size)
+			memory, ok = c.acquireShared(size)
 		}
 		if !ok {
 			_, err := from.Discard(size)
@@ -150,16 +150,16 @@ func (c *conn) receive(from *bufio.Reader) bool {
 func (c *conn) admit(r *request, ping bool) (ok bool) {
 	taken := false
 	try := func() bool {
-		if c.answerAtOnce(r, ping) {
+		if c.tryFastPath(r, ping) {
 			taken = true
-		} else if !c.waitQueue.full() && c.ownPermit(r) {
+		} else if !c.waitQueue.full() && c.tryAcquirePrivate(r) {
 			c.enqueue(r)
 			taken = true
 		}
 		return taken || !c.waitQueue.full()
 	}
 	if ok = c.await(try); ok && !taken { // only the permit is missing
-		if r.permit, ok = c.borrow(len(r.Body)); ok {
+		if r.permit, ok = c.acquireShared(len(r.Body)); ok {
 			ok = c.await(func() bool { return try() && taken })
 		}
 	}
@@ -170,45 +170,45 @@ func (c *conn) admit(r *request, ping bool) (ok bool) {
 // It reports false if the connection ends first.
 func (c *conn) await(ready func() bool) (ok bool) {
 	for first := true; ; first = false {
-		c.server.locked(func() {
+		c.server.withLock(func() {
 			if first {
-				c.heard()
+				c.markActive()
 			}
 			ok = !c.closing && ready()
-			c.held = !ok
+			c.readPaused = !ok
 		})
 		if ok {
 			return true
 		}
 		select {
 		case <-c.readable:
-		case <-c.life.Done():
+		case <-c.ctx.Done():
 			return false
 		}
 	}
 }
 
-// send writes what is in the buffer, but only while the lease covers it. A client may read as slowly as it likes: a
+// writeLoop writes what is in the buffer, but only while the lease covers it. A client may read as slowly as it likes: a
 // write ends with the session, or when others need the memory.
-func (c *conn) send() {
+func (c *conn) writeLoop() {
 	defer close(c.flushed)
-	defer c.drop()
+	defer c.closeNow()
 	s := c.server
-	defer s.locked(func() {
+	defer s.withLock(func() {
 		c.discard()
-		s.feedStarved()
+		s.resumeStarved()
 	})
 	var buffer, rest wire.Writer
 	for {
 		var next []byte
 		var last bool
-		s.locked(func() {
-			c.wrote()
+		s.withLock(func() {
+			c.onWriteDone()
 			if len(rest) == 0 {
-				buffer = c.exchange(buffer)
+				buffer = c.swapBuffers(buffer)
 				rest = buffer
 			}
-			last = c.life.Err() != nil
+			last = c.ctx.Err() != nil
 			if len(rest) > 0 && c.maySend() {
 				next, c.writingSince = rest[:min(len(rest), writeBytes)], time.Now()
 			} else if len(rest) > 0 {
@@ -227,29 +227,29 @@ func (c *conn) send() {
 		}
 		select {
 		case <-c.sendable:
-		case <-c.life.Done():
+		case <-c.ctx.Done():
 		}
 	}
 }
 
-// wrote notes that send has finished its write.
-func (c *conn) wrote() {
-	if c.held && c.sending+len(c.out) >= unsentPause { // the client is not silent; the server has paused reading
-		c.heard()
+// onWriteDone notes that send has finished its write.
+func (c *conn) onWriteDone() {
+	if c.readPaused && c.sending+len(c.out) >= maxConnUnsent { // the client is not silent; the server has paused reading
+		c.markActive()
 	}
-	if c.pings >= mostPings {
+	if c.pings >= maxPings {
 		wait.Signal(c.readable)
 	}
 	c.writingSince, c.pings = time.Time{}, 0
 }
 
-// exchange takes back a buffer that has been written, and returns the next buffer to write.
-func (c *conn) exchange(written wire.Writer) (next wire.Writer) {
+// swapBuffers takes back a buffer that has been written, and returns the next buffer to write.
+func (c *conn) swapBuffers(written wire.Writer) (next wire.Writer) {
 	c.charge(-len(written))
-	c.server.feedStarved()
+	c.server.resumeStarved()
 	c.advance()
 	next, c.out = c.out, written[:0]
-	if cap(written) > keptBuffer {
+	if cap(written) > maxRetainedBuffer {
 		c.out = nil
 	}
 	c.sending = len(next)
@@ -260,7 +260,7 @@ func (c *conn) exchange(written wire.Writer) (next wire.Writer) {
 // that was refused, or has closed its session, trusts no session. A client whose session has expired learns that when
 // it connects again.
 func (c *conn) maySend() bool {
-	return c.server.life.Err() == nil && (c.session == nil || c.left || c.lease.covers(time.Now(), c.timeout))
+	return c.server.ctx.Err() == nil && (c.session == nil || c.sessionClosed || c.lease.covers(time.Now(), c.timeout))
 }
 
 // push stores out, which is c.out with one more packet appended, and wakes send.
@@ -272,28 +272,28 @@ func (c *conn) push(out wire.Writer) {
 	c.out = out
 	c.sent++
 	c.server.sent++
-	c.server.shed()
+	c.server.evictLargest()
 	wait.Signal(c.sendable)
 }
 
-// hangUp ends the connection after a last try to send its buffer. The session stays, and so do the queued writes.
-func (c *conn) hangUp() {
+// shutdown ends the connection after a last try to send its buffer. The session stays, and so do the queued writes.
+func (c *conn) shutdown() {
 	if c.closing {
 		return
 	}
 	s := c.server
 	c.closing = true
-	c.end()
+	c.cancel()
 	c.sock.SetWriteDeadline(time.Now().Add(c.maxWait()))
 	delete(s.conns, c.token)
-	s.watches.forget(c)
+	s.watches.removeAll(c)
 	if len(c.waitQueue.waiting) > 0 {
 		s.memory.orphans = append(s.memory.orphans, c)
 	}
 }
 
-// drop ends the connection at once. The caller does not hold the lock.
-func (c *conn) drop() {
-	c.server.locked(c.hangUp)
+// closeNow ends the connection at once. The caller does not hold the lock.
+func (c *conn) closeNow() {
+	c.server.withLock(c.shutdown)
 	c.sock.Close()
 }

@@ -20,21 +20,21 @@ import (
 // mode that it tells monitors.
 
 const (
-	answerWithin = time.Second      // a server that takes longer to answer a call is absent
-	doubtWithin  = 30 * time.Second // the same, for a server whose own clock has gone back
-	rollLasts    = 5 * time.Second  // requests of monitors start no roll call while the last one is younger than this
-	rollEvery    = time.Hour        // clocks drift
-	clockStep    = time.Second      // a server whose clock was set by more says hello again
+	rollCallTimeout     = time.Second      // a server that takes longer to answer a call is absent
+	suspectClockTimeout = 30 * time.Second // the same, for a server whose own clock has gone back
+	rollCallTTL         = 5 * time.Second  // requests of monitors start no roll call while the last one is younger than this
+	rollCallInterval    = time.Hour        // clocks drift
+	maxClockStep        = time.Second      // a server whose clock was set by more says hello again
 )
 
 // A reportKind says what a report asks for. Each kind is answered by the one before it.
 type reportKind int32
 
 const (
-	noReport reportKind = iota
-	answering
-	calling
-	greeting // the server or its clock is new, so the others must call to learn that clock
+	reportNone reportKind = iota
+	reportReply
+	reportCall
+	reportHello // the server or its clock is new, so the others must call to learn that clock
 )
 
 // A report is the value of a key below serverKeys. Later versions may append fields.
@@ -53,41 +53,41 @@ func (r report) encode() string {
 func decodeReport(value []byte) (_ report, ok bool) {
 	from := wire.Read(value)
 	r := report{reportKind(from.Int32()), from.Text(), from.Int64(), from.Int64(), from.Int64()}
-	return r, !from.Bad() && r.kind >= answering && r.kind <= greeting
+	return r, !from.Bad() && r.kind >= reportReply && r.kind <= reportHello
 }
 
 // An ensemble is what a server knows about the others.
 type ensemble struct {
-	began time.Time        // uptimes count from it
-	peers map[string]*peer // by the names of their nodes
+	startedAt time.Time        // uptimes count from it
+	peers     map[string]*peer // by the names of their nodes
 
-	owed reportKind    // the report that is to be sent
-	wake chan struct{} // owed has grown
+	pending reportKind    // the report that is to be sent
+	wake    chan struct{} // owed has grown
 
 	calledAt     time.Time // when the last call of any server was seen
 	callRevision int64     // of this server's last call
 	callUptime   int64     // when it sent that
 
-	epoch   int64 // this server's wall clock less its uptime, when it last said hello
-	greeted bool  // this server has seen its hello in the watch
-	doubts  bool  // its clock is behind the reports that it has loaded, and no other server has answered yet
-	ready   bool  // the others have had their time to answer that hello
+	epoch        int64 // this server's wall clock less its uptime, when it last said hello
+	helloSeen    bool  // this server has seen its hello in the watch
+	clockSuspect bool  // its clock is behind the reports that it has loaded, and no other server has answered yet
+	ready        bool  // the others have had their time to answer that hello
 }
 
 // A peer is the server of another node.
 type peer struct {
-	owes    int64     // the revision of a call that it has not answered, or 0
-	askedAt time.Time // since when it owes an answer
+	pendingCall  int64     // the revision of a call that it has not answered, or 0
+	pendingSince time.Time // since when it owes an answer
 
-	timed bool
-	epoch int64 // its wall clock less our uptime, which no step of our own clock changes
+	hasClock bool
+	epoch    int64 // its wall clock less our uptime, which no step of our own clock changes
 }
 
-func (s *server) uptime() int64 { return time.Since(s.ensemble.began).Milliseconds() }
+func (s *server) uptime() int64 { return time.Since(s.ensemble.startedAt).Milliseconds() }
 
-func (e *ensemble) owe(kind reportKind) {
-	if kind > e.owed {
-		e.owed = kind
+func (e *ensemble) scheduleReport(kind reportKind) {
+	if kind > e.pending {
+		e.pending = kind
 		wait.Signal(e.wake)
 	}
 }
@@ -97,20 +97,20 @@ func (s *server) loadPeers(reports []*mvccpb.KeyValue) {
 	e := &s.ensemble
 	for _, kv := range reports {
 		if r, ok := decodeReport(kv.Value); ok {
-			e.doubts = e.doubts || r.clock-s.wallClock().UnixMilli() > time.Minute.Milliseconds()
+			e.clockSuspect = e.clockSuspect || r.clock-s.wallClock().UnixMilli() > time.Minute.Milliseconds()
 			e.peers[string(kv.Key[len(serverKeys):])] = &peer{}
 		}
 	}
 	delete(e.peers, s.Node)
-	s.sayHello()
+	s.scheduleHello()
 }
 
-func (s *server) sayHello() {
+func (s *server) scheduleHello() {
 	e := &s.ensemble
 	e.epoch = s.wallClock().UnixMilli() - s.uptime()
-	e.greeted = false
+	e.helloSeen = false
 	e.ready = false
-	e.owe(greeting)
+	e.scheduleReport(reportHello)
 }
 
 // sendReports puts the reports that are owed, until the server ends.
@@ -119,30 +119,30 @@ func (s *server) sendReports() {
 	for try := 0; ; {
 		select {
 		case <-e.wake:
-		case <-s.life.Done():
+		case <-s.ctx.Done():
 			return
 		}
 		var r report
-		s.locked(func() {
-			r, e.owed = report{e.owed, s.name, s.revision, s.wallClock().UnixMilli(), s.uptime()}, noReport
+		s.withLock(func() {
+			r, e.pending = report{e.pending, s.name, s.revision, s.wallClock().UnixMilli(), s.uptime()}, reportNone
 		})
-		if r.kind == noReport {
+		if r.kind == reportNone {
 			continue
 		}
-		ctx, cancel := forTry(space.Reserve(s.life), try)
+		ctx, cancel := attemptContext(space.Reserve(s.ctx), try)
 		_, err := s.client.Put(ctx, serverKeys+s.Node, r.encode())
 		cancel()
 		if err == nil {
 			try = 0
 			continue
 		}
-		wait.Backoff(s.life, try)
+		wait.Backoff(s.ctx, try)
 		try++
-		s.locked(func() { e.owe(r.kind) })
+		s.withLock(func() { e.scheduleReport(r.kind) })
 	}
 }
 
-func (s *server) sawReport(kv *mvccpb.KeyValue) {
+func (s *server) onReport(kv *mvccpb.KeyValue) {
 	e := &s.ensemble
 	node := string(kv.Key[len(serverKeys):])
 	now := time.Now()
@@ -150,24 +150,24 @@ func (s *server) sawReport(kv *mvccpb.KeyValue) {
 	if !ok {
 		return
 	}
-	if r.server == s.name && r.kind >= calling {
+	if r.server == s.name && r.kind >= reportCall {
 		e.callRevision, e.callUptime = kv.ModRevision, r.uptime
-		e.greeted = e.greeted || r.kind == greeting
+		e.helloSeen = e.helloSeen || r.kind == reportHello
 	}
 	if node != s.Node {
-		s.heardPeer(node, r)
-		e.owe(r.kind - 1)
+		s.updatePeer(node, r)
+		e.scheduleReport(r.kind - 1)
 	}
-	if r.kind >= calling {
+	if r.kind >= reportCall {
 		e.calledAt = now
 		for name, p := range e.peers {
 			if name == node {
 				continue
 			}
-			if p.owes == 0 {
-				p.askedAt = now
+			if p.pendingCall == 0 {
+				p.pendingSince = now
 			}
-			p.owes = kv.ModRevision
+			p.pendingCall = kv.ModRevision
 		}
 	}
 	if !e.ready {
@@ -175,41 +175,41 @@ func (s *server) sawReport(kv *mvccpb.KeyValue) {
 	}
 }
 
-// heardPeer records another server's report. A report that answers our call was made after that call, however late it
+// updatePeer records another server's report. A report that answers our call was made after that call, however late it
 // arrives. That bounds the other server's clock. Only an estimate outside these bounds is changed, so the delay of
 // reports does not move clocks that agree.
-func (s *server) heardPeer(node string, r report) {
+func (s *server) updatePeer(node string, r report) {
 	e := &s.ensemble
 	p := e.peers[node]
 	if p == nil {
 		p = &peer{}
 		e.peers[node] = p
 	}
-	if r.seen >= p.owes {
-		p.owes = 0
+	if r.seen >= p.pendingCall {
+		p.pendingCall = 0
 	}
 	if e.callRevision == 0 || r.seen < e.callRevision {
 		return
 	}
-	if !p.timed {
-		p.timed = true
+	if !p.hasClock {
+		p.hasClock = true
 		p.epoch = e.epoch
-		e.doubts = false
+		e.clockSuspect = false
 	}
-	if least, most := r.clock-s.uptime(), r.clock-e.callUptime; p.epoch < least-1 || p.epoch > most+1 { // 1 is for rounding
-		p.epoch = least
+	if lower, upper := r.clock-s.uptime(), r.clock-e.callUptime; p.epoch < lower-1 || p.epoch > upper+1 { // 1 is for rounding
+		p.epoch = lower
 	}
 }
 
-// awaited reports whether the peer may still answer in time.
-func (p *peer) awaited(now time.Time, within time.Duration) bool {
-	return p.owes != 0 && now.Sub(p.askedAt) < within
+// isAwaited reports whether the peer may still answer in time.
+func (p *peer) isAwaited(now time.Time, timeout time.Duration) bool {
+	return p.pendingCall != 0 && now.Sub(p.pendingSince) < timeout
 }
 
-// answered reports whether each peer has answered, or has had the duration within to do so.
-func (e *ensemble) answered(now time.Time, within time.Duration) bool {
+// rollCallDone reports whether each peer has answered, or has had the duration within to do so.
+func (e *ensemble) rollCallDone(now time.Time, timeout time.Duration) bool {
 	for _, p := range e.peers {
-		if p.awaited(now, within) {
+		if p.isAwaited(now, timeout) {
 			return false
 		}
 	}
@@ -219,24 +219,24 @@ func (e *ensemble) answered(now time.Time, within time.Duration) bool {
 // clockReady reports whether the server may write times into znodes. It must not before it has asked the others.
 func (s *server) clockReady(now time.Time) bool {
 	e := &s.ensemble
-	if step := s.wallClock().UnixMilli() - s.uptime() - e.epoch; max(step, -step) > clockStep.Milliseconds() {
-		s.sayHello()
+	if step := s.wallClock().UnixMilli() - s.uptime() - e.epoch; max(step, -step) > maxClockStep.Milliseconds() {
+		s.scheduleHello()
 	}
-	within := answerWithin
-	if e.doubts {
-		within = doubtWithin
+	timeout := rollCallTimeout
+	if e.clockSuspect {
+		timeout = suspectClockTimeout
 	}
-	e.ready = e.ready || (e.greeted && e.answered(now, within))
+	e.ready = e.ready || (e.helloSeen && e.rollCallDone(now, timeout))
 	return e.ready
 }
 
-// clock returns the time of the ensemble: the median of its clocks, so a single wrong clock is outvoted. An even number
+// medianClock returns the time of the ensemble: the median of its clocks, so a single wrong clock is outvoted. An even number
 // of clocks has two medians. The later one then gives znodes their times, and the earlier one ends their TTLs. So
 // neither clock can make a znode expire early.
-func (s *server) clock() (early, late int64) {
+func (s *server) medianClock() (early, late int64) {
 	clocks := append(make([]int64, 0, 8), s.wallClock().UnixMilli())
 	for _, p := range s.ensemble.peers {
-		if p.timed {
+		if p.hasClock {
 			clocks = append(clocks, p.epoch+s.uptime())
 		}
 	}
@@ -244,23 +244,23 @@ func (s *server) clock() (early, late int64) {
 	return clocks[(len(clocks)-1)/2], clocks[len(clocks)/2]
 }
 
-// callIfOlder begins a roll call, unless the last one is younger than age. It reports whether no call was needed.
-func (e *ensemble) callIfOlder(now time.Time, age time.Duration) (young bool) {
-	young = len(e.peers) == 0 || now.Sub(e.calledAt) < age
-	if !young {
-		e.owe(calling)
+// maybeStartRollCall begins a roll call, unless the last one is younger than age. It reports whether no call was needed.
+func (e *ensemble) maybeStartRollCall(now time.Time, age time.Duration) (fresh bool) {
+	fresh = len(e.peers) == 0 || now.Sub(e.calledAt) < age
+	if !fresh {
+		e.scheduleReport(reportCall)
 	}
-	return young
+	return fresh
 }
 
-// awaitRoll waits a moment, until the roll is recent and complete.
-func (s *server) awaitRoll() {
+// awaitRollCall waits a moment, until the roll is recent and complete.
+func (s *server) awaitRollCall() {
 	e := &s.ensemble
-	began := time.Now()
+	start := time.Now()
 	done := false
-	s.locked(func() { done = e.callIfOlder(began, rollLasts) && e.answered(began, answerWithin) })
-	for !done && time.Since(began) < wordWithin && wait.Sleep(s.life, 5*time.Millisecond) {
-		s.locked(func() { done = began.Sub(e.calledAt) < rollLasts && e.answered(time.Now(), answerWithin) })
+	s.withLock(func() { done = e.maybeStartRollCall(start, rollCallTTL) && e.rollCallDone(start, rollCallTimeout) })
+	for !done && time.Since(start) < commandTimeout && wait.Sleep(s.ctx, 5*time.Millisecond) {
+		s.withLock(func() { done = start.Sub(e.calledAt) < rollCallTTL && e.rollCallDone(time.Now(), rollCallTimeout) })
 	}
 }
 
@@ -268,7 +268,7 @@ func (s *server) awaitRoll() {
 // the first by name of those that run.
 func (s *server) mode(now time.Time) (mode string, followers int) {
 	present := maps.Clone(s.ensemble.peers)
-	maps.DeleteFunc(present, func(_ string, p *peer) bool { return p.owes != 0 && !p.awaited(now, answerWithin) })
+	maps.DeleteFunc(present, func(_ string, p *peer) bool { return p.pendingCall != 0 && !p.isAwaited(now, rollCallTimeout) })
 	for node := range present {
 		if node < s.Node {
 			return "follower", 0

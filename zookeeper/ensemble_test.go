@@ -16,19 +16,19 @@ const (
 	ttl   = 5 * time.Minute
 )
 
-func createTTL(path string) ask {
-	return ask{wire.CreateTTL, create(path, "", 5).body.Int64(ttl.Milliseconds())}
+func createTTL(path string) testRequest {
+	return testRequest{wire.CreateTTL, create(path, "", 5).body.Int64(ttl.Milliseconds())}
 }
 
 // skewed starts a port whose clock is wrong by so much.
-func (s *site) skewed(name string, by time.Duration) *testPort {
+func (s *testCluster) skewed(name string, by time.Duration) *testPort {
 	s.skew = by
 	defer func() { s.skew = 0 }()
 	return s.port(name)
 }
 
-// stamps creates a TTL node through a port, and returns how wrong its time is.
-func (p *testPort) stamps(path string) time.Duration {
+// clockError creates a TTL node through a port, and returns how wrong its time is.
+func (p *testPort) clockError(path string) time.Duration {
 	c := p.connect()
 	defer c.do(bye)
 	created := c.do(createTTL(path))
@@ -38,22 +38,22 @@ func (p *testPort) stamps(path string) time.Duration {
 
 func TestAWrongClockIsOutvoted(t *testing.T) {
 	for _, by := range []time.Duration{-years, years} {
-		onSite(t, 1, func(s *site) {
+		withCluster(t, 1, func(s *testCluster) {
 			ports := []*testPort{s.skewed("a", by)} // it is first, and leads
 			s.Elapse(time.Second)
 			ports = append(ports, s.port("b"), s.port("c"))
 			s.Elapse(time.Second)
 			for i, p := range ports {
-				if wrong := p.stamps(fmt.Sprint("/n", i)); wrong != 0 {
+				if wrong := p.clockError(fmt.Sprint("/n", i)); wrong != 0 {
 					s.Errorf("a znode through %s is wrong by %v", p.Name(), wrong)
 				}
 			}
 			s.Elapse(ttl - time.Second)
-			if got := ports[0].figure("zk_znode_count"); got != "7" {
+			if got := ports[0].mntrValue("zk_znode_count"); got != "7" {
 				s.Errorf("%s znodes are left before the TTL", got)
 			}
-			s.Elapse(reapEvery + 2*time.Second)
-			if got := ports[0].figure("zk_znode_count"); got != "4" {
+			s.Elapse(reapInterval + 2*time.Second)
+			if got := ports[0].mntrValue("zk_znode_count"); got != "4" {
 				s.Errorf("%s znodes are left after the TTL", got)
 			}
 		})
@@ -62,36 +62,36 @@ func TestAWrongClockIsOutvoted(t *testing.T) {
 
 func TestNeitherClockOfAPairEndsATTLEarly(t *testing.T) {
 	for _, by := range []time.Duration{-years, years} {
-		onSite(t, 1, func(s *site) {
+		withCluster(t, 1, func(s *testCluster) {
 			b := s.port("b")
-			b.stamps("/before")
+			b.clockError("/before")
 			a := s.skewed("a", by)
 			s.Elapse(time.Second)
-			if x, y := a.stamps("/a"), b.stamps("/b"); x != y {
+			if x, y := a.clockError("/a"), b.clockError("/b"); x != y {
 				s.Errorf("the times are wrong by %v and by %v", x, y)
 			}
 			s.Elapse(ttl - 2*time.Second)
-			if got := a.figure("zk_znode_count"); got != "7" {
+			if got := a.mntrValue("zk_znode_count"); got != "7" {
 				s.Errorf("%s znodes are left before the TTL", got)
 			}
 		})
 	}
 }
 
-func TestAServerAsksForTheTimeBeforeItWrites(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestRollCallPrecedesWrites(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		a, b := s.port("a"), s.port("b")
 		s.Elapse(time.Second)
 		time.AfterFunc(10*time.Second, a.holdWatch()) // after a power cut, the others may be slower than the board
 		time.AfterFunc(10*time.Second, b.holdWatch())
-		if wrong := s.skewed("board", -years).stamps("/first"); wrong != 0 {
+		if wrong := s.skewed("board", -years).clockError("/first"); wrong != 0 {
 			s.Errorf("the first znode is wrong by %v", wrong)
 		}
 	})
 }
 
 func TestAClockThatIsSetOrAWatchThatLagsChangesNoTime(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		b := s.port("b")
 		c := s.skewed("c", -years)
@@ -99,30 +99,30 @@ func TestAClockThatIsSetOrAWatchThatLagsChangesNoTime(t *testing.T) {
 		c.skew.Store(0)
 		s.Elapse(time.Second)
 		a.skew.Store(int64(-years))
-		if x, y := a.stamps("/a"), b.stamps("/b"); x != 0 || y != 0 {
+		if x, y := a.clockError("/a"), b.clockError("/b"); x != 0 || y != 0 {
 			s.Errorf("after two clocks were set, times are wrong by %v and %v", x, y)
 		}
 		s.Elapse(time.Minute)
 		release := a.holdWatch()
-		b.word("srvr") // a sees these reports a minute late
+		b.command("srvr") // a sees these reports a minute late
 		s.Elapse(time.Minute)
 		release()
-		if wrong := a.stamps("/late"); wrong != 0 {
+		if wrong := a.clockError("/late"); wrong != 0 {
 			s.Errorf("after a lag, the time is wrong by %v", wrong)
 		}
 	})
 }
 
 func TestMonitorsSeeOneLeader(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		see := func(want string, ports ...*testPort) {
 			s.Helper()
-			s.Elapse(rollLasts + time.Second)
+			s.Elapse(rollCallTTL + time.Second)
 			var got []string
 			for _, p := range ports {
-				state := p.figure("zk_server_state")
-				got = append(got, state+p.figure("zk_synced_followers"))
-				if !strings.Contains(p.word("srvr"), "Mode: "+state+"\n") {
+				state := p.mntrValue("zk_server_state")
+				got = append(got, state+p.mntrValue("zk_synced_followers"))
+				if !strings.Contains(p.command("srvr"), "Mode: "+state+"\n") {
 					s.Errorf("srvr does not say %s", state)
 				}
 			}
@@ -139,8 +139,8 @@ func TestMonitorsSeeOneLeader(t *testing.T) {
 		see("leader2 follower follower", s.port("a"), b, c)
 
 		revision := func() int64 {
-			answer, _ := s.Server().Get(context.Background(), cutKey)
-			return answer.Header.Revision
+			resp, _ := s.Server().Get(context.Background(), cutKey)
+			return resp.Header.Revision
 		}
 		before := revision()
 		s.Elapse(10 * time.Minute)
@@ -151,7 +151,7 @@ func TestMonitorsSeeOneLeader(t *testing.T) {
 }
 
 func TestToolsCanReadEachLine(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a, _ := s.port("a"), s.port("b")
 		c := a.connect()
 		c.silent.Store(true)
@@ -159,22 +159,22 @@ func TestToolsCanReadEachLine(t *testing.T) {
 		time.AfterFunc(300*time.Millisecond, a.holdWatch())
 		c.do(set("/", ""))
 		c.do(get("/"))
-		for line := range strings.Lines(a.word("mntr")) {
+		for line := range strings.Lines(a.command("mntr")) {
 			if !regexp.MustCompile(`^(zk_\w+\t\d+|zk_version\t[\w.-]+|zk_server_state\tleader)\n$`).MatchString(line) {
 				s.Errorf("mntr has %q", line)
 			}
 		}
-		if got := a.figure("zk_min_latency") + " " + a.figure("zk_avg_latency") + " " + a.figure("zk_max_latency"); got != "0 100 300" {
+		if got := a.mntrValue("zk_min_latency") + " " + a.mntrValue("zk_avg_latency") + " " + a.mntrValue("zk_max_latency"); got != "0 100 300" {
 			s.Errorf("latencies: %s", got)
 		}
-		if got := a.word("stat"); !strings.Contains(got, "(queued=0,recved=3,sent=4)\n\nLatency min/avg/max: 0/100/300\n") {
+		if got := a.command("stat"); !strings.Contains(got, "(queued=0,recved=3,sent=4)\n\nLatency min/avg/max: 0/100/300\n") {
 			s.Errorf("stat: %s", got)
 		}
 	})
 }
 
 func FuzzReport(f *testing.F) {
-	f.Add([]byte(report{greeting, "name", 7, 1 << 40, 3}.encode()))
+	f.Add([]byte(report{reportHello, "name", 7, 1 << 40, 3}.encode()))
 	f.Add([]byte("junk"))
 	f.Fuzz(func(t *testing.T, value []byte) {
 		if r, ok := decodeReport(value); ok {

@@ -19,125 +19,125 @@ import (
 
 // Reasons to load the tree again.
 var (
-	errCompacted = errors.New("the store has compacted a part of the log's history that this node has not read")
-	errDeleted   = errors.New("keys of the log were deleted")
-	errOtherData = errors.New("the store has other data than before")
+	errCompacted    = errors.New("the store has compacted a part of the log's history that this node has not read")
+	errDeleted      = errors.New("keys of the log were deleted")
+	errDataReplaced = errors.New("the store has other data than before")
 )
 
-// askProgressEvery is how often reach asks the watch how far it has come.
-const askProgressEvery = 50 * time.Millisecond
+// progressInterval is how often reach asks the watch how far it has come.
+const progressInterval = 50 * time.Millisecond
 
-// watching returns the context of the server's watch. The watch requires a leader, so it leaves a member that is
+// watchContext returns the context of the server's watch. The watch requires a leader, so it leaves a member that is
 // cut off. It has a stream of its own, since a request for progress concerns a whole stream.
-func (s *server) watching(ctx context.Context) context.Context {
+func (s *server) watchContext(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), "quorate-zookeeper", s.name)
 }
 
-// follow applies each change of the keys, in the store's order. A watch that ends is resumed where it was, so
+// applyLoop applies each change of the keys, in the store's order. A watch that ends is resumed where it was, so
 // clients keep their connections.
-func (s *server) follow() {
+func (s *server) applyLoop() {
 	for try := 0; ; try++ {
 		var next int64
-		s.locked(func() { next = s.revision + 1 })
-		ctx, cancel := context.WithCancel(s.watching(s.life))
-		for answer := range s.client.Watch(ctx, rootKey, clientv3.WithPrefix(), clientv3.WithRev(next), clientv3.WithCreatedNotify()) {
-			if answer.CompactRevision != 0 {
+		s.withLock(func() { next = s.revision + 1 })
+		ctx, cancel := context.WithCancel(s.watchContext(s.ctx))
+		for resp := range s.client.Watch(ctx, rootKey, clientv3.WithPrefix(), clientv3.WithRev(next), clientv3.WithCreatedNotify()) {
+			if resp.CompactRevision != 0 {
 				s.fail(errCompacted)
 			}
-			if errors.Is(answer.Err(), rpctypes.ErrNoLeader) {
-				s.locked(s.lostMajority)
+			if errors.Is(resp.Err(), rpctypes.ErrNoLeader) {
+				s.withLock(s.onQuorumLost)
 			}
-			if answer.Err() != nil {
+			if resp.Err() != nil {
 				break
 			}
-			if !answer.Created {
+			if !resp.Created {
 				try = 0
 			}
-			s.locked(func() { s.sawAnswer(answer) })
+			s.withLock(func() { s.onWatchResponse(resp) })
 		}
 		cancel()
-		if !wait.Backoff(s.life, try) {
+		if !wait.Backoff(s.ctx, try) {
 			return
 		}
 	}
 }
 
-func (s *server) sawAnswer(answer clientv3.WatchResponse) {
-	s.cutOff = false // the watch requires a leader
-	for _, e := range answer.Events {
-		if s.life.Err() != nil {
+func (s *server) onWatchResponse(resp clientv3.WatchResponse) {
+	s.noQuorum = false // the watch requires a leader
+	for _, e := range resp.Events {
+		if s.ctx.Err() != nil {
 			return
 		}
-		if err := s.saw(e.Kv, e.Type == mvccpb.DELETE); err != nil {
+		if err := s.onEvent(e.Kv, e.Type == mvccpb.DELETE); err != nil {
 			s.fail(err)
 			return
 		}
 		s.revision = e.Kv.ModRevision
 	}
-	if answer.IsProgressNotify() {
-		s.revision = max(s.revision, answer.Header.Revision)
+	if resp.IsProgressNotify() {
+		s.revision = max(s.revision, resp.Header.Revision)
 	}
-	s.moved.Broadcast()
+	s.revisionChanged.Broadcast()
 }
 
-func (s *server) saw(kv *mvccpb.KeyValue, deleted bool) error {
+func (s *server) onEvent(kv *mvccpb.KeyValue, deleted bool) error {
 	key := string(kv.Key)
 	isEntry := strings.HasPrefix(key, logKeys)
 	switch {
 	case strings.HasPrefix(key, leaseKeys):
-		s.sawLease(numberAfter(leaseKeys, key), deleted)
+		s.onLease(numberAfter(leaseKeys, key), deleted)
 	case strings.HasPrefix(key, portKeys):
-		s.sawFormat(kv, deleted)
+		s.onFormat(kv, deleted)
 	case deleted:
 		if key == cutKey || key == baseKey || (isEntry && numberAfter(logKeys, key) >= s.log.base.gen) {
 			return errDeleted // no checkpoint deletes these keys, so something like peer app rm did
 		}
 	case isEntry:
-		return s.sawEntry(kv)
+		return s.applyEntry(kv)
 	case strings.HasPrefix(key, serverKeys):
-		s.sawReport(kv)
+		s.onReport(kv)
 	case key == cutKey:
-		s.sawCut(kv)
+		s.onCut(kv)
 	case key == baseKey:
-		return s.sawBase(kv)
+		return s.onBase(kv)
 	case strings.HasPrefix(key, treeKeys):
-		s.log.progress = time.Now()
+		s.log.lastProgress = time.Now()
 	}
 	return nil
 }
 
-// sawEntry applies one entry, tells the watches, and answers the clients whose writes it has.
-func (s *server) sawEntry(kv *mvccpb.KeyValue) error {
+// applyEntry applies one entry, tells the watches, and answers the clients whose writes it has.
+func (s *server) applyEntry(kv *mvccpb.KeyValue) error {
 	key := string(kv.Key)
-	value, whole, err := s.join(key, kv.Value)
+	value, complete, err := s.reassemble(key, kv.Value)
 	var entry tree.Entry
-	if whole {
+	if complete {
 		entry, err = tree.DecodeEntry(value)
 	}
-	if err == nil && !s.log.has(numberAfter(logKeys, key), kv.ModRevision) {
+	if err == nil && !s.log.isValidGen(numberAfter(logKeys, key), kv.ModRevision) {
 		err = fmt.Errorf("%w: its revision does not fit, so it was not written by a node, or copied from another store", tree.ErrDamaged)
 	}
 	if err != nil {
-		return &brokenError{fmt.Sprintf("the entry %q", key), err}
+		return &unusableDataError{fmt.Sprintf("the entry %q", key), err}
 	}
 	now, bytes := time.Now(), int64(len(kv.Value)+keyBytes)
 	s.log.grow(bytes)
-	s.pace.spend(now, bytes, s.budget())
-	if !whole {
+	s.limiter.spend(now, bytes, s.budget())
+	if !complete {
 		return nil
 	}
 	if entry.Limit != s.treeLimit() {
-		s.troubles.otherQuota, s.troubles.otherLimit = now, entry.Limit
+		s.symptoms.otherQuota, s.symptoms.otherLimit = now, entry.Limit
 	}
-	mine := s.normal.finishBatch(key)
+	local := s.normal.finishBatch(key)
 	writer, _, _ := strings.Cut(path.Base(key), "-")
-	s.pace.wrote(now, writer, int64(len(value)+keyBytes), mine != nil)
-	if mine == nil {
-		mine = s.urgent.finishBatch(key)
+	s.limiter.recordWrite(now, writer, int64(len(value)+keyBytes), local != nil)
+	if local == nil {
+		local = s.urgent.finishBatch(key)
 	}
 	s.tree.Apply(kv.ModRevision, entry, func(position int, result tree.Result) {
 		if result.Full {
-			s.troubles.full = now
+			s.symptoms.full = now
 		}
 		if item := entry.Items[position]; item.Op == tree.OpOpen {
 			s.bindLease(s.tree.Session(item.Session))
@@ -145,53 +145,53 @@ func (s *server) sawEntry(kv *mvccpb.KeyValue) error {
 		for _, event := range result.Events { // first, so that no client sees new data before its event
 			s.watches.fire(event, s.tree.Zxid())
 		}
-		if mine != nil && mine[position].conn != nil {
-			mine[position].conn.applied(mine[position], result)
+		if local != nil && local[position].conn != nil {
+			local[position].conn.onApplied(local[position], result)
 		}
 		if c := s.conns[result.Ousted]; c != nil {
-			c.hangUp()
+			c.shutdown()
 		}
 	})
 	return nil
 }
 
-// reach waits until the tree reflects the store at that revision. Most revisions belong to other keys, and only a
+// awaitRevision waits until the tree reflects the store at that revision. Most revisions belong to other keys, and only a
 // progress notification of the watch shows that none of ours changed. reach requests one after askAfter.
-func (s *server) reach(ctx context.Context, revision int64, askAfter time.Duration) error {
-	ask := time.NewTimer(askAfter)
-	defer ask.Stop()
+func (s *server) awaitRevision(ctx context.Context, revision int64, progressDelay time.Duration) error {
+	timer := time.NewTimer(progressDelay)
+	defer timer.Stop()
 	for {
-		var moved <-chan struct{}
-		s.locked(func() {
+		var advanced <-chan struct{}
+		s.withLock(func() {
 			if s.revision < revision {
-				moved = s.moved.Changed()
+				advanced = s.revisionChanged.Changed()
 			}
 		})
-		if moved == nil {
+		if advanced == nil {
 			return nil
 		}
 		select {
-		case <-moved:
-		case <-ask.C:
-			_ = s.client.RequestProgress(s.watching(ctx)) // a request that fails is repeated, like one without an answer
-			ask.Reset(askProgressEvery)
+		case <-advanced:
+		case <-timer.C:
+			_ = s.client.RequestProgress(s.watchContext(ctx)) // a request that fails is repeated, like one without an answer
+			timer.Reset(progressInterval)
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
 }
 
-// askMajority makes a linearizable read, and returns the store's revision and raft's term.
-func (s *server) askMajority(ctx context.Context) (revision int64, term uint64, err error) {
+// linearizableRead makes a linearizable read, and returns the store's revision and raft's term.
+func (s *server) linearizableRead(ctx context.Context) (revision int64, term uint64, err error) {
 	var known int64
-	s.locked(func() { known = s.revision })
-	answer, err := s.client.Get(ctx, cutKey, clientv3.WithCountOnly())
+	s.withLock(func() { known = s.revision })
+	resp, err := s.client.Get(ctx, cutKey, clientv3.WithCountOnly())
 	if err != nil {
 		return 0, 0, err
 	}
-	if answer.Header.Revision < known { // the watch would wait for its revision without any error
-		s.fail(errOtherData)
-		return 0, 0, errOtherData
+	if resp.Header.Revision < known { // the watch would wait for its revision without any error
+		s.fail(errDataReplaced)
+		return 0, 0, errDataReplaced
 	}
-	return answer.Header.Revision, answer.Header.RaftTerm, nil
+	return resp.Header.Revision, resp.Header.RaftTerm, nil
 }

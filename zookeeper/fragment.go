@@ -21,41 +21,41 @@ const (
 	// fragmentFormat begins each fragment. It is the newest format; the entry inside still has tree.Format.
 	fragmentFormat = 2
 
-	wholeRequest = 1 << 20              // a request up to this size needs no fragments
-	wholeEntry   = wholeRequest + 1<<10 // nor does an entry up to this size
+	maxUnfragmentedRequest = 1 << 20                        // a request up to this size needs no fragments
+	maxUnfragmentedEntry   = maxUnfragmentedRequest + 1<<10 // nor does an entry up to this size
 )
 
 // A logRecord is what is put under one key of the log.
 type logRecord struct{ suffix, value string }
 
-// recordsOf returns the records of an entry, in their order.
-func recordsOf(entry []byte) []logRecord {
-	if len(entry) <= wholeEntry {
+// toRecords returns the records of an entry, in their order.
+func toRecords(entry []byte) []logRecord {
+	if len(entry) <= maxUnfragmentedEntry {
 		return []logRecord{{"", string(entry)}}
 	}
-	return fragmentsOf(entry, partBytes)
+	return splitFragments(entry, partBytes)
 }
 
-func fragmentsOf(entry []byte, bytes int) (all []logRecord) {
-	for at := 0; at < len(entry); at += bytes {
-		end, suffix := min(at+bytes, len(entry)), ""
+func splitFragments(entry []byte, bytes int) (all []logRecord) {
+	for offset := 0; offset < len(entry); offset += bytes {
+		end, suffix := min(offset+bytes, len(entry)), ""
 		if end < len(entry) {
 			suffix = "." + strconv.Itoa(len(all))
 		}
-		all = append(all, logRecord{suffix, string(wire.Writer{}.Int32(fragmentFormat).Int32(int32(at)).Bytes(entry[at:end]))})
+		all = append(all, logRecord{suffix, string(wire.Writer{}.Int32(fragmentFormat).Int32(int32(offset)).Bytes(entry[offset:end]))})
 	}
 	return all
 }
 
-// join returns the entry that a key of the log completes. whole is false if more fragments must come.
-func (s *server) join(key string, value []byte) (entry []byte, whole bool, err error) {
+// reassemble returns the entry that a key of the log completes. whole is false if more fragments must come.
+func (s *server) reassemble(key string, value []byte) (entry []byte, complete bool, err error) {
 	r := wire.Read(value)
 	if r.Int32() != fragmentFormat {
 		return value, true, nil
 	}
 	name, _, more := strings.Cut(key, ".")
-	at, bytes := r.Int32(), r.Bytes()
-	if r.Bad() || int(at) != len(s.fragments[name]) {
+	offset, bytes := r.Int32(), r.Bytes()
+	if r.Bad() || int(offset) != len(s.fragments[name]) {
 		return nil, false, fmt.Errorf("%w: a fragment is truncated, or the one before it is missing", tree.ErrDamaged)
 	}
 	entry = append(s.fragments[name], bytes...)
@@ -70,20 +70,20 @@ func (s *server) join(key string, value []byte) (entry []byte, whole bool, err e
 	return entry, true, nil
 }
 
-// sawFormat takes note of the newest format that another node can read.
-func (s *server) sawFormat(kv *mvccpb.KeyValue, deleted bool) {
+// onFormat takes note of the newest format that another node can read.
+func (s *server) onFormat(kv *mvccpb.KeyValue, deleted bool) {
 	node := string(kv.Key[len(portKeys):])
 	if format, _ := strconv.Atoi(string(kv.Value)); deleted || format >= fragmentFormat || node == s.Node {
-		delete(s.older, node)
+		delete(s.olderNodes, node)
 	} else {
-		s.older[node] = true
+		s.olderNodes[node] = true
 	}
 }
 
 // olderNode returns a node whose port would close if it met a fragment. ok is false if there is none.
 func (s *server) olderNode() (node string, ok bool) {
-	if len(s.older) == 0 {
+	if len(s.olderNodes) == 0 {
 		return "", false
 	}
-	return slices.Min(slices.Collect(maps.Keys(s.older))), true
+	return slices.Min(slices.Collect(maps.Keys(s.olderNodes))), true
 }

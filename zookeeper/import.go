@@ -92,22 +92,22 @@ func Import(ctx context.Context, client *clientv3.Client, servers string, o Impo
 		return Imported{}, refuse(ErrInUse, "the application's ZooKeeper port is in use", fmt.Sprintf("it has %d znodes of clients, and %d sessions", znodes-builtIn, sessions),
 			"stop its clients, and wait until their sessions have expired, which takes their timeout; peer app rm NAME deletes all data of an application")
 	}
-	from, err := dial(ctx, servers, o.Digests)
+	from, err := dialSource(ctx, servers, o.Digests)
 	if err != nil {
 		return Imported{}, err
 	}
-	copied := copier{tree: tree.New(), limit: s.treeLimit(), replacements: rules, lacking: map[string]string{}}
+	copied := copier{tree: tree.New(), limit: s.treeLimit(), replacements: rules, unmapped: map[string]string{}}
 	err = copied.walk(from)
 	from.close()
 	if err != nil {
 		return Imported{}, cmp.Or(ctx.Err(), err)
 	}
-	if len(copied.lacking) > 0 {
-		return Imported{}, errLacking(copied.lacking)
+	if len(copied.unmapped) > 0 {
+		return Imported{}, unmappedError(copied.unmapped)
 	}
 	if copied.Bytes > copied.limit {
-		return Imported{}, refuse(ErrTooLarge, "the tree does not fit", fmt.Sprintf("it takes %s, and may take an eighth of the application's quota of %s", size(copied.Bytes), size(s.Quota)),
-			"set quota in apps to "+size(2*treeShare*copied.Bytes)+" on all nodes, which leaves room to grow, and restart them")
+		return Imported{}, refuse(ErrTooLarge, "the tree does not fit", fmt.Sprintf("it takes %s, and may take an eighth of the application's quota of %s", formatSize(copied.Bytes), formatSize(s.Quota)),
+			"set quota in apps to "+formatSize(2*treeShare*copied.Bytes)+" on all nodes, which leaves room to grow, and restart them")
 	}
 	if err := s.install(copied.tree, copied.Zxid); err != nil {
 		return copied.Imported, err
@@ -128,20 +128,20 @@ const setDataBytes = 20
 
 // install stores a tree as a checkpoint. Its cut and its last step count only if no client has written since the load.
 func (s *server) install(t *tree.Tree, zxid int64) error {
-	quiet := clientv3.Compare(clientv3.ModRevision(logKeys), "<", s.revision+1).WithPrefix()
-	guards, ops := s.log.cut(importer)
-	cut, err := s.client.Txn(s.life).If(append(guards, quiet)...).Then(ops...).Commit()
+	noWrites := clientv3.Compare(clientv3.ModRevision(logKeys), "<", s.revision+1).WithPrefix()
+	guards, ops := s.log.cutTxn(importer)
+	cut, err := s.client.Txn(s.ctx).If(append(guards, noWrites)...).Then(ops...).Commit()
 	if err != nil {
 		return fmt.Errorf("truncate the log: %w", err)
 	}
 	if cut.Succeeded {
 		gen := cut.Header.Revision
 		t.Replace(s.tree, gen, zxid)
-		if s.checkpoint(gen, t.Sum(), t.Encode(), quiet) {
+		if s.writeCheckpoint(gen, t.Sum(), t.Encode(), noWrites) {
 			return nil
 		}
 		// A try of the last step may have arrived although it had no answer.
-		stored, err := s.client.Get(s.life, baseKey)
+		stored, err := s.client.Get(s.ctx, baseKey)
 		if err != nil {
 			return fmt.Errorf("store the tree; if that has succeeded after all, another import will say that the port is in use: %w", err)
 		}
@@ -161,19 +161,19 @@ type copier struct {
 	limit int64
 
 	replacements replacements
-	lacking      map[string]string // identities without a replacement, each with a path
+	unmapped     map[string]string // identities without a replacement, each with a path
 }
 
-// batch is how many znodes the copier requests at once.
-const batch = 256
+// importBatchSize is how many znodes the copier requests at once.
+const importBatchSize = 256
 
 func (c *copier) walk(from *source) (err error) {
 	if c.Zxid, err = from.sync(); err != nil {
 		return err
 	}
-	var beyond int64 // data that was only counted, since the tree is too large anyway
+	var skippedBytes int64 // data that was only counted, since the tree is too large anyway
 	for todo := []string{"/"}; len(todo) > 0; {
-		paths := todo[:min(len(todo), batch)]
+		paths := todo[:min(len(todo), importBatchSize)]
 		todo = todo[len(paths):]
 		err := from.read(paths, func(path string, n sourceZnode) error {
 			if n.stat.Owner != 0 {
@@ -186,15 +186,15 @@ func (c *copier) walk(from *source) (err error) {
 				}
 			}
 			if c.tree.Size() > c.limit {
-				beyond, n.data = beyond+int64(len(n.data)), nil
+				skippedBytes, n.data = skippedBytes+int64(len(n.data)), nil
 			}
-			return c.adopt(path, n)
+			return c.addZnode(path, n)
 		})
 		if err != nil {
 			return err
 		}
 	}
-	c.Bytes = c.tree.Size() + beyond
+	c.Bytes = c.tree.Size() + skippedBytes
 	last, err := from.sync()
 	if err == nil && last != c.Zxid {
 		return errSourceChanged
@@ -205,14 +205,14 @@ func (c *copier) walk(from *source) (err error) {
 var errSourceChanged = refuse(ErrInUse, "the ZooKeeper has changed during the import", "a client has written, or a session has begun or ended",
 	"stop all its clients, wait until their sessions have expired, and import again")
 
-func (c *copier) adopt(path string, n sourceZnode) error {
+func (c *copier) addZnode(path string, n sourceZnode) error {
 	for _, g := range n.grants {
 		if g.Scheme == "digest" && strings.HasSuffix(g.ID, hiddenHash) {
-			return errProtected(path)
+			return protectedError(path)
 		}
 	}
-	grants := c.replace(path, n.grants)
-	if restricts(grants) {
+	grants := c.replaceACL(path, n.grants)
+	if isRestricted(grants) {
 		c.Restricted++
 		c.FirstRestricted = cmp.Or(c.FirstRestricted, path)
 	}
@@ -223,16 +223,16 @@ func (c *copier) adopt(path string, n sourceZnode) error {
 	return nil
 }
 
-func errProtected(path string) error {
+func protectedError(path string) error {
 	return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be read with its ACL", path), "that takes the rights to read and to administer it",
 		"give --digest USER:PASSWORD for a user with these rights, or for ZooKeeper's super user")
 }
 
-// errCode explains a code that the ZooKeeper has given for a znode.
-func errCode(path string, code wire.Code) error {
+// codeError explains a code that the ZooKeeper has given for a znode.
+func codeError(path string, code wire.Code) error {
 	switch code {
 	case wire.NoAuth:
-		return errProtected(path)
+		return protectedError(path)
 	case wire.NoNode:
 		return errSourceChanged
 	}

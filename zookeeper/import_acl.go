@@ -66,9 +66,9 @@ func isHash(text string) bool {
 	return err == nil && len(sum) == sha1.Size
 }
 
-// replace returns an ACL with the same rights, for identities that the port offers. It notes those for which there is
+// replaceACL returns an ACL with the same rights, for identities that the port offers. It notes those for which there is
 // no rule.
-func (c *copier) replace(path string, grants []wire.Grant) (kept []wire.Grant) {
+func (c *copier) replaceACL(path string, grants []wire.Grant) (kept []wire.Grant) {
 	if !slices.ContainsFunc(grants, func(g wire.Grant) bool { return !tree.Offered(g.Identity) }) {
 		return grants
 	}
@@ -79,8 +79,8 @@ func (c *copier) replace(path string, grants []wire.Grant) (kept []wire.Grant) {
 			if !ok {
 				to, ok = c.replacements[g.Scheme]
 			}
-			if _, known := c.lacking[name]; !ok && !known {
-				c.lacking[name] = path
+			if _, known := c.unmapped[name]; !ok && !known {
+				c.unmapped[name] = path
 			}
 			g.Identity = to
 		}
@@ -91,23 +91,23 @@ func (c *copier) replace(path string, grants []wire.Grant) (kept []wire.Grant) {
 	return kept
 }
 
-// errLacking names the identities that have no replacement, each with a znode whose ACL has it.
-func errLacking(lacking map[string]string) error {
-	const mostNamed = 20
-	names := slices.Sorted(maps.Keys(lacking))
+// unmappedError names the identities that have no replacement, each with a znode whose ACL has it.
+func unmappedError(unmapped map[string]string) error {
+	const maxNamed = 20
+	names := slices.Sorted(maps.Keys(unmapped))
 	var named []string
-	for _, name := range names[:min(len(names), mostNamed)] {
-		named = append(named, fmt.Sprintf("%q at %q", name, lacking[name]))
+	for _, name := range names[:min(len(names), maxNamed)] {
+		named = append(named, fmt.Sprintf("%q at %q", name, unmapped[name]))
 	}
-	if len(names) > mostNamed {
-		named = append(named, fmt.Sprint(len(names)-mostNamed, " more"))
+	if len(names) > maxNamed {
+		named = append(named, fmt.Sprint(len(names)-maxNamed, " more"))
 	}
 	return refuse(ErrSource, "some ACLs cannot be imported", "the port offers only world, digest and ip, and they name "+strings.Join(named, ", "),
 		"add --replace-acl "+problem.Word(names[0]+"=digest:USER:PASSWORD")+" for each, and let the clients log in as that user; a scheme alone before the = stands for all its names, and ip:NETWORK or world:anyone after it need no login")
 }
 
-// restricts reports whether an ACL denies any right to a client without a login.
-func restricts(grants []wire.Grant) bool {
+// isRestricted reports whether an ACL denies any right to a client without a login.
+func isRestricted(grants []wire.Grant) bool {
 	var open wire.Rights
 	for _, g := range grants {
 		if g.Scheme == "world" {

@@ -13,22 +13,22 @@ import (
 )
 
 const (
-	dialWithin       = 5 * time.Second
-	mostSourceAnswer = 256 << 20 // a list of children has no limit in ZooKeeper
-	usualPort        = "2181"
+	dialTimeout       = 5 * time.Second
+	maxSourceResponse = 256 << 20 // a list of children has no limit in ZooKeeper
+	defaultPort       = "2181"
 )
 
 // A source is a session at the ZooKeeper that is imported.
 type source struct {
-	address string
-	sock    net.Conn
-	from    *bufio.Reader
-	unhook  func() bool
-	zxid    int64 // of the last answer
+	address    string
+	sock       net.Conn
+	reader     *bufio.Reader
+	stopCancel func() bool
+	zxid       int64 // of the last answer
 }
 
-// dial opens a session at the first server of a list that gives one.
-func dial(ctx context.Context, servers string, digests []string) (*source, error) {
+// dialSource opens a session at the first server of a list that gives one.
+func dialSource(ctx context.Context, servers string, digests []string) (*source, error) {
 	addresses, err := parseServers(servers)
 	if err != nil {
 		return nil, err
@@ -40,7 +40,7 @@ func dial(ctx context.Context, servers string, digests []string) (*source, error
 	}
 	var failures []string
 	for _, address := range addresses {
-		z, err := open(ctx, address, digests)
+		z, err := openSource(ctx, address, digests)
 		if err == nil {
 			return z, nil
 		}
@@ -61,7 +61,7 @@ func parseServers(servers string) (addresses []string, err error) {
 	}
 	for _, server := range strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' }) {
 		if _, _, err := net.SplitHostPort(server); err != nil {
-			server = net.JoinHostPort(strings.Trim(server, "[]"), usualPort)
+			server = net.JoinHostPort(strings.Trim(server, "[]"), defaultPort)
 		}
 		addresses = append(addresses, server)
 	}
@@ -71,34 +71,34 @@ func parseServers(servers string) (addresses []string, err error) {
 	return addresses, nil
 }
 
-func open(ctx context.Context, address string, digests []string) (*source, error) {
-	sock, err := (&net.Dialer{Timeout: dialWithin}).DialContext(ctx, "tcp", address)
+func openSource(ctx context.Context, address string, digests []string) (*source, error) {
+	sock, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
-	z := &source{address: address, sock: sock, from: bufio.NewReaderSize(sock, 64<<10), unhook: context.AfterFunc(ctx, func() { sock.Close() })}
-	if err := z.greet(digests); err != nil {
-		z.unhook()
+	z := &source{address: address, sock: sock, reader: bufio.NewReaderSize(sock, 64<<10), stopCancel: context.AfterFunc(ctx, func() { sock.Close() })}
+	if err := z.handshake(digests); err != nil {
+		z.stopCancel()
 		sock.Close()
 		return nil, fmt.Errorf("%s: %w", address, err)
 	}
 	return z, nil
 }
 
-func (z *source) greet(digests []string) error {
-	z.sock.SetDeadline(time.Now().Add(helloWithin))
-	hello := wire.Hello{Timeout: int32(usualTimeout.Milliseconds()), Password: make([]byte, passwordBytes), Modern: true}
-	if _, err := z.sock.Write(wire.Writer{}.Hello(hello)); err != nil {
+func (s *source) handshake(digests []string) error {
+	s.sock.SetDeadline(time.Now().Add(handshakeTimeout))
+	hello := wire.Hello{Timeout: int32(defaultMaxSession.Milliseconds()), Password: make([]byte, passwordBytes), Modern: true}
+	if _, err := s.sock.Write(wire.Writer{}.Hello(hello)); err != nil {
 		return err
 	}
-	packet, err := wire.ReadPacket(z.from, maxHello)
+	packet, err := wire.ReadPacket(s.reader, maxHandshakeBytes)
 	if errors.Is(err, wire.ErrTooLong) || (err == nil && wire.Read(packet).Welcome().Timeout <= 0) {
 		return errors.New("the response is not that of a ZooKeeper")
 	} else if err != nil {
 		return fmt.Errorf("it does not respond: %w", err)
 	}
 	for _, login := range digests {
-		if err := z.call(wire.Auth, wire.Writer{}.Int32(0).Text("digest").Text(login)); err != nil {
+		if err := s.call(wire.Auth, wire.Writer{}.Int32(0).Text("digest").Text(login)); err != nil {
 			return err
 		}
 	}
@@ -106,44 +106,44 @@ func (z *source) greet(digests []string) error {
 }
 
 // close ends the session. If that fails, the session expires.
-func (z *source) close() {
-	_ = z.call(wire.Close, nil)
-	z.unhook()
-	z.sock.Close()
+func (s *source) close() {
+	_ = s.call(wire.Close, nil)
+	s.stopCancel()
+	s.sock.Close()
 }
 
-// next reads an answer.
-func (z *source) next() (*wire.Reader, wire.Code, error) {
-	z.sock.SetDeadline(time.Now().Add(usualTimeout))
-	packet, err := wire.ReadPacket(z.from, mostSourceAnswer)
+// readResponse reads an answer.
+func (s *source) readResponse() (*wire.Reader, wire.Code, error) {
+	s.sock.SetDeadline(time.Now().Add(defaultMaxSession))
+	packet, err := wire.ReadPacket(s.reader, maxSourceResponse)
 	if err != nil {
-		return nil, 0, z.broke(err)
+		return nil, 0, s.wrapError(err)
 	}
 	r := wire.Read(packet)
 	r.Int32()
-	z.zxid = r.Int64()
+	s.zxid = r.Int64()
 	return r, wire.Code(r.Int32()), nil
 }
 
-func (z *source) broke(err error) error {
-	return refuse(ErrSource, "the ZooKeeper at "+z.address+" has failed during the import", err.Error(), "check the ZooKeeper's log, and import again")
+func (s *source) wrapError(err error) error {
+	return refuse(ErrSource, "the ZooKeeper at "+s.address+" has failed during the import", err.Error(), "check the ZooKeeper's log, and import again")
 }
 
-func (z *source) call(op wire.Op, body []byte) error {
-	if _, err := z.sock.Write(wire.Writer{}.Request(1, op, body)); err != nil {
-		return z.broke(err)
+func (s *source) call(op wire.Op, body []byte) error {
+	if _, err := s.sock.Write(wire.Writer{}.Request(1, op, body)); err != nil {
+		return s.wrapError(err)
 	}
-	_, code, err := z.next()
+	_, code, err := s.readResponse()
 	if err == nil && code != wire.OK {
-		return z.broke(fmt.Errorf("it responds with error %d", code))
+		return s.wrapError(fmt.Errorf("it responds with error %d", code))
 	}
 	return err
 }
 
 // sync lets the server catch up with its leader, and returns its last zxid.
-func (z *source) sync() (zxid int64, err error) {
-	err = z.call(wire.Sync, wire.Writer{}.Text("/"))
-	return z.zxid, err
+func (s *source) sync() (zxid int64, err error) {
+	err = s.call(wire.Sync, wire.Writer{}.Text("/"))
+	return s.zxid, err
 }
 
 // A sourceZnode is all that a ZooKeeper tells about a znode.
@@ -156,7 +156,7 @@ type sourceZnode struct {
 
 // read calls each for these znodes, in their order. It sends all requests at once, since a round trip for each would
 // take minutes.
-func (z *source) read(paths []string, each func(path string, n sourceZnode) error) (err error) {
+func (s *source) read(paths []string, each func(path string, n sourceZnode) error) (err error) {
 	var requests wire.Writer
 	for _, path := range paths {
 		named := wire.Writer{}.Text(path)
@@ -166,32 +166,32 @@ func (z *source) read(paths []string, each func(path string, n sourceZnode) erro
 	sent := make(chan struct{})
 	go func() { // the server may stop reading until we read
 		defer close(sent)
-		z.sock.Write(requests) // a failure shows in the answers
+		s.sock.Write(requests) // a failure shows in the answers
 	}()
 	defer func() { <-sent }()
 
-	var refusal error // all answers are read even after a refusal, so that the session can be closed
+	var firstErr error // all answers are read even after a refusal, so that the session can be closed
 	for _, path := range paths {
-		var answers [3]*wire.Reader
-		for i := range answers {
+		var replies [3]*wire.Reader
+		for i := range replies {
 			var code wire.Code
-			if answers[i], code, err = z.next(); err != nil {
-				z.sock.Close()
+			if replies[i], code, err = s.readResponse(); err != nil {
+				s.sock.Close()
 				return err
 			}
-			if code != wire.OK && refusal == nil {
-				refusal = errCode(path, code)
+			if code != wire.OK && firstErr == nil {
+				firstErr = codeError(path, code)
 			}
 		}
-		if refusal != nil {
+		if firstErr != nil {
 			continue
 		}
-		n := sourceZnode{data: answers[0].Bytes(), stat: answers[0].Stat(), grants: answers[1].Grants(), children: answers[2].Texts()}
-		if answers[0].Bad() || answers[1].Bad() || answers[2].Bad() {
-			refusal = z.broke(errors.New("a response is truncated"))
+		n := sourceZnode{data: replies[0].Bytes(), stat: replies[0].Stat(), grants: replies[1].Grants(), children: replies[2].Texts()}
+		if replies[0].Bad() || replies[1].Bad() || replies[2].Bad() {
+			firstErr = s.wrapError(errors.New("a response is truncated"))
 		} else {
-			refusal = each(path, n)
+			firstErr = each(path, n)
 		}
 	}
-	return refusal
+	return firstErr
 }

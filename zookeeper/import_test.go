@@ -46,12 +46,12 @@ func (p *tcpPort) connect(path string) *client {
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		c := &client{T: p.t, work: p.work, hello: wire.Hello{Timeout: 40000}}
 		sock, err := net.Dial("tcp", p.address)
-		if err != nil || c.greet(sock) != nil {
+		if err != nil || c.handshake(sock) != nil {
 			continue
 		}
 		c.send(login("digest", "bob:password"), get(path))
 		c.next()
-		if answer, ok := c.next(); ok && answer.code == wire.OK {
+		if resp, ok := c.next(); ok && resp.code == wire.OK {
 			return c
 		}
 		sock.Close()
@@ -63,7 +63,7 @@ func (p *tcpPort) connect(path string) *client {
 // describe returns all that a client can learn about these znodes.
 func (c *client) describe(paths []string) (all []string) {
 	for _, path := range paths {
-		all = append(all, fmt.Sprintf("%s %x %x", path, c.do(get(path)).Rest(), c.do(ask{wire.GetACL, wire.Writer{}.Text(path)}).Rest()))
+		all = append(all, fmt.Sprintf("%s %x %x", path, c.do(get(path)).Rest(), c.do(testRequest{wire.GetACL, wire.Writer{}.Text(path)}).Rest()))
 	}
 	return all
 }
@@ -73,9 +73,9 @@ func TestImport(t *testing.T) {
 	from, to := serveTCP(t, store, "from/"), serveTCP(t, store, "to/")
 	c := from.connect("/")
 	c.do(create("/q", "data", persistent), createWith("/secret", "x", persistent, []wire.Grant{{Rights: wire.MayAll, Identity: wire.Identity{Scheme: "auth"}}}), set("/q", strings.Repeat("x", 100<<10)))
-	c.do(slices.Repeat([]ask{create("/q/n", "", sequential)}, batch+2)...)
+	c.do(slices.Repeat([]testRequest{create("/q/n", "", sequential)}, importBatchSize+2)...)
 	c.do(remove("/q/n0000000000"), create("/secret/mine", "", ephemeral))
-	paths := []string{"/", "/q", "/q/n0000000001", fmt.Sprintf("/q/n%010d", batch+1), "/zookeeper"}
+	paths := []string{"/", "/q", "/q/n0000000001", fmt.Sprintf("/q/n%010d", importBatchSize+1), "/zookeeper"}
 	want := c.describe(paths)
 
 	bob := ImportOptions{Digests: []string{"bob:password"}}
@@ -96,7 +96,7 @@ func TestImport(t *testing.T) {
 	early.do(bye)
 
 	done, err := Import(ctx, to.client, from.address+", "+from.address+"/", bob)
-	if err != nil || done.Znodes != batch+6 || done.Ephemerals != 1 {
+	if err != nil || done.Znodes != importBatchSize+6 || done.Ephemerals != 1 {
 		t.Fatalf("%+v, %v", done, err)
 	}
 	if done.Restricted != 1 || done.FirstRestricted != "/secret" {
@@ -107,7 +107,7 @@ func TestImport(t *testing.T) {
 		t.Errorf("the copy differs:\n%.300s\n%.300s", got, want)
 	}
 	c.fails(get("/secret/mine"), wire.NoNode)
-	if next := c.do(create("/q/n", "", sequential)); next.zxid <= done.Zxid || next.Text() != fmt.Sprintf("/q/n%010d", batch+2) {
+	if next := c.do(create("/q/n", "", sequential)); next.zxid <= done.Zxid || next.Text() != fmt.Sprintf("/q/n%010d", importBatchSize+2) {
 		t.Errorf("numbers or zxids do not go on: %+v after %+v", next, done)
 	}
 	c.do(bye)
@@ -117,7 +117,7 @@ func TestImport(t *testing.T) {
 func TestImportRefusesASourceThatChanges(t *testing.T) {
 	from := serveTCP(t, nodetest.New(t).Etcd(), "")
 	c := from.connect("/")
-	z, err := dial(t.Context(), from.address, nil)
+	z, err := dialSource(t.Context(), from.address, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,20 +125,20 @@ func TestImportRefusesASourceThatChanges(t *testing.T) {
 	if err := (&copier{tree: tree.New(), limit: 1 << 20}).walk(z); err != nil {
 		t.Fatal(err)
 	}
-	z.sock = &meddler{Conn: z.sock, meddle: func() { c.do(set("/", "x")) }}
+	z.sock = &interferingConn{Conn: z.sock, meddle: func() { c.do(set("/", "x")) }}
 	if err := (&copier{tree: tree.New(), limit: 1 << 20}).walk(z); !errors.Is(err, ErrInUse) {
 		t.Errorf("a change during the walk: %v", err)
 	}
 }
 
-// A meddler does something before the third write: the first is a sync, and the second asks for the root.
-type meddler struct {
+// A interferingConn does something before the third write: the first is a sync, and the second asks for the root.
+type interferingConn struct {
 	net.Conn
 	writes int
 	meddle func()
 }
 
-func (m *meddler) Write(b []byte) (int, error) {
+func (m *interferingConn) Write(b []byte) (int, error) {
 	m.writes++
 	if m.writes == 3 {
 		m.meddle()
@@ -148,7 +148,7 @@ func (m *meddler) Write(b []byte) (int, error) {
 
 func TestImportDoesNotReplaceWhatAClientWritesMeanwhile(t *testing.T) {
 	for _, before := range []string{cutKey, baseKey} {
-		onSite(t, 1, func(s *site) {
+		withCluster(t, 1, func(s *testCluster) {
 			a, tool := s.port("a"), s.port("tool")
 			tool.stop()
 			client := clientv3.NewCtxClient(context.Background())
@@ -213,7 +213,7 @@ func TestImportReplacesACLs(t *testing.T) {
 	c.do(set("/brokers", "bob may"))
 	c.fails(set("/other", "bob may not"), wire.NoAuth)
 	want := []wire.Grant{grant(wire.MayWrite, "ip", "10.0.0.0/8"), grant(wire.MayAdmin, "digest", digest("bob:password")), read}
-	if got := c.do(ask{wire.GetACL, wire.Writer{}.Text("/other")}).Grants(); !slices.Equal(got, want) {
+	if got := c.do(testRequest{wire.GetACL, wire.Writer{}.Text("/other")}).Grants(); !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }

@@ -8,14 +8,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// keptStreams is how many streams a server keeps between renewals. Opening a stream costs more than the renewal itself.
-const keptStreams = 4
+// maxIdleStreams is how many streams a server keeps between renewals. Opening a stream costs more than the renewal itself.
+const maxIdleStreams = 4
 
 // A leaseStream carries one keep-alive at a time. It is reused only after that keep-alive was answered, so no renewal
 // can get the answer to an earlier one.
 type leaseStream struct {
 	pb.Lease_LeaseKeepAliveClient
-	end context.CancelFunc
+	cancel context.CancelFunc
 }
 
 // keepAlive extends a lease once, and returns the raft term of the answer. If reuse is set, it may take a kept stream.
@@ -29,15 +29,15 @@ func (s *server) keepAlive(ctx context.Context, id int64, reuse bool) (term uint
 		return renewed.RaftTerm, nil
 	}
 	var stream leaseStream
-	var life context.Context
+	var streamCtx context.Context
 	select {
 	case stream = <-s.streams:
 	default:
-		life, stream.end = context.WithCancel(s.life)
+		streamCtx, stream.cancel = context.WithCancel(s.ctx)
 	}
-	inTime := context.AfterFunc(ctx, stream.end)
-	if life != nil {
-		stream.Lease_LeaseKeepAliveClient, err = s.leaseClient.LeaseKeepAlive(life)
+	stop := context.AfterFunc(ctx, stream.cancel)
+	if streamCtx != nil {
+		stream.Lease_LeaseKeepAliveClient, err = s.leaseClient.LeaseKeepAlive(streamCtx)
 	}
 	if err == nil {
 		err = stream.Send(&pb.LeaseKeepAliveRequest{ID: id})
@@ -46,7 +46,7 @@ func (s *server) keepAlive(ctx context.Context, id int64, reuse bool) (term uint
 	if err == nil {
 		renewed, err = stream.Recv()
 	}
-	s.putBack(stream, inTime() && err == nil)
+	s.releaseStream(stream, stop() && err == nil)
 	switch {
 	case err != nil:
 		return 0, err
@@ -56,19 +56,19 @@ func (s *server) keepAlive(ctx context.Context, id int64, reuse bool) (term uint
 	return renewed.GetHeader().GetRaftTerm(), nil
 }
 
-// putBack keeps a stream for reuse if it has answered. Otherwise it closes all kept streams too, since they probably
+// releaseStream keeps a stream for reuse if it has answered. Otherwise it closes all kept streams too, since they probably
 // lead to the same member.
-func (s *server) putBack(stream leaseStream, answered bool) {
+func (s *server) releaseStream(stream leaseStream, answered bool) {
 	if answered {
 		select {
 		case s.streams <- stream:
 		default:
-			stream.end()
+			stream.cancel()
 		}
 		return
 	}
 	for {
-		stream.end()
+		stream.cancel()
 		select {
 		case stream = <-s.streams:
 		default:

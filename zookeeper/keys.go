@@ -39,13 +39,13 @@ func numberAfter(prefix, key string) int64 {
 
 // A base is the value of baseKey.
 type base struct {
-	gen   int64  // the cut at which the checkpoint was taken
-	sum   uint32 // the tree's sum there
-	bytes int64  // of all parts; 0 stands for a new tree
+	gen      int64  // the cut at which the checkpoint was taken
+	checksum uint32 // the tree's sum there
+	bytes    int64  // of all parts; 0 stands for a new tree
 }
 
 func (b base) encode() string {
-	return string(wire.Writer{}.Int32(tree.Format).Int64(b.gen).Int32(int32(b.sum)).Int64(b.bytes))
+	return string(wire.Writer{}.Int32(tree.Format).Int64(b.gen).Int32(int32(b.checksum)).Int64(b.bytes))
 }
 
 // decodeBase reads the value that baseKey got at that revision.
@@ -54,7 +54,7 @@ func decodeBase(value []byte, revision int64) (base, error) {
 	if err := tree.CheckFormat(r); err != nil {
 		return base{}, err
 	}
-	b := base{gen: r.Int64(), sum: uint32(r.Int32()), bytes: r.Int64()}
+	b := base{gen: r.Int64(), checksum: uint32(r.Int32()), bytes: r.Int64()}
 	if r.Bad() {
 		return base{}, tree.ErrDamaged
 	}

@@ -22,12 +22,12 @@ const (
 	// clockMargin is kept between the time for which a client trusts its session, and the end of the lease.
 	clockMargin = 500 * time.Millisecond
 
-	// shareCheckFor is how long a quorum check serves further renewals. It is less than the second by which a lease
+	// quorumCheckTTL is how long a quorum check serves further renewals. It is less than the second by which a lease
 	// outlasts its session's timeout.
-	shareCheckFor = 500 * time.Millisecond
+	quorumCheckTTL = 500 * time.Millisecond
 
-	// spareFor is how long the lease of a closed session waits for a new one.
-	spareFor = time.Second
+	// spareLeaseTTL is how long the lease of a closed session waits for a new one.
+	spareLeaseTTL = time.Second
 )
 
 // A lease is what a connection knows about the lease of its session.
@@ -53,14 +53,14 @@ func (s *server) bindLease(session *tree.Session) {
 	if session == nil {
 		return
 	}
-	if _, lives := s.leases[session.Lease]; lives {
+	if _, alive := s.leases[session.Lease]; alive {
 		s.leases[session.Lease] = session.ID
 	} else {
 		s.urgent.add(&request{Item: tree.Expire(session.ID)})
 	}
 }
 
-func (s *server) sawLease(id int64, ended bool) {
+func (s *server) onLease(id int64, ended bool) {
 	last := s.leases[id]
 	if !ended {
 		s.leases[id] = last
@@ -70,10 +70,10 @@ func (s *server) sawLease(id int64, ended bool) {
 	s.bindLease(s.tree.Session(last))
 }
 
-// A spare is the lease of a session that its client has closed. Granting and revoking a lease takes four writes of the
+// A spareLease is the lease of a session that its client has closed. Granting and revoking a lease takes four writes of the
 // store, and the session itself only two. So the next session takes the lease over, if it comes soon. A late renewal
 // for the former session does no harm, and a lease that is revoked is no spare any more.
-type spare struct {
+type spareLease struct {
 	lease
 	since time.Time
 }
@@ -81,10 +81,10 @@ type spare struct {
 // newLease returns a lease that no session has.
 func (s *server) newLease(ctx context.Context, timeout time.Duration) (l lease, err error) {
 	ttl := ttlFor(timeout)
-	s.locked(func() {
-		fits := func(p spare) bool {
-			_, lives := s.leases[p.id]
-			return lives && p.ttl == ttl && time.Since(p.confirmed) < timeout/4
+	s.withLock(func() {
+		fits := func(p spareLease) bool {
+			_, alive := s.leases[p.id]
+			return alive && p.ttl == ttl && time.Since(p.confirmed) < timeout/4
 		}
 		if i := slices.IndexFunc(s.spares, fits); i >= 0 {
 			l = s.spares[i].lease
@@ -94,7 +94,7 @@ func (s *server) newLease(ctx context.Context, timeout time.Duration) (l lease, 
 	if l.id != 0 {
 		return l, nil
 	}
-	ctx, began := space.Reserve(ctx), time.Now() // a client needs a session in order to delete
+	ctx, start := space.Reserve(ctx), time.Now() // a client needs a session in order to delete
 	granted, err := s.client.Grant(ctx, int64(ttl.Seconds()))
 	if err == nil {
 		_, err = s.client.Put(ctx, leaseKeys+hex(int64(granted.ID)), "", clientv3.WithLease(granted.ID))
@@ -102,13 +102,13 @@ func (s *server) newLease(ctx context.Context, timeout time.Duration) (l lease, 
 	if err != nil {
 		return l, err
 	}
-	return lease{int64(granted.ID), ttl, began}, nil
+	return lease{int64(granted.ID), ttl, start}, nil
 }
 
-// retireSpares revokes the leases that no session has asked for.
-func (s *server) retireSpares(now time.Time) {
-	var old []spare
-	for len(s.spares) > 0 && now.Sub(s.spares[0].since) >= spareFor {
+// revokeSpares revokes the leases that no session has asked for.
+func (s *server) revokeSpares(now time.Time) {
+	var old []spareLease
+	for len(s.spares) > 0 && now.Sub(s.spares[0].since) >= spareLeaseTTL {
 		old, s.spares = append(old, s.spares[0]), s.spares[1:]
 	}
 	if len(old) == 0 {
@@ -116,7 +116,7 @@ func (s *server) retireSpares(now time.Time) {
 	}
 	s.spawn(func() {
 		for _, p := range old {
-			ctx, cancel := context.WithTimeout(s.life, p.ttl)
+			ctx, cancel := context.WithTimeout(s.ctx, p.ttl)
 			_, _ = s.client.Revoke(ctx, clientv3.LeaseID(p.id)) // otherwise it expires
 			cancel()
 		}
@@ -131,10 +131,10 @@ func (s *server) renew(ctx context.Context, id int64) (confirmed time.Time, err 
 	for try := 0; ; try++ {
 		check, err := s.renewOnce(ctx, try, id)
 		if err == nil {
-			if err := s.reach(ctx, check.revision, 0); err != nil {
+			if err := s.awaitRevision(ctx, check.revision, 0); err != nil {
 				return confirmed, fmt.Errorf("this node's tree lags behind: %w", err)
 			}
-			return check.began, nil
+			return check.startedAt, nil
 		}
 		if errors.Is(err, rpctypes.ErrLeaseNotFound) || !wait.Backoff(ctx, try) {
 			return confirmed, err
@@ -146,7 +146,7 @@ func (s *server) renew(ctx context.Context, id int64) (confirmed time.Time, err 
 // check before the renewal returns the term of the true leader. Any later leader has given all leases their whole TTL
 // since the check began.
 func (s *server) renewOnce(ctx context.Context, try int, id int64) (*quorumCheck, error) {
-	ctx, cancel := forTry(ctx, try)
+	ctx, cancel := attemptContext(ctx, try)
 	defer cancel()
 	check, err := s.checkQuorum(ctx, try == 0) // a later try may need more time than a shared check has left
 	if err != nil {
@@ -161,8 +161,8 @@ func (s *server) renewOnce(ctx context.Context, try int, id int64) (*quorumCheck
 
 // A quorumCheck is one linearizable read, which the renewals of many sessions share.
 type quorumCheck struct {
-	began time.Time
-	done  chan struct{} // the fields below are valid once it is closed
+	startedAt time.Time
+	done      chan struct{} // the fields below are valid once it is closed
 
 	revision int64
 	term     uint64
@@ -171,14 +171,14 @@ type quorumCheck struct {
 
 // checkQuorum makes a quorum check. If share is set, it joins a check that has just begun, if there is one.
 func (s *server) checkQuorum(ctx context.Context, share bool) (check *quorumCheck, err error) {
-	s.locked(func() {
-		if share = share && s.check != nil && time.Since(s.check.began) < shareCheckFor; !share {
-			s.check = &quorumCheck{began: time.Now(), done: make(chan struct{})}
+	s.withLock(func() {
+		if share = share && s.check != nil && time.Since(s.check.startedAt) < quorumCheckTTL; !share {
+			s.check = &quorumCheck{startedAt: time.Now(), done: make(chan struct{})}
 		}
 		check = s.check
 	})
 	if !share {
-		check.revision, check.term, check.err = s.askMajority(ctx)
+		check.revision, check.term, check.err = s.linearizableRead(ctx)
 		close(check.done)
 	}
 	select {

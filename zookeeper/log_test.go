@@ -26,19 +26,19 @@ func isEntry(_ context.Context, key string) bool { return strings.HasPrefix(key,
 
 func versionOf(p packet) int32 { p.Bytes(); return p.Stat().Version }
 
-func TestAnEntryWhoseAnswerIsLostCountsOnce(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestRetriedEntryIsAppliedOnce(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		c := a.connect()
 		c.do(create("/n", "", persistent))
 		release := a.holdWatch()
 		var tries atomic.Int64
 		a.tap(func(ctx context.Context, _ string, commit commit) (*clientv3.TxnResponse, error) {
-			answer, err := commit(ctx)
+			resp, err := commit(ctx)
 			if tries.Add(1) <= 2 {
 				return nil, errors.New("the answer is lost")
 			}
-			return answer, err
+			return resp, err
 		})
 		c.send(set("/n", "x"))
 		s.eventually(time.Second, "three tries", func() bool { return tries.Load() >= 3 })
@@ -50,8 +50,8 @@ func TestAnEntryWhoseAnswerIsLostCountsOnce(t *testing.T) {
 	})
 }
 
-func TestATryThatArrivesAfterACheckpointDoesNotCount(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestLateAttemptAfterCheckpointIsIgnored(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		s.quota = smallQuota
 		a := s.port("a")
 		c := a.connect()
@@ -65,14 +65,14 @@ func TestATryThatArrivesAfterACheckpointDoesNotCount(t *testing.T) {
 		c.do(set("/n", "x"))
 		c.fill(80)
 		s.eventually(5*time.Second, "a checkpoint", func() bool { return s.keys(logKeys) == 0 })
-		if answer, err := (<-late)(context.Background()); err != nil || answer.Succeeded {
+		if resp, err := (<-late)(context.Background()); err != nil || resp.Succeeded {
 			s.Errorf("the late try was put again (%v)", err)
 		}
 	})
 }
 
 func TestALateWriteDoesNotOvertakeTheNextConnection(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a, b := s.port("a"), s.port("b")
 		c := a.connect()
 		c.do(create("/n", "", persistent))
@@ -84,19 +84,19 @@ func TestALateWriteDoesNotOvertakeTheNextConnection(t *testing.T) {
 		c.do(set("/n", "new"))
 		end()
 		s.Elapse(3 * time.Second)
-		if got := c.do(catchUp, get("/n")).Text(); got != "new" || !former.hungUp() {
-			s.Errorf("the znode has %q; the former connection is closed: %v", got, former.hungUp())
+		if got := c.do(catchUp, get("/n")).Text(); got != "new" || !former.isClosed() {
+			s.Errorf("the znode has %q; the former connection is closed: %v", got, former.isClosed())
 		}
 	})
 }
 
-func TestAMoveThatWasGivenUpTakesNothingAway(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestAbandonedMoveHasNoEffect(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		a, b := s.port("a"), s.port("b")
 		c := a.connect()
 		b.connect()
 		end := b.refuse(isEntry)
-		if err := c.greet(b.dial()); err == nil {
+		if err := c.handshake(b.dial()); err == nil {
 			s.Fatal("a node that cannot write has taken the session")
 		}
 		c.moveTo(a)
@@ -107,7 +107,7 @@ func TestAMoveThatWasGivenUpTakesNothingAway(t *testing.T) {
 }
 
 func TestANodeThatLagsTakesASessionWhenItHasCaughtUp(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a, b := s.port("a"), s.port("b")
 		b.connect()
 		release := b.holdWatch()
@@ -120,7 +120,7 @@ func TestANodeThatLagsTakesASessionWhenItHasCaughtUp(t *testing.T) {
 }
 
 func TestACheckpointReplacesTheLog(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a, b := s.port("a"), s.port("b")
 		c, other := a.connect(), b.connect()
 		noise := make([]byte, 700<<10) // two of them need several parts
@@ -135,7 +135,7 @@ func TestACheckpointReplacesTheLog(t *testing.T) {
 		if got := c.do(get("/after"), get("/y")); got.Text() != string(noise) || got.Stat().Owner != c.hello.Session || s.keys(treeKeys) != 3 {
 			s.Errorf("another znode came out of %d parts", s.keys(treeKeys))
 		}
-		if other.hungUp() || b.figure("zk_quorate_tree_sum") != late.figure("zk_quorate_tree_sum") {
+		if other.isClosed() || b.mntrValue("zk_quorate_tree_sum") != late.mntrValue("zk_quorate_tree_sum") {
 			s.Error("the checkpoint has disturbed another node")
 		}
 	})
@@ -143,7 +143,7 @@ func TestACheckpointReplacesTheLog(t *testing.T) {
 
 func TestACheckpointThatStallsIsOvertaken(t *testing.T) {
 	for _, stalls := range []string{treeKeys, baseKey} {
-		onSite(t, 1, func(s *site) {
+		withCluster(t, 1, func(s *testCluster) {
 			s.quota = smallQuota
 			a := s.port("a")
 			c := a.connect()
@@ -157,7 +157,7 @@ func TestACheckpointThatStallsIsOvertaken(t *testing.T) {
 			s.eventually(2*cutTimeout, "the other node's checkpoint", func() bool { return s.keys(logKeys) == 0 })
 			end()
 			s.Elapse(5 * time.Second)
-			if !s.port("c").connect().has("/kept") || s.keys(treeKeys) != 1 || c.hungUp() {
+			if !s.port("c").connect().has("/kept") || s.keys(treeKeys) != 1 || c.isClosed() {
 				s.Errorf("the stalled checkpoint has done harm; there are %d parts", s.keys(treeKeys))
 			}
 		})
@@ -174,28 +174,28 @@ func TestWhenTheLogIsCut(t *testing.T) {
 		"a long log":                    {logState{sinceCut: 1<<20 + 1}, true},
 		"shorter than the checkpoint":   {logState{sinceCut: 2 << 20, base: base{bytes: 3 << 20}}, false},
 		"after the quota was lowered":   {logState{sinceCut: 9 << 20, base: base{bytes: 30 << 20}}, true},
-		"a checkpoint is under way":     {logState{beforeCut: 2 << 20, unfinished: 1, progress: now.Add(-9 * time.Second)}, false},
-		"it has stalled":                {logState{beforeCut: 2 << 20, unfinished: 1, progress: now.Add(-10 * time.Second)}, true},
-		"the third gets four times 10s": {logState{beforeCut: 2 << 20, unfinished: 3, progress: now.Add(-39 * time.Second)}, false},
-		"but not for ever":              {logState{beforeCut: 2 << 20, unfinished: 99, progress: now.Add(-6 * time.Minute)}, true},
+		"a checkpoint is under way":     {logState{beforeCut: 2 << 20, unfinished: 1, lastProgress: now.Add(-9 * time.Second)}, false},
+		"it has stalled":                {logState{beforeCut: 2 << 20, unfinished: 1, lastProgress: now.Add(-10 * time.Second)}, true},
+		"the third gets four times 10s": {logState{beforeCut: 2 << 20, unfinished: 3, lastProgress: now.Add(-39 * time.Second)}, false},
+		"but not for ever":              {logState{beforeCut: 2 << 20, unfinished: 99, lastProgress: now.Add(-6 * time.Minute)}, true},
 	} {
-		if got := c.log.due(now, defaultQuota); got != c.want {
+		if got := c.log.cutDue(now, defaultQuota); got != c.want {
 			t.Errorf("%s: due is %v", name, got)
 		}
 	}
 }
 
-func TestANodeWithAnotherTreeLoadsAgain(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestDivergedNodeReloads(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		s.quota = smallQuota
 		a, b := s.port("a"), s.port("b")
 		c, misled := a.connect(), b.connect()
 		b.refuse(func(_ context.Context, key string) bool { return key == cutKey })
-		garble := func(_ context.Context, answer *clientv3.WatchResponse) {
-			answer.Events = slices.Clone(answer.Events)
-			for i, e := range answer.Events {
+		garble := func(_ context.Context, resp *clientv3.WatchResponse) {
+			resp.Events = slices.Clone(resp.Events)
+			for i, e := range resp.Events {
 				garbled := []byte(strings.ReplaceAll(string(e.Kv.Value), "/right", "/wrong"))
-				answer.Events[i] = &clientv3.Event{Type: e.Type, Kv: &mvccpb.KeyValue{Key: e.Kv.Key, ModRevision: e.Kv.ModRevision, Value: garbled}}
+				resp.Events[i] = &clientv3.Event{Type: e.Type, Kv: &mvccpb.KeyValue{Key: e.Kv.Key, ModRevision: e.Kv.ModRevision, Value: garbled}}
 			}
 		}
 		b.onAnswer.Store(&garble)
@@ -204,7 +204,7 @@ func TestANodeWithAnotherTreeLoadsAgain(t *testing.T) {
 			s.Fatal("the entry was not garbled")
 		}
 		c.fill(80)
-		s.eventually(5*time.Second, "the node hangs up", misled.hungUp)
+		s.eventually(5*time.Second, "the node hangs up", misled.isClosed)
 		misled.moveTo(b)
 		if !misled.has("/right") {
 			s.Error("the wrong tree lives on")
@@ -213,12 +213,12 @@ func TestANodeWithAnotherTreeLoadsAgain(t *testing.T) {
 }
 
 func TestAWatchThatEndsIsResumed(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a, b := s.port("a"), s.port("b")
 		c, writer := a.connect(), b.connect()
-		end := func(_ context.Context, answer *clientv3.WatchResponse) {
+		end := func(_ context.Context, resp *clientv3.WatchResponse) {
 			a.onAnswer.Store(nil)
-			*answer = clientv3.WatchResponse{Canceled: true}
+			*resp = clientv3.WatchResponse{Canceled: true}
 		}
 		a.onAnswer.Store(&end)
 		loads := a.loads.Load()
@@ -230,13 +230,13 @@ func TestAWatchThatEndsIsResumed(t *testing.T) {
 }
 
 func TestRemovedDataLeavesAnEmptyTree(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		c := a.connect()
 		c.do(create("/n", "", persistent))
 		s.Server().Delete(context.Background(), "", clientv3.WithPrefix())
-		s.eventually(time.Second, "the node hangs up", c.hungUp)
-		if err := c.greet(a.dial()); !errors.Is(err, errExpired) || a.connect().has("/n") {
+		s.eventually(time.Second, "the node hangs up", c.isClosed)
+		if err := c.handshake(a.dial()); !errors.Is(err, errExpired) || a.connect().has("/n") {
 			s.Errorf("the tree or the session is still there: %v", err)
 		}
 	})
@@ -247,25 +247,25 @@ func TestDataThatCannotBeUsedClosesThePort(t *testing.T) {
 		"update this node": wire.Writer{}.Int32(fragmentFormat + 1),
 		"corrupt":          []byte("junk"),
 	} {
-		onSite(t, 1, func(s *site) {
+		withCluster(t, 1, func(s *testCluster) {
 			a := s.port("a")
 			c := a.connect()
 			cut, _ := s.Server().Get(context.Background(), cutKey)
 			key := logKeys + hex(cut.Kvs[0].ModRevision) + "/other"
 			s.Server().Put(context.Background(), key, string(value))
 			s.Elapse(time.Minute)
-			if !c.hungUp() || !a.shows("zookeeper-closed", advice) || a.word("ruok") != "" {
+			if !c.isClosed() || !a.hasProblem("zookeeper-closed", advice) || a.command("ruok") != "" {
 				s.Errorf("the port goes on, with the problems %v", a.problems.Load())
 			}
 			s.Server().Delete(context.Background(), key)
-			s.eventually(2*brokenPause, "the problem ends", func() bool { return !a.shows("zookeeper-closed", "") })
+			s.eventually(2*reloadDelay, "the problem ends", func() bool { return !a.hasProblem("zookeeper-closed", "") })
 			a.connect()
 		})
 	}
 }
 
 func TestKeysThatWereCopiedAreRefused(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		a.connect().do(create("/n", "", persistent))
 		a.stop()
@@ -274,26 +274,26 @@ func TestKeysThatWereCopiedAreRefused(t *testing.T) {
 			s.Server().Put(context.Background(), string(kv.Key), string(kv.Value))
 		}
 		b := s.port("b")
-		s.eventually(time.Second, "a problem", func() bool { return b.shows("zookeeper-closed", "copied") })
+		s.eventually(time.Second, "a problem", func() bool { return b.hasProblem("zookeeper-closed", "copied") })
 	})
 }
 
 func TestAPanicClosesOnlyThePort(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		c := a.connect()
-		poison := func(_ context.Context, answer *clientv3.WatchResponse) { answer.Events = []*clientv3.Event{nil} }
+		poison := func(_ context.Context, resp *clientv3.WatchResponse) { resp.Events = []*clientv3.Event{nil} }
 		a.onAnswer.Store(&poison)
 		c.send(create("/n", "", persistent))
-		s.eventually(time.Second, "a problem", func() bool { return a.shows("zookeeper-closed", "bug") })
-		if !c.hungUp() {
+		s.eventually(time.Second, "a problem", func() bool { return a.hasProblem("zookeeper-closed", "bug") })
+		if !c.isClosed() {
 			s.Error("the connection stays")
 		}
 	})
 }
 
-func TestEachNodeNotesItsFormat(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestEachNodeRecordsItsFormat(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		s.port("a").connect()
 		if noted, _ := s.Server().Get(context.Background(), "zookeeper/port/a"); len(noted.Kvs) != 1 || string(noted.Kvs[0].Value) != "2" {
 			s.Errorf("the note: %v", noted.Kvs)
@@ -303,7 +303,7 @@ func TestEachNodeNotesItsFormat(t *testing.T) {
 
 // A full store takes only the writes that have the mark for its reserve.
 func TestLocksAreReleasedWhileTheStoreIsFull(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		s.quota = smallQuota
 		a, b := s.port("a"), s.port("b")
 		stuck := a.connect()
@@ -336,7 +336,7 @@ func TestLocksAreReleasedWhileTheStoreIsFull(t *testing.T) {
 }
 
 func TestAWriteDoesNotOvertakeADelete(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		c := a.connect()
 		c.do(create("/n", "", persistent))
@@ -346,17 +346,17 @@ func TestAWriteDoesNotOvertakeADelete(t *testing.T) {
 }
 
 func TestAFloodIsSlowedDownAndNotStopped(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		s.quota = smallQuota
 		ports := []*testPort{s.port("a"), s.port("b"), s.port("c")}
 		ports[0].connect().do(create("/n", "", persistent))
 		var written [3]atomic.Int64
 		var floods sync.WaitGroup
-		began := time.Now()
-		for i, flood := range []ask{set("/n", strings.Repeat("x", 4<<10)), set("/n", strings.Repeat("y", 4<<10)), remove("/" + strings.Repeat("z", 4<<10))} {
+		start := time.Now()
+		for i, flood := range []testRequest{set("/n", strings.Repeat("x", 4<<10)), set("/n", strings.Repeat("y", 4<<10)), remove("/" + strings.Repeat("z", 4<<10))} {
 			c := ports[i].connect()
 			floods.Go(func() {
-				for ok := true; ok && time.Since(began) < 3*time.Minute && written[i].Load() < 2*smallQuota; written[i].Add(4 << 10) {
+				for ok := true; ok && time.Since(start) < 3*time.Minute && written[i].Load() < 2*smallQuota; written[i].Add(4 << 10) {
 					c.send(flood)
 					_, ok = c.next()
 				}
@@ -365,7 +365,7 @@ func TestAFloodIsSlowedDownAndNotStopped(t *testing.T) {
 		s.Elapse(time.Minute)
 		asked := time.Now()
 		ports[0].connect()
-		if time.Since(asked) > 0 || !ports[0].shows("zookeeper-paced", "slowed down") {
+		if time.Since(asked) > 0 || !ports[0].hasProblem("zookeeper-paced", "slowed down") {
 			s.Errorf("a session took %v; problems: %v", time.Since(asked), ports[0].problems.Load())
 		}
 		floods.Wait()
@@ -374,20 +374,20 @@ func TestAFloodIsSlowedDownAndNotStopped(t *testing.T) {
 		if sum := each[0] + each[1] + each[2]; sum > 9*budget/2 || sum < 3*budget || slices.Min(each) < budget/3 {
 			s.Errorf("in three minutes the nodes have written %v bytes, with a budget of %d", each, budget)
 		}
-		s.eventually(3*time.Minute, "the problem ends", func() bool { return !ports[0].shows("zookeeper-paced", "") })
+		s.eventually(3*time.Minute, "the problem ends", func() bool { return !ports[0].hasProblem("zookeeper-paced", "") })
 	})
 }
 
-func TestTheLogLeavesRoomForACheckpoint(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestLogLeavesSpaceForCheckpoint(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		s.quota = smallQuota
 		a := s.port("a")
 		c := a.connect()
 		end := a.refuse(func(_ context.Context, key string) bool { return key == cutKey })
 		c.do(create("/n", "", persistent))
-		c.send(slices.Repeat([]ask{set("/n", strings.Repeat("x", 16<<10))}, 40)...)
+		c.send(slices.Repeat([]testRequest{set("/n", strings.Repeat("x", 16<<10))}, 40)...)
 		s.Elapse(3 * time.Minute)
-		if got := len(c.packets); got > 17 || !a.shows("zookeeper-paced", "checkpoint") {
+		if got := len(c.packets); got > 17 || !a.hasProblem("zookeeper-paced", "checkpoint") {
 			s.Errorf("%d writes of 16 KiB went into the log; problems: %v", got, a.problems.Load())
 		}
 		end()
@@ -398,20 +398,20 @@ func TestTheLogLeavesRoomForACheckpoint(t *testing.T) {
 }
 
 func TestAFullTreeAndUnequalQuotasAreShown(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		large := s.port("large")
 		s.quota = smallQuota
 		small := s.port("small")
 		c := small.connect()
 		c.fails(create("/a", strings.Repeat("x", smallQuota-100), persistent), wire.SystemError)
-		if got := small.figure("zk_quorate_log_bytes"); len(got) > 3 {
+		if got := small.mntrValue("zk_quorate_log_bytes"); len(got) > 3 {
 			s.Errorf("a write that can never fit has made the log %s bytes long", got)
 		}
-		s.eventually(time.Second, "a problem", func() bool { return small.shows("app-quota", "128KiB") })
+		s.eventually(time.Second, "a problem", func() bool { return small.hasProblem("app-quota", "128KiB") })
 		c.do(create("/a", strings.Repeat("x", 100<<10), persistent))
 		c.fails(create("/b", strings.Repeat("x", 100<<10), persistent), wire.SystemError)
 		s.eventually(time.Second, "problems on the other node", func() bool {
-			return large.shows("app-quota", "full") && large.shows("zookeeper-quotas", "64MiB, and on another node 1MiB")
+			return large.hasProblem("app-quota", "full") && large.hasProblem("zookeeper-quotas", "64MiB, and on another node 1MiB")
 		})
 	})
 }
@@ -420,7 +420,7 @@ func TestAFullTreeAndUnequalQuotasAreShown(t *testing.T) {
 // history is compacted, and ports crash.
 func TestNothingIsLostOrDoubledUnderFaults(t *testing.T) {
 	testenv.Long(t)
-	onSite(t, 8, func(s *site) {
+	withCluster(t, 8, func(s *testCluster) {
 		s.quota = smallQuota / 2
 		var ports [3]atomic.Pointer[testPort]
 		for i := range ports {
@@ -435,10 +435,10 @@ func TestNothingIsLostOrDoubledUnderFaults(t *testing.T) {
 			writers.Go(func() {
 				c := &client{T: s.T, work: &s.work, hello: wire.Hello{Timeout: 40000}}
 				for n := 0; n < 90; time.Sleep(time.Duration(random.IntN(1000)) * time.Millisecond) {
-					if err := c.greet(ports[random.IntN(3)].Load().dial()); errors.Is(err, errExpired) {
+					if err := c.handshake(ports[random.IntN(3)].Load().dial()); errors.Is(err, errExpired) {
 						c.hello = wire.Hello{Timeout: 40000}
 					} else if err == nil {
-						var asks []ask
+						var asks []testRequest
 						for i := range 6 {
 							asks = append(asks, create("/q/", fmt.Sprintf("%d-%03d", w, n+i), sequential), set("/pad", strings.Repeat("x", 500)))
 						}
@@ -479,41 +479,41 @@ func TestNothingIsLostOrDoubledUnderFaults(t *testing.T) {
 			}
 		}
 		s.Elapse(time.Second)
-		want := s.port("judge").figure("zk_quorate_tree_sum")
+		want := s.port("judge").mntrValue("zk_quorate_tree_sum")
 		for i := range ports {
-			if got := ports[i].Load().figure("zk_quorate_tree_sum"); got != want || s.keys(treeKeys) == 0 {
+			if got := ports[i].Load().mntrValue("zk_quorate_tree_sum"); got != want || s.keys(treeKeys) == 0 {
 				s.Errorf("port %d has the sum %q, not %q; the checkpoint has %d parts", i, got, want, s.keys(treeKeys))
 			}
 		}
 	})
 }
 
-func TestAPartThatCannotBeReadIsToldFromDamage(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestReadErrorIsNotCorruption(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		ctx, a := context.Background(), s.port("a")
-		a.connect().do(create("/x", noise(600<<10), persistent), set("/x", noise(601<<10)))
+		a.connect().do(create("/x", randomData(600<<10), persistent), set("/x", randomData(601<<10)))
 		s.eventually(5*time.Second, "a checkpoint", func() bool { return s.keys(logKeys) == 0 })
 		parts, _ := s.Server().Get(ctx, treeKeys, clientv3.WithPrefix())
 		last := parts.Kvs[1]
 
 		a.failsGet.Store(new(string(last.Key)))
-		compacted := func(_ context.Context, answer *clientv3.WatchResponse) {
+		compacted := func(_ context.Context, resp *clientv3.WatchResponse) {
 			a.onAnswer.Store(nil)
-			*answer = clientv3.WatchResponse{CompactRevision: 1}
+			*resp = clientv3.WatchResponse{CompactRevision: 1}
 		}
 		a.onAnswer.Store(&compacted)
 		s.port("b")
 		s.Elapse(time.Second)
-		if a.failsGet.Load() != nil || a.shows("zookeeper-closed", "") || !a.connect().has("/x") {
+		if a.failsGet.Load() != nil || a.hasProblem("zookeeper-closed", "") || !a.connect().has("/x") {
 			s.Errorf("after a read that failed: %v", a.problems.Load())
 		}
 
 		last.Value[len(last.Value)-5]++ // gzip's checksum
 		s.Server().Put(ctx, string(last.Key), string(last.Value))
 		changed := s.port("changed")
-		s.eventually(time.Second, "a wrong checksum shows", func() bool { return changed.shows("zookeeper-closed", "corrupt") })
+		s.eventually(time.Second, "a wrong checksum shows", func() bool { return changed.hasProblem("zookeeper-closed", "corrupt") })
 		s.Server().Delete(ctx, rootKey, clientv3.WithRange(treeKeys))
 		alone := s.port("alone")
-		s.eventually(time.Second, "parts without a base show", func() bool { return alone.shows("zookeeper-closed", "missing") })
+		s.eventually(time.Second, "parts without a base show", func() bool { return alone.hasProblem("zookeeper-closed", "missing") })
 	})
 }

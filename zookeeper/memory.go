@@ -11,64 +11,64 @@ import (
 // small private budget, so clients with small requests continue while others have used up the shared memory. A
 // connection that needs more must wait. Its requests then stay in the socket, or in its wait queue.
 const (
-	ownRequests    = 32 << 10 // the private budget of one connection, in bytes
-	allOwnRequests = 32 << 20 // the private budgets of all connections; a wait queue can outlast its connection
-	sharedRequests = 64 << 20
-	requestBytes   = 128 // what a request takes beside its packet
+	privateRequestBytes      = 32 << 10 // the private budget of one connection, in bytes
+	totalPrivateRequestBytes = 32 << 20 // the private budgets of all connections; a wait queue can outlast its connection
+	sharedRequestBytes       = 64 << 20
+	requestOverhead          = 128 // what a request takes beside its packet
 
-	ownAnswers    = 16 << 10
-	unsentPause   = 1 << 20 // no further request of a connection is answered while it has so much to send
-	sharedAnswers = 64 << 20
-	mostReserved  = 16 << 20 // the part of sharedAnswers for requests behind writes, which may wait long; past it they go one by one
+	privateResponseBytes = 16 << 10
+	maxConnUnsent        = 1 << 20 // no further request of a connection is answered while it has so much to send
+	sharedResponseBytes  = 64 << 20
+	maxReserved          = 16 << 20 // the part of sharedResponseBytes for requests behind writes, which may wait long; past it they go one by one
 
-	// mostUnsent bounds events, which cannot wait and must not be dropped. Past it, the connection with the most unsent
+	// maxUnsent bounds events, which cannot wait and must not be dropped. Past it, the connection with the most unsent
 	// bytes is closed. Its client sets its watches again.
-	mostUnsent = 128 << 20
+	maxUnsent = 128 << 20
 )
 
 // memory is what the connections of a server hold.
 type memory struct {
-	own, shared bounds.Budget // for requests
-	borrowers   int           // connections that wait for shared
+	private, shared bounds.Budget // for requests
+	waiters         int           // connections that wait for shared
 
 	unsent   int     // bytes of answers and events: in buffers, or reserved
 	reserved int     // the reserved part of unsent
-	starved  []*conn // connections that wait until unsent is below sharedAnswers, in order
+	starved  []*conn // connections that wait until unsent is below sharedResponseBytes, in order
 	orphans  []*conn // connections that have ended, and still have queued requests
 }
 
 // A permit is the memory of one request. The zero value is none.
 type permit struct {
-	from  *bounds.Budget
-	bytes int64
+	budget *bounds.Budget
+	bytes  int64
 }
 
 func (p *permit) free() {
-	if p.from != nil {
-		p.from.Give(p.bytes)
-		p.from = nil
+	if p.budget != nil {
+		p.budget.Give(p.bytes)
+		p.budget = nil
 	}
 }
 
-// borrow waits for shared memory for a packet of that size. It fails if the connection ends first.
-func (c *conn) borrow(size int) (_ permit, ok bool) {
+// acquireShared waits for shared memory for a packet of that size. It fails if the connection ends first.
+func (c *conn) acquireShared(size int) (_ permit, ok bool) {
 	s := c.server
-	s.locked(func() { c.held, s.memory.borrowers = true, s.memory.borrowers+1 })
-	defer s.locked(func() { c.held, s.memory.borrowers = false, s.memory.borrowers-1 })
-	p := permit{&s.memory.shared, int64(size + requestBytes)}
-	if p.from.Take(c.life, p.bytes, sharedRequests) != nil {
+	s.withLock(func() { c.readPaused, s.memory.waiters = true, s.memory.waiters+1 })
+	defer s.withLock(func() { c.readPaused, s.memory.waiters = false, s.memory.waiters-1 })
+	p := permit{&s.memory.shared, int64(size + requestOverhead)}
+	if p.budget.Take(c.ctx, p.bytes, sharedRequestBytes) != nil {
 		return permit{}, false
 	}
 	return p, true
 }
 
-// ownPermit reports whether a request has a permit, or has got one without waiting.
-func (c *conn) ownPermit(r *request) bool {
-	own, bytes := &c.server.memory.own, int64(len(r.Body)+requestBytes)
-	if r.permit.from == nil && c.waitQueue.bytes+bytes <= ownRequests && own.Try(bytes, allOwnRequests) {
+// tryAcquirePrivate reports whether a request has a permit, or has got one without waiting.
+func (c *conn) tryAcquirePrivate(r *request) bool {
+	own, bytes := &c.server.memory.private, int64(len(r.Body)+requestOverhead)
+	if r.permit.budget == nil && c.waitQueue.bytes+bytes <= privateRequestBytes && own.Try(bytes, totalPrivateRequestBytes) {
 		r.permit = permit{own, bytes}
 	}
-	return r.permit.from != nil
+	return r.permit.budget != nil
 }
 
 // freeOrphans frees the queued requests of ended connections, once those requests can have no effect.
@@ -87,16 +87,16 @@ func (s *server) freeOrphans() {
 	s.memory.orphans = kept
 }
 
-// mayAnswer reports whether there is room for the answer to a request. The last admitted answer may exceed the bound,
+// mayRespond reports whether there is room for the answer to a request. The last admitted answer may exceed the bound,
 // so that an answer of any size is sent eventually.
-func (c *conn) mayAnswer(r *request) bool {
+func (c *conn) mayRespond(r *request) bool {
 	m := &c.server.memory
 	switch {
 	case c.closing: // its answers are dropped
 		return true
-	case c.unsent >= unsentPause: // send calls advance again after its write
+	case c.unsent >= maxConnUnsent: // send calls advance again after its write
 		return false
-	case m.unsent < sharedAnswers || c.unsent+c.answerBytes(r) <= ownAnswers:
+	case m.unsent < sharedResponseBytes || c.unsent+c.estimateResponse(r) <= privateResponseBytes:
 		return true
 	}
 	if !c.starved {
@@ -109,25 +109,25 @@ func (c *conn) mayAnswer(r *request) bool {
 // once a write behind it is in flight.
 func (c *conn) reserve(r *request) bool {
 	m := &c.server.memory
-	if (c.waitQueue.passed > 0 && m.reserved >= mostReserved) || !c.mayAnswer(r) {
+	if (c.waitQueue.admitted > 0 && m.reserved >= maxReserved) || !c.mayRespond(r) {
 		return false
 	}
-	r.reserved = c.answerBytes(r)
+	r.reserved = c.estimateResponse(r)
 	m.reserved += r.reserved
 	c.charge(r.reserved)
 	return true
 }
 
-// answerBytes estimates the answer to a request by the present tree, and by the writes queued before it. It is too low
-// for a long multi, or if another client makes a znode larger meanwhile; mostUnsent covers that.
-func (c *conn) answerBytes(r *request) int {
+// estimateResponse estimates the answer to a request by the present tree, and by the writes queued before it. It is too low
+// for a long multi, or if another client makes a znode larger meanwhile; maxUnsent covers that.
+func (c *conn) estimateResponse(r *request) int {
 	const statBytes = 96 // with the head of an answer
 	switch r.Op {
 	case wire.GetData, wire.GetChildren, wire.GetChildren2, wire.GetACL:
 		return statBytes + c.znodeBytes(r.Op, wire.Read(r.Body).Text())
 	case wire.MultiRead:
 		parts, sum := wire.Read(r.Body), statBytes
-		for op, more := parts.Part(); more && sum <= mostMultiRead; op, more = parts.Part() {
+		for op, more := parts.Part(); more && sum <= maxMultiReadBytes; op, more = parts.Part() {
 			sum += statBytes + c.znodeBytes(op, parts.Text())
 			parts.Bool()
 		}
@@ -170,31 +170,31 @@ func (c *conn) charge(bytes int) {
 
 // discard ends a connection without sending what it has.
 func (c *conn) discard() {
-	c.hangUp()
+	c.shutdown()
 	c.charge(-c.unsent)
 	c.out, c.discarded = nil, true
 	c.sock.SetWriteDeadline(time.Now()) // send holds a buffer while it writes
 }
 
-// feedStarved resumes the connections that wait for room, as far as there is room.
-func (s *server) feedStarved() {
-	for m := &s.memory; len(m.starved) > 0 && m.unsent < sharedAnswers; {
+// resumeStarved resumes the connections that wait for room, as far as there is room.
+func (s *server) resumeStarved() {
+	for m := &s.memory; len(m.starved) > 0 && m.unsent < sharedResponseBytes; {
 		c := m.starved[0]
 		m.starved[0], m.starved, c.starved = nil, m.starved[1:], false
 		c.advance()
 	}
 }
 
-// shed keeps the answers and events below mostUnsent.
-func (s *server) shed() {
-	for s.memory.unsent > mostUnsent {
+// evictLargest keeps the answers and events below maxUnsent.
+func (s *server) evictLargest() {
+	for s.memory.unsent > maxUnsent {
 		var largest *conn
 		for _, c := range s.conns {
 			if largest == nil || c.unsent > largest.unsent {
 				largest = c
 			}
 		}
-		if largest == nil || largest.unsent <= ownAnswers {
+		if largest == nil || largest.unsent <= privateResponseBytes {
 			return
 		}
 		largest.evict()
@@ -204,11 +204,11 @@ func (s *server) shed() {
 // evictStalled closes connections whose clients have taken nothing for a whole timeout, but only while others wait
 // for memory.
 func (s *server) evictStalled(now time.Time) {
-	if len(s.memory.starved)+s.memory.borrowers == 0 {
+	if len(s.memory.starved)+s.memory.waiters == 0 {
 		return
 	}
 	for _, c := range s.conns {
-		if c.unsent > ownAnswers && !c.writingSince.IsZero() && now.Sub(c.writingSince) > c.maxWait() {
+		if c.unsent > privateResponseBytes && !c.writingSince.IsZero() && now.Sub(c.writingSince) > c.maxWait() {
 			c.evict()
 		}
 	}

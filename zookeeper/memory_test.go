@@ -38,7 +38,7 @@ func (p sharedPipe) Write(b []byte) (int, error) {
 func (p *testPort) slowReader() slowReader {
 	s, sock := p.site, sharedPipe{p.dial(), make(chan struct{}, 1)}
 	sock.Write(wire.Writer{}.Hello(wire.Hello{Timeout: int32(testTimeout.Milliseconds())}))
-	if _, err := wire.ReadPacket(sock, maxHello); err != nil {
+	if _, err := wire.ReadPacket(sock, maxHandshakeBytes); err != nil {
 		s.Fatal(err)
 	}
 	s.work.Go(func() {
@@ -50,7 +50,7 @@ func (p *testPort) slowReader() slowReader {
 }
 
 // read takes so many answers, with a pause after each 32 KiB. It reports whether they came, in their order.
-func (c slowReader) read(answers int, pause time.Duration) bool {
+func (c slowReader) read(answers int, delay time.Duration) bool {
 	for want := int32(1); want <= int32(answers); {
 		var head [8]byte
 		if _, err := io.ReadFull(c.sock, head[:]); err != nil {
@@ -60,7 +60,7 @@ func (c slowReader) read(answers int, pause time.Duration) bool {
 		for left := int64(r.Int32() - 4); left > 0; left -= 32 << 10 {
 			io.CopyN(io.Discard, c.sock, min(left, 32<<10))
 			if left > 32<<10 {
-				time.Sleep(pause)
+				time.Sleep(delay)
 			}
 		}
 		if xid := r.Int32(); xid == want {
@@ -78,7 +78,7 @@ func isNormalEntry(ctx context.Context, key string) bool {
 
 func TestWaitingWritesTakeBoundedMemory(t *testing.T) {
 	testenv.Long(t)
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		holder := a.connect()
 		holder.do(create("/n", "", persistent), create("/lock", "", ephemeral))
@@ -97,7 +97,7 @@ func TestWaitingWritesTakeBoundedMemory(t *testing.T) {
 			}
 			s.Elapse(time.Second)
 		}
-		const fits = sharedRequests / large
+		const fits = sharedRequestBytes / large
 		flood()
 		if taken.Load() != fits {
 			s.Errorf("the port has read %d large writes", taken.Load())
@@ -116,17 +116,17 @@ func TestWaitingWritesTakeBoundedMemory(t *testing.T) {
 
 func TestSlowReadersWait(t *testing.T) {
 	testenv.Long(t)
-	for _, asks := range [][]ask{
+	for _, asks := range [][]testRequest{
 		{get("/n"), get("/n"), get("/n")},
 		{set("/", ""), get("/n"), get("/n"), get("/n"), set("/", "")},
 	} {
-		onSite(t, 1, func(s *site) {
+		withCluster(t, 1, func(s *testCluster) {
 			a := s.port("a")
 			c := a.connect()
 			c.do(create("/n", strings.Repeat("x", large), persistent))
 			end := a.refuse(isNormalEntry)
 			var readers sync.WaitGroup
-			for range 70 { // their answers are more than mostUnsent
+			for range 70 { // their answers are more than maxUnsent
 				r := a.slowReader()
 				r.send(asks...)
 				readers.Go(func() {
@@ -138,9 +138,9 @@ func TestSlowReadersWait(t *testing.T) {
 			}
 			end()
 			s.Elapse(3 * time.Second)
-			began := time.Now()
+			start := time.Now()
 			c.do(get("/"), catchUp)
-			if time.Since(began) > 0 {
+			if time.Since(start) > 0 {
 				s.Error("a small answer has waited")
 			}
 			readers.Wait()
@@ -148,11 +148,11 @@ func TestSlowReadersWait(t *testing.T) {
 	}
 }
 
-func TestASlowReaderKeepsItsSessionBehindAFullLine(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestSlowReaderWithFullQueueKeepsSession(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		a.connect().do(create("/n", strings.Repeat("x", 40<<10), persistent))
-		r, asks := a.slowReader(), slices.Repeat([]ask{get("/n")}, 2*queuedRequests)
+		r, asks := a.slowReader(), slices.Repeat([]testRequest{get("/n")}, 2*maxQueuedRequests)
 		s.work.Go(func() { r.send(asks...) })
 		if !r.read(len(asks), 50*time.Millisecond) {
 			s.Error("the reader was closed")
@@ -160,9 +160,9 @@ func TestASlowReaderKeepsItsSessionBehindAFullLine(t *testing.T) {
 	})
 }
 
-func TestReadersThatStallMakeWay(t *testing.T) {
+func TestStalledReadersAreEvicted(t *testing.T) {
 	testenv.Long(t)
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		c := a.connect()
 		c.do(create("/n", strings.Repeat("x", large), persistent))
@@ -176,32 +176,32 @@ func TestReadersThatStallMakeWay(t *testing.T) {
 			a.slowReader().send(get("/n"), get("/n"))
 		}
 		s.Elapse(time.Second)
-		began := time.Now()
+		start := time.Now()
 		c.do(get("/n"))
-		if time.Since(began) == 0 || time.Since(began) > testTimeout {
-			s.Errorf("a large answer has waited for %v", time.Since(began))
+		if time.Since(start) == 0 || time.Since(start) > testTimeout {
+			s.Errorf("a large answer has waited for %v", time.Since(start))
 		}
 	})
 }
 
 func TestEventsThatAreNotReadEndTheConnection(t *testing.T) {
 	testenv.Long(t)
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		c, path := a.connect(), "/"+strings.Repeat("p", 100_000)
 		for range 70 {
-			a.slowReader().send(ask{wire.AddWatch, wire.Writer{}.Text("/").Int32(1)})
+			a.slowReader().send(testRequest{wire.AddWatch, wire.Writer{}.Text("/").Int32(1)})
 		}
 		c.do(create(path, "", persistent))
-		c.do(slices.Repeat([]ask{set(path, "")}, 19)...)
-		if got := a.figure("zk_num_alive_connections"); got != fmt.Sprint(1+mostUnsent/(20*len(path))) {
+		c.do(slices.Repeat([]testRequest{set(path, "")}, 19)...)
+		if got := a.mntrValue("zk_num_alive_connections"); got != fmt.Sprint(1+maxUnsent/(20*len(path))) {
 			s.Errorf("%s connections are left, with 2 MB of events each", got)
 		}
 	})
 }
 
-func TestWritesThatWaitKeepNobodyFromReading(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestQueuedWritesDoNotBlockReads(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		c := a.connect()
 		c.do(create("/n", strings.Repeat("x", large), persistent))

@@ -61,7 +61,7 @@ func TestNoSessionSurvivesARestore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.greet(sock); !errors.Is(err, errExpired) {
+	if err := c.handshake(sock); !errors.Is(err, errExpired) {
 		t.Errorf("the session: %v", err)
 	}
 	if after.has("/later") || after.has("/lock") || after.hello.Seen <= last {
@@ -71,20 +71,20 @@ func TestNoSessionSurvivesARestore(t *testing.T) {
 
 func TestTheNodeRaisesTheLimitsToTheirBounds(t *testing.T) {
 	testenv.Long(t)
-	n, p := inNode(t, node.App{Quota: 2 * treeShare * mostRequest, ZooKeeperMaxRequest: mostRequest, ZooKeeperMaxSession: mostTimeout})
-	c, data := p.connect("/"), noise(mostRequest-setDataBytes-1)
+	n, p := inNode(t, node.App{Quota: 2 * treeShare * maxRequestLimit, ZooKeeperMaxRequest: maxRequestLimit, ZooKeeperMaxSession: maxSessionLimit})
+	c, data := p.connect("/"), randomData(maxRequestLimit-setDataBytes-1)
 	c.hello = wire.Hello{Timeout: 1 << 30}
 	sock, err := net.Dial("tcp", p.address)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.greet(sock); err != nil || int64(c.hello.Timeout) != mostTimeout.Milliseconds() {
+	if err := c.handshake(sock); err != nil || int64(c.hello.Timeout) != maxSessionLimit.Milliseconds() {
 		t.Fatalf("the timeout is %d ms: %v", c.hello.Timeout, err)
 	}
 	if c.do(set("/", data), get("/")).Text() != data {
 		t.Error("the znode has other data")
 	}
-	if apps, err := n.Apps(t.Context()); err != nil || apps[0].ZooKeeperMaxRequest != mostRequest {
+	if apps, err := n.Apps(t.Context()); err != nil || apps[0].ZooKeeperMaxRequest != maxRequestLimit {
 		t.Errorf("an import would not know the limit: %+v, %v", apps, err)
 	}
 }

@@ -16,43 +16,45 @@ import (
 
 // The bounds of one connection's wait queue.
 const (
-	queuedRequests = 1024
-	queuedBytes    = 1 << 20
+	maxQueuedRequests = 1024
+	maxQueuedBytes    = 1 << 20
 )
 
 // A waitQueue holds the waiting requests of one connection: writes that are not applied yet, the reads behind them, and
 // all requests whose answers have no room.
 type waitQueue struct {
 	waiting    []*request
-	passed     int         // so many at the front have room for their answers; the writes among them are submitted
+	admitted   int         // so many at the front have room for their answers; the writes among them are submitted
 	submitted  int         // how many writes are in a write queue, or in flight
 	writeQueue *writeQueue // the write queue that has them
 	bytes      int64       // the sum of the requests' permits
 	largest    int         // the largest write since the queue was empty
 }
 
-func (l *waitQueue) full() bool { return len(l.waiting) >= queuedRequests || l.bytes >= queuedBytes }
+func (q *waitQueue) full() bool {
+	return len(q.waiting) >= maxQueuedRequests || q.bytes >= maxQueuedBytes
+}
 
 // enqueue appends a request that has a permit to the wait queue.
 func (c *conn) enqueue(r *request) {
-	c.count()
-	l := &c.waitQueue
+	c.countReceived()
+	q := &c.waitQueue
 	r.Session = c.hello.Session
-	l.waiting, l.bytes = append(l.waiting, r), l.bytes+r.permit.bytes
+	q.waiting, q.bytes = append(q.waiting, r), q.bytes+r.permit.bytes
 	if r.isWrite() {
-		l.largest = max(l.largest, len(r.Body))
+		q.largest = max(q.largest, len(r.Body))
 	}
 	c.advance()
 }
 
 // pop takes the first request out of the wait queue, and frees its memory.
 func (c *conn) pop() *request {
-	l := &c.waitQueue
-	r := l.waiting[0]
-	l.waiting[0], l.waiting = nil, l.waiting[1:]
-	l.passed, l.bytes = max(0, l.passed-1), l.bytes-r.permit.bytes
-	if len(l.waiting) == 0 {
-		l.largest = 0
+	q := &c.waitQueue
+	r := q.waiting[0]
+	q.waiting[0], q.waiting = nil, q.waiting[1:]
+	q.admitted, q.bytes = max(0, q.admitted-1), q.bytes-r.permit.bytes
+	if len(q.waiting) == 0 {
+		q.largest = 0
 	}
 	r.permit.free()
 	c.server.memory.reserved -= r.reserved
@@ -96,19 +98,19 @@ func (c *conn) newRequest(xid int32, op wire.Op, body []byte) *request {
 		s.warn("a client of the ZooKeeper port wants a kind of authentication that is not offered: turn that off in the client, and guard the port with group in apps, or with the certificates of peer app cert NAME DIR",
 			"from", c.sock.RemoteAddr().String(), "scheme", scheme[:min(len(scheme), 32)])
 	}
-	if size := int64(len(r.Body)); r.isWrite() && size > min(wholeRequest, s.treeLimit()) {
-		s.locked(func() { r.refusal = s.refusalOf(size) })
+	if size := int64(len(r.Body)); r.isWrite() && size > min(maxUnfragmentedRequest, s.treeLimit()) {
+		s.withLock(func() { r.refusal = s.checkLargeWrite(size) })
 	}
 	return r
 }
 
-// refusalOf returns the answer to a large write that may not enter the log, or OK.
-func (s *server) refusalOf(size int64) wire.Code {
+// checkLargeWrite returns the answer to a large write that may not enter the log, or OK.
+func (s *server) checkLargeWrite(size int64) wire.Code {
 	switch node, older := s.olderNode(); {
 	case size > s.treeLimit():
-		s.troubles.full = time.Now()
+		s.symptoms.full = time.Now()
 	case older:
-		s.troubles.older, s.troubles.olderNode = time.Now(), node
+		s.symptoms.older, s.symptoms.olderNode = time.Now(), node
 		s.warn("the ZooKeeper port rejects writes above 1MiB, since a node has an older version: update that node, or run the command if it is permanently gone",
 			"node", node, "command", "peer kv del "+portKeys+node+" --app "+s.App)
 	default:
@@ -124,32 +126,32 @@ func digest(credentials string) string {
 	return user + ":" + base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// answerAtOnce answers a request that need not be queued, and reports whether it did. Only a ping bypasses the wait
+// tryFastPath answers a request that need not be queued, and reports whether it did. Only a ping bypasses the wait
 // queue. So neither a slow write nor a slow reader costs a session, unless the queue is full.
-func (c *conn) answerAtOnce(r *request, ping bool) bool {
+func (c *conn) tryFastPath(r *request, ping bool) bool {
 	switch {
 	case c.session == nil:
 		return false
-	case ping && c.pings < mostPings:
+	case ping && c.pings < maxPings:
 		c.pings++
-	case len(c.waitQueue.waiting) > 0 || r.isWrite() || !c.mayAnswer(r):
+	case len(c.waitQueue.waiting) > 0 || r.isWrite() || !c.mayRespond(r):
 		return false
 	}
-	c.count()
-	c.answerRead(r)
+	c.countReceived()
+	c.serveRead(r)
 	r.permit.free()
 	return true
 }
 
-func (c *conn) count() {
+func (c *conn) countReceived() {
 	c.received++
 	c.server.received++
 }
 
-// applied answers a request whose item has just been applied.
-func (c *conn) applied(r *request, result tree.Result) {
+// onApplied answers a request whose item has just been applied.
+func (c *conn) onApplied(r *request, result tree.Result) {
 	if r.Op == tree.OpOpen || r.Op == tree.OpMove {
-		c.welcome(result.Code)
+		c.finishHandshake(result.Code)
 		return
 	}
 	if len(c.waitQueue.waiting) == 0 || c.waitQueue.waiting[0] != r { // an earlier write was dropped, since it was fenced
@@ -159,9 +161,9 @@ func (c *conn) applied(r *request, result tree.Result) {
 	c.waitQueue.submitted--
 	c.reply(r, result.Code, result.Answer)
 	if r.Op == wire.Close && result.Code == wire.OK {
-		c.left = true
-		c.server.spares = append(c.server.spares, spare{c.lease, time.Now()})
-		c.hangUp()
+		c.sessionClosed = true
+		c.server.spares = append(c.server.spares, spareLease{c.lease, time.Now()})
+		c.shutdown()
 	}
 	c.advance()
 }
@@ -170,12 +172,12 @@ func (c *conn) applied(r *request, result tree.Result) {
 // write before them, and not the write behind them. It submits each write to a write queue once there is room for all
 // answers up to that write's.
 func (c *conn) advance() {
-	l := &c.waitQueue
-	for c.session != nil && len(l.waiting) > 0 && !l.waiting[0].isWrite() && (l.passed > 0 || c.mayAnswer(l.waiting[0])) {
-		c.answerRead(c.pop())
+	q := &c.waitQueue
+	for c.session != nil && len(q.waiting) > 0 && !q.waiting[0].isWrite() && (q.admitted > 0 || c.mayRespond(q.waiting[0])) {
+		c.serveRead(c.pop())
 	}
-	for ; c.session != nil && l.passed < len(l.waiting); l.passed++ {
-		r := l.waiting[l.passed]
+	for ; c.session != nil && q.admitted < len(q.waiting); q.admitted++ {
+		r := q.waiting[q.admitted]
 		if r.reserved == 0 && !c.reserve(r) {
 			break
 		}
@@ -186,10 +188,10 @@ func (c *conn) advance() {
 		if to == nil {
 			break
 		}
-		l.writeQueue, l.submitted = to, l.submitted+1
+		q.writeQueue, q.submitted = to, q.submitted+1
 		to.add(r)
 	}
-	if c.held {
+	if c.readPaused {
 		wait.Signal(c.readable)
 	}
 }
@@ -197,15 +199,15 @@ func (c *conn) advance() {
 // writeQueueFor returns the write queue for a connection's next write, or nil if the write must wait. One write queue
 // can overtake the other, so the writes of a connection are in only one of them at a time.
 func (c *conn) writeQueueFor(r *request) *writeQueue {
-	s, l := c.server, &c.waitQueue
+	s, q := c.server, &c.waitQueue
 	switch {
-	case l.submitted > 0 && l.writeQueue == &s.normal:
+	case q.submitted > 0 && q.writeQueue == &s.normal:
 		return &s.normal
 	case r.Op == wire.Close:
 		return &s.urgent
-	case r.addsNothing() && s.allowance.take(time.Now(), int64(r.Size()+keyBytes), s.Quota/allowanceShare):
+	case r.addsNothing() && s.urgentLimiter.take(time.Now(), int64(r.Size()+keyBytes), s.Quota/urgentShare):
 		return &s.urgent
-	case l.submitted == 0:
+	case q.submitted == 0:
 		return &s.normal
 	}
 	return nil
@@ -238,6 +240,6 @@ func (c *conn) reply(r *request, code wire.Code, body []byte) {
 	c.server.latency.add(time.Since(r.arrived))
 	c.push(c.out.Answer(r.xid, c.server.tree.Zxid(), code, body))
 	if code == wire.AuthFailed {
-		c.hangUp()
+		c.shutdown()
 	}
 }

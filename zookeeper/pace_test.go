@@ -10,7 +10,7 @@ import (
 
 // A server that starts has an empty bucket. So the others find a debt for as long as it writes all that it may.
 func TestAServerThatStartsInAFloodStarvesNoOther(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		s.quota = smallQuota
 		old := s.port("old").connect()
 		old.do(create("/n", "", persistent))
@@ -18,11 +18,11 @@ func TestAServerThatStartsInAFloodStarvesNoOther(t *testing.T) {
 		for range smallQuota / 4 / (4 << 10) {
 			old.do(large)
 		}
-		young, began := s.port("young").connect(), time.Now()
+		young, start := s.port("young").connect(), time.Now()
 		var flood sync.WaitGroup
 		defer flood.Wait()
 		flood.Go(func() {
-			for ok := true; ok && time.Since(began) < time.Minute; _, ok = young.next() {
+			for ok := true; ok && time.Since(start) < time.Minute; _, ok = young.next() {
 				young.send(large)
 			}
 		})
@@ -42,18 +42,18 @@ func TestManyServersKeepToOneBudget(t *testing.T) {
 	const budget, minutes = 1 << 20, 30
 	for _, servers := range []int{1, 2, 5, 20} {
 		for _, size := range []int64{budget / 100, budget / 2} {
-			paces := make([]pace, servers)
+			paces := make([]rateLimiter, servers)
 			var sum int64
-			began := time.Unix(0, 0)
-			for now := began; now.Sub(began) < minutes*time.Minute; now = now.Add(100 * time.Millisecond) {
+			start := time.Unix(0, 0)
+			for now := start; now.Sub(start) < minutes*time.Minute; now = now.Add(100 * time.Millisecond) {
 				for writer := range paces {
-					if _, pause := paces[writer].take(now, budget); pause > 0 {
+					if _, delay := paces[writer].take(now, budget); delay > 0 {
 						continue
 					}
 					sum += size
 					for i := range paces {
 						paces[i].spend(now, size, budget)
-						paces[i].wrote(now, strconv.Itoa(writer), size, i == writer)
+						paces[i].recordWrite(now, strconv.Itoa(writer), size, i == writer)
 					}
 				}
 			}

@@ -8,11 +8,11 @@ import (
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
 
-// mostMultiRead bounds the answer to one multiRead.
-const mostMultiRead = 32 << 20
+// maxMultiReadBytes bounds the answer to one multiRead.
+const maxMultiReadBytes = 32 << 20
 
-// answerRead answers a request that does not go through the log, from the tree in memory.
-func (c *conn) answerRead(req *request) {
+// serveRead answers a request that does not go through the log, from the tree in memory.
+func (c *conn) serveRead(req *request) {
 	if c.closing {
 		return
 	}
@@ -21,11 +21,11 @@ func (c *conn) answerRead(req *request) {
 		return
 	}
 	r := wire.Read(req.Body)
-	answer, code := c.read(req.Op, r)
+	resp, code := c.read(req.Op, r)
 	if r.Bad() {
 		code = wire.Malformed
 	}
-	c.reply(req, code, answer)
+	c.reply(req, code, resp)
 }
 
 func (c *conn) read(op wire.Op, r *wire.Reader) (wire.Writer, wire.Code) {
@@ -39,7 +39,7 @@ func (c *conn) read(op wire.Op, r *wire.Reader) (wire.Writer, wire.Code) {
 	case wire.GetACL:
 		return c.readACL(r.Text())
 	case wire.CountChildren:
-		return c.countBelow(r.Text())
+		return c.countDescendants(r.Text())
 	case wire.GetEphemerals:
 		prefix := strings.TrimSpace(r.Text())
 		return wire.Writer{}.Texts(slices.DeleteFunc(c.session.Ephemerals(), func(path string) bool { return !strings.HasPrefix(path, prefix) })), wire.OK
@@ -58,9 +58,9 @@ func (c *conn) read(op wire.Op, r *wire.Reader) (wire.Writer, wire.Code) {
 func (c *conn) readZnode(op wire.Op, path string, watch bool) (wire.Writer, wire.Code) {
 	n, code := c.server.tree.Find(c.session, path, wire.MayRead)
 	if watch && (code == wire.OK || (code == wire.NoNode && op == wire.Exists)) {
-		kind := onData
+		kind := dataWatch
 		if op == wire.GetChildren || op == wire.GetChildren2 {
-			kind = onChildren
+			kind = childWatch
 		}
 		if !c.watch(path, kind) {
 			return nil, wire.SystemError
@@ -84,11 +84,11 @@ func (c *conn) readZnode(op wire.Op, path string, watch bool) (wire.Writer, wire
 // multiRead answers each part by itself. A part that fails does not affect the others.
 func (c *conn) multiRead(r *wire.Reader) (w wire.Writer, _ wire.Code) {
 	for op, more := r.Part(); more; op, more = r.Part() {
-		if (op != wire.GetData && op != wire.GetChildren) || len(w) > mostMultiRead {
+		if (op != wire.GetData && op != wire.GetChildren) || len(w) > maxMultiReadBytes {
 			return nil, wire.Malformed
 		}
-		if answer, code := c.readZnode(op, r.Text(), r.Bool()); code == wire.OK {
-			w = append(w.Part(op), answer...)
+		if resp, code := c.readZnode(op, r.Text(), r.Bool()); code == wire.OK {
+			w = append(w.Part(op), resp...)
 		} else {
 			w = w.FailedPart(code)
 		}
@@ -114,7 +114,7 @@ func (c *conn) readACL(path string) (wire.Writer, wire.Code) {
 // hiddenHash is what ZooKeeper shows instead of a hash.
 const hiddenHash = ":x"
 
-func (c *conn) countBelow(path string) (wire.Writer, wire.Code) {
+func (c *conn) countDescendants(path string) (wire.Writer, wire.Code) {
 	t := c.server.tree
 	if _, code := t.Find(c.session, path, wire.MayRead); code != wire.OK {
 		return nil, code

@@ -44,8 +44,8 @@ type Options = struct {
 const (
 	defaultQuota = 64 << 20
 
-	loadWait    = 2 * time.Second  // for so long, new connections wait for a tree that is being loaded
-	brokenPause = 10 * time.Second // between two tries to load data that cannot be used
+	maxLoadWait = 2 * time.Second  // for so long, new connections wait for a tree that is being loaded
+	reloadDelay = 10 * time.Second // between two tries to load data that cannot be used
 )
 
 // Serve answers ZooKeeper's clients on l, with a tree that is stored through client. It admits all who
@@ -62,30 +62,30 @@ func Serve(ctx context.Context, client *clientv3.Client, l net.Listener, o Optio
 }
 
 func (p *port) serve(ctx context.Context, l net.Listener) error {
-	life, end := context.WithCancel(ctx)
-	defer end()
-	arrivals := make(chan net.Conn)
-	var work sync.WaitGroup
-	work.Go(func() {
-		p.run(life, arrivals)
+	runCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	accepted := make(chan net.Conn)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		p.run(runCtx, accepted)
 		l.Close()
 	})
 	for {
 		sock, err := l.Accept()
 		if err != nil {
-			end()
-			work.Wait()
+			cancel()
+			wg.Wait()
 			if ctx.Err() != nil {
 				return nil
 			}
 			return err
 		}
-		work.Go(func() {
+		wg.Go(func() {
 			select {
-			case arrivals <- sock:
+			case accepted <- sock:
 			case <-time.After(p.maxWait()): // the client tries another node
 				sock.Close()
-			case <-life.Done():
+			case <-runCtx.Done():
 				sock.Close()
 			}
 		})
@@ -99,22 +99,22 @@ type port struct {
 	client      *clientv3.Client
 	leaseClient pb.LeaseClient   // of the client's connection; nil if it has none
 	wallClock   func() time.Time // tests replace it
-	shown       []Problem        // what Report was told last
+	reported    []Problem        // what Report was told last
 
 	closedAt atomic.Pointer[time.Time] // since when no server takes connections; nil while one does
 
-	saidMu sync.Mutex
-	said   map[string]time.Time // when each warning was last logged
+	warnMu   sync.Mutex
+	warnedAt map[string]time.Time // when each warning was last logged
 }
 
 func newPort(client *clientv3.Client, o Options, l bounds.ZooKeeper) *port {
 	o.Quota = cmp.Or(o.Quota, defaultQuota)
-	l.MaxRequest = min(cmp.Or(max(l.MaxRequest, 0), usualRequest), mostRequest)
-	l.MaxSession = min(max(cmp.Or(l.MaxSession, usualTimeout), leastTimeout), mostTimeout)
+	l.MaxRequest = min(cmp.Or(max(l.MaxRequest, 0), defaultMaxRequest), maxRequestLimit)
+	l.MaxSession = min(max(cmp.Or(l.MaxSession, defaultMaxSession), minSessionTimeout), maxSessionLimit)
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	p := &port{Options: o, ZooKeeper: l, client: client, wallClock: time.Now, said: map[string]time.Time{}}
+	p := &port{Options: o, ZooKeeper: l, client: client, wallClock: time.Now, warnedAt: map[string]time.Time{}}
 	if client != nil && client.ActiveConnection() != nil {
 		p.leaseClient = pb.NewLeaseClient(client.ActiveConnection())
 	}
@@ -125,33 +125,33 @@ func newPort(client *clientv3.Client, o Options, l bounds.ZooKeeper) *port {
 // maxWait returns how long a new connection may wait for a server. A load that takes long has probably no majority.
 func (p *port) maxWait() time.Duration {
 	if closed := p.closedAt.Load(); closed != nil {
-		return time.Until(closed.Add(loadWait))
+		return time.Until(closed.Add(maxLoadWait))
 	}
-	return loadWait
+	return maxLoadWait
 }
 
 // run starts one server after the other, until ctx ends. Whatever goes wrong with a server's tree, the cure
 // is the same: close its connections, and load the tree again.
-func (p *port) run(ctx context.Context, arrivals <-chan net.Conn) {
+func (p *port) run(ctx context.Context, accepted <-chan net.Conn) {
 	for try := 0; ctx.Err() == nil; try++ {
 		s := newServer(ctx, p)
-		s.guard(func() {
+		s.withRecover(func() {
 			if err := s.start(); err != nil {
 				s.fail(err)
 				return
 			}
 			try = 0
 			p.closedAt.Store(nil)
-			s.serve(arrivals)
+			s.serve(accepted)
 			p.closedAt.Store(new(time.Now()))
 		})
-		s.work.Wait()
-		var broken *brokenError
-		switch cause := context.Cause(s.life); {
+		s.wg.Wait()
+		var broken *unusableDataError
+		switch cause := context.Cause(s.ctx); {
 		case ctx.Err() != nil:
 		case errors.As(cause, &broken):
-			p.show([]Problem{broken.problem(p.App)})
-			wait.Sleep(ctx, brokenPause)
+			p.reportProblems([]Problem{broken.problem(p.App)})
+			wait.Sleep(ctx, reloadDelay)
 		default:
 			if try == 0 {
 				p.Log.Info("the ZooKeeper port is reloading its tree", "why", cause)

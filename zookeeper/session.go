@@ -17,44 +17,44 @@ import (
 
 const (
 	// The usual bounds of a session's timeout are ZooKeeper's defaults.
-	leastTimeout = 4 * time.Second
-	usualTimeout = 40 * time.Second
+	minSessionTimeout = 4 * time.Second
+	defaultMaxSession = 40 * time.Second
 
-	mostTimeout = time.Hour // the highest MaxSession
+	maxSessionLimit = time.Hour // the highest MaxSession
 
-	// moveWithin is how long a node may take to move a session to itself. After that the client is better off at
+	// moveTimeout is how long a node may take to move a session to itself. After that the client is better off at
 	// another node, since its lease is running out.
-	moveWithin = 5 * time.Second
+	moveTimeout = 5 * time.Second
 
 	passwordBytes = 16
 )
 
-var errCutOff = errors.New("this node lost quorum")
+var errNoQuorum = errors.New("this node lost quorum")
 
-// greet asks the log for a new session, or for the one that the client names. When that item is applied, this server
+// startHandshake asks the log for a new session, or for the one that the client names. When that item is applied, this server
 // has everything that the client can have seen through another server.
-func (c *conn) greet(hello wire.Hello) error {
+func (c *conn) startHandshake(hello wire.Hello) error {
 	s := c.server
-	c.timeout = min(max(time.Duration(hello.Timeout)*time.Millisecond, leastTimeout), s.MaxSession)
+	c.timeout = min(max(time.Duration(hello.Timeout)*time.Millisecond, minSessionTimeout), s.MaxSession)
 	hello.Timeout = int32(c.timeout.Milliseconds())
-	cutOff := false
-	s.locked(func() {
-		cutOff = s.cutOff
-		if cutOff {
+	noQuorum := false
+	s.withLock(func() {
+		noQuorum = s.noQuorum
+		if noQuorum {
 			return
 		}
 		c.hello, s.conns[c.token] = hello, c
 		if hello.Session != 0 {
-			c.move()
+			c.moveSession()
 		}
 	})
 	switch {
-	case cutOff: // the client tries the next node at once
-		return errCutOff
+	case noQuorum: // the client tries the next node at once
+		return errNoQuorum
 	case hello.Session != 0:
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(c.life, c.maxWait())
+	ctx, cancel := context.WithTimeout(c.ctx, c.maxWait())
 	defer cancel()
 	l, err := s.newLease(ctx, c.timeout)
 	if err != nil {
@@ -64,28 +64,28 @@ func (c *conn) greet(hello wire.Hello) error {
 	hello.Seen = 0
 	hello.Password = make([]byte, passwordBytes)
 	rand.Read(hello.Password)
-	s.locked(func() {
+	s.withLock(func() {
 		c.hello, c.lease = hello, l
 		s.urgent.add(&request{Item: tree.Open(hello, c.token, l.id, c.ip()), conn: c})
 	})
 	return nil
 }
 
-// lostMajority closes the connections that wait for a session. The others stay until a renewal fails, since their
+// onQuorumLost closes the connections that wait for a session. The others stay until a renewal fails, since their
 // clients can still read, and the majority may be back by then.
-func (s *server) lostMajority() {
-	s.cutOff = true
+func (s *server) onQuorumLost() {
+	s.noQuorum = true
 	for _, c := range s.conns {
 		if c.session == nil {
-			c.hangUp()
+			c.shutdown()
 		}
 	}
 }
 
 // maxWait is the timeout for the node's own waits. A client with a long session need not wait longer than others.
-func (c *conn) maxWait() time.Duration { return min(c.timeout, usualTimeout) }
+func (c *conn) maxWait() time.Duration { return min(c.timeout, defaultMaxSession) }
 
-func (c *conn) move() {
+func (c *conn) moveSession() {
 	var former int64
 	if session := c.server.tree.Session(c.hello.Session); session != nil {
 		former = session.Conn
@@ -93,21 +93,21 @@ func (c *conn) move() {
 	c.server.urgent.add(&request{Item: tree.Move(c.hello, c.token, former, c.ip()), conn: c})
 }
 
-// welcome answers the client's first packet, when its item has been applied.
-func (c *conn) welcome(code wire.Code) {
+// finishHandshake answers the client's first packet, when its item has been applied.
+func (c *conn) finishHandshake(code wire.Code) {
 	s := c.server
 	switch {
 	case c.closing:
 		return
 	case code == wire.SessionMoved: // this server had not seen the session's last move
-		c.move()
+		c.moveSession()
 		return
 	case code == wire.OK && c.hello.Seen > s.tree.Zxid(): // the store was restored, and the client has seen a later zxid
 		s.urgent.add(&request{Item: tree.Expire(c.hello.Session)})
 		fallthrough
 	case code != wire.OK:
 		c.push(c.out.Welcome(wire.Hello{Password: make([]byte, passwordBytes), Modern: c.hello.Modern}))
-		c.hangUp()
+		c.shutdown()
 		return
 	}
 	c.session = s.tree.Session(c.hello.Session)
@@ -116,26 +116,26 @@ func (c *conn) welcome(code wire.Code) {
 	c.hello.Timeout = int32(c.timeout.Milliseconds())
 	c.lease.id, c.lease.ttl = c.session.Lease, ttlFor(granted)
 	c.push(c.out.Welcome(c.hello))
-	close(c.welcomed)
-	c.heard()
+	close(c.established)
+	c.markActive()
 	c.advance()
 }
 
 // renewLoop renews the session's lease after each packet of the client, but at most eight times in a timeout. If a
 // renewal takes a third of the timeout, renewLoop hangs up. The client then still has time to find another node.
-func (c *conn) renewLoop(welcomeWithin time.Duration) {
-	defer c.drop()
+func (c *conn) renewLoop(establishTimeout time.Duration) {
+	defer c.closeNow()
 	s := c.server
 	select {
-	case <-c.welcomed:
-	case <-c.life.Done():
+	case <-c.established:
+	case <-c.ctx.Done():
 		<-c.flushed // the client may yet hear that its session has expired
 		return
-	case <-time.After(welcomeWithin):
+	case <-time.After(establishTimeout):
 		return
 	}
-	for c.renewalDue() {
-		ctx, cancel := context.WithTimeout(s.life, c.maxWait()/3)
+	for c.awaitRenewalDue() {
+		ctx, cancel := context.WithTimeout(s.ctx, c.maxWait()/3)
 		confirmed, err := s.renew(ctx, c.session.Lease)
 		cancel()
 		if err != nil {
@@ -144,7 +144,7 @@ func (c *conn) renewLoop(welcomeWithin time.Duration) {
 			}
 			return
 		}
-		s.locked(func() {
+		s.withLock(func() {
 			c.lease.confirmed = confirmed
 			if c.sending > 0 {
 				wait.Signal(c.sendable)
@@ -154,42 +154,42 @@ func (c *conn) renewLoop(welcomeWithin time.Duration) {
 	<-c.flushed
 }
 
-// heard notes a sign of life from the client.
-func (c *conn) heard() {
-	c.heardAt = time.Now()
-	if !c.unrenewed {
-		c.unrenewed = true
+// markActive notes a sign of life from the client.
+func (c *conn) markActive() {
+	c.lastActive = time.Now()
+	if !c.needsRenewal {
+		c.needsRenewal = true
 		wait.Signal(c.renewable)
 	}
 }
 
-// renewalDue waits until the lease should be renewed. It returns false if no renewal will be due again. The last packet
+// awaitRenewalDue waits until the lease should be renewed. It returns false if no renewal will be due again. The last packet
 // of an ended connection counts too, since its client has a whole timeout to come back.
-func (c *conn) renewalDue() (due bool) {
+func (c *conn) awaitRenewalDue() (due bool) {
 	select { // only this goroutine changes the lease after the welcome
 	case <-time.After(time.Until(c.lease.confirmed.Add(c.timeout / 8))):
-	case <-c.life.Done():
+	case <-c.ctx.Done():
 	}
 	for {
-		ended := c.life.Err() != nil
-		c.server.locked(func() {
-			due = c.hasSession() && (c.unrenewed || c.eventWaits(time.Now()))
-			c.unrenewed = false
+		ended := c.ctx.Err() != nil
+		c.server.withLock(func() {
+			due = c.hasSession() && (c.needsRenewal || c.eventNeedsRenewal(time.Now()))
+			c.needsRenewal = false
 		})
 		if due || ended {
 			return due
 		}
 		select {
 		case <-c.renewable:
-		case <-c.life.Done():
+		case <-c.ctx.Done():
 		}
 	}
 }
 
-// eventWaits reports whether the lease may be renewed for a packet that it does not cover. A live client pings within
+// eventNeedsRenewal reports whether the lease may be renewed for a packet that it does not cover. A live client pings within
 // two thirds of its timeout. After that nothing is renewed, so events cannot keep a dead client's session.
-func (c *conn) eventWaits(now time.Time) bool {
-	return !c.closing && c.sending > 0 && !c.lease.covers(now, c.timeout) && now.Sub(c.heardAt) < c.timeout*2/3
+func (c *conn) eventNeedsRenewal(now time.Time) bool {
+	return !c.closing && c.sending > 0 && !c.lease.covers(now, c.timeout) && now.Sub(c.lastActive) < c.timeout*2/3
 }
 
 // hasSession reports whether the session lives, and is still this connection's.

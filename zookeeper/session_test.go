@@ -20,7 +20,7 @@ import (
 
 func TestASessionLastsForItsTimeoutAfterTheLastPacket(t *testing.T) {
 	for _, hangsUp := range []bool{false, true} {
-		onSite(t, 1, func(s *site) {
+		withCluster(t, 1, func(s *testCluster) {
 			c, observer := s.port("a").connect(), s.port("b").connect()
 			c.do(create("/mine", "", ephemeral))
 			s.Elapse(3 * testTimeout)
@@ -34,10 +34,10 @@ func TestASessionLastsForItsTimeoutAfterTheLastPacket(t *testing.T) {
 			}
 			observer.do(watch(wire.Exists, "/mine"), watch(wire.GetChildren, "/"))
 			s.Elapse(testTimeout + 500*time.Millisecond)
-			observer.heard()
+			observer.expectEvents()
 			s.Elapse(3 * time.Second)
-			observer.heard("deleted /mine", "children /")
-			if err := c.greet(s.port("c").dial()); !errors.Is(err, errExpired) {
+			observer.expectEvents("deleted /mine", "children /")
+			if err := c.handshake(s.port("c").dial()); !errors.Is(err, errExpired) {
 				s.Errorf("the session comes back: %v", err)
 			}
 		})
@@ -46,7 +46,7 @@ func TestASessionLastsForItsTimeoutAfterTheLastPacket(t *testing.T) {
 
 func TestASessionExpiresWhileNoPortRuns(t *testing.T) {
 	for _, kib := range []int{0, 80} { // the session is in the log, or in a checkpoint
-		onSite(t, 1, func(s *site) {
+		withCluster(t, 1, func(s *testCluster) {
 			s.quota = smallQuota
 			a := s.port("a")
 			c := a.connect()
@@ -63,7 +63,7 @@ func TestASessionExpiresWhileNoPortRuns(t *testing.T) {
 }
 
 func TestNoPacketLetsAClientOutliveItsSession(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		holder, waiter := a.connect(), s.port("b").connect()
 		holder.do(create("/lock", "", ephemeral))
@@ -75,21 +75,21 @@ func TestNoPacketLetsAClientOutliveItsSession(t *testing.T) {
 	})
 }
 
-func TestANodeThatCannotVouchHangsUpInTime(t *testing.T) {
+func TestFailedRenewalDisconnectsInTime(t *testing.T) {
 	for name, befall := range map[string]func(p *testPort){
 		"no leader":        func(p *testPort) { p.LoseLeader(time.Hour) },
 		"a tree that lags": func(p *testPort) { p.holdWatch() },
 		"a deposed leader": func(p *testPort) {
-			p.onRenewal.Store(new(func(answer *clientv3.LeaseKeepAliveResponse) { answer.RaftTerm-- }))
+			p.onRenewal.Store(new(func(resp *clientv3.LeaseKeepAliveResponse) { resp.RaftTerm-- }))
 		},
 	} {
-		onSite(t, 1, func(s *site) {
+		withCluster(t, 1, func(s *testCluster) {
 			a, b := s.port("a"), s.port("b")
 			c := a.connect()
 			c.do(create("/mine", "", ephemeral))
 			befall(a)
 			b.connect()
-			s.eventually(testTimeout/2+time.Second, name+": the node hangs up", c.hungUp)
+			s.eventually(testTimeout/2+time.Second, name+": the node hangs up", c.isClosed)
 			c.moveTo(b)
 			if !c.has("/mine") {
 				s.Errorf("%s: the session has not survived", name)
@@ -99,7 +99,7 @@ func TestANodeThatCannotVouchHangsUpInTime(t *testing.T) {
 }
 
 func TestWritesOfOtherKeysAreNoLag(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		c := s.port("a").connect()
 		for range 30 {
 			s.Server().Put(context.Background(), "other", "")
@@ -110,7 +110,7 @@ func TestWritesOfOtherKeysAreNoLag(t *testing.T) {
 }
 
 func TestHandshakes(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		for asked, want := range map[int32]int32{-1: 4000, 5500: 5500, 1 << 30: 40000} {
 			c := &client{T: s.T, work: &s.work, hello: wire.Hello{Timeout: asked}}
@@ -127,24 +127,24 @@ func TestHandshakes(t *testing.T) {
 		c := a.connect()
 		c.do(create("/mine", "", ephemeral))
 		stranger := &client{hello: wire.Hello{Session: c.hello.Session, Password: make([]byte, passwordBytes)}}
-		if err := stranger.greet(a.dial()); !errors.Is(err, errExpired) || !c.has("/mine") {
+		if err := stranger.handshake(a.dial()); !errors.Is(err, errExpired) || !c.has("/mine") {
 			s.Errorf("with a wrong password: %v", err)
 		}
 		c.hello.Seen += 1 << 30
-		if err := c.greet(a.dial()); !errors.Is(err, errExpired) || a.connect().has("/mine") {
+		if err := c.handshake(a.dial()); !errors.Is(err, errExpired) || a.connect().has("/mine") {
 			s.Errorf("a client that has seen more than the store has keeps its session: %v", err)
 		}
 	})
 }
 
 func TestTheLeaseOfAClosedSessionServesTheNext(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		first := a.connect()
 		first.do(create("/first", "", ephemeral), bye)
 		second := a.connect()
 		second.do(create("/second", "", ephemeral))
-		if s.keys(leaseKeys) != 1 || second.has("/first") || !errors.Is(first.greet(a.dial()), errExpired) {
+		if s.keys(leaseKeys) != 1 || second.has("/first") || !errors.Is(first.handshake(a.dial()), errExpired) {
 			s.Errorf("%d leases, or the first session lives", s.keys(leaseKeys))
 		}
 		third := a.connect()
@@ -155,14 +155,14 @@ func TestTheLeaseOfAClosedSessionServesTheNext(t *testing.T) {
 		second.sock.Close()
 		s.eventually(2*testTimeout, "the second session expires", func() bool { return !third.has("/second") })
 		third.do(bye)
-		s.eventually(2*spareFor, "no lease is left", func() bool { return s.keys(leaseKeys) == 0 })
+		s.eventually(2*spareLeaseTTL, "no lease is left", func() bool { return s.keys(leaseKeys) == 0 })
 	})
 }
 
 func TestRequestsKeepTheirOrder(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		c := s.port("a").connect()
-		asks := []ask{create("/n", "", persistent)}
+		asks := []testRequest{create("/n", "", persistent)}
 		for i := range 1500 { // more than an entry or the line takes
 			asks = append(asks, set("/n", fmt.Sprint(i)), get("/n"))
 		}
@@ -177,7 +177,7 @@ func TestRequestsKeepTheirOrder(t *testing.T) {
 }
 
 func TestAnEventComesBeforeItsData(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		c := s.port("a").connect()
 		c.do(create("/n", "", persistent), watch(wire.GetData, "/n"))
 		c.do(set("/n", "x"))
@@ -188,38 +188,42 @@ func TestAnEventComesBeforeItsData(t *testing.T) {
 }
 
 func TestWatches(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		c, writer := a.connect(), s.port("b").connect()
-		add := func(path string, mode int32) ask { return ask{wire.AddWatch, wire.Writer{}.Text(path).Int32(mode)} }
-		find := func(op wire.Op, path string, kind int32) ask { return ask{op, wire.Writer{}.Text(path).Int32(kind)} }
+		add := func(path string, mode int32) testRequest {
+			return testRequest{wire.AddWatch, wire.Writer{}.Text(path).Int32(mode)}
+		}
+		find := func(op wire.Op, path string, kind int32) testRequest {
+			return testRequest{op, wire.Writer{}.Text(path).Int32(kind)}
+		}
 
 		c.fails(watch(wire.Exists, "/n"), wire.NoNode)
 		c.fails(watch(wire.GetData, "/m"), wire.NoNode)
 		writer.do(create("/n", "", persistent), create("/m", "", persistent), set("/n", "x"))
-		c.heard("created /n")
+		c.expectEvents("created /n")
 
 		c.do(watch(wire.GetData, "/n"), watch(wire.GetChildren, "/n"), watch(wire.GetData, "/m"), find(wire.CheckWatches, "/m", 2), find(wire.RemoveWatches, "/m", 3))
 		c.fails(find(wire.RemoveWatches, "/m", 3), wire.NoWatcher)
 		writer.do(remove("/n"), remove("/m"))
-		c.heard("deleted /n")
+		c.expectEvents("deleted /n")
 
 		c.do(add("/p", 0), add("/r", 1))
 		writer.do(create("/p", "", persistent), create("/p/x", "", persistent), set("/p/x", ""), set("/p", ""))
-		c.heard("created /p", "children /p", "changed /p")
+		c.expectEvents("created /p", "children /p", "changed /p")
 		writer.do(create("/r", "", persistent), create("/r/x", "", persistent), set("/r/x", ""))
 		writer.do(login("digest", "u:p"), createWith("/r/secret", "", persistent, []wire.Grant{{Rights: wire.MayAll, Identity: wire.Identity{Scheme: "auth"}}}))
-		c.heard("created /r", "created /r/x", "changed /r/x")
+		c.expectEvents("created /r", "created /r/x", "changed /r/x")
 
 		c.do(bye)
-		if got := a.figure("zk_watch_count"); got != "0" {
+		if got := a.mntrValue("zk_watch_count"); got != "0" {
 			s.Errorf("%s watches are left", got)
 		}
 	})
 }
 
-func TestASessionThatMovesHearsWhatItMissed(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestMovedSessionGetsMissedEvents(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		a, b := s.port("a"), s.port("b")
 		c, writer := a.connect(), a.connect()
 		c.do(create("/changed", "", persistent), create("/gone", "", persistent), create("/parent", "", persistent), create("/same", "", persistent))
@@ -227,11 +231,11 @@ func TestASessionThatMovesHearsWhatItMissed(t *testing.T) {
 		c.sock.Close()
 		writer.do(set("/changed", "x"), remove("/gone"), create("/new", "", persistent), create("/parent/x", "", persistent))
 		c.moveTo(b)
-		c.do(ask{wire.SetWatches2, wire.Writer{}.Int64(seen).Texts([]string{"/changed", "/gone", "/same"}).Texts([]string{"/new", "/later"}).
+		c.do(testRequest{wire.SetWatches2, wire.Writer{}.Int64(seen).Texts([]string{"/changed", "/gone", "/same"}).Texts([]string{"/new", "/later"}).
 			Texts([]string{"/parent", "/same"}).Texts([]string{"/new"}).Texts([]string{"/parent"})})
-		c.heard("changed /changed", "deleted /gone", "created /new", "children /parent")
+		c.expectEvents("changed /changed", "deleted /gone", "created /new", "children /parent")
 		writer.do(set("/same", "x"), create("/later", "", persistent), create("/same/x", "", persistent), set("/new", "x"), set("/parent/x", "x"))
-		c.heard("changed /same", "created /later", "children /same", "changed /new", "changed /parent/x")
+		c.expectEvents("changed /same", "created /later", "children /same", "changed /new", "changed /parent/x")
 	})
 }
 
@@ -240,39 +244,39 @@ func TestNoClientTakesAllWatches(t *testing.T) {
 	long := strings.Repeat("x", 999*256) // counts as 1,000
 	for i := range 1024 {
 		c := &conn{}
-		for n := 0; i < 20 && w.add(c, long+fmt.Sprint(n), onData); n++ {
+		for n := 0; i < 20 && w.add(c, long+fmt.Sprint(n), dataWatch); n++ {
 		}
 		if (i == 0 && c.watchCount != 320_000) || (i == 1 && c.watchCount != 64_000) {
 			t.Fatalf("client %d has got %d watches", i, c.watchCount)
 		}
-		for n := 0; n < 5000 && w.add(c, fmt.Sprint(n), onData); n++ {
+		for n := 0; n < 5000 && w.add(c, fmt.Sprint(n), dataWatch); n++ {
 		}
-		if c.watchCount < ownWatches || w.count > mostWatches {
+		if c.watchCount < privateWatches || w.count > maxWatches {
 			t.Fatalf("client %d has got %d of %d watches", i, c.watchCount, w.count)
 		}
 		if i == 1023 {
-			if !w.add(c, "0", onChildren) || w.add(c, "other", onData) {
+			if !w.add(c, "0", childWatch) || w.add(c, "other", dataWatch) {
 				t.Error("another kind on the same path counts, or another path does not")
 			}
-			w.forget(c)
-			if !w.add(c, "other", onData) {
+			w.removeAll(c)
+			if !w.add(c, "other", dataWatch) {
 				t.Error("watches that are gone still count")
 			}
 		}
 	}
 }
 
-func TestEmptyContainersGo(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestEmptyContainersAreReaped(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		c := s.port("a").connect()
-		c.do(ask{wire.CreateContainer, create("/locks", "", container).body}, create("/locks/x", "", ephemeral), remove("/locks/x"))
-		s.Elapse(reapEvery + time.Second)
+		c.do(testRequest{wire.CreateContainer, create("/locks", "", container).body}, create("/locks/x", "", ephemeral), remove("/locks/x"))
+		s.Elapse(reapInterval + time.Second)
 		c.fails(get("/locks"), wire.NoNode)
 	})
 }
 
 func TestLogins(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		owner, c := a.connect(), a.connect()
 		acl := []wire.Grant{{Rights: wire.MayAll, Identity: wire.Identity{Scheme: "auth"}}}
@@ -280,7 +284,7 @@ func TestLogins(t *testing.T) {
 		owner.do(createWith("/public", "", persistent, append(acl, wire.Grant{Rights: wire.MayRead, Identity: openACL[0].Identity})))
 		c.fails(get("/secret"), wire.NoAuth)
 		c.fails(watch(wire.Exists, "/secret"), wire.NoAuth)
-		readACL := ask{wire.GetACL, wire.Writer{}.Text("/public")}
+		readACL := testRequest{wire.GetACL, wire.Writer{}.Text("/public")}
 		if full, hidden := owner.do(readACL).Grants()[0].ID, c.do(readACL).Grants()[0].ID; full != digest("bob:password") || hidden != "bob:x" {
 			s.Errorf("the owner sees %q, and others %q", full, hidden)
 		}
@@ -293,59 +297,59 @@ func TestLogins(t *testing.T) {
 				s.Error("a password is in the log")
 			}
 		}
-		for _, refused := range []ask{login("x509", ""), {op: wire.SASL}, login("digest", strings.Repeat("u", tree.MostDigestBytes)+":p")} {
+		for _, refused := range []testRequest{login("x509", ""), {op: wire.SASL}, login("digest", strings.Repeat("u", tree.MostDigestBytes)+":p")} {
 			c := a.connect()
 			c.fails(refused, wire.AuthFailed)
-			s.eventually(time.Second, "the connection ends", c.hungUp)
+			s.eventually(time.Second, "the connection ends", c.isClosed)
 		}
 	})
 }
 
 func TestOddPackets(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		c := a.connect()
-		c.fails(ask{op: 16}, wire.Unimplemented) // reconfig
+		c.fails(testRequest{op: 16}, wire.Unimplemented) // reconfig
 		for _, op := range []wire.Op{tree.OpOpen, tree.OpMove, tree.OpExpire, tree.OpReap} {
-			c.fails(ask{op: op}, wire.Unimplemented)
+			c.fails(testRequest{op: op}, wire.Unimplemented)
 		}
 		random := s.Rand()
 		for range 3000 {
 			op := wire.Op([]int{1 + random.IntN(22), 101, 103 + random.IntN(5)}[random.IntN(3)])
-			body := append([]ask{get("/"), create("/a", "", persistent), {body: wire.Writer{}.Part(wire.GetData).Text("/")}}[random.IntN(3)].body, make([]byte, 40)...)
+			body := append([]testRequest{get("/"), create("/a", "", persistent), {body: wire.Writer{}.Part(wire.GetData).Text("/")}}[random.IntN(3)].body, make([]byte, 40)...)
 			body[random.IntN(len(body))] = byte(random.IntN(3) - 1)
-			c.send(ask{op, body[:random.IntN(len(body))]})
+			c.send(testRequest{op, body[:random.IntN(len(body))]})
 			if _, ok := c.next(); !ok {
 				s.Fatalf("operation %d has ended the connection: %v", op, a.problems.Load())
 			}
 		}
-		c.do(create("/large", strings.Repeat("x", usualRequest-100), persistent))
-		c.send(set("/large", strings.Repeat("x", usualRequest)))
-		s.eventually(time.Second, "a packet above the limit ends the connection", c.hungUp)
+		c.do(create("/large", strings.Repeat("x", defaultMaxRequest-100), persistent))
+		c.send(set("/large", strings.Repeat("x", defaultMaxRequest)))
+		s.eventually(time.Second, "a packet above the limit ends the connection", c.isClosed)
 	})
 }
 
-func TestWords(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestFourLetterCommands(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		a.connect().do(create("/n", "", ephemeral))
 		for word, want := range map[string]string{
 			"ruok": "imok", "isro": "rw", "srvr": "Node count: 5\n", "stat": "Clients:\n /", "mntr": "zk_ephemerals_count\t1\n",
 			"envi": "zookeeper.version=3.9", "conf": "maxSessionTimeout=40000\n", "dump": "knows only ruok",
 		} {
-			if got := a.word(word); !strings.Contains(got, want) {
+			if got := a.command(word); !strings.Contains(got, want) {
 				s.Errorf("%s: %q", word, got)
 			}
 		}
 		a.LoseLeader(time.Minute)
-		if a.word("srvr") != notServing {
+		if a.command("srvr") != notServing {
 			s.Error("a node without a majority says that it serves")
 		}
 	})
 }
 
 func TestAnEventHasTheZxidOfItsWrite(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		c, writer := s.port("a").connect(), s.port("b").connect()
 		c.do(create("/n", "", persistent), watch(wire.GetData, "/n"))
 		writer.send(set("/n", "x"), set("/n", "y"))
@@ -356,7 +360,7 @@ func TestAnEventHasTheZxidOfItsWrite(t *testing.T) {
 }
 
 func TestChildrenAreListedInOneOrder(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		c, random := s.port("a").connect(), s.Rand()
 		c.do(create("/p", "", persistent))
 		exists := map[string]bool{}
@@ -367,7 +371,7 @@ func TestChildrenAreListedInOneOrder(t *testing.T) {
 				change = remove("/p/" + name)
 			}
 			if random.IntN(3) == 0 { // a multi that is taken back
-				change = ask{wire.Multi, append(append(wire.Writer{}.Part(change.op), change.body...).Part(wire.Delete), remove("/none").body...).NoMoreParts()}
+				change = testRequest{wire.Multi, append(append(wire.Writer{}.Part(change.op), change.body...).Part(wire.Delete), remove("/none").body...).NoMoreParts()}
 			} else if exists[name] = !exists[name]; !exists[name] {
 				delete(exists, name)
 			}
@@ -379,10 +383,10 @@ func TestChildrenAreListedInOneOrder(t *testing.T) {
 }
 
 func TestTheRefusalOfSASLHasAToken(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		c := s.port("a").connect()
-		c.send(ask{wire.SASL, wire.Writer{}.Text("")})
-		if answer := c.expect(wire.AuthFailed); answer.Bytes() != nil || answer.Bad() {
+		c.send(testRequest{wire.SASL, wire.Writer{}.Text("")})
+		if resp := c.expect(wire.AuthFailed); resp.Bytes() != nil || resp.Bad() {
 			s.Error("Java cannot read the refusal")
 		}
 	})
@@ -390,11 +394,11 @@ func TestTheRefusalOfSASLHasAToken(t *testing.T) {
 
 // Some clients ping only after two thirds of the timeout.
 func TestAnEventRenewsTheLeaseForTwoThirdsOfTheTimeout(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		c, writer := s.port("a").connect(), s.port("b").connect()
 		c.silent.Store(true)
 		s.Elapse(testTimeout / 4)
-		c.do(create("/lock", "", ephemeral), ask{wire.AddWatch, wire.Writer{}.Text("/").Int32(0)})
+		c.do(create("/lock", "", ephemeral), testRequest{wire.AddWatch, wire.Writer{}.Text("/").Int32(0)})
 		last := time.Now()
 		s.Elapse(testTimeout*2/3 - 100*time.Millisecond)
 		writer.do(set("/", "x"))
@@ -416,7 +420,7 @@ func TestAnEventRenewsTheLeaseForTwoThirdsOfTheTimeout(t *testing.T) {
 }
 
 func TestRenewalsShareOnlyARecentCheck(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		var all []*client
 		for range 20 {
@@ -428,7 +432,7 @@ func TestRenewalsShareOnlyARecentCheck(t *testing.T) {
 		before := a.checks.Load()
 		for _, c := range all {
 			c.do(get("/"))
-			s.Elapse(shareCheckFor / 5)
+			s.Elapse(quorumCheckTTL / 5)
 		}
 		if got := a.checks.Load() - before; got != 4 {
 			s.Errorf("20 renewals in 2 s have made %d linearizable reads", got)
@@ -436,16 +440,16 @@ func TestRenewalsShareOnlyARecentCheck(t *testing.T) {
 	})
 }
 
-func TestANodeWithoutAMajorityTurnsNewcomersAway(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestNoQuorumRejectsNewSessions(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		known := a.connect()
 		closedAfter := func(p *testPort, hello wire.Hello) time.Duration {
-			began := time.Now()
-			if err := (&client{hello: hello}).greet(p.dial()); err == nil || errors.Is(err, errExpired) {
+			start := time.Now()
+			if err := (&client{hello: hello}).handshake(p.dial()); err == nil || errors.Is(err, errExpired) {
 				s.Errorf("a node without a majority has answered: %v", err)
 			}
-			return time.Since(began)
+			return time.Since(start)
 		}
 		s.LoseLeader(time.Minute)
 		late := s.port("starts without a majority")
@@ -465,13 +469,13 @@ func TestANodeWithoutAMajorityTurnsNewcomersAway(t *testing.T) {
 }
 
 func TestALongSessionIsSafeAtANodeWithALowerBound(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		usual := s.port("usual")
 		s.limits.MaxSession = 3 * time.Minute
 		a, observer := s.port("a"), usual.connect()
 		c := &client{T: s.T, work: &s.work, hello: wire.Hello{Timeout: 1 << 30}}
 		c.moveTo(a)
-		if c.hello.Timeout != 180_000 || !strings.Contains(a.word("conf"), "maxSessionTimeout=180000\n") {
+		if c.hello.Timeout != 180_000 || !strings.Contains(a.command("conf"), "maxSessionTimeout=180000\n") {
 			s.Fatalf("the timeout is %d ms", c.hello.Timeout)
 		}
 		c.do(create("/lock", "", ephemeral))
@@ -486,8 +490,8 @@ func TestALongSessionIsSafeAtANodeWithALowerBound(t *testing.T) {
 	})
 }
 
-func TestAStreamIsKeptOnlyAfterItsAnswer(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+func TestStreamIsReusedOnlyAfterResponse(t *testing.T) {
+	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		c := a.connect()
 		s.Elapse(testTimeout)
@@ -510,7 +514,7 @@ func TestAStreamIsKeptOnlyAfterItsAnswer(t *testing.T) {
 }
 
 func TestALeaseThatIsGoneCoversNothing(t *testing.T) {
-	onSite(t, 1, func(s *site) {
+	withCluster(t, 1, func(s *testCluster) {
 		p := newPort(s.Server(), Options{}, bounds.ZooKeeper{})
 		server := newServer(s.Context(), p)
 		defer server.fail(nil)

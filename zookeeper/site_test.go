@@ -28,8 +28,8 @@ import (
 
 func TestMain(m *testing.M) { testenv.Main(testenv.Parallel{M: m}) }
 
-// A site is a real etcd in virtual time, with any number of ports on it.
-type site struct {
+// A testCluster is a real etcd in virtual time, with any number of ports on it.
+type testCluster struct {
 	*testing.T
 	*nodetest.VirtualNode
 	quota  int64
@@ -39,9 +39,9 @@ type site struct {
 	ends   []func()
 }
 
-func onSite(t *testing.T, seeds int, f func(s *site)) {
+func withCluster(t *testing.T, seeds int, f func(s *testCluster)) {
 	nodetest.Virtual(t, seeds, func(t *testing.T, v *nodetest.VirtualNode) {
-		s := &site{T: t, VirtualNode: v, quota: defaultQuota}
+		s := &testCluster{T: t, VirtualNode: v, quota: defaultQuota}
 		defer s.work.Wait()
 		defer func() {
 			v.Heal()
@@ -54,29 +54,29 @@ func onSite(t *testing.T, seeds int, f func(s *site)) {
 }
 
 // eventually waits for a condition, for at most that long in virtual time.
-func (s *site) eventually(within time.Duration, what string, holds func() bool) {
+func (s *testCluster) eventually(timeout time.Duration, what string, holds func() bool) {
 	s.Helper()
-	for end := time.Now().Add(within); !holds(); time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(timeout); !holds(); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(end) {
-			s.Fatalf("not within %v: %s", within, what)
+			s.Fatalf("not within %v: %s", timeout, what)
 		}
 	}
 }
 
 // keys returns how many keys of the store have that prefix.
-func (s *site) keys(prefix string) int64 {
+func (s *testCluster) keys(prefix string) int64 {
 	s.Helper()
-	answer, err := s.Server().Get(context.Background(), prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	resp, err := s.Server().Get(context.Background(), prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
 		s.Fatal(err)
 	}
-	return answer.Count
+	return resp.Count
 }
 
 // A testPort is Serve in a process of its own. A test can come between it and the store.
 type testPort struct {
 	*nodetest.Process
-	site     *site
+	site     *testCluster
 	arrivals chan net.Conn
 	closed   chan struct{}
 	closing  sync.Once
@@ -95,7 +95,7 @@ type testPort struct {
 
 type commit func(context.Context) (*clientv3.TxnResponse, error)
 
-func (s *site) port(name string) *testPort {
+func (s *testCluster) port(name string) *testPort {
 	p := &testPort{Process: s.Process(name), site: s, arrivals: make(chan net.Conn), closed: make(chan struct{})}
 	ctx, cancel := context.WithCancel(p.Context())
 	client := clientv3.NewCtxClient(ctx)
@@ -139,23 +139,23 @@ func (p *testPort) dial() net.Conn {
 	return ours
 }
 
-// shows reports whether the port has a problem with that code and those words.
-func (p *testPort) shows(code, words string) bool {
+// hasProblem reports whether the port has a problem with that code and those words.
+func (p *testPort) hasProblem(code, words string) bool {
 	all := p.problems.Load()
 	return all != nil && slices.ContainsFunc(*all, func(one Problem) bool { return one.Code == code && strings.Contains(one.String(), words) })
 }
 
-func (p *testPort) word(word string) string {
+func (p *testPort) command(word string) string {
 	sock := p.dial()
 	defer sock.Close()
 	sock.Write([]byte(word))
-	answer, _ := io.ReadAll(sock)
-	return string(answer)
+	resp, _ := io.ReadAll(sock)
+	return string(resp)
 }
 
-// figure returns one line of mntr.
-func (p *testPort) figure(name string) string {
-	_, rest, _ := strings.Cut(p.word("mntr"), name+"\t")
+// mntrValue returns one line of mntr.
+func (p *testPort) mntrValue(name string) string {
+	_, rest, _ := strings.Cut(p.command("mntr"), name+"\t")
 	value, _, _ := strings.Cut(rest, "\n")
 	return value
 }
@@ -239,12 +239,12 @@ func (w tappedWatcher) Watch(ctx context.Context, key string, opts ...clientv3.O
 	from, to := w.Watcher.Watch(ctx, key, opts...), make(chan clientv3.WatchResponse)
 	w.port.site.work.Go(func() {
 		defer close(to)
-		for answer := range from {
+		for resp := range from {
 			if tap := w.port.onAnswer.Load(); tap != nil {
-				(*tap)(ctx, &answer)
+				(*tap)(ctx, &resp)
 			}
 			select {
-			case to <- answer:
+			case to <- resp:
 			case <-ctx.Done():
 				return
 			}
@@ -259,11 +259,11 @@ type tappedLease struct {
 }
 
 func (l tappedLease) KeepAliveOnce(ctx context.Context, id clientv3.LeaseID) (*clientv3.LeaseKeepAliveResponse, error) {
-	answer, err := l.Lease.KeepAliveOnce(ctx, id)
+	resp, err := l.Lease.KeepAliveOnce(ctx, id)
 	if tap := l.port.onRenewal.Load(); tap != nil && err == nil {
-		(*tap)(answer)
+		(*tap)(resp)
 	}
-	return answer, err
+	return resp, err
 }
 
 // tappedStreams sends the keep-alives of a stream one by one, so that they meet the faults of the process.
@@ -288,13 +288,13 @@ type tappedStream struct {
 func (t *tappedStream) Send(r *pb.LeaseKeepAliveRequest) error { t.asked = r.ID; return nil }
 
 func (t *tappedStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
-	answer, err := t.lease.KeepAliveOnce(t.ctx, clientv3.LeaseID(t.asked))
+	resp, err := t.lease.KeepAliveOnce(t.ctx, clientv3.LeaseID(t.asked))
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		return &pb.LeaseKeepAliveResponse{ID: t.asked}, nil
 	} else if err != nil {
 		return nil, err
 	}
-	return &pb.LeaseKeepAliveResponse{Header: answer.ResponseHeader, ID: t.asked, TTL: answer.TTL}, nil
+	return &pb.LeaseKeepAliveResponse{Header: resp.ResponseHeader, ID: t.asked, TTL: resp.TTL}, nil
 }
 
 // A client is a ZooKeeper client without any cleverness. It pings each second.
@@ -331,15 +331,15 @@ func (p *testPort) connect() *client {
 // moveTo takes the session to a port, and leaves the former connection open.
 func (c *client) moveTo(p *testPort) {
 	c.Helper()
-	if err := c.greet(p.dial()); err != nil {
+	if err := c.handshake(p.dial()); err != nil {
 		c.Fatalf("connect to %s: %v", p.Name(), err)
 	}
 }
 
-func (c *client) greet(sock net.Conn) error {
+func (c *client) handshake(sock net.Conn) error {
 	from := bufio.NewReader(sock)
 	sock.Write(wire.Writer{}.Hello(c.hello))
-	first, err := wire.ReadPacket(from, maxHello)
+	first, err := wire.ReadPacket(from, maxHandshakeBytes)
 	welcome := wire.Read(first).Welcome()
 	if err != nil || welcome.Timeout == 0 {
 		sock.Close()
@@ -380,8 +380,8 @@ func (c *client) greet(sock net.Conn) error {
 	return nil
 }
 
-// An ask is a request without its number.
-type ask struct {
+// An testRequest is a request without its number.
+type testRequest struct {
 	op   wire.Op
 	body wire.Writer
 }
@@ -392,25 +392,31 @@ const (
 
 var openACL = []wire.Grant{{Rights: wire.MayAll, Identity: wire.Identity{Scheme: "world", ID: "anyone"}}}
 
-func createWith(path, data string, mode int32, acl []wire.Grant) ask {
-	return ask{wire.Create, wire.Writer{}.Text(path).Text(data).Grants(acl).Int32(mode)}
+func createWith(path, data string, mode int32, acl []wire.Grant) testRequest {
+	return testRequest{wire.Create, wire.Writer{}.Text(path).Text(data).Grants(acl).Int32(mode)}
 }
-func create(path, data string, mode int32) ask { return createWith(path, data, mode, openACL) }
-func set(path, data string) ask {
-	return ask{wire.SetData, wire.Writer{}.Text(path).Text(data).Int32(-1)}
+func create(path, data string, mode int32) testRequest { return createWith(path, data, mode, openACL) }
+func set(path, data string) testRequest {
+	return testRequest{wire.SetData, wire.Writer{}.Text(path).Text(data).Int32(-1)}
 }
-func remove(path string) ask            { return ask{wire.Delete, wire.Writer{}.Text(path).Int32(-1)} }
-func get(path string) ask               { return ask{wire.GetData, wire.Writer{}.Text(path).Bool(false)} }
-func children(path string) ask          { return ask{wire.GetChildren, get(path).body} }
-func watch(op wire.Op, path string) ask { return ask{op, wire.Writer{}.Text(path).Bool(true)} }
-func login(scheme, text string) ask {
-	return ask{wire.Auth, wire.Writer{}.Int32(0).Text(scheme).Text(text)}
+func remove(path string) testRequest {
+	return testRequest{wire.Delete, wire.Writer{}.Text(path).Int32(-1)}
+}
+func get(path string) testRequest {
+	return testRequest{wire.GetData, wire.Writer{}.Text(path).Bool(false)}
+}
+func children(path string) testRequest { return testRequest{wire.GetChildren, get(path).body} }
+func watch(op wire.Op, path string) testRequest {
+	return testRequest{op, wire.Writer{}.Text(path).Bool(true)}
+}
+func login(scheme, text string) testRequest {
+	return testRequest{wire.Auth, wire.Writer{}.Int32(0).Text(scheme).Text(text)}
 }
 
-var catchUp, bye = ask{wire.Sync, wire.Writer{}.Text("/")}, ask{op: wire.Close}
+var catchUp, bye = testRequest{wire.Sync, wire.Writer{}.Text("/")}, testRequest{op: wire.Close}
 
 // send writes requests without waiting for their answers.
-func (c *client) send(asks ...ask) {
+func (c *client) send(asks ...testRequest) {
 	var w wire.Writer
 	for i, a := range asks {
 		w = w.Request(int32(i+1), a.op, a.body)
@@ -449,7 +455,7 @@ func (c *client) expect(code wire.Code) packet {
 }
 
 // do sends requests that must succeed, and returns the last answer.
-func (c *client) do(asks ...ask) (last packet) {
+func (c *client) do(asks ...testRequest) (last packet) {
 	c.Helper()
 	c.send(asks...)
 	for range asks {
@@ -458,7 +464,7 @@ func (c *client) do(asks ...ask) (last packet) {
 	return last
 }
 
-func (c *client) fails(a ask, code wire.Code) {
+func (c *client) fails(a testRequest, code wire.Code) {
 	c.Helper()
 	c.send(a)
 	c.expect(code)
@@ -476,8 +482,8 @@ func (c *client) has(path string) bool {
 	return p.code == wire.OK
 }
 
-// heard checks the events since its last call, after a sync.
-func (c *client) heard(want ...string) {
+// expectEvents checks the events since its last call, after a sync.
+func (c *client) expectEvents(want ...string) {
 	c.Helper()
 	c.do(catchUp)
 	if !slices.Equal(c.events, want) {
@@ -486,8 +492,8 @@ func (c *client) heard(want ...string) {
 	c.events = nil
 }
 
-// hungUp reports whether the server has closed the connection. It passes over answers.
-func (c *client) hungUp() bool {
+// isClosed reports whether the server has closed the connection. It passes over answers.
+func (c *client) isClosed() bool {
 	for {
 		select {
 		case _, ok := <-c.packets:

@@ -42,7 +42,7 @@ func recordingOf(format int) string { return fmt.Sprintf("testdata/format%d.json
 
 func TestKeysOfEachFormatOpen(t *testing.T) {
 	if _, err := os.Stat(recordingOf(tree.Format)); *record && err != nil {
-		onSite(t, 1, recordKeys)
+		withCluster(t, 1, recordKeys)
 	}
 	for format := 1; format <= tree.Format; format++ {
 		var rec recording
@@ -54,7 +54,7 @@ func TestKeysOfEachFormatOpen(t *testing.T) {
 			t.Fatalf("%v; for a new format, run this test with -record", err)
 		}
 		s := newServer(t.Context(), newPort(&clientv3.Client{KV: recordedKV{keys: rec.Keys}}, Options{}, bounds.ZooKeeper{}))
-		if err := s.restore(sortKeys(rec.Keys), 1<<20); err != nil {
+		if err := s.restore(classifyKeys(rec.Keys), 1<<20); err != nil {
 			t.Fatal(err)
 		}
 		session := s.tree.Session(rec.Session)
@@ -64,18 +64,18 @@ func TestKeysOfEachFormatOpen(t *testing.T) {
 	}
 }
 
-func recordKeys(s *site) {
+func recordKeys(s *testCluster) {
 	s.quota = smallQuota
 	a := s.port("a")
 	c := a.connect()
 	c.do(create("/first", "1", ephemeral))
 	c.fill(80)
 	s.eventually(5*time.Second, "a checkpoint", func() bool { return s.keys(logKeys) == 0 })
-	c.do(create("/second", "2", ephemeral), ask{wire.Sync, wire.Writer{}.Text("/")})
+	c.do(create("/second", "2", ephemeral), testRequest{wire.Sync, wire.Writer{}.Text("/")})
 	s.Server().Put(context.Background(), cutKey, "a node that died")
 	c.do(create("/third", "3", ephemeral))
 	all, _ := s.Server().Get(context.Background(), rootKey, clientv3.WithPrefix())
-	file, _ := json.MarshalIndent(recording{all.Kvs, c.hello.Session, a.figure("zk_quorate_tree_sum")}, "", "\t")
+	file, _ := json.MarshalIndent(recording{all.Kvs, c.hello.Session, a.mntrValue("zk_quorate_tree_sum")}, "", "\t")
 	if err := os.WriteFile(recordingOf(tree.Format), append(file, '\n'), 0o644); err != nil {
 		s.Fatal(err)
 	}

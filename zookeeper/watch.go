@@ -7,21 +7,21 @@ import (
 
 // The bounds on watches. Each 256 bytes of a path count as one more.
 const (
-	mostWatches   = 500_000 // of all connections of one port
-	sharedWatches = 400_000 // a connection may take four fifths of what the others have left of these
-	ownWatches    = 96      // the rest is reserved, so that each of 1,024 connections can have this many
+	maxWatches     = 500_000 // of all connections of one port
+	sharedWatches  = 400_000 // a connection may take four fifths of what the others have left of these
+	privateWatches = 96      // the rest is reserved, so that each of 1,024 connections can have this many
 )
 
 // watchKinds is a set of the ways in which one connection watches one path.
 type watchKinds uint8
 
 const (
-	onData     watchKinds = 1 << iota // once, for the znode's creation, data or deletion
-	onChildren                        // once, for its list of children or its deletion
-	lasting                           // for all of these, again and again
-	recursive                         // as onData, again and again, and for all znodes below it too
+	dataWatch       watchKinds = 1 << iota // once, for the znode's creation, data or deletion
+	childWatch                             // once, for its list of children or its deletion
+	persistentWatch                        // for all of these, again and again
+	recursiveWatch                         // as dataWatch, again and again, and for all znodes below it too
 
-	anyKind = onData | onChildren | lasting | recursive
+	anyWatch = dataWatch | childWatch | persistentWatch | recursiveWatch
 )
 
 // watches are those of all connections of a server. They are not in the log: a client that moves sets them again.
@@ -36,7 +36,7 @@ func watchCost(path string) int { return 1 + len(path)/256 }
 func (w *watches) add(c *conn, path string, kinds watchKinds) bool {
 	if w.byPath[path][c] == 0 {
 		own, all := c.watchCount+watchCost(path), w.count+watchCost(path)
-		if all > mostWatches || (own > ownWatches && own > 4*(sharedWatches-all)) {
+		if all > maxWatches || (own > privateWatches && own > 4*(sharedWatches-all)) {
 			return false
 		}
 		c.watchCount, w.count = own, all
@@ -73,10 +73,10 @@ func (w *watches) remove(c *conn, path string, kinds watchKinds) {
 	}
 }
 
-// forget removes all watches of a connection.
-func (w *watches) forget(c *conn) {
+// removeAll removes all watches of a connection.
+func (w *watches) removeAll(c *conn) {
 	for path := range c.watched {
-		w.remove(c, path, anyKind)
+		w.remove(c, path, anyWatch)
 	}
 }
 
@@ -85,33 +85,33 @@ func (w *watches) fire(e tree.Event, zxid int64) {
 	if w.count == 0 {
 		return
 	}
-	once := onData
+	once := dataWatch
 	switch e.Type {
 	case wire.ChildrenChanged:
-		once = onChildren
+		once = childWatch
 	case wire.Deleted:
-		once = onData | onChildren
+		once = dataWatch | childWatch
 	}
-	hearers := map[*conn]bool{}
+	recipients := map[*conn]bool{}
 	for c, kinds := range w.byPath[e.Path] {
-		if kinds&(once|lasting) != 0 {
-			hearers[c] = true
+		if kinds&(once|persistentWatch) != 0 {
+			recipients[c] = true
 			w.remove(c, e.Path, once)
 		}
 	}
 	for path := e.Path; e.Type != wire.ChildrenChanged; path, _ = tree.Split(path) {
 		for c, kinds := range w.byPath[path] {
-			if kinds&recursive != 0 {
-				hearers[c] = true
+			if kinds&recursiveWatch != 0 {
+				recipients[c] = true
 			}
 		}
 		if path == "/" {
 			break
 		}
 	}
-	for c := range hearers {
+	for c := range recipients {
 		if c.session.May(wire.MayRead, e.ACL) {
-			c.tell(e.Type, e.Path, zxid)
+			c.sendEvent(e.Type, e.Path, zxid)
 		}
 	}
 }
@@ -119,7 +119,7 @@ func (w *watches) fire(e tree.Event, zxid int64) {
 // noZxid is the zxid of an event that a client has missed, as in ZooKeeper.
 const noZxid = -1
 
-func (c *conn) tell(event wire.EventType, path string, zxid int64) {
+func (c *conn) sendEvent(event wire.EventType, path string, zxid int64) {
 	const connected = 3 // the state of the session
 	c.push(c.out.Answer(wire.EventXid, zxid, wire.OK, wire.Writer{}.Int32(int32(event)).Int32(connected).Text(path)))
 }
@@ -135,7 +135,7 @@ func (c *conn) watch(path string, kinds watchKinds) bool {
 }
 
 func (c *conn) addWatch(path string, mode int32) wire.Code {
-	kind, ok := map[int32]watchKinds{0: lasting, 1: recursive}[mode]
+	kind, ok := map[int32]watchKinds{0: persistentWatch, 1: recursiveWatch}[mode]
 	switch {
 	case !ok:
 		return wire.BadArguments
@@ -148,7 +148,7 @@ func (c *conn) addWatch(path string, mode int32) wire.Code {
 // findWatches looks for watches of this connection, by ZooKeeper's number for their type.
 func (c *conn) findWatches(path string, watcherType int32, remove bool) wire.Code {
 	w := &c.server.watches
-	kinds := map[int32]watchKinds{1: onChildren, 2: onData, 3: anyKind, 4: lasting, 5: recursive}[watcherType]
+	kinds := map[int32]watchKinds{1: childWatch, 2: dataWatch, 3: anyWatch, 4: persistentWatch, 5: recursiveWatch}[watcherType]
 	if w.byPath[path][c]&kinds == 0 {
 		return wire.NoWatcher
 	}
@@ -160,12 +160,12 @@ func (c *conn) findWatches(path string, watcherType int32, remove bool) wire.Cod
 
 // resumeWatches sets the watches that a client had on its former connection. A watch whose znode has changed since
 // the client's last zxid fires at once. As in ZooKeeper, the lasting kinds do not tell what they have missed.
-func (c *conn) resumeWatches(r *wire.Reader, withLasting bool) wire.Code {
+func (c *conn) resumeWatches(r *wire.Reader, withPersistent bool) wire.Code {
 	t, seen, ok := c.server.tree, r.Int64(), true
 	resume := func(kind watchKinds, missed func(now wire.Stat, exists bool) wire.EventType) {
 		for _, path := range r.Texts() {
 			if event := missed(stat(t, path)); event != 0 {
-				c.tell(event, path, noZxid)
+				c.sendEvent(event, path, noZxid)
 			} else {
 				ok = ok && c.watch(path, kind)
 			}
@@ -180,23 +180,23 @@ func (c *conn) resumeWatches(r *wire.Reader, withLasting bool) wire.Code {
 		}
 		return 0
 	}
-	resume(onData, func(now wire.Stat, exists bool) wire.EventType { return changed(exists, now.Mzxid, wire.DataChanged) })
-	resume(onData, func(_ wire.Stat, exists bool) wire.EventType { // those on znodes that did not exist
+	resume(dataWatch, func(now wire.Stat, exists bool) wire.EventType { return changed(exists, now.Mzxid, wire.DataChanged) })
+	resume(dataWatch, func(_ wire.Stat, exists bool) wire.EventType { // those on znodes that did not exist
 		if exists {
 			return wire.Created
 		}
 		return 0
 	})
-	resume(onChildren, func(now wire.Stat, exists bool) wire.EventType {
+	resume(childWatch, func(now wire.Stat, exists bool) wire.EventType {
 		return changed(exists, now.Pzxid, wire.ChildrenChanged)
 	})
-	if withLasting {
+	if withPersistent {
 		nothing := func(wire.Stat, bool) wire.EventType { return 0 }
-		resume(lasting, nothing)
-		resume(recursive, nothing)
+		resume(persistentWatch, nothing)
+		resume(recursiveWatch, nothing)
 	}
 	if !ok { // clients do not look at this answer, and would wait for events that never come
-		c.hangUp()
+		c.shutdown()
 	}
 	return wire.OK
 }

@@ -12,12 +12,12 @@ import (
 const version = "3.9.0-quorate"
 
 const (
-	wordWithin = 2 * time.Second
-	notServing = "This ZooKeeper instance is not currently serving requests\n" // health checks look for these words
+	commandTimeout = 2 * time.Second
+	notServing     = "This ZooKeeper instance is not currently serving requests\n" // health checks look for these words
 )
 
-// answerWord answers the commands of four letters that health checks and tools send.
-func (s *server) answerWord(word string, local net.Addr) (answer string) {
+// fourLetterCommand answers the commands of four letters that health checks and tools send.
+func (s *server) fourLetterCommand(word string, local net.Addr) (resp string) {
 	switch word {
 	case "ruok":
 		return "imok"
@@ -25,38 +25,38 @@ func (s *server) answerWord(word string, local net.Addr) (answer string) {
 		return "Environment:\nzookeeper.version=" + version + "\n"
 	case "conf":
 		_, port, _ := net.SplitHostPort(local.String())
-		return fmt.Sprintf("clientPort=%s\nminSessionTimeout=%d\nmaxSessionTimeout=%d\n", port, leastTimeout.Milliseconds(), s.MaxSession.Milliseconds())
+		return fmt.Sprintf("clientPort=%s\nminSessionTimeout=%d\nmaxSessionTimeout=%d\n", port, minSessionTimeout.Milliseconds(), s.MaxSession.Milliseconds())
 	case "isro", "srvr", "stat", "mntr":
 	default:
 		return "This server knows only ruok, isro, srvr, stat, mntr, envi and conf.\n"
 	}
-	if !s.serving() {
+	if !s.hasQuorum() {
 		return notServing
 	}
 	if word == "isro" {
 		return "rw"
 	}
-	s.awaitRoll()
-	s.locked(func() {
+	s.awaitRollCall()
+	s.withLock(func() {
 		if word == "mntr" {
-			answer = s.monitor()
+			resp = s.mntrText()
 		} else {
-			answer = s.describe(word == "stat")
+			resp = s.statText(word == "stat")
 		}
 	})
-	return answer
+	return resp
 }
 
-// serving reports whether the node has a majority now.
-func (s *server) serving() bool {
-	cutOff := false
-	s.locked(func() { cutOff = s.cutOff })
-	if cutOff {
+// hasQuorum reports whether the node has a majority now.
+func (s *server) hasQuorum() bool {
+	noQuorum := false
+	s.withLock(func() { noQuorum = s.noQuorum })
+	if noQuorum {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(s.life, wordWithin)
+	ctx, cancel := context.WithTimeout(s.ctx, commandTimeout)
 	defer cancel()
-	_, _, err := s.askMajority(ctx)
+	_, _, err := s.linearizableRead(ctx)
 	return err == nil
 }
 
@@ -68,8 +68,8 @@ func (s *server) outstanding() (n int) {
 	return n
 }
 
-// describe answers srvr and stat. Tools parse that text, so it has all of ZooKeeper's lines, and no other.
-func (s *server) describe(withClients bool) string {
+// statText answers srvr and stat. Tools parse that text, so it has all of ZooKeeper's lines, and no other.
+func (s *server) statText(withClients bool) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Zookeeper version: %s, built on 01/01/1970 00:00 UTC\n", version)
 	if withClients {
@@ -82,12 +82,12 @@ func (s *server) describe(withClients bool) string {
 	znodes, _ := s.tree.Count()
 	mode, _ := s.mode(time.Now())
 	fmt.Fprintf(&b, "Latency min/avg/max: %d/%d/%d\nReceived: %d\nSent: %d\nConnections: %d\nOutstanding: %d\nZxid: 0x%x\nMode: %s\nNode count: %d\n",
-		s.latency.least, s.latency.mean(), s.latency.most, s.received, s.sent, len(s.conns), s.outstanding(), s.tree.Zxid(), mode, znodes)
+		s.latency.min, s.latency.mean(), s.latency.max, s.received, s.sent, len(s.conns), s.outstanding(), s.tree.Zxid(), mode, znodes)
 	return b.String()
 }
 
-// monitor answers mntr. Some tools drop the whole answer if one name does not begin with zk_.
-func (s *server) monitor() string {
+// mntrText answers mntr. Some tools drop the whole answer if one name does not begin with zk_.
+func (s *server) mntrText() string {
 	znodes, sessions := s.tree.Count()
 	ephemerals := 0
 	for session := range s.tree.Sessions() {
@@ -102,8 +102,8 @@ func (s *server) monitor() string {
 		{"zk_version", version},
 		{"zk_server_state", mode},
 		{"zk_avg_latency", s.latency.mean()},
-		{"zk_max_latency", s.latency.most},
-		{"zk_min_latency", s.latency.least},
+		{"zk_max_latency", s.latency.max},
+		{"zk_min_latency", s.latency.min},
 		{"zk_packets_received", s.received},
 		{"zk_packets_sent", s.sent},
 		{"zk_num_alive_connections", len(s.conns)},
@@ -129,14 +129,14 @@ func (s *server) monitor() string {
 }
 
 // latency sums up the milliseconds from the arrival of requests to their answers.
-type latency struct{ least, most, sum, count int64 }
+type latency struct{ min, max, sum, count int64 }
 
 func (l *latency) add(took time.Duration) {
 	ms := took.Milliseconds()
-	if l.count == 0 || ms < l.least {
-		l.least = ms
+	if l.count == 0 || ms < l.min {
+		l.min = ms
 	}
-	l.most = max(l.most, ms)
+	l.max = max(l.max, ms)
 	l.sum = l.sum + ms
 	l.count = l.count + 1
 }

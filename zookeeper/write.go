@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
 
-// entryBytes is the size at which an entry takes no further item.
-const entryBytes = 256 << 10
+// maxBatchBytes is the size at which an entry takes no further item.
+const maxBatchBytes = 256 << 10
 
 // A request is one packet of a client, or an item of the server's own.
 type request struct {
@@ -36,7 +36,7 @@ type request struct {
 // blocks the normal queue, the urgent queue still opens, moves and ends sessions, and releases locks. The urgent queue
 // bypasses the rate limit, and may use the store's reserve.
 type writeQueue struct {
-	letter string
+	keyTag string
 	queue  []*request
 	wake   chan struct{} // the queue has grown
 
@@ -44,82 +44,82 @@ type writeQueue struct {
 	key      string     // that entry's key at the last try
 }
 
-func newWriteQueue(letter string) writeQueue {
-	return writeQueue{letter: letter, wake: make(chan struct{}, 1)}
+func newWriteQueue(keyTag string) writeQueue {
+	return writeQueue{keyTag: keyTag, wake: make(chan struct{}, 1)}
 }
 
-func (l *writeQueue) add(r *request) {
-	l.queue = append(l.queue, r)
-	wait.Signal(l.wake)
+func (q *writeQueue) add(r *request) {
+	q.queue = append(q.queue, r)
+	wait.Signal(q.wake)
 }
 
 // startBatch moves requests from the queue into an entry: at least one, and then up to so many bytes.
-func (l *writeQueue) startBatch(bytes int) (items []tree.Item) {
-	for _, r := range l.queue {
+func (q *writeQueue) startBatch(bytes int) (items []tree.Item) {
+	for _, r := range q.queue {
 		bytes -= r.Size()
 		if len(items) == tree.MostItems || (bytes < 0 && len(items) > 0) {
 			break
 		}
 		items = append(items, r.Item)
 	}
-	l.inFlight = slices.Clone(l.queue[:len(items)])
-	l.queue = slices.Delete(l.queue, 0, len(items))
+	q.inFlight = slices.Clone(q.queue[:len(items)])
+	q.queue = slices.Delete(q.queue, 0, len(items))
 	return items
 }
 
 // finishBatch returns the requests of the entry with that key, if the entry came from this queue.
-func (l *writeQueue) finishBatch(key string) (finished []*request) {
-	if key == l.key {
-		finished, l.inFlight = l.inFlight, nil
+func (q *writeQueue) finishBatch(key string) (finished []*request) {
+	if key == q.key {
+		finished, q.inFlight = q.inFlight, nil
 	}
 	return finished
 }
 
-// write turns the requests of a write queue into entries, until the server ends.
-func (s *server) write(l *writeQueue) {
+// appendLoop turns the requests of a write queue into entries, until the server ends.
+func (s *server) appendLoop(q *writeQueue) {
 	for n := int64(0); ; n++ {
-		entry, ok := s.nextEntry(l)
+		entry, ok := s.nextEntry(q)
 		if !ok {
 			return
 		}
-		s.deliver(l, s.name+"-"+l.letter+strconv.FormatInt(n, 36), recordsOf(entry.Encode()))
+		s.appendEntry(q, s.name+"-"+q.keyTag+strconv.FormatInt(n, 36), toRecords(entry.Encode()))
 	}
 }
 
 // nextEntry waits until the write queue has requests and may write. ok is false if the server has ended.
-func (s *server) nextEntry(l *writeQueue) (entry tree.Entry, ok bool) {
-	for s.life.Err() == nil {
+func (s *server) nextEntry(q *writeQueue) (entry tree.Entry, ok bool) {
+	for s.ctx.Err() == nil {
 		var resume <-chan time.Time
-		s.locked(func() {
-			if len(l.queue) == 0 {
+		s.withLock(func() {
+			if len(q.queue) == 0 {
 				return
 			}
 			now := time.Now()
-			bytes := entryBytes
-			pause := time.Duration(0)
-			if l == &s.normal {
-				bytes, pause = s.mayWrite(now)
+			bytes := maxBatchBytes
+			delay := time.Duration(0)
+			if q == &s.normal {
+				bytes, delay = s.writeAllowance(now)
 			}
-			if pause > 0 {
-				resume = time.After(pause)
+			if delay > 0 {
+				resume = time.After(delay)
 				return
 			}
-			_, late := s.clock()
-			entry = tree.Entry{Time: late, Limit: s.treeLimit(), Items: l.startBatch(bytes)}
+			_, late := s.medianClock()
+			entry = tree.Entry{Time: late, Limit: s.treeLimit(), Items: q.startBatch(bytes)}
 		})
 		if entry.Items != nil {
 			return entry, true
 		}
 		select {
-		case <-l.wake:
+		case <-q.wake:
 		case <-resume:
-		case <-s.life.Done():
+		case <-s.ctx.Done():
 		}
 	}
 	return entry, false
 }
 
-// deliver returns once the watch has brought the entry, or the server has ended. The entry counts once, however
+// appendEntry returns once the watch has brought the entry, or the server has ended. The entry counts once, however
 // often it is sent and however late a try arrives:
 //
 //   - It is put only if its key is new.
@@ -127,20 +127,20 @@ func (s *server) nextEntry(l *writeQueue) (entry tree.Entry, ok bool) {
 //     the server sees a cut, it has seen all before it, and so knows whether the entry is in.
 //
 // A refusal proves nothing about an earlier try. So an entry is never given up, and never changed.
-func (s *server) deliver(l *writeQueue, name string, records []logRecord) {
-	ctx := s.life
-	if l == &s.urgent {
+func (s *server) appendEntry(q *writeQueue, name string, records []logRecord) {
+	ctx := s.ctx
+	if q == &s.urgent {
 		ctx = space.Reserve(ctx)
 	}
-	var answered int64                            // the generation for which the store has given an answer
-	for try, sent := 0, 0; s.life.Err() == nil; { // sent counts the records that the store has answered
+	var answered int64                           // the generation for which the store has given an answer
+	for try, sent := 0, 0; s.ctx.Err() == nil; { // sent counts the records that the store has answered
 		var gen int64
 		var key string
-		s.locked(func() {
-			if l.inFlight != nil {
+		s.withLock(func() {
+			if q.inFlight != nil {
 				gen, key = s.log.gen, logKeys+hex(s.log.gen)+"/"+name
-				if key != l.key { // a new generation needs all records again
-					l.key, sent = key, 0
+				if key != q.key { // a new generation needs all records again
+					q.key, sent = key, 0
 				}
 			}
 		})
@@ -148,7 +148,7 @@ func (s *server) deliver(l *writeQueue, name string, records []logRecord) {
 			return
 		}
 		if gen == answered { // after an answer, the watch has brought neither the entry nor a cut
-			s.fail(errOtherData)
+			s.fail(errDataReplaced)
 			return
 		}
 		var revision int64
@@ -157,9 +157,9 @@ func (s *server) deliver(l *writeQueue, name string, records []logRecord) {
 			revision, err = s.put(ctx, try, gen, key+records[sent].suffix, records[sent].value)
 		}
 		if err != nil {
-			wait.Backoff(s.life, try)
+			wait.Backoff(s.ctx, try)
 			try, sent = try+1, sent-1
-		} else if s.reach(s.life, revision, askProgressEvery) == nil {
+		} else if s.awaitRevision(s.ctx, revision, progressInterval) == nil {
 			answered = gen
 		}
 	}
@@ -167,23 +167,23 @@ func (s *server) deliver(l *writeQueue, name string, records []logRecord) {
 
 // put makes one try to put a new key into a generation of the log. It returns the store's revision.
 func (s *server) put(ctx context.Context, try int, gen int64, key, value string) (revision int64, err error) {
-	answer, err := s.commit(ctx, try, []clientv3.Cmp{modifiedAt(cutKey, gen), modifiedAt(key, 0)}, clientv3.OpPut(key, value))
+	resp, err := s.commit(ctx, try, []clientv3.Cmp{modifiedAt(cutKey, gen), modifiedAt(key, 0)}, clientv3.OpPut(key, value))
 	if err != nil {
 		return 0, err
 	}
-	return answer.Header.Revision, nil
+	return resp.Header.Revision, nil
 }
 
 // commit makes one try of a transaction.
 func (s *server) commit(ctx context.Context, try int, guards []clientv3.Cmp, ops ...clientv3.Op) (*clientv3.TxnResponse, error) {
-	ctx, cancel := forTry(ctx, try)
+	ctx, cancel := attemptContext(ctx, try)
 	defer cancel()
 	return s.client.Txn(ctx).If(guards...).Then(ops...).Commit()
 }
 
-// forTry bounds one try of a call. The first is short, since a call to a leader that dies gets no answer. Later
+// attemptContext bounds one try of a call. The first is short, since a call to a leader that dies gets no answer. Later
 // ones are long enough for a slow disk.
-func forTry(ctx context.Context, try int) (context.Context, context.CancelFunc) {
+func attemptContext(ctx context.Context, try int) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, time.Second<<min(try, 3))
 }
 
