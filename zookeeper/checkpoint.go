@@ -18,9 +18,9 @@ import (
 	"github.com/quorate/quorate/zookeeper/internal/tree"
 )
 
-// A checkpoint has three steps. A server cuts the log, which begins a new generation. It stores the tree as it was at
-// that cut, in parts. Then it puts the base, and deletes everything older. Each step counts only while the cut is the
-// newest. So a server that dies or stalls is simply overtaken by the next cut.
+// A checkpoint has three steps. A server cuts the log, which starts a new generation. It stores the tree as of that
+// cut, in parts. Then it puts the base, and deletes everything older. Each step is conditional on the cut being the
+// newest, so a server that dies or stalls is superseded by the next cut.
 
 const (
 	minCheckpointLogBytes = 1 << 20 // between two checkpoints
@@ -105,7 +105,7 @@ func (s *server) onCut(kv *mvccpb.KeyValue) {
 	l.beforeCut = l.unsaved()
 	l.sinceCut = 0
 	l.fragmentAt = time.Time{}
-	clear(s.fragments) // their writers begin again
+	clear(s.fragments) // their writers start over
 	if l.gen != l.base.gen {
 		l.unfinished, l.lastProgress = l.unfinished+1, time.Now()
 	}
@@ -115,7 +115,7 @@ func (s *server) onCut(kv *mvccpb.KeyValue) {
 	}
 }
 
-// onBase takes note of a finished checkpoint, and compares its tree with ours.
+// onBase records a finished checkpoint, and compares its checksum with ours.
 func (s *server) onBase(kv *mvccpb.KeyValue) error {
 	l := &s.log
 	b, err := decodeBase(kv.Value, kv.ModRevision)
@@ -135,8 +135,8 @@ func (s *server) onBase(kv *mvccpb.KeyValue) error {
 	return errDiverged
 }
 
-// writeCheckpoint stores the tree of the cut gen. It reports whether the last step has succeeded. That step must also pass
-// the guards in last. A repeated step does no harm.
+// writeCheckpoint stores the tree of the cut gen, and reports whether its final step has succeeded. That step must also
+// pass the guards in last. All steps are idempotent.
 func (s *server) writeCheckpoint(gen int64, checksum uint32, encoded []byte, last ...clientv3.Cmp) bool {
 	var packed bytes.Buffer
 	zip, _ := gzip.NewWriterLevel(&packed, gzip.BestSpeed) // the level is valid, and a Buffer never fails

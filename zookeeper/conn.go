@@ -26,13 +26,12 @@ const (
 	maxPings          = 512      // pings that may bypass the wait queue while a socket write makes no progress
 )
 
-// A conn is one connection of a client. Three goroutines serve it: readLoop reads, send writes, and renewLoop renews
-// the session's lease.
+// A conn is one client connection. Three goroutines serve it: readLoop, writeLoop and renewLoop.
 type conn struct {
 	server *server
 	sock   net.Conn
 	token  int64           // names the connection in the log
-	ctx    context.Context // ends with shutdown, or with the server
+	ctx    context.Context // cancelled by shutdown, or with the server
 	cancel context.CancelFunc
 
 	renewable   chan struct{} // a renewal may be due
@@ -43,20 +42,20 @@ type conn struct {
 
 	// The server's lock guards the rest.
 	hello        wire.Hello
-	timeout      time.Duration // does not change after the welcome
-	session      *tree.Session // nil before the welcome, and does not change after it
+	timeout      time.Duration // constant after the handshake
+	session      *tree.Session // nil before the handshake, and constant after it
 	lease        lease
-	lastActive   time.Time // when the client last showed a sign of life
-	needsRenewal bool      // no renewal has begun since then
+	lastActive   time.Time
+	needsRenewal bool // no renewal has started since lastActive
 
 	waitQueue     waitQueue
 	readPaused    bool // a request has arrived, and waits for room
 	closing       bool
-	sessionClosed bool // the client has closed its session
+	sessionClosed bool // by the client
 
-	out          wire.Writer // packets that send has not taken yet
-	sending      int         // bytes that send has taken, until it has written all of them
-	writingSince time.Time   // zero unless send is in a write
+	out          wire.Writer // packets that writeLoop has not taken yet
+	sending      int         // bytes that writeLoop has taken, until it has written all of them
+	writingSince time.Time   // zero unless writeLoop is in a write
 	pings        int         // answered since then
 	unsent       int         // its part of memory.unsent
 	starved      bool        // it is in memory.starved
@@ -108,8 +107,8 @@ func (s *server) readLoop(sock net.Conn) {
 	}
 }
 
-// receive reads one request, and reports whether to go on. It also goes on after shutdown, since a socket that is
-// closed with unread bytes may lose the last answers.
+// receive reads one request, and reports whether to continue. It also continues after shutdown, since a socket that is
+// closed with unread bytes may lose the last responses.
 func (c *conn) receive(from *bufio.Reader) bool {
 	s := c.server
 	size, err := wire.ReadLength(from, int(s.MaxRequest))
@@ -232,9 +231,8 @@ func (c *conn) writeLoop() {
 	}
 }
 
-// onWriteDone notes that send has finished its write.
 func (c *conn) onWriteDone() {
-	if c.readPaused && c.sending+len(c.out) >= maxConnUnsent { // the client is not silent; the server has paused reading
+	if c.readPaused && c.sending+len(c.out) >= maxConnUnsent { // the client is not idle; the server has paused reading
 		c.markActive()
 	}
 	if c.pings >= maxPings {
@@ -263,7 +261,7 @@ func (c *conn) maySend() bool {
 	return c.server.ctx.Err() == nil && (c.session == nil || c.sessionClosed || c.lease.covers(time.Now(), c.timeout))
 }
 
-// push stores out, which is c.out with one more packet appended, and wakes send.
+// push stores out, which is c.out with one more packet appended, and wakes writeLoop.
 func (c *conn) push(out wire.Writer) {
 	if c.closing {
 		return
@@ -276,7 +274,7 @@ func (c *conn) push(out wire.Writer) {
 	wait.Signal(c.sendable)
 }
 
-// shutdown ends the connection after a last try to send its buffer. The session stays, and so do the queued writes.
+// shutdown closes the connection after a last attempt to flush its buffer. The session and its queued writes remain.
 func (c *conn) shutdown() {
 	if c.closing {
 		return
@@ -292,7 +290,7 @@ func (c *conn) shutdown() {
 	}
 }
 
-// closeNow ends the connection at once. The caller does not hold the lock.
+// closeNow closes the connection without flushing. The caller must not hold the lock.
 func (c *conn) closeNow() {
 	c.server.withLock(c.shutdown)
 	c.sock.Close()

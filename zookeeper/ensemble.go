@@ -27,7 +27,7 @@ const (
 	maxClockStep        = time.Second      // a server whose clock was set by more says hello again
 )
 
-// A reportKind says what a report asks for. Each kind is answered by the one before it.
+// A reportKind is the type of a report. Each kind is answered by the preceding one.
 type reportKind int32
 
 const (
@@ -62,7 +62,7 @@ type ensemble struct {
 	peers     map[string]*peer // by the names of their nodes
 
 	pending reportKind    // the report that is to be sent
-	wake    chan struct{} // owed has grown
+	wake    chan struct{} // signalled when pending is raised
 
 	calledAt     time.Time // when the last call of any server was seen
 	callRevision int64     // of this server's last call
@@ -76,8 +76,8 @@ type ensemble struct {
 
 // A peer is the server of another node.
 type peer struct {
-	pendingCall  int64     // the revision of a call that it has not answered, or 0
-	pendingSince time.Time // since when it owes an answer
+	pendingCall  int64 // the revision of a call that it has not answered, or 0
+	pendingSince time.Time
 
 	hasClock bool
 	epoch    int64 // its wall clock less our uptime, which no step of our own clock changes
@@ -92,7 +92,7 @@ func (e *ensemble) scheduleReport(kind reportKind) {
 	}
 }
 
-// loadPeers notes the servers that have reported before, and says hello.
+// loadPeers records the servers that have reported before, and schedules a hello.
 func (s *server) loadPeers(reports []*mvccpb.KeyValue) {
 	e := &s.ensemble
 	for _, kv := range reports {
@@ -113,7 +113,7 @@ func (s *server) scheduleHello() {
 	e.scheduleReport(reportHello)
 }
 
-// sendReports puts the reports that are owed, until the server ends.
+// sendReports puts pending reports until the server stops.
 func (s *server) sendReports() {
 	e := &s.ensemble
 	for try := 0; ; {
@@ -206,7 +206,7 @@ func (p *peer) isAwaited(now time.Time, timeout time.Duration) bool {
 	return p.pendingCall != 0 && now.Sub(p.pendingSince) < timeout
 }
 
-// rollCallDone reports whether each peer has answered, or has had the duration within to do so.
+// rollCallDone reports whether each peer has replied or timed out.
 func (e *ensemble) rollCallDone(now time.Time, timeout time.Duration) bool {
 	for _, p := range e.peers {
 		if p.isAwaited(now, timeout) {
@@ -216,7 +216,7 @@ func (e *ensemble) rollCallDone(now time.Time, timeout time.Duration) bool {
 	return true
 }
 
-// clockReady reports whether the server may write times into znodes. It must not before it has asked the others.
+// clockReady reports whether the server may write timestamps into znodes, which requires a finished roll call.
 func (s *server) clockReady(now time.Time) bool {
 	e := &s.ensemble
 	if step := s.wallClock().UnixMilli() - s.uptime() - e.epoch; max(step, -step) > maxClockStep.Milliseconds() {
@@ -253,7 +253,7 @@ func (e *ensemble) maybeStartRollCall(now time.Time, age time.Duration) (fresh b
 	return fresh
 }
 
-// awaitRollCall waits a moment, until the roll is recent and complete.
+// awaitRollCall waits briefly for a recent, finished roll call.
 func (s *server) awaitRollCall() {
 	e := &s.ensemble
 	start := time.Now()
@@ -264,8 +264,8 @@ func (s *server) awaitRollCall() {
 	}
 }
 
-// mode returns what monitors are told. No server does more than the others, but tools want to see one leader. That is
-// the first by name of those that run.
+// mode returns the role that is reported to monitors. All servers are equal, but tools expect one leader. That is the
+// running server whose name sorts first.
 func (s *server) mode(now time.Time) (mode string, followers int) {
 	present := maps.Clone(s.ensemble.peers)
 	maps.DeleteFunc(present, func(_ string, p *peer) bool { return p.pendingCall != 0 && !p.isAwaited(now, rollCallTimeout) })

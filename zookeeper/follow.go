@@ -24,11 +24,11 @@ var (
 	errDataReplaced = errors.New("the store has other data than before")
 )
 
-// progressInterval is how often reach asks the watch how far it has come.
+// progressInterval is how often awaitRevision requests watch progress.
 const progressInterval = 50 * time.Millisecond
 
-// watchContext returns the context of the server's watch. The watch requires a leader, so it leaves a member that is
-// cut off. It has a stream of its own, since a request for progress concerns a whole stream.
+// watchContext returns the context of the server's watch. The watch requires a leader, so it leaves a partitioned
+// member. It has a stream of its own, since a progress request covers a whole stream.
 func (s *server) watchContext(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(ctx), "quorate-zookeeper", s.name)
 }
@@ -106,7 +106,7 @@ func (s *server) onEvent(kv *mvccpb.KeyValue, deleted bool) error {
 	return nil
 }
 
-// applyEntry applies one entry, tells the watches, and answers the clients whose writes it has.
+// applyEntry applies one entry, fires the watches, and responds to the clients whose writes it contains.
 func (s *server) applyEntry(kv *mvccpb.KeyValue) error {
 	key := string(kv.Key)
 	value, complete, err := s.reassemble(key, kv.Value)
@@ -155,8 +155,8 @@ func (s *server) applyEntry(kv *mvccpb.KeyValue) error {
 	return nil
 }
 
-// awaitRevision waits until the tree reflects the store at that revision. Most revisions belong to other keys, and only a
-// progress notification of the watch shows that none of ours changed. reach requests one after askAfter.
+// awaitRevision waits until the tree reflects the store at that revision. Most revisions belong to other keys, and only
+// a progress notification shows that none of ours changed. One is requested after progressDelay.
 func (s *server) awaitRevision(ctx context.Context, revision int64, progressDelay time.Duration) error {
 	timer := time.NewTimer(progressDelay)
 	defer timer.Stop()
@@ -181,7 +181,7 @@ func (s *server) awaitRevision(ctx context.Context, revision int64, progressDela
 	}
 }
 
-// linearizableRead makes a linearizable read, and returns the store's revision and raft's term.
+// linearizableRead returns the store's revision and the raft term, as confirmed by a quorum.
 func (s *server) linearizableRead(ctx context.Context) (revision int64, term uint64, err error) {
 	var known int64
 	s.withLock(func() { known = s.revision })

@@ -47,7 +47,7 @@ func splitFragments(entry []byte, bytes int) (all []logRecord) {
 	return all
 }
 
-// reassemble returns the entry that a key of the log completes. whole is false if more fragments must come.
+// reassemble returns the entry that a log key completes. complete is false if more fragments must follow.
 func (s *server) reassemble(key string, value []byte) (entry []byte, complete bool, err error) {
 	r := wire.Read(value)
 	if r.Int32() != fragmentFormat {
@@ -70,7 +70,7 @@ func (s *server) reassemble(key string, value []byte) (entry []byte, complete bo
 	return entry, true, nil
 }
 
-// onFormat takes note of the newest format that another node can read.
+// onFormat records the newest format that another node can read.
 func (s *server) onFormat(kv *mvccpb.KeyValue, deleted bool) {
 	node := string(kv.Key[len(portKeys):])
 	if format, _ := strconv.Atoi(string(kv.Value)); deleted || format >= fragmentFormat || node == s.Node {

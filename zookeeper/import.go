@@ -74,8 +74,8 @@ const importer = "import"
 // application gets the whole tree or nothing, and its ports serve it at once. servers is a list like
 // "10.0.0.1:2181,10.0.0.2"; the first that answers is read, over plain TCP. The ZooKeeper's clients must be stopped.
 //
-// Data, ACLs and Stats are kept. Sequence numbers go on, and new zxids are above the old ones. Ephemerals are left
-// out. Containers and TTL nodes become persistent, since the protocol does not tell them from others.
+// Data, ACLs and Stats are preserved. Sequence numbers continue, and new zxids are above the old ones. Ephemerals are
+// skipped. Containers and TTL nodes become persistent, since the protocol does not distinguish them from others.
 func Import(ctx context.Context, client *clientv3.Client, servers string, o ImportOptions) (Imported, error) {
 	rules, err := parseReplacements(o.ReplaceACLs)
 	if err != nil {
@@ -140,7 +140,7 @@ func (s *server) install(t *tree.Tree, zxid int64) error {
 		if s.writeCheckpoint(gen, t.Sum(), t.Encode(), noWrites) {
 			return nil
 		}
-		// A try of the last step may have arrived although it had no answer.
+		// An attempt at the last step may have committed although its response was lost.
 		stored, err := s.client.Get(s.ctx, baseKey)
 		if err != nil {
 			return fmt.Errorf("store the tree; if that has succeeded after all, another import will say that the port is in use: %w", err)

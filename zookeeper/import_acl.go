@@ -14,8 +14,8 @@ import (
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
 
-// replacements say who gets the rights of an identity that the port does not offer. A key is "SCHEME:ID", or
-// "SCHEME" for all identities of that scheme.
+// replacements maps unsupported identities to those that get their rights. A key is "SCHEME:ID", or "SCHEME" for all
+// identities of that scheme.
 type replacements map[string]wire.Identity
 
 // parseReplacements reads rules of the form "OLD=NEW". No error repeats NEW, which may have a password.
@@ -60,14 +60,13 @@ func parseReplacements(rules []string) (replacements, error) {
 	return all, nil
 }
 
-// isHash tells the hash of a digest, as getAcl shows it, from a password.
+// isHash reports whether text is a digest's hash, as getAcl shows it, rather than a password.
 func isHash(text string) bool {
 	sum, err := base64.StdEncoding.DecodeString(text)
 	return err == nil && len(sum) == sha1.Size
 }
 
-// replaceACL returns an ACL with the same rights, for identities that the port offers. It notes those for which there is
-// no rule.
+// replaceACL returns an ACL with the same rights for supported identities. Those without a rule go into c.unmapped.
 func (c *copier) replaceACL(path string, grants []wire.Grant) (kept []wire.Grant) {
 	if !slices.ContainsFunc(grants, func(g wire.Grant) bool { return !tree.Offered(g.Identity) }) {
 		return grants

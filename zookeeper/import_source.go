@@ -112,7 +112,6 @@ func (s *source) close() {
 	s.sock.Close()
 }
 
-// readResponse reads an answer.
 func (s *source) readResponse() (*wire.Reader, wire.Code, error) {
 	s.sock.SetDeadline(time.Now().Add(defaultMaxSession))
 	packet, err := wire.ReadPacket(s.reader, maxSourceResponse)
@@ -146,7 +145,7 @@ func (s *source) sync() (zxid int64, err error) {
 	return s.zxid, err
 }
 
-// A sourceZnode is all that a ZooKeeper tells about a znode.
+// A sourceZnode is a znode as read from the source.
 type sourceZnode struct {
 	data     []byte
 	stat     wire.Stat

@@ -18,8 +18,8 @@ type leaseStream struct {
 	cancel context.CancelFunc
 }
 
-// keepAlive extends a lease once, and returns the raft term of the answer. If reuse is set, it may take a kept stream.
-// A kept stream may lead to a member that has failed meanwhile, so only a first try should set reuse.
+// keepAlive extends a lease once, and returns the raft term of the response. If reuse is set, it may take a pooled
+// stream. That may lead to a member that has failed meanwhile, so only a first attempt should set reuse.
 func (s *server) keepAlive(ctx context.Context, id int64, reuse bool) (term uint64, err error) {
 	if !reuse || s.leaseClient == nil {
 		renewed, err := s.client.KeepAliveOnce(ctx, clientv3.LeaseID(id))
@@ -56,8 +56,8 @@ func (s *server) keepAlive(ctx context.Context, id int64, reuse bool) (term uint
 	return renewed.GetHeader().GetRaftTerm(), nil
 }
 
-// releaseStream keeps a stream for reuse if it has answered. Otherwise it closes all kept streams too, since they probably
-// lead to the same member.
+// releaseStream returns a stream to the pool if it has answered. Otherwise it closes all pooled streams too, since they
+// probably lead to the same member.
 func (s *server) releaseStream(stream leaseStream, answered bool) {
 	if answered {
 		select {

@@ -40,7 +40,7 @@ func numberAfter(prefix, key string) int64 {
 // A base is the value of baseKey.
 type base struct {
 	gen      int64  // the cut at which the checkpoint was taken
-	checksum uint32 // the tree's sum there
+	checksum uint32 // of the tree at that cut
 	bytes    int64  // of all parts; 0 stands for a new tree
 }
 

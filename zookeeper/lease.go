@@ -15,8 +15,8 @@ import (
 	"github.com/quorate/quorate/zookeeper/internal/tree"
 )
 
-// Each session has a lease, and the store is the only judge of when that ends. But the store deletes no znode. It
-// deletes the lease's key; the servers see that, and write the session's end into the log.
+// Each session has a lease, and only the store decides when that expires. The store deletes no znode, only the lease's
+// key. The servers see that, and write the session's expiry into the log.
 
 const (
 	// clockMargin is kept between the time for which a client trusts its session, and the end of the lease.
@@ -105,7 +105,7 @@ func (s *server) newLease(ctx context.Context, timeout time.Duration) (l lease, 
 	return lease{int64(granted.ID), ttl, start}, nil
 }
 
-// revokeSpares revokes the leases that no session has asked for.
+// revokeSpares revokes the spare leases that no session has reused in time.
 func (s *server) revokeSpares(now time.Time) {
 	var old []spareLease
 	for len(s.spares) > 0 && now.Sub(s.spares[0].since) >= spareLeaseTTL {

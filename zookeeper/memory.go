@@ -94,7 +94,7 @@ func (c *conn) mayRespond(r *request) bool {
 	switch {
 	case c.closing: // its answers are dropped
 		return true
-	case c.unsent >= maxConnUnsent: // send calls advance again after its write
+	case c.unsent >= maxConnUnsent: // writeLoop calls advance again after its write
 		return false
 	case m.unsent < sharedResponseBytes || c.unsent+c.estimateResponse(r) <= privateResponseBytes:
 		return true
@@ -173,10 +173,10 @@ func (c *conn) discard() {
 	c.shutdown()
 	c.charge(-c.unsent)
 	c.out, c.discarded = nil, true
-	c.sock.SetWriteDeadline(time.Now()) // send holds a buffer while it writes
+	c.sock.SetWriteDeadline(time.Now()) // writeLoop holds a buffer while it writes
 }
 
-// resumeStarved resumes the connections that wait for room, as far as there is room.
+// resumeStarved resumes the connections that wait for memory, while there is any.
 func (s *server) resumeStarved() {
 	for m := &s.memory; len(m.starved) > 0 && m.unsent < sharedResponseBytes; {
 		c := m.starved[0]
@@ -185,7 +185,7 @@ func (s *server) resumeStarved() {
 	}
 }
 
-// evictLargest keeps the answers and events below maxUnsent.
+// evictLargest closes the connections with the largest backlog until the total is within maxUnsent.
 func (s *server) evictLargest() {
 	for s.memory.unsent > maxUnsent {
 		var largest *conn

@@ -7,7 +7,7 @@ import "time"
 const (
 	treeShare   = 8  // the tree may take an eighth
 	logShare    = 4  // normal writes stop while the log takes a quarter, so that a checkpoint has room
-	urgentShare = 32 // see allowance
+	urgentShare = 32 // see urgentLimiter
 )
 
 func (s *server) treeLimit() int64 { return s.Quota / treeShare }
@@ -43,7 +43,7 @@ func (b *leakyBucket) spend(now time.Time, bytes, budget int64) {
 	b.updatedAt = now
 }
 
-// A rateLimiter is the rate limiter of the normal write queue. Its bucket counts the entries of all servers.
+// A rateLimiter throttles the normal write queue. Its bucket counts the entries of all servers.
 type rateLimiter struct {
 	leakyBucket
 	drainedAt time.Time // when the debt that this server found last has drained
@@ -53,7 +53,7 @@ type rateLimiter struct {
 	ownBytes int64           // and its size
 }
 
-// recordWrite takes note of a server's entry. own is set for entries from this server's normal write queue.
+// recordWrite records a server's entry. own is set for entries from this server's normal write queue.
 func (l *rateLimiter) recordWrite(now time.Time, server string, bytes int64, own bool) {
 	if l.writers == nil {
 		l.writers = map[string]bool{}
@@ -66,8 +66,8 @@ func (l *rateLimiter) recordWrite(now time.Time, server string, bytes int64, own
 
 // take returns how many bytes the server may write now, or how long it must wait.
 //
-// A server that finds a debt writes a little, and then waits at most until that debt has drained. It does not
-// look again. Servers that waited for the debt to vanish would starve each other.
+// A server that finds a debt writes a little, and then waits at most until that debt has drained, without rechecking.
+// Servers that waited for the debt to vanish would starve each other.
 //
 // The buckets differ, since a server starts with an empty one. That server may then keep the others in debt for
 // ever. So half of the budget is split evenly among the writers, and a server may use its share despite any debt.

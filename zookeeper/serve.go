@@ -18,22 +18,22 @@ import (
 	"github.com/quorate/quorate/internal/wait"
 )
 
-// A Problem says what is wrong, why, and what to do. It is the same type as node.Problem.
+// A Problem describes what is wrong, why, and what to do. It is the same type as node.Problem.
 type Problem = problem.Problem
 
-// Options tell [Serve] about its surroundings. A node fills them in. The type has no name of its own, so
-// package node can declare it too, and need not link this package.
+// Options configure [Serve]. A node fills them in. The struct type is unnamed, so package node can declare it too, and
+// need not link this package.
 type Options = struct {
 	// App is the application's name, for messages.
 	App string
 
-	// Node tells this server from the others of the application, and stays the same across restarts.
+	// Node identifies this server among those of the application, and is stable across restarts.
 	Node string
 
 	// Quota is the application's quota in bytes. The tree may take an eighth of it. If zero, 64 MiB.
 	Quota int64
 
-	// Log gets the reasons that the protocol cannot tell a client. If nil, nothing is logged.
+	// Log gets the reasons that the protocol cannot convey to a client. If nil, nothing is logged.
 	Log *slog.Logger
 
 	// Report is called with all present problems whenever they change. It must not block. If nil,
@@ -99,12 +99,12 @@ type port struct {
 	client      *clientv3.Client
 	leaseClient pb.LeaseClient   // of the client's connection; nil if it has none
 	wallClock   func() time.Time // tests replace it
-	reported    []Problem        // what Report was told last
+	reported    []Problem        // the last argument of Report
 
 	closedAt atomic.Pointer[time.Time] // since when no server takes connections; nil while one does
 
 	warnMu   sync.Mutex
-	warnedAt map[string]time.Time // when each warning was last logged
+	warnedAt map[string]time.Time // by message
 }
 
 func newPort(client *clientv3.Client, o Options, l bounds.ZooKeeper) *port {
@@ -130,8 +130,8 @@ func (p *port) maxWait() time.Duration {
 	return maxLoadWait
 }
 
-// run starts one server after the other, until ctx ends. Whatever goes wrong with a server's tree, the cure
-// is the same: close its connections, and load the tree again.
+// run starts one server after the other, until ctx is done. Recovery from any failure of a server is the same: close
+// its connections, and reload the tree.
 func (p *port) run(ctx context.Context, accepted <-chan net.Conn) {
 	for try := 0; ctx.Err() == nil; try++ {
 		s := newServer(ctx, p)

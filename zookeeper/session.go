@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// The usual bounds of a session's timeout are ZooKeeper's defaults.
+	// These bounds of a session's timeout are ZooKeeper's defaults.
 	minSessionTimeout = 4 * time.Second
 	defaultMaxSession = 40 * time.Second
 
@@ -31,8 +31,8 @@ const (
 
 var errNoQuorum = errors.New("this node lost quorum")
 
-// startHandshake asks the log for a new session, or for the one that the client names. When that item is applied, this server
-// has everything that the client can have seen through another server.
+// startHandshake submits an item that opens a session, or moves the one that the client names. Once that item is
+// applied, this server has everything that the client can have seen through another server.
 func (c *conn) startHandshake(hello wire.Hello) error {
 	s := c.server
 	c.timeout = min(max(time.Duration(hello.Timeout)*time.Millisecond, minSessionTimeout), s.MaxSession)
@@ -154,7 +154,6 @@ func (c *conn) renewLoop(establishTimeout time.Duration) {
 	<-c.flushed
 }
 
-// markActive notes a sign of life from the client.
 func (c *conn) markActive() {
 	c.lastActive = time.Now()
 	if !c.needsRenewal {
@@ -166,7 +165,7 @@ func (c *conn) markActive() {
 // awaitRenewalDue waits until the lease should be renewed. It returns false if no renewal will be due again. The last packet
 // of an ended connection counts too, since its client has a whole timeout to come back.
 func (c *conn) awaitRenewalDue() (due bool) {
-	select { // only this goroutine changes the lease after the welcome
+	select { // only this goroutine changes the lease after the handshake
 	case <-time.After(time.Until(c.lease.confirmed.Add(c.timeout / 8))):
 	case <-c.ctx.Done():
 	}

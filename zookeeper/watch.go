@@ -18,8 +18,8 @@ type watchKinds uint8
 const (
 	dataWatch       watchKinds = 1 << iota // once, for the znode's creation, data or deletion
 	childWatch                             // once, for its list of children or its deletion
-	persistentWatch                        // for all of these, again and again
-	recursiveWatch                         // as dataWatch, again and again, and for all znodes below it too
+	persistentWatch                        // for all of these, repeatedly
+	recursiveWatch                         // like dataWatch, repeatedly, and for all descendants too
 
 	anyWatch = dataWatch | childWatch | persistentWatch | recursiveWatch
 )
@@ -80,7 +80,7 @@ func (w *watches) removeAll(c *conn) {
 	}
 }
 
-// fire tells each connection of an event once, however many of its watches match.
+// fire sends an event to each connection once, however many of its watches match.
 func (w *watches) fire(e tree.Event, zxid int64) {
 	if w.count == 0 {
 		return
@@ -159,7 +159,7 @@ func (c *conn) findWatches(path string, watcherType int32, remove bool) wire.Cod
 }
 
 // resumeWatches sets the watches that a client had on its former connection. A watch whose znode has changed since
-// the client's last zxid fires at once. As in ZooKeeper, the lasting kinds do not tell what they have missed.
+// the client's last zxid fires at once. As in ZooKeeper, persistent watches do not report what they have missed.
 func (c *conn) resumeWatches(r *wire.Reader, withPersistent bool) wire.Code {
 	t, seen, ok := c.server.tree, r.Int64(), true
 	resume := func(kind watchKinds, missed func(now wire.Stat, exists bool) wire.EventType) {

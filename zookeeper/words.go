@@ -16,7 +16,7 @@ const (
 	notServing     = "This ZooKeeper instance is not currently serving requests\n" // health checks look for these words
 )
 
-// fourLetterCommand answers the commands of four letters that health checks and tools send.
+// fourLetterCommand serves the "four letter words" that health checks and tools send.
 func (s *server) fourLetterCommand(word string, local net.Addr) (resp string) {
 	switch word {
 	case "ruok":
@@ -47,7 +47,6 @@ func (s *server) fourLetterCommand(word string, local net.Addr) (resp string) {
 	return resp
 }
 
-// hasQuorum reports whether the node has a majority now.
 func (s *server) hasQuorum() bool {
 	noQuorum := false
 	s.withLock(func() { noQuorum = s.noQuorum })

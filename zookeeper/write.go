@@ -119,14 +119,14 @@ func (s *server) nextEntry(q *writeQueue) (entry tree.Entry, ok bool) {
 	return entry, false
 }
 
-// appendEntry returns once the watch has brought the entry, or the server has ended. The entry counts once, however
-// often it is sent and however late a try arrives:
+// appendEntry returns once the watch has delivered the entry, or the server has stopped. The entry is applied once,
+// however often it is sent and however late an attempt arrives:
 //
 //   - It is put only if its key is new.
 //   - A checkpoint deletes that key, but only after a cut. So it is also put only while its generation lasts. When
 //     the server sees a cut, it has seen all before it, and so knows whether the entry is in.
 //
-// A refusal proves nothing about an earlier try. So an entry is never given up, and never changed.
+// A rejection proves nothing about an earlier attempt. So an entry is never abandoned, and never changed.
 func (s *server) appendEntry(q *writeQueue, name string, records []logRecord) {
 	ctx := s.ctx
 	if q == &s.urgent {
@@ -181,8 +181,8 @@ func (s *server) commit(ctx context.Context, try int, guards []clientv3.Cmp, ops
 	return s.client.Txn(ctx).If(guards...).Then(ops...).Commit()
 }
 
-// attemptContext bounds one try of a call. The first is short, since a call to a leader that dies gets no answer. Later
-// ones are long enough for a slow disk.
+// attemptContext bounds one attempt of a call. The first is short, since a call to a dying leader gets no response.
+// Later ones are long enough for a slow disk.
 func attemptContext(ctx context.Context, try int) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, time.Second<<min(try, 3))
 }
