@@ -115,7 +115,7 @@ func (s *server) applyEntry(kv *mvccpb.KeyValue) error {
 		entry, err = tree.DecodeEntry(value)
 	}
 	if err == nil && !s.log.isValidGen(numberAfter(logKeys, key), kv.ModRevision) {
-		err = fmt.Errorf("%w: its revision does not fit, so it was not written by a node, or copied from another store", tree.ErrDamaged)
+		err = fmt.Errorf("%w: its revision does not fit, so it was not written by a node, or copied from another store", tree.ErrCorrupt)
 	}
 	if err != nil {
 		return &unusableDataError{fmt.Sprintf("the entry %q", key), err}
@@ -148,7 +148,7 @@ func (s *server) applyEntry(kv *mvccpb.KeyValue) error {
 		if local != nil && local[position].conn != nil {
 			local[position].conn.onApplied(local[position], result)
 		}
-		if c := s.conns[result.Ousted]; c != nil {
+		if c := s.conns[result.EvictedConn]; c != nil {
 			c.shutdown()
 		}
 	})

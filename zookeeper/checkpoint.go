@@ -101,7 +101,7 @@ func (s *server) cutLoop() {
 
 func (s *server) onCut(kv *mvccpb.KeyValue) {
 	l := &s.log
-	l.gen, l.cutBy, l.checksumAtCut = kv.ModRevision, string(kv.Value), s.tree.Sum()
+	l.gen, l.cutBy, l.checksumAtCut = kv.ModRevision, string(kv.Value), s.tree.Checksum()
 	l.beforeCut = l.unsaved()
 	l.sinceCut = 0
 	l.fragmentAt = time.Time{}
@@ -168,7 +168,7 @@ func (s *server) readCheckpoint(prefix string, revision int64) (t *tree.Tree, er
 	parts := &partReader{server: s, prefix: prefix, revision: revision}
 	zip, err := gzip.NewReader(parts)
 	if err != nil {
-		err = fmt.Errorf("%w: %w", tree.ErrDamaged, err)
+		err = fmt.Errorf("%w: %w", tree.ErrCorrupt, err)
 	} else {
 		t, err = tree.Decode(zip)
 	}

@@ -115,7 +115,7 @@ func (s *server) mntrText() string {
 		{"zk_quorate_data_size_limit", s.treeLimit()},
 		{"zk_quorate_log_bytes", s.log.unsaved()},
 		{"zk_quorate_checkpoint_bytes", s.log.base.bytes},
-		{"zk_quorate_tree_sum", s.tree.Sum()},
+		{"zk_quorate_tree_sum", s.tree.Checksum()},
 	}
 	if mode == "leader" {
 		lines = append(lines, line{"zk_followers", followers}, line{"zk_learners", followers}, line{"zk_synced_followers", followers})

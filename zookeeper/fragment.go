@@ -56,7 +56,7 @@ func (s *server) reassemble(key string, value []byte) (entry []byte, complete bo
 	name, _, more := strings.Cut(key, ".")
 	offset, bytes := r.Int32(), r.Bytes()
 	if r.Bad() || int(offset) != len(s.fragments[name]) {
-		return nil, false, fmt.Errorf("%w: a fragment is truncated, or the one before it is missing", tree.ErrDamaged)
+		return nil, false, fmt.Errorf("%w: a fragment is truncated, or the one before it is missing", tree.ErrCorrupt)
 	}
 	entry = append(s.fragments[name], bytes...)
 	if more {

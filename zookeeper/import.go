@@ -137,7 +137,7 @@ func (s *server) install(t *tree.Tree, zxid int64) error {
 	if cut.Succeeded {
 		gen := cut.Header.Revision
 		t.Replace(s.tree, gen, zxid)
-		if s.writeCheckpoint(gen, t.Sum(), t.Encode(), noWrites) {
+		if s.writeCheckpoint(gen, t.Checksum(), t.Encode(), noWrites) {
 			return nil
 		}
 		// An attempt at the last step may have committed although its response was lost.
@@ -216,7 +216,7 @@ func (c *copier) addZnode(path string, n sourceZnode) error {
 		c.Restricted++
 		c.FirstRestricted = cmp.Or(c.FirstRestricted, path)
 	}
-	if !c.tree.Adopt(path, n.data, grants, n.stat) {
+	if !c.tree.Import(path, n.data, grants, n.stat) {
 		return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be imported", path), "its name has a character that ZooKeeper's paths may not have", "delete it in the ZooKeeper, and import again")
 	}
 	c.Znodes++

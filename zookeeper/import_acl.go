@@ -50,7 +50,7 @@ func parseReplacements(rules []string) (replacements, error) {
 			return nil, bad("it names no scheme before the =")
 		case oldScheme == "world" || oldScheme == "digest":
 			return nil, bad("ACLs of the scheme " + oldScheme + " are kept as they are")
-		case !tree.Offered(to):
+		case !tree.IsSupported(to):
 			return nil, bad(fmt.Sprintf("what should replace %q is not an identity of the scheme %s", old, scheme))
 		case twice && former != to:
 			return nil, bad(fmt.Sprintf("%q is replaced twice", old))
@@ -68,12 +68,12 @@ func isHash(text string) bool {
 
 // replaceACL returns an ACL with the same rights for supported identities. Those without a rule go into c.unmapped.
 func (c *copier) replaceACL(path string, grants []wire.Grant) (kept []wire.Grant) {
-	if !slices.ContainsFunc(grants, func(g wire.Grant) bool { return !tree.Offered(g.Identity) }) {
+	if !slices.ContainsFunc(grants, func(g wire.Grant) bool { return !tree.IsSupported(g.Identity) }) {
 		return grants
 	}
 	c.Replaced++
 	for _, g := range grants {
-		if name := g.Scheme + ":" + g.ID; !tree.Offered(g.Identity) {
+		if name := g.Scheme + ":" + g.ID; !tree.IsSupported(g.Identity) {
 			to, ok := c.replacements[name]
 			if !ok {
 				to, ok = c.replacements[g.Scheme]

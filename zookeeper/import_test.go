@@ -193,8 +193,8 @@ func TestImportReplacesACLs(t *testing.T) {
 		return wire.Grant{Rights: rights, Identity: wire.Identity{Scheme: scheme, ID: id}}
 	}
 	read, old := grant(wire.MayRead, "world", "anyone"), tree.New()
-	old.Adopt("/brokers", nil, []wire.Grant{grant(wire.MayAll, "sasl", "kafka"), read}, wire.Stat{})
-	old.Adopt("/other", nil, []wire.Grant{grant(wire.MayWrite, "sasl", "a"), grant(wire.MayWrite, "sasl", "b"), grant(wire.MayAdmin, "x509", "CN=a,O=b"), read}, wire.Stat{})
+	old.Import("/brokers", nil, []wire.Grant{grant(wire.MayAll, "sasl", "kafka"), read}, wire.Stat{})
+	old.Import("/other", nil, []wire.Grant{grant(wire.MayWrite, "sasl", "a"), grant(wire.MayWrite, "sasl", "b"), grant(wire.MayAdmin, "x509", "CN=a,O=b"), read}, wire.Stat{})
 	planting := newServer(t.Context(), newPort(from.client, Options{}, bounds.ZooKeeper{}))
 	if err := errors.Join(planting.load(), planting.install(old, 1)); err != nil {
 		t.Fatal(err)
@@ -243,7 +243,7 @@ func FuzzReplacements(f *testing.F) {
 	f.Fuzz(func(t *testing.T, rule string) {
 		all, err := parseReplacements([]string{rule})
 		for _, to := range all {
-			if !tree.Offered(to) {
+			if !tree.IsSupported(to) {
 				t.Errorf("%q gives %v", rule, to)
 			}
 		}

@@ -56,7 +56,7 @@ func decodeBase(value []byte, revision int64) (base, error) {
 	}
 	b := base{gen: r.Int64(), checksum: uint32(r.Int32()), bytes: r.Int64()}
 	if r.Bad() {
-		return base{}, tree.ErrDamaged
+		return base{}, tree.ErrCorrupt
 	}
 	if b.gen == 0 { // the first base is put together with the first cut
 		b.gen = revision

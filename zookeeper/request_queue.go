@@ -159,7 +159,7 @@ func (c *conn) onApplied(r *request, result tree.Result) {
 	}
 	c.pop()
 	c.waitQueue.submitted--
-	c.reply(r, result.Code, result.Answer)
+	c.reply(r, result.Code, result.Response)
 	if r.Op == wire.Close && result.Code == wire.OK {
 		c.sessionClosed = true
 		c.server.spares = append(c.server.spares, spareLease{c.lease, time.Now()})

@@ -297,7 +297,7 @@ func TestLogins(t *testing.T) {
 				s.Error("a password is in the log")
 			}
 		}
-		for _, refused := range []testRequest{login("x509", ""), {op: wire.SASL}, login("digest", strings.Repeat("u", tree.MostDigestBytes)+":p")} {
+		for _, refused := range []testRequest{login("x509", ""), {op: wire.SASL}, login("digest", strings.Repeat("u", tree.MaxDigestBytes)+":p")} {
 			c := a.connect()
 			c.fails(refused, wire.AuthFailed)
 			s.eventually(time.Second, "the connection ends", c.isClosed)

@@ -57,7 +57,7 @@ func (q *writeQueue) add(r *request) {
 func (q *writeQueue) startBatch(bytes int) (items []tree.Item) {
 	for _, r := range q.queue {
 		bytes -= r.Size()
-		if len(items) == tree.MostItems || (bytes < 0 && len(items) > 0) {
+		if len(items) == tree.MaxItems || (bytes < 0 && len(items) > 0) {
 			break
 		}
 		items = append(items, r.Item)

@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	mostDigests = 32 // of one connection
+	maxDigests = 32 // of one connection
 
-	// MostDigestBytes bounds a user's name together with the hash of the password.
-	MostDigestBytes = 256
+	// MaxDigestBytes bounds a user's name together with the hash of the password.
+	MaxDigestBytes = 256
 
-	// mostACLBytes bounds the ACLs that one item makes. The scheme "auth" turns a few bytes into many.
-	mostACLBytes = 4 << 20
+	// maxACLBytes bounds the ACLs that one item makes. The scheme "auth" turns a few bytes into many.
+	maxACLBytes = 4 << 20
 
-	mostRemembered = 64 // ACLs for which a session remembers its rights
+	maxCachedACLs = 64 // ACLs for which a session remembers its rights
 )
 
 // An ACL is a list of grants. All znodes with the same list share it.
@@ -27,10 +27,12 @@ type ACL struct{ handle unique.Handle[string] }
 
 var (
 	anyone  = wire.Identity{Scheme: "world", ID: "anyone"}
-	openACL = pack([]wire.Grant{{Rights: wire.MayAll, Identity: anyone}})
+	openACL = internACL([]wire.Grant{{Rights: wire.MayAll, Identity: anyone}})
 )
 
-func pack(grants []wire.Grant) ACL { return ACL{unique.Make(string(wire.Writer{}.Grants(grants)))} }
+func internACL(grants []wire.Grant) ACL {
+	return ACL{unique.Make(string(wire.Writer{}.Grants(grants)))}
+}
 
 func (a ACL) encoded() string { return a.handle.Value() }
 
@@ -45,11 +47,11 @@ func (s *Session) May(rights wire.Rights, a ACL) bool {
 	has, known := s.rights[a]
 	if !known {
 		for _, g := range a.Grants() {
-			if s.is(g.Identity) {
+			if s.matches(g.Identity) {
 				has |= g.Rights
 			}
 		}
-		if s.rights == nil || len(s.rights) >= mostRemembered {
+		if s.rights == nil || len(s.rights) >= maxCachedACLs {
 			s.rights = map[ACL]wire.Rights{}
 		}
 		s.rights[a] = has
@@ -57,31 +59,31 @@ func (s *Session) May(rights wire.Rights, a ACL) bool {
 	return has&rights != 0
 }
 
-func (s *Session) is(who wire.Identity) bool {
-	if who.Scheme != "ip" {
-		return who == anyone || slices.Contains(s.identities, who)
+func (s *Session) matches(id wire.Identity) bool {
+	if id.Scheme != "ip" {
+		return id == anyone || slices.Contains(s.identities, id)
 	}
-	return slices.ContainsFunc(s.identities, func(me wire.Identity) bool {
-		return me.Scheme == "ip" && network(who.ID).Contains(network(me.ID).Addr())
+	return slices.ContainsFunc(s.identities, func(own wire.Identity) bool {
+		return own.Scheme == "ip" && parseNetwork(id.ID).Contains(parseNetwork(own.ID).Addr())
 	})
 }
 
-// identify adds a digest, "USER:HASH", to the identities.
-func (s *Session) identify(digest string) wire.Code {
-	me := wire.Identity{Scheme: "digest", ID: digest}
+// addDigest adds a digest, "USER:HASH", to the identities.
+func (s *Session) addDigest(digest string) wire.Code {
+	own := wire.Identity{Scheme: "digest", ID: digest}
 	switch {
-	case slices.Contains(s.identities, me):
-	case len(s.identities) > mostDigests || len(digest) > MostDigestBytes:
+	case slices.Contains(s.identities, own):
+	case len(s.identities) > maxDigests || len(digest) > MaxDigestBytes:
 		return wire.AuthFailed
 	default:
-		s.identities, s.rights = append(s.identities, me), nil
+		s.identities, s.rights = append(s.identities, own), nil
 	}
 	return wire.OK
 }
 
-// network reads "ADDRESS" or "ADDRESS/BITS". It takes only the standard spelling of an address, since
+// parseNetwork reads "ADDRESS" or "ADDRESS/BITS". It takes only the standard spelling of an address, since
 // versions of Go differ in what else they take. The result is not valid for any other text.
-func network(id string) netip.Prefix {
+func parseNetwork(id string) netip.Prefix {
 	address, bits, hasBits := strings.Cut(id, "/")
 	a, err := netip.ParseAddr(address)
 	if err != nil || a.String() != address || a.Zone() != "" {
@@ -97,40 +99,40 @@ func network(id string) netip.Prefix {
 	return netip.PrefixFrom(a, int(n))
 }
 
-// Offered reports whether an ACL may name this identity.
-func Offered(who wire.Identity) bool {
-	switch who.Scheme {
+// IsSupported reports whether an ACL may name this identity.
+func IsSupported(id wire.Identity) bool {
+	switch id.Scheme {
 	case "digest":
-		_, hash, _ := strings.Cut(who.ID, ":")
+		_, hash, _ := strings.Cut(id.ID, ":")
 		return hash != "" && !strings.Contains(hash, ":")
 	case "ip":
-		return network(who.ID).IsValid()
+		return parseNetwork(id.ID).IsValid()
 	}
-	return who == anyone
+	return id == anyone
 }
 
-// resolve checks the ACL that a client has sent, and replaces "auth" with the client's digests.
-func (s *step) resolve(asked []wire.Grant) (ACL, bool) {
+// resolveACL checks the ACL that a client has sent, and replaces "auth" with the client's digests.
+func (s *step) resolveACL(requested []wire.Grant) (ACL, bool) {
 	var grants []wire.Grant
 	seen := map[wire.Grant]bool{}
-	for _, g := range asked {
+	for _, g := range requested {
 		if seen[g] {
 			continue
 		}
 		seen[g] = true
-		var meant []wire.Identity
+		var expanded []wire.Identity
 		if g.Scheme == "auth" {
-			meant = slices.DeleteFunc(s.session.Identities(), func(me wire.Identity) bool { return me.Scheme != "digest" })
-		} else if Offered(g.Identity) {
-			meant = []wire.Identity{g.Identity}
+			expanded = slices.DeleteFunc(s.session.Identities(), func(own wire.Identity) bool { return own.Scheme != "digest" })
+		} else if IsSupported(g.Identity) {
+			expanded = []wire.Identity{g.Identity}
 		}
-		for _, who := range meant {
-			grants = append(grants, wire.Grant{Rights: g.Rights, Identity: who})
-			s.aclBytes += 12 + len(who.Scheme) + len(who.ID)
+		for _, id := range expanded {
+			grants = append(grants, wire.Grant{Rights: g.Rights, Identity: id})
+			s.aclBytes += 12 + len(id.Scheme) + len(id.ID)
 		}
-		if len(meant) == 0 || s.aclBytes > mostACLBytes {
+		if len(expanded) == 0 || s.aclBytes > maxACLBytes {
 			return ACL{}, false
 		}
 	}
-	return pack(grants), len(grants) > 0
+	return internACL(grants), len(grants) > 0
 }

@@ -31,11 +31,11 @@ const (
 	sequential
 	ephemeralSequential
 	_ // a container, which is told by its operation
-	timed
-	timedSequential
+	persistentTTL
+	sequentialTTL
 )
 
-const mostTTL = 1<<40 - 1 // milliseconds
+const maxTTL = 1<<40 - 1 // milliseconds
 
 func readChange(op wire.Op, r *wire.Reader) (c change, ok bool) {
 	c.op, c.path = op, r.Text()
@@ -57,16 +57,16 @@ func readChange(op wire.Op, r *wire.Reader) (c change, ok bool) {
 	return c, !r.Bad()
 }
 
-// expects reports whether the change applies to that version.
-func (c change) expects(version int32) bool { return c.version == -1 || c.version == version }
+// matchesVersion reports whether the change applies to that version.
+func (c change) matchesVersion(version int32) bool { return c.version == -1 || c.version == version }
 
-// change carries out c, and appends its answer to w.
-func (s *step) change(c change, w wire.Writer) (wire.Writer, wire.Code) {
+// applyChange carries out c, and appends its answer to w.
+func (s *step) applyChange(c change, w wire.Writer) (wire.Writer, wire.Code) {
 	switch c.op {
 	case wire.Delete:
 		return w, s.delete(c)
 	case wire.Check:
-		_, code := s.current(c, wire.MayRead)
+		_, code := s.findAtVersion(c, wire.MayRead)
 		return w, code
 	case wire.SetData:
 		return s.setData(c, w)
@@ -78,11 +78,11 @@ func (s *step) change(c change, w wire.Writer) (wire.Writer, wire.Code) {
 
 func (s *step) create(c change, w wire.Writer) (wire.Writer, wire.Code) {
 	dir, _ := Split(c.path)
-	hasTTL := c.mode == timed || c.mode == timedSequential
-	if dir == "" || c.mode < persistent || c.mode > timedSequential || hasTTL != (c.op == wire.CreateTTL) || (hasTTL && (c.ttl <= 0 || c.ttl > mostTTL)) {
+	hasTTL := c.mode == persistentTTL || c.mode == sequentialTTL
+	if dir == "" || c.mode < persistent || c.mode > sequentialTTL || hasTTL != (c.op == wire.CreateTTL) || (hasTTL && (c.ttl <= 0 || c.ttl > maxTTL)) {
 		return nil, wire.BadArguments
 	}
-	acl, ok := s.resolve(c.grants)
+	acl, ok := s.resolveACL(c.grants)
 	if !ok {
 		return nil, wire.InvalidACL
 	}
@@ -91,8 +91,8 @@ func (s *step) create(c change, w wire.Writer) (wire.Writer, wire.Code) {
 		return nil, code
 	}
 	path := c.path
-	if c.mode == sequential || c.mode == ephemeralSequential || c.mode == timedSequential {
-		path += fmt.Sprintf("%010d", parent.born)
+	if c.mode == sequential || c.mode == ephemeralSequential || c.mode == sequentialTTL {
+		path += fmt.Sprintf("%010d", parent.childrenCreated)
 	}
 	n := &Znode{data: c.data, acl: acl, czxid: s.zxid, mzxid: s.zxid, pzxid: s.zxid, ctime: s.now, mtime: s.now, ttl: c.ttl}
 	if c.mode == ephemeral || c.mode == ephemeralSequential {
@@ -110,7 +110,7 @@ func (s *step) create(c change, w wire.Writer) (wire.Writer, wire.Code) {
 	case !s.fits(n.cost(path)):
 		return nil, wire.SystemError
 	}
-	s.edit(parent, func() { parent.born, parent.pzxid = parent.born+1, s.zxid })
+	s.edit(parent, func() { parent.childrenCreated, parent.pzxid = parent.childrenCreated+1, s.zxid })
 	s.link(path, n)
 	s.undo = append(s.undo, func() { s.unlink(path) })
 	s.Events = append(s.Events, Event{wire.Created, path, acl}, Event{wire.ChildrenChanged, dir, parent.acl})
@@ -131,7 +131,7 @@ func (s *step) delete(c change) wire.Code {
 		return code
 	case n == nil:
 		return wire.NoNode
-	case !c.expects(n.version):
+	case !c.matchesVersion(n.version):
 		return wire.BadVersion
 	case len(n.children) > 0:
 		return wire.NotEmpty
@@ -151,20 +151,20 @@ func (s *step) remove(path string) {
 	s.Events = append(s.Events, Event{wire.Deleted, path, n.acl}, Event{wire.ChildrenChanged, dir, parent.acl})
 }
 
-// current returns the znode of a change, if its data has the version that the change expects.
-func (s *step) current(c change, rights wire.Rights) (*Znode, wire.Code) {
+// findAtVersion returns the znode of a change, if its data has the version that the change expects.
+func (s *step) findAtVersion(c change, rights wire.Rights) (*Znode, wire.Code) {
 	if !validPath(c.path) {
 		return nil, wire.BadArguments
 	}
 	n, code := s.Find(s.session, c.path, rights)
-	if code == wire.OK && !c.expects(n.version) {
+	if code == wire.OK && !c.matchesVersion(n.version) {
 		return nil, wire.BadVersion
 	}
 	return n, code
 }
 
 func (s *step) setData(c change, w wire.Writer) (wire.Writer, wire.Code) {
-	n, code := s.current(c, wire.MayWrite)
+	n, code := s.findAtVersion(c, wire.MayWrite)
 	switch {
 	case code != wire.OK:
 		return nil, code
@@ -185,7 +185,7 @@ func (s *step) setACL(c change, w wire.Writer) (wire.Writer, wire.Code) {
 	if !validPath(c.path) {
 		return nil, wire.BadArguments
 	}
-	acl, ok := s.resolve(c.grants)
+	acl, ok := s.resolveACL(c.grants)
 	if !ok {
 		return nil, wire.InvalidACL
 	}
@@ -193,7 +193,7 @@ func (s *step) setACL(c change, w wire.Writer) (wire.Writer, wire.Code) {
 	switch {
 	case code != wire.OK:
 		return nil, code
-	case !c.expects(n.aversion):
+	case !c.matchesVersion(n.aversion):
 		return nil, wire.BadVersion
 	case !s.fits(int64(len(acl.encoded()) - len(n.acl.encoded()))):
 		return nil, wire.SystemError
@@ -215,7 +215,7 @@ func (s *step) edit(n *Znode, change func()) {
 	grown := n.cost("") - old.cost("")
 	s.size += grown
 	s.undo = append(s.undo, func() {
-		old.children, old.listed = n.children, n.listed // link may have made them since
+		old.children, old.sortedChildren = n.children, n.sortedChildren // link may have made them since
 		*n, s.size = old, s.size-grown
 	})
 }
@@ -238,7 +238,7 @@ func (s *step) multi(r *wire.Reader) (w wire.Writer, code wire.Code) {
 		if op == wire.CreateContainer || op == wire.CreateTTL {
 			op = wire.Create2
 		}
-		w, code = s.change(c, w.Part(op))
+		w, code = s.applyChange(c, w.Part(op))
 		if code != wire.OK {
 			s.rollBack()
 			return failedMulti(i, code, len(parts)), wire.OK
@@ -269,7 +269,7 @@ func failedMulti(failed int, code wire.Code, parts int) (w wire.Writer) {
 // too old at that time.
 func (t *Tree) Reapable(now int64) (items []Item) {
 	for path := range t.expiring {
-		if t.znodes[path].dead(now) {
+		if t.znodes[path].isExpired(now) {
 			items = append(items, Item{Op: OpReap, Body: wire.Writer{}.Text(path)})
 		}
 	}
@@ -279,12 +279,12 @@ func (t *Tree) Reapable(now int64) (items []Item) {
 // reap deletes a dead container or TTL node. It checks the znode again, since the znode may have got a child or new
 // data while the item was in flight.
 func (s *step) reap(path string) wire.Code {
-	if n := s.znodes[path]; n != nil && n.dead(s.now) {
+	if n := s.znodes[path]; n != nil && n.isExpired(s.now) {
 		s.remove(path)
 	}
 	return wire.OK
 }
 
-func (n *Znode) dead(now int64) bool {
-	return len(n.children) == 0 && ((n.ttl == container && n.born != 0) || (n.ttl > 0 && now-n.mtime > n.ttl))
+func (n *Znode) isExpired(now int64) bool {
+	return len(n.children) == 0 && ((n.ttl == container && n.childrenCreated != 0) || (n.ttl > 0 && now-n.mtime > n.ttl))
 }

@@ -13,7 +13,7 @@ import (
 // parents first.
 func (t *Tree) Encode() []byte {
 	w := make(wire.Writer, 0, t.size+int64(128*len(t.sessions))+64)
-	w = w.Int32(Format).Int64(t.zxid).Int64(t.offset).Int32(int32(t.sum))
+	w = w.Int32(Format).Int64(t.zxid).Int64(t.offset).Int32(int32(t.checksum))
 	w = w.Int32(int32(len(t.sessions)))
 	for _, s := range t.sessions {
 		w = w.Int64(s.ID).Int64(s.Conn).Int64(s.Lease).Int32(s.Timeout).Bytes(s.password).Identities(s.identities)
@@ -22,7 +22,7 @@ func (t *Tree) Encode() []byte {
 	for path, n := range t.Walk("/") {
 		w = w.Text(path).Bytes(n.data).Text(n.acl.encoded()).
 			Int64(n.czxid).Int64(n.mzxid).Int64(n.pzxid).Int64(n.ctime).Int64(n.mtime).
-			Int32(n.version).Int32(n.aversion).Int32(n.born).Int64(n.owner).Int64(n.ttl)
+			Int32(n.version).Int32(n.aversion).Int32(n.childrenCreated).Int64(n.owner).Int64(n.ttl)
 	}
 	return w
 }
@@ -30,7 +30,7 @@ func (t *Tree) Encode() []byte {
 // Decode is the opposite of Encode. It refuses whatever could make a later item panic. It reads little by little, so
 // a load takes hardly more memory than the tree.
 func Decode(from io.Reader) (*Tree, error) {
-	t, w := bare(), window{from: from, buffer: make([]byte, 4<<10)}
+	t, w := newEmpty(), window{from: from, buffer: make([]byte, 4<<10)}
 	var format error
 	w.next(func(r *wire.Reader) { format = CheckFormat(r) })
 	if format != nil {
@@ -38,7 +38,7 @@ func Decode(from io.Reader) (*Tree, error) {
 	}
 	var left int32
 	ok := w.next(func(r *wire.Reader) {
-		t.zxid, t.offset, t.sum, left = r.Int64(), r.Int64(), uint32(r.Int32()), r.Int32()
+		t.zxid, t.offset, t.checksum, left = r.Int64(), r.Int64(), uint32(r.Int32()), r.Int32()
 	})
 	for ; ok && left > 0; left-- {
 		s := &Session{ephemerals: map[string]struct{}{}}
@@ -55,18 +55,18 @@ func Decode(from io.Reader) (*Tree, error) {
 			path, *n = r.Text(), Znode{
 				data: r.Bytes(), acl: ACL{unique.Make(r.Text())},
 				czxid: r.Int64(), mzxid: r.Int64(), pzxid: r.Int64(), ctime: r.Int64(), mtime: r.Int64(),
-				version: r.Int32(), aversion: r.Int32(), born: r.Int32(), owner: r.Int64(), ttl: r.Int64(),
+				version: r.Int32(), aversion: r.Int32(), childrenCreated: r.Int32(), owner: r.Int64(), ttl: r.Int64(),
 			}
 		})
 		if !ok || !t.canLink(path, n) {
-			return nil, fmt.Errorf("%w at the znode %.200q", ErrDamaged, path)
+			return nil, fmt.Errorf("%w at the znode %.200q", ErrCorrupt, path)
 		}
 		n.data = bytes.Clone(n.data)
 		t.link(path, n)
 	}
 	// The reader must end here too. It may verify a checksum at its end.
 	if !ok || w.next(func(r *wire.Reader) { r.Bool() }) || w.err != io.EOF || t.znodes["/"] == nil {
-		return nil, ErrDamaged
+		return nil, ErrCorrupt
 	}
 	return t, nil
 }
@@ -114,13 +114,13 @@ func (t *Tree) canLink(path string, n *Znode) bool {
 	return parent != nil && parent.owner == 0
 }
 
-// Adopt adds a persistent znode of another ZooKeeper, with its Stat. It replaces a znode that is built in. It
+// Import adds a persistent znode of another ZooKeeper, with its Stat. It replaces a znode that is built in. It
 // reports false if the path is not valid here, or if the parent is missing.
-func (t *Tree) Adopt(path string, data []byte, grants []wire.Grant, stat wire.Stat) bool {
+func (t *Tree) Import(path string, data []byte, grants []wire.Grant, stat wire.Stat) bool {
 	n := &Znode{
-		data: bytes.Clone(data), acl: pack(grants),
+		data: bytes.Clone(data), acl: internACL(grants),
 		czxid: stat.Czxid, mzxid: stat.Mzxid, pzxid: stat.Pzxid, ctime: stat.Ctime, mtime: stat.Mtime,
-		version: stat.Version, aversion: stat.Aversion, born: int32((int64(uint32(stat.Cversion) + uint32(stat.Children))) / 2),
+		version: stat.Version, aversion: stat.Aversion, childrenCreated: int32((int64(uint32(stat.Cversion) + uint32(stat.Children))) / 2),
 	}
 	if len(grants) == 0 { // ZooKeeper lets everybody do everything then
 		n.acl = openACL
@@ -139,7 +139,7 @@ func (t *Tree) Adopt(path string, data []byte, grants []wire.Grant, stat wire.St
 // those of old, and above the zxid of the other ZooKeeper. The sum differs from that of old, so the nodes that have old
 // notice.
 func (t *Tree) Replace(old *Tree, revision, zxid int64) {
-	t.offset = max(old.offset, zxid-revision*MostItems)
-	t.zxid = t.offset + revision*MostItems
-	t.sum = old.sum + 1
+	t.offset = max(old.offset, zxid-revision*MaxItems)
+	t.zxid = t.offset + revision*MaxItems
+	t.checksum = old.checksum + 1
 }

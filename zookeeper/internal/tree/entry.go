@@ -15,14 +15,14 @@ const Format = 1
 // The reasons why stored bytes cannot be used.
 var (
 	ErrFormat  = errors.New("this version does not know its format")
-	ErrDamaged = errors.New("it is corrupt")
+	ErrCorrupt = errors.New("it is corrupt")
 )
 
 // CheckFormat reads the number that stored bytes begin with.
 func CheckFormat(r *wire.Reader) error {
 	switch format := r.Int32(); {
 	case format < 1 || format > 255:
-		return ErrDamaged
+		return ErrCorrupt
 	case format != Format:
 		return fmt.Errorf("%w, which is %d", ErrFormat, format)
 	}
@@ -36,8 +36,8 @@ type Entry struct {
 	Items []Item
 }
 
-// MostItems is how many items an entry may have. Each revision of the store stands for so many zxids.
-const MostItems = 1024
+// MaxItems is how many items an entry may have. Each revision of the store stands for so many zxids.
+const MaxItems = 1024
 
 // An Item is one write: the bytes of a client, or an operation of the nodes.
 type Item struct {
@@ -79,19 +79,19 @@ func DecodeEntry(b []byte) (Entry, error) {
 	}
 	e := Entry{Time: r.Int64(), Limit: r.Int64()}
 	e.Items = wire.List(r, func() Item { return Item{r.Int64(), r.Int64(), wire.Op(r.Int32()), r.Bytes()} })
-	if r.Bad() || len(r.Rest()) > 0 || len(e.Items) > MostItems {
-		return Entry{}, ErrDamaged
+	if r.Bad() || len(r.Rest()) > 0 || len(e.Items) > MaxItems {
+		return Entry{}, ErrCorrupt
 	}
 	return e, nil
 }
 
 // A Result says what an item has done.
 type Result struct {
-	Code   wire.Code
-	Answer []byte  // for the client, if Code is OK
-	Events []Event // for watches
-	Ousted int64   // the connection that has lost its session, or 0
-	Full   bool    // the limit has refused a write
+	Code        wire.Code
+	Response    []byte  // for the client, if Code is OK
+	Events      []Event // for watches
+	EvictedConn int64   // the connection that has lost its session, or 0
+	Full        bool    // the limit has refused a write
 }
 
 // An Event is a change of one znode.
@@ -116,14 +116,14 @@ type step struct {
 func (t *Tree) Apply(revision int64, e Entry, done func(position int, r Result)) {
 	for position, it := range e.Items {
 		if it.Op != wire.Sync && it.Op != wire.Auth { // in ZooKeeper these two are no writes
-			t.zxid = t.offset + revision*MostItems + int64(position)
+			t.zxid = t.offset + revision*MaxItems + int64(position)
 		}
 		s := step{Tree: t, now: e.Time, limit: e.Limit, session: t.sessions[it.Session]}
-		s.Answer, s.Code = s.apply(it)
+		s.Response, s.Code = s.apply(it)
 		if s.Code != wire.OK {
-			s.Answer = nil
+			s.Response = nil
 		}
-		t.sum = crc32.Update(t.sum+uint32(s.Code)+uint32(t.size), crc32.IEEETable, s.Answer)
+		t.checksum = crc32.Update(t.checksum+uint32(s.Code)+uint32(t.size), crc32.IEEETable, s.Response)
 		done(position, s.Result)
 	}
 }
@@ -134,21 +134,21 @@ func (s *step) apply(it Item) (wire.Writer, wire.Code) {
 	case it.Op == OpReap:
 		return nil, s.reap(r.Text())
 	case it.Op == OpOpen:
-		return nil, s.open(it, r)
+		return nil, s.openSession(it, r)
 	case s.session == nil:
 		return nil, wire.SessionExpired
 	case it.Op == OpMove:
-		return nil, s.move(it, r)
+		return nil, s.moveSession(it, r)
 	case it.Op == OpExpire:
-		return nil, s.end()
+		return nil, s.closeSession()
 	case it.Conn != s.session.Conn: // a late write must not overtake those of the session's new connection
 		return nil, wire.SessionMoved
 	}
 	switch it.Op {
 	case wire.Close:
-		return nil, s.end()
+		return nil, s.closeSession()
 	case wire.Auth:
-		return nil, s.session.identify(r.Text())
+		return nil, s.session.addDigest(r.Text())
 	case wire.Sync: // a sync needs only its position in the log
 		return wire.Writer{}.Text(r.Text()), wire.OK
 	case wire.Multi:
@@ -158,5 +158,5 @@ func (s *step) apply(it Item) (wire.Writer, wire.Code) {
 	if !ok {
 		return nil, wire.Malformed
 	}
-	return s.change(c, nil)
+	return s.applyChange(c, nil)
 }

@@ -28,7 +28,7 @@ func recordingOf(format int) string { return fmt.Sprintf("testdata/format%d.json
 func outcome(t *Tree, revision int, e Entry) string {
 	h := sha256.New()
 	t.Apply(int64(revision), e, func(_ int, r Result) {
-		fmt.Fprintln(h, r.Code, r.Answer, r.Ousted, r.Full, t.Zxid(), t.Sum())
+		fmt.Fprintln(h, r.Code, r.Response, r.EvictedConn, r.Full, t.Zxid(), t.Checksum())
 		for _, event := range r.Events {
 			fmt.Fprintln(h, event.Type, event.Path, event.ACL.Grants())
 		}
@@ -121,7 +121,7 @@ func randomLog(seed uint64, entries int) (log []Entry) {
 			body := wire.Writer{}.Text(path()).Bytes(pick(r, nil, []byte{}, []byte("x"))).Grants(acl()).Int32(pick[int32](r, 0, 0, 0, 0, 0, 0, 1, 1, 3, 3, 3, 4, 5, 7, -1, int32(r.IntN(8))))
 			return item(pick(r, wire.Create, wire.Create, wire.Create2, wire.CreateContainer), body)
 		case 4:
-			return item(wire.CreateTTL, wire.Writer(create(path(), pick(r, timed, timed, timedSequential, persistent)).Body).Int64(pick[int64](r, 0, 1, 3000, mostTTL, mostTTL+1)))
+			return item(wire.CreateTTL, wire.Writer(create(path(), pick(r, persistentTTL, persistentTTL, sequentialTTL, persistent)).Body).Int64(pick[int64](r, 0, 1, 3000, maxTTL, maxTTL+1)))
 		case 5, 6, 7:
 			return remove(path(), version())
 		case 8, 9:
@@ -148,7 +148,7 @@ func randomLog(seed uint64, entries int) (log []Entry) {
 			case k < 11:
 				it = pick(r, Expire(session), item(wire.Close, nil))
 			case k < 14:
-				it = auth(pick(r, "u:h", "v:h", "u:h", string(make([]byte, MostDigestBytes+1))))
+				it = auth(pick(r, "u:h", "v:h", "u:h", string(make([]byte, MaxDigestBytes+1))))
 			case k < 20:
 				it = reap(path())
 			case k < 22:

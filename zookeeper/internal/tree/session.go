@@ -40,7 +40,7 @@ func Open(h wire.Hello, conn, lease int64, ip string) Item {
 	return Item{h.Session, conn, OpOpen, wire.Writer{}.Bytes(h.Password).Text(ip).Int64(lease).Int32(h.Timeout)}
 }
 
-func (s *step) open(it Item, r *wire.Reader) wire.Code {
+func (s *step) openSession(it Item, r *wire.Reader) wire.Code {
 	password := r.Bytes()
 	ip := r.Text()
 	lease := r.Int64()
@@ -61,7 +61,7 @@ func Move(h wire.Hello, conn, former int64, ip string) Item {
 	return Item{h.Session, conn, OpMove, wire.Writer{}.Bytes(h.Password).Text(ip).Int64(former)}
 }
 
-func (s *step) move(it Item, r *wire.Reader) wire.Code {
+func (s *step) moveSession(it Item, r *wire.Reader) wire.Code {
 	password := r.Bytes()
 	ip := r.Text()
 	former := r.Int64()
@@ -71,7 +71,7 @@ func (s *step) move(it Item, r *wire.Reader) wire.Code {
 	case former != s.session.Conn:
 		return wire.SessionMoved
 	}
-	s.Ousted = former
+	s.EvictedConn = former
 	s.session.connect(it.Conn, ip)
 	return wire.OK
 }
@@ -84,11 +84,11 @@ func (s *Session) connect(conn int64, ip string) {
 // Expire returns the item that ends a session. Each node may write it; the first one counts.
 func Expire(session int64) Item { return Item{Session: session, Op: OpExpire} }
 
-func (s *step) end() wire.Code {
+func (s *step) closeSession() wire.Code {
 	for _, path := range s.session.Ephemerals() {
 		s.remove(path)
 	}
 	delete(s.sessions, s.session.ID)
-	s.Ousted = s.session.Conn
+	s.EvictedConn = s.session.Conn
 	return wire.OK
 }

@@ -22,23 +22,23 @@ type Tree struct {
 	sessions map[int64]*Session
 	expiring map[string]struct{} // the paths of containers and TTL nodes
 
-	zxid   int64  // of the last write
-	offset int64  // is added to each zxid, so that they go on above those of an import
-	sum    uint32 // of all answers so far
-	size   int64  // the cost of all znodes
+	zxid     int64  // of the last write
+	offset   int64  // is added to each zxid, so that they go on above those of an import
+	checksum uint32 // of all answers so far
+	size     int64  // the cost of all znodes
 }
 
 // A Znode is one node of the tree.
 type Znode struct {
-	data     []byte // is replaced, and never changed in place
-	acl      ACL
-	children map[string]struct{} // their names
-	listed   []string            // the same, sorted; nil until a client has asked for them
+	data           []byte // is replaced, and never changed in place
+	acl            ACL
+	children       map[string]struct{} // their names
+	sortedChildren []string            // the same, sorted; nil until a client has asked for them
 
 	czxid, mzxid, pzxid int64
 	ctime, mtime        int64
 	version, aversion   int32
-	born                int32 // how many children were ever created, which is the next sequence number
+	childrenCreated     int32 // how many children were ever created, which is the next sequence number
 
 	owner int64 // the session of an ephemeral
 	ttl   int64 // of a TTL node, in milliseconds; or container
@@ -55,26 +55,26 @@ var builtIn = []string{"/", "/zookeeper", "/zookeeper/quota", ConfigPath}
 
 // New returns the tree before the first entry.
 func New() *Tree {
-	t := bare()
+	t := newEmpty()
 	for _, path := range builtIn {
 		n := &Znode{data: []byte{}, acl: openACL}
 		if path == ConfigPath {
-			n.acl = pack([]wire.Grant{{Rights: wire.MayRead, Identity: anyone}})
+			n.acl = internACL([]wire.Grant{{Rights: wire.MayRead, Identity: anyone}})
 		}
 		t.link(path, n)
 	}
 	return t
 }
 
-func bare() *Tree {
+func newEmpty() *Tree {
 	return &Tree{znodes: map[string]*Znode{}, sessions: map[int64]*Session{}, expiring: map[string]struct{}{}}
 }
 
 // Zxid returns the zxid of the last write.
 func (t *Tree) Zxid() int64 { return t.zxid }
 
-// Sum returns a checksum of all answers so far. Trees with different sums have diverged.
-func (t *Tree) Sum() uint32 { return t.sum }
+// Checksum returns a checksum of all answers so far. Trees with different sums have diverged.
+func (t *Tree) Checksum() uint32 { return t.checksum }
 
 // Size returns the bytes that count against the limit of an [Entry].
 func (t *Tree) Size() int64 { return t.size }
@@ -126,10 +126,10 @@ func (n *Znode) ACL() ACL { return n.acl }
 // Children returns the names of the znode's children, sorted. The caller must not change the list, nor keep it
 // beyond the next item.
 func (n *Znode) Children() []string {
-	if n.listed == nil {
-		n.listed = slices.Sorted(maps.Keys(n.children))
+	if n.sortedChildren == nil {
+		n.sortedChildren = slices.Sorted(maps.Keys(n.children))
 	}
-	return n.listed
+	return n.sortedChildren
 }
 
 // Stat describes the znode.
@@ -138,7 +138,7 @@ func (n *Znode) Stat() wire.Stat {
 	return wire.Stat{
 		Czxid: n.czxid, Mzxid: n.mzxid, Pzxid: n.pzxid, Ctime: n.ctime, Mtime: n.mtime,
 		Version: n.version, Aversion: n.aversion,
-		Cversion: 2*n.born - children, // one for each birth, and one for each deletion
+		Cversion: 2*n.childrenCreated - children, // one for each birth, and one for each deletion
 		Owner:    n.owner, Length: int32(len(n.data)), Children: children,
 	}
 }
@@ -158,8 +158,8 @@ func (t *Tree) link(path string, n *Znode) {
 			parent.children = map[string]struct{}{}
 		}
 		parent.children[name] = struct{}{}
-		if at, found := slices.BinarySearch(parent.listed, name); parent.listed != nil && !found {
-			parent.listed = slices.Insert(parent.listed, at, name)
+		if i, found := slices.BinarySearch(parent.sortedChildren, name); parent.sortedChildren != nil && !found {
+			parent.sortedChildren = slices.Insert(parent.sortedChildren, i, name)
 		}
 	}
 	if n.owner != 0 {
@@ -178,10 +178,10 @@ func (t *Tree) unlink(path string) {
 	dir, name := Split(path)
 	parent := t.znodes[dir]
 	delete(parent.children, name)
-	if at, found := slices.BinarySearch(parent.listed, name); found && at == 0 { // removing the first name, as a queue does, shifts no other names
-		parent.listed[0], parent.listed = "", parent.listed[1:]
+	if i, found := slices.BinarySearch(parent.sortedChildren, name); found && i == 0 { // removing the first name, as a queue does, shifts no other names
+		parent.sortedChildren[0], parent.sortedChildren = "", parent.sortedChildren[1:]
 	} else if found {
-		parent.listed = slices.Delete(parent.listed, at, at+1)
+		parent.sortedChildren = slices.Delete(parent.sortedChildren, i, i+1)
 	}
 	if n.owner != 0 {
 		delete(t.sessions[n.owner].ephemerals, path)

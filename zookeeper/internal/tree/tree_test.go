@@ -27,7 +27,7 @@ func createWith(path string, m mode, acl []wire.Grant) Item {
 }
 func createContainer(path string) Item { return item(wire.CreateContainer, create(path, 4).Body) }
 func createTTL(path string, ttl int64) Item {
-	return item(wire.CreateTTL, wire.Writer(create(path, timed).Body).Int64(ttl))
+	return item(wire.CreateTTL, wire.Writer(create(path, persistentTTL).Body).Int64(ttl))
 }
 func set(path, data string, version int32) Item {
 	return item(wire.SetData, wire.Writer{}.Text(path).Text(data).Int32(version))
@@ -148,11 +148,11 @@ func TestTheEndOfASessionShowsInTheParent(t *testing.T) {
 	if got := b.At("/a").Stat(); got.Pzxid != b.Zxid() || got.Cversion != 4 || got.Children != 0 {
 		t.Errorf("the parent has %+v at zxid %d", got, b.Zxid())
 	}
-	if len(end.Events) != 4 || end.Events[0].Path != "/a/n0000000000" || end.Ousted != 1 {
+	if len(end.Events) != 4 || end.Events[0].Path != "/a/n0000000000" || end.EvictedConn != 1 {
 		t.Errorf("the end: %+v", end)
 	}
-	if got := b.do(Open(hello(1), 1, 8, ""), create("/a/n", sequential)); wire.Read(got.Answer).Text() != "/a/n0000000002" {
-		t.Errorf("the next number: %q", got.Answer)
+	if got := b.do(Open(hello(1), 1, 8, ""), create("/a/n", sequential)); wire.Read(got.Response).Text() != "/a/n0000000002" {
+		t.Errorf("the next number: %q", got.Response)
 	}
 }
 
@@ -162,7 +162,7 @@ func TestAMultiThatFailsLeavesNothing(t *testing.T) {
 	before := dump(b.Tree)
 	got := b.do(multi(create("/a/x", ephemeralSequential), set("/a", "data", -1), remove("/e", -1), remove("/c", -1), create("/c", persistent), check("/a", 0), remove("/c", -1)))
 	want := wire.Writer{}.FailedPart(0).FailedPart(0).FailedPart(0).FailedPart(0).FailedPart(0).FailedPart(wire.BadVersion).FailedPart(wire.Skipped).NoMoreParts()
-	if got.Code != wire.OK || string(got.Answer) != string(want) || len(got.Events) > 0 {
+	if got.Code != wire.OK || string(got.Response) != string(want) || len(got.Events) > 0 {
 		t.Errorf("result %+v", got)
 	}
 	if after := dump(b.Tree); after != before {
@@ -186,7 +186,7 @@ func TestAFullTreeStillShrinks(t *testing.T) {
 	}
 }
 
-func TestReapingLooksAgain(t *testing.T) {
+func TestReapRechecksZnode(t *testing.T) {
 	b := newBench()
 	b.do(createContainer("/new"), createContainer("/empty"), createContainer("/again"), createTTL("/old", 5), createTTL("/set", 5))
 	b.do(create("/empty/x", persistent), remove("/empty/x", -1), create("/again/x", persistent), remove("/again/x", -1))
@@ -202,7 +202,7 @@ func TestReapingLooksAgain(t *testing.T) {
 func TestAFewBytesMakeNoHugeACL(t *testing.T) {
 	b := newBench()
 	b.limit = 1 << 40
-	for i := range mostDigests {
+	for i := range maxDigests {
 		b.do(auth(fmt.Sprintf("%0250d:h", i)))
 	}
 	if got := b.do(auth("one:more")); got.Code != wire.AuthFailed {
@@ -217,7 +217,7 @@ func TestAFewBytesMakeNoHugeACL(t *testing.T) {
 	}
 }
 
-func TestANewerFormatIsToldFromDamage(t *testing.T) {
+func TestNewerFormatIsNotCorruption(t *testing.T) {
 	entry := Entry{Items: []Item{create("/a", persistent)}}.Encode()
 	for _, stored := range []struct {
 		bytes  []byte
@@ -227,7 +227,7 @@ func TestANewerFormatIsToldFromDamage(t *testing.T) {
 		{newBench().Encode(), func(b []byte) error { _, err := Decode(bytes.NewReader(b)); return err }},
 	} {
 		for n := range stored.bytes {
-			if err := stored.decode(stored.bytes[:n]); !errors.Is(err, ErrDamaged) {
+			if err := stored.decode(stored.bytes[:n]); !errors.Is(err, ErrCorrupt) {
 				t.Fatalf("the first %d bytes: %v", n, err)
 			}
 		}
@@ -238,7 +238,7 @@ func TestANewerFormatIsToldFromDamage(t *testing.T) {
 	}
 }
 
-func TestZxidsGoOnAboveAnImport(t *testing.T) {
+func TestZxidsContinueAboveImport(t *testing.T) {
 	for _, zxid := range []int64{3, 7 << 32} {
 		old, b := newBench(), &bench{Tree: New(), revision: 100, limit: 1 << 20}
 		b.Replace(old.Tree, b.revision, zxid)
@@ -265,7 +265,7 @@ func FuzzApply(f *testing.F) {
 			if other.Tree, err = Decode(bytes.NewReader(other.Encode())); err != nil {
 				t.Fatal(err)
 			}
-			if a, b := one.do(it), other.do(it); fmt.Sprint(a) != fmt.Sprint(b) || one.Sum() != other.Sum() || dump(one.Tree) != dump(other.Tree) {
+			if a, b := one.do(it), other.do(it); fmt.Sprint(a) != fmt.Sprint(b) || one.Checksum() != other.Checksum() || dump(one.Tree) != dump(other.Tree) {
 				t.Fatalf("after %v the trees differ:\n%s\n\n%s", it, dump(one.Tree), dump(other.Tree))
 			}
 		}
