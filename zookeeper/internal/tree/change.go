@@ -30,7 +30,7 @@ const (
 	ephemeral
 	sequential
 	ephemeralSequential
-	_ // a container, which is told by its operation
+	_ // a container, which is identified by its operation
 	persistentTTL
 	sequentialTTL
 )
@@ -60,7 +60,7 @@ func readChange(op wire.Op, r *wire.Reader) (c change, ok bool) {
 // matchesVersion reports whether the change applies to that version.
 func (c change) matchesVersion(version int32) bool { return c.version == -1 || c.version == version }
 
-// applyChange carries out c, and appends its answer to w.
+// applyChange applies c, and appends its response to w.
 func (s *step) applyChange(c change, w wire.Writer) (wire.Writer, wire.Code) {
 	switch c.op {
 	case wire.Delete:
@@ -220,7 +220,7 @@ func (s *step) edit(n *Znode, change func()) {
 	})
 }
 
-// multi carries out all its parts, or none. The code of a part that fails is in the answer.
+// multi applies all its parts, or none. The code of a part that fails is in the response.
 func (s *step) multi(r *wire.Reader) (w wire.Writer, code wire.Code) {
 	var parts []change
 	for op, more := r.Part(); more; op, more = r.Part() {

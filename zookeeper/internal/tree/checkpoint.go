@@ -27,8 +27,8 @@ func (t *Tree) Encode() []byte {
 	return w
 }
 
-// Decode is the opposite of Encode. It refuses whatever could make a later item panic. It reads little by little, so
-// a load takes hardly more memory than the tree.
+// Decode is the inverse of Encode. It rejects whatever could make a later item panic. It streams its input, so a load
+// takes hardly more memory than the tree.
 func Decode(from io.Reader) (*Tree, error) {
 	t, w := newEmpty(), window{from: from, buffer: make([]byte, 4<<10)}
 	var format error
@@ -135,9 +135,8 @@ func (t *Tree) Import(path string, data []byte, grants []wire.Grant, stat wire.S
 	return true
 }
 
-// Replace prepares a tree of adopted znodes to replace old, at that revision of the store. All later zxids are above
-// those of old, and above the zxid of the other ZooKeeper. The sum differs from that of old, so the nodes that have old
-// notice.
+// Replace prepares an imported tree to replace old, at that revision of the store. All later zxids are above those of
+// old, and above the source's zxid. The checksum differs from that of old, so the nodes that have old notice.
 func (t *Tree) Replace(old *Tree, revision, zxid int64) {
 	t.offset = max(old.offset, zxid-revision*MaxItems)
 	t.zxid = t.offset + revision*MaxItems

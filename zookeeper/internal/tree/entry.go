@@ -85,7 +85,7 @@ func DecodeEntry(b []byte) (Entry, error) {
 	return e, nil
 }
 
-// A Result says what an item has done.
+// A Result is the outcome of an item.
 type Result struct {
 	Code        wire.Code
 	Response    []byte  // for the client, if Code is OK
@@ -98,7 +98,7 @@ type Result struct {
 type Event struct {
 	Type wire.EventType
 	Path string
-	ACL  ACL // only those who may read the znode hear of it
+	ACL  ACL // only sessions that may read the znode are notified
 }
 
 // A step is one item while it is applied.

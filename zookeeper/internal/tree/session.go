@@ -20,7 +20,7 @@ type Session struct {
 	password   []byte
 	identities []wire.Identity // of the connection: its address, then the digests that it has sent
 	ephemerals map[string]struct{}
-	rights     map[ACL]wire.Rights // remembers what the identities may do
+	rights     map[ACL]wire.Rights // a cache of what the identities may do
 }
 
 // Session returns the session with that ID, or nil.
@@ -32,7 +32,7 @@ func (t *Tree) Sessions() iter.Seq[*Session] { return maps.Values(t.sessions) }
 // Ephemerals returns the paths of the session's ephemerals, sorted.
 func (s *Session) Ephemerals() []string { return slices.Sorted(maps.Keys(s.ephemerals)) }
 
-// Identities returns who the session's connection is.
+// Identities returns the identities of the session's connection.
 func (s *Session) Identities() []wire.Identity { return slices.Clone(s.identities) }
 
 // Open returns the item that begins a session. ip is the client's address.
@@ -54,9 +54,8 @@ func (s *step) openSession(it Item, r *wire.Reader) wire.Code {
 	return wire.OK
 }
 
-// Move returns the item that gives a session to another connection. It fails with SessionMoved unless
-// the session still has the connection former. So a move that was held up, and that its client has given
-// up, takes nothing away.
+// Move returns the item that transfers a session to another connection. It fails with SessionMoved unless the session
+// is still on the connection former. So a delayed move that its client has abandoned has no effect.
 func Move(h wire.Hello, conn, former int64, ip string) Item {
 	return Item{h.Session, conn, OpMove, wire.Writer{}.Bytes(h.Password).Text(ip).Int64(former)}
 }
@@ -76,7 +75,7 @@ func (s *step) moveSession(it Item, r *wire.Reader) wire.Code {
 	return wire.OK
 }
 
-// connect starts the identities anew, since clients send their digests on each connection.
+// connect resets the identities, since clients send their digests on each connection.
 func (s *Session) connect(conn int64, ip string) {
 	s.Conn, s.identities, s.rights = conn, []wire.Identity{{Scheme: "ip", ID: ip}}, nil
 }

@@ -33,18 +33,18 @@ type Znode struct {
 	data           []byte // is replaced, and never changed in place
 	acl            ACL
 	children       map[string]struct{} // their names
-	sortedChildren []string            // the same, sorted; nil until a client has asked for them
+	sortedChildren []string            // a cache; nil until a client has listed them
 
 	czxid, mzxid, pzxid int64
 	ctime, mtime        int64
 	version, aversion   int32
-	childrenCreated     int32 // how many children were ever created, which is the next sequence number
+	childrenCreated     int32 // also the next sequence number
 
 	owner int64 // the session of an ephemeral
 	ttl   int64 // of a TTL node, in milliseconds; or container
 }
 
-// container is the ttl of a znode that goes after its last child.
+// container is the ttl of a znode that is deleted after its last child.
 const container = -1
 
 // ConfigPath is where ZooKeeper lists its servers. Here that znode is empty, so clients keep their own list.
@@ -138,7 +138,7 @@ func (n *Znode) Stat() wire.Stat {
 	return wire.Stat{
 		Czxid: n.czxid, Mzxid: n.mzxid, Pzxid: n.pzxid, Ctime: n.ctime, Mtime: n.mtime,
 		Version: n.version, Aversion: n.aversion,
-		Cversion: 2*n.childrenCreated - children, // one for each birth, and one for each deletion
+		Cversion: 2*n.childrenCreated - children, // one for each creation, and one for each deletion
 		Owner:    n.owner, Length: int32(len(n.data)), Children: children,
 	}
 }
