@@ -41,7 +41,7 @@ type conn struct {
 	flushed     chan struct{} // is closed when nothing more is sent
 
 	// The server's lock guards the rest.
-	hello        wire.Hello
+	hello        wire.Handshake
 	timeout      time.Duration // constant after the handshake
 	session      *tree.Session // nil before the handshake, and constant after it
 	lease        lease
@@ -79,9 +79,9 @@ func (s *server) readLoop(sock net.Conn) {
 		return
 	}
 	packet, err := wire.ReadPacket(from, maxHandshakeBytes)
-	r := wire.Read(packet)
-	hello := r.Hello()
-	if err != nil || r.Bad() {
+	r := wire.NewReader(packet)
+	hello := r.ConnectRequest()
+	if err != nil || r.Truncated() {
 		return
 	}
 	sock.SetDeadline(time.Time{})
@@ -131,9 +131,9 @@ func (c *conn) receive(from *bufio.Reader) bool {
 	}
 	packet := make([]byte, size)
 	_, err = io.ReadFull(from, packet)
-	r := wire.Read(packet)
+	r := wire.NewReader(packet)
 	xid, op := r.Int32(), wire.Op(r.Int32())
-	if err != nil || r.Bad() {
+	if err != nil || r.Truncated() {
 		memory.free()
 		return false
 	}

@@ -51,9 +51,9 @@ func (r report) encode() string {
 }
 
 func decodeReport(value []byte) (_ report, ok bool) {
-	from := wire.Read(value)
+	from := wire.NewReader(value)
 	r := report{reportKind(from.Int32()), from.Text(), from.Int64(), from.Int64(), from.Int64()}
-	return r, !from.Bad() && r.kind >= reportReply && r.kind <= reportHello
+	return r, !from.Truncated() && r.kind >= reportReply && r.kind <= reportHello
 }
 
 // An ensemble is what a server knows about the others.

@@ -49,13 +49,13 @@ func splitFragments(entry []byte, bytes int) (all []logRecord) {
 
 // reassemble returns the entry that a log key completes. complete is false if more fragments must follow.
 func (s *server) reassemble(key string, value []byte) (entry []byte, complete bool, err error) {
-	r := wire.Read(value)
+	r := wire.NewReader(value)
 	if r.Int32() != fragmentFormat {
 		return value, true, nil
 	}
 	name, _, more := strings.Cut(key, ".")
 	offset, bytes := r.Int32(), r.Bytes()
-	if r.Bad() || int(offset) != len(s.fragments[name]) {
+	if r.Truncated() || int(offset) != len(s.fragments[name]) {
 		return nil, false, fmt.Errorf("%w: a fragment is truncated, or the one before it is missing", tree.ErrCorrupt)
 	}
 	entry = append(s.fragments[name], bytes...)

@@ -301,7 +301,7 @@ func (t *tappedStream) Recv() (*pb.LeaseKeepAliveResponse, error) {
 type client struct {
 	*testing.T
 	work    *sync.WaitGroup
-	hello   wire.Hello
+	hello   wire.Handshake
 	sock    net.Conn
 	packets chan packet // is closed when the connection ends
 	heardAt atomic.Pointer[time.Time]
@@ -323,7 +323,7 @@ var errExpired = errors.New("the session has expired")
 // connect opens a session.
 func (p *testPort) connect() *client {
 	p.site.Helper()
-	c := &client{T: p.site.T, work: &p.site.work, hello: wire.Hello{Timeout: int32(testTimeout.Milliseconds()), Modern: true}}
+	c := &client{T: p.site.T, work: &p.site.work, hello: wire.Handshake{Timeout: int32(testTimeout.Milliseconds()), HasReadOnly: true}}
 	c.moveTo(p)
 	return c
 }
@@ -338,14 +338,14 @@ func (c *client) moveTo(p *testPort) {
 
 func (c *client) handshake(sock net.Conn) error {
 	from := bufio.NewReader(sock)
-	sock.Write(wire.Writer{}.Hello(c.hello))
+	sock.Write(wire.Writer{}.ConnectRequest(c.hello))
 	first, err := wire.ReadPacket(from, maxHandshakeBytes)
-	welcome := wire.Read(first).Welcome()
+	welcome := wire.NewReader(first).ConnectResponse()
 	if err != nil || welcome.Timeout == 0 {
 		sock.Close()
 		return cmp.Or(err, errExpired)
 	}
-	welcome.Seen = c.hello.Seen
+	welcome.LastZxid = c.hello.LastZxid
 	packets, ended := make(chan packet, 1<<14), make(chan struct{})
 	c.hello = welcome
 	c.sock = sock
@@ -358,7 +358,7 @@ func (c *client) handshake(sock net.Conn) error {
 			if err != nil {
 				return
 			}
-			r := wire.Read(b)
+			r := wire.NewReader(b)
 			c.heardAt.Store(new(time.Now()))
 			if p := (packet{r.Int32(), r.Int64(), wire.Code(r.Int32()), r}); p.xid != -2 {
 				packets <- p
@@ -436,7 +436,7 @@ func (c *client) next() (p packet, ok bool) {
 			return p, false
 		}
 		if p.xid != wire.EventXid {
-			c.hello.Seen = p.zxid
+			c.hello.LastZxid = p.zxid
 			return p, true
 		}
 		event, _, path := p.Int32(), p.Int32(), p.Text()

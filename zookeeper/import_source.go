@@ -87,12 +87,12 @@ func openSource(ctx context.Context, address string, digests []string) (*source,
 
 func (s *source) handshake(digests []string) error {
 	s.sock.SetDeadline(time.Now().Add(handshakeTimeout))
-	hello := wire.Hello{Timeout: int32(defaultMaxSession.Milliseconds()), Password: make([]byte, passwordBytes), Modern: true}
-	if _, err := s.sock.Write(wire.Writer{}.Hello(hello)); err != nil {
+	hello := wire.Handshake{Timeout: int32(defaultMaxSession.Milliseconds()), Password: make([]byte, passwordBytes), HasReadOnly: true}
+	if _, err := s.sock.Write(wire.Writer{}.ConnectRequest(hello)); err != nil {
 		return err
 	}
 	packet, err := wire.ReadPacket(s.reader, maxHandshakeBytes)
-	if errors.Is(err, wire.ErrTooLong) || (err == nil && wire.Read(packet).Welcome().Timeout <= 0) {
+	if errors.Is(err, wire.ErrTooLong) || (err == nil && wire.NewReader(packet).ConnectResponse().Timeout <= 0) {
 		return errors.New("the response is not that of a ZooKeeper")
 	} else if err != nil {
 		return fmt.Errorf("it does not respond: %w", err)
@@ -118,7 +118,7 @@ func (s *source) readResponse() (*wire.Reader, wire.Code, error) {
 	if err != nil {
 		return nil, 0, s.wrapError(err)
 	}
-	r := wire.Read(packet)
+	r := wire.NewReader(packet)
 	r.Int32()
 	s.zxid = r.Int64()
 	return r, wire.Code(r.Int32()), nil
@@ -186,7 +186,7 @@ func (s *source) read(paths []string, each func(path string, n sourceZnode) erro
 			continue
 		}
 		n := sourceZnode{data: replies[0].Bytes(), stat: replies[0].Stat(), grants: replies[1].Grants(), children: replies[2].Texts()}
-		if replies[0].Bad() || replies[1].Bad() || replies[2].Bad() {
+		if replies[0].Truncated() || replies[1].Truncated() || replies[2].Truncated() {
 			firstErr = s.wrapError(errors.New("a response is truncated"))
 		} else {
 			firstErr = each(path, n)

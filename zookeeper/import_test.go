@@ -44,7 +44,7 @@ func serveTCP(t *testing.T, store *clientv3.Client, prefix string) *tcpPort {
 func (p *tcpPort) connect(path string) *client {
 	p.t.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		c := &client{T: p.t, work: p.work, hello: wire.Hello{Timeout: 40000}}
+		c := &client{T: p.t, work: p.work, hello: wire.Handshake{Timeout: 40000}}
 		sock, err := net.Dial("tcp", p.address)
 		if err != nil || c.handshake(sock) != nil {
 			continue

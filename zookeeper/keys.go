@@ -50,12 +50,12 @@ func (b base) encode() string {
 
 // decodeBase reads the value that baseKey got at that revision.
 func decodeBase(value []byte, revision int64) (base, error) {
-	r := wire.Read(value)
+	r := wire.NewReader(value)
 	if err := tree.CheckFormat(r); err != nil {
 		return base{}, err
 	}
 	b := base{gen: r.Int64(), checksum: uint32(r.Int32()), bytes: r.Int64()}
-	if r.Bad() {
+	if r.Truncated() {
 		return base{}, tree.ErrCorrupt
 	}
 	if b.gen == 0 { // the first base is put together with the first cut

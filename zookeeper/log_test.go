@@ -433,10 +433,10 @@ func TestNothingIsLostOrDoubledUnderFaults(t *testing.T) {
 		for w := range acknowledged {
 			random := rand.New(rand.NewPCG(uint64(s.Seed()), uint64(w)))
 			writers.Go(func() {
-				c := &client{T: s.T, work: &s.work, hello: wire.Hello{Timeout: 40000}}
+				c := &client{T: s.T, work: &s.work, hello: wire.Handshake{Timeout: 40000}}
 				for n := 0; n < 90; time.Sleep(time.Duration(random.IntN(1000)) * time.Millisecond) {
 					if err := c.handshake(ports[random.IntN(3)].Load().dial()); errors.Is(err, errExpired) {
-						c.hello = wire.Hello{Timeout: 40000}
+						c.hello = wire.Handshake{Timeout: 40000}
 					} else if err == nil {
 						var asks []testRequest
 						for i := range 6 {

@@ -124,9 +124,9 @@ func (c *conn) estimateResponse(r *request) int {
 	const statBytes = 96 // with the head of an answer
 	switch r.Op {
 	case wire.GetData, wire.GetChildren, wire.GetChildren2, wire.GetACL:
-		return statBytes + c.znodeBytes(r.Op, wire.Read(r.Body).Text())
+		return statBytes + c.znodeBytes(r.Op, wire.NewReader(r.Body).Text())
 	case wire.MultiRead:
-		parts, sum := wire.Read(r.Body), statBytes
+		parts, sum := wire.NewReader(r.Body), statBytes
 		for op, more := parts.Part(); more && sum <= maxMultiReadBytes; op, more = parts.Part() {
 			sum += statBytes + c.znodeBytes(op, parts.Text())
 			parts.Bool()

@@ -37,7 +37,7 @@ func (p sharedPipe) Write(b []byte) (int, error) {
 
 func (p *testPort) slowReader() slowReader {
 	s, sock := p.site, sharedPipe{p.dial(), make(chan struct{}, 1)}
-	sock.Write(wire.Writer{}.Hello(wire.Hello{Timeout: int32(testTimeout.Milliseconds())}))
+	sock.Write(wire.Writer{}.ConnectRequest(wire.Handshake{Timeout: int32(testTimeout.Milliseconds())}))
 	if _, err := wire.ReadPacket(sock, maxHandshakeBytes); err != nil {
 		s.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func (c slowReader) read(answers int, delay time.Duration) bool {
 		if _, err := io.ReadFull(c.sock, head[:]); err != nil {
 			return false
 		}
-		r := wire.Read(head[:])
+		r := wire.NewReader(head[:])
 		for left := int64(r.Int32() - 4); left > 0; left -= 32 << 10 {
 			io.CopyN(io.Discard, c.sock, min(left, 32<<10))
 			if left > 32<<10 {

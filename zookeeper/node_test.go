@@ -64,8 +64,8 @@ func TestNoSessionSurvivesARestore(t *testing.T) {
 	if err := c.handshake(sock); !errors.Is(err, errExpired) {
 		t.Errorf("the session: %v", err)
 	}
-	if after.has("/later") || after.has("/lock") || after.hello.Seen <= last {
-		t.Errorf("the tree has %v, at zxid %d after %d", after.do(children("/")).Texts(), after.hello.Seen, last)
+	if after.has("/later") || after.has("/lock") || after.hello.LastZxid <= last {
+		t.Errorf("the tree has %v, at zxid %d after %d", after.do(children("/")).Texts(), after.hello.LastZxid, last)
 	}
 }
 
@@ -73,7 +73,7 @@ func TestTheNodeRaisesTheLimitsToTheirBounds(t *testing.T) {
 	testenv.Long(t)
 	n, p := inNode(t, node.App{Quota: 2 * treeShare * maxRequestLimit, ZooKeeperMaxRequest: maxRequestLimit, ZooKeeperMaxSession: maxSessionLimit})
 	c, data := p.connect("/"), randomData(maxRequestLimit-setDataBytes-1)
-	c.hello = wire.Hello{Timeout: 1 << 30}
+	c.hello = wire.Handshake{Timeout: 1 << 30}
 	sock, err := net.Dial("tcp", p.address)
 	if err != nil {
 		t.Fatal(err)

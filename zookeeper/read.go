@@ -20,9 +20,9 @@ func (c *conn) serveRead(req *request) {
 		c.reply(req, req.refusal, nil)
 		return
 	}
-	r := wire.Read(req.Body)
+	r := wire.NewReader(req.Body)
 	resp, code := c.read(req.Op, r)
-	if r.Bad() {
+	if r.Truncated() {
 		code = wire.Malformed
 	}
 	c.reply(req, code, resp)

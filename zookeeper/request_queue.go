@@ -82,7 +82,7 @@ func (c *conn) newRequest(xid int32, op wire.Op, body []byte) *request {
 	case wire.Close:
 		r.Body = nil
 	case wire.Auth:
-		auth := wire.Read(body)
+		auth := wire.NewReader(body)
 		auth.Int32()
 		if scheme = auth.Text(); scheme == "ip" { // each connection has that identity
 			r.Op = wire.Ping
@@ -218,7 +218,7 @@ func (r *request) addsNothing() bool {
 	if r.Op != wire.Multi {
 		return r.Op == wire.Delete || r.Op == wire.Sync || r.Op == wire.Auth
 	}
-	parts := wire.Read(r.Body)
+	parts := wire.NewReader(r.Body)
 	for op, more := parts.Part(); more; op, more = parts.Part() {
 		if op != wire.Delete && op != wire.Check {
 			return false
@@ -238,7 +238,7 @@ func (c *conn) reply(r *request, code wire.Code, body []byte) {
 		body = nil
 	}
 	c.server.latency.add(time.Since(r.arrived))
-	c.push(c.out.Answer(r.xid, c.server.tree.Zxid(), code, body))
+	c.push(c.out.Response(r.xid, c.server.tree.Zxid(), code, body))
 	if code == wire.AuthFailed {
 		c.shutdown()
 	}

@@ -33,7 +33,7 @@ var errNoQuorum = errors.New("this node lost quorum")
 
 // startHandshake submits an item that opens a session, or moves the one that the client names. Once that item is
 // applied, this server has everything that the client can have seen through another server.
-func (c *conn) startHandshake(hello wire.Hello) error {
+func (c *conn) startHandshake(hello wire.Handshake) error {
 	s := c.server
 	c.timeout = min(max(time.Duration(hello.Timeout)*time.Millisecond, minSessionTimeout), s.MaxSession)
 	hello.Timeout = int32(c.timeout.Milliseconds())
@@ -61,7 +61,7 @@ func (c *conn) startHandshake(hello wire.Hello) error {
 		return err
 	}
 	hello.Session = randomID()
-	hello.Seen = 0
+	hello.LastZxid = 0
 	hello.Password = make([]byte, passwordBytes)
 	rand.Read(hello.Password)
 	s.withLock(func() {
@@ -102,11 +102,11 @@ func (c *conn) finishHandshake(code wire.Code) {
 	case code == wire.SessionMoved: // this server had not seen the session's last move
 		c.moveSession()
 		return
-	case code == wire.OK && c.hello.Seen > s.tree.Zxid(): // the store was restored, and the client has seen a later zxid
+	case code == wire.OK && c.hello.LastZxid > s.tree.Zxid(): // the store was restored, and the client has seen a later zxid
 		s.urgent.add(&request{Item: tree.Expire(c.hello.Session)})
 		fallthrough
 	case code != wire.OK:
-		c.push(c.out.Welcome(wire.Hello{Password: make([]byte, passwordBytes), Modern: c.hello.Modern}))
+		c.push(c.out.ConnectResponse(wire.Handshake{Password: make([]byte, passwordBytes), HasReadOnly: c.hello.HasReadOnly}))
 		c.shutdown()
 		return
 	}
@@ -115,7 +115,7 @@ func (c *conn) finishHandshake(code wire.Code) {
 	c.timeout = min(c.timeout, granted) // a lease cannot grow
 	c.hello.Timeout = int32(c.timeout.Milliseconds())
 	c.lease.id, c.lease.ttl = c.session.Lease, ttlFor(granted)
-	c.push(c.out.Welcome(c.hello))
+	c.push(c.out.ConnectResponse(c.hello))
 	close(c.established)
 	c.markActive()
 	c.advance()

@@ -113,9 +113,9 @@ func TestHandshakes(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		for asked, want := range map[int32]int32{-1: 4000, 5500: 5500, 1 << 30: 40000} {
-			c := &client{T: s.T, work: &s.work, hello: wire.Hello{Timeout: asked}}
+			c := &client{T: s.T, work: &s.work, hello: wire.Handshake{Timeout: asked}}
 			c.moveTo(a)
-			if c.hello.Timeout != want || c.hello.Modern {
+			if c.hello.Timeout != want || c.hello.HasReadOnly {
 				s.Errorf("asked for %d ms, got %+v", asked, c.hello)
 			}
 			c.hello.Timeout = 40000
@@ -126,11 +126,11 @@ func TestHandshakes(t *testing.T) {
 		}
 		c := a.connect()
 		c.do(create("/mine", "", ephemeral))
-		stranger := &client{hello: wire.Hello{Session: c.hello.Session, Password: make([]byte, passwordBytes)}}
+		stranger := &client{hello: wire.Handshake{Session: c.hello.Session, Password: make([]byte, passwordBytes)}}
 		if err := stranger.handshake(a.dial()); !errors.Is(err, errExpired) || !c.has("/mine") {
 			s.Errorf("with a wrong password: %v", err)
 		}
-		c.hello.Seen += 1 << 30
+		c.hello.LastZxid += 1 << 30
 		if err := c.handshake(a.dial()); !errors.Is(err, errExpired) || a.connect().has("/mine") {
 			s.Errorf("a client that has seen more than the store has keeps its session: %v", err)
 		}
@@ -227,7 +227,7 @@ func TestMovedSessionGetsMissedEvents(t *testing.T) {
 		a, b := s.port("a"), s.port("b")
 		c, writer := a.connect(), a.connect()
 		c.do(create("/changed", "", persistent), create("/gone", "", persistent), create("/parent", "", persistent), create("/same", "", persistent))
-		seen := c.hello.Seen
+		seen := c.hello.LastZxid
 		c.sock.Close()
 		writer.do(set("/changed", "x"), remove("/gone"), create("/new", "", persistent), create("/parent/x", "", persistent))
 		c.moveTo(b)
@@ -386,7 +386,7 @@ func TestTheRefusalOfSASLHasAToken(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		c := s.port("a").connect()
 		c.send(testRequest{wire.SASL, wire.Writer{}.Text("")})
-		if resp := c.expect(wire.AuthFailed); resp.Bytes() != nil || resp.Bad() {
+		if resp := c.expect(wire.AuthFailed); resp.Bytes() != nil || resp.Truncated() {
 			s.Error("Java cannot read the refusal")
 		}
 	})
@@ -444,7 +444,7 @@ func TestNoQuorumRejectsNewSessions(t *testing.T) {
 	withCluster(t, 1, func(s *testCluster) {
 		a := s.port("a")
 		known := a.connect()
-		closedAfter := func(p *testPort, hello wire.Hello) time.Duration {
+		closedAfter := func(p *testPort, hello wire.Handshake) time.Duration {
 			start := time.Now()
 			if err := (&client{hello: hello}).handshake(p.dial()); err == nil || errors.Is(err, errExpired) {
 				s.Errorf("a node without a majority has answered: %v", err)
@@ -457,7 +457,7 @@ func TestNoQuorumRejectsNewSessions(t *testing.T) {
 			s.Errorf("a client that came before the node knew has waited for %v", took)
 		}
 		for range 5 {
-			if took := closedAfter(a, wire.Hello{Timeout: 30000}) + closedAfter(a, known.hello) + closedAfter(late, known.hello); took > 0 {
+			if took := closedAfter(a, wire.Handshake{Timeout: 30000}) + closedAfter(a, known.hello) + closedAfter(late, known.hello); took > 0 {
 				s.Errorf("newcomers have waited for %v", took)
 			}
 			s.Elapse(10 * time.Second)
@@ -473,7 +473,7 @@ func TestALongSessionIsSafeAtANodeWithALowerBound(t *testing.T) {
 		usual := s.port("usual")
 		s.limits.MaxSession = 3 * time.Minute
 		a, observer := s.port("a"), usual.connect()
-		c := &client{T: s.T, work: &s.work, hello: wire.Hello{Timeout: 1 << 30}}
+		c := &client{T: s.T, work: &s.work, hello: wire.Handshake{Timeout: 1 << 30}}
 		c.moveTo(a)
 		if c.hello.Timeout != 180_000 || !strings.Contains(a.command("conf"), "maxSessionTimeout=180000\n") {
 			s.Fatalf("the timeout is %d ms", c.hello.Timeout)

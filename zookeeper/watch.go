@@ -121,7 +121,7 @@ const noZxid = -1
 
 func (c *conn) sendEvent(event wire.EventType, path string, zxid int64) {
 	const connected = 3 // the state of the session
-	c.push(c.out.Answer(wire.EventXid, zxid, wire.OK, wire.Writer{}.Int32(int32(event)).Int32(connected).Text(path)))
+	c.push(c.out.Response(wire.EventXid, zxid, wire.OK, wire.Writer{}.Int32(int32(event)).Int32(connected).Text(path)))
 }
 
 // watch sets a watch, and reports whether it could.

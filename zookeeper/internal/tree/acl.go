@@ -37,7 +37,7 @@ func internACL(grants []wire.Grant) ACL {
 func (a ACL) encoded() string { return a.handle.Value() }
 
 // Grants returns a copy of the list.
-func (a ACL) Grants() []wire.Grant { return wire.Read([]byte(a.encoded())).Grants() }
+func (a ACL) Grants() []wire.Grant { return wire.NewReader([]byte(a.encoded())).Grants() }
 
 // May reports whether an ACL gives the session one of these rights.
 func (s *Session) May(rights wire.Rights, a ACL) bool {

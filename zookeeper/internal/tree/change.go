@@ -54,7 +54,7 @@ func readChange(op wire.Op, r *wire.Reader) (c change, ok bool) {
 		return c, false
 	}
 	c.data = bytes.Clone(c.data) // or one znode would keep its whole entry in memory
-	return c, !r.Bad()
+	return c, !r.Truncated()
 }
 
 // matchesVersion reports whether the change applies to that version.
@@ -230,7 +230,7 @@ func (s *step) multi(r *wire.Reader) (w wire.Writer, code wire.Code) {
 		}
 		parts = append(parts, c)
 	}
-	if r.Bad() {
+	if r.Truncated() {
 		return nil, wire.Malformed
 	}
 	for i, c := range parts {

@@ -82,9 +82,9 @@ type window struct {
 // are valid until the next call.
 func (w *window) next(parse func(*wire.Reader)) bool {
 	for {
-		r := wire.Read(w.rest)
+		r := wire.NewReader(w.rest)
 		parse(r)
-		if !r.Bad() {
+		if !r.Truncated() {
 			w.rest = r.Rest()
 			return true
 		}

@@ -73,13 +73,13 @@ func (e Entry) Encode() []byte {
 
 // DecodeEntry is the opposite of Encode. The bodies of the items are parts of b.
 func DecodeEntry(b []byte) (Entry, error) {
-	r := wire.Read(b)
+	r := wire.NewReader(b)
 	if err := CheckFormat(r); err != nil {
 		return Entry{}, err
 	}
 	e := Entry{Time: r.Int64(), Limit: r.Int64()}
 	e.Items = wire.List(r, func() Item { return Item{r.Int64(), r.Int64(), wire.Op(r.Int32()), r.Bytes()} })
-	if r.Bad() || len(r.Rest()) > 0 || len(e.Items) > MaxItems {
+	if r.Truncated() || len(r.Rest()) > 0 || len(e.Items) > MaxItems {
 		return Entry{}, ErrCorrupt
 	}
 	return e, nil
@@ -129,7 +129,7 @@ func (t *Tree) Apply(revision int64, e Entry, done func(position int, r Result))
 }
 
 func (s *step) apply(it Item) (wire.Writer, wire.Code) {
-	r := wire.Read(it.Body)
+	r := wire.NewReader(it.Body)
 	switch {
 	case it.Op == OpReap:
 		return nil, s.reap(r.Text())

@@ -141,7 +141,7 @@ func randomLog(seed uint64, entries int) (log []Entry) {
 			case k < 8:
 				it = Open(hello(session), conns[session], r.Int64N(100), ip)
 			case k < 10:
-				it = Move(pick(r, hello(session), hello(session), wire.Hello{}), 0, conns[session], ip)
+				it = Move(pick(r, hello(session), hello(session), wire.Handshake{}), 0, conns[session], ip)
 				if it.Body[3] != 0xff { // it has the password
 					conns[session]++
 				}

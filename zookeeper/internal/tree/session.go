@@ -36,7 +36,7 @@ func (s *Session) Ephemerals() []string { return slices.Sorted(maps.Keys(s.ephem
 func (s *Session) Identities() []wire.Identity { return slices.Clone(s.identities) }
 
 // Open returns the item that begins a session. ip is the client's address.
-func Open(h wire.Hello, conn, lease int64, ip string) Item {
+func Open(h wire.Handshake, conn, lease int64, ip string) Item {
 	return Item{h.Session, conn, OpOpen, wire.Writer{}.Bytes(h.Password).Text(ip).Int64(lease).Int32(h.Timeout)}
 }
 
@@ -45,7 +45,7 @@ func (s *step) openSession(it Item, r *wire.Reader) wire.Code {
 	ip := r.Text()
 	lease := r.Int64()
 	timeout := r.Int32()
-	if r.Bad() || it.Session == 0 || s.session != nil {
+	if r.Truncated() || it.Session == 0 || s.session != nil {
 		return wire.SessionExpired
 	}
 	opened := &Session{ID: it.Session, Lease: lease, Timeout: timeout, password: bytes.Clone(password), ephemerals: map[string]struct{}{}}
@@ -56,7 +56,7 @@ func (s *step) openSession(it Item, r *wire.Reader) wire.Code {
 
 // Move returns the item that transfers a session to another connection. It fails with SessionMoved unless the session
 // is still on the connection former. So a delayed move that its client has abandoned has no effect.
-func Move(h wire.Hello, conn, former int64, ip string) Item {
+func Move(h wire.Handshake, conn, former int64, ip string) Item {
 	return Item{h.Session, conn, OpMove, wire.Writer{}.Bytes(h.Password).Text(ip).Int64(former)}
 }
 
@@ -65,7 +65,7 @@ func (s *step) moveSession(it Item, r *wire.Reader) wire.Code {
 	ip := r.Text()
 	former := r.Int64()
 	switch {
-	case r.Bad() || subtle.ConstantTimeCompare(password, s.session.password) != 1:
+	case r.Truncated() || subtle.ConstantTimeCompare(password, s.session.password) != 1:
 		return wire.SessionExpired
 	case former != s.session.Conn:
 		return wire.SessionMoved

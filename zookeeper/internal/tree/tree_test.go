@@ -49,8 +49,8 @@ func multi(parts ...Item) Item {
 	return item(wire.Multi, w.NoMoreParts())
 }
 
-func hello(session int64) wire.Hello {
-	return wire.Hello{Session: session, Password: []byte("secret"), Timeout: 4000}
+func hello(session int64) wire.Handshake {
+	return wire.Handshake{Session: session, Password: []byte("secret"), Timeout: 4000}
 }
 
 // A bench is a tree with session 1, whose clock is its revision.
@@ -123,7 +123,7 @@ func TestCodes(t *testing.T) {
 		"after the end":                 {[]Item{Expire(1), a}, wire.SessionExpired},
 		"after a move":                  {[]Item{Move(hello(1), 2, 1, ""), a}, wire.SessionMoved},
 		"a move that was overtaken":     {[]Item{Move(hello(1), 2, 1, ""), Move(hello(1), 3, 1, "")}, wire.SessionMoved},
-		"a move with another password":  {[]Item{Move(wire.Hello{Session: 1, Password: []byte("guess")}, 2, 1, "")}, wire.SessionExpired},
+		"a move with another password":  {[]Item{Move(wire.Handshake{Session: 1, Password: []byte("guess")}, 2, 1, "")}, wire.SessionExpired},
 	} {
 		if got := newBench().do(c.items...).Code; got != c.want {
 			t.Errorf("%s: code %d, want %d", name, got, c.want)
@@ -151,7 +151,7 @@ func TestTheEndOfASessionShowsInTheParent(t *testing.T) {
 	if len(end.Events) != 4 || end.Events[0].Path != "/a/n0000000000" || end.EvictedConn != 1 {
 		t.Errorf("the end: %+v", end)
 	}
-	if got := b.do(Open(hello(1), 1, 8, ""), create("/a/n", sequential)); wire.Read(got.Response).Text() != "/a/n0000000002" {
+	if got := b.do(Open(hello(1), 1, 8, ""), create("/a/n", sequential)); wire.NewReader(got.Response).Text() != "/a/n0000000002" {
 		t.Errorf("the next number: %q", got.Response)
 	}
 }

@@ -77,41 +77,41 @@ func (w Writer) Request(xid int32, op Op, body []byte) Writer {
 	return append(w.Int32(int32(8+len(body))).Int32(xid).Int32(int32(op)), body...)
 }
 
-// Answer appends the packet of an answer.
-func (w Writer) Answer(xid int32, zxid int64, code Code, body []byte) Writer {
+// Response appends the packet of an answer.
+func (w Writer) Response(xid int32, zxid int64, code Code, body []byte) Writer {
 	return append(w.Int32(int32(16+len(body))).Int32(xid).Int64(zxid).Int32(int32(code)), body...)
 }
 
-// A Hello is the first packet of a client.
-type Hello struct {
-	Seen     int64 // the last zxid that the client has seen
-	Timeout  int32 // of the session, in milliseconds
-	Session  int64 // 0 asks for a new one
-	Password []byte
-	Modern   bool // the packet ends in the flag "read-only", so the client expects that flag in the answer
+// A Handshake is the first packet of a client.
+type Handshake struct {
+	LastZxid    int64 // the last zxid that the client has seen
+	Timeout     int32 // of the session, in milliseconds
+	Session     int64 // 0 asks for a new one
+	Password    []byte
+	HasReadOnly bool // the packet ends in the flag "read-only", so the client expects that flag in the answer
 }
 
-func (r *Reader) Hello() Hello {
+func (r *Reader) ConnectRequest() Handshake {
 	r.Int32() // the protocol's version has always been 0
-	h := Hello{Seen: r.Int64(), Timeout: r.Int32(), Session: r.Int64(), Password: r.Bytes()}
-	h.Modern = len(r.rest) > 0
+	h := Handshake{LastZxid: r.Int64(), Timeout: r.Int32(), Session: r.Int64(), Password: r.Bytes()}
+	h.HasReadOnly = len(r.rest) > 0
 	return h
 }
 
-// Hello appends the whole packet.
-func (w Writer) Hello(h Hello) Writer {
-	return w.Bytes(Writer{}.Int32(0).Int64(h.Seen).Int32(h.Timeout).Int64(h.Session).Bytes(h.Password).readOnly(h.Modern))
+// ConnectRequest appends the whole packet.
+func (w Writer) ConnectRequest(h Handshake) Writer {
+	return w.Bytes(Writer{}.Int32(0).Int64(h.LastZxid).Int32(h.Timeout).Int64(h.Session).Bytes(h.Password).readOnly(h.HasReadOnly))
 }
 
-// Welcome appends the packet that answers a Hello. A timeout of 0 says that the session has expired.
-func (w Writer) Welcome(h Hello) Writer {
-	return w.Bytes(Writer{}.Int32(0).Int32(h.Timeout).Int64(h.Session).Bytes(h.Password).readOnly(h.Modern))
+// ConnectResponse appends the packet that answers a Hello. A timeout of 0 says that the session has expired.
+func (w Writer) ConnectResponse(h Handshake) Writer {
+	return w.Bytes(Writer{}.Int32(0).Int32(h.Timeout).Int64(h.Session).Bytes(h.Password).readOnly(h.HasReadOnly))
 }
 
-func (r *Reader) Welcome() Hello {
+func (r *Reader) ConnectResponse() Handshake {
 	r.Int32()
-	h := Hello{Timeout: r.Int32(), Session: r.Int64(), Password: r.Bytes()}
-	h.Modern = len(r.rest) > 0
+	h := Handshake{Timeout: r.Int32(), Session: r.Int64(), Password: r.Bytes()}
+	h.HasReadOnly = len(r.rest) > 0
 	return h
 }
 
@@ -136,7 +136,7 @@ func (w Writer) NoMoreParts() Writer { return w.Int32(-1).Bool(true).Int32(-1) }
 // Part reads the beginning of a part. ok is false after the last one.
 func (r *Reader) Part() (op Op, ok bool) {
 	op, last, _ := Op(r.Int32()), r.Bool(), r.Int32()
-	return op, !last && !r.bad
+	return op, !last && !r.truncated
 }
 
 // A Stat describes a znode. Times are in milliseconds since 1970.
@@ -174,8 +174,8 @@ type Identity struct{ Scheme, ID string }
 
 func (w Writer) Identities(list []Identity) Writer {
 	w = w.Int32(int32(len(list)))
-	for _, who := range list {
-		w = w.Text(who.Scheme).Text(who.ID)
+	for _, id := range list {
+		w = w.Text(id.Scheme).Text(id.ID)
 	}
 	return w
 }

@@ -14,15 +14,15 @@ import (
 // A Reader decodes bytes that nobody has checked. It never panics, and never allocates by a length that
 // the bytes claim. After their end it returns zeros, so a caller reads all fields and then asks Bad.
 type Reader struct {
-	rest []byte
-	bad  bool
+	rest      []byte
+	truncated bool
 }
 
-// Read returns a Reader of b.
-func Read(b []byte) *Reader { return &Reader{rest: b} }
+// NewReader returns a Reader of b.
+func NewReader(b []byte) *Reader { return &Reader{rest: b} }
 
-// Bad reports whether a field was cut short.
-func (r *Reader) Bad() bool { return r.bad }
+// Truncated reports whether a field was cut short.
+func (r *Reader) Truncated() bool { return r.truncated }
 
 // Rest returns the bytes that were not read yet.
 func (r *Reader) Rest() []byte { return r.rest }
@@ -30,7 +30,7 @@ func (r *Reader) Rest() []byte { return r.rest }
 // take returns the next n bytes, or nil.
 func (r *Reader) take(n int) []byte {
 	if n < 0 || n > len(r.rest) {
-		r.rest, r.bad = nil, true
+		r.rest, r.truncated = nil, true
 		return nil
 	}
 	b := r.rest[:n:n]
@@ -70,9 +70,9 @@ func (r *Reader) Text() string { return string(r.Bytes()) }
 func (r *Reader) Texts() []string { return List(r, r.Text) }
 
 // List reads a list, and each element by calling one.
-func List[T any](r *Reader, one func() T) (list []T) {
-	for n := r.Int32(); n > 0 && !r.bad; n-- {
-		list = append(list, one())
+func List[T any](r *Reader, readElem func() T) (list []T) {
+	for n := r.Int32(); n > 0 && !r.truncated; n-- {
+		list = append(list, readElem())
 	}
 	return list
 }
@@ -112,25 +112,25 @@ func (w Writer) Texts(list []string) Writer {
 var ErrTooLong = errors.New("the packet is too long")
 
 // ReadLength reads the length that a packet begins with, which may be so many bytes at most.
-func ReadLength(from io.Reader, most int) (int, error) {
+func ReadLength(r io.Reader, limit int) (int, error) {
 	var head [4]byte
-	if _, err := io.ReadFull(from, head[:]); err != nil {
+	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return 0, err
 	}
 	n := int64(binary.BigEndian.Uint32(head[:]))
-	if n > int64(most) {
-		return 0, fmt.Errorf("%w: it has %d bytes, and the limit is %d", ErrTooLong, n, most)
+	if n > int64(limit) {
+		return 0, fmt.Errorf("%w: it has %d bytes, and the limit is %d", ErrTooLong, n, limit)
 	}
 	return int(n), nil
 }
 
 // ReadPacket reads one packet of at most so many bytes.
-func ReadPacket(from io.Reader, most int) ([]byte, error) {
-	n, err := ReadLength(from, most)
+func ReadPacket(r io.Reader, limit int) ([]byte, error) {
+	n, err := ReadLength(r, limit)
 	if err != nil {
 		return nil, err
 	}
 	packet := make([]byte, n)
-	_, err = io.ReadFull(from, packet)
+	_, err = io.ReadFull(r, packet)
 	return packet, err
 }
