@@ -1,6 +1,6 @@
 package wire
 
-// An Op says what a request asks for.
+// An Op is the opcode of a request.
 type Op int32
 
 // The operations of ZooKeeper's clients.
@@ -41,7 +41,7 @@ type Code int32
 
 const (
 	OK              Code = 0
-	SystemError     Code = -1 // here: there is no room. Older clients do not know ZooKeeper's code for a quota
+	SystemError     Code = -1 // here: out of space. Older clients do not know ZooKeeper's code for a quota
 	Skipped         Code = -2 // a part of a multi, behind the one that failed
 	Malformed       Code = -5
 	Unimplemented   Code = -6
@@ -77,12 +77,12 @@ func (w Writer) Request(xid int32, op Op, body []byte) Writer {
 	return append(w.Int32(int32(8+len(body))).Int32(xid).Int32(int32(op)), body...)
 }
 
-// Response appends the packet of an answer.
+// Response appends a response packet.
 func (w Writer) Response(xid int32, zxid int64, code Code, body []byte) Writer {
 	return append(w.Int32(int32(16+len(body))).Int32(xid).Int64(zxid).Int32(int32(code)), body...)
 }
 
-// A Handshake is the first packet of a client.
+// A Handshake holds the fields of ZooKeeper's ConnectRequest and ConnectResponse.
 type Handshake struct {
 	LastZxid    int64 // the last zxid that the client has seen
 	Timeout     int32 // of the session, in milliseconds
@@ -103,7 +103,7 @@ func (w Writer) ConnectRequest(h Handshake) Writer {
 	return w.Bytes(Writer{}.Int32(0).Int64(h.LastZxid).Int32(h.Timeout).Int64(h.Session).Bytes(h.Password).readOnly(h.HasReadOnly))
 }
 
-// ConnectResponse appends the packet that answers a Hello. A timeout of 0 says that the session has expired.
+// ConnectResponse appends the whole packet. A timeout of 0 means that the session has expired.
 func (w Writer) ConnectResponse(h Handshake) Writer {
 	return w.Bytes(Writer{}.Int32(0).Int32(h.Timeout).Int64(h.Session).Bytes(h.Password).readOnly(h.HasReadOnly))
 }

@@ -11,8 +11,8 @@ import (
 	"io"
 )
 
-// A Reader decodes bytes that nobody has checked. It never panics, and never allocates by a length that
-// the bytes claim. After their end it returns zeros, so a caller reads all fields and then asks Bad.
+// A Reader decodes untrusted bytes. It never panics, and never allocates by a length that the input claims. Past the
+// end it returns zeros, so a caller reads all fields and then checks Truncated.
 type Reader struct {
 	rest      []byte
 	truncated bool
@@ -21,7 +21,7 @@ type Reader struct {
 // NewReader returns a Reader of b.
 func NewReader(b []byte) *Reader { return &Reader{rest: b} }
 
-// Truncated reports whether a field was cut short.
+// Truncated reports whether a field was incomplete.
 func (r *Reader) Truncated() bool { return r.truncated }
 
 // Rest returns the bytes that were not read yet.
@@ -57,7 +57,7 @@ func (r *Reader) Int64() int64 {
 	return 0
 }
 
-// Bytes returns a part of the Reader's own bytes. Clients tell "no data" from empty data; the first is nil.
+// Bytes returns a slice of the Reader's input. It is nil for "no data", which clients distinguish from empty data.
 func (r *Reader) Bytes() []byte {
 	if n := r.Int32(); n != -1 {
 		return r.take(int(n))
@@ -69,7 +69,7 @@ func (r *Reader) Text() string { return string(r.Bytes()) }
 
 func (r *Reader) Texts() []string { return List(r, r.Text) }
 
-// List reads a list, and each element by calling one.
+// List reads a length-prefixed list.
 func List[T any](r *Reader, readElem func() T) (list []T) {
 	for n := r.Int32(); n > 0 && !r.truncated; n-- {
 		list = append(list, readElem())
@@ -111,7 +111,7 @@ func (w Writer) Texts(list []string) Writer {
 // ErrTooLong is the error for a packet above the limit.
 var ErrTooLong = errors.New("the packet is too long")
 
-// ReadLength reads the length that a packet begins with, which may be so many bytes at most.
+// ReadLength reads a packet's length prefix, which must not exceed limit.
 func ReadLength(r io.Reader, limit int) (int, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -124,7 +124,7 @@ func ReadLength(r io.Reader, limit int) (int, error) {
 	return int(n), nil
 }
 
-// ReadPacket reads one packet of at most so many bytes.
+// ReadPacket reads one packet of at most limit bytes.
 func ReadPacket(r io.Reader, limit int) ([]byte, error) {
 	n, err := ReadLength(r, limit)
 	if err != nil {
