@@ -11,12 +11,12 @@ import (
 
 // announce tells the neighbours that the addresses are at this device. Otherwise they would send to the former
 // holder for up to a minute. It reports no error: the gate drops a late packet, and another one follows soon.
-func (m *machine) announce(on link) {
+func (m *machine) announce(dev link) {
 	for _, a := range m.addresses {
 		if a.Is4() {
-			sendFrame(m.packets, on.index, [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}, unix.ETH_P_ARP, gratuitousARP(a, on.mac))
+			sendFrame(m.packets, dev.index, [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}, unix.ETH_P_ARP, gratuitousARP(a, dev.mac))
 		} else {
-			sendFrame(m.packets, on.index, [8]byte{0x33, 0x33, 0, 0, 0, 1}, unix.ETH_P_IPV6, neighbourAdvertisement(a, on.mac, on.router))
+			sendFrame(m.packets, dev.index, [8]byte{0x33, 0x33, 0, 0, 0, 1}, unix.ETH_P_IPV6, neighbourAdvertisement(a, dev.mac, dev.router))
 		}
 	}
 }

@@ -18,29 +18,29 @@ var errNodesUnknown = errors.New("its node has not reported in time which addres
 // includes members that are switched off. The node's list includes nodes that have no member.
 //
 // If a list cannot be read, its last result stands. So a client that may not read a list can still hold an address.
-func (l *lookout) readNodes(ctx context.Context) {
-	members, membersErr := l.client.Etcd().MemberList(ctx, clientv3.WithSerializable())
-	running, runningErr := l.client.Advertised(ctx)
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (m *monitor) readNodes(ctx context.Context) {
+	members, membersErr := m.client.Etcd().MemberList(ctx, clientv3.WithSerializable())
+	running, runningErr := m.client.Advertised(ctx)
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if membersErr == nil {
-		l.listed = l.conflictWithMembers(members)
+		m.memberConflict = m.conflictWithMembers(members)
 	}
 	if runningErr == nil {
-		l.advertised = l.conflictWithRunning(running)
+		m.nodeConflict = m.conflictWithRunning(running)
 	}
 	if ctx.Err() == nil {
-		l.nodesRead = true
+		m.nodesRead = true
 	}
 }
 
 // conflictWithMembers skips this machine's member, which may still be listed with a former address.
-func (l *lookout) conflictWithMembers(list *clientv3.MemberListResponse) error {
-	for _, m := range list.Members {
-		isOwn := m.Name != "" && m.Name == l.client.Node()
-		for _, peerURL := range m.PeerURLs {
-			if a := addressIn(peerURL); !isOwn && slices.Contains(l.addresses, a) {
-				return fmt.Errorf("%v is the address of the member %s, which would be cut off; choose a free address, or remove that member if it is permanently gone", a, cmp.Or(m.Name, "that is joining"))
+func (m *monitor) conflictWithMembers(list *clientv3.MemberListResponse) error {
+	for _, member := range list.Members {
+		isOwn := member.Name != "" && member.Name == m.client.Node()
+		for _, peerURL := range member.PeerURLs {
+			if a := addrFromURL(peerURL); !isOwn && slices.Contains(m.addresses, a) {
+				return fmt.Errorf("%v is the address of the member %s, which would be cut off; choose a free address, or remove that member if it is permanently gone", a, cmp.Or(member.Name, "that is joining"))
 			}
 		}
 	}
@@ -48,8 +48,8 @@ func (l *lookout) conflictWithMembers(list *clientv3.MemberListResponse) error {
 }
 
 // conflictWithRunning includes this machine's node, which would be cut off when the address moves away.
-func (l *lookout) conflictWithRunning(names map[string]string) error {
-	for _, a := range l.addresses {
+func (m *monitor) conflictWithRunning(names map[string]string) error {
+	for _, a := range m.addresses {
 		if name, found := names[a.String()]; found {
 			return fmt.Errorf("%v is the address that the node %q advertises, which would be cut off; choose a free address, or correct advertise on that node", a, name)
 		}
@@ -57,8 +57,8 @@ func (l *lookout) conflictWithRunning(names map[string]string) error {
 	return nil
 }
 
-// addressIn returns the zero Addr if the URL has no IP address.
-func addressIn(peerURL string) netip.Addr {
+// addrFromURL returns the zero Addr if the URL has no IP address.
+func addrFromURL(peerURL string) netip.Addr {
 	u, err := url.Parse(peerURL)
 	if err != nil {
 		return netip.Addr{}
@@ -68,28 +68,28 @@ func addressIn(peerURL string) netip.Addr {
 }
 
 // conflict returns an error if a node used one of the addresses at the last look.
-func (l *lookout) conflict() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return cmp.Or(l.advertised, l.listed)
+func (m *monitor) conflict() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return cmp.Or(m.nodeConflict, m.memberConflict)
 }
 
-func (l *lookout) knowsNodes() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.nodesRead
+func (m *monitor) knowsNodes() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.nodesRead
 }
 
 // checkNodes returns an error if a virtual IP is also the real address of a cluster node. It is called before this
 // machine takes the virtual IPs. It reads the nodes' addresses if they are not yet known, and fails if it cannot.
-func (l *lookout) checkNodes(ctx context.Context) error {
-	if !l.knowsNodes() {
-		ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+func (m *monitor) checkNodes(ctx context.Context) error {
+	if !m.knowsNodes() {
+		ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 		defer cancel()
-		l.readNodes(ctx)
+		m.readNodes(ctx)
 	}
-	if !l.knowsNodes() {
+	if !m.knowsNodes() {
 		return errNodesUnknown
 	}
-	return l.conflict()
+	return m.conflict()
 }

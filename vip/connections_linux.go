@@ -13,8 +13,8 @@ import (
 // A socketID is the kernel's struct inet_diag_sockid: two ports, two addresses, a device and a cookie.
 type socketID [48]byte
 
-// ends returns the local and the remote address. A socket of IPv6 may carry IPv4.
-func (id socketID) ends(family byte) (local, remote netip.Addr) {
+// endpoints returns the local and the remote address. A socket of IPv6 may carry IPv4.
+func (id socketID) endpoints(family byte) (local, remote netip.Addr) {
 	if family == unix.AF_INET {
 		return netip.AddrFrom4([4]byte(id[4:])), netip.AddrFrom4([4]byte(id[20:]))
 	}
@@ -67,7 +67,7 @@ func (m *machine) ownConnections(family byte, addresses []netip.Addr) (own []soc
 			return nil, err
 		}
 		id := socketID(socket.Data[4:])
-		if local, remote := id.ends(family); slices.Contains(addresses, local) && slices.Contains(addresses, remote) {
+		if local, remote := id.endpoints(family); slices.Contains(addresses, local) && slices.Contains(addresses, remote) {
 			own = append(own, id)
 		}
 	}

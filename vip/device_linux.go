@@ -18,32 +18,32 @@ const loopback = "lo"
 
 // A link is the state of a device. It differs from an earlier one if neighbours may have forgotten the machine.
 type link struct {
-	index    uint32
-	ethernet bool
-	mac      [6]byte
-	up       bool
-	changes  uint32 // of the carrier
-	ipv6     bool   // IPv6 is on
-	router   bool   // the device forwards IPv6
+	index          uint32
+	ethernet       bool
+	mac            [6]byte
+	up             bool
+	carrierChanges uint32 // of the carrier
+	ipv6           bool   // IPv6 is on
+	router         bool   // the device forwards IPv6
 }
 
-// link returns the state of the device, and an error unless it can send. It asks by name, since a network
+// getLink returns the state of the device, and an error unless it can send. It asks by name, since a network
 // manager may make the device anew.
-func (m *machine) link(device string) (l link, err error) {
-	answer, err := m.ask(unix.RTM_GETLINK, 0, make([]byte, unix.SizeofIfInfomsg), text(unix.IFLA_IFNAME, device))
+func (m *machine) getLink(device string) (l link, err error) {
+	resp, err := m.routeRequest(unix.RTM_GETLINK, 0, make([]byte, unix.SizeofIfInfomsg), stringAttr(unix.IFLA_IFNAME, device))
 	if errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ERANGE) {
 		return l, fmt.Errorf("this machine has no device %s", device)
 	} else if err != nil {
 		return l, fmt.Errorf("inspect %s: %w", device, err)
 	}
-	head, all := answer[0].Data, attributes(answer[0].Data[unix.SizeofIfInfomsg:])
+	head, all := resp[0].Data, parseAttrs(resp[0].Data[unix.SizeofIfInfomsg:])
 	l.ethernet, l.index = binary.NativeEndian.Uint16(head[2:]) == unix.ARPHRD_ETHER, binary.NativeEndian.Uint32(head[4:])
 	copy(l.mac[:], all[unix.IFLA_ADDRESS])
 	if changes := all[unix.IFLA_CARRIER_CHANGES]; len(changes) == 4 {
-		l.changes = binary.NativeEndian.Uint32(changes)
+		l.carrierChanges = binary.NativeEndian.Uint32(changes)
 	}
 	const forwarding, disableIPv6 = 0, 26 // DEVCONF_*: places in a list of numbers
-	if settings := attributes(attributes(all[unix.IFLA_AF_SPEC])[unix.AF_INET6])[unix.IFLA_INET6_CONF]; len(settings) > 4*disableIPv6 {
+	if settings := parseAttrs(parseAttrs(all[unix.IFLA_AF_SPEC])[unix.AF_INET6])[unix.IFLA_INET6_CONF]; len(settings) > 4*disableIPv6 {
 		l.ipv6 = binary.NativeEndian.Uint32(settings[4*disableIPv6:]) == 0
 		l.router = binary.NativeEndian.Uint32(settings[4*forwarding:]) != 0
 	}
@@ -60,26 +60,26 @@ func linkHeader(index, flags uint32) []byte {
 	return slices.Concat(make([]byte, 4), hostOrder(index), hostOrder(flags), hostOrder(flags))
 }
 
-// nameOf returns the name of the device with that index.
-func (m *machine) nameOf(index uint32) string {
-	answer, err := m.ask(unix.RTM_GETLINK, 0, linkHeader(index, 0))
+// deviceName returns the name of the device with that index.
+func (m *machine) deviceName(index uint32) string {
+	resp, err := m.routeRequest(unix.RTM_GETLINK, 0, linkHeader(index, 0))
 	if err != nil {
 		return fmt.Sprint("if", index)
 	}
-	return unix.ByteSliceToString(attributes(answer[0].Data[unix.SizeofIfInfomsg:])[unix.IFLA_IFNAME])
+	return unix.ByteSliceToString(parseAttrs(resp[0].Data[unix.SizeofIfInfomsg:])[unix.IFLA_IFNAME])
 }
 
-// raiseLoopback sets the loopback device up, which carries the renewals of the gate. In a new network namespace it
+// setLoopbackUp sets the loopback device up, which carries the renewals of the gate. In a new network namespace it
 // is down.
-func (m *machine) raiseLoopback() error {
-	if _, err := m.ask(unix.RTM_SETLINK, netlink.Acknowledge, linkHeader(loopbackIndex, unix.IFF_UP)); err != nil {
+func (m *machine) setLoopbackUp() error {
+	if _, err := m.routeRequest(unix.RTM_SETLINK, netlink.Acknowledge, linkHeader(loopbackIndex, unix.IFF_UP)); err != nil {
 		return fmt.Errorf("set %s up: %w", loopback, err)
 	}
 	return nil
 }
 
-// assigned is an address on a device.
-type assigned struct {
+// deviceAddr is an address on a device.
+type deviceAddr struct {
 	netip.Prefix
 	index    uint32
 	lifetime time.Duration
@@ -87,16 +87,16 @@ type assigned struct {
 
 // isVirtual reports whether this package may have put the address there. Those of a network's configuration
 // last much longer, also if they come from DHCP.
-func (a assigned) isVirtual() bool { return a.lifetime <= hostaddr.VirtualLifetime }
+func (a deviceAddr) isVirtual() bool { return a.lifetime <= hostaddr.VirtualLifetime }
 
-// assigned returns the addresses of all devices. With an error, the list may lack some.
+// stableAddresses returns the addresses of all devices. With an error, the list may lack some.
 //
 // The kernel sends a long list in parts, and skips an address if an earlier one is removed between two parts. It
 // flags such a list, but not if the skipped address was the last of its family. So two lists in a row must agree.
-func (m *machine) assigned() ([]assigned, error) {
+func (m *machine) stableAddresses() ([]deviceAddr, error) {
 	const tries = 20
-	same := func(a, b assigned) bool { return a.Prefix == b.Prefix && a.index == b.index }
-	var before []assigned
+	same := func(a, b deviceAddr) bool { return a.Prefix == b.Prefix && a.index == b.index }
+	var before []deviceAddr
 	for try := range tries {
 		list, interrupted, err := m.listAddresses()
 		if err != nil {
@@ -108,78 +108,78 @@ func (m *machine) assigned() ([]assigned, error) {
 		}
 		before = list
 	}
-	return before, errUnsteady
+	return before, errUnstableList
 }
 
-var errUnsteady = errors.New("the addresses of this machine change faster than they can be listed")
+var errUnstableList = errors.New("the addresses of this machine change faster than they can be listed")
 
-func (m *machine) listAddresses() (list []assigned, interrupted bool, err error) {
-	answer, err := m.ask(unix.RTM_GETADDR, netlink.Dump, make([]byte, unix.SizeofIfAddrmsg))
-	for _, msg := range answer {
+func (m *machine) listAddresses() (list []deviceAddr, interrupted bool, err error) {
+	resp, err := m.routeRequest(unix.RTM_GETADDR, netlink.Dump, make([]byte, unix.SizeofIfAddrmsg))
+	for _, msg := range resp {
 		interrupted = interrupted || msg.Header.Flags&netlink.DumpInterrupted != 0
-		all := attributes(msg.Data[unix.SizeofIfAddrmsg:])
+		all := parseAttrs(msg.Data[unix.SizeofIfAddrmsg:])
 		local := all[unix.IFA_LOCAL]
 		if local == nil {
 			local = all[unix.IFA_ADDRESS]
 		}
 		if a, ok := netip.AddrFromSlice(local); ok && len(all[unix.IFA_CACHEINFO]) == unix.SizeofIfaCacheinfo {
 			seconds := binary.NativeEndian.Uint32(all[unix.IFA_CACHEINFO][4:])
-			list = append(list, assigned{netip.PrefixFrom(a, int(msg.Data[1])), binary.NativeEndian.Uint32(msg.Data[4:]), time.Duration(seconds) * time.Second})
+			list = append(list, deviceAddr{netip.PrefixFrom(a, int(msg.Data[1])), binary.NativeEndian.Uint32(msg.Data[4:]), time.Duration(seconds) * time.Second})
 		}
 	}
 	return list, interrupted, err
 }
 
-// put puts the addresses on the device, and reports whether one was missing. Those that are there keep their
+// addAddresses puts the addresses on the device, and reports whether one was missing. Those that are there keep their
 // lifetime, unless prolong is set.
-func (m *machine) put(at placement, on link, lifetime time.Duration, prolong bool) (added bool, err error) {
-	for _, p := range at.prefixes {
-		a := assigned{p, on.index, lifetime}
-		err := m.change(unix.RTM_NEWADDR, netlink.Create|netlink.Excl, a)
+func (m *machine) addAddresses(place placement, dev link, lifetime time.Duration, refresh bool) (added bool, err error) {
+	for _, p := range place.prefixes {
+		a := deviceAddr{p, dev.index, lifetime}
+		err := m.modifyAddress(unix.RTM_NEWADDR, netlink.Create|netlink.Excl, a)
 		if err == nil {
 			added = true
-			err = m.keepSecondaries(a)
+			err = m.promoteSecondaries(a)
 		} else if errors.Is(err, unix.EEXIST) {
-			if err = nil; prolong {
-				err = m.change(unix.RTM_NEWADDR, netlink.Create|netlink.Replace, a)
+			if err = nil; refresh {
+				err = m.modifyAddress(unix.RTM_NEWADDR, netlink.Create|netlink.Replace, a)
 			}
 		}
 		if err != nil {
-			return added, fmt.Errorf("add %v to %s: %w", p, at.device, err)
+			return added, fmt.Errorf("add %v to %s: %w", p, place.device, err)
 		}
 	}
 	return added, nil
 }
 
-// keepSecondaries sets promote_secondaries on the device, if a is an IPv4 address with a subnet. An own address that
+// promoteSecondaries sets promote_secondaries on the device, if a is an IPv4 address with a subnet. An own address that
 // the device gets later in that subnet is a secondary of a. Without the setting the kernel would remove it with a,
 // also when a expires after this process was killed.
-func (m *machine) keepSecondaries(a assigned) error {
+func (m *machine) promoteSecondaries(a deviceAddr) error {
 	if a.Addr().Is6() || a.IsSingleIP() {
 		return nil
 	}
 	const promoteSecondaries = 20 // IPV4_DEVCONF_PROMOTE_SECONDARIES
-	_, err := m.ask(unix.RTM_SETLINK, netlink.Acknowledge, linkHeader(a.index, 0),
+	_, err := m.routeRequest(unix.RTM_SETLINK, netlink.Acknowledge, linkHeader(a.index, 0),
 		nested(unix.IFLA_AF_SPEC, nested(unix.AF_INET, nested(unix.IFLA_INET_CONF, attr(promoteSecondaries, hostOrder(1))))))
 	return err
 }
 
-// narrow replaces an address that has a subnet by the address alone. IPv4 lets a device have both for a moment, so
+// narrowToHost replaces an address that has a subnet by the address alone. IPv4 lets a device have both for a moment, so
 // no packet is lost. With IPv6 the next put adds the new one.
-func (m *machine) narrow(wide assigned) error {
+func (m *machine) narrowToHost(wide deviceAddr) error {
 	if wide.Addr().Is4() {
-		if err := m.change(unix.RTM_NEWADDR, netlink.Create|netlink.Replace, assigned{alone(wide.Addr()), wide.index, wide.lifetime}); err != nil {
+		if err := m.modifyAddress(unix.RTM_NEWADDR, netlink.Create|netlink.Replace, deviceAddr{hostPrefix(wide.Addr()), wide.index, wide.lifetime}); err != nil {
 			return fmt.Errorf("replace %v: %w", wide.Prefix, err)
 		}
 	}
-	return m.takeOff(wide)
+	return m.deleteAddress(wide)
 }
 
-// takeOff removes one address, unless it is gone already.
-func (m *machine) takeOff(a assigned) error {
-	err := m.keepSecondaries(a) // somebody may have changed the setting since put
+// deleteAddress removes one address, unless it is gone already.
+func (m *machine) deleteAddress(a deviceAddr) error {
+	err := m.promoteSecondaries(a) // somebody may have changed the setting since put
 	if err == nil {
-		err = m.change(unix.RTM_DELADDR, 0, a)
+		err = m.modifyAddress(unix.RTM_DELADDR, 0, a)
 	}
 	gone := errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.ENODEV)
 	if err != nil && !gone {
@@ -188,19 +188,19 @@ func (m *machine) takeOff(a assigned) error {
 	return nil
 }
 
-// remove takes these virtual addresses off all devices. It returns nil only if they are known to be gone.
-func (m *machine) remove(addresses []netip.Addr) error {
-	all, err := m.assigned()
+// removeAddresses takes these virtual addresses off all devices. It returns nil only if they are known to be gone.
+func (m *machine) removeAddresses(addresses []netip.Addr) error {
+	all, err := m.stableAddresses()
 	for _, a := range all {
 		if !a.isVirtual() || !slices.Contains(addresses, a.Addr()) {
 			continue
 		}
-		err = errors.Join(err, m.takeOff(a))
+		err = errors.Join(err, m.deleteAddress(a))
 	}
 	return err
 }
 
-func (m *machine) change(request netlink.HeaderType, flags netlink.HeaderFlags, a assigned) error {
+func (m *machine) modifyAddress(request netlink.HeaderType, flags netlink.HeaderFlags, a deviceAddr) error {
 	valid := uint32(a.lifetime / time.Second)
 	family, preferred, options := byte(unix.AF_INET), valid, byte(0)
 	if a.Addr().Is6() {
@@ -213,10 +213,10 @@ func (m *machine) change(request netlink.HeaderType, flags netlink.HeaderFlags, 
 	times := make([]byte, unix.SizeofIfaCacheinfo)
 	binary.NativeEndian.PutUint32(times, preferred)
 	binary.NativeEndian.PutUint32(times[4:], valid)
-	_, err := m.ask(request, flags|netlink.Acknowledge, head, attr(unix.IFA_LOCAL, a.Addr().AsSlice()), attr(unix.IFA_ADDRESS, a.Addr().AsSlice()), attr(unix.IFA_CACHEINFO, times))
+	_, err := m.routeRequest(request, flags|netlink.Acknowledge, head, attr(unix.IFA_LOCAL, a.Addr().AsSlice()), attr(unix.IFA_ADDRESS, a.Addr().AsSlice()), attr(unix.IFA_CACHEINFO, times))
 	return err
 }
 
-func (m *machine) ask(request netlink.HeaderType, flags netlink.HeaderFlags, parts ...[]byte) ([]netlink.Message, error) {
+func (m *machine) routeRequest(request netlink.HeaderType, flags netlink.HeaderFlags, parts ...[]byte) ([]netlink.Message, error) {
 	return m.route.Execute(message(request, flags, parts...))
 }

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	renewMost  = 500 * time.Millisecond // the longest time between two renewals of the firewall rules; see holder
-	linkSettle = time.Second            // how long a changed link must be stable before taking the virtual IPs
+	maxRenewInterval = 500 * time.Millisecond // the longest time between two renewals of the firewall rules; see holder
+	linkSettleDelay  = time.Second            // how long a changed link must be stable before taking the virtual IPs
 )
 
 // A holder is the state of one call of Hold. It campaigns in an election among the machines that may take the virtual
@@ -26,14 +26,14 @@ const (
 type holder struct {
 	Options
 	machine *machine       // changes the addresses and the gate in the kernel
-	lookout *lookout       // watches the cluster, and reports problems to the node
+	monitor *monitor       // watches the cluster, and reports problems to the node
 	resets  sync.WaitGroup // tracks the goroutine that resets local connections to the addresses after a term
 
 	// Only the health check uses these fields. Checks never overlap, so the fields need no lock.
-	seen    link      // the network device's state at the last check
-	changed time.Time // when seen last changed
-	failure string    // why the last check failed; empty if it passed
-	routes  routeCheck
+	lastLink      link      // the network device's state at the last check
+	linkChangedAt time.Time // when seen last changed
+	failure       string    // why the last check failed; empty if it passed
+	routes        routeCheck
 }
 
 // hold implements Hold, after the options have been checked.
@@ -43,35 +43,35 @@ func hold(ctx context.Context, c *recipes.Client, name string, o Options) error 
 		return err
 	}
 	defer m.close()
-	h := &holder{Options: o, machine: m, lookout: &lookout{client: c, name: name, addresses: m.addresses}}
+	h := &holder{Options: o, machine: m, monitor: &monitor{client: c, name: name, addresses: m.addresses}}
 	defer h.resets.Wait()
 	h.Logger = o.Logger.With("name", name, "addresses", o.Addresses)
-	if m.named != "" {
-		h.Logger = h.Logger.With("device", m.named)
+	if m.fixedDevice != "" {
+		h.Logger = h.Logger.With("device", m.fixedDevice)
 	}
-	looking, stop := context.WithCancel(ctx)
+	monitorCtx, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	running.Go(func() { h.lookout.run(looking) })
+	running.Go(func() { h.monitor.run(monitorCtx) })
 
 	var value []string
 	for _, p := range o.Addresses {
 		value = append(value, p.Addr().String())
 	}
-	e := c.Election(name, recipes.ElectionOptions{TTL: o.TTL, ExactTTL: true, Priority: o.Priority, Health: h.health})
+	e := c.Election(name, recipes.ElectionOptions{TTL: o.TTL, ExactTTL: true, Priority: o.Priority, Health: h.checkHealth})
 	return e.Run(ctx, strings.Join(value, " "), func(ctx context.Context, l *recipes.Leadership) error {
 		err := h.lead(ctx, l)
-		h.lookout.setEnded(err)
+		h.monitor.setTermErr(err)
 		return err
 	})
 }
 
-// health checks whether this machine may be a candidate for the virtual IPs. It checks the network, and then calls
+// checkHealth checks whether this machine may be a candidate for the virtual IPs. It checks the network, and then calls
 // Options.Health. If consecutive checks fail for the same reason, only the first failure is logged.
-func (h *holder) health(ctx context.Context) error {
+func (h *holder) checkHealth(ctx context.Context) error {
 	failure := ""
-	err := h.fit()
+	err := h.checkNetwork()
 	if err != nil {
 		failure = err.Error()
 	} else if h.Health != nil {
@@ -87,7 +87,7 @@ func (h *holder) health(ctx context.Context) error {
 		return err
 	}
 	h.failure = failure
-	h.lookout.setUnfit(err)
+	h.monitor.setHealthErr(err)
 	if errors.Is(err, ErrDevice) {
 		h.Logger.Warn("this machine waits for a device for the virtual IP", "why", reasonOf(err))
 	} else if err != nil {
@@ -98,22 +98,22 @@ func (h *holder) health(ctx context.Context) error {
 	return err
 }
 
-// fit returns nil if the network is ready for this machine to take the virtual IPs. After a change of the network
-// device's link, fit fails for the duration linkSettle, because the network switch may not forward packets yet.
-func (h *holder) fit() error {
-	if err := cmp.Or(h.machine.survey(), h.lookout.conflict()); err != nil {
+// checkNetwork returns nil if the network is ready for this machine to take the virtual IPs. After a change of the network
+// device's link, fit fails for the duration linkSettleDelay, because the network switch may not forward packets yet.
+func (h *holder) checkNetwork() error {
+	if err := cmp.Or(h.machine.updatePlacement(), h.monitor.conflict()); err != nil {
 		return err
 	}
 	device := h.machine.placement().device
-	now, err := h.machine.link(device)
-	if h.seen != (link{}) && now != h.seen {
-		h.changed = time.Now()
+	now, err := h.machine.getLink(device)
+	if h.lastLink != (link{}) && now != h.lastLink {
+		h.linkChangedAt = time.Now()
 	}
-	h.seen = now
+	h.lastLink = now
 	switch {
 	case err != nil:
 		return err
-	case time.Since(h.changed) < linkSettle:
+	case time.Since(h.linkChangedAt) < linkSettleDelay:
 		return fmt.Errorf("the link of %s has only just come back", device)
 	}
 	return h.routes.run(h.machine, device, now.index)
@@ -123,7 +123,7 @@ func (h *holder) fit() error {
 // that time. Election.Run resigns only after this method has returned. So this machine has stopped answering for the
 // addresses before the next leader takes them.
 func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
-	if err := h.lookout.checkNodes(ctx); err != nil {
+	if err := h.monitor.checkNodes(ctx); err != nil {
 		// checkNodes fails if a virtual IP is also the real address of a node. The next health check logs such a
 		// conflict, so it is not logged here.
 		return err
@@ -132,10 +132,10 @@ func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 	t := &term{machine: h.machine}
 	if err := t.renew(l); err != nil {
 		h.Logger.Warn("this machine cannot acquire the virtual IP", "why", err)
-		return errors.Join(err, t.end())
+		return errors.Join(err, t.release())
 	}
 	h.Logger.Info("this machine acquired the virtual IP", "fence", l.Fence())
-	h.lookout.holds.Store(true)
+	h.monitor.holds.Store(true)
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	var result error
@@ -144,10 +144,10 @@ func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 		defer close(returned)
 		result = h.While(ctx, leadership{l})
 	}()
-	why := h.keep(t, l, returned)
-	stop(cmp.Or(why, errReturned))
-	err := t.end()
-	h.lookout.holds.Store(false)
+	cause := h.renewLoop(t, l, returned)
+	stop(cmp.Or(cause, errReturned))
+	err := t.release()
+	h.monitor.holds.Store(false)
 	h.resets.Go(func() { // in the background, because listing all connections would delay the next holder
 		if err := h.machine.resetOwnConnections(h.machine.addresses); err != nil {
 			h.Logger.Warn("this machine's own connections to the virtual IP may hang", "why", err)
@@ -155,8 +155,8 @@ func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 	})
 	h.Logger.Info("this machine released the virtual IP", "why", errors.Join(context.Cause(ctx), err))
 	<-returned
-	if why != nil && !errors.Is(result, recipes.ErrStandDown) {
-		result = why
+	if cause != nil && !errors.Is(result, recipes.ErrStandDown) {
+		result = cause
 	}
 	return errors.Join(result, err)
 }
@@ -167,19 +167,19 @@ var errReturned = errors.New("its callback has returned")
 // callback cannot resign while the addresses are still assigned to this machine.
 type leadership struct{ Term }
 
-// keep repeatedly renews the virtual IPs and their firewall rules while this machine leads. It returns an error if the
+// renewLoop repeatedly renews the virtual IPs and their firewall rules while this machine leads. It returns an error if the
 // lease is lost or a renewal fails. It returns nil once Options.While has ended, which the channel "returned" signals.
-func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) error {
-	longest := min(h.TTL/5, renewMost)
+func (h *holder) renewLoop(t *term, l *recipes.Leadership, returned <-chan struct{}) error {
+	interval := min(h.TTL/5, maxRenewInterval)
 	for renewed := time.Now(); ; {
 		select {
 		case <-returned:
 			return nil
 		case <-l.Lost():
 			return l.Err()
-		case <-time.After(min(untilNewDeadline(h.TTL, time.Until(t.until)), longest)):
+		case <-time.After(min(deadlinePollDelay(h.TTL, time.Until(t.deadline)), interval)):
 		}
-		if l.Deadline().Equal(t.until) && time.Since(renewed) < longest {
+		if l.Deadline().Equal(t.deadline) && time.Since(renewed) < interval {
 			continue
 		}
 		renewed = time.Now()
@@ -189,12 +189,12 @@ func (h *holder) keep(t *term, l *recipes.Leadership, returned <-chan struct{}) 
 	}
 }
 
-// untilNewDeadline returns how long to wait before reading the lease's deadline again. The parameter "left" is the time
+// deadlinePollDelay returns how long to wait before reading the lease's deadline again. The parameter "left" is the time
 // until the current deadline, at which the gate (a group of firewall rules) blocks the virtual IPs.
 //
 // A renewal moves the deadline when about two thirds of the TTL are left. So the caller sleeps until that moment, and
 // then polls quickly. The aim is to pass the new deadline to the gate without delay. If the process stalled before
 // passing it on, the gate would close at the old, earlier deadline.
-func untilNewDeadline(ttl, left time.Duration) time.Duration {
+func deadlinePollDelay(ttl, left time.Duration) time.Duration {
 	return max(left-ttl/3*2, ttl/50)
 }

@@ -24,7 +24,7 @@ import (
 // Whatever befalls the holder, the client reaches the other machine, and the two never answer the same ping.
 func TestNeverTwoHolders(t *testing.T) {
 	testenv.Long(t)
-	s, n := newSite(t, 2), nodetest.New(t)
+	s, n := newTestLAN(t, 2), nodetest.New(t)
 	const ttl = recipes.MinTTL // with less, a busy machine would move the addresses by itself
 	cmds := []*exec.Cmd{s.start(0, n, ttl), s.start(1, n, ttl)}
 	signal := func(sig syscall.Signal) func(int) { return func(i int) { check(cmds[i].Process.Signal(sig)) } }
@@ -55,7 +55,7 @@ func TestNeverTwoHolders(t *testing.T) {
 
 // A child keeps the sockets of its parent from its fork to its exec. That must not look like another holder.
 func TestSocketOfAnEarlierCall(t *testing.T) {
-	s := newSite(t, 1)
+	s := newTestLAN(t, 1)
 	earlier := must(s.open(0, "web", both, ""))
 	defer time.AfterFunc(50*time.Millisecond, earlier.close).Stop()
 	if _, err := s.open(0, "web", both, ""); err != nil {
@@ -64,17 +64,17 @@ func TestSocketOfAnEarlierCall(t *testing.T) {
 }
 
 // hold runs Hold on machine 0, in this process. No other call can use the machine until it has returned.
-func (s *site) hold(ctx context.Context, source recipes.Source, o Options) (err error) {
+func (s *testLAN) hold(ctx context.Context, source recipes.Source, o Options) (err error) {
 	s.Machines[0].Do(func() { err = Hold(ctx, source, "web", o) })
 	return err
 }
 
 // While runs with the addresses, and keeps them after its context has ended. They go before the claim does.
 func TestWhile(t *testing.T) {
-	s := newSite(t, 1)
+	s := newTestLAN(t, 1)
 	look := must(s.open(0, "look", []netip.Prefix{netip.MustParsePrefix("10.98.0.99/24")}, ""))
 	has := func() bool {
-		return slices.ContainsFunc(must(look.assigned()), func(a assigned) bool { return a.Addr() == ipv4 || a.Addr() == ipv6 })
+		return slices.ContainsFunc(must(look.stableAddresses()), func(a deviceAddr) bool { return a.Addr() == ipv4 || a.Addr() == ipv6 })
 	}
 	n := nodetest.New(t)
 	released := false
@@ -100,14 +100,14 @@ func TestWhile(t *testing.T) {
 		}
 		return recipes.ErrStandDown
 	}})
-	look.gate.table = tableOf("web")
-	if left := must(look.gate.guarded()); err != nil || !released || len(left) > 0 {
+	look.gate.table = tableName("web")
+	if left := must(look.gate.guardedAddresses()); err != nil || !released || len(left) > 0 {
 		t.Errorf("Hold returns %v; it has resigned: %v; its gate has %v", err, released, left)
 	}
 }
 
 func TestRefusals(t *testing.T) {
-	s, n := newSite(t, 1), nodetest.New(t)
+	s, n := newTestLAN(t, 1), nodetest.New(t)
 	check(s.Plug(0, 1))
 	s.ip(0, "address add 10.97.0.1/24 dev lan1", "address add 10.98.0.50/24 dev lan0 valid_lft 600 preferred_lft 600")
 	must(s.open(0, "other", []netip.Prefix{netip.MustParsePrefix("10.98.0.99/24")}, ""))

@@ -36,11 +36,11 @@ func background(f func(context.Context)) (stop func()) {
 	return func() { cancel(); <-done }
 }
 
-// lookOut returns a lookout for the name web. shows lets virtual time pass, and then demands a problem with all
+// startMonitor returns a lookout for the name web. shows lets virtual time pass, and then demands a problem with all
 // these texts, or none.
-func lookOut(t *testing.T, v *nodetest.VirtualNode) (l *lookout, shows func(time.Duration, ...string)) {
+func startMonitor(t *testing.T, v *nodetest.VirtualNode) (l *monitor, shows func(time.Duration, ...string)) {
 	meter := &observe.Meter{}
-	l = &lookout{client: v.Process("box", recipes.Options{Meter: meter}).Recipes(), name: "web", addresses: []netip.Addr{ipv4, ipv6}}
+	l = &monitor{client: v.Process("box", recipes.Options{Meter: meter}).Recipes(), name: "web", addresses: []netip.Addr{ipv4, ipv6}}
 	return l, func(after time.Duration, texts ...string) {
 		t.Helper()
 		v.Elapse(after)
@@ -58,8 +58,8 @@ func lookOut(t *testing.T, v *nodetest.VirtualNode) (l *lookout, shows func(time
 
 func TestNoHolder(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
-		l, shows := lookOut(t, v)
-		l.setUnfit(deviceError("no device is known", "DHCP is late"))
+		l, shows := startMonitor(t, v)
+		l.setHealthErr(deviceError("no device is known", "DHCP is late"))
 		stop := background(l.run)
 		defer stop()
 		shows(19 * time.Second)
@@ -76,8 +76,8 @@ func TestNoHolder(t *testing.T) {
 		shows(15*time.Second, "vip-no-holder")
 
 		// Leaders that fail at once are no holders.
-		l.setUnfit(nil)
-		l.setEnded(errors.New("the disk refuses writes"))
+		l.setHealthErr(nil)
+		l.setTermErr(errors.New("the disk refuses writes"))
 		for range 10 {
 			brief := must(v.Recipes().Election("web").Campaign(t.Context(), ""))
 			shows(900*time.Millisecond, "vip-no-holder")
@@ -94,7 +94,7 @@ func TestTwoNames(t *testing.T) {
 		lead := func(name, value string, virtual bool) *recipes.Leadership {
 			return must(v.Recipes().Election(name, recipes.ElectionOptions{ExactTTL: virtual}).Campaign(t.Context(), value))
 		}
-		l, shows := lookOut(t, v)
+		l, shows := startMonitor(t, v)
 		lead("web", "10.98.0.100 fd98::100", true)
 		lead("db", "10.98.0.10 fd98::1000", true)
 		lead("ordinary", "10.98.0.100", false)
@@ -102,20 +102,20 @@ func TestTwoNames(t *testing.T) {
 		defer background(l.run)()
 		shows(10 * time.Second)
 		second := lead("www", "10.98.0.7 fd98::100", true)
-		shows(namesEvery, "vip-two-names", "fd98::100", "web and www")
-		shows(lookEvery, "vip-two-names")
+		shows(duplicateScanInterval, "vip-two-names", "fd98::100", "web and www")
+		shows(pollInterval, "vip-two-names")
 		check(second.Resign(t.Context()))
-		shows(lookEvery)
+		shows(pollInterval)
 	})
 }
 
-// listed adds a member at the address to the real list. A real member would be dialled, from outside the namespaces.
-type listed struct {
+// extraMemberCluster adds a member at the address to the real list. A real member would be dialled, from outside the namespaces.
+type extraMemberCluster struct {
 	clientv3.Cluster
 	name atomic.Value
 }
 
-func (l *listed) MemberList(ctx context.Context, opts ...clientv3.OpOption) (*clientv3.MemberListResponse, error) {
+func (l *extraMemberCluster) MemberList(ctx context.Context, opts ...clientv3.OpOption) (*clientv3.MemberListResponse, error) {
 	<-time.After(200 * time.Millisecond) // the election is won first
 	list, err := l.Cluster.MemberList(ctx, opts...)
 	if err == nil {
@@ -127,8 +127,8 @@ func (l *listed) MemberList(ctx context.Context, opts ...clientv3.OpOption) (*cl
 // Hold leaves another member's address alone, says why, and takes it once that member is no longer listed with it.
 func TestAddressOfAMember(t *testing.T) {
 	testenv.Long(t)
-	s, n := newSite(t, 1), nodetest.New(t)
-	members := &listed{Cluster: n.Etcd().Cluster}
+	s, n := newTestLAN(t, 1), nodetest.New(t)
+	members := &extraMemberCluster{Cluster: n.Etcd().Cluster}
 	members.name.Store("box2")
 	etcd := clientv3.NewCtxClient(t.Context())
 	etcd.KV = n.Etcd().KV
@@ -167,7 +167,7 @@ func TestAdvertisedAddress(t *testing.T) {
 	eventually(t, "the third node is served", func() bool { return served.Status().ServedBy != "" })
 	for _, c := range []*recipes.Client{served.Recipes(), m.Node(0).Recipes(), dialled} {
 		try := func(address string) error {
-			l := &lookout{client: c, addresses: []netip.Addr{ipv6, netip.MustParseAddr(address)}}
+			l := &monitor{client: c, addresses: []netip.Addr{ipv6, netip.MustParseAddr(address)}}
 			return l.checkNodes(t.Context())
 		}
 		eventually(t, "the address is refused", func() bool { return strings.Contains(fmt.Sprint(try(address)), `"third" advertises`) })
@@ -179,7 +179,7 @@ func TestAdvertisedAddress(t *testing.T) {
 func TestListOfNodesIsLate(t *testing.T) {
 	nodetest.Virtual(t, 1, func(t *testing.T, v *nodetest.VirtualNode) {
 		late := true
-		l := &lookout{client: v.Process("box", recipes.Options{Advertised: func(ctx context.Context) (map[string]string, error) {
+		l := &monitor{client: v.Process("box", recipes.Options{Advertised: func(ctx context.Context) (map[string]string, error) {
 			if late {
 				<-ctx.Done()
 			}
@@ -213,8 +213,8 @@ func TestFullDisk(t *testing.T) {
 	check(unix.Mount("none", disk, "tmpfs", unix.MS_REMOUNT, fmt.Sprint("size=", used+70<<20)))
 	for _, c := range []*recipes.Client{n.Recipes(), dialled} {
 		eventually(t, "the problem names the disk", func() bool {
-			l := &lookout{client: c, name: "web", addresses: []netip.Addr{ipv4}, vacant: time.Now().Add(-vacantFor)}
-			problems, _ := l.look(t.Context())
+			l := &monitor{client: c, name: "web", addresses: []netip.Addr{ipv4}, vacantSince: time.Now().Add(-vacancyTimeout)}
+			problems, _ := l.poll(t.Context())
 			return len(problems) == 1 && strings.Contains(problems[0].Why, "its disk is full")
 		})
 		election := c.Election("web", recipes.ElectionOptions{TTL: DefaultTTL, ExactTTL: true})

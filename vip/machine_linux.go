@@ -22,14 +22,14 @@ import (
 
 // A machine is what one call of Hold uses of the kernel.
 type machine struct {
-	addresses []netip.Addr
-	wanted    []netip.Prefix // the addresses with the prefixes that the caller gave
-	named     string         // the device that they must be on; if empty, the one in their subnet
-	gate      *gate
-	route     *netlink.Conn
-	sockets   *netlink.Conn // for ending connections; nil if the kernel cannot list them
-	packets   *os.File      // for announcements
-	opened    []io.Closer
+	addresses   []netip.Addr
+	wanted      []netip.Prefix // the addresses with the prefixes that the caller gave
+	fixedDevice string         // the device that they must be on; if empty, the one in their subnet
+	gate        *gate
+	route       *netlink.Conn
+	sockets     *netlink.Conn // for ending connections; nil if the kernel cannot list them
+	packets     *os.File      // for announcements
+	closers     []io.Closer
 
 	mu     sync.Mutex // the health check and a term run at the same time
 	placed placement
@@ -37,7 +37,7 @@ type machine struct {
 
 // openMachine checks that this process can hold the addresses, and removes what a killed one has left.
 func openMachine(name string, o Options) (_ *machine, err error) {
-	m := &machine{wanted: o.Addresses, named: o.Device}
+	m := &machine{wanted: o.Addresses, fixedDevice: o.Device}
 	defer func() {
 		if err != nil {
 			m.close()
@@ -55,30 +55,30 @@ func openMachine(name string, o Options) (_ *machine, err error) {
 	if err := m.removeLeftovers(); err != nil {
 		return nil, err
 	}
-	err = m.survey()
+	err = m.updatePlacement()
 	networkNotReady := errors.Is(err, ErrDevice) || errors.Is(err, errNoIPv6)
 	waits := o.WaitForDevice && networkNotReady
 	if err != nil && !waits {
 		return nil, err
 	}
 	if !o.WaitForDevice {
-		m.named = m.placed.device
+		m.fixedDevice = m.placed.device
 	}
 	m.gate.device = cmp.Or(m.placed.device, loopback)
-	if err := m.gate.try(); err != nil {
+	if err := m.gate.probeSupport(); err != nil {
 		return nil, kernelError(err)
 	}
 	return m, nil
 }
 
 func (m *machine) close() {
-	for _, c := range m.opened {
+	for _, c := range m.closers {
 		c.Close()
 	}
 }
 
 func (m *machine) dial(name string, ttl time.Duration) (err error) {
-	m.gate = &gate{table: tableOf(name), addresses: m.addresses, mark: rand.Uint32()>>1 | 1}
+	m.gate = &gate{table: tableName(name), addresses: m.addresses, mark: rand.Uint32()>>1 | 1}
 	m.gate.span = span(min(max(ttl, recipes.MinLockTTL), hostaddr.VirtualLifetime))
 	if m.packets, err = m.dialPackets(0); err != nil {
 		return err
@@ -96,7 +96,7 @@ func (m *machine) dial(name string, ttl time.Duration) (err error) {
 	if m.gate.conn, err = m.dialNetlink(unix.NETLINK_NETFILTER); err != nil {
 		return err
 	}
-	if m.gate.lookups, err = m.dialQuiet(unix.AF_NETLINK, unix.NETLINK_NETFILTER); err != nil {
+	if m.gate.lookups, err = m.dialUnpolled(unix.AF_NETLINK, unix.NETLINK_NETFILTER); err != nil {
 		return err
 	}
 	m.sockets, _ = m.dialNetlink(unix.NETLINK_SOCK_DIAG) // resetOwnConnections says if it is missing
@@ -105,29 +105,29 @@ func (m *machine) dial(name string, ttl time.Duration) (err error) {
 
 // dialPackets opens a packet socket that receives nothing, and whose frames have that mark.
 func (m *machine) dialPackets(mark uint32) (*os.File, error) {
-	socket, err := m.dialQuiet(unix.AF_PACKET, 0)
+	socket, err := m.dialUnpolled(unix.AF_PACKET, 0)
 	if err != nil {
 		return nil, fmt.Errorf("open a packet socket: %w", err)
 	}
 	return socket, os.NewSyscallError("mark a packet socket", unix.SetsockoptInt(int(socket.Fd()), unix.SOL_SOCKET, unix.SO_MARK, int(mark)))
 }
 
-// dialQuiet opens a socket that Go does not poll. Each use of a polled socket wakes another thread. On a busy
+// dialUnpolled opens a socket that Go does not poll. Each use of a polled socket wakes another thread. On a busy
 // machine that can cost this thread its processor for longer than a ticket lives.
-func (m *machine) dialQuiet(domain, protocol int) (*os.File, error) {
+func (m *machine) dialUnpolled(domain, protocol int) (*os.File, error) {
 	fd, err := unix.Socket(domain, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, protocol)
 	if err != nil {
 		return nil, err
 	}
 	socket := os.NewFile(uintptr(fd), "socket")
-	m.opened = append(m.opened, socket)
+	m.closers = append(m.closers, socket)
 	return socket, nil
 }
 
 func (m *machine) dialNetlink(family int) (*netlink.Conn, error) {
 	c, err := netlink.Dial(family, nil)
 	if err == nil {
-		m.opened = append(m.opened, c)
+		m.closers = append(m.closers, c)
 	}
 	return c, err
 }
@@ -148,7 +148,7 @@ func (m *machine) reserve(name string) error {
 		} else if err != nil {
 			return kernelError(err)
 		}
-		m.opened = append(m.opened, c)
+		m.closers = append(m.closers, c)
 		return nil
 	}
 	err := bind(m.gate.table, fmt.Sprintf("the virtual IP %q", name))
@@ -162,11 +162,11 @@ func (m *machine) reserve(name string) error {
 
 // removeLeftovers removes the addresses of an earlier process, which may have had others, and then its gate.
 func (m *machine) removeLeftovers() error {
-	former, err := m.gate.guarded()
+	former, err := m.gate.guardedAddresses()
 	if err != nil {
 		return kernelError(err)
 	}
-	if err := m.remove(append(former, m.addresses...)); err != nil {
+	if err := m.removeAddresses(append(former, m.addresses...)); err != nil {
 		return kernelError(err)
 	}
 	if len(former) > 0 {
@@ -178,7 +178,7 @@ func (m *machine) removeLeftovers() error {
 // kernelError explains a refusal of the kernel at the start.
 func kernelError(err error) error {
 	switch {
-	case err == nil, errors.Is(err, errUnsteady): // the next start may succeed
+	case err == nil, errors.Is(err, errUnstableList): // the next start may succeed
 		return err
 	case errors.Is(err, os.ErrPermission):
 		return problem.Refuse(errors.Join(ErrUnsupported, err), "vip-unsupported", "this process may not hold a virtual IP", "it lacks the capability CAP_NET_ADMIN or CAP_NET_RAW ("+err.Error()+")",

@@ -13,9 +13,9 @@ func message(request netlink.HeaderType, flags netlink.HeaderFlags, parts ...[]b
 	return netlink.Message{Header: netlink.Header{Type: request, Flags: netlink.Request | flags}, Data: slices.Concat(parts...)}
 }
 
-// succeeds sends a request that has one answer, and reports whether that is no error. The kernel has written the
+// requestSucceeds sends a request that has one answer, and reports whether that is no error. The kernel has written the
 // answer before the send returns.
-func succeeds(socket *os.File, request netlink.Message) bool {
+func requestSucceeds(socket *os.File, request netlink.Message) bool {
 	request.Header.Length = uint32(unix.SizeofNlMsghdr + len(request.Data))
 	b, err := request.MarshalBinary()
 	if err == nil {
@@ -43,17 +43,17 @@ func nested(kind uint16, attrs ...[]byte) []byte {
 	return attr(kind|unix.NLA_F_NESTED, slices.Concat(attrs...))
 }
 
-func text(kind uint16, s string) []byte { return attr(kind, []byte(s+"\x00")) }
+func stringAttr(kind uint16, s string) []byte { return attr(kind, []byte(s+"\x00")) }
 
-// number encodes a number as nftables reads it.
-func number(kind uint16, n int32) []byte {
+// int32Attr encodes a number as nftables reads it.
+func int32Attr(kind uint16, n int32) []byte {
 	return attr(kind, binary.BigEndian.AppendUint32(nil, uint32(n)))
 }
 
 func hostOrder(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil, n) }
 
-// attributes decodes an answer of the kernel. What cannot be read is missing.
-func attributes(b []byte) map[uint16][]byte {
+// parseAttrs decodes an answer of the kernel. What cannot be read is missing.
+func parseAttrs(b []byte) map[uint16][]byte {
 	list, _ := netlink.UnmarshalAttributes(b)
 	all := make(map[uint16][]byte, len(list))
 	for _, a := range list {

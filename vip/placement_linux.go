@@ -21,8 +21,8 @@ func (p placement) hasSubnet() bool {
 	return slices.ContainsFunc(p.prefixes, func(p netip.Prefix) bool { return !p.IsSingleIP() })
 }
 
-// alone returns the prefix that has only this address: /32 or /128.
-func alone(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+// hostPrefix returns the prefix that has only this address: /32 or /128.
+func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
 var errNoIPv6 = fmt.Errorf("IPv6 is disabled: %w", ErrUnsupported)
 
@@ -32,19 +32,19 @@ func (m *machine) placement() placement {
 	return m.placed
 }
 
-// survey looks at the network as it is now, and brings the placement up to date. An error says why the machine
+// updatePlacement looks at the network as it is now, and brings the placement up to date. An error says why the machine
 // cannot have the addresses; the former placement then stays.
-func (m *machine) survey() error {
+func (m *machine) updatePlacement() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	own, err := m.assigned()
-	if err != nil && !errors.Is(err, errUnsteady) { // the next survey sees an address that this list lacks
+	own, err := m.stableAddresses()
+	if err != nil && !errors.Is(err, errUnstableList) { // the next survey sees an address that this list lacks
 		return kernelError(err)
 	}
-	own = slices.DeleteFunc(own, assigned.isVirtual)
+	own = slices.DeleteFunc(own, deviceAddr.isVirtual)
 	for _, a := range own {
 		if slices.Contains(m.addresses, a.Addr()) {
-			device := m.nameOf(a.index)
+			device := m.deviceName(a.index)
 			return problem.Refuse(ErrInUse, "vip-in-use", fmt.Sprintf("%v is an address of this machine already", a.Addr()), "the network's configuration or another program, such as keepalived, has put it on "+device,
 				fmt.Sprintf("choose a free address; or stop that program, and then: ip address del %v dev %s", a.Prefix, device))
 		}
@@ -63,9 +63,9 @@ func (m *machine) survey() error {
 
 // chooseDevice keeps the former device until the subnet is clearly on another one. A network manager may take the
 // machine's own address away for a moment.
-func (m *machine) chooseDevice(own []assigned) (string, error) {
-	if m.named != "" {
-		return m.named, nil
+func (m *machine) chooseDevice(own []deviceAddr) (string, error) {
+	if m.fixedDevice != "" {
+		return m.fixedDevice, nil
 	}
 	device, err := m.deviceInSubnet(own)
 	if err != nil && m.placed.device != "" {
@@ -75,7 +75,7 @@ func (m *machine) chooseDevice(own []assigned) (string, error) {
 }
 
 // deviceInSubnet returns the one device whose own addresses are in the subnets of all the virtual ones.
-func (m *machine) deviceInSubnet(own []assigned) (string, error) {
+func (m *machine) deviceInSubnet(own []deviceAddr) (string, error) {
 	fitting := map[uint32]bool{}
 	for _, want := range m.addresses {
 		found := false
@@ -91,7 +91,7 @@ func (m *machine) deviceInSubnet(own []assigned) (string, error) {
 	}
 	var devices []string
 	for index := range fitting {
-		devices = append(devices, m.nameOf(index))
+		devices = append(devices, m.deviceName(index))
 	}
 	if len(devices) > 1 {
 		slices.Sort(devices)
@@ -105,11 +105,11 @@ func (m *machine) deviceInSubnet(own []assigned) (string, error) {
 // Once the device has had an own address in a subnet, a virtual address never has that subnet's prefix again. With
 // the prefix it could become the primary address, when a network manager renews the machine's own. It would then
 // be the source of connections.
-func (m *machine) choosePrefixes(device string, own []assigned) (chosen []netip.Prefix, err error) {
-	on, err := m.link(device)
-	if !on.ethernet {
+func (m *machine) choosePrefixes(device string, own []deviceAddr) (chosen []netip.Prefix, err error) {
+	dev, err := m.getLink(device)
+	if !dev.ethernet {
 		why := "it is not an Ethernet device, so neighbours cannot be notified of a failover"
-		if on.index == 0 {
+		if dev.index == 0 {
 			why = err.Error()
 		}
 		return nil, deviceError(fmt.Sprintf("the device %q cannot have the addresses", device), why)
@@ -119,13 +119,13 @@ func (m *machine) choosePrefixes(device string, own []assigned) (chosen []netip.
 		former = m.placed.prefixes
 	}
 	for _, p := range former {
-		if i := slices.IndexFunc(own, func(a assigned) bool { return a.index == on.index && a.Contains(p.Addr()) }); i >= 0 {
+		if i := slices.IndexFunc(own, func(a deviceAddr) bool { return a.index == dev.index && a.Contains(p.Addr()) }); i >= 0 {
 			if err := checkHost(p.Addr(), own[i].Prefix); err != nil {
 				return nil, err
 			}
-			p = alone(p.Addr())
+			p = hostPrefix(p.Addr())
 		}
-		if p.Addr().Is6() && !on.ipv6 {
+		if p.Addr().Is6() && !dev.ipv6 {
 			return nil, problem.Refuse(errNoIPv6, "vip-unsupported", fmt.Sprintf("%s cannot have %v", device, p.Addr()), "IPv6 is disabled there",
 				"turn it on: sysctl "+problem.Word("net/ipv6/conf/"+device+"/disable_ipv6=0"))
 		}

@@ -32,14 +32,14 @@ func (l logFile) has(text string) bool {
 // The machine boots before its DHCP server. Later its own addresses move to another device.
 func TestWaitForDevice(t *testing.T) {
 	testenv.Long(t)
-	s, n := newSite(t, 1), nodetest.New(t)
+	s, n := newTestLAN(t, 1), nodetest.New(t)
 	check(s.Plug(0, 1))
 	s.ip(0, "address flush dev lan0 scope global")
 	dhcp := must(s.open(0, "dhcp", []netip.Prefix{netip.MustParsePrefix("10.96.0.9/32")}, "lan0")) // Hold takes the machine's thread
 	configure := func(request netlink.HeaderType, device string) {
-		on, _ := dhcp.link(device)
+		dev, _ := dhcp.getLink(device)
 		for _, own := range []string{"10.98.0.1/24", "fd98::1/64"} {
-			check(dhcp.change(request, 0, assigned{netip.MustParsePrefix(own), on.index, time.Hour}))
+			check(dhcp.modifyAddress(request, 0, deviceAddr{netip.MustParsePrefix(own), dev.index, time.Hour}))
 		}
 	}
 	log := logFile{must(os.CreateTemp(t.TempDir(), ""))}
@@ -61,9 +61,9 @@ func TestWaitForDevice(t *testing.T) {
 	configure(unix.RTM_NEWADDR, "lan1")
 	s.until("the address is on the other device alone", func() bool {
 		devices := ""
-		for _, a := range must(dhcp.assigned()) {
+		for _, a := range must(dhcp.stableAddresses()) {
 			if a.Addr() == ipv4 {
-				devices += dhcp.nameOf(a.index)
+				devices += dhcp.deviceName(a.index)
 			}
 		}
 		return devices == "lan1"
@@ -72,16 +72,16 @@ func TestWaitForDevice(t *testing.T) {
 
 // The device gets its own addresses while it has the virtual ones. They and their routes survive what follows.
 func TestOwnAddressComesLater(t *testing.T) {
-	for name, then := range map[string]func(*site, *term){
-		"killed": func(s *site, _ *term) { s.ip(0, "address del 10.98.0.100/24 dev lan0") }, // as when it expires
-		"ended":  func(_ *site, term *term) { check(term.end()) },
-		"renewed": func(s *site, term *term) {
+	for name, then := range map[string]func(*testLAN, *term){
+		"killed": func(s *testLAN, _ *term) { s.ip(0, "address del 10.98.0.100/24 dev lan0") }, // as when it expires
+		"ended":  func(_ *testLAN, term *term) { check(term.release()) },
+		"renewed": func(s *testLAN, term *term) {
 			for _, change := range []string{"", "address flush dev lan0 scope global"} {
 				s.ip(0, change)
 				if change != "" {
-					check(term.survey()) // as the health check does
+					check(term.updatePlacement()) // as the health check does
 				}
-				term.prolonged = time.Time{}
+				term.refreshedAt = time.Time{}
 				check(term.renew(longLease()))
 				all := s.ip(0, "address show lan0")
 				narrow := strings.Contains(all, "0.100/32") && strings.Contains(all, "::100/128")
@@ -96,7 +96,7 @@ func TestOwnAddressComesLater(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSite(t, 1)
+			s := newTestLAN(t, 1)
 			s.ip(0, "address flush dev lan0 scope global")
 			s.Machines[0].Do(func() {
 				for _, device := range []string{"all", "lan0"} {
@@ -112,11 +112,11 @@ func TestOwnAddressComesLater(t *testing.T) {
 	}
 }
 
-func (s *site) giveOwnAddresses() {
+func (s *testLAN) giveOwnAddresses() {
 	s.ip(0, "address add 10.98.0.1/24 dev lan0", "address add fd98::1/64 dev lan0 nodad", "route replace 10.95.0.0/24 via 10.98.0.200 src 10.98.0.1")
 }
 
-func (s *site) hasOwnAddresses() {
+func (s *testLAN) hasOwnAddresses() {
 	s.t.Helper()
 	routes, err := s.Machines[0].IP("route get 10.98.0.200", "route get 10.95.0.1", "route get fd98::200", "route get fibmatch fd98::200")
 	own := strings.Count(routes, "src 10.98.0.1 ") == 2 && strings.Contains(routes, "src fd98::1 ")
@@ -154,21 +154,21 @@ func (s *slowSocket) ReceiveIter() iter.Seq2[netlink.Message, error] {
 
 // Another name gives up its addresses while this one lists them, so that the kernel skips some.
 func TestInterruptedList(t *testing.T) {
-	s := newSite(t, 1)
+	s := newTestLAN(t, 1)
 	var many []netip.Prefix
-	for i := range mostAddresses {
+	for i := range maxAddresses {
 		many = append(many, netip.MustParsePrefix(fmt.Sprintf("10.98.0.%d/24", 11+i)))
 	}
 	sites, web := &term{machine: must(s.open(0, "sites", many, ""))}, &term{machine: must(s.open(0, "web", both, ""))}
 	check(sites.renew(longLease()))
 	check(web.renew(longLease()))
-	slow := &slowSocket{meanwhile: func() { check(sites.end()) }}
+	slow := &slowSocket{meanwhile: func() { check(sites.release()) }}
 	s.Machines[0].Do(func() {
 		slow.fd = must(unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_ROUTE))
 	})
 	defer unix.Close(slow.fd)
 	web.route = netlink.NewConn(slow, 0)
-	if err := web.end(); err != nil || s.has(0) {
+	if err := web.release(); err != nil || s.has(0) {
 		t.Errorf("the end returns %v, and leaves:\n%s", err, s.ip(0, "address show lan0"))
 	}
 }
@@ -177,7 +177,7 @@ func TestInterruptedList(t *testing.T) {
 // connections stay.
 func TestOwnConnections(t *testing.T) {
 	testenv.Long(t)
-	s, n := newSite(t, 1), nodetest.New(t)
+	s, n := newTestLAN(t, 1), nodetest.New(t)
 	var server net.Listener
 	s.Machines[0].Do(func() { server = must(net.Listen("tcp", ":7000")) })
 	defer server.Close()
@@ -200,7 +200,7 @@ func TestOwnConnections(t *testing.T) {
 			if _, err := c.Write([]byte("?")); err != nil {
 				continue
 			}
-			if err := must(s.open(0, "look", []netip.Prefix{alone(ipv4.Next())}, "")).resetOwnConnections([]netip.Addr{ipv4, ipv6}); errors.Is(err, errNoReset) {
+			if err := must(s.open(0, "look", []netip.Prefix{hostPrefix(ipv4.Next())}, "")).resetOwnConnections([]netip.Addr{ipv4, ipv6}); errors.Is(err, errNoReset) {
 				t.Skip(err)
 			}
 			t.Fatalf("%v: the connection to %v has no error", signal, c.RemoteAddr())

@@ -49,11 +49,11 @@ const (
 	slicesPerOffer = 26 // older kernels read only the first 256 bytes of a frame
 
 	// Byte offsets of the fields in a frame. The fields come after the protocol headers.
-	atRung    = 28 // the number of the chosen rung; 0 in an offer
-	atTicket  = 32
-	atReceipt = 36
-	atSlices  = 40
-	frameSize = atSlices + 8*slicesPerOffer
+	rungOffset    = 28 // the number of the chosen rung; 0 in an offer
+	ticketOffset  = 32
+	receiptOffset = 36
+	slicesOffset  = 40
+	frameSize     = slicesOffset + 8*slicesPerOffer
 
 	loopbackIndex = 1
 	ipProtocol    = 253 // reserved for experiments; only a raw socket can send it
@@ -62,10 +62,10 @@ const (
 	kernelTick = 10 * time.Millisecond
 
 	// On a busy machine a renewal of the gate may be too slow for the kernel to accept, so it is retried. The retries
-	// stop only when both limits are reached: renewTries tries have failed, and the gate has been closed for
-	// renewPatience.
-	renewTries    = 5
-	renewPatience = 2 * time.Second
+	// stop only when both limits are reached: minRenewAttempts tries have failed, and the gate has been closed for
+	// renewTimeout.
+	minRenewAttempts = 5
+	renewTimeout     = 2 * time.Second
 )
 
 // carriers says how a frame (a packet that renews the gate) reaches the table of each nftables family. It gives the
@@ -85,12 +85,12 @@ var (
 )
 
 // A span is the longest time for which one renewal lets packets pass the gate. The gate's other durations are computed
-// from the span; see the methods slice, ticketLife and timeout.
+// from the span; see the methods slice, ticketTTL and timeout.
 type span time.Duration
 
-// slice returns the length of a slice, the unit of wall-clock time for which packets are permitted, in nanoseconds. It
+// sliceLen returns the length of a slice, the unit of wall-clock time for which packets are permitted, in nanoseconds. It
 // is a power of two, because a rule cannot divide: it finds the present slice by clearing the low bits of the clock.
-func (s span) slice() int64 { return 1 << bits.Len64(uint64(s/slicesPerOffer)) }
+func (s span) sliceLen() int64 { return 1 << bits.Len64(uint64(s/slicesPerOffer)) }
 
 // slicesBetween returns the wall-clock intervals (slices) in which packets may pass, as start times in Unix
 // nanoseconds. The first slice contains "now". The last slice ends at least kernelTick before the deadline.
@@ -100,15 +100,15 @@ func (s span) slice() int64 { return 1 << bits.Len64(uint64(s/slicesPerOffer)) }
 // renewal would then wrongly conclude that the wall clock was set back.
 func (s span) slicesBetween(now, deadline time.Time) (all []int64) {
 	limit := deadline.Add(-kernelTick).UnixNano()
-	for at := now.UnixNano() &^ (s.slice() - 1); at+s.slice() <= limit && len(all) < slicesPerOffer; at += s.slice() {
+	for at := now.UnixNano() &^ (s.sliceLen() - 1); at+s.sliceLen() <= limit && len(all) < slicesPerOffer; at += s.sliceLen() {
 		all = append(all, at)
 	}
 	return all
 }
 
-// ticketLife returns how long the kernel keeps a ticket, the serial number of a renewal. The renewal must be confirmed
+// ticketTTL returns how long the kernel keeps a ticket, the serial number of a renewal. The renewal must be confirmed
 // within that time.
-func (s span) ticketLife() time.Duration { return max(2*kernelTick, time.Duration(s)/50) }
+func (s span) ticketTTL() time.Duration { return max(2*kernelTick, time.Duration(s)/50) }
 
 // timeout returns the timeout of a rung. The rungs are nftables rules with rising timeouts, and each renewal triggers
 // one of them. Even with the shortest TTL that a lease may have, the first rung's timeout is longer than kernelTick.
@@ -116,15 +116,15 @@ func (s span) ticketLife() time.Duration { return max(2*kernelTick, time.Duratio
 func (s span) timeout(rung int) time.Duration { return time.Duration(s) * time.Duration(rung) / rungs }
 
 // rungFor returns the number of the rung (see span.timeout) with the longest safe timeout, or 0 if no rung is safe. The
-// parameter "left" is the time until the deadline. The kernel may start the timeout up to ticketLife from now, because
+// parameter "left" is the time until the deadline. The kernel may start the timeout up to ticketTTL from now, because
 // the packet that triggers the rung can be delayed. A timeout is safe if it ends by the deadline even then.
 func (s span) rungFor(left time.Duration) int {
-	usable := left - s.ticketLife() - kernelTick
+	usable := left - s.ticketTTL() - kernelTick
 	return int(max(usable, 0) * rungs / time.Duration(s))
 }
 
 // The method "left" returns the present time, and how long the gate may stay open from that time on.
-func (s span) left(deadline func() time.Time) (time.Time, time.Duration) {
+func (s span) remaining(deadline func() time.Time) (time.Time, time.Duration) {
 	// Call time.Now before deadline(), in case the machine is suspended between the two calls. Go's monotonic clock
 	// stops during a suspend, and deadline() makes up for that by returning an earlier time afterwards. So in this
 	// order the gate can only close too early, which is safe. In the other order the result would ignore the suspend,
@@ -136,17 +136,17 @@ func (s span) left(deadline func() time.Time) (time.Time, time.Duration) {
 // renew lets packets pass until shortly before the deadline. It commits to nftables only if the tables are missing
 // or changed, or if the wall clock was set back.
 func (g *gate) renew(deadline func() time.Time) error {
-	giveUp := time.Now().Add(time.Duration(g.span) + renewPatience)
+	giveUp := time.Now().Add(time.Duration(g.span) + renewTimeout)
 	pending := slices.Clone(families)
-	for try := 0; try < renewTries || time.Now().Before(giveUp); try++ {
-		now, left := g.span.left(deadline)
+	for try := 0; try < minRenewAttempts || time.Now().Before(giveUp); try++ {
+		now, left := g.span.remaining(deadline)
 		if left == 0 {
 			return errDeadline
 		}
 		until := now.Add(left)
-		clockSetBack := until.UnixNano() < g.offered // slices that were offered earlier now end after the deadline
-		if clockSetBack || !g.intact() {
-			if err := g.mend(clockSetBack); err != nil {
+		clockSetBack := until.UnixNano() < g.offeredUntil // slices that were offered earlier now end after the deadline
+		if clockSetBack || !g.isIntact() {
+			if err := g.install(clockSetBack); err != nil {
 				return err
 			}
 			pending = slices.Clone(families)
@@ -155,7 +155,7 @@ func (g *gate) renew(deadline func() time.Time) error {
 		if len(valid) == 0 {
 			return nil
 		}
-		g.offered = max(g.offered, valid[len(valid)-1]+g.span.slice())
+		g.offeredUntil = max(g.offeredUntil, valid[len(valid)-1]+g.span.sliceLen())
 		pending = slices.DeleteFunc(pending, func(family byte) bool { return g.renewFamily(family, valid, deadline) })
 		if len(pending) == 0 {
 			return nil
@@ -167,38 +167,38 @@ func (g *gate) renew(deadline func() time.Time) error {
 // renewFamily takes the five steps at the top of this file for one table. It returns false if they must be repeated.
 func (g *gate) renewFamily(family byte, valid []int64, deadline func() time.Time) bool {
 	g.ticket += 2
-	g.send(family, frame(family, 0, g.ticket, valid))
-	if !g.arrived(family, g.ticket) {
+	g.send(family, buildFrame(family, 0, g.ticket, valid))
+	if !g.awaitTicket(family, g.ticket) {
 		return false
 	}
-	_, left := g.span.left(deadline)
+	_, left := g.span.remaining(deadline)
 	rung := g.span.rungFor(left)
 	if rung == 0 { // too little time is left for any rung, so the previous timeout stays
 		return true
 	}
-	g.send(family, frame(family, rung, g.ticket, valid))
-	return g.arrived(family, g.ticket+1)
+	g.send(family, buildFrame(family, rung, g.ticket, valid))
+	return g.awaitTicket(family, g.ticket+1)
 }
 
-// arrived reports whether the kernel has processed a packet of a renewal. Each such packet leaves a number in
+// awaitTicket reports whether the kernel has processed a packet of a renewal. Each such packet leaves a number in
 // setTickets: the first packet leaves a ticket, and the second a receipt. The parameter "ticket" is the number to look
-// for. The method waits up to ticketLife, because a busy kernel may process a packet after the send has returned.
-func (g *gate) arrived(family byte, ticket uint32) bool {
-	get := g.request(family, unix.NFT_MSG_GETSETELEM, text(unix.NFTA_SET_ELEM_LIST_SET, setTickets),
-		nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nested(unix.NFTA_LIST_ELEM, value(unix.NFTA_SET_ELEM_KEY, hostOrder(ticket)))))
-	for began := time.Now(); ; time.Sleep(time.Millisecond) {
-		lastLook := time.Since(began) >= g.span.ticketLife()
-		if found := succeeds(g.lookups, get); found || lastLook {
+// for. The method waits up to ticketTTL, because a busy kernel may process a packet after the send has returned.
+func (g *gate) awaitTicket(family byte, ticket uint32) bool {
+	get := g.request(family, unix.NFT_MSG_GETSETELEM, stringAttr(unix.NFTA_SET_ELEM_LIST_SET, setTickets),
+		nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nested(unix.NFTA_LIST_ELEM, dataAttr(unix.NFTA_SET_ELEM_KEY, hostOrder(ticket)))))
+	for start := time.Now(); ; time.Sleep(time.Millisecond) {
+		expired := time.Since(start) >= g.span.ticketTTL()
+		if found := requestSucceeds(g.lookups, get); found || expired {
 			return found
 		}
 	}
 }
 
-// frame builds one of the two packets that renew the gate. If rung is 0, it builds the first packet, the offer. The
+// buildFrame builds one of the two packets that renew the gate. If rung is 0, it builds the first packet, the offer. The
 // offer permits traffic in the wall-clock intervals (slices) whose start times are in "valid". Otherwise it builds the
 // second packet, the confirmation, which starts a timeout of span.timeout(rung). For the families arp and inet, the
 // packet gets a minimal ARP or IP header, so that the kernel does not discard it before it reaches the gate.
-func frame(family byte, rung int, ticket uint32, valid []int64) []byte {
+func buildFrame(family byte, rung int, ticket uint32, valid []int64) []byte {
 	b := make([]byte, frameSize)
 	switch family {
 	case unix.NFPROTO_ARP:
@@ -207,19 +207,19 @@ func frame(family byte, rung int, ticket uint32, valid []int64) []byte {
 		copy(b, []byte{0x45, 0, 0, frameSize, 0, 0, 0, 0, 1, ipProtocol, 0, 0, 127, 0, 0, 1, 127, 0, 0, 1})
 		binary.BigEndian.PutUint16(b[10:], checksum(b))
 	}
-	b[atRung] = byte(rung)
-	binary.NativeEndian.PutUint32(b[atTicket:], ticket)
-	binary.NativeEndian.PutUint32(b[atReceipt:], ticket+1)
+	b[rungOffset] = byte(rung)
+	binary.NativeEndian.PutUint32(b[ticketOffset:], ticket)
+	binary.NativeEndian.PutUint32(b[receiptOffset:], ticket+1)
 	for i := range slicesPerOffer { // repeat the last slice if there are too few to fill the frame
-		binary.NativeEndian.PutUint64(b[atSlices+8*i:], uint64(valid[min(i, len(valid)-1)]))
+		binary.NativeEndian.PutUint64(b[slicesOffset+8*i:], uint64(valid[min(i, len(valid)-1)]))
 	}
 	return b
 }
 
-// ns encodes nanoseconds in the format in which a rule gets the wall clock.
-func ns(n int64) []byte { return binary.NativeEndian.AppendUint64(nil, uint64(n)) }
+// encodeNanos encodes nanoseconds in the format in which a rule gets the wall clock.
+func encodeNanos(n int64) []byte { return binary.NativeEndian.AppendUint64(nil, uint64(n)) }
 
-// isOpen returns the nftables expressions that decide whether a packet passes. The condition has two parts: the wall
+// openCondition returns the nftables expressions that decide whether a packet passes. The condition has two parts: the wall
 // clock is in a permitted interval (a slice in setSlices), and the only element of setAlive has not timed out.
 //
 // The condition also guards against a firewall that was saved and loaded again. When the program nft saves a firewall,
@@ -227,10 +227,10 @@ func ns(n int64) []byte { return binary.NativeEndian.AppendUint64(nil, uint64(n)
 // moment after the deadline could match a permitted slice. So the condition begins with the test "1 ns != 0", which is
 // normally true. The same rounding turns that test into "0 != 0", which is false. A reloaded gate therefore blocks all
 // packets, until the next renewal rebuilds its rules.
-func (s span) isOpen() []byte {
-	exact := slices.Concat(meta(metaTime), bitwise(ns(0), ns(1)), compare(unix.NFT_CMP_NEQ, ns(0)))
-	inSlice := slices.Concat(meta(metaTime), bitwise(ns(-s.slice()), ns(0)), isIn(setSlices))
-	alive := slices.Concat(zero(), isIn(setAlive))
+func (s span) openCondition() []byte {
+	exact := slices.Concat(meta(metaTime), bitwise(encodeNanos(0), encodeNanos(1)), compare(unix.NFT_CMP_NEQ, encodeNanos(0)))
+	inSlice := slices.Concat(meta(metaTime), bitwise(encodeNanos(-s.sliceLen()), encodeNanos(0)), inSet(setSlices))
+	alive := slices.Concat(zero(), inSet(setAlive))
 	return slices.Concat(exact, inSlice, alive)
 }
 
@@ -239,7 +239,7 @@ func (s span) isOpen() []byte {
 func (t *table) addRenewals() {
 	const ladder, renew, frames = "ladder", "renew", "frames"
 	s := t.gate.span
-	rungIs := func(rung int) []byte { return append(load(atRung, 1), equals([]byte{byte(rung)})...) }
+	rungIs := func(rung int) []byte { return append(load(rungOffset, 1), equals([]byte{byte(rung)})...) }
 	t.addSet(setSlices, dateKeys())
 	t.addSet(setAlive, markKeys())
 	t.addSet(setTickets, markKeys())
@@ -253,23 +253,23 @@ func (t *table) addRenewals() {
 		t.addRule(ladder, nil, rungIs(rung),
 			zero(), store(unix.NFT_DYNSET_OP_ADD, setAlive, time.Duration(s)),
 			zero(), store(unix.NFT_DYNSET_OP_UPDATE, setAlive, s.timeout(rung)),
-			load(atReceipt, 4), store(unix.NFT_DYNSET_OP_ADD, setTickets, time.Second))
+			load(receiptOffset, 4), store(unix.NFT_DYNSET_OP_ADD, setTickets, time.Second))
 	}
 
 	t.addChain(renew)
 	var copies [][]byte
 	// Each element of setSlices gets a timeout. The timeout only keeps the set small, and is not needed for safety.
 	for i := range int32(slicesPerOffer) {
-		copies = append(copies, append(load(atSlices+8*i, 8), store(unix.NFT_DYNSET_OP_UPDATE, setSlices, 2*time.Duration(s))...))
+		copies = append(copies, append(load(slicesOffset+8*i, 8), store(unix.NFT_DYNSET_OP_UPDATE, setSlices, 2*time.Duration(s))...))
 	}
 	for half := range slices.Chunk(copies, slicesPerOffer/2) { // the kernel cannot list a rule over one memory page
 		t.addRule(renew, nil, rungIs(0), slices.Concat(half...))
 	}
-	t.addRule(renew, nil, rungIs(0), load(atTicket, 4), store(unix.NFT_DYNSET_OP_ADD, setTickets, s.ticketLife()), verdict(drop, ""))
+	t.addRule(renew, nil, rungIs(0), load(ticketOffset, 4), store(unix.NFT_DYNSET_OP_ADD, setTickets, s.ticketTTL()), verdict(drop, ""))
 	// The next rule accepts a frame only if its ticket (serial number) is still in setTickets. The rule copies the
 	// ticket into the packet mark, and looks up the mark. A direct lookup is avoided because the program nft would save
 	// such a rule in a form that nft cannot load again.
-	ticketLives := slices.Concat(load(atTicket, 4), setMark(), meta(unix.NFT_META_MARK), isIn(setTickets))
+	ticketLives := slices.Concat(load(ticketOffset, 4), setMark(), meta(unix.NFT_META_MARK), inSet(setTickets))
 	t.addRule(renew, nil, ticketLives, verdict(unix.NFT_JUMP, ladder))
 	t.addRule(renew, nil, verdict(drop, ""))
 
@@ -281,6 +281,6 @@ func (t *table) addRenewals() {
 	if t.family == unix.NFPROTO_INET { // a firewall could give our mark to an ordinary packet, so check the protocol too
 		ours = append(ours, metaIs(unix.NFT_META_L4PROTO, []byte{ipProtocol})...)
 	}
-	t.addHook(frames, carrier.hook, first, loopback)
+	t.addHook(frames, carrier.hook, priorityFirst, loopback)
 	t.addRule(frames, nil, ours, verdict(unix.NFT_GOTO, renew))
 }

@@ -25,12 +25,12 @@ func (c *routeCheck) run(m *machine, device string, index uint32) error {
 	if c.device != device {
 		*c = routeCheck{device: device, subnets: map[netip.Addr]netip.Prefix{}, routed: map[netip.Prefix]bool{}}
 	}
-	all, err := m.assigned()
+	all, err := m.stableAddresses()
 	if err != nil {
 		return nil // survey reports a lasting failure
 	}
 	for _, virtual := range m.addresses {
-		own := slices.IndexFunc(all, func(a assigned) bool { return a.index == index && !a.isVirtual() && a.Contains(virtual) })
+		own := slices.IndexFunc(all, func(a deviceAddr) bool { return a.index == index && !a.isVirtual() && a.Contains(virtual) })
 		if own >= 0 {
 			c.subnets[virtual] = all[own].Masked()
 		}
@@ -47,9 +47,9 @@ func (c *routeCheck) run(m *machine, device string, index uint32) error {
 }
 
 // neighbourIn returns an address of the subnet, if possible one that is not local.
-func neighbourIn(subnet netip.Prefix, local []assigned) netip.Addr {
+func neighbourIn(subnet netip.Prefix, local []deviceAddr) netip.Addr {
 	for addr := subnet.Addr().Next(); subnet.Contains(addr); addr = addr.Next() {
-		if !slices.ContainsFunc(local, func(a assigned) bool { return a.Addr() == addr }) {
+		if !slices.ContainsFunc(local, func(a deviceAddr) bool { return a.Addr() == addr }) {
 			return addr
 		}
 	}
@@ -64,6 +64,6 @@ func (m *machine) hasRoute(index uint32, to netip.Addr) bool {
 	}
 	// Without RTM_F_FIB_MATCH, IPv4 assumes that any destination is on the given interface's link.
 	header := slices.Concat([]byte{family, byte(to.BitLen()), 0, 0, 0, 0, 0, 0}, hostOrder(unix.RTM_F_FIB_MATCH))
-	_, err := m.ask(unix.RTM_GETROUTE, 0, header, attr(unix.RTA_DST, to.AsSlice()), attr(unix.RTA_OIF, hostOrder(index)))
+	_, err := m.routeRequest(unix.RTM_GETROUTE, 0, header, attr(unix.RTA_DST, to.AsSlice()), attr(unix.RTA_OIF, hostOrder(index)))
 	return !errors.Is(err, unix.ENETUNREACH) && !errors.Is(err, unix.EHOSTUNREACH)
 }

@@ -18,22 +18,22 @@ func TestLostRoute(t *testing.T) {
 		"never in the subnet": {setup: "address flush dev lan0 scope global"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSite(t, 1)
+			s := newTestLAN(t, 1)
 			check(s.Plug(0, 1))
 			s.ip(0, tt.setup)
-			h := &holder{machine: must(s.open(0, "web", both, "lan0")), lookout: &lookout{nodesRead: true}}
+			h := &holder{machine: must(s.open(0, "web", both, "lan0")), monitor: &monitor{nodesRead: true}}
 			var log strings.Builder
 			h.Logger = slog.New(slog.NewTextHandler(&log, nil))
-			check(h.fit())
+			check(h.checkNetwork())
 			check((&term{machine: h.machine}).renew(longLease()))
 			s.ip(0, tt.change)
-			err := h.health(t.Context())
+			err := h.checkHealth(t.Context())
 			lost := err != nil && strings.Contains(err.Error(), "lost its route")
 			if lost != (tt.repair != "") {
 				t.Errorf("after %q: %v", tt.change, err)
 			}
 			s.ip(0, tt.repair)
-			if err := h.health(t.Context()); err != nil {
+			if err := h.checkHealth(t.Context()); err != nil {
 				t.Errorf("after %q: %v", tt.repair, err)
 			}
 			if strings.Contains(log.String(), "now eligible") != lost {

@@ -54,31 +54,31 @@ func check(err error) {
 	}
 }
 
-// A site is machines on a switch, and a client that asks for both addresses all the time.
-type site struct {
+// A testLAN is machines on a switch, and a client that asks for both addresses all the time.
+type testLAN struct {
 	*lan.LAN
 	t     *testing.T
 	watch *lan.Watch
 }
 
-func newSite(t *testing.T, machines int) *site {
+func newTestLAN(t *testing.T, machines int) *testLAN {
 	t.Parallel()
 	l, err := lan.New(machines)
 	if err != nil {
 		t.Skip(err)
 	}
 	t.Cleanup(l.Close)
-	s := &site{l, t, must(l.Watch(5*time.Millisecond, ipv4, ipv6))}
+	s := &testLAN{l, t, must(l.Watch(5*time.Millisecond, ipv4, ipv6))}
 	t.Cleanup(s.watch.Close)
 	s.until("the device has its link", func() bool { return strings.Contains(s.ip(machines-1, "link show lan0"), "state UP") })
 	return s
 }
 
-func (s *site) ip(machine int, commands ...string) string {
+func (s *testLAN) ip(machine int, commands ...string) string {
 	return must(s.Machines[machine].IP(commands...))
 }
 
-func (s *site) until(what string, is func() bool) {
+func (s *testLAN) until(what string, is func() bool) {
 	s.t.Helper()
 	eventually(s.t, what, is)
 }
@@ -93,7 +93,7 @@ func eventually(t *testing.T, what string, is func() bool) {
 }
 
 // holder waits until a machine other than not answers in all these ways for both addresses.
-func (s *site) holder(not int, kinds ...lan.Kind) (machine int) {
+func (s *testLAN) holder(not int, kinds ...lan.Kind) (machine int) {
 	s.t.Helper()
 	since := time.Now()
 	s.until("a machine answers", func() bool {
@@ -114,13 +114,13 @@ func (s *site) holder(not int, kinds ...lan.Kind) (machine int) {
 }
 
 // has reports whether the machine has one of the addresses on a device.
-func (s *site) has(machine int) bool {
+func (s *testLAN) has(machine int) bool {
 	all := s.ip(machine, "address show")
 	return strings.Contains(all, ipv4.String()) || strings.Contains(all, ipv6.String())
 }
 
 // open returns the kernel's side of Hold on a machine. Its sockets stay in the machine's namespace.
-func (s *site) open(at int, name string, addresses []netip.Prefix, device string) (m *machine, err error) {
+func (s *testLAN) open(at int, name string, addresses []netip.Prefix, device string) (m *machine, err error) {
 	s.Machines[at].Do(func() { m, err = openMachine(name, Options{Addresses: addresses, Device: device, TTL: time.Hour}) })
 	if err == nil {
 		s.t.Cleanup(m.close)
@@ -129,7 +129,7 @@ func (s *site) open(at int, name string, addresses []netip.Prefix, device string
 }
 
 // start runs Hold in a process of that machine.
-func (s *site) start(machine int, n *node.Node, ttl time.Duration) *exec.Cmd {
+func (s *testLAN) start(machine int, n *node.Node, ttl time.Duration) *exec.Cmd {
 	cmd := exec.Command(os.Args[0], "-ttl", ttl.String())
 	cmd.Env, cmd.Stderr = append(os.Environ(), socketVar+"="+n.Socket()), s.t.Output()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -19,8 +19,8 @@ import (
 // DefaultTTL outlasts an election of raft with the default timing.
 const DefaultTTL = 3 * time.Second
 
-// mostAddresses keeps the gate's transaction within the buffer of a socket.
-const mostAddresses = 64
+// maxAddresses keeps the gate's transaction within the buffer of a socket.
+const maxAddresses = 64
 
 var (
 	// ErrAddress: an address cannot be a virtual IP.
@@ -117,8 +117,8 @@ func Hold(ctx context.Context, s recipes.Source, name string, o Options) error {
 }
 
 func checkAddresses(all []netip.Prefix) error {
-	if len(all) == 0 || len(all) > mostAddresses {
-		return addressError(fmt.Sprintf("%d addresses are given", len(all)), fmt.Sprintf("one name has 1 to %d", mostAddresses))
+	if len(all) == 0 || len(all) > maxAddresses {
+		return addressError(fmt.Sprintf("%d addresses are given", len(all)), fmt.Sprintf("one name has 1 to %d", maxAddresses))
 	}
 	for i, p := range all {
 		switch a := p.Addr(); {
