@@ -32,7 +32,7 @@ func sendFrame(socket *os.File, index uint32, to [8]byte, protocol uint16, packe
 	})
 }
 
-// checksum returns the internet's checksum of an even number of bytes.
+// checksum returns the Internet checksum (RFC 1071) of an even number of bytes.
 func checksum(b []byte) uint16 {
 	var sum uint32
 	for word := range slices.Chunk(b, 2) {

@@ -14,10 +14,10 @@ import (
 
 var errNodesUnknown = errors.New("its node has not reported in time which addresses the cluster's machines have")
 
-// readNodes notes whether a node of the cluster uses one of the addresses. It reads two lists. etcd's member list
-// includes members that are switched off. The node's list includes nodes that have no member.
+// readNodes records whether a cluster node uses one of the addresses. It reads two lists: etcd's member list includes
+// members that are switched off, and the node's list includes nodes that have no member.
 //
-// If a list cannot be read, its last result stands. So a client that may not read a list can still hold an address.
+// If a list cannot be read, its last result is kept. So a client that may not read a list can still hold an address.
 func (m *monitor) readNodes(ctx context.Context) {
 	members, membersErr := m.client.Etcd().MemberList(ctx, clientv3.WithSerializable())
 	running, runningErr := m.client.Advertised(ctx)
@@ -67,7 +67,7 @@ func addrFromURL(peerURL string) netip.Addr {
 	return a.Unmap().WithZone("")
 }
 
-// conflict returns an error if a node used one of the addresses at the last look.
+// conflict returns an error if a node used one of the addresses at the last poll.
 func (m *monitor) conflict() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

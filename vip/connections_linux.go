@@ -29,11 +29,11 @@ func socketRequest(family byte, id socketID) []byte {
 
 var errNoReset = errors.New("this kernel cannot close a connection; it needs CONFIG_INET_DIAG_DESTROY")
 
-// resetOwnConnections gives an error to the programs of this machine that are connected to addresses which it no
-// longer has. Linux makes a local address the source of the connections to it. So their packets cannot leave the
-// machine, and the next holder cannot reset them.
+// resetOwnConnections aborts local programs' connections to addresses that this machine no longer has. Linux makes a
+// local address the source of the connections to it. So their packets cannot leave the machine, and the next holder
+// cannot reset them.
 //
-// Connections of other machines stay: the next holder resets them, and they go on if the addresses return here.
+// Connections from other machines stay: the next holder resets them, and they resume if the addresses return here.
 func (m *machine) resetOwnConnections(addresses []netip.Addr) error {
 	if m.sockets == nil {
 		return errNoReset

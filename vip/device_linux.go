@@ -22,13 +22,13 @@ type link struct {
 	ethernet       bool
 	mac            [6]byte
 	up             bool
-	carrierChanges uint32 // of the carrier
-	ipv6           bool   // IPv6 is on
-	router         bool   // the device forwards IPv6
+	carrierChanges uint32
+	ipv6           bool // IPv6 is on
+	router         bool // the device forwards IPv6
 }
 
-// getLink returns the state of the device, and an error unless it can send. It asks by name, since a network
-// manager may make the device anew.
+// getLink returns the state of the device, and an error unless it is up. It looks the device up by name, since a
+// network manager may recreate it.
 func (m *machine) getLink(device string) (l link, err error) {
 	resp, err := m.routeRequest(unix.RTM_GETLINK, 0, make([]byte, unix.SizeofIfInfomsg), stringAttr(unix.IFLA_IFNAME, device))
 	if errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ERANGE) {
@@ -42,7 +42,7 @@ func (m *machine) getLink(device string) (l link, err error) {
 	if changes := all[unix.IFLA_CARRIER_CHANGES]; len(changes) == 4 {
 		l.carrierChanges = binary.NativeEndian.Uint32(changes)
 	}
-	const forwarding, disableIPv6 = 0, 26 // DEVCONF_*: places in a list of numbers
+	const forwarding, disableIPv6 = 0, 26 // DEVCONF_* indexes
 	if settings := parseAttrs(parseAttrs(all[unix.IFLA_AF_SPEC])[unix.AF_INET6])[unix.IFLA_INET6_CONF]; len(settings) > 4*disableIPv6 {
 		l.ipv6 = binary.NativeEndian.Uint32(settings[4*disableIPv6:]) == 0
 		l.router = binary.NativeEndian.Uint32(settings[4*forwarding:]) != 0
@@ -130,8 +130,8 @@ func (m *machine) listAddresses() (list []deviceAddr, interrupted bool, err erro
 	return list, interrupted, err
 }
 
-// addAddresses puts the addresses on the device, and reports whether one was missing. Those that are there keep their
-// lifetime, unless prolong is set.
+// addAddresses adds the addresses to the device, and reports whether one was missing. Existing ones keep their
+// lifetime, unless refresh is set.
 func (m *machine) addAddresses(place placement, dev link, lifetime time.Duration, refresh bool) (added bool, err error) {
 	for _, p := range place.prefixes {
 		a := deviceAddr{p, dev.index, lifetime}
@@ -164,8 +164,8 @@ func (m *machine) promoteSecondaries(a deviceAddr) error {
 	return err
 }
 
-// narrowToHost replaces an address that has a subnet by the address alone. IPv4 lets a device have both for a moment, so
-// no packet is lost. With IPv6 the next put adds the new one.
+// narrowToHost replaces an address that has a subnet by its host prefix. IPv4 lets a device have both for a moment, so
+// no packet is lost. With IPv6 the next addAddresses adds the new one.
 func (m *machine) narrowToHost(wide deviceAddr) error {
 	if wide.Addr().Is4() {
 		if err := m.modifyAddress(unix.RTM_NEWADDR, netlink.Create|netlink.Replace, deviceAddr{hostPrefix(wide.Addr()), wide.index, wide.lifetime}); err != nil {
@@ -177,7 +177,7 @@ func (m *machine) narrowToHost(wide deviceAddr) error {
 
 // deleteAddress removes one address, unless it is gone already.
 func (m *machine) deleteAddress(a deviceAddr) error {
-	err := m.promoteSecondaries(a) // somebody may have changed the setting since put
+	err := m.promoteSecondaries(a) // somebody may have changed the setting since addAddresses
 	if err == nil {
 		err = m.modifyAddress(unix.RTM_DELADDR, 0, a)
 	}

@@ -13,16 +13,14 @@ import (
 )
 
 const (
-	maxRenewInterval = 500 * time.Millisecond // the longest time between two renewals of the firewall rules; see holder
+	maxRenewInterval = 500 * time.Millisecond // between two renewals of the gate
 	linkSettleDelay  = time.Second            // how long a changed link must be stable before taking the virtual IPs
 )
 
 // A holder is the state of one call of Hold. It campaigns in an election among the machines that may take the virtual
 // IP addresses. While it leads, it assigns the addresses to this machine. One such period of leading is called a term.
 //
-// A group of nftables rules, called the gate (gate_linux.go), blocks the addresses at the deadline of the leader's
-// lease, even if this process hangs. Each renewal of the lease moves the deadline, so the holder must keep passing the
-// new deadline to the gate.
+// Each renewal of the lease moves its deadline, which the holder must keep passing on to the gate.
 type holder struct {
 	Options
 	machine *machine       // changes the addresses and the gate in the kernel
@@ -30,9 +28,9 @@ type holder struct {
 	resets  sync.WaitGroup // tracks the goroutine that resets local connections to the addresses after a term
 
 	// Only the health check uses these fields. Checks never overlap, so the fields need no lock.
-	lastLink      link      // the network device's state at the last check
-	linkChangedAt time.Time // when seen last changed
-	failure       string    // why the last check failed; empty if it passed
+	lastLink      link // the network device's state at the last check
+	linkChangedAt time.Time
+	failure       string // why the last check failed; empty if it passed
 	routes        routeCheck
 }
 
@@ -98,8 +96,8 @@ func (h *holder) checkHealth(ctx context.Context) error {
 	return err
 }
 
-// checkNetwork returns nil if the network is ready for this machine to take the virtual IPs. After a change of the network
-// device's link, fit fails for the duration linkSettleDelay, because the network switch may not forward packets yet.
+// checkNetwork returns nil if the network is ready for this machine to take the addresses. It fails for linkSettleDelay
+// after a link change, because the switch may not forward packets yet.
 func (h *holder) checkNetwork() error {
 	if err := cmp.Or(h.machine.updatePlacement(), h.monitor.conflict()); err != nil {
 		return err
@@ -119,9 +117,8 @@ func (h *holder) checkNetwork() error {
 	return h.routes.run(h.machine, device, now.index)
 }
 
-// The method "lead" holds the virtual IPs while this machine is the leader, and runs the callback Options.While during
-// that time. Election.Run resigns only after this method has returned. So this machine has stopped answering for the
-// addresses before the next leader takes them.
+// lead holds the addresses and runs Options.While for one term. Election.Run resigns only after lead has returned, so
+// this machine has stopped answering before the next leader takes over.
 func (h *holder) lead(ctx context.Context, l *recipes.Leadership) error {
 	if err := h.monitor.checkNodes(ctx); err != nil {
 		// checkNodes fails if a virtual IP is also the real address of a node. The next health check logs such a
@@ -167,8 +164,8 @@ var errReturned = errors.New("its callback has returned")
 // callback cannot resign while the addresses are still assigned to this machine.
 type leadership struct{ Term }
 
-// renewLoop repeatedly renews the virtual IPs and their firewall rules while this machine leads. It returns an error if the
-// lease is lost or a renewal fails. It returns nil once Options.While has ended, which the channel "returned" signals.
+// renewLoop renews the addresses and the gate. It returns an error if the lease is lost or a renewal fails, and nil
+// once Options.While has returned.
 func (h *holder) renewLoop(t *term, l *recipes.Leadership, returned <-chan struct{}) error {
 	interval := min(h.TTL/5, maxRenewInterval)
 	for renewed := time.Now(); ; {
@@ -189,8 +186,7 @@ func (h *holder) renewLoop(t *term, l *recipes.Leadership, returned <-chan struc
 	}
 }
 
-// deadlinePollDelay returns how long to wait before reading the lease's deadline again. The parameter "left" is the time
-// until the current deadline, at which the gate (a group of firewall rules) blocks the virtual IPs.
+// deadlinePollDelay returns how long to wait before reading the lease's deadline again, given the time left until it.
 //
 // A renewal moves the deadline when about two thirds of the TTL are left. So the caller sleeps until that moment, and
 // then polls quickly. The aim is to pass the new deadline to the gate without delay. If the process stalled before

@@ -23,12 +23,12 @@ const (
 
 	pollInterval          = 5 * time.Second  // while the addresses have a holder
 	vacantPollInterval    = time.Second      // while they may have none
-	pollTimeout           = 5 * time.Second  // for the requests of one look
+	pollTimeout           = 5 * time.Second  // for the requests of one poll
 	duplicateScanInterval = 30 * time.Second // between two searches through all elections
 )
 
-// A monitor watches the cluster for one call of Hold. It knows whether a node has one of the addresses, and tells
-// the node if they have no holder, or two.
+// A monitor polls the cluster for one call of Hold. It detects nodes that use one of the addresses, and reports a
+// problem if the addresses have no holder, or two.
 type monitor struct {
 	client    *recipes.Client
 	name      string
@@ -36,15 +36,15 @@ type monitor struct {
 	holds     atomic.Bool // this call has the addresses
 
 	mu             sync.Mutex
-	healthErr      error // why the health check fails
+	healthErr      error
 	termErr        error // why the last term has failed, if the addresses have had no holder since
-	nodesRead      bool  // readNodes has once ended in time
+	nodesRead      bool  // readNodes has finished in time at least once
 	memberConflict error // names the other member that etcd lists with one of the addresses
 	nodeConflict   error // names the running node that advertises one of the addresses
 
 	// Owned by run:
-	fence       int64     // of the leader at the last look; 0 if there was none
-	vacantSince time.Time // since when there is known to be no holder; zero if that is not known
+	fence       int64     // of the leader at the last poll; 0 if there was none
+	vacantSince time.Time // zero unless there is known to be no holder
 	lastScan    time.Time // when this holder last found no other name
 	duplicates  []problem.Problem
 }
@@ -61,7 +61,7 @@ func (m *monitor) setTermErr(err error) {
 	m.termErr = err
 }
 
-// run looks until ctx ends. Its problems end with it.
+// run polls until ctx is done, and then clears its problems.
 func (m *monitor) run(ctx context.Context) {
 	alert := m.client.Alert()
 	defer alert.Set()
@@ -74,7 +74,7 @@ func (m *monitor) run(ctx context.Context) {
 	}
 }
 
-// poll returns the problems, and when to look again.
+// poll returns the current problems, and the delay until the next poll.
 func (m *monitor) poll(ctx context.Context) ([]problem.Problem, time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
@@ -120,7 +120,7 @@ func (m *monitor) explainVacancy(ctx context.Context) string {
 	if healthErr != nil {
 		return reasonOf(healthErr)
 	}
-	// This writes nothing: a member looks at its space first, and then refuses the empty key.
+	// This writes nothing: a member checks its free space first, and then rejects the empty key.
 	_, err := m.client.Etcd().Put(space.Reserve(ctx), "", "")
 	switch {
 	case errors.Is(space.Cause(err), space.ErrDiskFull):

@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// A machine is what one call of Hold uses of the kernel.
+// A machine holds the kernel resources of one call of Hold.
 type machine struct {
 	addresses   []netip.Addr
 	wanted      []netip.Prefix // the addresses with the prefixes that the caller gave
@@ -132,8 +132,8 @@ func (m *machine) dialNetlink(family int) (*netlink.Conn, error) {
 	return c, err
 }
 
-// reserve keeps other calls on this machine from the table and the addresses. An abstract socket belongs to
-// the network namespace, as these do, and ends with its process.
+// reserve excludes other calls on this machine from the table and the addresses. Like those, an abstract socket belongs
+// to the network namespace, and it is released when its process exits.
 func (m *machine) reserve(name string) error {
 	bind := func(id, what string) error {
 		c, err := net.ListenPacket("unixgram", "@"+id)

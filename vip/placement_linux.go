@@ -32,13 +32,13 @@ func (m *machine) placement() placement {
 	return m.placed
 }
 
-// updatePlacement looks at the network as it is now, and brings the placement up to date. An error says why the machine
-// cannot have the addresses; the former placement then stays.
+// updatePlacement recomputes the placement from the current network configuration. If the machine cannot have the
+// addresses, it returns why, and keeps the former placement.
 func (m *machine) updatePlacement() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	own, err := m.stableAddresses()
-	if err != nil && !errors.Is(err, errUnstableList) { // the next survey sees an address that this list lacks
+	if err != nil && !errors.Is(err, errUnstableList) { // the next call sees an address that this list lacks
 		return kernelError(err)
 	}
 	own = slices.DeleteFunc(own, deviceAddr.isVirtual)

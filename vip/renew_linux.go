@@ -10,9 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The gate (gate_linux.go) is a group of nftables rules that blocks the virtual IP addresses at the deadline of a
-// lease. The holder is the process that owns the lease. The gate lets packets pass only while two nftables sets both
-// allow it. One set has the permitted slices, which are short intervals of the wall clock. The other set has one
+// The gate is open only while two nftables sets both allow it. One has the permitted slices, and the other has one
 // element with a timeout. A renewal adds slices and restarts the timeout, but never beyond the lease's deadline.
 //
 // A renewal does not use an nftables transaction, because each commit forces all programs that are listing the firewall
@@ -21,21 +19,21 @@ import (
 //
 // A timeout counts from the arrival of its frame. If the holder is paused just before it sends the frame, the timeout
 // could end after the deadline. So the kernel must ignore a late frame, and tickets ensure that. A ticket is a serial
-// number, which the kernel keeps in a third set for a short, fixed time: the ticket's life.
+// number, which the kernel keeps in a third set for a short, fixed TTL.
 //
 // The gate has a table in each of three nftables families. For each table, the holder takes these steps:
 //
 //  1. It sends a first frame, the offer, with a new ticket and the slices that end before the deadline.
-//  2. It waits until the ticket is in the kernel's set. That proves that the ticket's life has begun.
-//  3. It computes the time until the deadline, and subtracts the ticket's life. It chooses a timeout that is no
+//  2. It waits until the ticket is in the kernel's set. That proves that the ticket's TTL has started.
+//  3. It computes the time until the deadline, and subtracts the ticket's TTL. It chooses a timeout that is no
 //     longer than the result.
 //  4. It sends that timeout in a second frame, the confirmation. The kernel accepts the confirmation only while the
 //     ticket is still in the set. The kernel then starts the timeout, and adds a receipt to the set of tickets.
 //  5. It looks for the receipt. If there is no receipt, it begins again at step 1.
 //
-// Slices are absolute times, so a late offer does no harm. A confirmation that is delayed by more than the ticket's
-// life is ignored. A shorter delay does no harm, because step 3 has subtracted the ticket's life from the timeout. So
-// no pause of the process can keep the gate open after the deadline.
+// Slices are absolute times, so a late offer does no harm. A confirmation that is delayed by more than the ticket's TTL
+// is ignored. A shorter delay does no harm, because step 3 has subtracted that TTL from the timeout. So no pause of the
+// process can keep the gate open after the deadline.
 const (
 	setSlices  = "slices"  // the slices of the wall clock in which packets may pass
 	setAlive   = "alive"   // one element, whose timeout ends before the deadline
@@ -68,8 +66,7 @@ const (
 	renewTimeout     = 2 * time.Second
 )
 
-// carriers says how a frame (a packet that renews the gate) reaches the table of each nftables family. It gives the
-// EtherType that the frame must have, and the netfilter hook at which the frame arrives.
+// carriers has, for each nftables family, the EtherType of its frames and the netfilter hook at which they arrive.
 var carriers = map[byte]struct {
 	protocol uint16
 	hook     int32
@@ -84,16 +81,15 @@ var (
 	errNoFrames = errors.New("the frames that renew the gate do not arrive in time: a filter on the device lo drops them, or this process gets too little CPU time")
 )
 
-// A span is the longest time for which one renewal lets packets pass the gate. The gate's other durations are computed
-// from the span; see the methods slice, ticketTTL and timeout.
+// A span is the longest time for which one renewal opens the gate. The gate's other durations are derived from it.
 type span time.Duration
 
-// sliceLen returns the length of a slice, the unit of wall-clock time for which packets are permitted, in nanoseconds. It
-// is a power of two, because a rule cannot divide: it finds the present slice by clearing the low bits of the clock.
+// sliceLen returns the length of a slice in nanoseconds. It is a power of two, because a rule cannot divide: it finds
+// the current slice by clearing the low bits of the clock.
 func (s span) sliceLen() int64 { return 1 << bits.Len64(uint64(s/slicesPerOffer)) }
 
-// slicesBetween returns the wall-clock intervals (slices) in which packets may pass, as start times in Unix
-// nanoseconds. The first slice contains "now". The last slice ends at least kernelTick before the deadline.
+// slicesBetween returns the start times of the slices to permit, in Unix nanoseconds. The first slice contains now, and
+// the last ends at least kernelTick before the deadline.
 //
 // That margin is needed because the deadline's wall-clock time differs slightly each time it is computed. Without the
 // margin, a slice that one renewal permits could end just after the deadline that the next renewal computes. The next
@@ -106,24 +102,21 @@ func (s span) slicesBetween(now, deadline time.Time) (all []int64) {
 	return all
 }
 
-// ticketTTL returns how long the kernel keeps a ticket, the serial number of a renewal. The renewal must be confirmed
-// within that time.
+// ticketTTL returns how long the kernel keeps a ticket. The renewal must be confirmed within that time.
 func (s span) ticketTTL() time.Duration { return max(2*kernelTick, time.Duration(s)/50) }
 
-// timeout returns the timeout of a rung. The rungs are nftables rules with rising timeouts, and each renewal triggers
-// one of them. Even with the shortest TTL that a lease may have, the first rung's timeout is longer than kernelTick.
-// That matters: the kernel could round a shorter timeout to zero, and a timeout of zero never expires.
+// timeout returns the timeout of a rung. Even with the shortest lease TTL, the first rung's exceeds kernelTick. The
+// kernel could round a shorter timeout to zero, which never expires.
 func (s span) timeout(rung int) time.Duration { return time.Duration(s) * time.Duration(rung) / rungs }
 
-// rungFor returns the number of the rung (see span.timeout) with the longest safe timeout, or 0 if no rung is safe. The
-// parameter "left" is the time until the deadline. The kernel may start the timeout up to ticketTTL from now, because
-// the packet that triggers the rung can be delayed. A timeout is safe if it ends by the deadline even then.
+// rungFor returns the highest rung whose timeout expires within left, or 0 if there is none. It allows for a
+// confirmation that is delayed by up to ticketTTL.
 func (s span) rungFor(left time.Duration) int {
 	usable := left - s.ticketTTL() - kernelTick
 	return int(max(usable, 0) * rungs / time.Duration(s))
 }
 
-// The method "left" returns the present time, and how long the gate may stay open from that time on.
+// remaining returns the current time, and how long the gate may stay open from then on.
 func (s span) remaining(deadline func() time.Time) (time.Time, time.Duration) {
 	// Call time.Now before deadline(), in case the machine is suspended between the two calls. Go's monotonic clock
 	// stops during a suspend, and deadline() makes up for that by returning an earlier time afterwards. So in this
@@ -180,9 +173,8 @@ func (g *gate) renewFamily(family byte, valid []int64, deadline func() time.Time
 	return g.awaitTicket(family, g.ticket+1)
 }
 
-// awaitTicket reports whether the kernel has processed a packet of a renewal. Each such packet leaves a number in
-// setTickets: the first packet leaves a ticket, and the second a receipt. The parameter "ticket" is the number to look
-// for. The method waits up to ticketTTL, because a busy kernel may process a packet after the send has returned.
+// awaitTicket reports whether a ticket or receipt has appeared in setTickets. It waits up to ticketTTL, because a busy
+// kernel may process a frame after the send has returned.
 func (g *gate) awaitTicket(family byte, ticket uint32) bool {
 	get := g.request(family, unix.NFT_MSG_GETSETELEM, stringAttr(unix.NFTA_SET_ELEM_LIST_SET, setTickets),
 		nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, nested(unix.NFTA_LIST_ELEM, dataAttr(unix.NFTA_SET_ELEM_KEY, hostOrder(ticket)))))
@@ -194,10 +186,8 @@ func (g *gate) awaitTicket(family byte, ticket uint32) bool {
 	}
 }
 
-// buildFrame builds one of the two packets that renew the gate. If rung is 0, it builds the first packet, the offer. The
-// offer permits traffic in the wall-clock intervals (slices) whose start times are in "valid". Otherwise it builds the
-// second packet, the confirmation, which starts a timeout of span.timeout(rung). For the families arp and inet, the
-// packet gets a minimal ARP or IP header, so that the kernel does not discard it before it reaches the gate.
+// buildFrame builds an offer of the slices in valid if rung is 0, and otherwise a confirmation. For the families arp
+// and inet it adds a minimal header, so that the kernel does not discard the frame before it reaches the gate.
 func buildFrame(family byte, rung int, ticket uint32, valid []int64) []byte {
 	b := make([]byte, frameSize)
 	switch family {
@@ -219,8 +209,8 @@ func buildFrame(family byte, rung int, ticket uint32, valid []int64) []byte {
 // encodeNanos encodes nanoseconds in the format in which a rule gets the wall clock.
 func encodeNanos(n int64) []byte { return binary.NativeEndian.AppendUint64(nil, uint64(n)) }
 
-// openCondition returns the nftables expressions that decide whether a packet passes. The condition has two parts: the wall
-// clock is in a permitted interval (a slice in setSlices), and the only element of setAlive has not timed out.
+// openCondition returns the expressions that let a packet pass: the wall clock is in a slice of setSlices, and the
+// element of setAlive has not timed out.
 //
 // The condition also guards against a firewall that was saved and loaded again. When the program nft saves a firewall,
 // it rounds every time value to seconds, including the bit mask that finds the present slice. With the rounded mask, a
@@ -234,8 +224,7 @@ func (s span) openCondition() []byte {
 	return slices.Concat(exact, inSlice, alive)
 }
 
-// addRenewals adds the sets setSlices, setAlive and setTickets to the table. It also adds the chains that fill these
-// sets with values from frames, the packets that renew the gate.
+// addRenewals adds the three sets, and the chains that fill them from frames.
 func (t *table) addRenewals() {
 	const ladder, renew, frames = "ladder", "renew", "frames"
 	s := t.gate.span

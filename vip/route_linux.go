@@ -27,7 +27,7 @@ func (c *routeCheck) run(m *machine, device string, index uint32) error {
 	}
 	all, err := m.stableAddresses()
 	if err != nil {
-		return nil // survey reports a lasting failure
+		return nil // updatePlacement reports a persistent failure
 	}
 	for _, virtual := range m.addresses {
 		own := slices.IndexFunc(all, func(a deviceAddr) bool { return a.index == index && !a.isVirtual() && a.Contains(virtual) })

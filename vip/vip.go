@@ -16,7 +16,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// DefaultTTL outlasts an election of raft with the default timing.
+// DefaultTTL outlasts a raft election with the default timing.
 const DefaultTTL = 3 * time.Second
 
 // maxAddresses keeps the gate's transaction within the buffer of a socket.
@@ -76,7 +76,7 @@ type Options struct {
 	// too, and its result counts as in recipes.Election.Run.
 	While func(ctx context.Context, t Term) error
 
-	// Logger is told when the addresses come and go. If nil, nothing is logged.
+	// Logger records when the addresses are acquired and released. If nil, nothing is logged.
 	Logger *slog.Logger
 }
 
@@ -90,10 +90,10 @@ type Term interface {
 	Valid() bool
 }
 
-// Hold stands for the election of that name, and has the addresses on this machine whenever it leads. It
-// announces them to the neighbours, and puts them back if another program removes them. While the device
-// has no link or has lost its route to their subnet, or a node of the cluster advertises one of the addresses,
-// this machine is no candidate. Observers of the election see the addresses as its value.
+// Hold campaigns in the election of that name, and assigns the addresses to this machine whenever it leads. It
+// announces them to the neighbours, and restores them if another program removes them. This machine is not a candidate
+// while the device has no link or has lost its route to their subnet, or while a cluster node advertises one of the
+// addresses. Observers of the election see the addresses as its value.
 //
 // Hold reports two problems to its node: vip-no-holder when the election has had no leader for 20 s, and
 // vip-two-names when one of the addresses is also held under another name.
@@ -138,7 +138,7 @@ func checkAddresses(all []netip.Prefix) error {
 	return nil
 }
 
-// checkHost refuses the addresses of a subnet that belong to no machine.
+// checkHost rejects the network and broadcast addresses of a subnet.
 func checkHost(a netip.Addr, subnet netip.Prefix) error {
 	if a.BitLen()-subnet.Bits() > 1 && (a == subnet.Masked().Addr() || (a.Is4() && !subnet.Contains(a.Next()))) {
 		return addressError(a.String()+" cannot be a virtual IP", fmt.Sprintf("it stands for the whole subnet %v", subnet.Masked()))
