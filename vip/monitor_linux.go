@@ -89,7 +89,7 @@ func (m *monitor) poll(ctx context.Context) ([]problem.Problem, time.Duration) {
 	if info.Leader != nil {
 		m.fence = info.Leader.Fence
 	}
-	// A machine that cannot take the addresses leads for a moment, again and again. So a leader counts as a
+	// A machine that cannot take the addresses leads for a moment, repeatedly. So a leader counts as a
 	// holder only when it is seen twice.
 	if m.fence != 0 && m.fence == former {
 		m.vacantSince = time.Time{}
@@ -111,7 +111,7 @@ func (m *monitor) poll(ctx context.Context) ([]problem.Problem, time.Duration) {
 	}}, vacantPollInterval
 }
 
-// explainVacancy says why this machine does not have the addresses, although no other one does.
+// explainVacancy reports why this machine does not have the addresses, although no other one does.
 func (m *monitor) explainVacancy(ctx context.Context) string {
 	m.mu.Lock()
 	healthErr := m.healthErr

@@ -124,7 +124,7 @@ func (l *extraMemberCluster) MemberList(ctx context.Context, opts ...clientv3.Op
 	return list, err
 }
 
-// Hold leaves another member's address alone, says why, and takes it once that member is no longer listed with it.
+// Hold leaves another member's address alone, reports why, and takes it once that member is no longer listed with it.
 func TestAddressOfAMember(t *testing.T) {
 	testenv.Long(t)
 	s, n := newTestLAN(t, 1), nodetest.New(t)
@@ -195,7 +195,7 @@ func TestListOfNodesIsLate(t *testing.T) {
 	})
 }
 
-// On a full disk no machine becomes a candidate, and the problem says why, also in another process.
+// On a full disk no machine becomes a candidate, and the problem reports why, also in another process.
 func TestFullDisk(t *testing.T) {
 	testenv.Long(t)
 	if !testenv.InOwnMounts(t) {

@@ -13,7 +13,7 @@ func message(request netlink.HeaderType, flags netlink.HeaderFlags, parts ...[]b
 	return netlink.Message{Header: netlink.Header{Type: request, Flags: netlink.Request | flags}, Data: slices.Concat(parts...)}
 }
 
-// requestSucceeds sends a request that has one answer, and reports whether that is no error. The kernel has written the
+// requestSucceeds sends a request that has one response, and reports whether that is no error. The kernel has written the
 // answer before the send returns.
 func requestSucceeds(socket *os.File, request netlink.Message) bool {
 	request.Header.Length = uint32(unix.SizeofNlMsghdr + len(request.Data))
@@ -52,7 +52,7 @@ func int32Attr(kind uint16, n int32) []byte {
 
 func hostOrder(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil, n) }
 
-// parseAttrs decodes an answer of the kernel. What cannot be read is missing.
+// parseAttrs decodes a response of the kernel. What cannot be read is missing.
 func parseAttrs(b []byte) map[uint16][]byte {
 	list, _ := netlink.UnmarshalAttributes(b)
 	all := make(map[uint16][]byte, len(list))

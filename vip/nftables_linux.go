@@ -90,7 +90,7 @@ func (g *gate) request(family byte, kind int, attrs ...[]byte) netlink.Message {
 }
 
 // commit sends one transaction. The kernel reports each error, but only the last request asks for a
-// confirmation. So the first answer says whether all went well.
+// confirmation. So the first response reports whether all went well.
 func (g *gate) commit(requests []netlink.Message) error {
 	requests[len(requests)-1].Header.Flags |= netlink.Acknowledge
 	head := append([]byte{unix.AF_UNSPEC, unix.NFNETLINK_V0}, bigEndian(unix.NFNL_SUBSYS_NFTABLES)...)
@@ -106,7 +106,7 @@ func (g *gate) commit(requests []netlink.Message) error {
 }
 
 // drainSocket empties the socket, so that the next transaction does not take an old confirmation for its
-// own. The kernel has written all answers before the send returns.
+// own. The kernel has written all responses before the send returns.
 func (g *gate) drainSocket() {
 	if raw, err := g.conn.SyscallConn(); err == nil {
 		raw.Control(func(fd uintptr) {

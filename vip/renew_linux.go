@@ -213,7 +213,7 @@ func encodeNanos(n int64) []byte { return binary.NativeEndian.AppendUint64(nil, 
 // element of setAlive has not timed out.
 //
 // The condition also guards against a firewall that was saved and loaded again. When the program nft saves a firewall,
-// it rounds every time value to seconds, including the bit mask that finds the present slice. With the rounded mask, a
+// it rounds every time value to seconds, including the bit mask that finds the current slice. With the rounded mask, a
 // moment after the deadline could match a permitted slice. So the condition begins with the test "1 ns != 0", which is
 // normally true. The same rounding turns that test into "0 != 0", which is false. A reloaded gate therefore blocks all
 // packets, until the next renewal rebuilds its rules.

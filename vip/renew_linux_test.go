@@ -20,7 +20,7 @@ import (
 	"github.com/quorate/quorate/recipes"
 )
 
-// newGatedLAN returns a site whose two machines have the addresses for good. Machine 0 has a gate for the shortest TTL.
+// newGatedLAN returns a site whose two machines have the addresses permanently. Machine 0 has a gate for the shortest TTL.
 func newGatedLAN(t *testing.T) (*testLAN, *machine) {
 	s := newTestLAN(t, 2)
 	m := must(s.open(0, "web", both, "lan0"))
@@ -88,13 +88,13 @@ func TestGate(t *testing.T) {
 	}
 }
 
-// Wherever in a renewal the process stops, and whenever it goes on, the gate closes in time by one condition alone.
+// Wherever in a renewal the process stops, and whenever it continues, the gate closes in time by one condition alone.
 func TestStopAtEachStep(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		jump  func(gate)
-		early time.Duration // how long before the deadline the process goes on
+		early time.Duration // how long before the deadline the process continues
 	}{
 		"set-back-early": {setClockBack, 10 * time.Millisecond},
 		"set-back-late":  {setClockBack, 0},

@@ -173,7 +173,7 @@ func (s *server) awaitRevision(ctx context.Context, revision int64, progressDela
 		select {
 		case <-advanced:
 		case <-timer.C:
-			_ = s.client.RequestProgress(s.watchContext(ctx)) // a request that fails is repeated, like one without an answer
+			_ = s.client.RequestProgress(s.watchContext(ctx)) // a request that fails is repeated, like one without a response
 			timer.Reset(progressInterval)
 		case <-ctx.Done():
 			return context.Cause(ctx)

@@ -145,7 +145,7 @@ func (s *server) writeCheckpoint(gen int64, checksum uint32, encoded []byte, las
 
 	step := func(guards []clientv3.Cmp, ops ...clientv3.Op) bool {
 		guards = append(guards, modifiedAt(cutKey, gen))
-		for try := 2; ; try++ { // parts are large, so even the first try gets some seconds
+		for try := 2; ; try++ { // parts are large, so even the first attempt gets some seconds
 			resp, err := s.commit(space.Reserve(s.ctx), try, guards, ops...)
 			if err == nil || !wait.Backoff(s.ctx, try) {
 				return err == nil && resp.Succeeded

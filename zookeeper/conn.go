@@ -21,7 +21,7 @@ const (
 	handshakeTimeout  = 10 * time.Second
 
 	readBuffer        = 16 << 10 // a larger packet is read only with a permit
-	maxRetainedBuffer = 32 << 10 // a larger buffer for answers is freed when it is sent
+	maxRetainedBuffer = 32 << 10 // a larger buffer for responses is freed when it is sent
 	writeBytes        = 64 << 10 // the size of one write, so that a slow reader is seen to make progress
 	maxPings          = 512      // pings that may bypass the wait queue while a socket write makes no progress
 )
@@ -36,7 +36,7 @@ type conn struct {
 
 	renewable   chan struct{} // a renewal may be due
 	sendable    chan struct{} // there may be something to send
-	readable    chan struct{} // there may be room for another request
+	readable    chan struct{} // there may be space for another request
 	established chan struct{} // is closed when the connection has its session
 	flushed     chan struct{} // is closed when nothing more is sent
 
@@ -49,7 +49,7 @@ type conn struct {
 	needsRenewal bool // no renewal has started since lastActive
 
 	waitQueue     waitQueue
-	readPaused    bool // a request has arrived, and waits for room
+	readPaused    bool // a request has arrived, and waits for space
 	closing       bool
 	sessionClosed bool // by the client
 

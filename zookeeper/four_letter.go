@@ -85,7 +85,7 @@ func (s *server) statText(withClients bool) string {
 	return b.String()
 }
 
-// mntrText answers mntr. Some tools drop the whole answer if one name does not begin with zk_.
+// mntrText answers mntr. Some tools drop the whole response if one name does not begin with zk_.
 func (s *server) mntrText() string {
 	znodes, sessions := s.tree.Count()
 	ephemerals := 0
@@ -127,7 +127,7 @@ func (s *server) mntrText() string {
 	return b.String()
 }
 
-// latency sums up the milliseconds from the arrival of requests to their answers.
+// latency sums up the milliseconds from the arrival of requests to their responses.
 type latency struct{ min, max, sum, count int64 }
 
 func (l *latency) add(took time.Duration) {

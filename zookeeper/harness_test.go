@@ -176,7 +176,7 @@ func (p *testPort) refuse(f func(ctx context.Context, key string) bool) (end fun
 	return func() { p.onTxn.Store(nil) }
 }
 
-// holdWatch keeps the answers of the watch from the port, until the returned function is called.
+// holdWatch keeps the responses of the watch from the port, until the returned function is called.
 func (p *testPort) holdWatch() (release func()) {
 	released := make(chan struct{})
 	hold := func(ctx context.Context, _ *clientv3.WatchResponse) {
@@ -415,7 +415,7 @@ func login(scheme, text string) testRequest {
 
 var catchUp, bye = testRequest{wire.Sync, wire.Writer{}.Text("/")}, testRequest{op: wire.Close}
 
-// send writes requests without waiting for their answers.
+// send writes requests without waiting for their responses.
 func (c *client) send(asks ...testRequest) {
 	var w wire.Writer
 	for i, a := range asks {
@@ -424,7 +424,7 @@ func (c *client) send(asks ...testRequest) {
 	c.sock.Write(w)
 }
 
-// next returns the next answer. ok is false if the connection has ended.
+// next returns the next response. ok is false if the connection has ended.
 func (c *client) next() (p packet, ok bool) {
 	for {
 		select {
@@ -444,7 +444,7 @@ func (c *client) next() (p packet, ok bool) {
 	}
 }
 
-// expect returns the next answer, which must have that code.
+// expect returns the next response, which must have that code.
 func (c *client) expect(code wire.Code) packet {
 	c.Helper()
 	p, ok := c.next()
@@ -454,7 +454,7 @@ func (c *client) expect(code wire.Code) packet {
 	return p
 }
 
-// do sends requests that must succeed, and returns the last answer.
+// do sends requests that must succeed, and returns the last response.
 func (c *client) do(asks ...testRequest) (last packet) {
 	c.Helper()
 	c.send(asks...)
@@ -506,7 +506,7 @@ func (c *client) isClosed() bool {
 	}
 }
 
-// fill writes so many KiB into the log.
+// fill writes that many KiB into the log.
 func (c *client) fill(kib int) {
 	c.Helper()
 	path := c.do(create("/fill", "", sequential)).Text()

@@ -47,7 +47,7 @@ type ImportOptions struct {
 	MaxRequest int64
 
 	// Oversized is called after the import for each znode that clients can read, but not write again, since that
-	// takes a request of so many bytes. It may be nil.
+	// takes a request of that many bytes. It may be nil.
 	Oversized func(path string, request int64)
 }
 

@@ -24,7 +24,7 @@ type source struct {
 	sock       net.Conn
 	reader     *bufio.Reader
 	stopCancel func() bool
-	zxid       int64 // of the last answer
+	zxid       int64 // of the last response
 }
 
 // dialSource opens a session at the first server of a list that gives one.
@@ -165,11 +165,11 @@ func (s *source) read(paths []string, each func(path string, n sourceZnode) erro
 	sent := make(chan struct{})
 	go func() { // the server may stop reading until we read
 		defer close(sent)
-		s.sock.Write(requests) // a failure shows in the answers
+		s.sock.Write(requests) // a failure shows in the responses
 	}()
 	defer func() { <-sent }()
 
-	var firstErr error // all answers are read even after a refusal, so that the session can be closed
+	var firstErr error // all responses are read even after a refusal, so that the session can be closed
 	for _, path := range paths {
 		var replies [3]*wire.Reader
 		for i := range replies {

@@ -12,7 +12,7 @@ import (
 const maxIdleStreams = 4
 
 // A leaseStream carries one keep-alive at a time. It is reused only after that keep-alive was answered, so no renewal
-// can get the answer to an earlier one.
+// can get the response to an earlier one.
 type leaseStream struct {
 	pb.Lease_LeaseKeepAliveClient
 	cancel context.CancelFunc

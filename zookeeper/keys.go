@@ -12,7 +12,7 @@ import (
 const (
 	rootKey = "zookeeper/"
 
-	// cutKey names who has cut the log last. Its mod revision is the log's present generation G.
+	// cutKey names who has cut the log last. Its mod revision is the log's current generation G.
 	cutKey = rootKey + "cut"
 
 	// baseKey describes the newest checkpoint that is complete.

@@ -126,7 +126,7 @@ func (s *server) revokeSpares(now time.Time) {
 var errOldLeader = errors.New("a former leader has answered the renewal")
 
 // renew extends a lease, and waits until the tree is current. It returns the time from which both are confirmed. It
-// tries again until ctx ends, or the lease is gone.
+// retries until ctx is done, or the lease is gone.
 func (s *server) renew(ctx context.Context, id int64) (confirmed time.Time, err error) {
 	for try := 0; ; try++ {
 		check, err := s.renewOnce(ctx, try, id)
@@ -142,13 +142,13 @@ func (s *server) renew(ctx context.Context, id int64) (confirmed time.Time, err 
 	}
 }
 
-// renewOnce makes one try. A leader that was deposed, and does not know it yet, still answers renewals. The quorum
+// renewOnce makes one attempt. A leader that was deposed, and does not know it yet, still answers renewals. The quorum
 // check before the renewal returns the term of the true leader. Any later leader has given all leases their whole TTL
 // since the check began.
 func (s *server) renewOnce(ctx context.Context, try int, id int64) (*quorumCheck, error) {
 	ctx, cancel := attemptContext(ctx, try)
 	defer cancel()
-	check, err := s.checkQuorum(ctx, try == 0) // a later try may need more time than a shared check has left
+	check, err := s.checkQuorum(ctx, try == 0) // a later attempt may need more time than a shared check has left
 	if err != nil {
 		return nil, err
 	}

@@ -443,7 +443,7 @@ func TestNothingIsLostOrDoubledUnderFaults(t *testing.T) {
 							asks = append(asks, create("/q/", fmt.Sprintf("%d-%03d", w, n+i), sequential), set("/pad", strings.Repeat("x", 500)))
 						}
 						c.send(asks...)
-						for i := range random.IntN(len(asks) + 1) { // the rest is under way while the session moves
+						for i := range random.IntN(len(asks) + 1) { // the rest is in flight while the session moves
 							if p, ok := c.next(); ok && p.code == wire.OK && i%2 == 0 {
 								acknowledged[w] = append(acknowledged[w], fmt.Sprintf("%d-%03d", w, n+i/2))
 							}

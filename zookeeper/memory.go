@@ -7,7 +7,7 @@ import (
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
 
-// The memory for requests and the memory for answers are each bounded for the whole port. Each connection also has a
+// The memory for requests and the memory for responses are each bounded for the whole port. Each connection also has a
 // small private budget, so clients with small requests continue while others have used up the shared memory. A
 // connection that needs more must wait. Its requests then stay in the socket, or in its wait queue.
 const (
@@ -31,7 +31,7 @@ type memory struct {
 	private, shared bounds.Budget // for requests
 	waiters         int           // connections that wait for shared
 
-	unsent   int     // bytes of answers and events: in buffers, or reserved
+	unsent   int     // bytes of responses and events: in buffers, or reserved
 	reserved int     // the reserved part of unsent
 	starved  []*conn // connections that wait until unsent is below sharedResponseBytes, in order
 	orphans  []*conn // connections that have ended, and still have queued requests
@@ -75,7 +75,7 @@ func (c *conn) tryAcquirePrivate(r *request) bool {
 func (s *server) freeOrphans() {
 	kept := s.memory.orphans[:0]
 	for _, c := range s.memory.orphans {
-		c.advance() // its requests no longer wait for room
+		c.advance() // its requests no longer wait for space
 		for len(c.waitQueue.waiting) > 0 && (c.session == nil || !c.hasSession()) {
 			c.pop()
 		}
@@ -87,12 +87,12 @@ func (s *server) freeOrphans() {
 	s.memory.orphans = kept
 }
 
-// mayRespond reports whether there is room for the answer to a request. The last admitted answer may exceed the bound,
-// so that an answer of any size is sent eventually.
+// mayRespond reports whether there is space for the response to a request. The last admitted response may exceed the bound,
+// so that a response of any size is sent eventually.
 func (c *conn) mayRespond(r *request) bool {
 	m := &c.server.memory
 	switch {
-	case c.closing: // its answers are dropped
+	case c.closing: // its responses are dropped
 		return true
 	case c.unsent >= maxConnUnsent: // writeLoop calls advance again after its write
 		return false
@@ -105,7 +105,7 @@ func (c *conn) mayRespond(r *request) bool {
 	return false
 }
 
-// reserve sets memory aside for the answer to a queued request, and reports whether it could. That answer cannot wait
+// reserve sets memory aside for the response to a queued request, and reports whether it could. That response cannot wait
 // once a write behind it is in flight.
 func (c *conn) reserve(r *request) bool {
 	m := &c.server.memory
@@ -118,10 +118,10 @@ func (c *conn) reserve(r *request) bool {
 	return true
 }
 
-// estimateResponse estimates the answer to a request by the present tree, and by the writes queued before it. It is too low
+// estimateResponse estimates the response to a request by the current tree, and by the writes queued before it. It is too low
 // for a long multi, or if another client makes a znode larger meanwhile; maxUnsent covers that.
 func (c *conn) estimateResponse(r *request) int {
-	const statBytes = 96 // with the head of an answer
+	const statBytes = 96 // with the head of a response
 	switch r.Op {
 	case wire.GetData, wire.GetChildren, wire.GetChildren2, wire.GetACL:
 		return statBytes + c.znodeBytes(r.Op, wire.NewReader(r.Body).Text())

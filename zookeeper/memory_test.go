@@ -49,7 +49,7 @@ func (p *testPort) slowReader() slowReader {
 	return slowReader{&client{sock: sock}}
 }
 
-// read takes so many answers, with a pause after each 32 KiB. It reports whether they came, in their order.
+// read takes that many responses, with a pause after each 32 KiB. It reports whether they came, in their order.
 func (c slowReader) read(answers int, delay time.Duration) bool {
 	for want := int32(1); want <= int32(answers); {
 		var head [8]byte
@@ -102,7 +102,7 @@ func TestWaitingWritesTakeBoundedMemory(t *testing.T) {
 		if taken.Load() != fits {
 			s.Errorf("the port has read %d large writes", taken.Load())
 		}
-		holder.do(get("/n"), remove("/lock")) // small requests go on
+		holder.do(get("/n"), remove("/lock")) // small requests continue
 
 		s.Elapse(4 * testTimeout) // the sessions expire, and all their memory is free again
 		taken.Store(0)
@@ -126,7 +126,7 @@ func TestSlowReadersWait(t *testing.T) {
 			c.do(create("/n", strings.Repeat("x", large), persistent))
 			end := a.refuse(isNormalEntry)
 			var readers sync.WaitGroup
-			for range 70 { // their answers are more than maxUnsent
+			for range 70 { // their responses are more than maxUnsent
 				r := a.slowReader()
 				r.send(asks...)
 				readers.Go(func() {

@@ -6,7 +6,7 @@ import "time"
 // writes for up to a minute. So the servers together stay below it: a flood is slowed down, and not stopped.
 const (
 	treeShare   = 8  // the tree may take an eighth
-	logShare    = 4  // normal writes stop while the log takes a quarter, so that a checkpoint has room
+	logShare    = 4  // normal writes stop while the log takes a quarter, so that a checkpoint has space
 	urgentShare = 32 // see urgentLimiter
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/quorate/quorate/zookeeper/internal/wire"
 )
 
-// maxMultiReadBytes bounds the answer to one multiRead.
+// maxMultiReadBytes bounds the response to one multiRead.
 const maxMultiReadBytes = 32 << 20
 
 // serveRead answers a request that does not go through the log, from the tree in memory.

@@ -21,10 +21,10 @@ const (
 )
 
 // A waitQueue holds the waiting requests of one connection: writes that are not applied yet, the reads behind them, and
-// all requests whose answers have no room.
+// all requests whose responses have no space.
 type waitQueue struct {
 	waiting    []*request
-	admitted   int         // so many at the front have room for their answers; the writes among them are submitted
+	admitted   int         // so many at the front have room for their responses; the writes among them are submitted
 	submitted  int         // how many writes are in a write queue, or in flight
 	writeQueue *writeQueue // the write queue that has them
 	bytes      int64       // the sum of the requests' permits
@@ -104,7 +104,7 @@ func (c *conn) newRequest(xid int32, op wire.Op, body []byte) *request {
 	return r
 }
 
-// checkLargeWrite returns the answer to a large write that may not enter the log, or OK.
+// checkLargeWrite returns the response to a large write that may not enter the log, or OK.
 func (s *server) checkLargeWrite(size int64) wire.Code {
 	switch node, older := s.olderNode(); {
 	case size > s.treeLimit():
@@ -169,7 +169,7 @@ func (c *conn) onApplied(r *request, result tree.Result) {
 }
 
 // advance answers the reads at the front of the wait queue. It does so before the next item is applied, so they see the
-// write before them, and not the write behind them. It submits each write to a write queue once there is room for all
+// write before them, and not the write behind them. It submits each write to a write queue once there is space for all
 // answers up to that write's.
 func (c *conn) advance() {
 	q := &c.waitQueue
@@ -229,7 +229,7 @@ func (r *request) addsNothing() bool {
 	return true
 }
 
-// reply appends an answer to the buffer. The answer to a failed request has no body.
+// reply appends a response to the buffer. The response to a failed request has no body.
 func (c *conn) reply(r *request, code wire.Code, body []byte) {
 	switch {
 	case r.Op == wire.SASL: // Java reads a token before it looks at the code. It gives up if there is none

@@ -20,13 +20,13 @@ const maxBatchBytes = 256 << 10
 // A request is one packet of a client, or an item of the server's own.
 type request struct {
 	tree.Item
-	conn    *conn // nil if nobody waits for the answer
+	conn    *conn // nil if nobody waits for the response
 	xid     int32
-	refusal wire.Code // if set, this is the answer, and the request does not enter the log
+	refusal wire.Code // if set, this is the response, and the request does not enter the log
 	arrived time.Time
 
 	permit   permit
-	reserved int // bytes for its answer
+	reserved int // bytes for its response
 }
 
 // A writeQueue batches requests into log entries, in order. It has one entry in flight at a time. The next entry takes
@@ -41,7 +41,7 @@ type writeQueue struct {
 	wake   chan struct{} // the queue has grown
 
 	inFlight []*request // the requests of the entry that is in flight
-	key      string     // that entry's key at the last try
+	key      string     // that entry's key at the last attempt
 }
 
 func newWriteQueue(keyTag string) writeQueue {
@@ -53,7 +53,7 @@ func (q *writeQueue) add(r *request) {
 	wait.Signal(q.wake)
 }
 
-// startBatch moves requests from the queue into an entry: at least one, and then up to so many bytes.
+// startBatch moves requests from the queue into an entry: at least one, and then up to that many bytes.
 func (q *writeQueue) startBatch(bytes int) (items []tree.Item) {
 	for _, r := range q.queue {
 		bytes -= r.Size()
@@ -75,7 +75,7 @@ func (q *writeQueue) finishBatch(key string) (finished []*request) {
 	return finished
 }
 
-// appendLoop turns the requests of a write queue into entries, until the server ends.
+// appendLoop turns the requests of a write queue into entries, until the server stops.
 func (s *server) appendLoop(q *writeQueue) {
 	for n := int64(0); ; n++ {
 		entry, ok := s.nextEntry(q)
@@ -86,7 +86,7 @@ func (s *server) appendLoop(q *writeQueue) {
 	}
 }
 
-// nextEntry waits until the write queue has requests and may write. ok is false if the server has ended.
+// nextEntry waits until the write queue has requests and may write. ok is false if the server has stopped.
 func (s *server) nextEntry(q *writeQueue) (entry tree.Entry, ok bool) {
 	for s.ctx.Err() == nil {
 		var resume <-chan time.Time
@@ -132,7 +132,7 @@ func (s *server) appendEntry(q *writeQueue, name string, records []logRecord) {
 	if q == &s.urgent {
 		ctx = space.Reserve(ctx)
 	}
-	var answered int64                           // the generation for which the store has given an answer
+	var answered int64                           // the generation for which the store has given a response
 	for try, sent := 0, 0; s.ctx.Err() == nil; { // sent counts the records that the store has answered
 		var gen int64
 		var key string
@@ -147,7 +147,7 @@ func (s *server) appendEntry(q *writeQueue, name string, records []logRecord) {
 		if key == "" {
 			return
 		}
-		if gen == answered { // after an answer, the watch has brought neither the entry nor a cut
+		if gen == answered { // after a response, the watch has brought neither the entry nor a cut
 			s.fail(errDataReplaced)
 			return
 		}
@@ -165,7 +165,7 @@ func (s *server) appendEntry(q *writeQueue, name string, records []logRecord) {
 	}
 }
 
-// put makes one try to put a new key into a generation of the log. It returns the store's revision.
+// put makes one attempt to put a new key into a generation of the log. It returns the store's revision.
 func (s *server) put(ctx context.Context, try int, gen int64, key, value string) (revision int64, err error) {
 	resp, err := s.commit(ctx, try, []clientv3.Cmp{modifiedAt(cutKey, gen), modifiedAt(key, 0)}, clientv3.OpPut(key, value))
 	if err != nil {
@@ -174,7 +174,7 @@ func (s *server) put(ctx context.Context, try int, gen int64, key, value string)
 	return resp.Header.Revision, nil
 }
 
-// commit makes one try of a transaction.
+// commit makes one attempt of a transaction.
 func (s *server) commit(ctx context.Context, try int, guards []clientv3.Cmp, ops ...clientv3.Op) (*clientv3.TxnResponse, error) {
 	ctx, cancel := attemptContext(ctx, try)
 	defer cancel()

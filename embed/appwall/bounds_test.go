@@ -65,7 +65,7 @@ func create(r *pb.WatchCreateRequest) *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}}
 }
 
-// Past a bound the refusal names it, and the application goes on.
+// Past a bound the refusal names it, and the application continues.
 func TestBounds(t *testing.T) {
 	t.Parallel()
 	ctx, n := testContext(t), start(t, node.App{Name: "shop"})

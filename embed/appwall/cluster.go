@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// header returns the header for an answer that this package builds itself.
+// header returns the header for a response that this package builds itself.
 func (w *World) header(ctx context.Context) (*pb.ResponseHeader, error) {
 	resp, err := w.kv.Range(ctx, &pb.RangeRequest{Key: w.namespace.prefix, CountOnly: true, Serializable: true})
 	if err != nil {

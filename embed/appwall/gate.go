@@ -62,7 +62,7 @@ func (g *Gate) Run(ctx context.Context, clusterState func() (majority, leads boo
 			return err == nil
 		case leads && time.Since(renewed) >= renewInterval:
 			renewed = time.Now()
-			_ = g.renewLeases(ctx) // the next step tries again
+			_ = g.renewLeases(ctx) // the next step retries
 		}
 		return false
 	}

@@ -45,7 +45,7 @@ func (w *World) RouteJSON(mux *http.ServeMux) error {
 			r.URL.Path, r.URL.RawPath = "/v3/"+rest, ""
 		}
 		http.NewResponseController(out).SetReadDeadline(time.Time{}) // watches and locks outlast a server's read timeout
-		if r.URL.Path == "/v3/kv/range" {                            // the gateway holds the whole answer until the caller has read it
+		if r.URL.Path == "/v3/kv/range" {                            // the gateway holds the whole response until the caller has read it
 			free, err := reserveResponse(r.Context(), &w.memory.json, w.estimateReadBytes(allKeys()))
 			if err != nil {
 				return

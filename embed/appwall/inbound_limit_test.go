@@ -90,7 +90,7 @@ func FuzzFrames(f *testing.F) {
 	})
 }
 
-// Past their bounds, large JSON requests and answers fail, and small ones pass.
+// Past their bounds, large JSON requests and responses fail, and small ones pass.
 func TestUnreadJSON(t *testing.T) {
 	for _, c := range []struct {
 		arriving, unread int64

@@ -20,7 +20,7 @@ const (
 	maxWatches     = 20_000
 	maxOpenStreams = 8_192
 	maxLeases      = 100_000  // on all nodes together
-	maxCalls       = 16_384   // under way; past it a call gets "too many requests"
+	maxCalls       = 16_384   // in flight; past it a call gets "too many requests"
 	callBytes      = 16 << 10 // of a request that count as one more call
 
 	// maxResponseBytes limits the responses that are being read from the store, and separately those that are not sent
@@ -164,7 +164,7 @@ func (c strictCodec) Marshal(v any) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.NewBuffer(&b, u)}, nil
 }
 
-// A boundedStream waits before it sends a large answer, while too many are unsent.
+// A boundedStream waits before it sends a large response, while too many are unsent.
 type boundedStream struct {
 	grpc.ServerStream
 	w *World

@@ -46,7 +46,7 @@ func TestReserveIsBounded(t *testing.T) {
 	}
 }
 
-// An answer counts until gRPC frees its buffer. Past the bound the next one waits.
+// A response counts until gRPC frees its buffer. Past the bound the next one waits.
 func TestUnsentResponses(t *testing.T) {
 	var w World
 	answer := &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, maxResponseBytes/4)}}}

@@ -17,7 +17,7 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-// putSoon puts a key as soon as the application is served, and returns the revision; 0 if ctx ends first.
+// putSoon puts a key as soon as the application is served, and returns the revision; 0 if ctx is done first.
 func putSoon(ctx context.Context, conn *grpc.ClientConn) int64 {
 	for ok := true; ok; ok = wait.Sleep(ctx, 10*time.Millisecond) {
 		if a, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k")}); err == nil {
@@ -68,7 +68,7 @@ func TestMigration(t *testing.T) {
 	must(n.Restore(ctx, before.Path, node.RestoreOptions{NoWait: true}))
 	recorded("after the restore of an earlier snapshot")
 
-	must(n.Etcd().Delete(ctx, appwall.BegunRoot+"patroni")) // as when a served machine follows a new cluster
+	must(n.Etcd().Delete(ctx, appwall.BegunRoot+"patroni")) // as when a proxy node follows a new cluster
 	for !waitsForImport(n) {
 		if !wait.Sleep(ctx, 10*time.Millisecond) {
 			t.Fatal("a cluster without the record is served")

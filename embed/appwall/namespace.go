@@ -119,7 +119,7 @@ func (ns namespace) prefixWatch(r *pb.WatchCreateRequest) error {
 	return ns.prefixRange(&r.Key, &r.RangeEnd)
 }
 
-// strip cuts the prefix off the keys of an answer. A key without the prefix is a bug in this package;
+// strip cuts the prefix off the keys of a response. A key without the prefix is a bug in this package;
 // strip then clears that key and its value.
 func (ns namespace) strip(kvs ...*mvccpb.KeyValue) {
 	for _, kv := range kvs {

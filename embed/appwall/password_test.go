@@ -102,7 +102,7 @@ func (r renewals) SendMsg(m any) error {
 	return r.ClientStream.SendMsg(m)
 }
 
-// While the gate is shut no call passes, and the leader renews the leases. A majority opens it for good.
+// While the gate is shut no call passes, and the leader renews the leases. A majority opens it permanently.
 func TestGate(t *testing.T) {
 	t.Parallel()
 	ctx, n := testContext(t), start(t, node.App{Name: "shop"})

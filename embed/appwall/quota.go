@@ -29,7 +29,7 @@ const (
 // keyCost returns the bytes that one version of a key takes, including its revision numbers.
 func keyCost(key, value []byte) int64 { return int64(len(key) + len(value) + 32) }
 
-// A Shortage says why writes of an application are refused.
+// A Shortage reports why writes of an application are refused.
 type Shortage int
 
 const (
@@ -38,7 +38,7 @@ const (
 	StoreFull           // three quarters of the database are in use; the rest is kept for the cluster itself
 )
 
-// quota bounds what an application stores, history included: writing one key again and again fills the
+// quota bounds what an application stores, history included: writing one key repeatedly fills the
 // store as well. While clients write, quota counts the stored bytes every 30 s, or less often if they are
 // many. In between it adds up the writes of this node. A count reads all values, so it runs in the background.
 type quota struct {
@@ -249,7 +249,7 @@ func (q *quota) used(ctx context.Context) (int64, error) {
 	return q.size + q.historyBytes + q.written, nil
 }
 
-// Shortage says why this node has refused a write of the application in the last 30 s, unless that write
+// Shortage reports why this node has refused a write of the application in the last 30 s, unless that write
 // would fit now.
 func (w *World) Shortage() Shortage {
 	q := &w.quota

@@ -68,7 +68,7 @@ func TestQuotaIsFreedInTime(t *testing.T) {
 	}
 }
 
-// The shortage of a full database ends when a later write finds room for the refused one.
+// The shortage of a full database ends when a later write finds space for the refused one.
 func TestFullStoreIsFreed(t *testing.T) {
 	now, inUse := time.Unix(1, 0), int64(0)
 	w := &World{quota: quota{limit: 1000, spawn: inBackground, now: func() time.Time { return now },

@@ -56,7 +56,7 @@ const (
 type Config struct {
 	Name  string                   // the application's name, which has no slash
 	Quota int64                    // bytes
-	Store grpc.ClientConnInterface // reaches the whole store; this package modifies its answers in place
+	Store grpc.ClientConnInterface // reaches the whole store; this package modifies its responses in place
 	Log   *slog.Logger
 	Gate  *Gate // blocks all calls while it is closed; may be nil
 
@@ -210,7 +210,7 @@ func (c strictCodec) Unmarshal(data mem.BufferSlice, v any) error {
 }
 
 // interceptUnary gives a call the same timeout as etcd does. Without that timeout, the node's own client would wait
-// for a majority for ever.
+// for a majority forever.
 func (w *World) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (_ any, err error) {
 	observe := w.metrics.begin("unary", info.FullMethod)
 	defer func() { observe(err) }()

@@ -26,7 +26,7 @@ import (
 var neighbours = []string{"\x00", "a", "z", "\xff", "/quorate/app", "/quorate/app/", "/quorate/app/a/x", "/quorate/app/zz/x", "/quorate/app0",
 	"/quorate/app/patroni", "/quorate/app/patroni0", "/quorate/app/patroni-2/a"}
 
-// The same random calls go to an application and to a stock etcd. All answers, refusals and events must
+// The same random calls go to an application and to a stock etcd. All responses, refusals and events must
 // be alike, but for revisions and the IDs of leases. No neighbour may be seen or changed.
 func TestMatchesStockEtcd(t *testing.T) {
 	t.Parallel()
@@ -229,7 +229,7 @@ func (s *side) events(ctx context.Context) (all []string) {
 	return all
 }
 
-// call returns the answer without what two stores need not have in common.
+// call returns the response without what two stores need not have in common.
 func (s *side) call(ctx context.Context, r proto.Message) (a proto.Message, err error) {
 	r = proto.Clone(r)
 	translate(r.ProtoReflect(), s.leases)

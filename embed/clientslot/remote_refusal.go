@@ -13,12 +13,12 @@ import (
 // have ended.
 const refusalTTL = 10 * time.Second
 
-// minBusyDuration is how long refusals must go on before they count as overload. The writes that have piled up in an outage
+// minBusyDuration is how long refusals must continue before they count as overload. The writes that have piled up in an outage
 // arrive all at once, and some of them are refused too.
 const minBusyDuration = 2 * time.Second
 
-// Refusals says why the leader has refused writes of this process in the last ten seconds. Busy is set only once
-// refusals have gone on for two seconds.
+// Refusals reports why the leader has refused writes of this process in the last ten seconds. Busy is set only once
+// refusals have continued for two seconds.
 type Refusals struct {
 	Busy, DatabaseFull, DiskFull bool
 	VotersFull                   bool // DiskFull is about other voters than the leader

@@ -31,7 +31,7 @@ func (l *remoteLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) 
 	return r, nil
 }
 
-// leaderStream renews leases on the leader. If the answer to a renewal is late, leaderStream checks
+// leaderStream renews leases on the leader. If the response to a renewal is late, leaderStream checks
 // who leads, because a process that only holds a lock makes no other calls.
 type leaderStream struct {
 	inprocess.KeepAliveStream

@@ -183,7 +183,7 @@ func TestIdleUplink(t *testing.T) {
 	})
 }
 
-// Renewals share one stream, but none gets the answer to another. They follow the leader.
+// Renewals share one stream, but none gets the response to another. They follow the leader.
 func TestRenewalsShareStream(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		renew := func(what string, m *fakeMember, streams ...int64) {
@@ -267,7 +267,7 @@ func TestWatchDropsOlderEvents(t *testing.T) {
 	}
 }
 
-// Another process of a served machine may use the leader's reserve, as this process may.
+// Another process of a proxy node may use the leader's reserve, as this process may.
 func TestRelayKeepsReserve(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, _ *clientv3.Client) {
 		c.members[0].full.Store(true)
@@ -281,8 +281,8 @@ func TestRelayKeepsReserve(t *testing.T) {
 	})
 }
 
-// A node closes its remote connection some seconds after its own member has taken over. A read that is still under way
-// there goes on at that member.
+// A node closes its remote connection some seconds after its own member has taken over. A read that is still in flight
+// there continues at that member.
 func TestReadOutlivesItsUplink(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, etcd *clientv3.Client) {
 		old := c.router.currentTarget().remote

@@ -33,7 +33,7 @@ func (a stubMember) Txn(context.Context, *pb.TxnRequest, ...grpc.CallOption) (*p
 	return &pb.TxnResponse{}, a.err
 }
 
-// A read goes on with the next target. A write may have taken effect, so it is not repeated.
+// A read continues with the next target. A write may have taken effect, so it is not repeated.
 func TestReadsOutliveRemovedMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New()

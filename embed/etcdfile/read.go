@@ -42,7 +42,7 @@ type Source struct {
 	Path   string // a data directory, or a snapshot
 	WALDir string // etcd's --wal-dir, if it had one
 
-	// Scratch is a directory for a copy of the database, on which the end of the log is replayed. If it is
+	// Scratch is a directory for a copy of the database, on which the end of the WAL is replayed. If it is
 	// empty, nothing is replayed, so the Data may lack the last writes.
 	Scratch string
 }
@@ -56,12 +56,12 @@ type Data struct {
 	Users    bool   // authentication was turned on
 
 	// These are known only of a data directory.
-	Term, Index uint64   // of the last entry of the log
+	Term, Index uint64   // of the last entry of the WAL
 	Followed    bool     // the member did not lead when it stopped, so another may have later writes
-	Replayed    int      // how many requests were taken from the log
+	Replayed    int      // how many requests were taken from the WAL
 	Unreached   []string // members that neither answered nor refused a connection
 	V2          []string // the keys of the v2 API
-	V2Unread    error    // why an older part of the log could not be searched for them
+	V2Unread    error    // why an older part of the WAL could not be searched for them
 
 	tx *bolt.Tx
 }
@@ -98,7 +98,7 @@ func Read(ctx context.Context, s Source, use func(*Data) error) error {
 		if d.Replayed = len(requests); d.Replayed == 0 || s.Scratch == "" {
 			return use(d)
 		}
-		// etcd reads the history on a goroutine of its own, where damage would end the process.
+		// etcd reads the history on a goroutine of its own, where corruption would end the process.
 		if err := d.Changes(ctx, func(Change) error { return nil }); err != nil {
 			return err
 		}
@@ -110,7 +110,7 @@ func Read(ctx context.Context, s Source, use func(*Data) error) error {
 			return fmt.Errorf("replay the end of etcd's WAL: %w", err)
 		}
 		return d.view(replayed, func() error {
-			if err := d.check(); err != nil { // the log may have raised an alarm
+			if err := d.check(); err != nil { // the WAL may have raised an alarm
 				return err
 			}
 			return use(d)
@@ -243,7 +243,7 @@ type member struct {
 	PeerURLs []string
 }
 
-// readMember checks the log and the other members, and returns the requests that the database may lack.
+// readMember checks the WAL and the other members, and returns the requests that the database may lack.
 func (d *Data) readMember(ctx context.Context, walDir string) ([]*pb.InternalRaftRequest, error) {
 	var members []member
 	if err := d.forEach(schema.Members, func(_, v []byte) error {

@@ -61,7 +61,7 @@ func replay(ctx context.Context, from *bolt.Tx, path string, requests []*pb.Inte
 		return err
 	}
 	defer func() {
-		if p := recover(); p != nil { // etcd reports damage, and errors of the disk, through its logger
+		if p := recover(); p != nil { // etcd reports corruption, and errors of the disk, through its logger
 			err = refuse("import-damaged", "the end of etcd's WAL cannot be applied to its database", fmt.Sprint(p),
 				"if the node's own disk has free space and works, that database is corrupt: import the directory of another member, or a snapshot")
 		}
@@ -98,7 +98,7 @@ func replay(ctx context.Context, from *bolt.Tx, path string, requests []*pb.Inte
 	return context.Cause(ctx)
 }
 
-// noRaft fills the headers of answers that nobody reads.
+// noRaft fills the headers of responses that nobody reads.
 type noRaft struct{}
 
 func (noRaft) MemberID() types.ID     { return 0 }

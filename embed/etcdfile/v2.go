@@ -19,11 +19,11 @@ import (
 const v2Root = "/1/"
 
 // v2Keys returns the keys of the v2 API, sorted. They are not in the database, but in the newest file *.snap and
-// the log after it. A key whose write failed its condition, or whose TTL has ended, may be among them.
+// the WAL after it. A key whose write failed its condition, or whose TTL has ended, may be among them.
 func v2Keys(snapDir, walDir string) ([]string, error) {
 	keys, after := map[string]bool{}, uint64(0)
 	files, _ := filepath.Glob(filepath.Join(globEscape.Replace(snapDir), "*.snap"))
-	for _, file := range slices.Backward(files) { // etcd passes over a damaged one too
+	for _, file := range slices.Backward(files) { // etcd passes over a corrupt one too
 		var store struct{ Root v2Node }
 		if s, err := snap.Read(zap.NewNop(), file); err == nil && json.Unmarshal(s.Data, &store) == nil {
 			store.Root.collect(keys)

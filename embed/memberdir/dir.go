@@ -18,11 +18,11 @@ import (
 
 // Dir is where a member keeps its files.
 type Dir struct {
-	Data string // holds the database, and also the log if Log is empty
-	Log  string // a directory for the log; may be empty
+	Data string // holds the database, and also the WAL if Log is empty
+	Log  string // a directory for the WAL; may be empty
 }
 
-// WAL returns the directory of the log. etcd replaces the directory that it is
+// WAL returns the directory of the WAL. etcd replaces the directory that it is
 // given, which would break a mount point and our lock. So etcd gets a subdirectory.
 func (d Dir) WAL() string {
 	if d.Log != "" {
@@ -34,10 +34,10 @@ func (d Dir) WAL() string {
 // DB is the file of the database.
 func (d Dir) DB() string { return filepath.Join(d.Data, "member", "snap", "db") }
 
-// HasLog reports whether at least one log file exists.
+// HasLog reports whether at least one WAL file exists.
 func (d Dir) HasLog() (bool, error) { return containsWAL(d.WAL()) }
 
-// Misplaced returns the path of the log or of the database if it is missing, and "" if both
+// Misplaced returns the path of the WAL or of the database if it is missing, and "" if both
 // exist.
 func (d Dir) Misplaced() string {
 	if exists, err := d.HasLog(); err == nil && !exists {
@@ -49,7 +49,7 @@ func (d Dir) Misplaced() string {
 	return ""
 }
 
-// Clear removes the log and the database. It is for a member that died in its first start,
+// Clear removes the WAL and the database. It is for a member that died in its first start,
 // which [Inspect] reports as Unborn.
 func (d Dir) Clear() error {
 	for _, path := range []string{d.WAL(), filepath.Join(d.Data, "member")} {
@@ -60,7 +60,7 @@ func (d Dir) Clear() error {
 	return nil
 }
 
-// CreateLog makes a log with only a header, which holds the member ID and the cluster ID.
+// CreateLog makes a WAL with only a header, which holds the member ID and the cluster ID.
 func (d Dir) CreateLog(member, cluster uint64) error {
 	head, err := proto.Marshal(&pb.Metadata{NodeID: &member, ClusterID: &cluster})
 	if err != nil {

@@ -8,12 +8,12 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal"
 )
 
-// NewLogRoom returns the bytes that a new log takes when its member starts: a segment, the next one, and half a
+// NewLogRoom returns the bytes that a new WAL takes when its member starts: a segment, the next one, and half a
 // segment for the first writes beside them.
 func NewLogRoom() int64 { return wal.SegmentSizeBytes * 5 / 2 }
 
 // ReplayRoom returns the bytes that [ImportKept] takes beside the database, until it returns. These are copies
-// of the other files, and the next segment. running says that the member of k still runs; it removes its own
+// of the other files, and the next segment. running means that the member of k still runs; it removes its own
 // next segment when it stops.
 func (k Kept) ReplayRoom(running bool) int64 {
 	if k.Remains != nil {

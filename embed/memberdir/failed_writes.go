@@ -10,13 +10,13 @@ import (
 // to 2 MiB.
 const metaBytes = 2 << 20
 
-// ForgetFailedWrites makes the next reader of the log and the database see what the disk has.
+// ForgetFailedWrites makes the next reader of the WAL and the database see what the disk has.
 //
 // Linux may keep a failed write in its page cache, and never retries it. A member that starts on that cache appends
 // behind entries that are not on the disk. After the next reboot its WAL would end at that hole, and all later writes
 // would be lost.
 //
-// A member dies at its first failed write. So such a write can only be in the last segment of the log, in
+// A member dies at its first failed write. So such a write can only be in the last segment of the WAL, in
 // a meta page of the database, or in pages to which no meta page points. It was never acknowledged.
 func (d Dir) ForgetFailedWrites(log *slog.Logger) {
 	files := map[string]int64{d.DB(): metaBytes}

@@ -32,9 +32,9 @@ func ImportSnapshot(ctx context.Context, dir, file string) error {
 // Kept locates the retained data of a former member.
 type Kept struct {
 	Dir string // as Config.Dir was
-	Log string // the directory of the log's files; if empty, the log is in Dir
+	Log string // the directory of the WAL's files; if empty, the WAL is in Dir
 
-	// Remains, if set, is imported in place of the log. It is the result of [Kept.Salvage].
+	// Remains, if set, is imported in place of the WAL. It is the result of [Kept.Salvage].
 	Remains *Remains
 }
 
@@ -49,7 +49,7 @@ func (k Kept) Size() (int64, error) {
 	return fi.Size(), nil
 }
 
-// HasLog reports whether the log exists at the location that k names. It also returns true if that location cannot be
+// HasLog reports whether the WAL exists at the location that k names. It also returns true if that location cannot be
 // read.
 func (k Kept) HasLog() bool {
 	exists, err := containsWAL(k.walDir())
@@ -84,7 +84,7 @@ func ImportKept(ctx context.Context, dir string, kept Kept, replay func(quota in
 	if err := replay(quota, end); err != nil {
 		return err
 	}
-	// The snapshot files belong to the log, and are removed with it.
+	// The snapshot files belong to the WAL, and are removed with it.
 	left, err := filepath.Glob(filepath.Join(dir, "member", "snap", "*.snap*"))
 	if err != nil {
 		return err
@@ -97,7 +97,7 @@ func ImportKept(ctx context.Context, dir string, kept Kept, replay func(quota in
 	return nil
 }
 
-// copyTo copies the database and the log into the new directory dir.
+// copyTo copies the database and the WAL into the new directory dir.
 func (k Kept) copyTo(ctx context.Context, dir string) error {
 	if k.Remains != nil {
 		return k.Remains.copyTo(ctx, k, Dir{Data: dir})
@@ -110,7 +110,7 @@ func (k Kept) copyTo(ctx context.Context, dir string) error {
 	return nil
 }
 
-// commitAll marks all entries of a log as committed, and returns the index of its last entry.
+// commitAll marks all entries of a WAL as committed, and returns the index of its last entry.
 func commitAll(dir string) (end uint64, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -150,7 +150,7 @@ func commitAll(dir string) (end uint64, err error) {
 	return end, errors.Join(err, w.Close())
 }
 
-// replayQuota returns a quota that the data in dir cannot reach while their log is replayed. The quota
+// replayQuota returns a quota that the data in dir cannot reach while their WAL is replayed. The quota
 // must not be much larger than needed, since etcd reserves that much address space at once. On some
 // boards a process has only 512 GiB of address space, and systemd can limit it further.
 func replayQuota(dir string) (int64, error) {

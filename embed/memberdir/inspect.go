@@ -27,7 +27,7 @@ type Found struct {
 	Version string // etcd's version, such as "3.7.0"; empty if there are no data yet
 	Fresh   bool   // there are no data
 	Unborn  bool   // uninitialized: left by a member that died in its first start
-	Torn    bool   // the log ends with a partial write; see [Dir.RepairLog]
+	Torn    bool   // the WAL ends with a partial write; see [Dir.RepairLog]
 }
 
 // Inspect reads the data without changing them, and refuses data on which owner must not
@@ -85,7 +85,7 @@ func Inspect(dir Dir, owner Owner) (found Found, err error) {
 // newer than this program's etcd.
 func CheckVersion(version string) error { return (&dbInfo{clusterVersion: version}).checkVersion() }
 
-// findFiles reports whether there is a log, and whether there is a database. An empty
+// findFiles reports whether there is a WAL, and whether there is a database. An empty
 // database file does not count: a process was killed just after it created the file.
 func findFiles(dir Dir) (hasLog, hasDB bool, err error) {
 	if hasLog, err = containsWAL(dir.WAL()); err == nil && !hasLog {
@@ -109,8 +109,8 @@ func containsWAL(dir string) (bool, error) {
 	return slices.ContainsFunc(names, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), ".wal") }), nil
 }
 
-// checkWALLocation refuses a WALDir that was set after the member first started without one. Otherwise the log would
-// seem lost and the data damaged, and an operator might empty an intact directory.
+// checkWALLocation refuses a WALDir that was set after the member first started without one. Otherwise the WAL would
+// seem lost and the data corrupt, and an operator might empty an intact directory.
 func checkWALLocation(dir Dir) error {
 	inside := Dir{Data: dir.Data}.WAL()
 	if dir.Log == "" {
@@ -139,7 +139,7 @@ func missingWALError(dir Dir) error {
 }
 
 // readError returns the error for data that cannot be read. Only some causes mean that
-// the data are damaged.
+// the data are corrupt.
 func readError(what, path string, err error) error {
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout), errors.Is(err, fileutil.ErrLocked):
@@ -157,7 +157,7 @@ func readError(what, path string, err error) error {
 }
 
 // isUninitialized reports whether a member was stopped or killed early in its first start:
-// after it created its log, and before it wrote the founders into the log. etcd
+// after it created its WAL, and before it wrote the founders into the WAL. etcd
 // would start such a member without any voter, so it would never have a leader. The
 // member cannot have sent a message: it has no entry, no term and no vote, and it
 // has applied nothing.
@@ -169,20 +169,20 @@ func (w *walInfo) isEmpty() bool { return w.clean && w.lastIndex == 0 && !w.vote
 
 // Directory is what a member directory holds, as Look finds it.
 type Directory struct {
-	Log    bool // there is a log
-	Unborn bool // the log has only its header: its member never sent a message
+	Log    bool // there is a WAL
+	Unborn bool // the WAL has only its header: its member never sent a message
 
-	ClusterID, MemberID uint64 // from the log's header; 0 if there is no log
-	LastIndex, LastTerm uint64 // index and term of the log's last entry; an unreadable term is 0
+	ClusterID, MemberID uint64 // from the WAL's header; 0 if there is no WAL
+	LastIndex, LastTerm uint64 // index and term of the WAL's last entry; an unreadable term is 0
 
-	Members []Listed // the database's member list, with the log's later committed changes and new learners
+	Members []Listed // the database's member list, with the WAL's later committed changes and new learners
 
 	// The entries up to Committed are committed, and Members is no older than that entry.
 	Committed uint64
 	Marks     Marks // committed entries: the last ones, and those of [Marks.Brief]
 
-	Last    Mark // the log's last entry, committed or not; zero if it cannot be read
-	Applied Mark // the last entry in the database, without a Sum; above LastIndex if the log has lost its end
+	Last    Mark // the WAL's last entry, committed or not; zero if it cannot be read
+	Applied Mark // the last entry in the database, without a Sum; above LastIndex if the WAL has lost its end
 }
 
 // Listed is one entry of the member list.
@@ -193,8 +193,8 @@ type Listed struct {
 }
 
 // Look reads a member's directories without changing them. No member may be running on
-// them. If the log or the database is damaged, the error wraps ErrDamaged, and the
-// result has what Look found in the log. If the log is not in WALDir, the error wraps
+// them. If the WAL or the database is corrupt, the error wraps ErrDamaged, and the
+// result has what Look found in the WAL. If the WAL is not in WALDir, the error wraps
 // ErrConfig. Other errors mean that the data cannot be read now.
 func Look(dir Dir) (Directory, error) {
 	hasLog, hasDB, err := findFiles(dir)

@@ -27,7 +27,7 @@ type dbInfo struct {
 	names                          map[string]string // member ID to name
 	removed                        map[string]bool   // IDs of members that were taken off the list
 	members                        []Listed          // the member list
-	applied                        uint64            // index of the last log entry that was applied to the database
+	applied                        uint64            // index of the last WAL entry that was applied to the database
 	term                           uint64            // the term of that entry
 }
 
@@ -47,9 +47,9 @@ func (d *dbInfo) checkVersion() error {
 	return nil
 }
 
-// checkWithoutWAL refuses a database without a log, for example when the log's disk is not
+// checkWithoutWAL refuses a database without a WAL, for example when the WAL's disk is not
 // mounted. An empty database is accepted: a first start leaves such a database if it is
-// interrupted before it creates the log.
+// interrupted before it creates the WAL.
 func (d *dbInfo) checkWithoutWAL(dir Dir) error {
 	if d.applied == 0 {
 		return nil
@@ -69,10 +69,10 @@ func (d *dbInfo) checkName(dir Dir, owner Owner, log *walInfo) error {
 		"give this node its own directory; never copy one node's data to another")
 }
 
-// checkFounder refuses a log and a database of different members, for example if only one of
+// checkFounder refuses a WAL and a database of different members, for example if only one of
 // them was put back after a restore. etcd would trust the database's applied index, and skip
-// the log's entries. The check covers only a member that founded its cluster alone: such a
-// member is on its own member list from the first log entry. A member that joined later may
+// the WAL's entries. The check covers only a member that founded its cluster alone: such a
+// member is on its own member list from the first WAL entry. A member that joined later may
 // not be on its list yet.
 func (d *dbInfo) checkFounder(dir Dir, owner Owner, log *walInfo) error {
 	id := log.member.String()
@@ -83,8 +83,8 @@ func (d *dbInfo) checkFounder(dir Dir, owner Owner, log *walInfo) error {
 		"if only one of them was copied or moved, put back both as they were at the same point in time")
 }
 
-// checkIndex refuses a log that has lost entries which the database has. etcd
-// would mistake the loss for a torn write, cut the log there, and start. It
+// checkIndex refuses a WAL that has lost entries which the database has. etcd
+// would mistake the loss for a torn write, cut the WAL there, and start. It
 // would then acknowledge as many new writes as were lost, but skip them as
 // "already applied".
 func (d *dbInfo) checkIndex(log *walInfo) error {
@@ -115,7 +115,7 @@ func readDB(path string) (*dbInfo, error) {
 func ViewDB(path string, view func(*bolt.Tx) error) error { return viewDB(path, view) }
 
 // viewDB reads the file of a database without changing it. A missing page causes a memory
-// fault, and a damaged page causes a panic. On this goroutine both become errors. viewDB
+// fault, and a corrupt page causes a panic. On this goroutine both become errors. viewDB
 // holds no lock afterwards, whatever happens.
 func viewDB(path string, view func(*bolt.Tx) error) (err error) {
 	var file *os.File
@@ -162,7 +162,7 @@ func viewDB(path string, view func(*bolt.Tx) error) (err error) {
 	return nil
 }
 
-// appliedIndex returns the index of the last log entry that the database has applied.
+// appliedIndex returns the index of the last WAL entry that the database has applied.
 func appliedIndex(tx *bolt.Tx) uint64 {
 	if b := tx.Bucket(schema.Meta.Name()); b != nil {
 		if v := b.Get(schema.MetaConsistentIndexKeyName); len(v) == 8 {

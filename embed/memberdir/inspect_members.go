@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// currentMembers returns the database's member list, with the later changes that only the log in dir has. The database
-// is committed after the log, so after a kill its list can be stale. A voter with a stale list would not know that it
+// currentMembers returns the database's member list, with the later changes that only the WAL in dir has. The database
+// is committed after the WAL, so after a kill its list can be stale. A voter with a stale list would not know that it
 // has a partner, and would start without asking whether that partner has taken over.
 func currentMembers(dir string, db *dbInfo, log *walInfo) ([]Listed, error) {
 	changes, err := confChangesAfter(dir, db.applied, log)
@@ -62,7 +62,7 @@ func entriesBefore(entries []*raftpb.Entry, index uint64) []*raftpb.Entry {
 	return entries[:n]
 }
 
-// applyConfChange returns the list after a change of members. A new learner counts even if the log does not mark its entry
+// applyConfChange returns the list after a membership change. A new learner counts even if the WAL does not mark its entry
 // as committed, because that mark reaches the disk only with a later entry. This is safe: a learner has no vote.
 func applyConfChange(list []Listed, e *raftpb.Entry, committed bool) ([]Listed, error) {
 	var change raftpb.ConfChange

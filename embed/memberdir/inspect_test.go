@@ -11,7 +11,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A log and a database belong together if the one's member is, or was, on the other's list.
+// A WAL and a database belong together if the one's member is, or was, on the other's list.
 func TestWALOfAnotherDatabase(t *testing.T) {
 	log := &walInfo{member: 0xa}
 	for _, tt := range []struct {

@@ -20,13 +20,13 @@ import (
 
 // walInfo summarizes a WAL segment.
 type walInfo struct {
-	member    types.ID // the member that owns the log
+	member    types.ID // the member that owns the WAL
 	cluster   types.ID
-	lastIndex uint64 // index of the log's last entry or snapshot
+	lastIndex uint64 // index of the WAL's last entry or snapshot
 	lastTerm  uint64 // the term of that entry; 0 if it is not known
-	voted     bool   // the log has a term, and perhaps a vote
-	clean     bool   // the log could be read to its end
-	decodeErr error  // why a record cannot be read; nil if the log merely ends in a torn (partial) write
+	voted     bool   // the WAL has a term, and perhaps a vote
+	clean     bool   // the WAL could be read to its end
+	decodeErr error  // why a record cannot be read; nil if the WAL merely ends in a torn (partial) write
 	tornAt    int64  // the offset of a torn write in the last segment; 0 if there is none
 
 	marks          Marks  // of the entries in the last segment
@@ -56,7 +56,7 @@ func readWAL(dir string) (*walInfo, error) {
 	return info, err
 }
 
-// FindMarks returns the entries that the log in dir has at these ascending indexes, committed or not. Its member may
+// FindMarks returns the entries that the WAL in dir has at these ascending indexes, committed or not. Its member may
 // be running.
 func FindMarks(dir string, indexes []uint64) (found Marks, err error) {
 	names, err := listSegments(dir)
@@ -96,7 +96,7 @@ func readSegment(dir, name string) (*walInfo, error) {
 	defer f.Close()
 	info := &walInfo{lastIndex: firstIndex(name)}
 	if info.lastIndex > 0 {
-		info.lastIndex-- // if the segment is empty, the log ends just before its first index
+		info.lastIndex-- // if the segment is empty, the WAL ends just before its first index
 	}
 	dec := wal.NewDecoder(fileutil.NewFileReader(f))
 	for {

@@ -14,7 +14,7 @@ type Mark struct {
 	Sum         uint32 // a checksum of its content; 0 if that is not known
 }
 
-// MarkOf returns the mark of an entry. A change of members has no Sum, since each founder writes the first ones
+// MarkOf returns the mark of an entry. A membership change has no Sum, since each founder writes the first ones
 // by itself.
 func MarkOf(e *raftpb.Entry) Mark {
 	m := Mark{Index: e.GetIndex(), Term: e.GetTerm()}

@@ -55,10 +55,10 @@ type Founder struct{ Name, PeerURL, Token string }
 // All leases and their keys are deleted, except those that hold the deduplication IDs of queues and topics. If rev is
 // 0, revisions and leases are unchanged.
 //
-// The WAL is created in the directory `log`. The caller must move it to the member's WAL directory before the start.
+// The WAL is created in the directory named by log. The caller must move it to the member's WAL directory before the start.
 //
 // The cluster and the member get new IDs, whatever f says: with the old IDs, etcd would replay
-// an old log over the data.
+// an old WAL over the data.
 func NewCluster(data string, f Founder, log string, rev int64) (clusterID, memberID uint64, err error) {
 	defer func() {
 		if p := recover(); p != nil { // etcd reports some errors by a panic of its logger
@@ -215,8 +215,8 @@ func keepLeases(tx *bolt.Tx, wanted map[int64]bool) (kept map[int64]bool, err er
 	return kept, nil
 }
 
-// createBootstrapWAL writes a log that adds the member. The log begins with a snapshot record. Without
-// that record, a member that joins later would get the log from its first entry instead of
+// createBootstrapWAL writes a WAL that adds the member. The WAL begins with a snapshot record. Without
+// that record, a member that joins later would get the WAL from its first entry instead of
 // the database.
 func createBootstrapWAL(dir string, self *membership.Member, cluster types.ID) error {
 	id := uint64(self.ID)

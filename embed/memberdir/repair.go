@@ -18,8 +18,8 @@ import (
 // that all applied entries survive. If it fails, it may be called again.
 //
 // etcd would make the same repair at its start, but with three drawbacks. First, if an fsync fails, etcd leaks its lock
-// on the log, and then waits for that lock. Second, etcd hides why a repair has failed, so a lack of file descriptors
-// would look like damaged data. Third, it leaves a backup of the 64 MB segment behind.
+// on the WAL, and then waits for that lock. Second, etcd hides why a repair has failed, so a lack of file descriptors
+// would look like corrupt data. Third, it leaves a backup of the 64 MB segment behind.
 func (d Dir) RepairLog() error {
 	if err := d.AwaitLog(); err != nil {
 		return err

@@ -24,10 +24,10 @@ type Remains struct {
 	Members     []Listed // the member list in the database
 
 	// TailOnly reports that the WAL is intact up to some point in its last segment, and shows no completed write after
-	// that point. A power cut can cause such damage.
+	// that point. A power cut can cause such corruption.
 	TailOnly bool
 
-	member               uint64 // the log's owner; 0 if that is unreadable
+	member               uint64 // the WAL's owner; 0 if that is unreadable
 	applied, appliedTerm uint64
 	entries              []*raftpb.Entry
 }
@@ -72,7 +72,7 @@ func (k Kept) Salvage() (*Remains, error) {
 	return r, nil
 }
 
-// appliedTerm returns the term of the last log entry that the database has applied.
+// appliedTerm returns the term of the last WAL entry that the database has applied.
 func appliedTerm(tx *bolt.Tx) uint64 {
 	if b := tx.Bucket(schema.Meta.Name()); b != nil {
 		if v := b.Get(schema.MetaTermKeyName); len(v) == 8 {
@@ -82,7 +82,7 @@ func appliedTerm(tx *bolt.Tx) uint64 {
 	return 0
 }
 
-// copyTo copies the database of k. If any entries are left, it writes a new log with them.
+// copyTo copies the database of k. If any entries are left, it writes a new WAL with them.
 func (r *Remains) copyTo(ctx context.Context, k Kept, to Dir) error {
 	size, err := k.Size()
 	if err != nil {
@@ -103,7 +103,7 @@ func (r *Remains) copyTo(ctx context.Context, k Kept, to Dir) error {
 	return nil
 }
 
-// writeWAL writes a log that begins with a snapshot record for the database. It serves only for the replay, so any
+// writeWAL writes a WAL that begins with a snapshot record for the database. It serves only for the replay, so any
 // cluster ID will do.
 func (r *Remains) writeWAL(dir string) error {
 	head, err := proto.Marshal(&pb.Metadata{NodeID: &r.member, ClusterID: new(uint64(1))})

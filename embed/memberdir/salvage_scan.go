@@ -23,7 +23,7 @@ const (
 	walCorrupt
 )
 
-// scanWAL reads each segment of a log as far as it can be read, and keeps the entries after the index applied.
+// scanWAL reads each segment of a WAL as far as it can be read, and keeps the entries after the index applied.
 func scanWAL(dir string, applied uint64) (t Tail, corruption walCorruption, err error) {
 	t = Tail{applied: applied, votes: map[uint64]uint64{}}
 	exists, err := containsWAL(dir)
@@ -39,7 +39,7 @@ func scanWAL(dir string, applied uint64) (t Tail, corruption walCorruption, err 
 		t.Member = 0
 		path := filepath.Join(dir, name)
 		err := t.readSegment(path)
-		if file, ok := errors.AsType[*os.PathError](err); ok && file.Op == "open" { // a lack of rights or descriptors is no damage
+		if file, ok := errors.AsType[*os.PathError](err); ok && file.Op == "open" { // a lack of rights or descriptors is not corruption
 			return t, corruption, err
 		}
 		switch {
@@ -58,8 +58,8 @@ func scanWAL(dir string, applied uint64) (t Tail, corruption walCorruption, err 
 	return t, corruption, nil
 }
 
-// classifyLastSegment locates the damage of a segment whose last readable entry has that index. A sole voter records a
-// commit index only after the entry is synced. So a higher one proves that the damage is not in the last write.
+// classifyLastSegment locates the corruption of a segment whose last readable entry has that index. A sole voter records a
+// commit index only after the entry is synced. So a higher one proves that the corruption is not in the last write.
 func classifyLastSegment(path string, readable uint64) walCorruption {
 	f, err := os.Open(path)
 	if err != nil {

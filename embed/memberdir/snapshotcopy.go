@@ -13,7 +13,7 @@ import (
 
 const (
 	copyBatchBytes = 1 << 20   // bytes copied in one transaction
-	flushBytes     = 128 << 10 // bytes per flush; small, because writes to the log wait for each flush
+	flushBytes     = 128 << 10 // bytes per flush; small, because writes to the WAL wait for each flush
 )
 
 // Tx is a read transaction on the database. The snapshots of etcd's backend implement it, because they

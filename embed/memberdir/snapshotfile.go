@@ -53,10 +53,10 @@ type Content struct {
 }
 
 // CheckSnapshot reads the whole file path and says what it holds. The error wraps
-// embed.ErrSnapshot if the file is not an etcd snapshot, is damaged or is cut short. It
+// embed.ErrSnapshot if the file is not an etcd snapshot, is corrupt or is truncated. It
 // wraps embed.ErrVersion if a newer etcd wrote it.
 //
-// A snapshot of a damaged database has a correct checksum, so its pages and records are checked too. Only a bit that
+// A snapshot of a corrupt database has a correct checksum, so its pages and records are checked too. Only a bit that
 // had flipped inside a record, and has left it readable, goes unnoticed.
 func CheckSnapshot(path string) (SnapshotFacts, error) { return checkSnapshot(path, nil) }
 

@@ -15,9 +15,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A Tail is the end of a stopped member's log.
+// A Tail is the end of a stopped member's WAL.
 type Tail struct {
-	Member      uint64          // the ID of the log's owner
+	Member      uint64          // the ID of the WAL's owner
 	Term, Index uint64          // of the last entry
 	Entries     []*raftpb.Entry // all that the database has not applied, whether committed or not
 	Followed    bool            // the member surely did not lead when it stopped
@@ -28,8 +28,8 @@ type Tail struct {
 	each    func(*raftpb.Entry) // if set, it gets the entries in place of Entries
 }
 
-// ReadTail reads the log in dir, whose database has applied the entries up to that index. It changes nothing.
-// It fails unless the log continues that database without a gap.
+// ReadTail reads the WAL in dir, whose database has applied the entries up to that index. It changes nothing.
+// It fails unless the WAL continues that database without a gap.
 func ReadTail(dir string, applied uint64) (Tail, error) {
 	t, err := readTail(dir, applied, nil)
 	if err != nil {
@@ -43,7 +43,7 @@ func ReadTail(dir string, applied uint64) (Tail, error) {
 	return t, nil
 }
 
-// EachEntry calls do for the entries after that index in the log in dir, and keeps none in memory. An entry that a
+// EachEntry calls do for the entries after that index in the WAL in dir, and keeps none in memory. An entry that a
 // later leader has replaced is among them.
 func EachEntry(dir string, after uint64, do func(*raftpb.Entry)) error {
 	_, err := readTail(dir, after, do)

@@ -9,8 +9,8 @@ import (
 )
 
 // throttle pauses background work while clients write. The work and the writes share the disk and
-// the processors. A sync of any file delays the sync of the log, and so delays the write that
-// waits for the log. After each burst of work, throttle pauses for sixteen times as long as the
+// the processors. A sync of any file delays the sync of the WAL, and so delays the write that
+// waits for the WAL. After each burst of work, throttle pauses for sixteen times as long as the
 // burst took, so the work runs for one seventeenth of the time. Without writes there are no
 // pauses.
 type throttle struct {

@@ -15,7 +15,7 @@ const (
 	maxLockPolls     = 500
 )
 
-// AwaitLog waits until no file of the log is locked, for five seconds at most. After that the
+// AwaitLog waits until no file of the WAL is locked, for five seconds at most. After that the
 // error wraps embed.ErrDirInUse.
 //
 // A WAL that this process has closed can stay locked for a moment: a forked child holds all open descriptors until it
@@ -29,7 +29,7 @@ func (d Dir) AwaitLog() error {
 
 // awaitWALUnlocked returns an *fs.PathError for a file that stays locked.
 func awaitWALUnlocked(dir string) error {
-	files, _ := os.ReadDir(dir) // the caller reports a log that cannot be read
+	files, _ := os.ReadDir(dir) // the caller reports a WAL that cannot be read
 	polls := 0
 	for _, f := range files {
 		path := filepath.Join(dir, f.Name())

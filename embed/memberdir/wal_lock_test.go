@@ -15,7 +15,7 @@ import (
 	"github.com/quorate/quorate/internal/problem"
 )
 
-// A locked log is waited for. If it stays locked, it is in use and not damaged.
+// A locked WAL is waited for. If it stays locked, it is in use and not corrupt.
 func TestAwaitLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		at := Dir{Data: t.TempDir()}

@@ -15,7 +15,7 @@ var recurringWarnings = map[string]bool{
 	"prober detected unhealthy status":                                               true,
 	"failed to reach the peer URL":                                                   true,
 	"failed to get version":                                                          true,
-	"prober found high clock drift":                                                  true, // for ever, where no time service runs
+	"prober found high clock drift":                                                  true, // forever, where no time service runs
 }
 
 const recurringInterval = time.Hour

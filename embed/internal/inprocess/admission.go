@@ -373,7 +373,7 @@ type LaneLoad struct {
 // overloadWindow is how long a rejection counts as a sign of overload.
 const overloadWindow = 10 * time.Second
 
-// Load returns the present state of admission control.
+// Load returns the current state of admission control.
 func (a *admission) Load() Load {
 	log := a.log.Load()
 	if log == nil {

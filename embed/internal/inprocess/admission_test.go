@@ -83,7 +83,7 @@ func (l *slowLog) write(req any, within time.Duration) error {
 
 type outcomes struct{ good, refused, late atomic.Int64 }
 
-// flood offers so many writes a second, and waits for all of them.
+// flood offers that many writes a second, and waits for all of them.
 func (l *slowLog) flood(rate int, lasts, within time.Duration) *outcomes {
 	var o outcomes
 	var writers sync.WaitGroup
@@ -126,7 +126,7 @@ func TestAdmissionKeepsThroughputInFlood(t *testing.T) {
 	}
 }
 
-// Writes pile up while there is no leader. Only a flood that goes on after the election is an overload.
+// Writes pile up while there is no leader. Only a flood that continues after the election is an overload.
 func TestRejectionsAfterElection(t *testing.T) {
 	for lasts, overloaded := range map[time.Duration]bool{time.Second: false, 3 * time.Second: true} {
 		withAdmission(t, 10*time.Millisecond, 0, func(t *testing.T, l *slowLog) {

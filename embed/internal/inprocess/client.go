@@ -136,7 +136,7 @@ type Calls struct {
 }
 
 // newCalls wraps the server's services for a client. The seam is innermost. Around
-// it, reads are retried across a change of leader, writes are sent once, and
+// it, reads are retried across a leader change, writes are sent once, and
 // every call ends with the member.
 func (s *Server) newCalls(seam Seam) *Calls {
 	kv, lease := s.kv, s.lease

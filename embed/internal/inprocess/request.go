@@ -16,7 +16,7 @@ type Request struct {
 	Message    any  // the protobuf request
 	Writes     bool // it goes to the raft leader as a write
 	TakesSpace bool // it may store a key or a lease
-	// Reserve says that it may use the reserve of the database and of the disk. The cluster's own keys
+	// Reserve means that it may use the reserve of the database and of the disk. The cluster's own keys
 	// may, so that a machine can be replaced while the database is full.
 	Reserve bool
 

@@ -11,7 +11,7 @@ import (
 )
 
 // storeGuard keeps etcd's database open for as long as it is read. A read of a closed database
-// panics or waits for ever. etcd does not prevent such a read: it assumes that no calls
+// panics or waits forever. etcd does not prevent such a read: it assumes that no calls
 // are left when it stops.
 type storeGuard struct {
 	mu      sync.RWMutex

@@ -88,7 +88,7 @@ func TestWatchClose(t *testing.T) {
 	for range 100 {
 		chs = append(chs, m.w.Watch(context.Background(), "k", clientv3.WithPrefix()))
 	}
-	for range 5 { // nobody reads: two responses are under way in each watch
+	for range 5 { // nobody reads: two responses are in flight in each watch
 		m.put(t, "k", "v")
 	}
 	done := make(chan struct{})

@@ -79,7 +79,7 @@ func TestWatchCompactedWhileSlow(t *testing.T) {
 	if r.CompactRevision != rev || expect > first+200 || expect < first+100 {
 		t.Errorf("compaction to %d came after revision %d, want %d after some 130", r.CompactRevision, expect, rev)
 	}
-	// It can go on where the response says.
+	// It can continue where the response says.
 	r, _ = next(t, m.w.Watch(ctx, "k", clientv3.WithRev(r.CompactRevision)))
 	if len(r.Events) != 1 || r.Events[0].Kv.ModRevision != rev {
 		t.Errorf("resumed with %v", r.Events)

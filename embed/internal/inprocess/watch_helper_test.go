@@ -110,7 +110,7 @@ func startWatchMembers(t *testing.T, n int) []*watchMember {
 	for i, l := range ls {
 		m := newWatchMember(t, fmt.Sprintf("m%d", i), strings.Join(names, ","), 10*watchTick) // or a busy machine never ends an election
 
-		// The others go on asking a member that a test has stopped.
+		// The others continue asking a member that a test has stopped.
 		var open storeGuard
 		open.Keep(m.EtcdServer)
 		srv := &http.Server{Handler: open.WhileOpen(etcdhttp.NewPeerHandler(zap.NewNop(), m))}

@@ -62,7 +62,7 @@ func (h *watchHistory) finished() (last int64, over bool) {
 	return h.rev, h.over
 }
 
-// key is one of few, so that keys are written again and again; a third of them
+// key is one of few, so that keys are written repeatedly; a third of them
 // is a prefix of another.
 func (h *watchHistory) key() string { return watchKey(h.rnd) }
 

@@ -71,7 +71,7 @@ func TestWatchRequestProgress(t *testing.T) {
 	}
 }
 
-// The store drops a request whose watch has a full buffer; the consumer gets its answer all the same, after everything
+// The store drops a request whose watch has a full buffer; the consumer gets its response all the same, after everything
 // before it.
 func TestWatchRequestProgressOfSlow(t *testing.T) {
 	for name, events := range map[string]int{"slots full": 130, "behind": 400} {
@@ -154,7 +154,7 @@ func (s *staleStream) Chan() <-chan mvcc.WatchResponse { return s.answers }
 func (s *staleStream) RequestProgress(mvcc.WatchID)    { s.asked.Add(1) }
 func (s *staleStream) Rev() int64                      { return 10 }
 
-// A progress response from before the request is no answer to it.
+// A progress response from before the request is no response to it.
 func TestWatchRequestProgressStale(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startWatchMember(t)

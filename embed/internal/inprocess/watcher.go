@@ -20,7 +20,7 @@ var errWatcherClosed = errors.New("watcher is closed")
 
 // watcher is the in-process clientv3.Watcher: each Watch has its own watch stream
 // from the store and its own goroutine, so no watch can block another. DESIGN.md of
-// this package says why it replaces clientv3's own.
+// this package reports why it replaces clientv3's own.
 //
 // It differs from a remote client's watcher in four ways. A watch ends with
 // ErrStopped when the server stops; a remote watch waits for the server to return.
@@ -167,7 +167,7 @@ func (w *watcher) RequestProgress(ctx context.Context) error {
 // Close ends all watches, closes their channels and returns when every
 // goroutine of the watcher has ended. Watches after Close get a closed channel.
 //
-// A server that died may hold its store's locks for ever. Then Close gives up
+// A server that died may hold its store's locks forever. Then Close gives up
 // after a second and returns an error, and some goroutines are leaked.
 func (w *watcher) Close() error {
 	w.mu.Lock()

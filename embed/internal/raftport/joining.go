@@ -88,7 +88,7 @@ func isPublishProposal(message []byte) bool {
 	}
 	var m raftpb.Message
 	if proto.Unmarshal(message, &m) != nil {
-		return false // etcd itself will report the damaged message
+		return false // etcd itself will report the corrupt message
 	}
 	for _, e := range m.GetEntries() {
 		var r pb.InternalRaftRequest

@@ -13,12 +13,12 @@ import (
 )
 
 // While the leader does not know where a member's log ends, it probes: it sends up to 1 MiB of entries.
-// raft repeats the probe for each answer to a heartbeat, and each linearizable read causes a heartbeat.
+// raft repeats the probe for each response to a heartbeat, and each linearizable read causes a heartbeat.
 // Heartbeats have their own stream, so nothing slows them down. A member behind a slow link, or with a
 // busy processor, would have to read thousands of copies before it gets the next entries.
 //
 // So the stream of entries leaves out a probe that it has just carried. That is safe: raft allows any
-// message to be lost, and repeats the probe until it has an answer.
+// message to be lost, and repeats the probe until it has a response.
 
 // DedupProbes wraps the handler of the raft port, so that an entry stream repeats a large probe only after interval.
 func OmitRepeats(h http.Handler, interval time.Duration) http.Handler {

@@ -22,7 +22,7 @@ func revokedLeases(message []byte) (leases []int64) {
 	}
 	var m raftpb.Message
 	if proto.Unmarshal(message, &m) != nil {
-		return nil // etcd itself will report the damaged message
+		return nil // etcd itself will report the corrupt message
 	}
 	for _, e := range m.GetEntries() {
 		var r pb.InternalRaftRequest

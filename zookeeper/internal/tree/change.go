@@ -202,7 +202,7 @@ func (s *step) setACL(c change, w wire.Writer) (wire.Writer, wire.Code) {
 	return w.Stat(n.Stat()), wire.OK
 }
 
-// fits reports whether the tree may grow by so many bytes. It may always shrink, also above its limit.
+// fits reports whether the tree may grow by that many bytes. It may always shrink, also above its limit.
 func (s *step) fits(more int64) bool {
 	s.Full = more > 0 && s.size+more > s.limit
 	return !s.Full

@@ -36,7 +36,7 @@ type Entry struct {
 	Items []Item
 }
 
-// MaxItems is how many items an entry may have. Each revision of the store stands for so many zxids.
+// MaxItems is how many items an entry may have. Each revision of the store stands for that many zxids.
 const MaxItems = 1024
 
 // An Item is one write: the bytes of a client, or an operation of the nodes.
@@ -71,7 +71,7 @@ func (e Entry) Encode() []byte {
 	return w
 }
 
-// DecodeEntry is the opposite of Encode. The bodies of the items are parts of b.
+// DecodeEntry is the inverse of Encode. The bodies of the items are parts of b.
 func DecodeEntry(b []byte) (Entry, error) {
 	r := wire.NewReader(b)
 	if err := CheckFormat(r); err != nil {

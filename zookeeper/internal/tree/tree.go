@@ -2,7 +2,7 @@
 //
 // The tree is a function of the log, and all nodes compute it. So nothing here may depend on a clock, on the order of a
 // map, on a setting of the machine, or on behaviour that a later Go may change. The log is also stored, so any change
-// to a write's effect or answer needs a new [Format].
+// to a write's effect or response needs a new [Format].
 //
 // A Tree has no lock, and even its reads must not run at the same time.
 package tree
@@ -23,8 +23,8 @@ type Tree struct {
 	expiring map[string]struct{} // the paths of containers and TTL nodes
 
 	zxid     int64  // of the last write
-	offset   int64  // is added to each zxid, so that they go on above those of an import
-	checksum uint32 // of all answers so far
+	offset   int64  // is added to each zxid, so that they continue above those of an import
+	checksum uint32 // of all responses so far
 	size     int64  // the cost of all znodes
 }
 
@@ -73,7 +73,7 @@ func newEmpty() *Tree {
 // Zxid returns the zxid of the last write.
 func (t *Tree) Zxid() int64 { return t.zxid }
 
-// Checksum returns a checksum of all answers so far. Trees with different sums have diverged.
+// Checksum returns a checksum of all responses so far. Trees with different sums have diverged.
 func (t *Tree) Checksum() uint32 { return t.checksum }
 
 // Size returns the bytes that count against the limit of an [Entry].
@@ -170,7 +170,7 @@ func (t *Tree) link(path string, n *Znode) {
 	}
 }
 
-// unlink is the opposite of link.
+// unlink is the inverse of link.
 func (t *Tree) unlink(path string) {
 	n := t.znodes[path]
 	delete(t.znodes, path)

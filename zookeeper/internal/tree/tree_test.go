@@ -249,7 +249,7 @@ func TestZxidsContinueAboveImport(t *testing.T) {
 	}
 }
 
-// FuzzApply holds that no entry panics, and that a tree which went through a checkpoint goes on alike.
+// FuzzApply holds that no entry panics, and that a tree which went through a checkpoint continues alike.
 func FuzzApply(f *testing.F) {
 	for _, e := range randomLog(1, 20) {
 		f.Add(e.Encode())

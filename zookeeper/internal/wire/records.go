@@ -33,7 +33,7 @@ const (
 	AddWatch        Op = 106
 	WhoAmI          Op = 107
 	Close           Op = -11
-	Failure         Op = -1 // a part of a multi's answer
+	Failure         Op = -1 // a part of a multi's response
 )
 
 // A Code is the outcome of a request.
@@ -88,7 +88,7 @@ type Handshake struct {
 	Timeout     int32 // of the session, in milliseconds
 	Session     int64 // 0 asks for a new one
 	Password    []byte
-	HasReadOnly bool // the packet ends in the flag "read-only", so the client expects that flag in the answer
+	HasReadOnly bool // the packet ends in the flag "read-only", so the client expects that flag in the response
 }
 
 func (r *Reader) ConnectRequest() Handshake {
@@ -122,15 +122,15 @@ func (w Writer) readOnly(known bool) Writer {
 	return w
 }
 
-// Part begins a part of a multi, or of its answer.
+// Part begins a part of a multi, or of its response.
 func (w Writer) Part(op Op) Writer { return w.Int32(int32(op)).Bool(false).Int32(int32(OK)) }
 
-// FailedPart appends a part of a multi's answer that has only a code.
+// FailedPart appends a part of a multi's response that has only a code.
 func (w Writer) FailedPart(code Code) Writer {
 	return w.Int32(int32(Failure)).Bool(false).Int32(int32(code)).Int32(int32(code))
 }
 
-// NoMoreParts ends a multi, or its answer.
+// NoMoreParts ends a multi, or its response.
 func (w Writer) NoMoreParts() Writer { return w.Int32(-1).Bool(true).Int32(-1) }
 
 // Part reads the beginning of a part. ok is false after the last one.
