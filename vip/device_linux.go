@@ -140,7 +140,8 @@ func (m *machine) addAddresses(place placement, dev link, lifetime time.Duration
 			added = true
 			err = m.promoteSecondaries(a)
 		} else if errors.Is(err, unix.EEXIST) {
-			if err = nil; refresh {
+			err = nil
+			if refresh {
 				err = m.modifyAddress(unix.RTM_NEWADDR, netlink.Create|netlink.Replace, a)
 			}
 		}

@@ -83,13 +83,9 @@ func (s *testLAN) until(what string, is func() bool) {
 	eventually(s.t, what, is)
 }
 
-func eventually(t *testing.T, what string, is func() bool) {
+func eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !is(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not after %v: %s", patience, what)
-		}
-	}
+	testenv.Eventually(t, patience, what, cond)
 }
 
 // holder waits until a machine other than not answers in all these ways for both addresses.

@@ -140,7 +140,9 @@ func checkAddresses(all []netip.Prefix) error {
 
 // checkHost rejects the network and broadcast addresses of a subnet.
 func checkHost(a netip.Addr, subnet netip.Prefix) error {
-	if a.BitLen()-subnet.Bits() > 1 && (a == subnet.Masked().Addr() || (a.Is4() && !subnet.Contains(a.Next()))) {
+	isNetwork := a == subnet.Masked().Addr()
+	isBroadcast := a.Is4() && !subnet.Contains(a.Next())
+	if a.BitLen()-subnet.Bits() > 1 && (isNetwork || isBroadcast) {
 		return addressError(a.String()+" cannot be a virtual IP", fmt.Sprintf("it stands for the whole subnet %v", subnet.Masked()))
 	}
 	return nil

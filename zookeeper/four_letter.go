@@ -136,8 +136,8 @@ func (l *latency) add(took time.Duration) {
 		l.min = ms
 	}
 	l.max = max(l.max, ms)
-	l.sum = l.sum + ms
-	l.count = l.count + 1
+	l.sum += ms
+	l.count++
 }
 
 // mean is a whole number, since older tools read no other.

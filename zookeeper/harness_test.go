@@ -439,7 +439,9 @@ func (c *client) next() (p packet, ok bool) {
 			c.hello.LastZxid = p.zxid
 			return p, true
 		}
-		event, _, path := p.Int32(), p.Int32(), p.Text()
+		event := p.Int32()
+		p.Int32() // the session's state
+		path := p.Text()
 		c.events = append(c.events, [...]string{1: "created", "deleted", "changed", "children"}[event]+" "+path)
 	}
 }

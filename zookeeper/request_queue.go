@@ -24,7 +24,7 @@ const (
 // all requests whose responses have no space.
 type waitQueue struct {
 	waiting    []*request
-	admitted   int         // so many at the front have room for their responses; the writes among them are submitted
+	admitted   int         // how many at the front have memory for their responses; their writes are submitted
 	submitted  int         // how many writes are in a write queue, or in flight
 	writeQueue *writeQueue // the write queue that has them
 	bytes      int64       // the sum of the requests' permits
@@ -104,7 +104,7 @@ func (c *conn) newRequest(xid int32, op wire.Op, body []byte) *request {
 	return r
 }
 
-// checkLargeWrite returns the response to a large write that may not enter the log, or OK.
+// checkLargeWrite returns the error code for a large write that may not enter the log, or OK.
 func (s *server) checkLargeWrite(size int64) wire.Code {
 	switch node, older := s.olderNode(); {
 	case size > s.treeLimit():

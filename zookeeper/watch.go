@@ -135,11 +135,16 @@ func (c *conn) watch(path string, kinds watchKinds) bool {
 }
 
 func (c *conn) addWatch(path string, mode int32) wire.Code {
-	kind, ok := map[int32]watchKinds{0: persistentWatch, 1: recursiveWatch}[mode]
-	switch {
-	case !ok:
+	var kind watchKinds
+	switch mode {
+	case 0:
+		kind = persistentWatch
+	case 1:
+		kind = recursiveWatch
+	default:
 		return wire.BadArguments
-	case !c.watch(path, kind):
+	}
+	if !c.watch(path, kind) {
 		return wire.SystemError
 	}
 	return wire.OK

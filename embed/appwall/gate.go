@@ -125,13 +125,8 @@ var errGateClosed = status.Error(codes.Unavailable, "the data was imported or re
 
 // awaitOpen waits until the gate is open, for requestTimeout at most.
 func (g *Gate) awaitOpen(ctx context.Context) error {
-	if g == nil {
+	if g == nil || wait.Closed(g.open) {
 		return nil
-	}
-	select {
-	case <-g.open:
-		return nil
-	default:
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

@@ -30,14 +30,8 @@ import (
 	"github.com/quorate/quorate/node"
 )
 
-func shortDir(t *testing.T) string {
-	dir := must(os.MkdirTemp("", "q"))
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return dir
-}
-
 func importConfig(t *testing.T) node.Config {
-	return node.Config{DataDir: filepath.Join(shortDir(t), "new"), Apps: []node.App{{Name: "patroni"}}}
+	return node.Config{DataDir: filepath.Join(testenv.ShortDir(t), "new"), Apps: []node.App{{Name: "patroni"}}}
 }
 
 // dumpKeys returns the keys at a revision, or etcd's error.

@@ -113,7 +113,8 @@ func (q *quota) charge(ctx context.Context, cost int64) error {
 	}
 	// The caller sets the reserve flag, so it cannot be trusted. The reserve closes once such writes have left that
 	// many bytes stored.
-	if shortage != NoShortage && space.MayUseReserve(ctx) && q.borrowed+cost <= q.reserve() && q.retained <= q.reserve() {
+	fitsReserve := q.borrowed+cost <= q.reserve() && q.retained <= q.reserve()
+	if shortage != NoShortage && space.MayUseReserve(ctx) && fitsReserve {
 		q.borrowed += cost
 		shortage = NoShortage
 	}
@@ -144,9 +145,16 @@ func (q *quota) countInterval() time.Duration {
 // compacted, so it is due early once writes have used half of the free quota. While writes are rejected it is due
 // often, so that they resume soon after a delete.
 func (q *quota) countDue(cost int64) bool {
-	age, tight := q.now().Sub(q.countedAt), 2*(q.historyBytes+q.written+cost) >= q.limit-q.size || q.borrowed > 0
-	return q.countedAt.IsZero() || age >= q.countInterval() || (age >= historyRetention && tight) ||
-		(cost > 0 && q.wouldExceed(cost) && age >= max(minCountInterval, time.Duration(q.size/countBytesPerSecond)*time.Second))
+	age := q.now().Sub(q.countedAt)
+	tight := 2*(q.historyBytes+q.written+cost) >= q.limit-q.size || q.borrowed > 0
+	switch {
+	case q.countedAt.IsZero(), age >= q.countInterval():
+		return true
+	case age >= historyRetention && tight:
+		return true
+	}
+	rejected := cost > 0 && q.wouldExceed(cost)
+	return rejected && age >= max(minCountInterval, time.Duration(q.size/countBytesPerSecond)*time.Second)
 }
 
 // sizes returns upper bounds for the bytes of all keys, and of the largest one. They lack what other nodes have written
@@ -255,7 +263,9 @@ func (w *World) Shortage() Shortage {
 	q := &w.quota
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.now().Sub(q.shortageAt) >= historyRetention || (q.shortage == OverQuota && !q.wouldExceed(q.rejectedCost)) || (q.shortage == StoreFull && q.rejectedCost <= q.available) {
+	quotaFreed := q.shortage == OverQuota && !q.wouldExceed(q.rejectedCost)
+	storeFreed := q.shortage == StoreFull && q.rejectedCost <= q.available
+	if q.now().Sub(q.shortageAt) >= historyRetention || quotaFreed || storeFreed {
 		return NoShortage
 	}
 	return q.shortage

@@ -144,7 +144,12 @@ func New(cfg Config) (*World, error) {
 	if w.gatewayConn, err = grpc.NewClient("passthrough:///app", append(dial, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))...); err != nil {
 		return nil, fmt.Errorf("connect the gateway: %w", err)
 	}
-	if w.client, err = clientv3.New(clientv3.Config{Endpoints: []string{"in-process"}, DialOptions: append(dial, nameRefusals(func(context.Context) bool { return true })), Logger: zap.NewNop()}); err != nil {
+	w.client, err = clientv3.New(clientv3.Config{
+		Endpoints:   []string{"in-process"},
+		DialOptions: append(dial, nameRefusals(func(context.Context) bool { return true })),
+		Logger:      zap.NewNop(),
+	})
+	if err != nil {
 		w.gatewayConn.Close()
 		return nil, fmt.Errorf("connect the application's own client: %w", err)
 	}

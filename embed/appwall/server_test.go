@@ -25,6 +25,7 @@ import (
 	"github.com/quorate/quorate/embed"
 	"github.com/quorate/quorate/embed/appwall"
 	"github.com/quorate/quorate/internal/leasemark"
+	"github.com/quorate/quorate/internal/testenv"
 	"github.com/quorate/quorate/node"
 )
 
@@ -50,7 +51,7 @@ func start(t *testing.T, apps ...node.App) *node.Node { return startWith(t, 0, a
 
 // startWith gives the database a quota, unless that is 0.
 func startWith(t *testing.T, database int64, apps ...node.App) *node.Node {
-	return startOn(t, node.Config{DataDir: shortDir(t), Apps: apps, EtcdConfig: func(c *embed.EtcdConfig) {
+	return startOn(t, node.Config{DataDir: testenv.ShortDir(t), Apps: apps, EtcdConfig: func(c *embed.EtcdConfig) {
 		c.UnsafeNoFsync = true
 		if database != 0 {
 			c.QuotaBackendBytes = database

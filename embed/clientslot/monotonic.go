@@ -59,7 +59,8 @@ func monotonicRead[T response](ctx context.Context, s *Slot, read func(*target) 
 			floor := s.seen.floor(t)
 			v, err := read(t)
 			behind := err == nil && v.GetHeader().GetRevision() < floor
-			if !behind && (probed || floor == 0 || rpctypes.Error(err) != rpctypes.ErrFutureRev) {
+			mayLackRevision := !probed && floor != 0 && rpctypes.Error(err) == rpctypes.ErrFutureRev
+			if !behind && !mayLackRevision {
 				return v, err
 			}
 			// This read is linearizable, so the member answers it only after it has caught up.

@@ -107,18 +107,24 @@ func NewUplink(members Members) (*Uplink, error) {
 		grpc.WithStaticStreamWindowSize(Window), grpc.WithStaticConnWindowSize(Window),
 		grpc.WithStatsHandler(retryThrottle{}),
 	}
-	t := func(dial func(context.Context) (net.Conn, error)) []grpc.DialOption {
+	withDialer := func(dial func(context.Context) (net.Conn, error)) []grpc.DialOption {
 		return append(options[:len(options):len(options)], grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }))
 	}
 	var err error
-	if u.client, err = clientv3.New(clientv3.Config{Context: u.ctx, Endpoints: []string{membersEndpoint}, Logger: zap.NewNop(), DialOptions: t(members.Dial)}); err != nil {
+	u.client, err = clientv3.New(clientv3.Config{
+		Context:     u.ctx,
+		Endpoints:   []string{membersEndpoint},
+		Logger:      zap.NewNop(),
+		DialOptions: withDialer(members.Dial),
+	})
+	if err != nil {
 		return nil, err
 	}
 	dialLeader := func(ctx context.Context) (net.Conn, error) {
 		u.leaderDials.Add(1)
 		return members.Lead(ctx, u.Leader)
 	}
-	u.leaderConn, err = grpc.NewClient("passthrough:///leader", append(t(dialLeader), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leaderIdleTimeout))...)
+	u.leaderConn, err = grpc.NewClient("passthrough:///leader", append(withDialer(dialLeader), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leaderIdleTimeout))...)
 	if err != nil {
 		return nil, errors.Join(err, u.client.Close())
 	}
@@ -165,7 +171,8 @@ func retryRemoteRead[T any](ctx context.Context, u *Uplink, f func(context.Conte
 		if err == nil {
 			return v, nil
 		}
-		if ctx.Err() != nil || u.ctx.Err() != nil || (status.Code(err) != codes.Unavailable && !etcderr.Transient(err)) {
+		retryable := status.Code(err) == codes.Unavailable || etcderr.Transient(err)
+		if ctx.Err() != nil || u.ctx.Err() != nil || !retryable {
 			return v, err
 		}
 		select {

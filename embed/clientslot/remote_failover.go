@@ -90,14 +90,16 @@ func probeConn(ctx context.Context, conn net.Conn) bool {
 	defer conn.Close()
 	once := make(chan net.Conn, 1)
 	once <- conn
-	c, err := grpc.NewClient("passthrough:///other", grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
+	dial := func(context.Context, string) (net.Conn, error) {
 		select {
 		case c := <-once:
 			return c, nil
 		default:
 			return nil, net.ErrClosed
 		}
-	}))
+	}
+	c, err := grpc.NewClient("passthrough:///other",
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(dial))
 	if err != nil {
 		return false
 	}

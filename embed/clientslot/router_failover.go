@@ -33,7 +33,9 @@ func newDismissal() *dismissal {
 func TryLocal[T any](ctx context.Context, s *Slot, m LocalMember, req any, call func(context.Context) (T, error)) (v T, moved bool, err error) {
 	read, _ := req.(*pb.RangeRequest)
 	txn, _ := req.(*pb.TxnRequest)
-	if (read == nil || read.Serializable) && (txn == nil || !inprocess.OnlyReads(txn) || isSerializable(txn)) {
+	linearizableRange := read != nil && !read.Serializable
+	linearizableTxn := txn != nil && inprocess.OnlyReads(txn) && !isSerializable(txn)
+	if !linearizableRange && !linearizableTxn {
 		v, err = call(ctx)
 		return v, false, err
 	}

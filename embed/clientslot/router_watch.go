@@ -81,14 +81,7 @@ func (w *routerWatcher) newResumableWatch(key string, opts []clientv3.OpOption, 
 	return &resumableWatch{w: w, key: key, opts: opts, out: out, nextRev: op.Rev(), created: op.IsCreatedNotify(), progress: op.IsProgressNotify()}
 }
 
-func (w *routerWatcher) isClosing() bool {
-	select {
-	case <-w.closing:
-		return true
-	default:
-		return false
-	}
-}
+func (w *routerWatcher) isClosing() bool { return wait.Closed(w.closing) }
 
 // resumableWatch is a watch that may resume on another target.
 type resumableWatch struct {

@@ -311,7 +311,8 @@ func (d *Data) Changes(ctx context.Context, do func(Change) error) error {
 		c := Change{Revision: rev.Main, Sub: rev.Sub, Deleted: mvcc.IsTombstone(k), KV: &mvccpb.KeyValue{}}
 		err := proto.Unmarshal(v, c.KV)
 		put := !c.Deleted && len(c.KV.Key) > 0
-		if err == nil && (!rev.GreaterThan(last) || (put && (c.KV.ModRevision != rev.Main || c.KV.CreateRevision > rev.Main))) {
+		wrongRevisions := put && (c.KV.ModRevision != rev.Main || c.KV.CreateRevision > rev.Main)
+		if err == nil && (!rev.GreaterThan(last) || wrongRevisions) {
 			err = errors.New("its metadata is inconsistent")
 		}
 		last = rev.Revision

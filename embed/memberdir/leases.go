@@ -38,7 +38,8 @@ func ReadAtRest(k Kept, selects func(key []byte, lease int64) bool) (AtRest, err
 		return l.loadDB(tx)
 	})
 	log := cmp.Or(k.Log, Dir{Data: k.Dir}.WAL())
-	if hasLog, _ := containsWAL(log); !hasLog && (errors.Is(err, fs.ErrNotExist) || (err == nil && applied == 0)) { // nothing was ever written
+	dbEmpty := errors.Is(err, fs.ErrNotExist) || (err == nil && applied == 0)
+	if hasLog, _ := containsWAL(log); !hasLog && dbEmpty { // nothing was ever written
 		return AtRest{Revision: l.revision}, err
 	}
 	if ferr := l.replayWAL(log, applied); err != nil || ferr != nil {

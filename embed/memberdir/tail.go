@@ -39,7 +39,9 @@ func ReadTail(dir string, applied uint64) (Tail, error) {
 		return t, fmt.Errorf("the database has the entries up to %d, and the WAL ends at %d and has %d newer ones", applied, t.Index, len(t.Entries))
 	}
 	vote, known := t.votes[t.Term]
-	t.Followed = (known && vote != t.Member) || (t.votes[t.voted] != t.Member && t.votes[t.voted] != 0)
+	didNotLeadLastEntry := known && vote != t.Member
+	lastVoteForOther := t.votes[t.voted] != t.Member && t.votes[t.voted] != 0
+	t.Followed = didNotLeadLastEntry || lastVoteForOther
 	return t, nil
 }
 
@@ -105,7 +107,8 @@ func (t *Tail) addRecord(rec *walpb.Record) (err error) {
 		t.votes[s.GetTerm()], t.voted = s.GetVote(), s.GetTerm()
 	case wal.SnapshotType:
 		var s walpb.Snapshot
-		if err = proto.Unmarshal(rec.Data, &s); s.GetIndex() > t.Index { // a raft snapshot has replaced the WAL
+		err = proto.Unmarshal(rec.Data, &s)
+		if s.GetIndex() > t.Index { // a raft snapshot has replaced the WAL
 			t.Term, t.Index, t.Entries = s.GetTerm(), s.GetIndex(), nil
 		}
 	case wal.EntryType:

@@ -105,7 +105,8 @@ func (p *pageChecker) checkElements(id uint64, page, low, high []byte, depth int
 		return corrupt("is not part of a tree")
 	}
 	kind, count := u16(page[8:]), u16(page[10:])
-	if (kind != leafPage && (kind != branchPage || count == 0)) || pageHeaderSize+count*elementSize > uint64(len(page)) {
+	validKind := kind == leafPage || (kind == branchPage && count > 0)
+	if !validKind || pageHeaderSize+count*elementSize > uint64(len(page)) {
 		return corrupt("has a wrong header")
 	}
 	keys := make([][]byte, 0, typicalElements)
@@ -125,7 +126,9 @@ func (p *pageChecker) checkElements(id uint64, page, low, high []byte, depth int
 		keys = append(keys, page[next:][:keySize])
 		values = append(values, page[next+keySize:][:valueSize])
 		next += keySize + valueSize
-		if bytes.Compare(keys[i], low) < 0 || (high != nil && bytes.Compare(keys[i], high) >= 0) || (i > 0 && bytes.Compare(keys[i], keys[i-1]) <= 0) {
+		inRange := bytes.Compare(keys[i], low) >= 0 && (high == nil || bytes.Compare(keys[i], high) < 0)
+		ascending := i == 0 || bytes.Compare(keys[i], keys[i-1]) > 0
+		if !inRange || !ascending {
 			return corrupt("has keys out of order")
 		}
 	}

@@ -51,7 +51,12 @@ func CorruptWithAdvice(why string, cause error, advice string) error {
 // environmentError returns the problem for a failure that is unrelated to the data, or nil. etcd often passes on only
 // the text of an error, so the text is searched too.
 func environmentError(why string, cause error) error {
-	for _, errno := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EACCES, syscall.EPERM, syscall.EROFS} {
+	errnos := []syscall.Errno{
+		syscall.ENOSPC, syscall.EDQUOT,
+		syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM,
+		syscall.EACCES, syscall.EPERM, syscall.EROFS,
+	}
+	for _, errno := range errnos {
 		if !errors.Is(cause, errno) && !strings.Contains(why, errno.Error()) {
 			continue
 		}

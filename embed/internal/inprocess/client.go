@@ -94,11 +94,28 @@ func NewServer(c ServerConfig) *Server {
 		workers = nil
 	}
 	s := &Server{
-		etcd: c.Etcd, Caller: Caller{Life: c.Life, Leaderships: g.Leaderships, Log: c.Log, server: c.Etcd, workers: workers}, Gates: g,
-		electionTimeout: c.Election, endpoint: defaultEndpoint, virtual: c.Virtual, wrapCluster: c.Cluster, health: health.NewServer(),
-		kv: &guardKV{KVClient: cloningKV{adapter.KvServerToKvClient(kv), kv, c.Life, &g.Store}, checkDiskSpace: c.Space, quota: &g.Quota, store: &g.Store},
-		lease: &directLease{LeaseClient: adapter.LeaseServerToLeaseClient(v3rpc.NewLeaseServer(c.Etcd)), s: c.Etcd, checkDiskSpace: c.Space, quota: &g.Quota,
-			revocations: &g.Revocations, workers: workers},
+		etcd:            c.Etcd,
+		Caller:          Caller{Life: c.Life, Leaderships: g.Leaderships, Log: c.Log, server: c.Etcd, workers: workers},
+		Gates:           g,
+		electionTimeout: c.Election,
+		endpoint:        defaultEndpoint,
+		virtual:         c.Virtual,
+		wrapCluster:     c.Cluster,
+		health:          health.NewServer(),
+		kv: &guardKV{
+			KVClient:       cloningKV{adapter.KvServerToKvClient(kv), kv, c.Life, &g.Store},
+			checkDiskSpace: c.Space,
+			quota:          &g.Quota,
+			store:          &g.Store,
+		},
+		lease: &directLease{
+			LeaseClient:    adapter.LeaseServerToLeaseClient(v3rpc.NewLeaseServer(c.Etcd)),
+			s:              c.Etcd,
+			checkDiskSpace: c.Space,
+			quota:          &g.Quota,
+			revocations:    &g.Revocations,
+			workers:        workers,
+		},
 	}
 	s.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
 	if c.Socket != "" {

@@ -25,7 +25,7 @@ const defaultEndpoint = "in-process"
 // all calls to target. Services made by clientv3.NewKV and the like use that connection. The caller must set the
 // client's own services.
 func NewForwardingClient(parent context.Context, log *zap.Logger, target grpc.ClientConnInterface) *clientv3.Client {
-	c, err := clientv3.New(clientv3.Config{Context: admit.WithLimiter(parent), Logger: log, Endpoints: []string{defaultEndpoint}, DialOptions: []grpc.DialOption{
+	options := []grpc.DialOption{
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, in, out any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, o ...grpc.CallOption) error {
 			return target.Invoke(ctx, method, in, out, o...)
 		}),
@@ -35,7 +35,13 @@ func NewForwardingClient(parent context.Context, log *zap.Logger, target grpc.Cl
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
 			return nil, errors.New("calls are made in process, there is nothing to connect to")
 		}),
-	}})
+	}
+	c, err := clientv3.New(clientv3.Config{
+		Context:     admit.WithLimiter(parent),
+		Logger:      log,
+		Endpoints:   []string{defaultEndpoint},
+		DialOptions: options,
+	})
 	if err != nil { // cannot happen with these options
 		return clientv3.NewCtxClient(parent, clientv3.WithZapLogger(log))
 	}

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // retryLease cancels lease calls when the member exits, and retries the two read-only ones.
@@ -136,7 +138,7 @@ func (r *renewalStream) Send(in *pb.LeaseKeepAliveRequest) error {
 	if closed {
 		return io.EOF
 	}
-	r.signal()
+	wait.Signal(r.wake)
 	return r.ctx.Err()
 }
 
@@ -144,15 +146,8 @@ func (r *renewalStream) CloseSend() error {
 	r.mu.Lock()
 	r.closed = true
 	r.mu.Unlock()
-	r.signal()
+	wait.Signal(r.wake)
 	return nil
-}
-
-func (r *renewalStream) signal() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
 }
 
 func (r *renewalStream) Recv() (*pb.LeaseKeepAliveResponse, error) {

@@ -12,6 +12,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/quorate/quorate/internal/wait"
 )
 
 // joinTracker records which members have their initial data.
@@ -44,7 +46,7 @@ func (t *joinTracker) markStreamOpened(id string) {
 	opened := t.streamOpened(id)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !closed(opened) {
+	if !wait.Closed(opened) {
 		close(opened)
 	}
 }
@@ -62,7 +64,7 @@ func AfterData(h http.Handler) http.Handler {
 		switch {
 		case strings.HasPrefix(req.URL.Path, rafthttp.RaftStreamPrefix+"/message/"):
 			joins.markStreamOpened(from)
-		case req.URL.Path == rafthttp.RaftPrefix && !closed(joins.streamOpened(from)):
+		case req.URL.Path == rafthttp.RaftPrefix && !wait.Closed(joins.streamOpened(from)):
 			body, err := io.ReadAll(req.Body)
 			if err != nil {
 				http.Error(w, "read raft message", http.StatusBadRequest)

@@ -235,15 +235,6 @@ func (c *raftConn) Close() error {
 	return c.Conn.Close()
 }
 
-func closed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
 // TCP is the first listener of a port without TLS. Tests use it to break that listener.
 func (p *Port) TCP() *net.TCPListener {
 	return p.listeners[0].(*raftListener).Listener.(*net.TCPListener)

@@ -117,7 +117,8 @@ func (p *probeFilter) write(field []byte) error {
 // writeMessageFrame writes or omits a messageFrame. Such a frame does not depend on the one before.
 func (p *probeFilter) writeMessageFrame(message []byte) error {
 	position := positionOf(message)
-	if len(message) >= minDedupSize && position != nil && bytes.Equal(position, p.position) && time.Since(p.sent) < p.interval {
+	isDuplicate := position != nil && bytes.Equal(position, p.position)
+	if isDuplicate && len(message) >= minDedupSize && time.Since(p.sent) < p.interval {
 		p.omitted, p.head = append(append(p.omitted[:0], p.head...), message...), p.head[:0]
 		return nil
 	}

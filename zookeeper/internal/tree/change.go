@@ -79,7 +79,9 @@ func (s *step) applyChange(c change, w wire.Writer) (wire.Writer, wire.Code) {
 func (s *step) create(c change, w wire.Writer) (wire.Writer, wire.Code) {
 	dir, _ := Split(c.path)
 	hasTTL := c.mode == persistentTTL || c.mode == sequentialTTL
-	if dir == "" || c.mode < persistent || c.mode > sequentialTTL || hasTTL != (c.op == wire.CreateTTL) || (hasTTL && (c.ttl <= 0 || c.ttl > maxTTL)) {
+	validMode := c.mode >= persistent && c.mode <= sequentialTTL && hasTTL == (c.op == wire.CreateTTL)
+	validTTL := !hasTTL || (c.ttl > 0 && c.ttl <= maxTTL)
+	if dir == "" || !validMode || !validTTL {
 		return nil, wire.BadArguments
 	}
 	acl, ok := s.resolveACL(c.grants)
@@ -173,7 +175,7 @@ func (s *step) setData(c change, w wire.Writer) (wire.Writer, wire.Code) {
 	}
 	s.edit(n, func() {
 		n.data = c.data
-		n.version = n.version + 1
+		n.version++
 		n.mzxid = s.zxid
 		n.mtime = s.now
 	})
@@ -286,5 +288,7 @@ func (s *step) reap(path string) wire.Code {
 }
 
 func (n *Znode) isExpired(now int64) bool {
-	return len(n.children) == 0 && ((n.ttl == container && n.childrenCreated != 0) || (n.ttl > 0 && now-n.mtime > n.ttl))
+	usedContainer := n.ttl == container && n.childrenCreated != 0
+	ttlElapsed := n.ttl > 0 && now-n.mtime > n.ttl
+	return len(n.children) == 0 && (usedContainer || ttlElapsed)
 }

@@ -48,7 +48,8 @@ func Decode(from io.Reader) (*Tree, error) {
 		})
 		t.sessions[s.ID] = s
 	}
-	for ok = ok && w.next(func(r *wire.Reader) { left = r.Int32() }); ok && left > 0; left-- {
+	ok = ok && w.next(func(r *wire.Reader) { left = r.Int32() })
+	for ; ok && left > 0; left-- {
 		var path string
 		n := &Znode{}
 		ok = w.next(func(r *wire.Reader) {

@@ -135,7 +135,9 @@ func (w Writer) NoMoreParts() Writer { return w.Int32(-1).Bool(true).Int32(-1) }
 
 // Part reads the beginning of a part. ok is false after the last one.
 func (r *Reader) Part() (op Op, ok bool) {
-	op, last, _ := Op(r.Int32()), r.Bool(), r.Int32()
+	op = Op(r.Int32())
+	last := r.Bool()
+	r.Int32() // the error code
 	return op, !last && !r.truncated
 }
 
