@@ -36,8 +36,10 @@ func (m *machine) getLink(device string) (l link, err error) {
 	} else if err != nil {
 		return l, fmt.Errorf("inspect %s: %w", device, err)
 	}
-	head, all := resp[0].Data, parseAttrs(resp[0].Data[unix.SizeofIfInfomsg:])
-	l.ethernet, l.index = binary.NativeEndian.Uint16(head[2:]) == unix.ARPHRD_ETHER, binary.NativeEndian.Uint32(head[4:])
+	head := resp[0].Data
+	all := parseAttrs(resp[0].Data[unix.SizeofIfInfomsg:])
+	l.ethernet = binary.NativeEndian.Uint16(head[2:]) == unix.ARPHRD_ETHER
+	l.index = binary.NativeEndian.Uint32(head[4:])
 	copy(l.mac[:], all[unix.IFLA_ADDRESS])
 	if changes := all[unix.IFLA_CARRIER_CHANGES]; len(changes) == 4 {
 		l.carrierChanges = binary.NativeEndian.Uint32(changes)
@@ -203,7 +205,9 @@ func (m *machine) removeAddresses(addresses []netip.Addr) error {
 
 func (m *machine) modifyAddress(request netlink.HeaderType, flags netlink.HeaderFlags, a deviceAddr) error {
 	valid := uint32(a.lifetime / time.Second)
-	family, preferred, options := byte(unix.AF_INET), valid, byte(0)
+	family := byte(unix.AF_INET)
+	preferred := valid
+	options := byte(0)
 	if a.Addr().Is6() {
 		// A deprecated address is not chosen as a source. Detection of duplicates would delay it by a second.
 		family = unix.AF_INET6

@@ -127,7 +127,8 @@ func (s *server) applyEntry(kv *mvccpb.KeyValue) error {
 		return nil
 	}
 	if entry.Limit != s.treeLimit() {
-		s.symptoms.otherQuota, s.symptoms.otherLimit = now, entry.Limit
+		s.symptoms.otherQuota = now
+		s.symptoms.otherLimit = entry.Limit
 	}
 	local := s.normal.finishBatch(key)
 	writer, _, _ := strings.Cut(path.Base(key), "-")

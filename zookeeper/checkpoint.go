@@ -101,7 +101,9 @@ func (s *server) cutLoop() {
 
 func (s *server) onCut(kv *mvccpb.KeyValue) {
 	l := &s.log
-	l.gen, l.cutBy, l.checksumAtCut = kv.ModRevision, string(kv.Value), s.tree.Checksum()
+	l.gen = kv.ModRevision
+	l.cutBy = string(kv.Value)
+	l.checksumAtCut = s.tree.Checksum()
 	l.beforeCut = l.unsaved()
 	l.sinceCut = 0
 	l.fragmentAt = time.Time{}
@@ -110,7 +112,9 @@ func (s *server) onCut(kv *mvccpb.KeyValue) {
 		l.unfinished, l.lastProgress = l.unfinished+1, time.Now()
 	}
 	if l.cutBy == s.name {
-		gen, checksum, encoded := l.gen, l.checksumAtCut, s.tree.Encode()
+		gen := l.gen
+		checksum := l.checksumAtCut
+		encoded := s.tree.Encode()
 		s.spawn(func() { s.writeCheckpoint(gen, checksum, encoded) })
 	}
 }

@@ -209,7 +209,8 @@ func (c *conn) writeLoop() {
 			}
 			last = c.ctx.Err() != nil
 			if len(rest) > 0 && c.maySend() {
-				next, c.writingSince = rest[:min(len(rest), writeBytes)], time.Now()
+				next = rest[:min(len(rest), writeBytes)]
+				c.writingSince = time.Now()
 			} else if len(rest) > 0 {
 				wait.Signal(c.renewable)
 			}

@@ -124,7 +124,8 @@ func (s *server) sendReports() {
 		}
 		var r report
 		s.withLock(func() {
-			r, e.pending = report{e.pending, s.name, s.revision, s.wallClock().UnixMilli(), s.uptime()}, reportNone
+			r = report{e.pending, s.name, s.revision, s.wallClock().UnixMilli(), s.uptime()}
+			e.pending = reportNone
 		})
 		if r.kind == reportNone {
 			continue

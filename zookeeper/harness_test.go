@@ -99,7 +99,9 @@ func (s *testCluster) port(name string) *testPort {
 	p := &testPort{Process: s.Process(name), site: s, arrivals: make(chan net.Conn), closed: make(chan struct{})}
 	ctx, cancel := context.WithCancel(p.Context())
 	client := clientv3.NewCtxClient(ctx)
-	client.KV, client.Watcher, client.Lease = tappedKV{p.Etcd().KV, p}, tappedWatcher{p.Etcd().Watcher, p}, tappedLease{p.Etcd().Lease, p}
+	client.KV = tappedKV{p.Etcd().KV, p}
+	client.Watcher = tappedWatcher{p.Etcd().Watcher, p}
+	client.Lease = tappedLease{p.Etcd().Lease, p}
 	served := make(chan struct{})
 	o := Options{App: "shop", Node: name, Quota: s.quota, Report: func(all []Problem) { p.problems.Store(&all) }}
 	port := newPort(client, o, s.limits)

@@ -186,7 +186,8 @@ func (c *copier) walk(from *source) (err error) {
 				}
 			}
 			if c.tree.Size() > c.limit {
-				skippedBytes, n.data = skippedBytes+int64(len(n.data)), nil
+				skippedBytes += int64(len(n.data))
+				n.data = nil
 			}
 			return c.addZnode(path, n)
 		})

@@ -34,7 +34,9 @@ func serveTCP(t *testing.T, store *clientv3.Client, prefix string) *tcpPort {
 		t.Fatal(err)
 	}
 	p := &tcpPort{t, new(sync.WaitGroup), clientv3.NewCtxClient(t.Context()), l.Addr().String()}
-	p.client.KV, p.client.Watcher, p.client.Lease = namespace.NewKV(store.KV, prefix), namespace.NewWatcher(store.Watcher, prefix), store.Lease
+	p.client.KV = namespace.NewKV(store.KV, prefix)
+	p.client.Watcher = namespace.NewWatcher(store.Watcher, prefix)
+	p.client.Lease = store.Lease
 	p.work.Go(func() { Serve(t.Context(), p.client, l, Options{}) })
 	t.Cleanup(p.work.Wait)
 	return p

@@ -172,7 +172,8 @@ type quorumCheck struct {
 // checkQuorum makes a quorum check. If share is set, it joins a check that has just begun, if there is one.
 func (s *server) checkQuorum(ctx context.Context, share bool) (check *quorumCheck, err error) {
 	s.withLock(func() {
-		if share = share && s.check != nil && time.Since(s.check.startedAt) < quorumCheckTTL; !share {
+		share = share && s.check != nil && time.Since(s.check.startedAt) < quorumCheckTTL
+		if !share {
 			s.check = &quorumCheck{startedAt: time.Now(), done: make(chan struct{})}
 		}
 		check = s.check

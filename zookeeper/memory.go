@@ -53,8 +53,14 @@ func (p *permit) free() {
 // acquireShared waits for shared memory for a packet of that size. It fails if the connection ends first.
 func (c *conn) acquireShared(size int) (_ permit, ok bool) {
 	s := c.server
-	s.withLock(func() { c.readPaused, s.memory.waiters = true, s.memory.waiters+1 })
-	defer s.withLock(func() { c.readPaused, s.memory.waiters = false, s.memory.waiters-1 })
+	s.withLock(func() {
+		c.readPaused = true
+		s.memory.waiters++
+	})
+	defer s.withLock(func() {
+		c.readPaused = false
+		s.memory.waiters--
+	})
 	p := permit{&s.memory.shared, int64(size + requestOverhead)}
 	if p.budget.Take(c.ctx, p.bytes, sharedRequestBytes) != nil {
 		return permit{}, false
@@ -64,7 +70,8 @@ func (c *conn) acquireShared(size int) (_ permit, ok bool) {
 
 // tryAcquirePrivate reports whether a request has a permit, or has got one without waiting.
 func (c *conn) tryAcquirePrivate(r *request) bool {
-	own, bytes := &c.server.memory.private, int64(len(r.Body)+requestOverhead)
+	own := &c.server.memory.private
+	bytes := int64(len(r.Body) + requestOverhead)
 	if r.permit.budget == nil && c.waitQueue.bytes+bytes <= privateRequestBytes && own.Try(bytes, totalPrivateRequestBytes) {
 		r.permit = permit{own, bytes}
 	}
@@ -180,7 +187,9 @@ func (c *conn) discard() {
 func (s *server) resumeStarved() {
 	for m := &s.memory; len(m.starved) > 0 && m.unsent < sharedResponseBytes; {
 		c := m.starved[0]
-		m.starved[0], m.starved, c.starved = nil, m.starved[1:], false
+		m.starved[0] = nil
+		m.starved = m.starved[1:]
+		c.starved = false
 		c.advance()
 	}
 }

@@ -93,7 +93,8 @@ func (l *rateLimiter) take(now time.Time, budget int64) (bytes int64, delay time
 type urgentLimiter struct{ leakyBucket }
 
 func (l *urgentLimiter) take(now time.Time, bytes, budget int64) bool {
-	if l.spend(now, 0, budget); l.bytes+float64(bytes) > float64(budget) {
+	l.spend(now, 0, budget)
+	if l.bytes+float64(bytes) > float64(budget) {
 		return false
 	}
 	l.spend(now, bytes, budget)

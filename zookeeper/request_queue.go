@@ -40,7 +40,8 @@ func (c *conn) enqueue(r *request) {
 	c.countReceived()
 	q := &c.waitQueue
 	r.Session = c.hello.Session
-	q.waiting, q.bytes = append(q.waiting, r), q.bytes+r.permit.bytes
+	q.waiting = append(q.waiting, r)
+	q.bytes += r.permit.bytes
 	if r.isWrite() {
 		q.largest = max(q.largest, len(r.Body))
 	}
@@ -52,7 +53,8 @@ func (c *conn) pop() *request {
 	q := &c.waitQueue
 	r := q.waiting[0]
 	q.waiting[0], q.waiting = nil, q.waiting[1:]
-	q.admitted, q.bytes = max(0, q.admitted-1), q.bytes-r.permit.bytes
+	q.admitted = max(0, q.admitted-1)
+	q.bytes -= r.permit.bytes
 	if len(q.waiting) == 0 {
 		q.largest = 0
 	}
@@ -84,7 +86,8 @@ func (c *conn) newRequest(xid int32, op wire.Op, body []byte) *request {
 	case wire.Auth:
 		auth := wire.NewReader(body)
 		auth.Int32()
-		if scheme = auth.Text(); scheme == "ip" { // each connection has that identity
+		scheme = auth.Text()
+		if scheme == "ip" { // each connection has that identity
 			r.Op = wire.Ping
 			break
 		}

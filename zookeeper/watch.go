@@ -35,7 +35,8 @@ func watchCost(path string) int { return 1 + len(path)/256 }
 // add reports false if there are too many watches.
 func (w *watches) add(c *conn, path string, kinds watchKinds) bool {
 	if w.byPath[path][c] == 0 {
-		own, all := c.watchCount+watchCost(path), w.count+watchCost(path)
+		own := c.watchCount + watchCost(path)
+		all := w.count + watchCost(path)
 		if all > maxWatches || (own > privateWatches && own > 4*(sharedWatches-all)) {
 			return false
 		}
@@ -166,7 +167,9 @@ func (c *conn) findWatches(path string, watcherType int32, remove bool) wire.Cod
 // resumeWatches sets the watches that a client had on its former connection. A watch whose znode has changed since
 // the client's last zxid fires at once. As in ZooKeeper, persistent watches do not report what they have missed.
 func (c *conn) resumeWatches(r *wire.Reader, withPersistent bool) wire.Code {
-	t, seen, ok := c.server.tree, r.Int64(), true
+	t := c.server.tree
+	seen := r.Int64()
+	ok := true
 	resume := func(kind watchKinds, missed func(now wire.Stat, exists bool) wire.EventType) {
 		for _, path := range r.Texts() {
 			if event := missed(stat(t, path)); event != 0 {

@@ -41,7 +41,8 @@ func Measure(ctx context.Context, name string, from *etcdfile.Data) (s Survey, e
 		if c.Deleted || len(c.KV.Key) == 0 {
 			delete(costs, string(c.KV.Key))
 		}
-		if delete(s.Large, string(c.KV.Key)); cost+bounds.RequestHeader > bounds.UsualRequest { // the cost covers the fields of a put
+		delete(s.Large, string(c.KV.Key))
+		if cost+bounds.RequestHeader > bounds.UsualRequest { // the cost covers the fields of a put
 			s.Large[string(c.KV.Key)] = cost + bounds.RequestHeader
 		}
 		return nil
@@ -50,7 +51,8 @@ func Measure(ctx context.Context, name string, from *etcdfile.Data) (s Survey, e
 		return s, err
 	}
 	compacted, _ := from.Compacted()
-	s.Revision, s.Keys = max(1, s.Revision, compacted), int64(len(costs))
+	s.Revision = max(1, s.Revision, compacted)
+	s.Keys = int64(len(costs))
 	for _, cost := range costs {
 		s.Bytes += cost
 	}

@@ -89,8 +89,12 @@ type frameScanner struct {
 }
 
 const (
-	frameData, frameHeaders, frameReset = 0, 1, 3
-	flagEndStream, flagPadded           = 1, 8
+	frameData    = 0
+	frameHeaders = 1
+	frameReset   = 3
+
+	flagEndStream = 1
+	flagPadded    = 8
 )
 
 // scan parses the frames in b. It reports each stream that opens or ends, and the data in between.
@@ -122,7 +126,9 @@ func (f *frameScanner) scan(b []byte, onOpen, onEnd func(uint32), onData func(ui
 }
 
 func (f *frameScanner) parseHeader(onOpen func(uint32)) {
-	kind, flags, stream := f.head[3], f.head[4], binary.BigEndian.Uint32(f.head[5:])&(1<<31-1)
+	kind := f.head[3]
+	flags := f.head[4]
+	stream := binary.BigEndian.Uint32(f.head[5:]) & (1<<31 - 1)
 	*f = frameScanner{head: f.head[:0], remaining: int(binary.BigEndian.Uint32(f.head) >> 8)}
 	switch kind {
 	case frameHeaders:
@@ -205,7 +211,8 @@ func (c *countingConn) onData(stream uint32, b []byte) {
 		}
 		r.overwrite = r.overwrite[copy(b[:n], r.overwrite):]
 		c.count(r, int64(n))
-		if b = b[n:]; len(r.head) == 5 && r.remaining == 0 { // the other bounds apply from here on
+		b = b[n:]
+		if len(r.head) == 5 && r.remaining == 0 { // the other bounds apply from here on
 			r.head = r.head[:0]
 			c.release(r)
 		}
@@ -249,7 +256,8 @@ func (w countingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func (w countingWriter) Write(b []byte) (int, error) {
 	w.body.free(false)
-	held, conn := share{total: w.unread}, http.NewResponseController(w.ResponseWriter)
+	held := share{total: w.unread}
+	conn := http.NewResponseController(w.ResponseWriter)
 	defer held.free()
 	if !held.add(int64(min(len(b), maxResponseBytes/4)), maxUnreadBytes) {
 		panic(http.ErrAbortHandler) // a truncated response must not look complete

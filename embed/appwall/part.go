@@ -119,7 +119,8 @@ func (p Part) revoke(ctx context.Context, id int64) error {
 // a client may hold a lock, so Remove does nothing. With force it revokes the leases too. The count of
 // certificate revocations is kept; otherwise revoked certificates would become valid again.
 func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
-	ns, marks := newNamespace(p.name, nil), p.metaKey("lease/")
+	ns := newNamespace(p.name, nil)
+	marks := p.metaKey("lease/")
 	remove := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: ns.prefix, RangeEnd: ns.end}}}}}
 	if force {
 		all, err := p.leases(ctx)

@@ -73,7 +73,8 @@ func (p Part) Ports(ctx context.Context) ([]Port, error) {
 	for _, node := range slices.Sorted(maps.Keys(records)) {
 		port := Port{Kind: Kind{Guard: GuardCluster}, urls: records[node]["port/"], Node: node, Name: node, MemberID: syntheticMemberID(node)}
 		if words := strings.SplitN(records[node]["kind/"], " ", 3); len(words) == 3 {
-			port.Kind, port.urls = Kind{Guard(words[0]), words[1] == "password"}, words[2]
+			port.Kind = Kind{Guard(words[0]), words[1] == "password"}
+			port.urls = words[2]
 		} else if port.urls == "" {
 			continue
 		}

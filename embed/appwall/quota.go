@@ -125,7 +125,9 @@ func (q *quota) charge(ctx context.Context, cost int64) error {
 		q.largest = max(q.largest, min(cost, max(q.maxRequest, bounds.UsualRequest)))
 		return nil
 	}
-	q.shortage, q.shortageAt, q.rejectedCost = shortage, q.now(), cost
+	q.shortage = shortage
+	q.shortageAt = q.now()
+	q.rejectedCost = cost
 	if shortage == OverQuota {
 		return space.ErrQuotaFull
 	}
@@ -194,12 +196,16 @@ func (q *quota) refresh(ctx context.Context, cost int64) error {
 			q.mu.Unlock()
 			return err
 		}
-		q.inUse, q.available, q.hasDBQuota, q.sampledAt = inUse, limit/4*3-inUse, limit > 0, now
+		q.inUse = inUse
+		q.available = limit/4*3 - inUse
+		q.hasDBQuota = limit > 0
+		q.sampledAt = now
 	}
 	if q.counting == nil && q.countDue(cost) {
 		q.startCount()
 	}
-	c, unknown := q.counting, q.countedAt.IsZero() || q.now().Sub(q.countedAt) >= q.countInterval()+historyRetention
+	c := q.counting
+	unknown := q.countedAt.IsZero() || q.now().Sub(q.countedAt) >= q.countInterval()+historyRetention
 	waits := q.wouldExceed(cost) || (unknown && (q.inUse <= fastCountBytes || cost == 0))
 	q.mu.Unlock()
 	if c == nil || !waits {
@@ -215,7 +221,11 @@ func (q *quota) refresh(ctx context.Context, cost int64) error {
 
 // startCount starts a count. The caller holds q.mu.
 func (q *quota) startCount() {
-	c, now, before, last, wrote := &countJob{done: make(chan struct{})}, q.now(), q.written, q.countedAt, q.lastWrite
+	c := &countJob{done: make(chan struct{})}
+	now := q.now()
+	before := q.written
+	last := q.countedAt
+	wrote := q.lastWrite
 	q.counting = c
 	q.spawn(func(ctx context.Context) {
 		defer close(c.done)

@@ -123,7 +123,8 @@ type World struct {
 
 // New returns a World that serves nobody yet. The caller closes it.
 func New(cfg Config) (*World, error) {
-	cfg.MaxRequest, cfg.MaxTxnOps = cmp.Or(cfg.MaxRequest, bounds.UsualRequest), cmp.Or(cfg.MaxTxnOps, bounds.UsualTxnOps)
+	cfg.MaxRequest = cmp.Or(cfg.MaxRequest, bounds.UsualRequest)
+	cfg.MaxTxnOps = cmp.Or(cfg.MaxTxnOps, bounds.UsualTxnOps)
 	if one := cfg.PortURL; one != nil && cfg.PortURLs == nil {
 		cfg.PortURLs = func() []string { return []string{one()} }
 	}
@@ -133,7 +134,8 @@ func New(cfg Config) (*World, error) {
 	}
 	w.leases.part = w.part
 	w.quota = quota{limit: cfg.Quota, maxRequest: cfg.MaxRequest, count: w.countBytes, dbSize: w.dbSize, now: time.Now, countOften: cfg.CountOften, spawn: w.spawn}
-	w.logins.queues, w.exporting = map[netip.Prefix]*loginQueue{}, make(chan struct{}, 1)
+	w.logins.queues = map[netip.Prefix]*loginQueue{}
+	w.exporting = make(chan struct{}, 1)
 	w.memory.streams = bounds.Streams{Who: "application " + cfg.Name, MostStreams: maxOpenStreams, MostWatches: maxWatches}
 	w.metrics = newCallMetrics()
 	dial := []grpc.DialOption{

@@ -130,7 +130,8 @@ func (rw *resumableWatch) open(ctx context.Context, t *target) *upstream {
 			current, cancel = t.remote.withQuorum(ctx)
 		}
 		both, cancelBoth := wait.MergeCancel(current, rw.epoch)
-		up.ctx, up.cancel = both, func() { cancelBoth(); cancel() }
+		up.ctx = both
+		up.cancel = func() { cancelBoth(); cancel() }
 	}
 	up.in = t.calls.Watcher.Watch(up.ctx, rw.key, opts...)
 	return up

@@ -95,7 +95,8 @@ func Read(ctx context.Context, s Source, use func(*Data) error) error {
 		if err != nil {
 			return err
 		}
-		if d.Replayed = len(requests); d.Replayed == 0 || s.Scratch == "" {
+		d.Replayed = len(requests)
+		if d.Replayed == 0 || s.Scratch == "" {
 			return use(d)
 		}
 		// etcd reads the history on a goroutine of its own, where corruption would end the process.

@@ -68,7 +68,10 @@ func replay(ctx context.Context, from *bolt.Tx, path string, requests []*pb.Inte
 	}()
 	lg := zap.New(zapcore.NewNopCore(), zap.WithFatalHook(zapcore.WriteThenPanic))
 	cfg := backend.DefaultBackendConfig(lg)
-	cfg.Path, cfg.UnsafeNoFsync, cfg.MmapSize, cfg.BatchInterval = path, true, uint64(from.Size()), math.MaxInt64 // it commits on this goroutine
+	cfg.Path = path
+	cfg.UnsafeNoFsync = true
+	cfg.MmapSize = uint64(from.Size())
+	cfg.BatchInterval = math.MaxInt64 // it commits on this goroutine
 	be := backend.New(cfg)
 	cluster := membership.NewCluster(lg)
 	leases := lease.NewLessor(lg, be, cluster, lease.LessorConfig{})

@@ -82,7 +82,8 @@ func decodeV2Request(e *raftpb.Entry) (r v2Request) {
 		_, _, tag := protowire.ConsumeTag(b)
 		text, _ := protowire.ConsumeBytes(b[tag:n])
 		set := (kind == protowire.VarintType && b[tag] != 0) || (kind == protowire.BytesType && len(text) > 0)
-		switch b = b[n:]; field {
+		b = b[n:]
+		switch field {
 		case method:
 			r.method = string(text)
 		case path:

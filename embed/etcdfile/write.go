@@ -106,7 +106,8 @@ func (w *Writer) Change(c Change) error {
 	if c.Deleted {
 		k = append(k, 't')
 	}
-	w.unordered, w.newest = w.unordered || c.Revision < w.newest, max(w.newest, c.Revision)
+	w.unordered = w.unordered || c.Revision < w.newest
+	w.newest = max(w.newest, c.Revision)
 	w.putProto(schema.Key, k, c.KV)
 	return w.err
 }

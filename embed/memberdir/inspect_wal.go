@@ -131,7 +131,8 @@ func (w *walInfo) addRecord(rec *walpb.Record, dec wal.Decoder) error {
 		if err := proto.Unmarshal(rec.Data, &md); err != nil {
 			return fmt.Errorf("decode WAL metadata: %w", err)
 		}
-		w.member, w.cluster = types.ID(md.GetNodeID()), types.ID(md.GetClusterID())
+		w.member = types.ID(md.GetNodeID())
+		w.cluster = types.ID(md.GetClusterID())
 	case wal.EntryType:
 		var e raftpb.Entry
 		if err := proto.Unmarshal(rec.Data, &e); err != nil {
@@ -159,7 +160,8 @@ func (w *walInfo) addRecord(rec *walpb.Record, dec wal.Decoder) error {
 		}
 		// A snapshot from the leader replaces the WAL, whose entries may never have been committed.
 		if at, ok := w.marks.find(s.GetIndex()); s.GetIndex() > w.lastIndex || (ok && w.marks[at].Term != s.GetTerm()) {
-			w.marks, w.lastConfChange = Marks{{Index: s.GetIndex(), Term: s.GetTerm()}}, s.GetIndex()
+			w.marks = Marks{{Index: s.GetIndex(), Term: s.GetTerm()}}
+			w.lastConfChange = s.GetIndex()
 			w.snapshotIndex = s.GetIndex()
 			w.replaceFrom(1)
 		}

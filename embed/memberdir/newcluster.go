@@ -239,7 +239,8 @@ func createBootstrapWAL(dir string, self *membership.Member, cluster types.ID) e
 	if err != nil {
 		return err
 	}
-	index, term := new(uint64(bootstrapIndex)), new(uint64(bootstrapTerm))
+	index := new(uint64(bootstrapIndex))
+	term := new(uint64(bootstrapTerm))
 	err = w.Save(&raftpb.HardState{Term: term, Vote: &id, Commit: index},
 		[]*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum(), Term: term, Index: index, Data: change}})
 	if err == nil {

@@ -88,7 +88,8 @@ func (c *copier) put(bucket, k, v []byte) (err error) {
 		return err
 	}
 	n := int64(len(k) + len(v))
-	c.batchBytes, c.totalBytes = c.batchBytes+n, c.totalBytes+n
+	c.batchBytes += n
+	c.totalBytes += n
 	if c.batchBytes >= copyBatchBytes {
 		if err := c.commit(); err != nil {
 			return err

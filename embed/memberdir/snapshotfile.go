@@ -79,7 +79,8 @@ func checkSnapshot(path string, t *throttle) (SnapshotFacts, error) {
 		if facts.content, err = readContent(tx, func(bucket, _, v []byte) error {
 			if !ours && v != nil && bytes.Equal(bucket, schema.Key.Name()) {
 				key, _, _ := keyAndLease(v)
-				keys, ours = true, bytes.HasPrefix(key, []byte("/quorate/"))
+				keys = true
+				ours = bytes.HasPrefix(key, []byte("/quorate/"))
 			}
 			return t.yield()
 		}); err != nil {
@@ -228,9 +229,11 @@ func corruptSnapshotError(path, why string, cause error) error {
 }
 
 func unreadableSnapshotError(path string, err error) error {
-	code, do := "snapshot-unreadable", "check that this user may read it: ls -l "+problem.Word(path)
+	code := "snapshot-unreadable"
+	do := "check that this user may read it: ls -l " + problem.Word(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		code, do = "snapshot-missing", "peer snapshot ls lists a node's snapshots"
+		code = "snapshot-missing"
+		do = "peer snapshot ls lists a node's snapshots"
 	}
 	if p, ok := failure.Scarce(err).(*problem.Error); ok && failure.IsScarce(err) {
 		do = p.Do

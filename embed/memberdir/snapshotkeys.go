@@ -23,7 +23,8 @@ func SnapshotKeys(path string, at int64, wanted func(key string) bool) (map[stri
 	keys := map[string]string{}
 	var oldest, newest int64
 	err := viewDB(path, func(tx *bolt.Tx) error {
-		all, meta := tx.Bucket(schema.Key.Name()), tx.Bucket(schema.Meta.Name())
+		all := tx.Bucket(schema.Key.Name())
+		meta := tx.Bucket(schema.Meta.Name())
 		if all == nil || meta == nil {
 			return errors.New("it is not an etcd database")
 		}

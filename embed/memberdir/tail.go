@@ -109,7 +109,9 @@ func (t *Tail) addRecord(rec *walpb.Record) (err error) {
 		var s walpb.Snapshot
 		err = proto.Unmarshal(rec.Data, &s)
 		if s.GetIndex() > t.Index { // a raft snapshot has replaced the WAL
-			t.Term, t.Index, t.Entries = s.GetTerm(), s.GetIndex(), nil
+			t.Term = s.GetTerm()
+			t.Index = s.GetIndex()
+			t.Entries = nil
 		}
 	case wal.EntryType:
 		e := &raftpb.Entry{}

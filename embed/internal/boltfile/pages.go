@@ -22,9 +22,11 @@ const (
 	metaFreelist     = 48 // offsets in a meta page
 	metaTx           = 64
 
-	branchPage, leafPage, freelistPage = 0x01, 0x02, 0x10
-	maxDepth                           = 64
-	typicalElements                    = 32 // a page with no more is checked without an allocation
+	branchPage      = 0x01
+	leafPage        = 0x02
+	freelistPage    = 0x10
+	maxDepth        = 64
+	typicalElements = 32 // a page with no more is checked without an allocation
 )
 
 // Check returns an error unless bbolt can read and write the database of tx. It must run below
@@ -118,7 +120,9 @@ func (p *pageChecker) checkElements(id uint64, page, low, high []byte, depth int
 		keySize := u32(page[at+4:])
 		valueSize := uint64(0)
 		if kind == leafPage {
-			offset, keySize, valueSize = u32(page[at+4:]), u32(page[at+8:]), u32(page[at+12:])
+			offset = u32(page[at+4:])
+			keySize = u32(page[at+8:])
+			valueSize = u32(page[at+12:])
 		}
 		if at+offset != next || keySize == 0 || next+keySize+valueSize > uint64(len(page)) { // bbolt leaves no gaps
 			return corrupt("has a key or value in a wrong place")

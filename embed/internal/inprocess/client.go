@@ -51,7 +51,8 @@ type Gates struct {
 func NewGates(memberCtx context.Context) *Gates {
 	g := &Gates{Leaderships: newLeaderships(memberCtx), Workers: &workers{memberCtx: memberCtx, calls: make(chan func())}}
 	g.Absences.advance(memberCtx)
-	g.Quota.Admission.leaderships, g.Quota.Admission.wake = g.Leaderships, make(chan struct{}, 1)
+	g.Quota.Admission.leaderships = g.Leaderships
+	g.Quota.Admission.wake = make(chan struct{}, 1)
 	return g
 }
 
@@ -217,12 +218,15 @@ func (cs *Calls) Client(log *zap.Logger) *clientv3.Client {
 	c.Maintenance = clientv3.NewMaintenanceFromMaintenanceClient(cs.Maintenance, c)
 	c.Cluster = clientv3.NewClusterFromClusterClient(cs.Cluster, c)
 	c.Auth = clientv3.NewAuthFromAuthClient(NoAuth{pb.NewAuthClient(cs.Auth)}, c)
-	cs.Locks, cs.Elections = v3lock.NewLockServer(c), v3election.NewElectionServer(c)
+	cs.Locks = v3lock.NewLockServer(c)
+	cs.Elections = v3election.NewElectionServer(c)
 
 	// The client's watches, keep-alives and connection must not outlive the
 	// member, even if nobody closes the client: a keep-alive would spin on a
 	// stopped server.
-	watcher, lease, conn := c.Watcher, c.Lease, c.ActiveConnection()
+	watcher := c.Watcher
+	lease := c.Lease
+	conn := c.ActiveConnection()
 	context.AfterFunc(c.Ctx(), func() {
 		watcher.Close()
 		lease.Close()

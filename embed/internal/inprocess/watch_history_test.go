@@ -81,17 +81,23 @@ func randomPlan(rnd *rand.Rand) (p watchPlan) {
 		p.name, p.key = "key "+a, a
 		in = func(k string) bool { return k == a }
 	case 1:
-		p.name, p.key, p.opts = "prefix "+a, a, []clientv3.OpOption{clientv3.WithPrefix()}
+		p.name = "prefix " + a
+		p.key = a
+		p.opts = []clientv3.OpOption{clientv3.WithPrefix()}
 		in = func(k string) bool { return strings.HasPrefix(k, a) }
 	case 2:
 		if a > b {
 			a, b = b, a
 		}
 		b += "a"
-		p.name, p.key, p.opts = "range "+a+" "+b, a, []clientv3.OpOption{clientv3.WithRange(b)}
+		p.name = "range " + a + " " + b
+		p.key = a
+		p.opts = []clientv3.OpOption{clientv3.WithRange(b)}
 		in = func(k string) bool { return a <= k && k < b }
 	case 3:
-		p.name, p.key, p.opts = "from "+a, a, []clientv3.OpOption{clientv3.WithFromKey()}
+		p.name = "from " + a
+		p.key = a
+		p.opts = []clientv3.OpOption{clientv3.WithFromKey()}
 		in = func(k string) bool { return k >= a }
 	case 4:
 		p.name, p.opts = "empty prefix", []clientv3.OpOption{clientv3.WithPrefix()}

@@ -60,7 +60,8 @@ func (wt *watch) deliver(r clientv3.WatchResponse) bool {
 		wt.nextRev = max(wt.nextRev, r.Header.Revision+1)
 		return wt.send(r)
 	}
-	first, last := r.Events[0].Kv.ModRevision, r.Events[n-1].Kv.ModRevision
+	first := r.Events[0].Kv.ModRevision
+	last := r.Events[n-1].Kv.ModRevision
 	if !wt.send(r) {
 		wt.nextRev, wt.dropped = first, true
 		return false

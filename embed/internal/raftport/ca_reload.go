@@ -105,7 +105,8 @@ func (p *Port) Retrust(disconnect bool, streams func() []io.Closer) error {
 	for _, r := range t.routes {
 		if r.replacement.Load() == nil {
 			own := r.etcd.Clone()
-			own.Proxy, own.DialTLSContext = nil, t.dialer(own.DialContext)
+			own.Proxy = nil
+			own.DialTLSContext = t.dialer(own.DialContext)
 			r.replacement.Store(own)
 			r.etcd.CloseIdleConnections() // it gets no further request, so its busy connections close when they are done
 		}

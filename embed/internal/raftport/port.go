@@ -77,7 +77,8 @@ const (
 // wait until Serve is called; for the exception, see bootstrapHandler.
 func Open(ec *etcdembed.Config, log *slog.Logger, electionTimeout time.Duration, bootstrapping bool) (*Port, error) {
 	p := &Port{log: log, Failed: make(chan error, len(ec.ListenPeerUrls))}
-	p.trust.info, p.trust.conns = ec.PeerTLSInfo, map[*trackedConn]struct{}{}
+	p.trust.info = ec.PeerTLSInfo
+	p.trust.conns = map[*trackedConn]struct{}{}
 	p.srv = &http.Server{
 		ReadHeaderTimeout: handshakeTimeout, // bounds the handshake too; a body may be a whole database and has no bound
 		IdleTimeout:       rafthttp.ConnReadTimeout,

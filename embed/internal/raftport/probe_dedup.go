@@ -89,7 +89,8 @@ func (p *probeFilter) write(field []byte) error {
 			return err
 		}
 	case p.expects == countPart && len(field) == 8:
-		p.expects, p.remaining = entriesPart, 2*binary.BigEndian.Uint64(field)+1
+		p.expects = entriesPart
+		p.remaining = 2*binary.BigEndian.Uint64(field) + 1
 	case p.expects == entriesPart:
 		p.remaining--
 		if p.remaining == 0 {
@@ -119,7 +120,8 @@ func (p *probeFilter) writeMessageFrame(message []byte) error {
 	position := positionOf(message)
 	isDuplicate := position != nil && bytes.Equal(position, p.position)
 	if isDuplicate && len(message) >= minDedupSize && time.Since(p.sent) < p.interval {
-		p.omitted, p.head = append(append(p.omitted[:0], p.head...), message...), p.head[:0]
+		p.omitted = append(append(p.omitted[:0], p.head...), message...)
+		p.head = p.head[:0]
 		return nil
 	}
 	p.omitted = nil

@@ -41,9 +41,14 @@ func readChange(op wire.Op, r *wire.Reader) (c change, ok bool) {
 	c.op, c.path = op, r.Text()
 	switch op {
 	case wire.Create, wire.Create2, wire.CreateContainer:
-		c.data, c.grants, c.mode = r.Bytes(), r.Grants(), mode(r.Int32())
+		c.data = r.Bytes()
+		c.grants = r.Grants()
+		c.mode = mode(r.Int32())
 	case wire.CreateTTL:
-		c.data, c.grants, c.mode, c.ttl = r.Bytes(), r.Grants(), mode(r.Int32()), r.Int64()
+		c.data = r.Bytes()
+		c.grants = r.Grants()
+		c.mode = mode(r.Int32())
+		c.ttl = r.Int64()
 	case wire.SetData:
 		c.data, c.version = r.Bytes(), r.Int32()
 	case wire.SetACL:

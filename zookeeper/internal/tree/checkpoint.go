@@ -30,7 +30,8 @@ func (t *Tree) Encode() []byte {
 // Decode is the inverse of Encode. It rejects whatever could make a later item panic. It streams its input, so a load
 // takes hardly more memory than the tree.
 func Decode(from io.Reader) (*Tree, error) {
-	t, w := newEmpty(), window{from: from, buffer: make([]byte, 4<<10)}
+	t := newEmpty()
+	w := window{from: from, buffer: make([]byte, 4<<10)}
 	var format error
 	w.next(func(r *wire.Reader) { format = CheckFormat(r) })
 	if format != nil {
@@ -38,13 +39,20 @@ func Decode(from io.Reader) (*Tree, error) {
 	}
 	var left int32
 	ok := w.next(func(r *wire.Reader) {
-		t.zxid, t.offset, t.checksum, left = r.Int64(), r.Int64(), uint32(r.Int32()), r.Int32()
+		t.zxid = r.Int64()
+		t.offset = r.Int64()
+		t.checksum = uint32(r.Int32())
+		left = r.Int32()
 	})
 	for ; ok && left > 0; left-- {
 		s := &Session{ephemerals: map[string]struct{}{}}
 		ok = w.next(func(r *wire.Reader) {
-			s.ID, s.Conn, s.Lease, s.Timeout = r.Int64(), r.Int64(), r.Int64(), r.Int32()
-			s.password, s.identities = bytes.Clone(r.Bytes()), r.Identities()
+			s.ID = r.Int64()
+			s.Conn = r.Int64()
+			s.Lease = r.Int64()
+			s.Timeout = r.Int32()
+			s.password = bytes.Clone(r.Bytes())
+			s.identities = r.Identities()
 		})
 		t.sessions[s.ID] = s
 	}

@@ -77,7 +77,9 @@ func (s *step) moveSession(it Item, r *wire.Reader) wire.Code {
 
 // connect resets the identities, since clients send their digests on each connection.
 func (s *Session) connect(conn int64, ip string) {
-	s.Conn, s.identities, s.rights = conn, []wire.Identity{{Scheme: "ip", ID: ip}}, nil
+	s.Conn = conn
+	s.identities = []wire.Identity{{Scheme: "ip", ID: ip}}
+	s.rights = nil
 }
 
 // Expire returns the item that ends a session. Each node may write it; the first one counts.

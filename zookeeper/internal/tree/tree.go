@@ -179,7 +179,8 @@ func (t *Tree) unlink(path string) {
 	parent := t.znodes[dir]
 	delete(parent.children, name)
 	if i, found := slices.BinarySearch(parent.sortedChildren, name); found && i == 0 { // removing the first name, as a queue does, shifts no other names
-		parent.sortedChildren[0], parent.sortedChildren = "", parent.sortedChildren[1:]
+		parent.sortedChildren[0] = ""
+		parent.sortedChildren = parent.sortedChildren[1:]
 	} else if found {
 		parent.sortedChildren = slices.Delete(parent.sortedChildren, i, i+1)
 	}
