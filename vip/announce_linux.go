@@ -28,7 +28,12 @@ func sendFrame(socket *os.File, index uint32, to [8]byte, protocol uint16, packe
 		return
 	}
 	raw.Control(func(fd uintptr) {
-		_ = unix.Sendto(int(fd), packet, unix.MSG_DONTWAIT, &unix.SockaddrLinklayer{Protocol: binary.NativeEndian.Uint16(bigEndian(protocol)), Ifindex: int(index), Halen: 6, Addr: to})
+		_ = unix.Sendto(int(fd), packet, unix.MSG_DONTWAIT, &unix.SockaddrLinklayer{
+			Protocol: binary.NativeEndian.Uint16(bigEndian(protocol)),
+			Ifindex:  int(index),
+			Halen:    6,
+			Addr:     to,
+		})
 	})
 }
 
@@ -47,7 +52,8 @@ func bigEndian(n uint16) []byte { return binary.BigEndian.AppendUint16(nil, n) }
 // gratuitousARP returns an announcement of RFC 5227: a request for the sender's own address.
 func gratuitousARP(a netip.Addr, mac [6]byte) []byte {
 	const request = 1
-	return slices.Concat(bigEndian(unix.ARPHRD_ETHER), bigEndian(unix.ETH_P_IP), []byte{6, 4}, bigEndian(request), mac[:], a.AsSlice(), make([]byte, 6), a.AsSlice())
+	return slices.Concat(bigEndian(unix.ARPHRD_ETHER), bigEndian(unix.ETH_P_IP), []byte{6, 4},
+		bigEndian(request), mac[:], a.AsSlice(), make([]byte, 6), a.AsSlice())
 }
 
 // neighbourAdvertisement returns an unsolicited advertisement of RFC 4861, with its IPv6 header. Its source is

@@ -40,7 +40,8 @@ func (m *monitor) conflictWithMembers(list *clientv3.MemberListResponse) error {
 		isOwn := member.Name != "" && member.Name == m.client.Node()
 		for _, peerURL := range member.PeerURLs {
 			if a := addrFromURL(peerURL); !isOwn && slices.Contains(m.addresses, a) {
-				return fmt.Errorf("%v is the address of the member %s, which would be cut off; choose a free address, or remove that member if it is permanently gone", a, cmp.Or(member.Name, "that is joining"))
+				return fmt.Errorf("%v is the address of the member %s, which would be cut off; "+
+					"choose a free address, or remove that member if it is permanently gone", a, cmp.Or(member.Name, "that is joining"))
 			}
 		}
 	}
@@ -51,7 +52,8 @@ func (m *monitor) conflictWithMembers(list *clientv3.MemberListResponse) error {
 func (m *monitor) conflictWithRunning(names map[string]string) error {
 	for _, a := range m.addresses {
 		if name, found := names[a.String()]; found {
-			return fmt.Errorf("%v is the address that the node %q advertises, which would be cut off; choose a free address, or correct advertise on that node", a, name)
+			return fmt.Errorf("%v is the address that the node %q advertises, which would be cut off; "+
+				"choose a free address, or correct advertise on that node", a, name)
 		}
 	}
 	return nil

@@ -126,7 +126,11 @@ func (m *machine) listAddresses() (list []deviceAddr, interrupted bool, err erro
 		}
 		if a, ok := netip.AddrFromSlice(local); ok && len(all[unix.IFA_CACHEINFO]) == unix.SizeofIfaCacheinfo {
 			seconds := binary.NativeEndian.Uint32(all[unix.IFA_CACHEINFO][4:])
-			list = append(list, deviceAddr{netip.PrefixFrom(a, int(msg.Data[1])), binary.NativeEndian.Uint32(msg.Data[4:]), time.Duration(seconds) * time.Second})
+			list = append(list, deviceAddr{
+				netip.PrefixFrom(a, int(msg.Data[1])),
+				binary.NativeEndian.Uint32(msg.Data[4:]),
+				time.Duration(seconds) * time.Second,
+			})
 		}
 	}
 	return list, interrupted, err
@@ -171,7 +175,8 @@ func (m *machine) promoteSecondaries(a deviceAddr) error {
 // no packet is lost. With IPv6 the next addAddresses adds the new one.
 func (m *machine) narrowToHost(wide deviceAddr) error {
 	if wide.Addr().Is4() {
-		if err := m.modifyAddress(unix.RTM_NEWADDR, netlink.Create|netlink.Replace, deviceAddr{hostPrefix(wide.Addr()), wide.index, wide.lifetime}); err != nil {
+		host := deviceAddr{hostPrefix(wide.Addr()), wide.index, wide.lifetime}
+		if err := m.modifyAddress(unix.RTM_NEWADDR, netlink.Create|netlink.Replace, host); err != nil {
 			return fmt.Errorf("replace %v: %w", wide.Prefix, err)
 		}
 	}
@@ -218,7 +223,8 @@ func (m *machine) modifyAddress(request netlink.HeaderType, flags netlink.Header
 	times := make([]byte, unix.SizeofIfaCacheinfo)
 	binary.NativeEndian.PutUint32(times, preferred)
 	binary.NativeEndian.PutUint32(times[4:], valid)
-	_, err := m.routeRequest(request, flags|netlink.Acknowledge, head, attr(unix.IFA_LOCAL, a.Addr().AsSlice()), attr(unix.IFA_ADDRESS, a.Addr().AsSlice()), attr(unix.IFA_CACHEINFO, times))
+	_, err := m.routeRequest(request, flags|netlink.Acknowledge, head, attr(unix.IFA_LOCAL, a.Addr().AsSlice()),
+		attr(unix.IFA_ADDRESS, a.Addr().AsSlice()), attr(unix.IFA_CACHEINFO, times))
 	return err
 }
 

@@ -159,7 +159,8 @@ func TestRefusals(t *testing.T) {
 			sets[0].Effective = sets[0].Permitted &^ (1 << capability)
 			check(unix.Capset(&head, &sets[0]))
 		})
-		if err := s.hold(t.Context(), n, Options{Addresses: both}); !errors.Is(err, ErrUnsupported) || !strings.Contains(fmt.Sprint(err), "AmbientCapabilities") {
+		if err := s.hold(t.Context(), n, Options{Addresses: both}); !errors.Is(err, ErrUnsupported) ||
+			!strings.Contains(fmt.Sprint(err), "AmbientCapabilities") {
 			t.Errorf("without capability %d: %v", capability, err)
 		}
 	}

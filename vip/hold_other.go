@@ -10,5 +10,6 @@ import (
 )
 
 func hold(context.Context, *recipes.Client, string, Options) error {
-	return problem.Refuse(ErrUnsupported, "vip-unsupported", "this system cannot hold a virtual IP", "only Linux can expire an address at a deadline", "run it on Linux 5.16 or later")
+	return problem.Refuse(ErrUnsupported, "vip-unsupported", "this system cannot hold a virtual IP",
+		"only Linux can expire an address at a deadline", "run it on Linux 5.16 or later")
 }

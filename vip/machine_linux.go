@@ -181,9 +181,11 @@ func kernelError(err error) error {
 	case err == nil, errors.Is(err, errUnstableList): // the next start may succeed
 		return err
 	case errors.Is(err, os.ErrPermission):
-		return problem.Refuse(errors.Join(ErrUnsupported, err), "vip-unsupported", "this process may not hold a virtual IP", "it lacks the capability CAP_NET_ADMIN or CAP_NET_RAW ("+err.Error()+")",
+		return problem.Refuse(errors.Join(ErrUnsupported, err), "vip-unsupported", "this process may not hold a virtual IP",
+			"it lacks the capability CAP_NET_ADMIN or CAP_NET_RAW ("+err.Error()+")",
 			"run it as root, or give its unit AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW; a container needs --cap-add NET_ADMIN --cap-add NET_RAW")
 	}
 	return problem.Refuse(errors.Join(ErrUnsupported, err), "vip-unsupported", "this kernel cannot expire an address at a deadline", err.Error(),
-		"use Linux 5.16 or later with CONFIG_NF_TABLES_NETDEV, CONFIG_NF_TABLES_INET, CONFIG_NF_TABLES_ARP and CONFIG_NETFILTER_EGRESS; a unit's RestrictAddressFamilies= must allow AF_NETLINK and AF_PACKET")
+		"use Linux 5.16 or later with CONFIG_NF_TABLES_NETDEV, CONFIG_NF_TABLES_INET, "+
+			"CONFIG_NF_TABLES_ARP and CONFIG_NETFILTER_EGRESS; a unit's RestrictAddressFamilies= must allow AF_NETLINK and AF_PACKET")
 }

@@ -160,9 +160,10 @@ func (m *monitor) findDuplicates(ctx context.Context) []problem.Problem {
 		}
 		m.duplicates = append(m.duplicates, problem.Problem{
 			Code: "vip-two-names",
-			What: fmt.Sprintf("the virtual IP %v is held twice, under the names %s and %s", m.addresses[i], problem.Name(min(m.name, e.Name)), problem.Name(max(m.name, e.Name))),
-			Why:  "each name has a holder of its own, so two machines answer for the address",
-			Do:   "use one name for the address on all machines, or give one of the names another address",
+			What: fmt.Sprintf("the virtual IP %v is held twice, under the names %s and %s",
+				m.addresses[i], problem.Name(min(m.name, e.Name)), problem.Name(max(m.name, e.Name))),
+			Why: "each name has a holder of its own, so two machines answer for the address",
+			Do:  "use one name for the address on all machines, or give one of the names another address",
 		})
 	}
 	if len(m.duplicates) == 0 {

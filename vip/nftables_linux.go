@@ -38,7 +38,8 @@ func (t *table) addHook(name string, hook, priority int32, device string) {
 	if t.family == unix.NFPROTO_NETDEV {
 		at = append(at, stringAttr(unix.NFTA_HOOK_DEV, device))
 	}
-	t.add(unix.NFT_MSG_NEWCHAIN, stringAttr(unix.NFTA_CHAIN_NAME, name), stringAttr(unix.NFTA_CHAIN_TYPE, "filter"), nested(unix.NFTA_CHAIN_HOOK, at...))
+	t.add(unix.NFT_MSG_NEWCHAIN, stringAttr(unix.NFTA_CHAIN_NAME, name),
+		stringAttr(unix.NFTA_CHAIN_TYPE, "filter"), nested(unix.NFTA_CHAIN_HOOK, at...))
 }
 
 func (t *table) addRule(chain string, comment []byte, exprs ...[]byte) {
@@ -49,7 +50,8 @@ func (t *table) addRule(chain string, comment []byte, exprs ...[]byte) {
 // addSet adds a set that rules can fill, and whose elements have timeouts.
 func (t *table) addSet(name string, keys []byte) {
 	id := int32(t.family)<<16 | int32(len(t.requests)) // unique in the transaction
-	t.add(unix.NFT_MSG_NEWSET, stringAttr(unix.NFTA_SET_NAME, name), int32Attr(unix.NFTA_SET_ID, id), int32Attr(unix.NFTA_SET_FLAGS, unix.NFT_SET_TIMEOUT|unix.NFT_SET_EVAL), keys)
+	t.add(unix.NFT_MSG_NEWSET, stringAttr(unix.NFTA_SET_NAME, name), int32Attr(unix.NFTA_SET_ID, id),
+		int32Attr(unix.NFTA_SET_FLAGS, unix.NFT_SET_TIMEOUT|unix.NFT_SET_EVAL), keys)
 }
 
 // markKeys describes keys of four bytes. The kernel reads only the length; the type is for the program nft.
@@ -86,7 +88,8 @@ func (g *gate) request(family byte, kind int, attrs ...[]byte) netlink.Message {
 	case unix.NFT_MSG_NEWTABLE, unix.NFT_MSG_NEWCHAIN, unix.NFT_MSG_NEWSET:
 		flags = netlink.Create
 	}
-	return message(netlink.HeaderType(unix.NFNL_SUBSYS_NFTABLES<<8|kind), flags, []byte{family, unix.NFNETLINK_V0, 0, 0}, stringAttr(unix.NFTA_TABLE_NAME, g.table), slices.Concat(attrs...))
+	return message(netlink.HeaderType(unix.NFNL_SUBSYS_NFTABLES<<8|kind), flags, []byte{family, unix.NFNETLINK_V0, 0, 0},
+		stringAttr(unix.NFTA_TABLE_NAME, g.table), slices.Concat(attrs...))
 }
 
 // commit sends one transaction. The kernel reports each error, but only the last request asks for a
@@ -94,7 +97,8 @@ func (g *gate) request(family byte, kind int, attrs ...[]byte) netlink.Message {
 func (g *gate) commit(requests []netlink.Message) error {
 	requests[len(requests)-1].Header.Flags |= netlink.Acknowledge
 	head := append([]byte{unix.AF_UNSPEC, unix.NFNETLINK_V0}, bigEndian(unix.NFNL_SUBSYS_NFTABLES)...)
-	_, err := g.conn.SendMessages(slices.Concat([]netlink.Message{message(unix.NFNL_MSG_BATCH_BEGIN, 0, head)}, requests, []netlink.Message{message(unix.NFNL_MSG_BATCH_END, 0, head)}))
+	_, err := g.conn.SendMessages(slices.Concat([]netlink.Message{message(unix.NFNL_MSG_BATCH_BEGIN, 0, head)},
+		requests, []netlink.Message{message(unix.NFNL_MSG_BATCH_END, 0, head)}))
 	if err == nil {
 		_, err = g.conn.Receive()
 	}
@@ -165,7 +169,8 @@ func inSet(set string) []byte {
 
 // store puts the register into a set. If the set has that key, only an update gives it the new timeout.
 func store(op int32, set string, timeout time.Duration) []byte {
-	return expr("dynset", stringAttr(unix.NFTA_DYNSET_SET_NAME, set), int32Attr(unix.NFTA_DYNSET_OP, op), int32Attr(unix.NFTA_DYNSET_SREG_KEY, unix.NFT_REG_1),
+	return expr("dynset", stringAttr(unix.NFTA_DYNSET_SET_NAME, set),
+		int32Attr(unix.NFTA_DYNSET_OP, op), int32Attr(unix.NFTA_DYNSET_SREG_KEY, unix.NFT_REG_1),
 		attr(unix.NFTA_DYNSET_TIMEOUT, binary.BigEndian.AppendUint64(nil, uint64(timeout.Milliseconds()))))
 }
 
@@ -174,5 +179,6 @@ func verdict(code int32, chain string) []byte {
 	if chain != "" {
 		to = append(to, stringAttr(unix.NFTA_VERDICT_CHAIN, chain))
 	}
-	return expr("immediate", int32Attr(unix.NFTA_IMMEDIATE_DREG, unix.NFT_REG_VERDICT), nested(unix.NFTA_IMMEDIATE_DATA, nested(unix.NFTA_DATA_VERDICT, to...)))
+	return expr("immediate", int32Attr(unix.NFTA_IMMEDIATE_DREG, unix.NFT_REG_VERDICT),
+		nested(unix.NFTA_IMMEDIATE_DATA, nested(unix.NFTA_DATA_VERDICT, to...)))
 }

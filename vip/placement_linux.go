@@ -45,7 +45,8 @@ func (m *machine) updatePlacement() error {
 	for _, a := range own {
 		if slices.Contains(m.addresses, a.Addr()) {
 			device := m.deviceName(a.index)
-			return problem.Refuse(ErrInUse, "vip-in-use", fmt.Sprintf("%v is an address of this machine already", a.Addr()), "the network's configuration or another program, such as keepalived, has put it on "+device,
+			return problem.Refuse(ErrInUse, "vip-in-use", fmt.Sprintf("%v is an address of this machine already", a.Addr()),
+				"the network's configuration or another program, such as keepalived, has put it on "+device,
 				fmt.Sprintf("choose a free address; or stop that program, and then: ip address del %v dev %s", a.Prefix, device))
 		}
 	}

@@ -200,7 +200,8 @@ func TestOwnConnections(t *testing.T) {
 			if _, err := c.Write([]byte("?")); err != nil {
 				continue
 			}
-			if err := must(s.open(0, "look", []netip.Prefix{hostPrefix(ipv4.Next())}, "")).resetOwnConnections([]netip.Addr{ipv4, ipv6}); errors.Is(err, errNoReset) {
+			if err := must(s.open(0, "look", []netip.Prefix{hostPrefix(ipv4.Next())},
+				"")).resetOwnConnections([]netip.Addr{ipv4, ipv6}); errors.Is(err, errNoReset) {
 				t.Skip(err)
 			}
 			t.Fatalf("%v: the connection to %v has no error", signal, c.RemoteAddr())

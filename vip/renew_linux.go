@@ -78,7 +78,8 @@ var carriers = map[byte]struct {
 
 var (
 	errDeadline = errors.New("the deadline has passed")
-	errNoFrames = errors.New("the frames that renew the gate do not arrive in time: a filter on the device lo drops them, or this process gets too little CPU time")
+	errNoFrames = errors.New("the frames that renew the gate do not arrive in time: " +
+		"a filter on the device lo drops them, or this process gets too little CPU time")
 )
 
 // A span is the longest time for which one renewal opens the gate. The gate's other durations are derived from it.

@@ -113,7 +113,8 @@ func (c *conn) receive(from *bufio.Reader) bool {
 	s := c.server
 	size, err := wire.ReadLength(from, int(s.MaxRequest))
 	if errors.Is(err, wire.ErrTooLong) {
-		s.warn("the ZooKeeper port has closed a connection, as ZooKeeper does: raise zookeeper_max_request in apps, store less in a znode, or split the multi", "from", c.sock.RemoteAddr().String(), "why", err)
+		s.warn("the ZooKeeper port has closed a connection, as ZooKeeper does: "+
+			"raise zookeeper_max_request in apps, store less in a znode, or split the multi", "from", c.sock.RemoteAddr().String(), "why", err)
 	}
 	if err != nil {
 		return false

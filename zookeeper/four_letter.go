@@ -25,7 +25,8 @@ func (s *server) fourLetterCommand(word string, local net.Addr) (resp string) {
 		return "Environment:\nzookeeper.version=" + version + "\n"
 	case "conf":
 		_, port, _ := net.SplitHostPort(local.String())
-		return fmt.Sprintf("clientPort=%s\nminSessionTimeout=%d\nmaxSessionTimeout=%d\n", port, minSessionTimeout.Milliseconds(), s.MaxSession.Milliseconds())
+		return fmt.Sprintf("clientPort=%s\nminSessionTimeout=%d\nmaxSessionTimeout=%d\n",
+			port, minSessionTimeout.Milliseconds(), s.MaxSession.Milliseconds())
 	case "isro", "srvr", "stat", "mntr":
 	default:
 		return "This server knows only ruok, isro, srvr, stat, mntr, envi and conf.\n"

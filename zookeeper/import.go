@@ -89,8 +89,10 @@ func Import(ctx context.Context, client *clientv3.Client, servers string, o Impo
 	if !s.tree.Unused() {
 		znodes, sessions := s.tree.Count()
 		builtIn, _ := tree.New().Count()
-		return Imported{}, refuse(ErrInUse, "the application's ZooKeeper port is in use", fmt.Sprintf("it has %d znodes of clients, and %d sessions", znodes-builtIn, sessions),
-			"stop its clients, and wait until their sessions have expired, which takes their timeout; peer app rm NAME deletes all data of an application")
+		return Imported{}, refuse(ErrInUse, "the application's ZooKeeper port is in use",
+			fmt.Sprintf("it has %d znodes of clients, and %d sessions", znodes-builtIn, sessions),
+			"stop its clients, and wait until their sessions have expired, which takes their timeout; "+
+				"peer app rm NAME deletes all data of an application")
 	}
 	from, err := dialSource(ctx, servers, o.Digests)
 	if err != nil {
@@ -106,7 +108,8 @@ func Import(ctx context.Context, client *clientv3.Client, servers string, o Impo
 		return Imported{}, unmappedError(copied.unmapped)
 	}
 	if copied.Bytes > copied.limit {
-		return Imported{}, refuse(ErrTooLarge, "the tree does not fit", fmt.Sprintf("it takes %s, and may take an eighth of the application's quota of %s", formatSize(copied.Bytes), formatSize(s.Quota)),
+		return Imported{}, refuse(ErrTooLarge, "the tree does not fit",
+			fmt.Sprintf("it takes %s, and may take an eighth of the application's quota of %s", formatSize(copied.Bytes), formatSize(s.Quota)),
 			"set quota in apps to "+formatSize(2*treeShare*copied.Bytes)+" on all nodes, which leaves room to grow, and restart them")
 	}
 	if err := s.install(copied.tree, copied.Zxid); err != nil {
@@ -151,7 +154,8 @@ func (s *server) install(t *tree.Tree, zxid int64) error {
 			}
 		}
 	}
-	return refuse(ErrInUse, "the application's ZooKeeper port is in use", "a client has connected to it during the import", "stop its clients, and import again")
+	return refuse(ErrInUse, "the application's ZooKeeper port is in use",
+		"a client has connected to it during the import", "stop its clients, and import again")
 }
 
 // A copier reads the tree of a ZooKeeper.
@@ -218,7 +222,8 @@ func (c *copier) addZnode(path string, n sourceZnode) error {
 		c.FirstRestricted = cmp.Or(c.FirstRestricted, path)
 	}
 	if !c.tree.Import(path, n.data, grants, n.stat) {
-		return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be imported", path), "its name has a character that ZooKeeper's paths may not have", "delete it in the ZooKeeper, and import again")
+		return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be imported", path),
+			"its name has a character that ZooKeeper's paths may not have", "delete it in the ZooKeeper, and import again")
 	}
 	c.Znodes++
 	return nil
@@ -237,7 +242,8 @@ func codeError(path string, code wire.Code) error {
 	case wire.NoNode:
 		return errSourceChanged
 	}
-	return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be read", path), fmt.Sprintf("the ZooKeeper responds with error %d", code), "check the ZooKeeper's log")
+	return refuse(ErrSource, fmt.Sprintf("the znode %q cannot be read", path),
+		fmt.Sprintf("the ZooKeeper responds with error %d", code), "check the ZooKeeper's log")
 }
 
 func refuse(reason error, what, why, do string) error {

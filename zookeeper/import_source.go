@@ -57,7 +57,8 @@ func parseServers(servers string) (addresses []string, err error) {
 	}
 	list, chroot, _ := strings.Cut(servers, "/")
 	if strings.TrimSpace(chroot) != "" {
-		return nil, refuse(ErrSource, fmt.Sprintf("%q ends in a path", servers), "the import copies the whole tree", "write only "+list+"; clients keep the path in their own settings")
+		return nil, refuse(ErrSource, fmt.Sprintf("%q ends in a path", servers), "the import copies the whole tree",
+			"write only "+list+"; clients keep the path in their own settings")
 	}
 	for _, server := range strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == ' ' }) {
 		if _, _, err := net.SplitHostPort(server); err != nil {
@@ -125,7 +126,8 @@ func (s *source) readResponse() (*wire.Reader, wire.Code, error) {
 }
 
 func (s *source) wrapError(err error) error {
-	return refuse(ErrSource, "the ZooKeeper at "+s.address+" has failed during the import", err.Error(), "check the ZooKeeper's log, and import again")
+	return refuse(ErrSource, "the ZooKeeper at "+s.address+" has failed during the import", err.Error(),
+		"check the ZooKeeper's log, and import again")
 }
 
 func (s *source) call(op wire.Op, body []byte) error {

@@ -74,7 +74,9 @@ func TestImport(t *testing.T) {
 	ctx, store := t.Context(), nodetest.New(t).Etcd()
 	from, to := serveTCP(t, store, "from/"), serveTCP(t, store, "to/")
 	c := from.connect("/")
-	c.do(create("/q", "data", persistent), createWith("/secret", "x", persistent, []wire.Grant{{Rights: wire.MayAll, Identity: wire.Identity{Scheme: "auth"}}}), set("/q", strings.Repeat("x", 100<<10)))
+	c.do(create("/q", "data", persistent),
+		createWith("/secret", "x", persistent, []wire.Grant{{Rights: wire.MayAll, Identity: wire.Identity{Scheme: "auth"}}}),
+		set("/q", strings.Repeat("x", 100<<10)))
 	c.do(slices.Repeat([]testRequest{create("/q/n", "", sequential)}, importBatchSize+2)...)
 	c.do(remove("/q/n0000000000"), create("/secret/mine", "", ephemeral))
 	paths := []string{"/", "/q", "/q/n0000000001", fmt.Sprintf("/q/n%010d", importBatchSize+1), "/zookeeper"}
@@ -196,7 +198,12 @@ func TestImportReplacesACLs(t *testing.T) {
 	}
 	read, old := grant(wire.MayRead, "world", "anyone"), tree.New()
 	old.Import("/brokers", nil, []wire.Grant{grant(wire.MayAll, "sasl", "kafka"), read}, wire.Stat{})
-	old.Import("/other", nil, []wire.Grant{grant(wire.MayWrite, "sasl", "a"), grant(wire.MayWrite, "sasl", "b"), grant(wire.MayAdmin, "x509", "CN=a,O=b"), read}, wire.Stat{})
+	old.Import("/other", nil, []wire.Grant{
+		grant(wire.MayWrite, "sasl", "a"),
+		grant(wire.MayWrite, "sasl", "b"),
+		grant(wire.MayAdmin, "x509", "CN=a,O=b"),
+		read,
+	}, wire.Stat{})
 	planting := newServer(t.Context(), newPort(from.client, Options{}, bounds.ZooKeeper{}))
 	if err := errors.Join(planting.load(), planting.install(old, 1)); err != nil {
 		t.Fatal(err)
@@ -204,7 +211,8 @@ func TestImportReplacesACLs(t *testing.T) {
 	from.connect("/brokers").do(bye)
 
 	_, err := Import(t.Context(), to.client, from.address, ImportOptions{ReplaceACLs: []string{"sasl:a=world:anyone"}})
-	if want := `"sasl:b" at "/other", "sasl:kafka" at "/brokers", "x509:CN=a,O=b" at "/other"`; !errors.Is(err, ErrSource) || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "--replace-acl") {
+	if want := `"sasl:b" at "/other", "sasl:kafka" at "/brokers", "x509:CN=a,O=b" at "/other"`; !errors.Is(err, ErrSource) ||
+		!strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "--replace-acl") {
 		t.Errorf("without a rule for each: %v", err)
 	}
 	rules := []string{"sasl=ip:10.0.0.0/8", " sasl:kafka =digest:bob:password", "x509:CN=a,O=b=digest:" + digest("bob:password")}
@@ -233,7 +241,8 @@ func TestBadReplacementsAreRefused(t *testing.T) {
 		"sasl=ip:example":                    "not an identity",
 		"sasl=world:anyone sasl=ip:10.0.0.1": "twice",
 	} {
-		if _, err := parseReplacements(strings.Fields(rules)); !errors.Is(err, ErrSource) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+		if _, err := parseReplacements(strings.Fields(rules)); !errors.Is(err, ErrSource) ||
+			!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v, want %q", rules, err, want)
 		}
 	}

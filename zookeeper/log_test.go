@@ -353,7 +353,8 @@ func TestAFloodIsSlowedDownAndNotStopped(t *testing.T) {
 		var written [3]atomic.Int64
 		var floods sync.WaitGroup
 		start := time.Now()
-		for i, flood := range []testRequest{set("/n", strings.Repeat("x", 4<<10)), set("/n", strings.Repeat("y", 4<<10)), remove("/" + strings.Repeat("z", 4<<10))} {
+		for i, flood := range []testRequest{set("/n", strings.Repeat("x", 4<<10)),
+			set("/n", strings.Repeat("y", 4<<10)), remove("/" + strings.Repeat("z", 4<<10))} {
 			c := ports[i].connect()
 			floods.Go(func() {
 				for ok := true; ok && time.Since(start) < 3*time.Minute && written[i].Load() < 2*smallQuota; written[i].Add(4 << 10) {
@@ -474,7 +475,8 @@ func TestNothingIsLostOrDoubledUnderFaults(t *testing.T) {
 			stored[w] = append(stored[w], data)
 		}
 		for w, all := range acknowledged {
-			if lost := slices.DeleteFunc(slices.Clone(all), func(data string) bool { return slices.Contains(stored[w], data) }); len(lost) > 0 || len(all) == 0 {
+			if lost := slices.DeleteFunc(slices.Clone(all),
+				func(data string) bool { return slices.Contains(stored[w], data) }); len(lost) > 0 || len(all) == 0 {
 				s.Errorf("of %d acknowledged creates, these are lost: %v", len(all), lost)
 			}
 		}

@@ -224,6 +224,7 @@ func (s *server) evictStalled(now time.Time) {
 }
 
 func (c *conn) evict() {
-	c.server.warn("the ZooKeeper port has closed a connection whose client does not read, since others need that memory", "from", c.sock.RemoteAddr().String())
+	c.server.warn("the ZooKeeper port has closed a connection whose client does not read, since others need that memory",
+		"from", c.sock.RemoteAddr().String())
 	c.discard()
 }

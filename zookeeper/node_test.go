@@ -34,7 +34,8 @@ func TestTheNodeShowsAFullTree(t *testing.T) {
 	testenv.Long(t)
 	n, p := inNode(t, node.App{Quota: smallQuota})
 	p.connect("/").fails(create("/large", strings.Repeat("x", smallQuota/treeShare), persistent), wire.SystemError)
-	for end := time.Now().Add(time.Minute); !slices.ContainsFunc(n.Status().Problems, func(p Problem) bool { return p.Code == "app-quota" }); time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); !slices.ContainsFunc(n.Status().Problems,
+		func(p Problem) bool { return p.Code == "app-quota" }); time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("problems: %v", n.Status().Problems)
 		}

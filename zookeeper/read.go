@@ -42,7 +42,8 @@ func (c *conn) read(op wire.Op, r *wire.Reader) (wire.Writer, wire.Code) {
 		return c.countDescendants(r.Text())
 	case wire.GetEphemerals:
 		prefix := strings.TrimSpace(r.Text())
-		return wire.Writer{}.Texts(slices.DeleteFunc(c.session.Ephemerals(), func(path string) bool { return !strings.HasPrefix(path, prefix) })), wire.OK
+		paths := slices.DeleteFunc(c.session.Ephemerals(), func(path string) bool { return !strings.HasPrefix(path, prefix) })
+		return wire.Writer{}.Texts(paths), wire.OK
 	case wire.WhoAmI:
 		return c.whoAmI(), wire.OK
 	case wire.AddWatch:

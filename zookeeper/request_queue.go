@@ -98,7 +98,8 @@ func (c *conn) newRequest(xid int32, op wire.Op, body []byte) *request {
 		fallthrough
 	case wire.SASL:
 		r.refusal = wire.AuthFailed
-		s.warn("a client of the ZooKeeper port wants a kind of authentication that is not offered: turn that off in the client, and guard the port with group in apps, or with the certificates of peer app cert NAME DIR",
+		s.warn("a client of the ZooKeeper port wants a kind of authentication that is not offered: "+
+			"turn that off in the client, and guard the port with group in apps, or with the certificates of peer app cert NAME DIR",
 			"from", c.sock.RemoteAddr().String(), "scheme", scheme[:min(len(scheme), 32)])
 	}
 	if size := int64(len(r.Body)); r.isWrite() && size > min(maxUnfragmentedRequest, s.treeLimit()) {
@@ -114,7 +115,8 @@ func (s *server) checkLargeWrite(size int64) wire.Code {
 		s.symptoms.full = time.Now()
 	case older:
 		s.symptoms.older, s.symptoms.olderNode = time.Now(), node
-		s.warn("the ZooKeeper port rejects writes above 1MiB, since a node has an older version: update that node, or run the command if it is permanently gone",
+		s.warn("the ZooKeeper port rejects writes above 1MiB, since a node has an older version: "+
+			"update that node, or run the command if it is permanently gone",
 			"node", node, "command", "peer kv del "+portKeys+node+" --app "+s.App)
 	default:
 		return wire.OK

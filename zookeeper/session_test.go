@@ -203,7 +203,8 @@ func TestWatches(t *testing.T) {
 		writer.do(create("/n", "", persistent), create("/m", "", persistent), set("/n", "x"))
 		c.expectEvents("created /n")
 
-		c.do(watch(wire.GetData, "/n"), watch(wire.GetChildren, "/n"), watch(wire.GetData, "/m"), find(wire.CheckWatches, "/m", 2), find(wire.RemoveWatches, "/m", 3))
+		c.do(watch(wire.GetData, "/n"), watch(wire.GetChildren, "/n"), watch(wire.GetData, "/m"),
+			find(wire.CheckWatches, "/m", 2), find(wire.RemoveWatches, "/m", 3))
 		c.fails(find(wire.RemoveWatches, "/m", 3), wire.NoWatcher)
 		writer.do(remove("/n"), remove("/m"))
 		c.expectEvents("deleted /n")
@@ -316,7 +317,11 @@ func TestOddPackets(t *testing.T) {
 		random := s.Rand()
 		for range 3000 {
 			op := wire.Op([]int{1 + random.IntN(22), 101, 103 + random.IntN(5)}[random.IntN(3)])
-			body := append([]testRequest{get("/"), create("/a", "", persistent), {body: wire.Writer{}.Part(wire.GetData).Text("/")}}[random.IntN(3)].body, make([]byte, 40)...)
+			body := append([]testRequest{
+				get("/"),
+				create("/a", "", persistent),
+				{body: wire.Writer{}.Part(wire.GetData).Text("/")},
+			}[random.IntN(3)].body, make([]byte, 40)...)
 			body[random.IntN(len(body))] = byte(random.IntN(3) - 1)
 			c.send(testRequest{op, body[:random.IntN(len(body))]})
 			if _, ok := c.next(); !ok {
@@ -371,7 +376,10 @@ func TestChildrenAreListedInOneOrder(t *testing.T) {
 				change = remove("/p/" + name)
 			}
 			if random.IntN(3) == 0 { // a multi that is taken back
-				change = testRequest{wire.Multi, append(append(wire.Writer{}.Part(change.op), change.body...).Part(wire.Delete), remove("/none").body...).NoMoreParts()}
+				change = testRequest{
+					wire.Multi,
+					append(append(wire.Writer{}.Part(change.op), change.body...).Part(wire.Delete), remove("/none").body...).NoMoreParts(),
+				}
 			} else if exists[name] = !exists[name]; !exists[name] {
 				delete(exists, name)
 			}

@@ -131,7 +131,9 @@ func (c *conn) watch(path string, kinds watchKinds) bool {
 	if c.closing || s.watches.add(c, path, kinds) {
 		return true
 	}
-	s.warn("the ZooKeeper port refuses watches, since a client has too many: watch a subtree with one recursive watch, or spread the clients over more nodes", "from", c.sock.RemoteAddr().String(), "watches", c.watchCount, "all", s.watches.count)
+	s.warn("the ZooKeeper port refuses watches, since a client has too many: "+
+		"watch a subtree with one recursive watch, or spread the clients over more nodes",
+		"from", c.sock.RemoteAddr().String(), "watches", c.watchCount, "all", s.watches.count)
 	return false
 }
 

@@ -85,10 +85,13 @@ func TestBounds(t *testing.T) {
 		ops     []clientv3.Op
 		refused bool
 	}{
-		"one range, 17 times":  {times(17, func(int) clientv3.Op { return clientv3.OpGet("k", clientv3.WithPrefix()) }), true},
-		"ranges that overlap":  {times(17, func(i int) clientv3.Op { return clientv3.OpGet(fmt.Sprint("a", i), clientv3.WithFromKey()) }), true},
-		"one key, 65 times":    {times(65, func(int) clientv3.Op { return clientv3.OpGet("k1") }), true},
-		"a key that it puts":   {append([]clientv3.Op{clientv3.OpPut("new", large)}, times(65, func(int) clientv3.Op { return clientv3.OpGet("new") })...), true},
+		"one range, 17 times": {times(17, func(int) clientv3.Op { return clientv3.OpGet("k", clientv3.WithPrefix()) }), true},
+		"ranges that overlap": {times(17, func(i int) clientv3.Op { return clientv3.OpGet(fmt.Sprint("a", i), clientv3.WithFromKey()) }), true},
+		"one key, 65 times":   {times(65, func(int) clientv3.Op { return clientv3.OpGet("k1") }), true},
+		"a key that it puts": {
+			append([]clientv3.Op{clientv3.OpPut("new", large)}, times(65, func(int) clientv3.Op { return clientv3.OpGet("new") })...),
+			true,
+		},
 		"a small key, often":   {times(100, func(int) clientv3.Op { return clientv3.OpGet("none") }), false},
 		"only the keys, often": {times(100, func(int) clientv3.Op { return clientv3.OpGet("k", clientv3.WithPrefix(), clientv3.WithKeysOnly()) }), false},
 	} {

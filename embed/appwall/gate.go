@@ -121,7 +121,8 @@ func (g *Gate) Opened() <-chan struct{} {
 	return g.open
 }
 
-var errGateClosed = status.Error(codes.Unavailable, "the data was imported or restored, and a majority of the machines has not joined it yet: see peer status")
+var errGateClosed = status.Error(codes.Unavailable,
+	"the data was imported or restored, and a majority of the machines has not joined it yet: see peer status")
 
 // awaitOpen waits until the gate is open, for requestTimeout at most.
 func (g *Gate) awaitOpen(ctx context.Context) error {

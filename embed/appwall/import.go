@@ -94,7 +94,11 @@ func Import(ctx context.Context, name string, from *etcdfile.Data, dir string) (
 		w.Change(etcdfile.Change{Revision: rev, KV: &mvccpb.KeyValue{Key: part.importKey(), CreateRevision: rev, ModRevision: rev, Version: 1}})
 		for i, l := range leases {
 			w.Lease(l)
-			w.Change(etcdfile.Change{Revision: rev, Sub: int64(i + 1), KV: &mvccpb.KeyValue{Key: part.leaseKey(l.ID), CreateRevision: rev, ModRevision: rev, Version: 1, Lease: l.ID}})
+			w.Change(etcdfile.Change{
+				Revision: rev,
+				Sub:      int64(i + 1),
+				KV:       &mvccpb.KeyValue{Key: part.leaseKey(l.ID), CreateRevision: rev, ModRevision: rev, Version: 1, Lease: l.ID},
+			})
 		}
 		return err
 	})

@@ -48,7 +48,8 @@ func TestImportNamesLargeKeys(t *testing.T) {
 func TestImportNamesV2Keys(t *testing.T) {
 	t.Parallel()
 	for file, want := range map[string]string{"v2-keys": `served: "/late/leader" "/old/config" "/queue";`, "etcd-3.4": ""} {
-		did := must(node.Restore(t.Context(), importConfig(t), filepath.Join(unpack(t, "testdata/"+file+".tar.gz"), "data"), node.RestoreOptions{App: "patroni", DryRun: true, WithoutUsers: true}))
+		did := must(node.Restore(t.Context(), importConfig(t), filepath.Join(unpack(t, "testdata/"+file+".tar.gz"), "data"),
+			node.RestoreOptions{App: "patroni", DryRun: true, WithoutUsers: true}))
 		if notes := strings.Join(did.Imported.Notes, "\n"); !strings.Contains(notes, want) || strings.Contains(notes, "v2") != (want != "") {
 			t.Errorf("%s: the notes are %q", file, notes)
 		}

@@ -157,7 +157,8 @@ func TestImportAndBack(t *testing.T) {
 	must(node.Restore(ctx, cfg, file, node.RestoreOptions{App: "patroni", NoWait: true}))
 	app = connect(t, startOn(t, cfg), "patroni")
 	got := must(pb.NewKVClient(app).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}))
-	want := slices.DeleteFunc(must(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})).Kvs, func(kv *mvccpb.KeyValue) bool { return kv.Lease != 0 })
+	want := slices.DeleteFunc(must(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})).Kvs,
+		func(kv *mvccpb.KeyValue) bool { return kv.Lease != 0 })
 	if fmt.Sprint(got.Kvs) != fmt.Sprint(want) || got.Header.Revision < 1<<40 || len(leasesOf(ctx, app)) > 0 {
 		t.Errorf("from a snapshot: %v, want %v", got, want)
 	}
@@ -285,7 +286,8 @@ func TestImportInterrupted(t *testing.T) {
 			Cluster string `json:"etcd_cluster"`
 		}
 		check(json.Unmarshal(must(os.ReadFile(filepath.Join(cfg.DataDir, "state.json"))), &state))
-		check(os.WriteFile(filepath.Join(next, "restored.json"), fmt.Appendf(nil, `{"format":1,"etcd_cluster":%q}`, strings.TrimLeft(state.Cluster, "0")), 0o600))
+		check(os.WriteFile(filepath.Join(next, "restored.json"),
+			fmt.Appendf(nil, `{"format":1,"etcd_cluster":%q}`, strings.TrimLeft(state.Cluster, "0")), 0o600))
 		if !committed {
 			check(os.Remove(filepath.Join(cfg.DataDir, "state.json")))
 			must(node.Restore(ctx, cfg, from, o))

@@ -55,7 +55,13 @@ func (l countingListener) Accept() (net.Conn, error) {
 		return nil, err
 	}
 	const preface = 24 // bytes before a client's first frame
-	return &countingConn{Conn: c, reserved: l.reserved, held: share{total: l.total}, in: frameScanner{remaining: preface}, streams: map[uint32]*partialRequest{}}, nil
+	return &countingConn{
+		Conn:     c,
+		reserved: l.reserved,
+		held:     share{total: l.total},
+		in:       frameScanner{remaining: preface},
+		streams:  map[uint32]*partialRequest{},
+	}, nil
 }
 
 // A countingConn parses the HTTP/2 frames of a connection, and counts the bytes of partly received requests.

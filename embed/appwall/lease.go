@@ -34,7 +34,8 @@ type leaseOwner struct {
 // recountGrants is how many leases a node grants between two counts. Workers may have as many beyond the limit.
 const recountGrants = 1000
 
-var errTooManyLeases = status.Errorf(codes.ResourceExhausted, "the application has %d leases, which is the limit: revoke some, or let keys share a lease", maxLeases)
+var errTooManyLeases = status.Errorf(codes.ResourceExhausted,
+	"the application has %d leases, which is the limit: revoke some, or let keys share a lease", maxLeases)
 
 // admit refuses a grant past the limit on leases.
 func (l *leaseOwner) admit(ctx context.Context) error {
@@ -98,7 +99,8 @@ type leaseService struct {
 
 func (s leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	if r.ID != 0 {
-		return nil, status.Error(codes.InvalidArgument, "an application cannot choose the ID of a lease, since all applications share one set of IDs: leave it 0")
+		return nil, status.Error(codes.InvalidArgument,
+			"an application cannot choose the ID of a lease, since all applications share one set of IDs: leave it 0")
 	}
 	if err := s.leases.admit(ctx); err != nil {
 		return nil, err

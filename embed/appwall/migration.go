@@ -50,7 +50,8 @@ func (t *importTracker) next() <-chan struct{} {
 	return t.changed.Changed()
 }
 
-var errNoImport = status.Error(codes.Unavailable, "the application is migrating from an etcd, and this cluster does not have its data: see peer status")
+var errNoImport = status.Error(codes.Unavailable,
+	"the application is migrating from an etcd, and this cluster does not have its data: see peer status")
 
 func (p Part) importKey() []byte { return []byte(BegunRoot + p.name) }
 

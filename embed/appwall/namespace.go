@@ -128,7 +128,8 @@ func (ns namespace) strip(kvs ...*mvccpb.KeyValue) {
 		}
 		key, ok := bytes.CutPrefix(kv.Key, ns.prefix)
 		if !ok {
-			ns.log.Error("a response contained a key that does not belong to this application; the key was withheld: please report this bug", "prefix", string(ns.prefix))
+			ns.log.Error("a response contained a key that does not belong to this application; the key was withheld: please report this bug",
+				"prefix", string(ns.prefix))
 			kv.Reset()
 			continue
 		}

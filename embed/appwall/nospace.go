@@ -32,7 +32,9 @@ func setNoSpaceTrailer(ctx context.Context, err error) {
 func NameRefusals() grpc.DialOption { return nameRefusals(space.WantsName) }
 
 func nameRefusals(wanted func(context.Context) bool) grpc.DialOption {
-	return grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, in, out any, cc *grpc.ClientConn, next grpc.UnaryInvoker, o ...grpc.CallOption) error {
+	return grpc.WithChainUnaryInterceptor(func(
+		ctx context.Context, method string, in, out any, cc *grpc.ClientConn, next grpc.UnaryInvoker, o ...grpc.CallOption,
+	) error {
 		if !wanted(ctx) {
 			return next(ctx, method, in, out, cc, o...)
 		}

@@ -121,7 +121,11 @@ func (p Part) revoke(ctx context.Context, id int64) error {
 func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
 	ns := newNamespace(p.name, nil)
 	marks := p.metaKey("lease/")
-	remove := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: ns.prefix, RangeEnd: ns.end}}}}}
+	remove := &pb.TxnRequest{
+		Success: []*pb.RequestOp{{
+			Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: ns.prefix, RangeEnd: ns.end}},
+		}},
+	}
 	if force {
 		all, err := p.leases(ctx)
 		if err != nil {
@@ -133,7 +137,13 @@ func (p Part) Remove(ctx context.Context, force bool) (bool, error) {
 			}
 		}
 	} else {
-		remove.Compare = []*pb.Compare{{Key: marks, RangeEnd: prefixEnd(marks), Target: pb.Compare_VERSION, Result: pb.Compare_EQUAL, TargetUnion: &pb.Compare_Version{}}}
+		remove.Compare = []*pb.Compare{{
+			Key:         marks,
+			RangeEnd:    prefixEnd(marks),
+			Target:      pb.Compare_VERSION,
+			Result:      pb.Compare_EQUAL,
+			TargetUnion: &pb.Compare_Version{},
+		}}
 	}
 	resp, err := p.kv.Txn(ctx, remove)
 	if resp.GetSucceeded() { // without this key, the history goes an hour or two later

@@ -44,7 +44,8 @@ func TestPassword(t *testing.T) {
 	must(pb.NewKVClient(socket).Put(ctx, &pb.PutRequest{Key: []byte("k")}))
 	must(pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{}))
 	web := func(path, token, body string) string {
-		r := must(http.NewRequestWithContext(ctx, map[bool]string{true: "GET", false: "POST"}[body == ""], fmt.Sprint("http://127.0.0.1:", port, path), strings.NewReader(body)))
+		r := must(http.NewRequestWithContext(ctx, map[bool]string{true: "GET", false: "POST"}[body == ""],
+			fmt.Sprint("http://127.0.0.1:", port, path), strings.NewReader(body)))
 		r.Header.Set("Authorization", token)
 		a := must((&http.Transport{DisableKeepAlives: true}).RoundTrip(r))
 		defer a.Body.Close()
@@ -63,7 +64,8 @@ func TestPassword(t *testing.T) {
 			t.Errorf("with the token %q: a call %v, a stream %v", token, call, stream)
 		}
 		for path, body := range map[string]string{"/v1/locks": "", "/v1/status": "", "/v3/kv/range": `{"key":"aw=="}`, "/v3beta/kv/range": `{"key":"aw=="}`} {
-			if got := web(path, token, body); strings.HasPrefix(got, "200") != (want == nil) || (want != nil && body != "" && !strings.Contains(got, rpctypes.ErrorDesc(want))) {
+			if got := web(path, token, body); strings.HasPrefix(got, "200") != (want == nil) ||
+				(want != nil && body != "" && !strings.Contains(got, rpctypes.ErrorDesc(want))) {
 				t.Errorf("%s with the token %q: %s", path, token, got)
 			}
 		}

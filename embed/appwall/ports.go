@@ -179,7 +179,11 @@ func (w *World) portRecords() map[string]string {
 	if w.cfg.Password != "" {
 		auth = "password"
 	}
-	records := map[string]string{"who/": fmt.Sprintf("%x %s", w.memberID(), w.cfg.NodeName), "kind/": fmt.Sprintf("%s %s %s", w.cfg.Guard, auth, strings.Join(urls, " ")), "port/": ""}
+	records := map[string]string{
+		"who/":  fmt.Sprintf("%x %s", w.memberID(), w.cfg.NodeName),
+		"kind/": fmt.Sprintf("%s %s %s", w.cfg.Guard, auth, strings.Join(urls, " ")),
+		"port/": "",
+	}
 	if w.kind() == (Kind{Guard: GuardCluster}) { // older nodes list such a port to clients that have only that certificate
 		records["port/"] = urls[0]
 	}

@@ -62,7 +62,8 @@ func TestQuotaIsFreedInTime(t *testing.T) {
 				stored = 0
 			}
 		}
-		if took := time.Duration(second-deleted) * time.Second; took < historyRetention || took > historyRetention+minCountInterval || w.Shortage() != NoShortage {
+		if took := time.Duration(second-deleted) * time.Second; took < historyRetention ||
+			took > historyRetention+minCountInterval || w.Shortage() != NoShortage {
 			t.Errorf("deleted after %d s: writes resume %v later, and the shortage is %d", deleted, took, w.Shortage())
 		}
 	}
@@ -155,7 +156,8 @@ func TestUnknownFieldsAreDropped(t *testing.T) {
 	wire := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), "k")
 	wire = protowire.AppendString(protowire.AppendTag(wire, 99, protowire.BytesType), "a key of a later version")
 	var r pb.RangeRequest
-	if err := (strictCodec{}).Unmarshal(mem.BufferSlice{mem.SliceBuffer(wire)}, &r); err != nil || string(r.Key) != "k" || len(r.ProtoReflect().GetUnknown()) > 0 {
+	if err := (strictCodec{}).Unmarshal(mem.BufferSlice{mem.SliceBuffer(wire)}, &r); err != nil ||
+		string(r.Key) != "k" || len(r.ProtoReflect().GetUnknown()) > 0 {
 		t.Errorf("read as %v, %v", &r, err)
 	}
 }

@@ -129,11 +129,25 @@ func New(cfg Config) (*World, error) {
 		cfg.PortURLs = func() []string { return []string{one()} }
 	}
 	w := &World{
-		cfg: cfg, namespace: newNamespace(cfg.Name, cfg.Log), part: PartOf(cfg.Store, cfg.Name), pipe: bufconn.Listen(64 << 10),
-		kv: pb.NewKVClient(cfg.Store), watch: pb.NewWatchClient(cfg.Store), lease: pb.NewLeaseClient(cfg.Store), maintenance: pb.NewMaintenanceClient(cfg.Store),
+		cfg:         cfg,
+		namespace:   newNamespace(cfg.Name, cfg.Log),
+		part:        PartOf(cfg.Store, cfg.Name),
+		pipe:        bufconn.Listen(64 << 10),
+		kv:          pb.NewKVClient(cfg.Store),
+		watch:       pb.NewWatchClient(cfg.Store),
+		lease:       pb.NewLeaseClient(cfg.Store),
+		maintenance: pb.NewMaintenanceClient(cfg.Store),
 	}
 	w.leases.part = w.part
-	w.quota = quota{limit: cfg.Quota, maxRequest: cfg.MaxRequest, count: w.countBytes, dbSize: w.dbSize, now: time.Now, countOften: cfg.CountOften, spawn: w.spawn}
+	w.quota = quota{
+		limit:      cfg.Quota,
+		maxRequest: cfg.MaxRequest,
+		count:      w.countBytes,
+		dbSize:     w.dbSize,
+		now:        time.Now,
+		countOften: cfg.CountOften,
+		spawn:      w.spawn,
+	}
 	w.logins.queues = map[netip.Prefix]*loginQueue{}
 	w.exporting = make(chan struct{}, 1)
 	w.memory.streams = bounds.Streams{Who: "application " + cfg.Name, MostStreams: maxOpenStreams, MostWatches: maxWatches}
@@ -143,7 +157,9 @@ func New(cfg Config) (*World, error) {
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return w.pipe.DialContext(ctx) }),
 	}
 	var err error
-	if w.gatewayConn, err = grpc.NewClient("passthrough:///app", append(dial, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))...); err != nil {
+	w.gatewayConn, err = grpc.NewClient("passthrough:///app",
+		append(dial, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))...)
+	if err != nil {
 		return nil, fmt.Errorf("connect the gateway: %w", err)
 	}
 	w.client, err = clientv3.New(clientv3.Config{
@@ -159,7 +175,8 @@ func New(cfg Config) (*World, error) {
 	w.server = grpc.NewServer(
 		grpc.ForceServerCodecV2(strictCodec{encoding.GetCodecV2(protocodec.Name)}),
 		grpc.MaxRecvMsgSize(int(cfg.MaxRequest)+512<<10), grpc.MaxSendMsgSize(math.MaxInt32), grpc.MaxConcurrentStreams(maxStreams),
-		grpc.NumStreamWorkers(streamWorkers), grpc.StaticStreamWindowSize(windowSize), grpc.StaticConnWindowSize(4*windowSize), grpc.WaitForHandlers(true),
+		grpc.NumStreamWorkers(streamWorkers), grpc.StaticStreamWindowSize(windowSize),
+		grpc.StaticConnWindowSize(4*windowSize), grpc.WaitForHandlers(true),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: idleClientTimeout, Timeout: idleClientTimeout}),
 		grpc.UnaryInterceptor(w.interceptUnary), grpc.ChainStreamInterceptor(w.interceptStream, w.memory.streams.Intercept),

@@ -111,7 +111,8 @@ func TestOtherCalls(t *testing.T) {
 		}
 	}
 	maintenance, kv := pb.NewMaintenanceClient(a), pb.NewKVClient(a)
-	if _, err := maintenance.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE}); status.Code(err) != codes.PermissionDenied {
+	if _, err := maintenance.Alarm(ctx,
+		&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE}); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("an alarm for all: %v", err)
 	}
 	if _, err := pb.NewLeaseClient(a).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 7, TTL: 60}); status.Code(err) != codes.InvalidArgument {
@@ -131,7 +132,8 @@ func TestOtherCalls(t *testing.T) {
 
 	for _, conn := range []*grpc.ClientConn{a, b} { // neither waits for the other
 		lease := must(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3600})).ID
-		if key := must(v3lockpb.NewLockClient(conn).Lock(ctx, &v3lockpb.LockRequest{Name: []byte("l"), Lease: lease})).Key; string(key) != fmt.Sprintf("l/%x", lease) {
+		if key := must(v3lockpb.NewLockClient(conn).Lock(ctx,
+			&v3lockpb.LockRequest{Name: []byte("l"), Lease: lease})).Key; string(key) != fmt.Sprintf("l/%x", lease) {
 			t.Errorf("the lock's key is %q", key)
 		}
 		must(v3electionpb.NewElectionClient(conn).Campaign(ctx, &v3electionpb.CampaignRequest{Name: []byte("e"), Lease: lease}))

@@ -105,7 +105,9 @@ func (w *World) export(ctx context.Context) (_ *os.File, err error) {
 	checkSpace := func(written int64) error {
 		free, err := memberdir.FreeBytes(f.Name())
 		if need := max(0, size-written) + w.cfg.KeepFree; err == nil && free < need {
-			return status.Errorf(codes.ResourceExhausted, "there is not enough space for a snapshot: the node's disk has %d MiB free, and the snapshot and the reserve for writes need %d MiB", free>>20, need>>20)
+			return status.Errorf(codes.ResourceExhausted,
+				"there is not enough space for a snapshot: the node's disk has %d MiB free, "+
+					"and the snapshot and the reserve for writes need %d MiB", free>>20, need>>20)
 		}
 		return nil
 	}
@@ -124,7 +126,8 @@ func (w *World) exportTo(ctx context.Context, to *etcdfile.Writer, leases *pb.Le
 	to.OfApp(w.cfg.Name)
 	to.Compacted(rev, rev)
 	var sub int64
-	err := forEachChunk(ctx, w.kv, &pb.RangeRequest{Key: w.namespace.prefix, RangeEnd: w.namespace.end, Revision: rev}, func(resp *pb.RangeStreamResponse) (err error) {
+	req := &pb.RangeRequest{Key: w.namespace.prefix, RangeEnd: w.namespace.end, Revision: rev}
+	err := forEachChunk(ctx, w.kv, req, func(resp *pb.RangeStreamResponse) (err error) {
 		for _, kv := range resp.GetRangeResponse().GetKvs() {
 			w.namespace.strip(kv)
 			err = to.Change(etcdfile.Change{Revision: kv.ModRevision, Sub: sub, KV: kv})

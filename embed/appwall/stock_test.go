@@ -210,7 +210,9 @@ func (s *side) grant(ctx context.Context, number int64) {
 
 func (s *side) watch(ctx context.Context, key, end string) {
 	w := must(pb.NewWatchClient(s.conn).Watch(ctx))
-	check(w.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key), RangeEnd: []byte(end)}}}))
+	check(w.Send(&pb.WatchRequest{
+		RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key), RangeEnd: []byte(end)}},
+	}))
 	must(w.Recv())
 	s.watches = append(s.watches, w)
 }

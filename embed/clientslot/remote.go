@@ -102,13 +102,17 @@ func NewUplink(members Members) (*Uplink, error) {
 	u.reads.OnChange(u.onQuorumChange)
 	u.writes.OnChange(u.onQuorumChange)
 	options := []grpc.DialOption{
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: minRedialDelay, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxRedialDelay}, MinConnectTimeout: dialTimeout}),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           backoff.Config{BaseDelay: minRedialDelay, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxRedialDelay},
+			MinConnectTimeout: dialTimeout,
+		}),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithStaticStreamWindowSize(Window), grpc.WithStaticConnWindowSize(Window),
 		grpc.WithStatsHandler(retryThrottle{}),
 	}
 	withDialer := func(dial func(context.Context) (net.Conn, error)) []grpc.DialOption {
-		return append(options[:len(options):len(options)], grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }))
+		return append(options[:len(options):len(options)],
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }))
 	}
 	var err error
 	u.client, err = clientv3.New(clientv3.Config{
@@ -124,7 +128,8 @@ func NewUplink(members Members) (*Uplink, error) {
 		u.leaderDials.Add(1)
 		return members.Lead(ctx, u.Leader)
 	}
-	u.leaderConn, err = grpc.NewClient("passthrough:///leader", append(withDialer(dialLeader), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leaderIdleTimeout))...)
+	u.leaderConn, err = grpc.NewClient("passthrough:///leader",
+		append(withDialer(dialLeader), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithIdleTimeout(leaderIdleTimeout))...)
 	if err != nil {
 		return nil, errors.Join(err, u.client.Close())
 	}

@@ -26,7 +26,11 @@ func (l *remoteLease) LeaseKeepAlive(ctx context.Context, _ ...grpc.CallOption) 
 	if err != nil {
 		return nil, err
 	}
-	r := &leaderStream{KeepAliveStream: inprocess.KeepAliveStream{Lease_LeaseKeepAliveClient: s, Ctx: ctx, MemberCtx: l.u.ctx}, u: l.u, dialed: l.u.leaderDials.Load()}
+	r := &leaderStream{
+		KeepAliveStream: inprocess.KeepAliveStream{Lease_LeaseKeepAliveClient: s, Ctx: ctx, MemberCtx: l.u.ctx},
+		u:               l.u,
+		dialed:          l.u.leaderDials.Load(),
+	}
 	context.AfterFunc(ctx, r.stopOverdueCheck)
 	return r, nil
 }

@@ -272,7 +272,8 @@ func TestRelayKeepsReserve(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster, _ *clientv3.Client) {
 		c.members[0].full.Store(true)
 		marks, _ := metadata.FromOutgoingContext(space.Reserve(t.Context()))
-		if _, err := c.router.RelayCall(metadata.NewIncomingContext(t.Context(), marks), pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("k")}); err != nil {
+		if _, err := c.router.RelayCall(metadata.NewIncomingContext(t.Context(), marks),
+			pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("k")}); err != nil {
 			t.Errorf("a write with the mark: %v", err)
 		}
 		if _, err := c.router.RelayCall(t.Context(), pb.KV_Put_FullMethodName, &pb.PutRequest{Key: []byte("k")}); space.Cause(err) == nil {

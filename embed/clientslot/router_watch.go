@@ -28,7 +28,8 @@ type routerWatcher struct {
 // A movableWatcher is a member's watcher whose watches can resume elsewhere. After Move, each watch of WatchMovable
 // calls resume with its channel and the first revision that was not delivered.
 type movableWatcher interface {
-	WatchMovable(ctx context.Context, key string, opts []clientv3.OpOption, resume func(out chan clientv3.WatchResponse, next int64)) clientv3.WatchChan
+	WatchMovable(ctx context.Context, key string, opts []clientv3.OpOption,
+		resume func(out chan clientv3.WatchResponse, next int64)) clientv3.WatchChan
 	Move()
 	Stopped() bool
 	ClusterID() uint64

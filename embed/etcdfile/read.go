@@ -177,7 +177,8 @@ func findDataDir(path string) (dir string, err error) {
 	exists := func(path string) bool { _, err := os.Stat(path); return err == nil }
 	abs, _ := filepath.Abs(path)
 	for dir, up := abs, 0; up <= 3; dir, up = filepath.Dir(dir), up+1 {
-		if db := (memberdir.Dir{Data: dir}).DB(); exists(db) && slices.Contains([]string{dir, filepath.Join(dir, "member"), filepath.Dir(db), db}, abs) {
+		db := memberdir.Dir{Data: dir}.DB()
+		if exists(db) && slices.Contains([]string{dir, filepath.Join(dir, "member"), filepath.Dir(db), db}, abs) {
 			return dir, nil
 		}
 	}
@@ -191,7 +192,8 @@ func findDataDir(path string) (dir string, err error) {
 	entries, _ := os.ReadDir(path)
 	for _, e := range entries {
 		if dir := filepath.Join(path, e.Name()); exists(memberdir.Dir{Data: dir}.DB()) {
-			return "", refuse("import-source", path+" is not an etcd data directory", "it contains one", "name that one if it is meant: "+problem.Word(dir))
+			return "", refuse("import-source", path+" is not an etcd data directory",
+				"it contains one", "name that one if it is meant: "+problem.Word(dir))
 		}
 	}
 	return "", refuse("import-source", path+" is not an etcd data directory", "it has no file member/snap/db", advice)
@@ -218,7 +220,8 @@ func (d *Data) check() error {
 	ours := version.Cluster(version.Version)
 	for _, text := range []string{d.Version, string(d.get(schema.Meta, schema.MetaStorageVersionName))} {
 		if slices.Compare(majorMinor(text), majorMinor(ours)) > 0 {
-			return refuse("import-version", "the data is from etcd "+text, "this program supports versions up to "+ours, "update this program, or downgrade that etcd with etcdctl downgrade")
+			return refuse("import-version", "the data is from etcd "+text, "this program supports versions up to "+ours,
+				"update this program, or downgrade that etcd with etcdctl downgrade")
 		}
 	}
 	return d.forEach(schema.Alarm, func(k, _ []byte) error {
@@ -226,7 +229,8 @@ func (d *Data) check() error {
 		if proto.Unmarshal(k, &a) != nil || a.Alarm != pb.AlarmType_CORRUPT {
 			return nil
 		}
-		return refuse("import-corrupt", "that etcd has a CORRUPT alarm", fmt.Sprintf("the data of its member %x differs from that of the others", a.MemberID),
+		return refuse("import-corrupt", "that etcd has a CORRUPT alarm",
+			fmt.Sprintf("the data of its member %x differs from that of the others", a.MemberID),
 			"start the etcd, replace that member, run etcdctl alarm disarm, and stop the etcd again; or import a snapshot from before the alarm")
 	})
 }
@@ -260,7 +264,8 @@ func (d *Data) readMember(ctx context.Context, walDir string) ([]*pb.InternalRaf
 	if files, err := os.ReadDir(walDir); errors.Is(err, fs.ErrPermission) {
 		return nil, permissionError(walDir, err)
 	} else if !slices.ContainsFunc(files, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) == ".wal" }) {
-		return nil, refuse("import-log", "etcd's WAL is not in "+walDir, "the WAL has the latest writes; perhaps that etcd kept it in a separate directory", "name etcd's own --wal-dir: --wal-dir DIR")
+		return nil, refuse("import-log", "etcd's WAL is not in "+walDir,
+			"the WAL has the latest writes; perhaps that etcd kept it in a separate directory", "name etcd's own --wal-dir: --wal-dir DIR")
 	}
 	var applied uint64
 	if v := d.get(schema.Meta, schema.MetaConsistentIndexKeyName); len(v) == 8 {
@@ -275,7 +280,8 @@ func (d *Data) readMember(ctx context.Context, walDir string) ([]*pb.InternalRaf
 		err = fmt.Errorf("it belongs to member %x, which the database does not list", tail.Member)
 	}
 	if err != nil {
-		return nil, refuse("import-log", "the WAL in "+walDir+" does not continue the database", err.Error(), "check --wal-dir, or import the directory of another member")
+		return nil, refuse("import-log", "the WAL in "+walDir+" does not continue the database", err.Error(),
+			"check --wal-dir, or import the directory of another member")
 	}
 	if slices.Compare(majorMinor(d.Version), []int{3, 6}) < 0 { // later versions have no v2 API
 		d.V2, d.V2Unread = v2Keys(filepath.Dir(d.Path), walDir)

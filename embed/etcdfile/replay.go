@@ -40,11 +40,15 @@ func decodeWrites(entries []*raftpb.Entry) (requests []*pb.InternalRaftRequest, 
 			continue
 		}
 		switch {
-		case r.AuthEnable != nil, r.AuthDisable != nil, r.AuthUserAdd != nil, r.AuthUserDelete != nil, r.AuthUserChangePassword != nil, r.AuthUserGrantRole != nil,
-			r.AuthUserRevokeRole != nil, r.AuthRoleAdd != nil, r.AuthRoleDelete != nil, r.AuthRoleGrantPermission != nil, r.AuthRoleRevokePermission != nil:
+		case r.AuthEnable != nil, r.AuthDisable != nil, r.AuthUserAdd != nil,
+			r.AuthUserDelete != nil, r.AuthUserChangePassword != nil, r.AuthUserGrantRole != nil,
+			r.AuthUserRevokeRole != nil, r.AuthRoleAdd != nil, r.AuthRoleDelete != nil,
+			r.AuthRoleGrantPermission != nil, r.AuthRoleRevokePermission != nil:
 			usersChanged = true
-		case usersChanged && (r.Put != nil || r.DeleteRange != nil || r.Txn != nil): // old versions do not record whether that change is in the database
-			return nil, refuse("import-log", "etcd's WAL has a write that its database may lack", "users or roles were changed just before, so it is unknown whether the write was allowed",
+		case usersChanged && (r.Put != nil || r.DeleteRange != nil || r.Txn != nil):
+			// Old versions do not record whether that change is in the database.
+			return nil, refuse("import-log", "etcd's WAL has a write that its database may lack",
+				"users or roles were changed just before, so it is unknown whether the write was allowed",
 				"start all members of that etcd, put any key, and stop them again")
 		case r.Put != nil, r.DeleteRange != nil, r.Txn != nil, r.LeaseGrant != nil, r.LeaseRevoke != nil, r.Compaction != nil,
 			r.Alarm != nil && r.Alarm.Action != pb.AlarmRequest_GET:

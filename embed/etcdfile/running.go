@@ -14,7 +14,8 @@ import (
 const (
 	dialTimeout = time.Second
 
-	stopEtcdAdvice = "stop etcd on all its hosts, the leader last, and keep it from starting again: systemctl disable --now etcd && systemctl mask etcd; " +
+	stopEtcdAdvice = "stop etcd on all its hosts, the leader last, and keep it from starting again: " +
+		"systemctl disable --now etcd && systemctl mask etcd; " +
 		"or move its static pod's file out of /etc/kubernetes/manifests"
 )
 
@@ -36,7 +37,8 @@ func checkStopped(ctx context.Context, members []member) (unreached []string, re
 				defer mu.Unlock()
 				if err == nil {
 					c.Close()
-					refusal = refuse("import-running", "a member of that etcd is still running", "the peer port of "+m.Name+", "+u.Host+", accepts connections", stopEtcdAdvice)
+					refusal = refuse("import-running", "a member of that etcd is still running",
+						"the peer port of "+m.Name+", "+u.Host+", accepts connections", stopEtcdAdvice)
 				} else if !errors.Is(err, syscall.ECONNREFUSED) {
 					unreached = append(unreached, u.Host)
 				}

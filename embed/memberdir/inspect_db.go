@@ -41,7 +41,8 @@ func (d *dbInfo) checkVersion() error {
 			continue // not yet written
 		}
 		if v.Major > ours.Major || (v.Major == ours.Major && v.Minor > ours.Minor) {
-			return failure.NewerVersion(fmt.Sprintf("its %s is %d.%d, but this program's etcd is %d.%d", what, v.Major, v.Minor, ours.Major, ours.Minor), nil)
+			return failure.NewerVersion(fmt.Sprintf("its %s is %d.%d, but this program's etcd is %d.%d",
+				what, v.Major, v.Minor, ours.Major, ours.Minor), nil)
 		}
 	}
 	return nil
@@ -79,7 +80,9 @@ func (d *dbInfo) checkFounder(dir Dir, owner Owner, log *walInfo) error {
 	if _, listed := d.names[id]; listed || d.removed[id] || len(d.names) == 0 || !owner.Alone {
 		return nil
 	}
-	return failure.CorruptWithAdvice(fmt.Sprintf("the WAL in %s belongs to member %s, and the database at %s names only %s: they do not belong together", dir.WAL(), id, dir.DB(), strings.Join(slices.Sorted(maps.Keys(d.names)), ", ")), nil,
+	return failure.CorruptWithAdvice(
+		fmt.Sprintf("the WAL in %s belongs to member %s, and the database at %s names only %s: they do not belong together",
+			dir.WAL(), id, dir.DB(), strings.Join(slices.Sorted(maps.Keys(d.names)), ", ")), nil,
 		"if only one of them was copied or moved, put back both as they were at the same point in time")
 }
 

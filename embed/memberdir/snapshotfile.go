@@ -130,7 +130,8 @@ func verifyChecksum(path string, t *throttle) (int64, error) {
 	case isGzip(f):
 		return 0, corruptSnapshotError(path, "it is gzip-compressed, and must be decompressed with gunzip first", nil)
 	case fi.Size()%512 != sha256.Size || fi.Size() < 4<<10:
-		return 0, corruptSnapshotError(path, fmt.Sprintf("its %d bytes do not end with a checksum: it was truncated, or copied from a data directory", fi.Size()), nil)
+		return 0, corruptSnapshotError(path,
+			fmt.Sprintf("its %d bytes do not end with a checksum: it was truncated, or copied from a data directory", fi.Size()), nil)
 	}
 	sum := sha256.New()
 	if _, err := io.CopyN(sum, throttledReader{f, t}, fi.Size()-sha256.Size); err != nil {

@@ -381,7 +381,12 @@ func (a *admission) Load() Load {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	out := Load{Places: a.limit.Permits(), Brake: time.Duration(a.writeDelay.Load()), Lanes: make([]LaneLoad, classCount), Overloaded: time.Since(a.enabledAt) < time.Duration(a.overloadedUntil.Load())}
+	out := Load{
+		Places:     a.limit.Permits(),
+		Brake:      time.Duration(a.writeDelay.Load()),
+		Lanes:      make([]LaneLoad, classCount),
+		Overloaded: time.Since(a.enabledAt) < time.Duration(a.overloadedUntil.Load()),
+	}
 	for i := range classCount {
 		c := &a.classes[i]
 		out.Lanes[i] = LaneLoad{Name: i.String(), Taken: c.InUse(), Waiting: c.Waiting(), Refused: c.rejected.Load()}

@@ -110,7 +110,8 @@ func TestAdmissionKeepsThroughputInFlood(t *testing.T) {
 			o := l.flood(100*times, 10*time.Second, 2*time.Second)
 			longest, proposed := l.stats()
 			if o.good.Load() < 950 || o.late.Load() > 0 || longest > time.Second {
-				t.Errorf("at %d times the capacity: %d good, %d refused, %d late; the log lagged by %v", times, o.good.Load(), o.refused.Load(), o.late.Load(), longest)
+				t.Errorf("at %d times the capacity: %d good, %d refused, %d late; the log lagged by %v",
+					times, o.good.Load(), o.refused.Load(), o.late.Load(), longest)
 			}
 			if int64(proposed) != o.good.Load() {
 				t.Errorf("%d writes were proposed, and %d were not refused", proposed, o.good.Load())

@@ -246,5 +246,6 @@ func (NoAuth) AuthEnable(context.Context, *pb.AuthEnableRequest, ...grpc.CallOpt
 
 func AuthRefused() error {
 	return problem.Refuse(failure.ErrAuthRefused, "auth-refused", "etcd's users and roles cannot be enabled",
-		"the program calls the member in process, and such calls carry no user name", "protect the socket with the permissions of its file and its directory, and protect the peer port with certificates")
+		"the program calls the member in process, and such calls carry no user name",
+		"protect the socket with the permissions of its file and its directory, and protect the peer port with certificates")
 }

@@ -26,10 +26,14 @@ const defaultEndpoint = "in-process"
 // client's own services.
 func NewForwardingClient(parent context.Context, log *zap.Logger, target grpc.ClientConnInterface) *clientv3.Client {
 	options := []grpc.DialOption{
-		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, in, out any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, o ...grpc.CallOption) error {
+		grpc.WithUnaryInterceptor(func(
+			ctx context.Context, method string, in, out any, _ *grpc.ClientConn, _ grpc.UnaryInvoker, o ...grpc.CallOption,
+		) error {
 			return target.Invoke(ctx, method, in, out, o...)
 		}),
-		grpc.WithStreamInterceptor(func(ctx context.Context, d *grpc.StreamDesc, _ *grpc.ClientConn, method string, _ grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
+		grpc.WithStreamInterceptor(func(
+			ctx context.Context, d *grpc.StreamDesc, _ *grpc.ClientConn, method string, _ grpc.Streamer, o ...grpc.CallOption,
+		) (grpc.ClientStream, error) {
 			return target.NewStream(ctx, d, method, o...)
 		}),
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
@@ -150,20 +154,27 @@ func (cs *Calls) NewStream(ctx context.Context, _ *grpc.StreamDesc, method strin
 	case pb.Maintenance_Snapshot_FullMethodName:
 		return &serverStreamAdapter[pb.SnapshotRequest, pb.SnapshotResponse]{baseStream: baseStream{ctx: ctx}, open: cs.Maintenance.Snapshot}, nil
 	case healthpb.Health_Watch_FullMethodName:
-		return &serverStreamAdapter[healthpb.HealthCheckRequest, healthpb.HealthCheckResponse]{baseStream: baseStream{ctx: ctx}, open: cs.watchHealth}, nil
+		return &serverStreamAdapter[healthpb.HealthCheckRequest, healthpb.HealthCheckResponse]{
+			baseStream: baseStream{ctx: ctx},
+			open:       cs.watchHealth,
+		}, nil
 	case v3electionpb.Election_Observe_FullMethodName:
 		return &serverStreamAdapter[v3electionpb.LeaderRequest, v3electionpb.LeaderResponse]{baseStream: baseStream{ctx: ctx}, open: cs.observe}, nil
 	}
 	return nil, status.Error(codes.Unimplemented, method)
 }
 
-func (cs *Calls) watchHealth(ctx context.Context, in *healthpb.HealthCheckRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[healthpb.HealthCheckResponse], error) {
+func (cs *Calls) watchHealth(
+	ctx context.Context, in *healthpb.HealthCheckRequest, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[healthpb.HealthCheckResponse], error) {
 	return newStream(ctx, cs.Life, nil, func(out grpc.ServerStreamingServer[healthpb.HealthCheckResponse]) error {
 		return cs.Health.Watch(in, out)
 	})
 }
 
-func (cs *Calls) observe(ctx context.Context, in *v3electionpb.LeaderRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[v3electionpb.LeaderResponse], error) {
+func (cs *Calls) observe(
+	ctx context.Context, in *v3electionpb.LeaderRequest, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[v3electionpb.LeaderResponse], error) {
 	return newStream(ctx, cs.Life, nil, func(out grpc.ServerStreamingServer[v3electionpb.LeaderResponse]) error {
 		return cs.Elections.Observe(in, out)
 	})

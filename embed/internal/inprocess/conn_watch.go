@@ -36,7 +36,13 @@ type watchResult struct {
 }
 
 func NewWatchStream(ctx context.Context, source clientv3.Watcher) *watchStream {
-	w := &watchStream{baseStream: baseStream{ctx: ctx}, watcher: source, out: make(chan watchResult), open: map[int64]context.CancelFunc{}, created: make(chan struct{})}
+	w := &watchStream{
+		baseStream: baseStream{ctx: ctx},
+		watcher:    source,
+		out:        make(chan watchResult),
+		open:       map[int64]context.CancelFunc{},
+		created:    make(chan struct{}),
+	}
 	close(w.created)
 	return w
 }

@@ -44,8 +44,9 @@ type FileCopy struct {
 }
 
 var (
-	errSnapshotActive = errors.New("the database cannot be defragmented while a snapshot is being saved or sent to a member; try again when that has finished")
-	ErrCutOff         = fmt.Errorf("the snapshot was aborted: its reader stalled for %v while a defragmentation was waiting", snapshotStallTimeout)
+	errSnapshotActive = errors.New("the database cannot be defragmented while a snapshot is being saved or sent to a member; " +
+		"try again when that has finished")
+	ErrCutOff = fmt.Errorf("the snapshot was aborted: its reader stalled for %v while a defragmentation was waiting", snapshotStallTimeout)
 )
 
 // Begin waits until no snapshot is active, and blocks new ones until end is called. It gives up before the deadline of

@@ -111,7 +111,9 @@ const deadLeaderGraceDivisor = 250
 
 // cancelLeaderships cancels old once its writes are applied or lost, and at the latest after the grace period. It
 // cancels the leaderships of dead leaders earlier.
-func cancelLeaderships(memberCtx context.Context, grace time.Duration, leader uint64, old *leadership, dead []suspectLeadership, flush func(context.Context, *leadership)) {
+func cancelLeaderships(
+	memberCtx context.Context, grace time.Duration, leader uint64, old *leadership, dead []suspectLeadership, flush func(context.Context, *leadership),
+) {
 	// A write that started just as raft forgot the dead leader went to the next leader, together with the read in Run.
 	// Give it a moment to complete. If that is too short, it fails like a lost write.
 	wait.Sleep(memberCtx, grace/deadLeaderGraceDivisor)

@@ -13,7 +13,9 @@ import (
 // newStream returns a client stream of the messages that serve sends. It ends with ctx,
 // with the member, and when serve returns; it keeps the store open meanwhile. A message
 // waits until it is received, so at most one message is in memory.
-func newStream[T any](ctx context.Context, memberCtx context.Context, store *storeGuard, serve func(grpc.ServerStreamingServer[T]) error) (grpc.ServerStreamingClient[T], error) {
+func newStream[T any](
+	ctx context.Context, memberCtx context.Context, store *storeGuard, serve func(grpc.ServerStreamingServer[T]) error,
+) (grpc.ServerStreamingClient[T], error) {
 	if memberCtx.Err() != nil {
 		return nil, context.Cause(memberCtx)
 	}

@@ -53,7 +53,8 @@ func validateEnum(e protoreflect.Enum) error {
 // validateKeySize rejects names that are too long for a bbolt key.
 func validateKeySize(what, name string) error {
 	if len(name) > bolt.MaxKeySize {
-		return status.Errorf(codes.InvalidArgument, "the name of this %s is too long: it has %d bytes, and the limit is %d", what, len(name), bolt.MaxKeySize)
+		return status.Errorf(codes.InvalidArgument,
+			"the name of this %s is too long: it has %d bytes, and the limit is %d", what, len(name), bolt.MaxKeySize)
 	}
 	return nil
 }

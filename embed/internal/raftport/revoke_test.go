@@ -118,7 +118,8 @@ func TestFilteringWriter(t *testing.T) {
 			}
 		}
 		w := httptest.NewRecorder()
-		KeepLeases(http.HandlerFunc(answer), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest("GET", rafthttp.RaftStreamPrefix+"/message/1f", nil))
+		KeepLeases(http.HandlerFunc(answer), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w,
+			httptest.NewRequest("GET", rafthttp.RaftStreamPrefix+"/message/1f", nil))
 		if !bytes.Equal(w.Body.Bytes(), want) {
 			t.Errorf("written %d bytes at a time: %d bytes go out, want %d", size, w.Body.Len(), len(want))
 		}
@@ -126,7 +127,8 @@ func TestFilteringWriter(t *testing.T) {
 
 	refuse := func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "removed member", http.StatusGone) }
 	w := httptest.NewRecorder()
-	KeepLeases(http.HandlerFunc(refuse), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest("GET", rafthttp.RaftStreamPrefix+"/message/1f", nil))
+	KeepLeases(http.HandlerFunc(refuse), asked, nil, slog.New(slog.DiscardHandler)).ServeHTTP(w,
+		httptest.NewRequest("GET", rafthttp.RaftStreamPrefix+"/message/1f", nil))
 	if w.Code != http.StatusGone || w.Body.String() != "removed member\n" {
 		t.Errorf("a refusal comes as %d %q", w.Code, w.Body)
 	}

@@ -101,7 +101,8 @@ func randomLog(seed uint64, entries int) (log []Entry) {
 	r := rand.New(rand.NewPCG(seed, 0))
 	path := func() string {
 		if r.IntN(25) == 0 {
-			return pick(r, "", "/", "a", "a/b", "//", "/a/", "/a/.", "/..", "/a//b", "/\x00", "/\x7f", "/é", "/\xff", "/\ue000", "/😀", "/zookeeper", "/zookeeper/x", ConfigPath)
+			return pick(r, "", "/", "a", "a/b", "//", "/a/", "/a/.", "/..", "/a//b", "/\x00",
+				"/\x7f", "/é", "/\xff", "/\ue000", "/😀", "/zookeeper", "/zookeeper/x", ConfigPath)
 		}
 		return pick(r, "/a", "/b", "/c") + pick(r, "", "", "/a", "/b", "/a/a", fmt.Sprintf("/a%010d", r.IntN(4)))
 	}
@@ -110,18 +111,23 @@ func randomLog(seed uint64, entries int) (log []Entry) {
 			return open
 		}
 		odd := pick(r, grant(wire.MayAll, "auth", ""), grant(wire.Rights(r.IntN(64)), "digest", pick(r, "u:h", "v:h", ":h", "u", "u:", "u:h:i")),
-			grant(wire.MayAll, "ip", pick(r, "10.0.0.1", "10.0.0.0/8", "10.0.0.2/32", "10.0.0.0/+8", "10.0.0.0/08", "010.0.0.1", "10.0.0.0/33", "::1", "::/0", "0::1", "fe80::1%x", "")),
+			grant(wire.MayAll, "ip", pick(r, "10.0.0.1", "10.0.0.0/8", "10.0.0.2/32", "10.0.0.0/+8",
+				"10.0.0.0/08", "010.0.0.1", "10.0.0.0/33", "::1", "::/0", "0::1", "fe80::1%x", "")),
 			grant(wire.MayAll, pick(r, "world", "sasl", "x509", ""), "me"), open, nil)
-		return append(pick(r, nil, grant(wire.MayAdmin|wire.MayDelete, "world", "anyone"), grant(wire.MayAdmin|wire.MayDelete, "world", "anyone"), open), odd...)
+		return append(pick(r, nil, grant(wire.MayAdmin|wire.MayDelete, "world", "anyone"),
+			grant(wire.MayAdmin|wire.MayDelete, "world", "anyone"), open), odd...)
 	}
 	version := func() int32 { return pick[int32](r, -1, -1, -1, -1, 0, 1, 2, -2) }
 	change := func() Item {
 		switch r.IntN(12) {
 		case 0, 1, 2, 3:
-			body := wire.Writer{}.Text(path()).Bytes(pick(r, nil, []byte{}, []byte("x"))).Grants(acl()).Int32(pick[int32](r, 0, 0, 0, 0, 0, 0, 1, 1, 3, 3, 3, 4, 5, 7, -1, int32(r.IntN(8))))
+			body := wire.Writer{}.Text(path()).Bytes(pick(r, nil, []byte{}, []byte("x"))).Grants(acl()).Int32(pick[int32](r,
+				0, 0, 0, 0, 0, 0, 1, 1, 3, 3, 3, 4, 5, 7, -1, int32(r.IntN(8))))
 			return item(pick(r, wire.Create, wire.Create, wire.Create2, wire.CreateContainer), body)
 		case 4:
-			return item(wire.CreateTTL, wire.Writer(create(path(), pick(r, persistentTTL, persistentTTL, sequentialTTL, persistent)).Body).Int64(pick[int64](r, 0, 1, 3000, maxTTL, maxTTL+1)))
+			return item(wire.CreateTTL,
+				wire.Writer(create(path(), pick(r, persistentTTL, persistentTTL, sequentialTTL, persistent)).Body).Int64(pick[int64](r,
+					0, 1, 3000, maxTTL, maxTTL+1)))
 		case 5, 6, 7:
 			return remove(path(), version())
 		case 8, 9:

@@ -178,7 +178,8 @@ func (t *Tree) unlink(path string) {
 	dir, name := Split(path)
 	parent := t.znodes[dir]
 	delete(parent.children, name)
-	if i, found := slices.BinarySearch(parent.sortedChildren, name); found && i == 0 { // removing the first name, as a queue does, shifts no other names
+	// Removing the first name, as a queue does, shifts no other names.
+	if i, found := slices.BinarySearch(parent.sortedChildren, name); found && i == 0 {
 		parent.sortedChildren[0] = ""
 		parent.sortedChildren = parent.sortedChildren[1:]
 	} else if found {

@@ -91,39 +91,48 @@ func TestCodes(t *testing.T) {
 		items []Item
 		want  wire.Code
 	}{
-		"no parent":                     {[]Item{create("/a/b", persistent)}, wire.NoNode},
-		"twice":                         {[]Item{a, a}, wire.NodeExists},
-		"the root":                      {[]Item{create("/", persistent)}, wire.NodeExists},
-		"a relative path":               {[]Item{create("a", persistent)}, wire.BadArguments},
-		"a slash at the end":            {[]Item{a, create("/a/", persistent)}, wire.BadArguments},
-		"a slash before a number":       {[]Item{a, create("/a/", sequential)}, wire.OK},
-		"two dots":                      {[]Item{create("/..", persistent)}, wire.BadArguments},
-		"no UTF-8":                      {[]Item{create("/\xff", persistent)}, wire.BadArguments},
-		"an unknown mode":               {[]Item{create("/a", 7)}, wire.BadArguments},
-		"a TTL of nothing":              {[]Item{createTTL("/a", 0)}, wire.BadArguments},
-		"below an ephemeral":            {[]Item{create("/a", ephemeral), create("/a/b", persistent)}, wire.EphemeralParent},
-		"delete a parent":               {[]Item{a, create("/a/b", persistent), remove("/a", -1)}, wire.NotEmpty},
-		"delete the root":               {[]Item{remove("/", -1)}, wire.BadArguments},
-		"delete another version":        {[]Item{a, remove("/a", 1)}, wire.BadVersion},
-		"set the right version":         {[]Item{a, set("/a", "x", 0), set("/a", "y", 1)}, wire.OK},
-		"set an old version":            {[]Item{a, set("/a", "x", 0), set("/a", "y", 0)}, wire.BadVersion},
-		"set the list of servers":       {[]Item{set(ConfigPath, "x", -1)}, wire.NoAuth},
-		"an empty ACL":                  {[]Item{createWith("/a", persistent, nil)}, wire.InvalidACL},
-		"SASL":                          {[]Item{createWith("/a", persistent, grant(wire.MayAll, "sasl", "me"))}, wire.InvalidACL},
-		"auth without a digest":         {[]Item{createWith("/a", persistent, mine)}, wire.InvalidACL},
-		"my digest":                     {[]Item{auth("u:h"), createWith("/a", persistent, mine), set("/a", "x", -1)}, wire.OK},
-		"another digest":                {[]Item{auth("u:h"), createWith("/a", persistent, grant(wire.MayAll, "digest", "u:i")), set("/a", "x", -1)}, wire.NoAuth},
-		"a digest that comes later":     {[]Item{createWith("/a", persistent, grant(wire.MayAll, "digest", "u:h")), set("/a", "x", -1), auth("u:h"), set("/a", "x", -1)}, wire.OK},
-		"a digest of a past connection": {[]Item{auth("u:h"), createWith("/a", persistent, mine), set("/a", "x", -1), Move(hello(1), 1, 1, ""), set("/a", "x", -1)}, wire.NoAuth},
-		"my network":                    {[]Item{createWith("/a", persistent, grant(wire.MayAll, "ip", "10.0.0.0/8")), set("/a", "x", -1)}, wire.OK},
-		"another network":               {[]Item{createWith("/a", persistent, grant(wire.MayAll, "ip", "10.0.1.0/24")), set("/a", "x", -1)}, wire.NoAuth},
-		"too many bits":                 {[]Item{createWith("/a", persistent, grant(wire.MayAll, "ip", "10.0.0.0/33"))}, wire.InvalidACL},
-		"a new ACL counts at once":      {[]Item{a, setACL("/a", grant(wire.MayRead, "world", "anyone"), 0), set("/a", "x", -1)}, wire.NoAuth},
-		"cut short":                     {[]Item{item(wire.Create, a.Body[:9])}, wire.Malformed},
-		"after the end":                 {[]Item{Expire(1), a}, wire.SessionExpired},
-		"after a move":                  {[]Item{Move(hello(1), 2, 1, ""), a}, wire.SessionMoved},
-		"a move that was overtaken":     {[]Item{Move(hello(1), 2, 1, ""), Move(hello(1), 3, 1, "")}, wire.SessionMoved},
-		"a move with another password":  {[]Item{Move(wire.Handshake{Session: 1, Password: []byte("guess")}, 2, 1, "")}, wire.SessionExpired},
+		"no parent":               {[]Item{create("/a/b", persistent)}, wire.NoNode},
+		"twice":                   {[]Item{a, a}, wire.NodeExists},
+		"the root":                {[]Item{create("/", persistent)}, wire.NodeExists},
+		"a relative path":         {[]Item{create("a", persistent)}, wire.BadArguments},
+		"a slash at the end":      {[]Item{a, create("/a/", persistent)}, wire.BadArguments},
+		"a slash before a number": {[]Item{a, create("/a/", sequential)}, wire.OK},
+		"two dots":                {[]Item{create("/..", persistent)}, wire.BadArguments},
+		"no UTF-8":                {[]Item{create("/\xff", persistent)}, wire.BadArguments},
+		"an unknown mode":         {[]Item{create("/a", 7)}, wire.BadArguments},
+		"a TTL of nothing":        {[]Item{createTTL("/a", 0)}, wire.BadArguments},
+		"below an ephemeral":      {[]Item{create("/a", ephemeral), create("/a/b", persistent)}, wire.EphemeralParent},
+		"delete a parent":         {[]Item{a, create("/a/b", persistent), remove("/a", -1)}, wire.NotEmpty},
+		"delete the root":         {[]Item{remove("/", -1)}, wire.BadArguments},
+		"delete another version":  {[]Item{a, remove("/a", 1)}, wire.BadVersion},
+		"set the right version":   {[]Item{a, set("/a", "x", 0), set("/a", "y", 1)}, wire.OK},
+		"set an old version":      {[]Item{a, set("/a", "x", 0), set("/a", "y", 0)}, wire.BadVersion},
+		"set the list of servers": {[]Item{set(ConfigPath, "x", -1)}, wire.NoAuth},
+		"an empty ACL":            {[]Item{createWith("/a", persistent, nil)}, wire.InvalidACL},
+		"SASL":                    {[]Item{createWith("/a", persistent, grant(wire.MayAll, "sasl", "me"))}, wire.InvalidACL},
+		"auth without a digest":   {[]Item{createWith("/a", persistent, mine)}, wire.InvalidACL},
+		"my digest":               {[]Item{auth("u:h"), createWith("/a", persistent, mine), set("/a", "x", -1)}, wire.OK},
+		"another digest": {
+			[]Item{auth("u:h"), createWith("/a", persistent, grant(wire.MayAll, "digest", "u:i")), set("/a", "x", -1)},
+			wire.NoAuth,
+		},
+		"a digest that comes later": {
+			[]Item{createWith("/a", persistent, grant(wire.MayAll, "digest", "u:h")), set("/a", "x", -1), auth("u:h"), set("/a", "x", -1)},
+			wire.OK,
+		},
+		"a digest of a past connection": {
+			[]Item{auth("u:h"), createWith("/a", persistent, mine), set("/a", "x", -1), Move(hello(1), 1, 1, ""), set("/a", "x", -1)},
+			wire.NoAuth,
+		},
+		"my network":                   {[]Item{createWith("/a", persistent, grant(wire.MayAll, "ip", "10.0.0.0/8")), set("/a", "x", -1)}, wire.OK},
+		"another network":              {[]Item{createWith("/a", persistent, grant(wire.MayAll, "ip", "10.0.1.0/24")), set("/a", "x", -1)}, wire.NoAuth},
+		"too many bits":                {[]Item{createWith("/a", persistent, grant(wire.MayAll, "ip", "10.0.0.0/33"))}, wire.InvalidACL},
+		"a new ACL counts at once":     {[]Item{a, setACL("/a", grant(wire.MayRead, "world", "anyone"), 0), set("/a", "x", -1)}, wire.NoAuth},
+		"cut short":                    {[]Item{item(wire.Create, a.Body[:9])}, wire.Malformed},
+		"after the end":                {[]Item{Expire(1), a}, wire.SessionExpired},
+		"after a move":                 {[]Item{Move(hello(1), 2, 1, ""), a}, wire.SessionMoved},
+		"a move that was overtaken":    {[]Item{Move(hello(1), 2, 1, ""), Move(hello(1), 3, 1, "")}, wire.SessionMoved},
+		"a move with another password": {[]Item{Move(wire.Handshake{Session: 1, Password: []byte("guess")}, 2, 1, "")}, wire.SessionExpired},
 	} {
 		if got := newBench().do(c.items...).Code; got != c.want {
 			t.Errorf("%s: code %d, want %d", name, got, c.want)
@@ -160,8 +169,10 @@ func TestAMultiThatFailsLeavesNothing(t *testing.T) {
 	b := newBench()
 	b.do(create("/a", persistent), create("/e", ephemeral), createContainer("/c"))
 	before := dump(b.Tree)
-	got := b.do(multi(create("/a/x", ephemeralSequential), set("/a", "data", -1), remove("/e", -1), remove("/c", -1), create("/c", persistent), check("/a", 0), remove("/c", -1)))
-	want := wire.Writer{}.FailedPart(0).FailedPart(0).FailedPart(0).FailedPart(0).FailedPart(0).FailedPart(wire.BadVersion).FailedPart(wire.Skipped).NoMoreParts()
+	got := b.do(multi(create("/a/x", ephemeralSequential), set("/a", "data", -1), remove("/e", -1),
+		remove("/c", -1), create("/c", persistent), check("/a", 0), remove("/c", -1)))
+	want := wire.Writer{}.FailedPart(0).FailedPart(0).FailedPart(0).FailedPart(0).FailedPart(0).
+		FailedPart(wire.BadVersion).FailedPart(wire.Skipped).NoMoreParts()
 	if got.Code != wire.OK || string(got.Response) != string(want) || len(got.Events) > 0 {
 		t.Errorf("result %+v", got)
 	}
