@@ -45,7 +45,7 @@ func fakeAddr(i int) netip.AddrPort {
 // newFakeRoute returns a route to three members of cluster 1, of which the first leads.
 func newFakeRoute() (*route, *fakeMembers) {
 	f := &fakeMembers{members: slices.Repeat([]fakeMember{{cluster: 1, leader: 1}}, 3), told: []int{0, 1, 2}}
-	return &route{self: "guest", asker: f, list: f.list, log: slog.New(slog.DiscardHandler)}, f
+	return &route{self: "guest", client: f, list: f.list, log: slog.New(slog.DiscardHandler)}, f
 }
 
 func (f *fakeMembers) change(do func()) {
@@ -100,20 +100,20 @@ func (f *fakeMembers) Ask(ctx context.Context, addr netip.AddrPort, _ bootstrap.
 	return bootstrap.Answer{Runs: bootstrap.RaftID(addr.Addr().As4()[3] + 1), Leader: bootstrap.RaftID(m.leader), Advertise: bootstrap.Founder{RPC: addr}}, err
 }
 
-func hasEnded(c net.Conn) bool { return c.SetDeadline(time.Time{}) != nil }
+func isClosed(c net.Conn) bool { return c.SetDeadline(time.Time{}) != nil }
 
 func leaderIs(id uint64) func(context.Context) (uint64, error) {
 	return func(context.Context) (uint64, error) { return id, nil }
 }
 
-// reached returns a function that demands a connection, and says where it leads.
-func reached(t *testing.T) func(net.Conn, error) *link {
-	return func(c net.Conn, err error) *link {
+// mustConnect returns a function that demands a connection, and says where it leads.
+func mustConnect(t *testing.T) func(net.Conn, error) *memberConn {
+	return func(c net.Conn, err error) *memberConn {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
-		return c.(*link)
+		return c.(*memberConn)
 	}
 }
 

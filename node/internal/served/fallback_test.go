@@ -11,7 +11,7 @@ import (
 )
 
 // A race ends as soon as its result is certain, and that result is the one of a whole race.
-func TestRaceEndsEarly(t *testing.T) {
+func TestCompareLatencyReturnsEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond
 		read := func(d time.Duration) func(context.Context) error {
@@ -20,7 +20,7 @@ func TestRaceEndsEarly(t *testing.T) {
 		for own := 3 * ms; own < 1200*ms; own += 50 * ms {
 			for other := ms; other < 1200*ms; other += 50 * ms {
 				began := time.Now()
-				got, whole := race(t.Context(), read(own), read(other)), fallback.Race{Own: min(own, fallback.RaceLimit), Other: min(other, fallback.RaceLimit)}
+				got, whole := compareLatency(t.Context(), read(own), read(other)), fallback.Race{Own: min(own, fallback.RaceLimit), Other: min(other, fallback.RaceLimit)}
 				if took := time.Since(began); got.Lags() != whole.Lags() || (other <= 250*ms && took > 500*ms) {
 					t.Errorf("%+v ends after %v as %+v", whole, took, got)
 				}

@@ -19,38 +19,38 @@ import (
 )
 
 const (
-	leaderWait  = 2 * time.Second        // for the first answer about the leader
-	leaderMore  = 300 * time.Millisecond // for the other answers after the first
-	leadFirst   = 4 * time.Millisecond   // the first pause between two searches for the leader
-	leadMost    = 500 * time.Millisecond
-	lookStep    = 50 * time.Millisecond
-	lookMost    = time.Second            // short enough for a served node with the shortest TTL to find the next leader in time
-	askAllAfter = 500 * time.Millisecond // how long the serving member may take to say who leads; then all members are asked
-	oldFor      = 10 * time.Second       // how long a refusal counts; a node that stops writing never learns that refusals have ended
+	queryTimeout       = 2 * time.Second        // for the first answer about the leader
+	stragglerTimeout   = 300 * time.Millisecond // for the other answers after the first
+	minLeaderBackoff   = 4 * time.Millisecond   // the first pause between two searches for the leader
+	maxLeaderBackoff   = 500 * time.Millisecond
+	recheckStep        = 50 * time.Millisecond
+	maxRecheckInterval = time.Second            // short enough for a served node with the shortest TTL to find the next leader in time
+	queryAllDelay      = 500 * time.Millisecond // how long the serving member may take to say who leads; then all members are asked
+	rejectionTTL       = 10 * time.Second       // how long a refusal counts; a node that stops writing never learns that refusals have ended
 )
 
 // Lead connects to the member that leads.
-func (w *route) Lead(ctx context.Context, ask func(context.Context) (uint64, error)) (net.Conn, error) {
-	w.mu.Lock()
-	at := w.nextLead
-	w.nextLead = netip.AddrPort{}
-	w.mu.Unlock()
-	for pause := leadFirst; ; pause = min(pause*3/2, leadMost) {
+func (r *route) Lead(ctx context.Context, leaderID func(context.Context) (uint64, error)) (net.Conn, error) {
+	r.mu.Lock()
+	at := r.leaderHint
+	r.leaderHint = netip.AddrPort{}
+	r.mu.Unlock()
+	for backoff := minLeaderBackoff; ; backoff = min(backoff*3/2, maxLeaderBackoff) {
 		if !at.IsValid() {
-			at, _ = w.findLeader(ctx, ask)
+			at, _ = r.findLeader(ctx, leaderID)
 		}
 		if at.IsValid() {
-			c, err := w.dialLeader(ctx, at)
+			c, err := r.dialLeader(ctx, at)
 			if err == nil {
 				return c, nil
 			}
-			ask = w.askServing // of the newest remote connection
+			leaderID = r.queryUpstream // of the newest remote connection
 			if errors.Is(err, bootstrap.ErrFull) {
-				wait.Sleep(ctx, fullPause+rand.N(fullPause))
+				wait.Sleep(ctx, fullBackoff+rand.N(fullBackoff))
 			}
 		}
 		at = (netip.AddrPort{})
-		if !wait.Sleep(ctx, pause+rand.N(pause)) {
+		if !wait.Sleep(ctx, backoff+rand.N(backoff)) {
 			return nil, ctx.Err()
 		}
 	}
@@ -60,23 +60,23 @@ func (w *route) Lead(ctx context.Context, ask func(context.Context) (uint64, err
 // existing connection, and asks the others only if that one does not answer. If each of a thousand
 // served nodes asked all members, the handshakes would take seconds. A serving member that is cut off knows no
 // better for a moment, but it answers no read, so the remote connection leaves it.
-func (w *route) findLeader(ctx context.Context, ask func(context.Context) (uint64, error)) (netip.AddrPort, bool) {
-	short, cancel := context.WithTimeout(ctx, askAllAfter)
+func (r *route) findLeader(ctx context.Context, leaderID func(context.Context) (uint64, error)) (netip.AddrPort, bool) {
+	short, cancel := context.WithTimeout(ctx, queryAllDelay)
 	defer cancel()
-	if at, answered := w.namedLeader(short, ask); answered {
+	if at, responded := r.resolveLeader(short, leaderID); responded {
 		return at, at.IsValid()
 	}
-	return w.leader(ctx)
+	return r.queryAllForLeader(ctx)
 }
 
-// namedLeader returns the address of the leader that ask names. The address is not valid during an
+// resolveLeader returns the address of the leader that ask names. The address is not valid during an
 // election.
-func (w *route) namedLeader(ctx context.Context, ask func(context.Context) (uint64, error)) (at netip.AddrPort, answered bool) {
-	id, err := ask(ctx)
+func (r *route) resolveLeader(ctx context.Context, leaderID func(context.Context) (uint64, error)) (at netip.AddrPort, responded bool) {
+	id, err := leaderID(ctx)
 	if err != nil || id == 0 {
 		return at, err == nil
 	}
-	for _, m := range w.known() {
+	for _, m := range r.knownMembers() {
 		if m.Raft == id {
 			return m.RPC, true
 		}
@@ -84,25 +84,25 @@ func (w *route) namedLeader(ctx context.Context, ask func(context.Context) (uint
 	return at, false
 }
 
-// askServing asks the serving member for the leader's raft ID.
-func (w *route) askServing(ctx context.Context) (uint64, error) {
-	if up := w.up.Load(); up != nil {
+// queryUpstream asks the serving member for the leader's raft ID.
+func (r *route) queryUpstream(ctx context.Context) (uint64, error) {
+	if up := r.up.Load(); up != nil {
 		return up.Leader(ctx)
 	}
 	return 0, majority.ErrNoMember
 }
 
-// nextLeader waits until the serving member names another leader than the one at was. The driver calls
+// awaitNewLeader waits until the serving member names another leader than the one at was. The driver calls
 // it when that one has failed, so that it need not ask all members.
-func (w *route) nextLeader(ctx context.Context, was netip.AddrPort) (netip.AddrPort, bool) {
+func (r *route) awaitNewLeader(ctx context.Context, was netip.AddrPort) (netip.AddrPort, bool) {
 	ctx, cancel := context.WithTimeout(ctx, majority.Timeout)
 	defer cancel()
 	for {
-		at, answered := w.namedLeader(ctx, w.askServing)
+		at, responded := r.resolveLeader(ctx, r.queryUpstream)
 		if at.IsValid() && at != was {
 			return at, true
 		}
-		if !answered || !wait.Sleep(ctx, leadMost/2) {
+		if !responded || !wait.Sleep(ctx, maxLeaderBackoff/2) {
 			return netip.AddrPort{}, false
 		}
 	}
@@ -110,174 +110,174 @@ func (w *route) nextLeader(ctx context.Context, was netip.AddrPort) (netip.AddrP
 
 // dialLeader connects to the reported leader. If that member hangs, the others soon elect a new leader,
 // and dialLeader then gives up.
-func (w *route) dialLeader(ctx context.Context, at netip.AddrPort) (net.Conn, error) {
+func (r *route) dialLeader(ctx context.Context, at netip.AddrPort) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	var doubt sync.WaitGroup
-	doubt.Go(func() {
-		for wait.Sleep(ctx, leadMost) {
-			if now, ok := w.findLeader(ctx, w.askServing); ok && now != at {
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		for wait.Sleep(ctx, maxLeaderBackoff) {
+			if now, ok := r.findLeader(ctx, r.queryUpstream); ok && now != at {
 				cancel()
 			}
 		}
 	})
-	c, err := w.connect(ctx, at, false, nil)
+	c, err := r.connect(ctx, at, false, nil)
 	cancel()
-	doubt.Wait()
+	watcher.Wait()
 
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.refusal = (leadRefusal{})
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.rejection = (leaderRejection{})
 	if errors.Is(err, bootstrap.ErrVersion) || errors.Is(err, bootstrap.ErrFull) {
-		w.refusal = leadRefusal{by: at, full: errors.Is(err, bootstrap.ErrFull), at: time.Now()}
+		r.rejection = leaderRejection{by: at, full: errors.Is(err, bootstrap.ErrFull), at: time.Now()}
 	}
 	if err != nil {
 		return nil, err
 	}
-	if !w.ours(c) { // reads have moved to another cluster meanwhile
+	if !r.isSameCluster(c) { // reads have moved to another cluster meanwhile
 		c.Close()
 		return nil, errOtherCluster
 	}
-	w.cluster = cmp.Or(w.cluster, c.Cluster)
-	w.leads = &link{c, w}
-	return w.leads, nil
+	r.cluster = cmp.Or(r.cluster, c.Cluster)
+	r.writeConn = &memberConn{c, r}
+	return r.writeConn, nil
 }
 
 // Reach returns nil if the node whose member leads answers. It uses the connection of the cluster RPC,
 // which has the address and port that writes take.
-func (w *route) Reach(ctx context.Context, ask func(context.Context) (uint64, error)) error {
-	at, ok := w.findLeader(ctx, ask)
+func (r *route) Reach(ctx context.Context, leaderID func(context.Context) (uint64, error)) error {
+	at, ok := r.findLeader(ctx, leaderID)
 	if !ok {
 		return errors.New("no leader is known")
 	}
-	answered := make(chan error, 1)
-	go func() { // ends within leaderWait
-		a, err := w.ask(ctx, at)
+	responded := make(chan error, 1)
+	go func() { // ends within queryTimeout
+		a, err := r.query(ctx, at)
 		if err == nil && (a.Runs == 0 || a.Runs != a.Leader) {
 			err = fmt.Errorf("the member at %s is no longer the leader", at)
 		}
-		answered <- err
+		responded <- err
 	}()
 	select {
-	case err := <-answered:
+	case err := <-responded:
 		return err
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-// leadRefusal says that the leader refuses this node's writes.
-type leadRefusal struct {
+// leaderRejection says that the leader refuses this node's writes.
+type leaderRejection struct {
 	by   netip.AddrPort // not valid if there is no refusal
 	full bool           // the leader has too many served nodes; if false, it runs an older version
 	at   time.Time
 }
 
-// refusedByLeader returns the last refusal, unless it is older than oldFor.
-func (w *route) refusedByLeader() leadRefusal {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if time.Since(w.refusal.at) > oldFor {
-		return leadRefusal{}
+// recentRejection returns the last refusal, unless it is older than rejectionTTL.
+func (r *route) recentRejection() leaderRejection {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.rejection.at) > rejectionTTL {
+		return leaderRejection{}
 	}
-	return w.refusal
+	return r.rejection
 }
 
-func (w *route) Look(ctx context.Context, anew bool) {
-	if !w.looking.CompareAndSwap(false, true) {
+func (r *route) Look(ctx context.Context, reconnect bool) {
+	if !r.rechecking.CompareAndSwap(false, true) {
 		return
 	}
-	defer w.looking.Store(false)
-	w.mu.Lock()
-	l := w.leads
-	w.mu.Unlock()
+	defer r.rechecking.Store(false)
+	r.mu.Lock()
+	l := r.writeConn
+	r.mu.Unlock()
 	if l == nil {
 		return
 	}
-	if !anew {
-		if time.Now().Before(w.looks.next) {
+	if !reconnect {
+		if time.Now().Before(r.recheck.next) {
 			return
 		}
-		at, ok := w.findLeader(ctx, w.askServing)
-		w.looks.note(ok && at == l.To)
-		anew = ok && at != l.To
-		if anew {
-			w.mu.Lock()
-			w.nextLead = at // the serving member may be the one that hangs
-			w.mu.Unlock()
+		at, ok := r.findLeader(ctx, r.queryUpstream)
+		r.recheck.record(ok && at == l.To)
+		reconnect = ok && at != l.To
+		if reconnect {
+			r.mu.Lock()
+			r.leaderHint = at // the serving member may be the one that hangs
+			r.mu.Unlock()
 		}
 	}
-	if anew {
+	if reconnect {
 		l.Close()
 	}
 }
 
-// looks backs off the searches for the leader while writes are slow and the leader stays the same.
+// recheckBackoff backs off the searches for the leader while writes are slow and the leader stays the same.
 // A leader with a slow disk would otherwise be asked ten times a second by each served node.
-type looks struct {
+type recheckBackoff struct {
 	next  time.Time
-	pause time.Duration
+	delay time.Duration
 }
 
-func (l *looks) note(same bool) {
-	if !same || time.Since(l.next) > oldFor {
-		l.pause = 0
+func (b *recheckBackoff) record(sameLeader bool) {
+	if !sameLeader || time.Since(b.next) > rejectionTTL {
+		b.delay = 0
 	}
-	l.next = time.Now().Add(max(l.pause, lookStep/2))
-	if same {
-		l.pause = min(l.pause+lookStep, lookMost)
+	b.next = time.Now().Add(max(b.delay, recheckStep/2))
+	if sameLeader {
+		b.delay = min(b.delay+recheckStep, maxRecheckInterval)
 	}
 }
 
-// question is a request to one member that is in flight. All goroutines that want to ask that member
+// inflightQuery is a request to one member that is in flight. All goroutines that want to ask that member
 // share it.
-type question struct {
-	done   chan struct{}
-	answer bootstrap.Answer
-	err    error
+type inflightQuery struct {
+	done chan struct{}
+	resp bootstrap.Answer
+	err  error
 }
 
-// ask requests one member's state. The request continues even if its answer is no longer needed.
+// query requests one member's state. The request continues even if its answer is no longer needed.
 // Cancelling it would close the connection, and the next request would cost a busy member a handshake.
 // A second concurrent request would also cost a handshake, so callers share the request. Closing the
 // asker ends the request.
-func (w *route) ask(ctx context.Context, at netip.AddrPort) (bootstrap.Answer, error) {
-	w.mu.Lock()
-	if q := w.asking[at]; q != nil {
-		w.mu.Unlock()
+func (r *route) query(ctx context.Context, at netip.AddrPort) (bootstrap.Answer, error) {
+	r.mu.Lock()
+	if q := r.inflight[at]; q != nil {
+		r.mu.Unlock()
 		<-q.done
-		return q.answer, q.err
+		return q.resp, q.err
 	}
-	if w.asking == nil {
-		w.asking = map[netip.AddrPort]*question{}
+	if r.inflight == nil {
+		r.inflight = map[netip.AddrPort]*inflightQuery{}
 	}
-	q := &question{done: make(chan struct{})}
-	w.asking[at] = q
-	w.mu.Unlock()
+	q := &inflightQuery{done: make(chan struct{})}
+	r.inflight[at] = q
+	r.mu.Unlock()
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaderWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), queryTimeout)
 	defer cancel()
-	q.answer, q.err = w.asker.Ask(ctx, at, bootstrap.Caller{})
-	w.mu.Lock()
-	delete(w.asking, at)
-	w.mu.Unlock()
+	q.resp, q.err = r.client.Ask(ctx, at, bootstrap.Caller{})
+	r.mu.Lock()
+	delete(r.inflight, at)
+	r.mu.Unlock()
 	close(q.done)
-	return q.answer, q.err
+	return q.resp, q.err
 }
 
-// leader asks all members concurrently for the leader. If a member says that it is the leader
+// queryAllForLeader asks all members concurrently for the leader. If a member says that it is the leader
 // itself, the other answers are not awaited.
-func (w *route) leader(ctx context.Context) (at netip.AddrPort, ok bool) {
+func (r *route) queryAllForLeader(ctx context.Context) (at netip.AddrPort, ok bool) {
 	var late <-chan time.Time
-	list := slices.DeleteFunc(w.known(), func(m env.MemberAt) bool { return w.isForeign(m.RPC) })
-	answers := make(chan *bootstrap.Answer, len(list))
+	list := slices.DeleteFunc(r.knownMembers(), func(m env.MemberAt) bool { return r.isForeign(m.RPC) })
+	responses := make(chan *bootstrap.Answer, len(list))
 	for _, m := range list {
 		go func() {
-			a, err := w.ask(ctx, m.RPC)
+			a, err := r.query(ctx, m.RPC)
 			if err != nil {
-				answers <- nil
+				responses <- nil
 				return
 			}
-			answers <- &a
+			responses <- &a
 		}()
 	}
 	var best *bootstrap.Answer
@@ -285,14 +285,14 @@ collect:
 	for range list {
 		var a *bootstrap.Answer
 		select {
-		case a = <-answers:
+		case a = <-responses:
 		case <-late:
 			break collect
 		case <-ctx.Done():
 			break collect
 		}
 		if a != nil && late == nil {
-			late = time.After(leaderMore)
+			late = time.After(stragglerTimeout)
 		}
 		if a == nil || a.Leader == 0 || (best != nil && a.Term < best.Term) {
 			continue
@@ -314,14 +314,14 @@ collect:
 	return at, false
 }
 
-// there asks the voters on the list, and reports whether all of them run and know a
+// votersHealthy asks the voters on the list, and reports whether all of them run and know a
 // leader. The list itself comes from the leader's node, and may be seconds old.
-func (w *route) there(ctx context.Context, list []bootstrap.ListEntry) bool {
+func (r *route) votersHealthy(ctx context.Context, list []bootstrap.ListEntry) bool {
 	at := map[string]netip.AddrPort{}
-	for _, m := range w.known() {
+	for _, m := range r.knownMembers() {
 		at[m.Node] = m.RPC
 	}
-	answers := make(chan bool, len(list))
+	responses := make(chan bool, len(list))
 	voters := 0
 	for _, e := range list {
 		if e.Learner {
@@ -329,13 +329,13 @@ func (w *route) there(ctx context.Context, list []bootstrap.ListEntry) bool {
 		}
 		voters++
 		go func() {
-			a, err := w.ask(ctx, at[e.Node])
-			answers <- err == nil && a.Runs == e.ID && a.Leader != 0
+			a, err := r.query(ctx, at[e.Node])
+			responses <- err == nil && a.Runs == e.ID && a.Leader != 0
 		}()
 	}
 	for range voters {
 		select {
-		case runs := <-answers:
+		case runs := <-responses:
 			if !runs {
 				return false
 			}

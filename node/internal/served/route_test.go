@@ -20,15 +20,15 @@ import (
 func TestRouteBetweenLeaders(t *testing.T) {
 	told := []env.MemberAt{{Node: "a", RPC: netip.MustParseAddrPort("10.0.0.1:4781")}, {Node: "b", RPC: netip.MustParseAddrPort("10.0.0.2:4781")}}
 	w := &route{self: "guest", list: func() []env.MemberAt { return told }}
-	if n := len(w.members()); n != 2 {
+	if n := len(w.rankedMembers()); n != 2 {
 		t.Fatalf("it knows %d members", n)
 	}
 	told = nil
-	if n := len(w.members()); n != 2 {
+	if n := len(w.rankedMembers()); n != 2 {
 		t.Errorf("without a leader it knows %d members", n)
 	}
 	told = []env.MemberAt{{Node: "c", RPC: netip.MustParseAddrPort("10.0.0.3:4781")}}
-	if m := w.members(); len(m) != 1 || m[0] != told[0].RPC {
+	if m := w.rankedMembers(); len(m) != 1 || m[0] != told[0].RPC {
 		t.Errorf("the next leader tells %v, and it knows %v", told, m)
 	}
 }
@@ -36,25 +36,25 @@ func TestRouteBetweenLeaders(t *testing.T) {
 // The leader of an older version is a problem while somebody writes. It may have been updated since.
 func TestRouteForgetsOldLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &route{refusal: leadRefusal{by: netip.MustParseAddrPort("10.0.0.1:4781"), at: time.Now()}}
-		time.Sleep(oldFor / 2)
-		if !w.refusedByLeader().by.IsValid() {
+		w := &route{rejection: leaderRejection{by: netip.MustParseAddrPort("10.0.0.1:4781"), at: time.Now()}}
+		time.Sleep(rejectionTTL / 2)
+		if !w.recentRejection().by.IsValid() {
 			t.Error("it is forgotten while writes wait for it")
 		}
-		time.Sleep(oldFor)
-		if at := w.refusedByLeader().by; at.IsValid() {
+		time.Sleep(rejectionTTL)
+		if at := w.recentRejection().by; at.IsValid() {
 			t.Errorf("%s is a problem for ever", at)
 		}
 	})
 }
 
 // Each node has its own first choice, so the members share the served nodes.
-func TestRouteSpreads(t *testing.T) {
+func TestRouteBalancesLoad(t *testing.T) {
 	w, _ := newFakeRoute()
 	served := map[netip.AddrPort]int{}
 	for i := range 300 {
 		w.self = fmt.Sprint("guest", i)
-		served[w.members()[0]]++
+		served[w.rankedMembers()[0]]++
 	}
 	for i := range 3 {
 		if n := served[fakeAddr(i)]; n < 70 {
@@ -64,30 +64,30 @@ func TestRouteSpreads(t *testing.T) {
 }
 
 // A served node goes back to its first choice when that serves again, and not before.
-func TestRouteReturns(t *testing.T) {
+func TestRouteReturnsToPreferredMember(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()
-		first := w.members()[0]
+		first := w.rankedMembers()[0]
 		f.at(first).hangs = true
 		began := time.Now()
-		c := reached(t)(w.Dial(t.Context()))
-		if c.To == first || time.Since(began) != nextAfter {
+		c := mustConnect(t)(w.Dial(t.Context()))
+		if c.To == first || time.Since(began) != hedgeDelay {
 			t.Fatalf("%v serves after %v", c.To, time.Since(began))
 		}
 		serves := func(yes bool) func(net.Conn) bool { return func(c net.Conn) bool { c.Close(); return yes } }
 		w.Return(t.Context(), serves(true))
 		f.change(func() { f.at(first).hangs = false })
 		w.Return(t.Context(), serves(false))
-		if hasEnded(c) {
+		if isClosed(c) {
 			t.Error("it leaves a member that serves for one that does not")
 		}
 		w.Return(t.Context(), serves(true))
-		if !hasEnded(c) {
+		if !isClosed(c) {
 			t.Fatal("it stays")
 		}
-		c = reached(t)(w.Dial(t.Context()))
+		c = mustConnect(t)(w.Dial(t.Context()))
 		w.Return(t.Context(), serves(true))
-		if c.To != first || hasEnded(c) {
+		if c.To != first || isClosed(c) {
 			t.Errorf("%v serves, and the first choice is %v", c.To, first)
 		}
 	})
@@ -98,7 +98,7 @@ func TestRouteReturns(t *testing.T) {
 func TestRouteKeepsToOneCluster(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()
-		ctx, must := t.Context(), reached(t)
+		ctx, must := t.Context(), mustConnect(t)
 		reads := must(w.Dial(ctx))
 		f.change(func() { f.members, f.told = append(f.members, fakeMember{cluster: 2, leader: 4}), []int{3} })
 		reads.Close()
@@ -120,10 +120,10 @@ func TestRouteKeepsToOneCluster(t *testing.T) {
 		if _, err := w.Dial(ctx); err == nil {
 			t.Fatal("it leaves its cluster during an election")
 		}
-		time.Sleep(otherAfter)
+		time.Sleep(clusterSwitchDelay)
 		reads = must(w.Dial(ctx))
-		if reads.Cluster != 2 || !hasEnded(writes) {
-			t.Errorf("it reads in cluster %d, and writes in the first: %t", reads.Cluster, !hasEnded(writes))
+		if reads.Cluster != 2 || !isClosed(writes) {
+			t.Errorf("it reads in cluster %d, and writes in the first: %t", reads.Cluster, !isClosed(writes))
 		}
 		writes = must(w.Lead(ctx, leaderIs(4)))
 		if writes.Cluster != 2 {
@@ -137,15 +137,15 @@ func TestRouteKeepsToOneCluster(t *testing.T) {
 func TestRouteFindsLeader(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()
-		if c := reached(t)(w.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(0) || f.asked != 0 {
+		if c := mustConnect(t)(w.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(0) || f.asked != 0 {
 			t.Errorf("it writes to %v, after %d questions", c.To, f.asked)
 		}
 		f.members[0].hangs, f.members[1].leader, f.members[2].leader = true, 2, 2
 		began := time.Now()
-		if c := reached(t)(w.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(1) || time.Since(began) > 2*time.Second {
+		if c := mustConnect(t)(w.Lead(t.Context(), leaderIs(1))); c.To != fakeAddr(1) || time.Since(began) > 2*time.Second {
 			t.Errorf("it writes to %v, after %v", c.To, time.Since(began))
 		}
-		time.Sleep(leaderWait) // the question to the one that hangs ends
+		time.Sleep(queryTimeout) // the question to the one that hangs ends
 	})
 }
 
@@ -154,7 +154,7 @@ func TestMembersFull(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()
 		problems := func() (codes []string) {
-			for _, p := range (diagnosis.Facts{Now: time.Now(), Served: w.served(), Driver: &bootstrap.DriverStatus{}}).Status().Problems {
+			for _, p := range (diagnosis.Facts{Now: time.Now(), Served: w.status(), Driver: &bootstrap.DriverStatus{}}).Status().Problems {
 				if p.Code != "clock-wrong" { // virtual time begins in 2000
 					codes = append(codes, p.Code)
 				}
@@ -166,11 +166,11 @@ func TestMembersFull(t *testing.T) {
 			f.members[i].err = bootstrap.ErrFull
 		}
 		began := time.Now()
-		if _, err := w.Dial(t.Context()); err == nil || !slices.Equal(problems(), full) || time.Since(began) < fullPause {
+		if _, err := w.Dial(t.Context()); err == nil || !slices.Equal(problems(), full) || time.Since(began) < fullBackoff {
 			t.Errorf("all are full: %v after %v, problems %v", err, time.Since(began), problems())
 		}
 		f.change(func() { f.members[2].err = nil })
-		if c := reached(t)(w.Dial(t.Context())); c.To != fakeAddr(2) || problems() != nil {
+		if c := mustConnect(t)(w.Dial(t.Context())); c.To != fakeAddr(2) || problems() != nil {
 			t.Errorf("one has room: %v serves, problems %v", c.To, problems())
 		}
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -185,7 +185,7 @@ func TestMembersFull(t *testing.T) {
 			t.Errorf("the leader is of an older version: %v, problems %v", err, problems())
 		}
 		f.change(func() { f.members[0].err = nil })
-		reached(t)(w.Lead(t.Context(), leaderIs(1)))
+		mustConnect(t)(w.Lead(t.Context(), leaderIs(1)))
 		if problems() != nil {
 			t.Errorf("the leader has room: problems %v", problems())
 		}
@@ -193,10 +193,10 @@ func TestMembersFull(t *testing.T) {
 }
 
 // A leader that is slow for long is asked seldom. A member that hangs has one question at a time.
-func TestRouteSparesSlowMembers(t *testing.T) {
+func TestRouteBacksOffFromSlowMembers(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()
-		reached(t)(w.Lead(t.Context(), leaderIs(1)))
+		mustConnect(t)(w.Lead(t.Context(), leaderIs(1)))
 		for range 600 {
 			w.Look(t.Context(), false)
 			time.Sleep(100 * time.Millisecond)
@@ -208,9 +208,9 @@ func TestRouteSparesSlowMembers(t *testing.T) {
 			f.asked, f.members[2].hangs = 0, true
 		})
 		for range 10 {
-			go w.ask(t.Context(), fakeAddr(2))
+			go w.query(t.Context(), fakeAddr(2))
 		}
-		time.Sleep(2 * leaderWait)
+		time.Sleep(2 * queryTimeout)
 		f.change(func() {
 			if f.asked != 1 {
 				t.Errorf("%d questions at once to one member", f.asked)
@@ -223,29 +223,29 @@ func TestRouteSparesSlowMembers(t *testing.T) {
 func TestRouteWaitsForBusyMember(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()
-		first := w.members()[0]
-		f.at(first).busy = busyAfter / 2
-		if c := reached(t)(w.Dial(t.Context())); c.To != first || f.dialed != 1 {
+		first := w.rankedMembers()[0]
+		f.at(first).busy = acceptedHedgeDelay / 2
+		if c := mustConnect(t)(w.Dial(t.Context())); c.To != first || f.dialed != 1 {
 			t.Errorf("%v serves after %d connections, and the first choice is %v", c.To, f.dialed, first)
 		}
 		f.at(first).busy = time.Hour
 		began := time.Now()
-		if c := reached(t)(w.Dial(t.Context())); c.To == first || time.Since(began) != busyAfter {
+		if c := mustConnect(t)(w.Dial(t.Context())); c.To == first || time.Since(began) != acceptedHedgeDelay {
 			t.Errorf("%v serves after %v", c.To, time.Since(began))
 		}
 	})
 }
 
 // Where connections are accepted late, the next tries have begun by then. Only one of them costs a handshake.
-func TestRouteShakesHandsOnce(t *testing.T) {
+func TestHedgedDialHandshakesOnce(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()
 		for i := range f.members {
-			f.members[i].far, f.members[i].busy = 4*nextAfter, busyAfter/2
+			f.members[i].far, f.members[i].busy = 4*hedgeDelay, acceptedHedgeDelay/2
 		}
-		reached(t)(w.Dial(t.Context()))
+		mustConnect(t)(w.Dial(t.Context()))
 		time.Sleep(time.Minute)
-		first := w.members()[0]
+		first := w.rankedMembers()[0]
 		f.change(func() {
 			f.at(first).err = bootstrap.ErrUnreachable
 			if f.dialed != 3 || f.shaken != 1 {
@@ -253,66 +253,66 @@ func TestRouteShakesHandsOnce(t *testing.T) {
 			}
 		})
 		began := time.Now()
-		reached(t)(w.Dial(t.Context()))
-		if time.Since(began) != 4*nextAfter+busyAfter {
+		mustConnect(t)(w.Dial(t.Context()))
+		if time.Since(began) != 4*hedgeDelay+acceptedHedgeDelay {
 			t.Errorf("after a failed handshake, the next member serves after %v", time.Since(began))
 		}
 	})
 }
 
 // A client asks all machines for the members only when the known ones have failed it, or stay silent.
-func TestRouteStranded(t *testing.T) {
+func TestRouteIsDisconnected(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, _ := newFakeRoute()
 		after := func(d time.Duration, want bool) {
 			t.Helper()
 			time.Sleep(d)
-			if w.stranded() != want {
+			if w.isDisconnected() != want {
 				t.Errorf("stranded is %v", !want)
 			}
 		}
-		c := reached(t)(w.Dial(t.Context()))
+		c := mustConnect(t)(w.Dial(t.Context()))
 		after(time.Minute, false)
 		c.Close()
 		after(env.ServedTick, false) // it is still connecting
-		after(leaderWait, true)
-		reached(t)(w.Dial(t.Context())).Close()
-		w.failed(bootstrap.ErrUnreachable)
+		after(queryTimeout, true)
+		mustConnect(t)(w.Dial(t.Context())).Close()
+		w.recordFailure(bootstrap.ErrUnreachable)
 		after(env.ServedTick, true)
 	})
 }
 
-// handshakes accepts each connection, and never answers a question in time.
-type handshakes struct{ made int }
+// handshakeCounter accepts each connection, and never answers a question in time.
+type handshakeCounter struct{ made int }
 
-func (h *handshakes) Ask(context.Context, netip.AddrPort, bootstrap.Caller) (bootstrap.Answer, error) {
+func (h *handshakeCounter) Ask(context.Context, netip.AddrPort, bootstrap.Caller) (bootstrap.Answer, error) {
 	h.made++
 	return bootstrap.Answer{}, bootstrap.ErrUnreachable
 }
 
-func (h *handshakes) Etcd(_ context.Context, _ netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error) {
+func (h *handshakeCounter) Etcd(_ context.Context, _ netip.AddrPort, accepted func()) (*bootstrap.EtcdConn, error) {
 	h.made++
 	accepted()
 	return nil, bootstrap.ErrUnreachable
 }
 
 // Questions and connections share one budget, and questions never make a connection wait.
-func TestHandshakeBudget(t *testing.T) {
+func TestHandshakeLimiter(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
-		h := &handshakes{}
-		b, began := newBudget(h), time.Now()
+		h := &handshakeCounter{}
+		b, began := newHandshakeLimiter(h), time.Now()
 		for range 100 {
 			b.Ask(t.Context(), fakeAddr(0), bootstrap.Caller{})
 		}
 		b.Etcd(t.Context(), fakeAddr(0), nil)
-		if h.made != handshakesAtOnce+1 || time.Since(began) > 0 {
+		if h.made != queryBurst+1 || time.Since(began) > 0 {
 			t.Errorf("%d handshakes after %v", h.made, time.Since(began))
 		}
 		for time.Since(began) < time.Minute && h.made < 1000 {
 			b.Ask(t.Context(), fakeAddr(0), bootstrap.Caller{})
 			b.Etcd(t.Context(), fakeAddr(0), nil)
 		}
-		if h.made < 50 || h.made > 61+handshakesNeeded {
+		if h.made < 50 || h.made > 61+connectBurst {
 			t.Errorf("%d handshakes in a minute", h.made)
 		}
 	})
@@ -323,7 +323,7 @@ func TestRouteWaitsForElection(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) {
 		w, f := newFakeRoute()
 		elected := time.Now().Add(10 * time.Second)
-		c := reached(t)(w.Lead(t.Context(), func(context.Context) (uint64, error) {
+		c := mustConnect(t)(w.Lead(t.Context(), func(context.Context) (uint64, error) {
 			if time.Now().Before(elected) {
 				return 0, nil
 			}

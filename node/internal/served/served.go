@@ -59,40 +59,40 @@ type Served struct {
 }
 
 // Connect returns the route of a node that starts, or restarts. Call it before Run.
-func (n *Served) Connect(asker *bootstrap.Asker) env.Route {
-	handshakes := newBudget(asker)
-	w := &route{self: n.ID(), asker: handshakes, list: n.KnownMembers, log: n.Log}
-	n.route = w
-	return env.Route{Ask: handshakes.askAlways, NextLeader: w.nextLeader, Facts: w.served}
+func (s *Served) Connect(asker *bootstrap.Asker) env.Route {
+	limiter := newHandshakeLimiter(asker)
+	r := &route{self: s.ID(), client: limiter, list: s.KnownMembers, log: s.Log}
+	s.route = r
+	return env.Route{Ask: limiter.queryUnlimited, NextLeader: r.awaitNewLeader, Facts: r.status}
 }
 
 const (
-	// admitWait is how long a node waits to be admitted as a member before other nodes serve it.
+	// admissionTimeout is how long a node waits to be admitted as a member before other nodes serve it.
 	// Admission can take long, for example while copying the data would stop all writes.
-	admitWait = 15 * time.Second
-	// partingFor is how long running calls may go on over a remote connection that is no longer needed.
-	partingFor = 5 * time.Second
+	admissionTimeout = 15 * time.Second
+	// drainTimeout is how long running calls may go on over a remote connection that is no longer needed.
+	drainTimeout = 5 * time.Second
 )
 
 // Serve lets another node use the member of this one, on a connection that the cluster RPC
 // has accepted.
-func (n *Served) Serve(c net.Conn) {
-	if m := n.Member(); m != nil {
+func (s *Served) Serve(c net.Conn) {
+	if m := s.Member(); m != nil {
 		m.ServeGuest(c, func(full bool) error { return bootstrap.Greet(c, m.Status().ClusterID, full) })
 	}
 }
 
 // Run makes the members of other nodes serve this process whenever its own member does not.
-func (n *Served) Run(ctx context.Context) {
-	if n.Cluster() == nil {
+func (s *Served) Run(ctx context.Context) {
+	if s.Cluster() == nil {
 		return
 	}
-	w := n.route
-	w.other = n.Router.Forget
-	defer n.Router.OnOtherData(func() {
+	w := s.route
+	w.onClusterChange = s.Router.Forget
+	defer s.Router.OnOtherData(func() {
 		const text = "the cluster was recreated or rolled back: this node lost its locks, and fencing tokens may restart"
-		n.Log.Warn(text)
-		n.Events.Add(events.Event{Type: "other_data", Text: text})
+		s.Log.Warn(text)
+		s.Events.Add(events.Event{Type: "other_data", Text: text})
 	})()
 	t := time.NewTicker(env.ServedTick)
 	defer t.Stop()
@@ -100,56 +100,56 @@ func (n *Served) Run(ctx context.Context) {
 	var waits time.Time // since when this node has waited to be admitted
 	var hurried, asked time.Time
 	for in := (fallbackState{route: w}); ctx.Err() == nil; {
-		m, exchanged := n.Runner.Current()
-		rounds := n.Cluster().Driver.Changed()
-		ready := n.Runner.Ready()
-		d := n.Cluster().Driver.Status()
+		m, exchanged := s.Runner.Current()
+		rounds := s.Cluster().Driver.Changed()
+		ready := s.Runner.Ready()
+		d := s.Cluster().Driver.Status()
 		if d.Plan != bootstrap.Join || m != nil {
 			waits = time.Time{}
 		} else if waits.IsZero() {
 			waits = time.Now()
 		}
-		if !n.SawVoters.Load() && d.Plan == bootstrap.Join && n.Runner.Served() && allNear(d.List, n.Config().Voters) &&
-			(n.Config().Client || w.there(ctx, d.List)) { // a client cannot be a voter that has lost its disk
-			n.SawVoters.Store(true)
+		if !s.SawVoters.Load() && d.Plan == bootstrap.Join && s.Runner.Served() && votersCaughtUp(d.List, s.Config().Voters) &&
+			(s.Config().Client || w.votersHealthy(ctx, d.List)) { // a client cannot be a voter that has lost its disk
+			s.SawVoters.Store(true)
 		}
-		w.bind(m != nil && wait.Closed(ready))
+		w.setPinned(m != nil && wait.Closed(ready))
 		next := up
 		var due <-chan time.Time // the member may turn out slow before the next tick
 		switch {
 		case m == nil:
 			in = fallbackState{route: w}
-			if up == nil && (d.Guest || (!waits.IsZero() && time.Since(waits) >= admitWait)) {
+			if up == nil && (d.Guest || (!waits.IsZero() && time.Since(waits) >= admissionTimeout)) {
 				next = w.openRemote(ctx)
 			} else if d.State.Left {
 				next = nil
 			}
 		case !wait.Closed(ready):
 		case up == nil:
-			signs := in.signs(m, n.Leaderless())
-			next = in.try(ctx, m, signs)
+			signs := in.observe(m, s.Leaderless())
+			next = in.maybeFallBack(ctx, m, signs)
 			if signs.Due() > 0 {
 				due = time.After(signs.Due())
 			}
 		case in.Cause() == fallback.None && !wait.Closed(m.Ready()): // m.Ready means that a new member serves etcd.sock
-		case in.Cause() == fallback.None || in.returns(ctx, m, in.signs(m, n.Leaderless()), up):
+		case in.Cause() == fallback.None || in.shouldSwitchBack(ctx, m, in.observe(m, s.Leaderless()), up):
 			next = nil
 		}
-		n.serveBy(ctx, up, next, in.Cause())
+		s.switchUplink(ctx, up, next, in.Cause())
 		up = next
 		if up == nil && m != nil {
-			w.forget(m.Status().ClusterID)
+			w.reset(m.Status().ClusterID)
 		}
-		if up != nil && !d.Asked.Equal(asked) && !hearsLeader(d) {
+		if up != nil && !d.Asked.Equal(asked) && !leaderReachable(d) {
 			up.DoubtWay() // a node that never writes would not notice it otherwise
 		}
 		asked = d.Asked
-		if n.Config().Client && up != nil && w.stranded() && time.Since(hurried) >= leaderWait {
+		if s.Config().Client && up != nil && w.isDisconnected() && time.Since(hurried) >= queryTimeout {
 			hurried = time.Now()
-			n.Cluster().Driver.Hurry() // the member list may be stale, and the next round may be ten seconds away
+			s.Cluster().Driver.Hurry() // the member list may be stale, and the next round may be ten seconds away
 		}
 		if up != nil && m == nil {
-			n.Socket.Open()
+			s.Socket.Open()
 		}
 		if wait.Closed(ready) {
 			ready = nil
@@ -163,44 +163,44 @@ func (n *Served) Run(ctx context.Context) {
 		case <-t.C:
 		}
 	}
-	n.Socket.Yield()
+	s.Socket.Yield()
 	if up != nil {
-		n.Runner.SetRemote(nil, fallback.None) // do this first, so that no watch is resumed on the closed connection
+		s.Runner.SetRemote(nil, fallback.None) // do this first, so that no watch is resumed on the closed connection
 		up.Close()
 	}
 }
 
-// serveBy makes the remote connection next serve this process, where old has done so. Either may be nil. cause says
+// switchUplink makes the remote connection next serve this process, where old has done so. Either may be nil. cause says
 // why the node's own member does not serve.
-func (n *Served) serveBy(ctx context.Context, old, next *clientslot.Uplink, cause fallback.Cause) {
-	n.Runner.SetRemote(next, cause)
+func (s *Served) switchUplink(ctx context.Context, old, next *clientslot.Uplink, cause fallback.Cause) {
+	s.Runner.SetRemote(next, cause)
 	switch {
 	case old == nil && next != nil:
 		next.Refresh()
-		n.Events.Add(events.Event{Type: "served", Text: "this node forwards requests to the members of other nodes"})
-		n.Go(func() { n.RevokeInherited(ctx) })
+		s.Events.Add(events.Event{Type: "served", Text: "this node forwards requests to the members of other nodes"})
+		s.Go(func() { s.RevokeInherited(ctx) })
 	case old != nil && next == nil:
-		if m := n.Member(); m == nil {
-			n.Socket.Yield()
-			n.Socket.Free()
+		if m := s.Member(); m == nil {
+			s.Socket.Yield()
+			s.Socket.Free()
 		}
-		n.Go(func() {
-			wait.Sleep(ctx, partingFor) // give running calls time to finish
+		s.Go(func() {
+			wait.Sleep(ctx, drainTimeout) // give running calls time to finish
 			old.Close()
 		})
 	}
 }
 
-// hearsLeader reports whether the leader's node has answered in the driver's last round.
-func hearsLeader(d bootstrap.DriverStatus) bool {
+// leaderReachable reports whether the leader's node has answered in the driver's last round.
+func leaderReachable(d bootstrap.DriverStatus) bool {
 	i := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.ID == d.Leader })
 	return i >= 0 && slices.ContainsFunc(d.Nodes, func(x bootstrap.NodeStatus) bool { return x.ID == d.List[i].Node && x.RPC })
 }
 
-// allNear reports whether the list has at least want voters, and the leader's node reports all of
+// votersCaughtUp reports whether the list has at least want voters, and the leader's node reports all of
 // them as up to date. If so, no voter is missing, so this node cannot be a voter that came back
 // with an empty disk.
-func allNear(list []bootstrap.ListEntry, want int) bool {
+func votersCaughtUp(list []bootstrap.ListEntry, want int) bool {
 	voters := 0
 	for _, e := range list {
 		switch {
@@ -215,18 +215,18 @@ func allNear(list []bootstrap.ListEntry, want int) bool {
 }
 
 // openRemote returns a remote connection if a member would serve this node, and otherwise nil.
-func (w *route) openRemote(ctx context.Context) *clientslot.Uplink {
+func (r *route) openRemote(ctx context.Context) *clientslot.Uplink {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	c, err := w.find(ctx)
+	c, err := r.connectAny(ctx)
 	if err != nil {
 		return nil
 	}
-	w.keep(c) // for the remote connection's first Dial
-	up, err := clientslot.NewUplink(w)
+	r.setSpare(c) // for the remote connection's first Dial
+	up, err := clientslot.NewUplink(r)
 	if err != nil {
-		w.log.Warn("use the members of other nodes", "err", err)
+		r.log.Warn("use the members of other nodes", "err", err)
 	}
-	w.up.Store(up)
+	r.up.Store(up)
 	return up
 }
