@@ -19,7 +19,7 @@ func (h *Runner) SetRemote(u *clientslot.Uplink, cause fallback.Cause) {
 		h.remote, h.unfit = u, cause
 		h.updateRouter()
 	}
-	if h.member != nil && (cause == fallback.CutOff || cause == fallback.Slow) { // a full member still hears of all writes
+	if h.member != nil && (cause == fallback.Partitioned || cause == fallback.Slow) { // a full member still hears of all writes
 		h.router.Dismiss(h.member) // at each call, since a watch may have been opened during the move
 	}
 }

@@ -134,7 +134,7 @@ func (f Facts) noQuorum() (problem.Problem, bool) {
 				Why: "a new raft leader first commits the entries of the previous term", Do: "wait a second and check again with peer status"}, true
 		}
 		return problem.Problem{}, false // see memberSlow
-	case f.Member.Leader == 0 && f.Unfit == fallback.CutOff && f.Majority.Lost == nil:
+	case f.Member.Leader == 0 && f.Unfit == fallback.Partitioned && f.Majority.Lost == nil:
 		return problem.Problem{Code: "no-quorum", What: "replication does not reach this machine, so it forwards requests to others",
 			Why: "its member has no raft leader, while the others respond to the cluster RPC and have one, so the raft port is blocked; the cluster lacks this member", Do: "open the raft port (4782 by default) for TCP between the nodes"}, true
 	case !t.majority() && len(t.absent) > 0 && (f.lostMajority() || f.Leaderless >= absentGrace || f.askedSince(f.Leaderless)):

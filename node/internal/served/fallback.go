@@ -14,15 +14,15 @@ import (
 // A fallbackState lets the members of other nodes serve this process while its own member is unfit. Package fallback
 // has the rule. Run owns it.
 type fallbackState struct {
-	fallback.Judge
+	fallback.Policy
 	route        *route
 	diskLowSince time.Time // since when the member refuses writes for its disk; zero if it does not
 }
 
 // observe returns what the node sees of its member m.
-func (s *fallbackState) observe(m *embed.Member, leaderless time.Duration) fallback.Signs {
+func (s *fallbackState) observe(m *embed.Member, leaderless time.Duration) fallback.Symptoms {
 	status := m.Status()
-	symptoms := fallback.Signs{Leaderless: leaderless, Unanswered: m.Proof().Look().Waiting(), Leads: status.Leader == status.ID, Leader: status.Leader}
+	symptoms := fallback.Symptoms{Leaderless: leaderless, PendingRead: m.Proof().Look().Waiting(), IsLeader: status.Leader == status.ID, Leader: status.Leader}
 	if status.Leader == 0 {
 		symptoms.Leaderless = max(leaderless, 1) // the state loop may not have seen it yet
 	}
@@ -38,19 +38,19 @@ func (s *fallbackState) observe(m *embed.Member, leaderless time.Duration) fallb
 }
 
 // maybeFallBack returns a remote connection if other members serve better than m does. Otherwise it returns nil.
-func (s *fallbackState) maybeFallBack(ctx context.Context, m *embed.Member, symptoms fallback.Signs) *clientslot.Uplink {
-	cause := s.Suspects(symptoms, time.Now())
+func (s *fallbackState) maybeFallBack(ctx context.Context, m *embed.Member, symptoms fallback.Symptoms) *clientslot.Uplink {
+	cause := s.Evaluate(symptoms, time.Now())
 	if cause == fallback.None {
 		return nil
 	}
 	if up := s.route.openRemote(ctx); up != nil {
-		if remoteIsBetter(ctx, up, m, cause, symptoms.Leads) {
-			s.Leaves(cause, time.Now())
+		if remoteIsBetter(ctx, up, m, cause, symptoms.IsLeader) {
+			s.RecordFallback(cause, time.Now())
 			return up
 		}
 		up.Close()
 	}
-	s.Stays(time.Now())
+	s.BackOff(time.Now())
 	return nil
 }
 
@@ -61,9 +61,9 @@ func remoteIsBetter(ctx context.Context, up *clientslot.Uplink, m *embed.Member,
 	switch {
 	case up.Read(readCtx) != nil:
 		return false
-	case cause == fallback.CutOff:
+	case cause == fallback.Partitioned:
 		return m.Status().Leader == 0 // else it was only an election
-	case cause == fallback.Slow && !compareLatency(ctx, m.Prove, up.Read).Lags():
+	case cause == fallback.Slow && !compareLatency(ctx, m.Prove, up.Read).LocalLags():
 		return false
 	case isLeader: // all writes and renewals would still wait for this member
 		m.Yield("it serves reads much more slowly than another member")
@@ -76,34 +76,34 @@ func remoteIsBetter(ctx context.Context, up *clientslot.Uplink, m *embed.Member,
 
 // shouldSwitchBack reports whether m should serve the process again, instead of up. A member that was cut
 // off knows a leader long before it has caught up, and all calls would wait for that.
-func (s *fallbackState) shouldSwitchBack(ctx context.Context, m *embed.Member, symptoms fallback.Signs, up *clientslot.Uplink) bool {
-	others := fallback.Serve
+func (s *fallbackState) shouldSwitchBack(ctx context.Context, m *embed.Member, symptoms fallback.Symptoms, up *clientslot.Uplink) bool {
+	others := fallback.RemoteHealthy
 	switch lost := up.Fact().Lost; {
 	case errors.Is(lost, majority.ErrNoWay):
-		others = fallback.ReadsOnly
+		others = fallback.RemoteReadOnly
 	case lost != nil || s.route.isDisconnected():
-		others = fallback.Fail
+		others = fallback.RemoteDown
 	}
-	return s.Returns(symptoms, others, func() fallback.Race { return compareLatency(ctx, m.Prove, up.Read) }, time.Now())
+	return s.ShouldSwitchBack(symptoms, others, func() fallback.Latencies { return compareLatency(ctx, m.Prove, up.Read) }, time.Now())
 }
 
 // compareLatency makes a linearizable read on the own member, and one on another. It ends as soon as the own one lags for
 // sure, since the leases of this process run out meanwhile.
-func compareLatency(ctx context.Context, local, remote func(context.Context) error) (r fallback.Race) {
-	ctx, cancel := context.WithTimeout(ctx, fallback.RaceLimit)
+func compareLatency(ctx context.Context, local, remote func(context.Context) error) (r fallback.Latencies) {
+	ctx, cancel := context.WithTimeout(ctx, fallback.ProbeTimeout)
 	defer cancel()
 	start := time.Now()
 	measure := func(read func(context.Context) error) time.Duration {
 		if read(ctx) != nil {
-			return fallback.RaceLimit
+			return fallback.ProbeTimeout
 		}
 		return time.Since(start)
 	}
 	localLatency := make(chan time.Duration, 1)
 	go func() { localLatency <- measure(local) }()
-	r.Other = measure(remote)
-	decided := time.AfterFunc(fallback.Decided(r.Other)-time.Since(start), cancel)
+	r.Remote = measure(remote)
+	decided := time.AfterFunc(fallback.LagThreshold(r.Remote)-time.Since(start), cancel)
 	defer decided.Stop()
-	r.Own = <-localLatency
+	r.Local = <-localLatency
 	return r
 }

@@ -128,8 +128,8 @@ func (s *Served) Run(ctx context.Context) {
 		case up == nil:
 			signs := in.observe(m, s.Leaderless())
 			next = in.maybeFallBack(ctx, m, signs)
-			if signs.Due() > 0 {
-				due = time.After(signs.Due())
+			if signs.UntilSlow() > 0 {
+				due = time.After(signs.UntilSlow())
 			}
 		case in.Cause() == fallback.None && !wait.Closed(m.Ready()): // m.Ready means that a new member serves etcd.sock
 		case in.Cause() == fallback.None || in.shouldSwitchBack(ctx, m, in.observe(m, s.Leaderless()), up):
