@@ -20,7 +20,7 @@ func TestWishes(t *testing.T) {
 	if _, err := n.Etcd().Put(t.Context(), env.VotersKey, "5"); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.members.NoteGone(t.Context(), "0123456789abcdef"); err != nil {
+	if err := n.members.RequestRemoval(t.Context(), "0123456789abcdef"); err != nil {
 		t.Fatal(err)
 	}
 	for _, paused := range []bool{true, false} {

@@ -12,39 +12,39 @@ import (
 )
 
 // GiveUpData makes this node join its cluster again without its data.
-func (n *Members) GiveUpData(ctx context.Context) error {
-	c := n.Cluster()
+func (m *Members) GiveUpData(ctx context.Context) error {
+	c := m.Cluster()
 	if c == nil {
 		return env.Alone("no other node has its data")
 	}
-	if n.Config().Client {
+	if m.Config().Client {
 		return env.IsClient("it has no data")
 	}
-	var was bootstrap.DriverStatus
+	var before bootstrap.DriverStatus
 	var home bootstrap.Hash
-	err := n.permitted(ctx, func() (err error) {
-		was = c.Driver.Status()
-		home, err = givenUpFor(was)
+	err := m.awaitPrecondition(ctx, func() (err error) {
+		before = c.Driver.Status()
+		home, err = rejoinTarget(before)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	if was.Plan != bootstrap.Blocked { // a blocked node has no member, so it cannot release anything
-		n.ReleaseHolds(ctx)
-		defer n.Resume()
+	if before.Plan != bootstrap.Blocked { // a blocked node has no member, so it cannot release anything
+		m.ReleaseHolds(ctx)
+		defer m.Resume()
 	}
 	if err := c.Member.GiveUp(ctx, home); err != nil {
 		return fmt.Errorf("give up the data: %w", err)
 	}
-	if err := n.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool { return !d.State.Started || d.State.RaftID != was.State.RaftID }); err != nil {
-		return n.unfinished("give up the data", err)
+	if err := m.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool { return !d.State.Started || d.State.RaftID != before.State.RaftID }); err != nil {
+		return m.incompleteError("give up the data", err)
 	}
 	return nil
 }
 
-// givenUpFor returns the cluster that this node joins after GiveUpData.
-func givenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
+// rejoinTarget returns the cluster that this node joins after GiveUpData.
+func rejoinTarget(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 	own := d.State.Home
 	if own == (bootstrap.Hash{}) {
 		own = d.State.MemberOf()
@@ -57,7 +57,7 @@ func givenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 	}
 	for _, p := range d.Problems {
 		if p.Code == "id-twice" || (d.Damage == "" && (p.Code == "disk-copied" || p.Code == "disk-old")) {
-			return own, refused(p.Code, p.What, "another disk has this node's ID, so this node must join as a new one", p.Do)
+			return own, membershipError(p.Code, p.What, "another disk has this node's ID, so this node must join as a new one", p.Do)
 		}
 	}
 	if d.Damage == rules.DamageOld && len(others) == 0 && !d.State.Member && d.Leader != 0 {
@@ -72,27 +72,27 @@ func givenUpFor(d bootstrap.DriverStatus) (bootstrap.Hash, error) {
 	case !blocked && len(others) == 1:
 		return others[0], nil
 	case !blocked && len(others) > 1:
-		return own, refused("two-clusters", fmt.Sprintf("%d other clusters are reachable", len(others)), "this node cannot know which one it should join", "switch off the nodes of the unwanted clusters: peer status")
+		return own, membershipError("two-clusters", fmt.Sprintf("%d other clusters are reachable", len(others)), "this node cannot know which one it should join", "switch off the nodes of the unwanted clusters: peer status")
 	case d.State.Yields != nil && d.Leader == 0:
-		return own, winnerSilent(d)
+		return own, winnerUnreachableError(d)
 	case !hasData:
-		return own, refused("no-data", "this node has no data of a cluster to give up", "it has not been a member, or was removed", "peer status says what it waits for")
+		return own, membershipError("no-data", "this node has no data of a cluster to give up", "it has not been a member, or was removed", "peer status says what it waits for")
 	}
 	at := slices.IndexFunc(d.List, func(e bootstrap.ListEntry) bool { return e.Node == d.State.ID })
 	if at >= 0 && !d.List[at].Learner && !slices.ContainsFunc(d.List, func(e bootstrap.ListEntry) bool { return !e.Learner && e.Node != d.State.ID }) {
-		return own, refused("no-quorum", "this node's data may be needed", "it is the only voter",
+		return own, membershipError("no-quorum", "this node's data may be needed", "it is the only voter",
 			"if another machine is a learner, make it the voter: peer leave, then peer join; this node then gets that machine's data. Otherwise restore a snapshot: peer snapshot ls")
 	}
 	if d.Leader == 0 || (at >= 0 && !bootstrap.SafeToStop(d.List, d.List[at].ID)) {
-		return own, refused("no-quorum", "this node's data may be needed", "the other running voters are not a quorum", "start the others first: peer status")
+		return own, membershipError("no-quorum", "this node's data may be needed", "the other running voters are not a quorum", "start the others first: peer status")
 	}
 	return own, nil
 }
 
-// winnerSilent returns the error with which GiveUpData refuses if the node has stopped after a
+// winnerUnreachableError returns the error with which GiveUpData refuses if the node has stopped after a
 // take-over, and the winning side does not answer. The node would have no cluster to join.
-func winnerSilent(d bootstrap.DriverStatus) error {
+func winnerUnreachableError(d bootstrap.DriverStatus) error {
 	name := cmp.Or(d.State.Yields.Name, "the other machine")
-	return refused("winner-silent", "the data of "+name+" cannot be used now", "that machine is unreachable, or has stopped too; this machine keeps its data",
+	return membershipError("winner-silent", "the data of "+name+" cannot be used now", "that machine is unreachable, or has stopped too; this machine keeps its data",
 		"switch it on and check its network cable; if it is lost, use this machine's data: peer take-over")
 }

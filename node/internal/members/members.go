@@ -56,96 +56,96 @@ type Members struct {
 }
 
 const (
-	goneTTL    = 10 * time.Minute // how long a request to remove a node stays in force
-	comingWait = 5 * time.Second  // how long Leave and GiveUpData wait for machines that are just starting
+	removalTTL          = 10 * time.Minute // how long a request to remove a node stays in force
+	preconditionTimeout = 5 * time.Second  // how long Leave and GiveUpData wait for machines that are just starting
 )
 
 // Remove takes a lost node off the member list.
-func (n *Members) Remove(ctx context.Context, name string) error {
-	if n.Cluster() == nil {
+func (m *Members) Remove(ctx context.Context, name string) error {
+	if m.Cluster() == nil {
 		return env.Alone("there is no member to remove")
 	}
-	n.lookAgain(ctx)
-	m, err := find(n.Status().Members, name)
+	m.refreshPeers(ctx)
+	member, err := findMember(m.Status().Members, name)
 	if err != nil {
 		return err
 	}
-	if err := mayRemove(m); err != nil {
+	if err := checkRemove(member); err != nil {
 		return err
 	}
 	// Retry, since the lost node may have been the raft leader.
-	for err = n.NoteGone(ctx, m.ID); err != nil; err = n.NoteGone(ctx, m.ID) {
-		if !n.Sleep(ctx, 100*time.Millisecond) {
-			return n.unfinished("remove "+diagnosis.Called(m), fmt.Errorf("%w: %w", recipes.ErrNoQuorum, context.Cause(ctx)))
+	for err = m.RequestRemoval(ctx, member.ID); err != nil; err = m.RequestRemoval(ctx, member.ID) {
+		if !m.Sleep(ctx, 100*time.Millisecond) {
+			return m.incompleteError("remove "+diagnosis.Called(member), fmt.Errorf("%w: %w", recipes.ErrNoQuorum, context.Cause(ctx)))
 		}
 	}
-	for on, err := n.isMember(ctx, m.ID); on || err != nil; on, err = n.isMember(ctx, m.ID) {
-		if !n.Sleep(ctx, 100*time.Millisecond) {
-			return n.unfinished("remove "+diagnosis.Called(m), context.Cause(ctx))
+	for listed, err := m.isMember(ctx, member.ID); listed || err != nil; listed, err = m.isMember(ctx, member.ID) {
+		if !m.Sleep(ctx, 100*time.Millisecond) {
+			return m.incompleteError("remove "+diagnosis.Called(member), context.Cause(ctx))
 		}
 	}
 	return nil
 }
 
-// NoteGone writes the key that tells the leader's node that a node will not come back.
-func (n *Members) NoteGone(ctx context.Context, node string) error {
+// RequestRemoval writes the key that tells the leader's node that a node will not come back.
+func (m *Members) RequestRemoval(ctx context.Context, node string) error {
 	ctx, cancel := context.WithTimeout(ctx, env.WriteWait)
 	defer cancel()
-	lease, err := n.Etcd().Grant(ctx, int64(goneTTL/time.Second))
+	lease, err := m.Etcd().Grant(ctx, int64(removalTTL/time.Second))
 	if err != nil {
 		return err
 	}
-	_, err = n.Etcd().Put(ctx, env.GoneKey+node, "", clientv3.WithLease(lease.ID))
+	_, err = m.Etcd().Put(ctx, env.GoneKey+node, "", clientv3.WithLease(lease.ID))
 	return err
 }
 
-// lookAgain asks the other nodes for their state, and waits briefly for the answers. The
+// refreshPeers asks the other nodes for their state, and waits briefly for the answers. The
 // driver's last round may be seconds old, and a node may have ended since.
-func (n *Members) lookAgain(ctx context.Context) {
-	n.AskOthers(ctx, time.Now(), env.WriteWait)
+func (m *Members) refreshPeers(ctx context.Context) {
+	m.AskOthers(ctx, time.Now(), env.WriteWait)
 }
 
 // RemoveID is Remove for an etcd client, which knows a member by its raft ID.
-func (n *Members) RemoveID(ctx context.Context, id uint64) error {
-	for _, e := range n.Raft().List {
+func (m *Members) RemoveID(ctx context.Context, id uint64) error {
+	for _, e := range m.Raft().List {
 		if uint64(e.ID) == id {
-			return n.Remove(ctx, e.Node)
+			return m.Remove(ctx, e.Node)
 		}
 	}
-	return refused("no-member", fmt.Sprintf("no member has the ID %x", id), "the member list does not have it", "see peer member ls")
+	return membershipError("no-member", fmt.Sprintf("no member has the ID %x", id), "the member list does not have it", "see peer member ls")
 }
 
 // isMember asks a majority whether the node is on the member list.
-func (n *Members) isMember(ctx context.Context, node string) (bool, error) {
-	if m := n.Member(); m != nil {
-		l, err := m.List(ctx)
+func (m *Members) isMember(ctx context.Context, node string) (bool, error) {
+	if member := m.Member(); member != nil {
+		l, err := member.List(ctx)
 		return slices.ContainsFunc(env.Entries(l), func(e bootstrap.ListEntry) bool { return e.Node == node }), err
 	}
-	r, err := n.Etcd().MemberList(ctx) // the members of other nodes serve this one
+	r, err := m.Etcd().MemberList(ctx) // the members of other nodes serve this one
 	if err != nil {
 		return false, err
 	}
-	for _, m := range r.Members {
-		if m.Name == node {
+	for _, member := range r.Members {
+		if member.Name == node {
 			return true, nil
 		}
 	}
 	return false, nil
 }
 
-// unfinished returns the error for an operation that did not finish. It adds what the node waits
+// incompleteError returns the error for an operation that did not finish. It adds what the node waits
 // for.
-func (n *Members) unfinished(what string, err error) error {
-	if n.Life.Err() != nil {
-		return context.Cause(n.Life)
+func (m *Members) incompleteError(what string, err error) error {
+	if m.Life.Err() != nil {
+		return context.Cause(m.Life)
 	}
-	return fmt.Errorf("%s: %w%s", what, err, n.waiting())
+	return fmt.Errorf("%s: %w%s", what, err, m.problemSummary())
 }
 
-// waiting returns what the node waits for, to be added to an error.
-func (n *Members) waiting() string {
+// problemSummary returns what the node waits for, to be added to an error.
+func (m *Members) problemSummary() string {
 	var texts []string
-	for _, p := range n.Status().Problems {
+	for _, p := range m.Status().Problems {
 		texts = append(texts, p.What)
 	}
 	if texts == nil {
@@ -154,8 +154,8 @@ func (n *Members) waiting() string {
 	return ": " + strings.Join(texts, "; ")
 }
 
-// find returns the member with that name or node ID.
-func find(all []diagnosis.Member, name string) (diagnosis.Member, error) {
+// findMember returns the member with that name or node ID.
+func findMember(all []diagnosis.Member, name string) (diagnosis.Member, error) {
 	var found []diagnosis.Member
 	var names []string
 	for _, m := range all {
@@ -174,88 +174,88 @@ func find(all []diagnosis.Member, name string) (diagnosis.Member, error) {
 	case 1:
 		return found[0], nil
 	case 0:
-		return diagnosis.Member{}, refused("no-member", fmt.Sprintf("no member is named %q", name), "the members are "+strings.Join(names, ", "), "see peer member ls")
+		return diagnosis.Member{}, membershipError("no-member", fmt.Sprintf("no member is named %q", name), "the members are "+strings.Join(names, ", "), "see peer member ls")
 	}
 	var ids []string
 	for _, m := range found {
 		ids = append(ids, m.ID)
 	}
-	return diagnosis.Member{}, refused("name-twice", fmt.Sprintf("%d members are named %q", len(found), name), "names are not unique", "name the member by its ID: "+strings.Join(ids, ", "))
+	return diagnosis.Member{}, membershipError("name-twice", fmt.Sprintf("%d members are named %q", len(found), name), "names are not unique", "name the member by its ID: "+strings.Join(ids, ", "))
 }
 
-// mayRemove refuses to remove a member that runs. A node without a member asks only the leader's
+// checkRemove refuses to remove a member that runs. A node without a member asks only the leader's
 // node, and knows the other nodes only from gossip.
-func mayRemove(m diagnosis.Member) error {
+func checkRemove(m diagnosis.Member) error {
 	switch {
 	case m.Self:
-		return refused("member-runs", "cannot remove "+diagnosis.Called(m)+": it is this node, and is still running", "a running node must leave instead", "peer leave")
+		return membershipError("member-runs", "cannot remove "+diagnosis.Called(m)+": it is this node, and is still running", "a running node must leave instead", "peer leave")
 	case (m.RPC == "ok" || (m.RPC == "" && m.Gossip == "alive")) && m.Phase != string(diagnosis.Blocked):
-		return refused("member-runs", "cannot remove "+diagnosis.Called(m)+": it is still running", "a running node must leave instead, and keeps its vote until another node has replaced it", "on that machine: peer leave")
+		return membershipError("member-runs", "cannot remove "+diagnosis.Called(m)+": it is still running", "a running node must leave instead, and keeps its vote until another node has replaced it", "on that machine: peer leave")
 	}
 	return nil
 }
 
 // Leave takes this node out of its cluster.
-func (n *Members) Leave(ctx context.Context, force bool) error {
-	c := n.Cluster()
+func (m *Members) Leave(ctx context.Context, force bool) error {
+	c := m.Cluster()
 	if c == nil {
 		return env.Alone("there is no cluster to leave")
 	}
-	if n.Config().Client {
+	if m.Config().Client {
 		return env.IsClient("it is not a member, so it cannot leave")
 	}
-	n.Files.Refresh(ctx)
-	err := n.permitted(ctx, func() error {
-		s := n.Status()
-		return cmp.Or(mayLeave(s, env.WantedByOthers(c.Driver.Status()), force), n.Files.MayLeave(s, force))
+	m.Files.Refresh(ctx)
+	err := m.awaitPrecondition(ctx, func() error {
+		s := m.Status()
+		return cmp.Or(checkLeave(s, env.WantedByOthers(c.Driver.Status()), force), m.Files.MayLeave(s, force))
 	})
 	if err != nil {
 		return err
 	}
-	n.ReleaseHolds(ctx)
+	m.ReleaseHolds(ctx)
 	if err := c.Member.Leave(ctx, force); err != nil {
-		n.Resume()
+		m.Resume()
 		return fmt.Errorf("leave the cluster: %w", err)
 	}
-	if err := n.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool { return d.State.Left && !d.State.Started }); err != nil {
-		return n.unfinished("leave the cluster", err)
+	if err := m.AwaitDriver(ctx, func(d bootstrap.DriverStatus) bool { return d.State.Left && !d.State.Started }); err != nil {
+		return m.incompleteError("leave the cluster", err)
 	}
 	return nil
 }
 
-// permitted calls the function may until it returns nil, for at most comingWait. A reason to refuse
+// awaitPrecondition calls the function may until it returns nil, for at most preconditionTimeout. A reason to refuse
 // may pass quickly: the replacing node may be starting, or an answer may have come late.
-func (n *Members) permitted(ctx context.Context, may func() error) error {
-	soon, cancel := context.WithTimeout(ctx, comingWait)
+func (m *Members) awaitPrecondition(ctx context.Context, check func() error) error {
+	checkCtx, cancel := context.WithTimeout(ctx, preconditionTimeout)
 	defer cancel()
-	return retry(soon, n.Life, func() error {
-		n.lookAgain(soon)
-		return may()
+	return retry(checkCtx, m.Life, func() error {
+		m.refreshPeers(checkCtx)
+		return check()
 	})
 }
 
 // retry calls f until it returns nil. If the context soon ends first, it returns f's last error.
-func retry(soon, life context.Context, f func() error) error {
+func retry(ctx, nodeCtx context.Context, f func() error) error {
 	for {
 		err := f()
-		if err == nil || soon.Err() != nil {
+		if err == nil || ctx.Err() != nil {
 			return err
 		}
 		select {
 		case <-time.After(100 * time.Millisecond):
-		case <-soon.Done():
-		case <-life.Done():
-			return context.Cause(life)
+		case <-ctx.Done():
+		case <-nodeCtx.Done():
+			return context.Cause(nodeCtx)
 		}
 	}
 }
 
-// mayLeave refuses if leaving would stop the cluster, or leave fewer voters than the
+// checkLeave refuses if leaving would stop the cluster, or leave fewer voters than the
 // user expects. wanted is the other voters' setting of Voters, if they agree.
-func mayLeave(s diagnosis.Status, wanted int, force bool) error {
+func checkLeave(s diagnosis.Status, wanted int, force bool) error {
 	var self diagnosis.Member
 	voters := 0
-	here := 0
+	reachable := 0
 	spares := 0
 	for _, m := range s.Members {
 		switch {
@@ -264,7 +264,7 @@ func mayLeave(s diagnosis.Status, wanted int, force bool) error {
 		case m.Role == "voter":
 			voters++
 			if m.RPC == "ok" {
-				here++
+				reachable++
 			}
 		case m.RPC == "ok": // a learner, or a node that waits
 			spares++
@@ -274,34 +274,34 @@ func mayLeave(s diagnosis.Status, wanted int, force bool) error {
 	case self.Role != "voter":
 		return nil
 	case voters == 0 && spares == 0:
-		return refused("last-voter", "this node is the only voter", "the cluster would have no voter left",
+		return membershipError("last-voter", "this node is the only voter", "the cluster would have no voter left",
 			"start another machine first. A paired machine that is alone need not leave: peer unpair. To start again with no data, stop the node, and run peer reset --data-dir DIR")
-	case !s.Quorum || (here < voters/2+1 && spares == 0):
-		return &problem.Error{Problem: problem.Problem{Code: "no-quorum", What: "this node cannot leave now", Why: fmt.Sprintf("%d of the %d other voters are running, which is not a quorum", here, voters), Do: "start the others first: peer status"},
+	case !s.Quorum || (reachable < voters/2+1 && spares == 0):
+		return &problem.Error{Problem: problem.Problem{Code: "no-quorum", What: "this node cannot leave now", Why: fmt.Sprintf("%d of the %d other voters are running, which is not a quorum", reachable, voters), Do: "start the others first: peer status"},
 			Err: errors.Join(env.ErrMembers, recipes.ErrNoQuorum)}
 	case spares == 0 && !force && (wanted == 0 || wanted > voters):
-		return refused("no-successor", "no other node can replace this one", fmt.Sprintf("%d voters would be left, and the cluster would tolerate %d failures", voters, (voters-1)/2),
+		return membershipError("no-successor", "no other node can replace this one", fmt.Sprintf("%d voters would be left, and the cluster would tolerate %d failures", voters, (voters-1)/2),
 			"start another machine with the same configuration first, or leave anyway: peer leave --force")
 	}
 	return nil
 }
 
 // Join brings back a node that has left.
-func (n *Members) Join(ctx context.Context) error {
-	c := n.Cluster()
+func (m *Members) Join(ctx context.Context) error {
+	c := m.Cluster()
 	if c == nil {
 		return env.Alone("there is no cluster to join")
 	}
-	if n.Config().Client {
+	if m.Config().Client {
 		return env.IsClient("it never gets a member")
 	}
 	if err := c.Member.Rejoin(ctx); err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
-	n.Resume()
+	m.Resume()
 	return nil
 }
 
-func refused(code, what, why, do string) error {
+func membershipError(code, what, why, do string) error {
 	return problem.Refuse(env.ErrMembers, code, what, why, do)
 }

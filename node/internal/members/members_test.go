@@ -15,7 +15,7 @@ import (
 )
 
 // Which members may be removed, by what this node sees of the others.
-func TestMayGo(t *testing.T) {
+func TestCheckRemoveAndLeave(t *testing.T) {
 	voter := func(name, rpc string) diagnosis.Member {
 		return diagnosis.Member{ID: "id-" + name, Name: name, Role: "voter", RPC: rpc, Phase: "member"}
 	}
@@ -47,7 +47,7 @@ func TestMayGo(t *testing.T) {
 		"two stay, and are meant to":          {[]diagnosis.Member{self, a, b}, false, "", 1},
 		"two stay of whom three are wanted":   {[]diagnosis.Member{self, a, b}, false, "no-successor", 3},
 	} {
-		if got := codeOf(mayLeave(diagnosis.Status{Quorum: true, Members: tt.members}, tt.wanted, tt.force)); got != tt.refused {
+		if got := codeOf(checkLeave(diagnosis.Status{Quorum: true, Members: tt.members}, tt.wanted, tt.force)); got != tt.refused {
 			t.Errorf("%s: leave is refused for %q, want %q", name, got, tt.refused)
 		}
 	}
@@ -57,14 +57,14 @@ func TestMayGo(t *testing.T) {
 	}{
 		"one that is silent": {gone, ""}, "one that only answers": {blocked, ""}, "one that runs": {a, "member-runs"}, "one that runs, and is not asked": {unasked, "member-runs"}, "this one": {self, "member-runs"},
 	} {
-		if got := codeOf(mayRemove(tt.member)); got != tt.refused {
+		if got := codeOf(checkRemove(tt.member)); got != tt.refused {
 			t.Errorf("%s: removal is refused for %q, want %q", name, got, tt.refused)
 		}
 	}
 	twin := a
 	twin.ID = "id-a2"
 	for name, want := range map[string]string{"a": "name-twice", "id-a2": "", "b": "", "w": "no-member", "": "no-member"} {
-		if _, err := find([]diagnosis.Member{a, twin, b, waits}, name); codeOf(err) != want {
+		if _, err := findMember([]diagnosis.Member{a, twin, b, waits}, name); codeOf(err) != want {
 			t.Errorf("find %q: %v, want %q", name, err, want)
 		}
 	}
@@ -79,7 +79,7 @@ func codeOf(err error) string {
 }
 
 // A reason to refuse a request may pass in a moment, or may last.
-func TestPatiently(t *testing.T) {
+func TestRetry(t *testing.T) {
 	t.Parallel()
 	refusal := errors.New("nobody is there yet")
 	left := 2
@@ -100,7 +100,7 @@ func TestPatiently(t *testing.T) {
 }
 
 // Whose data a person may give up, and for which cluster.
-func TestGivenUpFor(t *testing.T) {
+func TestRejoinTarget(t *testing.T) {
 	ours := bootstrap.Hash{1}
 	theirs := bootstrap.Hash{2}
 	third := bootstrap.Hash{3}
@@ -138,28 +138,30 @@ func TestGivenUpFor(t *testing.T) {
 		"the same without a leader":           {bootstrap.DriverStatus{State: joining, Plan: bootstrap.Blocked, Damage: "files"}, "no-quorum", ours},
 		"another disk has the ID":             {bootstrap.DriverStatus{State: member, List: list(false, true, true), Leader: 2, Plan: bootstrap.Blocked, Problems: []problem.Problem{{Code: "disk-old"}}}, "disk-old", ours},
 	} {
-		home, err := givenUpFor(tt.d)
+		home, err := rejoinTarget(tt.d)
 		if codeOf(err) != tt.refused || home != tt.home {
 			t.Errorf("%s: %v, %v; want %q, %v", name, home.Short(), err, tt.refused, tt.home.Short())
 		}
 	}
 }
 
-// fake is a node whose member list the test sets. It notes its calls among those of the driver.
-type fake struct {
+// fakeNode is a node whose member list the test sets. It notes its calls among those of the driver.
+type fakeNode struct {
 	Node
 	members []diagnosis.Member
 	files   error
 	calls   chan string
 }
 
-func (f *fake) Status() diagnosis.Status              { return diagnosis.Status{Quorum: true, Members: f.members} }
-func (f *fake) ReleaseHolds(context.Context)          { f.calls <- "release" }
-func (f *fake) Resume()                               { f.calls <- "resume" }
-func (f *fake) Refresh(context.Context)               {}
-func (f *fake) MayLeave(diagnosis.Status, bool) error { return f.files }
+func (f *fakeNode) Status() diagnosis.Status {
+	return diagnosis.Status{Quorum: true, Members: f.members}
+}
+func (f *fakeNode) ReleaseHolds(context.Context)          { f.calls <- "release" }
+func (f *fakeNode) Resume()                               { f.calls <- "resume" }
+func (f *fakeNode) Refresh(context.Context)               {}
+func (f *fakeNode) MayLeave(diagnosis.Status, bool) error { return f.files }
 
-func (f *fake) called() (all []string) {
+func (f *fakeNode) called() (all []string) {
 	for synctest.Wait(); len(f.calls) > 0; {
 		all = append(all, <-f.calls)
 	}
@@ -171,7 +173,7 @@ func TestLeaveAndJoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, owner := envtest.New(t, env.Config{Name: "a"})
 		driver := envtest.Join(owner, bootstrap.DriverStatus{State: bootstrap.State{Started: true}})
-		f := &fake{members: []diagnosis.Member{{Self: true, Role: "voter"}}, calls: driver.Calls}
+		f := &fakeNode{members: []diagnosis.Member{{Self: true, Role: "voter"}}, calls: driver.Calls}
 		n := &Members{Env: e, Node: f, Holders: f, Files: f}
 		if err, calls := n.Leave(t.Context(), true), f.called(); codeOf(err) != "last-voter" || calls != nil {
 			t.Errorf("the only voter: %v, after %q", err, calls)

@@ -15,22 +15,22 @@ import (
 const maxPause = 24 * time.Hour
 
 // Pause keeps silent members on the list for the time d.
-func (n *Members) Pause(ctx context.Context, d time.Duration) error {
-	if n.Cluster() == nil {
+func (m *Members) Pause(ctx context.Context, d time.Duration) error {
+	if m.Cluster() == nil {
 		return env.Alone("no other node can replace it, so there is nothing to pause")
 	}
 	if d < 0 || d > maxPause {
-		return refused("pause-range", fmt.Sprintf("a pause of %v is not possible", d), "a member that is lost during a pause is not replaced", "use a duration of up to 24h, or 0s to end a pause")
+		return membershipError("pause-range", fmt.Sprintf("a pause of %v is not possible", d), "a member that is lost during a pause is not replaced", "use a duration of up to 24h, or 0s to end a pause")
 	}
 	if d == 0 {
-		if _, err := n.Etcd().Delete(ctx, env.PauseKey); err != nil {
+		if _, err := m.Etcd().Delete(ctx, env.PauseKey); err != nil {
 			return fmt.Errorf("end the pause: %w", err)
 		}
 		return nil
 	}
-	lease, err := n.Etcd().Grant(ctx, int64((d+time.Second-1)/time.Second))
+	lease, err := m.Etcd().Grant(ctx, int64((d+time.Second-1)/time.Second))
 	if err == nil {
-		_, err = n.Etcd().Put(ctx, env.PauseKey, "", clientv3.WithLease(lease.ID))
+		_, err = m.Etcd().Put(ctx, env.PauseKey, "", clientv3.WithLease(lease.ID))
 	}
 	if err != nil {
 		return fmt.Errorf("pause: %w", err)
